@@ -124,6 +124,9 @@ func (w *write) plan(v *fsm.View) (*plan, error) {
 	if err := w.s.authorize(v, w.caller, w.info); err != nil {
 		return nil, err
 	}
+	if err := w.info.Kind.CheckLevel(v); err != nil {
+		return nil, unavailable("", err)
+	}
 	w.warnings, w.violations, w.applied = nil, "", false
 	p, err := w.action.decide(w, v)
 	if err != nil {

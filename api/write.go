@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,6 +104,12 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 	if err != nil {
 		s.writeError(w, r, err)
 		return
+	}
+	if info.Kind.CheckLevel(s.cfg.Store.View()) != nil { // an older leader would only say 404
+		if err := cmp.Or(s.readIndex(r.Context()), info.Kind.CheckLevel(s.cfg.Store.View())); err != nil {
+			s.writeError(w, r, unavailable("", err))
+			return
+		}
 	}
 	received := len(body)
 	obj, gvk := bodyObject(info)

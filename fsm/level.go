@@ -21,10 +21,14 @@ const (
 	// LevelTokens: no new command, but servers of this level accept the tokens of
 	// service accounts, and others would refuse the pods that have one.
 	LevelTokens = 2
+	// LevelExtensions: no new command, but the state may hold CRDs, custom objects, admission
+	// configuration and APIServices. An older leader would skip admission, and would remove a
+	// namespace without the objects that it does not know.
+	LevelExtensions = 3
 )
 
 // Level is the highest command level that this build can apply.
-const Level = LevelTokens
+const Level = LevelExtensions
 
 // LevelKey holds the level of the state, as a decimal number.
 var LevelKey = Key{Resource: ReservationResource, Name: "commandlevel/current"}

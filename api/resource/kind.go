@@ -33,6 +33,8 @@ type Kind struct {
 	// ReadOnly is why clients may not write objects of the kind, in words for
 	// them. It is empty for all others.
 	ReadOnly string
+	// Level is the command level that writes of the kind need; see CheckLevel. Zero is any.
+	Level uint8
 
 	// New and NewList return empty objects with apiVersion and kind set.
 	New     func() runtime.Object
