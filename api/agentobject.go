@@ -38,7 +38,7 @@ func forbiddenInNode(before, node *corev1.Node) string {
 	case !equalButTunnel(before.Annotations, node.Annotations):
 		what = "annotations"
 	case len(node.Annotations[resource.AnnotationTunnel]) > maxTunnel:
-		return fmt.Sprintf("the annotation %s is too long: %d bytes are enough", resource.AnnotationTunnel, maxTunnel)
+		return fmt.Sprintf("the annotation %s is too long: the limit is %d bytes", resource.AnnotationTunnel, maxTunnel)
 	default:
 		return forbiddenLabel(before.Labels, node, created)
 	}
@@ -65,7 +65,7 @@ func (s *Server) forbiddenKey(before, node *corev1.Node) string {
 	for _, key := range index.TunnelKeys(node) {
 		for other := range s.cfg.Index.Current().Find(key) {
 			if other.Key.Name != node.Name {
-				return "the WireGuard key that it offers is that of node " + other.Key.Name
+				return "its WireGuard key belongs to node " + other.Key.Name
 			}
 		}
 	}
@@ -82,7 +82,7 @@ func forbiddenTies(old runtime.Object, obj metav1.Object, node string) string {
 		before = &metav1.ObjectMeta{}
 	}
 	if !slices.Equal(before.GetFinalizers(), obj.GetFinalizers()) {
-		return "a node may not change its own finalizers or those of what it writes"
+		return "a node may not change its own finalizers or those of objects that it writes"
 	}
 	_, lease := obj.(*coordinationv1.Lease)
 	binds := func(ref metav1.OwnerReference) bool {
@@ -90,7 +90,7 @@ func forbiddenTies(old runtime.Object, obj metav1.Object, node string) string {
 	}
 	refs := obj.GetOwnerReferences()
 	if !apiequality.Semantic.DeepEqual(before.GetOwnerReferences(), refs) && (!lease || slices.ContainsFunc(refs, binds)) {
-		return "a node may not change its own ownerReferences or give what it writes to others than itself"
+		return "a node may not change its own ownerReferences or set another owner on objects that it writes"
 	}
 	return ""
 }
@@ -112,7 +112,7 @@ func forbiddenLabel(before map[string]string, node *corev1.Node, created bool) s
 		switch {
 		case ok == had && value == old:
 		case key == corev1.LabelHostname && value != node.Name:
-			return fmt.Sprintf("the label %s of a node is its name", key)
+			return fmt.Sprintf("the label %s must equal the node name", key)
 		case ok && wire.IsMachineLabel(key):
 		case created && !wire.IsReservedLabel(key):
 		default:
@@ -132,7 +132,7 @@ func forbiddenLabel(before map[string]string, node *corev1.Node, created bool) s
 func (r agentRules) forbiddenInEvent(event *corev1.Event) (string, error) {
 	about := event.InvolvedObject
 	if event.Source.Host != r.node || event.ReportingInstance != "" && event.ReportingInstance != r.node {
-		return "an event of a node names it as its source.host", nil
+		return "source.host of a node's event must be that node", nil
 	}
 	switch {
 	case about.Kind == "Node" && about.Name == r.node:
@@ -142,9 +142,9 @@ func (r agentRules) forbiddenInEvent(event *corev1.Event) (string, error) {
 		if err != nil || found && service.UID == about.UID && service.Annotations[resource.AnnotationHolder] == r.node {
 			return "", err
 		}
-		return "the service's address belongs to another node", nil
+		return "the Service's VIP belongs to another node", nil
 	case about.Kind != "Pod":
-		return "a node may only tell of itself, of its pods, and of the services whose addresses it has", nil
+		return "a node may only report events about itself, its pods, and Services whose VIPs it owns", nil
 	}
 	// If the pod is gone it may have been this node's: its last events come late.
 	pod, found, err := resource.Get[*corev1.Pod](r.decoder, r.view, "pods", event.Namespace, about.Name)
@@ -205,7 +205,7 @@ func (w *write) limitReport(v *fsm.View, old, obj runtime.Object) error {
 func (w *write) limitPod(v *fsm.View, old runtime.Object, pod *corev1.Pod) error {
 	before, _ := old.(*corev1.Pod)
 	if before != nil && (before.Status.Phase == corev1.PodSucceeded || before.Status.Phase == corev1.PodFailed) && pod.Status.Phase != before.Status.Phase {
-		w.warn(fmt.Sprintf("pod %s/%s: it has ended as %s, which is final", pod.Namespace, pod.Name, before.Status.Phase))
+		w.warn(fmt.Sprintf("pod %s/%s: phase %s is terminal", pod.Namespace, pod.Name, before.Status.Phase))
 		pod.Status.Phase = before.Status.Phase
 	}
 	if before != nil && before.Status.PodIP == pod.Status.PodIP && slices.Equal(before.Status.PodIPs, pod.Status.PodIPs) {
@@ -219,7 +219,7 @@ func (w *write) limitPod(v *fsm.View, old runtime.Object, pod *corev1.Pod) error
 		if address == "" || node != nil && hasAddress(node, address) {
 			return false
 		}
-		w.warn(fmt.Sprintf("pod %s/%s: the address %s is left out: it is none of node %s", pod.Namespace, pod.Name, address, w.caller.Node))
+		w.warn(fmt.Sprintf("pod %s/%s: ignoring IP %s: it does not belong to node %s", pod.Namespace, pod.Name, address, w.caller.Node))
 		return true
 	}
 	if foreign(pod.Status.PodIP) {
@@ -252,7 +252,7 @@ func (w *write) limitNode(old runtime.Object, node *corev1.Node) error {
 		return fmt.Errorf("node %s: %w", node.Name, err)
 	}
 	if more := len(node.Status.Addresses) - maxNodeAddresses; more > 0 {
-		w.warn(fmt.Sprintf("node %s: %d addresses are left out, a node has at most %d", node.Name, more, maxNodeAddresses))
+		w.warn(fmt.Sprintf("node %s: ignoring %d addresses, the limit is %d", node.Name, more, maxNodeAddresses))
 		node.Status.Addresses = node.Status.Addresses[:maxNodeAddresses]
 	}
 	var known []corev1.NodeAddress
@@ -266,7 +266,7 @@ func (w *write) limitNode(old runtime.Object, node *corev1.Node) error {
 		}
 		var holder string
 		if holder, err = w.addressHolder(node.Name, a.Address); holder != "" {
-			w.warn(fmt.Sprintf("node %s: the address %s is left out while node %s, which is ready, has it", node.Name, a.Address, holder))
+			w.warn(fmt.Sprintf("node %s: ignoring address %s: it is in use by Ready node %s", node.Name, a.Address, holder))
 		}
 		return holder != ""
 	})

@@ -26,7 +26,7 @@ const (
 	reasonReference = "no pod of this node refers to the object"
 
 	reasonOtherSource = "the event is not from this node"
-	reasonMetrics     = "metrics of nodes are for administrators"
+	reasonMetrics     = "node metrics require administrator permissions"
 )
 
 // isDocument says whether a path is one of those that tell clients what there is.

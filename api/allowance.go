@@ -36,7 +36,7 @@ type allowance struct{ events, writes *rate.Limiter }
 func newAllowances() *allowances {
 	cache, err := lru.New[string, *allowance](maxAllowances)
 	if err != nil {
-		panic("api: allowances: " + err.Error()) // never: only a size below 1 is refused
+		panic("api: rate limits: " + err.Error()) // never: only a size below 1 is refused
 	}
 	return &allowances{of: cache}
 }
@@ -50,7 +50,7 @@ func (a *allowances) spend(node string, info requestInfo, size int, now time.Tim
 	}
 	event := info.GVR.Resource == "events"
 	if event && size > maxAgentEvent {
-		return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("an event of a node has at most %d bytes, not %d", maxAgentEvent, size))
+		return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("node events are limited to %d bytes, got %d", maxAgentEvent, size))
 	}
 	one, known := a.of.Get(node)
 	if !known {
@@ -70,6 +70,6 @@ func (a *allowances) spend(node string, info requestInfo, size int, now time.Tim
 		return nil
 	}
 	r.CancelAt(now)
-	return apierrors.NewTooManyRequests(fmt.Sprintf("node %s sends more %s than %.0f bytes a second", node, what, float64(limiter.Limit())),
+	return apierrors.NewTooManyRequests(fmt.Sprintf("node %s exceeds the rate limit for %s, %.0f bytes per second", node, what, float64(limiter.Limit())),
 		int(math.Ceil(min(wait, time.Minute).Seconds())))
 }

@@ -29,7 +29,7 @@ import (
 // names goes, unless others own it too. An object that does not exist is made.
 func (w *write) apply(v *fsm.View) (*plan, error) {
 	if w.caller.Node != "" {
-		return nil, forbid(w.caller, w.info, "a node does not apply, it updates")
+		return nil, forbid(w.caller, w.info, "a node may not use server-side apply; use update")
 	}
 	typedBody := w.info.Kind.New()
 	wanted, err := w.appliedBody(typedBody, w.info.Kind.GVK)
@@ -46,7 +46,7 @@ func (w *write) apply(v *fsm.View) (*plan, error) {
 	}
 	if absent {
 		if uid := wanted.GetUID(); uid != "" {
-			return nil, apierrors.NewConflict(w.info.groupResource(), w.info.Name, fmt.Errorf("the object with the UID %s that was to be changed does not exist", uid))
+			return nil, apierrors.NewConflict(w.info.groupResource(), w.info.Name, fmt.Errorf("the object with UID %s does not exist", uid))
 		}
 		old = w.info.Kind.New()
 	}
@@ -123,10 +123,10 @@ func (w *write) appliedBody(like runtime.Object, gvk schema.GroupVersionKind) (*
 		return nil, badBody(gvk, err)
 	}
 	if body.GetAPIVersion() == "" || body.GetKind() == "" {
-		return nil, apierrors.NewBadRequest("an object that is applied must say its apiVersion and kind")
+		return nil, apierrors.NewBadRequest("an applied object must specify apiVersion and kind")
 	}
 	if m, ok := like.(metav1.Object); ok && m.GetManagedFields() != nil {
-		return nil, apierrors.NewBadRequest("metadata.managedFields must be nil: who applies an object does not say who owns its fields")
+		return nil, apierrors.NewBadRequest("metadata.managedFields must be nil in an apply request")
 	}
 	withoutNull(body.Object)
 	return body, w.mayOwn(body)
@@ -221,7 +221,7 @@ func ownable(objs ...runtime.Object) error {
 			return err
 		}
 		if fields := resource.CountJSON(data); fields > maxOwnedFields {
-			return fmt.Errorf("it has too many fields to record who owns each: %d, limit is %d", fields, maxOwnedFields)
+			return fmt.Errorf("too many fields to track in managedFields: %d, limit is %d", fields, maxOwnedFields)
 		}
 	}
 	return nil

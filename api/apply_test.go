@@ -337,7 +337,7 @@ func TestApplyIsBounded(t *testing.T) {
 
 	f.want(f.applies(configMaps+"/a", "m", configMapOf(`{"x":"1"}`)), 201, "")
 	r := f.want(f.do("PUT", configMaps+"/a", typeJSON, many), 200, "")
-	if r.at("metadata.managedFields") != nil || !strings.Contains(r.header.Get("Warning"), "no longer recorded") {
+	if r.at("metadata.managedFields") != nil || !strings.Contains(r.header.Get("Warning"), "no longer tracked") {
 		t.Errorf("warning %q", r.header.Get("Warning"))
 	}
 }

@@ -101,12 +101,12 @@ func (s *Server) authorizeObject(view *fsm.View, id Identity, info requestInfo, 
 	case "nodes", "leases.coordination.k8s.io":
 		if accessor.GetName() != id.Node {
 			info.Name = accessor.GetName()
-			return forbid(id, info, "a node may only write the object of its own name")
+			return forbid(id, info, "a node may only write the object that has its name")
 		}
 	}
 	if volume, ok := obj.(*corev1.PersistentVolume); ok {
 		if !givesUpData(old, volume) {
-			return forbid(id, info, "a node may only say that the data of a deleted volume is gone")
+			return forbid(id, info, "a node may only confirm that the data of a deleted volume was removed")
 		}
 		return nil
 	}

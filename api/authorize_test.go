@@ -213,7 +213,7 @@ func TestAgentRulesItsNodeOnlyInPart(t *testing.T) {
 	other := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "tunnelled", Annotations: map[string]string{"shepherd.io/wireguard": "network=192.0.2.0/24,port=1,key=AAAB"}}}
 	f.put(other)
 	for _, key := range []string{"AAAB", `AA\nAB`} {
-		if reply := f.as("node:n1", "PATCH", path, merge, fmt.Sprintf(reached, "network=192.0.2.0/24,port=1,key="+key)); reply.code != http.StatusForbidden || !strings.Contains(string(reply.body), "that of node tunnelled") {
+		if reply := f.as("node:n1", "PATCH", path, merge, fmt.Sprintf(reached, "network=192.0.2.0/24,port=1,key="+key)); reply.code != http.StatusForbidden || !strings.Contains(string(reply.body), "belongs to node tunnelled") {
 			t.Errorf("another node's key: %d %s", reply.code, reply.body)
 		}
 	}

@@ -71,7 +71,7 @@ func TestBadBodiesChangeNothing(t *testing.T) {
 		{"quantity beyond all memory", "POST", pods, "", quantityPod("1e2147483647"), 413, "exponent"},
 		{"quantity in another spelling", "POST", pods, "", strings.Replace(quantityPod("1e2147483647"), "limits", `l\u0069mits`, 1), 413, "exponent"},
 		{"deep patch", "PATCH", configMaps + "/a", mergePatch, strings.Repeat(`{"a":`, 9000) + "1" + strings.Repeat("}", 9000), 413, "levels"},
-		{"patch of the wrong types", "PATCH", "/api/v1/namespaces/default/pods/p", strategic, `{"metadata":{"$setElementOrder/finalizers":[[1]]}}`, 400, "makes no sense"},
+		{"patch of the wrong types", "PATCH", "/api/v1/namespaces/default/pods/p", strategic, `{"metadata":{"$setElementOrder/finalizers":[[1]]}}`, 400, "invalid patch"},
 		{"protobuf without its prefix", "POST", configMaps, typeProtobuf, "\x0a\x00", 400, "prefix"},
 		{"protobuf with a broken envelope", "POST", configMaps, typeProtobuf, "k8s\x00\xff\xff\xff", 400, "envelope"},
 		{"protobuf cut off", "POST", configMaps, typeProtobuf, good[:len(good)-6], 400, "protobuf"},

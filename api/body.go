@@ -78,7 +78,7 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request) (body []byt
 }
 
 // errBodiesHeld is the answer to a client whose bodies have all of its share.
-var errBodiesHeld = apierrors.NewTooManyRequests("this server holds too much of what you are sending, try again", 1)
+var errBodiesHeld = apierrors.NewTooManyRequests("per-client limit for buffered request bodies exceeded, try again", 1)
 
 func errBodyTooLarge(limit int64) error {
 	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("limit is %d", limit))
@@ -92,7 +92,7 @@ func (s *Server) bodyError(err error) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return &apierrors.StatusError{ErrStatus: metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusRequestTimeout, Reason: metav1.StatusReasonTimeout,
-			Message: fmt.Sprintf("the request's body did not come: nothing new for %v", s.cfg.Write.BodyTimeout),
+			Message: fmt.Sprintf("timeout reading the request body: no data for %v", s.cfg.Write.BodyTimeout),
 		}}
 	}
 	return apierrors.NewBadRequest(fmt.Sprintf("read the request's body: %v", err))

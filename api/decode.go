@@ -102,7 +102,7 @@ func strictResult(gvk schema.GroupVersionKind, strict []error, validation string
 // errForwardedYAML is the leader's answer to YAML.
 var errForwardedYAML = &apierrors.StatusError{ErrStatus: metav1.Status{
 	Status: metav1.StatusFailure, Code: http.StatusUnsupportedMediaType, Reason: metav1.StatusReasonUnsupportedMediaType,
-	Message: "the server that took the request has an earlier version, which cannot convert YAML: send JSON, or ask another server until the upgrade is done",
+	Message: "the server that received the request runs an older version, which cannot convert YAML: send JSON, or use another server until the upgrade is done",
 }}
 
 // Bounds of texts that may quote any part of a body, in bytes.

@@ -157,7 +157,7 @@ func (w *write) remove(v *fsm.View, opts *metav1.DeleteOptions, mark func(runtim
 				LastTransitionTime: metav1.NewTime(w.s.now().UTC().Truncate(time.Second)), Reason: "EvictionByEvictionAPI", Message: "Eviction API: evicting"})
 		}
 		if forced := opts.GracePeriodSeconds != nil && *opts.GracePeriodSeconds == 0; forced && w.caller.Node == "" && o.Spec.NodeName != "" && resource.FenceAfter(o) > 0 {
-			w.warn(fmt.Sprintf("pod %s is fenced, but deleted by force: nobody makes sure that it has ended on node %s before another one starts", o.Name, o.Spec.NodeName))
+			w.warn(fmt.Sprintf("pod %s is fenced, but was force deleted: it may still be running on node %s when its replacement starts", o.Name, o.Spec.NodeName))
 		}
 	}
 	if errs := w.checkFinalizers(m); len(errs) > 0 {

@@ -239,7 +239,7 @@ func TestForceVoidsAFence(t *testing.T) {
 			})
 			r := f.as(test.who, "DELETE", pods+"/p"+test.query, "", "")
 			f.want(r, 200, "")
-			if got := strings.Contains(r.header.Get("Warning"), "nobody makes sure that it has ended on node w1"); got != test.warned {
+			if got := strings.Contains(r.header.Get("Warning"), "it may still be running on node w1"); got != test.warned {
 				t.Errorf("warnings %q", r.header.Values("Warning"))
 			}
 		})

@@ -107,7 +107,7 @@ func (c *collection) choose() (done []*fsm.Object, err error) {
 		return nil, err
 	}
 	if c.list.ResourceVersionMatch == metav1.ResourceVersionMatchExact {
-		return nil, apierrors.NewBadRequest("a collection is deleted as it is now: resourceVersionMatch=Exact is not supported")
+		return nil, apierrors.NewBadRequest("resourceVersionMatch=Exact is not supported for deletecollection")
 	}
 	var after fsm.Key
 	if c.list.Continue != "" {
@@ -189,8 +189,8 @@ func (c *collection) removeSafely(ctx context.Context, target *fsm.Object) (afte
 }
 
 var (
-	errNotLeading = errors.New("api: this replica does not lead")
-	errForgotten  = errors.New("api: the request is older than the table of outcomes")
+	errNotLeading = errors.New("api: this replica is not the leader")
+	errForgotten  = errors.New("api: the request is older than the deduplication window")
 )
 
 func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *fsm.Object, committed bool, err error) {
@@ -216,7 +216,7 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 		result, err := c.s.cfg.Consensus.Propose(ctx, fsm.Command{ID: w.id, Term: term, Pre: p.pre, Ops: p.ops})
 		switch {
 		case err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)):
-			return nil, true, apierrors.NewTimeoutError("not all objects of the collection could be deleted in time", 0)
+			return nil, true, apierrors.NewTimeoutError("timed out before all objects of the collection were deleted", 0)
 		case err != nil || result.Code == fsm.StaleTerm:
 			return nil, false, errNotLeading
 		case result.Code == fsm.OK:
@@ -230,7 +230,7 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 			return nil, false, apierrors.NewInternalError(fmt.Errorf("the command was refused as %s: %s %s", result.Code, result.FailedKey, result.Detail))
 		}
 	}
-	return nil, false, apierrors.NewConflict(w.info.groupResource(), w.info.Name, fmt.Errorf("it was changed by others %d times in a row", c.s.cfg.Write.MaxPlans))
+	return nil, false, apierrors.NewConflict(w.info.groupResource(), w.info.Name, fmt.Errorf("it was modified concurrently %d times in a row", c.s.cfg.Write.MaxPlans))
 }
 
 // answer is the list of the objects as the deletion left them.

@@ -119,7 +119,7 @@ func TestStoredObjectsStayUpdatable(t *testing.T) {
 			t.Errorf("%s: %d %.500s, warnings %q", c.name, r.code, r.body, warnings)
 		}
 		for _, text := range warnings {
-			if !strings.HasPrefix(text, `299 - "spec.`) || !strings.Contains(text, "it was there before") {
+			if !strings.HasPrefix(text, `299 - "spec.`) || !strings.Contains(text, "allowed because it is unchanged") {
 				t.Errorf("%s: warning %s", c.name, text)
 			}
 		}

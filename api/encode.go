@@ -71,7 +71,7 @@ func objectKind(obj runtime.Object) (schema.GroupVersionKind, error) {
 	}
 	kinds, _, err := resource.Scheme.ObjectKinds(obj)
 	if err != nil {
-		return schema.GroupVersionKind{}, fmt.Errorf("kind of answer: %w", err)
+		return schema.GroupVersionKind{}, fmt.Errorf("kind of response: %w", err)
 	}
 	return kinds[0], nil
 }
@@ -141,7 +141,7 @@ func encodeProtobuf(gvk schema.GroupVersionKind, obj runtime.Object) ([]byte, er
 func partialMetadata(obj runtime.Object) (*metav1.PartialObjectMetadata, error) {
 	accessor, err := meta.Accessor(obj)
 	if err != nil {
-		return nil, fmt.Errorf("metadata of answer: %w", err)
+		return nil, fmt.Errorf("metadata of response: %w", err)
 	}
 	partial := &metav1.PartialObjectMetadata{}
 	partial.SetGroupVersionKind(mediaType{shape: shapeMeta}.gvk())

@@ -68,7 +68,7 @@ func (s *Server) admit(r *http.Request, long bool) (admitted *http.Request, end 
 	c := clientOf(payer, s.requests.heldBy(payer))
 	if !places.take(payer, 1) {
 		s.metrics.flows.refused.WithLabelValues(c.flow.String()).Inc()
-		return r, nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s has too many requests or watches under way at this server, try again", payer), 1)
+		return r, nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s has too many requests or watches in flight at this server, try again", payer), 1)
 	}
 	underWay := s.metrics.flows.underWay.WithLabelValues(c.flow.String())
 	underWay.Inc()

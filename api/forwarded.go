@@ -40,7 +40,7 @@ func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) (resp *
 	}()
 	resp = s.handleWrite(ctx, fsm.RequestID{Nonce: req.Nonce, Birth: req.Birth}, req)
 	if len(resp.Body) > maxAnswer {
-		return s.finalResponse(req, apierrors.NewInternalError(fmt.Errorf("the answer would have %d bytes, limit is %d; read the object to see what was done", len(resp.Body), maxAnswer)))
+		return s.finalResponse(req, apierrors.NewInternalError(fmt.Errorf("the response would have %d bytes, limit is %d; read the object to see what was done", len(resp.Body), maxAnswer)))
 	}
 	return resp
 }
@@ -80,7 +80,7 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 		v, p, err := s.planInTurn(ctx, w)
 		switch {
 		case v == nil:
-			return s.finalResponse(w.req, apierrors.NewTimeoutError("the change was not made: it had no turn in time, as too many large ones are waiting", 1))
+			return s.finalResponse(w.req, apierrors.NewTimeoutError("the change was not made: timed out in the queue for large requests", 1))
 		case err != nil:
 			return s.errorResponse(w.req, err)
 		case p == nil:
@@ -95,7 +95,7 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 		if counter, ok := p.counter(); ok && !queued {
 			leave, err := s.writes.counters.enter(ctx, counter)
 			if err != nil {
-				return s.finalResponse(w.req, apierrors.NewTimeoutError(fmt.Sprintf("the change was not made: too many writes wait for %s", counter), 1))
+				return s.finalResponse(w.req, apierrors.NewTimeoutError(fmt.Sprintf("the change was not made: too many writes are queued for %s", counter), 1))
 			}
 			defer leave()
 			queued = true
@@ -109,7 +109,7 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 		case err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)):
 			// The command may still be applied in this term. To send the request again
 			// would not help: another copy could not find out in time either.
-			return s.errorResponse(w.req, apierrors.NewTimeoutError("the change was proposed but not confirmed in time, it may or may not have been made", 0))
+			return s.errorResponse(w.req, apierrors.NewTimeoutError("timed out waiting for the commit: the change may or may not have been made", 0))
 		case err != nil:
 			// If it may have been applied, the resend finds out.
 			s.logger.Debug("proposal failed", "method", w.req.Method, "path", w.req.Path, "error", err)
@@ -127,13 +127,13 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 		case fsm.Expired:
 			return s.forgotten(w)
 		case fsm.Conflict:
-			s.logger.Debug("planning again", "method", w.req.Method, "path", w.req.Path, "key", result.FailedKey, "detail", result.Detail)
+			s.logger.Debug("retrying after a conflict", "method", w.req.Method, "path", w.req.Path, "key", result.FailedKey, "detail", result.Detail)
 		default:
 			return s.errorResponse(w.req, apierrors.NewInternalError(fmt.Errorf("the command was refused as %s: %s %s", result.Code, result.FailedKey, result.Detail)))
 		}
 	}
 	return s.errorResponse(w.req, apierrors.NewConflict(w.info.groupResource(), w.info.Name,
-		fmt.Errorf("it, or what the change depends on, was changed by others %d times in a row", s.cfg.Write.MaxPlans)))
+		fmt.Errorf("the object or one of its dependencies was modified concurrently %d times in a row", s.cfg.Write.MaxPlans)))
 }
 
 // planInTurn decides a write in the newest state, which it returns. Without an
@@ -231,7 +231,7 @@ func addWarnings(header http.Header, warnings []string) {
 	for _, text := range warnings {
 		value, err := utilnet.NewWarningHeader(299, "-", text)
 		if err != nil { // text that no header can carry
-			value = "299 - " + strconv.QuoteToASCII("a field of the object is unknown or given twice")
+			value = "299 - " + strconv.QuoteToASCII("the object has an unknown or duplicate field")
 		}
 		header.Add("Warning", value)
 	}

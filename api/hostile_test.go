@@ -134,7 +134,7 @@ func eventBody(node, name string, size int) string {
 func TestEventsOfAnAgentAreLimited(t *testing.T) {
 	f := newFixture(t)
 	const events = "/api/v1/namespaces/default/events"
-	f.want(f.as("node:w1", "POST", events, typeJSON, eventBody("w1", "large", maxAgentEvent)), 413, "an event of a node")
+	f.want(f.as("node:w1", "POST", events, typeJSON, eventBody("w1", "large", maxAgentEvent)), 413, "node events are limited")
 	code, sent := 0, 0
 	for ; code != 429 && sent < 100; sent++ {
 		r := f.as("node:w1", "POST", events, typeJSON, eventBody("w1", fmt.Sprint("e", sent), maxAgentEvent-1000))
@@ -173,7 +173,7 @@ func TestLeaderReadsNoYAML(t *testing.T) {
 		for method, path := range map[string]string{"POST": configMaps, "PUT": configMaps + "/a", "DELETE": configMaps + "/a"} {
 			req := f.request(method, path, "metadata: {name: a}")
 			req.Header["Content-Type"] = []string{typeYAML}
-			if resp := f.server.HandleForwarded(t.Context(), req); resp.Status != 415 || !strings.Contains(string(resp.Body), "earlier version") {
+			if resp := f.server.HandleForwarded(t.Context(), req); resp.Status != 415 || !strings.Contains(string(resp.Body), "older version") {
 				t.Errorf("%s: got %d %s", method, resp.Status, resp.Body)
 			}
 		}

@@ -58,7 +58,7 @@ func (s *Server) impersonate(r *http.Request) (*http.Request, error) {
 			}
 			as.Extra[key] = append(as.Extra[key], values...)
 		default:
-			return nil, apierrors.NewBadRequest(fmt.Sprintf("there is no way to impersonate %q", strings.TrimPrefix(name, impersonatePrefix)))
+			return nil, apierrors.NewBadRequest(fmt.Sprintf("cannot impersonate %q", strings.TrimPrefix(name, impersonatePrefix)))
 		}
 	}
 	if as.User == "" {

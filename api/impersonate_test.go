@@ -69,7 +69,7 @@ func TestImpersonation(t *testing.T) {
 		{"user:bob", []string{"Impersonate-User: ann"}, 403, "cannot impersonate"},
 		{"node:n1", []string{"Impersonate-User: ann"}, 403, "cannot impersonate"},
 		{"admin", []string{"Impersonate-Group: a"}, 400, "Impersonate-User is missing"},
-		{"admin", []string{"Impersonate-User: ann", "Impersonate-Node: n1"}, 400, `no way to impersonate "Node"`},
+		{"admin", []string{"Impersonate-User: ann", "Impersonate-Node: n1"}, 400, `cannot impersonate "Node"`},
 	} {
 		code, user, message := f.whoami(c.who, c.headers...)
 		got := message

@@ -50,7 +50,7 @@ func (s *Server) streamList(w http.ResponseWriter, r *http.Request, info request
 		zip := newGzip(out)
 		defer func() {
 			if err := zip.Close(); err != nil {
-				s.logger.Debug("client went away", "path", r.URL.Path, "error", err)
+				s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
 			}
 		}()
 		out = zip
@@ -72,7 +72,7 @@ func (s *Server) streamList(w http.ResponseWriter, r *http.Request, info request
 		err = buffered.Flush()
 	}
 	if err != nil && r.Context().Err() == nil {
-		s.logger.Debug("list broken off", "path", r.URL.Path, "error", err)
+		s.logger.Debug("list response aborted", "path", r.URL.Path, "error", err)
 		panic(http.ErrAbortHandler) // half a list must not look whole
 	}
 }

@@ -53,7 +53,7 @@ func (s *Server) sendMessages(ctx context.Context, w http.ResponseWriter, r *htt
 		if err != nil {
 			code, text := websocket.CloseNormalClosure, ""
 			if !errors.Is(err, io.EOF) {
-				code, text = websocket.CloseInternalServerErr, "the log broke off"
+				code, text = websocket.CloseInternalServerErr, "the log stream was interrupted"
 			}
 			if ws.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, text), time.Time{}) == nil {
 				_ = ws.SetReadDeadline(time.Now().Add(time.Hour)) // closing first could reset what the client has yet to read

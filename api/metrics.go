@@ -29,16 +29,16 @@ func newFlowMetrics() flowMetrics {
 	labels := []string{"flow"}
 	return flowMetrics{
 		underWay: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "shepherd_api_flow_requests_in_flight", Help: "Requests under way, watches and logs included, by flow.",
+			Name: "shepherd_api_flow_requests_in_flight", Help: "Requests in flight, including watches and logs, by flow.",
 		}, labels),
 		waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "shepherd_api_flow_requests_waiting", Help: "Requests that wait for their turn now, by flow.",
+			Name: "shepherd_api_flow_requests_waiting", Help: "Requests waiting in the fair queue, by flow.",
 		}, labels),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "shepherd_api_flow_requests_refused_total", Help: "Requests of clients that had too many under way, by flow.",
+			Name: "shepherd_api_flow_requests_refused_total", Help: "Requests rejected at the per-client concurrency limit, by flow.",
 		}, labels),
 		waited: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "shepherd_api_flow_wait_seconds", Help: "Time that requests waited for a turn, if it did not come at once, by flow.",
+			Name: "shepherd_api_flow_wait_seconds", Help: "Queue wait time of requests that were queued, by flow.",
 			Buckets: []float64{.001, .01, .1, 1, 10},
 		}, labels),
 	}
@@ -63,13 +63,13 @@ func newMetrics(registry *prometheus.Registry) (*metrics, error) {
 			Name: "shepherd_api_watch_events_total", Help: "Watch events sent, without bookmarks.",
 		}),
 		wakeups: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "shepherd_api_watch_wakeups_total", Help: "Times that a change woke a watch.",
+			Name: "shepherd_api_watch_wakeups_total", Help: "Watch wakeups caused by changes.",
 		}),
 		slow: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "shepherd_api_slow_watchers_total", Help: "Watches closed because the client did not read.",
 		}),
 		expired: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "shepherd_api_expired_watches_total", Help: "Watches ended with 410 because the events that they had not read are no longer kept.",
+			Name: "shepherd_api_expired_watches_total", Help: "Watches closed with 410 because their unread events were compacted.",
 		}),
 		requests: newRequestMetrics(),
 		flows:    newFlowMetrics(),

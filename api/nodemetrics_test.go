@@ -37,7 +37,7 @@ func TestNodeMetrics(t *testing.T) {
 		{"admin", "GET", "away/proxy/metrics", 503, "away cannot be reached"},
 		{"admin", "GET", "older/proxy/metrics", 503, "older has an earlier version"},
 		{"admin", "GET", "big/proxy/metrics", 503, "more than"},
-		{"node:n1", "GET", "n1/proxy/metrics", 403, "for administrators"},
+		{"node:n1", "GET", "n1/proxy/metrics", 403, "require administrator permissions"},
 	} {
 		t.Run(c.who+" "+c.method+" "+c.path, func(t *testing.T) {
 			f.want(f.as(c.who, c.method, "/api/v1/nodes/"+c.path, "", ""), c.code, c.text)

@@ -97,7 +97,7 @@ func (w *write) applyPatch(patchType types.PatchType, old runtime.Object, gvk sc
 		return badBody(gvk, err)
 	}
 	if err != nil {
-		return unprocessable(w.info.groupResource(), w.info.Name, fmt.Sprintf("its result cannot be read: %v", err))
+		return unprocessable(w.info.groupResource(), w.info.Name, fmt.Sprintf("its result cannot be decoded: %v", err))
 	}
 	if err := checkKind(obj, gvk); err != nil {
 		return err
@@ -123,7 +123,7 @@ func (w *write) ignoresSpec(patchType types.PatchType) bool {
 func patchJSON(patchType types.PatchType, before, patch []byte, like any) (after []byte, strict []error, err error) {
 	defer func() {
 		if p := recover(); p != nil { // the libraries panic on some values of the wrong type
-			after, err = nil, apierrors.NewBadRequest(fmt.Sprintf("the patch makes no sense: %v", p))
+			after, err = nil, apierrors.NewBadRequest(fmt.Sprintf("invalid patch: %v", p))
 		}
 	}()
 	if err := resource.WeighJSON(patch, nil); err != nil {
@@ -183,7 +183,7 @@ func applyJSONPatch(before, patch []byte) ([]byte, error) {
 		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the JSON patch has %d operations, limit is %d", len(operations), maxPatchOperations))
 	}
 	if work := int64(len(operations)) * int64(len(before)+len(patch)); work > maxPatchWork {
-		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the JSON patch has %d operations on %d bytes, limit is %d of one times the other", len(operations), len(before)+len(patch), maxPatchWork))
+		return nil, apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the JSON patch has %d operations on %d bytes, limit is %d for operations times bytes", len(operations), len(before)+len(patch), maxPatchWork))
 	}
 	after, err := operations.Apply(before)
 	var tooLarge *jsonpatch.AccumulatedCopySizeError

@@ -317,7 +317,7 @@ func (w *write) invalid(name string, errs field.ErrorList) error {
 		return nil
 	}
 	if more := len(errs) - maxInvalid; more > 0 {
-		errs = append(errs[:maxInvalid:maxInvalid], field.InternalError(nil, fmt.Errorf("%d more faults are not listed", more)))
+		errs = append(errs[:maxInvalid:maxInvalid], field.InternalError(nil, fmt.Errorf("%d more errors are not listed", more)))
 	}
 	return apierrors.NewInvalid(w.gk(), name, errs)
 }

@@ -74,5 +74,5 @@ func TestChangeIsNotAskedForAgain(t *testing.T) {
 	if after := r.header.Get("Retry-After"); after != "" {
 		t.Errorf("Retry-After is %s", after)
 	}
-	f.want(f.do("GET", configMaps+"/a", "", ""), 429, "too many large answers")
+	f.want(f.do("GET", configMaps+"/a", "", ""), 429, "per-client limit for unread responses")
 }

@@ -44,17 +44,17 @@ func newRequestMetrics() *requestMetrics {
 	m := &requestMetrics{
 		seen: map[answerSort]answerMetrics{}, legacy: newLegacyMetrics(),
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "apiserver_request_total", Help: "Requests answered, by what was asked and the status code.",
+			Name: "apiserver_request_total", Help: "Completed requests, by verb, resource and status code.",
 		}, append(slices.Clone(requestLabelNames), "code")),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "apiserver_request_duration_seconds", Help: "Time to answer, without requests that last as long as the client wants.",
+			Name: "apiserver_request_duration_seconds", Help: "Request latency, excluding long-running requests.",
 			Buckets: requestBuckets,
 		}, requestLabelNames),
 		lasting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "apiserver_longrunning_requests", Help: "Requests under way that last as long as the client wants: watches, logs, commands in pods and the like.",
+			Name: "apiserver_longrunning_requests", Help: "Long-running requests in flight, such as watches, logs and exec.",
 		}, requestLabelNames),
 		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "apiserver_current_inflight_requests", Help: "All other requests under way, by whether they read or write.",
+			Name: "apiserver_current_inflight_requests", Help: "Requests in flight, excluding long-running ones, by kind: read-only or mutating.",
 		}, []string{"request_kind"}),
 	}
 	m.reading, m.writing = m.inFlight.WithLabelValues("readOnly"), m.inFlight.WithLabelValues("mutating")

@@ -53,24 +53,24 @@ func (s *Server) writeBody(w http.ResponseWriter, r *http.Request, status int, c
 		for chunk := range slices.Chunk(body, patientChunk) {
 			turn.goOn()
 			if _, err := zip.Write(chunk); err != nil {
-				s.logger.Debug("client went away", "path", r.URL.Path, "error", err)
+				s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
 				return
 			}
 		}
 		if err := zip.Close(); err != nil {
-			s.logger.Debug("client went away", "path", r.URL.Path, "error", err)
+			s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
 		}
 		return
 	}
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 	if _, err := w.Write(body); err != nil {
-		s.logger.Debug("client went away", "path", r.URL.Path, "error", err)
+		s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
 	}
 }
 
 // errAnswersUnread is the answer to a client that reads less than it asks for.
-var errAnswersUnread = apierrors.NewTooManyRequests("too many large answers wait for you to read them, try again", 1)
+var errAnswersUnread = apierrors.NewTooManyRequests("per-client limit for unread responses exceeded, try again", 1)
 
 // unreadError is errAnswersUnread, but for a change that has been made: to send it
 // again would make it twice.
@@ -78,7 +78,7 @@ func unreadError(r *http.Request, status int) error {
 	if r.Method == http.MethodGet || status >= http.StatusBadRequest {
 		return errAnswersUnread
 	}
-	return apierrors.NewInternalError(errors.New("the change was made, but too many large answers wait for you to read them; read the object to see what was done"))
+	return apierrors.NewInternalError(errors.New("the change was made, but the per-client limit for unread responses is exceeded; read the object to see the result"))
 }
 
 // wantsGzip says whether a body of size bytes is to be compressed: the client

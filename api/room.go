@@ -51,7 +51,7 @@ func StateReserve(limit int64) int64 { return limit + limit/8 }
 func errNoRoom(limit int64) error {
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusInsufficientStorage, Reason: "InsufficientStorage",
-		Message: fmt.Sprintf("nothing was changed: the objects of the cluster take all the %d MB of the servers' memory that they may have: "+
-			"delete what is not needed, or start the servers with a higher --max-state-bytes", limit>>20),
+		Message: fmt.Sprintf("storage quota exceeded, nothing was changed: the cluster's objects use all %d MB; delete unneeded "+
+			"objects, or start the servers with a higher --max-state-bytes", limit>>20),
 	}}
 }

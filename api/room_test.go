@@ -14,7 +14,7 @@ func TestStateHasABound(t *testing.T) {
 	fill := func(name string, size int) reply {
 		return f.do("POST", configMaps, typeJSON, fmt.Sprintf(`{"metadata":{"name":%q},"data":{"a":%q}}`, name, strings.Repeat("x", size)))
 	}
-	const full = "delete what is not needed, or start the servers with a higher --max-state-bytes"
+	const full = "delete unneeded objects, or start the servers with a higher --max-state-bytes"
 	for i := range 10 {
 		f.want(fill(fmt.Sprint("a-", i), 100_000), 201, "")
 	}

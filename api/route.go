@@ -238,7 +238,7 @@ func timeoutOf(query url.Values, limit time.Duration) (time.Duration, *apierrors
 	}
 	asked, err := time.ParseDuration(text)
 	if err != nil || asked < 0 {
-		return 0, apierrors.NewBadRequest(fmt.Sprintf("invalid timeout specified in the request URL: %q is not a time such as 30s", text))
+		return 0, apierrors.NewBadRequest(fmt.Sprintf("invalid timeout specified in the request URL: %q is not a duration such as 30s", text))
 	}
 	if asked == 0 {
 		return limit, nil

@@ -132,7 +132,7 @@ func (w *write) checkScaleVersion(live *fsm.Object, scale *autoscalingv1.Scale) 
 // scaleOf returns the Scale of an object, which is only read.
 func scaleOf(kind *resource.Kind, obj runtime.Object) (*autoscalingv1.Scale, error) {
 	if kind.Scale == nil {
-		return nil, apierrors.NewInternalError(fmt.Errorf("%s has no scale", kind.GVK.Kind))
+		return nil, apierrors.NewInternalError(fmt.Errorf("%s has no scale subresource", kind.GVK.Kind))
 	}
 	scale, err := kind.Scale.Get(obj)
 	if err != nil {

@@ -33,7 +33,7 @@ func toStatus(err error) *metav1.Status {
 	case errors.As(err, &tooLarge):
 		status = apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("limit is %d", tooLarge.Limit)).Status()
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		status = apierrors.NewTimeoutError("the request did not finish in time: "+err.Error(), 1).Status()
+		status = apierrors.NewTimeoutError("the request timed out: "+err.Error(), 1).Status()
 	default:
 		status = apierrors.NewInternalError(err).Status()
 	}
@@ -70,7 +70,7 @@ func shortenStatus(status *metav1.Status) {
 // gone away is told nothing: only the metrics show it, as code 499.
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if errors.Is(r.Context().Err(), context.Canceled) {
-		s.logger.Debug("client went away", "method", r.Method, "path", r.URL.Path, "error", err)
+		s.logger.Debug("client disconnected", "method", r.Method, "path", r.URL.Path, "error", err)
 		w.WriteHeader(statusClientGone)
 		return
 	}

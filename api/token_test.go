@@ -276,7 +276,7 @@ func TestTokenRequestIsChecked(t *testing.T) {
 	f.want(f.do("GET", path, "", ""), 405, "")
 	early := newFixture(t, withTokens)
 	early.put(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "robot"}})
-	early.want(early.do("POST", path, typeJSON, `{}`), 503, "before all servers are upgraded")
+	early.want(early.do("POST", path, typeJSON, `{}`), 503, "until all servers are upgraded")
 }
 
 // TestTokenReview tells others who a token stands for, and on which pod and node.

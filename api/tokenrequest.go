@@ -22,7 +22,7 @@ import (
 )
 
 var (
-	errNoTokens     = errors.New("this server has no tokens of service accounts")
+	errNoTokens     = errors.New("service account tokens are not enabled on this server")
 	tokenRequestGVK = authenticationv1.SchemeGroupVersion.WithKind("TokenRequest")
 )
 
@@ -67,7 +67,7 @@ func defaultTokenRequest(t *authenticationv1.TokenRequest) (warnings []string) {
 	}
 	if *t.Spec.ExpirationSeconds > most {
 		t.Spec.ExpirationSeconds = ptr.To(most)
-		warnings = append(warnings, fmt.Sprintf("spec.expirationSeconds: the token lives for %d seconds, which is the most there is", most))
+		warnings = append(warnings, fmt.Sprintf("spec.expirationSeconds: capped at the maximum of %d seconds", most))
 	}
 	return warnings
 }
@@ -96,7 +96,7 @@ func (s *Server) issue(view *fsm.View, caller Identity, info requestInfo, t *aut
 	if caller.Node != "" {
 		longest, ok := deservedToken(caller.Node, pod, t.Spec.Audiences)
 		if !ok {
-			return forbid(caller, info, "a node gets only the tokens that volumes of its pods ask for, bound to these pods")
+			return forbid(caller, info, "a node may only request tokens that its pods' volumes reference, bound to those pods")
 		}
 		t.Spec.ExpirationSeconds = ptr.To(min(*t.Spec.ExpirationSeconds, longest))
 	}
@@ -132,7 +132,7 @@ func (s *Server) bind(view *fsm.View, subject *token.Subject, ref *authenticatio
 	}
 	to, ok := into[schema.FromAPIVersionAndKind(cmp.Or(ref.APIVersion, "v1"), ref.Kind)]
 	if !ok {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("cannot bind a token to %s %s: there are Pod, Secret and Node of v1", ref.APIVersion, ref.Kind))
+		return nil, apierrors.NewBadRequest(fmt.Sprintf("cannot bind a token to %s %s: supported kinds are v1 Pod, Secret and Node", ref.APIVersion, ref.Kind))
 	}
 	key := fsm.Key{Resource: to.resource, Name: ref.Name}
 	if to.resource != "nodes" {

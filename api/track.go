@@ -70,7 +70,7 @@ func (w *write) trackUpdate(obj, old runtime.Object) error {
 		err = w.recordUpdate(obj, old)
 	}
 	if err != nil {
-		w.warn(fmt.Sprintf("who owns which field of %s %s is no longer recorded: %v", w.info.GVR.Resource, m.GetName(), err))
+		w.warn(fmt.Sprintf("field ownership (managedFields) of %s %s is no longer tracked: %v", w.info.GVR.Resource, m.GetName(), err))
 		m.SetManagedFields(nil)
 	}
 	return nil

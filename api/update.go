@@ -125,7 +125,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 func (w *write) validateUpdate(obj, old runtime.Object) field.ErrorList {
 	errs, tolerated := w.info.Kind.ValidateUpdate(obj, old)
 	for _, e := range tolerated {
-		w.warn(e.Error() + " (it stays, for it was there before; a new object with it is refused)")
+		w.warn(e.Error() + " (allowed because it is unchanged; a new object with it is rejected)")
 	}
 	if warnings := w.info.Kind.Warnings(obj); len(warnings) > 0 {
 		known := w.info.Kind.Warnings(old)

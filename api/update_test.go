@@ -51,7 +51,7 @@ func TestUpdateRules(t *testing.T) {
 		{"JSON patch is no list", "PATCH", configMaps + "/a", jsonPatch, `{}`, 400, "error decoding patch"},
 		{"failed test", "PATCH", configMaps + "/a", jsonPatch, `[{"op":"test","path":"/data/k","value":"no"}]`, 422, "cannot be applied"},
 		{"missing path", "PATCH", configMaps + "/a", jsonPatch, `[{"op":"remove","path":"/data/no"}]`, 422, "cannot be applied"},
-		{"patch to a wrong type", "PATCH", configMaps + "/a", mergePatch, `{"data":{"k":{"x":1}}}`, 422, "cannot be read"},
+		{"patch to a wrong type", "PATCH", configMaps + "/a", mergePatch, `{"data":{"k":{"x":1}}}`, 422, "cannot be decoded"},
 		{"patch to no object", "PATCH", configMaps + "/a", jsonPatch, `[{"op":"replace","path":"","value":[1]}]`, 422, "cannot be"},
 		{"patch of the name", "PATCH", configMaps + "/a", mergePatch, `{"metadata":{"name":"b"}}`, 400, "does not match the name"},
 		{"patch of the kind", "PATCH", configMaps + "/a", mergePatch, `{"kind":"Secret"}`, 400, "does not match the expected kind"},

@@ -87,7 +87,7 @@ func (w *watchWriter) within(do func() error) error {
 	w.turn.end()
 	start := time.Now()
 	if err := w.control.SetWriteDeadline(start.Add(w.timeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		return fmt.Errorf("limit the time of a write: %w", err)
+		return fmt.Errorf("set the write deadline: %w", err)
 	}
 	err := do()
 	if err != nil {
@@ -97,7 +97,7 @@ func (w *watchWriter) within(do func() error) error {
 		return err
 	}
 	if err := w.control.SetWriteDeadline(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		return fmt.Errorf("lift the limit of a write: %w", err)
+		return fmt.Errorf("clear the write deadline: %w", err)
 	}
 	return nil
 }

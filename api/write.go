@@ -149,7 +149,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		err = r.Context().Err() // the client has gone; there is nobody to tell
 	case err != nil && (errors.Is(err, wire.ErrAmbiguous) || r.Context().Err() != nil):
 		// No Retry-After: client-go would send it again, as a new request.
-		err = apierrors.NewTimeoutError(fmt.Sprintf("%s %s: no leader has answered in time, the change may or may not have been made", info.Verb, r.URL.Path), 0)
+		err = apierrors.NewTimeoutError(fmt.Sprintf("%s %s: timed out waiting for a leader, the change may or may not have been made", info.Verb, r.URL.Path), 0)
 	case err != nil:
 		err = unavailable(fmt.Sprintf("%s %s: ", info.Verb, r.URL.Path), err)
 	case resp.NotLeader:
@@ -161,7 +161,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 	}
 	if resp.Status < http.StatusMultipleChoices && info.renewsNode() {
 		if _, err := s.cfg.Consensus.Heartbeat(r.Context(), info.Name); err != nil {
-			s.logger.Warn("a renewed lease does not count as a heartbeat", "node", info.Name, "error", err)
+			s.logger.Warn("cannot record a Lease renewal as a heartbeat", "node", info.Name, "error", err)
 		}
 	}
 	takeAudited(w, resp.Header)
@@ -179,7 +179,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 }
 
 // errNoTurn is the answer to a write that nobody has begun with.
-var errNoTurn = apierrors.NewTooManyRequests("the change was not made: it had no turn in time, as too many others are waiting", 1)
+var errNoTurn = apierrors.NewTooManyRequests("the change was not made: timed out in the write queue", 1)
 
 // forwardInTurn has the leader handle a write, among not too many others: so the log and
 // the leader's handlers never have a long line in which somebody's many writes are first.

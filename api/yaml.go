@@ -25,7 +25,7 @@ func yamlToJSON(data []byte, limit int64) (converted []byte, strict []error, err
 		marks += bytes.Count(data, []byte(mark))
 	}
 	if marks > maxYAMLMarks {
-		return nil, nil, fmt.Errorf("%w: YAML with %d line ends and marks of structure, limit is %d; send JSON", resource.ErrTooHeavy, marks, maxYAMLMarks)
+		return nil, nil, fmt.Errorf("%w: YAML with %d line breaks and structural characters, limit is %d; send JSON", resource.ErrTooHeavy, marks, maxYAMLMarks)
 	}
 	// Parsed, an alias is a reference; in JSON it is the whole value again.
 	data = data[len(emptyDocuments.Find(data)):]
@@ -34,7 +34,7 @@ func yamlToJSON(data []byte, limit int64) (converted []byte, strict []error, err
 		return nil, nil, err
 	}
 	if left := limit; !fits(document, &left) {
-		return nil, nil, fmt.Errorf("%w: written out as JSON, with its aliases, the YAML would have more than %d bytes", resource.ErrTooHeavy, limit)
+		return nil, nil, fmt.Errorf("%w: with its aliases expanded, the YAML would exceed %d bytes as JSON", resource.ErrTooHeavy, limit)
 	}
 	if converted, err = yaml.YAMLToJSONStrict(data); err != nil {
 		// Keys that are given twice fail only the strict conversion.

@@ -62,7 +62,7 @@ func (n *Node) everyOther(ctx context.Context, members []raft.Server, ask func(c
 	for _, s := range n.others(members) {
 		err, answered := said[s.ID]
 		if !answered {
-			err = errors.New("no answer")
+			err = errors.New("no response")
 		}
 		if err != nil {
 			missing = append(missing, fmt.Sprintf("%s (%s): %v", ServerName(string(s.ID)), s.Address, err))

@@ -321,7 +321,7 @@ func TestLostMajorityIsToldSoon(t *testing.T) {
 			if took := time.Since(start); took > within {
 				t.Errorf("%s took %v", what, took)
 			}
-			if want := n.Status(t.Context()).Message; !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrAmbiguous) || err.Error() != want || !strings.Contains(want, "1 of 3 voters answer") {
+			if want := n.Status(t.Context()).Message; !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrAmbiguous) || err.Error() != want || !strings.Contains(want, "1 of 3 voters respond") {
 				t.Errorf("%s: %v\nwant %s", what, err, want)
 			}
 			within = n.timing.Status // the others need not wait

@@ -183,10 +183,10 @@ func (d *detector) answered(p *peer, r *wire.WatchReport) {
 	d.mu.Unlock()
 	if restarted {
 		d.node.metrics.peerChanges.WithLabelValues("restarted").Inc()
-		d.logger.Info("peer is another incarnation", "peer", string(p.id))
+		d.logger.Info("peer has restarted", "peer", string(p.id))
 		d.look()
 	}
-	d.set(p, peerUp, "it answers")
+	d.set(p, peerUp, "it responds")
 	d.learn(r)
 }
 
@@ -289,7 +289,7 @@ func (d *detector) excuse(stood time.Duration) {
 	d.mu.Unlock()
 	if !again {
 		d.node.metrics.stalls.Inc()
-		d.logger.Warn("this server stood still", "for", stood.Round(time.Millisecond))
+		d.logger.Warn("this server was stalled", "for", stood.Round(time.Millisecond))
 	}
 }
 

@@ -103,7 +103,7 @@ func judge(s *scene) verdict {
 	case s.state != raft.Follower:
 		return verdict{decision: decideNothing, reason: "this server is " + s.state.String() + " already"}
 	case s.stoodForElection:
-		return verdict{decision: decideNothing, reason: "this server has stood for election already"}
+		return verdict{decision: decideNothing, reason: "this server has already started an election"}
 	}
 	witnesses := []string{s.self}
 	for _, id := range s.voters {
@@ -198,5 +198,5 @@ func (s *scene) wait(witnesses []string, first string, extra time.Duration, why 
 	if s.now.Before(until) {
 		return verdict{decision: decideWait, reason: why, until: until}
 	}
-	return verdict{decision: decideStand, reason: fmt.Sprintf("nobody leads although %s", why)}
+	return verdict{decision: decideStand, reason: fmt.Sprintf("no leader although %s", why)}
 }

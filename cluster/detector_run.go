@@ -180,7 +180,7 @@ func (d *detector) consider(c *lostLeaderCase, elect func(context.Context, raft.
 	d.tell("", true)                                // from now on the reported state says that it is a candidate
 	if err != nil {
 		d.node.metrics.decisions.WithLabelValues("failed").Inc()
-		d.logger.Warn("cannot stand for election", "term", s.term, "error", err)
+		d.logger.Warn("cannot start an election", "term", s.term, "error", err)
 		return time.Now().Add(n.timing.Ping / 2)
 	}
 	return time.Time{}
@@ -283,7 +283,7 @@ func (n *Node) startDetector() {
 	}
 	t, ok := n.cfg.Transport.(*Transport)
 	if !ok {
-		n.logger.Warn("no failure detector: the transport cannot call elections")
+		n.logger.Warn("failure detector disabled: the transport cannot trigger elections")
 		return
 	}
 	t.gate.Store(&appendGate{

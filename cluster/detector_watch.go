@@ -18,9 +18,9 @@ import (
 )
 
 var (
-	errSilent   = errors.New("no answer to pings")
-	errStranger = errors.New("another server answers at its address")
-	errMute     = errors.New("this server has given up")
+	errSilent   = errors.New("no response to pings")
+	errStranger = errors.New("another server responds at its address")
+	errMute     = errors.New("this server has stepped down")
 )
 
 // watch keeps asking one peer whether it is there, over one connection after
@@ -118,7 +118,7 @@ func (d *detector) converse(ctx context.Context, p *peer) (answered bool, err er
 	case <-first:
 		return true, err
 	default:
-		return false, fmt.Errorf("before the first answer: %w", err)
+		return false, fmt.Errorf("before the first response: %w", err)
 	}
 }
 
@@ -223,7 +223,7 @@ func (d *detector) readAnswers(p *peer, in io.Reader, first chan struct{}) error
 	for once := true; ; once = false {
 		r, err := readReport(in)
 		if err != nil {
-			return fmt.Errorf("wait for answer: %w", err)
+			return fmt.Errorf("wait for response: %w", err)
 		}
 		if r.ID != string(p.id) {
 			return fmt.Errorf("%w: %s", errStranger, r.ID)

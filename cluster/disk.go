@@ -56,10 +56,10 @@ type disk struct {
 }
 
 // errDisk is why this server does not ask for votes.
-var errDisk = errors.New("the log could not be written a moment ago")
+var errDisk = errors.New("a recent write to the Raft log failed")
 
 // errNoRoom: a command was not given to Raft, because the disk has no room for it.
-var errNoRoom = errors.New("the log cannot take it")
+var errNoRoom = errors.New("the Raft log is not writable")
 
 // newDisk watches over the stores. ending ends when the node stops.
 func newDisk(ending context.Context, s *storage.Files, t Timing, barred func() error, logger hclog.Logger) *disk {
@@ -213,7 +213,7 @@ func (d *disk) note(what string, size int, write func() error) error {
 			d.since = time.Now()
 		}
 		if d.short == 0 {
-			d.logger.Error("cannot "+what+": "+remedy(err)+"; this server then goes on by itself", "error", err)
+			d.logger.Error("cannot "+what+": "+remedy(err)+"; this server then recovers automatically", "error", err)
 		}
 		if d.short == 0 || size < d.short {
 			d.short = size
@@ -222,7 +222,7 @@ func (d *disk) note(what string, size int, write func() error) error {
 	default:
 		d.cause = nil
 		if d.short > 0 && size >= d.short {
-			d.logger.Info("the disk can be written again", "after", d.why)
+			d.logger.Info("the disk is writable again", "after", d.why)
 			d.short = 0
 		}
 	}
@@ -247,7 +247,7 @@ func (d *disk) problem() error {
 	if d.cause == nil {
 		return nil
 	}
-	return fmt.Errorf("the log cannot be written: %w", d.cause)
+	return fmt.Errorf("the Raft log cannot be written: %w", d.cause)
 }
 
 // failing is why no entry could be written for that long, or nil. That a term or a vote
@@ -258,7 +258,7 @@ func (d *disk) failing(long time.Duration) error {
 	if d.since.IsZero() || time.Since(d.since) < long {
 		return nil
 	}
-	return fmt.Errorf("the log cannot be written: %w", d.why)
+	return fmt.Errorf("the Raft log cannot be written: %w", d.why)
 }
 
 // maxReason bounds what is told to others about a failure, in bytes.
@@ -294,7 +294,7 @@ func (n *Node) unwritable() error {
 	if len(all)-len(whose) >= majority(len(all)) {
 		return nil
 	}
-	return fmt.Errorf("the logs of %d of %d voters cannot be written: %s", len(whose), len(all), strings.Join(whose, "; "))
+	return fmt.Errorf("the Raft logs of %d of %d voters cannot be written: %s", len(whose), len(all), strings.Join(whose, "; "))
 }
 
 // fit returns an error while this server should not lead. That always ends after a

@@ -205,7 +205,7 @@ func TestOnlyServerWithFullDisk(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		mustWrite(t, c, c.hosts[0], "late")
 		text := log.String()
-		if strings.Count(text, "free space") != 1 || strings.Count(text, "the disk can be written again") != 1 || strings.Count(text, "\n") > 20 {
+		if strings.Count(text, "free space") != 1 || strings.Count(text, "the disk is writable again") != 1 || strings.Count(text, "\n") > 20 {
 			t.Errorf("the log of an hour:\n%s", text)
 		}
 		full["s1"].Store(true) // and so it ends

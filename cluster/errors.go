@@ -14,13 +14,13 @@ var (
 	ErrAmbiguous = wire.ErrAmbiguous
 	// ErrNoLeader is returned when no leader answered in the time allowed. It
 	// comes together with ErrAmbiguous if one was asked to write something.
-	ErrNoLeader = errors.New("no leader answered")
+	ErrNoLeader = errors.New("no leader responded")
 	// ErrBusy is returned when too many commands wait already. Nothing was changed.
-	ErrBusy = errors.New("too many proposals are waiting")
+	ErrBusy = errors.New("too many pending proposals")
 	// ErrStopped is returned once the node is shutting down.
 	ErrStopped = errors.New("server is shutting down")
 	// ErrNoQuorum is returned when a majority did not answer a question.
-	ErrNoQuorum = errors.New("no answer from a majority")
+	ErrNoQuorum = errors.New("no response from a quorum")
 	// ErrNameTaken is returned when another server has the name.
 	ErrNameTaken = errors.New("server name is in use")
 	// ErrNotProven is returned when another server has the name and may be gone.
@@ -28,7 +28,7 @@ var (
 	// ErrAddressTaken is returned when another server has the address.
 	ErrAddressTaken = errors.New("server address is in use")
 	// ErrCopied is returned to a server whose data directory is a copy of a running one's.
-	ErrCopied = errors.New("this data directory is a copy, and the server that it belongs to runs")
+	ErrCopied = errors.New("this data directory is a clone of a running server")
 	// ErrUnknownServer is returned for a server that is not a member.
 	ErrUnknownServer = errors.New("no such server")
 	// ErrNotVoter is returned for a server that cannot lead.
@@ -37,7 +37,7 @@ var (
 	// be left that answer.
 	ErrLosesQuorum = errors.New("the cluster would lose its quorum")
 	// ErrRemoveLeader is returned for the removal of the leader itself.
-	ErrRemoveLeader = errors.New("the server leads")
+	ErrRemoveLeader = errors.New("the server is the leader")
 	// ErrRemoved is returned to a server that was removed from the cluster.
 	ErrRemoved = errors.New("this server was removed from the cluster")
 	// ErrLevel is returned for a command that not every server could apply. Nothing

@@ -23,7 +23,7 @@ func (n *Node) unfit() error {
 		return err
 	}
 	if call, _, ok := n.files.Calls.Oldest(); ok && time.Since(call.Begun) >= n.timing.DiskStall {
-		return fmt.Errorf("%w: a write to the log has not returned for %v", ErrDiskHangs, time.Since(call.Begun).Round(time.Second))
+		return fmt.Errorf("%w: a write to the Raft log has been blocked for %v", ErrDiskHangs, time.Since(call.Begun).Round(time.Second))
 	}
 	return cmp.Or(n.disk.failing(n.timing.DiskStall), context.Cause(n.Serving()))
 }
@@ -60,7 +60,7 @@ func (n *Node) Outdone() error {
 	} else if (leader == "" || n.ReachesLeader()) && len(n.Unfit())+len(n.Unheard()) >= len(n.Servers()) {
 		return nil
 	}
-	return fmt.Errorf("%w: ask another server", why)
+	return fmt.Errorf("%w: try another server", why)
 }
 
 // CanServe returns nil if this server has caught up, is not stopping, and has recently

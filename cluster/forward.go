@@ -124,7 +124,7 @@ func (f *forwarder) bring(ctx context.Context, req *wire.Request) (*wire.Respons
 			lost, lostIn = lost+1, l.term
 		}
 		if lost == maxLost {
-			return fail(fmt.Errorf("%d leaders were lost while they handled the request, it is not sent to another", lost))
+			return fail(fmt.Errorf("%d leaders failed while handling the request; it is not retried", lost))
 		}
 	}
 }
@@ -243,7 +243,7 @@ func (f *forwarder) fly(fl *flight, req *wire.Request) {
 	select {
 	case f.slots <- struct{}{}:
 	default:
-		resp := failure(http.StatusServiceUnavailable, "ServiceUnavailable", "too many requests are being handled")
+		resp := failure(http.StatusServiceUnavailable, "ServiceUnavailable", "too many requests in flight")
 		resp.Header["Retry-After"] = []string{"1"}
 		f.flights.land(fl, resp)
 		return
@@ -289,7 +289,7 @@ func (f *forwarder) handle(ctx context.Context, term uint64, req *wire.Request) 
 		}
 	}()
 	if err := n.reads.applyCommitted(ctx); err != nil {
-		n.logger.Debug("a request was not handled: the state is behind", "method", req.Method, "path", req.Path, "error", err)
+		n.logger.Debug("request not handled: the state machine is lagging", "method", req.Method, "path", req.Path, "error", err)
 		return &wire.Response{NotLeader: true, Untouched: true}
 	}
 	if req.Path == wire.PathRotateKey {
@@ -299,8 +299,8 @@ func (f *forwarder) handle(ctx context.Context, term uint64, req *wire.Request) 
 	}
 	switch {
 	case resp == nil:
-		n.logger.Error("request handler gave no answer", "method", req.Method, "path", req.Path)
-		return failure(http.StatusInternalServerError, "InternalError", "the request handler gave no answer")
+		n.logger.Error("request handler gave no response", "method", req.Method, "path", req.Path)
+		return failure(http.StatusInternalServerError, "InternalError", "the request handler gave no response")
 	case resp.NotLeader || resp.Committed:
 		return resp
 	}

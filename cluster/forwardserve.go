@@ -21,7 +21,7 @@ func (f *forwarder) linkStream(w http.ResponseWriter, r *http.Request) {
 	control := http.NewResponseController(w)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if err := control.Flush(); err != nil {
-		n.logger.Debug("answer on link", "error", err)
+		n.logger.Debug("response on link", "error", err)
 		cancel()
 		return
 	}

@@ -97,7 +97,7 @@ func (s *forwardStream) read(a sent) (*wire.Response, error) {
 	}
 	resp, err := wire.DecodeResponse(a.response)
 	if err != nil {
-		return nil, fmt.Errorf("answer of %s on %s: %w", s.address, wire.LinkForwards, err)
+		return nil, fmt.Errorf("response of %s on %s: %w", s.address, wire.LinkForwards, err)
 	}
 	return resp, nil
 }
@@ -112,7 +112,7 @@ func (s *forwardStream) begin(request []byte, timeout time.Duration) (uint64, <-
 	s.last++
 	call := wire.ForwardCall{Number: s.last, Timeout: timeout, Request: request}
 	if !s.unsent.add(maxUnsent, func(b []byte) []byte { return wire.AppendForwardCall(b, call) }) {
-		return 0, nil, fmt.Errorf("link to %s: too much waits to be sent", s.address)
+		return 0, nil, fmt.Errorf("link to %s: send queue is full", s.address)
 	}
 	s.calls[s.last] = answer
 	return s.last, answer, nil

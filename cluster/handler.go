@@ -81,11 +81,11 @@ func (p *apiPaths) heartbeat(w http.ResponseWriter, r *http.Request) {
 	n := p.node
 	node, ok := p.agentOf(r)
 	if !ok {
-		p.deny(w, "an agent's certificate is needed")
+		p.deny(w, "an agent certificate is required")
 		return
 	}
 	if !n.live.begin(node) {
-		port.TooManyRequests(w, "too many heartbeats of this node wait already")
+		port.TooManyRequests(w, "too many pending heartbeats from this node")
 		return
 	}
 	defer n.live.end(node)
@@ -109,7 +109,7 @@ func (p *apiPaths) heartbeat(w http.ResponseWriter, r *http.Request) {
 
 func (p *apiPaths) status(w http.ResponseWriter, r *http.Request) {
 	if !p.isAdmin(r) {
-		p.deny(w, "an administrator's certificate is needed")
+		p.deny(w, "an administrator certificate is required")
 		return
 	}
 	p.writeJSON(w, http.StatusOK, p.node.Status(r.Context()))
@@ -117,7 +117,7 @@ func (p *apiPaths) status(w http.ResponseWriter, r *http.Request) {
 
 func (p *apiPaths) servers(w http.ResponseWriter, r *http.Request) {
 	if !p.isMember(r) {
-		p.deny(w, "an agent's or administrator's certificate is needed")
+		p.deny(w, "an agent or administrator certificate is required")
 		return
 	}
 	p.writeJSON(w, http.StatusOK, wire.ServerList{Servers: p.node.Servers()})
@@ -128,7 +128,7 @@ const maxMeet = 32
 
 func (p *apiPaths) meet(w http.ResponseWriter, r *http.Request) {
 	if !p.isAdmin(r) {
-		p.deny(w, "an administrator's certificate is needed")
+		p.deny(w, "an administrator certificate is required")
 		return
 	}
 	var req wire.MeetRequest
@@ -145,7 +145,7 @@ func (p *apiPaths) meet(w http.ResponseWriter, r *http.Request) {
 func (p *apiPaths) transfer(w http.ResponseWriter, r *http.Request) {
 	n := p.node
 	if !p.isAdmin(r) {
-		p.deny(w, "an administrator's certificate is needed")
+		p.deny(w, "an administrator certificate is required")
 		return
 	}
 	var req wire.TransferRequest

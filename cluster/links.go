@@ -168,7 +168,7 @@ func call[R any](ctx context.Context, n *Node, address raft.ServerAddress, path 
 	}
 	reply, err := decode(data)
 	if err != nil {
-		return nil, fmt.Errorf("answer of %s on %s: %w", address, path, err)
+		return nil, fmt.Errorf("response of %s on %s: %w", address, path, err)
 	}
 	return reply, nil
 }
@@ -211,7 +211,7 @@ func (l *links) post(ctx context.Context, address, path string, body []byte) ([]
 	case resp.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("link to %s: %s: %s", address, resp.Status, bytes.TrimSpace(data[:min(len(data), 512)]))
 	case len(data) > wire.MaxMessage:
-		return nil, fmt.Errorf("link to %s: answer is too large", address)
+		return nil, fmt.Errorf("link to %s: response is too large", address)
 	}
 	return data, nil
 }

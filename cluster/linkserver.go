@@ -70,7 +70,7 @@ func (s *linkServer) run() {
 	defer l.open.closeAll()
 	err := s.http.Serve(l)
 	if err != nil && !errors.Is(err, http.ErrServerClosed) && n.ctx.Err() == nil {
-		n.logger.Error("links are not served any more", "error", err)
+		n.logger.Error("peer link server stopped", "error", err)
 	}
 	<-n.ctx.Done()
 }
@@ -112,7 +112,7 @@ func (s *linkServer) write(w http.ResponseWriter, data []byte) {
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", strconv.Itoa(len(data)))
 	if _, err := w.Write(data); err != nil {
-		s.node.logger.Debug("answer on link", "error", err)
+		s.node.logger.Debug("response on link", "error", err)
 	}
 }
 

@@ -122,7 +122,7 @@ func (n *Node) Ages(ctx context.Context) (map[string]time.Duration, error) {
 	case later > l.term:
 		return nil, fmt.Errorf("%w: term %d has begun", ErrNotLeader, later)
 	case len(replies) < need:
-		return nil, fmt.Errorf("%w: ages from %d of %d voters: %w", ErrNoQuorum, len(replies), len(all), errors.Join(append(failed, err)...))
+		return nil, fmt.Errorf("%w: heartbeat ages from %d of %d voters: %w", ErrNoQuorum, len(replies), len(all), errors.Join(append(failed, err)...))
 	}
 	return n.live.merge(replies), nil
 }

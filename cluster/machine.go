@@ -82,7 +82,7 @@ func (n *Node) keepLogShort() {
 		}
 		err := n.raft.Snapshot().Error()
 		if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !errors.Is(err, raft.ErrRaftShutdown) {
-			n.logger.Warn("no snapshot could be taken of a long log; trying again with the next entries", "error", err)
+			n.logger.Warn("snapshot for log compaction failed; retrying after the next entries", "error", err)
 		}
 		n.pause(nil, n.timing.Round)
 	}

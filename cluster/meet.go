@@ -106,7 +106,7 @@ func (n *Node) Meet(ctx context.Context, addresses []string) *wire.MeetResponse 
 	for i := range answer.Met {
 		if m := &answer.Met[i]; m.Error == "" && m.ID != n.cfg.ID {
 			if _, err := n.where.introduce(ctx, m.Address, found); err != nil {
-				m.Error = fmt.Sprintf("it answered, but cannot be told where the others are: %v", err)
+				m.Error = fmt.Sprintf("it responded, but sending it the peer addresses failed: %v", err)
 			}
 		}
 	}
@@ -119,19 +119,19 @@ func (w *whereabouts) meetOne(ctx context.Context, members []raft.Server, addres
 	n := w.node
 	met := wire.Met{Asked: address}
 	if _, _, err := net.SplitHostPort(address); err != nil {
-		met.Error = fmt.Sprintf("%q is no HOST:PORT", address)
+		met.Error = fmt.Sprintf("%q is not HOST:PORT", address)
 		return met
 	}
 	reply, err := w.introduce(ctx, address, []wire.Server{{ID: n.cfg.ID, Name: n.cfg.Name, Address: n.cfg.Address}})
 	if err != nil {
-		met.Error = fmt.Sprintf("no server of this cluster answers there: %v", err)
+		met.Error = fmt.Sprintf("no server of this cluster responds there: %v", err)
 		return met
 	}
 	self := reply.Servers[0]
 	met.ID, met.Name, met.Address = self.ID, self.Name, self.Address
 	i := slices.IndexFunc(members, func(s raft.Server) bool { return string(s.ID) == self.ID })
 	if i < 0 {
-		met.Error = fmt.Sprintf("server %s (%s) is no member: start it with --join and an empty data directory", self.Name, self.ID)
+		met.Error = fmt.Sprintf("server %s (%s) is not a member: start it with --join and an empty data directory", self.Name, self.ID)
 		return met
 	}
 	met.Before = string(members[i].Address)
@@ -150,7 +150,7 @@ func (w *whereabouts) introduce(ctx context.Context, address string, found []wir
 	return call(ctx, w.node, raft.ServerAddress(address), wire.LinkMeet, body, func(data []byte) (*wire.ServerList, error) {
 		list, err := decodeServerList(data)
 		if err == nil && len(list.Servers) == 0 {
-			err = errors.New("it does not say who it is")
+			err = errors.New("it did not report its server ID")
 		}
 		return list, err
 	})
@@ -169,7 +169,7 @@ func (w *whereabouts) learn(found []wire.Server) {
 	n := w.node
 	if w.put(n.servers(), found) {
 		for _, s := range found {
-			n.logger.Info("a member is reached at", "server", s.ID, "address", s.Address)
+			n.logger.Info("member found at a new address", "server", s.ID, "address", s.Address)
 		}
 		n.detector.look()
 	}
@@ -192,10 +192,10 @@ func (w *whereabouts) missing(ctx context.Context, members []raft.Server) string
 		return false
 	})
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-		n.logger.Debug("look for the members", "error", err)
+		n.logger.Debug("discover members", "error", err)
 	}
 	answering := len(all) - len(silent)
-	message := fmt.Sprintf("%d of %d voters answer", answering, len(all))
+	message := fmt.Sprintf("%d of %d voters respond", answering, len(all))
 	if len(silent) > 0 {
 		message += "; not found: " + strings.Join(slices.Sorted(maps.Keys(silent)), ", ")
 	}

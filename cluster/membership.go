@@ -197,11 +197,11 @@ func (m *members) replaceLocked(ctx context.Context, old raft.Server, id string)
 	st, err := call(asking, n, n.where.of(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever answers there
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: %s by %s, and whether it is gone cannot be told: %w", ErrNotProven, ServerName(id), old.ID, err)
+		return fmt.Errorf("%w: %s by %s, which may still be running: %w", ErrNotProven, ServerName(id), old.ID, err)
 	case st.ID != id:
-		return fmt.Errorf("%w: %s by %s, which answers at %s", ErrNameTaken, ServerName(id), st.ID, old.Address)
+		return fmt.Errorf("%w: %s by %s, which responds at %s", ErrNameTaken, ServerName(id), st.ID, old.Address)
 	}
-	n.logger.Info("a rebuilt server takes the place of its predecessor", "old", string(old.ID), "new", id, "address", string(old.Address))
+	n.logger.Info("rebuilt server replaces its predecessor", "old", string(old.ID), "new", id, "address", string(old.Address))
 	if _, err := m.removeLocked(ctx, string(old.ID)); err != nil {
 		return err
 	}
@@ -220,12 +220,12 @@ func (m *members) displaceLocked(ctx context.Context, c configuration, old raft.
 		st, err := call(asking, n, n.where.of(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever answers there
 		switch {
 		case err != nil:
-			return fmt.Errorf("%w: %s by %s, and whether that one has moved too cannot be told: %w", ErrAddressTaken, old.Address, old.ID, err)
+			return fmt.Errorf("%w: %s by %s, which may or may not have moved too: %w", ErrAddressTaken, old.Address, old.ID, err)
 		case st.ID != id:
-			return fmt.Errorf("%w: %s by %s, and %s answers there", ErrAddressTaken, old.Address, old.ID, st.ID)
+			return fmt.Errorf("%w: %s by %s, and %s responds there", ErrAddressTaken, old.Address, old.ID, st.ID)
 		}
 	}
-	n.logger.Info("a server has moved to the address of another, which has yet to say where it is", "server", id, "other", string(old.ID), "address", string(old.Address))
+	n.logger.Info("a server has moved to the address of another server, whose new address is not known yet", "server", id, "other", string(old.ID), "address", string(old.Address))
 	err := m.change(ctx, func(timeout time.Duration) raft.IndexFuture {
 		return n.raft.AddNonvoter(old.ID, raft.ServerAddress(old.ID)+".invalid:1", c.index, timeout) // a voter keeps its vote
 	})
@@ -243,7 +243,7 @@ func (m *members) lock(ctx context.Context) error {
 	case <-m.node.ctx.Done():
 		return ErrStopped
 	case <-ctx.Done():
-		return fmt.Errorf("wait for another change of the members: %w", ctx.Err())
+		return fmt.Errorf("wait for another membership change: %w", ctx.Err())
 	}
 }
 
@@ -251,7 +251,7 @@ func (m *members) unlock() { <-m.changing }
 
 // errChanged is returned by change if the members have changed since the change was
 // decided. Nothing was changed.
-var errChanged = errors.New("the configuration was changed by another one at the same time")
+var errChanged = errors.New("concurrent membership change")
 
 // change makes one change of configuration and waits for its commit.
 func (m *members) change(ctx context.Context, begin func(timeout time.Duration) raft.IndexFuture) error {

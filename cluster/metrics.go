@@ -45,16 +45,16 @@ func newMetrics(n *Node) (*metrics, error) {
 	gauge := func(name, help string, f func() float64) {
 		m.all = append(m.all, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, f))
 	}
-	m.leaderChanges = counter("shepherd_leader_changes_total", "How often this server saw another leader, or none.")
-	m.partitionMoves = counter("shepherd_partition_leader_moves_total", "How often this server transferred or resigned leadership because of a partial partition.")
-	m.resends = counter("shepherd_forward_resends_total", "Requests sent again because the leader changed or could not be reached.")
+	m.leaderChanges = counter("shepherd_leader_changes_total", "Leader changes seen by this server, including the loss of the leader.")
+	m.partitionMoves = counter("shepherd_partition_leader_moves_total", "Leadership transfers and resignations by this server because of a partial partition.")
+	m.resends = counter("shepherd_forward_resends_total", "Requests retried because the leader changed or was unreachable.")
 	m.panics = counter("shepherd_handler_panics_total", "Forwarded requests whose handler panicked.")
-	m.beatMessages = counter("shepherd_agent_heartbeat_messages_total", "Messages that told the other replicas of the heartbeats received here.")
+	m.beatMessages = counter("shepherd_agent_heartbeat_messages_total", "Messages that replicated agent heartbeats from this server to its peers.")
 	m.heartbeats = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "shepherd_agent_heartbeats_total", Help: "Agents' heartbeats received here, by whether a majority recorded them.",
+		Name: "shepherd_agent_heartbeats_total", Help: "Agent heartbeats received by this server, by whether a quorum recorded them.",
 	}, []string{"outcome"})
 	m.commits = prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "shepherd_propose_seconds", Help: "Time from a proposal to its result.",
+		Name: "shepherd_propose_seconds", Help: "Latency from a Raft proposal to its result.",
 		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),
 	}, []string{"outcome"})
 	m.batchSize = prometheus.NewHistogram(prometheus.HistogramOpts{
@@ -64,37 +64,37 @@ func newMetrics(n *Node) (*metrics, error) {
 		Name: "shepherd_batch_bytes", Help: "Size of one log entry of commands.", Buckets: prometheus.ExponentialBuckets(256, 4, 8),
 	})
 	m.forwardTimes = prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "shepherd_forward_seconds", Help: "Time to have a leader handle a request that was received here, resends included, by whether an answer came.",
+		Name: "shepherd_forward_seconds", Help: "Latency of requests forwarded to the leader, including retries, by whether a response arrived.",
 		Buckets: prometheus.ExponentialBuckets(0.001, 2, 15),
 	}, []string{"outcome"})
 	m.readRounds = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "shepherd_read_index_rounds_total", Help: "Rounds that confirmed reads: one round serves all reads that wait. By role (replica: for the reads here; leader: asking a majority) and outcome.",
+		Name: "shepherd_read_index_rounds_total", Help: "Read index rounds; one round serves all waiting reads. By role (replica: for local reads; leader: quorum check) and outcome.",
 	}, []string{"role", "outcome"})
 	m.all = append(m.all, m.heartbeats, m.commits, m.batchSize, m.batchBytes, m.forwardTimes, m.readRounds)
 	m.addDetector(n)
 	m.comparisons = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "shepherd_state_comparisons_total", Help: "Comparisons of this server's state with that of the others, by what they gave: equal, other (another server differs), undecided, differs (this one does) or unanswered.",
+		Name: "shepherd_state_comparisons_total", Help: "State hash comparisons with peers, by result: equal, other (a peer has diverged), undecided, differs (this server has diverged) or unanswered.",
 	}, []string{"outcome"})
 	m.all = append(m.all, m.comparisons, n.files.Snapshots.Seconds)
-	gauge("shepherd_state_differs", "1 if this server's state differs from that of the others, so that it does not serve.", func() float64 { return truth(n.trust.problem() != nil) })
-	gauge("shepherd_waiting_proposals", "Commands that wait for a place in a log entry.", func() float64 { return float64(n.batch.waitingCount()) })
-	gauge("shepherd_handled_requests", "Requests that this leader is handling now.", func() float64 { return float64(len(n.forwarder.slots)) })
+	gauge("shepherd_state_differs", "1 if this server's state has diverged from its peers and it has stopped serving.", func() float64 { return truth(n.trust.problem() != nil) })
+	gauge("shepherd_waiting_proposals", "Commands queued for a Raft log entry.", func() float64 { return float64(n.batch.waitingCount()) })
+	gauge("shepherd_handled_requests", "Forwarded requests in flight on this leader.", func() float64 { return float64(len(n.forwarder.slots)) })
 	gauge("shepherd_apply_lag_entries", "Log entries on disk that are not applied yet.", func() float64 {
 		applied, last := n.raft.AppliedIndex(), n.raft.LastIndex() // in this order, so that the difference is never negative
 		return float64(last - applied)
 	})
-	gauge("shepherd_applied_index", "Last log entry applied to the state.", func() float64 { return float64(n.store.Applied()) })
-	gauge("shepherd_commit_index", "Last log entry known to be committed.", func() float64 { return float64(n.raft.CommitIndex()) })
-	gauge("shepherd_last_index", "Last log entry on disk.", func() float64 { return float64(n.raft.LastIndex()) })
-	gauge("shepherd_raft_log_bytes", "Size of the log entries on disk. The file is larger: it keeps the room of those that were deleted.", func() float64 { return float64(n.files.LogBytes()) })
-	gauge("shepherd_raft_snapshot_last_index", "Last log entry in the last snapshot.", func() float64 { index, _ := n.files.Snapshots.Latest(); return float64(index) })
+	gauge("shepherd_applied_index", "Index of the last applied Raft log entry.", func() float64 { return float64(n.store.Applied()) })
+	gauge("shepherd_commit_index", "Index of the last Raft log entry known to be committed.", func() float64 { return float64(n.raft.CommitIndex()) })
+	gauge("shepherd_last_index", "Index of the last Raft log entry on disk.", func() float64 { return float64(n.raft.LastIndex()) })
+	gauge("shepherd_raft_log_bytes", "Size of the Raft log entries on disk. The file is larger because it keeps freed pages.", func() float64 { return float64(n.files.LogBytes()) })
+	gauge("shepherd_raft_snapshot_last_index", "Index of the last Raft log entry in the latest snapshot.", func() float64 { index, _ := n.files.Snapshots.Latest(); return float64(index) })
 	gauge("shepherd_raft_snapshot_size_bytes", "Size of the last snapshot.", func() float64 { _, size := n.files.Snapshots.Latest(); return float64(size) })
-	gauge("shepherd_term", "Current term.", func() float64 { return float64(n.raft.CurrentTerm()) })
-	gauge("shepherd_state_bytes", "Memory that the objects take, about, as --max-state-bytes counts it.", func() float64 { return float64(n.store.View().Size()) })
+	gauge("shepherd_term", "Current Raft term.", func() float64 { return float64(n.raft.CurrentTerm()) })
+	gauge("shepherd_state_bytes", "Estimated memory used by stored objects, as counted against the storage quota (--max-state-bytes).", func() float64 { return float64(n.store.View().Size()) })
 	gauge("shepherd_revision", "Revision of the state.", func() float64 { return float64(n.store.View().Revision()) })
 	gauge("shepherd_command_level", "Newest command format that the cluster may use: what its oldest server can apply.", func() float64 { return float64(n.store.View().Level()) })
 	gauge("shepherd_max_command_level", "Newest command format that this server can apply.", func() float64 { return float64(n.store.MaxLevel()) })
-	gauge("shepherd_is_leader", "1 if this server leads with its state complete.", func() float64 { return truth(n.leadership.Load().ready) })
+	gauge("shepherd_is_leader", "1 if this server is the leader and has applied all earlier entries.", func() float64 { return truth(n.leadership.Load().ready) })
 	gauge("shepherd_can_serve", "1 if this server has recently completed a read index.", func() float64 { return truth(n.CanServe() == nil) })
 	gauge("shepherd_has_leader", "1 if this server knows a leader.", func() float64 { return truth(n.leadership.Load().leader != "") })
 	return m, m.register()
@@ -107,17 +107,17 @@ func (m *metrics) addDetector(n *Node) {
 		m.all = append(m.all, c)
 		return c
 	}
-	m.peerChanges = vector("shepherd_detector_peer_changes_total", "What became of peers: up, doubted, dead, silent or restarted.", "state")
-	m.leaderLosses = vector("shepherd_detector_leader_losses_total", "How often this server lost its leader, by reason.", "reason")
-	m.decisions = vector("shepherd_detector_decisions_total", "What this server decided about lost leaders.", "decision")
+	m.peerChanges = vector("shepherd_detector_peer_changes_total", "Peer state transitions: up, doubted, dead, silent or restarted.", "state")
+	m.leaderLosses = vector("shepherd_detector_leader_losses_total", "Leader losses detected by this server, by reason.", "reason")
+	m.decisions = vector("shepherd_detector_decisions_total", "Failure detector decisions after a leader loss.", "decision")
 	m.stalls = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "shepherd_detector_stalls_total", Help: "How often this process stood still for so long that silence of its peers meant nothing.",
+		Name: "shepherd_detector_stalls_total", Help: "Stalls of this process that were long enough to invalidate its peer timeouts.",
 	})
 	m.diskStalls = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "shepherd_disk_stalls_total", Help: "Calls to this server's log that hung for half of the bound.",
+		Name: "shepherd_disk_stalls_total", Help: "Raft log operations that blocked for half of the disk stall timeout.",
 	})
 	m.all = append(m.all, m.stalls, m.diskStalls, n.files.Calls.Seconds)
-	m.diskDecisions = vector("shepherd_disk_decisions_total", "What this server decided, as leader, about its hanging disk: stay or give up.", "decision")
+	m.diskDecisions = vector("shepherd_disk_decisions_total", "Decisions of this leader about its stalled disk: stay or give up.", "decision")
 	t, ok := n.cfg.Transport.(*Transport)
 	if !ok {
 		return
@@ -126,10 +126,10 @@ func (m *metrics) addDetector(n *Node) {
 		help  string
 		value *atomic.Uint64
 	}{
-		"shepherd_vote_retries_total":           {"Requests for votes that were sent again.", &t.voteRetries},
-		"shepherd_raft_snapshot_installs_total": {"Snapshots from a leader that this server, too far behind for the log, began to install.", &t.installs},
-		"shepherd_raft_snapshot_late_total":     {"Snapshots from a leader that were refused because this server had applied more already.", &t.lateInstalls},
-		"shepherd_entries_held_total":           {"How often entries for a peer that is down were held back.", &t.holds},
+		"shepherd_vote_retries_total":           {"Vote requests that were retried.", &t.voteRetries},
+		"shepherd_raft_snapshot_installs_total": {"Snapshot installations started because this server was behind the leader's log.", &t.installs},
+		"shepherd_raft_snapshot_late_total":     {"Snapshots from a leader that were rejected as stale.", &t.lateInstalls},
+		"shepherd_entries_held_total":           {"Times that replication to an unreachable peer was paused.", &t.holds},
 	} {
 		m.all = append(m.all, prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: f.help}, func() float64 { return float64(f.value.Load()) }))
 	}

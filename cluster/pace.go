@@ -92,10 +92,10 @@ func (p *pace) useLocked(r *raft.Raft, want time.Duration) {
 	}
 	if p.told && p.election == p.timing.Election {
 		p.named = time.Now()
-		p.logger.Warn("the disks are slow: elections get more time", "timeout", want.Round(time.Millisecond),
+		p.logger.Warn("slow disks: election timeout increased", "timeout", want.Round(time.Millisecond),
 			"write", fmt.Sprint(p.writes.worst.Round(time.Millisecond)), "vote", fmt.Sprint(p.votes.worst.Round(time.Millisecond)))
 	} else if p.told && want == p.timing.Election {
-		p.logger.Info("the disks are fast again: elections get the configured time", "timeout", want)
+		p.logger.Info("disk latency is normal again: election timeout restored", "timeout", want)
 	}
 	p.election = want
 }

@@ -87,7 +87,7 @@ func (m *members) promote(ctx context.Context, name string) (promoted bool, err 
 		return false, fmt.Errorf("promote: %w", RemovedError(string(s.ID)))
 	}
 	if err := m.caughtUpWith(ctx, s); err != nil {
-		return false, fmt.Errorf("promote server %s: %w: %w; it becomes a voter by itself once it has", name, ErrNotCaughtUp, err)
+		return false, fmt.Errorf("promote server %s: %w: %w; it becomes a voter automatically once it has caught up", name, ErrNotCaughtUp, err)
 	}
 	err = m.change(ctx, func(timeout time.Duration) raft.IndexFuture {
 		return n.raft.AddVoter(s.ID, s.Address, c.index, timeout)
@@ -108,7 +108,7 @@ func (m *members) caughtUpWith(ctx context.Context, s raft.Server) error {
 	last := n.raft.LastIndex()
 	st, err := n.askStatus(ctx, s)
 	if err != nil {
-		return fmt.Errorf("it does not answer: %w", err)
+		return fmt.Errorf("it does not respond: %w", err)
 	}
 	return m.lacks(st, last)
 }

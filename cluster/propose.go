@@ -221,7 +221,7 @@ func (b *batcher) results(group []*proposal, future raft.ApplyFuture) ([]fsm.Res
 	case error:
 		return nil, fmt.Errorf("%w: %w", ErrAmbiguous, r)
 	default:
-		return nil, fmt.Errorf("%w: state machine answered %T", ErrAmbiguous, r)
+		return nil, fmt.Errorf("%w: state machine returned %T", ErrAmbiguous, r)
 	}
 }
 
@@ -242,7 +242,7 @@ func proposalError(err error) error {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%w: %w", ErrNotLeader, err)
 	case notWritten(err): // Raft steps down, and has not sent the entry to anybody
-		return fmt.Errorf("%w any more: its log cannot be written: %w", ErrNotLeader, err)
+		return fmt.Errorf("%w: stepped down because the Raft log cannot be written: %w", ErrNotLeader, err)
 	}
 	return fmt.Errorf("%w: %w", ErrAmbiguous, err)
 }
@@ -265,7 +265,7 @@ func (b *batcher) close() {
 	select {
 	case <-b.idle:
 	case <-t.C:
-		b.n.logger.Error("a proposal did not end; the disk may hang")
+		b.n.logger.Error("a proposal did not finish; the disk may be stalled")
 	}
 }
 

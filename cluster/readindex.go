@@ -82,7 +82,7 @@ func (r *reader) waitApplied(ctx context.Context, index uint64) error {
 		late := err != nil && step.Err() != nil && ctx.Err() == nil
 		cancel()
 		if disk := n.disk.problem(); late && disk != nil {
-			return fmt.Errorf("%w: %w; it has applied %d entries of %d: ask another server", ErrNotReady, disk, n.store.Applied(), index)
+			return fmt.Errorf("%w: %w; it has applied %d entries of %d: try another server", ErrNotReady, disk, n.store.Applied(), index)
 		}
 		switch {
 		case err != nil && !late && ctx.Err() != nil:

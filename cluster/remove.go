@@ -86,14 +86,14 @@ func (m *members) mayRemove(ctx context.Context, c configuration, s raft.Server)
 	case len(rest) == 0:
 		return fmt.Errorf("%w: it is the only voter", ErrLosesQuorum)
 	case string(s.ID) == m.node.cfg.ID:
-		return fmt.Errorf("%w; move leadership first: sheepctl cluster transfer", ErrRemoveLeader)
+		return fmt.Errorf("%w; transfer leadership first: sheepctl cluster transfer", ErrRemoveLeader)
 	}
 	able, missing, err := m.able(ctx, rest)
 	if err != nil {
 		return err
 	}
 	if need := majority(len(rest)); len(able) < need {
-		return fmt.Errorf("%w: %d of the %d remaining voters must answer, and %d do (%s); missing: %s; bring them back or remove those first that are gone for good",
+		return fmt.Errorf("%w: %d of the %d remaining voters must respond, and %d do (%s); missing: %s; bring them back or first remove those that are permanently lost",
 			ErrLosesQuorum, need, len(rest), len(able), strings.Join(able, ", "), strings.Join(missing, ", "))
 	}
 	return nil
@@ -107,7 +107,7 @@ func (m *members) able(ctx context.Context, servers []raft.Server) (able, missin
 	defer cancel()
 	reasons := make(map[raft.ServerID]error)
 	for _, s := range servers {
-		reasons[s.ID] = errors.New("does not answer")
+		reasons[s.ID] = errors.New("does not respond")
 	}
 	last := n.raft.LastIndex()
 	if _, here := reasons[raft.ServerID(n.cfg.ID)]; here {
@@ -121,7 +121,7 @@ func (m *members) able(ctx context.Context, servers []raft.Server) (able, missin
 		return false
 	})
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-		return nil, nil, fmt.Errorf("ask the other servers: %w", err)
+		return nil, nil, fmt.Errorf("query the other servers: %w", err)
 	}
 	for _, s := range servers {
 		name := ServerName(string(s.ID))

@@ -23,7 +23,7 @@ func TestRemoveKeepsQuorum(t *testing.T) {
 		dead, live := c.followersOf(leader)[0], c.followersOf(leader)[1]
 		c.crash(dead)
 		if removed, err := n.RemoveServer(t.Context(), live.name); removed || !errors.Is(err, ErrLosesQuorum) ||
-			!strings.Contains(err.Error(), "2 of the 2 remaining voters must answer, and 1 do ("+leader.name+")") || !strings.Contains(err.Error(), dead.name+" at ") {
+			!strings.Contains(err.Error(), "2 of the 2 remaining voters must respond, and 1 do ("+leader.name+")") || !strings.Contains(err.Error(), dead.name+" at ") {
 			t.Errorf("without the last one that answers: %v, %v", removed, err)
 		}
 		if removed, err := n.RemoveServer(t.Context(), leader.id); removed || !errors.Is(err, ErrRemoveLeader) || !strings.Contains(err.Error(), "cluster transfer") {
@@ -119,7 +119,7 @@ func TestPromoteSaysWhatIsLacking(t *testing.T) {
 		if err := n.AddServer(t.Context(), "s4-00000004", "s4:9876"); err != nil {
 			t.Fatal(err)
 		}
-		if promoted, err := n.PromoteServer(t.Context(), "s4"); promoted || !errors.Is(err, ErrNotCaughtUp) || !strings.Contains(err.Error(), "does not answer") {
+		if promoted, err := n.PromoteServer(t.Context(), "s4"); promoted || !errors.Is(err, ErrNotCaughtUp) || !strings.Contains(err.Error(), "does not respond") {
 			t.Errorf("one that does not run: %v, %v", promoted, err)
 		}
 		h := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}

@@ -92,11 +92,11 @@ func (m *members) removeOneAbsent(a *absences) {
 		switch {
 		case begun && string(s.ID) == n.cfg.ID:
 			if err := n.Transfer(n.ctx, ""); err != nil {
-				n.logger.Warn("cannot hand over leadership in order to be removed", "error", err)
+				n.logger.Warn("cannot transfer leadership before removal", "error", err)
 			}
 			return
 		case begun:
-			why = "its removal was begun"
+			why = "its removal was already started"
 		case !absent || grace <= 0 || time.Since(since) < grace || n.detector.heardByAnyone(s.ID):
 			continue
 		case s.Suffrage == raft.Voter && len(voters(servers)) <= minVoters:
@@ -106,7 +106,7 @@ func (m *members) removeOneAbsent(a *absences) {
 			n.logger.Warn("cannot remove a server", "server", string(s.ID), "reason", why, "error", err)
 			continue
 		}
-		n.logger.Warn("a server was removed by itself", "server", string(s.ID), "address", string(s.Address), "reason", why)
+		n.logger.Warn("server removed automatically", "server", string(s.ID), "address", string(s.Address), "reason", why)
 		return
 	}
 }

@@ -39,8 +39,8 @@ func IsRetired(view *fsm.View, id string) bool { return view.Get(retiredKey(id))
 
 // RemovedError tells a server that was removed, and its administrator, what to do.
 func RemovedError(id string) error {
-	return fmt.Errorf("%w: server ID %s must not come back, for others may have counted without its votes; "+
-		"to use the machine again, stop it, empty its data directory and start it with --join and --token-file", ErrRemoved, id)
+	return fmt.Errorf("%w: server ID %s cannot rejoin, because quorums may have formed without it; to use the machine again, stop it, "+
+		"empty its data directory and start it with --join and --token-file", ErrRemoved, id)
 }
 
 // LastRetired is the last server with that name or ID to have been removed.

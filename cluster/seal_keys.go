@@ -19,7 +19,7 @@ import (
 
 // errNotSealed is part of an error if an entry was not proposed because the key for
 // sealing it is missing.
-var errNotSealed = errors.New("entries cannot be sealed")
+var errNotSealed = errors.New("cannot encrypt log entries")
 
 // sealingKey holds which data key is in use: its ID alone, never the key.
 var sealingKey = fsm.Key{Resource: fsm.ReservationResource, Name: "datakey/active"}
@@ -67,10 +67,10 @@ func (k *keychain) recorded(view *fsm.View) (uint32, error) {
 	}
 	var r sealingRecord
 	if err := json.Unmarshal(o.Data, &r); err != nil {
-		return 0, fmt.Errorf("read which data key is in use: %w", err)
+		return 0, fmt.Errorf("read the active data key: %w", err)
 	}
 	if r.Version != 1 || r.Key == 0 {
-		return 0, fmt.Errorf("read which data key is in use: format %d, key %d; this build knows format 1", r.Version, r.Key)
+		return 0, fmt.Errorf("read the active data key: format %d, key %d; this build supports format 1", r.Version, r.Key)
 	}
 	k.seen.Store(&seenRecord{object: o, key: r.Key})
 	return r.Key, nil
@@ -124,7 +124,7 @@ func (r refusedEntry) Index() uint64 { return 0 }
 // await gets a missing key from the other servers. It asks again and again until
 // Timing.Forward has passed or the node stops.
 func (k *keychain) await(id uint32) error {
-	k.logger.Warn("a data key is missing; the other servers are asked for it", "key", id)
+	k.logger.Warn("a data key is missing; requesting it from the other servers", "key", id)
 	ctx, cancel := context.WithTimeout(k.n.ctx, k.n.timing.Forward)
 	defer cancel()
 	for {
@@ -154,7 +154,7 @@ func (k *keychain) ask(id uint32) error {
 			servers = append([]raft.Server{leader}, servers...)
 		}
 	}
-	failed := []error{fmt.Errorf("%w: key %d is neither in the data directory nor known to another server that answers", seal.ErrNoKey, id)}
+	failed := []error{fmt.Errorf("%w: key %d is neither in the data directory nor on any reachable server", seal.ErrNoKey, id)}
 	for _, s := range k.n.others(servers) {
 		if err := k.exchange(ctx, s, seal.Keys{}); err != nil {
 			failed = append(failed, fmt.Errorf("%s: %w", ServerName(string(s.ID)), err))

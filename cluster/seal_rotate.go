@@ -34,7 +34,7 @@ import (
 // is sealed.
 func (k *keychain) keepSealed() {
 	k.n.whileLeading(k.ensureSealed, func(err error) {
-		k.logger.Warn("new log entries are not sealed with a recorded key yet; it is tried again", "error", err)
+		k.logger.Warn("encryption of new log entries is not enabled yet; retrying", "error", err)
 	})
 }
 
@@ -51,7 +51,7 @@ func (k *keychain) ensureSealed() error {
 
 // errForgotten is returned for a request that is so old that nobody knows whether it
 // was carried out before. This time it was not.
-var errForgotten = errors.New("the request has waited too long to tell whether the data key was changed; look before you try again")
+var errForgotten = errors.New("the request timed out and the data key may have been rotated; check before you retry")
 
 // leadRotation is the leader's half of a request to rotate.
 func (k *keychain) leadRotation(ctx context.Context, req *wire.Request) *wire.Response {
@@ -84,7 +84,7 @@ func (k *keychain) rotate(ctx context.Context, id fsm.RequestID, fresh bool) (wi
 	case k.turn <- struct{}{}:
 		defer func() { <-k.turn }()
 	case <-ctx.Done():
-		return wire.RotateKeyResponse{}, fmt.Errorf("another rotation has not ended: %w", ctx.Err())
+		return wire.RotateKeyResponse{}, fmt.Errorf("another rotation is in progress: %w", ctx.Err())
 	}
 	term, leading := n.Leadership()
 	if !leading {
@@ -111,15 +111,15 @@ func (k *keychain) rotate(ctx context.Context, id fsm.RequestID, fresh bool) (wi
 	}
 	members := n.servers()
 	if err := k.handOut(ctx, members); err != nil {
-		return wire.RotateKeyResponse{}, fmt.Errorf("the data key stays as it is: %w", err)
+		return wire.RotateKeyResponse{}, fmt.Errorf("the data key was not rotated: %w", err)
 	}
 	if !slices.Equal(members, n.servers()) {
-		return wire.RotateKeyResponse{}, errors.New("the data key stays as it is: the members changed meanwhile; try again")
+		return wire.RotateKeyResponse{}, errors.New("the data key was not rotated: membership changed meanwhile; try again")
 	}
 	if err := k.record(ctx, term, id, view, key.ID); err != nil {
 		return wire.RotateKeyResponse{}, err
 	}
-	k.logger.Info("log entries and snapshots are sealed with another data key", "key", key.ID, "previous", inUse)
+	k.logger.Info("log entries and snapshots are now encrypted with a new data key", "key", key.ID, "previous", inUse)
 	return wire.RotateKeyResponse{Key: key.ID, Previous: inUse}, nil
 }
 
@@ -181,7 +181,7 @@ func (k *keychain) record(ctx context.Context, term uint64, id fsm.RequestID, vi
 	case res.Code == fsm.Expired:
 		return errForgotten
 	case res.Code != fsm.OK:
-		return fmt.Errorf("the data key stays as it is: %s %s", res.FailedKey, res.Detail)
+		return fmt.Errorf("the data key was not rotated: %s %s", res.FailedKey, res.Detail)
 	}
 	return nil
 }
@@ -189,7 +189,7 @@ func (k *keychain) record(ctx context.Context, term uint64, id fsm.RequestID, vi
 // rotateKey takes an administrator's request at any server.
 func (p *apiPaths) rotateKey(w http.ResponseWriter, r *http.Request) {
 	if !p.isAdmin(r) {
-		p.deny(w, "an administrator's certificate is needed")
+		p.deny(w, "an administrator certificate is required")
 		return
 	}
 	if !p.readJSON(w, r, &struct{}{}) {

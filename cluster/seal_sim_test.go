@@ -211,7 +211,7 @@ func TestRotationNeedsEveryMember(t *testing.T) {
 		}
 		c.crash(down)
 		for range 3 {
-			if _, err := c.rotate(c.leader()); err == nil || !strings.Contains(err.Error(), down.name+" ("+down.addr) || !strings.Contains(err.Error(), "stays as it is") {
+			if _, err := c.rotate(c.leader()); err == nil || !strings.Contains(err.Error(), down.name+" ("+down.addr) || !strings.Contains(err.Error(), "was not rotated") {
 				t.Fatalf("rotation without %s: %v", down.name, err)
 			}
 		}

@@ -52,8 +52,7 @@ func (s *sealedStore) open(l *raft.Log) ([]byte, error) {
 		plain, err = s.opener.Open(l.Data, s.keys.ring.Get)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("entry %d: %w: the disk, or somebody who can write to it, changed it; "+
-			"move this server's data directory away and join again as a new server", l.Index, err)
+		return nil, fmt.Errorf("entry %d: %w: disk corruption or tampering; move this server's data directory away and join again as a new server", l.Index, err)
 	}
 	return plain, nil
 }
@@ -100,7 +99,7 @@ func (s *sealedStore) Restore(r io.ReadCloser) error {
 func (s *sealedStore) find(id uint32) (seal.Key, bool) {
 	if _, ok := s.keys.ring.Get(id); !ok {
 		if err := s.keys.await(id); err != nil {
-			s.keys.logger.Error("a snapshot cannot be opened", "error", err)
+			s.keys.logger.Error("cannot decrypt a snapshot", "error", err)
 		}
 	}
 	return s.keys.ring.Get(id)

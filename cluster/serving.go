@@ -96,11 +96,11 @@ func (s *serving) record(err error) {
 
 func (s *serving) expire() {
 	n := s.node
-	cause := fmt.Errorf("server %s has completed no read index recently (it is cut off from the leader, lags behind it, or there is no leader)", n.cfg.Name)
+	cause := fmt.Errorf("server %s has completed no read index recently (it is partitioned from the leader, lags behind it, or there is no leader)", n.cfg.Name)
 	s.mu.Lock()
 	s.end(cause)
 	s.mu.Unlock()
-	n.logger.Warn("this server cannot serve: it is unready and ends its watches; see `sheepctl cluster status`", "reason", cause)
+	n.logger.Warn("this server cannot serve: it is not ready and closes its watches; see `sheepctl cluster status`", "reason", cause)
 }
 
 // missingVotes is the last probe's error if that names the voters that do not respond.

@@ -130,7 +130,7 @@ func slowDisks(t *testing.T, seed int64) {
 type warnings struct{ slow atomic.Int64 }
 
 func (w *warnings) Write(line []byte) (int, error) {
-	if bytes.Contains(line, []byte("the disks are slow")) {
+	if bytes.Contains(line, []byte("slow disks")) {
 		w.slow.Add(1)
 	}
 	return len(line), nil

@@ -124,7 +124,7 @@ func (t *trust) resign() {
 		changed := n.leadership.Load().changed
 		if n.raft.State() == raft.Leader {
 			if err := n.giveAway(n.ctx); err != nil {
-				n.logger.Error("leadership of a server with a wrong state was not handed over; it is tried again", "error", err)
+				n.logger.Error("leadership transfer from a server with diverged state failed; retrying", "error", err)
 			}
 		}
 		n.pause(changed, n.timing.Round)
@@ -170,13 +170,13 @@ func (t *trust) conclude(found finding, mine fsm.Digest, against string) {
 	case findDiffers:
 		err := fmt.Errorf("%w: %s at index %d; stop it, move its data directory away and join it again as a new server", ErrDiffers, against, mine.Index)
 		if storeErr := n.files.Stable.Set(keyDiffers, []byte(err.Error())); storeErr != nil {
-			n.logger.Error("that this server's state is wrong could not be written down; do not restart it", "error", storeErr)
+			n.logger.Error("cannot persist that this server's state has diverged; do not restart it", "error", storeErr)
 		}
 		n.StopServing(err)
 	case findOther:
 		n.logger.Warn("another server's state differs from that of the majority; see its log", "servers", against, "index", mine.Index)
 	case findUndecided:
-		t.setDoubt(fmt.Errorf("the state of this server differs from that of %s at index %d, and no majority of the voters says which is right; make a backup of each, and see which servers' disks or memory are damaged", against, mine.Index))
+		t.setDoubt(fmt.Errorf("the state of this server differs from that of %s at index %d, and no majority of the voters agrees on one state; back up each server and check its disk and memory", against, mine.Index))
 	case findEqual:
 		t.setDoubt(nil)
 	}
@@ -188,7 +188,7 @@ func (t *trust) setDoubt(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err != nil && t.doubt == nil {
-		n.logger.Error("states differ", "error", err)
+		n.logger.Error("state divergence detected", "error", err)
 	}
 	t.doubt = err
 }
@@ -222,7 +222,7 @@ func (t *trust) resume() error {
 func DiffersAs(stable raft.StableStore) (string, error) {
 	why, err := stable.Get(keyDiffers)
 	if err != nil && err.Error() != "not found" {
-		return "", fmt.Errorf("read whether this server's state is right: %w", err)
+		return "", fmt.Errorf("read the state divergence marker: %w", err)
 	}
 	return strings.TrimPrefix(string(why), ErrDiffers.Error()+": "), nil
 }
@@ -231,7 +231,7 @@ func DiffersAs(stable raft.StableStore) (string, error) {
 // on alone: there is no other state left.
 func ForgetDifference(stable raft.StableStore) error {
 	if err := stable.Set(keyDiffers, nil); err != nil {
-		return fmt.Errorf("note that this server's state counts again: %w", err)
+		return fmt.Errorf("clear the state divergence marker: %w", err)
 	}
 	return nil
 }

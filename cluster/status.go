@@ -125,7 +125,7 @@ func (n *Node) lastContact(id raft.ServerID, now bool) *int64 {
 
 func describeMember(m *wire.Member, st *wire.ServerStatus, problem string, leader raft.ServerID) {
 	if st == nil {
-		m.Detail = cmp.Or(problem, "does not answer")
+		m.Detail = cmp.Or(problem, "does not respond")
 		return
 	}
 	m.LastIndex, m.AppliedIndex, m.MaxLevel = st.LastIndex, st.AppliedIndex, max(st.MaxLevel, 1)
@@ -168,11 +168,11 @@ func (n *Node) statusMessage(s *survey) string {
 	all := len(heard) + len(silent)
 	need := majority(all)
 	if len(heard) >= need {
-		return fmt.Sprintf("no leader; %d of %d voters answer, enough to elect one: wait for the election", len(heard), all)
+		return fmt.Sprintf("no leader; %d of %d voters respond, enough to elect one: wait for the election", len(heard), all)
 	}
-	message := fmt.Sprintf("no leader; %d of %d voters answer: %s; %d more needed to elect one of: %s",
+	message := fmt.Sprintf("no leader; %d of %d voters respond: %s; %d more needed to elect one of: %s",
 		len(heard), all, strings.Join(heard, ", "), need-len(heard), strings.Join(silent, ", "))
 	// This server cannot tell dead peers from its own isolation, so it never advises recovery.
-	return message + ". They are down, or this server is cut off from them: `sheepctl cluster status` asks all servers and says what to do. " +
-		"If they run at other addresses, say so: sheepctl cluster meet ADDRESS..."
+	return message + ". They are down, or this server is partitioned from them: `sheepctl cluster status` queries all servers and says " +
+		"what to do. If their addresses have changed, run: sheepctl cluster meet ADDRESS..."
 }

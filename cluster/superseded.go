@@ -74,8 +74,8 @@ func BeginEpoch(store *fsm.Store, epoch uint64, index, term uint64, leave []wire
 		if len(res) == 1 && res[0].Code == fsm.OK {
 			return nil
 		}
-		return fmt.Errorf("leave servers behind: %+v", res)
+		return fmt.Errorf("mark servers as superseded: %+v", res)
 	default:
-		return fmt.Errorf("leave servers behind: %v", res)
+		return fmt.Errorf("mark servers as superseded: %v", res)
 	}
 }

@@ -86,7 +86,7 @@ func (n *Node) transferHere(ctx context.Context, name string) error {
 	default:
 		candidates = append(candidates, *target)
 	}
-	err = fmt.Errorf("%w: no other voter answers", ErrNoQuorum)
+	err = fmt.Errorf("%w: no other voter responds", ErrNoQuorum)
 	// Under load a target may lack the last entries when it stands for election. Then
 	// it loses, and this server may win again. So each target gets a second chance.
 	for _, c := range slices.Repeat(candidates, 2) {
@@ -245,8 +245,8 @@ func (n *Node) handOver(ctx context.Context) {
 		return
 	}
 	if err := n.giveAway(ctx); err != nil {
-		n.logger.Warn("leadership was not handed over", "error", err)
+		n.logger.Warn("leadership was not transferred", "error", err)
 		return
 	}
-	n.logger.Info("leadership handed over", "leader", string(n.leadership.Load().leader))
+	n.logger.Info("leadership transferred", "leader", string(n.leadership.Load().leader))
 }

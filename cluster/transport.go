@@ -95,7 +95,7 @@ func (t *Transport) Close() error {
 
 // errOther is returned if another server answers at the address of the one that was
 // called.
-var errOther = errors.New("another server answers there")
+var errOther = errors.New("another server responds there")
 
 // memberAt names a member for Raft's transport: its ID and its address. The transport
 // keeps connections by this name and asks the layer to dial it. An address alone would

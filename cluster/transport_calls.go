@@ -14,7 +14,7 @@ import (
 func (t *Transport) Consumer() <-chan raft.RPC { return t.calls }
 
 // errBusy is the answer to a call that Raft has not taken.
-var errBusy = errors.New("raft takes no calls: it may be waiting for its disk")
+var errBusy = errors.New("raft is not accepting RPCs: it may be blocked on its disk")
 
 // forward hands calls from the network to Raft until the transport is closed.
 func (t *Transport) forward() {

@@ -18,7 +18,7 @@ const voteTries = maxPool + 3
 const votePause = 5 * time.Millisecond
 
 // errNotNow is returned by Elect when allowed returns false.
-var errNotNow = errors.New("the server must not stand for election now")
+var errNotNow = errors.New("the server must not start an election now")
 
 // Elect makes the local Raft stand for election at once, by the call that a transfer of
 // leadership sends. Raft obeys it in any state, even as a leader. So allowed is asked

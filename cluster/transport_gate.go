@@ -9,7 +9,7 @@ import (
 
 // errHeld is returned for entries that were held back until they were of no use any
 // more.
-var errHeld = errors.New("entries for a server that is down were held back")
+var errHeld = errors.New("replication to an unreachable server is paused")
 
 // appendGate holds back entries for a peer that is down. Without it, Raft waits longer
 // after each failure, up to 10 s, and goes on waiting after the peer has come back.

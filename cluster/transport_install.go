@@ -9,7 +9,7 @@ import (
 )
 
 // errLate is the answer to a snapshot that is older than this server's state.
-var errLate = errors.New("the snapshot is late: this server has applied more than it holds")
+var errLate = errors.New("stale snapshot: this server has already applied later entries")
 
 // late returns an error if a leader's snapshot ends before the last entry that is
 // applied here. That happens when it was under way for long. Raft would install it: the

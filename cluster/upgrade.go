@@ -42,7 +42,7 @@ type commandLevels struct {
 // keep raises the command level, if it can, while this server leads.
 func (l *commandLevels) keep() {
 	l.node.whileLeading(l.ensure, func(err error) {
-		l.node.logger.Warn("the command level is not raised yet; it is tried again", "reason", err)
+		l.node.logger.Warn("the command level is not raised yet; retrying", "reason", err)
 	})
 }
 
@@ -131,7 +131,7 @@ func (l *commandLevels) raise(ctx context.Context, term uint64, view *fsm.View, 
 	case len(missing) > 0:
 		return fmt.Errorf("not every server has promised to apply level %d: %s", level, strings.Join(missing, "; "))
 	case !slices.Equal(members, n.servers()):
-		return errors.New("the members changed meanwhile")
+		return errors.New("membership changed meanwhile")
 	}
 	cmd := fsm.Command{Term: term}
 	op := fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: string(uuid.NewUUID()), Data: fsm.LevelData(level)}
@@ -149,7 +149,7 @@ func (l *commandLevels) raise(ctx context.Context, term uint64, view *fsm.View, 
 	case res.Code != fsm.OK:
 		return fmt.Errorf("the command was refused: %s %s", res.FailedKey, res.Detail)
 	}
-	n.logger.Info("the command level was raised: no server can go back to an older build", "level", level, "before", view.Level())
+	n.logger.Info("the command level was raised: servers can no longer be downgraded", "level", level, "before", view.Level())
 	return nil
 }
 
@@ -166,7 +166,7 @@ func (l *commandLevels) promise(level uint64) error {
 		return err
 	}
 	if err := l.node.files.Stable.SetUint64(keyPromised, level); err != nil {
-		return fmt.Errorf("write down the promised command level: %w", err)
+		return fmt.Errorf("persist the promised command level: %w", err)
 	}
 	return nil
 }
@@ -218,7 +218,7 @@ func (l *commandLevels) checkJoiner(ctx context.Context, s raft.Server) error {
 	level, err := l.ask(ctx, s)
 	switch {
 	case err != nil:
-		return fmt.Errorf("ask for its command level: %w", err)
+		return fmt.Errorf("query its command level: %w", err)
 	case level < need:
 		return fmt.Errorf("%w: it can apply command level %d at most, and the cluster is at level %d; run a build that can apply level %d there", ErrOldBuild, level, need, need)
 	}
@@ -229,7 +229,7 @@ func (l *commandLevels) checkJoiner(ctx context.Context, s raft.Server) error {
 func (l *commandLevels) checkCommand(cmd *fsm.Command) error {
 	if cmd.Level > 1 {
 		if level := l.node.store.View().Level(); cmd.Level > level {
-			return fmt.Errorf("%w: it is of level %d, and the cluster at level %d", ErrLevel, cmd.Level, level)
+			return fmt.Errorf("%w: it requires level %d, and the cluster is at level %d", ErrLevel, cmd.Level, level)
 		}
 	}
 	return nil
@@ -248,7 +248,7 @@ func levelNote(level uint64, members []wire.Member) string {
 	for _, m := range members {
 		switch {
 		case m.MaxLevel == 0:
-			behind = append(behind, m.Name+" does not answer")
+			behind = append(behind, m.Name+" does not respond")
 		case m.MaxLevel < most:
 			behind = append(behind, fmt.Sprintf("the build of %s can apply level %d", m.Name, m.MaxLevel))
 		}

@@ -112,7 +112,7 @@ func TestNewerServerLeads(t *testing.T) {
 		n = c.lead(c.hosts[0])
 		refused("level 2 needs every server: the build of s3 can apply level 1")
 		c.crash(c.hosts[2])
-		refused("level 2 needs every server: s3 does not answer")
+		refused("level 2 needs every server: s3 does not respond")
 		c.restart(c.hosts[2])
 		c.upgrade(c.hosts[1], 1) // there is a way back
 		c.upgrade(c.hosts[1], 2)

@@ -25,7 +25,7 @@ import (
 // disk keeps its connections open until the disk answers.
 
 // ErrDiskHangs is the reason when a leader gives up.
-var ErrDiskHangs = errors.New("the disk hangs")
+var ErrDiskHangs = errors.New("the disk is stalled")
 
 // keyTrial is written to see whether the disk works.
 var keyTrial = []byte("ShepherdDiskTrial")
@@ -49,7 +49,7 @@ func (d *detector) watchDisk() {
 		d.setHangs(hangs)
 		if !hangs {
 			if noticed != 0 {
-				n.logger.Info("the disk works again")
+				n.logger.Info("the disk has recovered")
 			}
 			noticed, last = 0, ""
 			continue
@@ -57,21 +57,21 @@ func (d *detector) watchDisk() {
 		if noticed != id {
 			noticed = id
 			n.metrics.diskStalls.Inc()
-			n.logger.Warn("the disk hangs", "call", call.What, "for", age.Round(time.Millisecond))
+			n.logger.Warn("the disk is stalled", "call", call.What, "for", age.Round(time.Millisecond))
 		}
 		if age < n.timing.DiskStall || n.raft.State() != raft.Leader {
 			continue
 		}
 		stay := d.whyStay()
 		if stay == "" {
-			d.giveUp(fmt.Errorf("%w: a write to the log in %s has not returned for %v, and the other servers can go on without this one; check the disk, then start the server again",
+			d.giveUp(fmt.Errorf("%w: a write to the Raft log in %s has been blocked for %v, and the other servers can continue without this one; check the disk, then start the server again",
 				ErrDiskHangs, n.cfg.DataDir, age.Round(time.Millisecond)))
 			return
 		}
 		if stay != last {
 			last = stay
 			n.metrics.diskDecisions.WithLabelValues("stay").Inc()
-			n.logger.Warn("the disk hangs, and this server goes on leading", "reason", stay)
+			n.logger.Warn("the disk is stalled, but this server remains the leader", "reason", stay)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func (d *detector) watchDisk() {
 func (d *detector) whyStay() string {
 	n := d.node
 	if n.cfg.GiveUp == nil {
-		return "it is not told what to do"
+		return "no disk stall handler is configured"
 	}
 	all := voters(n.servers())
 	committed := n.raft.CommitIndex()
@@ -110,7 +110,7 @@ func (d *detector) whyStay() string {
 func (d *detector) giveUp(err error) {
 	n := d.node
 	n.metrics.diskDecisions.WithLabelValues("give up").Inc()
-	n.logger.Error("giving up leadership with this process", "reason", err)
+	n.logger.Error("exiting to give up leadership", "reason", err)
 	d.mu.Lock()
 	d.mute = true
 	d.tellAllLocked() // wakes the goroutines that send pings, so that they end
@@ -179,7 +179,7 @@ func (d *detector) tryDisk() {
 		d.trying, d.tried = false, time.Now()
 		switch {
 		case err != nil:
-			n.logger.Error("a peer's disk hangs, and this one cannot be written", "error", err)
+			n.logger.Error("a peer's disk is stalled, and the local disk is not writable", "error", err)
 		case time.Since(begun) < n.timing.DiskStall/4:
 			d.worked = d.tried
 			d.tellAllLocked()

@@ -16,7 +16,7 @@ type AddressRange struct{ First, Last netip.Addr }
 // "10.0.0.50-10.0.0.99,10.0.1.0/24". It may be repeated.
 type AddressRanges []AddressRange
 
-var errNoRange = errors.New("must be an IPv4 network, an address, or a range FIRST-LAST of addresses")
+var errNoRange = errors.New("must be an IPv4 CIDR, an address, or a range FIRST-LAST")
 
 // parseAddressRange reads one of them. A network's own address and that of its
 // broadcast are left out.

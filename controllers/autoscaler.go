@@ -217,6 +217,6 @@ func gatherUsage(ctx context.Context, g *generation, w *world) {
 		return
 	}
 	if w.usage, err = g.Usage(ctx, slices.Sorted(maps.Keys(nodes))); err != nil && ctx.Err() == nil {
-		g.Logger.Debug("the usage of some nodes is not known", "error", err)
+		g.Logger.Debug("resource metrics of some nodes are unavailable", "error", err)
 	}
 }

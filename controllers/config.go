@@ -94,7 +94,7 @@ func (c *Config) Validate() error {
 		{"namespace period", c.NamespacePeriod},
 		{"node monitor grace", c.NodeMonitorGrace},
 		{"lease period", c.LeasePeriod},
-		{"holder grace", c.HolderGrace},
+		{"holder-grace", c.HolderGrace},
 		{"event TTL", c.EventTTL},
 		{"stop timeout", c.StopTimeout},
 	} {
@@ -113,7 +113,7 @@ func (c *Config) Validate() error {
 		value netip.Prefix
 	}{{"cluster CIDR", c.ClusterCIDR}, {"service CIDR", c.ServiceCIDR}} {
 		if !p.value.IsValid() || !p.value.Addr().Is4() || p.value != p.value.Masked() {
-			return fmt.Errorf("controllers: %s must be an IPv4 network, not %s", p.name, p.value)
+			return fmt.Errorf("controllers: %s must be an IPv4 CIDR, not %s", p.name, p.value)
 		}
 	}
 	if c.ClusterCIDR.Overlaps(c.ServiceCIDR) {
@@ -124,7 +124,7 @@ func (c *Config) Validate() error {
 	}
 	for _, r := range c.LoadBalancerRange {
 		if r.overlaps(c.ClusterCIDR) || r.overlaps(c.ServiceCIDR) {
-			return fmt.Errorf("controllers: load balancers' addresses %s-%s must be those of the local network, not of pods (%s) or services (%s)", r.First, r.Last, c.ClusterCIDR, c.ServiceCIDR)
+			return fmt.Errorf("controllers: load balancer range %s-%s must be in the local network, outside the pod CIDR (%s) and the service CIDR (%s)", r.First, r.Last, c.ClusterCIDR, c.ServiceCIDR)
 		}
 	}
 	if c.NodeMask < c.ClusterCIDR.Bits() || c.NodeMask > 30 {

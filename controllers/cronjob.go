@@ -190,7 +190,7 @@ func (s *cronStep) start(at time.Time, zone *time.Location) {
 	job := s.newJob(at, zone)
 	if stored := s.view.Get(keyOf(job)); stored != nil {
 		if !slices.ContainsFunc(slices.Concat(s.running, s.ended), func(j *batchv1.Job) bool { return string(j.UID) == stored.UID }) {
-			s.warn("FailedCreate", fmt.Sprintf("Error creating job: %s exists already, and belongs to somebody else", job.Name))
+			s.warn("FailedCreate", fmt.Sprintf("Error creating job: %s already exists and has a different owner", job.Name))
 			return
 		}
 		s.next.Status.LastScheduleTime = &metav1.Time{Time: at.UTC()}

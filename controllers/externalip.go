@@ -40,7 +40,7 @@ func (w *world) tellContested(p *plan, external []*corev1.Service, balancers []*
 		for _, port := range s.Spec.Ports {
 			key := portOf{ip, port.Protocol, port.Port}
 			if other := owner[key]; other != nil && other.UID != s.UID {
-				trouble = fmt.Sprintf("The external address %s is in use: port %d/%s there belongs to service %s/%s", ip, port.Port, port.Protocol, other.Namespace, other.Name)
+				trouble = fmt.Sprintf("The external IP %s is in use: port %d/%s there belongs to service %s/%s", ip, port.Port, port.Protocol, other.Namespace, other.Name)
 				continue
 			}
 			owner[key] = s

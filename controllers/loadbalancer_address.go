@@ -85,11 +85,11 @@ func (a *addressing) ask(b *balancer) (trouble string) {
 	ip, err := netip.ParseAddr(text)
 	switch {
 	case err != nil || !ip.Is4():
-		return fmt.Sprintf("The address %q that is asked for is no IPv4 address", text)
+		return fmt.Sprintf("The requested address %q is not an IPv4 address", text)
 	case ip != currentAddress(b.service) && !a.ranges.contains(ip):
-		return fmt.Sprintf("The address %s that is asked for is in no range of the servers' setting --load-balancer-range (%s)", ip, cmp.Or(a.ranges.String(), "none is set"))
+		return fmt.Sprintf("The requested address %s is outside the servers' --load-balancer-range (%s)", ip, cmp.Or(a.ranges.String(), "none is set"))
 	case ip != currentAddress(b.service) && a.taken[ip]:
-		return fmt.Sprintf("The address %s that is asked for is that of a machine or of the API, or an external one of a service", ip)
+		return fmt.Sprintf("The requested address %s is in use as a node IP, the API VIP or a Service's external IP", ip)
 	}
 	return a.take(b, ip)
 }
@@ -102,9 +102,9 @@ func (a *addressing) draw(b *balancer) (trouble string) {
 		}
 	}
 	if len(a.ranges) == 0 {
-		return "There are no addresses for load balancers: give the servers a range of the local network with --load-balancer-range"
+		return "No load balancer address pool is configured: set --load-balancer-range on the servers to a range in the local network"
 	}
-	return fmt.Sprintf("No address is free in the range of the servers' setting --load-balancer-range (%s)", a.ranges.String())
+	return fmt.Sprintf("No address is free in the servers' --load-balancer-range (%s)", a.ranges.String())
 }
 
 // currentAddress is the address that the service was given.

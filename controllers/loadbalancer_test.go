@@ -56,7 +56,7 @@ func TestAddressRanges(t *testing.T) {
 	}
 	c := DefaultConfig()
 	c.LoadBalancerRange = ranges(t, "10.42.255.250-10.50.0.0")
-	if err := c.Validate(); err == nil || !strings.Contains(err.Error(), "not of pods") {
+	if err := c.Validate(); err == nil || !strings.Contains(err.Error(), "outside the pod CIDR") {
 		t.Errorf("addresses of pods: %v", err)
 	}
 }
@@ -121,8 +121,8 @@ func TestWhoGetsWhichAddress(t *testing.T) {
 		{"of another namespace", free, []string{"a 80 has=10.0.0.51 asks=10.0.0.50 in=x", "b 443 has=10.0.0.50", "c 81 asks=10.0.0.50 in=x"}, []string{"10.0.0.51 another namespace", "10.0.0.50", " another namespace"}},
 		{"both new, of two namespaces", free, []string{"a 80 asks=10.0.0.50 in=x", "b 81 asks=10.0.0.50"}, []string{"10.0.0.50", " another namespace"}},
 		{"shared by two namespaces since an earlier version", free, []string{"a 80 has=10.0.0.50", "b 81 has=10.0.0.50 in=x"}, []string{"10.0.0.50", "10.0.0.50"}},
-		{"of a machine", free, []string{"a 80 asks=10.0.0.51"}, []string{" that of a machine"}},
-		{"no address", free, []string{"a 80 asks=fd00::1"}, []string{" no IPv4 address"}},
+		{"of a machine", free, []string{"a 80 asks=10.0.0.51"}, []string{" in use as a node IP"}},
+		{"no address", free, []string{"a 80 asks=fd00::1"}, []string{" not an IPv4 address"}},
 		{"used up", "10.0.0.50", []string{"a 80", "b 80"}, []string{"10.0.0.50", " No address is free"}},
 	} {
 		all := wishes(c.services)
@@ -299,8 +299,8 @@ func TestContestedExternalIPs(t *testing.T) {
 			}
 		}
 		slices.Sort(told)
-		if len(told) != 2 || !strings.Contains(told[0], "s-7: The external address 192.0.2.30 is in use: port 80/TCP there belongs to service default/s-8") ||
-			!strings.Contains(told[1], "s-8: The external address 192.0.2.10 is in use: port 80/TCP there belongs to service default/s-9") {
+		if len(told) != 2 || !strings.Contains(told[0], "s-7: The external IP 192.0.2.30 is in use: port 80/TCP there belongs to service default/s-8") ||
+			!strings.Contains(told[1], "s-8: The external IP 192.0.2.10 is in use: port 80/TCP there belongs to service default/s-9") {
 			t.Errorf("told %q", told)
 		}
 	})

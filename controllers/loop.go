@@ -28,7 +28,7 @@ var (
 	// errPanic is part of the error of a reconcile that panicked.
 	errPanic = errors.New("reconcile panicked")
 	// errDeposed is returned by a reconcile if this server does not lead any more.
-	errDeposed = errors.New("leadership has ended")
+	errDeposed = errors.New("leadership lost")
 	// errNotStopped is the reason when the process ends because a loop did not stop.
 	errNotStopped = errors.New("controller did not stop in time")
 )
@@ -207,7 +207,7 @@ func (l *Loop) watch(stopCh, done <-chan struct{}, cancel context.CancelFunc) {
 	select {
 	case <-done:
 	case <-timer.C:
-		l.logger.Error("controller did not stop, ending the process", "name", l.name, "timeout", l.stopTimeout)
+		l.logger.Error("controller did not stop, exiting", "name", l.name, "timeout", l.stopTimeout)
 		l.fatal(fmt.Errorf("%w: %s after %s", errNotStopped, l.name, l.stopTimeout))
 	}
 }
@@ -230,7 +230,7 @@ func (l *Loop) feed(ctx context.Context, cursor *fsm.Cursor, err error, kick cha
 		}
 		if !errors.Is(err, fsm.ErrCompacted) {
 			// The store has halted. The loop goes on with its period alone.
-			l.logger.Warn("changes can no longer be followed", "name", l.name, "error", err)
+			l.logger.Warn("cannot watch for changes", "name", l.name, "error", err)
 			return
 		}
 		cursor, err = l.store.Cursor(l.store.View().Revision())

@@ -27,8 +27,8 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		reconciles: counter("reconciles_total", "Reconciles, by result: ok, error or panic.", "result"),
 		changes:    counter("changes_total", "Commands that were applied."),
-		conflicts:  counter("conflicts_total", "Commands that were refused because the state had moved on."),
-		keys:       counter("planned_keys_total", "Keys that were planned, after a change or by the sweep."),
+		conflicts:  counter("conflicts_total", "Commands rejected because of a conflict."),
+		keys:       counter("planned_keys_total", "Keys reconciled, after a change or by the periodic sweep."),
 		panics:     counter("panics_total", "Panics caught in reconciles."),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Namespace: "shepherd", Subsystem: "controller", Name: "reconcile_seconds",
@@ -36,7 +36,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 		}, []string{"controller"}),
 		first: prometheus.NewGauge(prometheus.GaugeOpts{
 			Namespace: "shepherd", Subsystem: "controller", Name: "first_reconcile_seconds",
-			Help: "From the last start of the controllers here until each had reconciled once.",
+			Help: "Time from the last start of the controllers on this server until each had reconciled once.",
 		}),
 	}
 	if registerer == nil {

@@ -87,7 +87,7 @@ func (n *policyPass) planPolicy(policy *networkingv1.NetworkPolicy) {
 	switch over := n.excess(policy.Namespace); {
 	case over.first == policy.Name: // one event for all of them
 		n.plan.add(n.trouble(policy, report{source: peersManager, reason: "TooManySelectors", message: fmt.Sprintf(
-			"The policies of this namespace select pods of other namespaces in more than %d ways: from here on, such selectors match nobody", maxWidePeers)}))
+			"The NetworkPolicies of this namespace have more than %d distinct cross-namespace selectors: further ones match no pods", maxWidePeers)}))
 	case over.first != "" && over.first < policy.Name:
 		n.plan.again(n.config.ServicePeriod) // earlier policies may go
 	}

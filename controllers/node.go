@@ -24,7 +24,7 @@ const (
 )
 
 // errNoPodCIDR is reported for a node if the cluster's range has no free part left.
-var errNoPodCIDR = errors.New("no range of pod addresses is free")
+var errNoPodCIDR = errors.New("no pod CIDR is free")
 
 // nodeWork is one pass over the nodes and their pods.
 type nodeWork struct {
@@ -56,7 +56,7 @@ func planNodes(w *world) (*plan, error) {
 		n.plan.add(c)
 		if reported := node.Annotations[resource.AnnotationReported]; reported != "" {
 			n.plan.add(n.trouble(node, report{source: "node-controller", reason: "SizeNotAccepted", message: fmt.Sprintf(
-				"The machine reports more than is counted of it. To accept its size: sheepctl annotate --overwrite node %s %s=%s",
+				"The machine reports more capacity than was accepted. To accept it: sheepctl annotate --overwrite node %s %s=%s",
 				node.Name, resource.AnnotationAccepted, reported)}))
 		}
 		if len(c.ops) == 0 { // else its taints may be outdated
@@ -184,7 +184,7 @@ func (n *nodeWork) judge(node *corev1.Node) *change {
 		}
 		c.live(node).update(node, updated)
 		if nodeReady(node) != corev1.ConditionUnknown && nodeReady(updated) == corev1.ConditionUnknown {
-			n.tell(c, node, report{source: watchedBy, reason: "NodeNotReady", message: "Node " + node.Name + " has not been heard of for too long", warning: true})
+			n.tell(c, node, report{source: watchedBy, reason: "NodeNotReady", message: "Node " + node.Name + " stopped sending heartbeats", warning: true})
 		}
 	}
 	return c

@@ -56,7 +56,7 @@ func (n *nodeWork) evict(node *corev1.Node, g *grace) {
 		c := (&change{}).live(node)
 		why := report{source: evictedBy, reason: "TaintManagerEviction", message: "Deleting the pod: node " + node.Name + " has a taint that it does not tolerate"}
 		if unreachable {
-			why.message = "Deleting the pod: node " + node.Name + " has not been heard of for too long"
+			why.message = "Deleting the pod: node " + node.Name + " stopped sending heartbeats"
 		}
 		switch {
 		case unreachable && len(pod.Finalizers) == 0 && !stateful(pod) && resource.FenceAfter(pod) == 0:

@@ -32,6 +32,6 @@ func (n *nodeWork) release(c *change, pod *corev1.Pod, age time.Duration) {
 	}
 	c.remove(pod)
 	n.tell(c, pod, report{source: evictedBy, reason: "Fenced",
-		message: "Removing the pod: without contact to the servers it has ended by itself on node " + pod.Spec.NodeName})
+		message: "Removing the pod: its fencing lease expired and it was terminated on node " + pod.Spec.NodeName})
 	n.plan.add(c)
 }

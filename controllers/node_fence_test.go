@@ -62,7 +62,7 @@ func TestFencedPodIsReplacedOnceItHasEnded(t *testing.T) {
 				if got := read(c, pod); got.UID == pod.UID || got.Spec.NodeName != "" || got.DeletionTimestamp != nil {
 					t.Errorf("not replaced: %+v", got.ObjectMeta)
 				}
-				c.tells("Fenced", 1, "ended by itself on node w1")
+				c.tells("Fenced", 1, "terminated on node w1")
 			})
 		})
 	}
@@ -139,7 +139,7 @@ func TestFencedPodsNeedAgentsThatKnowThem(t *testing.T) {
 		if got := read(c, other); got.Spec.NodeName != "w1" {
 			t.Errorf("a pod without a fence is on %q", got.Spec.NodeName)
 		}
-		const why = "0/1 nodes are available: 1 node(s) had an agent of an earlier version, which fences no pods."
+		const why = "0/1 nodes are available: 1 node(s) had an older agent that does not support fencing."
 		if got := read(c, pod); got.Spec.NodeName != "" || podCondition(got, corev1.PodScheduled).Message != why {
 			t.Errorf("on %q: %+v", got.Spec.NodeName, got.Status.Conditions)
 		}

@@ -238,7 +238,7 @@ func TestEviction(t *testing.T) {
 				if c.exists(pod) {
 					t.Error("not evicted")
 				}
-				c.tells("TaintManagerEviction", 1, "node w1 has not been heard of for too long")
+				c.tells("TaintManagerEviction", 1, "node w1 stopped sending heartbeats")
 			})
 		})
 	}

@@ -119,7 +119,7 @@ func (p *plan) problem(err error) {
 }
 
 // errNoRoom is a problem of the whole cluster, not of one object.
-var errNoRoom = errors.New("the state has no room for more objects (--max-state-bytes): some that controllers should make are missing")
+var errNoRoom = errors.New("storage quota exceeded (--max-state-bytes): controllers cannot create some objects")
 
 // fit takes out of the plan what would make new objects in a state of more than limit
 // bytes; 0 is no limit. All else goes on, removals first of all.

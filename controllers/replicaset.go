@@ -178,7 +178,7 @@ func askedInVain(pod *corev1.Pod) string {
 	if len(errs) == 0 {
 		return ""
 	}
-	text := "The template of this pod was accepted by an earlier version, and a new one like it is refused: " + errs.ToAggregate().Error()
+	text := "This pod's template was accepted by an older version, but is no longer valid: " + errs.ToAggregate().Error()
 	return strings.ToValidUTF8(text[:min(len(text), maxEventMessage)], "")
 }
 
@@ -186,7 +186,7 @@ func askedInVain(pod *corev1.Pod) string {
 func (w *world) priorityInVain(namespace string, template *corev1.PodTemplateSpec) string {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}, Spec: *template.Spec.DeepCopy()}
 	if err := resource.UsePriority(w.decoder, w.view, pod); err != nil {
-		return fmt.Sprintf("This pod has the priority %d, and a client could not create it like this: %v", value(pod.Spec.Priority, 0), err)
+		return fmt.Sprintf("This pod has priority %d, but admission would reject it from a client: %v", value(pod.Spec.Priority, 0), err)
 	}
 	return ""
 }

@@ -21,7 +21,7 @@ func nextPrefix(p netip.Prefix) (netip.Prefix, error) {
 	value := uint32(bytes[0])<<24 | uint32(bytes[1])<<16 | uint32(bytes[2])<<8 | uint32(bytes[3])
 	next := value + carry
 	if next < value {
-		return netip.Prefix{}, fmt.Errorf("no range follows %s", p)
+		return netip.Prefix{}, fmt.Errorf("no CIDR follows %s", p)
 	}
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{byte(next >> 24), byte(next >> 16), byte(next >> 8), byte(next)}), p.Bits()), nil
 }

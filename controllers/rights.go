@@ -159,7 +159,7 @@ func gather(c *change, role *rbacv1.ClusterRole, roles []*rbacv1.ClusterRole) ([
 				continue
 			}
 			if size += len(encoded); size > maxGathered {
-				return nil, fmt.Errorf("the rules of the ClusterRoles that it selects have more than %d bytes: let it select fewer", maxGathered)
+				return nil, fmt.Errorf("the aggregated ClusterRole rules exceed %d bytes: select fewer ClusterRoles", maxGathered)
 			}
 			seen[string(encoded)] = true
 			rules = append(rules, *other.Rules[i].DeepCopy())

@@ -173,7 +173,7 @@ func (r *runner) logProblems(problems []error) {
 	for _, problem := range problems {
 		now[problem.Error()] = true
 		if !r.problems[problem.Error()] {
-			r.g.Logger.Warn("cannot plan for an object", "name", r.name, "error", problem)
+			r.g.Logger.Warn("cannot reconcile an object", "name", r.name, "error", problem)
 		}
 	}
 	r.problems = now
@@ -264,7 +264,7 @@ func (r *runner) run(ctx context.Context, chain []fsm.Command) (applied int, com
 			return applied, false, errDeposed
 		case result.Code == fsm.Conflict:
 			r.g.metrics.conflicts.WithLabelValues(r.name).Inc()
-			r.g.Logger.Debug("overtaken, planning again", "name", r.name, "object", result.FailedKey, "reason", result.Detail)
+			r.g.Logger.Debug("conflict, retrying", "name", r.name, "object", result.FailedKey, "reason", result.Detail)
 			return applied, false, nil
 		case result.Code == fsm.Malformed:
 			// It comes again in each pass, and may be due to what one user has written: all
@@ -295,7 +295,7 @@ func gatherAges(ctx context.Context, g *generation, w *world) {
 	ages, err := g.Ages(ctx)
 	if err != nil {
 		if ctx.Err() == nil && g.leading() {
-			g.Logger.Warn("liveness of nodes is not known, judging none", "error", err)
+			g.Logger.Warn("node heartbeats are unavailable, skipping node health checks", "error", err)
 		}
 		return
 	}

@@ -180,7 +180,7 @@ func (s *statefulSet) delete(c *change, pods ...*corev1.Pod) {
 func (s *statefulSet) create(n int) bool {
 	pod, err := s.numbered(n)
 	if err == nil && s.view.Get(fsm.Key{Resource: resPods, Namespace: pod.Namespace, Name: pod.Name}) != nil {
-		err = fmt.Errorf("pods %q already exists, and belongs to somebody else", pod.Name)
+		err = fmt.Errorf("pods %q already exists and has a different owner", pod.Name)
 	}
 	c := (&change{}).namespace(s.set.Namespace).live(s.set)
 	if err == nil {

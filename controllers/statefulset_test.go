@@ -220,7 +220,7 @@ func TestStatefulSets(t *testing.T) {
 			create(c, testPod("db-3", map[string]string{"app": "other"}))
 			edit(c, set, scaleTo(4))
 			c.planWithProblems(planStatefulSets)
-			c.tells("FailedCreate", 1, `pods "db-3" already exists, and belongs to somebody else`)
+			c.tells("FailedCreate", 1, `pods "db-3" already exists and has a different owner`)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -144,7 +144,7 @@ func (s *storage) provision(p *plan, c *corev1.PersistentVolumeClaim) {
 	case s.delayed(c) && node == "":
 		p.add(s.remind(c, report{source: storageSource, reason: "WaitForFirstConsumer", message: "waiting for first consumer to be created before binding"}))
 	case class.Provisioner == noProvisioner:
-		failed("FailedBinding", "no persistent volumes available for this claim, and storage class %q makes none", name)
+		failed("FailedBinding", "no persistent volumes available for this claim, and storage class %q has no dynamic provisioner", name)
 	case c.Spec.Selector != nil:
 		failed("ProvisioningFailed", "claim.Spec.Selector is not supported for dynamic provisioning")
 	case class.Provisioner == resource.LocalProvisioner:

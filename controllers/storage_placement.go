@@ -17,7 +17,7 @@ import (
 func (s *storage) unfit(pod *corev1.Pod, node *corev1.Node) string {
 	names := claimsOf(pod)
 	if len(names) > 0 && ownAgent(node) && !slices.Contains(node.Status.DeclaredFeatures, resource.FeatureVolumes) {
-		return "node(s) had an agent of an earlier version, which knows no persistent volumes"
+		return "node(s) had an older agent that does not support persistent volumes"
 	}
 	for _, name := range names {
 		c := s.claim(name)
@@ -72,7 +72,7 @@ func unmade(class *storagev1.StorageClass, node *corev1.Node) string {
 	case class.Provisioner == noProvisioner:
 		return "node(s) didn't find available persistent volumes to bind"
 	case class.Provisioner == resource.LocalProvisioner && !ownAgent(node):
-		return "node(s) were run by another agent, which makes no volumes of " + resource.LocalProvisioner
+		return "node(s) were run by another agent, which cannot provision volumes of " + resource.LocalProvisioner
 	case !allowed(class.AllowedTopologies, node):
 		return "node(s) didn't match the allowed topologies of the storage class"
 	}

@@ -233,8 +233,8 @@ func TestClaimsOnNodesThatOthersRun(t *testing.T) {
 		if got := c.place(create(c, withClaim("of-share", "share"))); got != "n1" {
 			t.Errorf("with a volume that is there: %q", got)
 		}
-		const want = "0/2 nodes are available: 1 node(s) had an agent of an earlier version, which knows no persistent volumes, " +
-			"1 node(s) were run by another agent, which makes no volumes of shepherd.io/local."
+		const want = "0/2 nodes are available: 1 node(s) had an older agent that does not support persistent volumes, 1 node(s) were " +
+			"run by another agent, which cannot provision volumes of shepherd.io/local."
 		if got := c.place(create(c, withClaim("of-disk", "disk"))); got != want {
 			t.Errorf("with a volume that nobody makes:\n%q, want\n%q", got, want)
 		}

@@ -51,7 +51,7 @@ func (s *storage) reclaim(p *plan, v *corev1.PersistentVolume) {
 		// Whoever has made it removes it.
 	case v.Status.Phase != corev1.VolumeFailed:
 		s.setPhase(p, v, corev1.VolumeFailed, "VolumeFailedDelete",
-			fmt.Sprintf("error getting deleter volume plugin for volume %q: no deletable volume plugin matched; remove the data by hand, then the volume", v.Name))
+			fmt.Sprintf("error getting deleter volume plugin for volume %q: no deletable volume plugin matched; remove the data manually, then the volume", v.Name))
 	}
 }
 

@@ -4,14 +4,14 @@ package fsm
 // Either all of its operations happen, or nothing changes.
 func (s *Store) apply(term uint64, c *Command, events []Event) (Result, []Event) {
 	if c.Term != term {
-		return s.refuse(StaleTerm, Key{}, "planned in another term of leadership"), events
+		return s.refuse(StaleTerm, Key{}, "planned in a stale leader term"), events
 	}
 	if !c.ID.IsZero() {
 		if e, ok := s.outcomes.get(c.ID); ok {
 			return Result{Code: OK, Duplicate: true, Objects: e.outcome.Objects, Revision: e.outcome.Revision}, events
 		}
 		if s.next.Expired(c.ID) {
-			return s.refuse(Expired, Key{}, "request is older than the table of outcomes"), events
+			return s.refuse(Expired, Key{}, "request is older than the deduplication window"), events
 		}
 	}
 	if key, detail := malformed(c); detail != "" {
@@ -77,7 +77,7 @@ func (s *Store) change(op *Op, prev *Object, events []Event) (*Object, []Event) 
 func (p *Precondition) check(o *Object) string {
 	switch {
 	case p.Absent && o != nil:
-		return "exists already"
+		return "already exists"
 	case p.Absent:
 		return ""
 	case o == nil:
@@ -101,7 +101,7 @@ func (op *Op) check(o *Object) string {
 		return "does not exist"
 	}
 	if op.Key == LevelKey && op.Verb == Update && parseLevel(op.Data) < parseLevel(o.Data) {
-		return "never falls"
+		return "cannot decrease"
 	}
 	if o.UID != op.UID {
 		return "was replaced by another object of the same name"

@@ -86,13 +86,13 @@ func (d decoder) shared(b []byte) string {
 
 func (d decoder) entry(b []byte, level uint8) ([]Command, error) {
 	if len(b) < entryHeaderSize {
-		return nil, fmt.Errorf("%w: %d bytes are no entry", ErrMalformed, len(b))
+		return nil, fmt.Errorf("%w: %d bytes are too short for an entry", ErrMalformed, len(b))
 	}
 	if b[0] == 0 || b[0] > level {
 		return nil, TooOld("it is", uint64(b[0]), level)
 	}
 	if id := binary.BigEndian.Uint32(b[1:]); id != 0 {
-		return nil, fmt.Errorf("%w: entry is sealed with key %d, which this server does not have", ErrUnknownVersion, id)
+		return nil, fmt.Errorf("%w: entry is encrypted with key %d, which this server does not have", ErrUnknownVersion, id)
 	}
 	var cmds []Command
 	err := eachField(b[entryHeaderSize:], func(num protowire.Number, f field) error {

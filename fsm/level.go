@@ -89,7 +89,7 @@ func (op *Op) malformedLevel() string {
 	case op.Verb == Delete:
 		return "the command level is never deleted"
 	case parseLevel(op.Data) == 0:
-		return "is no command level"
+		return "is not a valid command level"
 	}
 	return ""
 }

@@ -174,10 +174,10 @@ func (d *snapshotReader) read() error {
 		return fmt.Errorf("%w: it does not begin with %q", ErrCorruptSnapshot, snapshotMagic)
 	}
 	if v := binary.BigEndian.Uint32(head[8:]); v != snapshotVersion {
-		return fmt.Errorf("%w: snapshot version %d, this build knows %d", ErrUnknownVersion, v, snapshotVersion)
+		return fmt.Errorf("%w: snapshot version %d, this build supports %d", ErrUnknownVersion, v, snapshotVersion)
 	}
 	if id := binary.BigEndian.Uint32(head[12:]); id != 0 {
-		return fmt.Errorf("%w: snapshot is sealed with key %d, which this server does not have", ErrUnknownVersion, id)
+		return fmt.Errorf("%w: snapshot is encrypted with key %d, which this server does not have", ErrUnknownVersion, id)
 	}
 	for {
 		kind, payload, err := d.record()
@@ -210,7 +210,7 @@ func (d *snapshotReader) read() error {
 
 func (d *snapshotReader) fill(b []byte) error {
 	if _, err := io.ReadFull(d.r, b); err != nil {
-		return fmt.Errorf("%w: cut short: %w", ErrCorruptSnapshot, err)
+		return fmt.Errorf("%w: truncated: %w", ErrCorruptSnapshot, err)
 	}
 	d.sum.Write(b)
 	return nil
@@ -315,11 +315,11 @@ func (d *snapshotReader) readEnd(b []byte) error {
 		return err
 	}
 	if objects != uint64(d.objects.Len()) || outcomes != uint64(len(d.outcomes.queue)) {
-		return fmt.Errorf("it holds %d objects and %d outcomes, its end says %d and %d",
+		return fmt.Errorf("it holds %d objects and %d outcomes, its trailer says %d and %d",
 			d.objects.Len(), len(d.outcomes.queue), objects, outcomes)
 	}
 	if want := d.meta.hash.Bytes(); string(sum) != string(want[:]) {
-		return fmt.Errorf("the state's hash is %x, its end says %x", want, sum)
+		return fmt.Errorf("the state's hash is %x, its trailer says %x", want, sum)
 	}
 	return nil
 }
@@ -328,7 +328,7 @@ func (d *snapshotReader) checkSum() error {
 	want := d.sum.Sum32()
 	var b [4]byte
 	if _, err := io.ReadFull(d.r, b[:]); err != nil {
-		return fmt.Errorf("%w: cut short: %w", ErrCorruptSnapshot, err)
+		return fmt.Errorf("%w: truncated: %w", ErrCorruptSnapshot, err)
 	}
 	if got := binary.BigEndian.Uint32(b[:]); got != want {
 		return fmt.Errorf("%w: checksum %08x, want %08x", ErrCorruptSnapshot, got, want)

@@ -33,7 +33,7 @@ func DefaultConfig() Config {
 // Validate reports a bound that cannot work.
 func (c Config) Validate() error {
 	if c.RingBytes <= 0 || c.MaxOutcomes <= 0 || c.MaxOutcomeBytes <= 0 {
-		return fmt.Errorf("fsm: bounds must be positive: %+v", c)
+		return fmt.Errorf("fsm: limits must be positive: %+v", c)
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func DefaultConfig() Config { return Config{MaxBytes: 100 << 20, Keep: 5} }
 // Validate names the first setting that cannot work.
 func (c Config) Validate() error {
 	if c.MaxBytes <= 0 || c.Keep < 0 {
-		return errors.New("audit log: its size must be positive, and the number of files that are kept not negative")
+		return errors.New("audit log: the maximum size must be positive, and the number of retained files must not be negative")
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func open(cfg Config, logger hclog.Logger, registerer prometheus.Registerer) (*L
 	l := &Log{
 		out: &rotated{Config: cfg}, logger: logger, refusals: refusals,
 		events: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "shepherd_audit_events_total", Help: "Events for the audit log, by what became of them: written or dropped.",
+			Name: "shepherd_audit_events_total", Help: "Audit events, by result: written or dropped.",
 		}, []string{"outcome"}),
 		lines: make(chan []byte, maxQueued), closing: make(chan struct{}), done: make(chan struct{}),
 	}
@@ -151,7 +151,7 @@ func (l *Log) write() {
 		if err != nil {
 			l.drop()
 			if !failing {
-				l.logger.Error("the audit log cannot be written, and events are lost until it can", "error", err)
+				l.logger.Error("cannot write the audit log; dropping events until it is writable", "error", err)
 			}
 		} else {
 			l.events.WithLabelValues("written").Inc()
@@ -182,7 +182,7 @@ func (l *Log) next() []byte {
 
 func (l *Log) tellDropped() {
 	if n := l.dropped.Swap(0); n > 0 {
-		l.logger.Warn("events are missing in the audit log: they came faster than it takes them, or it could not be written", "count", n)
+		l.logger.Warn("audit events were dropped: the buffer was full or the log was not writable", "count", n)
 	}
 }
 

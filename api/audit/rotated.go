@@ -62,11 +62,11 @@ func (r *rotated) turn() error {
 		return fmt.Sprintf("%s.%d", r.File, i)
 	}
 	if err := os.Remove(part(r.Keep)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove the oldest part of the audit log: %w", err)
+		return fmt.Errorf("remove the oldest audit log file: %w", err)
 	}
 	for i := r.Keep - 1; i >= 0; i-- {
 		if err := os.Rename(part(i), part(i+1)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("begin a new part of the audit log: %w", err)
+			return fmt.Errorf("rotate the audit log: %w", err)
 		}
 	}
 	return nil

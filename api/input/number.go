@@ -18,7 +18,7 @@ var (
 	errRange    = errors.New("is too large or too small")
 	errInteger  = errors.New("must be a number without a fraction or separators, such as 1000")
 	errSize     = errors.New("must be a number of bytes, or a size such as 512Mi, 2Gi or 1.5GB")
-	errDuration = errors.New("must be a time with its unit, such as 500ms, 30s, 5m, 6h or 1d")
+	errDuration = errors.New("must be a duration with a unit, such as 500ms, 30s, 5m, 6h or 1d")
 )
 
 // Bool reads true, yes, on or 1, and their opposites, in any case.

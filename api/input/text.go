@@ -68,7 +68,7 @@ func UTF8(data []byte) (_ []byte, err error) {
 	return data, err
 }
 
-var errUTF16 = errors.New("the text begins as UTF-16 but is truncated or damaged; save it as UTF-8")
+var errUTF16 = errors.New("the text begins as UTF-16 but is truncated or corrupt; save it as UTF-8")
 
 // fromUTF16 refuses damage, which library decoders replace with U+FFFD.
 func fromUTF16(data []byte, order binary.ByteOrder) ([]byte, error) {

@@ -33,14 +33,14 @@ func NewCache(store *fsm.Store, decoder *resource.Decoder) *Cache {
 func (c *Cache) In(namespace string) (*Index, error) {
 	cluster, index, err := c.lookUp(namespace)
 	if err != nil {
-		return nil, fmt.Errorf("read the rules of access: %w", err)
+		return nil, fmt.Errorf("read RBAC rules: %w", err)
 	}
 	if index != nil {
 		return index, nil
 	}
 	// Without the lock: a namespace with thousands of bindings holds nobody else up.
 	if index, err = cluster.in(c.store.View(), c.decoder, namespace); err != nil {
-		return nil, fmt.Errorf("read the rules of access in %q: %w", namespace, err)
+		return nil, fmt.Errorf("read RBAC rules in %q: %w", namespace, err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -48,7 +48,7 @@ var (
 	// ErrInvalid is wrapped when a token is not good, or not any more.
 	ErrInvalid = errors.New("invalid token")
 	// ErrTooEarly is returned where tokens are not issued yet.
-	ErrTooEarly = errors.New("there are no tokens of service accounts before all servers are upgraded")
+	ErrTooEarly = errors.New("service account tokens are unavailable until all servers are upgraded")
 	// ErrTooLong is returned for a token that nobody would look at.
 	ErrTooLong = fmt.Errorf("a token with these audiences would be longer than %d bytes", maxLength)
 )
@@ -102,7 +102,7 @@ func (a *Authority) Issue(s Subject, id string, audiences []string, life time.Du
 func (a *Authority) IssueLasting(s Subject, id string) (string, error) {
 	switch {
 	case s.Secret == nil:
-		return "", errors.New("a token without an end must be bound to a Secret")
+		return "", errors.New("a non-expiring token must be bound to a Secret")
 	case a.cfg.Store.View().Level() < fsm.LevelTokens:
 		return "", ErrTooEarly
 	}
@@ -139,9 +139,9 @@ func (a *Authority) Verify(ctx context.Context, token string, audiences ...strin
 	}
 	switch {
 	case !c.Expires.IsZero() && !a.cfg.Now().Before(c.Expires):
-		return nil, fmt.Errorf("%w: it ended at %s", ErrInvalid, c.Expires.UTC().Format(time.RFC3339))
+		return nil, fmt.Errorf("%w: it expired at %s", ErrInvalid, c.Expires.UTC().Format(time.RFC3339))
 	case !slices.ContainsFunc(c.Audiences, func(of string) bool { return slices.Contains(audiences, of) }):
-		return nil, fmt.Errorf("%w: it is for %q", ErrInvalid, c.Audiences)
+		return nil, fmt.Errorf("%w: its audience is %q", ErrInvalid, c.Audiences)
 	}
 	missing := c.Subject.missing(a.cfg.Store.View())
 	if missing == "" {
@@ -152,7 +152,7 @@ func (a *Authority) Verify(ctx context.Context, token string, audiences ...strin
 		return nil, fmt.Errorf("%w: %s is not known here, and this server cannot catch up: %w", ErrInvalid, missing, err)
 	}
 	if missing = c.Subject.missing(a.cfg.Store.View()); missing != "" {
-		return nil, fmt.Errorf("%w: %s does not exist any more", ErrInvalid, missing)
+		return nil, fmt.Errorf("%w: %s no longer exists", ErrInvalid, missing)
 	}
 	return c, nil
 }
@@ -177,7 +177,7 @@ func (a *Authority) open(token string) (*Claims, error) {
 	}
 	keys := set.Key(parsed.Headers[0].KeyID)
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("%w: it was signed with a key that is not one of this cluster, or not any more", ErrInvalid)
+		return nil, fmt.Errorf("%w: its signing key is unknown to this cluster, or retired", ErrInvalid)
 	}
 	var standard jwt.Claims
 	var own private
@@ -190,7 +190,7 @@ func (a *Authority) open(token string) (*Claims, error) {
 	}
 	lasts := keys[0].KeyID == endless.KeyID
 	if standard.Issuer != Issuer || standard.Subject != own.Subject.User() || (standard.Expiry == nil) != lasts || lasts && own.Subject.Secret == nil {
-		return nil, fmt.Errorf("%w: it is no token of a service account", ErrInvalid)
+		return nil, fmt.Errorf("%w: not a service account token", ErrInvalid)
 	}
 	c := &Claims{Subject: own.Subject, ID: standard.ID, Audiences: standard.Audience}
 	if !lasts {
@@ -232,7 +232,7 @@ func (a *Authority) key(p int64) (*jose.JSONWebKey, error) {
 	key := &jose.JSONWebKey{Key: private, Algorithm: string(jose.ES256), Use: "sig"}
 	sum, err := key.Thumbprint(crypto.SHA256)
 	if err != nil {
-		return nil, fmt.Errorf("name a signing key: %w", err)
+		return nil, fmt.Errorf("compute the signing key ID: %w", err)
 	}
 	key.KeyID = base64.RawURLEncoding.EncodeToString(sum)
 	for old := range a.keys {

@@ -56,7 +56,7 @@ type ProviderConfig struct {
 func (c *ProviderConfig) Validate() error {
 	if c.IssuerURL == "" {
 		if c.ClientID != "" || c.CAFile != "" || c.GroupsClaim != "" {
-			return errors.New("OIDC: settings of a provider need the URL of its issuer")
+			return errors.New("OIDC: provider settings require an issuer URL")
 		}
 		return nil
 	}
@@ -100,7 +100,7 @@ func NewProvider(cfg ProviderConfig, now func() time.Time) (*Provider, error) {
 		}
 		pool := x509.NewCertPool()
 		if !pool.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("OIDC: %s holds no certificate in PEM", cfg.CAFile)
+			return nil, fmt.Errorf("OIDC: %s contains no PEM certificate", cfg.CAFile)
 		}
 		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	}
@@ -160,10 +160,10 @@ func (p *Provider) Verify(ctx context.Context, token string) (user *User, ours b
 func (p *Provider) user(claims map[string]any) (*User, error) {
 	name, ok := claims[p.cfg.UsernameClaim].(string)
 	if !ok || name == "" {
-		return nil, fmt.Errorf("its claim %q is no name", p.cfg.UsernameClaim)
+		return nil, fmt.Errorf("its claim %q is not a valid name", p.cfg.UsernameClaim)
 	}
 	if verified, ok := claims["email_verified"]; ok && p.cfg.UsernameClaim == "email" && verified != true {
-		return nil, fmt.Errorf("the provider has not verified the address %s", name)
+		return nil, fmt.Errorf("the provider has not verified the email address %s", name)
 	}
 	u := &User{Name: prefixed(p.cfg.UsernamePrefix, name)}
 	if p.cfg.GroupsClaim != "" {
@@ -175,17 +175,17 @@ func (p *Provider) user(claims map[string]any) (*User, error) {
 			for _, g := range groups {
 				text, ok := g.(string)
 				if !ok {
-					return nil, fmt.Errorf("its claim %q is no list of names", p.cfg.GroupsClaim)
+					return nil, fmt.Errorf("its claim %q is not a list of names", p.cfg.GroupsClaim)
 				}
 				u.Groups = append(u.Groups, prefixed(p.cfg.GroupsPrefix, text))
 			}
 		default:
-			return nil, fmt.Errorf("its claim %q is no list of names", p.cfg.GroupsClaim)
+			return nil, fmt.Errorf("its claim %q is not a list of names", p.cfg.GroupsClaim)
 		}
 	}
 	for _, name := range append([]string{u.Name}, u.Groups...) {
 		if resource.IsOwnName(name) {
-			return nil, fmt.Errorf("%q is a name of the cluster's own; choose a prefix for the provider's", name)
+			return nil, fmt.Errorf("%q is a reserved name; set an OIDC username or groups prefix", name)
 		}
 	}
 	u.Groups = append(u.Groups, "system:authenticated")
@@ -265,7 +265,7 @@ func (p *Provider) refresh() error {
 	}
 	err := p.get(strings.TrimSuffix(p.cfg.IssuerURL, "/")+"/.well-known/openid-configuration", &about)
 	if err == nil && about.Issuer != p.cfg.IssuerURL {
-		err = fmt.Errorf("%s says that it is %q", p.cfg.IssuerURL, about.Issuer)
+		err = fmt.Errorf("%s reports the issuer %q", p.cfg.IssuerURL, about.Issuer)
 	}
 	if err == nil {
 		err = p.get(about.KeysURI, &set)
@@ -274,7 +274,7 @@ func (p *Provider) refresh() error {
 	defer p.mu.Unlock()
 	p.tried = time.Now()
 	if err != nil {
-		return fmt.Errorf("ask the OIDC provider for its keys: %w", err)
+		return fmt.Errorf("fetch the OIDC provider's keys (JWKS): %w", err)
 	}
 	p.keys, p.fetched = signingKeys(set.Keys), p.tried
 	return nil

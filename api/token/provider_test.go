@@ -136,11 +136,11 @@ func TestProviderIsNotAskedTooOften(t *testing.T) {
 
 func TestProviderConfig(t *testing.T) {
 	for want, c := range map[string]ProviderConfig{
-		"":                           {},
-		"must begin with https://":   {IssuerURL: "http://id.example", ClientID: "c"},
-		"the client ID is missing":   {IssuerURL: "https://id.example"},
-		"need the URL of its issuer": {ClientID: "c"},
-		"is the cluster itself":      {IssuerURL: Issuer, ClientID: "c"},
+		"":                         {},
+		"must begin with https://": {IssuerURL: "http://id.example", ClientID: "c"},
+		"the client ID is missing": {IssuerURL: "https://id.example"},
+		"require an issuer URL":    {ClientID: "c"},
+		"is the cluster itself":    {IssuerURL: Issuer, ClientID: "c"},
 	} {
 		if err := c.Validate(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", c, err, want)

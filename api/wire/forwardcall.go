@@ -90,7 +90,7 @@ func readFrame(r io.Reader, head int) ([]byte, error) {
 	var length [4]byte
 	if _, err := io.ReadFull(r, length[:]); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, malformed("half a length")
+			return nil, malformed("truncated length prefix")
 		}
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func readFrame(r io.Reader, head int) ([]byte, error) {
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
-		return nil, fmt.Errorf("%w: cut short: %w", ErrMalformed, err)
+		return nil, fmt.Errorf("%w: truncated: %w", ErrMalformed, err)
 	}
 	return b, nil
 }

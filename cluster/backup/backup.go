@@ -82,7 +82,7 @@ type Source struct {
 // what writes it down as a backup, sealed unless the passphrase is empty.
 func (s *Source) Take(ctx context.Context) (Header, func(w io.Writer, passphrase []byte) error, error) {
 	if err := s.Cluster.ReadIndex(ctx); err != nil {
-		return Header{}, nil, fmt.Errorf("take a backup: the cluster cannot answer now: %w", err)
+		return Header{}, nil, fmt.Errorf("take a backup: the cluster is unavailable: %w", err)
 	}
 	view := s.Store.View()
 	h := Header{ClusterID: s.CA.ClusterID(), Server: s.Name, Created: s.Cluster.Now().UTC(), Revision: view.Revision(), Epoch: view.Epoch()}
@@ -111,7 +111,7 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if !s.Admin(r) {
-		fail(http.StatusUnauthorized, "an administrator's certificate is needed")
+		fail(http.StatusUnauthorized, "an administrator certificate is required")
 		return
 	}
 	h, write, err := s.Take(r.Context())
@@ -121,10 +121,10 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if err := write(w, nil); err != nil {
-		s.Logger.Warn("a backup was not sent whole", "remote", r.RemoteAddr, "error", err)
+		s.Logger.Warn("backup download was interrupted", "remote", r.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler) // the receiver must see a broken answer
 	}
-	s.Logger.Info("a backup was given out", "remote", r.RemoteAddr, "revision", h.Revision)
+	s.Logger.Info("backup downloaded", "remote", r.RemoteAddr, "revision", h.Revision)
 }
 
 // Copy copies a plain backup from a stream and seals it with the
@@ -160,7 +160,7 @@ func Save(path string, passphrase []byte, write func(io.Writer) error) (b *Backu
 		return nil, storage.Explain("write", f.Name(), err)
 	}
 	if b, err = open(f.Name(), passphrase); err != nil {
-		return nil, fmt.Errorf("read the backup back: %w", err)
+		return nil, fmt.Errorf("verify the backup: %w", err)
 	}
 	if err := os.Rename(f.Name(), path); err != nil {
 		return nil, storage.Explain("write", path, err)

@@ -37,9 +37,9 @@ const (
 var (
 	// ErrDamaged is wrapped for a file that is no backup, was cut short
 	// or changed.
-	ErrDamaged = errors.New("the backup is damaged")
+	ErrDamaged = errors.New("the backup is corrupt")
 	// ErrVersion is wrapped for a format that this build does not know.
-	ErrVersion = errors.New("the backup has another format")
+	ErrVersion = errors.New("unsupported backup format")
 	// ErrPassphrase is wrapped when a sealed backup does not open.
 	ErrPassphrase = errors.New("the passphrase is wrong")
 )
@@ -121,7 +121,7 @@ func read(r io.Reader, passphrase []byte, body func(Header, json.RawMessage, io.
 	t := newTrailed(r)
 	head := make([]byte, len(magic)+8)
 	if _, err := io.ReadFull(t, head); err != nil || string(head[:8]) != magic {
-		return h, errors.Join(fmt.Errorf("%w: it does not begin as a backup does", ErrDamaged), ignoreEnd(err))
+		return h, errors.Join(fmt.Errorf("%w: no backup file header", ErrDamaged), ignoreEnd(err))
 	}
 	if v := binary.BigEndian.Uint32(head[8:]); v != version {
 		return h, fmt.Errorf("%w: version %d, this program reads version %d; use the release that wrote it", ErrVersion, v, version)
@@ -132,7 +132,7 @@ func read(r io.Reader, passphrase []byte, body func(Header, json.RawMessage, io.
 	}
 	text := make([]byte, size)
 	if _, err := io.ReadFull(t, text); err != nil {
-		return h, fmt.Errorf("%w: it was cut short", ErrDamaged)
+		return h, fmt.Errorf("%w: it is truncated", ErrDamaged)
 	}
 	bad := json.Unmarshal(text, &h) // told once the sum is known to be right
 	var err error
@@ -205,7 +205,7 @@ func (t *trailed) check() error {
 		return fmt.Errorf("read backup: %w", err)
 	}
 	if len(t.hold) != trailerSize || string(t.hold[sha256.Size:]) != end {
-		return fmt.Errorf("%w: it was cut short, or something follows its end", ErrDamaged)
+		return fmt.Errorf("%w: it is truncated or has trailing data", ErrDamaged)
 	}
 	if !bytes.Equal(t.hold[:sha256.Size], t.sum.Sum(nil)) {
 		return fmt.Errorf("%w: its checksum does not match", ErrDamaged)

@@ -52,14 +52,14 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 		cfg: cfg, whole: make(map[string]bool),
 		latest: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "shepherd_backup_last_success_timestamp_seconds",
-			Help: "When the newest good backup in --backup-dir was made, as seen by this server when it led; 0 if it saw none. Alert on the highest of all servers.",
+			Help: "Unix time of the newest valid backup in --backup-dir that this server saw as leader; 0 if none. Alert on the maximum over all servers.",
 		}),
 		results: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "shepherd_backups_total",
 			Help: "Scheduled backups by result: saved, failed, or unpruned (saved too, but old ones could not be removed).",
 		}, []string{"result"}),
 		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "shepherd_backup_seconds", Help: "Time to make a scheduled backup and to read it back.", Buckets: prometheus.ExponentialBuckets(0.05, 2, 14),
+			Name: "shepherd_backup_seconds", Help: "Time to write and verify a scheduled backup.", Buckets: prometheus.ExponentialBuckets(0.05, 2, 14),
 		}),
 	}
 	for _, r := range []string{"saved", "failed", "unpruned"} {
@@ -126,7 +126,7 @@ func (k *Keeper) keep(ctx context.Context) time.Duration {
 	}
 	wait = min(retryAfter, k.cfg.Interval)
 	k.results.WithLabelValues("failed").Inc()
-	k.cfg.Logger.Error("no scheduled backup was made; until it is, the last one is all there is, or save one by hand with sheepctl backup save",
+	k.cfg.Logger.Error("scheduled backup failed; fix the cause, or save one manually with sheepctl backup save",
 		"dir", k.cfg.Dir, "error", err, "again-in", wait)
 	return wait
 }
@@ -155,10 +155,10 @@ func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
 	k.seconds.Observe(time.Since(start).Seconds())
 	k.results.WithLabelValues("saved").Inc()
 	k.latest.Set(float64(saved.made.Unix()))
-	k.cfg.Logger.Info("a scheduled backup was made", "file", filepath.Join(k.cfg.Dir, saved.name), "took", time.Since(start).Round(time.Millisecond))
+	k.cfg.Logger.Info("scheduled backup saved", "file", filepath.Join(k.cfg.Dir, saved.name), "took", time.Since(start).Round(time.Millisecond))
 	if err := k.prune(saved, finished, begun); err != nil {
 		k.results.WithLabelValues("unpruned").Inc()
-		k.cfg.Logger.Error("old backups could not be removed and take up space; remove them by hand or correct the directory's owner and mode", "dir", k.cfg.Dir, "error", err)
+		k.cfg.Logger.Error("old backups could not be removed and take up space; remove them manually or correct the directory's owner and mode", "dir", k.cfg.Dir, "error", err)
 	}
 	return max(0, saved.made.Add(k.cfg.Interval).Sub(k.cfg.Source.Cluster.Now())), nil
 }
@@ -192,10 +192,10 @@ func (k *Keeper) isWhole(b savedBackup) bool {
 	path := filepath.Join(k.cfg.Dir, b.name)
 	h, err := ReadHeader(path)
 	if err == nil && h.ClusterID != b.cluster {
-		err = fmt.Errorf("%w: it is one of cluster %s", ErrDamaged, h.ClusterID)
+		err = fmt.Errorf("%w: it belongs to cluster %s", ErrDamaged, h.ClusterID)
 	}
 	if err != nil {
-		k.cfg.Logger.Warn("a backup does not count, and is left where it is; see the disk, and remove the file", "file", path, "error", err)
+		k.cfg.Logger.Warn("ignoring an invalid backup; check the disk and remove the file", "file", path, "error", err)
 	}
 	k.whole[b.name] = err == nil
 	return err == nil
@@ -221,7 +221,7 @@ func (k *Keeper) save(ctx context.Context) (savedBackup, error) {
 	k.whole[name] = true // it was read back
 	saved, ok := parseName(name)
 	if !ok {
-		return saved, fmt.Errorf("the backup %s has a name that its own schedule does not know", name)
+		return saved, fmt.Errorf("the name of backup %s does not match the pattern of scheduled backups", name)
 	}
 	return saved, nil
 }

@@ -96,8 +96,8 @@ func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
 	case err != nil:
 		return nil, err
 	case differs != "" && !c.AcceptDifference:
-		return nil, fmt.Errorf("%w, so a cluster made of it would hold wrong objects (what was found: %s). Recover another server that is left, "+
-			"or restore a backup; if there is neither, --accept-different-state recovers this one", cluster.ErrDiffers, differs)
+		return nil, fmt.Errorf("%w, so a cluster recovered from it would hold wrong objects (details: %s). Recover another surviving "+
+			"server, or restore a backup; if there is neither, --accept-different-state recovers this one", cluster.ErrDiffers, differs)
 	}
 	var left []string
 	for _, s := range r.out.Left {
@@ -190,10 +190,10 @@ func (r *recovery) checkLost(ctx context.Context, h *join.Home) error {
 			return ctx.Err()
 		case a.lost:
 		case a.err != nil:
-			return fmt.Errorf("%w for certain: %s at %s may be alive, for all that it says is: %w. Start this server; or, if that one shall not take part, stop it first",
+			return fmt.Errorf("%w for certain: %s at %s may be alive; contacting it returned: %w. Start this server, or stop that one first to exclude it",
 				ErrQuorum, a.server.Name, a.server.Address, a.err)
 		case a.status.Leader != "":
-			return fmt.Errorf("%w: %s at %s says that %s leads in term %d; start this server", ErrQuorum, a.server.Name, a.server.Address, a.status.Leader, a.status.Term)
+			return fmt.Errorf("%w: %s at %s reports that %s is the leader in term %d; start this server", ErrQuorum, a.server.Name, a.server.Address, a.status.Leader, a.status.Term)
 		default:
 			votes[a.server.ID] = true
 			alive = append(alive, a.server.Name+" at "+a.server.Address)
@@ -201,7 +201,7 @@ func (r *recovery) checkLost(ctx context.Context, h *join.Home) error {
 	}
 	have, all, enough := cluster.Quorum(r.conf.Servers, func(id raft.ServerID) bool { return votes[string(id)] })
 	if enough {
-		return fmt.Errorf("%w: %s runs; with this server that is %d of %d votes: start it, or stop those first if they shall not take part",
+		return fmt.Errorf("%w: %s is running; with this server that is %d of %d votes: start this server, or stop those first to exclude them",
 			ErrQuorum, strings.Join(alive, ", "), have, all)
 	}
 	return nil

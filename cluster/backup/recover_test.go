@@ -59,11 +59,11 @@ func TestRecoverTakesNobodyForLostWhoAnswers(t *testing.T) {
 	}()
 	for _, tc := range []struct{ name, address, want string }{
 		{"gone", gone.Addr().String(), ""},
-		{"leads", says(http.StatusOK, `{"leader":"b","term":7}`), "b leads in term 7"},
+		{"leads", says(http.StatusOK, `{"leader":"b","term":7}`), "b is the leader in term 7"},
 		{"follows nobody", says(http.StatusOK, `{}`), "2 of 2 votes"},
 		{"refuses", says(http.StatusUnauthorized, `{"message":"the certificate has expired"}`), "the certificate has expired"},
 		{"is busy", says(http.StatusServiceUnavailable, ""), "503"},
-		{"says nothing", mute.Addr().String(), "stop it first"},
+		{"says nothing", mute.Addr().String(), "stop that one first"},
 	} {
 		r := &recovery{out: Recovery{Server: wire.Server{ID: "a-00000001"}, Left: []wire.Server{{ID: "b-00000002", Name: "b", Address: tc.address}}}}
 		r.conf.Servers = []raft.Server{{ID: "a-00000001"}, {ID: "b-00000002"}}

@@ -60,7 +60,7 @@ func (b *Backup) Restore(cfg RestoreConfig) (_ *Restored, err error) {
 	}
 	defer func() { err = errors.Join(err, h.Close()) }()
 	if !h.Empty() {
-		return nil, fmt.Errorf("data directory %s holds server %s already: restore into an empty directory, or move that one away first", cfg.DataDir, h.ID())
+		return nil, fmt.Errorf("data directory %s already holds server %s: restore into an empty directory, or move that one away first", cfg.DataDir, h.ID())
 	}
 	out := &Restored{ServerID: cluster.NewServerID(cfg.Name), Epoch: cfg.Epoch}
 	var old []string

@@ -48,9 +48,9 @@ func (s *Schedule) Validate() error {
 	}
 	switch {
 	case s.PassphraseFile == "" && !s.Plain:
-		errs = append(errs, errors.New("--backup-interval: a backup holds the cluster's CA key and all Secrets: give --backup-passphrase-file to encrypt it, or --backup-no-encryption to save it plain"))
+		errs = append(errs, errors.New("--backup-interval: a backup holds the cluster's CA key and all Secrets: give --backup-passphrase-file to encrypt it, or --backup-no-encryption to save it unencrypted"))
 	case s.PassphraseFile != "" && s.Plain:
-		errs = append(errs, errors.New("--backup-no-encryption: it and --backup-passphrase-file exclude one another"))
+		errs = append(errs, errors.New("--backup-no-encryption: cannot be combined with --backup-passphrase-file"))
 	}
 	if s.Keep < 1 {
 		errs = append(errs, fmt.Errorf("--backup-keep: %d: at least 1 backup must be kept", s.Keep))
@@ -92,7 +92,7 @@ func (s *Schedule) Check() error {
 	case err := <-tried:
 		for _, wrong := range []error{fs.ErrNotExist, fs.ErrPermission, syscall.ENOTDIR, syscall.EROFS} {
 			if errors.Is(err, wrong) {
-				return fmt.Errorf("--backup-dir: %w; it must be a directory that exists and that this user may write into", err)
+				return fmt.Errorf("--backup-dir: %w; it must be an existing directory that is writable by this user", err)
 			}
 		}
 	case <-time.After(checkBound):

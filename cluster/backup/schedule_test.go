@@ -236,7 +236,7 @@ func TestBackupScheduleCheck(t *testing.T) {
 		"off":               {Schedule{Dir: "/nowhere"}, ""},
 		"no such file":      {Schedule{Dir: dir, Interval: time.Hour, PassphraseFile: dir + "/none"}, "--backup-passphrase-file: read the passphrase"},
 		"no such dir":       {Schedule{Dir: dir + "/none", Interval: time.Hour, Plain: true}, "--backup-dir: cannot write a backup into " + dir + "/none"},
-		"not a directory":   {Schedule{Dir: file, Interval: time.Hour, Plain: true}, "must be a directory that exists"},
+		"not a directory":   {Schedule{Dir: file, Interval: time.Hour, Plain: true}, "must be an existing directory"},
 		"not to be written": {Schedule{Dir: "/proc", Interval: time.Hour, Plain: true}, "--backup-dir"},
 	} {
 		err := c.Check()

@@ -43,7 +43,7 @@ func newEncryption() *Encryption {
 
 func (e *Encryption) key(passphrase []byte) ([]byte, error) {
 	if e.KDF != "scrypt" || e.LogN < 1 || e.LogN > scryptMaxLogN || e.R != scryptR || e.P != 1 || len(e.Salt) != 32 {
-		return nil, fmt.Errorf("%w: its key is derived in a way that this program does not know", ErrVersion)
+		return nil, fmt.Errorf("%w: unsupported key derivation function", ErrVersion)
 	}
 	key, err := scrypt.Key(passphrase, e.Salt, 1<<e.LogN, e.R, e.P, 32)
 	if err != nil {
@@ -157,10 +157,10 @@ func (o *opener) open() error {
 	first := o.count == 0
 	o.plain, err = o.aead.Open(nil, o.nonce(o.last), buf, o.bound)
 	if err != nil && first {
-		return fmt.Errorf("%w, or the backup was altered on purpose", ErrPassphrase)
+		return fmt.Errorf("%w, or the backup was tampered with", ErrPassphrase)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: a sealed part of it does not open", ErrDamaged)
+		return fmt.Errorf("%w: a chunk cannot be decrypted", ErrDamaged)
 	}
 	return nil
 }

@@ -39,13 +39,13 @@ func (g *Gate) removeMember(ctx context.Context, body []byte) *wire.Response {
 	return g.changeMember(body, func(name string) (bool, string, error) {
 		removed, err := g.cfg.Cluster.RemoveServer(ctx, name)
 		if err != nil || removed {
-			return removed, fmt.Sprintf("server %s was removed; its data directory is of no more use", name), err
+			return removed, fmt.Sprintf("server %s was removed; its data directory cannot be reused", name), err
 		}
 		r, found, err := cluster.LastRetired(g.cfg.Store.View(), name)
 		if !found {
 			return false, fmt.Sprintf("there is no server %s; nothing was changed", name), err
 		}
-		return false, fmt.Sprintf("server %s is not a member any more: %s was removed at %s; nothing was changed", name, r.ID, r.Time.Format(time.RFC3339)), err
+		return false, fmt.Sprintf("server %s is no longer a member: %s was removed at %s; nothing was changed", name, r.ID, r.Time.Format(time.RFC3339)), err
 	})
 }
 
@@ -54,9 +54,9 @@ func (g *Gate) promoteMember(ctx context.Context, body []byte) *wire.Response {
 	return g.changeMember(body, func(name string) (bool, string, error) {
 		promoted, err := g.cfg.Cluster.PromoteServer(ctx, name)
 		if err != nil || promoted {
-			return promoted, fmt.Sprintf("server %s has a vote now", name), err
+			return promoted, fmt.Sprintf("server %s is now a voter", name), err
 		}
-		return false, fmt.Sprintf("server %s has a vote already; nothing was changed", name), nil
+		return false, fmt.Sprintf("server %s is already a voter; nothing was changed", name), nil
 	})
 }
 

@@ -65,7 +65,7 @@ func (h *AgentHome) Joined(now time.Time) bool {
 
 func (h *AgentHome) read() (err error) {
 	if h.Source, err = pki.OpenSource(h.dir, "agent"); err != nil {
-		return fmt.Errorf("agent directory %s is damaged: %w", h.dir, err)
+		return fmt.Errorf("agent directory %s is corrupt: %w", h.dir, err)
 	}
 	path := filepath.Join(h.dir, agentFile)
 	text, err := os.ReadFile(path)
@@ -76,16 +76,16 @@ func (h *AgentHome) read() (err error) {
 		return storage.Explain("read", path, err)
 	}
 	if err := json.Unmarshal(text, &h.record); err != nil {
-		return fmt.Errorf("agent directory %s is damaged: %s cannot be read (%w)", h.dir, agentFile, err)
+		return fmt.Errorf("agent directory %s is corrupt: %s cannot be read (%w)", h.dir, agentFile, err)
 	}
 	if h.record.Version != 1 {
-		return fmt.Errorf("agent directory %s was written by a newer version (format %d); this one knows format 1", h.dir, h.record.Version)
+		return fmt.Errorf("agent directory %s was written by a newer version (format %d); this one supports format 1", h.dir, h.record.Version)
 	}
 	if h.CA, err = pki.LoadCA(h.dir); err != nil {
-		return fmt.Errorf("agent directory %s is damaged: %w", h.dir, err)
+		return fmt.Errorf("agent directory %s is corrupt: %w", h.dir, err)
 	}
 	if h.CA.ClusterID() != h.record.ClusterID {
-		return fmt.Errorf("agent directory %s is damaged: its node is of cluster %s, its CA of cluster %s", h.dir, h.record.ClusterID, h.CA.ClusterID())
+		return fmt.Errorf("agent directory %s is corrupt: its node belongs to cluster %s, its CA to cluster %s", h.dir, h.record.ClusterID, h.CA.ClusterID())
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (h *AgentHome) read() (err error) {
 // CheckNode refuses to run the directory's node under another name.
 func (h *AgentHome) CheckNode(node string) error {
 	if h.record.Node != "" && node != "" && node != h.record.Node {
-		return fmt.Errorf("agent directory %s belongs to node %q, not to %q: give the name it has, or another directory", h.dir, h.record.Node, node)
+		return fmt.Errorf("agent directory %s belongs to node %q, not to %q: use the original name, or another directory", h.dir, h.record.Node, node)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (h *AgentHome) renew(ctx context.Context, j *Client, verifier *pki.Verifier
 		return
 	}
 	if err != nil {
-		j.Logger.Warn("the certificate was not renewed; it is tried again", "valid until", h.Source.Leaf().NotAfter, "error", err)
+		j.Logger.Warn("certificate renewal failed; retrying", "valid until", h.Source.Leaf().NotAfter, "error", err)
 		return
 	}
 	j.Logger.Info("the certificate was renewed", "valid until", h.Source.Leaf().NotAfter)

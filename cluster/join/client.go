@@ -65,13 +65,13 @@ func (j *Client) Join(ctx context.Context, token pki.Token, req wire.JoinRequest
 	}
 	ca, err := pki.ParseCA([]byte(res.CA), []byte(res.CAKey))
 	if err != nil {
-		return nil, nil, fmt.Errorf("join as %s %q: the answer is damaged: %w", req.Role, req.Name, err)
+		return nil, nil, fmt.Errorf("join as %s %q: the response is corrupt: %w", req.Role, req.Name, err)
 	}
 	if ca.Pin() != token.CAPin || ca.ClusterID() != res.ClusterID {
-		return nil, nil, fmt.Errorf("join as %s %q: the answer: %w", req.Role, req.Name, pki.ErrPin)
+		return nil, nil, fmt.Errorf("join as %s %q: the response: %w", req.Role, req.Name, pki.ErrPin)
 	}
 	if token.Role == pki.RoleServer && !ca.CanIssue() {
-		return nil, nil, fmt.Errorf("join as server %q: the answer has no CA key", req.Name)
+		return nil, nil, fmt.Errorf("join as server %q: the response has no CA key", req.Name)
 	}
 	return &res, ca, nil
 }
@@ -102,7 +102,7 @@ func (j *Client) Renew(ctx context.Context, verifier *pki.Verifier, source *pki.
 // ask tries one server after the other until one accepts or refuses.
 func (j *Client) ask(ctx context.Context, cfg *tls.Config, path, token string, question, answer any) error {
 	if len(j.Servers) == 0 && j.Found == nil {
-		return errors.New("there is no server to ask")
+		return errors.New("no server address is known")
 	}
 	body, err := json.Marshal(question)
 	if err != nil {
@@ -137,11 +137,11 @@ func (j *Client) ask(ctx context.Context, cfg *tls.Config, path, token string, q
 		all := errors.Join(failures...)
 		if j.Logger != nil && ctx.Err() == nil && all.Error() != logged {
 			logged = all.Error()
-			advice := "look whether they run, and whether --join is right"
+			advice := "check that the servers are running and that --join is correct"
 			if self, entering := question.(wire.Server); entering { // the leader calls back
 				advice = fmt.Sprintf("if the servers run but cannot reach it at %s, set --advertise to an address that they reach, or open that port", self.Address)
 			}
-			j.Logger.Warn("no server lets this machine in yet; still trying: "+advice, "error", strings.ReplaceAll(logged, "\n", "; "))
+			j.Logger.Warn("cannot join the cluster yet; retrying: "+advice, "error", strings.ReplaceAll(logged, "\n", "; "))
 		}
 		select {
 		case <-ctx.Done():
@@ -176,7 +176,7 @@ func (j *Client) askOne(ctx context.Context, transport *http.Transport, timeout 
 	}
 	if res.StatusCode == http.StatusOK {
 		if err := json.Unmarshal(out, answer); err != nil {
-			return fmt.Errorf("server %s: its answer is damaged: %w", server, err)
+			return fmt.Errorf("server %s: its response is corrupt: %w", server, err)
 		}
 		return nil
 	}

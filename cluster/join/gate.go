@@ -146,7 +146,7 @@ func (g *Gate) serve(may func(*http.Request) error, fn func(*http.Request, []byt
 		}
 		body, err := port.ReadBody(w, r, maxJoinBody)
 		if err != nil {
-			return nil, refuse(http.StatusRequestEntityTooLarge, "the body is larger than %d bytes, was cut off or took longer than %v", maxJoinBody, port.BodyPatience)
+			return nil, refuse(http.StatusRequestEntityTooLarge, "the body is larger than %d bytes, was truncated or took longer than %v", maxJoinBody, port.BodyPatience)
 		}
 		return fn(r, body)
 	}
@@ -172,7 +172,7 @@ func (g *Gate) serve(may func(*http.Request) error, fn func(*http.Request, []byt
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(status)
 		if _, err := w.Write(out); err != nil {
-			g.logger.Debug("the caller went away before its answer", "error", err)
+			g.logger.Debug("the client disconnected before the response", "error", err)
 		}
 	}
 }
@@ -184,7 +184,7 @@ func (g *Gate) checkBearer(r *http.Request) error {
 		return err
 	}
 	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
-		return fmt.Errorf("the cluster cannot answer now: %w", err)
+		return fmt.Errorf("the cluster is unavailable: %w", err)
 	}
 	if err := CheckToken(g.cfg.Store.View(), token, g.cfg.Cluster.Now()); err != nil {
 		return refuse(http.StatusUnauthorized, "%v", err)
@@ -237,7 +237,7 @@ func (g *Gate) join(r *http.Request, body []byte) (any, error) {
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%v", err)
 	}
-	g.logger.Info("a machine joins", "role", req.Role, "name", req.Name, "token", token.ID, "version", req.Version)
+	g.logger.Info("machine is joining", "role", req.Role, "name", req.Name, "token", token.ID, "version", req.Version)
 	res := wire.JoinResponse{
 		ClusterID: g.cfg.CA.ClusterID(), Certificate: string(cert), CA: string(g.cfg.CA.CertPEM()), Servers: g.cfg.Cluster.Servers(),
 	}
@@ -282,12 +282,12 @@ func (g *Gate) checkPlace(s wire.Server) error {
 		case cluster.ServerName(m.ID) == s.Name && m.Address == s.Address:
 			// This machine was rebuilt. The leader checks that.
 		case cluster.ServerName(m.ID) == s.Name:
-			return refuse(http.StatusConflict, "the server name %q is in use by %s at %s: choose another --name, or remove that server first if it is gone for good: sheepctl cluster remove %s", s.Name, m.ID, m.Address, m.ID)
+			return refuse(http.StatusConflict, "the server name %q is in use by %s at %s: choose another --name, or remove that server first if it is permanently lost: sheepctl cluster remove %s", s.Name, m.ID, m.Address, m.ID)
 		case m.Address == s.Address && g.isMember(s.ID):
 			// This server has moved, and the other one may have moved, too. The leader
 			// checks that.
 		case m.Address == s.Address:
-			return refuse(http.StatusConflict, "the address %s is in use by server %s: choose another --advertise, or remove that server first if it is gone for good: sheepctl cluster remove %s", s.Address, m.ID, m.ID)
+			return refuse(http.StatusConflict, "the address %s is in use by server %s: choose another --advertise, or remove that server first if it is permanently lost: sheepctl cluster remove %s", s.Address, m.ID, m.ID)
 		}
 	}
 	return nil
@@ -304,7 +304,7 @@ func (g *Gate) member(r *http.Request, body []byte) (any, error) {
 		return nil, refuse(http.StatusBadRequest, "malformed member: %v", err)
 	}
 	if s.ID != id.Name || cluster.ServerName(s.ID) != s.Name {
-		return nil, refuse(http.StatusForbidden, "the certificate is of server %q, not of %q (%q)", id.Name, s.ID, s.Name)
+		return nil, refuse(http.StatusForbidden, "the certificate belongs to server %q, not to %q (%q)", id.Name, s.ID, s.Name)
 	}
 	if _, _, err := net.SplitHostPort(s.Address); err != nil {
 		return nil, refuse(http.StatusBadRequest, "server address %q: %v", s.Address, err)
@@ -334,10 +334,10 @@ func (g *Gate) renew(r *http.Request, body []byte) (any, error) {
 		return nil, refuse(http.StatusBadRequest, "%v", err)
 	}
 	if hash != pki.CertKeyHash(r.TLS.PeerCertificates[0]) {
-		return nil, refuse(http.StatusForbidden, "a renewal keeps the key; another key needs a token")
+		return nil, refuse(http.StatusForbidden, "a renewal must use the same key; a new key requires a join token")
 	}
 	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
-		return nil, fmt.Errorf("the cluster cannot answer now: %w", err)
+		return nil, fmt.Errorf("the cluster is unavailable: %w", err)
 	}
 	if err := CheckNodeKey(g.cfg.Store.View(), id.Name, hash); err != nil {
 		return nil, refuse(http.StatusForbidden, "%v", err)
@@ -358,7 +358,7 @@ func (g *Gate) caller(r *http.Request, role pki.Role) (pki.Identity, error) {
 	if errors.Is(err, pki.ErrNotYet) {
 		// A server that has just started and knows no leader may have an old cluster
 		// time.
-		return id, refuse(http.StatusServiceUnavailable, "%v, by the time that this server knows", err)
+		return id, refuse(http.StatusServiceUnavailable, "%v, according to this server's clock", err)
 	}
 	switch {
 	case errors.Is(err, pki.ErrWrongRole):

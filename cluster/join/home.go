@@ -123,7 +123,7 @@ func (h *Home) read() error {
 			return err
 		}
 		if has {
-			return fmt.Errorf("data directory %s is damaged: it has a Raft log, but %s, which says whose it is, is missing; restore that file, or move the directory away and join as a new server", h.dir, serverFile)
+			return fmt.Errorf("data directory %s is corrupt: it has a Raft log, but its identity file %s is missing; restore that file, or move the directory away and join as a new server", h.dir, serverFile)
 		}
 		return nil
 	}
@@ -131,25 +131,25 @@ func (h *Home) read() error {
 		return storage.Explain("read", path, err)
 	}
 	if err := json.Unmarshal(text, &h.record); err != nil {
-		return fmt.Errorf("data directory %s is damaged: %s cannot be read (%w)", h.dir, serverFile, err)
+		return fmt.Errorf("data directory %s is corrupt: %s cannot be read (%w)", h.dir, serverFile, err)
 	}
 	if h.record.Version != 1 {
-		return fmt.Errorf("data directory %s was written by a newer version (format %d); this one knows format 1", h.dir, h.record.Version)
+		return fmt.Errorf("data directory %s was written by a newer version (format %d); this one supports format 1", h.dir, h.record.Version)
 	}
 	if h.record.Restoring {
 		return h.clear()
 	}
 	if !cluster.IsServerID(h.record.ID, h.record.Name) {
-		return fmt.Errorf("data directory %s is damaged: %s names server %q with ID %q", h.dir, serverFile, h.record.Name, h.record.ID)
+		return fmt.Errorf("data directory %s is corrupt: %s names server %q with ID %q", h.dir, serverFile, h.record.Name, h.record.ID)
 	}
 	if h.CA, err = pki.LoadCA(h.pki()); err != nil {
-		return fmt.Errorf("data directory %s is damaged: %w", h.dir, err)
+		return fmt.Errorf("data directory %s is corrupt: %w", h.dir, err)
 	}
 	if !h.CA.CanIssue() {
-		return fmt.Errorf("data directory %s is damaged: the CA's key is missing", h.dir)
+		return fmt.Errorf("data directory %s is corrupt: the CA's key is missing", h.dir)
 	}
 	if h.CA.ClusterID() != h.record.ClusterID {
-		return fmt.Errorf("data directory %s is damaged: its server is of cluster %s, its CA of cluster %s", h.dir, h.record.ClusterID, h.CA.ClusterID())
+		return fmt.Errorf("data directory %s is corrupt: its server belongs to cluster %s, its CA to cluster %s", h.dir, h.record.ClusterID, h.CA.ClusterID())
 	}
 	if err := h.finishAside(); err != nil {
 		return err
@@ -159,7 +159,7 @@ func (h *Home) read() error {
 		return err
 	}
 	if h.record.Opened && !has {
-		return fmt.Errorf("data directory %s is damaged: the Raft log of server %s is missing, and with it its votes; move the directory away and join as a new server", h.dir, h.record.ID)
+		return fmt.Errorf("data directory %s is corrupt: the Raft log of server %s is missing, and with it its votes; move the directory away and join as a new server", h.dir, h.record.ID)
 	}
 	return h.openSources()
 }
@@ -186,7 +186,7 @@ func (h *Home) save() error {
 // CheckName refuses to run the directory's server under another name.
 func (h *Home) CheckName(name string) error {
 	if name != "" && name != h.record.Name {
-		return fmt.Errorf("data directory %s belongs to server %q, not to %q: give the name it has, or another directory", h.dir, h.record.Name, name)
+		return fmt.Errorf("data directory %s belongs to server %q, not to %q: use the original name, or another directory", h.dir, h.record.Name, name)
 	}
 	return nil
 }
@@ -256,7 +256,7 @@ func (h *Home) Join(ctx context.Context, j *Client, token pki.Token, name, addre
 	var keys seal.Keys // a server of an earlier version gives none
 	if res.DataKeys != "" {
 		if keys, err = seal.Decode([]byte(res.DataKeys)); err != nil {
-			return fmt.Errorf("join as server %q: the answer: %w", name, err)
+			return fmt.Errorf("join as server %q: the response: %w", name, err)
 		}
 	}
 	return h.settle(ca, serverRecord{Name: name, ID: id, Address: address}, keys, []byte(res.Certificate))

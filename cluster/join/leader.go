@@ -90,7 +90,7 @@ func (g *Gate) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Res
 	case pathPromote:
 		return g.promoteMember(ctx, req.Body)
 	default:
-		return wire.Refusal(http.StatusNotFound, "no such request between servers: "+req.Path)
+		return wire.Refusal(http.StatusNotFound, "unknown internal request: "+req.Path)
 	}
 }
 
@@ -104,19 +104,19 @@ func (g *Gate) ask(ctx context.Context, path string, question any) error {
 func (g *Gate) askFor(ctx context.Context, path string, question any) ([]byte, error) {
 	body, err := json.Marshal(question)
 	if err != nil {
-		return nil, fmt.Errorf("ask the leader: %w", err)
+		return nil, fmt.Errorf("forward to the leader: %w", err)
 	}
 	res, err := g.cfg.Cluster.Forward(ctx, &wire.Request{Method: http.MethodPost, Path: path, Body: body})
 	if err != nil {
-		return nil, fmt.Errorf("ask the leader: %w", err)
+		return nil, fmt.Errorf("forward to the leader: %w", err)
 	}
 	if res.NotLeader {
-		return nil, errors.New("ask the leader: there is none now")
+		return nil, errors.New("forward to the leader: no leader is elected")
 	}
 	if res.Status != http.StatusOK {
 		var e wire.Error
 		if err := json.Unmarshal(res.Body, &e); err != nil || e.Message == "" {
-			e.Message = fmt.Sprintf("the leader answered with status %d", res.Status)
+			e.Message = fmt.Sprintf("the leader responded with status %d", res.Status)
 		}
 		return nil, &refused{res.Status, e.Message}
 	}
@@ -149,7 +149,7 @@ func (g *Gate) decide(ctx context.Context, planner func(*fsm.View) (change, erro
 		res, err := g.cfg.Cluster.Propose(ctx, fsm.Command{Term: term, Pre: p.pre, Ops: p.ops})
 		if err != nil {
 			if ctx.Err() != nil {
-				return wire.Refusal(http.StatusServiceUnavailable, "the cluster did not decide in time")
+				return wire.Refusal(http.StatusServiceUnavailable, "timed out waiting for the commit")
 			}
 			return &wire.Response{NotLeader: true} // the sender asks again, and then learns what happened
 		}
@@ -164,7 +164,7 @@ func (g *Gate) decide(ctx context.Context, planner func(*fsm.View) (change, erro
 			return wire.Refusal(http.StatusInternalServerError, fmt.Sprintf("the command was refused: %s %s", res.Code, res.Detail))
 		}
 	}
-	return wire.Refusal(http.StatusServiceUnavailable, "the state kept changing; try again")
+	return wire.Refusal(http.StatusServiceUnavailable, "too many conflicts; try again")
 }
 
 func (g *Gate) failure(err error) *wire.Response {
@@ -206,9 +206,9 @@ func (g *Gate) claimNode(ctx context.Context, body []byte) *wire.Response {
 		case holder.KeyHash == claim.KeyHash:
 			return change{}, nil
 		case view.Get(node) != nil:
-			return change{}, refuse(http.StatusConflict, "%v: choose another --node-name for this machine, or delete the Node %q first if its machine is gone for good", ErrNodeName, claim.Node)
+			return change{}, refuse(http.StatusConflict, "%v: choose another --node-name for this machine, or delete the Node %q first if its machine is permanently lost", ErrNodeName, claim.Node)
 		case now.Before(holder.Time.Add(claimGrace)):
-			return change{}, refuse(http.StatusConflict, "%v: it joined a moment ago; choose another --node-name, or wait until %s if that machine is gone for good",
+			return change{}, refuse(http.StatusConflict, "%v: it joined a moment ago; choose another --node-name, or wait until %s if that machine is permanently lost",
 				ErrNodeName, holder.Time.Add(claimGrace).Format(time.RFC3339))
 		}
 		return change{
@@ -229,13 +229,13 @@ func (g *Gate) addMember(ctx context.Context, body []byte) *wire.Response {
 	case g.adding <- struct{}{}:
 		defer func() { <-g.adding }()
 	case <-ctx.Done():
-		return wire.Refusal(http.StatusServiceUnavailable, fmt.Sprintf("add server %s: others are being added: %v", s.ID, ctx.Err()))
+		return wire.Refusal(http.StatusServiceUnavailable, fmt.Sprintf("add server %s: another membership change is in progress: %v", s.ID, ctx.Err()))
 	}
 	if _, leading := g.cfg.Cluster.Leadership(); !leading {
 		return &wire.Response{NotLeader: true}
 	}
 	if cluster.Superseded(g.cfg.Store.View(), s.ID) {
-		return wire.Refusal(http.StatusForbidden, fmt.Sprintf("server %s was left behind when the cluster was recovered or restored: restart it, it then sets its log aside and enters anew", s.ID))
+		return wire.Refusal(http.StatusForbidden, fmt.Sprintf("server %s was superseded when the cluster was recovered or restored: restart it; it then archives its Raft log and rejoins", s.ID))
 	}
 	if cluster.IsRetired(g.cfg.Store.View(), s.ID) && !g.isMember(s.ID) {
 		return wire.Refusal(http.StatusGone, cluster.RemovedError(s.ID).Error())

@@ -42,7 +42,7 @@ type SupersededError struct {
 }
 
 func (e *SupersededError) Error() string {
-	return fmt.Sprintf("the cluster went on without this server in restore epoch %d: its log does not count any more", e.Epoch)
+	return fmt.Sprintf("the cluster was recovered or restored without this server (restore epoch %d): its Raft log is superseded", e.Epoch)
 }
 
 // standing answers pathStanding. This server's own state is enough for that: servers
@@ -73,8 +73,8 @@ func CheckStanding(ctx context.Context, dial Dial, verifier *pki.Verifier, sourc
 			case err != nil || !a.Superseded || a.Epoch <= view.Epoch():
 				answers <- nil
 			case cluster.Superseded(view, s.ID):
-				answers <- fmt.Errorf("%s at %s was recovered in restore epoch %d, and so was this server: two clusters of one name. "+
-					"Decide which one stays, and move the data directory of the other away", s.Name, s.Address, a.Epoch)
+				answers <- fmt.Errorf("%s at %s was recovered in restore epoch %d, and so was this server: split brain, two clusters "+
+					"have the same ID. Decide which one stays, and move the data directory of the other away", s.Name, s.Address, a.Epoch)
 			default:
 				e := &SupersededError{Epoch: a.Epoch, Via: []string{s.Address}}
 				for _, m := range a.Cluster {

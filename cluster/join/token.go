@@ -92,7 +92,7 @@ func (g *Gate) replaceToken(ctx context.Context, path string, role pki.Role) err
 		if err := g.registerToken(ctx, token); err != nil {
 			return fmt.Errorf("register a %s: %w", token, err)
 		}
-		g.logger.Info("made a join token", "role", role, "id", token.ID, "file", path)
+		g.logger.Info("join token created", "role", role, "id", token.ID, "file", path)
 	}
 	if err := os.Rename(fresh, path); err != nil {
 		return fmt.Errorf("write a join token: %w", err)
@@ -106,13 +106,13 @@ func (g *Gate) tokenFileGood(path string, role pki.Role) bool {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		if !errors.Is(err, os.ErrNotExist) {
-			g.logger.Debug("cannot read a token file; it is written anew", "error", err)
+			g.logger.Debug("cannot read a token file; regenerating it", "error", err)
 		}
 		return false
 	}
 	token, err := pki.ParseToken(string(text))
 	if err != nil || token.Role != role {
-		g.logger.Debug("a token file is damaged; it is written anew", "file", path)
+		g.logger.Debug("a token file is corrupt; regenerating it", "file", path)
 		return false
 	}
 	o := g.cfg.Store.View().Get(tokenKey(token.ID))

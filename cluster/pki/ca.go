@@ -109,7 +109,7 @@ func (ca *CA) Renewed(now time.Time) (*CA, error) {
 // Adopt makes the certificate of a renewed authority that of this one.
 func (ca *CA) Adopt(renewed *CA) error {
 	if renewed.Pin() != ca.Pin() || renewed.clusterID != ca.clusterID {
-		return errors.New("renew the CA certificate: the new one is of another authority")
+		return errors.New("renew the CA certificate: the new one belongs to another CA")
 	}
 	ca.current.Store(renewed.Certificate())
 	return nil
@@ -123,7 +123,7 @@ func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 		return nil, fmt.Errorf("CA certificate: %w", err)
 	}
 	if !cert.IsCA {
-		return nil, errors.New("CA certificate: it is not of an authority")
+		return nil, errors.New("CA certificate: not a certificate authority")
 	}
 	ca := &CA{}
 	ca.current.Store(cert)
@@ -215,7 +215,7 @@ func (ca *CA) Issue(req Request, now time.Time) ([]byte, error) {
 		ttl = DefaultTTL
 	}
 	if !now.Before(root.NotAfter) {
-		return nil, fmt.Errorf("issue a certificate for %s: the CA's own certificate ended on %s; a server renews it when it starts", id, root.NotAfter.Format(time.RFC3339))
+		return nil, fmt.Errorf("issue a certificate for %s: the CA certificate expired on %s; a server renews it when it starts", id, root.NotAfter.Format(time.RFC3339))
 	}
 	tmpl := &x509.Certificate{
 		SerialNumber: newSerial(),
@@ -263,14 +263,14 @@ func (ca *CA) IssueCSR(csrPEM []byte, req Request, now time.Time) ([]byte, error
 func ParseCSR(csrPEM []byte) (*x509.CertificateRequest, error) {
 	block, _ := pem.Decode(csrPEM)
 	if block == nil || block.Type != "CERTIFICATE REQUEST" {
-		return nil, errors.New("signing request: it is not PEM of a CERTIFICATE REQUEST")
+		return nil, errors.New("signing request: not a PEM-encoded CERTIFICATE REQUEST")
 	}
 	csr, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil {
 		return nil, fmt.Errorf("signing request: %w", err)
 	}
 	if err := csr.CheckSignature(); err != nil {
-		return nil, fmt.Errorf("signing request: its signature is wrong: %w", err)
+		return nil, fmt.Errorf("signing request: invalid signature: %w", err)
 	}
 	if public, ok := csr.PublicKey.(*ecdsa.PublicKey); !ok || public.Curve != elliptic.P256() {
 		return nil, errors.New("signing request: the key must be ECDSA P-256")
@@ -290,7 +290,7 @@ func NewCSR(key *ecdsa.PrivateKey, hosts []string) ([]byte, error) {
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, tmpl, key)
 	if err != nil {
-		return nil, fmt.Errorf("make a signing request: %w", err)
+		return nil, fmt.Errorf("create a signing request: %w", err)
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}), nil
 }

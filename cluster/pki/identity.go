@@ -46,7 +46,7 @@ var (
 	// cluster's CA, or names another cluster.
 	ErrForeign = errors.New("certificate of another cluster")
 	// ErrExpired is wrapped when a certificate is past its end.
-	ErrExpired = errors.New("certificate is not valid any more")
+	ErrExpired = errors.New("certificate has expired")
 	// ErrNotYet is wrapped when a certificate is before its beginning. More likely
 	// the clock that says so is behind.
 	ErrNotYet = errors.New("certificate is not valid yet")
@@ -147,7 +147,7 @@ func FromCertificate(cert *x509.Certificate) (Identity, error) {
 			continue
 		}
 		if found != nil {
-			return Identity{}, fmt.Errorf("%w: it has two", ErrNoIdentity)
+			return Identity{}, fmt.Errorf("%w: more than one identity", ErrNoIdentity)
 		}
 		found = u
 	}

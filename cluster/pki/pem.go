@@ -16,7 +16,7 @@ import (
 func NewKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("draw a key: %w", err)
+		return nil, fmt.Errorf("generate a key: %w", err)
 	}
 	return key, nil
 }
@@ -25,7 +25,7 @@ func NewKey() (*ecdsa.PrivateKey, error) {
 func parseKey(keyPEM []byte) (*ecdsa.PrivateKey, error) {
 	block, _ := pem.Decode(keyPEM)
 	if block == nil || block.Type != "PRIVATE KEY" {
-		return nil, errors.New("it is not PEM of a PRIVATE KEY")
+		return nil, errors.New("not a PEM-encoded PRIVATE KEY")
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
@@ -65,7 +65,7 @@ func encodeCert(der []byte) []byte {
 func parseCert(certPEM []byte) (*x509.Certificate, error) {
 	block, _ := pem.Decode(certPEM)
 	if block == nil || block.Type != "CERTIFICATE" {
-		return nil, errors.New("it is not PEM of a CERTIFICATE")
+		return nil, errors.New("not a PEM-encoded CERTIFICATE")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }

@@ -158,7 +158,7 @@ func TestCARenewsUnderItsKey(t *testing.T) {
 		t.Error("a CA was renewed without its key")
 	}
 	later := now.Add(caTTL + time.Hour)
-	if _, err := ca.Issue(Request{Role: RoleAgent, Name: "w1", Public: mustKey(t).Public()}, later); err == nil || !strings.Contains(err.Error(), "ended on") {
+	if _, err := ca.Issue(Request{Role: RoleAgent, Name: "w1", Public: mustKey(t).Public()}, later); err == nil || !strings.Contains(err.Error(), "expired on") {
 		t.Errorf("issued past the CA's end: %v", err)
 	}
 	renewed, err := ca.Renewed(half)

@@ -60,20 +60,20 @@ func ParseToken(text string) (Token, error) {
 		return Token{}, fmt.Errorf("%w: it does not begin with %q", ErrTokenMalformed, tokenVersion+".")
 	}
 	if len(parts) != 5 {
-		return Token{}, fmt.Errorf("%w: it has %d parts, not 5 (was it cut short?)", ErrTokenMalformed, len(parts))
+		return Token{}, fmt.Errorf("%w: it has %d parts, not 5 (was it truncated?)", ErrTokenMalformed, len(parts))
 	}
 	t := Token{Role: Role(parts[1]), CAPin: parts[2], ID: parts[3], secret: parts[4]}
 	if t.Role != RoleServer && t.Role != RoleAgent {
 		return Token{}, fmt.Errorf("%w: its role is neither server nor agent", ErrTokenMalformed)
 	}
 	if pin, err := base64.RawURLEncoding.Strict().DecodeString(t.CAPin); err != nil || len(pin) != sha256.Size {
-		return Token{}, fmt.Errorf("%w: its CA pin is damaged", ErrTokenMalformed)
+		return Token{}, fmt.Errorf("%w: its CA pin is corrupt", ErrTokenMalformed)
 	}
 	if id, err := hex.DecodeString(t.ID); err != nil || len(id) != 6 {
-		return Token{}, fmt.Errorf("%w: its ID is damaged", ErrTokenMalformed)
+		return Token{}, fmt.Errorf("%w: its ID is corrupt", ErrTokenMalformed)
 	}
 	if secret, err := base64.RawURLEncoding.Strict().DecodeString(t.secret); err != nil || len(secret) != 32 {
-		return Token{}, fmt.Errorf("%w: its secret is damaged (was it cut short?)", ErrTokenMalformed)
+		return Token{}, fmt.Errorf("%w: its secret is corrupt (was it truncated?)", ErrTokenMalformed)
 	}
 	return t, nil
 }

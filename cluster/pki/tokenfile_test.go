@@ -17,7 +17,7 @@ func TestTokenFileAsPeopleSaveIt(t *testing.T) {
 		"# for workers\n\n \"" + token + "\" \n":                                  "",
 		token[:80] + "\n" + token[80:]:                                            "",
 		token + "\n" + token:                                                      "more than one",
-		token[:80]:                                                                "cut short",
+		token[:80]:                                                                "truncated",
 		"\n":                                                                      "empty",
 	} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

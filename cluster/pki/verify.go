@@ -58,13 +58,13 @@ func (v *Verifier) Verify(chain []*x509.Certificate, roles ...Role) (Identity, e
 		now = v.now()
 	}
 	if now.After(found.notAfter) {
-		return Identity{}, fmt.Errorf("%w: that of %s expired on %s, and the time here is %s", ErrExpired, found.id, found.notAfter.Format(time.RFC3339), now.Format(time.RFC3339))
+		return Identity{}, fmt.Errorf("%w: the certificate of %s expired on %s, and the local time is %s", ErrExpired, found.id, found.notAfter.Format(time.RFC3339), now.Format(time.RFC3339))
 	}
 	if now.Before(found.notBefore) {
-		return Identity{}, fmt.Errorf("%w: that of %s begins on %s, and the time here is %s", ErrNotYet, found.id, found.notBefore.Format(time.RFC3339), now.Format(time.RFC3339))
+		return Identity{}, fmt.Errorf("%w: the certificate of %s is valid from %s, and the local time is %s", ErrNotYet, found.id, found.notBefore.Format(time.RFC3339), now.Format(time.RFC3339))
 	}
 	if len(roles) > 0 && !slices.Contains(roles, found.id.Role) {
-		return Identity{}, fmt.Errorf("%w: it is of %s, and only %v may do this", ErrWrongRole, found.id, roles)
+		return Identity{}, fmt.Errorf("%w: it belongs to %s, and only %v may do this", ErrWrongRole, found.id, roles)
 	}
 	return found.id, nil
 }
@@ -90,7 +90,7 @@ func (v *Verifier) lookup(leaf *x509.Certificate) (verified, error) {
 		return verified{}, err
 	}
 	if id.ClusterID != v.ca.clusterID {
-		return verified{}, fmt.Errorf("%w: it is of cluster %s, this is %s", ErrForeign, id.ClusterID, v.ca.clusterID)
+		return verified{}, fmt.Errorf("%w: it belongs to cluster %s, this is %s", ErrForeign, id.ClusterID, v.ca.clusterID)
 	}
 	found = verified{id: id, notBefore: leaf.NotBefore, notAfter: leaf.NotAfter}
 	v.mu.Lock()
@@ -149,5 +149,5 @@ func pinnedCA(chain []*x509.Certificate, pin string) (*CA, error) {
 		}
 		return ParseCA(encodeCert(cert.Raw), nil)
 	}
-	return nil, fmt.Errorf("%w: copy the token from a server of this cluster again. If the error stays, somebody is in between", ErrPin)
+	return nil, fmt.Errorf("%w: copy the token from a server of this cluster again. If the error persists, a proxy or man-in-the-middle is intercepting TLS", ErrPin)
 }

@@ -69,7 +69,7 @@ func TendClients(srv *http.Server, now func() time.Time, tokenOwner func(*http.R
 			under := &v.guest.owner.requests
 			defer under.Add(-1)
 			if under.Add(1) > maxNodeRequests {
-				TooManyRequests(w, "this node's agent has too many requests under way")
+				TooManyRequests(w, "this node's agent has too many requests in flight")
 				return
 			}
 		}

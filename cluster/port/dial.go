@@ -60,14 +60,14 @@ func (d *Dialer) secure(ctx context.Context, raw net.Conn, protocol string) (*Co
 	}
 	cs := conn.ConnectionState()
 	if cs.NegotiatedProtocol != protocol {
-		return nil, fmt.Errorf("the server does not speak it")
+		return nil, fmt.Errorf("the server does not support this protocol")
 	}
 	id, err := d.Verifier.Verify(cs.PeerCertificates, pki.RoleServer)
 	if err != nil {
 		return nil, err
 	}
 	if d.Approved != nil && !d.Approved(id.Name) {
-		return nil, fmt.Errorf("%w: %s answered there", ErrNotMember, id)
+		return nil, fmt.Errorf("%w: %s responded there", ErrNotMember, id)
 	}
 	return &Conn{Conn: conn, Peer: id}, nil
 }

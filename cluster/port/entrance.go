@@ -34,7 +34,7 @@ const (
 var (
 	errTooManyClients = errors.New("too many connections of clients and agents are open")
 	errTooManyOfNode  = errors.New("this node's agent has too many connections open")
-	errGone           = errors.New("others needed its place before it had said who it is")
+	errGone           = errors.New("unauthenticated connection closed to free a connection slot")
 )
 
 // FitDescriptors lowers MaxClients and MaxStrangers, so that enough file descriptors
@@ -43,7 +43,7 @@ var (
 func (c *Config) FitDescriptors(limit uint64) error {
 	reserve := min(max(limit/4, minReserve), maxReserve)
 	if limit < 2*reserve {
-		return fmt.Errorf("this process may have %d files open and a server needs %d at least: raise its limit (ulimit -n, or LimitNOFILE= of the systemd unit)", limit, 2*reserve)
+		return fmt.Errorf("the open file limit is %d and a server needs at least %d: raise it (ulimit -n, or LimitNOFILE= of the systemd unit)", limit, 2*reserve)
 	}
 	left := int(min(limit-reserve, math.MaxInt32))
 	c.MaxStrangers = min(c.MaxStrangers, left/4)
@@ -103,7 +103,7 @@ func newEntrance(cfg *Config, logger hclog.Logger) (*entrance, error) {
 	e := &entrance{maxStrangers: cfg.MaxStrangers, maxClients: cfg.MaxClients, maxPerNode: cfg.MaxPerNode, logger: logger, known: make(map[string]struct{})}
 	e.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "shepherd_port_refused_connections_total",
-		Help: "Connections that were closed because too many were open: of clients and agents (clients), or of those who have not shown a certificate (strangers).",
+		Help: "Connections closed at a connection limit: of clients and agents (clients), or without a verified client certificate (strangers).",
 	}, []string{"reason"})
 	if cfg.Registerer == nil {
 		return e, nil
@@ -121,9 +121,9 @@ func newEntrance(cfg *Config, logger hclog.Logger) (*entrance, error) {
 	for _, c := range []prometheus.Collector{
 		e.refusals,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "shepherd_port_clients", Help: "Open connections of clients and agents."}, count(&e.clients)),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "shepherd_port_strangers", Help: "Open connections whose owner has shown no certificate, or not yet."},
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "shepherd_port_strangers", Help: "Open connections without a verified client certificate."},
 			count(&e.strangers[0], &e.strangers[1], &e.vouched)),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "shepherd_port_max_clients", Help: "How many connections of clients and agents may be open."},
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "shepherd_port_max_clients", Help: "Maximum number of client and agent connections."},
 			func() float64 { return float64(e.maxClients) }),
 	} {
 		if err := cfg.Registerer.Register(c); err != nil {
@@ -252,7 +252,7 @@ func (e *entrance) lend(g *guest) {
 func (e *entrance) refuseLocked(reason string, g *guest) {
 	e.refusals.WithLabelValues(reason).Inc()
 	if n := e.complaints.Due(); n > 0 {
-		e.logger.Warn("too many connections: some were closed to keep room for others and file descriptors for the servers and the log; if they were wanted, raise the limit of open files, --max-clients or --max-connecting",
+		e.logger.Warn("too many connections: some were closed to reserve slots for other clients and file descriptors for peers and the Raft log; if they are legitimate, raise the open file limit, --max-clients or --max-connecting",
 			"closed", n, "clients", e.clients.taken, "max-clients", e.maxClients, "without-certificate", e.strangers[0].taken+e.strangers[1].taken, "max-connecting", e.maxStrangers, "remote", g.RemoteAddr())
 	}
 }

@@ -163,7 +163,7 @@ func (c *turnConn) Read(p []byte) (int, error) {
 		return n, err
 	}
 	if c.said += n; c.said > maxSaid {
-		return 0, fmt.Errorf("the handshake takes more than %d bytes", maxSaid)
+		return 0, fmt.Errorf("the TLS handshake exceeds %d bytes", maxSaid)
 	}
 	return n, err
 }

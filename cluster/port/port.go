@@ -198,11 +198,11 @@ func (p *Port) accept() {
 			default:
 			}
 			if errors.Is(err, net.ErrClosed) {
-				p.logger.Error("the listener was closed by somebody else", "error", err)
+				p.logger.Error("the listener was closed unexpectedly", "error", err)
 				return
 			}
 			if !failing {
-				p.logger.Error("no connection can be accepted; it is tried again until one can", "error", err) // out of descriptors, most likely
+				p.logger.Error("cannot accept connections; retrying", "error", err) // out of descriptors, most likely
 			}
 			failing = true
 			select {
@@ -251,7 +251,7 @@ func (p *Port) handle(raw *guest) {
 	case <-p.done:
 		_ = raw.Close()
 	case <-patience.C:
-		p.logger.Warn("nobody took a connection", "remote", raw.RemoteAddr())
+		p.logger.Warn("no handler accepted the connection", "remote", raw.RemoteAddr())
 		_ = raw.Close()
 	}
 }

@@ -34,7 +34,7 @@ const (
 
 // ErrDamaged is wrapped when something sealed is not as it was: a bit was
 // changed, it was cut short, or it is not sealed at all.
-var ErrDamaged = errors.New("sealed data is damaged")
+var ErrDamaged = errors.New("encrypted data is corrupt")
 
 // derive makes the subkey of a salt for one use.
 func derive(key Key, salt []byte, use string) cipher.AEAD {
@@ -77,7 +77,7 @@ type Sealer struct {
 // Seal returns the entry sealed with the key. The entry must be a plain one.
 func (s *Sealer) Seal(key Key, entry []byte) ([]byte, error) {
 	if len(entry) < plainEntry || KeyOf(entry) != 0 {
-		return nil, fmt.Errorf("seal an entry of %d bytes: it is not a plain one", len(entry))
+		return nil, fmt.Errorf("encrypt an entry of %d bytes: not a plaintext entry", len(entry))
 	}
 	aead, salt, counter := s.next(key, len(entry))
 	out := make([]byte, entryHeader, len(entry)+Overhead)
@@ -127,7 +127,7 @@ func (o *Opener) Open(entry []byte, get func(uint32) (Key, bool)) ([]byte, error
 		return entry, nil
 	}
 	if len(entry) < entryHeader+tagSize {
-		return nil, fmt.Errorf("%w: a sealed entry of %d bytes", ErrDamaged, len(entry))
+		return nil, fmt.Errorf("%w: an encrypted entry of %d bytes", ErrDamaged, len(entry))
 	}
 	name := subkey{key: id, salt: [saltSize]byte(entry[plainEntry:])}
 	aead, ok := o.subkeys[name]
@@ -146,7 +146,7 @@ func (o *Opener) Open(entry []byte, get func(uint32) (Key, bool)) ([]byte, error
 	plain := append(o.scratch[:0], entry[0], 0, 0, 0, 0)
 	plain, err := aead.Open(plain, nonce[:], entry[entryHeader:], entry[:entryHeader])
 	if err != nil {
-		return nil, fmt.Errorf("%w: an entry sealed with key %d does not open", ErrDamaged, id)
+		return nil, fmt.Errorf("%w: cannot decrypt an entry with key %d", ErrDamaged, id)
 	}
 	o.scratch = plain
 	return plain, nil

@@ -29,7 +29,7 @@ var (
 	// ErrKeys is wrapped when encoded keys are damaged, or contradict others.
 	ErrKeys = errors.New("unusable data keys")
 	// ErrTooMany is returned when one more key would be too many.
-	ErrTooMany = fmt.Errorf("there are %d data keys already, the most that a cluster can have; a cluster restored from a backup begins anew", MaxKeys)
+	ErrTooMany = fmt.Errorf("the cluster already has the maximum of %d data keys; a restore from a backup resets the count", MaxKeys)
 )
 
 // Key is one data key. Its text form hides the secret.
@@ -102,7 +102,7 @@ func (k Keys) merge(o Keys) (Keys, error) {
 		all.Initial = o.Initial
 	}
 	if o.Initial != 0 && o.Initial != all.Initial {
-		return Keys{}, fmt.Errorf("%w: they are of another cluster, which began with key %d and not with %d", ErrKeys, o.Initial, all.Initial)
+		return Keys{}, fmt.Errorf("%w: they belong to another cluster, whose first key is %d, not %d", ErrKeys, o.Initial, all.Initial)
 	}
 	for _, key := range o.list {
 		switch have, ok := all.Get(key.ID); {
@@ -157,7 +157,7 @@ func Decode(text []byte) (Keys, error) {
 		return Keys{}, fmt.Errorf("%w: %w", ErrKeys, err)
 	}
 	if in.Version != keysVersion {
-		return Keys{}, fmt.Errorf("%w: format %d, this build knows %d", ErrKeys, in.Version, keysVersion)
+		return Keys{}, fmt.Errorf("%w: format %d, this build supports %d", ErrKeys, in.Version, keysVersion)
 	}
 	listed := Keys{Initial: in.Initial}
 	for _, k := range in.Keys {

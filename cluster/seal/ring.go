@@ -42,7 +42,7 @@ func OpenRing(path string, write func(path string, data []byte) error) (*Ring, e
 	}
 	keys, err := Decode(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged (%w): restore it from a copy, or move it away to have the keys from the other servers", path, err)
+		return nil, fmt.Errorf("%s is corrupt (%w): restore it from a copy, or move it away to fetch the keys from the other servers", path, err)
 	}
 	return NewRing(keys, save), nil
 }

@@ -339,7 +339,7 @@ func TestRingIsDurable(t *testing.T) {
 	if err := os.WriteFile(path, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenRing(path, write); err == nil || !strings.Contains(err.Error(), "is damaged") {
+	if _, err := OpenRing(path, write); err == nil || !strings.Contains(err.Error(), "is corrupt") {
 		t.Errorf("a damaged file: %v", err)
 	}
 }

@@ -63,7 +63,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 
 func (w *Writer) begin() error {
 	if binary.BigEndian.Uint32(w.header[plainStream-4:]) != 0 {
-		return errors.New("seal a stream: it is sealed already")
+		return errors.New("encrypt a stream: already encrypted")
 	}
 	binary.BigEndian.PutUint32(w.header[plainStream-4:], w.key.ID)
 	salt := newSalt()
@@ -88,11 +88,11 @@ func (w *Writer) Close() error {
 		return w.err
 	}
 	if w.aead == nil {
-		return fmt.Errorf("seal a stream: it has %d bytes, less than its header", len(w.header))
+		return fmt.Errorf("encrypt a stream: it has %d bytes, less than its header", len(w.header))
 	}
 	w.err = w.flush(true)
 	if w.err == nil {
-		w.err = errors.New("seal a stream: it was closed")
+		w.err = errors.New("encrypt a stream: it was closed")
 		return nil
 	}
 	return w.err
@@ -141,7 +141,7 @@ func NewReader(r io.Reader, get func(uint32) (Key, bool)) (*Reader, error) {
 	}
 	s.header = head[:streamHeader]
 	if _, err := io.ReadFull(s.r, s.header[plainStream:]); err != nil {
-		return nil, fmt.Errorf("%w: its header is cut short: %w", ErrDamaged, err)
+		return nil, fmt.Errorf("%w: its header is truncated: %w", ErrDamaged, err)
 	}
 	s.aead = derive(key, s.header[plainStream:], "snapshot")
 	s.sealed = make([]byte, chunkSize+tagSize)
@@ -184,7 +184,7 @@ func (s *Reader) next() ([]byte, error) {
 	nonce := chunkNonce(s.number, s.last)
 	plain, err := s.aead.Open(s.sealed[:0], nonce[:], s.sealed[:n], s.header)
 	if err != nil {
-		return nil, fmt.Errorf("%w: chunk %d of a snapshot sealed with key %d does not open, or the end is missing",
+		return nil, fmt.Errorf("%w: cannot decrypt snapshot chunk %d with key %d, or the snapshot is truncated",
 			ErrDamaged, s.number, binary.BigEndian.Uint32(s.header[plainStream-4:]))
 	}
 	s.number++

@@ -116,7 +116,7 @@ func split(own, rest http.Handler) http.Handler {
 
 func (srv *instance) serveHTTP() {
 	if err := srv.http.Serve(srv.port.API()); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-		srv.fail(fmt.Errorf("the API server ended: %w", err))
+		srv.fail(fmt.Errorf("the API server exited: %w", err))
 	}
 }
 

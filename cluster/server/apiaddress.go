@@ -74,7 +74,7 @@ func (srv *instance) startAPIAddress() error {
 	srv.letGo = cancel
 	srv.loops.Go(func() {
 		if err := a.holder.Run(ctx); err != nil {
-			srv.fail(fmt.Errorf("hold the API address: %w", err))
+			srv.fail(fmt.Errorf("acquire the API VIP: %w", err))
 		}
 	})
 	srv.loops.Go(func() {
@@ -86,7 +86,7 @@ func (srv *instance) startAPIAddress() error {
 				problem = err.Error()
 			}
 			if problem != "" && problem != said {
-				srv.logger.Warn("trouble with the API address", "error", problem)
+				srv.logger.Warn("API VIP error", "error", problem)
 			}
 			said = problem
 			select {
@@ -109,7 +109,7 @@ func (a *apiAddress) look(ctx context.Context, now time.Time) error {
 	var current apiHolder
 	if record != nil {
 		if err := json.Unmarshal(record.Data, &current); err != nil {
-			return fmt.Errorf("read who has the API address: %w", err)
+			return fmt.Errorf("read the API VIP owner: %w", err)
 		}
 	}
 	var others []netip.Addr
@@ -132,7 +132,7 @@ func (a *apiAddress) look(ctx context.Context, now time.Time) error {
 	}
 	if current.ID == a.node.ID() && len(candidates) > 1 && tenure > settled && !a.node.PartiallyPartitioned() {
 		a.led = now.Add(time.Minute) // if it fails, do not try again soon
-		a.logger.Info("passing leadership on: clients reach this server by the API address")
+		a.logger.Info("transferring leadership: this server owns the API VIP")
 		return a.node.Transfer(ctx, "")
 	}
 	return nil
@@ -207,9 +207,9 @@ func (a *apiAddress) appoint(ctx context.Context, term uint64, record *fsm.Objec
 			err = fmt.Errorf("%s %s", res.Code, res.Detail)
 		}
 		if err != nil {
-			return fmt.Errorf("appoint server %s: %w", cluster.ServerName(id), err)
+			return fmt.Errorf("assign the API VIP to server %s: %w", cluster.ServerName(id), err)
 		}
-		a.logger.Info("the API address has a new holder", "server", cluster.ServerName(id))
+		a.logger.Info("the API VIP has a new owner", "server", cluster.ServerName(id))
 		return nil
 	}
 	return errors.Join(errs...)
@@ -276,7 +276,7 @@ func (a *apiAddress) leave(ctx context.Context) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			a.logger.Warn("no other server took the API address before this one stopped")
+			a.logger.Warn("no other server took over the API VIP before this one stopped")
 			return
 		}
 	}

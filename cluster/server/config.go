@@ -107,11 +107,11 @@ func (c *Config) Validate() error {
 	if _, _, err := net.SplitHostPort(c.Advertise); err != nil {
 		errs = append(errs, fmt.Errorf("advertised address: %w", err))
 	}
-	need((c.APIAddress == "") == (c.Holder == nil), "an API address needs a holder")
+	need((c.APIAddress == "") == (c.Holder == nil), "an API address needs a VIP manager")
 	need(c.Listen != nil, "listener is missing")
-	need(c.Exit != nil, "way to end the process is missing")
+	need(c.Exit != nil, "exit function is missing")
 	need(c.CertificateTTL > 0 && c.TokenTTL > 0 && c.StopTimeout > 0, "certificateTTL, tokenTTL and stopTimeout must be positive")
-	need(!c.Bootstrap || len(c.Join) == 0, "a server either begins a cluster or joins one")
+	need(!c.Bootstrap || len(c.Join) == 0, "bootstrap and join are mutually exclusive")
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("server configuration: %w", err)
 	}

@@ -32,13 +32,13 @@ func TestBadConfigurations(t *testing.T) {
 		t.Fatal(err)
 	}
 	for what, spoil := range map[string]func(*Config){
-		"data directory is missing":      func(c *Config) { c.DataDir = "" },
-		"name is missing":                func(c *Config) { c.Name = "" },
-		"advertised address: ":           func(c *Config) { c.Advertise = "10.0.0.7" },
-		"listener is missing":            func(c *Config) { c.Listen = nil },
-		"way to end the process":         func(c *Config) { c.Exit = nil },
-		"must be positive":               func(c *Config) { c.TokenTTL = 0 },
-		"either begins a cluster or joi": func(c *Config) { c.Bootstrap, c.Join = true, []string{"10.0.0.8:9876"} },
+		"data directory is missing": func(c *Config) { c.DataDir = "" },
+		"name is missing":           func(c *Config) { c.Name = "" },
+		"advertised address: ":      func(c *Config) { c.Advertise = "10.0.0.7" },
+		"listener is missing":       func(c *Config) { c.Listen = nil },
+		"exit function":             func(c *Config) { c.Exit = nil },
+		"must be positive":          func(c *Config) { c.TokenTTL = 0 },
+		"mutually exclusive":        func(c *Config) { c.Bootstrap, c.Join = true, []string{"10.0.0.8:9876"} },
 	} {
 		cfg := workable()
 		spoil(&cfg)

@@ -10,7 +10,7 @@ import (
 func descriptorLimit() (uint64, error) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		return 0, fmt.Errorf("read the limit of open files: %w", err)
+		return 0, fmt.Errorf("read the open file limit: %w", err)
 	}
 	return limit.Cur, nil
 }

@@ -26,7 +26,7 @@ const (
 // serveDiagnosis measures this server for `sheepctl doctor`. It needs no leader.
 func (srv *instance) serveDiagnosis(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	var response any = wire.Error{Message: "an administrator's certificate is needed"}
+	var response any = wire.Error{Message: "an administrator certificate is required"}
 	if srv.isAdmin(r) {
 		response = srv.diagnose()
 	} else {

@@ -231,7 +231,7 @@ func (srv *instance) watchNode() {
 	select {
 	case <-srv.node.Done():
 		if err := srv.node.Err(); err != nil {
-			srv.fail(fmt.Errorf("this server cannot go on: %w", err))
+			srv.fail(fmt.Errorf("fatal server error: %w", err))
 		}
 	case <-srv.stopCh:
 	}

@@ -99,7 +99,7 @@ func (s *Server) keep(ctx context.Context, srv *instance) error {
 // beginAnew is for a server that the cluster went on without. It stops the instance,
 // sets its log aside, and begins another instance that joins as a new server.
 func (s *Server) beginAnew(ctx context.Context, srv *instance, why *join.SupersededError) (*instance, error) {
-	srv.logger.Warn("setting the log aside to join anew", "reason", why, "via", why.Via)
+	srv.logger.Warn("archiving the superseded Raft log to rejoin", "reason", why, "via", why.Via)
 	if err := srv.stop(); err != nil {
 		return nil, errors.Join(why, err)
 	}
@@ -111,6 +111,6 @@ func (s *Server) beginAnew(ctx context.Context, srv *instance, why *join.Superse
 	if err = errors.Join(err, home.Close()); err != nil {
 		return nil, errors.Join(why, err)
 	}
-	srv.logger.Info("the old log was set aside", "kept", kept)
+	srv.logger.Info("the old Raft log was archived", "kept", kept)
 	return begin(ctx, s.cfg)
 }

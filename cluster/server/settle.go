@@ -19,11 +19,11 @@ func (srv *instance) settle(ctx context.Context) error {
 	}
 	switch {
 	case cfg.Bootstrap:
-		srv.logger.Info("beginning a new cluster", "name", cfg.Name)
+		srv.logger.Info("bootstrapping a new cluster", "name", cfg.Name)
 		return h.Begin(cfg.Name, cfg.Advertise, cfg.Wall())
 	case len(cfg.Join) == 1 && cfg.Join[0] == cfg.Advertise:
-		return fmt.Errorf("cannot join %s: this server itself has that address; name a server that is in the cluster already, "+
-			"or begin a new cluster with --bootstrap", cfg.Advertise)
+		return fmt.Errorf("cannot join %s: this server itself has that address; name a server that is already in the cluster, or create "+
+			"a new cluster with --bootstrap", cfg.Advertise)
 	case len(cfg.Join) > 0:
 		if cfg.TokenFile == "" {
 			return errors.New("joining a cluster needs --token-file: a copy of /var/lib/shepherd/token/server of any of its servers")
@@ -34,7 +34,7 @@ func (srv *instance) settle(ctx context.Context) error {
 		}
 		return h.Join(ctx, srv.joiner(), token, cfg.Name, cfg.Advertise, api.Version.GitVersion)
 	default:
-		return fmt.Errorf("data directory %s is empty: give --bootstrap to begin a new cluster, or --join HOST:PORT and --token-file to join one", cfg.DataDir)
+		return fmt.Errorf("data directory %s is empty: use --bootstrap to create a new cluster, or --join HOST:PORT and --token-file to join one", cfg.DataDir)
 	}
 }
 
@@ -47,14 +47,14 @@ func (srv *instance) resume() error {
 		}
 	}
 	if len(cfg.Join) > 0 {
-		srv.logger.Info("this machine's server belongs to a cluster already, and stays in it, whatever --join says", "cluster", h.CA.ClusterID())
+		srv.logger.Info("ignoring --join: this server already belongs to a cluster", "cluster", h.CA.ClusterID())
 	}
 	if len(cfg.Join) > 0 && cfg.TokenFile != "" {
 		// The server has joined already. It does not need the token any more, and the
 		// file may be gone.
 		token, err := pki.ReadToken(cfg.TokenFile)
 		if err != nil {
-			srv.logger.Debug("the join token is not needed any more, and cannot be read", "error", err)
+			srv.logger.Debug("cannot read the join token, which is no longer needed", "error", err)
 		} else if err := h.CheckToken(token); err != nil {
 			return err
 		}

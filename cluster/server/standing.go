@@ -35,7 +35,7 @@ func (srv *instance) watchStanding() {
 			return
 		case err != nil && err.Error() != said:
 			said = err.Error()
-			srv.logger.Error("there are two clusters", "reason", err)
+			srv.logger.Error("split brain: there are two clusters", "reason", err)
 		}
 		srv.standing.Store(true)
 		select {
@@ -49,8 +49,8 @@ func (srv *instance) watchStanding() {
 // twoClusters tells the administrator that there are two clusters, and how to decide
 // for one.
 func (srv *instance) twoClusters(other *join.SupersededError) error {
-	return fmt.Errorf("there are two clusters: the one at %s went on without this server in restore epoch %d, and this one has served since. "+
-		"To go on with that one, restart this server: it keeps its log below superseded in %s and joins. "+
-		"To go on with this one, stop that one and move its data directory away, and restart this server then",
+	return fmt.Errorf("split brain: there are two clusters. The one at %s continued without this server in restore epoch %d, and this "+
+		"one has served since. To keep that one, restart this server: it archives its Raft log under superseded in %s and joins. To "+
+		"keep this one, stop that one, move its data directory away, then restart this server",
 		strings.Join(other.Via, ", "), other.Epoch, srv.cfg.DataDir)
 }

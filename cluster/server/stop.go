@@ -22,7 +22,7 @@ func (srv *instance) giveUp(reason error) {
 			err = errors.Join(err, srv.api.Streams().Close())
 		}
 		if err != nil {
-			srv.logger.Debug("connections were cut", "error", err)
+			srv.logger.Debug("connections were closed forcibly", "error", err)
 		}
 	}()
 	select {
@@ -56,7 +56,7 @@ func (srv *instance) stop() error {
 		// Idle connections are not worth a longer wait.
 		drain, done := context.WithTimeout(ctx, 2*time.Second)
 		if err := srv.http.Shutdown(drain); err != nil {
-			srv.logger.Debug("connections were cut", "reason", err)
+			srv.logger.Debug("connections were closed forcibly", "reason", err)
 			errs = append(errs, srv.http.Close())
 		}
 		done()
@@ -108,8 +108,8 @@ func (srv *instance) handOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
 	defer cancel()
 	if err := srv.node.Transfer(ctx, ""); err != nil {
-		srv.logger.Warn("leadership was not handed over", "error", err)
+		srv.logger.Warn("leadership was not transferred", "error", err)
 		return
 	}
-	srv.logger.Info("leadership was handed over")
+	srv.logger.Info("leadership was transferred")
 }

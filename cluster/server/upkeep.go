@@ -55,7 +55,7 @@ func (srv *instance) upkeep() {
 				wait = min(2*wait, 100*time.Millisecond)
 			}
 			if failing.worthALine(time.Now()) {
-				srv.logger.Warn("this server's certificates, join tokens and kubeconfig are not up to date; it is tried again", "ready", srv.ready.Load(), "reason", err)
+				srv.logger.Warn("this server's certificates, join tokens and kubeconfig are not up to date; retrying", "ready", srv.ready.Load(), "reason", err)
 			}
 		}
 		select {
@@ -134,7 +134,7 @@ func (srv *instance) watchMembership(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			srv.logger.Debug("nobody says whether this server is a member", "reason", err)
+			srv.logger.Debug("cannot confirm this server's membership", "reason", err)
 		}
 	}
 }

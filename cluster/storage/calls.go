@@ -26,7 +26,7 @@ type Call struct {
 
 func newCalls() *Calls {
 	return &Calls{open: make(map[uint64]Call), Seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "shepherd_disk_seconds", Help: "Time of calls that write to this server's log.",
+		Name: "shepherd_disk_seconds", Help: "Latency of writes to this server's Raft log.",
 		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),
 	}, []string{"call"})}
 }

@@ -28,7 +28,7 @@ func Compact(dataDir string) (before, after int64, err error) {
 	case err != nil:
 		return 0, 0, Explain("look at", path, err)
 	case !info.Mode().IsRegular() || info.Size() == 0:
-		return 0, 0, fmt.Errorf("cannot compact %s: it is empty, or no regular file", path)
+		return 0, 0, fmt.Errorf("cannot compact %s: it is empty, or not a regular file", path)
 	}
 	lock, err := Lock(dataDir)
 	if err != nil {

@@ -27,7 +27,7 @@ import (
 // or not at all, so a crash does not damage a meta page; something else does.
 
 // ErrDamaged is returned for a log that cannot be trusted any more.
-var ErrDamaged = errors.New("the file is damaged or not a log")
+var ErrDamaged = errors.New("the file is corrupt or not a Raft log")
 
 // The format of bbolt, version 2, in the byte order of the machine.
 const (
@@ -120,7 +120,7 @@ func checkBolt(f *os.File) error {
 	}
 	b.pageSize, b.end = int(m.pageSize), m.end
 	if size := uint64(info.Size()); b.end > size/uint64(b.pageSize) {
-		return damaged("it is cut off: %d bytes of %d are left", size, b.end*uint64(b.pageSize))
+		return damaged("it is truncated: %d bytes of %d are left", size, b.end*uint64(b.pageSize))
 	}
 	if err := b.walk(m.root, nil, nil, 0); err != nil {
 		return err
@@ -153,7 +153,7 @@ func (b *boltFile) metas() (m boltMeta, err error) {
 func (b *boltFile) meta(id int, at int64) (m boltMeta, err error) {
 	p := make([]byte, pageHeader+metaSize)
 	if _, err := b.r.ReadAt(p, at); errors.Is(err, io.EOF) {
-		return m, damaged("it is cut off within its meta pages")
+		return m, damaged("it is truncated within its meta pages")
 	} else if err != nil {
 		return m, err
 	}
@@ -179,7 +179,7 @@ func (b *boltFile) meta(id int, at int64) (m boltMeta, err error) {
 // page reads a page with its overflow and notes that it is in use.
 func (b *boltFile) page(id uint64) ([]byte, error) {
 	if id < 2 || id >= b.end {
-		return nil, damaged("page %d of %d is referred to", id, b.end)
+		return nil, damaged("invalid reference to page %d of %d", id, b.end)
 	}
 	p := make([]byte, b.pageSize)
 	if _, err := b.r.ReadAt(p, int64(id)*int64(b.pageSize)); err != nil {
@@ -240,7 +240,7 @@ func (b *boltFile) elements(p []byte, low, high []byte, depth int) error {
 		}
 		keys[i] = e[pos : pos+size]
 		if depth == 0 && flags == leafPage && !slices.Contains(logBuckets, string(keys[i])) {
-			return damaged("element %d is no bucket of a log", i)
+			return damaged("element %d is not a Raft log bucket", i)
 		}
 		if i > 0 && bytes.Compare(keys[i-1], keys[i]) >= 0 || i == 0 && bytes.Compare(low, keys[0]) > 0 || high != nil && bytes.Compare(keys[i], high) >= 0 {
 			return damaged("element %d is out of order", i)
@@ -292,21 +292,21 @@ func (b *boltFile) free(id uint64) error {
 		return err
 	}
 	if order.Uint16(p[8:]) != freelistPage {
-		return damaged("page %d is no list of free pages", id)
+		return damaged("page %d is not a freelist", id)
 	}
 	count, ids := uint64(order.Uint16(p[10:])), p[pageHeader:]
 	if count == freelistInside {
 		count, ids = order.Uint64(ids), ids[8:]
 	}
 	if count > uint64(len(ids))/8 {
-		return damaged("page %d: the list of free pages is torn", id)
+		return damaged("page %d: the freelist is torn", id)
 	}
 	last := uint64(1)
 	for i := range count {
 		page := order.Uint64(ids[8*i:])
 		_, used := b.seen[page]
 		if used || page <= last || page >= b.end {
-			return damaged("page %d: the list of free pages is torn", id)
+			return damaged("page %d: the freelist is torn", id)
 		}
 		last = page
 	}

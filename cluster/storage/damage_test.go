@@ -142,7 +142,7 @@ func TestLogWithoutVotes(t *testing.T) {
 		want  string
 	}{
 		{"older term", func(s *Files) error { return s.Stable.SetUint64([]byte(KeyTerm), 2) }, "its votes are lost"},
-		{"no server", func(s *Files) error { return s.Stable.Set(keyServerID, nil) }, "whose votes"},
+		{"no server", func(s *Files) error { return s.Stable.Set(keyServerID, nil) }, "no server ID"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cfg := Config{DataDir: t.TempDir(), SnapshotsKept: 2}

@@ -30,7 +30,7 @@ type Snapshots struct {
 // newSnapshots looks for the last snapshot.
 func newSnapshots(store raft.SnapshotStore) (*Snapshots, error) {
 	s := &Snapshots{SnapshotStore: store, open: make(map[*reading]struct{}), Seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "shepherd_raft_snapshot_seconds", Help: "Times of snapshots of the state: stop (no entry is applied while one begins), write (to the disk, from this server's state or a leader's) and restore.",
+		Name: "shepherd_raft_snapshot_seconds", Help: "Snapshot duration by phase: stop (applying is paused), write (to disk, from local state or from a leader) and restore.",
 		Buckets: prometheus.ExponentialBuckets(0.00001, 4, 12),
 	}, []string{"step"})}
 	list, err := store.List()
@@ -117,7 +117,7 @@ func checkDescriptions(dir string, store raft.SnapshotStore) error {
 			continue
 		}
 		if len(list) == 0 || index > list[0].Index {
-			return damaged("snapshot %s has no description that can be read", e.Name())
+			return damaged("snapshot %s has no readable metadata", e.Name())
 		}
 	}
 	return nil

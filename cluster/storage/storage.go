@@ -194,7 +194,7 @@ func (s *Files) claim(id string) error {
 	}
 	if len(have) > 0 {
 		if string(have) != id {
-			return fmt.Errorf("%w: it is that of %s, not %s", ErrForeignData, have, id)
+			return fmt.Errorf("%w: it belongs to %s, not %s", ErrForeignData, have, id)
 		}
 		return s.checkTerm()
 	}
@@ -219,7 +219,7 @@ func (s *Files) checkNew() error {
 		return err
 	}
 	if last > 0 || term > 0 {
-		return damaged("it ends in term %d with entry %d, and does not say whose votes it holds", term, last)
+		return damaged("it ends in term %d with entry %d, but has no server ID", term, last)
 	}
 	return nil
 }
@@ -237,7 +237,7 @@ func (s *Files) checkTerm() error {
 	}
 	term, err := s.term()
 	if err == nil && term < entry.Term {
-		err = damaged("its last entry is of term %d, and it knows of term %d only: its votes are lost", entry.Term, term)
+		err = damaged("its last entry has term %d, but the stored term is %d: its votes are lost", entry.Term, term)
 	}
 	return err
 }
@@ -267,16 +267,16 @@ func (s *Files) Close() error {
 func Explain(what, path string, err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return fmt.Errorf("cannot %s %s: the file is held by another process; is a server running with this data directory? (%w)", what, path, err)
+		return fmt.Errorf("cannot %s %s: the file is locked by another process; is a server running with this data directory? (%w)", what, path, err)
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return fmt.Errorf("cannot %s %s: no space is left on that file system (%w)", what, path, err)
 	case errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("cannot %s %s: the file system is read-only (%w)", what, path, err)
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("cannot %s %s: wrong owner or mode, %s and this process runs as user %d; root may do it: use sudo (%w)", what, path, owner(path), os.Geteuid(), err)
+		return fmt.Errorf("cannot %s %s: wrong owner or mode, %s and this process runs as user %d; use sudo (%w)", what, path, owner(path), os.Geteuid(), err)
 	case errors.Is(err, ErrDamaged):
-		return fmt.Errorf("cannot %s %s: %w; votes and entries may be missing, so this server must not go on with it: empty the data directory %s "+
-			"and start the server with the command that it joined with. If no other server is left, restore a backup", what, path, err, filepath.Dir(path))
+		return fmt.Errorf("cannot %s %s: %w; votes and entries may be missing, so this server must not use it: empty the data directory "+
+			"%s and start the server with the command that it joined with. If no other server is left, restore a backup", what, path, err, filepath.Dir(path))
 	}
 	return fmt.Errorf("cannot %s %s: %w", what, path, err)
 }

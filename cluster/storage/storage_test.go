@@ -28,7 +28,7 @@ func TestStorageSaysWhyItCannotBeOpened(t *testing.T) {
 		if has, err := HasState(cfg.DataDir); !has || err != nil {
 			t.Fatal(has, err)
 		}
-		if _, err = Open(&cfg, "s1-00000001", hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "held by another process") {
+		if _, err = Open(&cfg, "s1-00000001", hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "locked by another process") {
 			t.Errorf("a locked file: %v", err)
 		}
 		if err := s.Close(); err != nil {
@@ -40,7 +40,7 @@ func TestStorageSaysWhyItCannotBeOpened(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(cfg.DataDir, LogFile), []byte(strings.Repeat("not a log ", 4096)), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err = Open(&cfg, "s1-00000001", hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "damaged") {
+		if _, err = Open(&cfg, "s1-00000001", hclog.NewNullLogger()); err == nil || !strings.Contains(err.Error(), "corrupt") {
 			t.Errorf("a damaged file: %v", err)
 		}
 	})

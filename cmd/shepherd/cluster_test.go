@@ -54,7 +54,7 @@ func TestThreeServers(t *testing.T) {
 		t.Errorf("SIGTERM: exit code %d", code)
 	}
 	t.Logf("the leader stopped within %v", time.Since(stopping).Round(time.Millisecond))
-	for _, want := range []string{"leadership was handed over", "controllers stopped", "server stopped"} {
+	for _, want := range []string{"leadership was transferred", "controllers stopped", "server stopped"} {
 		if !strings.Contains(leader.out.String(), want) {
 			t.Errorf("the leader's log lacks %q", want)
 		}

@@ -51,7 +51,7 @@ func TestAllServersMove(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if st.Leader != "" || !strings.Contains(st.Message, "1 of 3 voters answer") || !strings.Contains(st.Message, "sheepctl cluster meet") {
+			if st.Leader != "" || !strings.Contains(st.Message, "1 of 3 voters respond") || !strings.Contains(st.Message, "sheepctl cluster meet") {
 				return fmt.Errorf("%+v", st)
 			}
 		}
@@ -66,7 +66,7 @@ func TestAllServersMove(t *testing.T) {
 	out, code := meet(nobody, stranger.address)
 	for _, want := range []string{
 		nobody, "connection refused", stranger.address, "certificate of another cluster",
-		"1 of 3 voters answer", "1 more needed to elect a leader", "not every address is a member's",
+		"1 of 3 voters respond", "1 more needed to elect a leader", "not every address is a member's",
 	} {
 		if code != 1 || !strings.Contains(out, want) {
 			t.Errorf("useless addresses: exit %d, without %q: %s", code, want, out)
@@ -79,7 +79,7 @@ func TestAllServersMove(t *testing.T) {
 	// Every server can be the one that is asked, and be named as well.
 	for range 2 { // again is no error
 		out, code := meet(a.address, b.address, c.address)
-		if code != 0 || !strings.Contains(out, "3 of 3 voters answer") || strings.Count(out, "met\n") != 3 {
+		if code != 0 || !strings.Contains(out, "3 of 3 voters respond") || strings.Count(out, "met\n") != 3 {
 			t.Fatalf("exit %d: %s", code, out)
 		}
 	}

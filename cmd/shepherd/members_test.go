@@ -81,7 +81,7 @@ func TestRemoveAndReplace(t *testing.T) {
 	oldC := list.Items[slices.IndexFunc(list.Items, func(m struct{ Name, ID string }) bool { return m.Name == "c" })].ID
 	expect(1, "sheepctl cluster transfer", "remove", "a")
 	expect(0, "there is no server nobody", "remove", "nobody")
-	expect(0, "has a vote already", "promote", "b")
+	expect(0, "is already a voter", "promote", "b")
 	expect(1, "no such server", "promote", "nobody")
 
 	// Without c, b must answer.

@@ -36,7 +36,7 @@ func TestRefusals(t *testing.T) {
 		code int
 		want string
 	}{
-		{"empty directory", func(t *testing.T) []string { return []string{"--data-dir", dir(t)} }, 1, "is empty: give --bootstrap"},
+		{"empty directory", func(t *testing.T) []string { return []string{"--data-dir", dir(t)} }, 1, "is empty: use --bootstrap"},
 		{"no token", func(t *testing.T) []string { return []string{"--data-dir", dir(t), "--join", a.address} }, 1, "--token-file"},
 		{"no token file", func(t *testing.T) []string {
 			return []string{"--data-dir", dir(t), "--join", a.address, "--token-file", "/nowhere/token"}
@@ -125,27 +125,27 @@ func TestDamagedDirectories(t *testing.T) {
 		args  []string
 		want  string
 	}{
-		{"truncated record", truncate("server.json", 20), nil, "is damaged"},
-		{"no record", remove("server.json"), nil, "says whose it is"},
+		{"truncated record", truncate("server.json", 20), nil, "is corrupt"},
+		{"no record", remove("server.json"), nil, "its identity file"},
 		{"no log", remove("raft.db"), nil, "its votes"},
 		{"empty log", truncate("raft.db", 0), nil, "its votes"},
 		{"truncated log", truncate("raft.db", 5000), nil, "raft.db"},
 		{"log that is none", func(dir string) error {
 			return os.WriteFile(filepath.Join(dir, "raft.db"), []byte(strings.Repeat("not a log ", 4096)), 0o600)
-		}, nil, "damaged or not a log"},
-		{"log without its tail", truncate("raft.db", 3*4096), nil, "it is cut off"},
+		}, nil, "corrupt or not a Raft log"},
+		{"log without its tail", truncate("raft.db", 3*4096), nil, "it is truncated"},
 		{"first meta page torn", garble("raft.db", 0, 4096), nil, "meta page 0"},
 		{"second meta page torn", garble("raft.db", 4096, 8192), nil, "empty the data directory"},
 		{"all other pages torn", garble("raft.db", 8192, 1<<30), nil, "start the server with the command that it joined with"},
 		{"no CA key", remove("pki/ca.key"), nil, "CA's key is missing"},
-		{"truncated CA", truncate("pki/ca.crt", 100), nil, "is damaged"},
+		{"truncated CA", truncate("pki/ca.crt", 100), nil, "is corrupt"},
 		{"CA of another cluster", func(dir string) error {
 			ca, err := pki.LoadCA(filepath.Join(other.dir, "pki"))
 			if err != nil {
 				return err
 			}
 			return pki.SaveCA(filepath.Join(dir, "pki"), ca)
-		}, nil, "its CA of cluster"},
+		}, nil, "its CA to cluster"},
 		{"another name", nil, []string{"--name", "b"}, `belongs to server "a"`},
 		{"another cluster", nil, []string{"--join", other.address, "--token-file", other.token(pki.RoleServer)}, "belongs to cluster"},
 	} {
@@ -229,7 +229,7 @@ func TestJoinerStopsAtOnce(t *testing.T) {
 	}
 	s := newServer(t, "a").run(t, "--join", freeAddress(t), "--token-file", token)
 	eventually(t, 10*time.Second, "the joiner tries", func() error {
-		if !strings.Contains(s.out.String(), "still trying") {
+		if !strings.Contains(s.out.String(), "cannot join the cluster yet") {
 			return &unexpected{s.out.String()}
 		}
 		return nil

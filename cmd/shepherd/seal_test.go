@@ -97,7 +97,7 @@ func TestEncryptedAtRest(t *testing.T) {
 		if ok {
 			t.Fatalf("rotated without a server: %s", out)
 		}
-		if !strings.Contains(out, "c ("+down.address+")") || !strings.Contains(out, "stays as it is") {
+		if !strings.Contains(out, "c ("+down.address+")") || !strings.Contains(out, "was not rotated") {
 			return &unexpected{out}
 		}
 		return nil

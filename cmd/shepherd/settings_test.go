@@ -112,7 +112,7 @@ func TestBadSettings(t *testing.T) {
 		"bootstrap and join":   {args: with("--bootstrap", "--join", "10.0.0.1:9876"), want: []string{"--bootstrap", "--join"}},
 		"agent bootstraps":     {args: with("--mode", "agent", "--bootstrap"), want: []string{"--bootstrap", "agent"}},
 		"backups nowhere":      {args: with("--backup-interval", "1h"), want: []string{"--backup-interval", "--backup-dir", "--backup-passphrase-file", "--backup-no-encryption"}},
-		"backups both ways":    {args: with("--backup-interval", "1h", "--backup-dir", "/b", "--backup-no-encryption", "--backup-passphrase-file", "/p"), want: []string{"exclude one another"}},
+		"backups both ways":    {args: with("--backup-interval", "1h", "--backup-dir", "/b", "--backup-no-encryption", "--backup-passphrase-file", "/p"), want: []string{"cannot be combined"}},
 		"backups too often":    {args: with("--backup-interval", "1ms", "--backup-dir", "/b", "--backup-no-encryption"), want: []string{"--backup-interval", "at least 1s"}},
 		"backups backwards":    {args: with("--backup-interval", "-1h", "--backup-dir", "/b", "--backup-no-encryption"), want: []string{"--backup-interval", "0 turns scheduled backups off"}},
 		"no backup kept":       {args: with("--backup-interval", "1h", "--backup-dir", "/b", "--backup-no-encryption"), env: []string{"SHEPHERD_BACKUP_KEEP=0"}, want: []string{"--backup-keep", "at least 1"}},

@@ -39,7 +39,7 @@ func (s *State) standingsFor(pod *corev1.Pod) (*standings, error) {
 	}
 	wishes, err := spec.Marshal()
 	if err != nil {
-		return nil, fmt.Errorf("wishes of the pod: %w", err)
+		return nil, fmt.Errorf("scheduling constraints of the pod: %w", err)
 	}
 	if resource.FenceAfter(pod) > 0 {
 		wishes = append(wishes, "fenced"...)
@@ -87,7 +87,7 @@ func standingOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredN
 	case !ready(n):
 		s.why = "node(s) were not ready"
 	case resource.FenceAfter(pod) > 0 && !slices.Contains(n.Status.DeclaredFeatures, resource.FeatureFence):
-		s.why = "node(s) had an agent of an earlier version, which fences no pods"
+		s.why = "node(s) had an older agent that does not support fencing"
 	case err != nil:
 		s.why = fmt.Sprintf("node(s) didn't match Pod's node affinity/selector: %v", err)
 	case !matches:
