@@ -2,10 +2,8 @@ package api
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -16,46 +14,11 @@ import (
 	"github.com/gorilla/websocket"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/fsm"
 )
-
-// maxAgentError is how much of an agent's error text is passed on, in bytes.
-const maxAgentError = 4 << 10
-
-type patienceKey struct{}
-
-// withPatience says how long to wait for the session of an agent, if not as long as
-// usual.
-func withPatience(ctx context.Context, wait time.Duration) context.Context {
-	return context.WithValue(ctx, patienceKey{}, wait)
-}
-
-// newAgentTransport speaks HTTP to the agents over their sessions; the host of a
-// URL is the name of the node.
-func newAgentTransport(streams *Streams, wait time.Duration) *http.Transport {
-	return &http.Transport{
-		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			node, _, err := net.SplitHostPort(addr)
-			if err != nil {
-				return nil, err
-			}
-			wait := wait
-			if d, ok := ctx.Value(patienceKey{}).(time.Duration); ok {
-				wait = d
-			}
-			ctx, cancel := context.WithTimeout(ctx, wait)
-			defer cancel()
-			return streams.Dial(ctx, node)
-		},
-		DisableKeepAlives:  true, // a new stream costs less than to find out whether an old one still works
-		DisableCompression: true,
-	}
-}
 
 // serveLogs answers with the log of one container, from the agent of the pod's
 // node; with follow until the container ends or the client goes away.
@@ -69,7 +32,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request, info requestI
 			return
 		}
 	}
-	pod, view, err := s.authorizedPod(r, info)
+	pod, err := s.authorizedPod(r, info)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -80,7 +43,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request, info requestI
 		return
 	}
 	target.Host = pod.Spec.NodeName
-	resp, err := s.askAgent(withPatience(ctx, s.agentPatience(view, target.Host)), http.MethodGet, target, nil)
+	resp, err := s.tunnel.Get(ctx, target)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -121,26 +84,25 @@ func (s *Server) whileOpen(r *http.Request) (context.Context, context.CancelFunc
 // knownInterval is how often it is asked whether the sender of a long request is known yet.
 const knownInterval = 30 * time.Second
 
-// authorizedPod finds the pod, once the caller may do what info says, and the state
-// that holds it.
-func (s *Server) authorizedPod(r *http.Request, info requestInfo) (*corev1.Pod, *fsm.View, error) {
+// authorizedPod finds the pod, once the caller may do what info says.
+func (s *Server) authorizedPod(r *http.Request, info requestInfo) (*corev1.Pod, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.RequestTimeout)
 	defer cancel()
 	view, err := s.readView(ctx, 0)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if err := s.authorize(view, identityFrom(r.Context()), info); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	pod, found, err := resource.Get[*corev1.Pod](s.decoder, view, "pods", info.Namespace, info.Name)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if !found {
-		return nil, nil, apierrors.NewNotFound(info.groupResource(), info.Name)
+		return nil, apierrors.NewNotFound(info.groupResource(), info.Name)
 	}
-	return pod, view, nil
+	return pod, nil
 }
 
 // logTarget is the agent's URL for the log that the query asks for.
@@ -216,75 +178,6 @@ func logContainer(pod *corev1.Pod, name string) (string, error) {
 		return "", apierrors.NewBadRequest(fmt.Sprintf("container %s is not valid for pod %s", name, pod.Name))
 	}
 	return name, nil
-}
-
-// askAgent asks the agent of the node that is the target's host. An answer that is
-// neither 200 nor a change of the protocol is an error.
-func (s *Server) askAgent(ctx context.Context, method string, target *url.URL, header http.Header) (*http.Response, error) {
-	node := target.Host
-	req, err := http.NewRequestWithContext(ctx, method, target.String(), nil)
-	if err != nil {
-		return nil, fmt.Errorf("request to node %s: %w", node, err)
-	}
-	if header != nil {
-		req.Header = header
-	}
-	return s.sendToAgent(req)
-}
-
-// sendToAgent is askAgent for a request that may have a body.
-func (s *Server) sendToAgent(req *http.Request) (*http.Response, error) {
-	ctx, node := req.Context(), req.URL.Host
-	resp, err := s.agents.RoundTrip(req)
-	switch {
-	case errors.Is(err, ErrNoStream):
-		return nil, unreachable(node, ErrNoStream)
-	case err != nil && ctx.Err() != nil:
-		return nil, ctx.Err()
-	case err != nil:
-		return nil, unreachable(node, err)
-	case resp.StatusCode == http.StatusOK, resp.StatusCode == http.StatusSwitchingProtocols:
-		return resp, nil
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxAgentError))
-	if err != nil {
-		return nil, unreachable(node, err)
-	}
-	if resp.StatusCode == http.StatusNotFound && strings.TrimSpace(string(text)) == unknownPath {
-		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("the agent of node %s has an earlier version, which cannot do this: upgrade it", node))
-	}
-	return nil, agentError(resp.StatusCode, strings.TrimSpace(string(text)))
-}
-
-// unknownPath is what an http.ServeMux says of a path that it lacks. Agents are upgraded
-// last, and whoever asks one meanwhile is to know why it refuses.
-const unknownPath = "404 page not found"
-
-// unreachable is the 503 for a node that does not answer. It asks for no retry:
-// clients would hide it from their user for a minute.
-func unreachable(node string, err error) error {
-	return apierrors.NewServiceUnavailable(fmt.Sprintf("node %s cannot be reached: %v", node, err))
-}
-
-// agentError is an agent's refusal as an answer of this API.
-func agentError(code int, text string) error {
-	switch {
-	case code == http.StatusBadRequest:
-		return apierrors.NewBadRequest(text)
-	case code == http.StatusNotFound:
-		err := apierrors.NewNotFound(schema.GroupResource{Resource: "pods/log"}, "")
-		err.ErrStatus.Message = text
-		return err
-	case code == http.StatusTooManyRequests:
-		return apierrors.NewTooManyRequestsError(text)
-	case code == http.StatusServiceUnavailable:
-		return apierrors.NewServiceUnavailable(text)
-	}
-	return &apierrors.StatusError{ErrStatus: metav1.Status{
-		Status: metav1.StatusFailure, Code: http.StatusInternalServerError, Reason: metav1.StatusReasonInternalError,
-		Message: fmt.Sprintf("the node answered with %d: %s", code, text),
-	}}
 }
 
 // copyFlushing copies a stream and sends on at once what has arrived.

@@ -286,7 +286,10 @@ func TestStreamsReplaceAndClose(t *testing.T) {
 	answer := func(text string) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) })
 	}
-	client := &http.Client{Transport: newAgentTransport(streams, testTimeout)}
+	client := &http.Client{Timeout: testTimeout, Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return streams.Dial(ctx, "n1") },
+	}}
 	ask := func() (string, error) {
 		resp, err := client.Get("http://n1/")
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -53,28 +54,28 @@ func (s *Server) serveImageImport(w http.ResponseWriter, r *http.Request, info r
 	s.writeBody(w, r, http.StatusOK, "application/json", body)
 }
 
-// admitImport authorises the request, and returns how long to wait for the node's connection.
-func (s *Server) admitImport(r *http.Request, info requestInfo) (time.Duration, error) {
+// admitImport authorises the request.
+func (s *Server) admitImport(r *http.Request, info requestInfo) error {
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.RequestTimeout)
 	defer cancel()
 	view, err := s.readView(ctx, 0)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	if err := s.authorize(view, identityFrom(ctx), info); err != nil {
-		return 0, err
+		return err
 	}
 	switch _, found, err := resource.Get[*corev1.Node](s.decoder, view, "nodes", "", info.Name); {
 	case err != nil:
-		return 0, err
+		return err
 	case !found:
-		return 0, apierrors.NewNotFound(corev1.Resource("nodes"), info.Name)
+		return apierrors.NewNotFound(corev1.Resource("nodes"), info.Name)
 	case info.Query.Has("dryRun"):
-		return 0, apierrors.NewBadRequest("an image import has no dry run")
+		return apierrors.NewBadRequest("an image import has no dry run")
 	case r.ContentLength > wire.MaxImageArchive:
-		return 0, errArchiveTooLarge()
+		return errArchiveTooLarge()
 	}
-	return s.agentPatience(view, info.Name), nil
+	return nil
 }
 
 func errArchiveTooLarge() error {
@@ -82,8 +83,7 @@ func errArchiveTooLarge() error {
 }
 
 func (s *Server) importImages(w http.ResponseWriter, r *http.Request, info requestInfo) (result wire.ImageImport, err error) {
-	dialTimeout, err := s.admitImport(r, info)
-	if err != nil {
+	if err := s.admitImport(r, info); err != nil {
 		return result, err
 	}
 	defer s.imports.Add(-1)
@@ -103,11 +103,11 @@ func (s *Server) importImages(w http.ResponseWriter, r *http.Request, info reque
 	defer body.interrupt()
 	defer context.AfterFunc(ctx, body.interrupt)()
 	target := url.URL{Scheme: "http", Host: info.Name, Path: wire.PathImages}
-	req, err := http.NewRequestWithContext(withPatience(ctx, dialTimeout), http.MethodPost, target.String(), body)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), body)
 	if err != nil {
 		return result, err
 	}
-	resp, err := s.sendToAgent(req)
+	resp, err := s.tunnel.Send(req)
 	switch {
 	case err != nil && open.Err() != nil:
 		return result, apierrors.NewServiceUnavailable("the import was interrupted: the server is shutting down, or the credentials have expired")
@@ -118,7 +118,7 @@ func (s *Server) importImages(w http.ResponseWriter, r *http.Request, info reque
 	}
 	defer resp.Body.Close()
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxImportResponse)).Decode(&result); err != nil {
-		return result, unreachable(info.Name, err)
+		return result, tunnel.Unreachable(info.Name, err)
 	}
 	return result, nil
 }

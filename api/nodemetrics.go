@@ -44,7 +44,7 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 		return
 	}
 	target := &url.URL{Scheme: "http", Host: info.Name, Path: "/" + path}
-	resp, err := s.askAgent(withPatience(ctx, s.agentPatience(view, info.Name)), http.MethodGet, target, nil)
+	resp, err := s.tunnel.Get(ctx, target)
 	if err != nil {
 		s.writeError(w, r, err)
 		return

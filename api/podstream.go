@@ -11,19 +11,11 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-
-	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/fsm"
 )
-
-// deadNodeTimeout is how long a request waits for the agent of a node that is not
-// ready. It may live all the same: a node is that, too, when its disk is full.
-const deadNodeTimeout = time.Second
 
 // isPodStream says whether the request is for the streams of a running pod.
 func (i requestInfo) isPodStream() bool {
@@ -38,7 +30,7 @@ func (s *Server) servePodStream(w http.ResponseWriter, r *http.Request, info req
 		return
 	}
 	info.Verb = "create" // also of a WebSocket, which opens with a GET: whoever may only read may not do this
-	pod, view, err := s.authorizedPod(r, info)
+	pod, err := s.authorizedPod(r, info)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -50,7 +42,7 @@ func (s *Server) servePodStream(w http.ResponseWriter, r *http.Request, info req
 	}
 	ctx, cancel := s.whileOpen(r)
 	defer cancel()
-	agent, header, err := s.upgradeAgent(ctx, r, target, s.agentPatience(view, pod.Spec.NodeName))
+	agent, header, err := s.tunnel.Upgrade(ctx, r.Method, target, upgradeHeader(r))
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -137,41 +129,15 @@ func processOptions(info requestInfo, out url.Values) error {
 	return nil
 }
 
-// agentPatience is how long to wait for the agent of a node. One of a node that is
-// ready comes back soon, if it is not here.
-func (s *Server) agentPatience(view *fsm.View, name string) time.Duration {
-	node, found, err := resource.Get[*corev1.Node](s.decoder, view, "nodes", "", name)
-	if err == nil && found && nodeIsReady(node) {
-		return s.cfg.StreamDialTimeout
-	}
-	return min(deadNodeTimeout, s.cfg.StreamDialTimeout)
-}
-
-func nodeIsReady(node *corev1.Node) bool {
-	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
-}
-
-// upgradeAgent asks the node's agent to go on as the client wishes, and returns the
-// connection with the header of the answer.
-func (s *Server) upgradeAgent(ctx context.Context, r *http.Request, target *url.URL, patience time.Duration) (io.ReadWriteCloser, http.Header, error) {
+// upgradeHeader returns the headers by which a client negotiates a stream protocol.
+func upgradeHeader(r *http.Request) http.Header {
 	header := http.Header{}
 	for name, values := range r.Header {
 		if name == "Connection" || name == "Upgrade" || name == "X-Stream-Protocol-Version" || strings.HasPrefix(name, "Sec-Websocket-") {
 			header[name] = values
 		}
 	}
-	resp, err := s.askAgent(withPatience(ctx, patience), r.Method, target, header)
-	if err != nil {
-		return nil, nil, err
-	}
-	conn, ok := resp.Body.(io.ReadWriteCloser)
-	if !ok {
-		resp.Body.Close()
-		return nil, nil, apierrors.NewInternalError(fmt.Errorf("node %s did not change the protocol", target.Host))
-	}
-	return conn, resp.Header, nil
+	return header
 }
 
 // switchProtocols tells the client what the agent has answered.

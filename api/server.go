@@ -17,6 +17,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/audit"
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 	"github.com/shepherd-project/shepherd/api/rbac"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/token"
@@ -151,8 +152,7 @@ type Server struct {
 	provider  *token.Provider // nil without one
 	metrics   *metrics
 	discovery *discoveryDocs
-	// agents speaks HTTP to the agents.
-	agents *http.Transport
+	tunnel    *tunnel.Tunnel
 
 	writes writer // state of the write side
 	rights *rbac.Cache
@@ -212,7 +212,7 @@ func New(cfg Config) (*Server, error) {
 			return nil, err
 		}
 	}
-	s.agents = newAgentTransport(s.streams, cfg.StreamDialTimeout)
+	s.tunnel = tunnel.New(tunnel.Config{DialAgent: cfg.Streams.Dial, DialTimeout: cfg.StreamDialTimeout, Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder})
 	s.writes.init(s)
 	return s, nil
 }

@@ -12,11 +12,13 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/yamux"
+
+	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 )
 
 // ErrNoStream is returned by Streams.Dial when the node's agent has no session
 // with this server, or does not answer on it.
-var ErrNoStream = errors.New("the node's agent is not connected")
+var ErrNoStream = tunnel.ErrNoStream
 
 // Streams holds the agents' sessions with this server: the agent dials, and
 // the server opens streams back to it (so agents work behind NAT). On the

@@ -2,16 +2,10 @@ package api
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
-	"time"
 
-	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -23,15 +17,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
-)
-
-const (
-	// maxUsage bounds what one agent may send, in bytes.
-	maxUsage = 4 << 20
-	// usageTimeout is how long an agent may take to answer.
-	usageTimeout = 5 * time.Second
-	// maxAsked is how many agents are asked at once for one request.
-	maxAsked = 32
 )
 
 // isMeasured says whether agents measure what the request asks for.
@@ -59,7 +44,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request, info request
 		s.writeError(w, r, err)
 		return
 	}
-	objs, err := s.measure(ctx, view, wanted)
+	objs, err := s.measure(ctx, wanted)
 	switch {
 	case info.Name == "":
 		s.writeUsage(w, r, info, view, objs)
@@ -144,12 +129,12 @@ func (s *Server) measurables(view *fsm.View, info requestInfo, sel selector) ([]
 
 // measure asks the agents that it takes, and returns what they say in the order of
 // wanted. The error is that of one of those that did not answer.
-func (s *Server) measure(ctx context.Context, view *fsm.View, wanted []measurable) ([]runtime.Object, error) {
+func (s *Server) measure(ctx context.Context, wanted []measurable) ([]runtime.Object, error) {
 	var nodes []string
 	for _, one := range wanted {
 		nodes = append(nodes, one.node)
 	}
-	answers, err := s.usageOn(ctx, view, nodes)
+	answers, err := s.tunnel.Usage(ctx, nodes)
 	var objs []runtime.Object
 	for _, one := range wanted {
 		if u := answers[one.node]; u != nil && (one.pod == nil || len(u.Pods[string(one.pod.UID)]) > 0) {
@@ -162,43 +147,7 @@ func (s *Server) measure(ctx context.Context, view *fsm.View, wanted []measurabl
 // Usage returns what the agents of these nodes measure, by node. One that does not
 // answer is left out, and the error is that of one of these.
 func (s *Server) Usage(ctx context.Context, nodes []string) (map[string]*wire.Usage, error) {
-	return s.usageOn(ctx, s.cfg.Store.View(), nodes)
-}
-
-func (s *Server) usageOn(ctx context.Context, view *fsm.View, nodes []string) (map[string]*wire.Usage, error) {
-	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
-	answers := make([]*wire.Usage, len(nodes))
-	var asked errgroup.Group
-	asked.SetLimit(maxAsked)
-	for i, node := range nodes {
-		asked.Go(func() (err error) {
-			answers[i], err = s.askUsage(withPatience(ctx, s.agentPatience(view, node)), node)
-			return err
-		})
-	}
-	err := asked.Wait()
-	usage := map[string]*wire.Usage{}
-	for i, node := range nodes {
-		if answers[i] != nil {
-			usage[node] = answers[i]
-		}
-	}
-	return usage, err
-}
-
-func (s *Server) askUsage(ctx context.Context, node string) (*wire.Usage, error) {
-	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
-	defer cancel()
-	resp, err := s.askAgent(ctx, http.MethodGet, &url.URL{Scheme: "http", Host: node, Path: "/usage"}, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	u := &wire.Usage{}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxUsage)).Decode(u); err != nil {
-		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("what node %s uses: %v", node, err))
-	}
-	return u, nil
+	return s.tunnel.Usage(ctx, nodes)
 }
 
 // object is what the API shows of one; without a usage only what selectors look at.

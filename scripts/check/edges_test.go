@@ -31,6 +31,7 @@ var allowed = map[string][]string{
 	"cluster/seal":             {},
 	"api/resource":             {"fsm"},
 	"api/index":                {"fsm", "api/resource", "api/wire"},
+	"api/internal/tunnel":      {"fsm", "api/resource", "api/index", "api/wire"},
 	"api/audit":                {},
 	"api/input":                {}, // every package may import it
 	"api/token":                {"fsm", "api/resource"},
@@ -39,7 +40,7 @@ var allowed = map[string][]string{
 	"controllers":              {"fsm", "api/resource", "api/index", "api/wire", "controllers/..."},
 	"controllers/internal/...": {"fsm"},
 	"controllers/scheduler":    {"fsm", "api/resource"},
-	"api":                      {"fsm", "api/resource", "api/index", "api/rbac", "api/audit", "api/token", "api/wire", "api/openapi"},
+	"api":                      {"fsm", "api/resource", "api/index", "api/rbac", "api/audit", "api/token", "api/wire", "api/openapi", "api/internal/..."},
 	"agent":                    {"api/wire", "agent/..."},
 	"agent/runtime/shim":       {"agent/runtime/cgroup"},
 	"agent/runtime/cgroup":     {},
