@@ -99,7 +99,7 @@ func (w *serviceWatch) tellTrouble(ip netip.Addr, why string) {
 	services := w.holding[ip]
 	w.mu.Unlock()
 	for _, s := range services {
-		w.events.about(s, corev1.EventTypeWarning, "AddressNotTaken", fmt.Sprintf("Node %s should answer at %s: %s", w.node, ip, why))
+		w.events.about(s, corev1.EventTypeWarning, "AddressNotTaken", fmt.Sprintf("Node %s cannot announce VIP %s: %s", w.node, ip, why))
 	}
 }
 

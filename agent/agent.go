@@ -246,7 +246,7 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 		}
 	}
 	if err := a.cfg.noteFormat(); err != nil { // a full disk, perhaps, which is no reason to leave the pods alone
-		a.logger.Error("an earlier version that is started here by mistake will not notice it", "error", err)
+		a.logger.Error("downgrade protection is not in place: an older agent will not detect the newer state format", "error", err)
 	}
 	working, yield := context.WithCancelCause(ctx)
 	defer yield(nil)
@@ -255,8 +255,8 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 		return err
 	}
 	if local != nil {
-		l.spawn("local pass-through", func(ctx context.Context) {
-			persist(ctx, a.logger, "local pass-through", 5*time.Second, local.Run)
+		l.spawn("local API proxy", func(ctx context.Context) {
+			persist(ctx, a.logger, "local API proxy", 5*time.Second, local.Run)
 		})
 	}
 	l.wait()
@@ -282,10 +282,10 @@ func (a *Agent) readdress(m *machine, report chan struct{}) {
 	was := m.address()
 	changed, err := m.readdress(a.peers())
 	if err != nil {
-		a.logger.Debug("no address for others", "error", err) // the heartbeat says that no server answers
+		a.logger.Debug("no node IP to advertise", "error", err) // the heartbeat says that no server answers
 	}
 	if changed {
-		a.logger.Warn("this machine has another address: other nodes learn of it", "was", was, "now", m.address())
+		a.logger.Warn("node IP changed; advertising it to other nodes", "was", was, "now", m.address())
 		kick(report)
 	}
 }
@@ -299,7 +299,7 @@ func (a *Agent) awaitMachine(ctx context.Context, peers []string) (*machine, err
 		if err == nil {
 			return m, nil
 		}
-		a.logger.Warn("cannot describe this machine yet", "error", err)
+		a.logger.Warn("cannot collect node information yet", "error", err)
 		if !pause(ctx, again.next()) {
 			return nil, ctx.Err()
 		}
@@ -325,7 +325,7 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if cfg.PodLogDir != "" {
 		if err := newCollected(&cfg, runtime.LogsDir(cfg.DataDir)).remove(); err != nil {
-			return fmt.Errorf("hide the pods' logs: %w", err)
+			return fmt.Errorf("unmount the pod logs: %w", err)
 		}
 	}
 	if err := r.Cleanup(ctx); err != nil {
@@ -351,7 +351,7 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	if err := held.Cleanup(); err != nil {
-		return fmt.Errorf("let go of load balancers' addresses: %w", err)
+		return fmt.Errorf("release load balancer VIPs: %w", err)
 	}
 	v, err := volume.New(cfg.volumes(nil))
 	if err != nil {
@@ -361,7 +361,7 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 		return fmt.Errorf("remove the pods' volumes: %w", err)
 	}
 	if err := os.Remove(cfg.formatFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("forget the format of the agent's state: %w", err)
+		return fmt.Errorf("remove the agent's state format marker: %w", err)
 	}
 	return nil
 }

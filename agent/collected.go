@@ -45,7 +45,7 @@ func (c *collected) look(context.Context) {
 		failed = err.Error()
 	}
 	if failed != "" && failed != c.failed {
-		c.logger.Warn("log collectors do not find the pods' logs", "error", failed)
+		c.logger.Warn("cannot expose pod logs to log collectors", "error", failed)
 	}
 	c.failed = failed
 }

@@ -140,7 +140,7 @@ func (c *Config) Validate() error {
 		bad("run directory %q: must be an absolute path", c.RunDir)
 	}
 	if c.PodLogDir != "" && !filepath.IsAbs(c.PodLogDir) {
-		bad("directory of pod logs %q: must be an absolute path", c.PodLogDir)
+		bad("pod log directory %q: must be an absolute path", c.PodLogDir)
 	}
 	if c.CgroupRoot == "" || strings.Contains(c.CgroupRoot, "..") {
 		bad("cgroup root %q: must be a path below the hierarchy's root", c.CgroupRoot)
@@ -186,7 +186,7 @@ func (c *Config) ValidateSettings() error {
 		bad("max pods %d: must be positive", c.MaxPods)
 	}
 	if c.ContainerPids < 0 {
-		bad("processes of a container %d: must not be negative", c.ContainerPids)
+		bad("container PID limit %d: must not be negative", c.ContainerPids)
 	}
 	if c.MaxParallelPulls <= 0 {
 		bad("parallel pulls %d: must be positive", c.MaxParallelPulls)

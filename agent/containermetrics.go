@@ -46,19 +46,19 @@ func seconds(s runtime.Stats) float64 { return s.CPUUsage.Seconds() }
 
 // What both answers have.
 var commonSeries = []series{
-	{"container_cpu_usage_seconds_total", "counter", "Processor time used.", func(m *measured) float64 { return seconds(m.counted) }},
-	{"container_memory_working_set_bytes", "gauge", "Memory that cannot be taken back at once.", func(m *measured) float64 { return float64(m.counted.MemoryWorkingSet) }},
-	{"container_start_time_seconds", "gauge", "When the container was started, as a Unix time.", func(m *measured) float64 { return float64(m.status.StartedAt.UnixMilli()) / 1000 }},
+	{"container_cpu_usage_seconds_total", "counter", "Cumulative CPU time, in seconds.", func(m *measured) float64 { return seconds(m.counted) }},
+	{"container_memory_working_set_bytes", "gauge", "Working set: memory that cannot be reclaimed immediately.", func(m *measured) float64 { return float64(m.counted.MemoryWorkingSet) }},
+	{"container_start_time_seconds", "gauge", "Start time of the container, as a Unix time.", func(m *measured) float64 { return float64(m.status.StartedAt.UnixMilli()) / 1000 }},
 }
 
 var cadvisorSeries = append(slices.Clip(commonSeries),
-	series{"container_memory_usage_bytes", "gauge", "Memory used, with files that are kept in it.", func(m *measured) float64 { return float64(m.counted.MemoryUsage) }},
-	series{"container_memory_rss", "gauge", "Memory that belongs to no file.", func(m *measured) float64 { return float64(m.counted.MemoryAnonymous) }},
-	series{"container_memory_cache", "gauge", "Memory in which files are kept.", func(m *measured) float64 { return float64(m.counted.MemoryCache) }},
-	series{"container_cpu_cfs_periods_total", "counter", "Periods with a limit of processor time.", func(m *measured) float64 { return float64(m.counted.CPUPeriods) }},
-	series{"container_cpu_cfs_throttled_periods_total", "counter", "Periods in which that limit was reached.", func(m *measured) float64 { return float64(m.counted.CPUThrottled) }},
-	series{"container_spec_memory_limit_bytes", "gauge", "Limit of the memory; 0 is none.", func(m *measured) float64 { return float64(m.counted.MemoryLimit) }},
-	series{"container_oom_events_total", "counter", "Processes killed for memory.", func(m *measured) float64 { return float64(m.counted.OOMKills) }},
+	series{"container_memory_usage_bytes", "gauge", "Memory usage, including page cache.", func(m *measured) float64 { return float64(m.counted.MemoryUsage) }},
+	series{"container_memory_rss", "gauge", "Anonymous memory (RSS).", func(m *measured) float64 { return float64(m.counted.MemoryAnonymous) }},
+	series{"container_memory_cache", "gauge", "Page cache memory.", func(m *measured) float64 { return float64(m.counted.MemoryCache) }},
+	series{"container_cpu_cfs_periods_total", "counter", "Elapsed CPU quota (CFS) periods.", func(m *measured) float64 { return float64(m.counted.CPUPeriods) }},
+	series{"container_cpu_cfs_throttled_periods_total", "counter", "Throttled CPU quota (CFS) periods.", func(m *measured) float64 { return float64(m.counted.CPUThrottled) }},
+	series{"container_spec_memory_limit_bytes", "gauge", "Memory limit; 0 is unlimited.", func(m *measured) float64 { return float64(m.counted.MemoryLimit) }},
+	series{"container_oom_events_total", "counter", "OOM kills.", func(m *measured) float64 { return float64(m.counted.OOMKills) }},
 	series{"container_threads", "gauge", "Processes and threads.", func(m *measured) float64 { return float64(m.counted.Pids) }},
 )
 
@@ -73,7 +73,7 @@ func (c *containerMetrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = c.writeNode(&out)
 	}
 	if err != nil {
-		http.Error(w, fmt.Sprintf("what this machine uses: %v", err), http.StatusInternalServerError)
+		http.Error(w, fmt.Sprintf("node resource usage: %v", err), http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
@@ -139,10 +139,10 @@ var trafficSeries = []struct {
 }{
 	{"receive_bytes_total", "Bytes received.", func(t *network.Traffic) uint64 { return t.Received.Bytes }},
 	{"receive_packets_total", "Packets received.", func(t *network.Traffic) uint64 { return t.Received.Packets }},
-	{"receive_packets_dropped_total", "Packets dropped on their way in.", func(t *network.Traffic) uint64 { return t.Received.Dropped }},
+	{"receive_packets_dropped_total", "Packets dropped on receive.", func(t *network.Traffic) uint64 { return t.Received.Dropped }},
 	{"transmit_bytes_total", "Bytes sent.", func(t *network.Traffic) uint64 { return t.Sent.Bytes }},
 	{"transmit_packets_total", "Packets sent.", func(t *network.Traffic) uint64 { return t.Sent.Packets }},
-	{"transmit_packets_dropped_total", "Packets dropped on their way out.", func(t *network.Traffic) uint64 { return t.Sent.Dropped }},
+	{"transmit_packets_dropped_total", "Packets dropped on transmit.", func(t *network.Traffic) uint64 { return t.Sent.Dropped }},
 }
 
 // writeTraffic tells what pods receive and send.
@@ -167,7 +167,7 @@ func (c *containerMetrics) writeTraffic(ctx context.Context, out *bytes.Buffer) 
 // writeMachine tells what the machine has.
 func (c *containerMetrics) writeMachine(out *bytes.Buffer) error {
 	total, _, err := readMemory(c.procfs + "/meminfo")
-	writeOne(out, "machine_cpu_cores", "gauge", "Processors of the machine.", float64(goruntime.NumCPU()))
+	writeOne(out, "machine_cpu_cores", "gauge", "CPU cores of the machine.", float64(goruntime.NumCPU()))
 	writeOne(out, "machine_memory_bytes", "gauge", "Memory of the machine.", float64(total))
 	return err
 }
@@ -182,7 +182,7 @@ func (c *containerMetrics) writeNode(out *bytes.Buffer) error {
 		return err
 	}
 	_, used, err := readMemory(c.procfs + "/meminfo")
-	writeOne(out, "node_cpu_usage_seconds_total", "counter", "Processor time used by all that runs on the machine.", float64(ticks.busy)/ticksPerSecond)
-	writeOne(out, "node_memory_working_set_bytes", "gauge", "Memory that programs could not have.", float64(used))
+	writeOne(out, "node_cpu_usage_seconds_total", "counter", "Cumulative CPU time of the node, in seconds.", float64(ticks.busy)/ticksPerSecond)
+	writeOne(out, "node_memory_working_set_bytes", "gauge", "Working set of the node: memory that is not available.", float64(used))
 	return err
 }

@@ -139,7 +139,7 @@ func (w *podWorker) observe(ctx context.Context, pod *corev1.Pod) {
 	for name, c := range w.containers {
 		alive := st != nil && st.Alive && listed[name]
 		if c.state == runtime.Running && !alive {
-			c.end(137, 9, "ContainerStatusUnknown", "The container could not be located when the pod was looked for", time.Now())
+			c.end(137, 9, "ContainerStatusUnknown", "The container could not be located when the pod was inspected", time.Now())
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (s diskSpace) scarce() tree.Usage {
 func (d *diskWatch) look(ctx context.Context) {
 	space, err := d.space()
 	if err != nil {
-		d.m.logger.Warn("disk not looked at", "error", err)
+		d.m.logger.Warn("cannot check disk usage", "error", err)
 	}
 	space = d.images.byThresholds(ctx, space)
 	lack := space.scarce()
@@ -127,7 +127,7 @@ func (d *diskWatch) relieve(ctx context.Context, pods map[string]*corev1.Pod, sp
 	}
 	u := d.seen[most].all
 	d.calm = time.Now().Add(evictedGrace + time.Minute)
-	d.m.relieve(corev1.NodeDiskPressure, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod has taken most: %s in %d files", bytesText(u.Bytes), u.Files))
+	d.m.relieve(corev1.NodeDiskPressure, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod uses the most ephemeral storage: %s in %d files", bytesText(u.Bytes), u.Files))
 }
 
 // blameVolumes says whether persistent volumes beyond their size are why the disk is full, and
@@ -147,7 +147,7 @@ func (d *diskWatch) blameVolumes(ctx context.Context, pods map[string]*corev1.Po
 		for i := range pod.Spec.Volumes {
 			claim := volume.ClaimName(pod, &pod.Spec.Volumes[i])
 			if bytes := over[types.NamespacedName{Namespace: pod.Namespace, Name: claim}]; bytes > 0 && !averted() {
-				d.m.evict(pod, fmt.Sprintf("the node's disk is nearly full, and claim %s takes %s more than its size", claim, bytesText(bytes)))
+				d.m.evict(pod, fmt.Sprintf("the node's disk is nearly full, and claim %s uses %s more than its size", claim, bytesText(bytes)))
 				break
 			}
 		}
@@ -170,7 +170,7 @@ func (d *diskWatch) measure(ctx context.Context, pod *corev1.Pod) *podDisk {
 	u.containers, errC = d.m.runtime.DiskUsage(ctx, uid)
 	u.volumes, errV = d.m.volumes.DiskUsage(ctx, pod)
 	if err := errors.Join(errC, errV); err != nil { // what was counted counts
-		d.m.logger.Debug("files of a pod not all measured", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		d.m.logger.Debug("pod disk usage was measured only in part", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
 	u.hidden = errors.Is(errC, tree.ErrTooDeep) || errors.Is(errV, tree.ErrTooDeep)
 	for _, part := range []map[string]tree.Usage{u.containers, u.volumes} {
@@ -186,7 +186,7 @@ func (d *diskWatch) measure(ctx context.Context, pod *corev1.Pod) *podDisk {
 // excess says which limit of the pod is exceeded, "" for none.
 func (u *podDisk) excess(pod *corev1.Pod) string {
 	if u.hidden {
-		return "what the pod takes of the disk cannot be measured: " + tree.ErrTooDeep.Error()
+		return "cannot measure the pod's disk usage: " + tree.ErrTooDeep.Error()
 	}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
@@ -194,7 +194,7 @@ func (u *podDisk) excess(pod *corev1.Pod) string {
 			continue
 		}
 		if used := u.volumes[v.Name].Bytes; used > v.EmptyDir.SizeLimit.Value() {
-			return fmt.Sprintf("volume %s takes %s, its sizeLimit is %s", v.Name, bytesText(used), v.EmptyDir.SizeLimit)
+			return fmt.Sprintf("volume %s uses %s, its sizeLimit is %s", v.Name, bytesText(used), v.EmptyDir.SizeLimit)
 		}
 	}
 	var total resource.Quantity
@@ -206,11 +206,11 @@ func (u *podDisk) excess(pod *corev1.Pod) string {
 		}
 		total.Add(limit)
 		if used := u.containers[c.Name].Bytes; used > limit.Value() {
-			return fmt.Sprintf("container %s takes %s of the disk, its limit of ephemeral-storage is %s", c.Name, bytesText(used), &limit)
+			return fmt.Sprintf("container %s uses %s of disk, its ephemeral-storage limit is %s", c.Name, bytesText(used), &limit)
 		}
 	}
 	if !total.IsZero() && u.all.Bytes > total.Value() {
-		return fmt.Sprintf("the pod takes %s of the disk, the limits of ephemeral-storage of its containers are %s in all", bytesText(u.all.Bytes), &total)
+		return fmt.Sprintf("the pod uses %s of disk, the total ephemeral-storage limit of its containers is %s", bytesText(u.all.Bytes), &total)
 	}
 	return ""
 }

@@ -47,9 +47,9 @@ func TestDiskLimits(t *testing.T) {
 	}{
 		{"no limit", volume, false, roomy, mega(40), 0, ""},
 		{"volume", limited, false, roomy, nil, 0, "volume scratch takes 2Mi, its sizeLimit is 1Mi"},
-		{"container", volume, true, roomy, mega(3), 0, "container a takes 3Mi of the disk, its limit of ephemeral-storage is 1Mi"},
-		{"both", volume, true, roomy, nil, 0, "the pod takes 2Mi of the disk, the limits of ephemeral-storage of its containers are 1Mi in all"},
-		{"hidden", limited, false, roomy, nil, 300, "cannot be measured"},
+		{"container", volume, true, roomy, mega(3), 0, "container a uses 3Mi of disk, its ephemeral-storage limit is 1Mi"},
+		{"both", volume, true, roomy, nil, 0, "the pod uses 2Mi of disk, the total ephemeral-storage limit of its containers is 1Mi"},
+		{"hidden", limited, false, roomy, nil, 300, "cannot measure"},
 		{"full disk", volume, false, full, mega(40), 0, "nearly full"},
 		{"many files", volume, false, crowded, mega(40), 0, "nearly full"},
 		{"not its fault", volume, false, full, mega(-2), 0, ""}, // takes next to nothing

@@ -48,14 +48,14 @@ func (c *DNSConfig) Validate() error {
 	seen := map[string]bool{}
 	for _, z := range c.Zones {
 		if seen[z.Name] {
-			errs = append(errs, fmt.Errorf("DNS zone %q: it is there twice; give all its name servers at once", z.Name))
+			errs = append(errs, fmt.Errorf("DNS zone %q: duplicate; list all its name servers in one entry", z.Name))
 		}
 		seen[z.Name] = true
 		if msgs := validation.IsDNS1123SubdomainWithUnderscore(z.Name); len(msgs) > 0 {
 			errs = append(errs, fmt.Errorf("DNS zone %q: %s", z.Name, strings.Join(msgs, "; ")))
 		}
 		if strings.HasSuffix("."+z.Name, "."+c.domain()) {
-			errs = append(errs, fmt.Errorf("DNS zone %q: names in %s are the cluster's own", z.Name, c.domain()))
+			errs = append(errs, fmt.Errorf("DNS zone %q: %s is the cluster domain", z.Name, c.domain()))
 		}
 		if _, err := parseServers(z.Servers); err != nil {
 			errs = append(errs, fmt.Errorf("DNS zone %q: %w", z.Name, err))

@@ -69,7 +69,7 @@ func (s *envSource) build(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 	env := &environment{values: map[string]string{}}
 	for _, v := range s.services {
 		if err := env.set(v.Name, v.Value); err != nil {
-			return nil, fmt.Errorf("%w: variables with the addresses of Services, which `enableServiceLinks: false` turns off: %w", errConfig, err)
+			return nil, fmt.Errorf("%w: Service environment variables, which `enableServiceLinks: false` turns off: %w", errConfig, err)
 		}
 	}
 	for i := range c.EnvFrom {

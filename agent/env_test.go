@@ -141,7 +141,7 @@ func TestVariablesThatMultiply(t *testing.T) {
 		if err == nil {
 			_, err = command(&c, nil, nil, env)
 		}
-		if !errors.Is(err, errConfig) || !strings.Contains(err.Error(), "bytes that a program can be given") {
+		if !errors.Is(err, errConfig) || !strings.Contains(err.Error(), "the limit of") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

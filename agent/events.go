@@ -154,7 +154,7 @@ func (r *recorder) deliver(ctx context.Context, s *eventSeries) {
 		if seconds, ok := apierrors.SuggestsClientDelay(err); ok {
 			wait = max(wait, time.Duration(seconds)*time.Second)
 		}
-		r.logger.Debug("event not written, trying again", "after", wait, "error", err)
+		r.logger.Debug("event not written, retrying", "after", wait, "error", err)
 		pause(ctx, wait)
 	}
 }

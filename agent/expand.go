@@ -11,8 +11,8 @@ import (
 const maxText, maxTexts = 128 << 10, 6 << 20
 
 var (
-	errLongText  = fmt.Errorf("longer than the %d bytes that a program can be given", maxText)
-	errLongTexts = fmt.Errorf("with the others longer than the %d bytes that a program can be given", maxTexts)
+	errLongText  = fmt.Errorf("longer than the limit of %d bytes for one argument or environment variable", maxText)
+	errLongTexts = fmt.Errorf("arguments and environment together exceed the limit of %d bytes", maxTexts)
 )
 
 // expand replaces each $(NAME) by lookup's value. $$ stands for one dollar
@@ -60,7 +60,7 @@ func (e *environment) resolve(s string) (string, error) {
 	out, err := expand(s, func(name string) (string, bool) {
 		v, ok := e.lookup(name)
 		if !ok {
-			unknown = fmt.Errorf("the container has no variable %s", name)
+			unknown = fmt.Errorf("the container has no environment variable %s", name)
 		}
 		return v, ok
 	})

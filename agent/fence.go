@@ -21,9 +21,9 @@ const (
 
 var (
 	// errNotWanted: the leader may be about to replace the pod.
-	errNotWanted = errors.New("the cluster does not want the pod here any more")
+	errNotWanted = errors.New("the pod is being deleted or is no longer assigned to this node")
 	// errPredecessor: a pod that was deleted by force has left the cluster before it has ended here.
-	errPredecessor = errors.New("the pod that had this name before still runs here and may write to the same claims")
+	errPredecessor = errors.New("the previous pod with this name is still running here and may write to the same volumes")
 )
 
 func isFenced(pod *corev1.Pod) bool { return pod.Annotations[annotationFence] != "" }
@@ -32,7 +32,7 @@ func isFenced(pod *corev1.Pod) bool { return pod.Annotations[annotationFence] !=
 // pass starts it anew.
 func (w *podWorker) endUnfenced(ctx context.Context, pod *corev1.Pod) time.Duration {
 	if err := w.m.runtime.RemovePod(ctx, w.uid, grace(pod)); err != nil {
-		w.m.logger.Warn("a pod runs without its fence, trying again to end it", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		w.m.logger.Warn("a pod is running without its fencing lease; retrying to kill it", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 		return w.removal.next()
 	}
 	return time.Millisecond
@@ -50,7 +50,7 @@ func (w *podWorker) lease(ctx context.Context, pod *corev1.Pod) (lease, from tim
 	}
 	text := pod.Annotations[annotationFence]
 	if lease, err = time.ParseDuration(text); err != nil || lease <= 0 {
-		return 0, 0, fmt.Errorf("annotation %s: %q is no duration", annotationFence, text)
+		return 0, 0, fmt.Errorf("annotation %s: %q is not a duration", annotationFence, text)
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -42,7 +42,7 @@ func podField(pod *corev1.Pod, path, podIP, hostIP string) (string, error) {
 	case "status.hostIP", "status.hostIPs":
 		return hostIP, nil
 	}
-	return "", fmt.Errorf("field %q cannot be referred to", path)
+	return "", fmt.Errorf("unsupported fieldRef %q", path)
 }
 
 // subscript returns KEY of "prefix['KEY']".
@@ -85,7 +85,7 @@ func resourceField(pod *corev1.Pod, container string, ref *corev1.ResourceFieldS
 			q = c.Resources.Limits[corev1.ResourceName(name)]
 		}
 	default:
-		return "", fmt.Errorf("resource %q cannot be referred to", ref.Resource)
+		return "", fmt.Errorf("unsupported resourceFieldRef %q", ref.Resource)
 	}
 	divisor := ref.Divisor
 	if divisor.IsZero() {

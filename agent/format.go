@@ -33,8 +33,9 @@ func (c *Config) checkFormat() error {
 	case err != nil:
 		return fmt.Errorf("%s must hold a number, not %.20q: remove it if no newer version has run on this machine", c.formatFile(), text)
 	case format > stateFormat:
-		return fmt.Errorf("a newer version of shepherd has run on this machine: its state has format %d, and this version knows none after %d and would kill the pods. "+
-			"Start the newer version again. To go back to this one, first run `shepherd cleanup` with the newer one: it stops all pods of this machine", format, stateFormat)
+		return fmt.Errorf("a newer version of shepherd has run on this machine: its state has format %d, and this version supports up "+
+			"to %d and would kill the pods. Start the newer version again. To downgrade to this one, first run `shepherd cleanup` with "+
+			"the newer one: it stops all pods of this machine", format, stateFormat)
 	}
 	return nil
 }
@@ -46,7 +47,7 @@ func (c *Config) noteFormat() error {
 		return nil
 	}
 	if err := atomicfile.Write(c.formatFile(), []byte(text), 0o600); err != nil {
-		return fmt.Errorf("note the format of the agent's state: %w", err)
+		return fmt.Errorf("write the format of the agent's state: %w", err)
 	}
 	return nil
 }

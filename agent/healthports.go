@@ -55,7 +55,7 @@ func (h *healthPorts) look(ctx context.Context) {
 		l, err := h.listen(port)
 		if err != nil {
 			if !h.refused[port] {
-				h.logger.Warn("load balancers cannot ask here for the endpoints of a Service", "service", name.Namespace+"/"+name.Name, "port", port, "error", err)
+				h.logger.Warn("cannot listen on a Service's healthCheckNodePort", "service", name.Namespace+"/"+name.Name, "port", port, "error", err)
 			}
 			h.refused[port] = true
 			continue

@@ -124,7 +124,7 @@ func (h *heartbeat) beat(ctx context.Context) error {
 		return err
 	}
 	if ack.Sequence != h.sequence {
-		return fmt.Errorf("heartbeat %d was answered as %d", h.sequence, ack.Sequence)
+		return fmt.Errorf("heartbeat %d was acknowledged as %d", h.sequence, ack.Sequence)
 	}
 	h.mu.Lock()
 	h.sent = sent
@@ -159,7 +159,7 @@ func (h *heartbeat) fresh(ctx context.Context) (time.Duration, error) {
 		select {
 		case <-next:
 		case <-ctx.Done():
-			return 0, fmt.Errorf("no majority of the servers acknowledges this machine: %w", ctx.Err())
+			return 0, fmt.Errorf("no quorum of servers acknowledges this node's heartbeats: %w", ctx.Err())
 		}
 	}
 }

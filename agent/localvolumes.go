@@ -115,7 +115,7 @@ func (l *localVolumes) reclaim(ctx context.Context) {
 			err = l.release(ctx, v)
 		}
 		if err != nil && ctx.Err() == nil {
-			l.logger.Warn("data of a deleted volume not removed, trying again", "volume", v.Name, "error", err)
+			l.logger.Warn("cannot remove the data of a deleted volume, retrying", "volume", v.Name, "error", err)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func (l *localVolumes) oversize(ctx context.Context) map[types.NamespacedName]in
 		// What was counted counts. An administrator's own directory is none of ours.
 		used, err := l.volumes.LocalUsage(ctx, v)
 		if err != nil {
-			l.logger.Debug("volume not measured, or not all of it", "volume", v.Name, "error", err)
+			l.logger.Debug("volume usage is unknown or incomplete", "volume", v.Name, "error", err)
 		}
 		if more := used.Bytes - v.Spec.Capacity.Storage().Value(); more > 0 && v.Spec.ClaimRef != nil {
 			l.over[types.NamespacedName{Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}] = more

@@ -45,7 +45,7 @@ func (l *logServer) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	pod := l.find(uid)
 	if pod != nil && (pod.Namespace != r.PathValue("namespace") || pod.Name != r.PathValue("pod")) {
-		http.Error(w, "the pod has another name", http.StatusNotFound)
+		http.Error(w, "the pod name does not match its UID", http.StatusNotFound)
 		return
 	}
 	logs, err := l.runtime.Logs(r.Context(), uid, container, options)
@@ -66,7 +66,7 @@ func (l *logServer) serve(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/plain")
 	w.WriteHeader(http.StatusOK)
 	if err := copyLogs(w, logs); err != nil { // also when the agent stops
-		l.logger.Debug("log stream broke", "pod", r.PathValue("pod"), "error", err)
+		l.logger.Debug("log stream interrupted", "pod", r.PathValue("pod"), "error", err)
 		panic(http.ErrAbortHandler) // the reader must see that it broke
 	}
 }
@@ -144,7 +144,7 @@ func logOptions(q url.Values, now time.Time) (runtime.LogOptions, error) {
 		}
 		v, err := strconv.ParseInt(q.Get(name), 10, 64)
 		if err != nil || v < 0 {
-			errs = append(errs, fmt.Errorf("%s: %q is not a number of zero or more", name, q.Get(name)))
+			errs = append(errs, fmt.Errorf("%s: %q is not a non-negative integer", name, q.Get(name)))
 		}
 		return v, true
 	}

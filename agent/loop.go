@@ -47,7 +47,7 @@ func persist(ctx context.Context, logger hclog.Logger, name string, limit time.D
 				b.reset()
 			}
 			if err != nil && ctx.Err() == nil {
-				logger.Log(b.level(), "interrupted, trying again", "in", name, "error", err)
+				logger.Log(b.level(), "interrupted, retrying", "in", name, "error", err)
 			}
 		})
 		pause(ctx, b.next())

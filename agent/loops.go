@@ -73,8 +73,8 @@ func (a *Agent) loops(ctx context.Context, m *machine, s *standing, yield contex
 		every(ctx, a.logger, "routes", routeInterval, nodes.kick, nodes.apply)
 	})
 	a.watchNetwork(l, nodes.kick)
-	l.spawn("packet filter", func(ctx context.Context) { every(ctx, a.logger, "packet filter", filterInterval, nil, filter.look) })
-	l.spawn("signs of life", func(ctx context.Context) { persist(ctx, a.logger, "signs of life", time.Minute, signs.Run) })
+	l.spawn("nftables", func(ctx context.Context) { every(ctx, a.logger, "nftables", filterInterval, nil, filter.look) })
+	l.spawn("peer liveness", func(ctx context.Context) { persist(ctx, a.logger, "peer liveness", time.Minute, signs.Run) })
 	l.spawn("services", func(ctx context.Context) { filter.follow(ctx, services.changed) })
 	l.spawn("service watch", func(ctx context.Context) { a.follow(ctx, "service watch", nodes, services.followServices()) })
 	l.spawn("endpoint watch", func(ctx context.Context) { a.follow(ctx, "endpoint watch", nodes, services.followSlices()) })
@@ -83,7 +83,7 @@ func (a *Agent) loops(ctx context.Context, m *machine, s *standing, yield contex
 	l.spawn("deleted volumes", func(ctx context.Context) {
 		every(ctx, a.logger, "deleted volumes", reclaimInterval, pods.local.kick, pods.local.reclaim)
 	})
-	l.spawn("service range", services.followRange)
+	l.spawn("service CIDR", services.followRange)
 	l.spawn("health ports", func(ctx context.Context) {
 		ports := newHealthPorts(services, a.logger.Named("services"))
 		every(ctx, a.logger, "health ports", a.cfg.SyncInterval, nil, ports.look)
@@ -95,10 +95,10 @@ func (a *Agent) loops(ctx context.Context, m *machine, s *standing, yield contex
 	l.spawn("checkpoints", func(ctx context.Context) { persist(ctx, a.logger, "checkpoints", followLimit, rollback.run) })
 	l.spawn("pod addresses", func(ctx context.Context) { forward(ctx, nodes.pods, source.changed) })
 	l.wg.Go(func() { a.runPods(l, pods, rec, nodes.report) })
-	l.spawn("pod leftovers", func(ctx context.Context) {
-		every(ctx, a.logger, "pod leftovers", podSweepInterval, nil, func(ctx context.Context) {
+	l.spawn("pod cleanup", func(ctx context.Context) {
+		every(ctx, a.logger, "pod cleanup", podSweepInterval, nil, func(ctx context.Context) {
 			if err := errors.Join(a.runtime.Sweep(ctx), a.volumes.Sweep(ctx)); err != nil {
-				a.logger.Debug("left for later again", "error", err) // it was said when it was set aside
+				a.logger.Debug("cleanup deferred again", "error", err) // it was said when it was set aside
 			}
 		})
 	})
@@ -111,8 +111,8 @@ func (a *Agent) loops(ctx context.Context, m *machine, s *standing, yield contex
 	l.spawn("status", pods.reporter.run)
 	l.spawn("events", events.run)
 	l.spawn("images", func(ctx context.Context) { pods.puller.importLocal(); <-ctx.Done() })
-	l.spawn("image leftovers", func(ctx context.Context) {
-		every(ctx, a.logger, "image leftovers", sweepInterval, pods.puller.leftovers, pods.puller.sweep)
+	l.spawn("image cleanup", func(ctx context.Context) {
+		every(ctx, a.logger, "image cleanup", sweepInterval, pods.puller.leftovers, pods.puller.sweep)
 	})
 	l.spawn("registry settings", func(ctx context.Context) {
 		every(ctx, a.logger, "registry settings", registryCheckInterval, nil, a.checkRegistries)
@@ -212,7 +212,7 @@ func (r *recovery) run(ctx context.Context, a *Agent, report chan struct{}) bool
 		if ctx.Err() != nil {
 			return false
 		}
-		a.logger.Error("pods of an earlier run not recovered, trying again", "error", err)
+		a.logger.Error("cannot recover existing pods, retrying", "error", err)
 		err = fmt.Errorf("recover pods: %w", err)
 		r.failed.Store(&err)
 		kick(report)
@@ -258,7 +258,7 @@ func (a *Agent) learnServers(ctx context.Context) {
 		if err := a.askServers(ctx); err == nil {
 			again.reset()
 		} else if ctx.Err() == nil {
-			a.logger.Warn("server list not learned", "error", err)
+			a.logger.Warn("cannot fetch the server list", "error", err)
 			wait = again.next()
 		}
 		pause(ctx, wait)

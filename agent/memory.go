@@ -33,7 +33,7 @@ func (w *memoryWatch) look(ctx context.Context) {
 	w.looked = now
 	held, limit, err := w.m.runtime.Memory("")
 	if err != nil {
-		w.m.logger.Warn("memory not looked at", "error", err)
+		w.m.logger.Warn("cannot check memory usage", "error", err)
 		return
 	}
 	free := limit - held
@@ -46,7 +46,7 @@ func (w *memoryWatch) look(ctx context.Context) {
 	for uid, pod := range w.m.running() {
 		held, _, err := w.m.runtime.Memory(uid)
 		if err != nil {
-			w.m.logger.Debug("memory of a pod not measured", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+			w.m.logger.Debug("cannot measure a pod's memory usage", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 		}
 		// After a pod was killed and made anew, its cgroup no longer counts the files
 		// that it had written into memory. So they are measured as well.
@@ -56,7 +56,7 @@ func (w *memoryWatch) look(ctx context.Context) {
 	}
 	if worst != nil {
 		w.calm = now.Add(evictedGrace + 10*time.Second)
-		w.m.relieve(corev1.NodeMemoryPressure, worst, fmt.Sprintf("the node's memory is nearly full, and this pod has taken most: %s more than it has requested", bytesText(most)))
+		w.m.relieve(corev1.NodeMemoryPressure, worst, fmt.Sprintf("the node's memory is nearly full, and this pod exceeds its memory request the most: by %s", bytesText(most)))
 	}
 }
 

@@ -107,7 +107,7 @@ func (n *names) answer(ctx context.Context) error {
 	}
 	if alone := len(servers) == 0; alone != n.alone {
 		if n.alone = alone; alone {
-			n.logger.Warn("pods find no names outside of the cluster: " + machineResolvConf + " names no server but the cluster's own; name some with --dns-servers")
+			n.logger.Warn("pods cannot resolve external names: " + machineResolvConf + " lists no upstream DNS server; set --dns-servers")
 		}
 	}
 	all := &responder.Names{Domain: n.cfg.Domain, Servers: servers, Zones: zones, Services: n.last.Services, Networks: n.nodes()}
@@ -155,7 +155,7 @@ func cleanupNames(ctx context.Context, cfg *Config) (err error) {
 	}
 	defer func() { err = errors.Join(err, k.Close()) }()
 	if err := k.Stop(ctx); err != nil {
-		return fmt.Errorf("end the responder: %w", err)
+		return fmt.Errorf("stop the node-local DNS server: %w", err)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func (m *networkMetrics) current() ([]byte, error) {
 	if m.text == nil || time.Since(m.read) > countsLife {
 		counts, err := m.count()
 		if err != nil {
-			return nil, fmt.Errorf("the counts of the packet filter: %w", err)
+			return nil, fmt.Errorf("read nftables counters: %w", err)
 		}
 		m.text, m.read = metricsText(counts, m.owners(counts.Node)), time.Now()
 	}
@@ -52,8 +52,9 @@ func metricsText(c *network.Counts, owners map[service.Front]service.Owner) []by
 	}
 	slices.Sort(lines)
 	var out bytes.Buffer
-	fmt.Fprintf(&out, "# HELP shepherd_service_connections_total Connections to Services that this node has led on or refused, by the address that was called.\n"+
-		"# TYPE shepherd_service_connections_total counter\n%s", strings.Join(append(lines, ""), "\n"))
+	fmt.Fprintf(&out, "# HELP shepherd_service_connections_total Connections to Services that this node has forwarded or rejected, by destination address.\n"+
+		"# TYPE shepherd_service_connections_total counter\n"+
+		"%s", strings.Join(append(lines, ""), "\n"))
 	lines = lines[:0]
 	for direction, pods := range map[string]map[service.Name]uint64{"egress": c.DeniedOut, "ingress": c.DeniedIn} {
 		for pod, n := range pods {
@@ -61,7 +62,8 @@ func metricsText(c *network.Counts, owners map[service.Front]service.Owner) []by
 		}
 	}
 	slices.Sort(lines)
-	fmt.Fprintf(&out, "# HELP shepherd_policy_denied_packets_total Packets that network policies have refused, by the restricted pod and their direction.\n"+
-		"# TYPE shepherd_policy_denied_packets_total counter\n%s", strings.Join(append(lines, ""), "\n"))
+	fmt.Fprintf(&out, "# HELP shepherd_policy_denied_packets_total Packets denied by NetworkPolicies, by isolated pod and direction.\n"+
+		"# TYPE shepherd_policy_denied_packets_total counter\n"+
+		"%s", strings.Join(append(lines, ""), "\n"))
 	return out.Bytes()
 }

@@ -29,11 +29,11 @@ func TestNetworkMetrics(t *testing.T) {
 		t.Errorf("%s, %v", text, err)
 	}
 	failure = nil
-	const want = `# HELP shepherd_service_connections_total Connections to Services that this node has led on or refused, by the address that was called.
+	const want = `# HELP shepherd_service_connections_total Connections to Services that this node has forwarded or rejected, by destination address.
 # TYPE shepherd_service_connections_total counter
 shepherd_service_connections_total{namespace="shop",service="web",address="10.43.0.7",port="80",protocol="TCP"} 5
 shepherd_service_connections_total{namespace="shop",service="web",address="192.0.2.1",port="30080",protocol="TCP"} 2
-# HELP shepherd_policy_denied_packets_total Packets that network policies have refused, by the restricted pod and their direction.
+# HELP shepherd_policy_denied_packets_total Packets denied by NetworkPolicies, by isolated pod and direction.
 # TYPE shepherd_policy_denied_packets_total counter
 shepherd_policy_denied_packets_total{namespace="shop",pod="web",direction="egress"} 4
 shepherd_policy_denied_packets_total{namespace="shop",pod="web",direction="ingress"} 3

@@ -68,7 +68,7 @@ func (n *nodeReporter) run(ctx context.Context) {
 		})
 		if err != nil && ctx.Err() == nil {
 			wait = n.again.next()
-			n.logger.Warn("node not reported, trying again", "error", err)
+			n.logger.Warn("node status update failed, retrying", "error", err)
 		} else {
 			n.again.reset()
 		}
@@ -133,7 +133,7 @@ func (n *nodeReporter) sync(ctx context.Context) error {
 	n.standing.corrected(node)
 	n.checkSize(updated)
 	if !slices.Equal(addresses, updated.Status.Addresses) {
-		return fmt.Errorf("report node status: of the addresses %v another live node has one", addresses)
+		return fmt.Errorf("report node status: another live node uses one of the addresses %v", addresses)
 	}
 	n.reported = time.Now()
 	return nil
@@ -147,7 +147,7 @@ func (n *nodeReporter) checkSize(node *corev1.Node) {
 		accept = fmt.Sprintf("sheepctl annotate --overwrite node %s %s=%s", node.Name, annotationAccepted, more)
 	}
 	if accept != n.accept && accept != "" {
-		n.logger.Warn("this machine is larger than the cluster counts it; an administrator can accept its size", "command", accept)
+		n.logger.Warn("this machine has more capacity than the cluster has accepted; an administrator can accept it", "command", accept)
 	}
 	n.accept = accept
 }
@@ -166,7 +166,7 @@ func (n *nodeReporter) syncLabels(ctx context.Context, node *corev1.Node) (*core
 		// Only a new Node takes all labels of the configuration.
 		if err.Error() != n.refused {
 			n.refused = err.Error()
-			n.logger.Warn("the Node keeps its labels", "reason", err)
+			n.logger.Warn("cannot update the Node's labels", "reason", err)
 		}
 		return node, nil
 	}
@@ -188,12 +188,12 @@ func (n *nodeReporter) syncTunnel(ctx context.Context, node *corev1.Node) (*core
 	if apierrors.IsForbidden(err) { // by a server of an earlier version
 		if err.Error() != n.unoffered {
 			n.unoffered = err.Error()
-			n.logger.Warn("nodes of other networks do not learn how to reach this one", "reason", err)
+			n.logger.Warn("cannot publish this node's WireGuard endpoint to nodes in other subnets", "reason", err)
 		}
 		return node, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("tell how this node is reached: %w", err)
+		return nil, fmt.Errorf("publish the WireGuard endpoint: %w", err)
 	}
 	return updated, nil
 }
@@ -228,12 +228,12 @@ func (n *nodeReporter) status(st *corev1.NodeStatus) {
 	n.standing.answer(st)
 	st.NodeInfo = n.machine.info
 	if sizes, err := n.images(); err != nil {
-		n.logger.Warn("the Node does not say which images are here", "error", err)
+		n.logger.Warn("cannot list images for the Node status", "error", err)
 	} else {
 		st.Images = largestImages(sizes)
 	}
 	st.DeclaredFeatures = []string{featureFence, featureProbes, featureTokens, featureVolumes}
-	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady", Message: "the agent runs pods"}
+	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady", Message: "the agent is ready to run pods"}
 	if err := n.problem(); err != nil {
 		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", err.Error()
 	}

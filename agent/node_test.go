@@ -95,7 +95,7 @@ func TestNodeIsReportedWhateverIsRefusedOfIt(t *testing.T) {
 	if a := (corev1.NodeAddress{Type: corev1.NodeHostName, Address: "w1"}); !slices.Contains(server.reported[0].Status.Addresses, a) {
 		t.Errorf("addresses %v", server.reported[0].Status.Addresses)
 	}
-	for _, want := range []string{"the Node keeps its labels", "sheepctl annotate --overwrite node w1 shepherd.io/accepted-capacity=cpu=64"} {
+	for _, want := range []string{"cannot update the Node's labels", "sheepctl annotate --overwrite node w1 shepherd.io/accepted-capacity=cpu=64"} {
 		if strings.Count(log.String(), want) != 1 {
 			t.Errorf("the log does not say %q once:\n%s", want, log.String())
 		}

@@ -34,7 +34,7 @@ func newNodeMetrics(network *networkMetrics, own ...prometheus.Collector) *nodeM
 func (m *nodeMetrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, err := m.network.current()
 	if err != nil { // the rest is worth having all the same
-		text = fmt.Appendf(nil, "# There are none of the network: %q\n", err)
+		text = fmt.Appendf(nil, "# Network metrics are unavailable: %q\n", err)
 	}
 	m.own.ServeHTTP(w, r)
 	_, _ = w.Write(text) // who has gone needs none
@@ -42,7 +42,7 @@ func (m *nodeMetrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func newPodStarts() prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "kubelet_pod_start_duration_seconds", Help: "Time from when the node first heard of a pod until it ran, with the pull of its images.",
+		Name: "kubelet_pod_start_duration_seconds", Help: "Time from when the node first saw a pod until it was running, including image pulls.",
 		Buckets: []float64{.1, .25, .5, 1, 2, 3, 5, 10, 20, 30, 60, 120, 300, 600, 1800},
 	})
 }
@@ -66,17 +66,17 @@ var (
 	certificateLeft   = prometheus.NewDesc("kubelet_certificate_manager_client_ttl_seconds", "Time until the node's certificate expires.", nil, nil)
 	runningPods       = prometheus.NewDesc("kubelet_running_pods", "Pods that run on the node.", nil, nil)
 	runningContainers = prometheus.NewDesc("kubelet_running_containers", "Containers that run on the node.", []string{"container_state"}, nil)
-	volumeAbnormal    = claimDesc("health_status_abnormal", "1 if the file system of the claim does not answer, else 0.")
+	volumeAbnormal    = claimDesc("health_status_abnormal", "1 if the file system of the claim does not respond, else 0.")
 	volumeStats       = []struct {
 		desc  *prometheus.Desc
 		value func(*volume.Space) uint64
 	}{
 		{claimDesc("capacity_bytes", "Size of the claim's file system."), func(s *volume.Space) uint64 { return s.Capacity }},
-		{claimDesc("available_bytes", "What can still be written to it."), func(s *volume.Space) uint64 { return s.Available }},
-		{claimDesc("used_bytes", "What is used of it."), func(s *volume.Space) uint64 { return s.Used }},
-		{claimDesc("inodes", "How many files it can have."), func(s *volume.Space) uint64 { return s.Files }},
-		{claimDesc("inodes_free", "How many more files it can have."), func(s *volume.Space) uint64 { return s.FilesFree }},
-		{claimDesc("inodes_used", "How many files it has."), func(s *volume.Space) uint64 { return s.FilesUsed }},
+		{claimDesc("available_bytes", "Available bytes in the volume."), func(s *volume.Space) uint64 { return s.Available }},
+		{claimDesc("used_bytes", "Used bytes in the volume."), func(s *volume.Space) uint64 { return s.Used }},
+		{claimDesc("inodes", "Maximum number of inodes in the volume."), func(s *volume.Space) uint64 { return s.Files }},
+		{claimDesc("inodes_free", "Free inodes in the volume."), func(s *volume.Space) uint64 { return s.FilesFree }},
+		{claimDesc("inodes_used", "Used inodes in the volume."), func(s *volume.Space) uint64 { return s.FilesUsed }},
 	}
 )
 
@@ -145,7 +145,7 @@ func (k *kubeletMetrics) claims() map[types.NamespacedName]*volume.Space {
 	if k.asked.IsZero() || time.Since(k.asked) > countsLife {
 		space, err := k.space()
 		if err != nil {
-			k.logger.Warn("it cannot be told how full volumes are", "error", err)
+			k.logger.Warn("cannot measure volume usage", "error", err)
 		}
 		k.heard, k.asked = space, time.Now()
 	}

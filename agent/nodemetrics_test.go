@@ -54,7 +54,7 @@ func TestNodeMetrics(t *testing.T) {
 		"kubelet_volume_stats_capacity_bytes" + claim + "100", "kubelet_volume_stats_available_bytes" + claim + "2", "kubelet_volume_stats_used_bytes" + claim + "90",
 		"kubelet_volume_stats_inodes" + claim + "10", "kubelet_volume_stats_inodes_free" + claim + "3", "kubelet_volume_stats_inodes_used" + claim + "7",
 		"kubelet_volume_stats_health_status_abnormal" + claim + "0", `kubelet_volume_stats_health_status_abnormal{namespace="shop",persistentvolumeclaim="hangs"} 1`,
-		"process_resident_memory_bytes ", "go_goroutines ", `# There are none of the network: "the counts of the packet filter: no\nnf_tables"`,
+		"process_resident_memory_bytes ", "go_goroutines ", `# Network metrics are unavailable: "read nftables counters: no\nnf_tables"`,
 	} {
 		if !strings.Contains(text, "\n"+want) {
 			t.Errorf("there is no %s in:\n%s", want, text)

@@ -217,7 +217,7 @@ func (w *nodeWatch) configure(cidr string) bool {
 		w.logger.Error("pod addresses", "range", cidr, "error", err)
 		return false
 	}
-	w.logger.Info("pod addresses configured", "range", cidr)
+	w.logger.Info("pod CIDR configured", "range", cidr)
 	w.mu.Lock()
 	w.configured = cidr
 	w.mu.Unlock()

@@ -74,6 +74,6 @@ func (f *packetFilter) report(ctx context.Context, err error) {
 		f.problems.Report(problem.Problem{Type: problemFilter, Cause: text,
 			Remedy: "run one agent on this machine, as root, on a kernel with the modules of nftables, NAT and conntrack"})
 	default:
-		f.logger.Error("packet filter", "error", err)
+		f.logger.Error("nftables", "error", err)
 	}
 }

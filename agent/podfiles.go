@@ -36,7 +36,7 @@ func hostsFile(pod *corev1.Pod, domain, hostname, ip, machineFile string) (strin
 	if pod.Spec.HostNetwork {
 		own, err := os.ReadFile(machineFile)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("hosts of this machine: %w", err)
+			return "", fmt.Errorf("read the node's hosts file: %w", err)
 		}
 		b.WriteString("# Kubernetes-managed hosts file (host network).\n")
 		b.WriteString(strings.TrimRight(string(own), "\n") + "\n")

@@ -65,7 +65,7 @@ func (w *podWorker) stopForShutdown(ctx context.Context, pod *corev1.Pod, deadli
 	wait := min(grace(pod), deadline.Sub(w.endingSince))
 	if wait < grace(pod) {
 		w.m.events.event(pod, "", corev1.EventTypeWarning, "GracePeriodShortened",
-			"The node is shutting down, and the pod gets %v of its %v: raise TimeoutStopSec of the agent's unit", max(wait, 0).Round(time.Second), grace(pod))
+			"The node is shutting down, and the pod gets %v of its %v grace period: raise TimeoutStopSec of the agent's unit", max(wait, 0).Round(time.Second), grace(pod))
 	}
 	w.m.logger.Info("stopping a pod", "pod", pod.Namespace+"/"+pod.Name, "grace", wait.Round(time.Second))
 	unfinished := !planPod(pod, w.views()).done && w.failReason == ""

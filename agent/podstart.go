@@ -107,7 +107,7 @@ func (w *podWorker) image(pod *corev1.Pod, spec *corev1.Container, c *containerS
 	c.image = t.image
 	text := fmt.Sprintf("Successfully pulled image %q in %v", spec.Image, time.Since(t.began).Round(time.Millisecond))
 	if n := c.image.Devices; n > 0 {
-		text += fmt.Sprintf("; %d device nodes left out", n)
+		text += fmt.Sprintf("; %d device nodes skipped", n)
 	}
 	w.m.events.event(pod, spec.Name, corev1.EventTypeNormal, "Pulled", "%s", text)
 	return c.image
@@ -215,9 +215,9 @@ func (w *podWorker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Dur
 	if first && errors.Is(err, volume.ErrUnbound) {
 		return wait // so it is for a moment with every new claim
 	}
-	w.m.logger.Warn("pod not created, trying again", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+	w.m.logger.Warn("cannot create pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	if errors.As(err, new(volumeError)) {
-		w.m.events.event(pod, "", corev1.EventTypeWarning, "FailedMount", "Volumes not made: %v", err)
+		w.m.events.event(pod, "", corev1.EventTypeWarning, "FailedMount", "Failed to set up volumes: %v", err)
 	} else {
 		w.m.events.event(pod, "", corev1.EventTypeWarning, "FailedCreatePodSandBox", "Failed to create pod sandbox: %v", err)
 	}
@@ -329,10 +329,10 @@ func (w *podWorker) refreshVolumes(ctx context.Context, pod *corev1.Pod) {
 		missing = err.Error()
 	}
 	if err != nil && (missing == "" || missing != w.lacking) {
-		w.m.logger.Warn("volumes not brought up to date", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		w.m.logger.Warn("cannot update volumes", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
 	if missing != "" && missing != w.lacking {
-		w.m.events.event(pod, "", corev1.EventTypeWarning, "FailedMount", "Volumes not brought up to date: %v", err)
+		w.m.events.event(pod, "", corev1.EventTypeWarning, "FailedMount", "Failed to update volumes: %v", err)
 	}
 	if due {
 		w.lacking = missing

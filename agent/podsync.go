@@ -129,7 +129,7 @@ func (m *podManager) sync(ctx context.Context) {
 	})
 	err := m.revisions.save()
 	if err != nil && !m.unkept {
-		m.logger.Error("after a restart this agent will not know what it has seen last; it is tried again", "error", err)
+		m.logger.Error("cannot persist the last seen revision; retrying", "error", err)
 	}
 	m.unkept = err != nil
 }
@@ -152,7 +152,7 @@ func (m *podManager) restAddresses(pods map[types.UID]*corev1.Pod) {
 		return
 	}
 	if err := m.network.Rest(known); err != nil {
-		m.logger.Warn("pods may get each other's former addresses", "error", err)
+		m.logger.Warn("IP reuse cooldown failed: pod IPs may be reused too early", "error", err)
 	}
 }
 
@@ -174,7 +174,7 @@ func (m *podManager) eachLocal(local map[string]runtime.PodStatus, fn func(uid s
 	for _, list := range []func() ([]string, error){m.volumes.Pods, m.runtime.LoggedPods} {
 		uids, err := list()
 		if err != nil {
-			m.logger.Error("not every pod's leftovers are known", "error", err)
+			m.logger.Error("cannot list all orphaned pod resources", "error", err)
 		}
 		for _, uid := range uids {
 			add(uid)
@@ -296,7 +296,7 @@ func (m *podManager) mayKill() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil && !m.held {
-		m.logger.Error("kills are held back", "error", err, "annotation", annotationEpoch)
+		m.logger.Error("removal of unknown pods is suspended", "error", err, "annotation", annotationEpoch)
 	}
 	m.held = err != nil
 	return err

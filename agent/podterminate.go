@@ -36,7 +36,7 @@ func (w *podWorker) terminate(ctx context.Context, pod *corev1.Pod) (next time.D
 		last := w.report(ctx, pod)
 		last.gone = true
 		if err := w.removeAll(ctx, 0); err != nil {
-			w.m.logger.Error("pod not removed, trying again", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+			w.m.logger.Error("cannot remove pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 			return w.removal.next(), false
 		}
 		w.removed.Store(true)
@@ -60,7 +60,7 @@ func (w *podWorker) terminate(ctx context.Context, pod *corev1.Pod) (next time.D
 		return w.afterDeletion(deleteAgain)
 	}
 	if ctx.Err() == nil {
-		w.m.logger.Log(w.removal.level(), "deletion not finished, trying again", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		w.m.logger.Log(w.removal.level(), "deletion not finished, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
 	return w.removal.next(), false
 }
@@ -94,7 +94,7 @@ func (w *podWorker) orphan(ctx context.Context, pod *corev1.Pod) (time.Duration,
 	}
 	if err := w.removeAll(ctx, wait); err != nil {
 		if ctx.Err() == nil {
-			w.m.logger.Error("pod not removed, trying again", "uid", w.uid, "error", err)
+			w.m.logger.Error("cannot remove pod, retrying", "uid", w.uid, "error", err)
 		}
 		return w.removal.next(), false
 	}

@@ -326,7 +326,7 @@ func (w *podWorker) finish(ctx context.Context, pod *corev1.Pod) {
 		return
 	}
 	if err := w.m.volumes.Remove(ctx, w.uid); err != nil {
-		w.m.logger.Warn("volumes of a finished pod not removed, trying again", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		w.m.logger.Warn("cannot remove the volumes of a finished pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 		return
 	}
 	w.emptied = true

@@ -78,7 +78,7 @@ func (w *policyWatch) Plan(addresses map[string]netip.Addr) *policy.Plan {
 		if o := bound[types.UID(uid)]; o != nil {
 			pod = &policy.Pod{Namespace: o.Namespace, Name: o.Name, Labels: o.Labels, Ports: containerPorts(o)}
 			if err := w.kept.Remember(uid, pod); err != nil {
-				w.logger.Error("if the pod is removed by force, its network policies end with this agent", "error", err)
+				w.logger.Error("if the pod is force deleted, its NetworkPolicies will not survive an agent restart", "error", err)
 			}
 		} else if pod = w.kept.Recall(uid); pod == nil {
 			continue
@@ -172,7 +172,7 @@ func unserved(err error) bool { return apierrors.IsNotFound(err) || apierrors.Is
 func (w *policyWatch) takeLocked(state *policy.State, o *networkingv1.NetworkPolicy) {
 	p, err := policy.Reduce(o)
 	if err != nil {
-		w.logger.Error("a part of a network policy is not understood, and lets nothing pass", "error", err)
+		w.logger.Error("part of a NetworkPolicy is not supported and allows no traffic", "error", err)
 	}
 	state.SetPolicy(p.Name, p)
 }

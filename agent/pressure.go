@@ -34,7 +34,7 @@ func (p *pressure) condition(kind corev1.NodeConditionType) corev1.NodeCondition
 	defer p.mu.Unlock()
 	c := corev1.NodeCondition{Type: kind, Status: corev1.ConditionFalse, Reason: reasonAgent}
 	if at, ok := p.evicted[kind]; ok && time.Since(at) < pressureLasts {
-		c.Status, c.Message = corev1.ConditionTrue, "a pod was evicted for want of it"
+		c.Status, c.Message = corev1.ConditionTrue, "a pod was evicted because the node was low on this resource"
 	}
 	return c
 }

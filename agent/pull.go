@@ -236,21 +236,21 @@ func (p *puller) importLocal() {
 		p.logger.Error("image archive refused", "error", err)
 	}
 	for _, img := range images {
-		p.logger.Info("image imported", "image", img.Ref, "device nodes left out", img.Devices)
+		p.logger.Info("image imported", "image", img.Ref, "device nodes skipped", img.Devices)
 	}
 }
 
 // sweep removes what refused and interrupted images have left on the disk.
 func (p *puller) sweep(ctx context.Context) {
 	if err := p.images.Sweep(ctx); err != nil && ctx.Err() == nil {
-		p.logger.Warn("files of refused or removed images are still there, trying again later", "in", sweepInterval, "error", err)
+		p.logger.Warn("cannot clean up files of rejected or removed images, retrying later", "in", sweepInterval, "error", err)
 	}
 }
 
 // prune removes layers that neither an image nor a container has.
 func (p *puller) prune(context.Context) {
 	if n, err := p.images.Prune(p.inUse); err != nil {
-		p.logger.Warn("unused image layers not removed, trying again later", "in", sweepInterval, "error", err)
+		p.logger.Warn("unused image layers not removed, retrying later", "in", sweepInterval, "error", err)
 	} else if n > 0 {
 		p.logger.Info("unused image layers removed", "layers", n)
 	}

@@ -67,7 +67,7 @@ func resolvConf(pod *corev1.Pod, domain string, cluster []string, machineFiles .
 }
 
 // errNoNames says that Services are not known yet.
-var errNoNames = errors.New("it is not known yet whom pods ask for names")
+var errNoNames = errors.New("cluster DNS address unknown: Services have not synced yet")
 
 // resolvConf is what the pod is to have now.
 func (w *podWorker) resolvConf(pod *corev1.Pod) (string, error) {
@@ -78,7 +78,7 @@ func (w *podWorker) resolvConf(pod *corev1.Pod) (string, error) {
 	r := resolvConf(pod, w.m.cfg.DNS.Domain, servers, machineResolvConf, upstreamResolvConf)
 	left, text := r.limit(), r.String()
 	if len(left) > 0 && text != w.resolver {
-		w.m.events.event(pod, "", corev1.EventTypeWarning, "DNSConfigForming", "Left out of resolv.conf, which is full: %s", strings.Join(left, " "))
+		w.m.events.event(pod, "", corev1.EventTypeWarning, "DNSConfigForming", "resolv.conf limits exceeded, omitted: %s", strings.Join(left, " "))
 	}
 	return text, nil
 }
@@ -92,7 +92,7 @@ func (w *podWorker) refreshNames(ctx context.Context, pod *corev1.Pod) {
 	}
 	if err := w.m.runtime.SetResolvConf(ctx, w.uid, text); err != nil {
 		if ctx.Err() == nil {
-			w.m.logger.Warn("the pod goes on asking for names as before", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+			w.m.logger.Warn("cannot update the pod's resolv.conf; keeping the previous DNS settings", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 		}
 		return
 	}

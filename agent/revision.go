@@ -56,7 +56,7 @@ func openRevisions(path string) (*revisions, error) {
 	r.acted, err1 = strconv.ParseUint(acted, 10, 64)
 	r.epoch, err2 = strconv.ParseUint(epoch, 10, 64)
 	if err1 != nil || err2 != nil {
-		return nil, fmt.Errorf("%s must hold two numbers, the last revision and the restore epoch, not %.40q: empty the file, and the agent begins with what the servers say", path, text)
+		return nil, fmt.Errorf("%s must hold two numbers, the last revision and the restore epoch, not %.40q: empty the file, and the agent resyncs from the servers", path, text)
 	}
 	r.written = text + "\n"
 	return r, nil
@@ -129,7 +129,7 @@ func (r *revisions) save() error {
 	// The file may be too old after a crash of the machine, but no pod runs any more then
 	// that the agent could kill because of an old view.
 	if err := atomicfile.Write(r.path, []byte(text), 0o600); err != nil {
-		return fmt.Errorf("keep last revision: %w", err)
+		return fmt.Errorf("save last revision: %w", err)
 	}
 	r.written = text
 	return nil

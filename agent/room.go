@@ -30,7 +30,7 @@ func (w *podWorker) hasNoRoom(ctx context.Context, pod *corev1.Pod) bool {
 }
 
 func refuse(reason, missing string) refusal {
-	return refusal{reason, fmt.Sprintf("Node didn't have %s; leave out spec.nodeName to have a node chosen that has", missing)}
+	return refusal{reason, fmt.Sprintf("Node didn't have %s; omit spec.nodeName to let the scheduler choose a node", missing)}
 }
 
 // isScheduled: the scheduler says so when it binds a pod, and the agent in each report.

@@ -126,9 +126,9 @@ func (w *serviceWatch) variables(ctx context.Context, namespace string, links bo
 // connections only where there are no others.
 func (w *serviceWatch) setLost(nodes map[string]bool) {
 	if len(nodes) > 0 {
-		w.logger.Warn("nodes do not answer pings: new connections to Services avoid them", "nodes", slices.Sorted(maps.Keys(nodes)))
+		w.logger.Warn("nodes do not respond to pings: new connections to Services avoid them", "nodes", slices.Sorted(maps.Keys(nodes)))
 	} else {
-		w.logger.Info("all nodes answer again")
+		w.logger.Info("all nodes respond again")
 	}
 	w.change(func() { w.lost = nodes })
 }

@@ -30,7 +30,7 @@ const (
 )
 
 // errCopied: the machine that this one was copied from runs.
-var errCopied = errors.New("this machine is a copy of another one, which runs")
+var errCopied = errors.New("this machine is a clone of a running node")
 
 // standing is whether this machine is the node that its certificate names. A copy of a machine
 // has the same certificate. Both would run the node's pods, and report them.
@@ -63,7 +63,7 @@ type standing struct {
 func (s *standing) take(ctx context.Context) error {
 	text, err := atomicfile.Read(s.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("read which boot is the node: %w", err)
+		return fmt.Errorf("read the node's recorded boot ID: %w", err)
 	}
 	boots := append(strings.Fields(text), "", "")
 	if boots[0] == s.boot {
@@ -85,7 +85,7 @@ func (s *standing) take(ctx context.Context) error {
 		if errors.Is(err, errCopied) {
 			return err
 		}
-		s.logger.Log(again.level(), "cannot ask yet whether another machine is this node", "error", err)
+		s.logger.Log(again.level(), "cannot run clone detection yet", "error", err)
 		if !pause(ctx, again.next()) {
 			return ctx.Err()
 		}
@@ -144,13 +144,13 @@ func (s *standing) get(ctx context.Context) (*corev1.Node, error) {
 // remember notes that this boot is the node. If it cannot, the next start asks again.
 func (s *standing) remember() {
 	if err := s.save(s.boot, s.before); err != nil {
-		s.logger.Warn("the next start will take longer", "error", err)
+		s.logger.Warn("clone detection will run again at the next start", "error", err)
 	}
 }
 
 func (s *standing) save(boots ...string) error {
 	if err := atomicfile.Write(s.path, []byte(strings.Join(boots, " ")+"\n"), 0o600); err != nil {
-		return fmt.Errorf("note which boot is the node: %w", err)
+		return fmt.Errorf("record the node's boot ID: %w", err)
 	}
 	return nil
 }
@@ -180,9 +180,9 @@ func (s *standing) answer(st *corev1.NodeStatus) {
 	c := st.Conditions[at]
 	switch {
 	case c.Status == corev1.ConditionUnknown && st.NodeInfo.BootID != s.boot:
-		s.logger.Warn("another machine was copied from this one with its data directory; it was told to do nothing", "address", c.Message)
+		s.logger.Warn("clone detected: another machine has a copy of this data directory; it was told to stay idle", "address", c.Message)
 		setNodeCondition(st, corev1.NodeCondition{Type: conditionCopied, Status: corev1.ConditionTrue, Reason: "DataDirectoryCopied", Message: fmt.Sprintf(
-			"The machine at %.64s was copied from this one, and does nothing. Its log says how to make it a node of its own", c.Message)})
+			"The machine at %.64s is a clone of this node and runs no pods. Its log explains how to make it a separate node", c.Message)})
 	case c.Status == corev1.ConditionUnknown, time.Since(c.LastTransitionTime.Time) > copiedShown:
 		st.Conditions = slices.Delete(st.Conditions, at, at+1)
 	}
@@ -190,7 +190,8 @@ func (s *standing) answer(st *corev1.NodeStatus) {
 
 // rest does nothing until ctx ends.
 func (s *standing) rest(ctx context.Context) {
-	s.logger.Error("this machine was copied from one that runs as the same node, so no pods are run here. To make it a node of its own, stop shepherd here, "+
-		"run `shepherd cleanup`, empty the data directory, and join again. To have it take the place of the other machine, turn that off, and restart shepherd here", "node", s.node)
+	s.logger.Error("clone detected: this machine was copied from a running node, so it runs no pods. To make it a separate node, stop "+
+		"shepherd here, run `shepherd cleanup`, empty the data directory, and join again. To replace the other machine, turn that "+
+		"off, and restart shepherd here", "node", s.node)
 	<-ctx.Done()
 }

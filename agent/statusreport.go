@@ -180,7 +180,7 @@ func (s *statusReporter) finish(ctx context.Context, uid types.UID, e *statusEnt
 	switch {
 	case err == nil || apierrors.IsNotFound(err) || refused:
 		if refused { // the next look at the pod says it anew, if the pod is still to run here
-			s.logger.Warn("status refused", "pod", name, "error", err)
+			s.logger.Warn("pod status update rejected", "pod", name, "error", err)
 		}
 		e.again.reset()
 		if e.next {
@@ -189,7 +189,7 @@ func (s *statusReporter) finish(ctx context.Context, uid types.UID, e *statusEnt
 			s.forgetLocked(uid, e)
 		}
 	case ctx.Err() == nil:
-		s.logger.Log(e.again.level(), "status not reported, trying again", "pod", name, "error", err)
+		s.logger.Log(e.again.level(), "pod status update failed, retrying", "pod", name, "error", err)
 		e.next = true
 		s.enqueueLocked(uid, e, e.again.next())
 	}

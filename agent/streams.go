@@ -77,7 +77,7 @@ func (s *streams) hold(ctx context.Context, addr string) error {
 	}
 	defer conn.Close()
 	if got := conn.ConnectionState().NegotiatedProtocol; got != wire.ProtoAgent {
-		return fmt.Errorf("server %s speaks %q, want %q", addr, got, wire.ProtoAgent)
+		return fmt.Errorf("server %s negotiated protocol %q, want %q", addr, got, wire.ProtoAgent)
 	}
 	config := yamux.DefaultConfig()
 	config.KeepAliveInterval = time.Minute // the kernel looks after dropped packets; see upstream.Config
@@ -97,7 +97,7 @@ func (s *streams) hold(ctx context.Context, addr string) error {
 	defer stop()
 	defer session.Close()
 	defer server.Close()
-	s.logger.Debug("stream held", "server", addr)
+	s.logger.Debug("stream established", "server", addr)
 	s.tell(addr, true)
 	if err := server.Serve(sessionListener{session}); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("stream to %s: %w", addr, err)

@@ -122,7 +122,7 @@ func TestLogsOverAStream(t *testing.T) {
 		"/containerLogs/ns/web/d?podUID=u1":                           {400, `container "d" in pod "web" is waiting to start: ContainerCreating`},
 		"/containerLogs/ns/web/e?podUID=u1":                           {400, `container "e" in pod "web" has no log: exec: "nope" not found`},
 		"/containerLogs/ns/web/c?podUID=u1&previous=true":             {400, `previous terminated container "c" in pod "web" not found`},
-		"/containerLogs/ns/other/c?podUID=u1":                         {404, "the pod has another name"},
+		"/containerLogs/ns/other/c?podUID=u1":                         {404, "the pod name does not match its UID"},
 		"/containerLogs/ns/web/c?podUID=u2":                           {404, `pod "web" is not on this node`},
 		"/containerLogs/ns/web/c?podUID=u1&tailLines=many&follow=yes": {400, ""},
 		"/containerLogs/ns/web/c":                                     {400, ""},

@@ -89,7 +89,7 @@ func (t *tokens) ask(ctx context.Context, pod *corev1.Pod, key tokenKey) (heldTo
 		return heldToken{}, err
 	}
 	if got.Status.Token == "" || got.Spec.ExpirationSeconds == nil {
-		return heldToken{}, errors.New("the server's answer has no token")
+		return heldToken{}, errors.New("the server's response has no token")
 	}
 	life := time.Duration(*got.Spec.ExpirationSeconds) * time.Second
 	return heldToken{text: got.Status.Token, due: asked.Add(min(life*4/5, maxTokenAge)), ends: asked.Add(life)}, nil

@@ -164,11 +164,11 @@ func (t *tracer) caller() (netip.Addr, error) {
 	ip, err := netip.ParseAddr(t.pod.Status.PodIP)
 	switch {
 	case final(&t.pod.Status):
-		return ip, fmt.Errorf("pod %s has ended: nothing in it calls anybody", name)
+		return ip, fmt.Errorf("pod %s has terminated and makes no connections", name)
 	case t.pod.Spec.NodeName == "":
-		return ip, fmt.Errorf("pod %s has no address, because it is on no node yet: `sheepctl describe pod` says why", name)
+		return ip, fmt.Errorf("pod %s has no IP because it is not scheduled yet: see `sheepctl describe pod`", name)
 	case err != nil || !ip.Is4():
-		return ip, fmt.Errorf("pod %s has no address yet: `sheepctl describe pod` says what it waits for", name)
+		return ip, fmt.Errorf("pod %s has no IP yet: see `sheepctl describe pod`", name)
 	case t.node(t.pod.Spec.NodeName).Name == "":
 		return ip, fmt.Errorf("pod %s is on node %s, which does not exist any more", name, t.pod.Spec.NodeName)
 	}
@@ -200,7 +200,7 @@ const maxHops = 4
 // lead is what a node does first with a connection: it may be for a Service.
 func (t *tracer) lead(node *corev1.Node, from netip.Addr, to netip.AddrPort, inside bool, hops int) error {
 	if hops > maxHops {
-		return t.end(false, "%s: the endpoints of Services lead to Services, in a circle", to)
+		return t.end(false, "%s: the endpoints of Services form a loop", to)
 	}
 	if to.Addr().IsLoopback() && !t.pod.Spec.HostNetwork {
 		return t.end(true, "%s is the pod itself: it has its own loopback interface", to)
@@ -215,13 +215,13 @@ func (t *tracer) lead(node *corev1.Node, from netip.Addr, to netip.AddrPort, ins
 		t.say("service", "%s is the %s of Service %s/%s, port %s", to, way.Kind(), way.Service.Namespace, way.Service.Name.Name, portText(way.Port))
 	}
 	if from.Is4() && way.Refuses(from.As4()) {
-		return t.end(false, "refused by node %s: spec.loadBalancerSourceRanges of the Service has no network with %s", node.Name, from)
+		return t.end(false, "refused by node %s: spec.loadBalancerSourceRanges of the Service has no CIDR that contains %s", node.Name, from)
 	}
 	if way.Left {
 		if !t.firewall(node, "input", true, to) {
 			return nil
 		}
-		return t.end(true, "a process of node %s itself answers at %s", node.Name, to)
+		return t.end(true, "a host process of node %s serves %s", node.Name, to)
 	}
 	for _, u := range way.Uses(t.Slices) {
 		use := "used"
@@ -231,7 +231,7 @@ func (t *tracer) lead(node *corev1.Node, from netip.Addr, to netip.AddrPort, ins
 		t.say("endpoint", "%s%s: %s", u.Address, t.whose(netip.AddrFrom4(u.Target.IP)), use)
 	}
 	if len(way.Targets) == 0 {
-		return t.end(false, "refused by node %s: the Service has no endpoint that may be used", node.Name)
+		return t.end(false, "refused by node %s: the Service has no usable endpoint", node.Name)
 	}
 	for _, target := range way.Targets {
 		if err := t.travel(node, from, netip.AddrPortFrom(netip.AddrFrom4(target.IP), target.Port), true, hops); err != nil {
@@ -253,7 +253,7 @@ func (t *tracer) unled(node *corev1.Node, from netip.Addr, to netip.AddrPort, ho
 			return fmt.Errorf("Service %s/%s has no port %d/%s: it has %s", s.Namespace, s.Name, to.Port(), t.call.Protocol, strings.Join(ports, ", "))
 		}
 		if slices.Contains(s.Spec.ExternalIPs, to.Addr().String()) {
-			t.say("service", "Service %s/%s asks for the external IP %s: only nodes that allow external IPs lead there, which is not followed here", s.Namespace, s.Name, to.Addr())
+			t.say("service", "Service %s/%s has the external IP %s: only nodes that allow external IPs forward it, which is not traced here", s.Namespace, s.Name, to.Addr())
 		}
 	}
 	if t.Range.IsValid() && t.Range.Contains(to.Addr()) {

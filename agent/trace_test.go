@@ -82,7 +82,7 @@ func TestTrace(t *testing.T) {
 			"service 10.43.0.7:5432 is the cluster IP of Service shop/db, port sql 5432/TCP",
 			"endpoint 10.42.1.3:15432 (pod shop/db-0 on node a): used", "endpoint 10.42.2.3:15432",
 			"policy none restricts what pod shop/web sends", "policy none restricts what pod shop/db-0 receives", "end 10.42.1.3:15432",
-			"route from node a to node b (192.0.2.2) by plain route", "end 10.42.2.3:15432"}},
+			"route from node a to node b (192.0.2.2) by direct route", "end 10.42.2.3:15432"}},
 		{name: "an endpoint is not ready", pod: "web", target: "db.shop:5432", reached: 1, ends: 1,
 			change: func(_ *testing.T, w *World) { w.Slices[0].Endpoints[1].Conditions.Ready = &unready },
 			want:   []string{"try 2 of 4", "10.42.2.3:15432 (pod shop/db-1 on node b): not used: it is not ready"}},
@@ -92,10 +92,10 @@ func TestTrace(t *testing.T) {
 			change: func(_ *testing.T, w *World) {
 				local := corev1.ServiceInternalTrafficPolicyLocal
 				w.Services[1].Spec.InternalTrafficPolicy = &local
-			}, want: []string{"not used: the traffic policy Local keeps to endpoints of node a"}},
+			}, want: []string{"not used: the traffic policy Local allows only endpoints on node a"}},
 		{name: "the sender may not", pod: "web", target: "db:5432", ends: 2,
 			change: func(t *testing.T, w *World) { restrict(t, w, "closed", "{podSelector: {}, policyTypes: [Egress]}") },
-			want:   []string{"policy shop/closed restricts what pod shop/web sends, and none lets this pass", "end 10.42.1.3:15432: refused on node a"}},
+			want:   []string{"policy shop/closed restricts what pod shop/web sends, and no rule allows this", "end 10.42.1.3:15432: refused on node a"}},
 		{name: "one receiver lets web in, by a policy of two", pod: "web", target: "db:5432", reached: 2, ends: 2,
 			change: func(t *testing.T, w *World) {
 				restrict(t, w, "closed", "{podSelector: {}, policyTypes: [Ingress]}")
@@ -107,27 +107,27 @@ func TestTrace(t *testing.T) {
 				s := discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.42.1.2"}}}}
 				s.Namespace, s.Name, s.Labels = "shop", "peers", map[string]string{wire.LabelPolicyPeers: peer}
 				w.Slices = append(w.Slices, s)
-			}, want: []string{"policy shop/open lets pass what pod shop/db-0 receives"}},
+			}, want: []string{"policy shop/open allows what pod shop/db-0 receives"}},
 		{name: "its peers are not known", pod: "web", target: "10.42.2.3:15432", ends: 1,
 			change: func(t *testing.T, w *World) {
 				restrict(t, w, "open", "{podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress], ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}")
 			}, want: []string{"policy shop/open restricts what pod shop/db-1 receives", "refused on node b"}},
 		{name: "a headless Service", pod: "web", target: "each:80", reached: 1, ends: 1, want: []string{"each.shop.svc.cluster.local. (try 1 of 4): 10.42.2.3", "end 10.42.2.3:80"}},
-		{name: "another name for it", pod: "web", target: "alias:5432", reached: 2, ends: 2, want: []string{"which stands for db.shop.svc.cluster.local."}},
-		{name: "a name outside", pod: "web", target: "out:5432", ends: 1, want: []string{"which stands for db.example.com.", "end name servers outside"}},
+		{name: "another name for it", pod: "web", target: "alias:5432", reached: 2, ends: 2, want: []string{"an alias (CNAME) for db.shop.svc.cluster.local."}},
+		{name: "a name outside", pod: "web", target: "out:5432", ends: 1, want: []string{"an alias (CNAME) for db.example.com.", "end name servers outside"}},
 		{name: "another node's port", pod: "web", target: "192.0.2.2:30432", reached: 2, ends: 2, want: []string{
 			"route from node a to node b (192.0.2.2) by the network between them", "service 192.0.2.2:30432 is the node port of Service shop/db",
 			"route from node b to node a", "end 10.42.1.3:15432"}},
 		{name: "another node's port, for its own endpoints", pod: "web", target: "192.0.2.2:30432", reached: 1, ends: 1,
 			change: func(_ *testing.T, w *World) {
 				w.Services[1].Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
-			}, want: []string{"10.42.2.3:15432 (pod shop/db-1 on node b): used", "keeps to endpoints of node b"}},
+			}, want: []string{"10.42.2.3:15432 (pod shop/db-1 on node b): used", "allows only endpoints on node b"}},
 		{name: "a load balancer for others", pod: "web", target: "198.51.100.7:5432", ends: 1,
 			change: func(_ *testing.T, w *World) { balanced(&w.Services[1], "192.0.2.0/24") },
-			want:   []string{"is the load balancer's address of Service shop/db", "end refused by node a: spec.loadBalancerSourceRanges"}},
+			want:   []string{"is the load balancer IP of Service shop/db", "end refused by node a: spec.loadBalancerSourceRanges"}},
 		{name: "a load balancer for pods too", pod: "web", target: "198.51.100.7:5432", reached: 2, ends: 2,
 			change: func(_ *testing.T, w *World) { balanced(&w.Services[1], "192.0.2.0/24", "10.42.0.0/16") }, want: []string{"end 10.42.1.3:15432"}},
-		{name: "the node itself answers", pod: "web", target: "kube-dns.kube-system:53", reached: 1, ends: 1, want: []string{"end a process of node a itself answers"}},
+		{name: "the node itself answers", pod: "web", target: "kube-dns.kube-system:53", reached: 1, ends: 1, want: []string{"end a host process of node a serves"}},
 		{name: "a node behind a router", pod: "web", target: "10.42.2.3:80", ends: 1,
 			change: func(_ *testing.T, w *World) {
 				w.Nodes[0].Annotations = map[string]string{annotationTunnel: "network=192.0.2.0/31,port=9877,key=" + strings.Repeat("A", 42) + "E="}
@@ -145,9 +145,9 @@ func TestTrace(t *testing.T) {
 		{name: "a pod in the node's network calls its own node's pods", pod: "host", target: "10.42.1.3:80", reached: 1, ends: 1,
 			change: func(t *testing.T, w *World) { restrict(t, w, "closed", "{podSelector: {}, policyTypes: [Ingress]}") },
 			want:   []string{"end 10.42.1.3:80"}},
-		{name: "an address of nobody", pod: "web", target: "10.42.2.77:80", ends: 1, want: []string{"no pod has the address 10.42.2.77, which is one of node b"}},
+		{name: "an address of nobody", pod: "web", target: "10.42.2.77:80", ends: 1, want: []string{"no pod has the address 10.42.2.77, which is in the pod CIDR of node b"}},
 		{name: "nor of a Service", pod: "web", target: "10.43.9.9:80", ends: 1, want: []string{"no Service has the address 10.43.9.9"}},
-		{name: "outside", pod: "web", target: "198.51.100.1:443", reached: 1, ends: 1, want: []string{"route 198.51.100.1 is outside of the cluster"}},
+		{name: "outside", pod: "web", target: "198.51.100.1:443", reached: 1, ends: 1, want: []string{"route 198.51.100.1 is outside the cluster"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := tracedWorld(t)
@@ -200,13 +200,13 @@ func callOf(t *testing.T, pod, target string) Call {
 func TestTraceRefuses(t *testing.T) {
 	for _, c := range []struct{ pod, target, want string }{
 		{"none", "db:5432", "there is no pod shop/none"},
-		{"new", "db:5432", "pod shop/new has no address yet"},
-		{"waiting", "db:5432", "on no node yet"},
-		{"done", "db:5432", "has ended"},
+		{"new", "db:5432", "pod shop/new has no IP yet"},
+		{"waiting", "db:5432", "not scheduled yet"},
+		{"done", "db:5432", "has terminated"},
 		{"web", "nope:80", "no Service has the name nope (tried nope.shop.svc.cluster.local."},
-		{"web", "nobody:80", "Service shop/nobody has no address of its own, and no endpoint that is ready"},
+		{"web", "nobody:80", "Service shop/nobody is headless and has no ready endpoint"},
 		{"web", "db:80", "Service shop/db has no port 80/TCP: it has sql 5432/TCP"},
-		{"alone", "db:5432", "does not ask the cluster for names"},
+		{"alone", "db:5432", "does not use cluster DNS"},
 	} {
 		if _, err := NewTrace(tracedWorld(t), callOf(t, c.pod, c.target)); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s to %s: %v, want %q", c.pod, c.target, err, c.want)

@@ -39,7 +39,7 @@ func (t *tracer) doubt(at, format string, args ...any) {
 func (t *tracer) firewall(node *corev1.Node, hook string, marked bool, to netip.AddrPort) (passes bool) {
 	state := t.host(node)
 	if state.err != nil {
-		t.doubt("firewall", "that of node %s is unknown: %v", node.Name, state.err)
+		t.doubt("firewall", "the firewall of node %s is unknown: %v", node.Name, state.err)
 	}
 	for _, c := range state.Firewalls {
 		switch {
@@ -74,7 +74,7 @@ func (t *tracer) podPath(node *corev1.Node, from, to network.NodeRoute, others [
 		if p.Tunnel {
 			return "WireGuard", nil
 		}
-		return "plain route", nil
+		return "direct route", nil
 	}
 	return network.Way(from, to, others)
 }

@@ -17,21 +17,21 @@ func (t *tracer) resolve() ([]netip.Addr, error) {
 	host := t.call.Host
 	if ip, err := netip.ParseAddr(host); err == nil {
 		if ip = ip.Unmap(); !ip.Is4() {
-			return nil, fmt.Errorf("%s is an address of IPv6, and the pods' network has IPv4 only", host)
+			return nil, fmt.Errorf("%s is an IPv6 address, and the pod network is IPv4 only", host)
 		}
 		return []netip.Addr{ip}, nil
 	}
 	names := t.services.Names()
 	if !names.Server.IsValid() {
-		return nil, fmt.Errorf("the cluster has no name server (Service kube-system/kube-dns): give the address of %s instead", host)
+		return nil, fmt.Errorf("the cluster has no DNS server (Service kube-system/kube-dns): give the address of %s instead", host)
 	}
 	r := resolvConf(t.pod, t.Domain, []string{names.Server.String()})
 	policy := t.pod.Spec.DNSPolicy
 	if !asksCluster(t.pod) && policy != corev1.DNSNone || !slices.Contains(r.servers, names.Server.String()) {
-		return nil, fmt.Errorf("pod %s/%s does not ask the cluster for names (its dnsPolicy is %s): give the address of %s instead", t.pod.Namespace, t.pod.Name, policy, host)
+		return nil, fmt.Errorf("pod %s/%s does not use cluster DNS (its dnsPolicy is %s): give the address of %s instead", t.pod.Namespace, t.pod.Name, policy, host)
 	}
 	if !names.Served {
-		t.say("name", "pods behind Service kube-system/kube-dns answer instead of the nodes: they may say something else")
+		t.say("name", "pods behind Service kube-system/kube-dns replace the node-local DNS server: their responses may differ")
 	} else if !t.firewall(t.node(t.pod.Spec.NodeName), "input", true, netip.AddrPortFrom(names.Server, 53)) {
 		return nil, nil
 	}
@@ -42,11 +42,11 @@ func (t *tracer) resolve() ([]netip.Addr, error) {
 	}
 	text := fmt.Sprintf("%s is %s (try %d of %d)", host, found.Name, slices.Index(tries, found.Name)+1, len(tries))
 	for _, a := range found.Aliases {
-		text += ", which stands for " + a
+		text += ", an alias (CNAME) for " + a
 	}
 	if found.Outside {
 		t.say("name", "%s", text)
-		return nil, t.end(false, "name servers outside of the cluster know that name: trace the address that they give")
+		return nil, t.end(false, "upstream DNS servers resolve that name: trace the address that they return")
 	}
 	t.say("name", "%s: %s", text, addressList(found.Addresses))
 	return found.Addresses, nil
@@ -57,10 +57,10 @@ func (t *tracer) unnamed(known []responder.Service, tries []string) error {
 	for _, s := range known {
 		full := s.Name + "." + s.Namespace + ".svc." + t.Domain + "."
 		if !s.Address.IsValid() && s.External == "" && len(s.Endpoints) == 0 && slices.Contains(tries, full) {
-			return fmt.Errorf("%s leads nowhere now: Service %s/%s has no address of its own, and no endpoint that is ready", t.call.Host, s.Namespace, s.Name)
+			return fmt.Errorf("%s does not resolve: Service %s/%s is headless and has no ready endpoint", t.call.Host, s.Namespace, s.Name)
 		}
 	}
-	return fmt.Errorf("no Service has the name %s (tried %s): if it is one outside of the cluster, give its address instead", t.call.Host, strings.Join(tries, " "))
+	return fmt.Errorf("no Service has the name %s (tried %s): for an external name, give its address instead", t.call.Host, strings.Join(tries, " "))
 }
 
 func addressList(list []netip.Addr) string {

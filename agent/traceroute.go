@@ -16,7 +16,7 @@ import (
 // sends it, the way to the other node, and the policies of the pod that receives it.
 func (t *tracer) travel(node *corev1.Node, from netip.Addr, to netip.AddrPort, viaService bool, hops int) error {
 	if from == to.Addr() {
-		return t.end(true, "%s is the pod itself, which no policy keeps from it", to)
+		return t.end(true, "%s is the pod itself; NetworkPolicies do not apply", to)
 	}
 	sender, receiver, there := t.pods[from], t.pods[to.Addr()], t.nodes[to.Addr()]
 	if sender != nil && sender.Spec.NodeName == node.Name && (there == nil || there.Name != node.Name) {
@@ -83,18 +83,18 @@ func (t *tracer) enter(there *corev1.Node, from netip.Addr, to netip.AddrPort, h
 func (t *tracer) outside(node *corev1.Node, to netip.AddrPort) error {
 	for _, r := range t.routes {
 		if r.PodCIDR.Contains(to.Addr()) {
-			return t.end(false, "no pod has the address %s, which is one of node %s", to.Addr(), r.Name)
+			return t.end(false, "no pod has the address %s, which is in the pod CIDR of node %s", to.Addr(), r.Name)
 		}
 	}
-	t.say("route", "%s is outside of the cluster, and sees the address of node %s unless that is told to show those of pods", to.Addr(), node.Name)
-	return t.end(true, "%s, as far as the network outside leads there", to)
+	t.say("route", "%s is outside the cluster, and sees the IP of node %s (masquerade) unless it is in --masquerade-exempt", to.Addr(), node.Name)
+	return t.end(true, "%s, if the external network routes there", to)
 }
 
 // route says how a node reaches another one.
 func (t *tracer) route(node, there *corev1.Node, to netip.AddrPort) bool {
 	from, target := t.routes[node.Name], t.routes[there.Name]
 	if from == nil || target == nil {
-		_ = t.end(false, "%s is not reached: node %s or %s has no range of pod addresses yet", to, node.Name, there.Name)
+		_ = t.end(false, "%s is not reached: node %s or %s has no pod CIDR yet", to, node.Name, there.Name)
 		return false
 	}
 	way := "the network between them"
@@ -113,7 +113,7 @@ func (t *tracer) route(node, there *corev1.Node, to netip.AddrPort) bool {
 	}
 	text := ""
 	if !nodeReady(there) {
-		text = "; that node is not ready: if it is off, nobody answers"
+		text = "; that node is not ready and may be down"
 	}
 	t.say("route", "from node %s to node %s (%s) by %s%s", node.Name, there.Name, target.NodeIP, way, text)
 	return true
@@ -139,7 +139,7 @@ func (t *tracer) judge(does string, pod *corev1.Pod, from netip.Addr, to netip.A
 	}
 	for _, name := range v.Asked {
 		if err := t.doubts[name]; err != nil {
-			t.say("policy", "a part is not understood, and lets nothing pass: %v", err)
+			t.say("policy", "part of a policy is not supported and allows no traffic: %v", err)
 		}
 	}
 	who := "pod " + pod.Namespace + "/" + pod.Name
@@ -147,9 +147,9 @@ func (t *tracer) judge(does string, pod *corev1.Pod, from netip.Addr, to netip.A
 	case len(v.Asked) == 0:
 		t.say("policy", "none restricts what %s %s", who, does)
 	case v.Allowed:
-		t.say("policy", "%s lets pass what %s %s", nameList(v.By), who, does)
+		t.say("policy", "%s allows what %s %s", nameList(v.By), who, does)
 	default:
-		t.say("policy", "%s restricts what %s %s, and none lets this pass", nameList(v.Asked), who, does)
+		t.say("policy", "%s restricts what %s %s, and no rule allows this", nameList(v.Asked), who, does)
 		return false, t.end(false, "%s: refused on node %s", to, pod.Spec.NodeName)
 	}
 	return v.Allowed, nil

@@ -62,7 +62,7 @@ func (w *usageWatch) lookLocked(ctx context.Context) {
 	}
 	var err error
 	if u.Node, err = w.lookAtMachine(); err != nil {
-		w.logger.Warn("it cannot be measured what this machine uses", "error", err)
+		w.logger.Warn("cannot measure node resource usage", "error", err)
 		return
 	}
 	before := w.containers
@@ -74,7 +74,7 @@ func (w *usageWatch) lookLocked(ctx context.Context) {
 			}
 			stats, err := w.stats(ctx, pod.UID, c.Name)
 			if err != nil {
-				w.logger.Debug("it cannot be measured what a container uses", "pod", pod.Namespace+"/"+pod.Name, "container", c.Name, "error", err)
+				w.logger.Debug("cannot measure container resource usage", "pod", pod.Namespace+"/"+pod.Name, "container", c.Name, "error", err)
 				continue // it has just ended
 			}
 			key := fmt.Sprintf("%s/%s/%d", pod.UID, c.Name, c.Attempt)
@@ -90,7 +90,7 @@ func (w *usageWatch) lookLocked(ctx context.Context) {
 		}
 	}
 	if w.newest, err = json.Marshal(u); err != nil {
-		w.logger.Error("it cannot be told what this machine uses", "error", err)
+		w.logger.Error("cannot report node resource usage", "error", err)
 	}
 }
 
@@ -112,7 +112,7 @@ func (w *usageWatch) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	text := w.newest
 	w.mu.Unlock()
 	if text == nil {
-		http.Error(out, "it cannot be measured what this machine uses: its agent's log says why", http.StatusServiceUnavailable)
+		http.Error(out, "cannot measure node resource usage: see the agent's log", http.StatusServiceUnavailable)
 		return
 	}
 	out.Header().Set("Content-Type", "application/json")

@@ -139,7 +139,7 @@ func TestVolumesFollowWhatTheyShow(t *testing.T) {
 			DownwardAPI: &corev1.DownwardAPIVolumeSource{Items: []corev1.DownwardAPIVolumeFile{{Path: "labels", FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.labels"}}}}}}}
 		n.run(pod)
 		n.after(time.Second)
-		if said := n.cluster.said(); said[`FailedMount: Volumes not made: volume "must": configmap "must" not found`] == 0 {
+		if said := n.cluster.said(); said[`FailedMount: Failed to set up volumes: volume "must": configmap "must" not found`] == 0 {
 			t.Errorf("without an object that it needs: %v", said)
 		}
 		n.set("must", map[string]string{"a": "1", "z": "2"})
@@ -170,7 +170,7 @@ func TestVolumesFollowWhatTheyShow(t *testing.T) {
 		check("after an object was deleted", "must", "")
 		check("behind one that is missing", "may", "b=4")
 		n.after(5 * volumeRefresh)
-		if got := n.cluster.said()[`FailedMount: Volumes not brought up to date: volume "must": configmap "must" not found`]; got != 2 {
+		if got := n.cluster.said()[`FailedMount: Failed to update volumes: volume "must": configmap "must" not found`]; got != 2 {
 			t.Errorf("said %d times, want once for each time: %v", got, n.cluster.said())
 		}
 		n.cluster.delete(0)

@@ -56,7 +56,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request, info requestI
 	w.Header().Set("Content-Type", "text/plain")
 	w.WriteHeader(http.StatusOK)
 	if err := copyFlushing(w, resp.Body); err != nil { // also when this server stops
-		s.logger.Debug("log stream broke", "path", r.URL.Path, "error", err)
+		s.logger.Debug("log stream interrupted", "path", r.URL.Path, "error", err)
 		panic(http.ErrAbortHandler) // the client must see that it broke
 	}
 }

@@ -31,7 +31,7 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 	}
 	_, path, _ := strings.Cut(r.URL.Path, "/"+info.Name+"/proxy/")
 	if err == nil && (r.Method != http.MethodGet || !slices.Contains(nodePaths, path)) {
-		err = apierrors.NewBadRequest("nodes are asked for nothing but GET /api/v1/nodes/NAME/proxy/ with " + strings.Join(nodePaths, ", "))
+		err = apierrors.NewBadRequest("the node proxy supports only GET /api/v1/nodes/NAME/proxy/ with " + strings.Join(nodePaths, ", "))
 	}
 	if err == nil {
 		var found bool
@@ -52,7 +52,7 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxNodeMetrics+1))
 	if err == nil && len(text) > maxNodeMetrics {
-		err = fmt.Errorf("they have more than %d bytes", maxNodeMetrics)
+		err = fmt.Errorf("the response exceeds %d bytes", maxNodeMetrics)
 	}
 	if err != nil {
 		s.writeError(w, r, apierrors.NewServiceUnavailable(fmt.Sprintf("metrics of node %s: %v", info.Name, err)))

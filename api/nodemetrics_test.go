@@ -30,13 +30,13 @@ func TestNodeMetrics(t *testing.T) {
 	}{
 		{"admin", "GET", "n1/proxy/metrics", 200, "counted 1"},
 		{"admin", "GET", "n1/proxy/metrics/cadvisor", 200, "used 2"},
-		{"admin", "GET", "n1/proxy/pods", 400, "nothing but GET /api/v1/nodes/NAME/proxy/ with metrics, metrics/cadvisor"},
-		{"admin", "GET", "n1/proxy/metrics/../metrics", 400, "nothing but"},
+		{"admin", "GET", "n1/proxy/pods", 400, "supports only GET /api/v1/nodes/NAME/proxy/ with metrics, metrics/cadvisor"},
+		{"admin", "GET", "n1/proxy/metrics/../metrics", 400, "supports only"},
 		{"admin", "POST", "n1/proxy/metrics", 405, ""},
 		{"admin", "GET", "none/proxy/metrics", 404, "not found"},
 		{"admin", "GET", "away/proxy/metrics", 503, "away cannot be reached"},
 		{"admin", "GET", "older/proxy/metrics", 503, "older has an earlier version"},
-		{"admin", "GET", "big/proxy/metrics", 503, "more than"},
+		{"admin", "GET", "big/proxy/metrics", 503, "exceeds"},
 		{"node:n1", "GET", "n1/proxy/metrics", 403, "require administrator permissions"},
 	} {
 		t.Run(c.who+" "+c.method+" "+c.path, func(t *testing.T) {

@@ -50,7 +50,7 @@ func (s *Server) servePodStream(w http.ResponseWriter, r *http.Request, info req
 	defer agent.Close()
 	client, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		s.writeError(w, r, apierrors.NewInternalError(fmt.Errorf("leave HTTP: %w", err)))
+		s.writeError(w, r, apierrors.NewInternalError(fmt.Errorf("hijack the HTTP connection: %w", err)))
 		return
 	}
 	defer client.Close()
@@ -66,7 +66,7 @@ func (s *Server) servePodStream(w http.ResponseWriter, r *http.Request, info req
 // errForeignPage refuses what a page of another server asks for. A browser adds its
 // user's certificate, whoever wrote the page.
 func errForeignPage(r *http.Request) error {
-	return apierrors.NewForbidden(schema.GroupResource{}, "", fmt.Errorf("a page of %s may not change anything here", cmp.Or(r.Header.Get("Origin"), "another server")))
+	return apierrors.NewForbidden(schema.GroupResource{}, "", fmt.Errorf("cross-origin request from %s is forbidden", cmp.Or(r.Header.Get("Origin"), "another server")))
 }
 
 // checkUpgrade refuses what cannot become a stream. A browser opens a WebSocket with a
@@ -74,7 +74,7 @@ func errForeignPage(r *http.Request) error {
 // machine. Go's older WebSocket client has to name a page, and calls itself http://localhost.
 func checkUpgrade(r *http.Request) error {
 	if r.ProtoMajor != 1 || !strings.Contains(strings.ToLower(r.Header.Get("Connection")), "upgrade") {
-		return apierrors.NewBadRequest("Upgrade request required: this path is for clients that go on in SPDY or in a WebSocket, such as kubectl exec")
+		return apierrors.NewBadRequest("Upgrade request required: this path needs a SPDY or WebSocket client, such as kubectl exec")
 	}
 	if origin := r.Header.Get("Origin"); origin != "" {
 		if u, err := url.Parse(origin); err != nil || !strings.EqualFold(u.Host, r.Host) && u.Hostname() != "localhost" {
@@ -90,7 +90,7 @@ func streamTarget(pod *corev1.Pod, info requestInfo) (*url.URL, error) {
 	case pod.Spec.NodeName == "":
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("pod %s does not have a host assigned", pod.Name))
 	case pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed:
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("pod %s has ended; current phase is %s", pod.Name, pod.Status.Phase))
+		return nil, apierrors.NewBadRequest(fmt.Sprintf("pod %s has terminated; current phase is %s", pod.Name, pod.Status.Phase))
 	}
 	out, path := url.Values{"podUID": {string(pod.UID)}}, "/portForward/"+pod.Namespace+"/"+pod.Name
 	if info.Subresource == "portforward" {

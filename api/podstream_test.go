@@ -108,7 +108,7 @@ func TestPodStreamRefused(t *testing.T) {
 		{"admin", "lost", "command=x&stdout=1", "", 503, "node n9 cannot be reached: the node's agent is not connected"},
 		{"admin", "early", "command=x&stdout=1", "", 503, "the agent of node n2 has an earlier version, which cannot do this: upgrade it"},
 		{"admin", "web", "command=busy&stdout=1", "", 429, "too many commands"},
-		{"admin", "web", "command=x&stdout=1", "Origin: https://elsewhere.example", 403, "a page of https://elsewhere.example"},
+		{"admin", "web", "command=x&stdout=1", "Origin: https://elsewhere.example", 403, "cross-origin request from https://elsewhere.example"},
 		{"admin", "web", "command=x&stdout=1", "Origin: https://shepherd", 101, ""},
 	} {
 		header := []string{"X-Test: yes"}

@@ -65,7 +65,7 @@ func (s *Streams) Serve(conn net.Conn, node string) error {
 		}
 	}
 	if _, err := session.AcceptStream(); err == nil { // it waits for the session's end
-		s.logger.Debug("an agent opened a stream, which only servers do: its session ends", "node", node)
+		s.logger.Debug("protocol violation: an agent opened a stream; closing its session", "node", node)
 	}
 	s.remove(node, session)
 	return session.Close()
@@ -81,8 +81,8 @@ func (s *Streams) tellReplaced(node string, old, now *yamux.Session) {
 		s.logger.Debug("agent's session replaced", "node", node)
 		return
 	}
-	s.logger.Warn("a node's agent speaks from another address now. If this comes again and again, two machines have the same data directory: "+
-		"empty it on the copy, which then joins under a name of its own", "node", node, "before", before, "now", after)
+	s.logger.Warn("a node's agent connected from a different address. If this repeats, two machines have the same data directory: empty "+
+		"it on the clone, which then joins under its own name", "node", node, "before", before, "now", after)
 }
 
 func (s *Streams) put(node string, session *yamux.Session) (old *yamux.Session, ok bool) {

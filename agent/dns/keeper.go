@@ -79,7 +79,7 @@ func New(c Config) (*Keeper, error) {
 	}
 	for what, path := range map[string]string{"directory": c.Dir, "program": c.Program} {
 		if !filepath.IsAbs(path) {
-			return nil, fmt.Errorf("%s of the responder %q: not an absolute path", what, path)
+			return nil, fmt.Errorf("%s of the node-local DNS server %q: not an absolute path", what, path)
 		}
 	}
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
@@ -166,9 +166,9 @@ func (k *Keeper) well(ctx context.Context) bool {
 		return true
 	}
 	k.silent = 0
-	k.logger.Error("the responder does not answer: another one takes its place", "pid", k.process.PID, "error", err)
+	k.logger.Error("the node-local DNS server does not respond: restarting it", "pid", k.process.PID, "error", err)
 	if err := k.process.kill(); err != nil {
-		k.logger.Error("end the responder", "error", err)
+		k.logger.Error("stop the node-local DNS server", "error", err)
 	}
 	return false
 }
@@ -197,14 +197,14 @@ func (k *Keeper) find() error {
 	}
 	// An earlier version made the directory with its umask.
 	if err := errors.Join(os.MkdirAll(k.view(), 0o755), os.Chmod(k.view(), 0o755)); err != nil {
-		return fmt.Errorf("directory of the responder: %w", err)
+		return fmt.Errorf("directory of the node-local DNS server: %w", err)
 	}
 	if err := k.listen(); err != nil {
 		return err
 	}
 	p, s, err := k.adopt()
 	if err != nil {
-		k.logger.Warn("the responder of an earlier agent keeps its sockets: questions may be lost while it is replaced", "error", err)
+		k.logger.Warn("cannot take over the sockets of the previous DNS server: queries may be lost while it is replaced", "error", err)
 	}
 	k.process, k.sockets = p, s
 	k.current, k.adopted = "", true
@@ -229,7 +229,7 @@ func (k *Keeper) open(address netip.Addr) (fresh bool, err error) {
 	}
 	l, err := openListener(address)
 	if errors.Is(err, ErrTaken) {
-		k.logger.Warn("no connections for answers that are too long for a packet", "error", err)
+		k.logger.Warn("DNS over TCP is unavailable", "error", err)
 		return fresh, nil
 	}
 	if err != nil {
@@ -257,7 +257,7 @@ func (k *Keeper) replace(ctx context.Context) error {
 	if err := shim.WriteRecord(k.recordPath(), p.record); err != nil {
 		return err
 	}
-	k.logger.Info("the responder answers", "address", k.sockets.address(), "pid", p.PID)
+	k.logger.Info("the node-local DNS server is ready", "address", k.sockets.address(), "pid", p.PID)
 	if old == nil {
 		return nil
 	}
@@ -275,11 +275,11 @@ func (k *Keeper) write(names *responder.Names) error {
 	}
 	path := filepath.Join(k.view(), responder.NamesFile)
 	if err := atomicfile.Write(path, b.Bytes(), 0o644); err != nil {
-		return fmt.Errorf("write names: %w", err)
+		return fmt.Errorf("write DNS records: %w", err)
 	}
 	if k.process != nil {
 		if err := ignoreDone(k.process.p.Signal(syscall.SIGHUP)); err != nil {
-			return fmt.Errorf("tell the responder: %w", err)
+			return fmt.Errorf("notify the node-local DNS server: %w", err)
 		}
 	}
 	k.written = b.Bytes()
@@ -293,11 +293,11 @@ func (k *Keeper) listen() error {
 	}
 	path := filepath.Join(k.view(), responder.LogSocket)
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("messages of the responder: %w", err)
+		return fmt.Errorf("log of the node-local DNS server: %w", err)
 	}
 	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
 	if err != nil {
-		return fmt.Errorf("messages of the responder: %w", err)
+		return fmt.Errorf("log of the node-local DNS server: %w", err)
 	}
 	k.log = c
 	go func() {

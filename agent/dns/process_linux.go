@@ -43,12 +43,12 @@ type process struct {
 func hash(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return "", fmt.Errorf("%w; install it beside shepherd, or say with --dns where it is", err)
+		return "", fmt.Errorf("%w; install it beside shepherd, or set its path with --dns", err)
 	}
 	defer f.Close()
 	h := sha256.New()
 	if _, err := io.Copy(h, f); err != nil {
-		return "", fmt.Errorf("read the responder's program: %w", err)
+		return "", fmt.Errorf("read the shepherd-dns binary: %w", err)
 	}
 	return hex.EncodeToString(h.Sum(nil)), nil
 }
@@ -69,7 +69,7 @@ func (k *Keeper) start(ctx context.Context, s sockets, group cgroup.Group) (_ *p
 		Dir: "/", Env: []string{"GOTRACEBACK=single"}, Files: files, Sys: &syscall.SysProcAttr{Setsid: true},
 	})
 	if err := errors.Join(err, theirs.Close()); err != nil {
-		return nil, fmt.Errorf("start the responder: %w", err)
+		return nil, fmt.Errorf("start the node-local DNS server: %w", err)
 	}
 	p := &process{p: child, done: make(chan struct{}), record: record{BootID: k.bootID, PID: child.Pid, Program: program, Sockets: len(s)}}
 	go func() {
@@ -97,10 +97,10 @@ func awaitReady(ctx context.Context, ready *os.File) error {
 	defer context.AfterFunc(ctx, func() { _ = ready.SetReadDeadline(time.Unix(1, 0)) })()
 	said, err := io.ReadAll(io.LimitReader(ready, 4096))
 	if err != nil {
-		return fmt.Errorf("wait for the responder: %w", err)
+		return fmt.Errorf("wait for the node-local DNS server: %w", err)
 	}
 	if string(said) != responder.Ready {
-		return fmt.Errorf("the responder ended: %s", strings.TrimSpace(string(said)))
+		return fmt.Errorf("the node-local DNS server exited: %s", strings.TrimSpace(string(said)))
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func (k *Keeper) adopt() (*process, sockets, error) {
 	}
 	found, err := os.FindProcess(r.PID)
 	if err != nil {
-		return nil, nil, fmt.Errorf("find the responder: %w", err)
+		return nil, nil, fmt.Errorf("find the node-local DNS server: %w", err)
 	}
 	// The handle pins the process; the start time says whether it is the responder.
 	if start, err := shim.StartTime(r.PID); err != nil || start != r.StartTime {

@@ -87,8 +87,8 @@ func openSocket(kind int, address netip.Addr) (*os.File, error) {
 }
 
 // ErrTaken is returned while another program answers at the address.
-var ErrTaken = errors.New("another program listens on port 53 of all addresses: let it listen on those that it needs " +
-	"(dnsmasq: bind-dynamic and interface=...)")
+var ErrTaken = errors.New("another program listens on port 53 of all addresses: bind it to specific addresses (dnsmasq: bind-dynamic " +
+	"and interface=...)")
 
 func taken(kind int, address netip.Addr, err error) error {
 	if errors.Is(err, unix.EADDRINUSE) {
@@ -116,7 +116,7 @@ func (s sockets) spread() error {
 		bpf.RetA{},
 	})
 	if err != nil {
-		return fmt.Errorf("assemble the choice of a queue: %w", err)
+		return fmt.Errorf("assemble the SO_REUSEPORT filter: %w", err)
 	}
 	filter := make([]unix.SockFilter, len(raw))
 	for i, in := range raw {
@@ -124,7 +124,7 @@ func (s sockets) spread() error {
 	}
 	p := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	if err := unix.SetsockoptSockFprog(int(s[0].Fd()), unix.SOL_SOCKET, unix.SO_ATTACH_REUSEPORT_CBPF, &p); err != nil {
-		return fmt.Errorf("choose queues: %w", err)
+		return fmt.Errorf("attach the SO_REUSEPORT filter: %w", err)
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func (b *budget) spend(n int64) error {
 		return err
 	}
 	if n < 0 || n > b.limit-b.spent {
-		return fmt.Errorf("%w: to receive, expand and write it takes more than %d bytes", ErrArchive, b.limit)
+		return fmt.Errorf("%w: downloading and unpacking it takes more than %d bytes", ErrArchive, b.limit)
 	}
 	if b.spent += n; b.spent < b.nextLook {
 		return nil
@@ -76,7 +76,7 @@ func (b *budget) look() error {
 	}
 	free, total := st.Bavail*uint64(st.Bsize), st.Blocks*uint64(st.Bsize)
 	if reserve := min(total/20, maxReserve); free < reserve {
-		return fmt.Errorf("%w: the disk has %d MiB left and keeps %d MiB for all else: free some, or see sheepctl image rm",
+		return fmt.Errorf("%w: the disk has %d MiB left and %d MiB are reserved: free disk space, or see sheepctl image rm",
 			ErrNoSpace, free>>20, reserve>>20)
 	}
 	if st.Files > 0 && st.Ffree < st.Files/50 { // some file systems count none

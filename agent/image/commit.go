@@ -128,7 +128,7 @@ func (s *Store) prepare(ctx context.Context, st *staging, src *source, staged ma
 		return record{}, err
 	}
 	if cf.OS != "" && cf.OS != "linux" {
-		return record{}, fmt.Errorf("%w: made for %s, not for linux", ErrArchive, cf.OS)
+		return record{}, fmt.Errorf("%w: built for %s, not for linux", ErrArchive, cf.OS)
 	}
 	if len(cf.RootFS.DiffIDs) != len(src.layers) {
 		return record{}, fmt.Errorf("%w: configuration lists %d layers, manifest %d", ErrArchive, len(cf.RootFS.DiffIDs), len(src.layers))

@@ -33,7 +33,7 @@ var (
 	ErrNotPresent = errors.New("image is not present")
 	// ErrNotYours is returned when an image is in the store, but was pulled with
 	// the credentials of other namespaces and may not be pulled with the pod's.
-	ErrNotYours = fmt.Errorf("%w for pods of this namespace: it came with the credentials of another", ErrNotPresent)
+	ErrNotYours = fmt.Errorf("%w for pods of this namespace: it was pulled with another namespace's credentials", ErrNotPresent)
 	// ErrInvalidReference is returned for a reference that cannot be parsed.
 	ErrInvalidReference = errors.New("invalid image reference")
 	// ErrArchive is returned for an archive or layer that is damaged,

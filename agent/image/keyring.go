@@ -45,7 +45,7 @@ func (k *Keyring) Add(data []byte) error {
 	for location, auth := range whole.Auths {
 		entry := parseLocation(location)
 		if _, err := path.Match(entry.host, ""); err != nil {
-			return fmt.Errorf("%w: %q is no registry", ErrCredentials, location)
+			return fmt.Errorf("%w: %q is not a registry", ErrCredentials, location)
 		}
 		entry.auth = &auth
 		k.keys = append(k.keys, entry)

@@ -187,7 +187,7 @@ func explain(err error, advice string) error {
 	if !errors.As(err, &answer) {
 		return err
 	}
-	text := fmt.Sprintf("the registry answers %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
+	text := fmt.Sprintf("the registry returned %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
 	if len(answer.Errors) > 0 {
 		text += fmt.Sprintf(" (%s: %.200s)", answer.Errors[0].Code, strings.ToValidUTF8(answer.Errors[0].Message, "?"))
 	}

@@ -31,7 +31,7 @@ func TestMirrors(t *testing.T) {
 	configure(t, s, config, origin.host, locked.host, mirror.host, true)
 	_, err := s.Ensure(t.Context(), Request{Ref: origin.host + "/app", Namespace: "a", Keys: keyring(t, dockerConfig(origin.host, "alice", password))})
 	check(t, err)
-	wantError(t, pullAlways(t, s, other), "mirror "+locked.host+": the registry answers 401")
+	wantError(t, pullAlways(t, s, other), "mirror "+locked.host+": the registry returned 401")
 	if direct, mirrored := origin.reset(nil), locked.reset(nil)+mirror.reset(nil); direct != "" || strings.Contains(mirrored, "Basic") || !strings.Contains(mirrored, "?ns=127.0.0.1") {
 		t.Errorf("the registry got\n%sthe mirrors got\n%s", direct, mirrored)
 	}

@@ -139,7 +139,7 @@ func checkAddress(address string, registry bool) error {
 	}
 	ip := a.Addr().Unmap()
 	if ip.IsLinkLocalUnicast() || ip.IsMulticast() || ip.IsUnspecified() {
-		return fmt.Errorf("%s is no address for a registry", ip)
+		return fmt.Errorf("%s is not an allowed registry address", ip)
 	}
 	if !registry && ip.IsLoopback() {
 		return fmt.Errorf("the registry refers to %s, which is this machine: %s", address, allowHint)
@@ -153,7 +153,7 @@ func (t *registryTransport) check(req *http.Request) error {
 	}
 	secret := req.Header.Get("Authorization") != "" || req.Method == http.MethodPost
 	if req.URL.Scheme == "http" && secret && !t.mayBePlain(req.URL.Host) {
-		return fmt.Errorf("%s does not speak TLS: credentials are sent to it only if it is in the agent's insecure-registries", req.URL.Host)
+		return fmt.Errorf("%s does not support TLS: credentials are sent to it only if it is in the agent's insecure-registries", req.URL.Host)
 	}
 	return nil
 }
@@ -195,7 +195,7 @@ func answerLimit(ctx context.Context) int64 {
 	return maxManifest
 }
 
-var errLongAnswer = errors.New("the registry's answer is too long")
+var errLongAnswer = errors.New("the registry's response is too long")
 
 // registryBody is an answer that is bounded in size and in slowness.
 type registryBody struct {

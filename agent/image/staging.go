@@ -56,7 +56,7 @@ func (st *staging) remove(dir string) {
 	ctx, cancel := context.WithTimeout(context.Background(), removalTime)
 	defer cancel()
 	if err := tree.Remove(ctx, dir); err != nil {
-		st.logger.Warn("files of an image are left for later", "error", err)
+		st.logger.Warn("cleanup of image files deferred", "error", err)
 	}
 }
 

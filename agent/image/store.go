@@ -46,7 +46,7 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("image directory %q: must be an absolute path", c.Dir)
 	}
 	if c.MaxImageBytes <= 0 {
-		return fmt.Errorf("largest image %d bytes: must be positive", c.MaxImageBytes)
+		return fmt.Errorf("maximum image size %d bytes: must be positive", c.MaxImageBytes)
 	}
 	return nil
 }
@@ -240,7 +240,7 @@ func (s *Store) Prune(inUse func() ([]string, error)) (int, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), removalTime)
 	defer cancel()
 	if err := s.Sweep(ctx); err != nil {
-		s.logger.Warn("files of an image are left for later", "error", err)
+		s.logger.Warn("cleanup of image files deferred", "error", err)
 	}
 	return len(moved), errors.Join(append(errs, err)...)
 }

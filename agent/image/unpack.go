@@ -364,7 +364,7 @@ func (u *unpacker) whiteout(parent, base string) error {
 	}
 	target := strings.TrimPrefix(base, whiteoutPrefix)
 	if target == "" || target == "." || target == ".." {
-		return errors.New("whiteout of no name")
+		return errors.New("whiteout with an empty name")
 	}
 	name := path.Join(parent, target)
 	return u.at(name, func(dir *os.File, base string) error {

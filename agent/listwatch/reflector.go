@@ -36,7 +36,7 @@ var (
 	// ErrEnded is returned when a watch has ended in good order.
 	ErrEnded = errors.New("watch ended")
 
-	errNoProof = errors.New("the server does not prove the same history")
+	errNoProof = errors.New("cannot resume the watch: the server's history may differ")
 )
 
 // Reflector follows one collection. It calls its functions from the goroutine of Run.

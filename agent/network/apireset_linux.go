@@ -85,7 +85,7 @@ func (m *Manager) wakeAPIClients(api service.Front, servers []service.Target) er
 	}
 	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: m.nodeFD()})
 	if err != nil {
-		return fmt.Errorf("open connection tracking: %w", err)
+		return fmt.Errorf("open conntrack: %w", err)
 	}
 	defer c.Close()
 	var clients []service.Target

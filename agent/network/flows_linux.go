@@ -42,7 +42,7 @@ const frontsEach = 16
 func (m *Manager) moveFlows(old, plan *service.Plan, fronts []service.Front) error {
 	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: m.nodeFD()})
 	if err != nil {
-		return fmt.Errorf("open connection tracking: %w", err)
+		return fmt.Errorf("open conntrack: %w", err)
 	}
 	defer c.Close()
 	var stray []netlink.Message
@@ -66,7 +66,7 @@ func (m *Manager) moveFlows(old, plan *service.Plan, fronts []service.Front) err
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("list connections: %w", err)
+		return fmt.Errorf("list conntrack entries: %w", err)
 	}
 	return forget(c, stray)
 }
@@ -82,7 +82,7 @@ const forgetAtOnce = 256
 func forget(c *netlink.Conn, deletions []netlink.Message) error {
 	for some := range slices.Chunk(deletions, forgetAtOnce) {
 		if err := forgetSome(c, some); err != nil {
-			return fmt.Errorf("forget connections: %w", err)
+			return fmt.Errorf("delete conntrack entries: %w", err)
 		}
 	}
 	return nil
@@ -135,7 +135,7 @@ func (m *Manager) forgetFlows(ip netip.Addr) error {
 		return nil // a kernel without netfilter keeps none
 	}
 	if err != nil {
-		return fmt.Errorf("open connection tracking: %w", err)
+		return fmt.Errorf("open conntrack: %w", err)
 	}
 	defer c.Close()
 	var old []netlink.Message
@@ -146,7 +146,7 @@ func (m *Manager) forgetFlows(ip netip.Addr) error {
 			}
 		})
 		if err != nil {
-			return fmt.Errorf("list connections: %w", err)
+			return fmt.Errorf("list conntrack entries: %w", err)
 		}
 	}
 	return forget(c, old)
@@ -237,7 +237,7 @@ func receive(c *netlink.Conn, look func(kind uint16, sequence uint32, data []byt
 		for rest := buffer[:n]; len(rest) >= unix.NLMSG_HDRLEN; {
 			size := int(binary.NativeEndian.Uint32(rest))
 			if size < unix.NLMSG_HDRLEN || size > len(rest) {
-				return errors.New("a message is cut off")
+				return errors.New("truncated netlink message")
 			}
 			done, err := look(binary.NativeEndian.Uint16(rest[4:]), binary.NativeEndian.Uint32(rest[8:]), rest[unix.NLMSG_HDRLEN:size])
 			if done || err != nil {
@@ -251,7 +251,7 @@ func receive(c *netlink.Conn, look func(kind uint16, sequence uint32, data []byt
 // refusal is the error that a message of that kind holds, nil if it says that all is well.
 func refusal(data []byte) error {
 	if len(data) < 4 {
-		return errors.New("an answer is cut off")
+		return errors.New("truncated netlink response")
 	}
 	if code := -int32(binary.NativeEndian.Uint32(data)); code != 0 {
 		return unix.Errno(code)

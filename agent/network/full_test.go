@@ -153,7 +153,7 @@ func TestNoRoomForConnections(t *testing.T) {
 	for range 2 {            // it is said once
 		p.sync(t)
 	}
-	if text := log.String(); strings.Count(text, "new ones will get no answer") != 1 || !strings.Contains(text, "nf_conntrack_max") || !strings.Contains(text, "address="+client.String()+" ") {
+	if text := log.String(); strings.Count(text, "conntrack table nearly full") != 1 || !strings.Contains(text, "nf_conntrack_max") || !strings.Contains(text, "address="+client.String()+" ") {
 		t.Errorf("the log says %q", text)
 	}
 	goesOn(t, old)

@@ -22,7 +22,7 @@ type HostPort struct {
 
 // ErrPortTaken is returned for a host port that a program of the node uses, which
 // a pod must not take over.
-var ErrPortTaken = errors.New("a program of the node uses this port, or it has not this address")
+var ErrPortTaken = errors.New("the port is in use on the node, or the node does not have this IP")
 
 func (h HostPort) address() (ip service.IP) {
 	if h.IP.Is4() {

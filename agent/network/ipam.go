@@ -73,7 +73,7 @@ func openIPAM(dir string) (*ipam, error) {
 			err = fmt.Errorf("it holds %.100q", data)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("pod address record %s is damaged (remove it when no pod runs here): %w", path, err)
+			return nil, fmt.Errorf("pod address record %s is corrupt (remove it when no pod runs here): %w", path, err)
 		}
 		p.leases[l.UID], p.byAddr[l.IP] = &l, &l
 		if !p.last.IsValid() || p.last.Less(l.IP) {
@@ -85,13 +85,13 @@ func openIPAM(dir string) (*ipam, error) {
 
 func (p *ipam) configure(cidr netip.Prefix) error {
 	if !cidr.IsValid() || !cidr.Addr().Is4() || cidr.Bits() > 30 || cidr != cidr.Masked() {
-		return fmt.Errorf("pod address range %v: must be an IPv4 network of at most 30 bits", cidr)
+		return fmt.Errorf("pod CIDR %v: must be IPv4 with a prefix length of at most 30", cidr)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for uid, l := range p.leases {
 		if !cidr.Contains(l.IP) {
-			return fmt.Errorf("%w: pod %s has %s, the range is %s", ErrRangeChanged, uid, l.IP, cidr)
+			return fmt.Errorf("%w: pod %s has %s, the pod CIDR is %s", ErrRangeChanged, uid, l.IP, cidr)
 		}
 	}
 	p.cidr = cidr

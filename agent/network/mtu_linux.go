@@ -40,7 +40,7 @@ func (m *Manager) findMTU(node *netlink.Handle, paths []*path) error {
 	was := m.podMTU()
 	m.foundMTU.Store(int32(min(max(slices.Min(mtus), minMTU), maxMTU)))
 	if now := m.podMTU(); now != was {
-		m.logger.Info("pod MTU follows the network", "mtu", now)
+		m.logger.Info("pod MTU adjusted to the network", "mtu", now)
 	}
 	return nil
 }

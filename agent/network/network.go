@@ -52,12 +52,12 @@ var gateway = netip.MustParseAddr("169.254.1.1")
 
 var (
 	// ErrNotConfigured is returned before the node has been given its range.
-	ErrNotConfigured = errors.New("the node has no pod address range yet")
+	ErrNotConfigured = errors.New("the node has no pod CIDR yet")
 	// ErrExhausted is returned when every address of the range is in use.
-	ErrExhausted = errors.New("no free pod address in the node's range")
+	ErrExhausted = errors.New("no free IP in the node's pod CIDR")
 	// ErrRangeChanged is returned when pods still have addresses of another
 	// range than the one to be configured.
-	ErrRangeChanged = errors.New("the node has got another range of pod addresses, and takes it when the pods with the old ones are gone")
+	ErrRangeChanged = errors.New("the node's pod CIDR has changed; the new one applies when the pods with old IPs are gone")
 )
 
 // Config says where a Manager keeps its records.
@@ -93,7 +93,7 @@ func (c *Config) Validate() error {
 	}
 	for _, p := range c.MasqueradeExempt {
 		if !p.IsValid() || !p.Addr().Is4() {
-			return fmt.Errorf("network %v without masquerading: must be an IPv4 network", p)
+			return fmt.Errorf("masquerade exemption %v: must be an IPv4 CIDR", p)
 		}
 	}
 	return nil
@@ -193,11 +193,11 @@ func (m *Manager) AddPod(ctx context.Context, uid string, ports ...HostPort) (ne
 	}
 	ip, err = m.ipam.allocate(uid, ports)
 	if err != nil {
-		return "", netip.Addr{}, fmt.Errorf("address for pod %s: %w", uid, err)
+		return "", netip.Addr{}, fmt.Errorf("allocate an IP for pod %s: %w", uid, err)
 	}
 	if !known {
 		if err := m.forgetFlows(ip); err != nil {
-			return "", netip.Addr{}, fmt.Errorf("connections of the address's former owner: %w", err)
+			return "", netip.Addr{}, fmt.Errorf("flush conntrack entries of the IP's previous pod: %w", err)
 		}
 	}
 	path := m.netnsPath(uid)

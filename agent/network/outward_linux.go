@@ -125,11 +125,11 @@ func (m *Manager) syncLocked(ctx context.Context) (done bool, err error) {
 		r.lenient = true
 		if _, err = m.writer().Sync(r.table()); err == nil {
 			m.lenient = true
-			m.logger.Warn("pods can send in each other's name: the kernel lacks nft_fib_ipv4 (CONFIG_NFT_FIB_IPV4)")
+			m.logger.Warn("pods can spoof source IPs: the kernel lacks nft_fib_ipv4 (CONFIG_NFT_FIB_IPV4)")
 		}
 	}
 	if err != nil {
-		return false, fmt.Errorf("pods reach neither Services nor what is outside of the cluster: %w", err)
+		return false, fmt.Errorf("pods cannot reach Services or external addresses: %w", err)
 	}
 	m.policed = r.policies
 	if !m.local && len(r.loopbackPorts()) > 0 {

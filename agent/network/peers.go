@@ -49,9 +49,9 @@ func (p PeerProbe) Problem() (cause, remedy string) {
 	case !p.Supported:
 		cause = "there is no route to the pods of node " + p.Node
 	case p.Host:
-		cause = fmt.Sprintf("node %s answers at its own address, but packets with pod addresses are lost", p.Node)
+		cause = fmt.Sprintf("node %s responds at its node IP, but packets with pod IPs are lost", p.Node)
 	default:
-		cause = fmt.Sprintf("node %s answers no ping, at its own or at a pod address: it is down, cut off, or ICMP is filtered", p.Node)
+		cause = fmt.Sprintf("node %s does not respond to pings at its node IP or a pod IP: it is down, partitioned, or ICMP is filtered", p.Node)
 	}
 	if p.Error != "" {
 		cause += " (" + p.Error + ")"

@@ -27,7 +27,7 @@ const (
 func readResting(path string) (r resting, err error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("read released addresses: %w", err)
+		return nil, fmt.Errorf("read IP cooldown records: %w", err)
 	}
 	for line := range strings.Lines(string(data)) {
 		if ip, err := netip.ParseAddr(strings.TrimSpace(line)); err == nil { // without one, it is used sooner
@@ -69,7 +69,7 @@ func (r resting) write(dir string) error {
 		fmt.Fprintln(&text, ip)
 	}
 	if err := atomicfile.Write(filepath.Join(dir, restingFile), []byte(text.String()), 0o600); err != nil {
-		return fmt.Errorf("record released address: %w", err)
+		return fmt.Errorf("write IP cooldown record: %w", err)
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (p *ipam) forget() error {
 	defer p.mu.Unlock()
 	p.resting = nil
 	if err := os.Remove(filepath.Join(p.dir, restingFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("forget released addresses: %w", err)
+		return fmt.Errorf("remove IP cooldown records: %w", err)
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func (m *Manager) checkRoom(ctx context.Context) error {
 		return nil // a kernel without netfilter keeps none
 	}
 	if err != nil {
-		return fmt.Errorf("room for connections: %w", err)
+		return fmt.Errorf("conntrack capacity: %w", err)
 	}
 	full := most > 0 && count >= most-most/20
 	if began := time.Now(); full && began.After(m.lookAt) {
@@ -74,8 +74,8 @@ func (m *Manager) checkRoom(ctx context.Context) error {
 			return m.restrain(ctx, greedy)
 		}
 		if !m.full {
-			m.logger.Warn("the kernel keeps almost as many connections as it may, and new ones will get no answer. "+
-				"Look at who has begun most of them, or raise net.netfilter.nf_conntrack_max with sysctl",
+			m.logger.Warn("conntrack table nearly full: new connections will be dropped. Check the source with the most entries, or "+
+				"raise the sysctl net.netfilter.nf_conntrack_max",
 				"connections", count, "limit", most, "address", busiest, "begun_there", all[busiest].begun)
 		}
 	}
@@ -85,7 +85,7 @@ func (m *Manager) checkRoom(ctx context.Context) error {
 
 // restrain takes pods' connections away, and has them begin no others for a while.
 func (m *Manager) restrain(ctx context.Context, pods []netip.Addr) error {
-	m.logger.Warn("pods have taken the room for the connections of all others: they lose their own, and begin none for a while",
+	m.logger.Warn("conntrack table full: flushing the entries of pods over their limit and temporarily blocking their new connections",
 		"addresses", pods, "pause", greedyRest)
 	for _, ip := range pods {
 		m.greedy[ip] = time.Now().Add(greedyRest)
@@ -131,7 +131,7 @@ type calls struct{ begun, lasting int }
 func (m *Manager) callers() (map[netip.Addr]calls, error) {
 	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: m.nodeFD()})
 	if err != nil {
-		return nil, fmt.Errorf("open connection tracking: %w", err)
+		return nil, fmt.Errorf("open conntrack: %w", err)
 	}
 	defer c.Close()
 	all := map[netip.Addr]calls{}
@@ -155,7 +155,7 @@ func (m *Manager) callers() (map[netip.Addr]calls, error) {
 		all[ip] = its
 	})
 	if err != nil {
-		return nil, fmt.Errorf("list connections: %w", err)
+		return nil, fmt.Errorf("list conntrack entries: %w", err)
 	}
 	return all, nil
 }

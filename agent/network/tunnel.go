@@ -94,16 +94,16 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 		case n.Tunnel == "" && !late:
 			continue
 		case n.Tunnel == "":
-			p.problems[n.Name] = "it offers no WireGuard: its agent is older than this one, or sees no need for a tunnel"
+			p.problems[n.Name] = "it advertises no WireGuard endpoint: its agent is older than this one, or needs no tunnel"
 			continue
 		case err != nil:
-			p.problems[n.Name] = "what it offers for WireGuard cannot be read: " + err.Error()
+			p.problems[n.Name] = "its WireGuard annotation is invalid: " + err.Error()
 			continue
 		case o.key == wgtypes.Key{}:
 			p.problems[n.Name] = "its kernel has no WireGuard (Linux 5.6 or newer with the module wireguard has it)"
 			continue
 		case owner[o.key] != "":
-			p.problems[n.Name] = "it offers the key of node " + owner[o.key]
+			p.problems[n.Name] = "it advertises the key of node " + owner[o.key]
 			continue
 		}
 		owner[o.key], p.reached[n.Name] = n.Name, n
@@ -112,7 +112,7 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 		alive := now.Sub(peer.LastHandshakeTime) < tunnelAlive
 		p.alive[n.Name] = alive
 		if known && !alive && late {
-			p.problems[n.Name] = fmt.Sprintf("no answer from %s (UDP): a firewall is between, or both nodes are behind NAT", endpoint)
+			p.problems[n.Name] = fmt.Sprintf("no response from %s (UDP): a firewall blocks it, or both nodes are behind NAT", endpoint)
 		}
 		if c := peerConfig(o.key, n.PodCIDR, endpoint, peer, known, alive); c != nil {
 			p.peers = append(p.peers, *c)
@@ -149,14 +149,14 @@ func peerConfig(key wgtypes.Key, pods netip.Prefix, endpoint *net.UDPAddr, peer 
 // not reach them. Which firewalls are between nobody can tell from here.
 func Way(from, to NodeRoute, nodes []NodeRoute) (string, error) {
 	if from.Tunnel == "" { // it sees no router between itself and anybody
-		return "plain route", nil
+		return "direct route", nil
 	}
 	o, err := parseOffer(from.Tunnel)
 	if err != nil {
-		return "", fmt.Errorf("what node %s offers for WireGuard cannot be read: %w", from.Name, err)
+		return "", fmt.Errorf("the WireGuard annotation of node %s is invalid: %w", from.Name, err)
 	}
 	if o.network.Contains(to.NodeIP) {
-		return "plain route", nil
+		return "direct route", nil
 	}
 	if o.key == (wgtypes.Key{}) {
 		return "", fmt.Errorf("node %s: %w", from.Name, errNoWireGuard)

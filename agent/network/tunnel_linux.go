@@ -247,19 +247,19 @@ func (m *Manager) withWireGuard(fn func(*wgctrl.Client) error) error {
 func tunnelKey(path string) (key wgtypes.Key, err error) {
 	text, err := atomicfile.Read(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return key, fmt.Errorf("read this node's key: %w", err)
+		return key, fmt.Errorf("read this node's WireGuard key: %w", err)
 	}
 	if text != "" {
 		if key, err = wgtypes.ParseKey(text); err != nil {
-			return key, fmt.Errorf("%s holds no key (remove it, and a new one is made): %w", path, err)
+			return key, fmt.Errorf("%s holds no WireGuard key (remove it to generate a new one): %w", path, err)
 		}
 		return key, nil
 	}
 	if key, err = wgtypes.GeneratePrivateKey(); err != nil {
-		return key, fmt.Errorf("make a key: %w", err)
+		return key, fmt.Errorf("generate a WireGuard key: %w", err)
 	}
 	if err := atomicfile.Save(path, []byte(key.String()+"\n"), 0o600); err != nil {
-		return key, fmt.Errorf("keep this node's key: %w", err)
+		return key, fmt.Errorf("save this node's WireGuard key: %w", err)
 	}
 	return key, nil
 }
@@ -316,6 +316,6 @@ func (m *Manager) sayWays(paths []*path) {
 	ways := []any{"plain", someNames(near), "wireguard", someNames(far)}
 	if said := fmt.Sprint(ways...); said != m.tunnel.said {
 		m.tunnel.said = said
-		m.logger.Info("ways to the pods of other nodes", ways...)
+		m.logger.Info("routes to the pods of other nodes", ways...)
 	}
 }

@@ -70,7 +70,7 @@ func TestPlanTunnel(t *testing.T) {
 		"moved":                       {nodes: []NodeRoute{node("a", 1, offered(1))}, have: []wgtypes.Peer{peer(1, "198.51.100.1:1234", long)}, seen: time.Second, peers: "1 at 192.0.2.1:9877", reached: 1},
 		"silent":                      {nodes: []NodeRoute{node("a", 1, offered(1))}, have: []wgtypes.Peer{peer(1, "192.0.2.1:9877", long)}, seen: long, reached: 1, problems: "both nodes are behind NAT"},
 		"gone":                        {have: []wgtypes.Peer{peer(1, "192.0.2.1:9877", time.Minute)}, peers: "-1"},
-		"a key of two":                {nodes: []NodeRoute{node("a", 1, offered(1)), node("b", 2, offered(1))}, peers: "1 at 192.0.2.1:9877", reached: 1, problems: "b: it offers the key of node a"},
+		"a key of two":                {nodes: []NodeRoute{node("a", 1, offered(1)), node("b", 2, offered(1))}, peers: "1 at 192.0.2.1:9877", reached: 1, problems: "b: it advertises the key of node a"},
 		"not yet":                     {nodes: []NodeRoute{node("a", 1, "")}, seen: time.Second},
 		"older agent":                 {nodes: []NodeRoute{node("a", 1, "")}, seen: long, problems: "a: it offers no WireGuard"},
 		"its kernel has no WireGuard": {nodes: []NodeRoute{node("a", 1, "network=192.0.2.0/24")}, problems: "a: its kernel has no WireGuard"},
@@ -299,7 +299,7 @@ func TestTunnelKeyLostInACrash(t *testing.T) {
 	if err := os.WriteFile(path, []byte(fresh.String()[:20]), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tunnelKey(path); err == nil || !strings.Contains(err.Error(), "remove it, and a new one is made") {
+	if _, err := tunnelKey(path); err == nil || !strings.Contains(err.Error(), "remove it to generate a new one") {
 		t.Errorf("half a key: error %v", err)
 	}
 }

@@ -195,7 +195,7 @@ func checkHTTP(ctx context.Context, a *corev1.HTTPGetAction, t Target) error {
 		return fmt.Errorf("HTTP probe failed with statuscode: %d: %s", resp.StatusCode, excerpt(string(body)))
 	}
 	if resp.StatusCode >= 300 && t.Warn != nil {
-		t.Warn(fmt.Sprintf("The answer leads to another host, which is not asked, and counts as a success: %q", excerpt(resp.Header.Get("Location"))))
+		t.Warn(fmt.Sprintf("A redirect to another host was not followed and counts as a success: %q", excerpt(resp.Header.Get("Location"))))
 	}
 	return nil
 }
@@ -237,7 +237,7 @@ func checkExec(ctx context.Context, a *corev1.ExecAction, t Target) error {
 	}
 	code, out, err := t.Exec(ctx, a.Command)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return errors.New("the command did not end within the probe's timeoutSeconds")
+		return errors.New("the command timed out after the probe's timeoutSeconds")
 	}
 	if err != nil {
 		return err

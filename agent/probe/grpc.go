@@ -55,14 +55,14 @@ func checkGRPC(ctx context.Context, a *corev1.GRPCAction, t Target) error {
 	}
 	defer resp.Body.Close()
 	if kind := resp.Header.Get("Content-Type"); resp.StatusCode != http.StatusOK || !strings.HasPrefix(kind, "application/grpc") {
-		return fmt.Errorf("gRPC health check: the port answers with HTTP status %d and content type %.100q, not with gRPC", resp.StatusCode, kind)
+		return fmt.Errorf("gRPC health check: the port responds with HTTP status %d and content type %.100q, not with gRPC", resp.StatusCode, kind)
 	}
 	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxGRPCAnswer+1))
 	if err != nil {
 		return fmt.Errorf("gRPC health check: %w", err)
 	}
 	if len(answer) > maxGRPCAnswer {
-		return errors.New("gRPC health check: the answer is too long")
+		return errors.New("gRPC health check: the response is too long")
 	}
 	if err := grpcStatus(resp); err != nil {
 		return err
@@ -95,7 +95,7 @@ func grpcStatus(resp *http.Response) error {
 
 // healthStatus reads the one message of an answer.
 func healthStatus(answer []byte) (uint64, error) {
-	malformed := errors.New("gRPC health check: the answer is malformed")
+	malformed := errors.New("gRPC health check: the response is malformed")
 	if len(answer) < grpcHeader || answer[0] != 0 || int(binary.BigEndian.Uint32(answer[1:])) != len(answer)-grpcHeader {
 		return 0, malformed
 	}

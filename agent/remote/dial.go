@@ -50,7 +50,7 @@ func copyChunks(to io.Writer, from io.Reader) {
 func (s *Server) serveDial(w http.ResponseWriter, r *http.Request) {
 	port, err := strconv.ParseUint(r.URL.Query().Get("port"), 10, 16)
 	if err != nil || port == 0 {
-		http.Error(w, fmt.Sprintf("%q is no port", r.URL.Query().Get("port")), http.StatusBadRequest)
+		http.Error(w, fmt.Sprintf("%q is not a port", r.URL.Query().Get("port")), http.StatusBadRequest)
 		return
 	}
 	uid, leave, ok := s.enter(w, r)

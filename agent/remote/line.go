@@ -145,7 +145,7 @@ func (f *frames) check() error {
 	}
 	kind := spdy.ControlFrameType(binary.BigEndian.Uint16(f.header[2:]))
 	if size, known := payloads[kind]; !known || f.left < size[0] || f.left > size[1] {
-		return fmt.Errorf("a control frame of type %d with %d bytes makes no sense here", kind, f.left)
+		return fmt.Errorf("unexpected control frame of type %d with %d bytes", kind, f.left)
 	}
 	return nil
 }

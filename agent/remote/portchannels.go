@@ -85,7 +85,7 @@ func portsOf(values []string) (ports []uint16, err error) {
 	for text := range strings.SplitSeq(strings.Join(values, ","), ",") {
 		port, err := strconv.ParseUint(text, 10, 16)
 		if err != nil || port == 0 {
-			return nil, fmt.Errorf("ports: %q is no port; a WebSocket without SPDY needs the ports in its URL, as in ?ports=80", text)
+			return nil, fmt.Errorf("ports: %q is not a port; a WebSocket without SPDY needs the ports in its URL, as in ?ports=80", text)
 		}
 		if ports = append(ports, uint16(port)); len(ports) > maxPorts {
 			return nil, fmt.Errorf("ports: there are more than %d", maxPorts)

@@ -50,7 +50,7 @@ func (s *Server) servePorts(w http.ResponseWriter, r *http.Request) {
 		return s.cfg.Runtime.Dial(ctx, uid, port)
 	}}
 	if err := f.run(); err != nil {
-		s.cfg.Logger.Debug("forwarding of ports ended", "pod", r.PathValue("pod"), "error", err)
+		s.cfg.Logger.Debug("port-forward ended", "pod", r.PathValue("pod"), "error", err)
 	}
 }
 
@@ -119,13 +119,13 @@ func (f *forwards) match(stream *spdystream.Stream) (*pair, error) {
 	h := stream.Headers()
 	port, err := strconv.ParseUint(h.Get(corev1.PortHeader), 10, 16)
 	if err != nil || port == 0 {
-		return nil, fmt.Errorf("%q is no port", h.Get(corev1.PortHeader))
+		return nil, fmt.Errorf("%q is not a port", h.Get(corev1.PortHeader))
 	}
 	id := h.Get(corev1.PortForwardRequestIDHeader)
 	p := f.pairs[id]
 	if p == nil {
 		if len(f.pairs) >= maxForwards {
-			return nil, errors.New("too many streams without their other half")
+			return nil, errors.New("too many unpaired port-forward streams")
 		}
 		p = &pair{port: uint16(port)}
 		f.pairs[id] = p

@@ -114,7 +114,7 @@ func (s *Server) serveProcess(run process) http.HandlerFunc {
 		}
 		code, err := run(c.gone, uid, container, config)
 		if c.gone.Err() != nil {
-			s.cfg.Logger.Debug("a client left before its process ended", "pod", r.PathValue("pod"), "container", container)
+			s.cfg.Logger.Debug("a client disconnected before its process exited", "pod", r.PathValue("pod"), "container", container)
 			return
 		}
 		c.finish(outcome(c, code, err))
@@ -130,7 +130,7 @@ func (s *Server) enter(w http.ResponseWriter, r *http.Request) (uid string, leav
 		return "", nil, false
 	}
 	if !s.places.take(uid) {
-		http.Error(w, fmt.Sprintf("pod %q or its node has too many commands and forwarded ports under way: end some and try again", pod.Name), http.StatusTooManyRequests)
+		http.Error(w, fmt.Sprintf("pod %q or its node has too many exec, attach and port-forward sessions: close some and try again", pod.Name), http.StatusTooManyRequests)
 		return "", nil, false
 	}
 	return uid, func() { s.places.give(uid) }, true

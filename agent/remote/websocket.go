@@ -66,7 +66,7 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request, u *websocket.Up
 		return nil, false
 	}
 	if len(asked) > 0 && ws.Subprotocol() == "" {
-		text := websocket.FormatCloseMessage(websocket.CloseProtocolError, "none of the protocols asked for is spoken here")
+		text := websocket.FormatCloseMessage(websocket.CloseProtocolError, "none of the requested subprotocols is supported")
 		_ = ws.WriteControl(websocket.CloseMessage, text, time.Now().Add(time.Second)) // closed next
 		ws.Close()
 		return nil, false

@@ -23,7 +23,7 @@ func (r *Runtime) Attach(ctx context.Context, podUID, container string, e ExecCo
 		return err
 	}
 	if c.link.generation < attachGeneration {
-		return fmt.Errorf("container %s was started by an earlier version, and nobody can attach to it; its log has what it writes", container)
+		return fmt.Errorf("container %s was started by an older version and does not support attach; its output is in its log", container)
 	}
 	conn, err := dialShim(ctx, c.link.dir)
 	if err != nil {
@@ -39,7 +39,7 @@ func (r *Runtime) Attach(ctx context.Context, podUID, container string, e ExecCo
 		_, err = runStreams(conn, &e)
 	}
 	if err == nil && stalled > time.Second {
-		err = errors.New("the container was started by an earlier version, which may drop the end of the output for a slow reader")
+		err = errors.New("the container was started by an older version, which may drop the end of the output for a slow reader")
 	}
 	if ctx.Err() != nil {
 		err = ctx.Err()

@@ -145,7 +145,7 @@ func TestAttachedTooSlow(t *testing.T) {
 	}()
 	last.await(t)
 	close(viewer.awake)
-	if err := <-done; err == nil || !strings.Contains(err.Error(), "its log has all") {
+	if err := <-done; err == nil || !strings.Contains(err.Error(), "the full output is in its log") {
 		t.Errorf("the slow one: %v", err)
 	}
 	cancel()

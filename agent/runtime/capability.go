@@ -75,7 +75,7 @@ func (c *ContainerConfig) capabilities(available uint64) (uint64, error) {
 			return 0, fmt.Errorf("%w: unknown capability %q", ErrInvalid, n)
 		}
 		if available&(1<<cp) == 0 {
-			return 0, fmt.Errorf("%w: this machine withholds capability %s", ErrInvalid, capabilityNames[cp])
+			return 0, fmt.Errorf("%w: capability %s is not available on this machine", ErrInvalid, capabilityNames[cp])
 		}
 		mask |= 1 << cp
 	}

@@ -74,7 +74,7 @@ func (c *Config) Validate() error {
 	case c.LogMaxFiles < 2:
 		return fmt.Errorf("log files %d: want at least 2", c.LogMaxFiles)
 	case c.ContainerPids < 0:
-		return fmt.Errorf("processes of a container %d: want more than zero, or zero for the default", c.ContainerPids)
+		return fmt.Errorf("container PID limit %d: want more than zero, or zero for the default", c.ContainerPids)
 	case c.StartTimeout <= 0:
 		return errors.New("start timeout: want more than zero")
 	}

@@ -30,13 +30,13 @@ func (c *PodConfig) validate() error {
 		}
 	}
 	if c.HostNetwork && c.NetNS != "" {
-		return fmt.Errorf("%w: a network namespace and the host's", ErrInvalid)
+		return fmt.Errorf("%w: a network namespace cannot be combined with hostNetwork", ErrInvalid)
 	}
 	if c.HostPID && c.SharePIDNamespace {
-		return fmt.Errorf("%w: a shared PID namespace and the host's", ErrInvalid)
+		return fmt.Errorf("%w: a shared PID namespace cannot be combined with hostPID", ErrInvalid)
 	}
 	if c.HostPID && c.Lease > 0 {
-		return fmt.Errorf("%w: a lease and the host's PID namespace, which does not end with it", ErrInvalid)
+		return fmt.Errorf("%w: a fencing lease cannot be combined with hostPID", ErrInvalid)
 	}
 	if len(c.Hostname) > maxHostname {
 		return fmt.Errorf("%w: hostname %q is longer than %d characters", ErrInvalid, c.Hostname, maxHostname)
@@ -51,7 +51,7 @@ func (c *PodConfig) validate() error {
 
 // checkSysctl allows what is per namespace, where the namespace is the pod's own.
 func (c *PodConfig) checkSysctl(name string) error {
-	bad := fmt.Errorf("%w: sysctl %q is not the pod's own", ErrInvalid, name)
+	bad := fmt.Errorf("%w: sysctl %q is not namespaced for this pod", ErrInvalid, name)
 	if strings.ContainsAny(name, "/\x00") || strings.Contains(name, "..") {
 		return bad
 	}
@@ -178,7 +178,7 @@ func (p *pod) create(ctx context.Context) error {
 		return err
 	}
 	if p.record.Config.Lease > 0 && !l.leased {
-		return errors.New("shepherd-shim is of an earlier version than the agent, and knows no leases")
+		return errors.New("shepherd-shim is older than the agent and does not support fencing leases")
 	}
 	p.r.mu.Lock()
 	p.creating = false
@@ -254,5 +254,5 @@ func (p *pod) shimOutput() error {
 	if err != nil || len(b) == 0 {
 		return err
 	}
-	return fmt.Errorf("the shim said: %s", strings.TrimSpace(string(b[max(0, len(b)-2000):])))
+	return fmt.Errorf("shim output: %s", strings.TrimSpace(string(b[max(0, len(b)-2000):])))
 }

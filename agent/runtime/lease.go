@@ -40,7 +40,7 @@ func (r *Runtime) Renew(from time.Duration) {
 				ctx, cancel := context.WithTimeout(context.Background(), lease)
 				defer cancel()
 				if _, err := l.client.call(ctx, shim.TypeRenew, shim.RenewRequest{Until: from + lease}); err != nil && !errors.Is(err, errShimGone) {
-					r.log.Warn("a pod's lease is not renewed", "pod", p.uid(), "error", err)
+					r.log.Warn("cannot renew a pod's fencing lease", "pod", p.uid(), "error", err)
 				}
 			})
 		}

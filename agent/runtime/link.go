@@ -69,7 +69,7 @@ func (p *pod) newest(ctx context.Context) (*link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start a shim of this version beside the pod's own: %w", err)
 	}
-	p.r.log.Info("a pod of an earlier version got a shim of this one", "pod", p.uid(), "pid", l.process.pid)
+	p.r.log.Info("started a current shim for a pod of an older version", "pod", p.uid(), "pid", l.process.pid)
 	return l, nil
 }
 
@@ -123,7 +123,7 @@ func findPause(group cgroup.Group) (*shim.PauseRef, error) {
 			}
 		}
 	}
-	return nil, errors.New("what holds the shared PID namespace is gone")
+	return nil, errors.New("the pause process of the shared PID namespace is gone")
 }
 
 // connect makes conn one of the pod's links and takes over the shim's state.
@@ -133,10 +133,10 @@ func (p *pod) connect(ctx context.Context, conn net.Conn, proc *process, dir str
 	go l.client.read()
 	reply, err := l.client.call(ctx, shim.TypeHello, struct{}{})
 	if err == nil && (reply.Pod == nil || reply.Pod.UID != p.uid()) {
-		err = errors.New("another pod's shim answered")
+		err = errors.New("another pod's shim responded")
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("greet shim: %w", err), ignoreClosed(l.client.Close()))
+		return nil, errors.Join(fmt.Errorf("shim handshake: %w", err), ignoreClosed(l.client.Close()))
 	}
 	l.generation, l.leased = reply.Pod.Generation, reply.Pod.Leased
 	p.r.mu.Lock()

@@ -158,7 +158,7 @@ func (p *pod) tidy(name string, attempt int) {
 		p.r.discard(context.Background(), p.r.attemptLayer(p.uid(), name, attempt)))
 	if err != nil {
 		// RemovePod and the next start try again.
-		p.r.log.Debug("tidy up after a container", "pod", p.uid(), "container", name, "error", err)
+		p.r.log.Debug("clean up after a container", "pod", p.uid(), "container", name, "error", err)
 	}
 }
 
@@ -186,7 +186,7 @@ func (p *pod) disconnected(l *link) {
 	}
 	if conn, err := dialShim(ctx, l.dir); err == nil {
 		if _, err := p.connect(ctx, conn, l.process, l.dir); err == nil {
-			p.r.log.Warn("connected to a shim again", "pod", p.uid())
+			p.r.log.Warn("reconnected to a shim", "pod", p.uid())
 			return
 		}
 	}

@@ -58,16 +58,16 @@ func (r *Runtime) recoverPod(ctx context.Context, uid string) error {
 	var rec podRecord
 	err := shim.ReadRecord(filepath.Join(r.podDir(uid), podFile), &rec)
 	if err == nil && rec.Version != recordVersion {
-		return fmt.Errorf("record of version %d: this agent knows %d", rec.Version, recordVersion)
+		return fmt.Errorf("record of version %d: this agent supports %d", rec.Version, recordVersion)
 	}
 	rec.Config.UID = uid
 	p := newPod(r, rec)
 	if err != nil || rec.BootID != r.bootID {
-		r.log.Info("removing what a pod left before the reboot", "pod", uid)
+		r.log.Info("cleaning up a pod from before the reboot", "pod", uid)
 		return p.destroy(ctx)
 	}
 	if _, err := os.Stat(filepath.Join(p.dir(), shim.RecordName)); err != nil {
-		r.log.Warn("removing a pod that was never complete", "pod", uid, "error", err)
+		r.log.Warn("removing a partially created pod", "pod", uid, "error", err)
 		return p.destroy(ctx)
 	}
 	if err := p.adopt(ctx); err != nil {
@@ -116,7 +116,7 @@ func (p *pod) adoptShim(ctx context.Context, dir string, id shim.Record) error {
 	}
 	// The descriptor pins the process; the start time says whether it is the shim.
 	if start, err := shim.StartTime(id.PID); err != nil || start != id.StartTime {
-		return errors.Join(fmt.Errorf("process %d is another one now", id.PID), err, unix.Close(pidfd))
+		return errors.Join(fmt.Errorf("PID %d was reused", id.PID), err, unix.Close(pidfd))
 	}
 	conn, err := dialShim(ctx, dir)
 	if err != nil {

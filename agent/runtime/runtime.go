@@ -63,7 +63,7 @@ func (r *Runtime) open() error {
 	}
 	r.root = h.Group(r.cfg.CgroupRoot)
 	if err := r.bound(); err != nil {
-		return fmt.Errorf("limit what pods take of the machine: %w", err)
+		return fmt.Errorf("set the cgroup limits for all pods: %w", err)
 	}
 	if r.capabilities, err = ownCapabilities(); err != nil {
 		return err

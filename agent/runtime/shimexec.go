@@ -20,7 +20,7 @@ import (
 func sealShim(path string) (sealed *os.File, err error) {
 	src, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("pods need the program shepherd-shim; install it beside shepherd, or say with --shim where it is: %w", err)
+		return nil, fmt.Errorf("pods need the program shepherd-shim; install it beside shepherd, or set its path with --shim: %w", err)
 	}
 	defer src.Close()
 	defer func() {

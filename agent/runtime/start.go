@@ -310,7 +310,7 @@ func (p *pod) checkTexts(c *ContainerConfig) error {
 		all += n
 	}
 	if all > maxTexts {
-		return fmt.Errorf("%w: the arguments and variables of the pod's containers have more than %d MiB together", ErrInvalid, maxTexts>>20)
+		return fmt.Errorf("%w: the arguments and environment variables of the pod's containers total more than %d MiB", ErrInvalid, maxTexts>>20)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ const runLink = "run"
 
 // ErrNoRecords is returned when a machine has containers, but an agent of an
 // earlier version, which does not tell where their records are.
-var ErrNoRecords = errors.New("the agent of this machine does not tell which images its containers use: restart it, which ends no pod")
+var ErrNoRecords = errors.New("this machine's agent does not record which images its containers use: restart it; pods keep running")
 
 // Use is a pod of this machine and the image layers that one of its containers
 // stands on, the topmost first.

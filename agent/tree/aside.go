@@ -34,7 +34,7 @@ func Discard(ctx context.Context, log hclog.Logger, path, dir string) error {
 	if moved := SetAside(path, dir); moved != nil {
 		return errors.Join(err, moved)
 	}
-	log.Warn("a directory tree is removed later", "error", err)
+	log.Warn("removal of a directory tree deferred", "error", err)
 	return nil
 }
 

@@ -21,7 +21,7 @@ type Passthrough struct {
 func (p *Pool) Listen(addr string) (*Passthrough, error) {
 	ln, err := net.Listen("tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("local pass-through: %w", err)
+		return nil, fmt.Errorf("local API proxy: %w", err)
 	}
 	return &Passthrough{pool: p, ln: ln}, nil
 }
@@ -46,7 +46,7 @@ func (t *Passthrough) Run(ctx context.Context) error {
 		if err != nil {
 			var temporary interface{ Temporary() bool }
 			if !errors.As(err, &temporary) || !temporary.Temporary() {
-				return fmt.Errorf("local pass-through: %w", err)
+				return fmt.Errorf("local API proxy: %w", err)
 			}
 			select { // out of descriptors, most likely
 			case <-time.After(100 * time.Millisecond):
@@ -62,7 +62,7 @@ func (t *Passthrough) serve(ctx context.Context, client net.Conn) {
 	defer client.Close()
 	server, err := t.pool.DialAny(ctx)
 	if err != nil {
-		t.pool.logger.Warn("local pass-through", "error", err)
+		t.pool.logger.Warn("local API proxy", "error", err)
 		return
 	}
 	defer server.Close()

@@ -67,7 +67,7 @@ func DefaultConfig() Config {
 // Validate reports settings that cannot work.
 func (c *Config) Validate() error {
 	if len(c.Seeds) == 0 {
-		return errors.New("upstream: no server to begin with")
+		return errors.New("upstream: no initial server")
 	}
 	if c.TLS == nil {
 		return errors.New("upstream: no TLS configuration")
@@ -208,7 +208,7 @@ func writeServers(path string, servers []string) error {
 		return err
 	}
 	if err := atomicfile.Save(path, data, 0o600); err != nil {
-		return fmt.Errorf("keep server list: %w", err)
+		return fmt.Errorf("save server list: %w", err)
 	}
 	return nil
 }
@@ -259,7 +259,7 @@ func (p *Pool) succeed(addr string) {
 	delete(p.down, addr)
 	delete(p.strikes, addr)
 	if p.current != addr && slices.Contains(p.order, addr) {
-		p.logger.Info("now talking to another server", "server", addr, "before", p.current)
+		p.logger.Info("switched to another server", "server", addr, "before", p.current)
 		p.current = addr
 	}
 }
@@ -272,7 +272,7 @@ func (p *Pool) fail(addr string, err error) {
 	wait := min(time.Second<<min(p.strikes[addr]-1, 4), 10*time.Second)
 	p.down[addr] = time.Now().Add(wait/2 + rand.N(wait/2))
 	if p.strikes[addr] == 1 {
-		p.logger.Warn("server does not answer", "server", addr, "error", err)
+		p.logger.Warn("server does not respond", "server", addr, "error", err)
 	}
 	if p.current == addr { // the next in order; requests correct it
 		at := slices.Index(p.order, addr)

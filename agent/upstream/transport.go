@@ -172,7 +172,7 @@ func (t *Transport) attempt(req *http.Request, addr string, body func() (io.Read
 		if d, ok := req.Context().Value(patienceKey{}).(time.Duration); ok {
 			patience = min(patience, d)
 		}
-		timer = time.AfterFunc(patience, func() { cancel(fmt.Errorf("no answer in %v", patience)) })
+		timer = time.AfterFunc(patience, func() { cancel(fmt.Errorf("no response in %v", patience)) })
 	}
 	resp, err := t.http.RoundTrip(out)
 	if timer != nil && !timer.Stop() && err == nil {

@@ -18,7 +18,7 @@ import (
 )
 
 // ErrUnbound is returned while a claim has no volume yet: it gets one at any moment.
-var ErrUnbound = errors.New("the claim has no volume yet")
+var ErrUnbound = errors.New("the PersistentVolumeClaim is not bound yet")
 
 // ClaimName is the claim that a volume of a pod stands for, or "".
 func ClaimName(pod *corev1.Pod, v *corev1.Volume) string {
@@ -64,7 +64,7 @@ func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 			policy := pod.Spec.SecurityContext.FSGroupChangePolicy
 			always := policy != nil && *policy == corev1.FSGroupChangeAlways
 			if err := giveToGroup(ctx, source, int(*gid), always); err != nil {
-				return fmt.Errorf("give the files to group %d: %w", *gid, err)
+				return fmt.Errorf("apply fsGroup %d: %w", *gid, err)
 			}
 		}
 		return bind(source, path)
@@ -125,7 +125,7 @@ func mountOver(source, target string) error {
 // LocalPath is where the data of a volume is that the cluster's own provisioner has made.
 func (m *Manager) LocalPath(volume *corev1.PersistentVolume) (string, error) {
 	if volume.Spec.Local == nil || volume.Spec.Local.Path != volume.Name {
-		return "", fmt.Errorf("%w: the data of volume %q is not kept by the agent", ErrInvalid, volume.Name)
+		return "", fmt.Errorf("%w: the data of volume %q is not managed by the agent", ErrInvalid, volume.Name)
 	}
 	return filepath.Join(m.cfg.LocalDir, volume.Name), checkName(volume.Name)
 }

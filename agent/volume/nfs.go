@@ -101,7 +101,7 @@ func mountVersions(source, path string, flags uintptr, data []string) error {
 }
 
 // errWaiting says that the kernel still waits for a file system.
-var errWaiting = errors.New("the file system does not answer")
+var errWaiting = errors.New("the file system does not respond")
 
 // patiently does what the kernel may not come back from while the server of a file system is
 // dead. After the limit it is left alone, and not begun a second time for the same path, or

@@ -346,4 +346,4 @@ func same(dir string, files map[string]file) bool {
 	return err == nil && n == len(files)
 }
 
-var errDiffers = errors.New("not as it should be")
+var errDiffers = errors.New("content differs")

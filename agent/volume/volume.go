@@ -38,7 +38,7 @@ var (
 // pod. Those of a volume are there twice while an update switches over.
 const memoryBytes = 64 << 20
 
-var errNoPlace = fmt.Errorf("a pod's volumes have place for %d MiB of ConfigMaps and Secrets: %w", memoryBytes>>20, unix.ENOSPC)
+var errNoPlace = fmt.Errorf("a pod's volumes are limited to %d MiB of ConfigMaps and Secrets: %w", memoryBytes>>20, unix.ENOSPC)
 
 // Objects reads what volumes are made from. Its errors say when an object
 // does not exist, in the manner of apimachinery's errors.IsNotFound.

@@ -25,5 +25,5 @@ func atLeastOne(cmd *cobra.Command, args []string) error {
 }
 
 func usageError(cmd *cobra.Command) error {
-	return fmt.Errorf("the command is written: %s", cmd.UseLine())
+	return fmt.Errorf("usage: %s", cmd.UseLine())
 }

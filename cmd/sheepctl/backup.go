@@ -27,7 +27,7 @@ func newBackupCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Short: "Save, inspect and restore backups of the whole cluster",
 		Long: "Save, inspect and restore backups of the whole cluster. A backup is one file with everything\n" +
 			"that a blank machine needs: all objects, the cluster's CA with its key, and the join tokens' records.\n" +
-			"Who has the file, and its passphrase where it has one, is the cluster's administrator.",
+			"Anyone with the file, and its passphrase if it is encrypted, has administrator access to the cluster.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -41,8 +41,8 @@ func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 		Use:   "save FILE",
 		Short: "Save the cluster into a file, encrypted with a passphrase",
 		Long: "Save the cluster into a file. It holds everything that was acknowledged before. The passphrase is\n" +
-			"read from --passphrase-file, or asked for on a terminal. The file is read back and checked before\n" +
-			"it gets its name: a save that is interrupted leaves FILE as it was.",
+			"read from --passphrase-file, or asked for on a terminal. The file is verified before it is\n" +
+			"renamed to FILE, so an interrupted save leaves FILE unchanged.",
 		Example: "  sheepctl backup save cluster.backup --passphrase-file pass\n  sheepctl backup save cluster.backup --no-encryption",
 		Args:    exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -59,7 +59,7 @@ func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 				return fmt.Errorf("no backup was saved: %w", err)
 			}
 			if b.Header.Encryption == nil {
-				fmt.Fprintf(streams.ErrOut, "Warning: %s is not encrypted and holds the cluster's CA key and all Secrets: keep it as you keep those.\n", args[0])
+				fmt.Fprintf(streams.ErrOut, "Warning: %s is not encrypted and holds the cluster's CA key and all Secrets: store it securely.\n", args[0])
 			}
 			if b.Newer != nil {
 				fmt.Fprintln(streams.ErrOut, "Note: the servers are newer than this sheepctl. Restore this backup with the sheepctl of their release.")
@@ -73,7 +73,7 @@ func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 		},
 	}
 	pass.flags(cmd)
-	cmd.Flags().BoolVar(&pass.none, "no-encryption", false, "Save a plain file, which holds the cluster's keys and Secrets for everyone who can read it")
+	cmd.Flags().BoolVar(&pass.none, "no-encryption", false, "Save an unencrypted file; anyone who can read it gets the cluster's keys and Secrets")
 	return cmd
 }
 
@@ -81,9 +81,9 @@ func newBackupInspect(streams genericiooptions.IOStreams) *cobra.Command {
 	var pass passphrase
 	cmd := &cobra.Command{
 		Use:   "inspect FILE",
-		Short: "Check a backup and say what it holds",
-		Long: "Check every checksum of a backup and say what it holds. Without the passphrase of an encrypted one\n" +
-			"only its outer checksum and its header are checked. No cluster is asked.",
+		Short: "Verify a backup and show its contents",
+		Long: "Verify every checksum of a backup and summarize it. Without the passphrase of an encrypted one\n" +
+			"only its outer checksum and its header are checked. It needs no cluster.",
 		Example: "  sheepctl backup inspect cluster.backup --passphrase-file pass",
 		Args:    exactly(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -118,7 +118,7 @@ func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
 	fmt.Fprintf(t, "Cluster:\t%s\nTime:\t%s\nServer:\t%s\nRevision:\t%d\nRestore epoch:\t%d\nEncrypted:\t%s\n",
 		h.ClusterID, h.Created.Format(time.RFC3339), h.Server, h.Revision, h.Epoch, encrypted)
 	if b == nil {
-		fmt.Fprintln(t, "Objects:\tnot looked at: give --passphrase-file\nChecked:\tthe file's checksum")
+		fmt.Fprintln(t, "Objects:\tnot checked: give --passphrase-file\nChecked:\tthe file's checksum")
 		return t.Flush()
 	}
 	if b.Newer != nil {
@@ -157,14 +157,14 @@ func newBackupRestore(streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore a backup into this machine's empty data directory",
-		Long: "Restore a backup into this machine's empty data directory. It runs on the machine that shall be the\n" +
-			"first server, asks no cluster and needs none. Then:\n\n" +
-			"  1. start the server as always, without --bootstrap and --join; further servers join it\n" +
-			"  2. see that everything is there\n" +
-			"  3. sheepctl cluster confirm-restore: until then, agents kill no pod that the backup does not know\n\n" +
-			"The servers of before must not come back with their data: stop them first. Agents, tokens and\n" +
-			"kubeconfigs of before are still good. Each restore begins a new restore epoch, in which every\n" +
-			"resourceVersion exceeds all earlier ones. A backup that is damaged, or a wrong passphrase, changes nothing.",
+		Long: "Restore a backup into this machine's empty data directory. Run it on the machine that will be the\n" +
+			"first server; it needs no running cluster. Then:\n\n" +
+			"  1. start the server without --bootstrap and --join; the other servers join it\n" +
+			"  2. check the restored objects\n" +
+			"  3. sheepctl cluster confirm-restore: until then, agents keep pods that are not in the backup\n\n" +
+			"The old servers must not come back with their data: stop them first. Existing agents, tokens and\n" +
+			"kubeconfigs stay valid. Each restore begins a new restore epoch, in which every resourceVersion\n" +
+			"exceeds all earlier ones. A corrupt backup or a wrong passphrase changes nothing.",
 		Example: "  sheepctl backup restore cluster.backup --passphrase-file pass --data-dir /var/lib/shepherd --name s1",
 		Args:    exactly(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -200,8 +200,8 @@ func newBackupRestore(streams genericiooptions.IOStreams) *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&cfg.DataDir, "data-dir", cfg.DataDir, "The server's data directory, which must hold no server yet")
 	f.StringVar(&cfg.Name, "name", cfg.Name, "The server's name")
-	f.StringVar(&cfg.Address, "advertise", cfg.Address, "HOST:PORT at which others reach the server; its start corrects it")
-	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The restore epoch to begin, above that of the backup (default: made from the clock, so that no two restores share one)")
+	f.StringVar(&cfg.Address, "advertise", cfg.Address, "Advertised HOST:PORT of the server; it is updated when the server starts")
+	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The new restore epoch, above that of the backup (default: derived from the clock, so that no two restores share one)")
 	return cmd
 }
 

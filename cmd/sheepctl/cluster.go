@@ -19,7 +19,7 @@ import (
 func newClusterCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "cluster",
-		Short: "Look at the servers, move leadership, remove and promote servers, rotate the data key and join tokens",
+		Short: "Manage servers: status, leadership, membership, the data key and join tokens",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -32,7 +32,7 @@ func newClusterCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 func newTransferCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NAME]",
-		Short: "Move leadership to the named server, or to the one that is furthest ahead",
+		Short: "Transfer leadership to the named server, or to the most up-to-date one",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var req wire.TransferRequest
@@ -90,7 +90,7 @@ func (c *clients) call(ctx context.Context, method, path string, in, out any) er
 		return err
 	}
 	if err := json.Unmarshal(answer, out); err != nil {
-		return fmt.Errorf("%s %s: the answer is not what was expected: %w", method, path, err)
+		return fmt.Errorf("%s %s: unexpected response: %w", method, path, err)
 	}
 	return nil
 }

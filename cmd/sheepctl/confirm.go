@@ -36,8 +36,8 @@ func newConfirmRestoreCommand(c *clients, streams genericiooptions.IOStreams) *c
 		Use:   "confirm-restore [NODE...]",
 		Short: "After a restore, a recovery or a rollback, let agents kill pods that the cluster does not know",
 		Long: "After a restore or a recovery, agents keep every pod that the cluster does not know: it may have been\n" +
-			"created after the backup was made. Once what was restored is found good, this command lets the named\n" +
-			"nodes, or all of them, kill such pods. It may be run again.\n\n" +
+			"created after the backup was made. Once you have checked the restored state, this command lets the named\n" +
+			"nodes, or all of them, kill such pods. It is idempotent.\n\n" +
 			"After the servers' data was rolled back to an older copy, nodes report the condition ClusterRolledBack\n" +
 			"and also start no new pods. This command makes them follow the older state.",
 		Example: "  sheepctl cluster confirm-restore\n  sheepctl cluster confirm-restore worker-1 worker-2",

@@ -22,7 +22,7 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	var killTimeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "drill",
-		Short: "Lose the leader under load, and prove that nothing was lost",
+		Short: "Fail the leader under load, and verify that no write was lost",
 		Long: "Lose the leader under load, and prove that nothing was lost.\n\n" +
 			"Two writers per server create numbered ConfigMaps. Then leadership is transferred, or\n" +
 			"--kill-command ends the leader. The report shows the gap: the longest time in which no\n" +

@@ -60,7 +60,7 @@ func versionWithoutServer(root *cobra.Command, absent error) {
 	cmd.Run = func(cmd *cobra.Command, args []string) {
 		if server := cmd.Flag("server"); server == nil || !server.Changed {
 			cmdutil.CheckErr(cmd.Flags().Set("client", "true"))
-			defer fmt.Fprintln(os.Stderr, "No server was asked:", absent)
+			defer fmt.Fprintln(os.Stderr, "No server was contacted:", absent)
 		}
 		run(cmd, args)
 	}

@@ -17,12 +17,12 @@ import (
 func newMeetCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "meet ADDRESS...",
-		Short: "Bring servers together whose addresses have changed while no leader was there",
-		Long: "Tell the server that is asked at which addresses, HOST:PORT, other members are now. It asks them\n" +
-			"who they are, and all learn where the others are reached: they elect a leader, which writes the new\n" +
-			"addresses down. For a cluster whose servers have moved at the same time; one that moves while the\n" +
-			"others lead it needs no command. Servers of another cluster and servers that were removed are\n" +
-			"refused. Doing it again is no error. The exit code is 1 if an address was of no use.",
+		Short: "Reconnect servers whose addresses changed while there was no leader",
+		Long: "Give a server the new addresses, HOST:PORT, of the other members. It verifies their identities\n" +
+			"and shares the addresses with them. They elect a leader, which stores the new addresses.\n" +
+			"Use it when most servers have moved at once; a single server that moves while the others have\n" +
+			"a quorum needs no command. Servers of another cluster and removed servers are rejected.\n" +
+			"The command is idempotent. The exit code is 1 if no member was found at one of the addresses.",
 		Example: "  # on one of the servers, which all run with their new --advertise\n  sheepctl cluster meet 10.1.0.2:9876 10.1.0.3:9876",
 		Args:    atLeastOne,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -55,7 +55,7 @@ func newMeetCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comma
 			}
 			fmt.Fprintln(streams.Out, done.Message)
 			if failed > 0 {
-				return errors.New("not every address is a member's")
+				return errors.New("not every address belongs to a member")
 			}
 			return nil
 		},

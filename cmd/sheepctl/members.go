@@ -46,9 +46,9 @@ func newMembersCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	cmd := &cobra.Command{
 		Use:     "members",
 		Aliases: []string{"member", "servers"},
-		Short:   "List the servers with their votes, health and indexes",
-		Long: "List the servers of the cluster after asking all of them: who has a vote, who leads, how long\n" +
-			"ago each was heard, and up to which log entry it has applied. It also works without a leader.",
+		Short:   "List the servers with their voter status, health and log indexes",
+		Long: "Query all servers and list them: voter status, leader, last contact and applied index.\n" +
+			"It also works without a leader.",
 		Example: "  sheepctl cluster members\n  sheepctl cluster members -o yaml",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -105,11 +105,11 @@ func (m memberItem) peers() string {
 func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove NAME",
-		Short: "Remove a server from the cluster for good",
-		Long: "Remove the server with this name or ID from the cluster for good. It is refused when too few of\n" +
-			"the remaining voters answer, and for the leader: move leadership first. A removed server that\n" +
-			"still runs ends; to use its machine again, empty its data directory and start it with --join.\n" +
-			"Removing a server that is not there is no error.",
+		Short: "Permanently remove a server from the cluster",
+		Long: "Permanently remove the server with this name or ID from the cluster. It is refused if the remaining\n" +
+			"voters would have no quorum, and for the leader: transfer leadership first. A removed server that\n" +
+			"is still running exits; to reuse its machine, empty its data directory and start it with --join.\n" +
+			"Removing a server that does not exist is not an error.",
 		Example: "  sheepctl cluster remove s3",
 		Args:    exactly(1),
 		RunE:    changeMember(c, streams, wire.PathRemove),
@@ -119,9 +119,9 @@ func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 func newPromoteCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "promote NAME",
-		Short: "Give a new server its vote at once, or say what it lacks",
-		Long: "Give the server with this name or ID a vote. The leader does so by itself as soon as the server\n" +
-			"has caught up; this command says what it still lacks. Promoting a voter is no error.",
+		Short: "Promote a new server to voter now, or show why it is not ready",
+		Long: "Promote the server with this name or ID to voter. The leader does this automatically once the\n" +
+			"server has caught up; this command shows how far it lags. Promoting a voter is not an error.",
 		Example: "  sheepctl cluster promote s4",
 		Args:    exactly(1),
 		RunE:    changeMember(c, streams, wire.PathPromote),

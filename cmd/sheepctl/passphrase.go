@@ -30,11 +30,11 @@ func (p *passphrase) flags(cmd *cobra.Command) {
 func (p *passphrase) read(streams genericiooptions.IOStreams, twice bool) ([]byte, error) {
 	switch {
 	case p.none && p.file != "":
-		return nil, errors.New("--no-encryption and --passphrase-file exclude one another")
+		return nil, errors.New("--no-encryption cannot be combined with --passphrase-file")
 	case p.none:
 		return nil, nil
 	case p.file == "" && !term.IsTerminal(int(os.Stdin.Fd())):
-		return nil, errors.New("a backup holds the cluster's keys and Secrets: give --passphrase-file to encrypt it, or --no-encryption to save it plain")
+		return nil, errors.New("a backup holds the cluster's keys and Secrets: give --passphrase-file to encrypt it, or --no-encryption to save it unencrypted")
 	}
 	given, err := p.get(streams, twice)
 	if err != nil {
@@ -82,7 +82,7 @@ func ask(streams genericiooptions.IOStreams, twice bool) ([]byte, error) {
 	if !twice {
 		return secret, nil
 	}
-	again, err := one("Once more: ")
+	again, err := one("Repeat the passphrase: ")
 	if err != nil {
 		return nil, fmt.Errorf("read the passphrase: %w", err)
 	}

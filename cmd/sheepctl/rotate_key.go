@@ -14,12 +14,12 @@ import (
 func newRotateKeyCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rotate-key",
-		Short: "Encrypt the servers' logs and snapshots with a new data key from now on",
-		Long: "Encrypt the servers' logs and snapshots with a new data key from now on. Every server must\n" +
-			"have stored the new key first: when one is down or too old, nothing changes, and the error\n" +
-			"names it. Writes go on meanwhile. What was written before stays encrypted with the keys of\n" +
-			"its time, which every server keeps in data.keys of its data directory: " + fmt.Sprint(seal.MaxKeys) + " at most, so a new one\n" +
-			"every day is good for eleven years. A cluster restored from a backup begins anew.",
+		Short: "Rotate the data key that encrypts the Raft log and snapshots",
+		Long: "Rotate the data key that encrypts the Raft log and snapshots. Every server must store the new\n" +
+			"key first: if one is down or too old, nothing changes, and the error names it. Writes continue\n" +
+			"meanwhile. Existing data stays encrypted with the old keys, which every server keeps in\n" +
+			"data.keys in its data directory. The limit is " + fmt.Sprint(seal.MaxKeys) + " keys, enough for eleven years of\n" +
+			"daily rotation. A restore from a backup resets the count.",
 		Example: "  sheepctl cluster rotate-key",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

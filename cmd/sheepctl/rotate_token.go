@@ -14,12 +14,11 @@ import (
 func newRotateTokenCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rotate-token [agent|server]",
-		Short: "Revoke the tokens that machines join with, and make new ones",
-		Long: "Revoke the tokens that machines join with, those for agents, for servers or both, and make new\n" +
-			"ones. The old ones are refused from then on. Every server replaces its own token files: the one\n" +
-			"that is asked at once, the others within seconds, or when they are back. What has joined stays:\n" +
-			"a server that should not be there is removed with `sheepctl cluster remove`. Who restores an\n" +
-			"older backup brings its tokens back, and must revoke them again.",
+		Short: "Revoke the join tokens and create new ones",
+		Long: "Revoke the join tokens for agents, servers or both, and create new ones. Every server replaces\n" +
+			"its own token files: the contacted server immediately, the others within seconds or when they\n" +
+			"return. Machines that have joined are not affected: remove an unwanted server with\n" +
+			"`sheepctl cluster remove`. Restoring an older backup brings its tokens back: revoke them again.",
 		Example:   "  sheepctl cluster rotate-token\n  sheepctl cluster rotate-token agent",
 		ValidArgs: []string{"agent", "server"},
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),

@@ -21,7 +21,7 @@ func (s *settings) completeAddresses(bad complain) {
 	existing, memberAt := join.PeekServer(s.DataDir)
 	badSAN := bad
 	if existing != "" { // earlier releases started with any text
-		badSAN = func(name, format string, args ...any) { s.warn(name, "left out of the certificate: "+format, args...) }
+		badSAN = func(name, format string, args ...any) { s.warn(name, "omitted from the certificate: "+format, args...) }
 	}
 	s.TLSSAN = eachAddress("tls-san", s.TLSSAN, badSAN, certificateHost)
 
@@ -45,7 +45,7 @@ func (s *settings) completeAddresses(bad complain) {
 	default:
 		source, err := s.advertisedHost(hostOf(memberAt))
 		if err != nil {
-			bad("advertise", "cannot tell at which address others reach this server: %w; give it as HOST:PORT", err)
+			bad("advertise", "cannot detect this server's advertise address: %w; give it as HOST:PORT", err)
 			return
 		}
 		s.Advertise = net.JoinHostPort(source, port)
@@ -60,13 +60,13 @@ func (s *settings) completeAPIAddress(bad complain, listenHost, listenPort strin
 	ip, notIP := netip.ParseAddr(host)
 	switch {
 	case err != nil || notIP != nil || !ip.Is4() || !ip.IsGlobalUnicast():
-		bad("api-address", "%q is no IPv4 address that an interface can have, such as 10.0.0.50", s.APIAddress)
+		bad("api-address", "%q is not a unicast IPv4 address, such as 10.0.0.50", s.APIAddress)
 	case port != "" && port != listenPort:
-		bad("api-address", "%q: its port is that of --addr, %s", s.APIAddress, listenPort)
+		bad("api-address", "%q: the port must match that of --addr, %s", s.APIAddress, listenPort)
 	case !unspecified(listenHost):
-		bad("api-address", "--addr must not name a host: this server listens on %s alone", listenHost)
+		bad("api-address", "--addr must not name a host: this server listens only on %s", listenHost)
 	case hostOf(s.Advertise) == host:
-		bad("api-address", "%s is this server's own: --advertise must be an address that no other server gets", host)
+		bad("api-address", "%s is this server's advertise address: the API VIP must differ from --advertise", host)
 	}
 	s.APIAddress = host
 }

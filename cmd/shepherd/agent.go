@@ -88,7 +88,7 @@ func joinAgent(ctx context.Context, s *settings, home *join.AgentHome, logger hc
 	}
 	why := "this machine has not joined a cluster yet"
 	if leaf := home.Source.Leaf(); home.Node() != "" && leaf != nil {
-		why = fmt.Sprintf("the certificate of node %q has expired on %s, so this machine has to join again, and keeps that name", home.Node(), leaf.NotAfter.Format(time.DateOnly))
+		why = fmt.Sprintf("the certificate of node %q expired on %s, so this machine must join again under the same name", home.Node(), leaf.NotAfter.Format(time.DateOnly))
 	}
 	servers := agentServers(s, home)
 	if len(servers) == 0 {

@@ -115,7 +115,7 @@ func TestBackupRestore(t *testing.T) {
 			t.Errorf("inspect lacks %q:\n%s", want, out)
 		}
 	}
-	if out, ok := ctl(a, "backup", "inspect", file); !ok || !strings.Contains(out, "not looked at") {
+	if out, ok := ctl(a, "backup", "inspect", file); !ok || !strings.Contains(out, "not checked") {
 		t.Errorf("inspect without passphrase: %s", out)
 	}
 	last := a.writeSecrets(31, 40) // acknowledged after the backup, lost with the disks

@@ -25,7 +25,7 @@ func (s *settings) complete() error {
 		errs = append(errs, fmt.Errorf("%s: %w", s.source(name), fmt.Errorf(format, args...)))
 	}
 	if s.Mode = strings.ToLower(s.Mode); s.Mode == "" {
-		bad("mode", "say what this machine is: server, agent, or standalone for both; shepherd --help has examples")
+		bad("mode", "is required: server, agent, or standalone for both; shepherd --help has examples")
 	} else if !isMode(s.Mode) {
 		bad("mode", "%q is not one of server, agent, standalone", s.Mode)
 	}
@@ -37,7 +37,7 @@ func (s *settings) complete() error {
 			err = errors.New("it is empty")
 		}
 		if err != nil {
-			bad(name, "%q is no directory name: %w", *dir, err)
+			bad(name, "%q is not a valid directory name: %w", *dir, err)
 		}
 		*dir = abs
 	}
@@ -50,15 +50,15 @@ func (s *settings) complete() error {
 		}
 		abs, err := filepath.Abs(*path)
 		if err != nil {
-			bad(name, "%q is no file name: %v", *path, err)
+			bad(name, "%q is not a valid file name: %v", *path, err)
 		}
 		*path = abs
 	}
 	if s.Bootstrap && len(s.Join) > 0 {
-		bad("bootstrap", "a server either begins a cluster or joins one: give --bootstrap or --join, not both")
+		bad("bootstrap", "a server either creates a cluster or joins one: give --bootstrap or --join, not both")
 	}
 	if s.Bootstrap && s.Mode == modeAgent && !s.cleanup {
-		bad("bootstrap", "an agent cannot begin a cluster")
+		bad("bootstrap", "an agent cannot bootstrap a cluster")
 	}
 	if s.Mode == modeStandalone && len(s.Join) > 0 {
 		bad("join", "standalone is a cluster of its own; use --mode server to join one")
@@ -115,7 +115,7 @@ func (s *settings) completeMemory(bad complain) {
 	if *limit == 0 {
 		var si unix.Sysinfo_t
 		if err := unix.Sysinfo(&si); err != nil {
-			bad("max-state-bytes", "cannot tell how much memory this machine has: %w; give a number", err)
+			bad("max-state-bytes", "cannot detect this machine's memory size: %w; give a number", err)
 		}
 		*limit = int64(si.Totalram) * int64(si.Unit) / 10
 	}
@@ -142,7 +142,7 @@ func (s *settings) completeNames(bad complain) {
 		if err := pki.CheckName(*value); err != nil && given {
 			bad(name, "%q: %w", *value, err)
 		} else if err != nil {
-			bad(name, "the host name %q does not serve as a name (%w); give one", *value, err)
+			bad(name, "the host name %q is not a valid name (%w); give one", *value, err)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func explainArgument(word string) string {
 		return explainCommand(word)
 	}
 	if _, err := input.Bool(word); err == nil {
-		return "a switch takes its value as --NAME=" + word
+		return "a boolean flag takes its value as --NAME=" + word
 	}
 	return "a setting begins with two hyphens, and a list with spaces goes in quotes"
 }

@@ -66,7 +66,7 @@ func TestAllServersMove(t *testing.T) {
 	out, code := meet(nobody, stranger.address)
 	for _, want := range []string{
 		nobody, "connection refused", stranger.address, "certificate of another cluster",
-		"1 of 3 voters respond", "1 more needed to elect a leader", "not every address is a member's",
+		"1 of 3 voters respond", "1 more needed to elect a leader", "not every address belongs to a member",
 	} {
 		if code != 1 || !strings.Contains(out, want) {
 			t.Errorf("useless addresses: exit %d, without %q: %s", code, want, out)

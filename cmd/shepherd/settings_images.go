@@ -4,7 +4,7 @@ import "github.com/spf13/pflag"
 
 func (s *settings) imageFlags(f *pflag.FlagSet) {
 	a := &s.agent
-	f.IntVar(&a.MaxParallelPulls, "max-parallel-pulls", a.MaxParallelPulls, "images pulled at once")
+	f.IntVar(&a.MaxParallelPulls, "max-parallel-pulls", a.MaxParallelPulls, "maximum concurrent image pulls")
 	f.StringSliceVar(&a.InsecureRegistries, "insecure-registries", nil, "HOST[:PORT] of registries without TLS")
 	i := &a.Images
 	f.StringVar(&i.RegistryConfig, "registry-config", "", "YAML file with registry mirrors, and CAs, client certificates, credentials and allowed hosts per registry; read at each pull")

@@ -134,7 +134,7 @@ func TestBadSettings(t *testing.T) {
 		"bad network":          {args: with("--masquerade-exempt", "10.0.0.1"), want: []string{"--masquerade-exempt", "10.0.0.1"}},
 		"overlapping ranges":   {args: with("--cluster-cidr", "10.43.0.0/16"), want: []string{"overlap"}},
 		"lease over heartbeat": {args: with("--raft-leader-lease", "2s"), want: []string{"raft-leader-lease", "raft-heartbeat"}},
-		"no directory":         {args: with("--data-dir", ""), want: []string{`--data-dir: "" is no directory name: it is empty`}},
+		"no directory":         {args: with("--data-dir", ""), want: []string{`--data-dir: "" is not a valid directory name: it is empty`}},
 		"number of a server":   {args: with("--max-batch", "0"), want: []string{"--max-batch: 0: must be positive"}},
 		"time of a server":     {args: file("scheduler-period: 0s\n"), want: []string{"config.yaml: scheduler-period: 0s: must be positive"}},
 		"negative number":      {args: with("--finished-pods", "-1"), want: []string{"--finished-pods: -1: must not be negative"}},

@@ -34,9 +34,9 @@ func runUntilStopped(ctx context.Context, a *agent.Agent, logger hclog.Logger) e
 	case err != nil:
 		logger.Error("agent did not stop cleanly", "error", err)
 	case podsStopped:
-		logger.Info("agent stopped, and all pods of this machine")
+		logger.Info("agent and all pods of this machine stopped")
 	default:
-		logger.Info("agent stopped; its pods go on running, and the command `shepherd cleanup` stops them")
+		logger.Info("agent stopped; its pods keep running, and the command `shepherd cleanup` stops them")
 	}
 	return err
 }

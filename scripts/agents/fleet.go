@@ -190,7 +190,7 @@ func (a *simAgent) heartbeat(ctx context.Context) error {
 		return err
 	}
 	if ack.Sequence != a.sequence {
-		return fmt.Errorf("heartbeat %d was answered as %d", a.sequence, ack.Sequence)
+		return fmt.Errorf("heartbeat %d was acknowledged as %d", a.sequence, ack.Sequence)
 	}
 	return nil
 }

@@ -36,9 +36,9 @@ type bench struct {
 const usage = `Usage: agents [flags]
 
 Starts servers on this machine, joins simulated agents, waits until all of them
-are heard, and measures for a while. Every second is printed; the last lines sum
+send heartbeats, and measures for a while. Every second is printed; the last lines sum
 up, and the exit code is 1 if an election was held that -kill did not cause, a
-node was declared dead, or (with -kill) the herd exceeded its bounds.
+node was declared dead, or (with -kill) the herd exceeded its limits.
 
   agents                            5,000 agents: what heartbeats cost the leader
   agents -reconnect -burn 2 -for 10m
@@ -50,18 +50,18 @@ Flags:
 
 func main() {
 	b := &bench{}
-	flag.StringVar(&b.bin, "bin", "bin/shepherd", "the daemon")
+	flag.StringVar(&b.bin, "bin", "bin/shepherd", "path of the shepherd binary")
 	flag.StringVar(&b.dir, "dir", "", "where the servers keep their data and logs (default: a temporary directory)")
 	flag.IntVar(&b.size, "servers", 3, "how many servers")
 	flag.IntVar(&b.agents, "agents", 5000, "how many agents")
-	flag.DurationVar(&b.every, "every", 10*time.Second, "time between two heartbeats of one agent")
+	flag.DurationVar(&b.every, "every", 10*time.Second, "interval between heartbeats of one agent")
 	flag.DurationVar(&b.length, "for", time.Minute, "how long to measure")
-	flag.DurationVar(&b.settle, "settle", 20*time.Second, "how long to leave the cluster alone before, once all agents are heard")
-	flag.BoolVar(&b.reconnect, "reconnect", false, "once all are heard, send every third heartbeat over a new connection")
+	flag.DurationVar(&b.settle, "settle", 20*time.Second, "settling time before the measurement, after all agents have connected")
+	flag.BoolVar(&b.reconnect, "reconnect", false, "once all have connected, send every third heartbeat over a new connection")
 	flag.BoolVar(&b.watch, "watch", true, "list and watch the pods of each agent's node")
 	flag.BoolVar(&b.kill, "kill", false, "kill the leader after a third of the time")
-	flag.BoolVar(&b.precede, "precedence", os.Geteuid() == 0, "start the servers with the precedence that their systemd unit gives them")
-	flag.IntVar(&b.burners, "burn", 0, "how many processes take all the CPU time that they get meanwhile")
+	flag.BoolVar(&b.precede, "precedence", os.Geteuid() == 0, "start the servers with the scheduling priority that their systemd unit gives them")
+	flag.IntVar(&b.burners, "burn", 0, "number of busy-loop processes that compete for CPU")
 	flag.Usage = func() {
 		fmt.Fprint(flag.CommandLine.Output(), usage)
 		flag.PrintDefaults()
@@ -117,13 +117,13 @@ func (b *bench) join(ctx context.Context) (err error) {
 	b.fleet.start(ctx)
 	for end := time.Now().Add(2*time.Minute + 6*b.every + time.Duration(b.agents)*joinPace); b.fleet.heard() < b.agents; {
 		if time.Now().After(end) {
-			return fmt.Errorf("only %d of %d agents were heard", b.fleet.heard(), b.agents)
+			return fmt.Errorf("only %d of %d agents sent heartbeats", b.fleet.heard(), b.agents)
 		}
 		if !pause(ctx, 100*time.Millisecond) {
 			return ctx.Err()
 		}
 	}
-	fmt.Printf("%d agents on %d servers, all heard after %v\n", b.agents, b.size, time.Since(begun).Round(100*time.Millisecond))
+	fmt.Printf("%d agents on %d servers, all connected after %v\n", b.agents, b.size, time.Since(begun).Round(100*time.Millisecond))
 	return nil
 }
 

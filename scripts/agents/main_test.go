@@ -23,7 +23,7 @@ func TestAgentsThroughTheLossOfALeader(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), program, "-bin", filepath.Join(dir, "shepherd"),
 		"-agents", "20", "-every", "500ms", "-for", "6s", "-settle", "1s", "-kill").CombinedOutput()
 	t.Logf("agents: %v", err)
-	for _, want := range []string{"20 agents on 3 servers, all heard", "the leader is killed", "nodes declared dead             0", "calm after"} {
+	for _, want := range []string{"20 agents on 3 servers, all connected", "the leader is killed", "nodes declared dead             0", "calm after"} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("%q is missing in:\n%s", want, out)
 		}

@@ -117,7 +117,7 @@ func (b *bench) judge(ctx context.Context, leader *server, term uint64, killed b
 	}
 	fmt.Printf("  leader and term at the end      %s, %d\n", st.Leader, st.Term)
 	if st.Term > most || !killed && st.Leader != leader.Name {
-		errs = append(errs, fmt.Errorf("term %d at the end, at most %d was expected: somebody held an election", st.Term, most))
+		errs = append(errs, fmt.Errorf("term %d at the end, at most %d was expected: there was an unplanned election", st.Term, most))
 	}
 	dead, err := b.dead(ctx)
 	if err != nil {

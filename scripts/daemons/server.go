@@ -80,7 +80,7 @@ func Whole(st *wire.ClusterStatus, voters int) error {
 		}
 	}
 	if well != voters || st.Leader == "" {
-		return fmt.Errorf("%d of %d voters are well, %q leads: %s", well, voters, st.Leader, st.Message)
+		return fmt.Errorf("%d of %d voters are healthy, %q leads: %s", well, voters, st.Leader, st.Message)
 	}
 	return nil
 }

@@ -151,7 +151,7 @@ func show(out string) {
 // until polls fn until it is satisfied. An error of fn is only the reason that
 // is shown when the time is up: the cluster is being broken on purpose.
 func until(ctx context.Context, bound time.Duration, what string, fn func(context.Context) (bool, error)) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("not within %v: %s", bound, what))
+	ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("timeout after %v: %s", bound, what))
 	defer cancel()
 	for {
 		ok, err := fn(ctx)

@@ -69,6 +69,6 @@ func (d *demo) databaseMoves(ctx context.Context, lost *daemons.Host, since time
 		return err
 	}
 	d.results.add("fenced database of the lost worker writes again", "%d ms", time.Since(since).Milliseconds())
-	d.results.add("its runs, of them at the same time", "%d, 0", runs)
+	d.results.add("its runs, and how many overlapped", "%d, 0", runs)
 	return nil
 }

@@ -21,7 +21,7 @@ import (
 func main() {
 	bin := flag.String("bin", "bin", "directory with shepherd, sheepctl and shepherd-shim")
 	image := flag.String("image", "dist/web.tar", "archive of the demo's image")
-	manifest := flag.String("manifest", "scripts/demo/web.yaml", "what to apply")
+	manifest := flag.String("manifest", "scripts/demo/web.yaml", "manifest to apply")
 	kubectl := flag.String("kubectl", "", "a kubectl to use beside sheepctl, if there is one")
 	kills := flag.Int("kills", 0, "measure instead: kill the leader this often")
 	flag.Parse()
@@ -84,12 +84,12 @@ func (d *demo) steps() []step {
 		{"Two workers", d.startWorkers},
 		{"Apply a Deployment of 6 and a Service", d.apply},
 		{"Call every pod from the other worker, over HTTP", d.callEveryPod},
-		{"Open it to the outside, and call it by name, port and address", d.useServices},
-		{"Kill the leader while four writers write and two people call", d.killLeader},
+		{"Expose it, and call it by DNS name, node port and load balancer IP", d.useServices},
+		{"Kill the leader while four writers write and two clients call", d.killLeader},
 		{"Use the cluster while the server that the kubeconfig names is dead", d.useWithoutServer},
 		{"Start it again", d.restartServer},
 		{"Kill all three servers at once", d.killAllServers},
-		{"Cut off the worker that has the load balancer's address and a database", d.cutOffWorker},
+		{"Partition the worker that has the load balancer VIP and a database", d.cutOffWorker},
 	}
 }
 

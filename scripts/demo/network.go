@@ -35,7 +35,7 @@ func (d *demo) useServices(ctx context.Context) error {
 		return err
 	}
 	show(out)
-	if err := until(ctx, 20*time.Second, "an address of the load balancer", func(ctx context.Context) (bool, error) {
+	if err := until(ctx, 20*time.Second, "a load balancer IP", func(ctx context.Context) (bool, error) {
 		s, err := d.client.CoreV1().Services("default").Get(ctx, d.front.name, metav1.GetOptions{})
 		if err != nil || len(s.Status.LoadBalancer.Ingress) == 0 {
 			return false, err
@@ -65,19 +65,19 @@ func (d *demo) useServices(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := d.answers(ctx, d.desk, "the desk by the node port", d.front.nodePort); err != nil {
+	if err := d.answers(ctx, d.desk, "the external client by the node port", d.front.nodePort); err != nil {
 		return err
 	}
-	if err := d.answers(ctx, d.desk, "the desk by the load balancer's address", d.front.balancer); err != nil {
+	if err := d.answers(ctx, d.desk, "the external client by the load balancer IP", d.front.balancer); err != nil {
 		return err
 	}
-	d.results.add("Service reached by name, node port and address", "yes")
+	d.results.add("Service reached by DNS name, node port and VIP", "yes")
 	return nil
 }
 
 // answers waits until a URL does, which was opened a moment ago.
 func (d *demo) answers(ctx context.Context, from *machines.Machine, who, url string) error {
-	return until(ctx, 20*time.Second, who+" gets an answer from "+url, func(ctx context.Context) (bool, error) {
+	return until(ctx, 20*time.Second, who+" gets a response from "+url, func(ctx context.Context) (bool, error) {
 		body, err := from.Get(ctx, url)
 		if err == nil {
 			fmt.Printf("   %s: %s", who, body)
@@ -145,7 +145,7 @@ func (d *demo) holder(ctx context.Context) (*daemons.Host, error) {
 	name := s.Annotations["shepherd.io/address-holder"]
 	i := slices.IndexFunc(d.workers, func(h *daemons.Host) bool { return h.Name == name })
 	if i < 0 {
-		return nil, fmt.Errorf("the address of %s is held by %q, which is no worker", d.front.name, name)
+		return nil, fmt.Errorf("the VIP of %s is owned by %q, which is not a worker", d.front.name, name)
 	}
 	return d.workers[i], nil
 }
@@ -156,7 +156,7 @@ func (c *calls) none() error {
 		return fmt.Errorf("%d of %d calls of a Service failed: %w", len(c.failed), c.answered+len(c.failed), errors.Join(c.failed[:min(3, len(c.failed))]...))
 	}
 	if c.answered == 0 {
-		return errors.New("no call of a Service was answered")
+		return errors.New("no call of a Service succeeded")
 	}
 	return nil
 }

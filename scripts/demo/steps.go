@@ -161,7 +161,7 @@ func (d *demo) apply(ctx context.Context) error {
 	if err := d.podsRunning(ctx, 60*time.Second); err != nil {
 		return err
 	}
-	d.results.add("apply to 6 pods Running (image there)", "%d ms", time.Since(began).Milliseconds())
+	d.results.add("apply to 6 pods Running (image present)", "%d ms", time.Since(began).Milliseconds())
 	if out, err = d.sheepctl(ctx, "rollout", "status", "deployment/web", "--timeout=60s"); err != nil {
 		return err
 	}
@@ -222,9 +222,9 @@ func (d *demo) callEveryPod(ctx context.Context) error {
 		}
 	}
 	if called != replicas {
-		return fmt.Errorf("%d ready endpoints answered, want %d", called, replicas)
+		return fmt.Errorf("%d ready endpoints responded, want %d", called, replicas)
 	}
-	d.results.add("ready endpoints that answered from the other worker", "%d of %d", called, replicas)
+	d.results.add("ready endpoints that responded from the other worker", "%d of %d", called, replicas)
 	return nil
 }
 
@@ -275,7 +275,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 		return err
 	}
 	for _, row := range [][2]string{
-		{"kill -9 of the leader: longest time without an answer", `(?m)^gap +(\d+ ms)`},
+		{"kill -9 of the leader: longest write gap", `(?m)^gap +(\d+ ms)`},
 		{"writes acknowledged during the drill", `(?m)^acknowledged +(\d+)`},
 		{"pods restarted by the loss of the leader", `(?m)^pods restarted +(\d+)`},
 	} {
@@ -454,7 +454,7 @@ func (d *demo) cutOffWorker(ctx context.Context) error {
 		return err
 	}
 	d.results.add("worker lost: all 6 pods on the other one (4 s + 1 s grace)", "%d ms", time.Since(began).Milliseconds())
-	d.results.add("the load balancer's address without an answer", "%d ms", called.silence.Milliseconds())
+	d.results.add("downtime of the load balancer VIP", "%d ms", called.silence.Milliseconds())
 	if err := d.databaseMoves(ctx, victim, began); err != nil {
 		return err
 	}
@@ -465,13 +465,13 @@ func (d *demo) cutOffWorker(ctx context.Context) error {
 
 // addressAt waits until the load balancer's address belongs to the worker, and answers.
 func (d *demo) addressAt(ctx context.Context, w *daemons.Host) error {
-	if err := until(ctx, 20*time.Second, "the load balancer's address at "+w.Name, func(ctx context.Context) (bool, error) {
+	if err := until(ctx, 20*time.Second, "the load balancer VIP at "+w.Name, func(ctx context.Context) (bool, error) {
 		holder, err := d.holder(ctx)
 		return holder == w, err
 	}); err != nil {
 		return err
 	}
-	return d.answers(ctx, d.desk, "the desk by the load balancer's address", d.front.balancer)
+	return d.answers(ctx, d.desk, "the external client by the load balancer IP", d.front.balancer)
 }
 
 // allPodsOn waits until every pod runs on one worker.

@@ -48,7 +48,7 @@ func TestCopiedWorker(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.await(t, 20*time.Second, "what the copy says", func(context.Context) error {
-		if text := clone.Daemon.Output(); !strings.Contains(text, "no pods are run here") {
+		if text := clone.Daemon.Output(); !strings.Contains(text, "so it runs no pods") {
 			return errors.New(text)
 		}
 		return nil

@@ -48,7 +48,7 @@ func TestRestoreKeepsPods(t *testing.T) {
 	}
 	c.await(t, 60*time.Second, "the worker's agent at the restored cluster, holding kills", func(ctx context.Context) error {
 		text, err := os.ReadFile(filepath.Join(w.Dir, "log"))
-		if err == nil && !bytes.Contains(text, []byte("kills are held back")) {
+		if err == nil && !bytes.Contains(text, []byte("removal of unknown pods is suspended")) {
 			err = errors.New("it does not say so")
 		}
 		return errors.Join(err, c.nodesReady(ctx, 1))

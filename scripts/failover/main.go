@@ -65,18 +65,18 @@ type sample struct {
 
 func main() {
 	b := &bench{acked: map[string]bool{}}
-	flag.StringVar(&b.bin, "bin", "bin/shepherd", "the daemon")
-	times := flag.Int("n", 30, "how often the leader is lost")
+	flag.StringVar(&b.bin, "bin", "bin/shepherd", "path of the shepherd binary")
+	times := flag.Int("n", 30, "number of leader failures")
 	flag.StringVar(&b.fault, "fault", "kill", "kill (SIGKILL), stop (SIGSTOP), cut (packets dropped) or freeze (its file system); all but the first two need root")
 	flag.StringVar(&b.dir, "dir", "", "where the servers keep their data and logs (default: a temporary directory)")
 	flag.StringVar(&b.samples, "samples", "", "file to append the samples to, as lines of JSON")
-	flag.StringVar(&b.etcd, "etcd", "", "program of etcd, of which three members lose their leader in turn with the servers")
+	flag.StringVar(&b.etcd, "etcd", "", "path of etcd; a three-member cluster of it is measured in alternation with Shepherd")
 	flag.StringVar(&b.picture, "picture", "", "file for a picture of the samples (SVG)")
 	flag.IntVar(&b.size, "servers", 3, "how many servers")
-	flag.IntVar(&b.burners, "burn", 0, "how many processes take all the CPU time that they get meanwhile")
-	flag.DurationVar(&b.slow, "slow", 150*time.Millisecond, "tell the story of a round that takes longer")
-	flag.DurationVar(&b.after, "after", 2500*time.Millisecond, "how long writers go on after the fault")
-	flag.DurationVar(&b.settle, "settle", time.Second, "how long a whole cluster is left alone before the next fault")
+	flag.IntVar(&b.burners, "burn", 0, "number of busy-loop processes that compete for CPU")
+	flag.DurationVar(&b.slow, "slow", 150*time.Millisecond, "print the logs of a round that takes longer than this")
+	flag.DurationVar(&b.after, "after", 2500*time.Millisecond, "how long writers continue after the fault")
+	flag.DurationVar(&b.settle, "settle", time.Second, "settling time of a healthy cluster before the next fault")
 	flag.DurationVar(&b.pace, "pace", 10*time.Millisecond, "how long a writer waits after an acknowledgement; 0 keeps two cores busy with writing alone")
 	flag.Parse()
 	b.extra = flag.Args() // the daemons' own
@@ -120,7 +120,7 @@ func (b *bench) run(ctx context.Context, times int) (err error) {
 		if err != nil {
 			return errors.Join(fmt.Errorf("time %d: %w", i+1, err), b.tell(time.Now(), -20_000, 0))
 		}
-		fmt.Printf("%3d: %s lost, gap %d ms from %d ms on, elected after %d ms, controllers after %d ms (this program itself stood still for %d ms at most)\n",
+		fmt.Printf("%3d: %s lost, gap %d ms from %d ms on, elected after %d ms, controllers after %d ms (this program itself stalled for %d ms at most)\n",
 			i+1, s.Leader, s.Gap, s.Began, s.Elected, s.Controllers, s.Stood)
 		if err := b.keep(s); err != nil {
 			return err

@@ -30,7 +30,7 @@ func (r *recorder) check(alone bool, drawing string) []string {
 	ops, more := resolve(r.ops, events)
 	found = append(found, more...)
 	if result := porcupine.CheckOperationsTimeout(model, ops, checkTime); result != porcupine.Ok {
-		found = append(found, fmt.Sprintf("no order explains the %d operations: %s", len(ops), result))
+		found = append(found, fmt.Sprintf("the %d operations are not linearizable: %s", len(ops), result))
 		if drawing != "" {
 			_, info := porcupine.CheckOperationsVerbose(model, ops, checkTime)
 			if err := porcupine.VisualizePath(model, info, drawing); err != nil {
@@ -141,12 +141,12 @@ func (r *recorder) replay(events map[uint64]event, alone bool) (found []string) 
 			found = append(found, fmt.Sprintf("%s was written %d times", tag, times))
 		}
 		if outcome := r.tags[tag]; outcome != isOK && outcome != isUnknown {
-			found = append(found, fmt.Sprintf("%s was answered with %q and is there", tag, outcome))
+			found = append(found, fmt.Sprintf("%s was rejected with %q but exists", tag, outcome))
 		}
 	}
 	for tag, outcome := range r.tags {
 		if outcome == isOK && brought[tag] == 0 {
-			found = append(found, fmt.Sprintf("%s was acknowledged and never came to be", tag))
+			found = append(found, fmt.Sprintf("%s was acknowledged but never existed", tag))
 		}
 	}
 	return found

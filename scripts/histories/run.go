@@ -69,7 +69,7 @@ type Report struct {
 }
 
 func (r *Report) String() string {
-	return fmt.Sprintf("%d operations answered, %d writes unknown, %d events, %d lists, %d problems",
+	return fmt.Sprintf("%d operations completed, %d writes unknown, %d events, %d lists, %d problems",
 		r.Operations, r.Unknown, r.Events, r.Lists, len(r.Problems))
 }
 
@@ -312,4 +312,4 @@ func (o wireObject) answer() answer {
 	return answer{Is: isOK, UID: o.Metadata.UID, Version: version, Data: o.Data}
 }
 
-var errStrange = errors.New("an answer that this request must not get")
+var errStrange = errors.New("a response that this request must not get")

@@ -38,11 +38,11 @@ func main() {
 
 func run(ctx context.Context) (err error) {
 	shim := flag.String("shim", "bin/shepherd-shim", "the shim to measure")
-	crun := flag.String("crun", "", "the program crun; empty: left out")
-	runc := flag.String("runc", "", "the program runc; empty: left out")
-	n := flag.Int("n", 100, "containers one after the other, of each kind")
-	many := flag.Int("many", 320, "containers side by side, of each kind")
-	width := flag.Int("width", 32, "how many of them at once")
+	crun := flag.String("crun", "", "path of crun; empty skips it")
+	runc := flag.String("runc", "", "path of runc; empty skips it")
+	n := flag.Int("n", 100, "sequential container starts per runtime")
+	many := flag.Int("many", 320, "concurrent container starts per runtime")
+	width := flag.Int("width", 32, "concurrency of those starts")
 	samples := flag.Bool("samples", true, "print every sample, in ms")
 	flag.Parse()
 	if flag.NArg() > 0 {

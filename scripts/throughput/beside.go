@@ -191,7 +191,7 @@ func (b *beside) events(ctx context.Context, side int) error {
 
 // print prints all, and the memory while the watches are open.
 func (b *beside) print() error {
-	fmt.Printf("Objects of 1.5 KB in JSON, %d rounds in turn. This project: three servers, asked through one that does not lead.\n", b.rounds)
+	fmt.Printf("Objects of 1.5 KB in JSON, %d rounds in turn. This project: three servers, accessed through a follower.\n", b.rounds)
 	fmt.Println("Kubernetes' API machinery: one server on three members of etcd. CPU: of all servers, ms for one.")
 	fmt.Println("\n| | this project | Kubernetes' | times | CPU | all rounds |")
 	fmt.Println("|---|---|---|---|---|---|")

@@ -53,19 +53,19 @@ var contestants = []string{"etcd put", "core", "API protobuf", "API JSON"}
 
 func main() {
 	b := &bench{rows: map[string]*row{}}
-	flag.StringVar(&b.bin, "bin", "bin/shepherd", "the daemon")
+	flag.StringVar(&b.bin, "bin", "bin/shepherd", "path of the shepherd binary")
 	flag.StringVar(&b.etcd, "etcd", "", "the etcd program")
 	flag.StringVar(&b.loader, "etcdload", "", "the program that writes to etcd")
 	server := flag.String("machinery", "", "measure the API beside this program, Kubernetes' API server on etcd")
 	flag.StringVar(&b.dir, "data", "", "where the servers keep their data (default: a temporary directory)")
-	writers := flag.String("writers", "1,16,64,256", "how many writers at once")
+	writers := flag.String("writers", "1,16,64,256", "numbers of concurrent writers")
 	only := flag.String("only", strings.Join(contestants, ","), "what to measure")
-	flag.IntVar(&b.rounds, "rounds", 3, "how often the peers take turns")
+	flag.IntVar(&b.rounds, "rounds", 3, "number of rounds, alternating between the systems")
 	flag.IntVar(&b.conns, "conns", 12, "client connections at most, spread over the servers; fewer for fewer writers")
 	flag.IntVar(&b.size, "size", 1024, "bytes of a value")
 	flag.DurationVar(&b.runFor, "for", 3*time.Second, "how long to write each time")
-	name, address := flag.String("node", "", "be a server of the core with this name"), flag.String("address", "", "of it")
-	dir, join, token := flag.String("dir", "", "of it"), flag.String("join", "", "the first server's address; none begins a cluster"), flag.String("token", "", "the file to join with")
+	name, address := flag.String("node", "", "be a server of the core with this name"), flag.String("address", "", "for the server that -node starts")
+	dir, join, token := flag.String("dir", "", "for the server that -node starts"), flag.String("join", "", "the first server's address; empty bootstraps a cluster"), flag.String("token", "", "join token file")
 	flag.Parse()
 	b.extra, b.only = flag.Args(), strings.Split(*only, ",")
 	err := b.setWriters(*writers)
@@ -85,7 +85,7 @@ func (b *bench) setWriters(list string) error {
 	for text := range strings.SplitSeq(list, ",") {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
-			return fmt.Errorf("%q is no number of writers", text)
+			return fmt.Errorf("%q is not a number of writers", text)
 		}
 		b.writers = append(b.writers, n)
 	}

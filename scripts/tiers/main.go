@@ -236,7 +236,7 @@ func compile(ctx context.Context, tiers []tier, race bool) error {
 	}
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Env, cmd.Stderr = env, os.Stderr
-	fmt.Printf("compiling %s; what is compiled already is not again\n", what)
+	fmt.Printf("compiling %s; cached packages are skipped\n", what)
 	start, done := time.Now(), make(chan struct{})
 	var ticking sync.WaitGroup
 	ticking.Go(func() {
@@ -317,7 +317,7 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 	}
 	if t.computes {
 		if err := yield(cmd.Process.Pid); err != nil {
-			fmt.Fprintf(w, "tier %s takes processor time from the others: %v\n", t.name, err)
+			fmt.Fprintf(w, "tier %s takes CPU time from the others: %v\n", t.name, err)
 		}
 	}
 	patience := silence
@@ -325,7 +325,7 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 		patience *= 2
 	}
 	heard := &listener{Reader: out, patience: patience, quiet: func(times int) {
-		fmt.Fprintf(w, "tier %s: nothing has happened for %v: what runs is ended\n", t.name, patience)
+		fmt.Fprintf(w, "tier %s: no progress for %v: stopping its tests\n", t.name, patience)
 		if times == 1 && askTests(cmd.Process.Pid) > 0 {
 			return // the tier goes on without them
 		}

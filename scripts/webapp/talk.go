@@ -97,7 +97,7 @@ func answer(conn net.PacketConn, host string) {
 			_, err = conn.WriteTo([]byte(host), from)
 		}
 		if err != nil {
-			log.Printf("answer a datagram: %v", err)
+			log.Printf("reply to a datagram: %v", err)
 		}
 	}
 }

@@ -33,7 +33,7 @@ type record struct {
 	section  uint8  // of the answer's counts: 1, 2 or 3
 }
 
-var errShort = errors.New("the message ends too early")
+var errShort = errors.New("truncated DNS message")
 
 // readAnswer takes an answer apart. Its question has been checked: it is one,
 // and written without references.

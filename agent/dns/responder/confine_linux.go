@@ -18,17 +18,17 @@ const User = 61053
 func confine(dir string) error {
 	// Nobody else of this user may look into it, nor core dumps show what it knows.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
-		return fmt.Errorf("hide memory: %w", err)
+		return fmt.Errorf("make the process non-dumpable: %w", err)
 	}
 	if err := unix.Chroot(dir); err != nil {
-		return fmt.Errorf("change root to %s: %w", dir, err)
+		return fmt.Errorf("chroot to %s: %w", dir, err)
 	}
 	if err := unix.Chdir("/"); err != nil {
 		return fmt.Errorf("enter new root: %w", err)
 	}
 	// These change every thread, and with the user go all capabilities.
 	if err := syscall.Setgroups(nil); err != nil {
-		return fmt.Errorf("leave groups: %w", err)
+		return fmt.Errorf("drop supplementary groups: %w", err)
 	}
 	if err := syscall.Setgid(User); err != nil {
 		return fmt.Errorf("change group: %w", err)
@@ -93,19 +93,19 @@ func filterCalls() error {
 	)
 	raw, err := bpf.Assemble(program)
 	if err != nil {
-		return fmt.Errorf("assemble the filter of system calls: %w", err)
+		return fmt.Errorf("assemble the seccomp filter: %w", err)
 	}
 	filter := make([]unix.SockFilter, len(raw))
 	for i, in := range raw {
 		filter[i] = unix.SockFilter{Code: in.Op, Jt: in.Jt, Jf: in.Jf, K: in.K}
 	}
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("give up new privileges: %w", err)
+		return fmt.Errorf("set no_new_privs: %w", err)
 	}
 	p := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	// All threads get the filter, and lose new privileges with it.
 	if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&p))); errno != 0 {
-		return fmt.Errorf("filter system calls: %w", errno)
+		return fmt.Errorf("install the seccomp filter: %w", errno)
 	}
 	return nil
 }

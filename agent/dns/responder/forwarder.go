@@ -24,8 +24,8 @@ const (
 )
 
 var (
-	errNoServers = errors.New("no name server is known")
-	errTooMany   = errors.New("too many questions wait for an answer")
+	errNoServers = errors.New("no upstream DNS server is configured")
+	errTooMany   = errors.New("too many DNS queries in flight")
 )
 
 // forwarder finds out what the cluster does not know. Whoever asks for the same
@@ -184,7 +184,7 @@ type outcome struct {
 	err    error
 }
 
-var errSlow = errors.New("no answer yet")
+var errSlow = errors.New("no response yet")
 
 // race asks one server after the other, each time without giving up on those
 // before, and takes the first useful answer. Packets get lost: after the last

@@ -40,7 +40,7 @@ const Ready = "ready"
 // machine's files.
 func Main(args []string) int {
 	if len(args) != 2 {
-		fmt.Fprintln(os.Stderr, "shepherd-dns is started by the agent of a node, and answers the questions of its pods")
+		fmt.Fprintln(os.Stderr, "shepherd-dns is the node-local DNS server; the agent starts it")
 		return 2
 	}
 	ready := os.NewFile(fdReady, "ready")
@@ -71,7 +71,7 @@ func run(dir string, ready *os.File) error {
 	go func() {
 		for range reload {
 			if err := r.load(); err != nil {
-				say("the names stay as they are: %v", err)
+				say("keeping the previous DNS records: %v", err)
 			}
 		}
 	}()

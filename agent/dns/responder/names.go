@@ -120,7 +120,7 @@ func (w *lineWriter) service(s *Service) {
 func (w *lineWriter) line(words ...string) {
 	for i, word := range words {
 		if word == "" || strings.ContainsFunc(word, func(r rune) bool { return r <= ' ' || r > '~' }) {
-			w.err = errors.Join(w.err, fmt.Errorf("%q is no word for the file of names, in %q", word, words))
+			w.err = errors.Join(w.err, fmt.Errorf("invalid token %q for the DNS records file, in %q", word, words))
 			return
 		}
 		if i > 0 {
@@ -160,11 +160,11 @@ func ReadNames(text string) (*Names, error) {
 			break
 		}
 		if err := n.read(word, rest); err != nil {
-			return nil, fmt.Errorf("names, line %d: %w", number, err)
+			return nil, fmt.Errorf("DNS records, line %d: %w", number, err)
 		}
 	}
 	if !whole {
-		return nil, errors.New("names: the file is not whole")
+		return nil, errors.New("DNS records: the file is truncated")
 	}
 	return n, nil
 }
@@ -200,7 +200,7 @@ func (n *Names) read(word, rest string) (err error) {
 		e.Ports, err = readPorts(ports)
 		s.Endpoints = append(s.Endpoints, e)
 	default:
-		return fmt.Errorf("unknown word %q", word)
+		return fmt.Errorf("unknown keyword %q", word)
 	}
 	return err
 }

@@ -29,7 +29,7 @@ type question struct {
 }
 
 // errDrop says that a message must not be answered.
-var errDrop = errors.New("not a question")
+var errDrop = errors.New("not a DNS query")
 
 // codeError is a question that is answered with nothing but a code.
 type codeError dnsmessage.RCode
@@ -91,7 +91,7 @@ func (q *question) readOptions(p *dnsmessage.Parser, tcp bool) error {
 		}
 		if h.Type == dnsmessage.TypeOPT {
 			if q.edns {
-				return errors.New("two sets of options")
+				return errors.New("duplicate EDNS OPT record")
 			}
 			q.edns, q.secure = true, h.DNSSECAllowed()
 			if !tcp {

@@ -74,7 +74,7 @@ func (r *Responder) answer(msg []byte, client netip.Addr, tcp bool) (reply []byt
 func (r *Responder) circle(from netip.Addr) {
 	now := time.Now().Unix()
 	if last := r.circled.Load(); now-last > 3600 && r.circled.CompareAndSwap(last, now) {
-		say("a name server of this machine asks the responder what the responder asks it (from %v): name other servers with --dns-servers", from)
+		say("DNS forwarding loop detected (from %v): set other upstream servers with --dns-servers", from)
 	}
 }
 

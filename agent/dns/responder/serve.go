@@ -79,7 +79,7 @@ func (r *Responder) servePackets(ctx context.Context, c *net.UDPConn, work *sync
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("read questions: %w", err)
+			return fmt.Errorf("read DNS queries: %w", err)
 		}
 		reply, later := r.answer(buf[:n], from.Addr().Unmap(), false)
 		if later != nil {

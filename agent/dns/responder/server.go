@@ -27,7 +27,7 @@ const (
 )
 
 // errForged says that somebody answers in a server's place.
-var errForged = errors.New("answers that nobody asked for")
+var errForged = errors.New("unsolicited DNS responses")
 
 // asker asks servers, and knows its own questions again: a server of the machine
 // may ask this responder in its turn.
@@ -80,7 +80,7 @@ func (s *asker) ask(ctx context.Context, network string, server netip.AddrPort, 
 	sent := dnsmessage.Question{Name: name, Type: k.kind, Class: dnsmessage.ClassINET}
 	msg, err := k.message(id, sent, options)
 	if err != nil {
-		return nil, false, fmt.Errorf("question for %s: %w", k.name, err)
+		return nil, false, fmt.Errorf("DNS query for %s: %w", k.name, err)
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, network, server.String())
 	if err != nil {

@@ -91,10 +91,10 @@ type Keeper struct {
 // something else.
 func New(cfg Config) (*Keeper, error) {
 	if !filepath.IsAbs(cfg.Dir) {
-		return nil, fmt.Errorf("directory for held addresses %q: must be an absolute path", cfg.Dir)
+		return nil, fmt.Errorf("VIP state directory %q: must be an absolute path", cfg.Dir)
 	}
 	if cfg.Lifetime != 0 && (cfg.Lifetime < MinLifetime || cfg.Lifetime%time.Second != 0) {
-		return nil, fmt.Errorf("lifetime of held addresses %v: must be whole seconds, and at least %v", cfg.Lifetime, MinLifetime)
+		return nil, fmt.Errorf("VIP lifetime %v: must be whole seconds, and at least %v", cfg.Lifetime, MinLifetime)
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
@@ -156,7 +156,7 @@ func (k *Keeper) letGo(node *netlink.Handle, addr netip.Addr) error {
 		return err
 	}
 	if err := os.Remove(k.record(addr)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("forget held address: %w", err)
+		return fmt.Errorf("remove VIP record: %w", err)
 	}
 	return nil
 }
@@ -166,12 +166,12 @@ func (k *Keeper) record(addr netip.Addr) string { return filepath.Join(k.cfg.Dir
 func (k *Keeper) recorded() (list []netip.Addr, err error) {
 	entries, err := os.ReadDir(k.cfg.Dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("list held addresses: %w", err)
+		return nil, fmt.Errorf("list VIPs: %w", err)
 	}
 	for _, e := range entries {
 		addr, err := netip.ParseAddr(e.Name())
 		if err != nil || !addr.Is4() {
-			return nil, fmt.Errorf("%s is no record of a held address: remove it", filepath.Join(k.cfg.Dir, e.Name()))
+			return nil, fmt.Errorf("%s is not a valid VIP record: remove it", filepath.Join(k.cfg.Dir, e.Name()))
 		}
 		list = append(list, addr)
 	}
@@ -181,7 +181,7 @@ func (k *Keeper) recorded() (list []netip.Addr, err error) {
 // Run holds the addresses until ctx ends. What has no lifetime stays then.
 func (k *Keeper) Run(ctx context.Context) error {
 	if err := os.MkdirAll(k.cfg.Dir, 0o700); err != nil {
-		return fmt.Errorf("directory for held addresses: %w", err)
+		return fmt.Errorf("VIP state directory: %w", err)
 	}
 	node, err := k.handle()
 	if err != nil {

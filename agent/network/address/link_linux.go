@@ -17,7 +17,7 @@ import (
 )
 
 // errNoLink is returned for an address of a network that this machine is not on.
-var errNoLink = errors.New("no interface of this machine is on its network")
+var errNoLink = errors.New("no interface of this machine is in the VIP's subnet")
 
 // place is the interface for an address.
 type place struct {
@@ -65,7 +65,7 @@ func (l *links) find(addr netip.Addr) (*place, error) {
 		case a.IP.Equal(addr.AsSlice()):
 			p.there = true
 			if ones < 32 {
-				return nil, errors.New("this machine's own configuration has the address: take it out there, or choose another one")
+				return nil, errors.New("the address is already configured on this machine: remove it there, or choose another VIP")
 			}
 		case ones < 32 && ones > bits && a.Contains(addr.AsSlice()):
 			index, bits = a.LinkIndex, ones
@@ -85,7 +85,7 @@ func (l *links) find(addr netip.Addr) (*place, error) {
 	p.link = l.byIndex[index]
 	attrs := p.link.Attrs()
 	if len(attrs.HardwareAddr) != len(p.own) || attrs.Flags&net.FlagLoopback != 0 {
-		return nil, fmt.Errorf("interface %s is no Ethernet: nobody there would hear of the address", attrs.Name)
+		return nil, fmt.Errorf("interface %s is not Ethernet: the VIP cannot be announced with ARP", attrs.Name)
 	}
 	p.own = hardware(attrs.HardwareAddr)
 	p.up = attrs.Flags&net.FlagUp != 0 && attrs.RawFlags&unix.IFF_LOWER_UP != 0
@@ -97,7 +97,7 @@ func put(node *netlink.Handle, link netlink.Link, addr netip.Addr, life time.Dur
 	seconds := int(life / time.Second)
 	err := node.AddrReplace(link, &netlink.Addr{IPNet: one(addr), ValidLft: seconds, PreferedLft: seconds})
 	if err != nil {
-		return fmt.Errorf("put it on interface %s: %w", link.Attrs().Name, err)
+		return fmt.Errorf("add the VIP to interface %s: %w", link.Attrs().Name, err)
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func remove(node *netlink.Handle, addr netip.Addr) error {
 			err = node.AddrDel(link, &a)
 		}
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) {
-			return fmt.Errorf("take %s off interface %d: %w", addr, a.LinkIndex, err)
+			return fmt.Errorf("remove %s from interface %d: %w", addr, a.LinkIndex, err)
 		}
 	}
 	return nil

@@ -85,7 +85,7 @@ func (w *watch) look(now time.Time) {
 	if len(want) > 0 {
 		var err error
 		if machine, err = readLinks(w.node); err != nil {
-			w.logger.Warn("held addresses are not looked after", "error", err)
+			w.logger.Warn("cannot maintain VIPs", "error", err)
 			return
 		}
 	}
@@ -105,7 +105,7 @@ func (w *watch) look(now time.Time) {
 				continue
 			}
 			if h.held {
-				w.logger.Info("address let go", "address", addr)
+				w.logger.Info("VIP released", "address", addr)
 			}
 			delete(w.claims, addr)
 		}
@@ -181,11 +181,11 @@ func (w *watch) do(now time.Time, h *holding, d deed) {
 			w.say(h, &h.trouble, err)
 			return
 		}
-		w.logger.Info("address taken", "address", h.addr, "interface", h.at.link.Attrs().Name)
+		w.logger.Info("VIP acquired", "address", h.addr, "interface", h.at.link.Attrs().Name)
 	}
 	if d&drop != 0 {
 		errs = append(errs, w.letGo(w.node, h.addr))
-		w.logger.Info("address let go: another machine has it now", "address", h.addr, "machine", h.rival)
+		w.logger.Info("VIP released: another machine owns it now", "address", h.addr, "machine", h.rival)
 	}
 	if d&announce != 0 {
 		errs = append(errs, w.send(h, h.addr, h.addr))
@@ -206,14 +206,14 @@ func (w *watch) do(now time.Time, h *holding, d deed) {
 	}
 	err := errors.Join(errs...)
 	if err == nil && h.Mine && !h.held && h.refused > 2*questions {
-		err = fmt.Errorf("it is not taken: another machine (%s) answers for it", h.rival)
+		err = fmt.Errorf("address conflict: another machine (%s) replies to ARP for it", h.rival)
 	}
 	w.say(h, &h.trouble, err)
 }
 
 func (w *watch) take(h *holding) error {
 	if err := os.WriteFile(w.record(h.addr), nil, 0o600); err != nil {
-		return fmt.Errorf("record it: %w", err)
+		return fmt.Errorf("record the VIP: %w", err)
 	}
 	return put(w.node, h.at.link, h.addr, w.cfg.Lifetime)
 }
@@ -224,7 +224,7 @@ func (w *watch) send(h *holding, sender, target netip.Addr) error {
 		return errors.New("its interface is gone")
 	}
 	if _, err := l.Write(packet{from: h.own, sender: sender, target: target}.frame()); err != nil && !isGone(err) {
-		return fmt.Errorf("speak on interface %s: %w", h.at.link.Attrs().Name, err)
+		return fmt.Errorf("send ARP on interface %s: %w", h.at.link.Attrs().Name, err)
 	}
 	return nil // an interface that is down speaks when it is up again
 }
@@ -239,7 +239,7 @@ func (w *watch) say(h *holding, said *string, err error) {
 		}
 	}
 	if problem != "" && problem != *said {
-		w.logger.Warn("trouble with an address", "address", h.addr, "error", problem)
+		w.logger.Warn("VIP error", "address", h.addr, "error", problem)
 	}
 	*said = problem
 }

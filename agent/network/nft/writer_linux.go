@@ -183,7 +183,7 @@ func (w *Writer) send(data []byte) error {
 	// The kernel copies it into one buffer, for which it wants some room more.
 	if room := len(data) + len(data)/8 + 1<<16; room > w.room {
 		if err := w.conn.SetWriteBuffer(room); err != nil {
-			return fmt.Errorf("make room for %d bytes: %w", len(data), err)
+			return fmt.Errorf("grow the netlink buffer to %d bytes: %w", len(data), err)
 		}
 		w.room = room
 	}
@@ -213,7 +213,7 @@ func (w *Writer) count() (uint32, error) {
 		return 0, ErrMissing // nobody serves this part of netfilter
 	}
 	if err != nil {
-		return 0, fmt.Errorf("ask nf_tables: %w", err)
+		return 0, fmt.Errorf("query nf_tables: %w", err)
 	}
 	for _, m := range answers {
 		if len(m.Data) < 4 {
@@ -221,7 +221,7 @@ func (w *Writer) count() (uint32, error) {
 		}
 		d, err := netlink.NewAttributeDecoder(m.Data[4:])
 		if err != nil {
-			return 0, fmt.Errorf("ask nf_tables: %w", err)
+			return 0, fmt.Errorf("query nf_tables: %w", err)
 		}
 		d.ByteOrder = binary.BigEndian
 		for d.Next() {
@@ -230,5 +230,5 @@ func (w *Writer) count() (uint32, error) {
 			}
 		}
 	}
-	return 0, errors.New("ask nf_tables: no answer")
+	return 0, errors.New("query nf_tables: no response")
 }

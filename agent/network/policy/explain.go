@@ -103,7 +103,7 @@ func (p *Plan) run(rules []nft.Rule, c Connection) (expr.VerdictKind, error) {
 		}
 		i := slices.IndexFunc(p.Chains, func(c nft.Chain) bool { return c.Name == name })
 		if i < 0 {
-			return 0, fmt.Errorf("the rules of network policies name no chain %q", name)
+			return 0, fmt.Errorf("the NetworkPolicy rules have no chain %q", name)
 		}
 		verdict, err := p.run(p.Chains[i].Rules, c)
 		if err != nil || verdict != goOn || kind == expr.VerdictGoto { // which does not come back

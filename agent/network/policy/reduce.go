@@ -50,7 +50,7 @@ func (s *Side) add(ports []networkingv1.NetworkPolicyPort, peers []networkingv1.
 	for i := range ports {
 		p, known := reducePorts(&ports[i])
 		if !known {
-			return fmt.Errorf("port %v of protocol %v is unknown here", ports[i].Port, ports[i].Protocol)
+			return fmt.Errorf("port %v of protocol %v is not supported", ports[i].Port, ports[i].Protocol)
 		}
 		r.Ports = append(r.Ports, p)
 	}

@@ -20,13 +20,13 @@ const echo, echoReply = 8, 0
 func (w *Watch) Run(ctx context.Context) error {
 	c, err := net.ListenIP("ip4:icmp", nil)
 	if err != nil {
-		return fmt.Errorf("ask other nodes for signs of life: %w", err)
+		return fmt.Errorf("send liveness pings to other nodes: %w", err)
 	}
 	defer c.Close()
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	defer stop()
 	if err := onlyReplies(c); err != nil {
-		return fmt.Errorf("ask other nodes for signs of life: %w", err)
+		return fmt.Errorf("send liveness pings to other nodes: %w", err)
 	}
 	id := uint16(rand.Uint32())
 	heard := make(chan error, 1)
@@ -57,7 +57,7 @@ func (w *Watch) hear(c *net.IPConn, id uint16) error {
 	for {
 		n, from, err := c.ReadFromIP(buffer)
 		if err != nil {
-			return fmt.Errorf("hear other nodes' signs of life: %w", err)
+			return fmt.Errorf("receive liveness pings from other nodes: %w", err)
 		}
 		if n < 8 || buffer[0] != echoReply || binary.BigEndian.Uint16(buffer[4:]) != id {
 			continue

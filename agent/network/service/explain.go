@@ -80,7 +80,7 @@ func (w *Way) Kind() string {
 	case w.front.IP == w.Service.ClusterIP:
 		return "cluster IP"
 	case slices.Contains(w.Service.Balancers, w.front.IP):
-		return "load balancer's address"
+		return "load balancer IP"
 	case slices.Contains(w.Service.External, w.front.IP):
 		return "external IP"
 	}
@@ -142,11 +142,11 @@ func (w *Way) use(o *discoveryv1.Endpoint, port uint16) Use {
 	switch {
 	case unfit != "" || slices.Contains(w.Targets, u.Target):
 	case w.local() && e.Node != w.node.Name:
-		u.Unused = "the traffic policy Local keeps to endpoints of node " + w.node.Name
+		u.Unused = "the traffic policy Local allows only endpoints on node " + w.node.Name
 	case e.Leaving:
-		u.Unused = "it is ending, and others are ready"
+		u.Unused = "it is terminating, and others are ready"
 	default:
-		u.Unused = "it does not seem to answer, and others do"
+		u.Unused = "it appears unreachable, and others are reachable"
 	}
 	return u
 }

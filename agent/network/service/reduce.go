@@ -131,7 +131,7 @@ func reduceEndpoint(e *discoveryv1.Endpoint) (end Endpoint, unfit string) {
 	}
 	ip, ok := parse(e.Addresses[0]) // they are the same endpoint's
 	if !ok || !reachable(ip) {
-		return end, "a Service may not lead to its address"
+		return end, "its IP is not allowed as a Service endpoint"
 	}
 	c := &e.Conditions
 	ready := c.Ready == nil || *c.Ready

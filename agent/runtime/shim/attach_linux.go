@@ -43,7 +43,7 @@ func (v *viewers) join() (*viewer, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if len(v.all) >= maxViewers {
-		return nil, fmt.Errorf("%d clients are attached to the container: end one and try again", maxViewers)
+		return nil, fmt.Errorf("%d clients are attached to the container: detach one and try again", maxViewers)
 	}
 	if v.all == nil {
 		v.all = map[*viewer]bool{}
@@ -168,7 +168,7 @@ func (c *container) admit(s *AttachSpec) (*viewer, error) {
 		return nil, &Error{Code: CodeNotRunning, Message: "container " + c.spec.Name + " is not running"}
 	}
 	if s.Stdin && !c.spec.Stdin {
-		return nil, fmt.Errorf("container %s has no input that stays open: its specification lacks stdin: true", c.spec.Name)
+		return nil, fmt.Errorf("container %s has no open stdin: its spec lacks stdin: true", c.spec.Name)
 	}
 	return c.viewers.join()
 }
@@ -192,7 +192,7 @@ func (c *container) showTo(a *sock, one *viewer, gone <-chan struct{}) {
 		}
 		switch {
 		case behind:
-			_ = WriteJSON(a, TypeExecExit, 0, ExecExit{Error: "what the container writes was not read in time; its log has all"}) // or the agent left
+			_ = WriteJSON(a, TypeExecExit, 0, ExecExit{Error: "the client read the container's output too slowly; the full output is in its log"}) // or the agent left
 			return
 		case left || ended && len(frames) == 0:
 			_ = WriteJSON(a, TypeExecExit, 0, ExecExit{Code: c.snapshot().ExitCode})

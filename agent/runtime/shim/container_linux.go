@@ -295,6 +295,6 @@ func (c *container) stop(grace time.Duration) error {
 	case <-c.done:
 		return nil
 	case <-time.After(killTimeout):
-		return fmt.Errorf("container %s: its processes do not die", c.spec.Name)
+		return fmt.Errorf("container %s: its processes cannot be killed", c.spec.Name)
 	}
 }

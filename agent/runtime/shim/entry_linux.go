@@ -66,7 +66,7 @@ func (e *entry) startThread(conn int) error {
 	go func() {
 		runtime.LockOSThread() // for good: the thread ends with this function
 		if err := unix.Unshare(unix.CLONE_FS | unix.CLONE_FILES | unix.CLONE_NEWNS); err != nil {
-			apart <- fmt.Errorf("set a thread apart: %w", err)
+			apart <- fmt.Errorf("isolate a thread: %w", err)
 			return
 		}
 		apart <- nil
@@ -153,21 +153,21 @@ func (e *entry) died(err error) error {
 		return step("start", errors.New("timed out"))
 	}
 	if e.usher == nil {
-		return step("start", fmt.Errorf("lost what prepares it: %w", err))
+		return step("start", fmt.Errorf("lost the container setup process: %w", err))
 	}
 	select {
 	case ws := <-e.usher.done:
 		e.usher.done <- ws // for abort
-		msg := fmt.Sprintf("what prepares it exited with %d", ws.ExitStatus())
+		msg := fmt.Sprintf("the container setup process exited with %d", ws.ExitStatus())
 		if ws.Signaled() {
-			msg = fmt.Sprintf("what prepares it was killed by signal %d", int(ws.Signal()))
+			msg = fmt.Sprintf("the container setup process was killed by signal %d", int(ws.Signal()))
 		}
 		if n, err := e.group.OOMKills(); err == nil && n > 0 {
 			msg += ": the memory limit is too small to start a container"
 		}
 		return step("start", errors.New(msg))
 	case <-time.After(killTimeout):
-		return step("start", fmt.Errorf("lost what prepares it: %w", err))
+		return step("start", fmt.Errorf("lost the container setup process: %w", err))
 	}
 }
 
@@ -184,7 +184,7 @@ func (e *entry) abort() (left []*child) {
 		select {
 		case <-c.done:
 		case <-time.After(killTimeout):
-			fmt.Fprintf(os.Stderr, "process %d does not die\n", c.pid)
+			fmt.Fprintf(os.Stderr, "process %d cannot be killed\n", c.pid)
 			left = append(left, c)
 		}
 	}

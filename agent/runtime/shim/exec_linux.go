@@ -42,7 +42,7 @@ func (p *pod) target(s *ExecSpec) (pidfd int, t ExecTarget, err error) {
 		}
 		t = ExecTarget{PID: c.child.pid, Cgroup: c.spec.Cgroup, StartTimeout: c.spec.StartTimeout}
 	}
-	gone := &Error{Code: CodeNotRunning, Message: "container " + s.Container + " has ended"}
+	gone := &Error{Code: CodeNotRunning, Message: "container " + s.Container + " has exited"}
 	if pidfd, err = unix.PidfdOpen(t.PID, 0); err != nil {
 		return -1, t, gone
 	}

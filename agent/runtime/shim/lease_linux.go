@@ -12,7 +12,7 @@ import (
 )
 
 // errLeaseOver: nobody may renew what has run out, because a replacement may run.
-var errLeaseOver = errors.New("the pod's lease has run out")
+var errLeaseOver = errors.New("the pod's fencing lease has expired")
 
 // lease is until when the pod may run. The kernel keeps the time: at its end it kills
 // this process, also one that is stopped, and with it the pod's PID namespace (see

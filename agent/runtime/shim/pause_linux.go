@@ -93,7 +93,7 @@ func runPause(conn line) error {
 	g := &program{spec: &Process{NoNewPrivileges: true, Seccomp: spec.Seccomp}, id: identity{uid: nobody, gid: nobody}}
 	g.restrict(s)
 	// Its parent is the shim's main thread, which ends with the shim.
-	s.add("follow the shim", unix.SYS_PRCTL, unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL))
+	s.add("set the parent death signal", unix.SYS_PRCTL, unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL))
 	s.idle()
 	return s.deliver(conn)
 }

@@ -217,7 +217,7 @@ func (g *program) restrict(s *script) {
 func (g *program) execute(s *script) {
 	s.add("start session", unix.SYS_SETSID)
 	if g.spec.TTY {
-		s.add("take terminal", unix.SYS_IOCTL, 0, unix.TIOCSCTTY, 0)
+		s.add("set controlling terminal", unix.SYS_IOCTL, 0, unix.TIOCSCTTY, 0)
 	}
 	s.add("set umask", unix.SYS_UMASK, 0o022)
 	s.add("close descriptors", unix.SYS_CLOSE_RANGE, reportFD+1, uintptr(^uint32(0)))

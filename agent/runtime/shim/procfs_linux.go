@@ -27,7 +27,7 @@ func openMachineProc() (machineProc, error) {
 	var st unix.Statfs_t
 	if err := unix.Fstatfs(fd, &st); err != nil || st.Type != procType {
 		unix.Close(fd)
-		return -1, fmt.Errorf("the machine's /proc is no procfs (%v)", err)
+		return -1, fmt.Errorf("the machine's /proc is not a procfs (%v)", err)
 	}
 	return machineProc(fd), nil
 }

@@ -122,7 +122,7 @@ func (s *script) number(born int) (int, error) {
 // a directory leads to the whole machine.
 func (s *script) strip() error {
 	here := new(script)
-	const what = "give up descriptors"
+	const what = "close file descriptors"
 	here.add(what, unix.SYS_UNSHARE, unix.CLONE_FILES)
 	here.add(what, unix.SYS_DUP3, uintptr(s.pipe[1]), reportFD, unix.O_CLOEXEC)
 	here.add(what, unix.SYS_CLOSE_RANGE, reportFD+1, uintptr(^uint32(0)))
@@ -203,7 +203,7 @@ func signalMask(set, old *uint64) syscall.Errno {
 func (s *script) failure(report [8]byte) error {
 	i, errno := binary.NativeEndian.Uint32(report[:]), syscall.Errno(binary.NativeEndian.Uint32(report[4:]))
 	if i >= uint32(len(s.steps)) || errno == 0 {
-		return step("start", errors.New("the container wrote into its start"))
+		return step("start", errors.New("the container wrote invalid data to the start error pipe"))
 	}
 	err := error(errno)
 	if s.explain != nil && int(i) == len(s.steps)-1 {

@@ -89,7 +89,7 @@ func (s *sock) left() bool {
 }
 
 // errLeft: nobody is left to whom input belongs.
-var errLeft = errors.New("the agent has left")
+var errLeft = errors.New("the agent has disconnected")
 
 // feed gives a program input that came from an agent. A program that reads none keeps
 // both waiting, but not for longer than the agent is there.

@@ -64,7 +64,7 @@ func (b socketBroker) serve() {
 			}
 		}
 		if err != nil && err != unix.EINTR && err != unix.ENOENT { // ENOENT: the caller got a signal
-			fmt.Fprintf(os.Stderr, "32-bit programs get no more sockets: %v\n", err)
+			fmt.Fprintf(os.Stderr, "32-bit programs can no longer create sockets: %v\n", err)
 			return
 		}
 	}

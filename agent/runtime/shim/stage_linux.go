@@ -212,7 +212,7 @@ func (s *script) deliver(conn line) error {
 	}
 	pid, err := s.number(pid)
 	if err != nil {
-		return step("find its number", err)
+		return step("find its PID", err)
 	}
 	return s.others.do(func() error {
 		born := Frame{Type: TypeBorn, Payload: binary.BigEndian.AppendUint32(nil, uint32(pid))}

@@ -83,7 +83,7 @@ func lookupUser(read func(path string, max int64) ([]byte, error), spec string, 
 				return id, fmt.Errorf("no group %q in the image", group)
 			}
 			if gid, ok = parseID(groups[i][2]); !ok {
-				return id, fmt.Errorf("group %q of the image has no valid number", group)
+				return id, fmt.Errorf("group %q of the image has no valid GID", group)
 			}
 		}
 		id.gid = gid

@@ -149,6 +149,6 @@ func agentError(code int, text string) error {
 	}
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusInternalServerError, Reason: metav1.StatusReasonInternalError,
-		Message: fmt.Sprintf("the node answered with %d: %s", code, text),
+		Message: fmt.Sprintf("the node responded with %d: %s", code, text),
 	}}
 }

@@ -29,11 +29,11 @@ type result struct {
 func main() {
 	endpoints := flag.String("endpoints", "", "the members' client URLs, comma-separated")
 	dir := flag.String("certs", "", "directory of ca.crt, client.crt and client.key")
-	writers := flag.Int("writers", 1, "writers at once")
+	writers := flag.Int("writers", 1, "concurrent writers")
 	conns := flag.Int("conns", 1, "connections that they share, spread over the members from the leader on")
 	size := flag.Int("size", 1024, "bytes of a value")
 	runFor := flag.Duration("for", 3*time.Second, "how long to write")
-	prefix := flag.String("prefix", "bench", "of the keys")
+	prefix := flag.String("prefix", "bench", "key prefix")
 	flag.Parse()
 	if err := run(strings.Split(*endpoints, ","), *dir, *writers, *conns, *size, *runFor, *prefix); err != nil {
 		fmt.Fprintln(os.Stderr, "etcdload:", err)

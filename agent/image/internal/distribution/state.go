@@ -106,7 +106,7 @@ func (cd *cooldown) err() error {
 	if cd.status == http.StatusTooManyRequests {
 		remedy = "; credentials or a mirror may raise the rate limit"
 	}
-	return fmt.Errorf("the registry answers %d %s: %w %s%s", cd.status, http.StatusText(cd.status), errCooldown, cd.until.UTC().Format(time.RFC3339), remedy)
+	return fmt.Errorf("the registry returned %d %s: %w %s%s", cd.status, http.StatusText(cd.status), errCooldown, cd.until.UTC().Format(time.RFC3339), remedy)
 }
 
 // retryAfter reads seconds or a date. A date counts from the registry's own clock.

@@ -111,7 +111,7 @@ func byRegistry[In, Out any](section string, entries map[string]In, convert func
 		}
 		host := Canonical(u.Host)
 		if out[host] != nil {
-			return nil, fmt.Errorf("%s: two entries stand for %s", section, host)
+			return nil, fmt.Errorf("%s: duplicate entries for %s", section, host)
 		}
 		if out[host], err = convert(entries[key]); err != nil {
 			return nil, fmt.Errorf("%s: %s: %w", section, key, err)

@@ -57,7 +57,7 @@ func TestMistakesAreNamed(t *testing.T) {
 		"mirrors: {}\n---\nconfigs: {}":                     "follows the first",
 		"  mirrors: {}\nconfigs: {}":                        "follows the first",
 		"mirrors: {a/b: {}}":                                "HOST[:PORT]",
-		"mirrors: {a: {}, 'A:443': {}}":                     "two entries",
+		"mirrors: {a: {}, 'A:443': {}}":                     "duplicate entries",
 		"mirrors: {a: {endpoint: ['https://u:hunter2@b']}}": "endpoint 1",
 		"mirrors: {a: {skip_fallback: true}}":               "need an endpoint",
 		"mirrors: {a: {endpoint: [b], rewrite: {'(': x}}}":  "rewrite",

@@ -69,7 +69,7 @@ func (v *verdict) server(s *server, m wire.Member) {
 	case !m.Healthy:
 		c.Add(finding.Failed, m.Detail, "check its links, and on its machine: systemctl status shepherd-server; journalctl -u shepherd-server")
 	case m.Role == wire.RoleNonvoter:
-		c.Add(finding.Warning, "has no vote", "sheepctl cluster promote "+m.Name)
+		c.Add(finding.Warning, "is not a voter", "sheepctl cluster promote "+m.Name)
 	default:
 		c.OK(fmt.Sprintf("healthy %s, applied index %d", m.Role, m.AppliedIndex))
 	}

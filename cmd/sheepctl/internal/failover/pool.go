@@ -116,7 +116,7 @@ func (p *Pool) race(ctx context.Context, order []string, path string, timeout ti
 		case <-stagger:
 		}
 	}
-	return "", fmt.Errorf("no server of the cluster answers: %s", strings.Join(failures, "; "))
+	return "", fmt.Errorf("no server of the cluster responds: %s", strings.Join(failures, "; "))
 }
 
 func (p *Pool) probe(ctx context.Context, address, path string) error {

@@ -67,7 +67,7 @@ func TestWhoGetsTheRequest(t *testing.T) {
 		{name: "read gets a plain 503", request: "GET /x", fault: plain503, late: true, got: "ab", result: "200"},
 		{name: "health of the server itself", request: "GET /readyz", fault: refuse, got: "a", result: "503"},
 		{name: "no majority", request: "POST /x", fault: refuse, all: true, got: "a", result: "503"},
-		{name: "all frozen", request: "POST /x", fault: hang, all: true, result: "no server of the cluster answers"},
+		{name: "all frozen", request: "POST /x", fault: hang, all: true, result: "no server of the cluster responds"},
 		{name: "a pod's own 503", request: "POST /x", got: "a", result: "503", fault: func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/x" {
 				refuse(w, r)

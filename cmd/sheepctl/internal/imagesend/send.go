@@ -57,7 +57,7 @@ func (u *Upload) Run(ctx context.Context, nodes []string) error {
 			for _, img := range result.Images {
 				u.printf(u.Out, "%s: imported %s\n", node, img.Name)
 				if img.Devices > 0 {
-					u.printf(u.ErrOut, "%s: %d device nodes left out: containers get their own /dev\n", node, img.Devices)
+					u.printf(u.ErrOut, "%s: %d device nodes skipped: containers get their own /dev\n", node, img.Devices)
 				}
 			}
 			return nil
@@ -143,7 +143,7 @@ func (u *Upload) post(ctx context.Context, client *http.Client, url string, sent
 	case resp.StatusCode == http.StatusServiceUnavailable:
 		attempts = attemptsBroken
 	case resp.StatusCode == http.StatusNotFound && strings.Contains(status.Message, "could not find the requested resource"):
-		status.Message = "the server has an earlier version, which cannot send images to nodes: upgrade it, or import on the node itself"
+		status.Message = "the server has an older version, which cannot send images to nodes: upgrade it, or import on the node itself"
 	}
 	return result, attempts, errors.New(status.Message)
 }
