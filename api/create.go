@@ -11,8 +11,6 @@ import (
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -63,35 +61,23 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 			return nil, err
 		}
 	}
+	kind := w.info.Kind
+	kind.Default(obj)
+	if err := w.mutate(v, nil, obj); err != nil {
+		return nil, err
+	}
 	if err := w.generateName(v, m); err != nil {
 		return nil, err
 	}
-	kind := w.info.Kind
-	kind.Default(obj)
 	switch o := obj.(type) {
-	case *corev1.Pod:
-		if ptr.Deref(o.Spec.AutomountServiceAccountToken, false) && v.Get(resource.PodTokensKey) == nil {
-			w.warn("spec.automountServiceAccountToken: ignored: new pods get tokens once all servers and agents are upgraded")
-		}
-		if err = resource.UseAccount(w.s.decoder, v, &w.s.writes.random, o); err == nil {
-			err = resource.UseClasses(w.s.decoder, v, o)
-		}
-	case *networkingv1.Ingress:
-		if err = resource.ChooseIngressClass(w.s.decoder, v, o); err == nil {
-			w.warn(resource.WarnOfIngress(v, o)...)
-		}
 	case *corev1.Secret:
-		err = w.fillTokenSecret(v, o, w.uid)
+		if err := w.fillTokenSecret(v, o, w.uid); err != nil {
+			return nil, apierrors.NewInternalError(err)
+		}
 	case *certificatesv1.CertificateSigningRequest:
 		nameRequester(o, w.caller)
-	case *corev1.PersistentVolumeClaim:
-		err = resource.UseClaimLimits(w.s.decoder, v, o)
-	}
-	switch {
-	case resource.Refused(err):
-		return nil, apierrors.NewForbidden(w.info.groupResource(), m.GetName(), err)
-	case err != nil:
-		return nil, apierrors.NewInternalError(err)
+	case *corev1.Namespace:
+		kind.Default(obj) // a label repeats the name, which may be a generated one
 	}
 	resource.SetCreated(m, w.uid, w.s.now())
 	kind.PrepareForCreate(obj)
@@ -109,7 +95,7 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	if err := w.invalid(m.GetName(), errs); err != nil {
 		return nil, err
 	}
-	if err := w.checkPodSecurity(v, nil, obj); err != nil {
+	if err := w.validate(v, nil, obj); err != nil {
 		return nil, err
 	}
 	w.warn(kind.Warnings(obj)...)
@@ -161,11 +147,14 @@ func (w *write) generateName(v *fsm.View, m metav1.Object) error {
 		return nil
 	}
 	for range maxNameDraws {
-		name := resource.GenerateName(&w.s.writes.random, base)
-		if v.Get(w.info.Kind.Key(m.GetNamespace(), name)) == nil {
-			m.SetName(name)
+		if w.generated == "" {
+			w.generated = resource.GenerateName(&w.s.writes.random, base)
+		}
+		if v.Get(w.info.Kind.Key(m.GetNamespace(), w.generated)) == nil {
+			m.SetName(w.generated)
 			return nil
 		}
+		w.generated = ""
 	}
 	return apierrors.NewGenerateNameConflict(w.info.groupResource(), base, 1)
 }

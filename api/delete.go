@@ -129,6 +129,11 @@ func (w *write) remove(v *fsm.View, opts *metav1.DeleteOptions, mark func(runtim
 	if err := w.checkDeletePreconditions(live, opts.Preconditions); err != nil {
 		return nil, err
 	}
+	if w.info.Subresource == "" { // an eviction is admitted as the creation of an Eviction
+		if err := w.admit(v, old, nil); err != nil {
+			return nil, err
+		}
+	}
 	obj := old.DeepCopyObject()
 	m, err := meta.Accessor(obj)
 	if err != nil {

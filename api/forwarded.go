@@ -55,6 +55,7 @@ func (s *Server) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Re
 	if err != nil {
 		return s.errorResponse(req, err)
 	}
+	w.ctx = ctx
 	if _, ok := negotiate(w.header("Accept"), shapesObject); !ok {
 		return s.errorResponse(req, errNotAcceptable(acceptedTypes))
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -60,8 +62,12 @@ type write struct {
 	options  writeOptions
 	action   action
 	warnings []string
-	// violations is what the audit log is to say of a pod that a namespace does not like.
-	violations string
+	// annotations are what admission adds to the audit log.
+	annotations map[string]string
+	// ctx bounds admission.
+	ctx context.Context
+	// generated is the name drawn for a generateName, once per request.
+	generated string
 	// uid is that of the object to be created, drawn once per request.
 	uid types.UID
 	// applied: the object of this plan comes from a server-side apply, which has
@@ -83,7 +89,7 @@ func (s *Server) newWrite(id fsm.RequestID, req *wire.Request) (*write, error) {
 		return nil, errPathNotFound(info.Verb, info.groupResource(), info.Name)
 	}
 	w := &write{
-		s: s, req: req, id: id, info: info,
+		s: s, ctx: context.Background(), req: req, id: id, info: info,
 		caller: Identity{User: req.User, UID: req.UID, Groups: req.Groups, Extra: req.Extra, Node: req.Node},
 		uid:    resource.NewUID(&s.writes.random),
 	}
@@ -127,7 +133,7 @@ func (w *write) plan(v *fsm.View) (*plan, error) {
 	if err := w.info.Kind.CheckLevel(v); err != nil {
 		return nil, unavailable("", err)
 	}
-	w.warnings, w.violations, w.applied = nil, "", false
+	w.warnings, w.annotations, w.applied = nil, nil, false
 	p, err := w.action.decide(w, v)
 	if err != nil {
 		return nil, err
@@ -189,8 +195,8 @@ func (w *write) respond(o outcome, committed bool) *wire.Response {
 	if w.info.Verb == "create" && w.info.Name == "" && len(o.objects) > 0 && o.objects[0] != nil {
 		header.Set(headerCreated, o.objects[0].Key.Name)
 	}
-	if w.violations != "" {
-		header.Set(headerViolations, w.violations)
+	if violations := w.annotations[admission.AnnotationViolations]; violations != "" {
+		header.Set(headerViolations, violations)
 	}
 	return &wire.Response{Status: status, Header: header, Body: body, Committed: committed}
 }

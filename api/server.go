@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/audit"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
@@ -144,6 +145,9 @@ func (c *Config) Validate() error {
 
 // Server answers the API of one replica. It is safe for concurrent use.
 type Server struct {
+	// Admission is the chain that writes pass, for the controllers to share. It must not be replaced.
+	Admission *admission.Chain
+
 	cfg       Config
 	logger    hclog.Logger
 	decoder   *resource.Decoder
@@ -213,6 +217,7 @@ func New(cfg Config) (*Server, error) {
 		}
 	}
 	s.tunnel = tunnel.New(tunnel.Config{DialAgent: cfg.Streams.Dial, DialTimeout: cfg.StreamDialTimeout, Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder})
+	s.Admission = newAdmission(s)
 	s.writes.init(s)
 	return s, nil
 }

@@ -77,6 +77,9 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 	if err := w.trackUpdate(obj, old); err != nil {
 		return nil, err
 	}
+	if err := w.mutate(v, old, obj); err != nil {
+		return nil, err
+	}
 	var errs field.ErrorList
 	var reservations []fsm.Op
 	switch w.info.Subresource {
@@ -106,7 +109,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 	if err := w.invalid(w.info.Name, errs); err != nil {
 		return nil, err
 	}
-	if err := w.checkPodSecurity(v, old, obj); err != nil {
+	if err := w.validate(v, old, obj); err != nil {
 		return nil, err
 	}
 	p, err := w.commit(v, live, obj, reservations)

@@ -237,7 +237,7 @@ func (c *testCluster) activePods(namespace string) []*corev1.Pod {
 func (c *testCluster) plan(planner func(*world) (*plan, error)) int {
 	c.t.Helper()
 	c.mu.Lock()
-	p, err := planner(c.world())
+	p, err := admitted(planner, c.world())
 	c.mu.Unlock()
 	if err != nil {
 		c.t.Fatal(err)

@@ -96,7 +96,7 @@ func (c *testCluster) stir(random *rand.Rand, events [][]func()) {
 // planSome applies the chains of a plan in a random order, and of some only the beginning.
 func (c *testCluster) planSome(random *rand.Rand, planner func(*world) (*plan, error)) {
 	c.t.Helper()
-	p, err := planner(c.world())
+	p, err := admitted(planner, c.world())
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -224,13 +224,13 @@ func TestOwnersUnderOneQuotaShareACommand(t *testing.T) {
 			create(c, testReplicaSet(fmt.Sprint("web-", i), 3))
 		}
 		c.config.MaxStateBytes = c.store.View().Size()
-		if p, err := planReplication(c.world()); err != nil || len(p.chains) != 10 {
+		if p, err := admitted(planReplication, c.world()); err != nil || len(p.chains) != 10 {
 			t.Errorf("owners share a command in a full state; error %v", err)
 		}
 		c.config.MaxStateBytes = 0
 		before := len(c.proposed)
-		if c.plan(planReplication); len(c.proposed) != before+1 || len(c.pods("")) != 24 {
-			t.Errorf("%d commands have made %d pods, want 1 and 24", len(c.proposed)-before, len(c.pods("")))
+		if c.plan(planReplication); len(c.proposed) != before+3 || len(c.pods("")) != 25 { // and the event and the status of the last set
+			t.Errorf("%d commands have made %d pods, want 3 and 25", len(c.proposed)-before, len(c.pods("")))
 		}
 		c.settle(planReplication)
 		if used := read(c, q).Status.Used.Pods().Value(); used != 25 || len(c.pods("")) != 25 {

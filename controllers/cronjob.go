@@ -203,7 +203,7 @@ func (s *cronStep) start(at time.Time, zone *time.Location) {
 		s.warn("FailedCreate", "Error creating job: "+errs.ToAggregate().Error())
 		return
 	}
-	if err := s.charge(s.change, job); err != nil {
+	if err := s.denied(job); err != nil {
 		s.warn("FailedCreate", "Error creating job: "+err.Error())
 		return
 	}

@@ -1,7 +1,6 @@
 package controllers
 
 import (
-	"errors"
 	"maps"
 	"slices"
 
@@ -9,8 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/labels"
-
-	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 const daemonsBy = "daemonset-controller" // the source of its events
@@ -129,10 +126,7 @@ func (s *daemonSet) creations() []*change {
 		var created []string
 		for _, p := range batch {
 			pod, err := s.newDaemon(p.node, taken)
-			if err == nil {
-				err = s.charge(c, pod)
-			}
-			if errors.Is(err, resource.ErrQuota) { // those before it fit
+			if isDenial(err) { // those before it fit
 				s.tellEach(c, s.set, report{source: daemonsBy, reason: "SuccessfulCreate"}, created)
 				return append(changes, c, s.failedCreate(s.set, daemonsBy, err))
 			}
@@ -140,7 +134,7 @@ func (s *daemonSet) creations() []*change {
 				s.plan.problem(describe(s.set, err))
 				return append(changes, s.failedCreate(s.set, daemonsBy, err))
 			}
-			c.exists(p.node).create(pod)
+			c.exists(p.node).createPod(pod, s.selector)
 			created = append(created, "Created pod: "+pod.Name)
 		}
 		s.tellEach(c, s.set, report{source: daemonsBy, reason: "SuccessfulCreate"}, created)

@@ -300,7 +300,7 @@ func (c *testCluster) revision(number int64) *appsv1.ControllerRevision {
 // planWithProblems is plan for a state that the planner has to complain about.
 func (c *testCluster) planWithProblems(planner func(*world) (*plan, error)) {
 	c.t.Helper()
-	p, err := planner(c.world())
+	p, err := admitted(planner, c.world())
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -332,11 +332,11 @@ func TestTheSameDaemonTwiceCollides(t *testing.T) {
 		c.healthy("w1", "w2")
 		create(c, testDaemonSet("agent"))
 		c.plan(planDaemonSets) // makes the revision
-		first, err := planDaemonSets(c.world())
+		first, err := admitted(planDaemonSets, c.world())
 		if err != nil {
 			t.Fatal(err)
 		}
-		second, err := planDaemonSets(c.world())
+		second, err := admitted(planDaemonSets, c.world())
 		if err != nil {
 			t.Fatal(err)
 		}

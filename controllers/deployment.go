@@ -27,6 +27,7 @@ type rollout struct {
 	// created and removed are the ReplicaSets that the step adds and deletes.
 	created *appsv1.ReplicaSet
 	removed map[types.UID]bool
+	denial  error // why there is no new one
 	counted map[types.UID]counts
 	hashed  *appsv1.ReplicaSet // the set with the Deployment's template, if any
 }
@@ -57,6 +58,9 @@ func (r *replication) deployment(d *appsv1.Deployment) (*change, map[types.UID]b
 		ro.syncStatus(false)
 	} else {
 		ro.advance()
+	}
+	if ro.denial != nil {
+		r.plan.add(r.failedCreate(d, "deployment-controller", ro.denial))
 	}
 	return ro.change()
 }
@@ -112,7 +116,7 @@ func (ro *rollout) advance() {
 	if ro.complete(&ro.next.Status) {
 		ro.cleanUp()
 	}
-	ro.syncStatus(true)
+	ro.syncStatus(ro.denial == nil)
 }
 
 // change returns what the step changed.

@@ -129,6 +129,11 @@ func (ro *rollout) createNewSet(revision int64) {
 			"the selector does not match the labels that the ReplicaSets get")
 		return
 	}
+	if ro.denial = ro.denied(set); ro.denial != nil {
+		ro.setCondition(appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonNoSet,
+			"Failed to create new replica set "+strconv.Quote(name)+": "+ro.denial.Error())
+		return
+	}
 	ownedBy(set, ro.next)
 	size := ro.wanted()
 	if ro.next.Spec.Strategy.Type != appsv1.RecreateDeploymentStrategyType {

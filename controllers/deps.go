@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -22,6 +23,8 @@ type Deps struct {
 	Decoder *resource.Decoder
 	// Index follows Store. If it is nil, each term of leadership builds its own.
 	Index *index.Index
+	// Admission is the API server's chain. If it is nil, only the built-in steps run.
+	Admission *admission.Chain
 	// Propose puts a command into the log and returns the result of applying it. It
 	// works only while this server leads. After an error it may be unknown whether the
 	// command was applied.

@@ -26,7 +26,7 @@ func planEndpointsAndSlices(w *world) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.chains = append(p.chains, more.chains...)
+	p.drafts = append(p.drafts, more.drafts...)
 	return p, nil
 }
 

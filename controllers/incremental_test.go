@@ -73,7 +73,7 @@ func (c *testCluster) drain(runners []*runner) {
 // that says why a pod fits nowhere.
 func decisions(t *testing.T, planner func(*world) (*plan, error), w world) []string {
 	w.rand = rand.New(rand.NewPCG(1, 1))
-	p, err := planner(&w)
+	p, err := admitted(planner, &w)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,6 +113,9 @@ func agree(t *testing.T, seed uint64) {
 		withoutTicks(r)
 		planner := r.plan
 		r.plan = func(w *world) (*plan, error) {
+			if len(w.denials) > 0 { // a second plan, for the denied keys alone
+				return planner(w)
+			}
 			whole := *w
 			whole.partial = false
 			if got, want := decisions(t, planner, *w), decisions(t, planner, whole); !slices.Equal(got, want) {

@@ -84,18 +84,16 @@ func (s *jobStep) launch(n int) {
 		s.change.fail(err)
 		return
 	}
+	selector, _ := podSelector(s.read.Spec.Selector) // a Job with an invalid one has no step
 	var created []string
 	for _, index := range indexes {
 		pod, err := s.newPod(index, draw)
-		if err == nil {
-			err = s.charge(s.change, pod)
-		}
 		if err != nil { // the others would fail as well
 			s.extra = append(s.extra, s.trouble(s.read, report{source: jobsBy, reason: "FailedCreate", message: "Error creating: " + err.Error()}))
 			break
 		}
 		s.countRetry(index)
-		s.change.namespace(pod.Namespace).create(pod)
+		s.change.namespace(pod.Namespace).createPod(pod, selector)
 		s.active = append(s.active, pod)
 		created = append(created, "Created pod: "+pod.Name)
 	}
@@ -187,7 +185,7 @@ func (s *jobStep) newPod(index int, draw func(string) string) (*corev1.Pod, erro
 	if index >= 0 {
 		s.number(pod, index)
 	}
-	return pod, s.admit(pod)
+	return pod, s.draftPod(pod)
 }
 
 // number tells a pod its index: by an annotation and a label, its host name and a variable

@@ -114,7 +114,7 @@ func TestReplayedStepStartsNothing(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		j := create(c, testJob("sum", sized(9, 3)))
 		for range 3 {
-			p, err := planJobs(c.world())
+			p, err := admitted(planJobs, c.world())
 			if err != nil {
 				t.Fatal(err)
 			}

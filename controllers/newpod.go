@@ -31,7 +31,7 @@ func (w *world) newPod(owner object, selector labels.Selector, template *corev1.
 		Spec: template.Spec,
 	}
 	ownedBy(pod, owner)
-	return pod, w.admit(pod)
+	return pod, w.draftPod(pod)
 }
 
 // waitingBytes is how much the pods of one owner may take that have no node.

@@ -10,7 +10,9 @@ import (
 	"strconv"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -37,7 +39,16 @@ type plan struct {
 	// are being planned; none means everything.
 	outcomes map[fsm.Key]*outcome
 	current  []fsm.Key
-	batches  map[string]*quotaBatch // by namespace
+
+	// drafts are the changes behind the chains. The admitter makes the final chains from them.
+	drafts  []draft
+	batches map[*fsm.Command]quotaBatch // by their command in chains
+}
+
+// draft is a chain before admission, and the keys that it is for.
+type draft struct {
+	keys    []fsm.Key
+	changes []*change
 }
 
 // outcome is what a plan says about one key. A key that needs nothing has none.
@@ -70,46 +81,43 @@ func (p *plan) record(change func(*outcome)) {
 // add appends a chain of the changes that are not empty. If a change has an error, that
 // becomes a problem, and the chain ends before this change.
 func (p *plan) add(changes ...*change) {
-	chain := make([]fsm.Command, 0, len(changes)) // a batch points into it
-	var own *quotaBatch
+	var chain []fsm.Command
+	var d draft
 	for _, c := range changes {
 		if c.blocked {
 			p.record(func(o *outcome) { o.blocked = true })
 		}
-		whole, charging := c, len(c.ops) > 0 && c.chargesQuota()
-		if charging {
-			whole = c.withQuotas()
-		}
-		if whole.err != nil {
-			p.problem(whole.err)
+		if c.err != nil {
+			p.problem(c.err)
 			break
 		}
-		if len(c.ops) == 0 {
-			continue
+		if len(c.ops) > 0 {
+			p.record(func(o *outcome) { o.busy = true })
+			chain = append(chain, fsm.Command{Pre: c.pre, Ops: c.ops}) // the runner sets the term
 		}
-		p.record(func(o *outcome) { o.busy = true })
-		if !charging || c.alone {
-			chain = append(chain, fsm.Command{Pre: whole.pre, Ops: whole.ops}) // the runner sets the term
-			continue
+		if len(c.ops) > 0 || len(c.created) > 0 {
+			d.changes = append(d.changes, c)
 		}
-		namespace := c.charged[0].GetNamespace()
-		if b := p.batches[namespace]; b != nil { // the rest of the chain is for the next pass
-			if b != own && b.join(chain, c) {
-				return
-			}
-			p.again(minWait)
-			break
-		}
-		if p.batches == nil {
-			p.batches = map[string]*quotaBatch{}
-		}
-		chain = append(chain, fsm.Command{Pre: whole.pre, Ops: whole.ops})
-		own = &quotaBatch{command: &chain[len(chain)-1], content: *c}
-		p.batches[namespace] = own
 	}
 	if len(chain) > 0 {
 		p.chains = append(p.chains, chain)
 	}
+	if len(d.changes) > 0 {
+		d.keys = slices.Clone(p.current)
+		p.drafts = append(p.drafts, d)
+	}
+}
+
+// replace takes the outcomes of some keys from a later plan.
+func (p *plan) replace(keys []fsm.Key, later *plan) {
+	for _, key := range keys {
+		delete(p.outcomes, key)
+	}
+	for key, o := range later.outcomes {
+		p.begin(key)
+		p.record(func(own *outcome) { *own = *o })
+	}
+	p.after, p.problems = sooner(p.after, later.after), append(p.problems, later.problems...)
 }
 
 // problem notes an error about one object, to be logged.
@@ -176,11 +184,16 @@ type change struct {
 	err error
 	// blocked: the change tells why an object has to wait; see world.remind.
 	blocked bool
-	// charges, if set, are what the new objects of this change take from quotas; see world.charge.
-	charges *resource.Charges
-	charged []object
-	// alone: it joins no quotaBatch. The state is nearly full, and fit judges each command.
-	alone bool
+	// created are the new objects that admission judges: all but events.
+	created []creation
+}
+
+// creation is a new object of a change.
+type creation struct {
+	obj object
+	op  int // its index in the change; -1 if it is only tried out
+	// selector, if set, must still match after admission, or the owner would not count the object.
+	selector labels.Selector
 }
 
 func (c *change) fail(err error) {
@@ -234,7 +247,16 @@ func (c *change) create(obj object) *change {
 	if err != nil {
 		c.fail(err)
 	}
+	if op.Key.Resource != resEvents {
+		c.created = append(c.created, creation{obj: obj, op: len(c.ops)})
+	}
 	return c.op(op)
+}
+
+// createPod is create for a pod from world.draftPod. It is encoded only once, after admission.
+func (c *change) createPod(pod *corev1.Pod, selector labels.Selector) *change {
+	c.created = append(c.created, creation{obj: pod, op: len(c.ops), selector: selector})
+	return c.op(fsm.Op{Verb: fsm.Create, Key: keyOf(pod), UID: string(pod.UID)})
 }
 
 // update replaces old by obj, if old still has the version that was read.

@@ -1,66 +1,122 @@
 package controllers
 
 import (
+	"context"
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
-
+	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// The size up to which a quotaBatch takes more.
-const quotaBatchOps, quotaBatchBytes = 1000, 1 << 20
+const (
+	// The size up to which a quotaBatch takes more.
+	quotaBatchOps, quotaBatchBytes = 1000, 1 << 20
+	// quotaBatchRetries is how often a batch is proposed again without the members that conflict.
+	quotaBatchRetries = 8
+)
 
 // quotaBatch is the one command of a plan that charges the quotas of a namespace. A command names
 // the quotas' versions, so a second one would be refused. Other owners join this one instead.
 type quotaBatch struct {
-	command *fsm.Command // in the plan
-	content change       // without the quotas' updates
-	closed  bool
+	namespace string
+	quota     admission.Quota
+	members   []member
 }
 
-// chargesQuota reports whether a change takes anything from a quota.
-func (c *change) chargesQuota() (yes bool) {
-	if c.charges != nil {
-		c.charges.Each(func(_, _ *corev1.ResourceQuota) { yes = true })
-	}
-	return yes
+// member is one owner's part of a batch.
+type member struct {
+	commands []fsm.Command
+	charged  []object
 }
 
-// withQuotas returns a copy of the change that also writes the quotas' new counts.
-func (c *change) withQuotas() *change {
-	all := &change{pre: slices.Clip(c.pre), ops: slices.Clip(c.ops), err: c.err}
-	c.charges.Each(func(before, after *corev1.ResourceQuota) { all.update(before, after) })
-	return all
+// charge counts a new object, and adds it to charged if it takes anything.
+func (b *quotaBatch) charge(kind *resource.Kind, obj object, charged *[]object) error {
+	before := b.quota.Charged()
+	err := b.quota.Charge(kind, obj, nil)
+	if err == nil && b.quota.Charged() > before {
+		*charged = append(*charged, obj)
+	}
+	return err
 }
 
-// join adds a change, and the commands that have to precede it. It reports false if they do not
-// fit the batch or the quotas.
-func (b *quotaBatch) join(preceding []fsm.Command, c *change) bool {
-	if b.closed {
-		return false
-	}
-	b.closed = true // a failure can leave a part charged
-	next := b.content
-	for _, command := range append(slices.Clip(preceding), fsm.Command{Pre: c.pre, Ops: c.ops}) {
-		next.pre, next.ops = append(next.pre, command.Pre...), append(next.ops, command.Ops...)
-	}
-	size, keys := 0, make(map[fsm.Key]bool, len(next.ops))
-	for _, op := range next.ops {
-		size, keys[op.Key] = size+len(op.Data), true
-	}
-	if len(keys) < len(next.ops) || len(keys) > quotaBatchOps || size > quotaBatchBytes {
-		return false
-	}
-	for _, obj := range c.charged {
-		if next.charges.Add(obj, nil) != nil {
-			return false // the next pass tells the owner
+// takes reports whether the command has room for one more member, and would write no key twice.
+func (b *quotaBatch) takes(m member) bool {
+	ops, size, keys := 0, 0, map[fsm.Key]bool{}
+	for i, each := range append([]member{m}, b.members...) {
+		for _, command := range each.commands {
+			for _, op := range command.Ops {
+				if ops, size = ops+1, size+len(op.Data); keys[op.Key] {
+					return false
+				}
+				if i == 0 {
+					keys[op.Key] = true
+				}
+			}
 		}
 	}
-	all := next.withQuotas()
-	if all.err != nil {
+	return ops <= quotaBatchOps && size <= quotaBatchBytes
+}
+
+// chain returns the batch's one command.
+func (b *quotaBatch) chain() (_ []fsm.Command, err error) {
+	var all fsm.Command
+	for _, m := range b.members {
+		for _, command := range m.commands {
+			all.Pre, all.Ops = append(all.Pre, command.Pre...), append(all.Ops, command.Ops...)
+		}
+	}
+	all.Pre, all.Ops, err = b.quota.Append(all.Pre, all.Ops)
+	return []fsm.Command{all}, err
+}
+
+func (p *plan) addBatch(b quotaBatch) error {
+	if len(b.members) == 0 {
+		return nil
+	}
+	chain, err := b.chain()
+	if p.batches == nil {
+		p.batches = map[*fsm.Command]quotaBatch{}
+	}
+	p.chains, p.batches[&chain[0]] = append(p.chains, chain), b
+	return err
+}
+
+// runBatch is run for a chain that may be a batch. After a conflict, the members whose decisions
+// still hold are charged to the newest quotas and proposed again: one owner cannot stop the others.
+func (r *runner) runBatch(ctx context.Context, chain []fsm.Command, b quotaBatch) (applied int, complete bool, err error) {
+	applied, complete, err = r.run(ctx, chain)
+	for try := 0; !complete && applied == 0 && err == nil && len(b.members) > 0 && try < quotaBatchRetries; try++ {
+		view := r.g.Store.View()
+		if b.quota, err = r.g.Admission.Quota(view, r.g.Index.Current, b.namespace, r.g.Now()); err != nil {
+			break
+		}
+		b.members = slices.DeleteFunc(b.members, func(m member) bool { return !b.readmit(view, m) })
+		if chain, err = b.chain(); err == nil && len(b.members) > 0 {
+			applied, _, err = r.run(ctx, chain)
+		}
+	}
+	return applied, complete, err
+}
+
+// readmit charges a member again, unless it conflicts or no longer fits the quotas.
+func (b *quotaBatch) readmit(v *fsm.View, m member) bool {
+	quota := b.quota.Clone()
+	if slices.ContainsFunc(m.commands, func(c fsm.Command) bool { return conflicts(v, c.Pre, c.Ops) }) ||
+		slices.ContainsFunc(m.charged, func(obj object) bool { return quota.Charge(resource.ForObject(obj), obj, nil) != nil }) {
 		return false
 	}
-	b.content, b.command.Pre, b.command.Ops, b.closed = next, all.pre, all.ops, false
+	b.quota = quota
 	return true
+}
+
+// conflicts predicts whether the state machine would refuse a command.
+func conflicts(v *fsm.View, pre []fsm.Precondition, ops []fsm.Op) bool {
+	return slices.ContainsFunc(pre, func(p fsm.Precondition) bool {
+		o := v.Get(p.Key)
+		if o == nil || p.Absent {
+			return (o == nil) != p.Absent
+		}
+		return p.UID != "" && p.UID != o.UID || p.Revision != 0 && p.Revision != o.Modified || p.Live && o.Deleting
+	}) || slices.ContainsFunc(ops, func(op fsm.Op) bool { return (v.Get(op.Key) == nil) != (op.Verb == fsm.Create) })
 }

@@ -198,7 +198,7 @@ func (r *runner) pass(ctx context.Context, w *world, keys []fsm.Key, out *reconc
 	w.now = r.g.Now()
 	start := r.uptime()
 	w.since = w.now.Add(-start) // cluster time jumps ahead soon after all servers were down
-	p, err := r.plan(w)
+	p, err := (&admitter{ctx: ctx, chain: r.g.Admission, w: w, exempt: r.exempt}).plan(r.plan)
 	r.g.metrics.keys.WithLabelValues(r.name).Add(float64(len(keys)))
 	if err != nil {
 		return fmt.Errorf("plan: %w", err)

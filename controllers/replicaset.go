@@ -2,7 +2,6 @@ package controllers
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -75,12 +74,12 @@ func (r *replication) replicate(set *replicator) []*change {
 	case missing > 0 && pause > 0:
 		r.plan.again(pause)
 	case missing > 0 && r.live(namespace):
-		pod, err := r.newPod(set.owner, set.selects, set.template.DeepCopy(), set.owner.GetName())
-		if err == nil {
-			err = r.charge(&change{}, pod)
-		}
+		_, err := r.newPod(set.owner, set.selects, set.template.DeepCopy(), set.owner.GetName())
 		if err != nil { // the others would fail as well
 			return []*change{r.failedCreate(set.owner, set.source, err), r.setStatus(set, pods, err)}
+		}
+		if len(set.status.Conditions) > 0 { // ReplicaFailure: they will probably be denied again
+			missing = min(missing, podBatch)
 		}
 		return r.createPods(set, missing)
 	case missing < 0:
@@ -128,7 +127,7 @@ func (r *replication) createPods(set *replicator, n int) []*change {
 		return nil
 	}
 	inVain := ""
-	var full error // the quota
+	var full error // a denial, such as a quota's
 	var changes []*change
 	for n > 0 && full == nil {
 		c := (&change{}).namespace(set.owner.GetNamespace()).live(set.owner)
@@ -136,10 +135,7 @@ func (r *replication) createPods(set *replicator, n int) []*change {
 		for range min(n, podBatch) {
 			name := draw(set.owner.GetName() + "-")
 			pod, err := r.newPod(set.owner, set.selects, set.template.DeepCopy(), name)
-			if err == nil {
-				err = r.charge(c, pod)
-			}
-			if errors.Is(err, resource.ErrQuota) {
+			if isDenial(err) {
 				full = err // those before it fit
 				break
 			}
@@ -147,7 +143,7 @@ func (r *replication) createPods(set *replicator, n int) []*change {
 				c.fail(err)
 				break
 			}
-			c.create(pod)
+			c.createPod(pod, set.selects)
 			created = append(created, "Created pod: "+name)
 			if len(changes)+len(created) == 1 {
 				inVain = cmp.Or(askedInVain(pod), r.priorityInVain(set.owner.GetNamespace(), set.template))

@@ -371,11 +371,11 @@ func TestPodsOfASetInheritPullSecrets(t *testing.T) {
 func TestTheSameCreationTwiceCollides(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		create(c, testReplicaSet("web", 5))
-		first, err := planReplication(c.world())
+		first, err := admitted(planReplication, c.world())
 		if err != nil {
 			t.Fatal(err)
 		}
-		second, err := planReplication(c.world())
+		second, err := admitted(planReplication, c.world())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -403,7 +403,7 @@ func TestCreationDependsOnOwnerAndNamespace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, c *testCluster) {
 				set := create(c, testReplicaSet("web", 2))
-				p, err := planReplication(c.world())
+				p, err := admitted(planReplication, c.world())
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -79,7 +79,7 @@ type boundsCheck struct {
 
 func (b *boundsCheck) plan(random *rand.Rand, step int) {
 	c := b.c
-	p, err := planReplication(c.world())
+	p, err := admitted(planReplication, c.world())
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ func TestFullStateGetsNoNewObjects(t *testing.T) {
 		create(c, testReplicaSet("new", 4))
 
 		planned := func(limit int64) (made, removed int, full bool) {
-			p, err := planReplication(c.world())
+			p, err := admitted(planReplication, c.world())
 			if err != nil {
 				t.Fatal(err)
 			}

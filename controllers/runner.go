@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/controllers/internal/workqueue"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -42,6 +43,9 @@ type controller struct {
 	// admits: it creates objects under admission control. A change of admissionKinds queues the
 	// keys that are blocked.
 	admits bool
+	// exempt: its writes skip admission. No quota or webhook may keep the cluster from starting,
+	// or from moving pods off a dead node: the webhook itself may have run there.
+	exempt bool
 	// servers: a change of the API servers or their fitness makes it run at once, too.
 	servers bool
 	// gather, if set, adds to the world what is not in the state.
@@ -52,15 +56,15 @@ type controller struct {
 // controllers is the one list of everything that runs on the leader.
 func controllers(c *Config) []controller {
 	return []controller{
-		{name: "bootstrap", period: c.NamespacePeriod, plan: planBootstrap, affects: affectsBootstrap, gather: gatherServers, servers: true, steady: true, kicks: kicksBootstrap,
+		{name: "bootstrap", exempt: true, period: c.NamespacePeriod, plan: planBootstrap, affects: affectsBootstrap, gather: gatherServers, servers: true, steady: true, kicks: kicksBootstrap,
 			kinds:  []string{resNamespaces, resServiceAccounts, resConfigMaps, resServices, resEndpointSlices, resServiceCIDRs, resPriorityClasses, fsm.ReservationResource},
 			sweeps: []string{resNamespaces}},
-		{name: "rights", period: c.NamespacePeriod, plan: planRights,
+		{name: "rights", exempt: true, period: c.NamespacePeriod, plan: planRights,
 			kinds: []string{resClusterRoles, resClusterRoleBindings}},
 		{name: "certificates", period: c.NamespacePeriod, plan: planCertificates, affects: affectsItself,
 			kinds:  []string{resCertificateRequests},
 			sweeps: []string{resCertificateRequests}},
-		{name: "scheduler", period: c.SchedulerPeriod, plan: planScheduling, affects: affectsScheduling,
+		{name: "scheduler", exempt: true, period: c.SchedulerPeriod, plan: planScheduling, affects: affectsScheduling,
 			kinds: []string{resPods, resNodes, resClaims, resVolumes, resStorageClasses, resNamespaces}},
 		{name: "storage", period: c.ReplicationPeriod, plan: planStorage, affects: affectsStorage, admits: true,
 			kinds:  []string{resClaims, resVolumes, resStorageClasses, resPods, resNodes},
@@ -102,7 +106,7 @@ func controllers(c *Config) []controller {
 			sweeps: []string{resNetworkPolicies, resEndpointSlices}},
 		{name: "load balancer", period: c.ServicePeriod, plan: planLoadBalancers, affects: affectsLoadBalancers, gather: gatherHolders,
 			kinds: []string{resServices, resEndpointSlices, resNodes}},
-		{name: "node", period: c.NodePeriod, plan: planNodes, affects: affectsItself, gather: gatherAges, steady: true,
+		{name: "node", exempt: true, period: c.NodePeriod, plan: planNodes, affects: affectsItself, gather: gatherAges, steady: true,
 			kinds: []string{resNodes}},
 		{name: "garbage", period: c.GCPeriod, plan: planGarbage, affects: affectsGarbage, kicks: kicksGarbage,
 			sweeps: collected()},
@@ -134,6 +138,9 @@ type runner struct {
 
 func newRunner(g *generation, c controller) *runner {
 	g.index() // before the loops share it
+	if g.Admission == nil {
+		g.Admission = admission.New(admission.Config{Decoder: g.Decoder})
+	}
 	b := backlog{queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.sweeps}, troubled: map[fsm.Key][]error{}}
 	return &runner{controller: c, g: g, backlog: b, uptime: stopwatch(), world: world{
 		decoder: g.Decoder, rand: derive(g.Rand), config: &g.Config, memory: newMemory(), issueUser: g.IssueUser,
@@ -230,7 +237,7 @@ func (r *runner) propose(ctx context.Context, p *plan) (reconcileResult, error) 
 	for range min(proposals, len(chains)) {
 		workers.Go(func() {
 			for chain := take(); chain != nil; chain = take() {
-				applied, complete, err := r.run(ctx, chain)
+				applied, complete, err := r.runBatch(ctx, chain, p.batches[&chain[0]])
 				mu.Lock()
 				out.changes += applied
 				if !complete {

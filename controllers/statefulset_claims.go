@@ -69,7 +69,8 @@ func (s *statefulSet) keepClaims(c *change, pod *corev1.Pod, owner *metav1.Owner
 		case !found:
 			claim = s.newClaim(template, pod.Name)
 			claim.OwnerReferences = s.claimOwners(claim, pod.Name, owner)
-			if err := s.admitClaim(c, claim); err != nil {
+			s.born(claim)
+			if err := s.denied(claim); err != nil {
 				c.fail(err)
 			}
 			c.namespace(claim.Namespace).create(claim)

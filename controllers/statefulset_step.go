@@ -1,7 +1,6 @@
 package controllers
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -184,22 +183,19 @@ func (s *statefulSet) create(n int) bool {
 	}
 	c := (&change{}).namespace(s.set.Namespace).live(s.set)
 	if err == nil {
-		err = s.charge(c, pod)
-	}
-	if err == nil {
 		if !s.keepClaims(c, pod, s.claimOwner(nil)) {
 			return false
 		}
 		err = c.err
 	}
 	if err != nil {
-		if !errors.Is(err, resource.ErrQuota) && !errors.Is(err, resource.ErrLimits) {
+		if !isDenial(err) {
 			s.plan.problem(describe(s.set, err))
 		}
 		s.changes = append(s.changes, s.failedCreate(s.set, statefulBy, err))
 		return false
 	}
-	s.tell(c.create(pod), s.set, report{source: statefulBy, reason: "SuccessfulCreate",
+	s.tell(c.createPod(pod, s.selector), s.set, report{source: statefulBy, reason: "SuccessfulCreate",
 		message: fmt.Sprintf("create Pod %s in StatefulSet %s successful", pod.Name, s.set.Name)})
 	s.changes = append(s.changes, c)
 	return true

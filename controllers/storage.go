@@ -114,7 +114,8 @@ func (s *storage) planEphemeral(p *plan, pod *corev1.Pod) {
 			Spec: template.Spec,
 		}
 		c := (&change{}).namespace(pod.Namespace).exists(pod)
-		if err := s.admitClaim(c, claim); err != nil {
+		s.born(claim)
+		if err := s.denied(claim); err != nil {
 			p.add(s.trouble(pod, report{source: storageSource, reason: "FailedCreate", message: "Error creating: " + err.Error()}))
 			continue
 		}

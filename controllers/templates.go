@@ -27,7 +27,11 @@ func planTemplates(w *world) (*plan, error) {
 			template = template.DeepCopy()
 			pod := &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}
 			pod.Namespace, pod.Name = owner.GetNamespace(), owner.GetName()
-			if err := w.admit(pod); err != nil {
+			pod.OwnerReferences = nil
+			ownedBy(pod, owner)
+			if err := w.draftPod(pod); err == nil {
+				p.add(&change{created: []creation{{obj: pod, op: -1}}})
+			} else {
 				err = fmt.Errorf("its pods cannot be replaced; change the template or the policy, or create the missing object: %w", err)
 				p.problem(describe(owner, err))
 				p.add(w.trouble(owner, report{source: "template-controller", reason: "TemplateNotAdmitted", message: err.Error()}))
@@ -86,17 +90,4 @@ func kicksTemplates(e fsm.Event) bool {
 		return e.Prev != nil
 	}
 	return e.Object.Key == resource.PodTokensKey
-}
-
-// useClasses is resource.UseClasses for a pod from a template. Templates stored before
-// RuntimeClasses existed may name the nodes' own runtime without a class, or state their own
-// overhead. Both get what they ask for. Any other missing class is refused: it may mean a sandbox.
-func (w *world) useClasses(pod *corev1.Pod) error {
-	name, overhead := pod.Spec.RuntimeClassName, pod.Spec.Overhead
-	class := fsm.Key{Resource: resRuntimeClasses, Name: value(name, "")}
-	if class.Name == "" || class.Name == resource.RuntimeHandler && w.view.Get(class) == nil {
-		pod.Spec.RuntimeClassName, pod.Spec.Overhead = nil, nil
-		defer func() { pod.Spec.RuntimeClassName, pod.Spec.Overhead = name, overhead }()
-	}
-	return resource.UseClasses(w.decoder, w.view, pod)
 }

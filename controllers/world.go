@@ -77,6 +77,9 @@ type world struct {
 	// memory is what this controller remembers from earlier passes; see recall.
 	memory *memory
 
+	// denials are the new objects that admission has refused; see denied.
+	denials map[fsm.Key]error
+
 	// partial: this pass plans only the keys in scope, which are sorted. See keys.
 	partial bool
 	scope   []fsm.Key

@@ -27,6 +27,7 @@ type Charges struct {
 	v        *fsm.View
 	now      time.Time
 	accounts []account
+	charged  int
 	recount  func(*corev1.ResourceQuota, time.Time) *corev1.ResourceQuota
 }
 
@@ -55,6 +56,16 @@ func NewCharges(d *Decoder, v *fsm.View, namespace string, now time.Time) (*Char
 func (c *Charges) RecountWith(count func(*corev1.ResourceQuota, time.Time) *corev1.ResourceQuota) {
 	c.recount = count
 }
+
+// Clone returns a copy that is charged independently.
+func (c *Charges) Clone() *Charges {
+	copied := *c
+	copied.accounts = slices.Clone(c.accounts)
+	return &copied
+}
+
+// Charged grows whenever an object takes something from a quota.
+func (c *Charges) Charged() int { return c.charged }
 
 func (c *Charges) count(q *corev1.ResourceQuota) (*corev1.ResourceQuota, error) {
 	if c.recount != nil {
@@ -113,6 +124,7 @@ func (c *Charges) take(a *account, wanted corev1.ResourceList) error {
 			some(wanted, over), some(sum(a.used, a.taken), over), some(a.quota.Spec.Hard, over))
 	}
 	a.taken = sum(a.taken, wanted)
+	c.charged++
 	return nil
 }
 

@@ -195,7 +195,7 @@ func (srv *instance) startControllers() error {
 	var seed [32]byte
 	_, _ = rand.Read(seed[:]) // never fails: crypto/rand ends the process instead
 	manager, err := controllers.NewManager(srv.node, controllers.Deps{
-		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Propose: srv.propose, Ages: srv.node.Ages, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
+		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Admission: srv.api.Admission, Propose: srv.propose, Ages: srv.node.Ages, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
 		RootCA: func() string { return string(srv.home.CA.CertPEM()) },
 		Rand:   mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
 	})

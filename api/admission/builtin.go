@@ -1,0 +1,102 @@
+package admission
+
+import (
+	"errors"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// AnnotationViolations is the audit annotation of Pod Security.
+const AnnotationViolations = "pod-security.kubernetes.io/audit-violations"
+
+// complete gives a new object what its service account, its classes and the limits of its
+// namespace say. It is idempotent.
+func (c *Chain) complete(r *Request) (err error) {
+	if r.Operation != Create {
+		return nil
+	}
+	switch o := r.Object.(type) {
+	case *corev1.Pod:
+		err = c.completePod(r, o)
+	case *networkingv1.Ingress:
+		if err = resource.ChooseIngressClass(c.cfg.Decoder, r.View, o); err == nil {
+			r.Warnings = append(r.Warnings, resource.WarnOfIngress(r.View, o)...)
+		}
+	case *corev1.PersistentVolumeClaim:
+		err = resource.UseClaimLimits(c.cfg.Decoder, r.View, o)
+	}
+	switch {
+	case err == nil:
+		return nil
+	case resource.Refused(err):
+		return forbidden(r.Kind, r.Object, err)
+	}
+	return apierrors.NewInternalError(err)
+}
+
+func (c *Chain) completePod(r *Request, pod *corev1.Pod) error {
+	if ptr.Deref(pod.Spec.AutomountServiceAccountToken, false) && r.View.Get(resource.PodTokensKey) == nil {
+		r.Warnings = append(r.Warnings, "spec.automountServiceAccountToken: ignored: new pods get tokens once all servers and agents are upgraded")
+	}
+	if err := resource.UseAccount(c.cfg.Decoder, r.View, r.Rand, pod); err != nil {
+		return err
+	}
+	if !r.Controller {
+		return resource.UseClasses(c.cfg.Decoder, r.View, pod)
+	}
+	// Templates stored before the classes existed may name the nodes' own runtime without a
+	// class, or state their own overhead or priority. They still make pods. Any other missing
+	// RuntimeClass is refused: it may mean a sandbox.
+	name, overhead := pod.Spec.RuntimeClassName, pod.Spec.Overhead
+	class := fsm.Key{Resource: "runtimeclasses.node.k8s.io", Name: ptr.Deref(name, "")}
+	if class.Name == "" || class.Name == resource.RuntimeHandler && r.View.Get(class) == nil {
+		pod.Spec.RuntimeClassName, pod.Spec.Overhead = nil, nil
+		defer func() { pod.Spec.RuntimeClassName, pod.Spec.Overhead = name, overhead }()
+	}
+	if err := resource.UseClasses(c.cfg.Decoder, r.View, pod); !errors.Is(err, resource.ErrPriority) {
+		return err
+	}
+	return nil
+}
+
+// checkPodSecurity refuses a pod that violates the level of its namespace. It warns of workloads
+// that make such pods, and of a new level that existing pods violate.
+func (c *Chain) checkPodSecurity(r *Request) error {
+	pod, isPod := r.Object.(*corev1.Pod)
+	if r.Object == nil || r.Controller && !isPod {
+		return nil
+	}
+	if before, ok := r.Old.(*corev1.Namespace); ok {
+		warnings, err := resource.WarnOfPods(c.cfg.Decoder, r.View, r.Object.(*corev1.Namespace), before)
+		r.Warnings = append(r.Warnings, warnings...)
+		return err
+	}
+	if !resource.MakesPods(r.Object) || r.Subresource == "status" || r.Old != nil && resource.SameForPodSecurity(r.Old, r.Object) {
+		return nil
+	}
+	security, err := resource.PodSecurityIn(c.cfg.Decoder, r.View, r.Namespace)
+	if err != nil {
+		return err
+	}
+	if isPod {
+		if why := security.Refuses(pod); why != "" {
+			return forbidden(r.Kind, pod, errors.New(why))
+		}
+	}
+	if r.Controller {
+		return nil
+	}
+	if text := security.Warns(r.Object); text != "" {
+		r.Warnings = append(r.Warnings, text)
+	}
+	if text := security.Notes(r.Object); text != "" {
+		r.annotate(AnnotationViolations, text)
+	}
+	return nil
+}
