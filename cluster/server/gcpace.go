@@ -7,67 +7,61 @@ import (
 	"time"
 )
 
-// gcPace makes the garbage collector run less often while there is much garbage. By
-// default Go lets the heap grow to twice the live data. Under a load of writes to a small
-// state, the collector then takes a fifth of the processor, which is worth more than some
-// megabytes of memory. A large state is mostly bytes, which the collector does not read: it
-// may run more often there. After a load, what it has left is given back to the machine. It
-// is not safe for concurrent use.
+// gcPace sets GOGC from the allocation rate: memory for CPU time under load, and the reverse when
+// idle. With little headroom the runtime makes every allocating goroutine assist in marking. On a
+// large heap that holds up Raft for long enough to cause an election. It is not safe for
+// concurrent use.
 type gcPace struct {
-	percent int    // what the runtime was told last
-	cycles  uint64 // collections so far, at the last step
-	calm    int    // steps in a row without a collection
-	busy    bool
-	kept    uint64 // collections since memory was given back
+	headroom  uint64 // bytes of garbage that a busy server may carry
+	allocated uint64 // in total, at the last step
+	load      uint64 // bytes allocated in the busy steps of the current load; 0 when idle
+	calm      int    // steps since the last busy one
 }
 
 const (
-	gcStep       = time.Second
-	gcIdle       = 100      // percent at most, without a load; Go's default
-	gcBusy       = 400      // percent at most, under a load
-	gcLeast      = 50       // percent, however large the state is
-	gcBusyCycles = 2        // collections in a step that make a server busy
-	gcCalmSteps  = 10       // without a collection, that make it idle again
-	gcLoad       = 10       // collections whose garbage is worth giving back
-	gcMaxSlack   = 64 << 20 // bytes of garbage that a server may carry, unless gcLeast is more
+	gcStep      = time.Second
+	gcBusyBytes = 8 << 20   // allocated in a step, that make a server busy
+	gcCalmSteps = 5         // that make it idle again
+	gcLoadBytes = 128 << 20 // allocated by a load whose garbage is worth returning to the OS
+	gcHeadroom  = 64 << 20  // bytes of garbage that any server may carry
+
+	// Percentages.
+	gcLeast     = 50
+	gcIdle      = 100 // at most; Go's default
+	gcBusySmall = 400 // at most, within gcHeadroom
+	gcBusyLarge = 250 // at most, beyond it
 )
 
-// next returns the percentage for the next step. cycles is the number of collections so
-// far, live the bytes that were left after the last one.
-func (p *gcPace) next(cycles, live uint64) int {
-	since := cycles - p.cycles
-	p.cycles = cycles
-	p.kept += since
-	p.calm++
-	if since > 0 {
-		p.calm = 0
+// next returns the percentage for the next step, and whether a large load has just ended.
+// live is the heap that the last collection left.
+func (p *gcPace) next(allocated, live uint64) (percent int, release bool) {
+	if step := allocated - p.allocated; step >= gcBusyBytes {
+		p.load, p.calm = p.load+step, 0
+	} else if p.calm++; p.calm == gcCalmSteps {
+		p.load, release = 0, p.load >= gcLoadBytes
 	}
-	p.busy = since >= gcBusyCycles || p.busy && p.calm < gcCalmSteps
-	most := uint64(gcIdle)
-	if p.busy {
-		most = gcBusy
+	p.allocated = allocated
+	within := func(most, bytes uint64) int { return int(max(gcLeast, min(most, bytes*100/max(live, 1)))) }
+	if p.load == 0 {
+		return within(gcIdle, gcHeadroom), release
 	}
-	return int(max(gcLeast, min(most, gcMaxSlack*100/max(live, 1))))
+	return max(within(gcBusySmall, gcHeadroom), within(gcBusyLarge, p.headroom)), false
 }
 
-// over says once that a load has ended. The next collection may be minutes away.
-func (p *gcPace) over() bool {
-	if p.calm != gcCalmSteps || p.kept < gcLoad {
-		return false
-	}
-	p.kept = 0
-	return true
-}
+// PaceGC is PaceGCWithin with the least headroom.
+func PaceGC(stopCh <-chan struct{}) { PaceGCWithin(0, stopCh) }
 
-// PaceGC adjusts the garbage collector until stopCh is closed. It is for a process that
-// is only a server. If the environment sets GOGC or GOMEMLIMIT, it does nothing.
-func PaceGC(stopCh <-chan struct{}) {
+// PaceGCWithin adjusts the garbage collector of a server's process until stopCh is closed. Under
+// load it allows up to headroom bytes of garbage. If the environment sets GOGC or GOMEMLIMIT, it
+// does nothing.
+func PaceGCWithin(headroom uint64, stopCh <-chan struct{}) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return
 	}
 	defer debug.SetGCPercent(gcIdle)
-	samples := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/live:bytes"}}
-	pace := gcPace{percent: gcIdle}
+	pace, percent, samples := gcPace{headroom: headroom}, gcIdle, gcSamples()
+	metrics.Read(samples)
+	pace.allocated = samples[0].Value.Uint64()
 	tick := time.NewTicker(gcStep)
 	defer tick.Stop()
 	for {
@@ -77,12 +71,17 @@ func PaceGC(stopCh <-chan struct{}) {
 		case <-tick.C:
 		}
 		metrics.Read(samples)
-		if next := pace.next(samples[0].Value.Uint64(), samples[1].Value.Uint64()); next != pace.percent {
-			debug.SetGCPercent(next)
-			pace.percent = next
+		next, release := pace.next(samples[0].Value.Uint64(), samples[1].Value.Uint64())
+		if release {
+			debug.FreeOSMemory() // first: this collection needs the headroom too
 		}
-		if pace.over() {
-			debug.FreeOSMemory()
+		if next != percent {
+			percent = next
+			debug.SetGCPercent(percent)
 		}
 	}
+}
+
+func gcSamples() []metrics.Sample {
+	return []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 }

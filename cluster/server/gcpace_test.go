@@ -7,57 +7,38 @@ import (
 
 func TestGCPace(t *testing.T) {
 	const mib = 1 << 20
-	p := gcPace{percent: gcIdle}
-	var cycles uint64
-	step := func(collections, live uint64, want int) {
-		t.Helper()
-		cycles += collections
-		if p.percent = p.next(cycles, live); p.percent != want {
-			t.Fatalf("after %d collections with %d MiB alive: %d %%, want %d", collections, live/mib, p.percent, want)
-		}
-	}
-	step(0, 15*mib, 100)
-	step(1, 15*mib, 100) // one collection a second is no load
-	step(3, 15*mib, 400)
-	step(1, 16*mib, 400) // fewer collections are what it was for
-	step(0, 16*mib, 400)
-	step(1, 64*mib, 100) // the garbage of a larger heap is bounded
-	step(1, 1024*mib, 50)
-	step(2, 15*mib, 400)
-	for range gcCalmSteps - 1 {
-		step(0, 15*mib, 400)
-	}
-	step(0, 15*mib, 100)
-	step(1, 15*mib, 100)
-	step(1, 128*mib, 50) // without a load as well
-}
-
-func TestGCPaceTellsOnceThatALoadIsOver(t *testing.T) {
-	var p gcPace
-	var cycles uint64
-	steps := func(n int, collections uint64) (told int) {
-		for range n {
-			cycles += collections
-			p.next(cycles, 1<<20)
-			if p.over() {
-				told++
+	p := gcPace{headroom: 400 * mib}
+	var total uint64
+	for i, c := range []struct {
+		steps           int
+		allocated, live uint64
+		percent         int
+		release         bool
+	}{
+		{20, 1, 15, 100, false},
+		{1, 1, 128, 50, false},
+		{1, 50, 15, 400, false},
+		{1, 50, 128, 250, false}, // a large heap is busy too, however seldom it is collected
+		{1, 50, 400, 100, false},
+		{1, 50, 2000, 50, false},
+		{gcCalmSteps - 1, 1, 15, 400, false},
+		{1, 1, 15, 100, true},
+		{200, 1, 15, 100, false},
+		{1, 10, 15, 400, false},
+		{gcCalmSteps - 1, 0, 15, 400, false},
+		{1, 0, 15, 100, false}, // a short burst leaves little garbage
+	} {
+		for range c.steps {
+			total += c.allocated * mib
+			if percent, release := p.next(total, c.live*mib); percent != c.percent || release != c.release {
+				t.Fatalf("row %d, %+v: got %d %%, release %v", i, c, percent, release)
 			}
 		}
-		return told
-	}
-	if told := steps(gcLoad, 1); told != 0 {
-		t.Errorf("told %d times during the load", told)
-	}
-	if told := steps(10*gcCalmSteps, 0); told != 1 {
-		t.Errorf("told %d times after it", told)
-	}
-	if told := steps(1, 1) + steps(10*gcCalmSteps, 0); told != 0 { // giving memory back is a collection as well
-		t.Errorf("told %d times without a load", told)
 	}
 }
 
 func TestGCPaceMetricsExist(t *testing.T) {
-	samples := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/live:bytes"}}
+	samples := gcSamples()
 	metrics.Read(samples)
 	for _, s := range samples {
 		if s.Value.Kind() != metrics.KindUint64 {

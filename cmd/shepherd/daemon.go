@@ -37,7 +37,7 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 	var running sync.WaitGroup
 	var serverErr, agentErr error
 	if s.isServer() {
-		running.Go(func() { server.PaceGC(ctx.Done()) })
+		running.Go(func() { server.PaceGCWithin(uint64(s.api.Write.MaxStateBytes), ctx.Done()) })
 		cfg, err := s.serverConfig(logger)
 		if err != nil {
 			return err
