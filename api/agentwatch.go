@@ -6,11 +6,13 @@ import (
 	"encoding/hex"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // A broadcast is a watch that every agent has on the same collection, such as EndpointSlices.
@@ -27,11 +29,23 @@ const (
 
 // batchDelay is how long a broadcast waits after a change. Without it, each change would cost a
 // write to every agent at once, ahead of all other requests.
-func batchDelay(watchers int) time.Duration {
+// The watchers are spread over a window, and each writes at most once in it; quiet is the time
+// since its last write.
+func batchDelay(watchers int, quiet time.Duration) time.Duration {
 	if watchers < minBatchedWatchers {
 		return 0
 	}
-	return rand.N(min(time.Duration(watchers)*batchPerWatcher, maxBatchDelay))
+	window := min(time.Duration(watchers)*batchPerWatcher, maxBatchDelay)
+	return max(rand.N(window), window-quiet)
+}
+
+// coalesce drops the updates that a later event of the batch supersedes. It reuses the slice.
+func coalesce(events []fsm.Event) []fsm.Event {
+	superseded := make(map[*fsm.Object]bool, len(events))
+	for _, e := range events {
+		superseded[e.Prev] = true
+	}
+	return slices.DeleteFunc(events, func(e fsm.Event) bool { return e.Prev != nil && !e.Deleted && superseded[e.Object] })
 }
 
 // checkResume makes sure that a watch which has caught up with this server is not stale.

@@ -52,11 +52,12 @@ func (w *watcher) run(ctx context.Context) error {
 		if err := w.sendPending(w.broadcast); err != nil {
 			return err
 		}
+		sent := time.Now()
 		select {
 		case <-w.changes.Ready():
 			w.server.metrics.wakeups.Inc()
 			if w.broadcast {
-				w.collect(ctx)
+				w.collect(ctx, time.Since(sent))
 			}
 			w.server.cpu.pass()
 		case <-bookmark.C:
@@ -81,8 +82,8 @@ func (w *watcher) run(ctx context.Context) error {
 }
 
 // collect lets more changes arrive before the next write.
-func (w *watcher) collect(ctx context.Context) {
-	if delay := batchDelay(w.changes.Subscribers()); delay > 0 {
+func (w *watcher) collect(ctx context.Context, quiet time.Duration) {
+	if delay := batchDelay(w.changes.Subscribers(), quiet); delay > 0 {
 		select {
 		case <-time.After(delay):
 		case <-w.server.closed:
@@ -137,6 +138,9 @@ func (w *watcher) sendPending(bookmark bool) error {
 				return w.sendBookmark(w.changes.Position(), false)
 			}
 			return w.out.flush()
+		}
+		if w.broadcast {
+			events = coalesce(events)
 		}
 		for _, e := range events {
 			if err := w.sendEvent(e); err != nil {

@@ -2,9 +2,7 @@ package api
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
-	"os"
 	"sync"
 	"time"
 )
@@ -82,22 +80,16 @@ func (w *watchWriter) write() error {
 	return err
 }
 
-// within runs do with a deadline on the connection's writes.
+// within runs do with a timeout. It sets a write deadline only when that has expired: in HTTP/2
+// each change of the deadline wakes the connection's goroutine.
 func (w *watchWriter) within(do func() error) error {
 	w.turn.end()
-	start := time.Now()
-	if err := w.control.SetWriteDeadline(start.Add(w.timeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		return fmt.Errorf("set the write deadline: %w", err)
-	}
+	aborted := make(chan error, 1)
+	timeout := time.AfterFunc(w.timeout, func() { aborted <- w.control.SetWriteDeadline(time.Unix(1, 0)) })
+	defer timeout.Stop() // also after a panic: the handler's writer is gone then
 	err := do()
-	if err != nil {
-		if errors.Is(err, os.ErrDeadlineExceeded) || time.Since(start) >= w.timeout {
-			return errSlowWatcher
-		}
+	if timeout.Stop() {
 		return err
 	}
-	if err := w.control.SetWriteDeadline(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		return fmt.Errorf("clear the write deadline: %w", err)
-	}
-	return nil
+	return errors.Join(errSlowWatcher, <-aborted)
 }
