@@ -20,6 +20,8 @@ const (
 	// minWait is the shortest wait before the next reconcile. A deadline that has just
 	// passed would otherwise make the loop run without a pause.
 	minWait = 10 * time.Millisecond
+	// minRest is how much rest a loop may owe, so that the steps of one change do not wait.
+	minRest = 4 * time.Millisecond
 	// pollInterval is how often an input from outside the store is checked.
 	pollInterval = 250 * time.Millisecond
 )
@@ -104,10 +106,11 @@ func (l *Loop) cycle(ctx context.Context, kick <-chan struct{}) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	first := l.first
+	var rested time.Time // when the loop will have rested for as long as it has computed
 	for ctx.Err() == nil {
 		start := time.Now()
 		out, err := l.once(ctx)
-		rested := time.Now().Add(min(time.Since(start)-out.waited, l.period))
+		rested = time.Now().Add(min(max(rested.Sub(start), 0)+time.Since(start)-out.waited, l.period))
 		if ctx.Err() != nil {
 			return
 		}
@@ -131,7 +134,7 @@ func (l *Loop) cycle(ctx context.Context, kick <-chan struct{}) {
 		case <-kick:
 			stretch = 1
 			// If changes never stop, the loop computes at most half of the time.
-			if !pause(ctx, time.Until(rested)) {
+			if owed := time.Until(rested); owed >= minRest && !pause(ctx, owed) {
 				return
 			}
 		}
