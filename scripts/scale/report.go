@@ -21,6 +21,7 @@ const (
 	mPodCPU      metric = "bulk rollout, CPU ms per pod"
 	mIdle        metric = "idle CPU, % of a core"
 	mMemory      metric = "RSS, MB"
+	mClosed      metric = "leader kill to its connections closed by the kernel, ms"
 	mGap         metric = "leader kill to next write, ms"
 	mNextPod     metric = "leader kill to next pod Running, ms"
 	mRelists     metric = "watches that listed again after the kills"
@@ -65,7 +66,7 @@ func report(ours, theirs results) string {
 		fmt.Fprintf(&b, " %d |", size)
 	}
 	b.WriteString("\n|---|" + strings.Repeat("---|", len(sizes)))
-	for _, m := range slices.Concat(latencies, []metric{mChangeCPU, mRate, mPodCPU, mIdle, mMemory, mGap, mNextPod, mRelists, mElections, mNotReady, mFailures,
+	for _, m := range slices.Concat(latencies, []metric{mChangeCPU, mRate, mPodCPU, mIdle, mMemory, mClosed, mGap, mNextPod, mRelists, mElections, mNotReady, mFailures,
 		mFullDeployment, mFullIdle, mFullMemory, mFullElections}) {
 		fmt.Fprintf(&b, "\n| %s |", m)
 		for _, size := range sizes {

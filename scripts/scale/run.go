@@ -141,6 +141,7 @@ func (r *run) rollOut(ctx context.Context, from int) error {
 func (r *run) measureIdle(ctx context.Context) error { return r.measureIdleAs(ctx, mIdle, mMemory) }
 
 func (r *run) measureIdleAs(ctx context.Context, idle, memory metric) error {
+	pause(ctx, r.idle/2) // the garbage collection after a load is not idle CPU
 	start, cpu := time.Now(), r.cpu()
 	if !pause(ctx, r.idle) {
 		return context.Cause(ctx)
