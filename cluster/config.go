@@ -130,6 +130,10 @@ type Config struct {
 	Registerer prometheus.Registerer // nil: no metrics are registered
 }
 
+// defaultLeaderLease shrinks with a shorter Heartbeat. No read relies on the lease, and the failure
+// detector does not wait for it, so a short one only deposes leaders that are busy.
+const defaultLeaderLease = 500 * time.Millisecond
+
 // DefaultTiming returns periods that were measured on a busy host: there were no
 // elections without a cause.
 func DefaultTiming() Timing {
@@ -137,7 +141,7 @@ func DefaultTiming() Timing {
 		Scale:       1,
 		Heartbeat:   500 * time.Millisecond,
 		Election:    500 * time.Millisecond,
-		LeaderLease: 250 * time.Millisecond,
+		LeaderLease: defaultLeaderLease,
 		Commit:      50 * time.Millisecond,
 		Transport:   2 * time.Second,
 		Forward:     30 * time.Second,
@@ -210,7 +214,7 @@ func (t *Timing) Validate() error {
 			errs = append(errs, fmt.Errorf("%s is %v, at least 1ms is needed", d.name, *d.value))
 		}
 	}
-	if t.LeaderLease > t.Heartbeat {
+	if t.LeaderLease > t.Heartbeat && t.LeaderLease != defaultLeaderLease {
 		errs = append(errs, fmt.Errorf("raft-leader-lease %v is longer than raft-heartbeat %v", t.LeaderLease, t.Heartbeat))
 	}
 	if t.Election < t.Heartbeat {
@@ -266,7 +270,7 @@ func (c *Config) raftConfig(t Timing) *raft.Config {
 	r.LocalID = raft.ServerID(c.ID)
 	r.HeartbeatTimeout = t.Heartbeat
 	r.ElectionTimeout = t.Election
-	r.LeaderLeaseTimeout = t.LeaderLease
+	r.LeaderLeaseTimeout = min(t.LeaderLease, t.Heartbeat)
 	r.CommitTimeout = t.Commit
 	r.MaxAppendEntries = 512
 	r.BatchApplyCh = true

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -239,4 +240,12 @@ func TestHandlerPanicIsAnAnswer(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestDefaultLeaseFollowsAShorterHeartbeat(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.ID, cfg.Logger, cfg.Timing.Heartbeat = "a", hclog.NewNullLogger(), 300*time.Millisecond
+	if err := errors.Join(cfg.Timing.Validate(), raft.ValidateConfig(cfg.raftConfig(cfg.Timing))); err != nil {
+		t.Fatal(err)
+	}
 }
