@@ -10,12 +10,14 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	nodev1 "k8s.io/api/node/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 )
 
 const (
@@ -25,6 +27,7 @@ const (
 	noBlock            = "there are no block volumes"
 	noPersistentVolume = "volumes of this kind are not supported; there are local, hostPath and nfs"
 	noMetric           = "only cpu and memory are measured"
+	noQueues           = "each client has one queue, limited by its requests in flight"
 	noOwner            = "the files of a volume belong to root; use fsGroup"
 )
 
@@ -257,6 +260,30 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[autoscalingv2.HorizontalPodAutoscalerBehavior](): {honours("scaleUp scaleDown")},
 	reflect.TypeFor[autoscalingv2.HPAScalingRules]():                 {honours("stabilizationWindowSeconds selectPolicy policies tolerance")},
 	reflect.TypeFor[autoscalingv2.HPAScalingPolicy]():                {honours("type value periodSeconds")},
+
+	// Aggregation and flow control.
+	reflect.TypeFor[apiregistrationv1.APIServiceSpec]():                  {honours("service group version insecureSkipTLSVerify caBundle groupPriorityMinimum versionPriority")},
+	reflect.TypeFor[apiregistrationv1.ServiceReference]():                {honours("namespace name port")},
+	reflect.TypeFor[flowcontrolv1.FlowSchemaSpec]():                      {honours("priorityLevelConfiguration matchingPrecedence distinguisherMethod rules")},
+	reflect.TypeFor[flowcontrolv1.PriorityLevelConfigurationReference](): {honours("name")},
+	reflect.TypeFor[flowcontrolv1.FlowDistinguisherMethod]():             {honours("type")},
+	reflect.TypeFor[flowcontrolv1.PolicyRulesWithSubjects]():             {honours("subjects resourceRules nonResourceRules")},
+	reflect.TypeFor[flowcontrolv1.Subject]():                             {honours("kind user group serviceAccount")},
+	reflect.TypeFor[flowcontrolv1.UserSubject]():                         {honours("name")},
+	reflect.TypeFor[flowcontrolv1.GroupSubject]():                        {honours("name")},
+	reflect.TypeFor[flowcontrolv1.ServiceAccountSubject]():               {honours("namespace name")},
+	reflect.TypeFor[flowcontrolv1.ResourcePolicyRule]():                  {honours("verbs apiGroups resources clusterScope namespaces")},
+	reflect.TypeFor[flowcontrolv1.NonResourcePolicyRule]():               {honours("verbs nonResourceURLs")},
+	reflect.TypeFor[flowcontrolv1.PriorityLevelConfigurationSpec]():      {honours("type limited"), ignores("exempt", "no concurrency is reserved for a level")},
+	reflect.TypeFor[flowcontrolv1.LimitedPriorityLevelConfiguration](): {
+		honours("nominalConcurrencyShares limitResponse"),
+		ignores("lendablePercent", "an idle flow lends all of its capacity").unless("0", "100"),
+		ignores("borrowingLimitPercent", "a flow may use all idle capacity"),
+	},
+	reflect.TypeFor[flowcontrolv1.LimitResponse](): {honours("type queuing"), ignores("type", "requests queue until their timeout").of("Reject")},
+	reflect.TypeFor[flowcontrolv1.QueuingConfiguration](): {
+		ignores("queues", noQueues).unless("64"), ignores("handSize", noQueues).unless("8"), ignores("queueLengthLimit", noQueues).unless("50"),
+	},
 
 	// Limits of a namespace.
 	reflect.TypeFor[corev1.LimitRangeSpec]():                    {honours("limits")},

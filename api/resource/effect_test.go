@@ -20,7 +20,7 @@ func walkKinds(t *testing.T, visit func(reflect.Type, []rule)) {
 	var walk func(reflect.Type)
 	walk = func(typ reflect.Type) {
 		typ = element(typ)
-		if typ.Kind() != reflect.Struct || seen[typ] || !strings.HasPrefix(typ.PkgPath(), "k8s.io/api/") {
+		if typ.Kind() != reflect.Struct || seen[typ] || !(strings.HasPrefix(typ.PkgPath(), "k8s.io/api/") || strings.HasPrefix(typ.PkgPath(), "k8s.io/kube-aggregator/")) {
 			return
 		}
 		seen[typ] = true
@@ -89,39 +89,40 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 
 // readElsewhere are the honoured fields that the project's own sources do not name.
 var readElsewhere = map[string]string{
-	"PodSpec.NodeSelector":                        "component-helpers match it for the scheduler",
-	"PodSpec.Overhead":                            "component-helpers add it to the requests",
-	"NodeSelectorRequirement.Operator":            "component-helpers match it for the scheduler",
-	"PreferredSchedulingTerm.Weight":              "component-helpers add it up for the scheduler",
-	"ServiceSpec.IPFamilies":                      "validation refuses all but IPv4",
-	"ServiceSpec.IPFamilyPolicy":                  "validation refuses what needs IPv6",
-	"ServiceSpec.AllocateLoadBalancerNodePorts":   "the allocation of ports beside this table",
-	"ServicePort.NodePort":                        "the allocation of ports beside this table",
-	"PodSpec.AutomountServiceAccountToken":        "UseAccount, for new pods",
-	"Toleration.Operator":                         "the type compares itself with a taint",
-	"PodSpec.RuntimeClassName":                    "UseRuntime, for new pods",
-	"PodSpec.PriorityClassName":                   "UsePriority, for new pods",
-	"PodDisruptionBudgetSpec.MinAvailable":        "CountBudget, for evictions and the scheduler",
-	"PodDisruptionBudgetSpec.MaxUnavailable":      "CountBudget, for evictions and the scheduler",
-	"LimitRangeItem.Min":                          "UseLimits, for new pods",
-	"LimitRangeItem.Max":                          "UseLimits, for new pods",
-	"LimitRangeItem.Default":                      "UseLimits, for new pods",
-	"LimitRangeItem.DefaultRequest":               "UseLimits, for new pods",
-	"LimitRangeItem.MaxLimitRequestRatio":         "UseLimits, for new pods",
-	"ResourceQuotaSpec.Hard":                      "Charges, for new objects",
-	"ResourceQuotaSpec.Scopes":                    "Charges, for new objects",
-	"ScopedResourceSelectorRequirement.ScopeName": "Charges, for new objects",
-	"LeaseSpec.AcquireTime":                       "for those who hold leases",
-	"LeaseSpec.LeaseTransitions":                  "for those who hold leases",
-	"LeaseSpec.PreferredHolder":                   "for those who hold leases",
-	"JobSpec.ManualSelector":                      "the generated selector of new Jobs",
-	"CronJobSpec.TimeZone":                        "ScheduleOf, for the controller",
-	"ConfigMap.Immutable":                         "validation refuses changes",
-	"Secret.Immutable":                            "validation refuses changes",
-	"Secret.StringData":                           "it becomes data",
-	"Overhead.PodFixed":                           "UseRuntime, for new pods",
-	"PriorityClass.GlobalDefault":                 "UsePriority, for new pods",
-	"CertificateSigningRequestSpec.Usages":        "UserRequest, for users",
+	"PodSpec.NodeSelector":                                       "component-helpers match it for the scheduler",
+	"PodSpec.Overhead":                                           "component-helpers add it to the requests",
+	"NodeSelectorRequirement.Operator":                           "component-helpers match it for the scheduler",
+	"PreferredSchedulingTerm.Weight":                             "component-helpers add it up for the scheduler",
+	"ServiceSpec.IPFamilies":                                     "validation refuses all but IPv4",
+	"ServiceSpec.IPFamilyPolicy":                                 "validation refuses what needs IPv6",
+	"ServiceSpec.AllocateLoadBalancerNodePorts":                  "the allocation of ports beside this table",
+	"ServicePort.NodePort":                                       "the allocation of ports beside this table",
+	"PodSpec.AutomountServiceAccountToken":                       "UseAccount, for new pods",
+	"Toleration.Operator":                                        "the type compares itself with a taint",
+	"PodSpec.RuntimeClassName":                                   "UseRuntime, for new pods",
+	"PodSpec.PriorityClassName":                                  "UsePriority, for new pods",
+	"PodDisruptionBudgetSpec.MinAvailable":                       "CountBudget, for evictions and the scheduler",
+	"PodDisruptionBudgetSpec.MaxUnavailable":                     "CountBudget, for evictions and the scheduler",
+	"LimitRangeItem.Min":                                         "UseLimits, for new pods",
+	"LimitRangeItem.Max":                                         "UseLimits, for new pods",
+	"LimitRangeItem.Default":                                     "UseLimits, for new pods",
+	"LimitRangeItem.DefaultRequest":                              "UseLimits, for new pods",
+	"LimitRangeItem.MaxLimitRequestRatio":                        "UseLimits, for new pods",
+	"ResourceQuotaSpec.Hard":                                     "Charges, for new objects",
+	"ResourceQuotaSpec.Scopes":                                   "Charges, for new objects",
+	"ScopedResourceSelectorRequirement.ScopeName":                "Charges, for new objects",
+	"LeaseSpec.AcquireTime":                                      "for those who hold leases",
+	"LeaseSpec.LeaseTransitions":                                 "for those who hold leases",
+	"LeaseSpec.PreferredHolder":                                  "for those who hold leases",
+	"JobSpec.ManualSelector":                                     "the generated selector of new Jobs",
+	"CronJobSpec.TimeZone":                                       "ScheduleOf, for the controller",
+	"ConfigMap.Immutable":                                        "validation refuses changes",
+	"Secret.Immutable":                                           "validation refuses changes",
+	"Secret.StringData":                                          "it becomes data",
+	"LimitedPriorityLevelConfiguration.NominalConcurrencyShares": "FlowOf, for the API server",
+	"Overhead.PodFixed":                                          "UseRuntime, for new pods",
+	"PriorityClass.GlobalDefault":                                "UsePriority, for new pods",
+	"CertificateSigningRequestSpec.Usages":                       "UserRequest, for users",
 }
 
 // TestHonouredFieldsAreRead looks for each field that is said to be honoured in

@@ -12,6 +12,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	nodev1 "k8s.io/api/node/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -23,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
 
@@ -85,6 +87,12 @@ func samples(t testing.TB) map[string]object {
 			PersistentVolumeSource: corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/disk"}}}},
 		"persistentvolumeclaims": &corev1.PersistentVolumeClaim{ObjectMeta: meta("data", "default"), Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes: modes, Resources: corev1.VolumeResourceRequirements{Requests: gigabyte}}},
+		"apiservices": &apiregistrationv1.APIService{ObjectMeta: meta("v1.example.com", ""), Spec: apiregistrationv1.APIServiceSpec{
+			Group: "example.com", Version: "v1", GroupPriorityMinimum: 100, VersionPriority: 10, Service: &apiregistrationv1.ServiceReference{Namespace: "default", Name: "api"}}},
+		"flowschemas": &flowcontrolv1.FlowSchema{ObjectMeta: meta("batch", ""), Spec: flowcontrolv1.FlowSchemaSpec{
+			PriorityLevelConfiguration: flowcontrolv1.PriorityLevelConfigurationReference{Name: "low"}}},
+		"prioritylevelconfigurations": &flowcontrolv1.PriorityLevelConfiguration{ObjectMeta: meta("low", ""), Spec: flowcontrolv1.PriorityLevelConfigurationSpec{
+			Type: "Limited", Limited: &flowcontrolv1.LimitedPriorityLevelConfiguration{LimitResponse: flowcontrolv1.LimitResponse{Type: "Queue", Queuing: &flowcontrolv1.QueuingConfiguration{}}}}},
 		"storageclasses": &storagev1.StorageClass{ObjectMeta: meta("fast", ""), Provisioner: "example.com/fast"},
 		"pods":           &corev1.Pod{ObjectMeta: meta("web", "default"), Spec: template.Spec},
 		"services": &corev1.Service{ObjectMeta: meta("web", "default"), Spec: corev1.ServiceSpec{

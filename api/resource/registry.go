@@ -49,6 +49,9 @@ var kinds = []*Kind{
 	clusterRoleBindingKind,
 	priorityClassKind,
 	storageClassKind,
+	apiServiceKind,
+	flowSchemaKind,
+	priorityLevelKind,
 }
 
 // views show objects of these kinds in another form.

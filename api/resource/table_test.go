@@ -47,9 +47,12 @@ func TestRows(t *testing.T) {
 			r.Spec.Username, r.Spec.ExpirationSeconds, r.Status.Certificate = "bob", ptr.To[int32](3600), []byte("certificate")
 			r.Status.Conditions = []certificatesv1.CertificateSigningRequestCondition{{Type: certificatesv1.CertificateApproved}}
 		}, "Name=ann Age=5m SignerName=kubernetes.io/kube-apiserver-client Requestor=bob RequestedDuration=60m Condition=Approved,Issued"},
-		"servicecidrs":    {nil, "Name=kubernetes CIDRs=10.43.0.0/16 Age=5m"},
-		"endpoints":       {nil, "Name=web Endpoints=10.42.1.2:8080 Age=5m"},
-		"networkpolicies": {nil, "Name=deny Pod-Selector=app=web Age=5m"},
+		"servicecidrs":                {nil, "Name=kubernetes CIDRs=10.43.0.0/16 Age=5m"},
+		"endpoints":                   {nil, "Name=web Endpoints=10.42.1.2:8080 Age=5m"},
+		"networkpolicies":             {nil, "Name=deny Pod-Selector=app=web Age=5m"},
+		"apiservices":                 {func(object) {}, "Name=v1.example.com Service=default/api Available=Unknown Age=5m"},
+		"flowschemas":                 {func(object) {}, "Name=batch PriorityLevel=low MatchingPrecedence=1000 DistinguisherMethod=<none> Age=5m MissingPL=?"},
+		"prioritylevelconfigurations": {func(object) {}, "Name=low Type=Limited NominalConcurrencyShares=30 Flow=controllers Age=5m"},
 		"storageclasses": {func(o object) { o.SetAnnotations(map[string]string{AnnotationDefaultClass: "true"}) },
 			"Name=fast (default) Provisioner=example.com/fast ReclaimPolicy=Delete VolumeBindingMode=Immediate AllowVolumeExpansion=false Age=5m"},
 		"persistentvolumes": {func(o object) {

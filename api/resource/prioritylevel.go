@@ -1,0 +1,118 @@
+package resource
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// defaultShares is nominalConcurrencyShares if it is not set.
+const defaultShares = 30
+
+// A PriorityLevelConfiguration selects one of the API server's four flows: see FlowOf.
+var priorityLevelKind = define(
+	Kind{
+		GVK:      flowcontrolv1.SchemeGroupVersion.WithKind("PriorityLevelConfiguration"),
+		Resource: "prioritylevelconfigurations", Singular: "prioritylevelconfiguration", UnconditionalUpdate: true, Level: fsm.LevelExtensions,
+	},
+	func() *flowcontrolv1.PriorityLevelConfiguration { return &flowcontrolv1.PriorityLevelConfiguration{} },
+	func() runtime.Object { return &flowcontrolv1.PriorityLevelConfigurationList{} },
+	typed[*flowcontrolv1.PriorityLevelConfiguration]{
+		defaults: defaultPriorityLevel,
+		create: func(l *flowcontrolv1.PriorityLevelConfiguration) {
+			l.Status = flowcontrolv1.PriorityLevelConfigurationStatus{}
+		},
+		setStatus: func(dst, src *flowcontrolv1.PriorityLevelConfiguration) { dst.Status = src.Status },
+		spec:      func(l *flowcontrolv1.PriorityLevelConfiguration) any { return &l.Spec },
+		validate:  validatePriorityLevel,
+		warnings: func(l *flowcontrolv1.PriorityLevelConfiguration) []string {
+			if l.Spec.Limited == nil {
+				return []string{fmt.Sprintf("spec.type: requests of this level join the flow %q, which has the highest weight; per-client limits still apply", FlowOf(l))}
+			}
+			return []string{fmt.Sprintf("spec.limited.nominalConcurrencyShares: requests of this level join the flow %q; the level has no concurrency limit of its own", FlowOf(l))}
+		},
+		columns: []metav1.TableColumnDefinition{
+			nameColumn,
+			column("Type", "string", "Exempt or Limited."),
+			column("NominalConcurrencyShares", "string", "Selects the flow."),
+			column("Flow", "string", "The flow in which requests of this level queue."),
+			ageColumn,
+		},
+		row: func(l *flowcontrolv1.PriorityLevelConfiguration, now time.Time) []any {
+			shares := none
+			if l.Spec.Limited != nil {
+				shares = fmt.Sprint(ptr.Deref(l.Spec.Limited.NominalConcurrencyShares, defaultShares))
+			}
+			return []any{l.Name, string(l.Spec.Type), shares, FlowOf(l), age(l.CreationTimestamp, now)}
+		},
+	},
+)
+
+// FlowOf names the flow in which the requests of a priority level queue.
+func FlowOf(l *flowcontrolv1.PriorityLevelConfiguration) string {
+	if l.Spec.Limited == nil {
+		return "nodes"
+	}
+	switch shares := ptr.Deref(l.Spec.Limited.NominalConcurrencyShares, defaultShares); {
+	case shares >= defaultShares:
+		return "controllers"
+	case shares >= 10:
+		return "people"
+	}
+	return "bulk"
+}
+
+func defaultPriorityLevel(l *flowcontrolv1.PriorityLevelConfiguration) {
+	if e := l.Spec.Exempt; e != nil {
+		setPointer(&e.NominalConcurrencyShares, 0)
+		setPointer(&e.LendablePercent, 0)
+	}
+	if limited := l.Spec.Limited; limited != nil {
+		setPointer(&limited.NominalConcurrencyShares, defaultShares)
+		setPointer(&limited.LendablePercent, 0)
+		if q := limited.LimitResponse.Queuing; q != nil {
+			setDefault(&q.Queues, 64)
+			setDefault(&q.HandSize, 8)
+			setDefault(&q.QueueLengthLimit, 50)
+		}
+	}
+}
+
+func validatePriorityLevel(l *flowcontrolv1.PriorityLevelConfiguration) field.ErrorList {
+	s, at := &l.Spec, specPath.Child("limited")
+	errs := validateOneOf(string(s.Type), []string{"Exempt", "Limited"}, specPath.Child("type"))
+	between := func(n *int32, least, most int32, at *field.Path) {
+		errs = append(errs, validateBetween(ptr.Deref(n, least), least, most, at)...)
+	}
+	if (s.Type == flowcontrolv1.PriorityLevelEnablementExempt) != (l.Name == flowcontrolv1.PriorityLevelConfigurationNameExempt) {
+		errs = append(errs, field.Invalid(specPath.Child("type"), s.Type, `Exempt is the type of the level named "exempt", and of no other`))
+	}
+	if e := s.Exempt; e != nil {
+		errs = append(errs, validateUnionMember(s.Type, "Exempt", true, specPath.Child("exempt"))...)
+		between(e.NominalConcurrencyShares, 0, math.MaxInt32, specPath.Child("exempt", "nominalConcurrencyShares"))
+		between(e.LendablePercent, 0, 100, specPath.Child("exempt", "lendablePercent"))
+	}
+	if errs = append(errs, validateUnionMember(s.Type, "Limited", s.Limited != nil, at)...); s.Limited == nil {
+		return errs
+	}
+	between(s.Limited.NominalConcurrencyShares, 0, math.MaxInt32, at.Child("nominalConcurrencyShares"))
+	between(s.Limited.LendablePercent, 0, 100, at.Child("lendablePercent"))
+	between(s.Limited.BorrowingLimitPercent, 0, math.MaxInt32, at.Child("borrowingLimitPercent"))
+	response, at := s.Limited.LimitResponse, at.Child("limitResponse")
+	errs = append(errs, validateOneOf(string(response.Type), []string{"Queue", "Reject"}, at.Child("type"))...)
+	errs = append(errs, validateUnionMember(response.Type, "Queue", response.Queuing != nil, at.Child("queuing"))...)
+	if q := response.Queuing; q != nil {
+		between(&q.Queues, 1, 10_000_000, at.Child("queuing", "queues"))
+		between(&q.HandSize, 1, q.Queues, at.Child("queuing", "handSize"))
+		between(&q.QueueLengthLimit, 1, math.MaxInt32, at.Child("queuing", "queueLengthLimit"))
+	}
+	return errs
+}
