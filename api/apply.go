@@ -67,6 +67,9 @@ func (w *write) apply(v *fsm.View) (*plan, error) {
 // usual form, and with their defaults the objects that belong to one owner as a whole. Two
 // senders of the same manifest would else compete for these. typedBody is the same object.
 func completed(kind *resource.Kind, wanted *unstructured.Unstructured, typedBody runtime.Object) (*unstructured.Unstructured, error) {
+	if kind.Definition != nil {
+		return wanted, nil
+	}
 	types, err := fieldTypes()
 	if err != nil {
 		return nil, err
@@ -128,7 +131,11 @@ func (w *write) appliedBody(like runtime.Object, gvk schema.GroupVersionKind) (*
 	if m, ok := like.(metav1.Object); ok && m.GetManagedFields() != nil {
 		return nil, apierrors.NewBadRequest("metadata.managedFields must be nil in an apply request")
 	}
-	withoutNull(body.Object)
+	if _, custom := like.(*resource.Custom); custom { // its schema may allow null
+		withoutNull(body.Object["metadata"])
+	} else {
+		withoutNull(body.Object)
+	}
 	return body, w.mayOwn(body)
 }
 
@@ -211,6 +218,9 @@ func ownable(objs ...runtime.Object) error {
 		if owners > maxOwnerBytes {
 			return fmt.Errorf("its metadata.managedFields have %d bytes, limit is %d", owners, maxOwnerBytes)
 		}
+		if obj.GetObjectKind().GroupVersionKind() == resource.CustomResourceDefinitions.GVK {
+			continue // its schemas have one owner as a whole
+		}
 		if sized, ok := obj.(interface{ Size() int }); ok && sized.Size() < 2*maxOwnedFields {
 			continue // each value takes two bytes at least
 		}
@@ -245,15 +255,25 @@ var fieldTypes = sync.OnceValues(func() (managedfields.TypeConverter, error) {
 	return managedfields.NewTypeConverter(definitions, false)
 })
 
+func fieldTypesOf(kind *resource.Kind) (managedfields.TypeConverter, error) {
+	if kind.FieldTypes != nil {
+		return kind.FieldTypes()
+	}
+	return fieldTypes()
+}
+
 // fieldManager records who owns the fields of a kind that are written through a
 // subresource; "" is the object itself.
 func fieldManager(kind *resource.Kind, subresource string) (*managedfields.FieldManager, error) {
-	types, err := fieldTypes()
+	types, err := fieldTypesOf(kind)
 	if err != nil {
 		return nil, fmt.Errorf("schemas of the kinds: %w", err)
 	}
 	gv := kind.GVK.GroupVersion()
 	written := map[fieldpath.APIVersion]fieldpath.Filter{fieldpath.APIVersion(gv.String()): writtenThrough(kind, subresource)}
+	if kind.Definition != nil {
+		return managedfields.NewDefaultCRDFieldManager(types, kind.Scheme(), kind.Scheme(), kind.Scheme(), kind.GVK, gv, subresource, written)
+	}
 	return managedfields.NewDefaultFieldManager(types, resource.Scheme, resource.Scheme, resource.Scheme, kind.GVK, gv, subresource, written)
 }
 
@@ -267,7 +287,11 @@ func writtenThrough(kind *resource.Kind, subresource string) fieldpath.Filter {
 	case "status", "approval":
 		return only("status")
 	case "scale":
-		return only("spec", "replicas")
+		var path []any
+		for _, name := range kind.Scale.Path() {
+			path = append(path, name)
+		}
+		return only(path...)
 	case "ephemeralcontainers":
 		return only("spec", "ephemeralContainers")
 	case "finalize":

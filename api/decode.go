@@ -146,6 +146,9 @@ func decodeJSON(data []byte, into any) ([]error, error) {
 	if err := resource.WeighJSON(data, into); err != nil {
 		return nil, err
 	}
+	if custom, ok := into.(*resource.Custom); ok {
+		return custom.UnmarshalStrict(data)
+	}
 	return kjson.UnmarshalStrict(data, into)
 }
 

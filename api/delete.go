@@ -119,7 +119,7 @@ func checkDeleteOptions(opts *metav1.DeleteOptions) error {
 // remove plans the deletion of the object that the route names. mark, if set, writes into
 // the object why it goes.
 func (w *write) remove(v *fsm.View, opts *metav1.DeleteOptions, mark func(runtime.Object)) (*plan, error) {
-	if w.info.Kind.Resource == "namespaces" && slices.Contains(protectedNamespaces, w.info.Name) {
+	if w.info.Kind.GroupResource() == "namespaces" && slices.Contains(protectedNamespaces, w.info.Name) {
 		return nil, apierrors.NewForbidden(w.info.groupResource(), w.info.Name, fmt.Errorf("this namespace may not be deleted"))
 	}
 	live, old, err := w.liveObject(v)

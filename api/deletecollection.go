@@ -206,7 +206,13 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 		if live := v.Get(target.Key); live == nil || live.UID != target.UID {
 			return nil, false, nil
 		}
+		if err := w.useKindOf(v); err != nil {
+			return nil, false, err
+		}
 		p, err := w.remove(v, c.opts, nil)
+		if err == nil {
+			err = w.needDefinition(v, p)
+		}
 		if err != nil {
 			return nil, false, err
 		}
@@ -258,7 +264,7 @@ func (c *collection) answer(done []*fsm.Object) *wire.Response {
 		body, err = encodeObject(media.form, statusGVK, status)
 	default:
 		var buf bytes.Buffer
-		gvk := c.base.info.Kind.GVK.GroupVersion().WithKind(c.base.info.Kind.GVK.Kind + "List")
+		gvk := c.base.info.Kind.ListGVK()
 		if media.form == formProtobuf {
 			err = c.s.listProtobuf(&buf, gvk, p, nil)
 		} else {

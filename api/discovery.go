@@ -1,17 +1,16 @@
 package api
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
-	"fmt"
+	"context"
 	"net/http"
+	"net/url"
 	"strings"
+	"time"
 
-	apidiscoveryv2 "k8s.io/api/apidiscovery/v2"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/shepherd-project/shepherd/api/internal/discovery"
+	"github.com/shepherd-project/shepherd/api/openapi"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -19,106 +18,101 @@ import (
 // parser by it, so it is sent exactly so.
 const typeAggregated = typeJSON + ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 
-// discoveryDocs are the answers of discovery, made once: what is served is
-// known at build time.
-type discoveryDocs struct {
-	plain      map[string]document // path -> document in the form of one per group version
-	aggregated map[string]document // "/api" and "/apis"
+// discoveryWait is how long discovery waits for a read index. Without a leader it is served from
+// the local state.
+const discoveryWait = 2 * time.Second
+
+func newCatalog() *discovery.Catalog {
+	var virtual []*resource.Kind
+	for _, v := range virtualResources {
+		virtual = append(virtual, &resource.Kind{GVK: v.gvk(), Resource: v.gvr.Resource, Singular: v.singular, Namespaced: v.namespaced, Verbs: []string{"create"}})
+	}
+	return discovery.New(virtual)
 }
 
-// document is one answer with its JSON and the ETag of that.
-type document struct {
-	gvk  schema.GroupVersionKind
-	obj  runtime.Object
-	json []byte
-	etag string
-}
-
-// newDiscoveryDocs builds all documents for the kinds and the virtual resources.
-func newDiscoveryDocs(kinds []*resource.Kind) (*discoveryDocs, error) {
-	d := &discoveryDocs{plain: map[string]document{}, aggregated: map[string]document{}}
-	core, groups := groupVersions(kinds)
-	docs := map[string]runtime.Object{
-		"/api":  &metav1.APIVersions{Versions: []string{"v1"}, ServerAddressByClientCIDRs: []metav1.ServerAddressByClientCIDR{}},
-		"/apis": apiGroupList(groups),
-	}
-	for _, versions := range apiGroups(groups) {
-		group := apiGroup(versions)
-		docs["/apis/"+group.Name] = &group
-	}
-	for _, gv := range append(groups, core) {
-		base := "/apis/" + gv.GroupVersion.String()
-		if gv.Group == "" {
-			base = "/api/" + gv.Version
+// serveDocument serves discovery and OpenAPI, and 404 for other paths. Clients may cache a
+// document by its ETag, and one of OpenAPI v3 forever by its hash.
+func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request, path string) {
+	if (strings.HasPrefix(path, "/apis") || strings.HasPrefix(path, "/openapi/")) && s.cfg.Serving().Err() == nil {
+		ctx, cancel := context.WithTimeout(r.Context(), discoveryWait)
+		defer cancel()
+		if err := s.readIndex(ctx); err != nil {
+			s.logger.Debug("discovery may lack the newest CRDs", "error", err)
 		}
-		docs[base] = &metav1.APIResourceList{GroupVersion: gv.GroupVersion.String(), APIResources: gv.plain}
 	}
-	for path, obj := range docs {
-		doc, err := newDocument(obj)
-		if err != nil {
-			return nil, err
-		}
-		d.plain[path] = doc
-	}
-	for path, list := range map[string][]groupVersion{"/api": {core}, "/apis": groups} {
-		doc, err := newDocument(aggregate(list))
-		if err != nil {
-			return nil, err
-		}
-		d.aggregated[path] = doc
-	}
-	return d, nil
-}
-
-func newDocument(obj runtime.Object) (document, error) {
-	kinds, _, err := discoveryScheme.ObjectKinds(obj)
-	if err != nil {
-		return document{}, fmt.Errorf("discovery: %w", err)
-	}
-	doc := document{gvk: kinds[0], obj: obj}
-	if doc.json, err = encodeObject(formJSON, doc.gvk, obj); err != nil {
-		return document{}, fmt.Errorf("discovery: %w", err)
-	}
-	sum := sha256.Sum256(doc.json)
-	doc.etag = `"` + hex.EncodeToString(sum[:16]) + `"`
-	return doc, nil
-}
-
-var discoveryScheme = func() *runtime.Scheme {
-	s := runtime.NewScheme()
-	metav1.AddToGroupVersion(s, schema.GroupVersion{Version: "v1"})
-	s.AddKnownTypes(apidiscoveryv2.SchemeGroupVersion, &apidiscoveryv2.APIGroupDiscoveryList{})
-	return s
-}()
-
-// serveDiscovery answers one discovery path in the form that is asked for;
-// false when the path is none.
-func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path string) bool {
-	plain, ok := s.discovery.plain[path]
-	if !ok {
-		return false
-	}
-	accept := r.Header.Get("Accept")
 	w.Header().Set("Vary", "Accept")
-	if doc, ok := s.discovery.aggregated[path]; ok && prefersAggregated(accept) {
-		s.writeDocument(w, r, typeAggregated, doc.etag, doc.json)
-		return true
+	contentType, doc, err := findDocument(s.discovery, s.decoder.Kinds(s.cfg.Store.View()), path, r.Header.Get("Accept"))
+	if err != nil {
+		s.writeError(w, r, err)
+		return
 	}
-	media, ok := negotiate(accept, shapeObject)
-	switch {
-	case !ok:
-		s.writeError(w, r, errNotAcceptable(acceptedTypes))
-	case media.form == formJSON:
-		s.writeDocument(w, r, typeJSON, plain.etag, plain.json)
-	default:
-		body, err := encodeObject(media.form, plain.gvk, plain.obj)
-		if err != nil {
-			s.writeError(w, r, err)
-			break
+	asked := r.URL.Query().Get("hash")
+	byHash := asked != "" && strings.HasPrefix(path, "/openapi/v3/")
+	if byHash && asked != doc.Hash {
+		target := url.URL{Path: r.URL.Path, RawQuery: url.Values{"hash": {doc.Hash}}.Encode()}
+		http.Redirect(w, r, target.String(), http.StatusMovedPermanently)
+		return
+	}
+	etag := `"` + doc.Hash + `"`
+	if doc.Hash != "" && hasETag(r, etag) {
+		w.Header().Set("ETag", etag)
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
+	body, err := doc.Body(r.Context())
+	if err != nil {
+		s.writeError(w, r, err)
+		return
+	}
+	if doc.Hash != "" {
+		w.Header().Set("ETag", etag)
+	}
+	if byHash {
+		w.Header().Set("Cache-Control", "public, immutable, max-age=31536000")
+	}
+	s.writeBody(w, r, http.StatusOK, contentType, body)
+}
+
+// findDocument negotiates the document at a path.
+func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept string) (contentType string, doc discovery.Spec, err error) {
+	switch name, isV3 := strings.CutPrefix(path, "/openapi/v3/"); {
+	case path == "/openapi/v2":
+		for entry := range strings.SplitSeq(accept, ",") {
+			switch name, _, _ := strings.Cut(strings.TrimSpace(entry), ";"); name {
+			case openapi.AcceptV2Proto, openapi.ContentTypeV2Proto:
+				return openapi.ContentTypeV2Proto, c.V2(kinds, true), nil
+			case "", typeJSON, "*/*":
+				return typeJSON, c.V2(kinds, false), nil
+			}
 		}
-		s.writeBody(w, r, http.StatusOK, media.form.contentType(), body)
+		return "", doc, errNotAcceptable(typeJSON + ", " + openapi.AcceptV2Proto)
+	case path == "/openapi/v3":
+		body, err := c.V3Index(kinds)
+		return typeJSON, discovery.Static("", body), err
+	case isV3:
+		if doc, ok := c.V3(kinds, name); ok {
+			return typeJSON, doc, nil
+		}
 	}
-	return true
+	docs, err := c.Discovery(kinds)
+	if err != nil {
+		return "", doc, err
+	}
+	if found, ok := docs.Aggregated[path]; ok && prefersAggregated(accept) {
+		return typeAggregated, discovery.Static(found.Hash, found.JSON), nil
+	}
+	plain, found := docs.Plain[path]
+	media, acceptable := negotiate(accept, shapeObject)
+	switch {
+	case !found:
+		return "", doc, errPathNotFound("get", schema.GroupResource{}, "")
+	case !acceptable:
+		return "", doc, errNotAcceptable(acceptedTypes)
+	case media.form == formJSON:
+		return typeJSON, discovery.Static(plain.Hash, plain.JSON), nil
+	}
+	body, err := encodeObject(media.form, plain.Object.GetObjectKind().GroupVersionKind(), plain.Object)
+	return media.form.contentType(), discovery.Static("", body), err
 }
 
 // prefersAggregated says whether an aggregated form comes before any plain one.
@@ -140,15 +134,11 @@ func prefersAggregated(accept string) bool {
 	return false
 }
 
-// writeDocument sends a document that a client may keep and ask for again by
-// its ETag.
-func (s *Server) writeDocument(w http.ResponseWriter, r *http.Request, contentType, etag string, body []byte) {
-	w.Header().Set("ETag", etag)
+func hasETag(r *http.Request, etag string) bool {
 	for tag := range strings.SplitSeq(r.Header.Get("If-None-Match"), ",") {
 		if tag = strings.TrimPrefix(strings.TrimSpace(tag), "W/"); tag == etag || tag == "*" {
-			w.WriteHeader(http.StatusNotModified)
-			return
+			return true
 		}
 	}
-	s.writeBody(w, r, http.StatusOK, contentType, body)
+	return false
 }

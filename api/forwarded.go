@@ -159,6 +159,9 @@ func (s *Server) planInTurn(ctx context.Context, w *write) (*fsm.View, *plan, er
 // effort is about how many bytes have to be decoded to decide the write. A patch
 // takes the object apart, too, and merges lists.
 func (w *write) effort() int {
+	if w.info.Kind.Definition.HasWebhook() {
+		return 0 // it must hold no turn while it waits; the webhook has its own limit
+	}
 	size := len(w.req.Body)
 	if w.info.Verb != "patch" {
 		return size

@@ -85,7 +85,7 @@ func (s *Server) renderStored(r *http.Request, info requestInfo, media mediaType
 
 // writeScale answers with the scale of a stored object.
 func (s *Server) writeScale(w http.ResponseWriter, r *http.Request, info requestInfo, o *fsm.Object) {
-	obj, err := s.decoder.Decode(o)
+	obj, err := s.decodeShown(info.Kind, o)
 	if err != nil {
 		s.writeError(w, r, err)
 		return

@@ -171,12 +171,13 @@ func TestKubectl(t *testing.T) {
 	run("deleted", "delete", "deployment,service", "--all")
 	refused("unknown field", "apply", "-f", k.file("bad.yaml", strings.Replace(kubectlManifest, "replicas: 2", "replicaz: 2", 1)))
 
+	f.raiseLevel()
 	// Kinds that are not served are named, each; the rest of the file is applied.
 	out, err := command("apply", "-f", k.file("mixed.yaml", mixedManifest)).CombinedOutput()
 	if err == nil {
 		t.Errorf("kubectl has applied kinds that are not served:\n%s", out)
 	}
-	for _, want := range []string{"configmap/first created", "configmap/last created", `no matches for kind "Certificate"`, `no matches for kind "Widget"`, "custom kinds are not supported"} {
+	for _, want := range []string{"configmap/first created", "configmap/last created", `no matches for kind "Certificate"`, `no matches for kind "Widget"`, "spec.versions"} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("kubectl apply of a mixed file does not say %q:\n%s", want, out)
 		}

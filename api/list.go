@@ -38,13 +38,16 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestI
 		s.writeError(w, r, err)
 		return
 	}
-	turn := s.newReadTurn(r)
+	turn := s.newReadTurn(r).of(info.Kind)
 	defer turn.end()
 	if err := turn.begin(r.Context()); err != nil {
 		s.writeError(w, r, err)
 		return
 	}
 	page, err := s.listPage(view, options, after)
+	if codec := info.Kind.Codec; err == nil && codec != nil { // in batches, and before the status is sent
+		page.items, err = codec.Show(page.items)
+	}
 	if err == nil && media.shape == shapeObject {
 		s.streamList(w, r, info, media, page, turn)
 		return

@@ -108,7 +108,7 @@ func parseSelector(info requestInfo, o metav1.ListOptions) (selector, error) {
 			sel.literals = append(sel.literals, []byte(value))
 		}
 	}
-	if name, ok := sel.fields.RequiresExactMatch("involvedObject.name"); ok { // kubectl describe
+	if name, ok := sel.fields.RequiresExactMatch("involvedObject.name"); ok && info.Kind.Definition == nil { // kubectl describe
 		sel.literals = append(sel.literals, []byte(name))
 	}
 	return sel, nil

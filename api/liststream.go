@@ -56,7 +56,7 @@ func (s *Server) streamList(w http.ResponseWriter, r *http.Request, info request
 		out = zip
 	}
 	buffered := bufio.NewWriterSize(out, 64<<10)
-	gvk := info.Kind.GVK.GroupVersion().WithKind(info.Kind.GVK.Kind + "List")
+	gvk := info.Kind.ListGVK()
 	var err error
 	switch {
 	case media.form == formProtobuf:
@@ -112,7 +112,9 @@ func (s *Server) listText(w io.Writer, l listLayout, gvk schema.GroupVersionKind
 			return err
 		}
 		item, err := s.objectJSON(o)
-		if err == nil { // without its kind, which the list says; every object has metadata next
+		if err == nil && p.kind.Definition != nil { // as in Kubernetes, custom items name their kind
+			item, err = l.item(item[1:])
+		} else if err == nil { // without its kind, which the list says; every object has metadata next
 			item, err = l.item(item[bytes.Index(item, []byte(`"metadata":`)):])
 		}
 		if err != nil {

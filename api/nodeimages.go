@@ -29,7 +29,7 @@ const (
 // isImageImport says whether the request is for nodes/NAME/images. It is not a subresource of
 // Kubernetes and has no kind, so discovery does not list it.
 func (i requestInfo) isImageImport() bool {
-	return i.isResource() && i.Kind.Resource == "nodes" && i.Subresource == "images"
+	return i.isResource() && i.GVR.Group == "" && i.Kind.Resource == "nodes" && i.Subresource == "images"
 }
 
 // serveImageImport streams an archive to a node's agent. Nothing is buffered or goes through Raft.

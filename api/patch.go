@@ -68,6 +68,9 @@ func (w *write) patchType() (types.PatchType, error) {
 	if refused != nil {
 		return "", errUnsupportedMediaType(acceptedPatches)
 	}
+	if media == string(types.StrategicMergePatchType) && w.info.Kind.Definition != nil && w.info.Subresource != "scale" {
+		return "", errUnsupportedMediaType(strings.Replace(acceptedPatches, media+", ", "", 1))
+	}
 	switch t := types.PatchType(media); t {
 	case types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType, types.ApplyYAMLPatchType:
 		return t, w.checkPatchOptions(t)

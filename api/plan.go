@@ -82,6 +82,9 @@ func (s *Server) newWrite(id fsm.RequestID, req *wire.Request) (*write, error) {
 		return nil, apierrors.NewBadRequest("malformed query: " + err.Error())
 	}
 	info, refused := parsePath(req.Method, req.Path, query)
+	if info.mayBeCustom() {
+		info, refused = s.router.parse(req.Method, info)
+	}
 	if refused != nil {
 		return nil, refused
 	}
@@ -130,11 +133,17 @@ func (w *write) plan(v *fsm.View) (*plan, error) {
 	if err := w.s.authorize(v, w.caller, w.info); err != nil {
 		return nil, err
 	}
+	if err := w.useKindOf(v); err != nil {
+		return nil, err
+	}
 	if err := w.info.Kind.CheckLevel(v); err != nil {
 		return nil, unavailable("", err)
 	}
 	w.warnings, w.annotations, w.applied = nil, nil, false
 	p, err := w.action.decide(w, v)
+	if err == nil {
+		err = w.needDefinition(v, p)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -290,7 +299,7 @@ func (w *write) liveObject(v *fsm.View) (*fsm.Object, runtime.Object, error) {
 	if err != nil {
 		return nil, nil, apierrors.NewInternalError(err)
 	}
-	return live, obj, nil
+	return live, w.info.Kind.Bind(obj), nil
 }
 
 // fillNames gives obj the namespace of the route and, for a write to a named

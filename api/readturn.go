@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 	"net/http"
+
+	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // readTurn is the right of one request to compute its answer (see turns). The request
@@ -20,9 +22,17 @@ func (s *Server) newReadTurn(r *http.Request) *readTurn {
 	return &readTurn{turns: s.reads, client: clientFrom(r.Context())}
 }
 
+// of exempts a kind with a conversion webhook: nobody may hold a turn while waiting for one.
+func (t *readTurn) of(kind *resource.Kind) *readTurn {
+	if kind.Definition.HasWebhook() {
+		t.turns = nil
+	}
+	return t
+}
+
 // begin waits for a turn, or for the context's end. To have one already is fine.
 func (t *readTurn) begin(ctx context.Context) (err error) {
-	if t != nil && t.over == nil {
+	if t != nil && t.turns != nil && t.over == nil {
 		t.over, err = t.turns.begin(ctx, t.client)
 	}
 	return err

@@ -13,7 +13,7 @@ import (
 // when no revision is asked for (rev 0), else the newest state once this
 // replica has reached rev.
 func (s *Server) readView(ctx context.Context, rev uint64) (*fsm.View, error) {
-	if rev == 0 {
+	if rev == 0 && ctx.Value(caughtUp{}) == nil {
 		if err := s.readIndex(ctx); err != nil {
 			return nil, err
 		}

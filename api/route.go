@@ -65,6 +65,11 @@ func parseRequest(r *http.Request) (requestInfo, *apierrors.StatusError) {
 //
 // each with the old prefix watch/ as well.
 func parsePath(method, path string, query url.Values) (requestInfo, *apierrors.StatusError) {
+	return parsePathIn(resource.ByResource, method, path, query)
+}
+
+// parsePathIn is parsePath for other kinds than the built-in ones.
+func parsePathIn(kindOf func(schema.GroupVersionResource) *resource.Kind, method, path string, query url.Values) (requestInfo, *apierrors.StatusError) {
 	info := requestInfo{Verb: strings.ToLower(method), Path: path, Query: query}
 	if info.Query == nil {
 		info.Query = url.Values{}
@@ -103,7 +108,7 @@ func parsePath(method, path string, query url.Values) (requestInfo, *apierrors.S
 	if isVirtual(info.GVR) {
 		return info, nil
 	}
-	kind := resource.ByResource(info.GVR)
+	kind := kindOf(info.GVR)
 	if kind == nil || namespaced && !kind.Namespaced {
 		return info, info.pathNotFound()
 	}
@@ -127,9 +132,6 @@ func (i *requestInfo) pathNotFound() *apierrors.StatusError {
 // check refuses what the kind does not have.
 func (i *requestInfo) check(method string, namespaced bool) *apierrors.StatusError {
 	if i.Kind.ReadOnly != "" && !i.Kind.Supports(i.Verb) {
-		if i.Name != "" && i.Kind == resource.CustomResourceDefinitions { // whoever deletes what a file lists wants to hear that it is not there
-			return apierrors.NewNotFound(i.groupResource(), i.Name)
-		}
 		err := errMethodNotAllowed(i.groupResource(), i.Verb)
 		err.ErrStatus.Message = i.Kind.ReadOnly
 		return err

@@ -108,7 +108,7 @@ func (a *scaleAction) apply(w *write, before *autoscalingv1.Scale) (*autoscaling
 		scale.Spec = before.Spec
 		return scale, nil
 	}
-	return scale, unstructured.SetNestedField(a.applied.Object, int64(scale.Spec.Replicas), "spec", "replicas")
+	return scale, unstructured.SetNestedField(a.applied.Object, int64(scale.Spec.Replicas), w.info.Kind.Scale.Path()...)
 }
 
 func (a *scaleAction) answer(w *write, o outcome) (int, runtime.Object, error) {

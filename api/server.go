@@ -18,6 +18,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/audit"
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/internal/crd"
+	"github.com/shepherd-project/shepherd/api/internal/discovery"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 	"github.com/shepherd-project/shepherd/api/rbac"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -155,7 +157,8 @@ type Server struct {
 	streams   *Streams
 	provider  *token.Provider // nil without one
 	metrics   *metrics
-	discovery *discoveryDocs
+	discovery *discovery.Catalog
+	router    router
 	tunnel    *tunnel.Tunnel
 
 	writes writer // state of the write side
@@ -200,12 +203,8 @@ func New(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	docs, err := newDiscoveryDocs(resource.Served())
-	if err != nil {
-		return nil, err
-	}
 	s := &Server{
-		cfg: cfg, logger: cfg.Logger, decoder: cfg.Decoder, streams: cfg.Streams, metrics: m, discovery: docs,
+		cfg: cfg, logger: cfg.Logger, decoder: cfg.Decoder, streams: cfg.Streams, metrics: m, discovery: newCatalog(),
 		encoded: newEncodedCache(cfg.EncoderBytes), closed: make(chan struct{}),
 		turns: newTurns(max(1, runtime.GOMAXPROCS(0)/2), &m.flows), reads: newTurns(max(1, runtime.GOMAXPROCS(0)/2), &m.flows),
 		cpu: newTurnstile(), allowances: newAllowances(), rights: rbac.NewCache(cfg.Store, cfg.Decoder),
@@ -218,6 +217,8 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.tunnel = tunnel.New(tunnel.Config{DialAgent: cfg.Streams.Dial, DialTimeout: cfg.StreamDialTimeout, Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder})
 	s.Admission = newAdmission(s)
+	s.router = router{&s.cfg, s.readView}
+	s.decoder.CompleteWith(crd.NewCompiler(s.tunnel.DialContext).Complete)
 	s.writes.init(s)
 	return s, nil
 }
@@ -283,9 +284,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r = as
-	var refused *apierrors.StatusError
-	if info, refused = parseRequest(r); refused != nil {
-		s.writeError(w, r, refused)
+	if r, info, err = s.router.route(w, r); err != nil {
+		s.writeError(w, r, err)
 		return
 	}
 	if info.isImageImport() {

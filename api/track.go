@@ -140,7 +140,7 @@ func firstOwners(kind *resource.Kind, obj runtime.Object, applier string, wanted
 		return nil, err
 	}
 	if strings.EqualFold(m.GetLabels()[managedByLabel], applier) {
-		return obj, disown(obj.(metav1.Object), wanted)
+		return obj, disown(kind, obj.(metav1.Object), wanted)
 	}
 	return obj, nil
 }
@@ -149,8 +149,8 @@ func firstOwners(kind *resource.Kind, obj runtime.Object, applier string, wanted
 const managedByLabel = "app.kubernetes.io/managed-by"
 
 // disown takes the fields that wanted names from those who own them in obj.
-func disown(obj metav1.Object, wanted *unstructured.Unstructured) error {
-	types, err := fieldTypes()
+func disown(kind *resource.Kind, obj metav1.Object, wanted *unstructured.Unstructured) error {
+	types, err := fieldTypesOf(kind)
 	if err != nil {
 		return err
 	}

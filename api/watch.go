@@ -58,7 +58,7 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 	watcher := &watcher{
 		server: s, selector: options.selector, bookmarks: options.AllowWatchBookmarks, broadcast: broadcast, watchStart: start,
 		events: eventEncoder{server: s, kind: info.Kind, media: media, query: info.Query},
-		out:    newWatchWriter(w, s.cfg.WatchWriteTimeout, s.newReadTurn(r)),
+		out:    newWatchWriter(w, s.cfg.WatchWriteTimeout, s.newReadTurn(r).of(info.Kind)),
 	}
 	if id := identityFrom(r.Context()); !id.isAdmin() && (id.Node == "" || followsPods(info.Kind.GroupResource())) {
 		watcher.allowed = func() error {
@@ -70,7 +70,11 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 	}
 	w.Header().Set("Content-Type", media.form.streamType())
 	w.WriteHeader(http.StatusOK)
-	err = watcher.run(ctx)
+	if def := info.Kind.Definition; def != nil {
+		err = definitionWatch{def, s.cfg.Store, s.decoder}.run(ctx, watcher)
+	} else {
+		err = watcher.run(ctx)
+	}
 	switch {
 	case errors.Is(err, errSlowWatcher): // it also ends the request's context
 		s.metrics.slow.Inc()

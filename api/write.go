@@ -172,6 +172,9 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 			contentType = values[0]
 			continue
 		}
+		if name == "Warning" {
+			values = append(header[name], values...)
+		}
 		header[http.CanonicalHeaderKey(name)] = values
 	}
 	addWarnings(header, warnings)
@@ -196,7 +199,7 @@ func (s *Server) forwardInTurn(ctx context.Context, req *wire.Request) (*wire.Re
 // cluster's own agents say so in another way. Nodes that other programs run, such as a
 // virtual kubelet, renew a lease as in Kubernetes.
 func (i requestInfo) renewsNode() bool {
-	return i.Kind != nil && i.Kind.Resource == "leases" && i.Namespace == nodeLeaseNamespace && i.Name != "" &&
+	return i.Kind != nil && i.Kind.Definition == nil && i.Kind.Resource == "leases" && i.Namespace == nodeLeaseNamespace && i.Name != "" &&
 		(i.Verb == "update" || i.Verb == "patch") && !i.Query.Has("dryRun")
 }
 

@@ -10,6 +10,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -35,7 +36,8 @@ type autoscaler struct {
 	// pods are those that the target owns, not those that its selector matches: these may
 	// be others' as well.
 	pods     []*corev1.Pod
-	rivals   []string // all autoscalers of the same target
+	selector labels.Selector // of a custom target, which need not own its pods
+	rivals   []string        // all autoscalers of the same target
 	history  *scalingHistory
 	troubles []report
 }
@@ -91,7 +93,9 @@ func (w *world) autoscalers() ([]*autoscaler, error) {
 			continue
 		}
 		a := &autoscaler{world: w, read: r, next: r.DeepCopy()}
-		if a.missing = a.findTarget(); a.missing == nil {
+		if a.missing = a.findTarget(); a.missing == nil && a.selector != nil {
+			a.pods = selected[*corev1.Pod](w, resPods, r.Namespace, a.selector)
+		} else if a.missing == nil {
 			a.pods = slices.Clip(podsOf.by(a.target))
 			for _, set := range setsOf.by(a.target) {
 				a.pods = append(a.pods, podsOf.by(set)...)
@@ -108,13 +112,10 @@ func (a *autoscaler) findTarget() error {
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(resource.All(), func(k *resource.Kind) bool {
-		return k.Scale != nil && k.GVK.Group == gv.Group && k.GVK.Kind == ref.Kind
-	})
-	if i < 0 {
+	a.kind = a.decoder.Kinds(a.view).ByGroupKind(gv.WithKind(ref.Kind).GroupKind())
+	if a.kind == nil || !a.kind.Namespaced || a.kind.Scale == nil && a.kind.Definition == nil {
 		return fmt.Errorf("no matches for kind %q in group %q that can be scaled", ref.Kind, gv.Group)
 	}
-	a.kind = resource.All()[i]
 	stored := a.view.Get(a.kind.Key(a.read.Namespace, ref.Name))
 	if stored == nil {
 		return fmt.Errorf("%s %q not found", a.kind.GroupResource(), ref.Name)
@@ -123,9 +124,17 @@ func (a *autoscaler) findTarget() error {
 	if err != nil {
 		return err
 	}
+	if a.kind = a.kind.ScaledAs(obj); a.kind == nil {
+		return fmt.Errorf("%s has no scale subresource in the version that it is stored in", stored.Key)
+	}
 	scale, err := a.kind.Scale.Get(obj)
 	if err != nil {
 		return err
+	}
+	if a.kind.Definition != nil && scale.Status.Selector != "" {
+		if a.selector, err = labels.Parse(scale.Status.Selector); err != nil {
+			return fmt.Errorf("selector of %s: %w", stored.Key, err)
+		}
 	}
 	a.target, a.have = obj.(object), scale.Spec.Replicas
 	return nil
@@ -153,6 +162,12 @@ func (a *autoscaler) rescale(c *change, size int32, reason string) {
 	scaled := a.target.DeepCopyObject().(object)
 	a.kind.Scale.Set(scaled, size)
 	touch(scaled)
+	if a.kind.Definition != nil { // its schema may limit the replicas
+		if errs, _ := a.kind.ValidateUpdate(scaled, a.target); len(errs) > 0 {
+			a.unable("FailedUpdateScale", fmt.Sprintf("the HPA controller was unable to update the target scale: %v", errs.ToAggregate()))
+			return
+		}
+	}
 	c.live(a.target).update(a.target, scaled)
 	at := a.stamp()
 	a.next.Status.LastScaleTime = &at

@@ -40,6 +40,9 @@ func affectsDisruptionBudgets(i *impact) {
 			i.addSelecting(resDisruptionBudgets, pod)
 		}
 	default: // an owner, whose replicas are the pods that a budget expects
+		if i.index().Count(index.OwnedBy(i.Object.UID), 1) == 0 {
+			return
+		}
 		o := versions[object](i)
 		if len(o) < 2 || o[0].GetGeneration() != o[1].GetGeneration() || !apiequality.Semantic.DeepEqual(controllerOf(o[0]), controllerOf(o[1])) {
 			i.addBudgetsBelow(i.Object.UID, map[string]bool{})

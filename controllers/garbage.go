@@ -43,7 +43,7 @@ var collected = sync.OnceValue(func() []string {
 // old events and finished pods.
 func planGarbage(w *world) (*plan, error) {
 	g := &garbage{world: w, plan: &plan{}}
-	for _, name := range collected() {
+	for _, name := range append(customResources(w.view), collected()...) {
 		if name == resEvents {
 			continue // events own nothing, and nothing owns them
 		}
@@ -109,6 +109,11 @@ func affectsGarbage(i *impact) {
 	case i.key.Resource == resPods && i.index().Has(i.key, index.Finished):
 		i.add(i.key)
 	}
+	if i.key.Resource == resource.DefinitionResource { // it waits for these; see cleanUp
+		if def := i.decoder.Kinds(i.view).Definition(i.key.Name); def != nil && def.Stored.Deleting {
+			i.addAll(i.index().Find(index.OwnedByKind(def.Storage.GVK.GroupKind())))
+		}
+	}
 	for _, stored := range []*fsm.Object{i.Prev, i.Object} {
 		obj, ok := i.collectable(stored)
 		if !ok {
@@ -154,7 +159,7 @@ func (w *world) owner(obj object, ref *metav1.OwnerReference) (stored *fsm.Objec
 	if err != nil {
 		return nil, false
 	}
-	kind := resource.ByKind(gv.WithKind(ref.Kind))
+	kind := w.decoder.KindOfOwner(w.view, gv.WithKind(ref.Kind))
 	if kind == nil || (kind.Namespaced && obj.GetNamespace() == "") {
 		return nil, false
 	}

@@ -75,7 +75,7 @@ func runs(kind *resource.Kind) bool {
 func (w *world) emptyNamespace(p *plan, ns *corev1.Namespace) (remains, error) {
 	left := remains{objects: map[string]int{}, finalizers: map[string]int{}}
 	for _, first := range []bool{true, false} {
-		for _, kind := range resource.All() {
+		for _, kind := range w.decoder.Kinds(w.view).All() {
 			if !kind.Namespaced || runs(kind) != first {
 				continue
 			}

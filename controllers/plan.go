@@ -11,6 +11,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -286,7 +287,8 @@ func (c *change) delete(obj object, now time.Time) *change {
 	if k := resource.ForObject(obj); k != nil && k.GracePeriod != nil {
 		grace = k.GracePeriod(obj, nil)
 	}
-	if grace == 0 && len(obj.GetFinalizers()) == 0 {
+	_, isCRD := obj.(*apiextensionsv1.CustomResourceDefinition) // SetDeleted gives it a finalizer
+	if grace == 0 && len(obj.GetFinalizers()) == 0 && !isCRD {
 		return c.remove(obj)
 	}
 	copied := obj.DeepCopyObject().(object)

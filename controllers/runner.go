@@ -40,6 +40,9 @@ type controller struct {
 	// sweeps are the resources whose keys the ticks go through, in slices. Without any, every
 	// tick plans everything.
 	sweeps []string
+	// custom: all custom kinds count as kinds. sweepsMore adds to sweeps.
+	custom     bool
+	sweepsMore func(*fsm.View) []string
 	// admits: it creates objects under admission control. A change of admissionKinds queues the
 	// keys that are blocked.
 	admits bool
@@ -69,7 +72,7 @@ func controllers(c *Config) []controller {
 		{name: "storage", period: c.ReplicationPeriod, plan: planStorage, affects: affectsStorage, admits: true,
 			kinds:  []string{resClaims, resVolumes, resStorageClasses, resPods, resNodes},
 			sweeps: []string{resClaims, resVolumes, resPods}},
-		{name: "disruption", period: c.ReplicationPeriod, plan: planDisruptionBudgets, affects: affectsDisruptionBudgets,
+		{name: "disruption", period: c.ReplicationPeriod, plan: planDisruptionBudgets, affects: affectsDisruptionBudgets, custom: true,
 			kinds:  []string{resDisruptionBudgets, resPods, resDeployments, resReplicaSets, resStatefulSets, resReplicationControllers},
 			sweeps: []string{resDisruptionBudgets}},
 		{name: "quota", period: c.ReplicationPeriod, plan: planQuotas, affects: affectsQuotas, kicks: kicksQuotas,
@@ -109,7 +112,9 @@ func controllers(c *Config) []controller {
 		{name: "node", exempt: true, period: c.NodePeriod, plan: planNodes, affects: affectsItself, gather: gatherAges, steady: true,
 			kinds: []string{resNodes}},
 		{name: "garbage", period: c.GCPeriod, plan: planGarbage, affects: affectsGarbage, kicks: kicksGarbage,
-			sweeps: collected()},
+			sweeps: collected(), sweepsMore: customResources},
+		{name: "custom resources", period: c.GCPeriod, plan: planDefinitions, affects: affectsDefinitions, kicks: kicksDefinitions, custom: true,
+			kinds: []string{resDefinitions}},
 		{name: "namespace", period: c.NamespacePeriod, plan: planNamespaces, affects: affectsNamespaces, kicks: kicksNamespaces,
 			sweeps: []string{resNamespaces}},
 	}
@@ -141,7 +146,7 @@ func newRunner(g *generation, c controller) *runner {
 	if g.Admission == nil {
 		g.Admission = admission.New(admission.Config{Decoder: g.Decoder})
 	}
-	b := backlog{queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.sweeps}, troubled: map[fsm.Key][]error{}}
+	b := backlog{queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.sweeps, More: c.sweepsMore}, troubled: map[fsm.Key][]error{}}
 	return &runner{controller: c, g: g, backlog: b, uptime: stopwatch(), world: world{
 		decoder: g.Decoder, rand: derive(g.Rand), config: &g.Config, memory: newMemory(), issueUser: g.IssueUser,
 	}}
@@ -160,7 +165,7 @@ func (r *runner) loop() *Loop {
 }
 
 func (c *controller) follows(resource string) bool {
-	return c.kinds == nil || slices.Contains(c.kinds, resource)
+	return c.kinds == nil || slices.Contains(c.kinds, resource) || c.custom && isCustom(resource)
 }
 
 // watches reports whether a change is a kick. It runs beside reconcile.

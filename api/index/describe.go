@@ -2,6 +2,7 @@ package index
 
 import (
 	"slices"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -11,6 +12,7 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -35,8 +37,7 @@ const (
 // describe fills in the entry of an object. One that cannot be decoded is in no set; the garbage
 // collector's sweep reports it.
 func (w *writer) describe(e *entry, stored *fsm.Object) {
-	switch stored.Key.Resource {
-	case secrets, configMaps, "endpoints", "leases.coordination.k8s.io": // large or busy, and only their owners matter
+	if onlyOwnersMatter(stored.Key.Resource) {
 		if owned, err := resource.HasOwners(stored); err != nil || !owned {
 			return
 		}
@@ -55,6 +56,18 @@ func (w *writer) describe(e *entry, stored *fsm.Object) {
 	slices.SortFunc(e.terms, Term.compare)
 	e.terms = append([]Term(nil), slices.Compact(e.terms)...) // without spare capacity
 }
+
+// onlyOwnersMatter is true for custom kinds, and for built-in ones that are large or busy.
+func onlyOwnersMatter(groupResource string) bool {
+	switch groupResource {
+	case secrets, configMaps, "endpoints", "leases.coordination.k8s.io", resource.DefinitionResource:
+		return true
+	}
+	return resource.ByGroupResource(groupResource) == nil
+}
+
+// OwnedByKind is the objects with an owner of a kind whose group is a domain, as that of a CRD is.
+func OwnedByKind(gk schema.GroupKind) Term { return term("owner kind", gk.Group, gk.Kind) }
 
 func (e *entry) add(t Term) { e.terms = append(e.terms, t) }
 
@@ -77,6 +90,9 @@ func (e *entry) selects(selector *metav1.LabelSelector) {
 func (e *entry) metadata(obj metav1.Object) {
 	for _, ref := range obj.GetOwnerReferences() {
 		e.add(OwnedBy(string(ref.UID)))
+		if strings.Contains(ref.APIVersion, ".") {
+			e.add(OwnedByKind(schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()))
+		}
 	}
 	if !hasLabels(e.key.Resource) {
 		return

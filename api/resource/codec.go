@@ -53,6 +53,9 @@ type unmarshaler interface{ Unmarshal([]byte) error }
 // Kubernetes, without resourceVersion and selfLink. Equal objects give equal
 // bytes. The object is not changed.
 func Encode(obj runtime.Object) ([]byte, error) {
+	if c, ok := obj.(*Custom); ok {
+		return c.encode()
+	}
 	k := ForObject(obj)
 	if k == nil {
 		return nil, fmt.Errorf("encode %T: %w", obj, ErrUnknownKind)
@@ -125,7 +128,7 @@ func Decode(o *fsm.Object) (runtime.Object, error) {
 	}
 	k := ByKind(gvk)
 	if k == nil {
-		return nil, fmt.Errorf("decode %s: %w: %s", o.Key, ErrUnknownKind, gvk)
+		return decodeCustom(o, gvk, raw)
 	}
 	obj := k.New()
 	u, ok := obj.(unmarshaler)

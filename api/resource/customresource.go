@@ -1,35 +1,83 @@
 package resource
 
 import (
+	"slices"
 	"time"
 
+	"k8s.io/apiextensions-apiserver/pkg/apihelpers"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// CustomResourceDefinitions is a list that is always empty. Clients read it to
-// learn whether a kind that discovery does not have is a custom one: kubectl
-// gives up on a whole file where it cannot. It is not one of All: nothing of it
-// is ever stored, and its schema is not described.
+type crd = apiextensionsv1.CustomResourceDefinition
+
+// DefinitionResource is the resource of CRDs in keys. A CRD's name is the resource of its objects.
+const DefinitionResource = "customresourcedefinitions.apiextensions.k8s.io"
+
+// CustomResourceDefinitions is the kind of CRDs. It validates only their metadata: the API adds
+// the rest, so that other users of this package do not link the schema and CEL libraries.
 var CustomResourceDefinitions = define(
 	Kind{
-		GVK:      schema.GroupVersionKind{Group: "apiextensions.k8s.io", Version: "v1", Kind: "CustomResourceDefinition"},
+		GVK:      apiextensionsv1.SchemeGroupVersion.WithKind("CustomResourceDefinition"),
 		Resource: "customresourcedefinitions", Singular: "customresourcedefinition",
 		ShortNames: []string{"crd", "crds"}, Categories: []string{"api-extensions"},
-		Verbs: []string{"get", "list", "watch"},
-		ReadOnly: "custom kinds are not supported by this server: it serves the built-in ones that `kubectl api-resources` lists, " +
-			"so a CustomResourceDefinition and the objects of its kind have to be left out",
+		Level: fsm.LevelExtensions,
 	},
-	func() *metav1.PartialObjectMetadata { return &metav1.PartialObjectMetadata{} },
-	func() runtime.Object { return &metav1.PartialObjectMetadataList{} },
-	typed[*metav1.PartialObjectMetadata]{
+	func() *crd { return &crd{} },
+	func() runtime.Object { return &apiextensionsv1.CustomResourceDefinitionList{} },
+	typed[*crd]{
+		defaults: apiextensionsv1.SetObjectDefaults_CustomResourceDefinition,
+		create: func(c *crd) {
+			c.Status = apiextensionsv1.CustomResourceDefinitionStatus{}
+			addStoredVersion(c)
+		},
+		update:    func(c, _ *crd) { addStoredVersion(c) },
+		setStatus: func(dst, src *crd) { dst.Status = src.Status },
+		spec:      func(c *crd) any { return &c.Spec },
 		columns: []metav1.TableColumnDefinition{
 			nameColumn,
 			column("Created At", "date", objectMetaDoc["creationTimestamp"]),
 		},
-		row: func(o *metav1.PartialObjectMetadata, _ time.Time) []any {
-			return []any{o.Name, o.CreationTimestamp.UTC().Format(time.RFC3339)}
+		row: func(c *crd, _ time.Time) []any {
+			return []any{c.Name, c.CreationTimestamp.UTC().Format(time.RFC3339)}
 		},
 	},
 )
+
+func addStoredVersion(c *crd) {
+	for _, v := range c.Spec.Versions {
+		if v.Storage && !slices.Contains(c.Status.StoredVersions, v.Name) {
+			c.Status.StoredVersions = append(c.Status.StoredVersions, v.Name)
+		}
+	}
+}
+
+// terminate keeps a deleted CRD until its objects are gone.
+func terminate(c *crd, now time.Time) {
+	if !slices.Contains(c.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer) {
+		c.Finalizers = append(c.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer)
+	}
+	setDefinitionCondition(c, apiextensionsv1.Terminating, true, "InstanceDeletionInProgress", "waiting for the custom objects and their dependents to be deleted", now)
+}
+
+func setDefinitionCondition(c *crd, kind apiextensionsv1.CustomResourceDefinitionConditionType, holds bool, reason, message string, now time.Time) {
+	wanted := apiextensionsv1.CustomResourceDefinitionCondition{
+		Type: kind, Status: apiextensionsv1.ConditionFalse, Reason: reason, Message: message,
+		LastTransitionTime: metav1.NewTime(now.UTC().Truncate(time.Second)),
+	}
+	if holds {
+		wanted.Status = apiextensionsv1.ConditionTrue
+	}
+	old := apihelpers.FindCRDCondition(c, kind)
+	if old == nil {
+		c.Status.Conditions = append(c.Status.Conditions, wanted)
+		return
+	}
+	if old.Status == wanted.Status {
+		wanted.LastTransitionTime = old.LastTransitionTime
+	}
+	*old = wanted
+}

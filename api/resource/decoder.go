@@ -24,6 +24,8 @@ type Decoder struct {
 
 	reads, decodes atomic.Uint64
 
+	registries registries
+
 	mu      sync.Mutex
 	bytes   int
 	entries *[]*decoded // like cache a pointer, which keeps Decoder comparable as released
@@ -48,6 +50,7 @@ func NewDecoder(maxBytes int) *Decoder {
 // decodedFactor estimates the size of a decoded object from its encoded bytes.
 const (
 	decodedFactor = 4
+	customFactor  = 16 // maps take more than structs
 	decodedBase   = 1024
 )
 
@@ -94,6 +97,9 @@ func (d *Decoder) get(o *fsm.Object) *decoded {
 
 func (d *Decoder) add(o *fsm.Object, obj runtime.Object) {
 	cost := decodedBase + decodedFactor*len(o.Data)
+	if _, ok := obj.(*Custom); ok {
+		cost = decodedBase + customFactor*len(o.Data)
+	}
 	if o.Modified == 0 || cost > d.maxBytes { // 0: not from a store
 		return
 	}

@@ -147,13 +147,14 @@ func budgetBounds(s *policyv1.PodDisruptionBudgetSpec, count, wanted int32) (exp
 // its number: the Deployment, if the ReplicaSet belongs to one.
 func wantedReplicas(d *Decoder, v *fsm.View, pod *corev1.Pod) (owner types.UID, replicas int32, found bool, err error) {
 	ref := metav1.GetControllerOfNoCopy(pod)
-	for range 4 { // owners do not nest deeper, and a circle must end
+	belowSet := false // a custom owner counts as a Deployment does: an operator may run many workloads
+	for range 4 {     // owners do not nest deeper, and a circle must end
 		if ref == nil {
 			break
 		}
 		group, _ := schema.ParseGroupVersion(ref.APIVersion) // what cannot be read is no kind of All
-		k := ByKind(group.WithKind(ref.Kind))
-		if k == nil || k.Scale == nil {
+		k := d.KindOfOwner(v, group.WithKind(ref.Kind))
+		if k == nil || k.Scale == nil && !k.custom || k.custom && found && !belowSet {
 			break
 		}
 		stored := v.Get(k.Key(pod.Namespace, ref.Name))
@@ -164,6 +165,10 @@ func wantedReplicas(d *Decoder, v *fsm.View, pod *corev1.Pod) (owner types.UID, 
 		if err != nil {
 			return "", 0, false, err
 		}
+		if k = k.ScaledAs(obj); k == nil {
+			break
+		}
+		belowSet = k == replicaSetKind
 		scale, err := k.Scale.Get(obj)
 		if err != nil {
 			return "", 0, false, err

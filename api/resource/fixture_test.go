@@ -73,10 +73,11 @@ func samples(t testing.TB) map[string]object {
 	modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	rules := []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"get"}}}
 	all := map[string]object{
-		"configmaps":      &corev1.ConfigMap{ObjectMeta: meta("c", "default"), Data: map[string]string{"k": "v"}},
-		"secrets":         &corev1.Secret{ObjectMeta: meta("s", "default"), StringData: map[string]string{"k": "v"}},
-		"namespaces":      &corev1.Namespace{ObjectMeta: meta("team", "")},
-		"serviceaccounts": &corev1.ServiceAccount{ObjectMeta: meta("robot", "default")},
+		"customresourcedefinitions": &crd{ObjectMeta: meta("widgets.example.com", "")},
+		"configmaps":                &corev1.ConfigMap{ObjectMeta: meta("c", "default"), Data: map[string]string{"k": "v"}},
+		"secrets":                   &corev1.Secret{ObjectMeta: meta("s", "default"), StringData: map[string]string{"k": "v"}},
+		"namespaces":                &corev1.Namespace{ObjectMeta: meta("team", "")},
+		"serviceaccounts":           &corev1.ServiceAccount{ObjectMeta: meta("robot", "default")},
 		"events": &corev1.Event{
 			ObjectMeta: meta("web.1", "default"), InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "web"},
 			Reason: "Started", Type: "Normal", Message: "Started container",

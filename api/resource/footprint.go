@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 )
 
 // footprint is what the decoders make of a value of one Go type. It is read-only
@@ -38,6 +39,9 @@ var footprints = struct {
 
 // footprintOf returns the footprint of what obj, a pointer, points to.
 func footprintOf(obj any) *footprint {
+	if _, ok := obj.(*Custom); ok {
+		return untyped
+	}
 	t := reflect.TypeOf(obj)
 	if s, ok := footprints.ready.Load(t); ok {
 		return s.(*footprint)
@@ -51,6 +55,13 @@ func footprintOf(obj any) *footprint {
 
 var unmarshalerType = reflect.TypeFor[json.Unmarshaler]()
 
+// schemaUnions decode themselves, but hold schemas of any size and depth.
+var schemaUnions = map[reflect.Type]bool{
+	reflect.TypeFor[apiextensionsv1.JSONSchemaPropsOrArray]():       true,
+	reflect.TypeFor[apiextensionsv1.JSONSchemaPropsOrBool]():        true,
+	reflect.TypeFor[apiextensionsv1.JSONSchemaPropsOrStringArray](): true,
+}
+
 func footprintLocked(t reflect.Type) *footprint {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -61,6 +72,10 @@ func footprintLocked(t reflect.Type) *footprint {
 	s := &footprint{size: int64(t.Size()), rule: scalarRules[t]}
 	footprints.known[t] = s
 	switch {
+	case schemaUnions[t]:
+		schema := footprintLocked(reflect.TypeFor[apiextensionsv1.JSONSchemaProps]())
+		s.size, s.fields, s.items = schema.size, schema.fields, schema
+		s.numbers = map[protowire.Number]*footprint{1: footprintLocked(t.Field(0).Type), 2: footprintLocked(t.Field(1).Type)}
 	case reflect.PointerTo(t).Implements(unmarshalerType): // it reads its bytes itself
 	case t.Kind() == reflect.Struct:
 		s.fields, s.numbers = map[string]*footprint{}, map[protowire.Number]*footprint{}

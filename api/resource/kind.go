@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/managedfields"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/shepherd-project/shepherd/fsm"
@@ -100,7 +101,14 @@ type Kind struct {
 	// once. It is nil for kinds that are always removed at once.
 	GracePeriod func(obj runtime.Object, asked *int64) int64
 
-	view *view // nil for kinds that are stored as they are
+	// Definition is the CRD of a custom kind. Codec and FieldTypes, which says how server-side
+	// apply merges, come from Decoder.CompleteWith. All are nil for built-in kinds.
+	Definition *Definition
+	Codec      Codec
+	FieldTypes func() (managedfields.TypeConverter, error)
+
+	custom bool
+	view   *view // nil for kinds that are stored as they are
 }
 
 // Subresource is an entry of discovery below a kind.
@@ -116,6 +124,16 @@ type Scale struct {
 	Get func(obj runtime.Object) (*autoscalingv1.Scale, error)
 	// Set changes spec.replicas of obj.
 	Set func(obj runtime.Object, replicas int32)
+	// ReplicasPath is the field that Set changes in a custom object; nil for built-in kinds.
+	ReplicasPath []string
+}
+
+// Path is the field that Set changes.
+func (s *Scale) Path() []string {
+	if s.ReplicasPath == nil {
+		return []string{"spec", "replicas"}
+	}
+	return s.ReplicasPath
 }
 
 // GroupResource returns the name of the kind in keys: "pods",

@@ -72,6 +72,9 @@ func SetDeleted(obj metav1.Object, now time.Time, grace int64) bool {
 	} else if obj.GetGeneration() > 0 {
 		obj.SetGeneration(obj.GetGeneration() + 1)
 	}
+	if c, ok := obj.(*crd); ok {
+		terminate(c, now)
+	}
 	obj.SetDeletionTimestamp(&at)
 	obj.SetDeletionGracePeriodSeconds(&grace)
 	return true

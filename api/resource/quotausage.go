@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/validation"
 	resourcehelper "k8s.io/component-helpers/resource"
 
 	"github.com/shepherd-project/shepherd/fsm"
@@ -31,7 +33,7 @@ func quotaKind(name corev1.ResourceName) *Kind {
 		if k := ByGroupResource(counted); k != nil && k.Namespaced {
 			return k
 		}
-		return nil
+		return countedCustomKind(counted)
 	}
 	_, _, ofClaims := claimLimit(name)
 	switch {
@@ -45,6 +47,16 @@ func quotaKind(name corev1.ResourceName) *Kind {
 		return podKind
 	}
 	return nil
+}
+
+// countedCustomKind returns a kind for "plural.group", or nil if no CRD can have that name. The
+// CRD need not exist yet.
+func countedCustomKind(name string) *Kind {
+	plural, group, _ := strings.Cut(name, ".")
+	if !strings.Contains(group, ".") || ByGroupResource(name) != nil || len(validation.IsDNS1123Subdomain(name)) > 0 {
+		return nil
+	}
+	return customKind(Kind{GVK: schema.GroupVersionKind{Group: group}, Resource: plural, Namespaced: true}, nil)
 }
 
 // quotaCounts reports whether a quota may limit this.
@@ -106,7 +118,7 @@ func uses(q *corev1.ResourceQuota, obj runtime.Object, now time.Time) corev1.Res
 		requests, limits = resourcehelper.PodRequests(pod, options), resourcehelper.PodLimits(pod, options)
 	}
 	for name := range q.Spec.Hard {
-		if quotaKind(name) != k {
+		if k.custom && string(name) != countPrefix+k.GroupResource() || !k.custom && quotaKind(name) != k {
 			continue
 		}
 		wanted := podResource(name)

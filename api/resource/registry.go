@@ -49,6 +49,7 @@ var kinds = []*Kind{
 	clusterRoleBindingKind,
 	priorityClassKind,
 	storageClassKind,
+	CustomResourceDefinitions,
 	apiServiceKind,
 	flowSchemaKind,
 	priorityLevelKind,
@@ -79,7 +80,7 @@ func init() {
 }
 
 // unstored are kinds of which the state holds nothing.
-var unstored = []*Kind{CustomResourceDefinitions, NodeMetrics, PodMetrics}
+var unstored = []*Kind{NodeMetrics, PodMetrics}
 
 // All returns every kind that is stored, core first. The slice must not be changed.
 func All() []*Kind { return kinds }
@@ -103,10 +104,13 @@ func ByGroupResource(groupResource string) *Kind { return byGroupResource[groupR
 func ByKind(gvk schema.GroupVersionKind) *Kind { return byGVK[gvk] }
 
 // ForObject returns the kind of an object by its Go type, or by its apiVersion
-// and kind when the type says nothing; nil if it is none of All.
+// and kind when the type says nothing; nil if it is neither built in nor a Custom.
 func ForObject(obj runtime.Object) *Kind {
 	if k := byType[reflect.TypeOf(obj)]; k != nil {
 		return k
+	}
+	if c, ok := obj.(*Custom); ok {
+		return c.ownKind()
 	}
 	return byGVK[obj.GetObjectKind().GroupVersionKind()]
 }

@@ -24,6 +24,13 @@ type view struct {
 // Show returns a stored object as the kind shows it: for nearly all kinds as it is. The
 // result has another key, by which caches tell the two apart; it is not for the store.
 func (k *Kind) Show(o *fsm.Object) (*fsm.Object, error) {
+	if k.Codec != nil && o != nil {
+		shown, err := k.Codec.Show([]*fsm.Object{o})
+		if err != nil {
+			return nil, err
+		}
+		return shown[0], nil
+	}
 	if k.view == nil || o == nil {
 		return o, nil
 	}

@@ -8,11 +8,13 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"sort"
 	"strings"
 
 	openapi_v2 "github.com/google/gnostic-models/openapiv2"
 	"google.golang.org/protobuf/proto"
+	extensions "k8s.io/apiextensions-apiserver/pkg/generated/openapi"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/kube-openapi/pkg/builder"
 	"k8s.io/kube-openapi/pkg/builder3"
@@ -67,10 +69,17 @@ func Documents() (map[string][]byte, error) {
 	return docs, nil
 }
 
+// allDefinitions adds those of CRDs, which their module has generated.
+func allDefinitions(ref common.ReferenceCallback) map[string]common.OpenAPIDefinition {
+	all := extensions.GetOpenAPIDefinitions(ref)
+	maps.Copy(all, definitions.GetOpenAPIDefinitions(ref))
+	return all
+}
+
 func documentV3(kinds []*resource.Kind) ([]byte, error) {
 	names := models(kinds)
 	schemas, err := builder3.BuildOpenAPIDefinitionsForResources(&common.OpenAPIV3Config{
-		GetDefinitions:    definitions.GetOpenAPIDefinitions,
+		GetDefinitions:    allDefinitions,
 		GetDefinitionName: definitionName,
 	}, names...)
 	if err != nil {
@@ -87,7 +96,7 @@ func documentV3(kinds []*resource.Kind) ([]byte, error) {
 func documentV2(kinds []*resource.Kind) ([]byte, error) {
 	swagger, err := builder.BuildOpenAPIDefinitionsForResources(&common.Config{
 		Info:              &spec.Info{InfoProps: spec.InfoProps{Title: title, Version: version}},
-		GetDefinitions:    definitions.GetOpenAPIDefinitions,
+		GetDefinitions:    allDefinitions,
 		GetDefinitionName: definitionName,
 	}, models(kinds)...)
 	if err != nil {

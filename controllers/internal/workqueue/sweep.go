@@ -6,7 +6,10 @@ import "github.com/shepherd-project/shepherd/fsm"
 // more than is left runs up a debt, so the average holds however large single keys are.
 type Sweep struct {
 	Resources []string
+	// More, if set, adds to them at the start of each round.
+	More func(*fsm.View) []string
 
+	round    []string
 	resource int     // position
 	after    fsm.Key // in that resource
 	budget   int
@@ -20,7 +23,7 @@ func (s *Sweep) Restart() {
 		s.full = 2
 		return
 	}
-	*s = Sweep{Resources: s.Resources, full: 1}
+	*s = Sweep{Resources: s.Resources, More: s.More, full: 1}
 }
 
 // Full reports whether the round that Restart began is still running.
@@ -37,14 +40,19 @@ func (s *Sweep) Active() bool { return s.Full() || s.budget > 0 }
 
 // Next returns up to limit keys. After the last key the sweep rests until the next Grant.
 func (s *Sweep) Next(view *fsm.View, limit int) (keys []fsm.Key) {
-	for ; s.resource < len(s.Resources); s.resource, s.after = s.resource+1, (fsm.Key{}) {
-		for o := range view.ListAfter(s.Resources[s.resource], "", s.after) {
+	if s.round == nil {
+		if s.round = s.Resources; s.More != nil {
+			s.round = append(s.More(view), s.Resources...)
+		}
+	}
+	for ; s.resource < len(s.round); s.resource, s.after = s.resource+1, (fsm.Key{}) {
+		for o := range view.ListAfter(s.round[s.resource], "", s.after) {
 			if len(keys) == limit {
 				return keys
 			}
 			keys, s.after = append(keys, o.Key), o.Key
 		}
 	}
-	*s = Sweep{Resources: s.Resources, budget: min(s.budget, 0), full: max(s.full-1, 0)}
+	*s = Sweep{Resources: s.Resources, More: s.More, budget: min(s.budget, 0), full: max(s.full-1, 0)}
 	return keys
 }

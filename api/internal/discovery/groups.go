@@ -1,11 +1,13 @@
-package api
+package discovery
 
 import (
+	"cmp"
 	"slices"
 
 	apidiscoveryv2 "k8s.io/api/apidiscovery/v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/version"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 )
@@ -15,11 +17,20 @@ type groupVersion struct {
 	schema.GroupVersion
 	plain      []metav1.APIResource
 	aggregated []apidiscoveryv2.APIResourceDiscovery
+	freshness  apidiscoveryv2.DiscoveryFreshness
+
+	groupPriority, versionPriority int32
 }
 
-// groupVersions sorts the kinds and the virtual resources by group version, in
-// the order in which the kinds come. The core group stands apart.
-func groupVersions(kinds []*resource.Kind) (core groupVersion, groups []groupVersion) {
+// Priorities as in Kubernetes, where APIServices compete with them.
+const (
+	builtinGroupPriority, builtinVersionPriority = 17000, 15
+	customGroupPriority, customVersionPriority   = 1000, 100
+)
+
+// groupVersions sorts the kinds by group version, and those by priority. Built-in groups keep the
+// order in which their kinds come. The core group stands apart.
+func groupVersions(kinds []*resource.Kind, remote []Remote) (core groupVersion, groups []groupVersion) {
 	all := []groupVersion{{GroupVersion: schema.GroupVersion{Version: "v1"}}}
 	find := func(gv schema.GroupVersion) *groupVersion {
 		for i := range all {
@@ -31,11 +42,26 @@ func groupVersions(kinds []*resource.Kind) (core groupVersion, groups []groupVer
 		return &all[len(all)-1]
 	}
 	for _, k := range kinds {
-		find(k.GVK.GroupVersion()).addKind(k)
+		g := find(k.GVK.GroupVersion())
+		g.groupPriority, g.versionPriority = builtinGroupPriority, builtinVersionPriority
+		if k.Definition != nil {
+			g.groupPriority, g.versionPriority = customGroupPriority, customVersionPriority
+		}
+		g.addKind(k)
 	}
-	for _, v := range virtualResources {
-		find(v.gvr.GroupVersion()).addVirtual(v)
+	for _, r := range remote {
+		gv := schema.GroupVersion{Group: r.Group, Version: r.Version.Version}
+		*find(gv) = groupVersion{
+			GroupVersion: gv, aggregated: r.Version.Resources, freshness: r.Version.Freshness,
+			groupPriority: r.GroupPriority, versionPriority: r.VersionPriority,
+		}
 	}
+	slices.SortStableFunc(all[1:], func(a, b groupVersion) int {
+		if a.groupPriority == b.groupPriority && a.groupPriority != builtinGroupPriority {
+			return cmp.Compare(a.Group, b.Group)
+		}
+		return cmp.Compare(b.groupPriority, a.groupPriority)
+	})
 	return all[0], all[1:]
 }
 
@@ -65,21 +91,6 @@ func (g *groupVersion) addKind(k *resource.Kind) {
 	g.aggregated = append(g.aggregated, entry)
 }
 
-func (g *groupVersion) addVirtual(v virtualResource) {
-	gvk, verbs := v.gvk(), []string{"create"}
-	g.plain = append(g.plain, metav1.APIResource{
-		Name: v.gvr.Resource, SingularName: v.singular, Namespaced: v.namespaced, Kind: gvk.Kind, Verbs: verbs,
-	})
-	scope := apidiscoveryv2.ScopeCluster
-	if v.namespaced {
-		scope = apidiscoveryv2.ScopeNamespace
-	}
-	g.aggregated = append(g.aggregated, apidiscoveryv2.APIResourceDiscovery{
-		Resource: v.gvr.Resource, ResponseKind: responseKind(gvk), Scope: scope,
-		SingularResource: v.singular, Verbs: verbs,
-	})
-}
-
 func responseKind(gvk schema.GroupVersionKind) *metav1.GroupVersionKind {
 	return &metav1.GroupVersionKind{Group: gvk.Group, Version: gvk.Version, Kind: gvk.Kind}
 }
@@ -94,6 +105,11 @@ func apiGroups(list []groupVersion) [][]groupVersion {
 		}
 		groups[i] = append(groups[i], gv)
 	}
+	for _, versions := range groups {
+		slices.SortFunc(versions, func(a, b groupVersion) int {
+			return cmp.Or(cmp.Compare(b.versionPriority, a.versionPriority), version.CompareKubeAwareVersionStrings(b.Version, a.Version))
+		})
+	}
 	return groups
 }
 
@@ -104,7 +120,7 @@ func aggregate(list []groupVersion) *apidiscoveryv2.APIGroupDiscoveryList {
 		group := apidiscoveryv2.APIGroupDiscovery{ObjectMeta: metav1.ObjectMeta{Name: versions[0].Group}}
 		for _, gv := range versions {
 			group.Versions = append(group.Versions, apidiscoveryv2.APIVersionDiscovery{
-				Version: gv.Version, Resources: gv.aggregated, Freshness: apidiscoveryv2.DiscoveryFreshnessCurrent,
+				Version: gv.Version, Resources: gv.aggregated, Freshness: cmp.Or(gv.freshness, apidiscoveryv2.DiscoveryFreshnessCurrent),
 			})
 		}
 		doc.Items = append(doc.Items, group)

@@ -1,0 +1,137 @@
+package crd
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema"
+	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema/cel"
+	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema/cel/model"
+	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema/listtype"
+	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema/objectmeta"
+	"k8s.io/apiextensions-apiserver/pkg/apiserver/validation"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	celconfig "k8s.io/apiserver/pkg/apis/cel"
+	"k8s.io/apiserver/pkg/cel/common"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// ruleTimeout ends CEL rules that are slower than their cost says.
+const ruleTimeout = 5 * time.Second
+
+// validator calls the library's validators. The library's own caller of them, its package
+// registry/customresource, would link the etcd client and the generic storage layer.
+type validator struct {
+	structural    *schema.Structural
+	whole, status validation.SchemaValidator // status is nil without a schema for it
+	rules         *cel.Validator             // nil without rules
+}
+
+func (v *version) validator() (*validator, error) {
+	return compile(v, v.kind.GVK.Version, "validation rules", func() (*validator, int, error) {
+		structural, err := v.structural()
+		if err != nil {
+			return nil, 0, err
+		}
+		props, n, err := v.props()
+		if err != nil {
+			return nil, 0, err
+		}
+		whole, openAPI, err := validation.NewSchemaValidator(props)
+		if err != nil {
+			return nil, 0, err
+		}
+		c := &validator{structural: structural, whole: whole, rules: cel.NewValidator(structural, true, celconfig.PerCallLimit)}
+		if status, ok := openAPI.Properties["status"]; ok {
+			c.status = validation.NewSchemaValidatorFromOpenAPI(&status)
+		}
+		return c, n.nodes*nodeBytes + n.rules*ruleBytes, nil
+	})
+}
+
+// addValidation adds the schema to the kind's validation of metadata.
+func (v *version) addValidation() {
+	k := v.kind
+	create, update, status := k.Validate, k.ValidateUpdate, k.ValidateStatusUpdate
+	k.Validate = func(obj runtime.Object) field.ErrorList { return v.validate(create(obj), obj, nil, false) }
+	k.ValidateUpdate = func(obj, old runtime.Object) (errs, tolerated field.ErrorList) {
+		errs, tolerated = update(obj, old)
+		return v.validate(errs, obj, old, false), tolerated
+	}
+	if k.HasStatus {
+		k.ValidateStatusUpdate = func(obj, old runtime.Object) field.ErrorList { return v.validate(status(obj, old), obj, old, true) }
+	}
+}
+
+// validate appends to errs. With an old object it ratchets: unchanged values stay valid.
+func (v *version) validate(errs field.ErrorList, obj, old runtime.Object, statusOnly bool) field.ErrorList {
+	c, err := v.validator()
+	if err != nil {
+		return append(errs, field.InternalError(nil, err))
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), ruleTimeout)
+	defer cancel()
+	fields := visibleFields(obj)
+	duplicates := listtype.ValidateListSetsAndMaps(nil, c.structural, fields)
+	var oldSelf any
+	var options []cel.Option
+	if old == nil {
+		errs = append(errs, validation.ValidateCustomResource(nil, fields, c.whole)...)
+	} else {
+		before := visibleFields(old)
+		pair := common.NewCorrelatedObject(fields, before, &model.Structural{Structural: c.structural})
+		oldSelf, options = before, []cel.Option{cel.WithRatcheting(pair)}
+		if !statusOnly {
+			errs = append(errs, validation.ValidateCustomResourceUpdate(nil, fields, before, c.whole, validation.WithRatcheting(pair))...)
+		} else if status, ok := fields["status"]; ok {
+			errs = append(errs, validation.ValidateCustomResourceUpdate(field.NewPath("status"), status, before["status"], c.status, validation.WithRatcheting(pair.Key("status")))...)
+		}
+		if len(duplicates) > 0 && len(listtype.ValidateListSetsAndMaps(nil, c.structural, before)) > 0 {
+			duplicates = nil
+		}
+	}
+	if !statusOnly {
+		errs = append(errs, objectmeta.Validate(ctx, nil, fields, c.structural, false)...)
+	}
+	errs = append(errs, duplicates...)
+	if scale := v.kind.Scale; scale != nil {
+		_, err := scale.Get(obj)
+		if invalid, ok := errors.AsType[*field.Error](err); ok {
+			errs = append(errs, invalid)
+		}
+	}
+	if c.rules == nil {
+		return errs
+	}
+	if slices.ContainsFunc(errs, voidsRules) {
+		return append(errs, field.Invalid(nil, nil, "some validation rules were not checked: correct the other errors first"))
+	}
+	broken, _ := c.rules.Validate(ctx, nil, c.structural, fields, oldSelf, celconfig.RuntimeCELCostBudget, options...)
+	return append(errs, broken...)
+}
+
+// voidsRules reports an error that breaks what the rules' types and cost estimates assume.
+func voidsRules(err *field.Error) bool {
+	switch err.Type {
+	case field.ErrorTypeTypeInvalid, field.ErrorTypeRequired, field.ErrorTypeNotSupported, field.ErrorTypeTooLong, field.ErrorTypeTooMany:
+		return true
+	}
+	return false
+}
+
+// visibleFields is what a schema can constrain: of the metadata, only the names.
+func visibleFields(obj runtime.Object) map[string]any {
+	c := obj.(*resource.Custom)
+	metadata := map[string]any{"name": c.Name}
+	if c.GenerateName != "" {
+		metadata["generateName"] = c.GenerateName
+	}
+	fields := map[string]any{"apiVersion": c.APIVersion, "kind": c.Kind, "metadata": metadata}
+	maps.Copy(fields, c.Content)
+	return fields
+}
