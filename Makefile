@@ -6,10 +6,13 @@ DESTDIR ?=
 
 BIN     ?= bin
 
-# The Kubernetes version whose API this speaks, for what sheepctl says of itself.
-KUBE    = k8s.io/component-base/version
-LDFLAGS = -s -w -X $(KUBE).gitMajor=1 -X $(KUBE).gitMinor=37 -X $(KUBE).gitVersion=v1.37.2+shepherd
-SUDO    = $(shell [ "$$(id -u)" = 0 ] || echo sudo)
+# Go records the git tag or commit as the version, except in a git worktree. VERSION=v1.2.3 overrides it.
+VERSION  =
+WIRE     = github.com/shepherd-project/shepherd/api/wire
+CHECKOUT = $(shell [ -f .git ] && TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=v0.0.0-%cd-%H$$(git diff --quiet HEAD || echo +dirty))
+LDFLAGS  = -s -w -X $(WIRE).linkedVersion=$(VERSION) -X $(WIRE).linkedCheckout=$(CHECKOUT)
+# Installing into DESTDIR needs no root. sudo clears the environment, so variables come after it.
+SUDO     = $(if $(DESTDIR),,$(shell [ "$$(id -u)" = 0 ] || echo sudo))
 
 .PHONY: help build image test test-all demo soak lint bench fmt install uninstall
 
@@ -17,6 +20,7 @@ help: ## List the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## Build the static programs in bin
+	@echo '$(VERSION)' | grep -Eqx '(v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?)?' || { echo 'VERSION must look like v1.2.3 or v1.2.3-rc.1' >&2; exit 2; }
 	@mkdir -p $(BIN)
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/shepherd ./cmd/sheepctl ./cmd/shepherd-shim ./cmd/shepherd-dns
 
@@ -47,7 +51,7 @@ fmt: ## Format the code
 	gofmt -w $$(git ls-files '*.go')
 
 install: build ## Install programs and systemd units under PREFIX (default /usr/local)
-	@DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' $(SUDO) scripts/install
+	@$(SUDO) env DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' scripts/install
 
 uninstall: ## Remove what install put in place; data stays
-	@DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' $(SUDO) scripts/uninstall
+	@$(SUDO) env DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' scripts/uninstall

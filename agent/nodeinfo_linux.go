@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	podruntime "github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // machine is what the agent knows of the machine it runs on.
@@ -138,7 +139,7 @@ func systemInfo(version string) (corev1.NodeSystemInfo, error) {
 		BootID:                  boot,
 		KernelVersion:           unix.ByteSliceToString(uts.Release[:]),
 		OSImage:                 osName(),
-		ContainerRuntimeVersion: "shepherd://" + strings.TrimPrefix(version, "v"),
+		ContainerRuntimeVersion: "shepherd://" + strings.TrimPrefix(wire.ThisRelease().String(), "v"),
 		KubeletVersion:          version,
 		OperatingSystem:         runtime.GOOS,
 		Architecture:            runtime.GOARCH,

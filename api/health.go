@@ -4,26 +4,19 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	goruntime "runtime"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/version"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Version is what /version answers. Clients check the skew of its minor
 // version, helm checks gitVersion against a chart's kubeVersion.
-var Version = version.Info{
-	Major:        "1",
-	Minor:        "37",
-	GitVersion:   "v1.37.2+shepherd",
-	GitTreeState: "clean",
-	GoVersion:    goruntime.Version(),
-	Compiler:     goruntime.Compiler,
-	Platform:     goruntime.GOOS + "/" + goruntime.GOARCH,
-}
+var Version = wire.ThisRelease().Kubernetes()
 
 // servePublic answers the paths that need no credential: health and version.
 // It returns false for any other path.
@@ -81,7 +74,10 @@ func (s *Server) writeHealth(w http.ResponseWriter, r *http.Request, name, check
 }
 
 func (s *Server) serveVersion(w http.ResponseWriter, r *http.Request) {
-	s.writeJSON(w, r, typeJSON, Version)
+	s.writeJSON(w, r, typeJSON, struct {
+		version.Info
+		Shepherd string `json:"shepherdVersion"`
+	}{Version, wire.ThisRelease().String()})
 }
 
 // writeJSON answers with what is no object of the API.

@@ -25,6 +25,7 @@ func (n *Node) serverStatus() *wire.ServerStatus {
 		LastIndex:    n.raft.LastIndex(),
 		AppliedIndex: n.raft.AppliedIndex(),
 		MaxLevel:     uint64(n.store.MaxLevel()),
+		Version:      wire.ThisRelease().String(),
 	}
 	switch err := n.store.Err(); {
 	case err != nil:
@@ -129,6 +130,7 @@ func describeMember(m *wire.Member, st *wire.ServerStatus, problem string, leade
 		return
 	}
 	m.LastIndex, m.AppliedIndex, m.MaxLevel = st.LastIndex, st.AppliedIndex, max(st.MaxLevel, 1)
+	m.Version = st.Version
 	switch {
 	case st.Problem != "":
 		m.Detail = st.Problem

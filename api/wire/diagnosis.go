@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"runtime"
-	"runtime/debug"
 	"sync"
 	"time"
 )
@@ -36,12 +35,8 @@ type Validity struct {
 func Build(version string) string { return version + " (" + buildID() + ")" }
 
 var buildID = sync.OnceValue(func() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" {
-				return fmt.Sprintf("commit %.12s", s.Value)
-			}
-		}
+	if commit := ThisRelease().Commit; commit != "" {
+		return fmt.Sprintf("commit %.12s", commit)
 	}
 	sum := sha256.New()
 	program, err := os.Open("/proc/self/exe")

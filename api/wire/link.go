@@ -19,6 +19,7 @@ func EncodeServerStatus(s *ServerStatus) []byte {
 	e.string(7, s.Problem)
 	e.string(8, s.Notice)
 	e.uint(9, s.MaxLevel)
+	e.string(10, s.Version)
 	return e.b
 }
 
@@ -27,7 +28,7 @@ func DecodeServerStatus(b []byte) (*ServerStatus, error) {
 	s := &ServerStatus{}
 	return s, decode(b, MaxSmall, into(map[protowire.Number]any{
 		1: &s.ID, 2: &s.Name, 3: &s.Term, 4: &s.Leader, 5: &s.LastIndex, 6: &s.AppliedIndex, 7: &s.Problem, 8: &s.Notice,
-		9: &s.MaxLevel,
+		9: &s.MaxLevel, 10: &s.Version,
 	}))
 }
 

@@ -250,6 +250,8 @@ type Member struct {
 	MaxLevel uint64 `json:"maxLevel,omitempty"`
 	Healthy  bool   `json:"healthy"`
 	Detail   string `json:"detail,omitempty"` // why it is not healthy
+	// Version is its Release as text; empty if it did not respond or is too old to report one.
+	Version string `json:"version,omitempty"`
 }
 
 // ClusterStatus is what `sheepctl cluster status` shows. Leader is empty when
@@ -305,6 +307,7 @@ type ServerStatus struct {
 	Problem      string // why it cannot do its work, "" if it can
 	Notice       string // what an administrator has to look at, although it works
 	MaxLevel     uint64 // the highest command level that its build can apply; 0: of a build without levels, which is 1
+	Version      string // its Release as text; empty for older builds
 }
 
 // LevelPromise asks a server to write down, before it answers, that no build that

@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -164,6 +165,9 @@ func Save(path string, passphrase []byte, write func(io.Writer) error) (b *Backu
 	}
 	if err := os.Rename(f.Name(), path); err != nil {
 		return nil, storage.Explain("write", path, err)
+	}
+	if runtime.GOOS == "windows" { // which cannot sync a directory
+		return b, nil
 	}
 	d, err := os.Open(dir)
 	if err != nil {

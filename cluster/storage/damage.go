@@ -93,7 +93,7 @@ func openChecked(path string, flag int, mode os.FileMode) (*os.File, error) {
 // bbolt can take it again: the lock belongs to the open file.
 func lockBolt(f *os.File) error {
 	for deadline := time.Now().Add(openTimeout); ; time.Sleep(openTimeout / 40) {
-		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		err := tryLock(f)
 		switch {
 		case err == nil:
 			return nil

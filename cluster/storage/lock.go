@@ -28,7 +28,7 @@ func Lock(dir string) (*os.File, error) {
 	}
 	// A predecessor that is just ending gets a moment.
 	for deadline := time.Now().Add(openTimeout); ; {
-		err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		err = tryLock(f)
 		if err == nil {
 			return f, nil
 		}

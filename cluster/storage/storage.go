@@ -286,8 +286,8 @@ func owner(path string) string {
 	for {
 		info, err := os.Stat(path)
 		if err == nil {
-			if st, ok := info.Sys().(*syscall.Stat_t); ok {
-				return fmt.Sprintf("%s belongs to user %d with mode %v", path, st.Uid, info.Mode())
+			if uid, ok := ownerID(info); ok {
+				return fmt.Sprintf("%s belongs to user %d with mode %v", path, uid, info.Mode())
 			}
 			return fmt.Sprintf("%s has mode %v", path, info.Mode())
 		}

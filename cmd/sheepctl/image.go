@@ -1,17 +1,12 @@
 package main
 
 import (
-	"errors"
-	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
-
-	"github.com/shepherd-project/shepherd/agent/image"
 )
 
 // imagePrefix begins the names that -o name prints.
@@ -30,27 +25,6 @@ func newImageCommand(clients *clients, streams genericiooptions.IOStreams) *cobr
 		cmd.Flags().StringVar(&dataDir, "data-dir", dataDir, "The agent's data directory")
 	}
 	return root
-}
-
-func openImages(dataDir string) (*image.Store, error) {
-	dir, err := filepath.Abs(filepath.Join(dataDir, "images"))
-	if err != nil {
-		return nil, err
-	}
-	store, err := image.Open(dir)
-	if err != nil {
-		return nil, fmt.Errorf("open the image store (are you root, and is --data-dir right?): %w", err)
-	}
-	return store, nil
-}
-
-// existingImages is openImages for commands that should not make a store out of
-// a mistyped directory.
-func existingImages(dataDir string) (*image.Store, error) {
-	if _, err := os.Stat(filepath.Join(dataDir, "images")); errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s has no images directory: is --data-dir that of this machine's agent?", dataDir)
-	}
-	return openImages(dataDir)
 }
 
 func newImageImportCommand(clients *clients, dataDir *string, streams genericiooptions.IOStreams) *cobra.Command {
@@ -79,25 +53,7 @@ func newImageImportCommand(clients *clients, dataDir *string, streams genericioo
 			if targets.remote(cmd) {
 				return targets.send(cmd, clients, in, streams)
 			}
-			store, err := openImages(*dataDir)
-			if err != nil {
-				return err
-			}
-			images, err := store.Import(cmd.Context(), in)
-			if err != nil {
-				return fmt.Errorf("import %s: %w", args[0], err)
-			}
-			for _, img := range images {
-				if _, err := fmt.Fprintln(streams.Out, "imported", img.Ref); err != nil {
-					return err
-				}
-				if img.Devices > 0 {
-					if _, err := fmt.Fprintf(streams.ErrOut, "%d device nodes left out: containers get their own /dev\n", img.Devices); err != nil {
-						return err
-					}
-				}
-			}
-			return nil
+			return importHere(cmd, *dataDir, args[0], in, streams)
 		},
 	}
 	targets.addFlags(cmd)

@@ -79,9 +79,9 @@ func printStatus(w io.Writer, s *survey.Result) error {
 		fmt.Fprintln(w, "Warning:", warning)
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(t, "NAME\tADDRESS\tROLE\tLAST\tAPPLIED\tLEVEL\tHEALTHY\tDETAIL")
+	fmt.Fprintln(t, "NAME\tADDRESS\tROLE\tLAST\tAPPLIED\tLEVEL\tHEALTHY\tVERSION\tDETAIL")
 	for _, m := range s.Members {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%d\t%s\t%v\t%s\n", m.Name, m.Address, m.Role, m.LastIndex, m.AppliedIndex, maxLevel(&m), m.Healthy, m.Detail)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%d\t%s\t%v\t%s\t%s\n", m.Name, m.Address, m.Role, m.LastIndex, m.AppliedIndex, maxLevel(&m), m.Healthy, orDash(m.Version), m.Detail)
 	}
 	if len(s.Servers) > 1 {
 		printLinks(t, s.Servers)

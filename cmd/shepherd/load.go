@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
-	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/configfile"
+	"github.com/shepherd-project/shepherd/cmd/internal/configfile"
 )
 
 const envPrefix = "SHEPHERD_"

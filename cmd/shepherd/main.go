@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
@@ -63,7 +64,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	s := newSettings()
 	switch command {
 	case "version":
-		fmt.Fprintf(stdout, "shepherd %s (%s, %s)\n", api.Version.GitVersion, api.Version.GoVersion, api.Version.Platform)
+		fmt.Fprintf(stdout, "shepherd %s (Kubernetes API %s.%s, %s, %s)\n", wire.ThisRelease(), api.Version.Major, api.Version.Minor, api.Version.GoVersion, api.Version.Platform)
 		return 0
 	case "help":
 		return help(s, stdout)

@@ -100,7 +100,7 @@ func describe(m *wire.Member, views []*view) Server {
 		}
 		for _, seen := range v.status.Members {
 			if seen.ID == m.ID && reached(seen) {
-				s.alive = true
+				s.alive, m.Version = true, cmp.Or(m.Version, seen.Version)
 				if !reached(*m) {
 					m.LastIndex, m.AppliedIndex, m.MaxLevel = seen.LastIndex, seen.AppliedIndex, seen.MaxLevel
 				}

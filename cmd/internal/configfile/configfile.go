@@ -1,4 +1,4 @@
-// Package configfile reads the daemon's YAML file as text values, the form that flags take.
+// Package configfile reads a YAML settings file as text values, the form that flags take.
 // Scalars stay as they are written: only the setting knows whether 010 is a number.
 package configfile
 
@@ -24,6 +24,21 @@ type Value struct {
 	Plain bool
 	// Err says why the value fits no setting.
 	Err error
+
+	node *yaml.Node
+}
+
+// Mapping reads the value as a nested section of settings. Null is an empty one.
+func (v Value) Mapping() (map[string]Value, error) {
+	var mapping map[string]yaml.Node
+	if err := v.node.Decode(&mapping); err != nil {
+		return nil, explain(nil, err)
+	}
+	values := map[string]Value{}
+	for key, node := range mapping {
+		values[key] = valueOf(resolve(&node))
+	}
+	return values, nil
 }
 
 // Parse reads all documents of a text with LF line ends. A key may occur once in all of them.
@@ -40,7 +55,7 @@ func Parse(text string) (map[string]Value, error) {
 		for _, key := range slices.Sorted(maps.Keys(document)) {
 			node := document[key]
 			v := valueOf(resolve(&node))
-			if first, twice := values[key]; twice && !slices.Equal(first.Items, v.Items) {
+			if first, twice := values[key]; twice && (first.Err != nil || !slices.Equal(first.Items, v.Items)) {
 				return nil, fmt.Errorf("line %d: %s has another value in an earlier YAML document of this file; keep one", node.Line, key)
 			}
 			values[key] = v
@@ -113,6 +128,7 @@ func resolve(n *yaml.Node) *yaml.Node {
 }
 
 func valueOf(n *yaml.Node) (v Value) {
+	v.node = n
 	if n.Kind != yaml.MappingNode {
 		v.Items, v.Err = scalars(n)
 		v.Plain = n.Kind == yaml.ScalarNode && n.Style == 0
