@@ -57,6 +57,9 @@ func TestReadmeCommands(t *testing.T) {
 	for _, text := range folderReadmes(t) {
 		list = append(list, commands(text)...)
 	}
+	for _, page := range []string{"servers.md", "security.md", "storage.md", "monitoring.md"} {
+		list = append(list, commands(manualPage(t, page))...)
+	}
 	if len(list) < 8 {
 		t.Fatalf("found %v: the test looks at too little", list)
 	}

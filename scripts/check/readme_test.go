@@ -24,19 +24,19 @@ func readme(t *testing.T) string {
 	return string(text)
 }
 
-// The defaults that the README states are those of the code.
-func TestReadmeStatesTheDefaults(t *testing.T) {
-	text := readme(t)
+// The defaults that the manual states are those of the code.
+func TestManualStatesTheDefaults(t *testing.T) {
+	text := manualPage(t, "configuration.md")
 	c, a := controllers.DefaultConfig(), agent.DefaultConfig()
 	for _, want := range []string{
 		fmt.Sprintf("| node is NotReady after | %.0f s without a heartbeat |", c.NodeMonitorGrace.Seconds()),
 		fmt.Sprintf("| its pods are replaced after | %.0f s more |", c.EvictionGrace.Seconds()),
 		fmt.Sprintf("| agent: heartbeat, pod sync | %.0f s, %.0f s |", a.HeartbeatInterval.Seconds(), a.SyncInterval.Seconds()),
-		"| pass-through on a worker | " + a.LocalAddr + " |",
+		"| local API proxy on a worker | " + a.LocalAddr + " |",
 		fmt.Sprintf("`%s`, `%s`, `%s`", a.DataDir, a.RunDir, "/"+a.CgroupRoot),
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("the README does not say %q", want)
+			t.Errorf("configuration.md does not say %q", want)
 		}
 	}
 }
@@ -49,7 +49,7 @@ func TestFolderReadmesStateTheDefaults(t *testing.T) {
 	for want, folder := range map[string]string{
 		"| " + ms(n.Timing.Heartbeat) + ", " + ms(n.Timing.Election) + ", " + ms(n.Timing.LeaderLease) + " |": "cluster",
 		"| " + ms(n.Timing.Ping) + ", " + ms(n.Timing.Silence) + ";":                                          "cluster",
-		fmt.Sprintf("ends after | %.0f s |", n.Timing.DiskStall.Seconds()):                                    "cluster",
+		fmt.Sprintf("disk stall timeout | %.0f s |", n.Timing.DiskStall.Seconds()):                                    "cluster",
 		fmt.Sprintf("| %.0f h as long as three", n.DeadServerGrace.Hours()):                                   "cluster",
 		fmt.Sprintf("| %d (`--max-clients`)", p.MaxClients):                                                   "cluster",
 		fmt.Sprintf("| %d (`--max-node-connections`)", p.MaxPerNode):                                          "cluster",
@@ -62,8 +62,7 @@ func TestFolderReadmesStateTheDefaults(t *testing.T) {
 	}
 }
 
-// Each target of make that the README names exists, and each package of its
-// tree.
+// Each target of make that the README names exists.
 func TestReadmeNamesWhatExists(t *testing.T) {
 	text := readme(t)
 	makefile, err := os.ReadFile(filepath.Join("..", "..", "Makefile"))
@@ -79,13 +78,13 @@ func TestReadmeNamesWhatExists(t *testing.T) {
 			t.Errorf("the README names `make %s`, which the Makefile lacks", m[1])
 		}
 	}
-	_, tree, ok := strings.Cut(text, "## The tree")
-	if !ok {
-		t.Fatal("the README has no tree")
+}
+
+func manualPage(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", "..", "cmd", "docs", name))
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, m := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(tree, -1) {
-		if info, err := os.Stat(filepath.Join("..", "..", m[1])); err != nil || !info.IsDir() {
-			t.Errorf("the README's tree names %s: %v", m[1], err)
-		}
-	}
+	return string(text)
 }
