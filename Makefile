@@ -29,22 +29,22 @@ image: ## Pack a small web server into dist/web.tar, without a registry
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w' -o dist/web ./scripts/webapp
 	CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) run ./scripts/mkimage -o dist/web.tar -ref demo/web:1 dist/web
 
-test: ## Run what to run before each commit (2 minutes; longer where nothing is compiled yet)
+test: ## Run the pre-commit tests (2 minutes with a warm build cache)
 	@GO=$(GO) scripts/test
 
-test-all: ## Run what test leaves out: races, analyzers, many seeds, all processes and clients
+test-all: ## Run the remaining tests: race detector, analyzers, many seeds, all processes and clients
 	@GO=$(GO) scripts/test -all
 
 demo: ## Show a cluster of five machines that loses its leader and its power
 	@GO=$(GO) scripts/demo.sh
 
-soak: ## Run what takes longer: many seeds, many cycles, fuzzing by the clock
+soak: ## Run the long tests: many seeds, many cycles, timed fuzzing
 	@GO=$(GO) scripts/soak
 
 lint: ## Check formatting, vet, staticcheck and the import edges
 	@GO=$(GO) scripts/lint
 
-bench: ## Measure, with peers in the same run
+bench: ## Run the benchmarks, compared with other systems
 	@GO=$(GO) scripts/bench
 
 fmt: ## Format the code
@@ -53,5 +53,5 @@ fmt: ## Format the code
 install: build ## Install programs and systemd units under PREFIX (default /usr/local)
 	@$(SUDO) env DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' scripts/install
 
-uninstall: ## Remove what install put in place; data stays
+uninstall: ## Remove the installed programs and units; data stays
 	@$(SUDO) env DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' scripts/uninstall

@@ -46,7 +46,7 @@ func TestDiskLimits(t *testing.T) {
 		want   string // "" lets it live
 	}{
 		{"no limit", volume, false, roomy, mega(40), 0, ""},
-		{"volume", limited, false, roomy, nil, 0, "volume scratch takes 2Mi, its sizeLimit is 1Mi"},
+		{"volume", limited, false, roomy, nil, 0, "volume scratch uses 2Mi, its sizeLimit is 1Mi"},
 		{"container", volume, true, roomy, mega(3), 0, "container a uses 3Mi of disk, its ephemeral-storage limit is 1Mi"},
 		{"both", volume, true, roomy, nil, 0, "the pod uses 2Mi of disk, the total ephemeral-storage limit of its containers is 1Mi"},
 		{"hidden", limited, false, roomy, nil, 300, "cannot measure"},

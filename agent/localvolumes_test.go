@@ -89,7 +89,7 @@ func TestVolumeFillsTheDisk(t *testing.T) {
 				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}}}
 			n.run(pod)
 			got := n.after(time.Minute)
-			if got.Status.Phase != want || want == corev1.PodFailed && !strings.Contains(got.Status.Message, "claim data takes 8Mi more than its size") {
+			if got.Status.Phase != want || want == corev1.PodFailed && !strings.Contains(got.Status.Message, "claim data uses 8Mi more than its size") {
 				t.Errorf("the pod with claim %s: %s, %q", claim, got.Status.Phase, got.Status.Message)
 			}
 			n.cluster.delete(0)

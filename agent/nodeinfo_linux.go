@@ -121,7 +121,7 @@ func sourceAddress(peers []string) (netip.Addr, error) {
 		}
 		return addr, nil
 	}
-	return netip.Addr{}, fmt.Errorf("no address of this machine leads to a server: %w", errors.Join(errs...))
+	return netip.Addr{}, fmt.Errorf("this machine has no route to any server: %w", errors.Join(errs...))
 }
 
 func systemInfo(version string) (corev1.NodeSystemInfo, error) {

@@ -87,7 +87,7 @@ func TestTrace(t *testing.T) {
 			change: func(_ *testing.T, w *World) { w.Slices[0].Endpoints[1].Conditions.Ready = &unready },
 			want:   []string{"try 2 of 4", "10.42.2.3:15432 (pod shop/db-1 on node b): not used: it is not ready"}},
 		{name: "none is", pod: "web", target: "10.43.0.7:5432", ends: 1,
-			change: func(_ *testing.T, w *World) { w.Slices = nil }, want: []string{"end refused by node a: the Service has no endpoint"}},
+			change: func(_ *testing.T, w *World) { w.Slices = nil }, want: []string{"end refused by node a: the Service has no usable endpoint"}},
 		{name: "a traffic policy", pod: "web", target: "db:5432", reached: 1, ends: 1,
 			change: func(_ *testing.T, w *World) {
 				local := corev1.ServiceInternalTrafficPolicyLocal
@@ -114,7 +114,7 @@ func TestTrace(t *testing.T) {
 			}, want: []string{"policy shop/open restricts what pod shop/db-1 receives", "refused on node b"}},
 		{name: "a headless Service", pod: "web", target: "each:80", reached: 1, ends: 1, want: []string{"each.shop.svc.cluster.local. (try 1 of 4): 10.42.2.3", "end 10.42.2.3:80"}},
 		{name: "another name for it", pod: "web", target: "alias:5432", reached: 2, ends: 2, want: []string{"an alias (CNAME) for db.shop.svc.cluster.local."}},
-		{name: "a name outside", pod: "web", target: "out:5432", ends: 1, want: []string{"an alias (CNAME) for db.example.com.", "end name servers outside"}},
+		{name: "a name outside", pod: "web", target: "out:5432", ends: 1, want: []string{"an alias (CNAME) for db.example.com.", "end upstream DNS servers"}},
 		{name: "another node's port", pod: "web", target: "192.0.2.2:30432", reached: 2, ends: 2, want: []string{
 			"route from node a to node b (192.0.2.2) by the network between them", "service 192.0.2.2:30432 is the node port of Service shop/db",
 			"route from node b to node a", "end 10.42.1.3:15432"}},
@@ -131,7 +131,7 @@ func TestTrace(t *testing.T) {
 		{name: "a node behind a router", pod: "web", target: "10.42.2.3:80", ends: 1,
 			change: func(_ *testing.T, w *World) {
 				w.Nodes[0].Annotations = map[string]string{annotationTunnel: "network=192.0.2.0/31,port=9877,key=" + strings.Repeat("A", 42) + "E="}
-			}, want: []string{"is not reached from node a: node b is behind a router: it offers no WireGuard"}},
+			}, want: []string{"is not reached from node a: node b is behind a router: it advertises no WireGuard"}},
 		{name: "by WireGuard", pod: "web", target: "10.42.2.3:80", reached: 1, ends: 1,
 			change: func(_ *testing.T, w *World) {
 				for i, network := range []string{"192.0.2.0/31", "192.0.2.2/31"} {

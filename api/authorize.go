@@ -101,7 +101,7 @@ func (s *Server) authorizeObject(view *fsm.View, id Identity, info requestInfo, 
 	case "nodes", "leases.coordination.k8s.io":
 		if accessor.GetName() != id.Node {
 			info.Name = accessor.GetName()
-			return forbid(id, info, "a node may only write the object that has its name")
+			return forbid(id, info, "a node may only write the object with its own name")
 		}
 	}
 	if volume, ok := obj.(*corev1.PersistentVolume); ok {

@@ -115,7 +115,7 @@ func TestWhoGetsWhichAddress(t *testing.T) {
 		{"who has it keeps it", free, []string{"a 80 asks=10.0.0.50", "b 80 has=10.0.0.50"}, []string{" belongs to service default/b", "10.0.0.50"}},
 		{"both have it", free, []string{"a 80 has=10.0.0.50", "b 80 has=10.0.0.50"}, []string{"10.0.0.50", "10.0.0.51"}},
 		{"what was given stays without a range", "", []string{"a 80 has=10.0.0.9", "b 80"}, []string{"10.0.0.9", " --load-balancer-range"}},
-		{"a new wish that cannot be met changes nothing", free, []string{"a 80 has=10.0.0.51 asks=10.9.9.9"}, []string{"10.0.0.51 in no range"}},
+		{"a new wish that cannot be met changes nothing", free, []string{"a 80 has=10.0.0.51 asks=10.9.9.9"}, []string{"10.0.0.51 is outside"}},
 		{"a new wish moves it", free, []string{"a 80 has=10.0.0.51 asks=10.0.0.52"}, []string{"10.0.0.52"}},
 		{"what somebody has is not taken away by an older one", free, []string{"a 80 has=10.0.0.51 asks=10.0.0.50", "b 80 has=10.0.0.50"}, []string{"10.0.0.51 belongs to service default/b", "10.0.0.50"}},
 		{"of another namespace", free, []string{"a 80 has=10.0.0.51 asks=10.0.0.50 in=x", "b 443 has=10.0.0.50", "c 81 asks=10.0.0.50 in=x"}, []string{"10.0.0.51 another namespace", "10.0.0.50", " another namespace"}},

@@ -72,9 +72,9 @@ func TestPlanTunnel(t *testing.T) {
 		"gone":                        {have: []wgtypes.Peer{peer(1, "192.0.2.1:9877", time.Minute)}, peers: "-1"},
 		"a key of two":                {nodes: []NodeRoute{node("a", 1, offered(1)), node("b", 2, offered(1))}, peers: "1 at 192.0.2.1:9877", reached: 1, problems: "b: it advertises the key of node a"},
 		"not yet":                     {nodes: []NodeRoute{node("a", 1, "")}, seen: time.Second},
-		"older agent":                 {nodes: []NodeRoute{node("a", 1, "")}, seen: long, problems: "a: it offers no WireGuard"},
+		"older agent":                 {nodes: []NodeRoute{node("a", 1, "")}, seen: long, problems: "a: it advertises no WireGuard"},
 		"its kernel has no WireGuard": {nodes: []NodeRoute{node("a", 1, "network=192.0.2.0/24")}, problems: "a: its kernel has no WireGuard"},
-		"nonsense":                    {nodes: []NodeRoute{node("a", 1, "network=all")}, problems: "a: what it offers"},
+		"nonsense":                    {nodes: []NodeRoute{node("a", 1, "network=all")}, problems: "a: its WireGuard annotation"},
 	} {
 		since := map[string]time.Time{"a": now.Add(-c.seen), "b": now.Add(-c.seen)}
 		p := planTunnel(now, c.nodes, c.have, since)

@@ -26,7 +26,7 @@ func TestText(t *testing.T) {
 	table(t, func(s string) (string, error) { b, err := Text([]byte(s)); return string(b), err }, map[string]string{
 		"": "", "\ufeffa\r\nb\rc\n\x1a": "a\nb\nc\n", "\xff\xfea\x00\xe9\x00": "aé", "\xfe\xff\xd8\x3d\xdc\x11": "\U0001f411",
 		"a\x00b\x00": "ab", "\x00a\x00b": "ab", "k8s\x00": "k8s\x00",
-		"\xff\xfea": "!truncated", "\xfe\xff\xd8\x3d": "!truncated", "\xfe\xff\xd8\x3d\x00a": "!damaged", "\xff\xfe\x00\x00": "!UTF-32",
+		"\xff\xfea": "!truncated", "\xfe\xff\xd8\x3d": "!truncated", "\xfe\xff\xd8\x3d\x00a": "!corrupt", "\xff\xfe\x00\x00": "!UTF-32",
 	})
 }
 

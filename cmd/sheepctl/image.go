@@ -16,7 +16,7 @@ func newImageCommand(clients *clients, streams genericiooptions.IOStreams) *cobr
 	dataDir := filepath.Dir(machineKubeconfig())
 	root := &cobra.Command{
 		Use:   "image",
-		Short: "Work with the images of this machine's agent, or send images to nodes",
+		Short: "Manage the images of this machine's agent, or send images to nodes",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}

@@ -18,10 +18,10 @@ func newImageRemoveCommand(dataDir *string, streams genericiooptions.IOStreams) 
 	return &cobra.Command{
 		Use:     "rm NAME...",
 		Aliases: []string{"remove"},
-		Short:   "Remove images from this machine, with the files that no other image needs",
-		Long: "Remove images from this machine, with the files that no other image needs. An image that a pod\n" +
-			"of this machine uses is refused, and so are then all others that are named. A pod that needs the\n" +
-			"image later pulls it again, if its imagePullPolicy lets it.",
+		Short:   "Remove images from this machine, with the layers that no other image uses",
+		Long: "Remove images from this machine, with the layers that no other image uses. If a pod on this\n" +
+			"machine uses one of the named images, none is removed. A pod that needs the image later\n" +
+			"pulls it again, if its imagePullPolicy allows it.",
 		Example: "  sheepctl image rm web:1\n  sheepctl image list -o name | xargs sheepctl image rm",
 		Args:    atLeastOne,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -40,7 +40,7 @@ func newImageRemoveCommand(dataDir *string, streams genericiooptions.IOStreams) 
 				if err != nil {
 					errs = append(errs, err)
 				} else if pods := podsOf(img, uses); len(pods) > 0 {
-					errs = append(errs, fmt.Errorf("image %s is in use by %s: delete what needs it first", img.Ref, strings.Join(pods, ", ")))
+					errs = append(errs, fmt.Errorf("image %s is in use by %s: delete those pods first", img.Ref, strings.Join(pods, ", ")))
 				} else {
 					images = append(images, img)
 				}

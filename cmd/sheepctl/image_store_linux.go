@@ -50,7 +50,7 @@ func importHere(cmd *cobra.Command, dataDir, name string, in io.Reader, streams 
 			return err
 		}
 		if img.Devices > 0 {
-			if _, err := fmt.Fprintf(streams.ErrOut, "%d device nodes left out: containers get their own /dev\n", img.Devices); err != nil {
+			if _, err := fmt.Fprintf(streams.ErrOut, "%d device nodes skipped: containers get their own /dev\n", img.Devices); err != nil {
 				return err
 			}
 		}

@@ -27,9 +27,9 @@ import (
 func newNetworkCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "network",
-		Short: "Look into the network between pods",
-		Long: "Look into the network between pods.\n\n" +
-			"How many connections each Service got on a node, and what network policies refused there:\n" +
+		Short: "Inspect the pod network",
+		Long: "Inspect the pod network.\n\n" +
+			"For a node's connection counts by Service, and packets denied by NetworkPolicies:\n" +
 			"  sheepctl get --raw /api/v1/nodes/NAME/proxy/metrics",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -43,15 +43,13 @@ func newTraceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	domain := "cluster.local"
 	cmd := &cobra.Command{
 		Use:   "trace POD HOST:PORT",
-		Short: "Say step by step what becomes of a connection from a pod",
-		Long: "Say step by step what becomes of a connection from a pod: what the name stands for, which\n" +
-			"Service has the address, which of its endpoints are used, which network policies let it\n" +
-			"pass, by which way it gets to the other node, and where it ends.\n\n" +
-			"The pod sends nothing. The answer follows from the API's objects, and from what the agents\n" +
-			"report of their host firewalls and of pings between the nodes. It does not evaluate\n" +
-			"your own firewall rules, nor know whether a program listens. The\n" +
-			"exit code is 0 when there is an answer, also if the connection is refused, and 1 when\n" +
-			"there is no such pod, name or port.",
+		Short: "Trace a connection from a pod, step by step",
+		Long: "Trace a connection from a pod, step by step: DNS resolution, the Service and its endpoints,\n" +
+			"NetworkPolicies, the route to the other node, and the destination.\n\n" +
+			"The pod sends no packets. The result is computed from API objects, and from the agents'\n" +
+			"reports on host firewalls and pings between nodes. It does not evaluate your own firewall\n" +
+			"rules or check that a process listens. The exit code is 0 if the trace completes, even if\n" +
+			"the connection would be refused, and 1 if the pod, name or port does not exist.",
 		Example: "  sheepctl network trace web-0 db:5432\n  sheepctl network trace -n shop web-0 10.43.0.7:80 -o json\n" +
 			"  sheepctl network trace web-0 kube-dns.kube-system:53 --protocol udp",
 		Args: exactly(2),
@@ -88,7 +86,7 @@ func newTraceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	}
 	cmd.Flags().StringVarP(&output, "output", "o", "", "Output format: json, or empty for text")
 	cmd.Flags().StringVar(&protocol, "protocol", "tcp", "Protocol of the connection: tcp, udp or sctp")
-	cmd.Flags().StringVar(&domain, "dns-domain", domain, "The cluster's domain, as its agents have it")
+	cmd.Flags().StringVar(&domain, "dns-domain", domain, "The cluster's DNS domain, as configured on its agents")
 	return cmd
 }
 
@@ -96,7 +94,7 @@ func parseCall(pod, target, protocol string) (agent.Call, error) {
 	host, port, err := net.SplitHostPort(target)
 	number, bad := strconv.ParseUint(port, 10, 16)
 	if err != nil || bad != nil || host == "" || number == 0 {
-		return agent.Call{}, fmt.Errorf("%q is no HOST:PORT, such as db:5432 or 10.43.0.7:80", target)
+		return agent.Call{}, fmt.Errorf("%q is not HOST:PORT, such as db:5432 or 10.43.0.7:80", target)
 	}
 	p := corev1.Protocol(strings.ToUpper(protocol))
 	if p != corev1.ProtocolTCP && p != corev1.ProtocolUDP && p != corev1.ProtocolSCTP {
@@ -143,7 +141,7 @@ func readWorld(ctx context.Context, client kubernetes.Interface) (*agent.World, 
 		return w, nil // older servers do not say
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the range of Services' addresses: %w", err)
+		return nil, fmt.Errorf("read the service CIDR: %w", err)
 	}
 	for _, text := range cidr.Spec.CIDRs {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {

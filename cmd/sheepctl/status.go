@@ -21,10 +21,10 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Use:   "status",
 		Short: "Show members, leader, health, and which server reaches which",
 		Long: "Show members, leader, term, indexes, health, and which server reaches which. All servers are\n" +
-			"asked. Leader and term are from the best-informed one, or from the one that --server names.\n" +
+			"queried. Leader and term are from the best-informed one, or from the one that --server names.\n" +
 			"Without a leader it says what to do. The exit code is 0 when there is a leader, else 1.\n" +
 			"LEVEL is the highest command level that a server's build can apply. The cluster's own is\n" +
-			"raised by itself once every server can; until then it says who holds it up.",
+			"raised automatically once every server supports it; until then the output names those that do not.",
 		Example: "  sheepctl cluster status\n  sheepctl cluster status --server https://10.0.0.1:9876 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -59,7 +59,7 @@ func (s *settings) load(args, environ []string) (err error) {
 func (s *settings) tellOld(logger hclog.Logger) {
 	s.flags.VisitAll(func(f *pflag.Flag) {
 		if f.Deprecated != "" && s.isSet(f.Name) {
-			logger.Warn("a setting is out of use", "setting", s.set[f.Name], "reason", f.Deprecated)
+			logger.Warn("deprecated setting", "setting", s.set[f.Name], "reason", f.Deprecated)
 		}
 	})
 }
@@ -150,7 +150,7 @@ func (s *settings) checkDropped(path string, text []byte, values map[string]conf
 	}
 	if dir := strings.Join(values["data-dir"].Items, ""); slices.Contains(dropped, "data-dir") && hasJoined(s.DataDir) && !hasJoined(dir) {
 		return dropped, fmt.Errorf("%s: data-dir: earlier releases ignored this key, and this machine's data is in %s, not in %s; "+
-			"remove the key to keep that data, or make the file one YAML document without indentation to start anew", path, s.DataDir, dir)
+			"remove the key to keep that data, or make the file one YAML document without indentation to start with empty data", path, s.DataDir, dir)
 	}
 	return dropped, nil
 }

@@ -27,20 +27,20 @@ const usage = `Shepherd runs containers on a cluster of machines that survives t
 Usage:
   shepherd --mode standalone                                      one machine, server and agent
   shepherd --mode server --bootstrap                              the first server of a cluster
-  shepherd --mode server --join HOST:9876 --token-file FILE       a further server
+  shepherd --mode server --join HOST:9876 --token-file FILE       an additional server
   shepherd --mode agent --join HOST:9876 --token-file FILE        a worker machine
   shepherd check [SETTINGS] [-o json]                             examine this machine before its first start
   shepherd cleanup [--data-dir DIR] [--run-dir DIR] [--cgroup-root NAME]
-                                                                  stop all pods of this machine and remove what they leave
+                                                                  stop all pods of this machine and clean up after them
   shepherd compact [--data-dir DIR]                               shrink the Raft log of this machine's stopped server
-  shepherd recover [--data-dir DIR] [--accept-different-state]    the majority is lost for good: let this machine's stopped server go on alone
+  shepherd recover [--data-dir DIR] [--accept-different-state]    after permanent quorum loss: make this stopped server the only member
   shepherd version, or --version
 
-Every server has the tokens to join with, /var/lib/shepherd/token/server and token/agent,
+Every server has the join tokens, /var/lib/shepherd/token/server and token/agent,
 and the administrator's kubeconfig, /var/lib/shepherd/admin.kubeconfig.
 
 Metrics for Prometheus: GET /metrics of every server, /api/v1/nodes/NAME/proxy/metrics for a
-worker and its volumes, and the same with /cadvisor at its end for what containers use.
+worker and its volumes, and /api/v1/nodes/NAME/proxy/metrics/cadvisor for container CPU and memory.
 
 Each setting below can be given on the command line, in the environment (SHEPHERD_DATA_DIR for
 --data-dir), or in the --config file (data-dir: /srv). Most clusters need only the first group.
@@ -84,7 +84,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 		}
 	}
 	if command == "recover" {
-		s.groups[0].BoolVar(&s.acceptDifference, "accept-different-state", false, "recover: also from a server whose state was found to differ from that of the majority; its objects may be wrong")
+		s.groups[0].BoolVar(&s.acceptDifference, "accept-different-state", false, "recover: proceed even if this server's state has diverged from the majority; its objects may be wrong")
 		s.flags.AddFlagSet(s.groups[0])
 	}
 	if err := s.load(args, environ); err != nil {

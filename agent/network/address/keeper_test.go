@@ -117,7 +117,7 @@ func TestStranger(t *testing.T) {
 	eventually(t, "a says why it does not take it", func() bool {
 		select {
 		case got := <-told:
-			if !strings.HasPrefix(got, shared.String()+": it is not taken: another machine (") {
+			if !strings.HasPrefix(got, shared.String()+": address conflict: another machine (") {
 				t.Errorf("told %q", got)
 			}
 			return true

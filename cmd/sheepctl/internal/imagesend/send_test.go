@@ -48,7 +48,7 @@ func TestUploadReportsEachNode(t *testing.T) {
 		if err := u.Run(t.Context(), []string{"flaky", "mute", "old", "slow"}); err == nil || !strings.HasSuffix(err.Error(), "--nodes mute,old") {
 			t.Errorf("error %v", err)
 		}
-		for _, want := range []string{"slow: 1.0 of 2.0 MB (50%)", "slow: imported web:1", "flaky: imported web:1", "old: failed: the server has an earlier version"} {
+		for _, want := range []string{"slow: 1.0 of 2.0 MB (50%)", "slow: imported web:1", "flaky: imported web:1", "old: failed: the server has an older version"} {
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("no %q in\n%s", want, &out)
 			}

@@ -80,7 +80,7 @@ func merge(views []*view, pinned bool) *Result {
 	switch {
 	case r.Leader != "" || len(r.Members) == 0:
 	case best.Leader != "":
-		r.Message = fmt.Sprintf("%s is cut off from the leader; %s leads in term %d. Repair the network between the servers", r.Server, best.Leader, best.Term)
+		r.Message = fmt.Sprintf("%s is partitioned from the leader; %s leads in term %d. Repair the network between the servers", r.Server, best.Leader, best.Term)
 	default:
 		r.Message = r.advice()
 	}
@@ -129,7 +129,7 @@ func describe(m *wire.Member, views []*view) Server {
 // explain marks a running member that has no link to the leader.
 func (r *Result) explain(m *wire.Member, s Server) {
 	if _, broken := r.Link(m.Name, r.Leader); broken && s.alive {
-		m.Healthy, m.Detail = false, strings.TrimSuffix("running, but cut off from the leader; "+m.Detail, "; ")
+		m.Healthy, m.Detail = false, strings.TrimSuffix("running, but partitioned from the leader; "+m.Detail, "; ")
 	}
 }
 
@@ -169,9 +169,9 @@ func (r *Result) advice() string {
 			}
 		}
 	}
-	const moved = "if they run at other addresses, say so: sheepctl cluster meet ADDRESS..."
+	const moved = "if their addresses have changed, run: sheepctl cluster meet ADDRESS..."
 	all := len(heard) + len(silent)
-	count, missing := fmt.Sprintf("no leader; %d of %d voters answer", len(heard), all), all/2+1-len(heard)
+	count, missing := fmt.Sprintf("no leader; %d of %d voters respond", len(heard), all), all/2+1-len(heard)
 	switch {
 	case missing <= 0 && len(cut) == 0:
 		return count + ", enough to elect one: wait for the election"
@@ -180,7 +180,8 @@ func (r *Result) advice() string {
 	case longest < 0:
 		return fmt.Sprintf("%s. Start %d of: %s", count, missing, strings.Join(silent, ", "))
 	}
-	return fmt.Sprintf("%s: %s; %d more needed to elect one of: %s. Check those machines: they may be running behind a network fault. Start them; %s "+
-		"Only if they are lost for good: stop Shepherd on %s, whose log is the longest, and run there: shepherd recover --data-dir %s",
+	return fmt.Sprintf("%s: %s; %d more needed to elect one of: %s. Check those machines: they may be running behind a network fault. "+
+		"Start them; %s Only if they are permanently lost: stop Shepherd on %s, whose log is the longest, and run there: shepherd "+
+		"recover --data-dir %s",
 		count, strings.Join(heard, ", "), missing, strings.Join(silent, ", "), moved, r.Members[longest].Name, cmp.Or(r.Servers[longest].dataDir, "DATA"))
 }
