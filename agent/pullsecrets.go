@@ -42,7 +42,9 @@ func addKeys(keys *image.Keyring, secret *corev1.Secret) error {
 func pullSecrets(pod *corev1.Pod) []string {
 	var names []string
 	for _, ref := range pod.Spec.ImagePullSecrets {
-		names = append(names, ref.Name)
+		if ref.Name != "" { // charts leave empty ones behind
+			names = append(names, ref.Name)
+		}
 	}
 	return names
 }

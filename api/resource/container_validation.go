@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 )
 
 // validateContainers checks all containers of a pod together: their names and
@@ -85,6 +86,7 @@ func validateContainer(c *corev1.Container, volumes map[string]*corev1.VolumeSou
 	errs = append(errs, validatePorts(c.Ports, hostNetwork, path.Child("ports"))...)
 	errs = append(errs, validateEnv(c.Env, path.Child("env"))...)
 	errs = append(errs, validateEnvFrom(c.EnvFrom, path.Child("envFrom"))...)
+	errs = append(errs, validateEnvReferences(c, false, path)...)
 	errs = append(errs, validateMounts(c, volumes, path)...)
 	errs = append(errs, validateResources(&c.Resources, path.Child("resources"))...)
 	return append(errs, validateContainerSecurity(c.SecurityContext, path.Child("securityContext"))...)
@@ -110,14 +112,14 @@ func validatePorts(ports []corev1.ContainerPort, hostNetwork bool, path *field.P
 		if p.HostPort != 0 {
 			errs = append(errs, validatePortNumber(int64(p.HostPort), at.Child("hostPort"))...)
 		}
-		if hostNetwork && p.HostPort != p.ContainerPort {
+		if hostNetwork && p.HostPort != 0 && p.HostPort != p.ContainerPort {
 			errs = append(errs, field.Invalid(at.Child("containerPort"), p.ContainerPort, "must match `hostPort` when `hostNetwork` is true"))
 		}
 		errs = append(errs, validateProtocol(p.Protocol, at.Child("protocol"))...)
 		if p.HostIP != "" {
 			errs = append(errs, validation.IsValidIPForLegacyField(at.Child("hostIP"), p.HostIP, false, nil)...)
 			if ip, err := netip.ParseAddr(p.HostIP); err == nil && !ip.Is4() && p.HostPort != 0 && !hostNetwork {
-				errs = append(errs, field.Invalid(at.Child("hostIP"), p.HostIP, "must be an IPv4 address: pods have no others"))
+				errs = append(errs, field.Invalid(at.Child("hostIP"), p.HostIP, "must be an IPv4 address: the pod network is IPv4 only"))
 			}
 		}
 	}
@@ -268,6 +270,37 @@ func validateEnvFrom(sources []corev1.EnvFromSource, path *field.Path) field.Err
 			errs = append(errs, field.Required(at.Child("secretRef", "name"), ""))
 		case source.ConfigMapRef == nil && source.SecretRef == nil:
 			errs = append(errs, field.Invalid(at, "", "must specify one of: `configMapRef` or `secretRef`"))
+		}
+	}
+	return errs
+}
+
+// validateEnvReferences checks the names of the optional, or of the required, ConfigMaps and Secrets
+// of a container's environment. No object can have an invalid name.
+func validateEnvReferences(c *corev1.Container, optional bool, path *field.Path) field.ErrorList {
+	var errs field.ErrorList
+	check := func(name string, isOptional *bool, at *field.Path) {
+		if name != "" && ptr.Deref(isOptional, false) == optional {
+			errs = append(errs, validateSubdomain(name, at.Child("name"))...)
+		}
+	}
+	for i, e := range c.Env {
+		if e.ValueFrom == nil {
+			continue
+		}
+		if r := e.ValueFrom.ConfigMapKeyRef; r != nil {
+			check(r.Name, r.Optional, path.Child("env").Index(i).Child("valueFrom", "configMapKeyRef"))
+		}
+		if r := e.ValueFrom.SecretKeyRef; r != nil {
+			check(r.Name, r.Optional, path.Child("env").Index(i).Child("valueFrom", "secretKeyRef"))
+		}
+	}
+	for i, e := range c.EnvFrom {
+		if r := e.ConfigMapRef; r != nil {
+			check(r.Name, r.Optional, path.Child("envFrom").Index(i).Child("configMapRef"))
+		}
+		if r := e.SecretRef; r != nil {
+			check(r.Name, r.Optional, path.Child("envFrom").Index(i).Child("secretRef"))
 		}
 	}
 	return errs

@@ -111,6 +111,7 @@ func definePrepare[T object](k *Kind, t typed[T]) {
 		if t.setStatus != nil {
 			t.setStatus(n, o.DeepCopyObject().(T))
 		}
+		keepHostPorts(n, o)
 		if t.update != nil {
 			t.update(n, o)
 		}
@@ -154,7 +155,7 @@ func annotationsWithStatus(sent, old map[string]string) map[string]string {
 	return all
 }
 
-// keepSystemMetadata keeps what only the server sets. A UID or a creation time
+// keepSystemMetadata keeps what only the server sets. A UID
 // that the client did send stays, for validation to refuse when it differs.
 func keepSystemMetadata(n, o metav1.Object) {
 	n.SetSelfLink("")
@@ -162,9 +163,7 @@ func keepSystemMetadata(n, o metav1.Object) {
 	if n.GetUID() == "" {
 		n.SetUID(o.GetUID())
 	}
-	if t := n.GetCreationTimestamp(); t.IsZero() {
-		n.SetCreationTimestamp(o.GetCreationTimestamp())
-	}
+	n.SetCreationTimestamp(o.GetCreationTimestamp())
 	if n.GetDeletionTimestamp().IsZero() && o.GetDeletionTimestamp() != nil {
 		n.SetDeletionTimestamp(o.GetDeletionTimestamp().DeepCopy())
 	}
@@ -208,7 +207,7 @@ func defineValidation[T object](k *Kind, t typed[T]) {
 		if t.warnings != nil {
 			warnings = append(warnings, t.warnings(obj.(T))...)
 		}
-		return warnings
+		return append(warnings, kubernetesWarnings(obj.(T))...)
 	}
 	if t.setStatus == nil {
 		return
@@ -216,7 +215,12 @@ func defineValidation[T object](k *Kind, t typed[T]) {
 	k.ValidateStatusUpdate = func(new, old runtime.Object) field.ErrorList {
 		errs := apivalidation.ValidateObjectMetaAccessorUpdate(new.(T), old.(T), metadataPath)
 		if t.validateStatusUpdate != nil {
-			errs = append(errs, t.validateStatusUpdate(new.(T), old.(T))...)
+			bad := t.validateStatusUpdate(new.(T), old.(T))
+			if len(bad) > 0 {
+				stored := old.DeepCopyObject().(T)
+				bad, _ = tolerate(bad, t.validateStatusUpdate(stored, stored))
+			}
+			errs = append(errs, bad...)
 		}
 		return errs
 	}

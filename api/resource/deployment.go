@@ -29,7 +29,7 @@ var deploymentKind = define(
 		defaults:             defaultDeployment,
 		create:               func(d *appsv1.Deployment) { d.Status = appsv1.DeploymentStatus{} },
 		setStatus:            func(dst, src *appsv1.Deployment) { dst.Status = src.Status },
-		spec:                 func(d *appsv1.Deployment) any { return d.Spec },
+		spec:                 func(d *appsv1.Deployment) any { return []any{d.Spec, d.Annotations} }, // its ReplicaSets get the annotations
 		validate:             validateDeployment,
 		validateUpdate:       validateDeploymentUpdate,
 		validateStatusUpdate: validateDeploymentStatusUpdate,
@@ -98,8 +98,8 @@ var ScaleTable = &Kind{
 	GVK: scaleSubresource.GVK,
 	Columns: []metav1.TableColumnDefinition{
 		nameColumn,
-		column("Desired", "integer", "Number of replicas that are wanted."),
-		column("Available", "integer", "Number of replicas that are there."),
+		column("Desired", "integer", "Desired number of replicas."),
+		column("Available", "integer", "Observed number of replicas."),
 		ageColumn,
 	},
 	Row: func(obj runtime.Object, now time.Time) []any {

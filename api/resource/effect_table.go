@@ -22,10 +22,10 @@ import (
 
 const (
 	noWindows          = "all nodes run Linux"
-	noSELinux          = "SELinux labels are not set; seccomp and capabilities hold the container back"
-	noVolume           = "volumes of this kind are not supported; there are persistentVolumeClaim, ephemeral, nfs, hostPath, emptyDir, configMap, secret, downwardAPI and projected"
-	noBlock            = "there are no block volumes"
-	noPersistentVolume = "volumes of this kind are not supported; there are local, hostPath and nfs"
+	noSELinux          = "SELinux labels are not set; seccomp and capabilities confine the container"
+	noVolume           = "this volume type is not supported; supported: persistentVolumeClaim, ephemeral, nfs, hostPath, emptyDir, configMap, secret, downwardAPI and projected"
+	noBlock            = "block volumes are not supported"
+	noPersistentVolume = "this volume type is not supported; supported: local, hostPath and nfs"
 	noMetric           = "only cpu and memory are measured"
 	noQueues           = "each client has one queue, limited by its requests in flight"
 	noOwner            = "the files of a volume belong to root; use fsGroup"
@@ -42,13 +42,13 @@ var effects = map[reflect.Type][]rule{
 		honours("priorityClassName priority preemptionPolicy runtimeClassName"),
 		honours("hostNetwork hostPID hostIPC shareProcessNamespace securityContext hostname hostnameOverride subdomain hostAliases readinessGates os"),
 		honours("serviceAccountName automountServiceAccountToken imagePullSecrets enableServiceLinks ephemeralContainers"),
-		moots("serviceAccount", "it is the former name of serviceAccountName"),
+		moots("serviceAccount", "deprecated alias of serviceAccountName"),
 		refuses("hostUsers", "user namespaces are not supported yet").of("false"),
-		refuses("setHostnameAsFQDN", "the host name is always the short one").of("true"),
-		refuses("resources", "limits of a whole pod are not supported; set those of its containers"),
-		refuses("resourceClaims", "there are no ResourceClaims"),
-		refuses("schedulingGroup", "there are no groups of pods"),
-		refuses("evictionResponders", "evictions are not announced"),
+		refuses("setHostnameAsFQDN", "the hostname is always the short name").of("true"),
+		refuses("resources", "pod-level resources are not supported; set container resources"),
+		refuses("resourceClaims", "ResourceClaims are not supported"),
+		refuses("schedulingGroup", "pod groups are not supported"),
+		refuses("evictionResponders", "eviction responders are not supported"),
 	},
 	reflect.TypeFor[corev1.PodOS]():                {refuses("name", noWindows).of("windows"), honours("name")},
 	reflect.TypeFor[corev1.HostAlias]():            {honours("ip hostnames")},
@@ -78,15 +78,15 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.Container](): {
 		honours("name image imagePullPolicy command args workingDir env envFrom ports resources volumeMounts restartPolicy"),
 		honours("livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy securityContext tty stdin stdinOnce"),
-		moots("resizePolicy", "containers are not resized while they run"),
+		moots("resizePolicy", "in-place resize is not supported"),
 		refuses("volumeDevices", noBlock),
-		refuses("restartPolicyRules", "rules by exit code are not supported; there is restartPolicy"),
+		refuses("restartPolicyRules", "rules by exit code are not supported; use restartPolicy"),
 	},
 	reflect.TypeFor[corev1.EphemeralContainer](): {
 		honours("name image imagePullPolicy command args workingDir env envFrom volumeMounts targetContainerName"),
 		honours("terminationMessagePath terminationMessagePolicy securityContext tty stdin stdinOnce"),
-		refuses("ports resources resizePolicy livenessProbe readinessProbe startupProbe lifecycle", "a container for debugging has none"),
-		refuses("restartPolicy restartPolicyRules", "a container for debugging runs once"),
+		refuses("ports resources resizePolicy livenessProbe readinessProbe startupProbe lifecycle", "cannot be set for an ephemeral container"),
+		refuses("restartPolicy restartPolicyRules", "an ephemeral container is never restarted"),
 		refuses("volumeDevices", noBlock),
 	},
 	reflect.TypeFor[corev1.ContainerPort](): {honours("name containerPort protocol hostPort hostIP")},
@@ -104,15 +104,15 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.SecretEnvSource]():       {honours("name optional")},
 	reflect.TypeFor[corev1.ResourceRequirements](): {
 		honours("limits requests"),
-		refuses("limits requests", "nodes have no huge pages to give").of("hugepages-*"),
-		refuses("claims", "there are no ResourceClaims"),
+		refuses("limits requests", "huge pages are not supported").of("hugepages-*"),
+		refuses("claims", "ResourceClaims are not supported"),
 	},
 	reflect.TypeFor[corev1.VolumeMount](): {
 		honours("name mountPath readOnly subPath subPathExpr"),
-		moots("recursiveReadOnly", "readOnly is for all that is mounted below, too"),
+		moots("recursiveReadOnly", "readOnly is always recursive"),
 		honours("mountPropagation"),
-		refuses("mountPropagation", "what a container mounts does not reach the node").of("Bidirectional"),
-		refuses("bindMountOptions", "options of mounts are not supported; there is readOnly"),
+		refuses("mountPropagation", "mounts do not propagate from a container to the node").of("Bidirectional"),
+		refuses("bindMountOptions", "bind mount options are not supported; use readOnly"),
 	},
 	reflect.TypeFor[corev1.Probe](): {
 		honours("exec httpGet tcpSocket grpc initialDelaySeconds timeoutSeconds periodSeconds successThreshold failureThreshold terminationGracePeriodSeconds"),
@@ -131,8 +131,8 @@ var effects = map[reflect.Type][]rule{
 		honours("runAsUser runAsGroup runAsNonRoot supplementalGroups fsGroup sysctls seccompProfile"),
 		honours("seLinuxOptions windowsOptions appArmorProfile"),
 		honours("fsGroupChangePolicy"),
-		moots("seLinuxChangePolicy", "it goes with seLinuxOptions"),
-		refuses("supplementalGroupsPolicy", "the groups that the image gives to its user are always added").of("Strict"),
+		moots("seLinuxChangePolicy", "only used with seLinuxOptions"),
+		refuses("supplementalGroupsPolicy", "the groups of the image's user are always merged").of("Strict"),
 	},
 	reflect.TypeFor[corev1.SecurityContext](): {
 		honours("capabilities privileged runAsUser runAsGroup runAsNonRoot readOnlyRootFilesystem allowPrivilegeEscalation procMount seccompProfile"),
@@ -142,14 +142,14 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.Sysctl]():       {honours("name value")},
 	reflect.TypeFor[corev1.SeccompProfile](): {
 		honours("type"),
-		refuses("type", "profiles from files of the node are not supported; there are RuntimeDefault and Unconfined").of("Localhost"),
-		moots("localhostProfile", "it goes with type Localhost"),
+		refuses("type", "Localhost profiles are not supported; use RuntimeDefault or Unconfined").of("Localhost"),
+		moots("localhostProfile", "only used with type Localhost"),
 	},
 	reflect.TypeFor[corev1.AppArmorProfile](): {
 		honours("type"),
 		refuses("type", "AppArmor profiles are not supported").of("Localhost"),
-		ignores("type", "AppArmor profiles are not supported; seccomp and capabilities hold the container back").of("RuntimeDefault"),
-		moots("localhostProfile", "it goes with type Localhost"),
+		ignores("type", "AppArmor profiles are not supported; seccomp and capabilities confine the container").of("RuntimeDefault"),
+		moots("localhostProfile", "only used with type Localhost"),
 	},
 	reflect.TypeFor[corev1.SELinuxOptions]():                {ignores("user role type level", noSELinux)},
 	reflect.TypeFor[corev1.WindowsSecurityContextOptions](): {refuses("gmsaCredentialSpecName gmsaCredentialSpec runAsUserName hostProcess", noWindows)},
@@ -163,7 +163,7 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.HostPathVolumeSource](): {honours("path type")},
 	reflect.TypeFor[corev1.EmptyDirVolumeSource](): {
 		honours("medium sizeLimit"),
-		refuses("mode", "every user may write to it; use fsGroup"),
+		refuses("mode", "an emptyDir is always world-writable; use fsGroup"),
 	},
 	reflect.TypeFor[corev1.NFSVolumeSource]():                   {honours("server path readOnly")},
 	reflect.TypeFor[corev1.PersistentVolumeClaimVolumeSource](): {honours("claimName readOnly")},
@@ -172,16 +172,16 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.PersistentVolumeClaimSpec](): {
 		honours("accessModes selector resources volumeName storageClassName volumeMode"),
 		refuses("volumeMode", noBlock).of("Block"),
-		refuses("dataSource dataSourceRef", "volumes are not filled from others yet; copy the data with a pod"),
-		refuses("volumeAttributesClassName", "there are no VolumeAttributesClasses"),
+		refuses("dataSource dataSourceRef", "volume cloning and snapshots are not supported; copy the data with a pod"),
+		refuses("volumeAttributesClassName", "VolumeAttributesClasses are not supported"),
 	},
-	reflect.TypeFor[corev1.VolumeResourceRequirements](): {honours("requests"), ignores("limits", "the size of the volume is what requests say")},
+	reflect.TypeFor[corev1.VolumeResourceRequirements](): {honours("requests"), ignores("limits", "requests determine the volume size")},
 	reflect.TypeFor[corev1.PersistentVolumeSpec](): {
 		honours("capacity accessModes claimRef persistentVolumeReclaimPolicy storageClassName mountOptions volumeMode nodeAffinity"),
 		honours("local hostPath nfs"),
 		refuses("volumeMode", noBlock).of("Block"),
-		refuses("persistentVolumeReclaimPolicy", "Kubernetes has given it up; there are Retain and Delete").of("Recycle"),
-		refuses("volumeAttributesClassName", "there are no VolumeAttributesClasses"),
+		refuses("persistentVolumeReclaimPolicy", "deprecated in Kubernetes; use Retain or Delete").of("Recycle"),
+		refuses("volumeAttributesClassName", "VolumeAttributesClasses are not supported"),
 		refuses("csi iscsi fc flexVolume cephfs rbd glusterfs cinder flocker quobyte scaleIO storageos portworxVolume", noPersistentVolume),
 		refuses("gcePersistentDisk awsElasticBlockStore azureFile azureDisk vsphereVolume photonPersistentDisk", noPersistentVolume),
 	},
@@ -189,7 +189,7 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.VolumeNodeAffinity](): {honours("required")},
 	reflect.TypeFor[corev1.ObjectReference](): {
 		honours("kind namespace name uid apiVersion"),
-		moots("resourceVersion fieldPath", "the UID says which object is meant"),
+		moots("resourceVersion fieldPath", "the UID identifies the object"),
 	},
 	reflect.TypeFor[corev1.ConfigMapVolumeSource]():   {honours("name items defaultMode optional"), refuses("defaultUser", noOwner)},
 	reflect.TypeFor[corev1.SecretVolumeSource]():      {honours("secretName items defaultMode optional"), refuses("defaultUser", noOwner)},
@@ -199,7 +199,7 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.DownwardAPIVolumeFile]():   {honours("path fieldRef resourceFieldRef mode"), refuses("user", noOwner)},
 	reflect.TypeFor[corev1.VolumeProjection](): {
 		honours("secret configMap downwardAPI serviceAccountToken"),
-		refuses("clusterTrustBundle podCertificate", "there are no certificates for pods; use a secret"),
+		refuses("clusterTrustBundle podCertificate", "pod certificates and trust bundles are not supported; use a Secret"),
 	},
 	reflect.TypeFor[corev1.SecretProjection]():              {honours("name items optional")},
 	reflect.TypeFor[corev1.ConfigMapProjection]():           {honours("name items optional")},
@@ -216,7 +216,7 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[batchv1.JobSpec](): {
 		honours("parallelism completions completionMode activeDeadlineSeconds backoffLimit backoffLimitPerIndex maxFailedIndexes"),
 		honours("podFailurePolicy successPolicy podReplacementPolicy selector manualSelector template ttlSecondsAfterFinished suspend managedBy"),
-		refuses("scheduling", "there are no groups of pods"),
+		refuses("scheduling", "pod groups are not supported"),
 	},
 	reflect.TypeFor[batchv1.PodFailurePolicy]():                       {honours("rules")},
 	reflect.TypeFor[batchv1.PodFailurePolicyRule]():                   {honours("action onExitCodes onPodConditions")},
@@ -242,8 +242,8 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[appsv1.StatefulSetOrdinals]():                             {honours("start")},
 	reflect.TypeFor[corev1.PersistentVolumeClaim](): {
 		honours("metadata"),
-		moots("spec", "what it asks for is judged with the claims that are made of it"),
-		moots("kind apiVersion status", "a template for claims has none of its own"),
+		moots("spec", "in a claim template, it takes effect in the claims"),
+		moots("kind apiVersion status", "unused in a claim template"),
 	},
 	reflect.TypeFor[policyv1.PodDisruptionBudgetSpec](): {honours("minAvailable maxUnavailable selector unhealthyPodEvictionPolicy")},
 
@@ -297,12 +297,12 @@ var effects = map[reflect.Type][]rule{
 		honours("type selector ports clusterIP clusterIPs ipFamilies ipFamilyPolicy publishNotReadyAddresses externalName"),
 		honours("sessionAffinity sessionAffinityConfig internalTrafficPolicy externalTrafficPolicy healthCheckNodePort"),
 		honours("allocateLoadBalancerNodePorts loadBalancerIP loadBalancerClass loadBalancerSourceRanges"),
-		ignores("trafficDistribution", "requests go to all endpoints alike, near or far"),
-		ignores("externalIPs", "only nodes whose agent runs with --external-ips lead external addresses to the pods"),
+		ignores("trafficDistribution", "topology-aware routing is not supported"),
+		ignores("externalIPs", "only nodes whose agent runs with --external-ips route external IPs to the pods"),
 	},
 	reflect.TypeFor[corev1.SessionAffinityConfig](): {honours("clientIP")},
 	reflect.TypeFor[corev1.ClientIPConfig](): {
-		ignores("timeoutSeconds", "a client's endpoint follows from its address: it keeps it for as long as that is there, but for the share of clients that a new endpoint takes over").unless("10800"),
+		ignores("timeoutSeconds", "session affinity hashes the client IP and has no timeout").unless("10800"),
 	},
 	reflect.TypeFor[corev1.ServicePort](): {honours("name protocol appProtocol port targetPort nodePort")},
 
@@ -313,10 +313,10 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[networkingv1.NetworkPolicyPeer]():        {honours("podSelector namespaceSelector ipBlock")},
 	reflect.TypeFor[networkingv1.IPBlock]():                  {honours("cidr except")},
 	reflect.TypeFor[networkingv1.IngressSpec](): {
-		moots("ingressClassName defaultBackend rules tls", "they are for the controller that serves the Ingress"),
+		moots("ingressClassName defaultBackend rules tls", "read by the ingress controller"),
 	},
-	reflect.TypeFor[networkingv1.IngressClassSpec](): {moots("controller parameters", "they are for the controller that serves the class")},
-	reflect.TypeFor[networkingv1.IPAddressSpec]():    {moots("parentRef", "it is a note of who has the address")},
+	reflect.TypeFor[networkingv1.IngressClassSpec](): {moots("controller parameters", "read by the ingress controller")},
+	reflect.TypeFor[networkingv1.IPAddressSpec]():    {moots("parentRef", "informational")},
 
 	reflect.TypeFor[certificatesv1.CertificateSigningRequestSpec](): {
 		honours("request signerName expirationSeconds usages"),
@@ -329,9 +329,9 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[coordinationv1.LeaseSpec]():     {honours("holderIdentity leaseDurationSeconds acquireTime renewTime leaseTransitions strategy preferredHolder")},
 	reflect.TypeFor[corev1.NodeSpec](): {
 		honours("podCIDR podCIDRs unschedulable taints"),
-		moots("providerID", "it is a note for others"),
-		moots("externalID configSource", "Kubernetes has given them up"),
-		refuses("podPreemptionPolicy", "pods make room for more important ones on all nodes alike"),
+		moots("providerID", "informational"),
+		moots("externalID configSource", "deprecated in Kubernetes"),
+		refuses("podPreemptionPolicy", "per-node preemption policies are not supported"),
 	},
 	reflect.TypeFor[corev1.Taint](): {honours("key value effect timeAdded")},
 
@@ -344,10 +344,10 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.TopologySelectorLabelRequirement](): {honours("key values")},
 	reflect.TypeFor[storagev1.StorageClass](): {
 		honours("provisioner reclaimPolicy volumeBindingMode allowedTopologies"),
-		moots("parameters mountOptions", "they are for the provisioner"),
-		ignores("allowVolumeExpansion", "volumes keep the size that they were made with").of("true"),
+		moots("parameters mountOptions", "read by the provisioner"),
+		ignores("allowVolumeExpansion", "volume expansion is not supported").of("true"),
 	},
-	reflect.TypeFor[schedulingv1.PriorityClass](): {honours("value globalDefault preemptionPolicy"), moots("description", "it is for people")},
+	reflect.TypeFor[schedulingv1.PriorityClass](): {honours("value globalDefault preemptionPolicy"), moots("description", "informational")},
 	reflect.TypeFor[nodev1.RuntimeClass]():        {honours("handler overhead scheduling")},
 	reflect.TypeFor[nodev1.Overhead]():            {honours("podFixed")},
 	reflect.TypeFor[nodev1.Scheduling]():          {honours("nodeSelector tolerations")},
@@ -356,8 +356,8 @@ var effects = map[reflect.Type][]rule{
 		moots("secrets", "pods may use all secrets of their namespace"),
 	},
 	reflect.TypeFor[corev1.Event](): {
-		moots("involvedObject reason message source type firstTimestamp lastTimestamp eventTime count series", "it is for people"),
-		moots("action related reportingComponent reportingInstance", "it is for people"),
+		moots("involvedObject reason message source type firstTimestamp lastTimestamp eventTime count series", "informational"),
+		moots("action related reportingComponent reportingInstance", "informational"),
 	},
 	reflect.TypeFor[corev1.Endpoints]():               {honours("subsets")},
 	reflect.TypeFor[corev1.EndpointSubset]():          {honours("addresses notReadyAddresses ports")},
@@ -368,8 +368,8 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[discoveryv1.EndpointConditions](): {honours("ready serving terminating")},
 	reflect.TypeFor[discoveryv1.Endpoint](): {
 		honours("addresses conditions hostname targetRef nodeName"),
-		moots("zone deprecatedTopology", "it is a note of where the endpoint is"),
-		ignores("hints", "requests go to all endpoints alike, near or far"),
+		moots("zone deprecatedTopology", "informational"),
+		ignores("hints", "topology-aware routing is not supported"),
 	},
 	reflect.TypeFor[rbacv1.Role]():               {honours("rules")},
 	reflect.TypeFor[rbacv1.ClusterRole]():        {honours("rules aggregationRule")},

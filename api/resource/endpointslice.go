@@ -47,7 +47,7 @@ var endpointSliceKind = define(
 			}
 		},
 		spec: func(s *discoveryv1.EndpointSlice) any {
-			return discoveryv1.EndpointSlice{AddressType: s.AddressType, Endpoints: s.Endpoints, Ports: s.Ports}
+			return []any{s.AddressType, s.Endpoints, s.Ports, s.Labels}
 		},
 		validate: validateEndpointSlice,
 		validateUpdate: func(n, o *discoveryv1.EndpointSlice) field.ErrorList {

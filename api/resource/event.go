@@ -23,9 +23,8 @@ var eventKind = define(
 	func() *corev1.Event { return &corev1.Event{} },
 	func() runtime.Object { return &corev1.EventList{} },
 	typed[*corev1.Event]{
-		name:           apivalidation.NameIsDNSSubdomain,
-		validate:       validateEvent,
-		validateUpdate: validateEventUpdate,
+		name:     roleName, // it begins with the name of its object, which may be a role
+		validate: validateEvent,
 		fields: func(e *corev1.Event) fields.Set {
 			source := e.Source.Component
 			if source == "" {
@@ -104,7 +103,7 @@ func validateEvent(e *corev1.Event) field.ErrorList {
 	switch involved := e.InvolvedObject.Namespace; {
 	case involved == "" && e.Namespace != metav1.NamespaceDefault && e.Namespace != metav1.NamespaceSystem:
 		errs = append(errs, field.Invalid(path, involved, "does not match event.namespace"))
-	case involved != "" && involved != e.Namespace:
+	case involved != "" && involved != e.Namespace && e.EventTime.IsZero():
 		errs = append(errs, field.Invalid(path, involved, "does not match event.namespace"))
 	}
 	if e.EventTime.IsZero() { // written by the first API: nothing more is asked

@@ -46,10 +46,10 @@ func validateFence(m *metav1.ObjectMeta, spec *corev1.PodSpec, meta, path *field
 			fmt.Sprintf("must be a duration from %v to %v, such as 30s", shortestFence, longestFence)))
 	}
 	if spec.HostPID {
-		errs = append(errs, field.Forbidden(path.Child("hostPID"), "the processes of a fenced pod end with a PID namespace of their own"))
+		errs = append(errs, field.Forbidden(path.Child("hostPID"), "a fenced pod needs its own PID namespace"))
 	}
 	if ptr.Deref(spec.TerminationGracePeriodSeconds, 1) == 0 {
-		errs = append(errs, field.Invalid(path.Child("terminationGracePeriodSeconds"), 0, "nobody would wait for the end of a fenced pod"))
+		errs = append(errs, field.Invalid(path.Child("terminationGracePeriodSeconds"), 0, "must be greater than 0 for a fenced pod"))
 	}
 	return errs
 }

@@ -3,6 +3,7 @@ package resource
 import (
 	"fmt"
 	"math"
+	"strings"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
@@ -32,6 +33,9 @@ func validateAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) field.ErrorLis
 		errs = append(errs, field.Invalid(specPath.Child("maxReplicas"), s.MaxReplicas, "must be greater than or equal to `minReplicas`"))
 	}
 	errs = append(errs, validateReference(&s.ScaleTargetRef, specPath.Child("scaleTargetRef"))...)
+	if ref := s.ScaleTargetRef; ref.Kind != "ReplicationController" && !strings.Contains(ref.APIVersion, "/") {
+		errs = append(errs, field.Invalid(specPath.Child("scaleTargetRef", "apiVersion"), ref.APIVersion, "apiVersion must specify API group"))
+	}
 	if n := len(s.Metrics); n > maxScalingItems {
 		return append(errs, field.TooMany(specPath.Child("metrics"), n, maxScalingItems))
 	}

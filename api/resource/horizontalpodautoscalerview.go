@@ -41,7 +41,10 @@ var oldAutoscalerKind = define(
 		setStatus: func(dst, src *autoscalingv1.HorizontalPodAutoscaler) { dst.Status = src.Status },
 		spec:      func(a *autoscalingv1.HorizontalPodAutoscaler) any { return newAutoscaler(a).Spec },
 		validate:  validateOldAutoscaler,
-		columns:   autoscalerColumns,
+		validateStatusUpdate: func(n, _ *autoscalingv1.HorizontalPodAutoscaler) field.ErrorList {
+			return validateAutoscalerStatus(newAutoscaler(n), nil)
+		},
+		columns: autoscalerColumns,
 		row: func(a *autoscalingv1.HorizontalPodAutoscaler, now time.Time) []any {
 			return autoscalerRow(newAutoscaler(a), now)
 		},
@@ -143,7 +146,7 @@ func validateOldAutoscaler(a *autoscalingv1.HorizontalPodAutoscaler) field.Error
 	}
 	for _, name := range []string{"autoscaling.alpha.kubernetes.io/metrics", "autoscaling.alpha.kubernetes.io/behavior"} {
 		if a.Annotations[name] != "" {
-			return field.ErrorList{field.Forbidden(annotations.Key(name), "it is not read: use the fields of autoscaling/v2")}
+			return field.ErrorList{field.Forbidden(annotations.Key(name), "not supported: use the fields of autoscaling/v2")}
 		}
 	}
 	errs := validateAutoscaler(newAutoscaler(a))

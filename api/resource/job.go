@@ -29,6 +29,7 @@ var jobKind = define(
 			j.Status = batchv1.JobStatus{}
 			generateSelector(j)
 		},
+		update:               func(j, _ *batchv1.Job) { defaultJobLabels(j) },
 		setStatus:            func(dst, src *batchv1.Job) { dst.Status = src.Status },
 		spec:                 func(j *batchv1.Job) any { return j.Spec },
 		validate:             validateJob,
@@ -119,8 +120,12 @@ func generateSelector(j *batchv1.Job) {
 			s.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{batchv1.ControllerUidLabel: string(j.UID)}}
 		}
 	}
+	defaultJobLabels(j)
+}
+
+func defaultJobLabels(j *batchv1.Job) {
 	if len(j.Labels) == 0 {
-		j.Labels = maps.Clone(s.Template.Labels)
+		j.Labels = maps.Clone(j.Spec.Template.Labels)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 var limitRangeKind = define(
 	Kind{
 		GVK: corev1.SchemeGroupVersion.WithKind("LimitRange"), Resource: "limitranges", Singular: "limitrange",
-		ShortNames: []string{"limits"}, Namespaced: true, UnconditionalUpdate: true,
+		ShortNames: []string{"limits"}, Namespaced: true, UnconditionalUpdate: true, CreateOnUpdate: true,
 	},
 	func() *corev1.LimitRange { return &corev1.LimitRange{} },
 	func() runtime.Object { return &corev1.LimitRangeList{} },

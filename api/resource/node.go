@@ -53,7 +53,7 @@ var nodeKind = define(
 
 // defaultNode sets the allocatable resources to the capacity where the node reports none.
 func defaultNode(n *corev1.Node) {
-	if n.Status.Allocatable == nil && n.Status.Capacity != nil {
+	if len(n.Status.Allocatable) == 0 && n.Status.Capacity != nil {
 		n.Status.Allocatable = n.Status.Capacity.DeepCopy()
 	}
 	defaultResourceList(n.Status.Capacity)

@@ -41,7 +41,7 @@ func ParseCapacity(text string) (corev1.ResourceList, error) {
 		name, value, ok := strings.Cut(strings.TrimSpace(part), "=")
 		quantity, err := resource.ParseQuantity(value)
 		if !ok || name == "" || err != nil || quantity.Sign() < 0 {
-			return nil, fmt.Errorf("%q is no size: it has to look like cpu=4,memory=16Gi,pods=110", part)
+			return nil, fmt.Errorf("%q is not a valid capacity; example: cpu=4,memory=16Gi,pods=110", part)
 		}
 		list[corev1.ResourceName(name)] = quantity
 	}

@@ -46,7 +46,7 @@ var persistentVolumeKind = define(
 			defaultResourceList(v.Spec.Capacity)
 		},
 		create: func(v *corev1.PersistentVolume) {
-			v.Status = corev1.PersistentVolumeStatus{Phase: corev1.VolumePending}
+			v.Status = corev1.PersistentVolumeStatus{Phase: corev1.VolumePending, LastPhaseTransitionTime: v.CreationTimestamp.DeepCopy()}
 			addFinalizer(v, FinalizerVolumeInUse)
 		},
 		setStatus:      func(dst, src *corev1.PersistentVolume) { dst.Status = src.Status },
@@ -208,7 +208,7 @@ func setSources(sources reflect.Value) (found []string) {
 func validateNFS(n *corev1.NFSVolumeSource, path *field.Path) field.ErrorList {
 	errs := requireName(n.Server, path.Child("server"))
 	if strings.ContainsAny(n.Server, ", \t\n\x00") {
-		errs = append(errs, field.Invalid(path.Child("server"), n.Server, "must be a host name or an address"))
+		errs = append(errs, field.Invalid(path.Child("server"), n.Server, "must be a hostname or an IP address"))
 	}
 	switch {
 	case n.Path == "":

@@ -44,6 +44,9 @@ var persistentVolumeClaimKind = define(
 			return validateClaimSpec(&c.Spec, specPath)
 		},
 		validateUpdate: validateClaimUpdate,
+		validateStatusUpdate: func(n, _ *corev1.PersistentVolumeClaim) field.ErrorList {
+			return validateResourceList(n.Status.Capacity, field.NewPath("status", "capacity"))
+		},
 		columns: []metav1.TableColumnDefinition{
 			nameColumn,
 			column("Status", "string", corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()["phase"]),

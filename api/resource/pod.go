@@ -26,7 +26,7 @@ var podKind = define(
 			{Name: "proxy", GVK: corev1.SchemeGroupVersion.WithKind("PodProxyOptions"), Verbs: []string{"create", "delete", "get", "patch", "update"}},
 		},
 		Unserved: map[string]string{
-			"resize": "containers are not resized while they run; replace the pod",
+			"resize": "in-place resize is not supported; replace the pod",
 		},
 		FieldAliases: map[string]string{"spec.host": "spec.nodeName"},
 	},
@@ -36,16 +36,19 @@ var podKind = define(
 		name:     apivalidation.NameIsDNSSubdomain,
 		defaults: defaultPod,
 		create: func(p *corev1.Pod) {
+			mergeLabelKeys(&p.Spec, p.Labels)
 			p.Status = corev1.PodStatus{Phase: corev1.PodPending, QOSClass: QOSClass(&p.Spec)}
 			if len(p.Spec.SchedulingGates) > 0 {
 				p.Status.Conditions = []corev1.PodCondition{{
 					Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonSchedulingGated,
-					Message: "the pod is not placed until its schedulingGates are removed",
+					Message: "Scheduling is blocked due to non-empty scheduling gates", LastTransitionTime: p.CreationTimestamp,
 				}}
 			}
 		},
+		update:    keepAdmitted,
 		setStatus: func(dst, src *corev1.Pod) { dst.Status = src.Status },
 		statusUpdate: func(n, o *corev1.Pod) {
+			syncPodIPs(&n.Status, &o.Status)
 			if n.Status.QOSClass == "" {
 				n.Status.QOSClass = o.Status.QOSClass
 			}

@@ -11,6 +11,10 @@ import (
 // defaultPod also fills what a template leaves to its pods.
 func defaultPod(p *corev1.Pod) {
 	defaultPodSpec(&p.Spec)
+	defaultHostPorts(&p.Spec)
+	if *p.Spec.TerminationGracePeriodSeconds < 0 {
+		p.Spec.TerminationGracePeriodSeconds = ptr.To[int64](1)
+	}
 	if p.Spec.EnableServiceLinks == nil {
 		p.Spec.EnableServiceLinks = ptr.To(corev1.DefaultEnableServiceLinks)
 	}
@@ -23,6 +27,17 @@ func defaultPod(p *corev1.Pod) {
 				c.Resources.Requests = corev1.ResourceList{}
 			}
 			c.Resources.Requests[name] = limit.DeepCopy()
+		}
+	})
+}
+
+func defaultHostPorts(s *corev1.PodSpec) {
+	if !s.HostNetwork {
+		return
+	}
+	eachContainer(s, func(c *corev1.Container) {
+		for i := range c.Ports {
+			setDefault(&c.Ports[i].HostPort, c.Ports[i].ContainerPort)
 		}
 	})
 }
@@ -56,14 +71,7 @@ func defaultPodSpec(s *corev1.PodSpec) {
 	for i := range s.Volumes {
 		defaultVolume(&s.Volumes[i])
 	}
-	eachContainer(s, func(c *corev1.Container) {
-		defaultContainer(c)
-		if s.HostNetwork {
-			for i := range c.Ports {
-				setDefault(&c.Ports[i].HostPort, c.Ports[i].ContainerPort)
-			}
-		}
-	})
+	eachContainer(s, defaultContainer)
 	for i := range s.EphemeralContainers {
 		c := corev1.Container(s.EphemeralContainers[i].EphemeralContainerCommon)
 		defaultContainer(&c)

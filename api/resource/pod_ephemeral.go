@@ -60,5 +60,5 @@ func noDebugContainers(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	if len(s.EphemeralContainers) == 0 {
 		return nil
 	}
-	return field.ErrorList{field.Forbidden(path.Child("ephemeralContainers"), "they are added to a running pod, as kubectl debug does")}
+	return field.ErrorList{field.Forbidden(path.Child("ephemeralContainers"), "cannot be set on create; use the ephemeralcontainers subresource, as kubectl debug does")}
 }

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 )
 
 // maxHostname is what Linux allows.
@@ -59,6 +60,7 @@ func validatePodSpec(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 			errs = append(errs, validateStrings(value, apivalidation.NameIsDNSSubdomain(value, false), path.Child(name))...)
 		}
 	}
+	subdomain(ptr.Deref(s.RuntimeClassName, ""), "runtimeClassName")
 	subdomain(s.NodeName, "nodeName")
 	subdomain(s.ServiceAccountName, "serviceAccountName")
 	subdomain(s.PriorityClassName, "priorityClassName")
@@ -70,11 +72,6 @@ func validatePodSpec(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	label(s.Hostname, "hostname")
 	label(s.Subdomain, "subdomain")
 	errs = append(errs, validateHostnameOverride(s, path.Child("hostnameOverride"))...)
-	for i, secret := range s.ImagePullSecrets {
-		if secret.Name == "" {
-			errs = append(errs, field.Required(path.Child("imagePullSecrets").Index(i).Child("name"), ""))
-		}
-	}
 	for i, alias := range s.HostAliases {
 		at := path.Child("hostAliases").Index(i)
 		errs = append(errs, validation.IsValidIPForLegacyField(at.Child("ip"), alias.IP, false, nil)...)
@@ -182,7 +179,7 @@ func validatePodUpdate(n, o *corev1.Pod) field.ErrorList {
 	errs = append(errs, validateTolerationsUpdate(n.Spec.Tolerations, o.Spec.Tolerations)...)
 	errs = append(errs, validateGatesUpdate(n, o)...)
 	if now, was := n.Annotations[AnnotationFence], o.Annotations[AnnotationFence]; now != was {
-		errs = append(errs, field.Invalid(metaPath.Child("annotations").Key(AnnotationFence), now, "may not change: the pod runs by the old value"))
+		errs = append(errs, field.Invalid(metaPath.Child("annotations").Key(AnnotationFence), now, apivalidation.FieldImmutableErrorMsg))
 	}
 
 	same := n.Spec.DeepCopy()
@@ -271,6 +268,9 @@ func validatePodStatusUpdate(n, o *corev1.Pod) field.ErrorList {
 			errs = append(errs, field.Duplicate(at, ip.IP))
 		}
 		seen.Insert(ip.IP)
+	}
+	for i, ip := range n.Status.HostIPs {
+		errs = append(errs, validation.IsValidIPForLegacyField(status.Child("hostIPs").Index(i), ip.IP, false, nil)...)
 	}
 	if n.Status.NominatedNodeName != "" {
 		errs = append(errs, validateStrings(n.Status.NominatedNodeName,

@@ -19,10 +19,18 @@ var disruptionBudgetKind = define(
 	func() *policyv1.PodDisruptionBudget { return &policyv1.PodDisruptionBudget{} },
 	func() runtime.Object { return &policyv1.PodDisruptionBudgetList{} },
 	typed[*policyv1.PodDisruptionBudget]{
+		name:      roleName,
 		create:    func(b *policyv1.PodDisruptionBudget) { b.Status = policyv1.PodDisruptionBudgetStatus{} },
 		setStatus: func(dst, src *policyv1.PodDisruptionBudget) { dst.Status = src.Status },
 		spec:      func(b *policyv1.PodDisruptionBudget) any { return b.Spec },
 		validate:  validateDisruptionBudget,
+		validateStatusUpdate: func(n, _ *policyv1.PodDisruptionBudget) (errs field.ErrorList) {
+			s := &n.Status
+			for _, c := range []statusCount{{"disruptionsAllowed", s.DisruptionsAllowed}, {"currentHealthy", s.CurrentHealthy}, {"desiredHealthy", s.DesiredHealthy}, {"expectedPods", s.ExpectedPods}} {
+				errs = append(errs, validateCounts(c)...)
+			}
+			return errs
+		},
 		columns: []metav1.TableColumnDefinition{
 			nameColumn,
 			column("Min Available", "string", "The minimum number of pods that must be available."),

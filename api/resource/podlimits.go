@@ -15,7 +15,7 @@ import (
 
 // ErrLimits is wrapped when a pod asks for less or more than the LimitRanges of its
 // namespace allow.
-var ErrLimits = errors.New("limits of the namespace")
+var ErrLimits = errors.New("LimitRange violated")
 
 // UseLimits gives the containers of a new pod the default requests and limits of its
 // namespace, and checks the pod against the bounds.

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -112,30 +110,11 @@ func SameForPodSecurity(a, b runtime.Object) bool {
 
 // podIn returns the pod that an object is or makes; nil if there is none.
 func podIn(obj runtime.Object) (*metav1.ObjectMeta, *corev1.PodSpec) {
-	var template *corev1.PodTemplateSpec
-	switch o := obj.(type) {
-	case *corev1.Pod:
-		return &o.ObjectMeta, &o.Spec
-	case *corev1.PodTemplate:
-		template = &o.Template
-	case *appsv1.Deployment:
-		template = &o.Spec.Template
-	case *appsv1.ReplicaSet:
-		template = &o.Spec.Template
-	case *appsv1.StatefulSet:
-		template = &o.Spec.Template
-	case *appsv1.DaemonSet:
-		template = &o.Spec.Template
-	case *corev1.ReplicationController:
-		if o.Spec.Template == nil {
-			return nil, nil
-		}
-		template = o.Spec.Template
-	case *batchv1.Job:
-		template = &o.Spec.Template
-	case *batchv1.CronJob:
-		template = &o.Spec.JobTemplate.Spec.Template
-	default:
+	if pod, ok := obj.(*corev1.Pod); ok {
+		return &pod.ObjectMeta, &pod.Spec
+	}
+	template, _ := templateOf(obj)
+	if template == nil {
 		return nil, nil
 	}
 	return &template.ObjectMeta, &template.Spec
@@ -184,7 +163,7 @@ func WarnOfPods(d *Decoder, v *fsm.View, ns, old *corev1.Namespace) ([]string, e
 		warnings = append(warnings, text+": "+reason)
 	}
 	if looked > maxPodsLookedAt {
-		warnings = append(warnings, fmt.Sprintf("only the first %d pods were looked at", maxPodsLookedAt))
+		warnings = append(warnings, fmt.Sprintf("only the first %d pods were checked", maxPodsLookedAt))
 	}
 	return warnings, nil
 }

@@ -25,6 +25,9 @@ var resourceQuotaKind = define(
 		create:    func(q *corev1.ResourceQuota) { q.Status = corev1.ResourceQuotaStatus{} },
 		setStatus: func(dst, src *corev1.ResourceQuota) { dst.Status = src.Status },
 		validate:  validateResourceQuota,
+		validateStatusUpdate: func(n, _ *corev1.ResourceQuota) field.ErrorList {
+			return append(validateResourceList(n.Status.Hard, field.NewPath("status", "hard")), validateResourceList(n.Status.Used, field.NewPath("status", "used"))...)
+		},
 		columns: []metav1.TableColumnDefinition{
 			nameColumn,
 			column("Request", "string", "Request represents a minimum amount of cpu/memory that a container may consume."),
@@ -54,7 +57,7 @@ func validateResourceQuota(q *corev1.ResourceQuota) field.ErrorList {
 		quantity, at := q.Spec.Hard[name], hard.Key(string(name))
 		switch {
 		case !quotaCounts(name):
-			errs = append(errs, field.Forbidden(at, "this is not counted; there are pods, cpu, memory, requests.*, limits.*, services, services.nodeports, services.loadbalancers, requests.storage, persistentvolumeclaims, both also for one class as in CLASS.storageclass.storage.k8s.io/requests.storage, and count/RESOURCE.GROUP for each kind"))
+			errs = append(errs, field.Forbidden(at, "unsupported quota resource; supported: pods, cpu, memory, requests.*, limits.*, services, services.nodeports, services.loadbalancers, requests.storage, persistentvolumeclaims, both also for one class as in CLASS.storageclass.storage.k8s.io/requests.storage, and count/RESOURCE.GROUP for each kind"))
 		case quantity.Sign() < 0:
 			errs = append(errs, field.Invalid(at, quantity.String(), isNegative))
 		case quotaIsWhole(name) && quantity.MilliValue()%1000 != 0:
@@ -62,7 +65,7 @@ func validateResourceQuota(q *corev1.ResourceQuota) field.ErrorList {
 		case len(scopesOf(q)) > 0 && quotaKind(name) != podKind:
 			errs = append(errs, field.Invalid(at, string(name), "a quota with scopes is for pods only"))
 		case hasScope(q, corev1.ResourceQuotaScopeBestEffort) && podResource(name) != "":
-			errs = append(errs, field.Invalid(at, string(name), "pods of the scope BestEffort ask for nothing: only their number can be limited"))
+			errs = append(errs, field.Invalid(at, string(name), "scope BestEffort supports only the pod count"))
 		}
 	}
 	for _, pair := range [][2]corev1.ResourceQuotaScope{
@@ -86,7 +89,7 @@ func validateResourceQuota(q *corev1.ResourceQuota) field.ErrorList {
 		case s.ScopeName != corev1.ResourceQuotaScopePriorityClass && s.Operator != corev1.ScopeSelectorOpExists:
 			errs = append(errs, field.Invalid(at.Child("operator"), s.Operator, "must be 'Exists' only when this scope is used"))
 		case listed != (len(s.Values) > 0):
-			errs = append(errs, field.Invalid(at.Child("values"), s.Values, "they go with the operators In and NotIn"))
+			errs = append(errs, field.Invalid(at.Child("values"), s.Values, "must be specified if and only if `operator` is 'In' or 'NotIn'"))
 		}
 	}
 	return errs

@@ -45,13 +45,17 @@ func isNative(name corev1.ResourceName) bool {
 
 func validateContainerResource(name corev1.ResourceName, quantity resource.Quantity, path *field.Path) field.ErrorList {
 	at := path.Key(string(name))
+	return append(validateContainerResourceName(name, at), validateQuantity(name, quantity, at)...)
+}
+
+func validateContainerResourceName(name corev1.ResourceName, at *field.Path) field.ErrorList {
 	errs := validateStrings(string(name), validation.IsQualifiedName(string(name)), at)
 	standard := name == corev1.ResourceCPU || name == corev1.ResourceMemory || name == corev1.ResourceEphemeralStorage ||
 		strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix)
 	if len(errs) == 0 && isNative(name) && !standard {
 		errs = append(errs, field.Invalid(at, name, "must be a standard resource for containers"))
 	}
-	return append(errs, validateQuantity(name, quantity, at)...)
+	return errs
 }
 
 func validateQuantity(name corev1.ResourceName, quantity resource.Quantity, path *field.Path) field.ErrorList {

@@ -25,7 +25,7 @@ const RuntimeHandler = "runc"
 var runtimeClassKind = define(
 	Kind{
 		GVK: nodev1.SchemeGroupVersion.WithKind("RuntimeClass"), Resource: "runtimeclasses", Singular: "runtimeclass",
-		UnconditionalUpdate: true,
+		UnconditionalUpdate: true, CreateOnUpdate: true,
 	},
 	func() *nodev1.RuntimeClass { return &nodev1.RuntimeClass{} },
 	func() runtime.Object { return &nodev1.RuntimeClassList{} },
@@ -38,7 +38,7 @@ var runtimeClassKind = define(
 			if c.Handler == RuntimeHandler {
 				return nil
 			}
-			return []string{fmt.Sprintf("handler: ignored: nodes have no handler %q, so pods of this class are refused; there is %q", c.Handler, RuntimeHandler)}
+			return []string{fmt.Sprintf("handler: ignored: nodes have no handler %q, so pods of this class are rejected; use %q", c.Handler, RuntimeHandler)}
 		},
 		columns: []metav1.TableColumnDefinition{nameColumn, column("Handler", "string", nodev1.RuntimeClass{}.SwaggerDoc()["handler"]), ageColumn},
 		row: func(c *nodev1.RuntimeClass, now time.Time) []any {
@@ -71,7 +71,7 @@ func UseRuntime(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	name := ptr.Deref(pod.Spec.RuntimeClassName, "")
 	if name == "" {
 		if len(pod.Spec.Overhead) > 0 {
-			return fmt.Errorf("%w: overhead is set, but no class that gives it", ErrRuntime)
+			return fmt.Errorf("%w: overhead is set, but no RuntimeClass defines it", ErrRuntime)
 		}
 		return nil
 	}
@@ -82,7 +82,7 @@ func UseRuntime(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	case !found:
 		return fmt.Errorf("%w: RuntimeClass %q not found", ErrRuntime, name)
 	case class.Handler != RuntimeHandler:
-		return fmt.Errorf("%w: RuntimeClass %q asks for the handler %q, which the nodes do not have; there is %q", ErrRuntime, name, class.Handler, RuntimeHandler)
+		return fmt.Errorf("%w: RuntimeClass %q asks for the handler %q, which the nodes do not have; use %q", ErrRuntime, name, class.Handler, RuntimeHandler)
 	}
 	var overhead corev1.ResourceList
 	if class.Overhead != nil {

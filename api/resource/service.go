@@ -39,7 +39,14 @@ var serviceKind = define(
 			keepAllocated(n, o)
 			dropUnneeded(n, o)
 		},
-		setStatus:            func(dst, src *corev1.Service) { dst.Status = src.Status },
+		setStatus: func(dst, src *corev1.Service) { dst.Status = src.Status },
+		statusUpdate: func(n, _ *corev1.Service) {
+			for i := range n.Status.LoadBalancer.Ingress {
+				if in := &n.Status.LoadBalancer.Ingress[i]; in.IP != "" {
+					setPointer(&in.IPMode, corev1.LoadBalancerIPModeVIP)
+				}
+			}
+		},
 		validate:             validateService,
 		validateUpdate:       validateServiceUpdate,
 		validateStatusUpdate: validateServiceStatus,

@@ -28,9 +28,9 @@ type ServiceRanges struct {
 func (r *ServiceRanges) Validate() error {
 	switch {
 	case !r.CIDR.IsValid() || !r.CIDR.Addr().Is4() || r.CIDR.Bits() < 8 || r.CIDR.Bits() > 28:
-		return fmt.Errorf("range of service addresses: %s must be an IPv4 network between /8 and /28", r.CIDR)
+		return fmt.Errorf("service CIDR %s must be an IPv4 network between /8 and /28", r.CIDR)
 	case r.NodePortFirst <= 0 || r.NodePortLast > 65535 || r.NodePortLast < r.NodePortFirst:
-		return fmt.Errorf("node ports %d-%d are no range of ports", r.NodePortFirst, r.NodePortLast)
+		return fmt.Errorf("node ports %d-%d are not a valid port range", r.NodePortFirst, r.NodePortLast)
 	}
 	return nil
 }
@@ -102,8 +102,8 @@ func (r *ServiceRanges) Allocate(v *fsm.View, source Source, s, old *corev1.Serv
 	}
 	for i, ip := range s.Spec.ExternalIPs {
 		if !r.ExternalIPs && !slices.Contains(claimed, ip) {
-			a.fail(field.Forbidden(specPath.Child("externalIPs").Index(i), "whoever may write Services could take over any address so (CVE-2020-8554); "+
-				"the servers' setting --external-ips allows it, and type LoadBalancer needs no such permission"))
+			a.fail(field.Forbidden(specPath.Child("externalIPs").Index(i), "disabled, because anyone who can write Services could intercept traffic to any IP (CVE-2020-8554); "+
+				"use type LoadBalancer, or start the servers with --external-ips"))
 		}
 	}
 	if s.Spec.Type != corev1.ServiceTypeExternalName {
@@ -167,7 +167,7 @@ func (a *allocation) checkClusterIP(text string, path *field.Path) {
 	case a.taken(key):
 		refuse("provided IP is already allocated")
 	case ip == r.at(dnsOffset) && !isDNSService(a.service):
-		refuse(fmt.Sprintf("provided IP is kept for the cluster's DNS, Service %s/%s", metav1.NamespaceSystem, DNSService))
+		refuse(fmt.Sprintf("provided IP is reserved for cluster DNS, Service %s/%s", metav1.NamespaceSystem, DNSService))
 	}
 }
 

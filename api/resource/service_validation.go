@@ -151,7 +151,7 @@ func validateServicePorts(s *corev1.ServiceSpec) field.ErrorList {
 
 func validateTargetPort(s *corev1.ServiceSpec, p corev1.ServicePort, path *field.Path) field.ErrorList {
 	if isHeadless(s) && p.TargetPort.Type == intstr.Int && p.TargetPort.IntVal != p.Port {
-		return nil // upstream accepts it and ignores it
+		return nil // it is unused; an invalid one gets a warning
 	}
 	return validatePortNumOrName(p.TargetPort, path)
 }

@@ -22,6 +22,11 @@ var serviceAccountKind = define(
 	func() runtime.Object { return &corev1.ServiceAccountList{} },
 	typed[*corev1.ServiceAccount]{
 		name: apivalidation.ValidateServiceAccountName,
+		defaults: func(s *corev1.ServiceAccount) {
+			for i, ref := range s.Secrets {
+				s.Secrets[i] = corev1.ObjectReference{Name: ref.Name}
+			}
+		},
 		columns: []metav1.TableColumnDefinition{
 			nameColumn,
 			column("Secrets", "string", corev1.ServiceAccount{}.SwaggerDoc()["secrets"]),

@@ -15,7 +15,7 @@ var serviceCIDRKind = define(
 	Kind{
 		GVK: networkingv1.SchemeGroupVersion.WithKind("ServiceCIDR"), Resource: "servicecidrs", Singular: "servicecidr",
 		Verbs:    []string{"get", "list", "watch"},
-		ReadOnly: "the range of service addresses is the servers' setting --service-cidr, and cannot be changed or extended through the API",
+		ReadOnly: "the Service CIDR is set by the server flag --service-cidr and cannot be changed or extended through the API",
 	},
 	func() *networkingv1.ServiceCIDR { return &networkingv1.ServiceCIDR{} },
 	func() runtime.Object { return &networkingv1.ServiceCIDRList{} },

@@ -53,12 +53,11 @@ var statefulSetKind = define(
 func defaultStatefulSet(s *appsv1.StatefulSet) {
 	spec := &s.Spec
 	setDefault(&spec.PodManagementPolicy, appsv1.OrderedReadyPodManagement)
-	setDefault(&spec.UpdateStrategy.Type, appsv1.RollingUpdateStatefulSetStrategyType)
-	if spec.UpdateStrategy.Type == appsv1.RollingUpdateStatefulSetStrategyType {
-		if spec.UpdateStrategy.RollingUpdate == nil {
-			spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{}
-		}
-		rolling := spec.UpdateStrategy.RollingUpdate
+	if spec.UpdateStrategy.Type == "" { // an explicit type gets no rollingUpdate, which would block a patch to OnDelete
+		spec.UpdateStrategy.Type = appsv1.RollingUpdateStatefulSetStrategyType
+		setPointer(&spec.UpdateStrategy.RollingUpdate, appsv1.RollingUpdateStatefulSetStrategy{})
+	}
+	if rolling := spec.UpdateStrategy.RollingUpdate; rolling != nil && spec.UpdateStrategy.Type == appsv1.RollingUpdateStatefulSetStrategyType {
 		if rolling.Partition == nil {
 			rolling.Partition = ptr.To[int32](0)
 		}

@@ -99,7 +99,7 @@ func validateStorageClass(c *storagev1.StorageClass) field.ErrorList {
 	}
 	for name, set := range map[string]bool{"parameters": len(c.Parameters) > 0, "mountOptions": len(c.MountOptions) > 0, "allowedTopologies": len(c.AllowedTopologies) > 0} {
 		if set {
-			errs = append(errs, field.Forbidden(field.NewPath(name), LocalProvisioner+" has none: a volume is a directory on the node of its first pod"))
+			errs = append(errs, field.Forbidden(field.NewPath(name), LocalProvisioner+" does not support this field: a volume is a directory on the node of its first pod"))
 		}
 	}
 	return errs

@@ -36,7 +36,7 @@ func validateSysctls(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 		case ofIPC(name) && s.HostIPC:
 			errs = append(errs, field.Invalid(at, c.Name, "may not be specified when 'hostIPC' is true"))
 		case strings.Contains(name, "/") || !strings.HasPrefix(name, "net.") && !ofIPC(name):
-			errs = append(errs, field.Invalid(at, c.Name, "is a setting of the whole node; a pod has its own net.*, kernel.shm*, kernel.msg*, kernel.sem and fs.mqueue.*"))
+			errs = append(errs, field.Invalid(at, c.Name, "is not a namespaced sysctl; supported: net.*, kernel.shm*, kernel.msg*, kernel.sem and fs.mqueue.*"))
 		}
 		seen.Insert(name)
 	}

@@ -50,13 +50,13 @@ var (
 	)
 )
 
-const measured = "this is measured, and cannot be written"
+const measured = "metrics are read-only"
 
 var usageColumns = []metav1.TableColumnDefinition{
 	nameColumn,
-	column("CPU", "string", "Processors in use, on average."),
-	column("Memory", "string", "Memory in use, without files that the kernel can drop."),
-	column("Window", "string", "The time over which this was measured."),
+	column("CPU", "string", "Average CPU usage."),
+	column("Memory", "string", "Memory working set."),
+	column("Window", "string", "Measurement window."),
 }
 
 func usageCells(used corev1.ResourceList, window metav1.Duration) []any {

@@ -48,7 +48,7 @@ func UserRequest(r *certificatesv1.CertificateSigningRequest) (*x509.Certificate
 	}
 	for _, name := range append([]string{request.Subject.CommonName}, request.Subject.Organization...) {
 		if IsOwnName(name) {
-			return nil, fmt.Errorf("%q is a name of the cluster's own, for no user or group", name)
+			return nil, fmt.Errorf("%q is a reserved user or group name", name)
 		}
 	}
 	return request, nil

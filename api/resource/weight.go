@@ -83,7 +83,7 @@ func (w *scale) take(size int64) error {
 
 func (w *scale) deeper() error {
 	if w.depth++; w.depth > maxDepth {
-		return fmt.Errorf("%w: its values are nested in one another too deep, limit is %d levels", ErrTooHeavy, maxDepth)
+		return fmt.Errorf("%w: nesting is too deep, limit is %d levels", ErrTooHeavy, maxDepth)
 	}
 	return nil
 }

@@ -135,6 +135,7 @@ func validateDeploymentStatusUpdate(n, o *appsv1.Deployment) field.ErrorList {
 		statusCount{"readyReplicas", s.ReadyReplicas}, statusCount{"availableReplicas", s.AvailableReplicas})
 	status := field.NewPath("status")
 	errs = append(errs, validateNonNegative(int64(s.UnavailableReplicas), status.Child("unavailableReplicas"))...)
+	errs = append(errs, validateCounts(statusCount{"terminatingReplicas", ptr.Deref(s.TerminatingReplicas, 0)})...)
 	errs = append(errs, validateNonNegative(s.ObservedGeneration, status.Child("observedGeneration"))...)
 	if s.AvailableReplicas > s.ReadyReplicas {
 		errs = append(errs, field.Invalid(status.Child("availableReplicas"), s.AvailableReplicas, "cannot be greater than readyReplicas"))
@@ -147,7 +148,7 @@ func validateCollisions(count, was *int32) field.ErrorList {
 	if was != nil && ptr.Deref(count, -1) < *was {
 		return field.ErrorList{field.Invalid(field.NewPath("status", "collisionCount"), count, "cannot be decremented")}
 	}
-	return nil
+	return validateNonNegative(int64(ptr.Deref(count, 0)), field.NewPath("status", "collisionCount"))
 }
 
 func validateReplicaSet(r *appsv1.ReplicaSet) field.ErrorList {
@@ -163,7 +164,8 @@ func validateReplicaSetUpdate(n, o *appsv1.ReplicaSet) field.ErrorList {
 
 func validateReplicaSetStatusUpdate(n, _ *appsv1.ReplicaSet) field.ErrorList {
 	s := &n.Status
-	return validateReplicaCounts(s.Replicas, s.FullyLabeledReplicas, s.ReadyReplicas, s.AvailableReplicas, s.ObservedGeneration)
+	return append(validateReplicaCounts(s.Replicas, s.FullyLabeledReplicas, s.ReadyReplicas, s.AvailableReplicas, s.ObservedGeneration),
+		validateCounts(statusCount{"terminatingReplicas", ptr.Deref(s.TerminatingReplicas, 0)})...)
 }
 
 // validateReplicaCounts checks the status of a ReplicaSet or a ReplicationController.

@@ -1,0 +1,235 @@
+package resource
+
+import (
+	"crypto/tls"
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	eventsv1 "k8s.io/api/events/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	nodev1 "k8s.io/api/node/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apivalidation "k8s.io/apimachinery/pkg/api/validation"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	metav1validation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+)
+
+// Lenient turns errors into warnings. It is for rules of Kubernetes that a release did not have,
+// where breaking them did no harm: such manifests keep working.
+func Lenient(errs ...*field.Error) []string {
+	var warnings []string
+	for _, e := range errs {
+		warnings = append(warnings, e.Error()+" (Kubernetes rejects this)")
+	}
+	return warnings
+}
+
+// warnings collects those about one object.
+type warnings []string
+
+func (w *warnings) add(at any, format string, args ...any) {
+	*w = append(*w, fmt.Sprint(at)+": "+fmt.Sprintf(format, args...))
+}
+
+func (w *warnings) lenient(errs ...*field.Error) { *w = append(*w, Lenient(errs...)...) }
+
+// repeats lists the positions of the items whose key an earlier item has.
+func repeats[T any, K comparable](items []T, key func(T) K) (positions []int) {
+	if len(items) < 2 {
+		return nil
+	}
+	seen := make(map[K]bool, len(items))
+	for i, item := range items {
+		k := key(item)
+		if seen[k] {
+			positions = append(positions, i)
+		}
+		seen[k] = true
+	}
+	return positions
+}
+
+func validateUnique[T any, K comparable](items []T, key func(T) K, at *field.Path) (errs field.ErrorList) {
+	for _, i := range repeats(items, key) {
+		errs = append(errs, field.Duplicate(at.Index(i), key(items[i])))
+	}
+	return errs
+}
+
+func itself[T any](value T) T { return value }
+
+// validateOptional checks an enum that may be absent.
+func validateOptional[T ~string](value *T, at *field.Path, supported ...T) field.ErrorList {
+	if value == nil {
+		return nil
+	}
+	return validateOneOf(*value, supported, at)
+}
+
+func validateSubdomain(name string, at *field.Path) field.ErrorList {
+	return validateStrings(name, validation.IsDNS1123Subdomain(name), at)
+}
+
+// kubernetesWarnings returns the warnings that Kubernetes has for a valid object, and Lenient ones.
+func kubernetesWarnings(obj object) []string {
+	var w warnings
+	w.metadata(obj)
+	if template, at := templateOf(obj); template != nil {
+		w.pod(&template.ObjectMeta, &template.Spec, at)
+	}
+	switch o := obj.(type) {
+	case *corev1.Pod:
+		w.pod(&o.ObjectMeta, &o.Spec, nil)
+	case *corev1.Secret:
+		w.secret(o)
+	case *corev1.Service:
+		w.service(&o.Spec)
+	case *corev1.Node:
+		if o.Spec.DoNotUseExternalID != "" {
+			w.add("spec.externalID", "this field is deprecated, and is unused by Kubernetes")
+		}
+		w.lenient(validateUnique(o.Spec.PodCIDRs, familyOf, specPath.Child("podCIDRs"))...)
+	case *corev1.LimitRange:
+		w.limitRange(o)
+	case *corev1.PersistentVolumeClaim:
+		w.wholeBytes(o.Spec.Resources.Requests, specPath.Child("resources", "requests"))
+	case *corev1.PersistentVolume:
+		w.wholeBytes(o.Spec.Capacity, specPath.Child("capacity"))
+		if a := o.Spec.NodeAffinity; a != nil {
+			w.nodeSelector(a.Required, specPath.Child("nodeAffinity", "required"))
+		}
+	case *storagev1.StorageClass:
+		w.topologies(o.AllowedTopologies, field.NewPath("allowedTopologies"))
+	case *nodev1.RuntimeClass:
+		if o.Scheduling != nil {
+			w.lenient(validateUnique(o.Scheduling.Tolerations, func(t corev1.Toleration) string { return t.String() }, field.NewPath("scheduling", "tolerations"))...)
+		}
+	case *discoveryv1.EndpointSlice:
+		w.endpointSlice(o)
+	case *networkingv1.Ingress:
+		w.ingress(o)
+	case *networkingv1.NetworkPolicy:
+		w.networkPolicy(&o.Spec)
+	case *eventsv1.Event:
+		w.event(o)
+	case *autoscalingv2.HorizontalPodAutoscaler:
+		for i, m := range o.Spec.Metrics {
+			if c := m.ContainerResource; c != nil {
+				w.lenient(validateContainerResourceName(c.Name, specPath.Child("metrics").Index(i).Child("containerResource", "name"))...)
+			}
+		}
+	}
+	return w
+}
+
+// UpdateWarnings returns Lenient warnings about changes of fields that are immutable in Kubernetes.
+func UpdateWarnings(new, old runtime.Object) []string {
+	var w warnings
+	immutable := func(path string, now, was any) {
+		w.lenient(apivalidation.ValidateImmutableField(now, was, field.NewPath(path))...)
+	}
+	switch n := new.(type) {
+	case *corev1.ResourceQuota:
+		immutable("spec.scopes", n.Spec.Scopes, old.(*corev1.ResourceQuota).Spec.Scopes)
+	case *corev1.Node:
+		immutable("spec.externalID", n.Spec.DoNotUseExternalID, old.(*corev1.Node).Spec.DoNotUseExternalID)
+	case *eventsv1.Event:
+		immutable("related", n.Related, old.(*eventsv1.Event).Related)
+	}
+	return w
+}
+
+var standardFinalizers = []string{string(corev1.FinalizerKubernetes), metav1.FinalizerOrphanDependents, metav1.FinalizerDeleteDependents}
+
+func (w *warnings) metadata(obj object) {
+	use := ""
+	switch obj.(type) {
+	case *corev1.Pod:
+		use = "the Pod's hostname"
+	case *corev1.ReplicationController, *appsv1.ReplicaSet, *appsv1.Deployment, *batchv1.Job, *batchv1.CronJob:
+		use = "Pod names and hostnames"
+	case *corev1.Event, *coordinationv1.Lease, *policyv1.PodDisruptionBudget, *nodev1.RuntimeClass:
+		return // Kubernetes takes any finalizer on these
+	}
+	if name := obj.GetName(); use != "" && (len(name) > validation.DNS1123LabelMaxLength || strings.Contains(name, ".")) {
+		w.add("metadata.name", "this is used in %s, which can result in surprising behavior; a DNS label is recommended: %v", use, validation.IsDNS1123Label(name))
+	}
+	for i, name := range obj.GetFinalizers() {
+		if !strings.Contains(name, "/") && !slices.Contains(standardFinalizers, name) {
+			w.lenient(field.Invalid(metadataPath.Child("finalizers").Index(i), name, "name is neither a standard finalizer name nor is it fully qualified"))
+		}
+	}
+}
+
+func (w *warnings) wholeBytes(list corev1.ResourceList, at *field.Path) {
+	for _, name := range []corev1.ResourceName{corev1.ResourceMemory, corev1.ResourceEphemeralStorage, corev1.ResourceStorage} {
+		if q, ok := list[name]; ok {
+			if rounded := q.DeepCopy(); !rounded.RoundUp(0) {
+				w.add(at.Key(string(name)), "fractional byte value %q is invalid, must be an integer", q.String())
+			}
+		}
+	}
+}
+
+// maxCheckedKey fits an RSA key of 4096 bits in PEM. Checking a larger one costs too much CPU time.
+const maxCheckedKey = 4 << 10
+
+func (w *warnings) secret(s *corev1.Secret) {
+	if key := s.Data[corev1.TLSPrivateKeyKey]; s.Type == corev1.SecretTypeTLS && len(key) <= maxCheckedKey {
+		if _, err := tls.X509KeyPair(s.Data[corev1.TLSCertKey], key); err != nil {
+			*w = append(*w, err.Error())
+		}
+	}
+}
+
+func (w *warnings) limitRange(l *corev1.LimitRange) {
+	for i, item := range l.Spec.Limits {
+		for name, ratio := range item.MaxLimitRequestRatio {
+			at := specPath.Child("limits").Index(i).Child("maxLimitRequestRatio").Key(string(name))
+			w.lenient(metav1validation.ValidateLabelName(string(name), at)...)
+			least, most := item.Min[name], item.Max[name]
+			if !most.IsZero() && ratio.AsApproximateFloat64() > float64(most.MilliValue())/float64(least.MilliValue()) {
+				w.lenient(field.Invalid(at, ratio.String(), "ratio is greater than max/min"))
+			}
+		}
+	}
+}
+
+func (w *warnings) topologies(terms []corev1.TopologySelectorTerm, path *field.Path) {
+	w.lenient(validateUnique(terms, func(t corev1.TopologySelectorTerm) string { return fmt.Sprint(t.MatchLabelExpressions) }, path)...)
+	for i, term := range terms {
+		at := path.Index(i).Child("matchLabelExpressions")
+		if len(term.MatchLabelExpressions) == 0 {
+			w.lenient(field.Required(at, ""))
+		}
+		for j, r := range term.MatchLabelExpressions {
+			w.lenient(validateUnique(r.Values, itself, at.Index(j).Child("values"))...)
+		}
+	}
+}
+
+func (w *warnings) event(e *eventsv1.Event) {
+	if e.Series != nil && e.Series.LastObservedTime.IsZero() {
+		w.lenient(field.Required(field.NewPath("series", "lastObservedTime"), ""))
+	}
+	forbid := func(name string, set bool) {
+		if set {
+			w.lenient(field.Forbidden(field.NewPath(name), "needs to be unset"))
+		}
+	}
+	forbid("deprecatedFirstTimestamp", !e.DeprecatedFirstTimestamp.IsZero())
+	forbid("deprecatedLastTimestamp", !e.DeprecatedLastTimestamp.IsZero())
+	forbid("deprecatedCount", e.DeprecatedCount != 0)
+	forbid("deprecatedSource", e.DeprecatedSource != corev1.EventSource{})
+}
