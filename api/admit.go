@@ -10,7 +10,7 @@ import (
 )
 
 func newAdmission(s *Server) *admission.Chain {
-	return admission.New(admission.Config{Decoder: s.decoder})
+	return admission.New(admission.Config{Decoder: s.decoder, EvictionGrace: s.cfg.Write.EvictionGrace})
 }
 
 // admissionRequest describes a request to the admission chain. old is nil for a create, obj for a

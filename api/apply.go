@@ -74,7 +74,9 @@ func completed(kind *resource.Kind, wanted *unstructured.Unstructured, typedBody
 	if err != nil {
 		return nil, err
 	}
-	value, err := types.ObjectToTyped(wanted)
+	given := wanted.DeepCopy()
+	withoutNull(given.Object, "") // a null gets no default
+	value, err := types.ObjectToTyped(given)
 	if err != nil {
 		return nil, err
 	}
@@ -85,6 +87,9 @@ func completed(kind *resource.Kind, wanted *unstructured.Unstructured, typedBody
 	kind.Default(typedBody)
 	written, err := types.ObjectToTyped(typedBody, typed.AllowDuplicates)
 	if err != nil {
+		return nil, err
+	}
+	if value, err = types.ObjectToTyped(wanted); err != nil {
 		return nil, err
 	}
 	if value, err = value.Merge(written.ExtractItems(named)); err != nil {
@@ -131,28 +136,23 @@ func (w *write) appliedBody(like runtime.Object, gvk schema.GroupVersionKind) (*
 	if m, ok := like.(metav1.Object); ok && m.GetManagedFields() != nil {
 		return nil, apierrors.NewBadRequest("metadata.managedFields must be nil in an apply request")
 	}
-	if _, custom := like.(*resource.Custom); custom { // its schema may allow null
-		withoutNull(body.Object["metadata"])
-	} else {
-		withoutNull(body.Object)
-	}
+	withoutNull(body.Object, "creationTimestamp") // older tools print it in every template
 	return body, w.mayOwn(body)
 }
 
-// withoutNull takes away the members that are null, which older tools print for what is
-// not set. Two senders would else compete for nothing.
-func withoutNull(value any) {
+// withoutNull removes the null members of that name, or all for "".
+func withoutNull(value any, name string) {
 	switch v := value.(type) {
 	case map[string]any:
 		for key, member := range v {
-			if member == nil {
+			if member == nil && (name == "" || key == name) {
 				delete(v, key)
 			}
-			withoutNull(member)
+			withoutNull(member, name)
 		}
 	case []any:
 		for _, item := range v {
-			withoutNull(item)
+			withoutNull(item, name)
 		}
 	}
 }
@@ -168,10 +168,11 @@ func (w *write) merge(old runtime.Object, wanted *unstructured.Unstructured) (ru
 		return nil, apierrors.NewInternalError(err)
 	}
 	known := old.(metav1.Object).GetManagedFields()
-	if old.(metav1.Object).GetUID() != "" && (len(known) == 0 || managedfields.ValidateManagedFields(known) != nil) {
-		if old, err = firstOwners(w.info.Kind, old, w.options.manager, wanted); err != nil {
-			return nil, apierrors.NewInternalError(err)
-		}
+	if old, err = withOwners(w.info.Kind, old); err == nil && installedBy(old.(metav1.Object), w.options.manager) {
+		old, err = disown(w.info.Kind, old, wanted)
+	}
+	if err != nil {
+		return nil, apierrors.NewInternalError(err)
 	}
 	obj, err := manager.Apply(old, wanted, w.options.manager, queryBool(w.info.Query, "force"))
 	var status apierrors.APIStatus

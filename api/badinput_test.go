@@ -178,11 +178,11 @@ func TestWriteConfigValidation(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, change := range map[string]func(*WriteConfig){
-		"MaxBufferedBytes":  func(c *WriteConfig) { c.MaxBufferedBytes = 0 },
-		"DecisionTimeout":   func(c *WriteConfig) { c.DecisionTimeout = 0 },
-		"MaxPlans":          func(c *WriteConfig) { c.MaxPlans = 0 },
-		"service addresses": func(c *WriteConfig) { c.Services.CIDR = netip.MustParsePrefix("fd00::/64") },
-		"node ports":        func(c *WriteConfig) { c.Services.NodePortFirst = 40000 },
+		"MaxBufferedBytes": func(c *WriteConfig) { c.MaxBufferedBytes = 0 },
+		"DecisionTimeout":  func(c *WriteConfig) { c.DecisionTimeout = 0 },
+		"MaxPlans":         func(c *WriteConfig) { c.MaxPlans = 0 },
+		"service CIDR":     func(c *WriteConfig) { c.Services.CIDR = netip.MustParsePrefix("fd00::/64") },
+		"node ports":       func(c *WriteConfig) { c.Services.NodePortFirst = 40000 },
 	} {
 		c := DefaultWriteConfig()
 		change(&c)

@@ -2,15 +2,15 @@ package api
 
 import (
 	"fmt"
+	"slices"
 
+	certificatesv1 "k8s.io/api/certificates/v1"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-
-	certificatesv1 "k8s.io/api/certificates/v1"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -63,6 +63,7 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	}
 	kind := w.info.Kind
 	kind.Default(obj)
+	w.dropDuplicateOwners(m)
 	if err := w.mutate(v, nil, obj); err != nil {
 		return nil, err
 	}
@@ -112,6 +113,23 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	}
 	p.ops = append([]fsm.Op{op}, reservations...)
 	return p, w.chargeQuotas(v, p, nil, obj)
+}
+
+// dropDuplicateOwners removes owner references that repeat an earlier one.
+func (w *write) dropDuplicateOwners(m metav1.Object) {
+	if len(m.GetOwnerReferences()) < 2 {
+		return
+	}
+	seen := map[string]bool{}
+	m.SetOwnerReferences(slices.DeleteFunc(m.GetOwnerReferences(), func(ref metav1.OwnerReference) bool {
+		key := ref.String()
+		if seen[key] {
+			w.warn(".metadata.ownerReferences contains duplicate entries; removed the duplicate of UID " + string(ref.UID))
+			return true
+		}
+		seen[key] = true
+		return false
+	}))
 }
 
 // needNamespace asks that the namespace exists and is not on its way out, now

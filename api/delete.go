@@ -49,7 +49,21 @@ func (a *deleteAction) answer(w *write, o outcome) (int, runtime.Object, error) 
 	if !o.gone {
 		return w.objectAnswer(o)
 	}
-	return http.StatusOK, deletedStatus(w.info, o.objects[0]), nil
+	if !slices.Contains(returnedWhenDeleted, w.info.Kind.GroupResource()) {
+		return http.StatusOK, deletedStatus(w.info, o.objects[0]), nil
+	}
+	_, obj, err := w.objectAnswer(o)
+	if pod, ok := obj.(*corev1.Pod); ok {
+		resource.SetDeleted(pod, w.s.now(), 0)
+	}
+	return http.StatusOK, obj, err
+}
+
+// returnedWhenDeleted are the resources for which Kubernetes responds with the deleted object
+// instead of a Status. Generated clients decode it as such.
+var returnedWhenDeleted = []string{
+	"namespaces", "persistentvolumeclaims", "persistentvolumes", "pods", "podtemplates", "resourcequotas", "serviceaccounts", "services",
+	"storageclasses.storage.k8s.io",
 }
 
 // deletedStatus is the answer when the object is gone. Clients that wait for

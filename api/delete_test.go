@@ -103,7 +103,7 @@ func TestPodDeletion(t *testing.T) {
 			f.pod("p", test.node, test.phase)
 			r := f.want(f.do("DELETE", pods+"/p", typeJSON, test.body), 200, "")
 			if test.gone {
-				f.want(r, 200, `"Success"`)
+				f.want(r, 200, `"deletionGracePeriodSeconds":0`)
 				f.want(f.do("GET", pods+"/p", "", ""), 404, "")
 				return
 			}
@@ -116,7 +116,7 @@ func TestPodDeletion(t *testing.T) {
 			}
 			// The agent reports its end: with the grace of 0 and the UID.
 			uid := r.text("metadata.uid")
-			f.want(f.as("node:w1", "DELETE", pods+"/p", typeJSON, `{"gracePeriodSeconds":0,"preconditions":{"uid":"`+uid+`"}}`), 200, `"Success"`)
+			f.want(f.as("node:w1", "DELETE", pods+"/p", typeJSON, `{"gracePeriodSeconds":0,"preconditions":{"uid":"`+uid+`"}}`), 200, `"deletionGracePeriodSeconds":0`)
 		})
 	}
 }
@@ -131,7 +131,7 @@ func TestSecondPodDeletionOnlyShortens(t *testing.T) {
 		f.want(f.do("DELETE", pods+"/p?gracePeriodSeconds=100", "", ""), 200, `"deletionGracePeriodSeconds":20`)
 	})
 	f.want(f.do("DELETE", pods+"/p?gracePeriodSeconds=2", "", ""), 200, `"deletionGracePeriodSeconds":2`)
-	f.want(f.do("DELETE", pods+"/p?gracePeriodSeconds=0", "", ""), 200, `"Success"`)
+	f.want(f.do("DELETE", pods+"/p?gracePeriodSeconds=0", "", ""), 200, `"deletionGracePeriodSeconds":0`)
 }
 
 func TestFinalizersHoldObjects(t *testing.T) {
@@ -149,7 +149,7 @@ func TestFinalizersHoldObjects(t *testing.T) {
 	f.want(f.do("DELETE", pods+"/q", "", ""), 200, "")
 	f.want(f.do("PATCH", pods+"/q", mergePatch, `{"metadata":{"finalizers":null}}`), 200, "")
 	f.want(f.do("GET", pods+"/q", "", ""), 200, `"deletionGracePeriodSeconds":20`)
-	f.want(f.do("DELETE", pods+"/q?gracePeriodSeconds=0", "", ""), 200, `"Success"`)
+	f.want(f.do("DELETE", pods+"/q?gracePeriodSeconds=0", "", ""), 200, `"deletionGracePeriodSeconds":0`)
 }
 
 func TestPropagationPolicies(t *testing.T) {

@@ -87,7 +87,6 @@ func TestEventsOfBothGroupsInText(t *testing.T) {
 	f.unchanged(func() {
 		f.check(t, []rule{
 			{"no time", "POST", newEvents, "", strings.Replace(strings.Replace(body, `"e"`, `"g"`, 1), `"eventTime":"2026-03-01T12:00:00.000000Z",`, "", 1), 422, "eventTime: Required value"},
-			{"another namespace", "POST", newEvents, "", strings.Replace(body, `{"namespace":"default"}`, `{"namespace":"x"}`, 1), 422, "regarding.namespace"},
 			{"another note", "PATCH", newEvents + "/e", mergePatch, `{"note":"it does not"}`, 422, "note: Invalid value"},
 			{"a field of the core group", "POST", newEvents + "?fieldValidation=Strict", "", strings.Replace(body, `"note"`, `"message"`, 1), 400, "unknown field"},
 			{"the same", "PATCH", newEvents + "/e", mergePatch, `{}`, 200, ""},

@@ -149,7 +149,7 @@ func quotaOfPods(t *testing.T, f *fixture) {
 		`"hard":{"pods":"1.5"}`:                                       "must be an integer",
 		`"hard":{"requests.storage":"1.5"}`:                           "",
 		`"scopes":["BestEffort","NotBestEffort"],"hard":{"pods":"1"}`: "conflicting scopes",
-		`"scopes":["BestEffort"],"hard":{"cpu":"1"}`:                  "only their number can be limited",
+		`"scopes":["BestEffort"],"hard":{"cpu":"1"}`:                  "supports only the pod count",
 	} {
 		code := 422
 		if want == "" {

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/mergepatch"
+	"k8s.io/apimachinery/pkg/util/validation/field"
 	kjson "sigs.k8s.io/json"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -103,14 +104,19 @@ func (w *write) applyPatch(patchType types.PatchType, old runtime.Object, gvk sc
 		return unprocessable(w.info.groupResource(), w.info.Name, fmt.Sprintf("its result cannot be decoded: %v", err))
 	}
 	if err := checkKind(obj, gvk); err != nil {
-		return err
+		return w.invalidPatch(err)
 	}
 	warnings, err := strictResult(gvk, append(strict, unknown...), w.options.validation)
 	if err != nil {
-		return err
+		return w.invalidPatch(err)
 	}
 	w.warn(warnings...)
 	return nil
+}
+
+// invalidPatch is the 422 for a patch whose result is no object of the kind. kubectl prints its cause.
+func (w *write) invalidPatch(err error) error {
+	return w.invalid(w.info.Name, field.ErrorList{field.Invalid(field.NewPath("patch"), field.OmitValueType{}, err.Error())})
 }
 
 // ignoresSpec reports whether spec and metadata can stay out of the patch's passes through JSON.

@@ -148,7 +148,7 @@ func TestDebugContainers(t *testing.T) {
 	f.want(f.do("PATCH", path+"/ephemeralcontainers", patch, add(`{"name":"look","image":"y"}`)), 422, "may not be removed or changed")
 	f.want(f.do("PATCH", path+"/ephemeralcontainers", patch, add(`{"name":"main","image":"y"}`)), 422, "Duplicate")
 	f.want(f.do("PATCH", path+"/ephemeralcontainers", patch, add(`{"name":"two","image":"y","targetContainerName":"none"}`)), 422, "targetContainerName")
-	f.want(f.do("PATCH", path+"/ephemeralcontainers", patch, add(`{"name":"two","image":"y","ports":[{"containerPort":1}]}`)), 422, "has none")
+	f.want(f.do("PATCH", path+"/ephemeralcontainers", patch, add(`{"name":"two","image":"y","ports":[{"containerPort":1}]}`)), 422, "cannot be set for an ephemeral container")
 	f.want(f.do("PATCH", path, patch, add(`{"name":"two","image":"y"}`)), 422, "ephemeralContainers")
 	r := f.want(f.do("PATCH", path, patch, `{"metadata":{"labels":{"a":"b"}}}`), 200, `"look"`)
 	if w := r.header.Get("Warning"); w != "" {

@@ -51,7 +51,7 @@ func TestServiceAllocation(t *testing.T) {
 	f.check(t, []rule{
 		{"taken address", "POST", services, "", serviceBody("b", `"clusterIP":"`+ip+`",`), 422, "already allocated"},
 		{"address of elsewhere", "POST", services, "", serviceBody("b", `"clusterIP":"192.0.2.1",`), 422, "not in the valid range"},
-		{"address of the DNS", "POST", services, "", serviceBody("b", `"clusterIP":"10.43.0.10",`), 422, "kept for the cluster's DNS, Service kube-system/kube-dns"},
+		{"address of the DNS", "POST", services, "", serviceBody("b", `"clusterIP":"10.43.0.10",`), 422, "reserved for cluster DNS, Service kube-system/kube-dns"},
 		{"address of the network", "POST", services, "", serviceBody("b", `"clusterIP":"10.43.0.0",`), 422, "not in the valid range"},
 		{"no address at all", "POST", services, "", serviceBody("b", `"clusterIP":"x",`), 422, "clusterIP"},
 		{"dual stack", "POST", services, "", serviceBody("b", `"ipFamilyPolicy":"RequireDualStack",`), 422, "dual-stack"},
@@ -62,7 +62,7 @@ func TestServiceAllocation(t *testing.T) {
 		{"external name", "POST", services, "", `{"metadata":{"name":"ext"},"spec":{"type":"ExternalName","externalName":"example.org"}}`, 201, `"ExternalName"`},
 	})
 	f.wantReservations("clusterip/" + ip)
-	f.want(f.do("DELETE", services+"/a", "", ""), 200, "Success")
+	f.want(f.do("DELETE", services+"/a", "", ""), 200, `"kind":"Service"`)
 	f.wantReservations()
 }
 

@@ -22,9 +22,9 @@ import (
 
 // Who owns which field is in metadata.managedFields. To record it takes most of a
 // write's processor time, so nothing is recorded until the first server-side apply on
-// an object, or until a client sends entries of its own. From then on each write
-// through the API is recorded. What agents and controllers write has no owner: they
-// do not compete with whoever applies.
+// an object, until a client sends entries of its own, or until somebody edits what a tool
+// has installed. From then on each write through the API is recorded, except those of
+// agents. Controllers record their own changes.
 //
 // Writes are recorded between defaulting and allocation: what the server allocates
 // must not become the client's.
@@ -59,7 +59,7 @@ func (w *write) trackUpdate(obj, old runtime.Object) error {
 	case given != nil && !slices.ContainsFunc(given, hasContent):
 		m.SetManagedFields(nil)
 		return nil
-	case given == nil && len(before.GetManagedFields()) == 0:
+	case given == nil && len(before.GetManagedFields()) == 0 && !w.editsInstalled(before):
 		return nil
 	}
 	if err := managedfields.ValidateManagedFields(given); err != nil {
@@ -86,6 +86,12 @@ func (w *write) recordUpdate(obj, old runtime.Object) error {
 		return err
 	}
 	known := append(slices.Clone(m.GetManagedFields()), before.GetManagedFields()...)
+	if untracked(m) { // the client has sent no owners of its own
+		if old, err = withOwners(w.info.Kind, old); err != nil {
+			return err
+		}
+		m.SetManagedFields(old.(metav1.Object).GetManagedFields())
+	}
 	if _, err = manager.Update(old, obj, w.options.manager); err == nil { // it changes obj itself
 		m.SetManagedFields(w.timed(m.GetManagedFields(), known))
 	}
@@ -109,9 +115,8 @@ func metadataOf(obj, old runtime.Object) (m, before metav1.Object, err error) {
 // firstOwners returns a copy of obj, of whose fields nothing was recorded, with the
 // owners that it has when the first apply comes. What `kubectl apply` has noted in its
 // annotation is its own, so that kubectl can take it over and remove what a later
-// manifest leaves out. All else belongs to "before-first-apply", except what the applier
-// names in an object that is its own by label, such as Helm's.
-func firstOwners(kind *resource.Kind, obj runtime.Object, applier string, wanted *unstructured.Unstructured) (runtime.Object, error) {
+// manifest leaves out. All else belongs to "before-first-apply".
+func firstOwners(kind *resource.Kind, obj runtime.Object) (runtime.Object, error) {
 	manager, err := fieldManager(kind, "")
 	if err != nil {
 		return nil, err
@@ -136,46 +141,83 @@ func firstOwners(kind *resource.Kind, obj runtime.Object, applier string, wanted
 			}
 		}
 	}
-	if obj, err = manager.Update(made, obj, ownerBeforeApply); err != nil {
-		return nil, err
-	}
-	if strings.EqualFold(m.GetLabels()[managedByLabel], applier) {
-		return obj, disown(kind, obj.(metav1.Object), wanted)
-	}
-	return obj, nil
+	return manager.Update(made, obj, ownerBeforeApply)
 }
 
-// managedByLabel names the tool that an object belongs to.
-const managedByLabel = "app.kubernetes.io/managed-by"
+// untracked reports whether no client's write to the object is recorded.
+func untracked(m metav1.Object) bool {
+	return !slices.ContainsFunc(m.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool { return e.Manager != resource.ControllerManager })
+}
 
-// disown takes the fields that wanted names from those who own them in obj.
-func disown(kind *resource.Kind, obj metav1.Object, wanted *unstructured.Unstructured) error {
+// withOwners returns a stored object as it is if its writes are recorded, else a copy with its
+// first owners. What a controller has taken stays the controller's.
+func withOwners(kind *resource.Kind, obj runtime.Object) (runtime.Object, error) {
+	m := obj.(metav1.Object)
+	known := m.GetManagedFields()
+	if managedfields.ValidateManagedFields(known) != nil {
+		known = nil
+	} else if m.GetUID() == "" || !untracked(m) {
+		return obj, nil
+	}
+	taken := &fieldpath.Set{}
+	for _, e := range known {
+		owned, err := resource.OwnedFields(e)
+		if err != nil {
+			return nil, err
+		}
+		taken = taken.Union(owned)
+	}
+	obj, err := firstOwners(kind, obj)
+	if err != nil {
+		return nil, err
+	}
+	m = obj.(metav1.Object)
+	entries, err := resource.Reassign(m.GetManagedFields(), func(_ metav1.ManagedFieldsEntry, owned *fieldpath.Set) *fieldpath.Set { return owned.Difference(taken) })
+	m.SetManagedFields(append(entries, known...))
+	return obj, err
+}
+
+// installedBy reports whether the object's label names the field manager. That is the name of
+// the tool's executable, which may end in a version.
+func installedBy(m metav1.Object, manager string) bool {
+	tool := m.GetLabels()[resource.LabelManagedBy]
+	return tool != "" && (strings.EqualFold(tool, manager) || strings.EqualFold(tool, strings.TrimRight(manager, "0123456789")))
+}
+
+// editsInstalled reports whether the write changes what another tool has installed. It must be
+// recorded, or that tool's first apply would undo it without a conflict.
+func (w *write) editsInstalled(m metav1.Object) bool {
+	return m.GetLabels()[resource.LabelManagedBy] != "" && !installedBy(m, w.options.manager) &&
+		w.info.Subresource != "status" && metav1.GetControllerOfNoCopy(m) == nil
+}
+
+// disown returns obj, or a copy, in which "before-first-apply" owns no field that wanted names.
+func disown(kind *resource.Kind, obj runtime.Object, wanted *unstructured.Unstructured) (runtime.Object, error) {
+	entries := obj.(metav1.Object).GetManagedFields()
+	if !slices.ContainsFunc(entries, func(e metav1.ManagedFieldsEntry) bool { return e.Manager == ownerBeforeApply }) {
+		return obj, nil
+	}
 	types, err := fieldTypesOf(kind)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	value, err := types.ObjectToTyped(wanted)
 	if err != nil {
-		return nil // the apply will say what is wrong with it
+		return obj, nil // the apply will say what is wrong with it
 	}
 	named, err := value.ToFieldSet()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	entries := obj.GetManagedFields()
-	for i := range entries {
-		owned := &fieldpath.Set{}
-		if err := owned.FromJSON(entries[i].FieldsV1.GetRawReader()); err != nil {
-			return err
+	entries, err = resource.Reassign(entries, func(e metav1.ManagedFieldsEntry, owned *fieldpath.Set) *fieldpath.Set {
+		if e.Manager == ownerBeforeApply {
+			return owned.Difference(named)
 		}
-		left, err := owned.Difference(named).ToJSON()
-		if err != nil {
-			return err
-		}
-		entries[i].FieldsV1 = metav1.NewFieldsV1(string(left))
-	}
-	obj.SetManagedFields(entries)
-	return nil
+		return owned
+	})
+	obj = obj.DeepCopyObject()
+	obj.(metav1.Object).SetManagedFields(entries)
+	return obj, err
 }
 
 // keepOwners gives obj, the next version of live, the managedFields of live back if it
@@ -190,7 +232,9 @@ func (w *write) keepOwners(live *fsm.Object, obj runtime.Object) error {
 		return err
 	}
 	entries, before := m.GetManagedFields(), old.(metav1.Object).GetManagedFields()
-	if !sameOwners(entries, before) {
+	begun := !w.applied && untracked(old.(metav1.Object)) && w.editsInstalled(m) &&
+		slices.ContainsFunc(entries, func(e metav1.ManagedFieldsEntry) bool { return e.Manager == ownerBeforeApply })
+	if !begun && !sameOwners(entries, before) { // an edit that changes nothing does not begin the tracking
 		return nil
 	}
 	m.SetManagedFields(before)

@@ -30,6 +30,9 @@ func (a *updateAction) decide(w *write, v *fsm.View) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	if obj.(metav1.Object).GetName() == "" {
+		w.warn(resource.Lenient(field.Required(field.NewPath("metadata", "name"), "the name in the URL is used"))...)
+	}
 	live, old, err := w.liveObject(v)
 	if apierrors.IsNotFound(err) && w.createsOnUpdate(obj) {
 		if err := w.mayCreate(v); err != nil {
@@ -74,6 +77,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 	}
 	kind := w.info.Kind
 	kind.Default(obj)
+	w.dropDuplicateOwners(m)
 	if err := w.trackUpdate(obj, old); err != nil {
 		return nil, err
 	}
@@ -85,8 +89,13 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 	switch w.info.Subresource {
 	case "status":
 		kind.PrepareForStatusUpdate(obj, old)
+		resource.StampStatus(obj, old, w.s.now())
 		errs = kind.ValidateStatusUpdate(obj, old)
+		if w.caller.Node == "" {
+			w.warn(resource.StatusWarnings(obj)...)
+		}
 	case "approval":
+		resource.StampStatus(obj, old, w.s.now())
 		errs = resource.PrepareForApproval(obj.(*certificatesv1.CertificateSigningRequest), old.(*certificatesv1.CertificateSigningRequest))
 	case "ephemeralcontainers":
 		errs = resource.PrepareForDebug(obj.(*corev1.Pod), old.(*corev1.Pod))
@@ -130,9 +139,13 @@ func (w *write) validateUpdate(obj, old runtime.Object) field.ErrorList {
 	for _, e := range tolerated {
 		w.warn(e.Error() + " (allowed because it is unchanged; a new object with it is rejected)")
 	}
+	if len(errs) > 0 {
+		return errs
+	}
+	w.warn(resource.UpdateWarnings(obj, old)...)
 	if warnings := w.info.Kind.Warnings(obj); len(warnings) > 0 {
-		known := w.info.Kind.Warnings(old)
-		w.warn(slices.DeleteFunc(warnings, func(text string) bool { return slices.Contains(known, text) })...)
+		known := slices.Sorted(slices.Values(w.info.Kind.Warnings(old)))
+		w.warn(slices.DeleteFunc(warnings, func(text string) bool { _, found := slices.BinarySearch(known, text); return found })...)
 	}
 	return errs
 }
@@ -167,6 +180,11 @@ func (w *write) commit(v *fsm.View, live *fsm.Object, obj runtime.Object, more [
 // if the kind allows updates without a version.
 func (w *write) checkVersion(live *fsm.Object, obj metav1.Object) error {
 	if uid := obj.GetUID(); uid != "" && string(uid) != live.UID {
+		// In a patch the UID is a change, not a precondition. Agents rely on the conflict.
+		current := obj.GetResourceVersion() == resource.FormatRevision(live.Modified)
+		if current && w.info.Verb == "patch" && w.info.Subresource != "scale" && w.caller.Node == "" {
+			return w.invalid(w.info.Name, field.ErrorList{field.Invalid(field.NewPath("metadata", "uid"), uid, "field is immutable")})
+		}
 		return apierrors.NewConflict(w.info.groupResource(), w.info.Name,
 			fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: %v", uid, live.UID))
 	}

@@ -47,6 +47,6 @@ func TestUsage(t *testing.T) {
 	}
 	f.want(f.do("GET", base+"namespaces/default/pods/on-n1", "", ""), 200, `"containers":[{"name":"a","usage":{"cpu":"1n","memory":"1"}},{"name":"b","usage":{"cpu":"20m","memory":"2Ki"}}]`)
 	f.want(f.do("GET", base+"namespaces/default/pods/waits", "", ""), 404, "not found")
-	f.want(f.do("POST", base+"nodes", "", "{}"), 405, "measured")
+	f.want(f.do("POST", base+"nodes", "", "{}"), 405, "read-only")
 	f.want(f.as("node:n1", "GET", base+"nodes", "", ""), 403, "")
 }

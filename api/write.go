@@ -26,6 +26,8 @@ type WriteConfig struct {
 	// MaxStateBytes is how large users may make the state, by fsm's View.Size; 0: there is
 	// no bound. The setting of the leader counts.
 	MaxStateBytes int64
+	// EvictionGrace is what the default tolerations of new pods state.
+	EvictionGrace time.Duration
 	// MaxAtOnce is how many writes this replica gives to the leader at once. More of them
 	// wait here, by their flows.
 	MaxAtOnce int
@@ -52,6 +54,7 @@ func DefaultWriteConfig() WriteConfig {
 		MaxAtOnce:        512,
 		BodyTimeout:      30 * time.Second,
 		DecisionTimeout:  30 * time.Second,
+		EvictionGrace:    time.Minute,
 		MaxPlans:         32,
 		Services:         resource.ServiceRanges{CIDR: netip.MustParsePrefix("10.43.0.0/16"), NodePortFirst: 30000, NodePortLast: 32767},
 	}

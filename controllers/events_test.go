@@ -136,6 +136,6 @@ func TestOldTemplatesMakePods(t *testing.T) {
 		if n := len(c.activePods("default")); n != 5 {
 			t.Errorf("%d pods, want 5", n)
 		}
-		c.tells("AskedInVain", 3, "no longer valid: spec.setHostnameAsFQDN: Forbidden: the host name is always the short one")
+		c.tells("AskedInVain", 3, "no longer valid: spec.setHostnameAsFQDN: Forbidden: the hostname is always the short name")
 	})
 }

@@ -154,6 +154,8 @@ func (n *nodeWork) tolerance(pod *corev1.Pod, taint *corev1.Taint) (stay time.Du
 		}
 	}
 	switch {
+	case limited && isReadinessTaint(taint) && int64(stay/time.Second) == resource.TolerationSeconds(n.config.EvictionGrace):
+		return n.config.EvictionGrace, false // the default toleration has it rounded up
 	case tolerated:
 		return stay, !limited
 	case isReadinessTaint(taint):

@@ -262,6 +262,9 @@ func (c *change) createPod(pod *corev1.Pod, selector labels.Selector) *change {
 
 // update replaces old by obj, if old still has the version that was read.
 func (c *change) update(old, obj object) *change {
+	if err := takeOwnership(old, obj); err != nil {
+		c.fail(err)
+	}
 	op, err := resource.UpdateOp(obj)
 	if err != nil {
 		c.fail(err)

@@ -144,7 +144,7 @@ type runner struct {
 func newRunner(g *generation, c controller) *runner {
 	g.index() // before the loops share it
 	if g.Admission == nil {
-		g.Admission = admission.New(admission.Config{Decoder: g.Decoder})
+		g.Admission = admission.New(admission.Config{Decoder: g.Decoder, EvictionGrace: g.Config.EvictionGrace})
 	}
 	b := backlog{queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.sweeps, More: c.sweepsMore}, troubled: map[fsm.Key][]error{}}
 	return &runner{controller: c, g: g, backlog: b, uptime: stopwatch(), world: world{

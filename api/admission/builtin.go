@@ -23,7 +23,9 @@ func (c *Chain) complete(r *Request) (err error) {
 	}
 	switch o := r.Object.(type) {
 	case *corev1.Pod:
-		err = c.completePod(r, o)
+		if err = c.completePod(r, o); c.cfg.EvictionGrace > 0 {
+			resource.AddDefaultTolerations(o, c.cfg.EvictionGrace)
+		}
 	case *networkingv1.Ingress:
 		if err = resource.ChooseIngressClass(c.cfg.Decoder, r.View, o); err == nil {
 			r.Warnings = append(r.Warnings, resource.WarnOfIngress(r.View, o)...)

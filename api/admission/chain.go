@@ -10,6 +10,7 @@ package admission
 import (
 	"cmp"
 	"context"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -32,6 +33,8 @@ const (
 // Config is what a Chain depends on.
 type Config struct {
 	Decoder *resource.Decoder
+	// EvictionGrace is what the default tolerations of new pods state. With 0 they get none.
+	EvictionGrace time.Duration
 }
 
 // Chain admits requests. It is safe for concurrent use.

@@ -14,7 +14,7 @@ func TestFenceIsValidated(t *testing.T) {
 		{"pods", `metadata: {annotations: {shepherd.io/fence-after: "true"}}`, `metadata.annotations[shepherd.io/fence-after]: Invalid value: "true": ` + hint},
 		{"pods", `metadata: {annotations: {shepherd.io/fence-after: 3s}}`, hint},
 		{"pods", `metadata: {annotations: {shepherd.io/fence-after: 2h}}`, hint},
-		{"pods", `{metadata: {annotations: {shepherd.io/fence-after: 30s}}, spec: {hostPID: true}}`, `spec.hostPID: Forbidden: the processes of a fenced pod`},
+		{"pods", `{metadata: {annotations: {shepherd.io/fence-after: 30s}}, spec: {hostPID: true}}`, `spec.hostPID: Forbidden: a fenced pod needs`},
 		{"pods", `{metadata: {annotations: {shepherd.io/fence-after: 30s}}, spec: {terminationGracePeriodSeconds: 0}}`, `spec.terminationGracePeriodSeconds: Invalid value: 0`},
 		{"statefulsets", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, ""},
 		{"statefulsets", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: soon}}}}`, `spec.template.metadata.annotations[shepherd.io/fence-after]: Invalid value: "soon"`},

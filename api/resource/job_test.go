@@ -29,7 +29,7 @@ func TestValidateJobs(t *testing.T) {
 		{`spec: {template: {spec: {activeDeadlineSeconds: 5}}}`, ``},
 		{`spec: {managedBy: example.com/other}`, ``},
 		{`spec: {managedBy: other}`, `spec.managedBy: Invalid value: "other"`},
-		{`spec: {scheduling: {disruptionMode: {}}}`, `spec.scheduling: Forbidden: there are no groups of pods`},
+		{`spec: {scheduling: {disruptionMode: {}}}`, `spec.scheduling: Forbidden: pod groups are not supported`},
 		// The selector.
 		{`spec: {selector: {matchLabels: {app: web}}}`, "spec.selector: Invalid value"},
 		{`spec: {template: {metadata: {labels: {batch.kubernetes.io/job-name: other}}}}`, `spec.template.metadata.labels: Invalid value`},

@@ -67,7 +67,7 @@ func TestGeneration(t *testing.T) {
 	}{
 		"nothing":    {func(d *appsv1.Deployment) {}, 1},
 		"label":      {func(d *appsv1.Deployment) { d.Labels = map[string]string{"a": "b"} }, 1},
-		"annotation": {func(d *appsv1.Deployment) { d.Annotations = map[string]string{"a": "b"} }, 1},
+		"annotation": {func(d *appsv1.Deployment) { d.Annotations = map[string]string{"a": "b"} }, 2},
 		"status":     {func(d *appsv1.Deployment) { d.Status.Replicas = 4 }, 1},
 		"client's":   {func(d *appsv1.Deployment) { d.Generation = 77 }, 1},
 		"spec":       {func(d *appsv1.Deployment) { d.Spec.Paused = true }, 2},

@@ -46,7 +46,7 @@ var priorityClassKind = define(
 				c.PreemptionPolicy = ptr.To(corev1.PreemptLowerPriority)
 			}
 		},
-		create:   func(c *schedulingv1.PriorityClass) { c.Generation = 1 },
+		spec:     func(c *schedulingv1.PriorityClass) any { return c.Value },
 		validate: validatePriorityClass,
 		validateUpdate: func(n, o *schedulingv1.PriorityClass) field.ErrorList {
 			var errs field.ErrorList

@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 )
 
 // Lenient turns errors into warnings. It is for rules of Kubernetes that a release did not have,
@@ -159,7 +160,7 @@ func (w *warnings) metadata(obj object) {
 		use = "the Pod's hostname"
 	case *corev1.ReplicationController, *appsv1.ReplicaSet, *appsv1.Deployment, *batchv1.Job, *batchv1.CronJob:
 		use = "Pod names and hostnames"
-	case *corev1.Event, *coordinationv1.Lease, *policyv1.PodDisruptionBudget, *nodev1.RuntimeClass:
+	case *corev1.Event, *coordinationv1.Lease, *policyv1.PodDisruptionBudget, *nodev1.RuntimeClass, *apiregistrationv1.APIService:
 		return // Kubernetes takes any finalizer on these
 	}
 	if name := obj.GetName(); use != "" && (len(name) > validation.DNS1123LabelMaxLength || strings.Contains(name, ".")) {

@@ -17,6 +17,7 @@ spec:
       enableServiceLinks: true
       serviceAccountName: cache
       priorityClassName: ""
+# Warning: spec.template.spec.runtimeClassName: Invalid value: "": must not be empty (Kubernetes rejects this)
       runtimeClassName: ""
       terminationGracePeriodSeconds: 30
       securityContext:

@@ -52,6 +52,7 @@ spec:
   containers:
     - name: ledger
       image: registry.example.org/ledger:3
+# Warning: spec.containers[0].lifecycle.stopSignal: Forbidden: may not be set for containers with empty `spec.os.name` (Kubernetes rejects this)
       lifecycle: {stopSignal: SIGUSR1}
       livenessProbe:
         grpc: {port: 9000, service: ledger.v1.Ledger}
