@@ -29,6 +29,7 @@ var rest = []tier{
 	{"0 rules and analyzers", true, []string{"scripts/lint"}},
 	{"0 released names", true, []string{"scripts/compat/run"}},
 	{"0 recipes", true, []string{"./scripts/recipes"}},
+	{"1 same answers as Kubernetes", true, []string{"./scripts/parity"}},
 	{"1 Helm", true, []string{"-run=^TestHelm", "./api"}},
 	{"1 controllers under the race detector", true, []string{"-race", "./controllers/..."}},
 	{"2 state machine under the race detector", true, []string{"-race", "./fsm/...", "./cluster/port", "./cluster/storage", "./cluster/join", "./cluster/backup", "./cluster/pki/...", "./cluster/seal/..."}},

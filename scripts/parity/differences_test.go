@@ -1,0 +1,150 @@
+package parity
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// difference is a deliberate difference from Kubernetes. The manual prints what and why.
+type difference struct {
+	what, why string
+	// cases is a regular expression for "Suite line case: KUBERNETES | SHEPHERD", where both
+	// responses are without the facts that they share. It is empty if the test cannot see the difference.
+	cases string
+	// text, if set, must accept Shepherd's error message or warnings.
+	text func(string) bool
+}
+
+var differences = []difference{
+	{
+		what:  "Fields that Shepherd cannot honor are rejected or get a warning; see [Fields](#fields).",
+		why:   "A requirement that is silently ignored is found too late.",
+		cases: `: 20. .*\| 422`, text: rejectsField,
+	}, {
+		what: "Some invalid values get a warning that ends in `(Kubernetes rejects this)` instead of an error: a finalizer without a domain, " +
+			"an unknown `fsGroupChangePolicy`, an invalid name in an optional reference, changed quota scopes, and others.",
+		why:   "Earlier releases accepted them and the objects worked. An upgrade must not break those manifests.",
+		cases: `: 4(00|22) \| 20`, text: isLenient,
+	}, {
+		what: "Accepted without a warning: a PUT of a PodDisruptionBudget or RuntimeClass without `resourceVersion`; `clusterIPs` without `clusterIP`; " +
+			"`loadBalancerSourceRanges` left over after a change of type; any `generation` or namespace phase, which the server overwrites.",
+		why: "The intent is clear, and earlier releases accepted them.",
+		cases: `^((PodDisruptionBudget|RuntimeClass) full put manifest|Service headless spec.clusterIP|Service balanced spec.type|` +
+			`ConfigMap full metadata.generation|Namespace full status.phase) \w+: 422 \| 20`,
+	}, {
+		what: "Stricter validation of: `hostIP`, `emptyDir.medium`, `nfs.server`, `local.path`, `topologyKey`, operands of `Gt` and `Lt`, an init container's " +
+			"`restartPolicy`, a pod's phase, duplicate claim templates, a negative `revisionHistoryLimit`, an empty Job selector, EndpointSlice ports, " +
+			"a LimitRange's name and quantities, a Node's `podCIDRs` and conditions, resource names in a status, " +
+			"an APIService's Service name, an empty `reclaimPolicy`, and `resourceVersion` on create.",
+		why: "The values have no valid meaning. An error at the request is easier to fix than one on a node.",
+		cases: `(\.hostIP wrong|\.medium wrong|nfs.server wrong|local.path wrong|topologyKey wrong|preference.*values\[0] \w+|initContainers\[0].restartPolicy \w+|` +
+			`^Pod running status.phase wrong|volumeClaimTemplates twice|revisionHistoryLimit wrong|^Job manual spec.selector.*|^EndpointSlice full ports\[0].port \w+|` +
+			`^LimitRange full (metadata.*|.*storage wrong)|^Node full (spec.podCIDRs|status.(capacity|allocatable|conditions)).*|reclaimPolicy empty|` +
+			`status.capacity wrong|^APIService .*service.name\w* wrong|metadata.resourceVersion wrong): 20. .*\| 4`,
+	}, {
+		what:  "A dry run checks the range of a node port.",
+		why:   "The real request would fail.",
+		cases: `\.nodePort (wrong|huge): 201 .*\| 422`,
+	}, {
+		what:  "Malformed patches and objects get 400 or 422 where Kubernetes responds with 500.",
+		why:   "The fault is the client's, and a retry cannot help.",
+		cases: `: 500 \| 4(00|22)`,
+	}, {
+		what:  "A write to `/status` does not change labels, finalizers or owner references.",
+		why:   "Permission to report a status should not move a pod into a Service or attract pods to a node.",
+		cases: `label by status is: 200 metadata.labels.new="a" \| 200$`,
+	}, {
+		what: "`managedFields` begin with an object's first server-side apply; older fields belong to `before-first-apply`. " +
+			"The tool named by the label `app.kubernetes.io/managed-by` may take those over, but not what others have edited.",
+		why:   "Tracking takes most of the CPU time of a write, and only server-side apply needs it.",
+		cases: `^first-apply labelled, over its own is: 409 \| 200`,
+	}, {
+		what: "Controllers own the spec fields, labels and annotations that they change, as `kube-controller-manager`. They and the agents own nothing in a pod or a status.",
+		why:  "Those writes dominate a rollout, and no manifest competes for them.",
+	}, {
+		what: "The default `not-ready` and `unreachable` tolerations last for `--eviction-grace`, not 300 seconds.",
+		why:  "Pods of a lost node are replaced sooner.",
+	}, {
+		what: "A Node is created without the `not-ready` taint.",
+		why:  "The scheduler reads the `Ready` condition itself.",
+	}, {
+		what: "An update that only omits the `hostPort`s of a `hostNetwork` template keeps them.",
+		why:  "Earlier releases defaulted them. The pods are the same, so no rollout starts.",
+	}, {
+		what:  "An image reference that is invalid and has no tag defaults to `imagePullPolicy: Always`.",
+		why:   "It cannot be pulled under either policy, and a changed default would change stored templates.",
+		cases: `\.image wrong: 201 (@PullPolicy="IfNotPresent" \| 201|\| 201 @PullPolicy="Always")$`,
+	}, {
+		what:  "The mounted service account token has `expirationSeconds: 3600`, not 3607.",
+		why:   "In Kubernetes 3607 marks a token that may be extended to a year. Shepherd extends none.",
+		cases: `automountServiceAccountToken wrong: 201 spec.volumes=\S*3607\S* \| 201 spec.volumes=\S*3600\S*$`,
+	}, {
+		what:  "`ipFamilyPolicy` always defaults to `SingleStack`, with IPv4.",
+		why:   "The cluster network is IPv4 only.",
+		cases: `^Service (inner spec.ipFamilyPolicy remove|headless spec.selector\S* omit): 20.*DualStack" \| 20`,
+	}, {
+		what:  "`externalIPs` need the server flag `--external-ips`.",
+		why:   "They let anyone who can write a Service intercept traffic (CVE-2020-8554).",
+		cases: `^values external IP is: 201 .*\| 422`,
+	}, {
+		what:  "A CustomResourceDefinition without a name conflict is established in the response to its creation.",
+		why:   "Every server serves it from the same commit on.",
+		cases: `^CustomResourceDefinition \S+ (create is|spec.names.\w+ \w+): 201 (status\S+ )*\| 201 !?status\.`,
+	}, {
+		what:  "A PriorityLevelConfiguration maps to one of four fixed flows; a warning names it.",
+		why:   "Flows share the server by weight and have no concurrency limit of their own.",
+		cases: `^PriorityLevelConfiguration .*nominalConcurrencyShares`, text: func(text string) bool { return strings.Contains(text, "join the flow") },
+	}, {
+		what:  "ServiceCIDR is read-only.",
+		why:   "The server flag `--service-cidr` sets it.",
+		cases: `^defaults service CIDR is: 201 .*\| 405`,
+	}, {
+		what: "Deprecated bookkeeping differs: no `deprecated.daemonset.template.generation` or `autoscaling.alpha.kubernetes.io` annotations, no `selfLink`; " +
+			"`deprecatedTopology` is stored; `currentCPUUtilizationPercentage` is read-only.",
+		why: "Current fields carry the same information.",
+		cases: `: 20. metadata.annotations.deprecated.daemonset\S+ \| 20.$|` +
+			`(selfLink|deprecatedTopology|currentCPUUtilizationPercentage) \w+: 20. .*\| 20`,
+	}, {
+		what: "A HorizontalPodAutoscaler has a `generation`. A terminating Namespace or CustomResourceDefinition has `deletionGracePeriodSeconds: 0`. " +
+			"The latter's `generation` also counts its deletion, and an empty `conversion.webhook`.",
+		why: "Clients can treat them like other kinds.",
+		cases: `^(HorizontalPodAutoscaler .*: 20. \| 20. metadata.generation=.|` +
+			`(Namespace|CustomResourceDefinition) \S+ (delete is|spec.conversion.webhook add): 200 \| 200( metadata.deletionGracePeriodSeconds=0)?( metadata.generation=2)?)$`,
+	}, {
+		what: "An update warns only about what it introduces. Endpoints get no deprecation warning. " +
+			"Orphaning the pods of a ReplicationController gets a warning, as do an Ingress without an IngressClass and an unknown `format` in a schema.",
+		why: "A warning should call for action on that request.",
+		cases: `^(Secret tls (label|annotate|put|put manifest) is: 200 warn\(tls\) \| 200|Endpoints .*: 20. warn\(v1 Endpoints.*\) \| 20.|` +
+			`(ReplicationController full delete is|.*openAPIV3Schema.format \w+): 20. \| 20. warn.*)$`,
+	}, {
+		what:  "Fields that the recorded version lacks, or drops behind a feature gate, are validated and stored.",
+		why:   "Shepherd uses the API types of a later version.",
+		cases: `: 20. .*warn\(unknown field "@.*\||(allocatedResourcesStatus|extendedResourceClaimStatus|^Lease full spec.(strategy|preferredHolder)) \w+: 20`,
+	},
+}
+
+// covers reports whether the difference explains why a case was not answered as wanted.
+func (d difference) covers(name, want string, got result) bool {
+	without := func(answer, other string) string {
+		words, shared := strings.Fields(answer), strings.Fields(other)[1:]
+		return strings.Join(slices.DeleteFunc(words, func(w string) bool { return slices.Contains(shared, w) }), " ")
+	}
+	return d.cases != "" && regexp.MustCompile(d.cases).MatchString(name+": "+without(want, got.answer)+" | "+without(got.answer, want)) &&
+		(d.text == nil || d.text(got.text))
+}
+
+func rejectsField(message string) bool {
+	return slices.ContainsFunc(resource.FieldEffects(), func(e resource.FieldEffect) bool {
+		return e.Effect == "rejected" && strings.Contains(message, "Forbidden: "+e.Reason)
+	})
+}
+
+func isLenient(warnings string) bool { return strings.Contains(warnings, "(Kubernetes rejects this)") }
+
+// ownWarning reports whether a warning is about a wish that Shepherd does not follow.
+func ownWarning(text string) bool {
+	return strings.Contains(text, ": ignored: ") || strings.HasPrefix(text, "spec.ingressClassName: ")
+}

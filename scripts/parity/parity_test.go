@@ -1,0 +1,104 @@
+package parity
+
+import (
+	"flag"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+var record = flag.String("record", "", "directory with kube-apiserver and etcd: record their responses before comparing")
+
+func TestSameAnswers(t *testing.T) {
+	var kubernetes *server
+	if *record != "" {
+		kubernetes = startKubernetes(t, *record)
+	}
+	shepherd, suites := startShepherd(t), readSuites(t)
+	used := make([]int, len(differences))
+	ran, cases, same := 0, 0, 0
+	for _, u := range suites {
+		t.Run(u.name, func(t *testing.T) {
+			file := "testdata/answers/" + u.name + ".txt"
+			if kubernetes != nil {
+				writeAnswers(t, file, u.run(t, kubernetes))
+			}
+			recorded := readAnswers(t, file)
+			for _, r := range u.run(t, shepherd) {
+				key := r.line + " " + r.name
+				want, ok := recorded[key]
+				delete(recorded, key)
+				cases++
+				if !ok {
+					t.Errorf("%s: no recorded response; run with -record", key)
+				} else if r.answer == want {
+					same++
+				} else if i := slices.IndexFunc(differences, func(d difference) bool { return d.covers(u.name+" "+key, want, r) }); i >= 0 {
+					used[i]++
+				} else {
+					t.Errorf("%s %s\nKubernetes: %s\nShepherd:   %s\n(%s)", u.name, key, want, r.answer, r.text)
+				}
+			}
+			for key := range recorded {
+				t.Errorf("%s: recorded, but not sent; run with -record", key)
+			}
+			ran++
+		})
+	}
+	t.Logf("%d of %d responses are the same", same, cases)
+	for i, d := range differences {
+		t.Logf("%4d %s", used[i], d.what)
+		if ran == len(suites) && used[i] == 0 && d.cases != "" {
+			t.Errorf("no case shows this difference any more: %s", d.what)
+		}
+	}
+}
+
+func TestEveryKindHasASample(t *testing.T) {
+	samples := readSamples(t)
+	for _, k := range resource.Described() {
+		if k.Supports("create") && !slices.ContainsFunc(samples, func(m sample) bool { return m.kind == k }) {
+			t.Errorf("%s: add a sample to testdata/samples.yaml and run with -record", k.GVK)
+		}
+	}
+}
+
+func writeAnswers(t *testing.T, file string, results []result) {
+	var order []string
+	lines := map[string]string{}
+	for _, r := range results {
+		if lines[r.line] == "" {
+			order = append(order, r.line)
+		}
+		lines[r.line] += "\t" + r.name + " " + r.answer
+		if r.text != "" && testing.Verbose() {
+			t.Logf("Kubernetes on %s %s: %q", r.line, r.name, r.text)
+		}
+	}
+	var text []byte
+	for _, line := range order {
+		text = append(text, line+lines[line]+"\n"...)
+	}
+	if err := os.WriteFile(file, text, 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func readAnswers(t *testing.T, file string) map[string]string {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatalf("%v; run with -record", err)
+	}
+	answers := map[string]string{}
+	for line := range strings.SplitSeq(string(text), "\n") {
+		cells := strings.Split(line, "\t")
+		for _, cell := range cells[1:] {
+			name, answer, _ := strings.Cut(cell, " ")
+			answers[cells[0]+" "+name] = answer
+		}
+	}
+	return answers
+}
