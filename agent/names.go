@@ -58,7 +58,7 @@ func (n *names) run(ctx context.Context, period time.Duration) {
 	defer ticker.Stop()
 	for ctx.Err() == nil {
 		began := time.Now()
-		guard(n.logger, "names", func() { n.sync(ctx) })
+		guard(n.logger, "dns", func() { n.sync(ctx) })
 		throttle(ctx, began)
 		select {
 		case <-ticker.C:

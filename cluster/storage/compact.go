@@ -26,7 +26,7 @@ func Compact(dataDir string) (before, after int64, err error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return 0, 0, fmt.Errorf("there is no Raft log to compact: %s does not exist; is --data-dir that of a server?", path)
 	case err != nil:
-		return 0, 0, Explain("look at", path, err)
+		return 0, 0, Explain("stat", path, err)
 	case !info.Mode().IsRegular() || info.Size() == 0:
 		return 0, 0, fmt.Errorf("cannot compact %s: it is empty, or not a regular file", path)
 	}
@@ -64,7 +64,7 @@ func rewrite(path, fresh string) (size int64, err error) {
 	}
 	info, err := os.Stat(fresh)
 	if err != nil {
-		return 0, Explain("look at", fresh, err)
+		return 0, Explain("stat", fresh, err)
 	}
 	if err := os.Rename(fresh, path); err != nil {
 		return 0, errors.Join(Explain("replace", path, err), os.Remove(fresh))
