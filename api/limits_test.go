@@ -157,7 +157,7 @@ func quotaOfPods(t *testing.T, f *fixture) {
 		}
 		f.want(f.do("POST", quotas+"?dryRun=All", typeJSON, `{"metadata":{"name":"bad"},"spec":{`+spec+`}}`), code, want)
 	}
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"persistentvolumes":"1"}}}`), 422, "this is not counted")
+	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"persistentvolumes":"1"}}}`), 422, "unsupported quota resource")
 	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"requests.cpu":"1","count/configmaps":"1"}}}`), 201, "")
 	f.want(f.newPod("a", "", `"requests":{"cpu":"600m"}`), 201, "")
 	f.want(f.newPod("b", "", `"requests":{"cpu":"600m"}`), 403, "exceeded quota: q, requested: requests.cpu=600m, used: requests.cpu=600m, limited: requests.cpu=1")
