@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -101,6 +102,12 @@ type Config struct {
 	HostFirewall string
 	// DNS says how pods find names.
 	DNS DNSConfig
+
+	// Process lets a drill freeze the agent. Nil refuses that.
+	Process interface {
+		Check(ctx context.Context, fault string) error
+		Hang(time.Duration) error
+	}
 
 	// Logger receives everything the agent has to say. Nil discards.
 	Logger hclog.Logger

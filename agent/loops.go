@@ -179,6 +179,7 @@ func (a *Agent) newStreams(pods *podManager, services *serviceWatch, usage http.
 	measured := &containerMetrics{pods: a.runtime.Pods, stats: a.runtime.Stats, traffic: a.network.Traffic, find: pods.find, procfs: "/proc"}
 	mux.Handle("GET /metrics/cadvisor", measured)
 	mux.Handle("GET /metrics/resource", measured)
+	mux.HandleFunc("POST /hang", a.serveHang)
 	mux.Handle("GET /diagnosis", a.diagnosis(pods.names))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok")) })
 	mux.Handle("/", remoteServer)

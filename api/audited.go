@@ -40,7 +40,7 @@ func isAudited(info requestInfo, status int) bool {
 
 // audit records a request whose answer begins now.
 func (s *Server) audit(w *recorder, r *http.Request, info requestInfo, took time.Duration) {
-	if !isAudited(info, w.status) {
+	if !isAudited(info, w.status) && (isRead(info.Verb) || s.cfg.Paths.handler(info.Path) == nil) {
 		return
 	}
 	if info.Verb == "" { // a stranger, whose request nobody has looked at

@@ -93,7 +93,8 @@ func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, contentType s
 // serveNonResource answers discovery, OpenAPI, metrics and who signs tokens, and 404 for
 // the rest.
 func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info requestInfo) {
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+	handler := s.cfg.Paths.handler(info.Path)
+	if handler == nil && r.Method != http.MethodGet && r.Method != http.MethodHead {
 		s.writeError(w, r, errMethodNotAllowed(schema.GroupResource{}, strings.ToLower(r.Method)))
 		return
 	}
@@ -103,6 +104,8 @@ func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info r
 	}
 	path := strings.TrimSuffix(info.Path, "/")
 	switch {
+	case handler != nil:
+		handler(w, r, identityFrom(r.Context()).User)
 	case path == "/metrics":
 		promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 	case strings.HasPrefix(path+"/", profilePrefix):

@@ -79,6 +79,8 @@ type Config struct {
 	// Registry takes this server's metrics and is what /metrics shows. Made when nil.
 	Registry *prometheus.Registry
 	Logger   hclog.Logger
+	// Paths are served beside the Kubernetes API.
+	Paths Paths
 	// Audit takes what the audit log tells; nil for none.
 	Audit interface {
 		Record(e *audit.Event, sender string)

@@ -56,6 +56,8 @@ type Deps struct {
 	// Fatal ends the process; it is called when a loop does not stop. Nil
 	// means exit code 2.
 	Fatal func(error)
+	// Started, if set, is called when the loops of a term have been started.
+	Started func(term uint64)
 }
 
 func (d *Deps) validate() error {

@@ -110,6 +110,9 @@ func (m *Manager) start(term uint64) *running {
 		r.loops.Go(func() { loop.Run(r.stopCh) })
 	}
 	r.loops.Go(func() { m.awaitFirst(r, first, len(loops), begun) })
+	if m.deps.Started != nil {
+		m.deps.Started(term)
+	}
 	return r
 }
 

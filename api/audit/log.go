@@ -146,8 +146,8 @@ func (l *Log) write() {
 	defer close(l.done)
 	failing := false
 	for line := l.next(); line != nil; line = l.next() {
-		l.queued.Add(1 - int64(len(line))) // the end of the line was not counted
 		err := l.out.write(line)
+		l.queued.Add(1 - int64(len(line))) // the end of the line was not counted
 		if err != nil {
 			l.drop()
 			if !failing {

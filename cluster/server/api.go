@@ -59,6 +59,8 @@ func (srv *instance) startAPI() (err error) {
 	if err != nil {
 		return err
 	}
+	srv.startFaults(cfg.Streams)
+	cfg.Paths = srv.rbacPaths()
 	if srv.api, err = api.New(cfg); err != nil {
 		return err
 	}
@@ -69,7 +71,7 @@ func (srv *instance) startAPI() (err error) {
 	own.HandleFunc("GET "+backup.Path, srv.serveBackup)
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
 	srv.http = &http.Server{
-		Handler: srv.sendAway(split(srv.audited(own), srv.api)), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler: srv.sendAway(split(srv.byRBAC(srv.audited(own)), srv.api)), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
 		ErrorLog: srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
 	port.TendClients(srv.http, srv.now, srv.tokenOwner)

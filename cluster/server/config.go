@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -59,6 +60,10 @@ type Config struct {
 	// Exit must end the process at once, without waiting for anything. It is called if
 	// this server's disk hangs, or if a controller does not stop.
 	Exit func(reason error)
+	// Process lets drills kill and freeze the server. Nil: they can only transfer leadership.
+	Process fault.Process
+	// NoFaults refuses all faults of drills.
+	NoFaults bool
 
 	CertificateTTL time.Duration // life of certificates; they are renewed at half of it
 	TokenTTL       time.Duration // of join tokens; their files are renewed at half of it

@@ -26,6 +26,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -51,6 +52,10 @@ type instance struct {
 	decoder *resource.Decoder // shared by the API and the controllers
 	address *apiAddress       // nil without --api-address
 	letGo   func()            // ends the AddressHolder
+
+	faults  *fault.Injector
+	network fault.Network
+	disk    fault.Disk
 
 	forwards atomic.Pointer[forwards]
 	standing atomic.Bool // the other servers were asked, and did not say that the cluster went on without this one
@@ -168,8 +173,11 @@ func (srv *instance) startNode() error {
 	cfg.ID, cfg.Name, cfg.Address, cfg.DataDir = srv.home.ID(), srv.home.Name(), srv.cfg.Advertise, srv.cfg.DataDir
 	cfg.Bootstrap = srv.home.MustBootstrap()
 	cfg.Store, cfg.Keys = srv.store, srv.home.Keys
-	cfg.Transport = cluster.NewTransport(port.NewRaftLayer(srv.port, dialer, srv.cfg.Advertise), cfg.Timing.Transport, srv.logger)
-	cfg.DialLink, cfg.LinkListener = dialer.Link, srv.port.Link()
+	cfg.Transport = cluster.NewTransport(srv.network.Raft(port.NewRaftLayer(srv.port, dialer, srv.cfg.Advertise)), cfg.Timing.Transport, srv.logger)
+	cfg.DialLink = func(ctx context.Context, address string) (net.Conn, error) {
+		return srv.network.Conn(dialer.Link(ctx, address))
+	}
+	cfg.LinkListener, cfg.Gate = srv.network.Listener(srv.port.Link()), &srv.disk
 	cfg.Handler, cfg.Wall = srv.handleForwarded, srv.cfg.Wall
 	if handle := srv.cfg.Handle; handle != nil {
 		cfg.Handler = func(ctx context.Context, req *wire.Request) *wire.Response {
@@ -196,8 +204,9 @@ func (srv *instance) startControllers() error {
 	_, _ = rand.Read(seed[:]) // never fails: crypto/rand ends the process instead
 	manager, err := controllers.NewManager(srv.node, controllers.Deps{
 		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Admission: srv.api.Admission, Propose: srv.propose, Ages: srv.node.Ages, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
-		RootCA: func() string { return string(srv.home.CA.CertPEM()) },
-		Rand:   mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
+		Started: func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
+		RootCA:  func() string { return string(srv.home.CA.CertPEM()) },
+		Rand:    mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
 	})
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 // methods are safe for concurrent use.
 type Calls struct {
 	Seconds *prometheus.HistogramVec
+	gate    interface{ Wait() }
 
 	mu   sync.Mutex
 	next uint64
@@ -39,6 +40,9 @@ func (c *Calls) begin(what string) (end func()) {
 	id := c.next
 	c.open[id] = Call{what, begun}
 	c.mu.Unlock()
+	if c.gate != nil {
+		c.gate.Wait()
+	}
 	return func() {
 		c.mu.Lock()
 		delete(c.open, id)

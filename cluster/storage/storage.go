@@ -64,6 +64,8 @@ type Config struct {
 	// as many as TrailingBytes hold.
 	TrailingLogs, TrailingBytes uint64
 	SnapshotsKept               int
+	// Gate, if set, can delay each write of the log and the votes. Drills stall the disk with it.
+	Gate interface{ Wait() }
 }
 
 // DefaultConfig returns a Config in which only DataDir is missing.
@@ -97,6 +99,7 @@ func HasState(dataDir string) (bool, error) {
 // Open opens the files, or takes the stores, of the server with this ID.
 func Open(cfg *Config, id string, logger hclog.Logger) (_ *Files, err error) {
 	s := &Files{Log: cfg.Log, Stable: cfg.Stable, Calls: newCalls()}
+	s.Calls.gate = cfg.Gate
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.Close())

@@ -42,6 +42,9 @@ func runAgent(ctx context.Context, s *settings, logger hclog.Logger) (err error)
 	verifier := pki.NewVerifier(home.CA, time.Now)
 	cfg.TLS = func() (*tls.Config, error) { return verifier.ClientConfig(home.Source), nil }
 	cfg.Version, cfg.Logger = api.Version.GitVersion, logger
+	if s.AllowFaults {
+		cfg.Process = s.ownProcess()
+	}
 	a, err := agent.New(cfg)
 	if err != nil {
 		return err

@@ -76,7 +76,7 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 	cfg := server.Config{
 		DataDir: s.DataDir, Name: s.Name, AnyName: !s.isSet("name"), Advertise: s.Advertise, Hosts: s.TLSSAN,
 		Bootstrap: s.Bootstrap || s.Mode == modeStandalone, Join: s.Join, TokenFile: s.TokenFile,
-		Listen: s.listen, Exit: exit,
+		Listen: s.listen, Exit: exit, Process: s.ownProcess(), NoFaults: !s.AllowFaults,
 		CertificateTTL: s.CertificateTTL, TokenTTL: s.TokenTTL, StopTimeout: s.StopTimeout,
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
 		Logger: logger,

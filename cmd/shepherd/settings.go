@@ -45,6 +45,9 @@ type settings struct {
 	LogLevel   string
 	LogJSON    bool
 
+	AllowFaults bool
+	Supervised  bool
+
 	CertificateTTL time.Duration
 	TokenTTL       time.Duration
 	StopTimeout    time.Duration
@@ -94,6 +97,7 @@ func newSettings() *settings {
 		{"Agents", s.agentFlags},
 		{"Agents: network and DNS", s.networkFlags},
 		{"Agents: images and registries", s.imageFlags},
+		{"Drills", s.drillFlags},
 	} {
 		flags := pflag.NewFlagSet(group.title, pflag.ContinueOnError)
 		flags.SortFlags = false

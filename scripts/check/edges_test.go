@@ -26,6 +26,7 @@ var allowed = map[string][]string{
 	"cluster/backup":           {"fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/pki/pkitest":      {"cluster/pki"},
 	"cluster/server":           {"fsm", "cluster/...", "api/...", "controllers/..."},
+	"cluster/server/...":       {"fsm", "api/wire", "cluster"},
 	"cluster/simnet":           {},
 	"cluster/pki":              {},
 	"cluster/seal":             {},

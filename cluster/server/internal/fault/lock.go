@@ -1,0 +1,59 @@
+package fault
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// lockKey holds the latest fault. Nobody releases the lock: it expires with the fault.
+var lockKey = fsm.Key{Resource: "faults.shepherd.internal", Name: "lock"}
+
+type lockRecord struct {
+	Fault string    `json:"fault"`
+	User  string    `json:"user"`
+	Until time.Time `json:"until"` // cluster time
+}
+
+// unlocked fails while a fault is active. It returns the expired lock, or nil.
+func (in *Injector) unlocked() (*fsm.Object, error) {
+	stored := in.Store.View().Get(lockKey)
+	if stored == nil {
+		return nil, nil
+	}
+	var held lockRecord
+	if err := json.Unmarshal(stored.Data, &held); err != nil {
+		return nil, fmt.Errorf("read the fault lock: %w", err)
+	}
+	if left := held.Until.Sub(in.Node.Now()); left > 0 {
+		return nil, fmt.Errorf("another drill's fault (%s, started by %s) is active, and a second one could cost the quorum: try again in %v",
+			held.Fault, held.User, left.Truncate(time.Second)+time.Second)
+	}
+	return stored, nil
+}
+
+// lock replaces the previous lock by compare-and-swap, and sets the request's deadline.
+func (in *Injector) lock(ctx context.Context, previous *fsm.Object, req *request, user string) error {
+	life := wire.FaultDelay + req.Duration
+	req.deadline = time.Now().Add(life)
+	data, err := json.Marshal(lockRecord{req.Name, user, in.Node.Now().Add(life)})
+	if err != nil {
+		return err
+	}
+	pre, op := fsm.Precondition{Key: lockKey, Absent: true}, fsm.Op{Verb: fsm.Create, Key: lockKey, UID: rand.Text(), Data: data}
+	if previous != nil {
+		pre.Absent, pre.Revision, op.Verb, op.UID = false, previous.Modified, fsm.Update, previous.UID
+	}
+	switch result, err := in.Node.Propose(ctx, fsm.Command{Term: req.term, Pre: []fsm.Precondition{pre}, Ops: []fsm.Op{op}}); {
+	case err != nil:
+		return fmt.Errorf("take the fault lock: %w", err)
+	case result.Code != fsm.OK:
+		return fmt.Errorf("another drill or an election came first (%s): run the drill again", result.Code)
+	}
+	return nil
+}

@@ -1,0 +1,45 @@
+package server
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+)
+
+// rbacPaths are those of Shepherd's own paths that RBAC can grant.
+func (srv *instance) rbacPaths() api.Paths {
+	get := func(value func(*http.Request) any) func(http.ResponseWriter, *http.Request, string) {
+		return func(w http.ResponseWriter, r *http.Request, _ string) {
+			w.Header().Set("Content-Type", "application/json")
+			if err := json.NewEncoder(w).Encode(value(r)); err != nil {
+				srv.logger.Debug("send the response", "path", r.URL.Path, "error", err)
+			}
+		}
+	}
+	return api.Paths{
+		wire.PathFaults:    srv.faults.Serve,
+		wire.PathStatus:    get(func(r *http.Request) any { return srv.node.Status(r.Context()) }),
+		wire.PathDiagnosis: get(func(*http.Request) any { return srv.diagnose() }),
+	}
+}
+
+// byRBAC sends requests for rbacPaths to the API. An administrator's request for the status or a
+// diagnosis stays with own: it must work while the API is overloaded.
+func (srv *instance) byRBAC(own http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		next := own
+		switch path := r.URL.Path; {
+		case strings.HasPrefix(path, wire.PathFaults):
+			next = srv.api
+		case r.Method == http.MethodGet && (path == wire.PathStatus || path == wire.PathDiagnosis):
+			if id, known := srv.identify(r); known && id.Role == pki.RoleUser || !known && r.Header.Get("Authorization") != "" {
+				next = srv.api
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+}

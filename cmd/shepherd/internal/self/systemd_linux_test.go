@@ -1,0 +1,41 @@
+package self
+
+import (
+	"testing"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+func TestRestartPolicies(t *testing.T) {
+	for properties, want := range map[string]bool{
+		"Restart=always\nMainPID=7\n":      true,
+		"MainPID=7\nRestart=on-failure\n":  true,
+		"Restart=on-abnormal\nMainPID=7\n": false,
+		"Restart=no\nMainPID=7\n":          false,
+		"Restart=always\nMainPID=70\n":     false, // started by hand below sshd.service
+		"":                                 false,
+	} {
+		if err := restarts("a.service", properties, 7); (err == nil) != want {
+			t.Errorf("%q: %v", properties, err)
+		}
+	}
+}
+
+func TestOwnService(t *testing.T) {
+	for cgroups, want := range map[string]string{
+		"0::/system.slice/a.service\n":                               "a.service",
+		"0::/system.slice/a.service/leaf\n":                          "a.service",
+		"2:cpu:/b.service\n1:name=systemd:/system.slice/a.service\n": "a.service",
+		"0::/user.slice/session-1.scope\n":                           "",
+	} {
+		if m := append(service.FindStringSubmatch(cgroups), "", ""); m[1] != want {
+			t.Errorf("%q: %q, want %q", cgroups, m[1], want)
+		}
+	}
+}
+
+func TestWorkerFaultSparesServers(t *testing.T) {
+	if (Process{Server: true, Supervised: true}).Check(t.Context(), wire.FaultWorker) == nil {
+		t.Error("the fault worker would freeze a server without a quorum check")
+	}
+}
