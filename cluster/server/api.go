@@ -48,6 +48,7 @@ func (srv *instance) startAPI() (err error) {
 	cfg.Store, cfg.Consensus, cfg.Registry, cfg.Logger = srv.store, consensus{srv.node, srv}, srv.registry, srv.logger.Named("api")
 	cfg.Authenticate, cfg.Ready, cfg.Serving = srv.authenticate, srv.isReady, srv.node.Serving
 	srv.decoder = resource.NewDecoder(cfg.DecoderBytes)
+	cfg.Write.EvictionGrace = srv.cfg.Controllers.EvictionGrace
 	cfg.Index, cfg.Decoder, cfg.Streams = srv.index, srv.decoder, api.NewStreams(cfg.Logger)
 	if srv.cfg.Audit.File != "" {
 		if srv.audit, err = audit.Open(srv.cfg.Audit, srv.logger.Named("audit"), srv.registry); err != nil {
