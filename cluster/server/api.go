@@ -14,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/api/audit"
+	"github.com/shepherd-project/shepherd/api/dashboard"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -72,7 +73,7 @@ func (srv *instance) startAPI() (err error) {
 	own.HandleFunc("GET "+backup.Path, srv.serveBackup)
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
 	srv.http = &http.Server{
-		Handler: srv.sendAway(split(srv.byRBAC(srv.audited(own)), srv.api)), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler: srv.sendAway(split(srv.byRBAC(srv.audited(own)), dashboard.Handler(srv.api))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
 		ErrorLog: srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
 	port.TendClients(srv.http, srv.now, srv.tokenOwner)

@@ -37,6 +37,7 @@ var allowed = map[string][]string{
 	"api/internal/memo":        {},
 	"api/internal/tunnel":      {"fsm", "api/resource", "api/index", "api/wire"},
 	"api/admission/...":        {"fsm", "api/resource", "api/index", "api/admission/..."},
+	"api/dashboard":            {},
 	"api/audit":                {},
 	"api/input":                {}, // every package may import it
 	"api/token":                {"fsm", "api/resource"},

@@ -1,0 +1,107 @@
+// Requests to the page's own origin. The credential is a header, never a cookie: browsers
+// send cookies to every port of a host, and with requests that other sites start.
+
+/** Servers speak only HTTPS, so plain HTTP means `sheepctl ui`. */
+export const proxied = location.protocol === "http:";
+
+// A proxy's key ends with its process, so tabs can share it. A cluster token stays in its tab.
+const storage = proxied ? localStorage : sessionStorage;
+export const credential = {
+  get: () => storage.getItem("credential") ?? "",
+  set: (value: string) => storage.setItem("credential", value),
+};
+
+export class APIError extends Error {
+  constructor(
+    readonly code: number,
+    body: string,
+  ) {
+    super(messageOf(body) || `HTTP status ${code}`);
+  }
+}
+
+function messageOf(body: string): string {
+  try {
+    return String(JSON.parse(body).message ?? body);
+  } catch {
+    return body.trim(); // plain text
+  }
+}
+
+export const codeOf = (error: unknown) => (error instanceof APIError ? error.code : 0);
+export const denied = (error: unknown) => [401, 403].includes(codeOf(error));
+export const asError = (error: unknown) => (error instanceof Error ? error : new Error(String(error)));
+const unreachable = () => new Error(proxied ? "No response through sheepctl ui" : "No response from this server");
+
+interface Options {
+  method?: string;
+  accept?: string;
+  body?: unknown;
+  signal?: AbortSignal /** In milliseconds; 0 for none. */;
+  timeout?: number;
+}
+
+export async function request(path: string, { method, accept, body, signal, timeout = 30_000 }: Options = {}) {
+  const headers = new Headers({ Accept: accept ?? "application/json" });
+  if (credential.get()) headers.set("Authorization", `Bearer ${credential.get()}`);
+  if (body) headers.set("Content-Type", method === "PATCH" ? "application/merge-patch+json" : "application/json");
+  const signals = signal ? [signal] : [];
+  if (timeout) signals.push(AbortSignal.timeout(timeout));
+  const response = await fetch(path, {
+    method,
+    headers,
+    body: JSON.stringify(body),
+    cache: "no-store",
+    redirect: "error",
+    signal: AbortSignal.any(signals),
+  }).catch(() => {
+    throw unreachable();
+  });
+  if (!response.ok) throw new APIError(response.status, await response.text());
+  return response;
+}
+
+export const json = async <T>(path: string, options?: Options): Promise<T> => (await request(path, options)).json();
+
+type Sink = (text: string) => void;
+
+/** Reads a long response. The sink gets "" when it begins, then each chunk. */
+export async function stream(path: string, accept: string, signal: AbortSignal, sink: Sink) {
+  signal.throwIfAborted();
+  if (proxied) return socketStream(path, accept, signal, sink);
+  const { body } = await request(path, { accept, signal, timeout: 0 });
+  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+  try {
+    for (let text: string | undefined = ""; text !== undefined; text = (await reader?.read())?.value) sink(text);
+  } finally {
+    await reader?.cancel();
+  }
+}
+
+// Browsers open six HTTP/1.1 connections to a host for all tabs together; watches would take them all.
+function socketStream(path: string, accept: string, signal: AbortSignal, sink: Sink) {
+  const socket = new WebSocket(`ws://${location.host}/local/stream`);
+  const decoder = new TextDecoder();
+  const finished = new AbortController();
+  socket.binaryType = "arraybuffer";
+  return new Promise<void>((resolve, reject) => {
+    signal.addEventListener("abort", () => reject(unreachable()), { signal: finished.signal });
+    socket.onopen = () => socket.send(JSON.stringify({ key: credential.get(), path, accept }));
+    socket.onclose = ({ code }) => (code === 1000 ? resolve() : reject(unreachable()));
+    socket.onmessage = ({ data }) => {
+      try {
+        if (typeof data !== "string") return sink(decoder.decode(data, { stream: true }));
+        const { code, body } = JSON.parse(data);
+        if (code !== 200) throw new APIError(code, body);
+        sink("");
+      } catch (error) {
+        reject(error);
+      }
+    };
+  }).finally(() => {
+    finished.abort();
+    socket.close();
+  });
+}
+
+export const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));

@@ -1,0 +1,37 @@
+/** Any JSON value as text. */
+export function text(value: unknown): string {
+  if (value == null || value === "<none>") return "";
+  return typeof value === "object" ? JSON.stringify(value) : String(value);
+}
+
+export const count = (n: number, noun: string) => `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
+
+export const some = (names: string[]) =>
+  names.slice(0, 3).join(", ") + (names.length > 3 ? ` and ${names.length - 3} more` : "");
+
+const timeUnits = { y: 365 * 86400, d: 86400, h: 3600, m: 60, s: 1 };
+
+export function age(timestamp?: string): string {
+  if (!timestamp) return "";
+  const seconds = Math.max(0, (Date.now() - Date.parse(timestamp)) / 1000);
+  const [unit, length] = Object.entries(timeUnits).find(([, length]) => seconds >= 2 * length) ?? ["s", 1];
+  return Math.floor(seconds / length) + unit;
+}
+
+/** Seconds of a duration in a Table, such as 3m20s. */
+export const seconds = (cell = "") =>
+  [...cell.matchAll(/(\d+)([ydhms])/g)].reduce(
+    (sum, [, n, unit]) => sum + Number(n) * timeUnits[unit as keyof typeof timeUnits],
+    0,
+  );
+
+/** The value of a Kubernetes quantity, such as 250m, 1Gi or 1e3. */
+export function quantity(value = "0"): number {
+  const [, digits, prefix, binary] = /^(.*\d)([numkKMGTPE])(i?)$/.exec(value) ?? [];
+  if (!prefix) return Number(value);
+  return Number(digits) * (binary ? 1024 : 1000) ** ("num kMGTPE".indexOf(prefix.replace("K", "k")) - 3);
+}
+
+export const cores = (n: number) => (n < 1 ? `${Math.round(n * 1000)}m` : count(Number(n.toFixed(1)), "core"));
+export const bytes = (n: number) =>
+  n < 2 ** 30 ? `${Math.round(n / 2 ** 20)} MiB` : `${(n / 2 ** 30).toFixed(1)} GiB`;

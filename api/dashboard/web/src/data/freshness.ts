@@ -1,0 +1,39 @@
+// A silent watch looks like a quiet cluster. Only a linearizable read proves that data is current.
+import { useRef } from "preact/hooks";
+import { asError, codeOf, request } from "./client";
+import { usePoll } from "./poll";
+
+let connection = new AbortController();
+
+/** Adds to a stream's signal: it also ends when its server has been replaced or has come back. */
+export const untilReconnect = (signal: AbortSignal) => AbortSignal.any([signal, connection.signal]);
+
+export interface Freshness {
+  confirmed?: Date;
+  server?: string | null;
+  error?: Error;
+}
+
+async function probe(last: Freshness, signal: AbortSignal): Promise<Freshness> {
+  try {
+    const response = await request("/api/v1/namespaces/default", { signal, timeout: 4000 });
+    await response.text();
+    return { confirmed: new Date(), server: response.headers.get("Shepherd-Server") };
+  } catch (error) {
+    // Servers authorize after the read index, so 403 proves as much as 200.
+    return codeOf(error) === 403 ? { confirmed: new Date() } : { ...last, error: asError(error) };
+  }
+}
+
+export function useFreshness(): Freshness {
+  const last = useRef<Freshness>({});
+  usePoll("freshness", 2000, async (signal) => {
+    const before = last.current;
+    last.current = await probe(before, signal);
+    if (!last.current.error && (before.error || (before.server && before.server !== last.current.server))) {
+      connection.abort();
+      connection = new AbortController();
+    }
+  });
+  return last.current;
+}

@@ -1,0 +1,98 @@
+// The parts of the API's responses that the page reads.
+
+export type Tone = "ok" | "warning" | "failed" | "unknown";
+
+export interface Reference {
+  apiVersion: string;
+  kind: string;
+  name: string;
+  uid: string;
+}
+
+export interface Metadata {
+  name: string;
+  namespace?: string;
+  uid?: string;
+  resourceVersion?: string;
+  creationTimestamp?: string;
+  deletionTimestamp?: string;
+  labels?: Record<string, string>;
+  ownerReferences?: Reference[];
+}
+
+export interface Quantities {
+  cpu?: string;
+  memory?: string;
+}
+
+export interface Container {
+  name: string;
+  image: string;
+  resources?: { limits?: Quantities };
+}
+
+export interface Selector {
+  matchLabels?: Record<string, string>;
+  matchExpressions?: { key: string; operator: string; values?: string[] }[];
+}
+
+/** Which fields exist depends on the kind. In a custom kind, spec and status can have any shape. */
+export interface KubeObject {
+  metadata: Metadata;
+  spec?: {
+    replicas?: number;
+    unschedulable?: boolean;
+    paused?: boolean;
+    selector?: Selector;
+    containers?: Container[];
+    initContainers?: Container[];
+    ephemeralContainers?: Container[];
+  };
+  status?: {
+    conditions?: { type: string; status: string; reason?: string; message?: string }[];
+    allocatable?: Quantities;
+  };
+}
+
+export interface Column {
+  name: string;
+  priority: number;
+}
+
+/** A Table, or a plain list from an aggregated API that has no Tables. */
+export interface Listing {
+  metadata: { resourceVersion?: string };
+  columnDefinitions?: Column[] | null;
+  rows?: { cells: unknown[]; object: KubeObject }[] | null;
+  items?: KubeObject[] | null;
+}
+
+export interface Member {
+  id: string;
+  name: string;
+  address: string;
+  role: string;
+  lastIndex: number;
+  appliedIndex: number;
+  healthy: boolean;
+  detail?: string;
+}
+
+export interface ClusterStatus {
+  leader: string;
+  term: number;
+  server: string;
+  message?: string;
+  members: Member[];
+  /** Each server's own view. Only `sheepctl ui` can collect these. */
+  servers?: { name: string; term?: number; reaches?: Record<string, boolean> }[];
+}
+
+export interface Finding {
+  check: string;
+  subject: string;
+  status: Tone;
+  message: string;
+  remedy?: string;
+  href?: string;
+}

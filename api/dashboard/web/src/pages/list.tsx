@@ -1,0 +1,53 @@
+import { useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { type Row, useCollection } from "../data/collection";
+import { count } from "../data/format";
+import { type Kind, plural } from "../data/kinds";
+import { href, type Route } from "../data/route";
+import { useUsage } from "../data/usage";
+import { Search } from "../parts/basics";
+import { Table } from "../parts/table";
+
+const searchTexts = new WeakMap<Row, string>();
+
+function searchText(row: Row) {
+  let text = searchTexts.get(row);
+  if (!text) {
+    const labels = Object.entries(row.object.metadata.labels ?? {}).map((pair) => pair.join("="));
+    text = [row.key, ...Object.values(row.cells), ...labels].join(" ").toLowerCase();
+    searchTexts.set(row, text);
+  }
+  return text;
+}
+
+export function List({ kind, namespace, route }: { kind: Kind; namespace: string; route: Route }) {
+  const all = useCollection(kind, namespace);
+  const { usage } = useUsage(kind, namespace);
+  const [search, setSearch] = useState("");
+  useLayoutEffect(() => setSearch(route.search ?? ""), [route]);
+  const rows = useMemo(() => {
+    const words = search.toLowerCase().split(/\s+/).filter(Boolean);
+    return all.rows.filter((row) => words.every((word) => searchText(row).includes(word)));
+  }, [all.rows, search]);
+  const onInput = (search: string) => {
+    setSearch(search);
+    history.replaceState(null, "", href({ ...route, search }));
+  };
+  return (
+    <>
+      <header>
+        <div>
+          <h1>{plural(kind)}</h1>
+          {all.loaded && (
+            <p class="muted">
+              {search && `${rows.length.toLocaleString("en")} of `}
+              {count(all.rows.length, "object")}
+              {kind.namespaced && ` in ${namespace || "all namespaces"}`}
+            </p>
+          )}
+        </div>
+        <Search value={search} onInput={onInput} />
+      </header>
+      <Table kind={kind} collection={{ ...all, rows }} usage={usage} namespaces={kind.namespaced && !namespace} />
+    </>
+  );
+}

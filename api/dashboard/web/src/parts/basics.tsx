@@ -1,0 +1,105 @@
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { denied } from "../data/client";
+import { bytes, cores } from "../data/format";
+import type { Tone } from "../data/types";
+import type { Usage } from "../data/usage";
+
+export function Badge({ tone, children }: { tone: Tone; children: ComponentChildren }) {
+  return <span class={`badge ${tone}`}>{children}</span>;
+}
+
+export function Section({
+  title,
+  aside,
+  children,
+}: {
+  title: string;
+  aside?: ComponentChildren;
+  children: ComponentChildren;
+}) {
+  return (
+    <section aria-label={title}>
+      <header>
+        <h2>{title}</h2>
+        <span class="muted">{aside}</span>
+      </header>
+      {children}
+    </section>
+  );
+}
+
+/** Says why data is missing or stale. */
+export function Notice({ error, loaded }: { error?: Error; loaded?: boolean }) {
+  if (!error) return loaded === false ? <p class="empty">Loading…</p> : null;
+  return (
+    <p role="status" class={`notice ${denied(error) ? "unknown" : "warning"} ${loaded ? "outdated" : ""}`}>
+      <strong>
+        {loaded && "Stale. "}
+        {denied(error) && "Not permitted. "}
+      </strong>
+      {error.message}
+    </p>
+  );
+}
+
+/** The key "/" moves the focus here. */
+export function Search({ value, onInput }: { value: string; onInput: (value: string) => void }) {
+  const input = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => {
+    const focus = (e: KeyboardEvent) => {
+      if (e.key !== "/" || e.target instanceof HTMLInputElement) return;
+      e.preventDefault();
+      input.current?.focus();
+    };
+    addEventListener("keydown", focus);
+    return () => removeEventListener("keydown", focus);
+  }, []);
+  return (
+    <input
+      ref={input}
+      type="search"
+      aria-label="Search"
+      aria-keyshortcuts="/"
+      placeholder="Search ( / )"
+      value={value}
+      onInput={(e) => onInput(e.currentTarget.value)}
+    />
+  );
+}
+
+export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
+  return (
+    <dl class="facts">
+      {facts.map(
+        ([name, value]) =>
+          value && (
+            <div key={name}>
+              <dt>{name}</dt>
+              <dd>{value}</dd>
+            </div>
+          ),
+      )}
+    </dl>
+  );
+}
+
+/** A limit of 0 means none. */
+export function Meters({ usage, limit }: { usage?: Usage; limit: Usage }) {
+  const meter = (name: string, key: keyof Usage, format: (n: number) => string) => (
+    <div>
+      <span class="muted">{name}</span>
+      <span>
+        {usage ? format(usage[key]) : "–"}
+        {limit[key] > 0 && <span class="muted"> / {format(limit[key])}</span>}
+      </span>
+      {limit[key] > 0 && <progress aria-label={name} value={usage?.[key] ?? 0} max={limit[key]} />}
+    </div>
+  );
+  return (
+    <div class="meters">
+      {meter("CPU", "cpu", cores)}
+      {meter("Memory", "memory", bytes)}
+    </div>
+  );
+}

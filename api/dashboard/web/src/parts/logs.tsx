@@ -1,0 +1,94 @@
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { asError, sleep, stream } from "../data/client";
+import { untilReconnect } from "../data/freshness";
+import { apiPath, podKind } from "../data/kinds";
+import { retryDelay } from "../data/poll";
+import type { KubeObject } from "../data/types";
+import { Notice, Search } from "./basics";
+
+const tailLines = 1000;
+const maxLength = 256 * 1024;
+// biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colors begin with ESC
+const colors = /\x1b\[[\d;]*m/g;
+
+/** After a reconnect the tail is read again and replaces the text, so no line appears twice. */
+function useLog(path: string) {
+  const [text, setText] = useState("");
+  const [error, setError] = useState<Error>();
+  useEffect(() => {
+    const stop = new AbortController();
+    let latest = "";
+    const render = setInterval(() => setText(latest), 200);
+    void (async () => {
+      while (!stop.signal.aborted) {
+        let received = "";
+        try {
+          await stream(path, "*/*", untilReconnect(stop.signal), (chunk) => {
+            received = (received + chunk).slice(-maxLength);
+            latest = received || latest;
+            setError(undefined);
+          });
+          await sleep(5000); // the container has ended, and may restart
+        } catch (caught) {
+          if (!stop.signal.aborted) setError(asError(caught));
+          await sleep(retryDelay(caught));
+        }
+      }
+    })();
+    return () => {
+      stop.abort();
+      clearInterval(render);
+    };
+  }, [path]);
+  return { text, error };
+}
+
+export function Logs({ pod: { metadata, spec } }: { pod: KubeObject }) {
+  const names = [spec?.containers, spec?.initContainers, spec?.ephemeralContainers].flatMap(
+    (list) => list?.map((c) => c.name) ?? [],
+  );
+  const [container, setContainer] = useState(names[0] ?? "");
+  const [previous, setPrevious] = useState(false);
+  const [search, setSearch] = useState("");
+  const query = new URLSearchParams({
+    container,
+    tailLines: `${tailLines}`,
+    [previous ? "previous" : "follow"]: "true",
+  });
+  const { text, error } = useLog(`${apiPath(podKind, metadata.namespace, metadata.name)}/log?${query}`);
+  const lines = text
+    .replace(colors, "")
+    .split("\n")
+    .filter((line) => line.toLowerCase().includes(search.toLowerCase()));
+  const view = useRef<HTMLPreElement>(null);
+  const atEnd = useRef(true);
+  useLayoutEffect(() => {
+    if (atEnd.current) view.current?.scrollTo({ top: view.current.scrollHeight });
+  });
+  return (
+    <>
+      <div class="controls">
+        <select aria-label="Container" value={container} onChange={(e) => setContainer(e.currentTarget.value)}>
+          {names.map((name) => (
+            <option key={name}>{name}</option>
+          ))}
+        </select>
+        <label class="grow">
+          <input type="checkbox" checked={previous} onChange={() => setPrevious(!previous)} /> Previous run
+        </label>
+        <Search value={search} onInput={setSearch} />
+      </div>
+      <Notice error={error} loaded={text ? true : undefined} />
+      <pre
+        ref={view}
+        role="log"
+        class="card log"
+        onScroll={({ currentTarget: t }) => {
+          atEnd.current = t.scrollHeight - t.scrollTop - t.clientHeight < 30;
+        }}
+      >
+        {lines.join("\n") || <span class="muted">No lines.</span>}
+      </pre>
+    </>
+  );
+}

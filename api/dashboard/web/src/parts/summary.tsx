@@ -1,0 +1,117 @@
+import { type Row, useCollection } from "../data/collection";
+import { age, seconds, text } from "../data/format";
+import { toneOf } from "../data/health";
+import { eventKind, type Kind, podKind } from "../data/kinds";
+import { href, objectHref } from "../data/route";
+import type { KubeObject, Metadata } from "../data/types";
+import { measured, total, useUsage } from "../data/usage";
+import { Badge, Facts, Meters, Notice, Section } from "./basics";
+import { Table } from "./table";
+
+export function Summary({ kind, row }: { kind: Kind; row: Row }) {
+  const { metadata, status } = row.object;
+  const labels = Object.entries(metadata.labels ?? {}).map((pair) => pair.join("="));
+  const conditions = Array.isArray(status?.conditions) ? status.conditions.filter((c) => c?.type) : [];
+  const pods = podQuery(kind, row.object);
+  const fact = (name: string, value: string) => {
+    if (name === "Name" || !value) return "";
+    if (name === "Status") return <Badge tone={toneOf(row)}>{value}</Badge>;
+    if (name === "Node") return <a href={objectHref("nodes", { name: value })}>{value}</a>;
+    return name === "Age" ? age(metadata.creationTimestamp) : value;
+  };
+  return (
+    <>
+      <div class="card padded">
+        <Facts facts={Object.entries(row.cells).map(([name, value]) => [name, fact(name, value)])} />
+        {labels.length > 0 && (
+          <p>
+            {labels.map((label) => (
+              <a key={label} class="chip unknown" href={href({ kind: kind.id, search: label })}>
+                {label}
+              </a>
+            ))}
+          </p>
+        )}
+      </div>
+      {measured(kind) && <Resources kind={kind} row={row} />}
+      {pods && <Pods namespace={metadata.namespace} query={pods} />}
+      {kind.name !== "Event" && <Events kind={kind} metadata={metadata} />}
+      {conditions.length > 0 && (
+        <Section title="Conditions">
+          <ul class="card rows">
+            {conditions.map((c) => (
+              <li key={c.type}>
+                <span>{text(c.status)}</span>
+                <p>
+                  <strong>{text(c.type)}</strong> <span class="muted">{text(c.message ?? c.reason)}</span>
+                </p>
+              </li>
+            ))}
+          </ul>
+        </Section>
+      )}
+    </>
+  );
+}
+
+/** Selects the pods of a node, a Service or a built-in workload. */
+function podQuery(kind: Kind, { metadata, spec }: KubeObject): Record<string, string> | undefined {
+  if (kind.id === "nodes") return { fieldSelector: `spec.nodeName=${metadata.name}` };
+  const plain = kind.id === "services";
+  if (!spec?.selector || !(plain || ["apps", "batch", "policy"].includes(kind.group))) return undefined;
+  const terms = Object.entries(plain ? spec.selector : (spec.selector.matchLabels ?? {})).map((pair) => pair.join("="));
+  for (const { key, operator, values } of plain ? [] : (spec.selector.matchExpressions ?? [])) {
+    terms.push(values ? `${key} ${operator.toLowerCase()} (${values})` : `${operator === "Exists" ? "" : "!"}${key}`);
+  }
+  return { labelSelector: terms.join() };
+}
+
+function Pods({ namespace, query }: { namespace?: string; query: Record<string, string> }) {
+  return (
+    <Section title="Pods">
+      <Table kind={podKind} collection={useCollection(podKind, namespace, query)} namespaces={!namespace} />
+    </Section>
+  );
+}
+
+function Resources({ kind, row: { key, object } }: { kind: Kind; row: Row }) {
+  const { usage, error } = useUsage(kind, object.metadata.namespace, object.metadata.name);
+  const limits = object.spec?.containers?.map((c) => c.resources?.limits) ?? [object.status?.allocatable];
+  const limit = total(limits);
+  for (const resource of ["cpu", "memory"] as const) {
+    if (limits.some((l) => !l?.[resource])) limit[resource] = 0; // one unlimited container is enough
+  }
+  return (
+    <Section title="Usage" aside={error && `Not measured: ${error.message}`}>
+      <div class="card padded">
+        <Meters usage={usage?.get(key)} limit={limit} />
+      </div>
+    </Section>
+  );
+}
+
+function Events({ kind, metadata }: { kind: Kind; metadata: Metadata }) {
+  // Events about a node do not always carry its UID.
+  const fieldSelector =
+    kind.id === "nodes"
+      ? `involvedObject.kind=Node,involvedObject.name=${metadata.name}`
+      : `involvedObject.uid=${metadata.uid}`;
+  const events = useCollection(eventKind, metadata.namespace, { fieldSelector });
+  const rows = events.rows.toSorted((a, b) => seconds(a.cells["Last Seen"]) - seconds(b.cells["Last Seen"]));
+  return (
+    <Section title="Events" aside={events.loaded && rows.length === 0 && "None recently"}>
+      <Notice {...events} />
+      <ul class="card rows window" hidden={rows.length === 0}>
+        {rows.map(({ key, cells }) => (
+          <li key={key}>
+            <Badge tone={cells.Type === "Warning" ? "warning" : "unknown"}>{cells.Type}</Badge>
+            <p>
+              <strong>{cells.Reason}</strong> {cells.Message}
+            </p>
+            <small class="muted">{cells["Last Seen"]}</small>
+          </li>
+        ))}
+      </ul>
+    </Section>
+  );
+}

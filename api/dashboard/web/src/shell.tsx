@@ -1,0 +1,70 @@
+import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { asError, codeOf, proxied } from "./data/client";
+import { type Freshness, useFreshness } from "./data/freshness";
+import { discover } from "./data/kinds";
+import { usePoll } from "./data/poll";
+import { type Route, useRoute } from "./data/route";
+import type { Session } from "./data/session";
+import { Detail } from "./pages/detail";
+import { Drill } from "./pages/drill";
+import { Kinds } from "./pages/kinds";
+import { List } from "./pages/list";
+import { Overview } from "./pages/overview";
+import { SignIn } from "./pages/signin";
+import { Badge, Notice } from "./parts/basics";
+import { Navigation } from "./parts/navigation";
+
+export function Shell({ session }: { session: Session }) {
+  const route = useRoute();
+  const freshness = useFreshness();
+  const [namespace, setNamespace] = useState(sessionStorage.getItem("namespace") ?? session.namespace);
+  const main = useRef<HTMLElement>(null);
+  const place = [route.name, route.namespace, route.kind, route.page, "Shepherd"].filter(Boolean).join(" · ");
+  useLayoutEffect(() => sessionStorage.setItem("namespace", namespace), [namespace]);
+  useLayoutEffect(() => {
+    document.title = place;
+    main.current?.focus({ preventScroll: true });
+    scrollTo(0, 0);
+  }, [place]);
+
+  if (freshness.error && codeOf(freshness.error) === 401) return <SignIn error={freshness.error} />;
+  return (
+    <div class="shell">
+      <Navigation route={route} namespace={namespace} onNamespace={setNamespace}>
+        {freshness.error ? <Badge tone="warning">Stale</Badge> : freshness.confirmed && <Badge tone="ok">Live</Badge>}
+      </Navigation>
+      <main ref={main} tabIndex={-1} class={freshness.error && "stale"}>
+        {freshness.error && <StaleBanner {...freshness} />}
+        <Page key={place} route={route} namespace={namespace} stale={!!freshness.error} />
+      </main>
+    </div>
+  );
+}
+
+function StaleBanner({ confirmed, error }: Freshness) {
+  return (
+    <p class="notice warning banner" role="alert" title={error?.message}>
+      <strong>Stale data.</strong> {confirmed && `Last confirmed at ${confirmed.toLocaleTimeString()}. `}
+      The cluster has no leader or cannot be reached.{" "}
+      {proxied ? "Check the servers, and that sheepctl ui still runs." : "Try another server."} The page reconnects by
+      itself.
+    </p>
+  );
+}
+
+function Page({ route, namespace, stale }: { route: Route; namespace: string; stale: boolean }) {
+  const [crash] = useErrorBoundary();
+  const { value: kinds, error } = usePoll(route.kind || route.page === "kinds" ? "kinds" : "", 15_000, discover);
+  if (crash) return <Notice error={asError(crash)} />;
+  if (route.page === "drill") return <Drill namespace={namespace} />;
+  if (!route.kind && route.page !== "kinds") return <Overview namespace={namespace} stale={stale} />;
+  if (!kinds) return <Notice error={error} loaded={false} />;
+  if (!route.kind) return <Kinds kinds={kinds} />;
+  const kind = kinds.find((k) => k.id === route.kind);
+  if (!kind) return <p class="empty">This cluster has no kind “{route.kind}”.</p>;
+  return route.name ? (
+    <Detail kind={kind} kinds={kinds} route={route} />
+  ) : (
+    <List kind={kind} namespace={namespace} route={route} />
+  );
+}
