@@ -1,16 +1,46 @@
 package api
 
 import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
 
 	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func newAdmission(s *Server) *admission.Chain {
-	return admission.New(admission.Config{Decoder: s.decoder, EvictionGrace: s.cfg.Write.EvictionGrace})
+	authorize := func(_ context.Context, a authorizer.Attributes) (authorizer.Decision, string, error) {
+		id := Identity{User: a.GetUser().GetName(), Groups: a.GetUser().GetGroups()}
+		if node, ok := strings.CutPrefix(id.User, "system:node:"); ok && slices.Contains(id.Groups, user.NodesGroup) {
+			id.Node = node
+		}
+		err := s.authorize(s.cfg.Store.View(), id, requestInfo{
+			Verb: a.GetVerb(), Path: a.GetPath(), Namespace: a.GetNamespace(), Name: a.GetName(), Subresource: a.GetSubresource(),
+			GVR: schema.GroupVersionResource{Group: a.GetAPIGroup(), Version: a.GetAPIVersion(), Resource: a.GetResource()},
+		})
+		switch {
+		case err == nil:
+			return authorizer.DecisionAllow, "", nil
+		case apierrors.IsForbidden(err):
+			return authorizer.DecisionNoOpinion, err.Error(), nil
+		}
+		return authorizer.DecisionNoOpinion, "", err
+	}
+	return admission.New(admission.Config{
+		Decoder: s.decoder, EvictionGrace: s.cfg.Write.EvictionGrace,
+		Store: s.cfg.Store, Dial: s.tunnel.DialContext, Authorizer: authorizer.AuthorizerFunc(authorize), FieldTypes: fieldTypes,
+		MaxWaiting: s.cfg.Write.MaxAtOnce * 3 / 4, // even if one server has forwarded them all, it has slots left
+	})
 }
 
 // admissionRequest describes a request to the admission chain. old is nil for a create, obj for a
@@ -18,7 +48,7 @@ func newAdmission(s *Server) *admission.Chain {
 func admissionRequest(v *fsm.View, id Identity, info requestInfo, old, obj runtime.Object) admission.Request {
 	r := admission.Request{
 		View: v, User: user.DefaultInfo{Name: id.User, UID: id.UID, Groups: id.Groups, Extra: id.Extra}, Operation: admission.Update,
-		Kind: info.Kind, Subresource: info.Subresource, Namespace: info.Namespace, Name: info.Name, Old: old, Object: obj,
+		Kind: info.Kind, Subresource: info.Subresource, Namespace: info.Namespace, Name: info.Name, Old: old, Object: obj, Query: info.Query,
 	}
 	if obj == nil {
 		r.Operation = admission.Delete
@@ -30,15 +60,43 @@ func admissionRequest(v *fsm.View, id Identity, info requestInfo, old, obj runti
 
 func (w *write) admissionRequest(v *fsm.View, old, obj runtime.Object) admission.Request {
 	r := admissionRequest(v, w.caller, w.info, old, obj)
-	r.Rand = &w.s.writes.random
+	r.Rand, r.DryRun, r.DeleteOptions, r.Memo, r.Waiter = &w.s.writes.random, w.options.dryRun, w.deleting, &w.memo, w
 	return r
+}
+
+// BeforeWebhook gives up what other writes may be waiting for.
+func (w *write) BeforeWebhook() {
+	w.waited = true
+	w.turn.release()
+	w.queue.release()
+}
+
+// holding releases a concurrency slot; it is nil while none is held.
+type holding func()
+
+func (h *holding) release() {
+	if end := *h; end != nil {
+		*h = nil
+		end()
+	}
+}
+
+// addNotes puts warnings, and annotations for the receiving server's audit log, into a response.
+func addNotes(header http.Header, warnings []string, annotations map[string]string) {
+	addWarnings(header, warnings)
+	if violations := annotations[admission.AnnotationViolations]; violations != "" && len(annotations) == 1 {
+		header.Set(headerViolations, violations) // older servers know only this header
+	} else if len(annotations) > 0 {
+		text, _ := json.Marshal(annotations) // strings always encode
+		header.Set(headerAnnotations, string(text))
+	}
 }
 
 // mutate runs mutating admission, which changes obj in place.
 func (w *write) mutate(v *fsm.View, old, obj runtime.Object) error {
 	r := w.admissionRequest(v, old, obj)
 	defer w.noteAdmission(&r)
-	if err := w.s.Admission.Mutate(w.ctx, &r); err != nil || obj == nil {
+	if err := w.s.Admission.Mutate(w.ctx, &r); err != nil || !r.Mutated {
 		return err
 	}
 	return w.fillNames(obj.(metav1.Object)) // it must still be the object that was authorized
@@ -77,4 +135,19 @@ func (w *write) chargeQuotas(v *fsm.View, p *plan, old, obj runtime.Object) erro
 		p.pre, p.ops, err = quota.Append(p.pre, p.ops)
 	}
 	return err
+}
+
+// headerAnnotations carries admission's audit annotations from the leader, as a JSON object.
+const headerAnnotations = "Shepherd-Audit-Annotations"
+
+// takeAnnotations moves them from the leader's response to the audit log.
+func takeAnnotations(w http.ResponseWriter, header http.Header) {
+	text := header.Get(headerAnnotations)
+	if text == "" {
+		return
+	}
+	header.Del(headerAnnotations)
+	if rec, ok := w.(*recorder); ok {
+		_ = json.Unmarshal([]byte(text), &rec.notes) // addNotes has encoded them
+	}
 }

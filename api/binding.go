@@ -31,6 +31,9 @@ func (bindingAction) decide(w *write, v *fsm.View) (*plan, error) {
 	if err := w.fillNames(binding); err != nil {
 		return nil, err
 	}
+	if err := w.admit(v, nil, binding); err != nil {
+		return nil, err
+	}
 	if err := checkBinding(binding); err != nil {
 		return nil, err
 	}

@@ -144,6 +144,7 @@ func (w *write) remove(v *fsm.View, opts *metav1.DeleteOptions, mark func(runtim
 		return nil, err
 	}
 	if w.info.Subresource == "" { // an eviction is admitted as the creation of an Eviction
+		w.deleting = opts
 		if err := w.admit(v, old, nil); err != nil {
 			return nil, err
 		}

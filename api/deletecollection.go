@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"sync"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -42,6 +43,7 @@ type collection struct {
 	committed bool          // something went through the log
 	notLeader bool
 	failed    error // the first
+	notes     write // only its warnings and annotations: those of all objects
 }
 
 // runCollection deletes what the selectors match. Objects that are gone by then
@@ -78,6 +80,7 @@ func (s *Server) runCollection(ctx context.Context, w *write) *wire.Response {
 	case c.failed != nil:
 		resp := s.errorResponse(w.req, c.failed)
 		resp.Committed = c.committed
+		addNotes(resp.Header, c.notes.warnings, c.notes.annotations)
 		return resp
 	}
 	return c.answer(done)
@@ -195,6 +198,7 @@ var (
 
 func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *fsm.Object, committed bool, err error) {
 	w := *c.base
+	defer c.note(&w)
 	w.info.Namespace, w.info.Name = target.Key.Namespace, target.Key.Name
 	w.id = w.id.WithSub("delete/" + target.UID)
 	for range c.s.cfg.Write.MaxPlans {
@@ -239,6 +243,20 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 	return nil, false, apierrors.NewConflict(w.info.groupResource(), w.info.Name, fmt.Errorf("it was modified concurrently %d times in a row", c.s.cfg.Write.MaxPlans))
 }
 
+// note keeps the new warnings of one deletion, and the annotations of the first that has any.
+func (c *collection) note(w *write) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, text := range w.warnings {
+		if !slices.Contains(c.notes.warnings, text) {
+			c.notes.warn(text)
+		}
+	}
+	if c.notes.annotations == nil {
+		c.notes.annotations = w.annotations
+	}
+}
+
 // answer is the list of the objects as the deletion left them.
 func (c *collection) answer(done []*fsm.Object) *wire.Response {
 	p := page{kind: c.base.info.Kind, items: done, meta: c.page.meta}
@@ -276,5 +294,6 @@ func (c *collection) answer(done []*fsm.Object) *wire.Response {
 		return c.s.errorResponse(c.req, err)
 	}
 	header := http.Header{"Content-Type": {media.form.contentType()}}
+	addNotes(header, c.notes.warnings, c.notes.annotations)
 	return &wire.Response{Status: http.StatusOK, Header: header, Body: body, Committed: c.committed}
 }

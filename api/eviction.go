@@ -36,6 +36,10 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 	if err := w.fillNames(eviction); err != nil {
 		return nil, err
 	}
+	w.options.dryRun = w.options.dryRun || eviction.DeleteOptions != nil && isDryRun(eviction.DeleteOptions.DryRun)
+	if err := w.admit(v, nil, eviction); err != nil {
+		return nil, err
+	}
 	opts := eviction.DeleteOptions
 	if opts == nil {
 		opts = &metav1.DeleteOptions{}
@@ -43,7 +47,6 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 	if err := checkDeleteOptions(opts); err != nil {
 		return nil, err
 	}
-	w.options.dryRun = w.options.dryRun || isDryRun(opts.DryRun)
 	now := metav1.NewTime(w.s.now().UTC().Truncate(time.Second))
 	p, err := w.remove(v, opts, func(obj runtime.Object) {
 		resource.MarkDisrupted(obj.(*corev1.Pod), "EvictionByEvictionAPI", "Eviction API: evicting", now)

@@ -32,6 +32,9 @@ func (a *finalizeAction) decide(w *write, v *fsm.View) (*plan, error) {
 	if err := w.checkVersion(live, metav1.Object(wanted)); err != nil {
 		return nil, err
 	}
+	if err := w.mutate(v, old, wanted); err != nil {
+		return nil, err
+	}
 	var errs field.ErrorList
 	for i, finalizer := range wanted.Spec.Finalizers {
 		for _, message := range validation.IsQualifiedName(string(finalizer)) {
@@ -44,6 +47,9 @@ func (a *finalizeAction) decide(w *write, v *fsm.View) (*plan, error) {
 	ns := old.DeepCopyObject().(*corev1.Namespace)
 	ns.Spec.Finalizers = wanted.Spec.Finalizers
 	if err := w.trackUpdate(ns, old); err != nil {
+		return nil, err
+	}
+	if err := w.validate(v, old, ns); err != nil {
 		return nil, err
 	}
 	return w.commit(v, live, ns, nil)

@@ -72,7 +72,7 @@ func (s *Server) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Re
 // the request's own outcome in the view that the decision reads: a proposal of
 // an earlier round, or of an earlier leader, counts once.
 func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
-	queued := false
+	defer w.queue.release()
 	for round := 0; round < s.cfg.Write.MaxPlans; round++ {
 		term, leading := s.cfg.Consensus.Leadership()
 		if !leading || term != w.req.Term {
@@ -83,7 +83,9 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 		case v == nil:
 			return s.finalResponse(w.req, apierrors.NewTimeoutError("the change was not made: timed out in the queue for large requests", 1))
 		case err != nil:
-			return s.errorResponse(w.req, err)
+			resp := s.errorResponse(w.req, err)
+			addNotes(resp.Header, w.warnings, w.annotations)
+			return resp
 		case p == nil:
 			if outcome, ok := v.Outcome(w.id); ok {
 				return w.replay(v, outcome.Objects)
@@ -93,13 +95,12 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 		if len(p.ops) == 0 || w.options.dryRun {
 			return w.respond(w.preview(p), false)
 		}
-		if counter, ok := p.counter(); ok && !queued {
+		if counter, ok := p.counter(); ok && w.queue == nil {
 			leave, err := s.writes.counters.enter(ctx, counter)
 			if err != nil {
 				return s.finalResponse(w.req, apierrors.NewTimeoutError(fmt.Sprintf("the change was not made: too many writes are queued for %s", counter), 1))
 			}
-			defer leave()
-			queued = true
+			w.queue = leave
 			if s.cfg.Store.View().Get(counter) != v.Get(counter) {
 				round-- // waiting is not a conflict
 				continue
@@ -126,7 +127,9 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 		case fsm.StaleTerm:
 			return &wire.Response{NotLeader: true, Untouched: true}
 		case fsm.Expired:
-			return s.forgotten(w)
+			if !w.waited {
+				return s.forgotten(w)
+			}
 		case fsm.Conflict:
 			s.logger.Debug("retrying after a conflict", "method", w.req.Method, "path", w.req.Path, "key", result.FailedKey, "detail", result.Detail)
 		default:
@@ -147,8 +150,14 @@ func (s *Server) planInTurn(ctx context.Context, w *write) (*fsm.View, *plan, er
 	if err != nil {
 		return nil, nil, err
 	}
-	defer end()
+	w.turn = end
+	defer w.turn.release()
 	v := s.cfg.Store.View()
+	if w.waited && v.Expired(w.id) {
+		// A webhook has outlasted the outcome table, and would again under a new ID. This handler
+		// saw in time that no copy was applied, and no other copy can be now: it needs no ID.
+		w.id = fsm.RequestID{}
+	}
 	if _, known := v.Outcome(w.id); known || v.Expired(w.id) {
 		return v, nil, nil
 	}

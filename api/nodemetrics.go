@@ -29,6 +29,9 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 	if err == nil {
 		err = s.authorize(view, identityFrom(ctx), info)
 	}
+	if err == nil {
+		err = admitConnect(s.Admission, view, w, r, info)
+	}
 	_, path, _ := strings.Cut(r.URL.Path, "/"+info.Name+"/proxy/")
 	if err == nil && (r.Method != http.MethodGet || !slices.Contains(nodePaths, path)) {
 		err = apierrors.NewBadRequest("the node proxy supports only GET /api/v1/nodes/NAME/proxy/ with " + strings.Join(nodePaths, ", "))

@@ -65,7 +65,14 @@ type write struct {
 	// annotations are what admission adds to the audit log.
 	annotations map[string]string
 	// ctx bounds admission.
-	ctx context.Context
+	ctx  context.Context
+	memo admission.Memo
+	// deleting is the options of a delete.
+	deleting *metav1.DeleteOptions
+	// turn is its slot among the large writes, queue its place at a quota or budget.
+	turn, queue holding
+	// waited: it has called a webhook.
+	waited bool
 	// generated is the name drawn for a generateName, once per request.
 	generated string
 	// uid is that of the object to be created, drawn once per request.
@@ -200,12 +207,9 @@ func (w *write) respond(o outcome, committed bool) *wire.Response {
 		return w.s.errorResponse(w.req, err)
 	}
 	header := http.Header{"Content-Type": {contentType}}
-	addWarnings(header, w.warnings)
+	addNotes(header, w.warnings, w.annotations)
 	if w.info.Verb == "create" && w.info.Name == "" && len(o.objects) > 0 && o.objects[0] != nil {
 		header.Set(headerCreated, o.objects[0].Key.Name)
-	}
-	if violations := w.annotations[admission.AnnotationViolations]; violations != "" {
-		header.Set(headerViolations, violations)
 	}
 	return &wire.Response{Status: status, Header: header, Body: body, Committed: committed}
 }

@@ -36,6 +36,9 @@ func (s *Server) servePodStream(w http.ResponseWriter, r *http.Request, info req
 		return
 	}
 	target, err := streamTarget(pod, info)
+	if err == nil {
+		err = admitConnect(s.Admission, s.cfg.Store.View(), w, r, info)
+	}
 	if err != nil {
 		s.writeError(w, r, err)
 		return

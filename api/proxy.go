@@ -38,6 +38,9 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 	if err == nil {
 		err = s.authorize(view, identityFrom(ctx), info)
 	}
+	if err == nil {
+		err = admitConnect(s.Admission, view, w, r, info)
+	}
 	var backend url.URL
 	var endpoints []tunnel.Endpoint
 	if err == nil {

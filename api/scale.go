@@ -46,6 +46,9 @@ func (a *scaleAction) decide(w *write, v *fsm.View) (*plan, error) {
 	if err := w.checkScaleVersion(live, scale); err != nil {
 		return nil, err
 	}
+	if err := w.mutate(v, before, scale); err != nil {
+		return nil, err
+	}
 	if scale.Spec.Replicas < 0 {
 		return nil, apierrors.NewInvalid(scaleGVK.GroupKind(), w.info.Name, field.ErrorList{
 			field.Invalid(field.NewPath("spec", "replicas"), scale.Spec.Replicas, "must be greater than or equal to 0")})
@@ -62,6 +65,9 @@ func (a *scaleAction) decide(w *write, v *fsm.View) (*plan, error) {
 		return nil, err
 	}
 	if err := w.invalid(w.info.Name, w.validateUpdate(obj, old)); err != nil {
+		return nil, err
+	}
+	if err := w.validate(v, before, scale); err != nil {
 		return nil, err
 	}
 	return w.commit(v, live, obj, nil)

@@ -45,6 +45,13 @@ func (s *Server) serveTokenRequest(w http.ResponseWriter, r *http.Request, info 
 	}
 	if err == nil {
 		warnings = append(warnings, defaultTokenRequest(request)...)
+		admitted := admissionRequest(view, identityFrom(r.Context()), info, nil, request)
+		admitted.Name, admitted.DryRun = info.Name, options.dryRun
+		request.Namespace, request.Name = info.Namespace, info.Name
+		err = admitLocal(r.Context(), s.Admission, w, &admitted)
+	}
+	if err == nil {
+		warnings = append(warnings, defaultTokenRequest(request)...) // a mutation is capped too
 		err = s.issue(view, identityFrom(r.Context()), info, request, options.dryRun)
 	}
 	if err != nil {

@@ -168,6 +168,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		}
 	}
 	takeAudited(w, resp.Header)
+	takeAnnotations(w, resp.Header)
 	header := w.Header()
 	contentType = typeJSON
 	for name, values := range resp.Header {

@@ -29,11 +29,13 @@ type admitter struct {
 	chain *admission.Chain
 	w     *world
 	// exempt: see controller.exempt.
-	exempt bool
+	exempt  bool
+	reviews *reviews
 
-	out     *plan
-	batches map[string]quotaBatch // by namespace
-	replan  []fsm.Key
+	out      *plan
+	batches  map[string]quotaBatch // by namespace
+	replan   []fsm.Key
+	reported fsm.Key
 }
 
 // plan returns what the planner decides, as far as it is admitted.
@@ -42,6 +44,11 @@ func (a *admitter) plan(planner func(*world) (*plan, error)) (*plan, error) {
 	if err != nil || a.exempt {
 		return p, err
 	}
+	return p, a.admit(p, planner)
+}
+
+// admit makes the chains of a plan from its drafts.
+func (a *admitter) admit(p *plan, planner func(*world) (*plan, error)) error {
 	a.out = p
 	drafts := p.drafts
 	p.chains, p.drafts = nil, nil
@@ -57,17 +64,17 @@ func (a *admitter) plan(planner func(*world) (*plan, error)) (*plan, error) {
 		}
 		more, err := planner(&again)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		p.replace(again.scope, more)
 		a.admitAll(more.drafts)
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(a.batches)) {
 		if err := p.addBatch(a.batches[namespace]); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return p, nil
+	return nil
 }
 
 // admitAll admits drafts, those of one key together.
@@ -87,6 +94,7 @@ func (a *admitter) admitKey(drafts []draft) {
 	namespace := drafts[0].keys[0].Namespace
 	chains, replans := len(a.out.chains), len(a.replan)
 	batch := a.batches[namespace]
+	drafts, review := a.divert(drafts)
 	for _, d := range drafts {
 		a.out.begin(d.keys...)
 		a.admitDraft(d)
@@ -95,6 +103,8 @@ func (a *admitter) admitKey(drafts []draft) {
 		if a.out.chains = a.out.chains[:chains]; a.batches != nil {
 			a.batches[namespace] = batch
 		}
+	} else if review != nil {
+		a.reviews.start(a.ctx, a.chain, review)
 	}
 }
 
@@ -146,7 +156,10 @@ func (a *admitter) nearlyFull() bool {
 func (a *admitter) admitChange(d draft, c *change, batch *quotaBatch, charged *[]object) bool {
 	for i, made := range c.created {
 		kind := resource.ForObject(made.obj)
-		err := a.admitObject(c, made, kind)
+		err := made.denied
+		if !d.reviewed {
+			err = a.admitObject(c, made, kind)
+		}
 		if err == nil && kind.Namespaced && made.op >= 0 {
 			if i == 0 || batch.namespace == "" {
 				err = a.fork(batch, made.obj.GetNamespace())
@@ -185,7 +198,7 @@ func (a *admitter) fork(batch *quotaBatch, namespace string) error {
 // admitObject runs the built-in steps, and encodes the kinds that they change.
 func (a *admitter) admitObject(c *change, made creation, kind *resource.Kind) error {
 	r := admission.Request{View: a.w.view, Operation: admission.Create, Kind: kind, Namespace: made.obj.GetNamespace(), Name: made.obj.GetName(),
-		Object: made.obj, Controller: true, Rand: a.w.rand}
+		Object: made.obj, Controller: true, BuiltinOnly: true, Rand: a.w.rand}
 	err := a.chain.Mutate(a.ctx, &r)
 	if err == nil {
 		err = a.chain.Validate(a.ctx, &r)
@@ -226,6 +239,10 @@ func (a *admitter) deny(d draft, obj object, err error) {
 
 // report tells of a denial in an event about the object that was planned.
 func (a *admitter) report(d draft, reason, message string) {
+	if a.reported == d.keys[0] && a.reported != everything { // a second event of that name would conflict
+		return
+	}
+	a.reported = d.keys[0]
 	a.out.record(func(o *outcome) { o.blocked, o.busy = true, false })
 	var about object
 	if stored := a.w.view.Get(d.keys[0]); stored != nil && stored.Key.Resource != fsm.ReservationResource {

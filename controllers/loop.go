@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,6 +60,9 @@ type Loop struct {
 	// watches says which changes in the store are kicks. store may be nil.
 	store   *fsm.Store
 	watches func(fsm.Event) bool
+	// kick, if set, lets others kick too; background is what the reconciles leave running.
+	kick       chan struct{}
+	background *sync.WaitGroup
 	// outside, if set, describes an input that is not in the store. A change of it is a kick.
 	outside     func() string
 	stopTimeout time.Duration
@@ -78,7 +82,7 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 	l.logger.Info("controller started", "name", l.name)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	kick := make(chan struct{}, 1)
+	kick := cmp.Or(l.kick, make(chan struct{}, 1))
 	var helpers, watchdog sync.WaitGroup
 	watchdog.Go(func() { l.watch(stopCh, done, cancel) })
 	if l.store != nil {
@@ -95,6 +99,9 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 	l.cycle(ctx, kick)
 
 	helpers.Wait()
+	if l.background != nil {
+		l.background.Wait()
+	}
 	close(done)
 	watchdog.Wait()
 	l.logger.Info("controller stopped", "name", l.name)

@@ -50,6 +50,8 @@ type plan struct {
 type draft struct {
 	keys    []fsm.Key
 	changes []*change
+	// reviewed: it has passed the chain, but for the quotas.
+	reviewed bool
 }
 
 // outcome is what a plan says about one key. A key that needs nothing has none.
@@ -195,6 +197,7 @@ type creation struct {
 	op  int // its index in the change; -1 if it is only tried out
 	// selector, if set, must still match after admission, or the owner would not count the object.
 	selector labels.Selector
+	denied   error // by its review
 }
 
 func (c *change) fail(err error) {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/index"
@@ -39,6 +40,11 @@ const (
 // admissionKinds decide whether a controller may create an object.
 var admissionKinds = []string{resNamespaces, resServiceAccounts, resQuotas, resLimitRanges, resPriorityClasses, resRuntimeClasses}
 
+// configuresAdmission reports whether a resource holds webhooks, policies or their bindings.
+func configuresAdmission(resource string) bool {
+	return strings.HasSuffix(resource, ".admissionregistration.k8s.io")
+}
+
 // backlog is what a controller still has to plan. All of it can be lost: the sweep finds the
 // same work. Times count from the runner's start.
 type backlog struct {
@@ -59,6 +65,9 @@ type backlog struct {
 // the sweep, and proposes the plans. The commands carry the term of this generation. If another
 // leader has taken over, the state machine refuses them.
 func (r *runner) reconcile(ctx context.Context) (out reconcileResult, err error) {
+	if err := r.finishReviews(ctx, &out); err != nil {
+		return out, err
+	}
 	w, now, first := r.g.current(r.world), r.uptime(), r.since.IsZero()
 	if r.affects == nil {
 		r.queue.Add(everything)
@@ -148,13 +157,14 @@ func (r *runner) queueAffected(w *world, events []fsm.Event) {
 		if i.key = i.Object.Key; r.follows(i.key.Resource) {
 			r.affects(i)
 		}
-		if r.admits && slices.Contains(admissionKinds, i.key.Resource) {
+		if r.admits && slices.Contains(admissionKinds, i.key.Resource) || configuresAdmission(i.key.Resource) {
 			admitting[i.key.Namespace] = true
 		}
 	}
 	if len(admitting) == 0 {
 		return
 	}
+	maps.DeleteFunc(r.reviews.denials, func(key fsm.Key, _ lastingDenial) bool { return admitting[""] || admitting[key.Namespace] })
 	for key := range r.troubled {
 		if admitting[""] || admitting[key.Namespace] {
 			r.queue.Add(key)
@@ -198,11 +208,18 @@ func (r *runner) pass(ctx context.Context, w *world, keys []fsm.Key, out *reconc
 	w.now = r.g.Now()
 	start := r.uptime()
 	w.since = w.now.Add(-start) // cluster time jumps ahead soon after all servers were down
-	p, err := (&admitter{ctx: ctx, chain: r.g.Admission, w: w, exempt: r.exempt}).plan(r.plan)
+	p, err := r.admitter(ctx, w).plan(r.plan)
 	r.g.metrics.keys.WithLabelValues(r.name).Add(float64(len(keys)))
 	if err != nil {
 		return fmt.Errorf("plan: %w", err)
 	}
+	err = r.commit(ctx, w, keys, p, start, out)
+	planned = true
+	return err
+}
+
+// commit proposes an admitted plan that was made at start, and queues the keys that need more.
+func (r *runner) commit(ctx context.Context, w *world, keys []fsm.Key, p *plan, start time.Duration, out *reconcileResult) error {
 	p.fit(w.view, r.g.Config.MaxStateBytes)
 	r.noteTroubles(keys, p)
 
@@ -210,7 +227,6 @@ func (r *runner) pass(ctx context.Context, w *world, keys []fsm.Key, out *reconc
 	proposed, err := r.propose(ctx, p)
 	out.changes, out.waited = out.changes+proposed.changes, out.waited+r.uptime()-before
 	r.requeue(p, start, proposed)
-	planned = true
 	return err
 }
 

@@ -138,6 +138,7 @@ type runner struct {
 	problems map[string]bool
 	uptime   func() time.Duration
 	backlog
+	reviews  *reviews
 	kickedAt uint64 // the revision of the last kick; for watches alone
 }
 
@@ -147,7 +148,7 @@ func newRunner(g *generation, c controller) *runner {
 		g.Admission = admission.New(admission.Config{Decoder: g.Decoder, EvictionGrace: g.Config.EvictionGrace})
 	}
 	b := backlog{queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.sweeps, More: c.sweepsMore}, troubled: map[fsm.Key][]error{}}
-	return &runner{controller: c, g: g, backlog: b, uptime: stopwatch(), world: world{
+	return &runner{controller: c, g: g, backlog: b, reviews: newReviews(c.name), uptime: stopwatch(), world: world{
 		decoder: g.Decoder, rand: derive(g.Rand), config: &g.Config, memory: newMemory(), issueUser: g.IssueUser,
 	}}
 }
@@ -159,7 +160,7 @@ func (r *runner) loop() *Loop {
 	}
 	return &Loop{
 		name: r.name, period: r.period, reconcile: r.reconcile,
-		store: r.g.Store, watches: r.watches, outside: outside,
+		store: r.g.Store, watches: r.watches, outside: outside, kick: r.reviews.wake, background: &r.reviews.workers,
 		stopTimeout: r.g.Config.StopTimeout, fatal: r.g.Fatal, metrics: r.g.metrics, logger: r.g.Logger,
 	}
 }
@@ -172,6 +173,7 @@ func (c *controller) follows(resource string) bool {
 func (r *runner) watches(e fsm.Event) bool {
 	kind := e.Object.Key.Resource
 	kick := r.follows(kind) && (r.kicks == nil || r.kicks(e)) || r.admits && slices.Contains(admissionKinds, kind) ||
+		!r.exempt && configuresAdmission(kind) ||
 		r.affects != nil && e.Revision-r.kickedAt >= maxUnread
 	if kick {
 		r.kickedAt = e.Revision

@@ -1,22 +1,30 @@
 // Package admission is the ordered chain that objects pass on their way into the state. The API
 // server and the controllers' runner both call it, before the proposal and never in Apply:
 //
-//  1. Chain.Mutate: service accounts, classes and limits
+//  1. Chain.Mutate: service accounts, classes and limits; mutating policies; mutating webhooks
 //  2. the caller sets system fields and validates the object's schema
-//  3. Chain.Validate: Pod Security
+//  3. Chain.Validate: Pod Security; validating policies; validating webhooks
 //  4. Quota.Charge, whose updates join the object's command
+//
+// Matching, CEL and the webhook protocol are those of k8s.io/apiserver.
 package admission
 
 import (
 	"cmp"
 	"context"
+	"net"
+	"net/url"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/managedfields"
 	kube "k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -35,15 +43,33 @@ type Config struct {
 	Decoder *resource.Decoder
 	// EvictionGrace is what the default tolerations of new pods state. With 0 they get none.
 	EvictionGrace time.Duration
+
+	// Store holds the webhook configurations and policies. If it is nil, only the built-in steps
+	// run, and the following fields are not used.
+	Store *fsm.Store
+	// Dial connects to a webhook: NAME.NAMESPACE.svc:PORT, or the host of its URL.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Authorizer answers the permission checks in CEL expressions.
+	Authorizer authorizer.UnconditionalAuthorizer
+	// FieldTypes says how apply configurations merge into built-in kinds.
+	FieldTypes func() (managedfields.TypeConverter, error)
+	// MaxWaiting is how many requests of clients may wait for webhooks; see slots.
+	MaxWaiting int
 }
 
 // Chain admits requests. It is safe for concurrent use.
 type Chain struct {
-	cfg Config
+	cfg   Config
+	slots slots
+
+	mu    sync.Mutex // held to renew cache
+	cache atomic.Pointer[cached]
 }
 
 // New makes a Chain. It starts no goroutine.
-func New(cfg Config) *Chain { return &Chain{cfg: cfg} }
+func New(cfg Config) *Chain {
+	return &Chain{cfg: cfg, slots: slots{free: max(cfg.MaxWaiting, 2), sets: map[string]*slotSet{}}}
+}
 
 // Request is one operation on one object. It is used by one goroutine.
 type Request struct {
@@ -62,6 +88,18 @@ type Request struct {
 	Controller bool
 	Rand       resource.Source
 
+	// BuiltinOnly skips webhooks and policies, and with them the following fields.
+	BuiltinOnly   bool
+	DryRun        bool
+	Query         url.Values
+	DeleteOptions *metav1.DeleteOptions
+	// Memo, if set, belongs to all attempts of this request.
+	Memo *Memo
+	// Waiter, if set, is told before the request waits, to release what others need.
+	Waiter interface{ BeforeWebhook() }
+
+	// Mutated is a result: a webhook or policy has changed Object.
+	Mutated bool
 	// Warnings for the client and Annotations for the audit log are results, also after a denial.
 	Warnings    []string
 	Annotations map[string]string
@@ -69,12 +107,21 @@ type Request struct {
 
 // Mutate runs the mutating steps. Its error is an API status.
 func (c *Chain) Mutate(ctx context.Context, r *Request) error {
-	return c.complete(r)
+	if err := c.complete(r); err != nil {
+		return err
+	}
+	return c.extend(ctx, r, true)
 }
 
 // Validate runs the validating steps on an object whose schema is valid. Its error is an API status.
 func (c *Chain) Validate(ctx context.Context, r *Request) error {
-	return c.checkPodSecurity(r)
+	if err := c.checkPodSecurity(r); err != nil {
+		return err
+	}
+	if err := c.register(ctx, r); err != nil {
+		return err
+	}
+	return c.extend(ctx, r, false)
 }
 
 func (r *Request) annotate(key, value string) {

@@ -32,6 +32,9 @@ func walkKinds(t *testing.T, visit func(reflect.Type, []rule)) {
 		}
 	}
 	for _, k := range All() {
+		if k.GVK.Group == "admissionregistration.k8s.io" {
+			continue // Kubernetes' own admission plugins read these objects
+		}
 		whole := reflect.TypeOf(k.New()).Elem()
 		if spec, ok := whole.FieldByName("Spec"); ok {
 			walk(spec.Type)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	registration "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
@@ -130,6 +131,19 @@ func samples(t testing.TB) map[string]object {
 	}
 	all["limitranges"] = &corev1.LimitRange{ObjectMeta: meta("bounds", "default"), Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer}}}}
 	all["resourcequotas"] = &corev1.ResourceQuota{ObjectMeta: meta("budget", "default"), Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourcePods: apiresource.MustParse("5")}}}
+	match := &registration.MatchResources{ResourceRules: []registration.NamedRuleWithOperations{{RuleWithOperations: registration.RuleWithOperations{
+		Operations: []registration.OperationType{"CREATE"}, Rule: registration.Rule{APIGroups: []string{""}, APIVersions: []string{"v1"}, Resources: []string{"pods"}}}}}}
+	hooks := []registration.MutatingWebhook{{Name: "hook.example.com", AdmissionReviewVersions: []string{"v1"}, SideEffects: ptr.To(registration.SideEffectClassNone),
+		ClientConfig: registration.WebhookClientConfig{Service: &registration.ServiceReference{Namespace: "default", Name: "hook"}}}}
+	all["mutatingwebhookconfigurations"] = &registration.MutatingWebhookConfiguration{ObjectMeta: meta("hook", ""), Webhooks: hooks}
+	all["validatingwebhookconfigurations"] = &registration.ValidatingWebhookConfiguration{ObjectMeta: meta("hook", ""), Webhooks: commonFields(hooks)}
+	all["mutatingadmissionpolicies"] = &registration.MutatingAdmissionPolicy{ObjectMeta: meta("p", ""), Spec: registration.MutatingAdmissionPolicySpec{MatchConstraints: match,
+		ReinvocationPolicy: "Never", Mutations: []registration.Mutation{{PatchType: "JSONPatch", JSONPatch: &registration.JSONPatch{Expression: "[]"}}}}}
+	all["validatingadmissionpolicies"] = &registration.ValidatingAdmissionPolicy{ObjectMeta: meta("p", ""), Spec: registration.ValidatingAdmissionPolicySpec{MatchConstraints: match,
+		Validations: []registration.Validation{{Expression: "true"}}}}
+	all["mutatingadmissionpolicybindings"] = &registration.MutatingAdmissionPolicyBinding{ObjectMeta: meta("p", ""), Spec: registration.MutatingAdmissionPolicyBindingSpec{PolicyName: "p"}}
+	all["validatingadmissionpolicybindings"] = &registration.ValidatingAdmissionPolicyBinding{ObjectMeta: meta("p", ""),
+		Spec: registration.ValidatingAdmissionPolicyBindingSpec{PolicyName: "p", ValidationActions: []registration.ValidationAction{"Deny"}}}
 	all["runtimeclasses"] = &nodev1.RuntimeClass{ObjectMeta: meta("plain", ""), Handler: RuntimeHandler}
 	all["poddisruptionbudgets"] = &policyv1.PodDisruptionBudget{ObjectMeta: meta("web", "default"), Spec: policyv1.PodDisruptionBudgetSpec{Selector: selector, MinAvailable: ptr.To(intstr.FromInt32(1))}}
 	all["horizontalpodautoscalers"] = &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: meta("web", "default"), Spec: autoscalingv2.HorizontalPodAutoscalerSpec{

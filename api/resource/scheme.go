@@ -1,6 +1,7 @@
 package resource
 
 import (
+	registration "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -42,7 +43,7 @@ func newScheme() *runtime.Scheme {
 		corev1.AddToScheme, appsv1.AddToScheme, discoveryv1.AddToScheme, coordinationv1.AddToScheme,
 		autoscalingv1.AddToScheme, autoscalingv2.AddToScheme, policyv1.AddToScheme, authenticationv1.AddToScheme, authorizationv1.AddToScheme,
 		networkingv1.AddToScheme, rbacv1.AddToScheme, eventsv1.AddToScheme, batchv1.AddToScheme, storagev1.AddToScheme, nodev1.AddToScheme, schedulingv1.AddToScheme,
-		certificatesv1.AddToScheme,
+		certificatesv1.AddToScheme, registration.AddToScheme,
 		apiregistrationv1.AddToScheme, flowcontrolv1.AddToScheme,
 		apiextensionsv1.AddToScheme,
 		metav1.AddMetaToScheme,

@@ -1,0 +1,198 @@
+package controllers
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// reviews runs webhooks and policies for a controller, beside its loop: a slow one delays only
+// the keys whose writes it matches. A draft leaves the pass that planned it, and comes back with
+// verdicts to be charged and proposed. Its preconditions cover the time in between. Only the
+// loop's goroutine uses the fields.
+type reviews struct {
+	controller string
+	running    map[fsm.Key]*review
+	// denials are remembered for a period, so that a webhook is not asked in every pass.
+	denials map[fsm.Key]lastingDenial
+	wake    chan struct{}
+	workers sync.WaitGroup
+}
+
+type lastingDenial struct {
+	err   error
+	until time.Duration
+}
+
+// review is the drafts of one key. Its workers own their operations until done is set.
+type review struct {
+	drafts     []draft
+	writes     []*reviewedWrite
+	extensions *admission.Extensions
+	cancel     context.CancelFunc
+	done       atomic.Bool
+	// more: the key has work that this review does not cover.
+	more bool
+}
+
+func newReviews(controller string) *reviews {
+	return &reviews{controller: controller, running: map[fsm.Key]*review{}, denials: map[fsm.Key]lastingDenial{}, wake: make(chan struct{}, 1)}
+}
+
+// divert returns the drafts of a key that need no review, and the review of the others, or nil.
+func (a *admitter) divert(drafts []draft) (rest []draft, next *review) {
+	extensions := a.chain.Extensions()
+	if extensions == nil && len(a.w.denials) == 0 {
+		return drafts, nil
+	}
+	next = &review{extensions: extensions}
+	for _, d := range drafts {
+		if d = a.withoutDenied(d); d.reviewed || !slices.ContainsFunc(d.changes, func(c *change) bool { return a.covered(extensions, c) }) {
+			rest = append(rest, d)
+		} else if running := a.reviews.running[d.keys[0]]; running != nil {
+			running.more = true
+		} else {
+			next.add(a, d)
+		}
+	}
+	if len(next.drafts) == 0 {
+		return rest, nil
+	}
+	return rest, next
+}
+
+// add takes the changes of a draft until the review has a batch of writes.
+func (rv *review) add(a *admitter, d draft) {
+	n := 0
+	for ; n < len(d.changes) && len(rv.writes) < podBatch; n++ {
+		rv.writes = slices.AppendSeq(rv.writes, a.writes(rv.extensions, d.changes[n]))
+	}
+	if rv.more = rv.more || n < len(d.changes); n > 0 {
+		rv.drafts = append(rv.drafts, draft{keys: d.keys, changes: d.changes[:n], reviewed: true})
+	}
+}
+
+// withoutDenied ends a draft at its first denied update or deletion, and reports that. Of a change
+// that only deletes dependents, the other deletions go ahead.
+func (a *admitter) withoutDenied(d draft) draft {
+	denied := func(op fsm.Op) bool { return op.Verb != fsm.Create && a.w.denials[op.Key] != nil }
+	for i, c := range d.changes {
+		at := slices.IndexFunc(c.ops, denied)
+		if at < 0 {
+			continue
+		}
+		op := c.ops[at]
+		if a.out.begin(d.keys...); a.deletes(op) {
+			a.report(d, "FailedDelete", "Error deleting "+op.Key.String()+": "+a.w.denials[op.Key].Error())
+		} else {
+			a.report(d, "FailedUpdate", "Error updating "+op.Key.String()+": "+a.w.denials[op.Key].Error())
+		}
+		if !slices.ContainsFunc(c.ops, func(op fsm.Op) bool { return !a.deletes(op) || op.Key == d.keys[0] }) {
+			c.ops, i = slices.DeleteFunc(c.ops, denied), i+1
+		}
+		d.changes = d.changes[:i]
+		break
+	}
+	return d
+}
+
+// start asks about the first new object before the others: mostly they share its fate.
+func (rs *reviews) start(ctx context.Context, chain *admission.Chain, rv *review) {
+	ctx, rv.cancel = context.WithCancel(ctx)
+	rs.running[rv.drafts[0].keys[0]] = rv
+	rs.workers.Go(func() {
+		var calls sync.WaitGroup
+		var first *reviewedWrite
+		for _, w := range rv.writes {
+			switch {
+			case w.made != nil && first == nil:
+				first = w
+				w.review(ctx, chain)
+			case w.made != nil && first.err != nil && w.request.Kind == first.request.Kind && keyOf(w.made.obj).Resource == resPods:
+				w.err = first.err
+			default:
+				calls.Go(func() { w.review(ctx, chain) })
+			}
+		}
+		calls.Wait()
+		rv.done.Store(true)
+		select {
+		case rs.wake <- struct{}{}:
+		default:
+		}
+	})
+}
+
+// remembered returns the denials that have not expired.
+func (rs *reviews) remembered(now time.Duration) map[fsm.Key]error {
+	maps.DeleteFunc(rs.denials, func(_ fsm.Key, d lastingDenial) bool { return d.until <= now })
+	all := make(map[fsm.Key]error, len(rs.denials))
+	for key, d := range rs.denials {
+		all[key] = d.err
+	}
+	return all
+}
+
+func (r *runner) admitter(ctx context.Context, w *world) *admitter {
+	w.denials = r.reviews.remembered(r.uptime())
+	return &admitter{ctx: ctx, chain: r.g.Admission, w: w, exempt: r.exempt, reviews: r.reviews}
+}
+
+// finishReviews proposes the reviews that are done. It cancels those that are outdated, by a
+// change of the configuration or of what they were planned from.
+func (r *runner) finishReviews(ctx context.Context, out *reconcileResult) error {
+	if len(r.reviews.running) == 0 {
+		return nil
+	}
+	w, start := r.g.current(r.world), r.uptime()
+	w.now = r.g.Now()
+	a, p := r.admitter(ctx, w), &plan{}
+	var keys []fsm.Key
+	for key, rv := range r.reviews.running {
+		outdated := rv.extensions != a.chain.Extensions() ||
+			!slices.ContainsFunc(rv.drafts, func(d draft) bool { return !conflicts(w.view, d.changes[0].pre, nil) })
+		if !outdated && !rv.done.Load() {
+			continue
+		}
+		rv.cancel()
+		r.queue.AddAt(key, start+r.period) // in case of an error
+		if delete(r.reviews.running, key); outdated || rv.more {
+			r.queue.Add(key)
+		}
+		if !outdated {
+			keys = append(keys, key)
+			rv.deliver(w, p)
+		}
+	}
+	if err := a.admit(p, r.plan); err != nil {
+		return err
+	}
+	for key, err := range w.denials {
+		if _, known := r.reviews.denials[key]; !known {
+			r.reviews.denials[key] = lastingDenial{err, start + r.period}
+		}
+	}
+	return r.commit(ctx, w, keys, p, start, out)
+}
+
+// deliver puts the drafts into a plan, and the verdicts where the admitter finds them.
+func (rv *review) deliver(w *world, p *plan) {
+	for _, write := range rv.writes {
+		if write.made != nil {
+			write.made.denied = write.err
+		} else if write.err != nil {
+			w.denials[write.op.Key] = denial{write.err}
+		}
+	}
+	for _, d := range rv.drafts {
+		p.begin(d.keys...)
+		p.record(func(o *outcome) { o.busy = true })
+	}
+	p.drafts = append(p.drafts, rv.drafts...)
+}
