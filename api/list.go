@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -130,6 +131,11 @@ func (s *Server) listPage(view *fsm.View, o listOptions, after fsm.Key) (page, e
 	p := page{kind: o.selector.kind, meta: metav1.ListMeta{ResourceVersion: resource.FormatRevision(view.Revision())}}
 	sel := o.selector
 	var rest int64
+	if sel.kind.Definition.HasWebhook() && !sel.empty() {
+		if err := crd.Prefetch(sel.kind, s.candidates(view, sel, after)); err != nil {
+			return p, err
+		}
+	}
 	for obj := range s.candidates(view, sel, after) {
 		full := o.Limit > 0 && int64(len(p.items)) == o.Limit
 		if full && sel.empty() {

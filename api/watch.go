@@ -9,6 +9,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -52,6 +53,12 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 	if err := s.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil {
 		s.writeError(w, r, err)
 		return
+	}
+	if info.Kind.Definition.HasWebhook() && start.initial != nil {
+		if err := crd.Prefetch(info.Kind, s.candidates(start.initial, options.selector, fsm.Key{})); err != nil {
+			s.writeError(w, r, err)
+			return
+		}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), s.watchDuration(options))
 	defer cancel()
