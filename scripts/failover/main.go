@@ -35,7 +35,7 @@ const (
 // bench is one run. It is used by one goroutine, but for the acknowledgements.
 type bench struct {
 	bin, dir, fault, samples  string
-	etcd, picture             string
+	etcd, picture, crds       string
 	size, burners             int
 	slow, after, settle, pace time.Duration
 	extra                     []string
@@ -72,6 +72,7 @@ func main() {
 	flag.StringVar(&b.samples, "samples", "", "file to append the samples to, as lines of JSON")
 	flag.StringVar(&b.etcd, "etcd", "", "path of etcd; a three-member cluster of it is measured in alternation with Shepherd")
 	flag.StringVar(&b.picture, "picture", "", "file for a picture of the samples (SVG)")
+	flag.StringVar(&b.crds, "crds", "", "directory of manifests whose CRDs are installed first")
 	flag.IntVar(&b.size, "servers", 3, "how many servers")
 	flag.IntVar(&b.burners, "burn", 0, "number of busy-loop processes that compete for CPU")
 	flag.DurationVar(&b.slow, "slow", 150*time.Millisecond, "print the logs of a round that takes longer than this")
@@ -104,6 +105,9 @@ func (b *bench) run(ctx context.Context, times int) (err error) {
 	}
 	defer func() { err = errors.Join(err, b.stopAll()) }()
 	if err := b.startAll(ctx); err != nil {
+		return err
+	}
+	if err := b.installCRDs(ctx); err != nil {
 		return err
 	}
 	if b.burning, err = daemons.Burn(b.burners); err != nil {

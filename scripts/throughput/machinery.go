@@ -18,7 +18,8 @@ import (
 // three members of etcd.
 type machinery struct {
 	etcd
-	server string // the program
+	server string   // the program
+	extra  []string // of its command line
 	url    string
 	tls    *tls.Config
 }
@@ -40,10 +41,10 @@ func (m *machinery) begin(ctx context.Context, dir string) error {
 	if m.tls, err = clientTLS(file("ca.crt"), file("client.crt"), file("client.key")); err != nil {
 		return err
 	}
-	err = m.start(file("machinery.log"), nil, m.server, "--bind-address", host, "--secure-port", port,
+	err = m.start(file("machinery.log"), nil, m.server, append(m.extra, "--bind-address", host, "--secure-port", port,
 		"--tls-cert-file", file("server.crt"), "--tls-private-key-file", file("server.key"), "--client-ca-file", file("ca.crt"),
 		"--etcd-servers", strings.Join(m.endpoints, ","),
-		"--etcd-cafile", file("ca.crt"), "--etcd-certfile", file("client.crt"), "--etcd-keyfile", file("client.key"))
+		"--etcd-cafile", file("ca.crt"), "--etcd-certfile", file("client.crt"), "--etcd-keyfile", file("client.key"))...)
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@
 // each on fresh directories and alone on the machine.
 //
 // With -machinery it measures the API instead, beside Kubernetes' own API machinery:
-// creates, lists, watches and memory.
+// creates, lists, watches and memory. With -crds it measures custom resources.
 package main
 
 import (
@@ -39,6 +39,7 @@ type row struct {
 
 type bench struct {
 	bin, etcd, loader, dir string
+	crds, kubernetes       string
 	writers                []int
 	only                   []string
 	rounds, conns, size    int
@@ -57,6 +58,8 @@ func main() {
 	flag.StringVar(&b.etcd, "etcd", "", "the etcd program")
 	flag.StringVar(&b.loader, "etcdload", "", "the program that writes to etcd")
 	server := flag.String("machinery", "", "measure the API beside this program, Kubernetes' API server on etcd")
+	flag.StringVar(&b.crds, "crds", "", "measure custom resources beside kube-apiserver, with the CRDs in the manifests of this directory")
+	flag.StringVar(&b.kubernetes, "kubernetes", "", "for -crds: directory with kube-apiserver and etcd")
 	flag.StringVar(&b.dir, "data", "", "where the servers keep their data (default: a temporary directory)")
 	writers := flag.String("writers", "1,16,64,256", "numbers of concurrent writers")
 	only := flag.String("only", strings.Join(contestants, ","), "what to measure")
@@ -98,6 +101,9 @@ func (b *bench) run(server string) (err error) {
 			return err
 		}
 		defer os.RemoveAll(b.dir)
+	}
+	if b.crds != "" {
+		return b.runCustom()
 	}
 	if server != "" {
 		return runBeside(b.bin, b.etcd, server, b.dir, b.rounds, b.extra)

@@ -17,6 +17,7 @@ import (
 type service struct {
 	url, collection  string
 	apiVersion, kind string
+	fields           string // JSON that follows the metadata
 	tls              *tls.Config
 	writers          []write // each with a connection of its own
 	created          int
@@ -50,7 +51,7 @@ func (s *service) create(clients, count int) error {
 
 // encode puts the value where objects of all kinds have a place for it.
 func (s *service) encode(name string, value []byte) ([]byte, error) {
-	return fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":{"name":%q,"annotations":{"example.com/v":%q}}}`, s.kind, s.apiVersion, name, value), nil
+	return fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":{"name":%q,"annotations":{"example.com/v":%q}}%s}`, s.kind, s.apiVersion, name, value, s.fields), nil
 }
 
 // list reads the whole collection once.
