@@ -27,8 +27,8 @@ const port = "9876"
 
 // demo is the state of one run.
 type demo struct {
-	bin, image, manifest, kubectl string
-	kills                         int
+	bin, image, manifest, kubectl, report string
+	kills                                 int
 
 	dir string
 

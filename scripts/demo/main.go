@@ -2,7 +2,7 @@
 // this one: it runs an application, loses its leader, loses all servers at
 // once, loses a worker machine with a database on it, and proves each time that nothing was lost.
 //
-// It needs root and what scripts/demo.sh has built. It leaves nothing behind,
+// It needs root and what scripts/demo.sh has built. It leaves only the drill's report behind,
 // also when it is interrupted.
 package main
 
@@ -23,11 +23,12 @@ func main() {
 	image := flag.String("image", "dist/web.tar", "archive of the demo's image")
 	manifest := flag.String("manifest", "scripts/demo/web.yaml", "manifest to apply")
 	kubectl := flag.String("kubectl", "", "a kubectl to use beside sheepctl, if there is one")
+	report := flag.String("report", "dist/drill.html", "where to leave the drill's report")
 	kills := flag.Int("kills", 0, "measure instead: kill the leader this often")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := run(ctx, &demo{bin: *bin, image: *image, manifest: *manifest, kubectl: *kubectl, kills: *kills})
+	err := run(ctx, &demo{bin: *bin, image: *image, manifest: *manifest, kubectl: *kubectl, report: *report, kills: *kills})
 	switch {
 	case ctx.Err() != nil:
 		fmt.Fprintln(os.Stderr, "\ninterrupted; everything was removed")
@@ -45,7 +46,7 @@ func run(ctx context.Context, d *demo) (err error) {
 		return err
 	}
 	// On a machine, relative paths begin at its root.
-	for _, path := range []*string{&d.bin, &d.image, &d.manifest, &d.kubectl} {
+	for _, path := range []*string{&d.bin, &d.image, &d.manifest, &d.kubectl, &d.report} {
 		if *path == "" {
 			continue
 		}
@@ -85,7 +86,7 @@ func (d *demo) steps() []step {
 		{"Apply a Deployment of 6 and a Service", d.apply},
 		{"Call every pod from the other worker, over HTTP", d.callEveryPod},
 		{"Expose it, and call it by DNS name, node port and load balancer IP", d.useServices},
-		{"Kill the leader while four writers write and two clients call", d.killLeader},
+		{"Kill the leader while six writers write and two clients call", d.killLeader},
 		{"Use the cluster while the server that the kubeconfig names is dead", d.useWithoutServer},
 		{"Start it again", d.restartServer},
 		{"Kill all three servers at once", d.killAllServers},

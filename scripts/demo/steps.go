@@ -267,7 +267,7 @@ func (d *demo) drill(ctx context.Context, args ...string) (string, error) {
 func (d *demo) killLeader(ctx context.Context) error {
 	var out string
 	called, err := d.callWhile(ctx, func() (err error) {
-		out, err = d.drill(ctx, "--after", "3s")
+		out, err = d.drill(ctx, "--after", "3s", "--report", d.report, "--probe", d.front.balancer, "--pod-image", "demo/web:1")
 		return err
 	}, d.front.nodePort, d.front.balancer)
 	show(out)
@@ -286,6 +286,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 		d.results.add(row[0], "%s", m[1])
 	}
 	d.results.add("acknowledged writes lost or doubled", "0")
+	d.results.add("the drill's report, with its timeline", "%s", d.report)
 	d.results.add("calls of the Service meanwhile, failed ones", "%d, 0", called.answered)
 	return nil
 }

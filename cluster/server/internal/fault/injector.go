@@ -61,7 +61,7 @@ type Injector struct {
 	Config
 	running     context.Context
 	incarnation string
-	starting    sync.Mutex
+	starting    chan struct{} // holds one request at a time
 
 	mu     sync.Mutex
 	events []event
@@ -75,7 +75,7 @@ type event struct {
 
 // New starts nothing. Injected faults end early when running ends.
 func New(running context.Context, cfg Config) *Injector {
-	return &Injector{Config: cfg, running: running, incarnation: rand.Text()}
+	return &Injector{Config: cfg, running: running, incarnation: rand.Text(), starting: make(chan struct{}, 1)}
 }
 
 // WatchElections records this server's elections until it stops.
@@ -161,8 +161,12 @@ func (in *Injector) Serve(w http.ResponseWriter, r *http.Request, user string) {
 
 // start does all that does not keep this server from responding.
 func (in *Injector) start(ctx context.Context, req *request, user string) error {
-	in.starting.Lock()
-	defer in.starting.Unlock()
+	select {
+	case in.starting <- struct{}{}:
+		defer func() { <-in.starting }()
+	case <-ctx.Done():
+		return fmt.Errorf("wait for another drill's request: %w", ctx.Err())
+	}
 	previous, err := in.admit(ctx, req)
 	if err != nil || req.dryRun {
 		return err

@@ -83,6 +83,7 @@ func (s *simulation) start(dir, name string) {
 		cfg.Join, cfg.TokenFile = []string{"s1:1"}, join.TokenPath(filepath.Join(dir, "s1"), pki.RoleServer)
 	}
 	cfg.Listen = func(context.Context) (net.Listener, error) { return s.net.Listen("tcp", cfg.Advertise), nil }
+	cfg.Process = immortal{}
 	cfg.Exit = func(reason error) { s.Errorf("%s exits: %v", name, reason) }
 	cfg.Handle = func(ctx context.Context, req *wire.Request, next handler) *wire.Response {
 		if req.Path == "/api/v1/namespaces/default/configmaps" {

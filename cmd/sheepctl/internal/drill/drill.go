@@ -1,24 +1,28 @@
-// Package drill takes the leader away from a cluster under write load and checks what
+// Package drill causes a fault in a cluster under load and checks what
 // happened. A drill passes on evidence only: what could not be observed is a failure.
 //
-// To add a kind of fault, return a Fault. To add a verdict, record its evidence in Report
-// and judge it in report.go.
+// perform.go has the steps of a round. To add a verdict, record its evidence in Report and
+// judge it in report.go. The servers' half is cluster/server/internal/fault.
 package drill
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/rand"
+	batchv1client "k8s.io/client-go/kubernetes/typed/batch/v1"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/failover"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
@@ -30,41 +34,58 @@ const (
 	retryTime = 10 * time.Second
 )
 
-// Config describes one drill.
-type Config struct {
-	Cluster   survey.Cluster
-	Namespace string
-	Fault     Fault
-	// Before and After are how long to write before the fault and after it.
-	Before, After time.Duration
-	// Interval is the shortest time between two writes of one writer.
-	Interval time.Duration
-	// Keep leaves the ConfigMaps in place.
-	Keep     bool
-	Progress io.Writer
-}
-
-// run is the state of one drill.
+// run is the state of one round.
 type run struct {
 	Config
 	id       string
+	round    int
+	start    time.Time
 	replicas []replica
 	api      corev1client.CoreV1Interface // any server that can serve
-	owners   []metav1.OwnerReference      // of all writes
+	batch    batchv1client.BatchV1Interface
+	owners   []metav1.OwnerReference // of all writes
+
+	hasConfigMaps, hasJobs bool // to clean up
+
+	external bool      // Fault.Inject makes the fault, not the leader
+	asked    time.Time // for the fault
+	faultEnd time.Time // zero unless the fault heals by itself
+
+	phase    atomic.Value // a string
+	recorder recorder
+	journal  journal
+	register register
+	watchers []*watcher
+	probes   []*Probe
+}
+
+type clients struct {
+	api   corev1client.CoreV1Interface
+	batch batchv1client.BatchV1Interface
+}
+
+func newClients(config *rest.Config) (c clients, err error) {
+	shared, err := rest.HTTPClientFor(config)
+	if err == nil {
+		c.api, err = corev1client.NewForConfigAndClient(config, shared)
+	}
+	if err == nil {
+		c.batch, err = batchv1client.NewForConfigAndClient(config, shared)
+	}
+	return c, err
 }
 
 // replica is a client of one server alone.
 type replica struct {
 	name string
-	api  corev1client.CoreV1Interface
+	clients
 }
 
-// Run performs a drill and removes what it wrote, also after ctx has ended. The verdict is
-// in the report, which is nil if the drill was refused or aborted. If the cleanup fails,
-// there can be both a report and an error.
-func Run(ctx context.Context, cfg Config) (*Report, error) {
-	r := &run{Config: cfg, id: rand.String(6)}
-	r.Cluster.Pinned = false
+func runRound(ctx context.Context, cfg Config, round int) (*Report, error) {
+	r := &run{Config: cfg, id: rand.String(6), round: round, start: time.Now()}
+	r.Cluster.Pinned, r.recorder.timeline.Start = false, r.start
+	r.phase.Store("checking the cluster")
+	defer r.publish()()
 	if err := r.connect(ctx); err != nil {
 		return nil, refusal(err)
 	}
@@ -72,7 +93,28 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	if ctx.Err() != nil {
 		report, err = nil, errors.New("the drill was interrupted: there is no verdict")
 	}
-	return report, errors.Join(err, r.cleanUp(context.WithoutCancel(ctx)))
+	r.phase.Store("cleaning up")
+	ctx = context.WithoutCancel(ctx)
+	return report, errors.Join(err, r.removeCanaries(ctx), r.cleanUp(ctx))
+}
+
+// enter announces a phase.
+func (r *run) enter(phase string) {
+	r.phase.Store(phase)
+	fmt.Fprintln(r.Progress, phase)
+}
+
+// publish feeds Observe until stop has returned.
+func (r *run) publish() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var publisher sync.WaitGroup
+	publisher.Go(func() {
+		for more := r.Observe != nil; more; pause(ctx, pollInterval) {
+			more = ctx.Err() == nil
+			r.Observe(Snapshot{r.round, r.Rounds, r.phase.Load().(string), r.recorder.snapshot()})
+		}
+	})
+	return func() { cancel(); publisher.Wait() }
 }
 
 // refusal does not wrap: kubectl would print an API error without our context.
@@ -82,11 +124,8 @@ func refusal(cause error) error {
 
 // connect checks the cluster and makes the clients.
 func (r *run) connect(ctx context.Context) error {
-	status, err := r.Cluster.Ask(ctx)
+	status, err := r.admitted(ctx)
 	if err != nil {
-		return err
-	}
-	if _, err := r.Fault.admit(status); err != nil {
 		return err
 	}
 	var urls, addresses []string
@@ -95,11 +134,11 @@ func (r *run) connect(ctx context.Context) error {
 			fmt.Fprintf(r.Progress, "leaving out %s: it is unhealthy or unreachable from here\n", s.Name)
 			continue
 		}
-		api, err := corev1client.NewForConfig(r.Cluster.ConfigFor(s.URL))
+		own, err := newClients(r.Cluster.ConfigFor(s.URL))
 		if err != nil {
 			return err
 		}
-		r.replicas = append(r.replicas, replica{s.Name, api})
+		r.replicas = append(r.replicas, replica{s.Name, own})
 		urls, addresses = append(urls, s.URL), append(addresses, strings.TrimPrefix(s.URL, "https://"))
 	}
 	if len(urls) == 0 {
@@ -108,81 +147,23 @@ func (r *run) connect(ctx context.Context) error {
 	r.Cluster.URLs = urls
 	config := r.Cluster.ConfigFor(urls[0])
 	config.Wrap(failover.New(config, addresses).Wrap)
-	r.api, err = corev1client.NewForConfig(config)
-	fmt.Fprintf(r.Progress, "%d writers through %d servers; %s leads in term %d\n", writersPerServer*len(urls), len(urls), status.Leader, status.Term)
-	return err
-}
-
-func (r *run) perform(ctx context.Context) (*Report, error) {
-	// 1. Write, and see that writing works.
-	if err := r.createOwner(ctx); err != nil {
-		return nil, refusal(err)
-	}
-	load := r.startLoad()
-	defer load.stop()
-	pause(ctx, r.Before)
-	if err := load.awaitAck(ctx); err != nil {
-		return nil, refusal(err)
-	}
-
-	// 2. Look again: the leader may have changed, or a server may have died.
-	podsBefore, err := r.pods(ctx)
+	pooled, err := newClients(config)
 	if err != nil {
-		return nil, refusal(err)
+		return err
 	}
-	nodes, silent := r.askNodes(ctx, nodesOf(podsBefore))
-	before, err := r.Cluster.Ask(ctx)
-	if err != nil {
-		return nil, refusal(err)
+	r.api, r.batch = pooled.api, pooled.batch
+	if err := r.preflight(ctx, status); err != nil {
+		return err
 	}
-	victim, err := r.Fault.admit(before)
-	if err != nil {
-		return nil, refusal(err)
-	}
-
-	// 3. The fault.
-	fmt.Fprintln(r.Progress, r.Fault.Action, victim.Name)
-	report := &Report{Run: r.id, FaultTime: time.Now(), Before: Leader{before.Leader, before.Term}}
-	if err := r.Fault.Inject(ctx, r.api.RESTClient(), victim); err != nil {
-		return nil, err
-	}
-	pause(ctx, r.After)
-
-	// 4. The writers run until the new leader has been seen and has taken a write.
-	// Otherwise a late failover would pass without having been under load.
-	after, err := r.awaitLeader(ctx)
-	if err == nil {
-		report.After = Leader{after.Leader, after.Term}
-		err = load.awaitAck(ctx)
-	}
-	end := time.Now()
-	load.stop()
-	report.Acknowledged, report.Unacknowledged = len(load.acked), load.failed
-	report.GapMillis = gap(load.times, report.FaultTime, end).Milliseconds()
-	report.FaultMissed = r.Fault.Fatal && load.undisturbed(victim.Name, report.FaultTime, end)
-	if err != nil {
-		report.Outage = err.Error()
-	}
-
-	// 5. Collect the evidence.
-	report.Pods.Error = "there is no leader"
-	if report.After.Name != "" {
-		report.Servers = r.readBack(ctx, load.acked, r.casualty(after, victim.Name))
-		if err := r.stillAlive(ctx, nodes); err != nil {
-			report.Pods.Error = err.Error()
-		} else if podsAfter, err := r.pods(ctx); err != nil {
-			report.Pods.Error = err.Error()
-		} else if jobs, err := r.jobs(ctx, podsBefore); err != nil {
-			report.Pods.Error = err.Error()
-		} else {
-			report.Pods = comparePods(podsBefore, podsAfter, jobs, report.FaultTime)
-			for _, node := range silent {
-				report.Pods.Unrelated = append(report.Pods.Unrelated, Pod{"pods on " + node, "the node did not respond before the fault"})
-			}
+	for _, target := range r.Probes {
+		probe, err := newProbe(ctx, target)
+		if err != nil {
+			return err
 		}
+		r.probes = append(r.probes, probe)
 	}
-	report.judge()
-	return report, nil
+	fmt.Fprintf(r.Progress, "%d writers through %d servers; %s leads in term %d\n", writersPerServer*len(urls), len(urls), status.Leader, status.Term)
+	return nil
 }
 
 func (r *run) awaitLeader(ctx context.Context) (status *survey.Result, err error) {
@@ -206,7 +187,7 @@ func (r *run) casualty(after *survey.Result, victim string) string {
 
 func (r *run) pods(ctx context.Context) (pods []corev1.Pod, err error) {
 	err = retry(ctx, func(ctx context.Context) error {
-		list, err := r.api.Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+		list, err := r.api.Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{LabelSelector: "!" + runLabel})
 		if err != nil {
 			return fmt.Errorf("list pods: %w", err)
 		}
@@ -232,10 +213,14 @@ func (r *run) jobs(ctx context.Context, pods []corev1.Pod) ([]batchv1.Job, error
 
 // retry repeats an idempotent step for retryTime and returns its last error.
 func retry(ctx context.Context, step func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	return retryFor(ctx, retryTime, step)
+}
+
+func retryFor(ctx context.Context, limit time.Duration, step func(context.Context) error) error {
+	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(limit).Add(requestTimeout))
 	defer cancel()
 	for start := time.Now(); ; pause(ctx, 100*time.Millisecond) {
-		if err := step(ctx); err == nil || ctx.Err() != nil || time.Since(start) >= retryTime {
+		if err := step(ctx); err == nil || ctx.Err() != nil || apierrors.IsForbidden(err) || time.Since(start) >= limit {
 			return err
 		}
 	}

@@ -164,7 +164,7 @@ func TestRefusals(t *testing.T) {
 
 func TestAbortedDrillCleansUp(t *testing.T) {
 	simulate(t, 3, func(s *simulation) {
-		s.cfg.Fault.Inject = func(context.Context, rest.Interface, wire.Member) error { return errors.New("exit status 1") }
+		s.cfg.Fault = Fault{Inject: func(context.Context, rest.Interface, wire.Member) error { return errors.New("exit status 1") }}
 		s.wantError(s.Context(), "exit status 1")
 
 		ctx, cancel := context.WithTimeout(s.Context(), s.cfg.Before/2)

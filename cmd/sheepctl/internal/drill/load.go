@@ -11,6 +11,8 @@ import (
 const (
 	// writersPerServer stay with their server, so one that hangs stalls only its own.
 	writersPerServer = 2
+	// fullRateTime: a longer fault slows the writers down, so that it does not leave more objects.
+	fullRateTime = 5 * time.Second
 	// drainTime is how long writes in flight may take after the writers were stopped.
 	drainTime = time.Second
 	// errorPause keeps writers from spinning on a dead server.
@@ -38,7 +40,7 @@ type history struct {
 	lastFailure time.Time
 }
 
-// startLoad sends each number once, so one that is stored twice was applied twice.
+// startLoad starts writers, readers and probes. It sends each number once, so one that is stored twice was applied twice.
 func (r *run) startLoad() *load {
 	requests, abort := context.WithCancel(context.Background())
 	writing, finish := context.WithCancel(requests)
@@ -48,19 +50,36 @@ func (r *run) startLoad() *load {
 		defer time.AfterFunc(drainTime, abort).Stop()
 		writers.Wait()
 	}}
-	for w := range writersPerServer * len(r.replicas) {
-		to := r.replicas[w%len(r.replicas)]
+	repeat := func(interval time.Duration, request func(n int) error) {
 		writers.Go(func() {
 			for n := 0; writing.Err() == nil; n++ {
-				number, sent := fmt.Sprintf("%d-%06d", w, n), time.Now()
-				err := r.write(requests, to, number)
-				l.record(to.name, number, sent, err)
-				if err != nil {
+				sent := time.Now()
+				if request(n) != nil {
 					pause(writing, errorPause)
 				}
-				pause(writing, r.Interval-time.Since(sent))
+				pause(writing, interval-time.Since(sent))
 			}
 		})
+	}
+	drawn := func(lane int, err error) error { r.recorder.response(lane, err); return err }
+	for w := range writersPerServer * len(r.replicas) {
+		to := r.replicas[w/writersPerServer]
+		lane := r.recorder.addLane(groupWrites, fmt.Sprintf("writer %d at %s", w+1, to.name))
+		repeat(r.Interval, func(n int) error {
+			number, sent := fmt.Sprintf("%d-%06d", w, n), time.Now()
+			err := r.write(requests, to, number)
+			l.record(to.name, number, sent, err)
+			return drawn(lane, err)
+		})
+	}
+	for i, at := range r.replicas {
+		lane := r.recorder.addLane(groupReads, "reader at "+at.name)
+		repeat(2*r.Interval, func(int) error { return drawn(lane, r.access(requests, at, "")) })
+		repeat(5*r.Interval, func(n int) error { return r.access(requests, at, fmt.Sprint(i, "-", n)) })
+	}
+	for i, p := range r.probes {
+		p.lane = r.recorder.addLane(groupProbes, fmt.Sprint("probe ", i+1))
+		repeat(probeInterval, func(int) error { return drawn(p.lane, p.try()) })
 	}
 	return l
 }

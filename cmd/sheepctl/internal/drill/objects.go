@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
@@ -21,23 +23,35 @@ func (r *run) everything() string { return runLabel + "=" + r.id }
 
 func (r *run) writes() string { return r.everything() + "," + numberLabel }
 
-// createOwner creates the ConfigMap that owns all writes. A frozen or unplugged server can
-// deliver a write after the cleanup; the garbage collector then removes it.
-func (r *run) createOwner(ctx context.Context) error {
-	if r.Keep {
-		return nil
+// createRegister returns the revision from which to watch. It first creates the ConfigMap that owns
+// all writes: a frozen or unplugged server can deliver a write after the cleanup, and the garbage
+// collector then removes it.
+func (r *run) createRegister(ctx context.Context) (uint64, error) {
+	if !r.Keep {
+		owner, err := r.create(ctx, "drill-"+r.id)
+		if err != nil {
+			return 0, err
+		}
+		r.owners = []metav1.OwnerReference{{APIVersion: "v1", Kind: "ConfigMap", Name: owner.Name, UID: owner.UID}}
 	}
-	// Not interrupted, or it could arrive after the cleanup itself.
+	register, err := r.create(ctx, r.registerName())
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseUint(register.ResourceVersion, 10, 64)
+}
+
+// create is not interrupted, or the ConfigMap could arrive after the cleanup.
+func (r *run) create(ctx context.Context, name string) (*corev1.ConfigMap, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
-	owner, err := r.api.ConfigMaps(r.Namespace).Create(ctx, &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: "drill-" + r.id, Labels: map[string]string{runLabel: r.id}},
+	created, err := r.api.ConfigMaps(r.Namespace).Create(ctx, &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{runLabel: r.id}},
 	}, metav1.CreateOptions{})
-	if err != nil {
-		return fmt.Errorf("create a ConfigMap in namespace %s: %w", r.Namespace, err)
+	if r.hasConfigMaps = r.hasConfigMaps || !apierrors.IsForbidden(err); err != nil {
+		return nil, fmt.Errorf("create a ConfigMap in namespace %s: %w", r.Namespace, err)
 	}
-	r.owners = []metav1.OwnerReference{{APIVersion: "v1", Kind: "ConfigMap", Name: owner.Name, UID: owner.UID}}
-	return nil
+	return created, nil
 }
 
 // write uses a generated name: a fixed one would hide a second application as a conflict.
@@ -99,6 +113,9 @@ func compareWrites(acked []string, stored []corev1.ConfigMap) (lost, doubled []s
 
 // cleanUp deletes the writes, then their owner.
 func (r *run) cleanUp(ctx context.Context) error {
+	if !r.hasConfigMaps {
+		return nil
+	}
 	byHand := fmt.Sprintf("sheepctl delete configmaps -n %s -l %s", r.Namespace, r.everything())
 	if r.Keep {
 		fmt.Fprintln(r.Progress, "keeping the ConfigMaps; to remove them:", byHand)

@@ -13,6 +13,8 @@ import (
 // stableRun is how long a container must run before its restart backoff is reset.
 const stableRun = 10 * time.Minute
 
+const reasonDeleted = "was deleted"
+
 // comparePods sorts out what happened to the pods that existed at the time of the fault.
 func comparePods(before, after []corev1.Pod, jobs []batchv1.Job, fault time.Time) (report Pods) {
 	now, activeJobs := map[types.UID]*corev1.Pod{}, map[types.UID]bool{}
@@ -50,7 +52,7 @@ func change(was, is *corev1.Pod, activeJobs map[types.UID]bool, fault time.Time)
 	case gone && was.Status.Phase != corev1.PodRunning:
 		return "was not running before the fault", false
 	case gone:
-		return "was deleted", true
+		return reasonDeleted, true
 	case is.Status.Phase == corev1.PodFailed && is.Status.Reason != "":
 		return "failed: " + is.Status.Reason, is.Status.Reason != "DeadlineExceeded"
 	}

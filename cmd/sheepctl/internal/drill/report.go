@@ -1,19 +1,24 @@
 package drill
 
 import (
-	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// Report is the evidence of a drill and its verdict.
+// killCommand is the report's name for the fault of Command.
+const killCommand = "kill-command"
+
+// Report is the evidence of a drill and its verdict. Of several rounds, it describes the worst.
 type Report struct {
 	Run            string     `json:"run"`
 	Passed         bool       `json:"passed"`
 	Failures       []Failure  `json:"failures,omitempty"`
 	FaultTime      time.Time  `json:"faultTime"`
-	FaultMissed    bool       `json:"faultMissed,omitempty"` // the victim of a kill served throughout
+	FaultMissed    bool       `json:"faultMissed,omitempty"` // nothing shows that the fault hit its victim
 	Before         Leader     `json:"leaderBefore"`
 	After          Leader     `json:"leaderAfter"`
 	Acknowledged   int        `json:"acknowledged"`
@@ -22,6 +27,44 @@ type Report struct {
 	Outage         string     `json:"outage,omitempty"` // why writes had not resumed at the end
 	Servers        []ReadBack `json:"servers,omitempty"`
 	Pods           Pods       `json:"pods"`
+
+	Fault         FaultReport `json:"fault"`
+	ReadGapMillis int64       `json:"readGapMillis"`
+	MaxGapMillis  float64     `json:"maxGapMillis,omitempty"`
+	History       History     `json:"history"`
+	Watches       []Watch     `json:"watches,omitempty"`
+	NewPod        NewPod      `json:"newPod,omitzero"`
+	Probes        []*Probe    `json:"probes,omitempty"`
+	HealedMillis  *int64      `json:"healedMillis,omitempty"` // from the fault's start
+	Unhealed      string      `json:"unhealed,omitempty"`
+	Versions      []Version   `json:"versions"`
+	Timeline      Timeline    `json:"timeline"`
+	Round         int         `json:"round"`
+	Rounds        []*Report   `json:"rounds,omitempty"` // if more than one was asked for
+}
+
+// FaultReport is what was done, and to whom.
+type FaultReport struct {
+	Name           string `json:"name"`
+	Description    string `json:"description"`
+	Injected       bool   `json:"injected"`
+	Victim         string `json:"victim"`
+	Peer           string `json:"peer,omitempty"` // the other end of a cut link
+	DurationMillis int64  `json:"durationMillis,omitempty"`
+}
+
+// Nature says whether the fault was real.
+func (f FaultReport) Nature() string {
+	if f.Injected {
+		return "injected inside the process"
+	}
+	return "real"
+}
+
+// Version is the build of a program that took part.
+type Version struct {
+	Name    string `json:"name"`
+	Version string `json:"version"`
 }
 
 // Failure is one reason why the drill failed.
@@ -66,8 +109,14 @@ func (r *Report) judge() {
 			r.Failures = append(r.Failures, Failure{verdict, fmt.Sprintf(format, args...)})
 		}
 	}
-	failIf(r.After.Name == r.Before.Name, "no-failover", "no failover happened: %s still leads; check that the kill command ends the leader within --after", r.Before.Name)
-	failIf(r.FaultMissed && r.After.Name != r.Before.Name, "no-failover", "no failover happened: leadership moved, but %s never stopped serving; check the kill command", r.Before.Name)
+	if r.Fault.Name == killCommand {
+		failIf(r.After.Name == r.Before.Name, "no-failover", "no failover happened: %s still leads; check that the kill command ends the leader within --after", r.Before.Name)
+		failIf(r.FaultMissed && r.After.Name != r.Before.Name, "no-failover", "no failover happened: leadership moved, but %s never stopped serving; check the kill command", r.Before.Name)
+	} else {
+		needed := r.Fault.Name != wire.FaultCutLink && r.Fault.Name != wire.FaultWorker
+		failIf(needed && !r.failedOver(), "no-failover", "no failover happened: %s still leads; a fault must outlast the servers' timeouts (--fault-duration)", r.Before.Name)
+		failIf(r.FaultMissed, "no-fault", "nothing shows that the fault hit %s: see its log", r.Fault.Victim)
+	}
 	failIf(r.Outage != "", "outage", "writes did not resume: %s", r.Outage)
 	read := false
 	for _, s := range r.Servers {
@@ -79,7 +128,26 @@ func (r *Report) judge() {
 	failIf(!read, "unverified", "no server was read back")
 	failIf(r.Pods.Error != "", "unverified", "the pods could not be checked")
 	failIf(len(r.Pods.Restarted) > 0, "restarted", "%d pods restarted or stopped", len(r.Pods.Restarted))
+	failIf(r.History.Result == historyIllegal, "not-linearizable", "the history is not linearizable: a read returned a stale or impossible value")
+	failIf(r.History.Result != historyIllegal && r.History.Result != historyOK, "unverified", "linearizability is unknown: the check timed out, or no read or no write succeeded")
+	for _, w := range r.Watches {
+		failIf(w.Missed+w.Disordered > 0, "watch", "the watch from %s missed %d events, and got %d twice or out of order", w.Server, w.Missed, w.Disordered)
+	}
+	for _, p := range r.Probes {
+		failIf(p.Failed > 0, "probe", "%d of %d requests to %s failed: %s", p.Failed, p.Requests, p.URL, p.Error)
+	}
+	failIf(r.NewPod.Error != "", "no-pod", "%s", r.NewPod.Error)
+	failIf(r.Unhealed != "", "not-healed", "the cluster was not healthy again within --heal-timeout: %s", r.Unhealed)
+	failIf(r.MaxGapMillis > 0 && float64(max(r.GapMillis, r.ReadGapMillis)) > r.MaxGapMillis, "gap",
+		"writes paused for %d ms and reads for %d ms; --max-gap allows %g ms", r.GapMillis, r.ReadGapMillis, r.MaxGapMillis)
 	r.Passed = len(r.Failures) == 0
+}
+
+// failedOver also holds if the victim leads again after its healing.
+func (r *Report) failedOver() bool {
+	return r.After.Name != r.Before.Name || slices.ContainsFunc(r.Timeline.Events, func(e Event) bool {
+		return e.Kind == wire.EventElected && e.Term > r.Before.Term && e.Subject != r.Before.Name
+	})
 }
 
 // Err is nil if the drill passed.
@@ -92,46 +160,4 @@ func (r *Report) Err() error {
 		messages = append(messages, f.Message)
 	}
 	return fmt.Errorf("the drill failed: %s", strings.Join(messages, "; "))
-}
-
-// String is the report as text.
-func (r *Report) String() string {
-	w := &strings.Builder{}
-	row := func(name, format string, args ...any) {
-		fmt.Fprintf(w, "\n%-17s %s", name, fmt.Sprintf(format, args...))
-	}
-	row("leader before", "%s (term %d)", r.Before.Name, r.Before.Term)
-	row("leader now", "%s (term %d)", cmp.Or(r.After.Name, "none"), max(r.After.Term, r.Before.Term))
-	row("acknowledged", "%d writes (%d more failed or got no response)", r.Acknowledged, r.Unacknowledged)
-	row("gap", "%d ms without an acknowledgement", r.GapMillis)
-	for _, s := range r.Servers {
-		if s.Down || s.Error != "" {
-			row(s.Name, "not read: %s", cmp.Or(s.Error, "down since the fault; bring it back"))
-			continue
-		}
-		row(s.Name, "%d lost, %d doubled", len(s.Lost), len(s.Doubled))
-		for _, number := range s.Lost {
-			row("  LOST", "%s", number)
-		}
-		for _, number := range s.Doubled {
-			row("  DOUBLED", "%s", number)
-		}
-	}
-	if r.Pods.Error != "" {
-		row("pods restarted", "unknown: %s", r.Pods.Error)
-	} else {
-		row("pods restarted", "%d of %d", len(r.Pods.Restarted), r.Pods.Checked)
-	}
-	for _, p := range r.Pods.Restarted {
-		row("  RESTARTED", "%s: %s", p.Name, p.Reason)
-	}
-	for _, p := range r.Pods.Unrelated {
-		row("not counted", "%s: %s", p.Name, p.Reason)
-	}
-	if r.Passed {
-		row("verdict", "passed\n")
-	} else {
-		row("verdict", "FAILED\n")
-	}
-	return w.String()
 }

@@ -1,0 +1,86 @@
+package drill
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+)
+
+// MaxRounds limits Config.Rounds: the report keeps every round's timeline.
+const MaxRounds = 1000
+
+// Config describes one drill.
+type Config struct {
+	Cluster   survey.Cluster
+	Namespace string
+	Fault     Fault
+	// FaultDuration is when the fault ends by itself; 0 lets the leader choose.
+	FaultDuration time.Duration
+	// Node is the victim of the fault worker; empty chooses one.
+	Node string
+	// Rounds is how often the drill runs; 0 means once.
+	Rounds int
+	// Before and After are how long to write before the fault and, at least, after it.
+	Before, After time.Duration
+	// HealTimeout is how long the victim may take to be healthy after the fault's end.
+	HealTimeout time.Duration
+	// Interval is the shortest time between two writes of one writer.
+	Interval time.Duration
+	// MaxGap, if not 0, limits the write and read gaps.
+	MaxGap time.Duration
+	// Probes are URLs that must respond throughout.
+	Probes []string
+	// PodImage is started during the fault; empty looks for a pause image on the nodes.
+	PodImage string
+	// Keep leaves the ConfigMaps in place.
+	Keep     bool
+	Progress io.Writer
+	// Observe, if set, is called a few times a second, never concurrently. It must not block.
+	Observe func(Snapshot)
+}
+
+// Snapshot is a drill in progress. It is immutable.
+type Snapshot struct {
+	Round, Rounds int
+	Phase         string
+	Timeline      Timeline
+}
+
+// DefaultConfig lacks only Cluster.
+func DefaultConfig() Config {
+	return Config{Namespace: "default", Fault: Transfer(), Rounds: 1, Before: 2 * time.Second, After: 5 * time.Second,
+		HealTimeout: time.Minute, Interval: 4 * time.Millisecond, Progress: io.Discard}
+}
+
+// Validate names the first setting that cannot work.
+func (c Config) Validate() error {
+	switch {
+	case c.Rounds < 0 || c.Rounds > MaxRounds:
+		return fmt.Errorf("--rounds must be from 1 to %d", MaxRounds)
+	case min(c.Before, c.After) < 0:
+		return errors.New("--before and --after must not be negative")
+	case min(c.MaxGap, c.HealTimeout) < 0:
+		return errors.New("--max-gap and --heal-timeout must not be negative")
+	case c.FaultDuration != 0 && !c.Fault.lasts():
+		return errors.New("--fault-duration needs --fault hang, isolate, cut-link, stall-disk or worker")
+	case c.FaultDuration != 0 && (c.FaultDuration < wire.MinFaultDuration || c.FaultDuration > wire.MaxFaultDuration):
+		return fmt.Errorf("--fault-duration must be from %v to %v", wire.MinFaultDuration, wire.MaxFaultDuration)
+	case c.Node != "" && c.Fault.Name != wire.FaultWorker:
+		return errors.New("--node needs --fault worker")
+	case strings.ContainsFunc(c.PodImage, unicode.IsSpace):
+		return fmt.Errorf("--pod-image %q is not an image name", c.PodImage)
+	}
+	for _, probe := range c.Probes {
+		if u, err := url.Parse(probe); err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" {
+			return fmt.Errorf("--probe %q is not a URL: write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH", probe)
+		}
+	}
+	return nil
+}

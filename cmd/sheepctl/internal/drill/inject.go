@@ -1,0 +1,173 @@
+package drill
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+)
+
+var (
+	errTooOld     = errors.New("is too old to inject faults: upgrade it, or use --kill-command")
+	errNoResponse = errors.New("did not respond")
+)
+
+func (r *run) replica(name string) (replica, error) {
+	if i := slices.IndexFunc(r.replicas, func(s replica) bool { return s.name == name }); i >= 0 {
+		return r.replicas[i], nil
+	}
+	return replica{}, fmt.Errorf("this machine does not reach server %s: run the drill where all servers are reachable", name)
+}
+
+// witness is a server that the fault spares, if this machine reaches one.
+func (r *run) witness(victims ...string) replica {
+	return r.replicas[max(slices.IndexFunc(r.replicas, func(s replica) bool { return !slices.Contains(victims, s.name) }), 0)]
+}
+
+// request asks the leader for the fault. It is never repeated.
+func (r *run) request(ctx context.Context, status *survey.Result, dryRun bool) (granted wire.Fault, err error) {
+	leader, err := r.replica(status.Leader)
+	if err != nil {
+		return granted, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	req := leader.api.RESTClient().Post().AbsPath(wire.PathFaults, r.Fault.Name).MaxRetries(0).Param("term", fmt.Sprint(status.Term))
+	if dryRun {
+		req.Param("dryRun", "true")
+	}
+	if r.Node != "" {
+		req.Param("target", r.Node)
+	}
+	if r.FaultDuration != 0 {
+		req.Param("duration", r.FaultDuration.String())
+	}
+	body, err := req.DoRaw(ctx)
+	if err == nil {
+		err = json.Unmarshal(body, &granted)
+		return granted, err
+	}
+	var refused wire.Error
+	_ = json.Unmarshal(body, &refused) // without a message, err has the status
+	switch statusCode(err) {
+	case 0:
+		return granted, fmt.Errorf("server %s %w: %v", leader.name, errNoResponse, err)
+	case http.StatusNotFound:
+		return granted, fmt.Errorf("server %s %w", leader.name, errTooOld)
+	case http.StatusForbidden:
+		return granted, fmt.Errorf("%s: ask an administrator for the ClusterRole shepherd:drill", refused.Message)
+	}
+	return granted, errors.New(cmp.Or(refused.Message, err.Error()))
+}
+
+func statusCode(err error) int32 {
+	if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
+		return status.ErrStatus.Code
+	}
+	return 0
+}
+
+// preflight gets a refusal before anything is written, and learns the fault's duration.
+func (r *run) preflight(ctx context.Context, status *survey.Result) (err error) {
+	if r.Fault.Name == wire.FaultWorker {
+		if r.Node, err = r.chooseWorker(ctx); err != nil {
+			return err
+		}
+	}
+	if _, unreachable := r.replica(status.Leader); r.Fault.Name == "" || r.Fault.Inject != nil && unreachable != nil {
+		r.external = true
+		return nil
+	}
+	planned, err := r.request(ctx, status, true)
+	if r.external = errors.Is(err, errTooOld) && r.Fault.Inject != nil; r.external {
+		return nil
+	}
+	r.Interval *= max(planned.Duration/fullRateTime, 1)
+	return err
+}
+
+// inject starts the fault and describes it in the report.
+func (r *run) inject(ctx context.Context, status *survey.Result, leader wire.Member, report *Report) error {
+	report.Fault = FaultReport{Name: cmp.Or(r.Fault.Name, killCommand), Description: r.Fault.Description, Injected: r.Fault.Injected, Victim: cmp.Or(r.Node, leader.Name)}
+	if busy := r.journal.state(leader.Name).Busy; busy != "" {
+		return refusal(errors.New(busy))
+	}
+	r.enter(r.Fault.Action + " " + report.Fault.Victim)
+	r.asked = time.Now()
+	if report.FaultTime = r.asked; r.external {
+		return r.Fault.Inject(ctx, r.api.RESTClient(), leader)
+	}
+	granted, err := r.request(ctx, status, false)
+	switch {
+	case errors.Is(err, errNoResponse):
+		return fmt.Errorf("%v; if the fault has begun, it ends by itself", err)
+	case err != nil:
+		return refusal(err)
+	case r.Fault.Name == wire.FaultTransfer:
+		return nil
+	case r.Fault.Name == wire.FaultCutLink:
+		report.Fault.Peer = granted.Target
+	}
+	report.FaultTime = time.Now().Add(wire.FaultDelay)
+	if r.faultEnd = report.FaultTime; r.Fault.lasts() {
+		r.faultEnd, report.Fault.DurationMillis = report.FaultTime.Add(granted.Duration), granted.Duration.Milliseconds()
+		fmt.Fprintf(r.Progress, "the fault ends by itself in %v\n", granted.Duration)
+	}
+	pause(ctx, time.Until(report.FaultTime))
+	return nil
+}
+
+// awaitHealing returns when the cluster could take the next fault.
+func (r *run) awaitHealing(ctx context.Context, report *Report) {
+	pause(ctx, time.Until(r.faultEnd))
+	r.enter("waiting until " + report.Fault.Victim + " is healthy")
+	err := retryFor(ctx, r.HealTimeout, func(ctx context.Context) error {
+		status, err := r.Cluster.Ask(ctx)
+		if err == nil {
+			_, err = r.Fault.admit(status)
+		}
+		if err == nil && r.Node != "" {
+			err = r.workerHealthy(ctx)
+		}
+		if err != nil {
+			report.HealedMillis = nil
+			return err
+		}
+		report.HealedMillis = cmp.Or(report.HealedMillis, new(time.Since(report.FaultTime).Milliseconds()))
+		r.readJournals(ctx)
+		if busy := r.journal.state(status.Leader).Busy; busy != "" {
+			return errors.New(busy)
+		}
+		return nil
+	})
+	if report.HealedMillis == nil {
+		report.Unhealed = err.Error()
+		return
+	}
+	r.recorder.mark(Event{Kind: eventHealed, Subject: report.Fault.Victim, Time: report.FaultTime.Add(time.Duration(*report.HealedMillis) * time.Millisecond)})
+}
+
+// missed reports whether the evidence for the fault is lacking. For the faults that are not
+// named here, the change of leader is the evidence.
+func (r *run) missed(report *Report, l *load, incarnation string, end time.Time) bool {
+	switch victim := report.Fault.Victim; r.Fault.Name {
+	case "":
+		return r.Fault.Fatal && l.undisturbed(victim, report.FaultTime, end)
+	case wire.FaultKill:
+		return report.Unhealed == "" && r.journal.state(victim).Incarnation == incarnation
+	case wire.FaultIsolate, wire.FaultCutLink:
+		return !r.recorder.snapshot().has(wire.EventDropped)
+	case wire.FaultWorker:
+		return !r.recorder.snapshot().has(eventSilent)
+	}
+	return false
+}

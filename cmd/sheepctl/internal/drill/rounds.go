@@ -1,0 +1,48 @@
+package drill
+
+import (
+	"context"
+	"fmt"
+)
+
+// Run performs a drill and removes what it wrote, also after ctx has ended. It stops at the first
+// round that fails. The verdict is in the report, which is nil if the first round was refused or
+// aborted. If the cleanup fails, there can be both a report and an error.
+func Run(ctx context.Context, cfg Config) (*Report, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	if cfg.Rounds = max(cfg.Rounds, 1); cfg.Rounds == 1 {
+		return runRound(ctx, cfg, 1)
+	}
+	var rounds []*Report
+	for n := 1; ; n++ {
+		fmt.Fprintf(cfg.Progress, "round %d of %d\n", n, cfg.Rounds)
+		round, err := runRound(ctx, cfg, n)
+		if round != nil {
+			rounds = append(rounds, round)
+		}
+		switch {
+		case len(rounds) == 0:
+			return nil, err
+		case len(rounds) == cfg.Rounds, round != nil && !round.Passed:
+			return worst(rounds), err
+		case err != nil:
+			report := worst(rounds)
+			report.Passed, report.Failures = false, []Failure{{"incomplete", fmt.Sprintf("only %d of %d rounds were completed: %v", len(rounds), cfg.Rounds, err)}}
+			return report, nil
+		}
+	}
+}
+
+// worst is the round that failed, or else the one with the longest gap, with all rounds attached.
+func worst(rounds []*Report) *Report {
+	report := *rounds[0]
+	for _, r := range rounds {
+		if !r.Passed || r.GapMillis > report.GapMillis {
+			report = *r
+		}
+	}
+	report.Rounds = rounds
+	return &report
+}

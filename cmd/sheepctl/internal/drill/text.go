@@ -1,0 +1,106 @@
+package drill
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// line is one row of evidence, in the text and in the HTML report.
+type line struct{ Name, Text string }
+
+// String is the report as text.
+func (r *Report) String() string {
+	var lines []line
+	for _, round := range r.Rounds {
+		lines = append(lines, line{fmt.Sprint("round ", round.Round), fmt.Sprintf("%s: gap %d ms, read gap %d ms, %s", round.Fault.Victim, round.GapMillis, round.ReadGapMillis, round.verdict())})
+	}
+	if len(r.Rounds) > 0 {
+		lines = append(lines, line{"all rounds", r.spread()}, line{"worst round", fmt.Sprint(r.Round, ", shown below\n")})
+	}
+	w := &strings.Builder{}
+	for _, l := range slices.Concat(lines, r.rows(), []line{{"verdict", r.verdict() + "\n"}}) {
+		fmt.Fprintf(w, "\n%-17s %s", l.Name, l.Text)
+	}
+	return w.String()
+}
+
+func (r *Report) verdict() string {
+	if r.Passed {
+		return "passed"
+	}
+	return "FAILED"
+}
+
+// spread needs Rounds.
+func (r *Report) spread() string {
+	var gaps []int64
+	for _, round := range r.Rounds {
+		gaps = append(gaps, round.GapMillis)
+	}
+	slices.Sort(gaps)
+	n := len(gaps)
+	return fmt.Sprintf("write gap: min %d ms, median %d ms, max %d ms", gaps[0], (gaps[(n-1)/2]+gaps[n/2])/2, gaps[n-1])
+}
+
+func (r *Report) rows() (lines []line) {
+	row := func(name, format string, args ...any) {
+		lines = append(lines, line{name, fmt.Sprintf(format, args...)})
+	}
+	fault := r.Fault.Name + " on " + r.Fault.Victim
+	if r.Fault.Peer != "" {
+		fault += " towards " + r.Fault.Peer
+	}
+	if r.Fault.DurationMillis > 0 {
+		fault += fmt.Sprintf(" for %g s", float64(r.Fault.DurationMillis)/1000)
+	}
+	row("fault", "%s (%s)", fault, r.Fault.Nature())
+	row("leader before", "%s (term %d)", r.Before.Name, r.Before.Term)
+	row("leader now", "%s (term %d)", cmp.Or(r.After.Name, "none"), max(r.After.Term, r.Before.Term))
+	for _, e := range r.Timeline.Events {
+		if e.Kind != eventFault && e.label() != "" {
+			row("  at "+human(e.Time.Sub(r.FaultTime)), "%s", e.label())
+		}
+	}
+	row("acknowledged", "%d writes (%d more failed or got no response)", r.Acknowledged, r.Unacknowledged)
+	row("gap", "%d ms without an acknowledgement", r.GapMillis)
+	row("read gap", "%d ms without a successful read", r.ReadGapMillis)
+	row("history", "%s (%d reads and %d writes of one object, checked with porcupine)", r.History.Result, r.History.Reads, r.History.Writes)
+	for _, w := range r.Watches {
+		row("watch from "+w.Server, "%d events, %d missed, %d out of order; reconnects: %d, gap %d ms%s", w.Events, w.Missed, w.Disordered, w.Resumed, w.GapMillis, strings.TrimSuffix("; "+w.Error, "; "))
+	}
+	for i, p := range r.Probes {
+		row(fmt.Sprint("probe ", i+1), "%s: %d of %d requests failed, gap %d ms", p.URL, p.Failed, p.Requests, p.GapMillis)
+	}
+	if p := r.NewPod; p.Image == "" || p.Error != "" {
+		row("new pod", "%s", cmp.Or(p.Error, "not measured: name an image with --pod-image"))
+	} else {
+		row("new pod", "running after %d ms (%d ms before the fault and the load)", p.Millis, p.BeforeMillis)
+	}
+	for _, s := range r.Servers {
+		if s.Down || s.Error != "" {
+			row(s.Name, "not read: %s", cmp.Or(s.Error, "down since the fault; bring it back"))
+			continue
+		}
+		row(s.Name, "%d lost, %d doubled", len(s.Lost), len(s.Doubled))
+		for _, number := range s.Lost {
+			row("  LOST", "%s", number)
+		}
+		for _, number := range s.Doubled {
+			row("  DOUBLED", "%s", number)
+		}
+	}
+	if r.Pods.Error != "" {
+		row("pods restarted", "unknown: %s", r.Pods.Error)
+	} else {
+		row("pods restarted", "%d of %d", len(r.Pods.Restarted), r.Pods.Checked)
+	}
+	for _, p := range r.Pods.Restarted {
+		row("  RESTARTED", "%s: %s", p.Name, p.Reason)
+	}
+	for _, p := range r.Pods.Unrelated {
+		row("not counted", "%s: %s", p.Name, p.Reason)
+	}
+	return lines
+}

@@ -1,0 +1,118 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	fenceAnnotation = "shepherd.io/fence-after"
+	// agentSilence is how long an agent must not respond to count as frozen.
+	agentSilence = 500 * time.Millisecond
+)
+
+func ready(node *corev1.Node) bool {
+	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// usableNodes are Ready and not cordoned.
+func (r *run) usableNodes(ctx context.Context) (nodes []corev1.Node, err error) {
+	err = retry(ctx, func(ctx context.Context) error {
+		list, err := r.api.Nodes().List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return fmt.Errorf("list nodes: %w", err)
+		}
+		nodes = slices.DeleteFunc(list.Items, func(n corev1.Node) bool { return !ready(&n) || n.Spec.Unschedulable })
+		return nil
+	})
+	return nodes, err
+}
+
+func (r *run) chooseWorker(ctx context.Context) (string, error) {
+	nodes, err := r.usableNodes(ctx)
+	if err != nil {
+		return "", err
+	}
+	pods, err := r.pods(ctx)
+	if err != nil {
+		return "", err
+	}
+	return chooseWorker(r.Node, nodes, pods)
+}
+
+// chooseWorker takes the wanted node, or the busiest one without a fenced pod, which would end.
+func chooseWorker(wanted string, nodes []corev1.Node, pods []corev1.Pod) (chosen string, err error) {
+	if len(nodes) < 2 {
+		return "", fmt.Errorf("the fault worker needs two Ready nodes that are not cordoned, and the cluster has %d: see `sheepctl get nodes`", len(nodes))
+	}
+	count, fenced := map[string]int{"": -1}, map[string]bool{}
+	for i := range pods {
+		if node := pods[i].Spec.NodeName; node != "" && !finished(&pods[i]) {
+			count[node]++
+			fenced[node] = fenced[node] || pods[i].Annotations[fenceAnnotation] != ""
+		}
+	}
+	for _, n := range nodes {
+		if n.Name == wanted || wanted == "" && !fenced[n.Name] && count[n.Name] > count[chosen] {
+			chosen = n.Name
+		}
+	}
+	switch {
+	case chosen != "":
+		return chosen, nil
+	case wanted != "":
+		return "", fmt.Errorf("node %q does not exist, is not Ready or is cordoned: see `sheepctl get nodes`", wanted)
+	}
+	return "", errors.New("every node has a fenced pod, which this fault would end: name a node with --node to accept that")
+}
+
+// observeWorker notes when the victim falls silent, and when the cluster notices.
+func (r *run) observeWorker(ctx context.Context) {
+	for silent := false; ctx.Err() == nil; pause(ctx, pollInterval) {
+		if asked := time.Now(); !silent && asked.Before(r.faultEnd) {
+			ping, cancel := context.WithTimeout(ctx, agentSilence)
+			if alive, _ := r.askNodes(ping, []string{r.Node}); len(alive) == 0 && ping.Err() != nil {
+				silent = true
+				r.recorder.mark(Event{Kind: eventSilent, Subject: r.Node, Time: asked})
+			}
+			cancel()
+		}
+		if node, err := r.api.Nodes().Get(ctx, r.Node, metav1.GetOptions{}); err == nil && !ready(node) {
+			r.recorder.mark(Event{Kind: eventNotReady, Subject: r.Node, Time: time.Now()})
+		}
+	}
+}
+
+func (r *run) workerHealthy(ctx context.Context) error {
+	if alive, _ := r.askNodes(ctx, []string{r.Node}); len(alive) == 0 {
+		return fmt.Errorf("the agent of %s does not respond", r.Node)
+	}
+	node, err := r.api.Nodes().Get(ctx, r.Node, metav1.GetOptions{})
+	if err == nil && !ready(node) {
+		return fmt.Errorf("node %s is NotReady", r.Node)
+	}
+	return err
+}
+
+// excuse takes out of the verdict what is meant to happen to the pods of a silent node.
+func (p *Pods) excuse(node string, before []corev1.Pod) {
+	for i := range before {
+		pod := &before[i]
+		if node == "" || pod.Spec.NodeName != node {
+			continue
+		}
+		j := slices.IndexFunc(p.Restarted, func(o Pod) bool { return o.Name == pod.Namespace+"/"+pod.Name })
+		if j >= 0 && (p.Restarted[j].Reason == reasonDeleted || pod.Annotations[fenceAnnotation] != "") {
+			p.Unrelated = append(p.Unrelated, Pod{p.Restarted[j].Name, "evicted or fenced while " + node + " was silent"})
+			p.Restarted = slices.Delete(p.Restarted, j, j+1)
+		}
+	}
+}
