@@ -32,6 +32,8 @@ func isAudited(info requestInfo, status int) bool {
 	switch {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return true
+	case info.extension.backend != nil:
+		return info.GVR.Resource != "" && (!isRead(info.Verb) || info.extension.long && info.Verb != "watch")
 	case !info.isResource():
 		return false
 	}
@@ -53,7 +55,7 @@ func (s *Server) audit(w *recorder, r *http.Request, info requestInfo, took time
 		ResponseStatus: audit.ResponseStatus{Code: w.status},
 		Received:       metav1.NewMicroTime(now.Add(-took)), Reached: metav1.NewMicroTime(now), Annotations: w.notes,
 	}
-	if info.Verb == "watch" || info.isResource() && (info.isPodStream() || info.isProxy()) {
+	if info.Verb == "watch" || info.extension.long || info.isResource() && (info.isPodStream() || info.isProxy()) {
 		e.Stage = audit.StageResponseStarted
 	}
 	id := identityFrom(r.Context())
@@ -86,6 +88,8 @@ func (i Identity) audited() audit.User {
 func auditURI(u *url.URL, info requestInfo) string {
 	shown := url.URL{Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery}
 	switch {
+	case info.extension.long:
+		shown.RawQuery = ""
 	case !info.isResource():
 	case info.isProxy():
 		shown.RawQuery = ""

@@ -73,7 +73,7 @@ func TestAutoscalersAreChecked(t *testing.T) {
 		})
 	})
 	r := f.want(f.do("POST", newAutoscalers, typeJSON, metric(memoryMetric+","+pods)), 201, "")
-	if got := r.header.Values("Warning"); len(got) != 1 || !strings.Contains(got[0], "spec.metrics[1].pods: ignored: only cpu and memory are measured") {
+	if got := r.header.Values("Warning"); len(got) != 0 {
 		t.Errorf("warnings %q", got)
 	}
 }

@@ -1,12 +1,16 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 	"strings"
 
+	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/internal/flowcontrol"
 )
 
 // flow is what sort of request waits. Where requests wait for each other (see turns), the
@@ -48,6 +52,26 @@ func clientOf(payer string, underWay int64) client {
 	return client{payer, flowPeople}
 }
 
+// classify is clientOf with FlowSchemas. They apply neither to agents nor to administrators: a
+// wrong schema must not slow down the nodes, or its own removal.
+func classify(cfg *Config, id Identity, info requestInfo, payer string, inFlight int64) (c client, schemaUID string) {
+	if c = clientOf(payer, inFlight); id.Node != "" || id.isAdmin() {
+		return c, ""
+	}
+	namespace, request := info.right()
+	class, err := flowcontrol.Classify(cfg.Decoder, cfg.Store.View(), flowcontrol.Request{Request: request, User: id.rbacUser(), Namespace: namespace})
+	if err != nil {
+		cfg.Logger.Error("cannot read FlowSchemas, using the default flow", "error", err)
+	}
+	for f := range flows {
+		if f.String() == class.Flow && inFlight < bulkFrom {
+			c.flow = f
+		}
+	}
+	c.payer = cmp.Or(class.Queue, c.payer)
+	return c, class.SchemaUID
+}
+
 type clientKey struct{}
 
 // clientFrom is who waits for the turns of a request.
@@ -58,14 +82,17 @@ func clientFrom(ctx context.Context) client {
 	return clientOf(identityFrom(ctx).Payer(), 0)
 }
 
-// admit gives a request one of the places that its client has a share of, until end. long
-// says that it may last, as a watch does. The error is a 429 that says when to try again.
-func (s *Server) admit(r *http.Request, long bool) (admitted *http.Request, end func(), err error) {
+// admit gives a request one of the places that its client has a share of, until end.
+// The error is a 429 that says when to try again.
+func (s *Server) admit(w http.ResponseWriter, r *http.Request, info requestInfo) (admitted *http.Request, end func(), err error) {
 	payer, places := identityFrom(r.Context()).Payer(), s.requests
-	if long {
+	if info.lasts() {
 		places = s.watches
 	}
-	c := clientOf(payer, s.requests.heldBy(payer))
+	c, schemaUID := classify(&s.cfg, identityFrom(r.Context()), info, payer, s.requests.heldBy(payer))
+	if schemaUID != "" {
+		w.Header().Set(flowcontrolv1.ResponseHeaderMatchedFlowSchemaUID, schemaUID)
+	}
 	if !places.take(payer, 1) {
 		s.metrics.flows.refused.WithLabelValues(c.flow.String()).Inc()
 		return r, nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s has too many requests or watches in flight at this server, try again", payer), 1)

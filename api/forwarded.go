@@ -146,7 +146,8 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 // client's turn.
 func (s *Server) planInTurn(ctx context.Context, w *write) (*fsm.View, *plan, error) {
 	s.cpu.pass()
-	end, err := s.takeTurn(ctx, clientOf(cmp.Or(w.req.Payer, w.caller.User), 0), w.effort())
+	c, _ := classify(&s.cfg, w.caller, w.info, cmp.Or(w.req.Payer, w.caller.User), 0)
+	end, err := s.takeTurn(ctx, c, w.effort())
 	if err != nil {
 		return nil, nil, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/aggregator"
 	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -17,8 +18,9 @@ import (
 
 // router finds the kinds of requests. Those for built-in kinds never touch the registry.
 type router struct {
-	cfg      *Config
-	readView func(ctx context.Context, revision uint64) (*fsm.View, error)
+	cfg        *Config
+	readView   func(ctx context.Context, revision uint64) (*fsm.View, error)
+	extensions *aggregator.Aggregator
 }
 
 // caughtUp is the key of a context value: the request has had its read index.
@@ -37,6 +39,9 @@ func (k router) parse(method string, info requestInfo) (requestInfo, *apierrors.
 // route is parseRequest with custom kinds. A read catches up before its CRD is looked up, and a
 // write before it is refused, so every server serves a CRD as soon as it is committed.
 func (k router) route(w http.ResponseWriter, r *http.Request) (*http.Request, requestInfo, error) {
+	if info, ok := routeExtension(k.extensions, r); ok {
+		return r, info, nil
+	}
 	builtin, refused := parseRequest(r)
 	if refused == nil {
 		return r, builtin, nil
@@ -60,6 +65,9 @@ func (k router) route(w http.ResponseWriter, r *http.Request) (*http.Request, re
 		}
 		if revision == 0 {
 			r = r.WithContext(context.WithValue(r.Context(), caughtUp{}, true))
+		}
+		if info, ok := routeExtension(k.extensions, r); ok {
+			return r, info, nil
 		}
 		if info, refused = k.parse(r.Method, builtin); refused != nil {
 			return r, info, refused

@@ -18,7 +18,7 @@ import (
 const maxNodeMetrics = 16 << 20
 
 // nodePaths are what agents answer of the paths that kubelets have.
-var nodePaths = []string{"metrics", "metrics/cadvisor", "metrics/resource", "healthz", "diagnosis", "network"}
+var nodePaths = []string{"metrics", "metrics/cadvisor", "metrics/resource", "metrics/probes", "metrics/slis", "healthz", "diagnosis", "network"}
 
 // serveNodeMetrics answers GET nodes/NAME/proxy/metrics and the like with what the node's agent
 // counts. There is nothing else that nodes are asked for this way.

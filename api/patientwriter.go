@@ -18,6 +18,9 @@ func (s *Server) patient(w http.ResponseWriter) http.ResponseWriter {
 	return patientWriter{w, s.cfg.WatchWriteTimeout}
 }
 
+// Unwrap lets http.ResponseController flush and hijack.
+func (w patientWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
 // Write fails if a chunk takes longer than the timeout; the answer is cut off then.
 func (w patientWriter) Write(p []byte) (written int, err error) {
 	late := time.AfterFunc(w.timeout, func() {

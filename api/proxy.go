@@ -78,10 +78,7 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 			p.SetXForwarded()
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			if rec, ok := w.(*recorder); ok && resp.StatusCode == http.StatusSwitchingProtocols { // the proxy sends it past w
-				rec.answer(resp.StatusCode)
-			}
-			resp.Header.Add("Content-Security-Policy", untrusted)
+			guardProxied(w, resp)
 			if to, err := resp.Location(); err == nil && to.Host == resp.Request.URL.Host {
 				path := to.EscapedPath()
 				to.Scheme, to.Host, to.Path, to.RawPath = "", "", "", ""
@@ -99,6 +96,14 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))
+}
+
+// guardProxied prepares a response that comes from a pod.
+func guardProxied(w http.ResponseWriter, resp *http.Response) {
+	if rec, ok := w.(*recorder); ok && resp.StatusCode == http.StatusSwitchingProtocols { // the proxy sends it past w
+		rec.answer(resp.StatusCode)
+	}
+	resp.Header.Add("Content-Security-Policy", untrusted)
 }
 
 // untrusted keeps a pod's pages from acting as who looks at them: to a browser they

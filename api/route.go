@@ -26,6 +26,7 @@ type requestInfo struct {
 	Subresource string
 	Path        string     // as asked
 	Query       url.Values // never nil
+	extension   extensionRoute
 }
 
 // isResource says whether the request names a stored resource.
@@ -39,7 +40,7 @@ func (i requestInfo) isLogs() bool {
 
 // lasts says whether the request may go on for as long as the client wants.
 func (i requestInfo) lasts() bool {
-	return i.isWatch() || i.isLogs() || i.isPodStream() || i.isProxy() || i.isImageImport()
+	return i.isWatch() || i.isLogs() || i.isPodStream() || i.isProxy() || i.isImageImport() || i.extension.long
 }
 
 // groupResource is the resource as errors name it.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -18,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/audit"
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/internal/aggregator"
 	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/api/internal/discovery"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
@@ -62,6 +64,8 @@ type Config struct {
 	Authenticate func(*http.Request) (Identity, bool)
 	// Tokens are those of service accounts. Nil: there are none.
 	Tokens *token.Authority
+	// FrontProxy returns the client certificate for extension API servers. It may be nil.
+	FrontProxy func() (*tls.Certificate, error)
 	// OIDC is the provider of OpenID Connect that knows the users, if there is one.
 	OIDC token.ProviderConfig
 	// Ready is nil while this replica may serve; its error is shown by /readyz.
@@ -149,6 +153,8 @@ func (c *Config) Validate() error {
 
 // Server answers the API of one replica. It is safe for concurrent use.
 type Server struct {
+	// Aggregator reaches extension API servers. The caller runs it, and shares it with the controllers.
+	Aggregator *aggregator.Aggregator
 	// Admission is the chain that writes pass, for the controllers to share. It must not be replaced.
 	Admission *admission.Chain
 
@@ -219,7 +225,11 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.tunnel = tunnel.New(tunnel.Config{DialAgent: cfg.Streams.Dial, DialTimeout: cfg.StreamDialTimeout, Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder})
 	s.Admission = newAdmission(s)
-	s.router = router{&s.cfg, s.readView}
+	s.Aggregator = aggregator.New(aggregator.Config{
+		Store: cfg.Store, Decoder: cfg.Decoder, Tunnel: s.tunnel, ReadIndex: cfg.Consensus.ReadIndex, Certificate: cfg.FrontProxy, Logger: cfg.Logger,
+	})
+	s.discovery.Remote = s.Aggregator.Versions
+	s.router = router{&s.cfg, s.readView, s.Aggregator}
 	s.decoder.CompleteWith(crd.NewCompiler(s.tunnel.DialContext).Complete)
 	s.writes.init(s)
 	return s, nil
@@ -300,13 +310,18 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // authorised by their handlers: writes at the leader, reads after the read index.
 func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info requestInfo) {
 	defer s.metrics.requests.begin(&info)()
-	r, end, err := s.admit(r, info.lasts())
+	r, end, err := s.admit(w, r, info)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
 	defer end()
 	switch {
+	case info.extension.backend != nil:
+		if err := info.extension.serve(s, w, r, info); err != nil {
+			s.writeError(w, r, err)
+		}
+		return
 	case info.isWatch():
 		s.serveWatch(w, r, info)
 		return

@@ -67,6 +67,8 @@ func shareOf(target *autoscalingv2.MetricTarget, m *autoscalingv2.MetricStatus) 
 	case current == nil || target == nil:
 	case target.AverageUtilization != nil && current.AverageUtilization != nil:
 		return float64(*current.AverageUtilization) / float64(*target.AverageUtilization)
+	case target.Value != nil && current.Value != nil:
+		return current.Value.AsApproximateFloat64() / target.Value.AsApproximateFloat64()
 	case target.AverageValue != nil && current.AverageValue != nil:
 		return current.AverageValue.AsApproximateFloat64() / target.AverageValue.AsApproximateFloat64()
 	}

@@ -33,17 +33,17 @@ var (
 func (a *autoscaler) wanted() (size int32, metric string, ok bool) {
 	var reason, message string
 	for i := range a.next.Spec.Metrics {
-		source := resource.SourceOf(&a.next.Spec.Metrics[i])
-		name := metricName(source)
-		t, err := a.tally(source)
-		a.next.Status.CurrentMetrics = append(a.next.Status.CurrentMetrics, t.status(source))
+		m := &a.next.Spec.Metrics[i]
+		name := metricName(m)
+		n, status, err := a.evaluate(m)
+		a.next.Status.CurrentMetrics = append(a.next.Status.CurrentMetrics, status)
 		if err != nil {
 			if reason == "" {
-				reason, message = fmt.Sprintf("FailedGet%sMetric", source.Type), fmt.Sprintf("failed to get %s: %v", name, err)
+				reason, message = fmt.Sprintf("FailedGet%sMetric", m.Type), fmt.Sprintf("failed to get %s: %v", name, err)
 			}
 			continue
 		}
-		if n := t.size(a.have, a.next.Spec.Behavior); n > size || metric == "" {
+		if n > size || metric == "" {
 			size, metric = n, name
 		}
 	}
@@ -56,11 +56,17 @@ func (a *autoscaler) wanted() (size int32, metric string, ok bool) {
 }
 
 // metricName is what Kubernetes calls a metric in events.
-func metricName(s resource.MetricSource) string {
-	name := string(s.Resource)
-	if s.Resource == "" {
-		return string(s.Type) + " metric"
+func metricName(m *autoscalingv2.MetricSpec) string {
+	switch {
+	case m.Pods != nil:
+		return "pods metric " + m.Pods.Metric.Name
+	case m.Object != nil:
+		return m.Object.DescribedObject.Kind + " metric " + m.Object.Metric.Name
+	case m.External != nil:
+		return "external metric " + m.External.Metric.Name
 	}
+	s := resource.SourceOf(m)
+	name := string(s.Resource)
 	if s.Container != "" {
 		name += " container"
 	}

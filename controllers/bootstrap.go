@@ -46,6 +46,7 @@ func planBootstrap(w *world) (*plan, error) {
 			p.add((&change{}).create(class))
 		}
 	}
+	w.planExtensionAuth(p)
 	if err := w.planPodTokens(p); err != nil {
 		return nil, err
 	}

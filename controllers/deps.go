@@ -41,6 +41,11 @@ type Deps struct {
 	// RootCA returns the certificate, in PEM, by which pods know the API servers. It may
 	// be nil.
 	RootCA func() string
+	// Aggregator may be nil.
+	Aggregator Aggregator
+	// FrontProxyCA is the certificate, in PEM, by which extension API servers know the API servers.
+	// It may be empty.
+	FrontProxyCA string
 	// IssueUser may be nil.
 	IssueUser IssueUser
 	// Now is the cluster time.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
@@ -27,10 +28,13 @@ func planNamespaces(w *world) (*plan, error) {
 			continue
 		}
 		left, err := w.emptyNamespace(p, ns)
+		if left.awaited = w.extensions.awaited[ns.Name]; len(left.awaited) > 0 {
+			p.again(time.Second)
+		}
 		switch {
 		case err != nil:
 			return nil, err
-		case len(left.objects) == 0:
+		case len(left.objects)+len(left.awaited) == 0:
 			p.add(finalize(ns))
 		case !left.deleted:
 			p.add(w.reportRemains(ns, left))
@@ -57,7 +61,8 @@ func kicksNamespaces(e fsm.Event) bool {
 // have which finalizer.
 type remains struct {
 	objects, finalizers map[string]int
-	deleted             bool // this pass has deleted some of them
+	awaited             []string // in extension API servers
+	deleted             bool     // this pass has deleted some of them
 }
 
 // runs says that objects of the kind are pods, or make or scale them.
@@ -128,7 +133,7 @@ func (w *world) reportRemains(ns *corev1.Namespace, left remains) *change {
 	}
 	set(corev1.NamespaceDeletionContentFailure, corev1.ConditionFalse, "ContentDeleted", "All content successfully deleted, may be waiting on finalization")
 	set(corev1.NamespaceContentRemaining, corev1.ConditionTrue, "SomeResourcesRemain",
-		"Some resources are remaining: "+enumerate(left.objects, "%s has %d resource instances"))
+		"Some resources are remaining: "+enumerate(left.objects, "%s has %d resource instances", left.awaited...))
 	if len(left.finalizers) > 0 {
 		set(corev1.NamespaceFinalizersRemaining, corev1.ConditionTrue, "SomeFinalizersRemain",
 			"Some content in the namespace has finalizers remaining: "+enumerate(left.finalizers, "%s in %d resource instances"))
@@ -142,13 +147,13 @@ func (w *world) reportRemains(ns *corev1.Namespace, left remains) *change {
 	return c
 }
 
-// enumerate prints each name with its number.
-func enumerate(numbers map[string]int, format string) string {
+// enumerate prints each name with its number, then more.
+func enumerate(numbers map[string]int, format string, more ...string) string {
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(numbers)) {
 		parts = append(parts, fmt.Sprintf(format, name, numbers[name]))
 	}
-	return strings.Join(parts, ", ")
+	return strings.Join(append(parts, more...), ", ")
 }
 
 // setNamespaceCondition sets the condition. The transition time changes only with the status.

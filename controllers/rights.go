@@ -49,6 +49,9 @@ func planRights(w *world) (*plan, error) {
 	if len(p.chains) > 0 {
 		return p, nil // what is gathered follows from them, and their changes kick the next pass
 	}
+	if err := w.planRetiredRole(p); err != nil || len(p.chains) > 0 {
+		return p, err
+	}
 	return p, w.planGathering(p)
 }
 

@@ -95,7 +95,7 @@ func defaultRoles() []*rbacv1.ClusterRole {
 			may(reads, "autoscaling", "horizontalpodautoscalers horizontalpodautoscalers/status"),
 			may(reads, "policy", "poddisruptionbudgets poddisruptionbudgets/status"),
 			may(reads, "networking.k8s.io", "ingresses ingresses/status networkpolicies"))),
-		partOf("view", clusterRole("system:aggregated-metrics-reader", may(reads, "metrics.k8s.io", "nodes pods"))),
+		partOf("view", clusterRole("shepherd:metrics-reader", may(reads, "metrics.k8s.io", "nodes pods"))),
 		clusterRole("shepherd:drill",
 			rbacv1.PolicyRule{Verbs: []string{"post"}, NonResourceURLs: []string{"/shepherd/v1/faults/*"}},
 			mayGet("/shepherd/v1/faults /shepherd/v1/status"),

@@ -51,6 +51,8 @@ type controller struct {
 	exempt bool
 	// servers: a change of the API servers or their fitness makes it run at once, too.
 	servers bool
+	// poll, if set, describes another input from outside the store. A change of it is a kick.
+	poll func(*generation) string
 	// gather, if set, adds to the world what is not in the state.
 	gather func(context.Context, *generation, *world)
 	plan   func(*world) (*plan, error)
@@ -60,10 +62,14 @@ type controller struct {
 func controllers(c *Config) []controller {
 	return []controller{
 		{name: "bootstrap", exempt: true, period: c.NamespacePeriod, plan: planBootstrap, affects: affectsBootstrap, gather: gatherServers, servers: true, steady: true, kicks: kicksBootstrap,
-			kinds:  []string{resNamespaces, resServiceAccounts, resConfigMaps, resServices, resEndpointSlices, resServiceCIDRs, resPriorityClasses, fsm.ReservationResource},
+			kinds:  []string{resNamespaces, resServiceAccounts, resConfigMaps, resServices, resEndpointSlices, resServiceCIDRs, resPriorityClasses, resRoles, fsm.ReservationResource},
 			sweeps: []string{resNamespaces}},
-		{name: "rights", exempt: true, period: c.NamespacePeriod, plan: planRights,
-			kinds: []string{resClusterRoles, resClusterRoleBindings}},
+		{name: "rights", exempt: true, period: c.NamespacePeriod, plan: planRights, kicks: kicksOnLevel,
+			kinds: []string{resClusterRoles, resClusterRoleBindings, fsm.ReservationResource}},
+		{name: "api services", exempt: true, period: c.NamespacePeriod, plan: planAPIServices, gather: gatherAvailability, poll: pollAvailability, kicks: kicksOnLevel,
+			kinds: []string{resAPIServices, resDefinitions, fsm.ReservationResource}},
+		{name: "flow schemas", period: c.NamespacePeriod, plan: planFlowSchemas,
+			kinds: []string{resFlowSchemas, resPriorityLevels}},
 		{name: "certificates", period: c.NamespacePeriod, plan: planCertificates, affects: affectsItself,
 			kinds:  []string{resCertificateRequests},
 			sweeps: []string{resCertificateRequests}},
@@ -94,7 +100,7 @@ func controllers(c *Config) []controller {
 			sweeps: []string{resCronJobs}},
 		{name: "templates", period: 6 * c.ReplicationPeriod, plan: planTemplates, affects: affectsTemplates, kicks: kicksTemplates,
 			sweeps: templateKinds},
-		{name: "autoscaler", period: c.AutoscalerPeriod, plan: planAutoscalers, gather: gatherUsage, steady: true, kinds: []string{}},
+		{name: "autoscaler", period: c.AutoscalerPeriod, plan: planAutoscalers, gather: gatherMetrics, steady: true, kinds: []string{}},
 		{name: "service", period: c.ServicePeriod, plan: planServices, affects: affectsServices,
 			kinds:  []string{resServices, resEndpointSlices, resPods, resNodes, fsm.ReservationResource},
 			sweeps: []string{resServices, resEndpointSlices}},
@@ -115,7 +121,7 @@ func controllers(c *Config) []controller {
 			sweeps: collected(), sweepsMore: customResources},
 		{name: "custom resources", period: c.GCPeriod, plan: planDefinitions, affects: affectsDefinitions, kicks: kicksDefinitions, custom: true,
 			kinds: []string{resDefinitions}},
-		{name: "namespace", period: c.NamespacePeriod, plan: planNamespaces, affects: affectsNamespaces, kicks: kicksNamespaces,
+		{name: "namespace", period: c.NamespacePeriod, plan: planNamespaces, affects: affectsNamespaces, gather: gatherAwaited, kicks: kicksNamespaces,
 			sweeps: []string{resNamespaces}},
 	}
 }
@@ -157,6 +163,9 @@ func (r *runner) loop() *Loop {
 	var outside func() string
 	if r.servers && r.g.Servers != nil {
 		outside = func() string { return fmt.Sprint(r.g.Servers()) }
+	}
+	if r.poll != nil {
+		outside = func() string { return r.poll(r.g) }
 	}
 	return &Loop{
 		name: r.name, period: r.period, reconcile: r.reconcile,
@@ -299,7 +308,7 @@ func gatherServers(_ context.Context, g *generation, w *world) {
 		w.servers, w.unfit = g.Servers()
 	}
 	if g.RootCA != nil {
-		w.rootCA = g.RootCA()
+		w.rootCA, w.extensions.frontProxyCA = g.RootCA(), g.FrontProxyCA
 	}
 }
 

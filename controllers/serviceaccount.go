@@ -117,7 +117,9 @@ func kicksBootstrap(e fsm.Event) bool {
 	case resServices, resEndpointSlices:
 		return strings.HasPrefix(e.Object.Key.Name, kubernetesService) || e.Object.Key.Name == resource.DNSService
 	case resConfigMaps:
-		return e.Object.Key.Name == resource.RootCAConfigMap
+		return e.Object.Key.Name == resource.RootCAConfigMap || e.Object.Key.Name == extensionAuth
+	case resRoles:
+		return e.Object.Key.Name == extensionAuthReader
 	case fsm.ReservationResource:
 		return e.Object.Key == fsm.LevelKey
 	}

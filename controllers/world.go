@@ -73,7 +73,8 @@ type world struct {
 	ages  map[string]time.Duration
 	since time.Time
 	// usage is what agents measure, by their node. A node without is not known.
-	usage map[string]*wire.Usage
+	usage      map[string]*wire.Usage
+	extensions extensions
 	// memory is what this controller remembers from earlier passes; see recall.
 	memory *memory
 
@@ -95,8 +96,9 @@ type memory struct {
 	// needed.
 	balancing bool
 	// holding says since when each node has had such addresses; see noteHolders.
-	holding map[string]time.Time
-	scaling map[historyKey]*scalingHistory
+	holding  map[string]time.Time
+	scaling  map[historyKey]*scalingHistory
+	reworded time.Time // see messageInterval
 }
 
 func newMemory() *memory { return &memory{} }

@@ -248,15 +248,16 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[policyv1.PodDisruptionBudgetSpec](): {honours("minAvailable maxUnavailable selector unhealthyPodEvictionPolicy")},
 
 	// Autoscaling.
-	reflect.TypeFor[autoscalingv2.HorizontalPodAutoscalerSpec](): {honours("scaleTargetRef minReplicas maxReplicas metrics behavior")},
-	reflect.TypeFor[autoscalingv2.CrossVersionObjectReference](): {honours("kind name apiVersion")},
-	reflect.TypeFor[autoscalingv2.MetricSpec](): {
-		honours("type resource containerResource"),
-		ignores("pods object external", noMetric),
-	},
+	reflect.TypeFor[autoscalingv2.HorizontalPodAutoscalerSpec]():     {honours("scaleTargetRef minReplicas maxReplicas metrics behavior")},
+	reflect.TypeFor[autoscalingv2.CrossVersionObjectReference]():     {honours("kind name apiVersion")},
+	reflect.TypeFor[autoscalingv2.MetricSpec]():                      {honours("type resource containerResource pods object external")},
+	reflect.TypeFor[autoscalingv2.PodsMetricSource]():                {honours("metric target")},
+	reflect.TypeFor[autoscalingv2.ObjectMetricSource]():              {honours("describedObject metric target")},
+	reflect.TypeFor[autoscalingv2.ExternalMetricSource]():            {honours("metric target")},
+	reflect.TypeFor[autoscalingv2.MetricIdentifier]():                {honours("name selector")},
 	reflect.TypeFor[autoscalingv2.ResourceMetricSource]():            {honours("name target"), ignores("name", noMetric).unless("cpu", "memory")},
 	reflect.TypeFor[autoscalingv2.ContainerResourceMetricSource]():   {honours("name target container"), ignores("name", noMetric).unless("cpu", "memory")},
-	reflect.TypeFor[autoscalingv2.MetricTarget]():                    {honours("type averageUtilization averageValue"), ignores("value", "what pods use is an average: set averageValue")},
+	reflect.TypeFor[autoscalingv2.MetricTarget]():                    {honours("type value averageUtilization averageValue")},
 	reflect.TypeFor[autoscalingv2.HorizontalPodAutoscalerBehavior](): {honours("scaleUp scaleDown")},
 	reflect.TypeFor[autoscalingv2.HPAScalingRules]():                 {honours("stabilizationWindowSeconds selectPolicy policies tolerance")},
 	reflect.TypeFor[autoscalingv2.HPAScalingPolicy]():                {honours("type value periodSeconds")},

@@ -28,6 +28,7 @@ var autoscalerKind = define(
 		spec:                 func(a *autoscalingv2.HorizontalPodAutoscaler) any { return a.Spec },
 		validate:             validateAutoscaler,
 		validateStatusUpdate: validateAutoscalerStatus,
+		warnings:             unusedTargets,
 		columns:              autoscalerColumns,
 		row:                  autoscalerRow,
 	},
@@ -66,6 +67,9 @@ func autoscalerTargets(a *autoscalingv2.HorizontalPodAutoscaler) string {
 		}
 		if t := source.Target; t != nil {
 			text += "/" + metricText(&autoscalingv2.MetricValueStatus{Value: t.Value, AverageValue: t.AverageValue, AverageUtilization: t.AverageUtilization})
+			if m := &a.Spec.Metrics[i]; t.AverageValue != nil && (m.Object != nil || m.External != nil) {
+				text += " (avg)"
+			}
 		}
 		if source.Resource != "" {
 			text = string(source.Resource) + ": " + text
@@ -123,6 +127,21 @@ func SourceOf(m *autoscalingv2.MetricSpec) MetricSource {
 	return source
 }
 
+// unusedTargets warns of the target fields that a metric's type does not use.
+func unusedTargets(a *autoscalingv2.HorizontalPodAutoscaler) (warnings []string) {
+	for i := range a.Spec.Metrics {
+		m := &a.Spec.Metrics[i]
+		switch source := SourceOf(m); {
+		case source.Target == nil:
+		case source.Target.Value != nil && m.Object == nil && m.External == nil:
+			warnings = append(warnings, fmt.Sprintf("spec.metrics[%d]: target.value is ignored: a %s metric is an average, so set averageValue", i, m.Type))
+		case source.Target.AverageUtilization != nil && source.Resource == "":
+			warnings = append(warnings, fmt.Sprintf("spec.metrics[%d]: target.averageUtilization is ignored: only resources have requests", i))
+		}
+	}
+	return warnings
+}
+
 // CurrentOf returns what a status says of a metric, or nil.
 func CurrentOf(m *autoscalingv2.MetricStatus) *autoscalingv2.MetricValueStatus {
 	switch {
@@ -130,8 +149,14 @@ func CurrentOf(m *autoscalingv2.MetricStatus) *autoscalingv2.MetricValueStatus {
 		return &m.Resource.Current
 	case m.ContainerResource != nil:
 		return &m.ContainerResource.Current
+	case m.Pods != nil:
+		return &m.Pods.Current
+	case m.Object != nil:
+		return &m.Object.Current
+	case m.External != nil:
+		return &m.External.Current
 	}
-	return nil // agents measure nothing else
+	return nil
 }
 
 // defaultUtilization is what an autoscaler without metrics aims at, in percent of the

@@ -35,9 +35,9 @@ var priorityLevelKind = define(
 		validate:  validatePriorityLevel,
 		warnings: func(l *flowcontrolv1.PriorityLevelConfiguration) []string {
 			if l.Spec.Limited == nil {
-				return []string{fmt.Sprintf("spec.type: requests of this level join the flow %q, which has the highest weight; per-client limits still apply", FlowOf(l))}
+				return []string{fmt.Sprintf("spec.type: requests of this level join the flow %q, which has the highest weight; per-client limits still apply", flowOfLevel(l))}
 			}
-			return []string{fmt.Sprintf("spec.limited.nominalConcurrencyShares: requests of this level join the flow %q; the level has no concurrency limit of its own", FlowOf(l))}
+			return []string{fmt.Sprintf("spec.limited.nominalConcurrencyShares: requests of this level join the flow %q; the level has no concurrency limit of its own", flowOfLevel(l))}
 		},
 		columns: []metav1.TableColumnDefinition{
 			nameColumn,
@@ -51,13 +51,30 @@ var priorityLevelKind = define(
 			if l.Spec.Limited != nil {
 				shares = fmt.Sprint(ptr.Deref(l.Spec.Limited.NominalConcurrencyShares, defaultShares))
 			}
-			return []any{l.Name, string(l.Spec.Type), shares, FlowOf(l), age(l.CreationTimestamp, now)}
+			return []any{l.Name, string(l.Spec.Type), shares, flowOfLevel(l), age(l.CreationTimestamp, now)}
 		},
 	},
 )
 
-// FlowOf names the flow in which the requests of a priority level queue.
-func FlowOf(l *flowcontrolv1.PriorityLevelConfiguration) string {
+// standardLevels are the flows of the priority levels that every Kubernetes cluster has. An object
+// of the same name overrides one.
+var standardLevels = map[string]string{
+	"exempt": "nodes", "system": "nodes", "node-high": "nodes", "leader-election": "nodes",
+	"workload-high": "controllers", "workload-low": "controllers", "global-default": "people", "catch-all": "bulk",
+}
+
+// FlowOf names the flow in which the requests of a FlowSchema queue. It returns "" if the schema's
+// priority level does not exist.
+func FlowOf(d *Decoder, v *fsm.View, s *flowcontrolv1.FlowSchema) (string, error) {
+	name := s.Spec.PriorityLevelConfiguration.Name
+	level, found, err := Get[*flowcontrolv1.PriorityLevelConfiguration](d, v, priorityLevelKind.GroupResource(), "", name)
+	if !found {
+		return standardLevels[name], err
+	}
+	return flowOfLevel(level), nil
+}
+
+func flowOfLevel(l *flowcontrolv1.PriorityLevelConfiguration) string {
 	if l.Spec.Limited == nil {
 		return "nodes"
 	}

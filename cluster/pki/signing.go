@@ -14,10 +14,15 @@ func (ca *CA) SigningKey(period int64) (*ecdsa.PrivateKey, error) {
 	if ca.key == nil {
 		return nil, errors.New("sign tokens: the CA's key is not on this machine")
 	}
+	return ca.deriveKey(fmt.Sprintf("shepherd-token/1 %d", period))
+}
+
+// deriveKey derives a P-256 key for one purpose from the CA's key.
+func (ca *CA) deriveKey(purpose string) (*ecdsa.PrivateKey, error) {
 	curve := elliptic.P256()
 	// 16 bytes more than the curve's order has: what is left of the division is as good
 	// as drawn evenly from 1 to the order.
-	secret := new(big.Int).SetBytes(ca.derive(fmt.Sprintf("shepherd-token/1 %d", period), 48))
+	secret := new(big.Int).SetBytes(ca.derive(purpose, 48))
 	scalar := secret.Mod(secret, new(big.Int).Sub(curve.Params().N, big.NewInt(1)))
 	scalar.Add(scalar, big.NewInt(1))
 	return ecdsa.ParseRawPrivateKey(curve, scalar.FillBytes(make([]byte, 32)))

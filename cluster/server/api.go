@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -63,6 +64,10 @@ func (srv *instance) startAPI() (err error) {
 	}
 	srv.startFaults(cfg.Streams)
 	cfg.Paths = srv.rbacPaths()
+	if srv.frontProxy, err = srv.home.CA.FrontProxy(); err != nil {
+		return err
+	}
+	cfg.FrontProxy = func() (*tls.Certificate, error) { return srv.frontProxy.Client(srv.now()) }
 	if srv.api, err = api.New(cfg); err != nil {
 		return err
 	}
@@ -83,6 +88,7 @@ func (srv *instance) startAPI() (err error) {
 	}
 	srv.loops.Go(srv.serveHTTP)
 	srv.loops.Go(srv.serveAgents)
+	srv.loops.Go(func() { srv.api.Aggregator.Run(srv.stopCh) })
 	return nil
 }
 

@@ -37,17 +37,18 @@ type instance struct {
 	logger   hclog.Logger
 	registry *prometheus.Registry
 
-	home     *join.Home
-	verifier *pki.Verifier
-	port     *port.Port
-	store    *fsm.Store
-	index    *index.Index
-	node     *cluster.Node
-	gate     *join.Gate
-	backups  *backup.Source
-	api      *api.Server
-	audit    *audit.Log // nil without one
-	http     *http.Server
+	home       *join.Home
+	verifier   *pki.Verifier
+	port       *port.Port
+	store      *fsm.Store
+	index      *index.Index
+	node       *cluster.Node
+	gate       *join.Gate
+	backups    *backup.Source
+	api        *api.Server
+	frontProxy *pki.FrontProxy
+	audit      *audit.Log // nil without one
+	http       *http.Server
 
 	decoder *resource.Decoder // shared by the API and the controllers
 	address *apiAddress       // nil without --api-address
@@ -204,9 +205,10 @@ func (srv *instance) startControllers() error {
 	_, _ = rand.Read(seed[:]) // never fails: crypto/rand ends the process instead
 	manager, err := controllers.NewManager(srv.node, controllers.Deps{
 		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Admission: srv.api.Admission, Propose: srv.propose, Ages: srv.node.Ages, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
-		Started: func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
-		RootCA:  func() string { return string(srv.home.CA.CertPEM()) },
-		Rand:    mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
+		Started:    func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
+		Aggregator: srv.api.Aggregator, FrontProxyCA: string(srv.frontProxy.CertPEM()),
+		RootCA: func() string { return string(srv.home.CA.CertPEM()) },
+		Rand:   mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
 	})
 	if err != nil {
 		return err

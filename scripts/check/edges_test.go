@@ -38,6 +38,8 @@ var allowed = map[string][]string{
 	"api/internal/tunnel":      {"fsm", "api/resource", "api/index", "api/wire"},
 	"api/admission/...":        {"fsm", "api/resource", "api/index", "api/admission/..."},
 	"api/dashboard":            {},
+	"api/internal/aggregator":  {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
+	"api/internal/flowcontrol": {"fsm", "api/resource", "api/rbac"},
 	"api/audit":                {},
 	"api/input":                {}, // every package may import it
 	"api/token":                {"fsm", "api/resource"},

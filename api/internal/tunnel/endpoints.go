@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -14,6 +15,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
+
+// ErrNoPort is wrapped when a Service lacks the port.
+var ErrNoPort = errors.New("unknown port")
 
 // Endpoint is a TCP port of a pod, or of a host outside the cluster.
 type Endpoint struct {
@@ -90,7 +94,7 @@ func (t *Tunnel) service(namespace, name, port string, external bool) ([]Endpoin
 			(p.Name == port || strconv.Itoa(int(p.Port)) == port || port == "" && len(service.Spec.Ports) == 1)
 	})
 	if i < 0 {
-		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("no service port %q found for service %q", port, name))
+		return nil, fmt.Errorf("%w: %w", ErrNoPort, apierrors.NewServiceUnavailable(fmt.Sprintf("no service port %q found for service %q", port, name)))
 	}
 	var all []Endpoint
 	for o := range t.cfg.Index.Current().Find(index.Label("endpointslices.discovery.k8s.io", namespace, discoveryv1.LabelServiceName, name)) {

@@ -1,0 +1,76 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/shepherd-project/shepherd/api/internal/aggregator"
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// extensionRoute marks a request for an extension API server. Its requestInfo has no Kind.
+type extensionRoute struct {
+	backend *aggregator.Backend
+	long    bool // it has no timeout
+}
+
+// routeExtension reports whether an APIService claims a request's path.
+func routeExtension(a *aggregator.Aggregator, r *http.Request) (requestInfo, bool) {
+	rest, ok := strings.CutPrefix(strings.TrimPrefix(r.URL.Path, "/openapi/v3"), "/apis/")
+	if !ok {
+		return requestInfo{}, false
+	}
+	group, rest, _ := strings.Cut(rest, "/")
+	version, _, _ := strings.Cut(rest, "/")
+	backend := a.Lookup(schema.GroupVersion{Group: group, Version: version})
+	if backend == nil {
+		return requestInfo{}, false
+	}
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return requestInfo{}, false // parseRequest refuses it
+	}
+	// The error only says that no local kind has the path.
+	info, _ := parsePathIn(func(schema.GroupVersionResource) *resource.Kind { return nil }, r.Method, r.URL.Path, query)
+	info.extension = extensionRoute{backend, info.Verb == "watch" || r.Header.Get("Upgrade") != "" ||
+		slices.Contains([]string{"attach", "exec", "log", "portforward", "proxy"}, info.Subresource)}
+	return info, true
+}
+
+// serve authorizes the request and proxies it from this server. It must not go through Forward,
+// which resends a write after a failover: an extension cannot recognize the duplicate.
+func (e extensionRoute) serve(s *Server, w http.ResponseWriter, r *http.Request, info requestInfo) error {
+	timeout, refused := timeoutOf(info.Query, s.cfg.RequestTimeout)
+	if refused != nil {
+		return refused
+	}
+	if r.Header.Get("Upgrade") != "" {
+		if err := checkUpgrade(r); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	defer cancel()
+	view, err := s.readView(ctx, 0)
+	if err != nil {
+		return err
+	}
+	id := identityFrom(ctx)
+	if err := s.authorize(view, id, info); err != nil {
+		return err
+	}
+	if r.ContentLength > s.cfg.MaxRequestBytes {
+		return &http.MaxBytesError{Limit: s.cfg.MaxRequestBytes}
+	}
+	if e.long {
+		ctx, cancel = s.whileOpen(r)
+		defer cancel()
+	}
+	user := aggregator.User{Name: id.User, UID: id.UID, Groups: id.Groups, Extra: id.Extra}
+	return e.backend.Proxy(s.patient(w), r.WithContext(ctx), user, func(resp *http.Response) { guardProxied(w, resp) })
+}

@@ -1,0 +1,152 @@
+package controllers
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	apiresource "k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
+	"k8s.io/kube-aggregator/pkg/apis/apiregistration/v1/helper"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const (
+	customMetrics, externalMetrics = "custom.metrics.k8s.io", "external.metrics.k8s.io"
+	// metricsTimeout limits all queries of a pass together.
+	metricsTimeout = 5 * time.Second
+	// maxQueries is how many queries one adapter gets at a time.
+	maxQueries = 32
+)
+
+// metricQuery is a request to a metrics adapter. Autoscalers with the same one share its result.
+type metricQuery struct {
+	api                                schema.GroupVersion
+	path                               string
+	labelSelector, metricLabelSelector string
+}
+
+// metricResult has the fields that all versions of both metrics APIs share.
+type metricResult struct {
+	Items []struct {
+		DescribedObject struct{ Name string }
+		Value           *apiresource.Quantity
+	}
+	err error
+}
+
+func isFromAdapter(m *autoscalingv2.MetricSpec) bool {
+	return m.Pods != nil || m.Object != nil || m.External != nil
+}
+
+// query builds the request for a metric. It never leaves the autoscaler's namespace.
+func (a *autoscaler) query(m *autoscalingv2.MetricSpec) (q metricQuery, err error) {
+	q.api, q.path = schema.GroupVersion{Group: customMetrics, Version: "v1beta2"}, "namespaces/"+a.read.Namespace+"/"
+	if !a.isAvailable("v1beta2."+customMetrics) && a.view.Get(fsm.Key{Resource: resAPIServices, Name: "v1beta1." + customMetrics}) != nil {
+		q.api.Version = "v1beta1"
+	}
+	switch {
+	case m.External != nil:
+		q.api = schema.GroupVersion{Group: externalMetrics, Version: "v1beta1"}
+		q.path += strings.ToLower(m.External.Metric.Name) // it stands in the place of a resource
+		q.labelSelector, err = selectorText(m.External.Metric.Selector)
+	case m.Pods != nil:
+		scale, err := a.kind.Scale.Get(a.target)
+		if err != nil {
+			return q, err
+		}
+		q.path += "pods/*/" + m.Pods.Metric.Name
+		q.labelSelector = scale.Status.Selector
+		q.metricLabelSelector, err = selectorText(m.Pods.Metric.Selector)
+		return q, err
+	default:
+		ref := m.Object.DescribedObject
+		gk := schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()
+		switch kind := a.decoder.Kinds(a.view).ByGroupKind(gk); {
+		case kind == nil:
+			return q, fmt.Errorf("no matches for kind %q in group %q", gk.Kind, gk.Group)
+		case kind.GroupResource() == resNamespaces:
+			q.path += "metrics/" + m.Object.Metric.Name
+		default:
+			q.path += kind.GroupResource() + "/" + ref.Name + "/" + m.Object.Metric.Name
+		}
+		q.metricLabelSelector, err = selectorText(m.Object.Metric.Selector)
+	}
+	return q, err
+}
+
+func (w *world) isAvailable(apiService string) bool {
+	s := lookup[*apiregistrationv1.APIService](w, resAPIServices, "", apiService)
+	return s != nil && helper.IsAPIServiceConditionTrue(s, apiregistrationv1.Available)
+}
+
+func selectorText(s *metav1.LabelSelector) (string, error) {
+	selector, err := metav1.LabelSelectorAsSelector(s)
+	if err != nil {
+		return "", fmt.Errorf("invalid metric selector: %w", err)
+	}
+	return selector.String(), nil
+}
+
+// gatherMetrics asks agents and metrics adapters at the same time.
+func gatherMetrics(ctx context.Context, g *generation, w *world) {
+	var adapters sync.WaitGroup
+	defer adapters.Wait()
+	if g.Aggregator != nil {
+		results := w.metricQueries()
+		w.extensions.metrics = results
+		for _, group := range []string{customMetrics, externalMetrics} {
+			adapters.Go(func() { queryAdapter(ctx, g.Aggregator, group, results) })
+		}
+	}
+	gatherUsage(ctx, g, w)
+}
+
+// metricQueries returns an empty result for each query. The planner meets the same errors, and
+// reports them.
+func (w *world) metricQueries() map[metricQuery]*metricResult {
+	results := map[metricQuery]*metricResult{}
+	all, _ := w.autoscalers()
+	for _, a := range all {
+		for i := range a.read.Spec.Metrics {
+			if m := &a.read.Spec.Metrics[i]; a.missing == nil && a.have > 0 && isFromAdapter(m) {
+				if q, err := a.query(m); err == nil {
+					results[q] = &metricResult{}
+				}
+			}
+		}
+	}
+	return results
+}
+
+// queryAdapter fills in the results of one API group. The map's random order keeps slow queries
+// from starving the same others in every pass.
+func queryAdapter(ctx context.Context, adapter Aggregator, group string, results map[metricQuery]*metricResult) {
+	ctx, cancel := context.WithTimeout(ctx, metricsTimeout)
+	defer cancel()
+	var queries errgroup.Group
+	queries.SetLimit(maxQueries)
+	for q, result := range results {
+		if q.api.Group != group {
+			continue
+		}
+		values := url.Values{"labelSelector": {q.labelSelector}, "metricLabelSelector": {q.metricLabelSelector}}
+		maps.DeleteFunc(values, func(_ string, v []string) bool { return v[0] == "" })
+		queries.Go(func() error {
+			if result.err = adapter.Get(ctx, q.api, q.path, values, result); result.err != nil && ctx.Err() != nil {
+				result.err = fmt.Errorf("%s did not respond within %v", group, metricsTimeout)
+			}
+			return nil
+		})
+	}
+	_ = queries.Wait() // the errors are in the results
+}
