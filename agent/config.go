@@ -51,6 +51,8 @@ type Config struct {
 	// LocalAddr is where raw TCP is passed through to any live server, for
 	// the kubeconfigs of this machine. Empty turns it off.
 	LocalAddr string
+	// KubeletPort is the TCP port on which authorized clients scrape metrics. 0 turns it off.
+	KubeletPort int
 
 	// NodeIP is the address other nodes reach this one at. The zero value
 	// means the source address of the route to the first server.
@@ -188,6 +190,9 @@ func (c *Config) ValidateSettings() error {
 	}
 	if c.HostFirewall != "" && c.HostFirewall != "auto" && c.HostFirewall != "off" {
 		bad("--host-firewall %q: must be auto or off", c.HostFirewall)
+	}
+	if c.KubeletPort < 0 || c.KubeletPort > 65535 {
+		bad("--kubelet-port %d: must be from 1 to 65535, or 0 to disable it", c.KubeletPort)
 	}
 	if c.MaxPods <= 0 {
 		bad("max pods %d: must be positive", c.MaxPods)

@@ -274,7 +274,7 @@ func (w *podWorker) probeTarget(pod *corev1.Pod, spec *corev1.Container) probe.T
 	warn := func(text string) {
 		w.m.events.event(pod, spec.Name, corev1.EventTypeWarning, "ProbeWarning", "%s", text)
 	}
-	return probe.Target{IP: w.podIP(pod), Ports: spec.Ports, Exec: exec, Warn: warn}
+	return probe.Target{IP: w.podIP(pod), Ports: spec.Ports, Exec: exec, Warn: warn, Observe: countProbes(w.m.probeCounts, pod, spec.Name)}
 }
 
 // killUnhealthy stops a container whose startup or liveness probe has failed.

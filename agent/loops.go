@@ -120,7 +120,13 @@ func (a *Agent) loops(ctx context.Context, m *machine, s *standing, yield contex
 	l.spawn("unused layers", func(ctx context.Context) {
 		every(ctx, a.logger, "unused layers", sweepInterval, nil, pods.puller.prune)
 	})
-	l.spawn("streams", a.newStreams(pods, services, usage).run)
+	streams := a.newStreams(pods, services, usage)
+	l.spawn("streams", streams.run)
+	if a.cfg.KubeletPort != 0 {
+		l.spawn("kubelet port", func(ctx context.Context) {
+			persist(ctx, a.logger, "kubelet port", followLimit, func(ctx context.Context) error { return a.serveKubeletPort(ctx, streams.handler) })
+		})
+	}
 	l.after = append(l.after, pods.wait, pods.puller.wg.Wait)
 	return l, nil
 }
@@ -134,6 +140,7 @@ func (a *Agent) newPodManager(ctx context.Context, m *machine, source *podSource
 		events: events, revisions: a.revisions, machine: m, logger: a.logger.Named("pods"), workers: map[string]*podWorker{},
 		puller: newPuller(ctx, a.images, objects{a.client}, a.cfg.MaxParallelPulls, a.logger.Named("image")),
 	}
+	pods.probeCounts = newProbeCounts()
 	pods.heard = a.heartbeat.fresh
 	pods.local = newLocalVolumes(a.client, a.volumes, a.logger.Named("volume"))
 	pods.reporter.latest, pods.reporter.sent = pods.find, pods.reported
@@ -180,6 +187,8 @@ func (a *Agent) newStreams(pods *podManager, services *serviceWatch, usage http.
 	mux.Handle("GET /metrics/cadvisor", measured)
 	mux.Handle("GET /metrics/resource", measured)
 	mux.HandleFunc("POST /hang", a.serveHang)
+	mux.Handle("GET /metrics/probes", metricsOf(pods.probeCounts))
+	mux.Handle("GET /metrics/slis", metricsOf(newHealthCheck(a.problems)))
 	mux.Handle("GET /diagnosis", a.diagnosis(pods.names))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok")) })
 	mux.Handle("/", remoteServer)

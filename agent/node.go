@@ -226,6 +226,7 @@ func (n *nodeReporter) status(st *corev1.NodeStatus) {
 		{Type: corev1.NodeHostName, Address: n.cfg.NodeName},
 	}
 	n.standing.answer(st)
+	st.DaemonEndpoints.KubeletEndpoint.Port = int32(n.cfg.KubeletPort)
 	st.NodeInfo = n.machine.info
 	if sizes, err := n.images(); err != nil {
 		n.logger.Warn("cannot list images for the Node status", "error", err)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -70,6 +71,8 @@ type podNames interface {
 // podManager makes what runs on this machine match the pods bound to it. Each
 // pod has a worker of its own, so one that is slow delays no other.
 type podManager struct {
+	probeCounts *prometheus.CounterVec // may be nil
+
 	cfg       *Config
 	client    *client
 	source    *podSource
@@ -215,6 +218,9 @@ func (m *podManager) forget(w *podWorker) bool {
 		return false
 	}
 	delete(m.workers, w.uid)
+	if m.probeCounts != nil {
+		m.probeCounts.DeletePartialMatch(prometheus.Labels{"pod_uid": w.uid})
+	}
 	return true
 }
 

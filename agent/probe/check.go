@@ -44,6 +44,8 @@ type Target struct {
 	Exec func(ctx context.Context, args []string) (int, string, error)
 	// Warn, if set, is told of a probe that passed although the container may be unwell.
 	Warn func(text string)
+	// Observe, if set, gets the result of each probe of a Runner.
+	Observe func(Kind, error)
 }
 
 // A probe that does not ask for HTTP/2 speaks HTTP/1.1.

@@ -107,6 +107,9 @@ func (r *Runner) loop(ctx context.Context, kind Kind, p *corev1.Probe, startedAt
 		if ctx.Err() != nil {
 			return
 		}
+		if target.Observe != nil {
+			target.Observe(kind, err)
+		}
 		verdict := c.add(err == nil, p)
 		if r.apply(kind, p, verdict, err) {
 			return

@@ -8,7 +8,7 @@ import (
 )
 
 // Dial connects to a TCP port of the pod, on the loopback device that its containers
-// share.
+// share, or else on its own address.
 func (r *Runtime) Dial(ctx context.Context, podUID string, port uint16) (conn net.Conn, err error) {
 	p, err := r.get(podUID)
 	if err != nil {
@@ -20,7 +20,7 @@ func (r *Runtime) Dial(ctx context.Context, podUID string, port uint16) (conn ne
 	}
 	err = l.process.among(func() error {
 		var first error
-		for _, host := range []string{"127.0.0.1", "::1"} { // addresses, which need no resolver of the machine
+		for host := range localAddresses { // addresses, which need no resolver of the machine
 			var d net.Dialer
 			c, err := d.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(int(port))))
 			if err == nil {
@@ -37,4 +37,18 @@ func (r *Runtime) Dial(ctx context.Context, podUID string, port uint16) (conn ne
 		return nil, fmt.Errorf("connect to the pod: %w", err)
 	}
 	return conn, nil
+}
+
+// localAddresses yields the loopback addresses, then the other IPv4 addresses of the calling
+// thread's network namespace: a webhook may listen on its pod IP only.
+func localAddresses(yield func(string) bool) {
+	if !yield("127.0.0.1") || !yield("::1") {
+		return
+	}
+	all, _ := net.InterfaceAddrs() // without them, Dial reports why loopback failed
+	for _, addr := range all {
+		if n, ok := addr.(*net.IPNet); ok && n.IP.To4() != nil && !n.IP.IsLoopback() && !yield(n.IP.String()) {
+			return
+		}
+	}
 }

@@ -5,6 +5,7 @@ import "github.com/spf13/pflag"
 func (s *settings) agentFlags(f *pflag.FlagSet) {
 	a := &s.agent
 	f.StringVar(&a.LocalAddr, "local-addr", a.LocalAddr, "loopback HOST:PORT of the local API proxy, which forwards to any live server; empty disables it")
+	f.IntVar(&a.KubeletPort, "kubelet-port", 0, "HTTPS port that serves node metrics to tokens that may get nodes/metrics; Prometheus charts expect 10250; 0 disables it")
 	f.StringToStringVar(&a.Labels, "node-labels", nil, "labels that the Node joins with, KEY=VALUE; to change them later: sheepctl label node")
 	f.Var(&taints{&a.Taints}, "node-taints", "taints that the Node is created with, KEY[=VALUE]:EFFECT")
 	f.IntVar(&a.MaxPods, "max-pods", a.MaxPods, "maximum pods on this node")

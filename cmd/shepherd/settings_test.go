@@ -140,6 +140,7 @@ func TestBadSettings(t *testing.T) {
 		"negative number":      {args: with("--finished-pods", "-1"), want: []string{"--finished-pods: -1: must not be negative"}},
 		"watches backwards":    {args: with("--watch-min", "2h"), want: []string{"--watch-min", "--watch-max"}},
 		"number of an agent":   {args: with("--mode", "standalone", "--max-pods", "0"), want: []string{"--max-pods: 0: must be positive"}},
+		"kubelet port":         {args: with("--mode", "standalone", "--kubelet-port", "70000"), want: []string{"--kubelet-port", "65535"}},
 		"open pass-through":    {args: with("--mode", "standalone", "--local-addr", "0.0.0.0:1"), want: []string{"0.0.0.0:1", "loopback"}},
 		"value from file":      {args: file("log-level: loud\n"), want: []string{"config.yaml", "log-level"}},
 	} {

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 
 	"golang.org/x/sys/unix"
 
@@ -32,6 +33,7 @@ type Host struct {
 	Shim, DNS                  string // programs; empty means beside this one
 	DNSServers                 []string
 	CIDRs                      []netip.Prefix // of pods and Services
+	KubeletPort                int
 	LeaveFirewall              bool
 	Backups                    backup.Schedule
 }
@@ -57,6 +59,9 @@ func (h *Host) Examine(ctx context.Context) *finding.Report {
 		program(r, "shepherd-dns", h.DNS)
 		directory(r, "--run-dir", h.RunDir)
 		port(r, "--local-addr", h.LocalAddr)
+		if h.KubeletPort != 0 {
+			port(r, "--kubelet-port", ":"+strconv.Itoa(h.KubeletPort))
+		}
 		agentPorts(r)
 		h.routes(r)
 		h.resolver(r)
