@@ -123,6 +123,21 @@ func TestCustomSchema(t *testing.T) {
 	f.want(f.do("PATCH", widgetsPath+"/a", mergePatch, `{"spec":{"size":1}}`), 422, "failed rule")
 }
 
+func TestCustomObjectLimits(t *testing.T) {
+	f := newWidgetFixture(t)
+	f.setInWidgetCRD(widgetSpec+"/properties/parts", `{"type":"array","items":{"type":"object","properties":{"text":{"type":"string","default":"`+strings.Repeat("x", 100_000)+`"}}}}`)
+	post := func(item string, n int) reply {
+		return f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"parts":[`+strings.Repeat(item+",", n)+item+"]}"))
+	}
+	f.want(post("{}", 1000), 422, "with its defaults")
+	if r := f.want(post("1", 50_000), 422, "spec.parts[0]"); !strings.Contains(string(r.body), " 901 more") {
+		t.Error("validation did not stop after 1,001 errors")
+	}
+	f.want(post(`{"text":"x"}`, 2000), 201, "")
+	f.setInWidgetCRD(widgetSpec+"/properties/parts/items/properties/text/minLength", "2")
+	f.want(f.do("PATCH", widgetsPath+"/a", mergePatch, `{"metadata":{"labels":{"a":"b"}}}`), 200, "")
+}
+
 func TestCustomSubresources(t *testing.T) {
 	f := newWidgetFixture(t)
 	a := widgetsPath + "/a"

@@ -30,9 +30,9 @@ func newCatalog() *discovery.Catalog {
 	return discovery.New(virtual)
 }
 
-// serveDocument serves discovery and OpenAPI, and 404 for other paths. Clients may cache a
+// serveDiscovery serves discovery and OpenAPI, and 404 for other paths. Clients may cache a
 // document by its ETag, and one of OpenAPI v3 forever by its hash.
-func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request, path string) {
+func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path string) {
 	if (strings.HasPrefix(path, "/apis") || strings.HasPrefix(path, "/openapi/")) && s.cfg.Serving().Err() == nil {
 		ctx, cancel := context.WithTimeout(r.Context(), discoveryWait)
 		defer cancel()

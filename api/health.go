@@ -112,11 +112,7 @@ func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info r
 		s.serveProfile(w, r, info)
 	case isAboutIssuer(path):
 		s.serveIssuer(w, r, path)
-	case strings.HasPrefix(path, "/openapi/"):
-		s.serveOpenAPI(w, r, path)
 	default:
-		if !s.serveDiscovery(w, r, path) {
-			s.writeError(w, r, errPathNotFound(info.Verb, info.groupResource(), info.Name))
-		}
+		s.serveDiscovery(w, r, path)
 	}
 }

@@ -46,8 +46,8 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestI
 		return
 	}
 	page, err := s.listPage(view, options, after)
-	if codec := info.Kind.Codec; err == nil && codec != nil { // in batches, and before the status is sent
-		page.items, err = codec.Show(page.items)
+	if err == nil && info.Kind.Definition.HasWebhook() { // in batches, and before the status is sent
+		page.items, err = info.Kind.Codec.Show(page.items)
 	}
 	if err == nil && media.shape == shapeObject {
 		s.streamList(w, r, info, media, page, turn)

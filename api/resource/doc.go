@@ -6,9 +6,8 @@
 // # Kinds
 //
 // All lists the kinds; ByResource, ByGroupResource, ByKind and ForObject find
-// one. A Kind is data and functions over runtime.Object, so a kind without a
-// Go type can stand in the same table with New returning unstructured objects.
-// Everything here is immutable after package initialisation and safe for
+// one. These are the built-in kinds. Decoder.Kinds adds those of a view's CRDs,
+// whose objects have the Go type Custom. Kinds are immutable and safe for
 // concurrent use.
 //
 // Served adds the kinds that show the same objects in the form of another API group:

@@ -52,7 +52,7 @@ func (v *version) normalize(c *resource.Custom, defaults bool) error {
 	if invalid := objectmeta.Coerce(nil, c.Content, s, false, true); invalid != nil {
 		return invalid
 	}
-	if defaults {
+	if defaults && !weigh(c, s).tooHeavy() { // validation refuses such an object
 		defaulting.Default(c.Content, s)
 	}
 	return nil

@@ -3,7 +3,9 @@ package crd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -17,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	celconfig "k8s.io/apiserver/pkg/apis/cel"
 	"k8s.io/apiserver/pkg/cel/common"
+	"k8s.io/kube-openapi/pkg/validation/spec"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 )
@@ -28,6 +31,7 @@ const ruleTimeout = 5 * time.Second
 // registry/customresource, would link the etcd client and the generic storage layer.
 type validator struct {
 	structural    *schema.Structural
+	openAPI       *spec.Schema
 	whole, status validation.SchemaValidator // status is nil without a schema for it
 	rules         *cel.Validator             // nil without rules
 }
@@ -46,7 +50,7 @@ func (v *version) validator() (*validator, error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		c := &validator{structural: structural, whole: whole, rules: cel.NewValidator(structural, true, celconfig.PerCallLimit)}
+		c := &validator{structural: structural, openAPI: openAPI, whole: whole, rules: cel.NewValidator(structural, true, celconfig.PerCallLimit)}
 		if status, ok := openAPI.Properties["status"]; ok {
 			c.status = validation.NewSchemaValidatorFromOpenAPI(&status)
 		}
@@ -77,6 +81,18 @@ func (v *version) validate(errs field.ErrorList, obj, old runtime.Object, status
 	ctx, cancel := context.WithTimeout(context.Background(), ruleTimeout)
 	defer cancel()
 	fields := visibleFields(obj)
+	switch w := weigh(obj.(*resource.Custom), c.structural); {
+	case w.values <= maxErrors && !w.tooHeavy():
+	case old != nil && reflect.DeepEqual(fields, visibleFields(old)):
+		return errs // its finalizers can always be removed
+	case w.tooHeavy():
+		return append(errs, field.Forbidden(nil, fmt.Sprintf("with its defaults, the object would take more than %d MB of memory", resource.MaxWeight>>20)))
+	default:
+		first := &firstErrors{schema: c.openAPI}
+		if found := validation.ValidateCustomResource(nil, fields, first); first.count > maxErrors {
+			return append(errs, found...)
+		}
+	}
 	duplicates := listtype.ValidateListSetsAndMaps(nil, c.structural, fields)
 	var oldSelf any
 	var options []cel.Option

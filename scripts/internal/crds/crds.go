@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -111,10 +112,11 @@ func (s Set) Install(ctx context.Context, client *http.Client, url string) error
 			}
 		}
 	}
-	for _, path := range lists {
-		if err := daemons.Poll(ctx, func() error { return do(http.MethodGet, path, nil) }); err != nil {
-			return err
-		}
+	var all sync.WaitGroup // kube-apiserver may take a second to begin serving each
+	errs := make([]error, len(lists))
+	for i, path := range lists {
+		all.Go(func() { errs[i] = daemons.Poll(ctx, func() error { return do(http.MethodGet, path, nil) }) })
 	}
-	return nil
+	all.Wait()
+	return errors.Join(errs...)
 }
