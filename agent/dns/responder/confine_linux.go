@@ -50,6 +50,7 @@ var calls = []uint32{
 	unix.SYS_EXIT, unix.SYS_EXIT_GROUP, unix.SYS_RESTART_SYSCALL, unix.SYS_SET_ROBUST_LIST, unix.SYS_GETRANDOM,
 	unix.SYS_OPENAT, unix.SYS_FSTAT, unix.SYS_LSEEK, unix.SYS_PREAD64, unix.SYS_FCNTL, unix.SYS_EVENTFD2, unix.SYS_PIPE2,
 	unix.SYS_TIMER_CREATE, unix.SYS_TIMER_SETTIME, unix.SYS_TIMER_DELETE, unix.SYS_SETITIMER, unix.SYS_PRLIMIT64,
+	unix.SYS_RSEQ, // for glibc's threads: `go install` links with it by default
 }
 
 // Offsets in struct seccomp_data. The arguments are 64-bit, the low half first
@@ -76,6 +77,9 @@ func filterCalls() error {
 		program = append(program, bpf.JumpIf{Cond: bpf.JumpEqual, Val: nr, SkipFalse: 1}, allow)
 	}
 	program = append(program,
+		// glibc falls back to clone, whose flags can be checked, only after ENOSYS
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.SYS_CLONE3, SkipFalse: 1},
+		bpf.RetConstant{Val: unix.SECCOMP_RET_ERRNO | uint32(unix.ENOSYS)},
 		// threads, but no namespaces
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.SYS_CLONE, SkipFalse: 4},
 		bpf.LoadAbsolute{Off: dataArgument, Size: 4},
