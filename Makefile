@@ -5,6 +5,10 @@ PREFIX  ?= /usr/local
 DESTDIR ?=
 
 BIN     ?= bin
+PROGRAMS = shepherd sheepctl shepherd-shim shepherd-dns
+
+DIST    = dist
+TARGETS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
 # Go records the git tag or commit as the version, except in a git worktree. VERSION=v1.2.3 overrides it.
 VERSION  =
@@ -14,7 +18,7 @@ LDFLAGS  = -s -w -X $(WIRE).linkedVersion=$(VERSION) -X $(WIRE).linkedCheckout=$
 # Installing into DESTDIR needs no root. sudo clears the environment, so variables come after it.
 SUDO     = $(if $(DESTDIR),,$(shell [ "$$(id -u)" = 0 ] || echo sudo))
 
-.PHONY: help build image test test-all demo soak lint bench fmt install uninstall
+.PHONY: help build dist image test test-all demo soak lint bench fmt install uninstall
 
 help: ## List the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -22,7 +26,10 @@ help: ## List the targets
 build: ## Build the static programs in bin
 	@echo '$(VERSION)' | grep -Eqx '(v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?)?' || { echo 'VERSION must look like v1.2.3 or v1.2.3-rc.1' >&2; exit 2; }
 	@mkdir -p $(BIN)
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/shepherd ./cmd/sheepctl ./cmd/shepherd-shim ./cmd/shepherd-dns
+	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ $(addprefix ./cmd/,$(PROGRAMS))
+
+dist: ## Build archives, deb, rpm and checksums in dist; TARGETS=linux/amd64 builds one platform
+	@GO=$(GO) MAKE=$(MAKE) scripts/dist/run '$(DIST)' $(TARGETS)
 
 image: ## Pack a small web server into dist/web.tar, without a registry
 	@mkdir -p dist

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/goreleaser/nfpm/v2"
+	"github.com/goreleaser/nfpm/v2/deb"
+	"github.com/goreleaser/nfpm/v2/files"
+	"github.com/goreleaser/nfpm/v2/rpm"
+)
+
+func (r release) packages() error {
+	units, err := os.MkdirTemp(r.bin, "units")
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{"shepherd-server.service", "shepherd-agent.service"} {
+		unit, err := os.ReadFile("scripts/systemd/" + name)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(units, name), bytes.ReplaceAll(unit, []byte("@PREFIX@"), []byte("/usr")), 0o644)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(
+		r.write("deb", func(w io.Writer) error { return deb.Default.Package(r.describe(units), w) }),
+		r.write("rpm", func(w io.Writer) error { return rpm.DefaultRPM.Package(r.describe(units), w) }))
+}
+
+// describe puts no file into /etc: `shepherd install` writes those, and dpkg would ask about them.
+func (r release) describe(units string) *nfpm.Info {
+	info := &nfpm.Info{
+		Name: "shepherd", Version: r.version, Platform: r.os, Arch: r.arch, MTime: r.time, Section: "admin",
+		Maintainer: "The Shepherd project", Homepage: "https://github.com/shepherd-project/shepherd",
+		Description: "Highly available container control plane with the Kubernetes API",
+	}
+	add := func(pattern, dir string, mode fs.FileMode) {
+		info.Contents = append(info.Contents, &files.Content{Source: pattern, Destination: dir, FileInfo: &files.ContentFileInfo{Mode: mode, MTime: r.time}})
+	}
+	add(r.bin+"/she*", "/usr/bin/", 0o755)
+	add(units+"/*", "/usr/lib/systemd/system/", 0o644)
+	add("scripts/systemd/*.yaml", "/usr/share/shepherd/", 0o644)
+	add("cmd/docs/*.*", "/usr/share/doc/shepherd/", 0o644)
+	for _, dir := range []string{"/usr/share/shepherd", "/usr/share/doc/shepherd"} {
+		info.Contents = append(info.Contents, &files.Content{Destination: dir, Type: files.TypeDir})
+	}
+	info.Scripts = nfpm.Scripts{PostInstall: "scripts/dist/postinstall", PreRemove: "scripts/dist/preremove", PostRemove: "scripts/dist/postremove"}
+	info.Deb.Compression, info.RPM.Compression, info.RPM.BuildHost = "zstd", "zstd", "localhost"
+	info.Recommends = []string{"ca-certificates"} // for registries
+	return nfpm.WithDefaults(info)
+}
