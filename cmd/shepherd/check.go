@@ -33,16 +33,20 @@ func checkHost(s *settings, args, environ []string, stdout, stderr io.Writer) in
 		fmt.Fprintln(stderr, "shepherd:", err)
 		return 2
 	}
-	host := hostcheck.Host{
-		Server: s.isServer(), Agent: s.isAgent(), DataDir: s.DataDir, RunDir: s.RunDir,
-		Addr: s.Addr, Advertise: s.Advertise, LocalAddr: s.agent.LocalAddr, Join: s.Join, TokenFile: s.TokenFile,
-		Shim: s.agent.ShimPath, DNS: s.agent.DNSPath, DNSServers: s.agent.DNS.Servers, Backups: s.backups,
-		LeaveFirewall: s.agent.HostFirewall == "off", CIDRs: []netip.Prefix{s.controllers.ClusterCIDR, s.controllers.ServiceCIDR},
-	}
+	host := s.hostCheck()
 	report := host.Examine(context.Background())
 	if err := errors.Join(report.Print(stdout, asJSON), report.Err()); err != nil {
 		fmt.Fprintln(stderr, "shepherd:", err)
 		return 1
 	}
 	return 0
+}
+
+func (s *settings) hostCheck() hostcheck.Host {
+	return hostcheck.Host{
+		Server: s.isServer(), Agent: s.isAgent(), DataDir: s.DataDir, RunDir: s.RunDir,
+		Addr: s.Addr, Advertise: s.Advertise, LocalAddr: s.agent.LocalAddr, Join: s.Join, TokenFile: s.TokenFile,
+		Shim: s.agent.ShimPath, DNS: s.agent.DNSPath, DNSServers: s.agent.DNS.Servers, Backups: s.backups,
+		LeaveFirewall: s.agent.HostFirewall == "off", CIDRs: []netip.Prefix{s.controllers.ClusterCIDR, s.controllers.ServiceCIDR},
+	}
 }

@@ -29,6 +29,7 @@ Usage:
   shepherd --mode server --bootstrap                              the first server of a cluster
   shepherd --mode server --join HOST:9876 --token-file FILE       an additional server
   shepherd --mode agent --join HOST:9876 --token-file FILE        a worker machine
+  shepherd install [SETTINGS]                                     run any of the above as a systemd service; see install --help
   shepherd check [SETTINGS] [-o json]                             examine this machine before its first start
   shepherd cleanup [--data-dir DIR] [--run-dir DIR] [--cgroup-root NAME]
                                                                   stop all pods of this machine and clean up after them
@@ -68,6 +69,8 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 		return 0
 	case "help":
 		return help(s, stdout)
+	case "install":
+		return installHost(args, stdout, stderr)
 	case "check":
 		return checkHost(s, args, environ, stdout, stderr)
 	case "run", "cleanup", "compact", "recover":

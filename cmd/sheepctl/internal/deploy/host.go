@@ -1,0 +1,178 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// host is one machine. One goroutine at a time works on it.
+type host struct {
+	target
+	label  string                          // as the user wrote it
+	wanted map[layout.Role]layout.Settings // the roles for which it is listed
+	run    *run
+	said   map[string]bool
+
+	hostname, arch string
+	address        string // its end of the SSH connection
+	bin            string // the directory of its programs, if it has units
+	packager       string // deb or rpm, if they belong to a package
+	services       map[layout.Role]*service
+
+	stage   string // the directory with the uploaded programs
+	version string // of those
+}
+
+// service is the state of one role of a machine.
+type service struct {
+	host     *host
+	role     layout.Role
+	settings layout.Settings
+	running  string // SHA-256 of the running program, if it runs
+	// joined is the record in the data directory; zero before the join.
+	joined struct{ ClusterID, Name, Node, ID string }
+}
+
+func (s *service) member() bool { return s.joined.ClusterID != "" }
+
+// name is the name that the service has or will get.
+func (s *service) name() string {
+	key := map[layout.Role]string{layout.Server: "name", layout.Agent: "node-name"}[s.role]
+	return cmp.Or(s.joined.Name, s.joined.Node, s.host.wanted[s.role].Get(key), strings.ToLower(s.host.hostname))
+}
+
+func (h *host) say(format string, args ...any) {
+	h.run.say("%s: %s", h.label, fmt.Sprintf(format, args...))
+}
+
+// inspectScript needs no Shepherd on the machine, and changes nothing.
+const inspectScript = `
+[ -d /run/systemd/system ] || { echo "it does not run Linux with systemd: start shepherd from its init system instead" >&2; exit 1; }
+echo "hostname=$(uname -n)"
+echo "arch=$(uname -m)"
+echo "address=$(echo "$SSH_CONNECTION" | cut -d' ' -f3)"
+bin=$(systemctl show -p ExecStart shepherd-server shepherd-agent | sed -n 's|.*{ path=\([^;]*\)/shepherd ;.*|\1|p' | head -n 1)
+echo "bin=$bin"
+if dpkg -S "$bin/shepherd" >/dev/null 2>&1; then echo packager=deb; fi
+if rpm -qf "$bin/shepherd" >/dev/null 2>&1; then echo packager=rpm; fi
+for role in server agent; do
+	if [ -e /etc/shepherd/$role.yaml ]; then echo "$role.yaml=$(base64 </etc/shepherd/$role.yaml | tr -d '\n')"; fi
+	exe=/proc/$(systemctl show --value -p MainPID shepherd-$role)/exe
+	if [ -e "$exe" ]; then echo "$role.sum=$(sha256sum <"$exe" | cut -c-64)"; fi
+done`
+
+func (h *host) inspect(ctx context.Context) error {
+	out, err := h.output(ctx, inspectScript)
+	if err != nil {
+		return err
+	}
+	facts := map[string]string{}
+	for line := range strings.SplitSeq(printable(out), "\n") {
+		key, value, _ := strings.Cut(line, "=")
+		facts[key] = value
+	}
+	h.hostname, h.address, h.bin, h.packager = facts["hostname"], facts["address"], facts["bin"], facts["packager"]
+	if h.arch = map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[facts["arch"]]; h.arch == "" {
+		return fmt.Errorf("%s: its CPU is %s; Shepherd needs x86-64 or arm64", h.label, facts["arch"])
+	}
+	for _, role := range layout.Roles {
+		s := h.services[role]
+		s.running = facts[string(role)+".sum"]
+		text, err := base64.StdEncoding.DecodeString(facts[string(role)+".yaml"])
+		if err == nil {
+			s.settings, err = layout.ParseSettings(text)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %s: %w", h.label, role.Config(), err)
+		}
+		if err := s.readRecord(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readRecord looks in the configured data directory, then in the one that the user asks for.
+func (s *service) readRecord(ctx context.Context) error {
+	file := map[layout.Role]string{layout.Server: "/server.json", layout.Agent: "/agent/agent.json"}[s.role]
+	out, err := s.host.output(ctx, `for f; do if [ -e "$f" ]; then exec cat -- "$f"; fi; done; echo {}`,
+		s.settings.DataDir()+file, merged(s.settings, s.host.wanted[s.role]).DataDir()+file)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal([]byte(out), &s.joined); err != nil {
+		return fmt.Errorf("%s: %s in its data directory is damaged, so its cluster is unknown: %w", s.host.label, file[1:], err)
+	}
+	return nil
+}
+
+const uploadPrefix = "/var/lib/shepherd-upload."
+
+// upload copies the programs into a directory that only root can write. /tmp is often noexec.
+func (h *host) upload(ctx context.Context) error {
+	dir, err := h.run.source.programs(h.arch)
+	if err != nil {
+		return fmt.Errorf("%s: %w", h.label, err)
+	}
+	h.say("uploading the programs for linux/%s", h.arch)
+	h.stage = uploadPrefix + h.run.id
+	if err := h.do(ctx, nil, `mkdir -m 700 "$1"`, h.stage); err != nil {
+		return err
+	}
+	for _, name := range layout.Programs {
+		if err := h.send(ctx, filepath.Join(dir, name), name); err != nil {
+			return err
+		}
+	}
+	out, err := h.output(ctx, `"$1/shepherd" version`, h.stage)
+	if err != nil {
+		return fmt.Errorf("%w\n  The program does not run there. Use a release, or build with CGO_ENABLED=0", err)
+	}
+	if _, err := fmt.Sscanf(out, "shepherd %s", &h.version); err != nil || strings.HasSuffix(h.version, "+shepherd") {
+		return fmt.Errorf("%s: %q is too old to be installed over SSH; use its scripts/install", h.label, printable(out))
+	}
+	return nil
+}
+
+func (h *host) send(ctx context.Context, path, name string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	body := &progressReader{Reader: f, tick: time.Tick(progressInterval), report: func(n int64) { h.say("%s: %d of %d MB", name, n/1e6, info.Size()/1e6) }}
+	return h.do(ctx, body, `cat >"$1"; [ "$(wc -c <"$1")" = "$2" ] || { echo "$1 is incomplete" >&2; exit 1; }; chmod 755 "$1"`,
+		h.stage+"/"+name, fmt.Sprint(info.Size()))
+}
+
+type progressReader struct {
+	io.Reader
+	done   int64
+	tick   <-chan time.Time
+	report func(int64)
+}
+
+func (p *progressReader) Read(b []byte) (int, error) {
+	n, err := p.Reader.Read(b)
+	p.done += int64(n)
+	select {
+	case <-p.tick:
+		p.report(p.done)
+	default:
+	}
+	return n, err
+}

@@ -1,0 +1,154 @@
+package deploy
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+func loadKubeconfig(path string) (*clientcmdapi.Config, error) {
+	config, err := clientcmd.LoadFromFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return clientcmdapi.NewConfig(), nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("kubeconfig %s: %w; repair it, or name another file with --kubeconfig", path, err)
+	}
+	return config, nil
+}
+
+func (r *run) saveKubeconfig(ctx context.Context, path string) error {
+	admin, err := r.fetchKubeconfig(ctx)
+	if err != nil {
+		return err
+	}
+	for name, cluster := range admin.Clusters {
+		if err := r.chooseAddress(ctx, name, cluster); err != nil {
+			r.say("warning: %s is not reachable from here: %v; open that port, or use sheepctl on a server", cluster.Server, err)
+		}
+	}
+	config, err := loadKubeconfig(path)
+	if err != nil {
+		return err
+	}
+	prefix := fmt.Sprintf("shepherd-%.8s-", r.first().joined.ClusterID)
+	mergeKubeconfig(config, admin, prefix)
+	if err := writeKubeconfig(config, path); err != nil {
+		return fmt.Errorf("the cluster is up, but its kubeconfig was not saved: %w; run the command again with another --kubeconfig", err)
+	}
+	r.say("saved the kubeconfig in %s", path)
+	if !strings.HasPrefix(config.CurrentContext, prefix) {
+		r.say("its current context is still %s. To switch: %s", config.CurrentContext, Quote("sheepctl", "--kubeconfig", path, "config", "use-context", prefix+admin.CurrentContext))
+	}
+	return nil
+}
+
+// fetchKubeconfig adds the newest members, which the server's file may not have yet.
+func (r *run) fetchKubeconfig(ctx context.Context) (*clientcmdapi.Config, error) {
+	first := r.first()
+	text, err := first.host.output(ctx, `cat -- "$1"`, first.kubeconfig())
+	if err != nil {
+		return nil, err
+	}
+	admin, err := clientcmd.Load([]byte(text))
+	if err == nil {
+		err = clientcmdapi.MinifyConfig(admin)
+	}
+	if err != nil || len(admin.Clusters) != 1 {
+		return nil, errors.Join(fmt.Errorf("%s: %s is damaged", first.host.label, first.kubeconfig()), err)
+	}
+	status, err := first.status(ctx)
+	current := admin.Contexts[admin.CurrentContext]
+	ca := admin.Clusters[current.Cluster].CertificateAuthorityData
+	for _, m := range status.Members {
+		admin.Clusters[m.Name] = &clientcmdapi.Cluster{Server: "https://" + m.Address, CertificateAuthorityData: ca}
+		admin.Contexts[m.Name] = &clientcmdapi.Context{Cluster: m.Name, AuthInfo: current.AuthInfo}
+	}
+	return admin, err
+}
+
+// mergeKubeconfig touches only entries with the prefix. It copies only addresses and
+// certificates: other fields of a kubeconfig can run programs.
+func mergeKubeconfig(into, admin *clientcmdapi.Config, prefix string) {
+	for _, user := range admin.AuthInfos {
+		into.AuthInfos[prefix+"admin"] = &clientcmdapi.AuthInfo{ClientCertificateData: user.ClientCertificateData, ClientKeyData: user.ClientKeyData}
+	}
+	for name, c := range admin.Clusters {
+		if name = prefix + name; into.Clusters[name] == nil { // else the user may have chosen an address
+			into.Clusters[name] = &clientcmdapi.Cluster{Server: c.Server, TLSServerName: c.TLSServerName}
+		}
+		if c.TLSServerName != "" { // it responded
+			into.Clusters[name].Server, into.Clusters[name].TLSServerName = c.Server, c.TLSServerName
+		}
+		into.Clusters[name].CertificateAuthorityData = c.CertificateAuthorityData
+		if into.Contexts[name] == nil {
+			into.Contexts[name] = &clientcmdapi.Context{Cluster: name, AuthInfo: prefix + "admin"}
+		}
+	}
+	if into.CurrentContext == "" {
+		into.CurrentContext = prefix + admin.CurrentContext
+	}
+}
+
+// writeKubeconfig replaces the file atomically, with mode 0600.
+func writeKubeconfig(config *clientcmdapi.Config, path string) error {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	text, err := clientcmd.Write(*config)
+	if err := errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".kubeconfig-")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	return errors.Join(err, os.RemoveAll(f.Name()))
+}
+
+var sshHostname = regexp.MustCompile(`(?m)^hostname (\S+)`)
+
+// chooseAddress tries a server's own address, then the one that ssh uses: in a cloud, the first
+// is private. It sets TLSServerName if one responds with a certificate of the cluster.
+func (r *run) chooseAddress(ctx context.Context, name string, cluster *clientcmdapi.Cluster) error {
+	own, err := url.Parse(cluster.Server)
+	if err != nil {
+		return err
+	}
+	addresses := []string{own.Host}
+	for _, s := range r.services(func(s *service) bool { return s.role == layout.Server && s.joined.Name == name }) {
+		config, err := s.host.ssh(ctx, []string{"-G"}).Output()
+		if m := sshHostname.FindSubmatch(config); err == nil && m != nil && string(m[1]) != own.Hostname() {
+			addresses = append(addresses, net.JoinHostPort(string(m[1]), own.Port()))
+		}
+	}
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 5 * time.Second}, Config: &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}} // a name of every server
+	dialer.Config.RootCAs.AppendCertsFromPEM(cluster.CertificateAuthorityData)
+	for _, address := range addresses {
+		var conn net.Conn
+		if conn, err = dialer.DialContext(ctx, "tcp", address); err == nil {
+			cluster.Server, cluster.TLSServerName = "https://"+address, dialer.Config.ServerName
+			return conn.Close()
+		}
+	}
+	return err
+}

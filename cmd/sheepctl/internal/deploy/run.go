@@ -1,0 +1,233 @@
+package deploy
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+const (
+	parallelHosts    = 8 // below sshd's MaxStartups, for jump hosts
+	progressInterval = 10 * time.Second
+)
+
+// Options are what Up and Upgrade share.
+type Options struct {
+	Spec
+	DryRun            bool
+	Interactive       bool // ssh may ask on the terminal
+	AcceptNewHostKeys bool
+	Timeout           time.Duration // for one machine to become healthy
+	Out               io.Writer
+}
+
+// run is one Up or Upgrade.
+type run struct {
+	Options
+	id      string
+	hosts   []*host
+	source  *source
+	sockets string // directory of ssh's shared connections
+	began   time.Time
+
+	output sync.Mutex
+}
+
+// with inspects the machines, calls work, and cleans up even after an interrupt.
+func (o Options) with(ctx context.Context, work func(*run) error) (err error) {
+	r := &run{Options: o, id: rand.Text()[:8], began: time.Now()}
+	if err := r.validate(); err != nil {
+		return err
+	}
+	if runtime.GOOS != "windows" {
+		if r.sockets, err = os.MkdirTemp("/tmp", "sheepctl-"); err != nil { // TMPDIR can be too long for a socket
+			return err
+		}
+	}
+	r.source = newSource(r.From)
+	defer func() {
+		if err != nil && ctx.Err() != nil {
+			err = errors.New("interrupted; run the same command again to continue")
+		}
+		err = errors.Join(err, r.close())
+	}()
+	r.say("connecting to %d machine(s)", len(r.hosts))
+	if r.Interactive { // one prompt at a time
+		for _, h := range r.hosts {
+			if err := h.do(ctx, nil, "true"); err != nil {
+				return unchanged(err)
+			}
+		}
+	}
+	if err := each(r.hosts, func(h *host) error { return h.inspect(ctx) }); err != nil {
+		return unchanged(err)
+	}
+	if err := r.checkIdentities(); err != nil {
+		return unchanged(err)
+	}
+	if !r.DryRun { // removes what a killed run left, and makes a concurrent one stop
+		if err := each(r.hosts, func(h *host) error { return h.do(ctx, nil, "rm -rf "+uploadPrefix+"*") }); err != nil {
+			return err
+		}
+	}
+	return work(r)
+}
+
+func unchanged(err error) error { return fmt.Errorf("%w\nNo machine was changed", err) }
+
+func (r *run) validate() (err error) {
+	if r.hosts, err = r.Spec.hosts(); err != nil {
+		return err
+	}
+	for _, h := range r.hosts {
+		h.run, h.said, h.services = r, map[string]bool{}, map[layout.Role]*service{}
+		for _, role := range layout.Roles {
+			h.services[role] = &service{host: h, role: role}
+		}
+	}
+	for name, path := range map[string]*string{"ssh-key": &r.SSHKey, "ssh-config": &r.SSHConfig, "from": &r.From} {
+		if *path, err = resolve(".", *path); err == nil && *path != "" {
+			_, err = os.Stat(*path)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	if r.Timeout <= 0 {
+		return errors.New("--timeout must be positive, such as 5m")
+	}
+	if _, err := exec.LookPath("ssh"); err != nil {
+		return fmt.Errorf("%w; install the OpenSSH client", err)
+	}
+	return nil
+}
+
+func (r *run) close() error {
+	leftover := each(r.hosts, func(h *host) (err error) {
+		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+		defer cancel()
+		if h.stage != "" {
+			err = h.do(ctx, nil, `rm -rf "$1"`, h.stage)
+		}
+		if r.sockets != "" {
+			_ = h.ssh(context.Background(), []string{"-O", "exit"}).Run() // fails if there is no connection
+		}
+		return err
+	})
+	if leftover != nil {
+		r.say("warning: cannot remove %s: %v", uploadPrefix+r.id, leftover)
+	}
+	return errors.Join(os.RemoveAll(r.sockets), r.source.close())
+}
+
+// first is the server that creates the cluster, or says which cluster is meant.
+func (r *run) first() *service { return r.hosts[0].services[layout.Server] }
+
+// checkIdentities refuses machines of another cluster, and duplicate names.
+func (r *run) checkIdentities() error {
+	var errs []error
+	first := r.first()
+	for _, role := range layout.Roles {
+		names := map[string]*host{}
+		for _, h := range r.hosts {
+			s := h.services[role]
+			switch other := names[s.name()]; {
+			case !s.member() && h.wanted[role] == nil:
+				continue
+			case s.member() && !first.member():
+				errs = append(errs, fmt.Errorf("%s is %s %s of an existing cluster (%s), and %s is not a server of it. To use that cluster, list one of its servers first; otherwise leave %[1]s out",
+					h.label, role, s.name(), s.joined.ClusterID, first.host.label))
+			case s.member() && s.joined.ClusterID != first.joined.ClusterID:
+				errs = append(errs, fmt.Errorf("%s is %s %s of another cluster (%s) than %s (%s): leave it out, or remove Shepherd and its data from it",
+					h.label, role, s.name(), s.joined.ClusterID, first.host.label, first.joined.ClusterID))
+			case other != nil:
+				errs = append(errs, fmt.Errorf("%s and %s both have the %s name %q: list each machine once, and give it its own host name (hostnamectl set-hostname)",
+					other.label, h.label, role, s.name()))
+			}
+			names[s.name()] = h
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// services lists those that match, servers first.
+func (r *run) services(match func(*service) bool) (list []*service) {
+	for _, role := range layout.Roles {
+		for _, h := range r.hosts {
+			if s := h.services[role]; match(s) {
+				list = append(list, s)
+			}
+		}
+	}
+	return list
+}
+
+func hostsOf(services []*service) (hosts []*host) {
+	for _, s := range services {
+		if !slices.Contains(hosts, s.host) {
+			hosts = append(hosts, s.host)
+		}
+	}
+	return hosts
+}
+
+func (r *run) say(format string, args ...any) {
+	r.output.Lock()
+	defer r.output.Unlock()
+	fmt.Fprintf(r.Out, "[%3.0fs] %s\n", time.Since(r.began).Seconds(), printable(fmt.Sprintf(format, args...)))
+}
+
+// each works in parallel and reports all failures, so that one run shows everything to repair.
+func each[T any](items []T, work func(T) error) error {
+	errs := make([]error, len(items))
+	var group errgroup.Group
+	group.SetLimit(parallelHosts)
+	for i, item := range items {
+		group.Go(func() error {
+			errs[i] = work(item)
+			return nil
+		})
+	}
+	return errors.Join(group.Wait(), errors.Join(errs...))
+}
+
+// permanent is a failure that waiting does not cure.
+type permanent struct{ error }
+
+// await polls until check has passed that many times in a row.
+func (r *run) await(ctx context.Context, timeout time.Duration, times int, check func() error) error {
+	deadline, progress := time.Now().Add(timeout), time.Tick(progressInterval)
+	for passed := 0; ; {
+		err := check()
+		if passed++; err != nil {
+			passed = 0
+		}
+		switch {
+		case passed == times, errors.As(err, &permanent{}):
+			return err
+		case err != nil && time.Now().After(deadline):
+			return fmt.Errorf("after %v: %w", timeout, err)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-progress:
+			if err != nil {
+				r.say("waiting: %v", err)
+			}
+		case <-time.After(time.Second):
+		}
+	}
+}

@@ -1,0 +1,168 @@
+package deploy
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"regexp"
+	"runtime"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// remoteCommand is all that a login shell ever sees, so its dialect does not matter. The script
+// arrives as the first line of standard input, and the rest of the input is the script's.
+const remoteCommand = `sh -c 'read -r s && s=$(echo "$s" | base64 -d) && eval "$s"'`
+
+// asRoot runs "$@" as root. sudo would drop SSH_CONNECTION.
+const asRoot = `
+set -- env "SSH_CONNECTION=$SSH_CONNECTION" LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$@"
+[ "$(id -u)" != 0 ] || exec "$@"
+sudo -n true </dev/null || { echo "log in as root, or as a user who may use sudo without a password" >&2; exit 1; }
+exec sudo -n "$@"`
+
+// marker ends what a shell's startup files print.
+const marker = "-- shepherd --"
+
+var plainWord = regexp.MustCompile(`^[\w@+=:,./-]+$`)
+
+// Quote makes each word literal text for a POSIX shell.
+func Quote(words ...string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		if quoted[i] = word; !plainWord.MatchString(word) {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}
+
+// sshOptions override the user's configuration. Host keys are always checked.
+func (r *run) sshOptions() []string {
+	check, batch := "yes", "yes"
+	if r.Interactive {
+		check, batch = "ask", "no"
+	}
+	if r.AcceptNewHostKeys {
+		check = "accept-new"
+	}
+	options := []string{"-T", "-a", "-x", "-oStrictHostKeyChecking=" + check, "-oBatchMode=" + batch, "-oConnectTimeout=30",
+		"-oServerAliveInterval=15", "-oClearAllForwardings=yes", "-oRemoteCommand=none"}
+	if runtime.GOOS != "windows" { // one login for each machine
+		options = append(options, "-oControlMaster=auto", "-oControlPersist=600", "-oControlPath="+r.sockets+"/%C")
+	}
+	return options
+}
+
+func (h *host) ssh(ctx context.Context, options []string, command ...string) *exec.Cmd {
+	args := append(h.run.sshOptions(), options...)
+	for _, option := range [][]string{{"-F", h.run.SSHConfig}, {"-i", h.run.SSHKey}, {"-l", h.user}, {"-p", h.port}} {
+		if option[1] != "" {
+			args = append(args, option...)
+		}
+	}
+	cmd := exec.CommandContext(ctx, "ssh", append(append(args, "--", h.host), command...)...)
+	cmd.WaitDelay = time.Second // a shared connection or a jump host may keep the pipes open
+	return cmd
+}
+
+// stream runs a script as root, with args as $1 and so on. Secrets belong in stdin.
+func (h *host) stream(ctx context.Context, stdin io.Reader, read func(io.Reader) error, script string, args ...string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	script = "set -- " + Quote(append([]string{"sh", "-ec", "echo " + marker + "\n" + script, "sh"}, args...)...) + asRoot
+	cmd := h.ssh(ctx, nil, remoteCommand)
+	if cmd.Stdin = strings.NewReader(base64.StdEncoding.EncodeToString([]byte(script)) + "\n"); stdin != nil {
+		cmd.Stdin = io.MultiReader(cmd.Stdin, stdin)
+	}
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	stdout, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = stdout.Close() }) // only to end the read
+	readErr := readAfterMarker(stdout, read)
+	_, drainErr := io.Copy(io.Discard, stdout)
+	switch err := cmd.Wait(); {
+	case ctx.Err() != nil:
+		return fmt.Errorf("%s: %w", h.label, context.Cause(ctx))
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
+		return h.explain(cmd.ProcessState.ExitCode(), printable(stderr.String()))
+	case readErr != nil:
+		return fmt.Errorf("%s: %w", h.label, readErr)
+	}
+	return drainErr
+}
+
+func readAfterMarker(stdout io.Reader, read func(io.Reader) error) error {
+	for lines := bufio.NewReader(stdout); ; {
+		line, err := lines.ReadString('\n')
+		if err != nil {
+			return errors.New("the login did not run the command: use an account with a normal shell")
+		}
+		if strings.HasSuffix(line, marker+"\n") {
+			return read(lines)
+		}
+	}
+}
+
+func (h *host) explain(code int, stderr string) error {
+	switch {
+	case stderr == "":
+		stderr = fmt.Sprintf("the remote command ended with code %d; check that ssh gives you a shell there", code)
+	case code != 255: // not from ssh itself
+	case strings.Contains(stderr, "HAS CHANGED"):
+		stderr += "\nIf the machine was reinstalled, remove its old key with ssh-keygen -R."
+	case strings.Contains(stderr, "Host key verification failed"):
+		stderr += "\nLog in once with ssh and compare the fingerprint, or give --accept-new-host-keys."
+	case strings.Contains(stderr, "Permission denied"):
+		stderr += "\nCheck the user (USER@HOST or --ssh-user) and the key (ssh-add or --ssh-key)."
+	default:
+		stderr += "\nCheck the address, and that ssh can log in from here."
+	}
+	return fmt.Errorf("%s: %s", h.label, strings.ReplaceAll(stderr, "\n", "\n  "))
+}
+
+// printable keeps text from other machines from controlling the terminal.
+func printable(text string) string {
+	return strings.TrimSpace(strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' {
+			return -1
+		}
+		return r
+	}, text))
+}
+
+// output runs a script and returns what it prints.
+func (h *host) output(ctx context.Context, script string, args ...string) (string, error) {
+	var out strings.Builder
+	err := h.stream(ctx, nil, func(r io.Reader) error {
+		_, err := io.Copy(&out, r)
+		return err
+	}, script, args...)
+	return out.String(), err
+}
+
+// do runs a script and shows what it prints as progress.
+func (h *host) do(ctx context.Context, stdin io.Reader, script string, args ...string) error {
+	return h.stream(ctx, stdin, func(r io.Reader) error {
+		lines := bufio.NewScanner(r)
+		for lines.Scan() {
+			if !h.said[lines.Text()] { // the checks run twice
+				h.said[lines.Text()] = true
+				h.say("%s", lines.Text())
+			}
+		}
+		return lines.Err()
+	}, script, args...)
+}

@@ -1,0 +1,186 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// Up installs the services that are missing, and adds the cluster to a kubeconfig file.
+func Up(ctx context.Context, o Options, kubeconfig string) error {
+	if _, err := loadKubeconfig(kubeconfig); err != nil {
+		return err
+	}
+	return o.with(ctx, func(r *run) error {
+		u := &up{run: r, tokens: map[layout.Role]string{}}
+		if err := u.prepare(ctx); err != nil {
+			return fmt.Errorf("%w\nNothing was installed", err)
+		}
+		if r.DryRun {
+			r.say("dry run: all checks passed, nothing was installed. The kubeconfig would go to %s", kubeconfig)
+			return nil
+		}
+		if err := u.apply(ctx); err != nil {
+			return fmt.Errorf("%w\nRepair this and run the same command again; finished machines are kept", err)
+		}
+		return r.saveKubeconfig(ctx, kubeconfig)
+	})
+}
+
+type up struct {
+	*run
+	cluster wire.ClusterStatus // zero until the cluster exists
+	tokens  map[layout.Role]string
+}
+
+func listed(s *service) bool  { return s.host.wanted[s.role] != nil }
+func missing(s *service) bool { return listed(s) && !s.member() }
+
+// prepare prints the plan, and checks every machine before any is installed.
+func (u *up) prepare(ctx context.Context) error {
+	for _, s := range u.services(listed) {
+		if err := u.plan(ctx, s); err != nil {
+			return err
+		}
+	}
+	if u.first().member() && (!u.DryRun || u.first().running != "") {
+		if err := u.readCluster(ctx); err != nil {
+			return err
+		}
+	}
+	return each(hostsOf(u.services(missing)), func(h *host) error {
+		if err := h.upload(ctx); err != nil {
+			return err
+		}
+		for _, m := range u.cluster.Members {
+			if m.Healthy && m.Version != h.version {
+				return fmt.Errorf("%s would get %s, but server %s runs %s: run `sheepctl cluster upgrade` first, or give --from with the cluster's release",
+					h.label, h.version, m.Name, orEarlier(m.Version))
+			}
+		}
+		for _, s := range u.services(func(s *service) bool { return s.host == h && missing(s) }) {
+			if err := u.install(ctx, s, "--dry-run"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// plan says what becomes of a service, and starts a member that is stopped.
+func (u *up) plan(ctx context.Context, s *service) error {
+	h := s.host
+	switch {
+	case s.member():
+		h.say("%s %s has joined already", s.role, s.name())
+		if keys := s.settings.Ignored(h.wanted[s.role]); len(keys) > 0 {
+			h.say("warning: not applied: %s; edit %s there and restart %s", strings.Join(keys, ", "), s.role.Config(), s.role.Unit())
+		}
+		if s.running == "" && !u.DryRun {
+			return h.do(ctx, nil, `if systemctl is-enabled --quiet "$1"; then echo "starting $1"; systemctl start "$1"; fi`, s.role.Unit())
+		}
+	case s == u.first():
+		// On a machine with several networks, the user's choice for SSH is the best guess.
+		wanted := h.wanted[s.role]
+		listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
+		if ip, err := netip.ParseAddr(h.address); err == nil && ip.Is4() && ip.IsGlobalUnicast() && listensOnAll && wanted.Get("advertise") == "" {
+			wanted["advertise"] = []string{h.address}
+		}
+		h.say("will create a new cluster as server %s", strings.TrimSuffix(s.name()+" at "+wanted.Get("advertise"), " at "))
+	default:
+		h.say("will join as %s %s", s.role, s.name())
+	}
+	return nil
+}
+
+// readCluster gets the members and the join tokens from the first server.
+func (u *up) readCluster(ctx context.Context) error {
+	first := u.first()
+	return u.await(ctx, u.Timeout, 1, func() (err error) {
+		if u.cluster, err = first.status(ctx); err != nil {
+			return err
+		}
+		for _, role := range layout.Roles {
+			if u.tokens[role], err = first.host.output(ctx, `cat -- "$1/token/$2"`, first.settings.DataDir(), string(role)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// install sends the settings as a file and the token on standard input.
+func (u *up) install(ctx context.Context, s *service, flag string) error {
+	h, first := s.host, u.first()
+	settings := merged(h.wanted[s.role])
+	switch advertise := first.host.wanted[layout.Server]["advertise"]; {
+	case s == first:
+		settings["bootstrap"] = []string{"true"}
+	case first.member():
+		settings = merged(first.settings.Inherited(s.role), settings)
+		for _, m := range u.cluster.Members {
+			settings["join"] = append(settings["join"], m.Address)
+		}
+	default: // only a check, for which the route to the first server matters
+		settings["join"] = advertise
+	}
+	if err := h.do(ctx, strings.NewReader(settings.YAML()), `cat >"$1/settings"`, h.stage); err != nil {
+		return err
+	}
+	return h.do(ctx, strings.NewReader(u.tokens[s.role]), `cd "$1"; ./shepherd install --config settings --mode "$2" "$3"`, h.stage, string(s.role), flag)
+}
+
+// apply adds servers one at a time, then the agents in parallel.
+func (u *up) apply(ctx context.Context) error {
+	timeout := "--timeout=" + u.Timeout.String()
+	for _, s := range u.services(func(s *service) bool { return missing(s) && s.role == layout.Server }) {
+		if err := u.install(ctx, s, timeout); err != nil {
+			return err
+		}
+		if err := s.host.inspect(ctx); err != nil {
+			return err
+		}
+		if err := u.readCluster(ctx); err != nil {
+			return err
+		}
+	}
+	if err := each(u.services(missing), func(s *service) error { return u.install(ctx, s, timeout) }); err != nil {
+		return err
+	}
+	return u.await(ctx, u.Timeout, 1, func() error { return u.verify(ctx) })
+}
+
+func (u *up) verify(ctx context.Context) error {
+	status, err := u.first().status(ctx)
+	if err != nil {
+		return err
+	}
+	servers := u.services(func(s *service) bool { return listed(s) && s.role == layout.Server })
+	for _, s := range servers {
+		m, err := s.in(status)
+		if err == nil {
+			err = healthyVoters(m)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	agents := slices.Delete(u.services(listed), 0, len(servers))
+	nodes, err := u.nodes(ctx, agents)
+	if err != nil {
+		return err
+	}
+	u.say("all listed machines are healthy; the cluster has %d server(s) and %d node(s), and its leader is %s", len(status.Members), len(nodes), status.Leader)
+	if len(nodes) == 0 {
+		u.say("warning: no machine runs pods yet. Add --workers; a server may be listed there too")
+	}
+	if n := len(status.Members); n%2 == 0 {
+		u.say("warning: %d servers survive no more failures than %d; use an odd number", n, n-1)
+	}
+	return nil
+}

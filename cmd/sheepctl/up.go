@@ -1,0 +1,90 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+)
+
+func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "up [FILE]",
+		Short: "Create a cluster over SSH, or add machines to one",
+		Long: "Create a cluster over SSH, or add machines to one. It checks all machines, installs Shepherd as\n" +
+			"systemd services, joins them, and adds the cluster to your kubeconfig (or to --kubeconfig).\n" +
+			"It uses your ssh and its configuration, and needs root or sudo without a password.\n\n" +
+			"It can be repeated: machines that have joined are kept, and those of another cluster are refused.",
+		Example: "  sheepctl cluster up --servers a,b,c --workers d,e\n" +
+			"  sheepctl cluster up --servers a,b,c --workers a,b,c   # the servers also run pods\n" +
+			"  sheepctl cluster up --servers a --workers admin@f     # add a worker\n" +
+			"  sheepctl cluster up -f cluster.yaml --dry-run",
+	}
+	o := overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
+		if err := refuseClusterFlags(cmd); err != nil {
+			return err
+		}
+		path := clientcmd.NewDefaultPathOptions().GetDefaultFilename()
+		if path == machineKubeconfig() { // which its server rewrites
+			path = clientcmd.RecommendedHomeFile
+		}
+		return deploy.Up(ctx, o, cmp.Or(*c.flags.KubeConfig, path))
+	})
+	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for all new machines; can be repeated")
+	return cmd
+}
+
+// refuseClusterFlags catches kubectl's flags that look like ours and would be ignored.
+func refuseClusterFlags(cmd *cobra.Command) error {
+	for name, instead := range map[string]string{"server": "--servers", "user": "--ssh-user", "context": "--servers alone", "cluster": "--servers alone"} {
+		if cmd.Flags().Changed(name) {
+			return fmt.Errorf("--%s does not apply to machines reached over SSH: use %s", name, instead)
+		}
+	}
+	return nil
+}
+
+// overSSH gives a command the flags and the file that describe machines.
+func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(context.Context, deploy.Options) error) *deploy.Options {
+	o := &deploy.Options{Out: streams.Out}
+	f := cmd.Flags()
+	file := f.StringP("file", "f", "", "YAML file with servers, workers, ssh-user, ssh-key, ssh-config, from and settings; flags override it")
+	f.StringArrayVar(&o.Servers, "servers", nil, "Comma-separated server machines, each [USER@]HOST[:SSH-PORT] or a Host of your ssh configuration")
+	f.StringArrayVar(&o.Workers, "workers", nil, "Comma-separated machines that run pods; they may be servers too")
+	f.StringVar(&o.SSHUser, "ssh-user", "", "SSH user for machines without USER@")
+	f.StringVar(&o.SSHKey, "ssh-key", "", "SSH private key file")
+	f.StringVar(&o.SSHConfig, "ssh-config", "", "SSH configuration file to use instead of ~/.ssh/config")
+	f.BoolVar(&o.AcceptNewHostKeys, "accept-new-host-keys", false, "Trust and save the host keys of unknown machines; changed keys are still refused")
+	f.StringVar(&o.From, "from", "", "Release archive, directory of release files, or directory with the Linux programs (default: that of sheepctl)")
+	f.BoolVar(&o.DryRun, "dry-run", false, "Check the machines with a temporary copy of the programs, print the plan, and install nothing")
+	f.DurationVar(&o.Timeout, "timeout", 5*time.Minute, "Timeout for each machine to become healthy")
+	f.VisitAll(shareDurationParser)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 1 && *file == "" && len(o.Servers)+len(o.Workers) == 0 {
+			*file = args[0]
+		} else if len(args) > 0 {
+			return fmt.Errorf("unexpected argument %q: separate machines with commas and no spaces, and name a file with -f", args[0])
+		}
+		if *file != "" {
+			if err := o.Load(*file); err != nil {
+				return err
+			}
+		}
+		o.Interactive = term.IsTerminal(int(os.Stdin.Fd()))
+		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		context.AfterFunc(ctx, stop) // a second signal skips the cleanup
+		return run(ctx, *o)
+	}
+	return o
+}
