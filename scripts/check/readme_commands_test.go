@@ -120,7 +120,7 @@ func TestReadmeCommands(t *testing.T) {
 func whatTestsRun(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
-	for _, dir := range []string{"../demo", "../e2e", "../../cmd"} {
+	for _, dir := range []string{"../demo", "../e2e", "../lifecycle", "../../cmd"} {
 		err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 			if err != nil || e.IsDir() || !strings.HasSuffix(path, ".go") {
 				return err

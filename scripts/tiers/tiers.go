@@ -39,6 +39,7 @@ var rest = []tier{
 	{"4 processes", false, []string{"./cmd/shepherd/...", "./cmd/internal/...", "./scripts/agents/...", "./scripts/scale", "./scripts/daemons"}},
 	{"6 agent under the race detector", false, []string{"-race", "./agent/...", "./scripts/machines/..."}},
 	{"6 clients and real pods", false, []string{"./scripts/e2e/..."}},
+	{"6 install and upgrade", false, []string{"./scripts/lifecycle"}},
 	{"6 another kernel", false, []string{"./scripts/vm/..."}},
 }
 

@@ -126,7 +126,7 @@ func (h *host) upload(ctx context.Context) error {
 	}
 	h.say("uploading the programs for linux/%s", h.arch)
 	h.stage = uploadPrefix + h.run.id
-	if err := h.do(ctx, nil, `mkdir -m 700 "$1"`, h.stage); err != nil {
+	if err := h.do(context.WithoutCancel(ctx), nil, `mkdir -m 700 "$1"`, h.stage); err != nil { // or it could follow the cleanup
 		return err
 	}
 	for _, name := range layout.Programs {

@@ -1,0 +1,205 @@
+package lifecycle
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+
+	"github.com/shepherd-project/shepherd/scripts/machines"
+)
+
+// site is a network with the operator's laptop, whose ssh knows the other hosts and their keys.
+type site struct {
+	t      *testing.T
+	lab    *machines.Lab
+	laptop *host
+	hosts  map[string]*host
+}
+
+// host is a booted machine. Its methods run shell commands as root, without SSH.
+type host struct {
+	*machines.Machine
+	t      *testing.T
+	holder int // the parent of its systemd
+}
+
+func newSite(t *testing.T, names ...string) *site {
+	t.Helper()
+	if _, err := exec.LookPath("apt-get"); err != nil || os.Geteuid() != 0 {
+		t.Skip("test machines need root, and apt-get to fetch their files")
+	}
+	t.Parallel()
+	need(t, "base", "web.tar", "dist", "new")
+	lab, err := machines.New()
+	must(t, err)
+	t.Cleanup(func() { must(t, lab.Close()) })
+	s := &site{t: t, lab: lab, hosts: map[string]*host{}}
+	s.laptop = s.boot("laptop", 100)
+	key := s.laptop.ok(`ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; ln -s /work/new/bin/sheepctl /usr/bin/; cat ~/.ssh/id_ed25519.pub`)
+	for i, name := range names {
+		h := s.boot(name, byte(i+1))
+		hostKey := h.ok(`echo '` + key + `' >/etc/ssh/authorized_keys; cat /etc/ssh/ssh_host_ed25519_key.pub`)
+		s.laptop.ok(fmt.Sprintf(`printf 'Host %s\nHostName %s\n' >>.ssh/config; echo '%[2]s %s' >>.ssh/known_hosts`, name, h.IP, hostKey))
+		s.hosts[name] = h
+	}
+	return s
+}
+
+func (s *site) boot(name string, number byte) *host {
+	t := s.t
+	m, err := s.lab.Add(name, number)
+	must(t, err)
+	script, err := filepath.Abs("testdata/boot")
+	must(t, err)
+	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "--ipc", script, name, work + "/base", t.TempDir(), work}, cgroups(t)...)...)
+	cmd.Stderr = os.Stderr
+	must(t, m.Start(cmd))
+	h := &host{m, t, cmd.Process.Pid}
+	t.Cleanup(func() {
+		must(t, m.PowerOff())
+		_ = cmd.Wait() // killed
+		<-m.Gone()
+	})
+	await(t, func() error { // until then, a command would run on the real root
+		_, err := os.Stat(fmt.Sprintf("/proc/%d/root/cgroup-v1", h.holder))
+		return err
+	})
+	h.await("systemctl is-active ssh")
+	t.Cleanup(func() {
+		if t.Failed() {
+			log, err := h.try("journalctl --lines=15 --output=cat --unit='shepherd-*'")
+			t.Logf("journal of %s (%v):\n%s", name, err, log)
+		}
+	})
+	return h
+}
+
+// cgroups makes a cgroup in the v2 hierarchy, and in each v1 hierarchy that pods need.
+func cgroups(t *testing.T) (dirs []string) {
+	name := "shepherd-lifecycle-" + rand.Text()[:8]
+	for _, hierarchy := range []string{"", "unified", "cpu", "cpuacct", "memory", "pids"} {
+		procs, err := filepath.EvalSymlinks(filepath.Join("/sys/fs/cgroup", hierarchy, "cgroup.procs"))
+		if dir := filepath.Join(filepath.Dir(procs), name); err == nil && !slices.Contains(dirs, dir) {
+			must(t, os.Mkdir(dir, 0o755))
+			t.Cleanup(func() { await(t, func() error { return removeCgroup(dir) }) })
+			dirs = append(dirs, dir)
+		}
+	}
+	if len(dirs) == 0 || !exists(dirs[0]+"/cgroup.controllers") {
+		t.Skip("the test machines' systemd needs a cgroup2 mount, which may be without controllers")
+	}
+	return dirs
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+func removeCgroup(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.IsDir() {
+			err = errors.Join(err, removeCgroup(filepath.Join(dir, e.Name())))
+		}
+	}
+	return errors.Join(err, os.Remove(dir))
+}
+
+func (h *host) addAddress(ip string) {
+	ns, err := netns.GetFromPid(h.PID())
+	must(h.t, err)
+	defer ns.Close()
+	links, err := netlink.NewHandleAt(ns)
+	must(h.t, err)
+	defer links.Close()
+	eth, err := links.LinkByName("eth0")
+	must(h.t, err)
+	must(h.t, links.AddrAdd(eth, &netlink.Addr{IPNet: netlink.NewIPNet(net.ParseIP(ip))}))
+}
+
+// try passes the script on standard input, as a user who types it does.
+func (h *host) try(script string) (string, error) {
+	cmd := exec.Command("nsenter", fmt.Sprint("--target=", h.holder), fmt.Sprintf("--pid=/proc/%d/ns/pid_for_children", h.holder), "--mount", "--uts", "--ipc", "--net", "sh", "-e")
+	cmd.Env = []string{"HOME=/root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin"}
+	cmd.Stdin = strings.NewReader("{ umask 022; cd\n" + script + "\n} </dev/null")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%s: %s: %w\n%s", h.Name, script, err, out)
+	}
+	return strings.TrimSpace(string(out)), err
+}
+
+// ok expects success, and output with these parts in order.
+func (h *host) ok(script string, want ...string) string {
+	h.t.Helper()
+	out, err := h.try(script)
+	must(h.t, err)
+	must(h.t, inOrder(out, want...))
+	if len(want) > 0 {
+		h.t.Logf("%s# %s\n%s", h.Name, script, out)
+	}
+	return out
+}
+
+// fails is ok for a command that must fail.
+func (h *host) fails(script string, want ...string) {
+	h.t.Helper()
+	h.ok("if "+script+"; then echo 'it should have failed'; exit 1; fi", want...)
+}
+
+func (h *host) await(script string) {
+	h.t.Helper()
+	await(h.t, func() error {
+		_, err := h.try(script)
+		return err
+	})
+}
+
+// unchanged returns a check that the script still prints the same.
+func (h *host) unchanged(script string) func() {
+	h.t.Helper()
+	before := h.ok(script)
+	return func() {
+		h.t.Helper()
+		if now := h.ok(script); now != before {
+			h.t.Fatalf("%s: %s\nwas: %s\nis: %s", h.Name, script, before, now)
+		}
+	}
+}
+
+const (
+	installedFiles = `find /etc /usr /var/lib -maxdepth 3 -name 'shepherd*'`
+	daemons        = `systemctl show -p MainPID shepherd-server shepherd-agent`
+)
+
+// runPod starts a pod on a node. It returns a check that the same process still serves, and
+// resolves cluster names.
+func (h *host) runPod(name string, node *host) func() {
+	h.t.Helper()
+	node.ok("sheepctl image import /work/web.tar")
+	h.ok(fmt.Sprintf(`sheepctl run %s --image=test/web:1 --overrides='{"spec":{"nodeName":%q}}' -- %[1]s; sheepctl wait pod/%[1]s --for=condition=Ready --timeout=3m`, name, node.Name))
+	ip := h.ok("sheepctl get pod " + name + " -o jsonpath={.status.podIP}")
+	process := node.unchanged("pgrep -f 'web " + name + "$'")
+	status := h.unchanged("sheepctl get pod " + name + " -o jsonpath='{.metadata.uid} {..restartCount} {..containerID}'")
+	return func() {
+		h.t.Helper()
+		await(h.t, func() error {
+			_, err := node.Get(h.t.Context(), "http://"+ip+":8080/lookup/host/kubernetes.default")
+			return err
+		})
+		process()
+		status()
+	}
+}

@@ -1,0 +1,97 @@
+// Package lifecycle installs, upgrades and removes Shepherd as an operator does. Its machines
+// are namespaces with a root file system, systemd and sshd of their own. It holds only tests,
+// and needs root.
+package lifecycle
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+var keep = flag.String("lifecycle.work", "", "keep the builds in this directory, and reuse those that it has")
+
+// work has the builds. Machines see it as /work.
+var work string
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if work = *keep; work == "" {
+		var err error
+		if work, err = os.MkdirTemp("", "shepherd-lifecycle-"); err != nil {
+			panic(err)
+		}
+		defer os.RemoveAll(work)
+	}
+	m.Run()
+}
+
+// recipes make a file or directory $OUT, from the top of the repository.
+var recipes = map[string]string{
+	"base": `chmod 755 "$WORK"; scripts/setup hosts; ln -s "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/hosts/root" "$OUT"`,
+	"web.tar": `go build -ldflags='-s -w' -o "$WORK/web" ./scripts/webapp
+		go run ./scripts/mkimage -o "$OUT" -ref test/web:1 "$WORK/web"`,
+	"candidate": `make dist TARGETS=$TARGET VERSION=v9.0.0-rc.1 DIST="$OUT"`,
+	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,
+	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
+	// With today's dependencies, which are compiled already.
+	"released": `mkdir "$OUT"; git archive 1904a6e | tar -xC "$OUT"; cp go.mod go.sum "$OUT"; make -C "$OUT" build`,
+}
+
+var building sync.Mutex
+
+// need runs recipes, each at most once.
+func need(t *testing.T, names ...string) {
+	t.Helper()
+	building.Lock()
+	defer building.Unlock()
+	for _, name := range names {
+		path := filepath.Join(work, name)
+		if _, err := os.Stat(path); err == nil {
+			continue
+		}
+		cmd := exec.Command("sh", "-ec", "umask 022; "+recipes[name])
+		cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0", "MAKEFLAGS=", "WORK="+work, "OUT="+path, "TARGET=linux/"+runtime.GOARCH)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("build %s: %v\n%s", name, err, out)
+			must(t, os.RemoveAll(path))
+			t.FailNow()
+		}
+		t.Logf("built %s in %v of CPU time", name, cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func await(t *testing.T, state func() error) {
+	t.Helper()
+	for deadline, poll := time.Now().Add(3*time.Minute), time.Tick(200*time.Millisecond); ; <-poll {
+		if err := state(); err == nil || time.Now().After(deadline) {
+			must(t, err)
+			return
+		}
+	}
+}
+
+// inOrder fails unless the text has all parts, in this order.
+func inOrder(text string, parts ...string) error {
+	rest, found := text, false
+	for _, part := range parts {
+		if _, rest, found = strings.Cut(rest, part); !found {
+			return fmt.Errorf("%q is missing or too early in:\n%s", part, text)
+		}
+	}
+	return nil
+}
