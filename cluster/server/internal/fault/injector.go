@@ -28,6 +28,9 @@ import (
 // keptEvents limits the journal.
 const keptEvents = 64
 
+// errFailed is no refusal: the attempt may have had an effect.
+var errFailed = errors.New("the fault was attempted and failed")
+
 // Process is the server's operating system process.
 type Process interface {
 	// Check returns why the process must not suffer the named fault.
@@ -143,7 +146,11 @@ func (in *Injector) Serve(w http.ResponseWriter, r *http.Request, user string) {
 		return
 	}
 	if err := in.start(r.Context(), req, user); err != nil {
-		respond(http.StatusConflict, wire.Error{Message: err.Error()})
+		code := http.StatusConflict
+		if errors.Is(err, errFailed) {
+			code = http.StatusBadGateway
+		}
+		respond(code, wire.Error{Message: err.Error()})
 		return
 	}
 	respond(http.StatusOK, req.Fault)
@@ -179,9 +186,12 @@ func (in *Injector) start(ctx context.Context, req *request, user string) error 
 	in.Logger.Warn("a drill starts a fault", "fault", req.Name, "target", req.Target, "duration", req.Duration, "user", user)
 	switch req.Name {
 	case wire.FaultTransfer:
-		return in.Node.Transfer(ctx, "")
+		err = in.Node.Transfer(ctx, "")
 	case wire.FaultWorker:
-		return in.hangWorker(ctx, req, false)
+		err = in.hangWorker(ctx, req, false)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", errFailed, err)
 	}
 	return nil
 }

@@ -49,14 +49,19 @@ func (r *run) findPauseImage(ctx context.Context) (string, error) {
 
 // baseline starts a pod before the fault, which also shows that the image works.
 func (r *run) baseline(ctx context.Context) (pod NewPod, err error) {
-	if r.PodImage == "" {
+	optional := r.PodImage == ""
+	if optional {
 		if r.PodImage, err = r.findPauseImage(ctx); r.PodImage == "" {
 			return pod, err
 		}
 	}
 	r.enter("starting a pod of " + r.PodImage)
-	r.hasJobs = true
 	took, _, err := r.startCanary(ctx, r.witness(), "before")
+	if err != nil && optional { // a quota or a policy must not prevent a drill that asked for no pod
+		fmt.Fprintln(r.Progress, "not measuring a new pod:", err)
+		r.PodImage = ""
+		return pod, nil
+	}
 	return NewPod{Image: r.PodImage, BeforeMillis: took.Milliseconds()}, err
 }
 
@@ -88,7 +93,8 @@ func (r *run) startCanary(ctx context.Context, at replica, name string) (took ti
 	defer cancel()
 	start, job := time.Now(), r.canary(name)
 	if err := retry(ctx, func(ctx context.Context) error {
-		if _, err := at.batch.Jobs(r.Namespace).Create(ctx, job, metav1.CreateOptions{}); !apierrors.IsAlreadyExists(err) {
+		_, err := at.batch.Jobs(r.Namespace).Create(ctx, job, metav1.CreateOptions{})
+		if r.hasJobs = r.hasJobs || !apierrors.IsForbidden(err); !apierrors.IsAlreadyExists(err) {
 			return err
 		}
 		return nil

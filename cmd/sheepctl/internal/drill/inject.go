@@ -17,8 +17,8 @@ import (
 )
 
 var (
-	errTooOld     = errors.New("is too old to inject faults: upgrade it, or use --kill-command")
-	errNoResponse = errors.New("did not respond")
+	errTooOld    = errors.New("is too old to inject faults: upgrade it, or use --kill-command")
+	errUncertain = errors.New("if the fault has begun, it ends by itself: see `sheepctl cluster status`")
 )
 
 func (r *run) replica(name string) (replica, error) {
@@ -58,12 +58,12 @@ func (r *run) request(ctx context.Context, status *survey.Result, dryRun bool) (
 	}
 	var refused wire.Error
 	_ = json.Unmarshal(body, &refused) // without a message, err has the status
-	switch statusCode(err) {
-	case 0:
-		return granted, fmt.Errorf("server %s %w: %v", leader.name, errNoResponse, err)
-	case http.StatusNotFound:
+	switch code := statusCode(err); {
+	case !dryRun && (code == 0 || code >= http.StatusInternalServerError):
+		return granted, fmt.Errorf("server %s: %s; %w", leader.name, cmp.Or(refused.Message, err.Error()), errUncertain)
+	case code == http.StatusNotFound:
 		return granted, fmt.Errorf("server %s %w", leader.name, errTooOld)
-	case http.StatusForbidden:
+	case code == http.StatusForbidden:
 		return granted, fmt.Errorf("%s: ask an administrator for the ClusterRole shepherd:drill", refused.Message)
 	}
 	return granted, errors.New(cmp.Or(refused.Message, err.Error()))
@@ -108,8 +108,8 @@ func (r *run) inject(ctx context.Context, status *survey.Result, leader wire.Mem
 	}
 	granted, err := r.request(ctx, status, false)
 	switch {
-	case errors.Is(err, errNoResponse):
-		return fmt.Errorf("%v; if the fault has begun, it ends by itself", err)
+	case errors.Is(err, errUncertain):
+		return err
 	case err != nil:
 		return refusal(err)
 	case r.Fault.Name == wire.FaultTransfer:

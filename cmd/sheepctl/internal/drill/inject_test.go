@@ -163,3 +163,14 @@ func TestOlderServers(t *testing.T) {
 		s.wantError(s.Context(), "too old to inject faults")
 	})
 }
+
+func TestPodThatCannotStart(t *testing.T) {
+	simulate(t, 3, func(s *simulation) {
+		s.fault(func(string) { s.Error("the fault was injected") })
+		s.cfg.PodImage = "web" // there is no node
+		s.wantError(s.Context(), "a pod of web (--pod-image) did not start")
+	})
+	if got := verdictOf(func(r *Report) { r.NewPod.Error = "it is Pending" }); got != "no-pod" {
+		t.Errorf("verdict %q", got)
+	}
+}

@@ -75,7 +75,7 @@ func (r *run) startLoad() *load {
 	for i, at := range r.replicas {
 		lane := r.recorder.addLane(groupReads, "reader at "+at.name)
 		repeat(2*r.Interval, func(int) error { return drawn(lane, r.access(requests, at, "")) })
-		repeat(5*r.Interval, func(n int) error { return r.access(requests, at, fmt.Sprint(i, "-", n)) })
+		repeat(10*r.Interval, func(n int) error { return r.access(requests, at, fmt.Sprint(i, "-", n)) })
 	}
 	for i, p := range r.probes {
 		p.lane = r.recorder.addLane(groupProbes, fmt.Sprint("probe ", i+1))

@@ -72,8 +72,13 @@ func (t Timeline) draw(from, to time.Time) string {
 	}
 	p.axis(bottom)
 	p.text(svgWidth, top-6, `text-anchor="end" opacity=".7"`, "longest gap")
+	// Labels in the right part point left, the latest on top, so that their lines do not cross them.
+	right := slices.IndexFunc(events, func(e Event) bool { return p.x(e.Time)+len(p.caption(e))*charWidth > plotRight })
+	if right >= 0 {
+		slices.Reverse(events[right:])
+	}
 	for i, e := range events {
-		p.event(e, i*rowHeight+8, bottom)
+		p.event(e, i*rowHeight+8, bottom, right >= 0 && i >= right)
 	}
 	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" role="img" aria-label="Timeline of the drill" font-family="system-ui, sans-serif" font-size="12" fill="currentColor">%s</svg>`,
 		svgWidth, bottom+24, p.String())
@@ -141,13 +146,21 @@ func (p *picture) axis(y int) {
 	}
 }
 
-func (p *picture) event(e Event, y, bottom int) {
-	x, label, color, line := p.x(e.Time), shorten(e.label(), maxEventLabel), colorFault, `stroke-width="1.5"`
+func (p *picture) caption(e Event) string {
+	label := shorten(e.label(), maxEventLabel)
+	if e.Kind == eventFault {
+		return label
+	}
+	return label + " · " + human(e.Time.Sub(p.zero))
+}
+
+func (p *picture) event(e Event, y, bottom int, leftwards bool) {
+	x, label, color, line := p.x(e.Time), p.caption(e), colorFault, `stroke-width="1.5"`
 	if e.Kind != eventFault {
-		label, color, line = label+" · "+human(e.Time.Sub(p.zero)), "currentColor", `opacity=".45" stroke-dasharray="2 2"`
+		color, line = "currentColor", `opacity=".45" stroke-dasharray="2 2"`
 	}
 	fmt.Fprintf(p, `<path d="M%d %dV%d" stroke="%s" %s/><circle cx="%[1]d" cy="%[2]d" r="2.5" fill="%[4]s"/>`, x, y, bottom, color, line)
-	if x+len(label)*charWidth > plotRight {
+	if leftwards {
 		p.text(x-8, y+4, `text-anchor="end"`, label)
 	} else {
 		p.text(x+8, y+4, "", label)
