@@ -64,8 +64,8 @@ func (w *write) admissionRequest(v *fsm.View, old, obj runtime.Object) admission
 	return r
 }
 
-// BeforeWebhook gives up what other writes may be waiting for.
-func (w *write) BeforeWebhook() {
+// BeforeWait gives up what other writes may be waiting for.
+func (w *write) BeforeWait() {
 	w.waited = true
 	w.turn.release()
 	w.queue.release()
@@ -118,7 +118,9 @@ func (w *write) admit(v *fsm.View, old, obj runtime.Object) error {
 }
 
 func (w *write) noteAdmission(r *admission.Request) {
+	before := len(w.warnings)
 	w.warn(r.Warnings...)
+	w.admissionWarnings = append(w.admissionWarnings, w.warnings[before:]...)
 	w.annotations = merged(w.annotations, r.Annotations)
 }
 

@@ -84,7 +84,7 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 			return s.finalResponse(w.req, apierrors.NewTimeoutError("the change was not made: timed out in the queue for large requests", 1))
 		case err != nil:
 			resp := s.errorResponse(w.req, err)
-			addNotes(resp.Header, w.warnings, w.annotations)
+			addNotes(resp.Header, w.admissionWarnings, w.annotations)
 			return resp
 		case p == nil:
 			if outcome, ok := v.Outcome(w.id); ok {

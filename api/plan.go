@@ -62,6 +62,8 @@ type write struct {
 	options  writeOptions
 	action   action
 	warnings []string
+	// admissionWarnings are those of warnings that go with an error too.
+	admissionWarnings []string
 	// annotations are what admission adds to the audit log.
 	annotations map[string]string
 	// ctx bounds admission.
@@ -71,7 +73,7 @@ type write struct {
 	deleting *metav1.DeleteOptions
 	// turn is its slot among the large writes, queue its place at a quota or budget.
 	turn, queue holding
-	// waited: it has called a webhook.
+	// waited: it has waited for a webhook or policy.
 	waited bool
 	// generated is the name drawn for a generateName, once per request.
 	generated string
@@ -146,7 +148,7 @@ func (w *write) plan(v *fsm.View) (*plan, error) {
 	if err := w.info.Kind.CheckLevel(v); err != nil {
 		return nil, unavailable("", err)
 	}
-	w.warnings, w.annotations, w.applied = nil, nil, false
+	w.warnings, w.admissionWarnings, w.annotations, w.applied = nil, nil, nil, false
 	p, err := w.action.decide(w, v)
 	if err == nil {
 		err = w.needDefinition(v, p)

@@ -68,7 +68,7 @@ func (m *requestMetrics) collectors() []prometheus.Collector {
 }
 
 // sliDuration shows the same times under the name that newer rules ask for. In Kubernetes they
-// leave out what its webhooks take, and there are none here.
+// leave out what its webhooks take; here they include it.
 type sliDuration struct{ of prometheus.Collector }
 
 var sliDurationDesc = prometheus.NewDesc("apiserver_request_sli_duration_seconds", "The same as apiserver_request_duration_seconds.", requestLabelNames, nil)

@@ -53,7 +53,7 @@ type Config struct {
 	Authorizer authorizer.UnconditionalAuthorizer
 	// FieldTypes says how apply configurations merge into built-in kinds.
 	FieldTypes func() (managedfields.TypeConverter, error)
-	// MaxWaiting is how many requests of clients may wait for webhooks; see slots.
+	// MaxWaiting is how many requests of clients may wait for webhooks and policies; see slots.
 	MaxWaiting int
 }
 
@@ -96,7 +96,7 @@ type Request struct {
 	// Memo, if set, belongs to all attempts of this request.
 	Memo *Memo
 	// Waiter, if set, is told before the request waits, to release what others need.
-	Waiter interface{ BeforeWebhook() }
+	Waiter interface{ BeforeWait() }
 
 	// Mutated is a result: a webhook or policy has changed Object.
 	Mutated bool

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -65,18 +67,49 @@ func (k *call) evaluate(ctx context.Context, dispatch func(context.Context, *mat
 		return nil
 	}
 	var names []string
+	matcher := matching.NewMatcher(namespaces{cfg: &k.chain.cfg}, noClient{})
 	for _, p := range k.policies {
 		// An expression that does not compile fails when it is evaluated, under failurePolicy.
 		p.once.Do(func() { p.compile(p.object) })
-		names = append(names, p.stored.Key.Name)
+		if k.mayMatch(generic.NewPolicyMatcher(matcher), p) {
+			names = append(names, strconv.Quote(p.stored.Key.Name))
+		}
+	}
+	if len(names) > 0 {
+		leave, err := k.chain.slots.forCEL(ctx, &k.request, "policy "+strings.Join(names, ", "))
+		if err != nil {
+			return err
+		}
+		defer leave()
 	}
 	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
 	defer cancel()
-	err := dispatch(ctx, matching.NewMatcher(namespaces{cfg: &k.chain.cfg}, noClient{}))
+	err := dispatch(ctx, matcher)
 	if err == nil && ctx.Err() != nil { // one slow policy must not switch off those with failurePolicy Ignore
 		return apierrors.NewInternalError(fmt.Errorf("admission policies %s did not finish within %v; simplify their expressions", strings.Join(names, ", "), policyTimeout))
 	}
 	return err
+}
+
+// mayMatch reports whether a policy's expressions would run. The dispatcher reports the errors.
+func (k *call) mayMatch(m generic.PolicyMatcher, p *policy) bool {
+	var definition generic.PolicyAccessor
+	var binding func(runtime.Object) generic.BindingAccessor
+	switch o := p.object.(type) {
+	case *mutating.Policy:
+		definition, binding = mutating.NewMutatingAdmissionPolicyAccessor(o), func(b runtime.Object) generic.BindingAccessor {
+			return mutating.NewMutatingAdmissionPolicyBindingAccessor(b.(*mutating.PolicyBinding))
+		}
+	case *validating.Policy:
+		definition, binding = validating.NewValidatingAdmissionPolicyAccessor(o), func(b runtime.Object) generic.BindingAccessor {
+			return validating.NewValidatingAdmissionPolicyBindingAccessor(b.(*validating.PolicyBinding))
+		}
+	}
+	matches, _, _, err := m.DefinitionMatches(k, k.objects.interfaces(), definition)
+	return err == nil && matches && slices.ContainsFunc(p.bindings, func(b runtime.Object) bool {
+		matches, err := m.BindingMatches(k, k.objects.interfaces(), binding(b))
+		return err == nil && matches
+	})
 }
 
 func (k *call) validatingPolicies(ctx context.Context, matcher *matching.Matcher) error {

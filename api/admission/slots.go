@@ -3,6 +3,7 @@ package admission
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -11,10 +12,10 @@ import (
 // controllerCalls is how many requests of controllers call the same webhooks at once.
 const controllerCalls = 32
 
-// slots limits the requests that wait for webhooks, by the set of webhooks that they match. A set
-// may hold no more slots than remain free, so a dead one leaves room for all others. Beyond that,
-// a client is refused: to queue would hold its slot at the server that forwarded it. Controllers
-// hold nothing, so they queue. It is safe for concurrent use.
+// slots limits the clients' requests that wait for extensions, by the set of extensions that they
+// match. A set may hold no more slots than remain free, so a dead webhook leaves room for all
+// others. Beyond that a client is refused, because it also holds a slot of the server that
+// forwarded it. Controllers hold nothing, and are never refused. It is safe for concurrent use.
 type slots struct {
 	mu   sync.Mutex
 	free int // guarded by mu, as what follows
@@ -23,36 +24,54 @@ type slots struct {
 
 type slotSet struct {
 	clients, controllers int
-	calls                chan struct{} // of controllers
+	running              chan struct{}
 }
 
-func (s *slots) enter(ctx context.Context, names string, controller bool) (leave func(), err error) {
-	set, ok := s.count(names, controller, 1)
-	release := func() { s.count(names, controller, -1) }
-	switch {
-	case !ok:
-		release()
-		return nil, apierrors.NewTooManyRequests(fmt.Sprintf("too many requests are waiting for admission webhook %s; try again, and check that it responds", names), 1)
-	case !controller:
+// forCalls admits a request to webhooks. Only controllers queue.
+func (s *slots) forCalls(ctx context.Context, r *Request, name string) (leave func(), err error) {
+	r.beforeWait()
+	return s.enter(ctx, r, name, controllerCalls, r.Controller)
+}
+
+// forCEL admits one evaluation per core. Hundreds of expensive ones at once would starve Raft.
+func (s *slots) forCEL(ctx context.Context, r *Request, name string) (leave func(), err error) {
+	return s.enter(ctx, r, name, runtime.GOMAXPROCS(0), true)
+}
+
+func (r *Request) beforeWait() {
+	if r.Waiter != nil {
+		r.Waiter.BeforeWait()
+	}
+}
+
+func (s *slots) enter(ctx context.Context, r *Request, name string, width int, queue bool) (leave func(), err error) {
+	set, ok := s.count(name, width, r.Controller, 1)
+	release := func() { s.count(name, width, r.Controller, -1) }
+	if ok && !queue {
 		return release, nil
 	}
-	select {
-	case set.calls <- struct{}{}:
-		return func() { <-set.calls; release() }, nil
-	case <-ctx.Done():
-		release()
-		return nil, ctx.Err()
+	if ok {
+		if len(set.running) == cap(set.running) {
+			r.beforeWait()
+		}
+		select {
+		case set.running <- struct{}{}:
+			return func() { <-set.running; release() }, nil
+		case <-ctx.Done():
+		}
 	}
+	release()
+	return nil, apierrors.NewTooManyRequests(fmt.Sprintf("too many requests are waiting for admission %s; try again, and check why it is slow", name), 1)
 }
 
 // count changes the members of a set, and reports whether it is within its limit.
-func (s *slots) count(names string, controller bool, change int) (*slotSet, bool) {
+func (s *slots) count(name string, width int, controller bool, change int) (*slotSet, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	set := s.sets[names]
+	set := s.sets[name]
 	if set == nil {
-		set = &slotSet{calls: make(chan struct{}, controllerCalls)}
-		s.sets[names] = set
+		set = &slotSet{running: make(chan struct{}, width)}
+		s.sets[name] = set
 	}
 	if controller {
 		set.controllers += change
@@ -60,7 +79,7 @@ func (s *slots) count(names string, controller bool, change int) (*slotSet, bool
 		set.clients, s.free = set.clients+change, s.free-change
 	}
 	if set.clients+set.controllers == 0 {
-		delete(s.sets, names)
+		delete(s.sets, name)
 	}
 	return set, controller || set.clients <= s.free
 }

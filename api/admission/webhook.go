@@ -97,10 +97,7 @@ func (k *call) callWebhooks(ctx context.Context) error {
 	if err != nil || names == "" {
 		return err
 	}
-	if k.request.Waiter != nil {
-		k.request.Waiter.BeforeWebhook()
-	}
-	leave, err := k.chain.slots.enter(ctx, names, k.request.Controller)
+	leave, err := k.chain.slots.forCalls(ctx, &k.request, "webhook "+names)
 	if err != nil {
 		return err
 	}
@@ -128,7 +125,11 @@ func naming(source string, err error) error {
 func (k *call) matchingWebhooks(ctx context.Context) (string, error) {
 	var names []string
 	for _, h := range k.webhooks.hooks {
-		invocation, err := k.webhooks.plugin.ShouldCallHook(ctx, h, k, k.objects.interfaces(), k)
+		check := conditionCheck{ctx: ctx, call: k, hook: h}
+		invocation, err := check.run()
+		if check.refused != nil {
+			return "", check.refused
+		}
 		if err != nil && (len(names) == 0 || !k.webhooks.mutating) { // else an earlier one may yet add what it misses
 			return "", naming("webhook "+strconv.Quote(h.GetName()), err)
 		}
@@ -139,8 +140,30 @@ func (k *call) matchingWebhooks(ctx context.Context) (string, error) {
 	return strings.Join(names, ", "), nil
 }
 
-// VersionedAttribute implements generic.VersionedAttributeAccessor.
-func (k *call) VersionedAttribute(gvk schema.GroupVersionKind) (*kube.VersionedAttributes, error) {
+// conditionCheck matches one webhook, and holds a slot while its matchConditions are evaluated.
+type conditionCheck struct {
+	ctx     context.Context
+	call    *call
+	hook    webhook.WebhookAccessor
+	leave   func()
+	refused error
+}
+
+func (c *conditionCheck) run() (*generic.WebhookInvocation, *apierrors.StatusError) {
+	defer func() {
+		if c.leave != nil {
+			c.leave()
+		}
+	}()
+	return c.call.webhooks.plugin.ShouldCallHook(c.ctx, c.hook, c.call, c.call.objects.interfaces(), c)
+}
+
+// VersionedAttribute is called once, when everything but the conditions has matched.
+func (c *conditionCheck) VersionedAttribute(gvk schema.GroupVersionKind) (*kube.VersionedAttributes, error) {
+	k := c.call
+	if c.leave, c.refused = k.chain.slots.forCEL(c.ctx, &k.request, fmt.Sprintf("webhook %q (matchConditions)", c.hook.GetName())); c.refused != nil {
+		return nil, c.refused
+	}
 	return kube.NewVersionedAttributes(k, gvk, k.objects.interfaces())
 }
 

@@ -36,7 +36,7 @@ var allowed = map[string][]string{
 	"api/internal/discovery":   {"api/resource", "api/openapi", "api/internal/memo"},
 	"api/internal/memo":        {},
 	"api/internal/tunnel":      {"fsm", "api/resource", "api/index", "api/wire"},
-	"api/admission/...":        {"fsm", "api/resource", "api/index", "api/admission/..."},
+	"api/admission/...":        {"fsm", "api/resource", "api/index", "api/openapi"},
 	"api/dashboard":            {},
 	"api/internal/aggregator":  {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
 	"api/internal/flowcontrol": {"fsm", "api/resource", "api/rbac"},
