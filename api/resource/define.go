@@ -207,7 +207,7 @@ func defineValidation[T object](k *Kind, t typed[T]) {
 		if t.warnings != nil {
 			warnings = append(warnings, t.warnings(obj.(T))...)
 		}
-		return append(warnings, kubernetesWarnings(obj.(T))...)
+		return append(warnings, kubernetesWarnings(k.GVK.Group, obj.(T))...)
 	}
 	if t.setStatus == nil {
 		return

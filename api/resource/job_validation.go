@@ -166,7 +166,7 @@ func validateJobUpdate(n, o *batchv1.Job) field.ErrorList {
 		errs = append(errs, apivalidation.ValidateImmutableField(now, was, specPath.Child(name))...)
 	}
 	a, b := &n.Spec, &o.Spec
-	together := isIndexed(a) && isIndexed(b) && apiequality.Semantic.DeepEqual(a.Completions, a.Parallelism) && apiequality.Semantic.DeepEqual(b.Completions, b.Parallelism)
+	together := isIndexed(a) && isIndexed(b) && apiequality.Semantic.DeepEqual(a.Completions, a.Parallelism)
 	if !together { // otherwise the Job gets another size
 		keep("completions", a.Completions, b.Completions)
 	}

@@ -155,27 +155,26 @@ func keepAllocated(n, o *corev1.Service) {
 	if !hasNodePorts(&n.Spec) || !hasNodePorts(&o.Spec) {
 		return
 	}
-	type portKey struct {
-		protocol corev1.Protocol
-		port     int32
+	keepNodePorts(n, o, func(p corev1.ServicePort) string { return p.Name })
+	keepNodePorts(n, o, func(p corev1.ServicePort) string { return fmt.Sprint(p.Port, p.Protocol) }) // a renamed port
+	if needsHealthCheckPort(&n.Spec) && needsHealthCheckPort(&o.Spec) {
+		setDefault(&n.Spec.HealthCheckNodePort, o.Spec.HealthCheckNodePort)
 	}
-	used := map[int32]bool{}
+}
+
+// keepNodePorts gives a port without a node port that of the old port with the same key, if it is free.
+func keepNodePorts(n, o *corev1.Service, key func(corev1.ServicePort) string) {
+	used, former := map[int32]bool{}, map[string]int32{}
 	for _, p := range n.Spec.Ports {
 		used[p.NodePort] = true
 	}
-	former := map[portKey]int32{}
 	for _, p := range o.Spec.Ports {
-		former[portKey{p.Protocol, p.Port}] = p.NodePort
+		former[key(p)] = p.NodePort
 	}
-	for i := range n.Spec.Ports {
-		p := &n.Spec.Ports[i]
-		if port := former[portKey{p.Protocol, p.Port}]; p.NodePort == 0 && port != 0 && !used[port] {
-			p.NodePort = port
-			used[port] = true
+	for i, p := range n.Spec.Ports {
+		if port := former[key(p)]; !used[port] {
+			setDefault(&n.Spec.Ports[i].NodePort, port)
 		}
-	}
-	if needsHealthCheckPort(&n.Spec) && needsHealthCheckPort(&o.Spec) {
-		setDefault(&n.Spec.HealthCheckNodePort, o.Spec.HealthCheckNodePort)
 	}
 }
 

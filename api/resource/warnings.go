@@ -9,13 +9,11 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
-	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	eventsv1 "k8s.io/api/events/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	nodev1 "k8s.io/api/node/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -23,7 +21,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
-	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 )
 
 // Lenient turns errors into warnings. It is for rules of Kubernetes that a release did not have,
@@ -83,9 +80,10 @@ func validateSubdomain(name string, at *field.Path) field.ErrorList {
 }
 
 // kubernetesWarnings returns the warnings that Kubernetes has for a valid object, and Lenient ones.
-func kubernetesWarnings(obj object) []string {
+func kubernetesWarnings(group string, obj object) []string {
 	var w warnings
-	w.metadata(obj)
+	w.name(obj)
+	w.finalizers(group, obj)
 	if template, at := templateOf(obj); template != nil {
 		w.pod(&template.ObjectMeta, &template.Spec, at)
 	}
@@ -105,6 +103,10 @@ func kubernetesWarnings(obj object) []string {
 		w.limitRange(o)
 	case *corev1.PersistentVolumeClaim:
 		w.wholeBytes(o.Spec.Resources.Requests, specPath.Child("resources", "requests"))
+	case *appsv1.StatefulSet:
+		for i, claim := range o.Spec.VolumeClaimTemplates {
+			w.wholeBytes(claim.Spec.Resources.Requests, specPath.Child("volumeClaimTemplates").Index(i).Child("resources", "requests"))
+		}
 	case *corev1.PersistentVolume:
 		w.wholeBytes(o.Spec.Capacity, specPath.Child("capacity"))
 		if a := o.Spec.NodeAffinity; a != nil {
@@ -151,23 +153,35 @@ func UpdateWarnings(new, old runtime.Object) []string {
 	return w
 }
 
-var standardFinalizers = []string{string(corev1.FinalizerKubernetes), metav1.FinalizerOrphanDependents, metav1.FinalizerDeleteDependents}
-
-func (w *warnings) metadata(obj object) {
+func (w *warnings) name(obj object) {
 	use := ""
 	switch obj.(type) {
 	case *corev1.Pod:
 		use = "the Pod's hostname"
 	case *corev1.ReplicationController, *appsv1.ReplicaSet, *appsv1.Deployment, *batchv1.Job, *batchv1.CronJob:
 		use = "Pod names and hostnames"
-	case *corev1.Event, *coordinationv1.Lease, *policyv1.PodDisruptionBudget, *nodev1.RuntimeClass, *apiregistrationv1.APIService:
-		return // Kubernetes takes any finalizer on these
 	}
 	if name := obj.GetName(); use != "" && (len(name) > validation.DNS1123LabelMaxLength || strings.Contains(name, ".")) {
 		w.add("metadata.name", "this is used in %s, which can result in surprising behavior; a DNS label is recommended: %v", use, validation.IsDNS1123Label(name))
 	}
+}
+
+var (
+	standardFinalizers = []string{string(corev1.FinalizerKubernetes), metav1.FinalizerOrphanDependents, metav1.FinalizerDeleteDependents}
+	// anyFinalizerGroups are the API groups in which Kubernetes takes finalizers without a domain.
+	anyFinalizerGroups = []string{"admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io", "coordination.k8s.io", "node.k8s.io", "policy"}
+)
+
+func (w *warnings) finalizers(group string, obj object) {
 	for i, name := range obj.GetFinalizers() {
-		if !strings.Contains(name, "/") && !slices.Contains(standardFinalizers, name) {
+		if strings.Contains(name, "/") || slices.Contains(standardFinalizers, name) || slices.Contains(anyFinalizerGroups, group) {
+			continue
+		}
+		switch obj.(type) {
+		case *corev1.Event:
+		case *Custom:
+			w.add("metadata.finalizers", "%q: prefer a domain-qualified finalizer name to avoid accidental conflicts with other finalizer writers", name)
+		default:
 			w.lenient(field.Invalid(metadataPath.Child("finalizers").Index(i), name, "name is neither a standard finalizer name nor is it fully qualified"))
 		}
 	}

@@ -2,6 +2,7 @@ package resource
 
 import (
 	"fmt"
+	"reflect"
 	"strconv"
 	"strings"
 
@@ -148,6 +149,9 @@ func (w *warnings) container(s *corev1.PodSpec, c *corev1.Container, path *field
 	w.wholeBytes(c.Resources.Requests, path.Child("resources", "requests"))
 	w.lenient(validateEnvReferences(c, true, path)...)
 	for _, i := range repeats(c.Env, func(e corev1.EnvVar) string { return e.Name }) {
+		if strings.Contains(c.Env[i].Value, "$("+c.Env[i].Name+")") {
+			continue // it extends the earlier one
+		}
 		w.add(path.Child("env").Index(i), "hides previous definition of %q, which may be dropped when using apply", c.Env[i].Name)
 	}
 	for i, e := range c.Env {
@@ -162,6 +166,9 @@ func (w *warnings) container(s *corev1.PodSpec, c *corev1.Container, path *field
 		w.lenient(validateOptional(&p.RestartPolicy, resize.Index(i).Child("restartPolicy"), corev1.NotRequired, corev1.RestartContainer)...)
 	}
 	if c.SecurityContext != nil {
+		if ptr.Deref(c.SecurityContext.ProcMount, "") == corev1.UnmaskedProcMount && ptr.Deref(s.HostUsers, true) {
+			w.lenient(field.Invalid(path.Child("securityContext", "procMount"), corev1.UnmaskedProcMount, "`hostUsers` must be false to use `Unmasked`"))
+		}
 		w.appArmor(c.SecurityContext.AppArmorProfile, path.Child("securityContext"))
 	}
 	if c.Lifecycle == nil {
@@ -229,6 +236,9 @@ func (w *warnings) volume(v *corev1.Volume, path *field.Path) {
 		w.wholeBytes(t.Spec.Resources.Requests, at.Child("spec", "resources", "requests"))
 	case v.Projected != nil:
 		for i, s := range v.Projected.Sources {
+			if len(setSources(reflect.ValueOf(s))) > 1 {
+				w.lenient(field.Forbidden(path.Child("projected", "sources").Index(i), "may not specify more than 1 volume type per source"))
+			}
 			switch {
 			case s.Secret != nil:
 				keys(s.Secret.Items)

@@ -98,6 +98,18 @@ var differences = []difference{
 		why:   "Flows share the server by weight and have no concurrency limit of their own.",
 		cases: `^PriorityLevelConfiguration .*nominalConcurrencyShares`, text: func(text string) bool { return strings.Contains(text, "join the flow") },
 	}, {
+		what:  "A ValidatingAdmissionPolicy gets its status in the response to the write.",
+		why:   "No separate controller is needed for it.",
+		cases: `^ValidatingAdmissionPolicy .*: 20. (status={} )?\| 20. status.observedGeneration=.( status.typeChecking={})?$`,
+	}, {
+		what:  "Rejected at once: a quota on a resource that is not counted, a sysctl that is not namespaced, a StatefulSet name above 52 characters.",
+		why:   "The quota would limit nothing, and the pods could not start.",
+		cases: `^rules (uncounted quota|node sysctl|long set name) is: 201 .*\| 422`,
+	}, {
+		what:  "Several PriorityClasses may be the `globalDefault`; the lowest value applies.",
+		why:   "Earlier releases accepted that.",
+		cases: `^rules second default class is: 403 \| 201`,
+	}, {
 		what:  "ServiceCIDR is read-only.",
 		why:   "The server flag `--service-cidr` sets it.",
 		cases: `^defaults service CIDR is: 201 .*\| 405`,

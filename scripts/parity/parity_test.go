@@ -2,7 +2,9 @@ package parity
 
 import (
 	"flag"
+	"fmt"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -65,6 +67,35 @@ func TestEveryKindHasASample(t *testing.T) {
 		}
 	}
 }
+
+// A struct that no sample has hides its fields from the test.
+func TestSamplesReachEveryStruct(t *testing.T) {
+	reached, absent := map[reflect.Type]bool{}, map[reflect.Type]string{}
+	for _, m := range readSamples(t) {
+		for _, f := range m.fields {
+			typ := f.typ
+			if typ.Kind() == reflect.Slice {
+				typ = typ.Elem()
+			}
+			rejected := slices.ContainsFunc(resource.FieldEffects(), func(e resource.FieldEffect) bool {
+				return e.Effect == "rejected" && len(e.Values) == 0 && (e.Type == typ.Name() || slices.Contains(e.Fields, fmt.Sprint(f.steps[len(f.steps)-1])))
+			})
+			if f.value != nil {
+				reached[typ] = true
+			} else if typ.Kind() == reflect.Struct && f.steps[0] != "status" && !rejected && len(field{typ: typ, value: object{}}.below()) > 0 {
+				absent[typ] = m.kind.GVK.Kind + " " + f.String()
+			}
+		}
+	}
+	for typ, where := range absent {
+		if !reached[typ] && !slices.Contains(unsampled, typ.Name()) {
+			t.Errorf("no sample has a %s, as in %s; add one and run with -record", typ, where)
+		}
+	}
+}
+
+// unsampled are the structs that a new object cannot have, or that only the scenarios can compare.
+var unsampled = []string{"EphemeralContainer", "ManagedFieldsEntry", "NodeConfigSource", "ExemptPriorityLevelConfiguration"}
 
 func writeAnswers(t *testing.T, file string, results []result) {
 	var order []string

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"sigs.k8s.io/yaml"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -84,7 +85,7 @@ func readSamples(t *testing.T) (samples []sample) {
 		u := unstructured.Unstructured{Object: obj}
 		k := resource.ByKind(u.GroupVersionKind())
 		if k == nil {
-			continue // not served
+			t.Fatalf("%s is not served", u.GroupVersionKind())
 		}
 		fields := field{typ: reflect.TypeOf(k.New()).Elem(), value: obj}.below()
 		for _, f := range fields {
@@ -108,6 +109,7 @@ func at(steps ...any) field { return field{steps: steps} }
 
 // run takes the sample through its life. All variations are dry runs.
 func (m sample) run(s *session) {
+	s.ignoreStatus = false
 	all := s.collection(m.kind)
 	one := all + "/" + m.name
 	manifest := at("status").with(m.object, nil)
@@ -168,6 +170,9 @@ func (m sample) run(s *session) {
 var macros = strings.NewReplacer("$C", "containers: [{name: c, image: i}]",
 	"$T", "selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}")
 
+// gadgets is the custom kind that a scenario defines.
+var gadgets = &resource.Kind{GVK: schema.GroupVersionKind{Group: "example.com", Version: "v1", Kind: "Gadget"}, Resource: "gadgets", Namespaced: true}
+
 // request sends a line of a scenario. A change is told from the object as it was before.
 func (s *session) request(line string) {
 	label, line, _ := strings.Cut(line, ": ")
@@ -175,13 +180,18 @@ func (s *session) request(line string) {
 	target, text, _ := strings.Cut(line, " ")
 	path, _, _ := strings.Cut(target, "?")
 	plural, name, _ := strings.Cut(path, "/")
-	kinds := resource.All()
+	kinds := append(resource.Served(), gadgets)
 	k := kinds[slices.IndexFunc(kinds, func(k *resource.Kind) bool { return k.Resource == plural })]
 	prefix := strings.TrimSuffix(s.collection(k), plural)
 
 	var body any
 	if err := yaml.Unmarshal([]byte(macros.Replace(text)), &body); err != nil {
 		s.Fatalf("%s: %v", label, err)
+	}
+	if verb == "DEFINE" {
+		made := unstructured.Unstructured{Object: s.need(s.send("POST", prefix+target, body))}
+		s.settled(k, prefix+target+"/"+made.GetName())
+		return
 	}
 	if verb == "POST" || verb == "PUT" || verb == "APPLY" {
 		u := unstructured.Unstructured{Object: body.(object)}

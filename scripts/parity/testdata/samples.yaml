@@ -562,3 +562,12 @@
       additionalPrinterColumns: [{name: Size, type: integer, jsonPath: .size}]
       selectableFields: [{jsonPath: .size}]
       schema: {openAPIV3Schema: {type: object, properties: {size: {type: integer, default: 1, x-kubernetes-validations: [{rule: self > 0}]}}}}
+- apiVersion: apiextensions.k8s.io/v1
+  kind: CustomResourceDefinition
+  metadata: {name: converts.example.com}
+  spec:
+    group: example.com
+    scope: Cluster
+    names: {plural: converts, kind: Convert}
+    conversion: {strategy: Webhook, webhook: {conversionReviewVersions: [v1], clientConfig: {service: {namespace: other, name: absent, path: /convert, port: 8443}}}}
+    versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, externalDocs: {description: text}}}}]
