@@ -23,7 +23,13 @@ export function Drill({ namespace }: { namespace: string }) {
   const start = (form: FormData) =>
     request(path, {
       method: "POST",
-      body: { fault, namespace, rounds: Number(form.get("rounds")), probes: form.getAll("probe").filter(Boolean) },
+      body: {
+        fault,
+        namespace,
+        rounds: Number(form.get("rounds")),
+        podImage: form.get("image"),
+        probes: form.getAll("probe").filter(Boolean),
+      },
     });
   return (
     <>
@@ -42,6 +48,9 @@ export function Drill({ namespace }: { namespace: string }) {
           </label>
           <label>
             URL of your Service to probe (optional) <input name="probe" type="url" />
+          </label>
+          <label>
+            Image for timing a new pod (optional) <input name="image" />
           </label>
         </Confirm>
       </header>
@@ -112,7 +121,7 @@ function Run({ running, phase, timeline, passed, report, error }: State) {
             <img src={image(timeline)} alt="Timeline of acknowledged requests, the fault and the election" />
           </div>
         )}
-        {report && <pre>{report}</pre>}
+        {report && <pre class="report">{report}</pre>}
       </div>
     </Section>
   );

@@ -40,8 +40,8 @@ export function Overview({ namespace, stale }: { namespace: string; stale: boole
   const notReady = useMemo(() => pods.rows.filter((pod) => toneOf(pod) !== "ok"), [pods.rows]);
   const problems = problemsOf([
     ...machines.filter((f) => !reported.has(f.check + f.subject)),
-    ...examined,
     ...podFindings(notReady),
+    ...examined,
   ]);
 
   const headline = () => {

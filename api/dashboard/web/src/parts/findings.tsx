@@ -34,7 +34,10 @@ export function Findings({ problems }: { problems: Finding[] }) {
               <strong>{f.href ? <a href={f.href}>{f.message}</a> : f.message}</strong>
             </p>
             <p class="muted">
-              Remedy: {f.remedy?.split("`").map((part, i) => (i % 2 ? <code key={part}>{part}</code> : part))}
+              Remedy:{" "}
+              {f.remedy
+                ?.split(/(`[^`]+`|--[a-z-]+)/)
+                .map((part, i) => (i % 2 ? <code key={part}>{part.replaceAll("`", "")}</code> : part))}
             </p>
           </div>
           <small class="muted">

@@ -1,0 +1,95 @@
+// scripts/e2e/dashboard_test.go starts the cluster and sets the environment.
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { chromium } from "playwright-core";
+
+/** @typedef {import("playwright-core").Page} Page */
+
+const browser = await chromium.launch({
+  executablePath: process.env.CHROMIUM,
+  args: ["--disable-gpu", "--disable-quic"],
+});
+/** @type {import("node:child_process").ChildProcess[]} */
+const proxies = [];
+/** Exceptions, policy violations and requests to other origins. @type {string[]} */
+export const incidents = [];
+
+export async function close() {
+  for (const proxy of proxies) proxy.kill();
+  await browser.close();
+}
+
+/** @param {string} words */
+export const sheepctl = (words, input = "") =>
+  execFileSync("sheepctl", words.split(" "), { input, encoding: "utf8" }).trim();
+
+/** @param {object} object */
+export const apply = (object) => sheepctl("apply -f -", JSON.stringify(object));
+
+/** @param {string} action */
+export const control = async (action) =>
+  assert.ok((await fetch(`${process.env.CONTROL}/${action}`, { method: "POST" })).ok);
+
+/** @param {string[]} flags @returns {Promise<string>} the link */
+export function startProxy(...flags) {
+  const proxy = spawn("sheepctl", ["ui", "--no-browser", "--port", "0", ...flags], {
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  proxies.push(proxy);
+  return new Promise((resolve, reject) => {
+    proxy.stdout.on("data", (text) => resolve(/http\S+/.exec(text)?.[0] ?? ""));
+    proxy.on("exit", (code) => reject(new Error(`sheepctl ui exited with ${code}`)));
+  });
+}
+
+/** Opens a URL in a new browser profile. @param {string} url */
+export async function open(url, watched = true) {
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 1280, height: 800 } });
+  context.setDefaultTimeout(120_000);
+  const page = await context.newPage();
+  if (watched) {
+    page.on("pageerror", (error) => incidents.push(String(error.stack)));
+    page.on("console", (m) => /Content Security|Trusted/.test(m.text()) && incidents.push(m.text()));
+    page.on("request", (r) => new URL(r.url()).origin !== new URL(url).origin && incidents.push(r.url()));
+  }
+  await page.goto(url, { waitUntil: "commit" });
+  return page;
+}
+
+/** @param {Page} page @param {string} route */
+export const go = (page, route) => page.goto(new URL(`#${route}`, page.url()).href);
+
+/** @param {Page} page @param {string | RegExp} text */
+export async function see(page, text, within = "body") {
+  try {
+    await page.locator(within).getByText(text).filter({ visible: true }).first().waitFor();
+  } catch (cause) {
+    throw new Error(`no ${text} in ${within}:\n${await page.innerText("body")}`, { cause });
+  }
+}
+
+/** @param {Page} page @param {string | RegExp} name */
+export const follow = (page, name) => page.getByRole("link", { name, exact: true }).first().click();
+
+/** Presses a button, and confirms. @param {Page} page @param {string} name */
+export async function act(page, name) {
+  await page.getByRole("button", { name, exact: true }).click();
+  await page.getByRole("dialog").getByRole("button", { name }).click();
+}
+
+/** Checks that the page fits three widths, and saves pictures in $SCREENSHOTS. @param {Page} page @param {string} name */
+export async function look(page, name) {
+  for (const width of [375, 820, 1280]) {
+    await page.setViewportSize({ width, height: 800 });
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width, `${name} overflows`);
+    if (!process.env.SCREENSHOTS) continue;
+    for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
+      await page.emulateMedia({ colorScheme });
+      await page.screenshot({
+        path: `${process.env.SCREENSHOTS}/${name}-${width}-${colorScheme}.png`,
+        fullPage: true,
+        caret: "initial",
+      });
+    }
+  }
+}

@@ -1,0 +1,114 @@
+// Package ui is the loopback proxy of `sheepctl ui`. It serves the dashboard's files, forwards
+// the page's API requests with the user's credentials, and offers below /local/ what needs a
+// client outside the cluster: the survey of all servers, doctor and drills.
+package ui
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"k8s.io/client-go/rest"
+
+	"github.com/shepherd-project/shepherd/api/dashboard"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/doctor"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+)
+
+// maxBody limits what the page may send, in bytes.
+const maxBody = 64 << 10
+
+// Config describes a proxy.
+type Config struct {
+	Cluster   survey.Cluster
+	API       *rest.Config // fails over by itself
+	Namespace string       // that the page shows first; "" for all
+	Port      uint16
+	NoBrowser bool
+	Out       io.Writer
+}
+
+// Run serves until ctx ends, and then waits for a running drill to clean up.
+func Run(ctx context.Context, cfg Config) error {
+	api, err := newUpstream(cfg.API)
+	if err != nil {
+		return err
+	}
+	listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", cfg.Port))
+	if err != nil {
+		return fmt.Errorf("%w; choose another --port, or omit it", err)
+	}
+	link := "http://" + listener.Addr().String() + dashboard.Path + "#token="
+	s := newSession(func(token string) { fmt.Fprintf(cfg.Out, "A browser signed in. For another one: %s%s\n", link, token) })
+	fmt.Fprintf(cfg.Out, "Dashboard: %s%s\nThe link works once. Press Ctrl-C to stop.\n", link, s.token)
+	if !cfg.NoBrowser {
+		defer openBrowser(link+s.token, func(err error) { fmt.Fprintf(cfg.Out, "Cannot start a browser (%v): open the link yourself.\n", err) })()
+	}
+	drills := &drills{cluster: cfg.Cluster}
+	defer drills.close(cfg.Out)
+
+	server := &http.Server{
+		Handler: routes(cfg, s, api, drills), ReadHeaderTimeout: 10 * time.Second,
+		BaseContext: func(net.Listener) context.Context { return ctx },
+	}
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })() // Serve reports the end
+	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+func routes(cfg Config, s *session, api *upstream, drills *drills) http.Handler {
+	private := http.NewServeMux()
+	for _, path := range []string{"/api", "/api/", "/apis", "/apis/"} {
+		private.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) { api.forward(w, r, r.URL.RequestURI()) })
+	}
+	private.HandleFunc("GET /local/session", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, map[string]string{"namespace": cfg.Namespace})
+	})
+	private.HandleFunc("GET /local/status", func(w http.ResponseWriter, r *http.Request) {
+		if result, err := cfg.Cluster.Ask(r.Context()); err == nil {
+			writeJSON(w, result)
+		} else {
+			api.forward(w, r, wire.PathStatus) // its status code tells a refusal from an outage
+		}
+	})
+	private.HandleFunc("GET /local/doctor", func(w http.ResponseWriter, r *http.Request) {
+		writeJSON(w, doctor.Examine(r.Context(), cfg.Cluster, io.Discard).Findings)
+	})
+	drills.register(private)
+
+	public := http.NewServeMux()
+	public.Handle("GET /{$}", http.RedirectHandler(dashboard.Path, http.StatusFound))
+	public.HandleFunc("POST /local/login", s.login)
+	public.HandleFunc("GET /local/stream", func(w http.ResponseWriter, r *http.Request) { api.stream(w, r, s) })
+	public.Handle("/", s.require(private))
+	return loopbackOnly(dashboard.Handler(sameOriginOnly(http.MaxBytesHandler(public, maxBody))))
+}
+
+func writeJSON(w http.ResponseWriter, v any) {
+	data, err := json.Marshal(v)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(data) // fails only if the page has gone
+}
+
+// readJSON responds with 400 and returns false if the body does not fit v.
+func readJSON(w http.ResponseWriter, r *http.Request, v any) bool {
+	decoder := json.NewDecoder(r.Body)
+	decoder.DisallowUnknownFields()
+	err := decoder.Decode(v)
+	if err != nil {
+		http.Error(w, "invalid request body: "+err.Error(), http.StatusBadRequest)
+	}
+	return err == nil
+}
