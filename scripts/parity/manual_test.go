@@ -36,7 +36,9 @@ Kubernetes on purpose, and the [fields](#fields) that it does not honor.
 A [differential test](../../scripts/parity/doc.go) omits, breaks and changes the fields of sample objects of every
 writable kind. It compares status codes, returned objects and the subjects of warnings with responses recorded from
 kube-apiserver 1.34.3, and fails on any difference that is not listed here. It does not compare error messages or the
-behavior of controllers.
+behavior of controllers. Extensions have further differences at run time: see
+[custom resources](custom-resources.md#differences-from-kubernetes), [admission](admission.md#differences-from-kubernetes)
+and [aggregation](aggregation.md#differences-from-kubernetes).
 
 A stored object stays updatable when a later release adds a validation rule: what it already had is accepted.
 `
