@@ -307,8 +307,8 @@ func TestCRDRefused(t *testing.T) {
 	})
 
 	// A rule whose estimate passes is stopped by its cost at run time.
-	f.want(post("as", "example.com", "A", many(1, `{"type":"array","maxItems":900,"items":{"type":"integer"},"x-kubernetes-validations":[{"rule":"self.all(a, self.all(b, a == b))"}]}`)), 201, "")
-	f.want(f.do("POST", "/apis/example.com/v1/as", typeJSON, `{"metadata":{"name":"a"},"p0":[1`+strings.Repeat(",1", 899)+"]}"), 422, "cost limit")
+	f.want(post("as", "example.com", "A", many(1, `{"type":"string","maxLength":200000,"x-kubernetes-validations":[{"rule":"self.matches('`+strings.Repeat("x", 300)+`')"}]}`)), 201, "")
+	f.want(f.do("POST", "/apis/example.com/v1/as", typeJSON, `{"metadata":{"name":"a"},"p0":"`+strings.Repeat("x", 200_000)+`"}`), 422, "cost limit")
 
 	f.want(post("bs", "example.com", "A", object), 201, "already in use by as.example.com")
 	f.want(f.do("GET", "/apis/example.com/v1/bs", "", ""), 404, "")

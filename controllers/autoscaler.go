@@ -168,6 +168,9 @@ func (a *autoscaler) rescale(c *change, size int32, reason string) {
 			return
 		}
 	}
+	if def := a.kind.Definition; def != nil && def.Storage == a.kind && scaled.GetObjectKind().GroupVersionKind() == a.kind.GVK {
+		scaled = a.kind.Bind(scaled).(object) // takeOwnership needs its scale; no conversion follows
+	}
 	c.live(a.target).update(a.target, scaled)
 	at := a.stamp()
 	a.next.Status.LastScaleTime = &at

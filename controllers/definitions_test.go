@@ -101,10 +101,13 @@ func TestAutoscalerOfCustomKind(t *testing.T) {
 		s.says(autoscalingv2.AbleToScale, corev1.ConditionFalse, "FailedGetScale")
 		defineWidgets(s.testCluster, "widgets")
 		widget := createWidget(s.testCluster, "web", 2)
+		edit(s.testCluster, widget, func(w *resource.Custom) { w.Labels = map[string]string{resource.LabelManagedBy: "Helm"} })
 		s.load = 200
 		s.look()
-		if got := read(s.testCluster, widget); got.Content["spec"].(map[string]any)["size"] != int64(4) || got.Generation != 2 {
+		if got := read(s.testCluster, widget); got.Content["spec"].(map[string]any)["size"] != int64(4) || got.Generation != 3 {
 			s.t.Errorf("generation %d: %v", got.Generation, got.Content)
+		} else if len(got.ManagedFields) != 1 || got.ManagedFields[0].Subresource != "scale" {
+			s.t.Errorf("managed fields: %v", got.ManagedFields)
 		}
 	})
 }
