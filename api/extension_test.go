@@ -154,6 +154,11 @@ func TestExtensionProxy(t *testing.T) {
 		t.Errorf("a broken write was sent %d times, and answered with %v", writes.Load(), r.header)
 	}
 
+	for request, want := range map[[2]string]bool{{"GET", ""}: false, {"GET", "?watch=1"}: false, {"POST", ""}: true, {"GET", "/a/exec"}: true} {
+		if info, _ := routeExtension(f.server.Aggregator, httptest.NewRequest(request[0], notesPath+request[1], nil)); isAudited(info, 200) != want {
+			t.Errorf("%v: audited is not %v", request, want)
+		}
+	}
 	watch := f.open(testContext(t), "admin", notesPath+"?watch=1", "")
 	defer watch.Body.Close()
 	if line, err := bufio.NewReader(watch.Body).ReadString('\n'); line != "event\n" {

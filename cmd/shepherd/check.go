@@ -45,7 +45,7 @@ func checkHost(s *settings, args, environ []string, stdout, stderr io.Writer) in
 func (s *settings) hostCheck() hostcheck.Host {
 	return hostcheck.Host{
 		Server: s.isServer(), Agent: s.isAgent(), DataDir: s.DataDir, RunDir: s.RunDir,
-		Addr: s.Addr, Advertise: s.Advertise, LocalAddr: s.agent.LocalAddr, Join: s.Join, TokenFile: s.TokenFile,
+		Addr: s.Addr, Advertise: s.Advertise, LocalAddr: s.agent.LocalAddr, KubeletPort: s.agent.KubeletPort, Join: s.Join, TokenFile: s.TokenFile,
 		Shim: s.agent.ShimPath, DNS: s.agent.DNSPath, DNSServers: s.agent.DNS.Servers, Backups: s.backups,
 		LeaveFirewall: s.agent.HostFirewall == "off", CIDRs: []netip.Prefix{s.controllers.ClusterCIDR, s.controllers.ServiceCIDR},
 	}
