@@ -149,3 +149,12 @@ func TestMarkupStaysText(t *testing.T) {
 		}
 	}
 }
+
+func TestFaultPrecedesItsElection(t *testing.T) {
+	asked, late := time.Unix(1, 0), time.Unix(3, 0)
+	r := Report{FaultTime: late, HealedMillis: new(int64(500)),
+		Timeline: Timeline{Events: []Event{{Kind: wire.EventElected, Term: 1, Time: time.Unix(2, 0)}, {Kind: eventFault, Time: late}}}}
+	if r.backdate(asked); !r.FaultTime.Equal(asked) || *r.HealedMillis != 2500 || r.Timeline.Events[0].Kind != eventFault {
+		t.Error(&r)
+	}
+}

@@ -134,6 +134,7 @@ func (r *run) endure(ctx context.Context, report *Report) {
 func (r *run) measure(report *Report, load *load) {
 	t := r.recorder.snapshot()
 	report.Timeline, report.Acknowledged, report.Unacknowledged = t, len(load.acked), load.failed
+	report.backdate(r.asked)
 	report.GapMillis = gap(load.times, r.asked, t.End).Milliseconds()
 	report.ReadGapMillis = gap(t.responses(groupReads), r.asked, t.End).Milliseconds()
 	for _, p := range r.probes {

@@ -161,3 +161,21 @@ func (r *Report) Err() error {
 	}
 	return fmt.Errorf("the drill failed: %s", strings.Join(messages, "; "))
 }
+
+// backdate moves the fault to the time of its request if an election seems to precede it: a busy
+// machine has then read the leader's response late.
+func (r *Report) backdate(asked time.Time) {
+	t := &r.Timeline
+	if !slices.ContainsFunc(t.Events, func(e Event) bool {
+		return e.Kind == wire.EventElected && e.Term > r.Before.Term && e.Time.Before(r.FaultTime)
+	}) {
+		return
+	}
+	late := r.FaultTime.Sub(asked)
+	r.FaultTime, t.fault, t.faultEnd = asked, asked, t.faultEnd.Add(-late)
+	if r.HealedMillis != nil {
+		*r.HealedMillis += late.Milliseconds()
+	}
+	t.Events[slices.IndexFunc(t.Events, func(e Event) bool { return e.Kind == eventFault })].Time = asked
+	slices.SortStableFunc(t.Events, func(a, b Event) int { return a.Time.Compare(b.Time) })
+}
