@@ -233,6 +233,29 @@ func TestCustomWriteDependsOnCRD(t *testing.T) {
 	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{}`)), 422, "spec.size")
 }
 
+func TestCustomOpenAPIV3(t *testing.T) {
+	f := newWidgetFixture(t)
+	f.want(f.do("POST", crdsPath, typeJSON, definitionBody("as", "example.com", "A", `{"type":"object"}`)), 201, "")
+	urlOf := func(wants ...string) string {
+		paths, err := f.typed().Discovery().OpenAPIV3().Paths()
+		doc := paths["apis/example.com/v1"]
+		if err != nil || doc == nil {
+			t.Fatal(paths, err)
+		}
+		for _, want := range wants {
+			f.want(f.do("GET", doc.ServerRelativeURL(), "", ""), 200, want)
+		}
+		return doc.ServerRelativeURL()
+	}
+	before := urlOf("com.example.v1.A", "The paint.", "fieldValidation", "widgets/{name}/scale")
+	f.setInWidgetCRD(widgetSpec+"/description", `"Wishes."`)
+	if urlOf("Wishes.") == before {
+		t.Error("the hash has not changed with the schema")
+	}
+	f.want(f.do("GET", before, "", ""), 200, "Wishes.")
+	f.want(f.do("GET", "/openapi/v3/apis/example.com/v2", "", ""), 404, "")
+}
+
 func TestCustomWithKubectl(t *testing.T) {
 	f := newWidgetFixture(t)
 	doc, err := f.typed().Discovery().OpenAPISchema()
