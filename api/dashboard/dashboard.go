@@ -1,28 +1,42 @@
-// Package dashboard serves the files of the web dashboard, for servers and for `sheepctl ui`.
-// They hold no cluster data, so they need no credential and no leader: the page is an ordinary
+// Package dashboard serves the web dashboard, for servers and for `sheepctl ui`.
+// The page holds no cluster data, so it needs no credential and no leader: it is an ordinary
 // API client. Its source is in web; dist is built from that and committed.
 package dashboard
 
 import (
-	"embed"
+	"crypto/sha256"
+	_ "embed"
+	"encoding/base64"
+	"io"
 	"net/http"
-	"path"
 	"strings"
+	"sync"
 )
 
 // Path is where the page is served.
 const Path = "/ui/"
 
-// policy allows only the page's own files and origin. With Trusted Types and no policy for
-// them, the browser refuses to parse any string as markup.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; " +
-	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+// page has its script and style inline. Servers close an unauthenticated connection after one
+// response, and browsers do not retry the files that they were loading over it.
+//
+//go:embed dist/index.html
+var page string
 
-//go:embed dist
-var files embed.FS
+// policy allows exactly that script and style, and requests to the page's origin. With Trusted
+// Types and no policy for them, the browser refuses to parse any string as markup.
+var policy = sync.OnceValue(func() string {
+	return "default-src 'none'; script-src " + hashOf(`<script type="module">`, "</script>") + "; style-src " + hashOf("<style>", "</style>") +
+		"; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'" +
+		"; require-trusted-types-for 'script'; trusted-types 'none'"
+})
 
-// contentTypes replaces package mime, which reads the registry on Windows.
-var contentTypes = map[string]string{".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
+// hashOf returns the CSP hash source for the text between two tags of the page.
+func hashOf(start, end string) string {
+	_, text, _ := strings.Cut(page, start)
+	text, _, _ = strings.Cut(text, end)
+	sum := sha256.Sum256([]byte(text))
+	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
+}
 
 // Handler serves Path, and passes all other requests to next.
 func Handler(next http.Handler) http.Handler {
@@ -34,26 +48,21 @@ func Handler(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:
 			w.Header().Set("Allow", "GET, HEAD")
-			http.Error(w, "the dashboard's files are read-only", http.StatusMethodNotAllowed)
+			http.Error(w, "the dashboard's page is read-only", http.StatusMethodNotAllowed)
 		case name == "":
-			serveFile(w, r, "index.html")
+			servePage(w)
 		default:
-			serveFile(w, r, name)
+			http.NotFound(w, r)
 		}
 	})
 }
 
-func serveFile(w http.ResponseWriter, r *http.Request, name string) {
-	data, err := files.ReadFile("dist/" + name)
-	if err != nil {
-		http.NotFound(w, r)
-		return
-	}
+func servePage(w http.ResponseWriter) {
 	h := w.Header()
-	h.Set("Content-Type", contentTypes[path.Ext(name)]+"; charset=utf-8")
-	h.Set("Content-Security-Policy", policy)
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Content-Security-Policy", policy())
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-cache")
-	_, _ = w.Write(data) // fails only if the client has gone
+	_, _ = io.WriteString(w, page) // fails only if the client has gone
 }

@@ -14,9 +14,7 @@ func TestHandler(t *testing.T) {
 		code                      int
 	}{
 		{"GET", "/ui/", "text/html", 200},
-		{"GET", "/ui/app.js", "text/javascript", 200},
-		{"GET", "/ui/app.css", "text/css", 200},
-		{"HEAD", "/ui/icon.svg", "image/svg+xml", 200},
+		{"HEAD", "/ui/", "text/html", 200},
 		{"GET", "/ui", "", 302},
 		{"GET", "/ui/missing", "", 404},
 		{"GET", "/ui/../dashboard.go", "", 404},

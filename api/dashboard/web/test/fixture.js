@@ -48,6 +48,8 @@ export async function open(url, watched = true) {
   context.setDefaultTimeout(120_000);
   const page = await context.newPage();
   if (watched) {
+    // The page must be a single file; dashboard.go says why.
+    page.on("request", (r) => ["script", "stylesheet", "image"].includes(r.resourceType()) && incidents.push(r.url()));
     page.on("pageerror", (error) => incidents.push(String(error.stack)));
     page.on("console", (m) => /Content Security|Trusted/.test(m.text()) && incidents.push(m.text()));
     page.on("request", (r) => new URL(r.url()).origin !== new URL(url).origin && incidents.push(r.url()));

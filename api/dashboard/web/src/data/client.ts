@@ -69,12 +69,18 @@ type Sink = (text: string) => void;
 export async function stream(path: string, accept: string, signal: AbortSignal, sink: Sink) {
   signal.throwIfAborted();
   if (proxied) return socketStream(path, accept, signal, sink);
-  const { body } = await request(path, { accept, signal, timeout: 0 });
-  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+  // Servers allow a token's connection eight requests at once, for all tabs together. Hidden tabs give theirs up.
+  while (document.hidden) await sleep(200);
+  const stop = new AbortController();
+  document.addEventListener("visibilitychange", () => stop.abort(), { signal: stop.signal });
   try {
+    const { body } = await request(path, { accept, signal: AbortSignal.any([signal, stop.signal]), timeout: 0 });
+    const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
     for (let text: string | undefined = ""; text !== undefined; text = (await reader?.read())?.value) sink(text);
+  } catch (error) {
+    if (!stop.signal.aborted) throw error;
   } finally {
-    await reader?.cancel();
+    stop.abort();
   }
 }
 

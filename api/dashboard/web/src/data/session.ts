@@ -1,4 +1,4 @@
-import { credential, json, proxied } from "./client";
+import { codeOf, credential, json, proxied } from "./client";
 import { currentRoute } from "./route";
 
 export interface Session {
@@ -10,7 +10,8 @@ export async function openSession(): Promise<Session> {
   const { token } = currentRoute();
   if (token) history.replaceState(null, "", location.pathname);
   if (!proxied) {
-    await json("/api");
+    // The first request can meet the closing of the connection that brought the page.
+    await json("/api").catch((error) => (codeOf(error) ? Promise.reject(error) : json("/api")));
     return { namespace: "" };
   }
   const session = () => json<Session>("/local/session");

@@ -5,7 +5,7 @@ import { Notice } from "../parts/basics";
 export function SignIn({ error }: { error: Error }) {
   return (
     <main class="card signin">
-      <img src="icon.svg" alt="" width={40} height={40} />
+      <span class="logo" />
       <h1>Sign in to Shepherd</h1>
       {(proxied || credential.get() || codeOf(error) !== 401) && <Notice error={error} />}
       <p>

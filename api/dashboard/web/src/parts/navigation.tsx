@@ -26,7 +26,7 @@ export function Navigation({ route, children, ...scope }: Scope & { route: Route
   return (
     <header class="sidebar">
       <div class="brand">
-        <img src="icon.svg" alt="" width={26} height={26} />
+        <span class="logo" />
         <strong>Shepherd</strong>
         {children}
       </div>

@@ -1,4 +1,4 @@
-import { json } from "../data/client";
+import { json, proxied } from "../data/client";
 import { useCollection } from "../data/collection";
 import { some } from "../data/format";
 import { apiPath, type Kind, plural } from "../data/kinds";
@@ -74,7 +74,8 @@ export function Related({ kinds, metadata }: { kinds: Kind[]; metadata: Metadata
 }
 
 function Children({ kind, owner }: { kind: Kind; owner: Metadata }) {
-  const all = useCollection(kind, owner.namespace);
+  // Without the proxy there are too few streams to watch each kind, so these lists are polled.
+  const all = useCollection(proxied ? kind : { ...kind, verbs: ["list"] }, owner.namespace);
   const rows = all.rows.filter((row) => owns(owner, row.object));
   return (
     <>
