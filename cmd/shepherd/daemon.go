@@ -95,7 +95,7 @@ func (s *settings) listen(ctx context.Context) (net.Listener, error) {
 	config := net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 5 * time.Second, Count: 3}}
 	listener, err := config.Listen(ctx, "tcp", s.Addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("cannot listen on %s: another program uses this port, and `ss -ltnp` shows which; end it, or choose another port with --addr (%w)", s.Addr, err)
+		return nil, fmt.Errorf("cannot listen on %s: another program uses this port, and `ss -ltnp` shows which; stop it, or choose another port with --addr (%w)", s.Addr, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", s.Addr, err)
@@ -107,13 +107,13 @@ func (s *settings) listen(ctx context.Context) (net.Listener, error) {
 // end them.
 func (s *settings) checkRoot() error {
 	if s.isAgent() && os.Geteuid() != 0 {
-		return errors.New("only root can run pods, and end them: use sudo")
+		return errors.New("only root can run and stop pods: use sudo")
 	}
 	return nil
 }
 
 // exit ends the process without asking any part of it.
 func exit(reason error) {
-	fmt.Fprintf(os.Stderr, "shepherd: this server cannot go on: %v\n", reason)
+	fmt.Fprintf(os.Stderr, "shepherd: fatal server error: %v\n", reason)
 	os.Exit(1)
 }

@@ -178,7 +178,7 @@ func TestStoreCannotBeOpened(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("needs root, to become another user and to mount a full disk")
 	}
-	for mode, want := range map[string]string{modeServer: "wrong owner or mode", modeStandalone: "only root can run pods"} {
+	for mode, want := range map[string]string{modeServer: "wrong owner or mode", modeStandalone: "only root can run and stop pods"} {
 		t.Run("not root, "+mode, func(t *testing.T) {
 			dir := t.TempDir() // ours, mode 0755 at most
 			if err := os.Chmod(dir, 0o700); err != nil {
