@@ -14,6 +14,8 @@ TARGETS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VERSION  =
 WIRE     = github.com/shepherd-project/shepherd/api/wire
 CHECKOUT = $(shell [ -f .git ] && TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=v0.0.0-%cd-%H$$(git diff --quiet HEAD || echo +dirty))
+# GOFLAGS may turn that off, as build images often do. If git cannot read the checkout, the flag would fail the build.
+VCS      = $(shell [ -d .git ] && git rev-parse HEAD >/dev/null 2>&1 && echo -buildvcs=true)
 LDFLAGS  = -s -w -X $(WIRE).linkedVersion=$(VERSION) -X $(WIRE).linkedCheckout=$(CHECKOUT)
 # gRPC's trace page executes templates, which makes the linker keep every exported method.
 TAGS     = grpcnotrace
@@ -28,7 +30,7 @@ help: ## List the targets
 build: ## Build the static programs in bin
 	@echo '$(VERSION)' | grep -Eqx '(v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?)?' || { echo 'VERSION must look like v1.2.3 or v1.2.3-rc.1' >&2; exit 2; }
 	@mkdir -p $(BIN)
-	CGO_ENABLED=0 $(GO) build -trimpath -tags $(TAGS) -ldflags '$(LDFLAGS)' -o $(BIN)/ $(addprefix ./cmd/,$(PROGRAMS))
+	CGO_ENABLED=0 $(GO) build -trimpath $(VCS) -tags $(TAGS) -ldflags '$(LDFLAGS)' -o $(BIN)/ $(addprefix ./cmd/,$(PROGRAMS))
 
 dist: ## Build archives, deb, rpm and checksums in dist; TARGETS=linux/amd64 builds one platform
 	@GO=$(GO) MAKE=$(MAKE) scripts/dist/run '$(DIST)' $(TARGETS)
