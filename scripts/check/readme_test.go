@@ -49,7 +49,7 @@ func TestFolderReadmesStateTheDefaults(t *testing.T) {
 	for want, folder := range map[string]string{
 		"| " + ms(n.Timing.Heartbeat) + ", " + ms(n.Timing.Election) + ", " + ms(n.Timing.LeaderLease) + " |": "cluster",
 		"| " + ms(n.Timing.Ping) + ", " + ms(n.Timing.Silence) + ";":                                          "cluster",
-		fmt.Sprintf("disk stall timeout | %.0f s |", n.Timing.DiskStall.Seconds()):                                    "cluster",
+		fmt.Sprintf("disk stall timeout | %.0f s |", n.Timing.DiskStall.Seconds()):                            "cluster",
 		fmt.Sprintf("| %.0f h as long as three", n.DeadServerGrace.Hours()):                                   "cluster",
 		fmt.Sprintf("| %d (`--max-clients`)", p.MaxClients):                                                   "cluster",
 		fmt.Sprintf("| %d (`--max-node-connections`)", p.MaxPerNode):                                          "cluster",
