@@ -38,7 +38,7 @@ func newAdmission(s *Server) *admission.Chain {
 	}
 	return admission.New(admission.Config{
 		Decoder: s.decoder, EvictionGrace: s.cfg.Write.EvictionGrace,
-		Store: s.cfg.Store, Dial: s.tunnel.DialContext, Authorizer: authorizer.AuthorizerFunc(authorize), FieldTypes: fieldTypes,
+		Store: s.cfg.Store, Dial: s.tunnel.DialContext, Services: s.tunnel, Authorizer: authorizer.AuthorizerFunc(authorize), FieldTypes: fieldTypes,
 		MaxWaiting: s.cfg.Write.MaxAtOnce * 3 / 4, // even if one server has forwarded them all, it has slots left
 	})
 }

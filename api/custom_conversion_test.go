@@ -1,6 +1,7 @@
 package api
 
 import (
+	"crypto/tls"
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
@@ -167,4 +168,20 @@ func TestCustomConversionFaults(t *testing.T) {
 	if a, b := <-codes, <-codes; a+b != 200+201 {
 		t.Errorf("after the webhook came back: %d and %d", a, b)
 	}
+}
+
+func TestCustomConversionUsesOnlyReadyEndpoints(t *testing.T) {
+	f, server := newWidgetFixture(t), httptest.NewUnstartedServer(&conversionHook{})
+	chain, pair := hookCertificate()
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	f.putService("hook", "n1")
+	f.startAgent("n1", relayAgent(t, server.Listener.Addr().String()))
+	f.addWidgetsV2()
+	f.setInWidgetCRD("/spec/conversion", fmt.Sprintf(`{"strategy":"Webhook","webhook":{"conversionReviewVersions":["v1"],
+		"clientConfig":{"service":{"namespace":"default","name":"hook"},"caBundle":%q}}}`, base64.StdEncoding.EncodeToString(chain)))
+	f.want(f.do("POST", widgetsV2Path, typeJSON, widgetV2Body("a", `{"paint":"blue"}`)), 201, "blue")
+	f.want(f.do("DELETE", "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/hook", "", ""), 200, "")
+	f.want(f.do("POST", widgetsV2Path, typeJSON, widgetV2Body("b", `{"paint":"blue"}`)), 500, "no endpoints available")
 }

@@ -230,7 +230,7 @@ func New(cfg Config) (*Server, error) {
 	})
 	s.discovery.Remote = s.Aggregator.Versions
 	s.router = router{&s.cfg, s.readView, s.Aggregator}
-	s.decoder.CompleteWith(crd.NewCompiler(s.tunnel.DialContext).Complete)
+	s.decoder.CompleteWith(crd.NewCompiler(s.tunnel.DialContext, s.tunnel).Complete)
 	s.writes.init(s)
 	return s, nil
 }

@@ -156,6 +156,23 @@ func TestWebhookMutatesThroughTheTunnel(t *testing.T) {
 	f.want(f.newPod("twice", "", ""), 201, `"containers":"2"`)
 }
 
+func TestWebhookLeavesAPodThatIsNoLongerReady(t *testing.T) {
+	f := newFixture(t)
+	f.putService("hook", "old")
+	f.put(testPod("default", "hook-new", "new"))
+	for node, resources := range map[string]string{"old": "configmaps", "new": "none"} {
+		server := f.webhook("mutating", node, resources, func(_ *hookRequest, out *hookResponse) { out.Patch = addPatch("/data", `{"by":"`+node+`"}`) })
+		f.startAgent(node, relayAgent(t, server.Listener.Addr().String()))
+	}
+	f.want(f.editWebhook("mutating", "old", `"clientConfig":{"url":null,"service":{"namespace":"default","name":"hook"}}`), 200, "")
+	f.want(f.newIn("configmaps", "a"), 201, `"by":"old"`)
+	const slice = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/hook"
+	f.want(f.do("PATCH", slice, mergeType, `{"endpoints":[{"addresses":["10.42.0.3"],"targetRef":{"kind":"Pod","name":"hook-new"}}]}`), 200, "")
+	f.want(f.newIn("configmaps", "b"), 201, `"by":"new"`)
+	f.want(f.do("DELETE", slice, "", ""), 200, "")
+	f.want(f.want(f.newIn("configmaps", "c"), 500, "no endpoints available"), 500, "old.example.com")
+}
+
 func TestWebhookMatching(t *testing.T) {
 	f := newWidgetFixture(t)
 	f.webhook("mutating", "m", "widgets", func(r *hookRequest, out *hookResponse) {

@@ -25,6 +25,7 @@ import (
 	kube "k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
+	webhookutil "k8s.io/apiserver/pkg/util/webhook"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -49,6 +50,8 @@ type Config struct {
 	Store *fsm.Store
 	// Dial connects to a webhook: NAME.NAMESPACE.svc:PORT, or the host of its URL.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Services, if set, replaces the address of a Service before each call.
+	Services webhookutil.ServiceResolver
 	// Authorizer answers the permission checks in CEL expressions.
 	Authorizer authorizer.UnconditionalAuthorizer
 	// FieldTypes says how apply configurations merge into built-in kinds.

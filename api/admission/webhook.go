@@ -78,6 +78,7 @@ func (w *webhooks) start(cfg *Config) error {
 			ClientConfigForServiceFunc: func(string, string, int) (*rest.Config, error) { return client() },
 		}
 	})
+	w.plugin.SetServiceResolver(cfg.Services)
 	w.plugin.SetExternalKubeClientSet(noClient{})
 	w.plugin.SetExternalKubeInformerFactory(factory{namespaces: namespaces{cfg: cfg}, configurations: w.configurations})
 	w.plugin.SetUnconditionalAuthorizer(cfg.Authorizer)

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema/defaulting"
 	"k8s.io/apiextensions-apiserver/pkg/controller/openapi/builder"
 	"k8s.io/apimachinery/pkg/util/managedfields"
+	"k8s.io/apiserver/pkg/util/webhook"
 	"k8s.io/kube-openapi/pkg/validation/spec"
 
 	"github.com/shepherd-project/shepherd/api/internal/memo"
@@ -33,6 +34,7 @@ const (
 // Compiler holds what one server has compiled. It is safe for concurrent use.
 type Compiler struct {
 	dial      func(ctx context.Context, network, address string) (net.Conn, error)
+	services  webhook.ServiceResolver
 	compiled  *memo.Cache[part, any]
 	converted *memo.Cache[conversionKey, []byte]
 }
@@ -45,8 +47,8 @@ type part struct {
 }
 
 // NewCompiler returns a Compiler that reaches conversion webhooks through dial.
-func NewCompiler(dial func(ctx context.Context, network, address string) (net.Conn, error)) *Compiler {
-	return &Compiler{dial: dial, compiled: memo.New[part, any](compiledBytes), converted: memo.New[conversionKey, []byte](convertedBytes)}
+func NewCompiler(dial func(ctx context.Context, network, address string) (net.Conn, error), services webhook.ServiceResolver) *Compiler {
+	return &Compiler{dial: dial, services: services, compiled: memo.New[part, any](compiledBytes), converted: memo.New[conversionKey, []byte](convertedBytes)}
 }
 
 // version is the resource.Codec of one version of a CRD.

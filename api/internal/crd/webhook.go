@@ -33,7 +33,7 @@ type converter struct {
 
 func (v *version) converter() (*converter, error) {
 	return compile(v, "", "conversion webhook", func() (*converter, int, error) {
-		factory, err := conversion.NewCRConverterFactory(webhook.NewDefaultServiceResolver(), func(webhook.AuthenticationInfoResolver) webhook.AuthenticationInfoResolver {
+		factory, err := conversion.NewCRConverterFactory(v.services, func(webhook.AuthenticationInfoResolver) webhook.AuthenticationInfoResolver {
 			return &webhook.AuthenticationInfoResolverDelegator{
 				ClientConfigForFunc:        func(string) (*rest.Config, error) { return v.clientConfig(), nil },
 				ClientConfigForServiceFunc: func(string, string, int) (*rest.Config, error) { return v.clientConfig(), nil },

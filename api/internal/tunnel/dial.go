@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"hash/fnv"
 	"io"
 	"net"
 	"net/http"
@@ -38,6 +39,26 @@ func (t *Tunnel) Transport(config *tls.Config) *http.Transport {
 	}
 }
 
+// ResolveEndpoint returns https://HASH_NAME.NAMESPACE.svc:PORT for DialContext. The hash is of the
+// Service's ready endpoints: net/http pools connections by host, and must not reuse those to a pod
+// that is no longer ready.
+func (t *Tunnel) ResolveEndpoint(namespace, name string, port int32) (*url.URL, error) {
+	endpoints, err := t.Service(namespace, name, strconv.Itoa(int(port)))
+	if err != nil {
+		return nil, err
+	}
+	var sum uint64 // their order is random
+	for _, e := range endpoints {
+		hash := fnv.New64a()
+		if e.pod != nil {
+			fmt.Fprint(hash, e.pod.UID)
+		}
+		fmt.Fprint(hash, e.Host, ":", e.Port)
+		sum += hash.Sum64()
+	}
+	return &url.URL{Scheme: "https", Host: fmt.Sprintf("%x_%s.%s.svc:%d", sum, name, namespace, port)}, nil
+}
+
 // DialContext connects to an API extension. NAME.NAMESPACE.svc:PORT is resolved by Service; any
 // other address is dialed directly.
 func (t *Tunnel) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -49,7 +70,8 @@ func (t *Tunnel) DialContext(ctx context.Context, network, addr string) (net.Con
 	if len(labels) != 3 || labels[2] != "svc" {
 		return (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, addr)
 	}
-	endpoints, err := t.Service(labels[1], labels[0], port)
+	name := labels[0][strings.IndexByte(labels[0], '_')+1:] // see ResolveEndpoint
+	endpoints, err := t.Service(labels[1], name, port)
 	if err != nil {
 		return nil, err
 	}
