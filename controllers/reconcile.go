@@ -65,14 +65,15 @@ type backlog struct {
 // the sweep, and proposes the plans. The commands carry the term of this generation. If another
 // leader has taken over, the state machine refuses them.
 func (r *runner) reconcile(ctx context.Context) (out reconcileResult, err error) {
+	reviewing := len(r.reviews.running) > 0
 	if err := r.finishReviews(ctx, &out); err != nil {
 		return out, err
 	}
 	w, now, first := r.g.current(r.world), r.uptime(), r.since.IsZero()
-	if r.affects == nil {
-		r.queue.Add(everything)
-	} else {
+	if r.affects != nil {
 		r.readChanges(*w)
+	} else if !r.steady || !reviewing { // the end of a review must not make an autoscaler take another step
+		r.queue.Add(everything)
 	}
 	if now >= r.nextTick {
 		r.tick(now, w.view)

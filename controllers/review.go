@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -37,8 +39,8 @@ type review struct {
 	extensions *admission.Extensions
 	cancel     context.CancelFunc
 	done       atomic.Bool
-	// more: the key has work that this review does not cover.
-	more bool
+	// more: the key was planned again meanwhile. truncated: it had more writes than one review takes.
+	more, truncated bool
 }
 
 func newReviews(controller string) *reviews {
@@ -73,7 +75,7 @@ func (rv *review) add(a *admitter, d draft) {
 	for ; n < len(d.changes) && len(rv.writes) < podBatch; n++ {
 		rv.writes = slices.AppendSeq(rv.writes, a.writes(rv.extensions, d.changes[n]))
 	}
-	if rv.more = rv.more || n < len(d.changes); n > 0 {
+	if rv.truncated = rv.truncated || n < len(d.changes); n > 0 {
 		rv.drafts = append(rv.drafts, draft{keys: d.keys, changes: d.changes[:n], reviewed: true})
 	}
 }
@@ -102,7 +104,7 @@ func (a *admitter) withoutDenied(d draft) draft {
 	return d
 }
 
-// start asks about the first new object before the others: mostly they share its fate.
+// start asks about the first new object before the others: pods of the same owner share its denial.
 func (rs *reviews) start(ctx context.Context, chain *admission.Chain, rv *review) {
 	ctx, rv.cancel = context.WithCancel(ctx)
 	rs.running[rv.drafts[0].keys[0]] = rv
@@ -114,7 +116,7 @@ func (rs *reviews) start(ctx context.Context, chain *admission.Chain, rv *review
 			case w.made != nil && first == nil:
 				first = w
 				w.review(ctx, chain)
-			case w.made != nil && first.err != nil && w.request.Kind == first.request.Kind && keyOf(w.made.obj).Resource == resPods:
+			case w.made != nil && first.err != nil && areSiblings(w.made.obj, first.made.obj):
 				w.err = first.err
 			default:
 				calls.Go(func() { w.review(ctx, chain) })
@@ -127,6 +129,12 @@ func (rs *reviews) start(ctx context.Context, chain *admission.Chain, rv *review
 		default:
 		}
 	})
+}
+
+func areSiblings(a, b object) bool {
+	first, _ := a.(*corev1.Pod)
+	second, _ := b.(*corev1.Pod)
+	return first != nil && second != nil && siblings(first) == siblings(second)
 }
 
 // remembered returns the denials that have not expired.
@@ -153,7 +161,8 @@ func (r *runner) finishReviews(ctx context.Context, out *reconcileResult) error 
 	w, start := r.g.current(r.world), r.uptime()
 	w.now = r.g.Now()
 	a, p := r.admitter(ctx, w), &plan{}
-	var keys []fsm.Key
+	var keys, truncated []fsm.Key
+	changes, denials := out.changes, len(w.denials)
 	for key, rv := range r.reviews.running {
 		outdated := rv.extensions != a.chain.Extensions() ||
 			!slices.ContainsFunc(rv.drafts, func(d draft) bool { return !conflicts(w.view, d.changes[0].pre, nil) })
@@ -167,7 +176,9 @@ func (r *runner) finishReviews(ctx context.Context, out *reconcileResult) error 
 		}
 		if !outdated {
 			keys = append(keys, key)
-			rv.deliver(w, p)
+			if rv.deliver(w, p); rv.truncated {
+				truncated = append(truncated, key)
+			}
 		}
 	}
 	if err := a.admit(p, r.plan); err != nil {
@@ -178,21 +189,47 @@ func (r *runner) finishReviews(ctx context.Context, out *reconcileResult) error 
 			r.reviews.denials[key] = lastingDenial{err, start + r.period}
 		}
 	}
-	return r.commit(ctx, w, keys, p, start, out)
+	err := r.commit(ctx, w, keys, p, start, out)
+	if out.changes > changes || len(w.denials) > denials { // else the next batch would be the same one
+		for _, key := range truncated {
+			r.queue.Add(key)
+		}
+	}
+	return err
 }
 
 // deliver puts the drafts into a plan, and the verdicts where the admitter finds them.
 func (rv *review) deliver(w *world, p *plan) {
+	undone := map[*fsm.Op]bool{}
 	for _, write := range rv.writes {
 		if write.made != nil {
 			write.made.denied = write.err
 		} else if write.err != nil {
 			w.denials[write.op.Key] = denial{write.err}
+		} else if write.undone {
+			undone[write.op] = true
 		}
 	}
 	for _, d := range rv.drafts {
+		for _, c := range d.changes {
+			c.ops = withoutUndone(c.ops, undone)
+		}
 		p.begin(d.keys...)
 		p.record(func(o *outcome) { o.busy = true })
 	}
 	p.drafts = append(p.drafts, rv.drafts...)
+}
+
+// withoutUndone drops the updates that a mutation has undone, and the events if nothing else is
+// left. Storing such an update would trigger the same one again, without end.
+func withoutUndone(ops []fsm.Op, undone map[*fsm.Op]bool) (kept []fsm.Op) {
+	for i := range ops {
+		if !undone[&ops[i]] {
+			kept = append(kept, ops[i])
+		}
+	}
+	if len(kept) < len(ops) && !slices.ContainsFunc(kept, func(op fsm.Op) bool { return op.Key.Resource != resEvents }) {
+		return nil
+	}
+	return kept
 }

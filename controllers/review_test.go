@@ -15,22 +15,33 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/managedfields"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// reviewing runs all controllers and a node. Webhooks never answer; calls counts the attempts.
-func reviewing(t *testing.T, test func(t *testing.T, c *testCluster, calls *atomic.Int32)) {
+// reviewing runs all controllers and a node. Webhooks never answer; calls counts the attempts,
+// and the authorizer checks of policies.
+func reviewing(t *testing.T, test func(t *testing.T, c *testCluster, calls *atomic.Int32), options ...func(*Deps)) {
 	synctest.Test(t, func(t *testing.T) {
 		c, stop := newTestCluster(t, 5), make(chan struct{})
 		defer close(stop)
 		c.latency = 2 * time.Millisecond
 		var calls atomic.Int32
 		deps := c.deps()
+		for _, option := range options {
+			option(&deps)
+		}
+		allow := authorizer.AuthorizerFunc(func(context.Context, authorizer.Attributes) (authorizer.Decision, string, error) {
+			calls.Add(1)
+			return authorizer.DecisionAllow, "", nil
+		})
 		types := func() (managedfields.TypeConverter, error) { return managedfields.NewDeducedTypeConverter(), nil }
-		deps.Admission = admission.New(admission.Config{Decoder: c.decoder, Store: c.store, FieldTypes: types, Dial: func(context.Context, string, string) (net.Conn, error) {
+		deps.Admission = admission.New(admission.Config{Decoder: c.decoder, Store: c.store, FieldTypes: types, Authorizer: allow, Dial: func(context.Context, string, string) (net.Conn, error) {
 			calls.Add(1)
 			<-stop
 			return nil, net.ErrClosed
@@ -161,5 +172,66 @@ func TestReviewOfUpdatesAndDeletions(t *testing.T) {
 		}
 		remove(c, rule)
 		c.until(3*time.Second, "the denied work", func() bool { return !c.exists(ns) && c.available(d, 2)() })
+	})
+}
+
+// Either ReplicaSet may be planned first, so both images take both roles.
+func TestReviewDenialOfOldPodsLetsARolloutFixThem(t *testing.T) {
+	for _, images := range [][2]string{{"a", "b"}, {"b", "a"}} {
+		reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
+			c.require("CREATE", "pods", "object.spec.containers[0].image == '"+images[1]+"'")
+			d := testDeployment("web", 4)
+			d.Spec.Template.Spec.Containers[0].Image = images[0]
+			create(c, d)
+			c.until(time.Second, "the denial", c.hasEvent("FailedCreate", "'rule'"))
+			edit(c, d, func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = images[1] })
+			edit(c, testNamespace("default"), func(*corev1.Namespace) {}) // the denial is forgotten
+			c.until(time.Minute, "the rollout", c.available(d, 4))
+		})
+	}
+}
+
+func TestReviewStoresNoUpdateThatAMutationUndoes(t *testing.T) {
+	reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
+		c.mutate("*", "endpoints", "/metadata/labels/team", "'a'")
+		create(c, testService("web", intstr.FromInt32(80)))
+		e := &corev1.Endpoints{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}}
+		time.Sleep(time.Second)
+		before := read(c, e)
+		time.Sleep(6 * time.Second)
+		if after := read(c, e); after.ResourceVersion != before.ResourceVersion || after.Labels["team"] != "a" {
+			t.Fatalf("version %s became %s, labels %v", before.ResourceVersion, after.ResourceVersion, after.Labels)
+		}
+		create(c, testDeployment("web", 1))
+		c.until(2*time.Second, "a real change", func() bool { return len(read(c, e).Subsets) == 1 })
+	})
+}
+
+func TestReviewWaitsWhileStorageIsFull(t *testing.T) {
+	reviewing(t, func(t *testing.T, c *testCluster, calls *atomic.Int32) {
+		c.require("CREATE", "pods", "authorizer.path('/').check('get').allowed()")
+		set := testReplicaSet("web", podBatch+1)
+		set.Spec.Template.Annotations = map[string]string{"a": strings.Repeat("x", 30<<10)}
+		create(c, set)
+		time.Sleep(2 * time.Second)
+		if n := calls.Load(); n < podBatch || n > 4*podBatch || len(c.pods("")) > 0 {
+			t.Errorf("%d evaluations, %d pods", n, len(c.pods("")))
+		}
+	}, func(d *Deps) { d.Config.MaxStateBytes = 1 << 20 })
+}
+
+func TestReviewKeepsTheAutoscalersPeriod(t *testing.T) {
+	var passes atomic.Int32
+	reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
+		c.require("UPDATE", "deployments/scale", "true")
+		d := create(c, testDeployment("web", 1))
+		c.until(3*time.Second, "the pod", c.available(d, 1))
+		create(c, testAutoscaler("web", 2, 3))
+		if c.until(20*time.Second, "the minimum", c.available(d, 2)); passes.Load() != 1 {
+			t.Errorf("%d passes in one period", passes.Load())
+		}
+		c.until(16*time.Second, "the next pass", func() bool { return passes.Load() > 1 })
+	}, func(d *Deps) {
+		d.Usage = func(context.Context, []string) (map[string]*wire.Usage, error) { passes.Add(1); return nil, nil }
 	})
 }

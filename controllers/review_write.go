@@ -35,6 +35,7 @@ type reviewedWrite struct {
 	// obj and old are the whole objects, also where the request is about a Scale.
 	obj, old object
 	err      error
+	undone   bool // a mutation has turned the update back into the stored object
 }
 
 // covered reports whether a webhook or policy may apply to an operation of the change.
@@ -204,8 +205,20 @@ func (w *reviewedWrite) mutate(ctx context.Context, chain *admission.Chain) (err
 	}
 	if *w.op = op; w.made != nil {
 		w.made.obj = w.obj
+	} else {
+		w.undone = w.changesNothing()
 	}
 	return nil
+}
+
+// changesNothing ignores the generation and field ownership, which were set for the planned change.
+func (w *reviewedWrite) changesNothing() bool {
+	obj, old := w.obj.DeepCopyObject().(object), w.old.DeepCopyObject().(object)
+	obj.SetGeneration(old.GetGeneration())
+	obj.SetManagedFields(old.GetManagedFields())
+	after, errAfter := resource.Encode(obj)
+	before, errBefore := resource.Encode(old)
+	return errAfter == nil && errBefore == nil && bytes.Equal(after, before)
 }
 
 // checkMutation refuses the errors that a mutation has added, and a change after which the owner
