@@ -80,3 +80,13 @@ func (r *run) nodes(ctx context.Context, agents []*service) ([]corev1.Node, erro
 	}
 	return list.Items, nil
 }
+
+// pingAgents needs a response from each process: a Node stays Ready for a while without one.
+func (r *run) pingAgents(ctx context.Context, agents ...*service) error {
+	for _, s := range agents {
+		if err := r.first().get(ctx, "/api/v1/nodes/"+s.name()+"/proxy/healthz", nil); err != nil {
+			return fmt.Errorf("the agent of node %s does not respond: %w", s.name(), err)
+		}
+	}
+	return nil
+}

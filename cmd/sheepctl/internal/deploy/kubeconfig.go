@@ -1,35 +1,76 @@
 package deploy
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
+	"go.yaml.in/yaml/v3"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
+// loadKubeconfig refuses what must not be replaced by a kubeconfig.
 func loadKubeconfig(path string) (*clientcmdapi.Config, error) {
-	config, err := clientcmd.LoadFromFile(path)
+	err := checkKubeconfig(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return clientcmdapi.NewConfig(), nil
+	}
+	var config *clientcmdapi.Config
+	if err == nil {
+		config, err = clientcmd.LoadFromFile(path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("kubeconfig %s: %w; repair it, or name another file with --kubeconfig", path, err)
 	}
 	return config, nil
+}
+
+// checkKubeconfig is needed because client-go reads /dev/null, and any YAML mapping, as an empty
+// kubeconfig. Of several that were concatenated, it reads only one.
+func checkKubeconfig(path string) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		return errors.New("it is not a regular file")
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	for documents, first := yaml.NewDecoder(bytes.NewReader(text)), true; ; first = false {
+		var fields map[string]any
+		if err := documents.Decode(&fields); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		for key := range fields {
+			if !first {
+				return errors.New("it has several YAML documents, and only the first would be kept")
+			}
+			if !slices.Contains([]string{"apiVersion", "kind", "preferences", "clusters", "users", "contexts", "current-context", "extensions"}, key) {
+				return fmt.Errorf("%q is not a key of a kubeconfig, and would be lost", key)
+			}
+		}
+	}
 }
 
 func (r *run) saveKubeconfig(ctx context.Context, path string) error {
@@ -119,7 +160,7 @@ func writeKubeconfig(config *clientcmdapi.Config, path string) error {
 		return err
 	}
 	_, err = f.Write(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+	if err = errors.Join(err, keepOwner(f, path), f.Sync(), f.Close()); err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	return errors.Join(err, os.RemoveAll(f.Name()))

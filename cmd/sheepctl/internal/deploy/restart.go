@@ -95,7 +95,7 @@ func (u *upgrade) checkServer(ctx context.Context, s *service) error {
 	return errors.Join(healthyVoters(m), s.get(ctx, "/api/v1/namespaces/default", nil, itself))
 }
 
-// checkAgent needs a response from the new process: the Node stays Ready for a while without one.
+// checkAgent needs a response from the new process.
 func (u *upgrade) checkAgent(ctx context.Context, s *service) error {
 	nodes, err := u.nodes(ctx, []*service{s})
 	if err != nil {
@@ -106,5 +106,5 @@ func (u *upgrade) checkAgent(ctx context.Context, s *service) error {
 			return fmt.Errorf("node %s still reports %s", node.Name, runs)
 		}
 	}
-	return u.first().get(ctx, "/api/v1/nodes/"+s.name()+"/proxy/healthz", nil)
+	return u.pingAgents(ctx, s)
 }

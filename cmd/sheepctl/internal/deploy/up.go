@@ -13,6 +13,10 @@ import (
 
 // Up installs the services that are missing, and adds the cluster to a kubeconfig file.
 func Up(ctx context.Context, o Options, kubeconfig string) error {
+	kubeconfig, err := resolve(".", kubeconfig)
+	if err != nil {
+		return err
+	}
 	if _, err := loadKubeconfig(kubeconfig); err != nil {
 		return err
 	}
@@ -81,8 +85,12 @@ func (u *up) plan(ctx context.Context, s *service) error {
 		if keys := s.settings.Ignored(h.wanted[s.role]); len(keys) > 0 {
 			h.say("warning: not applied: %s; edit %s there and restart %s", strings.Join(keys, ", "), s.role.Config(), s.role.Unit())
 		}
+		if s.settings.Get("bootstrap") == "true" {
+			h.say("warning: remove bootstrap from %s: if the data directory is lost, it creates a second cluster", s.role.Config())
+		}
 		if s.running == "" && !u.DryRun {
-			return h.do(ctx, nil, `if systemctl is-enabled --quiet "$1"; then echo "starting $1"; systemctl start "$1"; fi`, s.role.Unit())
+			return h.do(ctx, nil, `if systemctl is-enabled --quiet "$1"; then echo "starting $1"; systemctl start "$1"
+else echo "warning: $1 is stopped and disabled; to start it: systemctl enable --now $1"; fi`, s.role.Unit())
 		}
 	case s == u.first():
 		// On a machine with several networks, the user's choice for SSH is the best guess.
@@ -172,6 +180,9 @@ func (u *up) verify(ctx context.Context) error {
 	}
 	agents := slices.Delete(u.services(listed), 0, len(servers))
 	nodes, err := u.nodes(ctx, agents)
+	if err == nil {
+		err = u.pingAgents(ctx, agents...)
+	}
 	if err != nil {
 		return err
 	}

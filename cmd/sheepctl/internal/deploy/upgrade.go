@@ -69,7 +69,15 @@ func (u *upgrade) prepare(ctx context.Context) error {
 	if err := u.findPending(); err != nil {
 		return err
 	}
-	if err := u.await(ctx, min(u.Timeout, 30*time.Second), 1, func() error { return u.checkHealth(ctx) }); err != nil {
+	// An earlier run may have ended between an agent's restart and its health check.
+	upgraded := slices.DeleteFunc(u.members(layout.Agent), func(s *service) bool { return slices.Contains(u.pending, s) })
+	healthy := func() error {
+		if err := u.checkHealth(ctx); err != nil {
+			return err
+		}
+		return u.pingAgents(ctx, upgraded...)
+	}
+	if err := u.await(ctx, min(u.Timeout, 30*time.Second), 1, healthy); err != nil {
 		return fmt.Errorf("the cluster must be healthy before an upgrade: %w", err)
 	}
 	if err := u.checkUnlisted(ctx); err != nil {

@@ -1,0 +1,6 @@
+package deploy
+
+import "os"
+
+// keepOwner has nothing to do: a new file inherits the ACL of its directory.
+func keepOwner(*os.File, string) error { return nil }
