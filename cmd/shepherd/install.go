@@ -86,6 +86,9 @@ func (c *installation) parse(args []string) error {
 	if err != nil {
 		return s.explainFlag(err)
 	}
+	if c.Timeout <= 0 {
+		return errors.New("--timeout must be positive, such as 5m")
+	}
 	if len(flags) == 0 && s.flags.NArg() == 0 {
 		return nil
 	}

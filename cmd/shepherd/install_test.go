@@ -14,6 +14,7 @@ func TestInstallCommandLine(t *testing.T) {
 		"--mode agent --join a --data-dir here":             "absolute path",
 		"--mode agent --join a --node-name a --node-name b": "--node-name",
 		"--timeout soon":                                    "--timeout",
+		"--timeout 0":                                       "must be positive",
 		"agent":                                             "--mode agent",
 	} {
 		var c installation

@@ -96,6 +96,10 @@ func TestUpRefuses(t *testing.T) {
 	c.fails(revoked, "would be lost (max-pods)")
 	c.fails(revoked+" --config /etc/shepherd/agent.yaml", "revoked")
 	join := a.ok("sheepctl cluster join-command worker")
-	c.ok(join, "agent c is ready")
+	c.ok(join+"; cat /etc/shepherd/agent.yaml.previous", "not kept: max-pods", "agent c is ready", "max-pods")
 	c.ok(join, "has joined already")
+
+	// Its Node stays Ready for a while, which must not count as healthy.
+	c.ok("systemctl disable --now shepherd-agent")
+	laptop.fails(up+"--workers c --timeout 2s", "stopped and disabled", "node c")
 }

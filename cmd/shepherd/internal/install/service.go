@@ -58,6 +58,14 @@ func (m *Machine) Add(ctx context.Context, s Service) error {
 			return err
 		}
 	}
+	// An operator may have edited the installer's file, before the machine lost its data.
+	if keys := s.Settings.Ignored(current); len(keys) > 0 && s.generated() {
+		previous := s.Role.Config() + ".previous"
+		if err := pki.WriteFile(previous, []byte(current.YAML())); err != nil {
+			return err
+		}
+		m.say("warning: earlier settings are not kept: %s; %s has them", strings.Join(keys, ", "), previous)
+	}
 	if err := s.writeConfig(); err != nil {
 		return err
 	}
@@ -94,7 +102,20 @@ func (m *Machine) resume(ctx context.Context, s Service, current layout.Settings
 		}
 	}
 	s.Settings = current
-	return m.start(ctx, s, "start")
+	if err := m.start(ctx, s, "start"); err != nil {
+		return err
+	}
+	return dropBootstrap(s.Role.Config())
+}
+
+// dropBootstrap removes the line that an interrupted first installation has left.
+func dropBootstrap(path string) error {
+	text, err := os.ReadFile(path)
+	before, after, found := strings.Cut(string(text), "\n"+layout.Settings{"bootstrap": {"true"}}.YAML())
+	if !found || !strings.HasPrefix(string(text), header) {
+		return err
+	}
+	return pki.WriteFile(path, []byte(before+"\n"+after))
 }
 
 // checkCluster refuses a machine of another cluster, and reports whether it is in this one.
