@@ -3,6 +3,7 @@ package lifecycle
 import (
 	"context"
 	"fmt"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -16,6 +17,9 @@ import (
 
 // TestUpgrade starts with a released version that was installed by hand.
 func TestUpgrade(t *testing.T) {
+	if err := exec.Command("git", "cat-file", "-e", "1904a6e").Run(); err != nil {
+		t.Skip("needs the project's history; run git fetch --unshallow: ", err)
+	}
 	s := newSite(t, "a", "b", "c", "d", "e")
 	need(t, "released")
 	laptop, a, b, c, d := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"], s.hosts["d"]

@@ -59,7 +59,7 @@ func copySources(t *testing.T, to string) {
 		switch {
 		case err != nil:
 			return err
-		case e.IsDir() && (name == ".git" || name == "bin"):
+		case e.IsDir() && (name == ".git" || name == "bin" || name == "dist" || e.Name() == "node_modules"):
 			return filepath.SkipDir
 		case e.IsDir():
 			return os.MkdirAll(filepath.Join(to, name), 0o755)
