@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -149,7 +150,8 @@ func (n *nodeWork) tolerance(pod *corev1.Pod, taint *corev1.Taint) (stay time.Du
 		if toleration.TolerationSeconds == nil {
 			continue
 		}
-		if d := max(time.Duration(*toleration.TolerationSeconds)*time.Second, 0); !limited || d < stay {
+		// The cap is 68 years. Much more would overflow, and evict at once.
+		if d := time.Duration(min(max(*toleration.TolerationSeconds, 0), math.MaxInt32)) * time.Second; !limited || d < stay {
 			stay, limited = d, true
 		}
 	}
