@@ -1,11 +1,14 @@
 package controllers
 
 import (
+	"slices"
 	"strings"
 	"time"
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -101,8 +104,7 @@ func (w *world) cleanUp(p *plan, def *resource.Definition) {
 	}
 	// Without the CRD, the garbage collector could no longer tell that these owners are gone.
 	for dependent := range w.index().Find(index.OwnedByKind(def.Storage.GVK.GroupKind())) {
-		collectable := !dependent.Deleting && (dependent.Key.Namespace != "" || !def.Storage.Namespaced)
-		if k := w.decoder.KindOfOwner(w.view, def.Storage.GVK); collectable && k != nil && k.GroupResource() == def.Summary.Name {
+		if !dependent.Deleting && w.lostOwnerOf(def, dependent) {
 			p.again(dependentsWait)
 			return
 		}
@@ -110,6 +112,15 @@ func (w *world) cleanUp(p *plan, def *resource.Definition) {
 	if crd, ok := decode[object](w, def.Stored); ok {
 		p.add((&change{}).dropFinalizer(crd, apiextensionsv1.CustomResourceCleanupFinalizer))
 	}
+}
+
+// lostOwnerOf reports whether the garbage collector finds that an owner of the CRD's kind is gone.
+func (w *world) lostOwnerOf(def *resource.Definition, dependent *fsm.Object) bool {
+	obj, ok := decode[object](w, dependent)
+	return ok && slices.ContainsFunc(obj.GetOwnerReferences(), func(ref metav1.OwnerReference) bool {
+		owner, known := w.owner(obj, &ref)
+		return known && owner == nil && w.decoder.KindOfOwner(w.view, schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind)).GroupResource() == def.Summary.Name
+	})
 }
 
 // removeLeftovers removes the objects of a CRD whose finalizer was removed by hand. No client can

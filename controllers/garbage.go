@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -153,7 +154,7 @@ const (
 )
 
 // owner looks an owner of obj up by its name; it counts only if its UID is the same. known is
-// false for a kind that this cluster does not have.
+// false for a kind that this cluster does not store.
 func (w *world) owner(obj object, ref *metav1.OwnerReference) (stored *fsm.Object, known bool) {
 	gv, err := schema.ParseGroupVersion(ref.APIVersion)
 	if err != nil {
@@ -164,9 +165,15 @@ func (w *world) owner(obj object, ref *metav1.OwnerReference) (stored *fsm.Objec
 		return nil, false
 	}
 	if stored = w.view.Get(kind.Key(obj.GetNamespace(), ref.Name)); stored == nil || stored.UID != string(ref.UID) {
-		return nil, true
+		return nil, kind.Definition == nil || !w.routedToService(gv)
 	}
 	return stored, true
+}
+
+// routedToService reports whether an extension API server serves a group version, in place of any CRD.
+func (w *world) routedToService(gv schema.GroupVersion) bool {
+	s, ok := decode[*apiregistrationv1.APIService](w, w.view.Get(fsm.Key{Resource: resAPIServices, Name: gv.Version + "." + gv.Group}))
+	return ok && s.Spec.Service != nil
 }
 
 // stands returns the standing of an owner of obj.
@@ -186,7 +193,7 @@ func (g *garbage) stands(obj object, ref *metav1.OwnerReference) standing {
 
 // judge decides about an object by its owners. If one of them stays, the object stays,
 // and its references to owners that are gone are removed. If none stays, the object is
-// deleted.
+// deleted, unless it is a system namespace.
 func (g *garbage) judge(obj object) {
 	count := map[standing]int{}
 	var keep []metav1.OwnerReference
@@ -198,9 +205,10 @@ func (g *garbage) judge(obj object) {
 			keep = append(keep, refs[i])
 		}
 	}
+	_, isNamespace := obj.(*corev1.Namespace)
 	switch {
 	case count[solid] == len(refs):
-	case count[solid] > 0:
+	case count[solid] > 0, isNamespace && slices.Contains(systemNamespaces, obj.GetName()):
 		updated := obj.DeepCopyObject().(object)
 		updated.SetOwnerReferences(keep)
 		g.plan.add((&change{}).live(obj).update(obj, updated))

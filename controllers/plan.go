@@ -294,7 +294,7 @@ func (c *change) delete(obj object, now time.Time) *change {
 		grace = k.GracePeriod(obj, nil)
 	}
 	_, isCRD := obj.(*apiextensionsv1.CustomResourceDefinition) // SetDeleted gives it a finalizer
-	if grace == 0 && len(obj.GetFinalizers()) == 0 && !isCRD {
+	if grace == 0 && len(obj.GetFinalizers()) == 0 && !isCRD && !awaitsContent(obj) {
 		return c.remove(obj)
 	}
 	copied := obj.DeepCopyObject().(object)
@@ -304,13 +304,19 @@ func (c *change) delete(obj object, now time.Time) *change {
 	return c.update(obj, copied)
 }
 
+// awaitsContent reports whether obj is a namespace that has not been emptied yet.
+func awaitsContent(obj object) bool {
+	ns, ok := obj.(*corev1.Namespace)
+	return ok && len(ns.Spec.Finalizers) > 0
+}
+
 // dropFinalizer removes a finalizer from an object. If the object is being deleted and this
 // was the last one, the object itself is removed, unless it is a pod that an agent still
-// has to stop.
+// has to stop, or a namespace with content.
 func (c *change) dropFinalizer(obj object, name string) *change {
 	updated := obj.DeepCopyObject().(object)
 	updated.SetFinalizers(slices.DeleteFunc(updated.GetFinalizers(), func(f string) bool { return f == name }))
-	if obj.GetDeletionTimestamp() != nil && len(updated.GetFinalizers()) == 0 && value(obj.GetDeletionGracePeriodSeconds(), 0) == 0 {
+	if obj.GetDeletionTimestamp() != nil && len(updated.GetFinalizers()) == 0 && value(obj.GetDeletionGracePeriodSeconds(), 0) == 0 && !awaitsContent(obj) {
 		return c.remove(obj)
 	}
 	return c.update(obj, updated)

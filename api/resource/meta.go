@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
@@ -72,8 +73,11 @@ func SetDeleted(obj metav1.Object, now time.Time, grace int64) bool {
 	} else if obj.GetGeneration() > 0 {
 		obj.SetGeneration(obj.GetGeneration() + 1)
 	}
-	if c, ok := obj.(*crd); ok {
-		terminate(c, now)
+	switch o := obj.(type) {
+	case *crd:
+		terminate(o, now)
+	case *corev1.Namespace:
+		o.Status.Phase = corev1.NamespaceTerminating
 	}
 	obj.SetDeletionTimestamp(&at)
 	obj.SetDeletionGracePeriodSeconds(&grace)
