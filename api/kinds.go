@@ -142,6 +142,15 @@ type definitionWatch struct {
 	decoder *resource.Decoder
 }
 
+// replacedIn reports whether a view has the CRD with another spec.
+func (d definitionWatch) replacedIn(v *fsm.View) bool {
+	if v.Get(d.def.Stored.Key) == d.def.Stored {
+		return false
+	}
+	now := d.decoder.Kinds(v).Definition(d.def.Summary.Name)
+	return now != nil && (now.Stored.UID != d.def.Stored.UID || now.Summary.Generation != d.def.Summary.Generation && !now.Stored.Deleting)
+}
+
 // follow returns a context that ends once the CRD's spec has changed or the CRD is gone. While
 // the CRD terminates the watch goes on, so that it sees the objects go.
 func (d definitionWatch) follow(parent context.Context) (context.Context, context.CancelFunc) {
@@ -150,8 +159,7 @@ func (d definitionWatch) follow(parent context.Context) (context.Context, contex
 		defer cancel()
 		for ctx.Err() == nil {
 			v := d.store.View()
-			now := d.decoder.Kinds(v).Definition(d.def.Summary.Name)
-			if now == nil || now.Stored.UID != d.def.Stored.UID || now.Summary.Generation != d.def.Summary.Generation && !now.Stored.Deleting {
+			if v.Get(d.def.Stored.Key) == nil || d.replacedIn(v) {
 				return
 			}
 			cursor, err := d.store.Cursor(v.Revision())
@@ -173,6 +181,7 @@ func (d definitionWatch) follow(parent context.Context) (context.Context, contex
 func (d definitionWatch) run(parent context.Context, w *watcher) error {
 	ctx, cancel := d.follow(parent)
 	defer cancel()
+	w.outdated = func() bool { return d.replacedIn(d.store.View()) }
 	err := w.run(ctx)
 	if !errors.Is(err, context.Canceled) || parent.Err() != nil {
 		return err

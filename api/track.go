@@ -67,7 +67,11 @@ func (w *write) trackUpdate(obj, old runtime.Object) error {
 	}
 	err = ownable(old, obj)
 	if err == nil {
-		err = w.recordUpdate(obj, old)
+		if err = w.recordUpdate(obj, old); err != nil && w.info.Kind.Definition != nil { // its conversion webhook may be down
+			w.warn(fmt.Sprintf("this change of %s %s is not recorded in managedFields: %v", w.info.GVR.Resource, m.GetName(), err))
+			m.SetManagedFields(before.GetManagedFields())
+			return nil
+		}
 	}
 	if err != nil {
 		w.warn(fmt.Sprintf("field ownership (managedFields) of %s %s is no longer tracked: %v", w.info.GVR.Resource, m.GetName(), err))

@@ -153,6 +153,12 @@ func (w *write) validateUpdate(obj, old runtime.Object) field.ErrorList {
 // commit plans the storing of obj over live. obj has passed validation. When
 // nothing holds a deleted object any more, it is removed.
 func (w *write) commit(v *fsm.View, live *fsm.Object, obj runtime.Object, more []fsm.Op) (*plan, error) {
+	p := &plan{live: live, pre: []fsm.Precondition{unchanged(live)}}
+	if isReleased(obj) { // nothing is stored, so no size limit or conversion applies
+		var err error
+		p.ops, err = w.removal(v, live)
+		return p, err
+	}
 	if err := w.keepOwners(live, obj); err != nil {
 		return nil, apierrors.NewInternalError(err)
 	}
@@ -162,11 +168,6 @@ func (w *write) commit(v *fsm.View, live *fsm.Object, obj runtime.Object, more [
 	}
 	if err := w.checkSize(op); err != nil {
 		return nil, err
-	}
-	p := &plan{live: live, pre: []fsm.Precondition{unchanged(live)}}
-	if isReleased(obj) {
-		p.ops, err = w.removal(v, live)
-		return p, err
 	}
 	if bytes.Equal(op.Data, live.Data) && op.Deleting == live.Deleting {
 		return p, nil

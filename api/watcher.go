@@ -33,7 +33,12 @@ type watcher struct {
 	allowed func() error
 	events  eventEncoder
 	out     *watchWriter
+	// outdated reports that the schema of a custom kind has changed; nil for other kinds. The old
+	// schema would prune new fields from an event, and the client would resume behind that event.
+	outdated func() bool
 }
+
+var errSchemaChanged = errors.New("the CustomResourceDefinition has changed")
 
 // run sends the initial state and then every change. It returns nil at the
 // watch's natural end; the context's deadline is one.
@@ -138,6 +143,9 @@ func (w *watcher) sendPending(bookmark bool) error {
 				return w.sendBookmark(w.changes.Position(), false)
 			}
 			return w.out.flush()
+		}
+		if w.outdated != nil && w.outdated() {
+			return errors.Join(errSchemaChanged, w.out.flush())
 		}
 		if w.broadcast {
 			events = coalesce(events)

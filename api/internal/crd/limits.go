@@ -1,6 +1,8 @@
 package crd
 
 import (
+	"slices"
+
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema"
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/validation"
 	"k8s.io/kube-openapi/pkg/validation/spec"
@@ -14,6 +16,8 @@ import (
 // list, and each schema error is compared with all earlier ones.
 const (
 	maxErrors            = 1000
+	maxBranchErrors      = 5000 // in the branches of one value; several values share its square
+	fewBranchErrors      = 100  // these cost about as much as the validation itself
 	valueBytes, mapBytes = 32, 256
 )
 
@@ -73,36 +77,79 @@ func (w *weight) add(value any, s *schema.Structural) {
 type firstErrors struct {
 	schema *spec.Schema
 	count  int
+	// comparisons is what the errors inside allOf, anyOf, oneOf and not would cost. The library
+	// cannot be stopped there. costlyAt is the path at which they passed the limit.
+	comparisons int64
+	costlyAt    string
 }
+
+func (f *firstErrors) tooCostly() bool { return f.comparisons > maxBranchErrors*maxBranchErrors }
 
 // Validate implements validation.SchemaCreateValidator.
 func (f *firstErrors) Validate(value any, _ ...validation.ValidationOption) *validate.Result {
-	return f.at(f.schema, "").Validate(value)
+	return f.at(f.schema, "", value)
 }
 
-func (f *firstErrors) at(s *spec.Schema, path string) validate.ValueValidator {
-	return counting{validate.NewSchemaValidator(s, nil, path, strfmt.Default, func(o *validate.SchemaValidatorOptions) {
+func (f *firstErrors) at(s *spec.Schema, path string, value any) *validate.Result {
+	before := f.count
+	if before > maxErrors || f.tooCostly() {
+		return &validate.Result{}
+	}
+	if n := int64(branchErrors(s, value)); n > fewBranchErrors {
+		if f.comparisons += n * n; f.tooCostly() {
+			f.costlyAt = path
+			return &validate.Result{}
+		}
+	}
+	result := validateLevel(s, path, value, f.at)
+	f.count = before + len(result.Errors)
+	return result
+}
+
+// branchErrors counts a value's errors in all branches of a schema, until the limit is passed.
+// It collects none, so it takes linear time.
+func branchErrors(s *spec.Schema, value any) (n int) {
+	var count visitor
+	branches := func(s *spec.Schema, value any) {
+		for _, branch := range slices.Concat(s.AllOf, s.AnyOf, s.OneOf) {
+			count(&branch, "", value)
+		}
+		if s.Not != nil {
+			count(s.Not, "", value)
+		}
+	}
+	count = func(s *spec.Schema, _ string, value any) *validate.Result {
+		if n <= maxBranchErrors {
+			branches(s, value)
+			plain := *s
+			plain.AllOf, plain.AnyOf, plain.OneOf, plain.Not = nil, nil, nil, nil
+			own := validateLevel(&plain, "", value, count)
+			n += len(own.Errors)
+		}
+		return nil
+	}
+	branches(s, value)
+	return n
+}
+
+type visitor func(s *spec.Schema, path string, value any) *validate.Result
+
+// validateLevel runs the library on a value, and leaves its fields and items to visit.
+func validateLevel(s *spec.Schema, path string, value any, visit visitor) *validate.Result {
+	return validate.NewSchemaValidator(s, nil, path, strfmt.Default, func(o *validate.SchemaValidatorOptions) {
 		o.NewValidatorForField = func(_ string, s *spec.Schema, _ any, path string, _ strfmt.Registry, _ ...validate.Option) validate.ValueValidator {
-			return f.at(s, path)
+			return visiting{&validate.SchemaValidator{Schema: s, Path: path}, visit}
 		}
 		o.NewValidatorForIndex = func(_ int, s *spec.Schema, _ any, path string, _ strfmt.Registry, _ ...validate.Option) validate.ValueValidator {
-			return f.at(s, path)
+			return visiting{&validate.SchemaValidator{Schema: s, Path: path}, visit}
 		}
-	}), &f.count}
+	}).Validate(value)
 }
 
-type counting struct {
-	validate.ValueValidator
-	errors *int
+type visiting struct {
+	*validate.SchemaValidator
+	visit visitor
 }
 
 // Validate implements validate.ValueValidator.
-func (c counting) Validate(value any) *validate.Result {
-	before := *c.errors
-	if before > maxErrors {
-		return &validate.Result{}
-	}
-	result := c.ValueValidator.Validate(value)
-	*c.errors = before + len(result.Errors)
-	return result
-}
+func (v visiting) Validate(value any) *validate.Result { return v.visit(v.Schema, v.Path, value) }

@@ -1,6 +1,7 @@
 package crd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,6 +92,10 @@ func (v *version) validate(errs field.ErrorList, obj, old runtime.Object, status
 		first := &firstErrors{schema: c.openAPI}
 		if found := validation.ValidateCustomResource(nil, fields, first); first.count > maxErrors {
 			return append(errs, found...)
+		}
+		if first.tooCostly() {
+			return append(errs, field.Forbidden(field.NewPath(cmp.Or(first.costlyAt, "<root>")),
+				fmt.Sprintf("too many values fail a branch of allOf, anyOf, oneOf or not, limit is %d; correct them or split the object", maxBranchErrors)))
 		}
 	}
 	duplicates := listtype.ValidateListSetsAndMaps(nil, c.structural, fields)
