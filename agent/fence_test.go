@@ -40,6 +40,9 @@ func TestFencedPodStartsWhenItMay(t *testing.T) {
 				if pods := n.machine.Pods(t.Context()); test.starts && (len(pods) != 1 || !pods[0].Leased) {
 					t.Errorf("it runs without a lease: %+v", pods)
 				}
+				if names := leasedPods(n.machine.Pods(t.Context())); slices.Equal(names, []string{"ns/web"}) != test.starts {
+					t.Errorf("fenced pods: %q", names)
+				}
 			})
 		})
 	}

@@ -1,9 +1,11 @@
 package agent
 
 import (
+	"context"
 	"net/http"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -31,4 +33,16 @@ func (a *Agent) serveHang(w http.ResponseWriter, r *http.Request) {
 			a.logger.Error("the drill's fault failed", "error", err)
 		}
 	})
+}
+
+// FencedPods names the pods that end if this agent stops renewing their leases.
+func (a *Agent) FencedPods(ctx context.Context) []string { return leasedPods(a.runtime.Pods(ctx)) }
+
+func leasedPods(pods []runtime.PodStatus) (names []string) {
+	for _, p := range pods {
+		if p.Alive && p.Leased {
+			names = append(names, p.Namespace+"/"+p.Name)
+		}
+	}
+	return names
 }

@@ -49,6 +49,7 @@ func runAgent(ctx context.Context, s *settings, logger hclog.Logger) (err error)
 	if err != nil {
 		return err
 	}
+	s.ownAgent.Store(a)
 	var renewal sync.WaitGroup
 	defer renewal.Wait() // before the directory is given up
 	ctx, cancel := context.WithCancel(ctx)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -47,6 +48,7 @@ type settings struct {
 
 	AllowFaults bool
 	Supervised  bool
+	ownAgent    atomic.Pointer[agent.Agent] // nil until this process runs one
 
 	CertificateTTL time.Duration
 	TokenTTL       time.Duration

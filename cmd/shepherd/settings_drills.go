@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+
 	"github.com/spf13/pflag"
 
 	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/self"
@@ -12,5 +14,10 @@ func (s *settings) drillFlags(f *pflag.FlagSet) {
 }
 
 func (s *settings) ownProcess() self.Process {
-	return self.Process{Supervised: s.Supervised, Server: s.isServer()}
+	return self.Process{Supervised: s.Supervised, Server: s.isServer(), FencedPods: func(ctx context.Context) []string {
+		if a := s.ownAgent.Load(); a != nil {
+			return a.FencedPods(ctx)
+		}
+		return nil
+	}}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"strings"
 	"time"
 	"unsafe"
 
@@ -22,17 +23,25 @@ type Process struct {
 	Supervised bool
 	// Server is whether it runs a server.
 	Server bool
+	// FencedPods, if set, names the pods whose leases this process renews.
+	FencedPods func(context.Context) []string
 }
 
 // Check returns why the process must not suffer the named fault.
 func (p Process) Check(ctx context.Context, fault string) error {
+	ends := fault == wire.FaultKill || fault == wire.FaultStallDisk
+	if p.FencedPods != nil && (ends || fault == wire.FaultHang) {
+		if pods := p.FencedPods(ctx); len(pods) > 0 {
+			return fmt.Errorf("it shares a process with an agent, so this fault could kill the fenced pods %s: run `sheepctl cluster transfer` first", strings.Join(pods, ", "))
+		}
+	}
 	signals := fault == wire.FaultKill || fault == wire.FaultHang || fault == wire.FaultWorker
 	switch {
 	case signals && os.Getpid() == 1:
 		return errors.New("it runs as PID 1, which cannot signal itself: run it under an init process, or use --fault isolate")
 	case fault == wire.FaultWorker && p.Server:
 		return errors.New("its agent shares a process with a server: choose another node with --node")
-	case p.Supervised || fault != wire.FaultKill && fault != wire.FaultStallDisk:
+	case p.Supervised || !ends:
 		return nil
 	}
 	if err := restartedBySystemd(ctx); err != nil {

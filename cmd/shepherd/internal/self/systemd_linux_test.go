@@ -1,6 +1,8 @@
 package self
 
 import (
+	"context"
+	"strings"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -37,5 +39,17 @@ func TestOwnService(t *testing.T) {
 func TestWorkerFaultSparesServers(t *testing.T) {
 	if (Process{Server: true, Supervised: true}).Check(t.Context(), wire.FaultWorker) == nil {
 		t.Error("the fault worker would freeze a server without a quorum check")
+	}
+}
+
+func TestServerFaultsSpareFencedPods(t *testing.T) {
+	for _, pods := range [][]string{nil, {"shop/db-0"}} {
+		p := Process{Server: true, Supervised: true, FencedPods: func(context.Context) []string { return pods }}
+		for fault, stopsAgent := range map[string]bool{wire.FaultKill: true, wire.FaultHang: true, wire.FaultStallDisk: true, wire.FaultIsolate: false} {
+			err := p.Check(t.Context(), fault)
+			if refused := err != nil && strings.Contains(err.Error(), "fenced pods shop/db-0"); refused != (stopsAgent && pods != nil) {
+				t.Errorf("%s with the fenced pods %q: %v", fault, pods, err)
+			}
+		}
 	}
 }
