@@ -78,6 +78,13 @@ func TestDashboard(t *testing.T) {
 	c.runAtDesk(t, script, "CONTROL=http://"+listener.Addr().String(), "SERVER=https://"+c.servers[2].IP+":"+port)
 }
 
+// TestDashboardFailures scripts the responses that a cluster gives only for a moment.
+func TestDashboardFailures(t *testing.T) {
+	if out, err := browserScript(t, "failures.js").CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 // BenchmarkDashboard measures the page with 10,000 pods, of which up to 50 change each second.
 // The servers are real; the 100 nodes have no agents. Run it with -benchtime=1x.
 func BenchmarkDashboard(b *testing.B) {

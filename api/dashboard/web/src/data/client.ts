@@ -15,6 +15,7 @@ export class APIError extends Error {
   constructor(
     readonly code: number,
     body: string,
+    readonly server?: string | null,
   ) {
     super(messageOf(body) || `HTTP status ${code}`);
   }
@@ -28,6 +29,8 @@ function messageOf(body: string): string {
   }
 }
 
+/** The server that `sheepctl ui` has asked. */
+export const serverOf = (response: Response) => response.headers.get("Shepherd-Server");
 export const codeOf = (error: unknown) => (error instanceof APIError ? error.code : 0);
 export const denied = (error: unknown) => [401, 403].includes(codeOf(error));
 export const asError = (error: unknown) => (error instanceof Error ? error : new Error(String(error)));
@@ -57,7 +60,7 @@ export async function request(path: string, { method, accept, body, signal, time
   }).catch(() => {
     throw unreachable();
   });
-  if (!response.ok) throw new APIError(response.status, await response.text());
+  if (!response.ok) throw new APIError(response.status, await response.text(), serverOf(response));
   return response;
 }
 

@@ -1,6 +1,6 @@
 // A silent watch looks like a quiet cluster. Only a linearizable read proves that data is current.
 import { useRef } from "preact/hooks";
-import { asError, codeOf, request } from "./client";
+import { APIError, asError, request, serverOf } from "./client";
 import { usePoll } from "./poll";
 
 let connection = new AbortController();
@@ -18,10 +18,11 @@ async function probe(last: Freshness, signal: AbortSignal): Promise<Freshness> {
   try {
     const response = await request("/api/v1/namespaces/default", { signal, timeout: 4000 });
     await response.text();
-    return { confirmed: new Date(), server: response.headers.get("Shepherd-Server") };
+    return { confirmed: new Date(), server: serverOf(response) };
   } catch (error) {
     // Servers authorize after the read index, so 403 proves as much as 200.
-    return codeOf(error) === 403 ? { confirmed: new Date() } : { ...last, error: asError(error) };
+    if (error instanceof APIError && error.code === 403) return { confirmed: new Date(), server: error.server };
+    return { ...last, error: asError(error) };
   }
 }
 

@@ -50,8 +50,10 @@ export function Overview({ namespace, stale }: { namespace: string; stale: boole
     if (stale) return "The cluster’s state is unknown";
     if (failures) return `${count(failures, "problem")} to fix`;
     if (problems.length) return `Running, with ${count(problems.length, "thing")} to check`;
+    const errors = [error, nodes.error, pods.error, doctor.error];
+    if (errors.some((e) => e && !denied(e))) return "Some checks could not run";
     if (examines ? !doctor.value : !pods.loaded && !pods.error) return "Checking the cluster…";
-    return examines && pods.loaded ? "All checks passed" : "No problems in what you can see";
+    return examines && pods.loaded && !errors.some(Boolean) ? "All checks passed" : "No problems in what you can see";
   };
   const completed = notReady.filter((pod) => pod.cells.Status === "Completed").length;
   const summary = [

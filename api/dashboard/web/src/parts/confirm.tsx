@@ -57,7 +57,9 @@ function Dialog({ verb, subject, danger, children, run, onClose }: Props & { onC
         </h2>
         {children}
         <Notice error={error} />
-        {error && !codeOf(error) && <p>The change may have been made. Check before you repeat it.</p>}
+        {error && (!codeOf(error) || codeOf(error) >= 500) && (
+          <p>The change may have been made. Check before you repeat it.</p>
+        )}
         <footer>
           <button type="button" disabled={busy} onClick={close}>
             Cancel
