@@ -18,11 +18,20 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/daemons"
 )
 
+// unsettled matches the refusals that a busy machine causes. No fault has happened then.
+var unsettled = regexp.MustCompile(`refused before the fault: .*(could cost the quorum|run the drill again|there is no leader|fails already|does not reach|two Ready nodes|is not Ready)`)
+
 // wantDrill runs a short drill, and wants the exit code and all patterns in its output.
 func wantDrill(t *testing.T, p *clientProgram, args string, code int, patterns ...string) {
 	t.Helper()
-	out, got := p.try(t, "", strings.Fields("drill --before 500ms --after 500ms "+args)...)
-	t.Log(out)
+	var out string
+	var got int
+	for start := time.Now(); ; <-time.After(time.Second) {
+		out, got = p.try(t, "", strings.Fields("drill --before 500ms --after 500ms "+args)...)
+		if t.Log(out); !unsettled.MatchString(out) || time.Since(start) > time.Minute {
+			break
+		}
+	}
 	for _, pattern := range patterns {
 		if got != code || !regexp.MustCompile(pattern).MatchString(out) {
 			t.Errorf("drill %s: exit code %d, want %d and %q", args, got, code, pattern)

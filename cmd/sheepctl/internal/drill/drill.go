@@ -47,6 +47,9 @@ type run struct {
 
 	hasConfigMaps, hasJobs bool // to clean up
 
+	slowdown   time.Duration // added to the writers' Interval in a long fault
+	chosenNode bool          // Node was not named by the user
+
 	external bool      // Fault.Inject makes the fault, not the leader
 	asked    time.Time // for the fault
 	faultEnd time.Time // zero unless the fault heals by itself
@@ -176,10 +179,12 @@ func (r *run) awaitLeader(ctx context.Context) (status *survey.Result, err error
 	return status, err
 }
 
-// casualty names the victim if the fault may have taken it out and it is not back.
-func (r *run) casualty(after *survey.Result, victim string) string {
+// casualty names the victim if the fault may have taken it out and it is not back. One that
+// has healed must be read like any other server.
+func (r *run) casualty(after *survey.Result, report *Report) string {
+	victim := report.Before.Name
 	i := slices.IndexFunc(after.Servers, func(s survey.Server) bool { return s.Name == victim })
-	if !r.Fault.Fatal || i >= 0 && after.Servers[i].Error == "" && after.Members[i].Healthy {
+	if !r.Fault.Fatal || report.HealedMillis != nil || i >= 0 && after.Servers[i].Error == "" && after.Members[i].Healthy {
 		return ""
 	}
 	return victim

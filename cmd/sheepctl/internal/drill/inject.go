@@ -79,6 +79,7 @@ func statusCode(err error) int32 {
 // preflight gets a refusal before anything is written, and learns the fault's duration.
 func (r *run) preflight(ctx context.Context, status *survey.Result) (err error) {
 	if r.Fault.Name == wire.FaultWorker {
+		r.chosenNode = r.Node == ""
 		if r.Node, err = r.chooseWorker(ctx); err != nil {
 			return err
 		}
@@ -91,8 +92,15 @@ func (r *run) preflight(ctx context.Context, status *survey.Result) (err error) 
 	if r.external = errors.Is(err, errTooOld) && r.Fault.Inject != nil; r.external {
 		return nil
 	}
-	r.Interval *= max(planned.Duration/fullRateTime, 1)
-	return err
+	if r.slowdown = r.Interval * max(planned.Duration/fullRateTime-1, 0); err != nil || r.slowdown == 0 {
+		return err
+	}
+	interval := r.Interval + r.slowdown
+	if r.MaxGap > 0 && r.MaxGap < 2*interval {
+		return fmt.Errorf("in a fault of %v each writer writes only every %v: raise --max-gap to %v, or shorten --fault-duration", planned.Duration, interval, 2*interval)
+	}
+	fmt.Fprintf(r.Progress, "in this long fault each writer writes every %v; the write gap includes that pause\n", interval)
+	return nil
 }
 
 // inject starts the fault and describes it in the report.
@@ -143,7 +151,13 @@ func (r *run) awaitHealing(ctx context.Context, report *Report) {
 			return err
 		}
 		report.HealedMillis = cmp.Or(report.HealedMillis, new(time.Since(report.FaultTime).Milliseconds()))
+		// A victim that dies late can pass the check above. Its last state may predate the lock.
+		asked := time.Now()
 		r.readJournals(ctx)
+		if _, unreachable := r.replica(status.Leader); r.Fault.Fatal && unreachable == nil && !r.journal.current(status.Leader, asked) {
+			report.HealedMillis = nil
+			return fmt.Errorf("the leader %s does not respond", status.Leader)
+		}
 		if busy := r.journal.state(status.Leader).Busy; busy != "" {
 			return errors.New(busy)
 		}

@@ -30,6 +30,13 @@ func (j *journal) state(server string) wire.FaultState {
 	return j.states[server]
 }
 
+// current reports whether the server's state was requested at that time or later.
+func (j *journal) current(server string, since time.Time) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return !j.asked[server].Before(since)
+}
+
 func (j *journal) update(server string, state wire.FaultState, asked time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -65,7 +65,7 @@ func (r *run) startLoad() *load {
 	for w := range writersPerServer * len(r.replicas) {
 		to := r.replicas[w/writersPerServer]
 		lane := r.recorder.addLane(groupWrites, fmt.Sprintf("writer %d at %s", w+1, to.name))
-		repeat(r.Interval, func(n int) error {
+		repeat(r.Interval+r.slowdown, func(n int) error {
 			number, sent := fmt.Sprintf("%d-%06d", w, n), time.Now()
 			err := r.write(requests, to, number)
 			l.record(to.name, number, sent, err)
@@ -75,7 +75,7 @@ func (r *run) startLoad() *load {
 	for i, at := range r.replicas {
 		lane := r.recorder.addLane(groupReads, "reader at "+at.name)
 		repeat(2*r.Interval, func(int) error { return drawn(lane, r.access(requests, at, "")) })
-		repeat(10*r.Interval, func(n int) error { return r.access(requests, at, fmt.Sprint(i, "-", n)) })
+		repeat(10*(r.Interval+r.slowdown), func(n int) error { return r.access(requests, at, fmt.Sprint(i, "-", n)) })
 	}
 	for i, p := range r.probes {
 		p.lane = r.recorder.addLane(groupProbes, fmt.Sprint("probe ", i+1))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
 const (
@@ -28,8 +29,8 @@ func nodesOf(pods []corev1.Pod) (nodes []string) {
 	return slices.Compact(nodes)
 }
 
-// askNodes sorts nodes by whether their agents respond now.
-func (r *run) askNodes(ctx context.Context, nodes []string) (alive, silent []string) {
+// askNodes sorts nodes by whether their agents respond now. forbidden is set if the user may not ask.
+func (r *run) askNodes(ctx context.Context, nodes []string) (alive, silent []string, forbidden error) {
 	errs, slots := make([]error, len(nodes)), make(chan struct{}, parallelNodes)
 	var calls sync.WaitGroup
 	for i, node := range nodes {
@@ -43,20 +44,23 @@ func (r *run) askNodes(ctx context.Context, nodes []string) (alive, silent []str
 	}
 	calls.Wait()
 	for i, node := range nodes {
+		if apierrors.IsForbidden(errs[i]) {
+			forbidden = fmt.Errorf("checking the pods on %s needs the permission to get nodes/proxy: ask an administrator for the ClusterRole shepherd:drill", node)
+		}
 		if errs[i] == nil {
 			alive = append(alive, node)
 		} else {
 			silent = append(silent, node)
 		}
 	}
-	return alive, silent
+	return alive, silent, forbidden
 }
 
 // stillAlive fails if the fault has taken one of the nodes with it, as when a server also runs
 // pods. Those pods would read Running until the node's grace period ends.
 func (r *run) stillAlive(ctx context.Context, nodes []string) error {
 	err := retry(ctx, func(ctx context.Context) error {
-		if _, nodes = r.askNodes(ctx, nodes); len(nodes) > 0 {
+		if _, nodes, _ = r.askNodes(ctx, nodes); len(nodes) > 0 {
 			return errors.New(strings.Join(nodes, ", "))
 		}
 		return nil

@@ -3,6 +3,7 @@ package drill
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -43,7 +44,10 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	if err != nil {
 		return nil, refusal(err)
 	}
-	nodes, silent := r.askNodes(ctx, nodesOf(podsBefore))
+	nodes, silent, forbidden := r.askNodes(ctx, nodesOf(podsBefore))
+	if err := cmp.Or(forbidden, r.announceFenced(podsBefore)); err != nil {
+		return nil, refusal(err)
+	}
 	before, err := r.Cluster.Ask(ctx)
 	if err != nil {
 		return nil, refusal(err)
@@ -54,6 +58,9 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	}
 	report.Before, report.Versions = Leader{before.Leader, before.Term}, r.versions()
 	incarnation := r.journal.state(leader.Name).Incarnation
+	if incarnation == "" && r.Fault.Fatal && !r.external {
+		return nil, refusal(fmt.Errorf("cannot read %s at %s, so the fault could not be verified: check that you have the ClusterRole shepherd:drill", wire.PathFaults, leader.Name))
+	}
 
 	// 3. The fault, and its healing.
 	if err := r.inject(ctx, before, leader, report); err != nil {
@@ -88,7 +95,7 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	report.FaultMissed = r.missed(report, load, incarnation, end)
 	report.Pods.Error = "there is no leader"
 	if report.After.Name != "" {
-		report.Servers = r.readBack(ctx, load.acked, r.casualty(after, leader.Name))
+		report.Servers = r.readBack(ctx, load.acked, r.casualty(after, report))
 		report.Watches = r.checkWatches(ctx, load.acked, report.Servers)
 		report.Pods = r.checkPods(ctx, podsBefore, nodes, silent)
 	}
@@ -156,7 +163,8 @@ func (r *run) checkPods(ctx context.Context, before []corev1.Pod, nodes, silent 
 		return Pods{Error: err.Error()}
 	}
 	pods := comparePods(before, after, jobs, r.asked)
-	pods.excuse(r.Node, before)
+	t := r.recorder.snapshot()
+	pods.excuse(r.Node, before, t.faultEnd.Sub(t.fault), t.has(eventNotReady))
 	for _, node := range silent {
 		pods.Unrelated = append(pods.Unrelated, Pod{"pods on " + node, "the node did not respond before the fault"})
 	}

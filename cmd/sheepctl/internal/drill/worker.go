@@ -74,12 +74,26 @@ func chooseWorker(wanted string, nodes []corev1.Node, pods []corev1.Pod) (chosen
 	return "", errors.New("every node has a fenced pod, which this fault would end: name a node with --node to accept that")
 }
 
+// announceFenced names the victim's fenced pods. Only a user who named the node has accepted their end.
+func (r *run) announceFenced(pods []corev1.Pod) error {
+	for i := range pods {
+		switch pod := &pods[i]; {
+		case r.Node == "" || pod.Spec.NodeName != r.Node || pod.Annotations[fenceAnnotation] == "" || finished(pod):
+		case r.chosenNode:
+			return fmt.Errorf("the fenced pod %s/%s has just been scheduled on %s: run the drill again", pod.Namespace, pod.Name, r.Node)
+		default:
+			fmt.Fprintf(r.Progress, "warning: the fenced pod %s/%s is killed if its lease of %s expires during the fault\n", pod.Namespace, pod.Name, pod.Annotations[fenceAnnotation])
+		}
+	}
+	return nil
+}
+
 // observeWorker notes when the victim falls silent, and when the cluster notices.
 func (r *run) observeWorker(ctx context.Context) {
 	for silent := false; ctx.Err() == nil; pause(ctx, pollInterval) {
 		if asked := time.Now(); !silent && asked.Before(r.faultEnd) {
 			ping, cancel := context.WithTimeout(ctx, agentSilence)
-			if alive, _ := r.askNodes(ping, []string{r.Node}); len(alive) == 0 && ping.Err() != nil {
+			if alive, _, _ := r.askNodes(ping, []string{r.Node}); len(alive) == 0 && ping.Err() != nil {
 				silent = true
 				r.recorder.mark(Event{Kind: eventSilent, Subject: r.Node, Time: asked})
 			}
@@ -92,7 +106,7 @@ func (r *run) observeWorker(ctx context.Context) {
 }
 
 func (r *run) workerHealthy(ctx context.Context) error {
-	if alive, _ := r.askNodes(ctx, []string{r.Node}); len(alive) == 0 {
+	if alive, _, _ := r.askNodes(ctx, []string{r.Node}); len(alive) == 0 {
 		return fmt.Errorf("the agent of %s does not respond", r.Node)
 	}
 	node, err := r.api.Nodes().Get(ctx, r.Node, metav1.GetOptions{})
@@ -102,15 +116,17 @@ func (r *run) workerHealthy(ctx context.Context) error {
 	return err
 }
 
-// excuse takes out of the verdict what is meant to happen to the pods of a silent node.
-func (p *Pods) excuse(node string, before []corev1.Pod) {
+// excuse takes out of the verdict what is meant to happen to the pods of a silent node:
+// eviction once it is NotReady, and the end of a lease, part of which had passed before the fault.
+func (p *Pods) excuse(node string, before []corev1.Pod, silence time.Duration, notReady bool) {
 	for i := range before {
 		pod := &before[i]
 		if node == "" || pod.Spec.NodeName != node {
 			continue
 		}
 		j := slices.IndexFunc(p.Restarted, func(o Pod) bool { return o.Name == pod.Namespace+"/"+pod.Name })
-		if j >= 0 && (p.Restarted[j].Reason == reasonDeleted || pod.Annotations[fenceAnnotation] != "") {
+		lease, err := time.ParseDuration(pod.Annotations[fenceAnnotation])
+		if j >= 0 && (notReady && p.Restarted[j].Reason == reasonDeleted || err == nil && silence >= lease/2) {
 			p.Unrelated = append(p.Unrelated, Pod{p.Restarted[j].Name, "evicted or fenced while " + node + " was silent"})
 			p.Restarted = slices.Delete(p.Restarted, j, j+1)
 		}
