@@ -42,7 +42,7 @@ func TestWorkerWasOffForTooLong(t *testing.T) {
 	}
 	defer home.Close()
 	err = joinAgent(t.Context(), &settings{Mode: modeAgent}, home, hclog.NewNullLogger())
-	if err == nil || !strings.Contains(err.Error(), `the certificate of node "w1" has expired`) || !strings.Contains(err.Error(), "give --token-file") {
+	if err == nil || !strings.Contains(err.Error(), `the certificate of node "w1" expired on`) || !strings.Contains(err.Error(), "give --token-file") {
 		t.Errorf("error %v", err)
 	}
 }
