@@ -49,9 +49,11 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	if err != nil {
 		return nil, apierrors.NewInternalError(err)
 	}
-	if m.GetResourceVersion() != "" {
+	// As in Kubernetes, "0" means none, and a dry run may send a copy of a stored object.
+	if version := m.GetResourceVersion(); version != "" && version != "0" && !w.options.dryRun {
 		return nil, apierrors.NewBadRequest("resourceVersion should not be set on objects to be created")
 	}
+	m.SetResourceVersion("")
 	if err := w.fillNames(m); err != nil {
 		return nil, err
 	}

@@ -38,7 +38,7 @@ var differences = []difference{
 		what: "Stricter validation of: `hostIP`, `emptyDir.medium`, `nfs.server`, `local.path`, `topologyKey`, operands of `Gt` and `Lt`, an init container's " +
 			"`restartPolicy`, a pod's phase, duplicate claim templates, a negative `revisionHistoryLimit`, an empty Job selector, EndpointSlice ports, " +
 			"a LimitRange's name and quantities, a Node's `podCIDRs` and conditions, resource names in a status, " +
-			"an APIService's Service name, an empty `reclaimPolicy`, and `resourceVersion` on create.",
+			"an APIService's Service name, an empty `reclaimPolicy`, and a malformed `resourceVersion` on create, except in a dry run.",
 		why: "The values have no valid meaning. An error at the request is easier to fix than one on a node.",
 		cases: `(\.hostIP wrong|\.medium wrong|nfs.server wrong|local.path wrong|topologyKey wrong|preference.*values\[0] \w+|initContainers\[0].restartPolicy \w+|` +
 			`^Pod running status.phase wrong|volumeClaimTemplates twice|revisionHistoryLimit wrong|^Job manual spec.selector.*|^EndpointSlice full ports\[0].port \w+|` +
@@ -102,7 +102,7 @@ var differences = []difference{
 		why:   "No separate controller is needed for it.",
 		cases: `^ValidatingAdmissionPolicy .*: 20. (status={} )?\| 20. status.observedGeneration=.( status.typeChecking={})?$`,
 	}, {
-		what:  "Rejected at once: a quota on a resource that is not counted, a sysctl that is not namespaced, a StatefulSet name above 52 characters.",
+		what:  "Rejected at once: a quota on a resource that is not counted, a sysctl that is not namespaced, a StatefulSet name above 52 characters, a Binding to a missing Node.",
 		why:   "The quota would limit nothing, and the pods could not start.",
 		cases: `^rules (uncounted quota|node sysctl|long set name) is: 201 .*\| 422`,
 	}, {
