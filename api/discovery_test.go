@@ -194,7 +194,18 @@ func TestHealth(t *testing.T) {
 	if resp, body := f.get("", "/readyz", ""); resp.StatusCode != http.StatusInternalServerError || !strings.Contains(string(body), ready.Error()) {
 		t.Errorf("/readyz: %d %s", resp.StatusCode, body)
 	}
+	wantSLI := func(user string, code int, text string) {
+		t.Helper()
+		if resp, body := f.get(user, "/metrics/slis", ""); resp.StatusCode != code || !strings.Contains(string(body), text) {
+			t.Errorf("/metrics/slis as %q: %d %s, want %d %s", user, resp.StatusCode, body, code, text)
+		}
+	}
+	wantSLI("admin", 200, `kubernetes_healthcheck{name="state",type="livez"} 1`)
+	wantSLI("admin", 200, `kubernetes_healthcheck{name="caught-up",type="readyz"} 0`)
 	ready = nil
+	wantSLI("admin", 200, `kubernetes_healthcheck{name="caught-up",type="readyz"} 1`)
+	wantSLI("node:n1", 403, "cannot get path")
+	wantSLI("", 401, "")
 	if resp, body := f.get("", "/readyz", ""); resp.StatusCode != http.StatusOK || string(body) != "ok" {
 		t.Errorf("/readyz: %d %s", resp.StatusCode, body)
 	}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -62,6 +63,21 @@ func (s *Server) ready() error {
 	return s.cfg.Ready()
 }
 
+// serveHealthMetrics reports the checks of /livez and /readyz as metrics.
+func (s *Server) serveHealthMetrics(w http.ResponseWriter, r *http.Request) {
+	checks := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "kubernetes_healthcheck", Help: "1 if the health check passes, else 0."}, []string{"type", "name"})
+	live, ready := checks.WithLabelValues("livez", "state"), checks.WithLabelValues("readyz", "caught-up")
+	if s.cfg.Store.Err() == nil {
+		live.Set(1)
+	}
+	if s.ready() == nil {
+		ready.Set(1)
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(checks)
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+}
+
 func (s *Server) writeHealth(w http.ResponseWriter, r *http.Request, name, check string, err error) {
 	switch {
 	case err != nil:
@@ -108,6 +124,8 @@ func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info r
 		handler(w, r, identityFrom(r.Context()).User)
 	case path == "/metrics":
 		promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+	case path == "/metrics/slis":
+		s.serveHealthMetrics(w, r)
 	case strings.HasPrefix(path+"/", profilePrefix):
 		s.serveProfile(w, r, info)
 	case isAboutIssuer(path):
