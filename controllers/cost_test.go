@@ -113,7 +113,7 @@ func TestChangeCostsTheSameAtEverySize(t *testing.T) {
 				reads := s.converge()
 				small[change.name] = cmp.Or(small[change.name], reads)
 				t.Logf("%d pods, %s: %d reads", 5*apps, change.name, reads)
-				if reads == 0 || reads > small[change.name]*11/10+5 {
+				if reads == 0 || reads > small[change.name]*11/10+10 { // a Service takes 30 or 39 reads at any size
 					t.Errorf("%s: %d reads with %d pods, %d with 25", change.name, reads, 5*apps, small[change.name])
 				}
 			}
