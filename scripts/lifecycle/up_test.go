@@ -101,5 +101,6 @@ func TestUpRefuses(t *testing.T) {
 
 	// Its Node stays Ready for a while, which must not count as healthy.
 	c.ok("systemctl disable --now shepherd-agent")
-	laptop.fails(up+"--workers c --timeout 2s", "stopped and disabled", "node c")
+	laptop.ok("ssh-keygen -R " + c.IP) // its key was replaced above
+	laptop.fails(up+"--workers c --accept-new-host-keys --timeout 2s", "stopped and disabled", "node c")
 }
