@@ -130,8 +130,8 @@ type Config struct {
 	Registerer prometheus.Registerer // nil: no metrics are registered
 }
 
-// defaultLeaderLease shrinks with a shorter Heartbeat. No read relies on the lease, and the failure
-// detector does not wait for it, so a short one only deposes leaders that are busy.
+// defaultLeaderLease shrinks with a shorter Heartbeat. No read relies on the lease. A shorter one
+// deposes busy leaders; a longer one delays replacing a leader that sends but receives nothing.
 const defaultLeaderLease = 500 * time.Millisecond
 
 // DefaultTiming returns periods that were measured on a busy host: there were no

@@ -131,7 +131,11 @@ func TestMutePeersAreReplaced(t *testing.T) {
 							w.net.set(old.addr, o.addr, way != "in")
 							w.net.set(o.addr, old.addr, way != "out")
 						}
-						if took := w.mustWrite(others); took > 500*time.Millisecond {
+						limit := 500 * time.Millisecond
+						if way == "in" { // followers can still hear it until its lease ends
+							limit = defaultLeaderLease + 250*time.Millisecond
+						}
+						if took := w.mustWrite(others); took > limit {
 							t.Errorf("a write took %v", took)
 						}
 						w.converge()
