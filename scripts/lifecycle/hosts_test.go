@@ -46,7 +46,7 @@ func newSite(t *testing.T, names ...string) *site {
 	t.Cleanup(func() { must(t, lab.Close()) })
 	s := &site{t: t, lab: lab, hosts: map[string]*host{}}
 	s.laptop = s.boot("laptop", 100)
-	key := s.laptop.ok(`ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; ln -s /work/new/bin/sheepctl /usr/bin/; cat ~/.ssh/id_ed25519.pub`)
+	key := s.laptop.ok(`ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; ln -s /builds/new/bin/sheepctl /usr/bin/; cat ~/.ssh/id_ed25519.pub`)
 	for i, name := range names {
 		h := s.boot(name, byte(i+1))
 		hostKey := h.ok(`echo '` + key + `' >/etc/ssh/authorized_keys; cat /etc/ssh/ssh_host_ed25519_key.pub`)
@@ -188,7 +188,7 @@ const (
 // resolves cluster names.
 func (h *host) runPod(name string, node *host) func() {
 	h.t.Helper()
-	node.ok("sheepctl image import /work/web.tar")
+	node.ok("sheepctl image import /builds/web.tar")
 	h.ok(fmt.Sprintf(`sheepctl run %s --image=test/web:1 --overrides='{"spec":{"nodeName":%q}}' -- %[1]s; sheepctl wait pod/%[1]s --for=condition=Ready --timeout=3m`, name, node.Name))
 	ip := h.ok("sheepctl get pod " + name + " -o jsonpath={.status.podIP}")
 	process := node.unchanged("pgrep -f 'web " + name + "$'")

@@ -18,7 +18,7 @@ import (
 
 var keep = flag.String("lifecycle.work", "", "keep the builds in this directory, and reuse those that it has")
 
-// work has the builds. Machines see it as /work.
+// work has the builds. Machines see it as /builds.
 var work string
 
 func TestMain(m *testing.M) {

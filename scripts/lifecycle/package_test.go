@@ -35,11 +35,11 @@ func TestPackages(t *testing.T) {
 			s := newSite(t, "a")
 			need(t, "candidate")
 			a, install, remove := s.hosts["a"], commands[0], commands[1]
-			a.ok(install+" /work/candidate/*."+format+"; shepherd version", "shepherd v9.0.0-rc.1+")
-			pod := a.upgradeWithPod("shepherd", install+" /work/dist/*."+format)
+			a.ok(install+" /builds/candidate/*."+format+"; shepherd version", "shepherd v9.0.0-rc.1+")
+			pod := a.upgradeWithPod("shepherd", install+" /builds/dist/*."+format)
 
 			// Over SSH, the package manager stays in charge.
-			const back = "sheepctl cluster upgrade --servers a --no-encryption --from /work/candidate"
+			const back = "sheepctl cluster upgrade --servers a --no-encryption --from /builds/candidate"
 			if format == "deb" {
 				s.laptop.fails(back, "--allow-downgrade", "No machine was changed")
 			}
@@ -63,9 +63,9 @@ func TestGoInstall(t *testing.T) {
 	t.Logf("go install took %v of CPU time", cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
 
 	a, commit := s.hosts["a"], out.String()[:7]
-	a.ok("/work/gobin/shepherd version; /work/gobin/sheepctl version --client", "v0.8.1-0.20260101000000+"+commit, "v1.37.2+shepherd.0.8.1-0.20260101000000."+commit)
-	a.upgradeWithPod("/work/gobin/shepherd", "/work/new/bin/shepherd install; systemctl restart shepherd-server shepherd-agent")
-	a.remove("systemctl stop shepherd-agent; shepherd cleanup; /work/new/scripts/uninstall")
+	a.ok("/builds/gobin/shepherd version; /builds/gobin/sheepctl version --client", "v0.8.1-0.20260101000000+"+commit, "v1.37.2+shepherd.0.8.1-0.20260101000000."+commit)
+	a.upgradeWithPod("/builds/gobin/shepherd", "/builds/new/bin/shepherd install; systemctl restart shepherd-server shepherd-agent")
+	a.remove("systemctl stop shepherd-agent; shepherd cleanup; /builds/new/scripts/uninstall")
 }
 
 // `go install` uses cgo wherever there is a C compiler, and the DNS server filters system calls.
@@ -81,7 +81,7 @@ func TestMakeInstallWithoutRoot(t *testing.T) {
 	h := newSite(t).laptop
 	makefile, err := os.ReadFile("../../Makefile")
 	must(t, err)
-	h.ok("cd /tmp; ln -s /work/new/* .; cat >Makefile <<'END'\n" + string(makefile) + "END")
+	h.ok("cd /tmp; ln -s /builds/new/* .; cat >Makefile <<'END'\n" + string(makefile) + "END")
 	blank := h.unchanged(installedFiles)
 	h.ok("cd /tmp; sudo -u guest make -o build install DESTDIR='/tmp/my stage' PREFIX=/usr; stat -c %U 'my stage/usr/bin/shepherd'", "guest")
 	h.ok("cd /tmp; sudo -u guest make uninstall DESTDIR='/tmp/my stage' PREFIX=/usr; ! test -e 'my stage/usr/bin/shepherd'")

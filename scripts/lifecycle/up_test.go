@@ -69,7 +69,7 @@ func TestUpRefuses(t *testing.T) {
 	laptop.fails(up+"--servers "+a.IP, `both have the server name "a"`)
 	laptop.fails(up+"--set data-dri=/srv", "data-dri", "Nothing was installed")
 	laptop.fails(up+"--workers b --set local-addr=127.0.0.1:22", "b: failed: port", "Nothing was installed")
-	laptop.ok("mkdir cut; cp /work/dist/SHA256SUMS cut; cd /work/dist; for f in *.tar.gz; do head -c 9999 $f >~/cut/$f; done")
+	laptop.ok("mkdir cut; cp /builds/dist/SHA256SUMS cut; cd /builds/dist; for f in *.tar.gz; do head -c 9999 $f >~/cut/$f; done")
 	laptop.fails(up+"--from cut", "does not match the SHA256SUMS")
 	laptop.fails("{ " + up + ">log 2>&1 & tail -n +1 -F -s 0.1 --pid=$! log | { sed /uploading/q; kill $!; }; wait $!; }")
 	laptop.ok("cat log; ! ls -d /tmp/sheepctl-*", "interrupted")
@@ -92,7 +92,7 @@ func TestUpRefuses(t *testing.T) {
 
 	// A failed join says why, and does not spoil the next one.
 	a.ok("sheepctl cluster rotate-token")
-	c.ok("/work/new/bin/shepherd install; echo 'max-pods: 7' >/etc/shepherd/agent.yaml")
+	c.ok("/builds/new/bin/shepherd install; echo 'max-pods: 7' >/etc/shepherd/agent.yaml")
 	c.fails(revoked, "would be lost (max-pods)")
 	c.fails(revoked+" --config /etc/shepherd/agent.yaml", "revoked")
 	join := a.ok("sheepctl cluster join-command worker")

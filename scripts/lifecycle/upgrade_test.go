@@ -52,7 +52,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	laptop.ok("sheepctl cluster status; sheepctl get nodes", "v9.0.0", "v9.0.0", "v9.0.0", "shepherd.9.0.0", "shepherd.9.0.0")
 	laptop.ok("sheepctl backup inspect first.backup --passphrase-file pass", "pods")
-	d.ok("sed s,@PREFIX@,/usr/local, /work/new/scripts/systemd/shepherd-agent.service | cmp - /etc/systemd/system/shepherd-agent.service")
+	d.ok("sed s,@PREFIX@,/usr/local, /builds/new/scripts/systemd/shepherd-agent.service | cmp - /etc/systemd/system/shepherd-agent.service")
 	server := a.unchanged(daemons)
 	laptop.ok(upgrade, "nothing to upgrade")
 	server()
@@ -61,11 +61,11 @@ func TestUpgrade(t *testing.T) {
 // installReleased follows that release's README: servers a, b and c, agents b and d.
 func (s *site) installReleased() {
 	a := s.hosts["a"]
-	a.ok("/work/released/scripts/install; echo 'bootstrap: true' >/etc/shepherd/server.yaml; systemctl enable --now shepherd-server")
+	a.ok("/builds/released/scripts/install; echo 'bootstrap: true' >/etc/shepherd/server.yaml; systemctl enable --now shepherd-server")
 	a.await("cd /var/lib/shepherd; ls token/server token/agent admin.kubeconfig")
 	for _, service := range []string{"b server", "c server", "b agent", "d agent"} {
 		name, role, _ := strings.Cut(service, " ")
-		s.hosts[name].ok(fmt.Sprintf(`test -e /etc/shepherd || /work/released/scripts/install; cd /etc/shepherd; echo %s >%s.token
+		s.hosts[name].ok(fmt.Sprintf(`test -e /etc/shepherd || /builds/released/scripts/install; cd /etc/shepherd; echo %s >%s.token
 			printf 'join: [%s:9876]\ntoken-file: /etc/shepherd/%[2]s.token\n' >%[2]s.yaml; systemctl enable --now shepherd-%[2]s`,
 			a.ok("cat /var/lib/shepherd/token/"+role), role, a.IP))
 	}
