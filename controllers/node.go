@@ -23,6 +23,12 @@ const (
 	evictedBy = "taint-eviction-controller"
 )
 
+// An agent sets conditionCannotStart while its machine can start no pod. The taint follows from it.
+const (
+	conditionCannotStart corev1.NodeConditionType = "CannotStartPods"
+	taintCannotStart                              = "shepherd.io/cannot-start-pods"
+)
+
 // errNoPodCIDR is reported for a node if the cluster's range has no free part left.
 var errNoPodCIDR = errors.New("no pod CIDR is free")
 
@@ -246,6 +252,7 @@ func (n *nodeWork) taint(node *corev1.Node) {
 		corev1.TaintNodeNotReady:      status == corev1.ConditionFalse,
 		corev1.TaintNodeUnreachable:   status == corev1.ConditionUnknown,
 		corev1.TaintNodeUnschedulable: node.Spec.Unschedulable,
+		taintCannotStart:              nodeCondition(node, conditionCannotStart) == corev1.ConditionTrue,
 		// Of these the effect is milder than elsewhere: who fills one node after the other
 		// could else keep everybody's new pods off all of them.
 		corev1.TaintNodeDiskPressure:   nodeCondition(node, corev1.NodeDiskPressure) == corev1.ConditionTrue,
@@ -275,6 +282,7 @@ func (n *nodeWork) taint(node *corev1.Node) {
 	add(corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule, corev1.TaintEffectNoExecute)
 	add(corev1.TaintNodeUnreachable, corev1.TaintEffectNoSchedule, corev1.TaintEffectNoExecute)
 	add(corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule)
+	add(taintCannotStart, corev1.TaintEffectNoSchedule)
 	add(corev1.TaintNodeDiskPressure, corev1.TaintEffectPreferNoSchedule)
 	add(corev1.TaintNodeMemoryPressure, corev1.TaintEffectPreferNoSchedule)
 	node.Spec.Taints = taints
