@@ -62,6 +62,9 @@ type Config struct {
 	// Authenticate gives the caller's identity from its verified certificate; false
 	// means that it brought no valid one.
 	Authenticate func(*http.Request) (Identity, bool)
+	// CheckNode returns why an agent's certificate, named by Identity.NodeKey, is revoked in a
+	// view, or nil. A nil function revokes none.
+	CheckNode func(view *fsm.View, node, key string) error
 	// Tokens are those of service accounts. Nil: there are none.
 	Tokens *token.Authority
 	// FrontProxy returns the client certificate for extension API servers. It may be nil.
