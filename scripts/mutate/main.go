@@ -43,7 +43,7 @@ var (
 			"if detail := c.Pre[i].check(s.get(c.Pre[i].Key)); detail == \"never\" {", "./scripts/histories", "TestSimulatedHistories", nil},
 		{"reads do without a read index", "api/readview.go", "if err := s.readIndex(ctx); err != nil {", "if err := ctx.Err(); err != nil {",
 			"./scripts/histories", "TestSimulatedHistories", nil},
-		{"a leader reads without asking a majority", "cluster/readindex.go", "if err := n.confirmTerm(ctx, l.term, nil); err != nil {", "if err := ctx.Err(); err != nil {",
+		{"a leader reads without asking a majority", "cluster/readindex.go", "if err := n.confirmTerm(ctx, l.term); err != nil {", "if err := ctx.Err(); err != nil {",
 			"./cluster", "TestFrozenLeaderReadsNothingOld", nil},
 		{"watches leave out an event", "api/watcher.go", "if err := w.sendEvent(e); err != nil {", "if e.Revision%7 == 0 {\ncontinue\n}\nif err := w.sendEvent(e); err != nil {",
 			"./scripts/histories", "TestSimulatedHistories", []string{"-seeds=2"}},
