@@ -57,6 +57,7 @@ type Server struct {
 func NewServer(cfg Config) *Server {
 	s := &Server{cfg: cfg, places: places{all: cfg.MaxClients, taken: map[string]int{}}, mux: http.NewServeMux()}
 	s.mux.HandleFunc("/exec/{namespace}/{pod}/{container}", s.serveProcess(func(ctx context.Context, uid, container string, e runtime.ExecConfig) (int, error) {
+		e.AwaitOutput = true
 		return cfg.Runtime.Exec(ctx, uid, container, e)
 	}))
 	s.mux.HandleFunc("/attach/{namespace}/{pod}/{container}", s.serveProcess(func(ctx context.Context, uid, container string, e runtime.ExecConfig) (int, error) {

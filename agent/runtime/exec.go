@@ -123,10 +123,15 @@ func (p *pod) execTarget(c *containerState) *shim.ExecTarget {
 // drainGeneration is the first one of shims that keep the end of the output for a slow reader.
 const drainGeneration = 3
 
+// awaitGeneration is the first one of shims that know AwaitOutput.
+const awaitGeneration = 5
+
 // execShim returns the shim that brings processes into the pod's containers.
 func (p *pod) execShim(ctx context.Context, e *ExecConfig) (*link, error) {
 	needed := shim.EntryGeneration
-	if e.Resize != nil { // a remote client; probes and hooks read at once, and are not worth a second shim
+	if e.AwaitOutput {
+		needed = awaitGeneration
+	} else if e.Resize != nil { // a remote client; probes and hooks read at once, and are not worth a second shim
 		needed = drainGeneration
 	}
 	if l, err := p.alive(); err != nil || l.generation >= needed {
@@ -166,7 +171,7 @@ func (p *pod) execSpec(container string, attempt int, e *ExecConfig) (*shim.Exec
 	if err != nil {
 		return nil, err
 	}
-	return &shim.ExecSpec{Container: container, Process: process, Stdin: e.Stdin != nil}, nil
+	return &shim.ExecSpec{Container: container, Process: process, Stdin: e.Stdin != nil, AwaitOutput: e.AwaitOutput}, nil
 }
 
 // request asks a shim for a process's streams.

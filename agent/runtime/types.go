@@ -181,6 +181,9 @@ type ExecConfig struct {
 	Stdout    io.Writer // nil = discarded
 	Stderr    io.Writer // nil = discarded; unused with TTY
 	Resize    <-chan Winsize
+	// AwaitOutput makes Exec wait until background processes have closed the output too, as containerd
+	// does. Without it, and with TTY, they get 2 s after the command's exit.
+	AwaitOutput bool
 }
 
 // Winsize is the size of a terminal, in characters.

@@ -154,6 +154,8 @@ func (x *execution) abort() {
 	}
 }
 
+const terminalCut = "\r\nshepherd: a background process still has this terminal open; its further output is not shown\r\n"
+
 // run moves bytes until the process has ended. An agent that goes away takes
 // its process with it.
 func (x *execution) run() {
@@ -162,7 +164,8 @@ func (x *execution) run() {
 	if err := x.agent.f.SetWriteDeadline(time.Time{}); err != nil {
 		return
 	}
-	go x.readAgent()
+	left, copied := make(chan struct{}), make(chan struct{})
+	go func() { x.readAgent(); close(left) }()
 	var copies sync.WaitGroup
 	var outputs []*output
 	for t, f := range x.outputs {
@@ -170,16 +173,30 @@ func (x *execution) run() {
 		outputs = append(outputs, o)
 		copies.Go(func() { x.copyOutput(t, o) })
 	}
+	go func() { copies.Wait(); close(copied) }()
 	ws := <-x.entry.guest.done
 	x.ended = true
+	if x.spec.AwaitOutput && !x.spec.TTY {
+		select {
+		case <-copied:
+		case <-left:
+		}
+	}
 	for _, o := range outputs {
 		o.end()
 	}
-	copies.Wait()
+	<-copied
 	e := ExecExit{Code: ws.ExitStatus()}
 	if ws.Signaled() {
 		e.Signal = int(ws.Signal())
 		e.Code = 128 + e.Signal
+	}
+	switch {
+	case !x.spec.AwaitOutput || !slices.ContainsFunc(outputs, func(o *output) bool { return o.cut }):
+	case x.spec.TTY: // a session must end with its shell, whatever jobs that leaves behind
+		_ = WriteFrame(x.agent, Frame{Type: TypeStdout, Payload: []byte(terminalCut)}) // as below
+	default:
+		e.Error = "the session ended while a background process still had its output open"
 	}
 	_ = WriteJSON(x.agent, TypeExecExit, 0, e) // an agent that is gone does not ask
 }

@@ -187,6 +187,8 @@ type ExecSpec struct {
 	Process
 	Stdin  bool        `json:"stdin,omitempty"`
 	Target *ExecTarget `json:"target,omitempty"` // set if another shim of the pod runs the container
+	// AwaitOutput delays ExecExit until every process has closed the output pipes.
+	AwaitOutput bool `json:"awaitOutput,omitempty"`
 }
 
 // ExecTarget is a running container of another shim.

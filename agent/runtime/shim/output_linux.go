@@ -21,8 +21,9 @@ const (
 // however slowly it is read, and ends even if a child of the process keeps the other end open.
 type output struct {
 	f       *os.File
-	expired bool // of the one goroutine that reads, as is left
+	expired bool // of the one goroutine that reads, as are left and cut
 	left    int  // bytes that may still be buffered since then
+	cut     bool // it has ended although a process may write more
 
 	mu              sync.Mutex
 	ended, deadline time.Time
@@ -63,7 +64,9 @@ func (o *output) Read(p []byte) (n int, err error) {
 			size, _ := unix.FcntlInt(fd, unix.F_GETPIPE_SZ, 0) // a terminal has none
 			o.expired, o.left = true, max(size, pipeCapacity)
 		}
-		n, _ = unix.Read(int(fd), p[:min(len(p), o.left)]) // it fails when nothing is buffered
+		var failed error
+		n, failed = unix.Read(int(fd), p[:min(len(p), o.left)])
+		o.cut = o.left == 0 || errors.Is(failed, unix.EAGAIN)
 	})
 	if err != nil || n <= 0 {
 		return 0, io.EOF

@@ -149,10 +149,22 @@ func main() {
 	case "daemon": // leaves a child behind that holds the streams
 		c := exec.Command("/guest", "sleep")
 		c.Stdout = os.Stdout
+		c.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // a terminal's hangup does not end it
 		if err := c.Start(); err != nil {
 			fmt.Println(err)
 			os.Exit(1)
 		}
+	case "late": // exits with 3, and leaves a child behind that writes after the shim's drain timeout
+		c := exec.Command("/guest", "late-child")
+		c.Stdout, c.Stderr = os.Stdout, os.Stderr
+		if err := c.Start(); err != nil {
+			fmt.Println(err)
+		}
+		os.Exit(3)
+	case "late-child":
+		time.Sleep(3 * time.Second)
+		fmt.Println("late output")
+		fmt.Fprintln(os.Stderr, "late error")
 	case "daemon-and-sleep":
 		if err := exec.Command("/guest", "sleep").Start(); err != nil {
 			fmt.Println(err)
