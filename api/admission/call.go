@@ -56,7 +56,7 @@ func (c *Chain) extend(ctx context.Context, r *Request, mutating bool) error {
 		return nil
 	}
 	e := c.Extensions()
-	if e == nil {
+	if e == nil || r.detectsClone() {
 		return nil
 	}
 	if e.err != nil && r.Kind.GVK.Group != registration.GroupName {

@@ -43,6 +43,8 @@ type webhooks struct {
 	once   sync.Once
 	plugin *generic.Webhook
 	err    error
+
+	variants sync.Map // of failingOpen, by scope
 }
 
 func (w *webhooks) add(configuration runtime.Object, hooks []webhook.WebhookAccessor) {
@@ -50,6 +52,11 @@ func (w *webhooks) add(configuration runtime.Object, hooks []webhook.WebhookAcce
 	for _, h := range hooks {
 		w.rules = append(w.rules, h.GetRules()...)
 	}
+}
+
+func (w *webhooks) ready(cfg *Config) error {
+	w.once.Do(func() { w.err = w.start(cfg) })
+	return w.err
 }
 
 func (w *webhooks) start(cfg *Config) error {
@@ -91,20 +98,36 @@ func (k *call) callWebhooks(ctx context.Context) error {
 	if w == nil {
 		return nil
 	}
-	if w.once.Do(func() { w.err = w.start(&k.chain.cfg) }); w.err != nil {
-		return w.err
+	if err := w.ready(&k.chain.cfg); err != nil {
+		return err
 	}
 	names, err := k.matchingWebhooks(ctx)
 	if err != nil || names == "" {
 		return err
 	}
-	leave, err := k.chain.slots.forCalls(ctx, &k.request, "webhook "+names)
+	scope, err := k.failOpenScope()
+	if err != nil {
+		return err
+	}
+	set := "webhook " + names
+	if scope != "" {
+		w, set = w.failingOpen(scope), set+" (recovery)" // clients may have taken all slots of the usual set
+		if err := w.ready(&k.chain.cfg); err != nil {
+			return err
+		}
+	}
+	leave, err := k.chain.slots.forCalls(ctx, &k.request, set)
 	if err != nil {
 		return err
 	}
 	defer leave()
-	if deadline, ok := ctx.Deadline(); ok {
-		ctx = context.WithValue(ctx, callDeadline{}, deadline.Add(-commitReserve))
+	deadline, limited := ctx.Deadline()
+	deadline = deadline.Add(-commitReserve)
+	if soon := time.Now().Add(recoveryTimeout); scope == allWebhooks && (!limited || soon.Before(deadline)) {
+		deadline, limited = soon, true
+	}
+	if limited {
+		ctx = context.WithValue(ctx, callDeadline{}, deadline)
 	}
 	if err = w.plugin.Dispatch(ctx, k, k.objects.interfaces()); err == nil {
 		err = ctx.Err() // a canceled call is not a failure that failurePolicy may ignore

@@ -1,0 +1,144 @@
+package admission
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	registration "k8s.io/api/admissionregistration/v1"
+	corev1 "k8s.io/api/core/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apiserver/pkg/authentication/serviceaccount"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// A webhook runs in pods, so it must not fail the writes that bring pods back. Those recovery
+// writes still go to the webhook, which can change or deny them, but they fail open. That includes
+// a webhook with a URL, which may be a NodePort or a VIP.
+
+const (
+	// recoveryCallSeconds limits one call, and recoveryTimeout all calls of a phase. Both phases
+	// must end before the agent's own timeout of 15 s.
+	recoveryCallSeconds = 3
+	recoveryTimeout     = 5 * time.Second
+	// allWebhooks is the scope that is not a namespace; see failOpenScope.
+	allWebhooks = "*"
+)
+
+// fromNode reports whether an agent makes the request.
+func (r *Request) fromNode() bool {
+	return strings.HasPrefix(r.User.Name, "system:node:") && slices.Contains(r.User.Groups, user.NodesGroup)
+}
+
+// detectsClone reports whether an agent changes its Node's boot ID and the condition Copied, and
+// nothing else. Like a heartbeat, that skips admission: if the write that objects to a clone were
+// late, denied or mutated, two machines would run the same pods.
+func (r *Request) detectsClone() bool {
+	node, _ := r.Object.(*corev1.Node)
+	old, _ := r.Old.(*corev1.Node)
+	if node == nil || old == nil || r.Subresource != "status" || !r.fromNode() || node.Status.NodeInfo.BootID == old.Status.NodeInfo.BootID {
+		return false
+	}
+	rest := func(n *corev1.Node) *corev1.Node {
+		n = n.DeepCopy()
+		n.TypeMeta, n.ManagedFields, n.Status.NodeInfo.BootID = metav1.TypeMeta{}, nil, ""
+		n.Status.Conditions = slices.DeleteFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == "Copied" })
+		for i := range n.Status.Conditions {
+			n.Status.Conditions[i].LastHeartbeatTime = metav1.Time{}
+		}
+		return n
+	}
+	return apiequality.Semantic.DeepEqual(rest(node), rest(old))
+}
+
+// failOpenScope returns which webhooks cannot fail the request: allWebhooks, those whose Service
+// is in the returned namespace, or "" for none.
+func (k *call) failOpenScope() (string, error) {
+	r := &k.request
+	target := r.Object
+	if target == nil {
+		target = r.Old
+	}
+	kind := r.Kind.GroupResource()
+	pod, _ := target.(*corev1.Pod)
+	switch {
+	case r.fromNode():
+		// Joining is a decision, and so is deleting a pod that nobody else has deleted.
+		if kind == "nodes" && r.Operation == Create || pod != nil && r.Operation == Delete && pod.DeletionTimestamp == nil {
+			return "", nil
+		}
+		return allWebhooks, nil
+	case r.Controller && (r.Subresource == "status" || kind == "endpoints" || kind == "endpointslices.discovery.k8s.io" || kind == "services" && r.Operation == Update):
+		// Not only of the webhook's own Service: its pods may need a database to become ready.
+		return allWebhooks, nil
+	case r.Controller && pod != nil:
+		if own, err := k.servesWebhook(pod); err != nil || !own {
+			return "", err
+		}
+		return r.Namespace, nil
+	case kind == "leases.coordination.k8s.io": // a webhook may serve only after its leader election
+		if strings.HasPrefix(r.User.Name, serviceaccount.MakeUsername(r.Namespace, "")) && len(k.webhooks.servicesIn(r.Namespace)) > 0 {
+			return r.Namespace, nil
+		}
+	}
+	return "", nil
+}
+
+// servesWebhook reports whether the Service of a webhook selects the pod.
+func (k *call) servesWebhook(pod *corev1.Pod) (bool, error) {
+	r := &k.request
+	for _, name := range k.webhooks.servicesIn(r.Namespace) {
+		service, found, err := resource.Get[*corev1.Service](k.chain.cfg.Decoder, r.View, "services", r.Namespace, name)
+		if err != nil {
+			return false, err
+		}
+		if found && len(service.Spec.Selector) > 0 && labels.SelectorFromValidatedSet(service.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+func (w *webhooks) servicesIn(namespace string) (names []string) {
+	for _, h := range w.hooks {
+		if s := h.GetClientConfig().Service; s != nil && s.Namespace == namespace {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// failingOpen returns a copy in which the webhooks of a scope have the failurePolicy Ignore and a
+// short timeout.
+func (w *webhooks) failingOpen(scope string) *webhooks {
+	if known, ok := w.variants.Load(scope); ok {
+		return known.(*webhooks)
+	}
+	relax := func(client registration.WebhookClientConfig, policy **registration.FailurePolicyType, seconds **int32) {
+		if scope == allWebhooks || client.Service != nil && client.Service.Namespace == scope {
+			*policy, *seconds = ptr.To(registration.Ignore), ptr.To(min(ptr.Deref(*seconds, recoveryCallSeconds), recoveryCallSeconds))
+		}
+	}
+	variant := &webhooks{mutating: w.mutating}
+	for _, stored := range w.configurations {
+		switch c := stored.DeepCopyObject().(type) {
+		case *registration.MutatingWebhookConfiguration:
+			for i := range c.Webhooks {
+				relax(c.Webhooks[i].ClientConfig, &c.Webhooks[i].FailurePolicy, &c.Webhooks[i].TimeoutSeconds)
+			}
+			variant.add(c, mutatingAccessors(c))
+		case *registration.ValidatingWebhookConfiguration:
+			for i := range c.Webhooks {
+				relax(c.Webhooks[i].ClientConfig, &c.Webhooks[i].FailurePolicy, &c.Webhooks[i].TimeoutSeconds)
+			}
+			variant.add(c, validatingAccessors(c))
+		}
+	}
+	known, _ := w.variants.LoadOrStore(scope, variant)
+	return known.(*webhooks)
+}

@@ -1,0 +1,62 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	nodeStatus = "/api/v1/nodes/n1/status"
+	podStatus  = inDefault + "pods/p/status"
+)
+
+func recoveryFixture(t *testing.T) *fixture {
+	f := newFixture(t)
+	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
+	f.put(testPod("default", "p", "n1"))
+	f.want(f.as("node:n1", "PATCH", nodeStatus, mergeType, `{"status":{"nodeInfo":{"bootID":"first"}}}`), 200, "")
+	return f
+}
+
+func TestDeadWebhookFailsNoRecoveryWrite(t *testing.T) {
+	for _, phase := range []string{"mutating", "validating"} {
+		f := recoveryFixture(t)
+		f.grant("default", "User/system:serviceaccount:default:hook", "create coordination.k8s.io leases")
+		f.webhook(phase, "dead", "*/*", func(*hookRequest, *hookResponse) {}).Close()
+		const failed = `failed calling webhook \"dead.example.com\"`
+		f.want(f.as("node:n1", "PATCH", nodeStatus, mergeType, `{"status":{"nodeInfo":{"kernelVersion":"6"}}}`), 200, `"kernelVersion":"6"`)
+		f.want(f.as("node:n1", "PATCH", podStatus, mergeType, `{"status":{"message":"m"}}`), 200, `"message":"m"`)
+		f.want(f.do("PATCH", podStatus, mergeType, `{"status":{"message":"other"}}`), 500, failed)
+		f.want(f.newIn("configmaps", "a"), 500, failed)
+		f.want(f.as("node:n2", "POST", "/api/v1/nodes", typeJSON, object("n2", `"spec":{}`)), 500, failed)
+		f.want(f.as("node:n1", "DELETE", inDefault+"pods/p", typeJSON, ""), 500, failed)
+
+		const leases, account = "/apis/coordination.k8s.io/v1/namespaces/default/leases", "user:system:serviceaccount:default:hook"
+		for _, namespace := range []string{"other", "default"} {
+			f.want(f.editWebhook(phase, "dead", fmt.Sprintf(`"clientConfig":{"url":null,"service":{"namespace":%q,"name":"hook"}}`, namespace)), 200, "")
+			f.want(f.do("POST", leases, typeJSON, object("l", `"spec":{}`)), 500, failed)
+			f.want(f.as(account, "POST", leases, typeJSON, object("l", `"spec":{}`)), map[string]int{"other": 500, "default": 201}[namespace], "")
+		}
+	}
+}
+
+func TestLiveWebhookDecidesOnRecoveryWrites(t *testing.T) {
+	f := recoveryFixture(t)
+	f.webhook("validating", "no", "*/*", func(r *hookRequest, out *hookResponse) {
+		if out.Allowed = false; strings.Contains(string(r.Object.Raw), "stall") {
+			<-t.Context().Done()
+		}
+	})
+	f.want(f.as("node:n1", "PATCH", podStatus, mergeType, `{"status":{"message":"m"}}`), 400, "denied")
+	f.want(f.as("node:n1", "PATCH", podStatus, mergeType, `{"status":{"message":"stall"}}`), 200, "")
+
+	// Only clone detection is not its business.
+	f.want(f.as("node:n1", "PATCH", nodeStatus, mergeType, `{"status":{"nodeInfo":{"bootID":"second","kernelVersion":"6"}}}`), 400, "denied")
+	f.want(f.do("PATCH", nodeStatus, mergeType, `{"status":{"nodeInfo":{"bootID":"second"}}}`), 400, "denied")
+	f.want(f.as("node:n1", "PATCH", nodeStatus, mergeType,
+		`{"status":{"nodeInfo":{"bootID":"second"},"conditions":[{"type":"Copied","status":"Unknown"}]}}`), 200, `"bootID":"second"`)
+}
