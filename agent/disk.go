@@ -27,6 +27,8 @@ const (
 	// The pods are to leave the size of the disk divided by diskReserve free: enough
 	// for images, logs and other pods.
 	diskReserve = 20
+	// A disk without its reserve takes no new pods, unless it is so large that this much is still free.
+	diskFloorBytes, diskFloorFiles = 1 << 30, 50_000
 )
 
 // diskWatch ends pods that write more to the disk than they may: more than
@@ -37,6 +39,8 @@ type diskWatch struct {
 	images *imageGC
 	seen   map[string]*podDisk // by UID
 	calm   time.Time           // no pod is evicted for a full disk before: the files of the last one are being removed
+	parts  map[string]int64    // what each pod had at that eviction; see relieve
+	full   bool                // the node takes no new pods
 }
 
 // diskSpace is what the file system of the data directory has.
@@ -85,6 +89,7 @@ func (d *diskWatch) look(ctx context.Context) {
 			delete(d.seen, uid)
 		}
 	}
+	evictedOne := false
 	for uid, pod := range pods {
 		if ctx.Err() != nil {
 			return
@@ -95,15 +100,51 @@ func (d *diskWatch) look(ctx context.Context) {
 		if excess := d.measure(ctx, pod).excess(pod); excess != "" {
 			d.m.evict(pod, excess)
 			delete(pods, uid)
+			evictedOne = true
 		}
 	}
-	if lack != (tree.Usage{}) && !d.blameVolumes(ctx, pods, space, lack) && time.Now().After(d.calm) {
+	volumes := lack != (tree.Usage{}) && d.blameVolumes(ctx, pods, space, lack)
+	if lack != (tree.Usage{}) && !volumes {
 		d.relieve(ctx, pods, space, lack)
+	}
+	if space, err = d.space(); err == nil { // images may have been removed
+		d.report(space, volumes || evictedOne || d.m.machine.pressure.relieving())
+	}
+}
+
+// report sets the Node's conditions. While pods are to blame and are being evicted, the node stays
+// in service: else a tenant could take one node after the other out of it.
+func (d *diskWatch) report(space diskSpace, podsAtFault bool) {
+	below := func(floor tree.Usage) string {
+		switch {
+		case space.free.Bytes < floor.Bytes:
+			return "space"
+		case space.free.Files < floor.Files:
+			return "inodes"
+		}
+		return ""
+	}
+	reserve := tree.Usage{Bytes: space.total.Bytes / diskReserve, Files: space.total.Files / diskReserve}
+	floor := tree.Usage{Bytes: min(reserve.Bytes, diskFloorBytes), Files: min(reserve.Files, diskFloorFiles)}
+	if d.full { // hysteresis
+		floor = floor.Add(tree.Usage{Bytes: floor.Bytes / 5, Files: floor.Files / 5})
+	}
+	cause, missing := "", below(floor)
+	if d.full = missing != "" && (d.full || !podsAtFault); d.full {
+		cause = fmt.Sprintf("the disk of %s is nearly out of %s", d.m.cfg.DataDir, missing)
+	}
+	d.m.setCannotStart(&d.m.starts.disk, cause, "remove files from that file system, or enlarge it")
+	if low := below(reserve); low != "" {
+		cause = fmt.Sprintf("the disk of %s has less than %d%% of its %s free", d.m.cfg.DataDir, 100/diskReserve, low)
+	}
+	if d.m.machine.pressure.setLowDisk(cause) {
+		kick(d.m.news)
 	}
 }
 
 // relieve evicts the pod that has taken most of what is scarce, beyond what it
-// has requested. If even that pod has taken little, evicting it would not help.
+// has requested. If even that pod has taken little, evicting it would not help, unless there are
+// many like it. Soon after an eviction, it evicts only a pod that has grown much since.
 func (d *diskWatch) relieve(ctx context.Context, pods map[string]*corev1.Pod, space diskSpace, lack tree.Usage) {
 	part := func(uid string) int64 { // in thousandths of the disk
 		u := d.seen[uid].all
@@ -112,21 +153,28 @@ func (d *diskWatch) relieve(ctx context.Context, pods map[string]*corev1.Pod, sp
 		}
 		return u.Files * 1000 / space.total.Files
 	}
+	const reserve = 1000 / diskReserve
 	var uids []string
+	parts, sum := map[string]int64{}, int64(0)
 	for uid := range pods {
-		if d.seen[uid] != nil {
+		if d.seen[uid] == nil {
+			continue
+		}
+		parts[uid] = part(uid)
+		if sum += parts[uid]; time.Now().After(d.calm) || parts[uid]-d.parts[uid] >= reserve {
 			uids = append(uids, uid)
 		}
 	}
 	if len(uids) == 0 {
 		return
 	}
-	most := slices.MaxFunc(uids, func(a, b string) int { return cmp.Compare(part(a), part(b)) })
-	if part(most) < 1000/diskReserve/5 || d.images.avertsEviction(ctx, space) {
+	most := slices.MaxFunc(uids, func(a, b string) int { return cmp.Compare(parts[a], parts[b]) })
+	u := d.seen[most].all
+	innocent := u.Bytes < 1<<20 && u.Files < 100 // on a small disk, even that is a large part
+	if innocent || parts[most] < reserve/5 && sum < 2*reserve || d.images.avertsEviction(ctx, space) {
 		return
 	}
-	u := d.seen[most].all
-	d.calm = time.Now().Add(evictedGrace + time.Minute)
+	d.calm, d.parts = time.Now().Add(evictedGrace+time.Minute), parts
 	d.m.relieve(corev1.NodeDiskPressure, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod uses the most ephemeral storage: %s in %d files", bytesText(u.Bytes), u.Files))
 }
 

@@ -89,9 +89,10 @@ func TestDiskLimits(t *testing.T) {
 					t.Errorf("phase %s, reason %s, message %q, volume %v", got.Status.Phase, got.Status.Reason, got.Status.Message, left)
 				}
 				pressed := n.podManager.machine.pressure.condition(corev1.NodeDiskPressure).Status == corev1.ConditionTrue
-				if pressed != strings.Contains(c.want, "nearly full") {
+				if pressed != (c.space != roomy) {
 					t.Errorf("the node says that its disk is full: %t", pressed)
 				}
+				setSpace(roomy, nil)
 				n.cluster.delete(0)
 				n.after(5 * time.Minute)
 				if got := n.podManager.machine.pressure.condition(corev1.NodeDiskPressure); got.Status != corev1.ConditionFalse {

@@ -30,6 +30,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 
 	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/tree"
@@ -88,7 +89,7 @@ func (n *node) start(dir string) {
 	n.podManager = &podManager{
 		cfg: &cfg, client: client, source: source, runtime: n.machine, images: images, network: &fakeNetwork{}, names: fakeNames(n.servers), policies: fakePolicies(0), volumes: volumes,
 		services: services, objects: objects{client}, reporter: newStatusReporter(client, log), events: events, revisions: rev,
-		machine: &machine{ip: netip.MustParseAddr("10.9.0.1"), memory: 1 << 40}, logger: log, workers: map[string]*podWorker{},
+		machine: &machine{ip: netip.MustParseAddr("10.9.0.1"), memory: 1 << 40}, problems: problem.NewSet(), logger: log, workers: map[string]*podWorker{},
 		puller: newPuller(ctx, images, objects{client}, 1, log),
 	}
 	n.local = newLocalVolumes(client, volumes, log)
@@ -474,6 +475,13 @@ func (f *fakeRuntime) RemovePod(_ context.Context, uid string, _ time.Duration) 
 	return nil
 }
 
+func (f *fakeRuntime) StopPod(_ context.Context, uid string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.pods, uid)
+	return nil
+}
+
 func (f *fakeRuntime) LoggedPods() ([]string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -524,8 +532,9 @@ func (f fakeNames) servers() ([]string, bool) { return f, true }
 
 // fakeNetwork gives every pod the same address, and notes what it is asked for.
 type fakeNetwork struct {
-	mu    sync.Mutex
-	calls []string
+	mu      sync.Mutex
+	calls   []string
+	removed []string
 }
 
 func (f *fakeNetwork) note(call string) {
@@ -544,9 +553,15 @@ func (f *fakeNetwork) Rest(known []netip.Addr) error {
 	return nil
 }
 
-func (*fakeNetwork) PodIP(string) (netip.Addr, bool)         { return netip.MustParseAddr("10.0.0.2"), true }
-func (*fakeNetwork) RemovePod(context.Context, string) error { return nil }
-func (*fakeNetwork) Pods() []string                          { return nil }
+func (f *fakeNetwork) RemovePod(_ context.Context, uid string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.removed = append(f.removed, uid)
+	return nil
+}
+
+func (*fakeNetwork) PodIP(string) (netip.Addr, bool) { return netip.MustParseAddr("10.0.0.2"), true }
+func (*fakeNetwork) Pods() []string                  { return nil }
 
 // fakeImages has every image but those named "absent".
 type fakeImages struct{}

@@ -140,7 +140,7 @@ func (a *Agent) newPodManager(ctx context.Context, m *machine, source *podSource
 	pods := &podManager{
 		cfg: &a.cfg, client: a.client, source: source, runtime: a.runtime, images: a.images, network: a.network, services: services,
 		volumes: a.volumes, objects: objects{a.client}, reporter: newStatusReporter(a.client, a.logger.Named("status")),
-		events: events, revisions: a.revisions, machine: m, logger: a.logger.Named("pods"), workers: map[string]*podWorker{},
+		events: events, revisions: a.revisions, machine: m, problems: a.problems, logger: a.logger.Named("pods"), workers: map[string]*podWorker{},
 		puller: newPuller(ctx, a.images, objects{a.client}, a.cfg.MaxParallelPulls, a.logger.Named("image")),
 	}
 	pods.probeCounts = newProbeCounts()
@@ -167,6 +167,13 @@ func (a *Agent) runPods(l *loops, pods *podManager, rec *recovery, report chan s
 	})
 	l.spawn("memory", func(ctx context.Context) {
 		every(ctx, a.logger, "memory", memoryInterval, nil, (&memoryWatch{m: pods}).look)
+	})
+	l.spawn("pids", func(ctx context.Context) {
+		every(ctx, a.logger, "pids", pidInterval, nil, pidWatch{m: pods, count: a.runtime.PIDs}.look)
+	})
+	l.spawn("self-test", func(ctx context.Context) {
+		pods.removeTestPod(ctx)
+		every(ctx, a.logger, "self-test", startCheckInterval, nil, func(ctx context.Context) { pods.checkStarts(ctx, pods.selfTest) })
 	})
 	l.spawn("pod sync", func(ctx context.Context) {
 		every(ctx, a.logger, "pod sync", a.cfg.SyncInterval, pods.source.changed, pods.sync)

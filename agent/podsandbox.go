@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"syscall"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -36,6 +37,9 @@ func (w *podWorker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Dur
 	if errors.Is(err, csi.ErrPending) {
 		w.sandboxAt = time.Now().Add(time.Second)
 		return time.Second
+	}
+	if !errors.As(err, new(volumeError)) || errors.As(err, new(syscall.Errno)) { // not for a missing Secret or claim
+		w.m.starts.suspect()
 	}
 	wait := w.sandbox.next()
 	if lease := fenceLease(pod); lease > 0 {

@@ -245,6 +245,8 @@ func (w *podWorker) startContainer(ctx context.Context, pod *corev1.Pod, s start
 	return 0
 }
 
+const reasonStartError = "StartError"
+
 // startFailed counts a start that came to nothing as an attempt that ended at
 // once: the same back-off applies.
 func (w *podWorker) startFailed(pod *corev1.Pod, s start, c *containerState, began time.Time, err error) {
@@ -252,7 +254,8 @@ func (w *podWorker) startFailed(pod *corev1.Pod, s start, c *containerState, beg
 	w.m.events.event(pod, s.container.Name, corev1.EventTypeWarning, "Failed", "Error: %v", err)
 	c.image = nil
 	c.next(w.uid, s.attempt, began)
-	c.end(128, 0, "StartError", err.Error(), time.Now())
+	w.m.starts.suspect()
+	c.end(128, 0, reasonStartError, err.Error(), time.Now())
 	c.backoff.restarted() // never again at once: it would fail the same way
 }
 

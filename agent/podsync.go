@@ -18,6 +18,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
@@ -32,6 +33,7 @@ type podRuntime interface {
 	CreatePod(ctx context.Context, p runtime.PodConfig) error
 	StartContainer(ctx context.Context, podUID string, c runtime.ContainerConfig) error
 	StopContainer(ctx context.Context, podUID, name string, grace time.Duration) error
+	StopPod(ctx context.Context, podUID string) error
 	RemovePod(ctx context.Context, podUID string, grace time.Duration) error
 	Exec(ctx context.Context, podUID, container string, e runtime.ExecConfig) (int, error)
 	DiskUsage(ctx context.Context, podUID string) (map[string]tree.Usage, error)
@@ -97,6 +99,8 @@ type podManager struct {
 	events    *recorder
 	revisions *revisions
 	machine   *machine
+	problems  *problem.Set
+	starts    startCheck
 	news      chan struct{}                                             // kicked when the Node has something new to say
 	heard     func(ctx context.Context) (sent time.Duration, err error) // see heartbeat.fresh
 	logger    hclog.Logger
@@ -167,7 +171,7 @@ func (m *podManager) restAddresses(pods map[types.UID]*corev1.Pod) {
 
 // eachLocal calls fn for every pod that has anything on this machine.
 func (m *podManager) eachLocal(local map[string]runtime.PodStatus, fn func(uid string)) {
-	seen := map[string]bool{}
+	seen := map[string]bool{selfTestUID: true}
 	add := func(uid string) {
 		if !seen[uid] {
 			seen[uid] = true

@@ -51,6 +51,8 @@ type podWorker struct {
 	volumesRead time.Time   // when the last look of any kind ended
 	shown       *corev1.Pod // as the volumes show it
 	emptied     bool        // it has finished, and its volumes are gone
+	released    bool        // the server knows that it has finished, and its sandbox and IP are gone
+	recoveries  int64       // of the node, as last seen
 	lacking     string      // what the volumes lacked at the last regular look
 	resolver    string      // the resolv.conf that the pod was given last
 	sandbox     retry
@@ -265,6 +267,7 @@ func (w *podWorker) status(ctx context.Context) *runtime.PodStatus {
 // to look again.
 func (w *podWorker) keep(ctx context.Context, pod *corev1.Pod) time.Duration {
 	w.observe(ctx, pod)
+	w.retryAfterRecovery()
 	pod = w.allocate(pod)
 	p := planPod(pod, w.views())
 	if !p.done && (w.expired(pod) || w.isEvicted() || w.hasNoRoom(ctx, pod)) {
@@ -329,6 +332,9 @@ func (w *podWorker) finish(ctx context.Context, pod *corev1.Pod) {
 			return
 		}
 	}
+	if final(&pod.Status) && !w.released {
+		w.release(ctx, pod)
+	}
 	if w.emptied {
 		return
 	}
@@ -337,6 +343,18 @@ func (w *podWorker) finish(ctx context.Context, pod *corev1.Pod) {
 		return
 	}
 	w.emptied = true
+}
+
+// release frees the shim and the IP of a finished pod. The scheduler no longer counts it, so
+// finished pods would otherwise use up the node's IPs.
+func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
+	err := w.m.runtime.StopPod(ctx, w.uid)
+	if err == nil {
+		err = w.m.network.RemovePod(ctx, w.uid)
+	}
+	if w.released = err == nil; err != nil && ctx.Err() == nil {
+		w.m.logger.Warn("cannot remove the sandbox of a finished pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+	}
 }
 
 // report is how the pod does now.

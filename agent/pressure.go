@@ -11,11 +11,31 @@ import (
 // Kubernetes.
 const pressureLasts = 5 * time.Minute
 
-// pressure is for want of what pods were evicted, and when the last one was. Its zero value
-// is ready to use, by several goroutines.
+// reliefTime is how long an eviction may take to free what the pod had.
+const reliefTime = 20 * time.Second
+
+// pressure records which resources caused evictions, the time of the latest one, and what is low
+// now. Its zero value is ready to use, by several goroutines.
 type pressure struct {
 	mu      sync.Mutex
 	evicted map[corev1.NodeConditionType]time.Time
+	lowDisk string // the message of DiskPressure; "" while the disk has its reserve
+}
+
+// setLowDisk reports whether the message has changed.
+func (p *pressure) setLowDisk(message string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	changed := p.lowDisk != message
+	p.lowDisk = message
+	return changed
+}
+
+// relieving reports whether a pod was just evicted for disk space or PIDs.
+func (p *pressure) relieving() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.evicted[corev1.NodeDiskPressure]) < reliefTime || time.Since(p.evicted[corev1.NodePIDPressure]) < reliefTime
 }
 
 func (p *pressure) note(kind corev1.NodeConditionType) {
@@ -35,6 +55,9 @@ func (p *pressure) condition(kind corev1.NodeConditionType) corev1.NodeCondition
 	c := corev1.NodeCondition{Type: kind, Status: corev1.ConditionFalse, Reason: reasonAgent}
 	if at, ok := p.evicted[kind]; ok && time.Since(at) < pressureLasts {
 		c.Status, c.Message = corev1.ConditionTrue, "a pod was evicted because the node was low on this resource"
+	}
+	if kind == corev1.NodeDiskPressure && p.lowDisk != "" {
+		c.Status, c.Message = corev1.ConditionTrue, p.lowDisk
 	}
 	return c
 }

@@ -71,6 +71,18 @@ func (r *Runtime) RemovePod(ctx context.Context, podUID string, grace time.Durat
 	return r.removeLogs(ctx, podUID)
 }
 
+// StopPod is RemovePod without a grace period, and keeps the logs.
+func (r *Runtime) StopPod(ctx context.Context, podUID string) error {
+	p, err := r.get(podUID)
+	if errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return r.stopPod(ctx, p, 0)
+}
+
 // stopPod is RemovePod without the removal of logs.
 func (r *Runtime) stopPod(ctx context.Context, p *pod, grace time.Duration) error {
 	r.mu.Lock()

@@ -72,13 +72,9 @@ func (r *Runtime) bound() error {
 // Memory returns how much of the memory a pod holds, or all pods together where
 // podUID is empty, with their files in memory, and the limit of it; bytes, 0 = none.
 func (r *Runtime) Memory(podUID string) (held, limit int64, err error) {
-	groups := slices.DeleteFunc(r.roots(), func(g cgroup.Group) bool { return !g.Exists() })
-	if podUID != "" {
-		p, err := r.get(podUID)
-		if err != nil {
-			return 0, 0, err
-		}
-		groups = []cgroup.Group{p.group()}
+	groups, err := r.groupsOf(podUID)
+	if err != nil {
+		return 0, 0, err
 	}
 	for _, group := range groups {
 		s, err := group.Stats()
@@ -88,4 +84,33 @@ func (r *Runtime) Memory(podUID string) (held, limit int64, err error) {
 		held, limit = held+int64(s.MemoryHeld), int64(s.MemoryLimit)
 	}
 	return held, limit, nil
+}
+
+// PIDs returns how many processes and threads a pod has, or all pods together where podUID is "",
+// and the limit for all of them.
+func (r *Runtime) PIDs(podUID string) (used, limit int64, err error) {
+	groups, err := r.groupsOf(podUID)
+	if err != nil {
+		return 0, 0, err
+	}
+	for _, group := range groups {
+		s, err := group.Stats()
+		if err != nil {
+			return 0, 0, err
+		}
+		used += int64(s.Pids)
+	}
+	return used, r.share.PidsLimit, nil
+}
+
+// groupsOf returns the cgroup of a pod, or those around all pods where podUID is "".
+func (r *Runtime) groupsOf(podUID string) ([]cgroup.Group, error) {
+	if podUID == "" {
+		return slices.DeleteFunc(r.roots(), func(g cgroup.Group) bool { return !g.Exists() }), nil
+	}
+	p, err := r.get(podUID)
+	if err != nil {
+		return nil, err
+	}
+	return []cgroup.Group{p.group()}, nil
 }
