@@ -170,7 +170,7 @@ func (d *diskWatch) relieve(ctx context.Context, pods map[string]*corev1.Pod, sp
 	}
 	most := slices.MaxFunc(uids, func(a, b string) int { return cmp.Compare(parts[a], parts[b]) })
 	u := d.seen[most].all
-	innocent := u.Bytes < 1<<20 && u.Files < 100 // on a small disk, even that is a large part
+	innocent := u.Bytes < 1<<20 && u.Files < 100 && parts[most] < reserve // on a small disk, any pod has 1%
 	if innocent || parts[most] < reserve/5 && sum < 2*reserve || d.images.avertsEviction(ctx, space) {
 		return
 	}

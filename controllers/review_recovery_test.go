@@ -7,8 +7,13 @@ import (
 
 	registration "k8s.io/api/admissionregistration/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/utils/ptr"
 )
+
+// A webhook that fails open goes through these handlers. One of them sleeps until 1 ms after the
+// process's start, which is decades away in a synctest bubble.
+func init() { utilruntime.ErrorHandlers = nil }
 
 // A silent webhook on everything gets its own pod and endpoints back, and keeps refusing other pods.
 func TestReviewLetsAWebhookRecover(t *testing.T) {
