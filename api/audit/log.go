@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"net/http"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
+
+	"github.com/shepherd-project/shepherd/api/input"
 )
 
 const (
@@ -23,6 +26,8 @@ const (
 	refusalsPerSecond, refusalsAtOnce = 10, 1000
 	// maxSenders is how many of them are remembered with what was refused.
 	maxSenders = 4096
+	// closeTimeout is how long Close waits for a file that takes no event.
+	closeTimeout = 3 * time.Second
 )
 
 // Config is where the log is, and how much of it is kept.
@@ -57,15 +62,32 @@ type Log struct {
 	lines   chan []byte
 	queued  atomic.Int64 // bytes in lines
 	dropped atomic.Int64 // events, since that was last told
+	checks  chan chan<- error
+	lost    int // events that the file did not take, since its last write; of the writing goroutine
 	closing chan struct{}
 	done    chan struct{}
 	err     error // of closing the file, once done is closed
 }
 
-// Open begins or continues a log. A file that cannot be written is an error now, and later
-// costs events.
+// Start begins or continues a log without waiting for its file. While the file cannot be
+// written, events are dropped and Check says why.
+func Start(cfg Config, logger hclog.Logger, registerer prometheus.Registerer) (*Log, error) {
+	l, err := open(cfg, logger, registerer)
+	if err != nil {
+		return nil, err
+	}
+	go l.write()
+	return l, nil
+}
+
+// Open is Start, but fails if the file cannot be opened now.
+//
+// Deprecated: use Start, so that the file cannot keep a server from starting.
 func Open(cfg Config, logger hclog.Logger, registerer prometheus.Registerer) (*Log, error) {
 	l, err := open(cfg, logger, registerer)
+	if err == nil {
+		err = l.out.open()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -82,17 +104,14 @@ func open(cfg Config, logger hclog.Logger, registerer prometheus.Registerer) (*L
 		return nil, fmt.Errorf("audit log: %w", err)
 	}
 	l := &Log{
-		out: &rotated{Config: cfg}, logger: logger, refusals: refusals,
+		out: &rotated{Config: cfg, guard: input.Guard{Timeout: openTimeout}}, logger: logger, refusals: refusals,
 		events: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "shepherd_audit_events_total", Help: "Audit events, by result: written or dropped.",
 		}, []string{"outcome"}),
-		lines: make(chan []byte, maxQueued), closing: make(chan struct{}), done: make(chan struct{}),
+		lines: make(chan []byte, maxQueued), checks: make(chan chan<- error), closing: make(chan struct{}), done: make(chan struct{}),
 	}
 	if err := registerer.Register(l.events); err != nil {
 		return nil, fmt.Errorf("audit log: register metrics: %w", err)
-	}
-	if err := l.out.open(); err != nil {
-		return nil, err
 	}
 	return l, nil
 }
@@ -105,8 +124,7 @@ func (l *Log) Record(e *Event, sender string) {
 		l.drop()
 		return
 	}
-	e.Kind, e.APIVersion, e.Level = "Event", "audit.k8s.io/v1", "Metadata"
-	line, err := json.Marshal(e)
+	line, err := encode(e)
 	if err != nil { // never: an Event holds texts and times
 		l.drop()
 		return
@@ -123,6 +141,11 @@ func (l *Log) Record(e *Event, sender string) {
 		l.queued.Add(-size)
 		l.drop()
 	}
+}
+
+func encode(e *Event) ([]byte, error) {
+	e.Kind, e.APIVersion, e.Level = "Event", "audit.k8s.io/v1", "Metadata"
+	return json.Marshal(e)
 }
 
 func (l *Log) allows(sender string) bool {
@@ -144,20 +167,21 @@ func (l *Log) drop() {
 // write writes until the log is closed.
 func (l *Log) write() {
 	defer close(l.done)
-	failing := false
 	for line := l.next(); line != nil; line = l.next() {
-		err := l.out.write(line)
+		err := l.markGap()
+		if err == nil {
+			err = l.out.write(line)
+		}
 		l.queued.Add(1 - int64(len(line))) // the end of the line was not counted
 		if err != nil {
 			l.drop()
-			if !failing {
+			if l.lost++; l.lost == 1 {
 				l.logger.Error("cannot write the audit log; dropping events until it is writable", "error", err)
 			}
-		} else {
-			l.events.WithLabelValues("written").Inc()
+			continue
 		}
-		failing = err != nil
-		if !failing && len(l.lines) == 0 {
+		l.events.WithLabelValues("written").Inc()
+		if len(l.lines) == 0 {
 			l.tellDropped()
 		}
 	}
@@ -165,12 +189,18 @@ func (l *Log) write() {
 	l.err = l.out.close()
 }
 
-// next waits for a line; it returns nil when the log is closed and nothing is left.
+// next waits for a line, and runs checks meanwhile. It returns nil when the log is closed and
+// nothing is left.
 func (l *Log) next() []byte {
-	select {
-	case line := <-l.lines:
-		return line
-	case <-l.closing:
+	for closing := false; !closing; {
+		select {
+		case line := <-l.lines:
+			return line
+		case result := <-l.checks:
+			result <- l.check()
+		case <-l.closing:
+			closing = true
+		}
 	}
 	select {
 	case line := <-l.lines:
@@ -186,9 +216,20 @@ func (l *Log) tellDropped() {
 	}
 }
 
-// Close writes what waits and closes the file. What is recorded later is lost.
+// Close writes what waits and closes the file, unless the file stops responding. What is
+// recorded later is lost.
 func (l *Log) Close() error {
 	close(l.closing)
-	<-l.done
-	return l.err
+	for {
+		before := l.queued.Load()
+		select {
+		case <-l.done:
+			return l.err
+		case <-time.After(closeTimeout):
+		}
+		if l.queued.Load() >= before {
+			l.logger.Error("the audit log does not respond; stopping without its last events", "file", l.out.File, "count", len(l.lines))
+			return nil
+		}
+	}
 }

@@ -3,9 +3,12 @@ package audit
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -39,7 +42,7 @@ func TestEventsAreLinesForTheOwnerAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, id := range []string{"one", "two"} { // the second run continues the file
-		l, err := Open(cfg, hclog.NewNullLogger(), prometheus.NewRegistry())
+		l, err := Start(cfg, hclog.NewNullLogger(), prometheus.NewRegistry())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,7 +63,7 @@ func TestEventsAreLinesForTheOwnerAlone(t *testing.T) {
 func TestOldPartsAreRemoved(t *testing.T) {
 	cfg := testConfig(t)
 	cfg.MaxBytes = 1000
-	l, err := Open(cfg, hclog.NewNullLogger(), prometheus.NewRegistry())
+	l, err := Start(cfg, hclog.NewNullLogger(), prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +105,7 @@ func TestDroppedEventsAreTold(t *testing.T) {
 
 // Who is refused must not push the others' events out of the files, nor hide their refusals.
 func TestRefusalsAreLimited(t *testing.T) {
-	l, err := Open(testConfig(t), hclog.NewNullLogger(), prometheus.NewRegistry())
+	l, err := Start(testConfig(t), hclog.NewNullLogger(), prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,5 +128,49 @@ func TestLogThatCannotBeWritten(t *testing.T) {
 	cfg.File = filepath.Join(cfg.File, "below", "nothing")
 	if _, err := Open(cfg, hclog.NewNullLogger(), prometheus.NewRegistry()); err == nil || !strings.Contains(err.Error(), cfg.File) {
 		t.Errorf("%v", err)
+	}
+}
+
+func TestLogHeals(t *testing.T) {
+	cfg := testConfig(t)
+	dir := cfg.File
+	cfg.File = filepath.Join(dir, "audit.log")
+	l, err := Start(cfg, hclog.NewNullLogger(), prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	record := func(id string) {
+		l.Record(&Event{AuditID: id}, "ann")
+		for l.Flush(t.Context()) != nil { // again on a busy machine
+		}
+	}
+	fails := func(cause error) {
+		t.Helper()
+		record("lost")
+		if err := l.Check(t.Context()); !errors.Is(err, cause) {
+			t.Fatalf("%v, want %v", err, cause)
+		}
+	}
+	fails(fs.ErrNotExist)
+	must(errors.Join(os.Mkdir(dir, 0o700), syscall.Mkfifo(cfg.File, 0o600)))
+	fails(syscall.ENXIO)
+	must(errors.Join(os.Remove(cfg.File), os.Symlink("/dev/full", cfg.File)))
+	fails(syscall.ENOSPC)
+	must(errors.Join(os.Remove(cfg.File), l.Check(t.Context())))
+	if events := read(t, cfg.File); len(events) != 1 || events[0].Annotations[lostAnnotation] != "3" {
+		t.Errorf("the gap: %+v", events)
+	}
+	// As when a file system is mounted over the open file.
+	must(errors.Join(os.Rename(dir, dir+".hidden"), os.Mkdir(dir, 0o700), l.Check(t.Context())))
+	record("kept")
+	must(l.Close())
+	if events := read(t, cfg.File); len(events) != 1 || events[0].AuditID != "kept" {
+		t.Errorf("in the new file: %+v", events)
 	}
 }

@@ -1,34 +1,71 @@
 package audit
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"syscall"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/input"
 )
+
+// openTimeout is how long events wait for a file system that does not respond.
+const openTimeout = 5 * time.Second
 
 // rotated is a file that begins anew when it is full. It belongs to one goroutine.
 type rotated struct {
 	Config
-	file *os.File // nil after an error
-	size int64
+	guard input.Guard
+	file  *os.File    // nil before the first write and after an error
+	info  fs.FileInfo // of file
+	size  int64
 }
 
 // open continues the file that is there. Only its owner may read it.
 func (r *rotated) open() error {
-	file, err := os.OpenFile(r.File, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	type opened struct {
+		file *os.File
+		info fs.FileInfo
+	}
+	path := r.File
+	// The finalizer closes a file that opens too late.
+	o, err := input.Guarded(context.Background(), &r.guard, path, func() (o opened, err error) {
+		// With O_NONBLOCK, a named pipe without a reader fails instead of waiting for one.
+		if o.file, err = os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY|syscall.O_NONBLOCK, 0o600); err != nil {
+			return o, err
+		}
+		if o.info, err = o.file.Stat(); err == nil && o.info.Mode().IsRegular() {
+			err = o.file.Chmod(0o600)
+		}
+		if err != nil {
+			err = errors.Join(err, o.file.Close())
+		}
+		return o, err
+	})
 	if err != nil {
 		return fmt.Errorf("open the audit log: %w", err)
 	}
-	info, err := file.Stat()
-	if err == nil && info.Mode().IsRegular() {
-		err = file.Chmod(0o600)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("open the audit log: %w", err), file.Close())
-	}
-	r.file, r.size = file, info.Size()
+	r.file, r.info, r.size = o.file, o.info, o.info.Size()
 	return nil
+}
+
+// follow opens the file that the path leads to now. The open one may have been removed, or be
+// hidden by a mount that came late.
+func (r *rotated) follow() error {
+	if r.file != nil {
+		path := r.File
+		info, err := input.Guarded(context.Background(), &r.guard, path, func() (fs.FileInfo, error) { return os.Stat(path) })
+		if err == nil && os.SameFile(info, r.info) {
+			return nil
+		}
+		if err := r.close(); err != nil {
+			return err
+		}
+	}
+	return r.open()
 }
 
 func (r *rotated) write(line []byte) error {
@@ -47,7 +84,10 @@ func (r *rotated) write(line []byte) error {
 	if err != nil && n > 0 { // half a line would spoil the next one
 		_, _ = r.file.Write([]byte("\n"))
 	}
-	return err
+	if err != nil { // a stale handle never heals
+		return errors.Join(fmt.Errorf("write the audit log: %w", err), r.close())
+	}
+	return nil
 }
 
 // turn moves each part to the next number, and the oldest one out.

@@ -3,8 +3,6 @@ package token
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,8 +19,6 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/shepherd-project/shepherd/api/resource"
-
-	"github.com/shepherd-project/shepherd/api/input"
 )
 
 const (
@@ -78,7 +74,7 @@ func (c *ProviderConfig) Validate() error {
 type Provider struct {
 	cfg    ProviderConfig
 	now    func() time.Time // the cluster's time, against which tokens end
-	client *http.Client
+	client *providerClient
 	flight singleflight.Group
 
 	mu      sync.Mutex // guards what follows
@@ -87,28 +83,16 @@ type Provider struct {
 	tried   time.Time // when that was tried last
 }
 
-// NewProvider returns a Provider, which has asked for nothing yet.
+// NewProvider returns a Provider, which has read and asked for nothing yet.
 func NewProvider(cfg ProviderConfig, now func() time.Time) (*Provider, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
-	}
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	if cfg.CAFile != "" {
-		pem, err := input.ReadFile(cfg.CAFile)
-		if err != nil {
-			return nil, fmt.Errorf("OIDC: read the provider's CA: %w", err)
-		}
-		pool := x509.NewCertPool()
-		if !pool.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("OIDC: %s contains no PEM certificate", cfg.CAFile)
-		}
-		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	}
 	cfg.UsernameClaim = cmp.Or(cfg.UsernameClaim, "sub")
 	if cfg.UsernamePrefix == "" && cfg.UsernameClaim != "email" {
 		cfg.UsernamePrefix = cfg.IssuerURL + "#"
 	}
-	return &Provider{cfg: cfg, now: now, client: &http.Client{Transport: transport, Timeout: keysTimeout}}, nil
+	return &Provider{cfg: cfg, now: now, client: newProviderClient(cfg.CAFile)}, nil
 }
 
 // User is who a token of a provider stands for.
@@ -256,6 +240,19 @@ func (p *Provider) refresh() error {
 	if wait > 0 {
 		return nil
 	}
+	ctx := context.Background()
+	client, err := p.client.load(ctx)
+	if client != nil { // a CA that was read earlier still counts; Check reports the file
+		_, err = p.fetch(ctx, client)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.tried = time.Now()
+	return err
+}
+
+// fetch replaces the known keys with those that the provider publishes now.
+func (p *Provider) fetch(ctx context.Context, client *http.Client) ([]jose.JSONWebKey, error) {
 	var about struct {
 		Issuer  string `json:"issuer"`
 		KeysURI string `json:"jwks_uri"`
@@ -263,25 +260,28 @@ func (p *Provider) refresh() error {
 	var set struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
-	err := p.get(strings.TrimSuffix(p.cfg.IssuerURL, "/")+"/.well-known/openid-configuration", &about)
+	err := getJSON(ctx, client, strings.TrimSuffix(p.cfg.IssuerURL, "/")+"/.well-known/openid-configuration", &about)
 	if err == nil && about.Issuer != p.cfg.IssuerURL {
 		err = fmt.Errorf("%s reports the issuer %q", p.cfg.IssuerURL, about.Issuer)
 	}
 	if err == nil {
-		err = p.get(about.KeysURI, &set)
+		err = getJSON(ctx, client, about.KeysURI, &set)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("fetch the OIDC provider's keys (JWKS): %w", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.tried = time.Now()
-	if err != nil {
-		return fmt.Errorf("fetch the OIDC provider's keys (JWKS): %w", err)
-	}
-	p.keys, p.fetched = signingKeys(set.Keys), p.tried
-	return nil
+	p.keys, p.fetched = signingKeys(set.Keys), time.Now()
+	return p.keys, nil
 }
 
-func (p *Provider) get(address string, into any) error {
-	resp, err := p.client.Get(address)
+func getJSON(ctx context.Context, client *http.Client, address string, into any) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := client.Do(req)
 	if err != nil {
 		return err
 	}
