@@ -15,6 +15,9 @@ import (
 type ImageConfig struct {
 	// RegistryConfig and RegistryAuthFile are as in image.Config.
 	RegistryConfig, RegistryAuthFile string
+	// CheckRegistriesLater lets the agent start although these files are broken or absent. It
+	// reports them as a node condition then.
+	CheckRegistriesLater bool
 	// Above GCHighThreshold percent of disk usage, unused images are removed down to
 	// GCLowThreshold. With a high threshold of 100 or 0, they go only when the disk is nearly full.
 	GCHighThreshold, GCLowThreshold int
@@ -32,8 +35,10 @@ func (c *Config) imageStore() image.Config {
 }
 
 func (c *Config) validateImages() error {
-	store := c.imageStore()
-	errs := []error{store.CheckRegistries()}
+	var errs []error
+	if store := c.imageStore(); !c.Images.CheckRegistriesLater {
+		errs = append(errs, store.CheckRegistries())
+	}
 	if low, high := c.Images.GCLowThreshold, c.Images.GCHighThreshold; low < 0 || low > high || high > 100 {
 		errs = append(errs, fmt.Errorf("image-gc-low-threshold %d and image-gc-high-threshold %d: must be percentages, the low one not above the high one", low, high))
 	}
@@ -43,7 +48,7 @@ func (c *Config) validateImages() error {
 	return errors.Join(errs...)
 }
 
-// checkRegistries reports registry files that were broken after the agent's start.
+// checkRegistries reports registry files that are broken.
 func (a *Agent) checkRegistries(context.Context) {
 	const condition = "RegistryConfigInvalid"
 	store := a.cfg.imageStore()

@@ -56,6 +56,20 @@ type ServerDiagnosis struct {
 	CA     Validity        `json:"ca"`
 	Disk   DiskDiagnosis   `json:"disk"`
 	Backup BackupDiagnosis `json:"backup"`
+	// Inputs are those that are configured. Servers of earlier releases report none.
+	Inputs []InputDiagnosis `json:"inputs,omitempty"`
+}
+
+// InputBackup is the InputDiagnosis.Check of what scheduled backups need.
+const InputBackup = "backup"
+
+// InputDiagnosis is the state of something that a server runs without, such as its audit log.
+type InputDiagnosis struct {
+	Check   string `json:"check"`
+	Message string `json:"message"`
+	Failed  bool   `json:"failed,omitempty"`
+	Warning bool   `json:"warning,omitempty"`
+	Remedy  string `json:"remedy,omitempty"` // with Failed or Warning
 }
 
 // DiskDiagnosis is a measurement in the data directory, unless Error is set.
@@ -71,6 +85,7 @@ type BackupDiagnosis struct {
 	Interval   time.Duration `json:"intervalNanos"` // 0 without a schedule
 	Scheduled  time.Time     `json:"scheduled,omitzero"`
 	Downloaded time.Time     `json:"downloaded,omitzero"`
+	Mount      string        `json:"mount,omitempty"` // the mount point of the file system with the backup directory
 	Error      string        `json:"error,omitempty"`
 }
 

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -20,6 +22,10 @@ const (
 	// lookAfter bounds the time between two looks at the directory: others may
 	// remove files from it.
 	lookAfter = 10 * time.Minute
+	// attemptTimeout ends an attempt that hangs, unless the interval is longer.
+	attemptTimeout = time.Hour
+	// cleanupTimeout is how long an attempt that was given up gets to remove its file.
+	cleanupTimeout = 3 * time.Second
 )
 
 // KeeperConfig is what a Keeper needs.
@@ -28,8 +34,12 @@ type KeeperConfig struct {
 	Source *Source
 	// LeadershipChanged is closed when this server begins or ceases to lead.
 	LeadershipChanged func() <-chan struct{}
-	Logger            hclog.Logger
-	Registerer        prometheus.Registerer // nil if nobody wants metrics
+	// Usable, if set, must return nil for Dir to be read or written. It must not hang.
+	Usable func(context.Context) error
+	// Repaired, if set, receives when Usable has stopped failing.
+	Repaired   <-chan struct{}
+	Logger     hclog.Logger
+	Registerer prometheus.Registerer // nil if nobody wants metrics
 }
 
 // Keeper makes backups on a schedule, while this server leads, and removes
@@ -38,7 +48,7 @@ type KeeperConfig struct {
 // puts it off, and where they do not, a new leader begins with one.
 type Keeper struct {
 	cfg   KeeperConfig
-	whole map[string]bool // files that were read already, and whether they are
+	whole sync.Map // file name -> whether it is intact; an attempt that hung may still use it
 
 	latest  prometheus.Gauge
 	results *prometheus.CounterVec
@@ -49,7 +59,7 @@ type Keeper struct {
 // valid and not off.
 func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	k := &Keeper{
-		cfg: cfg, whole: make(map[string]bool),
+		cfg: cfg,
 		latest: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "shepherd_backup_last_success_timestamp_seconds",
 			Help: "Unix time of the newest valid backup in --backup-dir that this server saw as leader; 0 if none. Alert on the maximum over all servers.",
@@ -77,7 +87,7 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 }
 
 // Run makes backups until stopCh is closed. One that is being made then, or when
-// leadership is lost, is given up. It returns when nothing of it runs any more.
+// leadership is lost, is given up. Only a call to a file system that hangs outlives Run.
 func (k *Keeper) Run(stopCh <-chan struct{}) {
 	for {
 		changed := k.cfg.LeadershipChanged()
@@ -93,6 +103,7 @@ func (k *Keeper) Run(stopCh <-chan struct{}) {
 		select {
 		case <-time.After(wait):
 		case <-changed:
+		case <-k.cfg.Repaired:
 		case <-stopCh:
 			return
 		}
@@ -120,7 +131,7 @@ func (k *Keeper) keepUntil(stopCh, changed <-chan struct{}) time.Duration {
 
 // keep makes a backup if one is due, and returns how long to wait then.
 func (k *Keeper) keep(ctx context.Context) time.Duration {
-	wait, err := k.once(ctx)
+	wait, err := k.attempt(ctx)
 	if err == nil || ctx.Err() != nil { // one that was given up is no failure
 		return min(wait, lookAfter)
 	}
@@ -131,7 +142,41 @@ func (k *Keeper) keep(ctx context.Context) time.Duration {
 	return wait
 }
 
+// attempt is once, but does not wait for a file system that hangs.
+func (k *Keeper) attempt(ctx context.Context) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, max(attemptTimeout, k.cfg.Interval))
+	defer cancel()
+	var wait time.Duration
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		wait, err = k.once(ctx)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return wait, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-done:
+		return wait, err
+	case <-time.After(cleanupTimeout):
+		return 0, fmt.Errorf("%s does not respond: %w", k.cfg.Subject(), ctx.Err())
+	}
+}
+
+func (k *Keeper) usable(ctx context.Context) error {
+	if k.cfg.Usable == nil {
+		return nil
+	}
+	return k.cfg.Usable(ctx)
+}
+
 func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
+	if err := k.usable(ctx); err != nil {
+		return 0, err
+	}
 	finished, begun, err := k.list()
 	if err != nil {
 		return 0, err
@@ -185,9 +230,8 @@ func (k *Keeper) list() (finished, begun []savedBackup, err error) {
 
 // isWhole reads a file's checksum, once in the keeper's life: it never changes.
 func (k *Keeper) isWhole(b savedBackup) bool {
-	whole, known := k.whole[b.name]
-	if known {
-		return whole
+	if whole, known := k.whole.Load(b.name); known {
+		return whole.(bool)
 	}
 	path := filepath.Join(k.cfg.Dir, b.name)
 	h, err := ReadHeader(path)
@@ -197,7 +241,9 @@ func (k *Keeper) isWhole(b savedBackup) bool {
 	if err != nil {
 		k.cfg.Logger.Warn("ignoring an invalid backup; check the disk and remove the file", "file", path, "error", err)
 	}
-	k.whole[b.name] = err == nil
+	if unreadable := new(fs.PathError); !errors.As(err, &unreadable) { // that may pass
+		k.whole.Store(b.name, err == nil)
+	}
 	return err == nil
 }
 
@@ -213,12 +259,16 @@ func (k *Keeper) save(ctx context.Context) (savedBackup, error) {
 	}
 	name := nameOf(h)
 	_, err = Save(filepath.Join(k.cfg.Dir, name), secret, func(w io.Writer) error {
+		// The open file pins the file system, which may have been unmounted since the first check.
+		if err := k.usable(ctx); err != nil {
+			return err
+		}
 		return write(&writerUntil{ctx, w}, secret)
 	})
 	if err != nil {
 		return savedBackup{}, err
 	}
-	k.whole[name] = true // it was read back
+	k.whole.Store(name, true) // it was read back
 	saved, ok := parseName(name)
 	if !ok {
 		return saved, fmt.Errorf("the name of backup %s does not match the pattern of scheduled backups", name)
@@ -240,7 +290,7 @@ func (k *Keeper) prune(saved savedBackup, finished, begun []savedBackup) error {
 			errs = append(errs, err)
 			continue
 		}
-		delete(k.whole, name)
+		k.whole.Delete(name)
 	}
 	return errors.Join(errs...)
 }

@@ -1,13 +1,13 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"syscall"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -72,32 +72,34 @@ func (s *Schedule) passphrase() ([]byte, error) {
 	return p.Secret, nil
 }
 
-// checkBound is how long a start waits for the directory, which may be remote.
-const checkBound = 2 * time.Second
+// checkTimeout is how long Check waits for the directory, which may be remote.
+const checkTimeout = 10 * time.Second
 
-// Check finds what only the machine shows, before it is needed: a passphrase
-// file that cannot be read, a directory that is not there or not to be written
-// into. A directory that is ill or does not answer is no error here: a server
-// must start without it, and the backups themselves will say so.
+// Check finds what only the machine shows, before it is needed: a passphrase file that cannot
+// be read, and a directory that is absent, takes no data or does not respond.
 func (s *Schedule) Check() error {
+	_, err := input.Guarded(context.Background(), &input.Guard{Timeout: checkTimeout}, s.Subject(), func() (struct{}, error) { return struct{}{}, s.Try() })
+	return err
+}
+
+// Subject names the paths that a backup needs.
+func (s *Schedule) Subject() string {
+	if s.Plain {
+		return "--backup-dir " + s.Dir
+	}
+	return fmt.Sprintf("--backup-dir %s or --backup-passphrase-file %s", s.Dir, s.PassphraseFile)
+}
+
+// Try is Check without a timeout.
+func (s *Schedule) Try() error {
 	if s.Interval == 0 {
 		return nil
 	}
-	if _, err := s.passphrase(); err != nil {
-		return err
+	_, err := s.passphrase()
+	if dirErr := s.tryDir(); dirErr != nil {
+		err = errors.Join(err, fmt.Errorf("--backup-dir: %w; it must be an existing directory that is writable by this user", dirErr))
 	}
-	tried := make(chan error, 1)
-	go func() { tried <- s.tryDir() }()
-	select {
-	case err := <-tried:
-		for _, wrong := range []error{fs.ErrNotExist, fs.ErrPermission, syscall.ENOTDIR, syscall.EROFS} {
-			if errors.Is(err, wrong) {
-				return fmt.Errorf("--backup-dir: %w; it must be an existing directory that is writable by this user", err)
-			}
-		}
-	case <-time.After(checkBound):
-	}
-	return nil
+	return err
 }
 
 func (s *Schedule) tryDir() error {
@@ -105,5 +107,9 @@ func (s *Schedule) tryDir() error {
 	if err != nil {
 		return storage.Explain("write a backup into", s.Dir, err)
 	}
-	return errors.Join(f.Close(), os.Remove(f.Name()))
+	_, err = f.WriteString("check\n") // a full file system still creates empty files
+	if err := errors.Join(err, f.Close(), os.Remove(f.Name())); err != nil {
+		return storage.Explain("write a backup into", s.Dir, err)
+	}
+	return nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -26,7 +27,7 @@ type AddressHolder interface {
 	// the machines with the addresses in others, and from no others.
 	Set(mine bool, others []netip.Addr)
 	Held() bool
-	// Run works until ctx ends, and then removes the address.
+	// Run works until ctx ends, and then removes the address. After an error it is called again.
 	Run(ctx context.Context) error
 }
 
@@ -36,6 +37,8 @@ const (
 	// settled is how long a server leads before it may hand leadership over because it
 	// has the address.
 	settled = 5 * time.Second
+	// holdRetry is the time between attempts to run a holder that fails.
+	holdRetry = time.Second
 	// pathHold asks a server whether it can have the address. pathLeave tells the
 	// leader that the sender is going to stop. Both are requests on links.
 	pathHold  = "/api-address/hold"
@@ -63,6 +66,7 @@ type apiAddress struct {
 
 	mu      sync.Mutex
 	leaving map[string]time.Time // servers that have said that they will stop
+	broken  error                // why the holder does not run
 }
 
 func (srv *instance) startAPIAddress() error {
@@ -72,11 +76,7 @@ func (srv *instance) startAPIAddress() error {
 	a := srv.address
 	ctx, cancel := context.WithCancel(context.Background())
 	srv.letGo = cancel
-	srv.loops.Go(func() {
-		if err := a.holder.Run(ctx); err != nil {
-			srv.fail(fmt.Errorf("acquire the API VIP: %w", err))
-		}
-	})
+	srv.loops.Go(func() { a.hold(ctx) })
 	srv.loops.Go(func() {
 		tick := time.NewTicker(lookInterval)
 		defer tick.Stop()
@@ -96,6 +96,50 @@ func (srv *instance) startAPIAddress() error {
 		}
 	})
 	return nil
+}
+
+// hold runs the holder until ctx ends. While that fails, the server serves at its own address,
+// and asks the leader to give the shared one to another.
+func (a *apiAddress) hold(ctx context.Context) {
+	in := a.watchInput(optional.Config{
+		Check: "api-address", Subject: "--api-address", Effect: "this server cannot own the API VIP",
+		Remedy: "the server needs a writable --run-dir, CAP_NET_ADMIN and CAP_NET_RAW",
+		Try: func(context.Context) (optional.State, error) {
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			return optional.State{Evidence: "it is a candidate for " + a.cfg.APIAddress}, a.broken
+		},
+	})
+	for {
+		running := time.AfterFunc(holdRetry, func() { a.setBroken(nil) })
+		err := a.holder.Run(ctx)
+		running.Stop()
+		if err == nil {
+			return
+		}
+		if ctx.Err() != nil {
+			a.logger.Warn("the API VIP may stay on this machine for some seconds", "error", err)
+			return
+		}
+		a.setBroken(fmt.Errorf("acquire the API VIP: %w", err))
+		in.Examine(ctx)
+		if leader, _ := a.node.Leader(); leader == a.node.ID() {
+			a.left(leader)
+		} else if err := a.ask(ctx, leader, pathLeave); err != nil {
+			a.logger.Debug("give up the API VIP", "error", err) // again at the next attempt
+		}
+		select {
+		case <-time.After(holdRetry):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (a *apiAddress) setBroken(err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.broken = err
 }
 
 // look takes or gives up the address, as the record says. If this server leads, and the

@@ -1,16 +1,18 @@
 package server
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -45,6 +47,8 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 	ca := srv.home.CA.Certificate()
 	d.CA = wire.Validity{NotBefore: ca.NotBefore, NotAfter: ca.NotAfter}
 
+	inputs := make(chan []wire.InputDiagnosis, 1)
+	go func() { inputs <- srv.inputs.examine(context.Background()) }()
 	disk, err := onDisk(srv.cfg.DataDir, storage.Measure)
 	d.Disk = wire.DiskDiagnosis{MedianSync: disk.MedianSync, WorstSync: disk.WorstSync, FreeBytes: disk.FreeBytes}
 	if err != nil {
@@ -53,7 +57,11 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 
 	var downloadErr, scheduleErr error
 	d.Backup.Downloaded, downloadErr = onDisk(srv.cfg.DataDir, lastDownload)
-	if d.Backup.Interval = srv.cfg.Backups.Interval; d.Backup.Interval > 0 {
+	d.Inputs, d.Backup.Interval = <-inputs, srv.cfg.Backups.Interval
+	if i := slices.IndexFunc(d.Inputs, func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed }); i >= 0 {
+		scheduleErr = errors.New(d.Inputs[i].Message) // clients of earlier releases read no Inputs
+	} else if d.Backup.Interval > 0 {
+		d.Backup.Mount = srv.backupDir.mountPoint()
 		d.Backup.Scheduled, scheduleErr = onDisk(srv.cfg.Backups.Dir, srv.backups.LatestScheduled)
 	}
 	if err := errors.Join(downloadErr, scheduleErr); err != nil {
@@ -66,19 +74,7 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 // onDisk gives up on look after diskTimeout. File system calls cannot be canceled, so it
 // goes on in the background then.
 func onDisk[T any](dir string, look func(dir string) (T, error)) (T, error) {
-	var value, none T
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		value, err = look(dir)
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		return value, err
-	case <-time.After(diskTimeout):
-		return none, fmt.Errorf("%s did not respond within %v", dir, diskTimeout)
-	}
+	return input.Guarded(context.Background(), &input.Guard{Timeout: diskTimeout}, dir, func() (T, error) { return look(dir) })
 }
 
 // serveBackup sends a backup and records the time. A transfer that breaks off does not return.

@@ -27,6 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -45,6 +46,8 @@ type instance struct {
 	node       *cluster.Node
 	gate       *join.Gate
 	backups    *backup.Source
+	backupDir  *backupDir
+	inputs     inputs
 	api        *api.Server
 	frontProxy *pki.FrontProxy
 	audit      *audit.Log // nil without one
@@ -91,11 +94,9 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 			err = errors.Join(err, srv.stop())
 		}
 	}()
-	if err := cfg.Backups.Check(); err != nil {
-		return nil, err
-	}
+	srv.backupDir = newBackupDir(&cfg)
 	if srv.home, err = join.OpenHome(cfg.DataDir); err != nil {
-		return nil, err
+		return nil, errors.Join(err, sandboxed("--data-dir", cfg.DataDir, true))
 	}
 	listener, err := cfg.Listen(ctx)
 	if err != nil {
@@ -107,7 +108,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	if err := srv.openPort(listener); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
-	for _, start := range []func() error{srv.startNode, srv.startAPI, srv.startControllers, srv.startBackups, srv.startAPIAddress} {
+	for _, start := range []func() error{srv.startNode, srv.startAPI, srv.startInputs, srv.startControllers, srv.startBackups, srv.startAPIAddress} {
 		if err := start(); err != nil {
 			return nil, err
 		}
@@ -221,8 +222,18 @@ func (srv *instance) startBackups() error {
 	if srv.cfg.Backups.Interval == 0 {
 		return nil
 	}
+	dir := srv.watchInput(optional.Config{
+		Check: wire.InputBackup, Subject: srv.cfg.Backups.Subject(), Effect: "this server makes no scheduled backups", Try: srv.backupDir.try,
+		Remedy: "restore --backup-dir and --backup-passphrase-file, which needs no restart, or correct these settings; meanwhile run `sheepctl backup save FILE`",
+	})
+	usable := func(ctx context.Context) error {
+		if d := dir.Examine(ctx); d.Failed {
+			return errors.New(d.Message)
+		}
+		return nil
+	}
 	keeper, err := backup.NewKeeper(backup.KeeperConfig{
-		Schedule: srv.cfg.Backups, Source: srv.backups, LeadershipChanged: srv.node.LeadershipChanged,
+		Schedule: srv.cfg.Backups, Source: srv.backups, LeadershipChanged: srv.node.LeadershipChanged, Usable: usable, Repaired: dir.Repaired(),
 		Logger: srv.logger.Named("backup"), Registerer: srv.registry,
 	})
 	if err != nil {

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -30,7 +32,7 @@ func (srv *instance) settle(ctx context.Context) error {
 		}
 		token, err := pki.ReadToken(cfg.TokenFile)
 		if err != nil {
-			return err
+			return errors.Join(err, sandboxed("--token-file", cfg.TokenFile, false))
 		}
 		return h.Join(ctx, srv.joiner(), token, cfg.Name, cfg.Advertise, api.Version.GitVersion)
 	default:
@@ -52,7 +54,7 @@ func (srv *instance) resume() error {
 	if len(cfg.Join) > 0 && cfg.TokenFile != "" {
 		// The server has joined already. It does not need the token any more, and the
 		// file may be gone.
-		token, err := pki.ReadToken(cfg.TokenFile)
+		token, err := input.Guarded(srv.asking, &input.Guard{Timeout: time.Second}, cfg.TokenFile, func() (pki.Token, error) { return pki.ReadToken(cfg.TokenFile) })
 		if err != nil {
 			srv.logger.Debug("cannot read the join token, which is no longer needed", "error", err)
 		} else if err := h.CheckToken(token); err != nil {

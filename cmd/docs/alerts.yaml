@@ -83,6 +83,12 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The last scheduled backup is too old. Check the backup settings on all servers.
+  - alert: ShepherdOptionalInputUnusable
+    expr: shepherd_optional_input_usable == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Server {{ $labels.instance }} fails its check {{ $labels.check }}. Run sheepctl doctor.
   - alert: ShepherdAuditEventsDropped
     expr: increase(shepherd_audit_events_total{outcome="dropped"}[10m]) > 0
     labels: {severity: warning}

@@ -21,10 +21,6 @@ func TestScheduledBackups(t *testing.T) {
 	pass := filepath.Join(t.TempDir(), "pass")
 	schedule := []string{"--backup-dir", shared, "--backup-interval", "2s", "--backup-keep", "3", "--backup-passphrase-file", pass}
 
-	refused := start(t, nil, append([]string{"--mode", "server", "--bootstrap", "--addr", freeAddress(t), "--data-dir", filepath.Join(t.TempDir(), "x")}, schedule...)...)
-	if code := refused.wait(20 * time.Second); code != 1 || !strings.Contains(refused.out.String(), "--backup-passphrase-file: read the passphrase: open "+pass) {
-		t.Errorf("without its passphrase file: %d %s", code, refused.out)
-	}
 	if err := os.WriteFile(pass, []byte("correct horse\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -1,13 +1,19 @@
 package main
 
 import (
+	"context"
 	"os"
 	"path/filepath"
+	"time"
 
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
+
+// startTimeout is how long the start waits for a file that it can do without.
+const startTimeout = time.Second
 
 func (s *settings) agentDir() string { return filepath.Join(s.DataDir, agentDir) }
 
@@ -17,8 +23,8 @@ func hasJoined(dir string) bool {
 	return server != "" || join.PeekAgent(filepath.Join(dir, agentDir)) != ""
 }
 
-// checkFiles reads the token and the passphrase, so that a bad file is reported before anything
-// is created. A machine that has joined needs no token.
+// checkFiles reads the token, so that a bad file is reported before anything is created. A
+// machine that has joined needs no token.
 func (s *settings) checkFiles() error {
 	member, _ := join.PeekServer(s.DataDir)
 	if !s.isServer() {
@@ -29,16 +35,24 @@ func (s *settings) checkFiles() error {
 			return err
 		}
 	}
-	if s.isServer() && s.backups.Interval > 0 && rereadable(s.backups.PassphraseFile) {
-		p, err := backup.LoadPassphrase(s.backups.PassphraseFile)
-		if err != nil || p.Validate() != nil {
-			return s.backups.Check() // which names the setting
-		}
-		if p.Note != "" {
-			s.warn("backup-passphrase-file", "%s", p.Note)
-		}
+	if s.isServer() && s.backups.Interval > 0 && !s.backups.Plain {
+		s.notePassphrase()
 	}
 	return nil
+}
+
+// notePassphrase says how an ambiguous file is read. The running server reports one that it cannot read.
+func (s *settings) notePassphrase() {
+	path := s.backups.PassphraseFile
+	p, err := input.Guarded(context.Background(), &input.Guard{Timeout: startTimeout}, path, func() (backup.Passphrase, error) {
+		if !rereadable(path) {
+			return backup.Passphrase{}, nil
+		}
+		return backup.LoadPassphrase(path)
+	})
+	if err == nil && p.Note != "" {
+		s.warn("backup-passphrase-file", "%s", p.Note)
+	}
 }
 
 // rereadable leaves out pipes and terminals, which a first reading would empty.

@@ -52,6 +52,8 @@ func (s *settings) load(args, environ []string) (err error) {
 			return err
 		}
 	}
+	// Only pulls need these files. They must not stop a node that has pods, or the server beside it.
+	s.agent.Images.CheckRegistriesLater = join.PeekAgent(s.agentDir()) != ""
 	return s.complete()
 }
 

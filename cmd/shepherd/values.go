@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -53,12 +54,26 @@ func parseScalar(f *pflag.Flag, text string) (any, error) {
 		}
 		return n, err
 	}
-	if _, err := os.Lstat(text); err == nil || strings.HasSuffix(f.Name, "-prefix") {
-		return text, nil // a path that exists, or a part of users' names: exactly as given
+	if strings.HasSuffix(f.Name, "-prefix") { // a part of users' names
+		return text, nil
 	}
+	value, err := normalize(text)
+	if (err != nil || value != text) && exists(text) {
+		return text, nil // a path that exists: exactly as given
+	}
+	return value, err
+}
+
+// exists is false for a path on a file system that hangs, which must not stop the daemon.
+func exists(path string) bool {
+	_, err := input.Guarded(context.Background(), &input.Guard{Timeout: startTimeout}, path, func() (os.FileInfo, error) { return os.Lstat(path) })
+	return err == nil
+}
+
+func normalize(text string) (string, error) {
 	text = input.Trim(text)
 	if strings.TrimLeft(text, "“”„‘’") != text {
-		return nil, errors.New(`it has typographic quotes; use " or none`)
+		return "", errors.New(`it has typographic quotes; use " or none`)
 	}
 	if rest, ok := strings.CutPrefix(text, "~/"); ok { // no shell expands it in a file or after =
 		home, err := os.UserHomeDir()

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -74,6 +75,7 @@ func (v *verdict) server(s *server, m wire.Member) {
 		c.OK(fmt.Sprintf("healthy %s, applied index %d", m.Role, m.AppliedIndex))
 	}
 	v.common(s.machine, s.Diagnosis)
+	v.inputs(s)
 	switch {
 	case s.err != nil:
 		v.unknown(s.subject, s.err, "fsync", "disk-space")
@@ -95,7 +97,7 @@ func (v *verdict) backups() {
 	var silent, unscheduled []string
 	for _, s := range v.servers {
 		b := s.Backup
-		if b.Error != "" {
+		if b.Error != "" && !slices.ContainsFunc(s.Inputs, func(in wire.InputDiagnosis) bool { return in.Message == b.Error }) {
 			v.Check("backup", s.subject).Add(finding.Failed, b.Error, "check that --backup-dir is mounted and readable")
 		}
 		if s.err != nil || b.Error != "" {
@@ -127,6 +129,7 @@ func (v *verdict) backups() {
 	if interval > 0 && len(unscheduled) > 0 {
 		c.Add(finding.Warning, "no backups are made while one of these leads: "+some(unscheduled), "set --backup-interval on all servers")
 	}
+	v.backupMounts()
 }
 
 func later(a, b time.Time) time.Time {

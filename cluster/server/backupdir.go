@@ -1,0 +1,141 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
+)
+
+const (
+	// backupDirFile, in the data directory, holds a backupDirRecord.
+	backupDirFile = "backup-dir.json"
+	// replacedWarning is how long the server warns of a backup directory that was replaced.
+	replacedWarning = 24 * time.Hour
+)
+
+// backupDirRecord is how the backup directory looked when it was last usable.
+type backupDirRecord struct {
+	Dir        string `json:"dir"` // without symbolic links
+	Mount      string `json:"mount"`
+	Inode      uint64 `json:"inode"`
+	HasBackups bool   `json:"hasBackups"`
+}
+
+// backupDir decides whether scheduled backups may be written. A bare mount point is as writable
+// as the file system that belongs on it, so it also compares the mounts with those that the host
+// declares, and with those of earlier checks. It is safe for concurrent use.
+type backupDir struct {
+	schedule backup.Schedule
+	file     string // of the record
+
+	mu       sync.Mutex // guards what follows, and the file
+	mount    string
+	replaced time.Time
+}
+
+// CheckBackupMount fails if the host declares a file system for dir that is not mounted.
+func CheckBackupMount(dir string) error {
+	table, target, err := locate(dir)
+	if err == nil {
+		err = table.CheckDeclared("/etc", target)
+	}
+	if err != nil {
+		return fmt.Errorf("--backup-dir %s: %w", dir, err)
+	}
+	return nil
+}
+
+func (b *backupDir) try(context.Context) (state optional.State, err error) {
+	s := &b.schedule
+	if err := errors.Join(sandboxed("--backup-dir", s.Dir, true), sandboxed("--backup-passphrase-file", s.PassphraseFile, false)); err != nil {
+		return state, err
+	}
+	entries, unreadable := os.ReadDir(s.Dir) // first, because it triggers an automount
+	table, target, err := locate(s.Dir)
+	if err = errors.Join(err, CheckBackupMount(s.Dir)); err != nil {
+		return state, err
+	}
+	before, damaged := b.recorded(target)
+	if before.Mount != "" && table.Missing(target, before.Mount) {
+		return state, fmt.Errorf("--backup-dir %s: nothing is mounted on %s, where the backups were: mount it, or remove %s to use the local disk", s.Dir, before.Mount, b.file)
+	}
+	if err := s.Try(); err != nil {
+		return state, err
+	}
+	var stat syscall.Stat_t
+	if err := errors.Join(unreadable, syscall.Stat(target, &stat)); err != nil {
+		return state, fmt.Errorf("--backup-dir %s: %w", s.Dir, err)
+	}
+	now := backupDirRecord{Dir: target, Mount: table.Point(target), Inode: stat.Ino}
+	now.HasBackups = slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".backup") })
+	return b.accept(before, now, damaged), nil
+}
+
+// recorded returns the zero record if there is none for this directory.
+func (b *backupDir) recorded(dir string) (r backupDirRecord, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	text, err := os.ReadFile(b.file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &r)
+	}
+	if err != nil || r.Dir != dir {
+		return backupDirRecord{}, err
+	}
+	return r, nil
+}
+
+// accept records a usable directory. Trouble with the record stops no backup.
+func (b *backupDir) accept(before, now backupDirRecord, trouble error) optional.State {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mount = now.Mount
+	// Seen from a container, a bare mount point of the host differs only in this way.
+	if before.HasBackups && !now.HasBackups && before.Inode != now.Inode && before.Mount == now.Mount {
+		b.replaced = time.Now()
+	}
+	if now != before {
+		text, err := json.Marshal(now)
+		if err == nil {
+			err = pki.WriteFile(b.file, text)
+		}
+		trouble = errors.Join(trouble, err)
+	}
+	state := optional.State{Evidence: fmt.Sprintf("%s is writable, on the file system mounted on %s", b.schedule.Dir, now.Mount)}
+	switch {
+	case time.Since(b.replaced) < replacedWarning:
+		state.Warning = fmt.Sprintf("--backup-dir %s was replaced by a directory without the earlier backups: it may be a bare mount point", b.schedule.Dir)
+		state.Remedy = "mount its file system; if the change was intended, this warning ends after a day or a restart"
+	case trouble != nil:
+		state.Warning = fmt.Sprintf("an unmounted --backup-dir may go unnoticed: %s: %v", b.file, trouble)
+		state.Remedy = "check the disk of --data-dir"
+	}
+	return state
+}
+
+// mountPoint is that of the last check that passed.
+func (b *backupDir) mountPoint() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.mount
+}
+
+func newBackupDir(cfg *Config) *backupDir {
+	return &backupDir{schedule: cfg.Backups, file: filepath.Join(cfg.DataDir, backupDirFile)}
+}

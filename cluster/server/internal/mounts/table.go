@@ -1,0 +1,111 @@
+// Package mounts tells which file system a path is on, and which one it should be on.
+package mounts
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/input"
+)
+
+// mount is a line of mountinfo, see proc(5).
+type mount struct {
+	id, parent, device string
+	root               string // the directory of the file system that is mounted
+	point              string
+	readOnly           bool
+}
+
+// Table has the mounts of this process. Its methods take paths without symbolic links.
+type Table []mount
+
+// Read returns the present table. It touches no mounted file system.
+func Read() (Table, error) {
+	text, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return nil, fmt.Errorf("list mounts: %w", err)
+	}
+	return parse(string(text)), nil
+}
+
+func parse(mountinfo string) (t Table) {
+	for line := range strings.Lines(mountinfo) {
+		if f := strings.Split(line, " "); len(f) > 6 {
+			t = append(t, mount{f[0], f[1], f[2], unescape(f[3]), unescape(f[4]), strings.HasPrefix(f[5], "ro")})
+		}
+	}
+	return t
+}
+
+var octal = regexp.MustCompile(`\\[0-3][0-7]{2}`)
+
+func unescape(field string) string {
+	return octal.ReplaceAllStringFunc(field, func(escape string) string {
+		n, _ := strconv.ParseUint(escape[1:], 8, 8) // the pattern admits only bytes
+		return string([]byte{byte(n)})
+	})
+}
+
+// walk returns the mounts that a lookup of path crosses, from the root on.
+func (t Table) walk(path string) (crossed []mount) {
+	ids := map[string]bool{}
+	candidates := slices.DeleteFunc(slices.Clone(t), func(m mount) bool { return !input.Within(path, m.point) })
+	for _, m := range candidates {
+		ids[m.id] = true
+	}
+	// Of two mounts on one parent, the one nearer to the root hides the other.
+	slices.SortStableFunc(candidates, func(a, b mount) int { return len(a.point) - len(b.point) })
+	for {
+		i := slices.IndexFunc(candidates, func(m mount) bool {
+			if len(crossed) == 0 {
+				return m.parent == m.id || !ids[m.parent]
+			}
+			return m.parent == crossed[len(crossed)-1].id
+		})
+		if i < 0 {
+			return crossed
+		}
+		crossed = append(crossed, candidates[i])
+		candidates = slices.Delete(candidates, i, i+1)
+	}
+}
+
+// rebinds reports whether m shows what its parent has at that place anyway. systemd makes such
+// mounts for ReadWritePaths and ProtectSystem.
+func (m mount) rebinds(parent mount) bool {
+	return m.device == parent.device && m.root == filepath.Join(parent.root, strings.TrimPrefix(m.point, parent.point))
+}
+
+// Point returns the mount point of the file system that has path.
+func (t Table) Point(path string) string {
+	point, crossed := "/", t.walk(path)
+	for i, m := range crossed {
+		if i == 0 || !m.rebinds(crossed[i-1]) {
+			point = m.point
+		}
+	}
+	return point
+}
+
+// Sandboxed returns the cause if systemd keeps this process from the host's path, or from writing it.
+func (t Table) Sandboxed(path string, write bool) error {
+	crossed := t.walk(path)
+	if len(crossed) < 2 {
+		return nil
+	}
+	m, parent := crossed[len(crossed)-1], crossed[len(crossed)-2]
+	switch {
+	case strings.Contains(m.root, "/systemd-private-"):
+		return fmt.Errorf("the unit's PrivateTmp gives the server its own %s, which is deleted at each restart", m.point)
+	case strings.HasPrefix(m.root, "/systemd/inaccessible/"):
+		return fmt.Errorf("the unit's ProtectHome or InaccessiblePaths hides %s from the server", m.point)
+	case write && m.readOnly && m.rebinds(parent) && slices.Contains([]string{"/usr", "/etc", "/boot", "/efi"}, m.point):
+		return fmt.Errorf("the unit's ProtectSystem makes %s read-only for the server", m.point)
+	}
+	return nil
+}
