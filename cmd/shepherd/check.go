@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 
 	"github.com/spf13/pflag"
 
@@ -48,5 +49,21 @@ func (s *settings) hostCheck() hostcheck.Host {
 		Addr: s.Addr, Advertise: s.Advertise, LocalAddr: s.agent.LocalAddr, KubeletPort: s.agent.KubeletPort, Join: s.Join, TokenFile: s.TokenFile,
 		Shim: s.agent.ShimPath, DNS: s.agent.DNSPath, DNSServers: s.agent.DNS.Servers, Backups: s.backups,
 		LeaveFirewall: s.agent.HostFirewall == "off", CIDRs: []netip.Prefix{s.controllers.ClusterCIDR, s.controllers.ServiceCIDR},
+		AuditLog: s.audit.File, OIDC: s.api.OIDC, Paths: s.serverPaths(), Supervised: s.Supervised,
 	}
+}
+
+// serverPaths are the files and directories that a server with these settings uses.
+func (s *settings) serverPaths() []hostcheck.Path {
+	paths := []hostcheck.Path{
+		{Setting: "--data-dir", Path: s.DataDir, Write: true, Scratch: true},
+		{Setting: "--backup-dir", Path: s.backups.Dir, Write: true},
+		{Setting: "--backup-passphrase-file", Path: s.backups.PassphraseFile},
+		{Setting: "--audit-log", Path: s.audit.File, Write: true},
+		{Setting: "--oidc-ca-file", Path: s.api.OIDC.CAFile},
+		{Setting: "--run-dir", Path: s.RunDir, Write: true, Scratch: true},
+		// On a command line, it is probably meant for `shepherd install`.
+		{Setting: "--token-file", Path: s.TokenFile, Scratch: true, Copied: s.source("token-file") == "--token-file"},
+	}
+	return slices.DeleteFunc(paths, func(p hostcheck.Path) bool { return p.Path == "" })
 }

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
@@ -36,6 +37,10 @@ type Host struct {
 	KubeletPort                int
 	LeaveFirewall              bool
 	Backups                    backup.Schedule
+	AuditLog                   string
+	OIDC                       token.ProviderConfig
+	Paths                      []Path // of the server
+	Supervised                 bool   // by something other than systemd
 }
 
 // Examine runs the checks for the host's roles.
@@ -48,10 +53,8 @@ func (h *Host) Examine(ctx context.Context) *finding.Report {
 	if h.Server {
 		port(r, "--addr", h.Addr)
 		h.advertised(ctx, r)
-		if h.Backups.Interval > 0 {
-			_, err := storage.Measure(h.Backups.Dir)
-			r.Check("backup", "--backup-dir").Result(errors.Join(h.Backups.Check(), err), h.Backups.Dir+" is writable", finding.Failed, "create or mount the directory, and check --backup-passphrase-file")
-		}
+		h.inputs(ctx, r)
+		h.Sandbox(ctx, r)
 	}
 	if h.Agent {
 		h.kernel(r)

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -145,9 +145,6 @@ func (s *Service) checkCluster() (inCluster bool, err error) {
 	return inCluster, nil
 }
 
-// sandboxed are the directories that the server's unit hides or makes read-only.
-var sandboxed = regexp.MustCompile(`^/(home|root|tmp|var/tmp|usr|etc|boot)(/|$)`)
-
 func (m *Machine) check(ctx context.Context, s Service, current layout.Settings, keepPrograms bool) error {
 	unit, err := show(ctx, s.Role)
 	if err != nil {
@@ -160,11 +157,8 @@ func (m *Machine) check(ctx context.Context, s Service, current layout.Settings,
 	case len(current) > 0 && !s.generated() && s.From != s.Role.Config():
 		return fmt.Errorf("%s has settings that would be lost (%s): move it away, or use it with `shepherd install --config %[1]s`", s.Role.Config(), strings.Join(current.Keys(), ", "))
 	}
-	for _, key := range []string{"data-dir", "backup-dir", "audit-log"} {
-		if path := s.Settings.Get(key); s.Role == layout.Server && sandboxed.MatchString(path) {
-			return fmt.Errorf("%s: the server's unit cannot write to %s; choose a path under /var/lib, /srv or /mnt", key, path)
-		}
-	}
+	// The service gets a copy of the token.
+	s.Host.Paths = slices.DeleteFunc(slices.Clone(s.Host.Paths), func(p hostcheck.Path) bool { return p.Setting == "--token-file" })
 	if keepPrograms {
 		installed, err := command(ctx, filepath.Join(m.bin, "shepherd"), "version")
 		if err != nil {
@@ -174,8 +168,10 @@ func (m *Machine) check(ctx context.Context, s Service, current layout.Settings,
 			return fmt.Errorf("%s has %s, not %s: upgrade it first", m.bin, installed, wire.ThisRelease())
 		}
 	}
-	if running { // from an interrupted attempt, which passed the checks; it holds the ports
-		return nil
+	if running { // from an interrupted attempt, which passed the other checks; it holds the ports
+		report := &finding.Report{}
+		s.Host.Sandbox(ctx, report)
+		return m.judge(s, report)
 	}
 	return m.checkHost(ctx, s)
 }
@@ -190,7 +186,10 @@ func (m *Machine) checkHost(ctx context.Context, s Service) (err error) {
 		}
 		defer func() { err = errors.Join(err, os.Remove(s.Host.TokenFile)) }()
 	}
-	report := s.Host.Examine(ctx)
+	return m.judge(s, s.Host.Examine(ctx))
+}
+
+func (m *Machine) judge(s Service, report *finding.Report) error {
 	for _, f := range report.Findings {
 		if f.Status != finding.OK {
 			m.say("%s: %s (%s): %s; %s", f.Status, f.Check, f.Subject, f.Message, f.Remedy)
