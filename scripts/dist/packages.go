@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -12,6 +13,17 @@ import (
 	"github.com/goreleaser/nfpm/v2/deb"
 	"github.com/goreleaser/nfpm/v2/files"
 	"github.com/goreleaser/nfpm/v2/rpm"
+)
+
+// Earlier releases were packaged as "shepherd", which in Debian 13 is GNU Shepherd, with its own
+// /usr/bin/shepherd. Only the version tells the two apart. The conflict must not cover ours: dpkg
+// would run that package's removal script, which stops the pods, before any script of this one.
+// Instead, this package overwrites all its files, and dpkg drops it without that script. So every
+// path that it had must stay in this package.
+const (
+	packageName = "shepherd-cluster"
+	formerName  = "shepherd"
+	lastFormer  = "1.0.0" // ours were 0.1.0~DATE; Debian's are 1.0.x with a revision
 )
 
 func (r release) packages() error {
@@ -28,15 +40,20 @@ func (r release) packages() error {
 			return err
 		}
 	}
+	forDeb, forRPM := r.describe(units), r.describe(units)
+	forDeb.Replaces, forDeb.Conflicts = []string{fmt.Sprintf("%s (<= %s)", formerName, lastFormer)}, []string{fmt.Sprintf("%s (>> %s)", formerName, lastFormer)}
+	forRPM.Replaces, forRPM.Conflicts = []string{formerName + " <= " + lastFormer}, []string{formerName + " > " + lastFormer}
+	forRPM.Scripts.PreInstall, forRPM.RPM.Scripts.PostTrans = "scripts/dist/rpm-preinstall", "scripts/dist/rpm-posttrans"
+	// The files keep their names, by which earlier releases' `sheepctl cluster upgrade` finds them.
 	return errors.Join(
-		r.write("deb", func(w io.Writer) error { return deb.Default.Package(r.describe(units), w) }),
-		r.write("rpm", func(w io.Writer) error { return rpm.DefaultRPM.Package(r.describe(units), w) }))
+		r.write("deb", func(w io.Writer) error { return deb.Default.Package(forDeb, w) }),
+		r.write("rpm", func(w io.Writer) error { return rpm.DefaultRPM.Package(forRPM, w) }))
 }
 
 // describe puts no file into /etc: `shepherd install` writes those, and dpkg would ask about them.
 func (r release) describe(units string) *nfpm.Info {
 	info := &nfpm.Info{
-		Name: "shepherd", Version: r.version, Platform: r.os, Arch: r.arch, MTime: r.time, Section: "admin",
+		Name: packageName, Version: r.version, Platform: r.os, Arch: r.arch, MTime: r.time, Section: "admin",
 		Maintainer: "The Shepherd project", Homepage: "https://github.com/shepherd-project/shepherd",
 		Description: "Highly available container control plane with the Kubernetes API",
 	}

@@ -43,6 +43,10 @@ var recipes = map[string]string{
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
 	// With today's dependencies, which are compiled already.
 	"released": `mkdir "$OUT"; git archive 1904a6e | tar -xC "$OUT"; cp go.mod go.sum "$OUT"; make -C "$OUT" build`,
+	// The last release that was packaged as "shepherd", with the version that git gives it.
+	"former": `mkdir "$OUT" "$OUT/source"; git archive 0960cd4 | tar -xC "$OUT/source"
+		make -C "$OUT/source" dist TARGETS=$TARGET VERSION=v0.1.0-0.20261225204751 DIST="$OUT"; rm -r "$OUT/source"
+		tar -xzf "$OUT"/*.tar.gz --strip-components=1 -C "$OUT"`,
 }
 
 var building sync.Mutex

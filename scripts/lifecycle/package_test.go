@@ -44,9 +44,9 @@ func TestPackages(t *testing.T) {
 				s.laptop.fails(back, "--allow-downgrade", "No machine was changed")
 			}
 			s.laptop.ok(back+" --allow-downgrade", "upgrading leader a", "upgrading agent a", "upgraded to v9.0.0-rc.1")
-			a.ok("dpkg-query -W shepherd || rpm -q shepherd", "9.0.0~rc.1")
+			a.ok("dpkg-query -W shepherd-cluster || rpm -q shepherd-cluster", "9.0.0~rc.1")
 			pod()
-			a.remove(remove + " shepherd")
+			a.remove(remove + " shepherd-cluster")
 		})
 	}
 }

@@ -12,11 +12,16 @@ import (
 // stablePolls is how many health checks in a row a restarted service must pass, a second apart.
 const stablePolls = 3
 
-// replaceScripts replace the programs without a restart, by packager.
+// replaceScripts replace the programs without a restart, by packager. A package of the earlier
+// name, shepherd, cannot replace shepherd-cluster, so a downgrade to it removes that first.
 var replaceScripts = map[string]string{
-	"":    `"$1/shepherd" install`,
-	"deb": `SHEPHERD_NO_RESTART=1 dpkg --force-confold --install "$1/shepherd.deb"`,
-	"rpm": `SHEPHERD_NO_RESTART=1 rpm --upgrade --oldpackage --replacepkgs "$1/shepherd.rpm"`,
+	"": `"$1/shepherd" install`,
+	"deb": `export SHEPHERD_NO_RESTART=1
+if [ "$(dpkg-deb --field "$1/shepherd.deb" Package)" = shepherd ] && dpkg --status shepherd-cluster >/dev/null 2>&1; then dpkg --remove shepherd-cluster; fi
+dpkg --force-confold --install "$1/shepherd.deb"`,
+	"rpm": `export SHEPHERD_NO_RESTART=1
+if [ "$(rpm -qp --queryformat '%{NAME}' "$1/shepherd.rpm")" = shepherd ] && rpm --quiet -q shepherd-cluster; then rpm --erase shepherd-cluster; fi
+rpm --upgrade --oldpackage --replacepkgs "$1/shepherd.rpm"`,
 }
 
 func (u *upgrade) apply(ctx context.Context) error {
