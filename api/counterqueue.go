@@ -2,15 +2,30 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"sync"
+	"sync/atomic"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// counterQueues serialize the writes that update the same quota or disruption budget. Of n such
-// writes proposed together, n-1 would conflict, and again in the next round. Correctness rests
-// on the preconditions alone. The zero value is ready for concurrent use.
+const (
+	// starvedAfter is after how many conflicts a write has controllers wait for it.
+	starvedAfter = 2
+	// maxYield is how long a controller waits for such a write.
+	maxYield = 5 * time.Second
+)
+
+// counterQueues serialize the writes that update the same object: their own, or a quota or
+// disruption budget. Of n such writes proposed together, n-1 would conflict, and again in the next
+// round. Correctness rests on the preconditions alone. The zero value is ready for concurrent use.
 type counterQueues struct {
+	// slow counts the queued writes that have waited for a webhook.
+	slow atomic.Int64
+
 	mu     sync.Mutex
 	queues map[fsm.Key]*counterQueue
 }
@@ -18,6 +33,66 @@ type counterQueues struct {
 type counterQueue struct {
 	head    chan struct{} // full while a write has its turn
 	members int
+	starved chan struct{} // not nil while the head asks controllers to wait; closed when it leaves
+}
+
+// awaitTurn puts a write at the head of the queues of the objects that its plan changes. It
+// reports whether one of them has changed since the view, so that the plan would conflict. A write
+// queues only when it has a plan: it is authorized and valid then, and changes something.
+func (w *write) awaitTurn(ctx context.Context, v *fsm.View, p *plan) (stale bool, err error) {
+	if p.live != nil && w.own == nil {
+		w.queue.release() // always in this order, or two writes could wait for each other
+		if w.own, stale, err = w.enter(ctx, v, p.live.Key); stale || err != nil {
+			return stale, err
+		}
+	}
+	if counter, ok := p.counter(); ok && w.queue == nil {
+		w.queue, stale, err = w.enter(ctx, v, counter)
+	}
+	return stale, err
+}
+
+// enter waits in the queue of one key. If a webhook is slow, the queue is too, and its writes
+// must not take all slots of the server that forwarded them.
+func (w *write) enter(ctx context.Context, v *fsm.View, key fsm.Key) (leave holding, stale bool, err error) {
+	queues := &w.s.writes.counters
+	if w.waited && w.own == nil && key == w.key() {
+		defer queues.slow.Add(-1)
+		if queues.slow.Add(1) > int64(max(w.s.cfg.Write.MaxAtOnce/4-1, 1)) && queues.busy(key) {
+			return nil, false, apierrors.NewTooManyRequests(fmt.Sprintf("the change was not made: too many writes are queued for %s, and each waits for a webhook", key), 1)
+		}
+	}
+	if leave, err = queues.enter(ctx, key); err != nil {
+		return nil, false, apierrors.NewTimeoutError(fmt.Sprintf("the change was not made: too many writes are queued for %s", key), 1)
+	}
+	return leave, w.s.cfg.Store.View().Get(key) != v.Get(key), nil
+}
+
+// conflict notes that a proposal has lost to a change of the key. At the head of that key's queue
+// only a controller can have made it.
+func (w *write) conflict(p *plan, key fsm.Key) {
+	counter, _ := p.counter()
+	if w.conflicts++; w.conflicts >= starvedAfter && (w.own != nil && key == w.key() || w.queue != nil && key == counter) {
+		w.s.writes.counters.starve(key)
+	}
+}
+
+// leaveQueues lets the next writes go on.
+func (w *write) leaveQueues() {
+	w.queue.release()
+	w.own.release()
+}
+
+// Yield is for controllers, before they propose. It waits while a client's write to one of the
+// same objects keeps losing to them, as it does if a webhook makes it the slower one.
+func (s *Server) Yield(ctx context.Context, ops []fsm.Op) {
+	if starved := s.writes.counters.starved(ops); starved != nil {
+		select {
+		case <-starved:
+		case <-time.After(maxYield):
+		case <-ctx.Done():
+		}
+	}
 }
 
 // counter is the first object, besides its own, that the plan updates.
@@ -35,7 +110,7 @@ func (c *counterQueues) enter(ctx context.Context, key fsm.Key) (leave func(), e
 	q := c.count(key, 1)
 	select {
 	case q.head <- struct{}{}:
-		return func() { <-q.head; c.count(key, -1) }, nil
+		return func() { c.endStarvation(q); <-q.head; c.count(key, -1) }, nil
 	case <-ctx.Done():
 		c.count(key, -1)
 		return nil, ctx.Err()
@@ -58,4 +133,41 @@ func (c *counterQueues) count(key fsm.Key, change int) *counterQueue {
 		delete(c.queues, key)
 	}
 	return q
+}
+
+// busy reports whether a write would have to wait for the key.
+func (c *counterQueues) busy(key fsm.Key) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.queues[key] != nil
+}
+
+// starve is for the head of the key's queue.
+func (c *counterQueues) starve(key fsm.Key) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if q := c.queues[key]; q != nil && q.starved == nil {
+		q.starved = make(chan struct{})
+	}
+}
+
+func (c *counterQueues) endStarvation(q *counterQueue) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if q.starved != nil {
+		close(q.starved)
+		q.starved = nil
+	}
+}
+
+// starved returns the channel of the first starved write to one of the objects, or nil.
+func (c *counterQueues) starved(ops []fsm.Op) <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := range ops {
+		if q := c.queues[ops[i].Key]; q != nil && q.starved != nil {
+			return q.starved
+		}
+	}
+	return nil
 }

@@ -73,6 +73,10 @@ type write struct {
 	deleting *metav1.DeleteOptions
 	// turn is its slot among the large writes, queue its place at a quota or budget.
 	turn, queue holding
+	// own is its place at the head of its object's queue, which it keeps while it waits for webhooks.
+	own holding
+	// conflicts counts its proposals that lost to another change.
+	conflicts int
 	// waited: it has waited for a webhook or policy.
 	waited bool
 	// generated is the name drawn for a generateName, once per request.
