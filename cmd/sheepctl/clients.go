@@ -73,8 +73,9 @@ type clients struct {
 	// absent is why there is no kubeconfig; nil if there may be one.
 	absent error
 
-	once sync.Once
-	pool *failover.Pool // nil if there is no other server to use
+	once  sync.Once
+	pool  *failover.Pool // nil if there is no other server to use
+	guard failover.Guard // used then
 }
 
 // tryEveryServer lets a configuration reach any server of its cluster that the
@@ -82,6 +83,7 @@ type clients struct {
 func (c *clients) tryEveryServer(config *rest.Config) *rest.Config {
 	servers := c.alternatives(config)
 	if servers == nil {
+		config.Wrap(c.guard.Wrap) // the one address may be a VIP or a load balancer
 		return config
 	}
 	c.once.Do(func() {

@@ -39,6 +39,7 @@ type Pool struct {
 	addresses []string
 	prober    func() (http.RoundTripper, error) // made on first use
 	flight    singleflight.Group
+	guard     Guard
 
 	mu   sync.Mutex
 	last choice
@@ -92,6 +93,20 @@ func (p *Pool) serving(ctx context.Context, maxAge time.Duration) (string, error
 // alive returns the first server that responds at all.
 func (p *Pool) alive(ctx context.Context, _ time.Duration) (string, error) {
 	return p.race(ctx, p.addresses, alivePath, aliveTimeout)
+}
+
+// awaitReturn waits until a server that has died serves again, for restartTime at most. If the
+// read that it died with also kills the next server, the cluster then still has its quorum. A
+// crashed server is restarted by systemd; one that stays away has more likely failed for another reason.
+func (p *Pool) awaitReturn(ctx context.Context, address string) {
+	ctx, cancel := context.WithTimeout(ctx, restartTime)
+	defer cancel()
+	for ctx.Err() == nil && p.probe(ctx, address, servingPath) != nil {
+		select {
+		case <-time.After(restartTime / 50):
+		case <-ctx.Done():
+		}
+	}
 }
 
 // race starts staggered probes, as Happy Eyeballs does, and returns the first to pass.

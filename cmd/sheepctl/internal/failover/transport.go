@@ -23,6 +23,10 @@ const (
 	writeProbeAge = 100 * time.Millisecond
 	// stallTime is how long a request waits for its response before its server is probed again.
 	stallTime = 2 * time.Second
+	// A read that has run for suspectTime may have exhausted the memory of the server that died.
+	// That server then gets restartTime to return.
+	suspectTime = 500 * time.Millisecond
+	restartTime = 10 * time.Second
 )
 
 // localPaths are about the server that is asked, and work without a leader.
@@ -30,7 +34,8 @@ var localPaths = []string{"/readyz", "/livez", "/healthz", "/metrics", "/version
 
 // Wrap is for rest.Config.Wrap. A write, or the start of a command in a pod, goes to a
 // second server only if the first one cannot have acted on it: there was no connection,
-// or the server refused it with wire.HeaderUnavailable.
+// or the server refused it with wire.HeaderUnavailable. A read never goes to a third server
+// after two have failed with it.
 func (p *Pool) Wrap(next http.RoundTripper) http.RoundTripper { return &transport{p, next} }
 
 type transport struct {
@@ -46,7 +51,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if !slices.Contains(t.pool.addresses, req.URL.Host) && !slices.Contains(t.pool.addresses, req.URL.Host+":443") {
 		return t.next.RoundTrip(req) // a redirect to somewhere else
 	}
-	c := &call{next: t.next, req: req.Clone(req.Context()), choose: t.pool.serving}
+	c := &call{pool: t.pool, next: t.pool.guard.Wrap(t.next), req: req.Clone(req.Context()), choose: t.pool.serving}
 	if slices.ContainsFunc(localPaths, func(p string) bool { return strings.HasPrefix(req.URL.Path, p) }) {
 		c.choose = t.pool.alive
 	}
@@ -54,7 +59,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	switch {
 	case isUpgrade(req):
 		maxAge = 0
-	case req.Method == http.MethodGet || req.Method == http.MethodHead:
+	case isRead(req):
 		maxAge, c.read = readProbeAge, true
 	}
 	address, err := c.choose(req.Context(), maxAge)
@@ -97,6 +102,7 @@ func bufferBody(req *http.Request) error {
 
 // call is one request with all its attempts.
 type call struct {
+	pool   *Pool
 	next   http.RoundTripper
 	req    *http.Request
 	read   bool
@@ -107,8 +113,10 @@ func (c *call) do(address string, retries int) (*http.Response, error) {
 	ctx := c.req.Context()
 	repeatable := c.req.Body == nil || c.req.Body == http.NoBody || c.req.GetBody != nil
 	for ; ; retries-- {
+		began := time.Now()
 		resp, sent, err := c.attempt(address)
-		if ctx.Err() != nil || err == nil && resp.StatusCode != http.StatusServiceUnavailable && resp.StatusCode != http.StatusGatewayTimeout {
+		suspect := c.read && sent && err != nil && !errors.Is(err, errStalled) && time.Since(began) >= suspectTime
+		if ctx.Err() != nil || errors.Is(err, errSuspect) || err == nil && resp.StatusCode != http.StatusServiceUnavailable && resp.StatusCode != http.StatusGatewayTimeout {
 			return resp, err
 		}
 		refused := err == nil && resp.Header.Get(wire.HeaderUnavailable) == "true"
@@ -124,6 +132,9 @@ func (c *call) do(address string, retries int) (*http.Response, error) {
 		if err == nil {
 			_ = resp.Body.Close() // the next response replaces it
 		}
+		if suspect {
+			c.pool.awaitReturn(ctx, address)
+		}
 		if c.req.GetBody != nil {
 			if c.req.Body, err = c.req.GetBody(); err != nil {
 				return nil, err
@@ -136,7 +147,7 @@ func (c *call) do(address string, retries int) (*http.Response, error) {
 // attempt sends the request to one server, and reports whether any of it may have left.
 func (c *call) attempt(address string) (*http.Response, bool, error) {
 	var sent atomic.Bool
-	ctx, abort := context.WithCancel(httptrace.WithClientTrace(c.req.Context(), &httptrace.ClientTrace{
+	ctx, abort := context.WithCancelCause(httptrace.WithClientTrace(c.req.Context(), &httptrace.ClientTrace{
 		GotConn:          func(httptrace.GotConnInfo) { sent.Store(true) },
 		WroteHeaderField: func(string, []string) { sent.Store(true) }, // SPDY reports no connection
 	}))
@@ -148,24 +159,24 @@ func (c *call) attempt(address string) (*http.Response, bool, error) {
 	go func() {
 		moved := c.awaitMove(waiting, address, func() bool { return c.read || !sent.Load() })
 		if moved {
-			abort()
+			abort(errStalled)
 		}
 		aborted <- moved
 	}()
 	resp, err := c.next.RoundTrip(req)
 	responded()
-	if <-aborted {
+	if <-aborted && !errors.Is(err, errSuspect) {
 		if err == nil {
 			_ = resp.Body.Close() // it cannot be read any more
 		}
-		err = fmt.Errorf("timeout waiting for server %s", address)
+		err = fmt.Errorf("timeout waiting for server %s: %w", address, errStalled)
 	}
 	if err != nil {
-		abort()
+		abort(nil)
 		return nil, sent.Load(), err
 	}
 	if resp.StatusCode != http.StatusSwitchingProtocols { // that body is the connection itself
-		resp.Body = releasingBody{resp.Body, abort}
+		resp.Body = releasingBody{resp.Body, func() { abort(nil) }}
 	}
 	return resp, true, nil
 }
