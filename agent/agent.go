@@ -83,7 +83,7 @@ func New(cfg Config) (*Agent, error) {
 	up := upstream.DefaultConfig()
 	up.Seeds, up.TLS, up.Logger = cfg.Servers, cfg.TLS, a.logger.Named("upstream")
 	up.Path = filepath.Join(cfg.DataDir, "agent", "upstream.json")
-	up.HeaderTimeout = cfg.HeartbeatTimeout
+	up.HeaderTimeout, up.Unauthorized = cfg.HeartbeatTimeout, cfg.Unauthorized
 	var err error
 	if a.pool, err = upstream.New(up); err != nil {
 		return nil, err

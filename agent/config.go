@@ -51,6 +51,9 @@ type Config struct {
 	// is used at once; it must be quick and safe for concurrent use. The
 	// agent sets NextProtos, and ServerName when it is empty.
 	TLS func() (*tls.Config, error)
+	// Unauthorized is called whenever a server responds with 401: the certificate may be
+	// revoked. It may be nil, must not block, and must be safe for concurrent use.
+	Unauthorized func()
 	// LocalAddr is where raw TCP is passed through to any live server, for
 	// the kubeconfigs of this machine. Empty turns it off.
 	LocalAddr string

@@ -51,6 +51,9 @@ func (s *Server) allows(id Identity, info requestInfo) (bool, error) {
 }
 
 func (s *Server) authorizeAgent(view *fsm.View, id Identity, info requestInfo) error {
+	if err := s.checkNodeKey(view, id); err != nil {
+		return err
+	}
 	rules := agentRules{view: view, index: s.cfg.Index, decoder: s.decoder, node: id.Node, info: info}
 	allowed, reason, err := rules.check()
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -172,6 +173,10 @@ func (w *write) remove(v *fsm.View, opts *metav1.DeleteOptions, mark func(runtim
 	switch o := obj.(type) {
 	case *corev1.Namespace:
 		o.Status.Phase = corev1.NamespaceTerminating
+	case *corev1.Node:
+		if len(o.Finalizers) > 0 {
+			w.warn(fmt.Sprintf("node %s keeps its credentials until its finalizers are removed: %s", o.Name, strings.Join(o.Finalizers, ", ")))
+		}
 	case *corev1.Pod:
 		if w.info.Subresource == "eviction" { // whoever counts failures can tell this one apart
 			resource.SetPodCondition(o, corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue,

@@ -81,7 +81,7 @@ func (p *apiPaths) heartbeat(w http.ResponseWriter, r *http.Request) {
 	n := p.node
 	node, ok := p.agentOf(r)
 	if !ok {
-		p.deny(w, "an agent certificate is required")
+		p.deny(w, "a valid agent certificate is required; if this machine's Node was deleted, it must join again with a join token and a new key")
 		return
 	}
 	if !n.live.begin(node) {

@@ -49,6 +49,8 @@ type Config struct {
 	HeaderTimeout time.Duration
 	// Dial opens a connection. Nil: TCP, with the kernel's probes.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Unauthorized, if set, is called for each response with the status 401.
+	Unauthorized func()
 	// Logger may be nil.
 	Logger hclog.Logger
 }

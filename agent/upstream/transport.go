@@ -18,6 +18,9 @@ import (
 // they go to.
 const Host = "shepherd.invalid"
 
+// maxLost is how many servers may fail with the same read in flight.
+const maxLost = 2
+
 type retryKey struct{}
 
 // WithRetry marks requests as safe to be sent to a second server even if the
@@ -88,7 +91,7 @@ func (e *dialError) Unwrap() error { return e.err }
 // RoundTrip sends the request to the current server. If that fails, the next
 // ones are asked: always when nothing was sent yet or the server has not acted on it, and for reads and requests
 // marked WithRetry also when the answer did not come or says that the server
-// cannot work (502, 503, 504).
+// cannot work (502, 503, 504). A read with which maxLost servers have failed goes no further.
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	body, err := bodySource(req)
 	if err != nil {
@@ -97,13 +100,16 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	marked, _ := req.Context().Value(retryKey{}).(bool)
 	safe := marked || req.Method == http.MethodGet || req.Method == http.MethodHead
 	errs := []error{ErrNoServer}
-	candidates := t.pool.candidates()
+	candidates, lost := t.pool.candidates(), 0
 	for i, addr := range candidates {
 		resp, err := t.attempt(req, addr, body, safe)
 		last := i == len(candidates)-1
 		switch {
 		case err == nil && !unavailable(resp.StatusCode):
 			t.pool.succeed(addr)
+			if tell := t.pool.cfg.Unauthorized; tell != nil && resp.StatusCode == http.StatusUnauthorized {
+				tell()
+			}
 			return resp, nil
 		case err == nil:
 			t.pool.fail(addr, fmt.Errorf("status %s", resp.Status))
@@ -119,9 +125,14 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		if req.Context().Err() != nil {
 			return nil, err
 		}
-		var dial *dialError
-		if !safe && !errors.As(err, &dial) {
+		if sent := !errors.As(err, new(*dialError)); sent && !safe {
 			return nil, err
+		} else if sent && !marked {
+			lost++
+		}
+		if lost == maxLost {
+			// The pool has logged their errors. With those, client-go would repeat the read.
+			return nil, fmt.Errorf("%d servers failed during the read of %s, which may be the cause, so it is not sent to another; check their logs", lost, req.URL.Path)
 		}
 		errs = append(errs, err)
 	}

@@ -17,7 +17,7 @@ type Ref struct {
 }
 
 // Subject is who a token stands for, and what it is bound to: it ends with each of these
-// objects. A token that is bound to a pod also says on which node that runs.
+// objects. A token that is bound to a pod is also bound to the Node on which that runs.
 type Subject struct {
 	Namespace string `json:"namespace"`
 	Account   Ref    `json:"serviceaccount"`
@@ -74,7 +74,7 @@ func (s *Subject) missing(v *fsm.View) string {
 	if s.Secret != nil {
 		needs[fsm.Key{Resource: "secrets", Namespace: s.Namespace, Name: s.Secret.Name}] = s.Secret
 	}
-	if s.Node != nil && s.Pod == nil { // a pod's token ends with the pod
+	if s.Node != nil { // a finalizer or a lease can keep a pod after its Node
 		needs[fsm.Key{Resource: "nodes", Name: s.Node.Name}] = s.Node
 	}
 	for key, ref := range needs {

@@ -64,7 +64,10 @@ func (h *AgentHome) Joined(now time.Time) bool {
 }
 
 func (h *AgentHome) read() (err error) {
-	if h.Source, err = pki.OpenSource(h.dir, "agent"); err != nil {
+	if err := h.useNextKey(); err != nil {
+		return err
+	}
+	if h.Source, err = pki.OpenSource(h.dir, agentKey); err != nil {
 		return fmt.Errorf("agent directory %s is corrupt: %w", h.dir, err)
 	}
 	path := filepath.Join(h.dir, agentFile)
@@ -107,15 +110,25 @@ func (h *AgentHome) CheckToken(token pki.Token) error {
 }
 
 // Join gets a certificate for the node, for the key that the directory has:
-// so a machine whose certificate has expired comes back under its name.
+// so a machine whose certificate has expired comes back under its name. If that
+// key is refused, it may have been revoked, and Join goes on as Rejoin.
 func (h *AgentHome) Join(ctx context.Context, j *Client, token pki.Token, node, version string) error {
+	err := h.join(ctx, j, token, h.Source, node, version)
+	if errors.Is(err, ErrRefused) && h.Node() == node {
+		return h.Rejoin(ctx, j, token, version)
+	}
+	return err
+}
+
+// join gets a certificate for the source's key.
+func (h *AgentHome) join(ctx context.Context, j *Client, token pki.Token, source *pki.Source, node, version string) error {
 	if token.Role != pki.RoleAgent {
 		return fmt.Errorf("%w: an agent joins with an agent token, this one is for the role %q", pki.ErrTokenRole, token.Role)
 	}
 	if err := h.CheckToken(token); err != nil {
 		return err
 	}
-	csr, err := pki.NewCSR(h.Source.Key(), nil)
+	csr, err := pki.NewCSR(source.Key(), nil)
 	if err != nil {
 		return err
 	}
@@ -126,7 +139,7 @@ func (h *AgentHome) Join(ctx context.Context, j *Client, token pki.Token, node, 
 	if err := pki.SaveCA(h.dir, ca); err != nil {
 		return err
 	}
-	if err := h.Source.Install([]byte(res.Certificate)); err != nil {
+	if err := source.Install([]byte(res.Certificate)); err != nil {
 		return err
 	}
 	h.CA = ca

@@ -7,65 +7,11 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"time"
-
-	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
-	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
-
-// claimGrace is how long a node's name stays reserved for a machine that
-// joined and never registered a Node.
-const claimGrace = 2 * time.Minute
-
-// ErrNodeName is part of an error if another machine has the node's name.
-var ErrNodeName = errors.New("the node name is in use by another machine")
-
-// nodeClaim asks for a node's name.
-type nodeClaim struct {
-	Node    string `json:"node"`
-	KeyHash string `json:"keyHash"`
-}
-
-// nodeHolder is the data of a node name's reservation: who may be that node.
-type nodeHolder struct {
-	Version int       `json:"version"`
-	KeyHash string    `json:"keyHash"`
-	Time    time.Time `json:"time"`
-}
-
-func nodeReservation(node string) fsm.Key {
-	return fsm.Key{Resource: fsm.ReservationResource, Name: "nodename/" + node}
-}
-
-func readHolder(view *fsm.View, node string) (*fsm.Object, nodeHolder, error) {
-	o := view.Get(nodeReservation(node))
-	if o == nil {
-		return nil, nodeHolder{}, nil
-	}
-	var h nodeHolder
-	if err := json.Unmarshal(o.Data, &h); err != nil {
-		return o, h, fmt.Errorf("read the reservation of node name %q: %w", node, err)
-	}
-	return o, h, nil
-}
-
-// CheckNodeKey refuses the certificate of a node if another machine has got its name
-// since. The error contains ErrNodeName then. A name without a reservation is not
-// refused, because this replica may lack the newest entries.
-func CheckNodeKey(view *fsm.View, node, keyHash string) error {
-	o, h, err := readHolder(view, node)
-	if err != nil {
-		return err
-	}
-	if o != nil && h.KeyHash != keyHash {
-		return fmt.Errorf("%w: %q has joined again with another key", ErrNodeName, node)
-	}
-	return nil
-}
 
 // Handles reports whether a forwarded request is for a gate.
 func (g *Gate) Handles(req *wire.Request) bool {
@@ -174,48 +120,6 @@ func (g *Gate) failure(err error) *wire.Response {
 	}
 	g.logger.Error("a request between servers failed", "error", err)
 	return wire.Refusal(http.StatusInternalServerError, err.Error())
-}
-
-// claimNode reserves a node's name for the machine that has a key. The same machine may
-// ask again. Another machine gets the name only after the Node was deleted.
-func (g *Gate) claimNode(ctx context.Context, body []byte) *wire.Response {
-	var claim nodeClaim
-	if err := json.Unmarshal(body, &claim); err != nil || claim.KeyHash == "" {
-		return wire.Refusal(http.StatusBadRequest, "malformed claim of a node name")
-	}
-	// A name that no certificate can have must not be reserved.
-	if err := pki.CheckName(claim.Node); err != nil {
-		return wire.Refusal(http.StatusBadRequest, fmt.Sprintf("node name %q: %v", claim.Node, err))
-	}
-	key, node := nodeReservation(claim.Node), fsm.Key{Resource: "nodes", Name: claim.Node}
-	return g.decide(ctx, func(view *fsm.View) (change, error) {
-		now := g.cfg.Cluster.Now()
-		data, err := json.Marshal(nodeHolder{Version: 1, KeyHash: claim.KeyHash, Time: now.UTC()})
-		if err != nil {
-			return change{}, err
-		}
-		o, holder, err := readHolder(view, claim.Node)
-		switch {
-		case err != nil:
-			return change{}, err
-		case o == nil:
-			return change{
-				pre: []fsm.Precondition{{Key: key, Absent: true}},
-				ops: []fsm.Op{{Verb: fsm.Create, Key: key, UID: string(uuid.NewUUID()), Data: data}},
-			}, nil
-		case holder.KeyHash == claim.KeyHash:
-			return change{}, nil
-		case view.Get(node) != nil:
-			return change{}, refuse(http.StatusConflict, "%v: choose another --node-name for this machine, or delete the Node %q first if its machine is permanently lost", ErrNodeName, claim.Node)
-		case now.Before(holder.Time.Add(claimGrace)):
-			return change{}, refuse(http.StatusConflict, "%v: it joined a moment ago; choose another --node-name, or wait until %s if that machine is permanently lost",
-				ErrNodeName, holder.Time.Add(claimGrace).Format(time.RFC3339))
-		}
-		return change{
-			pre: []fsm.Precondition{{Key: node, Absent: true}, {Key: key, UID: o.UID, Revision: o.Modified}},
-			ops: []fsm.Op{{Verb: fsm.Update, Key: key, UID: o.UID, Data: data}},
-		}, nil
-	})
 }
 
 // addMember makes a server a member, or moves it to another address.

@@ -2,6 +2,7 @@ package port
 
 import (
 	"container/list"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math"
@@ -89,6 +90,7 @@ type guest struct {
 	// Who it is, set before the connection is handed out; nil: a stranger, until it is
 	// welcomed.
 	identity *pki.Identity
+	cert     *x509.Certificate
 	welcomed atomic.Bool
 	owner    *party // of a client
 

@@ -14,6 +14,7 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -94,6 +95,7 @@ type Port struct {
 	line       *line // in which handshakes wait for a processor
 	entrance   *entrance
 	complaints LogLimit // limits the log lines about refused peers
+	revoked    atomic.Pointer[Revoked]
 
 	api, raft, link, agents *listener
 
@@ -275,16 +277,23 @@ func (p *Port) handshake(raw *guest) (net.Conn, *listener, error) {
 	cs := conn.ConnectionState()
 	to := p.listenerOf(cs.NegotiatedProtocol)
 	id, err := p.cfg.Verifier.Verify(cs.PeerCertificates)
+	if err == nil {
+		raw.cert = cs.PeerCertificates[0]
+		err = p.checkRevoked(id, raw.cert)
+	}
 	switch {
 	case err != nil && to == p.api: // the API answers such a connection, if only with the reason
 		p.entrance.lend(raw)
 		return conn, to, nil
 	case err != nil:
-		return nil, nil, err // the certificate has ended since the handshake
+		return nil, nil, err // the certificate is revoked, or has ended since the handshake
 	}
 	goes, err := p.entrance.settle(raw, id)
 	if goes != nil {
 		_ = goes.Close() // its owner notices that the connection is closed
+	}
+	if err == nil {
+		err = p.checkRevoked(id, raw.cert) // CloseRevoked may have run before settle
 	}
 	if err != nil {
 		return nil, nil, err

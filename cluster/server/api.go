@@ -49,6 +49,7 @@ func (srv *instance) startAPI() (err error) {
 	}
 	cfg.Store, cfg.Consensus, cfg.Registry, cfg.Logger = srv.store, consensus{srv.node, srv}, srv.registry, srv.logger.Named("api")
 	cfg.Authenticate, cfg.Ready, cfg.Serving = srv.authenticate, srv.isReady, srv.node.Serving
+	cfg.CheckNode = join.CheckNodeKey
 	srv.decoder = resource.NewDecoder(cfg.DecoderBytes)
 	cfg.Write.EvictionGrace = srv.cfg.Controllers.EvictionGrace
 	cfg.Index, cfg.Decoder, cfg.Streams = srv.index, srv.decoder, api.NewStreams(cfg.Logger)
@@ -76,6 +77,7 @@ func (srv *instance) startAPI() (err error) {
 	srv.gate.Register(own)
 	srv.backups = &backup.Source{CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Admin: srv.isAdmin, Logger: srv.logger.Named("backup")}
 	own.HandleFunc("GET "+backup.Path, srv.serveBackup)
+	own.Handle("POST "+join.PathCredential, srv.gate.CredentialHandler())
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
 	srv.http = &http.Server{
 		Handler: srv.sendAway(split(srv.byRBAC(srv.audited(own)), dashboard.Handler(srv.api))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
@@ -86,14 +88,27 @@ func (srv *instance) startAPI() (err error) {
 	if err := port.ServeHTTP2(srv.http, &http2.Server{MaxConcurrentStreams: 2000, ReadIdleTimeout: 30 * time.Second}); err != nil {
 		return err
 	}
+	srv.port.SetRevoked(srv.revoked)
+	srv.loops.Go(srv.closeRevoked)
 	srv.loops.Go(srv.serveHTTP)
 	srv.loops.Go(srv.serveAgents)
 	srv.loops.Go(func() { srv.api.Aggregator.Run(srv.stopCh) })
 	return nil
 }
 
-// propose puts a command into the log, for the API and the controllers.
+// propose is commit for the controllers.
 func (srv *instance) propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	srv.api.Yield(ctx, cmd.Ops)
+	return srv.commit(ctx, cmd)
+}
+
+// commit puts a command into the log. All writes of the API and the controllers pass here, so
+// none can remove a Node and leave its credentials valid.
+func (srv *instance) commit(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	cmd, err := join.RevokeDeletedNodes(srv.store.View(), cmd)
+	if err != nil {
+		return fsm.Result{}, err
+	}
 	if srv.cfg.Propose != nil {
 		return srv.cfg.Propose(ctx, cmd, srv.node.Propose)
 	}
@@ -139,8 +154,8 @@ func (srv *instance) serveAgents() {
 			return // the port was closed
 		}
 		peer, ok := conn.(*port.Conn)
-		if !ok || !srv.nodeKeyGood(peer.Peer, peer.ConnectionState().PeerCertificates[0]) {
-			_ = conn.Close() // its agent learns the reason when it tries to renew its certificate
+		if !ok {
+			_ = conn.Close() // the port hands out no other kind
 			continue
 		}
 		srv.loops.Go(func() {

@@ -26,7 +26,7 @@ type consensus struct {
 }
 
 func (c consensus) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	return c.srv.propose(ctx, cmd)
+	return c.srv.commit(ctx, cmd)
 }
 
 func (c consensus) ReadIndex(ctx context.Context) error {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api"
-	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
@@ -21,20 +20,7 @@ func (srv *instance) identify(r *http.Request) (pki.Identity, bool) {
 		srv.logger.Debug("certificate refused", "remote", r.RemoteAddr, "reason", err)
 		return pki.Identity{}, false
 	}
-	return id, srv.nodeKeyGood(id, r.TLS.PeerCertificates[0])
-}
-
-// nodeKeyGood refuses the certificate of a node if another machine has got its name
-// since.
-func (srv *instance) nodeKeyGood(id pki.Identity, cert *x509.Certificate) bool {
-	if id.Role != pki.RoleAgent {
-		return true
-	}
-	if err := join.CheckNodeKey(srv.store.View(), id.Name, pki.CertKeyHash(cert)); err != nil {
-		srv.logger.Warn("an agent's certificate was refused", "reason", err)
-		return false
-	}
-	return true
+	return id, id.Role != pki.RoleAgent || srv.nodeKeyGood(r.Context(), id.Name, r.TLS.PeerCertificates[0])
 }
 
 func (srv *instance) authenticate(r *http.Request) (api.Identity, bool) {
@@ -46,6 +32,7 @@ func (srv *instance) authenticate(r *http.Request) (api.Identity, bool) {
 	switch id.Role {
 	case pki.RoleAgent:
 		out.Node = id.Name
+		out.SetNodeKey(pki.CertKeyHash(r.TLS.PeerCertificates[0]))
 	case pki.RoleUser:
 		out.Groups = slices.Clone(r.TLS.PeerCertificates[0].Subject.Organization)
 	}

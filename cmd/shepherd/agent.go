@@ -36,29 +36,70 @@ func runAgent(ctx context.Context, s *settings, logger hclog.Logger) (err error)
 	if err := joinAgent(ctx, s, home, logger); err != nil {
 		return err
 	}
+	for {
+		cfg := agentConfig(s, home, logger)
+		servers, err := runJoined(ctx, s, home, cfg)
+		if !errors.Is(err, join.ErrRevoked) {
+			return err
+		}
+		if err := rejoin(ctx, s, home, cfg, servers); err != nil {
+			return err
+		}
+	}
+}
+
+// agentConfig is for an agent with the key that the directory has now.
+func agentConfig(s *settings, home *join.AgentHome, logger hclog.Logger) agent.Config {
 	cfg := s.agent
 	cfg.NodeName, cfg.DataDir, cfg.RunDir, cfg.CgroupRoot = home.Node(), s.DataDir, s.RunDir, s.CgroupRoot
 	cfg.Servers = agentServers(s, home)
-	verifier := pki.NewVerifier(home.CA, time.Now)
-	cfg.TLS = func() (*tls.Config, error) { return verifier.ClientConfig(home.Source), nil }
+	verifier, source := pki.NewVerifier(home.CA, time.Now), home.Source
+	cfg.TLS = func() (*tls.Config, error) { return verifier.ClientConfig(source), nil }
 	cfg.Version, cfg.Logger = api.Version.GitVersion, logger
 	if s.AllowFaults {
 		cfg.Process = s.ownProcess()
 	}
+	return cfg
+}
+
+// runJoined runs one agent until ctx ends, or until its certificate is revoked: then it returns
+// join.ErrRevoked, and the servers that the agent knew.
+func runJoined(ctx context.Context, s *settings, home *join.AgentHome, cfg agent.Config) (servers []string, err error) {
+	unauthorized := make(chan struct{}, 1)
+	cfg.Unauthorized = func() {
+		select {
+		case unauthorized <- struct{}{}:
+		default:
+		}
+	}
 	a, err := agent.New(cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	s.ownAgent.Store(a)
-	var renewal sync.WaitGroup
-	defer renewal.Wait() // before the directory is given up
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	renewal.Go(func() {
-		home.KeepRenewed(ctx, join.Client{Logger: logger.Named("renew")}, verifier, a.Servers)
+	defer s.ownAgent.Store(nil)
+	var tasks sync.WaitGroup
+	defer tasks.Wait() // before the directory is given up
+	running, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	tasks.Go(func() {
+		home.KeepRenewed(running, join.Client{Logger: cfg.Logger.Named("renew")}, pki.NewVerifier(home.CA, time.Now), a.Servers)
 	})
-	logger.Info("agent started", "node", cfg.NodeName, "servers", cfg.Servers)
-	return runUntilStopped(ctx, a, logger)
+	tasks.Go(func() { stop(awaitRevocation(running, home, a.Servers, unauthorized, cfg.Logger)) })
+	cfg.Logger.Info("agent started", "node", cfg.NodeName, "servers", cfg.Servers)
+	err = runUntilStopped(running, a, cfg.Logger)
+	if cause := context.Cause(running); ctx.Err() == nil && errors.Is(cause, join.ErrRevoked) {
+		return a.Servers(), cause // runUntilStopped has logged its error
+	}
+	return nil, err
+}
+
+// agentTokenFile is "" if the agent was given no token.
+func (s *settings) agentTokenFile() string {
+	if s.Mode == modeStandalone {
+		return join.TokenPath(s.DataDir, pki.RoleAgent)
+	}
+	return s.TokenFile
 }
 
 func agentServers(s *settings, home *join.AgentHome) []string {
@@ -80,10 +121,7 @@ func agentServers(s *settings, home *join.AgentHome) []string {
 
 // joinAgent gets a certificate if there is none that is still good.
 func joinAgent(ctx context.Context, s *settings, home *join.AgentHome, logger hclog.Logger) error {
-	tokenFile := s.TokenFile
-	if s.Mode == modeStandalone {
-		tokenFile = join.TokenPath(s.DataDir, pki.RoleAgent)
-	}
+	tokenFile := s.agentTokenFile()
 	if home.Joined(time.Now()) {
 		if token, err := pki.ReadToken(tokenFile); err == nil {
 			return home.CheckToken(token)
