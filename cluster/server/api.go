@@ -54,7 +54,7 @@ func (srv *instance) startAPI() (err error) {
 	cfg.Write.EvictionGrace = srv.cfg.Controllers.EvictionGrace
 	cfg.Index, cfg.Decoder, cfg.Streams = srv.index, srv.decoder, api.NewStreams(cfg.Logger)
 	if srv.cfg.Audit.File != "" {
-		if srv.audit, err = audit.Open(srv.cfg.Audit, srv.logger.Named("audit"), srv.registry); err != nil {
+		if srv.audit, err = audit.Start(srv.cfg.Audit, srv.logger.Named("audit"), srv.registry); err != nil {
 			return err
 		}
 		cfg.Audit = srv.audit
