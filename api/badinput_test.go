@@ -147,28 +147,27 @@ func TestOversizedBodies(t *testing.T) {
 			t.Errorf("got %d", resp.StatusCode)
 		}
 	})
-	if held := f.server.writes.bytes.held; len(held) != 0 {
-		t.Errorf("still counted: %v", held)
-	}
+	f.awaitNothingCharged()
 }
 
 func TestBufferedBytesAreBounded(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.Write.MaxBufferedBytes = 8 * firstBuffer })
-	body := `{"metadata":{"name":"more"},"data":{"a":"` + strings.Repeat("x", firstBuffer) + `"}}`
-	if !f.server.writes.bytes.take("admin", 3*firstBuffer) {
-		t.Fatal("nothing to be had")
-	}
+	f := newFixture(t, func(c *Config) { c.Write.MaxBufferedBytes = 8 * heavyBody })
+	body := `{"metadata":{"name":"more"},"data":{"a":"` + strings.Repeat("x", heavyBody) + `"}}`
+	release := f.exhaust(f.server.memory.bodies, "admin")
 	f.unchanged(func() {
-		r := f.want(f.do("POST", configMaps, typeJSON, body), 429, "TooManyRequests")
+		r := f.want(f.do("POST", configMaps+"?timeout=20ms", typeJSON, body), 429, "memory budget (bodies)")
 		if r.header.Get("Retry-After") == "" {
 			t.Error("no Retry-After")
 		}
 	})
-	f.server.writes.bytes.give("admin", 3*firstBuffer)
+	release()
 	f.want(f.do("POST", configMaps, typeJSON, body), 201, "")
+	f.awaitNothingCharged()
+	_, capacity, _ := f.server.memory.requests.Usage()
+	defer f.server.memory.requests.TryTake("admin", capacity/2-4*requestBytes).Release()
 	f.unchanged(func() { // few bytes that say much
-		aliases := "metadata: {name: y}\na: &a " + strings.Repeat("x", firstBuffer/2) + "\nb: [" + strings.Repeat("*a ,", 20) + "]\n"
-		f.want(f.do("POST", configMaps, typeYAML, aliases), 429, "TooManyRequests")
+		aliases := "metadata: {name: y}\na: &a " + strings.Repeat("x", firstBuffer) + "\nb: [" + strings.Repeat("*a ,", 20) + "]\n"
+		f.want(f.do("POST", configMaps, typeYAML, aliases), 429, "memory budget (requests)")
 	})
 }
 

@@ -21,22 +21,23 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 const (
 	// firstBuffer is how much memory a request gets before any of its body has come, in bytes.
 	firstBuffer = 4 << 10
-	// heavyBody is the size in bytes from which a body is decoded in turn.
+	// heavyBody is the size in bytes from which a body waits for memory, and is decoded in turn.
 	heavyBody = 64 << 10
 )
 
-// receiveBody reads the whole body. It holds as much of the client's share as
-// it has memory for what has arrived, whatever length was declared. The bytes
-// belong to the caller until it calls release, which is never nil.
+// receiveBody reads the whole body. Its first part counts as memory in flight. Once that has
+// arrived, the request waits for the memory of the whole body and of the copy that is forwarded. The
+// bytes belong to the caller until it calls release, which is never nil.
 func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request) (body []byte, release func(), err error) {
-	who, held := identityFrom(r.Context()).Payer(), int64(0)
-	release = func() { s.writes.bytes.give(who, held) }
+	var held *budget.Grant
+	release = func() { held.Release() }
 	limit := s.cfg.MaxRequestBytes
 	if r.ContentLength > limit {
 		return nil, release, errBodyTooLarge(limit)
@@ -52,12 +53,13 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request) (body []byt
 	for int64(len(body)) < limit {
 		if len(body) == cap(body) {
 			room := min(limit, max(firstBuffer, 4*int64(cap(body))))
-			if !s.writes.bytes.take(who, room) {
-				return nil, release, errBodiesHeld
+			if room > heavyBody && held == nil {
+				late.Stop()
+				if held, err = s.memory.bodies.wait(r.Context(), identityFrom(r.Context()).Payer(), 2*limit); err != nil {
+					return nil, release, err
+				}
 			}
 			body = append(make([]byte, 0, room), body...)
-			s.writes.bytes.give(who, held)
-			held = room
 			late.Reset(s.cfg.Write.BodyTimeout)
 		}
 		n, err := r.Body.Read(body[len(body):cap(body)])
@@ -76,9 +78,6 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request) (body []byt
 	}
 	return body, release, nil
 }
-
-// errBodiesHeld is the answer to a client whose bodies have all of its share.
-var errBodiesHeld = apierrors.NewTooManyRequests("per-client limit for buffered request bodies exceeded, try again", 1)
 
 func errBodyTooLarge(limit int64) error {
 	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("limit is %d", limit))
@@ -134,6 +133,11 @@ func (s *Server) checkedBody(r *http.Request, info requestInfo, body []byte, obj
 	effort := len(body)
 	if isYAML {
 		effort = max(effort, heavyBody) // a short one may say much
+		g, err := s.memory.work.wait(r.Context(), identityFrom(r.Context()).Payer(), yamlWorkBytes(body))
+		if err != nil {
+			return "", nil, nil, err
+		}
+		defer g.Release()
 	}
 	end, err := s.takeTurn(r.Context(), clientFrom(r.Context()), effort)
 	if err != nil {
@@ -175,11 +179,25 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, info reques
 		return options, nil, err
 	}
 	contentType, body, warnings, err := s.checkedBody(r, info, body, obj, gvk)
+	if err == nil {
+		err = s.holdDecoded(r, contentType, body, obj)
+	}
 	if err != nil {
 		return options, nil, err
 	}
 	more, err := decodeBody(contentType, body, obj, gvk, options.validation)
 	return options, append(warnings, more...), err
+}
+
+// holdDecoded charges a body that this server decodes and answers itself, until the request ends.
+func (s *Server) holdDecoded(r *http.Request, contentType string, body []byte, obj runtime.Object) error {
+	bytes := bodyCopyBytes(contentType, body, obj)
+	if bytes == 0 {
+		return nil
+	}
+	g, err := s.memory.requests.take(identityFrom(r.Context()).Payer(), bytes+int64(len(body)))
+	context.AfterFunc(r.Context(), g.Release)
+	return err
 }
 
 // convertYAML makes JSON of a body; what is given twice is an error or a warning.

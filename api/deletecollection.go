@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/jsontext"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -37,9 +38,12 @@ type collection struct {
 	opts *metav1.DeleteOptions
 	list listOptions
 	page page
+	// reader is for choose and answer, not for the workers.
+	reader *reader
 
 	mu        sync.Mutex
 	objects   []*fsm.Object // in the page's order; nil for one that was gone already
+	size      int64         // of objects, as JSON; beyond maxCollectionAnswer no more are kept
 	committed bool          // something went through the log
 	notLeader bool
 	failed    error // the first
@@ -51,6 +55,10 @@ type collection struct {
 // are deleted all the same, as upstream has it.
 func (s *Server) runCollection(ctx context.Context, w *write) *wire.Response {
 	c := &collection{s: s, req: w.req, base: w}
+	c.reader = &reader{
+		s: s, kind: w.info.Kind, payer: w.payer(), ctx: ctx, timeout: memoryTimeout, buffered: true,
+		turn: (&readTurn{turns: s.reads, client: clientOf(w.payer(), 0)}).of(w.info.Kind),
+	}
 	done, err := c.choose()
 	switch { // nothing is proposed yet
 	case err == errNotLeading:
@@ -128,7 +136,7 @@ func (c *collection) choose() (done []*fsm.Object, err error) {
 		done = append(done, outcome.Objects[0])
 	}
 	if first == 0 {
-		c.page, err = c.s.listPage(v, c.list, after)
+		c.page, err = c.reader.listPage(v, c.list, after)
 	} else {
 		c.page, err = c.rest(v, after, first, done)
 	}
@@ -145,7 +153,7 @@ func (c *collection) rest(v *fsm.View, after fsm.Key, first uint64, done []*fsm.
 	}
 	all := c.list
 	all.Limit = 0
-	p, err := c.s.listPage(v, all, after)
+	p, err := c.reader.listPage(v, all, after)
 	if err != nil {
 		return p, err
 	}
@@ -167,7 +175,9 @@ func (c *collection) remove(ctx context.Context, i int) {
 	o, committed, err := c.removeSafely(ctx, c.page.items[i])
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.objects[i] = o
+	if o != nil && c.size <= maxCollectionAnswer {
+		c.objects[i], c.size = o, c.size+jsontext.Size(o.Data)
+	}
 	c.committed = c.committed || committed
 	switch {
 	case err == errNotLeading:
@@ -188,6 +198,13 @@ func (c *collection) removeSafely(ctx context.Context, target *fsm.Object) (afte
 			after, committed, err = nil, true, apierrors.NewInternalError(fmt.Errorf("delete %s: panic: %v", target.Key, p))
 		}
 	}()
+	if bytes := c.reader.copies(copiesToStore) * copyBytes(target); bytes > 0 {
+		g, err := c.s.memory.work.waitUpTo(ctx, c.s.cfg.Write.DecisionTimeout, c.base.payer(), bytes)
+		if err != nil {
+			return nil, false, err
+		}
+		defer g.Release()
+	}
 	return c.removeOne(ctx, target)
 }
 
@@ -259,17 +276,14 @@ func (c *collection) note(w *write) {
 
 // answer is the list of the objects as the deletion left them.
 func (c *collection) answer(done []*fsm.Object) *wire.Response {
-	p := page{kind: c.base.info.Kind, items: done, meta: c.page.meta}
+	p := page{items: done, meta: c.page.meta, previews: c.base.options.dryRun}
 	for _, o := range c.objects {
 		if o != nil {
 			p.items = append(p.items, o)
 		}
 	}
 	p.meta.ResourceVersion = resource.FormatRevision(c.s.cfg.Store.View().Revision())
-	size := 0
-	for _, o := range p.items {
-		size += len(o.Data)
-	}
+	size := c.size + int64(storedBytes(done))
 	media, ok := negotiate(c.base.header("Accept"), shapesObject)
 	var body []byte
 	var err error
@@ -282,12 +296,8 @@ func (c *collection) answer(done []*fsm.Object) *wire.Response {
 		body, err = encodeObject(media.form, statusGVK, status)
 	default:
 		var buf bytes.Buffer
-		gvk := c.base.info.Kind.ListGVK()
-		if media.form == formProtobuf {
-			err = c.s.listProtobuf(&buf, gvk, p, nil)
-		} else {
-			err = c.s.listText(&buf, plainList, gvk, p, nil)
-		}
+		err = c.reader.writeList(&buf, encoding{media: media}, p)
+		c.reader.turn.end()
 		body = buf.Bytes()
 	}
 	if err != nil {

@@ -2,16 +2,20 @@ package api
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/internal/discovery"
 	"github.com/shepherd-project/shepherd/api/openapi"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // typeAggregated is the media type of the aggregated form. Clients choose their
@@ -59,7 +63,20 @@ func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path str
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}
-	body, err := doc.Body(r.Context())
+	body, err := doc.Body(r.Context(), func(crd *fsm.Object) (func(), error) {
+		g, err := s.memory.work.wait(r.Context(), identityFrom(r.Context()).Payer(), copiesToApply*copyBytes(crd))
+		return g.Release, err
+	})
+	var held *budget.Grant
+	if err == nil {
+		held, err = s.holdDocument(r, body)
+	}
+	defer held.Release()
+	var inflater *budget.Grant
+	if err == nil {
+		inflater, err = s.memory.requests.take(identityFrom(r.Context()).Payer(), discovery.SendBytes)
+	}
+	defer inflater.Release()
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -70,7 +87,26 @@ func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path str
 	if byHash {
 		w.Header().Set("Cache-Control", "public, immutable, max-age=31536000")
 	}
-	s.writeBody(w, r, http.StatusOK, contentType, body)
+	err = s.sendLarge(w, r, http.StatusOK, contentType, body.Size(), func(out io.Writer, turn *readTurn) error { return body.Send(out, turn.goOn) })
+	if err != nil {
+		s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
+	}
+}
+
+// holdDocument charges a client once for a document, however many of its requests send it.
+func (s *Server) holdDocument(r *http.Request, body *discovery.Body) (*budget.Grant, error) {
+	payer, size := identityFrom(r.Context()).Payer(), int64(body.Memory())
+	if size < largeResponse {
+		return nil, nil
+	}
+	if g := s.memory.responses.Share(payer, body, size, nil); g != nil {
+		return g, nil
+	}
+	reserved, err := s.memory.responses.wait(r.Context(), payer, size)
+	if err != nil {
+		return nil, err
+	}
+	return s.memory.responses.Share(payer, body, size, reserved), nil
 }
 
 // findDocument negotiates the document at a path.
@@ -86,9 +122,6 @@ func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept s
 			}
 		}
 		return "", doc, errNotAcceptable(typeJSON + ", " + openapi.AcceptV2Proto)
-	case path == "/openapi/v3":
-		body, err := c.V3Index(kinds)
-		return typeJSON, discovery.Static("", body), err
 	case isV3:
 		if doc, ok := c.V3(kinds, name); ok {
 			return typeJSON, doc, nil
@@ -97,6 +130,9 @@ func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept s
 	docs, err := c.Discovery(kinds)
 	if err != nil {
 		return "", doc, err
+	}
+	if path == "/openapi/v3" {
+		return typeJSON, discovery.Static("", docs.V3Index), nil
 	}
 	if found, ok := docs.Aggregated[path]; ok && prefersAggregated(accept) {
 		return typeAggregated, discovery.Static(found.Hash, found.JSON), nil
@@ -111,7 +147,9 @@ func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept s
 	case media.form == formJSON:
 		return typeJSON, discovery.Static(plain.Hash, plain.JSON), nil
 	}
-	body, err := encodeObject(media.form, plain.Object.GetObjectKind().GroupVersionKind(), plain.Object)
+	body, err := docs.Encoded(path, media.form.contentType(), func(obj runtime.Object) ([]byte, error) {
+		return encodeObject(media.form, obj.GetObjectKind().GroupVersionKind(), obj)
+	})
 	return media.form.contentType(), discovery.Static("", body), err
 }
 

@@ -10,8 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"sigs.k8s.io/yaml"
 
+	"github.com/shepherd-project/shepherd/api/internal/jsontext"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -37,22 +37,12 @@ func (s *Server) render(accept string, info requestInfo, obj runtime.Object) (co
 	}
 	// A Status has no Table: it is sent as it is.
 	if media.shape != shapeObject && info.isResource() && gvk == kind.GVK {
-		switch media.shape {
-		case shapeTable:
-			table, err := s.tableOf(kind, info.Query, []runtime.Object{obj})
-			if err != nil {
-				return "", nil, err
-			}
-			obj = table
-		case shapeMeta:
-			partial, err := partialMetadata(obj)
-			if err != nil {
-				return "", nil, err
-			}
-			obj = partial
+		var e encoding
+		if e, err = encodingOf(media, info.Query); err != nil {
+			return "", nil, err
 		}
-		gvk = media.gvk()
-		obj.GetObjectKind().SetGroupVersionKind(gvk)
+		body, err = s.encodeAs(e, kind, obj)
+		return media.form.contentType(), append(body, media.form.terminator()...), err
 	}
 	body, err = encodeObject(media.form, gvk, obj)
 	if err != nil {
@@ -62,6 +52,14 @@ func (s *Server) render(accept string, info requestInfo, obj runtime.Object) (co
 		body = indent(body)
 	}
 	return media.form.contentType(), body, nil
+}
+
+// terminator is what follows the result of encodeAs in a response of one object.
+func (f form) terminator() []byte {
+	if f == formJSON {
+		return []byte{'\n'}
+	}
+	return nil
 }
 
 // objectKind is the kind of obj: what it says itself, else what its Go type is.
@@ -87,7 +85,7 @@ func encodeObject(f form, gvk schema.GroupVersionKind, obj runtime.Object) ([]by
 		if err != nil {
 			return nil, err
 		}
-		out, err := yaml.JSONToYAML(body)
+		out, err := jsontext.YAML(body)
 		if err != nil {
 			return nil, fmt.Errorf("encode %s as YAML: %w", gvk.Kind, err)
 		}
@@ -160,10 +158,4 @@ func isPretty(query url.Values) bool {
 }
 
 // indent returns body, which is valid JSON, indented for people to read.
-func indent(body []byte) []byte {
-	var out bytes.Buffer
-	if err := json.Indent(&out, body, "", "  "); err != nil {
-		return body
-	}
-	return out.Bytes()
-}
+func indent(body []byte) []byte { return jsontext.Indent(body, "") }

@@ -1,27 +1,23 @@
 package api
 
-import (
-	"testing"
-
-	"github.com/shepherd-project/shepherd/fsm"
-)
+import "testing"
 
 // TestCacheHelpsListsLongerThanItself: with room for 900 of 1,000 objects, most are found
 // when all are read again and again.
 func TestCacheHelpsListsLongerThanItself(t *testing.T) {
 	json := make([]byte, 1000)
-	cache := newEncodedCache(900 * encodedEntry{json: json}.cost())
+	cache := newEncodedCache(900 * encodedCost(json))
 	found := 0
 	for range 10 {
 		found = 0
 		for revision := range uint64(1000) {
-			o := &fsm.Object{Modified: revision + 1}
+			o := encodedKey{revision: revision + 1}
 			if cache.get(o) != nil {
 				found++
 				continue
 			}
 			cache.add(o, json)
-			if cache.bytes > cache.max || cache.bytes != len(cache.all)*(encodedEntry{json: json}).cost() {
+			if cache.bytes > cache.max || cache.bytes != len(cache.all)*encodedCost(json) {
 				t.Fatalf("%d objects, %d bytes of %d", len(cache.all), cache.bytes, cache.max)
 			}
 		}

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,7 +64,28 @@ func (s *Server) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Re
 	if w.info.Verb == "deletecollection" {
 		return s.runCollection(ctx, w)
 	}
+	g, err := w.reserveWork(ctx)
+	if err != nil {
+		return s.refusedForMemory(w, err)
+	}
+	defer g.Release()
 	return s.runWrite(ctx, w)
+}
+
+// refusedForMemory answers a write that got no memory. A 429 invites the client to send it again,
+// so it is given only if no earlier copy of the request was applied.
+func (s *Server) refusedForMemory(w *write, refusal error) *wire.Response {
+	if term, leading := s.cfg.Consensus.Leadership(); !leading || term != w.req.Term {
+		return &wire.Response{NotLeader: true, Untouched: true}
+	}
+	v := s.cfg.Store.View()
+	if outcome, applied := v.Outcome(w.id); applied {
+		return w.replay(v, outcome.Objects)
+	}
+	if v.Expired(w.id) {
+		return s.forgotten(w)
+	}
+	return s.errorResponse(w.req, refusal)
 }
 
 // runWrite decides and proposes until there is an outcome. Each round looks up
@@ -146,7 +166,7 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 // client's turn.
 func (s *Server) planInTurn(ctx context.Context, w *write) (*fsm.View, *plan, error) {
 	s.cpu.pass()
-	c, _ := classify(&s.cfg, w.caller, w.info, cmp.Or(w.req.Payer, w.caller.User), 0)
+	c, _ := classify(&s.cfg, w.caller, w.info, w.payer(), 0)
 	end, err := s.takeTurn(ctx, c, w.effort())
 	if err != nil {
 		return nil, nil, err

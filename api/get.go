@@ -3,9 +3,9 @@ package api
 import (
 	"net/http"
 
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -45,52 +45,30 @@ func (s *Server) writeStored(w http.ResponseWriter, r *http.Request, info reques
 		s.writeError(w, r, errNotAcceptable(acceptedTypes))
 		return
 	}
-	o, err := info.Kind.Show(o)
+	e, err := encodingOf(media, info.Query)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	turn := s.newReadTurn(r)
-	defer turn.end()
-	if len(o.Data) >= heavyBody {
-		if err := turn.begin(r.Context()); err != nil {
-			s.writeError(w, r, err)
-			return
-		}
-	}
-	contentType, body, err := s.renderStored(r, info, media, o)
-	turn.end()
+	body, g, err := s.newReader(r, info.Kind).encoded(objectVersion{Object: o}, e)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	s.writeBody(w, r, http.StatusOK, contentType, body)
-}
-
-func (s *Server) renderStored(r *http.Request, info requestInfo, media mediaType, o *fsm.Object) (contentType string, body []byte, err error) {
-	switch {
-	case media == mediaType{form: formProtobuf, shape: shapeObject}:
-		body, err = resource.AppendEnvelope(nil, o)
-		return typeProtobuf, body, err
-	case media == mediaType{form: formJSON, shape: shapeObject} && !isPretty(info.Query):
-		body, err = s.objectJSON(o)
-		return typeJSON, append(body[:len(body):len(body)], '\n'), err
-	}
-	obj, err := s.decoder.Decode(o)
-	if err != nil {
-		return "", nil, err
-	}
-	return s.render(r.Header.Get("Accept"), info, obj)
+	defer g.Release()
+	s.send(w, r, http.StatusOK, media.form.contentType(), body, media.form.terminator())
 }
 
 // writeScale answers with the scale of a stored object.
 func (s *Server) writeScale(w http.ResponseWriter, r *http.Request, info requestInfo, o *fsm.Object) {
-	obj, err := s.decodeShown(info.Kind, o)
-	if err != nil {
-		s.writeError(w, r, err)
-		return
-	}
-	scale, err := info.Kind.Scale.Get(obj)
+	var scale *autoscalingv1.Scale
+	err := s.newReader(r, info.Kind).decoding(o, func() error {
+		obj, err := s.decodeShown(info.Kind, o)
+		if err == nil {
+			scale, err = info.Kind.Scale.Get(obj)
+		}
+		return err
+	})
 	if err != nil {
 		s.writeError(w, r, err)
 		return

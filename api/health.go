@@ -118,16 +118,16 @@ func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info r
 		s.writeError(w, r, err)
 		return
 	}
-	path := strings.TrimSuffix(info.Path, "/")
+	path, payer := strings.TrimSuffix(info.Path, "/"), identityFrom(r.Context()).Payer()
 	switch {
 	case handler != nil:
 		handler(w, r, identityFrom(r.Context()).User)
 	case path == "/metrics":
-		promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+		s.serveReserved(w, r, payer, metricsBytes, promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{}))
 	case path == "/metrics/slis":
-		s.serveHealthMetrics(w, r)
+		s.serveReserved(w, r, payer, gzipBytes, http.HandlerFunc(s.serveHealthMetrics))
 	case strings.HasPrefix(path+"/", profilePrefix):
-		s.serveProfile(w, r, info)
+		s.serveReserved(w, r, payer, profileBytes, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveProfile(w, r, info) }))
 	case isAboutIssuer(path):
 		s.serveIssuer(w, r, path)
 	default:

@@ -66,9 +66,8 @@ func TestUnsentBodiesStopNobody(t *testing.T) {
 	until(t, "the server waits for all bodies", func() bool { return f.server.requests.heldBy("system:node:w1") == many })
 	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"},"data":{"a":"`+strings.Repeat("x", 1<<20-1)+`"}}`), 201, "")
 	cancel()
-	until(t, "what they held is free again", func() bool {
-		return f.server.requests.heldBy("system:node:w1") == 0 && f.server.writes.bytes.heldBy("system:node:w1") == 0
-	})
+	until(t, "their slots are free again", func() bool { return f.server.requests.heldBy("system:node:w1") == 0 })
+	f.awaitNothingCharged()
 }
 
 func TestUnsentBodyIsNotWaitedForLong(t *testing.T) {
@@ -85,7 +84,7 @@ func TestUnreadAnswerIsCutOff(t *testing.T) {
 	f.put(big)
 	resp := f.open(testContext(t), "admin", configMaps+"/big", typeJSON)
 	defer resp.Body.Close()
-	until(t, "the server gives up", func() bool { return f.server.unread.heldBy("admin") == 0 })
+	f.awaitNothingCharged() // the server gives up
 	if n, err := io.Copy(io.Discard, resp.Body); err == nil {
 		t.Errorf("all of %d bytes came", n)
 	}

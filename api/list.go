@@ -2,20 +2,17 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"net/http"
+	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/shepherd-project/shepherd/api/internal/crd"
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
-
-// maxYAMLRows bounds what is converted to YAML as a whole, in objects.
-const maxYAMLRows = 500
 
 // serveList answers a list: one page of a collection at one revision.
 func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestInfo) {
@@ -24,7 +21,11 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestI
 		s.writeError(w, r, errNotAcceptable(acceptedTypes))
 		return
 	}
-	options, err := parseListOptions(info)
+	e, err := encodingOf(media, info.Query)
+	var options listOptions
+	if err == nil {
+		options, err = parseListOptions(info)
+	}
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -40,33 +41,34 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestI
 		s.writeError(w, r, err)
 		return
 	}
-	turn := s.newReadTurn(r).of(info.Kind)
-	defer turn.end()
-	if err := turn.begin(r.Context()); err != nil {
-		s.writeError(w, r, err)
-		return
-	}
-	page, err := s.listPage(view, options, after)
-	if err == nil && info.Kind.Definition.HasWebhook() { // in batches, and before the status is sent
-		page.items, err = info.Kind.Codec.Show(page.items)
-	}
-	if err == nil && media.shape == shapeObject {
-		s.streamList(w, r, info, media, page, turn)
-		return
-	}
-	if err == nil && media.form == formYAML && len(page.items) > maxYAMLRows {
-		err = apierrors.NewBadRequest(fmt.Sprintf("%d objects are too many for a table or metadata in YAML: ask for JSON, or for at most %d at a time (limit=%d)", len(page.items), maxYAMLRows, maxYAMLRows))
-	}
-	var body []byte
-	if err == nil {
-		body, err = s.renderPage(info, media, page)
-	}
-	turn.end()
+	rd := s.newReader(r, info.Kind)
+	defer rd.turn.end()
+	p, held, err := rd.pageToSend(view, options, after)
 	if err != nil {
+		rd.turn.end()
 		s.writeError(w, r, err)
 		return
 	}
-	s.writeBody(w, r, http.StatusOK, media.form.contentType(), body)
+	defer held.Release()
+	rd.streamList(w, r, e, p)
+}
+
+// listedItem is what a response holds for each item until it is sent, in bytes.
+const listedItem = 16
+
+// pageToSend does all that can fail before the status of a list or a watch is sent. The page is
+// charged until the grant is released. The reader may have the turn afterwards.
+func (rd *reader) pageToSend(view *fsm.View, o listOptions, after fsm.Key) (p page, held *budget.Grant, err error) {
+	if err = rd.turn.begin(rd.ctx); err == nil {
+		p, err = rd.listPage(view, o, after)
+	}
+	if err == nil && rd.kind.Definition.HasWebhook() {
+		_, err = rd.convertAhead(slices.Values(p.items), convertedAhead)
+	}
+	if err == nil && len(p.items) > 0 {
+		held, err = rd.s.memory.requests.take(rd.payer, int64(listedItem*len(p.items)))
+	}
+	return p, held, err
 }
 
 // listView gives the state that a list reads and the key that it starts behind.
@@ -122,18 +124,21 @@ func (s *Server) continueView(ctx context.Context, info requestInfo, o listOptio
 
 // page is the outcome of a list, as it is stored.
 type page struct {
-	kind  *resource.Kind // which the objects are shown as
-	items []*fsm.Object
-	meta  metav1.ListMeta
+	items    []*fsm.Object
+	meta     metav1.ListMeta
+	revision uint64
+	// previews: some items are those of a dry run, and must stay out of the caches.
+	previews bool
 }
 
 // listPage collects the objects behind after that match, up to the limit.
-func (s *Server) listPage(view *fsm.View, o listOptions, after fsm.Key) (page, error) {
-	p := page{kind: o.selector.kind, meta: metav1.ListMeta{ResourceVersion: resource.FormatRevision(view.Revision())}}
+func (rd *reader) listPage(view *fsm.View, o listOptions, after fsm.Key) (page, error) {
+	s := rd.s
+	p := page{revision: view.Revision(), meta: metav1.ListMeta{ResourceVersion: resource.FormatRevision(view.Revision())}}
 	sel := o.selector
 	var rest int64
 	if sel.kind.Definition.HasWebhook() && !sel.empty() {
-		if err := crd.Prefetch(sel.kind, s.candidates(view, sel, after)); err != nil {
+		if _, err := rd.convertAhead(s.candidates(view, sel, after), convertedAhead); err != nil {
 			return p, err
 		}
 	}
@@ -143,7 +148,7 @@ func (s *Server) listPage(view *fsm.View, o listOptions, after fsm.Key) (page, e
 			rest++ // only their number is of interest
 			continue
 		}
-		ok, err := sel.matches(s.decoder, obj)
+		ok, err := rd.matches(sel, obj)
 		if err != nil {
 			return p, err
 		}
@@ -164,54 +169,6 @@ func (s *Server) listPage(view *fsm.View, o listOptions, after fsm.Key) (page, e
 		}
 	}
 	return p, nil
-}
-
-// renderPage encodes a page as a table or as a list of metadata.
-func (s *Server) renderPage(info requestInfo, media mediaType, p page) ([]byte, error) {
-	objs, err := s.decodeAll(p)
-	if err != nil {
-		return nil, err
-	}
-	return s.renderObjects(info, media, p.meta, objs)
-}
-
-func (s *Server) renderObjects(info requestInfo, media mediaType, listMeta metav1.ListMeta, objs []runtime.Object) ([]byte, error) {
-	var list runtime.Object
-	if media.shape == shapeTable {
-		table, err := s.tableOf(info.Kind, info.Query, objs)
-		if err != nil {
-			return nil, err
-		}
-		table.ListMeta, list = listMeta, table
-	} else {
-		partial := &metav1.PartialObjectMetadataList{ListMeta: listMeta, Items: make([]metav1.PartialObjectMetadata, 0, len(objs))}
-		for _, obj := range objs {
-			item, err := partialMetadata(obj)
-			if err != nil {
-				return nil, err
-			}
-			partial.Items = append(partial.Items, *item)
-		}
-		list = partial
-	}
-	list.GetObjectKind().SetGroupVersionKind(media.gvk())
-	body, err := encodeObject(media.form, media.gvk(), list)
-	if err == nil && media.form == formJSON && isPretty(info.Query) {
-		body = indent(body)
-	}
-	return body, err
-}
-
-func (s *Server) decodeAll(p page) ([]runtime.Object, error) {
-	objs := make([]runtime.Object, len(p.items))
-	for i, o := range p.items {
-		obj, err := s.decodeShown(p.kind, o)
-		if err != nil {
-			return nil, err
-		}
-		objs[i] = obj
-	}
-	return objs, nil
 }
 
 // decodeShown is a stored object as the kind shows it: shared and read-only.

@@ -1,13 +1,15 @@
 package api
 
 import (
-	"bufio"
-	"bytes"
+	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
 	"net/http"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -24,155 +26,143 @@ const (
 	fieldKind            = 2
 )
 
-// streamList sends a list item by item from the bytes that are there already,
-// so that a long list is never in memory as a whole. It computes in the turn that
-// it is given.
-func (s *Server) streamList(w http.ResponseWriter, r *http.Request, info requestInfo, media mediaType, p page, turn *readTurn) {
-	size := 0
-	for _, o := range p.items {
-		size += len(o.Data)
-	}
-	if size > patientChunk {
-		who, held := identityFrom(r.Context()).Payer(), int64(patientChunk+listedItem*len(p.items))
-		if !s.unread.take(who, held) {
-			turn.end()
-			s.writeError(w, r, errAnswersUnread)
-			return
-		}
-		defer s.unread.give(who, held)
-	}
-	w = s.patient(w)
-	w.Header().Set("Content-Type", media.form.contentType())
-	out := io.Writer(yieldingWriter{w, turn})
-	if wantsGzip(r, size) {
-		w.Header().Set("Content-Encoding", "gzip")
-		w.Header().Add("Vary", "Accept-Encoding")
-		zip := newGzip(out)
-		defer func() {
-			if err := zip.Close(); err != nil {
-				s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
-			}
-		}()
-		out = zip
-	}
-	buffered := bufio.NewWriterSize(out, 64<<10)
-	gvk := info.Kind.ListGVK()
-	var err error
-	switch {
-	case media.form == formProtobuf:
-		err = s.listProtobuf(buffered, gvk, p, turn)
-	case media.form == formYAML:
-		err = s.listText(buffered, yamlList, gvk, p, turn)
-	case isPretty(info.Query):
-		err = s.listText(buffered, prettyList, gvk, p, turn)
-	default:
-		err = s.listText(buffered, plainList, gvk, p, turn)
+// streamList sends a list, a table or a list of metadata item by item, so that it is never in
+// memory as a whole. An error before the first bytes are sent is an ordinary response.
+func (rd *reader) streamList(w http.ResponseWriter, r *http.Request, e encoding, p page) {
+	s := rd.s
+	body := s.newBodyWriter(w, r, http.StatusOK, e.media.form.contentType(), storedBytes(p.items), rd.turn)
+	defer body.release()
+	batch := s.newBatchWriter(body, rd.payer)
+	defer batch.discard()
+	rd.begun()
+	defer rd.pin(w, p.revision, p.items)()
+	err := rd.writeList(batch, e, p)
+	if err == nil {
+		err = batch.flush()
 	}
 	if err == nil {
-		err = buffered.Flush()
+		err = body.close()
 	}
-	if err != nil && r.Context().Err() == nil {
+	rd.turn.end()
+	switch {
+	case err != nil && !body.begun:
+		s.writeError(w, r, err)
+	case err != nil && !errors.Is(r.Context().Err(), context.Canceled):
 		s.logger.Debug("list response aborted", "path", r.URL.Path, "error", err)
 		panic(http.ErrAbortHandler) // half a list must not look whole
 	}
 }
 
-// listedItem is what a list holds for each item until it is sent, in bytes.
-const listedItem = 16
+func (rd *reader) writeList(w io.Writer, e encoding, p page) error {
+	gvk := e.media.gvk()
+	if e.media.shape == shapeObject {
+		gvk = rd.kind.ListGVK()
+	}
+	e.item = !e.isPlainObject()
+	if e.media.form == formProtobuf {
+		return rd.listProtobuf(w, e, gvk, p)
+	}
+	return listText(w, e, rd.kind, gvk, p.meta, func(write func([]byte) error) error {
+		return rd.each(p.items, func(_ int, o *fsm.Object) error {
+			data, g, err := rd.encoded(objectVersion{Object: o, preview: p.previews}, e)
+			if err != nil {
+				return err
+			}
+			defer g.Release()
+			return write(data)
+		})
+	})
+}
 
-// listText writes the list as text. It waits for the turn before each item.
-func (s *Server) listText(w io.Writer, l listLayout, gvk schema.GroupVersionKind, p page, turn *readTurn) error {
-	meta, err := json.Marshal(p.meta)
-	if err != nil {
-		return err
+// listText writes a list as text. items calls write with each encoded item.
+func listText(w io.Writer, e encoding, kind *resource.Kind, gvk schema.GroupVersionKind, meta metav1.ListMeta, items func(write func([]byte) error) error) error {
+	field, l := "items", e.layout()
+	var columns []metav1.TableColumnDefinition
+	if e.media.shape == shapeTable {
+		field, columns = "rows", columnsOf(kind)
 	}
 	list, err := json.Marshal(struct {
-		Kind       string          `json:"kind"`
-		APIVersion string          `json:"apiVersion"`
-		Metadata   json.RawMessage `json:"metadata"`
-	}{gvk.Kind, gvk.GroupVersion().String(), meta})
+		Kind       string                         `json:"kind"`
+		APIVersion string                         `json:"apiVersion"`
+		Metadata   metav1.ListMeta                `json:"metadata"`
+		Columns    []metav1.TableColumnDefinition `json:"columnDefinitions,omitzero"`
+	}{gvk.Kind, gvk.GroupVersion().String(), meta, columns})
 	if err != nil {
 		return err
 	}
-	head, tail, none, err := l.frame(list)
+	head, tail, end, err := l.frame(list, field)
 	if err != nil {
 		return err
-	}
-	if len(p.items) == 0 {
-		tail = none
 	}
 	if _, err := io.WriteString(w, head); err != nil {
 		return err
 	}
-	before := l.first
-	for _, o := range p.items {
-		turn.goOn()
-		o, err := p.kind.Show(o)
-		if err != nil {
-			return err
+	before, next := []byte(l.first), []byte(l.next)
+	err = items(func(item []byte) error {
+		if !e.formatted() {
+			item = e.itemFields(kind, item)
 		}
-		item, err := s.objectJSON(o)
-		if err == nil && p.kind.Definition != nil { // as in Kubernetes, custom items name their kind
-			item, err = l.item(item[1:])
-		} else if err == nil { // without its kind, which the list says; every object has metadata next
-			item, err = l.item(item[bytes.Index(item, []byte(`"metadata":`)):])
-		}
-		if err != nil {
-			return err
-		}
-		if _, err := io.WriteString(w, before); err != nil {
-			return err
-		}
-		if _, err := w.Write(item); err != nil {
-			return err
-		}
-		before = l.next
+		err := writeAll(w, before, item)
+		before, end = next, tail
+		return err
+	})
+	if err == nil {
+		_, err = io.WriteString(w, end)
 	}
-	_, err = io.WriteString(w, tail)
 	return err
 }
 
-// listProtobuf writes the list in its envelope, each item as it is stored with
-// its resourceVersion behind it. It waits for the turn before each item.
-func (s *Server) listProtobuf(w io.Writer, gvk schema.GroupVersionKind, p page, turn *readTurn) error {
+var errItemChanged = errors.New("the conversion webhook returned two different results for one object")
+
+// listProtobuf writes the list in its envelope. That begins with its size, so the items are
+// visited twice.
+func (rd *reader) listProtobuf(w io.Writer, e encoding, gvk schema.GroupVersionKind, p page) error {
 	meta, err := p.meta.Marshal()
 	if err != nil {
 		return err
 	}
 	sizes := make([]int, len(p.items))
 	raw := protowire.SizeTag(fieldListMeta) + protowire.SizeBytes(len(meta))
-	var scratch []byte
-	for i, o := range p.items {
-		if o, err = p.kind.Show(o); err != nil {
-			return err
-		}
-		if scratch, err = resource.AppendItem(scratch[:0], o); err != nil {
-			return err
-		}
-		sizes[i] = len(scratch)
-		raw += protowire.SizeTag(fieldListItem) + protowire.SizeBytes(len(scratch))
+	err = rd.protobufItems(e, p, func(i int, first, second []byte) error {
+		sizes[i] = len(first) + len(second)
+		raw += protowire.SizeTag(fieldListItem) + protowire.SizeBytes(sizes[i])
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	head := appendEnvelopeHead(nil, gvk, raw)
 	head = protowire.AppendTag(head, fieldListMeta, protowire.BytesType)
-	head = protowire.AppendBytes(head, meta)
-	if _, err := w.Write(head); err != nil {
+	if _, err := w.Write(protowire.AppendBytes(head, meta)); err != nil {
 		return err
 	}
-	for i, o := range p.items {
-		turn.goOn()
-		if o, err = p.kind.Show(o); err != nil {
+	return rd.protobufItems(e, p, func(i int, first, second []byte) error {
+		if len(first)+len(second) != sizes[i] {
+			return errItemChanged
+		}
+		head = protowire.AppendTag(head[:0], fieldListItem, protowire.BytesType)
+		return writeAll(w, protowire.AppendVarint(head, uint64(sizes[i])), first, second)
+	})
+}
+
+// protobufItems calls do with the message of each item, in two parts. Where it can, the first part
+// is the stored bytes themselves.
+func (rd *reader) protobufItems(e encoding, p page, do func(i int, first, second []byte) error) error {
+	return rd.each(p.items, func(i int, o *fsm.Object) error {
+		if e.media.shape == shapeObject && rd.kind.ShowsStored() {
+			stored, revision, err := resource.ItemParts(o)
+			if err != nil {
+				return fmt.Errorf("%s: %w", o.Key, err)
+			}
+			return do(i, stored, revision)
+		}
+		data, g, err := rd.encoded(objectVersion{Object: o, preview: p.previews}, e)
+		if err != nil {
 			return err
 		}
-		scratch = protowire.AppendTag(scratch[:0], fieldListItem, protowire.BytesType)
-		scratch = protowire.AppendVarint(scratch, uint64(sizes[i]))
-		if scratch, err = resource.AppendItem(scratch, o); err != nil {
-			return err
-		}
-		if _, err := w.Write(scratch); err != nil {
-			return err
-		}
-	}
-	return nil
+		defer g.Release()
+		return do(i, data, nil)
+	})
 }
 
 // appendEnvelopeHead appends the envelope of an object of kind gvk up to its

@@ -16,6 +16,7 @@ type metrics struct {
 	slow     prometheus.Counter
 	expired  prometheus.Counter
 	flows    flowMetrics
+	memory   *memoryMetrics
 }
 
 // flowMetrics count by flow.
@@ -73,9 +74,10 @@ func newMetrics(registry *prometheus.Registry) (*metrics, error) {
 		}),
 		requests: newRequestMetrics(),
 		flows:    newFlowMetrics(),
+		memory:   newMemoryMetrics(),
 	}
 	for _, c := range append(m.requests.collectors(), m.panics, m.events, m.wakeups, m.slow, m.expired,
-		m.flows.underWay, m.flows.waiting, m.flows.refused, m.flows.waited) {
+		m.flows.underWay, m.flows.waiting, m.flows.refused, m.flows.waited, m.memory) {
 		if err := registry.Register(c); err != nil {
 			return nil, fmt.Errorf("api: register metrics: %w", err)
 		}

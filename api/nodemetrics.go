@@ -1,16 +1,19 @@
 package api
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -55,7 +58,17 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 		return
 	}
 	defer resp.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxNodeMetrics+1))
+	var reserved *budget.Grant
+	text, err := io.ReadAll(io.LimitReader(resp.Body, heavyBody))
+	if err == nil && len(text) == heavyBody { // its size is unknown, so it waits for the largest
+		if reserved, err = s.memory.responses.wait(ctx, identityFrom(ctx).Payer(), maxNodeMetrics); err != nil {
+			s.writeError(w, r, err)
+			return
+		}
+		slow := time.AfterFunc(s.cfg.RequestTimeout, cancel)
+		text, err = io.ReadAll(io.LimitReader(io.MultiReader(bytes.NewReader(text), resp.Body), maxNodeMetrics+1))
+		slow.Stop()
+	}
 	if err == nil && len(text) > maxNodeMetrics {
 		err = fmt.Errorf("the response exceeds %d bytes", maxNodeMetrics)
 	}
@@ -64,9 +77,9 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 		contentType = "application/json"
 	}
 	if err != nil {
+		reserved.Release()
 		s.writeError(w, r, apierrors.NewServiceUnavailable(fmt.Sprintf("metrics of node %s: %v", info.Name, err)))
 		return
 	}
-	w.Header().Set("Content-Type", contentType)
-	_, _ = w.Write(text) // who has gone needs none
+	s.writeReserved(w, r, http.StatusOK, contentType, text, reserved)
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"io"
 	"net/http"
 	"time"
 )
@@ -31,7 +32,20 @@ func (w patientWriter) Write(p []byte) (written int, err error) {
 	for written < len(p) && err == nil {
 		late.Reset(w.timeout)
 		var n int
-		n, err = w.ResponseWriter.Write(p[written:min(len(p), written+patientChunk)])
+		n, err = writeFrames(w.ResponseWriter, p[written:min(len(p), written+patientChunk)])
+		written += n
+	}
+	return written, err
+}
+
+// frameBytes is the most that is written at once. An HTTP/2 connection keeps a buffer as large as
+// its largest frame, and clients allow frames of a megabyte.
+const frameBytes = 32 << 10
+
+func writeFrames(w io.Writer, p []byte) (written int, err error) {
+	for written < len(p) && err == nil {
+		var n int
+		n, err = w.Write(p[written:min(len(p), written+frameBytes)])
 		written += n
 	}
 	return written, err

@@ -17,8 +17,12 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 )
+
+// maxProxiedHeader limits the response header of a pod, in bytes.
+const maxProxiedHeader = 128 << 10
 
 // isProxy says whether the request is meant for a program behind this server.
 func (i requestInfo) isProxy() bool { return i.isResource() && i.Subresource == "proxy" }
@@ -58,11 +62,14 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 	}
 	transport := &http.Transport{
 		DisableKeepAlives: true, DisableCompression: true, ResponseHeaderTimeout: s.cfg.RequestTimeout, TLSHandshakeTimeout: s.cfg.RequestTimeout,
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // as everywhere: pods have no names that a certificate could prove
+		MaxResponseHeaderBytes: maxProxiedHeader,
+		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // as everywhere: pods have no names that a certificate could prove
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return s.tunnel.Dial(ctx, endpoints)
 		},
 	}
+	var page *budget.Grant
+	defer func() { page.Release() }()
 	proxy := httputil.ReverseProxy{
 		Transport: transport, FlushInterval: -1,
 		Rewrite: func(p *httputil.ProxyRequest) {
@@ -84,7 +91,14 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 				to.Scheme, to.Host, to.Path, to.RawPath = "", "", "", ""
 				resp.Header.Set("Location", base+path+to.String())
 			}
+			if !isPage(resp) {
+				return nil
+			}
 			rewriteLinks(resp, base)
+			page, err = s.memory.responses.wait(ctx, identityFrom(ctx).Payer(), pageBytes)
+			if err != nil {
+				return unsentError(r, resp.StatusCode, err)
+			}
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {

@@ -20,11 +20,16 @@ var linkAttributes = map[string]bool{
 	"href": true, "icon": true, "longdesc": true, "manifest": true, "poster": true, "src": true,
 }
 
+// isPage reports whether a response is a whole, uncompressed HTML page.
+func isPage(resp *http.Response) bool {
+	kind, _, err := mime.ParseMediaType(resp.Header.Get("Content-Type"))
+	return err == nil && kind == "text/html" && resp.Header.Get("Content-Encoding") == "" && resp.StatusCode != http.StatusPartialContent
+}
+
 // rewriteLinks has a page's links to /path lead to base/path: the page does not know that it is
 // seen through a proxy.
 func rewriteLinks(resp *http.Response, base string) {
-	kind, _, err := mime.ParseMediaType(resp.Header.Get("Content-Type"))
-	if err != nil || kind != "text/html" || resp.Header.Get("Content-Encoding") != "" || resp.StatusCode == http.StatusPartialContent {
+	if !isPage(resp) {
 		return
 	}
 	page := html.NewTokenizer(resp.Body)

@@ -38,13 +38,15 @@ func (t *readTurn) begin(ctx context.Context) (err error) {
 	return err
 }
 
+func (t *readTurn) held() bool { return t != nil && t.over != nil }
+
 // goOn waits for the next turn of an answer that is half sent. The wait always ends,
 // because nobody waits for a client while it holds a turn.
 func (t *readTurn) goOn() { _ = t.begin(context.Background()) }
 
 // end gives the turn to others, if this one has it.
 func (t *readTurn) end() {
-	if t != nil && t.over != nil {
+	if t.held() {
 		t.over()
 		t.over = nil
 	}

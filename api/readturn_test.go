@@ -5,6 +5,10 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // waitingFor is how many turns a client waits for.
@@ -69,10 +73,18 @@ func TestSlowReadersHoldNoTurn(t *testing.T) {
 // TestChangeIsNotAskedForAgain has a change made whose answer finds no room: who
 // is told to try again would make it twice.
 func TestChangeIsNotAskedForAgain(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.MaxUnreadBytes = 100 << 10 })
-	r := f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"},"data":{"a":"`+strings.Repeat("x", 100<<10)+`"}}`), 500, "the change was made")
+	f := newFixture(t)
+	f.consensus.setHooks(nil, func(fsm.Command, fsm.Result) error { // the estimate was too low, and nothing is left
+		f.exhaust(f.server.memory.responses, "admin")
+		f.exhaust(f.server.memory.requests, "admin")
+		return nil
+	})
+	d := deploymentWithVariables(0)
+	for i := range 200 { // each gets defaults
+		d.Spec.Template.Spec.Containers = append(d.Spec.Template.Spec.Containers, corev1.Container{Name: fmt.Sprint("c", i), Image: "i"})
+	}
+	r := f.want(f.do("POST", deployments, typeProtobuf, string(protobufBody(t, d))), 500, "the change was made")
 	if after := r.header.Get("Retry-After"); after != "" {
 		t.Errorf("Retry-After is %s", after)
 	}
-	f.want(f.do("GET", configMaps+"/a", "", ""), 429, "per-client limit for unread responses")
 }

@@ -12,6 +12,8 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 )
 
 // gzipThreshold is the size in bytes from which an answer may be compressed.
@@ -28,58 +30,130 @@ func (s *Server) writeObject(w http.ResponseWriter, r *http.Request, info reques
 	s.writeBody(w, r, status, contentType, body)
 }
 
-// writeBody sends an answer that is encoded already, compressed where that
-// pays. An error of the connection is the client's going away: nothing is left
-// to do about it.
+// writeBody sends a response that is encoded already, and charges a large one while it is sent.
 func (s *Server) writeBody(w http.ResponseWriter, r *http.Request, status int, contentType string, body []byte) {
-	if size := int64(len(body)); size > patientChunk {
-		who := identityFrom(r.Context()).Payer()
-		if !s.unread.take(who, size) {
-			s.writeError(w, r, unreadError(r, status))
+	s.writeReserved(w, r, status, contentType, body, nil)
+}
+
+// writeReserved is writeBody for a caller that has waited for the memory of its response. It takes
+// over reserved. The body exists already, so it cannot wait if the estimate was too low: then it
+// counts as memory in flight.
+func (s *Server) writeReserved(w http.ResponseWriter, r *http.Request, status int, contentType string, body []byte, reserved *budget.Grant) {
+	g := reserved
+	if size := int64(len(body)); size >= largeResponse {
+		payer := identityFrom(r.Context()).Payer()
+		var err error
+		if g = s.memory.responses.Share(payer, &body[0], size, reserved); g == nil {
+			g, err = s.memory.requests.take(payer, size)
+		}
+		if err != nil {
+			s.writeError(w, r, unsentError(r, status, err))
 			return
 		}
-		defer s.unread.give(who, size)
-		w = s.patient(w)
 	}
-	h := w.Header()
-	h.Set("Content-Type", contentType)
-	if wantsGzip(r, len(body)) {
-		h.Set("Content-Encoding", "gzip")
-		h.Add("Vary", "Accept-Encoding")
+	defer g.Release()
+	s.send(w, r, status, contentType, body)
+}
+
+// unsentError is refusal, but for a change that has been made: to send it again would make it twice.
+func unsentError(r *http.Request, status int, refusal error) error {
+	if r.Method == http.MethodGet || status >= http.StatusBadRequest {
+		return refusal
+	}
+	return apierrors.NewInternalError(errors.New("the change was made, but this server's memory budget has no space for the response; read the object to see the result"))
+}
+
+// send sends bytes that are paid for. An error of the connection is the client's going away:
+// nothing is left to do about it.
+func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, contentType string, parts ...[]byte) {
+	size := 0
+	for _, part := range parts {
+		size += len(part)
+	}
+	var err error
+	if size < largeResponse {
+		w.Header().Set("Content-Type", contentType)
+		w.Header().Set("Content-Length", strconv.Itoa(size))
 		w.WriteHeader(status)
-		turn := s.newReadTurn(r)
-		defer turn.end()
-		zip := newGzip(yieldingWriter{w, turn})
-		for chunk := range slices.Chunk(body, patientChunk) {
-			turn.goOn()
-			if _, err := zip.Write(chunk); err != nil {
-				s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
-				return
-			}
-		}
-		if err := zip.Close(); err != nil {
-			s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
-		}
-		return
+		err = writeAll(w, parts...)
+	} else {
+		err = s.sendLarge(w, r, status, contentType, size, func(body io.Writer, _ *readTurn) error { return writeAll(body, parts...) })
 	}
-	h.Set("Content-Length", strconv.Itoa(len(body)))
-	w.WriteHeader(status)
-	if _, err := w.Write(body); err != nil {
+	if err != nil {
 		s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
 	}
 }
 
-// errAnswersUnread is the answer to a client that reads less than it asks for.
-var errAnswersUnread = apierrors.NewTooManyRequests("per-client limit for unread responses exceeded, try again", 1)
-
-// unreadError is errAnswersUnread, but for a change that has been made: to send it
-// again would make it twice.
-func unreadError(r *http.Request, status int) error {
-	if r.Method == http.MethodGet || status >= http.StatusBadRequest {
-		return errAnswersUnread
+// sendLarge sends a response of exactly size bytes, which write produces.
+func (s *Server) sendLarge(w http.ResponseWriter, r *http.Request, status int, contentType string, size int, write func(io.Writer, *readTurn) error) error {
+	turn := s.newReadTurn(r)
+	defer turn.end()
+	body := s.newBodyWriter(w, r, status, contentType, size, turn)
+	defer body.release()
+	if body.zip == nil {
+		w.Header().Set("Content-Length", strconv.Itoa(size))
 	}
-	return apierrors.NewInternalError(errors.New("the change was made, but the per-client limit for unread responses is exceeded; read the object to see the result"))
+	if err := write(body, turn); err != nil {
+		return err
+	}
+	return body.close()
 }
+
+// bodyWriter writes a response of any size for as long as the client reads it. It compresses if that
+// pays and the memory budget can spare a compressor. The header is sent with the first write.
+type bodyWriter struct {
+	w           http.ResponseWriter
+	status      int
+	contentType string
+	turn        *readTurn
+	zip         *gzip.Writer
+	zipMemory   *budget.Grant
+	begun       bool
+}
+
+// newBodyWriter takes the approximate size. The caller must call release.
+func (s *Server) newBodyWriter(w http.ResponseWriter, r *http.Request, status int, contentType string, size int, turn *readTurn) *bodyWriter {
+	b := &bodyWriter{w: s.patient(w), status: status, contentType: contentType, turn: turn}
+	if wantsGzip(r, size) {
+		if b.zipMemory = s.memory.spare.TryTake(identityFrom(r.Context()).Payer(), gzipBytes); b.zipMemory != nil {
+			b.zip = newGzip(yieldingWriter{b.w, turn})
+		}
+	}
+	return b
+}
+
+func (b *bodyWriter) Write(p []byte) (written int, err error) {
+	if !b.begun {
+		b.begun = true
+		b.w.Header().Set("Content-Type", b.contentType)
+		if b.zip != nil {
+			b.w.Header().Set("Content-Encoding", "gzip")
+			b.w.Header().Add("Vary", "Accept-Encoding")
+		}
+		b.w.WriteHeader(b.status)
+	}
+	if b.zip == nil {
+		return yieldingWriter{b.w, b.turn}.Write(p)
+	}
+	for chunk := range slices.Chunk(p, patientChunk) {
+		b.turn.goOn()
+		n, err := b.zip.Write(chunk)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+// close ends a complete response.
+func (b *bodyWriter) close() error {
+	if b.zip == nil {
+		return nil
+	}
+	return b.zip.Close()
+}
+
+func (b *bodyWriter) release() { b.zipMemory.Release() }
 
 // wantsGzip says whether a body of size bytes is to be compressed: the client
 // asks for it, the body is large, and it has a network to cross.

@@ -144,6 +144,9 @@ func (s *Server) serveVirtual(w http.ResponseWriter, r *http.Request, info reque
 	gvk, body := v.gvk(), v.newBody()
 	contentType, data, _, err := s.checkedBody(r, info, data, body, gvk)
 	if err == nil {
+		err = s.holdDecoded(r, contentType, data, body)
+	}
+	if err == nil {
 		_, err = decodeBody(contentType, data, body, gvk, metav1.FieldValidationIgnore)
 	}
 	if err != nil {

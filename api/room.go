@@ -19,7 +19,11 @@ const smallGrowth = 1 << 10
 // of them, and again after each restart. Removals always go on, and so does what agents
 // report about what is there.
 func (w *write) checkRoom(v *fsm.View, p *plan) error {
-	limit := w.s.cfg.Write.MaxStateBytes
+	quota := w.s.cfg.Write.MaxStateBytes
+	if w.s.cfg.StorageQuota != nil {
+		quota = w.s.cfg.StorageQuota.Load()
+	}
+	limit := quota
 	if limit == 0 || len(p.ops) == 0 || p.removes(v) || w.caller.Node != "" && p.ops[0].Verb == fsm.Update {
 		return nil
 	}
@@ -30,7 +34,7 @@ func (w *write) checkRoom(v *fsm.View, p *plan) error {
 	if growth <= 0 || v.Size()+growth <= limit {
 		return nil
 	}
-	return errNoRoom(w.s.cfg.Write.MaxStateBytes)
+	return errNoRoom(quota)
 }
 
 // removes says whether a plan removes its object or marks it as deleted. One that is marked

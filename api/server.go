@@ -93,12 +93,18 @@ type Config struct {
 		Record(e *audit.Event, sender string)
 	}
 
+	// MemoryLimit is the memory that this server may use, in bytes; it may change. A third of it
+	// is the budget of requests. Nil means 16 GiB.
+	MemoryLimit *atomic.Int64
+	// StorageQuota replaces Write.MaxStateBytes with a value that may change. It may be nil.
+	StorageQuota *atomic.Int64
+
 	MaxRequestBytes   int64         // a body beyond it is answered with 413
 	MaxRequests       int64         // under way at once; beyond a client's share of it a request is answered with 429
 	MaxWatches        int64         // the same for watches and logs
-	MaxUnreadBytes    int64         // the same for large answers that their clients have yet to read
+	MaxUnreadBytes    int64         // the most that the memory budget has for large responses
 	DecoderBytes      int           // bound of the typed object cache
-	EncoderBytes      int           // bound of the cache of encoded JSON
+	EncoderBytes      int           // bound of the cache of encoded objects
 	RequestTimeout    time.Duration // of anything but watches and logs
 	RevisionWait      time.Duration // how long a read waits for a revision from the future
 	WatchMin          time.Duration // a watch without timeoutSeconds lasts between
@@ -177,8 +183,9 @@ type Server struct {
 	turns  *turns // of writes that take long to compute
 	reads  *turns // of answers that do
 	cpu    turnstile
-	// requests and watches under way, and bytes of large answers, by client.
-	requests, watches, unread *shares
+	memory *memoryBudget
+	// requests and watches under way, by client.
+	requests, watches *shares
 	// allowances are what agents may write while this replica leads.
 	allowances *allowances
 	imports    atomic.Int32 // image imports in flight
@@ -219,8 +226,9 @@ func New(cfg Config) (*Server, error) {
 		encoded: newEncodedCache(cfg.EncoderBytes), closed: make(chan struct{}),
 		turns: newTurns(max(1, runtime.GOMAXPROCS(0)/2), &m.flows), reads: newTurns(max(1, runtime.GOMAXPROCS(0)/2), &m.flows),
 		cpu: newTurnstile(), allowances: newAllowances(), rights: rbac.NewCache(cfg.Store, cfg.Decoder),
-		requests: newShares(cfg.MaxRequests), watches: newShares(cfg.MaxWatches), unread: newShares(cfg.MaxUnreadBytes),
+		requests: newShares(cfg.MaxRequests), watches: newShares(cfg.MaxWatches),
 	}
+	s.memory = newMemoryBudget(&s.cfg, m.memory)
 	if cfg.OIDC.IssuerURL != "" {
 		if s.provider, err = token.NewProvider(cfg.OIDC, s.now); err != nil {
 			return nil, err
@@ -289,6 +297,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, r, apierrors.NewUnauthorized("Unauthorized"))
 		return
 	}
+	inFlight, err := s.memory.requests.take(id.Payer(), inFlightBytes(r))
+	if err != nil {
+		s.writeError(w, r, err)
+		return
+	}
+	defer inFlight.Release()
 	if err := new(http.CrossOriginProtection).Check(r); err != nil {
 		s.writeError(w, r, errForeignPage(r))
 		return
@@ -319,6 +333,14 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info requestIn
 		return
 	}
 	defer end()
+	if info.isTunneled() {
+		buffers, err := s.memory.requests.take(identityFrom(r.Context()).Payer(), tunnelBytes)
+		if err != nil {
+			s.writeError(w, r, err)
+			return
+		}
+		defer buffers.Release()
+	}
 	switch {
 	case info.extension.backend != nil:
 		if err := info.extension.serve(s, w, r, info); err != nil {

@@ -11,41 +11,46 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// tableOf prints objects of one kind as a Table. The query's includeObject says
-// what goes with each row: its metadata (the default), the whole object, or
-// nothing. Only reads objs.
-func (s *Server) tableOf(kind *resource.Kind, query url.Values, objs []runtime.Object) (*metav1.Table, error) {
-	include, err := includeObject(query)
-	if err != nil {
-		return nil, err
+// tableOf prints one object as a Table. It only reads obj.
+func (s *Server) tableOf(kind *resource.Kind, include metav1.IncludeObjectPolicy, obj runtime.Object) (*metav1.Table, error) {
+	row, err := s.rowOf(kind, include, obj)
+	table := &metav1.Table{ColumnDefinitions: columnsOf(kind), Rows: []metav1.TableRow{row}}
+	if m, ok := obj.(metav1.Object); ok {
+		table.ResourceVersion = m.GetResourceVersion()
 	}
-	table := &metav1.Table{ColumnDefinitions: kind.Columns, Rows: make([]metav1.TableRow, 0, len(objs))}
-	if table.ColumnDefinitions == nil {
-		table.ColumnDefinitions = []metav1.TableColumnDefinition{}
+	return table, err
+}
+
+// columnsOf is never nil.
+func columnsOf(kind *resource.Kind) []metav1.TableColumnDefinition {
+	if kind.Columns == nil {
+		return []metav1.TableColumnDefinition{}
 	}
-	now := s.now()
-	for _, obj := range objs {
-		row := metav1.TableRow{Cells: kind.Row(obj, now)}
-		switch include {
-		case metav1.IncludeObject:
-			if row.Object.Raw, err = encodeJSON(kind.GVK, obj); err != nil {
-				return nil, err
-			}
-		case metav1.IncludeMetadata:
-			partial, err := partialMetadata(obj)
-			if err != nil {
-				return nil, err
-			}
-			row.Object.Object = partial
+	return kind.Columns
+}
+
+// rowOf prints the row of an object, with its metadata, the whole object, or nothing.
+func (s *Server) rowOf(kind *resource.Kind, include metav1.IncludeObjectPolicy, obj runtime.Object) (row metav1.TableRow, err error) {
+	row.Cells = kind.Row(obj, s.now())
+	shortenCells(row.Cells)
+	switch include {
+	case metav1.IncludeObject:
+		row.Object.Raw, err = encodeJSON(kind.GVK, obj)
+	case metav1.IncludeMetadata:
+		row.Object.Object, err = partialMetadata(obj)
+	}
+	return row, err
+}
+
+// maxRowText limits the text in a row's cells, in bytes: many columns can show the same large field.
+const maxRowText = 4 << 20
+
+func shortenCells(cells []any) {
+	for i, cell := range cells {
+		if text, ok := cell.(string); ok && len(text) > maxRowText/len(cells) {
+			cells[i] = shortened(text, maxRowText/len(cells))
 		}
-		table.Rows = append(table.Rows, row)
 	}
-	if len(objs) == 1 {
-		if m, ok := objs[0].(metav1.Object); ok {
-			table.ResourceVersion = m.GetResourceVersion()
-		}
-	}
-	return table, nil
 }
 
 // includeObject reads the query parameter of that name.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"net/http"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -36,59 +38,105 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request, info request
 	if err == nil {
 		err = s.authorize(view, identityFrom(ctx), info)
 	}
+	var reserved *budget.Grant
+	if err == nil {
+		reserved, err = s.memory.responses.wait(ctx, identityFrom(ctx).Payer(), usageBytes(view, info))
+	}
 	var wanted []measurable
 	if err == nil {
-		wanted, err = s.measurables(view, info, options.selector)
+		wanted, err = s.measurables(s.newReader(r, info.Kind), view, info, options.selector)
+	}
+	var contentType string
+	var body []byte
+	if err == nil {
+		contentType, body, err = s.renderUsage(r, info, view.Revision(), wanted)
 	}
 	if err != nil {
+		reserved.Release()
 		s.writeError(w, r, err)
 		return
 	}
-	objs, err := s.measure(ctx, wanted)
-	switch {
-	case info.Name == "":
-		s.writeUsage(w, r, info, view, objs)
-	case len(objs) == 1:
-		s.writeObject(w, r, info, http.StatusOK, objs[0])
-	case err != nil:
-		s.writeError(w, r, err)
-	default:
-		s.writeError(w, r, apierrors.NewNotFound(info.groupResource(), info.Name))
-	}
+	s.writeReserved(w, r, http.StatusOK, contentType, body, reserved)
 }
 
-func (s *Server) writeUsage(w http.ResponseWriter, r *http.Request, info requestInfo, view *fsm.View, objs []runtime.Object) {
-	media, ok := negotiate(r.Header.Get("Accept"), shapesList)
+// usageBytes estimates what a request needs for the agents' reports and for its response.
+func usageBytes(view *fsm.View, info requestInfo) int64 {
+	const perObject, perAgent, agentsAtOnce = 4 << 10, 64 << 10, 32
+	objects, nodes := 1, view.Count("nodes", "")
+	if info.Name == "" && info.Kind.Namespaced {
+		objects = view.Count("pods", info.Namespace)
+	} else if info.Name == "" {
+		objects = nodes
+	}
+	return int64(perObject*objects + perAgent*min(objects, nodes, agentsAtOnce))
+}
+
+func (s *Server) renderUsage(r *http.Request, info requestInfo, revision uint64, wanted []measurable) (contentType string, body []byte, err error) {
+	objs, err := s.measure(r.Context(), wanted)
+	switch {
+	case info.Name == "":
+		return s.renderUsageList(r.Header.Get("Accept"), info, revision, objs)
+	case len(objs) == 1:
+		return s.render(r.Header.Get("Accept"), info, objs[0])
+	case err == nil:
+		err = apierrors.NewNotFound(info.groupResource(), info.Name)
+	}
+	return "", nil, err
+}
+
+func (s *Server) renderUsageList(accept string, info requestInfo, revision uint64, objs []runtime.Object) (contentType string, body []byte, err error) {
+	media, ok := negotiate(accept, shapesList)
 	if !ok {
-		s.writeError(w, r, errNotAcceptable(acceptedTypes))
-		return
+		return "", nil, errNotAcceptable(acceptedTypes)
 	}
-	var body []byte
-	var err error
-	if media.shape == shapeObject {
-		list := info.Kind.NewList()
-		if err = meta.SetList(list, objs); err == nil {
-			body, err = encodeObject(media.form, list.GetObjectKind().GroupVersionKind(), list)
-		}
-	} else {
-		body, err = s.renderObjects(info, media, metav1.ListMeta{ResourceVersion: resource.FormatRevision(view.Revision())}, objs)
-	}
+	e, err := encodingOf(media, info.Query)
 	if err != nil {
-		s.writeError(w, r, err)
-		return
+		return "", nil, err
 	}
-	s.writeBody(w, r, http.StatusOK, media.form.contentType(), body)
+	e.item = true
+	list, gvk, listMeta := info.Kind.NewList(), info.Kind.ListGVK(), metav1.ListMeta{}
+	if media.shape != shapeObject {
+		gvk, listMeta.ResourceVersion = media.gvk(), resource.FormatRevision(revision)
+	}
+	switch {
+	case media.form != formProtobuf:
+		var text bytes.Buffer
+		err = listText(&text, e, info.Kind, gvk, listMeta, func(write func([]byte) error) error {
+			for _, obj := range objs {
+				item, err := s.encodeAs(e, info.Kind, obj)
+				if err == nil {
+					err = write(item)
+				}
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		return media.form.contentType(), text.Bytes(), err
+	case media.shape == shapeMetaList:
+		list = &metav1.PartialObjectMetadataList{ListMeta: listMeta}
+		for i, obj := range objs {
+			if objs[i], err = partialMetadata(obj); err != nil {
+				return "", nil, err
+			}
+		}
+	}
+	if err = meta.SetList(list, objs); err == nil {
+		body, err = encodeProtobuf(gvk, list)
+	}
+	return typeProtobuf, body, err
 }
 
 // measurable is a node or a pod, and the node whose agent measures it.
 type measurable struct {
 	node string
-	pod  *corev1.Pod // nil: the node itself
+	pod  string // its UID; "": the node itself
 	meta metav1.ObjectMeta
 }
 
 // measurables are the nodes or running pods that the request asks for.
-func (s *Server) measurables(view *fsm.View, info requestInfo, sel selector) ([]measurable, error) {
+func (s *Server) measurables(rd *reader, view *fsm.View, info requestInfo, sel selector) ([]measurable, error) {
 	if info.Name != "" {
 		sel.name = info.Name
 	}
@@ -102,7 +150,11 @@ func (s *Server) measurables(view *fsm.View, info requestInfo, sel selector) ([]
 		if !sel.hasKey(o.Key) {
 			continue
 		}
-		obj, err := s.decoder.Decode(o)
+		var obj runtime.Object
+		err := rd.decoding(o, func() (err error) {
+			obj, err = s.decoder.Decode(o)
+			return err
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -111,7 +163,7 @@ func (s *Server) measurables(view *fsm.View, info requestInfo, sel selector) ([]
 			if pod.Spec.NodeName == "" || pod.Status.Phase != corev1.PodRunning {
 				continue
 			}
-			one.node, one.pod = pod.Spec.NodeName, pod
+			one.node, one.pod = pod.Spec.NodeName, o.UID
 		}
 		m, err := meta.Accessor(obj)
 		if err != nil {
@@ -137,7 +189,7 @@ func (s *Server) measure(ctx context.Context, wanted []measurable) ([]runtime.Ob
 	answers, err := s.tunnel.Usage(ctx, nodes)
 	var objs []runtime.Object
 	for _, one := range wanted {
-		if u := answers[one.node]; u != nil && (one.pod == nil || len(u.Pods[string(one.pod.UID)]) > 0) {
+		if u := answers[one.node]; u != nil && (one.pod == "" || len(u.Pods[one.pod]) > 0) {
 			objs = append(objs, one.object(u))
 		}
 	}
@@ -158,7 +210,7 @@ func (m measurable) object(u *wire.Usage) runtime.Object {
 		at, window.Duration = metav1.NewTime(u.Time), u.Window
 		m.meta.CreationTimestamp = at
 	}
-	if m.pod == nil {
+	if m.pod == "" {
 		o := resource.NodeMetrics.New().(*metricsv1beta1.NodeMetrics)
 		o.ObjectMeta, o.Timestamp, o.Window = m.meta, at, window
 		if u != nil {
@@ -169,7 +221,7 @@ func (m measurable) object(u *wire.Usage) runtime.Object {
 	o := resource.PodMetrics.New().(*metricsv1beta1.PodMetrics)
 	o.ObjectMeta, o.Timestamp, o.Window = m.meta, at, window
 	if u != nil {
-		for name, used := range u.Pods[string(m.pod.UID)] {
+		for name, used := range u.Pods[m.pod] {
 			o.Containers = append(o.Containers, metricsv1beta1.ContainerMetrics{Name: name, Usage: usageList(used)})
 		}
 		slices.SortFunc(o.Containers, func(a, b metricsv1beta1.ContainerMetrics) int { return strings.Compare(a.Name, b.Name) })

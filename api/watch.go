@@ -9,7 +9,6 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -21,12 +20,12 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 		s.writeError(w, r, errNotAcceptable(typeJSON+", "+typeProtobuf))
 		return
 	}
-	if media.shape == shapeTable {
-		if _, err := includeObject(info.Query); err != nil {
-			s.writeError(w, r, err)
-			return
-		}
+	e, err := encodingOf(media, info.Query)
+	if err != nil {
+		s.writeError(w, r, err)
+		return
 	}
+	e.pretty = false // an event is one line
 	options, err := parseListOptions(info)
 	if err != nil {
 		s.writeError(w, r, err)
@@ -55,19 +54,22 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 		s.writeError(w, r, err)
 		return
 	}
-	if info.Kind.Definition.HasWebhook() && start.initial != nil {
-		if err := crd.Prefetch(info.Kind, s.candidates(start.initial, options.selector, fsm.Key{})); err != nil {
+	rd := s.newReader(r, info.Kind)
+	watcher := &watcher{
+		server: s, selector: options.selector, bookmarks: options.AllowWatchBookmarks, broadcast: broadcast,
+		cursor: start.cursor, announce: start.announce,
+		reader: rd, events: eventEncoder{reader: rd, encoding: e}, out: newWatchWriter(w, rd),
+	}
+	defer watcher.release()
+	if start.initial != nil {
+		if err := watcher.collectInitial(start.initial); err != nil {
 			s.writeError(w, r, err)
 			return
 		}
 	}
+	rd.begun()
 	ctx, cancel := context.WithTimeout(r.Context(), s.watchDuration(options))
 	defer cancel()
-	watcher := &watcher{
-		server: s, selector: options.selector, bookmarks: options.AllowWatchBookmarks, broadcast: broadcast, watchStart: start,
-		events: eventEncoder{server: s, kind: info.Kind, media: media, query: info.Query},
-		out:    newWatchWriter(w, s.cfg.WatchWriteTimeout, s.newReadTurn(r).of(info.Kind)),
-	}
 	if id := identityFrom(r.Context()); !id.isAdmin() && (id.Node == "" || followsPods(info.Kind.GroupResource())) {
 		watcher.allowed = func() error {
 			if !s.isStillKnown(r) {

@@ -280,11 +280,8 @@ func TestWatchLeftBehindEndsWithError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &watcher{
-		server: f.server, selector: options.selector, watchStart: watchStart{cursor: cursor},
-		events: eventEncoder{server: f.server, kind: options.selector.kind},
-		out:    newWatchWriter(rec, time.Second, nil),
-	}
+	rd := &reader{s: f.server, kind: options.selector.kind}
+	w := &watcher{server: f.server, selector: options.selector, cursor: cursor, reader: rd, events: eventEncoder{reader: rd}, out: newWatchWriter(rec, rd)}
 	if err := w.run(t.Context()); err == nil {
 		t.Fatal("a watcher that was left behind must end with an error")
 	}

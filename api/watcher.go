@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -21,7 +22,12 @@ const watchBatch = 256
 
 // watcher is one watch under way. It belongs to its request's goroutine.
 type watcher struct {
-	watchStart
+	cursor *fsm.Cursor
+	// initial is the state that is sent first, as additions; nil for none. held pays for it.
+	initial  *page
+	held     *budget.Grant
+	announce bool // see watchStart
+
 	server    *Server
 	selector  selector
 	bookmarks bool // the client wants them
@@ -31,6 +37,7 @@ type watcher struct {
 	// allowed is asked again before each change is sent, and at each bookmark, where
 	// that may change during the watch; nil where it cannot.
 	allowed func() error
+	reader  *reader
 	events  eventEncoder
 	out     *watchWriter
 	// outdated reports that the schema of a custom kind has changed; nil for other kinds. The old
@@ -39,6 +46,21 @@ type watcher struct {
 }
 
 var errSchemaChanged = errors.New("the CustomResourceDefinition has changed")
+
+// collectInitial selects the objects that the watch starts with. The view is not kept: a slow
+// client would keep all of an old state in memory.
+func (w *watcher) collectInitial(view *fsm.View) error {
+	defer w.reader.turn.end()
+	p, held, err := w.reader.pageToSend(view, listOptions{selector: w.selector}, fsm.Key{})
+	w.initial, w.held = &p, held
+	return err
+}
+
+// release returns the watch's memory.
+func (w *watcher) release() {
+	w.held.Release()
+	w.out.batch.discard()
+}
 
 // run sends the initial state and then every change. It returns nil at the
 // watch's natural end; the context's deadline is one.
@@ -105,27 +127,30 @@ func (w *watcher) sendInitial() error {
 	if w.initial == nil {
 		return w.out.flush() // the header, so that the client knows that it watches
 	}
-	turn := w.out.turn
-	defer turn.end()
-	for o := range w.server.candidates(w.initial, w.selector, fsm.Key{}) {
-		turn.goOn()
-		ok, err := w.selector.matches(w.server.decoder, o)
-		if err != nil {
-			return w.fail(err)
-		}
-		if !ok {
-			continue
-		}
-		if err := w.send(watch.Added, o, false); err != nil {
-			return err
-		}
+	if err := w.sendAdded(*w.initial); err != nil {
+		return err
 	}
-	revision := w.initial.Revision()
-	w.initial = nil // it may be large, and it is old
+	revision := w.initial.revision
+	w.held.Release()
+	w.initial, w.held = nil, nil
 	if w.announce {
 		return w.sendBookmark(revision, true)
 	}
 	return w.out.flush()
+}
+
+func (w *watcher) sendAdded(p page) error {
+	defer w.reader.pin(w.out.w, p.revision, p.items)()
+	defer w.reader.turn.end()
+	var sendErr error
+	err := w.reader.each(p.items, func(_ int, o *fsm.Object) error {
+		sendErr = w.send(watch.Added, objectVersion{Object: o})
+		return sendErr
+	})
+	if err != nil && sendErr == nil { // of a conversion webhook
+		return w.fail(err)
+	}
+	return err
 }
 
 // sendPending sends what the store has, then a bookmark if one is wanted, and flushes.
@@ -150,12 +175,28 @@ func (w *watcher) sendPending(bookmark bool) error {
 		if w.broadcast {
 			events = coalesce(events)
 		}
-		for _, e := range events {
-			if err := w.sendEvent(e); err != nil {
-				return err
+		if err := w.sendBatch(events); err != nil {
+			return err
+		}
+	}
+}
+
+func (w *watcher) sendBatch(events []fsm.Event) error {
+	var large []*fsm.Object
+	for _, e := range events {
+		for _, o := range []*fsm.Object{e.Prev, e.Object} {
+			if o != nil && len(o.Data) >= resource.LargeObject {
+				large = append(large, o)
 			}
 		}
 	}
+	defer w.reader.pin(w.out.w, events[len(events)-1].Revision, large)()
+	for _, e := range events {
+		if err := w.sendEvent(e); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // sendEvent sends one change as the watch's selection sees it: what comes into
@@ -168,26 +209,24 @@ func (w *watcher) sendEvent(e fsm.Event) error {
 	was, is := e.Prev != nil, !e.Deleted
 	var err error
 	if was {
-		if was, err = w.selector.matches(w.server.decoder, e.Prev); err != nil {
+		if was, err = w.reader.matches(w.selector, e.Prev); err != nil {
 			return w.fail(err)
 		}
 	}
 	if is {
-		if is, err = w.selector.matches(w.server.decoder, e.Object); err != nil {
+		if is, err = w.reader.matches(w.selector, e.Object); err != nil {
 			return w.fail(err)
 		}
 	}
 	switch {
 	case was && is:
-		return w.send(watch.Modified, e.Object, false)
+		return w.send(watch.Modified, objectVersion{Object: e.Object})
 	case is:
-		return w.send(watch.Added, e.Object, false)
+		return w.send(watch.Added, objectVersion{Object: e.Object})
 	case was && e.Deleted:
-		return w.send(watch.Deleted, e.Object, false)
+		return w.send(watch.Deleted, objectVersion{Object: e.Object})
 	case was:
-		// Its revision is that of another state of the object, which the
-		// caches hold: this one must not be looked up there.
-		return w.send(watch.Deleted, storedVersion(e.Prev, e.Revision), true)
+		return w.send(watch.Deleted, objectVersion{Object: storedVersion(e.Prev, e.Revision), former: true})
 	}
 	return nil
 }
@@ -203,16 +242,23 @@ func (w *watcher) check() error {
 	return nil
 }
 
-func (w *watcher) send(event watch.EventType, o *fsm.Object, uncached bool) error {
+func (w *watcher) send(event watch.EventType, v objectVersion) error {
 	if err := w.check(); err != nil {
 		return err
 	}
-	frame, err := w.events.object(w.out.next(), event, o, uncached)
+	body, g, err := w.events.object(v)
 	if err != nil {
 		return w.fail(err)
 	}
+	defer g.Release()
 	w.server.metrics.events.Inc()
-	return w.out.add(frame)
+	return w.add(event, body)
+}
+
+// add writes the frame around an encoded object, which other watches may share.
+func (w *watcher) add(event watch.EventType, body []byte) error {
+	head, tail := w.events.frame(event, len(body))
+	return w.out.add(head, body, tail)
 }
 
 // sendBookmark tells the client up to where it has seen everything; initial
@@ -225,11 +271,11 @@ func (w *watcher) sendBookmark(revision uint64, initial bool) error {
 	case w.broadcast:
 		annotations = w.server.historyAt(revision)
 	}
-	frame, err := w.events.bookmark(w.out.next(), revision, annotations)
+	body, err := w.events.bookmark(revision, annotations)
 	if err != nil {
 		return w.fail(err)
 	}
-	if err := w.out.add(frame); err != nil {
+	if err := w.add(watch.Bookmark, body); err != nil {
 		return err
 	}
 	return w.out.flush()
@@ -244,11 +290,11 @@ func (w *watcher) fail(err error) error {
 	} else if toStatus(err).Code >= http.StatusInternalServerError { // not the end of what an agent may see
 		w.server.logger.Warn("watch failed", "resource", w.selector.kind.GroupResource(), "error", err)
 	}
-	frame, encodeErr := w.events.failure(w.out.next(), toStatus(wire))
+	body, encodeErr := w.events.failure(toStatus(wire))
 	if encodeErr != nil {
 		return errors.Join(err, encodeErr)
 	}
-	if sendErr := w.out.add(frame); sendErr != nil {
+	if sendErr := w.add(watch.Error, body); sendErr != nil {
 		return sendErr
 	}
 	if sendErr := w.out.flush(); sendErr != nil {

@@ -3,7 +3,7 @@ package api
 import (
 	"errors"
 	"net/http"
-	"sync"
+	"slices"
 	"time"
 )
 
@@ -11,73 +11,54 @@ import (
 // time.
 var errSlowWatcher = errors.New("the client does not read its watch")
 
-// watchChunk is how many bytes of frames are gathered before they are written.
-const watchChunk = 64 << 10
-
-// watchBuffers are shared by all watches: an idle one needs none, and one that sends
-// again and again needs no new one.
-var watchBuffers = sync.Pool{New: func() any { return new([]byte) }}
-
-// watchWriter gathers frames and writes them in chunks, each within a time
-// limit: a client that does not read is not waited for.
+// watchWriter writes frames in chunks, each within a time limit: a client that does not read is
+// not waited for.
 type watchWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 	timeout time.Duration
 	turn    *readTurn // others have it while the client is waited for
-	buf     *[]byte   // nil while nothing waits to be written
-	dirty   bool      // something was written that is not flushed
+	batch   *batchWriter
+	dirty   bool // something was added that is not flushed
 }
 
-func newWatchWriter(w http.ResponseWriter, timeout time.Duration, turn *readTurn) *watchWriter {
-	return &watchWriter{w: w, control: http.NewResponseController(w), timeout: timeout, turn: turn, dirty: true}
+func newWatchWriter(w http.ResponseWriter, rd *reader) *watchWriter {
+	out := &watchWriter{w: w, control: http.NewResponseController(w), timeout: rd.s.cfg.WatchWriteTimeout, turn: rd.turn, dirty: true}
+	out.batch = rd.s.newBatchWriter(out, rd.payer)
+	return out
 }
 
-// next is the buffer to which the next frame is to be appended; add takes it back.
-func (w *watchWriter) next() []byte {
-	if w.buf == nil {
-		w.buf = watchBuffers.Get().(*[]byte)
-	}
-	return *w.buf
-}
-
-// add takes the buffer with a frame appended, and writes it once it is large.
-func (w *watchWriter) add(buf []byte) error {
-	*w.buf = buf
-	if len(buf) < watchChunk {
-		return nil
-	}
-	return w.within(w.write)
+// add writes the parts of a frame, which may stay in a buffer until flush.
+func (w *watchWriter) add(parts ...[]byte) error {
+	w.dirty = true
+	return writeAll(w.batch, parts...)
 }
 
 // flush sends everything out.
 func (w *watchWriter) flush() error {
-	if w.buf == nil && !w.dirty {
+	if !w.dirty {
 		return nil
 	}
-	return w.within(func() error {
-		if err := w.write(); err != nil {
-			return err
-		}
-		w.dirty = false
-		return w.control.Flush()
-	})
+	w.dirty = false
+	if err := w.batch.flush(); err != nil {
+		return err
+	}
+	return w.within(w.control.Flush)
 }
 
-func (w *watchWriter) write() error {
-	if w.buf == nil {
-		return nil
+// Write is for the batchWriter.
+func (w *watchWriter) Write(p []byte) (written int, err error) {
+	for chunk := range slices.Chunk(p, patientChunk) {
+		err = w.within(func() error {
+			n, err := writeFrames(w.w, chunk)
+			written += n
+			return err
+		})
+		if err != nil {
+			break
+		}
 	}
-	w.dirty = true
-	_, err := w.w.Write(*w.buf)
-	// After an error, HTTP/2 may still read from the buffer. One that a large object has
-	// made large must not stay in memory.
-	if err == nil && cap(*w.buf) <= 4*watchChunk {
-		*w.buf = (*w.buf)[:0]
-		watchBuffers.Put(w.buf)
-	}
-	w.buf = nil
-	return err
+	return written, err
 }
 
 // within runs do with a timeout. It sets a write deadline only when that has expired: in HTTP/2

@@ -4,16 +4,15 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestIdleWatchHoldsNoBuffer: thousands of watches wait for changes that are rare.
 func TestIdleWatchHoldsNoBuffer(t *testing.T) {
 	client := httptest.NewRecorder()
-	w := newWatchWriter(client, time.Minute, nil)
+	w := newWatchWriter(client, &reader{s: newFixture(t).server})
 	want := ""
-	for _, frame := range []string{"a", "b", strings.Repeat("c", watchChunk), "d"} {
-		if err := w.add(append(w.next(), frame...)); err != nil {
+	for _, frame := range []string{"a", "b", strings.Repeat("c", batchBytes), "d"} {
+		if err := w.add([]byte(frame)); err != nil {
 			t.Fatal(err)
 		}
 		want += frame
@@ -21,8 +20,8 @@ func TestIdleWatchHoldsNoBuffer(t *testing.T) {
 	if err := w.flush(); err != nil {
 		t.Fatal(err)
 	}
-	if w.buf != nil {
-		t.Errorf("it keeps %d bytes", cap(*w.buf))
+	if w.batch.buf != nil {
+		t.Errorf("it keeps %d bytes", cap(*w.batch.buf))
 	}
 	if client.Body.String() != want || !client.Flushed {
 		t.Errorf("%d bytes came, want %d; flushed: %t", client.Body.Len(), len(want), client.Flushed)

@@ -12,16 +12,14 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // WriteConfig is the settings of the write side.
 type WriteConfig struct {
-	// MaxBufferedBytes bounds the memory for the bodies of all writes that this replica
-	// is receiving or handling. Only bytes that have arrived count. No client may use
-	// more than what is still free for others; beyond that its writes are answered with
-	// 429.
+	// MaxBufferedBytes is the most that the memory budget has for large bodies.
 	MaxBufferedBytes int64
 	// MaxStateBytes is how large users may make the state, by fsm's View.Size; 0: there is
 	// no bound. The setting of the leader counts.
@@ -81,15 +79,13 @@ func (c *WriteConfig) Validate() error {
 
 // writer is the state of a Server's write side.
 type writer struct {
-	bytes  *shares // of the bodies that this replica holds
-	turns  *turns  // of what the leader is handling for this replica
+	turns  *turns // of what the leader is handling for this replica
 	random lockedSource
 
 	counters counterQueues
 }
 
 func (w *writer) init(s *Server) {
-	w.bytes = newShares(s.cfg.Write.MaxBufferedBytes)
 	w.turns = newTurns(s.cfg.Write.MaxAtOnce, &s.metrics.flows)
 	w.random.r = s.cfg.Write.Rand
 }
@@ -121,16 +117,24 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		s.writeError(w, r, err)
 		return
 	}
-	if grown := int64(len(body) - received); grown > 0 { // YAML with aliases
-		who := identityFrom(r.Context()).Payer()
-		if !s.writes.bytes.take(who, grown) {
-			s.writeError(w, r, errBodiesHeld)
+	caller := identityFrom(r.Context())
+	if grown := int64(len(body) - received); grown > firstBuffer { // YAML with aliases
+		g, err := s.memory.requests.take(caller.Payer(), 2*grown)
+		if err != nil {
+			s.writeError(w, r, err)
 			return
 		}
-		defer s.writes.bytes.give(who, grown)
+		defer g.Release()
+	}
+	var reserved *budget.Grant // before the change is made, while a 429 is still true
+	defer func() { reserved.Release() }()
+	if size := s.responseBytes(info, r.Header.Get("Accept"), contentType, body); size >= largeResponse {
+		if reserved, err = s.memory.responses.wait(r.Context(), caller.Payer(), size); err != nil {
+			s.writeError(w, r, err)
+			return
+		}
 	}
 
-	caller := identityFrom(r.Context())
 	req := &wire.Request{
 		Method: r.Method, Path: r.URL.Path, RawQuery: r.URL.RawQuery,
 		Header: make(map[string][]string, len(forwardedHeaders)),
@@ -182,7 +186,9 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		header[http.CanonicalHeaderKey(name)] = values
 	}
 	addWarnings(header, warnings)
-	s.writeBody(w, r, resp.Status, contentType, resp.Body)
+	g := reserved
+	reserved = nil
+	s.writeReserved(w, r, resp.Status, contentType, resp.Body, g)
 }
 
 // errNoTurn is the answer to a write that nobody has begun with.

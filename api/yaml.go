@@ -17,13 +17,30 @@ import (
 // value: the parser makes some hundred bytes out of each.
 const maxYAMLMarks = 200_000
 
-// yamlToJSON converts a document whose JSON has at most limit bytes. Keys that
-// are given twice are returned apart from its errors.
-func yamlToJSON(data []byte, limit int64) (converted []byte, strict []error, err error) {
-	marks := 0
+func yamlMarks(data []byte) (marks int) {
 	for _, mark := range []string{"\n", ",", "[", "{", "- ", "? ", ": "} {
 		marks += bytes.Count(data, []byte(mark))
 	}
+	return marks
+}
+
+// yamlAnchor matches what may be an anchor, without which there is no alias.
+var yamlAnchor = regexp.MustCompile(`&[\w-]`)
+
+// yamlWorkBytes estimates the memory of yamlToJSON.
+func yamlWorkBytes(data []byte) int64 {
+	const perMark, perByte = 512, 8
+	size := int64(perMark*min(yamlMarks(data), maxYAMLMarks) + perByte*len(data))
+	if bytes.IndexByte(data, '*') >= 0 && yamlAnchor.Match(data) {
+		size += resource.MaxWeight
+	}
+	return size
+}
+
+// yamlToJSON converts a document whose JSON has at most limit bytes. Keys that
+// are given twice are returned apart from its errors.
+func yamlToJSON(data []byte, limit int64) (converted []byte, strict []error, err error) {
+	marks := yamlMarks(data)
 	if marks > maxYAMLMarks {
 		return nil, nil, fmt.Errorf("%w: YAML with %d line breaks and structural characters, limit is %d; send JSON", resource.ErrTooHeavy, marks, maxYAMLMarks)
 	}

@@ -51,6 +51,7 @@ func NewDecoder(maxBytes int) *Decoder {
 const (
 	decodedFactor = 4
 	customFactor  = 16 // maps take more than structs
+	weightFactor  = 2  // for the unused capacity of slices and maps
 	decodedBase   = 1024
 )
 
@@ -69,6 +70,9 @@ func (d *Decoder) Decode(o *fsm.Object) (runtime.Object, error) {
 	d.add(o, obj)
 	return obj, nil
 }
+
+// Has reports whether Decode would find the object in the cache.
+func (d *Decoder) Has(o *fsm.Object) bool { return d.get(o) != nil }
 
 // Bytes returns the estimated size of what is remembered.
 func (d *Decoder) Bytes() int {
@@ -97,7 +101,9 @@ func (d *Decoder) get(o *fsm.Object) *decoded {
 
 func (d *Decoder) add(o *fsm.Object, obj runtime.Object) {
 	cost := decodedBase + decodedFactor*len(o.Data)
-	if _, ok := obj.(*Custom); ok {
+	if len(o.Data) >= LargeObject && d.maxBytes > 0 { // its shape matters more than its size
+		cost = decodedBase + weightFactor*int(Weight(o))
+	} else if _, ok := obj.(*Custom); ok {
 		cost = decodedBase + customFactor*len(o.Data)
 	}
 	if o.Modified == 0 || cost > d.maxBytes { // 0: not from a store

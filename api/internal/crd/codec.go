@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
-	"iter"
 	"slices"
 
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema"
@@ -128,21 +127,6 @@ func (v *version) Show(stored []*fsm.Object) ([]*fsm.Object, error) {
 		}
 	}
 	return shown, v.showBatch(batch)
-}
-
-// Prefetch converts, in batches, as many of the objects as the cache will hold. It is for callers
-// that go on to show them one by one.
-func Prefetch(k *resource.Kind, objects iter.Seq[*fsm.Object]) error {
-	var first []*fsm.Object
-	size := 0
-	for o := range objects {
-		if size += entryBytes + len(o.Data); size > convertedBytes/2 {
-			break
-		}
-		first = append(first, o)
-	}
-	_, err := k.Codec.Show(first)
-	return err
 }
 
 func (v *version) isOwn(o *fsm.Object) bool {

@@ -33,8 +33,10 @@ type Catalog struct {
 	Remote func() []Remote
 
 	virtual  []*resource.Kind
-	openAPI  *memo.Cache[string, []byte] // compressed
-	building chan struct{}               // one OpenAPI document at a time: they take much memory
+	parts    *memo.Cache[string, *part]
+	building chan struct{} // one OpenAPI document at a time: they take much memory
+	// bodies are the OpenAPI documents by name and hash, for as long as a request uses them.
+	bodies *sync.Map // of weak.Pointer[Body]
 
 	mu     sync.Mutex
 	newest *Documents
@@ -44,22 +46,33 @@ type Catalog struct {
 func New(virtual []*resource.Kind) *Catalog {
 	return &Catalog{
 		Remote: func() []Remote { return nil }, virtual: virtual,
-		openAPI: memo.New[string, []byte](openAPIBytes), building: make(chan struct{}, 1),
+		parts: memo.New[string, *part](openAPIBytes), building: make(chan struct{}, 1), bodies: new(sync.Map),
 	}
 }
 
 // Documents are the responses of discovery by path. They are read-only.
 type Documents struct {
 	Plain, Aggregated map[string]Document
+	// V3Index is the document at /openapi/v3.
+	V3Index *Body
 
-	kinds  *resource.Registry
-	remote []Remote
+	kinds   *resource.Registry
+	remote  []Remote
+	encoded *memo.Cache[[2]string, *Body] // by path and media type
+}
+
+// Encoded returns a plain document in another media type than JSON. It is encoded once.
+func (d *Documents) Encoded(path, mediaType string, encode func(runtime.Object) ([]byte, error)) (*Body, error) {
+	return d.encoded.Build([2]string{path, mediaType}, func() (*Body, int, error) {
+		data, err := encode(d.Plain[path].Object)
+		return literal(data), len(data), err
+	})
 }
 
 // Document is one response.
 type Document struct {
 	Object runtime.Object
-	JSON   []byte
+	JSON   *Body
 	Hash   string
 }
 
@@ -85,8 +98,12 @@ func (c *Catalog) Discovery(kinds *resource.Registry) (*Documents, error) {
 			plain["/apis/"+gv.String()] = &metav1.APIResourceList{GroupVersion: gv.String(), APIResources: gv.plain}
 		}
 	}
-	d := &Documents{kinds: kinds, remote: remote}
-	var err error
+	d := &Documents{kinds: kinds, remote: remote, encoded: memo.New[[2]string, *Body](openAPIBytes)}
+	index, err := V3Index(kinds, remote)
+	if err != nil {
+		return nil, err
+	}
+	d.V3Index = literal(index)
 	if d.Plain, err = encode(plain, "v1"); err != nil {
 		return nil, err
 	}
@@ -108,7 +125,7 @@ func encode(objs map[string]runtime.Object, apiVersion string) (map[string]Docum
 		}
 		data = append(data, '\n')
 		sum := sha256.Sum256(data)
-		docs[path] = Document{Object: obj, JSON: data, Hash: hex.EncodeToString(sum[:16])}
+		docs[path] = Document{Object: obj, JSON: literal(data), Hash: hex.EncodeToString(sum[:16])}
 	}
 	return docs, nil
 }

@@ -1,35 +1,35 @@
 package discovery
 
 import (
-	"bytes"
-	"compress/flate"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
+	"slices"
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apiextensions-apiserver/pkg/controller/openapi/builder"
-	"k8s.io/kube-openapi/pkg/spec3"
 
 	"github.com/shepherd-project/shepherd/api/openapi"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// openAPIBytes limits the cache of OpenAPI documents.
+// openAPIBytes limits the cache of the parts of OpenAPI documents.
 const openAPIBytes = 16 << 20
 
 // Spec is a document. Its hash is the same on every server, and known without its body.
 type Spec struct {
 	Hash string
-	Body func(context.Context) ([]byte, error)
+	Body func(context.Context, Reserve) (*Body, error)
 }
 
+// Reserve waits for the memory to build the schemas of a stored CRD.
+type Reserve func(crd *fsm.Object) (release func(), err error)
+
 // Static is a document that is built already.
-func Static(hash string, body []byte) Spec {
-	return Spec{hash, func(context.Context) ([]byte, error) { return body, nil }}
+func Static(hash string, body *Body) Spec {
+	return Spec{hash, func(context.Context, Reserve) (*Body, error) { return body, nil }}
 }
 
 // hashOf changes with the kinds' CRDs and with the build.
@@ -54,7 +54,7 @@ func customPaths(kinds *resource.Registry) map[string][]*resource.Kind {
 }
 
 // V3Index returns the document at /openapi/v3.
-func (c *Catalog) V3Index(kinds *resource.Registry) ([]byte, error) {
+func V3Index(kinds *resource.Registry, remote []Remote) ([]byte, error) {
 	type entry struct {
 		URL string `json:"serverRelativeURL"`
 	}
@@ -65,7 +65,7 @@ func (c *Catalog) V3Index(kinds *resource.Registry) ([]byte, error) {
 	for path, kinds := range customPaths(kinds) {
 		paths[path] = entry{"/openapi/v3/" + path + "?hash=" + hashOf(kinds...)}
 	}
-	for _, r := range c.Remote() {
+	for _, r := range remote {
 		path := "apis/" + r.Group + "/" + r.Version.Version
 		if delete(paths, path); r.OpenAPIURL != "" {
 			paths[path] = entry{r.OpenAPIURL}
@@ -76,32 +76,26 @@ func (c *Catalog) V3Index(kinds *resource.Registry) ([]byte, error) {
 
 // V3 returns the document of a group version, such as "apis/apps/v1".
 func (c *Catalog) V3(kinds *resource.Registry, path string) (Spec, bool) {
-	if body, ok := openapi.V3(path); ok {
-		return Static(openapi.Hash(path), body), true
+	if hash := openapi.Hash(path); slices.Contains(openapi.V3Paths(), path) {
+		return c.joined("v3", hash, concatenate, []source{{name: "v3 " + path, build: func() (*part, error) {
+			data, _ := openapi.V3(path)
+			return packWhole(data)
+		}}}), true
 	}
 	custom := customPaths(kinds)[path]
-	hash := hashOf(custom...)
-	return Spec{hash, func(ctx context.Context) ([]byte, error) {
-		var body bytes.Buffer
-		err := c.writeCached(ctx, &body, "v3 "+hash, func() ([]byte, error) { return buildV3(custom) })
-		return body.Bytes(), err
-	}}, len(custom) > 0
+	return c.joined("v3", hashOf(custom...), joinJSON(`},"components":{"schemas":{`, "}}}"), customSources("v3", custom, buildV3)), len(custom) > 0
 }
 
-func buildV3(kinds []*resource.Kind) ([]byte, error) {
-	var docs []*spec3.OpenAPI
-	for _, k := range kinds {
-		doc, err := build(k, builder.BuildOpenAPIV3, false)
-		if err != nil {
-			return nil, err
-		}
-		docs = append(docs, doc)
-	}
-	merged, err := builder.MergeSpecsV3(docs...)
+func buildV3(k *resource.Kind) (*part, error) {
+	doc, err := build(k, builder.BuildOpenAPIV3, false)
 	if err != nil {
 		return nil, err
 	}
-	return merged.MarshalJSON()
+	info, err := json.Marshal(doc.Info)
+	if err != nil {
+		return nil, err
+	}
+	return packJSON(fmt.Sprintf(`{"openapi":%q,"info":%s,"paths":{`, doc.Version, info), doc.Paths.Paths, doc.Components.Schemas)
 }
 
 func build[T any](k *resource.Kind, with func(*apiextensionsv1.CustomResourceDefinition, string, builder.Options) (T, error), v2 bool) (doc T, err error) {
@@ -113,32 +107,4 @@ func build[T any](k *resource.Kind, with func(*apiextensionsv1.CustomResourceDef
 		return doc, fmt.Errorf("OpenAPI of %s: %w", k.GroupResource(), err)
 	}
 	return doc, nil
-}
-
-// writeCached appends what build returns, from the cache if it is there.
-func (c *Catalog) writeCached(ctx context.Context, to *bytes.Buffer, key string, build func() ([]byte, error)) error {
-	select {
-	case c.building <- struct{}{}:
-		defer func() { <-c.building }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if packed, ok := c.openAPI.Get(key); ok {
-		_, err := io.Copy(to, flate.NewReader(bytes.NewReader(packed)))
-		return err
-	}
-	data, err := build()
-	if err != nil {
-		return err
-	}
-	var packed bytes.Buffer
-	zip, err := flate.NewWriter(&packed, flate.BestSpeed)
-	if err != nil {
-		return err
-	}
-	_, err = io.MultiWriter(to, zip).Write(data)
-	if err = errors.Join(err, zip.Close()); err == nil {
-		c.openAPI.Add(key, bytes.Clone(packed.Bytes()), packed.Len())
-	}
-	return err
 }

@@ -1,9 +1,8 @@
 package discovery
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -23,36 +22,46 @@ import (
 // kind: a changed CRD rebuilds only its own, and the whole is never in memory as a tree.
 func (c *Catalog) V2(kinds *resource.Registry, protobuf bool) Spec {
 	custom := slices.DeleteFunc(kinds.Served(), func(k *resource.Kind) bool { return k.Definition == nil })
-	switch hash := hashOf(custom...); {
-	case protobuf:
-		return Spec{hash + "-pb", func(ctx context.Context) ([]byte, error) { return c.v2Protobuf(ctx, custom) }}
-	case len(custom) == 0:
-		return Static(hash, openapi.V2JSON())
-	default:
-		return Spec{hash, func(ctx context.Context) ([]byte, error) { return c.v2JSON(ctx, custom) }}
+	if protobuf { // a protobuf reader merges the parts
+		builtin := source{name: "v2 protobuf", build: func() (*part, error) { return packWhole(openapi.V2Proto()) }}
+		return c.joined("v2", hashOf(custom...)+"-pb", concatenate, append([]source{builtin}, customSources("v2 protobuf", custom, buildV2Protobuf)...))
 	}
+	if len(custom) == 0 {
+		return c.joined("v2", hashOf(), concatenate, []source{{name: "v2 whole", build: func() (*part, error) { return packWhole(openapi.V2JSON()) }}})
+	}
+	builtin := source{name: "v2", build: func() (*part, error) { return packV2(openapi.V2JSON()) }}
+	return c.joined("v2", hashOf(custom...), joinJSON(`},"definitions":{`, "}}"), append([]source{builtin}, customSources("v2", custom, buildV2JSON)...))
 }
 
-// v2Protobuf appends the parts: a protobuf reader merges them.
-func (c *Catalog) v2Protobuf(ctx context.Context, custom []*resource.Kind) ([]byte, error) {
-	body := bytes.NewBuffer(openapi.V2Proto())
-	for _, k := range custom {
-		err := c.writeCached(ctx, body, "v2 protobuf "+hashOf(k), func() ([]byte, error) {
-			data, err := buildV2(k)
-			if err != nil {
-				return nil, err
-			}
-			doc, err := openapiv2.ParseDocument(data)
-			if err != nil {
-				return nil, err
-			}
-			return proto.Marshal(&openapiv2.Document{Paths: doc.Paths, Definitions: doc.Definitions})
-		})
-		if err != nil {
-			return nil, err
-		}
+func buildV2Protobuf(k *resource.Kind) (*part, error) {
+	data, err := buildV2(k)
+	if err != nil {
+		return nil, err
 	}
-	return body.Bytes(), nil
+	doc, err := openapiv2.ParseDocument(data)
+	if err == nil {
+		data, err = proto.Marshal(&openapiv2.Document{Paths: doc.Paths, Definitions: doc.Definitions})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return packWhole(data)
+}
+
+func buildV2JSON(k *resource.Kind) (*part, error) {
+	data, err := buildV2(k)
+	if err != nil {
+		return nil, err
+	}
+	return packV2(data)
+}
+
+func packV2(data []byte) (*part, error) {
+	var doc swagger
+	if err := json.Unmarshal(data, &doc); err != nil {
+		return nil, err
+	}
+	return packJSON(fmt.Sprintf(`{"swagger":%q,"info":%s,"paths":{`, doc.Swagger, doc.Info), doc.Paths, doc.Definitions)
 }
 
 // swagger is a document whose paths and definitions stay encoded.
@@ -61,24 +70,6 @@ type swagger struct {
 	Info        json.RawMessage            `json:"info"`
 	Paths       map[string]json.RawMessage `json:"paths"`
 	Definitions map[string]json.RawMessage `json:"definitions"`
-}
-
-func (c *Catalog) v2JSON(ctx context.Context, custom []*resource.Kind) ([]byte, error) {
-	var doc swagger
-	var part bytes.Buffer
-	for _, k := range custom {
-		part.Reset()
-		if err := c.writeCached(ctx, &part, "v2 "+hashOf(k), func() ([]byte, error) { return buildV2(k) }); err != nil {
-			return nil, err
-		}
-		if err := json.Unmarshal(part.Bytes(), &doc); err != nil { // it adds to the maps
-			return nil, err
-		}
-	}
-	if err := json.Unmarshal(openapi.V2JSON(), &doc); err != nil {
-		return nil, err
-	}
-	return json.Marshal(doc)
 }
 
 var builtinDefinitions = sync.OnceValues(func() (sets.Set[string], error) {

@@ -1,0 +1,195 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// exhaust takes all that a client can get of a pool.
+func (f *fixture) exhaust(p memoryPool, payer string) (release func()) {
+	var grants []*budget.Grant
+	_, capacity, _ := p.Usage()
+	for size := capacity / 2; size > 0; size /= 2 {
+		if g := p.TryTake(payer, size); g != nil {
+			grants = append(grants, g)
+		}
+	}
+	return func() {
+		for _, g := range grants {
+			g.Release()
+		}
+	}
+}
+
+func (f *fixture) awaitNothingCharged() {
+	f.t.Helper()
+	for _, p := range f.server.metrics.memory.pools {
+		until(f.t.(*testing.T), "all of "+p.name+" is returned", func() bool { used, _, _ := p.Usage(); return used == 0 })
+	}
+}
+
+func (f *fixture) putLarge(name, letter string, size int) {
+	c := testConfigMap("default", name, map[string]string{"large": "true"})
+	c.Data = map[string]string{"a": strings.Repeat(letter, size)}
+	if old := f.store.View().Get(fsm.Key{Resource: "configmaps", Namespace: "default", Name: name}); old != nil {
+		c.UID = types.UID(old.UID)
+		f.change(c)
+		return
+	}
+	f.put(c)
+}
+
+const (
+	asTable    = ";as=Table;g=meta.k8s.io;v=v1"
+	asMetaList = ";as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
+)
+
+// TestLargeRequestsWaitForMemory: each is queued, gets 429 at its timeout, and succeeds once there
+// is memory. Small requests and other clients go on meanwhile.
+func TestLargeRequestsWaitForMemory(t *testing.T) {
+	large := `{"metadata":{"name":"new"},"data":{"a":"` + strings.Repeat("x", 100<<10) + `"}}`
+	for _, c := range []struct{ pool, method, path, contentType, body string }{
+		{"work", "GET", configMaps + "/large?", "", ""},
+		{"responses", "GET", configMaps + "/large?", "", ""},
+		{"work", "GET", configMaps + "?labelSelector=large", "", ""},
+		{"responses", "GET", "/openapi/v2?", "", ""},
+		{"responses", "GET", "/metrics?", "", ""},
+		{"bodies", "POST", configMaps + "?", typeJSON, large},
+		{"responses", "POST", configMaps + "?", typeJSON, large},
+		{"work", "POST", configMaps + "?", typeJSON, large},
+		{"work", "POST", configMaps + "?", typeYAML, "metadata: {name: new}"},
+		{"work", "PATCH", configMaps + "/large?", strategic, `{"data":{"b":"c"}}`},
+		{"work", "PATCH", configMaps + "/small?", jsonPatch, `[{"op":"c\u006fpy","from":"/data/a","path":"/data/b"}]`},
+		{"responses", "DELETE", configMaps + "?", "", ""},
+		{"work", "DELETE", configMaps + "/large?", "", ""},
+	} {
+		t.Run(fmt.Sprint(c.pool, " ", c.method, " ", c.path), func(t *testing.T) {
+			f := newFixture(t)
+			f.putLarge("large", "x", 100<<10)
+			f.putLarge("small", "x", 1)
+			m := f.server.memory
+			pool := map[string]memoryPool{"work": m.work, "bodies": m.bodies, "responses": m.responses}[c.pool]
+			release := f.exhaust(pool, "admin")
+			if c.method == "GET" { // a write's timeout can also end at the leader
+				r := f.do(c.method, c.path+"&timeout=200ms", c.contentType, c.body)
+				if r.code != http.StatusGatewayTimeout && (r.code != 429 || r.header.Get("Retry-After") == "") {
+					t.Errorf("got %d %.200s", r.code, r.body)
+				}
+			}
+			done := make(chan reply, 1)
+			go func() { done <- f.do(c.method, c.path, c.contentType, c.body) }()
+			until(t, "it is queued", func() bool { _, _, waiting := pool.Usage(); return waiting == 1 })
+			f.want(f.do("GET", configMaps+"/small", "", ""), 200, "")
+			f.want(f.as("node:w1", "GET", "/openapi/v3/api/v1", "", ""), 200, "")
+			release()
+			if r := <-done; r.code >= 300 {
+				t.Errorf("got %d %.200s", r.code, r.body)
+			}
+			f.awaitNothingCharged()
+		})
+	}
+}
+
+func TestBudgetFollowsTheLimit(t *testing.T) {
+	var limit, quota atomic.Int64
+	limit.Store(1 << 30)
+	quota.Store(1 << 20)
+	f := newFixture(t, func(c *Config) { c.MemoryLimit, c.StorageQuota = &limit, &quota })
+	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"}}`), 201, "")
+	quota.Store(1)
+	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"b"}}`), 507, "storage quota")
+	f.awaitNothingCharged()
+	defer f.server.memory.requests.TryTake("admin", 10<<20).Release()
+	f.want(f.do("GET", configMaps, "", ""), 200, "")
+	limit.Store(100 << 20)
+	f.want(f.do("GET", configMaps, "", ""), 429, "memory budget (requests)")
+	f.want(f.as("node:w1", "GET", "/api/v1/nodes", "", ""), 200, "")
+}
+
+// TestWatchersShareAnEvent has watches of one client stall on an event that is larger than their
+// connections' buffers.
+func TestWatchersShareAnEvent(t *testing.T) {
+	const size, watches = 6 << 20, 8
+	f := newFixture(t)
+	from := f.revision()
+	f.putLarge("large", "\x01", size/6)
+	for range watches {
+		body := f.open(testContext(t), "admin", configMaps+"?watch=1&resourceVersion="+from, typeJSON).Body
+		defer body.Close()
+		if _, err := io.CopyN(io.Discard, body, 100); err != nil { // the event has begun
+			t.Fatal(err)
+		}
+	}
+	if used, _, _ := f.server.memory.responses.Usage(); used < size || used > 2*size {
+		t.Errorf("%d watches hold %d bytes of an event of %d", watches, used, size)
+	}
+}
+
+// TestSlowListPaysForReplacedObjects: it would otherwise keep a whole old state in memory.
+func TestSlowListPaysForReplacedObjects(t *testing.T) {
+	var limit atomic.Int64
+	limit.Store(200 << 20)
+	f := newFixture(t, func(c *Config) { c.MemoryLimit, c.WatchWriteTimeout = &limit, c.WatchMax })
+	const objects = 40
+	for i := range objects {
+		f.putLarge(numbered("c", i), "x", 1<<20-1)
+	}
+	resp := f.open(testContext(t), "admin", configMaps, typeProtobuf)
+	defer resp.Body.Close()
+	for i := range objects {
+		f.putLarge(numbered("c", i), "y", 1<<20-1)
+	}
+	f.overflow()
+	f.awaitNothingCharged()
+	if n, err := io.Copy(io.Discard, resp.Body); err == nil {
+		t.Errorf("all of %d bytes came", n)
+	}
+}
+
+func TestTablesAndMetadataSayTheSameInEachText(t *testing.T) {
+	f := newFixture(t)
+	for i := range 501 {
+		f.putLarge(numbered("c", i), "x", 1)
+	}
+	f.putLarge("large", "x", 100<<10)
+	for _, shape := range []string{asTable, asMetaList} {
+		for path, want := range map[string]int{configMaps + "?includeObject=Object": 502, "/api/v1/namespaces/none/configmaps?": 0} {
+			_, plain := f.get("admin", path, typeJSON+shape)
+			var list struct{ Rows, Items []json.RawMessage }
+			if err := json.Unmarshal(plain, &list); err != nil || len(list.Rows)+len(list.Items) != want {
+				t.Fatalf("%s %s: %v in %.300s", path, shape, err, plain)
+			}
+			if _, pretty := f.get("admin", path+"&pretty=1", typeJSON+shape); !bytes.Equal(pretty, indent(plain)) {
+				t.Errorf("%s %s indented: %.1000s", path, shape, pretty)
+			}
+			_, text := f.get("admin", path, typeYAML+shape)
+			got, gotErr := yaml.YAMLToJSON(text)
+			if same, err := yaml.YAMLToJSON(plain); gotErr != nil || err != nil || !bytes.Equal(got, same) {
+				t.Errorf("%s %s in YAML: %v, %v, %.1000s", path, shape, gotErr, err, text)
+			}
+		}
+	}
+	f.awaitNothingCharged()
+}
+
+func TestDryRunOfACollectionIsNotCached(t *testing.T) {
+	f := newFixture(t)
+	f.want(f.do("POST", configMaps, typeProtobuf, string(protobufBody(t, testConfigMap("default", "a", nil)))), 201, "")
+	f.want(f.do("PATCH", configMaps+"/a", strategic, `{"metadata":{"finalizers":["example.com/hold"]}}`), 200, "")
+	f.want(f.do("DELETE", configMaps+"?dryRun=All", "", ""), 200, "deletionTimestamp")
+	if r := f.do("GET", configMaps+"/a", "", ""); bytes.Contains(r.body, []byte("deletionTimestamp")) {
+		t.Errorf("got %s", r.body)
+	}
+}

@@ -1,0 +1,122 @@
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"net/url"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/jsontext"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// How many copies of an object are live at once, by the work that is done on it.
+const (
+	copiesToRead    = 2
+	copiesToFormat  = 8 // as YAML or indented
+	copiesToConvert = 6 // by a webhook
+	copiesToStore   = 3
+	copiesToPatch   = 5
+	copiesToApply   = 12
+)
+
+// copyBytes estimates one copy of an object, decoded and as JSON. A small object counts as
+// nothing: it is part of what any request takes.
+func copyBytes(o *fsm.Object) int64 {
+	if o == nil || len(o.Data) < resource.LargeObject {
+		return 0
+	}
+	return resource.Weight(o) + jsontext.Size(o.Data)
+}
+
+// bodyCopyBytes is copyBytes for a body that is decoded into obj, or without a type.
+func bodyCopyBytes(contentType string, body []byte, obj runtime.Object) int64 {
+	if len(body) < resource.LargeObject {
+		return 0
+	}
+	if _, raw, err := resource.Open(body); err == nil && obj != nil {
+		return resource.ProtobufWeight(raw, obj) + jsontext.Size(body)
+	} else if strings.Contains(contentType, "protobuf") { // an envelope that names no kind
+		return resource.MaxWeight
+	}
+	weight := resource.JSONWeight(body, nil)
+	if obj != nil {
+		weight = max(weight, resource.JSONWeight(body, obj))
+	}
+	return weight + jsontext.Size(body)
+}
+
+// workBytes estimates the memory that the leader needs to plan, propose and answer a write.
+func (w *write) workBytes() int64 {
+	contentType, copies := strings.ToLower(w.header("Content-Type")), int64(copiesToStore)
+	var bytes int64
+	if len(w.req.Body) >= resource.LargeObject {
+		obj, _ := bodyObject(w.info)
+		bytes = bodyCopyBytes(contentType, w.req.Body, obj)
+	}
+	if w.info.Name != "" {
+		bytes += copyBytes(w.s.cfg.Store.View().Get(w.key()))
+	}
+	switch {
+	case strings.Contains(contentType, string(types.ApplyYAMLPatchType)):
+		copies = copiesToApply
+	case w.info.Verb == "patch":
+		copies = copiesToPatch
+	}
+	if mayCopy(contentType, w.req.Body) {
+		bytes += resource.MaxWeight
+	}
+	if w.info.Kind.Definition.HasWebhook() {
+		copies += copiesToConvert
+	}
+	if isFormatted(w.header("Accept"), w.info.Query) {
+		copies += copiesToFormat
+	}
+	return copies * bytes
+}
+
+// mayCopy reports whether a body could be a JSON patch that copies: a short one can double an
+// object many times.
+func mayCopy(contentType string, body []byte) bool {
+	return strings.Contains(contentType, string(types.JSONPatchType)) && (bytes.Contains(body, []byte(`"copy"`)) || bytes.Contains(body, []byte(`\u006`)) || bytes.Contains(body, []byte(`\u007`)))
+}
+
+func isFormatted(accept string, query url.Values) bool {
+	media, _ := negotiate(accept, shapesAny)
+	return media.form == formYAML || isPretty(query)
+}
+
+// payer is whose share of the leader a write takes.
+func (w *write) payer() string { return cmp.Or(w.req.Payer, w.caller.User) }
+
+// reserveWork waits for the memory of a write. A small one needs none.
+func (w *write) reserveWork(ctx context.Context) (*budget.Grant, error) {
+	bytes := w.workBytes()
+	if bytes == 0 {
+		return nil, nil
+	}
+	return w.s.memory.work.wait(ctx, w.payer(), bytes)
+}
+
+// responseBytes estimates the response to a write, on the server that forwards it.
+func (s *Server) responseBytes(info requestInfo, accept, contentType string, body []byte) int64 {
+	bytes := jsontext.Size(body)
+	if info.Name != "" {
+		if live := s.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)); live != nil && len(live.Data) >= resource.LargeObject {
+			bytes += jsontext.Size(live.Data)
+		}
+	}
+	if info.Verb == "deletecollection" || mayCopy(strings.ToLower(contentType), body) {
+		bytes += maxCollectionAnswer
+	}
+	if isFormatted(accept, info.Query) {
+		bytes *= jsontext.Growth
+	}
+	return bytes
+}
