@@ -147,7 +147,7 @@ func (a *admitter) admitDraft(d draft) {
 
 // nearlyFull: owners share no command, so that plan.fit can judge each.
 func (a *admitter) nearlyFull() bool {
-	limit := a.w.config.MaxStateBytes
+	limit := a.w.config.maxStateBytes()
 	return limit > 0 && limit-a.w.view.Size() < 2*quotaBatchBytes
 }
 

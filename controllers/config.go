@@ -3,6 +3,7 @@ package controllers
 import (
 	"fmt"
 	"net/netip"
+	"sync/atomic"
 	"time"
 )
 
@@ -28,6 +29,8 @@ type Config struct {
 	// MaxStateBytes is how large new objects of controllers may make the state, by fsm's
 	// View.Size; 0: there is no bound.
 	MaxStateBytes int64
+	// StorageQuota replaces MaxStateBytes with a value that may change. It may be nil.
+	StorageQuota *atomic.Int64
 
 	// ClusterCIDR is divided into ranges of pod addresses, one for each node; their
 	// prefix has NodeMask bits. ServiceCIDR holds the cluster IPs. Its first address
@@ -131,4 +134,12 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("controllers: node mask must be between %d and 30, not %d", c.ClusterCIDR.Bits(), c.NodeMask)
 	}
 	return nil
+}
+
+// maxStateBytes is the present limit of the state for controllers; 0 is none.
+func (c *Config) maxStateBytes() int64 {
+	if c.StorageQuota != nil {
+		return c.StorageQuota.Load()
+	}
+	return c.MaxStateBytes
 }

@@ -20,7 +20,7 @@ import (
 //
 // A client without a certificate gets few streams and small buffers.
 func ServeHTTP2(srv *http.Server, cfg *http2.Server) error {
-	strangers := &http2.Server{MaxConcurrentStreams: 8, MaxUploadBufferPerConnection: 64 << 10, MaxUploadBufferPerStream: 64 << 10, IdleTimeout: 10 * time.Second}
+	strangers := &http2.Server{MaxConcurrentStreams: 8, MaxUploadBufferPerConnection: 64 << 10, MaxUploadBufferPerStream: 64 << 10, MaxReadFrameSize: 16 << 10, IdleTimeout: 10 * time.Second}
 	for _, c := range []*http2.Server{cfg, strangers} {
 		if err := http2.ConfigureServer(srv, c); err != nil {
 			return fmt.Errorf("configure HTTP/2: %w", err)
@@ -42,8 +42,8 @@ func ServeHTTP2(srv *http.Server, cfg *http2.Server) error {
 
 const (
 	// maxWaiting is how many bytes may wait to be sent on one connection. A Write
-	// beyond that has to wait.
-	maxWaiting = 64 << 10
+	// beyond that has to wait, and a larger one is not copied.
+	maxWaiting = 16 << 10
 	// closePatience is how long a closed connection may still take to send what was
 	// written before.
 	closePatience = time.Second
@@ -69,7 +69,7 @@ type secureConn interface {
 	ConnectionState() tls.ConnectionState
 }
 
-// writeBuffers are of at most maxWaiting bytes and one Write.
+// writeBuffers are of at most twice maxWaiting bytes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // NewCoalescingConn takes over the connection. Close the CoalescingConn, not conn.
@@ -83,6 +83,9 @@ func NewCoalescingConn(conn secureConn) *CoalescingConn {
 func (c *CoalescingConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if len(p) > maxWaiting {
+		return c.writeThroughLocked(p)
+	}
 	for c.err == nil && c.waiting != nil && len(*c.waiting) >= maxWaiting {
 		c.settled.Wait()
 	}
@@ -98,6 +101,28 @@ func (c *CoalescingConn) Write(p []byte) (int, error) {
 		go c.send()
 	}
 	return len(p), nil
+}
+
+// writeThroughLocked sends p itself, after what was written before. It unlocks meanwhile.
+func (c *CoalescingConn) writeThroughLocked(p []byte) (int, error) {
+	for c.err == nil && c.sending {
+		c.settled.Wait()
+	}
+	if c.err != nil {
+		return 0, c.err
+	}
+	c.sending = true
+	c.mu.Unlock()
+	n, err := c.secureConn.Write(p)
+	if err != nil {
+		c.fail(err)
+	}
+	c.mu.Lock()
+	if c.sending = c.waiting != nil; c.sending {
+		go c.send()
+	}
+	c.settled.Broadcast()
+	return n, err
 }
 
 // send sends until nothing waits.

@@ -97,6 +97,31 @@ func TestCoalescedWritesLeaveTogether(t *testing.T) {
 	})
 }
 
+func TestLargeWriteIsNotBuffered(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		held := &heldConn{mayGo: make(chan struct{})}
+		c := NewCoalescingConn(held)
+		large, done := bytes.Repeat([]byte("b"), maxWaiting+1), make(chan error, 1)
+		go func() {
+			_, err := io.Copy(struct{ io.Writer }{c}, io.MultiReader(bytes.NewReader([]byte("a")), bytes.NewReader(large), bytes.NewReader([]byte("c"))))
+			done <- err
+		}()
+		held.mayGo <- struct{}{}
+		synctest.Wait()
+		if len(done) > 0 {
+			t.Fatal("the large write has returned before it was sent")
+		}
+		close(held.mayGo)
+		if err := errors.Join(<-done, c.Close()); err != nil {
+			t.Error(err)
+		}
+		if _, all := held.written(); string(all) != "a"+string(large)+"c" {
+			t.Errorf("%d bytes, or another order", len(all))
+		}
+	})
+}
+
 // TestCoalescedWriteFailsLater: the error of sending is that of the next Write.
 func TestCoalescedWriteFailsLater(t *testing.T) {
 	t.Parallel()

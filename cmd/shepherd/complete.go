@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -109,17 +108,22 @@ func (s *settings) checkNumbers(bad complain) (good bool) {
 	return good
 }
 
-// completeMemory bounds the state by what this machine has.
+// completeMemory sizes a server by the memory that it may use.
 func (s *settings) completeMemory(bad complain) {
-	limit := &s.api.Write.MaxStateBytes
-	if *limit == 0 {
-		var si unix.Sysinfo_t
-		if err := unix.Sysinfo(&si); err != nil {
-			bad("max-state-bytes", "cannot detect this machine's memory size: %w; give a number", err)
-		}
-		*limit = int64(si.Totalram) * int64(si.Unit) / 10
+	var si unix.Sysinfo_t
+	if err := unix.Sysinfo(&si); err != nil {
+		bad("max-state-bytes", "cannot detect this machine's memory size: %w", err)
+		return
 	}
-	s.controllers.MaxStateBytes = api.StateReserve(*limit)
+	m := &serverMemory{machine: int64(si.Totalram) * int64(si.Unit), givenQuota: s.api.Write.MaxStateBytes}
+	limit, err := m.read()
+	if err != nil && s.isServer() {
+		s.warn("max-state-bytes", "cannot read the cgroup's memory limit, so all of this machine's memory is assumed: %v", err)
+	}
+	m.set(limit)
+	s.memory = m
+	s.api.MemoryLimit, s.api.StorageQuota, s.api.Write.MaxStateBytes = &m.limit, &m.quota, m.quota.Load()
+	s.controllers.StorageQuota, s.controllers.MaxStateBytes = &m.reserve, m.reserve.Load()
 }
 
 func (s *settings) completeNames(bad complain) {

@@ -38,6 +38,7 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 	var serverErr, agentErr error
 	if s.isServer() {
 		running.Go(func() { server.PaceGCWithin(uint64(s.api.Write.MaxStateBytes), ctx.Done()) })
+		running.Go(func() { s.memory.follow(ctx, logger) })
 		cfg, err := s.serverConfig(logger)
 		if err != nil {
 			return err
@@ -81,6 +82,12 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
 		Logger: logger,
 	}
+	if !s.isSet("max-clients") {
+		cfg.Port.MaxClients = min(cfg.Port.MaxClients, s.memory.connections())
+	}
+	if !s.isSet("max-connecting") {
+		cfg.Port.MaxStrangers = min(cfg.Port.MaxStrangers, s.memory.connections())
+	}
 	routes, err := listing.Whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
 	if err != nil {
 		return cfg, fmt.Errorf("list routes: %w", err)
@@ -93,6 +100,7 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 // found by the kernel.
 func (s *settings) listen(ctx context.Context) (net.Listener, error) {
 	config := net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 5 * time.Second, Count: 3}}
+	config.Control = limitUnsent
 	listener, err := config.Listen(ctx, "tcp", s.Addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("cannot listen on %s: another program uses this port, and `ss -ltnp` shows which; stop it, or choose another port with --addr (%w)", s.Addr, err)

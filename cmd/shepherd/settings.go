@@ -54,6 +54,8 @@ type settings struct {
 	TokenTTL       time.Duration
 	StopTimeout    time.Duration
 
+	memory *serverMemory // set by complete
+
 	port        port.Config
 	store       fsm.Config
 	cluster     cluster.Config
@@ -165,12 +167,12 @@ func (s *settings) clusterFlags(f *pflag.FlagSet) {
 	f.DurationVar(&s.TokenTTL, "token-ttl", join.DefaultTokenTTL, "lifetime of join tokens; the token files are renewed at half of it")
 	f.DurationVar(&s.StopTimeout, "stop-timeout", 15*time.Second, "timeout for a graceful shutdown")
 	f.DurationVar(&s.port.HandshakeTimeout, "handshake-timeout", s.port.HandshakeTimeout, "timeout for a TLS handshake")
-	f.IntVar(&s.port.MaxStrangers, "max-connecting", s.port.MaxStrangers, "maximum connections without a verified client certificate; capped at 25% of the available file descriptors")
+	f.IntVar(&s.port.MaxStrangers, "max-connecting", s.port.MaxStrangers, "maximum connections without a verified client certificate; capped at 25% of the available file descriptors, and by default at 4096 per GB of memory")
 	for _, old := range []string{"max-handshakes", "peer-handshakes"} { // in files of earlier versions
 		f.Int(old, 0, "no effect: --max-connecting limits handshakes")
 		_ = f.MarkDeprecated(old, "it has no effect: --max-connecting limits handshakes") // it fails for flags that are not there
 	}
-	f.IntVar(&s.port.MaxClients, "max-clients", s.port.MaxClients, "maximum client and agent connections; capped by the available file descriptors")
+	f.IntVar(&s.port.MaxClients, "max-clients", s.port.MaxClients, "maximum client and agent connections; capped by the available file descriptors, and by default at 4096 per GB of memory")
 	f.IntVar(&s.port.MaxPerNode, "max-node-connections", s.port.MaxPerNode, "maximum connections from one node's agent")
 	s.mayBeZero = append(s.mayBeZero, "dead-server-grace", "dead-joiner-grace")
 }
@@ -188,7 +190,7 @@ func (s *settings) apiFlags(f *pflag.FlagSet) {
 	a := &s.api
 	f.Int64Var(&a.MaxRequestBytes, "max-request-bytes", a.MaxRequestBytes, "maximum size of a request body")
 	f.IntVar(&a.DecoderBytes, "object-cache-bytes", a.DecoderBytes, "size of the cache of decoded objects")
-	f.IntVar(&a.EncoderBytes, "json-cache-bytes", a.EncoderBytes, "size of the cache of JSON-encoded objects")
+	f.IntVar(&a.EncoderBytes, "json-cache-bytes", a.EncoderBytes, "size of the cache of encoded objects")
 	f.DurationVar(&a.RequestTimeout, "request-timeout", a.RequestTimeout, "timeout for API requests, except watches and logs")
 	f.DurationVar(&a.RevisionWait, "revision-wait", a.RevisionWait, "timeout for a read that waits for a resourceVersion that this server has not reached")
 	f.DurationVar(&a.WatchMin, "watch-min", a.WatchMin, "minimum timeout of a watch without timeoutSeconds")
@@ -196,8 +198,8 @@ func (s *settings) apiFlags(f *pflag.FlagSet) {
 	f.DurationVar(&a.BookmarkInterval, "bookmark-interval", a.BookmarkInterval, "interval between watch bookmarks")
 	f.DurationVar(&a.WatchWriteTimeout, "watch-write-timeout", a.WatchWriteTimeout, "write timeout for watch events; a slower client is disconnected")
 	f.DurationVar(&a.StreamDialTimeout, "stream-timeout", a.StreamDialTimeout, "timeout for opening a stream to a node's agent, as for logs")
-	f.Int64Var(&a.Write.MaxBufferedBytes, "max-buffered-bytes", a.Write.MaxBufferedBytes, "memory limit for the bodies of all writes in flight")
-	f.Int64Var(&a.Write.MaxStateBytes, "max-state-bytes", 0, "storage quota: maximum memory for all objects of the cluster; writes that exceed it are rejected. A server needs about three times as much (default: 10% of this machine's memory)")
+	f.Int64Var(&a.Write.MaxBufferedBytes, "max-buffered-bytes", a.Write.MaxBufferedBytes, "memory limit for the bodies above 64 KB of all writes in flight; the memory budget may allow less")
+	f.Int64Var(&a.Write.MaxStateBytes, "max-state-bytes", 0, "storage quota: maximum memory for all objects of the cluster; writes that exceed it are rejected. A server needs about three times as much (default: 10% of the cgroup's memory limit, or of this machine's memory)")
 	f.DurationVar(&a.Write.DecisionTimeout, "decision-timeout", a.Write.DecisionTimeout, "timeout for processing one write on the leader")
 	f.IntVar(&a.Write.MaxPlans, "max-plans", a.Write.MaxPlans, "maximum attempts for a write that conflicts with concurrent changes")
 	f.Int32Var(&a.Write.Services.NodePortFirst, "node-port-first", a.Write.Services.NodePortFirst, "first port of the NodePort range")
