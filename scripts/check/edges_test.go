@@ -20,8 +20,9 @@ var allowed = map[string][]string{
 	"fsm":                      {},
 	"api/nodefeature":          {},
 	"api/wire":                 {},
-	"cluster":                  {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
-	"cluster/port":             {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                            // the last two in tests alone
+	"cluster":                  {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/internal/...", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
+	"cluster/internal/bulk":    {},
+	"cluster/port":             {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/storage":          {},
 	"cluster/join":             {"fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/backup":           {"fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
