@@ -19,7 +19,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	if err != nil {
 		return nil, fmt.Errorf("pipeline to %s: %w", id, err)
 	}
-	p := newPipeline(inner)
+	p := newPipeline(batchingPipeline{inner, t.layer.node.Load()})
 	go p.announceCommits(&t.commits)
 	return p, nil
 }

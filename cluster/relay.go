@@ -58,11 +58,12 @@ func (s *linkServer) relay(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, ErrUnknownServer.Error(), http.StatusNotFound)
 		return
 	}
-	out, err := t.layer.Dial(memberAt(member.ID, member.Address), n.timing.Transport) // checks who responds
+	out, err := t.layer.dialMember(to, member.Address, n.timing.Transport)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 		return
 	}
+	out = pacedWrites{t.layer.pace(out, to), out}
 	defer out.Close()
 	in, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -75,6 +76,15 @@ func (s *linkServer) relay(w http.ResponseWriter, r *http.Request) {
 	}
 	n.logger.Debug("a relayed connection ended", "to", to, "reason", err)
 }
+
+// pacedWrites paces a relayed connection. Its reads have no timeout: only the sender knows
+// whether a response is due.
+type pacedWrites struct {
+	net.Conn
+	direct net.Conn
+}
+
+func (c pacedWrites) Read(p []byte) (int, error) { return c.direct.Read(p) }
 
 // splice copies both ways until one side ends, and returns that side's error.
 func splice(a, b net.Conn) (first error) {

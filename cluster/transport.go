@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/bulk"
 )
 
 // maxPool is how many idle Raft connections are kept for each peer.
@@ -19,13 +22,14 @@ const maxPool = 3
 
 // NewTransport returns a Raft transport over a stream layer, such as RaftLayer.
 // Connections that the layer dials must have a method PeerID() string: the ID of the
-// server that answered. timeout bounds one RPC. Closing the transport (the node does)
-// closes the layer and all connections, and ends all of its goroutines.
+// server that answered. timeout limits how long an RPC may make no progress. Closing the
+// transport (the node does) closes the layer and all connections, and ends its goroutines.
 func NewTransport(layer raft.StreamLayer, timeout time.Duration, logger hclog.Logger) *Transport {
 	if logger == nil {
 		logger = hclog.NewNullLogger()
 	}
 	tracked := &trackedLayer{StreamLayer: layer, open: newConnSet()}
+	tracked.node.Store(detached(timeout))
 	t := &Transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream:                  tracked,
@@ -45,8 +49,8 @@ func NewTransport(layer raft.StreamLayer, timeout time.Duration, logger hclog.Lo
 }
 
 // Transport is Raft's network transport, with what must happen between Raft and the
-// network: it holds back entries for a peer that is down, sends requests for votes again,
-// and can make the local Raft stand for election.
+// network: it holds back entries for a peer that is down, splits and paces large transfers,
+// sends requests for votes again, and can make the local Raft stand for election.
 //
 // Whoever wraps a transport must keep its method RequestPreVote. Without it Raft turns
 // pre-vote off and does not say so.
@@ -65,6 +69,7 @@ type Transport struct {
 	disk        atomic.Pointer[disk] // while it cannot be written, this server asks for no votes; nil: not known
 	voteRetries atomic.Uint64
 	holds       atomic.Uint64
+	waiting     atomic.Int64 // calls from the network that Raft has not taken yet
 
 	applied      atomic.Pointer[func() uint64] // the last entry that was applied here; nil: not known
 	installs     atomic.Uint64                 // snapshots from leaders that Raft began to read
@@ -105,8 +110,9 @@ func memberAt(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(id) + "@" + address
 }
 
-// InstallSnapshot sends a peer a snapshot.
+// InstallSnapshot sends a peer a snapshot, for as long as this server leads.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	data = leaderReader{data, t.layer.node.Load(), req.Term}
 	return t.NetworkTransport.InstallSnapshot(id, t.route(id, target), req, resp, data)
 }
 
@@ -120,6 +126,7 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, req 
 type trackedLayer struct {
 	raft.StreamLayer
 	open   *connSet
+	node   atomic.Pointer[attachment]
 	router atomic.Pointer[router]                               // nil without the failure detector
 	where  atomic.Pointer[func(raft.Server) raft.ServerAddress] // where a member is reached; nil: at its address in the configuration
 }
@@ -133,18 +140,36 @@ func (l *trackedLayer) Accept() (net.Conn, error) {
 	return l.open.track(conn)
 }
 
-// Dial connects to a peer, named as by route. It fails if another server answers
-// there.
-func (l *trackedLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+// Dial connects to a peer, named as by route. The connection paces its writes and sets its own
+// deadlines, in place of Raft's fixed ones.
+func (l *trackedLayer) Dial(target raft.ServerAddress, timeout time.Duration) (conn net.Conn, err error) {
 	id, at, _ := strings.Cut(string(target), "@")
+	next := id
 	if _, via, relayed := strings.Cut(at, "@"); relayed && l.router.Load() != nil {
-		conn, err := l.router.Load().dialRelay(via, id, timeout)
-		if err != nil {
-			return nil, err
+		next = via
+		if conn, err = l.router.Load().dialRelay(via, id, timeout); err == nil {
+			conn, err = l.open.track(conn)
 		}
-		return l.open.track(conn)
+	} else {
+		conn, err = l.dialMember(id, raft.ServerAddress(at), timeout)
 	}
-	address := raft.ServerAddress(at)
+	if err != nil {
+		return nil, err
+	}
+	return l.pace(conn, next), nil
+}
+
+// pace wraps a connection to the server with the ID.
+func (l *trackedLayer) pace(conn net.Conn, id string) net.Conn {
+	node := l.node.Load()
+	return bulk.NewConn(node.ctx, conn, bulk.Config{
+		Timeout: node.timing.Transport, Delay: node.timing.Silence / 6,
+		Probe: func(ctx context.Context) error { return node.probe(ctx, id) },
+	})
+}
+
+// dialMember connects to a member directly. It fails if another server responds there.
+func (l *trackedLayer) dialMember(id string, address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if where := l.where.Load(); where != nil {
 		address = (*where)(raft.Server{ID: raft.ServerID(id), Address: address})
 	}

@@ -35,20 +35,31 @@ func (t *Transport) hand(rpc raft.RPC) {
 	if req, ok := rpc.Command.(*raft.RequestVoteRequest); ok {
 		req.Addr = []byte(memberAt(raft.ServerID(req.ID), raft.ServerAddress(req.Addr)))
 	}
+	if rpc.Reader != nil {
+		rpc = t.interruptible(rpc)
+	}
 	screened, err := t.screen(rpc)
 	if err == nil {
-		late := time.NewTimer(t.patience(rpc))
-		defer late.Stop()
-		select {
-		case t.calls <- screened:
-			return
-		case <-late.C:
-			err = errBusy
-		case <-t.closed:
-			return
-		}
+		err = t.offer(screened)
 	}
-	turnAway(rpc, err)
+	if err != nil {
+		turnAway(rpc, err)
+	}
+}
+
+// offer waits until Raft takes the call, or the transport is closed.
+func (t *Transport) offer(rpc raft.RPC) error {
+	t.waiting.Add(1)
+	defer t.waiting.Add(-1)
+	late := time.NewTimer(t.patience(rpc))
+	defer late.Stop()
+	select {
+	case t.calls <- rpc:
+	case <-t.closed:
+	case <-late.C:
+		return errBusy
+	}
+	return nil
 }
 
 // DecodePeer returns the address in a peer's name. A candidate is named ID@address.
@@ -62,7 +73,7 @@ func (t *Transport) DecodePeer(peer []byte) raft.ServerAddress {
 	return raft.ServerAddress(peer)
 }
 
-// patience is how long the sender of a call waits for its answer.
+// patience is how long a call waits for Raft. A snapshot waits longer, because it is costly to send again.
 func (t *Transport) patience(rpc raft.RPC) time.Duration {
 	if req, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok {
 		return t.timeout * time.Duration(max(1, req.Size/int64(t.TimeoutScale)))

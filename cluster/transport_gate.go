@@ -39,7 +39,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	} else if err := t.hold(id, req.Term); err != nil {
 		return err
 	}
-	err := t.NetworkTransport.AppendEntries(id, t.route(id, target), req, resp)
+	err := t.sendBatches(id, target, req, resp)
 	switch {
 	case err == nil && heartbeat && t.diskHangs(id):
 	case err == nil:

@@ -35,7 +35,10 @@ type Dialer struct {
 func (d *Dialer) Dial(ctx context.Context, address, protocol string) (*Conn, error) {
 	dial := d.DialContext
 	if dial == nil {
-		dial = (&net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}}).DialContext
+		dial = (&net.Dialer{
+			KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3},
+			Control:         limitRetransmission,
+		}).DialContext
 	}
 	raw, err := dial(ctx, "tcp", address)
 	if err != nil {

@@ -27,9 +27,10 @@ type Net struct {
 	listeners map[string]*listener // "protocol host"
 	blocked   map[[2]string]bool   // direction from, to
 	delay     map[[2]string]time.Duration
-	mtu       map[[2]string]int  // direction from, to; 0: no limit
-	refused   map[[3]string]bool // protocol, from, to
-	down      map[string]bool    // crashed, and not listening again
+	mtu       map[[2]string]int       // direction from, to; 0: no limit
+	refused   map[[3]string]bool      // protocol, from, to
+	throttles map[[2]string]*throttle // direction from, to
+	down      map[string]bool         // crashed, and not listening again
 	halves    map[*half]struct{}
 }
 
@@ -39,6 +40,7 @@ func New(seed int64) *Net {
 		rng: rand.New(rand.NewSource(seed)), listeners: make(map[string]*listener),
 		blocked: make(map[[2]string]bool), delay: make(map[[2]string]time.Duration), refused: make(map[[3]string]bool),
 		mtu: make(map[[2]string]int), down: make(map[string]bool), halves: make(map[*half]struct{}),
+		throttles: make(map[[2]string]*throttle),
 	}
 }
 
@@ -88,6 +90,7 @@ func (s *Net) Heal() {
 	clear(s.blocked)
 	clear(s.delay)
 	clear(s.mtu)
+	clear(s.throttles)
 	clear(s.refused)
 	s.mu.Unlock()
 	s.wake()
@@ -285,6 +288,7 @@ type half struct {
 	mu       sync.Mutex
 	chunks   []chunk
 	last     time.Time // when the last chunk arrives
+	busy     time.Time // until when its own queue is sending; see ThrottleEach
 	eof      bool      // closed by the writer
 	closed   bool      // closed by the reader
 	reset    bool
@@ -317,12 +321,13 @@ func (h *half) write(p []byte) (int, error) {
 	case h.closed:
 		return 0, syscall.EPIPE
 	}
-	at := time.Now().Add(latency)
-	if at.Before(h.last) {
-		at = h.last
+	for _, c := range h.net.transmit(h, append([]byte(nil), p...)) {
+		if c.at = c.at.Add(latency); c.at.Before(h.last) {
+			c.at = h.last
+		}
+		h.last = c.at
+		h.chunks = append(h.chunks, c)
 	}
-	h.last = at
-	h.chunks = append(h.chunks, chunk{append([]byte(nil), p...), at})
 	h.wakeLocked()
 	return len(p), nil
 }
