@@ -64,8 +64,11 @@ func (n *Node) Outdone() error {
 }
 
 // CanServe returns nil if this server has caught up, is not stopping, and has recently
-// completed a read index. Otherwise it returns the most specific reason.
-func (n *Node) CanServe() error {
+// completed a read index, unless an unreachable address keeps it from becoming a voter.
+// Otherwise it returns the most specific reason.
+func (n *Node) CanServe() error { return n.members.reach.explain(n.canServe()) }
+
+func (n *Node) canServe() error {
 	if err := n.Ready(); err != nil {
 		return err
 	}

@@ -21,8 +21,15 @@ import (
 // may take. A link that does not pass is closed, which ends every request on it.
 const linkPing = time.Second
 
+// linkFrame is the largest HTTP/2 frame. Only whole frames end a link's silence, and a slow
+// link would take longer than linkPing for a large one.
+const linkFrame = 16 << 10
+
 // errNoConnection is part of an error if nothing can have been sent.
 var errNoConnection = errors.New("cannot connect")
+
+// errNoRoute is part of an error if the peer does not know the path, as an earlier release may not.
+var errNoRoute = errors.New("unknown path")
 
 // links holds one HTTP/2 connection to each peer. It is opened when it is first needed,
 // and again after it broke.
@@ -66,6 +73,7 @@ func newLinks(dial func(context.Context, string) (net.Conn, error), timeout time
 			SendPingTimeout:               linkPing,
 			PingTimeout:                   linkPing,
 			WriteByteTimeout:              2 * linkPing,
+			MaxReadFrameSize:              linkFrame,
 			MaxReceiveBufferPerConnection: 4<<20 - 1,
 			MaxReceiveBufferPerStream:     4<<20 - 1,
 		},
@@ -208,6 +216,8 @@ func (l *links) post(ctx context.Context, address, path string, body []byte) ([]
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("link to %s: %w", address, err)
+	case resp.StatusCode == http.StatusNotFound:
+		return nil, fmt.Errorf("link to %s: %s: %w %s", address, resp.Status, errNoRoute, path)
 	case resp.StatusCode != http.StatusOK:
 		return nil, fmt.Errorf("link to %s: %s: %s", address, resp.Status, bytes.TrimSpace(data[:min(len(data), 512)]))
 	case len(data) > wire.MaxMessage:

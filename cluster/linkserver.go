@@ -41,6 +41,7 @@ func newLinkServer(n *Node) *linkServer {
 	mux.HandleFunc("POST "+wire.LinkLevel, n.commandLevels.link)
 	mux.HandleFunc("POST "+wire.LinkDigest, n.trust.link)
 	mux.HandleFunc("POST "+wire.LinkMeet, s.meet)
+	mux.HandleFunc("POST "+linkReach, n.members.reach.link)
 	mux.HandleFunc("GET "+wire.LinkWatch, s.watch)
 	mux.HandleFunc("GET "+wire.LinkRelay, s.relay)
 	if n.cfg.LinkHandler != nil {
@@ -56,6 +57,7 @@ func newLinkServer(n *Node) *linkServer {
 			SendPingTimeout:               linkPing,
 			PingTimeout:                   linkPing,
 			WriteByteTimeout:              2 * linkPing,
+			MaxReadFrameSize:              linkFrame,
 			MaxReceiveBufferPerConnection: 4<<20 - 1,
 			MaxReceiveBufferPerStream:     4<<20 - 1,
 		},

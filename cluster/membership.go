@@ -79,17 +79,21 @@ func (n *Node) Approved(id string) bool {
 // members changes who belongs to the cluster, on the leader.
 type members struct {
 	node      *Node
-	changing  chan struct{}          // capacity one: full while somebody looks at the configuration and changes it
-	promotion chan struct{}          // kicks promoteLoop
+	changing  chan struct{} // capacity one: full while somebody looks at the configuration and changes it
+	promotion chan struct{} // kicks promoteLoop
+	reach     *reachability
 	admitting atomic.Pointer[string] // the ID of a server that takes a dead one's place
 }
 
 func newMembers(n *Node) *members {
-	return &members{node: n, changing: make(chan struct{}, 1), promotion: make(chan struct{}, 1)}
+	return &members{
+		node: n, changing: make(chan struct{}, 1), promotion: make(chan struct{}, 1),
+		reach: &reachability{node: n, failed: make(map[raft.ServerID]*failedCheck)},
+	}
 }
 
-// AddServer makes a server a member. It has no vote until it has caught up; then the
-// leader gives it one. AddServer works only on the leader (ErrNotLeader), and returns
+// AddServer makes a server a member. It has no vote until it has caught up and it and
+// the voters reach each other. AddServer works only on the leader (ErrNotLeader), and returns
 // once the change is committed.
 //
 // If a member has the same name and address, the new server takes its place: that

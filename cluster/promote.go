@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -25,8 +26,8 @@ func (m *members) promoteLoop() {
 	n := m.node
 	for {
 		wait := time.Hour
-		if _, leading := n.Leadership(); leading && m.promoteOne() {
-			wait = n.timing.Promote
+		if _, leading := n.Leadership(); leading {
+			wait = m.promoteOne()
 		}
 		n.pause(m.promotion, wait)
 		if n.ctx.Err() != nil {
@@ -36,29 +37,34 @@ func (m *members) promoteLoop() {
 }
 
 // promoteOne promotes at most one server, as each promotion must be committed
-// before the next. It reports whether there may be more to do.
-func (m *members) promoteOne() (more bool) {
+// before the next. It returns how long to wait before the next call.
+func (m *members) promoteOne() (wait time.Duration) {
 	n := m.node
+	wait = time.Hour
 	for _, s := range n.servers() {
 		if s.Suffrage == raft.Voter || IsRetired(n.store.View(), string(s.ID)) {
 			continue
 		}
-		more = true
-		if m.caughtUpWith(n.ctx, s) != nil {
+		if err := m.eligible(n.ctx, s); errors.Is(err, ErrUnreachable) && m.reach.lasting(s.ID) != "" {
+			wait = min(wait, n.timing.Round)
+			continue
+		} else if err != nil {
+			wait = n.timing.Promote
 			continue
 		}
 		if _, err := m.promote(n.ctx, string(s.ID)); err != nil {
 			n.logger.Warn("cannot promote server", "server", string(s.ID), "error", err)
 		}
-		return true
+		return n.timing.Promote
 	}
-	return more
+	return wait
 }
 
 // PromoteServer gives the server with this name or ID a vote at once, if it has
 // caught up; the leader does so by itself otherwise. Only on the leader
 // (ErrNotLeader). It reports false, and no error, for a voter. ErrNotCaughtUp
-// says what the server lacks, ErrUnknownServer that it is not a member.
+// says what the server lacks, ErrUnreachable which address cannot be reached from where,
+// and ErrUnknownServer that it is not a member.
 func (n *Node) PromoteServer(ctx context.Context, name string) (promoted bool, err error) {
 	n.members.kickPromotion()
 	return n.members.promote(ctx, name)
@@ -86,8 +92,8 @@ func (m *members) promote(ctx context.Context, name string) (promoted bool, err 
 	case IsRetired(n.store.View(), string(s.ID)):
 		return false, fmt.Errorf("promote: %w", RemovedError(string(s.ID)))
 	}
-	if err := m.caughtUpWith(ctx, s); err != nil {
-		return false, fmt.Errorf("promote server %s: %w: %w; it becomes a voter automatically once it has caught up", name, ErrNotCaughtUp, err)
+	if err := m.eligible(ctx, s); err != nil {
+		return false, fmt.Errorf("promote server %s: %w; it becomes a voter automatically once that changes", name, err)
 	}
 	err = m.change(ctx, func(timeout time.Duration) raft.IndexFuture {
 		return n.raft.AddVoter(s.ID, s.Address, c.index, timeout)
@@ -99,16 +105,19 @@ func (m *members) promote(ctx context.Context, name string) (promoted bool, err 
 	return true, nil
 }
 
-// caughtUpWith says what the server still lacks before it can get a vote; nil if
-// nothing.
-func (m *members) caughtUpWith(ctx context.Context, s raft.Server) error {
+// eligible returns nil if the server can get a vote, and otherwise mostly ErrNotCaughtUp or
+// ErrUnreachable.
+func (m *members) eligible(ctx context.Context, s raft.Server) error {
 	n := m.node
-	ctx, cancel := context.WithTimeout(ctx, n.timing.Round)
+	asking, cancel := context.WithTimeout(ctx, n.timing.Round)
 	defer cancel()
 	last := n.raft.LastIndex()
-	st, err := n.askStatus(ctx, s)
+	st, err := n.askStatus(asking, s)
 	if err != nil {
-		return fmt.Errorf("it does not respond: %w", err)
+		return fmt.Errorf("%w: it does not respond at its --advertise address %s: %w", ErrNotCaughtUp, n.where.of(s), err)
 	}
-	return m.lacks(st, last)
+	if err := m.lacks(st, last); err != nil {
+		return fmt.Errorf("%w: %w", ErrNotCaughtUp, err)
+	}
+	return m.reach.check(ctx, s, st)
 }

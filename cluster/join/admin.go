@@ -73,7 +73,8 @@ func (g *Gate) changeMember(body []byte, change func(name string) (bool, string,
 			return &wire.Response{NotLeader: true} // the sender asks again, and then learns what happened
 		case errors.Is(err, cluster.ErrUnknownServer):
 			status = http.StatusNotFound
-		case errors.Is(err, cluster.ErrLosesQuorum), errors.Is(err, cluster.ErrRemoveLeader), errors.Is(err, cluster.ErrNotCaughtUp), errors.Is(err, cluster.ErrRemoved):
+		case errors.Is(err, cluster.ErrLosesQuorum), errors.Is(err, cluster.ErrRemoveLeader), errors.Is(err, cluster.ErrNotCaughtUp), errors.Is(err, cluster.ErrRemoved),
+			errors.Is(err, cluster.ErrUnreachable):
 			status = http.StatusConflict
 		}
 		return wire.Refusal(status, err.Error())

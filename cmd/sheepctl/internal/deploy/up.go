@@ -140,7 +140,31 @@ func (u *up) install(ctx context.Context, s *service, flag string) error {
 	if err := h.do(ctx, strings.NewReader(settings.YAML()), `cat >"$1/settings"`, h.stage); err != nil {
 		return err
 	}
-	return h.do(ctx, strings.NewReader(u.tokens[s.role]), `cd "$1"; ./shepherd install --config settings --mode "$2" "$3"`, h.stage, string(s.role), flag)
+	err := h.do(ctx, strings.NewReader(u.tokens[s.role]), `cd "$1"; ./shepherd install --config settings --mode "$2" "$3"`, h.stage, string(s.role), flag)
+	if err != nil && s != first && first.member() && (h.mentioned("--advertise") || strings.Contains(err.Error(), "--advertise")) {
+		return fmt.Errorf("%w\n%s must reach each server at its --advertise address: %s. To change one, set advertise in %s on that server and restart %s",
+			err, h.label, u.advertised(), layout.Server.Config(), layout.Server.Unit())
+	}
+	return err
+}
+
+// mentioned reports whether the machine's output has had the text.
+func (h *host) mentioned(text string) bool {
+	for line := range h.said {
+		if strings.Contains(line, text) {
+			return true
+		}
+	}
+	return false
+}
+
+// advertised names the servers with their addresses.
+func (u *up) advertised() string {
+	var list []string
+	for _, m := range u.cluster.Members {
+		list = append(list, m.Name+" at "+m.Address)
+	}
+	return strings.Join(list, ", ")
 }
 
 // apply adds servers one at a time, then the agents in parallel.

@@ -116,7 +116,8 @@ func (h *Host) join(ctx context.Context, r *finding.Report) {
 	}
 	dials.Wait()
 	for i, err := range errs {
-		status, remedy := finding.Failed, "check the address, that the server runs, that firewalls allow its TCP port, and this machine's clock"
+		status, remedy := finding.Failed, "check the address, that the server runs, that firewalls allow its TCP port, and this machine's clock; "+
+			"if the server advertises this address and it is unreachable from here, restart the server with another --advertise"
 		if errors.Is(err, pki.ErrPin) {
 			remedy = "the token is from another cluster: copy it from this server, or correct --join"
 		} else if slices.Contains(errs, nil) {
