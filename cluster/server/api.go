@@ -76,7 +76,7 @@ func (srv *instance) startAPI() (err error) {
 	own.Handle("/", srv.node.Handler())
 	srv.gate.Register(own)
 	srv.backups = &backup.Source{CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Admin: srv.isAdmin, Logger: srv.logger.Named("backup")}
-	own.HandleFunc("GET "+backup.Path, srv.serveBackup)
+	own.HandleFunc("GET "+backup.Path, srv.api.ExportHandler(srv.serveBackup))
 	own.Handle("POST "+join.PathCredential, srv.gate.CredentialHandler())
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
 	srv.http = &http.Server{
@@ -85,7 +85,12 @@ func (srv *instance) startAPI() (err error) {
 	}
 	port.TendClients(srv.http, srv.now, srv.tokenOwner)
 	// All watches of a client share one connection.
-	if err := port.ServeHTTP2(srv.http, &http2.Server{MaxConcurrentStreams: 2000, ReadIdleTimeout: 30 * time.Second}); err != nil {
+	// Its window is the sum of its streams', so that a body that is queued for memory blocks no other.
+	const streams = 2000
+	if err := port.ServeHTTP2(srv.http, &http2.Server{
+		MaxConcurrentStreams: streams, ReadIdleTimeout: 30 * time.Second, MaxReadFrameSize: 32 << 10,
+		MaxUploadBufferPerStream: api.BodyWindow, MaxUploadBufferPerConnection: streams * api.BodyWindow,
+	}); err != nil {
 		return err
 	}
 	srv.port.SetRevoked(srv.revoked)
