@@ -218,7 +218,8 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 	defer c.note(&w)
 	w.info.Namespace, w.info.Name = target.Key.Namespace, target.Key.Name
 	w.id = w.id.WithSub("delete/" + target.UID)
-	for range c.s.cfg.Write.MaxPlans {
+	defer w.leaveQueues()
+	for round := 0; round < c.s.cfg.Write.MaxPlans; round++ {
 		term, leading := c.s.cfg.Consensus.Leadership()
 		if !leading || term != c.req.Term {
 			return nil, false, errNotLeading
@@ -240,6 +241,12 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 		if len(p.ops) == 0 || w.options.dryRun {
 			return w.preview(p).objects[0], false, nil
 		}
+		if stale, err := w.awaitTurn(ctx, v, p); err != nil {
+			return nil, false, err
+		} else if stale {
+			round-- // waiting is not a conflict
+			continue
+		}
 		result, err := c.s.cfg.Consensus.Propose(ctx, fsm.Command{ID: w.id, Term: term, Pre: p.pre, Ops: p.ops})
 		switch {
 		case err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)):
@@ -253,7 +260,9 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 			// out of the table. The UID and the version in the command see to it
 			// that it is carried out once in any case.
 			w.id = fsm.RequestID{}
-		case result.Code != fsm.Conflict:
+		case result.Code == fsm.Conflict:
+			w.conflict(p, result.FailedKey)
+		default:
 			return nil, false, apierrors.NewInternalError(fmt.Errorf("the command was refused as %s: %s %s", result.Code, result.FailedKey, result.Detail))
 		}
 	}

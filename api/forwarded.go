@@ -92,7 +92,7 @@ func (s *Server) refusedForMemory(w *write, refusal error) *wire.Response {
 // the request's own outcome in the view that the decision reads: a proposal of
 // an earlier round, or of an earlier leader, counts once.
 func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
-	defer w.queue.release()
+	defer w.leaveQueues()
 	for round := 0; round < s.cfg.Write.MaxPlans; round++ {
 		term, leading := s.cfg.Consensus.Leadership()
 		if !leading || term != w.req.Term {
@@ -115,16 +115,11 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 		if len(p.ops) == 0 || w.options.dryRun {
 			return w.respond(w.preview(p), false)
 		}
-		if counter, ok := p.counter(); ok && w.queue == nil {
-			leave, err := s.writes.counters.enter(ctx, counter)
-			if err != nil {
-				return s.finalResponse(w.req, apierrors.NewTimeoutError(fmt.Sprintf("the change was not made: too many writes are queued for %s", counter), 1))
-			}
-			w.queue = leave
-			if s.cfg.Store.View().Get(counter) != v.Get(counter) {
-				round-- // waiting is not a conflict
-				continue
-			}
+		if stale, err := w.awaitTurn(ctx, v, p); err != nil {
+			return s.finalResponse(w.req, err)
+		} else if stale {
+			round-- // waiting is not a conflict
+			continue
 		}
 		result, err := s.cfg.Consensus.Propose(ctx, fsm.Command{ID: w.id, Term: term, Pre: p.pre, Ops: p.ops})
 		switch {
@@ -151,6 +146,7 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 				return s.forgotten(w)
 			}
 		case fsm.Conflict:
+			w.conflict(p, result.FailedKey)
 			s.logger.Debug("retrying after a conflict", "method", w.req.Method, "path", w.req.Path, "key", result.FailedKey, "detail", result.Detail)
 		default:
 			return s.errorResponse(w.req, apierrors.NewInternalError(fmt.Errorf("the command was refused as %s: %s %s", result.Code, result.FailedKey, result.Detail)))
