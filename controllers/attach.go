@@ -29,6 +29,7 @@ type csiVolume struct {
 	handle      string
 	sources     []*corev1.PersistentVolume
 	attachments []*storagev1.VolumeAttachment
+	grants      []mountGrant
 	usersOn     map[string][]volumeUser // by node
 }
 
@@ -40,7 +41,8 @@ type volumeUser struct {
 
 // planAttachments creates a VolumeAttachment for each node whose pods need a CSI volume, and
 // deletes it when nothing there can write to the volume. The driver's external-attacher carries
-// out both, and keeps the object with a finalizer until the volume is detached.
+// out both, and keeps the object with a finalizer until the volume is detached. A single-node
+// volume of a driver without attachments gets a mountGrant instead.
 func planAttachments(w *world) (*plan, error) {
 	p, s := &plan{}, newStorage(w)
 	planned := map[string]bool{"": true}
@@ -80,7 +82,7 @@ func (s *storage) csiVolume(p *plan, name string) *csiVolume {
 	for _, source := range v.sources { // those that others have created
 		v.attachments = append(v.attachments, find[*storagev1.VolumeAttachment](s.world, index.Uses(resAttachments, keyOf(source)))...)
 	}
-	if len(v.attachments) == 0 && !v.attachRequired() {
+	if v.grants = grantsOf(v.sources); len(v.attachments)+len(v.grants) == 0 && !v.attachRequired() && !v.singleNode() {
 		return v // without reading the pods, of which a shared file system can have thousands
 	}
 	for _, source := range v.sources {
@@ -98,17 +100,19 @@ func (s *storage) csiVolume(p *plan, name string) *csiVolume {
 	return v
 }
 
-// attachRequired is true for a driver without a CSIDriver, as in Kubernetes.
-func (v *csiVolume) attachRequired() bool {
-	d := v.csiDriver(v.driver)
+// attaches is true for a driver without a CSIDriver, as in Kubernetes.
+func (s *storage) attaches(driver string) bool {
+	d := s.csiDriver(driver)
 	return d == nil || value(d.Spec.AttachRequired, true)
 }
 
+func (v *csiVolume) attachRequired() bool { return v.attaches(v.driver) }
+
 // singleNode reports whether one of the PersistentVolumes allows only one node.
-func (v *csiVolume) singleNode() bool {
-	return slices.ContainsFunc(v.sources, func(source *corev1.PersistentVolume) bool {
-		return !slices.Contains(source.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(source.Spec.AccessModes, corev1.ReadOnlyMany)
-	})
+func (v *csiVolume) singleNode() bool { return slices.ContainsFunc(v.sources, allowsOneNode) }
+
+func allowsOneNode(source *corev1.PersistentVolume) bool {
+	return !slices.Contains(source.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(source.Spec.AccessModes, corev1.ReadOnlyMany)
 }
 
 // attachmentKey has the name under which agents and kubelets look for the attachment.
@@ -126,7 +130,10 @@ func (v *csiVolume) reconcile() {
 	for _, a := range v.attachments {
 		obstacle = cmp.Or(v.follow(a), obstacle)
 	}
-	if !v.attachRequired() {
+	for _, g := range v.grants {
+		obstacle = cmp.Or(v.followGrant(g), obstacle)
+	}
+	if !v.attachRequired() && !v.singleNode() {
 		return
 	}
 	waiting := v.waitingNodes()
@@ -136,18 +143,46 @@ func (v *csiVolume) reconcile() {
 		}
 		return
 	}
-	if len(v.attachments) == 0 {
+	if first := slices.IndexFunc(waiting, v.isFreeFor); first >= 0 {
 		if obstacle = v.unknownUser(); obstacle == "" {
-			c := v.attach(waiting[0])
-			for _, other := range waiting[1:] { // an earlier proposal may still be in flight
-				c.absent(v.attachmentKey(other.pod.Spec.NodeName))
-			}
-			v.plan.add(c)
+			v.plan.add(v.giveTo(waiting[first], waiting))
 		}
 	}
 	for i := 0; obstacle != "" && i < len(waiting); i++ {
 		v.warnUsers(waiting[i].pod.Spec.NodeName, "Multi-Attach error", obstacle)
 	}
+}
+
+// isFreeFor reports whether a single-node volume can go to a user's node. That node may have a
+// grant and need an attachment, or the reverse, if the CSIDriver was replaced.
+func (v *csiVolume) isFreeFor(u volumeUser) bool {
+	node := u.pod.Spec.NodeName
+	if v.attachRequired() {
+		return len(v.attachments) == 0 && !slices.ContainsFunc(v.grants, func(g mountGrant) bool { return g.node() != node })
+	}
+	return len(v.grants) == 0 && !slices.ContainsFunc(v.attachments, func(a *storagev1.VolumeAttachment) bool { return a.Spec.NodeName != node })
+}
+
+// giveTo gives a single-node volume to the node of one of the waiting users.
+func (v *csiVolume) giveTo(u volumeUser, waiting []volumeUser) *change {
+	if !v.attachRequired() {
+		return v.grant(u)
+	}
+	c := v.attach(u)
+	for _, other := range waiting {
+		if other != u { // an earlier proposal may still be in flight
+			c.absent(v.attachmentKey(other.pod.Spec.NodeName))
+		}
+	}
+	return c
+}
+
+// isGivenTo reports whether a node has the attachment or grant that its agent waits for.
+func (v *csiVolume) isGivenTo(node string) bool {
+	if v.attachRequired() {
+		return v.view.Get(v.attachmentKey(node)) != nil
+	}
+	return slices.ContainsFunc(v.grants, func(g mountGrant) bool { return g.node() == node })
 }
 
 // follow does what is next for one attachment. It returns why the attachment stays, or "" if it
@@ -169,8 +204,8 @@ func (v *csiVolume) follow(a *storagev1.VolumeAttachment) string {
 	return v.detach(a)
 }
 
-// waitingNodes returns a user for each node that needs an attachment and has none. A pod that
-// already runs comes first: somebody has deleted its attachment. Then ready nodes, then older pods.
+// waitingNodes returns a user for each node that needs the volume and does not have it. A pod that
+// already runs comes first: its attachment was deleted, or it is older than grants. Then ready nodes, then older pods.
 func (v *csiVolume) waitingNodes() (waiting []volumeUser) {
 	pending := func(u volumeUser) bool { return u.pod.Status.Phase != corev1.PodRunning }
 	unready := func(u volumeUser) bool { return nodeReady(v.node(u.pod.Spec.NodeName)) != corev1.ConditionTrue }
@@ -178,7 +213,7 @@ func (v *csiVolume) waitingNodes() (waiting []volumeUser) {
 		return cmp.Or(falseFirst(pending(a), pending(b)), falseFirst(unready(a), unready(b)), a.pod.CreationTimestamp.Compare(b.pod.CreationTimestamp.Time))
 	}
 	for _, node := range slices.Sorted(maps.Keys(v.usersOn)) {
-		if users := v.activeOn(node); len(users) > 0 && v.view.Get(v.attachmentKey(node)) == nil && v.node(node) != nil && v.node(node).DeletionTimestamp == nil {
+		if users := v.activeOn(node); len(users) > 0 && !v.isGivenTo(node) && v.node(node) != nil && v.node(node).DeletionTimestamp == nil {
 			waiting = append(waiting, slices.MinFunc(users, order))
 		}
 	}
@@ -192,7 +227,7 @@ func (v *csiVolume) waitingNodes() (waiting []volumeUser) {
 func (v *csiVolume) unknownUser() string {
 	for _, node := range find[*corev1.Node](v.world, index.OfCSIVolume(resNodes, v.name)) {
 		running := slices.ContainsFunc(v.usersOn[node.Name], func(u volumeUser) bool { return hasRunningContainer(u.pod) })
-		if nodeReady(node) == corev1.ConditionTrue && len(v.activeOn(node.Name)) == 0 && (running || len(fencedUsers(node, v.name)) == 0) {
+		if nodeReady(node) == corev1.ConditionTrue && len(v.activeOn(node.Name)) == 0 && (running || !v.attachRequired() || len(fencedUsers(node, v.name)) == 0) {
 			return fmt.Sprintf("node %s still has it mounted for a deleted pod. Check the CSI driver there; after a restore, run sheepctl cluster confirm-restore", node.Name)
 		}
 	}

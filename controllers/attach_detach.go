@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,6 +38,26 @@ func fencedUsers(node *corev1.Node, volume string) map[string]metav1.Duration {
 	return all[volume]
 }
 
+// nodeAccess is what lets a node mount a volume: a VolumeAttachment or a mountGrant.
+type nodeAccess struct {
+	node    string
+	epoch   string // the restore epoch in which it was created
+	granted bool
+	cutsOff bool   // ending it makes the storage system refuse the node's writes
+	subject object // of events
+	end     func(*change)
+}
+
+// detach is withdraw for an attachment.
+//
+// For a driver without ControllerPublishVolume, the external-attacher marks an attachment as
+// attached and does nothing else. Only for other drivers does it add its finalizer, before it attaches.
+func (v *csiVolume) detach(a *storagev1.VolumeAttachment) string {
+	held := slices.ContainsFunc(a.Finalizers, func(f string) bool { return strings.HasPrefix(f, "external-attacher/") })
+	return v.withdraw(nodeAccess{node: a.Spec.NodeName, epoch: a.Annotations[annotationConfirmedEpoch], cutsOff: held || !a.Status.Attached,
+		subject: v.subject(a), end: func(c *change) { c.delete(a, v.now) }})
+}
+
 // writers sums up the pods that may still write to a volume on one node.
 type writers struct {
 	active   bool // one is not being deleted, so its agent may start it again
@@ -47,10 +68,13 @@ type writers struct {
 // writersOn combines the terminating pods with the agent's report, which also covers pods whose
 // objects are gone. For a pod without running containers, the report alone decides: after a
 // graceful shutdown the pod stays Terminating, but its volume is unstaged.
-func (v *csiVolume) writersOn(a *storagev1.VolumeAttachment) (w writers) {
-	name := a.Spec.NodeName
+func (v *csiVolume) writersOn(a nodeAccess) (w writers) {
+	name := a.node
 	node := v.node(name)
-	reliable := node != nil && nodefeature.OwnAgent(node) && v.confirmed(a)
+	reliable := node != nil && nodefeature.OwnAgent(node) && v.isCurrentEpoch(a.epoch)
+	if reliable && a.granted { // older agents report no such volume, but remove a pod only after its unmount
+		reliable = nodeReady(node) != corev1.ConditionTrue
+	}
 	for _, u := range v.usersOn[name] {
 		if reliable && !hasRunningContainer(u.pod) {
 			continue
@@ -80,27 +104,29 @@ func hasRunningContainer(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(all, func(s corev1.ContainerStatus) bool { return s.State.Running != nil })
 }
 
-// detach deletes an attachment that no pod needs, or returns why that is not safe yet.
+// withdraw ends an access that no pod needs, or returns why that is not safe yet.
 //
 // The command requires the Node's revision. An agent reports a new user of the volume before it
 // reads the attachment, so either this command fails or the agent sees the deletion. Fenced pods
 // that it has reported before cannot start again, for the reason given at nodeWork.release.
-func (v *csiVolume) detach(a *storagev1.VolumeAttachment) string {
-	name := a.Spec.NodeName
+func (v *csiVolume) withdraw(a nodeAccess) string {
+	name := a.node
 	node, w := v.node(name), v.writersOn(a)
 	off, idle := node == nil || outOfService(node), w == writers{}
 	switch {
 	case w.active:
 		return usedOn(name)
 	case off:
-	case !v.confirmed(a) && !v.confirmed(node):
+	case !v.isCurrentEpoch(a.epoch) && !v.confirmed(node):
 		return fmt.Sprintf("it is attached to node %s, which may run pods that the restored cluster does not know. Run sheepctl cluster confirm-restore", name)
 	case idle:
 	case nodeReady(node) != corev1.ConditionUnknown:
 		return fmt.Sprintf("node %s has not unmounted it yet. If this lasts, check the terminating pods and the CSI driver on that node", name)
 	case w.unfenced:
-		return fmt.Sprintf("it is attached to the unreachable node %s, where a pod without fencing may still write to it. If that machine is off, run: sheepctl taint node %[1]s %s=nodeshutdown:NoExecute",
-			name, corev1.TaintNodeOutOfService)
+		return fmt.Sprintf("it is attached to the unreachable node %s, where a pod without fencing may still write to it. If that machine is off, run: %s", name, outOfServiceCommand(name))
+	case !a.cutsOff: // fencing kills processes, but leaves the file system mounted
+		return fmt.Sprintf("the unreachable node %s may still have it mounted, and CSI driver %s cannot cut off a node, so fencing is not enough. It moves when that node has unmounted it. If that machine is off, run: %s",
+			name, v.driver, outOfServiceCommand(name))
 	}
 	if (w.lease > 0 || node == nil) && !v.haveAges() {
 		return ""
@@ -118,16 +144,24 @@ func (v *csiVolume) detach(a *storagev1.VolumeAttachment) string {
 	} else {
 		c.absent(fsm.Key{Resource: resNodes, Name: name})
 	}
-	if c.delete(a, v.now); node == nil || !idle {
+	if a.end(c); node == nil || !idle {
 		v.reportForcedDetach(c, a, off)
 	}
 	v.plan.add(c)
 	return ""
 }
 
+func outOfServiceCommand(node string) string {
+	return fmt.Sprintf("sheepctl taint node %s %s=nodeshutdown:NoExecute", node, corev1.TaintNodeOutOfService)
+}
+
 // confirmed reports whether an object is known not to be an outdated one from a backup.
 func (w *world) confirmed(obj metav1.Object) bool {
-	return w.view.Epoch() == 0 || obj.GetAnnotations()[annotationConfirmedEpoch] == strconv.FormatUint(w.view.Epoch(), 10)
+	return w.isCurrentEpoch(obj.GetAnnotations()[annotationConfirmedEpoch])
+}
+
+func (w *world) isCurrentEpoch(epoch string) bool {
+	return w.view.Epoch() == 0 || epoch == strconv.FormatUint(w.view.Epoch(), 10)
 }
 
 // haveAges reports whether this pass knows the heartbeat ages, and requests them for the next

@@ -15,7 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-var attachSeeds = flag.Uint64("attach-seeds", 8, "number of seeds for TestAttachNeverHasTwoWriters")
+var attachSeeds = flag.Uint64("attach-seeds", 16, "number of seeds for TestAttachNeverHasTwoWriters")
 
 // The steps of an agent for one pod. Anything can happen between two of them.
 const (
@@ -42,6 +42,9 @@ type modelAgent struct {
 	uses        []*modelUse
 }
 
+// mounts is what counts if nothing cuts off a node: the kernel may write after the pod's death.
+func (u *modelUse) mounts() bool { return u.step >= useMounted }
+
 func (a *modelAgent) heartbeat() {
 	a.hear(a.name)
 	for _, u := range a.uses {
@@ -51,7 +54,11 @@ func (a *modelAgent) heartbeat() {
 	}
 }
 
+// hasAttachment is also true for a grant.
 func (a *modelAgent) hasAttachment() bool {
+	if grantOf(read(a.testCluster, testCSIVolume("data", "", "data"))).node() == a.name {
+		return true
+	}
 	return slices.ContainsFunc(a.attachments(), func(v *storagev1.VolumeAttachment) bool {
 		return v.Spec.NodeName == a.name && v.Status.Attached && v.DeletionTimestamp == nil
 	})
@@ -183,7 +190,7 @@ func (m *attachModel) checkSafety() {
 		m.t.Fatalf("%d attachments of a single-node volume", n)
 	}
 	for _, a := range m.agents {
-		if slices.ContainsFunc(a.uses, (*modelUse).writes) && !a.hasAttachment() {
+		if (slices.ContainsFunc(a.uses, (*modelUse).writes) || m.driver != cutsOff && slices.ContainsFunc(a.uses, (*modelUse).mounts)) && !a.hasAttachment() {
 			m.t.Fatalf("the volume is detached from %s while a pod writes there", a.name)
 		}
 	}
@@ -191,11 +198,12 @@ func (m *attachModel) checkSafety() {
 
 // TestAttachNeverHasTwoWriters interleaves agents, an attacher, partitions, forced deletions and
 // delayed commands. In the end a new pod must get the volume. If all pods were fenced, it must get
-// it although the other node stays lost.
+// it although the other node stays lost, if the driver can cut that off.
 func TestAttachNeverHasTwoWriters(t *testing.T) {
 	for seed := range *attachSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withCSI(t, func(c *csiCluster) {
+				c.useDriver([]driverKind{cutsOff, trivialAttacher, cutsOff, noAttacher}[seed/2%4])
 				m := &attachModel{csiCluster: c, Rand: rand.New(rand.NewPCG(seed, 3)), leases: []string{"10s", "2m", ""}[:2+seed%2],
 					agents: []*modelAgent{{csiCluster: c, name: "w1"}, {csiCluster: c, name: "w2"}}}
 				c.disk("data", "data")
@@ -212,7 +220,7 @@ func TestAttachNeverHasTwoWriters(t *testing.T) {
 					slices.Reverse(m.agents)
 				}
 				for i, a := range m.agents {
-					a.partitioned = i > 0 && !slices.Contains(m.leases, "")
+					a.partitioned = i > 0 && !slices.Contains(m.leases, "") && c.driver == cutsOff
 					edit(c.testCluster, testNode(a.name), func(n *corev1.Node) { n.Spec.Taints = nil })
 				}
 				c.user("last", "data", m.agents[0].name, "")

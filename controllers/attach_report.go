@@ -67,12 +67,12 @@ func (v *csiVolume) reportDetach(a *storagev1.VolumeAttachment) string {
 	return why
 }
 
-func (v *csiVolume) reportForcedDetach(c *change, a *storagev1.VolumeAttachment, off bool) {
+func (v *csiVolume) reportForcedDetach(c *change, a nodeAccess, off bool) {
 	why := "the fencing leases of its pods have expired"
 	if off {
 		why = "the node is out of service or deleted"
 	}
-	v.tell(c, v.subject(a), report{source: attachSource, reason: "ForcedDetach", message: fmt.Sprintf("Detaching the volume from node %s without an unmount: %s", a.Spec.NodeName, why)})
+	v.tell(c, a.subject, report{source: attachSource, reason: "ForcedDetach", message: fmt.Sprintf("Detaching the volume from node %s without an unmount: %s", a.node, why)})
 }
 
 // subject is the object for events about an attachment: its PersistentVolume, which lasts longer.

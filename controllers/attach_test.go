@@ -26,7 +26,8 @@ const (
 // csiCluster has the nodes w1 and w2 with a driver, and controllers that never tick.
 type csiCluster struct {
 	*testCluster
-	loops []*runner
+	loops  []*runner
+	driver driverKind
 }
 
 func withCSI(t *testing.T, test func(c *csiCluster)) {
@@ -110,6 +111,8 @@ func (c *csiCluster) attacher() {
 	for _, a := range c.attachments() {
 		if a.DeletionTimestamp != nil {
 			c.must((&change{}).dropFinalizer(a, attacherFinalizer))
+		} else if !a.Status.Attached && c.driver == trivialAttacher {
+			edit(c.testCluster, a, func(a *storagev1.VolumeAttachment) { a.Status.Attached = true })
 		} else if !a.Status.Attached {
 			edit(c.testCluster, a, func(a *storagev1.VolumeAttachment) {
 				a.Status.Attached, a.Finalizers = len(a.Finalizers) > 0, []string{attacherFinalizer}
@@ -128,6 +131,9 @@ func (c *csiCluster) attachedTo(want string) {
 	var got []string
 	for _, a := range c.attachments() {
 		got = append(got, a.Spec.NodeName)
+	}
+	for _, g := range grantsOf(all[*corev1.PersistentVolume](c.testCluster, resVolumes, "")) {
+		got = append(got, g.node())
 	}
 	if slices.Sort(got); strings.Join(got, " ") != want {
 		c.t.Fatalf("attached to %v, want %q", got, want)

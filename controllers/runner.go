@@ -76,7 +76,7 @@ func controllers(c *Config) []controller {
 		{name: "scheduler", exempt: true, period: c.SchedulerPeriod, plan: planScheduling, affects: affectsScheduling,
 			kinds: []string{resPods, resNodes, resClaims, resVolumes, resStorageClasses, resNamespaces, resCSIDrivers, resCSINodes, resCapacities, resAttachments}},
 		{name: "storage", period: c.ReplicationPeriod, plan: planStorage, affects: affectsStorage, admits: true,
-			kinds:  []string{resClaims, resVolumes, resStorageClasses, resPods, resNodes, resAttributesClasses},
+			kinds:  []string{resClaims, resVolumes, resStorageClasses, resPods, resNodes, resAttributesClasses, resAttachments},
 			sweeps: []string{resClaims, resVolumes, resPods, resAttributesClasses}},
 		{name: "attach", exempt: true, period: c.ReplicationPeriod, plan: planAttachments, affects: affectsAttachments, gather: gatherRequestedAges,
 			kinds:  []string{resAttachments, resVolumes, resClaims, resPods, resNodes, resCSIDrivers},

@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -96,6 +97,37 @@ func (s *storage) place(state *scheduler.State, nodes int, pod *corev1.Pod) (*co
 	if why := s.unusable(pod); why != "" {
 		return nil, &scheduler.FitError{Nodes: nodes, Reasons: map[string]int{why: nodes}}
 	}
+	if s.only = s.mountingNode(pod); s.only != "" {
+		node, err := s.placeWithinLimits(state, pod)
+		if s.only = ""; err == nil {
+			return node, nil
+		}
+	}
+	return s.placeWithinLimits(state, pod)
+}
+
+// mountingNode returns the node on which another pod uses a volume of this one that needs a
+// mountGrant, or "". Elsewhere the pod would wait for that one, and a rolling update would never end.
+func (s *storage) mountingNode(pod *corev1.Pod) string {
+	for _, name := range claimsOf(pod) {
+		v := s.volume(s.claim(name).Spec.VolumeName)
+		if v == nil || v.Spec.CSI == nil || !allowsOneNode(v) || s.attaches(v.Spec.CSI.Driver) {
+			continue
+		}
+		node := ""
+		for _, user := range s.users(name) {
+			if at := cmp.Or(user.Spec.NodeName, s.placedOn[user.UID]); active(user) && (node == "" || at == grantOf(v).node()) {
+				node = at
+			}
+		}
+		if node != "" {
+			return node
+		}
+	}
+	return ""
+}
+
+func (s *storage) placeWithinLimits(state *scheduler.State, pod *corev1.Pod) (*corev1.Node, error) {
 	full := 0
 	return state.PlaceChecked(pod, s.rand, func(node *corev1.Node) bool {
 		if s.hasAttachLimit(node) {

@@ -15,6 +15,9 @@ import (
 // unfit says why a pod cannot have its volumes on a node, or "". The scheduler asks it for
 // each node that could take the pod otherwise, if the claims are not unusable.
 func (s *storage) unfit(pod *corev1.Pod, node *corev1.Node) string {
+	if s.only != "" && node.Name != s.only {
+		return "node(s) didn't have the pod's ReadWriteOnce volume mounted"
+	}
 	names := claimsOf(pod)
 	if len(names) > 0 && nodefeature.OwnAgent(node) && !slices.Contains(node.Status.DeclaredFeatures, resource.FeatureVolumes) {
 		return "node(s) had an older agent that does not support persistent volumes"
@@ -156,4 +159,5 @@ func (s *storage) hold(bind *change, pod *corev1.Pod, node *corev1.Node) {
 		}
 	}
 	s.use(pod)
+	s.placedOn[pod.UID] = node.Name
 }

@@ -34,11 +34,15 @@ type storage struct {
 	// were given away in it.
 	placed map[types.NamespacedName][]*corev1.Pod
 	taken  map[string]bool
+	// placedOn has the nodes of the placed pods.
+	placedOn map[types.UID]string
+	// only is the one node that unfit allows, or ""; see place.
+	only string
 }
 
 func newStorage(w *world) *storage {
 	return &storage{
-		world: w, placed: map[types.NamespacedName][]*corev1.Pod{}, taken: map[string]bool{},
+		world: w, placed: map[types.NamespacedName][]*corev1.Pod{}, taken: map[string]bool{}, placedOn: map[types.UID]string{},
 		claim: memoize(func(name types.NamespacedName) *corev1.PersistentVolumeClaim {
 			return lookup[*corev1.PersistentVolumeClaim](w, resClaims, name.Namespace, name.Name)
 		}),
@@ -112,7 +116,10 @@ func affectsStorage(i *impact) {
 	case resStorageClasses:
 		i.add(i.key)
 		i.addAll(unbound)
+	case resAttachments:
+		i.addReleasable()
 	case resNodes:
+		i.addReleasable()
 		if i.Prev == nil || i.Deleted {
 			i.addAll(i.index().Find(index.Uses(resVolumes, i.key)))
 			i.addAll(unbound)

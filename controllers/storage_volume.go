@@ -47,7 +47,7 @@ func (s *storage) reclaim(p *plan, v *corev1.PersistentVolume) {
 	provisioner := v.Annotations[annotationProvisionedBy]
 	switch {
 	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete, v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed:
-		s.setPhase(p, v, corev1.VolumeReleased, "", "")
+		s.release(p, v)
 	case resource.IsLocalData(v):
 		p.add((&change{}).delete(v, s.now)) // its node removes the data first
 	case provisioner != "" || v.Spec.CSI != nil:
@@ -73,7 +73,7 @@ func (s *storage) planDeletedVolume(p *plan, v *corev1.PersistentVolume) {
 	claimed := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
 	switch {
 	case claimed && !resource.IsLocalData(v) && v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed:
-		s.setPhase(p, v, corev1.VolumeReleased, "", "") // a provisioner keeps its finalizer until then
+		s.release(p, v) // a provisioner keeps its finalizer until then
 	case hasFinalizer(v, resource.FinalizerVolumeInUse):
 		p.add((&change{}).dropFinalizer(v, resource.FinalizerVolumeInUse))
 	case hasFinalizer(v, resource.FinalizerLocalData) && (kept || lost):

@@ -26,9 +26,10 @@ import (
 type csiCluster struct {
 	*testCluster
 	user, system *clientProgram // in the namespaces default and kube-system
+	edits        []string       // pairs of old and new text for the driver's manifests
 }
 
-func newCSICluster(t testing.TB, config string) *csiCluster {
+func newCSICluster(t testing.TB, config string, edits ...string) *csiCluster {
 	t.Helper()
 	program := filepath.Join(binDir, "loopcsi")
 	build := exec.Command("go", "build", "-trimpath", "-tags=grpcnotrace", "-ldflags=-s -w", "-o", program, "../loopcsi")
@@ -36,7 +37,7 @@ func newCSICluster(t testing.TB, config string) *csiCluster {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	c := &csiCluster{testCluster: newCluster(t, 3, config)}
+	c := &csiCluster{testCluster: newCluster(t, 3, config), edits: edits}
 	c.user, c.system = c.sheepctl(t), c.sheepctl(t)
 	c.system.namespace = "kube-system"
 	var err error
@@ -64,7 +65,8 @@ func (c *csiCluster) install(t testing.TB, file, name, zone string) {
 	t.Helper()
 	text, err := os.ReadFile("../loopcsi/" + file)
 	noError(t, err)
-	c.system.apply(t, strings.NewReplacer("${NAME}", name, "${ZONE}", zone, "${CLOUD}", filepath.Join(c.dir, "cloud")).Replace(string(text)))
+	values := []string{"${NAME}", name, "${ZONE}", zone, "${CLOUD}", filepath.Join(c.dir, "cloud")}
+	c.system.apply(t, strings.NewReplacer(append(values, c.edits...)...).Replace(string(text)))
 }
 
 // eventually is await with a report of the cluster's state after a failure.

@@ -24,6 +24,10 @@ func (c *controller) syncAttachment(ctx context.Context, a *storagev1.VolumeAtta
 	switch {
 	case a.Spec.Attacher != c.cloud.Driver, deleted && !held, !deleted && a.Status.Attached:
 		return nil
+	case c.cloud.Direct: // the external-attacher's trivial handler adds no finalizer
+		a.Status.Attached = true
+		_, err := c.storage.VolumeAttachments().UpdateStatus(ctx, a, metav1.UpdateOptions{})
+		return err
 	case deleted:
 		if err := c.callFor(ctx, a, cloud.Detach, nil); err != nil {
 			return err

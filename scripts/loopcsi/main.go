@@ -24,7 +24,9 @@ func main() {
 	zone := flag.String("zone", "", "topology zone of the node")
 	limit := flag.Int64("attach-limit", 0, "maximum number of volumes on the node; 0 is unlimited")
 	password := flag.String("password", "", "password that the secrets of node calls must contain")
+	publish := flag.Bool("publish", true, "support ControllerPublishVolume")
 	flag.Parse()
+	api.Direct = !*publish
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	var err error

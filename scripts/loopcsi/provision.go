@@ -96,7 +96,7 @@ func (c *controller) topology(ctx context.Context, name string) (*corev1.VolumeN
 	return &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{term}}}, nil
 }
 
-// reclaim deletes a released volume once it has no attachment.
+// reclaim deletes a released volume once it has no attachment. Without ControllerPublishVolume, it does not wait.
 func (c *controller) reclaim(ctx context.Context, pv *corev1.PersistentVolume) error {
 	if pv.Annotations[provisionedBy] != c.cloud.Driver || pv.Status.Phase != corev1.VolumeReleased || pv.DeletionTimestamp != nil ||
 		pv.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
@@ -107,7 +107,7 @@ func (c *controller) reclaim(ctx context.Context, pv *corev1.PersistentVolume) e
 		return err
 	}
 	for _, a := range attachments.Items {
-		if ptr.Deref(a.Spec.Source.PersistentVolumeName, "") == pv.Name {
+		if ptr.Deref(a.Spec.Source.PersistentVolumeName, "") == pv.Name && !c.cloud.Direct {
 			return fmt.Errorf("still attached to %s", a.Spec.NodeName)
 		}
 	}

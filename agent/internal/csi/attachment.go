@@ -26,17 +26,26 @@ func (v *volume) attachment(ctx context.Context) (*storagev1.VolumeAttachment, e
 	return a, nil
 }
 
+// announce returns when the Node lists the volume as in use, with this user.
+func (v *volume) announce(ctx context.Context, u *use) error {
+	if u.announced {
+		return nil
+	}
+	if err := v.save(v.countUsersLocked); err != nil {
+		return err
+	}
+	if err := v.m.withNode(ctx, v.m.writeInUse); err != nil {
+		return waiting{fmt.Errorf("report the volume as in use: %w", err)}
+	}
+	u.announced = true
+	return nil
+}
+
 // awaitAttachment marks the volume as in use, and only then reads its attachment. The controller
 // detaches only at a Node revision without the mark. So it sees the mark, or the agent sees the deletion.
 func (v *volume) awaitAttachment(ctx context.Context, o *operation) error {
-	if !o.use.announced {
-		if err := v.save(v.countUsersLocked); err != nil {
-			return err
-		}
-		if err := v.m.withNode(ctx, v.m.writeInUse); err != nil {
-			return waiting{fmt.Errorf("report the volume as in use: %w", err)}
-		}
-		o.use.announced = true
+	if err := v.announce(ctx, o.use); err != nil {
+		return err
 	}
 	a, err := v.attachment(ctx)
 	if err != nil {
@@ -49,7 +58,7 @@ func (v *volume) awaitAttachment(ctx context.Context, o *operation) error {
 	}
 	if a.Status.Attached {
 		o.use.announced, o.publishContext = false, a.Status.AttachmentMetadata
-		v.m.locked(func() { v.Attachment = a.UID }) // saved with the intent of the next call
+		v.m.locked(func() { v.Attachment, v.Grant = a.UID, "" }) // saved with the intent of the next call
 		return nil
 	}
 	why := "see the pod's other events, and the log of the driver's attacher"
@@ -62,8 +71,8 @@ func (v *volume) awaitAttachment(ctx context.Context, o *operation) error {
 	return waiting{fmt.Errorf("PersistentVolume %s is not attached to node %s yet (VolumeAttachment %s): %s", o.specName(), v.m.cfg.NodeName, v.attachmentName(), why)}
 }
 
-// dropStale tears down what was mounted under an earlier attachment. Another node may have written
-// to the volume since, so the kernel's cache of its file system is invalid.
+// dropStale tears down what was mounted under an earlier attachment or grant. Another node may have
+// written to the volume since, so the kernel's cache of its file system is invalid.
 func (v *volume) dropStale() error {
 	for path, t := range maps.Clone(v.Targets) {
 		var idle bool
@@ -82,8 +91,13 @@ func (v *volume) dropStale() error {
 // present reports whether a target was published, and has not been lost, as in a reboot.
 func (t target) present(path string) bool { return t.Published && !(t.Mounted && unmounted(path)) }
 
-// stillValid reports whether a target is still mounted, under the same attachment.
-func (v *volume) stillValid(ctx context.Context, attachment types.UID, path string, wasMounted bool) (bool, error) {
+// stillValid reports whether a target is still mounted, under the same attachment or grant.
+func (v *volume) stillValid(ctx context.Context, r *Request, attachment types.UID, grant, path string, wasMounted bool) (bool, error) {
+	if grant != "" {
+		if now, err := v.readGrant(ctx, r); err != nil || now != grant {
+			return false, err
+		}
+	}
 	if attachment != "" {
 		if a, err := v.attachment(ctx); err != nil || a.UID != attachment || !a.Status.Attached {
 			return false, err

@@ -40,9 +40,12 @@ func (v *volume) setUp(ctx context.Context, u *use, r *Request) (err error) {
 		return err
 	}
 	if r.Persistent != nil {
+		await := v.awaitAttachment
 		if !ptr.Deref(o.driver.AttachRequired, true) {
 			v.m.locked(func() { v.Attachment = "" })
-		} else if err := v.awaitAttachment(ctx, o); err != nil {
+			await = v.awaitGrant
+		}
+		if err := await(ctx, o); err != nil {
 			return err
 		}
 		if err := v.stage(ctx, o); err != nil {

@@ -49,9 +49,9 @@ func (m *Manager) Publish(ctx context.Context, r Request) (string, error) {
 	}
 	u.requested = time.Now()
 	if u.ready {
-		attachment, mounted := v.Attachment, v.Targets[path].Mounted
+		attachment, grant, mounted := v.Attachment, v.Grant, v.Targets[path].Mounted
 		m.mu.Unlock()
-		valid, err := v.stillValid(ctx, attachment, path, mounted)
+		valid, err := v.stillValid(ctx, &r, attachment, grant, path, mounted)
 		m.mu.Lock()
 		if err != nil {
 			return "", err

@@ -30,6 +30,7 @@ type record struct {
 	Block      bool                     `json:"block,omitempty"`
 	Users      map[string]time.Duration `json:"users,omitempty"`      // leases by pod UID; if there are any, it belongs in status.volumesInUse
 	Attachment types.UID                `json:"attachment,omitempty"` // under which it was staged and published
+	Grant      string                   `json:"grant,omitempty"`      // the same, for a driver without attachments
 	Staging    string                   `json:"staging,omitempty"`
 	Size       int64                    `json:"size,omitempty"`    // when it was first published or last expanded
 	Targets    map[string]target        `json:"targets,omitempty"` // by path
@@ -85,10 +86,12 @@ func (m *Manager) load() error {
 			continue
 		}
 		v := m.addLocked(r)
+		persistent := len(v.Users) > 0
 		for path, t := range r.Targets {
 			v.uses[path] = &use{target: t, path: path}
+			persistent = persistent || t.Claim != "" // earlier releases recorded users only with an attachment
 		}
-		if len(v.Users) > 0 {
+		if persistent {
 			v.countUsersLocked() // a pod that only waited may be gone; otherwise it is announced again
 		}
 	}

@@ -84,11 +84,15 @@ func TestAccessModesAndFSGroup(t *testing.T) {
 			f.configure(storagev1.CSIDriverSpec{FSGroupPolicy: &c.policy, AttachRequired: new(false)})
 			pv.Spec.AccessModes, pv.Spec.CSI.FSType = []corev1.PersistentVolumeAccessMode{c.mode}, c.fsType
 			r := f.pod("a", pv)
+			if r.needsGrant() {
+				f.grant(pv, "n/0.1")
+			}
 			r.Pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(77))}
 			f.publish(r)
 			got := d.published().VolumeCapability
 			f.equal(c.want, got.AccessMode.Mode, f.chowns.Load(), got.GetMount().VolumeMountGroup)
-			f.equal("[Publish] []", d.history(), f.node().Status.VolumesInUse)
+			f.equal("[Publish]", d.history())
+			f.await("d^v", func() any { return f.node().Status.VolumesInUse })
 			if c.mode == corev1.ReadWriteOncePod {
 				f.refused(f.pod("b", pv), "pod ns/a uses it")
 			}

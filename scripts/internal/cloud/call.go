@@ -39,6 +39,7 @@ type Call struct {
 	Size   int64
 	Block  bool // the volume has no file system
 	Inline bool // the volume has no disk
+	Direct bool // see Client.Direct
 	Done   bool // the call has taken effect, but has not returned yet
 }
 
@@ -80,7 +81,11 @@ func (r response) err() error {
 const socketName = "api.sock"
 
 // Client is a driver's access to the cloud in Dir.
-type Client struct{ Dir, Driver string }
+type Client struct {
+	Dir, Driver string
+	// Direct is for a driver without ControllerPublishVolume: a node connects to a disk when it stages it.
+	Direct bool
+}
 
 // Do announces a call, runs the driver's own part of it if there is one, and reports the result.
 // The cloud performs the controller calls itself.
@@ -98,7 +103,7 @@ func (c Client) Do(call Call, part func(Attachment) error) error {
 		}
 		return r.err()
 	}
-	call.Driver = c.Driver
+	call.Driver, call.Direct = c.Driver, c.Direct
 	if err := exchange(call); err != nil || r.Fault == Lie {
 		return err
 	}

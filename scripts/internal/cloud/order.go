@@ -29,7 +29,14 @@ func (c *Cloud) begin(call Call) (a Attachment, err error) {
 	if d == nil {
 		return a, c.withoutDiskLocked(call)
 	}
-	if err = d.check(call, c.lost[call.Node]); err == nil {
+	if call.Direct {
+		err = c.connectLocked(d, call)
+		call.Serial = d.serial
+	}
+	if err == nil {
+		err = d.check(call, c.lost[call.Node])
+	}
+	if err == nil {
 		err = c.performLocked(d, call)
 	}
 	if errors.Is(err, errViolation) {
@@ -39,6 +46,25 @@ func (c *Cloud) begin(call Call) (a Attachment, err error) {
 		a = Attachment{Serial: d.serial, Device: d.device.Name()}
 	}
 	return a, err
+}
+
+// connectLocked does what a driver without ControllerPublishVolume leaves to its other calls.
+func (c *Cloud) connectLocked(d *disk, call Call) error {
+	if call.Method != Stage && call.Method != Delete || d.node == call.Node {
+		return nil
+	}
+	if d.staged[d.node] != nil {
+		return violation("still staged on %s", d.node)
+	}
+	if d.node != "" {
+		if err := c.performLocked(d, Call{Method: Detach, Node: d.node}); err != nil {
+			return err
+		}
+	}
+	if call.Method == Delete {
+		return nil
+	}
+	return c.performLocked(d, Call{Method: Attach, Node: call.Node})
 }
 
 func (c *Cloud) withoutDiskLocked(call Call) error {
@@ -125,6 +151,9 @@ func (c *Cloud) finish(call Call) {
 	d := c.disks[call.Volume]
 	if d == nil {
 		return
+	}
+	if call.Direct {
+		call.Serial = d.serial
 	}
 	switch s := d.staged[call.Node]; {
 	case call.Method == Stage && s == nil:
