@@ -10,12 +10,15 @@ import (
 )
 
 // reservation is what a pod holds of the node, and what its resize waits for.
-type reservation struct{ held, wanted corev1.ResourceList }
+type reservation struct {
+	held, wanted corev1.ResourceList
+	refused      bool // the node has rejected the pod, whatever its status says so far
+}
 
 func (w *podWorker) reserve(held, wanted corev1.ResourceList) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.reserved = reservation{held, wanted}
+	w.reserved.held, w.reserved.wanted = held, wanted
 }
 
 // exceeds returns a resource of which the pod wants more, and more than is free.
@@ -40,10 +43,11 @@ func (r reservation) subtractFrom(free corev1.ResourceList) {
 // admitResize reserves room for a pod's desired size, or says why it cannot. Other pods count with
 // what they hold, not with what they want: two deferred resizes would block each other.
 func (m *podManager) admitResize(w *podWorker, pod *corev1.Pod, desired podsize.Size) refusal {
-	pods, _ := m.source.snapshot() // after a restart, some have no worker yet
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	own := reservation{podsize.Requests(pod, w.size.allocated, w.size.applied), podsize.Requests(pod, desired)}
+	// After a restart, some have no worker yet. Without the lock, take could admit one that is missing here.
+	pods, _ := m.source.snapshot()
+	own := reservation{held: podsize.Requests(pod, w.size.allocated, w.size.applied), wanted: podsize.Requests(pod, desired)}
 	w.reserve(own.held, own.wanted)
 	free := m.machine.allocatable()
 	short := func(reason, what string, name corev1.ResourceName) refusal {
@@ -86,11 +90,12 @@ func reservationOf(pod *corev1.Pod, w *podWorker) (r reservation) {
 		r, placed = w.reserved, (placed || w.placed) && !w.removed.Load()
 		w.mu.Unlock()
 	}
-	if !placed || final(&pod.Status) {
+	if !placed || r.refused || final(&pod.Status) {
 		return reservation{}
 	}
-	if r.held == nil { // this agent has not resized it
-		r.held = podsize.Requests(pod, podsize.Reported(pod))
+	// A pod that shrinks keeps its room until its status says so: that is what a restarted agent knows.
+	if r.held == nil || podsize.IsReported(pod) {
+		r.held = podsize.Larger(r.held, podsize.Requests(pod, podsize.Reported(pod)))
 	}
 	return r
 }

@@ -3,9 +3,11 @@ package agent
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	podresource "k8s.io/component-helpers/resource"
 
 	"github.com/shepherd-project/shepherd/agent/internal/podsize"
@@ -19,9 +21,11 @@ type refusal struct{ reason, text string }
 // requests more than there is would keep everybody else's pods away, and be the last one that
 // is evicted. One that wants a port of the node that another pod has would take it away.
 func (w *podWorker) hasNoRoom(ctx context.Context, pod *corev1.Pod) bool {
-	// It may have been resized between its binding and its first report.
-	unchecked := !isScheduled(pod) || pod.Generation > 1 && pod.Status.StartTime == nil
-	if w.refused.reason == "" && unchecked && w.status(ctx) == nil {
+	w.mu.Lock()
+	unchecked := !w.placed && (!isScheduled(pod) || pod.Status.StartTime == nil)
+	w.mu.Unlock()
+	// One that an earlier agent has started, but not reported, was checked then, unless it has grown since.
+	if w.refused.reason == "" && unchecked && (mayBeResized(pod) || w.status(ctx) == nil) {
 		if w.refused = w.m.take(w, pod); w.refused.reason != "" {
 			w.m.events.event(pod, "", corev1.EventTypeWarning, w.refused.reason, "%s", w.refused.text)
 		}
@@ -44,26 +48,36 @@ func isScheduled(pod *corev1.Pod) bool {
 	})
 }
 
-// take gives the pod its place beside the others, or says why there is none. The others count
-// with what they hold, not with what a resize wants.
+// take gives the pod its place beside the others, or says why there is none. It is serialized with
+// admitResize, so of a new pod and a resize that want the same room, the first one gets it.
 func (m *podManager) take(w *podWorker, pod *corev1.Pod) refusal {
-	listed, _ := m.source.snapshot()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	taken := podresource.PodRequests(pod, podresource.PodResourcesOptions{})
-	wanted := taken.DeepCopy()
+	wanted := podresource.PodRequests(pod, podresource.PodResourcesOptions{})
+	refused := m.checkRoomLocked(w, pod, wanted)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.placed, w.reserved = refused.reason == "", reservation{held: wanted, refused: refused.reason != ""}
+	return refused
+}
+
+// mayBeResized is true after any change of the spec, and while the status has another size.
+func mayBeResized(pod *corev1.Pod) bool {
+	return pod.Generation > 1 || !podsize.Reported(pod).Equal(podsize.Desired(pod))
+}
+
+// checkRoomLocked counts the other pods with what they hold, not with what a resize wants. It trusts
+// the scheduler, unless this pod or another one may have grown since it was bound.
+func (m *podManager) checkRoomLocked(w *podWorker, pod *corev1.Pod, wanted corev1.ResourceList) refusal {
+	others := m.neighborsLocked(w, pod)
+	trusted := isScheduled(pod) && !mayBeResized(pod)
+	if trusted && !slices.ContainsFunc(slices.Collect(maps.Values(others)), mayBeResized) {
+		return refusal{}
+	}
+	taken := wanted.DeepCopy()
 	ports, contested := newPortSet(hostPorts(pod)), false
-	for _, other := range m.workers {
-		other.mu.Lock()
-		p := other.pod
-		other.mu.Unlock()
-		if p != nil && isScheduled(pod) {
-			p = listed[p.UID] // the scheduler has given away the room of a force-deleted pod
-		}
-		if other == w || p == nil {
-			continue
-		}
-		held := reservationOf(p, other).held
+	for uid, p := range others {
+		held := reservationOf(p, m.workers[string(uid)]).held
 		for name, more := range held {
 			sum := taken[name]
 			sum.Add(more)
@@ -74,15 +88,38 @@ func (m *podManager) take(w *podWorker, pod *corev1.Pod) refusal {
 	allocatable := m.machine.allocatable()
 	for name, asked := range wanted {
 		room, known := allocatable[name]
-		if sum := taken[name]; (known || podsize.IsHugePages(name)) && !asked.IsZero() && sum.Cmp(room) > 0 {
+		sum := taken[name]
+		switch {
+		case !known && !podsize.IsHugePages(name), asked.IsZero(), sum.Cmp(room) <= 0:
+		case !isScheduled(pod):
 			return refuse("OutOf"+string(name), "enough resource: "+string(name))
+		case !trusted || slices.Contains(resizable, name):
+			return refusal{"OutOf" + string(name), fmt.Sprintf("Node didn't have enough resource: %s; this pod or another one was resized while it was being bound. Create it again", name)}
 		}
 	}
-	if contested {
+	if contested && !trusted {
 		return refuse("NodePorts", "free ports for the requested pod ports")
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.placed = true
 	return refusal{}
+}
+
+// neighborsLocked returns the pods that a new one competes with.
+func (m *podManager) neighborsLocked(w *podWorker, pod *corev1.Pod) map[types.UID]*corev1.Pod {
+	listed, _ := m.source.snapshot() // after a restart, some have no worker yet
+	all := map[types.UID]*corev1.Pod{}
+	maps.Copy(all, listed)
+	for uid, other := range m.workers {
+		other.mu.Lock()
+		p, placed := other.pod, other.placed
+		other.mu.Unlock()
+		switch {
+		case p == nil:
+		case isScheduled(pod) && !placed && mayBeResized(p) && p.Status.StartTime == nil && !podsize.IsReported(p):
+			delete(all, types.UID(uid)) // its own check is still to come, and will count this pod
+		case !isScheduled(pod): // the scheduler has given away the room of a force-deleted pod
+			all[types.UID(uid)] = p
+		}
+	}
+	delete(all, types.UID(w.uid))
+	return all
 }

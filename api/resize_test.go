@@ -8,6 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // sendYAML creates an object, or patches it strategically.
@@ -87,7 +89,12 @@ func TestResizeAdmission(t *testing.T) {
 	f.want(f.resize("limits: {cpu: 9}"), 403, "maximum cpu usage per Container is 8")
 	f.want(f.sendYAML("POST", "/api/v1/namespaces/default/resourcequotas", "{metadata: {name: q}, spec: {hard: {cpu: 3}}}"), 201, "")
 	f.want(f.resize("requests: {cpu: 4}"), 403, "exceeded quota")
-	f.want(f.resize("requests: {cpu: 3}"), 200, "")
+	for _, cpu := range []string{"2", "3"} { // the first creates the node's mark, the second changes it
+		planned := resource.NoResize(f.store.View(), "sized")
+		if f.want(f.resize("requests: {cpu: "+cpu+"}"), 200, ""); planned == resource.NoResize(f.store.View(), "sized") {
+			t.Error("a binding that was planned before the resize would still be applied")
+		}
+	}
 	report(3)
 	f.want(f.resize("requests: {cpu: 1}"), 200, "")
 	f.want(f.newPod("other", "", `"requests":{"cpu":"2"}`), 403, "exceeded quota")

@@ -99,6 +99,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 		errs = resource.PrepareForApproval(obj.(*certificatesv1.CertificateSigningRequest), old.(*certificatesv1.CertificateSigningRequest))
 	case "resize":
 		errs = resource.PrepareForResize(obj.(*corev1.Pod), old.(*corev1.Pod))
+		reservations = resource.MarkResize(v, obj.(*corev1.Pod))
 	case "ephemeralcontainers":
 		errs = resource.PrepareForDebug(obj.(*corev1.Pod), old.(*corev1.Pod))
 	default:

@@ -129,6 +129,9 @@ func affectsGarbage(i *impact) {
 			}
 		}
 	}
+	if i.key.Resource == resNodes && i.Deleted {
+		i.add(resource.ResizeKey(i.key.Name))
+	}
 	if r := i.key.Resource; r == resNodes || r == resServices || r == resIPAddresses {
 		former, _ := decode[object](i.world, i.Prev)
 		for _, key := range resource.Reservations(former) {
@@ -286,8 +289,13 @@ func (g *garbage) releaseReservation(reservation *fsm.Object) {
 	if reservation == nil {
 		return
 	}
-	switch kind, _, _ := strings.Cut(reservation.Key.Name, "/"); kind + "/" {
+	switch kind, name, _ := strings.Cut(reservation.Key.Name, "/"); kind + "/" {
 	case resource.ClusterIPPrefix, resource.NodePortPrefix, resource.PodCIDRPrefix:
+	case resource.ResizePrefix:
+		if node := (fsm.Key{Resource: resNodes, Name: name}); g.view.Get(node) == nil {
+			g.plan.add((&change{}).absent(node).op(fsm.Op{Verb: fsm.Delete, Key: reservation.Key, UID: reservation.UID}))
+		}
+		return
 	default:
 		return // other reservations are not held by objects
 	}

@@ -64,3 +64,59 @@ func TestAutoscalerUsesPodLevelRequests(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
+
+// A binding that was planned with a neighbor's earlier size is rejected, and planned again.
+func TestBindingLosesToAResize(t *testing.T) {
+	bubble(t, func(t *testing.T, c *testCluster) {
+		node := c.healthy("w1")[0]
+		neighbor := testPod("neighbor", nil)
+		neighbor.Spec.NodeName = "w1"
+		neighbor = create(c, neighbor)
+		resize := func(cpu apiresource.Quantity) {
+			old := read(c, neighbor)
+			resized := old.DeepCopy()
+			resized.Generation, resized.Spec.Containers[0].Resources.Requests = old.Generation+1, corev1.ResourceList{"cpu": cpu}
+			update := (&change{}).update(old, resized)
+			update.ops = append(update.ops, resource.MarkResize(c.world().view, resized)...)
+			c.must(update)
+		}
+		for _, name := range []string{"first resize of the node", "later resize"} {
+			waiting := testPod("waiting", nil)
+			waiting.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"cpu": apiresource.MustParse("100m")}
+			waiting = create(c, waiting)
+			p, err := planScheduling(c.world())
+			if err != nil || len(p.commands()) != 1 {
+				t.Fatalf("%s: planned %v, %v", name, p, err)
+			}
+			resize(*node.Status.Allocatable.Cpu())
+			bind := p.commands()[0]
+			c.apply(&change{pre: bind.Pre, ops: bind.Ops})
+			if c.settle(planScheduling); read(c, waiting).Spec.NodeName != "" {
+				t.Fatalf("%s: bound to a full node", name)
+			}
+			resize(apiresource.MustParse("1m"))
+			if c.settle(planScheduling); read(c, waiting).Spec.NodeName != "w1" {
+				t.Fatalf("%s: not bound after the neighbor has shrunk", name)
+			}
+			c.must((&change{}).remove(read(c, waiting)))
+		}
+		c.must((&change{}).remove(read(c, node)))
+		if c.settle(planGarbage); c.world().view.Get(resource.ResizeKey("w1")) != nil {
+			t.Error("the resize mark has outlived its node")
+		}
+	})
+}
+
+func TestResizeAfterAnInfeasibleOneCounts(t *testing.T) {
+	pod := testPod("p", nil)
+	small := corev1.ResourceList{"cpu": apiresource.MustParse("1")}
+	pod.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"cpu": apiresource.MustParse("3")}
+	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: pod.Spec.Containers[0].Name, AllocatedResources: small, Resources: &corev1.ResourceRequirements{Requests: small}}}
+	pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodResizePending, Reason: corev1.PodReasonInfeasible, ObservedGeneration: 2}}
+	for generation, want := range map[int64]int64{2: 1, 3: 3} {
+		pod.Generation = generation
+		if got := resource.PodRequests(pod)["cpu"]; got.Value() != want {
+			t.Errorf("generation %d counts %s CPUs, want %d", generation, &got, want)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/scheduler"
 )
 
@@ -16,8 +17,8 @@ import (
 const scheduledBy = corev1.DefaultSchedulerName
 
 // planScheduling binds waiting pods to nodes. The command demands that the pod still
-// has the version that was read, and that the node still exists. So a pod is bound at
-// most once. If a pod fits nowhere, its PodScheduled condition and an event say why;
+// has the version that was read, that the node still exists, and that no pod on it was
+// resized. So a pod is bound at most once. If a pod fits nowhere, its PodScheduled condition and an event say why;
 // they are written only if something has changed. Then pods of lower priority may have to
 // leave for it.
 func planScheduling(w *world) (*plan, error) {
@@ -77,6 +78,7 @@ func (w *world) bind(pod *corev1.Pod, node *corev1.Node) *change {
 	bound.Spec.NodeName, bound.Status.NominatedNodeName = node.Name, ""
 	setPodCondition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, w.stamp())
 	c := (&change{}).live(pod).exists(node).update(pod, bound)
+	c.pre = append(c.pre, resource.NoResize(w.view, node.Name))
 	w.tell(c, pod, report{source: scheduledBy, reason: "Scheduled",
 		message: fmt.Sprintf("Successfully assigned %s/%s to %s", pod.Namespace, pod.Name, node.Name)})
 	return c

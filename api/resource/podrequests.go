@@ -12,7 +12,14 @@ import (
 // PodRequests is what a pod takes of its node. During a resize that is the largest of the desired,
 // allocated and applied requests; the desired ones of an infeasible resize do not count.
 func PodRequests(pod *corev1.Pod) corev1.ResourceList {
-	return largest(sizesOf(pod, !resourcehelper.IsPodResizeInfeasible(pod)), resourcehelper.PodRequests)
+	return largest(sizesOf(pod, !isInfeasible(pod)), resourcehelper.PodRequests)
+}
+
+// isInfeasible ignores the condition of an earlier resize: the node may accept the present one.
+func isInfeasible(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodResizePending && c.Reason == corev1.PodReasonInfeasible && (c.ObservedGeneration == 0 || c.ObservedGeneration >= pod.Generation)
+	})
 }
 
 // RequestsChanged reports whether a change of the pod's status has changed its PodRequests.
@@ -104,7 +111,7 @@ func addResizeToShape(shape, pod *corev1.Pod) {
 	shape.Status.Resources, shape.Status.AllocatedResources = pod.Status.Resources, pod.Status.AllocatedResources
 	shape.Status.ContainerStatuses = strip(shape.Spec.Containers, pod.Spec.Containers, pod.Status.ContainerStatuses)
 	shape.Status.InitContainerStatuses = strip(shape.Spec.InitContainers, pod.Spec.InitContainers, pod.Status.InitContainerStatuses)
-	if resourcehelper.IsPodResizeInfeasible(pod) {
+	if isInfeasible(pod) {
 		shape.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodResizePending, Reason: corev1.PodReasonInfeasible}}
 	}
 }

@@ -37,6 +37,11 @@ func Reported(pod *corev1.Pod) Size {
 	return s
 }
 
+// IsReported reports whether the pod's status has a size.
+func IsReported(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return c.Resources != nil })
+}
+
 // Equal compares amounts, not their notation.
 func (s Size) Equal(other Size) bool {
 	return maps.EqualFunc(s, other, func(a, b corev1.ResourceRequirements) bool {
@@ -75,10 +80,18 @@ func (s Size) With(from Size, key string, name corev1.ResourceName) Size {
 func Requests(pod *corev1.Pod, sizes ...Size) corev1.ResourceList {
 	out := corev1.ResourceList{}
 	for _, s := range sizes {
-		for name, amount := range podresource.PodRequests(s.Apply(pod), podresource.PodResourcesOptions{}) {
-			if amount.Cmp(out[name]) > 0 {
-				out[name] = amount
-			}
+		out = Larger(out, podresource.PodRequests(s.Apply(pod), podresource.PodResourcesOptions{}))
+	}
+	return out
+}
+
+// Larger returns a new list with the larger amount of each resource.
+func Larger(a, b corev1.ResourceList) corev1.ResourceList {
+	out := corev1.ResourceList{}
+	maps.Copy(out, a)
+	for name, amount := range b {
+		if amount.Cmp(out[name]) > 0 {
+			out[name] = amount
 		}
 	}
 	return out
