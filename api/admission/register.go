@@ -26,7 +26,10 @@ func (c *Chain) register(ctx context.Context, r *Request) error {
 		r.Old != nil && r.Old.(metav1.Object).GetGeneration() == r.Object.(metav1.Object).GetGeneration() {
 		return nil
 	}
-	var errs field.ErrorList
+	errs := checkExpressionSizes(r.Object, r.Old)
+	if len(errs) > 0 {
+		return apierrors.NewInvalid(r.Kind.GVK.GroupKind(), r.Name, errs[:min(len(errs), 100)])
+	}
 	switch o := r.Object.(type) {
 	case *registration.MutatingWebhookConfiguration:
 		errs = checkWebhooks(mutatingAccessors(o))

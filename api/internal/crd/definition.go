@@ -30,6 +30,8 @@ const (
 	maxDepth     = 32
 	maxRules     = 2_000
 	maxRuleBytes = 256 << 10
+	// maxDefaultSteps limits the library's check of defaults, which scans an enum for each value.
+	maxDefaultSteps = 20_000_000
 )
 
 type definition = apiextensionsv1.CustomResourceDefinition
@@ -93,7 +95,7 @@ var builtinGroups = func() sets.Set[string] {
 }()
 
 func validateDefinition(obj, old runtime.Object, validate func(ctx context.Context, c, old *apiextensions.CustomResourceDefinition) field.ErrorList) field.ErrorList {
-	if errs := checkLimits(obj.(*definition)); len(errs) > 0 {
+	if errs := checkLimits(obj.(*definition), old.(*definition)); len(errs) > 0 {
 		return errs
 	}
 	var internal [2]apiextensions.CustomResourceDefinition
@@ -107,7 +109,8 @@ func validateDefinition(obj, old runtime.Object, validate func(ctx context.Conte
 	return validate(ctx, &internal[0], &internal[1])
 }
 
-func checkLimits(c *definition) (errs field.ErrorList) {
+// checkLimits lets a CRD keep what earlier releases accepted.
+func checkLimits(c, old *definition) (errs field.ErrorList) {
 	n, path := sizeOf(c), field.NewPath("spec")
 	limit := func(path *field.Path, what string, have, most int) {
 		if have > most {
@@ -122,6 +125,13 @@ func checkLimits(c *definition) (errs field.ErrorList) {
 	limit(path, "levels of nested schemas", n.depth, maxDepth)
 	limit(path, "validation rules", n.rules, maxRules)
 	limit(path, "bytes of validation rules", n.ruleBytes, maxRuleBytes)
+	before := sizeOf(old)
+	if n.defaultSteps > max(before.defaultSteps, maxDefaultSteps) {
+		errs = append(errs, field.Forbidden(path, fmt.Sprintf("%d bytes of defaults times values of their enums, limit is %d; shorten the defaults", n.defaultSteps, maxDefaultSteps)))
+	}
+	for _, rule := range sets.List(n.longRules.Difference(before.longRules)) {
+		errs = append(errs, field.Forbidden(path, fmt.Sprintf("validation rule %.60q: %v", rule, resource.CheckCELSize(rule))))
+	}
 	limit(path, "bounds that are not finite numbers", n.notFinite, 0) // protobuf has them, JSON does not
 	return errs
 }
@@ -129,7 +139,8 @@ func checkLimits(c *definition) (errs field.ErrorList) {
 // size sums up schemas.
 type size struct {
 	nodes, depth, rules, ruleBytes, notFinite int
-	unknownFormats                            sets.Set[string]
+	enumValues, defaultSteps                  int64
+	unknownFormats, longRules                 sets.Set[string]
 }
 
 func sizeOf(c *definition) (n size) {
@@ -149,7 +160,19 @@ func (n *size) add(s *apiextensionsv1.JSONSchemaProps, depth int) {
 	n.nodes, n.depth, n.rules = n.nodes+1, max(n.depth, depth), n.rules+len(s.XValidations)
 	for _, rule := range s.XValidations {
 		n.ruleBytes += len(rule.Rule) + len(rule.MessageExpression)
+		for _, expression := range []string{rule.Rule, rule.MessageExpression} {
+			if resource.CheckCELSize(expression) != nil {
+				if n.longRules == nil {
+					n.longRules = sets.New[string]()
+				}
+				n.longRules.Insert(expression)
+			}
+		}
 	}
+	if before := n.enumValues; s.Default != nil {
+		defer func() { n.defaultSteps += int64(len(s.Default.Raw)) * (n.enumValues - before) }()
+	}
+	n.enumValues += int64(len(s.Enum))
 	for _, bound := range []*float64{s.Minimum, s.Maximum, s.MultipleOf} {
 		if bound != nil && (math.IsNaN(*bound) || math.IsInf(*bound, 0)) {
 			n.notFinite++

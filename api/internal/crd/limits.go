@@ -6,7 +6,6 @@ import (
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema"
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/validation"
 	"k8s.io/kube-openapi/pkg/validation/spec"
-	"k8s.io/kube-openapi/pkg/validation/strfmt"
 	"k8s.io/kube-openapi/pkg/validation/validate"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -21,15 +20,26 @@ const (
 	valueBytes, mapBytes = 32, 256
 )
 
-// weight estimates the memory of an object once its defaults are set.
-type weight struct{ values, bytes int }
+// Other costs are products of a schema and an object, and are counted in steps: the properties of
+// each object's schema, the branches of each value's, and the length of a pattern times that of a string.
+const (
+	maxSteps         = 5_000_000
+	branchSteps      = 8
+	patternBytesStep = 256
+)
+
+// weight estimates the memory of an object once its defaults are set, and the steps to validate it.
+type weight struct {
+	values, bytes int
+	steps         int64
+}
 
 func weigh(c *resource.Custom, s *schema.Structural) (w weight) {
 	w.add(c.Content, s)
 	return w
 }
 
-func (w weight) tooHeavy() bool { return w.bytes > resource.MaxWeight }
+func (w weight) tooHeavy() bool { return w.bytes > resource.MaxWeight || w.steps > maxSteps }
 
 var noSchema schema.Structural
 
@@ -43,6 +53,7 @@ func (w *weight) add(value any, s *schema.Structural) {
 	if value == nil {
 		value = s.Default.Object
 	}
+	w.steps += constraintSteps(s.ValueValidation, value)
 	switch value := value.(type) {
 	case string:
 		w.bytes += len(value)
@@ -51,7 +62,7 @@ func (w *weight) add(value any, s *schema.Structural) {
 			w.add(item, s.Items)
 		}
 	case map[string]any:
-		w.bytes += mapBytes
+		w.bytes, w.steps = w.bytes+mapBytes, w.steps+int64(len(s.Properties))
 		var property schema.Structural
 		var name string
 		for name, property = range s.Properties {
@@ -73,8 +84,26 @@ func (w *weight) add(value any, s *schema.Structural) {
 	}
 }
 
+func constraintSteps(v *schema.ValueValidation, value any) int64 {
+	if v == nil {
+		return 0
+	}
+	text, _ := value.(string)
+	steps := int64(len(v.Required)) + int64(len(v.Pattern))*int64(len(text))/patternBytesStep
+	for _, branches := range [][]schema.NestedValueValidation{v.AllOf, v.AnyOf, v.OneOf} {
+		for i := range branches {
+			steps += branchSteps + constraintSteps(&branches[i].ValueValidation, value)
+		}
+	}
+	if v.Not != nil {
+		steps += branchSteps + constraintSteps(&v.Not.ValueValidation, value)
+	}
+	return steps
+}
+
 // firstErrors is the library's schema validator, stopped after maxErrors. It is used once.
 type firstErrors struct {
+	*narrower
 	schema *spec.Schema
 	count  int
 	// comparisons is what the errors inside allOf, anyOf, oneOf and not would cost. The library
@@ -87,43 +116,43 @@ func (f *firstErrors) tooCostly() bool { return f.comparisons > maxBranchErrors*
 
 // Validate implements validation.SchemaCreateValidator.
 func (f *firstErrors) Validate(value any, _ ...validation.ValidationOption) *validate.Result {
-	return f.at(f.schema, "", value)
+	return f.at(f.schema, "", nil, value)
 }
 
-func (f *firstErrors) at(s *spec.Schema, path string, value any) *validate.Result {
+func (f *firstErrors) at(s *spec.Schema, path string, _, value any) *validate.Result {
 	before := f.count
 	if before > maxErrors || f.tooCostly() {
 		return &validate.Result{}
 	}
-	if n := int64(branchErrors(s, value)); n > fewBranchErrors {
+	if n := int64(f.branchErrors(s, value)); n > fewBranchErrors {
 		if f.comparisons += n * n; f.tooCostly() {
 			f.costlyAt = path
 			return &validate.Result{}
 		}
 	}
-	result := validateLevel(s, path, value, f.at)
+	result := f.validateLevel(s, path, value, f.at)
 	f.count = before + len(result.Errors)
 	return result
 }
 
 // branchErrors counts a value's errors in all branches of a schema, until the limit is passed.
 // It collects none, so it takes linear time.
-func branchErrors(s *spec.Schema, value any) (n int) {
+func (f *firstErrors) branchErrors(s *spec.Schema, value any) (n int) {
 	var count visitor
 	branches := func(s *spec.Schema, value any) {
 		for _, branch := range slices.Concat(s.AllOf, s.AnyOf, s.OneOf) {
-			count(&branch, "", value)
+			count(&branch, "", nil, value)
 		}
 		if s.Not != nil {
-			count(s.Not, "", value)
+			count(s.Not, "", nil, value)
 		}
 	}
-	count = func(s *spec.Schema, _ string, value any) *validate.Result {
+	count = func(s *spec.Schema, _ string, _, value any) *validate.Result {
 		if n <= maxBranchErrors {
 			branches(s, value)
 			plain := *s
 			plain.AllOf, plain.AnyOf, plain.OneOf, plain.Not = nil, nil, nil, nil
-			own := validateLevel(&plain, "", value, count)
+			own := f.validateLevel(&plain, "", value, count)
 			n += len(own.Errors)
 		}
 		return nil
@@ -131,25 +160,3 @@ func branchErrors(s *spec.Schema, value any) (n int) {
 	branches(s, value)
 	return n
 }
-
-type visitor func(s *spec.Schema, path string, value any) *validate.Result
-
-// validateLevel runs the library on a value, and leaves its fields and items to visit.
-func validateLevel(s *spec.Schema, path string, value any, visit visitor) *validate.Result {
-	return validate.NewSchemaValidator(s, nil, path, strfmt.Default, func(o *validate.SchemaValidatorOptions) {
-		o.NewValidatorForField = func(_ string, s *spec.Schema, _ any, path string, _ strfmt.Registry, _ ...validate.Option) validate.ValueValidator {
-			return visiting{&validate.SchemaValidator{Schema: s, Path: path}, visit}
-		}
-		o.NewValidatorForIndex = func(_ int, s *spec.Schema, _ any, path string, _ strfmt.Registry, _ ...validate.Option) validate.ValueValidator {
-			return visiting{&validate.SchemaValidator{Schema: s, Path: path}, visit}
-		}
-	}).Validate(value)
-}
-
-type visiting struct {
-	*validate.SchemaValidator
-	visit visitor
-}
-
-// Validate implements validate.ValueValidator.
-func (v visiting) Validate(value any) *validate.Result { return v.visit(v.Schema, v.Path, value) }

@@ -31,10 +31,11 @@ const ruleTimeout = 5 * time.Second
 // validator calls the library's validators. The library's own caller of them, its package
 // registry/customresource, would link the etcd client and the generic storage layer.
 type validator struct {
-	structural    *schema.Structural
-	openAPI       *spec.Schema
-	whole, status validation.SchemaValidator // status is nil without a schema for it
-	rules         *cel.Validator             // nil without rules
+	structural *schema.Structural
+	openAPI    *spec.Schema
+	narrower   narrower
+	correlated common.Schema
+	rules      *cel.Validator // nil without rules
 }
 
 func (v *version) validator() (*validator, error) {
@@ -47,14 +48,12 @@ func (v *version) validator() (*validator, error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		whole, openAPI, err := validation.NewSchemaValidator(props)
+		_, openAPI, err := validation.NewSchemaValidator(props)
 		if err != nil {
 			return nil, 0, err
 		}
-		c := &validator{structural: structural, openAPI: openAPI, whole: whole, rules: cel.NewValidator(structural, true, celconfig.PerCallLimit)}
-		if status, ok := openAPI.Properties["status"]; ok {
-			c.status = validation.NewSchemaValidatorFromOpenAPI(&status)
-		}
+		c := &validator{structural: structural, openAPI: openAPI, correlated: indexed(&model.Structural{Structural: structural}),
+			rules: cel.NewValidator(structural, true, celconfig.PerCallLimit)}
 		return c, n.nodes*nodeBytes + n.rules*ruleBytes, nil
 	})
 }
@@ -86,10 +85,12 @@ func (v *version) validate(errs field.ErrorList, obj, old runtime.Object, status
 	case w.values <= maxErrors && !w.tooHeavy():
 	case old != nil && reflect.DeepEqual(fields, visibleFields(old)):
 		return errs // its finalizers can always be removed
+	case w.steps > maxSteps:
+		return append(errs, field.Forbidden(nil, fmt.Sprintf("the object would take more than %d steps to validate; split it, or give its schema fewer properties and branches, or shorter patterns", maxSteps)))
 	case w.tooHeavy():
 		return append(errs, field.Forbidden(nil, fmt.Sprintf("with its defaults, the object would take more than %d MB of memory", resource.MaxWeight>>20)))
 	default:
-		first := &firstErrors{schema: c.openAPI}
+		first := &firstErrors{narrower: &c.narrower, schema: c.openAPI}
 		if found := validation.ValidateCustomResource(nil, fields, first); first.count > maxErrors {
 			return append(errs, found...)
 		}
@@ -102,15 +103,17 @@ func (v *version) validate(errs field.ErrorList, obj, old runtime.Object, status
 	var oldSelf any
 	var options []cel.Option
 	if old == nil {
-		errs = append(errs, validation.ValidateCustomResource(nil, fields, c.whole)...)
+		errs = append(errs, validation.ValidateCustomResource(nil, fields, ratcheting{&c.narrower, c.openAPI, nil})...)
 	} else {
 		before := visibleFields(old)
-		pair := common.NewCorrelatedObject(fields, before, &model.Structural{Structural: c.structural})
+		pair := common.NewCorrelatedObject(fields, before, c.correlated)
 		oldSelf, options = before, []cel.Option{cel.WithRatcheting(pair)}
 		if !statusOnly {
-			errs = append(errs, validation.ValidateCustomResourceUpdate(nil, fields, before, c.whole, validation.WithRatcheting(pair))...)
+			errs = append(errs, validation.ValidateCustomResource(nil, fields, ratcheting{&c.narrower, c.openAPI, pair})...)
 		} else if status, ok := fields["status"]; ok {
-			errs = append(errs, validation.ValidateCustomResourceUpdate(field.NewPath("status"), status, before["status"], c.status, validation.WithRatcheting(pair.Key("status")))...)
+			if s, declared := c.openAPI.Properties["status"]; declared {
+				errs = append(errs, validation.ValidateCustomResource(field.NewPath("status"), status, ratcheting{&c.narrower, &s, pair.Key("status")})...)
+			}
 		}
 		if len(duplicates) > 0 && len(listtype.ValidateListSetsAndMaps(nil, c.structural, before)) > 0 {
 			duplicates = nil
