@@ -35,8 +35,8 @@ type podWorker struct {
 	dirty     bool               // told of something since the pass began
 	interrupt context.CancelFunc // ends the pass under way
 	evicted   string             // why the machine has no place for the pod any more
-	placed    bool               // the machine has room for it, though no scheduler has said so
-	reserved  reservation        // empty until it is resized
+	placed    bool               // the machine has taken it, whatever the scheduler has said
+	reserved  reservation        // empty until this agent takes or resizes it
 
 	removed       atomic.Bool // nothing of the pod is left on this machine
 	volumeChanged atomic.Bool // a CSI operation has ended since the last attempt at a sandbox
