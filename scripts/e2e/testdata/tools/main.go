@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"strconv"
 	"time"
 
@@ -71,6 +72,15 @@ func main() {
 		for _, question := range os.Args[2:] {
 			fmt.Println(look(question))
 		}
+	case "late": // exits at once, and leaves a child that writes 3 s later
+		child := exec.Command("/proc/self/exe", "late-child")
+		child.Stdout = os.Stdout
+		if err := child.Start(); err != nil {
+			fmt.Println(err)
+		}
+	case "late-child":
+		time.Sleep(3 * time.Second)
+		fmt.Println("late output")
 	case "hear":
 		fmt.Println(hear())
 		os.Exit(1)
