@@ -1,0 +1,64 @@
+package api
+
+import (
+	"fmt"
+	"runtime"
+	"sync"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// With one attempt for each write, any race between two clients would be a 409.
+func TestUnconditionalWritesTakeTurns(t *testing.T) {
+	for _, webhook := range []bool{false, true} {
+		f := newFixture(t, func(c *Config) { c.Write.MaxPlans = 1 })
+		f.want(f.newIn("configmaps", "hot"), 201, "")
+		f.want(f.do("PATCH", configMaps+"/hot", "application/merge-patch+json", `{"metadata":{"finalizers":["example.com/hold"]}}`), 200, "")
+		if webhook {
+			f.webhook("validating", "v", "configmaps", func(*hookRequest, *hookResponse) {})
+		}
+		f.consensus.setHooks(func(fsm.Command) error { runtime.Gosched(); return nil }, nil)
+		var all sync.WaitGroup
+		for i := range 32 {
+			all.Go(func() {
+				var r reply
+				switch {
+				case i == 20:
+					r = f.do("DELETE", configMaps+"/hot", "", "")
+				case i == 21:
+					r = f.do("DELETE", configMaps, "", "")
+				case i%2 == 0:
+					r = f.do("PUT", configMaps+"/hot", typeJSON, fmt.Sprintf(`{"metadata":{"name":"hot","finalizers":["example.com/hold"]},"data":{"a":"%d"}}`, i))
+				default:
+					r = f.do("PATCH", configMaps+"/hot", "application/merge-patch+json", fmt.Sprintf(`{"data":{"k%d":"v"}}`, i))
+				}
+				if r.code != 200 {
+					t.Errorf("client %d, webhook %v: %d %s", i, webhook, r.code, r.body)
+				}
+			})
+		}
+		all.Wait()
+	}
+}
+
+func TestControllersYieldToAStarvedWrite(t *testing.T) {
+	f := newFixture(t)
+	f.want(f.do("POST", configMaps, typeJSON, object("hot", `"data":{"n":"0"}`)), 201, "")
+	key, lost := fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}, 0
+	ops := []fsm.Op{{Verb: fsm.Update, Key: key}}
+	f.consensus.setHooks(func(fsm.Command) error { // a controller that always wins, unless it has to wait
+		if f.server.writes.counters.starved(ops) == nil {
+			live := f.store.View().Get(key)
+			data := append([]byte(nil), live.Data...)
+			data[len(data)-1] ^= 1
+			f.consensus.apply(fsm.Command{Term: 1, Ops: []fsm.Op{{Verb: fsm.Update, Key: key, UID: live.UID, Data: data}}})
+			lost++
+		}
+		return nil
+	}, nil)
+	f.want(f.do("PATCH", configMaps+"/hot", "application/merge-patch+json", `{"metadata":{"labels":{"x":"y"}}}`), 200, "")
+	if waits := f.server.writes.counters.starved(ops) != nil; lost != starvedAfter || waits {
+		t.Errorf("the write lost %d times; the controller still waits: %v", lost, waits)
+	}
+}
