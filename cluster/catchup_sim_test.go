@@ -40,9 +40,9 @@ func (c *simCluster) lostPeers() (count uint64) {
 func TestCatchUpOnSlowLink(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]struct {
-		count, size, rate     int
-		delay                 time.Duration
-		snapshot, proxy, live bool
+		count, size, rate            int
+		delay                        time.Duration
+		snapshot, proxy, live, relay bool
 	}{
 		"9 MB at 20 Mbit":     {count: 10, size: 900_000, rate: 20 * mbit},
 		"32 MB at 100 Mbit":   {count: 64, size: 500_000, rate: 100 * mbit},
@@ -50,9 +50,10 @@ func TestCatchUpOnSlowLink(t *testing.T) {
 		"long distance":       {count: 10, size: 900_000, rate: 20 * mbit, delay: 30 * time.Millisecond},
 		"pipelined":           {count: 10, size: 900_000, rate: 5 * mbit, live: true},
 		"proxy":               {count: 3, size: 900_000, rate: mbit, proxy: true},
+		"relayed":             {count: 5, size: 900_000, rate: 5 * mbit, relay: true},
 		"snapshot":            {count: 10, size: 900_000, rate: 20 * mbit, snapshot: true},
-		"snapshot at 1 Mbit":  {count: 1, size: 900_000, rate: mbit, snapshot: true},
-		"snapshot by a proxy": {count: 1, size: 900_000, rate: mbit / 2, snapshot: true, proxy: true},
+		"snapshot at 1 Mbit":  {count: 2, size: 450_000, rate: mbit, snapshot: true},
+		"snapshot by a proxy": {count: 2, size: 450_000, rate: mbit / 2, snapshot: true, proxy: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -66,9 +67,16 @@ func TestCatchUpOnSlowLink(t *testing.T) {
 				leader := c.leader()
 				ln, store := leader.current()
 				behind, term := c.followersOf(leader)[0], ln.raft.CurrentTerm()
-				if k.proxy {
+				switch {
+				case k.proxy:
 					c.net.ThrottleEach(leader.addr, behind.addr, k.rate)
-				} else {
+				case k.relay:
+					via, routes := c.followersOf(leader)[1], *leader.transport.layer.router.Load()
+					routes.relay = func(to raft.ServerID) string { return map[string]string{behind.id: via.id}[string(to)] }
+					leader.transport.layer.router.Store(&routes)
+					c.net.Refuse("raft", leader.addr, behind.addr)
+					c.net.Throttle(via.addr, behind.addr, k.rate)
+				default:
 					c.net.Throttle(leader.addr, behind.addr, k.rate)
 				}
 				c.net.slow(leader.addr, behind.addr, k.delay)
