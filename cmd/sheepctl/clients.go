@@ -78,12 +78,20 @@ type clients struct {
 	guard failover.Guard // used then
 }
 
+// configure gives a configuration its failover. One with a single address gets only the guard
+// against reads that crash servers: that address may be a VIP or a load balancer.
+func (c *clients) configure(config *rest.Config) *rest.Config {
+	if config = c.tryEveryServer(config); config.WrapTransport == nil {
+		config.Wrap(c.guard.Wrap)
+	}
+	return config
+}
+
 // tryEveryServer lets a configuration reach any server of its cluster that the
 // kubeconfig names, unless the user asked for one with --server.
 func (c *clients) tryEveryServer(config *rest.Config) *rest.Config {
 	servers := c.alternatives(config)
 	if servers == nil {
-		config.Wrap(c.guard.Wrap) // the one address may be a VIP or a load balancer
 		return config
 	}
 	c.once.Do(func() {

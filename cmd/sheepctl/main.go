@@ -29,7 +29,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	flags := genericclioptions.NewConfigFlags(true).
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(streams)
 	clients := &clients{flags: flags, absent: absent}
-	flags.WithWrapConfigFn(clients.tryEveryServer)
+	flags.WithWrapConfigFn(clients.configure)
 
 	// Without kubectl's plug-ins: they are looked for before our own commands
 	// are known.
