@@ -34,7 +34,7 @@ func (rd *reader) streamList(w http.ResponseWriter, r *http.Request, e encoding,
 	defer body.release()
 	batch := s.newBatchWriter(body, rd.payer)
 	defer batch.discard()
-	rd.begun()
+	rd.ctx, body.onBegin = context.Background(), func() { rd.timeout = streamTimeout } // until then, a 429 is possible
 	defer rd.pin(w, p.revision, p.items)()
 	err := rd.writeList(batch, e, p)
 	if err == nil {

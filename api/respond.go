@@ -109,6 +109,7 @@ type bodyWriter struct {
 	zip         *gzip.Writer
 	zipMemory   *budget.Grant
 	begun       bool
+	onBegin     func() // may be nil
 }
 
 // newBodyWriter takes the approximate size. The caller must call release.
@@ -124,7 +125,9 @@ func (s *Server) newBodyWriter(w http.ResponseWriter, r *http.Request, status in
 
 func (b *bodyWriter) Write(p []byte) (written int, err error) {
 	if !b.begun {
-		b.begun = true
+		if b.begun = true; b.onBegin != nil {
+			b.onBegin()
+		}
 		b.w.Header().Set("Content-Type", b.contentType)
 		if b.zip != nil {
 			b.w.Header().Set("Content-Encoding", "gzip")
