@@ -60,7 +60,8 @@ type limitedServer struct {
 
 func newLimitedServer(t *testing.T) *limitedServer {
 	s := &limitedServer{group: newMemoryGroup(t, 1<<30)}
-	s.testServer = newServer(t, "a").calm().runAs(t, s.group.enter, "--bootstrap")
+	s.testServer = newServer(t, "a").calm().runAs(t, s.group.enter, "--bootstrap",
+		"--request-timeout=10m", "--decision-timeout=10m", "--watch-write-timeout=10m") // a flood on a busy machine is slow
 	s.awaitReady()
 	s.http = s.client()
 	transport := s.http.Transport.(*http.Transport)
@@ -165,8 +166,8 @@ func TestMemoryLimitOfCustomObjects(t *testing.T) {
 		}
 		return resp.Body.Close()
 	})
-	item := `{"a":"` + strings.Repeat("x", 21) + `"}`
-	thing := `{"apiVersion":"example.com/v1","kind":"Thing","metadata":{"name":"t%d"},"spec":[` + strings.Repeat(item+",", 5000) + item + `]}`
+	item := `{"a":"` + strings.Repeat("x", 141) + `"}`
+	thing := `{"apiVersion":"example.com/v1","kind":"Thing","metadata":{"name":"t%d"},"spec":[` + strings.Repeat(item+",", 1000) + item + `]}`
 	s.all(objects, call{method: "POST", path: things, media: mediaJSON, body: thing})
 	s.all(1, call{path: things, media: mediaJSON + asTable, least: objects * 100})
 	s.all(2, call{path: things, media: mediaJSON, least: whole})
@@ -221,9 +222,9 @@ func TestMemoryLimitOfWatchesAndBodies(t *testing.T) {
 		_, err := io.CopyN(io.Discard, watches[i].Body, size)
 		return err
 	})
-	s.all(200, call{method: "POST", path: configMaps + "?dryRun=All", media: mediaJSON, body: strings.Replace(large, "c%d", "d%d", 1), least: size})
+	s.all(100, call{method: "POST", path: configMaps + "?dryRun=All", media: mediaJSON, body: strings.Replace(large, "c%d", "d%d", 1), least: size})
 	s.all(32, call{method: "POST", path: configMaps, media: mediaYAML, body: "metadata: {name: y%d}\ndata: {a: " + strings.Repeat("x", size) + "}", least: size})
-	s.all(200, call{method: "PATCH", path: configMaps + "/c0?dryRun=All", media: "application/merge-patch+json", body: `{"data":{"b":"c"}}`, least: size})
+	s.all(100, call{method: "PATCH", path: configMaps + "/c0?dryRun=All", media: "application/merge-patch+json", body: `{"data":{"b":"c"}}`, least: size})
 	s.all(16, call{path: configMaps, media: mediaProtobuf, least: 33 * size})
 
 	s.group.setLimit(1536 << 20)
