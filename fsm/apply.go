@@ -30,7 +30,9 @@ func (s *Store) apply(term uint64, c *Command, events []Event) (Result, []Event)
 		}
 	}
 
-	s.next.time = max(s.next.time, c.Time)
+	if c.Rewind || c.Time > s.next.time {
+		s.next.time = c.Time
+	}
 	for i := range c.Ops {
 		objects[i], events = s.change(&c.Ops[i], objects[i], events)
 	}

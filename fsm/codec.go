@@ -15,7 +15,8 @@ import (
 //	            0 means plain
 //	bytes 5-    payload: protobuf wire format, field 1 repeated: Command
 //
-//	Command       1 id RequestID, 2 term, 3 time, 4 pre repeated, 5 ops repeated
+//	Command       1 id RequestID, 2 term, 3 time, 4 pre repeated, 5 ops repeated,
+//	              6 rewind (level 5)
 //	RequestID     1 nonce, 2 birth, 3 sub
 //	Precondition  1 key, 2 absent, 3 uid, 4 revision, 5 live
 //	Op            1 verb, 2 key, 3 uid, 4 deleting, 5 data
@@ -103,6 +104,9 @@ func (d decoder) entry(b []byte, level uint8) ([]Command, error) {
 		if err != nil {
 			return err
 		}
+		if c.Rewind && b[0] < LevelTime {
+			return unknownField("command", 6)
+		}
 		cmds = append(cmds, c)
 		return nil
 	})
@@ -138,7 +142,7 @@ func appendCommand(b []byte, c *Command) []byte {
 			return appendBytes(b, 5, o.Data)
 		})
 	}
-	return b
+	return appendBool(b, 6, c.Rewind)
 }
 
 func appendRequestID(b []byte, id RequestID) []byte {
@@ -172,6 +176,8 @@ func (d decoder) command(b []byte) (c Command, err error) {
 			var o Op
 			o, err = d.operation(f.bytes)
 			c.Ops = append(c.Ops, o)
+		case 6:
+			c.Rewind = f.num != 0
 		default:
 			err = unknownField("command", num)
 		}

@@ -115,8 +115,10 @@ type Command struct {
 	Level uint8
 	// Time is the cluster time of the proposal, in nanoseconds since 1970.
 	Time int64
-	Pre  []Precondition
-	Ops  []Op
+	// Rewind makes Time the cluster time even if that was later. It needs LevelTime.
+	Rewind bool
+	Pre    []Precondition
+	Ops    []Op
 }
 
 // Code is the outcome of a command.

@@ -28,10 +28,12 @@ const (
 	// LevelVolumes: no new command, but the state may hold CSI objects, and pods that need node
 	// features. An older leader would schedule such pods without regard to either.
 	LevelVolumes = 4
+	// LevelTime: a command can set the cluster time back (Command.Rewind).
+	LevelTime = 5
 )
 
 // Level is the highest command level that this build can apply.
-const Level = LevelVolumes
+const Level = LevelTime
 
 // LevelKey holds the level of the state, as a decimal number.
 var LevelKey = Key{Resource: ReservationResource, Name: "commandlevel/current"}
