@@ -94,6 +94,7 @@ func newMetrics(n *Node) (*metrics, error) {
 	gauge("shepherd_revision", "Revision of the state.", func() float64 { return float64(n.store.View().Revision()) })
 	gauge("shepherd_command_level", "Newest command format that the cluster may use: what its oldest server can apply.", func() float64 { return float64(n.store.View().Level()) })
 	gauge("shepherd_max_command_level", "Newest command format that this server can apply.", func() float64 { return float64(n.store.MaxLevel()) })
+	gauge("shepherd_clock_offset_seconds", "How far this server's wall clock is ahead of the cluster time; negative if it is behind.", func() float64 { return n.wallOffset().Seconds() })
 	gauge("shepherd_is_leader", "1 if this server is the leader and has applied all earlier entries.", func() float64 { return truth(n.leadership.Load().ready) })
 	gauge("shepherd_can_serve", "1 if this server has recently completed a read index.", func() float64 { return truth(n.CanServe() == nil) })
 	gauge("shepherd_has_leader", "1 if this server knows a leader.", func() float64 { return truth(n.leadership.Load().leader != "") })

@@ -46,17 +46,17 @@ func TestRoundsAreSharedAndBeginLater(t *testing.T) {
 	})
 }
 
-func TestClockNeverGoesBack(t *testing.T) {
+func TestClockCountsFromItsSetting(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClock(fsm.New(fsm.DefaultConfig()))
 		ahead := time.Now().Add(time.Hour).UTC()
-		if got := c.advance(ahead); !got.Equal(ahead) {
-			t.Errorf("advanced to %v, want %v", got, ahead)
+		if !c.correct(c.mark(), ahead.Sub(c.now())) || !c.now().Equal(ahead) {
+			t.Errorf("set to %v, want %v", c.now(), ahead)
 		}
 		time.Sleep(time.Minute)
-		if got := c.advance(ahead.Add(-time.Hour)); !got.Equal(ahead.Add(time.Minute)) {
-			t.Errorf("after a minute and an old time: %v, want %v", got, ahead.Add(time.Minute))
+		if c.correct(mark{offset: time.Hour}, 0) || !c.now().Equal(ahead.Add(time.Minute)) {
+			t.Errorf("after a minute and a measurement from another step: %v, want %v", c.now(), ahead.Add(time.Minute))
 		}
 	})
 }

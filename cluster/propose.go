@@ -145,12 +145,11 @@ func (b *batcher) send() {
 		group := b.takeLocked()
 		b.inFlight++
 		b.mu.Unlock()
-		now := b.n.clock.now().UnixNano()
 		cmds := make([]fsm.Command, len(group))
 		for i, p := range group {
-			p.cmd.Time = now
 			cmds[i] = p.cmd
 		}
+		b.n.clock.stamp(cmds)
 		entry, err := b.n.keys.seal(fsm.EncodeEntry(cmds))
 		if err != nil {
 			b.n.logger.Error("proposals are refused", "error", err)

@@ -49,14 +49,18 @@ func (n *Node) others(servers []raft.Server) (list []raft.Server) {
 }
 
 func (n *Node) termReply() *wire.TermReply {
-	return &wire.TermReply{ID: n.cfg.ID, Term: n.raft.CurrentTerm(), Wall: n.cfg.Wall().UnixNano()}
+	r := &wire.TermReply{ID: n.cfg.ID, Term: n.raft.CurrentTerm(), Wall: n.cfg.Wall().UnixNano(), KeepsTime: true}
+	if n.clock.isKnown() {
+		now, offset := n.clock.read()
+		r.Time, r.Offset = now.UnixNano(), int64(offset)
+	}
+	return r
 }
 
 // confirmTerm returns nil if a majority of the voters says, after the call began, that
 // it knows no later term. Then no later leader existed when the call began, because its
-// election would have raised the term of at least one of them. each, which may be nil,
-// is called for each reply that counts.
-func (n *Node) confirmTerm(ctx context.Context, term uint64, each func(*wire.TermReply)) error {
+// election would have raised the term of at least one of them.
+func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
 	all := voters(n.servers())
 	need, got := majority(len(all)), 0
 	later := n.raft.CurrentTerm()
@@ -66,9 +70,6 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, each func(*wire.Ter
 			return
 		}
 		got++
-		if each != nil {
-			each(r)
-		}
 	}
 	rest := n.others(all)
 	if len(rest) < len(all) {

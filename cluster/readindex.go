@@ -47,7 +47,10 @@ func (n *Node) ReadIndex(ctx context.Context) error {
 		changed := n.leadership.Load().changed
 		index, err := n.reads.own.join(bound)
 		if err == nil {
-			return n.reads.waitApplied(bound, index)
+			if err = n.reads.waitApplied(bound, index); err == nil {
+				n.awaitClock(bound)
+			}
+			return err
 		}
 		if bound.Err() == nil {
 			last = err
@@ -145,7 +148,7 @@ func (r *reader) leaderRound() (uint64, error) {
 	defer cancel()
 	defer n.cancelOn(l.changed, cancel)()
 	commit := n.raft.CommitIndex()
-	if err := n.confirmTerm(ctx, l.term, nil); err != nil {
+	if err := n.confirmTerm(ctx, l.term); err != nil {
 		return 0, err
 	}
 	return r.visibleIndex(commit)

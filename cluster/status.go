@@ -26,6 +26,8 @@ func (n *Node) serverStatus() *wire.ServerStatus {
 		AppliedIndex: n.raft.AppliedIndex(),
 		MaxLevel:     uint64(n.store.MaxLevel()),
 		Version:      wire.ThisRelease().String(),
+		KnowsTime:    n.KnowsTime(),
+		ClockOffset:  int64(n.wallOffset()),
 	}
 	switch err := n.store.Err(); {
 	case err != nil:
@@ -143,6 +145,7 @@ func describeMember(m *wire.Member, st *wire.ServerStatus, problem string, leade
 	default:
 		m.Healthy = true
 	}
+	describeClock(m, st)
 }
 
 // voters names the voters that answer and those that do not.

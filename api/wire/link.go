@@ -20,6 +20,8 @@ func EncodeServerStatus(s *ServerStatus) []byte {
 	e.string(8, s.Notice)
 	e.uint(9, s.MaxLevel)
 	e.string(10, s.Version)
+	e.bool(11, s.KnowsTime)
+	e.uint(12, uint64(s.ClockOffset))
 	return e.b
 }
 
@@ -28,7 +30,7 @@ func DecodeServerStatus(b []byte) (*ServerStatus, error) {
 	s := &ServerStatus{}
 	return s, decode(b, MaxSmall, into(map[protowire.Number]any{
 		1: &s.ID, 2: &s.Name, 3: &s.Term, 4: &s.Leader, 5: &s.LastIndex, 6: &s.AppliedIndex, 7: &s.Problem, 8: &s.Notice,
-		9: &s.MaxLevel, 10: &s.Version,
+		9: &s.MaxLevel, 10: &s.Version, 11: &s.KnowsTime, 12: &s.ClockOffset,
 	}))
 }
 
@@ -79,13 +81,16 @@ func EncodeTermReply(r *TermReply) []byte {
 	e.string(1, r.ID)
 	e.uint(2, r.Term)
 	e.uint(3, uint64(r.Wall))
+	e.uint(4, uint64(r.Time))
+	e.uint(5, uint64(r.Offset))
+	e.bool(6, r.KeepsTime)
 	return e.b
 }
 
 // DecodeTermReply is the reverse of EncodeTermReply.
 func DecodeTermReply(b []byte) (*TermReply, error) {
 	r := &TermReply{}
-	return r, decode(b, MaxSmall, into(map[protowire.Number]any{1: &r.ID, 2: &r.Term, 3: &r.Wall}))
+	return r, decode(b, MaxSmall, into(map[protowire.Number]any{1: &r.ID, 2: &r.Term, 3: &r.Wall, 4: &r.Time, 5: &r.Offset, 6: &r.KeepsTime}))
 }
 
 // EncodeReadIndexReply returns the binary form of r.

@@ -249,9 +249,12 @@ type Member struct {
 	// did not answer.
 	MaxLevel uint64 `json:"maxLevel,omitempty"`
 	Healthy  bool   `json:"healthy"`
-	Detail   string `json:"detail,omitempty"` // why it is not healthy
+	Detail   string `json:"detail,omitempty"` // why it is not healthy, or that its clock is wrong
 	// Version is its Release as text; empty if it did not respond or is too old to report one.
 	Version string `json:"version,omitempty"`
+	// ClockOffset is how many milliseconds its wall clock is ahead of the cluster time; nil if
+	// that is not known.
+	ClockOffset *int64 `json:"clockOffsetMillis,omitempty"`
 }
 
 // ClusterStatus is what `sheepctl cluster status` shows. Leader is empty when
@@ -308,6 +311,8 @@ type ServerStatus struct {
 	Notice       string // what an administrator has to look at, although it works
 	MaxLevel     uint64 // the highest command level that its build can apply; 0: of a build without levels, which is 1
 	Version      string // its Release as text; empty for older builds
+	KnowsTime    bool   // it has learned the cluster time
+	ClockOffset  int64  // how far its wall clock is ahead of that, in nanoseconds
 }
 
 // LevelPromise asks a server to write down, before it answers, that no build that
@@ -333,6 +338,11 @@ type TermReply struct {
 	Term uint64
 	// Wall is its wall clock in Unix nanoseconds.
 	Wall int64
+	// Time is its cluster time in Unix nanoseconds, 0 while it knows none. Offset is the sum of
+	// the steps that Time includes.
+	Time, Offset int64
+	// KeepsTime is false for older builds, which never send Time.
+	KeepsTime bool
 }
 
 // ReadIndexReply tells a replica up to which entry it must have applied.

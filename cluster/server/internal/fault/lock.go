@@ -18,6 +18,8 @@ type lockRecord struct {
 	Fault string    `json:"fault"`
 	User  string    `json:"user"`
 	Until time.Time `json:"until"` // cluster time
+	// Offset is the sum of the cluster time's steps when the lock was taken.
+	Offset time.Duration `json:"offset,omitempty"`
 }
 
 // unlocked fails while a fault is active. It returns the expired lock, or nil.
@@ -30,7 +32,8 @@ func (in *Injector) unlocked() (*fsm.Object, error) {
 	if err := json.Unmarshal(stored.Data, &held); err != nil {
 		return nil, fmt.Errorf("read the fault lock: %w", err)
 	}
-	if left := held.Until.Sub(in.Node.Now()); left > 0 {
+	until := held.Until.Add(in.Store.View().Steps().Offset - held.Offset) // the fault ends by a monotonic clock
+	if left := until.Sub(in.Node.Now()); left > 0 {
 		return nil, fmt.Errorf("another drill's fault (%s, started by %s) is active, and a second one could cost the quorum: try again in %v",
 			held.Fault, held.User, left.Truncate(time.Second)+time.Second)
 	}
@@ -41,7 +44,7 @@ func (in *Injector) unlocked() (*fsm.Object, error) {
 func (in *Injector) lock(ctx context.Context, previous *fsm.Object, req *request, user string) error {
 	life := wire.FaultDelay + req.Duration
 	req.deadline = time.Now().Add(life)
-	data, err := json.Marshal(lockRecord{req.Name, user, in.Node.Now().Add(life)})
+	data, err := json.Marshal(lockRecord{req.Name, user, in.Node.Now().Add(life), in.Store.View().Steps().Offset})
 	if err != nil {
 		return err
 	}

@@ -46,6 +46,7 @@ func (e *evidence) judge() *finding.Report {
 	for i, s := range e.servers {
 		v.server(s, e.status.Members[i])
 	}
+	v.datesFollowClocks()
 	v.backups()
 	v.allNodes()
 	v.allAttachments()

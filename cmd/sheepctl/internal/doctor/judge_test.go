@@ -71,6 +71,11 @@ func TestFindings(t *testing.T) {
 			s := &e.nodes[1].object.Status
 			s.Conditions = append(s.Conditions, corev1.NodeCondition{Type: "X", Status: corev1.ConditionTrue, Reason: problemReason, Message: "\x1b[2J. Remedy: y"})
 		},
+		"failed clock cluster": func(e *evidence) {
+			for i := range e.status.Members {
+				e.status.Members[i].ClockOffset = new((2 * time.Hour).Milliseconds())
+			}
+		},
 		"warning clock this machine": func(e *evidence) {
 			for _, m := range []*machine{&e.servers[0].machine, &e.servers[1].machine, &e.servers[2].machine, &e.nodes[0].machine, &e.nodes[1].machine} {
 				m.sent, m.received = m.sent.Add(400*day), m.received.Add(400*day)
