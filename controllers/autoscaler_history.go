@@ -69,7 +69,7 @@ func (h *scalingHistory) asked(now time.Time, size int32) {
 }
 
 func recent(all []sizeAt, now time.Time) []sizeAt {
-	return slices.DeleteFunc(all, func(s sizeAt) bool { return now.Sub(s.at) > longestWindow })
+	return slices.DeleteFunc(all, func(s sizeAt) bool { return now.Sub(s.at).Abs() > longestWindow })
 }
 
 // stabilized returns the size nearest to the present one that all sizes of the window
@@ -79,10 +79,10 @@ func (a *autoscaler) stabilized(wanted int32) int32 {
 	up, down := seconds(*b.ScaleUp.StabilizationWindowSeconds), seconds(value(b.ScaleDown.StabilizationWindowSeconds, scaleDownWindow))
 	lowest, highest := wanted, wanted
 	for _, s := range a.history.wanted {
-		if age := a.now.Sub(s.at); age < up {
+		if age := a.elapsed(s.at); age < up {
 			lowest = min(lowest, s.n)
 		}
-		if age := a.now.Sub(s.at); age < down {
+		if age := a.elapsed(s.at); age < down {
 			highest = max(highest, s.n)
 		}
 	}
@@ -136,13 +136,13 @@ func (a *autoscaler) room(rules *autoscalingv2.HPAScalingRules, direction float6
 	var rooms []float64
 	for _, policy := range rules.Policies {
 		period := seconds(policy.PeriodSeconds)
-		if a.now.Sub(a.history.former) < period {
+		if a.elapsed(a.history.former) < period {
 			rooms = append(rooms, 0)
 			continue
 		}
 		moved := 0.0 // since the period began
 		for _, c := range a.history.changes {
-			if a.now.Sub(c.at) < period {
+			if a.elapsed(c.at) < period {
 				moved += float64(c.n)
 			}
 		}

@@ -28,7 +28,7 @@ type IssueUser func(request *x509.CertificateRequest, life time.Duration) (certi
 func planCertificates(w *world) (*plan, error) {
 	p := &plan{}
 	for r := range each[*certificatesv1.CertificateSigningRequest](w, p, resCertificateRequests) {
-		left := requestLife - w.now.Sub(r.CreationTimestamp.Time)
+		left := requestLife - w.elapsed(r.CreationTimestamp.Time)
 		if left <= 0 {
 			p.add((&change{}).delete(r, w.now))
 			continue

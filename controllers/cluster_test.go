@@ -256,7 +256,7 @@ func (c *testCluster) plan(planner func(*world) (*plan, error)) int {
 
 // world is what planners see now. The caller holds the lock.
 func (c *testCluster) world() *world {
-	w := &world{now: time.Now().Add(c.skew), view: c.store.View(), indexed: c.indexed.Current(), decoder: c.decoder, rand: c.random, config: &c.config, since: c.start, memory: c.memory}
+	w := &world{now: time.Now().Add(c.skew), steps: c.store.View().Steps(), view: c.store.View(), indexed: c.indexed.Current(), decoder: c.decoder, rand: c.random, config: &c.config, since: c.start, memory: c.memory}
 	if c.agesErr == nil {
 		w.ages = map[string]time.Duration{}
 		for name, at := range c.heard {

@@ -23,6 +23,8 @@ const (
 	// clockSlack: if the last run is further in the future than this, the clock was wrong
 	// then. A CronJob must not wait until the clock is there again.
 	clockSlack = 10 * time.Minute
+	// shortStep: a last run that a step back has left nearer in the future than this is remembered.
+	shortStep = 24 * time.Hour
 )
 
 // cronStep is the next step of one CronJob. It is one command: a new Job exists together
@@ -61,7 +63,7 @@ func affectsCronJobs(i *impact) {
 
 func (s *cronStep) decide(owned []*batchv1.Job) []*change {
 	slices.SortStableFunc(owned, func(a, b *batchv1.Job) int {
-		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(s.adjust(a.CreationTimestamp.Time).Compare(s.adjust(b.CreationTimestamp.Time)), cmp.Compare(a.Name, b.Name))
 	})
 	for _, job := range owned {
 		if resource.JobIs(job, batchv1.JobComplete) || resource.JobIs(job, batchv1.JobFailed) {
@@ -96,7 +98,7 @@ func (s *cronStep) tidy() {
 		if resource.JobIs(job, batchv1.JobComplete) {
 			state = "Complete"
 			succeeded = append(succeeded, job)
-			if at, last := job.Status.CompletionTime, s.next.Status.LastSuccessfulTime; at != nil && (last == nil || last.Before(at)) {
+			if at, last := job.Status.CompletionTime, s.next.Status.LastSuccessfulTime; at != nil && (last == nil || s.adjust(last.Time).Before(s.adjust(at.Time))) {
 				s.next.Status.LastSuccessfulTime = at.DeepCopy()
 			}
 		} else {
@@ -175,13 +177,21 @@ func (s *cronStep) since() time.Time {
 	since := s.read.CreationTimestamp.Time
 	if last := s.read.Status.LastScheduleTime; last != nil {
 		since = last.Time
+	} else if since.After(s.now) {
+		since = s.adjust(since)
 	}
-	if since.Sub(s.now) > clockSlack {
-		now := s.stamp()
-		s.next.Status.LastScheduleTime = &now
-		return now.Time
+	ahead := since.Sub(s.now)
+	if ahead <= clockSlack {
+		return since
 	}
-	return since
+	// It may be the present time that is wrong, as after a boot without a hardware clock. The
+	// status stays, so that the last run is not repeated when that is corrected.
+	if step := s.steps.Last(); step.To.Before(step.From) && ahead < shortStep {
+		return step.To
+	}
+	now := s.stamp()
+	s.next.Status.LastScheduleTime = &now
+	return now.Time
 }
 
 // start makes the Job of a scheduled time. Its name follows from that time, so there is

@@ -217,7 +217,7 @@ func (s *daemonSet) bounds(nodes int32) (surge, unavailable int) {
 
 // available reports whether a pod has been ready for long enough.
 func (s *daemonSet) available(pod *corev1.Pod) bool {
-	yes, left := available(pod, seconds(s.set.Spec.MinReadySeconds), s.now)
+	yes, left := s.podAvailable(pod, seconds(s.set.Spec.MinReadySeconds))
 	if left > 0 {
 		s.plan.again(left)
 	}

@@ -133,7 +133,7 @@ func (ro *rollout) timedOut(current *appsv1.DeploymentCondition) bool {
 	case current.Reason == reasonTimedOut:
 		return true
 	}
-	left := current.LastUpdateTime.Add(seconds(limit)).Sub(ro.now)
+	left := ro.adjust(current.LastUpdateTime.Time).Add(seconds(limit)).Sub(ro.now)
 	if left >= 0 {
 		ro.plan.again(left + 1e9)
 	}

@@ -89,7 +89,7 @@ func (w *world) remind(about object, r report) *change {
 		if old.Message != e.Message {
 			pause = eventRenew
 		}
-		if w.now.Sub(old.LastTimestamp.Time) >= pause {
+		if w.elapsed(old.LastTimestamp.Time) >= pause {
 			c.update(old, again(old, e))
 		}
 	}

@@ -36,7 +36,7 @@ func (g *garbage) expirePods() {
 func (g *garbage) expireEvents() {
 	c := &change{}
 	for event := range each[*corev1.Event](g.world, g.plan, resEvents) {
-		if g.now.Sub(lastSeen(event, g.now.Add(g.config.EventTTL))) < g.config.EventTTL {
+		if g.now.Sub(g.lastSeen(event, g.now.Add(g.config.EventTTL))) < g.config.EventTTL {
 			continue
 		}
 		c.delete(event, g.now)
@@ -51,14 +51,14 @@ func (g *garbage) expireEvents() {
 // lastSeen is the latest of an event's times that is not after the limit. An agent
 // writes these times by its machine's clock, or as it likes. Without the limit, an
 // event from the future would never expire.
-func lastSeen(event *corev1.Event, limit time.Time) time.Time {
-	last := event.CreationTimestamp.Time
+func (g *garbage) lastSeen(event *corev1.Event, limit time.Time) time.Time {
+	last := g.adjust(event.CreationTimestamp.Time)
 	times := []time.Time{event.LastTimestamp.Time, event.EventTime.Time}
 	if event.Series != nil {
 		times = append(times, event.Series.LastObservedTime.Time)
 	}
 	for _, t := range times {
-		if t.After(last) && t.Before(limit) {
+		if t = g.adjust(t); t.After(last) && t.Before(limit) {
 			last = t
 		}
 	}

@@ -134,7 +134,7 @@ func (j *jobs) expire(job *batchv1.Job) *change {
 		if condition.Status != corev1.ConditionTrue || condition.Type != batchv1.JobComplete && condition.Type != batchv1.JobFailed {
 			continue
 		}
-		if left := condition.LastTransitionTime.Add(seconds(*job.Spec.TTLSecondsAfterFinished)).Sub(j.now); left > 0 {
+		if left := j.adjust(condition.LastTransitionTime.Time).Add(seconds(*job.Spec.TTLSecondsAfterFinished)).Sub(j.now); left > 0 {
 			j.plan.again(left)
 		} else {
 			c.delete(job, j.now)

@@ -82,7 +82,7 @@ func (s *jobStep) failure() *batchv1.JobCondition {
 		return failed(batchv1.JobReasonBackoffLimitExceeded, "Job has reached the specified backoff limit")
 	}
 	if limit := spec.ActiveDeadlineSeconds; limit != nil && !s.suspended() && !resource.JobIs(s.read, batchv1.JobSuspended) {
-		used := s.now.Sub(s.next.Status.StartTime.Time)
+		used := s.elapsed(s.next.Status.StartTime.Time)
 		if int64(used.Seconds()) >= *limit {
 			return failed(batchv1.JobReasonDeadlineExceeded, "Job was active longer than specified deadline")
 		}

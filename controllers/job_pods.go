@@ -161,10 +161,12 @@ func (s *jobStep) waitAfter(failures int, last time.Time) time.Duration {
 // endOf is when the last container of a finished pod has ended, by its node's clock. If
 // that clock is ahead, the pod's creation has to do.
 func (s *jobStep) endOf(pod *corev1.Pod) time.Time {
-	end := pod.CreationTimestamp.Time
+	end := s.adjust(pod.CreationTimestamp.Time)
 	for i := range pod.Status.ContainerStatuses {
-		if ended := pod.Status.ContainerStatuses[i].State.Terminated; ended != nil && ended.FinishedAt.After(end) && !ended.FinishedAt.After(s.now) {
-			end = ended.FinishedAt.Time
+		if ended := pod.Status.ContainerStatuses[i].State.Terminated; ended != nil {
+			if at := s.adjust(ended.FinishedAt.Time); at.After(end) && !at.After(s.now) {
+				end = at
+			}
 		}
 	}
 	return end

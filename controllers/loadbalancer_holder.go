@@ -49,7 +49,7 @@ func (w *world) holders(p *plan, nodes []*corev1.Node) map[string]bool {
 		if w.ages != nil {
 			left := max(idleGrace, w.config.HolderGrace) - w.age(node)
 			if since, holds := w.recall().holding[node.Name]; holds {
-				left = w.config.HolderGrace - min(w.age(node), w.now.Sub(since))
+				left = w.config.HolderGrace - min(w.age(node), w.elapsed(since))
 			}
 			if left <= 0 {
 				continue

@@ -272,7 +272,7 @@ func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, knock func()) err
 			return err
 		}
 		for i := range events {
-			if l.watches(events[i]) {
+			if l.watches(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
 				knock()
 				break
 			}

@@ -125,8 +125,8 @@ func claimed(owned []*corev1.Pod, selector labels.Selector) []*corev1.Pod {
 // Nothing but the two times has to be remembered, and a pod that has run for a while is
 // replaced at once.
 func (w *world) replaceable(owner object, pod *corev1.Pod) time.Duration {
-	created := pod.CreationTimestamp.Time
-	stay := min(max(created.Sub(owner.GetCreationTimestamp().Time), replaceBase), replaceLimit)
+	created := w.adjust(pod.CreationTimestamp.Time)
+	stay := min(max(created.Sub(w.adjust(owner.GetCreationTimestamp().Time)), replaceBase), replaceLimit)
 	return created.Add(stay).Sub(w.now)
 }
 

@@ -67,6 +67,7 @@ func planNodes(w *world) (*plan, error) {
 		}
 		if len(c.ops) == 0 { // else its taints may be outdated
 			n.evict(node, graces[node.Name])
+			n.moveStuckPods(node)
 		}
 	}
 	n.dropStranded()
@@ -149,7 +150,7 @@ func (r *podRanges) free() (netip.Prefix, error) {
 // A node that no server has heard of counts from the start of these controllers. Both
 // rules can only make a lost node noticed later, never a live one look lost.
 func (w *world) age(node *corev1.Node) time.Duration {
-	return max(min(w.heard(node.Name), w.now.Sub(node.CreationTimestamp.Time)), 0)
+	return max(min(w.heard(node.Name), w.elapsed(node.CreationTimestamp.Time)), 0)
 }
 
 func (w *world) heard(node string) time.Duration {

@@ -109,7 +109,7 @@ func (n *nodeWork) evictionTime(pod *corev1.Pod, node *corev1.Node, g *grace) (a
 		}
 		since := n.now
 		if taint.TimeAdded != nil {
-			since = taint.TimeAdded.Time
+			since = n.adjust(taint.TimeAdded.Time)
 		}
 		stay, forever := n.tolerance(pod, taint)
 		if forever {

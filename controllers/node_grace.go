@@ -37,10 +37,10 @@ func isReadinessTaint(t *corev1.Taint) bool {
 }
 
 // lostAt returns when the node was tainted for not being ready.
-func lostAt(node *corev1.Node) (time.Time, bool) {
+func (n *nodeWork) lostAt(node *corev1.Node) (time.Time, bool) {
 	for _, t := range node.Spec.Taints {
 		if isReadinessTaint(&t) && t.Effect == corev1.TaintEffectNoExecute && t.TimeAdded != nil {
-			return t.TimeAdded.Time, true
+			return n.adjust(t.TimeAdded.Time), true
 		}
 	}
 	return time.Time{}, false
@@ -48,19 +48,20 @@ func lostAt(node *corev1.Node) (time.Time, bool) {
 
 // recordOutage annotates a node that is ready again, before its taints are removed.
 func (n *nodeWork) recordOutage(node *corev1.Node) {
-	if from, tainted := lostAt(node); tainted && nodeReady(node) == corev1.ConditionTrue {
+	if from, tainted := n.lostAt(node); tainted && nodeReady(node) == corev1.ConditionTrue {
 		metav1.SetMetaDataAnnotation(&node.ObjectMeta, annotationOutage, from.UTC().Format(time.RFC3339)+"/"+n.now.UTC().Format(time.RFC3339))
 	}
 }
 
 // lastOutage is that of a ready node. It is zero if none is recorded, or the record is invalid.
 func (n *nodeWork) lastOutage(node *corev1.Node) outage {
-	if from, tainted := lostAt(node); tainted {
+	if from, tainted := n.lostAt(node); tainted {
 		return outage{from, n.now}
 	}
 	first, second, _ := strings.Cut(node.Annotations[annotationOutage], "/")
 	from, errFrom := time.Parse(time.RFC3339, first)
 	to, errTo := time.Parse(time.RFC3339, second)
+	from, to = n.adjust(from), n.adjust(to)
 	if errFrom != nil || errTo != nil || to.Sub(n.now) > n.config.NodeMonitorGrace {
 		return outage{}
 	}
@@ -79,7 +80,7 @@ func (n *nodeWork) graces(nodes []*corev1.Node) map[string]*grace {
 	ready := survivors{since: n.now, age: n.config.NodeMonitorGrace}
 	var lost []*corev1.Node
 	for _, node := range nodes {
-		_, tainted := lostAt(node)
+		_, tainted := n.lostAt(node)
 		switch {
 		case node.DeletionTimestamp != nil:
 		case nodeReady(node) != corev1.ConditionTrue:
@@ -89,7 +90,7 @@ func (n *nodeWork) graces(nodes []*corev1.Node) map[string]*grace {
 		case n.ages != nil && n.alive(node):
 			o := n.lastOutage(node)
 			ready.outages, ready.age = append(ready.outages, o), min(ready.age, n.age(node))
-			if since := cmp.Or(o.to, node.CreationTimestamp.Time); since.Before(ready.since) {
+			if since := cmp.Or(o.to, n.adjust(node.CreationTimestamp.Time)); since.Before(ready.since) {
 				ready.since = since
 			}
 		}
@@ -108,7 +109,7 @@ func (n *nodeWork) graces(nodes []*corev1.Node) map[string]*grace {
 // like a heartbeat of the node itself: its agent needs time to boot or to reconnect.
 func (n *nodeWork) graceOf(node *corev1.Node, ready *survivors) *grace {
 	timeout := n.config.NodeMonitorGrace
-	lost, _ := lostAt(node)
+	lost, _ := n.lostAt(node)
 	g := &grace{start: lost.Add(-time.Second)} // TimeAdded is rounded up
 	unreachable := nodeReady(node) == corev1.ConditionUnknown
 	// A node that fell silent at about the same time is Ready for some seconds more.
@@ -137,8 +138,8 @@ func (n *nodeWork) graceOf(node *corev1.Node, ready *survivors) *grace {
 // likely, and the rest could not run all the pods.
 func (n *nodeWork) stagger(lost []*corev1.Node, graces map[string]*grace) {
 	slices.SortStableFunc(lost, func(a, b *corev1.Node) int {
-		lostA, _ := lostAt(a)
-		lostB, _ := lostAt(b)
+		lostA, _ := n.lostAt(a)
+		lostB, _ := n.lostAt(b)
 		// Ages jitter from pass to pass, and the order must not. Long dead nodes are empty.
 		startA, startB := graces[a.Name].start.Truncate(time.Second), graces[b.Name].start.Truncate(time.Second)
 		return cmp.Or(startA.Compare(startB), lostB.Compare(lostA))

@@ -31,7 +31,7 @@ func (n *nodeWork) renewLeases(nodes []*corev1.Node) {
 	due := false
 	for _, node := range nodes {
 		if lease := have(node.Name); lease != nil && n.alive(node) {
-			due = due || lease.Spec.RenewTime == nil || n.now.Sub(lease.Spec.RenewTime.Time) >= n.config.LeasePeriod
+			due = due || lease.Spec.RenewTime == nil || n.now.Sub(lease.Spec.RenewTime.Time).Abs() >= n.config.LeasePeriod
 		}
 	}
 	c := &change{}

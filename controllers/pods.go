@@ -42,9 +42,9 @@ func ready(pod *corev1.Pod) bool {
 	return c != nil && c.Status == corev1.ConditionTrue
 }
 
-// available reports whether the pod has been ready for minReady. If it is ready, but
+// podAvailable reports whether the pod has been ready for minReady. If it is ready, but
 // not long enough yet, left is how long it still needs.
-func available(pod *corev1.Pod, minReady time.Duration, now time.Time) (yes bool, left time.Duration) {
+func (w *world) podAvailable(pod *corev1.Pod, minReady time.Duration) (yes bool, left time.Duration) {
 	c := podCondition(pod, corev1.PodReady)
 	if c == nil || c.Status != corev1.ConditionTrue {
 		return false, 0
@@ -55,7 +55,11 @@ func available(pod *corev1.Pod, minReady time.Duration, now time.Time) (yes bool
 	if c.LastTransitionTime.IsZero() {
 		return false, 0
 	}
-	left = c.LastTransitionTime.Add(minReady).Sub(now)
+	since := w.adjust(c.LastTransitionTime.Time)
+	if since.Sub(w.now) > clockSlack { // its node's clock is ahead, so the pod's creation has to do
+		since = w.adjust(pod.CreationTimestamp.Time)
+	}
+	left = since.Add(minReady).Sub(w.now)
 	return left <= 0, max(left, 0)
 }
 

@@ -206,9 +206,9 @@ func (r *runner) pass(ctx context.Context, w *world, keys []fsm.Key, out *reconc
 	if r.gather != nil {
 		r.gather(ctx, r.g, w)
 	}
-	w.now = r.g.Now()
+	r.g.readTime(w)
 	start := r.uptime()
-	w.since = w.now.Add(-start) // cluster time jumps ahead soon after all servers were down
+	w.since = w.now.Add(-start) // the cluster time may have stepped
 	p, err := r.admitter(ctx, w).plan(r.plan)
 	r.g.metrics.keys.WithLabelValues(r.name).Add(float64(len(keys)))
 	if err != nil {
@@ -221,7 +221,7 @@ func (r *runner) pass(ctx context.Context, w *world, keys []fsm.Key, out *reconc
 
 // commit proposes an admitted plan that was made at start, and queues the keys that need more.
 func (r *runner) commit(ctx context.Context, w *world, keys []fsm.Key, p *plan, start time.Duration, out *reconcileResult) error {
-	p.fit(w.view, r.g.Config.MaxStateBytes)
+	p.fit(w.view, r.g.Config.maxStateBytes())
 	r.noteTroubles(keys, p)
 
 	before := r.uptime()

@@ -102,7 +102,7 @@ const (
 func (r *replication) pause(set *replicator) time.Duration {
 	failed, newest := 0, time.Time{}
 	for _, pod := range r.podsOf.by(set.owner) {
-		created := pod.CreationTimestamp.Time
+		created := r.adjust(pod.CreationTimestamp.Time)
 		if created.After(newest) {
 			newest = created
 		}
@@ -254,7 +254,7 @@ func (r *replication) count(pods []*corev1.Pod, minReadySeconds int32) counts {
 			continue
 		}
 		c.ready++
-		yes, left := available(pod, time.Duration(minReadySeconds)*time.Second, r.now)
+		yes, left := r.podAvailable(pod, time.Duration(minReadySeconds)*time.Second)
 		if yes {
 			c.available++
 		} else if left > 0 {

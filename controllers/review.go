@@ -159,7 +159,7 @@ func (r *runner) finishReviews(ctx context.Context, out *reconcileResult) error 
 		return nil
 	}
 	w, start := r.g.current(r.world), r.uptime()
-	w.now = r.g.Now()
+	r.g.readTime(w)
 	a, p := r.admitter(ctx, w), &plan{}
 	var keys, truncated []fsm.Key
 	changes, denials := out.changes, len(w.denials)

@@ -188,7 +188,7 @@ func (s *statefulSet) status() *change {
 
 // available reports whether a pod has been ready for long enough, and stays.
 func (s *statefulSet) available(pod *corev1.Pod) bool {
-	yes, left := available(pod, seconds(s.set.Spec.MinReadySeconds), s.now)
+	yes, left := s.podAvailable(pod, seconds(s.set.Spec.MinReadySeconds))
 	if left > 0 {
 		s.plan.again(left)
 	}

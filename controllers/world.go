@@ -61,6 +61,7 @@ const (
 // must copy an object before it changes it.
 type world struct {
 	now     time.Time // cluster time
+	steps   fsm.Steps // of the cluster time; see adjust
 	view    *fsm.View
 	indexed *index.Snapshot // of view; see index
 	decoder *resource.Decoder
