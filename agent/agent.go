@@ -99,7 +99,7 @@ func New(cfg Config) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.heartbeat = &heartbeat{transport: a.beats, interval: cfg.HeartbeatInterval, logger: a.logger.Named("heartbeat"), bootID: boot, kick: make(chan struct{}, 1)}
+	a.heartbeat = &heartbeat{transport: a.client.time.observe(a.beats), interval: cfg.HeartbeatInterval, logger: a.logger.Named("heartbeat"), bootID: boot, kick: make(chan struct{}, 1)}
 	if err := a.openLocal(); err != nil {
 		return nil, err
 	}

@@ -33,6 +33,7 @@ type client struct {
 	networking rest.Interface
 	storage    rest.Interface
 	params     runtime.ParameterCodec
+	time       *clusterTime
 }
 
 type (
@@ -48,7 +49,7 @@ type (
 
 // newClient returns a client whose requests go through transport.
 func newClient(transport http.RoundTripper) (*client, error) {
-	scheme := runtime.NewScheme()
+	scheme, clock := runtime.NewScheme(), newClusterTime()
 	if err := errors.Join(corev1.AddToScheme(scheme), authenticationv1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme), storagev1.AddToScheme(scheme)); err != nil {
 		return nil, fmt.Errorf("API client: %w", err)
 	}
@@ -64,7 +65,7 @@ func newClient(transport http.RoundTripper) (*client, error) {
 				GroupVersion:         &version,
 				NegotiatedSerializer: rest.CodecFactoryForGeneratedClient(scheme, serializer.NewCodecFactory(scheme)).WithoutConversion(),
 			},
-		}, &http.Client{Transport: transport})
+		}, &http.Client{Transport: clock.observe(transport)})
 	}
 	core, errC := group("/api", corev1.SchemeGroupVersion)
 	discovery, errD := group("/apis", discoveryv1.SchemeGroupVersion)
@@ -73,7 +74,7 @@ func newClient(transport http.RoundTripper) (*client, error) {
 	if err := errors.Join(errC, errD, errN, errS); err != nil {
 		return nil, fmt.Errorf("API client: %w", err)
 	}
-	return &client{rest: core, discovery: discovery, networking: networking, storage: storage, params: runtime.NewParameterCodec(scheme)}, nil
+	return &client{rest: core, discovery: discovery, networking: networking, storage: storage, params: runtime.NewParameterCodec(scheme), time: clock}, nil
 }
 
 func (c *client) Pods(namespace string) podClient {

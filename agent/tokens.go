@@ -20,9 +20,10 @@ const maxTokenAge = 24 * time.Hour
 
 // tokens asks the API for the tokens of service accounts that volumes of pods want. It keeps
 // each one in memory, and renews it when four fifths of its life have passed: by this
-// machine's monotonic clock, whatever its wall clock says.
+// machine's monotonic clock or by the cluster time, whatever its wall clock says.
 type tokens struct {
 	request func(ctx context.Context, namespace, account string, r *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
+	now     func() time.Time // the cluster time
 
 	mu   sync.Mutex
 	held map[tokenKey]heldToken // guarded by mu
@@ -38,10 +39,21 @@ type tokenKey struct {
 type heldToken struct {
 	text      string
 	due, ends time.Time
+	// issued and dueDate are cluster times; zero if the server named no expiry.
+	issued, dueDate time.Time
+}
+
+// outdated reports whether a step of the cluster time has made the token due, or one from the future.
+func (t *tokens) outdated(h heldToken) bool {
+	if h.issued.IsZero() {
+		return false
+	}
+	now := t.now()
+	return now.After(h.dueDate) || h.issued.Sub(now) > timeJump
 }
 
 func newTokens(c *client) *tokens {
-	return &tokens{request: c.requestToken, held: map[tokenKey]heldToken{}}
+	return &tokens{request: c.requestToken, now: func() time.Time { return c.time.now() }, held: map[tokenKey]heldToken{}}
 }
 
 // Token implements volume.Tokens. While no server gives a new token, the old one stays until
@@ -66,7 +78,7 @@ func (t *tokens) get(ctx context.Context, pod *corev1.Pod, p *corev1.ServiceAcco
 	t.mu.Lock()
 	old, ok := t.held[key]
 	t.mu.Unlock()
-	if ok && now.Before(old.due) {
+	if ok && now.Before(old.due) && !t.outdated(old) {
 		return old, nil
 	}
 	fresh, err := t.ask(ctx, pod, key)
@@ -105,5 +117,10 @@ func (t *tokens) ask(ctx context.Context, pod *corev1.Pod, key tokenKey) (heldTo
 		return heldToken{}, errors.New("the server's response has no token")
 	}
 	life := time.Duration(*got.Spec.ExpirationSeconds) * time.Second
-	return heldToken{text: got.Status.Token, due: asked.Add(min(life*4/5, maxTokenAge)), ends: asked.Add(life)}, nil
+	use := min(life*4/5, maxTokenAge)
+	held := heldToken{text: got.Status.Token, due: asked.Add(use), ends: asked.Add(life)}
+	if expires := got.Status.ExpirationTimestamp; !expires.IsZero() {
+		held.issued, held.dueDate = expires.Add(-life), expires.Add(use-life)
+	}
+	return held, nil
 }

@@ -137,9 +137,10 @@ func (a *Authority) Verify(ctx context.Context, token string, audiences ...strin
 	if err != nil {
 		return nil, err
 	}
-	switch {
-	case !c.Expires.IsZero() && !a.cfg.Now().Before(c.Expires):
-		return nil, fmt.Errorf("%w: it expired at %s", ErrInvalid, c.Expires.UTC().Format(time.RFC3339))
+	expires := c.Expires
+	switch c = a.unexpired(c); {
+	case c == nil:
+		return nil, fmt.Errorf("%w: it expired at %s", ErrInvalid, expires.UTC().Format(time.RFC3339))
 	case !slices.ContainsFunc(c.Audiences, func(of string) bool { return slices.Contains(audiences, of) }):
 		return nil, fmt.Errorf("%w: its audience is %q", ErrInvalid, c.Audiences)
 	}
@@ -177,6 +178,11 @@ func (a *Authority) open(token string) (*Claims, error) {
 	}
 	keys := set.Key(parsed.Headers[0].KeyID)
 	if len(keys) == 0 {
+		if keys, err = a.keysBeforeStep(parsed.Headers[0].KeyID); err != nil {
+			return nil, err
+		}
+	}
+	if len(keys) == 0 {
 		return nil, fmt.Errorf("%w: its signing key is unknown to this cluster, or retired", ErrInvalid)
 	}
 	var standard jwt.Claims
@@ -203,9 +209,11 @@ func (a *Authority) open(token string) (*Claims, error) {
 // Keys are the public keys by which anybody can check tokens: that of now, the one before,
 // and the next one, because others read them seldom, and servers' clocks differ a little; and
 // that of the tokens without an end.
-func (a *Authority) Keys() (*jose.JSONWebKeySet, error) {
+func (a *Authority) Keys() (*jose.JSONWebKeySet, error) { return a.keysAt(a.cfg.Now()) }
+
+func (a *Authority) keysAt(t time.Time) (*jose.JSONWebKeySet, error) {
 	set := &jose.JSONWebKeySet{}
-	now := period(a.cfg.Now())
+	now := period(t)
 	for _, p := range []int64{now - 1, now, now + 1, lasting} {
 		key, err := a.key(p)
 		if err != nil {

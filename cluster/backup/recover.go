@@ -88,6 +88,9 @@ func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
 	if err := r.readLog(); err != nil {
 		return nil, fmt.Errorf("read the log in %s: %w", c.DataDir, err)
 	}
+	if err := h.RenewAdmin(c.Now); err != nil { // the other members are asked with it
+		return nil, err
+	}
 	if err := r.checkLost(ctx, h); err != nil {
 		return nil, err
 	}

@@ -41,8 +41,8 @@ type Client struct {
 	Timeout time.Duration
 	// DialContext opens the TCP connection; nil means net.Dialer's.
 	DialContext Dial
-	// Now is the time for which the first server's certificate must be good; nil
-	// means time.Now.
+	// Now is the time for which the first server's certificate must be good. With nil its
+	// dates do not count, so that a machine with a wrong clock can join: the pin is the proof.
 	Now    func() time.Time
 	Logger hclog.Logger
 }
@@ -54,12 +54,8 @@ type Dial = func(ctx context.Context, network, address string) (net.Conn, error)
 // before anything is sent. It returns when a server has let the machine in or
 // has refused (ErrRefused, pki.ErrPin), or with ctx's error and the last one.
 func (j *Client) Join(ctx context.Context, token pki.Token, req wire.JoinRequest) (*wire.JoinResponse, *pki.CA, error) {
-	now := j.Now
-	if now == nil {
-		now = time.Now
-	}
 	var res wire.JoinResponse
-	err := j.ask(ctx, pki.PinnedConfig(token.CAPin, now), wire.PathJoin, token.Reveal(), req, &res)
+	err := j.ask(ctx, pki.PinnedConfig(token.CAPin, j.Now), wire.PathJoin, token.Reveal(), req, &res)
 	if err != nil {
 		return nil, nil, fmt.Errorf("join as %s %q: %w", req.Role, req.Name, err)
 	}

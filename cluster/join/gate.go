@@ -92,6 +92,7 @@ type Gate struct {
 	cfg        GateConfig
 	logger     hclog.Logger
 	verifier   *pki.Verifier
+	undated    *pki.Verifier // for renewals
 	adding     chan struct{} // capacity one: full while the leader looks at the configuration and changes it
 	tokens     sync.Mutex    // held while the token files are replaced
 	complaints port.LogLimit // of refused requests
@@ -111,13 +112,16 @@ func NewGate(cfg GateConfig) (*Gate, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	return &Gate{adding: make(chan struct{}, 1), cfg: cfg, logger: cfg.Logger.Named("gate"), verifier: pki.NewVerifier(cfg.CA, cfg.Cluster.Now)}, nil
+	return &Gate{
+		adding: make(chan struct{}, 1), cfg: cfg, logger: cfg.Logger.Named("gate"),
+		verifier: pki.NewMemberVerifier(cfg.CA, cfg.Cluster.Now), undated: pki.NewVerifier(cfg.CA, nil),
+	}, nil
 }
 
 // Register puts the gate's paths on the mux.
 func (g *Gate) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathJoin, g.serve(g.checkBearer, g.join))
-	mux.HandleFunc("POST "+wire.PathRenew, g.serve(g.only(pki.RoleAgent), g.renew))
+	mux.HandleFunc("POST "+wire.PathRenew, g.serve(g.mayRenew, g.renew))
 	mux.HandleFunc("POST "+pathMembers, g.serve(g.only(pki.RoleServer), g.member))
 	mux.HandleFunc("POST "+wire.PathRemove, g.serve(g.only(pki.RoleAdmin), g.administer(pathRemove)))
 	mux.HandleFunc("POST "+wire.PathPromote, g.serve(g.only(pki.RoleAdmin), g.administer(pathPromote)))
@@ -315,9 +319,16 @@ func (g *Gate) member(r *http.Request, body []byte) (any, error) {
 	return wire.ServerList{Servers: g.cfg.Cluster.Servers()}, nil
 }
 
+// mayRenew refuses callers without an agent's certificate. Its dates do not count: the handshake
+// has proved the key, and renew checks that the machine is still a member.
+func (g *Gate) mayRenew(r *http.Request) error {
+	_, err := callerOf(g.undated, r, pki.RoleAgent)
+	return err
+}
+
 // renew gives an agent a new certificate for the key that it has.
 func (g *Gate) renew(r *http.Request, body []byte) (any, error) {
-	id, err := g.caller(r, pki.RoleAgent)
+	id, err := callerOf(g.undated, r, pki.RoleAgent)
 	if err != nil {
 		return nil, err
 	}
@@ -339,8 +350,13 @@ func (g *Gate) renew(r *http.Request, body []byte) (any, error) {
 	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
 		return nil, fmt.Errorf("the cluster is unavailable: %w", err)
 	}
-	if err := CheckNodeKey(g.cfg.Store.View(), id.Name, hash); err != nil {
+	view := g.cfg.Store.View()
+	if err := CheckNodeKey(view, id.Name, hash); err != nil {
 		return nil, refuse(http.StatusForbidden, "%v", err)
+	}
+	// Earlier releases did not revoke the key of a deleted Node, and left that to its expiry.
+	if end := r.TLS.PeerCertificates[0].NotAfter; g.cfg.Cluster.Now().After(end) && view.Get(fsm.Key{Resource: "nodes", Name: id.Name}) == nil {
+		return nil, refuse(http.StatusForbidden, "the certificate expired on %s, and there is no Node %q: this machine needs a join token", end.Format(time.DateOnly), id.Name)
 	}
 	cert, err := g.cfg.CA.IssueCSR([]byte(req.CSR), pki.Request{Role: pki.RoleAgent, Name: id.Name, TTL: g.cfg.CertificateTTL}, g.cfg.Cluster.Now())
 	if err != nil {
@@ -351,15 +367,14 @@ func (g *Gate) renew(r *http.Request, body []byte) (any, error) {
 
 // caller is who the connection's certificate stands for.
 func (g *Gate) caller(r *http.Request, role pki.Role) (pki.Identity, error) {
+	return callerOf(g.verifier, r, role)
+}
+
+func callerOf(verifier *pki.Verifier, r *http.Request, role pki.Role) (pki.Identity, error) {
 	if r.TLS == nil {
 		return pki.Identity{}, refuse(http.StatusUnauthorized, "%v", pki.ErrNoCertificate)
 	}
-	id, err := g.verifier.Verify(r.TLS.PeerCertificates, role)
-	if errors.Is(err, pki.ErrNotYet) {
-		// A server that has just started and knows no leader may have an old cluster
-		// time.
-		return id, refuse(http.StatusServiceUnavailable, "%v, according to this server's clock", err)
-	}
+	id, err := verifier.Verify(r.TLS.PeerCertificates, role)
 	switch {
 	case errors.Is(err, pki.ErrWrongRole):
 		return id, refuse(http.StatusForbidden, "%v", err)

@@ -327,16 +327,10 @@ func (h *Home) Entered(address string) error {
 }
 
 // Renew issues the certificates of the CA, of this server and of the
-// administrator where half of their life has passed, or the server's does not
-// name all its hosts. It reports whether one was. After an error the next call
+// administrator where half of their life has passed or it has not begun, or the server's does
+// not name all its hosts. It reports whether one was. After an error the next call
 // issues what is still missing.
-//
-// If now is before the cluster began, this machine's clock is wrong. Certificates issued by
-// such a clock would be refused, so the old ones are kept.
 func (h *Home) Renew(hosts []string, ttl time.Duration, now time.Time) (renewed bool, err error) {
-	if now.Before(h.CA.Certificate().NotBefore) && h.Server.Leaf() != nil && h.Admin.Leaf() != nil {
-		return false, nil
-	}
 	if h.CA.NeedsRenewal(now) {
 		if err := h.renewCA(now); err != nil {
 			return false, err
@@ -356,6 +350,30 @@ func (h *Home) Renew(hosts []string, ttl time.Duration, now time.Time) (renewed 
 		renewed = true
 	}
 	return renewed, nil
+}
+
+// Complete is Renew for a server that does not know the cluster time yet. It issues nothing by
+// this machine's clock unless a certificate is missing, or lacks a host.
+func (h *Home) Complete(hosts []string, ttl time.Duration, now time.Time) error {
+	if h.Server.Leaf() != nil && h.Admin.Leaf() != nil && covers(h.Server, hosts) {
+		return nil
+	}
+	_, err := h.Renew(hosts, ttl, now)
+	return err
+}
+
+// RenewAdmin replaces the administrator's certificate if it has expired, for a tool that works on
+// the directory of a stopped server.
+func (h *Home) RenewAdmin(now time.Time) error {
+	if leaf := h.Admin.Leaf(); leaf != nil && now.Before(leaf.NotAfter) {
+		return nil
+	}
+	if h.CA.NeedsRenewal(now) {
+		if err := h.renewCA(now); err != nil {
+			return err
+		}
+	}
+	return h.issue(h.Admin, pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser}, now)
 }
 
 func (h *Home) renewCA(now time.Time) error {

@@ -34,6 +34,10 @@ const (
 	caTTL = 10 * 365 * 24 * time.Hour
 )
 
+// caBeginning is when the certificate of a CA begins. It does not depend on a clock: one that is
+// ahead would make a root that nobody accepts, and copies of a root cannot be called back.
+var caBeginning = time.Unix(0, 0).UTC()
+
 // CA is a cluster's certificate authority. It is its key, which never changes;
 // its certificate is renewed. Safe for concurrent use.
 type CA struct {
@@ -57,7 +61,6 @@ func NewCA(now time.Time) (*CA, error) {
 	tmpl := &x509.Certificate{
 		Subject:               pkix.Name{CommonName: "shepherd-ca-" + clusterID, Organization: []string{"shepherd"}},
 		URIs:                  []*url.URL{{Scheme: "shepherd", Host: clusterID, Path: "/" + roleCA}},
-		NotBefore:             now.Add(-Backdate).UTC(),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
@@ -72,9 +75,12 @@ func NewCA(now time.Time) (*CA, error) {
 	return ca, nil
 }
 
-// signCA makes the CA's certificate, good for caTTL from now.
+// signCA makes the CA's certificate, good for at least caTTL from now.
 func signCA(tmpl *x509.Certificate, key *ecdsa.PrivateKey, now time.Time) (*x509.Certificate, error) {
-	tmpl.SerialNumber, tmpl.NotAfter = newSerial(), now.Add(caTTL).UTC()
+	tmpl.SerialNumber, tmpl.NotBefore = newSerial(), caBeginning
+	if end := now.Add(caTTL).UTC(); end.After(tmpl.NotAfter) {
+		tmpl.NotAfter = end
+	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, key.Public(), key)
 	if err != nil {
 		return nil, fmt.Errorf("sign the CA certificate: %w", err)
@@ -83,13 +89,14 @@ func signCA(tmpl *x509.Certificate, key *ecdsa.PrivateKey, now time.Time) (*x509
 }
 
 // NeedsRenewal reports whether less than half of the life of the CA's
-// certificate is left.
+// certificate is left, or an earlier release made it by a clock that was ahead.
 func (ca *CA) NeedsRenewal(now time.Time) bool {
-	return now.After(ca.Certificate().NotAfter.Add(-caTTL / 2))
+	cert := ca.Certificate()
+	return now.After(cert.NotAfter.Add(-caTTL/2)) || now.Before(cert.NotBefore) && cert.NotBefore.After(caBeginning)
 }
 
-// Renewed is the same authority with a certificate that lives longer. Name,
-// key and beginning stay, and with them the pin of every token: what the one
+// Renewed is the same authority with a certificate that lives longer. Name
+// and key stay, and with them the pin of every token: what the one
 // has issued is good with the other's certificate as the root, so that servers
 // renew it each on its own, and nobody needs to be told.
 func (ca *CA) Renewed(now time.Time) (*CA, error) {
@@ -225,9 +232,6 @@ func (ca *CA) Issue(req Request, now time.Time) ([]byte, error) {
 		NotAfter:     now.Add(ttl).UTC(),
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-	}
-	if tmpl.NotBefore.Before(root.NotBefore) {
-		tmpl.NotBefore = root.NotBefore
 	}
 	if tmpl.NotAfter.After(root.NotAfter) {
 		tmpl.NotAfter = root.NotAfter

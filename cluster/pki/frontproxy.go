@@ -35,7 +35,7 @@ func (ca *CA) FrontProxy() (*FrontProxy, error) {
 	}
 	tmpl := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "shepherd-front-proxy-ca-" + ca.clusterID},
-		NotBefore: ca.Certificate().NotBefore, NotAfter: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // RFC 5280: no expiry
+		NotBefore: caBeginning, NotAfter: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // RFC 5280: no expiry
 		KeyUsage: x509.KeyUsageCertSign, BasicConstraintsValid: true, IsCA: true, MaxPathLenZero: true,
 	}
 	der, err := x509.CreateCertificate(nil, tmpl, tmpl, key.Public(), key) // no random source: RFC 6979

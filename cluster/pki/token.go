@@ -191,5 +191,5 @@ func (r TokenRecord) Check(t Token, now time.Time) error {
 // NeedsRenewal reports whether half of the token's life has passed: then a
 // fresh one is given out while the old one is still good.
 func (r TokenRecord) NeedsRenewal(now time.Time) bool {
-	return !r.Expires.IsZero() && now.After(r.Created.Add(r.Expires.Sub(r.Created)/2))
+	return !r.Expires.IsZero() && (now.After(r.Created.Add(r.Expires.Sub(r.Created)/2)) || now.Before(r.Created.Add(-Backdate)))
 }

@@ -19,6 +19,8 @@ type Verifier struct {
 	ca   *CA
 	pool *x509.CertPool
 	now  func() time.Time
+	// member: see NewMemberVerifier.
+	member bool
 
 	mu    sync.Mutex
 	known map[[sha256.Size]byte]verified
@@ -42,6 +44,18 @@ func NewVerifier(ca *CA, now func() time.Time) *Verifier {
 	return &Verifier{ca: ca, pool: pool, now: now, known: map[[sha256.Size]byte]verified{}}
 }
 
+// NewMemberVerifier is NewVerifier for a server, which a wrong clock must not cut off:
+//
+//   - The dates of a server's certificate do not count. Servers must talk to agree on the time, and
+//     each has the CA's key, so it could give itself any dates. Only removal expels one.
+//   - An administrator's certificate is good before its beginning. Somebody must get in after a
+//     clock was ahead.
+func NewMemberVerifier(ca *CA, now func() time.Time) *Verifier {
+	v := NewVerifier(ca, now)
+	v.member = true
+	return v
+}
+
 // Verify returns who the peer's certificate stands for. It fails with an
 // error that wraps ErrNoCertificate, ErrForeign, ErrExpired, ErrNotYet, ErrNoIdentity or,
 // where roles are given and none is the certificate's, ErrWrongRole.
@@ -54,13 +68,13 @@ func (v *Verifier) Verify(chain []*x509.Certificate, roles ...Role) (Identity, e
 		return Identity{}, err
 	}
 	now := found.notBefore
-	if v.now != nil {
+	if v.now != nil && !(v.member && found.id.Role == RoleServer) {
 		now = v.now()
 	}
 	if now.After(found.notAfter) {
 		return Identity{}, fmt.Errorf("%w: the certificate of %s expired on %s, and the local time is %s", ErrExpired, found.id, found.notAfter.Format(time.RFC3339), now.Format(time.RFC3339))
 	}
-	if now.Before(found.notBefore) {
+	if now.Before(found.notBefore) && !(v.member && found.id.Role == RoleAdmin) {
 		return Identity{}, fmt.Errorf("%w: the certificate of %s is valid from %s, and the local time is %s", ErrNotYet, found.id, found.notBefore.Format(time.RFC3339), now.Format(time.RFC3339))
 	}
 	if len(roles) > 0 && !slices.Contains(roles, found.id.Role) {

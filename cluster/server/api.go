@@ -80,7 +80,7 @@ func (srv *instance) startAPI() (err error) {
 	own.Handle("POST "+join.PathCredential, srv.gate.CredentialHandler())
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
 	srv.http = &http.Server{
-		Handler: srv.sendAway(split(srv.byRBAC(srv.audited(own)), dashboard.Handler(srv.api))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler: srv.dated(srv.sendAway(split(srv.byRBAC(srv.audited(own)), dashboard.Handler(srv.api)))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
 		ErrorLog: srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
 	port.TendClients(srv.http, srv.now, srv.tokenOwner)

@@ -123,12 +123,12 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 }
 
 func (srv *instance) openPort(listener net.Listener) error {
-	if _, err := srv.home.Renew(srv.cfg.hosts(), srv.cfg.CertificateTTL, srv.cfg.Wall()); err != nil {
+	if err := srv.home.Complete(srv.cfg.hosts(), srv.cfg.CertificateTTL, srv.cfg.Wall()); err != nil {
 		return err
 	}
 	srv.store = fsm.New(srv.cfg.Store)
 	srv.index = index.New(srv.store)
-	srv.verifier = pki.NewVerifier(srv.home.CA, srv.now)
+	srv.verifier = pki.NewMemberVerifier(srv.home.CA, srv.now)
 	cfg := srv.cfg.Port
 	cfg.Listener, cfg.Source, cfg.Verifier, cfg.Logger, cfg.Registerer = listener, srv.home.Server, srv.verifier, srv.logger, srv.registry
 	cfg.Approved = srv.approved
@@ -147,13 +147,10 @@ func (srv *instance) openPort(listener net.Listener) error {
 	return nil
 }
 
-// now is the cluster's time. Until there is one it is this machine's: a node without
-// any command would say that it is the year one.
+// now is the cluster's time. Until there is one it is this machine's.
 func (srv *instance) now() time.Time {
 	if f := srv.forwards.Load(); f != nil {
-		if now := f.node.Now(); now.After(srv.home.CA.Certificate().NotBefore) {
-			return now
-		}
+		return f.node.Now()
 	}
 	return srv.cfg.Wall()
 }

@@ -65,5 +65,5 @@ func (srv *instance) resume() error {
 }
 
 func (srv *instance) joiner() *join.Client {
-	return &join.Client{Servers: srv.cfg.Join, DialContext: srv.cfg.Dial, Now: srv.cfg.Wall, Logger: srv.logger.Named("join")}
+	return &join.Client{Servers: srv.cfg.Join, DialContext: srv.cfg.Dial, Logger: srv.logger.Named("join")}
 }

@@ -40,10 +40,11 @@ func (srv *instance) upkeep() {
 	}
 	srv.loops.Go(func() { srv.watchMembership(ctx) })
 	wait := 20 * time.Millisecond // until the first success
-	failing := trouble{begun: time.Now()}
+	begun := time.Now()
+	failing := trouble{begun: begun}
 	for ctx.Err() == nil {
 		changed := srv.node.LeadershipChanged()
-		err := srv.upkeepOnce(ctx)
+		err := srv.upkeepOnce(ctx, begun)
 		switch {
 		case err == nil:
 			srv.ready.Store(true)
@@ -94,7 +95,10 @@ func (srv *instance) enter(ctx context.Context) error {
 	if srv.home.Member() { // it moves to a new address, where it may be the only server that is up
 		j.Found = func() []string { return append(srv.addresses(), address) }
 		// While it waits for the others, the kubeconfig must name the new address
-		// already.
+		// already, with a certificate that is valid.
+		if err := srv.renew(); err != nil {
+			return err
+		}
 		if err := srv.home.WriteKubeconfig(address, srv.cfg.APIAddress, srv.node.Servers()); err != nil {
 			return err
 		}
@@ -155,20 +159,31 @@ func (srv *instance) askWhetherMember(ctx context.Context) error {
 	return j.Enter(ctx, srv.verifier, srv.home.Server, self)
 }
 
-// upkeepOnce renews what is due.
-func (srv *instance) upkeepOnce(ctx context.Context) error {
+// renew replaces the certificates that are due.
+func (srv *instance) renew() error {
 	renewed, err := srv.home.Renew(srv.cfg.hosts(), srv.cfg.CertificateTTL, srv.now())
-	if err != nil {
-		return err
-	}
 	if renewed {
 		srv.logger.Info("certificates were renewed")
+	}
+	return err
+}
+
+// upkeepOnce renews what is due.
+func (srv *instance) upkeepOnce(ctx context.Context, begun time.Time) error {
+	knowsTime := srv.node.KnowsTime()
+	if knowsTime || time.Since(begun) > timeWait {
+		if err := srv.renew(); err != nil {
+			return err
+		}
 	}
 	if err := srv.home.WriteKubeconfig(srv.cfg.Advertise, srv.cfg.APIAddress, srv.node.Servers()); err != nil {
 		return err
 	}
 	if srv.node.Ready() != nil {
 		return srv.node.Ready()
+	}
+	if !knowsTime {
+		return errNoTime
 	}
 	if srv.gate.TokensGood() {
 		return nil

@@ -39,10 +39,16 @@ func runAgent(ctx context.Context, s *settings, logger hclog.Logger) (err error)
 	for {
 		cfg := agentConfig(s, home, logger)
 		servers, err := runJoined(ctx, s, home, cfg)
-		if !errors.Is(err, join.ErrRevoked) {
-			return err
-		}
-		if err := rejoin(ctx, s, home, cfg, servers); err != nil {
+		switch refused := errors.Is(err, join.ErrRefused); {
+		case errors.Is(err, join.ErrRevoked), refused && errors.Is(checkKey(ctx, home, servers), join.ErrRevoked):
+			if err := rejoin(ctx, s, home, cfg, servers); err != nil {
+				return err
+			}
+		case refused: // the pods stay: nothing says that the cluster has deleted them
+			if joinErr := joinWithToken(ctx, s.agentTokenFile(), home, servers); joinErr != nil {
+				return fmt.Errorf("%w; give --token-file, a current copy of /var/lib/shepherd/token/agent of any server: %w", err, joinErr)
+			}
+		default:
 			return err
 		}
 	}
@@ -53,7 +59,7 @@ func agentConfig(s *settings, home *join.AgentHome, logger hclog.Logger) agent.C
 	cfg := s.agent
 	cfg.NodeName, cfg.DataDir, cfg.RunDir, cfg.CgroupRoot = home.Node(), s.DataDir, s.RunDir, s.CgroupRoot
 	cfg.Servers = agentServers(s, home)
-	verifier, source := pki.NewVerifier(home.CA, time.Now), home.Source
+	verifier, source := pki.NewVerifier(home.CA, nil), home.Source // no dates: a wrong clock must not cut the node off
 	cfg.TLS = func() (*tls.Config, error) { return verifier.ClientConfig(source), nil }
 	cfg.Version, cfg.Logger = api.Version.GitVersion, logger
 	if s.AllowFaults {
@@ -62,8 +68,8 @@ func agentConfig(s *settings, home *join.AgentHome, logger hclog.Logger) agent.C
 	return cfg
 }
 
-// runJoined runs one agent until ctx ends, or until its certificate is revoked: then it returns
-// join.ErrRevoked, and the servers that the agent knew.
+// runJoined runs one agent until ctx ends, or until its certificate is revoked, or is invalid and
+// cannot be renewed: then it returns join.ErrRevoked or join.ErrRefused, and the servers that the agent knew.
 func runJoined(ctx context.Context, s *settings, home *join.AgentHome, cfg agent.Config) (servers []string, err error) {
 	unauthorized := make(chan struct{}, 1)
 	cfg.Unauthorized = func() {
@@ -83,12 +89,12 @@ func runJoined(ctx context.Context, s *settings, home *join.AgentHome, cfg agent
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	tasks.Go(func() {
-		home.KeepRenewed(running, join.Client{Logger: cfg.Logger.Named("renew")}, pki.NewVerifier(home.CA, time.Now), a.Servers)
+		stop(home.KeepValid(running, join.Client{Logger: cfg.Logger.Named("renew")}, pki.NewVerifier(home.CA, nil), a))
 	})
 	tasks.Go(func() { stop(awaitRevocation(running, home, a.Servers, unauthorized, cfg.Logger)) })
 	cfg.Logger.Info("agent started", "node", cfg.NodeName, "servers", cfg.Servers)
 	err = runUntilStopped(running, a, cfg.Logger)
-	if cause := context.Cause(running); ctx.Err() == nil && errors.Is(cause, join.ErrRevoked) {
+	if cause := context.Cause(running); ctx.Err() == nil && (errors.Is(cause, join.ErrRevoked) || errors.Is(cause, join.ErrRefused)) {
 		return a.Servers(), cause // runUntilStopped has logged its error
 	}
 	return nil, err
@@ -119,18 +125,18 @@ func agentServers(s *settings, home *join.AgentHome) []string {
 	return servers
 }
 
-// joinAgent gets a certificate if there is none that is still good.
+// joinAgent gets a certificate if there is none. The running agent renews one that has expired.
 func joinAgent(ctx context.Context, s *settings, home *join.AgentHome, logger hclog.Logger) error {
 	tokenFile := s.agentTokenFile()
-	if home.Joined(time.Now()) {
+	if home.Node() != "" && home.Source.Leaf() != nil {
 		if token, err := pki.ReadToken(tokenFile); err == nil {
 			return home.CheckToken(token)
 		}
 		return nil // joined already: the token is not needed, and may be gone by now
 	}
 	why := "this machine has not joined a cluster yet"
-	if leaf := home.Source.Leaf(); home.Node() != "" && leaf != nil {
-		why = fmt.Sprintf("the certificate of node %q expired on %s, so this machine must join again under the same name", home.Node(), leaf.NotAfter.Format(time.DateOnly))
+	if home.Node() != "" {
+		why = fmt.Sprintf("the certificate of node %q is missing, so this machine must join again under the same name", home.Node())
 	}
 	servers := agentServers(s, home)
 	if len(servers) == 0 {

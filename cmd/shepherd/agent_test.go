@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,8 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
-// TestWorkerWasOffForTooLong: its certificate has expired meanwhile. It has joined once, so to
-// hear that it has not would mislead.
+// TestWorkerWasOffForTooLong: its certificate has expired meanwhile. It starts without a token,
+// because its key is enough to renew.
 func TestWorkerWasOffForTooLong(t *testing.T) {
 	dir, then := t.TempDir(), time.Now().Add(-400*24*time.Hour)
 	ca, err := pki.NewCA(then)
@@ -41,8 +40,7 @@ func TestWorkerWasOffForTooLong(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer home.Close()
-	err = joinAgent(t.Context(), &settings{Mode: modeAgent}, home, hclog.NewNullLogger())
-	if err == nil || !strings.Contains(err.Error(), `the certificate of node "w1" expired on`) || !strings.Contains(err.Error(), "give --token-file") {
+	if err := joinAgent(t.Context(), &settings{Mode: modeAgent}, home, hclog.NewNullLogger()); err != nil {
 		t.Errorf("error %v", err)
 	}
 }

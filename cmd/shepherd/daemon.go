@@ -72,12 +72,15 @@ func unlessStopped(ctx context.Context, err error) error {
 	return err
 }
 
+// wallClock is the server's wall clock. Tests replace it, because they must not set the machine's.
+var wallClock func() time.Time
+
 // serverConfig is what the settings say about this machine's server.
 func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 	cfg := server.Config{
 		DataDir: s.DataDir, Name: s.Name, AnyName: !s.isSet("name"), Advertise: s.Advertise, Hosts: s.TLSSAN,
 		Bootstrap: s.Bootstrap || s.Mode == modeStandalone, Join: s.Join, TokenFile: s.TokenFile,
-		Listen: s.listen, Exit: exit, Process: s.ownProcess(), NoFaults: !s.AllowFaults,
+		Listen: s.listen, Wall: wallClock, Exit: exit, Process: s.ownProcess(), NoFaults: !s.AllowFaults,
 		CertificateTTL: s.CertificateTTL, TokenTTL: s.TokenTTL, StopTimeout: s.StopTimeout,
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
 		Logger: logger,

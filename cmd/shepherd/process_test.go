@@ -40,6 +40,9 @@ func TestMain(m *testing.M) {
 		if text := os.Getenv(asBuild); text != "" {
 			commandLevel = buildLevel(text)
 		}
+		if path := os.Getenv(clockFile); path != "" {
+			wallClock = clockFrom(path)
+		}
 		main()
 	}
 	code := m.Run()

@@ -1,0 +1,56 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+)
+
+// timeWait is how long a server that starts waits for the cluster time before it renews its
+// certificates by its own clock. Without a quorum there is no other, and the administrator must
+// get in.
+const timeWait = 3 * time.Second
+
+var errNoTime = errors.New("this server has not learned the cluster time from a leader yet")
+
+// dated puts the cluster time into the Date header, by which agents renew their certificate and
+// their pods' tokens. It also handles client certificates that are not valid at that time.
+func (srv *instance) dated(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		knowsTime := srv.node.KnowsTime()
+		now := srv.node.Now()
+		if knowsTime {
+			w.Header().Set("Date", now.Format(http.TimeFormat))
+		} else {
+			w.Header()["Date"] = nil // or net/http would add this machine's
+		}
+		if err := srv.outOfDate(r, now); err != nil {
+			w.Header().Set("Connection", "close") // a renewed certificate needs a new connection
+			if !knowsTime {                       // the fault may be this server's, so the client should try another
+				w.Header().Set("Content-Type", "application/json")
+				w.WriteHeader(http.StatusServiceUnavailable)
+				_, _ = w.Write(wire.FailureStatus(http.StatusServiceUnavailable, "ServiceUnavailable", fmt.Sprintf("%v; %v", err, errNoTime))) // if it fails, the client has gone
+				return
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// outOfDate returns why a request's certificate is refused, if only its dates are wrong.
+func (srv *instance) outOfDate(r *http.Request, now time.Time) error {
+	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
+		return nil
+	}
+	if leaf := r.TLS.PeerCertificates[0]; !now.Before(leaf.NotBefore) && !now.After(leaf.NotAfter) {
+		return nil
+	}
+	if _, err := srv.verifier.Verify(r.TLS.PeerCertificates); errors.Is(err, pki.ErrExpired) || errors.Is(err, pki.ErrNotYet) {
+		return err
+	}
+	return nil
+}
