@@ -32,7 +32,7 @@ const FileName = "data.keys"
 // OpenRing reads a file of keys; a missing file is an empty one. write replaces
 // it: atomically, durably and readable by nobody else.
 func OpenRing(path string, write func(path string, data []byte) error) (*Ring, error) {
-	save := func(k Keys) error { return write(path, k.Encode()) }
+	save := func(k Keys) error { return write(path, k.encodeFile()) }
 	text, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -40,7 +40,7 @@ func OpenRing(path string, write func(path string, data []byte) error) (*Ring, e
 	case err != nil:
 		return nil, fmt.Errorf("read the data keys: %w", err)
 	}
-	keys, err := Decode(text)
+	keys, err := decodeFile(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s is corrupt (%w): restore it from a copy, or move it away to fetch the keys from the other servers", path, err)
 	}

@@ -65,8 +65,9 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 	if last < snapshot { // the end came between installing it and removing the log that it replaced
 		return l, l.delete(first, last)
 	}
-	sizes := make([]uint64, 0, last-first+1) // the last one first
-	for index := last; index >= first; index-- {
+	var sizes []uint64 // the last one first
+	var next raft.Log
+	for index := last; index >= max(first, 1); index-- {
 		var entry raft.Log
 		err := log.GetLog(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) && index <= snapshot {
@@ -76,10 +77,15 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 			first = index + 1
 			break
 		}
-		if err != nil {
+		switch {
+		case errors.Is(err, ErrDamaged):
+			return nil, err
+		case err != nil:
 			return nil, damaged("entry %d of %d to %d: %w", index, first, last, err)
+		case index < last && next.Term < entry.Term:
+			return nil, damaged("entry %d: %w", next.Index, errTermOrder(next.Term, entry.Term))
 		}
-		sizes = append(sizes, entrySize(&entry))
+		sizes, next = append(sizes, entrySize(&entry)), entry
 	}
 	l.first = first
 	for i := len(sizes) - 1; i >= 0; i-- {
@@ -226,12 +232,17 @@ func (l *boundedLog) delete(first, to uint64) error {
 		if err := l.LogStore.DeleteRange(from, end); err != nil {
 			return fmt.Errorf("delete log entries %d to %d: %w", from, end, err)
 		}
-		l.mu.Lock()
-		if n := min(end+1-min(l.first, end+1), uint64(len(l.ends))); n > 0 {
-			l.base, l.first, l.ends = l.ends[n-1], l.first+n, l.ends[n:]
-		}
-		l.mu.Unlock()
+		l.forget(end)
 		from = end + 1
 	}
 	return nil
+}
+
+// forget notes that the entries up to the index are gone.
+func (l *boundedLog) forget(index uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if n := min(index+1-min(l.first, index+1), uint64(len(l.ends))); n > 0 {
+		l.base, l.first, l.ends = l.ends[n-1], l.first+n, l.ends[n:]
+	}
 }

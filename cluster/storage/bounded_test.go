@@ -239,7 +239,7 @@ func TestStorageRemovesWhatASnapshotReplaced(t *testing.T) {
 		cfg := DefaultConfig()
 		cfg.DataDir = t.TempDir()
 		var files Files
-		kept, err := openSnapshots(&cfg, hclog.NewNullLogger())
+		kept, err := openSnapshotDir(cfg.DataDir, cfg.SnapshotsKept, hclog.NewNullLogger())
 		if err != nil {
 			t.Fatal(err)
 		}

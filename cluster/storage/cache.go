@@ -29,6 +29,8 @@ type logCache struct {
 	first uint64     // of the entries that are held, which have no gap
 	next  uint64     // index after the last one
 	bytes uint64     // size of all that are held
+
+	deletions uint64
 }
 
 func newLogCache(log raft.LogStore, entries int, bytes uint64) *logCache {
@@ -39,14 +41,28 @@ func (c *logCache) at(index uint64) *raft.Log { return &c.ring[index%uint64(len(
 
 // GetLog reads an entry. Its data must not be changed.
 func (c *logCache) GetLog(index uint64, entry *raft.Log) error {
-	c.mu.RLock()
-	if c.first <= index && index < c.next {
-		*entry = *c.at(index)
-		c.mu.RUnlock()
+	if c.lookup(index, entry) {
 		return nil
 	}
-	c.mu.RUnlock()
 	return c.LogStore.GetLog(index, entry)
+}
+
+// lookup reads an entry if it is in memory.
+func (c *logCache) lookup(index uint64, entry *raft.Log) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	held := c.first <= index && index < c.next
+	if held {
+		*entry = *c.at(index)
+	}
+	return held
+}
+
+// cuts counts the calls of DeleteRange that have begun.
+func (c *logCache) cuts() uint64 {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.deletions
 }
 
 // StoreLog appends an entry.
@@ -105,6 +121,7 @@ func (c *logCache) forgetLocked(index uint64) {
 // DeleteRange deletes entries, of which the log may keep some.
 func (c *logCache) DeleteRange(from, to uint64) error {
 	c.mu.Lock()
+	c.deletions++
 	if from <= c.first {
 		c.dropLocked(to + 1)
 	} else {

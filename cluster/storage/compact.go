@@ -69,9 +69,5 @@ func rewrite(path, fresh string) (size int64, err error) {
 	if err := os.Rename(fresh, path); err != nil {
 		return 0, errors.Join(Explain("replace", path, err), os.Remove(fresh))
 	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return 0, Explain("open", filepath.Dir(path), err)
-	}
-	return info.Size(), errors.Join(dir.Sync(), dir.Close())
+	return info.Size(), syncDir(filepath.Dir(path))
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"math"
 	"os"
-	"slices"
 	"syscall"
 	"time"
 
@@ -51,9 +50,12 @@ const (
 
 var order = binary.NativeEndian
 
-// logBuckets are the names of the buckets at the top of raft-boltdb's file. If a name were
-// damaged, raft-boltdb would not find that bucket and would begin an empty one.
-var logBuckets = []string{"logs", "conf"}
+// The buckets at the top of raft-boltdb's file. If a name were damaged, raft-boltdb would
+// not find that bucket and would begin an empty one.
+const (
+	logsBucket = "logs"
+	confBucket = "conf"
+)
 
 func damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{ErrDamaged}, args...)...)
@@ -65,6 +67,11 @@ type boltFile struct {
 	pageSize int
 	end      uint64              // the first page that is not in use
 	seen     map[uint64]struct{} // pages that something refers to
+
+	// visit, if set, is called for each value, in order. It must not keep the bytes.
+	visit func(bucket string, key, value []byte)
+	// skip, if set, is told of damaged pages before the end of the log, and the walk goes on.
+	skip func(error)
 }
 
 // boltMeta is what a meta page says.
@@ -76,12 +83,20 @@ type boltMeta struct {
 // openChecked opens a file for bbolt, in place of os.OpenFile. It waits for the
 // lock that bbolt would wait for, and checks the file under it.
 func openChecked(path string, flag int, mode os.FileMode) (*os.File, error) {
+	return openVisiting(path, flag, mode, nil)
+}
+
+// openVisiting is openChecked with a boltFile.visit.
+func openVisiting(path string, flag int, mode os.FileMode, visit func(bucket string, key, value []byte)) (*os.File, error) {
 	f, err := os.OpenFile(path, flag, mode)
 	if err != nil {
 		return nil, err
 	}
 	if err = lockBolt(f); err == nil {
-		err = checkBolt(f)
+		err = (&boltFile{visit: visit}).check(f)
+	}
+	if errors.Is(err, syscall.EIO) {
+		err = damaged("%w", err)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -105,30 +120,39 @@ func lockBolt(f *os.File) error {
 	}
 }
 
-// checkBolt returns an error, ErrDamaged unless it could not be read, if the
+// check returns an error, ErrDamaged unless it could not be read, if the
 // file is not one that bbolt can open and that has lost nothing. An empty file
 // is none, and is left to bbolt.
-func checkBolt(f *os.File) error {
+func (b *boltFile) check(f *os.File) error {
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
 		return err
 	}
-	b := &boltFile{r: f, seen: make(map[uint64]struct{})}
-	m, err := b.metas()
+	b.r, b.seen = f, make(map[uint64]struct{})
+	m, err := b.begin(info.Size())
 	if err != nil {
 		return err
 	}
-	b.pageSize, b.end = int(m.pageSize), m.end
-	if size := uint64(info.Size()); b.end > size/uint64(b.pageSize) {
-		return damaged("it is truncated: %d bytes of %d are left", size, b.end*uint64(b.pageSize))
-	}
-	if err := b.walk(m.root, nil, nil, 0); err != nil {
+	if err := b.walk(m.root, "", nil, nil, 0); err != nil {
 		return err
 	}
-	if m.freelist == noFreelist {
+	if m.freelist == noFreelist || b.skip != nil {
 		return nil
 	}
 	return b.free(m.freelist)
+}
+
+// begin checks the meta pages, and that the file has all pages that they count.
+func (b *boltFile) begin(size int64) (boltMeta, error) {
+	m, err := b.metas()
+	if err != nil {
+		return m, err
+	}
+	b.pageSize, b.end = int(m.pageSize), m.end
+	if b.end > uint64(size)/uint64(b.pageSize) {
+		return m, damaged("it is truncated: %d bytes of %d are left", size, b.end*uint64(b.pageSize))
+	}
+	return m, nil
 }
 
 // metas reads both meta pages and returns the later one.
@@ -205,54 +229,71 @@ func (b *boltFile) page(id uint64) ([]byte, error) {
 	return p, nil
 }
 
-// walk looks over a tree of pages whose keys are from low to below high; nil is
-// no bound.
-func (b *boltFile) walk(id uint64, low, high []byte, depth int) error {
+// walk looks over a tree of pages of a bucket, whose keys are from low to below high; nil is
+// no bound. The root's bucket is "".
+func (b *boltFile) walk(id uint64, bucket string, low, high []byte, depth int) error {
 	if depth > deepest {
 		return damaged("page %d is too deep", id)
 	}
 	p, err := b.page(id)
-	if err != nil {
-		return err
+	if err == nil {
+		if err = b.elements(p, bucket, low, high, depth); err != nil {
+			err = fmt.Errorf("page %d: %w", id, err)
+		}
 	}
-	if err := b.elements(p, low, high, depth); err != nil {
-		return fmt.Errorf("page %d: %w", id, err)
+	if err != nil && b.skip != nil && bucket == logsBucket && high != nil {
+		b.skip(err)
+		return nil
 	}
-	return nil
+	return err
+}
+
+// keysOf checks the layout of a page, or of a bucket within a page, and returns its keys. bbolt
+// packs the data behind the elements without a gap, so a wrong count or size shows.
+func keysOf(p []byte) ([][]byte, error) {
+	flags, count := order.Uint16(p[8:]), int(order.Uint16(p[10:]))
+	next := uint64(pageHeader + count*pageElement) // where the next element's data begins
+	if next > uint64(len(p)) || flags != leafPage && (flags != branchPage || count == 0) ||
+		count == 0 && len(bytes.Trim(p[pageHeader:], "\x00")) > 0 {
+		return nil, damaged("its header is torn")
+	}
+	keys := make([][]byte, count, count+1)
+	for i := range count {
+		at := pageHeader + i*pageElement
+		e := p[at:]
+		pos, size, value := uint64(order.Uint32(e)), uint64(order.Uint32(e[4:])), uint64(0)
+		if flags == leafPage {
+			pos, size, value = uint64(order.Uint32(e[4:])), uint64(order.Uint32(e[8:])), uint64(order.Uint32(e[12:]))
+		}
+		if size == 0 || uint64(at)+pos != next || next+size+value > uint64(len(p)) {
+			return nil, damaged("element %d is torn", i)
+		}
+		keys[i], next = e[pos:pos+size], next+size+value
+	}
+	return keys, nil
 }
 
 // elements looks over what a page, or a bucket within a page, holds.
-func (b *boltFile) elements(p []byte, low, high []byte, depth int) error {
-	flags, count := order.Uint16(p[8:]), int(order.Uint16(p[10:]))
-	if pageHeader+count*pageElement > len(p) || flags != leafPage && (flags != branchPage || count == 0) {
-		return damaged("its header is torn")
+func (b *boltFile) elements(p []byte, bucket string, low, high []byte, depth int) error {
+	keys, err := keysOf(p)
+	if err != nil {
+		return err
 	}
-	keys := make([][]byte, count+1)
-	keys[count] = high
-	for i := range count {
-		e := p[pageHeader+i*pageElement:]
-		pos, size := order.Uint32(e), order.Uint32(e[4:])
-		if flags == leafPage {
-			pos, size = order.Uint32(e[4:]), order.Uint32(e[8:])
+	for i, key := range keys {
+		if bucket == "" && string(key) != logsBucket && string(key) != confBucket || bucket == logsBucket && len(key) != 8 {
+			return damaged("element %d does not belong to a Raft log", i)
 		}
-		if size == 0 || uint64(pos)+uint64(size) > uint64(len(e)) {
-			return damaged("element %d is torn", i)
-		}
-		keys[i] = e[pos : pos+size]
-		if depth == 0 && flags == leafPage && !slices.Contains(logBuckets, string(keys[i])) {
-			return damaged("element %d is not a Raft log bucket", i)
-		}
-		if i > 0 && bytes.Compare(keys[i-1], keys[i]) >= 0 || i == 0 && bytes.Compare(low, keys[0]) > 0 || high != nil && bytes.Compare(keys[i], high) >= 0 {
+		if i > 0 && bytes.Compare(keys[i-1], key) >= 0 || i == 0 && bytes.Compare(low, key) > 0 || high != nil && bytes.Compare(key, high) >= 0 {
 			return damaged("element %d is out of order", i)
 		}
 	}
-	for i := range count {
+	bounds := append(keys, high)
+	for i, key := range keys {
 		e := p[pageHeader+i*pageElement:]
-		var err error
-		if flags == branchPage {
-			err = b.walk(order.Uint64(e[8:]), keys[i], keys[i+1], depth+1)
+		if order.Uint16(p[8:]) == branchPage {
+			err = b.walk(order.Uint64(e[8:]), bucket, key, bounds[i+1], depth+1)
 		} else {
-			err = b.leaf(e, depth)
+			err = b.leaf(e, bucket, key, depth)
 		}
 		if err != nil {
 			return err
@@ -261,28 +302,28 @@ func (b *boltFile) elements(p []byte, low, high []byte, depth int) error {
 	return nil
 }
 
-// leaf looks over a value, which may be a bucket: a tree of its own, or what
+// leaf looks over a value. The root's values are buckets: a tree of their own, or what
 // would be the only page of one.
-func (b *boltFile) leaf(e []byte, depth int) error {
-	flags, from, size := order.Uint32(e), uint64(order.Uint32(e[4:]))+uint64(order.Uint32(e[8:])), uint64(order.Uint32(e[12:]))
-	if flags&^bucketElement != 0 || from+size > uint64(len(e)) {
-		return damaged("a value is torn")
-	}
-	if flags != bucketElement {
+func (b *boltFile) leaf(e []byte, bucket string, key []byte, depth int) error {
+	flags, from := order.Uint32(e), uint64(order.Uint32(e[4:]))+uint64(len(key))
+	value := e[from : from+uint64(order.Uint32(e[12:]))]
+	if bucket != "" && flags == 0 {
+		if b.visit != nil {
+			b.visit(bucket, key, value)
+		}
 		return nil
 	}
-	value := e[from : from+size]
-	if len(value) < bucketHeader {
-		return damaged("a bucket is torn")
+	if bucket != "" || flags != bucketElement || len(value) < bucketHeader {
+		return damaged("a value is torn")
 	}
 	if root := order.Uint64(value); root != 0 {
-		return b.walk(root, nil, nil, depth+1)
+		return b.walk(root, string(key), nil, nil, depth+1)
 	}
 	inside := value[bucketHeader:]
-	if len(inside) < pageHeader || order.Uint64(inside) != 0 || order.Uint16(inside[8:]) != leafPage || depth > deepest {
+	if len(inside) < pageHeader || order.Uint64(inside) != 0 || order.Uint16(inside[8:]) != leafPage {
 		return damaged("a bucket is torn")
 	}
-	return b.elements(inside, nil, nil, depth+1)
+	return b.elements(inside, string(key), nil, nil, depth+1)
 }
 
 // free looks over the list of free pages. What is in use must not be in it.

@@ -3,8 +3,6 @@ package storage
 import (
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -18,6 +16,7 @@ type Snapshots struct {
 	raft.SnapshotStore
 	Seconds *prometheus.HistogramVec
 	log     *boundedLog // nil until it is open
+	suspect func()      // called when one may be damaged
 
 	mu     sync.Mutex
 	index  uint64 // last entry in the last one
@@ -29,7 +28,7 @@ type Snapshots struct {
 
 // newSnapshots looks for the last snapshot.
 func newSnapshots(store raft.SnapshotStore) (*Snapshots, error) {
-	s := &Snapshots{SnapshotStore: store, open: make(map[*reading]struct{}), Seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	s := &Snapshots{SnapshotStore: store, suspect: func() {}, open: make(map[*reading]struct{}), Seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "shepherd_raft_snapshot_seconds", Help: "Snapshot duration by phase: stop (applying is paused), write (to disk, from local state or from a leader) and restore.",
 		Buckets: prometheus.ExponentialBuckets(0.00001, 4, 12),
 	}, []string{"step"})}
@@ -88,9 +87,14 @@ func (s *Snapshots) held() (index uint64, ok bool) {
 // between the two: without them the server would forget entries that it has acknowledged,
 // and could vote for a leader that never had them.
 func (s *Snapshots) List() ([]*raft.SnapshotMeta, error) {
+	latest, _ := s.Latest()
 	list, err := s.SnapshotStore.List()
 	if err != nil || s.log == nil {
 		return list, err
+	}
+	if latest > 0 && (len(list) == 0 || list[0].Index < latest) {
+		s.suspect()
+		return nil, damaged("the snapshot of entry %d is missing or unreadable", latest)
 	}
 	for i := 1; i < len(list); i++ {
 		if !s.log.joins(list[i], list[0]) {
@@ -98,29 +102,6 @@ func (s *Snapshots) List() ([]*raft.SnapshotMeta, error) {
 		}
 	}
 	return list, nil
-}
-
-// checkDescriptions returns ErrDamaged if the directory has a newer snapshot than the
-// store lists. The store silently leaves out a snapshot whose description it cannot read.
-func checkDescriptions(dir string, store raft.SnapshotStore) error {
-	list, err := store.List()
-	if err != nil {
-		return err
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
-		var term, index, at uint64
-		if n, _ := fmt.Sscanf(e.Name(), "%d-%d-%d", &term, &index, &at); n < 3 || filepath.Ext(e.Name()) != "" { // being written
-			continue
-		}
-		if len(list) == 0 || index > list[0].Index {
-			return damaged("snapshot %s has no readable metadata", e.Name())
-		}
-	}
-	return nil
 }
 
 // Damage is ErrDamaged with what is known of it if a snapshot could not be opened.
@@ -134,9 +115,10 @@ func (s *Snapshots) Damage() error {
 func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, body, err := s.SnapshotStore.Open(id)
 	if err != nil {
+		s.suspect()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.spoilt = damaged("snapshot %s: %w", id, err)
+		s.spoilt = Blame(id, err)
 		return nil, nil, err
 	}
 	r := &reading{ReadCloser: body, of: s, index: meta.Index}

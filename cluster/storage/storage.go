@@ -1,14 +1,15 @@
 // Package storage is what a server keeps on its disk for Raft: the log, the votes
 // and the snapshots.
 //
-//	Raft ──> log cache ──> bounded log ──> timed calls ──> bbolt
+//	Raft ──> log cache ──> bounded log ──> timed calls ──> checksums ──> bbolt
 //
 // The cache holds the latest entries in memory. The bounded log decides, by bytes,
 // how much stays behind a snapshot, and has no gaps. The timed calls know which
 // write has not returned, for the watchdog that looks for a disk that hangs.
 //
-// A file is looked over before it is used. A server that has lost votes or entries
-// that it acknowledged would make others lose them, too, so it is refused.
+// A file is verified before it is used, and each entry when it is read. A server that has
+// lost votes or entries that it acknowledged would make others lose them too, so Open
+// refuses it, and a Salvage repairs it. Files.Scrub finds damage while the server runs.
 package storage
 
 import (
@@ -23,8 +24,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
@@ -66,6 +65,8 @@ type Config struct {
 	SnapshotsKept               int
 	// Gate, if set, can delay each write of the log and the votes. Drills stall the disk with it.
 	Gate interface{ Wait() }
+	// Verifier, if set, checks the commands that earlier builds stored without a checksum.
+	Verifier Verifier
 }
 
 // DefaultConfig returns a Config in which only DataDir is missing.
@@ -79,8 +80,14 @@ type Files struct {
 	Stable    raft.StableStore
 	Snapshots *Snapshots
 	Calls     *Calls // that write and have not returned
+	cache     *logCache
 	bounded   *boundedLog
-	closer    io.Closer // nil if the caller brought the stores
+	suspect   chan struct{} // capacity one
+
+	// These are nil where the caller brought the stores.
+	file   *logFile
+	dir    *snapshotDir
+	closer io.Closer
 }
 
 // HasState reports whether a data directory holds a server's log, so that
@@ -98,7 +105,7 @@ func HasState(dataDir string) (bool, error) {
 
 // Open opens the files, or takes the stores, of the server with this ID.
 func Open(cfg *Config, id string, logger hclog.Logger) (_ *Files, err error) {
-	s := &Files{Log: cfg.Log, Stable: cfg.Stable, Calls: newCalls()}
+	s := &Files{Log: cfg.Log, Stable: cfg.Stable, Calls: newCalls(), suspect: make(chan struct{}, 1)}
 	s.Calls.gate = cfg.Gate
 	defer func() {
 		if err != nil {
@@ -111,16 +118,21 @@ func Open(cfg *Config, id string, logger hclog.Logger) (_ *Files, err error) {
 			return nil, Explain("create", cfg.DataDir, err)
 		}
 	}
-	if kept == nil {
-		if kept, err = openSnapshots(cfg, logger); err != nil {
-			return nil, err
-		}
-	}
 	if err := s.openLog(cfg); err != nil {
 		return nil, err
 	}
+	if kept == nil {
+		if err := s.openSnapshots(cfg, logger); err != nil {
+			return nil, err
+		}
+		kept = s.dir
+	}
 	if err = s.claim(id); err == nil {
 		err = s.bound(cfg, kept)
+	}
+	if err == nil && s.OnDisk() {
+		s.file.damage = nil // only a gap before the snapshot gets here, and it was removed
+		err = s.checkEnd()
 	}
 	if errors.Is(err, ErrDamaged) {
 		err = Explain("use", filepath.Join(cfg.DataDir, LogFile), err)
@@ -136,8 +148,9 @@ func (s *Files) bound(cfg *Config, kept raft.SnapshotStore) (err error) {
 	if s.bounded, err = newBoundedLog(&timedLog{s.Log, s.Calls}, cfg, s.Snapshots); err != nil {
 		return err
 	}
-	s.Snapshots.log = s.bounded
-	s.Log, s.Stable = newLogCache(s.bounded, cachedEntries, cachedBytes), &timedStable{s.Stable, s.Calls}
+	s.Snapshots.log, s.Snapshots.suspect = s.bounded, s.raiseSuspicion
+	s.cache = newLogCache(s.bounded, cachedEntries, cachedBytes)
+	s.Log, s.Stable = s.cache, &timedStable{s.Stable, s.Calls}
 	return nil
 }
 
@@ -147,16 +160,18 @@ func (s *Files) LogBytes() uint64 { return s.bounded.size() }
 // SnapshotDue holds one value when the log after the last snapshot has become long.
 func (s *Files) SnapshotDue() <-chan struct{} { return s.bounded.due }
 
-func openSnapshots(cfg *Config, logger hclog.Logger) (raft.SnapshotStore, error) {
-	store, err := raft.NewFileSnapshotStoreWithLogger(cfg.DataDir, cfg.SnapshotsKept, logger.Named("snapshot"))
-	if err != nil {
-		return nil, Explain("open snapshots in", cfg.DataDir, err)
+// openSnapshots opens the directory of the snapshots. The log's lock must be held.
+func (s *Files) openSnapshots(cfg *Config, logger hclog.Logger) (err error) {
+	if s.dir, err = openSnapshotDir(cfg.DataDir, cfg.SnapshotsKept, logger); err != nil {
+		return err
 	}
-	dir := filepath.Join(cfg.DataDir, SnapshotDir)
-	if err := checkDescriptions(dir, store); err != nil {
-		return nil, Explain("use", dir, err)
+	if err := s.dir.sweep(""); err != nil {
+		return Explain("remove half-written snapshots in", s.dir.path, err)
 	}
-	return store, nil
+	if err := s.dir.checkNewest(); err != nil {
+		return Explain("use", s.dir.path, err)
+	}
+	return nil
 }
 
 // openLog opens the file of log and votes, unless the caller brought both.
@@ -165,25 +180,22 @@ func (s *Files) openLog(cfg *Config) error {
 		return nil
 	}
 	path := filepath.Join(cfg.DataDir, LogFile)
-	db, err := raftboltdb.New(raftboltdb.Options{
-		Path: path,
-		BoltOptions: &bbolt.Options{
-			Timeout:        openTimeout,
-			NoFreelistSync: true,
-			FreelistType:   bbolt.FreelistMapType,
-			OpenFile:       openChecked,
-		},
-		MsgpackUseNewTimeFormat: true,
-	})
+	file, err := openLogFile(path, cfg.Verifier, s.raiseSuspicion)
 	if err != nil {
 		return Explain("open", path, err)
 	}
-	s.closer = db
+	s.closer = file
+	if s.Log == nil && s.Stable == nil {
+		s.file = file
+	}
 	if s.Log == nil {
-		s.Log = db
+		s.Log = file
 	}
 	if s.Stable == nil {
-		s.Stable = db
+		s.Stable = file
+	}
+	if err := os.RemoveAll(path + rewriteSuffix); err != nil {
+		return Explain("remove", path+rewriteSuffix, err)
 	}
 	return nil
 }
@@ -235,7 +247,9 @@ func (s *Files) checkTerm() error {
 		return err
 	}
 	var entry raft.Log
-	if err := s.Log.GetLog(last, &entry); err != nil {
+	if err := s.Log.GetLog(last, &entry); errors.Is(err, ErrDamaged) {
+		return err
+	} else if err != nil {
 		return damaged("entry %d: %w", last, err)
 	}
 	term, err := s.term()

@@ -1,0 +1,16 @@
+package storage
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// dropCache makes the next read of a file come from the disk, and not from the page cache.
+// It is only advice, and that read reports what is wrong with the file.
+func dropCache(path string) {
+	if f, err := os.Open(path); err == nil {
+		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+		_ = f.Close()
+	}
+}
