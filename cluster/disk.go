@@ -31,11 +31,17 @@ import (
 //	       if several did, the one that waits longest would write an old term over
 //	       a newer one. See inTerm.
 //	vote   the write fails, and the vote is not given.
+//	cut    when Raft has deleted conflicting entries, it updates its last index only with
+//	       the write that follows. So that write is tried again until it succeeds, too.
 //
 // Safe for concurrent use.
 type disk struct {
 	raft.LogStore
 	raft.StableStore
+	snapshots *storage.Snapshots
+	// unreadable decides what Raft gets for a damaged entry.
+	unreadable func(r *raft.Raft, index uint64, entry *raft.Log, damage error) error
+
 	logger hclog.Logger
 	retry  time.Duration // between two attempts to write the term
 	rest   time.Duration // for how long a failure keeps this server from standing for election
@@ -43,11 +49,13 @@ type disk struct {
 	barred func() error // why this server must never lead; nil if it may
 	pace   *pace
 	letGo  atomic.Bool // a term was not written because the node stops: from then on no vote or entry may be written
+	cut    atomic.Bool // the end of the log was deleted, and nothing was appended since
 
 	terms sync.RWMutex // held while another term is written, and by inTerm
 	term  uint64       // on the disk; 0: Raft has not started
 
 	mu     sync.Mutex
+	damage error     // a file is corrupt, and not repaired yet
 	failed time.Time // the last failure
 	why    error     // its reason; nil if no write has failed
 	cause  error     // the same, but nil again after a success
@@ -63,8 +71,31 @@ var errNoRoom = errors.New("the Raft log is not writable")
 
 // newDisk watches over the stores. ending ends when the node stops.
 func newDisk(ending context.Context, s *storage.Files, t Timing, barred func() error, logger hclog.Logger) *disk {
-	return &disk{LogStore: s.Log, StableStore: s.Stable, logger: logger.Named("disk"),
+	return &disk{LogStore: s.Log, StableStore: s.Stable, snapshots: s.Snapshots, logger: logger.Named("disk"),
 		retry: t.Round, rest: 4 * t.Election, ending: ending, barred: barred, pace: newPace(t, logger)}
+}
+
+// GetLog reads an entry.
+func (d *disk) GetLog(index uint64, entry *raft.Log) error {
+	err := d.LogStore.GetLog(index, entry)
+	if r := d.pace.raft.Load(); r != nil && errors.Is(err, storage.ErrDamaged) {
+		return d.unreadable(r, index, entry, err)
+	}
+	return err
+}
+
+// DeleteRange compacts the log, or deletes its end.
+func (d *disk) DeleteRange(from, to uint64) error {
+	if d.letGo.Load() {
+		return ErrStopped
+	}
+	if err := d.LogStore.DeleteRange(from, to); err != nil {
+		return err
+	}
+	if snapshot, _ := d.snapshots.Latest(); from > snapshot {
+		d.cut.Store(true)
+	}
+	return nil
 }
 
 // StoreLog writes one entry.
@@ -73,13 +104,17 @@ func (d *disk) StoreLog(l *raft.Log) error { return d.StoreLogs([]*raft.Log{l}) 
 // StoreLogs writes entries.
 func (d *disk) StoreLogs(logs []*raft.Log) error {
 	err := d.storeLogs(logs)
-	for wait := d.retry; err != nil && logs[0].Type == raft.LogNoop && d.leadsAlone(); wait = min(2*wait, d.rest) {
+	cut := d.cut.Swap(false)
+	for wait := d.retry; err != nil && (cut || logs[0].Type == raft.LogNoop && d.leadsAlone()); wait = min(2*wait, d.rest) {
 		again := time.NewTimer(wait)
 		select {
 		case <-again.C:
 			err = d.storeLogs(logs)
 		case <-d.ending.Done():
 			again.Stop()
+			if cut {
+				d.letGo.Store(true) // Raft must not vote with its stale last index
+			}
 			return err
 		}
 	}
@@ -244,10 +279,21 @@ func remedy(err error) string {
 func (d *disk) problem() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.damage != nil {
+		return fmt.Errorf("%w; this server is repairing it", d.damage)
+	}
 	if d.cause == nil {
 		return nil
 	}
 	return fmt.Errorf("the Raft log cannot be written: %w", d.cause)
+}
+
+// setDamage notes a corrupt file, or with nil that there is none. It reports whether there was none before.
+func (d *disk) setDamage(err error) (first bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	first, d.damage = d.damage == nil, err
+	return first
 }
 
 // failing is why no entry could be written for that long, or nil. That a term or a vote

@@ -78,7 +78,13 @@ func (n *Node) start() (err error) {
 	n.timing = n.cfg.Timing.scaled()
 	n.store = n.cfg.Store
 	n.machine = &machine{Store: n.store}
+	if n.cfg.Keys != nil {
+		n.cfg.Verifier = n.cfg.Keys
+	}
 	if n.files, err = storage.Open(&n.cfg.Config, n.cfg.ID, n.logger); err != nil {
+		return err
+	}
+	if err := n.checkStart(); err != nil {
 		return err
 	}
 	n.machine.steps = n.files.Snapshots
@@ -128,12 +134,13 @@ func (n *Node) startRaft() (err error) {
 		machine = sealed
 	}
 	n.disk = newDisk(n.ctx, n.files, n.timing, n.trust.problem, n.logger)
+	n.disk.unreadable = n.unreadable
 	if t, ok := n.cfg.Transport.(*Transport); ok {
 		where := n.where.of
 		t.layer.where.Store(&where)
 		t.disk.Store(n.disk)
 	}
-	n.raft, err = raft.NewRaft(n.cfg.raftConfig(n.timing), machine, n.disk, n.disk, n.files.Snapshots, n.cfg.Transport)
+	n.raft, err = raft.NewRaft(n.cfg.raftConfig(n.timing), machine, n.replicationLog(), n.disk, n.files.Snapshots, n.cfg.Transport)
 	if err != nil {
 		switch {
 		case sealed != nil && sealed.failed != nil:
@@ -166,11 +173,15 @@ func (n *Node) startTasks() {
 	n.tasks.run(n.watchLeadership)
 	n.tasks.run(n.linkServer.run)
 	n.tasks.run(n.members.promoteLoop)
+	n.tasks.run(n.members.reach.watchLeader)
 	n.tasks.run(n.members.removeDeadLoop)
 	n.tasks.run(n.keepClock)
 	n.tasks.run(n.serving.probe)
 	n.tasks.run(n.trust.keepComparing)
 	n.tasks.run(n.keepLogShort)
+	if n.files.OnDisk() {
+		n.tasks.run(n.keepSound)
+	}
 	n.startDetector()
 	go n.watchStore() // not a task: it may stop the node, and stopping waits for all tasks
 }
@@ -286,6 +297,9 @@ func (n *Node) stop() {
 		n.logger.Error("stop raft", "error", err)
 	}
 	n.metrics.unregister()
+	if n.files.OnDisk() {
+		n.markCommitted()
+	}
 	if err := n.files.Close(); err != nil {
 		n.logger.Error("close storage", "error", err)
 	}

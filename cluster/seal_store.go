@@ -52,7 +52,7 @@ func (s *sealedStore) open(l *raft.Log) ([]byte, error) {
 		plain, err = s.opener.Open(l.Data, s.keys.ring.Get)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("entry %d: %w: disk corruption or tampering; move this server's data directory away and join again as a new server", l.Index, err)
+		return nil, fmt.Errorf("entry %d: %w: it or %s is corrupt", l.Index, err, seal.FileName)
 	}
 	return plain, nil
 }

@@ -168,7 +168,7 @@ func (t *trust) conclude(found finding, mine fsm.Digest, against string) {
 	n := t.node
 	switch found {
 	case findDiffers:
-		err := fmt.Errorf("%w: %s at index %d; stop it, move its data directory away and join it again as a new server", ErrDiffers, against, mine.Index)
+		err := fmt.Errorf("%w: %s at index %d; %s", ErrDiffers, against, mine.Index, t.remedy())
 		if storeErr := n.files.Stable.Set(keyDiffers, []byte(err.Error())); storeErr != nil {
 			n.logger.Error("cannot persist that this server's state has diverged; do not restart it", "error", storeErr)
 		}
@@ -180,6 +180,18 @@ func (t *trust) conclude(found finding, mine fsm.Digest, against string) {
 	case findEqual:
 		t.setDoubt(nil)
 	}
+}
+
+// remedy is the advice for a server that a majority differs from. Equal hashes do not outvote
+// files that verify: a server without checksums may have spread its damage to the others.
+func (t *trust) remedy() string {
+	if files := t.node.files; files.OnDisk() {
+		if found, err := files.Scrub(t.node.ctx); err == nil && len(found) == 0 {
+			return "its files pass all checksums, so it may have the only right copy: keep its data directory, check the disks and memory of " +
+				"all servers, and see \"Diverged state\" in repair.md"
+		}
+	}
+	return "stop it, move its data directory away and join it again as a new server"
 }
 
 // setDoubt remembers that another server differs, or with nil that none does any more.

@@ -58,6 +58,8 @@ type ServerDiagnosis struct {
 	Backup BackupDiagnosis `json:"backup"`
 	// Inputs are those that are configured. Servers of earlier releases report none.
 	Inputs []InputDiagnosis `json:"inputs,omitempty"`
+	// Repairs are the latest ones of its data directory, oldest first.
+	Repairs []Repair `json:"repairs,omitempty"`
 }
 
 // InputBackup is the InputDiagnosis.Check of what scheduled backups need.
