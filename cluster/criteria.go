@@ -106,6 +106,8 @@
 //     NotReady and no election.
 //     cluster.TestClockJumpsElectNobodyAndKillNoNode
 //     cluster.TestOneWrongClockDoesNotMoveClusterTime
+//     cluster.TestClusterTimeFollowsTheVoters
+//     controllers.TestStepsDoNotMoveEvictions
 //  24. If agents lose their server together with the leader, they make at most three
 //     times as many requests as before, and are calm again within 30 s.
 //     scripts/agents.TestAgentsThroughTheLossOfALeader
@@ -118,4 +120,11 @@
 //     scripts/histories.TestElectionsTripNoServer
 //     scripts/e2e.TestBrokenServerLinks
 //     cmd/shepherd.TestAPIAddress
+//  26. A corrupt file stays on its server, which repairs it. No acknowledged write
+//     is lost while one sound copy exists.
+//     cluster/storage.TestEveryByteIsGuarded
+//     cmd/shepherd.TestDamagedEntryDoesNotSpread
+//     cmd/shepherd.TestTwoDamagedServersRepairEachOther
+//     cmd/shepherd.TestStoppedServerIsRepaired
+//     cmd/shepherd.TestRunningServersAreRepaired
 package cluster

@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/repair"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -75,6 +76,7 @@ func (srv *instance) startAPI() (err error) {
 	srv.forwards.Store(&forwards{node: srv.node, gate: srv.gate, api: srv.api})
 	own.Handle("/", srv.node.Handler())
 	srv.gate.Register(own)
+	own.Handle("GET "+repair.Path, srv.repairSource())
 	srv.backups = &backup.Source{CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Admin: srv.isAdmin, Logger: srv.logger.Named("backup")}
 	own.HandleFunc("GET "+backup.Path, srv.api.ExportHandler(srv.serveBackup))
 	own.Handle("POST "+join.PathCredential, srv.gate.CredentialHandler())

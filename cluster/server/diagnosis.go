@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
@@ -51,6 +52,9 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 	go func() { inputs <- srv.inputs.examine(context.Background()) }()
 	disk, err := onDisk(srv.cfg.DataDir, storage.Measure)
 	d.Disk = wire.DiskDiagnosis{MedianSync: disk.MedianSync, WorstSync: disk.WorstSync, FreeBytes: disk.FreeBytes}
+	if err == nil {
+		d.Repairs, err = onDisk(srv.cfg.DataDir, repairlog.Read)
+	}
 	if err != nil {
 		d.Disk.Error = err.Error()
 	}

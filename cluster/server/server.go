@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/repair"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -23,7 +24,7 @@ type Server struct {
 }
 
 // Start returns when the server answers; it may not be ready yet. That can take as long
-// as joining a cluster. ctx ends the start, but not a server that has started. If Start
+// as joining a cluster, or as a repair waits for its peers. ctx ends the start, but not a server that has started. If Start
 // fails, it leaves nothing behind.
 func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if cfg.Logger == nil {
@@ -35,7 +36,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	first, err := begin(ctx, cfg)
+	first, err := beginSound(ctx, cfg, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -80,13 +81,9 @@ func (s *Server) keep(ctx context.Context, srv *instance) error {
 			return srv.stop()
 		case <-srv.failed:
 		}
-		var superseded *join.SupersededError
-		if !errors.As(srv.err, &superseded) {
-			return errors.Join(srv.err, srv.stop())
-		}
-		next, err := s.beginAnew(ctx, srv, superseded)
+		next, err := s.successor(ctx, srv)
 		if err != nil {
-			if ctx.Err() != nil {
+			if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 				return nil // told to stop meanwhile
 			}
 			return err
@@ -94,6 +91,17 @@ func (s *Server) keep(ctx context.Context, srv *instance) error {
 		srv = next
 		s.current.Store(srv)
 	}
+}
+
+// successor stops an instance that has failed. If the server can mend the cause, it begins another.
+func (s *Server) successor(ctx context.Context, srv *instance) (*instance, error) {
+	if superseded, ok := errors.AsType[*join.SupersededError](srv.err); ok {
+		return s.beginAnew(ctx, srv, superseded)
+	}
+	if err := srv.stop(); err != nil || !repair.IsDamage(srv.err) {
+		return nil, errors.Join(srv.err, err)
+	}
+	return beginSound(ctx, s.cfg, srv.err)
 }
 
 // beginAnew is for a server that the cluster went on without. It stops the instance,

@@ -42,7 +42,9 @@ func (srv *instance) upkeep() {
 	wait := 20 * time.Millisecond // until the first success
 	begun := time.Now()
 	failing := trouble{begun: begun}
+	var scrubber homeScrubber
 	for ctx.Err() == nil {
+		scrubber.run(srv)
 		changed := srv.node.LeadershipChanged()
 		err := srv.upkeepOnce(ctx, begun)
 		switch {

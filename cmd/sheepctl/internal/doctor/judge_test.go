@@ -45,15 +45,19 @@ func healthy() *evidence {
 func TestFindings(t *testing.T) {
 	skew := func(d *wire.Diagnosis, by time.Duration) { d.Received, d.Sent = d.Received.Add(by), d.Sent.Add(by) }
 	for want, spoil := range map[string]func(*evidence){
-		"":                              func(*evidence) {},
-		"failed quorum cluster":         func(e *evidence) { e.status.Leader, e.status.Message = "", "wait" },
-		"failed server-links s1":        func(e *evidence) { e.status.Servers[1].Reaches["s2"] = false },
-		"warning clock s0":              func(e *evidence) { skew(&e.servers[0].Diagnosis, 3*time.Second) },
-		"failed clock w1":               func(e *evidence) { skew(&e.nodes[1].Diagnosis, -time.Hour) },
-		"unknown clock w0":              func(e *evidence) { e.nodes[0].received = now.Add(time.Minute) },
-		"warning fsync s1":              func(e *evidence) { e.servers[1].Disk.MedianSync = 30 * time.Millisecond },
-		"failed fsync s1":               func(e *evidence) { e.servers[1].Disk.MedianSync = time.Second },
-		"failed fsync s2":               func(e *evidence) { e.servers[2].Disk = wire.DiskDiagnosis{Error: "read-only"} },
+		"":                       func(*evidence) {},
+		"failed quorum cluster":  func(e *evidence) { e.status.Leader, e.status.Message = "", "wait" },
+		"failed server-links s1": func(e *evidence) { e.status.Servers[1].Reaches["s2"] = false },
+		"warning clock s0":       func(e *evidence) { skew(&e.servers[0].Diagnosis, 3*time.Second) },
+		"failed clock w1":        func(e *evidence) { skew(&e.nodes[1].Diagnosis, -time.Hour) },
+		"unknown clock w0":       func(e *evidence) { e.nodes[0].received = now.Add(time.Minute) },
+		"warning fsync s1":       func(e *evidence) { e.servers[1].Disk.MedianSync = 30 * time.Millisecond },
+		"failed fsync s1":        func(e *evidence) { e.servers[1].Disk.MedianSync = time.Second },
+		"failed fsync s2":        func(e *evidence) { e.servers[2].Disk = wire.DiskDiagnosis{Error: "read-only"} },
+		"warning repair s1": func(e *evidence) {
+			e.servers[1].Repairs = []wire.Repair{{Time: now.Add(-30 * day)}, {Time: now.Add(-20 * day)}, {Time: now}}
+		},
+		"failed repair s1":              func(e *evidence) { e.servers[1].Repairs = slices.Repeat([]wire.Repair{{Time: now}}, 3) },
 		"failed disk-space s2":          func(e *evidence) { e.servers[2].Disk.FreeBytes = 1 << 20 },
 		"warning certificate w0":        func(e *evidence) { e.nodes[0].Certificate.NotAfter = now.Add(day) },
 		"unknown certificate w0":        func(e *evidence) { e.nodes[0].Certificate = wire.Validity{} },

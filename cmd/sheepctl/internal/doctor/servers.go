@@ -76,6 +76,7 @@ func (v *verdict) server(s *server, m wire.Member) {
 	}
 	v.common(s.machine, s.Diagnosis)
 	v.inputs(s)
+	v.repairs(s)
 	switch {
 	case s.err != nil:
 		v.unknown(s.subject, s.err, "fsync", "disk-space")
