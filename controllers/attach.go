@@ -188,7 +188,7 @@ func (v *csiVolume) isGivenTo(node string) bool {
 // follow does what is next for one attachment. It returns why the attachment stays, or "" if it
 // is about to go.
 func (v *csiVolume) follow(a *storagev1.VolumeAttachment) string {
-	node := a.Spec.NodeName
+	node, access := a.Spec.NodeName, v.accessBy(a)
 	switch {
 	case a.DeletionTimestamp != nil:
 		return v.reportDetach(a)
@@ -197,11 +197,13 @@ func (v *csiVolume) follow(a *storagev1.VolumeAttachment) string {
 	case !v.attachRequired() && !a.Status.Attached && len(a.Finalizers) == 0:
 		v.plan.add((&change{}).remove(a)) // the CSIDriver came after the pod, and there is no attacher
 		return ""
+	case v.recordTaint(access):
+		return ""
 	case len(v.activeOn(node)) > 0:
 		v.reportAttach(a)
 		return usedOn(node)
 	}
-	return v.detach(a)
+	return v.withdraw(access)
 }
 
 // waitingNodes returns a user for each node that needs the volume and does not have it. A pod that

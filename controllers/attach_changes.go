@@ -84,7 +84,8 @@ func (i *impact) addVolumesOfNode() {
 	before, after := sets.New(old.Status.VolumesInUse...), sets.New(node.Status.VolumesInUse...)
 	changed := before.SymmetricDifference(after)
 	differs := func(annotation string) bool { return old.Annotations[annotation] != node.Annotations[annotation] }
-	if len(nodes) == 1 || nodeReady(old) != corev1.ConditionTrue || nodeReady(node) != corev1.ConditionTrue || differs(annotationConfirmedEpoch) {
+	if len(nodes) == 1 || nodeReady(old) != corev1.ConditionTrue || nodeReady(node) != corev1.ConditionTrue || differs(annotationConfirmedEpoch) ||
+		hasOutOfServiceTaint(old) != hasOutOfServiceTaint(node) {
 		changed = before.Union(after)
 		i.addAll(i.index().Find(index.Uses(resAttachments, i.key)))
 		for _, pod := range find[*corev1.Pod](i.world, index.ClaimingOn(node.Name)) {

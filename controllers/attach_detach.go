@@ -45,17 +45,18 @@ type nodeAccess struct {
 	granted bool
 	cutsOff bool   // ending it makes the storage system refuse the node's writes
 	subject object // of events
+	holder  object // in which it is stored
 	end     func(*change)
 }
 
-// detach is withdraw for an attachment.
+// accessBy describes an attachment.
 //
 // For a driver without ControllerPublishVolume, the external-attacher marks an attachment as
 // attached and does nothing else. Only for other drivers does it add its finalizer, before it attaches.
-func (v *csiVolume) detach(a *storagev1.VolumeAttachment) string {
+func (v *csiVolume) accessBy(a *storagev1.VolumeAttachment) nodeAccess {
 	held := slices.ContainsFunc(a.Finalizers, func(f string) bool { return strings.HasPrefix(f, "external-attacher/") })
-	return v.withdraw(nodeAccess{node: a.Spec.NodeName, epoch: a.Annotations[annotationConfirmedEpoch], cutsOff: held || !a.Status.Attached,
-		subject: v.subject(a), end: func(c *change) { c.delete(a, v.now) }})
+	return nodeAccess{node: a.Spec.NodeName, epoch: a.Annotations[annotationConfirmedEpoch], cutsOff: held || !a.Status.Attached,
+		subject: v.subject(a), holder: a, end: func(c *change) { c.delete(a, v.now) }}
 }
 
 // writers sums up the pods that may still write to a volume on one node.
@@ -116,6 +117,9 @@ func (v *csiVolume) withdraw(a nodeAccess) string {
 	switch {
 	case w.active:
 		return usedOn(name)
+	case node == nil && v.outlivesNode(a) && !a.declaredOff():
+		return fmt.Sprintf("the deleted node %s may still have it mounted, and CSI driver %s cannot cut off a node. It moves when that machine has joined again and unmounted it. If that machine is off, run: %s",
+			name, v.driver, v.releaseCommand(name))
 	case off:
 	case !v.isCurrentEpoch(a.epoch) && !v.confirmed(node):
 		return fmt.Sprintf("it is attached to node %s, which may run pods that the restored cluster does not know. Run sheepctl cluster confirm-restore", name)

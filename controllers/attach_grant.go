@@ -59,6 +59,7 @@ func (v *csiVolume) replaceGrant(c *change, from, to mountGrant) {
 			continue
 		}
 		updated := source.DeepCopy()
+		delete(updated.Annotations, annotationOutOfService)
 		if delete(updated.Annotations, annotationMountGrant); to != "" {
 			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, annotationMountGrant, string(to))
 		}
@@ -70,14 +71,18 @@ func (v *csiVolume) replaceGrant(c *change, from, to mountGrant) {
 func (v *csiVolume) followGrant(g mountGrant) string {
 	node, epoch := g.parse()
 	revoke := func(c *change) { v.replaceGrant(c, g, "") }
+	holder := v.sources[slices.IndexFunc(v.sources, func(source *corev1.PersistentVolume) bool { return grantOf(source) == g })]
+	access := nodeAccess{node: node, epoch: epoch, granted: true, subject: v.sources[0], holder: holder, end: revoke}
 	c := &change{}
 	switch {
 	case !v.singleNode(): // its access modes have changed
 		revoke(c)
 		v.plan.add(c)
 		return ""
+	case v.recordTaint(access):
+		return ""
 	case len(v.activeOn(node)) == 0:
-		return v.withdraw(nodeAccess{node: node, epoch: epoch, granted: true, subject: v.sources[0], end: revoke})
+		return v.withdraw(access)
 	case len(v.grants) == 1 && slices.ContainsFunc(v.sources, func(source *corev1.PersistentVolume) bool { return grantOf(source) == "" }):
 		v.replaceGrant(c, "", g) // a new PersistentVolume with the same handle
 		v.plan.add(c)

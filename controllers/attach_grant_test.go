@@ -192,3 +192,50 @@ func TestVolumeIsNotDeletedBeforeItIsUnstaged(t *testing.T) {
 		}
 	}
 }
+
+func TestDeletingANodeDoesNotMoveAVolumeThatNothingCutsOff(t *testing.T) {
+	for _, story := range []string{"rejoins", "released", "tainted", "taint removed"} {
+		t.Run(story, func(t *testing.T) {
+			withWriterOf(t, "", []driverKind{trivialAttacher, noAttacher}, func(c *csiCluster, pod *corev1.Pod) {
+				if story == "tainted" || story == "taint removed" { // while it is still Ready
+					edit(c.testCluster, testNode("w1"), asOutOfService)
+					c.attachedTo("w1")
+				}
+				if story == "taint removed" {
+					edit(c.testCluster, testNode("w1"), func(n *corev1.Node) { n.Spec.Taints = nil })
+					c.attachedTo("w1")
+				}
+				c.forceDelete(testNode("w1"))
+				c.forceDelete(pod)
+				time.Sleep(time.Hour)
+				c.newLeader()
+				c.user("new", "data", "w2", "")
+				if story == "tainted" {
+					c.attachedTo("w2")
+					if node := c.source("data").Annotations[annotationOutOfService]; node != "" {
+						c.t.Errorf("the taint of %s is still recorded", node)
+					}
+					return
+				}
+				c.attachedTo("w1")
+				command := "sheepctl annotate pv data shepherd.io/mount-grant-"
+				if c.driver == trivialAttacher {
+					command = "sheepctl delete volumeattachment " + c.attachments()[0].Name
+				}
+				c.tells("FailedAttachVolume", 1, "If that machine is off, run: "+command)
+				switch {
+				case story == "rejoins":
+					c.addNode("w1")
+					c.reportUse("w1", pod) // an agent registers with this report
+					c.attachedTo("w1")
+					c.reportUse("w1")
+				case c.driver == trivialAttacher:
+					remove(c.testCluster, c.attachments()[0])
+				default:
+					edit(c.testCluster, c.source("data"), func(v *corev1.PersistentVolume) { delete(v.Annotations, annotationMountGrant) })
+				}
+				c.attachedTo("w2")
+			})
+		})
+	}
+}

@@ -14,9 +14,10 @@ import (
 // phase makes a provisioner call DeleteVolume, so it waits until no node has the volume.
 func (s *storage) release(p *plan, v *corev1.PersistentVolume) {
 	if v.Spec.CSI != nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
-		if node := s.csiVolume(p, index.CSIVolumeName(v)).remainingNode(); node != "" {
+		volume := s.csiVolume(p, index.CSIVolumeName(v))
+		if node := volume.remainingNode(); node != "" {
 			p.add(s.remind(v, report{source: storageSource, reason: "WaitingForUnmount", message: fmt.Sprintf(
-				"The volume is deleted when node %s has given it up. If this lasts, check the pods and the CSI driver there. If that machine is off, run: %s", node, outOfServiceCommand(node))}))
+				"The volume is deleted when node %s has given it up. If this lasts, check the pods and the CSI driver there. If that machine is off, run: %s", node, volume.releaseCommand(node))}))
 			return
 		}
 	}
