@@ -4,30 +4,35 @@ import (
 	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
 )
 
-// stuckPodMinAge paces an owner whose template names the node: its next pod is stuck there again.
+// stuckPodMinAge paces an owner of an unknown kind that puts its next pod on the same node.
 const stuckPodMinAge = 15 * time.Second
 
 // moveStuckPods deletes the pods that wait on a node that can start none, so that their owners
-// replace them on other nodes. Pods that run stay. So do all of them if no other node takes pods:
+// replace them on other nodes. Pods that run stay. So do those that no other node would take:
 // they would only lose their emptyDir volumes.
 func (n *nodeWork) moveStuckPods(node *corev1.Node) {
 	at := slices.IndexFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == taintCannotStart })
-	if at < 0 || nodeReady(node) != corev1.ConditionTrue || !slices.ContainsFunc(n.allNodes(), takesPods) {
+	if at < 0 || nodeReady(node) != corev1.ConditionTrue {
 		return
 	}
-	tolerates := func(t corev1.Toleration) bool {
-		return t.ToleratesTaint(klog.Background(), &node.Spec.Taints[at], false)
-	}
+	volumes := newStorage(n.world)
+	others := slices.DeleteFunc(n.allNodes(), func(other *corev1.Node) bool { return other.Name == node.Name || !takesPods(other) })
 	for _, pod := range n.podsOn(node.Name) {
 		owner := controllerOf(pod)
-		if owner == nil || owner.Kind == "DaemonSet" || pod.DeletionTimestamp != nil || !awaitsStart(pod) || slices.ContainsFunc(pod.Spec.Tolerations, tolerates) {
+		if owner == nil || pod.DeletionTimestamp != nil || !awaitsStart(pod) || toleratesTaint(pod, &node.Spec.Taints[at]) ||
+			n.pinnedByOwner(pod, owner) || !volumes.hasAlternative(pod, others) {
 			continue
 		}
-		if age := n.now.Sub(pod.CreationTimestamp.Time); age >= 0 && age < stuckPodMinAge {
+		if age := n.elapsed(pod.CreationTimestamp.Time); age >= 0 && age < stuckPodMinAge {
 			n.plan.again(stuckPodMinAge - age)
 			continue
 		}
@@ -44,17 +49,50 @@ func takesPods(node *corev1.Node) bool {
 	return nodeReady(node) == corev1.ConditionTrue && !node.Spec.Unschedulable && nodeCondition(node, conditionCannotStart) != corev1.ConditionTrue
 }
 
-// awaitsStart reports whether the pod needs its node to start a container now.
-func awaitsStart(pod *corev1.Pod) bool {
-	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed || ready(pod) {
-		return false
-	}
-	running := false
-	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-		if w := s.State.Waiting; w != nil && w.Reason != "PodInitializing" {
-			return true
+// hasAlternative reports whether taints, node affinity and bound volumes allow the pod on one of the nodes.
+func (s *storage) hasAlternative(pod *corev1.Pod, nodes []*corev1.Node) bool {
+	required := nodeaffinity.GetRequiredNodeAffinity(pod)
+	return slices.ContainsFunc(nodes, func(node *corev1.Node) bool {
+		repels := func(t corev1.Taint) bool {
+			return t.Effect != corev1.TaintEffectPreferNoSchedule && !toleratesTaint(pod, &t)
 		}
-		running = running || s.State.Running != nil
+		unreachable := func(v corev1.Volume) bool {
+			if v.PersistentVolumeClaim == nil { // an ephemeral volume is created anew
+				return false
+			}
+			c := s.claim(types.NamespacedName{Namespace: pod.Namespace, Name: v.PersistentVolumeClaim.ClaimName})
+			if c == nil || s.volume(c.Spec.VolumeName) == nil {
+				return c == nil || c.Annotations[annotationSelectedNode] == pod.Spec.NodeName
+			}
+			return !s.reaches(s.volume(c.Spec.VolumeName))(node)
+		}
+		matches, err := required.Match(node)
+		return matches && err == nil && !slices.ContainsFunc(node.Spec.Taints, repels) && !slices.ContainsFunc(pod.Spec.Volumes, unreachable)
+	})
+}
+
+func toleratesTaint(pod *corev1.Pod, taint *corev1.Taint) bool {
+	return slices.ContainsFunc(pod.Spec.Tolerations, func(t corev1.Toleration) bool { return t.ToleratesTaint(klog.Background(), taint, false) })
+}
+
+// pinnedByOwner reports whether the pod's controller would put its next pod on the same node.
+func (w *world) pinnedByOwner(pod *corev1.Pod, owner *metav1.OwnerReference) bool {
+	node := pod.Spec.NodeName
+	switch owner.Kind {
+	case "ReplicaSet":
+		o := lookup[*appsv1.ReplicaSet](w, resReplicaSets, pod.Namespace, owner.Name)
+		return o != nil && o.Spec.Template.Spec.NodeName == node
+	case "StatefulSet":
+		o := lookup[*appsv1.StatefulSet](w, resStatefulSets, pod.Namespace, owner.Name)
+		return o != nil && o.Spec.Template.Spec.NodeName == node
+	case "Job":
+		o := lookup[*batchv1.Job](w, resJobs, pod.Namespace, owner.Name)
+		return o != nil && o.Spec.Template.Spec.NodeName == node
 	}
-	return !running
+	return owner.Kind == "DaemonSet"
+}
+
+// awaitsStart reports whether the pod has no running container, and needs its node to start one.
+func awaitsStart(pod *corev1.Pod) bool {
+	return !finished(pod) && !ready(pod) && !hasRunningContainer(pod)
 }

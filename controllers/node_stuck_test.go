@@ -23,10 +23,34 @@ func TestStuckPodsLeaveANodeThatCannotStartThem(t *testing.T) {
 				}
 			})
 		}
-		stuck := pod("stuck", "ReplicaSet", false)
-		stay := []*corev1.Pod{pod("runs", "ReplicaSet", true), pod("bare", "", false), pod("daemon", "DaemonSet", false),
+		dedicated := corev1.Toleration{Key: "dedicated", Operator: corev1.TolerationOpExists}
+		stuck := pod("stuck", "ReplicaSet", false, dedicated)
+		stay := []*corev1.Pod{pod("runs", "ReplicaSet", true, dedicated), pod("bare", "", false, dedicated), pod("daemon", "DaemonSet", false, dedicated),
 			pod("tolerant", "ReplicaSet", false, corev1.Toleration{Operator: corev1.TolerationOpExists})}
+		stays := func(name string, change func(*corev1.Pod)) {
+			stay = append(stay, edit(c, pod(name, "ReplicaSet", false, dedicated), change))
+		}
+		stays("sidecar", func(p *corev1.Pod) {
+			p.Status.ContainerStatuses = []corev1.ContainerStatus{{State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}},
+				{State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}}}
+		})
+		stays("repelled", func(p *corev1.Pod) { p.Spec.Tolerations = nil })
+		stays("selector", func(p *corev1.Pod) { p.Spec.NodeSelector = map[string]string{"only": "w1"} })
+		set := testReplicaSet("named", 1)
+		set.Spec.Template.Spec.NodeName = "w1"
+		create(c, set)
+		stays("named", func(p *corev1.Pod) { p.OwnerReferences[0].Name = set.Name })
+		local, claim := testVolume("local", "", "1Gi"), testClaim("local", "", "1Gi")
+		local.Spec.NodeAffinity = &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+			MatchExpressions: []corev1.NodeSelectorRequirement{{Key: "only", Operator: corev1.NodeSelectorOpExists}}}}}}
+		claim.Spec.VolumeName = create(c, local).Name
+		create(c, claim)
+		stays("local", func(p *corev1.Pod) { p.Spec.Volumes = withClaim("local", "local").Spec.Volumes })
+		edit(c, nodes[1], func(n *corev1.Node) {
+			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: dedicated.Key, Effect: corev1.TaintEffectNoSchedule})
+		})
 		edit(c, nodes[0], func(n *corev1.Node) {
+			metav1.SetMetaDataLabel(&n.ObjectMeta, "only", "w1")
 			n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: conditionCannotStart, Status: corev1.ConditionTrue})
 		})
 		time.Sleep(stuckPodMinAge + time.Second)
