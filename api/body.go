@@ -34,8 +34,9 @@ const (
 
 // receiveBody reads the whole body. Its first part counts as memory in flight. Once that has
 // arrived, the request waits for the memory of the whole body and of the copy that is forwarded. The
-// bytes belong to the caller until it calls release, which is never nil.
-func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request) (body []byte, release func(), err error) {
+// bytes belong to the caller until it calls release, which is never nil. If authorize is not
+// nil, it is asked before that wait.
+func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, authorize func() error) (body []byte, release func(), err error) {
 	var held *budget.Grant
 	release = func() { held.Release() }
 	limit := s.cfg.MaxRequestBytes
@@ -55,6 +56,11 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request) (body []byt
 			room := min(limit, max(firstBuffer, 4*int64(cap(body))))
 			if room > heavyBody && held == nil {
 				late.Stop()
+				if authorize != nil {
+					if err := authorize(); err != nil {
+						return nil, release, err
+					}
+				}
 				if held, err = s.memory.bodies.wait(r.Context(), identityFrom(r.Context()).Payer(), 2*limit); err != nil {
 					return nil, release, err
 				}
@@ -173,7 +179,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, info reques
 	if _, ok := negotiate(r.Header.Get("Accept"), shapesObject); !ok {
 		return options, nil, errNotAcceptable(acceptedTypes)
 	}
-	body, release, err := s.receiveBody(w, r)
+	body, release, err := s.receiveBody(w, r, nil)
 	defer release()
 	if err != nil {
 		return options, nil, err

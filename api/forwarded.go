@@ -72,8 +72,8 @@ func (s *Server) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Re
 	return s.runWrite(ctx, w)
 }
 
-// refusedForMemory answers a write that got no memory. A 429 invites the client to send it again,
-// so it is given only if no earlier copy of the request was applied.
+// refusedForMemory answers a write that got no memory, or may have none. The refusal says that nothing
+// was changed, so it is given only if no earlier copy of the request was applied.
 func (s *Server) refusedForMemory(w *write, refusal error) *wire.Response {
 	if term, leading := s.cfg.Consensus.Leadership(); !leading || term != w.req.Term {
 		return &wire.Response{NotLeader: true, Untouched: true}

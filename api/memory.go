@@ -24,6 +24,8 @@ type memoryBudget struct {
 	work memoryPool
 	// spare pays for what a response can do without: compression and batching. It has no queue.
 	spare memoryPool
+	// exports pays for backups. It is in addition to the third, so that no tenant can hold them up.
+	exports memoryPool
 }
 
 // memoryPool is one part of the budget.
@@ -70,6 +72,7 @@ func newMemoryBudget(cfg *Config, metrics *memoryMetrics) *memoryBudget {
 		responses: pool("responses", 3, cfg.MaxUnreadBytes),
 		work:      pool("work", 3, math.MaxInt64),
 		spare:     pool("spare", 1, math.MaxInt64),
+		exports:   pool("exports", 1, math.MaxInt64),
 	}
 }
 
@@ -120,6 +123,18 @@ func inFlightBytes(r *http.Request) int64 {
 	return bytes + min(body, BodyWindow) + 2*min(body, heavyBody)
 }
 
+// authorizeEarly keeps a forbidden write from reserving memory on the server that forwards it. The
+// leader still decides. This replica may lack a new role, so it refuses only once it is up to date.
+func (s *Server) authorizeEarly(ctx context.Context, info requestInfo) error {
+	if s.authorize(s.cfg.Store.View(), identityFrom(ctx), info) == nil {
+		return nil
+	}
+	if err := s.readIndex(ctx); err != nil {
+		return err
+	}
+	return s.authorize(s.cfg.Store.View(), identityFrom(ctx), info)
+}
+
 // isTunneled says whether the response is streamed from an agent or an extension.
 func (i requestInfo) isTunneled() bool {
 	return i.extension.backend != nil || i.lasts() && !i.isWatch()
@@ -137,7 +152,8 @@ func (s *Server) serveReserved(w http.ResponseWriter, r *http.Request, payer str
 }
 
 // ExportHandler charges a handler that streams the whole state to the memory budget. A slow client
-// keeps that state in memory while it is being replaced, so its size is reserved.
+// keeps that state in memory while it is being replaced, so its size is reserved. Large exports
+// run one at a time.
 func (s *Server) ExportHandler(next http.HandlerFunc) http.HandlerFunc {
 	const buffers = 1 << 20
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -146,12 +162,12 @@ func (s *Server) ExportHandler(next http.HandlerFunc) http.HandlerFunc {
 			next(w, r) // it refuses
 			return
 		}
-		g, err := s.memory.requests.take("export", inFlightBytes(r))
+		g, err := s.memory.exports.wait(r.Context(), "export", inFlightBytes(r)+buffers+s.cfg.Store.View().Size())
 		if err != nil {
 			s.writeError(w, r, err)
 			return
 		}
 		defer g.Release()
-		s.serveReserved(w, r, "export", buffers+s.cfg.Store.View().Size(), next)
+		next(s.patient(w), r)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -191,5 +192,41 @@ func TestDryRunOfACollectionIsNotCached(t *testing.T) {
 	f.want(f.do("DELETE", configMaps+"?dryRun=All", "", ""), 200, "deletionTimestamp")
 	if r := f.do("GET", configMaps+"/a", "", ""); bytes.Contains(r.body, []byte("deletionTimestamp")) {
 		t.Errorf("got %s", r.body)
+	}
+}
+
+// TestForbiddenWritesReserveNothing: with all memory taken, a reservation would end in 429.
+func TestForbiddenWritesReserveNothing(t *testing.T) {
+	f := newFixture(t)
+	f.putLarge("large", "x", 10<<10) // its response needs no reservation, but the leader's work does
+	m := f.server.memory
+	for _, p := range []memoryPool{m.bodies, m.responses, m.work} {
+		defer f.exhaust(p, "nobody")()
+	}
+	for _, c := range [][4]string{
+		{"PATCH", configMaps + "/none", jsonPatch, `[{"op":"copy","from":"/data/a","path":"/data/b"}]`},
+		{"PATCH", configMaps + "/large", strategic, `{}`},
+		{"DELETE", configMaps + "?pretty=1"},
+		{"POST", configMaps, typeYAML, "metadata: {name: new}"},
+		{"POST", configMaps, typeJSON, `{"data":{"a":"` + strings.Repeat("x", 100<<10) + `"}}`},
+	} {
+		f.want(f.as("user:nobody", c[0], c[1], c[2], c[3]), 403, "cannot")
+	}
+}
+
+func TestTenantsCannotHoldUpAnExport(t *testing.T) {
+	f := newFixture(t)
+	m := f.server.memory
+	for _, p := range []memoryPool{m.requests, m.responses} {
+		_, capacity, _ := p.Usage()
+		defer p.TryTake("a", capacity/2).Release()
+		defer p.TryTake("b", capacity-capacity/2).Release()
+	}
+	r, w := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
+	r.Header.Set("Authorization", "Bearer admin")
+	var charged int64
+	f.server.ExportHandler(func(http.ResponseWriter, *http.Request) { charged, _, _ = m.exports.Usage() })(w, r)
+	if left, _, _ := m.exports.Usage(); w.Code != 200 || charged < f.store.View().Size() || left != 0 {
+		t.Errorf("got %d %s; %d bytes were charged, %d still are", w.Code, w.Body, charged, left)
 	}
 }

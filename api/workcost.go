@@ -95,11 +95,14 @@ func isFormatted(accept string, query url.Values) bool {
 // payer is whose share of the leader a write takes.
 func (w *write) payer() string { return cmp.Or(w.req.Payer, w.caller.User) }
 
-// reserveWork waits for the memory of a write. A small one needs none.
+// reserveWork waits for the memory of a write. A small one needs none, and a forbidden one gets none.
 func (w *write) reserveWork(ctx context.Context) (*budget.Grant, error) {
 	bytes := w.workBytes()
 	if bytes == 0 {
 		return nil, nil
+	}
+	if err := w.s.authorize(w.s.cfg.Store.View(), w.caller, w.info); err != nil {
+		return nil, err
 	}
 	return w.s.memory.work.wait(ctx, w.payer(), bytes)
 }

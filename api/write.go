@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
+	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -98,8 +99,12 @@ var forwardedHeaders = []string{"Accept", "Content-Type", "User-Agent"}
 // body and has the leader handle the request, wherever that is. It is sent again
 // under the same ID when a leader dies, so a client sees one effect and one answer.
 func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info requestInfo) {
-	body, release, err := s.receiveBody(w, r)
+	authorize := func() error { return s.authorizeEarly(r.Context(), info) }
+	body, release, err := s.receiveBody(w, r, authorize)
 	defer release()
+	if err == nil && strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "yaml") { // converting it reserves memory
+		err = authorize()
+	}
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -129,7 +134,10 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 	var reserved *budget.Grant // before the change is made, while a 429 is still true
 	defer func() { reserved.Release() }()
 	if size := s.responseBytes(info, r.Header.Get("Accept"), contentType, body); size >= largeResponse {
-		if reserved, err = s.memory.responses.wait(r.Context(), caller.Payer(), size); err != nil {
+		if err = authorize(); err == nil {
+			reserved, err = s.memory.responses.wait(r.Context(), caller.Payer(), size)
+		}
+		if err != nil {
 			s.writeError(w, r, err)
 			return
 		}
