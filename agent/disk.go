@@ -27,6 +27,7 @@ const (
 	// The pods are to leave the size of the disk divided by diskReserve free: enough
 	// for images, logs and other pods.
 	diskReserve = 20
+	reservePart = 1000 / diskReserve // in thousandths of the disk
 	// A disk without its reserve takes no new pods, unless it is so large that this much is still free.
 	diskFloorBytes, diskFloorFiles = 1 << 30, 50_000
 )
@@ -125,11 +126,7 @@ func (d *diskWatch) report(space diskSpace, podsAtFault bool) {
 		return ""
 	}
 	reserve := tree.Usage{Bytes: space.total.Bytes / diskReserve, Files: space.total.Files / diskReserve}
-	floor := tree.Usage{Bytes: min(reserve.Bytes, diskFloorBytes), Files: min(reserve.Files, diskFloorFiles)}
-	if d.full { // hysteresis
-		floor = floor.Add(tree.Usage{Bytes: floor.Bytes / 5, Files: floor.Files / 5})
-	}
-	cause, missing := "", below(floor)
+	cause, missing := "", below(d.floor(space))
 	if d.full = missing != "" && (d.full || !podsAtFault); d.full {
 		cause = fmt.Sprintf("the disk of %s is nearly out of %s", d.m.cfg.DataDir, missing)
 	}
@@ -142,40 +139,66 @@ func (d *diskWatch) report(space diskSpace, podsAtFault bool) {
 	}
 }
 
-// relieve evicts the pod that has taken most of what is scarce, beyond what it
-// has requested. If even that pod has taken little, evicting it would not help, unless there are
-// many like it. Soon after an eviction, it evicts only a pod that has grown much since.
-func (d *diskWatch) relieve(ctx context.Context, pods map[string]*corev1.Pod, space diskSpace, lack tree.Usage) {
-	part := func(uid string) int64 { // in thousandths of the disk
-		u := d.seen[uid].all
-		if lack.Bytes > 0 {
-			return max(u.Bytes-diskRequest(pods[uid]), 0) * 1000 / space.total.Bytes
-		}
-		return u.Files * 1000 / space.total.Files
+// floor is the free space below which the node takes no new pods.
+func (d *diskWatch) floor(space diskSpace) tree.Usage {
+	floor := tree.Usage{Bytes: min(space.total.Bytes/diskReserve, diskFloorBytes), Files: min(space.total.Files/diskReserve, diskFloorFiles)}
+	if d.full { // hysteresis
+		floor = floor.Add(tree.Usage{Bytes: floor.Bytes / 5, Files: floor.Files / 5})
 	}
-	const reserve = 1000 / diskReserve
+	return floor
+}
+
+// relieve evicts the pod that has taken most of what is scarce, beyond what it has requested.
+// If there is none and the disk is below its floor, requests protect no pod. Soon after an
+// eviction, it evicts only a pod that has grown much since.
+func (d *diskWatch) relieve(ctx context.Context, pods map[string]*corev1.Pod, space diskSpace, lack tree.Usage) {
 	var uids []string
-	parts, sum := map[string]int64{}, int64(0)
-	for uid := range pods {
-		if d.seen[uid] == nil {
+	parts, beyond := map[string]int64{}, map[string]int64{} // in thousandths of the disk
+	for uid, pod := range pods {
+		seen := d.seen[uid]
+		switch {
+		case seen == nil:
 			continue
+		case lack.Bytes > 0:
+			parts[uid] = seen.all.Bytes * 1000 / space.total.Bytes
+			beyond[uid] = max(seen.all.Bytes-diskRequest(pod), 0) * 1000 / space.total.Bytes
+		default:
+			parts[uid] = seen.all.Files * 1000 / space.total.Files
+			beyond[uid] = parts[uid]
 		}
-		parts[uid] = part(uid)
-		if sum += parts[uid]; time.Now().After(d.calm) || parts[uid]-d.parts[uid] >= reserve {
+		if time.Now().After(d.calm) || parts[uid]-d.parts[uid] >= reservePart {
 			uids = append(uids, uid)
 		}
 	}
-	if len(uids) == 0 {
+	most := d.largest(uids, beyond)
+	if most == "" && space.free.Bytes < d.floor(space).Bytes {
+		most = d.largest(uids, parts)
+	}
+	if most == "" || d.images.avertsEviction(ctx, space) {
 		return
+	}
+	u := d.seen[most].all
+	d.calm, d.parts = time.Now().Add(evictedGrace+time.Minute), parts
+	d.m.relieve(corev1.NodeDiskPressure, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod uses the most ephemeral storage: %s in %d files", bytesText(u.Bytes), u.Files))
+}
+
+// largest returns the one of uids with the largest part. If even that pod has taken little, evicting
+// it would not help, unless there are many like it: then it returns "".
+func (d *diskWatch) largest(uids []string, parts map[string]int64) string {
+	if len(uids) == 0 {
+		return ""
+	}
+	var sum int64
+	for _, part := range parts {
+		sum += part
 	}
 	most := slices.MaxFunc(uids, func(a, b string) int { return cmp.Compare(parts[a], parts[b]) })
 	u := d.seen[most].all
-	innocent := u.Bytes < 1<<20 && u.Files < 100 && parts[most] < reserve // on a small disk, any pod has 1%
-	if innocent || parts[most] < reserve/5 && sum < 2*reserve || d.images.avertsEviction(ctx, space) {
-		return
+	innocent := u.Bytes < 1<<20 && u.Files < 100 && parts[most] < reservePart // on a small disk, any pod has 1%
+	if innocent || parts[most] < reservePart/5 && sum < 2*reservePart {
+		return ""
 	}
-	d.calm, d.parts = time.Now().Add(evictedGrace+time.Minute), parts
-	d.m.relieve(corev1.NodeDiskPressure, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod uses the most ephemeral storage: %s in %d files", bytesText(u.Bytes), u.Files))
+	return most
 }
 
 // blameVolumes says whether persistent volumes beyond their size are why the disk is full, and

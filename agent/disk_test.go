@@ -102,3 +102,31 @@ func TestDiskLimits(t *testing.T) {
 		})
 	}
 }
+
+func TestRequestProtectsAPodOnlyAboveTheFloor(t *testing.T) {
+	const gi = 1 << 30
+	for name, c := range map[string]struct {
+		free, used int64
+		evicted    bool
+	}{
+		"above the floor": {2 * gi, 80 * gi, false},
+		"below the floor": {gi / 2, 80 * gi, true},
+		"foreign files":   {gi / 2, gi / 10, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onNode(t, func(n *node) {
+				pod := onePod("a")
+				pod.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("90Gi")}
+				n.run(pod)
+				n.after(time.Second)
+				n.machine.mu.Lock()
+				n.space.total = tree.Usage{Bytes: 100 * gi, Files: 1000}
+				n.machine.mu.Unlock()
+				n.setDisk(tree.Usage{Bytes: c.free, Files: 500}, map[string]tree.Usage{"a": {Bytes: c.used}})
+				if got := n.after(diskInterval + 5*time.Second).Status; (got.Reason == evicted) != c.evicted {
+					t.Errorf("pod %s %s", got.Phase, got.Reason)
+				}
+			})
+		})
+	}
+}
