@@ -189,7 +189,7 @@ func TestBatchesAreLimitedByBytes(t *testing.T) {
 		mustWriteLarge(t, c, c.hosts[0], 5, maxBatchBytes/2)
 		synctest.Wait()
 		log := placeholderLog{n.disk, &c.hosts[0].transport.applied}
-		req := &raft.AppendEntriesRequest{PrevLogEntry: first - 1, LeaderCommitIndex: n.raft.LastIndex()}
+		req := &raft.AppendEntriesRequest{PrevLogEntry: first - 1, PrevLogTerm: n.raft.CurrentTerm(), LeaderCommitIndex: n.raft.LastIndex()}
 		for index := first; index <= req.LeaderCommitIndex; index++ {
 			entry := new(raft.Log)
 			if err := log.GetLog(index, entry); err != nil || len(entry.Data) > maxInlineBytes {

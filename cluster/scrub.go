@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -66,15 +64,16 @@ func (n *Node) repair(found []*storage.Damage) {
 		for _, d := range found {
 			n.logger.Error("a file is corrupt; repairing it from memory", "file", d.Path, "cause", d.Cause())
 		}
-		n.handOver(n.ctx)
 	}
+	n.handOver(n.ctx)
 	n.pauseUnder(n.ctx, nil, repairlog.Delay(n.cfg.DataDir, n.cfg.Wall()))
 	for _, d := range found {
 		fix, action := n.files.DropSnapshots, "replaced by a snapshot of the state in memory"
-		if filepath.Base(d.Path) == storage.LogFile {
+		ofLog := filepath.Base(d.Path) == storage.LogFile
+		if ofLog {
 			fix, action = n.files.RewriteLog, "written anew from memory"
 		}
-		err := n.withSnapshot(fix)
+		err := n.withSnapshot(fix, ofLog)
 		switch {
 		case n.ctx.Err() != nil:
 			return
@@ -91,8 +90,9 @@ func (n *Node) repair(found []*storage.Damage) {
 	}
 }
 
-// withSnapshot runs fix, and again after a new snapshot if it needs one.
-func (n *Node) withSnapshot(fix func() error) error {
+// withSnapshot runs fix, and again after a new snapshot if it needs one. It returns
+// storage.ErrDamaged only if memory cannot help: memory may hold the only sound copy.
+func (n *Node) withSnapshot(fix func() error, ofLog bool) error {
 	damage := fix()
 	if !errors.Is(damage, storage.ErrDamaged) || n.store.Err() != nil { // a state that is wrong must not be stored
 		return damage
@@ -102,13 +102,15 @@ func (n *Node) withSnapshot(fix func() error) error {
 	_, size := n.files.Snapshots.Latest()
 	ctx, cancel := context.WithTimeout(n.ctx, n.timing.Propose+time.Duration(size>>20)*time.Second)
 	defer cancel()
-	var err error
 	select {
-	case err = <-done:
+	case err := <-done:
+		if err != nil && !(ofLog && errors.Is(err, raft.ErrNothingNewToSnapshot)) {
+			return fmt.Errorf("take a snapshot: %w", err)
+		}
 	case <-ctx.Done():
-	}
-	if err != nil && strings.Contains(err.Error(), syscall.ENOSPC.Error()) { // Raft does not wrap it
-		return fmt.Errorf("take a snapshot: %w", syscall.ENOSPC) // a repair from the peers needs space too
+		if !ofLog || len(voters(n.servers())) < 2 {
+			return fmt.Errorf("take a snapshot: %w", ctx.Err())
+		}
 	}
 	return fix()
 }
@@ -123,16 +125,16 @@ func (n *Node) checkStart() error {
 	return err
 }
 
-// unreadable is what Raft gets for an entry that is damaged. One that is applied counts as
-// compacted, so a follower is sent a snapshot. Raft panics if it cannot read an entry that it
-// has to apply. So this server then stops applying, sending and writing, and Raft gets an empty
-// entry that can reach nobody.
+// unreadable is what Raft gets for an entry that is damaged. One that the snapshot covers counts
+// as compacted, so a follower is sent the snapshot. Raft panics if it cannot read an entry that
+// it has to apply. So this server then stops applying and writing, and Raft gets an entry of
+// term 0, which batchOf refuses to send.
 func (n *Node) unreadable(r *raft.Raft, index uint64, entry *raft.Log, damage error) error {
-	if index <= r.AppliedIndex() {
+	if snapshot, _ := n.files.Snapshots.Latest(); index <= min(snapshot, r.AppliedIndex()) {
 		return raft.ErrLogNotFound
 	}
 	t, ok := n.cfg.Transport.(*Transport)
-	if !ok {
+	if !ok || index <= r.AppliedIndex() {
 		return damage
 	}
 	n.disk.letGo.Store(true)

@@ -2,9 +2,12 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
 // Raft limits a request by its number of entries, and with group commit one entry can have
@@ -40,6 +43,9 @@ func (l placeholderLog) GetLog(index uint64, entry *raft.Log) error {
 
 // batchOf returns a request for some of req's entries, from the given position on, and their size.
 func batchOf(log raft.LogStore, req *raft.AppendEntriesRequest, from int) (_ *raft.AppendEntriesRequest, size int, _ error) {
+	if req.PrevLogEntry > 0 && req.PrevLogTerm == 0 || slices.ContainsFunc(req.Entries, func(e *raft.Log) bool { return e.Term == 0 }) {
+		return nil, 0, fmt.Errorf("entries from %d on: %w", req.PrevLogEntry, storage.ErrDamaged) // see Node.unreadable
+	}
 	batch := *req
 	batch.Entries = nil
 	if from > 0 {

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -23,14 +24,14 @@ const (
 type logCache struct {
 	raft.LogStore
 	maxBytes uint64
+	// deletions counts each beginning and each end of DeleteRange.
+	deletions atomic.Uint64
 
 	mu    sync.RWMutex
 	ring  []raft.Log // the entry of an index is at the index modulo the length
 	first uint64     // of the entries that are held, which have no gap
 	next  uint64     // index after the last one
 	bytes uint64     // size of all that are held
-
-	deletions uint64
 }
 
 func newLogCache(log raft.LogStore, entries int, bytes uint64) *logCache {
@@ -56,13 +57,6 @@ func (c *logCache) lookup(index uint64, entry *raft.Log) bool {
 		*entry = *c.at(index)
 	}
 	return held
-}
-
-// cuts counts the calls of DeleteRange that have begun.
-func (c *logCache) cuts() uint64 {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return c.deletions
 }
 
 // StoreLog appends an entry.
@@ -120,8 +114,9 @@ func (c *logCache) forgetLocked(index uint64) {
 
 // DeleteRange deletes entries, of which the log may keep some.
 func (c *logCache) DeleteRange(from, to uint64) error {
+	c.deletions.Add(1)
+	defer c.deletions.Add(1)
 	c.mu.Lock()
-	c.deletions++
 	if from <= c.first {
 		c.dropLocked(to + 1)
 	} else {

@@ -31,7 +31,7 @@ type Salvage struct {
 
 	path   string
 	dir    *snapshotDir
-	verify func(io.Reader) error
+	verify DeepVerifier
 	values map[string][]byte // as they are stored
 	raw    map[uint64][]byte // the stored bytes of damaged entries
 	newest raft.SnapshotMeta // by its name; it may be damaged
@@ -63,7 +63,7 @@ func Inspect(dataDir, id string, v DeepVerifier) (*Salvage, error) {
 		return nil, err
 	}
 	s := &Salvage{
-		path: filepath.Join(dataDir, LogFile), dir: dir, verify: v.VerifySnapshot,
+		path: filepath.Join(dataDir, LogFile), dir: dir, verify: v,
 		values: map[string][]byte{}, raw: map[uint64][]byte{}, entries: map[uint64]*raft.Log{},
 	}
 	if err := s.readLog(v); err != nil {
@@ -149,7 +149,7 @@ func errTermOrder(term, before uint64) error {
 }
 
 func (s *Salvage) readSnapshots() error {
-	sound, bad, err := s.dir.scrub(s.verify)
+	sound, bad, err := s.dir.scrub(s.verify.VerifySnapshot)
 	if err != nil {
 		return err
 	}
@@ -249,7 +249,9 @@ func (s *Salvage) Fill(peer Copy) error {
 	}
 	var theirs []*raft.Log
 	err := peer.Entries(s.snapshot.Index+1, s.last, func(e *raft.Log) error {
-		theirs = append(theirs, e)
+		if e.Type != raft.LogCommand || s.verify.VerifyEntry(e.Data) == nil { // the peer may have stored a leader's damage
+			theirs = append(theirs, e)
+		}
 		return nil
 	})
 	if err != nil {
@@ -298,7 +300,7 @@ func (s *Salvage) adopt(peer Copy) (err error) {
 	if err != nil {
 		return Explain("write a snapshot into", s.dir.path, err)
 	}
-	if err := s.verify(io.TeeReader(state, sink)); err != nil {
+	if err := s.verify.VerifySnapshot(io.TeeReader(state, sink)); err != nil {
 		return errors.Join(fmt.Errorf("copy the snapshot: %w", err), sink.Cancel())
 	}
 	if err := sink.Close(); err != nil {
@@ -374,14 +376,14 @@ func (s *Salvage) Snapshot(after uint64) (*raft.SnapshotMeta, io.ReadCloser, err
 // Entries is that of Copy. It reads beside Raft, which may replace the end of the log meanwhile.
 // Entries from before and after that must not be mixed, so it ends with an error then.
 func (s *Files) Entries(first, last uint64, yield func(*raft.Log) error) error {
-	cuts := s.cache.cuts()
+	deletions := s.cache.deletions.Load()
 	from, to, _ := s.bounded.bounds()
 	for index := max(first, from); index <= min(last, to); index++ {
 		var e raft.Log
 		if s.Log.GetLog(index, &e) != nil {
 			continue // compacted meanwhile, or damaged, which is reported by Suspect
 		}
-		if s.cache.cuts() != cuts {
+		if s.cache.deletions.Load() != deletions {
 			return errors.New("the log was truncated while it was read")
 		}
 		if err := yield(&e); err != nil {

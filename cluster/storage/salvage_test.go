@@ -182,6 +182,30 @@ func TestPeerWithAnotherEntryRepairsNothing(t *testing.T) {
 	}
 }
 
+// refusing decrypts all but one entry.
+type refusing struct {
+	trusting
+	data []byte
+}
+
+func (r refusing) VerifyEntry(data []byte) error {
+	if bytes.Equal(data, r.data) {
+		return errors.New("it does not decrypt")
+	}
+	return nil
+}
+
+// TestPeerWithTheSameDamageRepairsNothing: a leader without checksums has sent both a corrupt entry.
+func TestPeerWithTheSameDamageRepairsNothing(t *testing.T) {
+	peer, _ := testServer(t)
+	s, dir := testServer(t)
+	must(t, s.Close())
+	salvage, err := Inspect(dir, testID, refusing{data: testEntry(25).Data})
+	if must(t, err, salvage.Fill(peer)); salvage.Complete() {
+		t.Error("the corrupt entry was taken")
+	}
+}
+
 // TestEntriesWithoutChecksum: those of earlier builds are readable, and a wrong type shows.
 func TestEntriesWithoutChecksum(t *testing.T) {
 	s, dir := testServer(t)

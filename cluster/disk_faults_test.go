@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -66,4 +67,16 @@ func TestFullDiskAfterTruncation(t *testing.T) {
 			t.Errorf("with space again, its last index is %d", r.LastIndex())
 		}
 	})
+}
+
+// TestUnreadableEntryIsNeverSent: Raft gets an entry of term 0 in place of one that is damaged.
+func TestUnreadableEntryIsNeverSent(t *testing.T) {
+	for _, req := range []*raft.AppendEntriesRequest{
+		{PrevLogEntry: 4, PrevLogTerm: 1, Entries: []*raft.Log{{Index: 5, Term: 1}, {Index: 6, Type: raft.LogNoop}}},
+		{PrevLogEntry: 4, Entries: []*raft.Log{{Index: 5, Term: 1}}},
+	} {
+		if _, _, err := batchOf(nil, req, 0); !errors.Is(err, storage.ErrDamaged) {
+			t.Errorf("%+v: %v", req, err)
+		}
+	}
 }
