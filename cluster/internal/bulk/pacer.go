@@ -93,7 +93,7 @@ func (p *pacer) admit(pending int64) int64 {
 
 // probeLocked sends a probe after the bytes that were written.
 func (p *pacer) probeLocked() {
-	offset, bytes, since, begun := p.sent, p.sent-p.acked, p.ackedAt, time.Now()
+	offset, bytes, window, since, begun := p.sent, p.sent-p.acked, p.window, p.ackedAt, time.Now()
 	p.probed = offset
 	p.probes++
 	go func() {
@@ -109,7 +109,11 @@ func (p *pacer) probeLocked() {
 		default:
 			p.base = min(p.base, rtt)
 			p.delayed = rtt > p.base+p.cfg.Delay/2
-			p.resizeLocked(bytes, now.Sub(since), rtt > p.base+p.cfg.Delay)
+			congested := rtt > p.base+p.cfg.Delay
+			if congested {
+				bytes = max(bytes, window) // on a long link, a probe early in the window understates the rate
+			}
+			p.resizeLocked(bytes, now.Sub(since), congested)
 		}
 		p.probes--
 		p.ackLocked(offset, now)
