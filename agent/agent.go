@@ -205,6 +205,9 @@ func (a *Agent) Servers() []string {
 			servers = append(servers, s)
 		}
 	}
+	if at := slices.Index(servers, a.pool.Current()); at > 0 { // it is the most likely to respond
+		servers[0], servers[at] = servers[at], servers[0]
+	}
 	return servers
 }
 

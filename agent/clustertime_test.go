@@ -51,3 +51,15 @@ func TestTokensFollowTheClusterTime(t *testing.T) {
 		}
 	})
 }
+
+func TestRenewalAsksTheCurrentServerFirst(t *testing.T) {
+	a := &Agent{pool: testPool(t, nil, "127.0.0.1:1")}
+	for i := range 20 { // the pool picks one at random
+		if err := a.pool.Update([]string{fmt.Sprintf("a%d:1", i), fmt.Sprintf("b%d:1", i), fmt.Sprintf("c%d:1", i)}); err != nil {
+			t.Fatal(err)
+		}
+		if got := a.Servers(); len(got) != 3 || got[0] != a.pool.Current() {
+			t.Fatalf("servers %v; the current one is %s", got, a.pool.Current())
+		}
+	}
+}

@@ -16,12 +16,15 @@ const (
 	renewTries = 20
 	// renewAttempt bounds one attempt.
 	renewAttempt = time.Minute
+	// urgentTimeout is how long each server is waited for at first if the certificate is not valid.
+	// The agent sends no heartbeats meanwhile, so the leases of fenced pods run out.
+	urgentTimeout = time.Second
 )
 
 // Cluster is what a running agent knows of its cluster.
 type Cluster interface {
-	// Servers are the servers to ask at this moment. The joiner's own list is not used:
-	// after a year, none of its servers may be left.
+	// Servers are the servers to ask at this moment, the best first. The joiner's own list is
+	// not used: after a year, none of its servers may be left.
 	Servers() []string
 	// ClusterTime is the time by which they judge certificates.
 	ClusterTime() time.Time
@@ -35,13 +38,16 @@ type Cluster interface {
 func (h *AgentHome) KeepValid(ctx context.Context, j Client, verifier *pki.Verifier, c Cluster) error {
 	for {
 		var err error
+		if !h.validAt(c.ClusterTime()) {
+			h.renewUrgently(ctx, j, verifier, c.Servers())
+		}
 		if h.Source.NeedsRenewal(c.ClusterTime()) {
 			j.Servers = c.Servers()
 			err = h.renew(ctx, &j, verifier)
 		}
-		leaf, now := h.Source.Leaf(), c.ClusterTime()
+		leaf := h.Source.Leaf()
 		wait := max(min(maxRenewPause, leaf.NotAfter.Sub(leaf.NotBefore.Add(pki.Backdate))/renewTries), time.Second)
-		if err != nil && (now.Before(leaf.NotBefore) || now.After(leaf.NotAfter)) {
+		if err != nil && !h.validAt(c.ClusterTime()) {
 			if errors.Is(err, ErrRefused) {
 				return err
 			}
@@ -53,6 +59,22 @@ func (h *AgentHome) KeepValid(ctx context.Context, j Client, verifier *pki.Verif
 		case <-ctx.Done():
 			return nil
 		}
+	}
+}
+
+func (h *AgentHome) validAt(now time.Time) bool {
+	leaf := h.Source.Leaf()
+	return !now.Before(leaf.NotBefore) && !now.After(leaf.NotAfter)
+}
+
+// renewUrgently gives each server a short time. If that fails, the patient attempt that follows
+// reports why.
+func (h *AgentHome) renewUrgently(ctx context.Context, j Client, verifier *pki.Verifier, servers []string) {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(servers))*urgentTimeout)
+	defer cancel()
+	j.Servers, j.Timeout, j.Retry = servers, urgentTimeout, urgentTimeout/4
+	if j.Renew(ctx, verifier, h.Source) == nil && j.Logger != nil {
+		j.Logger.Info("the certificate was renewed", "valid until", h.Source.Leaf().NotAfter)
 	}
 }
 

@@ -1,12 +1,16 @@
 package join
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
+	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
 )
 
 // TestRenewalNeedsOnlyTheKeyOfAMember: a certificate that has expired, or has not begun, is renewed
@@ -57,4 +61,73 @@ func TestToolsGetAValidAdministrator(t *testing.T) {
 	if _, err := pki.NewVerifier(h.CA, time.Now).Verify([]*x509.Certificate{h.Admin.Leaf()}, pki.RoleAdmin); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestClockThatIsBehindSpoilsNoCertificate(t *testing.T) {
+	h, err := OpenHome(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer h.Close()
+	now, epoch := time.Now(), time.Unix(0, 0)
+	if err := errors.Join(h.Begin("a", "127.0.0.1:1", now), h.Complete(nil, 0, now)); err != nil {
+		t.Fatal(err)
+	}
+	if renewed, err := h.RenewByLocalClock(nil, 0, epoch); renewed || err != nil {
+		t.Errorf("in 1970: renewed %v, %v", renewed, err)
+	}
+	hosts := []string{"moved.example"}
+	if err := h.Complete(hosts, 0, epoch); err != nil || !covers(h.Server, hosts) || h.Server.NeedsRenewal(now) || h.Admin.NeedsRenewal(now) {
+		t.Errorf("with a new host in 1970: %v; the certificates end on %v and %v", err, h.Server.Leaf().NotAfter, h.Admin.Leaf().NotAfter)
+	}
+	later := now.Add(400 * day)
+	if _, err := h.RenewByLocalClock(hosts, 0, later); err != nil || h.Server.NeedsRenewal(later) || h.Admin.NeedsRenewal(later) {
+		t.Errorf("expired certificates were kept: %v", err)
+	}
+}
+
+// TestRenewalNeedsANode: older leaders delete a Node without revoking its key.
+func TestRenewalNeedsANode(t *testing.T) {
+	d := newDoor(t)
+	s := d.newSource("agent")
+	res, _, err := d.join(d.token(pki.RoleAgent), s, agentRequest("w1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(s.Install([]byte(res.Certificate)), d.renew(s)); err != nil {
+		t.Fatalf("right after the join: %v", err)
+	}
+	d.solo.advance(claimGrace)
+	if err := d.renew(s); !errors.Is(err, ErrRefused) {
+		t.Errorf("a Node that was never registered: %v", err)
+	}
+	d.createNode("w1")
+	if err := d.renew(s); err != nil {
+		t.Errorf("with a Node: %v", err)
+	}
+	d.deleteNode("w1")
+	if err := d.renew(s); !errors.Is(err, ErrRefused) {
+		t.Errorf("a deleted Node: %v", err)
+	}
+}
+
+// TestInvalidCertificateWaitsForNoSilentServer: the leases of fenced pods are running out.
+func TestInvalidCertificateWaitsForNoSilentServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, begun := pkitest.New(t), time.Now()
+		h := &AgentHome{Source: a.Source(pki.RoleAgent, "w1", day, begun.Add(-2*day))}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		j := Client{DialContext: func(_ context.Context, _, address string) (net.Conn, error) {
+			if address == "second:1" {
+				cancel()
+			}
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}}
+		err := h.KeepValid(ctx, j, a.Verifier(), localTime(func() []string { return []string{"silent:1", "second:1"} }))
+		if waited := time.Since(begun); err != nil || waited != urgentTimeout {
+			t.Errorf("the second server was asked after %v: %v", waited, err)
+		}
+	})
 }

@@ -354,9 +354,11 @@ func (g *Gate) renew(r *http.Request, body []byte) (any, error) {
 	if err := CheckNodeKey(view, id.Name, hash); err != nil {
 		return nil, refuse(http.StatusForbidden, "%v", err)
 	}
-	// Earlier releases did not revoke the key of a deleted Node, and left that to its expiry.
-	if end := r.TLS.PeerCertificates[0].NotAfter; g.cfg.Cluster.Now().After(end) && view.Get(fsm.Key{Resource: "nodes", Name: id.Name}) == nil {
-		return nil, refuse(http.StatusForbidden, "the certificate expired on %s, and there is no Node %q: this machine needs a join token", end.Format(time.DateOnly), id.Name)
+	// Earlier releases did not revoke the key of a deleted Node.
+	if view.Get(fsm.Key{Resource: "nodes", Name: id.Name}) == nil {
+		if _, holder, err := readHolder(view, id.Name); err != nil || g.cfg.Cluster.Now().Sub(holder.Time).Abs() >= claimGrace {
+			return nil, refuse(http.StatusForbidden, "there is no Node %q: this machine needs a join token", id.Name)
+		}
 	}
 	cert, err := g.cfg.CA.IssueCSR([]byte(req.CSR), pki.Request{Role: pki.RoleAgent, Name: id.Name, TTL: g.cfg.CertificateTTL}, g.cfg.Cluster.Now())
 	if err != nil {

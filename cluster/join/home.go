@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -331,19 +332,35 @@ func (h *Home) Entered(address string) error {
 // not name all its hosts. It reports whether one was. After an error the next call
 // issues what is still missing.
 func (h *Home) Renew(hosts []string, ttl time.Duration, now time.Time) (renewed bool, err error) {
-	if h.CA.NeedsRenewal(now) {
+	return h.renew(hosts, ttl, func(*x509.Certificate) time.Time { return now })
+}
+
+// RenewByLocalClock is Renew for a server that does not know the cluster time. Its clock may be
+// far behind, so it dates no certificate before the one that it replaces.
+func (h *Home) RenewByLocalClock(hosts []string, ttl time.Duration, now time.Time) (renewed bool, err error) {
+	return h.renew(hosts, ttl, func(old *x509.Certificate) time.Time {
+		if old != nil && now.Before(old.NotBefore) {
+			return old.NotBefore.Add(pki.Backdate)
+		}
+		return now
+	})
+}
+
+// renew judges and replaces each certificate at the time that timeFor returns for it.
+func (h *Home) renew(hosts []string, ttl time.Duration, timeFor func(*x509.Certificate) time.Time) (renewed bool, err error) {
+	if now := timeFor(h.CA.Certificate()); h.CA.NeedsRenewal(now) {
 		if err := h.renewCA(now); err != nil {
 			return false, err
 		}
 		renewed = true
 	}
-	if h.Server.NeedsRenewal(now) || !covers(h.Server, hosts) {
+	if now := timeFor(h.Server.Leaf()); h.Server.NeedsRenewal(now) || !covers(h.Server, hosts) {
 		if err := h.issue(h.Server, pki.Request{Role: pki.RoleServer, Name: h.record.ID, Hosts: hosts, TTL: ttl}, now); err != nil {
 			return false, err
 		}
 		renewed = true
 	}
-	if h.Admin.NeedsRenewal(now) {
+	if now := timeFor(h.Admin.Leaf()); h.Admin.NeedsRenewal(now) {
 		if err := h.issue(h.Admin, pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser, TTL: ttl}, now); err != nil {
 			return false, err
 		}
@@ -352,13 +369,13 @@ func (h *Home) Renew(hosts []string, ttl time.Duration, now time.Time) (renewed 
 	return renewed, nil
 }
 
-// Complete is Renew for a server that does not know the cluster time yet. It issues nothing by
-// this machine's clock unless a certificate is missing, or lacks a host.
+// Complete is RenewByLocalClock for a server that has just started. It issues nothing
+// unless a certificate is missing, or lacks a host.
 func (h *Home) Complete(hosts []string, ttl time.Duration, now time.Time) error {
 	if h.Server.Leaf() != nil && h.Admin.Leaf() != nil && covers(h.Server, hosts) {
 		return nil
 	}
-	_, err := h.Renew(hosts, ttl, now)
+	_, err := h.RenewByLocalClock(hosts, ttl, now)
 	return err
 }
 

@@ -300,6 +300,7 @@ func TestAgentRenews(t *testing.T) {
 	if err := s.Install([]byte(res.Certificate)); err != nil {
 		t.Fatal(err)
 	}
+	d.createNode("w1")
 	before := s.Leaf()
 	d.solo.advance(pki.DefaultTTL/2 + time.Hour)
 	if err := d.renew(s); err != nil {

@@ -269,6 +269,10 @@ func (c *oldCluster) newWorker(name string, servers func() []string) *worker {
 	if err := home.Join(t.Context(), j, tokenIn(t, c.servers[0].dir, pki.RoleAgent), name, "v1"); err != nil {
 		t.Fatal(err)
 	}
+	register := fsm.Op{Verb: fsm.Create, Key: fsm.Key{Resource: "nodes", Name: name}, UID: name, Data: []byte("node")}
+	if res, err := c.members.Propose(t.Context(), fsm.Command{Term: 1, Ops: []fsm.Op{register}}); err != nil || res.Code != fsm.OK {
+		t.Fatal(res, err)
+	}
 	verifier := pki.NewVerifier(home.CA, time.Now)
 	w := &worker{home: home, lines: map[string]net.Conn{}}
 	w.http = &http.Transport{DialContext: c.dialer(name), TLSClientConfig: verifier.ClientConfig(home.Source), ForceAttemptHTTP2: true}
