@@ -45,7 +45,7 @@ func runAgent(ctx context.Context, s *settings, logger hclog.Logger) (err error)
 				return err
 			}
 		case refused: // the pods stay: nothing says that the cluster has deleted them
-			if joinErr := joinWithToken(ctx, s.agentTokenFile(), home, servers); joinErr != nil {
+			if joinErr := joinWithToken(ctx, s.agentTokenFile(), home, servers, false); joinErr != nil {
 				return fmt.Errorf("%w; give --token-file, a current copy of /var/lib/shepherd/token/agent of any server: %w", err, joinErr)
 			}
 		default:

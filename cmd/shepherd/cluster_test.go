@@ -212,4 +212,9 @@ func checkAgentJoins(t *testing.T, s *testServer) {
 	if err := j.Renew(t.Context(), pki.NewVerifier(home.CA, time.Now), home.Source); err != nil {
 		t.Error(err)
 	}
+	// Older servers refuse to renew an expired certificate, and keep the name for its key.
+	key := home.Source.Key()
+	if err := joinWithToken(t.Context(), settings.TokenFile, home, settings.Join, false); err != nil || !key.Equal(home.Source.Key()) {
+		t.Errorf("join again with the same key: %v", err)
+	}
 }

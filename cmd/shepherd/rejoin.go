@@ -63,7 +63,7 @@ func rejoin(ctx context.Context, s *settings, home *join.AgentHome, cfg agent.Co
 	var logged time.Time
 	var reason string // as logged
 	for stopped := false; ; {
-		err := joinWithToken(ctx, s.agentTokenFile(), home, servers)
+		err := joinWithToken(ctx, s.agentTokenFile(), home, servers, true)
 		switch {
 		case err == nil:
 			cfg.Logger.Info("this machine has joined again with its token and a new key", "node", home.Node())
@@ -92,8 +92,9 @@ func rejoin(ctx context.Context, s *settings, home *join.AgentHome, cfg agent.Co
 	}
 }
 
-// joinWithToken reads the token anew, so that a new one needs no restart.
-func joinWithToken(ctx context.Context, tokenFile string, home *join.AgentHome, servers []string) error {
+// joinWithToken reads the token anew, so that a new one needs no restart. A key that is not known
+// to be revoked is tried first: it may still hold the node's name.
+func joinWithToken(ctx context.Context, tokenFile string, home *join.AgentHome, servers []string, revoked bool) error {
 	if tokenFile == "" {
 		return errors.New("it has no join token: restart it with --token-file")
 	}
@@ -103,7 +104,11 @@ func joinWithToken(ctx context.Context, tokenFile string, home *join.AgentHome, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, rejoinTimeout)
 	defer cancel()
-	return home.Rejoin(ctx, &join.Client{Servers: servers, Timeout: rejoinTimeout / 3}, token, api.Version.GitVersion)
+	j := &join.Client{Servers: servers, Timeout: rejoinTimeout / 3}
+	if revoked {
+		return home.Rejoin(ctx, j, token, api.Version.GitVersion)
+	}
+	return home.Join(ctx, j, token, home.Node(), api.Version.GitVersion)
 }
 
 // pause returns the context's error if that ends first.
