@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -143,3 +145,28 @@ func (n *Node) Now() time.Time {
 // KnowsTime reports whether this server has learned the cluster time since its start. That
 // needs a leader.
 func (n *Node) KnowsTime() bool { return n.clock.isKnown() }
+
+type timeCheckKey struct{}
+
+// WithTimeCheck is for a request that was authenticated before KnowsTime. Under the returned
+// context, ReadIndex and Forward succeed only if the cluster time is known and check accepts it.
+// Without a leader they fail as they always do.
+func WithTimeCheck(ctx context.Context, check func(now time.Time) error) context.Context {
+	return context.WithValue(ctx, timeCheckKey{}, check)
+}
+
+// checkTime runs the context's check, if it has one. The caller has found a leader, so the time
+// is about to be known.
+func (n *Node) checkTime(ctx context.Context) error {
+	check, ok := ctx.Value(timeCheckKey{}).(func(time.Time) error)
+	if !ok {
+		return nil
+	}
+	if !n.clock.isKnown() {
+		n.pauseUnder(ctx, n.clock.known, n.timing.Read)
+	}
+	if !n.clock.isKnown() {
+		return fmt.Errorf("%w: it has not learned the cluster time from the leader: try another server", ErrNotReady)
+	}
+	return check(n.Now())
+}

@@ -84,6 +84,9 @@ func (f *forwarder) bring(ctx context.Context, req *wire.Request) (*wire.Respons
 			n.pauseUnder(bound, l.changed, n.timing.Round)
 			continue
 		}
+		if err := n.checkTime(bound); err != nil {
+			return fail(err)
+		}
 		if sent++; sent > 1 {
 			n.metrics.resends.Inc()
 		}

@@ -49,6 +49,7 @@ func (n *Node) ReadIndex(ctx context.Context) error {
 		if err == nil {
 			if err = n.reads.waitApplied(bound, index); err == nil {
 				n.awaitClock(bound)
+				err = n.checkTime(bound)
 			}
 			return err
 		}

@@ -46,7 +46,7 @@ type timekeeper struct {
 func (n *Node) keepClock() {
 	k := &timekeeper{Node: n}
 	for pruned := time.Now(); n.ctx.Err() == nil; {
-		l, wait := n.leadership.Load(), samplePeriod
+		l, wait := n.destination(), samplePeriod
 		if l.ready {
 			k.report(k.lead(l.term))
 		} else if k.since = (time.Time{}); l.leader != "" && !l.elected {
@@ -209,7 +209,12 @@ func (k *timekeeper) follow(leader raft.Server) {
 	case err != nil:
 		k.logger.Debug("cluster time", "error", err)
 	case !r.KeepsTime && !k.clock.isKnown(): // an older build tells its time only by its commands
-		if p, err := k.pollVoters(true); err == nil && k.clock.correct(p.mark, max(median(p.walls), 0)) {
+		caughtUp := k.caughtUp.Load() // before the poll's mark
+		p, err := k.pollVoters(true)
+		if err != nil {
+			return
+		}
+		if by, ok := underOldLeader(median(p.walls), caughtUp, k.store.View().Time()); ok && k.clock.correct(p.mark, by) {
 			k.clock.setKnown()
 		}
 	case r.Time != 0 && time.Duration(r.Offset) == m.offset && (!k.clock.isKnown() || r.cluster.Abs() > clockNoise+r.noise):
@@ -217,6 +222,16 @@ func (k *timekeeper) follow(leader raft.Server) {
 			k.clock.setKnown()
 		}
 	}
+}
+
+// underOldLeader returns how far to move from the last command towards the voters' median, and
+// false if that cannot be said yet. A large difference stays, so that a later leader records it
+// as a step.
+func underOldLeader(by time.Duration, caughtUp bool, committed time.Time) (time.Duration, bool) {
+	if by <= shortOutage || caughtUp && committed.IsZero() {
+		return max(by, 0), true
+	}
+	return 0, caughtUp
 }
 
 // startClock makes sure that a new leader knows the cluster time, and reports whether it does.

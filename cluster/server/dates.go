@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
@@ -31,14 +32,42 @@ func (srv *instance) dated(next http.Handler) http.Handler {
 		if err := srv.outOfDate(r, now); err != nil {
 			w.Header().Set("Connection", "close") // a renewed certificate needs a new connection
 			if !knowsTime {                       // the fault may be this server's, so the client should try another
-				w.Header().Set("Content-Type", "application/json")
-				w.WriteHeader(http.StatusServiceUnavailable)
-				_, _ = w.Write(wire.FailureStatus(http.StatusServiceUnavailable, "ServiceUnavailable", fmt.Sprintf("%v; %v", err, errNoTime))) // if it fails, the client has gone
+				unavailable(w, fmt.Errorf("%w; %w", err, errNoTime))
+				return
+			}
+		}
+		if !knowsTime {
+			var err error
+			if r, err = srv.checkAgain(r); err != nil {
+				unavailable(w, err)
 				return
 			}
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+func unavailable(w http.ResponseWriter, cause error) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusServiceUnavailable)
+	_, _ = w.Write(wire.FailureStatus(http.StatusServiceUnavailable, "ServiceUnavailable", cause.Error())) // if it fails, the client has gone
+}
+
+// checkAgain is for a request whose certificate was judged by this machine's clock. It reads and
+// writes no state until the cluster time has confirmed that. Status and health need neither.
+func (srv *instance) checkAgain(r *http.Request) (*http.Request, error) {
+	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
+		return r, nil
+	}
+	if _, err := srv.verifier.Verify(r.TLS.PeerCertificates, pki.RoleServer); err == nil {
+		return r, nil // its dates do not count
+	}
+	ctx := cluster.WithTimeCheck(r.Context(), func(now time.Time) error { return srv.outOfDate(r, now) })
+	var err error
+	if q := r.URL.Query(); q.Get("resourceVersion") != "" || q.Get("continue") != "" { // these take no read index of their own
+		err = consensus{srv.node, srv}.ReadIndex(ctx)
+	}
+	return r.WithContext(ctx), err
 }
 
 // outOfDate returns why a request's certificate is refused, if only its dates are wrong.

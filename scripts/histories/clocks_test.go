@@ -19,7 +19,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server"
 	"github.com/shepherd-project/shepherd/cluster/simnet"
 )
@@ -184,6 +186,39 @@ func TestStepsSparePodsAndStartCronJobs(t *testing.T) {
 				time.Sleep(3 * time.Minute)
 				want(bound, http.StatusUnauthorized)
 			}
+		}
+	})
+}
+
+// TestExpiredCertificateAtAServerThatIsBehind: the server has no leader yet, and by its own clock
+// the certificate is good. The leader appears while the request waits.
+func TestExpiredCertificateAtAServerThatIsBehind(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := simulate(t, 1, 3, rareBookmarks)
+		h := s.hosts[0]
+		ca, err := pki.LoadCA(filepath.Join(h.dir, "pki"))
+		s.check(err)
+		s.tls = s.tls.Clone() // it keeps the certificate of the first day
+		s.tls.VerifyConnection = pki.NewVerifier(ca, nil).ClientConfig(nil).VerifyConnection
+		s.desk = s.client("late:1")
+		setClocks(400*day, s.hosts...)
+		s.wantDates(400 * day)
+		const maps = "/api/v1/namespaces/default/configmaps"
+		for _, c := range [][3]string{{"GET", maps}, {"GET", maps + "?resourceVersion=1"}, {"POST", maps, `{"metadata":{"name":"late"}}`}} {
+			for _, each := range s.hosts {
+				s.crash(each)
+			}
+			setClocks(-20*365*day, h)
+			s.restart(h)
+			s.poll("its status needs no leader", func() error { return s.send(t.Context(), h, "GET", wire.PathStatus, "").want(http.StatusOK) })
+			s.heal()
+			replied := s.send(t.Context(), h, c[0], c[1], c[2])
+			if replied.code != http.StatusServiceUnavailable || !strings.Contains(replied.text, "expired") {
+				t.Errorf("%s %s: %d %s %v", c[0], c[1], replied.code, replied.text, replied.err)
+			}
+			s.wantDates(400 * day)
+			s.must(s.send(t.Context(), h, c[0], c[1], c[2]), http.StatusUnauthorized)
 		}
 	})
 }
