@@ -37,7 +37,7 @@ func (v *csiVolume) attacherProblem(began time.Time, failure *storagev1.VolumeEr
 	if failure != nil {
 		return fmt.Sprintf("%s. It is retried; see the logs of the controller of CSI driver %s", failure.Message, v.driver)
 	}
-	if left := attacherTimeout - v.now.Sub(began); left > 0 {
+	if left := attacherTimeout - v.elapsed(began); left > 0 {
 		v.plan.again(left)
 		return ""
 	}

@@ -144,3 +144,25 @@ func TestBootBehindRepeatsNoRun(t *testing.T) {
 		}
 	})
 }
+
+func TestStepsDoNotMoveAttacherWarnings(t *testing.T) {
+	forEachStep(t, func(t *testing.T, by time.Duration) {
+		withCSI(t, func(c *csiCluster) {
+			c.disk("data", "data", corev1.ReadWriteMany)
+			c.user("a", "data", "w1", "")
+			c.work()
+			time.Sleep(time.Second)
+			c.stepTime(by)
+			settle := func() { // unlike work, by the stepped time
+				for _, r := range c.loops {
+					c.settle(r.plan)
+				}
+			}
+			settle()
+			c.tells("FailedAttachVolume", 0, "")
+			time.Sleep(attacherTimeout)
+			settle()
+			c.tells("FailedAttachVolume", 1, "has not responded")
+		})
+	})
+}
