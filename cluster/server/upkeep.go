@@ -163,7 +163,11 @@ func (srv *instance) askWhetherMember(ctx context.Context) error {
 
 // renew replaces the certificates that are due.
 func (srv *instance) renew() error {
-	renewed, err := srv.home.Renew(srv.cfg.hosts(), srv.cfg.CertificateTTL, srv.now())
+	renew := srv.home.Renew
+	if !srv.node.KnowsTime() {
+		renew = srv.home.RenewByLocalClock
+	}
+	renewed, err := renew(srv.cfg.hosts(), srv.cfg.CertificateTTL, srv.now())
 	if renewed {
 		srv.logger.Info("certificates were renewed")
 	}
