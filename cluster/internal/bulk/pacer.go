@@ -84,7 +84,8 @@ func (p *pacer) admit(pending int64) int64 {
 	n := min(pending, step)
 	if flight+n > p.window {
 		// The delay may be the distance, or other traffic. Yielding to that would starve Raft.
-		p.measuring = p.delayed && now.Sub(p.baseAt) > p.cfg.Timeout
+		// A measurement empties the link, so a window that has not shrunk that far needs none.
+		p.measuring = p.delayed && p.window <= 4*initialWindow && now.Sub(p.baseAt) > p.cfg.Timeout
 		return 0
 	}
 	p.sent += n
