@@ -2,6 +2,9 @@ package wire
 
 import "time"
 
+// Repairing is part of the message with which a server refuses requests until its data is repaired.
+const Repairing = "is repairing corrupt data"
+
 // Repair is a corrupt file that a server has repaired by itself.
 type Repair struct {
 	Time   time.Time `json:"time"` // by that server's clock

@@ -148,13 +148,17 @@ func (r *Result) Link(a, b string) (works, broken bool) {
 
 // advice says what to do when no server knows a leader.
 func (r *Result) advice() string {
-	var heard, silent, cut []string
+	var heard, silent, cut, corrupt []string
 	longest := -1
 	for i, m := range r.Members {
 		if m.Role == wire.RoleNonvoter {
 			continue
 		}
 		name := fmt.Sprintf("%s (%s)", m.Name, m.Address)
+		if strings.Contains(r.Servers[i].Error+m.Detail, wire.Repairing) {
+			corrupt = append(corrupt, name)
+			continue
+		}
 		if !r.Servers[i].alive {
 			silent = append(silent, name)
 			continue
@@ -170,9 +174,12 @@ func (r *Result) advice() string {
 		}
 	}
 	const moved = "if their addresses have changed, run: sheepctl cluster meet ADDRESS..."
-	all := len(heard) + len(silent)
+	all := len(heard) + len(silent) + len(corrupt)
 	count, missing := fmt.Sprintf("no leader; %d of %d voters respond", len(heard), all), all/2+1-len(heard)
 	switch {
+	case missing > 0 && len(corrupt) > 0:
+		return fmt.Sprintf("no leader; %s cannot vote until corrupt data is repaired from a sound copy. Start the servers that are down. If none "+
+			"has a sound copy, see \"A server that waits\" in repair.md", strings.Join(corrupt, ", "))
 	case missing <= 0 && len(cut) == 0:
 		return count + ", enough to elect one: wait for the election"
 	case missing <= 0:

@@ -2,6 +2,7 @@ package survey
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -25,6 +26,14 @@ func viewOf(from, leader int, reaches func(from, to int) bool) *view {
 		s.Members = append(s.Members, m)
 	}
 	return &view{url: "https://" + s.Server, status: s, alive: true}
+}
+
+func TestCorruptServerIsNoPartition(t *testing.T) {
+	alone := func(from, to int) bool { return from == to }
+	r := merge([]*view{{url: "https://s0", err: errTimeout}, {url: "https://s1", alive: true, err: errors.New("server s1 " + wire.Repairing)}, viewOf(2, -1, alone)}, false)
+	if !strings.Contains(r.Message, "s1 (s1) cannot vote") || strings.Contains(r.Message, "network") {
+		t.Error(r.Message)
+	}
 }
 
 // Every state of the links, every set of servers that the client reaches, with and without
