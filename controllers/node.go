@@ -23,11 +23,11 @@ const (
 	evictedBy = "taint-eviction-controller"
 )
 
-// An agent sets conditionCannotStart while its machine can start no pod. The taint follows from it.
-const (
-	conditionCannotStart corev1.NodeConditionType = "CannotStartPods"
-	taintCannotStart                              = "shepherd.io/cannot-start-pods"
-)
+// An agent sets conditionCannotStart while its machine can start no pod.
+const conditionCannotStart corev1.NodeConditionType = "CannotStartPods"
+
+// taintCannotStart follows from that condition.
+const taintCannotStart = "shepherd.io/cannot-start-pods"
 
 // errNoPodCIDR is reported for a node if the cluster's range has no free part left.
 var errNoPodCIDR = errors.New("no pod CIDR is free")
