@@ -56,10 +56,30 @@ type ServerDiagnosis struct {
 	CA     Validity        `json:"ca"`
 	Disk   DiskDiagnosis   `json:"disk"`
 	Backup BackupDiagnosis `json:"backup"`
-	// Inputs are those that are configured. Servers of earlier releases report none.
-	Inputs []InputDiagnosis `json:"inputs,omitempty"`
-	// Repairs are the latest ones of its data directory, oldest first.
-	Repairs []Repair `json:"repairs,omitempty"`
+	// Reports is nil for servers of earlier releases. As a pointer it keeps this type comparable.
+	Reports *ServerReports `json:"reports,omitempty"`
+}
+
+// ServerReports are the lists of a ServerDiagnosis.
+type ServerReports struct {
+	Inputs  []InputDiagnosis `json:"inputs,omitempty"`
+	Repairs []Repair         `json:"repairs,omitempty"`
+}
+
+// Inputs are the optional inputs that are configured.
+func (d ServerDiagnosis) Inputs() []InputDiagnosis {
+	if d.Reports == nil {
+		return nil
+	}
+	return d.Reports.Inputs
+}
+
+// Repairs are the latest repairs of the data directory, oldest first.
+func (d ServerDiagnosis) Repairs() []Repair {
+	if d.Reports == nil {
+		return nil
+	}
+	return d.Reports.Repairs
 }
 
 // InputBackup is the InputDiagnosis.Check of what scheduled backups need.

@@ -48,12 +48,13 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 	ca := srv.home.CA.Certificate()
 	d.CA = wire.Validity{NotBefore: ca.NotBefore, NotAfter: ca.NotAfter}
 
+	d.Reports = new(wire.ServerReports)
 	inputs := make(chan []wire.InputDiagnosis, 1)
 	go func() { inputs <- srv.inputs.examine(context.Background()) }()
 	disk, err := onDisk(srv.cfg.DataDir, storage.Measure)
 	d.Disk = wire.DiskDiagnosis{MedianSync: disk.MedianSync, WorstSync: disk.WorstSync, FreeBytes: disk.FreeBytes}
 	if err == nil {
-		d.Repairs, err = onDisk(srv.cfg.DataDir, repairlog.Read)
+		d.Reports.Repairs, err = onDisk(srv.cfg.DataDir, repairlog.Read)
 	}
 	if err != nil {
 		d.Disk.Error = err.Error()
@@ -61,9 +62,9 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 
 	var downloadErr, scheduleErr error
 	d.Backup.Downloaded, downloadErr = onDisk(srv.cfg.DataDir, lastDownload)
-	d.Inputs, d.Backup.Interval = <-inputs, srv.cfg.Backups.Interval
-	if i := slices.IndexFunc(d.Inputs, func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed }); i >= 0 {
-		scheduleErr = errors.New(d.Inputs[i].Message) // clients of earlier releases read no Inputs
+	d.Reports.Inputs, d.Backup.Interval = <-inputs, srv.cfg.Backups.Interval
+	if i := slices.IndexFunc(d.Inputs(), func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed }); i >= 0 {
+		scheduleErr = errors.New(d.Inputs()[i].Message) // clients of earlier releases read no Inputs
 	} else if d.Backup.Interval > 0 {
 		d.Backup.Mount = srv.backupDir.mountPoint()
 		d.Backup.Scheduled, scheduleErr = onDisk(srv.cfg.Backups.Dir, srv.backups.LatestScheduled)

@@ -4,7 +4,7 @@ import "github.com/shepherd-project/shepherd/cmd/internal/finding"
 
 // inputs reports what a server is configured to use, but runs without.
 func (v *verdict) inputs(s *server) {
-	for _, in := range s.Inputs {
+	for _, in := range s.Inputs() {
 		switch c := v.Check(in.Check, s.subject); {
 		case in.Failed:
 			c.Add(finding.Failed, in.Message, in.Remedy)

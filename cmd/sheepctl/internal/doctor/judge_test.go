@@ -55,9 +55,11 @@ func TestFindings(t *testing.T) {
 		"failed fsync s1":        func(e *evidence) { e.servers[1].Disk.MedianSync = time.Second },
 		"failed fsync s2":        func(e *evidence) { e.servers[2].Disk = wire.DiskDiagnosis{Error: "read-only"} },
 		"warning repair s1": func(e *evidence) {
-			e.servers[1].Repairs = []wire.Repair{{Time: now.Add(-30 * day)}, {Time: now.Add(-20 * day)}, {Time: now}}
+			e.servers[1].Reports = &wire.ServerReports{Repairs: []wire.Repair{{Time: now.Add(-30 * day)}, {Time: now.Add(-20 * day)}, {Time: now}}}
 		},
-		"failed repair s1":              func(e *evidence) { e.servers[1].Repairs = slices.Repeat([]wire.Repair{{Time: now}}, 3) },
+		"failed repair s1": func(e *evidence) {
+			e.servers[1].Reports = &wire.ServerReports{Repairs: slices.Repeat([]wire.Repair{{Time: now}}, 3)}
+		},
 		"failed disk-space s2":          func(e *evidence) { e.servers[2].Disk.FreeBytes = 1 << 20 },
 		"warning certificate w0":        func(e *evidence) { e.nodes[0].Certificate.NotAfter = now.Add(day) },
 		"unknown certificate w0":        func(e *evidence) { e.nodes[0].Certificate = wire.Validity{} },

@@ -17,7 +17,7 @@ const (
 // repairs reports the corrupt files that a server has repaired.
 func (v *verdict) repairs(s *server) {
 	recent := 0
-	for _, r := range s.Repairs {
+	for _, r := range s.Repairs() {
 		if s.Sent.Sub(r.Time).Abs() < repairAge {
 			recent++
 		}
@@ -25,7 +25,7 @@ func (v *verdict) repairs(s *server) {
 	if recent == 0 {
 		return
 	}
-	last := s.Repairs[len(s.Repairs)-1]
+	last := s.Repairs()[len(s.Repairs())-1]
 	text := fmt.Sprintf("%s was corrupt at %s (%s), and was repaired: %s", last.File, last.Time.Format(time.RFC3339), last.Cause, last.Action)
 	c := v.Check("repair", s.subject)
 	if recent < repeatedRepairs {

@@ -98,7 +98,7 @@ func (v *verdict) backups() {
 	var silent, unscheduled []string
 	for _, s := range v.servers {
 		b := s.Backup
-		if b.Error != "" && !slices.ContainsFunc(s.Inputs, func(in wire.InputDiagnosis) bool { return in.Message == b.Error }) {
+		if b.Error != "" && !slices.ContainsFunc(s.Inputs(), func(in wire.InputDiagnosis) bool { return in.Message == b.Error }) {
 			v.Check("backup", s.subject).Add(finding.Failed, b.Error, "check that --backup-dir is mounted and readable")
 		}
 		if s.err != nil || b.Error != "" {
