@@ -159,7 +159,7 @@ func TestDamagedEntryDoesNotSpread(t *testing.T) {
 			return err
 		})
 		a.run(t)
-		b.awaitRepair("raft.db", "restored from")
+		b.awaitRepair("raft.db", "") // in place, unless b has appended a later command that no peer has
 		for _, s := range []*testServer{a, b, c} {
 			s.mustHave(name)
 		}

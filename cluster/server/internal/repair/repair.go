@@ -281,11 +281,13 @@ func (s *storageRepair) attempt(ctx context.Context, w *waitingPort) error {
 	if err := errors.Join(errs...); errors.Is(err, errFinal) {
 		return err
 	}
-	err := s.eachPeer(ctx, s.mayRejoin)
-	if err == nil {
-		return s.setAside()
+	if err := s.eachPeer(ctx, s.mayRejoin); err != nil {
+		return errors.Join(append(errs, err)...)
 	}
-	return errors.Join(append(errs, err)...)
+	if s.wrongKeys == nil && s.rebuild(ctx) == nil { // the quorum may be there because a sound copy has just returned
+		return nil
+	}
+	return s.setAside()
 }
 
 // fetchKeys takes a peer's data keys. If they are those that were here, the data is what is damaged.
