@@ -54,7 +54,7 @@ func (s *testServer) mustHave(name string) {
 func (s *testServer) awaitRepair(file, action string) {
 	s.t.Helper()
 	path := filepath.Join(s.dir, "repairs.json")
-	eventually(s.t, 2*time.Minute, s.name+" has not repaired "+file, func() error {
+	eventually(s.t, time.Minute, s.name+" has not repaired "+file, func() error {
 		var repairs []wire.Repair
 		text, err := os.ReadFile(path)
 		if err = errors.Join(err, json.Unmarshal(text, &repairs)); err == nil && !slices.ContainsFunc(repairs, func(r wire.Repair) bool {
@@ -146,8 +146,8 @@ func TestDamagedEntryDoesNotSpread(t *testing.T) {
 		a.awaitVoters(3)
 		c.kill()
 		a.mustCreate(name)
-		a.kill()
 		b.kill()
+		a.kill()
 		b.changeCommand(1, how)
 		b.run(t)
 		c.run(t)
@@ -159,7 +159,7 @@ func TestDamagedEntryDoesNotSpread(t *testing.T) {
 			return err
 		})
 		a.run(t)
-		b.awaitRepair("raft.db", "") // in place, unless b has appended a later command that no peer has
+		b.awaitRepair("raft.db", "restored from a")
 		for _, s := range []*testServer{a, b, c} {
 			s.mustHave(name)
 		}
