@@ -277,7 +277,9 @@ func (w *podWorker) keep(ctx context.Context, pod *corev1.Pod) time.Duration {
 	var next time.Duration
 	switch {
 	case p.done || finished:
-		w.finish(ctx, pod)
+		if w.finish(ctx, pod); finished && !w.released {
+			next = releaseRetry
+		}
 	default:
 		w.applySize(ctx, pod)
 		next = w.start(ctx, pod, &p)
@@ -345,6 +347,9 @@ func (w *podWorker) finish(ctx context.Context, pod *corev1.Pod) {
 	w.emptied = true
 }
 
+// releaseRetry is how soon a release is tried again.
+const releaseRetry = 5 * time.Second
+
 // release frees the shim and the IP of a finished pod. The scheduler no longer counts it, so
 // finished pods would otherwise use up the node's IPs.
 func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
@@ -352,7 +357,7 @@ func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
 	if err == nil {
 		err = w.m.network.RemovePod(ctx, w.uid)
 	}
-	if w.released = err == nil; err != nil && ctx.Err() == nil {
+	if w.released = err == nil; err != nil && ctx.Err() == nil && !errors.Is(err, runtime.ErrAttached) {
 		w.m.logger.Warn("cannot remove the sandbox of a finished pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
 }

@@ -25,6 +25,8 @@ func (r *Runtime) Attach(ctx context.Context, podUID, container string, e ExecCo
 	if c.link.generation < attachGeneration {
 		return fmt.Errorf("container %s was started by an older version and does not support attach; its output is in its log", container)
 	}
+	p.countAttached(1)
+	defer p.countAttached(-1)
 	conn, err := dialShim(ctx, c.link.dir)
 	if err != nil {
 		return err
@@ -66,3 +68,13 @@ func (t timedWriter) Write(p []byte) (int, error) {
 
 // attachGeneration is the first one of shims that one can attach to.
 const attachGeneration = 2
+
+// ErrAttached is returned by StopPod while the shim still has output for an attached client.
+var ErrAttached = errors.New("a client is still attached")
+
+func (p *pod) countAttached(delta int) (attached int) {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+	p.attached += delta
+	return p.attached
+}

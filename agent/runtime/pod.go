@@ -43,6 +43,7 @@ type pod struct {
 	shims      []*link // the newest last; none: dead
 	creating   bool
 	removing   bool
+	attached   int // sessions of Attach
 	containers map[string]*containerState
 }
 

@@ -80,6 +80,9 @@ func (r *Runtime) StopPod(ctx context.Context, podUID string) error {
 	if err != nil {
 		return err
 	}
+	if p.countAttached(0) > 0 {
+		return ErrAttached
+	}
 	return r.stopPod(ctx, p, 0)
 }
 
