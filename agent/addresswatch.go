@@ -9,11 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/network/address"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
-
-// annotationHolder on a Service names the node that holds its load balancer's
-// addresses.
-const annotationHolder = "shepherd.io/address-holder"
 
 // addressKeeper holds addresses for this machine.
 type addressKeeper interface {
@@ -52,7 +49,7 @@ func newHeldAddresses(node string) *heldAddresses {
 // address without a holder is let go.
 func (h *heldAddresses) set(s *corev1.Service, deleted bool) (changed bool) {
 	claims := map[netip.Addr]address.Claim{}
-	if holder := s.Annotations[annotationHolder]; holder != "" && !deleted {
+	if holder := s.Annotations[wire.AnnotationVIPOwner]; holder != "" && !deleted {
 		for _, ingress := range s.Status.LoadBalancer.Ingress {
 			if ip, err := netip.ParseAddr(ingress.IP); err == nil && ip.Is4() { // others are not given out here
 				claims[ip] = address.Claim{Mine: holder == h.node}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/network/address"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 type claims map[netip.Addr]address.Claim
@@ -28,7 +29,7 @@ func TestServiceHearsOfTroubleWithItsAddress(t *testing.T) {
 	w.node, w.addresses, w.events = "one", &claims{}, events
 	h := newHeldAddresses("one")
 	for name, holder := range map[string]string{"mine": "one", "theirs": "two"} {
-		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name), Annotations: map[string]string{annotationHolder: holder}}}
+		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name), Annotations: map[string]string{wire.AnnotationVIPOwner: holder}}}
 		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 		h.set(s, false)
 	}
@@ -48,7 +49,7 @@ func TestAddressesThatThisNodeHolds(t *testing.T) {
 	var got claims
 	h := newHeldAddresses("one")
 	service := func(name, holder string, ips ...string) *corev1.Service {
-		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{UID: types.UID(name), Annotations: map[string]string{annotationHolder: holder}}}
+		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{UID: types.UID(name), Annotations: map[string]string{wire.AnnotationVIPOwner: holder}}}
 		for _, ip := range ips {
 			s.Status.LoadBalancer.Ingress = append(s.Status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: ip})
 		}

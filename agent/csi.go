@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // fencedVolumeInterval is how often the agent looks for volumes of killed fenced pods.
@@ -83,7 +84,7 @@ func (m *podManager) volumeChanged(uid string) {
 
 // fenceLease is zero for a pod without a valid fence annotation.
 func fenceLease(pod *corev1.Pod) time.Duration {
-	lease, _ := time.ParseDuration(pod.Annotations[annotationFence]) // podWorker.lease reports the error
+	lease, _ := time.ParseDuration(pod.Annotations[wire.AnnotationFence]) // podWorker.lease reports the error
 	return max(lease, 0)
 }
 

@@ -8,13 +8,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
-	// annotationFence on a pod has it run at most once at any time: it ends here when no
-	// majority of the servers has acknowledged this machine for that long. Then the leader
-	// may replace it.
-	annotationFence = "shepherd.io/fence-after"
 	// featureFence tells the scheduler that such pods can come here.
 	featureFence = "FencedPods"
 )
@@ -26,7 +24,7 @@ var (
 	errPredecessor = errors.New("the previous pod with this name is still running here and may write to the same volumes")
 )
 
-func isFenced(pod *corev1.Pod) bool { return pod.Annotations[annotationFence] != "" }
+func isFenced(pod *corev1.Pod) bool { return pod.Annotations[wire.AnnotationFence] != "" }
 
 // endUnfenced ends what an agent of an earlier version has started without a lease. The next
 // pass starts it anew.
@@ -48,9 +46,9 @@ func (w *podWorker) lease(ctx context.Context, pod *corev1.Pod) (lease, from tim
 	if !isFenced(pod) {
 		return 0, 0, nil
 	}
-	text := pod.Annotations[annotationFence]
+	text := pod.Annotations[wire.AnnotationFence]
 	if lease, err = time.ParseDuration(text); err != nil || lease <= 0 {
-		return 0, 0, fmt.Errorf("annotation %s: %q is not a duration", annotationFence, text)
+		return 0, 0, fmt.Errorf("annotation %s: %q is not a duration", wire.AnnotationFence, text)
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

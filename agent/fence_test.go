@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // TestFencedPodStartsWhenItMay: after a majority of the servers has noted the machine, and only
@@ -31,7 +32,7 @@ func TestFencedPodStartsWhenItMay(t *testing.T) {
 			onNode(t, func(n *node) {
 				n.heard = func(context.Context) (time.Duration, error) { return time.Second, test.heard(n) }
 				pod := onePod("a")
-				pod.Annotations = map[string]string{annotationFence: "30s"}
+				pod.Annotations = map[string]string{wire.AnnotationFence: "30s"}
 				n.run(pod)
 				n.after(5 * time.Second)
 				if got := slices.Contains(n.machine.asked(), "start a"); got != test.starts {
@@ -53,7 +54,7 @@ func TestFencedPodOfAnEarlierAgent(t *testing.T) {
 	onNode(t, func(n *node) {
 		n.heard = func(context.Context) (time.Duration, error) { return time.Second, nil }
 		pod := onePod("a")
-		pod.Annotations = map[string]string{annotationFence: "30s"}
+		pod.Annotations = map[string]string{wire.AnnotationFence: "30s"}
 		earlier := runtime.PodConfig{UID: string(pod.UID), Namespace: pod.Namespace, Name: pod.Name}
 		if err := errors.Join(n.machine.CreatePod(t.Context(), earlier), n.machine.StartContainer(t.Context(), earlier.UID, runtime.ContainerConfig{Name: "a"})); err != nil {
 			t.Fatal(err)

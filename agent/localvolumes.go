@@ -16,12 +16,11 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/listwatch"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
-	// finalizerData keeps a volume until its node has removed the data, finalizerInUse until no
-	// claim has it.
-	finalizerData  = "shepherd.io/local-data"
+	// finalizerInUse keeps a volume until no claim has it.
 	finalizerInUse = "kubernetes.io/pv-protection"
 
 	// featureVolumes tells the scheduler that pods with claims can come here.
@@ -107,7 +106,7 @@ func (l *localVolumes) reclaim(ctx context.Context) {
 			return
 		}
 		if v.DeletionTimestamp == nil || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete ||
-			slices.Contains(v.Finalizers, finalizerInUse) || !slices.Contains(v.Finalizers, finalizerData) {
+			slices.Contains(v.Finalizers, finalizerInUse) || !slices.Contains(v.Finalizers, wire.FinalizerLocalData) {
 			continue
 		}
 		err := l.volumes.RemoveLocal(ctx, v)
@@ -125,7 +124,7 @@ func (l *localVolumes) reclaim(ctx context.Context) {
 func (l *localVolumes) release(ctx context.Context, v *corev1.PersistentVolume) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": v.UID, "resourceVersion": v.ResourceVersion,
-		"finalizers": slices.DeleteFunc(slices.Clone(v.Finalizers), func(f string) bool { return f == finalizerData }),
+		"finalizers": slices.DeleteFunc(slices.Clone(v.Finalizers), func(f string) bool { return f == wire.FinalizerLocalData }),
 	}})
 	if err != nil {
 		return err

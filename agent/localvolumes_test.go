@@ -14,12 +14,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // onDisk is a volume of this node with data of its own.
 func (n *node) onDisk(name string, bytes int) (*corev1.PersistentVolume, string) {
 	n.t.Helper()
-	v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, Finalizers: []string{finalizerData}}}
+	v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, Finalizers: []string{wire.FinalizerLocalData}}}
 	v.Spec.Local, v.Spec.ClaimRef = &corev1.LocalVolumeSource{Path: name}, &corev1.ObjectReference{Namespace: "default", Name: "data"}
 	v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Mi")}
 	v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // nodeReporter keeps this machine's Node object: it creates it, sets its own
@@ -147,8 +148,8 @@ func (n *nodeReporter) sync(ctx context.Context) error {
 // counts less of it than there is.
 func (n *nodeReporter) checkSize(node *corev1.Node) {
 	accept := ""
-	if more := node.Annotations[annotationReported]; more != "" {
-		accept = fmt.Sprintf("sheepctl annotate --overwrite node %s %s=%s", node.Name, annotationAccepted, more)
+	if more := node.Annotations[wire.AnnotationReportedCapacity]; more != "" {
+		accept = fmt.Sprintf("sheepctl annotate --overwrite node %s %s=%s", node.Name, wire.AnnotationAcceptedCapacity, more)
 	}
 	if accept != n.accept && accept != "" {
 		n.logger.Warn("this machine has more capacity than the cluster has accepted; an administrator can accept it", "command", accept)
@@ -183,11 +184,11 @@ func (n *nodeReporter) syncLabels(ctx context.Context, node *corev1.Node) (*core
 // syncTunnel tells other nodes how this one is reached.
 func (n *nodeReporter) syncTunnel(ctx context.Context, node *corev1.Node) (*corev1.Node, error) {
 	offer := n.tunnel()
-	if offer == "" || node.Annotations[annotationTunnel] == offer {
+	if offer == "" || node.Annotations[wire.AnnotationTunnel] == offer {
 		return node, nil // what an earlier run has said is true until this one knows better
 	}
 	updated := node.DeepCopy()
-	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, annotationTunnel, offer)
+	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationTunnel, offer)
 	updated, err := n.client.Update(ctx, updated, metav1.UpdateOptions{})
 	if apierrors.IsForbidden(err) { // by a server of an earlier version
 		if err.Error() != n.unoffered {
@@ -207,13 +208,6 @@ const reasonAgent = "ShepherdAgent"
 // featureTokens tells the servers that pods here can have tokens of service accounts. They
 // wait for all nodes to say so.
 const featureTokens = "ServiceAccountTokens"
-
-// Annotations on a Node: the size up to which its agent's reports are counted,
-// and what the agent has reported if that is more.
-const (
-	annotationAccepted = "shepherd.io/accepted-capacity"
-	annotationReported = "shepherd.io/reported-capacity"
-)
 
 // status puts the machine's state into st and keeps the rest.
 func (n *nodeReporter) status(st *corev1.NodeStatus) {

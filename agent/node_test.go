@@ -19,6 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // strictServer has one Node whose labels its agent may not change, and counts
@@ -54,7 +56,7 @@ func (s *strictServer) RoundTrip(r *http.Request) (*http.Response, error) {
 		s.reported = append(s.reported, node)
 		counted := node.DeepCopy()
 		counted.TypeMeta = s.node.TypeMeta
-		counted.Annotations = map[string]string{annotationReported: "cpu=64"}
+		counted.Annotations = map[string]string{wire.AnnotationReportedCapacity: "cpu=64"}
 		answer = counted
 	default:
 		s.t.Errorf("request %s %s", r.Method, r.URL.Path)

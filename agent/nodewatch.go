@@ -19,16 +19,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/listwatch"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/pulse"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
-
-// annotationEpoch on a Node confirms that, after a restore of the cluster to
-// the restore epoch that is its value, pods unknown to the cluster may be
-// killed on that node.
-const annotationEpoch = "shepherd.io/confirm-restore-epoch"
-
-// annotationTunnel on a Node is how its pods are reached from other networks. Its
-// agent writes it.
-const annotationTunnel = "shepherd.io/wireguard"
 
 // routeInterval is how often the routes are compared with the kernel's.
 const routeInterval = 30 * time.Second
@@ -121,13 +113,13 @@ func (w *nodeWatch) follow(client nodeClient) *listwatch.Reflector {
 func (w *nodeWatch) changed() {
 	w.mu.Lock()
 	own := w.nodes[w.name]
-	resized := own != nil && own.Annotations[annotationAccepted] != w.accepted
+	resized := own != nil && own.Annotations[wire.AnnotationAcceptedCapacity] != w.accepted
 	relabeled := own != nil && !maps.Equal(own.Labels, w.labels)
 	if relabeled {
 		w.labels = own.Labels
 	}
 	if resized {
-		w.accepted = own.Annotations[annotationAccepted]
+		w.accepted = own.Annotations[wire.AnnotationAcceptedCapacity]
 	}
 	w.mu.Unlock()
 	kick(w.kick)
@@ -135,7 +127,7 @@ func (w *nodeWatch) changed() {
 		kick(w.report) // somebody has removed it, thought it dead, accepted its size, labeled it, or wants to be it
 	}
 	if own != nil {
-		if epoch, err := strconv.ParseUint(own.Annotations[annotationEpoch], 10, 64); err == nil {
+		if epoch, err := strconv.ParseUint(own.Annotations[wire.AnnotationRestoreEpoch], 10, 64); err == nil {
 			w.revisions.confirm(epoch)
 		}
 	}
@@ -232,7 +224,7 @@ func nodeRoute(node *corev1.Node) (network.NodeRoute, bool) {
 	}
 	for _, a := range node.Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is4() {
-			return network.NodeRoute{PodCIDR: prefix, NodeIP: ip, Name: node.Name, Tunnel: node.Annotations[annotationTunnel],
+			return network.NodeRoute{PodCIDR: prefix, NodeIP: ip, Name: node.Name, Tunnel: node.Annotations[wire.AnnotationTunnel],
 				Probes: slices.Contains(node.Status.DeclaredFeatures, featureProbes), Down: !nodeReady(node)}, true
 		}
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // podRuntime is what pod sync needs of the runtime.
@@ -312,7 +313,7 @@ func (m *podManager) mayKill() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil && !m.held {
-		m.logger.Error("removal of unknown pods is suspended", "error", err, "annotation", annotationEpoch)
+		m.logger.Error("removal of unknown pods is suspended", "error", err, "annotation", wire.AnnotationRestoreEpoch)
 	}
 	m.held = err != nil
 	return err

@@ -20,13 +20,10 @@ import (
 	"github.com/shepherd-project/shepherd/agent/atomicfile"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/listwatch"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
-	// annotationRollback on a Node accepts one rollback. Each confirmation has a new value.
-	annotationRollback = "shepherd.io/confirm-rollback"
-	// annotationCheckpoint on a node's Lease is the counter of its checkpoint.
-	annotationCheckpoint = "shepherd.io/checkpoint"
 	// checkpointInterval is the shortest time between two checkpoints.
 	checkpointInterval = time.Second
 )
@@ -50,7 +47,7 @@ type rollbackGuard struct {
 	client   *client
 	source   *podSource
 	problems *problem.Set
-	// confirmation returns the Node's annotationRollback.
+	// confirmation returns the Node's wire.AnnotationRollback.
 	confirmation func() string
 
 	mu    sync.Mutex
@@ -199,7 +196,7 @@ func (g *rollbackGuard) advance(ctx context.Context) error {
 		return err
 	}
 	next.Count = max(next.Count, last.Count) + 1
-	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"annotations":{%q:"%d"}}}`, next.version, annotationCheckpoint, next.Count)
+	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"annotations":{%q:"%d"}}}`, next.version, wire.AnnotationCheckpoint, next.Count)
 	if _, err := g.lease(g.client.rest.Patch(types.MergePatchType)).Body(patch).DoRaw(ctx); err != nil {
 		return fmt.Errorf("write the checkpoint to the node's Lease: %w", err)
 	}
@@ -222,7 +219,7 @@ func (g *rollbackGuard) stored(ctx context.Context) (checkpoint, error) {
 	if err != nil {
 		return checkpoint{}, fmt.Errorf("read the node's Lease: %w", err)
 	}
-	count, _ := strconv.ParseUint(lease.Annotations[annotationCheckpoint], 10, 63) // 0 before the first checkpoint
+	count, _ := strconv.ParseUint(lease.Annotations[wire.AnnotationCheckpoint], 10, 63) // 0 before the first checkpoint
 	revision, err := strconv.ParseUint(lease.ResourceVersion, 10, 64)
 	return checkpoint{Lease: lease.UID, Epoch: revision >> epochBits, Count: count, version: lease.ResourceVersion}, err
 }
@@ -231,12 +228,12 @@ func (g *rollbackGuard) lease(r *rest.Request) *rest.Request {
 	return r.AbsPath("/apis/coordination.k8s.io/v1/namespaces", corev1.NamespaceNodeLease, "leases", g.node).SetHeader("Accept", runtime.ContentTypeJSON)
 }
 
-// rollbackConfirmation is the annotationRollback of this machine's Node.
+// rollbackConfirmation is the wire.AnnotationRollback of this machine's Node.
 func (w *nodeWatch) rollbackConfirmation() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if own := w.nodes[w.name]; own != nil {
-		return own.Annotations[annotationRollback]
+		return own.Annotations[wire.AnnotationRollback]
 	}
 	return ""
 }

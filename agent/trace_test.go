@@ -130,12 +130,12 @@ func TestTrace(t *testing.T) {
 		{name: "the node itself answers", pod: "web", target: "kube-dns.kube-system:53", reached: 1, ends: 1, want: []string{"end a host process of node a serves"}},
 		{name: "a node behind a router", pod: "web", target: "10.42.2.3:80", ends: 1,
 			change: func(_ *testing.T, w *World) {
-				w.Nodes[0].Annotations = map[string]string{annotationTunnel: "network=192.0.2.0/31,port=9877,key=" + strings.Repeat("A", 42) + "E="}
+				w.Nodes[0].Annotations = map[string]string{wire.AnnotationTunnel: "network=192.0.2.0/31,port=9877,key=" + strings.Repeat("A", 42) + "E="}
 			}, want: []string{"is not reached from node a: node b is behind a router: it advertises no WireGuard"}},
 		{name: "by WireGuard", pod: "web", target: "10.42.2.3:80", reached: 1, ends: 1,
 			change: func(_ *testing.T, w *World) {
 				for i, network := range []string{"192.0.2.0/31", "192.0.2.2/31"} {
-					w.Nodes[i].Annotations = map[string]string{annotationTunnel: fmt.Sprintf("network=%s,port=9877,key=%s%cE=", network, strings.Repeat("A", 41), 'A'+i)}
+					w.Nodes[i].Annotations = map[string]string{wire.AnnotationTunnel: fmt.Sprintf("network=%s,port=9877,key=%s%cE=", network, strings.Repeat("A", 41), 'A'+i)}
 				}
 			}, want: []string{"by WireGuard"}},
 		{name: "itself, whatever policies say", pod: "web", target: "10.42.1.2:80", reached: 1, ends: 1,

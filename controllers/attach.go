@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -243,7 +244,7 @@ func (v *csiVolume) attach(u volumeUser) *change {
 			Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: new(u.source.Name)}},
 	}
 	if epoch := v.view.Epoch(); epoch > 0 {
-		a.Annotations[annotationConfirmedEpoch] = strconv.FormatUint(epoch, 10)
+		a.Annotations[wire.AnnotationRestoreEpoch] = strconv.FormatUint(epoch, 10)
 	}
 	v.born(a)
 	return (&change{}).same(u.pod).same(u.source).exists(v.node(a.Spec.NodeName)).create(a)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -84,7 +85,7 @@ func (i *impact) addVolumesOfNode() {
 	before, after := sets.New(old.Status.VolumesInUse...), sets.New(node.Status.VolumesInUse...)
 	changed := before.SymmetricDifference(after)
 	differs := func(annotation string) bool { return old.Annotations[annotation] != node.Annotations[annotation] }
-	if len(nodes) == 1 || nodeReady(old) != corev1.ConditionTrue || nodeReady(node) != corev1.ConditionTrue || differs(annotationConfirmedEpoch) ||
+	if len(nodes) == 1 || nodeReady(old) != corev1.ConditionTrue || nodeReady(node) != corev1.ConditionTrue || differs(wire.AnnotationRestoreEpoch) ||
 		hasOutOfServiceTaint(old) != hasOutOfServiceTaint(node) {
 		changed = before.Union(after)
 		i.addAll(i.index().Find(index.Uses(resAttachments, i.key)))

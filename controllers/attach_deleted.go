@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // annotationOutOfService on a VolumeAttachment, or on a PersistentVolume with a mountGrant, names
@@ -54,7 +56,7 @@ func (v *csiVolume) releaseCommand(node string) string {
 		}
 	}
 	if len(granted) > 0 {
-		return fmt.Sprintf("sheepctl annotate pv %s %s-", strings.Join(granted, " "), annotationMountGrant)
+		return fmt.Sprintf("sheepctl annotate pv %s %s-", strings.Join(granted, " "), wire.AnnotationMountGrant)
 	}
 	return "sheepctl delete volumeattachment " + v.attachmentKey(node).Name
 }

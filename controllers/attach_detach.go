@@ -16,12 +16,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
-
-// annotationConfirmedEpoch is the restore epoch that an administrator has confirmed for a Node,
-// or in which a VolumeAttachment was created.
-const annotationConfirmedEpoch = "shepherd.io/confirm-restore-epoch"
 
 // fencedUsers returns the leases of a volume's users by pod UID; none unless all are fenced.
 // The agent updates them before it gives the volume to a pod.
@@ -55,7 +52,7 @@ type nodeAccess struct {
 // attached and does nothing else. Only for other drivers does it add its finalizer, before it attaches.
 func (v *csiVolume) accessBy(a *storagev1.VolumeAttachment) nodeAccess {
 	held := slices.ContainsFunc(a.Finalizers, func(f string) bool { return strings.HasPrefix(f, "external-attacher/") })
-	return nodeAccess{node: a.Spec.NodeName, epoch: a.Annotations[annotationConfirmedEpoch], cutsOff: held || !a.Status.Attached,
+	return nodeAccess{node: a.Spec.NodeName, epoch: a.Annotations[wire.AnnotationRestoreEpoch], cutsOff: held || !a.Status.Attached,
 		subject: v.subject(a), holder: a, end: func(c *change) { c.delete(a, v.now) }}
 }
 
@@ -161,7 +158,7 @@ func outOfServiceCommand(node string) string {
 
 // confirmed reports whether an object is known not to be an outdated one from a backup.
 func (w *world) confirmed(obj metav1.Object) bool {
-	return w.isCurrentEpoch(obj.GetAnnotations()[annotationConfirmedEpoch])
+	return w.isCurrentEpoch(obj.GetAnnotations()[wire.AnnotationRestoreEpoch])
 }
 
 func (w *world) isCurrentEpoch(epoch string) bool {

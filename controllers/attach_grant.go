@@ -7,10 +7,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-)
 
-// annotationMountGrant on a PersistentVolume is its mountGrant. Agents wait for it.
-const annotationMountGrant = "shepherd.io/mount-grant"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
 
 // mountGrant takes the place of the VolumeAttachment for a single-node volume whose driver has
 // attachRequired: false. It is NODE/EPOCH.REVISION, so no two grants are equal, and an agent can
@@ -29,7 +28,7 @@ func (g mountGrant) node() string {
 }
 
 func grantOf(source *corev1.PersistentVolume) mountGrant {
-	return mountGrant(source.Annotations[annotationMountGrant])
+	return mountGrant(source.Annotations[wire.AnnotationMountGrant])
 }
 
 // grantsOf returns more than one grant only after a manual change.
@@ -60,8 +59,8 @@ func (v *csiVolume) replaceGrant(c *change, from, to mountGrant) {
 		}
 		updated := source.DeepCopy()
 		delete(updated.Annotations, annotationOutOfService)
-		if delete(updated.Annotations, annotationMountGrant); to != "" {
-			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, annotationMountGrant, string(to))
+		if delete(updated.Annotations, wire.AnnotationMountGrant); to != "" {
+			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationMountGrant, string(to))
 		}
 		c.update(source, updated)
 	}

@@ -7,6 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 type driverKind string
@@ -232,7 +234,7 @@ func TestDeletingANodeDoesNotMoveAVolumeThatNothingCutsOff(t *testing.T) {
 				case c.driver == trivialAttacher:
 					remove(c.testCluster, c.attachments()[0])
 				default:
-					edit(c.testCluster, c.source("data"), func(v *corev1.PersistentVolume) { delete(v.Annotations, annotationMountGrant) })
+					edit(c.testCluster, c.source("data"), func(v *corev1.PersistentVolume) { delete(v.Annotations, wire.AnnotationMountGrant) })
 				}
 				c.attachedTo("w2")
 			})

@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -351,7 +352,7 @@ func TestAttachmentsAfterARestore(t *testing.T) {
 		next := c.user("new", "data", "w2", "")
 		c.attachedTo("w1")
 		c.tells("FailedAttachVolume", 1, "confirm-restore")
-		edit(c.testCluster, testNode("w1"), func(n *corev1.Node) { n.Annotations = map[string]string{annotationConfirmedEpoch: "1"} })
+		edit(c.testCluster, testNode("w1"), func(n *corev1.Node) { n.Annotations = map[string]string{wire.AnnotationRestoreEpoch: "1"} })
 		c.attachedTo("")
 		c.reportUse("w3")
 		c.attachedTo("w2")

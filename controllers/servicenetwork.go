@@ -9,14 +9,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const (
-	// servedByLabel marks a Service without endpoints for which every node answers by
-	// itself.
-	servedByLabel = "shepherd.io/served-by"
-	servedByNode  = "node"
+	// servedByNode is the value of wire.LabelServedBy.
+	servedByNode = "node"
 )
 
 // planServiceNetwork tells the nodes the range of service addresses. It also keeps the
@@ -63,7 +62,7 @@ func (w *world) createDNSService(ip string) *change {
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: resource.DNSService, Labels: map[string]string{
 			"k8s-app": resource.DNSService, "kubernetes.io/name": "CoreDNS", // other programs look for DNS by these labels
-			servedByLabel: servedByNode,
+			wire.LabelServedBy: servedByNode,
 		}},
 		Spec: corev1.ServiceSpec{
 			ClusterIP: ip, ClusterIPs: []string{ip},

@@ -8,13 +8,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
-	// AnnotationFence on a pod has it run at most once at any time. Its value is how long
-	// the pod runs on when its node has no contact with a majority of the servers. Then it
-	// ends by itself, and may be replaced.
-	AnnotationFence = "shepherd.io/fence-after"
+	// AnnotationFence is [wire.AnnotationFence].
+	AnnotationFence = wire.AnnotationFence
 	// FeatureFence is what a Node declares whose agent keeps that promise.
 	FeatureFence = "FencedPods"
 

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 var nodeKind = define(
@@ -94,10 +96,8 @@ func nodeRow(n *corev1.Node, now time.Time) []any {
 	}
 }
 
-// AnnotationTunnel on a Node is how its pods are reached from other networks than its
-// own, as "network=10.0.0.0/24,port=9877,key=..."; without a key they are not. Its
-// agent writes it when the cluster has a node on another network.
-const AnnotationTunnel = "shepherd.io/wireguard"
+// AnnotationTunnel is [wire.AnnotationTunnel].
+const AnnotationTunnel = wire.AnnotationTunnel
 
 // podsReached says in words what other nodes read in the annotation.
 func podsReached(tunnel string) string {

@@ -8,16 +8,15 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
-	// AnnotationAccepted on a Node is the size up to which its agent's reports
-	// are counted, as "cpu=4,memory=16Gi,pods=110". The server takes it from the
-	// first report; after that only an administrator changes it.
-	AnnotationAccepted = "shepherd.io/accepted-capacity"
-	// AnnotationReported is what the agent last reported if that is more than was
-	// accepted, in the same form.
-	AnnotationReported = "shepherd.io/reported-capacity"
+	// AnnotationAccepted is [wire.AnnotationAcceptedCapacity].
+	AnnotationAccepted = wire.AnnotationAcceptedCapacity
+	// AnnotationReported is [wire.AnnotationReportedCapacity].
+	AnnotationReported = wire.AnnotationReportedCapacity
 
 	// capacityTolerance is the share by which a machine may grow unasked: a new
 	// kernel or firmware leaves a little more memory than the one before.

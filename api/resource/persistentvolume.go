@@ -15,14 +15,15 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
 	// LocalProvisioner makes volumes that are directories on the nodes of their pods.
 	LocalProvisioner = "shepherd.io/local"
-	// FinalizerLocalData keeps a volume of LocalProvisioner until its node has removed the
-	// data. The agent takes it away.
-	FinalizerLocalData = "shepherd.io/local-data"
+	// FinalizerLocalData is [wire.FinalizerLocalData].
+	FinalizerLocalData = wire.FinalizerLocalData
 )
 
 var persistentVolumeKind = define(

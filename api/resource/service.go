@@ -14,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 var serviceKind = define(
@@ -66,9 +68,8 @@ var serviceKind = define(
 	},
 )
 
-// AnnotationHolder names the node that holds the addresses of a Service's load
-// balancer. It is the leader's: it stays when a client leaves it out.
-const AnnotationHolder = "shepherd.io/address-holder"
+// AnnotationHolder is [wire.AnnotationVIPOwner].
+const AnnotationHolder = wire.AnnotationVIPOwner
 
 // Session affinity by client address lasts three hours unless told otherwise.
 const clientIPSeconds = 10800

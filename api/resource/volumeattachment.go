@@ -11,12 +11,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// AnnotationFencedVolumes on a Node lists the volumes that only fenced pods use there. The agent
-// writes it with the status.
-const AnnotationFencedVolumes = "shepherd.io/fenced-volumes"
+// AnnotationFencedVolumes is [wire.AnnotationFencedVolumes].
+const AnnotationFencedVolumes = wire.AnnotationFencedVolumes
 
 const (
 	maxAttachmentMetadataBytes = 256 << 10

@@ -14,16 +14,9 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
-
-// confirmAnnotation on a Node lets its agent kill pods that the cluster does
-// not know, in the restore epoch that is the annotation's value.
-const confirmAnnotation = "shepherd.io/confirm-restore-epoch"
-
-// rollbackAnnotation on a Node lets its agent accept one rollback of the servers' data for each
-// new value.
-const rollbackAnnotation = "shepherd.io/confirm-rollback"
 
 func reportsRollback(node corev1.Node) bool {
 	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
@@ -69,10 +62,10 @@ func newConfirmRestoreCommand(c *clients, streams genericiooptions.IOStreams) *c
 					names = append(names, n.Name)
 				}
 			}
-			patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"%d"}}}`, confirmAnnotation, epoch)
+			patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"%d"}}}`, wire.AnnotationRestoreEpoch, epoch)
 			done := fmt.Sprintf("confirmed in restore epoch %d", epoch)
 			if rolledBack { // also for the nodes that have not noticed it yet
-				patch = fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"%d",%q:%q}}}`, confirmAnnotation, epoch, rollbackAnnotation, rand.Text())
+				patch = fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"%d",%q:%q}}}`, wire.AnnotationRestoreEpoch, epoch, wire.AnnotationRollback, rand.Text())
 				done = "rollback confirmed"
 			}
 			var failed []error

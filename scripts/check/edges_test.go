@@ -34,7 +34,7 @@ var allowed = map[string][]string{
 	"cluster/simnet":                 {},
 	"cluster/pki":                    {},
 	"cluster/seal":                   {},
-	"api/resource":                   {"fsm", "api/nodefeature"},
+	"api/resource":                   {"fsm", "api/nodefeature", "api/wire"},
 	"api/index":                      {"fsm", "api/resource", "api/wire"},
 	"api/internal/crd":               {"fsm", "api/resource", "api/internal/memo"},
 	"api/internal/discovery":         {"fsm", "api/resource", "api/openapi", "api/internal/memo"},

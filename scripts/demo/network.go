@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
 	"github.com/shepherd-project/shepherd/scripts/machines"
 )
@@ -142,7 +143,7 @@ func (d *demo) holder(ctx context.Context) (*daemons.Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	name := s.Annotations["shepherd.io/address-holder"]
+	name := s.Annotations[wire.AnnotationVIPOwner]
 	i := slices.IndexFunc(d.workers, func(h *daemons.Host) bool { return h.Name == name })
 	if i < 0 {
 		return nil, fmt.Errorf("the VIP of %s is owned by %q, which is not a worker", d.front.name, name)

@@ -76,7 +76,7 @@ func (n *node) writeCheckpoints() {
 		n.must(func(ctx context.Context) error {
 			_, err := leases.Get(ctx, n.name, metav1.GetOptions{})
 			if err == nil {
-				patch := fmt.Appendf(nil, `{"metadata":{"annotations":{"shepherd.io/checkpoint":"%d"}}}`, count)
+				patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"%d"}}}`, wire.AnnotationCheckpoint, count)
 				_, err = leases.Patch(ctx, n.name, types.MergePatchType, patch, metav1.PatchOptions{})
 			}
 			return ignoreNotFound(err) // a new node has none yet

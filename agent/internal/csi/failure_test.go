@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 func TestCrashAtEveryStep(t *testing.T) {
@@ -174,7 +175,7 @@ func TestAttachment(t *testing.T) {
 func TestFencedVolumes(t *testing.T) {
 	f := newFixture(t)
 	d, pv := f.driver(canStage), f.volume("v")
-	listed := func() any { return f.node().Annotations[annotationFenced] }
+	listed := func() any { return f.node().Annotations[wire.AnnotationFencedVolumes] }
 	const want = `{"kubernetes.io/csi/d^v":{"a":"30s"}}`
 	a := f.pod("a", pv)
 	a.Lease = 30 * time.Second
@@ -250,7 +251,7 @@ func TestRestartForgetsAPodThatOnlyWaited(t *testing.T) {
 	f.refused(f.pod("unfenced", pv), "no server")
 	f.crash()
 	f.offline.Store(false)
-	f.await(`{"a":"30s"}`, func() any { return f.node().Annotations[annotationFenced] })
+	f.await(`{"a":"30s"}`, func() any { return f.node().Annotations[wire.AnnotationFencedVolumes] })
 }
 
 // A pod that replaces the last user must not inherit a broken staging mount forever.

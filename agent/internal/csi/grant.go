@@ -7,16 +7,14 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-)
 
-// annotationGrant on a PersistentVolume names the one node that may mount it, as NODE/SERIAL. The
-// controller sets it for a single-node volume that has no VolumeAttachment, under the same rules.
-const annotationGrant = "shepherd.io/mount-grant"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
 
 // needsGrant is also true for a shared PersistentVolume that has the handle of a single-node one.
 func (r *Request) needsGrant() bool {
 	shared := slices.Contains(r.modes(), corev1.ReadWriteMany) || slices.Contains(r.modes(), corev1.ReadOnlyMany)
-	return !shared || r.Persistent.Annotations[annotationGrant] != ""
+	return !shared || r.Persistent.Annotations[wire.AnnotationMountGrant] != ""
 }
 
 func (v *volume) readGrant(ctx context.Context, r *Request) (string, error) {
@@ -24,7 +22,7 @@ func (v *volume) readGrant(ctx context.Context, r *Request) (string, error) {
 	if err != nil {
 		return "", waiting{fmt.Errorf("read PersistentVolume %s: %w", r.Persistent.Name, err)}
 	}
-	return source.Annotations[annotationGrant], nil
+	return source.Annotations[wire.AnnotationMountGrant], nil
 }
 
 // awaitGrant is awaitAttachment for a driver with attachRequired: false.

@@ -6,11 +6,13 @@ import (
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 func (f *fixture) grant(pv *corev1.PersistentVolume, grant string) {
 	pv = pv.DeepCopy()
-	pv.Annotations = map[string]string{annotationGrant: grant}
+	pv.Annotations = map[string]string{wire.AnnotationMountGrant: grant}
 	f.volumes.put(pv)
 }
 

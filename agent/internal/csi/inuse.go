@@ -10,11 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-)
 
-// annotationFenced lists the volumes that only fenced pods use, with each pod's lease. It changes
-// together with status.volumesInUse. The controller may detach these from a lost node.
-const annotationFenced = "shepherd.io/fenced-volumes"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
 
 // usage is what a Node says about its volumes.
 type usage struct {
@@ -23,14 +21,14 @@ type usage struct {
 }
 
 func (u usage) matches(node *corev1.Node) bool {
-	return slices.Equal(u.names, node.Status.VolumesInUse) && u.fenced == node.Annotations[annotationFenced]
+	return slices.Equal(u.names, node.Status.VolumesInUse) && u.fenced == node.Annotations[wire.AnnotationFencedVolumes]
 }
 
 func (u usage) apply(node *corev1.Node) {
 	node.Status.VolumesInUse = u.names
-	delete(node.Annotations, annotationFenced)
+	delete(node.Annotations, wire.AnnotationFencedVolumes)
 	if u.fenced != "" {
-		metav1.SetMetaDataAnnotation(&node.ObjectMeta, annotationFenced, u.fenced)
+		metav1.SetMetaDataAnnotation(&node.ObjectMeta, wire.AnnotationFencedVolumes, u.fenced)
 	}
 }
 

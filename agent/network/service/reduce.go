@@ -10,11 +10,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	netutils "k8s.io/utils/net"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// LabelServedBy marks a Service that a process of each node answers itself, at
-// its cluster IP: the cluster's DNS.
-const LabelServedBy = "shepherd.io/served-by"
+// LabelServedBy is [wire.LabelServedBy].
+const LabelServedBy = wire.LabelServedBy
 
 // labelProxy marks a Service whose connections another program leads.
 const labelProxy = "service.kubernetes.io/service-proxy-name"

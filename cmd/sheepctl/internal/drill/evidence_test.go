@@ -112,7 +112,7 @@ func TestChooseWorker(t *testing.T) {
 			pods = append(pods, corev1.Pod{Spec: corev1.PodSpec{NodeName: name}})
 		}
 	}
-	pods[2].Annotations = map[string]string{fenceAnnotation: "30s"}
+	pods[2].Annotations = map[string]string{wire.AnnotationFence: "30s"}
 	for wanted, want := range map[string]string{"": "busy", "fenced": "fenced", "missing": ""} {
 		if got, err := chooseWorker(wanted, nodes, pods); got != want || (err == nil) != (want != "") {
 			t.Errorf("--node %q: %q, %v", wanted, got, err)

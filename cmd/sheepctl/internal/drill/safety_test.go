@@ -95,7 +95,7 @@ func TestMaxGapBelowTheWritersPace(t *testing.T) {
 }
 
 func podsOnW1(lease string) []corev1.Pod {
-	return []corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db", Annotations: map[string]string{fenceAnnotation: lease}}, Spec: corev1.PodSpec{NodeName: "w1"}}}
+	return []corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db", Annotations: map[string]string{wire.AnnotationFence: lease}}, Spec: corev1.PodSpec{NodeName: "w1"}}}
 }
 
 func TestFencedPodsAreAnnounced(t *testing.T) {

@@ -9,10 +9,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
-	fenceAnnotation = "shepherd.io/fence-after"
 	// agentSilence is how long an agent must not respond to count as frozen.
 	agentSilence = 500 * time.Millisecond
 )
@@ -57,7 +58,7 @@ func chooseWorker(wanted string, nodes []corev1.Node, pods []corev1.Pod) (chosen
 	for i := range pods {
 		if node := pods[i].Spec.NodeName; node != "" && !finished(&pods[i]) {
 			count[node]++
-			fenced[node] = fenced[node] || pods[i].Annotations[fenceAnnotation] != ""
+			fenced[node] = fenced[node] || pods[i].Annotations[wire.AnnotationFence] != ""
 		}
 	}
 	for _, n := range nodes {
@@ -78,11 +79,11 @@ func chooseWorker(wanted string, nodes []corev1.Node, pods []corev1.Pod) (chosen
 func (r *run) announceFenced(pods []corev1.Pod) error {
 	for i := range pods {
 		switch pod := &pods[i]; {
-		case r.Node == "" || pod.Spec.NodeName != r.Node || pod.Annotations[fenceAnnotation] == "" || finished(pod):
+		case r.Node == "" || pod.Spec.NodeName != r.Node || pod.Annotations[wire.AnnotationFence] == "" || finished(pod):
 		case r.chosenNode:
 			return fmt.Errorf("the fenced pod %s/%s has just been scheduled on %s: run the drill again", pod.Namespace, pod.Name, r.Node)
 		default:
-			fmt.Fprintf(r.Progress, "warning: the fenced pod %s/%s is killed if its lease of %s expires during the fault\n", pod.Namespace, pod.Name, pod.Annotations[fenceAnnotation])
+			fmt.Fprintf(r.Progress, "warning: the fenced pod %s/%s is killed if its lease of %s expires during the fault\n", pod.Namespace, pod.Name, pod.Annotations[wire.AnnotationFence])
 		}
 	}
 	return nil
@@ -125,7 +126,7 @@ func (p *Pods) excuse(node string, before []corev1.Pod, silence time.Duration, n
 			continue
 		}
 		j := slices.IndexFunc(p.Restarted, func(o Pod) bool { return o.Name == pod.Namespace+"/"+pod.Name })
-		lease, err := time.ParseDuration(pod.Annotations[fenceAnnotation])
+		lease, err := time.ParseDuration(pod.Annotations[wire.AnnotationFence])
 		if j >= 0 && (notReady && p.Restarted[j].Reason == reasonDeleted || err == nil && silence >= lease/2) {
 			p.Unrelated = append(p.Unrelated, Pod{p.Restarted[j].Name, "evicted or fenced while " + node + " was silent"})
 			p.Restarted = slices.Delete(p.Restarted, j, j+1)

@@ -1,0 +1,56 @@
+package wire
+
+// Annotations, labels and finalizers that more than one of the servers, agents and sheepctl use.
+const (
+	// AnnotationFence on a pod makes it run at most once at any time. Its value is how long the
+	// pod keeps running when its node has no contact with a majority of the servers. Then it
+	// stops by itself, and may be replaced.
+	AnnotationFence = "shepherd.io/fence-after"
+
+	// AnnotationFencedVolumes on a Node lists the volumes that only fenced pods use there, with
+	// each pod's lease. The agent writes it together with status.volumesInUse. The controller
+	// may detach these volumes from a lost node.
+	AnnotationFencedVolumes = "shepherd.io/fenced-volumes"
+
+	// AnnotationMountGrant on a PersistentVolume names the one node that may mount it, as
+	// NODE/SERIAL. The controller sets it for a single-node volume that has no VolumeAttachment,
+	// and agents wait for it.
+	AnnotationMountGrant = "shepherd.io/mount-grant"
+
+	// AnnotationRestoreEpoch on a Node is the restore epoch that an administrator has confirmed:
+	// in it the agent may kill pods that the cluster does not know. On a VolumeAttachment it is
+	// the epoch in which that was created.
+	AnnotationRestoreEpoch = "shepherd.io/confirm-restore-epoch"
+
+	// AnnotationRollback on a Node lets its agent accept one rollback of the servers' data for
+	// each new value.
+	AnnotationRollback = "shepherd.io/confirm-rollback"
+
+	// AnnotationCheckpoint on a node's Lease is the counter of its agent's checkpoint.
+	AnnotationCheckpoint = "shepherd.io/checkpoint"
+
+	// AnnotationAcceptedCapacity on a Node is the limit up to which its agent's reports count, as
+	// "cpu=4,memory=16Gi,pods=110". The server takes it from the first report; after that only
+	// an administrator changes it.
+	AnnotationAcceptedCapacity = "shepherd.io/accepted-capacity"
+
+	// AnnotationReportedCapacity on a Node is what its agent last reported, if that is more than
+	// the accepted capacity. It has the same form.
+	AnnotationReportedCapacity = "shepherd.io/reported-capacity"
+
+	// AnnotationTunnel on a Node says how its pods are reached from other networks, as
+	// "network=10.0.0.0/24,port=9877,key=..."; without a key they are not. Its agent writes it
+	// when the cluster has a node on another network.
+	AnnotationTunnel = "shepherd.io/wireguard"
+
+	// AnnotationVIPOwner on a Service names the node that owns its load balancer's addresses.
+	// The leader writes it, and it stays when a client leaves it out.
+	AnnotationVIPOwner = "shepherd.io/address-holder"
+
+	// LabelServedBy marks a Service without endpoints that every node serves by itself at its
+	// cluster IP, such as the cluster's DNS.
+	LabelServedBy = "shepherd.io/served-by"
+
+	// FinalizerLocalData keeps a local PersistentVolume until its node's agent has removed the data.
+	FinalizerLocalData = "shepherd.io/local-data"
+)
