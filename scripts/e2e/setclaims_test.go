@@ -3,8 +3,6 @@ package e2e
 import (
 	"strings"
 	"testing"
-
-	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 const claimSet = `apiVersion: apps/v1
@@ -27,9 +25,6 @@ spec:
 // TestStatefulClaims: each pod of a StatefulSet finds its own data again, and the data go
 // when the retention policy says so.
 func TestStatefulClaims(t *testing.T) {
-	if resource.ByGroupResource("persistentvolumeclaims") == nil {
-		t.Skip("there are no PersistentVolumeClaims in this version")
-	}
 	c := sharedCluster(t)
 	p := c.sheepctl(t)
 	p.run(t, "create", "namespace", "setclaims")
