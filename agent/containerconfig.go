@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podsize"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // containerSpec turns a container of a pod into what the runtime starts. All
@@ -218,30 +219,12 @@ func podResources(pod *corev1.Pod) runtime.Resources {
 	}
 }
 
-// qosClass is the class that the server has written, or the one that follows
-// from the resources.
+// qosClass returns the class that the server has stored, and computes it only if there is none.
 func qosClass(pod *corev1.Pod) corev1.PodQOSClass {
 	if pod.Status.QOSClass != "" {
 		return pod.Status.QOSClass
 	}
-	any, all := false, true
-	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
-		for i := range list {
-			r := &list[i].Resources
-			for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-				limit, request := r.Limits[name], r.Requests[name]
-				any = any || !limit.IsZero() || !request.IsZero()
-				all = all && !limit.IsZero() && (request.IsZero() || request.Cmp(limit) == 0)
-			}
-		}
-	}
-	switch {
-	case !any:
-		return corev1.PodQOSBestEffort
-	case all:
-		return corev1.PodQOSGuaranteed
-	}
-	return corev1.PodQOSBurstable
+	return wire.QOSClass(&pod.Spec)
 }
 
 const (
