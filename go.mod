@@ -66,6 +66,8 @@ require (
 
 require (
 	github.com/container-storage-interface/spec v1.14.0
+	github.com/google/renameio/v2 v2.0.2
+	github.com/moby/sys/mountinfo v0.8.0
 	google.golang.org/grpc v1.82.1
 	k8s.io/apiextensions-apiserver v0.37.2
 	k8s.io/apiserver v0.37.2

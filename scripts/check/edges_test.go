@@ -47,7 +47,9 @@ var allowed = map[string][]string{
 	"api/internal/aggregator":        {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
 	"api/internal/flowcontrol":       {"fsm", "api/resource", "api/rbac"},
 	"api/audit":                      {},
-	"api/input":                      {}, // every package may import it
+	"api/input":                      {"api/backoff"},
+	"api/atomicfile":                 {},
+	"api/backoff":                    {},
 	"api/token":                      {"fsm", "api/resource"},
 	"api/rbac":                       {"fsm", "api/resource"},
 	"api/openapi/...":                {"api/openapi/...", "api/resource"},
@@ -64,6 +66,9 @@ var allowed = map[string][]string{
 	"scripts/...":                    {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},
 }
 
+// common are the packages that every package may import.
+var common = []string{"api/input", "api/atomicfile", "api/backoff"}
+
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {
 		rules, ok := allowed[pkg]
@@ -79,7 +84,7 @@ func TestImportEdges(t *testing.T) {
 			continue
 		}
 		for _, imported := range imports {
-			if imported != "api/input" && !slices.ContainsFunc(rules, func(r string) bool { return matches(r, imported) }) {
+			if !slices.Contains(common, imported) && !slices.ContainsFunc(rules, func(r string) bool { return matches(r, imported) }) {
 				t.Errorf("%s imports %s, an edge that must not exist", pkg, imported)
 			}
 		}

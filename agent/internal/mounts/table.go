@@ -6,9 +6,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -19,26 +19,15 @@ type Mount struct {
 	Shared     bool // it is in a peer group: mounts and unmounts on it propagate
 }
 
-var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
 // Parse reads the format of /proc/PID/mountinfo.
-func Parse(mountinfo string) ([]Mount, error) {
-	var table []Mount
-	for line := range strings.Lines(mountinfo) {
-		own, _, _ := strings.Cut(line, " - ")
-		f := strings.Split(own, " ") // not Fields: the kernel does not escape all white space
-		if len(f) < 6 {
-			return nil, fmt.Errorf("malformed mountinfo line %q", line)
-		}
-		m := Mount{Point: unescape.Replace(f[4])}
-		for i, id := range []*uint64{&m.ID, &m.Parent} {
-			var err error
-			if *id, err = strconv.ParseUint(f[i], 10, 64); err != nil {
-				return nil, fmt.Errorf("malformed mountinfo line %q", line)
-			}
-		}
-		m.Shared = slices.ContainsFunc(f[6:], func(tag string) bool { return strings.HasPrefix(tag, "shared:") })
-		table = append(table, m)
+func Parse(text string) ([]Mount, error) {
+	infos, err := mountinfo.GetMountsFromReader(strings.NewReader(text), nil)
+	if err != nil {
+		return nil, fmt.Errorf("malformed mountinfo line: %w", err)
+	}
+	table := make([]Mount, len(infos))
+	for i, m := range infos {
+		table[i] = Mount{ID: uint64(m.ID), Parent: uint64(m.Parent), Point: m.Mountpoint, Shared: strings.Contains(m.Optional, "shared:")}
 	}
 	return table, nil
 }
