@@ -27,12 +27,12 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/shepherd-project/shepherd/agent/atomicfile"
 	"github.com/shepherd-project/shepherd/agent/dns/responder"
 	"github.com/shepherd-project/shepherd/agent/internal/systemd"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/runtime/shim"
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
 // memoryLimit is that of the responder, which takes a small part of it.

@@ -17,8 +17,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/agent/atomicfile"
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
 // maxLayers is how many layers an image may have.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/agent/atomicfile"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
 // refsVersion is the version of refs.json that this code writes.

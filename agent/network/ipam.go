@@ -14,9 +14,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/shepherd-project/shepherd/agent/atomicfile"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
 // lease is the record of one pod, written before anything is made for it.

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shepherd-project/shepherd/agent/atomicfile"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
 // resting are the addresses that were released last, the newest at the end. Others may

@@ -14,8 +14,8 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"github.com/shepherd-project/shepherd/agent/atomicfile"
 	"github.com/shepherd-project/shepherd/agent/network/listing"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
 const (

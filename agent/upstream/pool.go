@@ -21,7 +21,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/agent/atomicfile"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // ErrNoServer is returned when no server could be reached at all.
@@ -271,8 +272,8 @@ func (p *Pool) fail(addr string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.strikes[addr]++
-	wait := min(time.Second<<min(p.strikes[addr]-1, 4), 10*time.Second)
-	p.down[addr] = time.Now().Add(wait/2 + rand.N(wait/2))
+	wait := backoff.Exponential{Base: time.Second, Limit: 10 * time.Second}.Delay(p.strikes[addr] - 1)
+	p.down[addr] = time.Now().Add(backoff.Jitter(wait, rand.N))
 	if p.strikes[addr] == 1 {
 		p.logger.Warn("server does not respond", "server", addr, "error", err)
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // Guard puts a timeout on calls that cannot be canceled, such as those to a file system whose
@@ -60,7 +62,7 @@ func (g *Guard) admit() bool {
 func (g *Guard) abandon(done <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.retry = time.Now().Add(g.Timeout << min(g.stuck, 16))
+	g.retry = time.Now().Add(backoff.Exponential{Base: g.Timeout, Limit: g.Timeout << 16}.Delay(g.stuck))
 	g.stuck++
 	go func() {
 		<-done

@@ -17,11 +17,11 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"runtime"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -145,42 +145,31 @@ func Copy(w io.Writer, r io.Reader, passphrase []byte) error {
 // the backup of a newer release: see Backup.Newer.
 func Save(path string, passphrase []byte, write func(io.Writer) error) (b *Backup, err error) {
 	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".*") // mode 0600
+	f, err := atomicfile.Create(path, 0o600)
 	if err != nil {
 		return nil, storage.Explain("write a backup into", dir, err)
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, ignoreClosed(f.Close()), os.Remove(f.Name()))
+			err = errors.Join(err, f.Discard())
 		}
 	}()
 	if err := write(f); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+	if err := f.Sync(); err != nil {
 		return nil, storage.Explain("write", f.Name(), err)
 	}
 	if b, err = open(f.Name(), passphrase); err != nil {
 		return nil, fmt.Errorf("verify the backup: %w", err)
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
+	if err := f.Commit(); err != nil {
 		return nil, storage.Explain("write", path, err)
 	}
-	if runtime.GOOS == "windows" { // which cannot sync a directory
-		return b, nil
+	if err := atomicfile.SyncDir(dir); err != nil {
+		return b, storage.Explain("sync", dir, err)
 	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return b, storage.Explain("open", dir, err)
-	}
-	return b, errors.Join(d.Sync(), d.Close())
-}
-
-func ignoreClosed(err error) error {
-	if errors.Is(err, os.ErrClosed) {
-		return nil
-	}
-	return err
+	return b, nil
 }
 
 // ReadHeader checks a file's checksum and returns its header, which

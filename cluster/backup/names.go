@@ -14,7 +14,7 @@ const stamp = "20060102T150405Z"
 
 // fileName matches the names that scheduled backups get, and those of files
 // that were begun: the cluster's ID, the time, the revision.
-var fileName = regexp.MustCompile(`^(\.?)shepherd-([a-z0-9-]+)-(\d{8}T\d{6}Z)-(\d{1,20})\.backup(\..+)?$`)
+var fileName = regexp.MustCompile(`^(\.?)shepherd-([a-z0-9-]+)-(\d{8}T\d{6}Z)-(\d{1,20})\.backup(\..+|\d+)?$`)
 
 // savedBackup is a scheduled backup, as its file's name tells.
 type savedBackup struct {

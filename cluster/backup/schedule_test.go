@@ -17,6 +17,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -27,8 +28,15 @@ func TestBackupNames(t *testing.T) {
 	if b, ok := parseName(name); !ok || b.begun || b.cluster != h.ClusterID || b.revision != h.Revision || !b.made.Equal(h.Created.Truncate(time.Second)) {
 		t.Errorf("%s: %+v %v", name, b, ok)
 	}
-	if b, ok := parseName("." + name + ".123"); !ok || !b.begun {
-		t.Errorf("begun: %+v %v", b, ok)
+	temp, err := atomicfile.Create(filepath.Join(t.TempDir(), name), 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer temp.Close()
+	for _, begun := range []string{filepath.Base(temp.Name()), "." + name + ".123"} { // the second is from an earlier release
+		if b, ok := parseName(begun); !ok || !b.begun {
+			t.Errorf("%s: %+v %v", begun, b, ok)
+		}
 	}
 	for _, foreign := range []string{
 		"", "cluster.backup", name + ".old", "." + name, "x" + name, strings.Replace(name, "T", "_", 1),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -39,7 +40,8 @@ func (srv *instance) upkeep() {
 		return
 	}
 	srv.loops.Go(func() { srv.watchMembership(ctx) })
-	wait := 20 * time.Millisecond // until the first success
+	startup := backoff.Exponential{Base: 20 * time.Millisecond, Limit: 100 * time.Millisecond} // until the first success
+	wait := startup.Base
 	begun := time.Now()
 	failing := trouble{begun: begun}
 	var scrubber homeScrubber
@@ -55,7 +57,7 @@ func (srv *instance) upkeep() {
 			return
 		default:
 			if !srv.ready.Load() {
-				wait = min(2*wait, 100*time.Millisecond)
+				wait = startup.Next(wait)
 			}
 			if failing.worthALine(time.Now()) {
 				srv.logger.Warn("this server's certificates, join tokens and kubeconfig are not up to date; retrying", "ready", srv.ready.Load(), "reason", err)

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -17,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/drill"
 )
 
@@ -118,25 +118,28 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 }
 
 // saveDrillReport replaces the file atomically. Without a report it only checks that it could.
-func saveDrillReport(path string, report *drill.Report) error {
+func saveDrillReport(path string, report *drill.Report) (err error) {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
 	if info, err := os.Lstat(path); path == "-" || err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("--report %s is not a regular file: give a name such as drill.html", path)
 	}
-	file, err := os.OpenFile(path+"."+rand.Text()[:6], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+	file, err := atomicfile.Create(path, 0o666)
 	if err != nil {
 		return fmt.Errorf("--report %s cannot be written: %w", path, errors.Unwrap(err))
 	}
-	defer os.Remove(file.Name())
+	defer func() { err = errors.Join(err, file.Discard()) }()
 	if report == nil {
-		return file.Close()
+		return nil
 	}
-	if err := errors.Join(report.WriteHTML(file), file.Sync(), file.Close()); err != nil {
+	if err = report.WriteHTML(file); err == nil {
+		err = file.Commit()
+	}
+	if err != nil {
 		return fmt.Errorf("write the report %s: %w", path, err)
 	}
-	return os.Rename(file.Name(), path)
+	return nil
 }
 
 func (o *drillOptions) run(ctx context.Context, streams genericiooptions.IOStreams) error {

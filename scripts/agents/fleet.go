@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -277,7 +278,7 @@ type retry struct {
 }
 
 func (r *retry) next() time.Duration {
-	d := min(r.base<<min(r.n, 20), r.limit)
+	d := backoff.Exponential{Base: r.base, Limit: r.limit}.Delay(r.n)
 	r.n++
-	return d/2 + rand.N(d/2+1)
+	return backoff.Jitter(d, rand.N)
 }

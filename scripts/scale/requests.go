@@ -10,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // stepTimeout limits one request with its retries, and one probe.
@@ -37,7 +39,8 @@ func pause(ctx context.Context, d time.Duration) bool {
 func poll(ctx context.Context, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	for wait := 5 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
+	retries := backoff.Exponential{Base: 5 * time.Millisecond, Limit: 2 * time.Second}
+	for wait := retries.Base; ; wait = retries.Next(wait) {
 		if err := try(ctx); err == nil || !pause(ctx, wait) {
 			return err
 		}

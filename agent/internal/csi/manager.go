@@ -17,6 +17,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // Reader reads objects of one kind linearizably.
@@ -53,6 +55,7 @@ type Config struct {
 	Logger     hclog.Logger
 	// Chown gives the files below path to the pod's fsGroup.
 	Chown func(ctx context.Context, pod *corev1.Pod, path string) error
+	Hooks Hooks
 }
 
 // Hooks connect a Manager to the running agent. They must not block.
@@ -97,7 +100,7 @@ type Manager struct {
 // New reads the records. It contacts no driver and no server, and touches no mount.
 func New(cfg Config) (*Manager, error) {
 	m := &Manager{
-		cfg: cfg, kick: make(chan struct{}, 1), report: make(chan struct{}, 1), changed: make(chan struct{}),
+		cfg: cfg, hooks: cfg.Hooks, kick: make(chan struct{}, 1), report: make(chan struct{}, 1), changed: make(chan struct{}),
 		volumes: map[string]*volume{}, sockets: map[string]*socket{}, damaged: map[string]string{},
 		timing: timing{scan: time.Second, call: 2 * time.Minute, slow: 5 * time.Second, retry: 200 * time.Millisecond,
 			upkeep: 15 * time.Second, refresh: time.Minute},
@@ -164,7 +167,9 @@ func (m *Manager) notifyLocked() {
 	m.changed = make(chan struct{})
 }
 
-func (m *Manager) backoff(failures int) time.Duration { return m.timing.retry << min(failures, 6) }
+func (m *Manager) backoff(failures int) time.Duration {
+	return backoff.Exponential{Base: m.timing.retry, Limit: 64 * m.timing.retry}.Delay(failures)
+}
 
 func (m *Manager) warnNode(reason string, err error) {
 	m.cfg.Logger.Warn("CSI operation failed, retrying", "reason", reason, "error", err)

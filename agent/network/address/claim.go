@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 const (
@@ -103,7 +105,7 @@ func (c *claim) take(now time.Time) deed {
 }
 
 func (c *claim) announce(now time.Time) deed {
-	c.next = now.Add(min(firstAnnouncement<<c.told, announceInterval))
+	c.next = now.Add(backoff.Exponential{Base: firstAnnouncement, Limit: announceInterval}.Delay(c.told))
 	c.told = min(c.told+1, 10)
 	return announce
 }

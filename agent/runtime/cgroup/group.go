@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // Group names one control group: a directory of the unified hierarchy, or one
@@ -238,9 +240,12 @@ func (g Group) Remove() error {
 	return errors.Join(errs...)
 }
 
+// poll spaces the checks while the kernel empties or releases a cgroup.
+var poll = backoff.Exponential{Base: 500 * time.Microsecond, Limit: 20 * time.Millisecond}
+
 func (g Group) rmdir(dir string) error {
 	deadline := time.Now().Add(removeTimeout)
-	for wait := 500 * time.Microsecond; ; wait = min(2*wait, 20*time.Millisecond) {
+	for wait := poll.Base; ; wait = poll.Next(wait) {
 		err := syscall.Rmdir(dir)
 		if err == nil || err == syscall.ENOENT {
 			return nil

@@ -1,7 +1,6 @@
 package cgroup
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // needed are the controllers that a pod's limits and accounting use.
@@ -36,20 +37,18 @@ func Detect() (*Hierarchy, error) {
 	return detect(f)
 }
 
-func detect(mountinfo io.Reader) (*Hierarchy, error) {
+func detect(table io.Reader) (*Hierarchy, error) {
+	mounts, err := mountinfo.GetMountsFromReader(table, mountinfo.FSTypeFilter("cgroup", "cgroup2"))
+	if err != nil {
+		return nil, fmt.Errorf("read mounts: %w", err)
+	}
 	v1 := map[string]string{}
 	var v2 []string
 	var devices, hugetlb string
 	mounted := false
-	s := bufio.NewScanner(mountinfo)
-	for s.Scan() {
-		before, after, ok := strings.Cut(s.Text(), " - ")
-		left, right := strings.Fields(before), strings.Fields(after)
-		if !ok || len(left) < 5 || len(right) < 3 {
-			continue
-		}
-		point := unescape(left[4])
-		switch right[0] {
+	for _, m := range mounts {
+		point := m.Mountpoint
+		switch m.FSType {
 		case "cgroup2":
 			has, err := enabled(filepath.Join(point, "cgroup.controllers"))
 			if err == nil && containsAll(has, needed) {
@@ -59,7 +58,7 @@ func detect(mountinfo io.Reader) (*Hierarchy, error) {
 		case "cgroup":
 			mounted = true
 			var names []string
-			for o := range strings.SplitSeq(right[2], ",") {
+			for o := range strings.SplitSeq(m.VFSOptions, ",") {
 				if o == HugeTLB && hugetlb == "" {
 					hugetlb = point
 				}
@@ -74,9 +73,6 @@ func detect(mountinfo io.Reader) (*Hierarchy, error) {
 				v1[key] = point
 			}
 		}
-	}
-	if err := s.Err(); err != nil {
-		return nil, fmt.Errorf("read mounts: %w", err)
 	}
 	h := &Hierarchy{v1: v1, devices: devices, hugetlb: hugetlb}
 	for _, c := range needed {
@@ -127,9 +123,4 @@ func containsAll(have, want []string) bool {
 		}
 	}
 	return true
-}
-
-// unescape undoes the octal escapes of mountinfo.
-func unescape(s string) string {
-	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }

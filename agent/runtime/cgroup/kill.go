@@ -81,7 +81,7 @@ func (g Group) stopForks(dir string) error {
 }
 
 func (g Group) waitEmpty(ctx context.Context, kill func([]int)) error {
-	wait := 500 * time.Microsecond
+	wait := poll.Base
 	for {
 		pids, err := g.Procs()
 		if err != nil || len(pids) == 0 {
@@ -92,7 +92,7 @@ func (g Group) waitEmpty(ctx context.Context, kill func([]int)) error {
 		case <-ctx.Done():
 			return fmt.Errorf("kill cgroup: %d processes left: %w", len(pids), ctx.Err())
 		case <-time.After(wait):
-			wait = min(2*wait, 20*time.Millisecond)
+			wait = poll.Next(wait)
 		}
 	}
 }

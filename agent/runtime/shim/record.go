@@ -2,12 +2,13 @@ package shim
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
 // Names of the files in a pod's directory and in a container's.
@@ -26,12 +27,8 @@ func WriteRecord(path string, v any) error {
 	if err != nil {
 		return fmt.Errorf("write record: %w", err)
 	}
-	tmp := path + ".tmp"
-	if err := os.WriteFile(tmp, b, 0o600); err != nil {
+	if err := atomicfile.Replace(path, b, 0o600); err != nil {
 		return fmt.Errorf("write record: %w", err)
-	}
-	if err := os.Rename(tmp, path); err != nil {
-		return errors.Join(fmt.Errorf("write record: %w", err), os.Remove(tmp))
 	}
 	return nil
 }

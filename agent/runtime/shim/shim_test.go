@@ -184,7 +184,7 @@ func TestRecord(t *testing.T) {
 	if err := ReadRecord(path, &got); err != nil || got != want {
 		t.Errorf("%+v %v", got, err)
 	}
-	if _, err := os.Stat(path + ".tmp"); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(path + ".new"); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("the temporary file is left")
 	}
 	if err := WriteRecord(filepath.Join(path, "x"), want); err == nil {

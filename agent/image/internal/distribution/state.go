@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"k8s.io/utils/lru"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 const (
@@ -87,11 +89,11 @@ func (s *State) coolDown(c *Client, resp *http.Response, head bool) error {
 	now := time.Now()
 	cd := lookup[*cooldown](s.cooldowns, c.account)
 	if cd == nil || !now.Before(cd.until) {
-		backoff := firstCooldown
+		delay := firstCooldown
 		if cd != nil && now.Sub(cd.until) < maxBackoff {
-			backoff = min(2*cd.backoff, maxBackoff)
+			delay = backoff.Exponential{Base: firstCooldown, Limit: maxBackoff}.Next(cd.backoff)
 		}
-		cd = &cooldown{backoff: backoff, images: map[string]bool{}}
+		cd = &cooldown{backoff: delay, images: map[string]bool{}}
 		s.cooldowns.Add(c.account, cd)
 	}
 	if until := now.Add(retryAfter(resp.Header, now, cd.backoff)); until.After(cd.until) {

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/input"
@@ -51,4 +53,14 @@ func declared(text string, unit bool) (points []string) {
 		}
 	}
 	return points
+}
+
+var octal = regexp.MustCompile(`\\[0-3][0-7]{2}`)
+
+// unescape undoes the octal escapes of a field of fstab.
+func unescape(field string) string {
+	return octal.ReplaceAllStringFunc(field, func(escape string) string {
+		n, _ := strconv.ParseUint(escape[1:], 8, 8) // the pattern admits only bytes
+		return string([]byte{byte(n)})
+	})
 }

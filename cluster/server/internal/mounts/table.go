@@ -5,20 +5,21 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 
 	"github.com/shepherd-project/shepherd/api/input"
 )
 
 // mount is a line of mountinfo, see proc(5).
 type mount struct {
-	id, parent, device string
-	root               string // the directory of the file system that is mounted
-	point              string
-	readOnly           bool
+	id, parent int
+	device     [2]int // major and minor
+	root       string // the directory of the file system that is mounted
+	point      string
+	readOnly   bool
 }
 
 // Table has the mounts of this process. Its methods take paths without symbolic links.
@@ -30,30 +31,23 @@ func Read() (Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list mounts: %w", err)
 	}
-	return parse(string(text)), nil
+	return parse(string(text))
 }
 
-func parse(mountinfo string) (t Table) {
-	for line := range strings.Lines(mountinfo) {
-		if f := strings.Split(line, " "); len(f) > 6 {
-			t = append(t, mount{f[0], f[1], f[2], unescape(f[3]), unescape(f[4]), strings.HasPrefix(f[5], "ro")})
-		}
+func parse(text string) (t Table, _ error) {
+	infos, err := mountinfo.GetMountsFromReader(strings.NewReader(text), nil)
+	if err != nil {
+		return nil, fmt.Errorf("list mounts: %w", err)
 	}
-	return t
-}
-
-var octal = regexp.MustCompile(`\\[0-3][0-7]{2}`)
-
-func unescape(field string) string {
-	return octal.ReplaceAllStringFunc(field, func(escape string) string {
-		n, _ := strconv.ParseUint(escape[1:], 8, 8) // the pattern admits only bytes
-		return string([]byte{byte(n)})
-	})
+	for _, m := range infos {
+		t = append(t, mount{m.ID, m.Parent, [2]int{m.Major, m.Minor}, m.Root, m.Mountpoint, strings.HasPrefix(m.Options, "ro")})
+	}
+	return t, nil
 }
 
 // walk returns the mounts that a lookup of path crosses, from the root on.
 func (t Table) walk(path string) (crossed []mount) {
-	ids := map[string]bool{}
+	ids := map[int]bool{}
 	candidates := slices.DeleteFunc(slices.Clone(t), func(m mount) bool { return !input.Within(path, m.point) })
 	for _, m := range candidates {
 		ids[m.id] = true

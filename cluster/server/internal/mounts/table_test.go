@@ -27,7 +27,7 @@ func TestPoint(t *testing.T) {
 	for path, want := range map[string]string{
 		"/srv": "/", "/mnt/my share/a": "/mnt/my share", "/mnt/my shared": "/", "/mnt/bare": "/", "/mnt/bound": "/mnt/bound", "/media/hidden/a": "/media",
 	} {
-		if got := parse(inUnit).Point(path); got != want {
+		if got := unitTable(t).Point(path); got != want {
 			t.Errorf("%s is on %s, want %s", path, got, want)
 		}
 	}
@@ -35,11 +35,11 @@ func TestPoint(t *testing.T) {
 
 func TestSandboxed(t *testing.T) {
 	for path, want := range map[string]string{"/var/tmp": "PrivateTmp", "/home/a/b": "ProtectHome", "/etc/a": "ProtectSystem", "/var/tmp/kept/a": "<nil>", "/mnt/bare": "<nil>"} {
-		if got := fmt.Sprint(parse(inUnit).Sandboxed(path, true)); !strings.Contains(got, want) {
+		if got := fmt.Sprint(unitTable(t).Sandboxed(path, true)); !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %s", path, got, want)
 		}
 	}
-	if err := parse(inUnit).Sandboxed("/etc/a", false); err != nil {
+	if err := unitTable(t).Sandboxed("/etc/a", false); err != nil {
 		t.Errorf("reading: %v", err)
 	}
 }
@@ -58,7 +58,7 @@ func TestCheckDeclared(t *testing.T) {
 		}
 	}
 	for path, want := range map[string]string{"/mnt/my share/a": "<nil>", "/old": "<nil>", "/opt/a": "<nil>", "/mnt/bare/a": "on /mnt/bare, which " + etc + "/fstab", "/srv/b": "srv-b.mount"} {
-		if got := fmt.Sprint(parse(inUnit).CheckDeclared(etc, path)); !strings.Contains(got, want) {
+		if got := fmt.Sprint(unitTable(t).CheckDeclared(etc, path)); !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %s", path, got, want)
 		}
 	}
@@ -68,7 +68,8 @@ func FuzzParse(f *testing.F) {
 	f.Add(inUnit, "/mnt/bound/a")
 	f.Fuzz(func(t *testing.T, text, path string) {
 		path = filepath.Join("/", path)
-		if point := parse(text).Point(path); !input.Within(path, point) {
+		table, _ := parse(text) // an empty table must work too
+		if point := table.Point(path); !input.Within(path, point) {
 			t.Errorf("%s is on %s", path, point)
 		}
 		for _, point := range append(declared(text, true), declared(text, false)...) {
@@ -77,4 +78,13 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 	})
+}
+
+func unitTable(t *testing.T) Table {
+	t.Helper()
+	table, err := parse(inUnit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return table
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -136,7 +137,8 @@ func (r *repairer) until(ctx context.Context, damage []*storage.Damage, attempt 
 		r.Logger.Error("this disk needed many repairs within an hour, so the next one is delayed; replace the disk", "delay", wait)
 	}
 	var logged time.Time
-	for retry := minRetry; ; wait, retry = retry, min(2*retry, maxRetry) {
+	retries := backoff.Exponential{Base: minRetry, Limit: maxRetry}
+	for retry := minRetry; ; wait, retry = retry, retries.Next(retry) {
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():

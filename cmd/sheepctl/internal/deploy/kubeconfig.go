@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
@@ -155,15 +156,15 @@ func writeKubeconfig(config *clientcmdapi.Config, path string) error {
 	if err := errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".kubeconfig-")
+	f, err := atomicfile.Create(path, 0o600)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(text)
-	if err = errors.Join(err, keepOwner(f, path), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
+	if err = errors.Join(err, keepOwner(f.File, path)); err == nil {
+		err = f.Commit()
 	}
-	return errors.Join(err, os.RemoveAll(f.Name()))
+	return errors.Join(err, f.Discard())
 }
 
 var sshHostname = regexp.MustCompile(`(?m)^hostname (\S+)`)

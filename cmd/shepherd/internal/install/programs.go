@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/scripts/systemd"
@@ -111,30 +112,24 @@ func writeExamples() error {
 }
 
 // batch lists files that wait under a temporary name.
-type batch []string
-
-const pending = ".new"
+type batch []*atomicfile.File
 
 func (b *batch) add(path string, content io.Reader, mode fs.FileMode) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), atomicfile.RemoveLeftovers(path)); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path+pending, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, mode)
+	f, err := atomicfile.Create(path, mode)
 	if err != nil {
 		return err
 	}
-	*b = append(*b, path)
+	*b = append(*b, f)
 	_, err = io.Copy(f, content)
-	return errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
+	return errors.Join(err, f.Chmod(mode), f.Sync()) // a full disk must show before the first rename
 }
 
 func (b *batch) commit() error {
-	for _, path := range *b {
-		dir, err := os.Open(filepath.Dir(path))
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(os.Rename(path+pending, path), dir.Sync(), dir.Close()); err != nil {
+	for _, f := range *b {
+		if err := errors.Join(f.Commit(), atomicfile.SyncDir(filepath.Dir(f.Name()))); err != nil {
 			return err
 		}
 	}
@@ -142,8 +137,8 @@ func (b *batch) commit() error {
 }
 
 func (b *batch) discard() (err error) {
-	for _, path := range *b {
-		err = errors.Join(err, os.RemoveAll(path+pending))
+	for _, f := range *b {
+		err = errors.Join(err, f.Discard())
 	}
 	return err
 }

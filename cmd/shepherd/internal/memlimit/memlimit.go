@@ -2,6 +2,7 @@
 package memlimit
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // None is the limit of a process that has none.
@@ -25,12 +28,16 @@ func Read(root fs.FS) (int64, error) {
 	if err != nil {
 		return None, err
 	}
-	mounts, err := fs.ReadFile(root, "proc/self/mountinfo")
+	table, err := fs.ReadFile(root, "proc/self/mountinfo")
+	if err != nil {
+		return None, err
+	}
+	mounts, err := mountinfo.GetMountsFromReader(bytes.NewReader(table), nil)
 	if err != nil {
 		return None, err
 	}
 	limit := int64(None)
-	dirs, v1 := directories(string(groups), string(mounts))
+	dirs, v1 := directories(string(groups), mounts)
 	files, prefix := []string{"memory.max", "memory.high"}, ""
 	if v1 { // this line includes all ancestors, also those that are not mounted
 		dirs, files, prefix = dirs[:min(1, len(dirs))], []string{"memory.stat"}, "hierarchical_memory_limit "
@@ -69,7 +76,7 @@ func readNumber(root fs.FS, name, prefix string) (int64, error) {
 }
 
 // directories returns the mounted directories of the process's memory cgroup and its ancestors.
-func directories(groups, mounts string) (dirs []string, v1 bool) {
+func directories(groups string, mounts []*mountinfo.Info) (dirs []string, v1 bool) {
 	fsType, group := "", ""
 	for line := range strings.Lines(groups) {
 		switch fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3); {
@@ -80,24 +87,20 @@ func directories(groups, mounts string) (dirs []string, v1 bool) {
 			fsType, group = "cgroup2", fields[2]
 		}
 	}
-	for line := range strings.Lines(mounts) {
-		before, after, _ := strings.Cut(line, " - ")
-		mount, source := strings.Fields(before), strings.Fields(after)
-		if len(mount) < 5 || len(source) < 3 || source[0] != fsType || fsType == "cgroup" && !slices.Contains(strings.Split(source[2], ","), "memory") {
+	for _, m := range mounts {
+		if m.FSType != fsType || fsType == "cgroup" && !slices.Contains(strings.Split(m.VFSOptions, ","), "memory") {
 			continue
 		}
 		// A container may see only its own part of the hierarchy.
-		below, ok := strings.CutPrefix(group+"/", strings.TrimSuffix(unescape(mount[3]), "/")+"/")
+		below, ok := strings.CutPrefix(group+"/", strings.TrimSuffix(m.Root, "/")+"/")
 		if !ok || strings.HasPrefix(below, "../") {
 			continue
 		}
 		for dir := path.Clean("/" + below); ; dir = path.Dir(dir) {
-			if dirs = append(dirs, path.Join(unescape(mount[4]), dir)); dir == "/" {
+			if dirs = append(dirs, path.Join(m.Mountpoint, dir)); dir == "/" {
 				break
 			}
 		}
 	}
 	return dirs, fsType == "cgroup"
 }
-
-var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
