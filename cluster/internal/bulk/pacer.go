@@ -36,6 +36,7 @@ type pacer struct {
 	delayed             bool          // the last probe took clearly longer than base
 	measuring           bool          // the writer waits until base is measured again
 	offUntil            time.Time     // no pacing until then, because a probe failed
+	yieldUntil          time.Time     // the writer waits until then, so that the last probe stays ahead
 }
 
 func newPacer(ctx context.Context, cfg Config) *pacer {
@@ -57,7 +58,7 @@ func (p *pacer) take(pending int) (int, error) {
 	}
 }
 
-// admit returns zero only while a probe is in flight.
+// admit returns zero only while a probe or a timer will wake the writer.
 func (p *pacer) admit(pending int64) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,11 +76,20 @@ func (p *pacer) admit(pending int64) int64 {
 			p.probeLocked() // the first may follow bytes, and the second then finds the queue empty
 		}
 		return 0
+	case now.Before(p.yieldUntil):
+		return 0
 	case flight+pending <= p.window/2: // ordinary writes cost no probe
 		p.sent += pending
 		return pending
 	case p.sent-p.probed >= step:
 		p.probeLocked()
+		// The next bytes could overtake the probe on their way to the link. The whole window would
+		// then be acknowledged at once, and a long link would idle for each round trip.
+		if gap := p.base / 8; gap >= time.Millisecond {
+			p.yieldUntil = now.Add(gap)
+			time.AfterFunc(gap, p.wake)
+			return 0
+		}
 	}
 	n := min(pending, step)
 	if flight+n > p.window {
@@ -168,6 +178,10 @@ func (p *pacer) ackLocked(offset int64, now time.Time) {
 	if offset > p.acked {
 		p.acked, p.ackedAt = offset, now
 	}
+	p.wake()
+}
+
+func (p *pacer) wake() {
 	select {
 	case p.changed <- struct{}{}:
 	default:
