@@ -34,14 +34,19 @@ const (
 
 // receiveBody reads the whole body. Its first part counts as memory in flight. Once that has
 // arrived, the request waits for the memory of the whole body and of the copy that is forwarded. The
-// bytes belong to the caller until it calls release, which is never nil. If authorize is not
-// nil, it is asked before that wait.
-func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, authorize func() error) (body []byte, release func(), err error) {
+// bytes belong to the caller until it calls release, which is never nil. The request is authorized
+// before that wait, and before it sends YAML, whose conversion reserves memory too.
+func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info requestInfo) (body []byte, release func(), err error) {
 	var held *budget.Grant
 	release = func() { held.Release() }
-	limit := s.cfg.MaxRequestBytes
+	limit := s.bodyLimit(info)
 	if r.ContentLength > limit {
 		return nil, release, errBodyTooLarge(limit)
+	}
+	if strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "yaml") {
+		if err := s.authorizeEarly(r.Context(), info); err != nil {
+			return nil, release, err
+		}
 	}
 	if r.ContentLength >= 0 {
 		limit = r.ContentLength
@@ -56,10 +61,8 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, authorize f
 			room := min(limit, max(firstBuffer, 4*int64(cap(body))))
 			if room > heavyBody && held == nil {
 				late.Stop()
-				if authorize != nil {
-					if err := authorize(); err != nil {
-						return nil, release, err
-					}
+				if err := s.authorizeEarly(r.Context(), info); err != nil {
+					return nil, release, err
 				}
 				if held, err = s.memory.bodies.wait(r.Context(), identityFrom(r.Context()).Payer(), 2*limit); err != nil {
 					return nil, release, err
@@ -83,6 +86,15 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, authorize f
 		}
 	}
 	return body, release, nil
+}
+
+// bodyLimit is the size limit of a body. Every account may ask about itself, so those reviews must
+// be too small to hold memory that others wait for.
+func (s *Server) bodyLimit(info requestInfo) int64 {
+	if isVirtual(info.GVR) && strings.HasPrefix(info.GVR.Resource, "selfsubject") {
+		return min(heavyBody, s.cfg.MaxRequestBytes)
+	}
+	return s.cfg.MaxRequestBytes
 }
 
 func errBodyTooLarge(limit int64) error {
@@ -179,7 +191,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, info reques
 	if _, ok := negotiate(r.Header.Get("Accept"), shapesObject); !ok {
 		return options, nil, errNotAcceptable(acceptedTypes)
 	}
-	body, release, err := s.receiveBody(w, r, nil)
+	body, release, err := s.receiveBody(w, r, info)
 	defer release()
 	if err != nil {
 		return options, nil, err
@@ -212,7 +224,7 @@ func (s *Server) convertYAML(info requestInfo, body []byte, gvk schema.GroupVers
 	if err != nil {
 		return nil, nil, err
 	}
-	converted, strict, err := yamlToJSON(body, s.cfg.MaxRequestBytes)
+	converted, strict, err := yamlToJSON(body, s.bodyLimit(info))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -198,7 +198,7 @@ func (c *collection) removeSafely(ctx context.Context, target *fsm.Object) (afte
 			after, committed, err = nil, true, apierrors.NewInternalError(fmt.Errorf("delete %s: panic: %v", target.Key, p))
 		}
 	}()
-	if bytes := c.reader.copies(copiesToStore) * copyBytes(target); bytes > 0 {
+	if bytes := c.reader.copies(copiesToStore) * shownCopyBytes(c.base.info.Kind, target); bytes > 0 {
 		g, err := c.s.memory.work.waitUpTo(ctx, c.s.cfg.Write.DecisionTimeout, c.base.payer(), bytes)
 		if err != nil {
 			return nil, false, err

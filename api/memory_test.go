@@ -230,3 +230,70 @@ func TestTenantsCannotHoldUpAnExport(t *testing.T) {
 		t.Errorf("got %d %s; %d bytes were charged, %d still are", w.Code, w.Body, charged, left)
 	}
 }
+
+// TestDefaultsAreCharged: a body of 100 bytes and a stored object of that size become 2 MB.
+func TestDefaultsAreCharged(t *testing.T) {
+	f := newWidgetFixture(t)
+	const parts, text = widgetSpec + "/properties/parts", 100_000
+	body := func(name string) string { return widgetBody(name, `{"parts":[`+strings.Repeat("{},", 19)+"{}]}") }
+	f.setInWidgetCRD(parts, `{"type":"array","items":{"type":"object","properties":{"text":{"type":"string"}}}}`)
+	f.want(f.do("POST", widgetsPath, typeJSON, body("old")), 201, "")
+	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("empty", `{}`)), 201, "")
+	m := f.server.memory
+	release := f.exhaust(m.work, "admin")
+	f.want(f.do("POST", widgetsPath+"?dryRun=All", typeJSON, body("a")), 201, `"color":"red"`) // small defaults are free
+	release()
+	f.setInWidgetCRD(parts+"/items/properties/text/default", `"`+strings.Repeat("x", text)+`"`)
+	for _, c := range []struct {
+		pool                            memoryPool
+		method, path, contentType, body string
+	}{
+		{m.work, "GET", "/old", "", ""},
+		{m.work, "GET", "?fieldSelector=spec.color=red", "", ""},
+		{m.work, "POST", "?dryRun=All", typeJSON, body("a")},
+		{m.responses, "POST", "?dryRun=All", typeJSON, body("a")},
+		{m.work, "PATCH", "/empty?dryRun=All", mergePatch, body("empty")},
+		{m.work, "PATCH", "/old?dryRun=All", mergePatch, `{"spec":{"size":1}}`},
+	} {
+		release := f.exhaust(c.pool, "admin")
+		done := make(chan reply, 1)
+		go func() { done <- f.do(c.method, widgetsPath+c.path, c.contentType, c.body) }()
+		until(t, "it is queued or done", func() bool { _, _, waiting := c.pool.Usage(); return waiting+len(done) > 0 })
+		if len(done) > 0 {
+			t.Errorf("%s %s was not charged to %s", c.method, c.path, c.pool.name)
+		}
+		release()
+		if r := <-done; r.code >= 300 || len(r.body) < 20*text {
+			t.Errorf("%s %s: %d %.200s", c.method, c.path, r.code, r.body)
+		}
+		f.awaitNothingCharged()
+	}
+}
+
+// TestReviewsWithoutARoleHoldNoBodies: with all memory taken, a reservation would end in 429.
+func TestReviewsWithoutARoleHoldNoBodies(t *testing.T) {
+	f := tokenFixture(t)
+	f.grant("", "User/nobody", "create authorization.k8s.io selfsubjectaccessreviews") // as every account may
+	const reviews = "/apis/authorization.k8s.io/v1/"
+	body := func(size int) string {
+		return `{"spec":{"resourceAttributes":{"verb":"get","resource":"pods","name":"` + strings.Repeat("x", size) + `"}}}`
+	}
+	aliases := "spec: {resourceAttributes: {verb: &a " + strings.Repeat("x", 30<<10) + ", name: *a, resource: *a}}"
+	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", typeYAML, aliases), 413, "with its aliases")
+	m := f.server.memory
+	defer f.exhaust(m.bodies, "nobody")()
+	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", typeJSON, body(60<<10)), 201, `"allowed":false`)
+	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", typeJSON, body(100<<10)), 413, "limit is 65536")
+	defer f.exhaust(m.work, "nobody")()
+	defer f.exhaust(m.responses, "nobody")()
+	for _, path := range []string{
+		reviews + "subjectaccessreviews", reviews + "namespaces/default/localsubjectaccessreviews",
+		"/apis/authentication.k8s.io/v1/tokenreviews", inDefault + "serviceaccounts/robot/token",
+	} {
+		f.want(f.as("user:nobody", "POST", path, typeJSON, body(100<<10)), 403, "cannot")
+		f.want(f.as("user:nobody", "POST", path, typeYAML, "spec: {}"), 403, "cannot")
+	}
+	// It has all that it can get of every pool, and others still get theirs.
+	f.want(f.do("POST", reviews+"selfsubjectaccessreviews", typeYAML, aliases[:60]+"}}"), 201, "")
+	f.want(f.do("POST", configMaps, typeJSON, object("large", `"data":{"a":"`+strings.Repeat("x", 900<<10)+`"}`)), 201, "")
+}

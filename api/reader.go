@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -84,20 +85,20 @@ func (rd *reader) copies(n int64) int64 {
 
 // decoding runs do, which decodes o and keeps nothing large of it.
 func (rd *reader) decoding(o *fsm.Object, do func() error) error {
-	if len(o.Data) < resource.LargeObject {
+	if !isLarge(rd.kind, o) {
 		return do()
 	}
 	return rd.work(func() int64 {
-		if rd.s.decoder.Has(o) && !rd.kind.Definition.HasWebhook() {
+		if rd.s.decoder.Has(o) && !rd.kind.Definition.HasWebhook() && crd.ReadGrowth(rd.kind, o) < largeGrowth {
 			return 0
 		}
-		return rd.copies(copiesToRead) * copyBytes(o)
+		return rd.copies(copiesToRead) * shownCopyBytes(rd.kind, o)
 	}, do)
 }
 
 // matches is selector.matches within the budget.
 func (rd *reader) matches(sel selector, o *fsm.Object) (ok bool, err error) {
-	if sel.empty() || len(o.Data) < resource.LargeObject || !sel.hasKey(o.Key) {
+	if sel.empty() || !isLarge(rd.kind, o) || !sel.hasKey(o.Key) {
 		return sel.matches(rd.s.decoder, o)
 	}
 	err = rd.decoding(o, func() (err error) {
@@ -140,7 +141,7 @@ func (rd *reader) encoded(v objectVersion, e encoding) (data []byte, g *budget.G
 
 // lookUp encodes an object unless another request has done so.
 func (rd *reader) lookUp(v objectVersion, e encoding) (data []byte, err error) {
-	large, cache := len(v.Data) >= resource.LargeObject, rd.s.encoded
+	large, cache := isLarge(rd.kind, v.Object), rd.s.encoded
 	if v.preview {
 		cache = newEncodedCache(0)
 	}
@@ -169,9 +170,9 @@ func (rd *reader) lookUp(v objectVersion, e encoding) (data []byte, err error) {
 		case cache.get(key) != nil: // while this request waited for its turn
 			return 0
 		case e.formatted():
-			return rd.copies(copiesToFormat) * copyBytes(v.Object)
+			return rd.copies(copiesToFormat) * shownCopyBytes(rd.kind, v.Object)
 		}
-		return rd.copies(copiesToRead) * copyBytes(v.Object)
+		return rd.copies(copiesToRead) * shownCopyBytes(rd.kind, v.Object)
 	}, build)
 	return data, err
 }
@@ -217,7 +218,7 @@ func (rd *reader) convertAhead(objects iter.Seq[*fsm.Object], limit int) (n int,
 	convert := func() error {
 		return rd.work(func() (bytes int64) {
 			for _, o := range batch {
-				bytes += copiesToConvert * (resource.Weight(o) + int64(len(o.Data)))
+				bytes += copiesToConvert * (resource.Weight(o) + int64(len(o.Data)) + crd.ReadGrowth(rd.kind, o))
 			}
 			return bytes
 		}, func() error {
@@ -227,7 +228,11 @@ func (rd *reader) convertAhead(objects iter.Seq[*fsm.Object], limit int) (n int,
 	}
 	size := 0
 	for o := range objects {
-		batch, size, limit, n = append(batch, o), size+len(o.Data), limit-len(o.Data)-cacheEntry, n+1
+		bytes := len(o.Data)
+		if growth := crd.ReadGrowth(rd.kind, o); growth >= largeGrowth {
+			bytes += int(growth)
+		}
+		batch, size, limit, n = append(batch, o), size+bytes, limit-bytes-cacheEntry, n+1
 		if limit <= 0 {
 			break
 		}

@@ -135,7 +135,7 @@ func (s *Server) serveVirtual(w http.ResponseWriter, r *http.Request, info reque
 		s.writeError(w, r, errNotAcceptable(acceptedTypes))
 		return
 	}
-	data, release, err := s.receiveBody(w, r, nil)
+	data, release, err := s.receiveBody(w, r, info)
 	defer release()
 	if err != nil {
 		s.writeError(w, r, err)

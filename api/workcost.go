@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/api/internal/jsontext"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -35,6 +36,40 @@ func copyBytes(o *fsm.Object) int64 {
 	return resource.Weight(o) + jsontext.Size(o.Data)
 }
 
+// largeGrowth is the size in bytes from which the defaults of a custom object are charged. A small
+// object may take as much without them.
+const largeGrowth = 128 << 10
+
+// defaultsCopyBytes estimates what a CRD's defaults add to one copy, decoded and as JSON.
+func defaultsCopyBytes(growth int64) int64 {
+	if growth < largeGrowth {
+		return 0
+	}
+	return 2 * growth
+}
+
+// shownCopyBytes is copyBytes for an object as a kind shows it, with the defaults that it lacks.
+func shownCopyBytes(kind *resource.Kind, o *fsm.Object) int64 {
+	return copyBytes(o) + defaultsCopyBytes(crd.ReadGrowth(kind, o))
+}
+
+// isLarge reports whether showing an object needs memory from the budget.
+func isLarge(kind *resource.Kind, o *fsm.Object) bool {
+	return len(o.Data) >= resource.LargeObject || crd.ReadGrowth(kind, o) >= largeGrowth
+}
+
+// writeGrowth is the most that a CRD's defaults add to the object of a write. It compiles the
+// schema, so the write must be authorized.
+func (s *Server) writeGrowth(info requestInfo, body []byte) int64 {
+	if info.Kind.Codec == nil {
+		return 0
+	}
+	if live := s.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)); live != nil {
+		return crd.WriteGrowth(info.Kind, body, live.Data) + crd.ReadGrowth(info.Kind, live)
+	}
+	return crd.WriteGrowth(info.Kind, body)
+}
+
 // bodyCopyBytes is copyBytes for a body that is decoded into obj, or without a type.
 func bodyCopyBytes(contentType string, body []byte, obj runtime.Object) int64 {
 	if len(body) < resource.LargeObject {
@@ -55,10 +90,10 @@ func bodyCopyBytes(contentType string, body []byte, obj runtime.Object) int64 {
 // workBytes estimates the memory that the leader needs to plan, propose and answer a write.
 func (w *write) workBytes() int64 {
 	contentType, copies := strings.ToLower(w.header("Content-Type")), int64(copiesToStore)
-	var bytes int64
+	bytes := defaultsCopyBytes(w.s.writeGrowth(w.info, w.req.Body))
 	if len(w.req.Body) >= resource.LargeObject {
 		obj, _ := bodyObject(w.info)
-		bytes = bodyCopyBytes(contentType, w.req.Body, obj)
+		bytes += bodyCopyBytes(contentType, w.req.Body, obj)
 	}
 	if w.info.Name != "" {
 		bytes += copyBytes(w.s.cfg.Store.View().Get(w.key()))
@@ -97,11 +132,17 @@ func (w *write) payer() string { return cmp.Or(w.req.Payer, w.caller.User) }
 
 // reserveWork waits for the memory of a write. A small one needs none, and a forbidden one gets none.
 func (w *write) reserveWork(ctx context.Context) (*budget.Grant, error) {
+	authorize := func() error { return w.s.authorize(w.s.cfg.Store.View(), w.caller, w.info) }
+	if w.info.Kind.Codec != nil { // the estimate compiles the schema
+		if err := authorize(); err != nil {
+			return nil, err
+		}
+	}
 	bytes := w.workBytes()
 	if bytes == 0 {
 		return nil, nil
 	}
-	if err := w.s.authorize(w.s.cfg.Store.View(), w.caller, w.info); err != nil {
+	if err := authorize(); err != nil {
 		return nil, err
 	}
 	return w.s.memory.work.wait(ctx, w.payer(), bytes)
@@ -114,6 +155,9 @@ func (s *Server) responseBytes(info requestInfo, accept, contentType string, bod
 		if live := s.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)); live != nil && len(live.Data) >= resource.LargeObject {
 			bytes += jsontext.Size(live.Data)
 		}
+	}
+	if growth := s.writeGrowth(info, body); growth >= largeGrowth {
+		bytes += min(growth, s.cfg.MaxRequestBytes) // a larger object is refused
 	}
 	if info.Verb == "deletecollection" || mayCopy(strings.ToLower(contentType), body) {
 		bytes += maxCollectionAnswer

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
-	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -100,9 +99,9 @@ var forwardedHeaders = []string{"Accept", "Content-Type", "User-Agent"}
 // under the same ID when a leader dies, so a client sees one effect and one answer.
 func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info requestInfo) {
 	authorize := func() error { return s.authorizeEarly(r.Context(), info) }
-	body, release, err := s.receiveBody(w, r, authorize)
+	body, release, err := s.receiveBody(w, r, info)
 	defer release()
-	if err == nil && strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "yaml") { // converting it reserves memory
+	if err == nil && info.Kind.Codec != nil { // the estimate of the response compiles the schema
 		err = authorize()
 	}
 	if err != nil {
