@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 
@@ -61,4 +62,43 @@ func TestControllersYieldToAStarvedWrite(t *testing.T) {
 	if waits := f.server.writes.counters.starved(ops) != nil; lost != starvedAfter || waits {
 		t.Errorf("the write lost %d times; the controller still waits: %v", lost, waits)
 	}
+}
+
+// A patch has lost a race and is planned again at the head of the queue. Its webhook then stops responding.
+func TestStalledWebhookHoldsUpNoOtherWriter(t *testing.T) {
+	f := newFixture(t)
+	f.want(f.newIn("configmaps", "hot"), 201, "")
+	patch := func(key string) reply {
+		return f.do("PATCH", configMaps+"/hot", mergePatch, fmt.Sprintf(`{"data":{%q:"v"}}`, key))
+	}
+	calls, proceed := make(chan struct{}), make(chan struct{})
+	f.webhook("validating", "v", "configmaps", func(r *hookRequest, _ *hookResponse) {
+		if strings.Contains(string(r.Object.Raw), "stalled") {
+			select {
+			case calls <- struct{}{}:
+			case <-t.Context().Done():
+			}
+			select {
+			case <-proceed:
+			case <-t.Context().Done():
+			}
+		}
+	})
+	done := make(chan reply, 1)
+	go func() { done <- patch("stalled") }()
+	for round, key := range []string{"first", "second", "third", ""} {
+		select {
+		case <-calls:
+		case r := <-done:
+			t.Fatalf("round %d: %d %s", round, r.code, r.body)
+		}
+		if round == 2 && f.server.writes.counters.busy(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
+			t.Error("the write keeps its place although its webhook is known to be slow")
+		}
+		if key != "" {
+			f.want(patch(key), 200, "")
+		}
+		proceed <- struct{}{}
+	}
+	f.want(<-done, 200, `"data":{"first":"v","second":"v","stalled":"v","third":"v"}`)
 }

@@ -17,6 +17,8 @@ const (
 	starvedAfter = 2
 	// maxYield is how long a controller waits for such a write.
 	maxYield = 5 * time.Second
+	// maxHold is how long a write keeps the head of its queues while it is planned again.
+	maxHold = 2 * time.Second
 )
 
 // counterQueues serialize the writes that update the same object: their own, or a quota or
@@ -77,6 +79,26 @@ func (w *write) conflict(p *plan, key fsm.Key) {
 	}
 }
 
+// limitHold lets the next writes go on if a plan takes longer than maxHold, as it does with a
+// dead webhook. They may not need that webhook. The write then queues again with its plan, and keeps
+// no place while its webhook stays that slow. The caller runs done after the plan.
+func (w *write) limitHold() (done func()) {
+	if w.slow {
+		w.leaveQueues()
+	}
+	start := time.Now()
+	var timer *time.Timer
+	if own, queue := w.own, w.queue; own != nil || queue != nil {
+		timer = time.AfterFunc(maxHold, func() { queue.release(); own.release() })
+	}
+	return func() {
+		if timer != nil && !timer.Stop() {
+			w.leaveQueues()
+		}
+		w.slow = (w.waited || w.info.Kind.Definition.HasWebhook()) && time.Since(start) >= maxHold
+	}
+}
+
 // leaveQueues lets the next writes go on.
 func (w *write) leaveQueues() {
 	w.queue.release()
@@ -105,12 +127,13 @@ func (p *plan) counter() (fsm.Key, bool) {
 	return fsm.Key{}, false
 }
 
-// enter waits in FIFO order for the key, or returns the context's error.
+// enter waits in FIFO order for the key, or returns the context's error. Any goroutine may call
+// leave, also twice.
 func (c *counterQueues) enter(ctx context.Context, key fsm.Key) (leave func(), err error) {
 	q := c.count(key, 1)
 	select {
 	case q.head <- struct{}{}:
-		return func() { c.endStarvation(q); <-q.head; c.count(key, -1) }, nil
+		return sync.OnceFunc(func() { c.endStarvation(q); <-q.head; c.count(key, -1) }), nil
 	case <-ctx.Done():
 		c.count(key, -1)
 		return nil, ctx.Err()

@@ -73,8 +73,11 @@ type write struct {
 	deleting *metav1.DeleteOptions
 	// turn is its slot among the large writes, queue its place at a quota or budget.
 	turn, queue holding
-	// own is its place at the head of its object's queue, which it keeps while it waits for webhooks.
+	// own is its place at the head of its object's queue, which it keeps while it waits for
+	// webhooks, up to maxHold.
 	own holding
+	// slow: its last plan has waited for a webhook for maxHold or longer.
+	slow bool
 	// conflicts counts its proposals that lost to another change.
 	conflicts int
 	// waited: it has waited for a webhook or policy.
@@ -153,6 +156,7 @@ func (w *write) plan(v *fsm.View) (*plan, error) {
 		return nil, unavailable("", err)
 	}
 	w.warnings, w.admissionWarnings, w.annotations, w.applied = nil, nil, nil, false
+	defer w.limitHold()()
 	p, err := w.action.decide(w, v)
 	if err == nil {
 		err = w.needDefinition(v, p)
