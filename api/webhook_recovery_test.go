@@ -7,6 +7,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 const (
@@ -59,4 +62,32 @@ func TestLiveWebhookDecidesOnRecoveryWrites(t *testing.T) {
 	f.want(f.do("PATCH", nodeStatus, mergeType, `{"status":{"nodeInfo":{"bootID":"second"}}}`), 400, "denied")
 	f.want(f.as("node:n1", "PATCH", nodeStatus, mergeType,
 		`{"status":{"nodeInfo":{"bootID":"second"},"conditions":[{"type":"Copied","status":"Unknown"}]}}`), 200, `"bootID":"second"`)
+}
+
+// Two dead webhooks in different namespaces. The pod of one never escapes the other, so only a
+// namespaceSelector brings them back, and the error says so.
+func TestWebhookPodsEscapeNoOtherWebhook(t *testing.T) {
+	f := newFixture(t)
+	for _, name := range []string{"a", "b"} {
+		f.want(f.do("POST", "/api/v1/namespaces", typeJSON, object(name, `"spec":{}`)), 201, "")
+		f.put(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: name, Name: "hook"}, Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "hook"}}})
+		f.webhook("validating", name, "pods", func(*hookRequest, *hookResponse) {}).Close()
+		f.want(f.editWebhook("validating", name, fmt.Sprintf(`"clientConfig":{"url":null,"service":{"namespace":%q,"name":"hook"}}`, name)), 200, "")
+	}
+	replace := func(namespace string) error {
+		pod := testPod(namespace, "hook", "")
+		pod.Labels = map[string]string{"app": "hook"}
+		return f.server.Admission.Validate(t.Context(), &admission.Request{
+			View: f.store.View(), Operation: admission.Create, Kind: resource.ForObject(pod), Namespace: namespace, Name: pod.Name, Object: pod, Controller: true,
+		})
+	}
+	for namespace, other := range map[string]string{"a": "b", "b": "a"} {
+		if err := fmt.Sprint(replace(namespace)); !strings.Contains(err, `failed calling webhook "`+other+`.example.com"`) || !strings.Contains(err, "exclude namespace "+namespace+" ") {
+			t.Errorf("the pod in %s: %s", namespace, err)
+		}
+	}
+	f.want(f.editWebhook("validating", "b", `"namespaceSelector":{"matchExpressions":[{"key":"kubernetes.io/metadata.name","operator":"NotIn","values":["a"]}]}`), 200, "")
+	if err := replace("a"); err != nil {
+		t.Error(err)
+	}
 }

@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -8,6 +9,7 @@ import (
 	registration "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apiserver/pkg/authentication/serviceaccount"
@@ -102,6 +104,18 @@ func (k *call) servesWebhook(pod *corev1.Pod) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// withDeadlockRemedy explains a write that a webhook in this namespace needs, and that has failed
+// on a webhook elsewhere. That one must not fail open: whoever can create workloads in this
+// namespace would get past its policy whenever it is down. An earlier verdict on the same pod
+// template is no substitute, because the webhook's rules may have changed and its mutations are lost.
+func withDeadlockRemedy(err error, namespace string) error {
+	status := asStatus(err).(*apierrors.StatusError)
+	if strings.Contains(status.ErrStatus.Message, "failed calling webhook") {
+		status.ErrStatus.Message += fmt.Sprintf("; a webhook in namespace %[1]s may need this write: if the two wait for each other, exclude namespace %[1]s in the failed webhook's namespaceSelector", namespace)
+	}
+	return status
 }
 
 func (w *webhooks) servicesIn(namespace string) (names []string) {

@@ -135,6 +135,9 @@ func (k *call) callWebhooks(ctx context.Context) error {
 	if err != nil && !strings.Contains(err.Error(), `webhook "`) { // such as a patch that does not apply
 		return naming("webhook "+names, err)
 	}
+	if err != nil && scope != "" && scope != allWebhooks {
+		return withDeadlockRemedy(err, scope)
+	}
 	return err
 }
 
