@@ -5,6 +5,10 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 func series(n int, format, separator string) string {
@@ -111,4 +115,23 @@ func TestLongCELExpressionsAreRefused(t *testing.T) {
 	f.want(f.do("POST", "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies", typeJSON, fmt.Sprintf(`{"metadata":{"name":"p"},"spec":{"validations":[{"expression":%q}],
 		"matchConstraints":{"resourceRules":[{"apiGroups":[""],"apiVersions":["v1"],"operations":["CREATE"],"resources":["pods"]}]}}}`,
 		series(501, "object.x != %d", " && "))), 422, "501 operations")
+}
+
+// An earlier release had no limit on the operations of a rule.
+func TestStoredLongCELRuleKeepsWorking(t *testing.T) {
+	f := newWidgetFixture(t)
+	stored, err := resource.Decode(f.store.View().Get(resource.CustomResourceDefinitions.Key("", "widgets.example.com")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	rule := series(600, "self != %d", " && ")
+	stored.(*apiextensionsv1.CustomResourceDefinition).Spec.Versions[0].Schema.OpenAPIV3Schema.Properties["spec"].Properties["n"] =
+		apiextensionsv1.JSONSchemaProps{Type: "integer", XValidations: apiextensionsv1.ValidationRules{{Rule: rule, Message: "is taken"}}}
+	f.change(stored)
+	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"n":599}`)), 422, "is taken")
+	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"n":600}`)), 201, "")
+	f.setInWidgetCRD(widgetSpec+"/properties/more", `{"type":"string"}`)
+	f.want(f.do("PATCH", widgetCRD+"/status", mergePatch, `{"status":{"storedVersions":["v1"]}}`), 200, "")
+	f.want(f.do("PATCH", widgetCRD, jsonPatch, string(addPatch(widgetSpec+"/properties/n/x-kubernetes-validations/0/rule", `"`+rule+` && true"`))), 422, "600 operations")
+	f.want(f.do("DELETE", widgetCRD, "", ""), 200, "")
 }
