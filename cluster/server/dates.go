@@ -16,7 +16,10 @@ import (
 // get in.
 const timeWait = 3 * time.Second
 
-var errNoTime = errors.New("this server has not learned the cluster time from a leader yet")
+var (
+	errNoTime   = errors.New("this server has not learned the cluster time from a leader yet")
+	errBadToken = errors.New("the bearer token is invalid or has expired")
+)
 
 // dated puts the cluster time into the Date header, by which agents renew their certificate and
 // their pods' tokens. It also handles client certificates that are not valid at that time.
@@ -53,21 +56,41 @@ func unavailable(w http.ResponseWriter, cause error) {
 	_, _ = w.Write(wire.FailureStatus(http.StatusServiceUnavailable, "ServiceUnavailable", cause.Error())) // if it fails, the client has gone
 }
 
-// checkAgain is for a request whose certificate was judged by this machine's clock. It reads and
-// writes no state until the cluster time has confirmed that. Status and health need neither.
+// checkAgain is for a request whose certificate or token is judged by this machine's clock. It reads
+// and writes no state until the cluster time has confirmed that. Status and health need neither.
 func (srv *instance) checkAgain(r *http.Request) (*http.Request, error) {
-	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
+	check := func(now time.Time) error { return srv.outOfDate(r, now) }
+	if srv.reliesOnToken(r) {
+		check = func(time.Time) error {
+			if _, _, ok := srv.api.ByToken(r); !ok {
+				return errBadToken
+			}
+			return nil
+		}
+		if err := check(srv.node.Now()); err != nil { // the fault may be this server's clock, so it is no 401
+			return r, fmt.Errorf("%w; %w", err, errNoTime)
+		}
+	} else if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 		return r, nil
-	}
-	if _, err := srv.verifier.Verify(r.TLS.PeerCertificates, pki.RoleServer); err == nil {
+	} else if _, err := srv.verifier.Verify(r.TLS.PeerCertificates, pki.RoleServer); err == nil {
 		return r, nil // its dates do not count
 	}
-	ctx := cluster.WithTimeCheck(r.Context(), func(now time.Time) error { return srv.outOfDate(r, now) })
+	ctx := cluster.WithTimeCheck(r.Context(), check)
 	var err error
 	if q := r.URL.Query(); q.Get("resourceVersion") != "" || q.Get("continue") != "" { // these take no read index of their own
 		err = consensus{srv.node, srv}.ReadIndex(ctx)
 	}
 	return r.WithContext(ctx), err
+}
+
+// reliesOnToken reports whether only a token of the API can authenticate a request. A join token
+// is not one.
+func (srv *instance) reliesOnToken(r *http.Request) bool {
+	if r.Header.Get("Authorization") == "" || r.URL.Path == wire.PathJoin {
+		return false
+	}
+	_, byCertificate := srv.identify(r)
+	return !byCertificate
 }
 
 // outOfDate returns why a request's certificate is refused, if only its dates are wrong.

@@ -222,3 +222,52 @@ func TestExpiredCertificateAtAServerThatIsBehind(t *testing.T) {
 		}
 	})
 }
+
+// TestTokensAtAServerWithAWrongClock: the server has no leader yet, and its own clock gives the
+// opposite verdict on the token. The leader appears while the request waits.
+func TestTokensAtAServerWithAWrongClock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := simulate(t, 1, 3, func(cfg *server.Config) { cfg.Cluster.SnapshotThreshold = 1 }) // so it knows the account at its start
+		h := s.hosts[0]
+		const maps = "/api/v1/namespaces/default/configmaps"
+		time.Sleep(time.Second) // for the default service account
+		s.must(s.send(t.Context(), h, "POST", "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings",
+			`{"metadata":{"name":"robot"},"roleRef":{"kind":"ClusterRole","name":"edit"},"subjects":[{"kind":"ServiceAccount","namespace":"default","name":"default"}]}`), http.StatusCreated)
+		issue := func() string {
+			var issued authenticationv1.TokenRequest
+			r := s.must(s.send(t.Context(), h, "POST", "/api/v1/namespaces/default/serviceaccounts/default/token", `{"spec":{}}`), http.StatusCreated)
+			s.check(json.Unmarshal([]byte(r.text), &issued))
+			return issued.Status.Token
+		}
+		const now = 5 * time.Hour
+		expired := issue()
+		setClocks(now, s.hosts...)
+		s.wantDates(now)
+		valid := issue()
+		for _, c := range []struct {
+			clock                     time.Duration
+			token, method, path, body string
+			later                     int
+		}{
+			{0, expired, "GET", maps, "", http.StatusUnauthorized},
+			{0, expired, "GET", maps + "?resourceVersion=1", "", http.StatusUnauthorized},
+			{0, expired, "POST", maps, `{"metadata":{"name":"late"}}`, http.StatusUnauthorized},
+			{2 * now, valid, "GET", maps, "", http.StatusOK},
+		} {
+			for _, each := range s.hosts {
+				s.crash(each)
+			}
+			setClocks(c.clock, h)
+			s.restart(h)
+			s.poll("its status needs no leader", func() error { return s.send(t.Context(), h, "GET", wire.PathStatus, "").want(http.StatusOK) })
+			s.heal()
+			replied := s.kubectl(h, now, c.token, c.method, c.path, c.body)
+			if replied.code != http.StatusServiceUnavailable || !strings.Contains(replied.text, "expired") {
+				t.Errorf("%s %s: %d %s %v", c.method, c.path, replied.code, replied.text, replied.err)
+			}
+			s.wantDates(now)
+			s.must(s.kubectl(h, now, c.token, c.method, c.path, c.body), c.later)
+		}
+	})
+}
