@@ -3,6 +3,7 @@ package port
 import (
 	"crypto/x509"
 	"errors"
+	"time"
 
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -29,6 +30,18 @@ func (p *Port) checkRevoked(id pki.Identity, cert *x509.Certificate) error {
 func (p *Port) CloseRevoked(node string) (closed int) {
 	for _, g := range p.entrance.agents(node) {
 		if p.checkRevoked(*g.identity, g.cert) != nil {
+			_ = g.Close() // its owner notices that the connection is closed
+			closed++
+		}
+	}
+	return closed
+}
+
+// CloseOutOfDate closes the connections of agents whose certificate has expired or not begun at
+// that time, and returns how many.
+func (p *Port) CloseOutOfDate(now time.Time) (closed int) {
+	for _, g := range p.entrance.agents("") {
+		if now.Before(g.cert.NotBefore) || now.After(g.cert.NotAfter) {
 			_ = g.Close() // its owner notices that the connection is closed
 			closed++
 		}

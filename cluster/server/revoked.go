@@ -45,11 +45,40 @@ func (srv *instance) nodeKeyGood(ctx context.Context, node string, cert *x509.Ce
 // closeRevoked closes the connections of agents as their revocations are applied, until the
 // server stops.
 func (srv *instance) closeRevoked() {
+	srv.followEvents(fsm.ReservationResource, func() { srv.closeRevokedOf("") }, func(key fsm.Key) {
+		if node, ok := join.ReservedNode(key); ok {
+			srv.closeRevokedOf(node)
+		}
+	})
+}
+
+// closeOutOfDate closes the connections of agents whose certificate a step of the cluster time has
+// made invalid, until the server stops. They connect again, learn the time from the refusal and
+// renew. An idle agent would otherwise learn it only at its next heartbeat.
+func (srv *instance) closeOutOfDate() {
+	sweep := func() {
+		if !srv.node.KnowsTime() {
+			return
+		}
+		if n := srv.port.CloseOutOfDate(srv.node.Now()); n > 0 {
+			srv.logger.Info("closed the connections of agent certificates that are not valid at the cluster time", "connections", n)
+		}
+	}
+	srv.followEvents(fsm.StepsKey.Resource, sweep, func(key fsm.Key) {
+		if key == fsm.StepsKey {
+			sweep()
+		}
+	})
+}
+
+// followEvents calls changed for each event of a resource, and possibly for others, until the
+// server stops. It calls sweep at first, and whenever it has missed events.
+func (srv *instance) followEvents(resource string, sweep func(), changed func(fsm.Key)) {
 	for {
 		cursor, err := srv.store.Cursor(srv.store.View().Revision())
-		srv.closeRevokedOf("") // what happened before the cursor
+		sweep() // what happened before the cursor
 		if err == nil {
-			err = srv.followRevocations(cursor)
+			err = srv.followCursor(cursor, resource, changed)
 		}
 		if err == nil {
 			return
@@ -63,11 +92,11 @@ func (srv *instance) closeRevoked() {
 	}
 }
 
-// followRevocations returns nil when the server stops, or the error that ends the cursor.
-func (srv *instance) followRevocations(cursor *fsm.Cursor) error {
+// followCursor returns nil when the server stops, or the error that ends the cursor.
+func (srv *instance) followCursor(cursor *fsm.Cursor, resource string, changed func(fsm.Key)) error {
 	for srv.store.Err() == nil {
 		select {
-		case <-cursor.Ready(fsm.ReservationResource):
+		case <-cursor.Ready(resource):
 		case <-srv.stopCh:
 			return nil
 		}
@@ -76,9 +105,7 @@ func (srv *instance) followRevocations(cursor *fsm.Cursor) error {
 			return err
 		}
 		for _, e := range events {
-			if node, ok := join.ReservedNode(e.Object.Key); ok {
-				srv.closeRevokedOf(node)
-			}
+			changed(e.Object.Key)
 		}
 	}
 	return srv.store.Err()
