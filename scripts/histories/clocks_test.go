@@ -245,6 +245,7 @@ func TestTokensAtAServerWithAWrongClock(t *testing.T) {
 		setClocks(now, s.hosts...)
 		s.wantDates(now)
 		valid := issue()
+		time.Sleep(2 * time.Minute) // for the snapshot
 		for _, c := range []struct {
 			clock                     time.Duration
 			token, method, path, body string
