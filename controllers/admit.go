@@ -25,12 +25,14 @@ var askedKinds = []string{resPods, resClaims, resJobs, resReplicaSets}
 // key is planned again in the same world, where the planner finds the denial and does without the
 // object: so a Job still counts its finished pods.
 type admitter struct {
-	ctx   context.Context
-	chain *admission.Chain
-	w     *world
-	// exempt: see controller.exempt.
+	ctx     context.Context
+	chain   *admission.Chain
+	w       *world
 	exempt  bool
 	reviews *reviews
+
+	// charged are the quota batches among the admitted chains.
+	charged quotaBatches
 
 	out      *plan
 	batches  map[string]quotaBatch // by namespace
@@ -38,8 +40,13 @@ type admitter struct {
 	reported fsm.Key
 }
 
+// newAdmitter returns the admitter of one pass. With exempt, its plan method admits everything.
+func newAdmitter(ctx context.Context, chain *admission.Chain, w *world, reviews *reviews, exempt bool) *admitter {
+	return &admitter{ctx: ctx, chain: chain, w: w, exempt: exempt, reviews: reviews}
+}
+
 // plan returns what the planner decides, as far as it is admitted.
-func (a *admitter) plan(planner func(*world) (*plan, error)) (*plan, error) {
+func (a *admitter) plan(planner plannerFunc) (*plan, error) {
 	p, err := planner(a.w)
 	if err != nil || a.exempt {
 		return p, err
@@ -48,7 +55,7 @@ func (a *admitter) plan(planner func(*world) (*plan, error)) (*plan, error) {
 }
 
 // admit makes the chains of a plan from its drafts.
-func (a *admitter) admit(p *plan, planner func(*world) (*plan, error)) error {
+func (a *admitter) admit(p *plan, planner plannerFunc) error {
 	a.out = p
 	drafts := p.drafts
 	p.chains, p.drafts = nil, nil
@@ -70,7 +77,7 @@ func (a *admitter) admit(p *plan, planner func(*world) (*plan, error)) error {
 		a.admitAll(more.drafts)
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(a.batches)) {
-		if err := p.addBatch(a.batches[namespace]); err != nil {
+		if err := a.addBatch(a.batches[namespace]); err != nil {
 			return err
 		}
 	}
@@ -147,7 +154,7 @@ func (a *admitter) admitDraft(d draft) {
 
 // nearlyFull: owners share no command, so that plan.fit can judge each.
 func (a *admitter) nearlyFull() bool {
-	limit := a.w.config.maxStateBytes()
+	limit := maxStateBytes(a.w.config)
 	return limit > 0 && limit-a.w.view.Size() < 2*quotaBatchBytes
 }
 
@@ -230,10 +237,7 @@ func (a *admitter) deny(d draft, obj object, err error) {
 			key = siblings(pod)
 		}
 	}
-	if a.w.denials == nil {
-		a.w.denials = map[fsm.Key]error{}
-	}
-	a.w.denials[key] = denial{err}
+	a.w.deny(key, err)
 	a.replan = append(a.replan, d.keys...)
 }
 
@@ -280,6 +284,14 @@ func siblings(pod *corev1.Pod) fsm.Key {
 type denial struct{ error }
 
 func isDenial(err error) bool { return errors.As(err, &denial{}) }
+
+// deny records that admission has rejected the write of a key.
+func (w *world) deny(key fsm.Key, err error) {
+	if w.denials == nil {
+		w.denials = map[fsm.Key]error{}
+	}
+	w.denials[key] = denial{err}
+}
 
 // denied returns why admission has refused this new object in an earlier plan, or nil.
 func (w *world) denied(obj object) error {

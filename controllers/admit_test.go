@@ -17,8 +17,8 @@ import (
 )
 
 // admitted calls a planner as the runner does.
-func admitted(planner func(*world) (*plan, error), w *world) (*plan, error) {
-	return (&admitter{ctx: context.Background(), chain: admission.New(admission.Config{Decoder: w.decoder}), w: w}).plan(planner)
+func admitted(planner plannerFunc, w *world) (*plan, error) {
+	return newAdmitter(context.Background(), admission.New(admission.Config{Decoder: w.decoder}), w, nil, false).plan(planner)
 }
 
 func TestCountQuotasHoldForEveryKind(t *testing.T) {
@@ -54,14 +54,13 @@ func TestConflictingOwnerLeavesTheQuotaBatch(t *testing.T) {
 		for i := range 5 {
 			create(c, testReplicaSet(fmt.Sprint("web-", i), 2))
 		}
-		runners := c.runners()
-		r := runners[slices.IndexFunc(runners, func(r *runner) bool { return r.name == "replication" })]
-		propose := r.g.Propose
-		r.g.Propose = func(ctx context.Context, command fsm.Command) (fsm.Result, error) {
+		env := c.env()
+		r := newRunner(env, replicationController(env.Config))
+		env.Propose = func(ctx context.Context, command fsm.Command) (fsm.Result, error) {
 			edit(c, testReplicaSet("web-0", 0), func(s *appsv1.ReplicaSet) { s.Spec.MinReadySeconds++ })
-			return propose(ctx, command)
+			return c.propose(ctx, command)
 		}
-		if err := r.pass(t.Context(), r.g.current(r.world), []fsm.Key{everything}, &reconcileResult{}); err != nil {
+		if err := r.pass(t.Context(), r.current(), []fsm.Key{everything}, &reconcileResult{}); err != nil {
 			t.Fatal(err)
 		}
 		if used := read(c, q).Status.Used.Pods().Value(); len(c.pods("")) != 8 || used != 8 {

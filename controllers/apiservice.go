@@ -40,55 +40,64 @@ type Aggregator interface {
 	Get(ctx context.Context, gv schema.GroupVersion, path string, query url.Values, into any) error
 }
 
-// extensions is what a pass has gathered about extension API servers.
-type extensions struct {
-	frontProxyCA string
-	availability map[types.UID]apiregistrationv1.APIServiceCondition // nil without an Aggregator
-	awaited      map[string][]string                                 // by terminating namespace
-	metrics      map[metricQuery]*metricResult
+// availabilityProber probes the extension API servers.
+type availabilityProber interface {
+	// Availability returns the latest results without blocking.
+	Availability() probeResults
 }
 
-func gatherAvailability(_ context.Context, g *generation, w *world) {
-	if g.Aggregator != nil {
-		w.extensions.availability = g.Aggregator.Availability()
+// probeResults has the Available condition of each APIService that was probed.
+type probeResults = map[types.UID]apiregistrationv1.APIServiceCondition
+
+// apiServiceState is the controller's state during one term.
+type apiServiceState struct {
+	prober   availabilityProber // may be nil
+	reworded time.Time          // when a message alone was last rewritten; see messageInterval
+}
+
+func (st *apiServiceState) gather(_ context.Context, w *world) {
+	if st.prober != nil {
+		w.gathered = st.prober.Availability()
 	}
 }
 
-func pollAvailability(g *generation) string {
-	if g.Aggregator == nil {
+func (st *apiServiceState) poll() string {
+	if st.prober == nil {
 		return ""
 	}
-	return fmt.Sprint(g.Aggregator.Availability())
+	return fmt.Sprint(st.prober.Availability())
 }
 
-// gatherAwaited has extensions empty the terminating namespaces whose pods are gone.
-func gatherAwaited(_ context.Context, g *generation, w *world) {
-	if g.Aggregator == nil {
-		return
-	}
-	w.extensions.awaited = map[string][]string{}
-	for key := range w.keys(&plan{}, resNamespaces) {
-		if ns := w.view.Get(key); ns != nil && ns.Deleting && w.view.Count(resPods, key.Name) == 0 {
-			w.extensions.awaited[key.Name] = g.Aggregator.EmptyNamespace(key.Name, types.UID(ns.UID))
-		}
+// apiServiceController returns the APIService controller. Without a prober it does nothing.
+func apiServiceController(c *Config, prober availabilityProber) controller {
+	st := &apiServiceState{prober: prober}
+	return controller{
+		name:   "api services",
+		period: c.NamespacePeriod,
+		kinds:  []string{resAPIServices, resDefinitions, fsm.ReservationResource},
+		kicks:  kicksOnLevel,
+		exempt: true,
+		poll:   st.poll,
+		gather: st.gather,
+		plan:   st.plan,
 	}
 }
 
-// planAPIServices writes the Available conditions, and keeps a local APIService for each group
+// plan writes the Available conditions, and keeps a local APIService for each group
 // version that the cluster serves itself.
-func planAPIServices(w *world) (*plan, error) {
-	p := &plan{}
-	if w.extensions.availability == nil || w.view.Level() < fsm.LevelExtensions {
+func (st *apiServiceState) plan(w *world) (*plan, error) {
+	p, availability := &plan{}, gatheredAs[probeResults](w)
+	if availability == nil || w.view.Level() < fsm.LevelExtensions {
 		return p, nil
 	}
 	services, err := list[*apiregistrationv1.APIService](w, resAPIServices, "")
 	if err != nil {
 		return nil, err
 	}
-	local, m := w.localAPIServices(), w.recall()
-	rewords := w.now.Sub(m.reworded).Abs() >= messageInterval
+	local := w.localAPIServices()
+	rewords := w.now.Sub(st.reworded).Abs() >= messageInterval
 	for _, s := range services {
-		wanted, known := w.extensions.availability[s.UID]
+		wanted, known := availability[s.UID]
 		if s.Spec.Service == nil {
 			gv := schema.GroupVersion{Group: s.Spec.Group, Version: s.Spec.Version}
 			wanted, known = localCondition(local[s.Name] != nil || gv == resource.NodeMetrics.GVK.GroupVersion()), true
@@ -100,7 +109,7 @@ func planAPIServices(w *world) (*plan, error) {
 		case old == nil || old.Status != wanted.Status || old.Reason != wanted.Reason:
 			p.add((&change{}).update(s, w.withAvailability(s, wanted)))
 		case old.Message != wanted.Message && rewords:
-			m.reworded = w.now
+			st.reworded = w.now
 			p.add((&change{}).update(s, w.withAvailability(s, wanted)))
 		}
 		delete(local, s.Name)

@@ -14,7 +14,6 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	"sigs.k8s.io/yaml"
 
@@ -28,19 +27,11 @@ func (c *testCluster) allowExtensions() {
 	}
 }
 
-// settleWith settles a planner that has gathered e.
-func (c *testCluster) settleWith(e extensions, planner func(*world) (*plan, error)) {
-	c.t.Helper()
-	c.settle(func(w *world) (*plan, error) {
-		w.extensions = e
-		return planner(w)
-	})
-}
-
 func TestAPIServiceConditions(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
-		e := extensions{availability: map[types.UID]apiregistrationv1.APIServiceCondition{}}
-		if c.settleWith(e, planAPIServices); c.store.View().Count(resAPIServices, "") > 0 {
+		probed := probeResults{}
+		planner := func() plannerFunc { return gathering(probed, (&apiServiceState{}).plan) }
+		if c.settleNew(planner); c.store.View().Count(resAPIServices, "") > 0 {
 			t.Fatal("APIServices were created before all servers know them")
 		}
 		c.allowExtensions()
@@ -52,7 +43,7 @@ func TestAPIServiceConditions(t *testing.T) {
 		remote, stale := named("v1.example.com"), named("v1.gone.example.com")
 		remote.Spec.Service, stale.Labels = &apiregistrationv1.ServiceReference{Namespace: "default", Name: "api"}, map[string]string{labelAutoManaged: "true"}
 		remote, stale = create(c, remote), create(c, stale)
-		c.settleWith(e, planAPIServices)
+		c.settleNew(planner)
 		if !c.exists(named("v1.apps")) || !c.exists(named("v1.")) || c.exists(named("v1beta1.metrics.k8s.io")) || c.exists(stale) {
 			t.Error("wrong set of local APIServices")
 		}
@@ -60,8 +51,8 @@ func TestAPIServiceConditions(t *testing.T) {
 			t.Errorf("a condition without a probe: %v", got)
 		}
 		for _, status := range []apiregistrationv1.ConditionStatus{"True", "False", "True"} {
-			e.availability[remote.UID] = apiregistrationv1.APIServiceCondition{Type: apiregistrationv1.Available, Status: status}
-			c.settleWith(e, planAPIServices)
+			probed[remote.UID] = apiregistrationv1.APIServiceCondition{Type: apiregistrationv1.Available, Status: status}
+			c.settleNew(planner)
 			if got := read(c, remote).Status.Conditions; len(got) != 1 || got[0].Status != status {
 				t.Errorf("%v, want %s", got, status)
 			}
@@ -74,7 +65,7 @@ func TestNamespaceWaitsForExtensions(t *testing.T) {
 		ns := create(c, testNamespace("team"))
 		config := create(c, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "team", Name: "a"}})
 		edit(c, ns, func(n *corev1.Namespace) { n.Status.Phase = corev1.NamespaceTerminating })
-		c.settleWith(extensions{awaited: map[string][]string{"team": {"APIService v1.example.com: busy"}}}, planNamespaces)
+		c.settle(gathering(extensionContent{"team": {"APIService v1.example.com: busy"}}, planNamespaces))
 		if got := fmt.Sprint(read(c, ns).Status.Conditions); c.exists(config) || !strings.Contains(got, "v1.example.com: busy") {
 			t.Errorf("ConfigMap exists: %v; conditions: %s", c.exists(config), got)
 		}
@@ -86,13 +77,13 @@ func TestNamespaceWaitsForExtensions(t *testing.T) {
 
 func TestExtensionAuthIsRestored(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
-		e := extensions{frontProxyCA: "front"}
-		c.settleWith(e, planBootstrap)
+		planner := gathering(serverInfo{frontProxyCA: "front"}, planBootstrap)
+		c.settle(planner)
 		config := read(c, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: extensionAuth}})
 		role := read(c, &rbacv1.Role{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: extensionAuthReader}})
 		edit(c, config, func(m *corev1.ConfigMap) { m.Data["requestheader-client-ca-file"] += " and mine" })
 		edit(c, role, func(r *rbacv1.Role) { r.Rules = nil })
-		c.settleWith(e, planBootstrap)
+		c.settle(planner)
 		if ca, rules := read(c, config).Data["requestheader-client-ca-file"], read(c, role).Rules; ca != "front" || len(rules) == 0 {
 			t.Errorf("CA %q, rules %v", ca, rules)
 		}
@@ -141,7 +132,6 @@ func TestFlowSchemaDangles(t *testing.T) {
 
 // testAdapter responds to one URL with items. Without items, it hangs.
 type testAdapter struct {
-	Aggregator
 	url, items string
 }
 
@@ -193,11 +183,10 @@ func TestAutoscalerFollowsAdapters(t *testing.T) {
 			for i, pod := range s.activePods("default") {
 				tt.items = strings.ReplaceAll(tt.items, fmt.Sprint("POD", i), "describedObject: {name: "+pod.Name+"}")
 			}
-			g := &generation{Deps: s.deps()}
-			g.Aggregator = testAdapter{url: tt.url, items: tt.items}
+			sources := metricSources{Adapter: testAdapter{url: tt.url, items: tt.items}, Index: s.indexed, Logger: quiet()}
 			s.plan(func(w *world) (*plan, error) {
-				gatherMetrics(context.Background(), g, w)
-				return planAutoscalers(w)
+				sources.gather(context.Background(), w)
+				return s.state.plan(w)
 			})
 			hpa := read(s.testCluster, s.hpa)
 			shown := fmt.Sprint(resource.ForObject(hpa).Row(hpa, time.Now()), hpa.Status.Conditions)

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -24,7 +25,6 @@ const csiPrefix = "kubernetes.io/csi/"
 // the unit of planning.
 type csiVolume struct {
 	*storage
-	plan        *plan
 	name        string // see index.CSIVolumeName
 	driver      string
 	handle      string
@@ -32,6 +32,10 @@ type csiVolume struct {
 	attachments []*storagev1.VolumeAttachment
 	grants      []mountGrant
 	usersOn     map[string][]volumeUser // by node
+
+	// Only reconcile needs these.
+	plan     *plan
+	needAges map[fsm.Key]bool
 }
 
 // volumeUser is a pod that has a node and has not finished.
@@ -40,17 +44,40 @@ type volumeUser struct {
 	source *corev1.PersistentVolume
 }
 
-// planAttachments creates a VolumeAttachment for each node whose pods need a CSI volume, and
+// attachController returns the attach/detach controller.
+func attachController(c *Config, gatherAges gatherFunc) controller {
+	st := &attachState{gatherAges: gatherAges, needAges: map[fsm.Key]bool{}}
+	return controller{
+		name:    "attach",
+		period:  c.ReplicationPeriod,
+		kinds:   []string{resAttachments, resVolumes, resClaims, resPods, resNodes, resCSIDrivers},
+		affects: affectsAttachments,
+		sweeps:  []string{resVolumes, resAttachments, resNodes},
+		exempt:  true,
+		gather:  st.gather,
+		plan:    st.plan,
+	}
+}
+
+// attachState is the controller's state during one term.
+type attachState struct {
+	gatherAges gatherFunc
+	needAges   map[fsm.Key]bool // keys whose next pass needs heartbeat ages; see csiVolume.haveAges
+}
+
+// plan creates a VolumeAttachment for each node whose pods need a CSI volume, and
 // deletes it when nothing there can write to the volume. The driver's external-attacher carries
 // out both, and keeps the object with a finalizer until the volume is detached. A single-node
 // volume of a driver without attachments gets a mountGrant instead.
-func planAttachments(w *world) (*plan, error) {
+func (st *attachState) plan(w *world) (*plan, error) {
 	p, s := &plan{}, newStorage(w)
 	planned := map[string]bool{"": true}
 	once := func(name string) {
 		if !planned[name] {
 			planned[name] = true
-			s.csiVolume(p, name).reconcile()
+			v := s.csiVolume(name)
+			v.plan, v.needAges = p, st.needAges
+			v.reconcile()
 		}
 	}
 	for key := range w.keys(p, resVolumes) {
@@ -72,11 +99,11 @@ func (w *world) attachedVolume(a *storagev1.VolumeAttachment) string {
 	if name := a.Annotations[index.AnnotationAttachedVolume]; name != "" {
 		return name
 	}
-	return index.CSIVolumeName(lookup[*corev1.PersistentVolume](w, resVolumes, "", value(a.Spec.Source.PersistentVolumeName, "")))
+	return index.CSIVolumeName(lookup[*corev1.PersistentVolume](w, resVolumes, "", ptr.Deref(a.Spec.Source.PersistentVolumeName, "")))
 }
 
-func (s *storage) csiVolume(p *plan, name string) *csiVolume {
-	v := &csiVolume{storage: s, plan: p, name: name, usersOn: map[string][]volumeUser{},
+func (s *storage) csiVolume(name string) *csiVolume {
+	v := &csiVolume{storage: s, name: name, usersOn: map[string][]volumeUser{},
 		sources:     s.volumes(index.OfCSIVolume(resVolumes, name)),
 		attachments: find[*storagev1.VolumeAttachment](s.world, index.OfCSIVolume(resAttachments, name))}
 	v.driver, v.handle, _ = strings.Cut(strings.TrimPrefix(name, csiPrefix), "^")
@@ -104,7 +131,7 @@ func (s *storage) csiVolume(p *plan, name string) *csiVolume {
 // attaches is true for a driver without a CSIDriver, as in Kubernetes.
 func (s *storage) attaches(driver string) bool {
 	d := s.csiDriver(driver)
-	return d == nil || value(d.Spec.AttachRequired, true)
+	return d == nil || ptr.Deref(d.Spec.AttachRequired, true)
 }
 
 func (v *csiVolume) attachRequired() bool { return v.attaches(v.driver) }

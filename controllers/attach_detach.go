@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
@@ -77,7 +78,7 @@ func (v *csiVolume) writersOn(a nodeAccess) (w writers) {
 		if reliable && !hasRunningContainer(u.pod) {
 			continue
 		}
-		if value(u.pod.DeletionGracePeriodSeconds, 0) > 0 { // else only a finalizer keeps it
+		if ptr.Deref(u.pod.DeletionGracePeriodSeconds, 0) > 0 { // else only a finalizer keeps it
 			lease := resource.FenceAfter(u.pod)
 			w.lease, w.unfenced = max(w.lease, lease), w.unfenced || lease == 0
 		}
@@ -168,23 +169,20 @@ func (w *world) isCurrentEpoch(epoch string) bool {
 // haveAges reports whether this pass knows the heartbeat ages, and requests them for the next
 // pass over the volume.
 func (v *csiVolume) haveAges() bool {
-	m := v.recall()
-	if m.needAges == nil {
-		m.needAges = map[fsm.Key]bool{}
-	}
-	if m.needAges[v.plan.current[0]] = true; v.ages == nil {
+	if v.needAges[v.plan.current[0]] = true; v.ages == nil {
 		v.plan.again(conflictWait)
 	}
 	return v.ages != nil
 }
 
-// gatherRequestedAges spares ordinary passes the round trip to a quorum.
-func gatherRequestedAges(ctx context.Context, g *generation, w *world) {
-	before := len(w.memory.needAges)
+// gather collects heartbeat ages only for keys that have requested them. That spares
+// ordinary passes the round trip to a quorum.
+func (st *attachState) gather(ctx context.Context, w *world) {
+	before := len(st.needAges)
 	for _, key := range w.scope {
-		delete(w.memory.needAges, key)
+		delete(st.needAges, key)
 	}
-	if len(w.memory.needAges) < before {
-		gatherAges(ctx, g, w)
+	if len(st.needAges) < before {
+		st.gatherAges(ctx, w)
 	}
 }

@@ -163,7 +163,7 @@ func (m *attachModel) step(n int) {
 	case dice < 22:
 		m.elapse(time.Duration(m.IntN(50)) * time.Second)
 	case dice < 38:
-		p, err := planAttachments(m.world())
+		p, err := newAttachPlanner()(m.world())
 		if err != nil {
 			m.t.Fatal(err)
 		}
@@ -234,7 +234,7 @@ func TestAttachNeverHasTwoWriters(t *testing.T) {
 						}
 					}
 					m.elapse(10 * time.Second)
-					c.settle(planAttachments)
+					c.settleNew(newAttachPlanner)
 					c.attacher()
 					m.checkSafety()
 				}

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -77,7 +78,7 @@ func (v *csiVolume) reportForcedDetach(c *change, a nodeAccess, off bool) {
 
 // subject is the object for events about an attachment: its PersistentVolume, which lasts longer.
 func (v *csiVolume) subject(a *storagev1.VolumeAttachment) object {
-	if source := v.volume(value(a.Spec.Source.PersistentVolumeName, "")); source != nil {
+	if source := v.volume(ptr.Deref(a.Spec.Source.PersistentVolumeName, "")); source != nil {
 		return source
 	}
 	return a
@@ -100,7 +101,7 @@ func (s *storage) listAttached(p *plan, key fsm.Key) {
 		if listed = append(listed, entry); slices.Contains(node.Status.VolumesAttached, entry) {
 			continue
 		}
-		for _, u := range s.csiVolume(p, string(entry.Name)).activeOn(node.Name) {
+		for _, u := range s.csiVolume(string(entry.Name)).activeOn(node.Name) {
 			c := &change{}
 			s.tell(c, u.pod, report{source: attachSource, reason: "SuccessfulAttachVolume", message: fmt.Sprintf("AttachVolume.Attach succeeded for volume %q", u.source.Name)})
 			events = append(events, c)

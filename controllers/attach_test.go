@@ -29,11 +29,13 @@ type csiCluster struct {
 	*testCluster
 	loops  []*runner
 	driver driverKind
+	// askQuorum gathers the heartbeat ages.
+	askQuorum gatherFunc
 }
 
 func withCSI(t *testing.T, test func(c *csiCluster)) {
 	bubble(t, func(_ *testing.T, base *testCluster) {
-		c := &csiCluster{testCluster: base}
+		c := &csiCluster{testCluster: base, askQuorum: base.gatherAges}
 		c.addNode("w1")
 		c.addNode("w2")
 		c.newLeader()
@@ -60,11 +62,22 @@ func (c *csiCluster) addDriver(spec storagev1.CSIDriverSpec) {
 	create(c.testCluster, &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: testDriver}, Spec: spec})
 }
 
+func newAttachPlanner() plannerFunc { return attachController(new(DefaultConfig()), nil).plan }
+
+// controllers returns those that act on volumes, with new state.
+func (c *csiCluster) controllers() []controller {
+	cfg, gatherAges := &c.config, func(ctx context.Context, w *world) { c.askQuorum(ctx, w) }
+	return []controller{schedulingController(cfg), storageController(cfg), attachController(cfg, gatherAges), garbageController(cfg)}
+}
+
 func (c *csiCluster) newLeader() {
-	c.loops = slices.DeleteFunc(c.runners(), func(r *runner) bool {
+	env := c.env()
+	c.loops = nil
+	for _, controller := range c.controllers() {
+		r := newRunner(env, controller)
 		withoutTicks(r)
-		return !slices.Contains([]string{"attach", "storage", "scheduler", "garbage"}, r.name)
-	})
+		c.loops = append(c.loops, r)
+	}
 }
 
 // work runs the controllers until they rest. A full plan must then find nothing that they missed.
@@ -72,9 +85,9 @@ func (c *csiCluster) work() {
 	c.t.Helper()
 	c.drain(c.loops)
 	c.drain(c.loops) // with heartbeat ages
-	for _, r := range c.loops {
-		if left := decisions(c.t.(*testing.T), r.plan, *c.world()); len(left) > 0 {
-			c.t.Fatalf("%s has missed %v", r.name, left)
+	for _, controller := range c.controllers() {
+		if left := decisions(c.t.(*testing.T), controller.plan, *c.world()); len(left) > 0 {
+			c.t.Fatalf("%s has missed %v", controller.name, left)
 		}
 	}
 }
@@ -184,10 +197,7 @@ func withWriter(t *testing.T, lease string, test func(c *csiCluster, pod *corev1
 
 func TestAttachmentFollowsItsPod(t *testing.T) {
 	withWriter(t, "", func(c *csiCluster, pod *corev1.Pod) {
-		c.loops[0].g.Ages = func(context.Context) (map[string]time.Duration, error) {
-			c.t.Error("an ordinary detach has asked a quorum for heartbeats")
-			return nil, nil
-		}
+		c.askQuorum = func(context.Context, *world) { c.t.Error("an ordinary detach has asked a quorum for heartbeats") }
 		// printf datadisk.example.comw1 | sha256sum
 		if a := c.attachments()[0]; a.Name != "csi-95bf0c61a51cb81df2933e42bbf9f8c2035ff24e9eec578271c8ac212b05ba80" || a.Spec.Attacher != testDriver || *a.Spec.Source.PersistentVolumeName != "data" {
 			c.t.Errorf("attachment %+v", a)
@@ -327,7 +337,7 @@ func TestDetachLosesToANodeThatReturns(t *testing.T) {
 		edit(c.testCluster, testNode("w1"), asUnreachable)
 		c.forceDelete(pod)
 		time.Sleep(time.Hour)
-		p, err := planAttachments(c.world())
+		p, err := newAttachPlanner()(c.world())
 		if err != nil || len(p.commands()) != 1 {
 			c.t.Fatalf("planned %v, %v", p, err)
 		}

@@ -13,8 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // scaledBy is the source of events about autoscalers.
@@ -26,6 +28,7 @@ const rivalsNamed = 5
 // autoscaler is one pass over a HorizontalPodAutoscaler.
 type autoscaler struct {
 	*world
+	measurements
 	read *autoscalingv2.HorizontalPodAutoscaler // as it is in the view
 	next *autoscalingv2.HorizontalPodAutoscaler // as it will be
 	// target is what it scales; if there is none, missing says why.
@@ -42,10 +45,27 @@ type autoscaler struct {
 	troubles []report
 }
 
-// planAutoscalers gives the targets of autoscalers as many replicas as their usage asks
+// autoscalerController returns the HorizontalPodAutoscaler controller.
+func autoscalerController(c *Config, sources metricSources) controller {
+	return controller{
+		name:   "autoscaler",
+		period: c.AutoscalerPeriod,
+		steady: true,
+		kinds:  []string{},
+		gather: sources.gather,
+		plan:   (&autoscalerState{}).plan,
+	}
+}
+
+// autoscalerState is the controller's state during one term.
+type autoscalerState struct {
+	scaling map[historyKey]*scalingHistory
+}
+
+// plan gives the targets of autoscalers as many replicas as their usage asks
 // for. The numbers come with the world: agents have measured them for this pass, and they
 // are never put into the log as such.
-func planAutoscalers(w *world) (*plan, error) {
+func (st *autoscalerState) plan(w *world) (*plan, error) {
 	all, err := w.autoscalers()
 	if err != nil {
 		return nil, err
@@ -56,7 +76,7 @@ func planAutoscalers(w *world) (*plan, error) {
 			rivals[a.target.GetUID()] = append(rivals[a.target.GetUID()], a.read.Namespace+"/"+a.read.Name)
 		}
 	}
-	p, m := &plan{}, w.recall()
+	p := &plan{}
 	histories := map[historyKey]*scalingHistory{}
 	for _, a := range all {
 		if a.target != nil {
@@ -65,7 +85,7 @@ func planAutoscalers(w *world) (*plan, error) {
 			}
 			a.rivals = rivals[a.target.GetUID()]
 			key := historyKey{a.read.UID, a.target.GetUID()}
-			if a.history = m.scaling[key]; a.history == nil {
+			if a.history = st.scaling[key]; a.history == nil {
 				a.history = newScalingHistory(w.now, a.have, a.read.Status.LastScaleTime)
 			}
 			a.history.confirm(a.read.Status.LastScaleTime)
@@ -76,7 +96,7 @@ func planAutoscalers(w *world) (*plan, error) {
 			p.add(w.trouble(a.read, r))
 		}
 	}
-	m.scaling = histories
+	st.scaling = histories
 	return p, nil
 }
 
@@ -92,7 +112,7 @@ func (w *world) autoscalers() ([]*autoscaler, error) {
 		if r.DeletionTimestamp != nil {
 			continue
 		}
-		a := &autoscaler{world: w, read: r, next: r.DeepCopy()}
+		a := &autoscaler{world: w, measurements: gatheredAs[measurements](w), read: r, next: r.DeepCopy()}
 		if a.missing = a.findTarget(); a.missing == nil && a.selector != nil {
 			a.pods = selected[*corev1.Pod](w, resPods, r.Namespace, a.selector)
 		} else if a.missing == nil {
@@ -183,7 +203,7 @@ func (a *autoscaler) rescale(c *change, size int32, reason string) {
 // number than now. The conditions tell more.
 func (a *autoscaler) decide() (size int32, reason string) {
 	s := &a.next.Spec
-	least := value(s.MinReplicas, 1)
+	least := ptr.Deref(s.MinReplicas, 1)
 	if a.missing != nil {
 		a.unable("FailedGetScale", fmt.Sprintf("the HPA controller was unable to get the target's current scale: %v", a.missing))
 		return 0, ""
@@ -214,10 +234,10 @@ func (a *autoscaler) decide() (size int32, reason string) {
 
 // gatherUsage asks the agents of those nodes that have pods of autoscalers. What a node
 // does not answer is missing, and the planner is careful then.
-func gatherUsage(ctx context.Context, g *generation, w *world) {
-	all, err := g.current(*w).autoscalers()
-	if err != nil || g.Usage == nil {
-		return // the planner finds the same error
+func (s metricSources) gatherUsage(ctx context.Context, w *world) map[string]*wire.Usage {
+	all, err := w.at(s.Index.Current()).autoscalers()
+	if err != nil || s.Usage == nil {
+		return nil // the planner finds the same error
 	}
 	nodes, seen := map[string]bool{}, map[types.UID]bool{}
 	for _, a := range all {
@@ -232,9 +252,11 @@ func gatherUsage(ctx context.Context, g *generation, w *world) {
 		}
 	}
 	if len(nodes) == 0 {
-		return
+		return nil
 	}
-	if w.usage, err = g.Usage(ctx, slices.Sorted(maps.Keys(nodes))); err != nil && ctx.Err() == nil {
-		g.Logger.Debug("resource metrics of some nodes are unavailable", "error", err)
+	usage, err := s.Usage(ctx, slices.Sorted(maps.Keys(nodes)))
+	if err != nil && ctx.Err() == nil {
+		s.Logger.Debug("resource metrics of some nodes are unavailable", "error", err)
 	}
+	return usage
 }

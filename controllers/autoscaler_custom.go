@@ -49,7 +49,7 @@ func (a *autoscaler) evaluate(m *autoscalingv2.MetricSpec) (size int32, status a
 // sum under "".
 func (a *autoscaler) values(m *autoscalingv2.MetricSpec) (map[string]float64, error) {
 	q, err := a.query(m)
-	result := a.extensions.metrics[q]
+	result := a.metrics[q]
 	switch {
 	case err != nil:
 		return nil, err

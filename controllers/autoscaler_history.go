@@ -8,6 +8,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 )
@@ -76,7 +77,7 @@ func recent(all []sizeAt, now time.Time) []sizeAt {
 // allow: more replicas only if all asked for more, fewer only if all did with fewer.
 func (a *autoscaler) stabilized(wanted int32) int32 {
 	b := resource.ScalingBehavior(a.next.Spec.Behavior)
-	up, down := seconds(*b.ScaleUp.StabilizationWindowSeconds), seconds(value(b.ScaleDown.StabilizationWindowSeconds, scaleDownWindow))
+	up, down := seconds(*b.ScaleUp.StabilizationWindowSeconds), seconds(ptr.Deref(b.ScaleDown.StabilizationWindowSeconds, scaleDownWindow))
 	lowest, highest := wanted, wanted
 	for _, s := range a.history.wanted {
 		if age := a.elapsed(s.at); age < up {
@@ -102,7 +103,7 @@ func (a *autoscaler) stabilized(wanted int32) int32 {
 // bounded brings a size within the bounds of the autoscaler and of its policies.
 func (a *autoscaler) bounded(size int32) int32 {
 	s, b := &a.next.Spec, resource.ScalingBehavior(a.next.Spec.Behavior)
-	least, most := value(s.MinReplicas, 1), s.MaxReplicas
+	least, most := ptr.Deref(s.MinReplicas, 1), s.MaxReplicas
 	few, many := "TooFewReplicas", "TooManyReplicas"
 	why := map[string]string{
 		few: "the desired replica count is less than the minimum replica count", many: "the desired replica count is more than the maximum replica count",

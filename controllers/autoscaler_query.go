@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sync/errgroup"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
@@ -17,6 +18,8 @@ import (
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	"k8s.io/kube-aggregator/pkg/apis/apiregistration/v1/helper"
 
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -97,18 +100,39 @@ func selectorText(s *metav1.LabelSelector) (string, error) {
 	return selector.String(), nil
 }
 
-// gatherMetrics asks agents and metrics adapters at the same time.
-func gatherMetrics(ctx context.Context, g *generation, w *world) {
+// metricSources is where the controller gets its metrics.
+type metricSources struct {
+	// Usage asks the agents of some nodes for the resource usage of their pods. It may be nil.
+	Usage   func(ctx context.Context, nodes []string) (map[string]*wire.Usage, error)
+	Adapter metricsAdapter // may be nil
+	Index   *index.Index
+	Logger  hclog.Logger
+}
+
+// metricsAdapter serves the custom and external metrics APIs.
+type metricsAdapter interface {
+	// Get decodes the JSON at a path below a group version.
+	Get(ctx context.Context, gv schema.GroupVersion, path string, query url.Values, into any) error
+}
+
+// measurements are the metrics of one pass.
+type measurements struct {
+	usage   map[string]*wire.Usage // by node; a node that did not respond is missing
+	metrics map[metricQuery]*metricResult
+}
+
+// gather queries agents and metrics adapters concurrently.
+func (s metricSources) gather(ctx context.Context, w *world) {
 	var adapters sync.WaitGroup
 	defer adapters.Wait()
-	if g.Aggregator != nil {
-		results := w.metricQueries()
-		w.extensions.metrics = results
+	var results map[metricQuery]*metricResult
+	if s.Adapter != nil {
+		results = w.metricQueries()
 		for _, group := range []string{customMetrics, externalMetrics} {
-			adapters.Go(func() { queryAdapter(ctx, g.Aggregator, group, results) })
+			adapters.Go(func() { queryAdapter(ctx, s.Adapter, group, results) })
 		}
 	}
-	gatherUsage(ctx, g, w)
+	w.gathered = measurements{usage: s.gatherUsage(ctx, w), metrics: results}
 }
 
 // metricQueries returns an empty result for each query. The planner meets the same errors, and
@@ -130,7 +154,7 @@ func (w *world) metricQueries() map[metricQuery]*metricResult {
 
 // queryAdapter fills in the results of one API group. The map's random order keeps slow queries
 // from starving the same others in every pass.
-func queryAdapter(ctx context.Context, adapter Aggregator, group string, results map[metricQuery]*metricResult) {
+func queryAdapter(ctx context.Context, adapter metricsAdapter, group string, results map[metricQuery]*metricResult) {
 	ctx, cancel := context.WithTimeout(ctx, metricsTimeout)
 	defer cancel()
 	var queries errgroup.Group

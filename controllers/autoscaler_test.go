@@ -50,7 +50,8 @@ type scaling struct {
 	hpa        *autoscalingv2.HorizontalPodAutoscaler
 	// load is what all pods together use, in thousandths of a processor. Each one
 	// requests 100 of them, and 100 MB.
-	load int
+	load  int
+	state *autoscalerState
 }
 
 func newScaling(c *testCluster, replicas int32, change func(*autoscalingv2.HorizontalPodAutoscaler)) *scaling {
@@ -61,17 +62,14 @@ func newScaling(c *testCluster, replicas int32, change func(*autoscalingv2.Horiz
 	if change != nil {
 		change(hpa)
 	}
-	c.memory = newMemory()
-	s := &scaling{testCluster: c, deployment: create(c, d), hpa: create(c, hpa)}
+	s := &scaling{testCluster: c, state: &autoscalerState{}, deployment: create(c, d), hpa: create(c, hpa)}
 	s.work()
 	return s
 }
 
 // work lets the other controllers and the agents catch up, until all pods are warm.
 func (s *scaling) work() {
-	kept := s.memory
 	s.settle(planReplication)
-	s.memory = kept
 	for _, pod := range s.activePods("default") {
 		if !ready(pod) {
 			edit(s.testCluster, pod, func(p *corev1.Pod) {
@@ -106,10 +104,7 @@ func (s *scaling) look() int32 {
 
 func (s *scaling) lookWith(usage map[string]*wire.Usage) int32 {
 	s.t.Helper()
-	s.plan(func(w *world) (*plan, error) {
-		w.usage = usage
-		return planAutoscalers(w)
-	})
+	s.plan(gathering(measurements{usage: usage}, s.state.plan))
 	s.work()
 	return *read(s.testCluster, s.deployment).Spec.Replicas
 }
@@ -185,7 +180,7 @@ func TestNewLeaderScalesNoEarlier(t *testing.T) {
 			t.Fatalf("%d replicas, want one more", n)
 		}
 		raised := time.Now()
-		s.memory = newMemory()
+		s.state = &autoscalerState{}
 		for s.look() == 5 {
 		}
 		if took := time.Since(raised); took < 600*time.Second || took > 600*time.Second+2*s.config.AutoscalerPeriod {
@@ -195,7 +190,7 @@ func TestNewLeaderScalesNoEarlier(t *testing.T) {
 		for range 19 {
 			s.look()
 		}
-		s.memory = newMemory()
+		s.state = &autoscalerState{}
 		died := time.Now()
 		for s.look() == 6 {
 		}
@@ -259,7 +254,7 @@ func TestTargetsOfAutoscalers(t *testing.T) {
 				hpa := testAutoscaler("web", 3, 10)
 				hpa.Spec.ScaleTargetRef.APIVersion, hpa.Spec.ScaleTargetRef.Kind = kind.GVK.ToAPIVersionAndKind()
 				create(c, hpa)
-				c.plan(planAutoscalers)
+				c.plan((&autoscalerState{}).plan)
 				after := read(c, target)
 				if scale, err := kind.Scale.Get(after); err != nil || scale.Spec.Replicas != 3 || after.GetGeneration() != target.GetGeneration()+1 {
 					t.Errorf("%+v, generation %d, %v", scale, after.GetGeneration(), err)
@@ -294,9 +289,9 @@ func TestAutoscalersThatCannotScale(t *testing.T) {
 			scalingTest(t, 2, nil, func(s *scaling) {
 				c.change(s)
 				s.load = 1000
-				s.plan(planAutoscalers)
+				s.plan(s.state.plan)
 				s.says(c.kind, corev1.ConditionFalse, c.reason)
-				if s.plan(planAutoscalers) > 0 {
+				if s.plan(s.state.plan) > 0 {
 					t.Error("the same is written again")
 				}
 				if s.exists(s.deployment) && *read(s.testCluster, s.deployment).Spec.Replicas > 2 {

@@ -132,18 +132,18 @@ func TestOnlyNodesWithPodsOfAutoscalersAreAsked(t *testing.T) {
 			edit(s.testCluster, pod, func(p *corev1.Pod) { p.Spec.NodeName = "of-" + p.Labels["app"] })
 		}
 		var asked []string
-		g := &generation{Deps: s.deps()}
-		g.Usage = func(_ context.Context, nodes []string) (map[string]*wire.Usage, error) {
+		sources := metricSources{Index: s.indexed, Logger: quiet()}
+		sources.Usage = func(_ context.Context, nodes []string) (map[string]*wire.Usage, error) {
 			asked = nodes
 			return s.usage(), errors.New("a node does not answer")
 		}
 		w := s.world()
-		if gatherUsage(t.Context(), g, w); !slices.Equal(asked, []string{"of-web"}) || len(w.usage) != 1 {
-			t.Errorf("asked %v, and know of %d", asked, len(w.usage))
+		if usage := sources.gatherUsage(t.Context(), w); !slices.Equal(asked, []string{"of-web"}) || len(usage) != 1 {
+			t.Errorf("asked %v, and know of %d", asked, len(usage))
 		}
 		remove(s.testCluster, s.hpa)
 		asked = nil
-		if gatherUsage(t.Context(), g, w); asked != nil {
+		if sources.gatherUsage(t.Context(), w); asked != nil {
 			t.Errorf("without autoscalers %v are asked", asked)
 		}
 	})
@@ -158,10 +158,7 @@ func TestPodsOfOtherNamespacesDoNotCount(t *testing.T) {
 		create(s.testCluster, claims)
 		s.load = 200
 		time.Sleep(time.Minute)
-		s.plan(func(w *world) (*plan, error) {
-			w.usage = s.usage()
-			return planAutoscalers(w)
-		})
+		s.plan(gathering(measurements{usage: s.usage()}, s.state.plan))
 		if n := *read(s.testCluster, s.deployment).Spec.Replicas; n != 4 {
 			t.Errorf("%d replicas, want 4: the pod of another namespace counts as idle, or for its missing request", n)
 		}

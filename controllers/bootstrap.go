@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -12,6 +13,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -23,12 +25,59 @@ var systemNamespaces = []string{"default", "kube-system", "kube-public", "kube-n
 
 const kubernetesService = "kubernetes"
 
+// apiServers tells the controller what it publishes about the API servers. Any field may be zero.
+type apiServers struct {
+	// Addresses returns the HOST:PORT of each server, and of those that cannot serve clients.
+	Addresses    func() (all, unfit []string)
+	RootCA       func() string // in PEM; "" while it is unknown
+	FrontProxyCA string        // in PEM
+}
+
+// serverInfo is what one pass has gathered from apiServers.
+type serverInfo struct {
+	servers, unfit       []string
+	rootCA, frontProxyCA string
+}
+
+func (api apiServers) gather(_ context.Context, w *world) {
+	var info serverInfo
+	if api.Addresses != nil {
+		info.servers, info.unfit = api.Addresses()
+	}
+	if api.RootCA != nil {
+		info.rootCA, info.frontProxyCA = api.RootCA(), api.FrontProxyCA
+	}
+	w.gathered = info
+}
+
+// bootstrapController returns the controller of the built-in objects.
+func bootstrapController(c *Config, api apiServers) controller {
+	var poll func() string
+	if api.Addresses != nil {
+		poll = func() string { return fmt.Sprint(api.Addresses()) }
+	}
+	return controller{
+		name:    "bootstrap",
+		period:  c.NamespacePeriod,
+		steady:  true,
+		kinds:   []string{resNamespaces, resServiceAccounts, resConfigMaps, resServices, resEndpointSlices, resServiceCIDRs, resPriorityClasses, resRoles, fsm.ReservationResource},
+		kicks:   kicksBootstrap,
+		affects: affectsBootstrap,
+		sweeps:  []string{resNamespaces},
+		exempt:  true,
+		always:  true,
+		poll:    poll,
+		gather:  api.gather,
+		plan:    planBootstrap,
+	}
+}
+
 // planBootstrap makes what every cluster has: the system's namespaces and PriorityClasses,
 // what pods need in each namespace to use the API, what the nodes must know about the network of Services,
 // and the Service default/kubernetes with the addresses of the API servers.
 func planBootstrap(w *world) (*plan, error) {
-	p := &plan{}
-	if err := w.planAccounts(p); err != nil {
+	p, info := &plan{}, gatheredAs[serverInfo](w)
+	if err := w.planAccounts(p, info.rootCA); err != nil {
 		return nil, err
 	}
 	p.begin(serviceKey(metav1.NamespaceDefault, kubernetesService)) // every pass plans the rest
@@ -46,7 +95,7 @@ func planBootstrap(w *world) (*plan, error) {
 			p.add((&change{}).create(class))
 		}
 	}
-	w.planExtensionAuth(p)
+	w.planExtensionAuth(p, info)
 	if err := w.planPodTokens(p); err != nil {
 		return nil, err
 	}
@@ -61,11 +110,11 @@ func planBootstrap(w *world) (*plan, error) {
 		return nil, err
 	}
 	if !ok {
-		p.add(w.createKubernetesService())
+		p.add(w.createKubernetesService(info.servers))
 		return p, nil
 	}
 	if service.DeletionTimestamp == nil {
-		return p, w.planServerEndpoints(p, service)
+		return p, w.planServerEndpoints(p, service, info)
 	}
 	return p, nil
 }
@@ -83,10 +132,10 @@ func (w *world) born(obj object) {
 
 // createKubernetesService plans service default/kubernetes with its cluster IP,
 // the first address of the range.
-func (w *world) createKubernetesService() *change {
+func (w *world) createKubernetesService(servers []string) *change {
 	ip := w.serviceRanges().APIAddress()
 	port := int32(9876)
-	if groups := serversByPort(w.servers); len(groups) > 0 {
+	if groups := serversByPort(servers); len(groups) > 0 {
 		port = groups[0].port
 	}
 	single := corev1.IPFamilyPolicySingleStack
@@ -96,7 +145,7 @@ func (w *world) createKubernetesService() *change {
 		Spec: corev1.ServiceSpec{
 			Type: corev1.ServiceTypeClusterIP, ClusterIP: ip, ClusterIPs: []string{ip},
 			IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol}, IPFamilyPolicy: &single,
-			Ports: []corev1.ServicePort{{Name: "https", Protocol: corev1.ProtocolTCP, Port: 443, TargetPort: intPort(port)}},
+			Ports: []corev1.ServicePort{{Name: "https", Protocol: corev1.ProtocolTCP, Port: 443, TargetPort: intstr.FromInt32(port)}},
 		},
 	}
 	w.born(service)
@@ -147,12 +196,12 @@ func serversByPort(servers []string) []serverGroup {
 // "kubernetes" for the most common one, "kubernetes-PORT" for others. With no
 // usable address known, nothing is changed. Servers that cannot serve clients are not
 // ready, as long as there is another one.
-func (w *world) planServerEndpoints(p *plan, service *corev1.Service) error {
-	groups, unfit := serversByPort(w.servers), w.unfit
+func (w *world) planServerEndpoints(p *plan, service *corev1.Service, info serverInfo) error {
+	groups, unfit := serversByPort(info.servers), info.unfit
 	if len(groups) == 0 {
 		return nil
 	}
-	if len(unfit) == len(w.servers) {
+	if len(unfit) == len(info.servers) {
 		unfit = nil
 	}
 	wanted := map[string]bool{}

@@ -45,7 +45,7 @@ func TestPodsWithoutNodesAreBounded(t *testing.T) {
 	parallel.Spec.PodManagementPolicy = "Parallel"
 	for name, test := range map[string]struct {
 		owner   object
-		planner func(*world) (*plan, error)
+		planner plannerFunc
 	}{
 		"ReplicaSet":  {testReplicaSet("web", math.MaxInt32), planReplication},
 		"StatefulSet": {parallel, planStatefulSets},

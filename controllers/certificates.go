@@ -23,9 +23,24 @@ const (
 // IssueUser signs the certificate of a user of the API.
 type IssueUser func(request *x509.CertificateRequest, life time.Duration) (certificate []byte, err error)
 
-// planCertificates signs approved requests for certificates of users, and removes old requests.
+// signer issues a client certificate with the given lifetime.
+type signer func(request *x509.CertificateRequest, life time.Duration) (certificate []byte, err error)
+
+// certificateController returns the CSR controller. If sign is nil, it only deletes old requests.
+func certificateController(c *Config, sign signer) controller {
+	return controller{
+		name:    "certificates",
+		period:  c.NamespacePeriod,
+		kinds:   []string{resCertificateRequests},
+		affects: affectsItself,
+		sweeps:  []string{resCertificateRequests},
+		plan:    sign.plan,
+	}
+}
+
+// plan signs approved requests for certificates of users, and removes old requests.
 // Those to other signers are for others to sign.
-func planCertificates(w *world) (*plan, error) {
+func (sign signer) plan(w *world) (*plan, error) {
 	p := &plan{}
 	for r := range each[*certificatesv1.CertificateSigningRequest](w, p, resCertificateRequests) {
 		left := requestLife - w.elapsed(r.CreationTimestamp.Time)
@@ -34,15 +49,15 @@ func planCertificates(w *world) (*plan, error) {
 			continue
 		}
 		p.again(left)
-		if w.issueUser != nil && resource.AwaitsUserCertificate(r) {
-			w.answerRequest(p, r)
+		if sign != nil && resource.AwaitsUserCertificate(r) {
+			sign.answerRequest(w, p, r)
 		}
 	}
 	return p, w.err
 }
 
 // answerRequest plans the certificate, or the reason why there will be none.
-func (w *world) answerRequest(p *plan, r *certificatesv1.CertificateSigningRequest) {
+func (sign signer) answerRequest(w *world, p *plan, r *certificatesv1.CertificateSigningRequest) {
 	answered := r.DeepCopy()
 	request, err := resource.UserRequest(r)
 	if err != nil {
@@ -57,7 +72,7 @@ func (w *world) answerRequest(p *plan, r *certificatesv1.CertificateSigningReque
 	if asked := r.Spec.ExpirationSeconds; asked != nil {
 		life = min(life, time.Duration(*asked)*time.Second)
 	}
-	if answered.Status.Certificate, err = w.issueUser(request, life); err != nil {
+	if answered.Status.Certificate, err = sign(request, life); err != nil {
 		p.problem(describe(r, err)) // of this server: the next pass tries again
 		return
 	}

@@ -42,12 +42,9 @@ func TestApprovedUsersGetCertificates(t *testing.T) {
 		made("denied", ours, nil, certificatesv1.CertificateDenied)
 		made("failed", ours, nil, approved, certificatesv1.CertificateFailed)
 		made("others", "example.com/any", nil, approved)
-		c.settle(func(w *world) (*plan, error) {
-			w.issueUser = func(r *x509.CertificateRequest, life time.Duration) ([]byte, error) {
-				return []byte(r.Subject.CommonName + " for " + life.String()), nil
-			}
-			return planCertificates(w)
-		})
+		c.settle(signer(func(r *x509.CertificateRequest, life time.Duration) ([]byte, error) {
+			return []byte(r.Subject.CommonName + " for " + life.String()), nil
+		}).plan)
 		for name, want := range map[string]string{
 			"usual": "ann for 8760h0m0s", "short": "ann for 1h0m0s", "long": "ann for 8760h0m0s", "pending": "", "denied": "", "failed": "", "others": "",
 		} {
@@ -57,7 +54,7 @@ func TestApprovedUsersGetCertificates(t *testing.T) {
 			}
 		}
 		time.Sleep(requestLife)
-		c.settle(planCertificates)
+		c.settle(signer(nil).plan)
 		if left := all[*certificatesv1.CertificateSigningRequest](c, resCertificateRequests, ""); len(left) > 0 {
 			t.Errorf("%d requests are kept for ever", len(left))
 		}

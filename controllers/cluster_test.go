@@ -14,12 +14,15 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -49,7 +52,7 @@ type testCluster struct {
 	latency  time.Duration
 	checks   []func(*fsm.View) error
 	proposed []fsm.Command
-	memory   *memory // of the controller that is being settled
+	nodes    nodeCache // of the controller that is being settled
 }
 
 func newTestCluster(t testing.TB, seed uint64) *testCluster {
@@ -234,7 +237,7 @@ func (c *testCluster) activePods(namespace string) []*corev1.Pod {
 
 // plan runs a planner and applies what it decided, chain by chain. It returns
 // how many commands were applied.
-func (c *testCluster) plan(planner func(*world) (*plan, error)) int {
+func (c *testCluster) plan(planner plannerFunc) int {
 	c.t.Helper()
 	c.mu.Lock()
 	p, err := admitted(planner, c.world())
@@ -256,7 +259,7 @@ func (c *testCluster) plan(planner func(*world) (*plan, error)) int {
 
 // world is what planners see now. The caller holds the lock.
 func (c *testCluster) world() *world {
-	w := &world{now: time.Now().Add(c.skew), steps: c.store.View().Steps(), view: c.store.View(), indexed: c.indexed.Current(), decoder: c.decoder, rand: c.random, config: &c.config, since: c.start, memory: c.memory}
+	w := &world{now: time.Now().Add(c.skew), steps: c.store.View().Steps(), view: c.store.View(), indexed: c.indexed.Current(), decoder: c.decoder, rand: c.random, config: &c.config, since: c.start, nodes: c.nodes}
 	if c.agesErr == nil {
 		w.ages = map[string]time.Duration{}
 		for name, at := range c.heard {
@@ -266,23 +269,58 @@ func (c *testCluster) world() *world {
 	return w
 }
 
-// settle plans again and again until nothing is left to do. A controller that
-// remembers nothing must find nothing either.
-func (c *testCluster) settle(planner func(*world) (*plan, error)) {
+// settle runs a stateless planner until nothing is left to do.
+func (c *testCluster) settle(planner plannerFunc) {
 	c.t.Helper()
-	c.memory = newMemory()
-	defer func() { c.memory = nil }()
+	c.settleNew(func() plannerFunc { return planner })
+}
+
+// settleNew runs a new planner until nothing is left to do. Another one, without the
+// state and the caches of the first, must find nothing either.
+func (c *testCluster) settleNew(newPlanner func() plannerFunc) {
+	c.t.Helper()
+	c.nodes = nodeCache{}
+	defer func() { c.nodes = nil }()
+	planner := newPlanner()
 	for range 100 {
 		if c.plan(planner) > 0 {
 			continue
 		}
-		c.memory = nil
-		if n := c.plan(planner); n > 0 {
-			c.t.Errorf("%d changes were missed by what the controller remembered", n)
+		c.nodes = nil
+		if n := c.plan(newPlanner()); n > 0 {
+			c.t.Errorf("%d changes were missed because of the controller's state", n)
 		}
 		return
 	}
 	c.t.Fatal("the planner does not come to rest")
+}
+
+// gathering returns a planner whose every pass has gathered the input.
+func gathering(input any, planner plannerFunc) plannerFunc {
+	return func(w *world) (*plan, error) {
+		w.gathered = input
+		return planner(w)
+	}
+}
+
+// env returns what runners need to work on this cluster in its current term.
+func (c *testCluster) env() *runnerEnv {
+	counter := func() *prometheus.CounterVec {
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "test"}, []string{"controller"})
+	}
+	return &runnerEnv{
+		term: c.term, leading: func() bool { return true }, Store: c.store, Index: c.indexed, Decoder: c.decoder,
+		Admission: admission.New(admission.Config{Decoder: c.decoder, EvictionGrace: c.config.EvictionGrace}),
+		Propose:   c.propose, Now: time.Now, Rand: rand.New(rand.NewPCG(c.random.Uint64(), 1)), Config: new(c.config), Logger: quiet(),
+		Conflicts: counter(), PlannedKeys: counter(),
+	}
+}
+
+// gatherAges adds the heartbeat ages to a world, unless the test has made them unavailable.
+func (c *testCluster) gatherAges(ctx context.Context, w *world) {
+	if ages, err := c.ages(ctx); err == nil {
+		w.ages = ages
+	}
 }
 
 // Objects of tests.
@@ -411,7 +449,7 @@ func (c *testCluster) sync(pod *corev1.Pod, seen map[string]time.Time) {
 				c.apply((&change{}).remove(pod))
 				return
 			}
-			if value(pod.DeletionGracePeriodSeconds, 0) > 0 {
+			if ptr.Deref(pod.DeletionGracePeriodSeconds, 0) > 0 {
 				updated := pod.DeepCopy()
 				resource.SetDeleted(updated, time.Now(), 0)
 				c.apply((&change{}).update(pod, updated))

@@ -136,8 +136,8 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// maxStateBytes is the present limit of the state for controllers; 0 is none.
-func (c *Config) maxStateBytes() int64 {
+// maxStateBytes returns the current storage quota for controllers; 0 means unlimited.
+func maxStateBytes(c *Config) int64 {
 	if c.StorageQuota != nil {
 		return c.StorageQuota.Load()
 	}

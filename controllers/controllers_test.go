@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	appsv1 "k8s.io/api/apps/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -84,7 +84,7 @@ func (c *testCluster) available(d *appsv1.Deployment, n int32) func() bool {
 func TestDeploymentRunsRollsSurvivesANodeAndGoes(t *testing.T) {
 	live(t, func(t *testing.T, c *testCluster, agents map[string]chan struct{}) {
 		d := create(c, testDeployment("web", 6))
-		create(c, testService("web", intPort(8080)))
+		create(c, testService("web", intstr.FromInt32(8080)))
 		c.until(3*time.Second, "6 ready", c.available(d, 6))
 		count := map[string]int{}
 		for _, pod := range c.activePods("default") {
@@ -209,18 +209,14 @@ func TestLeadershipFlapsDuringRollouts(t *testing.T) {
 func TestStaleTermIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		create(c, testReplicaSet("web", 3))
-		m, err := newMetrics(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		deps := c.deps()
-		g := &generation{Deps: deps, term: 1, metrics: m, leading: func() bool { term, leading := c.Leadership(); return leading && term == 1 }}
+		g := c.generation(c.deps())
+		g.leading = func() bool { term, leading := c.Leadership(); return leading && term == 1 }
 		g.Propose = func(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 			c.lead(2, true) // deposed and elected again between plan and proposal
 			return c.propose(ctx, cmd)
 		}
 		before := c.store.View().Revision()
-		r := newRunner(g, controller{name: "replication", plan: planReplication})
+		r := newRunner(g.env(), controller{name: "replication", plan: planReplication})
 		if _, err := r.reconcile(t.Context()); err != errDeposed {
 			t.Errorf("error %v, want %v", err, errDeposed)
 		}
@@ -234,20 +230,20 @@ func TestStaleTermIsRefused(t *testing.T) {
 // again in each pass.
 func TestMalformedCommandHoldsUpNoOther(t *testing.T) {
 	var done atomic.Int32
-	g := &generation{leading: func() bool { return true }, Deps: Deps{Logger: hclog.NewNullLogger(), Propose: func(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
+	g := &runnerEnv{leading: func() bool { return true }, Logger: hclog.NewNullLogger(), Propose: func(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
 		if len(cmd.Ops) == 0 {
 			return fsm.Result{Code: fsm.Malformed, Detail: "has no operation"}, nil
 		}
 		done.Add(1)
 		return fsm.Result{Code: fsm.OK}, nil
-	}}}
+	}}
 	good := []fsm.Command{{Ops: make([]fsm.Op, 1)}}
 	p := &plan{chains: [][]fsm.Command{{{}}}}
 	for range 2 * proposals {
 		p.chains = append(p.chains, good)
 	}
 	r := &runner{controller: controller{name: "test"}, g: g}
-	if _, err := r.propose(t.Context(), p); err != nil || done.Load() != 2*proposals {
+	if _, err := r.propose(t.Context(), p, nil); err != nil || done.Load() != 2*proposals {
 		t.Errorf("%d of %d commands were proposed, error %v", done.Load(), 2*proposals, err)
 	}
 }
@@ -257,20 +253,20 @@ func TestOneNamespaceHoldsUpNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var done []string // namespaces
-		g := &generation{leading: func() bool { return true }, Deps: Deps{Propose: func(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
+		g := &runnerEnv{leading: func() bool { return true }, Propose: func(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
 			time.Sleep(10 * time.Millisecond)
 			mu.Lock()
 			defer mu.Unlock()
 			done = append(done, cmd.Ops[0].Key.Namespace)
 			return fsm.Result{Code: fsm.OK}, nil
-		}}}
+		}}
 		p := &plan{}
 		for range 10_000 {
 			p.chains = append(p.chains, []fsm.Command{{Ops: []fsm.Op{{Key: fsm.Key{Namespace: "busy"}}}}})
 		}
 		p.chains = append(p.chains, []fsm.Command{{Ops: []fsm.Op{{Key: fsm.Key{Namespace: "quiet"}}}}})
 		r := &runner{controller: controller{name: "test"}, g: g}
-		out, err := r.propose(t.Context(), p)
+		out, err := r.propose(t.Context(), p, nil)
 		if at := slices.Index(done, "quiet"); err != nil || at < 0 || at >= proposals {
 			t.Errorf("the quiet namespace was served as number %d, error %v", at, err)
 		}
@@ -283,7 +279,7 @@ func TestOneNamespaceHoldsUpNoOther(t *testing.T) {
 // TestLastingProblemIsLoggedOnce: again only after it had gone.
 func TestLastingProblemIsLoggedOnce(t *testing.T) {
 	var log bytes.Buffer
-	r := &runner{controller: controller{name: "test"}, g: &generation{Deps: Deps{Logger: hclog.New(&hclog.LoggerOptions{Output: &log})}}}
+	r := &runner{controller: controller{name: "test"}, g: &runnerEnv{Logger: hclog.New(&hclog.LoggerOptions{Output: &log})}}
 	one, two := errors.New("one"), errors.New("two")
 	for _, problems := range [][]error{{one}, {one, two}, {one}, {one}, nil, {one}} {
 		r.logProblems(problems)

@@ -54,7 +54,7 @@ func userEvents(c *testCluster) [][]func() {
 		}},
 		{func() { create(c, rs) }, func() { edit(c, rs, func(s *appsv1.ReplicaSet) { s.Spec.Replicas = ptr.To[int32](4) }) }, func() { remove(c, rs) }},
 		{func() { create(c, job) }},
-		{func() { create(c, testService("web", intPort(8080))) }},
+		{func() { create(c, testService("web", intstr.FromInt32(8080))) }},
 		{func() {
 			create(c, &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: policyv1.PodDisruptionBudgetSpec{
 				MinAvailable: ptr.To(intstr.FromInt32(2)), Selector: d.Spec.Selector}})
@@ -87,14 +87,14 @@ func (c *testCluster) stir(random *rand.Rand, events [][]func()) {
 				}
 			}
 		default:
-			all := controllers(&c.config)
+			all := c.allControllers()
 			c.planSome(random, all[random.IntN(len(all))].plan)
 		}
 	}
 }
 
 // planSome applies the chains of a plan in a random order, and of some only the beginning.
-func (c *testCluster) planSome(random *rand.Rand, planner func(*world) (*plan, error)) {
+func (c *testCluster) planSome(random *rand.Rand, planner plannerFunc) {
 	c.t.Helper()
 	p, err := admitted(planner, c.world())
 	if err != nil {
@@ -119,7 +119,7 @@ func (c *testCluster) rest() string {
 			c.t.Fatalf("the cluster does not come to rest:\n%s", c.summary())
 		}
 		before := c.store.View().Revision()
-		for _, controller := range controllers(&c.config) {
+		for _, controller := range c.allControllers() {
 			c.plan(controller.plan)
 		}
 		for _, pod := range c.pods("") {

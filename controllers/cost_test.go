@@ -3,7 +3,6 @@ package controllers
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // sizedCluster has Deployments of five pods in one namespace under a quota, each with a Service,
@@ -33,8 +33,8 @@ func newSizedCluster(c *testCluster, apps int) *sizedCluster {
 		name := fmt.Sprint("app", i)
 		meta, selector := metav1.ObjectMeta{Namespace: "default", Name: name}, selecting("app", name)
 		create(c, testDeployment(name, 5))
-		create(c, testService(name, intPort(8080)))
-		create(c, &policyv1.PodDisruptionBudget{ObjectMeta: meta, Spec: policyv1.PodDisruptionBudgetSpec{Selector: selector, MaxUnavailable: new(intPort(1))}})
+		create(c, testService(name, intstr.FromInt32(8080)))
+		create(c, &policyv1.PodDisruptionBudget{ObjectMeta: meta, Spec: policyv1.PodDisruptionBudgetSpec{Selector: selector, MaxUnavailable: new(intstr.FromInt32(1))}})
 		create(c, &networkingv1.NetworkPolicy{ObjectMeta: meta, Spec: networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{
 			From: []networkingv1.NetworkPolicyPeer{{PodSelector: selector}, {PodSelector: &metav1.LabelSelector{}}}}}}})
 	}
@@ -89,7 +89,7 @@ func TestChangeCostsTheSameAtEverySize(t *testing.T) {
 		do   func(*testCluster)
 	}{
 		{"new Deployment", func(c *testCluster) { create(c, testDeployment("new", 1)) }},
-		{"new Service", func(c *testCluster) { create(c, testService("new", intPort(8080))) }},
+		{"new Service", func(c *testCluster) { create(c, testService("new", intstr.FromInt32(8080))) }},
 		{"anti-affinity", func(c *testCluster) { create(c, apart.DeepCopy()) }},
 		{"new Job", func(c *testCluster) { create(c, testJob("job", sized(1, 1))) }},
 		{"new StatefulSet", func(c *testCluster) { create(c, testStatefulSet("db", 2)) }},
@@ -133,7 +133,7 @@ func withIdleSets(t *testing.T, test func(c *testCluster, r *runner, reconcile f
 			set.Status.ObservedGeneration = set.Generation
 			c.must((&change{}).create(set))
 		}
-		r := slices.DeleteFunc(c.runners(), func(r *runner) bool { return r.name != "replication" })[0]
+		r := newRunner(c.env(), replicationController(&c.config))
 		test(c, r, func() reconcileResult {
 			out, err := r.reconcile(t.Context())
 			if err != nil {
@@ -189,10 +189,10 @@ func TestLongSchedulingQueueHoldsUpNoOtherNamespace(t *testing.T) {
 		equal.Namespace, lower.Namespace, lower.Spec.Priority = "quiet", "quiet", new(int32(-1))
 		create(c, equal)
 		create(c, lower)
-		if n := c.plan(planScheduling); n != passPlacements/2+1 || read(c, equal).Spec.NodeName == "" {
+		if n := c.plan(newSchedulingPlanner()); n != passPlacements/2+1 || read(c, equal).Spec.NodeName == "" {
 			t.Errorf("the first pass has bound %d pods; that of the quiet namespace is on %q", n, read(c, equal).Spec.NodeName)
 		}
-		if n := c.plan(planScheduling); n != 11 {
+		if n := c.plan(newSchedulingPlanner()); n != 11 {
 			t.Errorf("the second pass has bound %d pods, want 11", n)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -38,6 +39,19 @@ type cronStep struct {
 	extra  *change // a warning, if there is one
 	// running and ended are the Jobs that the CronJob owns, oldest first.
 	running, ended []*batchv1.Job
+}
+
+// cronJobController returns the CronJob controller.
+func cronJobController(c *Config) controller {
+	return controller{
+		name:    "cron job",
+		period:  c.ReplicationPeriod,
+		kinds:   []string{resCronJobs, resJobs},
+		affects: affectsCronJobs,
+		sweeps:  []string{resCronJobs},
+		admits:  true,
+		plan:    planCronJobs,
+	}
 }
 
 // planCronJobs starts a Job for each CronJob whose time has come, and removes old ones.
@@ -73,7 +87,7 @@ func (s *cronStep) decide(owned []*batchv1.Job) []*change {
 		}
 	}
 	s.tidy()
-	if !value(s.read.Spec.Suspend, false) {
+	if !ptr.Deref(s.read.Spec.Suspend, false) {
 		s.schedule()
 	}
 	s.next.Status.Active = nil

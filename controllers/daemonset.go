@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 )
 
 const daemonsBy = "daemonset-controller" // the source of its events
@@ -18,6 +19,19 @@ type daemons struct {
 	plan      *plan
 	podsOf    owned[*corev1.Pod]
 	revisions *revisions
+}
+
+// daemonSetController returns the DaemonSet controller.
+func daemonSetController(c *Config) controller {
+	return controller{
+		name:    "daemon sets",
+		period:  c.ReplicationPeriod,
+		kinds:   []string{resDaemonSets, resControllerRevisions, resPods, resNodes},
+		affects: affectsDaemonSets,
+		sweeps:  []string{resDaemonSets},
+		admits:  true,
+		plan:    planDaemonSets,
+	}
 }
 
 // planDaemonSets keeps a pod of each DaemonSet on each node that is fit for it.
@@ -81,7 +95,7 @@ func (d *daemons) daemonSet(set *appsv1.DaemonSet) []*change {
 	}
 	s.roll()
 	changes = append(s.deletions(), s.creations()...)
-	changes = append(changes, d.revisions.trim(set, value(set.Spec.RevisionHistoryLimit, 10), s.uses))
+	changes = append(changes, d.revisions.trim(set, ptr.Deref(set.Spec.RevisionHistoryLimit, 10), s.uses))
 	return append(changes, s.status())
 }
 

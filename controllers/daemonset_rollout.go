@@ -11,6 +11,7 @@ import (
 	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
+	"k8s.io/utils/ptr"
 )
 
 // place is a node, and the pods that a DaemonSet has there.
@@ -210,8 +211,8 @@ func (s *daemonSet) bounds(nodes int32) (surge, unavailable int) {
 	if rolling == nil {
 		return 0, 1
 	}
-	surge = int(scaled(value(rolling.MaxSurge, intstr.FromInt32(0)), nodes, true))
-	unavailable = int(scaled(value(rolling.MaxUnavailable, intstr.FromInt32(1)), nodes, true))
+	surge = int(scaled(ptr.Deref(rolling.MaxSurge, intstr.FromInt32(0)), nodes, true))
+	unavailable = int(scaled(ptr.Deref(rolling.MaxUnavailable, intstr.FromInt32(1)), nodes, true))
 	return surge, max(unavailable, 1)
 }
 

@@ -23,10 +23,10 @@ func testDaemonSet(name string) *appsv1.DaemonSet {
 
 // work runs a planner and the scheduler until both come to rest, with nodes that start and
 // stop pods at once.
-func (c *testCluster) work(planner func(*world) (*plan, error)) {
+func (c *testCluster) work(planner plannerFunc) {
 	c.t.Helper()
 	for range 200 {
-		n := c.plan(planner) + c.plan(planScheduling)
+		n := c.plan(planner) + c.plan(newSchedulingPlanner())
 		for _, pod := range c.pods("default") {
 			switch {
 			case pod.DeletionTimestamp != nil:
@@ -298,7 +298,7 @@ func (c *testCluster) revision(number int64) *appsv1.ControllerRevision {
 }
 
 // planWithProblems is plan for a state that the planner has to complain about.
-func (c *testCluster) planWithProblems(planner func(*world) (*plan, error)) {
+func (c *testCluster) planWithProblems(planner plannerFunc) {
 	c.t.Helper()
 	p, err := admitted(planner, c.world())
 	if err != nil {

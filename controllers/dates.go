@@ -7,10 +7,10 @@ import "time"
 // shortens the wait, and no date that a step left in the future prolongs it without end.
 
 // readTime sets now and the steps that led to it.
-func (g *generation) readTime(w *world) {
+func (env *runnerEnv) readTime(w *world) {
 	for {
-		w.steps, w.now = g.Store.View().Steps(), g.Now()
-		if g.Store.View().Steps().Offset == w.steps.Offset { // else now may be from after another step
+		w.steps, w.now = env.Store.View().Steps(), env.Now()
+		if env.Store.View().Steps().Offset == w.steps.Offset { // else now may be from after another step
 			return
 		}
 	}

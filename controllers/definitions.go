@@ -23,6 +23,19 @@ const (
 	dependentsWait = 200 * time.Millisecond
 )
 
+// definitionController returns the controller of CRD names and CRD deletion.
+func definitionController(c *Config) controller {
+	return controller{
+		name:    "custom resources",
+		period:  c.GCPeriod,
+		kinds:   []string{resDefinitions},
+		custom:  true,
+		kicks:   kicksDefinitions,
+		affects: affectsDefinitions,
+		plan:    planDefinitions,
+	}
+}
+
 // planDefinitions gives CRDs the names that have become free, and deletes the objects of deleted
 // CRDs. It reads no schema and calls no conversion webhook.
 func planDefinitions(w *world) (*plan, error) {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
 )
 
 // rollout is one step of one Deployment. It works on copies. At the end, change
@@ -209,9 +210,9 @@ func (ro *rollout) old() []*appsv1.ReplicaSet {
 }
 
 // wanted is spec.replicas of the Deployment.
-func (ro *rollout) wanted() int32 { return value(ro.next.Spec.Replicas, 1) }
+func (ro *rollout) wanted() int32 { return ptr.Deref(ro.next.Spec.Replicas, 1) }
 
-func replicas(set *appsv1.ReplicaSet) int32 { return value(set.Spec.Replicas, 1) }
+func replicas(set *appsv1.ReplicaSet) int32 { return ptr.Deref(set.Spec.Replicas, 1) }
 
 // present is how many pods a ReplicaSet has or is about to have.
 func (ro *rollout) present(set *appsv1.ReplicaSet) int32 {
@@ -240,11 +241,11 @@ func bounds(d *appsv1.Deployment) (surge, unavailable int32) {
 	if d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
 		return 0, 0
 	}
-	wanted := value(d.Spec.Replicas, 1)
+	wanted := ptr.Deref(d.Spec.Replicas, 1)
 	quarter := intstr.FromString("25%")
 	surgeText, unavailableText := quarter, quarter
 	if rolling != nil {
-		surgeText, unavailableText = value(rolling.MaxSurge, quarter), value(rolling.MaxUnavailable, quarter)
+		surgeText, unavailableText = ptr.Deref(rolling.MaxSurge, quarter), ptr.Deref(rolling.MaxUnavailable, quarter)
 	}
 	surge, unavailable = scaled(surgeText, wanted, true), scaled(unavailableText, wanted, false)
 	if surge == 0 && unavailable == 0 {

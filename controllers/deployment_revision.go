@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -108,7 +109,7 @@ func (ro *rollout) createNewSet(revision int64) {
 	}
 	if ro.view.Get(fsm.Key{Resource: resReplicaSets, Namespace: ro.next.Namespace, Name: name}) != nil {
 		// Another template has this name, or the ReplicaSet is being deleted.
-		collisions := value(ro.next.Status.CollisionCount, 0) + 1
+		collisions := ptr.Deref(ro.next.Status.CollisionCount, 0) + 1
 		ro.next.Status.CollisionCount = &collisions
 		return
 	}
@@ -230,7 +231,7 @@ func trimHistory(history string) string {
 // lowest revisions first.
 func (ro *rollout) cleanUp() {
 	old := slices.DeleteFunc(ro.old(), func(set *appsv1.ReplicaSet) bool { return set.DeletionTimestamp != nil })
-	excess := len(old) - int(value(ro.next.Spec.RevisionHistoryLimit, 10))
+	excess := len(old) - int(ptr.Deref(ro.next.Spec.RevisionHistoryLimit, 10))
 	sort.SliceStable(old, func(i, j int) bool { return revisionOf(old[i]) < revisionOf(old[j]) })
 	for _, set := range old[:max(0, min(excess, len(old)))] {
 		if replicas(set) == 0 && set.Status.Replicas == 0 && len(ro.podsOf.by(set)) == 0 {

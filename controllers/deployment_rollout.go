@@ -3,6 +3,7 @@ package controllers
 import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 )
 
 // setReplicas changes the size of a ReplicaSet, and the annotations that scaling in
@@ -114,7 +115,7 @@ func (ro *rollout) oldPodsRun() bool {
 // deadline at all.
 func progressDeadline(d *appsv1.Deployment) (int32, bool) {
 	const never = 1<<31 - 1
-	seconds := value(d.Spec.ProgressDeadlineSeconds, 600)
+	seconds := ptr.Deref(d.Spec.ProgressDeadlineSeconds, 600)
 	return seconds, seconds != never
 }
 

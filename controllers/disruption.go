@@ -12,6 +12,19 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/scheduler"
 )
 
+// disruptionController returns the PodDisruptionBudget controller.
+func disruptionController(c *Config) controller {
+	return controller{
+		name:    "disruption",
+		period:  c.ReplicationPeriod,
+		kinds:   []string{resDisruptionBudgets, resPods, resDeployments, resReplicaSets, resStatefulSets, resReplicationControllers},
+		custom:  true,
+		affects: affectsDisruptionBudgets,
+		sweeps:  []string{resDisruptionBudgets},
+		plan:    planDisruptionBudgets,
+	}
+}
+
 // planDisruptionBudgets writes into each PodDisruptionBudget how many of its pods are
 // healthy, and how many may be disrupted. Evictions count for themselves, so they are right
 // also while this is late.

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -23,6 +24,18 @@ const (
 	// more, the rest is left out, and an annotation says so.
 	maxEndpointsAddresses = 1000
 )
+
+// endpointsController returns the controller that mirrors between Endpoints and EndpointSlices.
+func endpointsController(c *Config) controller {
+	return controller{
+		name:    "endpoints",
+		period:  c.ServicePeriod,
+		kinds:   []string{resServices, resEndpointSlices, resEndpoints},
+		affects: affectsEndpoints,
+		sweeps:  []string{resServices, resEndpointSlices, resEndpoints},
+		plan:    planEndpoints,
+	}
+}
 
 // planEndpoints makes Endpoints, which older clients use, and EndpointSlices say the
 // same. Normally the slices of a service are copied into its Endpoints. If the service
@@ -138,8 +151,8 @@ func subsetsOf(said []*discoveryv1.EndpointSlice) (subsets []corev1.EndpointSubs
 		signature := portSignature(slice.Ports)
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
-			isReady := value(e.Conditions.Ready, true)
-			if len(e.Addresses) == 0 || !isReady && value(e.Conditions.Terminating, false) {
+			isReady := ptr.Deref(e.Conditions.Ready, true)
+			if len(e.Addresses) == 0 || !isReady && ptr.Deref(e.Conditions.Terminating, false) {
 				continue
 			}
 			if n == maxEndpointsAddresses {
@@ -151,7 +164,7 @@ func subsetsOf(said []*discoveryv1.EndpointSlice) (subsets []corev1.EndpointSubs
 				byPorts[signature] = &corev1.EndpointSubset{Ports: endpointsPorts(slice.Ports)}
 			}
 			subset := byPorts[signature]
-			address := corev1.EndpointAddress{IP: e.Addresses[0], Hostname: value(e.Hostname, ""), NodeName: e.NodeName, TargetRef: e.TargetRef}
+			address := corev1.EndpointAddress{IP: e.Addresses[0], Hostname: ptr.Deref(e.Hostname, ""), NodeName: e.NodeName, TargetRef: e.TargetRef}
 			if isReady {
 				subset.Addresses = append(subset.Addresses, address)
 			} else {
@@ -169,7 +182,7 @@ func endpointsPorts(ports []discoveryv1.EndpointPort) []corev1.EndpointPort {
 	var out []corev1.EndpointPort
 	for _, p := range ports {
 		if p.Port != nil { // nil means every port, and Endpoints have no form for that
-			out = append(out, corev1.EndpointPort{Name: value(p.Name, ""), Protocol: value(p.Protocol, corev1.ProtocolTCP), Port: *p.Port, AppProtocol: p.AppProtocol})
+			out = append(out, corev1.EndpointPort{Name: ptr.Deref(p.Name, ""), Protocol: ptr.Deref(p.Protocol, corev1.ProtocolTCP), Port: *p.Port, AppProtocol: p.AppProtocol})
 		}
 	}
 	return out

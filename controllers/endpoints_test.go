@@ -21,7 +21,6 @@ func planEndpointsAndSlices(w *world) (*plan, error) {
 		return nil, err
 	}
 	other := *w
-	other.memory = nil // each controller has its own
 	more, err := planEndpoints(&other)
 	if err != nil {
 		return nil, err

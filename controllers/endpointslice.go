@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -219,7 +220,7 @@ func containerPort(pod *corev1.Pod, name string, protocol corev1.Protocol) (int3
 func portSignature(ports []discoveryv1.EndpointPort) string {
 	parts := make([]string, len(ports))
 	for i, p := range ports {
-		parts[i] = fmt.Sprintf("%s/%s/%d/%s", value(p.Name, ""), value(p.Protocol, ""), value(p.Port, 0), value(p.AppProtocol, ""))
+		parts[i] = fmt.Sprintf("%s/%s/%d/%s", ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, ""), ptr.Deref(p.Port, 0), ptr.Deref(p.AppProtocol, ""))
 	}
 	return strings.Join(parts, ",")
 }

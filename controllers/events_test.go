@@ -38,7 +38,7 @@ func TestControllersTellWhatTheyDo(t *testing.T) {
 		c.healthy("w1")
 		d := create(c, testDeployment("web", 3))
 		c.settle(planReplication)
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		pod := c.pods("default")[0]
 		set := controllerOf(pod).Name
 		c.tells("ScalingReplicaSet", 1, "Deployment web deployment-controller x1: Scaled up replica set "+set+" from 0 to 3")
@@ -77,7 +77,7 @@ func TestUnschedulablePodWritesLittle(t *testing.T) {
 		create(c, large)
 		revision := c.store.View().Revision()
 		for range 300 { // ten minutes of a scheduler that is kicked all the time
-			c.plan(planScheduling)
+			c.plan(newSchedulingPlanner())
 			time.Sleep(2 * time.Second)
 		}
 		c.tells("FailedScheduling", 1, "Pod large default-scheduler x2: 0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {x: y}.")
@@ -97,7 +97,7 @@ func TestNobodyHoldsAControllerUpByItsEvent(t *testing.T) {
 		squat := w.event(pod, report{source: scheduledBy, reason: "Scheduled", message: "Successfully assigned default/web to w1"})
 		squat.Source = corev1.EventSource{Component: "kubelet", Host: "w2"}
 		squat = create(c, squat)
-		p, err := planScheduling(c.world())
+		p, err := newSchedulingPlanner()(c.world())
 		if err != nil {
 			t.Fatal(err)
 		}

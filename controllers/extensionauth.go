@@ -19,14 +19,14 @@ const (
 
 // planExtensionAuth keeps that ConfigMap and that Role. Changes of the ConfigMap are undone: a CA
 // that is added there could sign for any user.
-func (w *world) planExtensionAuth(p *plan) {
+func (w *world) planExtensionAuth(p *plan, info serverInfo) {
 	const namespace = metav1.NamespaceSystem
-	if w.extensions.frontProxyCA == "" || !w.live(namespace) {
+	if info.frontProxyCA == "" || !w.live(namespace) {
 		return
 	}
 	config := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: extensionAuth}, Data: map[string]string{
-		"client-ca-file":                     w.rootCA,
-		"requestheader-client-ca-file":       w.extensions.frontProxyCA,
+		"client-ca-file":                     info.rootCA,
+		"requestheader-client-ca-file":       info.frontProxyCA,
 		"requestheader-allowed-names":        `["front-proxy-client"]`,
 		"requestheader-username-headers":     `["X-Remote-User"]`,
 		"requestheader-uid-headers":          `["X-Remote-Uid"]`,

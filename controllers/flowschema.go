@@ -14,6 +14,16 @@ const (
 	resPriorityLevels = "prioritylevelconfigurations.flowcontrol.apiserver.k8s.io"
 )
 
+// flowSchemaController returns the FlowSchema status controller.
+func flowSchemaController(c *Config) controller {
+	return controller{
+		name:   "flow schemas",
+		period: c.NamespacePeriod,
+		kinds:  []string{resFlowSchemas, resPriorityLevels},
+		plan:   planFlowSchemas,
+	}
+}
+
 // planFlowSchemas says in each FlowSchema's status whether it is in effect, and in which flow.
 func planFlowSchemas(w *world) (*plan, error) {
 	p := &plan{}

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -38,6 +39,19 @@ var collected = sync.OnceValue(func() []string {
 	}
 	return append(all, resEvents) // they are the most, and the least urgent
 })
+
+// garbageController returns the garbage collector.
+func garbageController(c *Config) controller {
+	return controller{
+		name:       "garbage",
+		period:     c.GCPeriod,
+		kicks:      kicksGarbage,
+		affects:    affectsGarbage,
+		sweeps:     collected(),
+		sweepsMore: customResources,
+		plan:       planGarbage,
+	}
+}
 
 // planGarbage deletes objects whose owners are gone, carries out deletions in the
 // foreground and with orphaning, deletes reservations that no object holds, and deletes
@@ -255,7 +269,7 @@ func (g *garbage) foreground(obj object) {
 			continue // no object of another namespace can belong to it
 		}
 		for _, ref := range dependent.GetOwnerReferences() {
-			if ref.UID == obj.GetUID() && value(ref.BlockOwnerDeletion, false) {
+			if ref.UID == obj.GetUID() && ptr.Deref(ref.BlockOwnerDeletion, false) {
 				return
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -199,7 +200,7 @@ func TestWhatHasHadItsTimeIsRemoved(t *testing.T) {
 		}
 		unbound := create(c, testPod("unbound", nil))
 		edit(c, unbound, func(p *corev1.Pod) { now := metav1.Now(); p.DeletionTimestamp = &now })
-		service := testService("web", intPort(80))
+		service := testService("web", intstr.FromInt32(80))
 		service.Spec.Type, service.Spec.Ports[0].NodePort = corev1.ServiceTypeNodePort, 30080
 		service = create(c, service)
 		c.settle(planServices)

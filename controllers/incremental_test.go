@@ -20,6 +20,7 @@ import (
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -31,18 +32,30 @@ var agreementSeeds = flag.Uint64("seeds", 1, "number of seeds for TestIncrementa
 
 // runners returns the runners of the controllers that plan by keys, for the test to call.
 func (c *testCluster) runners() (all []*runner) {
+	deps := c.deps()
+	deps.Servers = nil
+	g := c.generation(deps)
+	env := g.env()
+	for _, controller := range controllers(g) {
+		if controller.affects != nil {
+			all = append(all, newRunner(env, controller))
+		}
+	}
+	return all
+}
+
+// generation returns the cluster's current term, as the Manager would start it.
+func (c *testCluster) generation(deps Deps) *generation {
 	m, err := newMetrics(nil)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	g := &generation{Deps: c.deps(), term: c.term, metrics: m, leading: func() bool { return true }}
-	g.Servers = nil
-	for _, controller := range controllers(&g.Config) {
-		if controller.affects != nil {
-			all = append(all, newRunner(g, controller))
-		}
-	}
-	return all
+	return &generation{Deps: deps, term: c.term, metrics: m, leading: func() bool { return true }}
+}
+
+// allControllers returns the list with new state, for tests that call the planners directly.
+func (c *testCluster) allControllers() []controller {
+	return controllers(&generation{Deps: Deps{Config: c.config}})
 }
 
 // withoutTicks leaves a runner only its first sweep, the changes and the deadlines.
@@ -71,7 +84,7 @@ func (c *testCluster) drain(runners []*runner) {
 
 // decisions lists what a planner would do, without what only ticks refresh: events, and the text
 // that says why a pod fits nowhere.
-func decisions(t *testing.T, planner func(*world) (*plan, error), w world) []string {
+func decisions(t *testing.T, planner plannerFunc, w world) []string {
 	w.rand = rand.New(rand.NewPCG(1, 1))
 	p, err := admitted(planner, &w)
 	if err != nil {
@@ -137,7 +150,7 @@ func agree(t *testing.T, seed uint64) {
 		c.drain(runners)
 		w := c.world()
 		w.indexed = index.Build(w.view)
-		for _, controller := range controllers(&c.config) {
+		for _, controller := range c.allControllers() {
 			if controller.affects == nil {
 				continue
 			}
@@ -234,7 +247,7 @@ func (u *randomUser) newObject() object {
 		&corev1.ReplicationController{ObjectMeta: meta, Spec: corev1.ReplicationControllerSpec{Selector: d.Spec.Template.Labels, Template: &d.Spec.Template}},
 		&corev1.ResourceQuota{ObjectMeta: meta, Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{
 			"pods": apiresource.MustParse(fmt.Sprint(10 + u.IntN(40))), "count/replicasets.apps": apiresource.MustParse("99")}}},
-		&policyv1.PodDisruptionBudget{ObjectMeta: meta, Spec: policyv1.PodDisruptionBudgetSpec{Selector: d.Spec.Selector, MaxUnavailable: new(intPort(1))}},
+		&policyv1.PodDisruptionBudget{ObjectMeta: meta, Spec: policyv1.PodDisruptionBudgetSpec{Selector: d.Spec.Selector, MaxUnavailable: new(intstr.FromInt32(1))}},
 		&networkingv1.NetworkPolicy{ObjectMeta: meta, Spec: networkingv1.NetworkPolicySpec{Egress: []networkingv1.NetworkPolicyEgressRule{{
 			To: []networkingv1.NetworkPolicyPeer{peer}, Ports: []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromString("http"))}}[:u.IntN(2)]}}}},
 	}
@@ -333,7 +346,7 @@ func TestSchedulerSourceChangesNoDecision(t *testing.T) {
 				}
 				room, err := s.Preempt(pod, random)
 				all = append(all, fmt.Sprint(pod.Name, unfit, err))
-				for _, victim := range value(room, scheduler.Room{}).Victims {
+				for _, victim := range ptr.Deref(room, scheduler.Room{}).Victims {
 					all = append(all, "preempts "+victim.Name)
 				}
 			}

@@ -9,6 +9,18 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+// ipAddressController returns the controller of IPAddress objects.
+func ipAddressController(c *Config) controller {
+	return controller{
+		name:    "address",
+		period:  c.ServicePeriod,
+		kinds:   []string{fsm.ReservationResource, resIPAddresses},
+		affects: affectsIPAddresses,
+		sweeps:  []string{fsm.ReservationResource, resIPAddresses},
+		plan:    planIPAddresses,
+	}
+}
+
 // planIPAddresses keeps an IPAddress for each address that is reserved for a Service. The
 // reservation decides who has the address; the IPAddress only tells it to clients.
 func planIPAddresses(w *world) (*plan, error) {

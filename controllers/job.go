@@ -7,6 +7,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -25,6 +26,19 @@ type jobs struct {
 	*world
 	plan   *plan
 	podsOf owned[*corev1.Pod]
+}
+
+// jobController returns the Job controller.
+func jobController(c *Config) controller {
+	return controller{
+		name:    "job",
+		period:  c.ReplicationPeriod,
+		kinds:   []string{resJobs, resPods, resNodes},
+		affects: affectsJobs,
+		sweeps:  []string{resJobs, resPods},
+		admits:  true,
+		plan:    planJobs,
+	}
 }
 
 // planJobs plans the next step of each Job.
@@ -75,7 +89,7 @@ func affectsJobs(i *impact) {
 }
 
 func managedHere(job *batchv1.Job) bool {
-	return value(job.Spec.ManagedBy, batchv1.JobControllerName) == batchv1.JobControllerName
+	return ptr.Deref(job.Spec.ManagedBy, batchv1.JobControllerName) == batchv1.JobControllerName
 }
 
 // countsPods reports whether a Job has neither ended nor been deleted.

@@ -8,6 +8,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 )
@@ -44,7 +45,7 @@ func (s *jobStep) success() *batchv1.JobCondition {
 	done, completions := false, s.read.Spec.Completions
 	switch {
 	case s.indexed:
-		done = s.succeeded.Len() >= int(value(completions, 0))
+		done = s.succeeded.Len() >= int(ptr.Deref(completions, 0))
 	case completions == nil: // the pods know themselves when there is no more work
 		done = s.next.Status.Succeeded > 0 && len(s.active)+s.leaving == 0
 	default:
@@ -66,7 +67,7 @@ func (s *jobStep) policyMet() *batchv1.JobCondition {
 			wanted := s.indexes(s.read, *rule.SucceededIndexes)
 			have, enough = s.succeeded.Common(wanted), wanted.Len()
 		}
-		if have >= int(value(rule.SucceededCount, int32(min(enough, math.MaxInt32)))) {
+		if have >= int(ptr.Deref(rule.SucceededCount, int32(min(enough, math.MaxInt32)))) {
 			return target(batchv1.JobSuccessCriteriaMet, batchv1.JobReasonSuccessPolicy, fmt.Sprintf("Matched rules at index %d", i))
 		}
 	}
@@ -78,7 +79,7 @@ func (s *jobStep) failure() *batchv1.JobCondition {
 	failed := func(reason, message string) *batchv1.JobCondition {
 		return target(batchv1.JobFailureTarget, reason, message)
 	}
-	if s.next.Status.Failed > value(spec.BackoffLimit, math.MaxInt32) || s.restartedTooOften() {
+	if s.next.Status.Failed > ptr.Deref(spec.BackoffLimit, math.MaxInt32) || s.restartedTooOften() {
 		return failed(batchv1.JobReasonBackoffLimitExceeded, "Job has reached the specified backoff limit")
 	}
 	if limit := spec.ActiveDeadlineSeconds; limit != nil && !s.suspended() && !resource.JobIs(s.read, batchv1.JobSuspended) {
@@ -94,7 +95,7 @@ func (s *jobStep) failure() *batchv1.JobCondition {
 	if most := spec.MaxFailedIndexes; most != nil && s.failed.Len() > int(*most) {
 		return failed(batchv1.JobReasonMaxFailedIndexesExceeded, "Job has exceeded the specified maximal number of failed indexes")
 	}
-	if s.succeeded.Len()+s.failed.Len() >= int(value(spec.Completions, 0)) {
+	if s.succeeded.Len()+s.failed.Len() >= int(ptr.Deref(spec.Completions, 0)) {
 		return failed(batchv1.JobReasonFailedIndexes, "Job has failed indexes")
 	}
 	return nil
@@ -111,7 +112,7 @@ func (s *jobStep) restartedTooOften() bool {
 			sum += int64(c.RestartCount)
 		}
 	}
-	return sum > 0 && sum >= int64(value(s.read.Spec.BackoffLimit, math.MaxInt32))
+	return sum > 0 && sum >= int64(ptr.Deref(s.read.Spec.BackoffLimit, math.MaxInt32))
 }
 
 // finish stops what still runs. When all pods have stopped and are counted, the Job is

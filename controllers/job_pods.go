@@ -9,6 +9,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 )
@@ -45,10 +46,10 @@ func (s *jobStep) resize() {
 
 // wanted is how many pods should run now.
 func (s *jobStep) wanted() int {
-	most := int(value(s.read.Spec.Parallelism, 1))
+	most := int(ptr.Deref(s.read.Spec.Parallelism, 1))
 	switch completions := s.read.Spec.Completions; {
 	case s.indexed:
-		return min(most, int(value(completions, 0))-s.succeeded.Len()-s.failed.Len())
+		return min(most, int(ptr.Deref(completions, 0))-s.succeeded.Len()-s.failed.Len())
 	case completions != nil:
 		return min(most, int(*completions-s.next.Status.Succeeded))
 	case s.next.Status.Succeeded > 0: // the others finish their work, and there are no new ones
@@ -112,7 +113,7 @@ func (s *jobStep) due(n int) []int {
 		return slices.Repeat([]int{-1}, n)
 	}
 	var due []int
-	for i := 0; i < int(value(s.read.Spec.Completions, 0)) && len(due) < n; i++ {
+	for i := 0; i < int(ptr.Deref(s.read.Spec.Completions, 0)) && len(due) < n; i++ {
 		if free := s.failed.Free(s.succeeded.Free(i)); free > i {
 			i = free - 1
 			continue

@@ -7,6 +7,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -40,11 +41,11 @@ func newJobStep(j *jobs, job *batchv1.Job) *jobStep {
 	next := *job
 	next.Status = *job.Status.DeepCopy()
 	s := &jobStep{jobs: j, read: job, next: &next, change: &change{}, busy: map[int]bool{}, retries: map[int]retry{},
-		indexed: value(job.Spec.CompletionMode, "") == batchv1.IndexedCompletion}
+		indexed: ptr.Deref(job.Spec.CompletionMode, "") == batchv1.IndexedCompletion}
 	if s.indexed {
 		s.succeeded = j.indexes(job, job.Status.CompletedIndexes)
 		if job.Spec.BackoffLimitPerIndex != nil {
-			s.failed = j.indexes(job, value(job.Status.FailedIndexes, ""))
+			s.failed = j.indexes(job, ptr.Deref(job.Status.FailedIndexes, ""))
 		}
 	}
 	for _, pod := range j.podsOf.by(job) {
@@ -60,7 +61,7 @@ func (j *jobs) indexes(job *batchv1.Job, text string) resource.Indexes {
 	if err != nil {
 		j.plan.problem(describe(job, err))
 	}
-	return x.Below(int(value(job.Spec.Completions, 0)))
+	return x.Below(int(ptr.Deref(job.Spec.Completions, 0)))
 }
 
 // sort puts a pod where it belongs.
@@ -92,19 +93,19 @@ func (s *jobStep) stopped(pod *corev1.Pod) bool {
 		return true
 	}
 	node := s.view.Get(fsm.Key{Resource: resNodes, Name: pod.Spec.NodeName})
-	return pod.DeletionTimestamp != nil && (value(pod.DeletionGracePeriodSeconds, 0) == 0 || node == nil)
+	return pod.DeletionTimestamp != nil && (ptr.Deref(pod.DeletionGracePeriodSeconds, 0) == 0 || node == nil)
 }
 
 // patient Jobs replace a pod only after it has stopped. For others it has failed as soon as
 // it is deleted.
 func (s *jobStep) patient() bool {
-	return value(s.read.Spec.PodReplacementPolicy, "") == batchv1.Failed
+	return ptr.Deref(s.read.Spec.PodReplacementPolicy, "") == batchv1.Failed
 }
 
 // index is the completion index of a pod, or -1.
 func (s *jobStep) index(pod *corev1.Pod) int {
 	n, err := strconv.Atoi(pod.Annotations[batchv1.JobCompletionIndexAnnotation])
-	if !s.indexed || err != nil || n < 0 || n >= int(value(s.read.Spec.Completions, 0)) {
+	if !s.indexed || err != nil || n < 0 || n >= int(ptr.Deref(s.read.Spec.Completions, 0)) {
 		return -1
 	}
 	return n
@@ -131,7 +132,7 @@ func (s *jobStep) decide() []*change {
 	return append([]*change{s.change}, s.extra...)
 }
 
-func (s *jobStep) suspended() bool { return value(s.read.Spec.Suspend, false) }
+func (s *jobStep) suspended() bool { return ptr.Deref(s.read.Spec.Suspend, false) }
 
 // start begins the time that the Job may take.
 func (s *jobStep) start() {

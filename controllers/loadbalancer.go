@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -31,20 +32,57 @@ type balancer struct {
 	trouble string // why it does not have the address that it should have
 }
 
-// planLoadBalancers gives each service of type LoadBalancer an address of the local
+// loadBalancerController returns the load balancer controller. servers returns the HOST:PORT addresses of the
+// API servers, which no Service gets; it may be nil.
+func loadBalancerController(c *Config, servers func() (all, unfit []string), gatherAges gatherFunc) controller {
+	st := &balancerState{servers: servers, gatherAges: gatherAges}
+	return controller{
+		name:    "load balancer",
+		period:  c.ServicePeriod,
+		kinds:   []string{resServices, resEndpointSlices, resNodes},
+		affects: st.affects,
+		gather:  st.gather,
+		plan:    st.plan,
+	}
+}
+
+// balancerState is the controller's state during one term.
+type balancerState struct {
+	servers    func() (all, unfit []string)
+	gatherAges gatherFunc
+	// balancing is set while load balancers exist. Only then are heartbeat ages needed.
+	balancing bool
+	// holding has the time since which each node has owned a VIP; see noteHolders.
+	holding map[string]time.Time
+}
+
+// serverAddresses are the HOST:PORT addresses of the API servers.
+type serverAddresses []string
+
+func (st *balancerState) gather(ctx context.Context, w *world) {
+	if st.servers != nil {
+		all, _ := st.servers()
+		w.gathered = serverAddresses(all)
+	}
+	if st.balancing {
+		st.gatherAges(ctx, w)
+	}
+}
+
+// plan gives each service of type LoadBalancer an address of the local
 // network, and chooses a node that answers for this address. The nodes read from the
 // services which addresses they have. On every node, the packet filter leads the address
 // to the endpoints.
 //
 // An address that was given stays, even if the setting has changed, because others know
 // it. It moves to another node only when its node is lost.
-func planLoadBalancers(w *world) (*plan, error) {
-	p, m := &plan{}, w.recall()
+func (st *balancerState) plan(w *world) (*plan, error) {
+	p := &plan{}
 	all, external := w.balancers(p), w.externalServices()
-	if len(all) > 0 && !m.balancing {
+	if len(all) > 0 && !st.balancing {
 		p.again(time.Millisecond) // the next pass gets the ages of the nodes
 	}
-	if m.balancing = len(all) > 0; !m.balancing {
+	if st.balancing = len(all) > 0; !st.balancing {
 		w.tellContested(p, external, nil)
 		return p, w.err
 	}
@@ -58,8 +96,8 @@ func planLoadBalancers(w *world) (*plan, error) {
 	}
 	assignAddresses(all, w.config.LoadBalancerRange, taken)
 	w.tellContested(p, external, all)
-	w.noteHolders(all)
-	nameHolders(all, w.holders(p, nodes))
+	st.noteHolders(w, all)
+	nameHolders(all, st.holders(w, p, nodes))
 	for _, b := range all {
 		p.add(w.settleBalancer(b))
 		if b.trouble != "" {
@@ -70,9 +108,9 @@ func planLoadBalancers(w *world) (*plan, error) {
 	return p, w.err
 }
 
-// affectsLoadBalancers plans all of them together, because they share addresses and nodes.
-func affectsLoadBalancers(i *impact) {
-	matters := i.recall().balancing
+// affects plans all of them together, because they share addresses and nodes.
+func (st *balancerState) affects(i *impact) {
+	matters := st.balancing
 	switch i.key.Resource {
 	case resServices:
 		matters = slices.ContainsFunc(versions[*corev1.Service](i), index.IsExternal)
@@ -107,7 +145,7 @@ func (w *world) balancers(p *plan) (all []*balancer) {
 	return all
 }
 
-// concernsBalancers reports whether planLoadBalancers has to look at the service.
+// concernsBalancers reports whether this controller has to look at the service.
 func concernsBalancers(s *corev1.Service) bool {
 	_, given := s.Annotations[resource.AnnotationHolder]
 	return given || s.Spec.Type == corev1.ServiceTypeLoadBalancer
@@ -126,7 +164,7 @@ func (w *world) findEndpoints(all []*balancer) {
 func (b *balancer) addEndpoints(slice *discoveryv1.EndpointSlice) {
 	for i := range slice.Endpoints {
 		switch e := &slice.Endpoints[i]; {
-		case !value(e.Conditions.Ready, true):
+		case !ptr.Deref(e.Conditions.Ready, true):
 		case e.NodeName == nil:
 			b.anywhere = true
 		default:
@@ -141,7 +179,7 @@ func (w *world) takenAddresses(nodes []*corev1.Node) map[netip.Addr]bool {
 	for _, ip := range w.config.Reserved {
 		taken[ip] = true
 	}
-	for _, server := range w.servers {
+	for _, server := range gatheredAs[serverAddresses](w) {
 		if address, err := netip.ParseAddrPort(server); err == nil { // one with a name has no agent beside it to ask
 			taken[address.Addr().Unmap()] = true
 		}

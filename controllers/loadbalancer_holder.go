@@ -21,8 +21,8 @@ const idleGrace = 15 * time.Second
 // then at the earliest, because the agent did not send a heartbeat each second before.
 // For addresses that an earlier leader has given, that moment is the start of these
 // controllers.
-func (w *world) noteHolders(all []*balancer) {
-	before := w.recall().holding
+func (st *balancerState) noteHolders(w *world, all []*balancer) {
+	before := st.holding
 	now := map[string]time.Time{}
 	for _, b := range all {
 		holder := b.service.Annotations[resource.AnnotationHolder]
@@ -34,12 +34,12 @@ func (w *world) noteHolders(all []*balancer) {
 			now[holder] = w.now
 		}
 	}
-	w.recall().holding = now
+	st.holding = now
 }
 
 // holders are the nodes that can have addresses now: they are ready, their last
 // heartbeat is recent, and nobody has excluded them.
-func (w *world) holders(p *plan, nodes []*corev1.Node) map[string]bool {
+func (st *balancerState) holders(w *world, p *plan, nodes []*corev1.Node) map[string]bool {
 	fit := map[string]bool{}
 	for _, node := range nodes {
 		_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
@@ -48,7 +48,7 @@ func (w *world) holders(p *plan, nodes []*corev1.Node) map[string]bool {
 		}
 		if w.ages != nil {
 			left := max(idleGrace, w.config.HolderGrace) - w.age(node)
-			if since, holds := w.recall().holding[node.Name]; holds {
+			if since, holds := st.holding[node.Name]; holds {
 				left = w.config.HolderGrace - min(w.age(node), w.elapsed(since))
 			}
 			if left <= 0 {

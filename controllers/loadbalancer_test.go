@@ -174,6 +174,8 @@ func TestWhoHoldsAnAddress(t *testing.T) {
 	}
 }
 
+func newBalancerPlanner() plannerFunc { return (&balancerState{}).plan }
+
 // TestLoadBalancersMove follows a service from its creation over the loss of its
 // holder to its end.
 func TestLoadBalancersMove(t *testing.T) {
@@ -182,7 +184,7 @@ func TestLoadBalancersMove(t *testing.T) {
 		web := testService("web", intstr.FromInt32(8080))
 		web.Spec.Type = corev1.ServiceTypeLoadBalancer
 		web = create(c, web)
-		c.settle(planLoadBalancers)
+		c.settleNew(newBalancerPlanner)
 		events := all[*corev1.Event](c, resEvents, "default")
 		if web = read(c, web); currentAddress(web).IsValid() || len(events) != 1 || !strings.Contains(events[0].Message, "--load-balancer-range") {
 			t.Fatalf("without a range: %+v, events %+v", web.Status, events)
@@ -195,7 +197,7 @@ func TestLoadBalancersMove(t *testing.T) {
 		})
 		expect := func(when, ip, holder string) {
 			t.Helper()
-			c.settle(planLoadBalancers)
+			c.settleNew(newBalancerPlanner)
 			web = read(c, web)
 			if got := currentAddress(web); web.Annotations[resource.AnnotationHolder] != holder || ip != "" && got.String() != ip || ip == "" && got.IsValid() {
 				t.Errorf("%s: %v held by %q", when, got, web.Annotations[resource.AnnotationHolder])
@@ -243,9 +245,8 @@ func TestRangeSparesMachines(t *testing.T) {
 		drawn, asking := testService("drawn", intstr.FromInt32(80)), testService("asking", intstr.FromInt32(80))
 		drawn.Spec.Type, asking.Spec.Type, asking.Spec.LoadBalancerIP = corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeLoadBalancer, "192.0.2.2"
 		drawn, asking = create(c, drawn), create(c, asking)
-		c.settle(func(w *world) (*plan, error) {
-			w.servers = []string{"192.0.2.2:9876", "s3.example.com:9876"}
-			return planLoadBalancers(w)
+		c.settleNew(func() plannerFunc {
+			return gathering(serverAddresses{"192.0.2.2:9876", "s3.example.com:9876"}, newBalancerPlanner())
 		})
 		if got := currentAddress(read(c, drawn)); got.String() != "192.0.2.5" {
 			t.Errorf("drew %v, which is a machine's", got)
@@ -268,7 +269,7 @@ func TestForeignLoadBalancers(t *testing.T) {
 		edit(c, create(c, given), func(s *corev1.Service) {
 			s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "203.0.113.1"}}
 		})
-		if n := c.plan(planLoadBalancers); n > 0 {
+		if n := c.plan(newBalancerPlanner()); n > 0 {
 			t.Errorf("%d changes", n)
 		}
 	})
@@ -288,7 +289,7 @@ func TestContestedExternalIPs(t *testing.T) {
 		web := testService("web", intstr.FromInt32(80))
 		web.Spec.Type = corev1.ServiceTypeLoadBalancer
 		web = create(c, web)
-		c.settle(planLoadBalancers)
+		c.settleNew(newBalancerPlanner)
 		if got := currentAddress(read(c, web)).String(); got != "192.0.2.11" {
 			t.Errorf("drew %s, an external address of others", got)
 		}

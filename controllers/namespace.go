@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -18,17 +20,54 @@ import (
 // namespaceBatch is how many objects of a namespace one command deletes.
 const namespaceBatch = 20
 
+// namespaceExtensions reaches the extension API servers.
+type namespaceExtensions interface {
+	// EmptyNamespace starts to delete their objects in a namespace, and describes what remains.
+	// It does not block.
+	EmptyNamespace(name string, uid types.UID) (waiting []string)
+}
+
+// extensionContent is what remains in extension API servers, by terminating namespace.
+type extensionContent map[string][]string
+
+// namespaceController returns the controller that empties terminating namespaces. extensions may be nil.
+func namespaceController(c *Config, extensions namespaceExtensions) controller {
+	return controller{
+		name:    "namespace",
+		period:  c.NamespacePeriod,
+		kicks:   kicksNamespaces,
+		affects: affectsNamespaces,
+		sweeps:  []string{resNamespaces},
+		gather:  func(_ context.Context, w *world) { gatherAwaited(w, extensions) },
+		plan:    planNamespaces,
+	}
+}
+
+// gatherAwaited has extensions empty the terminating namespaces whose pods are gone.
+func gatherAwaited(w *world, extensions namespaceExtensions) {
+	if extensions == nil {
+		return
+	}
+	awaited := extensionContent{}
+	for key := range w.keys(&plan{}, resNamespaces) {
+		if ns := w.view.Get(key); ns != nil && ns.Deleting && w.view.Count(resPods, key.Name) == 0 {
+			awaited[key.Name] = extensions.EmptyNamespace(key.Name, types.UID(ns.UID))
+		}
+	}
+	w.gathered = awaited
+}
+
 // planNamespaces deletes everything in namespaces that are being deleted. When a
 // namespace is empty it is removed. Nothing new can appear in it: objects can be
 // created only in a namespace that is not being deleted.
 func planNamespaces(w *world) (*plan, error) {
-	p := &plan{}
+	p, awaited := &plan{}, gatheredAs[extensionContent](w)
 	for ns := range each[*corev1.Namespace](w, p, resNamespaces) {
 		if ns.DeletionTimestamp == nil && ns.Status.Phase != corev1.NamespaceTerminating {
 			continue
 		}
 		left, err := w.emptyNamespace(p, ns)
-		if left.awaited = w.extensions.awaited[ns.Name]; len(left.awaited) > 0 {
+		if left.awaited = awaited[ns.Name]; len(left.awaited) > 0 {
 			p.again(time.Second)
 		}
 		switch {

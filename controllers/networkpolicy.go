@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -42,6 +43,18 @@ type peers struct {
 type namedPort struct {
 	protocol corev1.Protocol
 	name     string
+}
+
+// networkPolicyController returns the controller that resolves NetworkPolicy peers.
+func networkPolicyController(c *Config) controller {
+	return controller{
+		name:    "network policy",
+		period:  c.ServicePeriod,
+		kinds:   []string{resNetworkPolicies, resEndpointSlices, resPods, resNamespaces},
+		affects: affectsPolicyPeers,
+		sweeps:  []string{resNetworkPolicies, resEndpointSlices},
+		plan:    planPolicyPeers,
+	}
 }
 
 // planPolicyPeers finds the pods that the selectors in policies mean, and writes their
@@ -157,7 +170,7 @@ func (n *policyPass) findPeers(selector fsm.Key) *peers {
 			}
 			peer = p
 			for _, port := range named {
-				ports[namedPort{value(port.Protocol, corev1.ProtocolTCP), port.Port.StrVal}] = true
+				ports[namedPort{ptr.Deref(port.Protocol, corev1.ProtocolTCP), port.Port.StrVal}] = true
 			}
 		})
 	}

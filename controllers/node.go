@@ -39,6 +39,20 @@ type nodeWork struct {
 	podsOn func(node string) []*corev1.Pod
 }
 
+// nodeController returns the node lifecycle controller.
+func nodeController(c *Config, gatherAges gatherFunc) controller {
+	return controller{
+		name:    "node",
+		period:  c.NodePeriod,
+		steady:  true,
+		kinds:   []string{resNodes},
+		affects: affectsItself,
+		exempt:  true,
+		gather:  gatherAges,
+		plan:    planNodes,
+	}
+}
+
 // planNodes gives each node its range of pod addresses and finds out which nodes are
 // lost. It taints these, and later evicts their pods. It also writes the leases that
 // Kubernetes clients read.

@@ -106,18 +106,14 @@ func TestFencedPodOfADeletedNode(t *testing.T) {
 func TestAgesAreNewerThanTheMark(t *testing.T) {
 	onFencedNode(t, "30s", func(t *testing.T, c *testCluster, pod *corev1.Pod) {
 		c.pass(99 * time.Second)
-		m, err := newMetrics(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
 		deps := c.deps()
 		deps.Ages = func(ctx context.Context) (map[string]time.Duration, error) {
 			ages, err := c.ages(ctx)
 			edit(c, pod, func(p *corev1.Pod) { resource.SetDeleted(p, time.Now(), 30) })
 			return ages, err
 		}
-		g := &generation{Deps: deps, term: 1, metrics: m, leading: func() bool { return true }}
-		r := newRunner(g, controller{name: "node", plan: planNodes, gather: gatherAges})
+		g := c.generation(deps)
+		r := newRunner(g.env(), controller{name: "node", plan: planNodes, gather: g.gatherAges})
 		if _, err := r.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -135,7 +131,7 @@ func TestFencedPodsNeedAgentsThatKnowThem(t *testing.T) {
 		pod.ObjectMeta = metav1.ObjectMeta{Namespace: "default", Name: "db", Annotations: map[string]string{resource.AnnotationFence: "30s"}}
 		create(c, pod)
 		other := create(c, testPod("other", nil))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		if got := read(c, other); got.Spec.NodeName != "w1" {
 			t.Errorf("a pod without a fence is on %q", got.Spec.NodeName)
 		}
@@ -144,7 +140,7 @@ func TestFencedPodsNeedAgentsThatKnowThem(t *testing.T) {
 			t.Errorf("on %q: %+v", got.Spec.NodeName, got.Status.Conditions)
 		}
 		edit(c, node, func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{resource.FeatureFence} })
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		if got := read(c, pod); got.Spec.NodeName != "w1" {
 			t.Errorf("after the agent's upgrade it is on %q", got.Spec.NodeName)
 		}

@@ -352,20 +352,20 @@ func TestLeasesAreRenewedInBatches(t *testing.T) {
 func TestSchedulingBindsOnceAndSaysWhyNot(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		pod := create(c, testPod("web", nil))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		condition := podCondition(read(c, pod), corev1.PodScheduled)
 		if condition == nil || condition.Reason != corev1.PodReasonUnschedulable || condition.Message != "no nodes available to schedule pods" {
 			t.Fatalf("condition %+v", condition)
 		}
 		node := c.healthy("w1")[0]
 		edit(c, node, func(n *corev1.Node) { n.Spec.Unschedulable = true })
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		if m := podCondition(read(c, pod), corev1.PodScheduled).Message; m != "0/1 nodes are available: 1 node(s) were unschedulable." {
 			t.Errorf("message %q", m)
 		}
 		edit(c, node, func(n *corev1.Node) { n.Spec.Unschedulable = false })
-		first, _ := planScheduling(c.world())
-		second, _ := planScheduling(c.world())
+		first, _ := newSchedulingPlanner()(c.world())
+		second, _ := newSchedulingPlanner()(c.world())
 		for i, cmd := range append(first.commands(), second.commands()...) {
 			if ok := c.apply(&change{pre: cmd.Pre, ops: cmd.Ops}); ok != (i == 0) {
 				t.Errorf("bind %d applied: %v", i, ok)
@@ -375,7 +375,7 @@ func TestSchedulingBindsOnceAndSaysWhyNot(t *testing.T) {
 			t.Errorf("pod on %q", got.Spec.NodeName)
 		}
 		other := create(c, testPod("other", nil))
-		late, _ := planScheduling(c.world())
+		late, _ := newSchedulingPlanner()(c.world())
 		remove(c, node)
 		for _, cmd := range late.commands() {
 			if c.apply(&change{pre: cmd.Pre, ops: cmd.Ops}) {

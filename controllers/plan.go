@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -42,8 +43,7 @@ type plan struct {
 	current  []fsm.Key
 
 	// drafts are the changes behind the chains. The admitter makes the final chains from them.
-	drafts  []draft
-	batches map[*fsm.Command]quotaBatch // by their command in chains
+	drafts []draft
 }
 
 // draft is a chain before admission, and the keys that it is for.
@@ -263,6 +263,12 @@ func (c *change) createPod(pod *corev1.Pod, selector labels.Selector) *change {
 	return c.op(fsm.Op{Verb: fsm.Create, Key: keyOf(pod), UID: string(pod.UID)})
 }
 
+// dryRunCreate submits an object to admission, and creates nothing.
+func (c *change) dryRunCreate(obj object) *change {
+	c.created = append(c.created, creation{obj: obj, op: -1})
+	return c
+}
+
 // update replaces old by obj, if old still has the version that was read.
 func (c *change) update(old, obj object) *change {
 	if err := takeOwnership(old, obj); err != nil {
@@ -316,7 +322,7 @@ func awaitsContent(obj object) bool {
 func (c *change) dropFinalizer(obj object, name string) *change {
 	updated := obj.DeepCopyObject().(object)
 	updated.SetFinalizers(slices.DeleteFunc(updated.GetFinalizers(), func(f string) bool { return f == name }))
-	if obj.GetDeletionTimestamp() != nil && len(updated.GetFinalizers()) == 0 && value(obj.GetDeletionGracePeriodSeconds(), 0) == 0 && !awaitsContent(obj) {
+	if obj.GetDeletionTimestamp() != nil && len(updated.GetFinalizers()) == 0 && ptr.Deref(obj.GetDeletionGracePeriodSeconds(), 0) == 0 && !awaitsContent(obj) {
 		return c.remove(obj)
 	}
 	return c.update(obj, updated)

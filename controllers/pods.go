@@ -5,7 +5,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 )
@@ -65,13 +64,3 @@ func (w *world) podAvailable(pod *corev1.Pod, minReady time.Duration) (yes bool,
 
 // controllerOf returns the reference to the object's controller, or nil.
 func controllerOf(obj metav1.Object) *metav1.OwnerReference { return metav1.GetControllerOfNoCopy(obj) }
-
-func intPort(port int32) intstr.IntOrString { return intstr.FromInt32(port) }
-
-// value returns what p points to, or fallback.
-func value[T any](p *T, fallback T) T {
-	if p == nil {
-		return fallback
-	}
-	return *p
-}

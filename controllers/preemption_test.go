@@ -43,9 +43,9 @@ func preemptOne(t *testing.T, priority int32) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		c.withDevices("w1", "w2")
 		low, middle := create(c, device("low", 1)), create(c, device("middle", 2))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		high := create(c, device("high", priority))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		node := read(c, low).Spec.NodeName
 		if read(c, low).DeletionTimestamp == nil || read(c, middle).DeletionTimestamp != nil {
 			t.Fatal("not the least important pod had to leave")
@@ -55,7 +55,7 @@ func preemptOne(t *testing.T, priority int32) {
 		}
 		c.tells("Preempted", 1, "Pod low default-scheduler x1: Preempted by pod ")
 		c.must((&change{}).remove(read(c, low)))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		if got := read(c, high); got.Spec.NodeName != node || got.Status.NominatedNodeName != "" {
 			t.Errorf("then it is on %q", got.Spec.NodeName)
 		}
@@ -68,16 +68,16 @@ func preemptHeldByFinalizer(t *testing.T) {
 		held := device("held", 1)
 		held.Finalizers = []string{"example.com/hold"}
 		held = create(c, held)
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		high := create(c, device("high", 2))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		condition := podCondition(read(c, held), corev1.DisruptionTarget)
 		if condition == nil || condition.Status != corev1.ConditionTrue || condition.Reason != corev1.PodReasonPreemptionByScheduler {
 			t.Errorf("condition %+v", condition)
 		}
 		c.must((&change{}).dropFinalizer(read(c, held), "example.com/hold"))
 		c.stopTerminating()
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		if got := read(c, high).Spec.NodeName; c.exists(held) || got != "w1" {
 			t.Errorf("without the finalizer, the pod is still there: %t; the other one is on %q", c.exists(held), got)
 		}
@@ -97,7 +97,7 @@ func preemptReplicaSets(t *testing.T) {
 			create(c, set)
 			for range 3 {
 				c.settle(planReplication)
-				c.settle(planScheduling)
+				c.settleNew(newSchedulingPlanner)
 				for _, pod := range c.pods("default") {
 					if pod.DeletionTimestamp != nil {
 						c.must((&change{}).remove(pod)) // its agent has stopped it
@@ -121,7 +121,7 @@ func TestBudgetsAreCountedAndSpentByPreemption(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		c.withDevices("w1", "w2")
 		guarded, free := create(c, device("guarded", 1)), create(c, device("free", 5))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		c.run(read(c, guarded))
 		c.run(read(c, free))
 		budget := create(c, &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "b"},
@@ -131,12 +131,12 @@ func TestBudgetsAreCountedAndSpentByPreemption(t *testing.T) {
 			t.Errorf("pdb-status-computed: %+v", s)
 		}
 		create(c, device("first", 10))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		if read(c, guarded).DeletionTimestamp != nil || read(c, free).DeletionTimestamp == nil {
 			t.Error("a budget was broken though another pod could leave")
 		}
 		create(c, device("second", 10))
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		if read(c, guarded).DeletionTimestamp == nil {
 			t.Error("a budget held up a more important pod that had no other choice")
 		}

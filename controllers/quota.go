@@ -7,6 +7,18 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+// quotaController returns the ResourceQuota controller.
+func quotaController(c *Config) controller {
+	return controller{
+		name:    "quota",
+		period:  c.ReplicationPeriod,
+		kicks:   kicksQuotas,
+		affects: affectsQuotas,
+		sweeps:  []string{resQuotas},
+		plan:    planQuotas,
+	}
+}
+
 // planQuotas lowers the counts of ResourceQuotas when something has been deleted. Whoever
 // creates something raises them himself.
 func planQuotas(w *world) (*plan, error) {

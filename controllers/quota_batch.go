@@ -3,8 +3,10 @@ package controllers
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -23,6 +25,9 @@ type quotaBatch struct {
 	quota     admission.Quota
 	members   []member
 }
+
+// quotaBatches are the batches of a plan, by their command in its chains.
+type quotaBatches map[*fsm.Command]quotaBatch
 
 // member is one owner's part of a batch.
 type member struct {
@@ -70,29 +75,38 @@ func (b *quotaBatch) chain() (_ []fsm.Command, err error) {
 	return []fsm.Command{all}, err
 }
 
-func (p *plan) addBatch(b quotaBatch) error {
-	if len(b.members) == 0 {
+// addBatch appends the batch's command to the plan.
+func (a *admitter) addBatch(b quotaBatch) error {
+	if b.empty() {
 		return nil
 	}
 	chain, err := b.chain()
-	if p.batches == nil {
-		p.batches = map[*fsm.Command]quotaBatch{}
+	if a.charged == nil {
+		a.charged = quotaBatches{}
 	}
-	p.chains, p.batches[&chain[0]] = append(p.chains, chain), b
+	a.out.chains, a.charged[&chain[0]] = append(a.out.chains, chain), b
 	return err
+}
+
+// empty reports whether the batch has no members. The zero value has none.
+func (b *quotaBatch) empty() bool { return len(b.members) == 0 }
+
+// recharge charges the members to the quotas in a newer view, drops those that conflict or no
+// longer fit, and returns the command of the rest.
+func (b *quotaBatch) recharge(chain *admission.Chain, view *fsm.View, snapshot func() *index.Snapshot, now time.Time) (_ []fsm.Command, err error) {
+	if b.quota, err = chain.Quota(view, snapshot, b.namespace, now); err != nil {
+		return nil, err
+	}
+	b.members = slices.DeleteFunc(b.members, func(m member) bool { return !b.readmit(view, m) })
+	return b.chain()
 }
 
 // runBatch is run for a chain that may be a batch. After a conflict, the members whose decisions
 // still hold are charged to the newest quotas and proposed again: one owner cannot stop the others.
 func (r *runner) runBatch(ctx context.Context, chain []fsm.Command, b quotaBatch) (applied int, complete bool, err error) {
 	applied, complete, err = r.run(ctx, chain)
-	for try := 0; !complete && applied == 0 && err == nil && len(b.members) > 0 && try < quotaBatchRetries; try++ {
-		view := r.g.Store.View()
-		if b.quota, err = r.g.Admission.Quota(view, r.g.Index.Current, b.namespace, r.g.Now()); err != nil {
-			break
-		}
-		b.members = slices.DeleteFunc(b.members, func(m member) bool { return !b.readmit(view, m) })
-		if chain, err = b.chain(); err == nil && len(b.members) > 0 {
+	for try := 0; !complete && applied == 0 && err == nil && !b.empty() && try < quotaBatchRetries; try++ {
+		if chain, err = b.recharge(r.g.Admission, r.g.Store.View(), r.g.Index.Current, r.g.Now()); err == nil && !b.empty() {
 			applied, _, err = r.run(ctx, chain)
 		}
 	}

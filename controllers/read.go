@@ -115,26 +115,28 @@ func (w *world) live(namespace string) bool {
 	return ns != nil && !ns.Deleting
 }
 
+// nodeCache holds the Nodes that one controller has decoded.
+type nodeCache map[*fsm.Object]*corev1.Node
+
 // allNodes returns the nodes by name. They stay decoded from pass to pass: in a large cluster
 // they would not fit the shared cache.
 func (w *world) allNodes() []*corev1.Node {
-	m := w.recall()
-	if m.nodes == nil {
-		m.nodes = map[*fsm.Object]*corev1.Node{}
+	if w.nodes == nil {
+		w.nodes = nodeCache{}
 	}
-	nodes := make([]*corev1.Node, 0, len(m.nodes))
+	nodes := make([]*corev1.Node, 0, len(w.nodes))
 	for stored := range w.view.List(resNodes, "") {
-		node, ok := m.nodes[stored]
+		node, ok := w.nodes[stored]
 		if !ok {
 			if node, ok = decode[*corev1.Node](w, stored); !ok {
 				continue
 			}
-			m.nodes[stored] = node
+			w.nodes[stored] = node
 		}
 		nodes = append(nodes, node)
 	}
-	if len(m.nodes) > len(nodes)+len(nodes)/8 {
-		maps.DeleteFunc(m.nodes, func(stored *fsm.Object, _ *corev1.Node) bool { return w.view.Get(stored.Key) != stored })
+	if len(w.nodes) > len(nodes)+len(nodes)/8 {
+		maps.DeleteFunc(w.nodes, func(stored *fsm.Object, _ *corev1.Node) bool { return w.view.Get(stored.Key) != stored })
 	}
 	return nodes
 }

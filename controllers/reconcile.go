@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/controllers/internal/workqueue"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -65,11 +64,11 @@ type backlog struct {
 // the sweep, and proposes the plans. The commands carry the term of this generation. If another
 // leader has taken over, the state machine refuses them.
 func (r *runner) reconcile(ctx context.Context) (out reconcileResult, err error) {
-	reviewing := len(r.reviews.running) > 0
+	reviewing := r.reviews.inFlight()
 	if err := r.finishReviews(ctx, &out); err != nil {
 		return out, err
 	}
-	w, now, first := r.g.current(r.world), r.uptime(), r.since.IsZero()
+	w, now, first := r.current(), r.uptime(), r.since.IsZero()
 	if r.affects != nil {
 		r.readChanges(*w)
 	} else if !r.steady || !reviewing { // the end of a review must not make an autoscaler take another step
@@ -82,7 +81,7 @@ func (r *runner) reconcile(ctx context.Context) (out reconcileResult, err error)
 		r.nextSlice = now + firstSweepDelay
 	}
 	keys := r.queue.Take(now, passKeys)
-	if len(keys) > 0 || r.servers {
+	if len(keys) > 0 || r.always {
 		err = r.pass(ctx, w, keys, &out)
 	}
 	if late := now - r.nextSlice; err == nil && r.sweep.Active() && late >= 0 && (first || late >= sweepDelay || len(keys) == 0) {
@@ -92,20 +91,9 @@ func (r *runner) reconcile(ctx context.Context) (out reconcileResult, err error)
 	return out, err
 }
 
-// current returns a world with the newest view. A pass takes it before anything is gathered: see
-// nodeWork.release.
-func (g *generation) current(w world) *world {
-	w.indexed = g.index().Current()
-	w.view = w.indexed.View()
-	return &w
-}
-
-func (g *generation) index() *index.Index {
-	if g.Index == nil {
-		g.Index = index.New(g.Store)
-	}
-	return g.Index
-}
+// current returns a world with the newest view. A pass takes it before anything is gathered:
+// fencing needs heartbeat ages that are newer than the view.
+func (r *runner) current() *world { return r.world.at(r.g.Index.Current()) }
 
 func (r *runner) tick(now time.Duration, view *fsm.View) {
 	if r.nextTick = now + r.period; r.sweeps == nil {
@@ -165,7 +153,7 @@ func (r *runner) queueAffected(w *world, events []fsm.Event) {
 	if len(admitting) == 0 {
 		return
 	}
-	maps.DeleteFunc(r.reviews.denials, func(key fsm.Key, _ lastingDenial) bool { return admitting[""] || admitting[key.Namespace] })
+	r.reviews.forget(func(key fsm.Key) bool { return admitting[""] || admitting[key.Namespace] })
 	for key := range r.troubled {
 		if admitting[""] || admitting[key.Namespace] {
 			r.queue.Add(key)
@@ -178,7 +166,7 @@ func (r *runner) sweepSlice(ctx context.Context, out *reconcileResult) (err erro
 	start, waited := r.uptime(), out.waited
 	r.nextSlice = start + r.period // after an error or a panic
 	for reads := 0; reads < sliceReads && r.sweep.Active() && r.uptime()-start < sweepDelay; {
-		w, changes, free := r.g.current(r.world), out.changes, r.sweep.Full()
+		w, changes, free := r.current(), out.changes, r.sweep.Full()
 		keys := r.sweep.Next(w.view, sliceKeys)
 		if err := r.pass(ctx, w, keys, out); err != nil {
 			return err
@@ -204,28 +192,29 @@ func (r *runner) pass(ctx context.Context, w *world, keys []fsm.Key, out *reconc
 	slices.SortFunc(keys, fsm.Key.Compare)
 	w.scope, w.partial = keys, !slices.Contains(keys, everything)
 	if r.gather != nil {
-		r.gather(ctx, r.g, w)
+		r.gather(ctx, w)
 	}
 	r.g.readTime(w)
 	start := r.uptime()
 	w.since = w.now.Add(-start) // the cluster time may have stepped
-	p, err := r.admitter(ctx, w).plan(r.plan)
-	r.g.metrics.keys.WithLabelValues(r.name).Add(float64(len(keys)))
+	a := r.admitter(ctx, w)
+	p, err := a.plan(r.plan)
+	r.g.PlannedKeys.WithLabelValues(r.name).Add(float64(len(keys)))
 	if err != nil {
 		return fmt.Errorf("plan: %w", err)
 	}
-	err = r.commit(ctx, w, keys, p, start, out)
+	err = r.commit(ctx, w, keys, p, a.charged, start, out)
 	planned = true
 	return err
 }
 
 // commit proposes an admitted plan that was made at start, and queues the keys that need more.
-func (r *runner) commit(ctx context.Context, w *world, keys []fsm.Key, p *plan, start time.Duration, out *reconcileResult) error {
-	p.fit(w.view, r.g.Config.maxStateBytes())
+func (r *runner) commit(ctx context.Context, w *world, keys []fsm.Key, p *plan, batches quotaBatches, start time.Duration, out *reconcileResult) error {
+	p.fit(w.view, maxStateBytes(r.g.Config))
 	r.noteTroubles(keys, p)
 
 	before := r.uptime()
-	proposed, err := r.propose(ctx, p)
+	proposed, err := r.propose(ctx, p, batches)
 	out.changes, out.waited = out.changes+proposed.changes, out.waited+r.uptime()-before
 	r.requeue(p, start, proposed)
 	return err

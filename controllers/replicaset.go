@@ -12,6 +12,7 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 )
@@ -43,7 +44,7 @@ type replicator struct {
 func (r *replication) replicaSet(set *appsv1.ReplicaSet) []*change {
 	return r.replicate(&replicator{
 		owner: set, source: "replicaset-controller", selector: set.Spec.Selector, template: &set.Spec.Template,
-		wanted: int(value(set.Spec.Replicas, 1)), minReady: set.Spec.MinReadySeconds, status: &set.Status,
+		wanted: int(ptr.Deref(set.Spec.Replicas, 1)), minReady: set.Spec.MinReadySeconds, status: &set.Status,
 		withStatus: func(status *appsv1.ReplicaSetStatus) object {
 			updated := set.DeepCopy()
 			updated.Status = *status
@@ -182,7 +183,7 @@ func askedInVain(pod *corev1.Pod) string {
 func (w *world) priorityInVain(namespace string, template *corev1.PodTemplateSpec) string {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}, Spec: *template.Spec.DeepCopy()}
 	if err := resource.UsePriority(w.decoder, w.view, pod); err != nil {
-		return fmt.Sprintf("This pod has priority %d, but admission would reject it from a client: %v", value(pod.Spec.Priority, 0), err)
+		return fmt.Sprintf("This pod has priority %d, but admission would reject it from a client: %v", ptr.Deref(pod.Spec.Priority, 0), err)
 	}
 	return ""
 }

@@ -22,6 +22,19 @@ type replication struct {
 	setsOf owned[*appsv1.ReplicaSet]
 }
 
+// replicationController returns the controller of Deployments, ReplicaSets and ReplicationControllers.
+func replicationController(c *Config) controller {
+	return controller{
+		name:    "replication",
+		period:  c.ReplicationPeriod,
+		kinds:   []string{resDeployments, resReplicaSets, resReplicationControllers, resPods},
+		affects: affectsReplication,
+		sweeps:  []string{resDeployments, resReplicaSets, resReplicationControllers},
+		admits:  true,
+		plan:    planReplication,
+	}
+}
+
 // planReplication makes ReplicaSets for Deployments, and pods for ReplicaSets and
 // ReplicationControllers. A Deployment and its ReplicaSets are one chain. The first command
 // is the Deployment's whole step. Then come the pods of those ReplicaSets that this step has

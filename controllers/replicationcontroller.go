@@ -4,6 +4,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 )
 
 // replicationController plans a ReplicationController as the ReplicaSet that it is under
@@ -15,7 +16,7 @@ func (r *replication) replicationController(rc *corev1.ReplicationController) []
 	}
 	return r.replicate(&replicator{
 		owner: rc, source: "replication-controller", selector: &metav1.LabelSelector{MatchLabels: rc.Spec.Selector}, template: template,
-		wanted: int(value(rc.Spec.Replicas, 1)), minReady: rc.Spec.MinReadySeconds, status: replicaSetStatus(&rc.Status),
+		wanted: int(ptr.Deref(rc.Spec.Replicas, 1)), minReady: rc.Spec.MinReadySeconds, status: replicaSetStatus(&rc.Status),
 		withStatus: func(status *appsv1.ReplicaSetStatus) object {
 			updated := rc.DeepCopy()
 			updated.Status = corev1.ReplicationControllerStatus{

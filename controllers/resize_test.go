@@ -84,18 +84,18 @@ func TestBindingLosesToAResize(t *testing.T) {
 			waiting := testPod("waiting", nil)
 			waiting.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"cpu": apiresource.MustParse("100m")}
 			waiting = create(c, waiting)
-			p, err := planScheduling(c.world())
+			p, err := newSchedulingPlanner()(c.world())
 			if err != nil || len(p.commands()) != 1 {
 				t.Fatalf("%s: planned %v, %v", name, p, err)
 			}
 			resize(*node.Status.Allocatable.Cpu())
 			bind := p.commands()[0]
 			c.apply(&change{pre: bind.Pre, ops: bind.Ops})
-			if c.settle(planScheduling); read(c, waiting).Spec.NodeName != "" {
+			if c.settleNew(newSchedulingPlanner); read(c, waiting).Spec.NodeName != "" {
 				t.Fatalf("%s: bound to a full node", name)
 			}
 			resize(apiresource.MustParse("1m"))
-			if c.settle(planScheduling); read(c, waiting).Spec.NodeName != "w1" {
+			if c.settleNew(newSchedulingPlanner); read(c, waiting).Spec.NodeName != "w1" {
 				t.Fatalf("%s: not bound after the neighbor has shrunk", name)
 			}
 			c.must((&change{}).remove(read(c, waiting)))

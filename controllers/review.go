@@ -147,55 +147,76 @@ func (rs *reviews) remembered(now time.Duration) map[fsm.Key]error {
 	return all
 }
 
-func (r *runner) admitter(ctx context.Context, w *world) *admitter {
-	w.denials = r.reviews.remembered(r.uptime())
-	return &admitter{ctx: ctx, chain: r.g.Admission, w: w, exempt: r.exempt, reviews: r.reviews}
+// remember caches the denials that are new, until a deadline.
+func (rs *reviews) remember(denials map[fsm.Key]error, until time.Duration) {
+	for key, err := range denials {
+		if _, known := rs.denials[key]; !known {
+			rs.denials[key] = lastingDenial{err, until}
+		}
+	}
 }
 
-// finishReviews proposes the reviews that are done. It cancels those that are outdated, by a
-// change of the configuration or of what they were planned from.
+// forget drops the cached denials of the matching keys.
+func (rs *reviews) forget(matches func(fsm.Key) bool) {
+	maps.DeleteFunc(rs.denials, func(key fsm.Key, _ lastingDenial) bool { return matches(key) })
+}
+
+// inFlight reports whether a review has started and has not been collected.
+func (rs *reviews) inFlight() bool { return len(rs.running) > 0 }
+
+func (r *runner) admitter(ctx context.Context, w *world) *admitter {
+	w.denials = r.reviews.remembered(r.uptime())
+	return newAdmitter(ctx, r.g.Admission, w, r.reviews, r.exempt)
+}
+
+// finishReviews proposes the writes whose reviews are done, and queues the keys that need more.
 func (r *runner) finishReviews(ctx context.Context, out *reconcileResult) error {
-	if len(r.reviews.running) == 0 {
+	if !r.reviews.inFlight() {
 		return nil
 	}
-	w, start := r.g.current(r.world), r.uptime()
+	w, start := r.current(), r.uptime()
 	r.g.readTime(w)
 	a, p := r.admitter(ctx, w), &plan{}
-	var keys, truncated []fsm.Key
 	changes, denials := out.changes, len(w.denials)
-	for key, rv := range r.reviews.running {
-		outdated := rv.extensions != a.chain.Extensions() ||
-			!slices.ContainsFunc(rv.drafts, func(d draft) bool { return !conflicts(w.view, d.changes[0].pre, nil) })
-		if !outdated && !rv.done.Load() {
-			continue
-		}
-		rv.cancel()
+	keys, truncated := a.collectReviews(p, func(key fsm.Key, replan bool) {
 		r.queue.AddAt(key, start+r.period) // in case of an error
-		if delete(r.reviews.running, key); outdated || rv.more {
+		if replan {
 			r.queue.Add(key)
 		}
-		if !outdated {
-			keys = append(keys, key)
-			if rv.deliver(w, p); rv.truncated {
-				truncated = append(truncated, key)
-			}
-		}
-	}
+	})
 	if err := a.admit(p, r.plan); err != nil {
 		return err
 	}
-	for key, err := range w.denials {
-		if _, known := r.reviews.denials[key]; !known {
-			r.reviews.denials[key] = lastingDenial{err, start + r.period}
-		}
-	}
-	err := r.commit(ctx, w, keys, p, start, out)
+	r.reviews.remember(w.denials, start+r.period)
+	err := r.commit(ctx, w, keys, p, a.charged, start, out)
 	if out.changes > changes || len(w.denials) > denials { // else the next batch would be the same one
 		for _, key := range truncated {
 			r.queue.Add(key)
 		}
 	}
 	return err
+}
+
+// collectReviews moves the drafts of finished reviews into a plan. It returns their keys, and
+// those of them that had more writes than one review takes. It cancels the reviews that a change of the
+// configuration or of their inputs has outdated. ended is called for each review of either kind.
+func (a *admitter) collectReviews(p *plan, ended func(key fsm.Key, replan bool)) (keys, truncated []fsm.Key) {
+	for key, rv := range a.reviews.running {
+		outdated := rv.extensions != a.chain.Extensions() ||
+			!slices.ContainsFunc(rv.drafts, func(d draft) bool { return !conflicts(a.w.view, d.changes[0].pre, nil) })
+		if !outdated && !rv.done.Load() {
+			continue
+		}
+		rv.cancel()
+		delete(a.reviews.running, key)
+		if ended(key, outdated || rv.more); !outdated {
+			keys = append(keys, key)
+			if rv.deliver(a.w, p); rv.truncated {
+				truncated = append(truncated, key)
+			}
+		}
+	}
+	return keys, truncated
 }
 
 // deliver puts the drafts into a plan, and the verdicts where the admitter finds them.
@@ -205,7 +226,7 @@ func (rv *review) deliver(w *world, p *plan) {
 		if write.made != nil {
 			write.made.denied = write.err
 		} else if write.err != nil {
-			w.denials[write.op.Key] = denial{write.err}
+			w.deny(write.op.Key, write.err)
 		} else if write.undone {
 			undone[write.op] = true
 		}

@@ -7,6 +7,7 @@ import (
 
 	registration "k8s.io/api/admissionregistration/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/utils/ptr"
 )
@@ -19,7 +20,7 @@ func init() { utilruntime.ErrorHandlers = nil }
 func TestReviewLetsAWebhookRecover(t *testing.T) {
 	reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
 		hook, web := create(c, testDeployment("hook", 1)), create(c, testDeployment("web", 1))
-		create(c, testService("hook", intPort(8443)))
+		create(c, testService("hook", intstr.FromInt32(8443)))
 		c.until(3*time.Second, "both pods", func() bool { return c.available(hook, 1)() && c.available(web, 1)() })
 		create(c, &registration.ValidatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{Name: "all"}, Webhooks: []registration.ValidatingWebhook{{
 			Name: "all.example.com", AdmissionReviewVersions: []string{"v1"},

@@ -10,10 +10,24 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/component-helpers/auth/rbac/validation"
+
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // maxGathered bounds the rules that a ClusterRole gathers from others, in bytes.
 const maxGathered = 1 << 20
+
+// rbacController returns the controller of the default roles and of ClusterRole aggregation.
+func rbacController(c *Config) controller {
+	return controller{
+		name:   "rights",
+		period: c.NamespacePeriod,
+		kinds:  []string{resClusterRoles, resClusterRoleBindings, fsm.ReservationResource},
+		kicks:  kicksOnLevel,
+		exempt: true,
+		plan:   planRights,
+	}
+}
 
 // planRights keeps the ClusterRoles and bindings that every cluster has, and fills the
 // ClusterRoles that gather the rules of others.

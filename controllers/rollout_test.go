@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
 )
 
 // TestRolloutsKeepTheirBounds lets rollouts evolve at random and checks, at
@@ -43,7 +44,7 @@ func TestRolloutsKeepTheirBounds(t *testing.T) {
 			}
 			c.finish()
 			d = read(c, d)
-			if d.Status.AvailableReplicas != value(d.Spec.Replicas, 1) || d.Status.Replicas != d.Status.UpdatedReplicas {
+			if d.Status.AvailableReplicas != ptr.Deref(d.Spec.Replicas, 1) || d.Status.Replicas != d.Status.UpdatedReplicas {
 				t.Errorf("seed %d: the rollout did not end: %+v", seed, d.Status)
 			}
 			if t.Failed() {
@@ -90,7 +91,7 @@ func (b *boundsCheck) plan(random *rand.Rand, step int) {
 		after := c.activePods("default")
 		d := read(c, b.d)
 		surge, unavailable := bounds(d)
-		most, least := int(value(d.Spec.Replicas, 1)+surge), int(value(d.Spec.Replicas, 1)-unavailable)
+		most, least := int(ptr.Deref(d.Spec.Replicas, 1)+surge), int(ptr.Deref(d.Spec.Replicas, 1)-unavailable)
 		if len(after) > len(before) && len(after) > most {
 			c.t.Errorf("step %d: created up to %d pods, at most %d are allowed", step, len(after), most)
 		}

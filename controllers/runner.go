@@ -3,11 +3,17 @@ package controllers
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/workqueue"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -24,124 +30,132 @@ const (
 	passTime = time.Second
 )
 
-// controller is an entry of the list: a planner, and when it runs.
+// plannerFunc computes the commands that bring the keys in the world's scope to their desired
+// state. It reads no clock and does no I/O.
+type plannerFunc = func(*world) (*plan, error)
+
+// gatherFunc adds inputs from outside the store to a world, before the planner runs. It may do I/O.
+type gatherFunc = func(context.Context, *world)
+
+// controller is a planner and its triggers. It serves one term of leadership. One goroutine
+// calls affects, gather and plan, so they may share state; kicks and poll run concurrently.
 type controller struct {
-	name   string
+	name   string // in logs and metrics
 	period time.Duration
-	// steady: the period never grows. The planner looks at things that change with
-	// time, without an event.
+	// steady turns off the idle backoff, for planners whose inputs change without an event.
 	steady bool
-	// kinds are the resources whose changes matter; nil means all. They make the controller run
-	// at once, unless kicks is set and returns false.
+	// kinds are the watched resources; nil means all. A change of one starts a reconcile,
+	// unless kicks is set and returns false.
 	kinds []string
 	kicks func(fsm.Event) bool
-	// affects turns a change into the keys to plan. Without it, every reconcile plans everything.
+	// custom adds all custom resources to kinds.
+	custom bool
+	// affects maps a change to the keys to plan. Without it, every reconcile plans everything.
 	affects func(*impact)
-	// sweeps are the resources whose keys the ticks go through, in slices. Without any, every
-	// tick plans everything.
-	sweeps []string
-	// custom: all custom kinds count as kinds. sweepsMore adds to sweeps.
-	custom     bool
+	// sweeps are the resources whose keys the periodic resync plans, in slices. Without any, every
+	// tick plans everything. sweepsMore adds resources at the start of each round.
+	sweeps     []string
 	sweepsMore func(*fsm.View) []string
-	// admits: it creates objects under admission control. A change of admissionKinds queues the
-	// keys that are blocked.
+	// admits requeues the blocked keys when a quota, limit range or other input of admission changes.
 	admits bool
-	// exempt: its writes skip admission. No quota or webhook may keep the cluster from starting,
+	// exempt lets all writes skip admission. No quota or webhook may keep the cluster from starting,
 	// or from moving pods off a dead node: the webhook itself may have run there.
 	exempt bool
-	// servers: a change of the API servers or their fitness makes it run at once, too.
-	servers bool
-	// poll, if set, describes another input from outside the store. A change of it is a kick.
-	poll func(*generation) string
-	// gather, if set, adds to the world what is not in the state.
-	gather func(context.Context, *generation, *world)
-	plan   func(*world) (*plan, error)
+	// always runs a pass in every reconcile, even if no key is queued.
+	always bool
+	// poll, if set, describes an input from outside the store. A change of it starts a reconcile.
+	poll   func() string
+	gather gatherFunc // may be nil
+	plan   plannerFunc
 }
 
-// controllers is the one list of everything that runs on the leader.
-func controllers(c *Config) []controller {
+// controllers is the one list of everything that runs on the leader. Each call returns
+// controllers with new state.
+func controllers(g *generation) []controller {
+	c := &g.Config
 	return []controller{
-		{name: "bootstrap", exempt: true, period: c.NamespacePeriod, plan: planBootstrap, affects: affectsBootstrap, gather: gatherServers, servers: true, steady: true, kicks: kicksBootstrap,
-			kinds:  []string{resNamespaces, resServiceAccounts, resConfigMaps, resServices, resEndpointSlices, resServiceCIDRs, resPriorityClasses, resRoles, fsm.ReservationResource},
-			sweeps: []string{resNamespaces}},
-		{name: "rights", exempt: true, period: c.NamespacePeriod, plan: planRights, kicks: kicksOnLevel,
-			kinds: []string{resClusterRoles, resClusterRoleBindings, fsm.ReservationResource}},
-		{name: "api services", exempt: true, period: c.NamespacePeriod, plan: planAPIServices, gather: gatherAvailability, poll: pollAvailability, kicks: kicksOnLevel,
-			kinds: []string{resAPIServices, resDefinitions, fsm.ReservationResource}},
-		{name: "flow schemas", period: c.NamespacePeriod, plan: planFlowSchemas,
-			kinds: []string{resFlowSchemas, resPriorityLevels}},
-		{name: "certificates", period: c.NamespacePeriod, plan: planCertificates, affects: affectsItself,
-			kinds:  []string{resCertificateRequests},
-			sweeps: []string{resCertificateRequests}},
-		{name: "scheduler", exempt: true, period: c.SchedulerPeriod, plan: planScheduling, affects: affectsScheduling,
-			kinds: []string{resPods, resNodes, resClaims, resVolumes, resStorageClasses, resNamespaces, resCSIDrivers, resCSINodes, resCapacities, resAttachments}},
-		{name: "storage", period: c.ReplicationPeriod, plan: planStorage, affects: affectsStorage, admits: true,
-			kinds:  []string{resClaims, resVolumes, resStorageClasses, resPods, resNodes, resAttributesClasses, resAttachments},
-			sweeps: []string{resClaims, resVolumes, resPods, resAttributesClasses}},
-		{name: "attach", exempt: true, period: c.ReplicationPeriod, plan: planAttachments, affects: affectsAttachments, gather: gatherRequestedAges,
-			kinds:  []string{resAttachments, resVolumes, resClaims, resPods, resNodes, resCSIDrivers},
-			sweeps: []string{resVolumes, resAttachments, resNodes}},
-		{name: "disruption", period: c.ReplicationPeriod, plan: planDisruptionBudgets, affects: affectsDisruptionBudgets, custom: true,
-			kinds:  []string{resDisruptionBudgets, resPods, resDeployments, resReplicaSets, resStatefulSets, resReplicationControllers},
-			sweeps: []string{resDisruptionBudgets}},
-		{name: "quota", period: c.ReplicationPeriod, plan: planQuotas, affects: affectsQuotas, kicks: kicksQuotas,
-			sweeps: []string{resQuotas}},
-		{name: "replication", period: c.ReplicationPeriod, plan: planReplication, affects: affectsReplication, admits: true,
-			kinds:  []string{resDeployments, resReplicaSets, resReplicationControllers, resPods},
-			sweeps: []string{resDeployments, resReplicaSets, resReplicationControllers}},
-		{name: "daemon sets", period: c.ReplicationPeriod, plan: planDaemonSets, affects: affectsDaemonSets, admits: true,
-			kinds:  []string{resDaemonSets, resControllerRevisions, resPods, resNodes},
-			sweeps: []string{resDaemonSets}},
-		{name: "stateful sets", period: c.ReplicationPeriod, plan: planStatefulSets, affects: affectsStatefulSets, admits: true,
-			kinds:  []string{resStatefulSets, resControllerRevisions, resPods, resClaims},
-			sweeps: []string{resStatefulSets}},
-		{name: "job", period: c.ReplicationPeriod, plan: planJobs, affects: affectsJobs, admits: true,
-			kinds:  []string{resJobs, resPods, resNodes},
-			sweeps: []string{resJobs, resPods}},
-		{name: "cron job", period: c.ReplicationPeriod, plan: planCronJobs, affects: affectsCronJobs, admits: true,
-			kinds:  []string{resCronJobs, resJobs},
-			sweeps: []string{resCronJobs}},
-		{name: "templates", period: 6 * c.ReplicationPeriod, plan: planTemplates, affects: affectsTemplates, kicks: kicksTemplates,
-			sweeps: templateKinds},
-		{name: "autoscaler", period: c.AutoscalerPeriod, plan: planAutoscalers, gather: gatherMetrics, steady: true, kinds: []string{}},
-		{name: "service", period: c.ServicePeriod, plan: planServices, affects: affectsServices,
-			kinds:  []string{resServices, resEndpointSlices, resPods, resNodes, fsm.ReservationResource},
-			sweeps: []string{resServices, resEndpointSlices}},
-		{name: "address", period: c.ServicePeriod, plan: planIPAddresses, affects: affectsIPAddresses,
-			kinds:  []string{fsm.ReservationResource, resIPAddresses},
-			sweeps: []string{fsm.ReservationResource, resIPAddresses}},
-		{name: "endpoints", period: c.ServicePeriod, plan: planEndpoints, affects: affectsEndpoints,
-			kinds:  []string{resServices, resEndpointSlices, resEndpoints},
-			sweeps: []string{resServices, resEndpointSlices, resEndpoints}},
-		{name: "network policy", period: c.ServicePeriod, plan: planPolicyPeers, affects: affectsPolicyPeers,
-			kinds:  []string{resNetworkPolicies, resEndpointSlices, resPods, resNamespaces},
-			sweeps: []string{resNetworkPolicies, resEndpointSlices}},
-		{name: "load balancer", period: c.ServicePeriod, plan: planLoadBalancers, affects: affectsLoadBalancers, gather: gatherHolders,
-			kinds: []string{resServices, resEndpointSlices, resNodes}},
-		{name: "node", exempt: true, period: c.NodePeriod, plan: planNodes, affects: affectsItself, gather: gatherAges, steady: true,
-			kinds: []string{resNodes}},
-		{name: "garbage", period: c.GCPeriod, plan: planGarbage, affects: affectsGarbage, kicks: kicksGarbage,
-			sweeps: collected(), sweepsMore: customResources},
-		{name: "custom resources", period: c.GCPeriod, plan: planDefinitions, affects: affectsDefinitions, kicks: kicksDefinitions, custom: true,
-			kinds: []string{resDefinitions}},
-		{name: "namespace", period: c.NamespacePeriod, plan: planNamespaces, affects: affectsNamespaces, gather: gatherAwaited, kicks: kicksNamespaces,
-			sweeps: []string{resNamespaces}},
+		bootstrapController(c, apiServers{Addresses: g.Servers, RootCA: g.RootCA, FrontProxyCA: g.FrontProxyCA}),
+		rbacController(c),
+		apiServiceController(c, g.Aggregator),
+		flowSchemaController(c),
+		certificateController(c, signer(g.IssueUser)),
+		schedulingController(c),
+		storageController(c),
+		attachController(c, g.gatherAges),
+		disruptionController(c),
+		quotaController(c),
+		replicationController(c),
+		daemonSetController(c),
+		statefulSetController(c),
+		jobController(c),
+		cronJobController(c),
+		templateController(c),
+		autoscalerController(c, metricSources{Usage: g.Usage, Adapter: g.Aggregator, Index: g.Index, Logger: g.Logger}),
+		serviceController(c),
+		ipAddressController(c),
+		endpointsController(c),
+		networkPolicyController(c),
+		loadBalancerController(c, g.Servers, g.gatherAges),
+		nodeController(c, g.gatherAges),
+		garbageController(c),
+		definitionController(c),
+		namespaceController(c, g.Aggregator),
 	}
 }
 
-// newLoops makes new loops for all controllers.
+// newLoops returns a new loop for each controller.
 func newLoops(g generation) []*Loop {
+	env := g.env()
 	var loops []*Loop
-	for _, c := range controllers(&g.Config) {
-		loops = append(loops, newRunner(&g, c).loop())
+	for _, c := range controllers(&g) {
+		r := newRunner(env, c)
+		loops = append(loops, &Loop{
+			name: c.name, period: c.period, reconcile: r.reconcile,
+			store: g.Store, watches: r.watches, outside: c.poll, kick: r.reviews.wake, background: &r.reviews.workers,
+			stopTimeout: g.Config.StopTimeout, fatal: g.Fatal, metrics: g.metrics, logger: g.Logger,
+		})
 	}
 	return loops
+}
+
+// env fills in the optional dependencies, and returns what the runners of this term share.
+func (g *generation) env() *runnerEnv {
+	if g.Index == nil {
+		g.Index = index.New(g.Store)
+	}
+	if g.Admission == nil {
+		g.Admission = admission.New(admission.Config{Decoder: g.Decoder, EvictionGrace: g.Config.EvictionGrace})
+	}
+	return &runnerEnv{
+		term: g.term, leading: g.leading, Store: g.Store, Index: g.Index, Decoder: g.Decoder, Admission: g.Admission,
+		Propose: g.Propose, Now: g.Now, Rand: g.Rand, Config: &g.Config, Logger: g.Logger,
+		Conflicts: g.metrics.conflicts, PlannedKeys: g.metrics.keys,
+	}
+}
+
+// runnerEnv is what the runners of one term of leadership share. All fields must be set;
+// controllers.Deps describes those that come from the server.
+type runnerEnv struct {
+	term    uint64
+	leading func() bool // reports whether this server still leads in that term
+
+	Store     *fsm.Store
+	Index     *index.Index
+	Decoder   *resource.Decoder
+	Admission *admission.Chain
+	Propose   func(context.Context, fsm.Command) (fsm.Result, error)
+	Now       func() time.Time
+	Rand      *rand.Rand // only newRunner draws from it
+	Config    *Config
+	Logger    hclog.Logger
+
+	Conflicts, PlannedKeys *prometheus.CounterVec // by controller
 }
 
 // runner is the reconcile of a Loop: it calls a planner and proposes what that returns.
 type runner struct {
 	controller
-	g     *generation
+	g     *runnerEnv
 	world world // what stays the same during the generation
 	// problems are those that last, so that each problem is logged only once.
 	problems map[string]bool
@@ -151,30 +165,12 @@ type runner struct {
 	kickedAt uint64 // the revision of the last kick; for watches alone
 }
 
-func newRunner(g *generation, c controller) *runner {
-	g.index() // before the loops share it
-	if g.Admission == nil {
-		g.Admission = admission.New(admission.Config{Decoder: g.Decoder, EvictionGrace: g.Config.EvictionGrace})
-	}
+// newRunner returns the runner of a controller for one term.
+func newRunner(env *runnerEnv, c controller) *runner {
 	b := backlog{queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.sweeps, More: c.sweepsMore}, troubled: map[fsm.Key][]error{}}
-	return &runner{controller: c, g: g, backlog: b, reviews: newReviews(c.name), uptime: stopwatch(), world: world{
-		decoder: g.Decoder, rand: derive(g.Rand), config: &g.Config, memory: newMemory(), issueUser: g.IssueUser,
+	return &runner{controller: c, g: env, backlog: b, reviews: newReviews(c.name), uptime: stopwatch(), world: world{
+		decoder: env.Decoder, rand: derive(env.Rand), config: env.Config, nodes: nodeCache{},
 	}}
-}
-
-func (r *runner) loop() *Loop {
-	var outside func() string
-	if r.servers && r.g.Servers != nil {
-		outside = func() string { return fmt.Sprint(r.g.Servers()) }
-	}
-	if r.poll != nil {
-		outside = func() string { return r.poll(r.g) }
-	}
-	return &Loop{
-		name: r.name, period: r.period, reconcile: r.reconcile,
-		store: r.g.Store, watches: r.watches, outside: outside, kick: r.reviews.wake, background: &r.reviews.workers,
-		stopTimeout: r.g.Config.StopTimeout, fatal: r.g.Fatal, metrics: r.g.metrics, logger: r.g.Logger,
-	}
 }
 
 func (c *controller) follows(resource string) bool {
@@ -226,7 +222,7 @@ func byTurns(chains [][]fsm.Command) [][]fsm.Command {
 }
 
 // propose proposes the chains, several at once. What it does not come to is planned again.
-func (r *runner) propose(ctx context.Context, p *plan) (reconcileResult, error) {
+func (r *runner) propose(ctx context.Context, p *plan, batches quotaBatches) (reconcileResult, error) {
 	if len(p.chains) == 0 {
 		return reconcileResult{}, nil
 	}
@@ -256,7 +252,7 @@ func (r *runner) propose(ctx context.Context, p *plan) (reconcileResult, error) 
 	for range min(proposals, len(chains)) {
 		workers.Go(func() {
 			for chain := take(); chain != nil; chain = take() {
-				applied, complete, err := r.runBatch(ctx, chain, p.batches[&chain[0]])
+				applied, complete, err := r.runBatch(ctx, chain, batches[&chain[0]])
 				mu.Lock()
 				out.changes += applied
 				if !complete {
@@ -289,7 +285,7 @@ func (r *runner) run(ctx context.Context, chain []fsm.Command) (applied int, com
 		case result.Code == fsm.StaleTerm:
 			return applied, false, errDeposed
 		case result.Code == fsm.Conflict:
-			r.g.metrics.conflicts.WithLabelValues(r.name).Inc()
+			r.g.Conflicts.WithLabelValues(r.name).Inc()
 			r.g.Logger.Debug("conflict, retrying", "name", r.name, "object", result.FailedKey, "reason", result.Detail)
 			return applied, false, nil
 		case result.Code == fsm.Malformed:
@@ -304,20 +300,9 @@ func (r *runner) run(ctx context.Context, chain []fsm.Command) (applied int, com
 	return applied, true, nil
 }
 
-// gatherServers reads the addresses of the API servers, and the certificate by which they
-// are known.
-func gatherServers(_ context.Context, g *generation, w *world) {
-	if g.Servers != nil {
-		w.servers, w.unfit = g.Servers()
-	}
-	if g.RootCA != nil {
-		w.rootCA, w.extensions.frontProxyCA = g.RootCA(), g.FrontProxyCA
-	}
-}
-
 // gatherAges asks a majority of the servers how long ago each node was heard of.
 // Without an answer, no node is judged in this pass.
-func gatherAges(ctx context.Context, g *generation, w *world) {
+func (g *generation) gatherAges(ctx context.Context, w *world) {
 	ages, err := g.Ages(ctx)
 	if err != nil {
 		if ctx.Err() == nil && g.leading() {
@@ -329,12 +314,4 @@ func gatherAges(ctx context.Context, g *generation, w *world) {
 		ages = map[string]time.Duration{}
 	}
 	w.ages = ages
-}
-
-// gatherHolders does both for load balancers; the nodes' ages only if there are any.
-func gatherHolders(ctx context.Context, g *generation, w *world) {
-	gatherServers(ctx, g, w)
-	if w.memory.balancing {
-		gatherAges(ctx, g, w)
-	}
 }

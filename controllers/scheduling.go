@@ -11,30 +11,51 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/scheduler"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // scheduledBy is the source of the scheduler's events.
 const scheduledBy = corev1.DefaultSchedulerName
 
-// planScheduling binds waiting pods to nodes. The command demands that the pod still
+// schedulingController returns the controller that binds pods to nodes.
+func schedulingController(c *Config) controller {
+	return controller{
+		name:    "scheduler",
+		period:  c.SchedulerPeriod,
+		kinds:   []string{resPods, resNodes, resClaims, resVolumes, resStorageClasses, resNamespaces, resCSIDrivers, resCSINodes, resCapacities, resAttachments},
+		affects: affectsScheduling,
+		exempt:  true,
+		plan:    newSchedulingPlanner(),
+	}
+}
+
+// schedulingState is the controller's state during one term.
+type schedulingState struct {
+	waiting map[*fsm.Object]waitingPod // the queue of the last pass; see waitingPods
+}
+
+// newSchedulingPlanner returns the controller's planner, with new state.
+func newSchedulingPlanner() plannerFunc { return (&schedulingState{}).plan }
+
+// plan binds waiting pods to nodes. The command demands that the pod still
 // has the version that was read, that the node still exists, and that no pod on it was
 // resized. So a pod is bound at most once. If a pod fits nowhere, its PodScheduled condition and an event say why;
 // they are written only if something has changed. Then pods of lower priority may have to
 // leave for it.
-func planScheduling(w *world) (*plan, error) {
+func (st *schedulingState) plan(w *world) (*plan, error) {
 	p, which := &plan{}, index.Unscheduled
 	if w.partial {
 		p.begin(untriedPods)
 		which = index.Untried
 	}
-	waiting := w.waitingPods(which)
+	waiting := st.waitingPods(w, which)
 	if len(waiting) == 0 {
 		return p, w.err
 	}
 	if short := w.planProvisioned(waiting); short != nil {
 		return short, w.err
 	}
-	volumes, nodes := newStorage(w), w.allNodes()
+	volumes, nodes := newVolumeBinder(w), w.allNodes()
 	state := scheduler.NewFromSource(nodes, volumes.unfit, w.schedulerSource())
 	for pod := range w.inTurn(p, waiting) {
 		if key := keyOf(pod); w.partial && w.inScope(key) {

@@ -9,6 +9,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -48,7 +49,7 @@ func (w *world) largestVolumes(class string) func(*corev1.Node) int64 {
 }
 
 // lacksCapacity reports whether a driver that publishes its capacity has too little on the node.
-func (s *storage) lacksCapacity(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, node *corev1.Node) bool {
+func (s *volumeBinder) lacksCapacity(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, node *corev1.Node) bool {
 	d := s.csiDriver(class.Provisioner)
-	return d != nil && value(d.Spec.StorageCapacity, false) && s.largest(class.Name)(node) < c.Spec.Resources.Requests.Storage().Value()
+	return d != nil && ptr.Deref(d.Spec.StorageCapacity, false) && s.largest(class.Name)(node) < c.Spec.Resources.Requests.Storage().Value()
 }

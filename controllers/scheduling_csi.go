@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
@@ -39,7 +40,7 @@ func (w *world) isCSIDriver(provisioner string) bool {
 
 // csiVolumeOf returns the CSI volume that a claim has, or would get on a node; "" if there is none.
 // One that does not exist yet is named by the claim's UID.
-func (s *storage) csiVolumeOf(c *corev1.PersistentVolumeClaim, node *corev1.Node) (driver, name string) {
+func (s *volumeBinder) csiVolumeOf(c *corev1.PersistentVolumeClaim, node *corev1.Node) (driver, name string) {
 	v := s.volume(c.Spec.VolumeName)
 	if c.Spec.VolumeName == "" {
 		v = s.match(c, node, false)
@@ -54,7 +55,7 @@ func (s *storage) csiVolumeOf(c *corev1.PersistentVolumeClaim, node *corev1.Node
 	return "", ""
 }
 
-func (s *storage) addCSIVolumes(to volumeSet, pod *corev1.Pod, node *corev1.Node) {
+func (s *volumeBinder) addCSIVolumes(to volumeSet, pod *corev1.Pod, node *corev1.Node) {
 	for _, claim := range claimsOf(pod) {
 		if c := s.claim(claim); c != nil {
 			if driver, name := s.csiVolumeOf(c, node); driver != "" {
@@ -65,7 +66,7 @@ func (s *storage) addCSIVolumes(to volumeSet, pod *corev1.Pod, node *corev1.Node
 }
 
 // counted returns the volumes of a node's pods, and those that are still attached to it.
-func (s *storage) counted(node *corev1.Node) volumeSet {
+func (s *volumeBinder) counted(node *corev1.Node) volumeSet {
 	if known := s.counts.byNode[node.Name]; known != nil {
 		return known
 	}
@@ -83,13 +84,13 @@ func (s *storage) counted(node *corev1.Node) volumeSet {
 }
 
 // hasAttachLimit reports whether a driver on the node has one.
-func (s *storage) hasAttachLimit(node *corev1.Node) bool {
+func (s *volumeBinder) hasAttachLimit(node *corev1.Node) bool {
 	n := s.csiNode(node.Name)
 	return n != nil && slices.ContainsFunc(n.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Allocatable != nil })
 }
 
 // overAttachLimit reports whether the pod's volumes are too many for a node that is counted.
-func (s *storage) overAttachLimit(pod *corev1.Pod, node *corev1.Node) bool {
+func (s *volumeBinder) overAttachLimit(pod *corev1.Pod, node *corev1.Node) bool {
 	if !s.counts.all && s.counts.byNode[node.Name] == nil || !s.hasAttachLimit(node) {
 		return false
 	}
@@ -110,7 +111,7 @@ func (s *storage) overAttachLimit(pod *corev1.Pod, node *corev1.Node) bool {
 
 // lacksDriver says that the node has not registered a driver, or returns "". Other programs that
 // run nodes need not keep a CSINode, unless the driver insists on it.
-func (s *storage) lacksDriver(driver string, node *corev1.Node) string {
+func (s *volumeBinder) lacksDriver(driver string, node *corev1.Node) string {
 	if driver == "" {
 		return ""
 	}
@@ -121,7 +122,7 @@ func (s *storage) lacksDriver(driver string, node *corev1.Node) string {
 	if n != nil && slices.ContainsFunc(n.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == driver }) {
 		return ""
 	}
-	if d := s.csiDriver(driver); n == nil && !nodefeature.OwnAgent(node) && (d == nil || !value(d.Spec.PreventPodSchedulingIfMissing, false)) {
+	if d := s.csiDriver(driver); n == nil && !nodefeature.OwnAgent(node) && (d == nil || !ptr.Deref(d.Spec.PreventPodSchedulingIfMissing, false)) {
 		return ""
 	}
 	return fmt.Sprintf("node(s) didn't have CSI driver %s installed", driver)

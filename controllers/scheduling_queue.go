@@ -30,10 +30,9 @@ type waitingPod struct {
 // waitingPods returns those pods of a set or in scope that wait for this scheduler: higher priority
 // first, then those for which others had to leave, then older ones. A long queue is not decoded again
 // in each pass.
-func (w *world) waitingPods(set index.Term) (queue []waitingPod) {
-	m := w.recall()
-	known := m.waiting
-	m.waiting = map[*fsm.Object]waitingPod{}
+func (st *schedulingState) waitingPods(w *world, set index.Term) (queue []waitingPod) {
+	known := st.waiting
+	st.waiting = map[*fsm.Object]waitingPod{}
 	pods := slices.Collect(w.index().Find(set))
 	for _, key := range w.scope {
 		if w.index().Has(key, index.Unscheduled) && !w.index().Has(key, set) {
@@ -49,7 +48,7 @@ func (w *world) waitingPods(set index.Term) (queue []waitingPod) {
 			}
 			place = waitingPod{stored, wantsNode(pod), pod.Status.NominatedNodeName != "", awaitsVolume(pod), scheduler.Priority(pod), pod.CreationTimestamp.Unix()}
 		}
-		if m.waiting[stored] = place; place.wantsNode {
+		if st.waiting[stored] = place; place.wantsNode {
 			queue = append(queue, place)
 		}
 	}

@@ -69,8 +69,10 @@ func (w *world) schedulerSource() *scheduler.Source {
 		return unseen(x.Find(t))
 	}
 	return &scheduler.Source{
-		Requested: x.Requested, LowestPriority: x.LowestPriority(), Namespaces: w.namespaceLabels, Budgets: w.budgets,
-		OnNode: func(node string) []*corev1.Pod { return once(index.OnNode(node)) },
+		Requested: x.Requested, LowestPriority: x.LowestPriority(),
+		Namespaces: func() map[string]labels.Set { return w.namespaceLabels() },
+		Budgets:    func() []scheduler.Budget { return w.budgets() },
+		OnNode:     func(node string) []*corev1.Pod { return once(index.OnNode(node)) },
 		Selected: func(namespace string, s labels.Selector) []*corev1.Pod {
 			return unseen(x.Select(resPods, namespace, s))
 		},

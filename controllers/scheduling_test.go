@@ -49,7 +49,7 @@ func TestConformanceOfScheduling(t *testing.T) {
 					}
 					create(c, pod)
 				}
-				c.settle(planScheduling)
+				c.settleNew(newSchedulingPlanner)
 				got := read(c, testPod("second", nil))
 				if why := podCondition(got, corev1.PodScheduled).Message; got.Spec.NodeName != test.want && !strings.Contains(why, test.want) {
 					t.Errorf("on node %q: %s", got.Spec.NodeName, why)
@@ -79,7 +79,7 @@ func TestConformanceOfRuntimeClasses(t *testing.T) {
 				set.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: apiresource.MustParse("3")}
 				create(c, set)
 				c.settle(planReplication)
-				c.settle(planScheduling)
+				c.settleNew(newSchedulingPlanner)
 				pod := c.activePods("default")[0]
 				if pod.Spec.NodeName != test.node || !apiequality.Semantic.DeepEqual(pod.Spec.Overhead, test.overhead) {
 					t.Errorf("on node %q with the overhead %v, want %q and %v", pod.Spec.NodeName, pod.Spec.Overhead, test.node, test.overhead)

@@ -74,7 +74,7 @@ func (w *world) planProvisioned(queue []waitingPod) *plan {
 	if !w.partial || slices.ContainsFunc(queue, func(place waitingPod) bool { return !place.awaitsVolume }) {
 		return nil
 	}
-	p, volumes, nodes := &plan{}, newStorage(w), w.allNodes()
+	p, volumes, nodes := &plan{}, newVolumeBinder(w), w.allNodes()
 	state := scheduler.NewFromSource(nodes, volumes.unfit, w.schedulerSource())
 	for pod := range each[*corev1.Pod](w, p, resPods) {
 		if !wantsNode(pod) {
@@ -90,7 +90,7 @@ func (w *world) planProvisioned(queue []waitingPod) *plan {
 }
 
 // place chooses a node for a pod and its volumes, and books the pod there.
-func (s *storage) place(state *scheduler.State, nodes int, pod *corev1.Pod) (*corev1.Node, error) {
+func (s *volumeBinder) place(state *scheduler.State, nodes int, pod *corev1.Pod) (*corev1.Node, error) {
 	if len(claimsOf(pod)) == 0 {
 		return state.Place(pod, s.rand)
 	}
@@ -108,7 +108,7 @@ func (s *storage) place(state *scheduler.State, nodes int, pod *corev1.Pod) (*co
 
 // mountingNode returns the node on which another pod uses a volume of this one that needs a
 // mountGrant, or "". Elsewhere the pod would wait for that one, and a rolling update would never end.
-func (s *storage) mountingNode(pod *corev1.Pod) string {
+func (s *volumeBinder) mountingNode(pod *corev1.Pod) string {
 	for _, name := range claimsOf(pod) {
 		v := s.volume(s.claim(name).Spec.VolumeName)
 		if v == nil || v.Spec.CSI == nil || !allowsOneNode(v) || s.attaches(v.Spec.CSI.Driver) {
@@ -127,7 +127,7 @@ func (s *storage) mountingNode(pod *corev1.Pod) string {
 	return ""
 }
 
-func (s *storage) placeWithinLimits(state *scheduler.State, pod *corev1.Pod) (*corev1.Node, error) {
+func (s *volumeBinder) placeWithinLimits(state *scheduler.State, pod *corev1.Pod) (*corev1.Node, error) {
 	full := 0
 	return state.PlaceChecked(pod, s.rand, func(node *corev1.Node) bool {
 		if s.hasAttachLimit(node) {
@@ -144,7 +144,7 @@ func (s *storage) placeWithinLimits(state *scheduler.State, pod *corev1.Pod) (*c
 
 // makeRoom is for a pod that fits nowhere. Nothing is preempted for one that waits for its claims,
 // or for another round of provisioning.
-func (s *storage) makeRoom(p *plan, state *scheduler.State, pod *corev1.Pod) (*scheduler.Room, error) {
+func (s *volumeBinder) makeRoom(p *plan, state *scheduler.State, pod *corev1.Pod) (*scheduler.Room, error) {
 	if s.unusable(pod) != "" {
 		return nil, nil
 	}
@@ -160,7 +160,7 @@ func (s *storage) makeRoom(p *plan, state *scheduler.State, pod *corev1.Pod) (*s
 
 // assign binds a pod to its node. A binding is final, and a CSI driver may fail to create a volume
 // for that node: until the volume exists, the node is only nominated, which reserves its capacity.
-func (s *storage) assign(pod *corev1.Pod, node *corev1.Node) *change {
+func (s *volumeBinder) assign(pod *corev1.Pod, node *corev1.Node) *change {
 	for _, name := range claimsOf(pod) {
 		claim := s.claim(name)
 		driver, volume := s.csiVolumeOf(claim, node)

@@ -21,6 +21,18 @@ const sliceManager = "endpointslice-controller.k8s.io"
 // errNoClusterIP is reported for a service if the range has no free address left.
 var errNoClusterIP = errors.New("no cluster IP is free")
 
+// serviceController returns the controller of EndpointSlices and cluster IPs.
+func serviceController(c *Config) controller {
+	return controller{
+		name:    "service",
+		period:  c.ServicePeriod,
+		kinds:   []string{resServices, resEndpointSlices, resPods, resNodes, fsm.ReservationResource},
+		affects: affectsServices,
+		sweeps:  []string{resServices, resEndpointSlices},
+		plan:    planServices,
+	}
+}
+
 // planServices keeps the EndpointSlices of services with a selector, and the reservations
 // of cluster IPs.
 //

@@ -135,7 +135,7 @@ func TestSlicesAreFullBeforeTheyAreMany(t *testing.T) {
 
 func TestBootstrap(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
-		planner := func(w *world) (*plan, error) { w.servers, w.unfit = c.deps().Servers(); return planBootstrap(w) }
+		planner := gathering(serverInfo{servers: []string{"192.0.2.1:9876", "192.0.2.2:9876"}}, planBootstrap)
 		c.settle(planner)
 		for _, name := range systemNamespaces {
 			if !c.exists(testNamespace(name)) {
@@ -158,10 +158,7 @@ func TestBootstrap(t *testing.T) {
 		if !c.exists(service) || len(c.slices("kubernetes")) != 1 || c.store.View().Get(resource.ClusterIPKey("10.43.0.1")) == nil {
 			t.Error("other controllers took it apart")
 		}
-		moved := func(w *world) (*plan, error) {
-			w.servers = []string{"192.0.2.3:9876", "192.0.2.4:9999", "not an address"}
-			return planBootstrap(w)
-		}
+		moved := gathering(serverInfo{servers: []string{"192.0.2.3:9876", "192.0.2.4:9999", "not an address"}}, planBootstrap)
 		c.settle(moved)
 		if s := c.slices("kubernetes"); len(s) != 2 || s[0].Endpoints[0].Addresses[0] != "192.0.2.3" {
 			t.Errorf("after a move %+v", s)
@@ -186,10 +183,7 @@ func TestUnfitServerIsNoReadyEndpoint(t *testing.T) {
 			{[]string{a, b, other}, "192.0.2.1 true, 192.0.2.2 true, 192.0.2.3 true, "}, // they can tell what is wrong
 			{[]string{other}, "192.0.2.1 true, 192.0.2.2 true, 192.0.2.3 false, "},
 		} {
-			c.settle(func(w *world) (*plan, error) {
-				w.servers, w.unfit = []string{a, b, other}, state.unfit
-				return planBootstrap(w)
-			})
+			c.settle(gathering(serverInfo{servers: []string{a, b, other}, unfit: state.unfit}, planBootstrap))
 			got := ""
 			for _, s := range c.slices("kubernetes") {
 				for _, e := range s.Endpoints {

@@ -16,14 +16,14 @@ import (
 // planAccounts gives each namespace what its pods need to use the API: the default service
 // account, and the CA's certificate in a ConfigMap, which is put right when somebody
 // changes it.
-func (w *world) planAccounts(p *plan) error {
+func (w *world) planAccounts(p *plan, rootCA string) error {
 	for key := range w.keys(p, resNamespaces) {
 		name := key.Name
 		if !w.live(name) {
 			continue
 		}
 		w.planAccount(p, name, resource.DefaultAccount)
-		if err := w.planRootCA(p, name); err != nil {
+		if err := w.planRootCA(p, name, rootCA); err != nil {
 			return err
 		}
 	}
@@ -41,11 +41,11 @@ func (w *world) planAccount(p *plan, namespace, name string) (exists bool) {
 	return false
 }
 
-func (w *world) planRootCA(p *plan, namespace string) error {
-	if w.rootCA == "" {
+func (w *world) planRootCA(p *plan, namespace, rootCA string) error {
+	if rootCA == "" {
 		return nil
 	}
-	data := map[string]string{resource.RootCAKey: w.rootCA}
+	data := map[string]string{resource.RootCAKey: rootCA}
 	current, ok, err := get[*corev1.ConfigMap](w, resConfigMaps, namespace, resource.RootCAConfigMap)
 	switch {
 	case err != nil:
@@ -57,7 +57,7 @@ func (w *world) planRootCA(p *plan, namespace string) error {
 		}}
 		w.born(fresh)
 		p.add((&change{}).namespace(namespace).create(fresh))
-	case len(current.Data) != 1 || current.Data[resource.RootCAKey] != w.rootCA || len(current.BinaryData) > 0:
+	case len(current.Data) != 1 || current.Data[resource.RootCAKey] != rootCA || len(current.BinaryData) > 0:
 		updated := current.DeepCopy()
 		updated.Data, updated.BinaryData = data, nil
 		p.add((&change{}).update(current, updated))

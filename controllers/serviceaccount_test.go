@@ -11,12 +11,7 @@ import (
 )
 
 // withRootCA is planBootstrap in a cluster with that certificate.
-func withRootCA(pem string) func(*world) (*plan, error) {
-	return func(w *world) (*plan, error) {
-		w.rootCA = pem
-		return planBootstrap(w)
-	}
-}
+func withRootCA(pem string) plannerFunc { return gathering(serverInfo{rootCA: pem}, planBootstrap) }
 
 // Every namespace has the CA's certificate. It comes back when it is deleted, is put right
 // when it was edited, and follows a renewal.

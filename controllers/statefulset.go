@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -22,6 +23,19 @@ type statefulSets struct {
 	plan      *plan
 	podsOf    owned[*corev1.Pod]
 	revisions *revisions
+}
+
+// statefulSetController returns the StatefulSet controller.
+func statefulSetController(c *Config) controller {
+	return controller{
+		name:    "stateful sets",
+		period:  c.ReplicationPeriod,
+		kinds:   []string{resStatefulSets, resControllerRevisions, resPods, resClaims},
+		affects: affectsStatefulSets,
+		sweeps:  []string{resStatefulSets},
+		admits:  true,
+		plan:    planStatefulSets,
+	}
 }
 
 // planStatefulSets keeps the numbered pods of each StatefulSet. A pod is replaced only when
@@ -105,7 +119,7 @@ func (all *statefulSets) statefulSet(set *appsv1.StatefulSet) []*change {
 	}
 	s.number()
 	s.advance()
-	s.changes = append(s.changes, all.revisions.trim(set, value(set.Spec.RevisionHistoryLimit, 10), s.uses))
+	s.changes = append(s.changes, all.revisions.trim(set, ptr.Deref(set.Spec.RevisionHistoryLimit, 10), s.uses))
 	return append(s.changes, s.status())
 }
 
@@ -121,7 +135,7 @@ func (s *statefulSet) number() {
 	if s.set.Spec.Ordinals != nil {
 		s.first = int(s.set.Spec.Ordinals.Start)
 	}
-	s.last = s.first + int(value(s.set.Spec.Replicas, 1))
+	s.last = s.first + int(ptr.Deref(s.set.Spec.Replicas, 1))
 	for _, pod := range s.podsOf.by(s.set) {
 		if n, named := ordinalOf(s.set, pod); named {
 			s.pods[n] = pod

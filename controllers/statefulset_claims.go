@@ -10,10 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// resVolumeClaims may be a resource that this version does not have. Then validation
-// refuses StatefulSets with templates for claims.
-const resVolumeClaims = "persistentvolumeclaims"
-
 func claimName(template *corev1.PersistentVolumeClaim, pod string) string {
 	return template.Name + "-" + pod
 }
@@ -62,7 +58,7 @@ func (s *statefulSet) stale(claim *corev1.PersistentVolumeClaim, pod *corev1.Pod
 func (s *statefulSet) keepClaims(c *change, pod *corev1.Pod, owner *metav1.OwnerReference) bool {
 	for i := range s.set.Spec.VolumeClaimTemplates {
 		template := &s.set.Spec.VolumeClaimTemplates[i]
-		claim, found, err := get[*corev1.PersistentVolumeClaim](s.world, resVolumeClaims, s.set.Namespace, claimName(template, pod.Name))
+		claim, found, err := get[*corev1.PersistentVolumeClaim](s.world, resClaims, s.set.Namespace, claimName(template, pod.Name))
 		switch {
 		case err != nil:
 			c.fail(err)

@@ -9,6 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -102,7 +103,7 @@ func (s *statefulSet) rolls() bool {
 // partition is the first ordinal that gets the present template.
 func (s *statefulSet) partition() int {
 	if rolling := s.set.Spec.UpdateStrategy.RollingUpdate; s.rolls() && rolling != nil {
-		return s.first + int(value(rolling.Partition, 0))
+		return s.first + int(ptr.Deref(rolling.Partition, 0))
 	}
 	return s.first
 }
@@ -154,7 +155,7 @@ func (s *statefulSet) roll() {
 
 func (s *statefulSet) maxUnavailable() int {
 	if rolling := s.set.Spec.UpdateStrategy.RollingUpdate; rolling != nil {
-		most := value(rolling.MaxUnavailable, intstr.FromInt32(1))
+		most := ptr.Deref(rolling.MaxUnavailable, intstr.FromInt32(1))
 		return max(int(scaled(most, int32(s.last-s.first), false)), 1)
 	}
 	return 1

@@ -333,7 +333,7 @@ func TestStatefulPodOfALostNode(t *testing.T) {
 }
 
 func TestClaimsOfStatefulSets(t *testing.T) {
-	if resource.ByGroupResource(resVolumeClaims) == nil {
+	if resource.ByGroupResource(resClaims) == nil {
 		t.Skip("there are no PersistentVolumeClaims in this version")
 	}
 	bubble(t, func(t *testing.T, c *testCluster) {

@@ -35,7 +35,7 @@ func nameOf(obj metav1.Object) types.NamespacedName {
 }
 
 // use notes that the pod has a node.
-func (s *storage) use(pod *corev1.Pod) {
+func (s *volumeBinder) use(pod *corev1.Pod) {
 	for _, name := range claimsOf(pod) {
 		s.placed[name] = append(s.placed[name], pod)
 	}
@@ -54,11 +54,27 @@ func claimsOf(pod *corev1.Pod) (names []types.NamespacedName) {
 	return names
 }
 
+// storageController returns the controller of PersistentVolumes and their claims.
+func storageController(c *Config) controller {
+	return controller{
+		name:    "storage",
+		period:  c.ReplicationPeriod,
+		kinds:   []string{resClaims, resVolumes, resStorageClasses, resPods, resNodes, resAttributesClasses, resAttachments},
+		affects: affectsStorage,
+		sweeps:  []string{resClaims, resVolumes, resPods, resAttributesClasses},
+		admits:  true,
+		plan:    planStorage,
+	}
+}
+
+// storagePass is one pass over claims and volumes.
+type storagePass struct{ *storage }
+
 // planStorage binds claims to volumes, makes volumes for those that find none, and frees
 // volumes whose claims are gone. A claim and its volume are bound by one command, so there
 // are no halves to be repaired.
 func planStorage(w *world) (*plan, error) {
-	p, s := &plan{}, newStorage(w)
+	p, s := &plan{}, &storagePass{newStorage(w)}
 	if p.begin(fsm.Key{Resource: resStorageClasses, Name: localClass}); s.class(localClass) == nil {
 		p.add(w.createLocalClass())
 	}
@@ -100,7 +116,7 @@ func (w *world) createLocalClass() *change {
 
 // planEphemeral makes the claims that a pod brings templates for. They belong to the pod, and
 // go with it.
-func (s *storage) planEphemeral(p *plan, pod *corev1.Pod) {
+func (s *storagePass) planEphemeral(p *plan, pod *corev1.Pod) {
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
 		if v.Ephemeral == nil || v.Ephemeral.VolumeClaimTemplate == nil {

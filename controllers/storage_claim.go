@@ -6,13 +6,14 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // planClaim does what is next for one claim.
-func (s *storage) planClaim(p *plan, c *corev1.PersistentVolumeClaim) {
+func (s *storagePass) planClaim(p *plan, c *corev1.PersistentVolumeClaim) {
 	_, bound := c.Annotations[annotationBindCompleted]
 	switch {
 	case c.DeletionTimestamp != nil:
@@ -31,11 +32,11 @@ func (s *storage) planClaim(p *plan, c *corev1.PersistentVolumeClaim) {
 // holdsVolumes includes a pod that finishes while it is being deleted: its agent unmounts the
 // volumes next, and a provisioner must not delete them before.
 func holdsVolumes(pod *corev1.Pod) bool {
-	return pod.Spec.NodeName != "" && (!finished(pod) || value(pod.DeletionGracePeriodSeconds, 0) > 0)
+	return pod.Spec.NodeName != "" && (!finished(pod) || ptr.Deref(pod.DeletionGracePeriodSeconds, 0) > 0)
 }
 
 // checkBound notices that a bound claim has lost its volume, or has it again.
-func (s *storage) checkBound(p *plan, c *corev1.PersistentVolumeClaim) {
+func (s *storagePass) checkBound(p *plan, c *corev1.PersistentVolumeClaim) {
 	v := s.volume(c.Spec.VolumeName)
 	lost := report{source: storageSource, warning: true}
 	switch {
@@ -65,7 +66,7 @@ func (s *storage) checkBound(p *plan, c *corev1.PersistentVolumeClaim) {
 
 // findVolume binds a claim to the volume that it names, or to the one that fits best, or has
 // one made.
-func (s *storage) findVolume(p *plan, c *corev1.PersistentVolumeClaim) {
+func (s *storagePass) findVolume(p *plan, c *corev1.PersistentVolumeClaim) {
 	if name := c.Spec.VolumeName; name != "" {
 		v := s.volume(name)
 		why := ""
@@ -108,7 +109,7 @@ func (s *storage) findVolume(p *plan, c *corev1.PersistentVolumeClaim) {
 }
 
 // join binds a claim and a volume to each other.
-func (s *storage) join(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *change {
+func (s *storagePass) join(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *change {
 	if v.DeletionTimestamp != nil {
 		return &change{} // the claim is lost as soon as the volume is gone
 	}
@@ -143,14 +144,14 @@ func claimRef(c *corev1.PersistentVolumeClaim) *corev1.ObjectReference {
 }
 
 // provision has a volume made for a claim that no existing one fits.
-func (s *storage) provision(p *plan, c *corev1.PersistentVolumeClaim) {
+func (s *storagePass) provision(p *plan, c *corev1.PersistentVolumeClaim) {
 	name := resource.ClassOfClaim(c)
 	class := s.class(name)
 	failed := func(reason, format string, args ...any) {
 		p.add(s.trouble(c, report{source: storageSource, reason: reason, message: fmt.Sprintf(format, args...)}))
 	}
 	node := c.Annotations[annotationSelectedNode]
-	if users := s.users(nameOf(c)); node == "" && len(users) > 0 {
+	if users := s.running(nameOf(c)); node == "" && len(users) > 0 {
 		node = users[0].Spec.NodeName // somebody else than the scheduler has chosen it
 	}
 	switch {
@@ -192,14 +193,14 @@ func (s *storage) provision(p *plan, c *corev1.PersistentVolumeClaim) {
 
 // needsCSI names what the claim asks for that a local directory cannot give, or returns "".
 func needsCSI(c *corev1.PersistentVolumeClaim) string {
-	source := value(c.Spec.DataSourceRef, corev1.TypedObjectReference{}).Kind
+	source := ptr.Deref(c.Spec.DataSourceRef, corev1.TypedObjectReference{}).Kind
 	if c.Spec.DataSource != nil {
 		source = c.Spec.DataSource.Kind
 	}
 	switch {
-	case value(c.Spec.VolumeMode, "") == corev1.PersistentVolumeBlock:
+	case ptr.Deref(c.Spec.VolumeMode, "") == corev1.PersistentVolumeBlock:
 		return "volumeMode Block"
-	case value(c.Spec.VolumeAttributesClassName, "") != "":
+	case ptr.Deref(c.Spec.VolumeAttributesClassName, "") != "":
 		return "volumeAttributesClassName"
 	case source == "PersistentVolumeClaim" || source == "VolumeSnapshot":
 		return "a " + source + " as dataSource"
@@ -209,7 +210,7 @@ func needsCSI(c *corev1.PersistentVolumeClaim) string {
 
 // provisionLocal makes a volume that is a directory on the node, and binds the claim to it.
 // The agent makes the directory before the pod starts.
-func (s *storage) provisionLocal(c *corev1.PersistentVolumeClaim, nodeName string) *change {
+func (s *storagePass) provisionLocal(c *corev1.PersistentVolumeClaim, nodeName string) *change {
 	node, found, err := get[*corev1.Node](s.world, resNodes, "", nodeName)
 	if err != nil {
 		return &change{err: err}
@@ -228,7 +229,7 @@ func (s *storage) provisionLocal(c *corev1.PersistentVolumeClaim, nodeName strin
 		Spec: corev1.PersistentVolumeSpec{
 			Capacity:    corev1.ResourceList{corev1.ResourceStorage: c.Spec.Resources.Requests[corev1.ResourceStorage]},
 			AccessModes: c.Spec.AccessModes, VolumeMode: c.Spec.VolumeMode, StorageClassName: class.Name, ClaimRef: claimRef(c),
-			PersistentVolumeReclaimPolicy: value(class.ReclaimPolicy, corev1.PersistentVolumeReclaimDelete),
+			PersistentVolumeReclaimPolicy: ptr.Deref(class.ReclaimPolicy, corev1.PersistentVolumeReclaimDelete),
 			PersistentVolumeSource:        corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}},
 			NodeAffinity:                  resource.OnNode(node.Name),
 		},

@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 )
 
 func TestCSIOnlyClaimsGetNoPlainVolume(t *testing.T) {
@@ -89,7 +90,7 @@ func TestCSIResizerAndAttributesClass(t *testing.T) {
 		c.tells("ExternalExpanding", 1, "external-resizer")
 		edit(c.testCluster, v, func(v *corev1.PersistentVolume) { v.Spec.Capacity, v.Annotations = room("2Gi"), nil })
 		c.work()
-		if s := read(c.testCluster, claim).Status; s.Capacity.Storage().String() != "512Mi" || value(s.CurrentVolumeAttributesClassName, "") != "gold" {
+		if s := read(c.testCluster, claim).Status; s.Capacity.Storage().String() != "512Mi" || ptr.Deref(s.CurrentVolumeAttributesClassName, "") != "gold" {
 			c.t.Errorf("before the file system has grown: %+v", s)
 		}
 		remove(c.testCluster, class)

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -26,7 +27,7 @@ func (s *storage) delayed(c *corev1.PersistentVolumeClaim) bool {
 }
 
 func waitsForConsumer(class *storagev1.StorageClass) bool {
-	return class != nil && value(class.VolumeBindingMode, storagev1.VolumeBindingImmediate) == storagev1.VolumeBindingWaitForFirstConsumer
+	return class != nil && ptr.Deref(class.VolumeBindingMode, storagev1.VolumeBindingImmediate) == storagev1.VolumeBindingWaitForFirstConsumer
 }
 
 // match returns the volume that is reserved for the claim; otherwise, unless only that one is
@@ -77,9 +78,9 @@ func unsuitable(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) str
 		problem = "requested PV is too small"
 	case v.Spec.StorageClassName != resource.ClassOfClaim(c):
 		problem = "storageClassName does not match"
-	case value(v.Spec.VolumeMode, corev1.PersistentVolumeFilesystem) != value(c.Spec.VolumeMode, corev1.PersistentVolumeFilesystem):
+	case ptr.Deref(v.Spec.VolumeMode, corev1.PersistentVolumeFilesystem) != ptr.Deref(c.Spec.VolumeMode, corev1.PersistentVolumeFilesystem):
 		problem = "incompatible volumeMode"
-	case value(v.Spec.VolumeAttributesClassName, "") != value(c.Spec.VolumeAttributesClassName, ""):
+	case ptr.Deref(v.Spec.VolumeAttributesClassName, "") != ptr.Deref(c.Spec.VolumeAttributesClassName, ""):
 		problem = "volumeAttributesClassName does not match"
 	case missing:
 		problem = "incompatible accessMode"

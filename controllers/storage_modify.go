@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -27,7 +28,7 @@ func usableCapacity(v *corev1.PersistentVolume) corev1.ResourceList {
 }
 
 // reportModification says who has to act on a bound claim's new size or attributes class.
-func (s *storage) reportModification(p *plan, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
+func (s *storagePass) reportModification(p *plan, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
 	waits := func(reason, verb string) {
 		r := report{source: storageSource, reason: reason, warning: v.Spec.CSI == nil,
 			message: fmt.Sprintf("waiting for an external controller to %s this PVC: volume %s has no CSI driver", verb, v.Name)}
@@ -39,13 +40,13 @@ func (s *storage) reportModification(p *plan, c *corev1.PersistentVolumeClaim, v
 	if c.Spec.Resources.Requests.Storage().Cmp(*v.Spec.Capacity.Storage()) > 0 {
 		waits("ExternalExpanding", "expand")
 	}
-	if class := value(c.Spec.VolumeAttributesClassName, ""); class != "" && class != value(v.Spec.VolumeAttributesClassName, "") {
+	if class := ptr.Deref(c.Spec.VolumeAttributesClassName, ""); class != "" && class != ptr.Deref(v.Spec.VolumeAttributesClassName, "") {
 		waits("ExternalModifying", "modify")
 	}
 }
 
 // releaseAttributesClass lets a deleted class go once no claim or volume names it.
-func (s *storage) releaseAttributesClass(p *plan, class *storagev1.VolumeAttributesClass) {
+func (s *storagePass) releaseAttributesClass(p *plan, class *storagev1.VolumeAttributesClass) {
 	used := func(by string) bool { return s.index().Count(index.Uses(by, keyOf(class)), 1) > 0 }
 	if class.DeletionTimestamp != nil && hasFinalizer(class, resource.FinalizerAttributesClassInUse) && !used(resClaims) && !used(resVolumes) {
 		p.add((&change{}).dropFinalizer(class, resource.FinalizerAttributesClassInUse))

@@ -5,16 +5,40 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
+// volumeBinder chooses nodes that fit the volumes of pods, and records the choices of one pass.
+type volumeBinder struct {
+	*storage
+	csiNode func(name string) *storagev1.CSINode
+	largest func(class string) func(*corev1.Node) int64
+	counts  attachCounts
+	// placed are the pods that got a node in this pass, by claim; placedOn has their nodes.
+	placed   map[types.NamespacedName][]*corev1.Pod
+	placedOn map[types.UID]string
+	// only is the one node that unfit allows, or ""; see place.
+	only string
+}
+
+func newVolumeBinder(w *world) *volumeBinder {
+	return &volumeBinder{
+		storage: newStorage(w), placed: map[types.NamespacedName][]*corev1.Pod{}, placedOn: map[types.UID]string{},
+		csiNode: memoize(func(name string) *storagev1.CSINode { return lookup[*storagev1.CSINode](w, resCSINodes, "", name) }),
+		largest: memoize(func(class string) func(*corev1.Node) int64 { return w.largestVolumes(class) }),
+		counts:  attachCounts{byNode: map[string]volumeSet{}},
+	}
+}
+
 // unfit says why a pod cannot have its volumes on a node, or "". The scheduler asks it for
 // each node that could take the pod otherwise, if the claims are not unusable.
-func (s *storage) unfit(pod *corev1.Pod, node *corev1.Node) string {
+func (s *volumeBinder) unfit(pod *corev1.Pod, node *corev1.Node) string {
 	if s.only != "" && node.Name != s.only {
 		return "node(s) didn't have the pod's ReadWriteOnce volume mounted"
 	}
@@ -46,7 +70,7 @@ func (s *storage) unfit(pod *corev1.Pod, node *corev1.Node) string {
 }
 
 // unusable says why a pod cannot have its claims on any node, or "".
-func (s *storage) unusable(pod *corev1.Pod) string {
+func (s *volumeBinder) unusable(pod *corev1.Pod) string {
 	for _, name := range claimsOf(pod) {
 		c := s.claim(name)
 		switch {
@@ -75,7 +99,7 @@ func (s *storage) foreign(pod *corev1.Pod, c *corev1.PersistentVolumeClaim) bool
 }
 
 // unreached says why the claim's volume is not to be had on the node, or "".
-func (s *storage) unreached(c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
+func (s *volumeBinder) unreached(c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
 	const conflict = "node(s) had volume node affinity conflict"
 	selected := c.Annotations[annotationSelectedNode]
 	switch {
@@ -92,7 +116,7 @@ func (s *storage) unreached(c *corev1.PersistentVolumeClaim, node *corev1.Node) 
 }
 
 // unmade says why no volume for the claim can be made for the node, or "".
-func (s *storage) unmade(c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
+func (s *volumeBinder) unmade(c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
 	class := s.class(resource.ClassOfClaim(c))
 	switch {
 	case class.Provisioner == noProvisioner:
@@ -125,7 +149,7 @@ func allowed(terms []corev1.TopologySelectorTerm, node *corev1.Node) bool {
 // hold adds to the binding of a pod to a node what its claims need for it. They must not be
 // deleted meanwhile. One without a volume gets the one that is there for it on that node, or
 // learns where to have one made.
-func (s *storage) hold(bind *change, pod *corev1.Pod, node *corev1.Node) {
+func (s *volumeBinder) hold(bind *change, pod *corev1.Pod, node *corev1.Node) {
 	if counted := s.counts.byNode[node.Name]; counted != nil {
 		s.addCSIVolumes(counted, pod, node)
 	}

@@ -21,28 +21,19 @@ type storage struct {
 	volumes   func(index.Term) []*corev1.PersistentVolume
 	node      func(name string) *corev1.Node
 	csiDriver func(name string) *storagev1.CSIDriver
-	csiNode   func(name string) *storagev1.CSINode
-	largest   func(class string) func(*corev1.Node) int64
 	reaches   func(*corev1.PersistentVolume) func(*corev1.Node) bool
-	counts    attachCounts
 	isCSI     func(provisioner string) bool
 	// naming are the volumes whose claimRef has the name of a claim.
 	naming func(*corev1.PersistentVolumeClaim) []*corev1.PersistentVolume
 	// running are the pods that use a claim, have a node, and have not finished.
 	running func(types.NamespacedName) []*corev1.Pod
-	// placed are the pods, by claim, that got a node in this pass; taken are the volumes that
-	// were given away in it.
-	placed map[types.NamespacedName][]*corev1.Pod
-	taken  map[string]bool
-	// placedOn has the nodes of the placed pods.
-	placedOn map[types.UID]string
-	// only is the one node that unfit allows, or ""; see place.
-	only string
+	// taken are the volumes that this pass has bound or reserved.
+	taken map[string]bool
 }
 
 func newStorage(w *world) *storage {
 	return &storage{
-		world: w, placed: map[types.NamespacedName][]*corev1.Pod{}, taken: map[string]bool{}, placedOn: map[types.UID]string{},
+		world: w, taken: map[string]bool{},
 		claim: memoize(func(name types.NamespacedName) *corev1.PersistentVolumeClaim {
 			return lookup[*corev1.PersistentVolumeClaim](w, resClaims, name.Namespace, name.Name)
 		}),
@@ -56,12 +47,9 @@ func newStorage(w *world) *storage {
 		csiDriver: memoize(func(name string) *storagev1.CSIDriver {
 			return lookup[*storagev1.CSIDriver](w, resCSIDrivers, "", name)
 		}),
-		csiNode: memoize(func(name string) *storagev1.CSINode { return lookup[*storagev1.CSINode](w, resCSINodes, "", name) }),
-		largest: memoize(w.largestVolumes),
 		reaches: memoize(reaches),
-		counts:  attachCounts{byNode: map[string]volumeSet{}},
 		volumes: memoize(func(t index.Term) []*corev1.PersistentVolume { return find[*corev1.PersistentVolume](w, t) }),
-		isCSI:   memoize(w.isCSIDriver),
+		isCSI:   memoize(func(provisioner string) bool { return w.isCSIDriver(provisioner) }),
 		naming: memoize(func(c *corev1.PersistentVolumeClaim) []*corev1.PersistentVolume {
 			return find[*corev1.PersistentVolume](w, index.Uses(resVolumes, claimKey(nameOf(c))))
 		}),
@@ -78,7 +66,7 @@ func claimKey(name types.NamespacedName) fsm.Key {
 }
 
 // users are the pods that have a node and use the claim.
-func (s *storage) users(name types.NamespacedName) []*corev1.Pod {
+func (s *volumeBinder) users(name types.NamespacedName) []*corev1.Pod {
 	return slices.Concat(s.running(name), s.placed[name])
 }
 

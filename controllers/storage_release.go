@@ -12,16 +12,25 @@ import (
 
 // release moves a volume whose claim is gone to the phase Released. With the policy Delete, that
 // phase makes a provisioner call DeleteVolume, so it waits until no node has the volume.
-func (s *storage) release(p *plan, v *corev1.PersistentVolume) {
+func (s *storagePass) release(p *plan, v *corev1.PersistentVolume) {
 	if v.Spec.CSI != nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
-		volume := s.csiVolume(p, index.CSIVolumeName(v))
-		if node := volume.remainingNode(); node != "" {
+		if node, command := remainingNodeOf(s.storage, index.CSIVolumeName(v)); node != "" {
 			p.add(s.remind(v, report{source: storageSource, reason: "WaitingForUnmount", message: fmt.Sprintf(
-				"The volume is deleted when node %s has given it up. If this lasts, check the pods and the CSI driver there. If that machine is off, run: %s", node, volume.releaseCommand(node))}))
+				"The volume is deleted when node %s has given it up. If this lasts, check the pods and the CSI driver there. If that machine is off, run: %s", node, command)}))
 			return
 		}
 	}
 	s.setPhase(p, v, corev1.VolumeReleased, "", "")
+}
+
+// remainingNodeOf returns a node that may still have a CSI volume attached or staged, or "". It also
+// returns the command that releases the volume if that machine is off.
+func remainingNodeOf(s *storage, name string) (node, command string) {
+	v := s.csiVolume(name)
+	if node = v.remainingNode(); node == "" {
+		return "", ""
+	}
+	return node, v.releaseCommand(node)
 }
 
 // remainingNode returns a node that may still have the volume attached or staged, or "". The last

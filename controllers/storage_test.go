@@ -57,7 +57,7 @@ func storageCluster(t *testing.T, test func(t *testing.T, c *testCluster)) {
 // place lets the scheduler and the binder work, and returns the pod's node, or why it has none.
 func (c *testCluster) place(pod *corev1.Pod) string {
 	c.t.Helper()
-	c.settle(planScheduling)
+	c.settleNew(newSchedulingPlanner)
 	c.settle(planStorage)
 	pod = read(c, pod)
 	if pod.Spec.NodeName != "" {
@@ -177,7 +177,7 @@ func TestSetsGetVolumesOfTheDefaultClass(t *testing.T) {
 		set.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{*claim}
 		create(c, set)
 		c.settle(planStatefulSets)
-		c.settle(planScheduling)
+		c.settleNew(newSchedulingPlanner)
 		if pod := c.pods("default")[0]; pod.Spec.NodeName == "" {
 			t.Errorf("%+v", pod.Status.Conditions)
 		}

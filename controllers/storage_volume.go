@@ -11,7 +11,7 @@ import (
 )
 
 // planVolume does what is next for one volume.
-func (s *storage) planVolume(p *plan, v *corev1.PersistentVolume) {
+func (s *storagePass) planVolume(p *plan, v *corev1.PersistentVolume) {
 	ref := v.Spec.ClaimRef
 	if v.DeletionTimestamp != nil {
 		s.planDeletedVolume(p, v)
@@ -43,7 +43,7 @@ func (s *storage) planVolume(p *plan, v *corev1.PersistentVolume) {
 
 // reclaim frees a volume whose claim is gone. Claims are known by their UID, so this one never
 // comes back.
-func (s *storage) reclaim(p *plan, v *corev1.PersistentVolume) {
+func (s *storagePass) reclaim(p *plan, v *corev1.PersistentVolume) {
 	provisioner := v.Annotations[annotationProvisionedBy]
 	switch {
 	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete, v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed:
@@ -61,7 +61,7 @@ func (s *storage) reclaim(p *plan, v *corev1.PersistentVolume) {
 // planDeletedVolume lets a deleted volume go once no claim has it. One with data on a node
 // waits until that node has removed it; see agent/volume. The data stays if the policy says
 // so, and it is gone with its node.
-func (s *storage) planDeletedVolume(p *plan, v *corev1.PersistentVolume) {
+func (s *storagePass) planDeletedVolume(p *plan, v *corev1.PersistentVolume) {
 	if ref := v.Spec.ClaimRef; ref != nil {
 		c := s.claim(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
 		if c != nil && c.UID == ref.UID && c.Spec.VolumeName == v.Name {
@@ -82,7 +82,7 @@ func (s *storage) planDeletedVolume(p *plan, v *corev1.PersistentVolume) {
 }
 
 // setPhase writes the status of a volume, if it has changed.
-func (s *storage) setPhase(p *plan, v *corev1.PersistentVolume, phase corev1.PersistentVolumePhase, reason, message string) {
+func (s *storagePass) setPhase(p *plan, v *corev1.PersistentVolume, phase corev1.PersistentVolumePhase, reason, message string) {
 	if v.Status.Phase == phase {
 		return
 	}

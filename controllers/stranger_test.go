@@ -13,7 +13,7 @@ import (
 func TestStrangersDoNotCount(t *testing.T) {
 	for name, test := range map[string]struct {
 		owner   object
-		planner func(*world) (*plan, error)
+		planner plannerFunc
 	}{
 		"ReplicaSet":  {testReplicaSet("web", 1), planReplication},
 		"StatefulSet": {testStatefulSet("web", 1), planStatefulSets},

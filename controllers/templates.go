@@ -7,12 +7,25 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 var templateKinds = []string{resDeployments, resReplicaSets, resReplicationControllers, resStatefulSets, resDaemonSets, resJobs, resCronJobs}
+
+// templateController returns the controller that checks pod templates against admission.
+func templateController(c *Config) controller {
+	return controller{
+		name:    "templates",
+		period:  6 * c.ReplicationPeriod,
+		kicks:   kicksTemplates,
+		affects: affectsTemplates,
+		sweeps:  templateKinds,
+		plan:    planTemplates,
+	}
+}
 
 // planTemplates warns of workloads whose next pod admission would refuse. An upgrade or a new
 // policy leaves running pods alone, so without this the first sign would be a lost pod.
@@ -30,7 +43,7 @@ func planTemplates(w *world) (*plan, error) {
 			pod.OwnerReferences = nil
 			ownedBy(pod, owner)
 			if err := w.draftPod(pod); err == nil {
-				p.add(&change{created: []creation{{obj: pod, op: -1}}})
+				p.add((&change{}).dryRunCreate(pod))
 			} else {
 				err = fmt.Errorf("its pods cannot be replaced; change the template or the policy, or create the missing object: %w", err)
 				p.problem(describe(owner, err))
@@ -76,7 +89,7 @@ func templateInUse(owner object) (*corev1.PodTemplateSpec, bool) {
 	case *batchv1.Job:
 		return &o.Spec.Template, o.Status.Active > 0
 	case *batchv1.CronJob:
-		return &o.Spec.JobTemplate.Spec.Template, !value(o.Spec.Suspend, false)
+		return &o.Spec.JobTemplate.Spec.Template, !ptr.Deref(o.Spec.Suspend, false)
 	}
 	return nil, false
 }

@@ -4,12 +4,10 @@ import (
 	"math/rand/v2"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -67,23 +65,14 @@ type world struct {
 	decoder *resource.Decoder
 	rand    *rand.Rand
 	config  *Config
-	// servers are the HOST:PORT addresses of the API servers; unfit are those of them that
-	// cannot serve clients.
-	servers, unfit []string
-	// rootCA is the CA's certificate, in PEM; "" while it is not known.
-	rootCA string
-	// issueUser is nil where nobody can sign.
-	issueUser IssueUser
-	// ages says how long ago each node was heard of. It is nil if that is not known;
-	// then no node is judged. A node without an age was not heard of since the start of
-	// these controllers, which is since.
+	// ages is the time since each node's last heartbeat, for controllers that gather it. If it is
+	// nil, no node may be marked as lost. A node without an entry has sent none since the
+	// controllers started.
 	ages  map[string]time.Duration
-	since time.Time
-	// usage is what agents measure, by their node. A node without is not known.
-	usage      map[string]*wire.Usage
-	extensions extensions
-	// memory is what this controller remembers from earlier passes; see recall.
-	memory *memory
+	since time.Time // when the controllers of this term started
+	// gathered is what the controller's gather function has collected for this pass, or nil.
+	gathered any
+	nodes    nodeCache // outlives the pass
 
 	// denials are the new objects that admission has refused; see denied.
 	denials map[fsm.Key]error
@@ -95,28 +84,17 @@ type world struct {
 	err     error // the first one that could not be decoded
 }
 
-// memory is what a controller remembers from one pass to the next.
-type memory struct {
-	nodes   map[*fsm.Object]*corev1.Node // see allNodes
-	waiting map[*fsm.Object]waitingPod   // see waitingPods
-	// balancing: there are addresses of load balancers, so the ages of nodes are
-	// needed.
-	balancing bool
-	// holding says since when each node has had such addresses; see noteHolders.
-	holding  map[string]time.Time
-	scaling  map[historyKey]*scalingHistory
-	reworded time.Time        // see messageInterval
-	needAges map[fsm.Key]bool // see haveAges
+// at returns a copy of the world that reads another snapshot.
+func (w *world) at(snapshot *index.Snapshot) *world {
+	copied := *w
+	copied.indexed, copied.view = snapshot, snapshot.View()
+	return &copied
 }
 
-func newMemory() *memory { return &memory{} }
-
-// recall returns the controller's memory, and makes one if there is none.
-func (w *world) recall() *memory {
-	if w.memory == nil {
-		w.memory = newMemory()
-	}
-	return w.memory
+// gatheredAs returns world.gathered, or the zero value if the pass has gathered nothing.
+func gatheredAs[T any](w *world) T {
+	input, _ := w.gathered.(T)
+	return input
 }
 
 // list returns the objects of a resource in a namespace, or in all for "".
