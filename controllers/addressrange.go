@@ -55,7 +55,7 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-func (r AddressRange) contains(ip netip.Addr) bool { return !ip.Less(r.First) && !r.Last.Less(ip) }
+func rangeContains(r AddressRange, ip netip.Addr) bool { return !ip.Less(r.First) && !r.Last.Less(ip) }
 
 func (r AddressRange) overlaps(p netip.Prefix) bool {
 	return !r.Last.Less(p.Masked().Addr()) && !lastOf(p).Less(r.First)
@@ -91,17 +91,17 @@ func (r *AddressRanges) String() string {
 	return strings.Join(parts, ",")
 }
 
-func (r AddressRanges) contains(ip netip.Addr) bool {
+func poolContains(r AddressRanges, ip netip.Addr) bool {
 	for _, one := range r {
-		if one.contains(ip) {
+		if rangeContains(one, ip) {
 			return true
 		}
 	}
 	return false
 }
 
-// all yields every address, lowest first within each range.
-func (r AddressRanges) all() iter.Seq[netip.Addr] {
+// poolAddresses yields every address, lowest first within each range.
+func poolAddresses(r AddressRanges) iter.Seq[netip.Addr] {
 	return func(yield func(netip.Addr) bool) {
 		for _, one := range r {
 			for ip := one.First; ip.IsValid() && !one.Last.Less(ip); ip = ip.Next() {

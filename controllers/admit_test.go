@@ -38,7 +38,7 @@ func TestCountQuotasHoldForEveryKind(t *testing.T) {
 				t.Errorf("%d %s, want 1; events %v", n, kind, c.reasons())
 			}
 			for _, d := range all[*appsv1.Deployment](c, resDeployments, "default") {
-				if got := deploymentCondition(&d.Status, appsv1.DeploymentProgressing); d.Status.Replicas == 0 && !strings.Contains(got.Message, "exceeded quota") {
+				if got := conditionOf(&d.Status, appsv1.DeploymentProgressing); d.Status.Replicas == 0 && !strings.Contains(got.Message, "exceeded quota") {
 					t.Errorf("%s: %+v", d.Name, got)
 				}
 			}
@@ -67,4 +67,12 @@ func TestConflictingOwnerLeavesTheQuotaBatch(t *testing.T) {
 			t.Errorf("%d pods, %d charged, want 8", len(c.pods("")), used)
 		}
 	})
+}
+
+// conditionOf returns a Deployment's condition of that type, or nil.
+func conditionOf(status *appsv1.DeploymentStatus, kind appsv1.DeploymentConditionType) *appsv1.DeploymentCondition {
+	if i := slices.IndexFunc(status.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Type == kind }); i >= 0 {
+		return &status.Conditions[i]
+	}
+	return nil
 }

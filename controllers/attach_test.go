@@ -54,7 +54,7 @@ func (c *csiCluster) addNode(name string) {
 		n.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://1"
 	})
 	drivers := testCSINode(name)
-	drivers.OwnerReferences = nodeOwner(node)
+	drivers.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}}
 	create(c.testCluster, drivers)
 }
 

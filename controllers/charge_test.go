@@ -72,13 +72,13 @@ func TestQuotasHoldForWhatControllersMake(t *testing.T) {
 			quota(c, corev1.ResourcePods)
 			d := create(c, testDeployment("web", 2))
 			c.settle(planReplication)
-			failure := deploymentCondition(&read(c, d).Status, appsv1.DeploymentReplicaFailure)
+			failure := conditionOf(&read(c, d).Status, appsv1.DeploymentReplicaFailure)
 			if failure == nil || failure.Reason != "FailedCreate" || !strings.Contains(failure.Message, "exceeded quota: q") {
 				t.Errorf("condition %+v", failure)
 			}
 			edit(c, d, size(1))
 			c.settle(planReplication)
-			if failure := deploymentCondition(&read(c, d).Status, appsv1.DeploymentReplicaFailure); failure != nil {
+			if failure := conditionOf(&read(c, d).Status, appsv1.DeploymentReplicaFailure); failure != nil {
 				t.Errorf("condition %+v, although there are as many pods as wanted", failure)
 			}
 		})
@@ -100,7 +100,7 @@ func TestQuotasHoldForWhatControllersMake(t *testing.T) {
 		bubble(t, func(t *testing.T, c *testCluster) {
 			quota(c, "count/jobs.batch")
 			create(c, testCronJob(batchv1.AllowConcurrent))
-			c.minutes(3)
+			c.everyMinute(3, planCronJobs, planJobs, planCronJobs)
 			if len(c.jobs()) != 1 || !slices.Contains(c.reasons(), "FailedCreate") {
 				t.Errorf("%d Jobs, want 1; events %v", len(c.jobs()), c.reasons())
 			}

@@ -37,15 +37,18 @@ func (c *testCluster) reasons() []string {
 	return reasons
 }
 
-// minutes lets time pass. Both controllers run once a minute.
-func (c *testCluster) minutes(n int) {
+// everyMinute lets n minutes pass, and settles the planners in order after each.
+func (c *testCluster) everyMinute(n int, planners ...plannerFunc) {
 	for range n {
 		time.Sleep(time.Minute)
-		c.settle(planCronJobs)
-		c.settle(planJobs)
-		c.settle(planCronJobs)
+		for _, planner := range planners {
+			c.settle(planner)
+		}
 	}
 }
+
+// minutes lets time pass. Both controllers run once a minute.
+func (c *testCluster) minutes(n int) { c.everyMinute(n, planCronJobs, planJobs, planCronJobs) }
 
 func (c *testCluster) running() int {
 	n := 0

@@ -23,10 +23,10 @@ func testDaemonSet(name string) *appsv1.DaemonSet {
 
 // work runs a planner and the scheduler until both come to rest, with nodes that start and
 // stop pods at once.
-func (c *testCluster) work(planner plannerFunc) {
+func (c *testCluster) work(planner plannerFunc, newScheduler func() plannerFunc) {
 	c.t.Helper()
 	for range 200 {
-		n := c.plan(planner) + c.plan(newSchedulingPlanner())
+		n := c.plan(planner) + c.plan(newScheduler())
 		for _, pod := range c.pods("default") {
 			switch {
 			case pod.DeletionTimestamp != nil:
@@ -68,7 +68,7 @@ func TestDaemonSets(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *testCluster, *appsv1.DaemonSet){
 		"daemonset-simple": func(t *testing.T, c *testCluster, set *appsv1.DaemonSet) {
 			remove(c, c.activePods("default")[0])
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("a pod was deleted", "w1:v1 w2:v1 w3:v1")
 			s := read(c, set).Status
 			if s.DesiredNumberScheduled != 3 || s.CurrentNumberScheduled != 3 || s.NumberAvailable != 3 || s.UpdatedNumberScheduled != 3 || s.NumberUnavailable != 0 {
@@ -77,25 +77,25 @@ func TestDaemonSets(t *testing.T) {
 		},
 		"nodes come and go": func(_ *testing.T, c *testCluster, _ *appsv1.DaemonSet) {
 			c.healthy("w4")
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("a node has come", "w1:v1 w2:v1 w3:v1 w4:v1")
 			remove(c, testNode("w1"))
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("a node has gone", "w2:v1 w3:v1 w4:v1")
 		},
 		"daemonset-node-selector": func(_ *testing.T, c *testCluster, set *appsv1.DaemonSet) {
 			edit(c, set, func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "ssd"} })
 			edit(c, testNode("w2"), func(n *corev1.Node) { n.Labels["disk"] = "ssd" })
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("one node has the label", "w2:v1")
 			edit(c, testNode("w2"), func(n *corev1.Node) { n.Labels["disk"] = "hdd" })
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("no node has it", "")
 			edit(c, set, func(d *appsv1.DaemonSet) {
 				d.Spec.Template.Spec.NodeSelector["disk"] = "hdd"
 				d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
 			})
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("another selector and strategy", "w2:v1")
 		},
 		"taints": func(_ *testing.T, c *testCluster, set *appsv1.DaemonSet) {
@@ -105,12 +105,12 @@ func TestDaemonSets(t *testing.T) {
 			taint("w1", corev1.TaintEffectNoSchedule)
 			taint("w2", corev1.TaintEffectNoExecute)
 			edit(c, testNode("w3"), func(n *corev1.Node) { n.Spec.Unschedulable = true })
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("only NoExecute drives pods out", "w1:v1 w3:v1")
 			for _, pod := range c.activePods("default") {
 				remove(c, pod)
 			}
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("a closed node takes daemons, a tainted one does not", "w3:v1")
 			if s := read(c, set).Status; s.DesiredNumberScheduled != 1 {
 				t.Errorf("status %+v", s)
@@ -130,13 +130,13 @@ func TestDaemonSets(t *testing.T) {
 			for time.Since(begin) < 10*time.Minute {
 				failures += fail()
 				time.Sleep(time.Second)
-				c.work(planDaemonSets)
+				c.work(planDaemonSets, newSchedulingPlanner)
 			}
 			if failures < 10 || failures > 20 {
 				t.Errorf("a pod that always fails was replaced %d times in ten minutes", failures)
 			}
 			time.Sleep(time.Minute)
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("it does not fail any more", "w1:v1 w2:v1 w3:v1")
 			if n := len(c.pods("default")); n != 3 {
 				t.Errorf("%d pods, the failed ones included", n)
@@ -145,7 +145,7 @@ func TestDaemonSets(t *testing.T) {
 		"daemonset-rolling-update": func(t *testing.T, c *testCluster, set *appsv1.DaemonSet) {
 			c.bound(t, 2, 3)
 			edit(c, set, rename("v2"))
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("rolled", "w1:v2 w2:v2 w3:v2")
 			for _, pod := range c.pods("default") {
 				if revision := c.revision(2); pod.Labels[revisionLabel] != revision.Labels[revisionLabel] {
@@ -157,7 +157,7 @@ func TestDaemonSets(t *testing.T) {
 			c.bound(t, 2, 3)
 			edit(c, set, func(d *appsv1.DaemonSet) { d.Spec.MinReadySeconds = 10; rename("v2")(d) })
 			for range 4 {
-				c.work(planDaemonSets)
+				c.work(planDaemonSets, newSchedulingPlanner)
 				time.Sleep(10 * time.Second)
 			}
 			c.wantWhere("rolled", "w1:v2 w2:v2 w3:v2")
@@ -170,13 +170,13 @@ func TestDaemonSets(t *testing.T) {
 			c.bound(t, 3, 5)
 			time.Sleep(time.Second) // so that it is known which pods are older
 			edit(c, set, rename("bad"))
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("the new template does not work", "w1:bad w1:v1 w2:bad w2:v1 w3:v1")
 			if s := read(c, set).Status; s.UpdatedNumberScheduled != 0 || s.NumberAvailable != 3 {
 				t.Errorf("kubectl rollout status would not wait: %+v", s)
 			}
 			edit(c, set, rename("v2"))
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("rolled", "w1:v2 w2:v2 w3:v2")
 			if s := read(c, set).Status; s.UpdatedNumberScheduled != 3 || s.NumberAvailable != 3 {
 				t.Errorf("status after the rollout %+v", s)
@@ -187,14 +187,14 @@ func TestDaemonSets(t *testing.T) {
 				d.Spec.UpdateStrategy = appsv1.DaemonSetUpdateStrategy{Type: appsv1.OnDeleteDaemonSetStrategyType}
 				rename("v2")(d)
 			})
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("nobody deletes", "w1:v1 w2:v1 w3:v1")
 			for _, pod := range c.activePods("default") {
 				if pod.Spec.NodeName == "w2" {
 					remove(c, pod)
 				}
 			}
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("one was deleted", "w1:v1 w2:v2 w3:v1")
 		},
 		"daemonset-rollback-keeps-good-pods": func(t *testing.T, c *testCluster, set *appsv1.DaemonSet) {
@@ -203,10 +203,10 @@ func TestDaemonSets(t *testing.T) {
 				before[pod.Spec.NodeName] = pod.Name
 			}
 			edit(c, set, rename("bad"))
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("the new template does not work", "w1:bad w2:v1 w3:v1")
 			edit(c, set, rename("v1"))
-			c.work(planDaemonSets)
+			c.work(planDaemonSets, newSchedulingPlanner)
 			c.wantWhere("rolled back", "w1:v1 w2:v1 w3:v1")
 			for _, pod := range c.activePods("default") {
 				if node := pod.Spec.NodeName; node != "w1" && pod.Name != before[node] {
@@ -220,7 +220,7 @@ func TestDaemonSets(t *testing.T) {
 		"controllerrevision-lifecycle": func(t *testing.T, c *testCluster, set *appsv1.DaemonSet) {
 			want := func(when string, numbers ...int64) {
 				t.Helper()
-				c.work(planDaemonSets)
+				c.work(planDaemonSets, newSchedulingPlanner)
 				var got []int64
 				for _, r := range all[*appsv1.ControllerRevision](c, resControllerRevisions, "default") {
 					got = append(got, r.Revision)
@@ -243,7 +243,7 @@ func TestDaemonSets(t *testing.T) {
 			edit(c, set, func(d *appsv1.DaemonSet) { d.Spec.RevisionHistoryLimit = ptr.To[int32](1) })
 			for _, image := range []string{"v3", "v4"} {
 				edit(c, set, rename(image))
-				c.work(planDaemonSets)
+				c.work(planDaemonSets, newSchedulingPlanner)
 			}
 			want("the present one and one more", 4, 5)
 		},
@@ -254,7 +254,7 @@ func TestDaemonSets(t *testing.T) {
 				set := testDaemonSet("agent")
 				set.Annotations = map[string]string{"kubernetes.io/change-cause": "first"}
 				set = create(c, set)
-				c.work(planDaemonSets)
+				c.work(planDaemonSets, newSchedulingPlanner)
 				c.wantWhere("at first", "w1:v1 w2:v1 w3:v1")
 				test(t, c, set)
 			})

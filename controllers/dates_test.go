@@ -88,10 +88,10 @@ func TestStepsDoNotMoveJobDeadlines(t *testing.T) {
 			job = create(c, job)
 			c.settle(planJobs)
 			c.stepTime(by)
-			if c.minutes(2); len(c.activePods("default")) != 1 {
+			if c.everyMinute(2, planJobs); len(c.activePods("default")) != 1 {
 				t.Fatal("the pod was ended before the deadline")
 			}
-			if c.minutes(1); reason(read(c, job), batchv1.JobFailureTarget) != batchv1.JobReasonDeadlineExceeded {
+			if c.everyMinute(1, planJobs); reason(read(c, job), batchv1.JobFailureTarget) != batchv1.JobReasonDeadlineExceeded {
 				t.Errorf("after the deadline: %+v", read(c, job).Status)
 			}
 		})
@@ -101,7 +101,7 @@ func TestStepsDoNotMoveJobDeadlines(t *testing.T) {
 func TestLeasesAndSchedulesFollowSteps(t *testing.T) {
 	forEachStep(t, func(t *testing.T, by time.Duration) {
 		bubble(t, func(t *testing.T, c *testCluster) {
-			create(c, testNamespace(leaseNamespace))
+			create(c, testNamespace(corev1.NamespaceNodeLease))
 			edit(c, c.healthy("w1")[0], func(n *corev1.Node) { n.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://1" })
 			cron := create(c, testCronJob(""))
 			c.minutes(1)
@@ -109,7 +109,7 @@ func TestLeasesAndSchedulesFollowSteps(t *testing.T) {
 			c.settle(planNodes)
 			c.stepTime(by)
 			c.settle(planNodes)
-			lease := read(c, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: leaseNamespace, Name: "w1"}})
+			lease := read(c, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: corev1.NamespaceNodeLease, Name: "w1"}})
 			if off := time.Until(lease.Spec.RenewTime.Time) - by; off.Abs() > time.Second {
 				t.Errorf("the lease is off by %v", off)
 			}

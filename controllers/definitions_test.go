@@ -19,14 +19,15 @@ import (
 
 type testCRD = apiextensionsv1.CustomResourceDefinition
 
-func defineWidgets(c *testCluster, plural string) *testCRD {
+// defineWidgets creates a CRD of the kind Widget, and settles the planner that establishes it.
+func defineWidgets(c *testCluster, plural string, planner plannerFunc) *testCRD {
 	crd := create(c, &testCRD{ObjectMeta: metav1.ObjectMeta{Name: plural + ".example.com"}, Spec: apiextensionsv1.CustomResourceDefinitionSpec{
 		Group: "example.com", Scope: apiextensionsv1.NamespaceScoped, Names: apiextensionsv1.CustomResourceDefinitionNames{Plural: plural, Kind: "Widget"},
 		Versions: []apiextensionsv1.CustomResourceDefinitionVersion{{Name: "v1", Served: true, Storage: true, Subresources: &apiextensionsv1.CustomResourceSubresources{
 			Scale: &apiextensionsv1.CustomResourceSubresourceScale{SpecReplicasPath: ".spec.size", StatusReplicasPath: ".status.size", LabelSelectorPath: new(".status.selector")},
 		}}},
 	}})
-	c.settle(planDefinitions)
+	c.settle(planner)
 	return crd
 }
 
@@ -45,7 +46,7 @@ func createPodOf(c *testCluster, owner *resource.Custom) *corev1.Pod {
 
 func TestCRDDeletion(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
-		crd := defineWidgets(c, "widgets")
+		crd := defineWidgets(c, "widgets", planDefinitions)
 		plain, held := createWidget(c, "plain", 1), createWidget(c, "held", 1, "example.com/hold")
 		pod := createPodOf(c, plain)
 		sweep := workqueue.Sweep{Resources: collected(), More: customResources}
@@ -68,7 +69,7 @@ func TestCRDDeletion(t *testing.T) {
 		c.settle(planGarbage)
 		want(false, false, false, false)
 
-		defineWidgets(c, "widgets")
+		defineWidgets(c, "widgets", planDefinitions)
 		createWidget(c, "held", 1, "example.com/hold")
 		c.must((&change{}).remove(read(c, crd))) // by force
 		want(false, false, false, false)
@@ -77,7 +78,7 @@ func TestCRDDeletion(t *testing.T) {
 
 func TestCRDNameConflicts(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
-		first, second, third := defineWidgets(c, "widgets"), defineWidgets(c, "xs"), defineWidgets(c, "ys")
+		first, second, third := defineWidgets(c, "widgets", planDefinitions), defineWidgets(c, "xs", planDefinitions), defineWidgets(c, "ys", planDefinitions)
 		served := func(crd *testCRD) bool {
 			return apihelpers.IsCRDConditionTrue(read(c, crd), apiextensionsv1.Established)
 		}
@@ -99,7 +100,7 @@ func TestAutoscalerOfCustomKind(t *testing.T) {
 	}, func(s *scaling) {
 		s.look()
 		s.says(autoscalingv2.AbleToScale, corev1.ConditionFalse, "FailedGetScale")
-		defineWidgets(s.testCluster, "widgets")
+		defineWidgets(s.testCluster, "widgets", planDefinitions)
 		widget := createWidget(s.testCluster, "web", 2)
 		edit(s.testCluster, widget, func(w *resource.Custom) { w.Labels = map[string]string{resource.LabelManagedBy: "Helm"} })
 		s.load = 200
@@ -114,7 +115,7 @@ func TestAutoscalerOfCustomKind(t *testing.T) {
 
 func TestBudgetOfCustomKind(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
-		defineWidgets(c, "widgets")
+		defineWidgets(c, "widgets", planDefinitions)
 		createPodOf(c, createWidget(c, "web", 5))
 		budget := create(c, &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},
 			Spec: policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{}, MaxUnavailable: new(intstr.FromInt32(1))}})

@@ -21,9 +21,6 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// sliceCapacity is how many endpoints one slice holds.
-const sliceCapacity = index.SliceCapacity
-
 // portGroup is endpoints whose pods use the same port numbers for the service's ports.
 type portGroup struct {
 	ports     []discoveryv1.EndpointPort
@@ -238,7 +235,7 @@ func (f *sliceFamily) distribute(endpoints []discoveryv1.Endpoint, current []*di
 	lists := make([][]discoveryv1.Endpoint, max(len(current), 1))
 	var homeless []discoveryv1.Endpoint
 	for _, e := range endpoints {
-		if i, ok := at[f.id(&e)]; ok && len(lists[i]) < sliceCapacity {
+		if i, ok := at[f.id(&e)]; ok && len(lists[i]) < index.SliceCapacity {
 			lists[i] = append(lists[i], e)
 		} else {
 			homeless = append(homeless, e)
@@ -248,7 +245,7 @@ func (f *sliceFamily) distribute(endpoints []discoveryv1.Endpoint, current []*di
 		if i == len(lists) {
 			lists = append(lists, nil)
 		}
-		n := min(sliceCapacity-len(lists[i]), len(homeless))
+		n := min(index.SliceCapacity-len(lists[i]), len(homeless))
 		lists[i] = append(lists[i], homeless[:n]...)
 		homeless = homeless[n:]
 	}

@@ -94,7 +94,7 @@ func TestNobodyHoldsAControllerUpByItsEvent(t *testing.T) {
 		c.healthy("w1")
 		pod := create(c, testPod("web", nil))
 		w := c.world()
-		squat := w.event(pod, report{source: scheduledBy, reason: "Scheduled", message: "Successfully assigned default/web to w1"})
+		squat := w.event(pod, report{source: corev1.DefaultSchedulerName, reason: "Scheduled", message: "Successfully assigned default/web to w1"})
 		squat.Source = corev1.EventSource{Component: "kubelet", Host: "w2"}
 		squat = create(c, squat)
 		p, err := newSchedulingPlanner()(c.world())

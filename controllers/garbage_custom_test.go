@@ -43,7 +43,7 @@ func TestGarbageCollectorLeavesNamespacesToBeEmptied(t *testing.T) {
 
 func TestGarbageCollectorKeepsDependentsOfUnreadableOwners(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
-		crd := defineWidgets(c, "widgets")
+		crd := defineWidgets(c, "widgets", planDefinitions)
 		widget := createWidget(c, "a", 1)
 		pod := createPodOf(c, widget) // as v1alpha1
 		stays := func(why string) {

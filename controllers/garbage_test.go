@@ -31,7 +31,7 @@ func belongs(c *testCluster, pod *corev1.Pod, kind string, owner object) *corev1
 func TestBackgroundDeletionCascades(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		d := create(c, testDeployment("web", 4))
-		c.finish()
+		c.finishRollout(planReplication)
 		remove(c, d)
 		c.settle(planGarbage)
 		if n := len(c.pods("default")) + len(c.sets()); n != 0 {
@@ -43,7 +43,7 @@ func TestBackgroundDeletionCascades(t *testing.T) {
 func TestForegroundDeletionTakesTheDependentsFirst(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		d := create(c, testDeployment("web", 3))
-		c.finish()
+		c.finishRollout(planReplication)
 		remove(c, d, metav1.FinalizerDeleteDependents)
 		c.checks = append(c.checks, func(*fsm.View) error {
 			if len(c.sets()) > 0 && !c.exists(d) || len(c.pods("default")) > 0 && len(c.sets()) == 0 {
@@ -64,7 +64,7 @@ func TestForegroundDeletionTakesTheDependentsFirst(t *testing.T) {
 func TestOrphaningKeepsTheDependents(t *testing.T) {
 	bubble(t, func(t *testing.T, c *testCluster) {
 		d := create(c, testDeployment("web", 3))
-		c.finish()
+		c.finishRollout(planReplication)
 		remove(c, d, metav1.FinalizerOrphanDependents)
 		for range 10 {
 			c.plan(planReplication)

@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/scheduler"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 var firstSeed = flag.Uint64("first", 0, "first seed for TestIncrementalAndFullPlanningAgree")
@@ -91,6 +92,7 @@ func decisions(t *testing.T, planner plannerFunc, w world) []string {
 		t.Fatal(err)
 	}
 	var all []string
+	untriedPods := fsm.Key{Resource: resPods} // a key of the scheduler
 	scheduling := p.outcomes[everything] != nil || p.outcomes[untriedPods] != nil
 	for _, command := range p.commands() {
 		for _, op := range command.Ops {
@@ -184,7 +186,8 @@ type randomUser struct {
 	seen map[string]time.Time
 }
 
-func (u *randomUser) app() string { return fmt.Sprint("a", u.IntN(3)) }
+// randomApp returns one of three values for the label app.
+func randomApp(random *rand.Rand) string { return fmt.Sprint("a", random.IntN(3)) }
 
 func (u *randomUser) act() string {
 	switch n := u.IntN(10); {
@@ -231,18 +234,18 @@ func (u *randomUser) act() string {
 }
 
 func (u *randomUser) newObject() object {
-	app, name := u.app(), fmt.Sprint("o", u.IntN(9))
+	app, name := randomApp(u.Rand), fmt.Sprint("o", u.IntN(9))
 	meta, class := metav1.ObjectMeta{Namespace: "default", Name: app}, []string{"", localClass}[u.IntN(2)]
 	d, stateful, ephemeral := testDeployment(app, 2), testStatefulSet(app, 2), testPod(name, nil)
 	d.Spec.MinReadySeconds = int32(u.IntN(2) * 7)
 	stateful.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{*testClaim("my-data", class, "1Gi")}[:u.IntN(2)]
 	ephemeral.Spec.Volumes = []corev1.Volume{{Name: "tmp", VolumeSource: corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{
 		VolumeClaimTemplate: &corev1.PersistentVolumeClaimTemplate{Spec: testClaim("", class, "1Gi").Spec}}}}}
-	peer := networkingv1.NetworkPolicyPeer{PodSelector: []*metav1.LabelSelector{{}, selecting("app", u.app())}[u.IntN(2)],
-		NamespaceSelector: []*metav1.LabelSelector{nil, {}, selecting("app", u.app())}[u.IntN(3)]}
+	peer := networkingv1.NetworkPolicyPeer{PodSelector: []*metav1.LabelSelector{{}, selecting("app", randomApp(u.Rand))}[u.IntN(2)],
+		NamespaceSelector: []*metav1.LabelSelector{nil, {}, selecting("app", randomApp(u.Rand))}[u.IntN(3)]}
 	choices := []object{
 		testNode(app), testNode(app), testNamespace("other"), d, stateful, testReplicaSet(app, 2), testDaemonSet(app),
-		testJob(name, sized(3, 2)), testCronJob(batchv1.ForbidConcurrent), u.newPod(name), u.newPod(name), u.newPod(app + "-1"),
+		testJob(name, sized(3, 2)), testCronJob(batchv1.ForbidConcurrent), randomPod(u.Rand, name), randomPod(u.Rand, name), randomPod(u.Rand, app+"-1"),
 		ephemeral, withClaim(name, app), testClaim(app, class, "1Gi"), testVolume(name, class, "2Gi"), testService(app, intstr.FromString("http")),
 		&corev1.ReplicationController{ObjectMeta: meta, Spec: corev1.ReplicationControllerSpec{Selector: d.Spec.Template.Labels, Template: &d.Spec.Template}},
 		&corev1.ResourceQuota{ObjectMeta: meta, Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{
@@ -254,15 +257,16 @@ func (u *randomUser) newObject() object {
 	return choices[u.IntN(len(choices))]
 }
 
+// randomPod returns a pod with random scheduling constraints and priority.
 // newPod makes a pod with one of the scheduler's rules.
-func (u *randomUser) newPod(name string) *corev1.Pod {
-	pod := testPod(name, map[string]string{"app": u.app()})
+func randomPod(random *rand.Rand, name string) *corev1.Pod {
+	pod := testPod(name, map[string]string{"app": randomApp(random)})
 	spec, container := &pod.Spec, &pod.Spec.Containers[0]
-	container.Ports[0].ContainerPort += int32(u.IntN(2))
-	terms := []corev1.PodAffinityTerm{{LabelSelector: selecting("app", u.app()), TopologyKey: corev1.LabelHostname,
-		NamespaceSelector: []*metav1.LabelSelector{nil, {}}[u.IntN(2)]}}
+	container.Ports[0].ContainerPort += int32(random.IntN(2))
+	terms := []corev1.PodAffinityTerm{{LabelSelector: selecting("app", randomApp(random)), TopologyKey: corev1.LabelHostname,
+		NamespaceSelector: []*metav1.LabelSelector{nil, {}}[random.IntN(2)]}}
 	weighted := []corev1.WeightedPodAffinityTerm{{Weight: 5, PodAffinityTerm: terms[0]}}
-	switch u.IntN(8) {
+	switch random.IntN(8) {
 	case 0:
 		container.Ports[0].HostPort = 80
 	case 1:
@@ -275,16 +279,16 @@ func (u *randomUser) newPod(name string) *corev1.Pod {
 		spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{
 			MaxSkew: 1, TopologyKey: corev1.LabelHostname, WhenUnsatisfiable: corev1.DoNotSchedule, LabelSelector: terms[0].LabelSelector}}
 	default:
-		container.Resources.Requests = corev1.ResourceList{"cpu": apiresource.MustParse(fmt.Sprint(1 + u.IntN(3)))}
+		container.Resources.Requests = corev1.ResourceList{"cpu": apiresource.MustParse(fmt.Sprint(1 + random.IntN(3)))}
 	}
-	spec.Priority = new(int32(u.IntN(3)))
+	spec.Priority = new(int32(random.IntN(3)))
 	return pod
 }
 
 func (u *randomUser) mutate(obj object) {
 	switch u.IntN(5) {
 	case 0:
-		obj.SetLabels(withLabel(obj.GetLabels(), "app", u.app()))
+		obj.SetLabels(withLabel(obj.GetLabels(), "app", randomApp(u.Rand)))
 		return
 	case 1:
 		obj.SetOwnerReferences(nil)
@@ -296,24 +300,24 @@ func (u *randomUser) mutate(obj object) {
 			o.Status.Phase = corev1.PodFailed
 		}
 	case *corev1.Node:
-		o.Labels[corev1.LabelTopologyZone] = u.app()
+		o.Labels[corev1.LabelTopologyZone] = randomApp(u.Rand)
 		o.Spec.Taints = []corev1.Taint{{Key: "t", Effect: corev1.TaintEffectNoExecute}}[:u.IntN(4)/3]
 	case *appsv1.Deployment:
-		o.Spec.Replicas, o.Spec.Template.Spec.Containers[0].Image = new(int32(u.IntN(4))), u.app()
+		o.Spec.Replicas, o.Spec.Template.Spec.Containers[0].Image = new(int32(u.IntN(4))), randomApp(u.Rand)
 	case *appsv1.StatefulSet:
-		o.Spec.Replicas, o.Spec.Template.Spec.Containers[0].Image = new(int32(u.IntN(4))), u.app()
+		o.Spec.Replicas, o.Spec.Template.Spec.Containers[0].Image = new(int32(u.IntN(4))), randomApp(u.Rand)
 	case *appsv1.DaemonSet:
-		o.Spec.Template.Spec.Containers[0].Image = u.app()
+		o.Spec.Template.Spec.Containers[0].Image = randomApp(u.Rand)
 	case *appsv1.ReplicaSet:
 		o.Spec.Replicas = new(int32(u.IntN(4)))
 	case *corev1.Service:
-		o.Spec.Selector = []map[string]string{nil, {"app": u.app()}}[u.IntN(2)]
+		o.Spec.Selector = []map[string]string{nil, {"app": randomApp(u.Rand)}}[u.IntN(2)]
 	case *corev1.Endpoints:
 		o.Labels = nil
 	case *discoveryv1.EndpointSlice:
 		o.Endpoints = nil
 	default:
-		obj.SetLabels(withLabel(obj.GetLabels(), "app", u.app()))
+		obj.SetLabels(withLabel(obj.GetLabels(), "app", randomApp(u.Rand)))
 	}
 }
 
@@ -321,12 +325,12 @@ func (u *randomUser) mutate(obj object) {
 func TestSchedulerSourceChangesNoDecision(t *testing.T) {
 	for seed := range uint64(20) {
 		c := newTestCluster(t, seed)
-		u := &randomUser{c: c, Rand: rand.New(rand.NewPCG(seed, 5))}
+		u := rand.New(rand.NewPCG(seed, 5))
 		create(c, testNamespace("default"))
 		create(c, testNamespace("other"))
 		nodes, owner := c.healthy("n0", "n1", "n2", "n3", "n4"), create(c, testReplicaSet("web", 1))
 		for i := range 40 {
-			pod := u.newPod(fmt.Sprint("p", i))
+			pod := randomPod(u, fmt.Sprint("p", i))
 			if pod.Namespace = []string{"default", "other"}[u.IntN(2)]; i < 20 {
 				pod.Spec.NodeName = nodes[u.IntN(len(nodes))].Name
 			}

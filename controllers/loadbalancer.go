@@ -136,7 +136,7 @@ func (w *world) balancers(p *plan) (all []*balancer) {
 		switch {
 		case s.Spec.Type != corev1.ServiceTypeLoadBalancer:
 			p.add(updateBalancer(&balancer{service: s}))
-		case s.Spec.LoadBalancerClass != nil, current.IsValid() && !given && !w.config.LoadBalancerRange.contains(current):
+		case s.Spec.LoadBalancerClass != nil, current.IsValid() && !given && !poolContains(w.config.LoadBalancerRange, current):
 			// Another controller takes care of it.
 		default:
 			all = append(all, &balancer{service: s})

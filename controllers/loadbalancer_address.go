@@ -25,7 +25,7 @@ func assignAddresses(all []*balancer, ranges AddressRanges, taken map[netip.Addr
 	slices.SortStableFunc(ordered, func(a, b *balancer) int {
 		return a.service.CreationTimestamp.Compare(b.service.CreationTimestamp.Time)
 	})
-	next, stop := iter.Pull(ranges.all())
+	next, stop := iter.Pull(poolAddresses(ranges))
 	defer stop()
 	a := &addressing{ranges: ranges, next: next, taken: taken, owner: map[portOf]*corev1.Service{}, namespace: map[netip.Addr]string{}}
 	for _, b := range ordered {
@@ -86,7 +86,7 @@ func (a *addressing) ask(b *balancer) (trouble string) {
 	switch {
 	case err != nil || !ip.Is4():
 		return fmt.Sprintf("The requested address %q is not an IPv4 address", text)
-	case ip != currentAddress(b.service) && !a.ranges.contains(ip):
+	case ip != currentAddress(b.service) && !poolContains(a.ranges, ip):
 		return fmt.Sprintf("The requested address %s is outside the servers' --load-balancer-range (%s)", ip, cmp.Or(a.ranges.String(), "none is set"))
 	case ip != currentAddress(b.service) && a.taken[ip]:
 		return fmt.Sprintf("The requested address %s is in use as a node IP, the API VIP or a Service's external IP", ip)

@@ -39,12 +39,12 @@ func TestAddressRanges(t *testing.T) {
 			t.Errorf("%s: %s, want %s", text, r.String(), want)
 		}
 		n := 0
-		for ip := range r.all() {
-			if n++; !r.contains(ip) {
+		for ip := range poolAddresses(r) {
+			if n++; !poolContains(r, ip) {
 				t.Errorf("%s yields %s", text, ip)
 			}
 		}
-		if n == 0 || r.contains(netip.MustParseAddr("192.0.2.1")) {
+		if n == 0 || poolContains(r, netip.MustParseAddr("192.0.2.1")) {
 			t.Errorf("%s: %d addresses", text, n)
 		}
 	}

@@ -106,14 +106,11 @@ func TestFencedPodOfADeletedNode(t *testing.T) {
 func TestAgesAreNewerThanTheMark(t *testing.T) {
 	onFencedNode(t, "30s", func(t *testing.T, c *testCluster, pod *corev1.Pod) {
 		c.pass(99 * time.Second)
-		deps := c.deps()
-		deps.Ages = func(ctx context.Context) (map[string]time.Duration, error) {
-			ages, err := c.ages(ctx)
+		gather := func(ctx context.Context, w *world) {
+			c.gatherAges(ctx, w)
 			edit(c, pod, func(p *corev1.Pod) { resource.SetDeleted(p, time.Now(), 30) })
-			return ages, err
 		}
-		g := c.generation(deps)
-		r := newRunner(g.env(), controller{name: "node", plan: planNodes, gather: g.gatherAges})
+		r := newRunner(c.env(), controller{name: "node", plan: planNodes, gather: gather})
 		if _, err := r.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}

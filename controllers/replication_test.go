@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -31,7 +32,7 @@ func bubble(t *testing.T, test func(*testing.T, *testCluster)) {
 func (c *testCluster) sets() map[string]int32 {
 	sizes := map[string]int32{}
 	for _, set := range all[*appsv1.ReplicaSet](c, resReplicaSets, "default") {
-		sizes[set.Spec.Template.Spec.Containers[0].Image] = replicas(set)
+		sizes[set.Spec.Template.Spec.Containers[0].Image] = ptr.Deref(set.Spec.Replicas, 1)
 	}
 	return sizes
 }
@@ -59,14 +60,19 @@ func size(n int32) func(*appsv1.Deployment) {
 	return func(d *appsv1.Deployment) { d.Spec.Replicas = &n }
 }
 
-// finish rolls until everything runs and nothing is left to do.
 func (c *testCluster) finish() {
 	c.t.Helper()
+	c.finishRollout(planReplication)
+}
+
+// finishRollout runs a planner, and starts and stops pods, until nothing is left to do.
+func (c *testCluster) finishRollout(planner plannerFunc) {
+	c.t.Helper()
 	for range 60 {
-		n := c.plan(planReplication)
+		n := c.plan(planner)
 		c.runAll(anyPod)
 		c.stopTerminating()
-		if n == 0 && c.plan(planReplication) == 0 {
+		if n == 0 && c.plan(planner) == 0 {
 			return
 		}
 	}

@@ -14,6 +14,10 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+// maxReviewWrites is the number of writes after which a review takes no more changes: one
+// command's worth of pods.
+const maxReviewWrites = 50
+
 // reviews runs webhooks and policies for a controller, beside its loop: a slow one delays only
 // the keys whose writes it matches. A draft leaves the pass that planned it, and comes back with
 // verdicts to be charged and proposed. Its preconditions cover the time in between. Only the
@@ -72,7 +76,7 @@ func (a *admitter) divert(drafts []draft) (rest []draft, next *review) {
 // add takes the changes of a draft until the review has a batch of writes.
 func (rv *review) add(a *admitter, d draft) {
 	n := 0
-	for ; n < len(d.changes) && len(rv.writes) < podBatch; n++ {
+	for ; n < len(d.changes) && len(rv.writes) < maxReviewWrites; n++ {
 		rv.writes = slices.AppendSeq(rv.writes, a.writes(rv.extensions, d.changes[n]))
 	}
 	if rv.truncated = rv.truncated || n < len(d.changes); n > 0 {

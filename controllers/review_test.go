@@ -98,7 +98,7 @@ func TestReviewOfASilentWebhookDelaysOnlyItsOwner(t *testing.T) {
 		c.until(2*time.Second, "another Deployment", c.available(create(c, testDeployment("web", 3)), 3))
 		c.until(10*time.Second, "the event", c.hasEvent("FailedCreate", "silent.example.com"))
 		time.Sleep(time.Second)
-		if failure := deploymentCondition(&read(c, stuck).Status, appsv1.DeploymentReplicaFailure); failure == nil || calls.Load() != 1 {
+		if failure := conditionOf(&read(c, stuck).Status, appsv1.DeploymentReplicaFailure); failure == nil || calls.Load() != 1 {
 			t.Errorf("condition %v after %d calls", failure, calls.Load())
 		}
 		c.until(11*time.Second, "the retry", func() bool { return calls.Load() == 2 })

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -106,7 +107,7 @@ func TestSlicesAreFullBeforeTheyAreMany(t *testing.T) {
 		c.settle(planServices)
 		before := map[string]string{}
 		for _, s := range c.slices("web") {
-			if len(s.Endpoints) > sliceCapacity {
+			if len(s.Endpoints) > index.SliceCapacity {
 				t.Errorf("%d endpoints in a slice", len(s.Endpoints))
 			}
 			before[s.Name] = s.ResourceVersion

@@ -13,8 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
-
-	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 func testStatefulSet(name string, replicas int32) *appsv1.StatefulSet {
@@ -66,7 +64,7 @@ func TestStatefulSets(t *testing.T) {
 			c.setReady("db-1", corev1.ConditionTrue)
 			c.settle(planStatefulSets)
 			c.wantNames("all are ready", "db-0:v1 db-1:v1 db-2:v1 db-3:v1")
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			for _, pod := range []string{"db-0", "db-1", "db-2", "db-3"} {
 				c.setReady(pod, corev1.ConditionFalse)
 			}
@@ -100,7 +98,7 @@ func TestStatefulSets(t *testing.T) {
 			old := read(c, testPod("db-1", nil))
 			edit(c, old, func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed })
 			time.Sleep(time.Second)
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			if now := read(c, old); now.UID == old.UID || !ready(now) {
 				t.Errorf("the failed pod is still there: %+v", now.Status)
 			}
@@ -116,13 +114,13 @@ func TestStatefulSets(t *testing.T) {
 			if pod := read(c, testPod("db-2", nil)); pod.DeletionTimestamp == nil {
 				t.Error("the highest ordinal is not the first")
 			}
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("rolled", "db-0:v2 db-1:v2 db-2:v2")
 			if s := read(c, set).Status; s.CurrentRevision != s.UpdateRevision || s.UpdatedReplicas != 3 {
 				t.Errorf("status after the rollout %+v", s)
 			}
 			edit(c, set, version("v1"))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("rolled back", "db-0:v1 db-1:v1 db-2:v1")
 			if s := read(c, set).Status; s.CurrentRevision != first || c.revision(3).Name != first {
 				t.Errorf("the old revision did not come back: %+v", s)
@@ -130,10 +128,10 @@ func TestStatefulSets(t *testing.T) {
 		},
 		"a rollout that does not work can be taken back": func(_ *testing.T, c *testCluster, set *appsv1.StatefulSet) {
 			edit(c, set, version("bad"))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("it stops at the first pod", "db-0:v1 db-1:v1 db-2:bad")
 			edit(c, set, version("v1"))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("taken back", "db-0:v1 db-1:v1 db-2:v1")
 		},
 		"sts-partition-canary": func(_ *testing.T, c *testCluster, set *appsv1.StatefulSet) {
@@ -141,17 +139,17 @@ func TestStatefulSets(t *testing.T) {
 				return func(s *appsv1.StatefulSet) { s.Spec.UpdateStrategy.RollingUpdate.Partition = &n }
 			}
 			edit(c, set, func(s *appsv1.StatefulSet) { partition(2)(s); version("v2")(s) })
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("a canary", "db-0:v1 db-1:v1 db-2:v2")
 			remove(c, testPod("db-0", nil))
 			remove(c, testPod("db-2", nil))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("pods come back as they were", "db-0:v1 db-1:v1 db-2:v2")
 			edit(c, set, partition(1))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("one more", "db-0:v1 db-1:v2 db-2:v2")
 			edit(c, set, partition(0))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("all", "db-0:v2 db-1:v2 db-2:v2")
 		},
 		"maxUnavailable": func(t *testing.T, c *testCluster, set *appsv1.StatefulSet) {
@@ -164,7 +162,7 @@ func TestStatefulSets(t *testing.T) {
 			if n := len(c.activePods("default")); n != 1 {
 				t.Errorf("%d pods stay, two may go", n)
 			}
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("rolled", "db-0:v2 db-1:v2 db-2:v2")
 		},
 		"OnDelete": func(_ *testing.T, c *testCluster, set *appsv1.StatefulSet) {
@@ -172,20 +170,20 @@ func TestStatefulSets(t *testing.T) {
 				s.Spec.UpdateStrategy = appsv1.StatefulSetUpdateStrategy{Type: appsv1.OnDeleteStatefulSetStrategyType}
 				version("v2")(s)
 			})
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("nobody deletes", "db-0:v1 db-1:v1 db-2:v1")
 			remove(c, testPod("db-0", nil))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("one was deleted", "db-0:v2 db-1:v1 db-2:v1")
 		},
 		"minReadySeconds": func(_ *testing.T, c *testCluster, set *appsv1.StatefulSet) {
 			edit(c, set, func(s *appsv1.StatefulSet) { s.Spec.MinReadySeconds = 10; scaleTo(5)(s) })
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			time.Sleep(10 * time.Second)
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("the next one waits", "db-0:v1 db-1:v1 db-2:v1 db-3:v1")
 			time.Sleep(10 * time.Second)
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("it has waited", "db-0:v1 db-1:v1 db-2:v1 db-3:v1 db-4:v1")
 		},
 		"identity": func(t *testing.T, c *testCluster, set *appsv1.StatefulSet) {
@@ -203,7 +201,7 @@ func TestStatefulSets(t *testing.T) {
 				s.Spec.UpdateStrategy.RollingUpdate.Partition = ptr.To[int32](3)
 				version("v2")(s)
 			})
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			remove(c, testPod("db-0", nil))
 			c.stopTerminating()
 			c.planWithProblems(planStatefulSets)
@@ -213,7 +211,7 @@ func TestStatefulSets(t *testing.T) {
 		"a revision that none can follow": func(_ *testing.T, c *testCluster, set *appsv1.StatefulSet) {
 			edit(c, c.revision(1), func(r *appsv1.ControllerRevision) { r.Revision = math.MaxInt64 })
 			edit(c, set, version("v2"))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("rolled", "db-0:v2 db-1:v2 db-2:v2")
 		},
 		"a name that is taken": func(_ *testing.T, c *testCluster, set *appsv1.StatefulSet) {
@@ -232,7 +230,7 @@ func TestStatefulSets(t *testing.T) {
 					c.wantNames("one after the other", want)
 					c.runAll(anyPod)
 				}
-				c.work(planStatefulSets)
+				c.work(planStatefulSets, newSchedulingPlanner)
 				test(t, c, set)
 			})
 		})
@@ -246,7 +244,7 @@ func TestRolloutOfParallelSet(t *testing.T) {
 		"pods that were not ready for long": func(t *testing.T, c *testCluster, set *appsv1.StatefulSet) {
 			c.bound(t, 2, 3)
 			edit(c, set, version("v2"))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			c.wantNames("nobody was ready for long enough", "db-0:v1 db-1:v1 db-2:v1")
 		},
 		"pods that miss the one that is replaced": func(t *testing.T, c *testCluster, set *appsv1.StatefulSet) {
@@ -282,10 +280,10 @@ func TestRolloutOfParallelSet(t *testing.T) {
 				set := testStatefulSet("db", 3)
 				set.Spec.PodManagementPolicy, set.Spec.MinReadySeconds = appsv1.ParallelPodManagement, 10
 				set = create(c, set)
-				c.work(planStatefulSets)
+				c.work(planStatefulSets, newSchedulingPlanner)
 				test(t, c, set)
 				for range 4 {
-					c.work(planStatefulSets)
+					c.work(planStatefulSets, newSchedulingPlanner)
 					time.Sleep(10 * time.Second)
 				}
 				c.wantNames("in the end", "db-0:v2 db-1:v2 db-2:v2")
@@ -300,7 +298,7 @@ func TestStatefulPodOfALostNode(t *testing.T) {
 		bubble(t, func(t *testing.T, c *testCluster) {
 			c.healthy("w1", "w2")
 			create(c, testStatefulSet("db", 1))
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			old := read(c, testPod("db-0", nil))
 			other := map[string]string{"w1": "w2", "w2": "w1"}[old.Spec.NodeName]
 			for range 60 {
@@ -315,7 +313,7 @@ func TestStatefulPodOfALostNode(t *testing.T) {
 			}
 			then(c, read(c, old))
 			c.hear(other)
-			c.work(planStatefulSets)
+			c.work(planStatefulSets, newSchedulingPlanner)
 			if now := read(c, old); now.UID == old.UID || now.Spec.NodeName != other {
 				t.Errorf("it is not replaced: %s on %q", now.UID, now.Spec.NodeName)
 			}
@@ -333,9 +331,6 @@ func TestStatefulPodOfALostNode(t *testing.T) {
 }
 
 func TestClaimsOfStatefulSets(t *testing.T) {
-	if resource.ByGroupResource(resClaims) == nil {
-		t.Skip("there are no PersistentVolumeClaims in this version")
-	}
 	bubble(t, func(t *testing.T, c *testCluster) {
 		c.healthy("w1")
 		set := testStatefulSet("db", 2)

@@ -47,7 +47,7 @@ func TestStrangersDoNotCount(t *testing.T) {
 			forged.Namespace = "elsewhere"
 			ownedBy(forged, cron)
 			create(c, forged)
-			c.minutes(1)
+			c.everyMinute(1, planCronJobs, planJobs, planCronJobs)
 			if n := len(c.jobs()); n != 1 {
 				t.Errorf("it has started %d Jobs, want 1", n)
 			}
