@@ -1,145 +1,15 @@
 package controllers
 
-import (
-	"fmt"
-	"net/netip"
-	"sync/atomic"
-	"time"
+import "github.com/shepherd-project/shepherd/controllers/internal/config"
+
+type (
+	// Config holds the settings of all controllers.
+	Config = config.Config
+	// AddressRange is a range of IPv4 addresses, both ends included.
+	AddressRange = config.AddressRange
+	// AddressRanges is a flag value with CIDRs and ranges: "10.0.0.50-10.0.0.99,10.0.1.0/24".
+	AddressRanges = config.AddressRanges
 )
 
-// Config is the settings of all controllers. A period is the time between two
-// reconciles if no change makes one come sooner. If there is nothing to do, it grows up
-// to four times, unless the controller has a deadline to watch.
-type Config struct {
-	SchedulerPeriod   time.Duration
-	ReplicationPeriod time.Duration
-	AutoscalerPeriod  time.Duration
-	ServicePeriod     time.Duration
-	NodePeriod        time.Duration
-	GCPeriod          time.Duration
-	NamespacePeriod   time.Duration
-
-	// NodeMonitorGrace: a node whose last heartbeat is older than this is NotReady.
-	NodeMonitorGrace time.Duration
-	// EvictionGrace is how long a node may be NotReady before its pods are removed.
-	// Pods may name a time of their own, with tolerations.
-	EvictionGrace time.Duration
-	// LeasePeriod is the time between two batches of node leases.
-	LeasePeriod time.Duration
-	// MaxStateBytes is how large new objects of controllers may make the state, by fsm's
-	// View.Size; 0: there is no bound.
-	MaxStateBytes int64
-	// StorageQuota replaces MaxStateBytes with a value that may change. It may be nil.
-	StorageQuota *atomic.Int64
-
-	// ClusterCIDR is divided into ranges of pod addresses, one for each node; their
-	// prefix has NodeMask bits. ServiceCIDR holds the cluster IPs. Its first address
-	// belongs to the Service default/kubernetes.
-	ClusterCIDR netip.Prefix
-	NodeMask    int
-	ServiceCIDR netip.Prefix
-
-	// LoadBalancerRange are addresses of the local network, for services of type
-	// LoadBalancer.
-	LoadBalancerRange AddressRanges
-	// Reserved are addresses that no load balancer gets although they are in the range,
-	// beside those of nodes and servers: the shared one of the API, and the gateway's.
-	Reserved []netip.Addr
-	// HolderGrace: if a node's last heartbeat is older than this, other nodes take over
-	// its addresses of load balancers.
-	HolderGrace time.Duration
-
-	// EventTTL is how long events are kept, in cluster time.
-	EventTTL time.Duration
-	// FinishedPods is how many pods without a controller are kept after they
-	// have succeeded or failed; the oldest ones go first.
-	FinishedPods int
-
-	// StopTimeout is how long a loop may take to stop before the process ends.
-	StopTimeout time.Duration
-}
-
-// DefaultConfig returns the settings that the README documents.
-func DefaultConfig() Config {
-	return Config{
-		SchedulerPeriod:   2 * time.Second,
-		ReplicationPeriod: 5 * time.Second,
-		AutoscalerPeriod:  15 * time.Second,
-		ServicePeriod:     5 * time.Second,
-		NodePeriod:        10 * time.Second,
-		GCPeriod:          5 * time.Second,
-		NamespacePeriod:   5 * time.Second,
-		NodeMonitorGrace:  40 * time.Second,
-		EvictionGrace:     60 * time.Second,
-		LeasePeriod:       time.Minute,
-		ClusterCIDR:       netip.MustParsePrefix("10.42.0.0/16"),
-		NodeMask:          24,
-		ServiceCIDR:       netip.MustParsePrefix("10.43.0.0/16"),
-		HolderGrace:       4 * time.Second,
-		EventTTL:          time.Hour,
-		FinishedPods:      1000,
-		StopTimeout:       10 * time.Second,
-	}
-}
-
-// Validate names the first setting that cannot work.
-func (c *Config) Validate() error {
-	for _, p := range []struct {
-		name  string
-		value time.Duration
-	}{
-		{"scheduler period", c.SchedulerPeriod},
-		{"replication period", c.ReplicationPeriod},
-		{"autoscaler period", c.AutoscalerPeriod},
-		{"service period", c.ServicePeriod},
-		{"node period", c.NodePeriod},
-		{"garbage collection period", c.GCPeriod},
-		{"namespace period", c.NamespacePeriod},
-		{"node monitor grace", c.NodeMonitorGrace},
-		{"lease period", c.LeasePeriod},
-		{"holder-grace", c.HolderGrace},
-		{"event TTL", c.EventTTL},
-		{"stop timeout", c.StopTimeout},
-	} {
-		if p.value <= 0 {
-			return fmt.Errorf("controllers: %s must be positive, not %s", p.name, p.value)
-		}
-	}
-	if c.EvictionGrace < 0 {
-		return fmt.Errorf("controllers: eviction grace must not be negative, not %s", c.EvictionGrace)
-	}
-	if c.FinishedPods < 0 {
-		return fmt.Errorf("controllers: number of finished pods must not be negative, not %d", c.FinishedPods)
-	}
-	for _, p := range []struct {
-		name  string
-		value netip.Prefix
-	}{{"cluster CIDR", c.ClusterCIDR}, {"service CIDR", c.ServiceCIDR}} {
-		if !p.value.IsValid() || !p.value.Addr().Is4() || p.value != p.value.Masked() {
-			return fmt.Errorf("controllers: %s must be an IPv4 CIDR, not %s", p.name, p.value)
-		}
-	}
-	if c.ClusterCIDR.Overlaps(c.ServiceCIDR) {
-		return fmt.Errorf("controllers: cluster CIDR %s and service CIDR %s overlap", c.ClusterCIDR, c.ServiceCIDR)
-	}
-	if c.ServiceCIDR.Bits() > 30 {
-		return fmt.Errorf("controllers: service CIDR %s is too small", c.ServiceCIDR)
-	}
-	for _, r := range c.LoadBalancerRange {
-		if r.overlaps(c.ClusterCIDR) || r.overlaps(c.ServiceCIDR) {
-			return fmt.Errorf("controllers: load balancer range %s-%s must be in the local network, outside the pod CIDR (%s) and the service CIDR (%s)", r.First, r.Last, c.ClusterCIDR, c.ServiceCIDR)
-		}
-	}
-	if c.NodeMask < c.ClusterCIDR.Bits() || c.NodeMask > 30 {
-		return fmt.Errorf("controllers: node mask must be between %d and 30, not %d", c.ClusterCIDR.Bits(), c.NodeMask)
-	}
-	return nil
-}
-
-// maxStateBytes returns the current storage quota for controllers; 0 means unlimited.
-func maxStateBytes(c *Config) int64 {
-	if c.StorageQuota != nil {
-		return c.StorageQuota.Load()
-	}
-	return c.MaxStateBytes
-}
+// DefaultConfig returns the default settings.
+func DefaultConfig() Config { return config.Default() }

@@ -2,17 +2,23 @@ package controllers
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"math/rand/v2"
+	"net/url"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 
 	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -54,7 +60,7 @@ type Deps struct {
 	// it, on the goroutine of its Run.
 	Rand *rand.Rand
 
-	Config Config
+	Config config.Config
 	Logger hclog.Logger
 	// Registerer takes the metrics. It may be nil.
 	Registerer prometheus.Registerer
@@ -88,3 +94,17 @@ type Leadership interface {
 	// something else. Take the channel first, and call Leadership after it.
 	LeadershipChanged() <-chan struct{}
 }
+
+// Aggregator reaches the extension API servers. api.Server has one.
+type Aggregator interface {
+	// Availability returns the result of the latest probes by APIService. It does not block.
+	Availability() map[types.UID]apiregistrationv1.APIServiceCondition
+	// EmptyNamespace starts to delete what extensions have in a namespace, and says what is still
+	// awaited. It does not block.
+	EmptyNamespace(name string, uid types.UID) (waiting []string)
+	// Get decodes the JSON at a path below a group version.
+	Get(ctx context.Context, gv schema.GroupVersion, path string, query url.Values, into any) error
+}
+
+// IssueUser signs the certificate of a user of the API.
+type IssueUser func(request *x509.CertificateRequest, ttl time.Duration) (certificate []byte, err error)

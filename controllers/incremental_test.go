@@ -1,10 +1,8 @@
 package controllers
 
 import (
-	"context"
 	"flag"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -20,90 +18,34 @@ import (
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/controllers/scheduler"
-	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
+	"github.com/shepherd-project/shepherd/controllers/internal/podtemplate"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/internal/runner"
+	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
 
 var firstSeed = flag.Uint64("first", 0, "first seed for TestIncrementalAndFullPlanningAgree")
+
 var agreementSeeds = flag.Uint64("seeds", 1, "number of seeds for TestIncrementalAndFullPlanningAgree")
 
 // runners returns the runners of the controllers that plan by keys, for the test to call.
-func (c *testCluster) runners() (all []*runner) {
-	deps := c.deps()
+func runners(c *plantest.Cluster) (all []*runner.Runner) {
+	deps := deps(c)
 	deps.Servers = nil
-	g := c.generation(deps)
+	g := generation(c, deps)
 	env := g.env()
 	for _, controller := range controllers(g) {
-		if controller.affects != nil {
-			all = append(all, newRunner(env, controller))
+		if controller.Affects != nil {
+			all = append(all, runner.New(env, controller))
 		}
 	}
 	return all
-}
-
-// generation returns the cluster's current term, as the Manager would start it.
-func (c *testCluster) generation(deps Deps) *generation {
-	m, err := newMetrics(nil)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return &generation{Deps: deps, term: c.term, metrics: m, leading: func() bool { return true }}
-}
-
-// allControllers returns the list with new state, for tests that call the planners directly.
-func (c *testCluster) allControllers() []controller {
-	return controllers(&generation{Deps: Deps{Config: c.config}})
-}
-
-// withoutTicks leaves a runner only its first sweep, the changes and the deadlines.
-func withoutTicks(r *runner) { r.nextTick, r.period = math.MaxInt64, 1000*time.Hour }
-
-// drain reconciles until no runner has anything left to do at once.
-func (c *testCluster) drain(runners []*runner) {
-	c.t.Helper()
-	for range 1000 {
-		time.Sleep(conflictWait)
-		before, more := len(c.proposed), false
-		for _, r := range runners {
-			out, err := r.reconcile(context.Background())
-			if err != nil {
-				c.t.Fatalf("%s: %v", r.name, err)
-			}
-			at, queued := r.queue.Next()
-			more = more || out.incomplete || queued && at == 0
-		}
-		if len(c.proposed) == before && !more {
-			return
-		}
-	}
-	c.t.Fatalf("the controllers do not come to rest: %s", c.proposed[len(c.proposed)-1].Ops[0].Key)
-}
-
-// decisions lists what a planner would do, without what only ticks refresh: events, and the text
-// that says why a pod fits nowhere.
-func decisions(t *testing.T, planner plannerFunc, w world) []string {
-	w.rand = rand.New(rand.NewPCG(1, 1))
-	p, err := admitted(planner, &w)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all []string
-	untriedPods := fsm.Key{Resource: resPods} // a key of the scheduler
-	scheduling := p.outcomes[everything] != nil || p.outcomes[untriedPods] != nil
-	for _, command := range p.commands() {
-		for _, op := range command.Ops {
-			reason := scheduling && w.index().Has(op.Key, index.Unscheduled) && len(command.Ops) == 1 && len(command.Pre) == 2 // a binding names the node, too
-			if op.Key.Resource != resEvents && !reason {
-				all = append(all, fmt.Sprint(op.Verb, " ", op.Key))
-			}
-		}
-	}
-	slices.Sort(all)
-	return slices.Compact(all)
 }
 
 // TestIncrementalAndFullPlanningAgree makes random changes under runners that never tick. Each of
@@ -116,25 +58,25 @@ func TestIncrementalAndFullPlanningAgree(t *testing.T) {
 }
 
 func agree(t *testing.T, seed uint64) {
-	c := newTestCluster(t, seed)
-	c.config.FinishedPods, c.config.NodeMonitorGrace = 3, time.Hour
-	runners, story := c.runners(), ""
-	c.drain(runners)
+	c := plantest.NewCluster(t, seed)
+	c.Config.FinishedPods, c.Config.NodeMonitorGrace = 3, time.Hour
+	runners, story := runners(c), ""
+	c.Drain(runners)
 	for _, r := range runners {
-		if r.name == "node" { // it looks at pods and heartbeats only with its tick
-			r.nextTick, r.period = 0, conflictWait
+		if r.Name == "node" { // it looks at pods and heartbeats only with its tick
+			r.NextTick, r.Period = 0, plan.ConflictWait
 			continue
 		}
-		withoutTicks(r)
-		planner := r.plan
-		r.plan = func(w *world) (*plan, error) {
-			if len(w.denials) > 0 { // a second plan, for the denied keys alone
+		plantest.WithoutTicks(r)
+		planner := r.Plan
+		r.Plan = func(w *plan.World) (*plan.Plan, error) {
+			if len(w.Denials) > 0 { // a second plan, for the denied keys alone
 				return planner(w)
 			}
 			whole := *w
-			whole.partial = false
-			if got, want := decisions(t, planner, *w), decisions(t, planner, whole); !slices.Equal(got, want) {
-				t.Fatalf("after%s, %s plans\n%v for %v, and for everything\n%v", story, r.name, got, w.scope, want)
+			whole.Partial = false
+			if got, want := plantest.Decisions(t, planner, *w), plantest.Decisions(t, planner, whole); !slices.Equal(got, want) {
+				t.Fatalf("after%s, %s plans\n%v for %v, and for everything\n%v", story, r.Name, got, w.Scope, want)
 			}
 			return planner(w)
 		}
@@ -149,71 +91,74 @@ func agree(t *testing.T, seed uint64) {
 				story += ", " + user.act()
 			}
 		}
-		c.drain(runners)
-		w := c.world()
-		w.indexed = index.Build(w.view)
-		for _, controller := range c.allControllers() {
-			if controller.affects == nil {
+		c.Drain(runners)
+		w := c.World()
+		w.Snapshot = index.Build(w.View)
+		for _, controller := range allControllers(c) {
+			if controller.Affects == nil {
 				continue
 			}
-			if left := decisions(t, controller.plan, *w); len(left) > 0 {
-				t.Fatalf("after%s, %s has missed %v", story, controller.name, left)
+			if left := plantest.Decisions(t, controller.Plan, *w); len(left) > 0 {
+				t.Fatalf("after%s, %s has missed %v", story, controller.Name, left)
 			}
 		}
 	}
 }
 
 // rareChanges are the first steps of every seed: chance seldom builds what they need.
-func rareChanges(c *testCluster) []func() {
-	set, quota := testStatefulSet("my-db", 1), podQuota(1)
-	set.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{*testClaim("my-data", "", "1Gi")}
+func rareChanges(c *plantest.Cluster) []func() {
+	set, quota := plantest.StatefulSet("my-db", 1), plantest.PodQuota(1)
+	set.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{*plantest.Claim("my-data", "", "1Gi")}
 	policy := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "wide"}, Spec: networkingv1.NetworkPolicySpec{
-		Ingress: []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{{NamespaceSelector: selecting("app", "a0")}}}}}}
+		Ingress: []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{{NamespaceSelector: plantest.Selector("app", "a0")}}}}}}
 	return []func(){
-		func() { c.healthy("a0"); c.podOn("first", "a0"); create(c, policy); create(c, quota); create(c, set) },
 		func() {
-			edit(c, testNamespace("default"), func(ns *corev1.Namespace) { ns.Labels = withLabel(ns.Labels, "app", "a0") })
+			c.ReadyNodes("a0")
+			c.PodOn("first", "a0")
+			plantest.Create(c, policy)
+			plantest.Create(c, quota)
+			plantest.Create(c, set)
 		},
-		func() { remove(c, quota) },
-		func() { remove(c, testClaim("my-data-my-db-0", "", "1Gi")) },
+		func() {
+			plantest.Edit(c, plantest.Namespace("default"), func(ns *corev1.Namespace) { ns.Labels = podcontrol.WithLabel(ns.Labels, "app", "a0") })
+		},
+		func() { plantest.Remove(c, quota) },
+		func() { plantest.Remove(c, plantest.Claim("my-data-my-db-0", "", "1Gi")) },
 	}
 }
 
 // randomUser changes objects of all kinds. It has few names and labels, so that they collide.
 type randomUser struct {
-	c *testCluster
+	c *plantest.Cluster
 	*rand.Rand
 	seen map[string]time.Time
 }
-
-// randomApp returns one of three values for the label app.
-func randomApp(random *rand.Rand) string { return fmt.Sprint("a", random.IntN(3)) }
 
 func (u *randomUser) act() string {
 	switch n := u.IntN(10); {
 	case n < 2:
 		time.Sleep(time.Duration(1+u.IntN(20)) * time.Second)
-		for _, pod := range u.c.pods("") {
+		for _, pod := range u.c.Pods("") {
 			if pod.Spec.NodeName != "" && u.IntN(4) > 0 {
-				u.c.sync(pod, u.seen)
+				u.c.SyncPod(pod, u.seen)
 			}
 		}
 		return "agents"
 	case n < 6:
 		obj := u.newObject()
-		if obj.GetNamespace() != "" && u.IntN(4) == 0 && u.c.world().live("other") {
+		if obj.GetNamespace() != "" && u.IntN(4) == 0 && u.c.World().NamespaceActive("other") {
 			obj.SetNamespace("other")
 		}
-		if !u.c.exists(obj) {
-			if node, ok := create(u.c, obj).(*corev1.Node); ok {
-				edit(u.c, node, asReady)
+		if !u.c.Exists(obj) {
+			if node, ok := plantest.Create(u.c, obj).(*corev1.Node); ok {
+				plantest.Edit(u.c, node, plantest.AsReady)
 			}
 		}
-		return "create " + keyOf(obj).String()
+		return "create " + plan.KeyOf(obj).String()
 	}
-	kinds := slices.Concat(templateKinds, []string{resPods, resPods, resPods, resPods, resNodes, resNamespaces, resServices, resEndpoints, resEndpointSlices, resEndpointSlices,
-		resIPAddresses, resNetworkPolicies, resClaims, resVolumes, resStorageClasses, resControllerRevisions, resQuotas, resDisruptionBudgets, resServiceAccounts})
-	objects := all[object](u.c, kinds[u.IntN(len(kinds))], "")
+	kinds := slices.Concat(podtemplate.Kinds, []string{res.Pods, res.Pods, res.Pods, res.Pods, res.Nodes, res.Namespaces, res.Services, res.Endpoints, res.EndpointSlices, res.EndpointSlices,
+		res.IPAddresses, res.NetworkPolicies, res.Claims, res.Volumes, res.StorageClasses, res.ControllerRevisions, res.Quotas, res.DisruptionBudgets, res.ServiceAccounts})
+	objects := plantest.All[plan.Object](u.c, kinds[u.IntN(len(kinds))], "")
 	if len(objects) == 0 {
 		return u.act()
 	}
@@ -221,32 +166,32 @@ func (u *randomUser) act() string {
 	_, isNamespace := obj.(*corev1.Namespace)
 	switch n := u.IntN(8); {
 	case n > 2 || obj.GetDeletionTimestamp() != nil || isNamespace && obj.GetName() != "other":
-		edit(u.c, obj, u.mutate)
-		return "edit " + keyOf(obj).String()
+		plantest.Edit(u.c, obj, u.mutate)
+		return "edit " + plan.KeyOf(obj).String()
 	case isNamespace:
-		edit(u.c, obj, func(ns object) { resource.SetDeleted(ns, time.Now(), 0) })
+		plantest.Edit(u.c, obj, func(ns plan.Object) { resource.SetDeleted(ns, time.Now(), 0) })
 	case n == 0:
-		remove(u.c, obj, []string{metav1.FinalizerOrphanDependents, metav1.FinalizerDeleteDependents}[u.IntN(2)])
+		plantest.Remove(u.c, obj, []string{metav1.FinalizerOrphanDependents, metav1.FinalizerDeleteDependents}[u.IntN(2)])
 	default:
-		remove(u.c, obj)
+		plantest.Remove(u.c, obj)
 	}
-	return "delete " + keyOf(obj).String()
+	return "delete " + plan.KeyOf(obj).String()
 }
 
-func (u *randomUser) newObject() object {
-	app, name := randomApp(u.Rand), fmt.Sprint("o", u.IntN(9))
-	meta, class := metav1.ObjectMeta{Namespace: "default", Name: app}, []string{"", localClass}[u.IntN(2)]
-	d, stateful, ephemeral := testDeployment(app, 2), testStatefulSet(app, 2), testPod(name, nil)
+func (u *randomUser) newObject() plan.Object {
+	app, name := plantest.RandomApp(u.Rand), fmt.Sprint("o", u.IntN(9))
+	meta, class := metav1.ObjectMeta{Namespace: "default", Name: app}, []string{"", volumeutil.LocalClass}[u.IntN(2)]
+	d, stateful, ephemeral := plantest.Deployment(app, 2), plantest.StatefulSet(app, 2), plantest.Pod(name, nil)
 	d.Spec.MinReadySeconds = int32(u.IntN(2) * 7)
-	stateful.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{*testClaim("my-data", class, "1Gi")}[:u.IntN(2)]
+	stateful.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{*plantest.Claim("my-data", class, "1Gi")}[:u.IntN(2)]
 	ephemeral.Spec.Volumes = []corev1.Volume{{Name: "tmp", VolumeSource: corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{
-		VolumeClaimTemplate: &corev1.PersistentVolumeClaimTemplate{Spec: testClaim("", class, "1Gi").Spec}}}}}
-	peer := networkingv1.NetworkPolicyPeer{PodSelector: []*metav1.LabelSelector{{}, selecting("app", randomApp(u.Rand))}[u.IntN(2)],
-		NamespaceSelector: []*metav1.LabelSelector{nil, {}, selecting("app", randomApp(u.Rand))}[u.IntN(3)]}
-	choices := []object{
-		testNode(app), testNode(app), testNamespace("other"), d, stateful, testReplicaSet(app, 2), testDaemonSet(app),
-		testJob(name, sized(3, 2)), testCronJob(batchv1.ForbidConcurrent), randomPod(u.Rand, name), randomPod(u.Rand, name), randomPod(u.Rand, app+"-1"),
-		ephemeral, withClaim(name, app), testClaim(app, class, "1Gi"), testVolume(name, class, "2Gi"), testService(app, intstr.FromString("http")),
+		VolumeClaimTemplate: &corev1.PersistentVolumeClaimTemplate{Spec: plantest.Claim("", class, "1Gi").Spec}}}}}
+	peer := networkingv1.NetworkPolicyPeer{PodSelector: []*metav1.LabelSelector{{}, plantest.Selector("app", plantest.RandomApp(u.Rand))}[u.IntN(2)],
+		NamespaceSelector: []*metav1.LabelSelector{nil, {}, plantest.Selector("app", plantest.RandomApp(u.Rand))}[u.IntN(3)]}
+	choices := []plan.Object{
+		plantest.Node(app), plantest.Node(app), plantest.Namespace("other"), d, stateful, plantest.ReplicaSet(app, 2), plantest.DaemonSet(app),
+		plantest.Job(name, plantest.JobSpec(3, 2)), plantest.CronJob(batchv1.ForbidConcurrent), plantest.RandomPod(u.Rand, name), plantest.RandomPod(u.Rand, name), plantest.RandomPod(u.Rand, app+"-1"),
+		ephemeral, plantest.PodWithClaim(name, app), plantest.Claim(app, class, "1Gi"), plantest.Volume(name, class, "2Gi"), plantest.Service(app, intstr.FromString("http")),
 		&corev1.ReplicationController{ObjectMeta: meta, Spec: corev1.ReplicationControllerSpec{Selector: d.Spec.Template.Labels, Template: &d.Spec.Template}},
 		&corev1.ResourceQuota{ObjectMeta: meta, Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{
 			"pods": apiresource.MustParse(fmt.Sprint(10 + u.IntN(40))), "count/replicasets.apps": apiresource.MustParse("99")}}},
@@ -257,38 +202,10 @@ func (u *randomUser) newObject() object {
 	return choices[u.IntN(len(choices))]
 }
 
-// randomPod returns a pod with random scheduling constraints and priority.
-// newPod makes a pod with one of the scheduler's rules.
-func randomPod(random *rand.Rand, name string) *corev1.Pod {
-	pod := testPod(name, map[string]string{"app": randomApp(random)})
-	spec, container := &pod.Spec, &pod.Spec.Containers[0]
-	container.Ports[0].ContainerPort += int32(random.IntN(2))
-	terms := []corev1.PodAffinityTerm{{LabelSelector: selecting("app", randomApp(random)), TopologyKey: corev1.LabelHostname,
-		NamespaceSelector: []*metav1.LabelSelector{nil, {}}[random.IntN(2)]}}
-	weighted := []corev1.WeightedPodAffinityTerm{{Weight: 5, PodAffinityTerm: terms[0]}}
-	switch random.IntN(8) {
-	case 0:
-		container.Ports[0].HostPort = 80
-	case 1:
-		spec.Affinity = &corev1.Affinity{PodAffinity: &corev1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms}}
-	case 2:
-		spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms}}
-	case 3:
-		spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{PreferredDuringSchedulingIgnoredDuringExecution: weighted}}
-	case 4:
-		spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{
-			MaxSkew: 1, TopologyKey: corev1.LabelHostname, WhenUnsatisfiable: corev1.DoNotSchedule, LabelSelector: terms[0].LabelSelector}}
-	default:
-		container.Resources.Requests = corev1.ResourceList{"cpu": apiresource.MustParse(fmt.Sprint(1 + random.IntN(3)))}
-	}
-	spec.Priority = new(int32(random.IntN(3)))
-	return pod
-}
-
-func (u *randomUser) mutate(obj object) {
+func (u *randomUser) mutate(obj plan.Object) {
 	switch u.IntN(5) {
 	case 0:
-		obj.SetLabels(withLabel(obj.GetLabels(), "app", randomApp(u.Rand)))
+		obj.SetLabels(podcontrol.WithLabel(obj.GetLabels(), "app", plantest.RandomApp(u.Rand)))
 		return
 	case 1:
 		obj.SetOwnerReferences(nil)
@@ -300,65 +217,23 @@ func (u *randomUser) mutate(obj object) {
 			o.Status.Phase = corev1.PodFailed
 		}
 	case *corev1.Node:
-		o.Labels[corev1.LabelTopologyZone] = randomApp(u.Rand)
+		o.Labels[corev1.LabelTopologyZone] = plantest.RandomApp(u.Rand)
 		o.Spec.Taints = []corev1.Taint{{Key: "t", Effect: corev1.TaintEffectNoExecute}}[:u.IntN(4)/3]
 	case *appsv1.Deployment:
-		o.Spec.Replicas, o.Spec.Template.Spec.Containers[0].Image = new(int32(u.IntN(4))), randomApp(u.Rand)
+		o.Spec.Replicas, o.Spec.Template.Spec.Containers[0].Image = new(int32(u.IntN(4))), plantest.RandomApp(u.Rand)
 	case *appsv1.StatefulSet:
-		o.Spec.Replicas, o.Spec.Template.Spec.Containers[0].Image = new(int32(u.IntN(4))), randomApp(u.Rand)
+		o.Spec.Replicas, o.Spec.Template.Spec.Containers[0].Image = new(int32(u.IntN(4))), plantest.RandomApp(u.Rand)
 	case *appsv1.DaemonSet:
-		o.Spec.Template.Spec.Containers[0].Image = randomApp(u.Rand)
+		o.Spec.Template.Spec.Containers[0].Image = plantest.RandomApp(u.Rand)
 	case *appsv1.ReplicaSet:
 		o.Spec.Replicas = new(int32(u.IntN(4)))
 	case *corev1.Service:
-		o.Spec.Selector = []map[string]string{nil, {"app": randomApp(u.Rand)}}[u.IntN(2)]
+		o.Spec.Selector = []map[string]string{nil, {"app": plantest.RandomApp(u.Rand)}}[u.IntN(2)]
 	case *corev1.Endpoints:
 		o.Labels = nil
 	case *discoveryv1.EndpointSlice:
 		o.Endpoints = nil
 	default:
-		obj.SetLabels(withLabel(obj.GetLabels(), "app", randomApp(u.Rand)))
-	}
-}
-
-// The scheduler must place and preempt alike whether it has all pods, or asks the index.
-func TestSchedulerSourceChangesNoDecision(t *testing.T) {
-	for seed := range uint64(20) {
-		c := newTestCluster(t, seed)
-		u := rand.New(rand.NewPCG(seed, 5))
-		create(c, testNamespace("default"))
-		create(c, testNamespace("other"))
-		nodes, owner := c.healthy("n0", "n1", "n2", "n3", "n4"), create(c, testReplicaSet("web", 1))
-		for i := range 40 {
-			pod := randomPod(u, fmt.Sprint("p", i))
-			if pod.Namespace = []string{"default", "other"}[u.IntN(2)]; i < 20 {
-				pod.Spec.NodeName = nodes[u.IntN(len(nodes))].Name
-			}
-			if u.IntN(3) == 0 {
-				ownedBy(pod, owner)
-			}
-			create(c, pod)
-		}
-		w := c.world()
-		decide := func(s *scheduler.State) (all []string) {
-			random := rand.New(rand.NewPCG(seed, 1))
-			for _, pod := range find[*corev1.Pod](w, index.Unscheduled) {
-				node, unfit := s.Place(pod, random)
-				if unfit == nil {
-					all = append(all, pod.Name+" on "+node.Name)
-					continue
-				}
-				room, err := s.Preempt(pod, random)
-				all = append(all, fmt.Sprint(pod.Name, unfit, err))
-				for _, victim := range ptr.Deref(room, scheduler.Room{}).Victims {
-					all = append(all, "preempts "+victim.Name)
-				}
-			}
-			return all
-		}
-		want := decide(scheduler.New(scheduler.Cluster{Nodes: nodes, Pods: c.pods(""), Namespaces: w.namespaceLabels()}))
-		if got := decide(scheduler.NewFromSource(nodes, nil, w.schedulerSource())); !slices.Equal(got, want) {
-			t.Fatalf("seed %d:\n%q, want\n%q", seed, got, want)
-		}
+		obj.SetLabels(podcontrol.WithLabel(obj.GetLabels(), "app", plantest.RandomApp(u.Rand)))
 	}
 }

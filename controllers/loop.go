@@ -12,41 +12,24 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const (
-	// maxStretch is how many periods an idle loop waits at most.
-	maxStretch = 4
-	// minWait is the shortest wait before the next reconcile. A deadline that has just
-	// passed would otherwise make the loop run without a pause.
-	minWait = 10 * time.Millisecond
-	// minRest is how much rest a loop may owe, so that the steps of one change do not wait.
-	minRest = 4 * time.Millisecond
+	// maxIdlePeriods is how many periods an idle loop waits at most.
+	maxIdlePeriods = 4
+	// minThrottle is how much rest a loop may owe, so that the steps of one change do not wait.
+	minThrottle = 4 * time.Millisecond
 	// pollInterval is how often an input from outside the store is checked.
 	pollInterval = 250 * time.Millisecond
 )
 
 var (
-	// errPanic is part of the error of a reconcile that panicked.
-	errPanic = errors.New("reconcile panicked")
-	// errDeposed is returned by a reconcile if this server does not lead any more.
-	errDeposed = errors.New("leadership lost")
 	// errNotStopped is the reason when the process ends because a loop did not stop.
 	errNotStopped = errors.New("controller did not stop in time")
 )
-
-// reconcileResult is what one reconcile has done, and when the next one is due.
-type reconcileResult struct {
-	changes int
-	// after, if positive, is the longest time until the next reconcile. It is for
-	// deadlines, which no event announces.
-	after time.Duration
-	// waited is the part of its time in which it waited for the log.
-	waited time.Duration
-	// incomplete: a full sweep is still running.
-	incomplete bool
-}
 
 // Loop runs one reconcile again and again: at once when it starts, then after each period,
 // and as soon as a watched object has changed (a kick). A lost kick does no harm: the next
@@ -56,21 +39,21 @@ type reconcileResult struct {
 type Loop struct {
 	name      string
 	period    time.Duration
-	reconcile func(context.Context) (reconcileResult, error)
+	reconcile func(context.Context) (runner.Result, error)
 	// watches says which changes in the store are kicks. store may be nil.
-	store   *fsm.Store
-	watches func(fsm.Event) bool
+	store  *fsm.Store
+	isKick func(fsm.Event) bool
 	// kick, if set, lets others kick too; background is what the reconciles leave running.
 	kick       chan struct{}
 	background *sync.WaitGroup
-	// outside, if set, describes an input that is not in the store. A change of it is a kick.
-	outside     func() string
+	// external, if set, describes an input that is not in the store. A change of it is a kick.
+	external    func() string
 	stopTimeout time.Duration
 	fatal       func(error)
-	first       func() // called after the first complete reconcile without an error; may be nil
-	// settled: the last reconcile gave no error. The log tells only of the first
+	onFirstSync func() // called after the first complete reconcile without an error; may be nil
+	// lastOK: the last reconcile gave no error. The log tells only of the first
 	// success, and of the first one after a failure.
-	settled bool
+	lastOK  bool
 	metrics *metrics
 	logger  hclog.Logger
 }
@@ -83,16 +66,16 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	kick := cmp.Or(l.kick, make(chan struct{}, 1))
-	var helpers, watchdog sync.WaitGroup
-	watchdog.Go(func() { l.watch(stopCh, done, cancel) })
+	var helpers, guard sync.WaitGroup
+	guard.Go(func() { l.watchdog(stopCh, done, cancel) })
 	if l.store != nil {
 		// The cursor is opened before the first reconcile reads the state, so that no
 		// change is missed between the two.
 		cursor, err := l.store.Cursor(l.store.View().Revision())
-		helpers.Go(func() { l.feed(ctx, cursor, err, kick) })
+		helpers.Go(func() { l.kickOnChanges(ctx, cursor, err, kick) })
 	}
-	if l.outside != nil {
-		seen := l.outside()
+	if l.external != nil {
+		seen := l.external()
 		helpers.Go(func() { l.poll(ctx, seen, kick) })
 	}
 
@@ -103,53 +86,53 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 		l.background.Wait()
 	}
 	close(done)
-	watchdog.Wait()
+	guard.Wait()
 	l.logger.Info("controller stopped", "name", l.name)
 }
 
 // cycle reconciles until the context ends.
 func (l *Loop) cycle(ctx context.Context, kick <-chan struct{}) {
-	stretch := 1
+	periods := 1
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	first := l.first
-	var rested time.Time // when the loop will have rested for as long as it has computed
+	first := l.onFirstSync
+	var throttledUntil time.Time // when the loop will have rested for as long as it has computed
 	for ctx.Err() == nil {
 		start := time.Now()
-		out, err := l.once(ctx)
-		rested = time.Now().Add(min(max(rested.Sub(start), 0)+time.Since(start)-out.waited, l.period))
+		out, err := l.reconcileOnce(ctx)
+		throttledUntil = time.Now().Add(min(max(throttledUntil.Sub(start), 0)+time.Since(start)-out.Waited, l.period))
 		if ctx.Err() != nil {
 			return
 		}
-		if out.changes > 0 || err != nil {
-			stretch = 1
+		if out.Changes > 0 || err != nil {
+			periods = 1
 		}
-		if err == nil && !out.incomplete && first != nil {
+		if err == nil && !out.Incomplete && first != nil {
 			first()
 			first = nil
 		}
-		wait := l.period * time.Duration(stretch)
-		if out.after > 0 {
-			wait = min(wait, max(out.after, minWait))
+		wait := l.period * time.Duration(periods)
+		if out.After > 0 {
+			wait = min(wait, max(out.After, plan.MinWait))
 		}
 		timer.Reset(wait)
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-			stretch = min(stretch*2, maxStretch)
+			periods = min(periods*2, maxIdlePeriods)
 		case <-kick:
-			stretch = 1
+			periods = 1
 			// If changes never stop, the loop computes at most half of the time.
-			if owed := time.Until(rested); owed >= minRest && !pause(ctx, owed) {
+			if throttle := time.Until(throttledUntil); throttle >= minThrottle && !sleep(ctx, throttle) {
 				return
 			}
 		}
 	}
 }
 
-// pause waits, and reports false if the context ended meanwhile.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits, and reports false if the context ended meanwhile.
+func sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return ctx.Err() == nil
 	}
@@ -163,50 +146,50 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// once runs one reconcile, logs and counts it.
-func (l *Loop) once(ctx context.Context) (reconcileResult, error) {
+// reconcileOnce runs one reconcile, logs and counts it.
+func (l *Loop) reconcileOnce(ctx context.Context) (runner.Result, error) {
 	start := time.Now()
-	out, err := l.guarded(ctx)
+	out, err := l.reconcileRecovering(ctx)
 	took := time.Since(start)
 	l.metrics.duration.WithLabelValues(l.name).Observe(took.Seconds())
-	l.metrics.changes.WithLabelValues(l.name).Add(float64(out.changes))
+	l.metrics.changes.WithLabelValues(l.name).Add(float64(out.Changes))
 	switch {
 	case err == nil:
 		l.metrics.reconciles.WithLabelValues(l.name, "ok").Inc()
 		level := hclog.Debug // how much there is to do is shown by the metrics
-		if !l.settled {
+		if !l.lastOK {
 			level = hclog.Info
 		}
-		l.settled = true
-		l.logger.Log(level, "reconciled", "name", l.name, "changes", out.changes, "duration", took)
-	case errors.Is(err, errPanic):
-		l.settled = false
+		l.lastOK = true
+		l.logger.Log(level, "reconciled", "name", l.name, "changes", out.Changes, "duration", took)
+	case errors.Is(err, plan.ErrPanic):
+		l.lastOK = false
 		l.metrics.reconciles.WithLabelValues(l.name, "panic").Inc()
-	case errors.Is(err, errDeposed), ctx.Err() != nil:
+	case errors.Is(err, runner.ErrLeadershipLost), ctx.Err() != nil:
 		l.logger.Debug("reconcile ended early", "name", l.name, "reason", err)
 	default:
 		l.metrics.reconciles.WithLabelValues(l.name, "error").Inc()
-		l.settled = false
-		l.logger.Warn("reconcile failed", "name", l.name, "changes", out.changes, "duration", took, "error", err)
+		l.lastOK = false
+		l.logger.Warn("reconcile failed", "name", l.name, "changes", out.Changes, "duration", took, "error", err)
 	}
 	return out, err
 }
 
-// guarded turns a panic of the reconcile into an error.
-func (l *Loop) guarded(ctx context.Context) (out reconcileResult, err error) {
+// reconcileRecovering turns a panic of the reconcile into an error.
+func (l *Loop) reconcileRecovering(ctx context.Context) (out runner.Result, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			l.metrics.panics.WithLabelValues(l.name).Inc()
 			l.logger.Error("reconcile panicked", "name", l.name, "panic", r, "stack", string(debug.Stack()))
-			out, err = reconcileResult{}, fmt.Errorf("%w: %v", errPanic, r)
+			out, err = runner.Result{}, fmt.Errorf("%w: %v", plan.ErrPanic, r)
 		}
 	}()
 	return l.reconcile(ctx)
 }
 
-// watch ends the context when stopCh is closed. If done is not closed in time after
+// watchdog ends the context when stopCh is closed. If done is not closed in time after
 // that, it ends the process.
-func (l *Loop) watch(stopCh, done <-chan struct{}, cancel context.CancelFunc) {
+func (l *Loop) watchdog(stopCh, done <-chan struct{}, cancel context.CancelFunc) {
 	select {
 	case <-stopCh:
 	case <-done:
@@ -222,10 +205,10 @@ func (l *Loop) watch(stopCh, done <-chan struct{}, cancel context.CancelFunc) {
 	}
 }
 
-// feed gives a kick whenever a watched object changes, until the context ends. err is
+// kickOnChanges gives a kick whenever a watched object changes, until the context ends. err is
 // the error of opening the cursor.
-func (l *Loop) feed(ctx context.Context, cursor *fsm.Cursor, err error, kick chan<- struct{}) {
-	knock := func() {
+func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error, kick chan<- struct{}) {
+	notify := func() {
 		select {
 		case kick <- struct{}{}:
 		default: // a kick is waiting already, and its reconcile will see this change, too
@@ -233,7 +216,7 @@ func (l *Loop) feed(ctx context.Context, cursor *fsm.Cursor, err error, kick cha
 	}
 	for {
 		if err == nil {
-			err = l.follow(ctx, cursor, knock)
+			err = l.follow(ctx, cursor, notify)
 		}
 		if ctx.Err() != nil {
 			return
@@ -244,14 +227,14 @@ func (l *Loop) feed(ctx context.Context, cursor *fsm.Cursor, err error, kick cha
 			return
 		}
 		cursor, err = l.store.Cursor(l.store.View().Revision())
-		knock() // some changes were missed: the next reconcile sees them
+		notify() // some changes were missed: the next reconcile sees them
 	}
 }
 
 // poll gives a kick whenever the input from outside changes, until the context ends.
 func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
-	for pause(ctx, pollInterval) {
-		if now := l.outside(); now != seen {
+	for sleep(ctx, pollInterval) {
+		if now := l.external(); now != seen {
 			seen = now
 			select {
 			case kick <- struct{}{}:
@@ -262,7 +245,7 @@ func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
 }
 
 // follow gives kicks for watched events, and returns the error that ended it.
-func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, knock func()) error {
+func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, notify func()) error {
 	for {
 		if err := cursor.Wait(ctx); err != nil {
 			return err
@@ -272,8 +255,8 @@ func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, knock func()) err
 			return err
 		}
 		for i := range events {
-			if l.watches(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
-				knock()
+			if l.isKick(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
+				notify()
 				break
 			}
 		}

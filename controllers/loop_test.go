@@ -15,6 +15,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 )
 
 // counted reads a counter.
@@ -28,14 +33,14 @@ func counted(t *testing.T, c prometheus.Counter) float64 {
 }
 
 // testLoop is a loop over what a test wants to happen.
-func testLoop(t *testing.T, reconcile func(context.Context) (reconcileResult, error)) *Loop {
+func testLoop(t *testing.T, reconcile func(context.Context) (runner.Result, error)) *Loop {
 	t.Helper()
 	m, err := newMetrics(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &Loop{name: "test", period: time.Second, reconcile: reconcile, stopTimeout: 10 * time.Second,
-		fatal: func(err error) { t.Errorf("fatal: %v", err) }, metrics: m, logger: quiet()}
+		fatal: func(err error) { t.Errorf("fatal: %v", err) }, metrics: m, logger: plantest.QuietLogger()}
 }
 
 // running starts a loop and returns how to stop it and wait.
@@ -47,23 +52,23 @@ func startLoop(l *Loop) (stop func()) {
 
 func TestLoopStretchesWhenIdleAndSnapsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, 1)
+		c := plantest.NewCluster(t, 1)
 		start := time.Now()
 		var at []time.Duration
 		var mu sync.Mutex
-		l := testLoop(t, func(context.Context) (reconcileResult, error) {
+		l := testLoop(t, func(context.Context) (runner.Result, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			at = append(at, time.Since(start))
-			return reconcileResult{}, nil
+			return runner.Result{}, nil
 		})
-		l.store, l.watches = c.store, (&runner{controller: controller{kinds: []string{resPods}}}).watches
+		l.store, l.isKick = c.Store, (&runner.Runner{Controller: plan.Controller{Kinds: []string{res.Pods}}}).IsKick
 		stop := startLoop(l)
 		time.Sleep(12 * time.Second) // at 0, 1, 3, 7 and 11 s
 		synctest.Wait()
-		create(c, testNamespace("default")) // not watched
+		plantest.Create(c, plantest.Namespace("default")) // not watched
 		synctest.Wait()
-		create(c, testPod("web", nil)) // at 12 s, and then after one period
+		plantest.Create(c, plantest.Pod("web", nil)) // at 12 s, and then after one period
 		time.Sleep(1500 * time.Millisecond)
 		stop()
 		want := []time.Duration{0, 1 * time.Second, 3 * time.Second, 7 * time.Second, 11 * time.Second, 12 * time.Second, 13 * time.Second}
@@ -76,9 +81,9 @@ func TestLoopStretchesWhenIdleAndSnapsBack(t *testing.T) {
 func TestLoopKeepsItsPeriodWhileThereIsWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
-		stop := startLoop(testLoop(t, func(context.Context) (reconcileResult, error) {
+		stop := startLoop(testLoop(t, func(context.Context) (runner.Result, error) {
 			runs.Add(1)
-			return reconcileResult{changes: 1}, nil
+			return runner.Result{Changes: 1}, nil
 		}))
 		time.Sleep(10500 * time.Millisecond)
 		stop()
@@ -93,11 +98,11 @@ func TestLoopKeepsItsPeriodWhileThereIsWork(t *testing.T) {
 func TestLoopTellsOperatorsWhatIsNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
-		l := testLoop(t, func(context.Context) (reconcileResult, error) {
+		l := testLoop(t, func(context.Context) (runner.Result, error) {
 			if runs++; runs == 5 {
-				return reconcileResult{}, errors.New("no luck")
+				return runner.Result{}, errors.New("no luck")
 			}
-			return reconcileResult{changes: runs}, nil
+			return runner.Result{Changes: runs}, nil
 		})
 		var log bytes.Buffer
 		l.logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: &log, DisableTime: true})
@@ -124,9 +129,9 @@ func TestLoopTellsOperatorsWhatIsNew(t *testing.T) {
 func TestLoopKeepsADeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
-		stop := startLoop(testLoop(t, func(context.Context) (reconcileResult, error) {
+		stop := startLoop(testLoop(t, func(context.Context) (runner.Result, error) {
 			runs.Add(1)
-			return reconcileResult{after: 200 * time.Millisecond}, nil
+			return runner.Result{After: 200 * time.Millisecond}, nil
 		}))
 		time.Sleep(1900 * time.Millisecond)
 		stop()
@@ -139,14 +144,14 @@ func TestLoopKeepsADeadline(t *testing.T) {
 func TestLoopSurvivesPanicsAndErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
-		l := testLoop(t, func(context.Context) (reconcileResult, error) {
+		l := testLoop(t, func(context.Context) (runner.Result, error) {
 			switch runs.Add(1) {
 			case 1:
 				panic("boom")
 			case 2:
-				return reconcileResult{}, errors.New("no luck")
+				return runner.Result{}, errors.New("no luck")
 			}
-			return reconcileResult{}, nil
+			return runner.Result{}, nil
 		})
 		stop := startLoop(l)
 		time.Sleep(2500 * time.Millisecond)
@@ -166,11 +171,11 @@ func TestLoopSurvivesPanicsAndErrors(t *testing.T) {
 func TestLoopStopReachesTheReconcileAndWaitsForIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := false
-		stop := startLoop(testLoop(t, func(ctx context.Context) (reconcileResult, error) {
+		stop := startLoop(testLoop(t, func(ctx context.Context) (runner.Result, error) {
 			<-ctx.Done()
 			time.Sleep(3 * time.Second) // what cannot be broken off
 			ended = true
-			return reconcileResult{}, ctx.Err()
+			return runner.Result{}, ctx.Err()
 		}))
 		synctest.Wait()
 		start := time.Now()
@@ -184,7 +189,7 @@ func TestLoopStopReachesTheReconcileAndWaitsForIt(t *testing.T) {
 func TestLoopThatDoesNotStopEndsTheProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		l := testLoop(t, func(context.Context) (reconcileResult, error) { <-release; return reconcileResult{}, nil })
+		l := testLoop(t, func(context.Context) (runner.Result, error) { <-release; return runner.Result{}, nil })
 		var at time.Time
 		var reason error
 		l.fatal = func(err error) { at, reason = time.Now(), err; close(release) }
@@ -200,21 +205,21 @@ func TestLoopThatDoesNotStopEndsTheProcess(t *testing.T) {
 
 func TestLoopFollowsOverAnInstalledSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, 1)
+		c := plantest.NewCluster(t, 1)
 		var runs atomic.Int32
-		l := testLoop(t, func(context.Context) (reconcileResult, error) { runs.Add(1); return reconcileResult{}, nil })
+		l := testLoop(t, func(context.Context) (runner.Result, error) { runs.Add(1); return runner.Result{}, nil })
 		l.period = time.Hour
-		l.store, l.watches = c.store, (&runner{controller: controller{kinds: []string{resPods}}}).watches
+		l.store, l.isKick = c.Store, (&runner.Runner{Controller: plan.Controller{Kinds: []string{res.Pods}}}).IsKick
 		stop := startLoop(l)
 		synctest.Wait()
-		if err := c.store.Restore(snapshotOf(t, c.store)); err != nil {
+		if err := c.Store.Restore(plantest.SnapshotOf(t, c.Store)); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		if runs.Load() != 2 {
 			t.Errorf("%d reconciles after a snapshot, want 2", runs.Load())
 		}
-		create(c, testPod("web", nil))
+		plantest.Create(c, plantest.Pod("web", nil))
 		synctest.Wait()
 		if runs.Load() != 3 {
 			t.Errorf("%d reconciles after a change, want 3", runs.Load())

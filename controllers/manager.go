@@ -1,9 +1,7 @@
 package controllers
 
 import (
-	"encoding/binary"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -19,11 +17,11 @@ type Manager struct {
 	deps       Deps
 	metrics    *metrics
 	// loops makes the controllers of one generation.
-	loops func(generation) []*Loop
+	loops func(leaderTerm) []*Loop
 }
 
-// generation is one term in which this server leads.
-type generation struct {
+// leaderTerm is one term in which this server leads.
+type leaderTerm struct {
 	Deps
 	term uint64
 	// leading reports whether this server still leads in this term.
@@ -31,8 +29,8 @@ type generation struct {
 	metrics *metrics
 }
 
-// running is the loops of one generation.
-type running struct {
+// runningLoops is the loops of one generation.
+type runningLoops struct {
 	term   uint64
 	stopCh chan struct{}
 	loops  sync.WaitGroup
@@ -63,7 +61,7 @@ func NewManager(leadership Leadership, deps Deps) (*Manager, error) {
 // Run follows the leadership until stopCh is closed. It returns only when every
 // loop has returned. It is called once.
 func (m *Manager) Run(stopCh <-chan struct{}) {
-	var current *running
+	var current *runningLoops
 	for {
 		changed := m.leadership.LeadershipChanged()
 		term, leading := m.leadership.Leadership()
@@ -96,29 +94,29 @@ func stopped(stopCh <-chan struct{}) bool {
 }
 
 // start starts new loops for the term.
-func (m *Manager) start(term uint64) *running {
+func (m *Manager) start(term uint64) *runningLoops {
 	m.deps.Logger.Info("controllers start", "term", term)
-	r := &running{term: term, stopCh: make(chan struct{})}
-	g := generation{Deps: m.deps, term: term, metrics: m.metrics, leading: func() bool {
+	r := &runningLoops{term: term, stopCh: make(chan struct{})}
+	g := leaderTerm{Deps: m.deps, term: term, metrics: m.metrics, leading: func() bool {
 		now, leading := m.leadership.Leadership()
 		return leading && now == term
 	}}
-	loops, begun := m.loops(g), time.Now()
+	loops, started := m.loops(g), time.Now()
 	first := make(chan struct{}, len(loops))
 	for _, loop := range loops {
-		loop.first = func() { first <- struct{}{} }
+		loop.onFirstSync = func() { first <- struct{}{} }
 		r.loops.Go(func() { loop.Run(r.stopCh) })
 	}
-	r.loops.Go(func() { m.awaitFirst(r, first, len(loops), begun) })
+	r.loops.Go(func() { m.awaitFirstSync(r, first, len(loops), started) })
 	if m.deps.Started != nil {
 		m.deps.Started(term)
 	}
 	return r
 }
 
-// awaitFirst notes when every loop has finished its first sweep. From then on,
+// awaitFirstSync notes when every loop has finished its first sweep. From then on,
 // everything that had to wait while there was no leader has been looked at.
-func (m *Manager) awaitFirst(r *running, first <-chan struct{}, loops int, begun time.Time) {
+func (m *Manager) awaitFirstSync(r *runningLoops, first <-chan struct{}, loops int, started time.Time) {
 	for range loops {
 		select {
 		case <-first:
@@ -126,29 +124,14 @@ func (m *Manager) awaitFirst(r *running, first <-chan struct{}, loops int, begun
 			return
 		}
 	}
-	took := time.Since(begun)
+	took := time.Since(started)
 	m.metrics.first.Set(took.Seconds())
 	m.deps.Logger.Info("every controller has reconciled once", "term", r.term, "after", took)
 }
 
 // stop ends the loops and waits for all of them.
-func (m *Manager) stop(r *running) {
+func (m *Manager) stop(r *runningLoops) {
 	close(r.stopCh)
 	r.loops.Wait()
 	m.deps.Logger.Info("controllers stopped", "term", r.term)
-}
-
-// derive makes a new random source that is seeded from another one.
-func derive(parent *rand.Rand) *rand.Rand {
-	var seed [32]byte
-	for i := 0; i < len(seed); i += 8 {
-		binary.LittleEndian.PutUint64(seed[i:], parent.Uint64())
-	}
-	return rand.New(rand.NewChaCha8(seed))
-}
-
-// stopwatch returns a function that tells the monotonic time since this call.
-func stopwatch() func() time.Duration {
-	start := time.Now()
-	return func() time.Duration { return time.Since(start) }
 }

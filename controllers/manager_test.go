@@ -1,37 +1,16 @@
 package controllers
 
 import (
-	"bytes"
 	"context"
-	"io"
 	"math/rand/v2"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 )
-
-// memorySink keeps a snapshot in memory.
-type memorySink struct{ bytes.Buffer }
-
-func (*memorySink) ID() string    { return "test" }
-func (*memorySink) Cancel() error { return nil }
-func (*memorySink) Close() error  { return nil }
-
-func snapshotOf(t testing.TB, s *fsm.Store) io.ReadCloser {
-	t.Helper()
-	snap, err := s.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	sink := &memorySink{}
-	if err := snap.Persist(sink); err != nil {
-		t.Fatal(err)
-	}
-	return io.NopCloser(sink)
-}
 
 // generations records which terms' loops are at work.
 type generations struct {
@@ -72,22 +51,22 @@ func (g *generations) working() (term uint64, loops int) {
 	return term, loops
 }
 
-func newTestManager(t *testing.T, c *testCluster) (*Manager, *generations) {
+func newTestManager(t *testing.T, c *plantest.Cluster) (*Manager, *generations) {
 	t.Helper()
-	m, err := NewManager(c, c.deps())
+	m, err := NewManager(c, deps(c))
 	if err != nil {
 		t.Fatal(err)
 	}
 	g := &generations{t: t, terms: map[uint64]int{}}
-	m.loops = func(gen generation) []*Loop {
+	m.loops = func(gen leaderTerm) []*Loop {
 		var loops []*Loop
 		for i := range 3 {
-			l := testLoop(t, func(ctx context.Context) (reconcileResult, error) {
+			l := testLoop(t, func(ctx context.Context) (runner.Result, error) {
 				g.enter(gen.term)
 				defer g.leave(gen.term)
 				<-ctx.Done()
 				time.Sleep(time.Duration(i) * 50 * time.Millisecond) // they do not stop at once
-				return reconcileResult{}, ctx.Err()
+				return runner.Result{}, ctx.Err()
 			})
 			loops = append(loops, l)
 		}
@@ -98,8 +77,8 @@ func newTestManager(t *testing.T, c *testCluster) (*Manager, *generations) {
 
 func TestManagerFollowsTheLevelOfLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, 1)
-		c.leading = false
+		c := plantest.NewCluster(t, 1)
+		c.Leading = false
 		m, g := newTestManager(t, c)
 		stopCh, done := make(chan struct{}), make(chan struct{})
 		go func() { defer close(done); m.Run(stopCh) }()
@@ -112,15 +91,15 @@ func TestManagerFollowsTheLevelOfLeadership(t *testing.T) {
 			}
 		}
 		expect(0, 0)
-		c.lead(2, true)
+		c.SetLeadership(2, true)
 		expect(2, 3)
-		c.lead(2, true) // a notification without a change
+		c.SetLeadership(2, true) // a notification without a change
 		expect(2, 3)
-		c.lead(3, true) // lost and gained between two looks
+		c.SetLeadership(3, true) // lost and gained between two looks
 		expect(3, 3)
-		c.lead(4, false)
+		c.SetLeadership(4, false)
 		expect(0, 0)
-		c.lead(5, true)
+		c.SetLeadership(5, true)
 		expect(5, 3)
 		close(stopCh)
 		<-done
@@ -132,7 +111,7 @@ func TestManagerFollowsTheLevelOfLeadership(t *testing.T) {
 
 func TestManagerNeverRunsTwoGenerations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, 1)
+		c := plantest.NewCluster(t, 1)
 		m, g := newTestManager(t, c)
 		stopCh, done := make(chan struct{}), make(chan struct{})
 		go func() { defer close(done); m.Run(stopCh) }()
@@ -140,10 +119,10 @@ func TestManagerNeverRunsTwoGenerations(t *testing.T) {
 		term := uint64(1)
 		for range 500 {
 			term += random.Uint64N(2)
-			c.lead(term, random.IntN(2) == 0)
+			c.SetLeadership(term, random.IntN(2) == 0)
 			time.Sleep(time.Duration(random.IntN(120)) * time.Millisecond)
 		}
-		c.lead(term+1, true)
+		c.SetLeadership(term+1, true)
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if gotTerm, n := g.working(); gotTerm != term+1 || n != 3 {
@@ -158,7 +137,7 @@ func TestManagerNeverRunsTwoGenerations(t *testing.T) {
 }
 
 func TestNewManagerRefusesWhatCannotWork(t *testing.T) {
-	c := newTestCluster(t, 1)
+	c := plantest.NewCluster(t, 1)
 	for name, break_ := range map[string]func(*Deps){
 		"store":   func(d *Deps) { d.Store = nil },
 		"decoder": func(d *Deps) { d.Decoder = nil },
@@ -168,7 +147,7 @@ func TestNewManagerRefusesWhatCannotWork(t *testing.T) {
 		"overlap": func(d *Deps) { d.Config.ServiceCIDR = d.Config.ClusterCIDR },
 		"mask":    func(d *Deps) { d.Config.NodeMask = 8 },
 	} {
-		d := c.deps()
+		d := deps(c)
 		break_(&d)
 		if _, err := NewManager(c, d); err == nil {
 			t.Errorf("%s: no error", name)

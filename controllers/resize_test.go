@@ -3,11 +3,14 @@ package controllers
 import (
 	"testing"
 
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/garbage"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 )
 
 // TestSchedulerCountsResizes runs without ticks: only the status update can wake the waiting pod.
@@ -26,89 +29,80 @@ func TestSchedulerCountsResizes(t *testing.T) {
 		for _, tt := range []struct{ desired, allocated, applied, pending string }{
 			{"1m", "1000", "1m", ""}, {"1m", "1m", "1000", ""}, {"1000", "1m", "1m", corev1.PodReasonInfeasible},
 		} {
-			bubble(t, func(t *testing.T, c *testCluster) {
-				c.healthy("w1")
-				resized, waiting := testPod("resized", nil), testPod("waiting", nil)
+			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+				c.ReadyNodes("w1")
+				resized, waiting := plantest.Pod("resized", nil), plantest.Pod("waiting", nil)
 				if resized.Spec.NodeName = "w1"; podLevel {
 					resized.Spec.Resources = &corev1.ResourceRequirements{Requests: cpu(tt.desired)}
 				} else {
 					resized.Spec.Containers[0].Resources.Requests = cpu(tt.desired)
 				}
 				waiting.Spec.Containers[0].Resources.Requests = cpu("100m")
-				resized = edit(c, create(c, resized), func(p *corev1.Pod) { report(p, tt.allocated, tt.applied, corev1.PodReasonDeferred) })
-				create(c, waiting)
-				runners := c.runners()
+				resized = plantest.Edit(c, plantest.Create(c, resized), func(p *corev1.Pod) { report(p, tt.allocated, tt.applied, corev1.PodReasonDeferred) })
+				plantest.Create(c, waiting)
+				runners := runners(c)
 				for _, r := range runners {
-					withoutTicks(r)
+					plantest.WithoutTicks(r)
 				}
 				wantNode := func(want string) {
 					t.Helper()
-					c.drain(runners)
-					if got := read(c, waiting).Spec.NodeName; got != want {
+					c.Drain(runners)
+					if got := plantest.Read(c, waiting).Spec.NodeName; got != want {
 						t.Fatalf("pod level %t, %+v: node %q, want %q", podLevel, tt, got, want)
 					}
 				}
 				wantNode("")
-				edit(c, resized, func(p *corev1.Pod) { report(p, "1m", "1m", tt.pending) })
+				plantest.Edit(c, resized, func(p *corev1.Pod) { report(p, "1m", "1m", tt.pending) })
 				wantNode("w1")
 			})
 		}
 	}
 }
 
-func TestAutoscalerUsesPodLevelRequests(t *testing.T) {
-	pod, request := testPod("p", nil), apiresource.MustParse("2")
-	pod.Spec.Resources = &corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": request}}
-	source := resource.MetricSource{Resource: "cpu", Target: &autoscalingv2.MetricTarget{AverageUtilization: new(int32(50))}}
-	if got, _, err := podAmounts(pod, source, nil); err != nil || got.aim != inUnits("cpu", request)/2 {
-		t.Errorf("%+v, %v", got, err)
-	}
-}
-
 // A binding that was planned with a neighbor's earlier size is rejected, and planned again.
 func TestBindingLosesToAResize(t *testing.T) {
-	bubble(t, func(t *testing.T, c *testCluster) {
-		node := c.healthy("w1")[0]
-		neighbor := testPod("neighbor", nil)
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		node := c.ReadyNodes("w1")[0]
+		neighbor := plantest.Pod("neighbor", nil)
 		neighbor.Spec.NodeName = "w1"
-		neighbor = create(c, neighbor)
+		neighbor = plantest.Create(c, neighbor)
 		resize := func(cpu apiresource.Quantity) {
-			old := read(c, neighbor)
+			old := plantest.Read(c, neighbor)
 			resized := old.DeepCopy()
 			resized.Generation, resized.Spec.Containers[0].Resources.Requests = old.Generation+1, corev1.ResourceList{"cpu": cpu}
-			update := (&change{}).update(old, resized)
-			update.ops = append(update.ops, resource.MarkResize(c.world().view, resized)...)
-			c.must(update)
+			update := (&plan.Change{}).Update(old, resized)
+			update.Ops = append(update.Ops, resource.MarkResize(c.World().View, resized)...)
+			c.MustApply(update)
 		}
 		for _, name := range []string{"first resize of the node", "later resize"} {
-			waiting := testPod("waiting", nil)
+			waiting := plantest.Pod("waiting", nil)
 			waiting.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"cpu": apiresource.MustParse("100m")}
-			waiting = create(c, waiting)
-			p, err := newSchedulingPlanner()(c.world())
-			if err != nil || len(p.commands()) != 1 {
+			waiting = plantest.Create(c, waiting)
+			p, err := scheduling.NewPlanner()(c.World())
+			if err != nil || len(plantest.Commands(p)) != 1 {
 				t.Fatalf("%s: planned %v, %v", name, p, err)
 			}
 			resize(*node.Status.Allocatable.Cpu())
-			bind := p.commands()[0]
-			c.apply(&change{pre: bind.Pre, ops: bind.Ops})
-			if c.settleNew(newSchedulingPlanner); read(c, waiting).Spec.NodeName != "" {
+			bind := plantest.Commands(p)[0]
+			c.Apply(&plan.Change{Pre: bind.Pre, Ops: bind.Ops})
+			if c.SettleNew(scheduling.NewPlanner); plantest.Read(c, waiting).Spec.NodeName != "" {
 				t.Fatalf("%s: bound to a full node", name)
 			}
 			resize(apiresource.MustParse("1m"))
-			if c.settleNew(newSchedulingPlanner); read(c, waiting).Spec.NodeName != "w1" {
+			if c.SettleNew(scheduling.NewPlanner); plantest.Read(c, waiting).Spec.NodeName != "w1" {
 				t.Fatalf("%s: not bound after the neighbor has shrunk", name)
 			}
-			c.must((&change{}).remove(read(c, waiting)))
+			c.MustApply((&plan.Change{}).Remove(plantest.Read(c, waiting)))
 		}
-		c.must((&change{}).remove(read(c, node)))
-		if c.settle(planGarbage); c.world().view.Get(resource.ResizeKey("w1")) != nil {
+		c.MustApply((&plan.Change{}).Remove(plantest.Read(c, node)))
+		if c.Settle(garbage.Plan); c.World().View.Get(resource.ResizeKey("w1")) != nil {
 			t.Error("the resize mark has outlived its node")
 		}
 	})
 }
 
 func TestResizeAfterAnInfeasibleOneCounts(t *testing.T) {
-	pod := testPod("p", nil)
+	pod := plantest.Pod("p", nil)
 	small := corev1.ResourceList{"cpu": apiresource.MustParse("1")}
 	pod.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"cpu": apiresource.MustParse("3")}
 	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: pod.Spec.Containers[0].Name, AllocatedResources: small, Resources: &corev1.ResourceRequirements{Requests: small}}}

@@ -17,22 +17,27 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/managedfields"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
 // reviewing runs all controllers and a node. Webhooks never answer; calls counts the attempts,
 // and the authorizer checks of policies.
-func reviewing(t *testing.T, test func(t *testing.T, c *testCluster, calls *atomic.Int32), options ...func(*Deps)) {
+func reviewing(t *testing.T, test func(t *testing.T, c *plantest.Cluster, calls *atomic.Int32), options ...func(*Deps)) {
 	synctest.Test(t, func(t *testing.T) {
-		c, stop := newTestCluster(t, 5), make(chan struct{})
+		c, stop := plantest.NewCluster(t, 5), make(chan struct{})
 		defer close(stop)
-		c.latency = 2 * time.Millisecond
+		c.Latency = 2 * time.Millisecond
 		var calls atomic.Int32
-		deps := c.deps()
+		deps := deps(c)
 		for _, option := range options {
 			option(&deps)
 		}
@@ -41,7 +46,7 @@ func reviewing(t *testing.T, test func(t *testing.T, c *testCluster, calls *atom
 			return authorizer.DecisionAllow, "", nil
 		})
 		types := func() (managedfields.TypeConverter, error) { return managedfields.NewDeducedTypeConverter(), nil }
-		deps.Admission = admission.New(admission.Config{Decoder: c.decoder, Store: c.store, FieldTypes: types, Authorizer: allow, Dial: func(context.Context, string, string) (net.Conn, error) {
+		deps.Admission = admission.New(admission.Config{Decoder: c.Decoder, Store: c.Store, FieldTypes: types, Authorizer: allow, Dial: func(context.Context, string, string) (net.Conn, error) {
 			calls.Add(1)
 			<-stop
 			return nil, net.ErrClosed
@@ -53,8 +58,8 @@ func reviewing(t *testing.T, test func(t *testing.T, c *testCluster, calls *atom
 		done := make(chan struct{})
 		t.Cleanup(func() { <-done })
 		go func() { defer close(done); m.Run(stop) }()
-		go c.kubelet("w1", stop)
-		c.until(time.Minute, "the namespace", func() bool { return c.exists(testNamespace("default")) })
+		go c.Kubelet("w1", stop)
+		until(c, time.Minute, "the namespace", func() bool { return c.Exists(plantest.Namespace("default")) })
 		test(t, c, &calls)
 	})
 }
@@ -64,63 +69,63 @@ func matching(operation registration.OperationType, resource string) *registrati
 		Operations: []registration.OperationType{operation}, Rule: registration.Rule{APIGroups: []string{"*"}, APIVersions: []string{"*"}, Resources: []string{resource}}}}}}
 }
 
-func (c *testCluster) require(operation registration.OperationType, resource, expression string) object {
+func require(c *plantest.Cluster, operation registration.OperationType, resource, expression string) plan.Object {
 	name := metav1.ObjectMeta{Name: "rule"}
-	create(c, &registration.ValidatingAdmissionPolicy{ObjectMeta: name, Spec: registration.ValidatingAdmissionPolicySpec{
+	plantest.Create(c, &registration.ValidatingAdmissionPolicy{ObjectMeta: name, Spec: registration.ValidatingAdmissionPolicySpec{
 		MatchConstraints: matching(operation, resource), Validations: []registration.Validation{{Expression: expression}}}})
-	return create(c, &registration.ValidatingAdmissionPolicyBinding{ObjectMeta: name, Spec: registration.ValidatingAdmissionPolicyBindingSpec{
+	return plantest.Create(c, &registration.ValidatingAdmissionPolicyBinding{ObjectMeta: name, Spec: registration.ValidatingAdmissionPolicyBindingSpec{
 		PolicyName: name.Name, ValidationActions: []registration.ValidationAction{"Deny"}}})
 }
 
-func (c *testCluster) mutate(operation registration.OperationType, resource, path, value string) {
+func mutate(c *plantest.Cluster, operation registration.OperationType, resource, path, value string) {
 	name := metav1.ObjectMeta{Name: "patch"}
-	create(c, &registration.MutatingAdmissionPolicy{ObjectMeta: name, Spec: registration.MutatingAdmissionPolicySpec{MatchConstraints: matching(operation, resource),
+	plantest.Create(c, &registration.MutatingAdmissionPolicy{ObjectMeta: name, Spec: registration.MutatingAdmissionPolicySpec{MatchConstraints: matching(operation, resource),
 		Mutations: []registration.Mutation{{PatchType: "JSONPatch", JSONPatch: &registration.JSONPatch{Expression: "[JSONPatch{op:'add', path:'" + path + "', value:" + value + "}]"}}}}})
-	create(c, &registration.MutatingAdmissionPolicyBinding{ObjectMeta: name, Spec: registration.MutatingAdmissionPolicyBindingSpec{PolicyName: name.Name}})
+	plantest.Create(c, &registration.MutatingAdmissionPolicyBinding{ObjectMeta: name, Spec: registration.MutatingAdmissionPolicyBindingSpec{PolicyName: name.Name}})
 }
 
-func (c *testCluster) hasEvent(reason, text string) func() bool {
+func hasEvent(c *plantest.Cluster, reason, text string) func() bool {
 	return func() bool {
-		return slices.ContainsFunc(all[*corev1.Event](c, resEvents, ""), func(e *corev1.Event) bool { return e.Reason == reason && strings.Contains(e.Message, text) })
+		return slices.ContainsFunc(plantest.All[*corev1.Event](c, res.Events, ""), func(e *corev1.Event) bool { return e.Reason == reason && strings.Contains(e.Message, text) })
 	}
 }
 
 func TestReviewOfASilentWebhookDelaysOnlyItsOwner(t *testing.T) {
-	reviewing(t, func(t *testing.T, c *testCluster, calls *atomic.Int32) {
-		create(c, podQuota(100))
-		hook := create(c, &registration.ValidatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{Name: "silent"}, Webhooks: []registration.ValidatingWebhook{{
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, calls *atomic.Int32) {
+		plantest.Create(c, plantest.PodQuota(100))
+		hook := plantest.Create(c, &registration.ValidatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{Name: "silent"}, Webhooks: []registration.ValidatingWebhook{{
 			Name: "silent.example.com", AdmissionReviewVersions: []string{"v1"}, ClientConfig: registration.WebhookClientConfig{URL: ptr.To("https://127.0.0.1")},
 			ObjectSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "stuck"}},
 			Rules:          []registration.RuleWithOperations{matching("CREATE", "pods").ResourceRules[0].RuleWithOperations},
 		}}})
-		stuck := create(c, testDeployment("stuck", 5))
-		c.until(time.Second, "the call", func() bool { return calls.Load() == 1 })
-		c.until(2*time.Second, "another Deployment", c.available(create(c, testDeployment("web", 3)), 3))
-		c.until(10*time.Second, "the event", c.hasEvent("FailedCreate", "silent.example.com"))
+		stuck := plantest.Create(c, plantest.Deployment("stuck", 5))
+		until(c, time.Second, "the call", func() bool { return calls.Load() == 1 })
+		until(c, 2*time.Second, "another Deployment", available(c, plantest.Create(c, plantest.Deployment("web", 3)), 3))
+		until(c, 10*time.Second, "the event", hasEvent(c, "FailedCreate", "silent.example.com"))
 		time.Sleep(time.Second)
-		if failure := conditionOf(&read(c, stuck).Status, appsv1.DeploymentReplicaFailure); failure == nil || calls.Load() != 1 {
+		if failure := plantest.DeploymentCondition(&plantest.Read(c, stuck).Status, appsv1.DeploymentReplicaFailure); failure == nil || calls.Load() != 1 {
 			t.Errorf("condition %v after %d calls", failure, calls.Load())
 		}
-		c.until(11*time.Second, "the retry", func() bool { return calls.Load() == 2 })
-		remove(c, hook)
-		c.until(2*time.Second, "pods, without waiting for the call", c.available(stuck, 5))
+		until(c, 11*time.Second, "the retry", func() bool { return calls.Load() == 2 })
+		plantest.Remove(c, hook)
+		until(c, 2*time.Second, "pods, without waiting for the call", available(c, stuck, 5))
 	})
 }
 
 func TestReviewMutatesAndChargesPods(t *testing.T) {
-	reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
-		q := create(c, podQuota(53))
-		c.require("*", "*/*", "true")
-		c.mutate("CREATE", "pods", "/metadata/annotations", "{'by': request.userInfo.username}")
-		d := create(c, testDeployment("web", 55))
-		c.until(3*time.Second, "the quota's denial", c.hasEvent("FailedCreate", "exceeded quota"))
-		if pods := c.pods(""); len(pods) != 53 || pods[52].Annotations["by"] != "system:serviceaccount:kube-system:replicaset-controller" {
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+		q := plantest.Create(c, plantest.PodQuota(53))
+		require(c, "*", "*/*", "true")
+		mutate(c, "CREATE", "pods", "/metadata/annotations", "{'by': request.userInfo.username}")
+		d := plantest.Create(c, plantest.Deployment("web", 55))
+		until(c, 3*time.Second, "the quota's denial", hasEvent(c, "FailedCreate", "exceeded quota"))
+		if pods := c.Pods(""); len(pods) != 53 || pods[52].Annotations["by"] != "system:serviceaccount:kube-system:replicaset-controller" {
 			t.Errorf("%d pods, with annotations %v", len(pods), pods[0].Annotations)
 		}
-		remove(c, q)
-		c.until(3*time.Second, "all pods", c.available(d, 55))
-		remove(c, d)
-		c.until(3*time.Second, "garbage collection", func() bool { return len(c.pods("")) == 0 })
+		plantest.Remove(c, q)
+		until(c, 3*time.Second, "all pods", available(c, d, 55))
+		plantest.Remove(c, d)
+		until(c, 3*time.Second, "garbage collection", func() bool { return len(c.Pods("")) == 0 })
 	})
 }
 
@@ -131,10 +136,10 @@ func TestReviewRefusesHarmfulMutations(t *testing.T) {
 		{"pods", "/spec/containers/0/name", "'A B'", "spec.containers[0].name"},
 		{"replicasets", "/spec/template/spec/hostname", "'a'", "template no longer equals"},
 	} {
-		reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
-			c.mutate("CREATE", m[0], m[1], m[2])
-			create(c, testDeployment("web", 2))
-			if c.until(time.Second, m[3], c.hasEvent("FailedCreate", m[3])); len(c.pods("")) > 0 {
+		reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+			mutate(c, "CREATE", m[0], m[1], m[2])
+			plantest.Create(c, plantest.Deployment("web", 2))
+			if until(c, time.Second, m[3], hasEvent(c, "FailedCreate", m[3])); len(c.Pods("")) > 0 {
 				t.Errorf("%s: there are pods", m[1])
 			}
 		})
@@ -142,96 +147,135 @@ func TestReviewRefusesHarmfulMutations(t *testing.T) {
 }
 
 func TestReviewDenialLetsAJobCount(t *testing.T) {
-	reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
-		job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "j"}, Spec: batchv1.JobSpec{Completions: ptr.To[int32](2), Template: testTemplate("j", "v1")}}
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+		job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "j"}, Spec: batchv1.JobSpec{Completions: ptr.To[int32](2), Template: plantest.Template("j", "v1")}}
 		job.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicyNever
-		create(c, job)
-		c.until(time.Second, "the first pod", func() bool { return len(c.pods("")) == 1 })
-		rule := c.require("CREATE", "pods", "false")
-		c.until(4*time.Second, "the count", func() bool { return read(c, job).Status.Succeeded == 1 && c.hasEvent("FailedCreate", "'rule'")() })
-		remove(c, rule)
-		c.until(3*time.Second, "the second pod", func() bool { return read(c, job).Status.Succeeded == 2 })
+		plantest.Create(c, job)
+		until(c, time.Second, "the first pod", func() bool { return len(c.Pods("")) == 1 })
+		rule := require(c, "CREATE", "pods", "false")
+		until(c, 4*time.Second, "the count", func() bool {
+			return plantest.Read(c, job).Status.Succeeded == 1 && hasEvent(c, "FailedCreate", "'rule'")()
+		})
+		plantest.Remove(c, rule)
+		until(c, 3*time.Second, "the second pod", func() bool { return plantest.Read(c, job).Status.Succeeded == 2 })
 	})
 }
 
 func TestReviewOfUpdatesAndDeletions(t *testing.T) {
-	reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
-		ns := create(c, testNamespace("old"))
-		kept := create(c, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "old", Name: "kept"}})
-		other := create(c, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "old", Name: "other"}})
-		rule := c.require("*", "*", "request.name != 'kept' && !(request.operation == 'UPDATE' && request.kind.kind == 'ReplicaSet')")
-		d := create(c, testDeployment("web", 1))
-		c.until(3*time.Second, "status updates", c.available(d, 1))
-		edit(c, d, size(2))
-		edit(c, ns, func(ns *corev1.Namespace) {
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+		ns := plantest.Create(c, plantest.Namespace("old"))
+		kept := plantest.Create(c, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "old", Name: "kept"}})
+		other := plantest.Create(c, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "old", Name: "other"}})
+		rule := require(c, "*", "*", "request.name != 'kept' && !(request.operation == 'UPDATE' && request.kind.kind == 'ReplicaSet')")
+		d := plantest.Create(c, plantest.Deployment("web", 1))
+		until(c, 3*time.Second, "status updates", available(c, d, 1))
+		plantest.Edit(c, d, plantest.WithReplicas(2))
+		plantest.Edit(c, ns, func(ns *corev1.Namespace) {
 			ns.DeletionTimestamp, ns.Status.Phase = ptr.To(metav1.Now()), corev1.NamespaceTerminating
 		})
 		time.Sleep(20 * time.Second)
-		if !c.exists(ns) || !c.exists(kept) || c.exists(other) || len(c.pods("")) != 1 || !c.hasEvent("FailedDelete", "kept")() || !c.hasEvent("FailedUpdate", "'rule'")() {
-			t.Errorf("kept %v, other %v, %d pods, events %v", c.exists(kept), c.exists(other), len(c.pods("")), c.reasons())
+		if !c.Exists(ns) || !c.Exists(kept) || c.Exists(other) || len(c.Pods("")) != 1 || !hasEvent(c, "FailedDelete", "kept")() || !hasEvent(c, "FailedUpdate", "'rule'")() {
+			t.Errorf("kept %v, other %v, %d pods, events %v", c.Exists(kept), c.Exists(other), len(c.Pods("")), c.EventReasons())
 		}
-		remove(c, rule)
-		c.until(3*time.Second, "the denied work", func() bool { return !c.exists(ns) && c.available(d, 2)() })
+		plantest.Remove(c, rule)
+		until(c, 3*time.Second, "the denied work", func() bool { return !c.Exists(ns) && available(c, d, 2)() })
 	})
 }
 
 // Either ReplicaSet may be planned first, so both images take both roles.
 func TestReviewDenialOfOldPodsLetsARolloutFixThem(t *testing.T) {
 	for _, images := range [][2]string{{"a", "b"}, {"b", "a"}} {
-		reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
-			c.require("CREATE", "pods", "object.spec.containers[0].image == '"+images[1]+"'")
-			d := testDeployment("web", 4)
+		reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+			require(c, "CREATE", "pods", "object.spec.containers[0].image == '"+images[1]+"'")
+			d := plantest.Deployment("web", 4)
 			d.Spec.Template.Spec.Containers[0].Image = images[0]
-			create(c, d)
-			c.until(time.Second, "the denial", c.hasEvent("FailedCreate", "'rule'"))
-			edit(c, d, func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = images[1] })
-			edit(c, testNamespace("default"), func(*corev1.Namespace) {}) // the denial is forgotten
-			c.until(time.Minute, "the rollout", c.available(d, 4))
+			plantest.Create(c, d)
+			until(c, time.Second, "the denial", hasEvent(c, "FailedCreate", "'rule'"))
+			plantest.Edit(c, d, func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = images[1] })
+			plantest.Edit(c, plantest.Namespace("default"), func(*corev1.Namespace) {}) // the denial is forgotten
+			until(c, time.Minute, "the rollout", available(c, d, 4))
 		})
 	}
 }
 
 func TestReviewStoresNoUpdateThatAMutationUndoes(t *testing.T) {
-	reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
-		c.mutate("*", "endpoints", "/metadata/labels/team", "'a'")
-		create(c, testService("web", intstr.FromInt32(80)))
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+		mutate(c, "*", "endpoints", "/metadata/labels/team", "'a'")
+		plantest.Create(c, plantest.Service("web", intstr.FromInt32(80)))
 		e := &corev1.Endpoints{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}}
 		time.Sleep(time.Second)
-		before := read(c, e)
+		before := plantest.Read(c, e)
 		time.Sleep(6 * time.Second)
-		if after := read(c, e); after.ResourceVersion != before.ResourceVersion || after.Labels["team"] != "a" {
+		if after := plantest.Read(c, e); after.ResourceVersion != before.ResourceVersion || after.Labels["team"] != "a" {
 			t.Fatalf("version %s became %s, labels %v", before.ResourceVersion, after.ResourceVersion, after.Labels)
 		}
-		create(c, testDeployment("web", 1))
-		c.until(2*time.Second, "a real change", func() bool { return len(read(c, e).Subsets) == 1 })
+		plantest.Create(c, plantest.Deployment("web", 1))
+		until(c, 2*time.Second, "a real change", func() bool { return len(plantest.Read(c, e).Subsets) == 1 })
 	})
 }
 
 func TestReviewWaitsWhileStorageIsFull(t *testing.T) {
-	reviewing(t, func(t *testing.T, c *testCluster, calls *atomic.Int32) {
-		c.require("CREATE", "pods", "authorizer.path('/').check('get').allowed()")
-		set := testReplicaSet("web", podBatch+1)
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, calls *atomic.Int32) {
+		require(c, "CREATE", "pods", "authorizer.path('/').check('get').allowed()")
+		set := plantest.ReplicaSet("web", podcontrol.Batch+1)
 		set.Spec.Template.Annotations = map[string]string{"a": strings.Repeat("x", 30<<10)}
-		create(c, set)
+		plantest.Create(c, set)
 		time.Sleep(2 * time.Second)
-		if n := calls.Load(); n < podBatch || n > 4*podBatch || len(c.pods("")) > 0 {
-			t.Errorf("%d evaluations, %d pods", n, len(c.pods("")))
+		if n := calls.Load(); n < podcontrol.Batch || n > 4*podcontrol.Batch || len(c.Pods("")) > 0 {
+			t.Errorf("%d evaluations, %d pods", n, len(c.Pods("")))
 		}
 	}, func(d *Deps) { d.Config.MaxStateBytes = 1 << 20 })
 }
 
 func TestReviewKeepsTheAutoscalersPeriod(t *testing.T) {
 	var passes atomic.Int32
-	reviewing(t, func(t *testing.T, c *testCluster, _ *atomic.Int32) {
-		c.require("UPDATE", "deployments/scale", "true")
-		d := create(c, testDeployment("web", 1))
-		c.until(3*time.Second, "the pod", c.available(d, 1))
-		create(c, testAutoscaler("web", 2, 3))
-		if c.until(20*time.Second, "the minimum", c.available(d, 2)); passes.Load() != 1 {
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+		require(c, "UPDATE", "deployments/scale", "true")
+		d := plantest.Create(c, plantest.Deployment("web", 1))
+		until(c, 3*time.Second, "the pod", available(c, d, 1))
+		plantest.Create(c, plantest.Autoscaler("web", 2, 3))
+		if until(c, 20*time.Second, "the minimum", available(c, d, 2)); passes.Load() != 1 {
 			t.Errorf("%d passes in one period", passes.Load())
 		}
-		c.until(16*time.Second, "the next pass", func() bool { return passes.Load() > 1 })
+		until(c, 16*time.Second, "the next pass", func() bool { return passes.Load() > 1 })
 	}, func(d *Deps) {
 		d.Usage = func(context.Context, []string) (map[string]*wire.Usage, error) { passes.Add(1); return nil, nil }
+	})
+}
+
+// A webhook that fails open goes through these handlers. One of them sleeps until 1 ms after the
+// process's start, which is decades away in a synctest bubble.
+func init() { utilruntime.ErrorHandlers = nil }
+
+// A silent webhook on everything gets its own pod and endpoints back, and keeps refusing other pods.
+func TestReviewLetsAWebhookRecover(t *testing.T) {
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+		hook, web := plantest.Create(c, plantest.Deployment("hook", 1)), plantest.Create(c, plantest.Deployment("web", 1))
+		plantest.Create(c, plantest.Service("hook", intstr.FromInt32(8443)))
+		until(c, 3*time.Second, "both pods", func() bool { return available(c, hook, 1)() && available(c, web, 1)() })
+		plantest.Create(c, &registration.ValidatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{Name: "all"}, Webhooks: []registration.ValidatingWebhook{{
+			Name: "all.example.com", AdmissionReviewVersions: []string{"v1"},
+			ClientConfig: registration.WebhookClientConfig{Service: &registration.ServiceReference{Namespace: "default", Name: "hook", Port: ptr.To[int32](80)}},
+			Rules:        []registration.RuleWithOperations{matching("*", "*/*").ResourceRules[0].RuleWithOperations},
+		}}})
+		lost := map[string]bool{}
+		for _, pod := range c.ActivePods("default") {
+			lost[pod.Name] = true
+			plantest.Remove(c, pod)
+		}
+		until(c, time.Minute, "the endpoint of a new pod", func() bool {
+			for _, slice := range c.EndpointSlices("hook") {
+				for _, e := range slice.Endpoints {
+					if *e.Conditions.Ready && !lost[e.TargetRef.Name] {
+						return true
+					}
+				}
+			}
+			return false
+		})
+		until(c, time.Minute, "true statuses", func() bool { return available(c, hook, 1)() && plantest.Read(c, web).Status.AvailableReplicas == 0 })
+		if pods := c.ActivePods("default"); len(pods) != 1 || pods[0].Labels["app"] != "hook" {
+			t.Errorf("%d pods, want only the webhook's", len(pods))
+		}
 	})
 }

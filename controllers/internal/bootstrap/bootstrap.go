@@ -1,0 +1,137 @@
+// Package bootstrap creates the objects that every cluster has: the system namespaces and
+// PriorityClasses, the Services kubernetes and kube-dns, the ServiceCIDR, and each namespace's default
+// service account and CA certificate.
+package bootstrap
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// APIServers tells the controller what it publishes about the API servers. Any field may be zero.
+type APIServers struct {
+	// Addresses returns the HOST:PORT of each server, and of those that cannot serve clients.
+	Addresses    func() (all, unfit []string)
+	RootCA       func() string // in PEM; "" while it is unknown
+	FrontProxyCA string        // in PEM
+}
+
+// serverInfo is what one pass has gathered from APIServers.
+type serverInfo struct {
+	servers, unfit       []string
+	rootCA, frontProxyCA string
+}
+
+func (api APIServers) gather(_ context.Context, w *plan.World) {
+	var info serverInfo
+	if api.Addresses != nil {
+		info.servers, info.unfit = api.Addresses()
+	}
+	if api.RootCA != nil {
+		info.rootCA, info.frontProxyCA = api.RootCA(), api.FrontProxyCA
+	}
+	w.Gathered = info
+}
+
+// Controller returns the controller of the built-in objects.
+func Controller(c *config.Config, api APIServers) plan.Controller {
+	var poll func() string
+	if api.Addresses != nil {
+		poll = func() string { return fmt.Sprint(api.Addresses()) }
+	}
+	return plan.Controller{
+		Name:            "bootstrap",
+		Period:          c.NamespacePeriod,
+		FixedPeriod:     true,
+		Kinds:           []string{res.Namespaces, res.ServiceAccounts, res.ConfigMaps, res.Services, res.EndpointSlices, res.ServiceCIDRs, res.PriorityClasses, res.Roles, fsm.ReservationResource},
+		Kicks:           kicks,
+		Affects:         affects,
+		Sweeps:          []string{res.Namespaces},
+		SkipAdmission:   true,
+		PassWithoutKeys: true,
+		Poll:            poll,
+		Gather:          api.gather,
+		Plan:            Plan,
+	}
+}
+
+// Plan makes what every cluster has: the system's namespaces and PriorityClasses,
+// what pods need in each namespace to use the API, what the nodes must know about the network of Services,
+// and the Service default/kubernetes with the addresses of the API servers.
+func Plan(w *plan.World) (*plan.Plan, error) {
+	p, info := &plan.Plan{}, plan.GatheredAs[serverInfo](w)
+	if err := planAccounts(w, p, info.rootCA); err != nil {
+		return nil, err
+	}
+	p.Begin(endpointslice.ServiceKey(metav1.NamespaceDefault, kubernetesService)) // every pass plans the rest
+	for _, name := range res.SystemNamespaces {
+		if w.View.Get(fsm.Key{Resource: res.Namespaces, Name: name}) != nil {
+			continue
+		}
+		ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		w.PrepareForCreate(ns)
+		p.Add((&plan.Change{}).Create(ns))
+	}
+	for _, class := range resource.SystemPriorityClasses() {
+		if w.View.Get(plan.KeyOf(class)) == nil {
+			w.PrepareForCreate(class)
+			p.Add((&plan.Change{}).Create(class))
+		}
+	}
+	planExtensionAuth(w, p, info)
+	if err := planPodTokens(w, p); err != nil {
+		return nil, err
+	}
+	if err := planServiceNetwork(w, p, w.NamespaceActive(metav1.NamespaceSystem)); err != nil {
+		return nil, err
+	}
+	if !w.NamespaceActive(metav1.NamespaceDefault) {
+		return p, nil // when it exists the next pass begins at once
+	}
+	service, ok, err := plan.Get[*corev1.Service](w, res.Services, metav1.NamespaceDefault, kubernetesService)
+	if err != nil {
+		return nil, err
+	}
+	if !ok {
+		p.Add(createKubernetesService(w, info.servers))
+		return p, nil
+	}
+	if service.DeletionTimestamp == nil {
+		return p, planServerEndpoints(w, p, service, info)
+	}
+	return p, nil
+}
+
+func affects(i *plan.Impact) {
+	if i.Key.Resource == res.Namespaces {
+		i.Add(i.Key)
+	} else if i.Key.Name == resource.RootCAConfigMap || i.Key.Name == resource.DefaultAccount {
+		i.Add(fsm.Key{Resource: res.Namespaces, Name: i.Key.Namespace})
+	}
+}
+
+// kicks: only those objects matter that bootstrap makes, or waits for.
+func kicks(e fsm.Event) bool {
+	switch e.Object.Key.Resource {
+	case res.Services, res.EndpointSlices:
+		return strings.HasPrefix(e.Object.Key.Name, kubernetesService) || e.Object.Key.Name == resource.DNSService
+	case res.ConfigMaps:
+		return e.Object.Key.Name == resource.RootCAConfigMap || e.Object.Key.Name == extensionAuth
+	case res.Roles:
+		return e.Object.Key.Name == extensionAuthReader
+	case fsm.ReservationResource:
+		return e.Object.Key == fsm.LevelKey
+	}
+	return true
+}

@@ -1,0 +1,80 @@
+package bootstrap
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/internal/service"
+)
+
+const (
+	// servedByNode is the value of wire.LabelServedBy.
+	servedByNode = "node"
+)
+
+// planServiceNetwork tells the nodes the range of service addresses. It also keeps the
+// Service at whose address every node answers its pods' DNS questions.
+func planServiceNetwork(w *plan.World, p *plan.Plan, systemLive bool) error {
+	if err := planServiceCIDR(w, p); err != nil {
+		return err
+	}
+	dns := endpointslice.ServiceKey(metav1.NamespaceSystem, resource.DNSService)
+	if !systemLive || w.View.Get(dns) != nil {
+		return nil // it is there; somebody may have put another DNS server behind it
+	}
+	ip := service.Ranges(w).DNSAddress(w.View)
+	if ip == "" {
+		p.AddProblem(fmt.Errorf("%s: %w in %s", dns, service.ErrNoClusterIP, w.Config.ServiceCIDR))
+		return nil
+	}
+	p.Add(createDNSService(w, ip))
+	return nil
+}
+
+// planServiceCIDR keeps the object that says which range this server was started with.
+func planServiceCIDR(w *plan.World, p *plan.Plan) error {
+	cidrs := []string{w.Config.ServiceCIDR.String()}
+	current, found, err := plan.Get[*networkingv1.ServiceCIDR](w, res.ServiceCIDRs, "", kubernetesService)
+	switch {
+	case err != nil:
+		return err
+	case !found:
+		c := &networkingv1.ServiceCIDR{ObjectMeta: metav1.ObjectMeta{Name: kubernetesService}, Spec: networkingv1.ServiceCIDRSpec{CIDRs: cidrs}}
+		c.Status.Conditions = []metav1.Condition{{Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionTrue,
+			Reason: "InUse", Message: "Services get their addresses from this range", LastTransitionTime: w.Timestamp()}}
+		w.PrepareForCreate(c)
+		p.Add((&plan.Change{}).Create(c))
+	case !slices.Equal(current.Spec.CIDRs, cidrs):
+		updated := current.DeepCopy()
+		updated.Spec.CIDRs = cidrs
+		p.Add((&plan.Change{}).Update(current, updated))
+	}
+	return nil
+}
+
+func createDNSService(w *plan.World, ip string) *plan.Change {
+	service := &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: resource.DNSService, Labels: map[string]string{
+			"k8s-app": resource.DNSService, "kubernetes.io/name": "CoreDNS", // other programs look for DNS by these labels
+			wire.LabelServedBy: servedByNode,
+		}},
+		Spec: corev1.ServiceSpec{
+			ClusterIP: ip, ClusterIPs: []string{ip},
+			Ports: []corev1.ServicePort{
+				{Name: "dns", Protocol: corev1.ProtocolUDP, Port: 53},
+				{Name: "dns-tcp", Protocol: corev1.ProtocolTCP, Port: 53},
+			},
+		},
+	}
+	w.PrepareForCreate(service)
+	return (&plan.Change{}).IfNamespaceActive(metav1.NamespaceSystem).Create(service).Reserve(resource.ClusterIPKey(ip), service)
+}

@@ -1,0 +1,89 @@
+package config
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+)
+
+// AddressRange is a run of IPv4 addresses, both ends included.
+type AddressRange struct{ First, Last netip.Addr }
+
+// AddressRanges is a setting: a list of networks and of runs,
+// "10.0.0.50-10.0.0.99,10.0.1.0/24". It may be repeated.
+type AddressRanges []AddressRange
+
+var errNoRange = errors.New("must be an IPv4 CIDR, an address, or a range FIRST-LAST")
+
+// parseAddressRange reads one of them. A network's own address and that of its
+// broadcast are left out.
+func parseAddressRange(text string) (AddressRange, error) {
+	first, last, isRun := strings.Cut(text, "-")
+	r := AddressRange{}
+	var err error
+	switch {
+	case isRun:
+		var err2 error
+		r.First, err = netip.ParseAddr(strings.TrimSpace(first))
+		r.Last, err2 = netip.ParseAddr(strings.TrimSpace(last))
+		err = errors.Join(err, err2)
+	case strings.Contains(text, "/"):
+		var p netip.Prefix
+		if p, err = netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
+			p = p.Masked()
+			r.First, r.Last = p.Addr(), lastOf(p)
+			if p.Bits() < 31 {
+				r.First, r.Last = r.First.Next(), r.Last.Prev()
+			}
+		}
+	default:
+		r.First, err = netip.ParseAddr(text)
+		r.Last = r.First
+	}
+	if err != nil || !r.First.Is4() || !r.Last.Is4() || r.Last.Less(r.First) {
+		return AddressRange{}, fmt.Errorf("%q: %w", text, errNoRange)
+	}
+	return r, nil
+}
+
+func lastOf(p netip.Prefix) netip.Addr {
+	b := p.Masked().Addr().As4()
+	binary.BigEndian.PutUint32(b[:], binary.BigEndian.Uint32(b[:])|(1<<(32-p.Bits())-1))
+	return netip.AddrFrom4(b)
+}
+
+func (r AddressRange) overlaps(p netip.Prefix) bool {
+	return !r.Last.Less(p.Masked().Addr()) && !lastOf(p).Less(r.First)
+}
+
+// Set implements pflag.Value: it adds to the list.
+func (r *AddressRanges) Set(text string) error {
+	for one := range strings.SplitSeq(text, ",") {
+		if one = strings.TrimSpace(one); one == "" {
+			continue
+		}
+		parsed, err := parseAddressRange(one)
+		if err != nil {
+			return err
+		}
+		*r = append(*r, parsed)
+	}
+	return nil
+}
+
+// Type implements pflag.Value.
+func (r *AddressRanges) Type() string { return "ranges" }
+
+func (r *AddressRanges) String() string {
+	var parts []string
+	for _, one := range *r {
+		if one.First == one.Last {
+			parts = append(parts, one.First.String())
+		} else {
+			parts = append(parts, one.First.String()+"-"+one.Last.String())
+		}
+	}
+	return strings.Join(parts, ",")
+}

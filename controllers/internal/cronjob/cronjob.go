@@ -1,0 +1,261 @@
+// Package cronjob creates Jobs on schedule, and prunes finished ones.
+//
+// One step of a CronJob is one command, conditional on its revision. A Job is named after its
+// scheduled time, so a second start collides on the name, even if a clock goes back.
+package cronjob
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const (
+	eventSource = "cronjob-controller" // the source of its events
+
+	// maxMissedRuns: if a CronJob has missed more runs than this, its users are warned.
+	maxMissedRuns = 100
+	// shortStep: a last run that a step back has left nearer in the future than this is remembered.
+	shortStep = 24 * time.Hour
+)
+
+// step is the next step of one CronJob. It is one command: a new Job exists together
+// with the note of its time, and only if nobody has changed the CronJob meanwhile.
+type step struct {
+	*plan.World
+	plan    *plan.Plan
+	current *batchv1.CronJob
+	updated *batchv1.CronJob
+	change  *plan.Change
+	warning *plan.Change // a warning, if there is one
+	// running and ended are the Jobs that the CronJob owns, oldest first.
+	running, finished []*batchv1.Job
+}
+
+// Controller returns the CronJob controller.
+func Controller(c *config.Config) plan.Controller {
+	return plan.Controller{
+		Name:                   "cron job",
+		Period:                 c.ReplicationPeriod,
+		Kinds:                  []string{res.CronJobs, res.Jobs},
+		Affects:                affects,
+		Sweeps:                 []string{res.CronJobs},
+		RetryOnAdmissionChange: true,
+		Plan:                   Plan,
+	}
+}
+
+// Plan starts a Job for each CronJob whose time has come, and removes old ones.
+func Plan(w *plan.World) (*plan.Plan, error) {
+	p, jobsOf := &plan.Plan{}, plan.NewOwned[*batchv1.Job](w, res.Jobs)
+	for c := range plan.Each[*batchv1.CronJob](w, p, res.CronJobs) {
+		if c.DeletionTimestamp == nil {
+			s := &step{World: w, plan: p, current: c, updated: c.DeepCopy(), change: &plan.Change{}, warning: &plan.Change{}}
+			p.Add(s.decide(jobsOf.By(c))...)
+		}
+	}
+	return p, w.Err
+}
+
+func affects(i *plan.Impact) {
+	switch i.Key.Resource {
+	case res.CronJobs:
+		i.Add(i.Key)
+	case res.Jobs:
+		i.AddAll(i.Owners(res.CronJobs))
+	}
+}
+
+func (s *step) decide(owned []*batchv1.Job) []*plan.Change {
+	slices.SortStableFunc(owned, func(a, b *batchv1.Job) int {
+		return cmp.Or(s.AdjustTime(a.CreationTimestamp.Time).Compare(s.AdjustTime(b.CreationTimestamp.Time)), cmp.Compare(a.Name, b.Name))
+	})
+	for _, job := range owned {
+		if resource.JobIs(job, batchv1.JobComplete) || resource.JobIs(job, batchv1.JobFailed) {
+			s.finished = append(s.finished, job)
+		} else if job.DeletionTimestamp == nil {
+			s.running = append(s.running, job)
+		}
+	}
+	s.pruneHistory()
+	if !ptr.Deref(s.current.Spec.Suspend, false) {
+		s.schedule()
+	}
+	s.updated.Status.Active = nil
+	for _, job := range s.running {
+		s.updated.Status.Active = append(s.updated.Status.Active, corev1.ObjectReference{
+			APIVersion: batchv1.SchemeGroupVersion.String(), Kind: "Job", Namespace: job.Namespace, Name: job.Name, UID: job.UID})
+	}
+	switch {
+	case !apiequality.Semantic.DeepEqual(s.current, s.updated):
+		s.change.Update(s.current, s.updated)
+	case len(s.change.Ops) > 0:
+		s.change.IfLive(s.current)
+	}
+	return []*plan.Change{s.change, s.warning}
+}
+
+// pruneHistory notes which Jobs have ended, and deletes the oldest of them.
+func (s *step) pruneHistory() {
+	var succeeded, failed []*batchv1.Job
+	for _, job := range s.finished {
+		state := "Failed"
+		if resource.JobIs(job, batchv1.JobComplete) {
+			state = "Complete"
+			succeeded = append(succeeded, job)
+			if at, last := job.Status.CompletionTime, s.updated.Status.LastSuccessfulTime; at != nil && (last == nil || s.AdjustTime(last.Time).Before(s.AdjustTime(at.Time))) {
+				s.updated.Status.LastSuccessfulTime = at.DeepCopy()
+			}
+		} else {
+			failed = append(failed, job)
+		}
+		if slices.ContainsFunc(s.current.Status.Active, func(ref corev1.ObjectReference) bool { return ref.UID == job.UID }) {
+			s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: "SawCompletedJob", Message: fmt.Sprintf("Saw completed job: %s, condition: %s", job.Name, state)})
+		}
+	}
+	s.keepNewest(succeeded, s.current.Spec.SuccessfulJobsHistoryLimit)
+	s.keepNewest(failed, s.current.Spec.FailedJobsHistoryLimit)
+}
+
+// keepNewest deletes the oldest Jobs beyond a limit.
+func (s *step) keepNewest(jobs []*batchv1.Job, limit *int32) {
+	if limit == nil {
+		return
+	}
+	for _, job := range jobs[:min(max(0, len(jobs)-int(*limit)), plan.DeleteBatch)] {
+		s.delete(job)
+	}
+}
+
+func (s *step) delete(job *batchv1.Job) {
+	if job.DeletionTimestamp == nil {
+		s.change.Delete(job, s.Now)
+		s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: "SuccessfulDelete", Message: "Deleted job " + job.Name})
+	}
+}
+
+// warn tells of a problem, whatever becomes of the step.
+func (s *step) warn(reason, message string) {
+	s.warning = s.WarnBlocked(s.current, plan.Event{Source: eventSource, Reason: reason, Message: message})
+}
+
+// schedule starts a Job if its time has come. Of several times that were missed, only the
+// last one counts.
+func (s *step) schedule() {
+	times, err := resource.ScheduleOf(s.current)
+	if err != nil { // the rules were others when it was written
+		s.warn("UnparseableSchedule", fmt.Sprintf("unparseable schedule %q: %v", s.current.Spec.Schedule, err))
+		return
+	}
+	if next := times.Next(s.Now); !next.IsZero() {
+		s.plan.RequeueAfter(next.Sub(s.Now))
+	}
+	since := s.since()
+	from := since
+	if limit := s.current.Spec.StartingDeadlineSeconds; limit != nil {
+		if earliest := s.Now.Add(-time.Duration(min(*limit, maxDeadline)) * time.Second); earliest.After(from) {
+			from = earliest
+		}
+	}
+	at := times.Last(from, s.Now)
+	if at.IsZero() {
+		if missed := times.Last(since, from); !missed.IsZero() {
+			s.warn("MissSchedule", "Missed scheduled time to start a job: "+missed.UTC().Format(time.RFC1123Z))
+		}
+		return
+	}
+	if len(s.running) > 0 && s.current.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent {
+		s.warn("JobAlreadyActive", "Not starting job because prior execution is running and concurrency policy is Forbid")
+		return
+	}
+	if times.Missed(from, s.Now, maxMissedRuns+1) > maxMissedRuns {
+		s.warn("TooManyMissedTimes", fmt.Sprintf("too many missed start times: more than %d. Set or decrease .spec.startingDeadlineSeconds or check clock skew", maxMissedRuns))
+	}
+	s.start(at, times.Zone)
+}
+
+// maxDeadline bounds a deadline, so that it can be counted in nanoseconds.
+const maxDeadline = 100 * 365 * 24 * 60 * 60
+
+// since is the time after which runs are still to be started.
+func (s *step) since() time.Time {
+	since := s.current.CreationTimestamp.Time
+	if last := s.current.Status.LastScheduleTime; last != nil {
+		since = last.Time
+	} else if since.After(s.Now) {
+		since = s.AdjustTime(since)
+	}
+	ahead := since.Sub(s.Now)
+	if ahead <= plan.MaxClockSkew {
+		return since
+	}
+	// It may be the present time that is wrong, as after a boot without a hardware clock. The
+	// status stays, so that the last run is not repeated when that is corrected.
+	if step := s.Steps.Last(); step.To.Before(step.From) && ahead < shortStep {
+		return step.To
+	}
+	now := s.Timestamp()
+	s.updated.Status.LastScheduleTime = &now
+	return now.Time
+}
+
+// start makes the Job of a scheduled time. Its name follows from that time, so there is
+// never a second one.
+func (s *step) start(at time.Time, zone *time.Location) {
+	job := s.newJob(at, zone)
+	if stored := s.View.Get(plan.KeyOf(job)); stored != nil {
+		if !slices.ContainsFunc(slices.Concat(s.running, s.finished), func(j *batchv1.Job) bool { return string(j.UID) == stored.UID }) {
+			s.warn("FailedCreate", fmt.Sprintf("Error creating job: %s already exists and has a different owner", job.Name))
+			return
+		}
+		s.updated.Status.LastScheduleTime = &metav1.Time{Time: at.UTC()}
+		return
+	}
+	if ns := s.View.Get(fsm.Key{Resource: res.Namespaces, Name: job.Namespace}); ns == nil || ns.Deleting {
+		return
+	}
+	if errs := resource.ForObject(job).Validate(job); len(errs) > 0 {
+		s.warn("FailedCreate", "Error creating job: "+errs.ToAggregate().Error())
+		return
+	}
+	if err := s.Denied(job); err != nil {
+		s.warn("FailedCreate", "Error creating job: "+err.Error())
+		return
+	}
+	if s.current.Spec.ConcurrencyPolicy == batchv1.ReplaceConcurrent {
+		for _, old := range s.running {
+			s.delete(old)
+		}
+		s.running = nil
+	}
+	s.change.IfNamespaceActive(job.Namespace).Create(job)
+	s.running = append(s.running, job)
+	s.updated.Status.LastScheduleTime = &metav1.Time{Time: at.UTC()}
+	s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: "SuccessfulCreate", Message: "Created job " + job.Name})
+}
+
+func (s *step) newJob(at time.Time, zone *time.Location) *batchv1.Job {
+	template := s.current.Spec.JobTemplate.DeepCopy()
+	job := &batchv1.Job{
+		ObjectMeta: metav1.ObjectMeta{Namespace: s.current.Namespace, Name: fmt.Sprintf("%s-%d", s.current.Name, at.Unix()/60),
+			Labels: template.Labels, Annotations: template.Annotations,
+			OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(s.current, batchv1.SchemeGroupVersion.WithKind("CronJob"))}},
+		Spec: template.Spec,
+	}
+	metav1.SetMetaDataAnnotation(&job.ObjectMeta, batchv1.CronJobScheduledTimestampAnnotation, at.In(zone).Format(time.RFC3339))
+	s.PrepareForCreate(job)
+	return job
+}

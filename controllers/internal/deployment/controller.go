@@ -1,0 +1,94 @@
+// Package deployment reconciles Deployments, ReplicaSets and ReplicationControllers. They are one
+// controller, so that a rollout step and the pods that follow from it are planned from one view.
+package deployment
+
+import (
+	"iter"
+	"maps"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// pass is one pass over Deployments, ReplicaSets and their pods.
+type pass struct {
+	*plan.World
+	plan   *plan.Plan
+	podsOf plan.Owned[*corev1.Pod]
+	setsOf plan.Owned[*appsv1.ReplicaSet]
+}
+
+// Controller returns the controller of Deployments, ReplicaSets and ReplicationControllers.
+func Controller(c *config.Config) plan.Controller {
+	return plan.Controller{
+		Name:                   "replication",
+		Period:                 c.ReplicationPeriod,
+		Kinds:                  []string{res.Deployments, res.ReplicaSets, res.ReplicationControllers, res.Pods},
+		Affects:                affects,
+		Sweeps:                 []string{res.Deployments, res.ReplicaSets, res.ReplicationControllers},
+		RetryOnAdmissionChange: true,
+		Plan:                   Plan,
+	}
+}
+
+// Plan makes ReplicaSets for Deployments, and pods for ReplicaSets and
+// ReplicationControllers. A Deployment and its ReplicaSets are one chain. The first command
+// is the Deployment's whole step. Then come the pods of those ReplicaSets that this step has
+// not changed.
+func Plan(w *plan.World) (*plan.Plan, error) {
+	r := &pass{World: w, plan: &plan.Plan{}, podsOf: plan.NewOwned[*corev1.Pod](w, res.Pods), setsOf: plan.NewOwned[*appsv1.ReplicaSet](w, res.ReplicaSets)}
+	done := map[types.UID]bool{}
+	for d := range plan.Each[*appsv1.Deployment](w, r.plan, res.Deployments) {
+		step, changed := r.deployment(d)
+		chain := []*plan.Change{step}
+		for _, set := range r.setsOf.By(d) {
+			if !changed[set.UID] {
+				chain = append(chain, r.replicaSet(set)...)
+			}
+		}
+		maps.Copy(done, changed)
+		r.plan.Add(chain...)
+	}
+	for set := range plan.Each[*appsv1.ReplicaSet](w, r.plan, res.ReplicaSets) {
+		if done[set.UID] {
+			r.plan.RequeueAfter(plan.ConflictWait) // in case that its adoption is refused
+		} else if w.ControllerIn(res.Deployments, set) == nil {
+			r.plan.Add(r.replicaSet(set)...)
+		}
+	}
+	for controller := range plan.Each[*corev1.ReplicationController](w, r.plan, res.ReplicationControllers) {
+		r.plan.Add(r.replicationController(controller)...)
+	}
+	return r.plan, w.Err
+}
+
+func affects(i *plan.Impact) {
+	addSets := func(stored iter.Seq[*fsm.Object]) {
+		for _, set := range plan.DecodeAll[*appsv1.ReplicaSet](i.World, stored) {
+			if d := i.ControllerIn(res.Deployments, set); d != nil {
+				i.Add(d.Key)
+			} else {
+				i.Add(plan.KeyOf(set))
+			}
+		}
+	}
+	switch i.Key.Resource {
+	case res.Pods:
+		addSets(i.Owners(res.ReplicaSets))
+		i.AddAll(i.Owners(res.ReplicationControllers))
+	case res.ReplicaSets:
+		addSets(slices.Values([]*fsm.Object{i.Object}))
+		i.AddAll(i.Owners(res.Deployments))
+	case res.Deployments, res.ReplicationControllers:
+		if i.Add(i.Key); i.Deleted {
+			i.AddDependents()
+		}
+	}
+}

@@ -1,0 +1,179 @@
+// Package endpointslice distributes endpoints over EndpointSlices with few writes, for the
+// controllers of Services and NetworkPolicies.
+package endpointslice
+
+import (
+	"cmp"
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// PortGroup is endpoints whose pods use the same port numbers for the service's ports.
+type PortGroup struct {
+	Ports     []discoveryv1.EndpointPort
+	Endpoints []discoveryv1.Endpoint
+}
+
+// Set is all slices that belong together: those with the pods of one service,
+// or with the peers of one policy selector.
+type Set struct {
+	Namespace string
+	Name      string // the names of all slices begin with this
+	Seed      string // makes the names differ from those of other families
+	Labels    map[string]string
+	Owners    []metav1.OwnerReference
+	// Preconditions adds to a command the preconditions that a slice's content depends on.
+	Preconditions func(*plan.Change) *plan.Change
+	// ID returns the same text for the same endpoint.
+	ID func(*discoveryv1.Endpoint) string
+}
+
+// Reconcile makes the slices say what the groups say. An endpoint stays in the slice that
+// has it, so that only one slice changes when a pod comes or goes. If live is false no
+// new slice is made.
+func (f *Set) Reconcile(w *plan.World, groups map[string]*PortGroup, current []*discoveryv1.EndpointSlice, live bool) []*plan.Change {
+	used := map[string]bool{}
+	var chain []*plan.Change
+	for _, signature := range slices.Sorted(maps.Keys(groups)) {
+		group := groups[signature]
+		var matching []*discoveryv1.EndpointSlice
+		for _, slice := range current {
+			if slice.DeletionTimestamp == nil && PortSignature(slice.Ports) == signature {
+				matching = append(matching, slice)
+			}
+		}
+		for i, endpoints := range f.distribute(group.Endpoints, matching) {
+			if i < len(matching) {
+				if len(endpoints) > 0 || (i == 0 && len(group.Endpoints) == 0) {
+					used[matching[i].Name] = true
+					chain = append(chain, f.update(matching[i], endpoints))
+				}
+				continue
+			}
+			if live {
+				name := f.sliceName(w, signature, used)
+				used[name] = true
+				chain = append(chain, f.create(w, name, group.Ports, endpoints))
+			}
+		}
+	}
+	for _, slice := range current {
+		if !used[slice.Name] && slice.DeletionTimestamp == nil {
+			chain = append(chain, f.Preconditions(&plan.Change{}).Delete(slice, w.Now))
+		}
+	}
+	return chain
+}
+
+// PodAddress returns the pod's IPv4 address, if it has one.
+func PodAddress(pod *corev1.Pod) (string, bool) {
+	if ip, ok := IPv4(pod.Status.PodIP); ok {
+		return ip, true
+	}
+	for _, ip := range pod.Status.PodIPs {
+		if address, ok := IPv4(ip.IP); ok {
+			return address, true
+		}
+	}
+	return "", false
+}
+
+func IPv4(text string) (string, bool) {
+	ip, err := netip.ParseAddr(text)
+	return text, err == nil && ip.Is4()
+}
+
+// PortSignature returns the same text for the same list of ports.
+func PortSignature(ports []discoveryv1.EndpointPort) string {
+	parts := make([]string, len(ports))
+	for i, p := range ports {
+		parts[i] = fmt.Sprintf("%s/%s/%d/%s", ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, ""), ptr.Deref(p.Port, 0), ptr.Deref(p.AppProtocol, ""))
+	}
+	return strings.Join(parts, ",")
+}
+
+// distribute splits the endpoints into one list for each slice. An endpoint stays in
+// its present slice. New ones fill free places, and the rest needs new slices. The
+// first lists belong to the current slices, in their order. There is at least one list.
+func (f *Set) distribute(endpoints []discoveryv1.Endpoint, current []*discoveryv1.EndpointSlice) [][]discoveryv1.Endpoint {
+	at := map[string]int{}
+	for i, slice := range current {
+		for j := range slice.Endpoints {
+			at[f.ID(&slice.Endpoints[j])] = i
+		}
+	}
+	lists := make([][]discoveryv1.Endpoint, max(len(current), 1))
+	var unassigned []discoveryv1.Endpoint
+	for _, e := range endpoints {
+		if i, ok := at[f.ID(&e)]; ok && len(lists[i]) < index.SliceCapacity {
+			lists[i] = append(lists[i], e)
+		} else {
+			unassigned = append(unassigned, e)
+		}
+	}
+	for i := 0; len(unassigned) > 0; i++ {
+		if i == len(lists) {
+			lists = append(lists, nil)
+		}
+		n := min(index.SliceCapacity-len(lists[i]), len(unassigned))
+		lists[i] = append(lists[i], unassigned[:n]...)
+		unassigned = unassigned[n:]
+	}
+	for _, l := range lists {
+		slices.SortFunc(l, func(a, b discoveryv1.Endpoint) int { return cmp.Compare(f.ID(&a), f.ID(&b)) })
+	}
+	return lists
+}
+
+// sliceName returns a free name for a slice. It is computed from the family and the
+// ports, so that a slice that is proposed twice is not made twice.
+func (f *Set) sliceName(w *plan.World, signature string, used map[string]bool) string {
+	for i := 0; ; i++ {
+		sum := fnv.New32a()
+		sum.Write([]byte(f.Seed + "/" + signature + "/" + strconv.Itoa(i)))
+		name := f.Name[:min(len(f.Name), 50)] + "-" + rand.SafeEncodeString(strconv.FormatUint(uint64(sum.Sum32()), 10))
+		if !used[name] && w.View.Get(fsm.Key{Resource: res.EndpointSlices, Namespace: f.Namespace, Name: name}) == nil {
+			return name
+		}
+	}
+}
+
+func (f *Set) create(w *plan.World, name string, ports []discoveryv1.EndpointPort, endpoints []discoveryv1.Endpoint) *plan.Change {
+	slice := &discoveryv1.EndpointSlice{
+		ObjectMeta:  metav1.ObjectMeta{Namespace: f.Namespace, Name: name, GenerateName: f.Name + "-", Labels: f.Labels, OwnerReferences: f.Owners},
+		AddressType: discoveryv1.AddressTypeIPv4,
+		Endpoints:   endpoints,
+		Ports:       ports,
+	}
+	w.PrepareForCreate(slice)
+	return f.Preconditions((&plan.Change{}).IfNamespaceActive(f.Namespace)).Create(slice)
+}
+
+// update plans the slice with these endpoints. The change is empty if the slice has
+// them already.
+func (f *Set) update(slice *discoveryv1.EndpointSlice, endpoints []discoveryv1.Endpoint) *plan.Change {
+	updated := slice.DeepCopy()
+	updated.Endpoints, updated.Labels, updated.OwnerReferences = endpoints, f.Labels, f.Owners
+	c := &plan.Change{}
+	if !plan.SameBytes(slice, updated) {
+		plan.BumpGeneration(updated)
+		f.Preconditions(c).Update(slice, updated)
+	}
+	return c
+}

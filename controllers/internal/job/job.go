@@ -1,0 +1,204 @@
+// Package job creates and counts the pods of Jobs, and completes them.
+//
+// One step of a Job is one command, conditional on its revision. It atomically counts a pod, removes
+// its finalizer, creates its successor and writes the status. So nothing is counted or started twice,
+// and no list of uncounted pods is needed.
+package job
+
+import (
+	"slices"
+	"time"
+
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+)
+
+const eventSource = "job-controller" // the source of its events
+
+// pass is one pass over Jobs and their pods.
+//
+// A pod of a Job has a finalizer until it is counted. So it cannot go unseen, whoever
+// deletes it. The step of a Job is one command: it counts the pods that have ended, takes
+// the finalizer from them, starts others, and writes the status. All of that happens, or
+// nothing, and only to the version of the Job that was read. So each pod counts once, and
+// no pod is started twice, whoever leads.
+type pass struct {
+	*plan.World
+	plan   *plan.Plan
+	podsOf plan.Owned[*corev1.Pod]
+}
+
+// Controller returns the Job controller.
+func Controller(c *config.Config) plan.Controller {
+	return plan.Controller{
+		Name:                   "job",
+		Period:                 c.ReplicationPeriod,
+		Kinds:                  []string{res.Jobs, res.Pods, res.Nodes},
+		Affects:                affects,
+		Sweeps:                 []string{res.Jobs, res.Pods},
+		RetryOnAdmissionChange: true,
+		Plan:                   Plan,
+	}
+}
+
+// Plan plans the next step of each Job.
+func Plan(w *plan.World) (*plan.Plan, error) {
+	j := &pass{World: w, plan: &plan.Plan{}, podsOf: plan.NewOwned[*corev1.Pod](w, res.Pods)}
+	for job := range plan.Each[*batchv1.Job](w, j.plan, res.Jobs) {
+		if managedHere(job) {
+			j.plan.Add(j.job(job)...)
+		} else { // another controller sees to its pods
+			j.plan.Add(j.expire(job))
+		}
+	}
+	for key := range w.Keys(j.plan, res.Pods) {
+		if !w.Index().Has(key, index.Uncounted) {
+			continue
+		}
+		switch pod, ok := plan.Decode[*corev1.Pod](w, w.View.Get(key)); {
+		case !ok || w.ControllerIn(res.Jobs, pod) != nil:
+		case j.awaitsAdoption(pod):
+			j.plan.RequeueAfter(time.Second) // the Job may end first
+		default:
+			j.removeFinalizer(pod)
+		}
+	}
+	return j.plan, w.Err
+}
+
+func affects(i *plan.Impact) {
+	switch i.Key.Resource {
+	case res.Jobs:
+		if i.Add(i.Key); i.Deleted {
+			i.AddDependents()
+		}
+	case res.Pods:
+		if i.AddAll(i.Owners(res.Jobs)); i.Index().Has(i.Key, index.Uncounted) {
+			i.Add(i.Key)
+		}
+	case res.Nodes:
+		if !i.Deleted && i.Prev != nil {
+			return
+		}
+		for _, pod := range plan.Find[*corev1.Pod](i.World, index.OnNode(i.Key.Name)) {
+			if job := i.ControllerIn(res.Jobs, pod); job != nil {
+				i.Add(job.Key)
+			}
+		}
+	}
+}
+
+func managedHere(job *batchv1.Job) bool {
+	return ptr.Deref(job.Spec.ManagedBy, batchv1.JobControllerName) == batchv1.JobControllerName
+}
+
+// countsPods reports whether a Job has neither ended nor been deleted.
+func countsPods(job *batchv1.Job) bool {
+	return !resource.JobIs(job, batchv1.JobComplete) && !resource.JobIs(job, batchv1.JobFailed) && job.DeletionTimestamp == nil
+}
+
+// awaitsAdoption reports whether a Job is going to adopt an uncounted pod.
+func (j *pass) awaitsAdoption(pod *corev1.Pod) bool {
+	if plan.ControllerOf(pod) != nil || pod.DeletionTimestamp != nil {
+		return false
+	}
+	candidates := plan.DecodeAll[*batchv1.Job](j.World, slices.Values(j.Index().Selecting(res.Jobs, pod.Namespace, pod.Labels)))
+	return slices.ContainsFunc(candidates, func(job *batchv1.Job) bool {
+		selector, err := podcontrol.Selector(job.Spec.Selector)
+		return err == nil && managedHere(job) && countsPods(job) && selector.Matches(labels.Set(pod.Labels))
+	})
+}
+
+// uncounted reports whether a pod still has the finalizer.
+func uncounted(pod *corev1.Pod) bool { return plan.HasFinalizer(pod, batchv1.JobTrackingFinalizer) }
+
+// removeFinalizer takes the finalizer from a pod that nobody counts.
+func (j *pass) removeFinalizer(pod *corev1.Pod) {
+	if uncounted(pod) {
+		j.plan.Add((&plan.Change{}).RemoveFinalizer(pod, batchv1.JobTrackingFinalizer))
+	}
+}
+
+// job plans the next step of a Job.
+func (j *pass) job(job *batchv1.Job) []*plan.Change {
+	if !countsPods(job) {
+		for _, pod := range j.podsOf.By(job) {
+			j.removeFinalizer(pod)
+		}
+		return []*plan.Change{j.expire(job)}
+	}
+	selector, err := podcontrol.Selector(job.Spec.Selector)
+	if err != nil {
+		j.plan.AddProblem(plan.ObjectError(job, err))
+		return nil
+	}
+	if c := j.claim(job, selector); len(c.Ops) > 0 {
+		return []*plan.Change{c} // the next pass counts the pods that are owned then
+	}
+	return newStep(j, job).decide()
+}
+
+// expire deletes a finished Job when its time to live is over.
+func (j *pass) expire(job *batchv1.Job) *plan.Change {
+	c := &plan.Change{}
+	if job.Spec.TTLSecondsAfterFinished == nil || job.DeletionTimestamp != nil {
+		return c
+	}
+	for _, condition := range job.Status.Conditions {
+		if condition.Status != corev1.ConditionTrue || condition.Type != batchv1.JobComplete && condition.Type != batchv1.JobFailed {
+			continue
+		}
+		if left := j.AdjustTime(condition.LastTransitionTime.Time).Add(plan.Seconds(*job.Spec.TTLSecondsAfterFinished)).Sub(j.Now); left > 0 {
+			j.plan.RequeueAfter(left)
+		} else {
+			c.Delete(job, j.Now)
+		}
+		break
+	}
+	return c
+}
+
+// claim adopts pods that match and have no controller, and releases those that no longer
+// match. A finished pod is adopted only if it is not counted yet.
+func (j *pass) claim(job *batchv1.Job, selector labels.Selector) *plan.Change {
+	c := &plan.Change{}
+	for _, pod := range j.podsOf.By(job) {
+		if len(c.Ops) < podcontrol.Batch && pod.DeletionTimestamp == nil && !selector.Matches(labels.Set(pod.Labels)) {
+			released := pod.DeepCopy()
+			plan.RemoveOwner(released, job.UID)
+			c.RemoveFinalizer(released, batchv1.JobTrackingFinalizer)
+		}
+	}
+	for _, pod := range j.podsOf.Orphans(job, selector) {
+		if pod.DeletionTimestamp != nil || podutil.Finished(pod) && !uncounted(pod) {
+			continue
+		}
+		if len(c.Ops) < podcontrol.Batch {
+			adopted := pod.DeepCopy()
+			adopt(adopted, job)
+			c.Update(pod, adopted)
+		}
+	}
+	if len(c.Ops) > 0 {
+		c.IfLive(job)
+	}
+	return c
+}
+
+// adopt makes a Job the controller of a pod, and sees to it that the pod is counted.
+func adopt(pod *corev1.Pod, job *batchv1.Job) {
+	plan.SetController(pod, job)
+	if !uncounted(pod) {
+		pod.Finalizers = append(pod.Finalizers, batchv1.JobTrackingFinalizer)
+	}
+}

@@ -1,0 +1,146 @@
+package loadbalancer
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+)
+
+// ipPort is a port at an address. Only one service can have it.
+type ipPort struct {
+	ip       netip.Addr
+	protocol corev1.Protocol
+	port     int32
+}
+
+// assignAddresses decides which service gets which address. What a service has stays its
+// own until it has moved, whoever asks for it. Then the oldest come first. Services of one
+// namespace can have the same address if they ask for it and their ports differ.
+func assignAddresses(all []*balancer, ranges config.AddressRanges, taken map[netip.Addr]bool) {
+	ordered := slices.Clone(all)
+	slices.SortStableFunc(ordered, func(a, b *balancer) int {
+		return a.service.CreationTimestamp.Compare(b.service.CreationTimestamp.Time)
+	})
+	next, stop := iter.Pull(poolAddresses(ranges))
+	defer stop()
+	a := &allocator{ranges: ranges, next: next, taken: taken, owner: map[ipPort]*corev1.Service{}, namespace: map[netip.Addr]string{}}
+	for _, b := range ordered {
+		if current := currentAddress(b.service); current.IsValid() {
+			a.assign(b, current)
+		}
+	}
+	var free []*balancer // they get any free address, after all others have theirs
+	for _, b := range ordered {
+		if b.problem = a.assignRequested(b); b.problem == "" && !b.ip.IsValid() {
+			free = append(free, b)
+		}
+	}
+	for _, b := range free {
+		b.problem = a.assignFree(b)
+	}
+}
+
+// allocator is the work of assignAddresses on all services.
+type allocator struct {
+	ranges    config.AddressRanges
+	next      func() (netip.Addr, bool) // the next address of the ranges
+	taken     map[netip.Addr]bool       // addresses of machines and of the API, and external addresses of services
+	owner     map[ipPort]*corev1.Service
+	namespace map[netip.Addr]string // of the services that have the address
+}
+
+// assign gives the service an address, or says why it cannot have it. Nobody gets a port at the
+// address of another namespace: whoever answers at port 80 can have certificates made for the
+// names that lead there. Only what was given by an earlier version is left.
+func (a *allocator) assign(b *balancer, ip netip.Addr) (problem string) {
+	s := b.service
+	if owner, used := a.namespace[ip]; used && owner != s.Namespace && ip != currentAddress(s) {
+		return fmt.Sprintf("The address %s is in use by a service of another namespace", ip)
+	}
+	for _, p := range s.Spec.Ports {
+		if other := a.owner[ipPort{ip, p.Protocol, p.Port}]; other != nil && other != s {
+			return fmt.Sprintf("The address %s is in use: port %d/%s there belongs to service %s/%s", ip, p.Port, p.Protocol, other.Namespace, other.Name)
+		}
+	}
+	for _, p := range s.Spec.Ports {
+		a.owner[ipPort{ip, p.Protocol, p.Port}] = s
+	}
+	if _, used := a.namespace[ip]; !used {
+		a.namespace[ip] = s.Namespace
+	}
+	b.ip = ip
+	return ""
+}
+
+// assignRequested gives the service the address that it asks for, if it asks for one.
+func (a *allocator) assignRequested(b *balancer) (problem string) {
+	text := b.service.Spec.LoadBalancerIP
+	if text == "" {
+		return ""
+	}
+	ip, err := netip.ParseAddr(text)
+	switch {
+	case err != nil || !ip.Is4():
+		return fmt.Sprintf("The requested address %q is not an IPv4 address", text)
+	case ip != currentAddress(b.service) && !poolContains(a.ranges, ip):
+		return fmt.Sprintf("The requested address %s is outside the servers' --load-balancer-range (%s)", ip, cmp.Or(a.ranges.String(), "none is set"))
+	case ip != currentAddress(b.service) && a.taken[ip]:
+		return fmt.Sprintf("The requested address %s is in use as a node IP, the API VIP or a Service's external IP", ip)
+	}
+	return a.assign(b, ip)
+}
+
+// assignFree gives the service the first free address.
+func (a *allocator) assignFree(b *balancer) (problem string) {
+	for ip, ok := a.next(); ok; ip, ok = a.next() {
+		if _, used := a.namespace[ip]; !used && !a.taken[ip] {
+			return a.assign(b, ip)
+		}
+	}
+	if len(a.ranges) == 0 {
+		return "No load balancer address pool is configured: set --load-balancer-range on the servers to a range in the local network"
+	}
+	return fmt.Sprintf("No address is free in the servers' --load-balancer-range (%s)", a.ranges.String())
+}
+
+// currentAddress is the address that the service was given.
+func currentAddress(s *corev1.Service) netip.Addr {
+	for _, in := range s.Status.LoadBalancer.Ingress {
+		if ip, err := netip.ParseAddr(in.IP); err == nil && ip.Is4() {
+			return ip
+		}
+	}
+	return netip.Addr{}
+}
+
+func rangeContains(r config.AddressRange, ip netip.Addr) bool {
+	return !ip.Less(r.First) && !r.Last.Less(ip)
+}
+
+func poolContains(r config.AddressRanges, ip netip.Addr) bool {
+	for _, one := range r {
+		if rangeContains(one, ip) {
+			return true
+		}
+	}
+	return false
+}
+
+// poolAddresses yields every address, lowest first within each range.
+func poolAddresses(r config.AddressRanges) iter.Seq[netip.Addr] {
+	return func(yield func(netip.Addr) bool) {
+		for _, one := range r {
+			for ip := one.First; ip.IsValid() && !one.Last.Less(ip); ip = ip.Next() {
+				if !yield(ip) {
+					return
+				}
+			}
+		}
+	}
+}

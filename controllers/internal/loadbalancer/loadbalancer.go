@@ -1,0 +1,243 @@
+// Package loadbalancer allocates a VIP to each Service of type LoadBalancer, and assigns each VIP an
+// owner node. It plans all of them together, and also warns about conflicts of external IPs.
+//
+// An allocated VIP stays when the pool changes, because clients depend on it. If its owner is lost,
+// the same VIP fails over. Only Services of one namespace can share a VIP: serving port 80 of an
+// address is enough to get certificates for its DNS names.
+package loadbalancer
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+)
+
+// eventSource is the source of events about load balancers' addresses.
+const eventSource = "service-controller"
+
+// balancer is a service of type LoadBalancer, with what is decided about it.
+type balancer struct {
+	service *corev1.Service
+	// ready are the nodes with a ready endpoint. anywhere: there is an endpoint that
+	// belongs to no node, so every node reaches it equally well.
+	ready    map[string]bool
+	anywhere bool
+
+	ip      netip.Addr // invalid: none
+	owner   string
+	problem string // why it does not have the address that it should have
+}
+
+// Controller returns the load balancer controller. servers returns the HOST:PORT addresses of the
+// API servers, which no Service gets; it may be nil.
+func Controller(c *config.Config, servers func() (all, unfit []string), gatherAges plan.GatherFunc) plan.Controller {
+	st := &controller{servers: servers, gatherAges: gatherAges}
+	return plan.Controller{
+		Name:    "load balancer",
+		Period:  c.ServicePeriod,
+		Kinds:   []string{res.Services, res.EndpointSlices, res.Nodes},
+		Affects: st.affects,
+		Gather:  st.gather,
+		Plan:    st.plan,
+	}
+}
+
+// controller is the controller's state during one term.
+type controller struct {
+	servers    func() (all, unfit []string)
+	gatherAges plan.GatherFunc
+	// balancing is set while load balancers exist. Only then are heartbeat ages needed.
+	balancing bool
+	// ownedSince has the time since which each node has owned a VIP; see recordOwners.
+	ownedSince map[string]time.Time
+}
+
+// serverAddresses are the HOST:PORT addresses of the API servers.
+type serverAddresses []string
+
+func (st *controller) gather(ctx context.Context, w *plan.World) {
+	if st.servers != nil {
+		all, _ := st.servers()
+		w.Gathered = serverAddresses(all)
+	}
+	if st.balancing {
+		st.gatherAges(ctx, w)
+	}
+}
+
+// plan gives each service of type LoadBalancer an address of the local
+// network, and chooses a node that answers for this address. The nodes read from the
+// services which addresses they have. On every node, the packet filter leads the address
+// to the endpoints.
+//
+// An address that was given stays, even if the setting has changed, because others know
+// it. It moves to another node only when its node is lost.
+func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
+	p := &plan.Plan{}
+	all, external := balancers(w, p), externalServices(w)
+	if len(all) > 0 && !st.balancing {
+		p.RequeueAfter(time.Millisecond) // the next pass gets the ages of the nodes
+	}
+	if st.balancing = len(all) > 0; !st.balancing {
+		warnExternalIPConflicts(w, p, external, nil)
+		return p, w.Err
+	}
+	nodes := w.AllNodes()
+	findEndpoints(w, all)
+	taken := takenAddresses(w, nodes)
+	for _, s := range external {
+		for _, ip := range externalAddresses(s) {
+			taken[ip] = true
+		}
+	}
+	assignAddresses(all, w.Config.LoadBalancerRange, taken)
+	warnExternalIPConflicts(w, p, external, all)
+	st.recordOwners(w, all)
+	assignOwners(all, st.eligibleOwners(w, p, nodes))
+	for _, b := range all {
+		p.Add(syncBalancer(w, b))
+		if b.problem != "" {
+			p.Add(w.WarnBlocked(b.service, plan.Event{Source: eventSource, Reason: "SyncLoadBalancerFailed", Message: b.problem}))
+			p.RequeueAfter(plan.EventRepeatInterval)
+		}
+	}
+	return p, w.Err
+}
+
+// affects plans all of them together, because they share addresses and nodes.
+func (st *controller) affects(i *plan.Impact) {
+	matters := st.balancing
+	switch i.Key.Resource {
+	case res.Services:
+		matters = slices.ContainsFunc(plan.Versions[*corev1.Service](i), index.IsExternal)
+	case res.EndpointSlices:
+		matters = matters && slices.ContainsFunc(plan.Versions[*discoveryv1.EndpointSlice](i), func(s *discoveryv1.EndpointSlice) bool {
+			return i.Index().Has(endpointslice.ServiceOf(s), index.External)
+		})
+	}
+	if matters {
+		i.Add(plan.Everything)
+	}
+}
+
+// balancers are the services that get their addresses from this controller. Services
+// that had another type before lose what it gave them.
+func balancers(w *plan.World, p *plan.Plan) (all []*balancer) {
+	for _, s := range plan.Find[*corev1.Service](w, index.External) {
+		if !concernsBalancers(s) || s.DeletionTimestamp != nil {
+			continue
+		}
+		current := currentAddress(s)
+		_, given := s.Annotations[resource.AnnotationHolder]
+		switch {
+		case s.Spec.Type != corev1.ServiceTypeLoadBalancer:
+			p.Add(updateBalancer(&balancer{service: s}))
+		case s.Spec.LoadBalancerClass != nil, current.IsValid() && !given && !poolContains(w.Config.LoadBalancerRange, current):
+			// Another controller takes care of it.
+		default:
+			all = append(all, &balancer{service: s})
+		}
+	}
+	return all
+}
+
+// concernsBalancers reports whether this controller has to look at the service.
+func concernsBalancers(s *corev1.Service) bool {
+	_, given := s.Annotations[resource.AnnotationHolder]
+	return given || s.Spec.Type == corev1.ServiceTypeLoadBalancer
+}
+
+// findEndpoints notes on which nodes the services have ready endpoints.
+func findEndpoints(w *plan.World, all []*balancer) {
+	for _, b := range all {
+		b.ready = map[string]bool{}
+		for _, slice := range plan.Find[*discoveryv1.EndpointSlice](w, endpointslice.OfService(plan.KeyOf(b.service))) {
+			b.addEndpoints(slice)
+		}
+	}
+}
+
+func (b *balancer) addEndpoints(slice *discoveryv1.EndpointSlice) {
+	for i := range slice.Endpoints {
+		switch e := &slice.Endpoints[i]; {
+		case !ptr.Deref(e.Conditions.Ready, true):
+		case e.NodeName == nil:
+			b.anywhere = true
+		default:
+			b.ready[*e.NodeName] = true
+		}
+	}
+}
+
+// takenAddresses are those of machines: requests to them must not go to a service.
+func takenAddresses(w *plan.World, nodes []*corev1.Node) map[netip.Addr]bool {
+	taken := map[netip.Addr]bool{}
+	for _, ip := range w.Config.Reserved {
+		taken[ip] = true
+	}
+	for _, server := range plan.GatheredAs[serverAddresses](w) {
+		if address, err := netip.ParseAddrPort(server); err == nil { // one with a name has no agent beside it to ask
+			taken[address.Addr().Unmap()] = true
+		}
+	}
+	for _, node := range nodes {
+		for _, a := range node.Status.Addresses {
+			if ip, err := netip.ParseAddr(a.Address); err == nil {
+				taken[ip] = true
+			}
+		}
+	}
+	return taken
+}
+
+// syncBalancer writes the decision into the service, with an event if the address or
+// its node has changed.
+func syncBalancer(w *plan.World, b *balancer) *plan.Change {
+	c := updateBalancer(b)
+	if len(c.Ops) == 0 {
+		return c
+	}
+	if b.ip.IsValid() && b.ip != currentAddress(b.service) {
+		w.RecordEvent(c, b.service, plan.Event{Source: eventSource, Reason: "IPAllocated", Message: fmt.Sprintf("Assigned IP %s", b.ip)})
+	}
+	if b.owner != "" && b.owner != b.service.Annotations[resource.AnnotationHolder] {
+		w.RecordEvent(c, b.service, plan.Event{Source: eventSource, Reason: "nodeAssigned", Message: fmt.Sprintf("announcing from node %q", b.owner)})
+	}
+	return c
+}
+
+// updateBalancer plans the service with its address and node. The change is empty if
+// the service has them already.
+func updateBalancer(b *balancer) *plan.Change {
+	updated := b.service.DeepCopy()
+	updated.Status.LoadBalancer.Ingress = nil
+	if b.ip.IsValid() {
+		updated.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: b.ip.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)}}
+	}
+	delete(updated.Annotations, resource.AnnotationHolder)
+	if b.ip.IsValid() {
+		if updated.Annotations == nil {
+			updated.Annotations = map[string]string{}
+		}
+		updated.Annotations[resource.AnnotationHolder] = b.owner // empty: no node can have it yet
+	}
+	c := &plan.Change{}
+	if !apiequality.Semantic.DeepEqual(b.service, updated) {
+		c.Update(b.service, updated)
+	}
+	return c
+}

@@ -1,0 +1,159 @@
+package loadbalancer
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+)
+
+// idleGrace is how long a node may be silent if it has no address of a load balancer:
+// its agent sends a heartbeat every ten seconds. As soon as an agent knows that its
+// node has such an address, it sends one each second.
+const idleGrace = 15 * time.Second
+
+// recordOwners remembers since when each node has addresses. HolderGrace counts from
+// then at the earliest, because the agent did not send a heartbeat each second before.
+// For addresses that an earlier leader has given, that moment is the start of these
+// controllers.
+func (st *controller) recordOwners(w *plan.World, all []*balancer) {
+	before := st.ownedSince
+	now := map[string]time.Time{}
+	for _, b := range all {
+		owner := b.service.Annotations[resource.AnnotationHolder]
+		if since, known := before[owner]; known {
+			now[owner] = since
+		} else if owner != "" && before == nil {
+			now[owner] = w.TermStart
+		} else if owner != "" {
+			now[owner] = w.Now
+		}
+	}
+	st.ownedSince = now
+}
+
+// eligibleOwners are the nodes that can have addresses now: they are ready, their last
+// heartbeat is recent, and nobody has excluded them.
+func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev1.Node) map[string]bool {
+	fit := map[string]bool{}
+	for _, node := range nodes {
+		_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
+		if excluded || node.DeletionTimestamp != nil || nodeutil.ReadyStatus(node) != corev1.ConditionTrue {
+			continue
+		}
+		if w.Ages != nil {
+			left := max(idleGrace, w.Config.HolderGrace) - w.NodeAge(node)
+			if since, holds := st.ownedSince[node.Name]; holds {
+				left = w.Config.HolderGrace - min(w.NodeAge(node), w.Elapsed(since))
+			}
+			if left <= 0 {
+				continue
+			}
+			p.RequeueAfter(left) // silence makes no event that would start the next pass
+		}
+		fit[node.Name] = true
+	}
+	return fit
+}
+
+// assignOwners chooses a node for each address. The present node stays if it can.
+// Otherwise it is one with ready endpoints that has few other addresses. Services with
+// the same address get the same node.
+func assignOwners(all []*balancer, fit map[string]bool) {
+	shared := map[netip.Addr][]*balancer{}
+	var order []netip.Addr
+	for _, b := range all {
+		if !b.ip.IsValid() {
+			continue
+		}
+		if shared[b.ip] == nil {
+			order = append(order, b.ip)
+		}
+		shared[b.ip] = append(shared[b.ip], b)
+	}
+	owned := map[string]int{}
+	var unowned []netip.Addr
+	for _, ip := range order {
+		owner := currentOwner(shared[ip])
+		if owner == "" || !canKeep(shared[ip], owner, fit) {
+			unowned = append(unowned, ip)
+			continue
+		}
+		owned[owner]++
+		setOwner(shared[ip], owner)
+	}
+	for _, ip := range unowned {
+		best := currentOwner(shared[ip]) // no other node can have it, and this one may come back
+		if able := candidates(shared[ip], fit); len(able) > 0 {
+			best = slices.MinFunc(able, func(a, b string) int {
+				return cmp.Or(endpointsAt(shared[ip], b, true)-endpointsAt(shared[ip], a, true),
+					endpointsAt(shared[ip], b, false)-endpointsAt(shared[ip], a, false), owned[a]-owned[b], cmp.Compare(a, b))
+			})
+		}
+		owned[best]++
+		setOwner(shared[ip], best)
+	}
+}
+
+func setOwner(sharing []*balancer, owner string) {
+	for _, b := range sharing {
+		b.owner = owner
+	}
+}
+
+func currentOwner(sharing []*balancer) string {
+	for _, b := range sharing {
+		if owner := b.service.Annotations[resource.AnnotationHolder]; owner != "" && currentAddress(b.service) == b.ip {
+			return owner
+		}
+	}
+	return ""
+}
+
+// canKeep reports whether an address can stay on its node. The node must be fit. And if
+// a service accepts requests only on nodes with its own endpoints, the node must have
+// one, unless no other node has one either.
+func canKeep(sharing []*balancer, owner string, fit map[string]bool) bool {
+	if !fit[owner] {
+		return false
+	}
+	return endpointsAt(sharing, owner, true) > 0 ||
+		!slices.ContainsFunc(candidates(sharing, fit), func(name string) bool { return endpointsAt(sharing, name, true) > 0 })
+}
+
+// candidates are the fit nodes from which a ready endpoint is reached, sorted by name.
+func candidates(sharing []*balancer, fit map[string]bool) []string {
+	able := map[string]bool{}
+	for _, b := range sharing {
+		from := b.ready
+		if b.anywhere && b.service.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
+			from = fit
+		}
+		for name := range from {
+			if fit[name] {
+				able[name] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(able))
+}
+
+// endpointsAt counts the services that have a ready endpoint on the node. With local it
+// counts only those that accept requests only there.
+func endpointsAt(sharing []*balancer, node string, local bool) int {
+	n := 0
+	for _, b := range sharing {
+		bound := b.service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+		if b.ready[node] && (bound || !local) || b.anywhere && !bound && !local {
+			n++
+		}
+	}
+	return n
+}

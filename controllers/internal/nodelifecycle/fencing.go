@@ -1,0 +1,37 @@
+package nodelifecycle
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+)
+
+// fenceTimeout is how long the node of a fenced pod must not have been heard of for the pod to
+// have ended. A tenth more is for clocks that do not run at the same speed.
+func fenceTimeout(pod *corev1.Pod) time.Duration {
+	return nodeutil.FenceTimeout(resource.FenceAfter(pod))
+}
+
+// releaseFenced removes a fenced pod that is being deleted from a node that was not heard of for
+// that long, as soon as it must have ended.
+//
+// The view of this pass is older than the ages. So the servers were asked after the pod was
+// marked as being deleted. An agent that comes back later looks at the mark before it starts
+// the pod again; one that came back before has made the age small.
+func (n *pass) releaseFenced(c *plan.Change, pod *corev1.Pod, age time.Duration) {
+	if len(pod.Finalizers) > 0 {
+		return // it keeps its name until the owner of the finalizer has done its part
+	}
+	if left := fenceTimeout(pod) - age; left > 0 {
+		n.plan.RequeueAfter(left)
+		return
+	}
+	c.Remove(pod)
+	n.RecordEvent(c, pod, plan.Event{Source: evictionEventSource, Reason: "Fenced",
+		Message: "Removing the pod: its fencing lease expired and it was terminated on node " + pod.Spec.NodeName})
+	n.plan.Add(c)
+}

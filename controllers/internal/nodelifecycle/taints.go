@@ -1,0 +1,57 @@
+package nodelifecycle
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
+)
+
+// An agent sets conditionCannotStart while its machine can start no pod.
+const conditionCannotStart corev1.NodeConditionType = "CannotStartPods"
+
+// taintCannotStart follows from that condition.
+const taintCannotStart = "shepherd.io/cannot-start-pods"
+
+// syncTaints sets the taints that follow from the node's conditions, and removes those that
+// do not.
+func (n *pass) syncTaints(node *corev1.Node) {
+	status := nodeutil.ReadyStatus(node)
+	wanted := map[string]bool{
+		corev1.TaintNodeNotReady:      status == corev1.ConditionFalse,
+		corev1.TaintNodeUnreachable:   status == corev1.ConditionUnknown,
+		corev1.TaintNodeUnschedulable: node.Spec.Unschedulable,
+		taintCannotStart:              nodeutil.ConditionStatus(node, conditionCannotStart) == corev1.ConditionTrue,
+		// Of these the effect is milder than elsewhere: who fills one node after the other
+		// could else keep everybody's new pods off all of them.
+		corev1.TaintNodeDiskPressure:   nodeutil.ConditionStatus(node, corev1.NodeDiskPressure) == corev1.ConditionTrue,
+		corev1.TaintNodeMemoryPressure: nodeutil.ConditionStatus(node, corev1.NodeMemoryPressure) == corev1.ConditionTrue,
+	}
+	var taints []corev1.Taint
+	have := map[string]bool{}
+	for _, taint := range node.Spec.Taints {
+		if needed, ours := wanted[taint.Key]; ours && !needed {
+			continue
+		}
+		if taint.Effect == corev1.TaintEffectNoExecute && taint.TimeAdded == nil {
+			now := n.TimestampCeil()
+			taint.TimeAdded = &now // tolerationSeconds count from here
+		}
+		have[taint.Key+string(taint.Effect)] = true
+		taints = append(taints, taint)
+	}
+	add := func(key string, effects ...corev1.TaintEffect) {
+		for _, effect := range effects {
+			if wanted[key] && !have[key+string(effect)] {
+				now := n.TimestampCeil()
+				taints = append(taints, corev1.Taint{Key: key, Effect: effect, TimeAdded: &now})
+			}
+		}
+	}
+	add(corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule, corev1.TaintEffectNoExecute)
+	add(corev1.TaintNodeUnreachable, corev1.TaintEffectNoSchedule, corev1.TaintEffectNoExecute)
+	add(corev1.TaintNodeUnschedulable, corev1.TaintEffectNoSchedule)
+	add(taintCannotStart, corev1.TaintEffectNoSchedule)
+	add(corev1.TaintNodeDiskPressure, corev1.TaintEffectPreferNoSchedule)
+	add(corev1.TaintNodeMemoryPressure, corev1.TaintEffectPreferNoSchedule)
+	node.Spec.Taints = taints
+}

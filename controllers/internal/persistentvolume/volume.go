@@ -1,0 +1,115 @@
+package persistentvolume
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/attachdetach"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// planVolume does what is next for one volume.
+func (s *pass) planVolume(p *plan.Plan, v *corev1.PersistentVolume) {
+	ref := v.Spec.ClaimRef
+	if v.DeletionTimestamp != nil {
+		s.planDeletedVolume(p, v)
+		return
+	}
+	if ref == nil || ref.UID == "" { // without a UID it waits for a claim of that name
+		s.setPhase(p, v, corev1.VolumeAvailable, "", "")
+		return
+	}
+	c := s.Claim(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
+	// A provisioner may finish after the claim has got another volume.
+	surplus := c != nil && c.Status.Phase == corev1.ClaimBound && c.Spec.VolumeName != v.Name &&
+		v.Annotations[volumeutil.AnnotationProvisionedBy] != "" && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
+	if c != nil && c.UID == ref.UID && !surplus {
+		if c.Spec.VolumeName == v.Name {
+			s.setPhase(p, v, corev1.VolumeBound, "", "")
+		}
+		return // otherwise it is reserved for the claim, which will be bound next
+	}
+	if _, reserved := v.Annotations[volumeutil.AnnotationBoundByController]; reserved && v.Status.Phase == corev1.VolumeAvailable {
+		free := v.DeepCopy() // the claim was deleted before it got the volume
+		free.Spec.ClaimRef = nil
+		delete(free.Annotations, volumeutil.AnnotationBoundByController)
+		p.Add((&plan.Change{}).Update(v, free))
+		return
+	}
+	s.reclaim(p, v)
+}
+
+// reclaim frees a volume whose claim is gone. Claims are known by their UID, so this one never
+// comes back.
+func (s *pass) reclaim(p *plan.Plan, v *corev1.PersistentVolume) {
+	provisioner := v.Annotations[volumeutil.AnnotationProvisionedBy]
+	switch {
+	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete, v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed:
+		s.release(p, v)
+	case resource.IsLocalData(v):
+		p.Add((&plan.Change{}).Delete(v, s.Now)) // its node removes the data first
+	case provisioner != "" || v.Spec.CSI != nil:
+		// Whoever has made it removes it.
+	case v.Status.Phase != corev1.VolumeFailed:
+		s.setPhase(p, v, corev1.VolumeFailed, "VolumeFailedDelete",
+			fmt.Sprintf("error getting deleter volume plugin for volume %q: no deletable volume plugin matched; remove the data manually, then the volume", v.Name))
+	}
+}
+
+// planDeletedVolume lets a deleted volume go once no claim has it. One with data on a node
+// waits until that node has removed it; see agent/volume. The data stays if the policy says
+// so, and it is gone with its node.
+func (s *pass) planDeletedVolume(p *plan.Plan, v *corev1.PersistentVolume) {
+	if ref := v.Spec.ClaimRef; ref != nil {
+		c := s.Claim(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
+		if c != nil && c.UID == ref.UID && c.Spec.VolumeName == v.Name {
+			return
+		}
+	}
+	kept := v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete
+	lost := s.View.Get(fsm.Key{Resource: res.Nodes, Name: resource.NodeOfVolume(v)}) == nil
+	claimed := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
+	switch {
+	case claimed && !resource.IsLocalData(v) && v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed:
+		s.release(p, v) // a provisioner keeps its finalizer until then
+	case plan.HasFinalizer(v, resource.FinalizerVolumeInUse):
+		p.Add((&plan.Change{}).RemoveFinalizer(v, resource.FinalizerVolumeInUse))
+	case plan.HasFinalizer(v, resource.FinalizerLocalData) && (kept || lost):
+		p.Add((&plan.Change{}).RemoveFinalizer(v, resource.FinalizerLocalData))
+	}
+}
+
+// setPhase writes the status of a volume, if it has changed.
+func (s *pass) setPhase(p *plan.Plan, v *corev1.PersistentVolume, phase corev1.PersistentVolumePhase, reason, message string) {
+	if v.Status.Phase == phase {
+		return
+	}
+	updated := v.DeepCopy()
+	at := s.Timestamp()
+	updated.Status = corev1.PersistentVolumeStatus{Phase: phase, Reason: reason, Message: message, LastPhaseTransitionTime: &at}
+	c := (&plan.Change{}).Update(v, updated)
+	if reason != "" {
+		s.RecordEvent(c, v, plan.Event{Source: eventSource, Reason: reason, Message: message, Warning: true})
+	}
+	p.Add(c)
+}
+
+// release moves a volume whose claim is gone to the phase Released. With the policy Delete, that
+// phase makes a provisioner call DeleteVolume, so it waits until no node has the volume.
+func (s *pass) release(p *plan.Plan, v *corev1.PersistentVolume) {
+	if v.Spec.CSI != nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
+		if node, command := attachdetach.RemainingNode(s.Cache, index.CSIVolumeName(v)); node != "" {
+			p.Add(s.ReportBlocked(v, plan.Event{Source: eventSource, Reason: "WaitingForUnmount", Message: fmt.Sprintf(
+				"The volume is deleted when node %s has given it up. If this lasts, check the pods and the CSI driver there. If that machine is off, run: %s", node, command)}))
+			return
+		}
+	}
+	s.setPhase(p, v, corev1.VolumeReleased, "", "")
+}

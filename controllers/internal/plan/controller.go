@@ -1,0 +1,62 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// Func computes the commands that bring the keys in the world's scope to their desired
+// state. It reads no clock and does no I/O.
+type Func = func(*World) (*Plan, error)
+
+// GatherFunc adds inputs from outside the store to a world, before the planner runs. It may do I/O.
+type GatherFunc = func(context.Context, *World)
+
+// Controller is a planner and its triggers. It serves one term of leadership. One goroutine
+// calls affects, gather and plan, so they may share state; kicks and poll run concurrently.
+type Controller struct {
+	Name   string // in logs and metrics
+	Period time.Duration
+	// FixedPeriod turns off the idle backoff, for planners whose inputs change without an event.
+	FixedPeriod bool
+	// Kinds are the watched resources; nil means all. A change of one starts a reconcile,
+	// unless kicks is set and returns false.
+	Kinds []string
+	Kicks func(fsm.Event) bool
+	// CustomKinds adds all custom resources to kinds.
+	CustomKinds bool
+	// Affects maps a change to the keys to plan. Without it, every reconcile plans everything.
+	Affects func(*Impact)
+	// Sweeps are the resources whose keys the periodic resync plans, in slices. Without any, every
+	// tick plans everything. MoreSweeps adds resources at the start of each round.
+	Sweeps     []string
+	MoreSweeps func(*fsm.View) []string
+	// RetryOnAdmissionChange requeues the blocked keys when a quota, limit range or other input of admission changes.
+	RetryOnAdmissionChange bool
+	// SkipAdmission lets all writes skip admission. No quota or webhook may keep the cluster from starting,
+	// or from moving pods off a dead node: the webhook itself may have run there.
+	SkipAdmission bool
+	// PassWithoutKeys runs a pass in every reconcile, even if no key is queued.
+	PassWithoutKeys bool
+	// Poll, if set, describes an input from outside the store. A change of it starts a reconcile.
+	Poll   func() string
+	Gather GatherFunc // may be nil
+	Plan   Func
+}
+
+func (c *Controller) Watches(resource string) bool {
+	return c.Kinds == nil || slices.Contains(c.Kinds, resource) || c.CustomKinds && res.IsCustom(resource)
+}
+
+// IgnoreReservations lets every change kick but those of reservations other than the command level.
+func IgnoreReservations(e fsm.Event) bool {
+	return e.Object.Key.Resource != fsm.ReservationResource || e.Object.Key == fsm.LevelKey
+}
+
+// ErrPanic is part of the error of a reconcile that panicked.
+var ErrPanic = errors.New("reconcile panicked")

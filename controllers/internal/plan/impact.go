@@ -1,0 +1,62 @@
+package plan
+
+import (
+	"iter"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// Impact is one change of one object. A controller's affects function reads it, and adds the
+// keys whose plans may differ because of it. The world is the newest one, not that of the change:
+// what has changed since has an impact of its own.
+type Impact struct {
+	*World
+	fsm.Event
+	Key fsm.Key
+	Add func(fsm.Key)
+}
+
+// Versions returns the object before and after the change: one version if it was created or
+// removed.
+func Versions[T Object](i *Impact) []T {
+	stored := []*fsm.Object{i.Prev, i.Object}
+	if i.Deleted {
+		stored = stored[:1]
+	}
+	return DecodeAll[T](i.World, slices.Values(stored))
+}
+
+// AffectsItself is for controllers that plan each object from that object alone.
+func AffectsItself(i *Impact) { i.Add(i.Key) }
+
+func (i *Impact) AddAll(objects iter.Seq[*fsm.Object]) {
+	for o := range objects {
+		i.Add(o.Key)
+	}
+}
+
+// AddSelecting adds the objects of a resource whose selectors may match obj.
+func (i *Impact) AddSelecting(groupResource string, obj metav1.Object) {
+	i.AddAll(slices.Values(i.Index().Selecting(groupResource, obj.GetNamespace(), obj.GetLabels())))
+}
+
+// Owners returns the objects of a resource that control the changed object, did so before, or
+// may adopt it.
+func (i *Impact) Owners(groupResource string) iter.Seq[*fsm.Object] {
+	var all []*fsm.Object
+	for _, obj := range Versions[Object](i) {
+		if ControllerOf(obj) == nil {
+			all = append(all, i.Index().Selecting(groupResource, obj.GetNamespace(), obj.GetLabels())...)
+		} else if owner := i.ControllerIn(groupResource, obj); owner != nil {
+			all = append(all, owner)
+		}
+	}
+	return slices.Values(slices.Compact(all))
+}
+
+// AddDependents adds the objects that name the changed one as an owner.
+func (i *Impact) AddDependents() { i.AddAll(i.Index().Find(index.OwnedBy(i.Object.UID))) }

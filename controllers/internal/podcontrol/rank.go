@@ -1,0 +1,86 @@
+package podcontrol
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
+)
+
+// RankForDeletion sorts pods: the first ones are deleted first. The rules are those of
+// Kubernetes, in this order: pods without a node, pending ones, those that are not ready,
+// a lower pod-deletion-cost, more pods of the same ReplicaSet on the node, ready for a
+// shorter time, more restarts, younger. Last come the names, so that the order is always
+// the same.
+func RankForDeletion(pods []*corev1.Pod) []*corev1.Pod {
+	together := map[string]int{}
+	for _, pod := range pods {
+		if pod.Spec.NodeName != "" {
+			together[pod.Spec.NodeName]++
+		}
+	}
+	ranked := slices.Clone(pods)
+	slices.SortFunc(ranked, func(a, b *corev1.Pod) int {
+		return cmp.Or(
+			plan.FalseFirst(a.Spec.NodeName != "", b.Spec.NodeName != ""),
+			cmp.Compare(phaseRank(a), phaseRank(b)),
+			plan.FalseFirst(podutil.Ready(a), podutil.Ready(b)),
+			cmp.Compare(deletionCost(a), deletionCost(b)),
+			-cmp.Compare(together[a.Spec.NodeName], together[b.Spec.NodeName]),
+			-compareTimes(readySince(a), readySince(b)),
+			-cmp.Compare(restarts(a), restarts(b)),
+			-compareTimes(a.CreationTimestamp, b.CreationTimestamp),
+			cmp.Compare(a.Name, b.Name),
+		)
+	})
+	return ranked
+}
+
+func phaseRank(pod *corev1.Pod) int {
+	switch pod.Status.Phase {
+	case corev1.PodRunning:
+		return 2
+	case corev1.PodUnknown:
+		return 1
+	}
+	return 0
+}
+
+// deletionCost reads the annotation. If it cannot be read, the cost is 0.
+func deletionCost(pod *corev1.Pod) int64 {
+	cost, err := strconv.ParseInt(pod.Annotations[corev1.PodDeletionCost], 10, 32)
+	if err != nil {
+		return 0
+	}
+	return cost
+}
+
+func readySince(pod *corev1.Pod) metav1.Time {
+	if !podutil.Ready(pod) {
+		return metav1.Time{}
+	}
+	return podutil.Condition(pod, corev1.PodReady).LastTransitionTime
+}
+
+// compareTimes compares two times. A time that is not set comes last.
+func compareTimes(a, b metav1.Time) int {
+	if a.IsZero() || b.IsZero() {
+		return plan.FalseFirst(a.IsZero(), b.IsZero())
+	}
+	return a.Time.Truncate(time.Second).Compare(b.Time.Truncate(time.Second))
+}
+
+// restarts is the highest number of restarts of one of the pod's containers.
+func restarts(pod *corev1.Pod) int32 {
+	highest := int32(0)
+	for i := range pod.Status.ContainerStatuses {
+		highest = max(highest, pod.Status.ContainerStatuses[i].RestartCount)
+	}
+	return highest
+}

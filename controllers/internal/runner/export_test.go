@@ -1,0 +1,28 @@
+package runner
+
+import (
+	"context"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// Most tests are external, because plantest imports this package.
+
+const (
+	FirstSweepDelay = firstSweepDelay
+	SliceKeys       = sliceKeys
+	SliceReads      = sliceReads
+	TickReads       = tickReads
+)
+
+var (
+	ApplyStorageQuota = applyStorageQuota
+	ErrStorageQuota   = errStorageQuota
+	RoundRobin        = roundRobin
+)
+
+func (r *Runner) Sweeping() bool { return r.sweep.Active() }
+
+func (r *Runner) Pass(ctx context.Context, keys ...fsm.Key) error {
+	return r.pass(ctx, r.current(), keys, &Result{})
+}

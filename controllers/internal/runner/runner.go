@@ -1,0 +1,110 @@
+package runner
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/admit"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/workqueue"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// Env is what the runners of one term of leadership share. All fields must be set;
+// controllers.Deps describes those that come from the server.
+type Env struct {
+	Term    uint64
+	Leading func() bool // reports whether this server still leads in that term
+
+	Store     *fsm.Store
+	Index     *index.Index
+	Decoder   *resource.Decoder
+	Admission *admission.Chain
+	Propose   func(context.Context, fsm.Command) (fsm.Result, error)
+	Now       func() time.Time
+	Rand      *rand.Rand // only New draws from it
+	Config    *config.Config
+	Logger    hclog.Logger
+
+	Conflicts, PlannedKeys *prometheus.CounterVec // by controller
+}
+
+// Runner is the reconcile of a Loop: it calls a planner and proposes what that returns.
+type Runner struct {
+	plan.Controller
+	env   *Env
+	world plan.World // what stays the same during the generation
+	// problems are those that last, so that each problem is logged only once.
+	problems map[string]bool
+	uptime   func() time.Duration
+	backlog
+	Reviews  *admit.Reviews
+	lastKick uint64 // the revision of the last kick; for watches alone
+}
+
+// New returns the runner of a controller for one term.
+func New(env *Env, c plan.Controller) *Runner {
+	b := backlog{Queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.Sweeps, More: c.MoreSweeps}, blocked: map[fsm.Key][]error{}}
+	return &Runner{Controller: c, env: env, backlog: b, Reviews: admit.NewReviews(c.Name), uptime: stopwatch(), world: plan.World{
+		Decoder: env.Decoder, Rand: deriveRand(env.Rand), Config: env.Config, Nodes: plan.NodeCache{},
+	}}
+}
+
+// IsKick reports whether a change is a kick. It runs beside reconcile.
+func (r *Runner) IsKick(e fsm.Event) bool {
+	kind := e.Object.Key.Resource
+	kick := r.Watches(kind) && (r.Kicks == nil || r.Kicks(e)) || r.RetryOnAdmissionChange && slices.Contains(admissionKinds, kind) ||
+		!r.SkipAdmission && configuresAdmission(kind) ||
+		r.Affects != nil && e.Revision-r.lastKick >= maxUnread
+	if kick {
+		r.lastKick = e.Revision
+	}
+	return kick
+}
+
+// logProblems warns of the problems that are new.
+func (r *Runner) logProblems(problems []error) {
+	now := make(map[string]bool, len(problems))
+	for _, problem := range problems {
+		now[problem.Error()] = true
+		if !r.problems[problem.Error()] {
+			r.env.Logger.Warn("cannot reconcile an object", "name", r.Name, "error", problem)
+		}
+	}
+	r.problems = now
+}
+
+// deriveRand makes a new random source that is seeded from another one.
+func deriveRand(parent *rand.Rand) *rand.Rand {
+	var seed [32]byte
+	for i := 0; i < len(seed); i += 8 {
+		binary.LittleEndian.PutUint64(seed[i:], parent.Uint64())
+	}
+	return rand.New(rand.NewChaCha8(seed))
+}
+
+// Result is what one reconcile has done, and when the next one is due.
+type Result struct {
+	Changes int
+	// After, if positive, is the longest time until the next reconcile. It is for
+	// deadlines, which no event announces.
+	After time.Duration
+	// Waited is the part of its time in which it waited for the log.
+	Waited time.Duration
+	// Incomplete: a full sweep is still running.
+	Incomplete bool
+}
+
+// ErrLeadershipLost is returned by a reconcile if this server does not lead any more.
+var ErrLeadershipLost = errors.New("leadership lost")

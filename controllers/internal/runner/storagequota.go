@@ -1,0 +1,41 @@
+package runner
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// errStorageQuota is a problem of the whole cluster, not of one object.
+var errStorageQuota = errors.New("storage quota exceeded (--max-state-bytes): controllers cannot create some objects")
+
+// applyStorageQuota takes out of the plan what would make new objects in a state of more than limit
+// bytes; 0 is no limit. All else goes on, removals first of all.
+func applyStorageQuota(p *plan.Plan, v *fsm.View, limit int64) {
+	if limit == 0 {
+		return
+	}
+	free, full := limit-v.Size(), false
+	kept := p.Chains[:0]
+	for _, chain := range p.Chains {
+		for i := range chain {
+			growth := v.Growth(chain[i].Ops)
+			if growth > free && chain[i].Ops[0].Verb == fsm.Create {
+				chain, full = chain[:i], true // what follows stands on it
+				break
+			}
+			free -= growth
+		}
+		if len(chain) > 0 {
+			kept = append(kept, chain)
+		}
+	}
+	p.Chains = kept
+	if full {
+		p.Begin(slices.Collect(maps.Keys(p.Outcomes))...)
+		p.AddProblem(errStorageQuota)
+	}
+}

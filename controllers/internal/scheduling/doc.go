@@ -1,0 +1,16 @@
+// Package scheduling binds pending pods to nodes. Package scheduler has the rules for choosing a node;
+// this one has the queue, the volume filters and the commands.
+//
+// A pass scores all nodes and handles up to 1,024 pods. Preemption reads the pods of its candidate
+// nodes. Unschedulable pods are retried at each tick, and at each change that can free capacity. Attach
+// limits are counted only for chosen nodes, until eight of those were full.
+//
+// A bind requires the revision of its node's resize mark, which each resize there changes
+// (resource.NoResize). A precondition on each pod of the node would be large, and would conflict with
+// status reports.
+//
+// A pod and its new claim get their node in one command, so no other pod can take the capacity in
+// between. The agent waits for the volume; external provisioners read the usual selected-node
+// annotation. With a CSI provisioner, the node is only nominated until the volume exists, because the
+// driver may reject it and a binding is final. Such pods are booked again in each pass that places others.
+package scheduling

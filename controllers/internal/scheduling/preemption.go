@@ -1,0 +1,59 @@
+package scheduling
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
+	"github.com/shepherd-project/shepherd/controllers/scheduler"
+)
+
+// preempt tells pods of lower priority to leave a node, and notes on the pod that waits for
+// their room which node that is. The pod is placed as soon as they are gone. Until then they
+// are being deleted, so the next pass finds the same room and removes nobody else.
+func preempt(w *plan.World, pod *corev1.Pod, candidate *scheduler.Room, why string) *plan.Change {
+	waiting := pod.DeepCopy()
+	waiting.Status.NominatedNodeName = candidate.Node.Name
+	podutil.SetCondition(waiting, notScheduled(corev1.PodReasonUnschedulable, why), w.Timestamp())
+	c := (&plan.Change{}).IfLive(pod).IfExists(candidate.Node).Update(pod, waiting)
+	for _, victim := range candidate.Victims {
+		marked := victim.DeepCopy()
+		resource.MarkDisrupted(marked, corev1.PodReasonPreemptionByScheduler, eventSource+": preempting to accommodate a higher priority pod", w.Timestamp())
+		c.Delete(marked, w.Now)
+		w.RecordEvent(c, victim, plan.Event{Source: eventSource, Reason: "Preempted", Message: fmt.Sprintf("Preempted by pod %s on node %s", pod.UID, candidate.Node.Name)})
+	}
+	spendBudgets(w, c, candidate.Victims)
+	return c
+}
+
+// spendBudgets adds to the deletion of these pods the new counts of their budgets. It fails
+// at a budget that has changed since, by an eviction for example.
+func spendBudgets(w *plan.World, c *plan.Change, victims []*corev1.Pod) {
+	gone, done := map[types.UID]bool{}, map[types.UID]bool{}
+	for _, pod := range victims {
+		gone[pod.UID] = true
+	}
+	for _, pod := range victims {
+		budgets, err := w.Index().BudgetsOf(w.Decoder, pod)
+		if err != nil {
+			c.Fail(err)
+			return
+		}
+		for _, b := range budgets[:min(len(budgets), resource.MaxBudgets)] {
+			if done[b.UID] {
+				continue
+			}
+			done[b.UID] = true
+			counted, err := w.Index().CountBudget(w.Decoder, b, gone, w.Timestamp())
+			if err != nil {
+				c.Fail(err)
+				return
+			}
+			c.Update(b, counted)
+		}
+	}
+}

@@ -1,0 +1,123 @@
+package scheduling
+
+import (
+	"errors"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/scheduler"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// eventSource is the source of the scheduler's events.
+const eventSource = corev1.DefaultSchedulerName
+
+// Controller returns the controller that binds pods to nodes.
+func Controller(c *config.Config) plan.Controller {
+	return plan.Controller{
+		Name:          "scheduler",
+		Period:        c.SchedulerPeriod,
+		Kinds:         []string{res.Pods, res.Nodes, res.Claims, res.Volumes, res.StorageClasses, res.Namespaces, res.CSIDrivers, res.CSINodes, res.Capacities, res.Attachments},
+		Affects:       affects,
+		SkipAdmission: true,
+		Plan:          NewPlanner(),
+	}
+}
+
+// controller is the controller's state during one term.
+type controller struct {
+	waiting map[*fsm.Object]queuedPod // the queue of the last pass; see queue
+}
+
+// NewPlanner returns the controller's planner, with new state.
+func NewPlanner() plan.Func { return (&controller{}).plan }
+
+// plan binds waiting pods to nodes. The command demands that the pod still
+// has the version that was read, that the node still exists, and that no pod on it was
+// resized. So a pod is bound at most once. If a pod fits nowhere, its PodScheduled condition and an event say why;
+// they are written only if something has changed. Then pods of lower priority may have to
+// leave for it.
+func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
+	p, which := &plan.Plan{}, index.Unscheduled
+	if w.Partial {
+		p.Begin(untriedPods)
+		which = index.Untried
+	}
+	waiting := st.queue(w, which)
+	if len(waiting) == 0 {
+		return p, w.Err
+	}
+	if short := planProvisioned(w, waiting); short != nil {
+		return short, w.Err
+	}
+	volumes, nodes := newVolumeBinder(w), w.AllNodes()
+	state := scheduler.NewFromSource(nodes, volumes.filter, schedulerSource(w))
+	for pod := range fairShare(w, p, waiting) {
+		if key := plan.KeyOf(pod); w.Partial && w.InScope(key) {
+			p.Begin(untriedPods, key) // so it is retried after a conflict
+		} else if w.Partial {
+			p.Begin(untriedPods)
+		}
+		node, err := volumes.place(state, len(nodes), pod)
+		var unfit *scheduler.FitError
+		switch {
+		case err == nil:
+			p.Add(volumes.assign(pod, node))
+		case errors.As(err, &unfit):
+			candidate, err := volumes.findVictims(p, state, pod)
+			if err != nil {
+				return nil, err
+			}
+			if candidate != nil && len(candidate.Victims) > 0 {
+				p.Add(preempt(w, pod, candidate, unfit.Error()))
+			} else {
+				p.Add(unschedulable(w, pod, corev1.PodReasonUnschedulable, unfit.Error()))
+			}
+			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: unfit.Error()}))
+		default:
+			p.Add(unschedulable(w, pod, corev1.PodReasonSchedulerError, err.Error()))
+			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: err.Error()}))
+		}
+	}
+	return p, w.Err
+}
+
+// needsScheduling reports whether the pod waits for this scheduler to choose a node.
+func needsScheduling(pod *corev1.Pod) bool {
+	return pod.Spec.NodeName == "" && pod.DeletionTimestamp == nil && len(pod.Spec.SchedulingGates) == 0 &&
+		(pod.Spec.SchedulerName == "" || pod.Spec.SchedulerName == corev1.DefaultSchedulerName) &&
+		!podutil.Finished(pod)
+}
+
+func bind(w *plan.World, pod *corev1.Pod, node *corev1.Node) *plan.Change {
+	bound := pod.DeepCopy()
+	bound.Spec.NodeName, bound.Status.NominatedNodeName = node.Name, ""
+	podutil.SetCondition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, w.Timestamp())
+	c := (&plan.Change{}).IfLive(pod).IfExists(node).Update(pod, bound)
+	c.Pre = append(c.Pre, resource.NoResize(w.View, node.Name))
+	w.RecordEvent(c, pod, plan.Event{Source: eventSource, Reason: "Scheduled",
+		Message: fmt.Sprintf("Successfully assigned %s/%s to %s", pod.Namespace, pod.Name, node.Name)})
+	return c
+}
+
+// unschedulable writes into the pod why it has to wait. The change is empty if the pod
+// says so already.
+func unschedulable(w *plan.World, pod *corev1.Pod, reason, message string) *plan.Change {
+	updated := pod.DeepCopy()
+	c := &plan.Change{}
+	if podutil.SetCondition(updated, notScheduled(reason, message), w.Timestamp()) {
+		c.IfLive(pod).Update(pod, updated)
+	}
+	return c
+}
+
+func notScheduled(reason, message string) corev1.PodCondition {
+	return corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: reason, Message: message}
+}

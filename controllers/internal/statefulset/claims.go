@@ -1,0 +1,113 @@
+package statefulset
+
+import (
+	"maps"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+)
+
+func claimName(template *corev1.PersistentVolumeClaim, pod string) string {
+	return template.Name + "-" + pod
+}
+
+// mountClaims gives a pod its claims as volumes. They replace volumes of the same names.
+func (s *statefulSet) mountClaims(spec *corev1.PodSpec, pod string) {
+	for i := range s.set.Spec.VolumeClaimTemplates {
+		template := &s.set.Spec.VolumeClaimTemplates[i]
+		spec.Volumes = slices.DeleteFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == template.Name })
+		spec.Volumes = append(spec.Volumes, corev1.Volume{Name: template.Name, VolumeSource: corev1.VolumeSource{
+			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claimName(template, pod)}}})
+	}
+}
+
+// claimOwner is with whom the claims of a pod go, by the retention policy: the pod itself if
+// it is not wanted any more, else the set; nil if they stay.
+func (s *statefulSet) claimOwner(condemned *corev1.Pod) *metav1.OwnerReference {
+	policy := s.set.Spec.PersistentVolumeClaimRetentionPolicy
+	switch {
+	case condemned != nil:
+		ref := plan.OwnerReference(condemned)
+		return &ref
+	case policy != nil && policy.WhenDeleted == appsv1.DeletePersistentVolumeClaimRetentionPolicyType:
+		ref := plan.OwnerReference(s.set)
+		return &ref
+	}
+	return nil
+}
+
+// deletesScaled reports whether the claims of pods that are not wanted any more go, too.
+func (s *statefulSet) deletesScaled() bool {
+	policy := s.set.Spec.PersistentVolumeClaimRetentionPolicy
+	return policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+}
+
+// stale reports whether the claim goes with a former pod of that name.
+func (s *statefulSet) stale(claim *corev1.PersistentVolumeClaim, pod *corev1.Pod) bool {
+	return s.deletesScaled() && slices.ContainsFunc(claim.OwnerReferences, func(ref metav1.OwnerReference) bool {
+		return ref.Kind == "Pod" && ref.Name == pod.Name && ref.UID != pod.UID
+	})
+}
+
+// syncClaims adds to a change what the claims of a pod need: to exist, and to have that
+// owner. It returns false while one of them is being deleted, or is going to be: the pod must
+// not get data that are about to go.
+func (s *statefulSet) syncClaims(c *plan.Change, pod *corev1.Pod, owner *metav1.OwnerReference) bool {
+	for i := range s.set.Spec.VolumeClaimTemplates {
+		template := &s.set.Spec.VolumeClaimTemplates[i]
+		claim, found, err := plan.Get[*corev1.PersistentVolumeClaim](s.World, res.Claims, s.set.Namespace, claimName(template, pod.Name))
+		switch {
+		case err != nil:
+			c.Fail(err)
+		case !found:
+			claim = s.newClaim(template, pod.Name)
+			claim.OwnerReferences = s.claimOwners(claim, pod.Name, owner)
+			s.PrepareForCreate(claim)
+			if err := s.Denied(claim); err != nil {
+				c.Fail(err)
+			}
+			c.IfNamespaceActive(claim.Namespace).Create(claim)
+		case claim.DeletionTimestamp != nil || s.stale(claim, pod):
+			return false
+		default:
+			updated := claim.DeepCopy()
+			updated.OwnerReferences = s.claimOwners(claim, pod.Name, owner)
+			if apiequality.Semantic.DeepEqual(claim, updated) {
+				c.IfExists(claim)
+			} else {
+				c.Update(claim, updated)
+			}
+		}
+	}
+	return true
+}
+
+func (s *statefulSet) newClaim(template *corev1.PersistentVolumeClaim, pod string) *corev1.PersistentVolumeClaim {
+	claim := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: s.set.Namespace, Name: claimName(template, pod),
+			Labels: maps.Clone(template.Labels), Annotations: maps.Clone(template.Annotations)},
+		Spec: *template.Spec.DeepCopy(),
+	}
+	if claim.Labels == nil {
+		claim.Labels = map[string]string{}
+	}
+	maps.Copy(claim.Labels, s.set.Spec.Selector.MatchLabels)
+	return claim
+}
+
+// claimOwners are the claim's owners with this one in place of the set and of the pod.
+func (s *statefulSet) claimOwners(claim *corev1.PersistentVolumeClaim, pod string, owner *metav1.OwnerReference) []metav1.OwnerReference {
+	owners := slices.DeleteFunc(slices.Clone(claim.OwnerReferences), func(ref metav1.OwnerReference) bool {
+		return ref.Kind == "StatefulSet" && ref.Name == s.set.Name || ref.Kind == "Pod" && ref.Name == pod
+	})
+	if owner != nil {
+		owners = append(owners, *owner)
+	}
+	return owners
+}
