@@ -268,20 +268,36 @@ func TestWordsHaveOneMeaning(t *testing.T) {
 	}
 }
 
-// The README of the controllers tells of each one in their list.
+// The README of the controllers has the package of each one in their list, beside its name.
 func TestEveryControllerIsDescribed(t *testing.T) {
-	list, err := os.ReadFile(filepath.Join("..", "..", "controllers", "runner.go"))
+	root := filepath.Join("..", "..", "controllers")
+	list, err := os.ReadFile(filepath.Join(root, "controllers.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := regexp.MustCompile(`\{name: "([^"]+)",.* plan: (\w+)`).FindAllStringSubmatch(string(list), -1)
-	if len(all) < 7 {
-		t.Fatalf("found %d controllers: the test looks at too little", len(all))
+	files, err := filepath.Glob(filepath.Join(root, "internal", "*", "*.go"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	text := folderReadmes(t)["controllers"]
-	for _, m := range all {
-		if row := "| " + m[1] + " | `" + m[2] + "` |"; !strings.Contains(text, row) {
-			t.Errorf("controllers/README.md has no row that begins with %s", row)
+	constructor := regexp.MustCompile(`(?s)\nfunc (\w*Controller)\(c \*config\.Config.*?Name: +"([^"]+)"`)
+	text, found := folderReadmes(t)["controllers"], 0
+	for _, file := range files {
+		code, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
 		}
+		pkg := filepath.Base(filepath.Dir(file))
+		for _, m := range constructor.FindAllStringSubmatch(string(code), -1) {
+			found++
+			if !strings.Contains(string(list), "\t"+pkg+"."+m[1]+"(") {
+				t.Errorf("%s.%s is not in the list in controllers/controllers.go", pkg, m[1])
+			}
+			if cells := "| " + m[2] + " | `internal/" + pkg + "` |"; !strings.Contains(text, cells) {
+				t.Errorf("controllers/README.md has no row with %s", cells)
+			}
+		}
+	}
+	if listed := strings.Count(string(list), "Controller(c"); found != listed || found < 7 {
+		t.Errorf("found %d controllers, and the list has %d", found, listed)
 	}
 }

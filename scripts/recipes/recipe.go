@@ -88,6 +88,9 @@ func (s Step) Apply(root string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.File, err)
 	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
 	return os.WriteFile(path, formatted, 0o644)
 }
 
