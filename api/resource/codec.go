@@ -19,7 +19,10 @@ import (
 var ErrUnknownKind = errors.New("unknown kind")
 
 // ErrEnvelope is returned for bytes that are no storage envelope.
-var ErrEnvelope = errors.New("malformed storage envelope")
+var ErrEnvelope = errMalformed
+
+// errMalformed is returned for bytes that are not an envelope.
+var errMalformed = errors.New("malformed storage envelope")
 
 // envelopePrefix starts every stored object; Kubernetes' protobuf has the same.
 var envelopePrefix = []byte("k8s\x00")
@@ -72,27 +75,9 @@ func encodeAs(k *Kind, obj runtime.Object) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", k.GVK.Kind, err)
 	}
-	apiVersion, kind := k.GVK.ToAPIVersionAndKind()
-	typeMeta := protowire.AppendTag(nil, typeMetaAPIVersion, protowire.BytesType)
-	typeMeta = protowire.AppendString(typeMeta, apiVersion)
-	typeMeta = protowire.AppendTag(typeMeta, typeMetaKind, protowire.BytesType)
-	typeMeta = protowire.AppendString(typeMeta, kind)
-
-	size := m.Size()
-	data := make([]byte, 0, len(envelopePrefix)+len(typeMeta)+size+16)
-	data = append(data, envelopePrefix...)
-	data = protowire.AppendTag(data, unknownTypeMeta, protowire.BytesType)
-	data = protowire.AppendBytes(data, typeMeta)
-	data = protowire.AppendTag(data, unknownRaw, protowire.BytesType)
-	data = protowire.AppendVarint(data, uint64(size))
-	start := len(data)
-	data = data[:start+size]
-	n, err := m.MarshalToSizedBuffer(data[start:])
+	data, err := encodeEnvelope(k.GVK, m)
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", k.GVK.Kind, err)
-	}
-	if n != size {
-		return nil, fmt.Errorf("encode %s: wrote %d of %d bytes", k.GVK.Kind, n, size)
 	}
 	return data, nil
 }
@@ -156,9 +141,15 @@ func FormatRevision(revision uint64) string {
 // Open returns the parts of a storage envelope. raw aliases data. It returns
 // ErrEnvelope for anything else.
 func Open(data []byte) (gvk schema.GroupVersionKind, raw []byte, err error) {
+	return openEnvelope(data)
+}
+
+// openEnvelope returns the parts of an envelope. raw aliases data. It returns ErrMalformed for
+// anything else.
+func openEnvelope(data []byte) (gvk schema.GroupVersionKind, raw []byte, err error) {
 	rest, ok := bytes.CutPrefix(data, envelopePrefix)
 	if !ok {
-		return gvk, nil, fmt.Errorf("%w: no prefix", ErrEnvelope)
+		return gvk, nil, fmt.Errorf("%w: no prefix", errMalformed)
 	}
 	var apiVersion, kind string
 	err = eachBytesField(rest, func(number protowire.Number, value []byte) error {
@@ -177,7 +168,7 @@ func Open(data []byte) (gvk schema.GroupVersionKind, raw []byte, err error) {
 			raw = value
 		case unknownContentEncoding, unknownContentType:
 			if len(value) > 0 {
-				return fmt.Errorf("%w: content type %q", ErrEnvelope, value)
+				return fmt.Errorf("%w: content type %q", errMalformed, value)
 			}
 		}
 		return nil
@@ -186,11 +177,11 @@ func Open(data []byte) (gvk schema.GroupVersionKind, raw []byte, err error) {
 		return gvk, nil, err
 	}
 	if apiVersion == "" || kind == "" {
-		return gvk, nil, fmt.Errorf("%w: no apiVersion and kind", ErrEnvelope)
+		return gvk, nil, fmt.Errorf("%w: no apiVersion and kind", errMalformed)
 	}
 	gv, err := schema.ParseGroupVersion(apiVersion)
 	if err != nil {
-		return gvk, nil, fmt.Errorf("%w: %w", ErrEnvelope, err)
+		return gvk, nil, fmt.Errorf("%w: %w", errMalformed, err)
 	}
 	return gv.WithKind(kind), raw, nil
 }
@@ -200,15 +191,15 @@ func eachBytesField(message []byte, do func(protowire.Number, []byte) error) err
 	for len(message) > 0 {
 		number, wireType, n := protowire.ConsumeTag(message)
 		if n < 0 {
-			return fmt.Errorf("%w: %w", ErrEnvelope, protowire.ParseError(n))
+			return fmt.Errorf("%w: %w", errMalformed, protowire.ParseError(n))
 		}
 		message = message[n:]
 		if wireType != protowire.BytesType {
-			return fmt.Errorf("%w: field %d has wire type %d", ErrEnvelope, number, wireType)
+			return fmt.Errorf("%w: field %d has wire type %d", errMalformed, number, wireType)
 		}
 		value, n := protowire.ConsumeBytes(message)
 		if n < 0 {
-			return fmt.Errorf("%w: %w", ErrEnvelope, protowire.ParseError(n))
+			return fmt.Errorf("%w: %w", errMalformed, protowire.ParseError(n))
 		}
 		message = message[n:]
 		if err := do(number, value); err != nil {
@@ -240,18 +231,18 @@ func bytesField(message []byte, wanted protowire.Number) ([]byte, error) {
 	for len(message) > 0 {
 		number, wireType, n := protowire.ConsumeTag(message)
 		if n < 0 {
-			return nil, fmt.Errorf("%w: %w", ErrEnvelope, protowire.ParseError(n))
+			return nil, fmt.Errorf("%w: %w", errMalformed, protowire.ParseError(n))
 		}
 		message = message[n:]
 		if number == wanted && wireType == protowire.BytesType {
 			value, n := protowire.ConsumeBytes(message)
 			if n < 0 {
-				return nil, fmt.Errorf("%w: %w", ErrEnvelope, protowire.ParseError(n))
+				return nil, fmt.Errorf("%w: %w", errMalformed, protowire.ParseError(n))
 			}
 			return value, nil
 		}
 		if n = protowire.ConsumeFieldValue(number, wireType, message); n < 0 {
-			return nil, fmt.Errorf("%w: %w", ErrEnvelope, protowire.ParseError(n))
+			return nil, fmt.Errorf("%w: %w", errMalformed, protowire.ParseError(n))
 		}
 		message = message[n:]
 	}
@@ -277,19 +268,7 @@ func AppendEnvelope(dst []byte, o *fsm.Object) ([]byte, error) {
 	if err != nil {
 		return dst, fmt.Errorf("%s: %w", o.Key, err)
 	}
-	apiVersion, kind := gvk.ToAPIVersionAndKind()
-	revision := revisionMessage(o.Modified)
-	dst = append(dst, envelopePrefix...)
-	dst = protowire.AppendTag(dst, unknownTypeMeta, protowire.BytesType)
-	dst = protowire.AppendVarint(dst, uint64(2+protowire.SizeBytes(len(apiVersion))+protowire.SizeBytes(len(kind))))
-	dst = protowire.AppendTag(dst, typeMetaAPIVersion, protowire.BytesType)
-	dst = protowire.AppendString(dst, apiVersion)
-	dst = protowire.AppendTag(dst, typeMetaKind, protowire.BytesType)
-	dst = protowire.AppendString(dst, kind)
-	dst = protowire.AppendTag(dst, unknownRaw, protowire.BytesType)
-	dst = protowire.AppendVarint(dst, uint64(len(raw)+len(revision)))
-	dst = append(dst, raw...)
-	return append(dst, revision...), nil
+	return appendEnvelope(dst, gvk, raw, revisionMessage(o.Modified)), nil
 }
 
 // revisionMessage is the message {metadata: {resourceVersion: revision}}.
@@ -302,4 +281,57 @@ func revisionMessage(revision uint64) []byte {
 	message = protowire.AppendVarint(message, uint64(1+protowire.SizeBytes(len(text))))
 	message = protowire.AppendTag(message, metadataResourceVersion, protowire.BytesType)
 	return protowire.AppendString(message, text)
+}
+
+// encodeEnvelope returns the envelope of a message, in one buffer of the right size.
+func encodeEnvelope(gvk schema.GroupVersionKind, m marshaler) ([]byte, error) {
+	apiVersion, kind := gvk.ToAPIVersionAndKind()
+	typeMeta := protowire.AppendTag(nil, typeMetaAPIVersion, protowire.BytesType)
+	typeMeta = protowire.AppendString(typeMeta, apiVersion)
+	typeMeta = protowire.AppendTag(typeMeta, typeMetaKind, protowire.BytesType)
+	typeMeta = protowire.AppendString(typeMeta, kind)
+
+	size := m.Size()
+	data := make([]byte, 0, len(envelopePrefix)+len(typeMeta)+size+16)
+	data = append(data, envelopePrefix...)
+	data = protowire.AppendTag(data, unknownTypeMeta, protowire.BytesType)
+	data = protowire.AppendBytes(data, typeMeta)
+	data = protowire.AppendTag(data, unknownRaw, protowire.BytesType)
+	data = protowire.AppendVarint(data, uint64(size))
+	start := len(data)
+	data = data[:start+size]
+	n, err := m.MarshalToSizedBuffer(data[start:])
+	if err != nil {
+		return nil, err
+	}
+	if n != size {
+		return nil, fmt.Errorf("wrote %d of %d bytes", n, size)
+	}
+	return data, nil
+}
+
+// appendEnvelope appends the envelope of the message that consists of raw and suffix.
+func appendEnvelope(dst []byte, gvk schema.GroupVersionKind, raw, suffix []byte) []byte {
+	apiVersion, kind := gvk.ToAPIVersionAndKind()
+	dst = append(dst, envelopePrefix...)
+	dst = protowire.AppendTag(dst, unknownTypeMeta, protowire.BytesType)
+	dst = protowire.AppendVarint(dst, uint64(2+protowire.SizeBytes(len(apiVersion))+protowire.SizeBytes(len(kind))))
+	dst = protowire.AppendTag(dst, typeMetaAPIVersion, protowire.BytesType)
+	dst = protowire.AppendString(dst, apiVersion)
+	dst = protowire.AppendTag(dst, typeMetaKind, protowire.BytesType)
+	dst = protowire.AppendString(dst, kind)
+	dst = protowire.AppendTag(dst, unknownRaw, protowire.BytesType)
+	dst = protowire.AppendVarint(dst, uint64(len(raw)+len(suffix)))
+	dst = append(dst, raw...)
+	return append(dst, suffix...)
+}
+
+// objectField returns the field at a path in the object of an envelope, or nil. It reads nothing
+// else, so it does not check the envelope as Open does.
+func objectField(data []byte, path ...protowire.Number) ([]byte, error) {
+	value, err := bytesField(bytes.TrimPrefix(data, envelopePrefix), unknownRaw)
+	for i := 0; i < len(path) && err == nil; i++ {
+		value, err = bytesField(value, path[i])
+	}
+	return value, err
 }

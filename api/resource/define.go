@@ -57,7 +57,7 @@ type typed[T object] struct {
 	gracePeriod func(obj T, asked *int64) int64
 }
 
-var metadataPath = field.NewPath("metadata")
+var metadataPath, specPath = field.NewPath("metadata"), field.NewPath("spec")
 
 // define completes a Kind from the functions over its Go type.
 func define[T object](k Kind, newObject func() T, newList func() runtime.Object, t typed[T]) *Kind {
@@ -208,7 +208,7 @@ func defineValidation[T object](k *Kind, t typed[T]) {
 		if t.warnings != nil {
 			warnings = append(warnings, t.warnings(obj.(T))...)
 		}
-		return append(warnings, kubernetesWarnings(k.GVK.Group, obj.(T))...)
+		return append(warnings, kubernetesWarnings(obj.(T), k.GVK.Group, k.custom)...)
 	}
 	if t.setStatus == nil {
 		return

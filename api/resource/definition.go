@@ -78,7 +78,7 @@ func withoutField(message []byte, path []protowire.Number) (kept []byte, err err
 	for len(message) > 0 {
 		number, wireType, n := protowire.ConsumeField(message)
 		if n < 0 {
-			return nil, fmt.Errorf("%w: %w", ErrEnvelope, protowire.ParseError(n))
+			return nil, fmt.Errorf("%w: %w", errMalformed, protowire.ParseError(n))
 		}
 		switch {
 		case number != path[0] || wireType != protowire.BytesType:

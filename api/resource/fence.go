@@ -17,15 +17,17 @@ const (
 	AnnotationFence = wire.AnnotationFence
 	// FeatureFence is what a Node declares whose agent keeps that promise.
 	FeatureFence = "FencedPods"
+)
 
+const (
 	// The heartbeats of a node follow the shortest of its pods.
 	shortestFence = 4 * time.Second
 	longestFence  = time.Hour
 )
 
-// FenceAfter is how long the pod runs on without contact to the servers; 0: it is not
+// fenceAfter is how long the pod runs on without contact to the servers; 0: it is not
 // fenced, and runs on for ever.
-func FenceAfter(pod *corev1.Pod) time.Duration {
+func fenceAfter(pod *corev1.Pod) time.Duration {
 	d, err := time.ParseDuration(pod.Annotations[AnnotationFence])
 	if err != nil || d < shortestFence {
 		return 0
@@ -62,3 +64,7 @@ func noFence(m *metav1.ObjectMeta, meta *field.Path) field.ErrorList {
 	}
 	return field.ErrorList{field.Forbidden(meta.Child("annotations").Key(AnnotationFence), "only pods of a StatefulSet and pods without an owner can be fenced")}
 }
+
+// FenceAfter is how long the pod runs on without contact to the servers; 0: it is not
+// fenced, and runs on for ever.
+func FenceAfter(pod *corev1.Pod) time.Duration { return fenceAfter(pod) }

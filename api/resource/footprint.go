@@ -39,7 +39,7 @@ var footprints = struct {
 
 // footprintOf returns the footprint of what obj, a pointer, points to.
 func footprintOf(obj any) *footprint {
-	if _, ok := obj.(*Custom); ok {
+	if obj == nil {
 		return untyped
 	}
 	t := reflect.TypeOf(obj)

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	networkingv1beta1 "k8s.io/api/networking/v1beta1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -16,9 +17,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 )
-
-// ingressClassAnnotation is the former name of spec.ingressClassName.
-const ingressClassAnnotation = "kubernetes.io/ingress.class"
 
 var ingressDoc = networkingv1.IngressSpec{}.SwaggerDoc()
 
@@ -65,7 +63,7 @@ func ingressRow(i *networkingv1.Ingress, now time.Time) []any {
 	if len(i.Spec.TLS) > 0 {
 		ports = "80, 443"
 	}
-	class := ptr.Deref(i.Spec.IngressClassName, i.Annotations[ingressClassAnnotation])
+	class := ptr.Deref(i.Spec.IngressClassName, i.Annotations[networkingv1beta1.AnnotationIngressClass])
 	return []any{i.Name, orNone(class), firstOf(hosts, shownEndpoints), strings.Join(addresses, ","), ports, age(i.CreationTimestamp, now)}
 }
 
@@ -74,8 +72,8 @@ func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 	spec := &i.Spec
 	if class := spec.IngressClassName; class != nil {
 		errs = append(errs, validateStrings(*class, apivalidation.NameIsDNSSubdomain(*class, false), specPath.Child("ingressClassName"))...)
-		if old := i.Annotations[ingressClassAnnotation]; old != "" && old != *class {
-			errs = append(errs, field.Invalid(metadataPath.Child("annotations").Key(ingressClassAnnotation), old, "must match `ingressClassName` when both are specified"))
+		if old := i.Annotations[networkingv1beta1.AnnotationIngressClass]; old != "" && old != *class {
+			errs = append(errs, field.Invalid(metadataPath.Child("annotations").Key(networkingv1beta1.AnnotationIngressClass), old, "must match `ingressClassName` when both are specified"))
 		}
 	}
 	if len(spec.Rules) == 0 && spec.DefaultBackend == nil {

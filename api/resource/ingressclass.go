@@ -5,6 +5,7 @@ import (
 	"time"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	networkingv1beta1 "k8s.io/api/networking/v1beta1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -101,7 +102,7 @@ func validateReferencePart(text string, at *field.Path) field.ErrorList {
 // WarnOfIngress tells that nothing serves a new Ingress: the cluster itself does not, and there
 // is no such class as a controller would have.
 func WarnOfIngress(v *fsm.View, i *networkingv1.Ingress) []string {
-	class := ptr.Deref(i.Spec.IngressClassName, i.Annotations[ingressClassAnnotation])
+	class := ptr.Deref(i.Spec.IngressClassName, i.Annotations[networkingv1beta1.AnnotationIngressClass])
 	if class != "" && v.Get(ingressClassKind.Key("", class)) != nil {
 		return nil
 	}
@@ -116,7 +117,7 @@ func WarnOfIngress(v *fsm.View, i *networkingv1.Ingress) []string {
 // ChooseIngressClass gives a new Ingress that names no class the one that is marked as
 // the default; of several, the one made last.
 func ChooseIngressClass(d *Decoder, v *fsm.View, i *networkingv1.Ingress) error {
-	if i.Spec.IngressClassName != nil || i.Annotations[ingressClassAnnotation] != "" {
+	if i.Spec.IngressClassName != nil || i.Annotations[networkingv1beta1.AnnotationIngressClass] != "" {
 		return nil
 	}
 	classes, err := List[*networkingv1.IngressClass](d, v, ingressClassKind.GroupResource(), "")

@@ -131,9 +131,9 @@ func SetPodCondition(p *corev1.Pod, c corev1.PodCondition) {
 	p.Status.Conditions = append(p.Status.Conditions, c)
 }
 
-// QOSClass returns the quality of service class of a pod by its own cpu and memory, or else by
+// qosClass returns the quality of service class of a pod by its own cpu and memory, or else by
 // its containers'.
-func QOSClass(spec *corev1.PodSpec) corev1.PodQOSClass {
+func qosClass(spec *corev1.PodSpec) corev1.PodQOSClass {
 	guaranteed, any := true, false
 	visit := func(r *corev1.ResourceRequirements) {
 		for _, name := range computeResources {

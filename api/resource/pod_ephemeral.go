@@ -20,7 +20,29 @@ func PrepareForDebug(n, o *corev1.Pod) field.ErrorList {
 	n.Spec.EphemeralContainers, n.ManagedFields = containers, managed
 	podKind.PrepareForUpdate(n, o)
 
-	at := specPath.Child("ephemeralContainers")
+	errs, at := validateEphemeralUpdate(n, o), specPath.Child("ephemeralContainers")
+	refusals, _ := podInVain(n)
+	for _, e := range refusals {
+		if strings.HasPrefix(e.Field, at.String()) {
+			errs = append(errs, e)
+		}
+	}
+	return errs
+}
+
+var podInVain = fieldsInVain[*corev1.Pod]()
+
+// noDebugContainers refuses them in a pod that does not run yet.
+func noDebugContainers(s *corev1.PodSpec, path *field.Path) field.ErrorList {
+	if len(s.EphemeralContainers) == 0 {
+		return nil
+	}
+	return field.ErrorList{field.Forbidden(path.Child("ephemeralContainers"), "cannot be set on create; use the ephemeralcontainers subresource, as kubectl debug does")}
+}
+
+// validateEphemeralUpdate checks the ephemeral containers of n. Those of o must be kept unchanged.
+func validateEphemeralUpdate(n, o *corev1.Pod) field.ErrorList {
+	containers, at := n.Spec.EphemeralContainers, specPath.Child("ephemeralContainers")
 	var errs field.ErrorList
 	for _, old := range o.Spec.EphemeralContainers {
 		kept := slices.ContainsFunc(containers, func(c corev1.EphemeralContainer) bool { return apiequality.Semantic.DeepEqual(c, old) })
@@ -44,21 +66,5 @@ func PrepareForDebug(n, o *corev1.Pod) field.ErrorList {
 		names[c.Name] = true
 		errs = append(errs, validateContainer(&c, volumes, o.Spec.HostNetwork, path)...)
 	}
-	refusals, _ := podInVain(n)
-	for _, e := range refusals {
-		if strings.HasPrefix(e.Field, at.String()) {
-			errs = append(errs, e)
-		}
-	}
 	return errs
-}
-
-var podInVain = fieldsInVain[*corev1.Pod]()
-
-// noDebugContainers refuses them in a pod that does not run yet.
-func noDebugContainers(s *corev1.PodSpec, path *field.Path) field.ErrorList {
-	if len(s.EphemeralContainers) == 0 {
-		return nil
-	}
-	return field.ErrorList{field.Forbidden(path.Child("ephemeralContainers"), "cannot be set on create; use the ephemeralcontainers subresource, as kubectl debug does")}
 }

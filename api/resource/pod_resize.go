@@ -24,24 +24,7 @@ func PrepareForResize(n, o *corev1.Pod) field.ErrorList {
 	n.Spec.Resources, n.ManagedFields = asked.Resources, managed
 	errs := slices.Concat(resizeContainers(&n.Spec, asked.InitContainers, true), resizeContainers(&n.Spec, asked.Containers, false))
 	podKind.PrepareForUpdate(n, o)
-	if n.Spec.Resources != nil {
-		was := corev1.ResourceRequirements{}
-		if hasPodResources(&o.Spec) {
-			was = *o.Spec.Resources
-		} else if hasPodResources(&n.Spec) { // it inherits the containers' huge pages
-			_, was.Limits = containerTotals(&o.Spec)
-			maps.DeleteFunc(was.Limits, func(name corev1.ResourceName, _ apiresource.Quantity) bool { return !isHugePages(name) })
-			was.Requests = was.Limits
-		}
-		errs = append(errs, validateResize(n.Spec.Resources, &was, specPath.Child("resources"))...)
-		if FenceAfter(o) > 0 && was.Limits.Cpu().IsZero() && !n.Spec.Resources.Limits.Cpu().IsZero() {
-			errs = append(errs, field.Forbidden(specPath.Child("resources", "limits").Key("cpu"),
-				"a resize cannot give a fenced pod its first pod-level CPU limit, explicit or defaulted from its containers; replace the pod"))
-		}
-	}
-	if now, was := QOSClass(&n.Spec), cmp.Or(o.Status.QOSClass, QOSClass(&o.Spec)); now != was {
-		errs = append(errs, field.Invalid(specPath, now, fmt.Sprintf("Pod QOS Class may not change as a result of resizing; it is %s", was)))
-	}
+	errs = append(errs, validatePodResize(n, o)...)
 	if invalid := podKind.Validate(n); len(invalid) > 0 {
 		invalid, _ = tolerate(invalid, podKind.Validate(o))
 		errs = append(errs, invalid...)
@@ -131,4 +114,27 @@ func CheckResize(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 		return err
 	}
 	return checkLimits(items, pod)
+}
+
+// validatePodResize checks the change of the pod-level resources, and that the QoS class stays.
+func validatePodResize(n, o *corev1.Pod) (errs field.ErrorList) {
+	if n.Spec.Resources != nil {
+		was := corev1.ResourceRequirements{}
+		if hasPodResources(&o.Spec) {
+			was = *o.Spec.Resources
+		} else if hasPodResources(&n.Spec) { // it inherits the containers' huge pages
+			_, was.Limits = containerTotals(&o.Spec)
+			maps.DeleteFunc(was.Limits, func(name corev1.ResourceName, _ apiresource.Quantity) bool { return !isHugePages(name) })
+			was.Requests = was.Limits
+		}
+		errs = append(errs, validateResize(n.Spec.Resources, &was, specPath.Child("resources"))...)
+		if fenceAfter(o) > 0 && was.Limits.Cpu().IsZero() && !n.Spec.Resources.Limits.Cpu().IsZero() {
+			errs = append(errs, field.Forbidden(specPath.Child("resources", "limits").Key("cpu"),
+				"a resize cannot give a fenced pod its first pod-level CPU limit, explicit or defaulted from its containers; replace the pod"))
+		}
+	}
+	if now, was := qosClass(&n.Spec), cmp.Or(o.Status.QOSClass, qosClass(&o.Spec)); now != was {
+		errs = append(errs, field.Invalid(specPath, now, fmt.Sprintf("Pod QOS Class may not change as a result of resizing; it is %s", was)))
+	}
+	return errs
 }

@@ -19,11 +19,9 @@ import (
 // maxHostname is what Linux allows.
 const maxHostname = 64
 
-var metaPath, specPath = field.NewPath("metadata"), field.NewPath("spec")
-
 func validatePod(p *corev1.Pod) field.ErrorList {
 	errs := validatePodSpec(&p.Spec, specPath)
-	errs = append(errs, validateFence(&p.ObjectMeta, &p.Spec, metaPath, specPath)...)
+	errs = append(errs, validateFence(&p.ObjectMeta, &p.Spec, metadataPath, specPath)...)
 	if p.ResourceVersion == "" { // it is new
 		errs = append(errs, noDebugContainers(&p.Spec, specPath)...)
 		for i := range p.Spec.Volumes {
@@ -192,7 +190,7 @@ func validatePodUpdate(n, o *corev1.Pod) field.ErrorList {
 	errs = append(errs, validateGatesUpdate(n, o)...)
 	errs = append(errs, validateAppArmorUpdate(n.Annotations, o.Annotations)...)
 	if now, was := n.Annotations[AnnotationFence], o.Annotations[AnnotationFence]; now != was {
-		errs = append(errs, field.Invalid(metaPath.Child("annotations").Key(AnnotationFence), now, apivalidation.FieldImmutableErrorMsg))
+		errs = append(errs, field.Invalid(metadataPath.Child("annotations").Key(AnnotationFence), now, apivalidation.FieldImmutableErrorMsg))
 	}
 
 	same := n.Spec.DeepCopy()

@@ -9,9 +9,9 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 )
 
-// PodRequests is what a pod takes of its node. During a resize that is the largest of the desired,
+// podRequests is what a pod takes of its node. During a resize that is the largest of the desired,
 // allocated and applied requests; the desired ones of an infeasible resize do not count.
-func PodRequests(pod *corev1.Pod) corev1.ResourceList {
+func podRequests(pod *corev1.Pod) corev1.ResourceList {
 	return largest(sizesOf(pod, !isInfeasible(pod)), resourcehelper.PodRequests)
 }
 
@@ -22,9 +22,9 @@ func isInfeasible(pod *corev1.Pod) bool {
 	})
 }
 
-// RequestsChanged reports whether a change of the pod's status has changed its PodRequests.
-func RequestsChanged(a, b *corev1.Pod) bool {
-	return (resizing(a) || resizing(b)) && !sameAmounts(PodRequests(a), PodRequests(b))
+// requestsChanged reports whether a change of the pod's status has changed its PodRequests.
+func requestsChanged(a, b *corev1.Pod) bool {
+	return (resizing(a) || resizing(b)) && !sameAmounts(podRequests(a), podRequests(b))
 }
 
 // quotaAmounts is what a pod takes of a quota. Even an infeasible resize counts: otherwise the

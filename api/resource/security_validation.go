@@ -92,7 +92,7 @@ func validateAppArmorUpdate(now, was map[string]string) field.ErrorList {
 	for _, annotations := range []map[string]string{now, was} {
 		for key := range annotations {
 			if strings.HasPrefix(key, corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix) && now[key] != was[key] {
-				return field.ErrorList{field.Forbidden(metaPath.Child("annotations").Key(key), "may not add, remove or update AppArmor annotations")}
+				return field.ErrorList{field.Forbidden(metadataPath.Child("annotations").Key(key), "may not add, remove or update AppArmor annotations")}
 			}
 		}
 	}

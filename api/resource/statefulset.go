@@ -76,10 +76,8 @@ func defaultStatefulSet(s *appsv1.StatefulSet) {
 	if spec.RevisionHistoryLimit == nil {
 		spec.RevisionHistoryLimit = ptr.To[int32](defaultRevisionHistory)
 	}
-	if claims := claimKind(); claims != nil {
-		for i := range spec.VolumeClaimTemplates {
-			claims.Default(&spec.VolumeClaimTemplates[i])
-		}
+	for i := range spec.VolumeClaimTemplates {
+		persistentVolumeClaimKind.Default(&spec.VolumeClaimTemplates[i])
 	}
 	nameClaimTemplates(s)
 	defaultPodSpec(&spec.Template.Spec)
@@ -91,6 +89,3 @@ func nameClaimTemplates(s *appsv1.StatefulSet) {
 		s.Spec.VolumeClaimTemplates[i].SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("PersistentVolumeClaim"))
 	}
 }
-
-// claimKind is the kind of PersistentVolumeClaims; nil if this version has none.
-func claimKind() *Kind { return ByGroupResource("persistentvolumeclaims") }

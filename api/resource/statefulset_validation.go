@@ -98,10 +98,6 @@ func validateRetention(p *appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy
 // validateClaimTemplates judges each template as the claim that will be made of it.
 func validateClaimTemplates(s *appsv1.StatefulSet) field.ErrorList {
 	path := specPath.Child("volumeClaimTemplates")
-	kind := claimKind()
-	if kind == nil && len(s.Spec.VolumeClaimTemplates) > 0 {
-		return field.ErrorList{field.Forbidden(path, "there are no PersistentVolumeClaims yet; a hostPath on a chosen node outlives a pod")}
-	}
 	var errs field.ErrorList
 	if n := len(s.Spec.VolumeClaimTemplates); n > maxClaimsOfPod {
 		errs = append(errs, field.TooMany(path, n, maxClaimsOfPod))
@@ -116,7 +112,7 @@ func validateClaimTemplates(s *appsv1.StatefulSet) field.ErrorList {
 		}
 		seen.Insert(claim.Name)
 		claim.Namespace = s.Namespace
-		for _, e := range kind.Validate(claim) {
+		for _, e := range persistentVolumeClaimKind.Validate(claim) {
 			e.Field = at.String() + "." + e.Field
 			errs = append(errs, e)
 		}

@@ -39,15 +39,13 @@ func StampStatus(new, old runtime.Object, now time.Time) {
 	}
 }
 
-// StatusWarnings returns Lenient warnings about a status that a client writes.
-func StatusWarnings(obj runtime.Object) []string {
+// forStatus returns Lenient warnings about a status that a client writes.
+func forStatus(obj runtime.Object) []string {
 	var w warnings
 	status := field.NewPath("status")
 	switch o := obj.(type) {
 	case *corev1.Pod:
 		w.podStatus(&o.Status, status)
-	case *batchv1.Job:
-		w.jobStatus(o, status)
 	case *policyv1.PodDisruptionBudget:
 		w.lenient(metav1validation.ValidateConditions(o.Status.Conditions, status.Child("conditions"))...)
 	case *corev1.PersistentVolumeClaim:
@@ -82,23 +80,25 @@ func (w *warnings) podStatus(s *corev1.PodStatus, path *field.Path) {
 	}
 }
 
-func (w *warnings) jobStatus(j *batchv1.Job, path *field.Path) {
-	s := &j.Status
+// validateJobStatusStrictly has the rules of Kubernetes that only give warnings here.
+func validateJobStatusStrictly(j *batchv1.Job) (errs field.ErrorList) {
+	s, path := &j.Status, field.NewPath("status")
 	if s.CompletionTime != nil && !JobIs(j, batchv1.JobComplete) {
-		w.lenient(field.Invalid(path.Child("completionTime"), s.CompletionTime, "cannot set completionTime when there is no Complete=True condition"))
+		errs = append(errs, field.Invalid(path.Child("completionTime"), s.CompletionTime, "cannot set completionTime when there is no Complete=True condition"))
 	}
 	if ready := ptr.Deref(s.Ready, 0); ready > s.Active {
-		w.lenient(field.Invalid(path.Child("ready"), ready, "cannot set more ready pods than active"))
+		errs = append(errs, field.Invalid(path.Child("ready"), ready, "cannot set more ready pods than active"))
 	}
 	completed, badCompleted := ParseIndexes(s.CompletedIndexes, math.MaxInt32)
 	failed, badFailed := ParseIndexes(ptr.Deref(s.FailedIndexes, ""), math.MaxInt32)
 	if badCompleted == nil && badFailed == nil && completed.Common(failed) > 0 {
-		w.lenient(field.Invalid(path.Child("failedIndexes"), s.FailedIndexes, "failedIndexes and completedIndexes overlap"))
+		errs = append(errs, field.Invalid(path.Child("failedIndexes"), s.FailedIndexes, "failedIndexes and completedIndexes overlap"))
 	}
 	if u := s.UncountedTerminatedPods; u != nil {
 		uids, at := slices.Concat(u.Succeeded, u.Failed), path.Child("uncountedTerminatedPods")
 		if slices.Contains(uids, "") || len(repeats(uids, itself)) > 0 {
-			w.lenient(field.Invalid(at, u, "UIDs must be unique and not empty"))
+			errs = append(errs, field.Invalid(at, u, "UIDs must be unique and not empty"))
 		}
 	}
+	return errs
 }

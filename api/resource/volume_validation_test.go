@@ -21,7 +21,9 @@ func TestClaimsOfOnePodAreBounded(t *testing.T) {
 	var volumes []corev1.Volume
 	check := func(want int) {
 		t.Helper()
-		_, ofPod := validateVolumes(volumes, specPath)
+		template := &corev1.PodTemplateSpec{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "db", Image: "db:1"}}, Volumes: volumes}}
+		defaultPodSpec(&template.Spec)
+		ofPod := validatePodTemplate(template, specPath)
 		for _, errs := range []field.ErrorList{ofPod, validateClaimTemplates(set)} {
 			if len(errs) != want || want > 0 && errs[0].Type != field.ErrorTypeTooMany {
 				t.Errorf("with %d: %d errors, want %d: %.200v", len(volumes), len(errs), want, errs)

@@ -23,14 +23,20 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// Lenient turns errors into warnings. It is for rules of Kubernetes that a release did not have,
+// lenientWarnings turns errors into warnings. It is for rules of Kubernetes that a release did not have,
 // where breaking them did no harm: such manifests keep working.
-func Lenient(errs ...*field.Error) []string {
+func lenientWarnings(errs ...*field.Error) []string {
 	var warnings []string
 	for _, e := range errs {
 		warnings = append(warnings, e.Error()+" (Kubernetes rejects this)")
 	}
 	return warnings
+}
+
+// warnedObject is an API object of any kind.
+type warnedObject interface {
+	runtime.Object
+	metav1.Object
 }
 
 // warnings collects those about one object.
@@ -40,7 +46,7 @@ func (w *warnings) add(at any, format string, args ...any) {
 	*w = append(*w, fmt.Sprint(at)+": "+fmt.Sprintf(format, args...))
 }
 
-func (w *warnings) lenient(errs ...*field.Error) { *w = append(*w, Lenient(errs...)...) }
+func (w *warnings) lenient(errs ...*field.Error) { *w = append(*w, lenientWarnings(errs...)...) }
 
 // repeats lists the positions of the items whose key an earlier item has.
 func repeats[T any, K comparable](items []T, key func(T) K) (positions []int) {
@@ -80,10 +86,10 @@ func validateSubdomain(name string, at *field.Path) field.ErrorList {
 }
 
 // kubernetesWarnings returns the warnings that Kubernetes has for a valid object, and Lenient ones.
-func kubernetesWarnings(group string, obj object) []string {
+func kubernetesWarnings(obj warnedObject, group string, custom bool) []string {
 	var w warnings
 	w.name(obj)
-	w.finalizers(group, obj)
+	w.finalizers(obj, group, custom)
 	if template, at := templateOf(obj); template != nil {
 		w.pod(&template.ObjectMeta, &template.Spec, at)
 	}
@@ -136,8 +142,8 @@ func kubernetesWarnings(group string, obj object) []string {
 	return w
 }
 
-// UpdateWarnings returns Lenient warnings about changes of fields that are immutable in Kubernetes.
-func UpdateWarnings(new, old runtime.Object) []string {
+// forUpdate returns Lenient warnings about changes of fields that are immutable in Kubernetes.
+func forUpdate(new, old runtime.Object) []string {
 	var w warnings
 	immutable := func(path string, now, was any) {
 		w.lenient(apivalidation.ValidateImmutableField(now, was, field.NewPath(path))...)
@@ -153,7 +159,7 @@ func UpdateWarnings(new, old runtime.Object) []string {
 	return w
 }
 
-func (w *warnings) name(obj object) {
+func (w *warnings) name(obj metav1.Object) {
 	use := ""
 	switch obj.(type) {
 	case *corev1.Pod:
@@ -172,14 +178,14 @@ var (
 	anyFinalizerGroups = []string{"admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io", "coordination.k8s.io", "node.k8s.io", "policy"}
 )
 
-func (w *warnings) finalizers(group string, obj object) {
+func (w *warnings) finalizers(obj metav1.Object, group string, custom bool) {
 	for i, name := range obj.GetFinalizers() {
 		if strings.Contains(name, "/") || slices.Contains(standardFinalizers, name) || slices.Contains(anyFinalizerGroups, group) {
 			continue
 		}
-		switch obj.(type) {
-		case *corev1.Event:
-		case *Custom:
+		switch _, event := obj.(*corev1.Event); {
+		case event:
+		case custom:
 			w.add("metadata.finalizers", "%q: prefer a domain-qualified finalizer name to avoid accidental conflicts with other finalizer writers", name)
 		default:
 			w.lenient(field.Invalid(metadataPath.Child("finalizers").Index(i), name, "name is neither a standard finalizer name nor is it fully qualified"))

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	networkingv1beta1 "k8s.io/api/networking/v1beta1"
 	metav1validation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -57,8 +58,8 @@ func (w *warnings) endpointSlice(s *discoveryv1.EndpointSlice) {
 }
 
 func (w *warnings) ingress(in *networkingv1.Ingress) {
-	if _, ok := in.Annotations[ingressClassAnnotation]; ok && in.Spec.IngressClassName == nil {
-		*w = append(*w, fmt.Sprintf("annotation %q is deprecated, please use 'spec.ingressClassName' instead", ingressClassAnnotation))
+	if _, ok := in.Annotations[networkingv1beta1.AnnotationIngressClass]; ok && in.Spec.IngressClassName == nil {
+		*w = append(*w, fmt.Sprintf("annotation %q is deprecated, please use 'spec.ingressClassName' instead", networkingv1beta1.AnnotationIngressClass))
 	}
 	backend := func(b *networkingv1.IngressBackend, at *field.Path) {
 		if b != nil && b.Resource != nil && b.Resource.APIGroup != nil {

@@ -15,17 +15,17 @@ import (
 // 1e999999999 fills the memory as soon as it is compared. So bodies are weighed before
 // they are decoded.
 const (
-	// MaxWeight bounds the memory of a decoded object, in bytes: about ten times
+	// maxDecoded bounds the memory of a decoded object, in bytes: about ten times
 	// the largest body, which is more than any object needs that has content.
-	MaxWeight = 32 << 20
+	maxDecoded = 32 << 20
 	// maxDepth bounds how deep values are nested in one another.
 	maxDepth = 100
 	// maxQuantity and maxExponent bound the text of a quantity ("1.5Gi", "3e6").
 	maxQuantity, maxExponent = 128, 99
 )
 
-// ErrTooHeavy is returned for a body that would cost too much to decode.
-var ErrTooHeavy = errors.New("too much to decode")
+// errTooLarge is returned for a body that would cost too much to decode.
+var errTooLarge = errors.New("too much to decode")
 
 // errSyntax ends the weighing of what is no JSON.
 var errSyntax = errors.New("malformed JSON")
@@ -38,26 +38,22 @@ type scale struct {
 	count int // of JSON values
 }
 
-// WeighJSON returns ErrTooHeavy for a JSON value that must not be decoded into
+// checkJSON returns errTooLarge for a JSON value that must not be decoded into
 // obj, a pointer; with a nil obj, into a value without a type; and another error
 // for one with a value that nobody could read back. What is no JSON at all is left
 // to the decoder, which says what is wrong with it.
-func WeighJSON(data []byte, obj any) error {
-	s := untyped
-	if obj != nil {
-		s = footprintOf(obj)
-	}
-	w := scale{data: data, left: MaxWeight}
-	err := w.value(s)
+func checkJSON(data []byte, obj any) error {
+	w := scale{data: data, left: maxDecoded}
+	err := w.value(footprintOf(obj))
 	if err == errSyntax && !json.Valid(data) {
 		return nil
 	}
 	return err
 }
 
-// CountJSON returns how many values a JSON text has, those inside of others included.
-// One that WeighJSON would refuse has more than any limit.
-func CountJSON(data []byte) int {
+// countJSON returns how many values a JSON text has, those inside of others included.
+// One that checkJSON would refuse has more than any limit.
+func countJSON(data []byte) int {
 	w := scale{data: data}
 	if w.value(nil) != nil {
 		return math.MaxInt32
@@ -65,25 +61,25 @@ func CountJSON(data []byte) int {
 	return w.count
 }
 
-// WeighProtobuf returns ErrTooHeavy for a protobuf message that must not be
+// checkProtobuf returns errTooLarge for a protobuf message that must not be
 // decoded into obj, a pointer, and another error for one that is malformed or has
 // a value that could not be written as JSON.
-func WeighProtobuf(data []byte, obj any) error {
-	w := scale{left: MaxWeight}
+func checkProtobuf(data []byte, obj any) error {
+	w := scale{left: maxDecoded}
 	return w.message(footprintOf(obj), data)
 }
 
 // take adds to the weight.
 func (w *scale) take(size int64) error {
 	if w.left -= size; w.left < 0 {
-		return fmt.Errorf("%w: the object would take more than %d MB of memory, limit is %d MB", ErrTooHeavy, MaxWeight>>20, MaxWeight>>20)
+		return fmt.Errorf("%w: the object would take more than %d MB of memory, limit is %d MB", errTooLarge, maxDecoded>>20, maxDecoded>>20)
 	}
 	return nil
 }
 
 func (w *scale) deeper() error {
 	if w.depth++; w.depth > maxDepth {
-		return fmt.Errorf("%w: nesting is too deep, limit is %d levels", ErrTooHeavy, maxDepth)
+		return fmt.Errorf("%w: nesting is too deep, limit is %d levels", errTooLarge, maxDepth)
 	}
 	return nil
 }
@@ -290,4 +286,18 @@ func (w *scale) field(s *footprint, wireType protowire.Type, value []byte) error
 		return w.message(s, value)
 	}
 	return w.take(int64(len(value)))
+}
+
+// ofJSON is the estimate that checkJSON compares with maxDecoded.
+func ofJSON(data []byte, obj any) int64 {
+	w := scale{data: data, left: maxDecoded}
+	_ = w.value(footprintOf(obj)) // a decoder stops where this does
+	return maxDecoded - w.left
+}
+
+// ofProtobuf is the estimate that checkProtobuf compares with maxDecoded.
+func ofProtobuf(data []byte, obj any) int64 {
+	w := scale{left: maxDecoded}
+	_ = w.message(footprintOf(obj), data) // a decoder stops where this does
+	return maxDecoded - w.left
 }

@@ -6,6 +6,12 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+// MaxWeight limits the memory of a decoded object, in bytes.
+const MaxWeight = maxDecoded
+
+// ErrTooHeavy is returned for a body that would cost too much to decode.
+var ErrTooHeavy = errTooLarge
+
 // LargeObject is the size in bytes from which an object or a body is worth an estimate of its own.
 const LargeObject = 8 << 10
 
@@ -25,24 +31,6 @@ func Weight(o *fsm.Object) int64 {
 	return weight
 }
 
-// JSONWeight is the estimate that WeighJSON compares with MaxWeight.
-func JSONWeight(data []byte, obj any) int64 {
-	s := untyped
-	if obj != nil {
-		s = footprintOf(obj)
-	}
-	w := scale{data: data, left: MaxWeight}
-	_ = w.value(s) // a decoder stops where this does
-	return MaxWeight - w.left
-}
-
-// ProtobufWeight is the estimate that WeighProtobuf compares with MaxWeight.
-func ProtobufWeight(data []byte, obj any) int64 {
-	w := scale{left: MaxWeight}
-	_ = w.message(footprintOf(obj), data) // a decoder stops where this does
-	return MaxWeight - w.left
-}
-
 // ShowsStored reports whether Show returns every object as it is.
 func (k *Kind) ShowsStored() bool { return k.Codec == nil && k.view == nil }
 
@@ -50,4 +38,30 @@ func (k *Kind) ShowsStored() bool { return k.Codec == nil && k.view == nil }
 func ItemParts(o *fsm.Object) (stored, revision []byte, err error) {
 	_, stored, err = Open(o.Data)
 	return stored, revisionMessage(o.Modified), err
+}
+
+// WeighJSON returns ErrTooHeavy if decoding data into obj, a pointer or nil for untyped JSON, would
+// cost too much. It returns another error for a value that could not be encoded again. Malformed
+// JSON is left to the decoder, which has the better message.
+func WeighJSON(data []byte, obj any) error { return checkJSON(data, decodeTarget(obj)) }
+
+// WeighProtobuf is WeighJSON for a protobuf message, but also returns an error for a malformed one.
+func WeighProtobuf(data []byte, obj any) error { return checkProtobuf(data, decodeTarget(obj)) }
+
+// JSONWeight is the estimate that WeighJSON compares with MaxWeight.
+func JSONWeight(data []byte, obj any) int64 { return ofJSON(data, decodeTarget(obj)) }
+
+// ProtobufWeight is the estimate that WeighProtobuf compares with MaxWeight.
+func ProtobufWeight(data []byte, obj any) int64 { return ofProtobuf(data, decodeTarget(obj)) }
+
+// CountJSON returns the number of values in a JSON text, nested ones included. For a text that is
+// malformed or too deep it returns more than any limit.
+func CountJSON(data []byte) int { return countJSON(data) }
+
+// decodeTarget returns nil for a custom object, which is decoded as untyped JSON.
+func decodeTarget(obj any) any {
+	if _, ok := obj.(*Custom); ok {
+		return nil
+	}
+	return obj
 }

@@ -43,7 +43,7 @@ var scalarRules = map[reflect.Type]*scalarRule{
 // as soon as somebody compares it.
 func checkQuantity(text []byte) error {
 	if len(text) > maxQuantity {
-		return fmt.Errorf("%w: a quantity of %d characters, limit is %d", ErrTooHeavy, len(text), maxQuantity)
+		return fmt.Errorf("%w: a quantity of %d characters, limit is %d", errTooLarge, len(text), maxQuantity)
 	}
 	i := bytes.IndexAny(text, "eE")
 	if i < 0 {
@@ -55,7 +55,7 @@ func checkQuantity(text []byte) error {
 			return nil // a unit
 		}
 		if exponent = exponent*10 + int(c-'0'); exponent > maxExponent {
-			return fmt.Errorf("%w: the quantity %q, limit of its exponent is %d", ErrTooHeavy, text, maxExponent)
+			return fmt.Errorf("%w: the quantity %q, limit of its exponent is %d", errTooLarge, text, maxExponent)
 		}
 	}
 	return nil

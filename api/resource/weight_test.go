@@ -34,15 +34,14 @@ func TestOrdinaryObjectsAreLightEnough(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := WeighJSON(text, obj); err != nil {
+		if err := checkJSON(text, obj); err != nil {
 			t.Errorf("%T of %d bytes: %v", obj, len(text), err)
 		}
-		m := obj.(marshaler)
-		data := make([]byte, m.Size())
-		if _, err := m.MarshalToSizedBuffer(data); err != nil {
+		data, err := obj.(interface{ Marshal() ([]byte, error) }).Marshal()
+		if err != nil {
 			t.Fatal(err)
 		}
-		if err := WeighProtobuf(data, obj); err != nil {
+		if err := checkProtobuf(data, obj); err != nil {
 			t.Errorf("%T of %d bytes in protobuf: %v", obj, len(data), err)
 		}
 	}
@@ -58,7 +57,7 @@ func FuzzWeighJSON(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for _, obj := range []any{nil, &corev1.Pod{}} {
-			if err := WeighJSON(data, obj); err != nil && !errors.Is(err, ErrTooHeavy) && !errors.Is(err, errTime) {
+			if err := checkJSON(data, obj); err != nil && !errors.Is(err, errTooLarge) && !errors.Is(err, errTime) {
 				t.Errorf("%q: %v", data, err)
 			}
 		}
@@ -73,7 +72,7 @@ func BenchmarkWeigh(b *testing.B) {
 	}
 	b.Run("weigh", func(b *testing.B) {
 		for b.Loop() {
-			if err := WeighJSON(text, pod); err != nil {
+			if err := checkJSON(text, pod); err != nil {
 				b.Fatal(err)
 			}
 		}
