@@ -15,11 +15,15 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 const maxAuditAnnotations, maxAuditExpression = 20, 5 << 10
 
-var paramKindColumn = column("ParamKind", "string", "The kind of the policy's parameters.")
+var paramKindColumn = table.Column("ParamKind", "string", "The kind of the policy's parameters.")
 
 var validatingPolicyKind = define(
 	registrationKind("ValidatingAdmissionPolicy", "validatingadmissionpolicies"),
@@ -28,7 +32,7 @@ var validatingPolicyKind = define(
 	typed[*registration.ValidatingAdmissionPolicy]{
 		spec: func(p *registration.ValidatingAdmissionPolicy) any { return p.Spec },
 		defaults: func(p *registration.ValidatingAdmissionPolicy) {
-			setDefault(&p.Spec.FailurePolicy, ptr.To(registration.Fail))
+			defaults.SetDefault(&p.Spec.FailurePolicy, ptr.To(registration.Fail))
 			defaultMatch(p.Spec.MatchConstraints)
 		},
 		create: func(p *registration.ValidatingAdmissionPolicy) {
@@ -42,9 +46,9 @@ var validatingPolicyKind = define(
 		warnings: func(p *registration.ValidatingAdmissionPolicy) []string {
 			return warnOfConstraints(p.Spec.MatchConstraints)
 		},
-		columns: []metav1.TableColumnDefinition{nameColumn, column("Validations", "integer", "The number of validations."), paramKindColumn, ageColumn},
+		columns: []metav1.TableColumnDefinition{table.NameColumn, table.Column("Validations", "integer", "The number of validations."), paramKindColumn, table.AgeColumn},
 		row: func(p *registration.ValidatingAdmissionPolicy, now time.Time) []any {
-			return []any{p.Name, int64(len(p.Spec.Validations)), paramKindCell(p.Spec.ParamKind), age(p.CreationTimestamp, now)}
+			return []any{p.Name, int64(len(p.Spec.Validations)), paramKindCell(p.Spec.ParamKind), table.Age(p.CreationTimestamp, now)}
 		},
 	},
 )
@@ -56,16 +60,16 @@ var mutatingPolicyKind = define(
 	typed[*registration.MutatingAdmissionPolicy]{
 		spec: func(p *registration.MutatingAdmissionPolicy) any { return p.Spec },
 		defaults: func(p *registration.MutatingAdmissionPolicy) {
-			setDefault(&p.Spec.FailurePolicy, ptr.To(registration.Fail))
+			defaults.SetDefault(&p.Spec.FailurePolicy, ptr.To(registration.Fail))
 			defaultMatch(p.Spec.MatchConstraints)
 		},
 		validate: validateMutatingPolicy,
 		warnings: func(p *registration.MutatingAdmissionPolicy) []string {
 			return warnOfConstraints(p.Spec.MatchConstraints)
 		},
-		columns: []metav1.TableColumnDefinition{nameColumn, column("Mutations", "integer", "The number of mutations."), paramKindColumn, ageColumn},
+		columns: []metav1.TableColumnDefinition{table.NameColumn, table.Column("Mutations", "integer", "The number of mutations."), paramKindColumn, table.AgeColumn},
 		row: func(p *registration.MutatingAdmissionPolicy, now time.Time) []any {
-			return []any{p.Name, int64(len(p.Spec.Mutations)), paramKindCell(p.Spec.ParamKind), age(p.CreationTimestamp, now)}
+			return []any{p.Name, int64(len(p.Spec.Mutations)), paramKindCell(p.Spec.ParamKind), table.Age(p.CreationTimestamp, now)}
 		},
 	},
 )
@@ -88,7 +92,7 @@ func warnOfConstraints(m *registration.MatchResources) (warnings []string) {
 func validateAdmissionPolicy(s registration.ValidatingAdmissionPolicySpec, operations []registration.OperationType) field.ErrorList {
 	at := field.NewPath("spec")
 	errs := slices.Concat(
-		requireChoice(s.FailurePolicy, at.Child("failurePolicy"), "Fail", "Ignore"),
+		validate.RequireChoice(s.FailurePolicy, at.Child("failurePolicy"), "Fail", "Ignore"),
 		validateMatch(s.MatchConstraints, at.Child("matchConstraints"), operations),
 		validateMatchConditions(s.MatchConditions, at.Child("matchConditions")),
 	)
@@ -98,13 +102,13 @@ func validateAdmissionPolicy(s registration.ValidatingAdmissionPolicySpec, opera
 		errs = append(errs, field.Required(at.Child("matchConstraints", "resourceRules"), ""))
 	}
 	if k := s.ParamKind; k != nil {
-		errs = append(errs, requireText(k.APIVersion, at.Child("paramKind", "apiVersion"), isGroupVersion)...)
-		errs = append(errs, requireText(strings.ToLower(k.Kind), at.Child("paramKind", "kind"), validation.IsDNS1035Label)...)
+		errs = append(errs, validate.RequireText(k.APIVersion, at.Child("paramKind", "apiVersion"), isGroupVersion)...)
+		errs = append(errs, validate.RequireText(strings.ToLower(k.Kind), at.Child("paramKind", "kind"), validation.IsDNS1035Label)...)
 	}
 	for i, v := range s.Variables {
 		at := at.Child("variables").Index(i)
-		errs = append(errs, requireText(v.Name, at.Child("name"), content.IsCIdentifier)...)
-		errs = append(errs, requireText(v.Expression, at.Child("expression"))...)
+		errs = append(errs, validate.RequireText(v.Name, at.Child("name"), content.IsCIdentifier)...)
+		errs = append(errs, validate.RequireText(v.Expression, at.Child("expression"))...)
 	}
 	return errs
 }
@@ -128,22 +132,22 @@ func validateValidatingPolicy(p *registration.ValidatingAdmissionPolicy) field.E
 	}
 	for i, v := range p.Spec.Validations {
 		at := at.Child("validations").Index(i)
-		errs = append(errs, requireText(v.Expression, at.Child("expression"))...)
+		errs = append(errs, validate.RequireText(v.Expression, at.Child("expression"))...)
 		if text := strings.TrimSpace(v.Message); v.Message != "" && text == "" || strings.ContainsAny(text, "\r\n") {
 			errs = append(errs, field.Invalid(at.Child("message"), v.Message, "must be one line of text"))
 		}
 		if v.Reason != nil {
-			errs = append(errs, requireChoice(v.Reason, at.Child("reason"), "Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized")...)
+			errs = append(errs, validate.RequireChoice(v.Reason, at.Child("reason"), "Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized")...)
 		}
 	}
 	if n := len(p.Spec.AuditAnnotations); n > maxAuditAnnotations {
 		return append(errs, field.TooMany(at.Child("auditAnnotations"), n, maxAuditAnnotations))
 	}
-	keys := distinct{}
+	keys := validate.Distinct{}
 	for i, a := range p.Spec.AuditAnnotations {
 		at := at.Child("auditAnnotations").Index(i)
-		errs = slices.Concat(errs, keys.add(a.Key, at.Child("key")), validateStrings(a.Key, validation.IsQualifiedName(p.Name+"/"+a.Key), at.Child("key")),
-			requireText(a.ValueExpression, at.Child("valueExpression")))
+		errs = slices.Concat(errs, keys.Add(a.Key, at.Child("key")), validate.ValidateStrings(a.Key, validation.IsQualifiedName(p.Name+"/"+a.Key), at.Child("key")),
+			validate.RequireText(a.ValueExpression, at.Child("valueExpression")))
 		if len(a.ValueExpression) > maxAuditExpression {
 			errs = append(errs, field.TooLong(at.Child("valueExpression"), "", maxAuditExpression))
 		}
@@ -155,20 +159,20 @@ func validateMutatingPolicy(p *registration.MutatingAdmissionPolicy) field.Error
 	s, at := &p.Spec, field.NewPath("spec")
 	errs := validateAdmissionPolicy(registration.ValidatingAdmissionPolicySpec{ParamKind: s.ParamKind, MatchConstraints: s.MatchConstraints,
 		FailurePolicy: s.FailurePolicy, MatchConditions: s.MatchConditions, Variables: s.Variables}, mutatingOperations)
-	errs = append(errs, requireChoice(&s.ReinvocationPolicy, at.Child("reinvocationPolicy"), "IfNeeded", "Never")...)
+	errs = append(errs, validate.RequireChoice(&s.ReinvocationPolicy, at.Child("reinvocationPolicy"), "IfNeeded", "Never")...)
 	if len(s.Mutations) == 0 {
 		errs = append(errs, field.Required(at.Child("mutations"), ""))
 	}
 	for i, m := range s.Mutations {
 		at := at.Child("mutations").Index(i)
-		errs = append(errs, requireChoice(&m.PatchType, at.Child("patchType"), "ApplyConfiguration", "JSONPatch")...)
+		errs = append(errs, validate.RequireChoice(&m.PatchType, at.Child("patchType"), "ApplyConfiguration", "JSONPatch")...)
 		switch {
 		case m.JSONPatch != nil && m.ApplyConfiguration != nil:
 			errs = append(errs, field.Forbidden(at, "jsonPatch and applyConfiguration are mutually exclusive"))
 		case m.PatchType == registration.PatchTypeJSONPatch:
-			errs = append(errs, requireText(ptr.Deref(m.JSONPatch, registration.JSONPatch{}).Expression, at.Child("jsonPatch", "expression"))...)
+			errs = append(errs, validate.RequireText(ptr.Deref(m.JSONPatch, registration.JSONPatch{}).Expression, at.Child("jsonPatch", "expression"))...)
 		case m.PatchType == registration.PatchTypeApplyConfiguration:
-			errs = append(errs, requireText(ptr.Deref(m.ApplyConfiguration, registration.ApplyConfiguration{}).Expression, at.Child("applyConfiguration", "expression"))...)
+			errs = append(errs, validate.RequireText(ptr.Deref(m.ApplyConfiguration, registration.ApplyConfiguration{}).Expression, at.Child("applyConfiguration", "expression"))...)
 		}
 	}
 	return errs

@@ -12,10 +12,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var policyBindingColumns = []metav1.TableColumnDefinition{
-	nameColumn, column("PolicyName", "string", "The policy that is bound."), column("ParamRef", "string", "Its parameters."), ageColumn,
+	table.NameColumn, table.Column("PolicyName", "string", "The policy that is bound."), table.Column("ParamRef", "string", "Its parameters."), table.AgeColumn,
 }
 
 var validatingBindingKind = define(
@@ -32,7 +35,7 @@ var validatingBindingKind = define(
 		},
 		columns: policyBindingColumns,
 		row: func(b *registration.ValidatingAdmissionPolicyBinding, now time.Time) []any {
-			return []any{b.Name, b.Spec.PolicyName, paramRefCell(b.Spec.ParamRef), age(b.CreationTimestamp, now)}
+			return []any{b.Name, b.Spec.PolicyName, paramRefCell(b.Spec.ParamRef), table.Age(b.CreationTimestamp, now)}
 		},
 	},
 )
@@ -51,7 +54,7 @@ var mutatingBindingKind = define(
 		},
 		columns: policyBindingColumns,
 		row: func(b *registration.MutatingAdmissionPolicyBinding, now time.Time) []any {
-			return []any{b.Name, b.Spec.PolicyName, paramRefCell(b.Spec.ParamRef), age(b.CreationTimestamp, now)}
+			return []any{b.Name, b.Spec.PolicyName, paramRefCell(b.Spec.ParamRef), table.Age(b.CreationTimestamp, now)}
 		},
 	},
 )
@@ -68,25 +71,25 @@ func paramRefCell(r *registration.ParamRef) string {
 
 func validatePolicyBinding(policy string, params *registration.ParamRef, match *registration.MatchResources, operations []registration.OperationType) field.ErrorList {
 	at := field.NewPath("spec")
-	errs := append(requireText(policy, at.Child("policyName"), validation.IsDNS1123Subdomain), validateMatch(match, at.Child("matchResources"), operations)...)
+	errs := append(validate.RequireText(policy, at.Child("policyName"), validation.IsDNS1123Subdomain), validateMatch(match, at.Child("matchResources"), operations)...)
 	if params == nil {
 		return errs
 	}
 	if at = at.Child("paramRef"); (params.Name == "") == (params.Selector == nil) {
 		errs = append(errs, field.Required(at, "exactly one of name or selector is required"))
 	}
-	return slices.Concat(errs, validateStrings(params.Name, content.IsPathSegmentName(params.Name), at.Child("name")),
+	return slices.Concat(errs, validate.ValidateStrings(params.Name, content.IsPathSegmentName(params.Name), at.Child("name")),
 		metav1validation.ValidateLabelSelector(params.Selector, metav1validation.LabelSelectorValidationOptions{}, at.Child("selector")),
-		requireChoice(params.ParameterNotFoundAction, at.Child("parameterNotFoundAction"), "Allow", "Deny"))
+		validate.RequireChoice(params.ParameterNotFoundAction, at.Child("parameterNotFoundAction"), "Allow", "Deny"))
 }
 
 func validateValidationActions(actions []registration.ValidationAction) (errs field.ErrorList) {
-	at, seen := field.NewPath("spec", "validationActions"), distinct{}
+	at, seen := field.NewPath("spec", "validationActions"), validate.Distinct{}
 	if len(actions) == 0 {
 		return field.ErrorList{field.Required(at, "at least one of Deny, Warn and Audit")}
 	}
 	for i, action := range actions {
-		errs = append(append(errs, seen.add(string(action), at.Index(i))...), requireChoice(&action, at.Index(i), "Audit", "Deny", "Warn")...)
+		errs = append(append(errs, seen.Add(string(action), at.Index(i))...), validate.RequireChoice(&action, at.Index(i), "Audit", "Deny", "Warn")...)
 	}
 	if seen["Deny"] && seen["Warn"] {
 		errs = append(errs, field.Invalid(at, actions, "Deny and Warn are mutually exclusive"))

@@ -15,6 +15,8 @@ import (
 	"k8s.io/kube-aggregator/pkg/apis/apiregistration/v1/helper"
 	apiservicevalidation "k8s.io/kube-aggregator/pkg/apis/apiregistration/validation"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -41,10 +43,10 @@ var apiServiceKind = define(
 			return apiservicevalidation.ValidateAPIServiceStatus(&status, field.NewPath("status"))
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Service", "string", "The Service that serves this group version."),
-			column("Available", "string", "Whether it responds to discovery requests."),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Service", "string", "The Service that serves this group version."),
+			table.Column("Available", "string", "Whether it responds to discovery requests."),
+			table.AgeColumn,
 		},
 		row: func(s *apiregistrationv1.APIService, now time.Time) []any {
 			service, available := "Local", string(apiregistrationv1.ConditionUnknown)
@@ -56,7 +58,7 @@ var apiServiceKind = define(
 					available += " (" + c.Reason + ")"
 				}
 			}
-			return []any{s.Name, service, available, age(s.CreationTimestamp, now)}
+			return []any{s.Name, service, available, table.Age(s.CreationTimestamp, now)}
 		},
 	},
 )
@@ -73,8 +75,8 @@ func validateAPIService(s *apiregistrationv1.APIService) field.ErrorList {
 	if !isDelegable(s.Spec.Group) {
 		errs = append(errs, field.Invalid(specPath.Child("group"), s.Spec.Group, "a built-in API group cannot be routed to a Service"))
 	}
-	errs = append(errs, validateStrings(ref.Namespace, validation.IsDNS1123Label(ref.Namespace), specPath.Child("service", "namespace"))...)
-	return append(errs, validateStrings(ref.Name, validation.IsDNS1123Label(ref.Name), specPath.Child("service", "name"))...)
+	errs = append(errs, validate.ValidateStrings(ref.Namespace, validation.IsDNS1123Label(ref.Namespace), specPath.Child("service", "namespace"))...)
+	return append(errs, validate.ValidateStrings(ref.Name, validation.IsDNS1123Label(ref.Name), specPath.Child("service", "name"))...)
 }
 
 // isDelegable reports whether a Service may serve an API group. Among the built-in groups, only

@@ -8,6 +8,8 @@ import (
 	metav1validation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var clusterRoleKind = define(
@@ -20,8 +22,8 @@ var clusterRoleKind = define(
 	typed[*rbacv1.ClusterRole]{
 		name:     roleName,
 		validate: validateClusterRole,
-		columns:  []metav1.TableColumnDefinition{nameColumn, createdColumn},
-		row:      func(r *rbacv1.ClusterRole, _ time.Time) []any { return []any{r.Name, createdAt(r)} },
+		columns:  []metav1.TableColumnDefinition{table.NameColumn, table.CreatedColumn},
+		row:      func(r *rbacv1.ClusterRole, _ time.Time) []any { return []any{r.Name, table.CreatedAt(r)} },
 	},
 )
 

@@ -10,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var configMapKind = define(
@@ -24,12 +26,12 @@ var configMapKind = define(
 		validate:       validateConfigMap,
 		validateUpdate: validateConfigMapUpdate,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Data", "string", corev1.ConfigMap{}.SwaggerDoc()["data"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Data", "string", corev1.ConfigMap{}.SwaggerDoc()["data"]),
+			table.AgeColumn,
 		},
 		row: func(cm *corev1.ConfigMap, now time.Time) []any {
-			return []any{cm.Name, int64(len(cm.Data) + len(cm.BinaryData)), age(cm.CreationTimestamp, now)}
+			return []any{cm.Name, int64(len(cm.Data) + len(cm.BinaryData)), table.Age(cm.CreationTimestamp, now)}
 		},
 	},
 )

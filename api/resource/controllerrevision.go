@@ -11,6 +11,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 // controllerRevisionKind holds one template that a DaemonSet or a StatefulSet has had, as
@@ -29,10 +32,10 @@ var controllerRevisionKind = define(
 			return apivalidation.ValidateImmutableField(n.Data, o.Data, field.NewPath("data"))
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Controller", "string", "Controller of the object"),
-			column("Revision", "string", appsv1.ControllerRevision{}.SwaggerDoc()["revision"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Controller", "string", "Controller of the object"),
+			table.Column("Revision", "string", appsv1.ControllerRevision{}.SwaggerDoc()["revision"]),
+			table.AgeColumn,
 		},
 		row: func(r *appsv1.ControllerRevision, now time.Time) []any {
 			controller := "<none>"
@@ -40,7 +43,7 @@ var controllerRevisionKind = define(
 				kind := schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()
 				controller = strings.ToLower(kind.String()) + "/" + ref.Name
 			}
-			return []any{r.Name, controller, r.Revision, age(r.CreationTimestamp, now)}
+			return []any{r.Name, controller, r.Revision, table.Age(r.CreationTimestamp, now)}
 		},
 	},
 )
@@ -48,7 +51,7 @@ var controllerRevisionKind = define(
 // validateControllerRevision demands a JSON object as data. Typed clients send bytes, and
 // bytes that are no JSON would break each list with this revision in it.
 func validateControllerRevision(r *appsv1.ControllerRevision) field.ErrorList {
-	errs := validateNonNegative(r.Revision, field.NewPath("revision"))
+	errs := validate.ValidateNonNegative(r.Revision, field.NewPath("revision"))
 	var data map[string]json.RawMessage
 	switch {
 	case len(r.Data.Raw) == 0:

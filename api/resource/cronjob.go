@@ -8,6 +8,11 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var cronJobKind = define(
@@ -24,27 +29,27 @@ var cronJobKind = define(
 		spec:      func(c *batchv1.CronJob) any { return c.Spec },
 		validate:  validateCronJob,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Schedule", "string", batchv1.CronJobSpec{}.SwaggerDoc()["schedule"]),
-			column("Timezone", "string", batchv1.CronJobSpec{}.SwaggerDoc()["timeZone"]),
-			column("Suspend", "boolean", batchv1.CronJobSpec{}.SwaggerDoc()["suspend"]),
-			column("Active", "integer", batchv1.CronJobStatus{}.SwaggerDoc()["active"]),
-			column("Last Schedule", "string", batchv1.CronJobStatus{}.SwaggerDoc()["lastScheduleTime"]),
-			ageColumn,
-			wide("Containers", "string", "Names of each container in the template."),
-			wide("Images", "string", "Images referenced by each container in the template."),
-			wide("Selector", "string", batchv1.JobSpec{}.SwaggerDoc()["selector"]),
+			table.NameColumn,
+			table.Column("Schedule", "string", batchv1.CronJobSpec{}.SwaggerDoc()["schedule"]),
+			table.Column("Timezone", "string", batchv1.CronJobSpec{}.SwaggerDoc()["timeZone"]),
+			table.Column("Suspend", "boolean", batchv1.CronJobSpec{}.SwaggerDoc()["suspend"]),
+			table.Column("Active", "integer", batchv1.CronJobStatus{}.SwaggerDoc()["active"]),
+			table.Column("Last Schedule", "string", batchv1.CronJobStatus{}.SwaggerDoc()["lastScheduleTime"]),
+			table.AgeColumn,
+			table.Wide("Containers", "string", "Names of each container in the template."),
+			table.Wide("Images", "string", "Images referenced by each container in the template."),
+			table.Wide("Selector", "string", batchv1.JobSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(c *batchv1.CronJob, now time.Time) []any {
-			last := none
+			last := table.None
 			if c.Status.LastScheduleTime != nil {
-				last = age(*c.Status.LastScheduleTime, now)
+				last = table.Age(*c.Status.LastScheduleTime, now)
 			}
 			job := &c.Spec.JobTemplate.Spec
-			containers, images := containerCells(job.Template.Spec.Containers)
+			containers, images := table.ContainerCells(job.Template.Spec.Containers)
 			return []any{
-				c.Name, c.Spec.Schedule, orNone(ptr.Deref(c.Spec.TimeZone, "")), ptr.Deref(c.Spec.Suspend, false), int64(len(c.Status.Active)), last,
-				age(c.CreationTimestamp, now), containers, images, metav1.FormatLabelSelector(job.Selector),
+				c.Name, c.Spec.Schedule, table.OrNone(ptr.Deref(c.Spec.TimeZone, "")), ptr.Deref(c.Spec.Suspend, false), int64(len(c.Status.Active)), last,
+				table.Age(c.CreationTimestamp, now), containers, images, metav1.FormatLabelSelector(job.Selector),
 			}
 		},
 	},
@@ -58,12 +63,12 @@ const (
 
 func defaultCronJob(c *batchv1.CronJob) {
 	s := &c.Spec
-	setDefault(&s.ConcurrencyPolicy, batchv1.AllowConcurrent)
-	setPointer(&s.Suspend, false)
-	setPointer(&s.SuccessfulJobsHistoryLimit, defaultKeptSuccesses)
-	setPointer(&s.FailedJobsHistoryLimit, defaultKeptFailures)
+	defaults.SetDefault(&s.ConcurrencyPolicy, batchv1.AllowConcurrent)
+	defaults.SetPointer(&s.Suspend, false)
+	defaults.SetPointer(&s.SuccessfulJobsHistoryLimit, defaultKeptSuccesses)
+	defaults.SetPointer(&s.FailedJobsHistoryLimit, defaultKeptFailures)
 	defaultFailurePolicy(s.JobTemplate.Spec.PodFailurePolicy)
-	defaultPodSpec(&s.JobTemplate.Spec.Template.Spec)
+	podspec.DefaultPodSpec(&s.JobTemplate.Spec.Template.Spec)
 }
 
 // maxCronJobName leaves room for the time that the names of its Jobs end with.
@@ -83,11 +88,11 @@ func validateCronJob(c *batchv1.CronJob) field.ErrorList {
 	if _, err := zoneOf(s.TimeZone); err != nil {
 		errs = append(errs, field.Invalid(specPath.Child("timeZone"), *s.TimeZone, err.Error()))
 	}
-	errs = append(errs, validateNonNegative(ptr.Deref(s.StartingDeadlineSeconds, 0), specPath.Child("startingDeadlineSeconds"))...)
-	errs = append(errs, validateNonNegative(int64(ptr.Deref(s.SuccessfulJobsHistoryLimit, 0)), specPath.Child("successfulJobsHistoryLimit"))...)
-	errs = append(errs, validateNonNegative(int64(ptr.Deref(s.FailedJobsHistoryLimit, 0)), specPath.Child("failedJobsHistoryLimit"))...)
+	errs = append(errs, validate.ValidateNonNegative(ptr.Deref(s.StartingDeadlineSeconds, 0), specPath.Child("startingDeadlineSeconds"))...)
+	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.SuccessfulJobsHistoryLimit, 0)), specPath.Child("successfulJobsHistoryLimit"))...)
+	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.FailedJobsHistoryLimit, 0)), specPath.Child("failedJobsHistoryLimit"))...)
 	policies := []batchv1.ConcurrencyPolicy{batchv1.AllowConcurrent, batchv1.ForbidConcurrent, batchv1.ReplaceConcurrent}
-	errs = append(errs, validateOneOf(s.ConcurrencyPolicy, policies, specPath.Child("concurrencyPolicy"))...)
+	errs = append(errs, validate.ValidateOneOf(s.ConcurrencyPolicy, policies, specPath.Child("concurrencyPolicy"))...)
 
 	path, job := specPath.Child("jobTemplate", "spec"), &s.JobTemplate.Spec
 	if job.Selector != nil {

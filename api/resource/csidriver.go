@@ -12,6 +12,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
+	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -35,14 +39,14 @@ var CSIDrivers = define(
 				apivalidation.ValidateImmutableField(n.Spec.VolumeLifecycleModes, o.Spec.VolumeLifecycleModes, specPath.Child("volumeLifecycleModes"))...)
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("AttachRequired", "boolean", driverDoc["attachRequired"]),
-			column("PodInfoOnMount", "boolean", driverDoc["podInfoOnMount"]),
-			column("StorageCapacity", "boolean", driverDoc["storageCapacity"]),
-			column("TokenRequests", "string", driverDoc["tokenRequests"]),
-			column("RequiresRepublish", "boolean", driverDoc["requiresRepublish"]),
-			column("Modes", "string", driverDoc["volumeLifecycleModes"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("AttachRequired", "boolean", driverDoc["attachRequired"]),
+			table.Column("PodInfoOnMount", "boolean", driverDoc["podInfoOnMount"]),
+			table.Column("StorageCapacity", "boolean", driverDoc["storageCapacity"]),
+			table.Column("TokenRequests", "string", driverDoc["tokenRequests"]),
+			table.Column("RequiresRepublish", "boolean", driverDoc["requiresRepublish"]),
+			table.Column("Modes", "string", driverDoc["volumeLifecycleModes"]),
+			table.AgeColumn,
 		},
 		row: driverRow,
 	},
@@ -50,12 +54,12 @@ var CSIDrivers = define(
 
 func defaultDriver(d *storagev1.CSIDriver) {
 	s := &d.Spec
-	setDefault(&s.AttachRequired, new(true))
-	setDefault(&s.PodInfoOnMount, new(false))
-	setDefault(&s.StorageCapacity, new(false))
-	setDefault(&s.RequiresRepublish, new(false))
-	setDefault(&s.SELinuxMount, new(false))
-	setDefault(&s.FSGroupPolicy, new(storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy))
+	defaults.SetDefault(&s.AttachRequired, new(true))
+	defaults.SetDefault(&s.PodInfoOnMount, new(false))
+	defaults.SetDefault(&s.StorageCapacity, new(false))
+	defaults.SetDefault(&s.RequiresRepublish, new(false))
+	defaults.SetDefault(&s.SELinuxMount, new(false))
+	defaults.SetDefault(&s.FSGroupPolicy, new(storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy))
 	if len(s.VolumeLifecycleModes) == 0 {
 		s.VolumeLifecycleModes = []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecyclePersistent}
 	}
@@ -63,14 +67,14 @@ func defaultDriver(d *storagev1.CSIDriver) {
 
 func validateDriver(d *storagev1.CSIDriver) field.ErrorList {
 	s, tokens := &d.Spec, specPath.Child("tokenRequests")
-	errs := validateOptional(s.FSGroupPolicy, specPath.Child("fsGroupPolicy"),
+	errs := validate.ValidateOptional(s.FSGroupPolicy, specPath.Child("fsGroupPolicy"),
 		storagev1.FileFSGroupPolicy, storagev1.NoneFSGroupPolicy, storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy)
 	for _, mode := range s.VolumeLifecycleModes {
-		errs = append(errs, validateOptional(&mode, specPath.Child("volumeLifecycleModes"), storagev1.VolumeLifecyclePersistent, storagev1.VolumeLifecycleEphemeral)...)
+		errs = append(errs, validate.ValidateOptional(&mode, specPath.Child("volumeLifecycleModes"), storagev1.VolumeLifecyclePersistent, storagev1.VolumeLifecycleEphemeral)...)
 	}
-	errs = append(errs, validateUnique(s.TokenRequests, func(t storagev1.TokenRequest) string { return t.Audience }, tokens)...)
+	errs = append(errs, validate.ValidateUnique(s.TokenRequests, func(t storagev1.TokenRequest) string { return t.Audience }, tokens)...)
 	for i, t := range s.TokenRequests {
-		errs = append(errs, validateTokenLifetime(t.ExpirationSeconds, tokens.Index(i).Child("expirationSeconds"))...)
+		errs = append(errs, volumespec.ValidateTokenLifetime(t.ExpirationSeconds, tokens.Index(i).Child("expirationSeconds"))...)
 	}
 	if s.ServiceAccountTokenInSecrets != nil && len(s.TokenRequests) == 0 {
 		errs = append(errs, field.Invalid(specPath.Child("serviceAccountTokenInSecrets"), *s.ServiceAccountTokenInSecrets, "may only be set with tokenRequests"))
@@ -92,6 +96,6 @@ func driverRow(d *storagev1.CSIDriver, now time.Time) []any {
 	}
 	return []any{
 		d.Name, ptr.Deref(s.AttachRequired, true), ptr.Deref(s.PodInfoOnMount, false), ptr.Deref(s.StorageCapacity, false),
-		firstOf(audiences, len(audiences)), ptr.Deref(s.RequiresRepublish, false), orNone(strings.Join(modes, ",")), age(d.CreationTimestamp, now),
+		table.FirstOf(audiences, len(audiences)), ptr.Deref(s.RequiresRepublish, false), table.OrNone(strings.Join(modes, ",")), table.Age(d.CreationTimestamp, now),
 	}
 }

@@ -10,6 +10,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
+	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -27,30 +30,30 @@ var CSINodes = define(
 		validate:       validateCSINode,
 		validateUpdate: validateCSINodeUpdate,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Drivers", "integer", "The number of CSI drivers registered on the node"),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Drivers", "integer", "The number of CSI drivers registered on the node"),
+			table.AgeColumn,
 		},
 		row: func(n *storagev1.CSINode, now time.Time) []any {
-			return []any{n.Name, int64(len(n.Spec.Drivers)), age(n.CreationTimestamp, now)}
+			return []any{n.Name, int64(len(n.Spec.Drivers)), table.Age(n.CreationTimestamp, now)}
 		},
 	},
 )
 
 func validateCSINode(n *storagev1.CSINode) field.ErrorList {
 	path := specPath.Child("drivers")
-	errs := validateUnique(n.Spec.Drivers, func(d storagev1.CSINodeDriver) string { return d.Name }, path)
+	errs := validate.ValidateUnique(n.Spec.Drivers, func(d storagev1.CSINodeDriver) string { return d.Name }, path)
 	for i, d := range n.Spec.Drivers {
 		at := path.Index(i)
-		errs = append(errs, validateDriverName(d.Name, at.Child("name"))...)
-		errs = append(errs, requireName(d.NodeID, at.Child("nodeID"))...)
+		errs = append(errs, volumespec.ValidateDriverName(d.Name, at.Child("name"))...)
+		errs = append(errs, validate.RequireName(d.NodeID, at.Child("nodeID"))...)
 		if len(d.NodeID) > maxCSINodeID {
 			errs = append(errs, field.TooLong(at.Child("nodeID"), "", maxCSINodeID))
 		}
 		if a := d.Allocatable; a != nil && a.Count != nil {
-			errs = append(errs, validateNonNegative(int64(*a.Count), at.Child("allocatable", "count"))...)
+			errs = append(errs, validate.ValidateNonNegative(int64(*a.Count), at.Child("allocatable", "count"))...)
 		}
-		errs = append(errs, validateUnique(d.TopologyKeys, itself, at.Child("topologyKeys"))...)
+		errs = append(errs, validate.ValidateUnique(d.TopologyKeys, validate.Itself, at.Child("topologyKeys"))...)
 		for j, key := range d.TopologyKeys {
 			errs = append(errs, metav1validation.ValidateLabelName(key, at.Child("topologyKeys").Index(j))...)
 		}

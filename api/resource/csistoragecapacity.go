@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -26,22 +28,22 @@ var CSIStorageCapacities = define(
 		validate: func(c *storagev1.CSIStorageCapacity) field.ErrorList {
 			errs := metav1validation.ValidateLabelSelector(c.NodeTopology, metav1validation.LabelSelectorValidationOptions{}, field.NewPath("nodeTopology"))
 			if c.Capacity != nil && c.Capacity.Sign() < 0 {
-				errs = append(errs, field.Invalid(field.NewPath("capacity"), c.Capacity.String(), isNegative))
+				errs = append(errs, field.Invalid(field.NewPath("capacity"), c.Capacity.String(), validate.IsNegative))
 			}
-			return append(errs, requireObjectName(c.StorageClassName, field.NewPath("storageClassName"))...)
+			return append(errs, validate.RequireObjectName(c.StorageClassName, field.NewPath("storageClassName"))...)
 		},
 		validateUpdate: func(n, o *storagev1.CSIStorageCapacity) field.ErrorList {
 			return slices.Concat(apivalidation.ValidateImmutableField(n.NodeTopology, o.NodeTopology, field.NewPath("nodeTopology")),
 				apivalidation.ValidateImmutableField(n.StorageClassName, o.StorageClassName, field.NewPath("storageClassName")))
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("StorageClassName", "string", storagev1.CSIStorageCapacity{}.SwaggerDoc()["storageClassName"]),
-			column("Capacity", "string", storagev1.CSIStorageCapacity{}.SwaggerDoc()["capacity"]),
+			table.NameColumn,
+			table.Column("StorageClassName", "string", storagev1.CSIStorageCapacity{}.SwaggerDoc()["storageClassName"]),
+			table.Column("Capacity", "string", storagev1.CSIStorageCapacity{}.SwaggerDoc()["capacity"]),
 		},
 		row: func(c *storagev1.CSIStorageCapacity, _ time.Time) []any {
 			if c.Capacity == nil {
-				return []any{c.Name, c.StorageClassName, unset}
+				return []any{c.Name, c.StorageClassName, table.Unset}
 			}
 			capacity := c.Capacity.DeepCopy() // String caches its result, and the object is shared
 			return []any{c.Name, c.StorageClassName, capacity.String()}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	kjson "sigs.k8s.io/json"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/envelope"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -142,8 +143,8 @@ func (c *Custom) Envelope() ([]byte, error) {
 	raw := make([]byte, 0, len(metadata)+len(content)+16)
 	raw = protowire.AppendBytes(protowire.AppendTag(raw, objectMetadata, protowire.BytesType), metadata)
 	raw = protowire.AppendBytes(protowire.AppendTag(raw, customContent, protowire.BytesType), content)
-	envelope, err := (&runtime.Unknown{TypeMeta: runtime.TypeMeta{APIVersion: c.APIVersion, Kind: c.Kind}, Raw: raw}).Marshal()
-	return slices.Concat(envelopePrefix, envelope), err
+	encoded, err := (&runtime.Unknown{TypeMeta: runtime.TypeMeta{APIVersion: c.APIVersion, Kind: c.Kind}, Raw: raw}).Marshal()
+	return slices.Concat(envelope.EnvelopePrefix, encoded), err
 }
 
 // encode converts to the storage version. An object that was decoded without its CRD stays in
@@ -159,19 +160,19 @@ func (c *Custom) encode() ([]byte, error) {
 func IsCustom(o *fsm.Object) bool {
 	_, raw, err := Open(o.Data)
 	if err == nil {
-		raw, err = bytesField(raw, customContent)
+		raw, err = envelope.BytesField(raw, customContent)
 	}
 	return err == nil && raw != nil
 }
 
 func decodeCustom(o *fsm.Object, gvk schema.GroupVersionKind, raw []byte) (runtime.Object, error) {
-	content, err := bytesField(raw, customContent)
+	content, err := envelope.BytesField(raw, customContent)
 	if err != nil || content == nil {
 		return nil, fmt.Errorf("decode %s: %w: %s", o.Key, ErrUnknownKind, gvk)
 	}
 	c := &Custom{}
 	c.resource, _, _ = strings.Cut(o.Key.Resource, ".")
-	metadata, err := bytesField(raw, objectMetadata)
+	metadata, err := envelope.BytesField(raw, objectMetadata)
 	if err == nil {
 		err = c.ObjectMeta.Unmarshal(metadata)
 	}

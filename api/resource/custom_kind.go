@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -35,8 +36,8 @@ type Codec interface {
 func customKind(base Kind, version *apiextensionsv1.CustomResourceDefinitionVersion) (k *Kind) {
 	t := typed[*Custom]{
 		spec:    func(c *Custom) any { return c.Content },
-		columns: []metav1.TableColumnDefinition{nameColumn, ageColumn},
-		row:     func(c *Custom, now time.Time) []any { return []any{c.Name, age(c.CreationTimestamp, now)} },
+		columns: []metav1.TableColumnDefinition{table.NameColumn, table.AgeColumn},
+		row:     func(c *Custom, now time.Time) []any { return []any{c.Name, table.Age(c.CreationTimestamp, now)} },
 	}
 	if version != nil {
 		t.fields = selectableFields(version.SelectableFields)

@@ -11,6 +11,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var daemonSetKind = define(
@@ -32,25 +37,25 @@ var daemonSetKind = define(
 			return validateDaemonSetStatus(&n.Status, &o.Status)
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Desired", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["desiredNumberScheduled"]),
-			column("Current", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["currentNumberScheduled"]),
-			column("Ready", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["numberReady"]),
-			column("Up-to-date", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["updatedNumberScheduled"]),
-			column("Available", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["numberAvailable"]),
-			column("Node Selector", "string", "The labels that a node must have."),
-			ageColumn,
-			wide("Containers", "string", "Names of each container in the template."),
-			wide("Images", "string", "Images referenced by each container in the template."),
-			wide("Selector", "string", appsv1.DaemonSetSpec{}.SwaggerDoc()["selector"]),
+			table.NameColumn,
+			table.Column("Desired", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["desiredNumberScheduled"]),
+			table.Column("Current", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["currentNumberScheduled"]),
+			table.Column("Ready", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["numberReady"]),
+			table.Column("Up-to-date", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["updatedNumberScheduled"]),
+			table.Column("Available", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["numberAvailable"]),
+			table.Column("Node Selector", "string", "The labels that a node must have."),
+			table.AgeColumn,
+			table.Wide("Containers", "string", "Names of each container in the template."),
+			table.Wide("Images", "string", "Images referenced by each container in the template."),
+			table.Wide("Selector", "string", appsv1.DaemonSetSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(d *appsv1.DaemonSet, now time.Time) []any {
-			containers, images := containerCells(d.Spec.Template.Spec.Containers)
+			containers, images := table.ContainerCells(d.Spec.Template.Spec.Containers)
 			s := &d.Status
 			return []any{
 				d.Name, int64(s.DesiredNumberScheduled), int64(s.CurrentNumberScheduled), int64(s.NumberReady),
 				int64(s.UpdatedNumberScheduled), int64(s.NumberAvailable), labels.FormatLabels(d.Spec.Template.Spec.NodeSelector),
-				age(d.CreationTimestamp, now), containers, images, metav1.FormatLabelSelector(d.Spec.Selector),
+				table.Age(d.CreationTimestamp, now), containers, images, metav1.FormatLabelSelector(d.Spec.Selector),
 			}
 		},
 	},
@@ -58,7 +63,7 @@ var daemonSetKind = define(
 
 func defaultDaemonSet(d *appsv1.DaemonSet) {
 	strategy := &d.Spec.UpdateStrategy
-	setDefault(&strategy.Type, appsv1.RollingUpdateDaemonSetStrategyType)
+	defaults.SetDefault(&strategy.Type, appsv1.RollingUpdateDaemonSetStrategyType)
 	if strategy.Type == appsv1.RollingUpdateDaemonSetStrategyType {
 		if strategy.RollingUpdate == nil {
 			strategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{}
@@ -73,15 +78,15 @@ func defaultDaemonSet(d *appsv1.DaemonSet) {
 	if d.Spec.RevisionHistoryLimit == nil {
 		d.Spec.RevisionHistoryLimit = ptr.To[int32](defaultRevisionHistory)
 	}
-	defaultPodSpec(&d.Spec.Template.Spec)
+	podspec.DefaultPodSpec(&d.Spec.Template.Spec)
 }
 
 func validateDaemonSet(d *appsv1.DaemonSet) field.ErrorList {
 	s := &d.Spec
 	errs := validateSelector(s.Selector, &s.Template, "daemonset")
 	errs = append(errs, validateTemplate(&s.Template, specPath.Child("template"), "DaemonSet")...)
-	errs = append(errs, validateNonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))...)
-	errs = append(errs, validateNonNegative(int64(ptr.Deref(s.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
+	errs = append(errs, validate.ValidateNonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))...)
+	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
 	strategy := specPath.Child("updateStrategy")
 	switch s.UpdateStrategy.Type {
 	case appsv1.OnDeleteDaemonSetStrategyType:
@@ -100,8 +105,8 @@ func validateDaemonSet(d *appsv1.DaemonSet) field.ErrorList {
 // validateDaemonRollout: a rollout either goes without a pod on some nodes for a while, or
 // has two on them.
 func validateDaemonRollout(r *appsv1.RollingUpdateDaemonSet, path *field.Path) field.ErrorList {
-	unavailable, errs := validateShare(r.MaxUnavailable, path.Child("maxUnavailable"))
-	surge, more := validateShare(r.MaxSurge, path.Child("maxSurge"))
+	unavailable, errs := validate.ValidateShare(r.MaxUnavailable, path.Child("maxUnavailable"))
+	surge, more := validate.ValidateShare(r.MaxSurge, path.Child("maxSurge"))
 	errs = append(errs, more...)
 	switch {
 	case unavailable != 0 && surge != 0:
@@ -118,14 +123,14 @@ func validateDaemonSetUpdate(n, o *appsv1.DaemonSet) field.ErrorList {
 
 func validateDaemonSetStatus(n, o *appsv1.DaemonSetStatus) field.ErrorList {
 	status := field.NewPath("status")
-	errs := validateNonNegative(n.ObservedGeneration, status.Child("observedGeneration"))
+	errs := validate.ValidateNonNegative(n.ObservedGeneration, status.Child("observedGeneration"))
 	for _, c := range []statusCount{
 		{"currentNumberScheduled", n.CurrentNumberScheduled}, {"numberMisscheduled", n.NumberMisscheduled},
 		{"desiredNumberScheduled", n.DesiredNumberScheduled}, {"numberReady", n.NumberReady},
 		{"updatedNumberScheduled", n.UpdatedNumberScheduled}, {"numberAvailable", n.NumberAvailable},
 		{"numberUnavailable", n.NumberUnavailable},
 	} {
-		errs = append(errs, validateNonNegative(int64(c.value), status.Child(c.name))...)
+		errs = append(errs, validate.ValidateNonNegative(int64(c.value), status.Child(c.name))...)
 	}
 	return append(errs, validateCollisions(n.CollisionCount, o.CollisionCount)...)
 }

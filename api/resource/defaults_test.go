@@ -6,6 +6,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 )
 
 // TestDefaults compares what defaulting makes of a manifest with all that
@@ -231,23 +233,9 @@ status:
 	}
 }
 
-func TestImagePullPolicyByTag(t *testing.T) {
-	for image, want := range map[string]corev1.PullPolicy{
-		"web": corev1.PullAlways, "web:latest": corev1.PullAlways, "host:5000/web": corev1.PullAlways,
-		"host:5000/team/web:latest": corev1.PullAlways, "web:1": corev1.PullIfNotPresent, "host:5000/web:1": corev1.PullIfNotPresent,
-		"web@sha256:0123": corev1.PullIfNotPresent, "web:latest@sha256:0123": corev1.PullAlways,
-	} {
-		c := corev1.Container{Image: image}
-		defaultContainer(&c)
-		if c.ImagePullPolicy != want {
-			t.Errorf("%s: %s, want %s", image, c.ImagePullPolicy, want)
-		}
-	}
-}
-
 func TestHostNetworkPorts(t *testing.T) {
 	p := parse[corev1.Pod](t, `{spec: {hostNetwork: true, containers: [{name: a, image: x, ports: [{containerPort: 80}]}]}}`)
-	defaultPod(p)
+	podspec.DefaultPod(p)
 	if got := p.Spec.Containers[0].Ports[0].HostPort; got != 80 {
 		t.Errorf("host port %d", got)
 	}

@@ -5,12 +5,17 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
-	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var deploymentKind = define(
@@ -34,20 +39,20 @@ var deploymentKind = define(
 		validateUpdate:       validateDeploymentUpdate,
 		validateStatusUpdate: validateDeploymentStatusUpdate,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Ready", "string", "Number of the pod with ready state"),
-			column("Up-to-date", "string", appsv1.DeploymentStatus{}.SwaggerDoc()["updatedReplicas"]),
-			column("Available", "string", appsv1.DeploymentStatus{}.SwaggerDoc()["availableReplicas"]),
-			ageColumn,
-			wide("Containers", "string", "Names of each container in the template."),
-			wide("Images", "string", "Images referenced by each container in the template."),
-			wide("Selector", "string", appsv1.DeploymentSpec{}.SwaggerDoc()["selector"]),
+			table.NameColumn,
+			table.Column("Ready", "string", "Number of the pod with ready state"),
+			table.Column("Up-to-date", "string", appsv1.DeploymentStatus{}.SwaggerDoc()["updatedReplicas"]),
+			table.Column("Available", "string", appsv1.DeploymentStatus{}.SwaggerDoc()["availableReplicas"]),
+			table.AgeColumn,
+			table.Wide("Containers", "string", "Names of each container in the template."),
+			table.Wide("Images", "string", "Images referenced by each container in the template."),
+			table.Wide("Selector", "string", appsv1.DeploymentSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(d *appsv1.Deployment, now time.Time) []any {
-			containers, images := containerCells(d.Spec.Template.Spec.Containers)
+			containers, images := table.ContainerCells(d.Spec.Template.Spec.Containers)
 			return []any{
 				d.Name, fmt.Sprintf("%d/%d", d.Status.ReadyReplicas, ptr.Deref(d.Spec.Replicas, 0)),
-				int64(d.Status.UpdatedReplicas), int64(d.Status.AvailableReplicas), age(d.CreationTimestamp, now),
+				int64(d.Status.UpdatedReplicas), int64(d.Status.AvailableReplicas), table.Age(d.CreationTimestamp, now),
 				containers, images, metav1.FormatLabelSelector(d.Spec.Selector),
 			}
 		},
@@ -66,7 +71,7 @@ func defaultDeployment(d *appsv1.Deployment) {
 	if spec.Replicas == nil {
 		spec.Replicas = ptr.To[int32](1)
 	}
-	setDefault(&spec.Strategy.Type, appsv1.RollingUpdateDeploymentStrategyType)
+	defaults.SetDefault(&spec.Strategy.Type, appsv1.RollingUpdateDeploymentStrategyType)
 	if spec.Strategy.Type == appsv1.RollingUpdateDeploymentStrategyType {
 		if spec.Strategy.RollingUpdate == nil {
 			spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{}
@@ -85,50 +90,65 @@ func defaultDeployment(d *appsv1.Deployment) {
 	if spec.ProgressDeadlineSeconds == nil {
 		spec.ProgressDeadlineSeconds = ptr.To[int32](defaultProgressDeadline)
 	}
-	defaultPodSpec(&spec.Template.Spec)
+	podspec.DefaultPodSpec(&spec.Template.Spec)
 }
 
-var scaleSubresource = Subresource{
-	Name: "scale", GVK: autoscalingv1.SchemeGroupVersion.WithKind("Scale"), Verbs: []string{"get", "patch", "update"},
-}
-
-// ScaleTable prints what the subresource scale gives, whatever the kind: it has the
-// columns alone, since no Scale is stored.
-var ScaleTable = &Kind{
-	GVK: scaleSubresource.GVK,
-	Columns: []metav1.TableColumnDefinition{
-		nameColumn,
-		column("Desired", "integer", "Desired number of replicas."),
-		column("Available", "integer", "Observed number of replicas."),
-		ageColumn,
-	},
-	Row: func(obj runtime.Object, now time.Time) []any {
-		s := obj.(*autoscalingv1.Scale)
-		return []any{s.Name, int64(s.Spec.Replicas), int64(s.Status.Replicas), age(s.CreationTimestamp, now)}
-	},
-}
-
-// scaleOf builds a Scale from how a type keeps its wanted and present replicas
-// and its selector.
-func scaleOf[T object](get func(T) (want *int32, have int32, selector *metav1.LabelSelector), set func(T, int32)) *Scale {
-	return &Scale{
-		Get: func(obj runtime.Object) (*autoscalingv1.Scale, error) {
-			o := obj.(T)
-			want, have, labelSelector := get(o)
-			selector, err := metav1.LabelSelectorAsSelector(labelSelector)
-			if err != nil {
-				return nil, fmt.Errorf("selector of %s: %w", o.GetName(), err)
-			}
-			return &autoscalingv1.Scale{
-				TypeMeta: metav1.TypeMeta{APIVersion: "autoscaling/v1", Kind: "Scale"},
-				ObjectMeta: metav1.ObjectMeta{
-					Name: o.GetName(), Namespace: o.GetNamespace(), UID: o.GetUID(),
-					ResourceVersion: o.GetResourceVersion(), CreationTimestamp: o.GetCreationTimestamp(),
-				},
-				Spec:   autoscalingv1.ScaleSpec{Replicas: ptr.Deref(want, 0)},
-				Status: autoscalingv1.ScaleStatus{Replicas: have, Selector: selector.String()},
-			}, nil
-		},
-		Set: func(obj runtime.Object, replicas int32) { set(obj.(T), replicas) },
+func validateDeployment(d *appsv1.Deployment) field.ErrorList {
+	s := &d.Spec
+	errs := validate.ValidateNonNegative(int64(ptr.Deref(s.Replicas, 0)), specPath.Child("replicas"))
+	errs = append(errs, validateSelector(s.Selector, &s.Template, "deployment")...)
+	errs = append(errs, validateTemplate(&s.Template, specPath.Child("template"), "Deployment")...)
+	errs = append(errs, validateStrategy(&s.Strategy, specPath.Child("strategy"))...)
+	errs = append(errs, validate.ValidateNonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))...)
+	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
+	if deadline := s.ProgressDeadlineSeconds; deadline != nil {
+		at := specPath.Child("progressDeadlineSeconds")
+		errs = append(errs, validate.ValidateNonNegative(int64(*deadline), at)...)
+		if *deadline <= s.MinReadySeconds {
+			errs = append(errs, field.Invalid(at, *deadline, "must be greater than minReadySeconds"))
+		}
 	}
+	return errs
+}
+
+func validateStrategy(s *appsv1.DeploymentStrategy, path *field.Path) field.ErrorList {
+	errs := validate.ValidateOneOf(s.Type, []appsv1.DeploymentStrategyType{appsv1.RecreateDeploymentStrategyType, appsv1.RollingUpdateDeploymentStrategyType}, path.Child("type"))
+	rolling := path.Child("rollingUpdate")
+	switch {
+	case s.Type == appsv1.RecreateDeploymentStrategyType && s.RollingUpdate != nil:
+		errs = append(errs, field.Forbidden(rolling, "may not be specified when strategy `type` is '"+string(s.Type)+"'"))
+	case s.Type == appsv1.RollingUpdateDeploymentStrategyType && s.RollingUpdate == nil:
+		errs = append(errs, field.Required(rolling, "this should be defaulted and never be nil"))
+	case s.Type == appsv1.RollingUpdateDeploymentStrategyType:
+		unavailable, surge := rolling.Child("maxUnavailable"), rolling.Child("maxSurge")
+		u, more := validate.ValidateIntOrPercent(s.RollingUpdate.MaxUnavailable, unavailable)
+		errs = append(errs, more...)
+		v, more := validate.ValidateIntOrPercent(s.RollingUpdate.MaxSurge, surge)
+		errs = append(errs, more...)
+		if u == 0 && v == 0 {
+			errs = append(errs, field.Invalid(unavailable, s.RollingUpdate.MaxUnavailable, "may not be 0 when `maxSurge` is 0"))
+		}
+		if value := s.RollingUpdate.MaxUnavailable; value != nil && value.Type == intstr.String && u > 100 {
+			errs = append(errs, field.Invalid(unavailable, value, "must not be greater than 100%"))
+		}
+	}
+	return errs
+}
+
+func validateDeploymentUpdate(n, o *appsv1.Deployment) field.ErrorList {
+	return apivalidation.ValidateImmutableField(n.Spec.Selector, o.Spec.Selector, specPath.Child("selector"))
+}
+
+func validateDeploymentStatusUpdate(n, o *appsv1.Deployment) field.ErrorList {
+	s := &n.Status
+	errs := validateCounts(statusCount{"replicas", s.Replicas}, statusCount{"updatedReplicas", s.UpdatedReplicas},
+		statusCount{"readyReplicas", s.ReadyReplicas}, statusCount{"availableReplicas", s.AvailableReplicas})
+	status := field.NewPath("status")
+	errs = append(errs, validate.ValidateNonNegative(int64(s.UnavailableReplicas), status.Child("unavailableReplicas"))...)
+	errs = append(errs, validateCounts(statusCount{"terminatingReplicas", ptr.Deref(s.TerminatingReplicas, 0)})...)
+	errs = append(errs, validate.ValidateNonNegative(s.ObservedGeneration, status.Child("observedGeneration"))...)
+	if s.AvailableReplicas > s.ReadyReplicas {
+		errs = append(errs, field.Invalid(status.Child("availableReplicas"), s.AvailableReplicas, "cannot be greater than readyReplicas"))
+	}
+	return append(errs, validateCollisions(s.CollisionCount, o.Status.CollisionCount)...)
 }

@@ -2,7 +2,6 @@ package resource
 
 import (
 	"net"
-	"net/netip"
 	"strconv"
 	"time"
 
@@ -12,6 +11,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 // Endpoints is what older clients read and write in place of EndpointSlices. The
@@ -28,18 +31,18 @@ var endpointsKind = define(
 		defaults: func(e *corev1.Endpoints) {
 			for i := range e.Subsets {
 				for j := range e.Subsets[i].Ports {
-					setDefault(&e.Subsets[i].Ports[j].Protocol, corev1.ProtocolTCP)
+					defaults.SetDefault(&e.Subsets[i].Ports[j].Protocol, corev1.ProtocolTCP)
 				}
 			}
 		},
 		validate: validateEndpoints,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Endpoints", "string", corev1.Endpoints{}.SwaggerDoc()["subsets"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Endpoints", "string", corev1.Endpoints{}.SwaggerDoc()["subsets"]),
+			table.AgeColumn,
 		},
 		row: func(e *corev1.Endpoints, now time.Time) []any {
-			return []any{e.Name, endpointsCell(e), age(e.CreationTimestamp, now)}
+			return []any{e.Name, endpointsCell(e), table.Age(e.CreationTimestamp, now)}
 		},
 	},
 )
@@ -59,9 +62,9 @@ func endpointsCell(e *corev1.Endpoints) string {
 		}
 	}
 	if len(all) == 0 {
-		return none
+		return table.None
 	}
-	return firstOf(all, shownEndpoints)
+	return table.FirstOf(all, shownEndpoints)
 }
 
 func validateEndpoints(e *corev1.Endpoints) field.ErrorList {
@@ -82,12 +85,12 @@ func validateEndpoints(e *corev1.Endpoints) field.ErrorList {
 			if port.Name == "" && len(subset.Ports) > 1 {
 				errs = append(errs, field.Required(path.Child("name"), ""))
 			} else if port.Name != "" {
-				errs = append(errs, validateStrings(port.Name, validation.IsDNS1123Label(port.Name), path.Child("name"))...)
+				errs = append(errs, validate.ValidateStrings(port.Name, validation.IsDNS1123Label(port.Name), path.Child("name"))...)
 			}
-			errs = append(errs, validatePortNumber(int64(port.Port), path.Child("port"))...)
-			errs = append(errs, validateProtocol(port.Protocol, path.Child("protocol"))...)
+			errs = append(errs, validate.ValidatePortNumber(int64(port.Port), path.Child("port"))...)
+			errs = append(errs, validate.ValidateProtocol(port.Protocol, path.Child("protocol"))...)
 			if port.AppProtocol != nil {
-				errs = append(errs, validateStrings(*port.AppProtocol, validation.IsQualifiedName(*port.AppProtocol), path.Child("appProtocol"))...)
+				errs = append(errs, validate.ValidateStrings(*port.AppProtocol, validation.IsQualifiedName(*port.AppProtocol), path.Child("appProtocol"))...)
 			}
 		}
 	}
@@ -97,36 +100,10 @@ func validateEndpoints(e *corev1.Endpoints) field.ErrorList {
 func validateEndpointsAddress(a *corev1.EndpointAddress, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if a.Hostname != "" {
-		errs = append(errs, validateStrings(a.Hostname, validation.IsDNS1123Label(a.Hostname), path.Child("hostname"))...)
+		errs = append(errs, validate.ValidateStrings(a.Hostname, validation.IsDNS1123Label(a.Hostname), path.Child("hostname"))...)
 	}
 	if a.NodeName != nil {
-		errs = append(errs, validateStrings(*a.NodeName, apivalidation.NameIsDNSSubdomain(*a.NodeName, false), path.Child("nodeName"))...)
+		errs = append(errs, validate.ValidateStrings(*a.NodeName, apivalidation.NameIsDNSSubdomain(*a.NodeName, false), path.Child("nodeName"))...)
 	}
-	return append(errs, validateEndpointIP(a.IP, path.Child("ip"))...)
-}
-
-// validateEndpointIP refuses what is no address, and those that lead to the node
-// itself or to its neighbours: whoever may write endpoints must not get there.
-func validateEndpointIP(text string, path *field.Path) field.ErrorList {
-	if errs := validation.IsValidIPForLegacyField(path, text, false, nil); len(errs) > 0 {
-		return errs
-	}
-	ip, err := netip.ParseAddr(text)
-	if err != nil { // leading zeros, which others read as octal
-		return field.ErrorList{field.Invalid(path, text, "must be a valid IP address without leading zeros")}
-	}
-	what := ""
-	switch {
-	case ip.IsUnspecified():
-		what = "unspecified"
-	case ip.IsLoopback():
-		what = "in the loopback range (127.0.0.0/8, ::1/128)"
-	case ip.IsLinkLocalUnicast():
-		what = "in the link-local range (169.254.0.0/16, fe80::/10)"
-	case ip.IsLinkLocalMulticast():
-		what = "in the link-local multicast range (224.0.0.0/24, ff02::/10)"
-	default:
-		return nil
-	}
-	return field.ErrorList{field.Invalid(path, text, "may not be "+what)}
+	return append(errs, validate.ValidateEndpointIP(a.IP, path.Child("ip"))...)
 }

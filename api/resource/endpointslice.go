@@ -14,6 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 // Limits of an EndpointSlice, as in Kubernetes.
@@ -54,11 +57,11 @@ var endpointSliceKind = define(
 			return apivalidation.ValidateImmutableField(n.AddressType, o.AddressType, field.NewPath("addressType"))
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("AddressType", "string", endpointSliceDoc["addressType"]),
-			column("Ports", "string", endpointSliceDoc["ports"]),
-			column("Endpoints", "string", endpointSliceDoc["endpoints"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("AddressType", "string", endpointSliceDoc["addressType"]),
+			table.Column("Ports", "string", endpointSliceDoc["ports"]),
+			table.Column("Endpoints", "string", endpointSliceDoc["endpoints"]),
+			table.AgeColumn,
 		},
 		row: endpointSliceRow,
 	},
@@ -80,8 +83,8 @@ func endpointSliceRow(s *discoveryv1.EndpointSlice, now time.Time) []any {
 		addresses = append(addresses, e.Addresses...)
 	}
 	return []any{
-		s.Name, string(s.AddressType), firstOf(ports, shownEndpoints), firstOf(addresses, shownEndpoints),
-		age(s.CreationTimestamp, now),
+		s.Name, string(s.AddressType), table.FirstOf(ports, shownEndpoints), table.FirstOf(addresses, shownEndpoints),
+		table.Age(s.CreationTimestamp, now),
 	}
 }
 
@@ -119,7 +122,7 @@ func validateEndpoint(e *discoveryv1.Endpoint, addressType discoveryv1.AddressTy
 			errs = append(errs, validation.IsFullyQualifiedDomainName(at, address)...)
 			continue
 		}
-		if bad := validateEndpointIP(address, at); len(bad) > 0 {
+		if bad := validate.ValidateEndpointIP(address, at); len(bad) > 0 {
 			errs = append(errs, bad...)
 			continue
 		}
@@ -158,9 +161,9 @@ func validateEndpointPorts(ports []discoveryv1.EndpointPort, path *field.Path) f
 			errs = append(errs, field.Duplicate(at.Child("name"), name))
 		}
 		seen.Insert(name)
-		errs = append(errs, validateProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP), at.Child("protocol"))...)
+		errs = append(errs, validate.ValidateProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP), at.Child("protocol"))...)
 		if p.Port != nil {
-			errs = append(errs, validatePortNumber(int64(*p.Port), at.Child("port"))...)
+			errs = append(errs, validate.ValidatePortNumber(int64(*p.Port), at.Child("port"))...)
 		}
 	}
 	return errs

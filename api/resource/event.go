@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var eventDoc = corev1.Event{}.SwaggerDoc()
@@ -45,33 +47,33 @@ var eventKind = define(
 			}
 		},
 		columns: []metav1.TableColumnDefinition{
-			column("Last Seen", "string", eventDoc["lastTimestamp"]),
-			column("Type", "string", eventDoc["type"]),
-			column("Reason", "string", eventDoc["reason"]),
-			column("Object", "string", eventDoc["involvedObject"]),
-			wide("Subobject", "string", corev1.ObjectReference{}.SwaggerDoc()["fieldPath"]),
-			wide("Source", "string", eventDoc["source"]),
-			column("Message", "string", eventDoc["message"]),
-			wide("First Seen", "string", eventDoc["firstTimestamp"]),
-			wide("Count", "string", eventDoc["count"]),
-			{Name: "Name", Type: "string", Format: "name", Description: objectMetaDoc["name"], Priority: 1},
+			table.Column("Last Seen", "string", eventDoc["lastTimestamp"]),
+			table.Column("Type", "string", eventDoc["type"]),
+			table.Column("Reason", "string", eventDoc["reason"]),
+			table.Column("Object", "string", eventDoc["involvedObject"]),
+			table.Wide("Subobject", "string", corev1.ObjectReference{}.SwaggerDoc()["fieldPath"]),
+			table.Wide("Source", "string", eventDoc["source"]),
+			table.Column("Message", "string", eventDoc["message"]),
+			table.Wide("First Seen", "string", eventDoc["firstTimestamp"]),
+			table.Wide("Count", "string", eventDoc["count"]),
+			{Name: "Name", Type: "string", Format: "name", Description: table.NameColumn.Description, Priority: 1},
 		},
 		row: eventRow,
 	},
 )
 
 func eventRow(e *corev1.Event, now time.Time) []any {
-	first := since(e.FirstTimestamp.Time, now)
+	first := table.Since(e.FirstTimestamp.Time, now)
 	if e.FirstTimestamp.IsZero() {
-		first = since(e.EventTime.Time, now)
+		first = table.Since(e.EventTime.Time, now)
 	}
-	last := since(e.LastTimestamp.Time, now)
+	last := table.Since(e.LastTimestamp.Time, now)
 	if e.LastTimestamp.IsZero() {
 		last = first
 	}
 	count := e.Count
 	if e.Series != nil {
-		last = since(e.Series.LastObservedTime.Time, now)
+		last = table.Since(e.Series.LastObservedTime.Time, now)
 		count = e.Series.Count
 	} else if count == 0 {
 		count = 1

@@ -1,7 +1,9 @@
 package resource
 
+import "github.com/shepherd-project/shepherd/api/resource/internal/fieldsupport"
+
 // FieldEffect describes fields of a type that are rejected, ignored with a warning, or no-ops.
-type FieldEffect = limitation
+type FieldEffect = fieldsupport.Limitation
 
 // FieldEffects lists the fields that are not supported, by type. Its slices are read-only.
-func FieldEffects() []FieldEffect { return limitations() }
+func FieldEffects() []FieldEffect { return fieldsupport.Limitations() }

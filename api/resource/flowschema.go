@@ -11,6 +11,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -23,21 +26,21 @@ var flowSchemaKind = define(
 	func() *flowcontrolv1.FlowSchema { return &flowcontrolv1.FlowSchema{} },
 	func() runtime.Object { return &flowcontrolv1.FlowSchemaList{} },
 	typed[*flowcontrolv1.FlowSchema]{
-		defaults:  func(s *flowcontrolv1.FlowSchema) { setDefault(&s.Spec.MatchingPrecedence, 1000) },
+		defaults:  func(s *flowcontrolv1.FlowSchema) { defaults.SetDefault(&s.Spec.MatchingPrecedence, 1000) },
 		create:    func(s *flowcontrolv1.FlowSchema) { s.Status = flowcontrolv1.FlowSchemaStatus{} },
 		setStatus: func(dst, src *flowcontrolv1.FlowSchema) { dst.Status = src.Status },
 		spec:      func(s *flowcontrolv1.FlowSchema) any { return &s.Spec },
 		validate:  validateFlowSchema,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("PriorityLevel", "string", "The priority level of matching requests."),
-			column("MatchingPrecedence", "string", "The matching schema with the lowest number applies."),
-			column("DistinguisherMethod", "string", "How matching requests are divided into queues."),
-			ageColumn,
-			column("MissingPL", "string", "Whether the priority level is missing."),
+			table.NameColumn,
+			table.Column("PriorityLevel", "string", "The priority level of matching requests."),
+			table.Column("MatchingPrecedence", "string", "The matching schema with the lowest number applies."),
+			table.Column("DistinguisherMethod", "string", "How matching requests are divided into queues."),
+			table.AgeColumn,
+			table.Column("MissingPL", "string", "Whether the priority level is missing."),
 		},
 		row: func(s *flowcontrolv1.FlowSchema, now time.Time) []any {
-			method, missing := none, "?"
+			method, missing := table.None, "?"
 			if m := s.Spec.DistinguisherMethod; m != nil {
 				method = string(m.Type)
 			}
@@ -46,7 +49,7 @@ var flowSchemaKind = define(
 					missing = string(c.Status)
 				}
 			}
-			return []any{s.Name, s.Spec.PriorityLevelConfiguration.Name, int64(s.Spec.MatchingPrecedence), method, age(s.CreationTimestamp, now), missing}
+			return []any{s.Name, s.Spec.PriorityLevelConfiguration.Name, int64(s.Spec.MatchingPrecedence), method, table.Age(s.CreationTimestamp, now), missing}
 		},
 	},
 )
@@ -56,10 +59,10 @@ func validateFlowSchema(s *flowcontrolv1.FlowSchema) field.ErrorList {
 	if s.Name == flowcontrolv1.FlowSchemaNameExempt {
 		least = 1
 	}
-	errs := validateBetween(s.Spec.MatchingPrecedence, least, flowcontrolv1.FlowSchemaMaxMatchingPrecedence, specPath.Child("matchingPrecedence"))
+	errs := validate.ValidateBetween(s.Spec.MatchingPrecedence, least, flowcontrolv1.FlowSchemaMaxMatchingPrecedence, specPath.Child("matchingPrecedence"))
 	errs = append(errs, validateFlowName(s.Spec.PriorityLevelConfiguration.Name, validation.IsDNS1123Subdomain, specPath.Child("priorityLevelConfiguration", "name"))...)
 	if m := s.Spec.DistinguisherMethod; m != nil {
-		errs = append(errs, validateOneOf(string(m.Type), []string{"ByNamespace", "ByUser"}, specPath.Child("distinguisherMethod", "type"))...)
+		errs = append(errs, validate.ValidateOneOf(string(m.Type), []string{"ByNamespace", "ByUser"}, specPath.Child("distinguisherMethod", "type"))...)
 	}
 	for i := range s.Spec.Rules {
 		errs = append(errs, validateFlowRule(&s.Spec.Rules[i], specPath.Child("rules").Index(i))...)
@@ -95,14 +98,14 @@ func validateFlowRule(rule *flowcontrolv1.PolicyRulesWithSubjects, at *field.Pat
 }
 
 func validateFlowSubject(s flowcontrolv1.Subject, at *field.Path) field.ErrorList {
-	errs := validateOneOf(string(s.Kind), []string{"Group", "ServiceAccount", "User"}, at.Child("kind"))
+	errs := validate.ValidateOneOf(string(s.Kind), []string{"Group", "ServiceAccount", "User"}, at.Child("kind"))
 	if len(errs) > 0 {
 		return errs
 	}
 	errs = slices.Concat(
-		validateUnionMember(s.Kind, "User", s.User != nil, at.Child("user")),
-		validateUnionMember(s.Kind, "Group", s.Group != nil, at.Child("group")),
-		validateUnionMember(s.Kind, "ServiceAccount", s.ServiceAccount != nil, at.Child("serviceAccount")))
+		validate.ValidateUnionMember(s.Kind, "User", s.User != nil, at.Child("user")),
+		validate.ValidateUnionMember(s.Kind, "Group", s.Group != nil, at.Child("group")),
+		validate.ValidateUnionMember(s.Kind, "ServiceAccount", s.ServiceAccount != nil, at.Child("serviceAccount")))
 	switch {
 	case len(errs) > 0:
 		return errs
@@ -116,17 +119,6 @@ func validateFlowSubject(s flowcontrolv1.Subject, at *field.Path) field.ErrorLis
 	return append(errs, validateFlowName(s.ServiceAccount.Namespace, validation.IsDNS1123Label, at.Child("serviceAccount", "namespace"))...)
 }
 
-// validateUnionMember requires a member of a union to be set if and only if it is the chosen one.
-func validateUnionMember[T ~string](chosen, member T, set bool, at *field.Path) field.ErrorList {
-	switch {
-	case chosen == member && !set:
-		return field.ErrorList{field.Required(at, "must be set for "+string(member))}
-	case chosen != member && set:
-		return field.ErrorList{field.Forbidden(at, "may only be set for "+string(member))}
-	}
-	return nil
-}
-
 // validateFlowName checks a required name. check may be nil.
 func validateFlowName(name string, check func(string) []string, at *field.Path) field.ErrorList {
 	switch {
@@ -135,7 +127,7 @@ func validateFlowName(name string, check func(string) []string, at *field.Path) 
 	case check == nil:
 		return nil
 	}
-	return validateStrings(name, check(name), at)
+	return validate.ValidateStrings(name, check(name), at)
 }
 
 // validateFlowList checks a list that is either ["*"] or some values. check may be nil.
@@ -149,7 +141,7 @@ func validateFlowList(values []string, check func(string) []string, at *field.Pa
 		return nil
 	}
 	for i, value := range values {
-		errs = append(errs, validateStrings(value, check(value), at.Index(i))...)
+		errs = append(errs, validate.ValidateStrings(value, check(value), at.Index(i))...)
 	}
 	return errs
 }

@@ -10,6 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var autoscalerKind = define(
@@ -35,23 +38,23 @@ var autoscalerKind = define(
 )
 
 var autoscalerColumns = []metav1.TableColumnDefinition{
-	nameColumn,
-	column("Reference", "string", autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()["scaleTargetRef"]),
-	column("Targets", "string", autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()["metrics"]),
-	column("MinPods", "string", autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()["minReplicas"]),
-	column("MaxPods", "string", autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()["maxReplicas"]),
-	column("Replicas", "string", autoscalingv2.HorizontalPodAutoscalerStatus{}.SwaggerDoc()["currentReplicas"]),
-	ageColumn,
+	table.NameColumn,
+	table.Column("Reference", "string", autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()["scaleTargetRef"]),
+	table.Column("Targets", "string", autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()["metrics"]),
+	table.Column("MinPods", "string", autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()["minReplicas"]),
+	table.Column("MaxPods", "string", autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()["maxReplicas"]),
+	table.Column("Replicas", "string", autoscalingv2.HorizontalPodAutoscalerStatus{}.SwaggerDoc()["currentReplicas"]),
+	table.AgeColumn,
 }
 
 func autoscalerRow(a *autoscalingv2.HorizontalPodAutoscaler, now time.Time) []any {
-	least := unset
+	least := table.Unset
 	if a.Spec.MinReplicas != nil {
 		least = fmt.Sprint(*a.Spec.MinReplicas)
 	}
 	return []any{
 		a.Name, a.Spec.ScaleTargetRef.Kind + "/" + a.Spec.ScaleTargetRef.Name, autoscalerTargets(a),
-		least, int64(a.Spec.MaxReplicas), int64(a.Status.CurrentReplicas), age(a.CreationTimestamp, now),
+		least, int64(a.Spec.MaxReplicas), int64(a.Status.CurrentReplicas), table.Age(a.CreationTimestamp, now),
 	}
 }
 
@@ -61,7 +64,7 @@ func autoscalerTargets(a *autoscalingv2.HorizontalPodAutoscaler) string {
 	const shown = 2
 	var texts []string
 	for i := range a.Spec.Metrics {
-		source, text := SourceOf(&a.Spec.Metrics[i]), unknown
+		source, text := SourceOf(&a.Spec.Metrics[i]), table.Unknown
 		if i < len(a.Status.CurrentMetrics) {
 			text = metricText(CurrentOf(&a.Status.CurrentMetrics[i]))
 		}
@@ -77,7 +80,7 @@ func autoscalerTargets(a *autoscalingv2.HorizontalPodAutoscaler) string {
 		texts = append(texts, text)
 	}
 	if len(texts) == 0 {
-		return none
+		return table.None
 	}
 	if more := len(texts) - shown; more > 0 {
 		return fmt.Sprintf("%s + %d more...", strings.Join(texts[:shown], ", "), more)
@@ -88,7 +91,7 @@ func autoscalerTargets(a *autoscalingv2.HorizontalPodAutoscaler) string {
 func metricText(v *autoscalingv2.MetricValueStatus) string {
 	switch {
 	case v == nil:
-		return unknown
+		return table.Unknown
 	case v.AverageUtilization != nil:
 		return fmt.Sprintf("%d%%", *v.AverageUtilization)
 	case v.AverageValue != nil:
@@ -96,7 +99,7 @@ func metricText(v *autoscalingv2.MetricValueStatus) string {
 	case v.Value != nil:
 		return v.Value.String()
 	}
-	return unknown
+	return table.Unknown
 }
 
 // MetricSource is what the sources of an autoscaler's metrics have in common.
@@ -164,7 +167,7 @@ func CurrentOf(m *autoscalingv2.MetricStatus) *autoscalingv2.MetricValueStatus {
 const defaultUtilization = 80
 
 func defaultAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
-	setPointer(&a.Spec.MinReplicas, 1)
+	defaults.SetPointer(&a.Spec.MinReplicas, 1)
 	if len(a.Spec.Metrics) == 0 {
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{processorMetric(defaultUtilization)}
 	}
@@ -188,9 +191,9 @@ func ScalingBehavior(b *autoscalingv2.HorizontalPodAutoscalerBehavior) *autoscal
 	if b != nil {
 		full = b.DeepCopy()
 	}
-	setPointer(&full.ScaleUp, autoscalingv2.HPAScalingRules{})
-	setPointer(&full.ScaleUp.StabilizationWindowSeconds, 0)
-	setPointer(&full.ScaleDown, autoscalingv2.HPAScalingRules{})
+	defaults.SetPointer(&full.ScaleUp, autoscalingv2.HPAScalingRules{})
+	defaults.SetPointer(&full.ScaleUp.StabilizationWindowSeconds, 0)
+	defaults.SetPointer(&full.ScaleDown, autoscalingv2.HPAScalingRules{})
 	for _, rules := range []*autoscalingv2.HPAScalingRules{full.ScaleUp, full.ScaleDown} {
 		rules.SelectPolicy = ptr.To(ptr.Deref(rules.SelectPolicy, autoscalingv2.MaxChangePolicySelect))
 	}

@@ -1,7 +1,6 @@
 package resource
 
 import (
-	"fmt"
 	"math"
 	"strings"
 
@@ -11,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 func validateAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 	s := &a.Spec
 	least := ptr.Deref(s.MinReplicas, 1)
-	errs := validateBetween(least, 1, math.MaxInt32, specPath.Child("minReplicas"))
+	errs := validate.ValidateBetween(least, 1, math.MaxInt32, specPath.Child("minReplicas"))
 	switch {
 	case s.MaxReplicas == 0:
 		errs = append(errs, field.Required(specPath.Child("maxReplicas"), "must be set and greater than 0"))
@@ -51,22 +52,12 @@ func validateAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) field.ErrorLis
 
 func validateAutoscalerStatus(a, _ *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 	status := field.NewPath("status")
-	return append(validateNonNegative(int64(a.Status.CurrentReplicas), status.Child("currentReplicas")),
-		validateNonNegative(int64(a.Status.DesiredReplicas), status.Child("desiredReplicas"))...)
-}
-
-func validateBetween(n, least, most int32, at *field.Path) field.ErrorList {
-	switch {
-	case n < least:
-		return field.ErrorList{field.Invalid(at, n, fmt.Sprintf("must be greater than or equal to %d", least))}
-	case n > most:
-		return field.ErrorList{field.Invalid(at, n, fmt.Sprintf("must be less than or equal to %d", most))}
-	}
-	return nil
+	return append(validate.ValidateNonNegative(int64(a.Status.CurrentReplicas), status.Child("currentReplicas")),
+		validate.ValidateNonNegative(int64(a.Status.DesiredReplicas), status.Child("desiredReplicas"))...)
 }
 
 func validateReference(ref *autoscalingv2.CrossVersionObjectReference, at *field.Path) field.ErrorList {
-	errs := append(validateReferencePart(ref.Kind, at.Child("kind")), validateReferencePart(ref.Name, at.Child("name"))...)
+	errs := append(validate.ValidateReferencePart(ref.Kind, at.Child("kind")), validate.ValidateReferencePart(ref.Name, at.Child("name"))...)
 	if _, err := schema.ParseGroupVersion(ref.APIVersion); err != nil {
 		errs = append(errs, field.Invalid(at.Child("apiVersion"), ref.APIVersion, err.Error()))
 	}
@@ -80,7 +71,7 @@ var metricTypes = []autoscalingv2.MetricSourceType{
 
 // validateMetric wants the source that the type names, and no other.
 func validateMetric(m *autoscalingv2.MetricSpec, at *field.Path) field.ErrorList {
-	errs := validateOneOf(m.Type, metricTypes, at.Child("type"))
+	errs := validate.ValidateOneOf(m.Type, metricTypes, at.Child("type"))
 	for _, source := range []struct {
 		of    autoscalingv2.MetricSourceType
 		field string
@@ -105,7 +96,7 @@ func validateMetric(m *autoscalingv2.MetricSpec, at *field.Path) field.ErrorList
 		return validateMeasured(string(m.Resource.Name), &m.Resource.Target, at.Child("resource"))
 	case m.ContainerResource != nil:
 		c, at := m.ContainerResource, at.Child("containerResource")
-		return append(validateMeasured(string(c.Name), &c.Target, at), validateStrings(c.Container, validation.IsDNS1123Label(c.Container), at.Child("container"))...)
+		return append(validateMeasured(string(c.Name), &c.Target, at), validate.ValidateStrings(c.Container, validation.IsDNS1123Label(c.Container), at.Child("container"))...)
 	case m.Pods != nil:
 		return validateNamed(&m.Pods.Metric, &m.Pods.Target, at.Child("pods"))
 	case m.External != nil:
@@ -136,7 +127,7 @@ func validateMeasured(name string, t *autoscalingv2.MetricTarget, at *field.Path
 
 // validateNamed checks a metric that somebody else would have to provide.
 func validateNamed(id *autoscalingv2.MetricIdentifier, t *autoscalingv2.MetricTarget, at *field.Path) field.ErrorList {
-	errs := append(validateReferencePart(id.Name, at.Child("metric", "name")), validateTarget(t, at.Child("target"))...)
+	errs := append(validate.ValidateReferencePart(id.Name, at.Child("metric", "name")), validateTarget(t, at.Child("target"))...)
 	if t.Value == nil && t.AverageValue == nil {
 		errs = append(errs, field.Required(at.Child("target", "averageValue"), "must set either a target value or averageValue"))
 	}
@@ -145,7 +136,7 @@ func validateNamed(id *autoscalingv2.MetricIdentifier, t *autoscalingv2.MetricTa
 
 func validateTarget(t *autoscalingv2.MetricTarget, at *field.Path) field.ErrorList {
 	types := []autoscalingv2.MetricTargetType{autoscalingv2.UtilizationMetricType, autoscalingv2.ValueMetricType, autoscalingv2.AverageValueMetricType}
-	errs := validateOneOf(t.Type, types, at.Child("type"))
+	errs := validate.ValidateOneOf(t.Type, types, at.Child("type"))
 	for _, q := range []struct {
 		name  string
 		value *apiresource.Quantity
@@ -164,13 +155,13 @@ func validateScalingRules(rules *autoscalingv2.HPAScalingRules, at *field.Path) 
 	if rules == nil {
 		return nil
 	}
-	errs := validateBetween(ptr.Deref(rules.StabilizationWindowSeconds, 0), 0, maxScalingWindow, at.Child("stabilizationWindowSeconds"))
+	errs := validate.ValidateBetween(ptr.Deref(rules.StabilizationWindowSeconds, 0), 0, maxScalingWindow, at.Child("stabilizationWindowSeconds"))
 	if rules.SelectPolicy != nil {
 		choices := []autoscalingv2.ScalingPolicySelect{autoscalingv2.DisabledPolicySelect, autoscalingv2.MaxChangePolicySelect, autoscalingv2.MinChangePolicySelect}
-		errs = append(errs, validateOneOf(*rules.SelectPolicy, choices, at.Child("selectPolicy"))...)
+		errs = append(errs, validate.ValidateOneOf(*rules.SelectPolicy, choices, at.Child("selectPolicy"))...)
 	}
 	if t := rules.Tolerance; t != nil && t.Sign() < 0 {
-		errs = append(errs, field.Invalid(at.Child("tolerance"), t.String(), isNegative))
+		errs = append(errs, field.Invalid(at.Child("tolerance"), t.String(), validate.IsNegative))
 	}
 	switch n := len(rules.Policies); {
 	case n == 0:
@@ -181,9 +172,9 @@ func validateScalingRules(rules *autoscalingv2.HPAScalingRules, at *field.Path) 
 	for i, policy := range rules.Policies {
 		at := at.Child("policies").Index(i)
 		types := []autoscalingv2.HPAScalingPolicyType{autoscalingv2.PercentScalingPolicy, autoscalingv2.PodsScalingPolicy}
-		errs = append(errs, validateOneOf(policy.Type, types, at.Child("type"))...)
-		errs = append(errs, validateBetween(policy.Value, 1, math.MaxInt32, at.Child("value"))...)
-		errs = append(errs, validateBetween(policy.PeriodSeconds, 1, maxScalingPeriod, at.Child("periodSeconds"))...)
+		errs = append(errs, validate.ValidateOneOf(policy.Type, types, at.Child("type"))...)
+		errs = append(errs, validate.ValidateBetween(policy.Value, 1, math.MaxInt32, at.Child("value"))...)
+		errs = append(errs, validate.ValidateBetween(policy.PeriodSeconds, 1, maxScalingPeriod, at.Child("periodSeconds"))...)
 	}
 	return errs
 }

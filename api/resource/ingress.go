@@ -16,6 +16,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/servicespec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var ingressDoc = networkingv1.IngressSpec{}.SwaggerDoc()
@@ -35,12 +39,12 @@ var ingressKind = define(
 		validate:             validateIngress,
 		validateStatusUpdate: validateIngressStatus,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Class", "string", ingressDoc["ingressClassName"]),
-			column("Hosts", "string", "Hosts that incoming requests are matched against before the ingress rule"),
-			column("Address", "string", "Address is a list containing ingress points for the load-balancer"),
-			column("Ports", "string", "Ports of TLS configurations that open"),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Class", "string", ingressDoc["ingressClassName"]),
+			table.Column("Hosts", "string", "Hosts that incoming requests are matched against before the ingress rule"),
+			table.Column("Address", "string", "Address is a list containing ingress points for the load-balancer"),
+			table.Column("Ports", "string", "Ports of TLS configurations that open"),
+			table.AgeColumn,
 		},
 		row: ingressRow,
 	},
@@ -64,14 +68,14 @@ func ingressRow(i *networkingv1.Ingress, now time.Time) []any {
 		ports = "80, 443"
 	}
 	class := ptr.Deref(i.Spec.IngressClassName, i.Annotations[networkingv1beta1.AnnotationIngressClass])
-	return []any{i.Name, orNone(class), firstOf(hosts, shownEndpoints), strings.Join(addresses, ","), ports, age(i.CreationTimestamp, now)}
+	return []any{i.Name, table.OrNone(class), table.FirstOf(hosts, shownEndpoints), strings.Join(addresses, ","), ports, table.Age(i.CreationTimestamp, now)}
 }
 
 func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 	var errs field.ErrorList
 	spec := &i.Spec
 	if class := spec.IngressClassName; class != nil {
-		errs = append(errs, validateStrings(*class, apivalidation.NameIsDNSSubdomain(*class, false), specPath.Child("ingressClassName"))...)
+		errs = append(errs, validate.ValidateStrings(*class, apivalidation.NameIsDNSSubdomain(*class, false), specPath.Child("ingressClassName"))...)
 		if old := i.Annotations[networkingv1beta1.AnnotationIngressClass]; old != "" && old != *class {
 			errs = append(errs, field.Invalid(metadataPath.Child("annotations").Key(networkingv1beta1.AnnotationIngressClass), old, "must match `ingressClassName` when both are specified"))
 		}
@@ -88,7 +92,7 @@ func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 			errs = append(errs, validateIngressHost(host, at.Child("hosts").Index(j))...)
 		}
 		if tls.SecretName != "" {
-			errs = append(errs, validateStrings(tls.SecretName, apivalidation.NameIsDNSSubdomain(tls.SecretName, false), at.Child("secretName"))...)
+			errs = append(errs, validate.ValidateStrings(tls.SecretName, apivalidation.NameIsDNSSubdomain(tls.SecretName, false), at.Child("secretName"))...)
 		}
 	}
 	for i, rule := range spec.Rules {
@@ -115,9 +119,9 @@ func validateIngressHost(host string, path *field.Path) field.ErrorList {
 		return field.ErrorList{field.Invalid(path, host, "must be a DNS name, not an IP address")}
 	}
 	if strings.Contains(host, "*") {
-		return validateStrings(host, validation.IsWildcardDNS1123Subdomain(host), path)
+		return validate.ValidateStrings(host, validation.IsWildcardDNS1123Subdomain(host), path)
 	}
-	return validateStrings(host, validation.IsDNS1123Subdomain(host), path)
+	return validate.ValidateStrings(host, validation.IsDNS1123Subdomain(host), path)
 }
 
 func validateIngressPath(p *networkingv1.HTTPIngressPath, at *field.Path) field.ErrorList {
@@ -126,7 +130,7 @@ func validateIngressPath(p *networkingv1.HTTPIngressPath, at *field.Path) field.
 		return append(errs, field.Required(at.Child("pathType"), "pathType must be specified"))
 	}
 	types := []networkingv1.PathType{networkingv1.PathTypeExact, networkingv1.PathTypeImplementationSpecific, networkingv1.PathTypePrefix}
-	errs = append(errs, validateOneOf(*p.PathType, types, at.Child("pathType"))...)
+	errs = append(errs, validate.ValidateOneOf(*p.PathType, types, at.Child("pathType"))...)
 	path := at.Child("path")
 	free := *p.PathType == networkingv1.PathTypeImplementationSpecific
 	if !strings.HasPrefix(p.Path, "/") && (p.Path != "" || !free) {
@@ -153,8 +157,8 @@ func validateIngressBackend(b *networkingv1.IngressBackend, path *field.Path) fi
 	case b.Service != nil && b.Resource != nil:
 		return field.ErrorList{field.Invalid(path, "", "cannot set both resource and service backends")}
 	case b.Resource != nil:
-		errs := validateReferencePart(b.Resource.Kind, path.Child("resource", "kind"))
-		return append(errs, validateReferencePart(b.Resource.Name, path.Child("resource", "name"))...)
+		errs := validate.ValidateReferencePart(b.Resource.Kind, path.Child("resource", "kind"))
+		return append(errs, validate.ValidateReferencePart(b.Resource.Name, path.Child("resource", "name"))...)
 	case b.Service == nil:
 		return field.ErrorList{field.Required(path, "a service or a resource backend is required")}
 	}
@@ -163,15 +167,15 @@ func validateIngressBackend(b *networkingv1.IngressBackend, path *field.Path) fi
 	if b.Service.Name == "" {
 		errs = append(errs, field.Required(name, ""))
 	} else {
-		errs = append(errs, validateStrings(b.Service.Name, apivalidation.NameIsDNSLabel(b.Service.Name, false), name)...)
+		errs = append(errs, validate.ValidateStrings(b.Service.Name, apivalidation.NameIsDNSLabel(b.Service.Name, false), name)...)
 	}
 	switch p := b.Service.Port; {
 	case p.Name != "" && p.Number != 0:
 		errs = append(errs, field.Invalid(port, "", "cannot set both port name & port number"))
 	case p.Name != "":
-		errs = append(errs, validateStrings(p.Name, validation.IsValidPortName(p.Name), port.Child("name"))...)
+		errs = append(errs, validate.ValidateStrings(p.Name, validation.IsValidPortName(p.Name), port.Child("name"))...)
 	case p.Number != 0:
-		errs = append(errs, validatePortNumber(int64(p.Number), port.Child("number"))...)
+		errs = append(errs, validate.ValidatePortNumber(int64(p.Number), port.Child("number"))...)
 	default:
 		errs = append(errs, field.Required(port, "port name or number is required"))
 	}
@@ -183,30 +187,5 @@ func validateIngressStatus(n, _ *networkingv1.Ingress) field.ErrorList {
 	for _, i := range n.Status.LoadBalancer.Ingress {
 		in = append(in, corev1.LoadBalancerIngress{IP: i.IP, Hostname: i.Hostname})
 	}
-	return validateLoadBalancerIngress(in)
-}
-
-// validateLoadBalancerIngress checks the addresses at which something is reached from outside.
-func validateLoadBalancerIngress(in []corev1.LoadBalancerIngress) field.ErrorList {
-	var errs field.ErrorList
-	for i, p := range in {
-		at := field.NewPath("status", "loadBalancer", "ingress").Index(i)
-		if p.IPMode != nil {
-			errs = append(errs, validateOneOf(*p.IPMode, []corev1.LoadBalancerIPMode{corev1.LoadBalancerIPModeProxy, corev1.LoadBalancerIPModeVIP}, at.Child("ipMode"))...)
-			if p.IP == "" {
-				errs = append(errs, field.Forbidden(at.Child("ipMode"), "may not be specified when `ip` is not set"))
-			}
-		}
-		if p.IP != "" {
-			errs = append(errs, validation.IsValidIPForLegacyField(at.Child("ip"), p.IP, false, nil)...)
-		}
-		if p.Hostname == "" {
-			continue
-		}
-		errs = append(errs, validateStrings(p.Hostname, validation.IsDNS1123Subdomain(p.Hostname), at.Child("hostname"))...)
-		if _, err := netip.ParseAddr(p.Hostname); err == nil {
-			errs = append(errs, field.Invalid(at.Child("hostname"), p.Hostname, "must be a DNS name, not an IP address"))
-		}
-	}
-	return errs
+	return servicespec.ValidateLoadBalancerIngress(in)
 }

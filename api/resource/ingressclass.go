@@ -7,13 +7,14 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	networkingv1beta1 "k8s.io/api/networking/v1beta1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -37,13 +38,13 @@ var ingressClassKind = define(
 			return apivalidation.ValidateImmutableField(n.Spec.Controller, o.Spec.Controller, specPath.Child("controller"))
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Controller", "string", networkingv1.IngressClassSpec{}.SwaggerDoc()["controller"]),
-			column("Parameters", "string", networkingv1.IngressClassSpec{}.SwaggerDoc()["parameters"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Controller", "string", networkingv1.IngressClassSpec{}.SwaggerDoc()["controller"]),
+			table.Column("Parameters", "string", networkingv1.IngressClassSpec{}.SwaggerDoc()["parameters"]),
+			table.AgeColumn,
 		},
 		row: func(c *networkingv1.IngressClass, now time.Time) []any {
-			parameters := none
+			parameters := table.None
 			if p := c.Spec.Parameters; p != nil {
 				parameters = p.Kind
 				if group := ptr.Deref(p.APIGroup, ""); group != "" {
@@ -51,7 +52,7 @@ var ingressClassKind = define(
 				}
 				parameters += "/" + p.Name
 			}
-			return []any{c.Name, c.Spec.Controller, parameters, age(c.CreationTimestamp, now)}
+			return []any{c.Name, c.Spec.Controller, parameters, table.Age(c.CreationTimestamp, now)}
 		},
 	},
 )
@@ -70,33 +71,25 @@ func validateIngressClass(c *networkingv1.IngressClass) field.ErrorList {
 		return errs
 	}
 	if p.APIGroup != nil {
-		errs = append(errs, validateStrings(*p.APIGroup, validation.IsDNS1123Subdomain(*p.APIGroup), at.Child("apiGroup"))...)
+		errs = append(errs, validate.ValidateStrings(*p.APIGroup, validation.IsDNS1123Subdomain(*p.APIGroup), at.Child("apiGroup"))...)
 	}
-	errs = append(errs, validateReferencePart(p.Kind, at.Child("kind"))...)
-	errs = append(errs, validateReferencePart(p.Name, at.Child("name"))...)
+	errs = append(errs, validate.ValidateReferencePart(p.Kind, at.Child("kind"))...)
+	errs = append(errs, validate.ValidateReferencePart(p.Name, at.Child("name"))...)
 	scopes := []string{networkingv1.IngressClassParametersReferenceScopeCluster, networkingv1.IngressClassParametersReferenceScopeNamespace}
 	if p.Scope == nil {
 		return append(errs, field.Required(at.Child("scope"), ""))
 	}
-	errs = append(errs, validateOneOf(*p.Scope, scopes, at.Child("scope"))...)
+	errs = append(errs, validate.ValidateOneOf(*p.Scope, scopes, at.Child("scope"))...)
 	namespace := at.Child("namespace")
 	switch inNamespace := *p.Scope == networkingv1.IngressClassParametersReferenceScopeNamespace; {
 	case inNamespace && ptr.Deref(p.Namespace, "") == "":
 		errs = append(errs, field.Required(namespace, "`parameters.scope` is set to 'Namespace'"))
 	case inNamespace:
-		errs = append(errs, validateStrings(*p.Namespace, apivalidation.ValidateNamespaceName(*p.Namespace, false), namespace)...)
+		errs = append(errs, validate.ValidateStrings(*p.Namespace, apivalidation.ValidateNamespaceName(*p.Namespace, false), namespace)...)
 	case p.Namespace != nil:
 		errs = append(errs, field.Forbidden(namespace, "`parameters.scope` is set to 'Cluster'"))
 	}
 	return errs
-}
-
-// validateReferencePart checks a kind or a name of an object that need not be served here.
-func validateReferencePart(text string, at *field.Path) field.ErrorList {
-	if text == "" {
-		return field.ErrorList{field.Required(at, "")}
-	}
-	return validateStrings(text, path.IsValidPathSegmentName(text), at)
 }
 
 // WarnOfIngress tells that nothing serves a new Ingress: the cluster itself does not, and there

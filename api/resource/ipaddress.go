@@ -12,6 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/servicespec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -42,17 +45,17 @@ var ipAddressKind = define(
 			return apivalidation.ValidateImmutableField(n.Spec.ParentRef, o.Spec.ParentRef, specPath.Child("parentRef"))
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("ParentRef", "string", networkingv1.IPAddressSpec{}.SwaggerDoc()["parentRef"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("ParentRef", "string", networkingv1.IPAddressSpec{}.SwaggerDoc()["parentRef"]),
+			table.AgeColumn,
 		},
 		row: func(a *networkingv1.IPAddress, now time.Time) []any {
-			parent := none
+			parent := table.None
 			if p := a.Spec.ParentRef; p != nil {
 				resource := schema.GroupResource{Group: p.Group, Resource: p.Resource}
 				parent = fsm.Key{Resource: strings.ToLower(resource.String()), Namespace: p.Namespace, Name: p.Name}.String()
 			}
-			return []any{a.Name, parent, age(a.CreationTimestamp, now)}
+			return []any{a.Name, parent, table.Age(a.CreationTimestamp, now)}
 		},
 	},
 )
@@ -61,13 +64,13 @@ func validateParent(p *networkingv1.ParentReference, at *field.Path) field.Error
 	if p == nil {
 		return field.ErrorList{field.Required(at, "")}
 	}
-	errs := validateReferencePart(p.Resource, at.Child("resource"))
-	errs = append(errs, validateReferencePart(p.Name, at.Child("name"))...)
+	errs := validate.ValidateReferencePart(p.Resource, at.Child("resource"))
+	errs = append(errs, validate.ValidateReferencePart(p.Name, at.Child("name"))...)
 	if p.Group != "" {
-		errs = append(errs, validateStrings(p.Group, validation.IsDNS1123Subdomain(p.Group), at.Child("group"))...)
+		errs = append(errs, validate.ValidateStrings(p.Group, validation.IsDNS1123Subdomain(p.Group), at.Child("group"))...)
 	}
 	if p.Namespace != "" {
-		errs = append(errs, validateReferencePart(p.Namespace, at.Child("namespace"))...)
+		errs = append(errs, validate.ValidateReferencePart(p.Namespace, at.Child("namespace"))...)
 	}
 	return errs
 }
@@ -76,7 +79,7 @@ func validateParent(p *networkingv1.ParentReference, at *field.Path) field.Error
 func NewServiceAddress(ip string, service networkingv1.ParentReference) *networkingv1.IPAddress {
 	return &networkingv1.IPAddress{
 		ObjectMeta: metav1.ObjectMeta{Name: ip, Labels: map[string]string{
-			networkingv1.LabelIPAddressFamily: string(familyOf(ip)), networkingv1.LabelManagedBy: addressManager,
+			networkingv1.LabelIPAddressFamily: string(servicespec.FamilyOf(ip)), networkingv1.LabelManagedBy: addressManager,
 		}},
 		Spec: networkingv1.IPAddressSpec{ParentRef: &service},
 	}

@@ -14,6 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var jobKind = define(
@@ -39,19 +43,19 @@ var jobKind = define(
 			return fields.Set{"status.successful": strconv.Itoa(int(j.Status.Succeeded))}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Status", "string", "Status of the job."),
-			column("Completions", "string", batchv1.JobStatus{}.SwaggerDoc()["succeeded"]),
-			column("Duration", "string", "Time required to complete the job."),
-			ageColumn,
-			wide("Containers", "string", "Names of each container in the template."),
-			wide("Images", "string", "Images referenced by each container in the template."),
-			wide("Selector", "string", batchv1.JobSpec{}.SwaggerDoc()["selector"]),
+			table.NameColumn,
+			table.Column("Status", "string", "Status of the job."),
+			table.Column("Completions", "string", batchv1.JobStatus{}.SwaggerDoc()["succeeded"]),
+			table.Column("Duration", "string", "Time required to complete the job."),
+			table.AgeColumn,
+			table.Wide("Containers", "string", "Names of each container in the template."),
+			table.Wide("Images", "string", "Images referenced by each container in the template."),
+			table.Wide("Selector", "string", batchv1.JobSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(j *batchv1.Job, now time.Time) []any {
-			containers, images := containerCells(j.Spec.Template.Spec.Containers)
+			containers, images := table.ContainerCells(j.Spec.Template.Spec.Containers)
 			return []any{
-				j.Name, jobState(j), jobCompletions(j), jobDuration(j, now), age(j.CreationTimestamp, now),
+				j.Name, jobState(j), jobCompletions(j), jobDuration(j, now), table.Age(j.CreationTimestamp, now),
 				containers, images, metav1.FormatLabelSelector(j.Spec.Selector),
 			}
 		},
@@ -66,20 +70,20 @@ func defaultJob(j *batchv1.Job) {
 	if s.Completions == nil && s.Parallelism == nil {
 		s.Completions = ptr.To[int32](1)
 	}
-	setPointer(&s.Parallelism, 1)
+	defaults.SetPointer(&s.Parallelism, 1)
 	if s.BackoffLimitPerIndex != nil {
-		setPointer(&s.BackoffLimit, math.MaxInt32)
+		defaults.SetPointer(&s.BackoffLimit, math.MaxInt32)
 	}
-	setPointer(&s.BackoffLimit, defaultBackoffLimit)
-	setPointer(&s.CompletionMode, batchv1.NonIndexedCompletion)
-	setPointer(&s.Suspend, false)
-	setPointer(&s.ManualSelector, false)
+	defaults.SetPointer(&s.BackoffLimit, defaultBackoffLimit)
+	defaults.SetPointer(&s.CompletionMode, batchv1.NonIndexedCompletion)
+	defaults.SetPointer(&s.Suspend, false)
+	defaults.SetPointer(&s.ManualSelector, false)
 	if s.PodFailurePolicy != nil {
-		setPointer(&s.PodReplacementPolicy, batchv1.Failed)
+		defaults.SetPointer(&s.PodReplacementPolicy, batchv1.Failed)
 	}
-	setPointer(&s.PodReplacementPolicy, batchv1.TerminatingOrFailed)
+	defaults.SetPointer(&s.PodReplacementPolicy, batchv1.TerminatingOrFailed)
 	defaultFailurePolicy(s.PodFailurePolicy)
-	defaultPodSpec(&s.Template.Spec)
+	podspec.DefaultPodSpec(&s.Template.Spec)
 }
 
 func defaultFailurePolicy(p *batchv1.PodFailurePolicy) {
@@ -88,14 +92,8 @@ func defaultFailurePolicy(p *batchv1.PodFailurePolicy) {
 	}
 	for i := range p.Rules {
 		for j := range p.Rules[i].OnPodConditions {
-			setDefault(&p.Rules[i].OnPodConditions[j].Status, corev1.ConditionTrue)
+			defaults.SetDefault(&p.Rules[i].OnPodConditions[j].Status, corev1.ConditionTrue)
 		}
-	}
-}
-
-func setPointer[T any](field **T, value T) {
-	if *field == nil {
-		*field = &value
 	}
 }
 

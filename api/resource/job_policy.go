@@ -9,6 +9,9 @@ import (
 	metav1validation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 // Bounds of a Job's policies, as in Kubernetes.
@@ -35,7 +38,7 @@ func validateFailurePolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 		if rule.Action == "" {
 			errs = append(errs, field.Required(at.Child("action"), fmt.Sprintf("valid values: %q", actions)))
 		} else {
-			errs = append(errs, validateOneOf(rule.Action, actions, at.Child("action"))...)
+			errs = append(errs, validate.ValidateOneOf(rule.Action, actions, at.Child("action"))...)
 		}
 		if rule.Action == batchv1.PodFailurePolicyActionFailIndex && s.BackoffLimitPerIndex == nil {
 			errs = append(errs, field.Invalid(at.Child("action"), rule.Action, "requires the backoffLimitPerIndex to be set"))
@@ -56,13 +59,13 @@ func validateFailurePolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 
 func containerNames(s *corev1.PodSpec) []string {
 	var names []string
-	eachContainer(s, func(c *corev1.Container) { names = append(names, c.Name) })
+	podspec.EachContainer(s, func(c *corev1.Container) { names = append(names, c.Name) })
 	return names
 }
 
 func validateExitCodes(r *batchv1.PodFailurePolicyOnExitCodesRequirement, names []string, path *field.Path) field.ErrorList {
 	operators := []batchv1.PodFailurePolicyOnExitCodesOperator{batchv1.PodFailurePolicyOnExitCodesOpIn, batchv1.PodFailurePolicyOnExitCodesOpNotIn}
-	errs := validateOneOf(r.Operator, operators, path.Child("operator"))
+	errs := validate.ValidateOneOf(r.Operator, operators, path.Child("operator"))
 	if r.ContainerName != nil && !slices.Contains(names, *r.ContainerName) {
 		errs = append(errs, field.Invalid(path.Child("containerName"), *r.ContainerName, "must be one of the container or initContainer names in the pod template"))
 	}
@@ -93,7 +96,7 @@ func validatePodConditions(patterns []batchv1.PodFailurePolicyOnPodConditionsPat
 	var errs field.ErrorList
 	for i, p := range patterns {
 		errs = append(errs, metav1validation.ValidateLabelName(string(p.Type), path.Index(i).Child("type"))...)
-		errs = append(errs, validateOneOf(p.Status, []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue, corev1.ConditionUnknown}, path.Index(i).Child("status"))...)
+		errs = append(errs, validate.ValidateOneOf(p.Status, []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue, corev1.ConditionUnknown}, path.Index(i).Child("status"))...)
 	}
 	return errs
 }
@@ -129,7 +132,7 @@ func validateSuccessPolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 			most, of = indexes.Len(), "the number of indexes in the specified succeededIndexes field"
 		}
 		if n := rule.SucceededCount; n != nil {
-			errs = append(errs, validateNonNegative(int64(*n), at.Child("succeededCount"))...)
+			errs = append(errs, validate.ValidateNonNegative(int64(*n), at.Child("succeededCount"))...)
 			if int(*n) > most {
 				errs = append(errs, field.Invalid(at.Child("succeededCount"), *n, fmt.Sprintf("must be less than or equal to %d (%s)", most, of)))
 			}

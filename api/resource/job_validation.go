@@ -3,6 +3,7 @@ package resource
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 // Bounds of Jobs, as in Kubernetes.
@@ -71,11 +75,11 @@ func validateJobSpec(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 		{"backoffLimitPerIndex", s.BackoffLimitPerIndex}, {"maxFailedIndexes", s.MaxFailedIndexes},
 		{"ttlSecondsAfterFinished", s.TTLSecondsAfterFinished},
 	} {
-		errs = append(errs, validateNonNegative(int64(ptr.Deref(n.value, 0)), path.Child(n.name))...)
+		errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(n.value, 0)), path.Child(n.name))...)
 	}
-	errs = append(errs, validateNonNegative(ptr.Deref(s.ActiveDeadlineSeconds, 0), path.Child("activeDeadlineSeconds"))...)
+	errs = append(errs, validate.ValidateNonNegative(ptr.Deref(s.ActiveDeadlineSeconds, 0), path.Child("activeDeadlineSeconds"))...)
 	if s.CompletionMode != nil {
-		errs = append(errs, validateOneOf(*s.CompletionMode, []batchv1.CompletionMode{batchv1.NonIndexedCompletion, batchv1.IndexedCompletion}, path.Child("completionMode"))...)
+		errs = append(errs, validate.ValidateOneOf(*s.CompletionMode, []batchv1.CompletionMode{batchv1.NonIndexedCompletion, batchv1.IndexedCompletion}, path.Child("completionMode"))...)
 	}
 	errs = append(errs, validateIndexedSpec(s, path)...)
 	errs = append(errs, validateJobTemplate(s, path.Child("template"))...)
@@ -90,7 +94,7 @@ func validateJobSpec(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 		if s.PodFailurePolicy != nil {
 			known = known[:1]
 		}
-		errs = append(errs, validateOneOf(*s.PodReplacementPolicy, known, path.Child("podReplacementPolicy"))...)
+		errs = append(errs, validate.ValidateOneOf(*s.PodReplacementPolicy, known, path.Child("podReplacementPolicy"))...)
 	}
 	return append(errs, validateManagedBy(s.ManagedBy, path.Child("managedBy"))...)
 }
@@ -135,7 +139,7 @@ func validateIndexedSpec(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 }
 
 func validateJobTemplate(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
-	errs := append(validatePodTemplate(&s.Template, path), noFence(&s.Template.ObjectMeta, path.Child("metadata"))...)
+	errs := append(podspec.ValidatePodTemplate(&s.Template, path), podspec.NoFence(&s.Template.ObjectMeta, path.Child("metadata"))...)
 	at, policy := path.Child("spec", "restartPolicy"), s.Template.Spec.RestartPolicy
 	switch {
 	case policy == corev1.RestartPolicyAlways || policy == "":
@@ -205,7 +209,7 @@ func validateJobStatusUpdate(n, _ *batchv1.Job) field.ErrorList {
 	for _, count := range []statusCount{
 		{"active", s.Active}, {"succeeded", s.Succeeded}, {"failed", s.Failed}, {"ready", ptr.Deref(s.Ready, 0)}, {"terminating", ptr.Deref(s.Terminating, 0)},
 	} {
-		errs = append(errs, validateNonNegative(int64(count.value), status.Child(count.name))...)
+		errs = append(errs, validate.ValidateNonNegative(int64(count.value), status.Child(count.name))...)
 	}
 	if JobIs(n, batchv1.JobComplete) && JobIs(n, batchv1.JobFailed) {
 		errs = append(errs, field.Invalid(status.Child("conditions"), field.OmitValueType{}, "cannot set Complete=True and Failed=true conditions"))
@@ -220,5 +224,28 @@ func validateJobStatusUpdate(n, _ *batchv1.Job) field.ErrorList {
 	}
 	parse("completedIndexes", s.CompletedIndexes)
 	parse("failedIndexes", ptr.Deref(s.FailedIndexes, ""))
+	return errs
+}
+
+// validateJobStatusStrictly has the rules of Kubernetes that only give warnings here.
+func validateJobStatusStrictly(j *batchv1.Job) (errs field.ErrorList) {
+	s, path := &j.Status, field.NewPath("status")
+	if s.CompletionTime != nil && !JobIs(j, batchv1.JobComplete) {
+		errs = append(errs, field.Invalid(path.Child("completionTime"), s.CompletionTime, "cannot set completionTime when there is no Complete=True condition"))
+	}
+	if ready := ptr.Deref(s.Ready, 0); ready > s.Active {
+		errs = append(errs, field.Invalid(path.Child("ready"), ready, "cannot set more ready pods than active"))
+	}
+	completed, badCompleted := ParseIndexes(s.CompletedIndexes, math.MaxInt32)
+	failed, badFailed := ParseIndexes(ptr.Deref(s.FailedIndexes, ""), math.MaxInt32)
+	if badCompleted == nil && badFailed == nil && completed.Common(failed) > 0 {
+		errs = append(errs, field.Invalid(path.Child("failedIndexes"), s.FailedIndexes, "failedIndexes and completedIndexes overlap"))
+	}
+	if u := s.UncountedTerminatedPods; u != nil {
+		uids, at := slices.Concat(u.Succeeded, u.Failed), path.Child("uncountedTerminatedPods")
+		if slices.Contains(uids, "") || len(validate.Repeats(uids, validate.Itself)) > 0 {
+			errs = append(errs, field.Invalid(at, u, "UIDs must be unique and not empty"))
+		}
+	}
 	return errs
 }

@@ -8,6 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var leaseKind = define(
@@ -21,16 +23,16 @@ var leaseKind = define(
 		name:     apivalidation.NameIsDNSSubdomain,
 		validate: validateLease,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Holder", "string", coordinationv1.LeaseSpec{}.SwaggerDoc()["holderIdentity"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Holder", "string", coordinationv1.LeaseSpec{}.SwaggerDoc()["holderIdentity"]),
+			table.AgeColumn,
 		},
 		row: func(l *coordinationv1.Lease, now time.Time) []any {
 			holder := ""
 			if l.Spec.HolderIdentity != nil {
 				holder = *l.Spec.HolderIdentity
 			}
-			return []any{l.Name, holder, age(l.CreationTimestamp, now)}
+			return []any{l.Name, holder, table.Age(l.CreationTimestamp, now)}
 		},
 	},
 )

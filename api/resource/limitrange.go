@@ -11,6 +11,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var limitRangeKind = define(
@@ -23,9 +27,9 @@ var limitRangeKind = define(
 	typed[*corev1.LimitRange]{
 		defaults: defaultLimitRange,
 		validate: validateLimitRange,
-		columns:  []metav1.TableColumnDefinition{nameColumn, column("Created At", "date", metav1.ObjectMeta{}.SwaggerDoc()["creationTimestamp"])},
+		columns:  []metav1.TableColumnDefinition{table.NameColumn, table.CreatedColumn},
 		row: func(l *corev1.LimitRange, _ time.Time) []any {
-			return []any{l.Name, l.CreationTimestamp.UTC().Format(time.RFC3339)}
+			return []any{l.Name, table.CreatedAt(l)}
 		},
 	},
 )
@@ -36,27 +40,14 @@ func defaultLimitRange(l *corev1.LimitRange) {
 	for i := range l.Spec.Limits {
 		item := &l.Spec.Limits[i]
 		for _, list := range []corev1.ResourceList{item.Min, item.Max, item.Default, item.DefaultRequest, item.MaxLimitRequestRatio} {
-			defaultResourceList(list)
+			resourcelist.DefaultResourceList(list)
 		}
 		if item.Type != corev1.LimitTypeContainer {
 			continue
 		}
-		fill(&item.Default, item.Max)
-		fill(&item.DefaultRequest, item.Default)
-		fill(&item.DefaultRequest, item.Min)
-	}
-}
-
-// fill adds to a list the resources that it lacks.
-func fill(list *corev1.ResourceList, from corev1.ResourceList) {
-	for name, quantity := range from {
-		if _, ok := (*list)[name]; ok {
-			continue
-		}
-		if *list == nil {
-			*list = corev1.ResourceList{}
-		}
-		(*list)[name] = quantity.DeepCopy()
+		resourcelist.Fill(&item.Default, item.Max)
+		resourcelist.Fill(&item.DefaultRequest, item.Default)
+		resourcelist.Fill(&item.DefaultRequest, item.Min)
 	}
 }
 
@@ -65,7 +56,7 @@ func validateLimitRange(l *corev1.LimitRange) field.ErrorList {
 	seen := map[corev1.LimitType]bool{}
 	for i := range l.Spec.Limits {
 		item, at := &l.Spec.Limits[i], specPath.Child("limits").Index(i)
-		errs = append(errs, validateOneOf(item.Type, []corev1.LimitType{corev1.LimitTypeContainer, corev1.LimitTypePod, corev1.LimitTypePersistentVolumeClaim}, at.Child("type"))...)
+		errs = append(errs, validate.ValidateOneOf(item.Type, []corev1.LimitType{corev1.LimitTypeContainer, corev1.LimitTypePod, corev1.LimitTypePersistentVolumeClaim}, at.Child("type"))...)
 		if seen[item.Type] {
 			errs = append(errs, field.Duplicate(at.Child("type"), item.Type))
 		}
@@ -110,8 +101,8 @@ func validateLimits(item *corev1.LimitRangeItem, at *field.Path) field.ErrorList
 	for i, upper := range rising {
 		for _, name := range slices.Sorted(maps.Keys(upper.list)) {
 			quantity, path := upper.list[name], at.Child(upper.name).Key(string(name))
-			errs = append(errs, validateStrings(string(name), validation.IsQualifiedName(string(name)), path)...)
-			errs = append(errs, validateQuantity(name, quantity, path)...)
+			errs = append(errs, validate.ValidateStrings(string(name), validation.IsQualifiedName(string(name)), path)...)
+			errs = append(errs, resourcelist.ValidateQuantity(name, quantity, path)...)
 			for _, lower := range rising[:i] {
 				if least, ok := lower.list[name]; ok && least.Cmp(quantity) > 0 {
 					errs = append(errs, field.Invalid(at.Child(lower.name).Key(string(name)), least.String(),

@@ -3,11 +3,17 @@ package resource
 import (
 	"encoding/binary"
 	"encoding/hex"
+	"slices"
 	"time"
 
+	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 )
 
 // Source is where randomness is drawn from: a *rand.Rand that tests can seed,
@@ -82,4 +88,41 @@ func SetDeleted(obj metav1.Object, now time.Time, grace int64) bool {
 	obj.SetDeletionTimestamp(&at)
 	obj.SetDeletionGracePeriodSeconds(&grace)
 	return true
+}
+
+// StampStatus fills in the times that the server sets when a client writes a status.
+func StampStatus(new, old runtime.Object, now time.Time) {
+	stamp := metav1.NewTime(now.UTC().Truncate(time.Second))
+	switch n := new.(type) {
+	case *corev1.PersistentVolume:
+		was, at := &old.(*corev1.PersistentVolume).Status, &n.Status.LastPhaseTransitionTime
+		if n.Status.Phase != was.Phase && (*at == nil || (*at).Equal(was.LastPhaseTransitionTime)) {
+			*at = ptr.To(stamp)
+		}
+		defaults.SetDefault(at, was.LastPhaseTransitionTime.DeepCopy())
+	case *certificatesv1.CertificateSigningRequest:
+		for i := range n.Status.Conditions {
+			c := &n.Status.Conditions[i]
+			if was := requestCondition(old.(*certificatesv1.CertificateSigningRequest), c.Type); was != nil && was.Status == c.Status {
+				defaults.SetDefault(&c.LastTransitionTime, was.LastTransitionTime)
+			}
+			defaults.SetDefault(&c.LastUpdateTime, stamp)
+			defaults.SetDefault(&c.LastTransitionTime, stamp)
+		}
+	}
+}
+
+func addFinalizer(obj metav1.Object, name string) {
+	if !slices.Contains(obj.GetFinalizers(), name) {
+		obj.SetFinalizers(append(obj.GetFinalizers(), name))
+	}
+}
+
+func setLabel(obj metav1.Object, key, value string) {
+	labels := obj.GetLabels()
+	if labels == nil {
+		labels = map[string]string{}
+	}
+	labels[key] = value
+	obj.SetLabels(labels)
 }

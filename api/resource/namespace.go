@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var namespaceKind = define(
@@ -49,12 +51,12 @@ var namespaceKind = define(
 			return fields.Set{"status.phase": string(n.Status.Phase)}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Status", "string", "The status of the namespace"),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Status", "string", "The status of the namespace"),
+			table.AgeColumn,
 		},
 		row: func(n *corev1.Namespace, now time.Time) []any {
-			return []any{n.Name, string(n.Status.Phase), age(n.CreationTimestamp, now)}
+			return []any{n.Name, string(n.Status.Phase), table.Age(n.CreationTimestamp, now)}
 		},
 		deleting: func(n *corev1.Namespace) bool { return n.Status.Phase == corev1.NamespaceTerminating },
 	},
@@ -74,13 +76,4 @@ func validateNamespace(n *corev1.Namespace) field.ErrorList {
 	}
 	_, bad := podSecurityOf(n.Labels)
 	return append(errs, bad...)
-}
-
-func setLabel(obj metav1.Object, key, value string) {
-	labels := obj.GetLabels()
-	if labels == nil {
-		labels = map[string]string{}
-	}
-	labels[key] = value
-	obj.SetLabels(labels)
 }

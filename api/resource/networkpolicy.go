@@ -14,6 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var networkPolicyKind = define(
@@ -29,12 +32,12 @@ var networkPolicyKind = define(
 		spec:     func(p *networkingv1.NetworkPolicy) any { return p.Spec },
 		validate: validateNetworkPolicy,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Pod-Selector", "string", networkingv1.NetworkPolicySpec{}.SwaggerDoc()["podSelector"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Pod-Selector", "string", networkingv1.NetworkPolicySpec{}.SwaggerDoc()["podSelector"]),
+			table.AgeColumn,
 		},
 		row: func(p *networkingv1.NetworkPolicy, now time.Time) []any {
-			return []any{p.Name, metav1.FormatLabelSelector(&p.Spec.PodSelector), age(p.CreationTimestamp, now)}
+			return []any{p.Name, metav1.FormatLabelSelector(&p.Spec.PodSelector), table.Age(p.CreationTimestamp, now)}
 		},
 	},
 )
@@ -82,7 +85,7 @@ func validateNetworkPolicy(p *networkingv1.NetworkPolicy) field.ErrorList {
 		return append(errs, field.Invalid(types, spec.PolicyTypes, "may not specify more than two policyTypes"))
 	}
 	for i, t := range spec.PolicyTypes {
-		errs = append(errs, validateOneOf(t, []networkingv1.PolicyType{networkingv1.PolicyTypeEgress, networkingv1.PolicyTypeIngress}, types.Index(i))...)
+		errs = append(errs, validate.ValidateOneOf(t, []networkingv1.PolicyType{networkingv1.PolicyTypeEgress, networkingv1.PolicyTypeIngress}, types.Index(i))...)
 	}
 	return errs
 }
@@ -125,9 +128,9 @@ func validatePolicyRule(ports []networkingv1.NetworkPolicyPort, peers []networki
 }
 
 func validatePolicyPort(p *networkingv1.NetworkPolicyPort, path *field.Path) field.ErrorList {
-	errs := validateProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP), path.Child("protocol"))
+	errs := validate.ValidateProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP), path.Child("protocol"))
 	if p.Port != nil {
-		errs = append(errs, validatePortNumOrName(*p.Port, path.Child("port"))...)
+		errs = append(errs, validate.ValidatePortNumOrName(*p.Port, path.Child("port"))...)
 	}
 	if p.EndPort == nil {
 		return errs
@@ -141,7 +144,7 @@ func validatePolicyPort(p *networkingv1.NetworkPolicyPort, path *field.Path) fie
 	case *p.EndPort < p.Port.IntVal:
 		return append(errs, field.Invalid(end, *p.EndPort, "must be greater than or equal to `port`"))
 	}
-	return append(errs, validatePortNumber(int64(*p.EndPort), end)...)
+	return append(errs, validate.ValidatePortNumber(int64(*p.EndPort), end)...)
 }
 
 func validatePolicyPeer(p *networkingv1.NetworkPolicyPeer, path *field.Path) field.ErrorList {

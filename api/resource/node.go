@@ -9,10 +9,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	metav1validation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -37,17 +44,17 @@ var nodeKind = define(
 			return fields.Set{"spec.unschedulable": fmt.Sprint(n.Spec.Unschedulable)}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Status", "string", "The status of the node"),
-			column("Roles", "string", "The roles of the node"),
-			ageColumn,
-			column("Version", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["kubeletVersion"]),
-			wide("Internal-IP", "string", corev1.NodeStatus{}.SwaggerDoc()["addresses"]),
-			wide("External-IP", "string", corev1.NodeStatus{}.SwaggerDoc()["addresses"]),
-			wide("OS-Image", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["osImage"]),
-			wide("Kernel-Version", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["kernelVersion"]),
-			wide("Container-Runtime", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["containerRuntimeVersion"]),
-			wide("Pods-Reached", "string", "How other nodes reach the pods of the node"),
+			table.NameColumn,
+			table.Column("Status", "string", "The status of the node"),
+			table.Column("Roles", "string", "The roles of the node"),
+			table.AgeColumn,
+			table.Column("Version", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["kubeletVersion"]),
+			table.Wide("Internal-IP", "string", corev1.NodeStatus{}.SwaggerDoc()["addresses"]),
+			table.Wide("External-IP", "string", corev1.NodeStatus{}.SwaggerDoc()["addresses"]),
+			table.Wide("OS-Image", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["osImage"]),
+			table.Wide("Kernel-Version", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["kernelVersion"]),
+			table.Wide("Container-Runtime", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["containerRuntimeVersion"]),
+			table.Wide("Pods-Reached", "string", "How other nodes reach the pods of the node"),
 		},
 		row: nodeRow,
 	},
@@ -58,8 +65,8 @@ func defaultNode(n *corev1.Node) {
 	if len(n.Status.Allocatable) == 0 && n.Status.Capacity != nil {
 		n.Status.Allocatable = n.Status.Capacity.DeepCopy()
 	}
-	defaultResourceList(n.Status.Capacity)
-	defaultResourceList(n.Status.Allocatable)
+	resourcelist.DefaultResourceList(n.Status.Capacity)
+	resourcelist.DefaultResourceList(n.Status.Allocatable)
 	if n.Spec.PodCIDR != "" && len(n.Spec.PodCIDRs) == 0 {
 		n.Spec.PodCIDRs = []string{n.Spec.PodCIDR}
 	}
@@ -89,9 +96,9 @@ func nodeRow(n *corev1.Node, now time.Time) []any {
 	}
 	info := n.Status.NodeInfo
 	return []any{
-		n.Name, status, orNone(strings.Join(nodeRoles(n), ",")), age(n.CreationTimestamp, now), info.KubeletVersion,
-		orNone(nodeAddress(n, corev1.NodeInternalIP)), orNone(nodeAddress(n, corev1.NodeExternalIP)),
-		orUnknown(info.OSImage), orUnknown(info.KernelVersion), orUnknown(info.ContainerRuntimeVersion),
+		n.Name, status, table.OrNone(strings.Join(nodeRoles(n), ",")), table.Age(n.CreationTimestamp, now), info.KubeletVersion,
+		table.OrNone(nodeAddress(n, corev1.NodeInternalIP)), table.OrNone(nodeAddress(n, corev1.NodeExternalIP)),
+		table.OrUnknown(info.OSImage), table.OrUnknown(info.KernelVersion), table.OrUnknown(info.ContainerRuntimeVersion),
 		podsReached(n.Annotations[AnnotationTunnel]),
 	}
 }
@@ -133,9 +140,88 @@ func nodeAddress(n *corev1.Node, t corev1.NodeAddressType) string {
 	return ""
 }
 
-func orUnknown(text string) string {
-	if text == "" {
-		return unknown
+func validateNode(n *corev1.Node) field.ErrorList {
+	errs := validateTaints(n.Spec.Taints, specPath.Child("taints"))
+	errs = append(errs, validateNodeStatus(n)...)
+	if text, ok := n.Annotations[AnnotationAccepted]; ok {
+		if _, err := ParseCapacity(text); err != nil {
+			errs = append(errs, field.Invalid(metadataPath.Child("annotations").Key(AnnotationAccepted), text, err.Error()))
+		}
 	}
-	return text
+	cidrs := specPath.Child("podCIDRs")
+	if len(n.Spec.PodCIDRs) == 0 {
+		return errs
+	}
+	if n.Spec.PodCIDRs[0] != n.Spec.PodCIDR {
+		errs = append(errs, field.Invalid(cidrs.Index(0), n.Spec.PodCIDRs[0], "must match `podCIDR`"))
+	}
+	for i, cidr := range n.Spec.PodCIDRs {
+		errs = append(errs, validation.IsValidCIDRForLegacyField(cidrs.Index(i), cidr, false, nil)...)
+	}
+	const maxPodCIDRs = 2
+	if len(n.Spec.PodCIDRs) > maxPodCIDRs {
+		errs = append(errs, field.Invalid(cidrs, n.Spec.PodCIDRs, "may specify no more than one CIDR for each IP family"))
+	}
+	return errs
+}
+
+func validateTaints(taints []corev1.Taint, path *field.Path) field.ErrorList {
+	var errs field.ErrorList
+	type taintKey struct {
+		key    string
+		effect corev1.TaintEffect
+	}
+	seen := sets.New[taintKey]()
+	for i, t := range taints {
+		at := path.Index(i)
+		errs = append(errs, metav1validation.ValidateLabelName(t.Key, at.Child("key"))...)
+		errs = append(errs, validate.ValidateStrings(t.Value, validation.IsValidLabelValue(t.Value), at.Child("value"))...)
+		if t.Effect == "" {
+			errs = append(errs, field.Required(at.Child("effect"), ""))
+		} else {
+			errs = append(errs, validate.ValidateOneOf(t.Effect, podspec.TaintEffects, at.Child("effect"))...)
+		}
+		key := taintKey{t.Key, t.Effect}
+		if seen.Has(key) {
+			errs = append(errs, field.Duplicate(at, t).WithOrigin("taints must be unique by key and effect pair"))
+		}
+		seen.Insert(key)
+	}
+	return errs
+}
+
+// validateNodeStatus checks what a node reports about itself.
+func validateNodeStatus(n *corev1.Node) field.ErrorList {
+	status := field.NewPath("status")
+	errs := resourcelist.ValidateResourceList(n.Status.Capacity, status.Child("capacity"))
+	errs = append(errs, resourcelist.ValidateResourceList(n.Status.Allocatable, status.Child("allocatable"))...)
+	addresses := sets.New[corev1.NodeAddress]()
+	for i, a := range n.Status.Addresses {
+		if addresses.Has(a) {
+			errs = append(errs, field.Duplicate(status.Child("addresses").Index(i), a))
+		}
+		addresses.Insert(a)
+	}
+	conditions := sets.New[corev1.NodeConditionType]()
+	for i, c := range n.Status.Conditions {
+		at := status.Child("conditions").Index(i)
+		if c.Type == "" {
+			errs = append(errs, field.Required(at.Child("type"), ""))
+		} else if conditions.Has(c.Type) {
+			errs = append(errs, field.Duplicate(at.Child("type"), c.Type))
+		}
+		conditions.Insert(c.Type)
+	}
+	return errs
+}
+
+func validateNodeUpdate(n, o *corev1.Node) field.ErrorList {
+	var errs field.ErrorList
+	if len(o.Spec.PodCIDRs) > 0 && !sets.New(n.Spec.PodCIDRs...).Equal(sets.New(o.Spec.PodCIDRs...)) {
+		errs = append(errs, field.Forbidden(specPath.Child("podCIDRs"), "node updates may not change podCIDR except from \"\" to valid"))
+	}
+	if o.Spec.ProviderID != "" && n.Spec.ProviderID != o.Spec.ProviderID {
+		errs = append(errs, field.Forbidden(specPath.Child("providerID"), "node updates may not change providerID except from \"\" to valid"))
+	}
+	return errs
 }

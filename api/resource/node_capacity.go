@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -84,7 +85,7 @@ func acceptedCapacity(nodes ...*corev1.Node) (corev1.ResourceList, error) {
 			return list, err
 		}
 		size := maps.Clone(sizeOf(node))
-		maps.DeleteFunc(size, func(name corev1.ResourceName, _ resource.Quantity) bool { return isHugePages(name) })
+		maps.DeleteFunc(size, func(name corev1.ResourceName, _ resource.Quantity) bool { return resourcelist.IsHugePages(name) })
 		if len(size) > 0 {
 			return size, nil
 		}
@@ -140,7 +141,7 @@ func limitNode(node *corev1.Node, accepted corev1.ResourceList) {
 func limitList(list, accepted corev1.ResourceList) (more bool) {
 	for name, quantity := range list {
 		limit, ok := accepted[name]
-		if !ok && isHugePages(name) { // they are a part of the memory
+		if !ok && resourcelist.IsHugePages(name) { // they are a part of the memory
 			limit, ok = accepted[corev1.ResourceMemory]
 		}
 		switch {

@@ -16,6 +16,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
+	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -36,15 +42,15 @@ var persistentVolumeKind = define(
 	typed[*corev1.PersistentVolume]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(v *corev1.PersistentVolume) {
-			setDefault(&v.Status.Phase, corev1.VolumePending)
-			setDefault(&v.Spec.PersistentVolumeReclaimPolicy, corev1.PersistentVolumeReclaimRetain)
+			defaults.SetDefault(&v.Status.Phase, corev1.VolumePending)
+			defaults.SetDefault(&v.Spec.PersistentVolumeReclaimPolicy, corev1.PersistentVolumeReclaimRetain)
 			if v.Spec.VolumeMode == nil {
 				v.Spec.VolumeMode = ptr.To(corev1.PersistentVolumeFilesystem)
 			}
 			if v.Spec.HostPath != nil && v.Spec.HostPath.Type == nil {
 				v.Spec.HostPath.Type = ptr.To(corev1.HostPathUnset)
 			}
-			defaultResourceList(v.Spec.Capacity)
+			resourcelist.DefaultResourceList(v.Spec.Capacity)
 		},
 		create: func(v *corev1.PersistentVolume) {
 			v.Status = corev1.PersistentVolumeStatus{Phase: corev1.VolumePending, LastPhaseTransitionTime: v.CreationTimestamp.DeepCopy()}
@@ -57,17 +63,17 @@ var persistentVolumeKind = define(
 			return fields.Set{"spec.nodeName": NodeOfVolume(v)}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Capacity", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["capacity"]),
-			column("Access Modes", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["accessModes"]),
-			column("Reclaim Policy", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["persistentVolumeReclaimPolicy"]),
-			column("Status", "string", corev1.PersistentVolumeStatus{}.SwaggerDoc()["phase"]),
-			column("Claim", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["claimRef"]),
-			column("StorageClass", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["storageClassName"]),
-			column("VolumeAttributesClass", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["volumeAttributesClassName"]),
-			column("Reason", "string", corev1.PersistentVolumeStatus{}.SwaggerDoc()["reason"]),
-			ageColumn,
-			wide("VolumeMode", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["volumeMode"]),
+			table.NameColumn,
+			table.Column("Capacity", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["capacity"]),
+			table.Column("Access Modes", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["accessModes"]),
+			table.Column("Reclaim Policy", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["persistentVolumeReclaimPolicy"]),
+			table.Column("Status", "string", corev1.PersistentVolumeStatus{}.SwaggerDoc()["phase"]),
+			table.Column("Claim", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["claimRef"]),
+			table.Column("StorageClass", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["storageClassName"]),
+			table.Column("VolumeAttributesClass", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["volumeAttributesClassName"]),
+			table.Column("Reason", "string", corev1.PersistentVolumeStatus{}.SwaggerDoc()["reason"]),
+			table.AgeColumn,
+			table.Wide("VolumeMode", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["volumeMode"]),
 		},
 		row: volumeRow,
 	},
@@ -83,8 +89,8 @@ func volumeRow(v *corev1.PersistentVolume, now time.Time) []any {
 	}
 	return []any{
 		v.Name, v.Spec.Capacity.Storage().String(), accessModes(v.Spec.AccessModes), string(v.Spec.PersistentVolumeReclaimPolicy),
-		phase, claim, v.Spec.StorageClassName, ptr.Deref(v.Spec.VolumeAttributesClassName, unset), v.Status.Reason,
-		age(v.CreationTimestamp, now), string(ptr.Deref(v.Spec.VolumeMode, unset)),
+		phase, claim, v.Spec.StorageClassName, ptr.Deref(v.Spec.VolumeAttributesClassName, table.Unset), v.Status.Reason,
+		table.Age(v.CreationTimestamp, now), string(ptr.Deref(v.Spec.VolumeMode, table.Unset)),
 	}
 }
 
@@ -122,16 +128,16 @@ func validateVolumeObject(v *corev1.PersistentVolume) field.ErrorList {
 	if len(s.AccessModes) == 0 {
 		errs = append(errs, field.Required(specPath.Child("accessModes"), ""))
 	}
-	errs = append(errs, validateAccessModes(s.AccessModes, specPath.Child("accessModes"))...)
-	errs = append(errs, validateStorageSize(s.Capacity, specPath.Child("capacity"))...)
+	errs = append(errs, volumespec.ValidateAccessModes(s.AccessModes, specPath.Child("accessModes"))...)
+	errs = append(errs, volumespec.ValidateStorageSize(s.Capacity, specPath.Child("capacity"))...)
 	if len(s.Capacity) > 1 {
 		errs = append(errs, field.NotSupported(specPath.Child("capacity"), s.Capacity, []corev1.ResourceName{corev1.ResourceStorage}))
 	}
-	errs = append(errs, validateOneOf(s.PersistentVolumeReclaimPolicy, []corev1.PersistentVolumeReclaimPolicy{
+	errs = append(errs, validate.ValidateOneOf(s.PersistentVolumeReclaimPolicy, []corev1.PersistentVolumeReclaimPolicy{
 		corev1.PersistentVolumeReclaimDelete, corev1.PersistentVolumeReclaimRecycle, corev1.PersistentVolumeReclaimRetain,
 	}, specPath.Child("persistentVolumeReclaimPolicy"))...)
-	errs = append(errs, validateStorageClassName(s.StorageClassName, specPath.Child("storageClassName"))...)
-	errs = append(errs, validateOneOf(ptr.Deref(s.VolumeMode, ""), []corev1.PersistentVolumeMode{
+	errs = append(errs, volumespec.ValidateStorageClassName(s.StorageClassName, specPath.Child("storageClassName"))...)
+	errs = append(errs, validate.ValidateOneOf(ptr.Deref(s.VolumeMode, ""), []corev1.PersistentVolumeMode{
 		corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem,
 	}, specPath.Child("volumeMode"))...)
 	errs = append(errs, validateVolumeAffinity(s.NodeAffinity, specPath.Child("nodeAffinity"))...)
@@ -152,7 +158,7 @@ func validateVolumeAffinity(a *corev1.VolumeNodeAffinity, path *field.Path) fiel
 	}
 	var errs field.ErrorList
 	for i := range a.Required.NodeSelectorTerms {
-		errs = append(errs, validateNodeSelectorTerm(&a.Required.NodeSelectorTerms[i], terms.Index(i))...)
+		errs = append(errs, podspec.ValidateNodeSelectorTerm(&a.Required.NodeSelectorTerms[i], terms.Index(i))...)
 	}
 	return errs
 }
@@ -161,7 +167,7 @@ func validateVolumeAffinity(a *corev1.VolumeNodeAffinity, path *field.Path) fiel
 func validateVolumeObjectSource(v *corev1.PersistentVolume) field.ErrorList {
 	var errs field.ErrorList
 	s := &v.Spec
-	if found := setSources(reflect.ValueOf(&s.PersistentVolumeSource).Elem()); len(found) == 0 {
+	if found := validate.SetSources(reflect.ValueOf(&s.PersistentVolumeSource).Elem()); len(found) == 0 {
 		errs = append(errs, field.Required(specPath, "must specify a volume type"))
 	} else {
 		for _, name := range found[1:] {
@@ -169,12 +175,12 @@ func validateVolumeObjectSource(v *corev1.PersistentVolume) field.ErrorList {
 		}
 	}
 	if s.HostPath != nil {
-		errs = append(errs, validateHostPath(s.HostPath, specPath.Child("hostPath"))...)
+		errs = append(errs, volumespec.ValidateHostPath(s.HostPath, specPath.Child("hostPath"))...)
 	}
 	if s.NFS != nil {
-		errs = append(errs, validateNFS(s.NFS, specPath.Child("nfs"))...)
+		errs = append(errs, volumespec.ValidateNFS(s.NFS, specPath.Child("nfs"))...)
 	}
-	errs = append(errs, validatePersistentCSI(s)...)
+	errs = append(errs, volumespec.ValidatePersistentCSI(s)...)
 	if s.NFS == nil && s.CSI == nil && len(s.MountOptions) > 0 {
 		errs = append(errs, field.Forbidden(specPath.Child("mountOptions"), "may not specify mount options for this volume type"))
 	}
@@ -192,31 +198,6 @@ func validateVolumeObjectSource(v *corev1.PersistentVolume) field.ErrorList {
 	}
 	if s.NodeAffinity == nil {
 		errs = append(errs, field.Required(specPath.Child("nodeAffinity"), "Local volume requires node affinity"))
-	}
-	return errs
-}
-
-// setSources names the pointers of a struct of sources that are set.
-func setSources(sources reflect.Value) (found []string) {
-	for i := range sources.NumField() {
-		if !sources.Field(i).IsNil() {
-			name, _, _ := strings.Cut(sources.Type().Field(i).Tag.Get("json"), ",")
-			found = append(found, name)
-		}
-	}
-	return found
-}
-
-func validateNFS(n *corev1.NFSVolumeSource, path *field.Path) field.ErrorList {
-	errs := requireName(n.Server, path.Child("server"))
-	if strings.ContainsAny(n.Server, ", \t\n\x00") {
-		errs = append(errs, field.Invalid(path.Child("server"), n.Server, "must be a hostname or an IP address"))
-	}
-	switch {
-	case n.Path == "":
-		errs = append(errs, field.Required(path.Child("path"), ""))
-	case !filepath.IsAbs(n.Path):
-		errs = append(errs, field.Invalid(path.Child("path"), n.Path, "must be an absolute path"))
 	}
 	return errs
 }

@@ -12,6 +12,12 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
+	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 )
 
 // The finalizers that keep claims and volumes while they are in use. The controller of
@@ -31,49 +37,35 @@ var persistentVolumeClaimKind = define(
 	typed[*corev1.PersistentVolumeClaim]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(c *corev1.PersistentVolumeClaim) {
-			setDefault(&c.Status.Phase, corev1.ClaimPending)
-			defaultClaimSpec(&c.Spec)
+			defaults.SetDefault(&c.Status.Phase, corev1.ClaimPending)
+			volumespec.DefaultClaimSpec(&c.Spec)
 		},
 		create: func(c *corev1.PersistentVolumeClaim) {
 			c.Status = corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimPending}
 			addFinalizer(c, FinalizerClaimInUse)
-			mirrorDataSource(&c.Spec, false)
+			volumespec.MirrorDataSource(&c.Spec, false)
 		},
-		update:    func(n, _ *corev1.PersistentVolumeClaim) { mirrorDataSource(&n.Spec, true) },
+		update:    func(n, _ *corev1.PersistentVolumeClaim) { volumespec.MirrorDataSource(&n.Spec, true) },
 		setStatus: func(dst, src *corev1.PersistentVolumeClaim) { dst.Status = src.Status },
 		validate: func(c *corev1.PersistentVolumeClaim) field.ErrorList {
-			return validateClaimSpec(&c.Spec, specPath)
+			return volumespec.ValidateClaimSpec(&c.Spec, specPath)
 		},
 		validateUpdate:       validateClaimUpdate,
 		validateStatusUpdate: validateClaimStatus,
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Status", "string", corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()["phase"]),
-			column("Volume", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeName"]),
-			column("Capacity", "string", corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()["capacity"]),
-			column("Access Modes", "string", corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()["accessModes"]),
-			column("StorageClass", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["storageClassName"]),
-			column("VolumeAttributesClass", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeAttributesClassName"]),
-			ageColumn,
-			wide("VolumeMode", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeMode"]),
+			table.NameColumn,
+			table.Column("Status", "string", corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()["phase"]),
+			table.Column("Volume", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeName"]),
+			table.Column("Capacity", "string", corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()["capacity"]),
+			table.Column("Access Modes", "string", corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()["accessModes"]),
+			table.Column("StorageClass", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["storageClassName"]),
+			table.Column("VolumeAttributesClass", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeAttributesClassName"]),
+			table.AgeColumn,
+			table.Wide("VolumeMode", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeMode"]),
 		},
 		row: claimRow,
 	},
 )
-
-func defaultClaimSpec(s *corev1.PersistentVolumeClaimSpec) {
-	if s.VolumeMode == nil {
-		s.VolumeMode = ptr.To(corev1.PersistentVolumeFilesystem)
-	}
-	defaultResourceList(s.Resources.Limits)
-	defaultResourceList(s.Resources.Requests)
-}
-
-func addFinalizer(obj metav1.Object, name string) {
-	if !slices.Contains(obj.GetFinalizers(), name) {
-		obj.SetFinalizers(append(obj.GetFinalizers(), name))
-	}
-}
 
 func claimRow(c *corev1.PersistentVolumeClaim, now time.Time) []any {
 	phase := string(c.Status.Phase)
@@ -85,8 +77,8 @@ func claimRow(c *corev1.PersistentVolumeClaim, now time.Time) []any {
 		capacity, modes = c.Status.Capacity.Storage().String(), accessModes(c.Status.AccessModes)
 	}
 	return []any{
-		c.Name, phase, c.Spec.VolumeName, capacity, modes, ClassOfClaim(c), ptr.Deref(c.Spec.VolumeAttributesClassName, unset),
-		age(c.CreationTimestamp, now), string(ptr.Deref(c.Spec.VolumeMode, unset)),
+		c.Name, phase, c.Spec.VolumeName, capacity, modes, ClassOfClaim(c), ptr.Deref(c.Spec.VolumeAttributesClassName, table.Unset),
+		table.Age(c.CreationTimestamp, now), string(ptr.Deref(c.Spec.VolumeMode, table.Unset)),
 	}
 }
 
@@ -112,56 +104,6 @@ func ClassOfClaim(c *corev1.PersistentVolumeClaim) string {
 	return ptr.Deref(c.Spec.StorageClassName, "")
 }
 
-func validateAccessModes(modes []corev1.PersistentVolumeAccessMode, path *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	for i, mode := range modes {
-		errs = append(errs, validateOneOf(mode, []corev1.PersistentVolumeAccessMode{
-			corev1.ReadOnlyMany, corev1.ReadWriteMany, corev1.ReadWriteOnce, corev1.ReadWriteOncePod,
-		}, path.Index(i))...)
-	}
-	if len(modes) > 1 && slices.Contains(modes, corev1.ReadWriteOncePod) {
-		errs = append(errs, field.Forbidden(path, "may not use ReadWriteOncePod with other access modes"))
-	}
-	return errs
-}
-
-// validateStorageSize checks the one resource of a claim or a volume.
-func validateStorageSize(list corev1.ResourceList, path *field.Path) field.ErrorList {
-	size, ok := list[corev1.ResourceStorage]
-	at := path.Key(string(corev1.ResourceStorage))
-	if !ok {
-		return field.ErrorList{field.Required(at, "")}
-	}
-	if size.Sign() <= 0 {
-		return field.ErrorList{field.Invalid(at, size.String(), "must be greater than zero")}
-	}
-	return nil
-}
-
-func validateStorageClassName(name string, path *field.Path) field.ErrorList {
-	if name == "" {
-		return nil
-	}
-	return validateStrings(name, apivalidation.NameIsDNSSubdomain(name, false), path)
-}
-
-// validateClaimSpec checks that of a claim, or of a template for one.
-func validateClaimSpec(s *corev1.PersistentVolumeClaimSpec, path *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	if len(s.AccessModes) == 0 {
-		errs = append(errs, field.Required(path.Child("accessModes"), "at least 1 access mode is required"))
-	}
-	errs = append(errs, validateAccessModes(s.AccessModes, path.Child("accessModes"))...)
-	errs = append(errs, metav1validation.ValidateLabelSelector(s.Selector, metav1validation.LabelSelectorValidationOptions{}, path.Child("selector"))...)
-	errs = append(errs, validateStorageSize(s.Resources.Requests, path.Child("resources"))...)
-	errs = append(errs, validateStorageClassName(ptr.Deref(s.StorageClassName, ""), path.Child("storageClassName"))...)
-	errs = append(errs, validateStorageClassName(ptr.Deref(s.VolumeAttributesClassName, ""), path.Child("volumeAttributesClassName"))...)
-	errs = append(errs, validateDataSource(s, path)...)
-	return append(errs, validateOneOf(ptr.Deref(s.VolumeMode, ""), []corev1.PersistentVolumeMode{
-		corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem,
-	}, path.Child("volumeMode"))...)
-}
-
 // validateClaimUpdate: until a claim is bound, somebody may choose a volume for it, and give
 // it a class if it has none. Afterwards its size and its VolumeAttributesClass may change.
 func validateClaimUpdate(n, o *corev1.PersistentVolumeClaim) field.ErrorList {
@@ -178,7 +120,7 @@ func validateClaimUpdate(n, o *corev1.PersistentVolumeClaim) field.ErrorList {
 		same.Resources.Requests[corev1.ResourceStorage] = *before
 		same.VolumeAttributesClassName = o.Spec.VolumeAttributesClassName
 	}
-	if changed := changedFields(same, &o.Spec); len(changed) > 0 {
+	if changed := validate.ChangedFields(same, &o.Spec); len(changed) > 0 {
 		errs = append(errs, field.Forbidden(specPath, "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims; changed: "+strings.Join(changed, ", ")))
 	}
 	// The class decides on quotas and expansion, so its annotation is as immutable as its field.
@@ -199,7 +141,7 @@ func validateClaimUpdate(n, o *corev1.PersistentVolumeClaim) field.ErrorList {
 
 func validateClaimStatus(c, _ *corev1.PersistentVolumeClaim) field.ErrorList {
 	s, path := &c.Status, field.NewPath("status")
-	errs := append(validateResourceList(s.Capacity, path.Child("capacity")), validateResourceList(s.AllocatedResources, path.Child("allocatedResources"))...)
+	errs := append(resourcelist.ValidateResourceList(s.Capacity, path.Child("capacity")), resourcelist.ValidateResourceList(s.AllocatedResources, path.Child("allocatedResources"))...)
 	checkName := func(name corev1.ResourceName, at *field.Path) {
 		if name != corev1.ResourceStorage && (!strings.Contains(string(name), "/") || len(metav1validation.ValidateLabelName(string(name), at)) > 0) {
 			errs = append(errs, field.Invalid(at, name, "must be storage, or a qualified name with a domain"))
@@ -211,7 +153,7 @@ func validateClaimStatus(c, _ *corev1.PersistentVolumeClaim) field.ErrorList {
 	for name, status := range s.AllocatedResourceStatuses {
 		at := path.Child("allocatedResourceStatuses")
 		checkName(name, at)
-		errs = append(errs, validateOneOf(status, []corev1.ClaimResourceStatus{
+		errs = append(errs, validate.ValidateOneOf(status, []corev1.ClaimResourceStatus{
 			corev1.PersistentVolumeClaimControllerResizeInProgress, corev1.PersistentVolumeClaimControllerResizeInfeasible,
 			corev1.PersistentVolumeClaimNodeResizePending, corev1.PersistentVolumeClaimNodeResizeInProgress, corev1.PersistentVolumeClaimNodeResizeInfeasible,
 		}, at.Key(string(name)))...)

@@ -2,6 +2,7 @@ package resource
 
 import (
 	"fmt"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -9,6 +10,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/fieldsupport"
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 )
 
 var podKind = define(
@@ -32,9 +37,9 @@ var podKind = define(
 	func() runtime.Object { return &corev1.PodList{} },
 	typed[*corev1.Pod]{
 		name:     apivalidation.NameIsDNSSubdomain,
-		defaults: defaultPod,
+		defaults: podspec.DefaultPod,
 		create: func(p *corev1.Pod) {
-			mergeLabelKeys(&p.Spec, p.Labels)
+			podspec.MergeLabelKeys(&p.Spec, p.Labels)
 			p.Status = corev1.PodStatus{Phase: corev1.PodPending, QOSClass: QOSClass(&p.Spec)}
 			if len(p.Spec.SchedulingGates) > 0 {
 				p.Status.Conditions = []corev1.PodCondition{{
@@ -43,18 +48,18 @@ var podKind = define(
 				}}
 			}
 		},
-		update:    keepAdmitted,
+		update:    podspec.KeepAdmitted,
 		setStatus: func(dst, src *corev1.Pod) { dst.Status = src.Status },
 		statusUpdate: func(n, o *corev1.Pod) {
-			syncPodIPs(&n.Status, &o.Status)
+			podspec.SyncPodIPs(&n.Status, &o.Status)
 			if n.Status.QOSClass == "" {
 				n.Status.QOSClass = o.Status.QOSClass
 			}
 		},
 		spec:                 func(p *corev1.Pod) any { return p.Spec },
-		validate:             validatePod,
-		validateUpdate:       validatePodUpdate,
-		validateStatusUpdate: validatePodStatusUpdate,
+		validate:             podspec.ValidatePod,
+		validateUpdate:       podspec.ValidatePodUpdate,
+		validateStatusUpdate: podspec.ValidatePodStatusUpdate,
 		fields:               podFields,
 		columns:              podColumns,
 		row:                  podRow,
@@ -131,31 +136,23 @@ func SetPodCondition(p *corev1.Pod, c corev1.PodCondition) {
 	p.Status.Conditions = append(p.Status.Conditions, c)
 }
 
-// qosClass returns the quality of service class of a pod by its own cpu and memory, or else by
-// its containers'.
-func qosClass(spec *corev1.PodSpec) corev1.PodQOSClass {
-	guaranteed, any := true, false
-	visit := func(r *corev1.ResourceRequirements) {
-		for _, name := range computeResources {
-			request, limit := r.Requests[name], r.Limits[name]
-			if !request.IsZero() || !limit.IsZero() {
-				any = true
-			}
-			if limit.IsZero() || request.Cmp(limit) != 0 {
-				guaranteed = false
-			}
+// PrepareForDebug makes n the pod o with n's ephemeral containers, and says what is
+// wrong with those. They are for people who look into a running pod: one can be added,
+// and stays as it is until the pod goes. The caller owns n.
+func PrepareForDebug(n, o *corev1.Pod) field.ErrorList {
+	containers, managed := n.Spec.EphemeralContainers, n.ManagedFields
+	o.DeepCopyInto(n)
+	n.Spec.EphemeralContainers, n.ManagedFields = containers, managed
+	podKind.PrepareForUpdate(n, o)
+
+	errs, at := podspec.ValidateEphemeralUpdate(n, o), specPath.Child("ephemeralContainers")
+	refusals, _ := podInVain(n)
+	for _, e := range refusals {
+		if strings.HasPrefix(e.Field, at.String()) {
+			errs = append(errs, e)
 		}
 	}
-	if hasPodResources(spec) {
-		visit(spec.Resources)
-	} else {
-		eachContainer(spec, func(c *corev1.Container) { visit(&c.Resources) })
-	}
-	switch {
-	case !any:
-		return corev1.PodQOSBestEffort
-	case guaranteed:
-		return corev1.PodQOSGuaranteed
-	}
-	return corev1.PodQOSBurstable
+	return errs
 }
+
+var podInVain = fieldsupport.FieldsInVain[*corev1.Pod]()

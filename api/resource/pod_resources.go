@@ -1,14 +1,41 @@
 package resource
 
-import corev1 "k8s.io/api/core/v1"
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/podusage"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
 
 // QOSClass returns the quality of service class of a pod by its own cpu and memory, or else by
 // its containers'.
-func QOSClass(spec *corev1.PodSpec) corev1.PodQOSClass { return qosClass(spec) }
+func QOSClass(spec *corev1.PodSpec) corev1.PodQOSClass { return wire.QOSClass(spec) }
 
 // PodRequests is what a pod takes of its node. During a resize that is the largest of the desired,
 // allocated and applied requests; the desired ones of an infeasible resize do not count.
-func PodRequests(pod *corev1.Pod) corev1.ResourceList { return podRequests(pod) }
+func PodRequests(pod *corev1.Pod) corev1.ResourceList { return podusage.PodRequests(pod) }
 
 // RequestsChanged reports whether a change of the pod's status has changed its PodRequests.
-func RequestsChanged(a, b *corev1.Pod) bool { return requestsChanged(a, b) }
+func RequestsChanged(a, b *corev1.Pod) bool { return podusage.RequestsChanged(a, b) }
+
+// CompletePodResources defaults and validates spec.resources. The defaults depend on the containers,
+// so it runs after LimitRanges and webhooks have changed those.
+func CompletePodResources(pod *corev1.Pod) field.ErrorList {
+	podspec.DefaultPodResources(&pod.Spec)
+	return podspec.ValidatePodResources(&pod.Spec, specPath)
+}
+
+// LastingContainers returns the containers that run as long as their pod does.
+func LastingContainers(s *corev1.PodSpec) []corev1.Container {
+	lasting := slices.Clone(s.Containers)
+	for i := range s.InitContainers {
+		if podspec.IsSidecar(&s.InitContainers[i]) {
+			lasting = append(lasting, s.InitContainers[i])
+		}
+	}
+	return lasting
+}

@@ -2,24 +2,26 @@ package resource
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var podColumns = []metav1.TableColumnDefinition{
-	nameColumn,
-	column("Ready", "string", "The aggregate readiness state of this pod for accepting traffic."),
-	column("Status", "string", "The aggregate status of the containers in this pod."),
-	column("Restarts", "string", "The number of times the containers in this pod have been restarted and when the last container in this pod has restarted."),
-	ageColumn,
-	wide("IP", "string", corev1.PodStatus{}.SwaggerDoc()["podIP"]),
-	wide("Node", "string", corev1.PodSpec{}.SwaggerDoc()["nodeName"]),
-	wide("Nominated Node", "string", corev1.PodStatus{}.SwaggerDoc()["nominatedNodeName"]),
-	wide("Readiness Gates", "string", corev1.PodSpec{}.SwaggerDoc()["readinessGates"]),
+	table.NameColumn,
+	table.Column("Ready", "string", "The aggregate readiness state of this pod for accepting traffic."),
+	table.Column("Status", "string", "The aggregate status of the containers in this pod."),
+	table.Column("Restarts", "string", "The number of times the containers in this pod have been restarted and when the last container in this pod has restarted."),
+	table.AgeColumn,
+	table.Wide("IP", "string", corev1.PodStatus{}.SwaggerDoc()["podIP"]),
+	table.Wide("Node", "string", corev1.PodSpec{}.SwaggerDoc()["nodeName"]),
+	table.Wide("Nominated Node", "string", corev1.PodStatus{}.SwaggerDoc()["nominatedNodeName"]),
+	table.Wide("Readiness Gates", "string", corev1.PodSpec{}.SwaggerDoc()["readinessGates"]),
 }
 
 // nodeLost is the status reason of pods whose node does not answer.
@@ -29,7 +31,7 @@ func podRow(p *corev1.Pod, now time.Time) []any {
 	s := summarizePod(p)
 	restarts := strconv.Itoa(s.restarts)
 	if s.restarts != 0 && !s.lastRestart.IsZero() {
-		restarts = fmt.Sprintf("%d (%s ago)", s.restarts, age(s.lastRestart, now))
+		restarts = fmt.Sprintf("%d (%s ago)", s.restarts, table.Age(s.lastRestart, now))
 	}
 	ip := ""
 	if len(p.Status.PodIPs) > 0 {
@@ -38,14 +40,14 @@ func podRow(p *corev1.Pod, now time.Time) []any {
 		ip = p.Status.PodIP
 	}
 	return []any{
-		p.Name, fmt.Sprintf("%d/%d", s.ready, s.total), s.reason, restarts, age(p.CreationTimestamp, now),
-		orNone(ip), orNone(p.Spec.NodeName), orNone(p.Status.NominatedNodeName), readinessGates(p),
+		p.Name, fmt.Sprintf("%d/%d", s.ready, s.total), s.reason, restarts, table.Age(p.CreationTimestamp, now),
+		table.OrNone(ip), table.OrNone(p.Spec.NodeName), table.OrNone(p.Status.NominatedNodeName), readinessGates(p),
 	}
 }
 
 func readinessGates(p *corev1.Pod) string {
 	if len(p.Spec.ReadinessGates) == 0 {
-		return none
+		return table.None
 	}
 	met := 0
 	for _, gate := range p.Spec.ReadinessGates {
@@ -109,7 +111,7 @@ func (s *podSummary) addRestarts(c *corev1.ContainerStatus) {
 func (s *podSummary) addInit(p *corev1.Pod, sidecars *podSummary) bool {
 	restartable := map[string]bool{}
 	for i := range p.Spec.InitContainers {
-		if isSidecar(&p.Spec.InitContainers[i]) {
+		if podspec.IsSidecar(&p.Spec.InitContainers[i]) {
 			restartable[p.Spec.InitContainers[i].Name] = true
 			s.total++
 		}
@@ -139,21 +141,6 @@ func (s *podSummary) addInit(p *corev1.Pod, sidecars *podSummary) bool {
 		return true
 	}
 	return false
-}
-
-func isSidecar(c *corev1.Container) bool {
-	return c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
-}
-
-// LastingContainers returns the containers that run as long as their pod does.
-func LastingContainers(s *corev1.PodSpec) []corev1.Container {
-	lasting := slices.Clone(s.Containers)
-	for i := range s.InitContainers {
-		if isSidecar(&s.InitContainers[i]) {
-			lasting = append(lasting, s.InitContainers[i])
-		}
-	}
-	return lasting
 }
 
 func terminatedReason(t *corev1.ContainerStateTerminated) string {

@@ -9,6 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var disruptionBudgetKind = define(
@@ -32,14 +35,14 @@ var disruptionBudgetKind = define(
 			return errs
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Min Available", "string", "The minimum number of pods that must be available."),
-			column("Max Unavailable", "string", "The maximum number of pods that may be unavailable."),
-			column("Allowed Disruptions", "integer", "Calculated number of pods that may be disrupted at this time."),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Min Available", "string", "The minimum number of pods that must be available."),
+			table.Column("Max Unavailable", "string", "The maximum number of pods that may be unavailable."),
+			table.Column("Allowed Disruptions", "integer", "Calculated number of pods that may be disrupted at this time."),
+			table.AgeColumn,
 		},
 		row: func(b *policyv1.PodDisruptionBudget, now time.Time) []any {
-			return []any{b.Name, orNA(b.Spec.MinAvailable), orNA(b.Spec.MaxUnavailable), int64(b.Status.DisruptionsAllowed), age(b.CreationTimestamp, now)}
+			return []any{b.Name, orNA(b.Spec.MinAvailable), orNA(b.Spec.MaxUnavailable), int64(b.Status.DisruptionsAllowed), table.Age(b.CreationTimestamp, now)}
 		},
 	},
 )
@@ -58,12 +61,12 @@ func validateDisruptionBudget(b *policyv1.PodDisruptionBudget) field.ErrorList {
 	}
 	for name, n := range map[string]*intstr.IntOrString{"minAvailable": b.Spec.MinAvailable, "maxUnavailable": b.Spec.MaxUnavailable} {
 		if n != nil {
-			_, bad := validateShare(n, specPath.Child(name))
+			_, bad := validate.ValidateShare(n, specPath.Child(name))
 			errs = append(errs, bad...)
 		}
 	}
 	if p := b.Spec.UnhealthyPodEvictionPolicy; p != nil {
-		errs = append(errs, validateOneOf(*p, []policyv1.UnhealthyPodEvictionPolicyType{policyv1.IfHealthyBudget, policyv1.AlwaysAllow}, specPath.Child("unhealthyPodEvictionPolicy"))...)
+		errs = append(errs, validate.ValidateOneOf(*p, []policyv1.UnhealthyPodEvictionPolicyType{policyv1.IfHealthyBudget, policyv1.AlwaysAllow}, specPath.Child("unhealthyPodEvictionPolicy"))...)
 	}
 	return append(errs, metav1validation.ValidateLabelSelector(b.Spec.Selector, metav1validation.LabelSelectorValidationOptions{}, specPath.Child("selector"))...)
 }

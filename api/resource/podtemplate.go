@@ -9,6 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 // podTemplateKind keeps templates for the programs of others: the cluster itself makes no
@@ -22,19 +25,19 @@ var podTemplateKind = define(
 	func() runtime.Object { return &corev1.PodTemplateList{} },
 	typed[*corev1.PodTemplate]{
 		name:     apivalidation.NameIsDNSSubdomain,
-		defaults: func(t *corev1.PodTemplate) { defaultPodSpec(&t.Template.Spec) },
+		defaults: func(t *corev1.PodTemplate) { podspec.DefaultPodSpec(&t.Template.Spec) },
 		spec:     func(t *corev1.PodTemplate) any { return t.Template },
 		validate: func(t *corev1.PodTemplate) field.ErrorList {
-			return validatePodTemplate(&t.Template, field.NewPath("template"))
+			return podspec.ValidatePodTemplate(&t.Template, field.NewPath("template"))
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Containers", "string", "Names of each container in the template."),
-			column("Images", "string", "Images referenced by each container in the template."),
-			column("Pod Labels", "string", "The labels for the pod template."),
+			table.NameColumn,
+			table.Column("Containers", "string", "Names of each container in the template."),
+			table.Column("Images", "string", "Images referenced by each container in the template."),
+			table.Column("Pod Labels", "string", "The labels for the pod template."),
 		},
 		row: func(t *corev1.PodTemplate, _ time.Time) []any {
-			containers, images := containerCells(t.Template.Spec.Containers)
+			containers, images := table.ContainerCells(t.Template.Spec.Containers)
 			return []any{t.Name, containers, images, labels.FormatLabels(t.Template.Labels)}
 		},
 	},

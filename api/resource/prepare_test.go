@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 )
 
 func TestStatusIsSeparate(t *testing.T) {
@@ -212,7 +214,7 @@ func TestQOSClass(t *testing.T) {
 		`{containers: [{name: a, resources: {limits: {cpu: 1, memory: 1Gi}, requests: {memory: 512Mi}}}]}`: corev1.PodQOSBurstable,
 	} {
 		p := &corev1.Pod{Spec: *parse[corev1.PodSpec](t, spec)}
-		defaultPod(p)
+		podspec.DefaultPod(p)
 		if got := QOSClass(&p.Spec); got != want {
 			t.Errorf("%s: %s, want %s", spec, got, want)
 		}

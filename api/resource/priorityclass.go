@@ -14,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -56,20 +58,20 @@ var priorityClassKind = define(
 			return append(errs, apivalidation.ValidateImmutableField(n.PreemptionPolicy, o.PreemptionPolicy, field.NewPath("preemptionPolicy"))...)
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Value", "integer", schedulingv1.PriorityClass{}.SwaggerDoc()["value"]),
-			column("Global-Default", "boolean", schedulingv1.PriorityClass{}.SwaggerDoc()["globalDefault"]),
-			ageColumn,
-			wide("PreemptionPolicy", "string", schedulingv1.PriorityClass{}.SwaggerDoc()["preemptionPolicy"]),
+			table.NameColumn,
+			table.Column("Value", "integer", schedulingv1.PriorityClass{}.SwaggerDoc()["value"]),
+			table.Column("Global-Default", "boolean", schedulingv1.PriorityClass{}.SwaggerDoc()["globalDefault"]),
+			table.AgeColumn,
+			table.Wide("PreemptionPolicy", "string", schedulingv1.PriorityClass{}.SwaggerDoc()["preemptionPolicy"]),
 		},
 		row: func(c *schedulingv1.PriorityClass, now time.Time) []any {
-			return []any{c.Name, int64(c.Value), c.GlobalDefault, age(c.CreationTimestamp, now), string(ptr.Deref(c.PreemptionPolicy, ""))}
+			return []any{c.Name, int64(c.Value), c.GlobalDefault, table.Age(c.CreationTimestamp, now), string(ptr.Deref(c.PreemptionPolicy, ""))}
 		},
 	},
 )
 
 func validatePriorityClass(c *schedulingv1.PriorityClass) field.ErrorList {
-	errs := validateOneOf(ptr.Deref(c.PreemptionPolicy, ""), []corev1.PreemptionPolicy{corev1.PreemptLowerPriority, corev1.PreemptNever}, field.NewPath("preemptionPolicy"))
+	errs := validate.ValidateOneOf(ptr.Deref(c.PreemptionPolicy, ""), []corev1.PreemptionPolicy{corev1.PreemptLowerPriority, corev1.PreemptNever}, field.NewPath("preemptionPolicy"))
 	if strings.HasPrefix(c.Name, systemPrefix) {
 		for _, own := range SystemPriorityClasses() {
 			if own.Name == c.Name && own.Value == c.Value && !c.GlobalDefault {

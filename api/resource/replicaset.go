@@ -9,7 +9,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var replicaSetKind = define(
@@ -29,7 +34,7 @@ var replicaSetKind = define(
 			if r.Spec.Replicas == nil {
 				r.Spec.Replicas = ptr.To[int32](1)
 			}
-			defaultPodSpec(&r.Spec.Template.Spec)
+			podspec.DefaultPodSpec(&r.Spec.Template.Spec)
 		},
 		create:               func(r *appsv1.ReplicaSet) { r.Status = appsv1.ReplicaSetStatus{} },
 		setStatus:            func(dst, src *appsv1.ReplicaSet) { dst.Status = src.Status },
@@ -41,21 +46,38 @@ var replicaSetKind = define(
 			return fields.Set{"status.replicas": strconv.Itoa(int(r.Status.Replicas))}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Desired", "integer", appsv1.ReplicaSetSpec{}.SwaggerDoc()["replicas"]),
-			column("Current", "integer", appsv1.ReplicaSetStatus{}.SwaggerDoc()["replicas"]),
-			column("Ready", "integer", appsv1.ReplicaSetStatus{}.SwaggerDoc()["readyReplicas"]),
-			ageColumn,
-			wide("Containers", "string", "Names of each container in the template."),
-			wide("Images", "string", "Images referenced by each container in the template."),
-			wide("Selector", "string", appsv1.ReplicaSetSpec{}.SwaggerDoc()["selector"]),
+			table.NameColumn,
+			table.Column("Desired", "integer", appsv1.ReplicaSetSpec{}.SwaggerDoc()["replicas"]),
+			table.Column("Current", "integer", appsv1.ReplicaSetStatus{}.SwaggerDoc()["replicas"]),
+			table.Column("Ready", "integer", appsv1.ReplicaSetStatus{}.SwaggerDoc()["readyReplicas"]),
+			table.AgeColumn,
+			table.Wide("Containers", "string", "Names of each container in the template."),
+			table.Wide("Images", "string", "Images referenced by each container in the template."),
+			table.Wide("Selector", "string", appsv1.ReplicaSetSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(r *appsv1.ReplicaSet, now time.Time) []any {
-			containers, images := containerCells(r.Spec.Template.Spec.Containers)
+			containers, images := table.ContainerCells(r.Spec.Template.Spec.Containers)
 			return []any{
 				r.Name, int64(ptr.Deref(r.Spec.Replicas, 0)), int64(r.Status.Replicas), int64(r.Status.ReadyReplicas),
-				age(r.CreationTimestamp, now), containers, images, metav1.FormatLabelSelector(r.Spec.Selector),
+				table.Age(r.CreationTimestamp, now), containers, images, metav1.FormatLabelSelector(r.Spec.Selector),
 			}
 		},
 	},
 )
+
+func validateReplicaSet(r *appsv1.ReplicaSet) field.ErrorList {
+	errs := validate.ValidateNonNegative(int64(ptr.Deref(r.Spec.Replicas, 0)), specPath.Child("replicas"))
+	errs = append(errs, validate.ValidateNonNegative(int64(r.Spec.MinReadySeconds), specPath.Child("minReadySeconds"))...)
+	errs = append(errs, validateSelector(r.Spec.Selector, &r.Spec.Template, "replicaset")...)
+	return append(errs, validateTemplate(&r.Spec.Template, specPath.Child("template"), "ReplicaSet")...)
+}
+
+func validateReplicaSetUpdate(n, o *appsv1.ReplicaSet) field.ErrorList {
+	return apivalidation.ValidateImmutableField(n.Spec.Selector, o.Spec.Selector, specPath.Child("selector"))
+}
+
+func validateReplicaSetStatusUpdate(n, _ *appsv1.ReplicaSet) field.ErrorList {
+	s := &n.Status
+	return append(validateReplicaCounts(s.Replicas, s.FullyLabeledReplicas, s.ReadyReplicas, s.AvailableReplicas, s.ObservedGeneration),
+		validateCounts(statusCount{"terminatingReplicas", ptr.Deref(s.TerminatingReplicas, 0)})...)
+}

@@ -13,6 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 // replicationControllerKind is the former ReplicaSet. Its selector is a plain map.
@@ -39,20 +43,20 @@ var replicationControllerKind = define(
 			return fields.Set{"status.replicas": strconv.Itoa(int(r.Status.Replicas))}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Desired", "integer", corev1.ReplicationControllerSpec{}.SwaggerDoc()["replicas"]),
-			column("Current", "integer", corev1.ReplicationControllerStatus{}.SwaggerDoc()["replicas"]),
-			column("Ready", "integer", corev1.ReplicationControllerStatus{}.SwaggerDoc()["readyReplicas"]),
-			ageColumn,
-			wide("Containers", "string", "Names of each container in the template."),
-			wide("Images", "string", "Images referenced by each container in the template."),
-			wide("Selector", "string", corev1.ReplicationControllerSpec{}.SwaggerDoc()["selector"]),
+			table.NameColumn,
+			table.Column("Desired", "integer", corev1.ReplicationControllerSpec{}.SwaggerDoc()["replicas"]),
+			table.Column("Current", "integer", corev1.ReplicationControllerStatus{}.SwaggerDoc()["replicas"]),
+			table.Column("Ready", "integer", corev1.ReplicationControllerStatus{}.SwaggerDoc()["readyReplicas"]),
+			table.AgeColumn,
+			table.Wide("Containers", "string", "Names of each container in the template."),
+			table.Wide("Images", "string", "Images referenced by each container in the template."),
+			table.Wide("Selector", "string", corev1.ReplicationControllerSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(r *corev1.ReplicationController, now time.Time) []any {
-			containers, images := containerCells(ptr.Deref(r.Spec.Template, corev1.PodTemplateSpec{}).Spec.Containers)
+			containers, images := table.ContainerCells(ptr.Deref(r.Spec.Template, corev1.PodTemplateSpec{}).Spec.Containers)
 			return []any{
 				r.Name, int64(ptr.Deref(r.Spec.Replicas, 0)), int64(r.Status.Replicas), int64(r.Status.ReadyReplicas),
-				age(r.CreationTimestamp, now), containers, images, labels.FormatLabels(r.Spec.Selector),
+				table.Age(r.CreationTimestamp, now), containers, images, labels.FormatLabels(r.Spec.Selector),
 			}
 		},
 	},
@@ -71,13 +75,13 @@ func defaultReplicationController(r *corev1.ReplicationController) {
 	if len(r.Labels) == 0 {
 		r.Labels = maps.Clone(r.Spec.Template.Labels)
 	}
-	defaultPodSpec(&r.Spec.Template.Spec)
+	podspec.DefaultPodSpec(&r.Spec.Template.Spec)
 }
 
 func validateReplicationController(r *corev1.ReplicationController) field.ErrorList {
 	s, template := &r.Spec, specPath.Child("template")
-	errs := validateNonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))
-	errs = append(errs, validateNonNegative(int64(ptr.Deref(s.Replicas, 0)), specPath.Child("replicas"))...)
+	errs := validate.ValidateNonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))
+	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.Replicas, 0)), specPath.Child("replicas"))...)
 	if len(s.Selector) == 0 {
 		errs = append(errs, field.Required(specPath.Child("selector"), ""))
 	}

@@ -9,6 +9,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/servicespec"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -96,7 +97,7 @@ func ClusterIPs(s *corev1.Service) []string {
 
 // nodePortsOf lists the ports that a Service has on every node.
 func nodePortsOf(s *corev1.ServiceSpec) []int32 {
-	if !hasNodePorts(s) {
+	if !servicespec.HasNodePorts(s) {
 		return nil
 	}
 	var ports []int32

@@ -11,6 +11,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podusage"
+	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var resourceQuotaKind = define(
@@ -21,18 +26,18 @@ var resourceQuotaKind = define(
 	func() *corev1.ResourceQuota { return &corev1.ResourceQuota{} },
 	func() runtime.Object { return &corev1.ResourceQuotaList{} },
 	typed[*corev1.ResourceQuota]{
-		defaults:  func(q *corev1.ResourceQuota) { defaultResourceList(q.Spec.Hard) },
+		defaults:  func(q *corev1.ResourceQuota) { resourcelist.DefaultResourceList(q.Spec.Hard) },
 		create:    func(q *corev1.ResourceQuota) { q.Status = corev1.ResourceQuotaStatus{} },
 		setStatus: func(dst, src *corev1.ResourceQuota) { dst.Status = src.Status },
 		validate:  validateResourceQuota,
 		validateStatusUpdate: func(n, _ *corev1.ResourceQuota) field.ErrorList {
-			return append(validateResourceList(n.Status.Hard, field.NewPath("status", "hard")), validateResourceList(n.Status.Used, field.NewPath("status", "used"))...)
+			return append(resourcelist.ValidateResourceList(n.Status.Hard, field.NewPath("status", "hard")), resourcelist.ValidateResourceList(n.Status.Used, field.NewPath("status", "used"))...)
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Request", "string", "Request represents a minimum amount of cpu/memory that a container may consume."),
-			column("Limit", "string", "Limits control the maximum amount of cpu/memory that a container may use independent of contention on the node."),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Request", "string", "Request represents a minimum amount of cpu/memory that a container may consume."),
+			table.Column("Limit", "string", "Limits control the maximum amount of cpu/memory that a container may use independent of contention on the node."),
+			table.AgeColumn,
 		},
 		row: func(q *corev1.ResourceQuota, now time.Time) []any {
 			var requests, limits []string
@@ -45,7 +50,7 @@ var resourceQuotaKind = define(
 					requests = append(requests, cell)
 				}
 			}
-			return []any{q.Name, strings.Join(requests, ", "), strings.Join(limits, ", "), age(q.CreationTimestamp, now)}
+			return []any{q.Name, strings.Join(requests, ", "), strings.Join(limits, ", "), table.Age(q.CreationTimestamp, now)}
 		},
 	},
 )
@@ -59,7 +64,7 @@ func validateResourceQuota(q *corev1.ResourceQuota) field.ErrorList {
 		case !quotaCounts(name):
 			errs = append(errs, field.Forbidden(at, "unsupported quota resource; supported: pods, cpu, memory, requests.*, limits.*, services, services.nodeports, services.loadbalancers, requests.storage, persistentvolumeclaims, both also for one class as in CLASS.storageclass.storage.k8s.io/requests.storage, and count/RESOURCE.GROUP for each kind"))
 		case quantity.Sign() < 0:
-			errs = append(errs, field.Invalid(at, quantity.String(), isNegative))
+			errs = append(errs, field.Invalid(at, quantity.String(), validate.IsNegative))
 		case quotaIsWhole(name) && quantity.MilliValue()%1000 != 0:
 			errs = append(errs, field.Invalid(at, quantity.String(), "must be an integer"))
 		case hasScope(q, corev1.ResourceQuotaScopeVolumeAttributesClass) && quotaKind(name) != persistentVolumeClaimKind:
@@ -83,8 +88,8 @@ func validateResourceQuota(q *corev1.ResourceQuota) field.ErrorList {
 		corev1.ResourceQuotaScopeCrossNamespacePodAffinity, corev1.ResourceQuotaScopeVolumeAttributesClass}
 	for _, s := range scopesOf(q) {
 		at := specPath.Child("scopeSelector", "matchExpressions")
-		errs = append(errs, validateOneOf(s.ScopeName, scopes, at.Child("scopeName"))...)
-		errs = append(errs, validateOneOf(s.Operator, []corev1.ScopeSelectorOperator{corev1.ScopeSelectorOpIn, corev1.ScopeSelectorOpNotIn,
+		errs = append(errs, validate.ValidateOneOf(s.ScopeName, scopes, at.Child("scopeName"))...)
+		errs = append(errs, validate.ValidateOneOf(s.Operator, []corev1.ScopeSelectorOperator{corev1.ScopeSelectorOpIn, corev1.ScopeSelectorOpNotIn,
 			corev1.ScopeSelectorOpExists, corev1.ScopeSelectorOpDoesNotExist}, at.Child("operator"))...)
 		listed := s.Operator == corev1.ScopeSelectorOpIn || s.Operator == corev1.ScopeSelectorOpNotIn
 		switch {
@@ -127,7 +132,7 @@ func inScopes(q *corev1.ResourceQuota, pod *corev1.Pod) bool {
 		case corev1.ResourceQuotaScopeNotBestEffort:
 			in = QOSClass(&pod.Spec) != corev1.PodQOSBestEffort
 		case corev1.ResourceQuotaScopeCrossNamespacePodAffinity:
-			in = looksAcross(pod.Spec.Affinity)
+			in = podusage.LooksAcross(pod.Spec.Affinity)
 		case corev1.ResourceQuotaScopePriorityClass:
 			in = selectsClass(s, pod.Spec.PriorityClassName)
 		}
@@ -168,25 +173,4 @@ func selectsClass(s corev1.ScopedResourceSelectorRequirement, class string) bool
 		return class != ""
 	}
 	return class == ""
-}
-
-// looksAcross reports whether a pod wants to be with, or away from, pods of other namespaces.
-func looksAcross(a *corev1.Affinity) bool {
-	if a == nil {
-		return false
-	}
-	var terms []corev1.PodAffinityTerm
-	add := func(required []corev1.PodAffinityTerm, preferred []corev1.WeightedPodAffinityTerm) {
-		terms = append(terms, required...)
-		for _, p := range preferred {
-			terms = append(terms, p.PodAffinityTerm)
-		}
-	}
-	if with := a.PodAffinity; with != nil {
-		add(with.RequiredDuringSchedulingIgnoredDuringExecution, with.PreferredDuringSchedulingIgnoredDuringExecution)
-	}
-	if away := a.PodAntiAffinity; away != nil {
-		add(away.RequiredDuringSchedulingIgnoredDuringExecution, away.PreferredDuringSchedulingIgnoredDuringExecution)
-	}
-	return slices.ContainsFunc(terms, func(t corev1.PodAffinityTerm) bool { return len(t.Namespaces) > 0 || t.NamespaceSelector != nil })
 }

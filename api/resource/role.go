@@ -8,6 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var roleKind = define(
@@ -20,18 +22,10 @@ var roleKind = define(
 	typed[*rbacv1.Role]{
 		name:     roleName,
 		validate: func(r *rbacv1.Role) field.ErrorList { return validatePolicyRules(r.Rules, true) },
-		columns:  []metav1.TableColumnDefinition{nameColumn, createdColumn},
-		row:      func(r *rbacv1.Role, _ time.Time) []any { return []any{r.Name, createdAt(r)} },
+		columns:  []metav1.TableColumnDefinition{table.NameColumn, table.CreatedColumn},
+		row:      func(r *rbacv1.Role, _ time.Time) []any { return []any{r.Name, table.CreatedAt(r)} },
 	},
 )
-
-// createdColumn stands where others have their age: what a role allows does not
-// depend on how long it has been there.
-var createdColumn = metav1.TableColumnDefinition{Name: "Created At", Type: "date", Description: objectMetaDoc["creationTimestamp"]}
-
-func createdAt(obj metav1.Object) string {
-	return obj.GetCreationTimestamp().UTC().Format(time.RFC3339)
-}
 
 // roleName allows names such as system:discovery, which are no DNS names.
 func roleName(name string, _ bool) []string { return path.IsValidPathSegmentName(name) }

@@ -10,6 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
 var roleBindingKind = define(
@@ -46,12 +49,12 @@ func defaultBinding(ref *rbacv1.RoleRef, subjects []rbacv1.Subject) {
 
 func validateBinding(ref rbacv1.RoleRef, subjects []rbacv1.Subject, namespaced bool, kinds ...string) field.ErrorList {
 	at := field.NewPath("roleRef")
-	errs := validateOneOf(ref.APIGroup, []string{rbacv1.GroupName}, at.Child("apiGroup"))
-	errs = append(errs, validateOneOf(ref.Kind, kinds, at.Child("kind"))...)
+	errs := validate.ValidateOneOf(ref.APIGroup, []string{rbacv1.GroupName}, at.Child("apiGroup"))
+	errs = append(errs, validate.ValidateOneOf(ref.Kind, kinds, at.Child("kind"))...)
 	if ref.Name == "" {
 		errs = append(errs, field.Required(at.Child("name"), ""))
 	} else {
-		errs = append(errs, validateStrings(ref.Name, roleName(ref.Name, false), at.Child("name"))...)
+		errs = append(errs, validate.ValidateStrings(ref.Name, roleName(ref.Name, false), at.Child("name"))...)
 	}
 	for i := range subjects {
 		errs = append(errs, validateSubject(&subjects[i], namespaced, field.NewPath("subjects").Index(i))...)
@@ -66,15 +69,15 @@ func validateSubject(s *rbacv1.Subject, namespaced bool, at *field.Path) field.E
 	}
 	switch s.Kind {
 	case rbacv1.UserKind, rbacv1.GroupKind:
-		return append(errs, validateOneOf(s.APIGroup, []string{rbacv1.GroupName}, at.Child("apiGroup"))...)
+		return append(errs, validate.ValidateOneOf(s.APIGroup, []string{rbacv1.GroupName}, at.Child("apiGroup"))...)
 	case rbacv1.ServiceAccountKind:
 		if s.Name != "" {
-			errs = append(errs, validateStrings(s.Name, apivalidation.ValidateServiceAccountName(s.Name, false), at.Child("name"))...)
+			errs = append(errs, validate.ValidateStrings(s.Name, apivalidation.ValidateServiceAccountName(s.Name, false), at.Child("name"))...)
 		}
 		if !namespaced && s.Namespace == "" {
 			errs = append(errs, field.Required(at.Child("namespace"), ""))
 		}
-		return append(errs, validateOneOf(s.APIGroup, []string{corev1.GroupName}, at.Child("apiGroup"))...)
+		return append(errs, validate.ValidateOneOf(s.APIGroup, []string{corev1.GroupName}, at.Child("apiGroup"))...)
 	}
 	return append(errs, field.NotSupported(at.Child("kind"), s.Kind, []string{rbacv1.ServiceAccountKind, rbacv1.UserKind, rbacv1.GroupKind}))
 }
@@ -89,12 +92,12 @@ func validateSameRole(n, o rbacv1.RoleRef) field.ErrorList {
 }
 
 var bindingColumns = []metav1.TableColumnDefinition{
-	nameColumn,
-	column("Role", "string", rbacv1.RoleBinding{}.SwaggerDoc()["roleRef"]),
-	ageColumn,
-	wide("Users", "string", "Users in the roleBinding"),
-	wide("Groups", "string", "Groups in the roleBinding"),
-	wide("ServiceAccounts", "string", "ServiceAccounts in the roleBinding"),
+	table.NameColumn,
+	table.Column("Role", "string", rbacv1.RoleBinding{}.SwaggerDoc()["roleRef"]),
+	table.AgeColumn,
+	table.Wide("Users", "string", "Users in the roleBinding"),
+	table.Wide("Groups", "string", "Groups in the roleBinding"),
+	table.Wide("ServiceAccounts", "string", "ServiceAccounts in the roleBinding"),
 }
 
 func bindingRow(b metav1.Object, ref rbacv1.RoleRef, subjects []rbacv1.Subject, now time.Time) []any {
@@ -109,6 +112,6 @@ func bindingRow(b metav1.Object, ref rbacv1.RoleRef, subjects []rbacv1.Subject, 
 			accounts = append(accounts, s.Namespace+"/"+s.Name)
 		}
 	}
-	return []any{b.GetName(), ref.Kind + "/" + ref.Name, age(b.GetCreationTimestamp(), now),
+	return []any{b.GetName(), ref.Kind + "/" + ref.Name, table.Age(b.GetCreationTimestamp(), now),
 		strings.Join(users, ", "), strings.Join(groups, ", "), strings.Join(accounts, ", ")}
 }

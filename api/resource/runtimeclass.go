@@ -15,6 +15,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -40,23 +44,23 @@ var runtimeClassKind = define(
 			}
 			return []string{fmt.Sprintf("handler: ignored: nodes have no handler %q, so pods of this class are rejected; use %q", c.Handler, RuntimeHandler)}
 		},
-		columns: []metav1.TableColumnDefinition{nameColumn, column("Handler", "string", nodev1.RuntimeClass{}.SwaggerDoc()["handler"]), ageColumn},
+		columns: []metav1.TableColumnDefinition{table.NameColumn, table.Column("Handler", "string", nodev1.RuntimeClass{}.SwaggerDoc()["handler"]), table.AgeColumn},
 		row: func(c *nodev1.RuntimeClass, now time.Time) []any {
-			return []any{c.Name, c.Handler, age(c.CreationTimestamp, now)}
+			return []any{c.Name, c.Handler, table.Age(c.CreationTimestamp, now)}
 		},
 	},
 )
 
 func validateRuntimeClass(c *nodev1.RuntimeClass) field.ErrorList {
-	errs := validateStrings(c.Handler, validation.IsDNS1123Label(c.Handler), field.NewPath("handler"))
+	errs := validate.ValidateStrings(c.Handler, validation.IsDNS1123Label(c.Handler), field.NewPath("handler"))
 	if c.Overhead != nil {
-		errs = append(errs, validateResourceList(c.Overhead.PodFixed, field.NewPath("overhead", "podFixed"))...)
+		errs = append(errs, resourcelist.ValidateResourceList(c.Overhead.PodFixed, field.NewPath("overhead", "podFixed"))...)
 	}
 	if c.Scheduling != nil {
 		at := field.NewPath("scheduling")
-		errs = append(errs, validateTolerations(c.Scheduling.Tolerations, at.Child("tolerations"))...)
+		errs = append(errs, podspec.ValidateTolerations(c.Scheduling.Tolerations, at.Child("tolerations"))...)
 		for key, value := range c.Scheduling.NodeSelector {
-			errs = append(errs, validateStrings(value, append(validation.IsQualifiedName(key), validation.IsValidLabelValue(value)...), at.Child("nodeSelector").Key(key))...)
+			errs = append(errs, validate.ValidateStrings(value, append(validation.IsQualifiedName(key), validation.IsValidLabelValue(value)...), at.Child("nodeSelector").Key(key))...)
 		}
 	}
 	return errs

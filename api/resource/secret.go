@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var secretKind = define(
@@ -29,13 +31,13 @@ var secretKind = define(
 			return fields.Set{"type": string(s.Type)}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Type", "string", corev1.Secret{}.SwaggerDoc()["type"]),
-			column("Data", "string", corev1.Secret{}.SwaggerDoc()["data"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Type", "string", corev1.Secret{}.SwaggerDoc()["type"]),
+			table.Column("Data", "string", corev1.Secret{}.SwaggerDoc()["data"]),
+			table.AgeColumn,
 		},
 		row: func(s *corev1.Secret, now time.Time) []any {
-			return []any{s.Name, string(s.Type), int64(len(s.Data)), age(s.CreationTimestamp, now)}
+			return []any{s.Name, string(s.Type), int64(len(s.Data)), table.Age(s.CreationTimestamp, now)}
 		},
 	},
 )

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/servicespec"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -109,7 +110,7 @@ func (r *ServiceRanges) Allocate(v *fsm.View, source Source, s, old *corev1.Serv
 	if s.Spec.Type != corev1.ServiceTypeExternalName {
 		a.clusterIP()
 	}
-	if hasNodePorts(&s.Spec) {
+	if servicespec.HasNodePorts(&s.Spec) {
 		a.nodePorts()
 	}
 	return a.errs
@@ -191,18 +192,13 @@ func (a *allocation) nodePorts() {
 		used[n] = true
 	}
 	for i := range spec.Ports {
-		if port := &spec.Ports[i]; port.NodePort == 0 && wantsNodePorts(spec) {
+		if port := &spec.Ports[i]; port.NodePort == 0 && servicespec.WantsNodePorts(spec) {
 			port.NodePort = a.drawNodePort(specPath.Child("ports").Index(i).Child("nodePort"), used)
 		}
 	}
-	if needsHealthCheckPort(spec) && spec.HealthCheckNodePort == 0 {
+	if servicespec.NeedsHealthCheckPort(spec) && spec.HealthCheckNodePort == 0 {
 		spec.HealthCheckNodePort = a.drawNodePort(check, used)
 	}
-}
-
-// wantsNodePorts says whether ports without a number get one.
-func wantsNodePorts(s *corev1.ServiceSpec) bool {
-	return s.Type != corev1.ServiceTypeLoadBalancer || s.AllocateLoadBalancerNodePorts == nil || *s.AllocateLoadBalancerNodePorts
 }
 
 // checkNodePort checks a port that the client has chosen; 0 is none.

@@ -8,6 +8,8 @@ import (
 	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 var serviceAccountKind = define(
@@ -28,12 +30,12 @@ var serviceAccountKind = define(
 			}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Secrets", "string", corev1.ServiceAccount{}.SwaggerDoc()["secrets"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Secrets", "string", corev1.ServiceAccount{}.SwaggerDoc()["secrets"]),
+			table.AgeColumn,
 		},
 		row: func(s *corev1.ServiceAccount, now time.Time) []any {
-			return []any{s.Name, int64(len(s.Secrets)), age(s.CreationTimestamp, now)}
+			return []any{s.Name, int64(len(s.Secrets)), table.Age(s.CreationTimestamp, now)}
 		},
 	},
 )

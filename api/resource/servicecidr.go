@@ -7,6 +7,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 // A ServiceCIDR says from which range Services get their addresses. There is one,
@@ -22,12 +24,12 @@ var serviceCIDRKind = define(
 	typed[*networkingv1.ServiceCIDR]{
 		setStatus: func(to, from *networkingv1.ServiceCIDR) { to.Status = from.Status },
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("CIDRs", "string", networkingv1.ServiceCIDRSpec{}.SwaggerDoc()["cidrs"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("CIDRs", "string", networkingv1.ServiceCIDRSpec{}.SwaggerDoc()["cidrs"]),
+			table.AgeColumn,
 		},
 		row: func(c *networkingv1.ServiceCIDR, now time.Time) []any {
-			return []any{c.Name, strings.Join(c.Spec.CIDRs, ","), age(c.CreationTimestamp, now)}
+			return []any{c.Name, strings.Join(c.Spec.CIDRs, ","), table.Age(c.CreationTimestamp, now)}
 		},
 	},
 )

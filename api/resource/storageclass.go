@@ -14,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -53,12 +55,12 @@ var storageClassKind = define(
 			return nil
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Provisioner", "string", classDoc["provisioner"]),
-			column("ReclaimPolicy", "string", classDoc["reclaimPolicy"]),
-			column("VolumeBindingMode", "string", classDoc["volumeBindingMode"]),
-			column("AllowVolumeExpansion", "string", classDoc["allowVolumeExpansion"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Provisioner", "string", classDoc["provisioner"]),
+			table.Column("ReclaimPolicy", "string", classDoc["reclaimPolicy"]),
+			table.Column("VolumeBindingMode", "string", classDoc["volumeBindingMode"]),
+			table.Column("AllowVolumeExpansion", "string", classDoc["allowVolumeExpansion"]),
+			table.AgeColumn,
 		},
 		row: func(c *storagev1.StorageClass, now time.Time) []any {
 			name := c.Name
@@ -68,7 +70,7 @@ var storageClassKind = define(
 			return []any{
 				name, c.Provisioner, string(ptr.Deref(c.ReclaimPolicy, corev1.PersistentVolumeReclaimDelete)),
 				string(ptr.Deref(c.VolumeBindingMode, storagev1.VolumeBindingImmediate)), ptr.Deref(c.AllowVolumeExpansion, false),
-				age(c.CreationTimestamp, now),
+				table.Age(c.CreationTimestamp, now),
 			}
 		},
 	},
@@ -85,13 +87,13 @@ func validateStorageClass(c *storagev1.StorageClass) field.ErrorList {
 	if c.Provisioner == "" {
 		errs = append(errs, field.Required(provisioner, ""))
 	} else {
-		errs = append(errs, validateStrings(c.Provisioner, validation.IsQualifiedName(strings.ToLower(c.Provisioner)), provisioner)...)
+		errs = append(errs, validate.ValidateStrings(c.Provisioner, validation.IsQualifiedName(strings.ToLower(c.Provisioner)), provisioner)...)
 	}
 	errs = append(errs, validateParameters(c.Parameters, field.NewPath("parameters"))...)
-	errs = append(errs, validateOneOf(ptr.Deref(c.ReclaimPolicy, ""), []corev1.PersistentVolumeReclaimPolicy{
+	errs = append(errs, validate.ValidateOneOf(ptr.Deref(c.ReclaimPolicy, ""), []corev1.PersistentVolumeReclaimPolicy{
 		corev1.PersistentVolumeReclaimDelete, corev1.PersistentVolumeReclaimRetain,
 	}, field.NewPath("reclaimPolicy"))...)
-	errs = append(errs, validateOneOf(ptr.Deref(c.VolumeBindingMode, ""), []storagev1.VolumeBindingMode{
+	errs = append(errs, validate.ValidateOneOf(ptr.Deref(c.VolumeBindingMode, ""), []storagev1.VolumeBindingMode{
 		storagev1.VolumeBindingImmediate, storagev1.VolumeBindingWaitForFirstConsumer,
 	}, field.NewPath("volumeBindingMode"))...)
 	for i, term := range c.AllowedTopologies {
@@ -116,7 +118,7 @@ func validateTopology(term corev1.TopologySelectorTerm, path *field.Path) field.
 	seen := map[string]bool{}
 	for i, r := range term.MatchLabelExpressions {
 		at := path.Index(i)
-		errs = append(errs, validateStrings(r.Key, validation.IsQualifiedName(r.Key), at.Child("key"))...)
+		errs = append(errs, validate.ValidateStrings(r.Key, validation.IsQualifiedName(r.Key), at.Child("key"))...)
 		if seen[r.Key] {
 			errs = append(errs, field.Duplicate(at.Child("key"), r.Key))
 		}

@@ -16,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
 // golden prints a header and a row with wide columns, as "NAME value | ...".
@@ -234,7 +236,7 @@ func TestExternalAddresses(t *testing.T) {
 }
 
 func TestAgeIsUnknownWithoutTime(t *testing.T) {
-	if got := age(metav1.Time{}, now); got != "<unknown>" {
+	if got := table.Age(metav1.Time{}, now); got != "<unknown>" {
 		t.Error(got)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
@@ -408,20 +407,4 @@ func TestStatusValidation(t *testing.T) {
 	odd := n.DeepCopy()
 	odd.Status.Capacity = corev1.ResourceList{corev1.ResourcePods: apiresource.MustParse("1500m")}
 	expect(t, "node", nodeKind.ValidateStatusUpdate(odd, n), "status.capacity[pods]: Invalid value")
-}
-
-func TestIntOrPercent(t *testing.T) {
-	path := field.NewPath("x")
-	for text, want := range map[string]int{"0": 0, "3": 3, "25%": 25, "100%": 100} {
-		value := intstr.Parse(text)
-		if n, errs := validateIntOrPercent(&value, path); n != want || len(errs) > 0 {
-			t.Errorf("%s: %d, %v", text, n, errs)
-		}
-	}
-	for _, text := range []string{"-1", "x", "5.5%", "%"} {
-		value := intstr.Parse(text)
-		if _, errs := validateIntOrPercent(&value, path); len(errs) == 0 {
-			t.Errorf("%s was accepted", text)
-		}
-	}
 }

@@ -11,6 +11,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
+	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -32,9 +35,9 @@ var VolumeAttachments = define(
 		create:    func(a *storagev1.VolumeAttachment) { a.Status = storagev1.VolumeAttachmentStatus{} },
 		setStatus: func(dst, src *storagev1.VolumeAttachment) { dst.Status = src.Status },
 		validate: func(a *storagev1.VolumeAttachment) field.ErrorList {
-			errs := validateDriverName(a.Spec.Attacher, specPath.Child("attacher"))
-			errs = append(errs, requireObjectName(a.Spec.NodeName, specPath.Child("nodeName"))...)
-			return append(errs, requireObjectName(ptr.Deref(a.Spec.Source.PersistentVolumeName, ""), specPath.Child("source", "persistentVolumeName"))...)
+			errs := volumespec.ValidateDriverName(a.Spec.Attacher, specPath.Child("attacher"))
+			errs = append(errs, validate.RequireObjectName(a.Spec.NodeName, specPath.Child("nodeName"))...)
+			return append(errs, validate.RequireObjectName(ptr.Deref(a.Spec.Source.PersistentVolumeName, ""), specPath.Child("source", "persistentVolumeName"))...)
 		},
 		validateUpdate: func(n, o *storagev1.VolumeAttachment) field.ErrorList {
 			return apivalidation.ValidateImmutableField(n.Spec, o.Spec, specPath)
@@ -44,15 +47,15 @@ var VolumeAttachments = define(
 			return fields.Set{"spec.nodeName": a.Spec.NodeName}
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("Attacher", "string", storagev1.VolumeAttachmentSpec{}.SwaggerDoc()["attacher"]),
-			column("PV", "string", storagev1.VolumeAttachmentSource{}.SwaggerDoc()["persistentVolumeName"]),
-			column("Node", "string", storagev1.VolumeAttachmentSpec{}.SwaggerDoc()["nodeName"]),
-			column("Attached", "boolean", storagev1.VolumeAttachmentStatus{}.SwaggerDoc()["attached"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("Attacher", "string", storagev1.VolumeAttachmentSpec{}.SwaggerDoc()["attacher"]),
+			table.Column("PV", "string", storagev1.VolumeAttachmentSource{}.SwaggerDoc()["persistentVolumeName"]),
+			table.Column("Node", "string", storagev1.VolumeAttachmentSpec{}.SwaggerDoc()["nodeName"]),
+			table.Column("Attached", "boolean", storagev1.VolumeAttachmentStatus{}.SwaggerDoc()["attached"]),
+			table.AgeColumn,
 		},
 		row: func(a *storagev1.VolumeAttachment, now time.Time) []any {
-			return []any{a.Name, a.Spec.Attacher, ptr.Deref(a.Spec.Source.PersistentVolumeName, ""), a.Spec.NodeName, a.Status.Attached, age(a.CreationTimestamp, now)}
+			return []any{a.Name, a.Spec.Attacher, ptr.Deref(a.Spec.Source.PersistentVolumeName, ""), a.Spec.NodeName, a.Status.Attached, table.Age(a.CreationTimestamp, now)}
 		},
 	},
 )
@@ -73,7 +76,7 @@ func validateVolumeError(e *storagev1.VolumeError, path *field.Path) field.Error
 	if e == nil {
 		return nil
 	}
-	errs := validateNonNegative(int64(ptr.Deref(e.ErrorCode, 0)), path.Child("errorCode"))
+	errs := validate.ValidateNonNegative(int64(ptr.Deref(e.ErrorCode, 0)), path.Child("errorCode"))
 	if len(e.Message) > maxAttachmentErrorBytes {
 		errs = append(errs, field.TooLong(path.Child("message"), "", maxAttachmentErrorBytes))
 	}

@@ -14,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -31,9 +33,9 @@ var VolumeAttributesClasses = define(
 	typed[*storagev1.VolumeAttributesClass]{
 		create: func(c *storagev1.VolumeAttributesClass) { addFinalizer(c, FinalizerAttributesClassInUse) },
 		validate: func(c *storagev1.VolumeAttributesClass) field.ErrorList {
-			errs := requireName(c.DriverName, field.NewPath("driverName"))
+			errs := validate.RequireName(c.DriverName, field.NewPath("driverName"))
 			if errs == nil {
-				errs = validateStrings(c.DriverName, validation.IsQualifiedName(strings.ToLower(c.DriverName)), field.NewPath("driverName"))
+				errs = validate.ValidateStrings(c.DriverName, validation.IsQualifiedName(strings.ToLower(c.DriverName)), field.NewPath("driverName"))
 			}
 			if len(c.Parameters) == 0 {
 				errs = append(errs, field.Required(field.NewPath("parameters"), "must contain at least one key/value pair"))
@@ -45,12 +47,12 @@ var VolumeAttributesClasses = define(
 				apivalidation.ValidateImmutableField(n.Parameters, o.Parameters, field.NewPath("parameters")))
 		},
 		columns: []metav1.TableColumnDefinition{
-			nameColumn,
-			column("DriverName", "string", storagev1.VolumeAttributesClass{}.SwaggerDoc()["driverName"]),
-			ageColumn,
+			table.NameColumn,
+			table.Column("DriverName", "string", storagev1.VolumeAttributesClass{}.SwaggerDoc()["driverName"]),
+			table.AgeColumn,
 		},
 		row: func(c *storagev1.VolumeAttributesClass, now time.Time) []any {
-			return []any{c.Name, c.DriverName, age(c.CreationTimestamp, now)}
+			return []any{c.Name, c.DriverName, table.Age(c.CreationTimestamp, now)}
 		},
 	},
 )

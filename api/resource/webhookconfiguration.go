@@ -11,9 +11,13 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-var webhookColumns = []metav1.TableColumnDefinition{nameColumn, column("Webhooks", "integer", "The number of webhooks."), ageColumn}
+var webhookColumns = []metav1.TableColumnDefinition{table.NameColumn, table.Column("Webhooks", "integer", "The number of webhooks."), table.AgeColumn}
 
 var validatingWebhooksKind = define(
 	registrationKind("ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
@@ -34,7 +38,7 @@ var validatingWebhooksKind = define(
 		warnings: func(c *registration.ValidatingWebhookConfiguration) []string { return warnOfWebhooks(c.Webhooks) },
 		columns:  webhookColumns,
 		row: func(c *registration.ValidatingWebhookConfiguration, now time.Time) []any {
-			return []any{c.Name, int64(len(c.Webhooks)), age(c.CreationTimestamp, now)}
+			return []any{c.Name, int64(len(c.Webhooks)), table.Age(c.CreationTimestamp, now)}
 		},
 	},
 )
@@ -51,13 +55,13 @@ var mutatingWebhooksKind = define(
 				h := &c.Webhooks[i]
 				h.FailurePolicy, h.MatchPolicy, h.TimeoutSeconds = common.FailurePolicy, common.MatchPolicy, common.TimeoutSeconds
 				h.NamespaceSelector, h.ObjectSelector = common.NamespaceSelector, common.ObjectSelector
-				setDefault(&h.ReinvocationPolicy, ptr.To(registration.NeverReinvocationPolicy))
+				defaults.SetDefault(&h.ReinvocationPolicy, ptr.To(registration.NeverReinvocationPolicy))
 			}
 		},
 		validate: func(c *registration.MutatingWebhookConfiguration) field.ErrorList {
 			errs := validateWebhooks(commonFields(c.Webhooks))
 			for i, h := range c.Webhooks {
-				errs = append(errs, requireChoice(h.ReinvocationPolicy, field.NewPath("webhooks").Index(i).Child("reinvocationPolicy"), "IfNeeded", "Never")...)
+				errs = append(errs, validate.RequireChoice(h.ReinvocationPolicy, field.NewPath("webhooks").Index(i).Child("reinvocationPolicy"), "IfNeeded", "Never")...)
 			}
 			return errs
 		},
@@ -66,7 +70,7 @@ var mutatingWebhooksKind = define(
 		},
 		columns: webhookColumns,
 		row: func(c *registration.MutatingWebhookConfiguration, now time.Time) []any {
-			return []any{c.Name, int64(len(c.Webhooks)), age(c.CreationTimestamp, now)}
+			return []any{c.Name, int64(len(c.Webhooks)), table.Age(c.CreationTimestamp, now)}
 		},
 	},
 )
@@ -84,27 +88,27 @@ func commonFields(hooks []registration.MutatingWebhook) (out []registration.Vali
 }
 
 func defaultWebhook(h *registration.ValidatingWebhook) {
-	setDefault(&h.FailurePolicy, ptr.To(registration.Fail))
-	setDefault(&h.MatchPolicy, ptr.To(registration.Equivalent))
-	setDefault(&h.NamespaceSelector, &metav1.LabelSelector{})
-	setDefault(&h.ObjectSelector, &metav1.LabelSelector{})
-	setDefault(&h.TimeoutSeconds, ptr.To[int32](10))
+	defaults.SetDefault(&h.FailurePolicy, ptr.To(registration.Fail))
+	defaults.SetDefault(&h.MatchPolicy, ptr.To(registration.Equivalent))
+	defaults.SetDefault(&h.NamespaceSelector, &metav1.LabelSelector{})
+	defaults.SetDefault(&h.ObjectSelector, &metav1.LabelSelector{})
+	defaults.SetDefault(&h.TimeoutSeconds, ptr.To[int32](10))
 	if service := h.ClientConfig.Service; service != nil {
-		setDefault(&service.Port, ptr.To[int32](443))
+		defaults.SetDefault(&service.Port, ptr.To[int32](443))
 	}
 	for i := range h.Rules {
-		setDefault(&h.Rules[i].Scope, ptr.To(registration.AllScopes))
+		defaults.SetDefault(&h.Rules[i].Scope, ptr.To(registration.AllScopes))
 	}
 }
 
 func validateWebhooks(hooks []registration.ValidatingWebhook) (errs field.ErrorList) {
-	names := distinct{}
+	names := validate.Distinct{}
 	for i, h := range hooks {
 		at := field.NewPath("webhooks").Index(i)
 		errs = append(errs, slices.Concat(
-			validation.IsFullyQualifiedName(at.Child("name"), h.Name), names.add(h.Name, at.Child("name")),
-			requireChoice(h.FailurePolicy, at.Child("failurePolicy"), "Fail", "Ignore"),
-			requireChoice(h.SideEffects, at.Child("sideEffects"), "None", "NoneOnDryRun"),
+			validation.IsFullyQualifiedName(at.Child("name"), h.Name), names.Add(h.Name, at.Child("name")),
+			validate.RequireChoice(h.FailurePolicy, at.Child("failurePolicy"), "Fail", "Ignore"),
+			validate.RequireChoice(h.SideEffects, at.Child("sideEffects"), "None", "NoneOnDryRun"),
 			validateMatch(&registration.MatchResources{MatchPolicy: h.MatchPolicy, NamespaceSelector: h.NamespaceSelector, ObjectSelector: h.ObjectSelector}, at, allOperations),
 			validateReviewVersions(h.AdmissionReviewVersions, at.Child("admissionReviewVersions")),
 			validateMatchConditions(h.MatchConditions, at.Child("matchConditions")),
@@ -127,10 +131,10 @@ func validateReviewVersions(versions []string, at *field.Path) (errs field.Error
 	if len(versions) == 0 {
 		return field.ErrorList{field.Required(at, known)}
 	}
-	seen := distinct{}
+	seen := validate.Distinct{}
 	for i, version := range versions {
-		errs = append(errs, seen.add(version, at.Index(i))...)
-		errs = append(errs, validateStrings(version, validation.IsDNS1035Label(version), at.Index(i))...)
+		errs = append(errs, seen.Add(version, at.Index(i))...)
+		errs = append(errs, validate.ValidateStrings(version, validation.IsDNS1035Label(version), at.Index(i))...)
 	}
 	if !seen["v1"] && !seen["v1beta1"] {
 		errs = append(errs, field.Invalid(at, versions, known))

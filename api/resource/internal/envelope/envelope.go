@@ -1,0 +1,127 @@
+package envelope
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+// ErrMalformed is returned for bytes that are not an envelope.
+var ErrMalformed = errors.New("malformed storage envelope")
+
+// EnvelopePrefix starts every stored object; Kubernetes' protobuf has the same.
+var EnvelopePrefix = []byte("k8s\x00")
+
+// Field numbers of runtime.Unknown and its TypeMeta.
+const (
+	unknownTypeMeta        = 1
+	unknownRaw             = 2
+	unknownContentEncoding = 3
+	unknownContentType     = 4
+	typeMetaAPIVersion     = 1
+	typeMetaKind           = 2
+)
+
+// Marshaler is what every generated protobuf type of Kubernetes has.
+type Marshaler interface {
+	Size() int
+	MarshalToSizedBuffer([]byte) (int, error)
+}
+
+// EncodeEnvelope returns the envelope of a message, in one buffer of the right size.
+func EncodeEnvelope(gvk schema.GroupVersionKind, m Marshaler) ([]byte, error) {
+	apiVersion, kind := gvk.ToAPIVersionAndKind()
+	typeMeta := protowire.AppendTag(nil, typeMetaAPIVersion, protowire.BytesType)
+	typeMeta = protowire.AppendString(typeMeta, apiVersion)
+	typeMeta = protowire.AppendTag(typeMeta, typeMetaKind, protowire.BytesType)
+	typeMeta = protowire.AppendString(typeMeta, kind)
+
+	size := m.Size()
+	data := make([]byte, 0, len(EnvelopePrefix)+len(typeMeta)+size+16)
+	data = append(data, EnvelopePrefix...)
+	data = protowire.AppendTag(data, unknownTypeMeta, protowire.BytesType)
+	data = protowire.AppendBytes(data, typeMeta)
+	data = protowire.AppendTag(data, unknownRaw, protowire.BytesType)
+	data = protowire.AppendVarint(data, uint64(size))
+	start := len(data)
+	data = data[:start+size]
+	n, err := m.MarshalToSizedBuffer(data[start:])
+	if err != nil {
+		return nil, err
+	}
+	if n != size {
+		return nil, fmt.Errorf("wrote %d of %d bytes", n, size)
+	}
+	return data, nil
+}
+
+// AppendEnvelope appends the envelope of the message that consists of raw and suffix.
+func AppendEnvelope(dst []byte, gvk schema.GroupVersionKind, raw, suffix []byte) []byte {
+	apiVersion, kind := gvk.ToAPIVersionAndKind()
+	dst = append(dst, EnvelopePrefix...)
+	dst = protowire.AppendTag(dst, unknownTypeMeta, protowire.BytesType)
+	dst = protowire.AppendVarint(dst, uint64(2+protowire.SizeBytes(len(apiVersion))+protowire.SizeBytes(len(kind))))
+	dst = protowire.AppendTag(dst, typeMetaAPIVersion, protowire.BytesType)
+	dst = protowire.AppendString(dst, apiVersion)
+	dst = protowire.AppendTag(dst, typeMetaKind, protowire.BytesType)
+	dst = protowire.AppendString(dst, kind)
+	dst = protowire.AppendTag(dst, unknownRaw, protowire.BytesType)
+	dst = protowire.AppendVarint(dst, uint64(len(raw)+len(suffix)))
+	dst = append(dst, raw...)
+	return append(dst, suffix...)
+}
+
+// OpenEnvelope returns the parts of an envelope. raw aliases data. It returns ErrMalformed for
+// anything else.
+func OpenEnvelope(data []byte) (gvk schema.GroupVersionKind, raw []byte, err error) {
+	rest, ok := bytes.CutPrefix(data, EnvelopePrefix)
+	if !ok {
+		return gvk, nil, fmt.Errorf("%w: no prefix", ErrMalformed)
+	}
+	var apiVersion, kind string
+	err = EachBytesField(rest, func(number protowire.Number, value []byte) error {
+		switch number {
+		case unknownTypeMeta:
+			return EachBytesField(value, func(number protowire.Number, value []byte) error {
+				switch number {
+				case typeMetaAPIVersion:
+					apiVersion = string(value)
+				case typeMetaKind:
+					kind = string(value)
+				}
+				return nil
+			})
+		case unknownRaw:
+			raw = value
+		case unknownContentEncoding, unknownContentType:
+			if len(value) > 0 {
+				return fmt.Errorf("%w: content type %q", ErrMalformed, value)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return gvk, nil, err
+	}
+	if apiVersion == "" || kind == "" {
+		return gvk, nil, fmt.Errorf("%w: no apiVersion and kind", ErrMalformed)
+	}
+	gv, err := schema.ParseGroupVersion(apiVersion)
+	if err != nil {
+		return gvk, nil, fmt.Errorf("%w: %w", ErrMalformed, err)
+	}
+	return gv.WithKind(kind), raw, nil
+}
+
+// ObjectField returns the field at a path in the object of an envelope, or nil. It reads nothing
+// else, so it does not check the envelope as Open does.
+func ObjectField(data []byte, path ...protowire.Number) ([]byte, error) {
+	value, err := BytesField(bytes.TrimPrefix(data, EnvelopePrefix), unknownRaw)
+	for i := 0; i < len(path) && err == nil; i++ {
+		value, err = BytesField(value, path[i])
+	}
+	return value, err
+}

@@ -1,0 +1,100 @@
+package servicespec
+
+import (
+	"fmt"
+	"reflect"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// KeepAllocated lets a client that sends its manifest again leave out what was
+// allocated: cluster IPs and node ports stay.
+func KeepAllocated(n, o *corev1.Service) {
+	if n.Spec.Type == corev1.ServiceTypeExternalName || o.Spec.Type == corev1.ServiceTypeExternalName {
+		return
+	}
+	if holder, ok := o.Annotations[wire.AnnotationVIPOwner]; ok && n.Spec.Type == corev1.ServiceTypeLoadBalancer {
+		if n.Annotations == nil {
+			n.Annotations = map[string]string{}
+		}
+		n.Annotations[wire.AnnotationVIPOwner] = holder
+	}
+	if n.Spec.ClusterIP == "" && len(n.Spec.ClusterIPs) == 0 {
+		n.Spec.ClusterIP = o.Spec.ClusterIP
+		n.Spec.ClusterIPs = append([]string(nil), o.Spec.ClusterIPs...)
+	}
+	if !HasNodePorts(&n.Spec) || !HasNodePorts(&o.Spec) {
+		return
+	}
+	keepNodePorts(n, o, func(p corev1.ServicePort) string { return p.Name })
+	keepNodePorts(n, o, func(p corev1.ServicePort) string { return fmt.Sprint(p.Port, p.Protocol) }) // a renamed port
+	if NeedsHealthCheckPort(&n.Spec) && NeedsHealthCheckPort(&o.Spec) {
+		defaults.SetDefault(&n.Spec.HealthCheckNodePort, o.Spec.HealthCheckNodePort)
+	}
+}
+
+// keepNodePorts gives a port without a node port that of the old port with the same key, if it is free.
+func keepNodePorts(n, o *corev1.Service, key func(corev1.ServicePort) string) {
+	used, former := map[int32]bool{}, map[string]int32{}
+	for _, p := range n.Spec.Ports {
+		used[p.NodePort] = true
+	}
+	for _, p := range o.Spec.Ports {
+		former[key(p)] = p.NodePort
+	}
+	for i, p := range n.Spec.Ports {
+		if port := former[key(p)]; !used[port] {
+			defaults.SetDefault(&n.Spec.Ports[i].NodePort, port)
+		}
+	}
+}
+
+// DropUnneeded drops what the former type of the service needed, the new one does
+// not have, and the client has carried along unchanged.
+func DropUnneeded(n, o *corev1.Service) {
+	now, was := &n.Spec, &o.Spec
+	if now.Type == corev1.ServiceTypeExternalName && was.Type != now.Type && now.ClusterIP == was.ClusterIP {
+		now.ClusterIP, now.ClusterIPs = "", nil
+		now.IPFamilies, now.IPFamilyPolicy, now.InternalTrafficPolicy = nil, nil, nil
+	}
+	if was.Type == corev1.ServiceTypeExternalName && now.Type != was.Type {
+		dropSame(&now.ExternalName, was.ExternalName)
+	}
+	if HasNodePorts(was) && !HasNodePorts(now) {
+		former := map[int32]bool{}
+		for _, p := range was.Ports {
+			former[p.NodePort] = true
+		}
+		for i := range now.Ports {
+			if former[now.Ports[i].NodePort] {
+				now.Ports[i].NodePort = 0
+			}
+		}
+	}
+	if !isExternal(now) {
+		dropSame(&now.ExternalTrafficPolicy, was.ExternalTrafficPolicy)
+	}
+	if !NeedsHealthCheckPort(now) {
+		dropSame(&now.HealthCheckNodePort, was.HealthCheckNodePort)
+	}
+	if now.Type == corev1.ServiceTypeLoadBalancer {
+		return
+	}
+	n.Status.LoadBalancer = corev1.LoadBalancerStatus{}
+	if was.Type == corev1.ServiceTypeLoadBalancer {
+		dropSame(&now.AllocateLoadBalancerNodePorts, was.AllocateLoadBalancerNodePorts)
+		dropSame(&now.LoadBalancerClass, was.LoadBalancerClass)
+		dropSame(&now.LoadBalancerIP, was.LoadBalancerIP)
+		dropSame(&now.LoadBalancerSourceRanges, was.LoadBalancerSourceRanges)
+	}
+}
+
+// dropSame empties a field that is as it was.
+func dropSame[T any](now *T, was T) {
+	if reflect.DeepEqual(*now, was) {
+		*now = *new(T)
+	}
+}

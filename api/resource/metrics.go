@@ -1,0 +1,66 @@
+package resource
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+)
+
+// NodeMetrics and PodMetrics are what nodes and pods use, for kubectl top. They are none
+// of All: nothing of them is stored, since agents measure them when they are asked for.
+var (
+	NodeMetrics = define(
+		Kind{
+			GVK: metricsv1beta1.SchemeGroupVersion.WithKind("NodeMetrics"), Resource: "nodes", Singular: "nodemetrics",
+			Verbs: []string{"get", "list"}, ReadOnly: measured,
+		},
+		func() *metricsv1beta1.NodeMetrics { return &metricsv1beta1.NodeMetrics{} },
+		func() runtime.Object { return &metricsv1beta1.NodeMetricsList{} },
+		typed[*metricsv1beta1.NodeMetrics]{
+			columns: usageColumns,
+			row: func(m *metricsv1beta1.NodeMetrics, _ time.Time) []any {
+				return append([]any{m.Name}, usageCells(m.Usage, m.Window)...)
+			},
+		},
+	)
+	PodMetrics = define(
+		Kind{
+			GVK: metricsv1beta1.SchemeGroupVersion.WithKind("PodMetrics"), Resource: "pods", Singular: "podmetrics",
+			Namespaced: true, Verbs: []string{"get", "list"}, ReadOnly: measured,
+		},
+		func() *metricsv1beta1.PodMetrics { return &metricsv1beta1.PodMetrics{} },
+		func() runtime.Object { return &metricsv1beta1.PodMetricsList{} },
+		typed[*metricsv1beta1.PodMetrics]{
+			columns: usageColumns,
+			row: func(m *metricsv1beta1.PodMetrics, _ time.Time) []any {
+				all := corev1.ResourceList{}
+				for _, c := range m.Containers {
+					for name, more := range c.Usage {
+						sum := all[name]
+						sum.Add(more)
+						all[name] = sum
+					}
+				}
+				return append([]any{m.Name}, usageCells(all, m.Window)...)
+			},
+		},
+	)
+)
+
+const measured = "metrics are read-only"
+
+var usageColumns = []metav1.TableColumnDefinition{
+	table.NameColumn,
+	table.Column("CPU", "string", "Average CPU usage."),
+	table.Column("Memory", "string", "Memory working set."),
+	table.Column("Window", "string", "Measurement window."),
+}
+
+func usageCells(used corev1.ResourceList, window metav1.Duration) []any {
+	return []any{used.Cpu().String(), used.Memory().String(), window.Duration.String()}
+}

@@ -1,0 +1,49 @@
+package resource
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// CheckFeatures says why a pod or pod template cannot have a node feature that it newly needs, or
+// returns "". An older leader would schedule the pod to any node, and an older agent would ignore
+// the field. old is nil for a new object and for a binding.
+func CheckFeatures(d *Decoder, v *fsm.View, obj, old runtime.Object) (why string, err error) {
+	needs := featuresOf(obj)
+	if len(needs) > 0 {
+		had := featuresOf(old)
+		needs = slices.DeleteFunc(needs, func(n nodefeature.Need) bool { return slices.Contains(had, n) })
+	}
+	if len(needs) == 0 {
+		return "", nil
+	}
+	if v.Level() < fsm.LevelVolumes {
+		return fmt.Sprintf("%s cannot be used until every server is upgraded; `sheepctl cluster status` shows which servers are behind", needs[0].Field), nil
+	}
+	pod, isPod := obj.(*corev1.Pod)
+	if !isPod || pod.Spec.NodeName == "" {
+		return "", nil
+	}
+	node, found, err := Get[*corev1.Node](d, v, "nodes", "", pod.Spec.NodeName)
+	if err != nil || !found {
+		return "", err
+	}
+	if need := nodefeature.Missing(node, needs...); need != nil {
+		why = fmt.Sprintf("node %s lacks the feature %s; upgrade its agent, or see the agent's log for what the host lacks", node.Name, need)
+	}
+	return why, nil
+}
+
+func featuresOf(obj runtime.Object) []nodefeature.Need {
+	if _, spec := podspec.PodIn(obj); spec != nil {
+		return nodefeature.Needs(spec)
+	}
+	return nil
+}

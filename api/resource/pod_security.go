@@ -1,0 +1,158 @@
+package resource
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	podsecurity "k8s.io/pod-security-admission/api"
+	"k8s.io/pod-security-admission/policy"
+
+	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// PodSecurity is what a namespace wants of its pods, by its labels below
+// pod-security.kubernetes.io/. Without labels it wants nothing.
+type PodSecurity struct{ podsecurity.Policy }
+
+// securityChecks are those of the Pod Security Standards, in all their versions.
+var securityChecks = func() policy.Evaluator {
+	checks, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	if err != nil {
+		panic(fmt.Sprintf("resource: pod security: %v", err)) // never: the checks are part of the library
+	}
+	return checks
+}()
+
+// podSecurityOf reads the labels of a namespace. A level that does not exist, which only a
+// namespace of an earlier version can have, is taken for the strictest one.
+func podSecurityOf(labels map[string]string) (PodSecurity, field.ErrorList) {
+	none := podsecurity.LevelVersion{Level: podsecurity.LevelPrivileged, Version: podsecurity.LatestVersion()}
+	p, errs := podsecurity.PolicyToEvaluate(labels, podsecurity.Policy{Enforce: none, Audit: none, Warn: none})
+	return PodSecurity{p}, errs
+}
+
+// PodSecurityIn returns what a namespace wants of its pods in that state.
+func PodSecurityIn(d *Decoder, v *fsm.View, namespace string) (PodSecurity, error) {
+	ns, found, err := Get[*corev1.Namespace](d, v, "namespaces", "", namespace)
+	if err != nil || !found {
+		return PodSecurity{}, err
+	}
+	p, _ := podSecurityOf(ns.Labels)
+	return p, nil
+}
+
+// maxViolations bounds what is said of one pod, in bytes.
+const maxViolations = 1 << 10
+
+// violations lists what a pod does that the level forbids, or is "".
+func violations(level podsecurity.LevelVersion, m *metav1.ObjectMeta, spec *corev1.PodSpec) string {
+	if level.Level == "" || level.Level == podsecurity.LevelPrivileged {
+		return ""
+	}
+	if result := policy.AggregateCheckResults(securityChecks.EvaluatePod(level, m, spec)); !result.Allowed {
+		text := fmt.Sprintf("PodSecurity %q: %s", level.String(), result.ForbiddenDetail())
+		if len(text) > maxViolations { // it names each container
+			text = strings.ToValidUTF8(text[:maxViolations], "") + "..."
+		}
+		return text
+	}
+	return ""
+}
+
+// Refuses says why the namespace does not take the pod, or "".
+func (p PodSecurity) Refuses(pod *corev1.Pod) string {
+	if found := violations(p.Enforce, &pod.ObjectMeta, &pod.Spec); found != "" {
+		return "violates " + found
+	}
+	return ""
+}
+
+// Warns says what the namespace does not like about a pod, or about what makes pods, or "".
+func (p PodSecurity) Warns(obj runtime.Object) string { return wouldViolate(p.Warn, obj) }
+
+// Notes is Warns for the audit log.
+func (p PodSecurity) Notes(obj runtime.Object) string { return wouldViolate(p.Audit, obj) }
+
+func wouldViolate(level podsecurity.LevelVersion, obj runtime.Object) string {
+	m, spec := podspec.PodIn(obj)
+	if spec == nil {
+		return ""
+	}
+	if found := violations(level, m, spec); found != "" {
+		return "would violate " + found
+	}
+	return ""
+}
+
+// MakesPods says whether an object is a pod, or something that pods are made of.
+func MakesPods(obj runtime.Object) bool {
+	_, spec := podspec.PodIn(obj)
+	return spec != nil
+}
+
+// SameForPodSecurity says whether two versions of an object run the same containers: what
+// was good enough before may stay.
+func SameForPodSecurity(a, b runtime.Object) bool {
+	_, x := podspec.PodIn(a)
+	_, y := podspec.PodIn(b)
+	return x != nil && y != nil && apiequality.Semantic.DeepEqual(x.InitContainers, y.InitContainers) &&
+		apiequality.Semantic.DeepEqual(x.Containers, y.Containers) && apiequality.Semantic.DeepEqual(x.EphemeralContainers, y.EphemeralContainers) &&
+		apiequality.Semantic.DeepEqual(x.Volumes, y.Volumes) && apiequality.Semantic.DeepEqual(x.SecurityContext, y.SecurityContext) &&
+		x.HostNetwork == y.HostNetwork && x.HostPID == y.HostPID && x.HostIPC == y.HostIPC && apiequality.Semantic.DeepEqual(x.HostUsers, y.HostUsers)
+}
+
+// maxPodsLookedAt bounds the pods that a new level is tried on.
+const maxPodsLookedAt = 3000
+
+// WarnOfPods tells of the pods that a namespace has and, with its new labels, would not take
+// any more. They go on running. It is silent where the labels ask for nothing more.
+func WarnOfPods(d *Decoder, v *fsm.View, ns, old *corev1.Namespace) ([]string, error) {
+	now, _ := podSecurityOf(ns.Labels)
+	before, _ := podSecurityOf(old.Labels)
+	level := now.Enforce
+	if level.Level == podsecurity.LevelPrivileged || level.Equivalent(&before.Enforce) ||
+		level.Version == before.Enforce.Version && podsecurity.CompareLevels(level.Level, before.Enforce.Level) < 1 {
+		return nil, nil
+	}
+	found, looked := map[string][]string{}, 0 // pods by what they violate
+	for o := range v.List("pods", ns.Name) {
+		if looked++; looked > maxPodsLookedAt {
+			break
+		}
+		pod, err := decodeAs[*corev1.Pod](d, o)
+		if err != nil {
+			return nil, err
+		}
+		if result := policy.AggregateCheckResults(securityChecks.EvaluatePod(level, &pod.ObjectMeta, &pod.Spec)); !result.Allowed {
+			found[result.ForbiddenReason()] = append(found[result.ForbiddenReason()], pod.Name)
+		}
+	}
+	if len(found) == 0 {
+		return nil, nil
+	}
+	warnings := []string{fmt.Sprintf("existing pods in namespace %q violate the new PodSecurity enforce level %q", ns.Name, level.String())}
+	for _, reason := range slices.Sorted(maps.Keys(found)) {
+		names := found[reason]
+		text := names[0]
+		switch more := len(names) - 1; more {
+		case 0:
+		case 1:
+			text += " (and 1 other pod)"
+		default:
+			text += fmt.Sprintf(" (and %d other pods)", more)
+		}
+		warnings = append(warnings, text+": "+reason)
+	}
+	if looked > maxPodsLookedAt {
+		warnings = append(warnings, fmt.Sprintf("only the first %d pods were checked", maxPodsLookedAt))
+	}
+	return warnings, nil
+}
