@@ -29,10 +29,10 @@ var validatingPolicyKind = define(
 	registrationKind("ValidatingAdmissionPolicy", "validatingadmissionpolicies"),
 	func() *registration.ValidatingAdmissionPolicy { return &registration.ValidatingAdmissionPolicy{} },
 	func() runtime.Object { return &registration.ValidatingAdmissionPolicyList{} },
-	typed[*registration.ValidatingAdmissionPolicy]{
+	strategy[*registration.ValidatingAdmissionPolicy]{
 		spec: func(p *registration.ValidatingAdmissionPolicy) any { return p.Spec },
 		defaults: func(p *registration.ValidatingAdmissionPolicy) {
-			defaults.SetDefault(&p.Spec.FailurePolicy, ptr.To(registration.Fail))
+			defaults.Value(&p.Spec.FailurePolicy, ptr.To(registration.Fail))
 			defaultMatch(p.Spec.MatchConstraints)
 		},
 		create: func(p *registration.ValidatingAdmissionPolicy) {
@@ -44,7 +44,7 @@ var validatingPolicyKind = define(
 			return metav1validation.ValidateConditions(p.Status.Conditions, field.NewPath("status", "conditions"))
 		},
 		warnings: func(p *registration.ValidatingAdmissionPolicy) []string {
-			return warnOfConstraints(p.Spec.MatchConstraints)
+			return constraintWarnings(p.Spec.MatchConstraints)
 		},
 		columns: []metav1.TableColumnDefinition{table.NameColumn, table.Column("Validations", "integer", "The number of validations."), paramKindColumn, table.AgeColumn},
 		row: func(p *registration.ValidatingAdmissionPolicy, now time.Time) []any {
@@ -57,15 +57,15 @@ var mutatingPolicyKind = define(
 	registrationKind("MutatingAdmissionPolicy", "mutatingadmissionpolicies"),
 	func() *registration.MutatingAdmissionPolicy { return &registration.MutatingAdmissionPolicy{} },
 	func() runtime.Object { return &registration.MutatingAdmissionPolicyList{} },
-	typed[*registration.MutatingAdmissionPolicy]{
+	strategy[*registration.MutatingAdmissionPolicy]{
 		spec: func(p *registration.MutatingAdmissionPolicy) any { return p.Spec },
 		defaults: func(p *registration.MutatingAdmissionPolicy) {
-			defaults.SetDefault(&p.Spec.FailurePolicy, ptr.To(registration.Fail))
+			defaults.Value(&p.Spec.FailurePolicy, ptr.To(registration.Fail))
 			defaultMatch(p.Spec.MatchConstraints)
 		},
 		validate: validateMutatingPolicy,
 		warnings: func(p *registration.MutatingAdmissionPolicy) []string {
-			return warnOfConstraints(p.Spec.MatchConstraints)
+			return constraintWarnings(p.Spec.MatchConstraints)
 		},
 		columns: []metav1.TableColumnDefinition{table.NameColumn, table.Column("Mutations", "integer", "The number of mutations."), paramKindColumn, table.AgeColumn},
 		row: func(p *registration.MutatingAdmissionPolicy, now time.Time) []any {
@@ -81,9 +81,9 @@ func paramKindCell(k *registration.ParamKind) string {
 	return k.APIVersion + "/" + k.Kind
 }
 
-func warnOfConstraints(m *registration.MatchResources) (warnings []string) {
+func constraintWarnings(m *registration.MatchResources) (warnings []string) {
 	for i, rule := range ptr.Deref(m, registration.MatchResources{}).ResourceRules {
-		warnings = append(warnings, warnOfRule(rule.RuleWithOperations, fmt.Sprintf("spec.matchConstraints.resourceRules[%d]", i))...)
+		warnings = append(warnings, ruleWarnings(rule.RuleWithOperations, fmt.Sprintf("spec.matchConstraints.resourceRules[%d]", i))...)
 	}
 	return warnings
 }
@@ -92,7 +92,7 @@ func warnOfConstraints(m *registration.MatchResources) (warnings []string) {
 func validateAdmissionPolicy(s registration.ValidatingAdmissionPolicySpec, operations []registration.OperationType) field.ErrorList {
 	at := field.NewPath("spec")
 	errs := slices.Concat(
-		validate.RequireChoice(s.FailurePolicy, at.Child("failurePolicy"), "Fail", "Ignore"),
+		validate.RequiredOneOf(s.FailurePolicy, at.Child("failurePolicy"), "Fail", "Ignore"),
 		validateMatch(s.MatchConstraints, at.Child("matchConstraints"), operations),
 		validateMatchConditions(s.MatchConditions, at.Child("matchConditions")),
 	)
@@ -102,13 +102,13 @@ func validateAdmissionPolicy(s registration.ValidatingAdmissionPolicySpec, opera
 		errs = append(errs, field.Required(at.Child("matchConstraints", "resourceRules"), ""))
 	}
 	if k := s.ParamKind; k != nil {
-		errs = append(errs, validate.RequireText(k.APIVersion, at.Child("paramKind", "apiVersion"), isGroupVersion)...)
-		errs = append(errs, validate.RequireText(strings.ToLower(k.Kind), at.Child("paramKind", "kind"), validation.IsDNS1035Label)...)
+		errs = append(errs, validate.RequiredText(k.APIVersion, at.Child("paramKind", "apiVersion"), isGroupVersion)...)
+		errs = append(errs, validate.RequiredText(strings.ToLower(k.Kind), at.Child("paramKind", "kind"), validation.IsDNS1035Label)...)
 	}
 	for i, v := range s.Variables {
 		at := at.Child("variables").Index(i)
-		errs = append(errs, validate.RequireText(v.Name, at.Child("name"), content.IsCIdentifier)...)
-		errs = append(errs, validate.RequireText(v.Expression, at.Child("expression"))...)
+		errs = append(errs, validate.RequiredText(v.Name, at.Child("name"), content.IsCIdentifier)...)
+		errs = append(errs, validate.RequiredText(v.Expression, at.Child("expression"))...)
 	}
 	return errs
 }
@@ -132,22 +132,22 @@ func validateValidatingPolicy(p *registration.ValidatingAdmissionPolicy) field.E
 	}
 	for i, v := range p.Spec.Validations {
 		at := at.Child("validations").Index(i)
-		errs = append(errs, validate.RequireText(v.Expression, at.Child("expression"))...)
+		errs = append(errs, validate.RequiredText(v.Expression, at.Child("expression"))...)
 		if text := strings.TrimSpace(v.Message); v.Message != "" && text == "" || strings.ContainsAny(text, "\r\n") {
 			errs = append(errs, field.Invalid(at.Child("message"), v.Message, "must be one line of text"))
 		}
 		if v.Reason != nil {
-			errs = append(errs, validate.RequireChoice(v.Reason, at.Child("reason"), "Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized")...)
+			errs = append(errs, validate.RequiredOneOf(v.Reason, at.Child("reason"), "Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized")...)
 		}
 	}
 	if n := len(p.Spec.AuditAnnotations); n > maxAuditAnnotations {
 		return append(errs, field.TooMany(at.Child("auditAnnotations"), n, maxAuditAnnotations))
 	}
-	keys := validate.Distinct{}
+	keys := validate.Seen{}
 	for i, a := range p.Spec.AuditAnnotations {
 		at := at.Child("auditAnnotations").Index(i)
-		errs = slices.Concat(errs, keys.Add(a.Key, at.Child("key")), validate.ValidateStrings(a.Key, validation.IsQualifiedName(p.Name+"/"+a.Key), at.Child("key")),
-			validate.RequireText(a.ValueExpression, at.Child("valueExpression")))
+		errs = slices.Concat(errs, keys.Add(a.Key, at.Child("key")), validate.Invalid(a.Key, validation.IsQualifiedName(p.Name+"/"+a.Key), at.Child("key")),
+			validate.RequiredText(a.ValueExpression, at.Child("valueExpression")))
 		if len(a.ValueExpression) > maxAuditExpression {
 			errs = append(errs, field.TooLong(at.Child("valueExpression"), "", maxAuditExpression))
 		}
@@ -159,20 +159,20 @@ func validateMutatingPolicy(p *registration.MutatingAdmissionPolicy) field.Error
 	s, at := &p.Spec, field.NewPath("spec")
 	errs := validateAdmissionPolicy(registration.ValidatingAdmissionPolicySpec{ParamKind: s.ParamKind, MatchConstraints: s.MatchConstraints,
 		FailurePolicy: s.FailurePolicy, MatchConditions: s.MatchConditions, Variables: s.Variables}, mutatingOperations)
-	errs = append(errs, validate.RequireChoice(&s.ReinvocationPolicy, at.Child("reinvocationPolicy"), "IfNeeded", "Never")...)
+	errs = append(errs, validate.RequiredOneOf(&s.ReinvocationPolicy, at.Child("reinvocationPolicy"), "IfNeeded", "Never")...)
 	if len(s.Mutations) == 0 {
 		errs = append(errs, field.Required(at.Child("mutations"), ""))
 	}
 	for i, m := range s.Mutations {
 		at := at.Child("mutations").Index(i)
-		errs = append(errs, validate.RequireChoice(&m.PatchType, at.Child("patchType"), "ApplyConfiguration", "JSONPatch")...)
+		errs = append(errs, validate.RequiredOneOf(&m.PatchType, at.Child("patchType"), "ApplyConfiguration", "JSONPatch")...)
 		switch {
 		case m.JSONPatch != nil && m.ApplyConfiguration != nil:
 			errs = append(errs, field.Forbidden(at, "jsonPatch and applyConfiguration are mutually exclusive"))
 		case m.PatchType == registration.PatchTypeJSONPatch:
-			errs = append(errs, validate.RequireText(ptr.Deref(m.JSONPatch, registration.JSONPatch{}).Expression, at.Child("jsonPatch", "expression"))...)
+			errs = append(errs, validate.RequiredText(ptr.Deref(m.JSONPatch, registration.JSONPatch{}).Expression, at.Child("jsonPatch", "expression"))...)
 		case m.PatchType == registration.PatchTypeApplyConfiguration:
-			errs = append(errs, validate.RequireText(ptr.Deref(m.ApplyConfiguration, registration.ApplyConfiguration{}).Expression, at.Child("applyConfiguration", "expression"))...)
+			errs = append(errs, validate.RequiredText(ptr.Deref(m.ApplyConfiguration, registration.ApplyConfiguration{}).Expression, at.Child("applyConfiguration", "expression"))...)
 		}
 	}
 	return errs

@@ -27,7 +27,7 @@ var validatingBindingKind = define(
 		return &registration.ValidatingAdmissionPolicyBinding{}
 	},
 	func() runtime.Object { return &registration.ValidatingAdmissionPolicyBindingList{} },
-	typed[*registration.ValidatingAdmissionPolicyBinding]{
+	strategy[*registration.ValidatingAdmissionPolicyBinding]{
 		spec:     func(b *registration.ValidatingAdmissionPolicyBinding) any { return b.Spec },
 		defaults: func(b *registration.ValidatingAdmissionPolicyBinding) { defaultMatch(b.Spec.MatchResources) },
 		validate: func(b *registration.ValidatingAdmissionPolicyBinding) field.ErrorList {
@@ -46,7 +46,7 @@ var mutatingBindingKind = define(
 		return &registration.MutatingAdmissionPolicyBinding{}
 	},
 	func() runtime.Object { return &registration.MutatingAdmissionPolicyBindingList{} },
-	typed[*registration.MutatingAdmissionPolicyBinding]{
+	strategy[*registration.MutatingAdmissionPolicyBinding]{
 		spec:     func(b *registration.MutatingAdmissionPolicyBinding) any { return b.Spec },
 		defaults: func(b *registration.MutatingAdmissionPolicyBinding) { defaultMatch(b.Spec.MatchResources) },
 		validate: func(b *registration.MutatingAdmissionPolicyBinding) field.ErrorList {
@@ -71,25 +71,25 @@ func paramRefCell(r *registration.ParamRef) string {
 
 func validatePolicyBinding(policy string, params *registration.ParamRef, match *registration.MatchResources, operations []registration.OperationType) field.ErrorList {
 	at := field.NewPath("spec")
-	errs := append(validate.RequireText(policy, at.Child("policyName"), validation.IsDNS1123Subdomain), validateMatch(match, at.Child("matchResources"), operations)...)
+	errs := append(validate.RequiredText(policy, at.Child("policyName"), validation.IsDNS1123Subdomain), validateMatch(match, at.Child("matchResources"), operations)...)
 	if params == nil {
 		return errs
 	}
 	if at = at.Child("paramRef"); (params.Name == "") == (params.Selector == nil) {
 		errs = append(errs, field.Required(at, "exactly one of name or selector is required"))
 	}
-	return slices.Concat(errs, validate.ValidateStrings(params.Name, content.IsPathSegmentName(params.Name), at.Child("name")),
+	return slices.Concat(errs, validate.Invalid(params.Name, content.IsPathSegmentName(params.Name), at.Child("name")),
 		metav1validation.ValidateLabelSelector(params.Selector, metav1validation.LabelSelectorValidationOptions{}, at.Child("selector")),
-		validate.RequireChoice(params.ParameterNotFoundAction, at.Child("parameterNotFoundAction"), "Allow", "Deny"))
+		validate.RequiredOneOf(params.ParameterNotFoundAction, at.Child("parameterNotFoundAction"), "Allow", "Deny"))
 }
 
 func validateValidationActions(actions []registration.ValidationAction) (errs field.ErrorList) {
-	at, seen := field.NewPath("spec", "validationActions"), validate.Distinct{}
+	at, seen := field.NewPath("spec", "validationActions"), validate.Seen{}
 	if len(actions) == 0 {
 		return field.ErrorList{field.Required(at, "at least one of Deny, Warn and Audit")}
 	}
 	for i, action := range actions {
-		errs = append(append(errs, seen.Add(string(action), at.Index(i))...), validate.RequireChoice(&action, at.Index(i), "Audit", "Deny", "Warn")...)
+		errs = append(append(errs, seen.Add(string(action), at.Index(i))...), validate.RequiredOneOf(&action, at.Index(i), "Audit", "Deny", "Warn")...)
 	}
 	if seen["Deny"] && seen["Warn"] {
 		errs = append(errs, field.Invalid(at, actions, "Deny and Warn are mutually exclusive"))

@@ -37,12 +37,12 @@ func defaultMatch(m *registration.MatchResources) {
 	if m == nil {
 		return
 	}
-	defaults.SetDefault(&m.MatchPolicy, ptr.To(registration.Equivalent))
-	defaults.SetDefault(&m.NamespaceSelector, &metav1.LabelSelector{})
-	defaults.SetDefault(&m.ObjectSelector, &metav1.LabelSelector{})
+	defaults.Value(&m.MatchPolicy, ptr.To(registration.Equivalent))
+	defaults.Value(&m.NamespaceSelector, &metav1.LabelSelector{})
+	defaults.Value(&m.ObjectSelector, &metav1.LabelSelector{})
 	for _, rules := range [][]registration.NamedRuleWithOperations{m.ResourceRules, m.ExcludeResourceRules} {
 		for i := range rules {
-			defaults.SetDefault(&rules[i].Scope, ptr.To(registration.AllScopes))
+			defaults.Value(&rules[i].Scope, ptr.To(registration.AllScopes))
 		}
 	}
 }
@@ -52,7 +52,7 @@ func validateMatch(m *registration.MatchResources, at *field.Path, operations []
 		return nil
 	}
 	return slices.Concat(
-		validate.RequireChoice(m.MatchPolicy, at.Child("matchPolicy"), "Equivalent", "Exact"),
+		validate.RequiredOneOf(m.MatchPolicy, at.Child("matchPolicy"), "Equivalent", "Exact"),
 		metav1validation.ValidateLabelSelector(m.NamespaceSelector, metav1validation.LabelSelectorValidationOptions{}, at.Child("namespaceSelector")),
 		metav1validation.ValidateLabelSelector(m.ObjectSelector, metav1validation.LabelSelectorValidationOptions{}, at.Child("objectSelector")),
 		validateNamedRules(m.ResourceRules, at.Child("resourceRules"), operations),
@@ -62,10 +62,10 @@ func validateMatch(m *registration.MatchResources, at *field.Path, operations []
 
 func validateNamedRules(rules []registration.NamedRuleWithOperations, at *field.Path, operations []registration.OperationType) (errs field.ErrorList) {
 	for i, rule := range rules {
-		names := validate.Distinct{}
+		names := validate.Seen{}
 		for j, name := range rule.ResourceNames {
 			at := at.Index(i).Child("resourceNames").Index(j)
-			errs = append(append(errs, names.Add(name, at)...), validate.ValidateStrings(name, content.IsPathSegmentName(name), at)...)
+			errs = append(append(errs, names.Add(name, at)...), validate.Invalid(name, content.IsPathSegmentName(name), at)...)
 		}
 		errs = append(errs, validateAdmissionRule(rule.RuleWithOperations, at.Index(i), operations)...)
 	}
@@ -76,18 +76,18 @@ func validateAdmissionRule(r registration.RuleWithOperations, at *field.Path, op
 	errs := slices.Concat(
 		validateWildcardList(r.Operations, "*", at.Child("operations")), validateWildcardList(r.APIGroups, "*", at.Child("apiGroups")),
 		validateWildcardList(r.APIVersions, "*", at.Child("apiVersions")), validateWildcardList(r.Resources, "*/*", at.Child("resources")),
-		validate.RequireChoice(r.Scope, at.Child("scope"), "*", "Cluster", "Namespaced"),
+		validate.RequiredOneOf(r.Scope, at.Child("scope"), "*", "Cluster", "Namespaced"),
 	)
 	for i, operation := range r.Operations {
-		errs = append(errs, validate.ValidateOneOf(operation, operations, at.Child("operations").Index(i))...)
+		errs = append(errs, validate.OneOf(operation, operations, at.Child("operations").Index(i))...)
 	}
 	for i, version := range r.APIVersions {
-		errs = append(errs, validate.RequireText(version, at.Child("apiVersions").Index(i))...)
+		errs = append(errs, validate.RequiredText(version, at.Child("apiVersions").Index(i))...)
 	}
 	earlier := map[string]bool{}
 	for i, entry := range r.Resources {
 		at := at.Child("resources").Index(i)
-		errs = append(errs, validate.RequireText(entry, at)...)
+		errs = append(errs, validate.RequiredText(entry, at)...)
 		if name, sub, ok := strings.Cut(entry, "/"); ok && (earlier[name+"/*"] || earlier["*/"+sub]) || !ok && entry != "*" && earlier["*"] {
 			errs = append(errs, field.Invalid(at, entry, "is already covered by a wildcard in the list"))
 		}
@@ -110,16 +110,16 @@ func validateMatchConditions(conditions []registration.MatchCondition, at *field
 	if len(conditions) > maxMatchConditions {
 		return field.ErrorList{field.TooMany(at, len(conditions), maxMatchConditions)}
 	}
-	names := validate.Distinct{}
+	names := validate.Seen{}
 	for i, c := range conditions {
 		at := at.Index(i)
-		errs = slices.Concat(errs, validate.RequireText(c.Name, at.Child("name"), validation.IsQualifiedName), names.Add(c.Name, at.Child("name")),
-			validate.RequireText(c.Expression, at.Child("expression")))
+		errs = slices.Concat(errs, validate.RequiredText(c.Name, at.Child("name"), validation.IsQualifiedName), names.Add(c.Name, at.Child("name")),
+			validate.RequiredText(c.Expression, at.Child("expression")))
 	}
 	return errs
 }
 
-func warnOfRule(r registration.RuleWithOperations, path string) []string {
+func ruleWarnings(r registration.RuleWithOperations, path string) []string {
 	if slices.Contains(r.Resources, "pods/binding") {
 		return []string{path + ".resources: pods/binding matches only external schedulers: the built-in scheduler skips admission"}
 	}

@@ -29,8 +29,8 @@ var apiServiceKind = define(
 	},
 	func() *apiregistrationv1.APIService { return &apiregistrationv1.APIService{} },
 	func() runtime.Object { return &apiregistrationv1.APIServiceList{} },
-	typed[*apiregistrationv1.APIService]{
-		name:      roleName,
+	strategy[*apiregistrationv1.APIService]{
+		name:      pathSegmentName,
 		defaults:  apiregistrationv1.SetObjectDefaults_APIService,
 		create:    func(s *apiregistrationv1.APIService) { s.Status = apiregistrationv1.APIServiceStatus{} },
 		setStatus: func(dst, src *apiregistrationv1.APIService) { dst.Status = src.Status },
@@ -75,8 +75,8 @@ func validateAPIService(s *apiregistrationv1.APIService) field.ErrorList {
 	if !isDelegable(s.Spec.Group) {
 		errs = append(errs, field.Invalid(specPath.Child("group"), s.Spec.Group, "a built-in API group cannot be routed to a Service"))
 	}
-	errs = append(errs, validate.ValidateStrings(ref.Namespace, validation.IsDNS1123Label(ref.Namespace), specPath.Child("service", "namespace"))...)
-	return append(errs, validate.ValidateStrings(ref.Name, validation.IsDNS1123Label(ref.Name), specPath.Child("service", "name"))...)
+	errs = append(errs, validate.Invalid(ref.Namespace, validation.IsDNS1123Label(ref.Namespace), specPath.Child("service", "namespace"))...)
+	return append(errs, validate.Invalid(ref.Name, validation.IsDNS1123Label(ref.Name), specPath.Child("service", "name"))...)
 }
 
 // isDelegable reports whether a Service may serve an API group. Among the built-in groups, only

@@ -24,9 +24,9 @@ import (
 
 var certificateRequestDoc = certificatesv1.CertificateSigningRequestSpec{}.SwaggerDoc()
 
-// A CertificateSigningRequest asks a signer for a certificate. Somebody approves or denies
-// it, and the signer of that name writes the certificate into its status. One signer is the
-// cluster itself: that of client certificates for users.
+// A CertificateSigningRequest asks a signer for a certificate. An approver approves or denies it, and
+// the signer writes the certificate into its status. The cluster itself is the signer of client
+// certificates for users.
 var certificateRequestKind = define(
 	Kind{
 		GVK:      certificatesv1.SchemeGroupVersion.WithKind("CertificateSigningRequest"),
@@ -37,13 +37,13 @@ var certificateRequestKind = define(
 	},
 	func() *certificatesv1.CertificateSigningRequest { return &certificatesv1.CertificateSigningRequest{} },
 	func() runtime.Object { return &certificatesv1.CertificateSigningRequestList{} },
-	typed[*certificatesv1.CertificateSigningRequest]{
-		name: roleName,
+	strategy[*certificatesv1.CertificateSigningRequest]{
+		name: pathSegmentName,
 		create: func(r *certificatesv1.CertificateSigningRequest) {
 			r.Status = certificatesv1.CertificateSigningRequestStatus{}
 		},
-		update:               func(n, o *certificatesv1.CertificateSigningRequest) { o.Spec.DeepCopyInto(&n.Spec) }, // what was approved stays
-		statusUpdate:         keepDecision,
+		update:               func(n, o *certificatesv1.CertificateSigningRequest) { o.Spec.DeepCopyInto(&n.Spec) }, // the spec is immutable, so that an approval stays valid
+		statusUpdate:         keepApproval,
 		setStatus:            func(dst, src *certificatesv1.CertificateSigningRequest) { dst.Status = src.Status },
 		validate:             validateCertificateRequest,
 		validateStatusUpdate: validateCertificateStatus,
@@ -59,35 +59,35 @@ var certificateRequestKind = define(
 			table.Column("Condition", "string", certificatesv1.CertificateSigningRequestStatus{}.SwaggerDoc()["conditions"]),
 		},
 		row: func(r *certificatesv1.CertificateSigningRequest, now time.Time) []any {
-			asked := "<none>"
+			requested := "<none>"
 			if s := r.Spec.ExpirationSeconds; s != nil {
-				asked = duration.HumanDuration(time.Duration(*s) * time.Second)
+				requested = duration.HumanDuration(time.Duration(*s) * time.Second)
 			}
-			return []any{r.Name, table.Age(r.CreationTimestamp, now), r.Spec.SignerName, r.Spec.Username, asked, shownRequest(r)}
+			return []any{r.Name, table.Age(r.CreationTimestamp, now), r.Spec.SignerName, r.Spec.Username, requested, requestStatusCell(r)}
 		},
 	},
 )
 
-func shownRequest(r *certificatesv1.CertificateSigningRequest) string {
-	shown := "Pending"
+func requestStatusCell(r *certificatesv1.CertificateSigningRequest) string {
+	cell := "Pending"
 	if requestCondition(r, certificatesv1.CertificateDenied) != nil {
-		shown = "Denied"
+		cell = "Denied"
 	} else if requestCondition(r, certificatesv1.CertificateApproved) != nil {
-		shown = "Approved"
+		cell = "Approved"
 	}
 	if requestCondition(r, certificatesv1.CertificateFailed) != nil {
-		shown += ",Failed"
+		cell += ",Failed"
 	}
 	if len(r.Status.Certificate) > 0 {
-		shown += ",Issued"
+		cell += ",Issued"
 	}
-	return shown
+	return cell
 }
 
-// minCertificateSeconds is the shortest life of a certificate that may be asked for.
+// minCertificateSeconds is the shortest certificate lifetime that may be requested.
 const minCertificateSeconds = 600
 
-// maxSignerName is what a domain and a path of a label's length have.
+// maxSignerName is the length limit of spec.signerName, a domain and a path.
 const maxSignerName = 571
 
 var keyUsages = []certificatesv1.KeyUsage{
@@ -113,7 +113,7 @@ func validateCertificateRequest(r *certificatesv1.CertificateSigningRequest) fie
 		errs = append(errs, field.Required(usages, ""))
 	}
 	for i, usage := range spec.Usages {
-		errs = append(errs, validate.ValidateOneOf(usage, keyUsages, usages.Index(i))...)
+		errs = append(errs, validate.OneOf(usage, keyUsages, usages.Index(i))...)
 		if slices.Contains(spec.Usages[:i], usage) {
 			errs = append(errs, field.Duplicate(usages.Index(i), usage))
 		}
@@ -133,21 +133,21 @@ func validateCertificateRequest(r *certificatesv1.CertificateSigningRequest) fie
 	return nil
 }
 
-// PrepareForApproval makes n equal to o but for its conditions and what comes with these. It
-// returns what is wrong with them.
+// PrepareForApproval prepares and validates a write to the approval subresource. It makes n equal to o
+// except for the conditions, annotations and managed fields.
 func PrepareForApproval(n, o *certificatesv1.CertificateSigningRequest) field.ErrorList {
 	certificateRequestKind.PrepareForStatusUpdate(n, o)
 	n.Status.Certificate = o.Status.Certificate
 	return validateRequestConditions(n, o)
 }
 
-// decisions are the conditions that approvers write, and only they.
-var decisions = []certificatesv1.RequestConditionType{certificatesv1.CertificateApproved, certificatesv1.CertificateDenied}
+// approvalConditions are the conditions that only the approval subresource may add.
+var approvalConditions = []certificatesv1.RequestConditionType{certificatesv1.CertificateApproved, certificatesv1.CertificateDenied}
 
-// keepDecision: what was decided is decided.
-func keepDecision(n, o *certificatesv1.CertificateSigningRequest) {
+// keepApproval restores the stored Approved and Denied conditions, which are immutable.
+func keepApproval(n, o *certificatesv1.CertificateSigningRequest) {
 	for i, c := range n.Status.Conditions {
-		if was := requestCondition(o, c.Type); was != nil && slices.Contains(decisions, c.Type) {
+		if was := requestCondition(o, c.Type); was != nil && slices.Contains(approvalConditions, c.Type) {
 			n.Status.Conditions[i] = *was
 		}
 	}
@@ -165,7 +165,7 @@ func requestCondition(r *certificatesv1.CertificateSigningRequest, t certificate
 // validateCertificateStatus checks what a signer writes.
 func validateCertificateStatus(n, o *certificatesv1.CertificateSigningRequest) field.ErrorList {
 	errs := validateRequestConditions(n, o)
-	for _, t := range decisions {
+	for _, t := range approvalConditions {
 		if requestCondition(n, t) != nil && requestCondition(o, t) == nil {
 			errs = append(errs, field.Forbidden(field.NewPath("status", "conditions"), fmt.Sprintf("a condition of type %q is added through the subresource approval", t)))
 		}
@@ -186,7 +186,7 @@ func validateCertificateStatus(n, o *certificatesv1.CertificateSigningRequest) f
 func validateRequestConditions(n, o *certificatesv1.CertificateSigningRequest) field.ErrorList {
 	var errs field.ErrorList
 	path := field.NewPath("status", "conditions")
-	lasting := append([]certificatesv1.RequestConditionType{certificatesv1.CertificateFailed}, decisions...)
+	permanent := append([]certificatesv1.RequestConditionType{certificatesv1.CertificateFailed}, approvalConditions...)
 	for i, c := range n.Status.Conditions {
 		if c.Type == "" {
 			errs = append(errs, field.Required(path.Index(i).Child("type"), ""))
@@ -195,12 +195,12 @@ func validateRequestConditions(n, o *certificatesv1.CertificateSigningRequest) f
 			errs = append(errs, field.Duplicate(path.Index(i).Child("type"), c.Type))
 		}
 		supported := []corev1.ConditionStatus{corev1.ConditionTrue, corev1.ConditionFalse, corev1.ConditionUnknown}
-		if slices.Contains(lasting, c.Type) {
+		if slices.Contains(permanent, c.Type) {
 			supported = supported[:1]
 		}
-		errs = append(errs, validate.ValidateOneOf(c.Status, supported, path.Index(i).Child("status"))...)
+		errs = append(errs, validate.OneOf(c.Status, supported, path.Index(i).Child("status"))...)
 	}
-	for _, t := range lasting {
+	for _, t := range permanent {
 		if requestCondition(o, t) != nil && requestCondition(n, t) == nil {
 			errs = append(errs, field.Forbidden(path, fmt.Sprintf("updates may not remove a condition of type %q", t)))
 		}
@@ -211,7 +211,7 @@ func validateRequestConditions(n, o *certificatesv1.CertificateSigningRequest) f
 	return errs
 }
 
-// checkCertificates wants certificates in PEM and nothing else.
+// checkCertificates returns an error unless text has one or more PEM certificates and no other block.
 func checkCertificates(text []byte) error {
 	for found := false; ; found = true {
 		block, rest := pem.Decode(text)

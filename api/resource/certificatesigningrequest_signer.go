@@ -13,21 +13,21 @@ import (
 )
 
 const (
-	// maxSigningRequest bounds the PEM of a request.
+	// maxSigningRequest limits the PEM of a request, in bytes.
 	maxSigningRequest = 64 << 10
-	// RSA keys of fewer bits are weak. TLS takes none of more, and the time to check a
-	// signature grows with their square.
+	// Smaller RSA keys are weak. TLS rejects larger ones, and the time to check a signature grows with
+	// the square of the size.
 	minKeyBits, maxKeyBits = 2048, 8192
 )
 
-// AwaitsUserCertificate says whether the cluster is to sign the request now.
+// AwaitsUserCertificate reports whether the request is approved and waits for the cluster's signer.
 func AwaitsUserCertificate(r *certificatesv1.CertificateSigningRequest) bool {
 	return r.Spec.SignerName == certificatesv1.KubeAPIServerClientSignerName && len(r.Status.Certificate) == 0 &&
 		requestCondition(r, certificatesv1.CertificateApproved) != nil && requestCondition(r, certificatesv1.CertificateFailed) == nil
 }
 
-// UserRequest returns what is to be signed for a user of the API. It is an error if the
-// request is for more than that.
+// UserRequest parses a request for a user's client certificate. It returns an error if the request
+// asks for other usages or for a reserved name.
 func UserRequest(r *certificatesv1.CertificateSigningRequest) (*x509.CertificateRequest, error) {
 	request, err := parseSigningRequest(r.Spec.Request)
 	if err != nil {
@@ -54,8 +54,8 @@ func UserRequest(r *certificatesv1.CertificateSigningRequest) (*x509.Certificate
 	return request, nil
 }
 
-// IsOwnName says whether a user or a group of that name is the cluster's own. Nobody gets
-// such a name from outside.
+// IsOwnName reports whether a user or group name is reserved for the cluster. No external identity may
+// have such a name.
 func IsOwnName(name string) bool {
 	return strings.HasPrefix(name, "system:") || strings.HasPrefix(name, "shepherd:") || name == "shepherd-admin"
 }

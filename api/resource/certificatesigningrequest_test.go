@@ -14,7 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// signingRequest is what a client makes of its new key.
+// signingRequest returns a PEM request for a new key.
 func signingRequest(t testing.TB, subject pkix.Name) []byte {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -19,8 +19,8 @@ var clusterRoleKind = define(
 	},
 	func() *rbacv1.ClusterRole { return &rbacv1.ClusterRole{} },
 	func() runtime.Object { return &rbacv1.ClusterRoleList{} },
-	typed[*rbacv1.ClusterRole]{
-		name:     roleName,
+	strategy[*rbacv1.ClusterRole]{
+		name:     pathSegmentName,
 		validate: validateClusterRole,
 		columns:  []metav1.TableColumnDefinition{table.NameColumn, table.CreatedColumn},
 		row:      func(r *rbacv1.ClusterRole, _ time.Time) []any { return []any{r.Name, table.CreatedAt(r)} },
@@ -28,7 +28,7 @@ var clusterRoleKind = define(
 )
 
 func validateClusterRole(r *rbacv1.ClusterRole) field.ErrorList {
-	errs := validatePolicyRules(r.Rules, false)
+	errs := validateRBACRules(r.Rules, false)
 	if r.AggregationRule == nil {
 		return errs
 	}

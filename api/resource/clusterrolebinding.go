@@ -15,8 +15,8 @@ var clusterRoleBindingKind = define(
 	},
 	func() *rbacv1.ClusterRoleBinding { return &rbacv1.ClusterRoleBinding{} },
 	func() runtime.Object { return &rbacv1.ClusterRoleBindingList{} },
-	typed[*rbacv1.ClusterRoleBinding]{
-		name:     roleName,
+	strategy[*rbacv1.ClusterRoleBinding]{
+		name:     pathSegmentName,
 		defaults: func(b *rbacv1.ClusterRoleBinding) { defaultBinding(&b.RoleRef, b.Subjects) },
 		validate: func(b *rbacv1.ClusterRoleBinding) field.ErrorList {
 			return validateBinding(b.RoleRef, b.Subjects, false, "ClusterRole")

@@ -18,7 +18,7 @@ import (
 // ErrUnknownKind is returned for an object of a kind that is not in the table.
 var ErrUnknownKind = errors.New("unknown kind")
 
-// ErrEnvelope is returned for bytes that are no storage envelope.
+// ErrEnvelope is returned for bytes that are not a storage envelope.
 var ErrEnvelope = envelope.ErrMalformed
 
 // Field numbers that every Kubernetes object shares.
@@ -41,8 +41,8 @@ func Encode(obj runtime.Object) ([]byte, error) {
 	if k == nil {
 		return nil, fmt.Errorf("encode %T: %w", obj, ErrUnknownKind)
 	}
-	if k.view != nil {
-		return encodeAs(k.view.of, k.view.store(obj))
+	if k.alternate != nil {
+		return encodeAs(k.alternate.storage, k.alternate.toStorage(obj))
 	}
 	return encodeAs(k, obj)
 }
@@ -53,7 +53,7 @@ func encodeAs(k *Kind, obj runtime.Object) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", k.GVK.Kind, err)
 	}
-	data, err := envelope.EncodeEnvelope(k.GVK, m)
+	data, err := envelope.Encode(k.GVK, m)
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", k.GVK.Kind, err)
 	}
@@ -119,19 +119,19 @@ func FormatRevision(revision uint64) string {
 // Open returns the parts of a storage envelope. raw aliases data. It returns
 // ErrEnvelope for anything else.
 func Open(data []byte) (gvk schema.GroupVersionKind, raw []byte, err error) {
-	return envelope.OpenEnvelope(data)
+	return envelope.Open(data)
 }
 
-// HasOwners reports whether a stored object has owner references. It does not
-// decode, so that all objects can be asked.
+// HasOwners reports whether a stored object has owner references. It does not decode, so it is cheap
+// enough for a scan of all objects.
 func HasOwners(o *fsm.Object) (bool, error) {
 	_, raw, err := Open(o.Data)
 	if err != nil {
 		return false, fmt.Errorf("%s: %w", o.Key, err)
 	}
-	metadata, err := envelope.BytesField(raw, objectMetadata)
+	metadata, err := envelope.Field(raw, objectMetadata)
 	if err == nil {
-		metadata, err = envelope.BytesField(metadata, metadataOwnerReferences)
+		metadata, err = envelope.Field(metadata, metadataOwnerReferences)
 	}
 	if err != nil {
 		return false, fmt.Errorf("%s: %w", o.Key, err)
@@ -150,15 +150,14 @@ func AppendItem(dst []byte, o *fsm.Object) ([]byte, error) {
 	return append(append(dst, raw...), revisionMessage(o.Modified)...), nil
 }
 
-// AppendEnvelope appends the whole envelope of a stored object, with its
-// resourceVersion: the protobuf answer to a get, or the object of a watch
-// event. It does not decode.
+// AppendEnvelope appends the whole envelope of a stored object, with its resourceVersion: the protobuf
+// response to a get, or the object of a watch event. It does not decode.
 func AppendEnvelope(dst []byte, o *fsm.Object) ([]byte, error) {
 	gvk, raw, err := Open(o.Data)
 	if err != nil {
 		return dst, fmt.Errorf("%s: %w", o.Key, err)
 	}
-	return envelope.AppendEnvelope(dst, gvk, raw, revisionMessage(o.Modified)), nil
+	return envelope.Append(dst, gvk, raw, revisionMessage(o.Modified)), nil
 }
 
 // revisionMessage is the message {metadata: {resourceVersion: revision}}.

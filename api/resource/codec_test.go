@@ -80,7 +80,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestEncodeIsDeterministic: maps have no order, their bytes have.
+// TestEncodeIsDeterministic checks that the iteration order of maps does not change the bytes.
 func TestEncodeIsDeterministic(t *testing.T) {
 	encode := func() []byte {
 		cm := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c"}, Data: map[string]string{}}
@@ -167,8 +167,7 @@ func TestDecodeRefuses(t *testing.T) {
 	}
 }
 
-// FuzzDecode: whatever the bytes, Decode returns or refuses, and what it
-// accepts can be stored again.
+// FuzzDecode: whatever the bytes, Decode returns or rejects, and what it accepts can be stored again.
 func FuzzDecode(f *testing.F) {
 	for _, obj := range samples(f) {
 		f.Add(stored(f, obj, 1).Data)

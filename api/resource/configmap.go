@@ -21,7 +21,7 @@ var configMapKind = define(
 	},
 	func() *corev1.ConfigMap { return &corev1.ConfigMap{} },
 	func() runtime.Object { return &corev1.ConfigMapList{} },
-	typed[*corev1.ConfigMap]{
+	strategy[*corev1.ConfigMap]{
 		name:           apivalidation.NameIsDNSSubdomain,
 		validate:       validateConfigMap,
 		validateUpdate: validateConfigMapUpdate,
@@ -71,18 +71,18 @@ func validateConfigMapUpdate(new, old *corev1.ConfigMap) field.ErrorList {
 	}
 	var errs field.ErrorList
 	if new.Immutable == nil || !*new.Immutable {
-		errs = append(errs, immutableSet("immutable"))
+		errs = append(errs, errImmutable("immutable"))
 	}
 	if !apiequality.Semantic.DeepEqual(new.Data, old.Data) {
-		errs = append(errs, immutableSet("data"))
+		errs = append(errs, errImmutable("data"))
 	}
 	if !apiequality.Semantic.DeepEqual(new.BinaryData, old.BinaryData) {
-		errs = append(errs, immutableSet("binaryData"))
+		errs = append(errs, errImmutable("binaryData"))
 	}
 	return errs
 }
 
-// immutableSet refuses a change of a ConfigMap or Secret that was sealed.
-func immutableSet(name string) *field.Error {
+// errImmutable is the error for a change of an immutable ConfigMap or Secret.
+func errImmutable(name string) *field.Error {
 	return field.Forbidden(field.NewPath(name), "field is immutable when `immutable` is set")
 }

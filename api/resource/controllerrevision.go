@@ -16,8 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-// controllerRevisionKind holds one template that a DaemonSet or a StatefulSet has had, as
-// the patch that brings it back.
+// A ControllerRevision holds one past template of a DaemonSet or StatefulSet, as the patch that restores it.
 var controllerRevisionKind = define(
 	Kind{
 		GVK: appsv1.SchemeGroupVersion.WithKind("ControllerRevision"), Resource: "controllerrevisions", Singular: "controllerrevision",
@@ -25,7 +24,7 @@ var controllerRevisionKind = define(
 	},
 	func() *appsv1.ControllerRevision { return &appsv1.ControllerRevision{} },
 	func() runtime.Object { return &appsv1.ControllerRevisionList{} },
-	typed[*appsv1.ControllerRevision]{
+	strategy[*appsv1.ControllerRevision]{
 		name:     apivalidation.NameIsDNSSubdomain,
 		validate: validateControllerRevision,
 		validateUpdate: func(n, o *appsv1.ControllerRevision) field.ErrorList {
@@ -48,10 +47,10 @@ var controllerRevisionKind = define(
 	},
 )
 
-// validateControllerRevision demands a JSON object as data. Typed clients send bytes, and
-// bytes that are no JSON would break each list with this revision in it.
+// validateControllerRevision requires a JSON object as data. Typed clients send raw bytes, and invalid
+// JSON would break every list that contains this revision.
 func validateControllerRevision(r *appsv1.ControllerRevision) field.ErrorList {
-	errs := validate.ValidateNonNegative(r.Revision, field.NewPath("revision"))
+	errs := validate.NonNegative(r.Revision, field.NewPath("revision"))
 	var data map[string]json.RawMessage
 	switch {
 	case len(r.Data.Raw) == 0:

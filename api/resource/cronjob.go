@@ -22,7 +22,7 @@ var cronJobKind = define(
 	},
 	func() *batchv1.CronJob { return &batchv1.CronJob{} },
 	func() runtime.Object { return &batchv1.CronJobList{} },
-	typed[*batchv1.CronJob]{
+	strategy[*batchv1.CronJob]{
 		defaults:  defaultCronJob,
 		create:    func(c *batchv1.CronJob) { c.Status = batchv1.CronJobStatus{} },
 		setStatus: func(dst, src *batchv1.CronJob) { dst.Status = src.Status },
@@ -36,9 +36,9 @@ var cronJobKind = define(
 			table.Column("Active", "integer", batchv1.CronJobStatus{}.SwaggerDoc()["active"]),
 			table.Column("Last Schedule", "string", batchv1.CronJobStatus{}.SwaggerDoc()["lastScheduleTime"]),
 			table.AgeColumn,
-			table.Wide("Containers", "string", "Names of each container in the template."),
-			table.Wide("Images", "string", "Images referenced by each container in the template."),
-			table.Wide("Selector", "string", batchv1.JobSpec{}.SwaggerDoc()["selector"]),
+			table.WideColumn("Containers", "string", "Names of each container in the template."),
+			table.WideColumn("Images", "string", "Images referenced by each container in the template."),
+			table.WideColumn("Selector", "string", batchv1.JobSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(c *batchv1.CronJob, now time.Time) []any {
 			last := table.None
@@ -55,23 +55,23 @@ var cronJobKind = define(
 	},
 )
 
-// How many finished Jobs a CronJob keeps, unless it says so itself.
+// The default numbers of finished Jobs that a CronJob keeps.
 const (
-	defaultKeptSuccesses = 3
-	defaultKeptFailures  = 1
+	defaultSuccessfulJobsHistory = 3
+	defaultFailedJobsHistory     = 1
 )
 
 func defaultCronJob(c *batchv1.CronJob) {
 	s := &c.Spec
-	defaults.SetDefault(&s.ConcurrencyPolicy, batchv1.AllowConcurrent)
-	defaults.SetPointer(&s.Suspend, false)
-	defaults.SetPointer(&s.SuccessfulJobsHistoryLimit, defaultKeptSuccesses)
-	defaults.SetPointer(&s.FailedJobsHistoryLimit, defaultKeptFailures)
+	defaults.Value(&s.ConcurrencyPolicy, batchv1.AllowConcurrent)
+	defaults.Pointer(&s.Suspend, false)
+	defaults.Pointer(&s.SuccessfulJobsHistoryLimit, defaultSuccessfulJobsHistory)
+	defaults.Pointer(&s.FailedJobsHistoryLimit, defaultFailedJobsHistory)
 	defaultFailurePolicy(s.JobTemplate.Spec.PodFailurePolicy)
-	podspec.DefaultPodSpec(&s.JobTemplate.Spec.Template.Spec)
+	podspec.Default(&s.JobTemplate.Spec.Template.Spec)
 }
 
-// maxCronJobName leaves room for the time that the names of its Jobs end with.
+// maxCronJobName leaves space for the timestamp suffix in the names of its Jobs.
 const maxCronJobName = 52
 
 func validateCronJob(c *batchv1.CronJob) field.ErrorList {
@@ -82,17 +82,17 @@ func validateCronJob(c *batchv1.CronJob) field.ErrorList {
 	}
 	if s.Schedule == "" {
 		errs = append(errs, field.Required(specPath.Child("schedule"), ""))
-	} else if _, err := parseTimes(s.Schedule); err != nil {
+	} else if _, err := parseCronSpec(s.Schedule); err != nil {
 		errs = append(errs, field.Invalid(specPath.Child("schedule"), s.Schedule, err.Error()))
 	}
-	if _, err := zoneOf(s.TimeZone); err != nil {
+	if _, err := parseTimeZone(s.TimeZone); err != nil {
 		errs = append(errs, field.Invalid(specPath.Child("timeZone"), *s.TimeZone, err.Error()))
 	}
-	errs = append(errs, validate.ValidateNonNegative(ptr.Deref(s.StartingDeadlineSeconds, 0), specPath.Child("startingDeadlineSeconds"))...)
-	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.SuccessfulJobsHistoryLimit, 0)), specPath.Child("successfulJobsHistoryLimit"))...)
-	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.FailedJobsHistoryLimit, 0)), specPath.Child("failedJobsHistoryLimit"))...)
+	errs = append(errs, validate.NonNegative(ptr.Deref(s.StartingDeadlineSeconds, 0), specPath.Child("startingDeadlineSeconds"))...)
+	errs = append(errs, validate.NonNegative(int64(ptr.Deref(s.SuccessfulJobsHistoryLimit, 0)), specPath.Child("successfulJobsHistoryLimit"))...)
+	errs = append(errs, validate.NonNegative(int64(ptr.Deref(s.FailedJobsHistoryLimit, 0)), specPath.Child("failedJobsHistoryLimit"))...)
 	policies := []batchv1.ConcurrencyPolicy{batchv1.AllowConcurrent, batchv1.ForbidConcurrent, batchv1.ReplaceConcurrent}
-	errs = append(errs, validate.ValidateOneOf(s.ConcurrencyPolicy, policies, specPath.Child("concurrencyPolicy"))...)
+	errs = append(errs, validate.OneOf(s.ConcurrencyPolicy, policies, specPath.Child("concurrencyPolicy"))...)
 
 	path, job := specPath.Child("jobTemplate", "spec"), &s.JobTemplate.Spec
 	if job.Selector != nil {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	_ "time/tzdata" // for machines that have no time zones of their own
+	_ "time/tzdata" // for machines without a time zone database
 
 	"github.com/robfig/cron/v3"
 	batchv1 "k8s.io/api/batch/v1"
@@ -13,27 +13,27 @@ import (
 
 // Schedule says when a CronJob starts its Jobs.
 type Schedule struct {
-	times cron.Schedule
+	spec cron.Schedule
 	// Zone is the schedule's time zone.
 	Zone *time.Location
 }
 
-// leastInterval is the shortest time between two Jobs of a CronJob: their names tell
-// minutes apart.
-const leastInterval = time.Minute
+// minCronInterval is the shortest time between two Jobs of a CronJob, because their names have a
+// resolution of one minute.
+const minCronInterval = time.Minute
 
 // ScheduleOf reads the schedule of a CronJob and its time zone, which is UTC if it names
 // none.
 func ScheduleOf(c *batchv1.CronJob) (Schedule, error) {
-	zone, err := zoneOf(c.Spec.TimeZone)
+	zone, err := parseTimeZone(c.Spec.TimeZone)
 	if err != nil {
 		return Schedule{}, err
 	}
-	times, err := parseTimes(c.Spec.Schedule)
+	times, err := parseCronSpec(c.Spec.Schedule)
 	return Schedule{times, zone}, err
 }
 
-func zoneOf(name *string) (*time.Location, error) {
+func parseTimeZone(name *string) (*time.Location, error) {
 	switch {
 	case name == nil:
 		return time.UTC, nil
@@ -49,7 +49,7 @@ func zoneOf(name *string) (*time.Location, error) {
 	return zone, nil
 }
 
-func parseTimes(text string) (cron.Schedule, error) {
+func parseCronSpec(text string) (cron.Schedule, error) {
 	if strings.Contains(text, "TZ") {
 		return nil, errors.New("cannot use TZ or CRON_TZ in schedule, use timeZone field instead")
 	}
@@ -57,8 +57,8 @@ func parseTimes(text string) (cron.Schedule, error) {
 	if err != nil {
 		return nil, err
 	}
-	if every, ok := times.(cron.ConstantDelaySchedule); ok && every.Delay < leastInterval {
-		return nil, fmt.Errorf("@every must be at least %s", leastInterval)
+	if every, ok := times.(cron.ConstantDelaySchedule); ok && every.Delay < minCronInterval {
+		return nil, fmt.Errorf("@every must be at least %s", minCronInterval)
 	}
 	return times, nil
 }
@@ -66,7 +66,7 @@ func parseTimes(text string) (cron.Schedule, error) {
 // Next is the first time of the schedule after t. It is zero if there is none, as for the
 // 30th of February.
 func (s Schedule) Next(t time.Time) time.Time {
-	return s.times.Next(t.In(s.Zone))
+	return s.spec.Next(t.In(s.Zone))
 }
 
 // Last is the latest time of the schedule after from, and not after to. It is zero if there
@@ -79,7 +79,7 @@ func (s Schedule) Last(from, to time.Time) time.Time {
 	if !due(from) {
 		return time.Time{}
 	}
-	if every, ok := s.times.(cron.ConstantDelaySchedule); ok {
+	if every, ok := s.spec.(cron.ConstantDelaySchedule); ok {
 		first := s.Next(from)
 		return first.Add(to.Sub(first).Truncate(every.Delay))
 	}

@@ -2,6 +2,8 @@ package resource
 
 import (
 	"math/rand/v2"
+	"sort"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,15 +49,31 @@ func schedule(t testing.TB, text, zone string) Schedule {
 
 // TestLastTimeOfASchedule compares the search with a walk over all times.
 func TestLastTimeOfASchedule(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
+	random, start := rand.New(rand.NewPCG(1, 2)), time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	for _, text := range []string{"* * * * *", "*/7 3 * * *", "0 0 1 * *", "30 2 * * SUN", "* * * 1 *", "@hourly", "@every 100m"} {
 		s := schedule(t, text, "Europe/Zurich")
-		for range 40 {
-			from := time.Date(2026, 1, 1, 0, 0, random.IntN(200*86400), random.IntN(1e9), time.UTC)
-			to := from.Add(time.Duration(random.Int64N(int64(80 * 24 * time.Hour))))
-			want, n := time.Time{}, 0
+		walk := func(from, to time.Time) (times []time.Time) {
 			for at := s.Next(from); !at.After(to); at = s.Next(at) {
-				want, n = at, n+1
+				times = append(times, at)
+			}
+			return times
+		}
+		if !strings.HasPrefix(text, "@every") { // its times do not depend on the start, so one walk serves all
+			var all []time.Time
+			// Times are whole minutes, and Next is slow at stepping over the seconds between them.
+			for at := s.Next(start); at.Before(start.AddDate(0, 0, 281)); at = s.Next(at.Add(59 * time.Second)) {
+				all = append(all, at)
+			}
+			firstAfter := func(t time.Time) int { return sort.Search(len(all), func(i int) bool { return all[i].After(t) }) }
+			walk = func(from, to time.Time) []time.Time { return all[firstAfter(from):firstAfter(to)] }
+		}
+		for range 40 {
+			from := start.Add(time.Duration(random.IntN(200*86400))*time.Second + time.Duration(random.IntN(1e9)))
+			to := from.Add(time.Duration(random.Int64N(int64(80 * 24 * time.Hour))))
+			times := walk(from, to)
+			want, n := time.Time{}, len(times)
+			if n > 0 {
+				want = times[n-1]
 			}
 			if got := s.Last(from, to); !got.Equal(want) {
 				t.Fatalf("%s after %s until %s: %s, want %s", text, from, to, got, want)

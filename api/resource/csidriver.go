@@ -26,7 +26,7 @@ var CSIDrivers = define(
 	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("CSIDriver"), Resource: "csidrivers", Singular: "csidriver", Level: fsm.LevelVolumes},
 	func() *storagev1.CSIDriver { return &storagev1.CSIDriver{} },
 	func() runtime.Object { return &storagev1.CSIDriverList{} },
-	typed[*storagev1.CSIDriver]{
+	strategy[*storagev1.CSIDriver]{
 		defaults: defaultDriver,
 		update: func(n, o *storagev1.CSIDriver) { // as in Kubernetes, the generation starts at 0
 			if !apiequality.Semantic.DeepEqual(n.Spec, o.Spec) {
@@ -54,12 +54,12 @@ var CSIDrivers = define(
 
 func defaultDriver(d *storagev1.CSIDriver) {
 	s := &d.Spec
-	defaults.SetDefault(&s.AttachRequired, new(true))
-	defaults.SetDefault(&s.PodInfoOnMount, new(false))
-	defaults.SetDefault(&s.StorageCapacity, new(false))
-	defaults.SetDefault(&s.RequiresRepublish, new(false))
-	defaults.SetDefault(&s.SELinuxMount, new(false))
-	defaults.SetDefault(&s.FSGroupPolicy, new(storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy))
+	defaults.Value(&s.AttachRequired, new(true))
+	defaults.Value(&s.PodInfoOnMount, new(false))
+	defaults.Value(&s.StorageCapacity, new(false))
+	defaults.Value(&s.RequiresRepublish, new(false))
+	defaults.Value(&s.SELinuxMount, new(false))
+	defaults.Value(&s.FSGroupPolicy, new(storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy))
 	if len(s.VolumeLifecycleModes) == 0 {
 		s.VolumeLifecycleModes = []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecyclePersistent}
 	}
@@ -67,12 +67,12 @@ func defaultDriver(d *storagev1.CSIDriver) {
 
 func validateDriver(d *storagev1.CSIDriver) field.ErrorList {
 	s, tokens := &d.Spec, specPath.Child("tokenRequests")
-	errs := validate.ValidateOptional(s.FSGroupPolicy, specPath.Child("fsGroupPolicy"),
+	errs := validate.OptionalOneOf(s.FSGroupPolicy, specPath.Child("fsGroupPolicy"),
 		storagev1.FileFSGroupPolicy, storagev1.NoneFSGroupPolicy, storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy)
 	for _, mode := range s.VolumeLifecycleModes {
-		errs = append(errs, validate.ValidateOptional(&mode, specPath.Child("volumeLifecycleModes"), storagev1.VolumeLifecyclePersistent, storagev1.VolumeLifecycleEphemeral)...)
+		errs = append(errs, validate.OptionalOneOf(&mode, specPath.Child("volumeLifecycleModes"), storagev1.VolumeLifecyclePersistent, storagev1.VolumeLifecycleEphemeral)...)
 	}
-	errs = append(errs, validate.ValidateUnique(s.TokenRequests, func(t storagev1.TokenRequest) string { return t.Audience }, tokens)...)
+	errs = append(errs, validate.Unique(s.TokenRequests, func(t storagev1.TokenRequest) string { return t.Audience }, tokens)...)
 	for i, t := range s.TokenRequests {
 		errs = append(errs, volumespec.ValidateTokenLifetime(t.ExpirationSeconds, tokens.Index(i).Child("expirationSeconds"))...)
 	}
@@ -96,6 +96,6 @@ func driverRow(d *storagev1.CSIDriver, now time.Time) []any {
 	}
 	return []any{
 		d.Name, ptr.Deref(s.AttachRequired, true), ptr.Deref(s.PodInfoOnMount, false), ptr.Deref(s.StorageCapacity, false),
-		table.FirstOf(audiences, len(audiences)), ptr.Deref(s.RequiresRepublish, false), table.OrNone(strings.Join(modes, ",")), table.Age(d.CreationTimestamp, now),
+		table.List(audiences, len(audiences)), ptr.Deref(s.RequiresRepublish, false), table.OrNone(strings.Join(modes, ",")), table.Age(d.CreationTimestamp, now),
 	}
 }

@@ -24,7 +24,7 @@ var CSINodes = define(
 	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("CSINode"), Resource: "csinodes", Singular: "csinode", Level: fsm.LevelVolumes},
 	func() *storagev1.CSINode { return &storagev1.CSINode{} },
 	func() runtime.Object { return &storagev1.CSINodeList{} },
-	typed[*storagev1.CSINode]{
+	strategy[*storagev1.CSINode]{
 		create:         func(n *storagev1.CSINode) { n.Status = storagev1.CSINodeStatus{} },
 		update:         func(n, _ *storagev1.CSINode) { n.Status = storagev1.CSINodeStatus{} },
 		validate:       validateCSINode,
@@ -42,18 +42,18 @@ var CSINodes = define(
 
 func validateCSINode(n *storagev1.CSINode) field.ErrorList {
 	path := specPath.Child("drivers")
-	errs := validate.ValidateUnique(n.Spec.Drivers, func(d storagev1.CSINodeDriver) string { return d.Name }, path)
+	errs := validate.Unique(n.Spec.Drivers, func(d storagev1.CSINodeDriver) string { return d.Name }, path)
 	for i, d := range n.Spec.Drivers {
 		at := path.Index(i)
 		errs = append(errs, volumespec.ValidateDriverName(d.Name, at.Child("name"))...)
-		errs = append(errs, validate.RequireName(d.NodeID, at.Child("nodeID"))...)
+		errs = append(errs, validate.Required(d.NodeID, at.Child("nodeID"))...)
 		if len(d.NodeID) > maxCSINodeID {
 			errs = append(errs, field.TooLong(at.Child("nodeID"), "", maxCSINodeID))
 		}
 		if a := d.Allocatable; a != nil && a.Count != nil {
-			errs = append(errs, validate.ValidateNonNegative(int64(*a.Count), at.Child("allocatable", "count"))...)
+			errs = append(errs, validate.NonNegative(int64(*a.Count), at.Child("allocatable", "count"))...)
 		}
-		errs = append(errs, validate.ValidateUnique(d.TopologyKeys, validate.Itself, at.Child("topologyKeys"))...)
+		errs = append(errs, validate.Unique(d.TopologyKeys, validate.Identity, at.Child("topologyKeys"))...)
 		for j, key := range d.TopologyKeys {
 			errs = append(errs, metav1validation.ValidateLabelName(key, at.Child("topologyKeys").Index(j))...)
 		}
@@ -61,7 +61,8 @@ func validateCSINode(n *storagev1.CSINode) field.ErrorList {
 	return errs
 }
 
-// validateCSINodeUpdate lets drivers come and go, and change only their attach limit.
+// validateCSINodeUpdate allows adding and removing drivers. Of an existing driver only the attach
+// limit may change.
 func validateCSINodeUpdate(n, o *storagev1.CSINode) (errs field.ErrorList) {
 	before := map[string]storagev1.CSINodeDriver{}
 	for _, d := range o.Spec.Drivers {

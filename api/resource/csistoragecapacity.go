@@ -24,13 +24,13 @@ var CSIStorageCapacities = define(
 	},
 	func() *storagev1.CSIStorageCapacity { return &storagev1.CSIStorageCapacity{} },
 	func() runtime.Object { return &storagev1.CSIStorageCapacityList{} },
-	typed[*storagev1.CSIStorageCapacity]{
+	strategy[*storagev1.CSIStorageCapacity]{
 		validate: func(c *storagev1.CSIStorageCapacity) field.ErrorList {
 			errs := metav1validation.ValidateLabelSelector(c.NodeTopology, metav1validation.LabelSelectorValidationOptions{}, field.NewPath("nodeTopology"))
 			if c.Capacity != nil && c.Capacity.Sign() < 0 {
-				errs = append(errs, field.Invalid(field.NewPath("capacity"), c.Capacity.String(), validate.IsNegative))
+				errs = append(errs, field.Invalid(field.NewPath("capacity"), c.Capacity.String(), validate.NegativeMessage))
 			}
-			return append(errs, validate.RequireObjectName(c.StorageClassName, field.NewPath("storageClassName"))...)
+			return append(errs, validate.RequiredSubdomain(c.StorageClassName, field.NewPath("storageClassName"))...)
 		},
 		validateUpdate: func(n, o *storagev1.CSIStorageCapacity) field.ErrorList {
 			return slices.Concat(apivalidation.ValidateImmutableField(n.NodeTopology, o.NodeTopology, field.NewPath("nodeTopology")),

@@ -20,7 +20,7 @@ import (
 // Custom is an object of a kind that a CRD defines. Make one with Kind.New or Decode.
 //
 // It is stored in the same envelope as built-in objects, with protobuf metadata in the same field
-// and the content as JSON. So whoever needs only metadata, such as the garbage collector, needs
+// and the content as JSON. So code that needs only metadata, such as the garbage collector, needs
 // neither the CRD nor its conversion webhook.
 type Custom struct {
 	metav1.TypeMeta
@@ -29,7 +29,7 @@ type Custom struct {
 	Content map[string]any
 
 	kind     *Kind  // nil if it was decoded without its CRD
-	resource string // then: the plural
+	resource string // the plural, if kind is nil
 }
 
 // customContent is the stored field of Content. No built-in kind has a field of that number.
@@ -84,7 +84,7 @@ func (c *Custom) unmarshal(data []byte) (strict []error, err error) {
 	return append(strict, unknown...), err
 }
 
-// setFields takes over all fields of an object. It returns the unknown ones of the metadata.
+// setFields replaces all fields of the object. It returns the unknown fields of the metadata.
 func (c *Custom) setFields(all map[string]any) (unknown []error, err error) {
 	data, err := json.Marshal(struct {
 		APIVersion any `json:"apiVersion"`
@@ -110,13 +110,13 @@ func (c *Custom) setFields(all map[string]any) (unknown []error, err error) {
 	return unknown, nil
 }
 
-// SetFields replaces the object by one in the form of JSON. They share the content.
+// SetFields replaces the object by an unstructured one. They share the content.
 func (c *Custom) SetFields(all map[string]any) error {
 	_, err := c.setFields(all)
 	return err
 }
 
-// Fields returns the object in the form of JSON. They share the content.
+// Fields returns the object in unstructured form. They share the content.
 func (c *Custom) Fields() (map[string]any, error) {
 	all, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&metav1.PartialObjectMetadata{TypeMeta: c.TypeMeta, ObjectMeta: c.ObjectMeta})
 	if err != nil {
@@ -144,7 +144,7 @@ func (c *Custom) Envelope() ([]byte, error) {
 	raw = protowire.AppendBytes(protowire.AppendTag(raw, objectMetadata, protowire.BytesType), metadata)
 	raw = protowire.AppendBytes(protowire.AppendTag(raw, customContent, protowire.BytesType), content)
 	encoded, err := (&runtime.Unknown{TypeMeta: runtime.TypeMeta{APIVersion: c.APIVersion, Kind: c.Kind}, Raw: raw}).Marshal()
-	return slices.Concat(envelope.EnvelopePrefix, encoded), err
+	return slices.Concat(envelope.Prefix, encoded), err
 }
 
 // encode converts to the storage version. An object that was decoded without its CRD stays in
@@ -160,19 +160,19 @@ func (c *Custom) encode() ([]byte, error) {
 func IsCustom(o *fsm.Object) bool {
 	_, raw, err := Open(o.Data)
 	if err == nil {
-		raw, err = envelope.BytesField(raw, customContent)
+		raw, err = envelope.Field(raw, customContent)
 	}
 	return err == nil && raw != nil
 }
 
 func decodeCustom(o *fsm.Object, gvk schema.GroupVersionKind, raw []byte) (runtime.Object, error) {
-	content, err := envelope.BytesField(raw, customContent)
+	content, err := envelope.Field(raw, customContent)
 	if err != nil || content == nil {
 		return nil, fmt.Errorf("decode %s: %w: %s", o.Key, ErrUnknownKind, gvk)
 	}
 	c := &Custom{}
 	c.resource, _, _ = strings.Cut(o.Key.Resource, ".")
-	metadata, err := envelope.BytesField(raw, objectMetadata)
+	metadata, err := envelope.Field(raw, objectMetadata)
 	if err == nil {
 		err = c.ObjectMeta.Unmarshal(metadata)
 	}
@@ -187,8 +187,8 @@ func decodeCustom(o *fsm.Object, gvk schema.GroupVersionKind, raw []byte) (runti
 	return c, nil
 }
 
-// ownKind is the object's kind, or without the CRD what the object itself tells of it.
-func (c *Custom) ownKind() *Kind {
+// resolveKind returns the object's kind. Without the CRD, it derives a minimal kind from the object.
+func (c *Custom) resolveKind() *Kind {
 	if c.kind != nil || c.resource == "" {
 		return c.kind
 	}

@@ -64,7 +64,7 @@ func newDefinition(stored *fsm.Object) (*Definition, error) {
 		if v.Storage {
 			d.Storage = k
 		}
-		if v.Served && established(c) {
+		if v.Served && isEstablished(c) {
 			d.Kinds = append(d.Kinds, k)
 		}
 	}

@@ -28,13 +28,13 @@ type Codec interface {
 	Convert(*Custom) (*Custom, error)
 	// Store returns the storage bytes of an object in this version.
 	Store(*Custom) ([]byte, error)
-	// Show is Kind.Show for many objects at once. What is shown already stays as it is.
+	// Show is Kind.Show for many objects at once. Objects that are already converted stay as they are.
 	Show([]*fsm.Object) ([]*fsm.Object, error)
 }
 
 // customKind completes a Kind with all that needs no schema. version is nil without a CRD.
 func customKind(base Kind, version *apiextensionsv1.CustomResourceDefinitionVersion) (k *Kind) {
-	t := typed[*Custom]{
+	t := strategy[*Custom]{
 		spec:    func(c *Custom) any { return c.Content },
 		columns: []metav1.TableColumnDefinition{table.NameColumn, table.AgeColumn},
 		row:     func(c *Custom, now time.Time) []any { return []any{c.Name, table.Age(c.CreationTimestamp, now)} },

@@ -29,7 +29,7 @@ var CustomResourceDefinitions = define(
 	},
 	func() *crd { return &crd{} },
 	func() runtime.Object { return &apiextensionsv1.CustomResourceDefinitionList{} },
-	typed[*crd]{
+	strategy[*crd]{
 		defaults: apiextensionsv1.SetObjectDefaults_CustomResourceDefinition,
 		create: func(c *crd) {
 			c.Status = apiextensionsv1.CustomResourceDefinitionStatus{}
@@ -56,8 +56,8 @@ func addStoredVersion(c *crd) {
 	}
 }
 
-// terminate keeps a deleted CRD until its objects are gone.
-func terminate(c *crd, now time.Time) {
+// markDefinitionTerminating keeps a deleted CRD until its objects are gone.
+func markDefinitionTerminating(c *crd, now time.Time) {
 	if !slices.Contains(c.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer) {
 		c.Finalizers = append(c.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer)
 	}

@@ -57,14 +57,14 @@ func (r *Registry) Establish(c *apiextensionsv1.CustomResourceDefinition, now ti
 		setDefinitionCondition(c, apiextensionsv1.KubernetesAPIApprovalPolicyConformant, state == apihelpers.APIApproved, reason, why, now)
 	}
 	setDefinitionCondition(c, apiextensionsv1.NamesAccepted, accepted, reason, message, now)
-	if accepted || established(c) {
+	if accepted || isEstablished(c) {
 		setDefinitionCondition(c, apiextensionsv1.Established, true, "InitialNamesAccepted", "the initial names have been accepted", now)
 	} else {
 		setDefinitionCondition(c, apiextensionsv1.Established, false, "NotAccepted", "not all names are accepted", now)
 	}
 }
 
-func established(c *crd) bool {
+func isEstablished(c *crd) bool {
 	have, want := &c.Status.AcceptedNames, &c.Spec.Names
 	return apihelpers.IsCRDConditionTrue(c, apiextensionsv1.Established) && have.Plural == want.Plural && have.Kind == want.Kind
 }

@@ -25,7 +25,7 @@ var daemonSetKind = define(
 	},
 	func() *appsv1.DaemonSet { return &appsv1.DaemonSet{} },
 	func() runtime.Object { return &appsv1.DaemonSetList{} },
-	typed[*appsv1.DaemonSet]{
+	strategy[*appsv1.DaemonSet]{
 		name:           apivalidation.NameIsDNSSubdomain,
 		defaults:       defaultDaemonSet,
 		create:         func(d *appsv1.DaemonSet) { d.Status = appsv1.DaemonSetStatus{} },
@@ -45,9 +45,9 @@ var daemonSetKind = define(
 			table.Column("Available", "integer", appsv1.DaemonSetStatus{}.SwaggerDoc()["numberAvailable"]),
 			table.Column("Node Selector", "string", "The labels that a node must have."),
 			table.AgeColumn,
-			table.Wide("Containers", "string", "Names of each container in the template."),
-			table.Wide("Images", "string", "Images referenced by each container in the template."),
-			table.Wide("Selector", "string", appsv1.DaemonSetSpec{}.SwaggerDoc()["selector"]),
+			table.WideColumn("Containers", "string", "Names of each container in the template."),
+			table.WideColumn("Images", "string", "Images referenced by each container in the template."),
+			table.WideColumn("Selector", "string", appsv1.DaemonSetSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(d *appsv1.DaemonSet, now time.Time) []any {
 			containers, images := table.ContainerCells(d.Spec.Template.Spec.Containers)
@@ -63,7 +63,7 @@ var daemonSetKind = define(
 
 func defaultDaemonSet(d *appsv1.DaemonSet) {
 	strategy := &d.Spec.UpdateStrategy
-	defaults.SetDefault(&strategy.Type, appsv1.RollingUpdateDaemonSetStrategyType)
+	defaults.Value(&strategy.Type, appsv1.RollingUpdateDaemonSetStrategyType)
 	if strategy.Type == appsv1.RollingUpdateDaemonSetStrategyType {
 		if strategy.RollingUpdate == nil {
 			strategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{}
@@ -78,15 +78,15 @@ func defaultDaemonSet(d *appsv1.DaemonSet) {
 	if d.Spec.RevisionHistoryLimit == nil {
 		d.Spec.RevisionHistoryLimit = ptr.To[int32](defaultRevisionHistory)
 	}
-	podspec.DefaultPodSpec(&d.Spec.Template.Spec)
+	podspec.Default(&d.Spec.Template.Spec)
 }
 
 func validateDaemonSet(d *appsv1.DaemonSet) field.ErrorList {
 	s := &d.Spec
 	errs := validateSelector(s.Selector, &s.Template, "daemonset")
-	errs = append(errs, validateTemplate(&s.Template, specPath.Child("template"), "DaemonSet")...)
-	errs = append(errs, validate.ValidateNonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))...)
-	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
+	errs = append(errs, validateWorkloadTemplate(&s.Template, specPath.Child("template"), "DaemonSet")...)
+	errs = append(errs, validate.NonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))...)
+	errs = append(errs, validate.NonNegative(int64(ptr.Deref(s.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
 	strategy := specPath.Child("updateStrategy")
 	switch s.UpdateStrategy.Type {
 	case appsv1.OnDeleteDaemonSetStrategyType:
@@ -102,11 +102,10 @@ func validateDaemonSet(d *appsv1.DaemonSet) field.ErrorList {
 	return errs
 }
 
-// validateDaemonRollout: a rollout either goes without a pod on some nodes for a while, or
-// has two on them.
+// validateDaemonRollout requires exactly one of maxUnavailable and maxSurge to be non-zero.
 func validateDaemonRollout(r *appsv1.RollingUpdateDaemonSet, path *field.Path) field.ErrorList {
-	unavailable, errs := validate.ValidateShare(r.MaxUnavailable, path.Child("maxUnavailable"))
-	surge, more := validate.ValidateShare(r.MaxSurge, path.Child("maxSurge"))
+	unavailable, errs := validate.IntOrPercentUpTo100(r.MaxUnavailable, path.Child("maxUnavailable"))
+	surge, more := validate.IntOrPercentUpTo100(r.MaxSurge, path.Child("maxSurge"))
 	errs = append(errs, more...)
 	switch {
 	case unavailable != 0 && surge != 0:
@@ -123,14 +122,14 @@ func validateDaemonSetUpdate(n, o *appsv1.DaemonSet) field.ErrorList {
 
 func validateDaemonSetStatus(n, o *appsv1.DaemonSetStatus) field.ErrorList {
 	status := field.NewPath("status")
-	errs := validate.ValidateNonNegative(n.ObservedGeneration, status.Child("observedGeneration"))
+	errs := validate.NonNegative(n.ObservedGeneration, status.Child("observedGeneration"))
 	for _, c := range []statusCount{
 		{"currentNumberScheduled", n.CurrentNumberScheduled}, {"numberMisscheduled", n.NumberMisscheduled},
 		{"desiredNumberScheduled", n.DesiredNumberScheduled}, {"numberReady", n.NumberReady},
 		{"updatedNumberScheduled", n.UpdatedNumberScheduled}, {"numberAvailable", n.NumberAvailable},
 		{"numberUnavailable", n.NumberUnavailable},
 	} {
-		errs = append(errs, validate.ValidateNonNegative(int64(c.value), status.Child(c.name))...)
+		errs = append(errs, validate.NonNegative(int64(c.value), status.Child(c.name))...)
 	}
-	return append(errs, validateCollisions(n.CollisionCount, o.CollisionCount)...)
+	return append(errs, validateCollisionCount(n.CollisionCount, o.CollisionCount)...)
 }

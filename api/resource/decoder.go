@@ -9,57 +9,56 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Decoder decodes stored objects and remembers the results by object version,
-// within a bound of bytes. It is safe for concurrent use, and a hit takes no lock.
+// Decoder decodes stored objects and caches the results by object version, up to a size limit. It is
+// safe for concurrent use, and a hit takes no lock.
 //
-// Eviction is random with a second chance for entries that were read again. LRU
-// would miss every object of a repeated scan that is larger than the cache.
+// Eviction is random with a second chance for entries that were read again. LRU would miss every
+// object of a repeated scan that is larger than the cache.
 //
-// Its results are SHARED and read-only: DeepCopy before any change. A build
-// with the tag shepherddebug encodes each result again when it is used and
-// panics if somebody changed it.
+// Its results are SHARED and read-only: DeepCopy before any change. A build with the tag shepherddebug
+// encodes each result again when it is used and panics if it was changed.
 type Decoder struct {
 	maxBytes int
-	cache    *sync.Map // *decoded by revision, which is unique to an object version
+	cache    *sync.Map // *cacheEntry by revision, which is unique to an object version
 
 	reads, decodes atomic.Uint64
 
-	registries registries
+	registries registryCache
 
 	mu      sync.Mutex
 	bytes   int
-	entries *[]*decoded // like cache a pointer, which keeps Decoder comparable as released
-	draw    uint64      // state of the generator that picks victims
+	entries *[]*cacheEntry // like cache a pointer, which keeps Decoder comparable as released
+	rng     uint64         // state of the generator that picks victims
 }
 
-type decoded struct {
+type cacheEntry struct {
 	key      fsm.Key
 	obj      runtime.Object
 	cost     int
 	revision uint64
 	used     atomic.Bool // read since eviction last looked at it
-	mark     mark        // of the encoded form, in debug builds
+	mutation mutationDetector
 }
 
-// NewDecoder returns a Decoder that holds about maxBytes of decoded objects.
-// With maxBytes <= 0 it remembers nothing.
+// NewDecoder returns a Decoder that caches about maxBytes of decoded objects. With maxBytes <= 0 it
+// caches nothing.
 func NewDecoder(maxBytes int) *Decoder {
-	return &Decoder{maxBytes: maxBytes, cache: new(sync.Map), entries: new([]*decoded)}
+	return &Decoder{maxBytes: maxBytes, cache: new(sync.Map), entries: new([]*cacheEntry)}
 }
 
 // decodedFactor estimates the size of a decoded object from its encoded bytes.
 const (
-	decodedFactor = 4
-	customFactor  = 16 // maps take more than structs
-	weightFactor  = 2  // for the unused capacity of slices and maps
-	decodedBase   = 1024
+	decodedFactor  = 4
+	customFactor   = 16 // maps take more than structs
+	capacityFactor = 2  // for the unused capacity of slices and maps
+	decodedBase    = 1024
 )
 
 // Decode returns the typed object of a stored one. It is shared and read-only.
 func (d *Decoder) Decode(o *fsm.Object) (runtime.Object, error) {
 	d.reads.Add(1)
 	if e := d.get(o); e != nil {
-		e.mark.check(o.Key, e.obj)
+		e.mutation.check(o.Key, e.obj)
 		return e.obj, nil
 	}
 	d.decodes.Add(1)
@@ -74,7 +73,7 @@ func (d *Decoder) Decode(o *fsm.Object) (runtime.Object, error) {
 // Has reports whether Decode would find the object in the cache.
 func (d *Decoder) Has(o *fsm.Object) bool { return d.get(o) != nil }
 
-// Bytes returns the estimated size of what is remembered.
+// Bytes returns the estimated size of the cache.
 func (d *Decoder) Bytes() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -84,12 +83,12 @@ func (d *Decoder) Bytes() int {
 // Stats counts the calls of Decode, and those of them that missed the cache.
 func (d *Decoder) Stats() (reads, decodes uint64) { return d.reads.Load(), d.decodes.Load() }
 
-func (d *Decoder) get(o *fsm.Object) *decoded {
+func (d *Decoder) get(o *fsm.Object) *cacheEntry {
 	if d.maxBytes <= 0 { // also the zero Decoder
 		return nil
 	}
 	found, _ := d.cache.Load(o.Modified)
-	e, ok := found.(*decoded)
+	e, ok := found.(*cacheEntry)
 	if !ok || e.key != o.Key {
 		return nil
 	}
@@ -101,15 +100,15 @@ func (d *Decoder) get(o *fsm.Object) *decoded {
 
 func (d *Decoder) add(o *fsm.Object, obj runtime.Object) {
 	cost := decodedBase + decodedFactor*len(o.Data)
-	if len(o.Data) >= LargeObject && d.maxBytes > 0 { // its shape matters more than its size
-		cost = decodedBase + weightFactor*int(Weight(o))
+	if len(o.Data) >= LargeObject && d.maxBytes > 0 { // its structure matters more than its length
+		cost = decodedBase + capacityFactor*int(Weight(o))
 	} else if _, ok := obj.(*Custom); ok {
 		cost = decodedBase + customFactor*len(o.Data)
 	}
 	if o.Modified == 0 || cost > d.maxBytes { // 0: not from a store
 		return
 	}
-	e := &decoded{key: o.Key, obj: obj, cost: cost, revision: o.Modified, mark: newMark(obj)}
+	e := &cacheEntry{key: o.Key, obj: obj, cost: cost, revision: o.Modified, mutation: newMutationDetector(obj)}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if _, known := d.cache.LoadOrStore(e.revision, e); known {
@@ -127,8 +126,8 @@ const maxSecondChances = 4
 func (d *Decoder) evictLocked() {
 	var i int
 	for range maxSecondChances {
-		d.draw = d.draw*6364136223846793005 + 1442695040888963407 // Knuth's linear congruential generator
-		if i = int(d.draw>>33) % len(*d.entries); !(*d.entries)[i].used.Swap(false) {
+		d.rng = d.rng*6364136223846793005 + 1442695040888963407 // Knuth's linear congruential generator
+		if i = int(d.rng>>33) % len(*d.entries); !(*d.entries)[i].used.Swap(false) {
 			break
 		}
 	}

@@ -8,10 +8,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// mark does nothing in normal builds. In debug builds it is a checksum that finds
-// changes of shared objects, see mark_debug.go.
-type mark struct{}
+// mutationDetector does nothing in normal builds. See decoder_mutation_debug.go.
+type mutationDetector struct{}
 
-func newMark(runtime.Object) mark { return mark{} }
+func newMutationDetector(runtime.Object) mutationDetector { return mutationDetector{} }
 
-func (mark) check(fsm.Key, runtime.Object) {}
+func (mutationDetector) check(fsm.Key, runtime.Object) {}

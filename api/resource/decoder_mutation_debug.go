@@ -11,13 +11,13 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// mark is a checksum of a shared object at the time it was decoded.
-type mark uint64
+// mutationDetector detects changes of a cached object by the checksum that it had when it was decoded.
+type mutationDetector uint64
 
-func newMark(obj runtime.Object) mark { return mark(checksum(obj)) }
+func newMutationDetector(obj runtime.Object) mutationDetector { return mutationDetector(checksum(obj)) }
 
 // check panics if the shared object was changed since it was decoded.
-func (m mark) check(key fsm.Key, obj runtime.Object) {
+func (m mutationDetector) check(key fsm.Key, obj runtime.Object) {
 	if checksum(obj) != uint64(m) {
 		panic(fmt.Sprintf("resource: the shared, read-only %s was changed in place: DeepCopy it first", key))
 	}

@@ -54,7 +54,8 @@ func TestStore(t *testing.T) {
 		}
 	}
 
-	// The same again is no change; a change takes a revision; a deletion ends it.
+	// An identical update changes nothing. A real change gets a new revision, and a deletion removes
+	// the object.
 	before := store.View().Revision()
 	same := got.DeepCopy()
 	apply(UpdateOp(same))

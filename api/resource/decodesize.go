@@ -9,7 +9,7 @@ import (
 )
 
 // MaxWeight limits the memory of a decoded object, in bytes.
-const MaxWeight = decodesize.MaxDecoded
+const MaxWeight = decodesize.Limit
 
 // ErrTooHeavy is returned for a body that would cost too much to decode.
 var ErrTooHeavy = decodesize.ErrTooLarge
@@ -27,7 +27,7 @@ func Weight(o *fsm.Object) int64 {
 		return ProtobufWeight(raw, k.New())
 	}
 	weight := ProtobufWeight(raw, &metav1.PartialObjectMetadata{})
-	if content, err := envelope.BytesField(raw, customContent); err == nil {
+	if content, err := envelope.Field(raw, customContent); err == nil {
 		weight += JSONWeight(content, nil)
 	}
 	return weight

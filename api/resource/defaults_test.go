@@ -10,8 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 )
 
-// TestDefaults compares what defaulting makes of a manifest with all that
-// Kubernetes makes of it.
+// TestDefaults compares a defaulted manifest with the full result of Kubernetes' defaulting.
 func TestDefaults(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind     *Kind

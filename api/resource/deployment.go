@@ -29,7 +29,7 @@ var deploymentKind = define(
 	},
 	func() *appsv1.Deployment { return &appsv1.Deployment{} },
 	func() runtime.Object { return &appsv1.DeploymentList{} },
-	typed[*appsv1.Deployment]{
+	strategy[*appsv1.Deployment]{
 		name:                 apivalidation.NameIsDNSSubdomain,
 		defaults:             defaultDeployment,
 		create:               func(d *appsv1.Deployment) { d.Status = appsv1.DeploymentStatus{} },
@@ -44,9 +44,9 @@ var deploymentKind = define(
 			table.Column("Up-to-date", "string", appsv1.DeploymentStatus{}.SwaggerDoc()["updatedReplicas"]),
 			table.Column("Available", "string", appsv1.DeploymentStatus{}.SwaggerDoc()["availableReplicas"]),
 			table.AgeColumn,
-			table.Wide("Containers", "string", "Names of each container in the template."),
-			table.Wide("Images", "string", "Images referenced by each container in the template."),
-			table.Wide("Selector", "string", appsv1.DeploymentSpec{}.SwaggerDoc()["selector"]),
+			table.WideColumn("Containers", "string", "Names of each container in the template."),
+			table.WideColumn("Images", "string", "Images referenced by each container in the template."),
+			table.WideColumn("Selector", "string", appsv1.DeploymentSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(d *appsv1.Deployment, now time.Time) []any {
 			containers, images := table.ContainerCells(d.Spec.Template.Spec.Containers)
@@ -71,7 +71,7 @@ func defaultDeployment(d *appsv1.Deployment) {
 	if spec.Replicas == nil {
 		spec.Replicas = ptr.To[int32](1)
 	}
-	defaults.SetDefault(&spec.Strategy.Type, appsv1.RollingUpdateDeploymentStrategyType)
+	defaults.Value(&spec.Strategy.Type, appsv1.RollingUpdateDeploymentStrategyType)
 	if spec.Strategy.Type == appsv1.RollingUpdateDeploymentStrategyType {
 		if spec.Strategy.RollingUpdate == nil {
 			spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{}
@@ -90,20 +90,20 @@ func defaultDeployment(d *appsv1.Deployment) {
 	if spec.ProgressDeadlineSeconds == nil {
 		spec.ProgressDeadlineSeconds = ptr.To[int32](defaultProgressDeadline)
 	}
-	podspec.DefaultPodSpec(&spec.Template.Spec)
+	podspec.Default(&spec.Template.Spec)
 }
 
 func validateDeployment(d *appsv1.Deployment) field.ErrorList {
 	s := &d.Spec
-	errs := validate.ValidateNonNegative(int64(ptr.Deref(s.Replicas, 0)), specPath.Child("replicas"))
+	errs := validate.NonNegative(int64(ptr.Deref(s.Replicas, 0)), specPath.Child("replicas"))
 	errs = append(errs, validateSelector(s.Selector, &s.Template, "deployment")...)
-	errs = append(errs, validateTemplate(&s.Template, specPath.Child("template"), "Deployment")...)
+	errs = append(errs, validateWorkloadTemplate(&s.Template, specPath.Child("template"), "Deployment")...)
 	errs = append(errs, validateStrategy(&s.Strategy, specPath.Child("strategy"))...)
-	errs = append(errs, validate.ValidateNonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))...)
-	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
+	errs = append(errs, validate.NonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))...)
+	errs = append(errs, validate.NonNegative(int64(ptr.Deref(s.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
 	if deadline := s.ProgressDeadlineSeconds; deadline != nil {
 		at := specPath.Child("progressDeadlineSeconds")
-		errs = append(errs, validate.ValidateNonNegative(int64(*deadline), at)...)
+		errs = append(errs, validate.NonNegative(int64(*deadline), at)...)
 		if *deadline <= s.MinReadySeconds {
 			errs = append(errs, field.Invalid(at, *deadline, "must be greater than minReadySeconds"))
 		}
@@ -112,7 +112,7 @@ func validateDeployment(d *appsv1.Deployment) field.ErrorList {
 }
 
 func validateStrategy(s *appsv1.DeploymentStrategy, path *field.Path) field.ErrorList {
-	errs := validate.ValidateOneOf(s.Type, []appsv1.DeploymentStrategyType{appsv1.RecreateDeploymentStrategyType, appsv1.RollingUpdateDeploymentStrategyType}, path.Child("type"))
+	errs := validate.OneOf(s.Type, []appsv1.DeploymentStrategyType{appsv1.RecreateDeploymentStrategyType, appsv1.RollingUpdateDeploymentStrategyType}, path.Child("type"))
 	rolling := path.Child("rollingUpdate")
 	switch {
 	case s.Type == appsv1.RecreateDeploymentStrategyType && s.RollingUpdate != nil:
@@ -121,9 +121,9 @@ func validateStrategy(s *appsv1.DeploymentStrategy, path *field.Path) field.Erro
 		errs = append(errs, field.Required(rolling, "this should be defaulted and never be nil"))
 	case s.Type == appsv1.RollingUpdateDeploymentStrategyType:
 		unavailable, surge := rolling.Child("maxUnavailable"), rolling.Child("maxSurge")
-		u, more := validate.ValidateIntOrPercent(s.RollingUpdate.MaxUnavailable, unavailable)
+		u, more := validate.IntOrPercent(s.RollingUpdate.MaxUnavailable, unavailable)
 		errs = append(errs, more...)
-		v, more := validate.ValidateIntOrPercent(s.RollingUpdate.MaxSurge, surge)
+		v, more := validate.IntOrPercent(s.RollingUpdate.MaxSurge, surge)
 		errs = append(errs, more...)
 		if u == 0 && v == 0 {
 			errs = append(errs, field.Invalid(unavailable, s.RollingUpdate.MaxUnavailable, "may not be 0 when `maxSurge` is 0"))
@@ -144,11 +144,11 @@ func validateDeploymentStatusUpdate(n, o *appsv1.Deployment) field.ErrorList {
 	errs := validateCounts(statusCount{"replicas", s.Replicas}, statusCount{"updatedReplicas", s.UpdatedReplicas},
 		statusCount{"readyReplicas", s.ReadyReplicas}, statusCount{"availableReplicas", s.AvailableReplicas})
 	status := field.NewPath("status")
-	errs = append(errs, validate.ValidateNonNegative(int64(s.UnavailableReplicas), status.Child("unavailableReplicas"))...)
+	errs = append(errs, validate.NonNegative(int64(s.UnavailableReplicas), status.Child("unavailableReplicas"))...)
 	errs = append(errs, validateCounts(statusCount{"terminatingReplicas", ptr.Deref(s.TerminatingReplicas, 0)})...)
-	errs = append(errs, validate.ValidateNonNegative(s.ObservedGeneration, status.Child("observedGeneration"))...)
+	errs = append(errs, validate.NonNegative(s.ObservedGeneration, status.Child("observedGeneration"))...)
 	if s.AvailableReplicas > s.ReadyReplicas {
 		errs = append(errs, field.Invalid(status.Child("availableReplicas"), s.AvailableReplicas, "cannot be greater than readyReplicas"))
 	}
-	return append(errs, validateCollisions(s.CollisionCount, o.Status.CollisionCount)...)
+	return append(errs, validateCollisionCount(s.CollisionCount, o.Status.CollisionCount)...)
 }

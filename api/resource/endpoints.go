@@ -17,8 +17,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-// Endpoints is what older clients read and write in place of EndpointSlices. The
-// leader keeps the two alike.
+// Endpoints are what older clients read and write in place of EndpointSlices. The leader mirrors each
+// to the other.
 var endpointsKind = define(
 	Kind{
 		GVK: corev1.SchemeGroupVersion.WithKind("Endpoints"), Resource: "endpoints", Singular: "endpoints",
@@ -26,12 +26,12 @@ var endpointsKind = define(
 	},
 	func() *corev1.Endpoints { return &corev1.Endpoints{} },
 	func() runtime.Object { return &corev1.EndpointsList{} },
-	typed[*corev1.Endpoints]{
+	strategy[*corev1.Endpoints]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(e *corev1.Endpoints) {
 			for i := range e.Subsets {
 				for j := range e.Subsets[i].Ports {
-					defaults.SetDefault(&e.Subsets[i].Ports[j].Protocol, corev1.ProtocolTCP)
+					defaults.Value(&e.Subsets[i].Ports[j].Protocol, corev1.ProtocolTCP)
 				}
 			}
 		},
@@ -64,7 +64,7 @@ func endpointsCell(e *corev1.Endpoints) string {
 	if len(all) == 0 {
 		return table.None
 	}
-	return table.FirstOf(all, shownEndpoints)
+	return table.List(all, maxListedEndpoints)
 }
 
 func validateEndpoints(e *corev1.Endpoints) field.ErrorList {
@@ -85,12 +85,12 @@ func validateEndpoints(e *corev1.Endpoints) field.ErrorList {
 			if port.Name == "" && len(subset.Ports) > 1 {
 				errs = append(errs, field.Required(path.Child("name"), ""))
 			} else if port.Name != "" {
-				errs = append(errs, validate.ValidateStrings(port.Name, validation.IsDNS1123Label(port.Name), path.Child("name"))...)
+				errs = append(errs, validate.Invalid(port.Name, validation.IsDNS1123Label(port.Name), path.Child("name"))...)
 			}
-			errs = append(errs, validate.ValidatePortNumber(int64(port.Port), path.Child("port"))...)
-			errs = append(errs, validate.ValidateProtocol(port.Protocol, path.Child("protocol"))...)
+			errs = append(errs, validate.PortNumber(int64(port.Port), path.Child("port"))...)
+			errs = append(errs, validate.Protocol(port.Protocol, path.Child("protocol"))...)
 			if port.AppProtocol != nil {
-				errs = append(errs, validate.ValidateStrings(*port.AppProtocol, validation.IsQualifiedName(*port.AppProtocol), path.Child("appProtocol"))...)
+				errs = append(errs, validate.Invalid(*port.AppProtocol, validation.IsQualifiedName(*port.AppProtocol), path.Child("appProtocol"))...)
 			}
 		}
 	}
@@ -100,10 +100,10 @@ func validateEndpoints(e *corev1.Endpoints) field.ErrorList {
 func validateEndpointsAddress(a *corev1.EndpointAddress, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if a.Hostname != "" {
-		errs = append(errs, validate.ValidateStrings(a.Hostname, validation.IsDNS1123Label(a.Hostname), path.Child("hostname"))...)
+		errs = append(errs, validate.Invalid(a.Hostname, validation.IsDNS1123Label(a.Hostname), path.Child("hostname"))...)
 	}
 	if a.NodeName != nil {
-		errs = append(errs, validate.ValidateStrings(*a.NodeName, apivalidation.NameIsDNSSubdomain(*a.NodeName, false), path.Child("nodeName"))...)
+		errs = append(errs, validate.Invalid(*a.NodeName, apivalidation.NameIsDNSSubdomain(*a.NodeName, false), path.Child("nodeName"))...)
 	}
-	return append(errs, validate.ValidateEndpointIP(a.IP, path.Child("ip"))...)
+	return append(errs, validate.EndpointIP(a.IP, path.Child("ip"))...)
 }

@@ -24,7 +24,7 @@ const (
 	maxEndpoints         = 1000
 	maxEndpointPorts     = 20000
 	maxEndpointAddresses = 100
-	shownEndpoints       = 3
+	maxListedEndpoints   = 3
 )
 
 var endpointSliceDoc = discoveryv1.EndpointSlice{}.SwaggerDoc()
@@ -36,7 +36,7 @@ var endpointSliceKind = define(
 	},
 	func() *discoveryv1.EndpointSlice { return &discoveryv1.EndpointSlice{} },
 	func() runtime.Object { return &discoveryv1.EndpointSliceList{} },
-	typed[*discoveryv1.EndpointSlice]{
+	strategy[*discoveryv1.EndpointSlice]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(s *discoveryv1.EndpointSlice) {
 			for i := range s.Ports {
@@ -83,7 +83,7 @@ func endpointSliceRow(s *discoveryv1.EndpointSlice, now time.Time) []any {
 		addresses = append(addresses, e.Addresses...)
 	}
 	return []any{
-		s.Name, string(s.AddressType), table.FirstOf(ports, shownEndpoints), table.FirstOf(addresses, shownEndpoints),
+		s.Name, string(s.AddressType), table.List(ports, maxListedEndpoints), table.List(addresses, maxListedEndpoints),
 		table.Age(s.CreationTimestamp, now),
 	}
 }
@@ -122,7 +122,7 @@ func validateEndpoint(e *discoveryv1.Endpoint, addressType discoveryv1.AddressTy
 			errs = append(errs, validation.IsFullyQualifiedDomainName(at, address)...)
 			continue
 		}
-		if bad := validate.ValidateEndpointIP(address, at); len(bad) > 0 {
+		if bad := validate.EndpointIP(address, at); len(bad) > 0 {
 			errs = append(errs, bad...)
 			continue
 		}
@@ -161,9 +161,9 @@ func validateEndpointPorts(ports []discoveryv1.EndpointPort, path *field.Path) f
 			errs = append(errs, field.Duplicate(at.Child("name"), name))
 		}
 		seen.Insert(name)
-		errs = append(errs, validate.ValidateProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP), at.Child("protocol"))...)
+		errs = append(errs, validate.Protocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP), at.Child("protocol"))...)
 		if p.Port != nil {
-			errs = append(errs, validate.ValidatePortNumber(int64(*p.Port), at.Child("port"))...)
+			errs = append(errs, validate.PortNumber(int64(*p.Port), at.Child("port"))...)
 		}
 	}
 	return errs

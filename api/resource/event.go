@@ -24,8 +24,8 @@ var eventKind = define(
 	},
 	func() *corev1.Event { return &corev1.Event{} },
 	func() runtime.Object { return &corev1.EventList{} },
-	typed[*corev1.Event]{
-		name:     roleName, // it begins with the name of its object, which may be a role
+	strategy[*corev1.Event]{
+		name:     pathSegmentName, // it begins with the name of its object, which may be a role
 		validate: validateEvent,
 		fields: func(e *corev1.Event) fields.Set {
 			source := e.Source.Component
@@ -51,11 +51,11 @@ var eventKind = define(
 			table.Column("Type", "string", eventDoc["type"]),
 			table.Column("Reason", "string", eventDoc["reason"]),
 			table.Column("Object", "string", eventDoc["involvedObject"]),
-			table.Wide("Subobject", "string", corev1.ObjectReference{}.SwaggerDoc()["fieldPath"]),
-			table.Wide("Source", "string", eventDoc["source"]),
+			table.WideColumn("Subobject", "string", corev1.ObjectReference{}.SwaggerDoc()["fieldPath"]),
+			table.WideColumn("Source", "string", eventDoc["source"]),
 			table.Column("Message", "string", eventDoc["message"]),
-			table.Wide("First Seen", "string", eventDoc["firstTimestamp"]),
-			table.Wide("Count", "string", eventDoc["count"]),
+			table.WideColumn("First Seen", "string", eventDoc["firstTimestamp"]),
+			table.WideColumn("Count", "string", eventDoc["count"]),
 			{Name: "Name", Type: "string", Format: "name", Description: table.NameColumn.Description, Priority: 1},
 		},
 		row: eventRow,
@@ -108,7 +108,7 @@ func validateEvent(e *corev1.Event) field.ErrorList {
 	case involved != "" && involved != e.Namespace && e.EventTime.IsZero():
 		errs = append(errs, field.Invalid(path, involved, "does not match event.namespace"))
 	}
-	if e.EventTime.IsZero() { // written by the first API: nothing more is asked
+	if e.EventTime.IsZero() { // a legacy core/v1 event has no further rules
 		return errs
 	}
 	const reasonLimit, noteLimit = 128, 1024
@@ -118,16 +118,16 @@ func validateEvent(e *corev1.Event) field.ErrorList {
 	for _, message := range validation.IsQualifiedName(e.ReportingController) {
 		errs = append(errs, field.Invalid(field.NewPath("reportingController"), e.ReportingController, message))
 	}
-	errs = append(errs, requireShort(field.NewPath("reportingInstance"), e.ReportingInstance, reasonLimit)...)
-	errs = append(errs, requireShort(field.NewPath("action"), e.Action, reasonLimit)...)
-	errs = append(errs, requireShort(field.NewPath("reason"), e.Reason, reasonLimit)...)
+	errs = append(errs, requireMaxLength(field.NewPath("reportingInstance"), e.ReportingInstance, reasonLimit)...)
+	errs = append(errs, requireMaxLength(field.NewPath("action"), e.Action, reasonLimit)...)
+	errs = append(errs, requireMaxLength(field.NewPath("reason"), e.Reason, reasonLimit)...)
 	if len(e.Message) > noteLimit {
 		errs = append(errs, field.TooLong(field.NewPath("message"), "", noteLimit))
 	}
 	return errs
 }
 
-func requireShort(path *field.Path, value string, limit int) field.ErrorList {
+func requireMaxLength(path *field.Path, value string, limit int) field.ErrorList {
 	switch {
 	case value == "":
 		return field.ErrorList{field.Required(path, "")}
@@ -137,8 +137,7 @@ func requireShort(path *field.Path, value string, limit int) field.ErrorList {
 	return nil
 }
 
-// validateEventUpdate keeps events of the newer form unchanged but for their
-// series.
+// validateEventUpdate makes events with an eventTime immutable, except for their series.
 func validateEventUpdate(new, old *corev1.Event) field.ErrorList {
 	if new.EventTime.IsZero() && old.EventTime.IsZero() {
 		return nil

@@ -12,25 +12,25 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// newEventKind shows the events of the core group as the newer group has them: other
-// names for the same fields, and stricter rules for what is created.
-var newEventKind = define(
+// eventV1Kind serves the core events as events.k8s.io/v1, which has other names for the same fields
+// and stricter validation.
+var eventV1Kind = define(
 	Kind{
 		GVK: eventsv1.SchemeGroupVersion.WithKind("Event"), Resource: "events", Singular: "event",
 		ShortNames: []string{"ev"}, Namespaced: true, UnconditionalUpdate: true, CreateOnUpdate: true,
-		view: &view{
-			of:    eventKind,
-			show:  func(stored runtime.Object) runtime.Object { return newEvent(stored.(*corev1.Event)) },
-			store: func(shown runtime.Object) runtime.Object { return coreEvent(shown.(*eventsv1.Event)) },
+		alternate: &alternateVersion{
+			storage:     eventKind,
+			fromStorage: func(stored runtime.Object) runtime.Object { return toEventV1(stored.(*corev1.Event)) },
+			toStorage:   func(converted runtime.Object) runtime.Object { return toCoreEvent(converted.(*eventsv1.Event)) },
 		},
 	},
 	func() *eventsv1.Event { return &eventsv1.Event{} },
 	func() runtime.Object { return &eventsv1.EventList{} },
-	typed[*eventsv1.Event]{
+	strategy[*eventsv1.Event]{
 		name:     apivalidation.NameIsDNSSubdomain,
-		validate: validateNewEvent,
+		validate: validateEventV1,
 		validateUpdate: func(new, old *eventsv1.Event) field.ErrorList {
-			return newEventErrors(validateEventUpdate(coreEvent(new), coreEvent(old)))
+			return withEventV1FieldNames(validateEventUpdate(toCoreEvent(new), toCoreEvent(old)))
 		},
 		fields: func(e *eventsv1.Event) fields.Set {
 			return fields.Set{
@@ -47,26 +47,26 @@ var newEventKind = define(
 			}
 		},
 		columns: eventKind.Columns,
-		row:     func(e *eventsv1.Event, now time.Time) []any { return eventRow(coreEvent(e), now) },
+		row:     func(e *eventsv1.Event, now time.Time) []any { return eventRow(toCoreEvent(e), now) },
 	},
 )
 
-// newEvent is an event of the core group in the form of the newer one.
-func newEvent(e *corev1.Event) *eventsv1.Event {
-	shown := &eventsv1.Event{
+// toEventV1 converts a core event to events.k8s.io/v1.
+func toEventV1(e *corev1.Event) *eventsv1.Event {
+	converted := &eventsv1.Event{
 		ObjectMeta: e.ObjectMeta, EventTime: e.EventTime, ReportingController: e.ReportingController, ReportingInstance: e.ReportingInstance,
 		Action: e.Action, Reason: e.Reason, Regarding: e.InvolvedObject, Related: e.Related, Note: e.Message, Type: e.Type,
 		DeprecatedSource: e.Source, DeprecatedFirstTimestamp: e.FirstTimestamp, DeprecatedLastTimestamp: e.LastTimestamp, DeprecatedCount: e.Count,
 	}
 	if e.Series != nil {
-		shown.Series = &eventsv1.EventSeries{Count: e.Series.Count, LastObservedTime: e.Series.LastObservedTime}
+		converted.Series = &eventsv1.EventSeries{Count: e.Series.Count, LastObservedTime: e.Series.LastObservedTime}
 	}
-	shown.SetGroupVersionKind(eventsv1.SchemeGroupVersion.WithKind("Event"))
-	return shown
+	converted.SetGroupVersionKind(eventsv1.SchemeGroupVersion.WithKind("Event"))
+	return converted
 }
 
-// coreEvent is the opposite of newEvent.
-func coreEvent(e *eventsv1.Event) *corev1.Event {
+// toCoreEvent is the inverse of toEventV1.
+func toCoreEvent(e *eventsv1.Event) *corev1.Event {
 	stored := &corev1.Event{
 		ObjectMeta: e.ObjectMeta, EventTime: e.EventTime, ReportingController: e.ReportingController, ReportingInstance: e.ReportingInstance,
 		Action: e.Action, Reason: e.Reason, InvolvedObject: e.Regarding, Related: e.Related, Message: e.Note, Type: e.Type,
@@ -79,10 +79,10 @@ func coreEvent(e *eventsv1.Event) *corev1.Event {
 	return stored
 }
 
-// validateNewEvent asks for more than the core group does: eventTime, and with it all
-// that validateEvent wants of events which have one.
-func validateNewEvent(e *eventsv1.Event) field.ErrorList {
-	errs := newEventErrors(validateEvent(coreEvent(e)))
+// validateEventV1 is stricter than the core group: it requires eventTime, which turns on all rules of
+// validateEvent.
+func validateEventV1(e *eventsv1.Event) field.ErrorList {
+	errs := withEventV1FieldNames(validateEvent(toCoreEvent(e)))
 	if e.EventTime.IsZero() {
 		errs = append(errs, field.Required(field.NewPath("eventTime"), ""))
 	}
@@ -95,8 +95,8 @@ func validateNewEvent(e *eventsv1.Event) field.ErrorList {
 	return errs
 }
 
-// newEventErrors gives the fields in errors the names that they have in the newer form.
-func newEventErrors(errs field.ErrorList) field.ErrorList {
+// withEventV1FieldNames replaces the core field names in errors by those of events.k8s.io/v1.
+func withEventV1FieldNames(errs field.ErrorList) field.ErrorList {
 	names := strings.NewReplacer("involvedObject", "regarding", "message", "note", "event.namespace", "metadata.namespace")
 	for _, e := range errs {
 		e.Field, e.Detail = names.Replace(e.Field), names.Replace(e.Detail)

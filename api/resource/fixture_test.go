@@ -171,7 +171,7 @@ func samples(t testing.TB) map[string]object {
 	return all
 }
 
-// updateErrors are those that refuse an update.
+// updateErrors returns the errors that reject an update.
 func updateErrors(k *Kind, updated, old runtime.Object) field.ErrorList {
 	errs, _ := k.ValidateUpdate(updated, old)
 	return errs

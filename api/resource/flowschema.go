@@ -25,8 +25,8 @@ var flowSchemaKind = define(
 	},
 	func() *flowcontrolv1.FlowSchema { return &flowcontrolv1.FlowSchema{} },
 	func() runtime.Object { return &flowcontrolv1.FlowSchemaList{} },
-	typed[*flowcontrolv1.FlowSchema]{
-		defaults:  func(s *flowcontrolv1.FlowSchema) { defaults.SetDefault(&s.Spec.MatchingPrecedence, 1000) },
+	strategy[*flowcontrolv1.FlowSchema]{
+		defaults:  func(s *flowcontrolv1.FlowSchema) { defaults.Value(&s.Spec.MatchingPrecedence, 1000) },
 		create:    func(s *flowcontrolv1.FlowSchema) { s.Status = flowcontrolv1.FlowSchemaStatus{} },
 		setStatus: func(dst, src *flowcontrolv1.FlowSchema) { dst.Status = src.Status },
 		spec:      func(s *flowcontrolv1.FlowSchema) any { return &s.Spec },
@@ -55,14 +55,14 @@ var flowSchemaKind = define(
 )
 
 func validateFlowSchema(s *flowcontrolv1.FlowSchema) field.ErrorList {
-	least := int32(2)
+	minimum := int32(2)
 	if s.Name == flowcontrolv1.FlowSchemaNameExempt {
-		least = 1
+		minimum = 1
 	}
-	errs := validate.ValidateBetween(s.Spec.MatchingPrecedence, least, flowcontrolv1.FlowSchemaMaxMatchingPrecedence, specPath.Child("matchingPrecedence"))
+	errs := validate.Between(s.Spec.MatchingPrecedence, minimum, flowcontrolv1.FlowSchemaMaxMatchingPrecedence, specPath.Child("matchingPrecedence"))
 	errs = append(errs, validateFlowName(s.Spec.PriorityLevelConfiguration.Name, validation.IsDNS1123Subdomain, specPath.Child("priorityLevelConfiguration", "name"))...)
 	if m := s.Spec.DistinguisherMethod; m != nil {
-		errs = append(errs, validate.ValidateOneOf(string(m.Type), []string{"ByNamespace", "ByUser"}, specPath.Child("distinguisherMethod", "type"))...)
+		errs = append(errs, validate.OneOf(string(m.Type), []string{"ByNamespace", "ByUser"}, specPath.Child("distinguisherMethod", "type"))...)
 	}
 	for i := range s.Spec.Rules {
 		errs = append(errs, validateFlowRule(&s.Spec.Rules[i], specPath.Child("rules").Index(i))...)
@@ -98,14 +98,14 @@ func validateFlowRule(rule *flowcontrolv1.PolicyRulesWithSubjects, at *field.Pat
 }
 
 func validateFlowSubject(s flowcontrolv1.Subject, at *field.Path) field.ErrorList {
-	errs := validate.ValidateOneOf(string(s.Kind), []string{"Group", "ServiceAccount", "User"}, at.Child("kind"))
+	errs := validate.OneOf(string(s.Kind), []string{"Group", "ServiceAccount", "User"}, at.Child("kind"))
 	if len(errs) > 0 {
 		return errs
 	}
 	errs = slices.Concat(
-		validate.ValidateUnionMember(s.Kind, "User", s.User != nil, at.Child("user")),
-		validate.ValidateUnionMember(s.Kind, "Group", s.Group != nil, at.Child("group")),
-		validate.ValidateUnionMember(s.Kind, "ServiceAccount", s.ServiceAccount != nil, at.Child("serviceAccount")))
+		validate.UnionMember(s.Kind, "User", s.User != nil, at.Child("user")),
+		validate.UnionMember(s.Kind, "Group", s.Group != nil, at.Child("group")),
+		validate.UnionMember(s.Kind, "ServiceAccount", s.ServiceAccount != nil, at.Child("serviceAccount")))
 	switch {
 	case len(errs) > 0:
 		return errs
@@ -127,7 +127,7 @@ func validateFlowName(name string, check func(string) []string, at *field.Path) 
 	case check == nil:
 		return nil
 	}
-	return validate.ValidateStrings(name, check(name), at)
+	return validate.Invalid(name, check(name), at)
 }
 
 // validateFlowList checks a list that is either ["*"] or some values. check may be nil.
@@ -141,7 +141,7 @@ func validateFlowList(values []string, check func(string) []string, at *field.Pa
 		return nil
 	}
 	for i, value := range values {
-		errs = append(errs, validate.ValidateStrings(value, check(value), at.Index(i))...)
+		errs = append(errs, validate.Invalid(value, check(value), at.Index(i))...)
 	}
 	return errs
 }

@@ -22,7 +22,7 @@ var autoscalerKind = define(
 	},
 	func() *autoscalingv2.HorizontalPodAutoscaler { return &autoscalingv2.HorizontalPodAutoscaler{} },
 	func() runtime.Object { return &autoscalingv2.HorizontalPodAutoscalerList{} },
-	typed[*autoscalingv2.HorizontalPodAutoscaler]{
+	strategy[*autoscalingv2.HorizontalPodAutoscaler]{
 		defaults: defaultAutoscaler,
 		create: func(a *autoscalingv2.HorizontalPodAutoscaler) {
 			a.Status = autoscalingv2.HorizontalPodAutoscalerStatus{}
@@ -31,7 +31,7 @@ var autoscalerKind = define(
 		spec:                 func(a *autoscalingv2.HorizontalPodAutoscaler) any { return a.Spec },
 		validate:             validateAutoscaler,
 		validateStatusUpdate: validateAutoscalerStatus,
-		warnings:             unusedTargets,
+		warnings:             unusedTargetWarnings,
 		columns:              autoscalerColumns,
 		row:                  autoscalerRow,
 	},
@@ -48,20 +48,20 @@ var autoscalerColumns = []metav1.TableColumnDefinition{
 }
 
 func autoscalerRow(a *autoscalingv2.HorizontalPodAutoscaler, now time.Time) []any {
-	least := table.Unset
+	minimum := table.Unset
 	if a.Spec.MinReplicas != nil {
-		least = fmt.Sprint(*a.Spec.MinReplicas)
+		minimum = fmt.Sprint(*a.Spec.MinReplicas)
 	}
 	return []any{
 		a.Name, a.Spec.ScaleTargetRef.Kind + "/" + a.Spec.ScaleTargetRef.Name, autoscalerTargets(a),
-		least, int64(a.Spec.MaxReplicas), int64(a.Status.CurrentReplicas), table.Age(a.CreationTimestamp, now),
+		minimum, int64(a.Spec.MaxReplicas), int64(a.Status.CurrentReplicas), table.Age(a.CreationTimestamp, now),
 	}
 }
 
-// autoscalerTargets prints for the first two metrics what is used and what is aimed at:
-// "cpu: 35%/80%, memory: 40Mi/100Mi".
+// autoscalerTargets prints the current and the target value of the first two metrics: "cpu: 35%/80%,
+// memory: 40Mi/100Mi".
 func autoscalerTargets(a *autoscalingv2.HorizontalPodAutoscaler) string {
-	const shown = 2
+	const maxListed = 2
 	var texts []string
 	for i := range a.Spec.Metrics {
 		source, text := SourceOf(&a.Spec.Metrics[i]), table.Unknown
@@ -82,8 +82,8 @@ func autoscalerTargets(a *autoscalingv2.HorizontalPodAutoscaler) string {
 	if len(texts) == 0 {
 		return table.None
 	}
-	if more := len(texts) - shown; more > 0 {
-		return fmt.Sprintf("%s + %d more...", strings.Join(texts[:shown], ", "), more)
+	if more := len(texts) - maxListed; more > 0 {
+		return fmt.Sprintf("%s + %d more...", strings.Join(texts[:maxListed], ", "), more)
 	}
 	return strings.Join(texts, ", ")
 }
@@ -108,7 +108,7 @@ type MetricSource struct {
 	// Resource is what agents measure, such as "cpu"; "" for metrics of other kinds.
 	Resource  corev1.ResourceName
 	Container string                      // "" means the whole pod
-	Target    *autoscalingv2.MetricTarget // part of the metric; nil if that says nothing
+	Target    *autoscalingv2.MetricTarget // points into the metric; nil if it has no source
 }
 
 // SourceOf returns the source that belongs to the metric's type.
@@ -130,8 +130,8 @@ func SourceOf(m *autoscalingv2.MetricSpec) MetricSource {
 	return source
 }
 
-// unusedTargets warns of the target fields that a metric's type does not use.
-func unusedTargets(a *autoscalingv2.HorizontalPodAutoscaler) (warnings []string) {
+// unusedTargetWarnings warns of the target fields that a metric's type does not use.
+func unusedTargetWarnings(a *autoscalingv2.HorizontalPodAutoscaler) (warnings []string) {
 	for i := range a.Spec.Metrics {
 		m := &a.Spec.Metrics[i]
 		switch source := SourceOf(m); {
@@ -145,7 +145,7 @@ func unusedTargets(a *autoscalingv2.HorizontalPodAutoscaler) (warnings []string)
 	return warnings
 }
 
-// CurrentOf returns what a status says of a metric, or nil.
+// CurrentOf returns the current value in a metric's status, or nil.
 func CurrentOf(m *autoscalingv2.MetricStatus) *autoscalingv2.MetricValueStatus {
 	switch {
 	case m.Resource != nil:
@@ -162,21 +162,21 @@ func CurrentOf(m *autoscalingv2.MetricStatus) *autoscalingv2.MetricValueStatus {
 	return nil
 }
 
-// defaultUtilization is what an autoscaler without metrics aims at, in percent of the
-// processors that its pods request.
+// defaultUtilization is the target of an autoscaler without metrics, in percent of the CPU requests of
+// its pods.
 const defaultUtilization = 80
 
 func defaultAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
-	defaults.SetPointer(&a.Spec.MinReplicas, 1)
+	defaults.Pointer(&a.Spec.MinReplicas, 1)
 	if len(a.Spec.Metrics) == 0 {
-		a.Spec.Metrics = []autoscalingv2.MetricSpec{processorMetric(defaultUtilization)}
+		a.Spec.Metrics = []autoscalingv2.MetricSpec{cpuMetric(defaultUtilization)}
 	}
 	if a.Spec.Behavior != nil {
 		a.Spec.Behavior = ScalingBehavior(a.Spec.Behavior)
 	}
 }
 
-func processorMetric(percent int32) autoscalingv2.MetricSpec {
+func cpuMetric(percent int32) autoscalingv2.MetricSpec {
 	return autoscalingv2.MetricSpec{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{
 		Name: corev1.ResourceCPU, Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: &percent},
 	}}
@@ -191,9 +191,9 @@ func ScalingBehavior(b *autoscalingv2.HorizontalPodAutoscalerBehavior) *autoscal
 	if b != nil {
 		full = b.DeepCopy()
 	}
-	defaults.SetPointer(&full.ScaleUp, autoscalingv2.HPAScalingRules{})
-	defaults.SetPointer(&full.ScaleUp.StabilizationWindowSeconds, 0)
-	defaults.SetPointer(&full.ScaleDown, autoscalingv2.HPAScalingRules{})
+	defaults.Pointer(&full.ScaleUp, autoscalingv2.HPAScalingRules{})
+	defaults.Pointer(&full.ScaleUp.StabilizationWindowSeconds, 0)
+	defaults.Pointer(&full.ScaleDown, autoscalingv2.HPAScalingRules{})
 	for _, rules := range []*autoscalingv2.HPAScalingRules{full.ScaleUp, full.ScaleDown} {
 		rules.SelectPolicy = ptr.To(ptr.Deref(rules.SelectPolicy, autoscalingv2.MaxChangePolicySelect))
 	}

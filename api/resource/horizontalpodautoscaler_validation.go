@@ -15,22 +15,21 @@ import (
 )
 
 const (
-	// maxScalingWindow and maxScalingPeriod bound how far back an autoscaler looks, in
-	// seconds.
+	// maxScalingWindow and maxScalingPeriod limit how far back an autoscaler looks, in seconds.
 	maxScalingWindow = 3600
 	maxScalingPeriod = 1800
-	// maxScalingItems bounds the metrics of an autoscaler, and the policies of a direction.
+	// maxScalingItems limits the metrics of an autoscaler, and the policies of a direction.
 	maxScalingItems = 100
 )
 
 func validateAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 	s := &a.Spec
-	least := ptr.Deref(s.MinReplicas, 1)
-	errs := validate.ValidateBetween(least, 1, math.MaxInt32, specPath.Child("minReplicas"))
+	minimum := ptr.Deref(s.MinReplicas, 1)
+	errs := validate.Between(minimum, 1, math.MaxInt32, specPath.Child("minReplicas"))
 	switch {
 	case s.MaxReplicas == 0:
 		errs = append(errs, field.Required(specPath.Child("maxReplicas"), "must be set and greater than 0"))
-	case s.MaxReplicas < least:
+	case s.MaxReplicas < minimum:
 		errs = append(errs, field.Invalid(specPath.Child("maxReplicas"), s.MaxReplicas, "must be greater than or equal to `minReplicas`"))
 	}
 	errs = append(errs, validateReference(&s.ScaleTargetRef, specPath.Child("scaleTargetRef"))...)
@@ -52,12 +51,12 @@ func validateAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) field.ErrorLis
 
 func validateAutoscalerStatus(a, _ *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 	status := field.NewPath("status")
-	return append(validate.ValidateNonNegative(int64(a.Status.CurrentReplicas), status.Child("currentReplicas")),
-		validate.ValidateNonNegative(int64(a.Status.DesiredReplicas), status.Child("desiredReplicas"))...)
+	return append(validate.NonNegative(int64(a.Status.CurrentReplicas), status.Child("currentReplicas")),
+		validate.NonNegative(int64(a.Status.DesiredReplicas), status.Child("desiredReplicas"))...)
 }
 
 func validateReference(ref *autoscalingv2.CrossVersionObjectReference, at *field.Path) field.ErrorList {
-	errs := append(validate.ValidateReferencePart(ref.Kind, at.Child("kind")), validate.ValidateReferencePart(ref.Name, at.Child("name"))...)
+	errs := append(validate.PathSegment(ref.Kind, at.Child("kind")), validate.PathSegment(ref.Name, at.Child("name"))...)
 	if _, err := schema.ParseGroupVersion(ref.APIVersion); err != nil {
 		errs = append(errs, field.Invalid(at.Child("apiVersion"), ref.APIVersion, err.Error()))
 	}
@@ -69,9 +68,9 @@ var metricTypes = []autoscalingv2.MetricSourceType{
 	autoscalingv2.PodsMetricSourceType, autoscalingv2.ResourceMetricSourceType,
 }
 
-// validateMetric wants the source that the type names, and no other.
+// validateMetric requires the source that the type names, and forbids the others.
 func validateMetric(m *autoscalingv2.MetricSpec, at *field.Path) field.ErrorList {
-	errs := validate.ValidateOneOf(m.Type, metricTypes, at.Child("type"))
+	errs := validate.OneOf(m.Type, metricTypes, at.Child("type"))
 	for _, source := range []struct {
 		of    autoscalingv2.MetricSourceType
 		field string
@@ -93,23 +92,23 @@ func validateMetric(m *autoscalingv2.MetricSpec, at *field.Path) field.ErrorList
 	switch {
 	case len(errs) > 0:
 	case m.Resource != nil:
-		return validateMeasured(string(m.Resource.Name), &m.Resource.Target, at.Child("resource"))
+		return validateResourceMetric(string(m.Resource.Name), &m.Resource.Target, at.Child("resource"))
 	case m.ContainerResource != nil:
 		c, at := m.ContainerResource, at.Child("containerResource")
-		return append(validateMeasured(string(c.Name), &c.Target, at), validate.ValidateStrings(c.Container, validation.IsDNS1123Label(c.Container), at.Child("container"))...)
+		return append(validateResourceMetric(string(c.Name), &c.Target, at), validate.Invalid(c.Container, validation.IsDNS1123Label(c.Container), at.Child("container"))...)
 	case m.Pods != nil:
-		return validateNamed(&m.Pods.Metric, &m.Pods.Target, at.Child("pods"))
+		return validateCustomMetric(&m.Pods.Metric, &m.Pods.Target, at.Child("pods"))
 	case m.External != nil:
-		return validateNamed(&m.External.Metric, &m.External.Target, at.Child("external"))
+		return validateCustomMetric(&m.External.Metric, &m.External.Target, at.Child("external"))
 	case m.Object != nil:
 		at = at.Child("object")
-		return append(validateNamed(&m.Object.Metric, &m.Object.Target, at), validateReference(&m.Object.DescribedObject, at.Child("describedObject"))...)
+		return append(validateCustomMetric(&m.Object.Metric, &m.Object.Target, at), validateReference(&m.Object.DescribedObject, at.Child("describedObject"))...)
 	}
 	return errs
 }
 
-// validateMeasured checks a metric of what agents measure.
-func validateMeasured(name string, t *autoscalingv2.MetricTarget, at *field.Path) field.ErrorList {
+// validateResourceMetric checks a Resource or ContainerResource metric.
+func validateResourceMetric(name string, t *autoscalingv2.MetricTarget, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if name == "" {
 		errs = append(errs, field.Required(at.Child("name"), "must specify a resource name"))
@@ -125,9 +124,9 @@ func validateMeasured(name string, t *autoscalingv2.MetricTarget, at *field.Path
 	return errs
 }
 
-// validateNamed checks a metric that somebody else would have to provide.
-func validateNamed(id *autoscalingv2.MetricIdentifier, t *autoscalingv2.MetricTarget, at *field.Path) field.ErrorList {
-	errs := append(validate.ValidateReferencePart(id.Name, at.Child("metric", "name")), validateTarget(t, at.Child("target"))...)
+// validateCustomMetric checks a Pods, Object or External metric.
+func validateCustomMetric(id *autoscalingv2.MetricIdentifier, t *autoscalingv2.MetricTarget, at *field.Path) field.ErrorList {
+	errs := append(validate.PathSegment(id.Name, at.Child("metric", "name")), validateTarget(t, at.Child("target"))...)
 	if t.Value == nil && t.AverageValue == nil {
 		errs = append(errs, field.Required(at.Child("target", "averageValue"), "must set either a target value or averageValue"))
 	}
@@ -136,7 +135,7 @@ func validateNamed(id *autoscalingv2.MetricIdentifier, t *autoscalingv2.MetricTa
 
 func validateTarget(t *autoscalingv2.MetricTarget, at *field.Path) field.ErrorList {
 	types := []autoscalingv2.MetricTargetType{autoscalingv2.UtilizationMetricType, autoscalingv2.ValueMetricType, autoscalingv2.AverageValueMetricType}
-	errs := validate.ValidateOneOf(t.Type, types, at.Child("type"))
+	errs := validate.OneOf(t.Type, types, at.Child("type"))
 	for _, q := range []struct {
 		name  string
 		value *apiresource.Quantity
@@ -155,13 +154,13 @@ func validateScalingRules(rules *autoscalingv2.HPAScalingRules, at *field.Path) 
 	if rules == nil {
 		return nil
 	}
-	errs := validate.ValidateBetween(ptr.Deref(rules.StabilizationWindowSeconds, 0), 0, maxScalingWindow, at.Child("stabilizationWindowSeconds"))
+	errs := validate.Between(ptr.Deref(rules.StabilizationWindowSeconds, 0), 0, maxScalingWindow, at.Child("stabilizationWindowSeconds"))
 	if rules.SelectPolicy != nil {
 		choices := []autoscalingv2.ScalingPolicySelect{autoscalingv2.DisabledPolicySelect, autoscalingv2.MaxChangePolicySelect, autoscalingv2.MinChangePolicySelect}
-		errs = append(errs, validate.ValidateOneOf(*rules.SelectPolicy, choices, at.Child("selectPolicy"))...)
+		errs = append(errs, validate.OneOf(*rules.SelectPolicy, choices, at.Child("selectPolicy"))...)
 	}
 	if t := rules.Tolerance; t != nil && t.Sign() < 0 {
-		errs = append(errs, field.Invalid(at.Child("tolerance"), t.String(), validate.IsNegative))
+		errs = append(errs, field.Invalid(at.Child("tolerance"), t.String(), validate.NegativeMessage))
 	}
 	switch n := len(rules.Policies); {
 	case n == 0:
@@ -172,9 +171,9 @@ func validateScalingRules(rules *autoscalingv2.HPAScalingRules, at *field.Path) 
 	for i, policy := range rules.Policies {
 		at := at.Child("policies").Index(i)
 		types := []autoscalingv2.HPAScalingPolicyType{autoscalingv2.PercentScalingPolicy, autoscalingv2.PodsScalingPolicy}
-		errs = append(errs, validate.ValidateOneOf(policy.Type, types, at.Child("type"))...)
-		errs = append(errs, validate.ValidateBetween(policy.Value, 1, math.MaxInt32, at.Child("value"))...)
-		errs = append(errs, validate.ValidateBetween(policy.PeriodSeconds, 1, maxScalingPeriod, at.Child("periodSeconds"))...)
+		errs = append(errs, validate.OneOf(policy.Type, types, at.Child("type"))...)
+		errs = append(errs, validate.Between(policy.Value, 1, math.MaxInt32, at.Child("value"))...)
+		errs = append(errs, validate.Between(policy.PeriodSeconds, 1, maxScalingPeriod, at.Child("periodSeconds"))...)
 	}
 	return errs
 }

@@ -31,7 +31,7 @@ var ingressKind = define(
 	},
 	func() *networkingv1.Ingress { return &networkingv1.Ingress{} },
 	func() runtime.Object { return &networkingv1.IngressList{} },
-	typed[*networkingv1.Ingress]{
+	strategy[*networkingv1.Ingress]{
 		name:                 apivalidation.NameIsDNSSubdomain,
 		create:               func(i *networkingv1.Ingress) { i.Status = networkingv1.IngressStatus{} },
 		setStatus:            func(dst, src *networkingv1.Ingress) { dst.Status = src.Status },
@@ -68,14 +68,14 @@ func ingressRow(i *networkingv1.Ingress, now time.Time) []any {
 		ports = "80, 443"
 	}
 	class := ptr.Deref(i.Spec.IngressClassName, i.Annotations[networkingv1beta1.AnnotationIngressClass])
-	return []any{i.Name, table.OrNone(class), table.FirstOf(hosts, shownEndpoints), strings.Join(addresses, ","), ports, table.Age(i.CreationTimestamp, now)}
+	return []any{i.Name, table.OrNone(class), table.List(hosts, maxListedEndpoints), strings.Join(addresses, ","), ports, table.Age(i.CreationTimestamp, now)}
 }
 
 func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 	var errs field.ErrorList
 	spec := &i.Spec
 	if class := spec.IngressClassName; class != nil {
-		errs = append(errs, validate.ValidateStrings(*class, apivalidation.NameIsDNSSubdomain(*class, false), specPath.Child("ingressClassName"))...)
+		errs = append(errs, validate.Invalid(*class, apivalidation.NameIsDNSSubdomain(*class, false), specPath.Child("ingressClassName"))...)
 		if old := i.Annotations[networkingv1beta1.AnnotationIngressClass]; old != "" && old != *class {
 			errs = append(errs, field.Invalid(metadataPath.Child("annotations").Key(networkingv1beta1.AnnotationIngressClass), old, "must match `ingressClassName` when both are specified"))
 		}
@@ -92,7 +92,7 @@ func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 			errs = append(errs, validateIngressHost(host, at.Child("hosts").Index(j))...)
 		}
 		if tls.SecretName != "" {
-			errs = append(errs, validate.ValidateStrings(tls.SecretName, apivalidation.NameIsDNSSubdomain(tls.SecretName, false), at.Child("secretName"))...)
+			errs = append(errs, validate.Invalid(tls.SecretName, apivalidation.NameIsDNSSubdomain(tls.SecretName, false), at.Child("secretName"))...)
 		}
 	}
 	for i, rule := range spec.Rules {
@@ -119,9 +119,9 @@ func validateIngressHost(host string, path *field.Path) field.ErrorList {
 		return field.ErrorList{field.Invalid(path, host, "must be a DNS name, not an IP address")}
 	}
 	if strings.Contains(host, "*") {
-		return validate.ValidateStrings(host, validation.IsWildcardDNS1123Subdomain(host), path)
+		return validate.Invalid(host, validation.IsWildcardDNS1123Subdomain(host), path)
 	}
-	return validate.ValidateStrings(host, validation.IsDNS1123Subdomain(host), path)
+	return validate.Invalid(host, validation.IsDNS1123Subdomain(host), path)
 }
 
 func validateIngressPath(p *networkingv1.HTTPIngressPath, at *field.Path) field.ErrorList {
@@ -130,7 +130,7 @@ func validateIngressPath(p *networkingv1.HTTPIngressPath, at *field.Path) field.
 		return append(errs, field.Required(at.Child("pathType"), "pathType must be specified"))
 	}
 	types := []networkingv1.PathType{networkingv1.PathTypeExact, networkingv1.PathTypeImplementationSpecific, networkingv1.PathTypePrefix}
-	errs = append(errs, validate.ValidateOneOf(*p.PathType, types, at.Child("pathType"))...)
+	errs = append(errs, validate.OneOf(*p.PathType, types, at.Child("pathType"))...)
 	path := at.Child("path")
 	free := *p.PathType == networkingv1.PathTypeImplementationSpecific
 	if !strings.HasPrefix(p.Path, "/") && (p.Path != "" || !free) {
@@ -157,8 +157,8 @@ func validateIngressBackend(b *networkingv1.IngressBackend, path *field.Path) fi
 	case b.Service != nil && b.Resource != nil:
 		return field.ErrorList{field.Invalid(path, "", "cannot set both resource and service backends")}
 	case b.Resource != nil:
-		errs := validate.ValidateReferencePart(b.Resource.Kind, path.Child("resource", "kind"))
-		return append(errs, validate.ValidateReferencePart(b.Resource.Name, path.Child("resource", "name"))...)
+		errs := validate.PathSegment(b.Resource.Kind, path.Child("resource", "kind"))
+		return append(errs, validate.PathSegment(b.Resource.Name, path.Child("resource", "name"))...)
 	case b.Service == nil:
 		return field.ErrorList{field.Required(path, "a service or a resource backend is required")}
 	}
@@ -167,15 +167,15 @@ func validateIngressBackend(b *networkingv1.IngressBackend, path *field.Path) fi
 	if b.Service.Name == "" {
 		errs = append(errs, field.Required(name, ""))
 	} else {
-		errs = append(errs, validate.ValidateStrings(b.Service.Name, apivalidation.NameIsDNSLabel(b.Service.Name, false), name)...)
+		errs = append(errs, validate.Invalid(b.Service.Name, apivalidation.NameIsDNSLabel(b.Service.Name, false), name)...)
 	}
 	switch p := b.Service.Port; {
 	case p.Name != "" && p.Number != 0:
 		errs = append(errs, field.Invalid(port, "", "cannot set both port name & port number"))
 	case p.Name != "":
-		errs = append(errs, validate.ValidateStrings(p.Name, validation.IsValidPortName(p.Name), port.Child("name"))...)
+		errs = append(errs, validate.Invalid(p.Name, validation.IsValidPortName(p.Name), port.Child("name"))...)
 	case p.Number != 0:
-		errs = append(errs, validate.ValidatePortNumber(int64(p.Number), port.Child("number"))...)
+		errs = append(errs, validate.PortNumber(int64(p.Number), port.Child("number"))...)
 	default:
 		errs = append(errs, field.Required(port, "port name or number is required"))
 	}

@@ -25,7 +25,7 @@ var ingressClassKind = define(
 	},
 	func() *networkingv1.IngressClass { return &networkingv1.IngressClass{} },
 	func() runtime.Object { return &networkingv1.IngressClassList{} },
-	typed[*networkingv1.IngressClass]{
+	strategy[*networkingv1.IngressClass]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(c *networkingv1.IngressClass) {
 			if p := c.Spec.Parameters; p != nil && p.Scope == nil {
@@ -71,29 +71,29 @@ func validateIngressClass(c *networkingv1.IngressClass) field.ErrorList {
 		return errs
 	}
 	if p.APIGroup != nil {
-		errs = append(errs, validate.ValidateStrings(*p.APIGroup, validation.IsDNS1123Subdomain(*p.APIGroup), at.Child("apiGroup"))...)
+		errs = append(errs, validate.Invalid(*p.APIGroup, validation.IsDNS1123Subdomain(*p.APIGroup), at.Child("apiGroup"))...)
 	}
-	errs = append(errs, validate.ValidateReferencePart(p.Kind, at.Child("kind"))...)
-	errs = append(errs, validate.ValidateReferencePart(p.Name, at.Child("name"))...)
+	errs = append(errs, validate.PathSegment(p.Kind, at.Child("kind"))...)
+	errs = append(errs, validate.PathSegment(p.Name, at.Child("name"))...)
 	scopes := []string{networkingv1.IngressClassParametersReferenceScopeCluster, networkingv1.IngressClassParametersReferenceScopeNamespace}
 	if p.Scope == nil {
 		return append(errs, field.Required(at.Child("scope"), ""))
 	}
-	errs = append(errs, validate.ValidateOneOf(*p.Scope, scopes, at.Child("scope"))...)
+	errs = append(errs, validate.OneOf(*p.Scope, scopes, at.Child("scope"))...)
 	namespace := at.Child("namespace")
 	switch inNamespace := *p.Scope == networkingv1.IngressClassParametersReferenceScopeNamespace; {
 	case inNamespace && ptr.Deref(p.Namespace, "") == "":
 		errs = append(errs, field.Required(namespace, "`parameters.scope` is set to 'Namespace'"))
 	case inNamespace:
-		errs = append(errs, validate.ValidateStrings(*p.Namespace, apivalidation.ValidateNamespaceName(*p.Namespace, false), namespace)...)
+		errs = append(errs, validate.Invalid(*p.Namespace, apivalidation.ValidateNamespaceName(*p.Namespace, false), namespace)...)
 	case p.Namespace != nil:
 		errs = append(errs, field.Forbidden(namespace, "`parameters.scope` is set to 'Cluster'"))
 	}
 	return errs
 }
 
-// WarnOfIngress tells that nothing serves a new Ingress: the cluster itself does not, and there
-// is no such class as a controller would have.
+// WarnOfIngress returns a warning if the class of a new Ingress does not exist. The cluster has no
+// built-in ingress controller, so probably nothing serves it.
 func WarnOfIngress(v *fsm.View, i *networkingv1.Ingress) []string {
 	class := ptr.Deref(i.Spec.IngressClassName, i.Annotations[networkingv1beta1.AnnotationIngressClass])
 	if class != "" && v.Get(ingressClassKind.Key("", class)) != nil {
@@ -107,8 +107,8 @@ func WarnOfIngress(v *fsm.View, i *networkingv1.Ingress) []string {
 		"requests reach its Services only by a load balancer's address or a node port"}
 }
 
-// ChooseIngressClass gives a new Ingress that names no class the one that is marked as
-// the default; of several, the one made last.
+// ChooseIngressClass sets the default IngressClass on a new Ingress that names none. Of several
+// defaults it takes the newest.
 func ChooseIngressClass(d *Decoder, v *fsm.View, i *networkingv1.Ingress) error {
 	if i.Spec.IngressClassName != nil || i.Annotations[networkingv1beta1.AnnotationIngressClass] != "" {
 		return nil

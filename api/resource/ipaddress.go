@@ -18,12 +18,11 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// addressManager marks the IPAddresses of Services. Kubernetes uses the same.
-const addressManager = "ipallocator.k8s.io"
+// ipAllocatorName is the managed-by label of the IPAddresses of Services, as in Kubernetes.
+const ipAllocatorName = "ipallocator.k8s.io"
 
-// An IPAddress says who has an address. Those that the leader keeps for Services
-// only repeat what is reserved. Every other one reserves its address by itself, so
-// that no Service gets it.
+// An IPAddress records the owner of an IP. Those that the leader maintains for Services only mirror a
+// reservation. Any other reserves its IP, so that no Service gets it.
 var ipAddressKind = define(
 	Kind{
 		GVK: networkingv1.SchemeGroupVersion.WithKind("IPAddress"), Resource: "ipaddresses", Singular: "ipaddress",
@@ -31,7 +30,7 @@ var ipAddressKind = define(
 	},
 	func() *networkingv1.IPAddress { return &networkingv1.IPAddress{} },
 	func() runtime.Object { return &networkingv1.IPAddressList{} },
-	typed[*networkingv1.IPAddress]{
+	strategy[*networkingv1.IPAddress]{
 		name: func(name string, _ bool) (problems []string) {
 			for _, err := range validation.IsValidIP(nil, name) {
 				problems = append(problems, err.Detail)
@@ -64,13 +63,13 @@ func validateParent(p *networkingv1.ParentReference, at *field.Path) field.Error
 	if p == nil {
 		return field.ErrorList{field.Required(at, "")}
 	}
-	errs := validate.ValidateReferencePart(p.Resource, at.Child("resource"))
-	errs = append(errs, validate.ValidateReferencePart(p.Name, at.Child("name"))...)
+	errs := validate.PathSegment(p.Resource, at.Child("resource"))
+	errs = append(errs, validate.PathSegment(p.Name, at.Child("name"))...)
 	if p.Group != "" {
-		errs = append(errs, validate.ValidateStrings(p.Group, validation.IsDNS1123Subdomain(p.Group), at.Child("group"))...)
+		errs = append(errs, validate.Invalid(p.Group, validation.IsDNS1123Subdomain(p.Group), at.Child("group"))...)
 	}
 	if p.Namespace != "" {
-		errs = append(errs, validate.ValidateReferencePart(p.Namespace, at.Child("namespace"))...)
+		errs = append(errs, validate.PathSegment(p.Namespace, at.Child("namespace"))...)
 	}
 	return errs
 }
@@ -79,13 +78,13 @@ func validateParent(p *networkingv1.ParentReference, at *field.Path) field.Error
 func NewServiceAddress(ip string, service networkingv1.ParentReference) *networkingv1.IPAddress {
 	return &networkingv1.IPAddress{
 		ObjectMeta: metav1.ObjectMeta{Name: ip, Labels: map[string]string{
-			networkingv1.LabelIPAddressFamily: string(servicespec.FamilyOf(ip)), networkingv1.LabelManagedBy: addressManager,
+			networkingv1.LabelIPAddressFamily: string(servicespec.IPFamilyOf(ip)), networkingv1.LabelManagedBy: ipAllocatorName,
 		}},
 		Spec: networkingv1.IPAddressSpec{ParentRef: &service},
 	}
 }
 
-// IsServiceAddress says whether an IPAddress is one that the leader keeps for a Service.
+// IsServiceAddress reports whether the leader maintains an IPAddress for a Service.
 func IsServiceAddress(a *networkingv1.IPAddress) bool {
-	return a.Labels[networkingv1.LabelManagedBy] == addressManager
+	return a.Labels[networkingv1.LabelManagedBy] == ipAllocatorName
 }

@@ -27,7 +27,7 @@ var jobKind = define(
 	},
 	func() *batchv1.Job { return &batchv1.Job{} },
 	func() runtime.Object { return &batchv1.JobList{} },
-	typed[*batchv1.Job]{
+	strategy[*batchv1.Job]{
 		defaults: defaultJob,
 		create: func(j *batchv1.Job) {
 			j.Status = batchv1.JobStatus{}
@@ -48,9 +48,9 @@ var jobKind = define(
 			table.Column("Completions", "string", batchv1.JobStatus{}.SwaggerDoc()["succeeded"]),
 			table.Column("Duration", "string", "Time required to complete the job."),
 			table.AgeColumn,
-			table.Wide("Containers", "string", "Names of each container in the template."),
-			table.Wide("Images", "string", "Images referenced by each container in the template."),
-			table.Wide("Selector", "string", batchv1.JobSpec{}.SwaggerDoc()["selector"]),
+			table.WideColumn("Containers", "string", "Names of each container in the template."),
+			table.WideColumn("Images", "string", "Images referenced by each container in the template."),
+			table.WideColumn("Selector", "string", batchv1.JobSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(j *batchv1.Job, now time.Time) []any {
 			containers, images := table.ContainerCells(j.Spec.Template.Spec.Containers)
@@ -62,7 +62,7 @@ var jobKind = define(
 	},
 )
 
-// defaultBackoffLimit is how many pods of a Job may fail, unless it says so itself.
+// defaultBackoffLimit is how many pods of a Job may fail by default.
 const defaultBackoffLimit = 6
 
 func defaultJob(j *batchv1.Job) {
@@ -70,20 +70,20 @@ func defaultJob(j *batchv1.Job) {
 	if s.Completions == nil && s.Parallelism == nil {
 		s.Completions = ptr.To[int32](1)
 	}
-	defaults.SetPointer(&s.Parallelism, 1)
+	defaults.Pointer(&s.Parallelism, 1)
 	if s.BackoffLimitPerIndex != nil {
-		defaults.SetPointer(&s.BackoffLimit, math.MaxInt32)
+		defaults.Pointer(&s.BackoffLimit, math.MaxInt32)
 	}
-	defaults.SetPointer(&s.BackoffLimit, defaultBackoffLimit)
-	defaults.SetPointer(&s.CompletionMode, batchv1.NonIndexedCompletion)
-	defaults.SetPointer(&s.Suspend, false)
-	defaults.SetPointer(&s.ManualSelector, false)
+	defaults.Pointer(&s.BackoffLimit, defaultBackoffLimit)
+	defaults.Pointer(&s.CompletionMode, batchv1.NonIndexedCompletion)
+	defaults.Pointer(&s.Suspend, false)
+	defaults.Pointer(&s.ManualSelector, false)
 	if s.PodFailurePolicy != nil {
-		defaults.SetPointer(&s.PodReplacementPolicy, batchv1.Failed)
+		defaults.Pointer(&s.PodReplacementPolicy, batchv1.Failed)
 	}
-	defaults.SetPointer(&s.PodReplacementPolicy, batchv1.TerminatingOrFailed)
+	defaults.Pointer(&s.PodReplacementPolicy, batchv1.TerminatingOrFailed)
 	defaultFailurePolicy(s.PodFailurePolicy)
-	podspec.DefaultPodSpec(&s.Template.Spec)
+	podspec.Default(&s.Template.Spec)
 }
 
 func defaultFailurePolicy(p *batchv1.PodFailurePolicy) {
@@ -92,13 +92,13 @@ func defaultFailurePolicy(p *batchv1.PodFailurePolicy) {
 	}
 	for i := range p.Rules {
 		for j := range p.Rules[i].OnPodConditions {
-			defaults.SetDefault(&p.Rules[i].OnPodConditions[j].Status, corev1.ConditionTrue)
+			defaults.Value(&p.Rules[i].OnPodConditions[j].Status, corev1.ConditionTrue)
 		}
 	}
 }
 
-// jobLabels are those by which the pods of a Job are known. The names without a prefix are
-// the former ones.
+// jobLabels returns the labels that identify the pods of a Job. The names without a prefix are the
+// legacy ones.
 func jobLabels(j *batchv1.Job) map[string]string {
 	return map[string]string{
 		batchv1.ControllerUidLabel: string(j.UID), "controller-uid": string(j.UID),
@@ -106,8 +106,8 @@ func jobLabels(j *batchv1.Job) map[string]string {
 	}
 }
 
-// generateSelector makes a new Job select its own pods, and no others. What the client has
-// set itself stays, for validation to refuse.
+// generateSelector makes a new Job select only its own pods. Values that the client set are kept, so
+// that validation can reject them.
 func generateSelector(j *batchv1.Job) {
 	s := &j.Spec
 	if !ptr.Deref(s.ManualSelector, false) {
@@ -127,7 +127,7 @@ func defaultJobLabels(j *batchv1.Job) {
 	}
 }
 
-// JobIs says whether a Job has a condition.
+// JobIs reports whether a condition of a Job is true.
 func JobIs(j *batchv1.Job, condition batchv1.JobConditionType) bool {
 	for i := range j.Status.Conditions {
 		if c := &j.Status.Conditions[i]; c.Type == condition {
@@ -137,7 +137,7 @@ func JobIs(j *batchv1.Job, condition batchv1.JobConditionType) bool {
 	return false
 }
 
-// jobState is what a user wants to know first. The first one that is true counts.
+// jobState returns the Status column: the first true condition, in order of importance.
 func jobState(j *batchv1.Job) string {
 	for _, c := range []batchv1.JobConditionType{
 		batchv1.JobComplete, batchv1.JobFailed, "Terminating", batchv1.JobSuspended, batchv1.JobFailureTarget, batchv1.JobSuccessCriteriaMet,

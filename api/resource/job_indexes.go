@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Indexes is a set of completion indexes of a Job: ranges in order, with gaps between them.
-// So a set costs as much as its text, whatever numbers somebody writes there.
+// Indexes is a set of completion indexes of a Job, as sorted ranges with gaps between them. Its memory
+// is proportional to its text, however large the numbers are.
 type Indexes []IndexRange
 
 // IndexRange is from First to Last, both included.
@@ -76,7 +76,7 @@ func (x Indexes) Below(limit int) Indexes {
 	return out
 }
 
-// Has says whether an index is in the set.
+// Has reports whether an index is in the set.
 func (x Indexes) Has(i int) bool {
 	at, _ := slices.BinarySearchFunc(x, i, func(r IndexRange, i int) int { return cmp.Compare(r.Last, i) })
 	return at < len(x) && x[at].First <= i

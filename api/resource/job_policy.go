@@ -14,7 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-// Bounds of a Job's policies, as in Kubernetes.
+// Limits of a Job's policies, as in Kubernetes.
 const (
 	maxPolicyRules      = 20
 	maxPolicyExitCodes  = 255
@@ -22,7 +22,7 @@ const (
 	maxSucceededIndexes = 64 << 10 // bytes
 )
 
-// validateFailurePolicy checks what a Job does about pods that have failed.
+// validateFailurePolicy checks spec.podFailurePolicy.
 func validateFailurePolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	rules := path.Child("rules")
@@ -38,7 +38,7 @@ func validateFailurePolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 		if rule.Action == "" {
 			errs = append(errs, field.Required(at.Child("action"), fmt.Sprintf("valid values: %q", actions)))
 		} else {
-			errs = append(errs, validate.ValidateOneOf(rule.Action, actions, at.Child("action"))...)
+			errs = append(errs, validate.OneOf(rule.Action, actions, at.Child("action"))...)
 		}
 		if rule.Action == batchv1.PodFailurePolicyActionFailIndex && s.BackoffLimitPerIndex == nil {
 			errs = append(errs, field.Invalid(at.Child("action"), rule.Action, "requires the backoffLimitPerIndex to be set"))
@@ -65,7 +65,7 @@ func containerNames(s *corev1.PodSpec) []string {
 
 func validateExitCodes(r *batchv1.PodFailurePolicyOnExitCodesRequirement, names []string, path *field.Path) field.ErrorList {
 	operators := []batchv1.PodFailurePolicyOnExitCodesOperator{batchv1.PodFailurePolicyOnExitCodesOpIn, batchv1.PodFailurePolicyOnExitCodesOpNotIn}
-	errs := validate.ValidateOneOf(r.Operator, operators, path.Child("operator"))
+	errs := validate.OneOf(r.Operator, operators, path.Child("operator"))
 	if r.ContainerName != nil && !slices.Contains(names, *r.ContainerName) {
 		errs = append(errs, field.Invalid(path.Child("containerName"), *r.ContainerName, "must be one of the container or initContainer names in the pod template"))
 	}
@@ -96,12 +96,12 @@ func validatePodConditions(patterns []batchv1.PodFailurePolicyOnPodConditionsPat
 	var errs field.ErrorList
 	for i, p := range patterns {
 		errs = append(errs, metav1validation.ValidateLabelName(string(p.Type), path.Index(i).Child("type"))...)
-		errs = append(errs, validate.ValidateOneOf(p.Status, []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue, corev1.ConditionUnknown}, path.Index(i).Child("status"))...)
+		errs = append(errs, validate.OneOf(p.Status, []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue, corev1.ConditionUnknown}, path.Index(i).Child("status"))...)
 	}
 	return errs
 }
 
-// validateSuccessPolicy checks when an indexed Job has done enough.
+// validateSuccessPolicy checks spec.successPolicy of an indexed Job.
 func validateSuccessPolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	rules := path.Child("rules")
@@ -118,7 +118,7 @@ func validateSuccessPolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 			errs = append(errs, field.Required(at, "at least one of succeededCount or succeededIndexes must be specified"))
 			continue
 		}
-		most, of := completions, "the number of specified completions"
+		maximum, of := completions, "the number of specified completions"
 		if text := rule.SucceededIndexes; text != nil {
 			if len(*text) > maxSucceededIndexes {
 				errs = append(errs, field.TooLong(at.Child("succeededIndexes"), "", maxSucceededIndexes))
@@ -129,12 +129,12 @@ func validateSuccessPolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 				errs = append(errs, field.Invalid(at.Child("succeededIndexes"), *text, "error parsing succeededIndexes: "+err.Error()))
 				continue
 			}
-			most, of = indexes.Len(), "the number of indexes in the specified succeededIndexes field"
+			maximum, of = indexes.Len(), "the number of indexes in the specified succeededIndexes field"
 		}
 		if n := rule.SucceededCount; n != nil {
-			errs = append(errs, validate.ValidateNonNegative(int64(*n), at.Child("succeededCount"))...)
-			if int(*n) > most {
-				errs = append(errs, field.Invalid(at.Child("succeededCount"), *n, fmt.Sprintf("must be less than or equal to %d (%s)", most, of)))
+			errs = append(errs, validate.NonNegative(int64(*n), at.Child("succeededCount"))...)
+			if int(*n) > maximum {
+				errs = append(errs, field.Invalid(at.Child("succeededCount"), *n, fmt.Sprintf("must be less than or equal to %d (%s)", maximum, of)))
 			}
 		}
 	}

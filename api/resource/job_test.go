@@ -33,7 +33,7 @@ func TestValidateJobs(t *testing.T) {
 		// The selector.
 		{`spec: {selector: {matchLabels: {app: web}}}`, "spec.selector: Invalid value"},
 		{`spec: {template: {metadata: {labels: {batch.kubernetes.io/job-name: other}}}}`, `spec.template.metadata.labels: Invalid value`},
-		// What to do about failed pods.
+		// The pod failure policy.
 		{`spec: {podFailurePolicy: {rules: [{action: Ignore}]}}`, `specifying one of OnExitCodes and OnPodConditions is required`},
 		{`spec: {podFailurePolicy: {rules: [{action: FailJob, onExitCodes: {operator: In, values: [0]}}]}}`, `must not be 0 for the In operator`},
 		{`spec: {podFailurePolicy: {rules: [{action: FailJob, onExitCodes: {operator: In, values: [2, 1]}}]}}`, `must be ordered`},
@@ -42,7 +42,7 @@ func TestValidateJobs(t *testing.T) {
 		{`spec: {podFailurePolicy: {rules: [{action: FailIndex, onExitCodes: {operator: In, values: [1]}}]}}`, `requires the backoffLimitPerIndex to be set`},
 		{`spec: {podFailurePolicy: {rules: []}, template: {spec: {restartPolicy: OnFailure}}}`, `only "Never" is supported when podFailurePolicy is specified`},
 		{`spec: {podFailurePolicy: {rules: []}, podReplacementPolicy: TerminatingOrFailed}`, `spec.podReplacementPolicy: Unsupported value: "TerminatingOrFailed": supported values: "Failed"`},
-		// When it is enough.
+		// The success policy.
 		{`spec: {successPolicy: {rules: [{succeededCount: 1}]}}`, `requires indexed completion mode`},
 		{`spec: {` + indexed + `, successPolicy: {rules: []}}`, `at least one rules must be specified`},
 		{`spec: {` + indexed + `, successPolicy: {rules: [{}]}}`, `at least one of succeededCount or succeededIndexes must be specified`},
@@ -80,7 +80,7 @@ func TestWhatMayChangeInAJob(t *testing.T) {
 	}
 }
 
-// TestGeneratedSelector: a Job finds its own pods, unless its author takes care of that.
+// TestGeneratedSelector checks that a Job selects its own pods, unless manualSelector is set.
 func TestGeneratedSelector(t *testing.T) {
 	j := samples(t)["jobs"].(*batchv1.Job)
 	if j.Spec.Selector.MatchLabels[batchv1.ControllerUidLabel] != string(j.UID) || j.Spec.Template.Labels["job-name"] != "sum" || j.Spec.Template.Labels["app"] != "web" {

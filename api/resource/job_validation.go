@@ -19,11 +19,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-// Bounds of Jobs, as in Kubernetes.
+// Limits of Jobs, as in Kubernetes.
 const (
-	maxIndexedParallelism = 100_000
-	maxIndexesWithRetries = 100_000 // with backoffLimitPerIndex alone
-	maxFailedOfMany       = 10_000  // of more than maxIndexesWithRetries
+	maxIndexedParallelism      = 100_000
+	maxIndexesWithRetries      = 100_000 // with backoffLimitPerIndex and without maxFailedIndexes
+	maxFailedIndexesOfLargeJob = 10_000  // with more completions than maxIndexesWithRetries
 )
 
 func isIndexed(s *batchv1.JobSpec) bool {
@@ -44,8 +44,7 @@ func validateJob(j *batchv1.Job) field.ErrorList {
 	return errs
 }
 
-// validateGeneratedSelector refuses labels of another Job, as a manifest has that was made
-// from one.
+// validateGeneratedSelector rejects the labels of another Job, which a copied manifest has.
 func validateGeneratedSelector(j *batchv1.Job) field.ErrorList {
 	if ptr.Deref(j.Spec.ManualSelector, false) || j.Spec.Selector == nil {
 		return nil
@@ -75,11 +74,11 @@ func validateJobSpec(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 		{"backoffLimitPerIndex", s.BackoffLimitPerIndex}, {"maxFailedIndexes", s.MaxFailedIndexes},
 		{"ttlSecondsAfterFinished", s.TTLSecondsAfterFinished},
 	} {
-		errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(n.value, 0)), path.Child(n.name))...)
+		errs = append(errs, validate.NonNegative(int64(ptr.Deref(n.value, 0)), path.Child(n.name))...)
 	}
-	errs = append(errs, validate.ValidateNonNegative(ptr.Deref(s.ActiveDeadlineSeconds, 0), path.Child("activeDeadlineSeconds"))...)
+	errs = append(errs, validate.NonNegative(ptr.Deref(s.ActiveDeadlineSeconds, 0), path.Child("activeDeadlineSeconds"))...)
 	if s.CompletionMode != nil {
-		errs = append(errs, validate.ValidateOneOf(*s.CompletionMode, []batchv1.CompletionMode{batchv1.NonIndexedCompletion, batchv1.IndexedCompletion}, path.Child("completionMode"))...)
+		errs = append(errs, validate.OneOf(*s.CompletionMode, []batchv1.CompletionMode{batchv1.NonIndexedCompletion, batchv1.IndexedCompletion}, path.Child("completionMode"))...)
 	}
 	errs = append(errs, validateIndexedSpec(s, path)...)
 	errs = append(errs, validateJobTemplate(s, path.Child("template"))...)
@@ -94,15 +93,15 @@ func validateJobSpec(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 		if s.PodFailurePolicy != nil {
 			known = known[:1]
 		}
-		errs = append(errs, validate.ValidateOneOf(*s.PodReplacementPolicy, known, path.Child("podReplacementPolicy"))...)
+		errs = append(errs, validate.OneOf(*s.PodReplacementPolicy, known, path.Child("podReplacementPolicy"))...)
 	}
 	return append(errs, validateManagedBy(s.ManagedBy, path.Child("managedBy"))...)
 }
 
 func validateIndexedSpec(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	tooHigh := func(name string, n *int32, most int32, why string) {
-		if n != nil && *n > most {
+	tooHigh := func(name string, n *int32, maximum int32, why string) {
+		if n != nil && *n > maximum {
 			errs = append(errs, field.Invalid(path.Child(name), *n, "must be less than or equal to "+why))
 		}
 	}
@@ -131,15 +130,15 @@ func validateIndexedSpec(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 	case s.MaxFailedIndexes == nil:
 		errs = append(errs, field.Required(path.Child("maxFailedIndexes"), fmt.Sprintf("must be specified when completions is above %d", maxIndexesWithRetries)))
 	default:
-		why := fmt.Sprintf("%d when completions are above %d and used with backoff limit per index", maxFailedOfMany, maxIndexesWithRetries)
-		tooHigh("parallelism", s.Parallelism, maxFailedOfMany, why)
-		tooHigh("maxFailedIndexes", s.MaxFailedIndexes, maxFailedOfMany, why)
+		why := fmt.Sprintf("%d when completions are above %d and used with backoff limit per index", maxFailedIndexesOfLargeJob, maxIndexesWithRetries)
+		tooHigh("parallelism", s.Parallelism, maxFailedIndexesOfLargeJob, why)
+		tooHigh("maxFailedIndexes", s.MaxFailedIndexes, maxFailedIndexesOfLargeJob, why)
 	}
 	return errs
 }
 
 func validateJobTemplate(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
-	errs := append(podspec.ValidatePodTemplate(&s.Template, path), podspec.NoFence(&s.Template.ObjectMeta, path.Child("metadata"))...)
+	errs := append(podspec.ValidateTemplate(&s.Template, path), podspec.ForbidFence(&s.Template.ObjectMeta, path.Child("metadata"))...)
 	at, policy := path.Child("spec", "restartPolicy"), s.Template.Spec.RestartPolicy
 	switch {
 	case policy == corev1.RestartPolicyAlways || policy == "":
@@ -161,7 +160,7 @@ func validateManagedBy(name *string, path *field.Path) field.ErrorList {
 	return errs
 }
 
-// maxManagedBy is how long the name of another controller may be.
+// maxManagedBy is the length limit of spec.managedBy.
 const maxManagedBy = 63
 
 func validateJobUpdate(n, o *batchv1.Job) field.ErrorList {
@@ -171,7 +170,7 @@ func validateJobUpdate(n, o *batchv1.Job) field.ErrorList {
 	}
 	a, b := &n.Spec, &o.Spec
 	together := isIndexed(a) && isIndexed(b) && apiequality.Semantic.DeepEqual(a.Completions, a.Parallelism)
-	if !together { // otherwise the Job gets another size
+	if !together { // an elastic indexed Job changes both together
 		keep("completions", a.Completions, b.Completions)
 	}
 	keep("selector", a.Selector, b.Selector)
@@ -180,13 +179,14 @@ func validateJobUpdate(n, o *batchv1.Job) field.ErrorList {
 	keep("successPolicy", a.SuccessPolicy, b.SuccessPolicy)
 	keep("backoffLimitPerIndex", a.BackoffLimitPerIndex, b.BackoffLimitPerIndex)
 	keep("managedBy", a.ManagedBy, b.ManagedBy)
-	keep("template", a.Template, templateToKeep(n, o))
+	keep("template", a.Template, immutableTemplate(n, o))
 	return errs
 }
 
-// templateToKeep is the template of the old Job, with what may change as in the new one:
-// where the pods run and what they are called, as long as none has been started.
-func templateToKeep(n, o *batchv1.Job) corev1.PodTemplateSpec {
+// immutableTemplate returns the template that the new Job must have: the old one, with the mutable
+// fields of the new one. Scheduling directives, resources, labels and annotations are mutable while
+// the Job is suspended.
+func immutableTemplate(n, o *batchv1.Job) corev1.PodTemplateSpec {
 	template := *o.Spec.Template.DeepCopy()
 	if !ptr.Deref(o.Spec.Suspend, false) || o.Status.StartTime != nil && !JobIs(o, batchv1.JobSuspended) {
 		return template
@@ -209,7 +209,7 @@ func validateJobStatusUpdate(n, _ *batchv1.Job) field.ErrorList {
 	for _, count := range []statusCount{
 		{"active", s.Active}, {"succeeded", s.Succeeded}, {"failed", s.Failed}, {"ready", ptr.Deref(s.Ready, 0)}, {"terminating", ptr.Deref(s.Terminating, 0)},
 	} {
-		errs = append(errs, validate.ValidateNonNegative(int64(count.value), status.Child(count.name))...)
+		errs = append(errs, validate.NonNegative(int64(count.value), status.Child(count.name))...)
 	}
 	if JobIs(n, batchv1.JobComplete) && JobIs(n, batchv1.JobFailed) {
 		errs = append(errs, field.Invalid(status.Child("conditions"), field.OmitValueType{}, "cannot set Complete=True and Failed=true conditions"))
@@ -218,7 +218,7 @@ func validateJobStatusUpdate(n, _ *batchv1.Job) field.ErrorList {
 		return errs
 	}
 	parse := func(name, text string) {
-		if _, err := ParseIndexes(text, math.MaxInt32); err != nil { // a Job that was made smaller has higher ones
+		if _, err := ParseIndexes(text, math.MaxInt32); err != nil { // a Job that was scaled down may have indexes above its completions
 			errs = append(errs, field.Invalid(status.Child(name), text, "error parsing "+name+": "+err.Error()))
 		}
 	}
@@ -243,7 +243,7 @@ func validateJobStatusStrictly(j *batchv1.Job) (errs field.ErrorList) {
 	}
 	if u := s.UncountedTerminatedPods; u != nil {
 		uids, at := slices.Concat(u.Succeeded, u.Failed), path.Child("uncountedTerminatedPods")
-		if slices.Contains(uids, "") || len(validate.Repeats(uids, validate.Itself)) > 0 {
+		if slices.Contains(uids, "") || len(validate.Duplicates(uids, validate.Identity)) > 0 {
 			errs = append(errs, field.Invalid(at, u, "UIDs must be unique and not empty"))
 		}
 	}

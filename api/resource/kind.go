@@ -28,11 +28,11 @@ type Kind struct {
 	// Verbs in discovery's order (alphabetical).
 	Verbs        []string
 	Subresources []Subresource
-	// Unserved says what to tell clients that ask for a subresource which
-	// Kubernetes has and this server does not have yet, by its name.
+	// Unserved maps subresources that Kubernetes has and this server lacks to the message for clients
+	// that request them.
 	Unserved map[string]string
-	// ReadOnly is why clients may not write objects of the kind, in words for
-	// them. It is empty for all others.
+	// ReadOnly is the message for clients that try to write a read-only kind. It is empty for writable
+	// kinds.
 	ReadOnly string
 	// Level is the command level that writes of the kind need; see CheckLevel. Zero is any.
 	Level uint8
@@ -49,16 +49,15 @@ type Kind struct {
 	HasGeneration bool
 	// UnconditionalUpdate: an update without resourceVersion is accepted.
 	UnconditionalUpdate bool
-	// OrphansByDefault: a deletion that says nothing of dependents leaves them, as it has
-	// always done in Kubernetes for kinds that are older than the garbage collector.
+	// OrphansByDefault: a deletion without a propagation policy orphans the dependents, as in
+	// Kubernetes for kinds that are older than the garbage collector.
 	OrphansByDefault bool
 	// CreateOnUpdate: a PUT of an absent object creates it.
 	CreateOnUpdate bool
 	// Scale is nil for kinds without a /scale subresource.
 	Scale *Scale
 
-	// Restore puts back what every object has and the stored form does not hold. It is nil
-	// for most kinds.
+	// Restore sets the fields that every object has and the stored form lacks. It is nil for most kinds.
 	Restore func(obj runtime.Object)
 	// Default fills what the client left out. It is idempotent.
 	Default func(obj runtime.Object)
@@ -72,20 +71,19 @@ type Kind struct {
 	// managed fields and annotations that come with them. It is nil without HasStatus.
 	PrepareForStatusUpdate func(new, old runtime.Object)
 
-	// Validate checks an object about to be created; ValidateUpdate checks
-	// a new version against the old one, immutable fields included. What the
-	// old one has as well is tolerated: a stored object can be changed, however
-	// many rules came after it. ValidateStatusUpdate is nil without HasStatus.
+	// Validate checks an object about to be created; ValidateUpdate checks a new version against the
+	// old one, immutable fields included. It ratchets: errors that the old version also has are
+	// returned as tolerated, so a stored object stays writable when rules get stricter.
+	// ValidateStatusUpdate is nil without HasStatus.
 	Validate             func(obj runtime.Object) field.ErrorList
 	ValidateUpdate       func(new, old runtime.Object) (errs, tolerated field.ErrorList)
 	ValidateStatusUpdate func(new, old runtime.Object) field.ErrorList
-	// Warnings names the wishes in a valid object that nobody follows. Each
-	// begins with the field's path.
+	// Warnings returns the warnings for a valid object, such as for ignored fields. Each begins with
+	// the field's path.
 	Warnings func(obj runtime.Object) []string
 
-	// FieldLabels are the supported field selectors; Fields returns the value
-	// of each. ParseFieldSelector refuses others.
-	// FieldAliases maps former names of labels to the present ones.
+	// FieldLabels are the supported field selectors; Fields returns the value of each.
+	// ParseFieldSelector rejects others. FieldAliases maps former names of labels to the present ones.
 	FieldLabels  []string
 	FieldAliases map[string]string
 	Fields       func(obj runtime.Object) fields.Set
@@ -94,12 +92,12 @@ type Kind struct {
 	Columns []metav1.TableColumnDefinition
 	Row     func(obj runtime.Object, now time.Time) []any
 
-	// Deleting reports whether the object is on its way out.
+	// Deleting reports whether the object is terminating.
 	Deleting func(obj runtime.Object) bool
-	// GracePeriod says how many seconds a deletion may take before the object
-	// is removed, given the number asked for (nil: not asked). 0 removes it at
-	// once. It is nil for kinds that are always removed at once.
-	GracePeriod func(obj runtime.Object, asked *int64) int64
+	// GracePeriod returns the grace period of a deletion in seconds, given the requested one (nil if
+	// there is none). 0 removes the object at once. It is nil for kinds that are always removed at
+	// once.
+	GracePeriod func(obj runtime.Object, requested *int64) int64
 
 	// Definition is the CRD of a custom kind. Codec and FieldTypes, which says how server-side
 	// apply merges, come from Decoder.CompleteWith. All are nil for built-in kinds.
@@ -107,8 +105,8 @@ type Kind struct {
 	Codec      Codec
 	FieldTypes func() (managedfields.TypeConverter, error)
 
-	custom bool
-	view   *view // nil for kinds that are stored as they are
+	custom    bool
+	alternate *alternateVersion // nil for kinds that are stored as they are
 }
 
 // Subresource is an entry of discovery below a kind.
@@ -139,8 +137,8 @@ func (s *Scale) Path() []string {
 // GroupResource returns the name of the kind in keys: "pods",
 // "deployments.apps".
 func (k *Kind) GroupResource() string {
-	if k.view != nil {
-		return k.view.of.GroupResource()
+	if k.alternate != nil {
+		return k.alternate.storage.GroupResource()
 	}
 	return schema.GroupResource{Group: k.GVK.Group, Resource: k.Resource}.String()
 }

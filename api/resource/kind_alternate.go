@@ -11,53 +11,52 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// view is how a kind shows objects that are stored as another kind: Kubernetes serves
-// some of them in two API groups.
-type view struct {
-	of *Kind
-	// show and store turn an object of one kind into one of the other and lose nothing.
-	// They may share parts of it.
-	show  func(stored runtime.Object) runtime.Object
-	store func(shown runtime.Object) runtime.Object
+// alternateVersion converts between a served kind and the kind that stores its objects. Kubernetes
+// serves some objects in two API groups or versions.
+type alternateVersion struct {
+	storage *Kind
+	// fromStorage and toStorage convert without loss. The result may share memory with the argument.
+	fromStorage func(stored runtime.Object) runtime.Object
+	toStorage   func(converted runtime.Object) runtime.Object
 }
 
-// Show returns a stored object as the kind shows it: for nearly all kinds as it is. The
-// result has another key, by which caches tell the two apart; it is not for the store.
+// Show converts a stored object to the kind's version. For nearly all kinds it returns o. A converted
+// object has another key, so that caches tell the two apart; it must not be stored.
 func (k *Kind) Show(o *fsm.Object) (*fsm.Object, error) {
 	if k.Codec != nil && o != nil {
-		shown, err := k.Codec.Show([]*fsm.Object{o})
+		converted, err := k.Codec.Show([]*fsm.Object{o})
 		if err != nil {
 			return nil, err
 		}
-		return shown[0], nil
+		return converted[0], nil
 	}
-	if k.view == nil || o == nil {
+	if k.alternate == nil || o == nil {
 		return o, nil
 	}
 	obj, err := Decode(o)
 	if err != nil {
 		return nil, err
 	}
-	shown := *o
-	shown.Key.Resource = k.GVK.GroupVersion().String() + "/" + k.Resource
-	if shown.Data, err = encodeAs(k, k.view.show(obj)); err != nil {
+	converted := *o
+	converted.Key.Resource = k.GVK.GroupVersion().String() + "/" + k.Resource
+	if converted.Data, err = encodeAs(k, k.alternate.fromStorage(obj)); err != nil {
 		return nil, fmt.Errorf("show %s: %w", o.Key, err)
 	}
-	return &shown, nil
+	return &converted, nil
 }
 
-// addConversions lets the scheme turn one form into the other. Server-side apply does that
-// to find out what those own who applied in the form that the request is not about.
-func (v *view) addConversions(s *runtime.Scheme, k *Kind) {
+// addConversions registers both conversions with the scheme. Server-side apply needs them for field
+// managers that applied in the other version.
+func (v *alternateVersion) addConversions(s *runtime.Scheme, k *Kind) {
 	add := func(from, to *Kind, convert func(runtime.Object) runtime.Object) {
 		utilruntime.Must(s.AddConversionFunc(from.New(), to.New(), func(in, out any, _ conversion.Scope) error {
 			reflect.ValueOf(out).Elem().Set(reflect.ValueOf(convert(in.(runtime.Object))).Elem())
 			return nil
 		}))
 	}
-	add(v.of, k, v.show)
-	add(k, v.of, v.store)
+	add(v.storage, k, v.fromStorage)
+	add(k, v.storage, v.toStorage)
 }
 
 // ShowsStored reports whether Show returns every object as it is.
-func (k *Kind) ShowsStored() bool { return k.Codec == nil && k.view == nil }
+func (k *Kind) ShowsStored() bool { return k.Codec == nil && k.alternate == nil }

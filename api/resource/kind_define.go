@@ -20,17 +20,18 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/warning"
 )
 
-// object is what every typed kind is.
+// object is implemented by the Go type of every kind.
 type object interface {
 	runtime.Object
 	metav1.Object
 }
 
-// typed is a kind's behaviour over its own Go type. Fields may be nil.
-type typed[T object] struct {
+// strategy is a kind's behaviour in terms of its own Go type, like a REST strategy in Kubernetes.
+// Fields may be nil.
+type strategy[T object] struct {
 	// name checks metadata.name.
 	name apivalidation.ValidateNameFunc
-	// restore puts back what the stored form does not hold.
+	// restore sets the fields that the stored form lacks.
 	restore func(obj T)
 	// defaults fills what the client left out.
 	defaults func(obj T)
@@ -42,13 +43,13 @@ type typed[T object] struct {
 	setStatus func(dst, src T)
 	// statusUpdate runs after everything but the status was kept.
 	statusUpdate func(new, old T)
-	// spec is what the generation counts the changes of.
+	// spec returns the part of the object whose changes increment the generation.
 	spec func(obj T) any
 
 	validate             func(obj T) field.ErrorList
 	validateUpdate       func(new, old T) field.ErrorList
 	validateStatusUpdate func(new, old T) field.ErrorList
-	// warnings adds to those for fields of the spec.
+	// warnings adds to the warnings from the packages fieldsupport and warning.
 	warnings func(obj T) []string
 
 	// fields adds to metadata.name and metadata.namespace; its keys on an
@@ -59,13 +60,13 @@ type typed[T object] struct {
 	row     func(obj T, now time.Time) []any
 
 	deleting    func(obj T) bool
-	gracePeriod func(obj T, asked *int64) int64
+	gracePeriod func(obj T, requested *int64) int64
 }
 
 var metadataPath, specPath = field.NewPath("metadata"), field.NewPath("spec")
 
-// define completes a Kind from the functions over its Go type.
-func define[T object](k Kind, newObject func() T, newList func() runtime.Object, t typed[T]) *Kind {
+// define completes a Kind from its strategy.
+func define[T object](k Kind, newObject func() T, newList func() runtime.Object, t strategy[T]) *Kind {
 	k.New = func() runtime.Object {
 		obj := newObject()
 		obj.GetObjectKind().SetGroupVersionKind(k.GVK)
@@ -98,7 +99,7 @@ func define[T object](k Kind, newObject func() T, newList func() runtime.Object,
 	return &k
 }
 
-func definePrepare[T object](k *Kind, t typed[T]) {
+func definePrepare[T object](k *Kind, t strategy[T]) {
 	k.PrepareForCreate = func(obj runtime.Object) {
 		o := obj.(T)
 		o.SetSelfLink("")
@@ -141,16 +142,16 @@ func definePrepare[T object](k *Kind, t typed[T]) {
 	}
 }
 
-// ownDomain begins the names of the cluster's own annotations.
-const ownDomain = "shepherd.io/"
+// reservedAnnotationPrefix begins the names of the cluster's own annotations.
+const reservedAnnotationPrefix = "shepherd.io/"
 
-// annotationsWithStatus adds to the annotations of an object what comes with a new status.
-// What the cluster itself has noted there is not for clients to change by the way.
+// annotationsWithStatus merges the annotations of a status update into the stored ones. A status
+// update cannot change the cluster's own annotations, except AnnotationFencedVolumes.
 func annotationsWithStatus(sent, old map[string]string) map[string]string {
 	all := maps.Clone(old)
 	delete(all, AnnotationFencedVolumes) // it changes together with status.volumesInUse
 	for key, value := range sent {
-		if strings.HasPrefix(key, ownDomain) && key != AnnotationFencedVolumes {
+		if strings.HasPrefix(key, reservedAnnotationPrefix) && key != AnnotationFencedVolumes {
 			continue
 		}
 		if all == nil {
@@ -161,8 +162,8 @@ func annotationsWithStatus(sent, old map[string]string) map[string]string {
 	return all
 }
 
-// keepSystemMetadata keeps what only the server sets. A UID
-// that the client did send stays, for validation to refuse when it differs.
+// keepSystemMetadata keeps the metadata that only the server sets. A UID that the client sent stays,
+// so that validation can reject it if it differs.
 func keepSystemMetadata(n, o metav1.Object) {
 	n.SetSelfLink("")
 	n.SetGeneration(o.GetGeneration())
@@ -179,15 +180,15 @@ func keepSystemMetadata(n, o metav1.Object) {
 	}
 }
 
-func defineValidation[T object](k *Kind, t typed[T]) {
+func defineValidation[T object](k *Kind, t strategy[T]) {
 	namespaced := k.Namespaced
 	name := t.name
 	if name == nil {
 		name = apivalidation.NameIsDNSSubdomain
 	}
-	inVain := fieldsupport.FieldsInVain[T]()
+	checkFields := fieldsupport.Checker[T]()
 	content := func(obj T) field.ErrorList {
-		errs, _ := inVain(obj)
+		errs, _ := checkFields(obj)
 		if t.validate != nil {
 			errs = append(errs, t.validate(obj)...)
 		}
@@ -197,23 +198,23 @@ func defineValidation[T object](k *Kind, t typed[T]) {
 		errs := apivalidation.ValidateObjectMetaAccessor(obj.(T), namespaced, name, metadataPath)
 		return append(errs, content(obj.(T))...)
 	}
-	k.ValidateUpdate = func(new, old runtime.Object) (errs, tolerated field.ErrorList) {
+	k.ValidateUpdate = func(new, old runtime.Object) (errs, ratcheted field.ErrorList) {
 		n, o := new.(T), old.(T)
 		if errs = content(n); len(errs) > 0 {
-			errs, tolerated = validate.Tolerate(errs, content(o))
+			errs, ratcheted = validate.Ratchet(errs, content(o))
 		}
 		errs = append(errs, apivalidation.ValidateObjectMetaAccessorUpdate(n, o, metadataPath)...)
 		if t.validateUpdate != nil {
 			errs = append(errs, t.validateUpdate(n, o)...)
 		}
-		return errs, tolerated
+		return errs, ratcheted
 	}
 	k.Warnings = func(obj runtime.Object) []string {
-		_, warnings := inVain(obj.(T))
+		_, warnings := checkFields(obj.(T))
 		if t.warnings != nil {
 			warnings = append(warnings, t.warnings(obj.(T))...)
 		}
-		return append(warnings, warning.KubernetesWarnings(obj.(T), k.GVK.Group, k.custom)...)
+		return append(warnings, warning.ForObject(obj.(T), k.GVK.Group, k.custom)...)
 	}
 	if t.setStatus == nil {
 		return
@@ -224,7 +225,7 @@ func defineValidation[T object](k *Kind, t typed[T]) {
 			bad := t.validateStatusUpdate(new.(T), old.(T))
 			if len(bad) > 0 {
 				stored := old.DeepCopyObject().(T)
-				bad, _ = validate.Tolerate(bad, t.validateStatusUpdate(stored, stored))
+				bad, _ = validate.Ratchet(bad, t.validateStatusUpdate(stored, stored))
 			}
 			errs = append(errs, bad...)
 		}
@@ -232,7 +233,7 @@ func defineValidation[T object](k *Kind, t typed[T]) {
 	}
 }
 
-func defineReading[T object](k *Kind, newObject func() T, t typed[T]) {
+func defineReading[T object](k *Kind, newObject func() T, t strategy[T]) {
 	namespaced := k.Namespaced
 	k.Fields = func(obj runtime.Object) fields.Set {
 		o := obj.(T)
@@ -257,6 +258,6 @@ func defineReading[T object](k *Kind, newObject func() T, t typed[T]) {
 		return o.GetDeletionTimestamp() != nil || (t.deleting != nil && t.deleting(o))
 	}
 	if t.gracePeriod != nil {
-		k.GracePeriod = func(obj runtime.Object, asked *int64) int64 { return t.gracePeriod(obj.(T), asked) }
+		k.GracePeriod = func(obj runtime.Object, requested *int64) int64 { return t.gracePeriod(obj.(T), requested) }
 	}
 }

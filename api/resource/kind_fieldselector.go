@@ -7,8 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 )
 
-// ParseFieldSelector parses a fieldSelector query parameter and refuses labels
-// that the kind does not support. The error is the client's (400).
+// ParseFieldSelector parses a fieldSelector query parameter and rejects labels that the kind does not
+// support. The error is the client's (400).
 func (k *Kind) ParseFieldSelector(selector string) (fields.Selector, error) {
 	parsed, err := fields.ParseSelector(selector)
 	if err != nil {

@@ -90,9 +90,8 @@ func TestUnknownKinds(t *testing.T) {
 	}
 }
 
-// TestSamplesAreValid: what defaulting and preparation make of a plain
-// manifest passes validation, as it is and as an update of itself, and
-// defaulting it again changes nothing.
+// TestSamplesAreValid checks that a defaulted and prepared sample is valid on creation and as an
+// update of itself, and that defaulting is idempotent.
 func TestSamplesAreValid(t *testing.T) {
 	for resource, obj := range samples(t) {
 		k := ForObject(obj)

@@ -19,7 +19,7 @@ var leaseKind = define(
 	},
 	func() *coordinationv1.Lease { return &coordinationv1.Lease{} },
 	func() runtime.Object { return &coordinationv1.LeaseList{} },
-	typed[*coordinationv1.Lease]{
+	strategy[*coordinationv1.Lease]{
 		name:     apivalidation.NameIsDNSSubdomain,
 		validate: validateLease,
 		columns: []metav1.TableColumnDefinition{

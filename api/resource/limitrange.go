@@ -24,7 +24,7 @@ var limitRangeKind = define(
 	},
 	func() *corev1.LimitRange { return &corev1.LimitRange{} },
 	func() runtime.Object { return &corev1.LimitRangeList{} },
-	typed[*corev1.LimitRange]{
+	strategy[*corev1.LimitRange]{
 		defaults: defaultLimitRange,
 		validate: validateLimitRange,
 		columns:  []metav1.TableColumnDefinition{table.NameColumn, table.CreatedColumn},
@@ -34,13 +34,13 @@ var limitRangeKind = define(
 	},
 )
 
-// defaultLimitRange lets each default follow from what is said: a container gets the
-// maximum as its limit, and its limit, or else the minimum, as its request.
+// defaultLimitRange derives the defaults of containers: the limit from the maximum, and the request
+// from the limit or else the minimum.
 func defaultLimitRange(l *corev1.LimitRange) {
 	for i := range l.Spec.Limits {
 		item := &l.Spec.Limits[i]
 		for _, list := range []corev1.ResourceList{item.Min, item.Max, item.Default, item.DefaultRequest, item.MaxLimitRequestRatio} {
-			resourcelist.DefaultResourceList(list)
+			resourcelist.Round(list)
 		}
 		if item.Type != corev1.LimitTypeContainer {
 			continue
@@ -56,21 +56,21 @@ func validateLimitRange(l *corev1.LimitRange) field.ErrorList {
 	seen := map[corev1.LimitType]bool{}
 	for i := range l.Spec.Limits {
 		item, at := &l.Spec.Limits[i], specPath.Child("limits").Index(i)
-		errs = append(errs, validate.ValidateOneOf(item.Type, []corev1.LimitType{corev1.LimitTypeContainer, corev1.LimitTypePod, corev1.LimitTypePersistentVolumeClaim}, at.Child("type"))...)
+		errs = append(errs, validate.OneOf(item.Type, []corev1.LimitType{corev1.LimitTypeContainer, corev1.LimitTypePod, corev1.LimitTypePersistentVolumeClaim}, at.Child("type"))...)
 		if seen[item.Type] {
 			errs = append(errs, field.Duplicate(at.Child("type"), item.Type))
 		}
 		seen[item.Type] = true
 		if item.Type != corev1.LimitTypeContainer {
-			errs = append(errs, validateWithoutDefaults(item, at)...)
+			errs = append(errs, validateNonContainerLimit(item, at)...)
 		}
-		errs = append(errs, validateLimits(item, at)...)
+		errs = append(errs, validateLimitOrder(item, at)...)
 	}
 	return errs
 }
 
-// validateWithoutDefaults checks what only containers have a use for.
-func validateWithoutDefaults(item *corev1.LimitRangeItem, at *field.Path) field.ErrorList {
+// validateNonContainerLimit checks an item of type Pod or PersistentVolumeClaim, which cannot have defaults.
+func validateNonContainerLimit(item *corev1.LimitRangeItem, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	forbid := func(name string, list corev1.ResourceList) {
 		if len(list) > 0 {
@@ -83,16 +83,16 @@ func validateWithoutDefaults(item *corev1.LimitRangeItem, at *field.Path) field.
 		return errs
 	}
 	forbid("maxLimitRequestRatio", item.MaxLimitRequestRatio)
-	if _, least := item.Min[corev1.ResourceStorage]; !least {
-		if _, most := item.Max[corev1.ResourceStorage]; !most {
+	if _, hasMin := item.Min[corev1.ResourceStorage]; !hasMin {
+		if _, hasMax := item.Max[corev1.ResourceStorage]; !hasMax {
 			errs = append(errs, field.Required(at, "either minimum or maximum storage value is required, but neither was provided"))
 		}
 	}
 	return errs
 }
 
-// validateLimits checks that min <= defaultRequest <= default <= max.
-func validateLimits(item *corev1.LimitRangeItem, at *field.Path) field.ErrorList {
+// validateLimitOrder checks that min <= defaultRequest <= default <= max.
+func validateLimitOrder(item *corev1.LimitRangeItem, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	rising := []struct {
 		name string
@@ -101,12 +101,12 @@ func validateLimits(item *corev1.LimitRangeItem, at *field.Path) field.ErrorList
 	for i, upper := range rising {
 		for _, name := range slices.Sorted(maps.Keys(upper.list)) {
 			quantity, path := upper.list[name], at.Child(upper.name).Key(string(name))
-			errs = append(errs, validate.ValidateStrings(string(name), validation.IsQualifiedName(string(name)), path)...)
+			errs = append(errs, validate.Invalid(string(name), validation.IsQualifiedName(string(name)), path)...)
 			errs = append(errs, resourcelist.ValidateQuantity(name, quantity, path)...)
 			for _, lower := range rising[:i] {
-				if least, ok := lower.list[name]; ok && least.Cmp(quantity) > 0 {
-					errs = append(errs, field.Invalid(at.Child(lower.name).Key(string(name)), least.String(),
-						fmt.Sprintf("%s value %s is greater than %s value %s", lower.name, least.String(), upper.name, quantity.String())))
+				if minimum, ok := lower.list[name]; ok && minimum.Cmp(quantity) > 0 {
+					errs = append(errs, field.Invalid(at.Child(lower.name).Key(string(name)), minimum.String(),
+						fmt.Sprintf("%s value %s is greater than %s value %s", lower.name, minimum.String(), upper.name, quantity.String())))
 				}
 			}
 		}

@@ -19,8 +19,8 @@ import (
 // namespace allow.
 var ErrLimits = errors.New("LimitRange violated")
 
-// UseLimits gives the containers of a new pod the default requests and limits of its
-// namespace, and checks the pod against the bounds.
+// UseLimits is LimitRanger admission: it sets the namespace's default requests and limits on the
+// containers of a new pod, and checks the pod against the LimitRanges.
 func UseLimits(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	items, err := limitsOf(d, v, pod.Namespace)
 	if err != nil {
@@ -28,7 +28,7 @@ func UseLimits(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	}
 	items(corev1.LimitTypeContainer, func(item *corev1.LimitRangeItem) {
 		podspec.EachContainer(&pod.Spec, func(c *corev1.Container) {
-			resourcelist.Fill(&c.Resources.Requests, c.Resources.Limits) // what the container says itself comes first
+			resourcelist.Fill(&c.Resources.Requests, c.Resources.Limits) // the container's own limits take precedence
 			resourcelist.Fill(&c.Resources.Limits, item.Default)
 			resourcelist.Fill(&c.Resources.Requests, item.DefaultRequest)
 		})
@@ -40,22 +40,22 @@ func UseLimits(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 type limitItems func(corev1.LimitType, func(*corev1.LimitRangeItem))
 
 func checkLimits(items limitItems, pod *corev1.Pod) error {
-	var broken []string
+	var violations []string
 	items(corev1.LimitTypeContainer, func(item *corev1.LimitRangeItem) {
 		podspec.EachContainer(&pod.Spec, func(c *corev1.Container) {
-			broken = append(broken, outside(item, c.Resources.Requests, c.Resources.Limits)...)
+			violations = append(violations, limitViolations(item, c.Resources.Requests, c.Resources.Limits)...)
 		})
 	})
 	items(corev1.LimitTypePod, func(item *corev1.LimitRangeItem) {
 		pod, options := new(*pod), resourcehelper.PodResourcesOptions{}
-		podspec.DefaultPodResources(&pod.Spec)
-		broken = append(broken, outside(item, resourcehelper.PodRequests(pod, options), resourcehelper.PodLimits(pod, options))...)
+		podspec.DefaultResources(&pod.Spec)
+		violations = append(violations, limitViolations(item, resourcehelper.PodRequests(pod, options), resourcehelper.PodLimits(pod, options))...)
 	})
-	return limitsError(broken)
+	return limitsError(violations)
 }
 
-// UseClaimLimits chooses the StorageClass of a new claim that names none, and checks its size
-// against the bounds of its namespace. Whoever makes claims has to ask.
+// UseClaimLimits is the admission of a new claim: it sets the default StorageClass, and checks the
+// size against the namespace's LimitRanges. Everything that creates claims must call it.
 func UseClaimLimits(d *Decoder, v *fsm.View, claim *corev1.PersistentVolumeClaim) error {
 	if _, err := ChooseStorageClass(d, v, claim); err != nil {
 		return err
@@ -64,15 +64,14 @@ func UseClaimLimits(d *Decoder, v *fsm.View, claim *corev1.PersistentVolumeClaim
 	if err != nil {
 		return err
 	}
-	var broken []string
+	var violations []string
 	items(corev1.LimitTypePersistentVolumeClaim, func(item *corev1.LimitRangeItem) {
-		broken = append(broken, outside(item, claim.Spec.Resources.Requests, claim.Spec.Resources.Requests)...)
+		violations = append(violations, limitViolations(item, claim.Spec.Resources.Requests, claim.Spec.Resources.Requests)...)
 	})
-	return limitsError(broken)
+	return limitsError(violations)
 }
 
-// limitsOf returns a function that goes through what the LimitRanges of a namespace say of
-// one type.
+// limitsOf reads the LimitRanges of a namespace.
 func limitsOf(d *Decoder, v *fsm.View, namespace string) (limitItems, error) {
 	ranges, err := List[*corev1.LimitRange](d, v, limitRangeKind.GroupResource(), namespace)
 	return func(kind corev1.LimitType, do func(*corev1.LimitRangeItem)) {
@@ -86,43 +85,43 @@ func limitsOf(d *Decoder, v *fsm.View, namespace string) (limitItems, error) {
 	}, err
 }
 
-func limitsError(broken []string) error {
-	if len(broken) == 0 {
+func limitsError(violations []string) error {
+	if len(violations) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: [%s]", ErrLimits, strings.Join(broken, ", "))
+	return fmt.Errorf("%w: [%s]", ErrLimits, strings.Join(violations, ", "))
 }
 
-// outside lists how requests and limits break the bounds, in the words of Kubernetes.
-func outside(item *corev1.LimitRangeItem, requests, limits corev1.ResourceList) (broken []string) {
-	add := func(format string, args ...any) { broken = append(broken, fmt.Sprintf(format, args...)) }
+// limitViolations lists how requests and limits violate a LimitRange item, with the messages of Kubernetes.
+func limitViolations(item *corev1.LimitRangeItem, requests, limits corev1.ResourceList) (violations []string) {
+	add := func(format string, args ...any) { violations = append(violations, fmt.Sprintf(format, args...)) }
 	upper := "limit"
 	if item.Type == corev1.LimitTypePersistentVolumeClaim {
 		upper = "request"
 	}
 	for _, name := range slices.Sorted(maps.Keys(item.Min)) {
-		least := item.Min[name]
+		minimum := item.Min[name]
 		if request, ok := requests[name]; !ok {
-			add("minimum %s usage per %s is %s.  No request is specified", name, item.Type, least.String())
-		} else if request.Cmp(least) < 0 {
-			add("minimum %s usage per %s is %s, but request is %s", name, item.Type, least.String(), request.String())
+			add("minimum %s usage per %s is %s.  No request is specified", name, item.Type, minimum.String())
+		} else if request.Cmp(minimum) < 0 {
+			add("minimum %s usage per %s is %s, but request is %s", name, item.Type, minimum.String(), request.String())
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(item.Max)) {
-		most := item.Max[name]
+		maximum := item.Max[name]
 		if limit, ok := limits[name]; !ok {
-			add("maximum %s usage per %s is %s.  No %s is specified", name, item.Type, most.String(), upper)
-		} else if limit.Cmp(most) > 0 {
-			add("maximum %s usage per %s is %s, but %s is %s", name, item.Type, most.String(), upper, limit.String())
+			add("maximum %s usage per %s is %s.  No %s is specified", name, item.Type, maximum.String(), upper)
+		} else if limit.Cmp(maximum) > 0 {
+			add("maximum %s usage per %s is %s, but %s is %s", name, item.Type, maximum.String(), upper, limit.String())
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(item.MaxLimitRequestRatio)) {
-		most, request, limit := item.MaxLimitRequestRatio[name], requests[name], limits[name]
+		maximum, request, limit := item.MaxLimitRequestRatio[name], requests[name], limits[name]
 		if request.IsZero() || limit.IsZero() {
-			add("%s max limit to request ratio per %s is %s, but no request is specified or request is 0", name, item.Type, most.String())
-		} else if ratio := limit.AsApproximateFloat64() / request.AsApproximateFloat64(); ratio > most.AsApproximateFloat64() {
-			add("%s max limit to request ratio per %s is %s, but provided ratio is %f", name, item.Type, most.String(), ratio)
+			add("%s max limit to request ratio per %s is %s, but no request is specified or request is 0", name, item.Type, maximum.String())
+		} else if ratio := limit.AsApproximateFloat64() / request.AsApproximateFloat64(); ratio > maximum.AsApproximateFloat64() {
+			add("%s max limit to request ratio per %s is %s, but provided ratio is %f", name, item.Type, maximum.String(), ratio)
 		}
 	}
-	return broken
+	return violations
 }

@@ -16,11 +16,10 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 )
 
-// Source is where randomness is drawn from: a *rand.Rand that tests can seed,
-// of math/rand or math/rand/v2.
+// Source is a source of randomness: a *rand.Rand of math/rand or math/rand/v2, which tests can seed.
 type Source interface{ Uint64() uint64 }
 
-// NewUID draws a version 4 UUID.
+// NewUID returns a random version 4 UUID.
 func NewUID(r Source) types.UID {
 	var b [16]byte
 	binary.BigEndian.PutUint64(b[:8], r.Uint64())
@@ -31,8 +30,8 @@ func NewUID(r Source) types.UID {
 	return types.UID(text[:8] + "-" + text[8:12] + "-" + text[12:16] + "-" + text[16:20] + "-" + text[20:])
 }
 
-// safeLetters spell no words, as in Kubernetes.
-const safeLetters = "bcdfghjklmnpqrstvwxz2456789"
+// suffixAlphabet has no vowels, so that suffixes spell no words, as in Kubernetes.
+const suffixAlphabet = "bcdfghjklmnpqrstvwxz2456789"
 
 const (
 	suffixLength    = 5
@@ -51,7 +50,7 @@ func GenerateName(r Source, base string) string {
 func Suffix(r Source, n int) string {
 	text := make([]byte, n)
 	for i := range text {
-		text[i] = safeLetters[r.Uint64()%uint64(len(safeLetters))]
+		text[i] = suffixAlphabet[r.Uint64()%uint64(len(suffixAlphabet))]
 	}
 	return string(text)
 }
@@ -81,7 +80,7 @@ func SetDeleted(obj metav1.Object, now time.Time, grace int64) bool {
 	}
 	switch o := obj.(type) {
 	case *crd:
-		terminate(o, now)
+		markDefinitionTerminating(o, now)
 	case *corev1.Namespace:
 		o.Status.Phase = corev1.NamespaceTerminating
 	}
@@ -99,15 +98,15 @@ func StampStatus(new, old runtime.Object, now time.Time) {
 		if n.Status.Phase != was.Phase && (*at == nil || (*at).Equal(was.LastPhaseTransitionTime)) {
 			*at = ptr.To(stamp)
 		}
-		defaults.SetDefault(at, was.LastPhaseTransitionTime.DeepCopy())
+		defaults.Value(at, was.LastPhaseTransitionTime.DeepCopy())
 	case *certificatesv1.CertificateSigningRequest:
 		for i := range n.Status.Conditions {
 			c := &n.Status.Conditions[i]
 			if was := requestCondition(old.(*certificatesv1.CertificateSigningRequest), c.Type); was != nil && was.Status == c.Status {
-				defaults.SetDefault(&c.LastTransitionTime, was.LastTransitionTime)
+				defaults.Value(&c.LastTransitionTime, was.LastTransitionTime)
 			}
-			defaults.SetDefault(&c.LastUpdateTime, stamp)
-			defaults.SetDefault(&c.LastTransitionTime, stamp)
+			defaults.Value(&c.LastUpdateTime, stamp)
+			defaults.Value(&c.LastTransitionTime, stamp)
 		}
 	}
 }

@@ -7,8 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// A grace of zero ends a graceful deletion, also after its time was up: a
-// container that took all of its grace must not leave its pod for ever.
+// A grace period of zero completes a graceful deletion, even after the deadline. Otherwise a pod whose
+// container used its whole grace period would stay forever.
 func TestZeroGraceAlwaysEnds(t *testing.T) {
 	t0 := time.Unix(1000, 0)
 	for _, late := range []time.Duration{0, time.Second, 5 * time.Second, time.Hour} {

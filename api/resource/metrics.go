@@ -11,17 +11,17 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
-// NodeMetrics and PodMetrics are what nodes and pods use, for kubectl top. They are none
-// of All: nothing of them is stored, since agents measure them when they are asked for.
+// NodeMetrics and PodMetrics are the resource metrics API, for kubectl top. They are not in All,
+// because they are not stored: agents measure them on request.
 var (
 	NodeMetrics = define(
 		Kind{
 			GVK: metricsv1beta1.SchemeGroupVersion.WithKind("NodeMetrics"), Resource: "nodes", Singular: "nodemetrics",
-			Verbs: []string{"get", "list"}, ReadOnly: measured,
+			Verbs: []string{"get", "list"}, ReadOnly: metricsReadOnly,
 		},
 		func() *metricsv1beta1.NodeMetrics { return &metricsv1beta1.NodeMetrics{} },
 		func() runtime.Object { return &metricsv1beta1.NodeMetricsList{} },
-		typed[*metricsv1beta1.NodeMetrics]{
+		strategy[*metricsv1beta1.NodeMetrics]{
 			columns: usageColumns,
 			row: func(m *metricsv1beta1.NodeMetrics, _ time.Time) []any {
 				return append([]any{m.Name}, usageCells(m.Usage, m.Window)...)
@@ -31,11 +31,11 @@ var (
 	PodMetrics = define(
 		Kind{
 			GVK: metricsv1beta1.SchemeGroupVersion.WithKind("PodMetrics"), Resource: "pods", Singular: "podmetrics",
-			Namespaced: true, Verbs: []string{"get", "list"}, ReadOnly: measured,
+			Namespaced: true, Verbs: []string{"get", "list"}, ReadOnly: metricsReadOnly,
 		},
 		func() *metricsv1beta1.PodMetrics { return &metricsv1beta1.PodMetrics{} },
 		func() runtime.Object { return &metricsv1beta1.PodMetricsList{} },
-		typed[*metricsv1beta1.PodMetrics]{
+		strategy[*metricsv1beta1.PodMetrics]{
 			columns: usageColumns,
 			row: func(m *metricsv1beta1.PodMetrics, _ time.Time) []any {
 				all := corev1.ResourceList{}
@@ -52,7 +52,7 @@ var (
 	)
 )
 
-const measured = "metrics are read-only"
+const metricsReadOnly = "metrics are read-only"
 
 var usageColumns = []metav1.TableColumnDefinition{
 	table.NameColumn,

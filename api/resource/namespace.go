@@ -19,12 +19,12 @@ var namespaceKind = define(
 	Kind{
 		GVK: corev1.SchemeGroupVersion.WithKind("Namespace"), Resource: "namespaces", Singular: "namespace",
 		ShortNames: []string{"ns"}, UnconditionalUpdate: true,
-		Verbs:        []string{"create", "delete", "get", "list", "patch", "update", "watch"}, // all at once would be an accident
+		Verbs:        []string{"create", "delete", "get", "list", "patch", "update", "watch"}, // no deletecollection: it would be an accident
 		Subresources: []Subresource{{Name: "finalize", GVK: corev1.SchemeGroupVersion.WithKind("Namespace"), Verbs: []string{"update"}}},
 	},
 	func() *corev1.Namespace { return &corev1.Namespace{} },
 	func() runtime.Object { return &corev1.NamespaceList{} },
-	typed[*corev1.Namespace]{
+	strategy[*corev1.Namespace]{
 		name: apivalidation.ValidateNamespaceName,
 		defaults: func(n *corev1.Namespace) {
 			if n.Name != "" {
@@ -40,7 +40,7 @@ var namespaceKind = define(
 		update:    func(n, o *corev1.Namespace) { n.Spec = *o.Spec.DeepCopy() },
 		setStatus: func(dst, src *corev1.Namespace) { dst.Status = src.Status },
 		statusUpdate: func(n, o *corev1.Namespace) {
-			if n.DeletionTimestamp != nil { // a namespace never comes back to life
+			if n.DeletionTimestamp != nil { // termination is irreversible
 				n.Status.Phase = corev1.NamespaceTerminating
 			} else {
 				n.Status.Phase = corev1.NamespaceActive

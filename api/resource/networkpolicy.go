@@ -26,7 +26,7 @@ var networkPolicyKind = define(
 	},
 	func() *networkingv1.NetworkPolicy { return &networkingv1.NetworkPolicy{} },
 	func() runtime.Object { return &networkingv1.NetworkPolicyList{} },
-	typed[*networkingv1.NetworkPolicy]{
+	strategy[*networkingv1.NetworkPolicy]{
 		name:     apivalidation.NameIsDNSSubdomain,
 		defaults: defaultNetworkPolicy,
 		spec:     func(p *networkingv1.NetworkPolicy) any { return p.Spec },
@@ -85,13 +85,13 @@ func validateNetworkPolicy(p *networkingv1.NetworkPolicy) field.ErrorList {
 		return append(errs, field.Invalid(types, spec.PolicyTypes, "may not specify more than two policyTypes"))
 	}
 	for i, t := range spec.PolicyTypes {
-		errs = append(errs, validate.ValidateOneOf(t, []networkingv1.PolicyType{networkingv1.PolicyTypeEgress, networkingv1.PolicyTypeIngress}, types.Index(i))...)
+		errs = append(errs, validate.OneOf(t, []networkingv1.PolicyType{networkingv1.PolicyTypeEgress, networkingv1.PolicyTypeIngress}, types.Index(i))...)
 	}
 	return errs
 }
 
-// maxPolicySelectors bounds the peers of a policy that select pods: each is looked
-// for among all pods whenever one changes.
+// maxPolicySelectors limits the peers of a policy that select pods, because each is matched against
+// all pods whenever a pod changes.
 const maxPolicySelectors = 100
 
 func countSelectors(spec *networkingv1.NetworkPolicySpec) int {
@@ -128,9 +128,9 @@ func validatePolicyRule(ports []networkingv1.NetworkPolicyPort, peers []networki
 }
 
 func validatePolicyPort(p *networkingv1.NetworkPolicyPort, path *field.Path) field.ErrorList {
-	errs := validate.ValidateProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP), path.Child("protocol"))
+	errs := validate.Protocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP), path.Child("protocol"))
 	if p.Port != nil {
-		errs = append(errs, validate.ValidatePortNumOrName(*p.Port, path.Child("port"))...)
+		errs = append(errs, validate.PortNumberOrName(*p.Port, path.Child("port"))...)
 	}
 	if p.EndPort == nil {
 		return errs
@@ -144,7 +144,7 @@ func validatePolicyPort(p *networkingv1.NetworkPolicyPort, path *field.Path) fie
 	case *p.EndPort < p.Port.IntVal:
 		return append(errs, field.Invalid(end, *p.EndPort, "must be greater than or equal to `port`"))
 	}
-	return append(errs, validate.ValidatePortNumber(int64(*p.EndPort), end)...)
+	return append(errs, validate.PortNumber(int64(*p.EndPort), end)...)
 }
 
 func validatePolicyPeer(p *networkingv1.NetworkPolicyPeer, path *field.Path) field.ErrorList {

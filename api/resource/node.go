@@ -31,7 +31,7 @@ var nodeKind = define(
 	},
 	func() *corev1.Node { return &corev1.Node{} },
 	func() runtime.Object { return &corev1.NodeList{} },
-	typed[*corev1.Node]{
+	strategy[*corev1.Node]{
 		name:     apivalidation.NameIsDNSSubdomain,
 		defaults: defaultNode,
 		// A node's status is kept on creation: agents register with it.
@@ -49,12 +49,12 @@ var nodeKind = define(
 			table.Column("Roles", "string", "The roles of the node"),
 			table.AgeColumn,
 			table.Column("Version", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["kubeletVersion"]),
-			table.Wide("Internal-IP", "string", corev1.NodeStatus{}.SwaggerDoc()["addresses"]),
-			table.Wide("External-IP", "string", corev1.NodeStatus{}.SwaggerDoc()["addresses"]),
-			table.Wide("OS-Image", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["osImage"]),
-			table.Wide("Kernel-Version", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["kernelVersion"]),
-			table.Wide("Container-Runtime", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["containerRuntimeVersion"]),
-			table.Wide("Pods-Reached", "string", "How other nodes reach the pods of the node"),
+			table.WideColumn("Internal-IP", "string", corev1.NodeStatus{}.SwaggerDoc()["addresses"]),
+			table.WideColumn("External-IP", "string", corev1.NodeStatus{}.SwaggerDoc()["addresses"]),
+			table.WideColumn("OS-Image", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["osImage"]),
+			table.WideColumn("Kernel-Version", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["kernelVersion"]),
+			table.WideColumn("Container-Runtime", "string", corev1.NodeSystemInfo{}.SwaggerDoc()["containerRuntimeVersion"]),
+			table.WideColumn("Pods-Reached", "string", "How other nodes reach the pods of the node"),
 		},
 		row: nodeRow,
 	},
@@ -65,8 +65,8 @@ func defaultNode(n *corev1.Node) {
 	if len(n.Status.Allocatable) == 0 && n.Status.Capacity != nil {
 		n.Status.Allocatable = n.Status.Capacity.DeepCopy()
 	}
-	resourcelist.DefaultResourceList(n.Status.Capacity)
-	resourcelist.DefaultResourceList(n.Status.Allocatable)
+	resourcelist.Round(n.Status.Capacity)
+	resourcelist.Round(n.Status.Allocatable)
 	if n.Spec.PodCIDR != "" && len(n.Spec.PodCIDRs) == 0 {
 		n.Spec.PodCIDRs = []string{n.Spec.PodCIDR}
 	}
@@ -99,15 +99,15 @@ func nodeRow(n *corev1.Node, now time.Time) []any {
 		n.Name, status, table.OrNone(strings.Join(nodeRoles(n), ",")), table.Age(n.CreationTimestamp, now), info.KubeletVersion,
 		table.OrNone(nodeAddress(n, corev1.NodeInternalIP)), table.OrNone(nodeAddress(n, corev1.NodeExternalIP)),
 		table.OrUnknown(info.OSImage), table.OrUnknown(info.KernelVersion), table.OrUnknown(info.ContainerRuntimeVersion),
-		podsReached(n.Annotations[AnnotationTunnel]),
+		podRouteCell(n.Annotations[AnnotationTunnel]),
 	}
 }
 
 // AnnotationTunnel is [wire.AnnotationTunnel].
 const AnnotationTunnel = wire.AnnotationTunnel
 
-// podsReached says in words what other nodes read in the annotation.
-func podsReached(tunnel string) string {
+// podRouteCell describes the value of AnnotationTunnel for the Pods-Reached column.
+func podRouteCell(tunnel string) string {
 	network, rest, _ := strings.Cut(strings.TrimPrefix(tunnel, "network="), ",")
 	switch {
 	case tunnel == "":
@@ -175,11 +175,11 @@ func validateTaints(taints []corev1.Taint, path *field.Path) field.ErrorList {
 	for i, t := range taints {
 		at := path.Index(i)
 		errs = append(errs, metav1validation.ValidateLabelName(t.Key, at.Child("key"))...)
-		errs = append(errs, validate.ValidateStrings(t.Value, validation.IsValidLabelValue(t.Value), at.Child("value"))...)
+		errs = append(errs, validate.Invalid(t.Value, validation.IsValidLabelValue(t.Value), at.Child("value"))...)
 		if t.Effect == "" {
 			errs = append(errs, field.Required(at.Child("effect"), ""))
 		} else {
-			errs = append(errs, validate.ValidateOneOf(t.Effect, podspec.TaintEffects, at.Child("effect"))...)
+			errs = append(errs, validate.OneOf(t.Effect, podspec.TaintEffects, at.Child("effect"))...)
 		}
 		key := taintKey{t.Key, t.Effect}
 		if seen.Has(key) {
@@ -193,8 +193,8 @@ func validateTaints(taints []corev1.Taint, path *field.Path) field.ErrorList {
 // validateNodeStatus checks what a node reports about itself.
 func validateNodeStatus(n *corev1.Node) field.ErrorList {
 	status := field.NewPath("status")
-	errs := resourcelist.ValidateResourceList(n.Status.Capacity, status.Child("capacity"))
-	errs = append(errs, resourcelist.ValidateResourceList(n.Status.Allocatable, status.Child("allocatable"))...)
+	errs := resourcelist.Validate(n.Status.Capacity, status.Child("capacity"))
+	errs = append(errs, resourcelist.Validate(n.Status.Allocatable, status.Child("allocatable"))...)
 	addresses := sets.New[corev1.NodeAddress]()
 	for i, a := range n.Status.Addresses {
 		if addresses.Has(a) {

@@ -19,8 +19,8 @@ const (
 	// AnnotationReported is [wire.AnnotationReportedCapacity].
 	AnnotationReported = wire.AnnotationReportedCapacity
 
-	// capacityTolerance is the share by which a machine may grow unasked: a new
-	// kernel or firmware leaves a little more memory than the one before.
+	// capacityTolerance is the fraction by which a node may grow without approval: a new kernel or
+	// firmware can leave a little more memory than the one before.
 	capacityTolerance = 1.0 / 16
 )
 
@@ -48,10 +48,9 @@ func ParseCapacity(text string) (corev1.ResourceList, error) {
 	return list, nil
 }
 
-// LimitCapacity counts the size that an agent reports in node, which is the
-// caller's own, up to what was accepted for that node. before is the Node as it
-// is stored, nil for a new one. The first size that is known of a node is
-// accepted. What is more stands in AnnotationReported until it is accepted too.
+// LimitCapacity clamps the capacity that an agent reports to the accepted capacity. The caller owns
+// node. before is the stored Node, or nil for a new one. The first capacity that a node reports is
+// accepted. A larger one is recorded in AnnotationReported until an administrator accepts it.
 func LimitCapacity(before, node *corev1.Node) error {
 	accepted, err := acceptedCapacity(before, node)
 	if err != nil || len(accepted) == 0 {
@@ -65,7 +64,7 @@ func LimitCapacity(before, node *corev1.Node) error {
 	if annotations[AnnotationAccepted] == "" {
 		annotations[AnnotationAccepted] = FormatCapacity(accepted)
 	}
-	limitNode(node, accepted)
+	clampNode(node, accepted)
 	return nil
 }
 
@@ -84,7 +83,7 @@ func acceptedCapacity(nodes ...*corev1.Node) (corev1.ResourceList, error) {
 			}
 			return list, err
 		}
-		size := maps.Clone(sizeOf(node))
+		size := maps.Clone(reportedCapacity(node))
 		maps.DeleteFunc(size, func(name corev1.ResourceName, _ resource.Quantity) bool { return resourcelist.IsHugePages(name) })
 		if len(size) > 0 {
 			return size, nil
@@ -93,17 +92,17 @@ func acceptedCapacity(nodes ...*corev1.Node) (corev1.ResourceList, error) {
 	return nil, nil
 }
 
-// sizeOf is the capacity; without one, what can be allocated is the size.
-func sizeOf(node *corev1.Node) corev1.ResourceList {
+// reportedCapacity returns status.capacity, or status.allocatable if that is empty.
+func reportedCapacity(node *corev1.Node) corev1.ResourceList {
 	if len(node.Status.Capacity) == 0 {
 		return node.Status.Allocatable
 	}
 	return node.Status.Capacity
 }
 
-// acceptCapacity follows an administrator who accepts another size: what is not
-// named stays as it was accepted, and less counts at once, whether or not the
-// agent reports again.
+// acceptCapacity applies an administrator's change of AnnotationAccepted. Resources that it does not
+// name keep their accepted amount. A reduction takes effect at once, without a new report from the
+// agent.
 func acceptCapacity(n, o *corev1.Node) {
 	text := n.Annotations[AnnotationAccepted]
 	if text == "" || text == o.Annotations[AnnotationAccepted] {
@@ -111,11 +110,11 @@ func acceptCapacity(n, o *corev1.Node) {
 	}
 	accepted, err := ParseCapacity(text)
 	if err != nil {
-		return // validation refuses it
+		return // validation rejects it
 	}
 	before, err := acceptedCapacity(o)
 	if err != nil {
-		before = nil // it was no size: nothing of it stays
+		before = nil // the old value does not parse, so nothing of it is kept
 	}
 	for name, quantity := range before {
 		if _, ok := accepted[name]; !ok {
@@ -123,22 +122,21 @@ func acceptCapacity(n, o *corev1.Node) {
 		}
 	}
 	n.Annotations[AnnotationAccepted] = FormatCapacity(accepted)
-	limitNode(n, accepted)
+	clampNode(n, accepted)
 }
 
-// limitNode lowers the status of node, whose annotations are the caller's own, to
-// what is accepted.
-func limitNode(node *corev1.Node, accepted corev1.ResourceList) {
-	reported := FormatCapacity(sizeOf(node))
+// clampNode lowers the status of node to the accepted capacity. The caller owns the node's annotations.
+func clampNode(node *corev1.Node, accepted corev1.ResourceList) {
+	reported := FormatCapacity(reportedCapacity(node))
 	delete(node.Annotations, AnnotationReported)
-	more := limitList(node.Status.Capacity, accepted)
-	if limitList(node.Status.Allocatable, accepted) || more {
+	more := clampList(node.Status.Capacity, accepted)
+	if clampList(node.Status.Allocatable, accepted) || more {
 		node.Annotations[AnnotationReported] = reported
 	}
 }
 
-// limitList lowers list to accepted and says whether there was more.
-func limitList(list, accepted corev1.ResourceList) (more bool) {
+// clampList lowers list to accepted, and reports whether it changed anything.
+func clampList(list, accepted corev1.ResourceList) (more bool) {
 	for name, quantity := range list {
 		limit, ok := accepted[name]
 		if !ok && resourcelist.IsHugePages(name) { // they are a part of the memory

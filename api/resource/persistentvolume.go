@@ -39,27 +39,27 @@ var persistentVolumeKind = define(
 	},
 	func() *corev1.PersistentVolume { return &corev1.PersistentVolume{} },
 	func() runtime.Object { return &corev1.PersistentVolumeList{} },
-	typed[*corev1.PersistentVolume]{
+	strategy[*corev1.PersistentVolume]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(v *corev1.PersistentVolume) {
-			defaults.SetDefault(&v.Status.Phase, corev1.VolumePending)
-			defaults.SetDefault(&v.Spec.PersistentVolumeReclaimPolicy, corev1.PersistentVolumeReclaimRetain)
+			defaults.Value(&v.Status.Phase, corev1.VolumePending)
+			defaults.Value(&v.Spec.PersistentVolumeReclaimPolicy, corev1.PersistentVolumeReclaimRetain)
 			if v.Spec.VolumeMode == nil {
 				v.Spec.VolumeMode = ptr.To(corev1.PersistentVolumeFilesystem)
 			}
 			if v.Spec.HostPath != nil && v.Spec.HostPath.Type == nil {
 				v.Spec.HostPath.Type = ptr.To(corev1.HostPathUnset)
 			}
-			resourcelist.DefaultResourceList(v.Spec.Capacity)
+			resourcelist.Round(v.Spec.Capacity)
 		},
 		create: func(v *corev1.PersistentVolume) {
 			v.Status = corev1.PersistentVolumeStatus{Phase: corev1.VolumePending, LastPhaseTransitionTime: v.CreationTimestamp.DeepCopy()}
 			addFinalizer(v, FinalizerVolumeInUse)
 		},
 		setStatus:      func(dst, src *corev1.PersistentVolume) { dst.Status = src.Status },
-		validate:       validateVolumeObject,
-		validateUpdate: validateVolumeObjectUpdate,
-		fields: func(v *corev1.PersistentVolume) fields.Set { // its node follows the volumes that are there
+		validate:       validatePersistentVolume,
+		validateUpdate: validatePersistentVolumeUpdate,
+		fields: func(v *corev1.PersistentVolume) fields.Set { // an agent watches the volumes on its node
 			return fields.Set{"spec.nodeName": NodeOfVolume(v)}
 		},
 		columns: []metav1.TableColumnDefinition{
@@ -73,7 +73,7 @@ var persistentVolumeKind = define(
 			table.Column("VolumeAttributesClass", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["volumeAttributesClassName"]),
 			table.Column("Reason", "string", corev1.PersistentVolumeStatus{}.SwaggerDoc()["reason"]),
 			table.AgeColumn,
-			table.Wide("VolumeMode", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["volumeMode"]),
+			table.WideColumn("VolumeMode", "string", corev1.PersistentVolumeSpec{}.SwaggerDoc()["volumeMode"]),
 		},
 		row: volumeRow,
 	},
@@ -94,14 +94,13 @@ func volumeRow(v *corev1.PersistentVolume, now time.Time) []any {
 	}
 }
 
-// IsLocalData says whether the volume is one of LocalProvisioner's: its path is the name of a
-// directory among those that the agent keeps for volumes.
+// IsLocalData reports whether LocalProvisioner made the volume. Its path is then relative to the
+// agent's volume directory.
 func IsLocalData(v *corev1.PersistentVolume) bool {
 	return v.Spec.Local != nil && !filepath.IsAbs(v.Spec.Local.Path)
 }
 
-// NodeOfVolume is the one node that the volume is on, or "" if its nodeAffinity names none or
-// more.
+// NodeOfVolume returns the node that the volume's nodeAffinity names, or "" unless it names exactly one.
 func NodeOfVolume(v *corev1.PersistentVolume) string {
 	a := v.Spec.NodeAffinity
 	if a == nil || a.Required == nil || len(a.Required.NodeSelectorTerms) != 1 {
@@ -122,26 +121,26 @@ func OnNode(name string) *corev1.VolumeNodeAffinity {
 	}}}}
 }
 
-func validateVolumeObject(v *corev1.PersistentVolume) field.ErrorList {
+func validatePersistentVolume(v *corev1.PersistentVolume) field.ErrorList {
 	var errs field.ErrorList
 	s := &v.Spec
 	if len(s.AccessModes) == 0 {
 		errs = append(errs, field.Required(specPath.Child("accessModes"), ""))
 	}
 	errs = append(errs, volumespec.ValidateAccessModes(s.AccessModes, specPath.Child("accessModes"))...)
-	errs = append(errs, volumespec.ValidateStorageSize(s.Capacity, specPath.Child("capacity"))...)
+	errs = append(errs, volumespec.ValidateSize(s.Capacity, specPath.Child("capacity"))...)
 	if len(s.Capacity) > 1 {
 		errs = append(errs, field.NotSupported(specPath.Child("capacity"), s.Capacity, []corev1.ResourceName{corev1.ResourceStorage}))
 	}
-	errs = append(errs, validate.ValidateOneOf(s.PersistentVolumeReclaimPolicy, []corev1.PersistentVolumeReclaimPolicy{
+	errs = append(errs, validate.OneOf(s.PersistentVolumeReclaimPolicy, []corev1.PersistentVolumeReclaimPolicy{
 		corev1.PersistentVolumeReclaimDelete, corev1.PersistentVolumeReclaimRecycle, corev1.PersistentVolumeReclaimRetain,
 	}, specPath.Child("persistentVolumeReclaimPolicy"))...)
-	errs = append(errs, volumespec.ValidateStorageClassName(s.StorageClassName, specPath.Child("storageClassName"))...)
-	errs = append(errs, validate.ValidateOneOf(ptr.Deref(s.VolumeMode, ""), []corev1.PersistentVolumeMode{
+	errs = append(errs, volumespec.ValidateClassName(s.StorageClassName, specPath.Child("storageClassName"))...)
+	errs = append(errs, validate.OneOf(ptr.Deref(s.VolumeMode, ""), []corev1.PersistentVolumeMode{
 		corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem,
 	}, specPath.Child("volumeMode"))...)
 	errs = append(errs, validateVolumeAffinity(s.NodeAffinity, specPath.Child("nodeAffinity"))...)
-	return append(errs, validateVolumeObjectSource(v)...)
+	return append(errs, validatePersistentVolumeSource(v)...)
 }
 
 func validateVolumeAffinity(a *corev1.VolumeNodeAffinity, path *field.Path) field.ErrorList {
@@ -163,11 +162,11 @@ func validateVolumeAffinity(a *corev1.VolumeNodeAffinity, path *field.Path) fiel
 	return errs
 }
 
-// validateVolumeObjectSource checks where the data is.
-func validateVolumeObjectSource(v *corev1.PersistentVolume) field.ErrorList {
+// validatePersistentVolumeSource checks the volume source and its mount options.
+func validatePersistentVolumeSource(v *corev1.PersistentVolume) field.ErrorList {
 	var errs field.ErrorList
 	s := &v.Spec
-	if found := validate.SetSources(reflect.ValueOf(&s.PersistentVolumeSource).Elem()); len(found) == 0 {
+	if found := validate.SetFields(reflect.ValueOf(&s.PersistentVolumeSource).Elem()); len(found) == 0 {
 		errs = append(errs, field.Required(specPath, "must specify a volume type"))
 	} else {
 		for _, name := range found[1:] {
@@ -202,7 +201,7 @@ func validateVolumeObjectSource(v *corev1.PersistentVolume) field.ErrorList {
 	return errs
 }
 
-func validateVolumeObjectUpdate(n, o *corev1.PersistentVolume) field.ErrorList {
+func validatePersistentVolumeUpdate(n, o *corev1.PersistentVolume) field.ErrorList {
 	var errs field.ErrorList
 	if n.Spec.VolumeAttributesClassName == nil && ptr.Deref(o.Spec.VolumeAttributesClassName, "") != "" {
 		errs = append(errs, field.Forbidden(specPath.Child("volumeAttributesClassName"), "cannot be removed once it is set"))

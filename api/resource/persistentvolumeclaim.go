@@ -20,8 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 )
 
-// The finalizers that keep claims and volumes while they are in use. The controller of
-// storage takes them away.
+// The finalizers that protect claims and volumes while they are in use. The storage controller removes them.
 const (
 	FinalizerClaimInUse  = "kubernetes.io/pvc-protection"
 	FinalizerVolumeInUse = "kubernetes.io/pv-protection"
@@ -34,11 +33,11 @@ var persistentVolumeClaimKind = define(
 	},
 	func() *corev1.PersistentVolumeClaim { return &corev1.PersistentVolumeClaim{} },
 	func() runtime.Object { return &corev1.PersistentVolumeClaimList{} },
-	typed[*corev1.PersistentVolumeClaim]{
+	strategy[*corev1.PersistentVolumeClaim]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(c *corev1.PersistentVolumeClaim) {
-			defaults.SetDefault(&c.Status.Phase, corev1.ClaimPending)
-			volumespec.DefaultClaimSpec(&c.Spec)
+			defaults.Value(&c.Status.Phase, corev1.ClaimPending)
+			volumespec.DefaultClaim(&c.Spec)
 		},
 		create: func(c *corev1.PersistentVolumeClaim) {
 			c.Status = corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimPending}
@@ -48,7 +47,7 @@ var persistentVolumeClaimKind = define(
 		update:    func(n, _ *corev1.PersistentVolumeClaim) { volumespec.MirrorDataSource(&n.Spec, true) },
 		setStatus: func(dst, src *corev1.PersistentVolumeClaim) { dst.Status = src.Status },
 		validate: func(c *corev1.PersistentVolumeClaim) field.ErrorList {
-			return volumespec.ValidateClaimSpec(&c.Spec, specPath)
+			return volumespec.ValidateClaim(&c.Spec, specPath)
 		},
 		validateUpdate:       validateClaimUpdate,
 		validateStatusUpdate: validateClaimStatus,
@@ -61,7 +60,7 @@ var persistentVolumeClaimKind = define(
 			table.Column("StorageClass", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["storageClassName"]),
 			table.Column("VolumeAttributesClass", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeAttributesClassName"]),
 			table.AgeColumn,
-			table.Wide("VolumeMode", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeMode"]),
+			table.WideColumn("VolumeMode", "string", corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()["volumeMode"]),
 		},
 		row: claimRow,
 	},
@@ -82,7 +81,7 @@ func claimRow(c *corev1.PersistentVolumeClaim, now time.Time) []any {
 	}
 }
 
-// accessModes prints them in short, in upstream's order.
+// accessModes abbreviates access modes, in the order of Kubernetes.
 func accessModes(modes []corev1.PersistentVolumeAccessMode) string {
 	var out []string
 	for _, m := range []struct {
@@ -98,14 +97,14 @@ func accessModes(modes []corev1.PersistentVolumeAccessMode) string {
 
 // ClassOfClaim is the name of the claim's StorageClass; "" is none.
 func ClassOfClaim(c *corev1.PersistentVolumeClaim) string {
-	if class, ok := c.Annotations[corev1.BetaStorageClassAnnotation]; ok { // its former name
+	if class, ok := c.Annotations[corev1.BetaStorageClassAnnotation]; ok { // the legacy form
 		return class
 	}
 	return ptr.Deref(c.Spec.StorageClassName, "")
 }
 
-// validateClaimUpdate: until a claim is bound, somebody may choose a volume for it, and give
-// it a class if it has none. Afterwards its size and its VolumeAttributesClass may change.
+// validateClaimUpdate allows setting the volume of an unbound claim, and its class if it has none. Of
+// a bound claim, the size and the VolumeAttributesClass may change.
 func validateClaimUpdate(n, o *corev1.PersistentVolumeClaim) field.ErrorList {
 	var errs field.ErrorList
 	same := n.Spec.DeepCopy()
@@ -141,7 +140,7 @@ func validateClaimUpdate(n, o *corev1.PersistentVolumeClaim) field.ErrorList {
 
 func validateClaimStatus(c, _ *corev1.PersistentVolumeClaim) field.ErrorList {
 	s, path := &c.Status, field.NewPath("status")
-	errs := append(resourcelist.ValidateResourceList(s.Capacity, path.Child("capacity")), resourcelist.ValidateResourceList(s.AllocatedResources, path.Child("allocatedResources"))...)
+	errs := append(resourcelist.Validate(s.Capacity, path.Child("capacity")), resourcelist.Validate(s.AllocatedResources, path.Child("allocatedResources"))...)
 	checkName := func(name corev1.ResourceName, at *field.Path) {
 		if name != corev1.ResourceStorage && (!strings.Contains(string(name), "/") || len(metav1validation.ValidateLabelName(string(name), at)) > 0) {
 			errs = append(errs, field.Invalid(at, name, "must be storage, or a qualified name with a domain"))
@@ -153,7 +152,7 @@ func validateClaimStatus(c, _ *corev1.PersistentVolumeClaim) field.ErrorList {
 	for name, status := range s.AllocatedResourceStatuses {
 		at := path.Child("allocatedResourceStatuses")
 		checkName(name, at)
-		errs = append(errs, validate.ValidateOneOf(status, []corev1.ClaimResourceStatus{
+		errs = append(errs, validate.OneOf(status, []corev1.ClaimResourceStatus{
 			corev1.PersistentVolumeClaimControllerResizeInProgress, corev1.PersistentVolumeClaimControllerResizeInfeasible,
 			corev1.PersistentVolumeClaimNodeResizePending, corev1.PersistentVolumeClaimNodeResizeInProgress, corev1.PersistentVolumeClaimNodeResizeInfeasible,
 		}, at.Key(string(name)))...)

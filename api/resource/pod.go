@@ -35,7 +35,7 @@ var podKind = define(
 	},
 	func() *corev1.Pod { return &corev1.Pod{} },
 	func() runtime.Object { return &corev1.PodList{} },
-	typed[*corev1.Pod]{
+	strategy[*corev1.Pod]{
 		name:     apivalidation.NameIsDNSSubdomain,
 		defaults: podspec.DefaultPod,
 		create: func(p *corev1.Pod) {
@@ -48,7 +48,7 @@ var podKind = define(
 				}}
 			}
 		},
-		update:    podspec.KeepAdmitted,
+		update:    podspec.KeepAdmissionDefaults,
 		setStatus: func(dst, src *corev1.Pod) { dst.Status = src.Status },
 		statusUpdate: func(n, o *corev1.Pod) {
 			podspec.SyncPodIPs(&n.Status, &o.Status)
@@ -58,8 +58,8 @@ var podKind = define(
 		},
 		spec:                 func(p *corev1.Pod) any { return p.Spec },
 		validate:             podspec.ValidatePod,
-		validateUpdate:       podspec.ValidatePodUpdate,
-		validateStatusUpdate: podspec.ValidatePodStatusUpdate,
+		validateUpdate:       podspec.ValidateUpdate,
+		validateStatusUpdate: podspec.ValidateStatusUpdate,
 		fields:               podFields,
 		columns:              podColumns,
 		row:                  podRow,
@@ -85,14 +85,14 @@ func podFields(p *corev1.Pod) fields.Set {
 	}
 }
 
-// podGracePeriod: a pod that was never bound, or has finished, goes at once.
-func podGracePeriod(p *corev1.Pod, asked *int64) int64 {
+// podGracePeriod returns 0 for a pod that was never bound or has finished.
+func podGracePeriod(p *corev1.Pod, requested *int64) int64 {
 	grace := int64(corev1.DefaultTerminationGracePeriodSeconds)
 	if p.Spec.TerminationGracePeriodSeconds != nil {
 		grace = *p.Spec.TerminationGracePeriodSeconds
 	}
-	if asked != nil {
-		grace = *asked
+	if requested != nil {
+		grace = *requested
 	}
 	if grace < 0 {
 		grace = 1
@@ -103,8 +103,8 @@ func podGracePeriod(p *corev1.Pod, asked *int64) int64 {
 	return grace
 }
 
-// Bind assigns a pod to a node and notes that it is scheduled. It refuses a
-// pod that is bound already or on its way out. The caller owns the pod.
+// Bind assigns a pod to a node and sets its PodScheduled condition. It returns an error for a pod that
+// is already bound or terminating. The caller owns the pod.
 func Bind(p *corev1.Pod, node string, now metav1.Time) error {
 	if p.Spec.NodeName != "" {
 		return fmt.Errorf("pod %s is already assigned to node %q", p.Name, p.Spec.NodeName)
@@ -136,9 +136,9 @@ func SetPodCondition(p *corev1.Pod, c corev1.PodCondition) {
 	p.Status.Conditions = append(p.Status.Conditions, c)
 }
 
-// PrepareForDebug makes n the pod o with n's ephemeral containers, and says what is
-// wrong with those. They are for people who look into a running pod: one can be added,
-// and stays as it is until the pod goes. The caller owns n.
+// PrepareForDebug prepares and validates a write to the ephemeralcontainers subresource: it makes n
+// the pod o with n's ephemeral containers. They can be added, but not changed or removed. The caller
+// owns n.
 func PrepareForDebug(n, o *corev1.Pod) field.ErrorList {
 	containers, managed := n.Spec.EphemeralContainers, n.ManagedFields
 	o.DeepCopyInto(n)
@@ -146,8 +146,8 @@ func PrepareForDebug(n, o *corev1.Pod) field.ErrorList {
 	podKind.PrepareForUpdate(n, o)
 
 	errs, at := podspec.ValidateEphemeralUpdate(n, o), specPath.Child("ephemeralContainers")
-	refusals, _ := podInVain(n)
-	for _, e := range refusals {
+	rejected, _ := checkPodFields(n)
+	for _, e := range rejected {
 		if strings.HasPrefix(e.Field, at.String()) {
 			errs = append(errs, e)
 		}
@@ -155,4 +155,4 @@ func PrepareForDebug(n, o *corev1.Pod) field.ErrorList {
 	return errs
 }
 
-var podInVain = fieldsupport.FieldsInVain[*corev1.Pod]()
+var checkPodFields = fieldsupport.Checker[*corev1.Pod]()

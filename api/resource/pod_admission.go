@@ -10,9 +10,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// UseClasses fills in what a new pod has from its classes and from the limits of its
-// namespace. The error says why the pod is refused: see Refused. Only after an ErrPriority
-// the pod is complete.
+// UseClasses is mutating admission for a new pod: it applies the RuntimeClass, the LimitRanges and the
+// PriorityClass. See Refused for its errors. ErrPriority is the only error after which the pod is
+// complete.
 func UseClasses(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	if err := UseRuntime(d, v, pod); err != nil {
 		return err
@@ -23,19 +23,18 @@ func UseClasses(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	return UsePriority(d, v, pod)
 }
 
-// Refused reports whether an error is about what a pod asks for. All others are the
-// server's.
+// Refused reports whether an error is an admission rejection of the pod. All other errors are internal.
 func Refused(err error) bool {
 	return errors.Is(err, ErrNoAccount) || errors.Is(err, ErrRuntime) || errors.Is(err, ErrLimits) || errors.Is(err, ErrPriority) || errors.Is(err, errResize)
 }
 
-// TolerationSeconds is an eviction grace period as a toleration states it: rounded up.
+// TolerationSeconds rounds an eviction grace period up to seconds.
 func TolerationSeconds(grace time.Duration) int64 {
 	return int64((grace + time.Second - 1) / time.Second)
 }
 
-// AddDefaultTolerations states how long a new pod stays on a node that is not ready or not
-// reachable, unless it says so itself.
+// AddDefaultTolerations is DefaultTolerationSeconds admission: it lets a new pod tolerate a not-ready
+// or unreachable node for the grace period, unless it has such a toleration.
 func AddDefaultTolerations(p *corev1.Pod, grace time.Duration) {
 	podspec.AddDefaultTolerations(p, TolerationSeconds(grace))
 }

@@ -42,7 +42,7 @@ func CheckFeatures(d *Decoder, v *fsm.View, obj, old runtime.Object) (why string
 }
 
 func featuresOf(obj runtime.Object) []nodefeature.Need {
-	if _, spec := podspec.PodIn(obj); spec != nil {
+	if _, spec := podspec.Of(obj); spec != nil {
 		return nodefeature.Needs(spec)
 	}
 	return nil

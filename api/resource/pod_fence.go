@@ -15,6 +15,6 @@ const AnnotationFence = wire.AnnotationFence
 // FeatureFence is the feature that a Node declares if its agent enforces AnnotationFence.
 const FeatureFence = "FencedPods"
 
-// FenceAfter is how long the pod runs on without contact to the servers; 0: it is not
-// fenced, and runs on for ever.
+// FenceAfter returns how long a fenced pod keeps running after its node loses contact with the
+// servers. It is 0 for a pod that is not fenced.
 func FenceAfter(pod *corev1.Pod) time.Duration { return podspec.FenceAfter(pod) }

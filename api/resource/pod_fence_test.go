@@ -27,7 +27,8 @@ func TestFenceIsValidated(t *testing.T) {
 	}
 }
 
-// TestFenceStaysAsItIs: the agent has given the pod its lease already.
+// TestFenceStaysAsItIs checks that the annotation is immutable, because the agent has already given
+// the pod its lease.
 func TestFenceStaysAsItIs(t *testing.T) {
 	old := patched(t, "pods", `metadata: {resourceVersion: "1", annotations: {shepherd.io/fence-after: 30s}}`).(*corev1.Pod)
 	if got := FenceAfter(old); got != 30*time.Second {

@@ -17,14 +17,14 @@ import (
 // PrepareForResize makes n the pod o with n's resources and resize policies, and validates the
 // change. The caller owns n.
 func PrepareForResize(n, o *corev1.Pod) field.ErrorList {
-	asked, managed := n.Spec, n.ManagedFields
+	requested, managed := n.Spec, n.ManagedFields
 	o.DeepCopyInto(n)
-	n.Spec.Resources, n.ManagedFields = asked.Resources, managed
-	errs := slices.Concat(podspec.ResizeContainers(&n.Spec, asked.InitContainers, true), podspec.ResizeContainers(&n.Spec, asked.Containers, false))
+	n.Spec.Resources, n.ManagedFields = requested.Resources, managed
+	errs := slices.Concat(podspec.ResizeContainers(&n.Spec, requested.InitContainers, true), podspec.ResizeContainers(&n.Spec, requested.Containers, false))
 	podKind.PrepareForUpdate(n, o)
-	errs = append(errs, podspec.ValidatePodResize(n, o)...)
+	errs = append(errs, podspec.ValidateResize(n, o)...)
 	if invalid := podKind.Validate(n); len(invalid) > 0 {
-		invalid, _ = validate.Tolerate(invalid, podKind.Validate(o))
+		invalid, _ = validate.Ratchet(invalid, podKind.Validate(o))
 		errs = append(errs, invalid...)
 	}
 	return errs

@@ -11,13 +11,13 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// QOSClass returns the quality of service class of a pod by its own cpu and memory, or else by
-// its containers'.
+// QOSClass returns the quality of service class of a pod. It is [wire.QOSClass].
 func QOSClass(spec *corev1.PodSpec) corev1.PodQOSClass { return wire.QOSClass(spec) }
 
-// PodRequests is what a pod takes of its node. During a resize that is the largest of the desired,
-// allocated and applied requests; the desired ones of an infeasible resize do not count.
-func PodRequests(pod *corev1.Pod) corev1.ResourceList { return podusage.PodRequests(pod) }
+// PodRequests returns the effective requests of a pod on its node. During a resize they are the
+// maximum of the desired, allocated and applied requests; the desired ones of an infeasible resize do
+// not count.
+func PodRequests(pod *corev1.Pod) corev1.ResourceList { return podusage.Requests(pod) }
 
 // RequestsChanged reports whether a change of the pod's status has changed its PodRequests.
 func RequestsChanged(a, b *corev1.Pod) bool { return podusage.RequestsChanged(a, b) }
@@ -25,17 +25,17 @@ func RequestsChanged(a, b *corev1.Pod) bool { return podusage.RequestsChanged(a,
 // CompletePodResources defaults and validates spec.resources. The defaults depend on the containers,
 // so it runs after LimitRanges and webhooks have changed those.
 func CompletePodResources(pod *corev1.Pod) field.ErrorList {
-	podspec.DefaultPodResources(&pod.Spec)
-	return podspec.ValidatePodResources(&pod.Spec, specPath)
+	podspec.DefaultResources(&pod.Spec)
+	return podspec.ValidateResources(&pod.Spec, specPath)
 }
 
-// LastingContainers returns the containers that run as long as their pod does.
+// LastingContainers returns the regular containers and the sidecars, which run as long as their pod.
 func LastingContainers(s *corev1.PodSpec) []corev1.Container {
-	lasting := slices.Clone(s.Containers)
+	containers := slices.Clone(s.Containers)
 	for i := range s.InitContainers {
 		if podspec.IsSidecar(&s.InitContainers[i]) {
-			lasting = append(lasting, s.InitContainers[i])
+			containers = append(containers, s.InitContainers[i])
 		}
 	}
-	return lasting
+	return containers
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// PodSecurity is what a namespace wants of its pods, by its labels below
-// pod-security.kubernetes.io/. Without labels it wants nothing.
+// PodSecurity is the Pod Security admission policy of a namespace, from its labels below
+// pod-security.kubernetes.io/. Without labels it allows everything.
 type PodSecurity struct{ podsecurity.Policy }
 
 // securityChecks are those of the Pod Security Standards, in all their versions.
@@ -31,15 +31,15 @@ var securityChecks = func() policy.Evaluator {
 	return checks
 }()
 
-// podSecurityOf reads the labels of a namespace. A level that does not exist, which only a
-// namespace of an earlier version can have, is taken for the strictest one.
+// podSecurityOf parses the labels of a namespace. An unknown level, which only a namespace from an
+// earlier release can have, counts as the strictest one.
 func podSecurityOf(labels map[string]string) (PodSecurity, field.ErrorList) {
 	none := podsecurity.LevelVersion{Level: podsecurity.LevelPrivileged, Version: podsecurity.LatestVersion()}
 	p, errs := podsecurity.PolicyToEvaluate(labels, podsecurity.Policy{Enforce: none, Audit: none, Warn: none})
 	return PodSecurity{p}, errs
 }
 
-// PodSecurityIn returns what a namespace wants of its pods in that state.
+// PodSecurityIn returns the policy of a namespace in a view.
 func PodSecurityIn(d *Decoder, v *fsm.View, namespace string) (PodSecurity, error) {
 	ns, found, err := Get[*corev1.Namespace](d, v, "namespaces", "", namespace)
 	if err != nil || !found {
@@ -49,71 +49,71 @@ func PodSecurityIn(d *Decoder, v *fsm.View, namespace string) (PodSecurity, erro
 	return p, nil
 }
 
-// maxViolations bounds what is said of one pod, in bytes.
-const maxViolations = 1 << 10
+// maxViolationBytes limits the message about one pod.
+const maxViolationBytes = 1 << 10
 
-// violations lists what a pod does that the level forbids, or is "".
-func violations(level podsecurity.LevelVersion, m *metav1.ObjectMeta, spec *corev1.PodSpec) string {
+// describeViolations describes how a pod violates a level, or returns "".
+func describeViolations(level podsecurity.LevelVersion, m *metav1.ObjectMeta, spec *corev1.PodSpec) string {
 	if level.Level == "" || level.Level == podsecurity.LevelPrivileged {
 		return ""
 	}
 	if result := policy.AggregateCheckResults(securityChecks.EvaluatePod(level, m, spec)); !result.Allowed {
 		text := fmt.Sprintf("PodSecurity %q: %s", level.String(), result.ForbiddenDetail())
-		if len(text) > maxViolations { // it names each container
-			text = strings.ToValidUTF8(text[:maxViolations], "") + "..."
+		if len(text) > maxViolationBytes { // it names each container
+			text = strings.ToValidUTF8(text[:maxViolationBytes], "") + "..."
 		}
 		return text
 	}
 	return ""
 }
 
-// Refuses says why the namespace does not take the pod, or "".
+// Refuses returns why the enforce level rejects the pod, or "".
 func (p PodSecurity) Refuses(pod *corev1.Pod) string {
-	if found := violations(p.Enforce, &pod.ObjectMeta, &pod.Spec); found != "" {
+	if found := describeViolations(p.Enforce, &pod.ObjectMeta, &pod.Spec); found != "" {
 		return "violates " + found
 	}
 	return ""
 }
 
-// Warns says what the namespace does not like about a pod, or about what makes pods, or "".
+// Warns returns how a pod or pod template violates the warn level, or "".
 func (p PodSecurity) Warns(obj runtime.Object) string { return wouldViolate(p.Warn, obj) }
 
-// Notes is Warns for the audit log.
+// Notes is Warns for the audit level.
 func (p PodSecurity) Notes(obj runtime.Object) string { return wouldViolate(p.Audit, obj) }
 
 func wouldViolate(level podsecurity.LevelVersion, obj runtime.Object) string {
-	m, spec := podspec.PodIn(obj)
+	m, spec := podspec.Of(obj)
 	if spec == nil {
 		return ""
 	}
-	if found := violations(level, m, spec); found != "" {
+	if found := describeViolations(level, m, spec); found != "" {
 		return "would violate " + found
 	}
 	return ""
 }
 
-// MakesPods says whether an object is a pod, or something that pods are made of.
+// MakesPods reports whether an object is a pod or has a pod template.
 func MakesPods(obj runtime.Object) bool {
-	_, spec := podspec.PodIn(obj)
+	_, spec := podspec.Of(obj)
 	return spec != nil
 }
 
-// SameForPodSecurity says whether two versions of an object run the same containers: what
-// was good enough before may stay.
+// SameForPodSecurity reports whether two versions of an object are equal in the spec fields that Pod
+// Security admission checks, so that the update needs no new check.
 func SameForPodSecurity(a, b runtime.Object) bool {
-	_, x := podspec.PodIn(a)
-	_, y := podspec.PodIn(b)
+	_, x := podspec.Of(a)
+	_, y := podspec.Of(b)
 	return x != nil && y != nil && apiequality.Semantic.DeepEqual(x.InitContainers, y.InitContainers) &&
 		apiequality.Semantic.DeepEqual(x.Containers, y.Containers) && apiequality.Semantic.DeepEqual(x.EphemeralContainers, y.EphemeralContainers) &&
 		apiequality.Semantic.DeepEqual(x.Volumes, y.Volumes) && apiequality.Semantic.DeepEqual(x.SecurityContext, y.SecurityContext) &&
 		x.HostNetwork == y.HostNetwork && x.HostPID == y.HostPID && x.HostIPC == y.HostIPC && apiequality.Semantic.DeepEqual(x.HostUsers, y.HostUsers)
 }
 
-// maxPodsLookedAt bounds the pods that a new level is tried on.
-const maxPodsLookedAt = 3000
+// maxPodsChecked limits the existing pods that are checked against a new level.
+const maxPodsChecked = 3000
 
-// WarnOfPods tells of the pods that a namespace has and, with its new labels, would not take
-// any more. They go on running. It is silent where the labels ask for nothing more.
+// WarnOfPods returns warnings about the existing pods that violate a namespace's new enforce level.
+// They keep running. It returns none if the level did not get stricter.
 func WarnOfPods(d *Decoder, v *fsm.View, ns, old *corev1.Namespace) ([]string, error) {
 	now, _ := podSecurityOf(ns.Labels)
 	before, _ := podSecurityOf(old.Labels)
@@ -122,9 +122,9 @@ func WarnOfPods(d *Decoder, v *fsm.View, ns, old *corev1.Namespace) ([]string, e
 		level.Version == before.Enforce.Version && podsecurity.CompareLevels(level.Level, before.Enforce.Level) < 1 {
 		return nil, nil
 	}
-	found, looked := map[string][]string{}, 0 // pods by what they violate
+	found, checked := map[string][]string{}, 0 // pods by what they violate
 	for o := range v.List("pods", ns.Name) {
-		if looked++; looked > maxPodsLookedAt {
+		if checked++; checked > maxPodsChecked {
 			break
 		}
 		pod, err := decodeAs[*corev1.Pod](d, o)
@@ -151,8 +151,8 @@ func WarnOfPods(d *Decoder, v *fsm.View, ns, old *corev1.Namespace) ([]string, e
 		}
 		warnings = append(warnings, text+": "+reason)
 	}
-	if looked > maxPodsLookedAt {
-		warnings = append(warnings, fmt.Sprintf("only the first %d pods were checked", maxPodsLookedAt))
+	if checked > maxPodsChecked {
+		warnings = append(warnings, fmt.Sprintf("only the first %d pods were checked", maxPodsChecked))
 	}
 	return warnings, nil
 }

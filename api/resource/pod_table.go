@@ -18,13 +18,13 @@ var podColumns = []metav1.TableColumnDefinition{
 	table.Column("Status", "string", "The aggregate status of the containers in this pod."),
 	table.Column("Restarts", "string", "The number of times the containers in this pod have been restarted and when the last container in this pod has restarted."),
 	table.AgeColumn,
-	table.Wide("IP", "string", corev1.PodStatus{}.SwaggerDoc()["podIP"]),
-	table.Wide("Node", "string", corev1.PodSpec{}.SwaggerDoc()["nodeName"]),
-	table.Wide("Nominated Node", "string", corev1.PodStatus{}.SwaggerDoc()["nominatedNodeName"]),
-	table.Wide("Readiness Gates", "string", corev1.PodSpec{}.SwaggerDoc()["readinessGates"]),
+	table.WideColumn("IP", "string", corev1.PodStatus{}.SwaggerDoc()["podIP"]),
+	table.WideColumn("Node", "string", corev1.PodSpec{}.SwaggerDoc()["nodeName"]),
+	table.WideColumn("Nominated Node", "string", corev1.PodStatus{}.SwaggerDoc()["nominatedNodeName"]),
+	table.WideColumn("Readiness Gates", "string", corev1.PodSpec{}.SwaggerDoc()["readinessGates"]),
 }
 
-// nodeLost is the status reason of pods whose node does not answer.
+// nodeLost is the status reason of pods whose node is unreachable.
 const nodeLost = "NodeLost"
 
 func podRow(p *corev1.Pod, now time.Time) []any {
@@ -67,7 +67,7 @@ func podConditionTrue(p *corev1.Pod, t corev1.PodConditionType) bool {
 	return false
 }
 
-// podSummary is a pod in a line.
+// podSummary holds the Ready, Restarts and Status columns of a pod.
 type podSummary struct {
 	ready, total int
 	restarts     int

@@ -21,8 +21,8 @@ var disruptionBudgetKind = define(
 	},
 	func() *policyv1.PodDisruptionBudget { return &policyv1.PodDisruptionBudget{} },
 	func() runtime.Object { return &policyv1.PodDisruptionBudgetList{} },
-	typed[*policyv1.PodDisruptionBudget]{
-		name:      roleName,
+	strategy[*policyv1.PodDisruptionBudget]{
+		name:      pathSegmentName,
 		create:    func(b *policyv1.PodDisruptionBudget) { b.Status = policyv1.PodDisruptionBudgetStatus{} },
 		setStatus: func(dst, src *policyv1.PodDisruptionBudget) { dst.Status = src.Status },
 		spec:      func(b *policyv1.PodDisruptionBudget) any { return b.Spec },
@@ -61,12 +61,12 @@ func validateDisruptionBudget(b *policyv1.PodDisruptionBudget) field.ErrorList {
 	}
 	for name, n := range map[string]*intstr.IntOrString{"minAvailable": b.Spec.MinAvailable, "maxUnavailable": b.Spec.MaxUnavailable} {
 		if n != nil {
-			_, bad := validate.ValidateShare(n, specPath.Child(name))
+			_, bad := validate.IntOrPercentUpTo100(n, specPath.Child(name))
 			errs = append(errs, bad...)
 		}
 	}
 	if p := b.Spec.UnhealthyPodEvictionPolicy; p != nil {
-		errs = append(errs, validate.ValidateOneOf(*p, []policyv1.UnhealthyPodEvictionPolicyType{policyv1.IfHealthyBudget, policyv1.AlwaysAllow}, specPath.Child("unhealthyPodEvictionPolicy"))...)
+		errs = append(errs, validate.OneOf(*p, []policyv1.UnhealthyPodEvictionPolicyType{policyv1.IfHealthyBudget, policyv1.AlwaysAllow}, specPath.Child("unhealthyPodEvictionPolicy"))...)
 	}
 	return append(errs, metav1validation.ValidateLabelSelector(b.Spec.Selector, metav1validation.LabelSelectorValidationOptions{}, specPath.Child("selector"))...)
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// MaxBudgets is how many PodDisruptionBudgets of one pod are counted when it goes. Kubernetes
-// counts one.
+// MaxBudgets is how many PodDisruptionBudgets of one pod an eviction is counted against. Kubernetes
+// allows one.
 const MaxBudgets = 10
 
-// BudgetsOf returns the PodDisruptionBudgets that a pod counts in.
+// BudgetsOf returns the PodDisruptionBudgets that select a pod.
 func BudgetsOf(d *Decoder, v *fsm.View, pod *corev1.Pod) ([]*policyv1.PodDisruptionBudget, error) {
 	return BudgetsAmong(d, v.List(disruptionBudgetKind.GroupResource(), pod.Namespace), pod)
 }
@@ -44,7 +44,7 @@ func BudgetsAmong(d *Decoder, candidates iter.Seq[*fsm.Object], pod *corev1.Pod)
 	return covering, nil
 }
 
-// MarkDisrupted notes in a pod that it is about to be deleted for others' sake, and why.
+// MarkDisrupted sets the DisruptionTarget condition of a pod that is about to be evicted or preempted.
 func MarkDisrupted(pod *corev1.Pod, reason, message string, now metav1.Time) {
 	wanted := corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: reason, Message: message, LastTransitionTime: now}
 	for i := range pod.Status.Conditions {
@@ -69,10 +69,9 @@ func Healthy(pod *corev1.Pod) bool {
 	return false
 }
 
-// CountBudget works out the status of a budget from the pods of that state, as if those in
-// gone had been deleted. Whoever deletes pods within a budget writes this status in the same
-// command, if the budget still has the version that was read. So of two who do that at the
-// same time, the second has to count again.
+// CountBudget computes the status of a budget from the pods in a view, as if those in gone were
+// deleted. A caller that deletes pods writes this status in the same command, with a precondition on
+// the budget's revision. So the second of two concurrent evictions has to count again.
 func CountBudget(d *Decoder, v *fsm.View, b *policyv1.PodDisruptionBudget, gone map[types.UID]bool, now metav1.Time) (*policyv1.PodDisruptionBudget, error) {
 	all := func(labels.Selector) iter.Seq[*fsm.Object] { return v.List(podKind.GroupResource(), b.Namespace) }
 	return CountBudgetAmong(d, v, all, b, gone, now)
@@ -98,7 +97,7 @@ func CountBudgetAmong(d *Decoder, v *fsm.View, candidates func(labels.Selector) 
 		if Healthy(pod) && !gone[pod.UID] {
 			healthy++
 		}
-		if uid, replicas, found, err := wantedReplicas(d, v, pod); err != nil {
+		if uid, replicas, found, err := controllerScale(d, v, pod); err != nil {
 			return nil, err
 		} else if found {
 			owners[uid] = replicas
@@ -111,7 +110,7 @@ func CountBudgetAmong(d *Decoder, v *fsm.View, candidates func(labels.Selector) 
 	counted := b.DeepCopy()
 	s := &counted.Status
 	s.ObservedGeneration, s.CurrentHealthy, s.DisruptedPods = b.Generation, healthy, nil
-	if s.ExpectedPods, s.DesiredHealthy, err = budgetBounds(&b.Spec, count, wanted); err != nil {
+	if s.ExpectedPods, s.DesiredHealthy, err = expectedAndDesiredPods(&b.Spec, count, wanted); err != nil {
 		return nil, fmt.Errorf("PodDisruptionBudget %s: %w", b.Name, err)
 	}
 	s.DisruptionsAllowed = max(healthy-s.DesiredHealthy, 0)
@@ -127,9 +126,9 @@ func CountBudgetAmong(d *Decoder, v *fsm.View, candidates func(labels.Selector) 
 	return counted, nil
 }
 
-// budgetBounds returns how many pods there should be, and how many of them have to be
-// healthy. count is how many there are, wanted how many their owners want.
-func budgetBounds(s *policyv1.PodDisruptionBudgetSpec, count, wanted int32) (expected, desired int32, err error) {
+// expectedAndDesiredPods computes status.expectedPods and status.desiredHealthy. count is the number
+// of existing pods, and wanted the sum of their controllers' replicas.
+func expectedAndDesiredPods(s *policyv1.PodDisruptionBudgetSpec, count, wanted int32) (expected, desired int32, err error) {
 	switch {
 	case s.MaxUnavailable != nil:
 		n, err := intstr.GetScaledValueFromIntOrPercent(s.MaxUnavailable, int(wanted), true)
@@ -140,21 +139,21 @@ func budgetBounds(s *policyv1.PodDisruptionBudgetSpec, count, wanted int32) (exp
 		n, err := intstr.GetScaledValueFromIntOrPercent(s.MinAvailable, int(wanted), true)
 		return wanted, int32(n), err
 	}
-	return 0, 0, nil // a budget that says nothing allows nothing
+	return 0, 0, nil // an empty budget allows no disruption
 }
 
-// wantedReplicas returns the owner that decides how many pods like this one there are, and
-// its number: the Deployment, if the ReplicaSet belongs to one.
-func wantedReplicas(d *Decoder, v *fsm.View, pod *corev1.Pod) (owner types.UID, replicas int32, found bool, err error) {
+// controllerScale returns the controller that sets the number of replicas for a pod, and that number.
+// For a ReplicaSet of a Deployment it is the Deployment.
+func controllerScale(d *Decoder, v *fsm.View, pod *corev1.Pod) (owner types.UID, replicas int32, found bool, err error) {
 	ref := metav1.GetControllerOfNoCopy(pod)
-	belowSet := false // a custom owner counts as a Deployment does: an operator may run many workloads
-	for range 4 {     // owners do not nest deeper, and a circle must end
+	ownsReplicaSet := false // a custom owner counts as a Deployment does: an operator may run many workloads
+	for range 4 {           // owners do not nest deeper, and a cycle must end
 		if ref == nil {
 			break
 		}
-		group, _ := schema.ParseGroupVersion(ref.APIVersion) // what cannot be read is no kind of All
+		group, _ := schema.ParseGroupVersion(ref.APIVersion) // a malformed apiVersion matches no kind
 		k := d.KindOfOwner(v, group.WithKind(ref.Kind))
-		if k == nil || k.Scale == nil && !k.custom || k.custom && found && !belowSet {
+		if k == nil || k.Scale == nil && !k.custom || k.custom && found && !ownsReplicaSet {
 			break
 		}
 		stored := v.Get(k.Key(pod.Namespace, ref.Name))
@@ -168,7 +167,7 @@ func wantedReplicas(d *Decoder, v *fsm.View, pod *corev1.Pod) (owner types.UID, 
 		if k = k.ScaledAs(obj); k == nil {
 			break
 		}
-		belowSet = k == replicaSetKind
+		ownsReplicaSet = k == replicaSetKind
 		scale, err := k.Scale.Get(obj)
 		if err != nil {
 			return "", 0, false, err

@@ -14,8 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
-// podTemplateKind keeps templates for the programs of others: the cluster itself makes no
-// pods of them.
+// PodTemplates are stored for clients. The cluster creates no pods from them.
 var podTemplateKind = define(
 	Kind{
 		GVK: corev1.SchemeGroupVersion.WithKind("PodTemplate"), Resource: "podtemplates", Singular: "podtemplate",
@@ -23,12 +22,12 @@ var podTemplateKind = define(
 	},
 	func() *corev1.PodTemplate { return &corev1.PodTemplate{} },
 	func() runtime.Object { return &corev1.PodTemplateList{} },
-	typed[*corev1.PodTemplate]{
+	strategy[*corev1.PodTemplate]{
 		name:     apivalidation.NameIsDNSSubdomain,
-		defaults: func(t *corev1.PodTemplate) { podspec.DefaultPodSpec(&t.Template.Spec) },
+		defaults: func(t *corev1.PodTemplate) { podspec.Default(&t.Template.Spec) },
 		spec:     func(t *corev1.PodTemplate) any { return t.Template },
 		validate: func(t *corev1.PodTemplate) field.ErrorList {
-			return podspec.ValidatePodTemplate(&t.Template, field.NewPath("template"))
+			return podspec.ValidateTemplate(&t.Template, field.NewPath("template"))
 		},
 		columns: []metav1.TableColumnDefinition{
 			table.NameColumn,

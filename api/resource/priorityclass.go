@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	systemPrefix = "system-" // of the names of the cluster's own classes
+	systemPrefix = "system-" // of the names of the built-in classes
 	// maxUserPriority is the highest value of all other classes.
 	maxUserPriority = 1_000_000_000
 )
 
-// SystemPriorityClasses are there in every cluster. They are the caller's own.
+// SystemPriorityClasses returns the classes that every cluster has. The caller owns them.
 func SystemPriorityClasses() []*schedulingv1.PriorityClass {
 	return []*schedulingv1.PriorityClass{
 		{ObjectMeta: metav1.ObjectMeta{Name: "system-cluster-critical"}, Value: 2 * maxUserPriority,
@@ -42,7 +42,7 @@ var priorityClassKind = define(
 	},
 	func() *schedulingv1.PriorityClass { return &schedulingv1.PriorityClass{} },
 	func() runtime.Object { return &schedulingv1.PriorityClassList{} },
-	typed[*schedulingv1.PriorityClass]{
+	strategy[*schedulingv1.PriorityClass]{
 		defaults: func(c *schedulingv1.PriorityClass) {
 			if c.PreemptionPolicy == nil {
 				c.PreemptionPolicy = ptr.To(corev1.PreemptLowerPriority)
@@ -62,7 +62,7 @@ var priorityClassKind = define(
 			table.Column("Value", "integer", schedulingv1.PriorityClass{}.SwaggerDoc()["value"]),
 			table.Column("Global-Default", "boolean", schedulingv1.PriorityClass{}.SwaggerDoc()["globalDefault"]),
 			table.AgeColumn,
-			table.Wide("PreemptionPolicy", "string", schedulingv1.PriorityClass{}.SwaggerDoc()["preemptionPolicy"]),
+			table.WideColumn("PreemptionPolicy", "string", schedulingv1.PriorityClass{}.SwaggerDoc()["preemptionPolicy"]),
 		},
 		row: func(c *schedulingv1.PriorityClass, now time.Time) []any {
 			return []any{c.Name, int64(c.Value), c.GlobalDefault, table.Age(c.CreationTimestamp, now), string(ptr.Deref(c.PreemptionPolicy, ""))}
@@ -71,7 +71,7 @@ var priorityClassKind = define(
 )
 
 func validatePriorityClass(c *schedulingv1.PriorityClass) field.ErrorList {
-	errs := validate.ValidateOneOf(ptr.Deref(c.PreemptionPolicy, ""), []corev1.PreemptionPolicy{corev1.PreemptLowerPriority, corev1.PreemptNever}, field.NewPath("preemptionPolicy"))
+	errs := validate.OneOf(ptr.Deref(c.PreemptionPolicy, ""), []corev1.PreemptionPolicy{corev1.PreemptLowerPriority, corev1.PreemptNever}, field.NewPath("preemptionPolicy"))
 	if strings.HasPrefix(c.Name, systemPrefix) {
 		for _, own := range SystemPriorityClasses() {
 			if own.Name == c.Name && own.Value == c.Value && !c.GlobalDefault {
@@ -86,19 +86,18 @@ func validatePriorityClass(c *schedulingv1.PriorityClass) field.ErrorList {
 	return errs
 }
 
-// ErrPriority is wrapped when a pod says something about its priority that its
-// PriorityClass does not.
+// ErrPriority is wrapped when a pod's PriorityClass is missing, or differs from the pod's priority fields.
 var ErrPriority = errors.New("priority")
 
-// UsePriority fills in a new pod's priority and whether it preempts others, from the class
-// that it names, or from the one that is the default. After an ErrPriority the pod has what
-// it may have, so that it can run all the same.
+// UsePriority is Priority admission: it sets a new pod's priority and preemption policy from its
+// class, or from the default class. After an ErrPriority the pod has the permitted values, so it can
+// still run.
 func UsePriority(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	class, err := priorityClassOf(d, v, pod.Spec.PriorityClassName)
 	if err != nil {
 		return err
 	}
-	wished := pod.Spec
+	requested := pod.Spec
 	found := class != nil
 	if !found {
 		class = &schedulingv1.PriorityClass{PreemptionPolicy: ptr.To(corev1.PreemptLowerPriority)}
@@ -107,26 +106,26 @@ func UsePriority(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	}
 	pod.Spec.Priority, pod.Spec.PreemptionPolicy = ptr.To(class.Value), class.PreemptionPolicy
 	switch {
-	case !found && wished.PriorityClassName != "":
-		return fmt.Errorf("%w: no PriorityClass with name %s was found", ErrPriority, wished.PriorityClassName)
-	case wished.Priority != nil && *wished.Priority != class.Value:
-		return fmt.Errorf("%w: the integer value of priority (%d) must not be provided in pod spec; its PriorityClass gives it %d", ErrPriority, *wished.Priority, class.Value)
-	case wished.PreemptionPolicy != nil && *wished.PreemptionPolicy != ptr.Deref(class.PreemptionPolicy, corev1.PreemptLowerPriority):
+	case !found && requested.PriorityClassName != "":
+		return fmt.Errorf("%w: no PriorityClass with name %s was found", ErrPriority, requested.PriorityClassName)
+	case requested.Priority != nil && *requested.Priority != class.Value:
+		return fmt.Errorf("%w: the integer value of priority (%d) must not be provided in pod spec; its PriorityClass gives it %d", ErrPriority, *requested.Priority, class.Value)
+	case requested.PreemptionPolicy != nil && *requested.PreemptionPolicy != ptr.Deref(class.PreemptionPolicy, corev1.PreemptLowerPriority):
 		return fmt.Errorf("%w: the string value of PreemptionPolicy (%s) must not be provided in pod spec; its PriorityClass says %s",
-			ErrPriority, *wished.PreemptionPolicy, ptr.Deref(class.PreemptionPolicy, corev1.PreemptLowerPriority))
+			ErrPriority, *requested.PreemptionPolicy, ptr.Deref(class.PreemptionPolicy, corev1.PreemptLowerPriority))
 	}
 	return nil
 }
 
-// priorityClassOf returns the class of that name, or for "" the default one; of several
-// defaults that with the lowest value. It returns nil if there is none.
+// priorityClassOf returns the class of that name, or for "" the default class with the lowest value.
+// It returns nil if there is none.
 func priorityClassOf(d *Decoder, v *fsm.View, name string) (*schedulingv1.PriorityClass, error) {
 	if name != "" {
 		class, found, err := Get[*schedulingv1.PriorityClass](d, v, priorityClassKind.GroupResource(), "", name)
 		if err != nil || found {
 			return class, err
 		}
-		for _, own := range SystemPriorityClasses() { // a new cluster gets them within moments
+		for _, own := range SystemPriorityClasses() { // a new cluster may not have stored them yet
 			if own.Name == name {
 				priorityClassKind.Default(own)
 				return own, nil

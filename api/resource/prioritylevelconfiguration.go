@@ -28,7 +28,7 @@ var priorityLevelKind = define(
 	},
 	func() *flowcontrolv1.PriorityLevelConfiguration { return &flowcontrolv1.PriorityLevelConfiguration{} },
 	func() runtime.Object { return &flowcontrolv1.PriorityLevelConfigurationList{} },
-	typed[*flowcontrolv1.PriorityLevelConfiguration]{
+	strategy[*flowcontrolv1.PriorityLevelConfiguration]{
 		defaults: defaultPriorityLevel,
 		create: func(l *flowcontrolv1.PriorityLevelConfiguration) {
 			l.Status = flowcontrolv1.PriorityLevelConfigurationStatus{}
@@ -92,43 +92,43 @@ func flowOfLevel(l *flowcontrolv1.PriorityLevelConfiguration) string {
 
 func defaultPriorityLevel(l *flowcontrolv1.PriorityLevelConfiguration) {
 	if e := l.Spec.Exempt; e != nil {
-		defaults.SetPointer(&e.NominalConcurrencyShares, 0)
-		defaults.SetPointer(&e.LendablePercent, 0)
+		defaults.Pointer(&e.NominalConcurrencyShares, 0)
+		defaults.Pointer(&e.LendablePercent, 0)
 	}
 	if limited := l.Spec.Limited; limited != nil {
-		defaults.SetPointer(&limited.NominalConcurrencyShares, defaultShares)
-		defaults.SetPointer(&limited.LendablePercent, 0)
+		defaults.Pointer(&limited.NominalConcurrencyShares, defaultShares)
+		defaults.Pointer(&limited.LendablePercent, 0)
 		if q := limited.LimitResponse.Queuing; q != nil {
-			defaults.SetDefault(&q.Queues, 64)
-			defaults.SetDefault(&q.HandSize, 8)
-			defaults.SetDefault(&q.QueueLengthLimit, 50)
+			defaults.Value(&q.Queues, 64)
+			defaults.Value(&q.HandSize, 8)
+			defaults.Value(&q.QueueLengthLimit, 50)
 		}
 	}
 }
 
 func validatePriorityLevel(l *flowcontrolv1.PriorityLevelConfiguration) field.ErrorList {
 	s, at := &l.Spec, specPath.Child("limited")
-	errs := validate.ValidateOneOf(string(s.Type), []string{"Exempt", "Limited"}, specPath.Child("type"))
-	between := func(n *int32, least, most int32, at *field.Path) {
-		errs = append(errs, validate.ValidateBetween(ptr.Deref(n, least), least, most, at)...)
+	errs := validate.OneOf(string(s.Type), []string{"Exempt", "Limited"}, specPath.Child("type"))
+	between := func(n *int32, minimum, maximum int32, at *field.Path) {
+		errs = append(errs, validate.Between(ptr.Deref(n, minimum), minimum, maximum, at)...)
 	}
 	if (s.Type == flowcontrolv1.PriorityLevelEnablementExempt) != (l.Name == flowcontrolv1.PriorityLevelConfigurationNameExempt) {
 		errs = append(errs, field.Invalid(specPath.Child("type"), s.Type, `Exempt is the type of the level named "exempt", and of no other`))
 	}
 	if e := s.Exempt; e != nil {
-		errs = append(errs, validate.ValidateUnionMember(s.Type, "Exempt", true, specPath.Child("exempt"))...)
+		errs = append(errs, validate.UnionMember(s.Type, "Exempt", true, specPath.Child("exempt"))...)
 		between(e.NominalConcurrencyShares, 0, math.MaxInt32, specPath.Child("exempt", "nominalConcurrencyShares"))
 		between(e.LendablePercent, 0, 100, specPath.Child("exempt", "lendablePercent"))
 	}
-	if errs = append(errs, validate.ValidateUnionMember(s.Type, "Limited", s.Limited != nil, at)...); s.Limited == nil {
+	if errs = append(errs, validate.UnionMember(s.Type, "Limited", s.Limited != nil, at)...); s.Limited == nil {
 		return errs
 	}
 	between(s.Limited.NominalConcurrencyShares, 0, math.MaxInt32, at.Child("nominalConcurrencyShares"))
 	between(s.Limited.LendablePercent, 0, 100, at.Child("lendablePercent"))
 	between(s.Limited.BorrowingLimitPercent, 0, math.MaxInt32, at.Child("borrowingLimitPercent"))
 	response, at := s.Limited.LimitResponse, at.Child("limitResponse")
-	errs = append(errs, validate.ValidateOneOf(string(response.Type), []string{"Queue", "Reject"}, at.Child("type"))...)
-	errs = append(errs, validate.ValidateUnionMember(response.Type, "Queue", response.Queuing != nil, at.Child("queuing"))...)
+	errs = append(errs, validate.OneOf(string(response.Type), []string{"Queue", "Reject"}, at.Child("type"))...)
+	errs = append(errs, validate.UnionMember(response.Type, "Queue", response.Queuing != nil, at.Child("queuing"))...)
 	if q := response.Queuing; q != nil {
 		between(&q.Queues, 1, 10_000_000, at.Child("queuing", "queues"))
 		between(&q.HandSize, 1, q.Queues, at.Child("queuing", "handSize"))

@@ -13,7 +13,7 @@ func TestRulesThatMakeNoSense(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind string
 		rule rbacv1.PolicyRule
-		want string // "" for a good one
+		want string // "" for a valid one
 	}{
 		"no verbs":           {"roles", rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"pods"}}, "rules[0].verbs: Required value: verbs must contain at least one value"},
 		"no group":           {"roles", rbacv1.PolicyRule{Verbs: []string{"get"}, Resources: []string{"pods"}}, "rules[0].apiGroups: Required value"},

@@ -66,8 +66,8 @@ var kinds = []*Kind{
 	priorityLevelKind,
 }
 
-// views show objects of these kinds in another form.
-var views = []*Kind{newEventKind, oldAutoscalerKind}
+// alternateVersions serve the objects of stored kinds in another API group or version.
+var alternateVersions = []*Kind{eventV1Kind, autoscalerV1Kind}
 
 var (
 	byGVR           = map[schema.GroupVersionResource]*Kind{}
@@ -85,24 +85,22 @@ func init() {
 	for _, k := range kinds {
 		byGroupResource[k.GroupResource()] = k
 	}
-	for _, k := range unstored {
+	for _, k := range virtualKinds {
 		byGVR[k.GVR()] = k
 	}
 }
 
-// unstored are kinds of which the state holds nothing.
-var unstored = []*Kind{NodeMetrics, PodMetrics}
+// virtualKinds are served but not stored.
+var virtualKinds = []*Kind{NodeMetrics, PodMetrics}
 
 // All returns every kind that is stored, core first. The slice must not be changed.
 func All() []*Kind { return kinds }
 
-// Described returns All and the kinds that show the same objects in another form: those
-// whose fields clients can ask about.
-func Described() []*Kind { return slices.Concat(kinds, views) }
+// Described returns All and their alternate versions: the kinds that have an OpenAPI schema.
+func Described() []*Kind { return slices.Concat(kinds, alternateVersions) }
 
-// Served returns every kind that clients can ask for: Described, and those of which
-// nothing is stored.
-func Served() []*Kind { return slices.Concat(kinds, views, unstored) }
+// Served returns every kind that clients can request: Described, and the kinds that are not stored.
+func Served() []*Kind { return slices.Concat(kinds, alternateVersions, virtualKinds) }
 
 // ByResource returns the kind that a URL names, or nil: one of Served.
 func ByResource(gvr schema.GroupVersionResource) *Kind { return byGVR[gvr] }
@@ -121,7 +119,7 @@ func ForObject(obj runtime.Object) *Kind {
 		return k
 	}
 	if c, ok := obj.(*Custom); ok {
-		return c.ownKind()
+		return c.resolveKind()
 	}
 	return byGVK[obj.GetObjectKind().GroupVersionKind()]
 }

@@ -21,8 +21,8 @@ type Registry struct {
 	err         error
 }
 
-// registries caches the newest Registry.
-type registries struct {
+// registryCache caches the newest Registry.
+type registryCache struct {
 	newest atomic.Pointer[Registry]
 
 	mu       sync.Mutex
@@ -42,13 +42,13 @@ func (d *Decoder) CompleteWith(complete func(*Definition)) {
 // that CRD is read.
 func (d *Decoder) Kinds(v *fsm.View) *Registry {
 	c := &d.registries
-	if r := c.newest.Load(); r.describes(v) {
+	if r := c.newest.Load(); r.matches(v) {
 		return r
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	last := c.newest.Load()
-	if last.describes(v) {
+	if last.matches(v) {
 		return last
 	}
 	if last == nil {
@@ -82,12 +82,12 @@ func (r *Registry) add(def *Definition) {
 	r.definitions = append(r.definitions, def)
 	r.byName[def.Stored.Key.Name] = def
 	gk := def.Storage.GVK.GroupKind()
-	if rival := r.byKind[gk]; established(def.Summary) && (rival == nil || def.Stored.Created < rival.Stored.Created) {
+	if other := r.byKind[gk]; isEstablished(def.Summary) && (other == nil || def.Stored.Created < other.Stored.Created) {
 		r.byKind[gk] = def
 	}
 }
 
-func (r *Registry) describes(v *fsm.View) bool {
+func (r *Registry) matches(v *fsm.View) bool {
 	if r == nil {
 		return false
 	}

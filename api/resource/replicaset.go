@@ -28,13 +28,13 @@ var replicaSetKind = define(
 	},
 	func() *appsv1.ReplicaSet { return &appsv1.ReplicaSet{} },
 	func() runtime.Object { return &appsv1.ReplicaSetList{} },
-	typed[*appsv1.ReplicaSet]{
+	strategy[*appsv1.ReplicaSet]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(r *appsv1.ReplicaSet) {
 			if r.Spec.Replicas == nil {
 				r.Spec.Replicas = ptr.To[int32](1)
 			}
-			podspec.DefaultPodSpec(&r.Spec.Template.Spec)
+			podspec.Default(&r.Spec.Template.Spec)
 		},
 		create:               func(r *appsv1.ReplicaSet) { r.Status = appsv1.ReplicaSetStatus{} },
 		setStatus:            func(dst, src *appsv1.ReplicaSet) { dst.Status = src.Status },
@@ -51,9 +51,9 @@ var replicaSetKind = define(
 			table.Column("Current", "integer", appsv1.ReplicaSetStatus{}.SwaggerDoc()["replicas"]),
 			table.Column("Ready", "integer", appsv1.ReplicaSetStatus{}.SwaggerDoc()["readyReplicas"]),
 			table.AgeColumn,
-			table.Wide("Containers", "string", "Names of each container in the template."),
-			table.Wide("Images", "string", "Images referenced by each container in the template."),
-			table.Wide("Selector", "string", appsv1.ReplicaSetSpec{}.SwaggerDoc()["selector"]),
+			table.WideColumn("Containers", "string", "Names of each container in the template."),
+			table.WideColumn("Images", "string", "Images referenced by each container in the template."),
+			table.WideColumn("Selector", "string", appsv1.ReplicaSetSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(r *appsv1.ReplicaSet, now time.Time) []any {
 			containers, images := table.ContainerCells(r.Spec.Template.Spec.Containers)
@@ -66,10 +66,10 @@ var replicaSetKind = define(
 )
 
 func validateReplicaSet(r *appsv1.ReplicaSet) field.ErrorList {
-	errs := validate.ValidateNonNegative(int64(ptr.Deref(r.Spec.Replicas, 0)), specPath.Child("replicas"))
-	errs = append(errs, validate.ValidateNonNegative(int64(r.Spec.MinReadySeconds), specPath.Child("minReadySeconds"))...)
+	errs := validate.NonNegative(int64(ptr.Deref(r.Spec.Replicas, 0)), specPath.Child("replicas"))
+	errs = append(errs, validate.NonNegative(int64(r.Spec.MinReadySeconds), specPath.Child("minReadySeconds"))...)
 	errs = append(errs, validateSelector(r.Spec.Selector, &r.Spec.Template, "replicaset")...)
-	return append(errs, validateTemplate(&r.Spec.Template, specPath.Child("template"), "ReplicaSet")...)
+	return append(errs, validateWorkloadTemplate(&r.Spec.Template, specPath.Child("template"), "ReplicaSet")...)
 }
 
 func validateReplicaSetUpdate(n, o *appsv1.ReplicaSet) field.ErrorList {

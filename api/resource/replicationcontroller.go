@@ -19,7 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-// replicationControllerKind is the former ReplicaSet. Its selector is a plain map.
+// A ReplicationController is the predecessor of ReplicaSet. Its selector is a plain map.
 var replicationControllerKind = define(
 	Kind{
 		GVK: corev1.SchemeGroupVersion.WithKind("ReplicationController"), Resource: "replicationcontrollers", Singular: "replicationcontroller",
@@ -31,7 +31,7 @@ var replicationControllerKind = define(
 	},
 	func() *corev1.ReplicationController { return &corev1.ReplicationController{} },
 	func() runtime.Object { return &corev1.ReplicationControllerList{} },
-	typed[*corev1.ReplicationController]{
+	strategy[*corev1.ReplicationController]{
 		name:                 apivalidation.NameIsDNSSubdomain,
 		defaults:             defaultReplicationController,
 		create:               func(r *corev1.ReplicationController) { r.Status = corev1.ReplicationControllerStatus{} },
@@ -48,9 +48,9 @@ var replicationControllerKind = define(
 			table.Column("Current", "integer", corev1.ReplicationControllerStatus{}.SwaggerDoc()["replicas"]),
 			table.Column("Ready", "integer", corev1.ReplicationControllerStatus{}.SwaggerDoc()["readyReplicas"]),
 			table.AgeColumn,
-			table.Wide("Containers", "string", "Names of each container in the template."),
-			table.Wide("Images", "string", "Images referenced by each container in the template."),
-			table.Wide("Selector", "string", corev1.ReplicationControllerSpec{}.SwaggerDoc()["selector"]),
+			table.WideColumn("Containers", "string", "Names of each container in the template."),
+			table.WideColumn("Images", "string", "Images referenced by each container in the template."),
+			table.WideColumn("Selector", "string", corev1.ReplicationControllerSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: func(r *corev1.ReplicationController, now time.Time) []any {
 			containers, images := table.ContainerCells(ptr.Deref(r.Spec.Template, corev1.PodTemplateSpec{}).Spec.Containers)
@@ -75,13 +75,13 @@ func defaultReplicationController(r *corev1.ReplicationController) {
 	if len(r.Labels) == 0 {
 		r.Labels = maps.Clone(r.Spec.Template.Labels)
 	}
-	podspec.DefaultPodSpec(&r.Spec.Template.Spec)
+	podspec.Default(&r.Spec.Template.Spec)
 }
 
 func validateReplicationController(r *corev1.ReplicationController) field.ErrorList {
 	s, template := &r.Spec, specPath.Child("template")
-	errs := validate.ValidateNonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))
-	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(s.Replicas, 0)), specPath.Child("replicas"))...)
+	errs := validate.NonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))
+	errs = append(errs, validate.NonNegative(int64(ptr.Deref(s.Replicas, 0)), specPath.Child("replicas"))...)
 	if len(s.Selector) == 0 {
 		errs = append(errs, field.Required(specPath.Child("selector"), ""))
 	}
@@ -91,7 +91,7 @@ func validateReplicationController(r *corev1.ReplicationController) field.ErrorL
 	if len(s.Selector) > 0 && !labels.SelectorFromSet(s.Selector).Matches(labels.Set(s.Template.Labels)) {
 		errs = append(errs, field.Invalid(template.Child("metadata", "labels"), s.Template.Labels, "`selector` does not match template `labels`"))
 	}
-	return append(errs, validateTemplate(s.Template, template, "ReplicationController")...)
+	return append(errs, validateWorkloadTemplate(s.Template, template, "ReplicationController")...)
 }
 
 func validateReplicationControllerStatusUpdate(n, _ *corev1.ReplicationController) field.ErrorList {

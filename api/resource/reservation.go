@@ -13,9 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// A reservation is a key that is created together with its holder and deleted
-// together with it, in one command: two objects can never hold the same
-// address. Its UID is the holder's and its data the holder's key.
+// A reservation is a key that is created and deleted in the same command as its owner, so two objects
+// can never have the same IP, port or CIDR. Its UID is the owner's, and its data is the owner's key.
 
 // Names of reservations: what is reserved follows the prefix.
 const (
@@ -32,8 +31,7 @@ func ClusterIPKey(ip string) fsm.Key { return reservation(ClusterIPPrefix + ip) 
 // NodePortKey is the reservation of a port on every node, for all protocols.
 func NodePortKey(port int32) fsm.Key { return reservation(NodePortPrefix + strconv.Itoa(int(port))) }
 
-// PodCIDRKey is the reservation of a node's range of pod addresses. It has no
-// second slash: "podcidr/10.42.3.0-24".
+// PodCIDRKey is the reservation of a node's pod CIDR. It has no second slash: "podcidr/10.42.3.0-24".
 func PodCIDRKey(cidr string) fsm.Key {
 	return reservation(PodCIDRPrefix + strings.ReplaceAll(cidr, "/", "-"))
 }
@@ -43,18 +41,17 @@ func Reserve(key, owner fsm.Key, uid string) fsm.Op {
 	return fsm.Op{Verb: fsm.Create, Key: key, UID: uid, Data: []byte(owner.String())}
 }
 
-// ServiceOf returns the Service that holds a reservation. It reports false if somebody
-// else does, or, for nil, nobody.
+// ServiceOf returns the Service that owns a reservation. It reports false for another owner, and for nil.
 func ServiceOf(reservation *fsm.Object) (networkingv1.ParentReference, bool) {
 	if reservation == nil {
 		return networkingv1.ParentReference{}, false
 	}
-	holder, ok := strings.CutPrefix(string(reservation.Data), serviceKind.GroupResource()+"/")
-	namespace, name, _ := strings.Cut(holder, "/")
+	owner, ok := strings.CutPrefix(string(reservation.Data), serviceKind.GroupResource()+"/")
+	namespace, name, _ := strings.Cut(owner, "/")
 	return networkingv1.ParentReference{Resource: serviceKind.Resource, Namespace: namespace, Name: name}, ok
 }
 
-// Reservations returns the keys that an object holds, without repeats.
+// Reservations returns the keys that an object reserves, without duplicates.
 func Reservations(obj runtime.Object) []fsm.Key {
 	var keys []fsm.Key
 	switch o := obj.(type) {
@@ -81,7 +78,7 @@ func Reservations(obj runtime.Object) []fsm.Key {
 	return keys
 }
 
-// ClusterIPs lists the addresses that a Service has in the cluster, without repeats.
+// ClusterIPs lists the cluster IPs of a Service, without duplicates.
 func ClusterIPs(s *corev1.Service) []string {
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
 		return nil

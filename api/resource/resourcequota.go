@@ -25,13 +25,13 @@ var resourceQuotaKind = define(
 	},
 	func() *corev1.ResourceQuota { return &corev1.ResourceQuota{} },
 	func() runtime.Object { return &corev1.ResourceQuotaList{} },
-	typed[*corev1.ResourceQuota]{
-		defaults:  func(q *corev1.ResourceQuota) { resourcelist.DefaultResourceList(q.Spec.Hard) },
+	strategy[*corev1.ResourceQuota]{
+		defaults:  func(q *corev1.ResourceQuota) { resourcelist.Round(q.Spec.Hard) },
 		create:    func(q *corev1.ResourceQuota) { q.Status = corev1.ResourceQuotaStatus{} },
 		setStatus: func(dst, src *corev1.ResourceQuota) { dst.Status = src.Status },
 		validate:  validateResourceQuota,
 		validateStatusUpdate: func(n, _ *corev1.ResourceQuota) field.ErrorList {
-			return append(resourcelist.ValidateResourceList(n.Status.Hard, field.NewPath("status", "hard")), resourcelist.ValidateResourceList(n.Status.Used, field.NewPath("status", "used"))...)
+			return append(resourcelist.Validate(n.Status.Hard, field.NewPath("status", "hard")), resourcelist.Validate(n.Status.Used, field.NewPath("status", "used"))...)
 		},
 		columns: []metav1.TableColumnDefinition{
 			table.NameColumn,
@@ -61,11 +61,11 @@ func validateResourceQuota(q *corev1.ResourceQuota) field.ErrorList {
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		quantity, at := q.Spec.Hard[name], hard.Key(string(name))
 		switch {
-		case !quotaCounts(name):
+		case !isQuotaResource(name):
 			errs = append(errs, field.Forbidden(at, "unsupported quota resource; supported: pods, cpu, memory, requests.*, limits.*, services, services.nodeports, services.loadbalancers, requests.storage, persistentvolumeclaims, both also for one class as in CLASS.storageclass.storage.k8s.io/requests.storage, and count/RESOURCE.GROUP for each kind"))
 		case quantity.Sign() < 0:
-			errs = append(errs, field.Invalid(at, quantity.String(), validate.IsNegative))
-		case quotaIsWhole(name) && quantity.MilliValue()%1000 != 0:
+			errs = append(errs, field.Invalid(at, quantity.String(), validate.NegativeMessage))
+		case isIntegerQuota(name) && quantity.MilliValue()%1000 != 0:
 			errs = append(errs, field.Invalid(at, quantity.String(), "must be an integer"))
 		case hasScope(q, corev1.ResourceQuotaScopeVolumeAttributesClass) && quotaKind(name) != persistentVolumeClaimKind:
 			errs = append(errs, field.Invalid(at, string(name), "scope VolumeAttributesClass is for PersistentVolumeClaims only"))
@@ -88,8 +88,8 @@ func validateResourceQuota(q *corev1.ResourceQuota) field.ErrorList {
 		corev1.ResourceQuotaScopeCrossNamespacePodAffinity, corev1.ResourceQuotaScopeVolumeAttributesClass}
 	for _, s := range scopesOf(q) {
 		at := specPath.Child("scopeSelector", "matchExpressions")
-		errs = append(errs, validate.ValidateOneOf(s.ScopeName, scopes, at.Child("scopeName"))...)
-		errs = append(errs, validate.ValidateOneOf(s.Operator, []corev1.ScopeSelectorOperator{corev1.ScopeSelectorOpIn, corev1.ScopeSelectorOpNotIn,
+		errs = append(errs, validate.OneOf(s.ScopeName, scopes, at.Child("scopeName"))...)
+		errs = append(errs, validate.OneOf(s.Operator, []corev1.ScopeSelectorOperator{corev1.ScopeSelectorOpIn, corev1.ScopeSelectorOpNotIn,
 			corev1.ScopeSelectorOpExists, corev1.ScopeSelectorOpDoesNotExist}, at.Child("operator"))...)
 		listed := s.Operator == corev1.ScopeSelectorOpIn || s.Operator == corev1.ScopeSelectorOpNotIn
 		switch {
@@ -106,7 +106,7 @@ func hasScope(q *corev1.ResourceQuota, scope corev1.ResourceQuotaScope) bool {
 	return slices.ContainsFunc(scopesOf(q), func(s corev1.ScopedResourceSelectorRequirement) bool { return s.ScopeName == scope })
 }
 
-// scopesOf returns the scopes of a quota in their longer form.
+// scopesOf returns the scopes and the scope selector of a quota, all as selector requirements.
 func scopesOf(q *corev1.ResourceQuota) []corev1.ScopedResourceSelectorRequirement {
 	var all []corev1.ScopedResourceSelectorRequirement
 	for _, scope := range q.Spec.Scopes {
@@ -132,7 +132,7 @@ func inScopes(q *corev1.ResourceQuota, pod *corev1.Pod) bool {
 		case corev1.ResourceQuotaScopeNotBestEffort:
 			in = QOSClass(&pod.Spec) != corev1.PodQOSBestEffort
 		case corev1.ResourceQuotaScopeCrossNamespacePodAffinity:
-			in = podusage.LooksAcross(pod.Spec.Affinity)
+			in = podusage.HasCrossNamespaceAffinity(pod.Spec.Affinity)
 		case corev1.ResourceQuotaScopePriorityClass:
 			in = selectsClass(s, pod.Spec.PriorityClassName)
 		}

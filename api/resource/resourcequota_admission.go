@@ -21,34 +21,34 @@ import (
 // ErrQuota is wrapped when a ResourceQuota does not allow an object.
 var ErrQuota = errors.New("exceeded quota")
 
-// Charges are what the objects of one command take from the quotas of their namespace. The
-// command has to write the new counts, if the quotas have not changed since. So many who
-// create at the same time never get more than there is.
+// Charges is ResourceQuota admission for the objects of one command in one namespace. The command must
+// write the new usage, with a precondition on each quota's revision, so that concurrent creates cannot
+// exceed a quota.
 type Charges struct {
-	d        *Decoder
-	v        *fsm.View
-	now      time.Time
-	accounts []account
-	charged  int
-	recount  func(*corev1.ResourceQuota, time.Time) *corev1.ResourceQuota
+	d       *Decoder
+	v       *fsm.View
+	now     time.Time
+	quotas  []quotaCharge
+	charged int
+	recount func(*corev1.ResourceQuota, time.Time) *corev1.ResourceQuota
 }
 
-// account is a quota and what a command takes from it.
-type account struct {
+// quotaCharge is a quota and what a command charges to it.
+type quotaCharge struct {
 	quota *corev1.ResourceQuota // as it is stored
-	// used is what others have. The stored number may be too high, since nobody lowers it
-	// at once when something is deleted; counted says that it was counted anew.
-	used    corev1.ResourceList
-	counted bool
-	taken   corev1.ResourceList
+	// used is the usage before the command. The stored value may be too high, because a deletion does
+	// not lower it at once; recounted is true once it was computed anew.
+	used      corev1.ResourceList
+	recounted bool
+	pending   corev1.ResourceList
 }
 
-// NewCharges begins with the quotas of a namespace in that state.
+// NewCharges reads the quotas of a namespace from a view.
 func NewCharges(d *Decoder, v *fsm.View, namespace string, now time.Time) (*Charges, error) {
 	quotas, err := List[*corev1.ResourceQuota](d, v, resourceQuotaKind.GroupResource(), namespace)
 	c := &Charges{d: d, v: v, now: now}
 	for _, q := range quotas {
-		c.accounts = append(c.accounts, account{quota: q, used: q.Status.Used})
+		c.quotas = append(c.quotas, quotaCharge{quota: q, used: q.Status.Used})
 	}
 	return c, err
 }
@@ -62,11 +62,11 @@ func (c *Charges) RecountWith(count func(*corev1.ResourceQuota, time.Time) *core
 // Clone returns a copy that is charged independently.
 func (c *Charges) Clone() *Charges {
 	copied := *c
-	copied.accounts = slices.Clone(c.accounts)
+	copied.quotas = slices.Clone(c.quotas)
 	return &copied
 }
 
-// Charged grows whenever an object takes something from a quota.
+// Charged increases whenever an object is charged to a quota.
 func (c *Charges) Charged() int { return c.charged }
 
 func (c *Charges) count(q *corev1.ResourceQuota) (*corev1.ResourceQuota, error) {
@@ -79,22 +79,22 @@ func (c *Charges) count(q *corev1.ResourceQuota) (*corev1.ResourceQuota, error) 
 // Add charges for an object that replaces old; old is nil if it is new. After an error
 // nothing is charged for it.
 func (c *Charges) Add(obj, old runtime.Object) (err error) {
-	before := slices.Clone(c.accounts)
+	before := slices.Clone(c.quotas)
 	defer func() {
 		if err != nil {
-			c.accounts = before
+			c.quotas = before
 		}
 	}()
-	for i := range c.accounts {
-		a := &c.accounts[i]
+	for i := range c.quotas {
+		a := &c.quotas[i]
 		if former, isPod := old.(*corev1.Pod); old == nil || isPod && !inScopes(a.quota, former) {
-			if names := unspecified(a.quota, obj); len(names) > 0 {
+			if names := unspecifiedResources(a.quota, obj); len(names) > 0 {
 				return fmt.Errorf("%w: %s: each container must specify %s", ErrQuota, a.quota.Name, strings.Join(names, ","))
 			}
 		}
-		wanted := uses(a.quota, obj, c.now)
+		wanted := quotaUsage(a.quota, obj, c.now)
 		if old != nil {
-			for name, had := range uses(a.quota, old, c.now) {
+			for name, had := range quotaUsage(a.quota, old, c.now) {
 				more := wanted[name]
 				more.Sub(had)
 				wanted[name] = more
@@ -104,35 +104,35 @@ func (c *Charges) Add(obj, old runtime.Object) (err error) {
 		if len(wanted) == 0 {
 			continue
 		}
-		if err := c.take(a, wanted); err != nil {
+		if err := c.charge(a, wanted); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// take charges the account. Before it refuses, it counts what is really used.
-func (c *Charges) take(a *account, wanted corev1.ResourceList) error {
-	known := a.counted || apiequality.Semantic.DeepEqual(a.quota.Spec.Hard, a.quota.Status.Hard)
-	if !known || !a.counted && len(a.over(wanted)) > 0 {
+// charge adds to a quota's pending usage. It recounts the real usage before it rejects.
+func (c *Charges) charge(a *quotaCharge, wanted corev1.ResourceList) error {
+	known := a.recounted || apiequality.Semantic.DeepEqual(a.quota.Spec.Hard, a.quota.Status.Hard)
+	if !known || !a.recounted && len(a.exceeded(wanted)) > 0 {
 		counted, err := c.count(a.quota)
 		if err != nil {
 			return err
 		}
-		a.used, a.counted = counted.Status.Used, true
+		a.used, a.recounted = counted.Status.Used, true
 	}
-	if over := a.over(wanted); len(over) > 0 {
+	if over := a.exceeded(wanted); len(over) > 0 {
 		return fmt.Errorf("%w: %s, requested: %s, used: %s, limited: %s", ErrQuota, a.quota.Name,
-			some(wanted, over), some(resourcelist.Sum(a.used, a.taken), over), some(a.quota.Spec.Hard, over))
+			formatResources(wanted, over), formatResources(resourcelist.Sum(a.used, a.pending), over), formatResources(a.quota.Spec.Hard, over))
 	}
-	a.taken = resourcelist.Sum(a.taken, wanted)
+	a.pending = resourcelist.Sum(a.pending, wanted)
 	c.charged++
 	return nil
 }
 
-// over lists the limits that would be exceeded with more in use.
-func (a *account) over(wanted corev1.ResourceList) (names []corev1.ResourceName) {
-	total := resourcelist.Sum(a.used, a.taken, wanted)
+// exceeded lists the limits that the additional usage would exceed.
+func (a *quotaCharge) exceeded(wanted corev1.ResourceList) (names []corev1.ResourceName) {
+	total := resourcelist.Sum(a.used, a.pending, wanted)
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		if used := total[name]; used.Cmp(a.quota.Spec.Hard[name]) > 0 {
 			names = append(names, name)
@@ -141,19 +141,19 @@ func (a *account) over(wanted corev1.ResourceList) (names []corev1.ResourceName)
 	return names
 }
 
-// Each calls do with every quota that is charged, and what it becomes.
+// Each calls do for every quota that is charged, with its stored and its updated version.
 func (c *Charges) Each(do func(before, after *corev1.ResourceQuota)) {
-	for i := range c.accounts {
-		if a := &c.accounts[i]; len(a.taken) > 0 {
+	for i := range c.quotas {
+		if a := &c.quotas[i]; len(a.pending) > 0 {
 			after := a.quota.DeepCopy()
-			after.Status = corev1.ResourceQuotaStatus{Hard: a.quota.Spec.Hard.DeepCopy(), Used: resourcelist.Sum(a.used, a.taken)}
+			after.Status = corev1.ResourceQuotaStatus{Hard: a.quota.Spec.Hard.DeepCopy(), Used: resourcelist.Sum(a.used, a.pending)}
 			do(a.quota, after)
 		}
 	}
 }
 
-// some prints a part of a list: "cpu=2,pods=1".
-func some(list corev1.ResourceList, names []corev1.ResourceName) string {
+// formatResources prints a part of a list: "cpu=2,pods=1".
+func formatResources(list corev1.ResourceList, names []corev1.ResourceName) string {
 	var parts []string
 	for _, name := range names {
 		quantity := list[name]
@@ -162,9 +162,9 @@ func some(list corev1.ResourceList, names []corev1.ResourceName) string {
 	return strings.Join(parts, ",")
 }
 
-// unspecified lists the limits of processors and memory that a pod says nothing about: its
-// share of them is not known.
-func unspecified(q *corev1.ResourceQuota, obj runtime.Object) (names []string) {
+// unspecifiedResources lists the CPU and memory entries of a quota for which a pod specifies no
+// amount, so that its usage is unknown.
+func unspecifiedResources(q *corev1.ResourceQuota, obj runtime.Object) (names []string) {
 	pod, ok := obj.(*corev1.Pod)
 	if !ok || !inScopes(q, pod) {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/podusage"
 )
 
-// Units makes a whole number of a quantity: millicores of CPU, and units of everything else.
+// Units converts a quantity to a whole number: millicores of CPU, and base units of everything else.
 // Sums of them are exact up to 2^53.
 func Units(name corev1.ResourceName, quantity apiresource.Quantity) float64 {
 	if name == corev1.ResourceCPU {
@@ -19,14 +19,14 @@ func Units(name corev1.ResourceName, quantity apiresource.Quantity) float64 {
 	return math.Ceil(quantity.AsApproximateFloat64())
 }
 
-// UsageShape returns an object that takes from every quota and node what obj takes, and has
-// nothing else; equal shapes have equal ids. It shares memory with obj. It is nil for kinds that
-// quotas only count.
+// UsageShape reduces an object to the fields that decide its quota usage and its requests on a node.
+// Equal shapes have equal ids. The shape shares memory with obj. It is nil for kinds that quotas only
+// count.
 func UsageShape(obj runtime.Object) (shape runtime.Object, id string) {
 	var encoded []byte // the generated encoders of these kinds do not fail
 	switch o := obj.(type) {
 	case *corev1.Pod:
-		pod := podusage.PodShape(o)
+		pod := podusage.Shape(o)
 		encoded, _ = pod.Marshal()
 		shape = pod
 	case *corev1.Service:

@@ -21,12 +21,12 @@ import (
 
 const (
 	countPrefix, requestsPrefix, limitsPrefix = "count/", "requests.", "limits."
-	// classInfix stands between a StorageClass and what is limited of its claims.
+	// classInfix separates the StorageClass from the resource in a quota name.
 	classInfix = ".storageclass.storage.k8s.io/"
 )
 
-// plainCounts are the kinds that a quota may count without "count/".
-var plainCounts = []string{"pods", "services", "secrets", "configmaps", "resourcequotas", "replicationcontrollers"}
+// legacyCountNames are the kinds that a quota may count without "count/".
+var legacyCountNames = []string{"pods", "services", "secrets", "configmaps", "resourcequotas", "replicationcontrollers"}
 
 // quotaKind returns the kind whose objects a name in a quota is about, or nil.
 func quotaKind(name corev1.ResourceName) *Kind {
@@ -43,7 +43,7 @@ func quotaKind(name corev1.ResourceName) *Kind {
 		return persistentVolumeClaimKind
 	case name == corev1.ResourceServicesNodePorts || name == corev1.ResourceServicesLoadBalancers:
 		return serviceKind
-	case slices.Contains(plainCounts, text):
+	case slices.Contains(legacyCountNames, text):
 		return ByGroupResource(text)
 	case podResource(name) != "":
 		return podKind
@@ -61,8 +61,8 @@ func countedCustomKind(name string) *Kind {
 	return customKind(Kind{GVK: schema.GroupVersionKind{Group: group}, Resource: plural, Namespaced: true}, nil)
 }
 
-// quotaCounts reports whether a quota may limit this.
-func quotaCounts(name corev1.ResourceName) bool { return quotaKind(name) != nil }
+// isQuotaResource reports whether a quota may limit this.
+func isQuotaResource(name corev1.ResourceName) bool { return quotaKind(name) != nil }
 
 // podResource returns the resource of containers that a name in a quota sums up, or "".
 func podResource(name corev1.ResourceName) corev1.ResourceName {
@@ -78,8 +78,8 @@ func podResource(name corev1.ResourceName) corev1.ResourceName {
 	return ""
 }
 
-// claimLimit says what a name in a quota limits of claims, their number or their size, and of
-// which StorageClass; "" is all of them.
+// claimLimit parses a quota name that limits the number or the size of claims. class is "" if it
+// applies to all StorageClasses.
 func claimLimit(name corev1.ResourceName) (what corev1.ResourceName, class string, ok bool) {
 	class, rest, classed := strings.Cut(string(name), classInfix)
 	if what = corev1.ResourceName(rest); !classed {
@@ -88,26 +88,26 @@ func claimLimit(name corev1.ResourceName) (what corev1.ResourceName, class strin
 	return what, class, classed == (class != "") && (what == corev1.ResourcePersistentVolumeClaims || what == corev1.ResourceRequestsStorage)
 }
 
-// overdue says whether a pod should have gone, but has not: its node may be lost. What would
-// replace it must not wait for it.
-func overdue(pod *corev1.Pod, now time.Time) bool {
+// isPastGracePeriod reports whether a deleted pod has outlived its grace period. Its node may be lost,
+// and its replacement must not wait for quota.
+func isPastGracePeriod(pod *corev1.Pod, now time.Time) bool {
 	return pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil &&
 		now.After(pod.DeletionTimestamp.Add(time.Duration(*pod.DeletionGracePeriodSeconds)*time.Second))
 }
 
-// quotaIsWhole says whether a name in a quota limits what is counted, not measured.
-func quotaIsWhole(name corev1.ResourceName) bool {
+// isIntegerQuota reports whether a quota name limits a count of objects or an extended resource.
+func isIntegerQuota(name corev1.ResourceName) bool {
 	what, _, ofClaims := claimLimit(name)
 	return podResource(name) == "" && !(ofClaims && what == corev1.ResourceRequestsStorage) || strings.Contains(string(podResource(name)), "/")
 }
 
-// uses returns how much of each of the quota's limits the object takes. Pods that have
-// finished, or should have long ago, take nothing, but the place that they have in the store.
-// It may read only the fields that UsageShape keeps.
-func uses(q *corev1.ResourceQuota, obj runtime.Object, now time.Time) corev1.ResourceList {
+// quotaUsage returns an object's usage of each of the quota's limits. Pods that have finished or are
+// past their grace period count only towards count/pods. It may read only the fields that UsageShape
+// keeps.
+func quotaUsage(q *corev1.ResourceQuota, obj runtime.Object, now time.Time) corev1.ResourceList {
 	k, out := ForObject(obj), corev1.ResourceList{}
-	if k.view != nil { // what counts is what is stored, in whichever version it came
-		k = k.view.of
+	if k.alternate != nil { // quotas count the stored kind, whichever version the request used
+		k = k.alternate.storage
 	}
 	pod, isPod := obj.(*corev1.Pod)
 	if isPod && !inScopes(q, pod) {
@@ -116,10 +116,10 @@ func uses(q *corev1.ResourceQuota, obj runtime.Object, now time.Time) corev1.Res
 	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok && !claimInScopes(q, claim) {
 		return out
 	}
-	finished := isPod && (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed || overdue(pod, now))
+	finished := isPod && (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed || isPastGracePeriod(pod, now))
 	var requests, limits corev1.ResourceList
 	if isPod && !finished {
-		requests, limits = podusage.QuotaAmounts(pod)
+		requests, limits = podusage.ForQuota(pod)
 	}
 	for name := range q.Spec.Hard {
 		if k.custom && string(name) != countPrefix+k.GroupResource() || !k.custom && quotaKind(name) != k {
@@ -137,7 +137,7 @@ func uses(q *corev1.ResourceQuota, obj runtime.Object, now time.Time) corev1.Res
 		case k == serviceKind:
 			out[name] = *resource.NewQuantity(serviceCount(name, obj.(*corev1.Service)), resource.DecimalSI)
 		case k == persistentVolumeClaimKind:
-			out[name] = claimUse(name, obj.(*corev1.PersistentVolumeClaim))
+			out[name] = claimUsage(name, obj.(*corev1.PersistentVolumeClaim))
 		default:
 			out[name] = *resource.NewQuantity(1, resource.DecimalSI)
 		}
@@ -154,7 +154,7 @@ func serviceCount(name corev1.ResourceName, s *corev1.Service) int64 {
 	case corev1.ResourceServicesNodePorts:
 		var count int64
 		for _, port := range s.Spec.Ports {
-			if servicespec.HasNodePorts(&s.Spec) && (port.NodePort != 0 || servicespec.WantsNodePorts(&s.Spec)) {
+			if servicespec.HasNodePorts(&s.Spec) && (port.NodePort != 0 || servicespec.AllocatesNodePorts(&s.Spec)) {
 				count++
 			}
 		}
@@ -163,8 +163,8 @@ func serviceCount(name corev1.ResourceName, s *corev1.Service) int64 {
 	return 1
 }
 
-// claimUse is what a claim takes of such a limit.
-func claimUse(name corev1.ResourceName, c *corev1.PersistentVolumeClaim) resource.Quantity {
+// claimUsage returns a claim's usage of one limit.
+func claimUsage(name corev1.ResourceName, c *corev1.PersistentVolumeClaim) resource.Quantity {
 	what, class, _ := claimLimit(name)
 	switch {
 	case class != "" && class != ClassOfClaim(c):
@@ -179,7 +179,7 @@ func claimUse(name corev1.ResourceName, c *corev1.PersistentVolumeClaim) resourc
 	return *resource.NewQuantity(1, resource.DecimalSI)
 }
 
-// CountQuota works out the status of a quota from the objects of that state.
+// CountQuota computes the status of a quota from the objects in a view.
 func CountQuota(d *Decoder, v *fsm.View, q *corev1.ResourceQuota, now time.Time) (*corev1.ResourceQuota, error) {
 	var failure error
 	counted := SumQuota(q, now, func(k *Kind) iter.Seq2[runtime.Object, int64] {
@@ -198,8 +198,8 @@ func CountQuota(d *Decoder, v *fsm.View, q *corev1.ResourceQuota, now time.Time)
 	return counted, nil
 }
 
-// SumQuota works out the status of a quota from the objects of each kind in its namespace. Each
-// object comes with the number of objects that it stands for.
+// SumQuota computes the status of a quota from the objects of each kind in its namespace. Each object
+// comes with the number of objects that it represents.
 func SumQuota(q *corev1.ResourceQuota, now time.Time, objects func(*Kind) iter.Seq2[runtime.Object, int64]) *corev1.ResourceQuota {
 	counted := q.DeepCopy()
 	counted.Status = corev1.ResourceQuotaStatus{Hard: q.Spec.Hard.DeepCopy(), Used: corev1.ResourceList{}}
@@ -212,7 +212,7 @@ func SumQuota(q *corev1.ResourceQuota, now time.Time, objects func(*Kind) iter.S
 	}
 	for _, k := range kinds {
 		for obj, n := range objects(k) {
-			for name, each := range uses(q, obj, now) {
+			for name, each := range quotaUsage(q, obj, now) {
 				all, total := each.DeepCopy(), counted.Status.Used[name]
 				all.Mul(n) // exact: beyond int64 it changes to arbitrary precision
 				total.Add(all)

@@ -19,28 +19,27 @@ var roleKind = define(
 	},
 	func() *rbacv1.Role { return &rbacv1.Role{} },
 	func() runtime.Object { return &rbacv1.RoleList{} },
-	typed[*rbacv1.Role]{
-		name:     roleName,
-		validate: func(r *rbacv1.Role) field.ErrorList { return validatePolicyRules(r.Rules, true) },
+	strategy[*rbacv1.Role]{
+		name:     pathSegmentName,
+		validate: func(r *rbacv1.Role) field.ErrorList { return validateRBACRules(r.Rules, true) },
 		columns:  []metav1.TableColumnDefinition{table.NameColumn, table.CreatedColumn},
 		row:      func(r *rbacv1.Role, _ time.Time) []any { return []any{r.Name, table.CreatedAt(r)} },
 	},
 )
 
-// roleName allows names such as system:discovery, which are no DNS names.
-func roleName(name string, _ bool) []string { return path.IsValidPathSegmentName(name) }
+// pathSegmentName allows names such as system:discovery, which are not DNS names.
+func pathSegmentName(name string, _ bool) []string { return path.IsValidPathSegmentName(name) }
 
-func validatePolicyRules(rules []rbacv1.PolicyRule, namespaced bool) field.ErrorList {
+func validateRBACRules(rules []rbacv1.PolicyRule, namespaced bool) field.ErrorList {
 	var errs field.ErrorList
 	for i := range rules {
-		errs = append(errs, validatePolicyRuleOf(&rules[i], namespaced, field.NewPath("rules").Index(i))...)
+		errs = append(errs, validateRBACRule(&rules[i], namespaced, field.NewPath("rules").Index(i))...)
 	}
 	return errs
 }
 
-// validatePolicyRuleOf refuses a rule that allows nothing, or means both resources and
-// other paths.
-func validatePolicyRuleOf(r *rbacv1.PolicyRule, namespaced bool, at *field.Path) field.ErrorList {
+// validateRBACRule rejects a rule that allows nothing, or names both resources and non-resource URLs.
+func validateRBACRule(r *rbacv1.PolicyRule, namespaced bool, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if len(r.Verbs) == 0 {
 		errs = append(errs, field.Required(at.Child("verbs"), "verbs must contain at least one value"))

@@ -22,8 +22,8 @@ var roleBindingKind = define(
 	},
 	func() *rbacv1.RoleBinding { return &rbacv1.RoleBinding{} },
 	func() runtime.Object { return &rbacv1.RoleBindingList{} },
-	typed[*rbacv1.RoleBinding]{
-		name:     roleName,
+	strategy[*rbacv1.RoleBinding]{
+		name:     pathSegmentName,
 		defaults: func(b *rbacv1.RoleBinding) { defaultBinding(&b.RoleRef, b.Subjects) },
 		validate: func(b *rbacv1.RoleBinding) field.ErrorList {
 			return validateBinding(b.RoleRef, b.Subjects, true, "ClusterRole", "Role")
@@ -49,12 +49,12 @@ func defaultBinding(ref *rbacv1.RoleRef, subjects []rbacv1.Subject) {
 
 func validateBinding(ref rbacv1.RoleRef, subjects []rbacv1.Subject, namespaced bool, kinds ...string) field.ErrorList {
 	at := field.NewPath("roleRef")
-	errs := validate.ValidateOneOf(ref.APIGroup, []string{rbacv1.GroupName}, at.Child("apiGroup"))
-	errs = append(errs, validate.ValidateOneOf(ref.Kind, kinds, at.Child("kind"))...)
+	errs := validate.OneOf(ref.APIGroup, []string{rbacv1.GroupName}, at.Child("apiGroup"))
+	errs = append(errs, validate.OneOf(ref.Kind, kinds, at.Child("kind"))...)
 	if ref.Name == "" {
 		errs = append(errs, field.Required(at.Child("name"), ""))
 	} else {
-		errs = append(errs, validate.ValidateStrings(ref.Name, roleName(ref.Name, false), at.Child("name"))...)
+		errs = append(errs, validate.Invalid(ref.Name, pathSegmentName(ref.Name, false), at.Child("name"))...)
 	}
 	for i := range subjects {
 		errs = append(errs, validateSubject(&subjects[i], namespaced, field.NewPath("subjects").Index(i))...)
@@ -69,21 +69,21 @@ func validateSubject(s *rbacv1.Subject, namespaced bool, at *field.Path) field.E
 	}
 	switch s.Kind {
 	case rbacv1.UserKind, rbacv1.GroupKind:
-		return append(errs, validate.ValidateOneOf(s.APIGroup, []string{rbacv1.GroupName}, at.Child("apiGroup"))...)
+		return append(errs, validate.OneOf(s.APIGroup, []string{rbacv1.GroupName}, at.Child("apiGroup"))...)
 	case rbacv1.ServiceAccountKind:
 		if s.Name != "" {
-			errs = append(errs, validate.ValidateStrings(s.Name, apivalidation.ValidateServiceAccountName(s.Name, false), at.Child("name"))...)
+			errs = append(errs, validate.Invalid(s.Name, apivalidation.ValidateServiceAccountName(s.Name, false), at.Child("name"))...)
 		}
 		if !namespaced && s.Namespace == "" {
 			errs = append(errs, field.Required(at.Child("namespace"), ""))
 		}
-		return append(errs, validate.ValidateOneOf(s.APIGroup, []string{corev1.GroupName}, at.Child("apiGroup"))...)
+		return append(errs, validate.OneOf(s.APIGroup, []string{corev1.GroupName}, at.Child("apiGroup"))...)
 	}
 	return append(errs, field.NotSupported(at.Child("kind"), s.Kind, []string{rbacv1.ServiceAccountKind, rbacv1.UserKind, rbacv1.GroupKind}))
 }
 
-// validateSameRole: who may change whom a binding is for may not make it one of another
-// role.
+// validateSameRole makes roleRef immutable: permission to change the subjects of a binding must not
+// grant another role.
 func validateSameRole(n, o rbacv1.RoleRef) field.ErrorList {
 	if n == o {
 		return nil
@@ -95,9 +95,9 @@ var bindingColumns = []metav1.TableColumnDefinition{
 	table.NameColumn,
 	table.Column("Role", "string", rbacv1.RoleBinding{}.SwaggerDoc()["roleRef"]),
 	table.AgeColumn,
-	table.Wide("Users", "string", "Users in the roleBinding"),
-	table.Wide("Groups", "string", "Groups in the roleBinding"),
-	table.Wide("ServiceAccounts", "string", "ServiceAccounts in the roleBinding"),
+	table.WideColumn("Users", "string", "Users in the roleBinding"),
+	table.WideColumn("Groups", "string", "Groups in the roleBinding"),
+	table.WideColumn("ServiceAccounts", "string", "ServiceAccounts in the roleBinding"),
 }
 
 func bindingRow(b metav1.Object, ref rbacv1.RoleRef, subjects []rbacv1.Subject, now time.Time) []any {

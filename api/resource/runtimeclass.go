@@ -22,8 +22,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// RuntimeHandler is the one way in which nodes run containers: Linux namespaces. A
-// RuntimeClass may name others, but no pod can use it.
+// RuntimeHandler is the only handler that nodes have: Linux namespaces. A RuntimeClass may name
+// another, but then no pod can use it.
 const RuntimeHandler = "runc"
 
 var runtimeClassKind = define(
@@ -33,7 +33,7 @@ var runtimeClassKind = define(
 	},
 	func() *nodev1.RuntimeClass { return &nodev1.RuntimeClass{} },
 	func() runtime.Object { return &nodev1.RuntimeClassList{} },
-	typed[*nodev1.RuntimeClass]{
+	strategy[*nodev1.RuntimeClass]{
 		validate: validateRuntimeClass,
 		validateUpdate: func(n, o *nodev1.RuntimeClass) field.ErrorList {
 			return apivalidation.ValidateImmutableField(n.Handler, o.Handler, field.NewPath("handler"))
@@ -52,15 +52,15 @@ var runtimeClassKind = define(
 )
 
 func validateRuntimeClass(c *nodev1.RuntimeClass) field.ErrorList {
-	errs := validate.ValidateStrings(c.Handler, validation.IsDNS1123Label(c.Handler), field.NewPath("handler"))
+	errs := validate.Invalid(c.Handler, validation.IsDNS1123Label(c.Handler), field.NewPath("handler"))
 	if c.Overhead != nil {
-		errs = append(errs, resourcelist.ValidateResourceList(c.Overhead.PodFixed, field.NewPath("overhead", "podFixed"))...)
+		errs = append(errs, resourcelist.Validate(c.Overhead.PodFixed, field.NewPath("overhead", "podFixed"))...)
 	}
 	if c.Scheduling != nil {
 		at := field.NewPath("scheduling")
 		errs = append(errs, podspec.ValidateTolerations(c.Scheduling.Tolerations, at.Child("tolerations"))...)
 		for key, value := range c.Scheduling.NodeSelector {
-			errs = append(errs, validate.ValidateStrings(value, append(validation.IsQualifiedName(key), validation.IsValidLabelValue(value)...), at.Child("nodeSelector").Key(key))...)
+			errs = append(errs, validate.Invalid(value, append(validation.IsQualifiedName(key), validation.IsValidLabelValue(value)...), at.Child("nodeSelector").Key(key))...)
 		}
 	}
 	return errs
@@ -69,8 +69,8 @@ func validateRuntimeClass(c *nodev1.RuntimeClass) field.ErrorList {
 // ErrRuntime is wrapped when a pod cannot run in the way that its RuntimeClass asks for.
 var ErrRuntime = errors.New("runtimeClassName")
 
-// UseRuntime gives a new pod the overhead, node selector and tolerations of its
-// RuntimeClass.
+// UseRuntime is RuntimeClass admission: it sets a new pod's overhead, node selector and tolerations
+// from its class.
 func UseRuntime(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	name := ptr.Deref(pod.Spec.RuntimeClassName, "")
 	if name == "" {

@@ -16,8 +16,7 @@ var scaleSubresource = Subresource{
 	Name: "scale", GVK: autoscalingv1.SchemeGroupVersion.WithKind("Scale"), Verbs: []string{"get", "patch", "update"},
 }
 
-// ScaleTable prints what the subresource scale gives, whatever the kind: it has the
-// columns alone, since no Scale is stored.
+// ScaleTable prints the scale subresource of any kind. It has only columns, because a Scale is never stored.
 var ScaleTable = &Kind{
 	GVK: scaleSubresource.GVK,
 	Columns: []metav1.TableColumnDefinition{
@@ -32,8 +31,7 @@ var ScaleTable = &Kind{
 	},
 }
 
-// scaleOf builds a Scale from how a type keeps its wanted and present replicas
-// and its selector.
+// scaleOf builds a Scale from accessors for a type's desired replicas, current replicas and selector.
 func scaleOf[T object](get func(T) (want *int32, have int32, selector *metav1.LabelSelector), set func(T, int32)) *Scale {
 	return &Scale{
 		Get: func(obj runtime.Object) (*autoscalingv1.Scale, error) {

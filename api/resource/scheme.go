@@ -28,9 +28,8 @@ import (
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 )
 
-// Scheme knows the types of every kind in the table and of what is only sent
-// or answered (Scale, Eviction, reviews, Status, options). Scheme.Default runs
-// the kinds' Default.
+// Scheme has the types of every built-in kind, and of requests and responses that are not stored
+// (Scale, Eviction, reviews, Status, options). Scheme.Default runs the kinds' Default.
 var Scheme = newScheme()
 
 // ParameterCodec decodes query parameters into ListOptions, DeleteOptions,
@@ -54,8 +53,8 @@ func newScheme() *runtime.Scheme {
 	for _, k := range Served() {
 		s.AddTypeDefaultingFunc(k.New(), func(obj any) { k.Default(obj.(runtime.Object)) })
 	}
-	for _, k := range views {
-		k.view.addConversions(s, k)
+	for _, k := range alternateVersions {
+		k.alternate.addConversions(s, k)
 	}
 	return s
 }

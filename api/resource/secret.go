@@ -22,7 +22,7 @@ var secretKind = define(
 	},
 	func() *corev1.Secret { return &corev1.Secret{} },
 	func() runtime.Object { return &corev1.SecretList{} },
-	typed[*corev1.Secret]{
+	strategy[*corev1.Secret]{
 		name:           apivalidation.NameIsDNSSubdomain,
 		defaults:       defaultSecret,
 		validate:       validateSecret,
@@ -113,10 +113,10 @@ func validateSecretUpdate(new, old *corev1.Secret) field.ErrorList {
 		return errs
 	}
 	if new.Immutable == nil || !*new.Immutable {
-		errs = append(errs, immutableSet("immutable"))
+		errs = append(errs, errImmutable("immutable"))
 	}
 	if !apiequality.Semantic.DeepEqual(new.Data, old.Data) {
-		errs = append(errs, immutableSet("data"))
+		errs = append(errs, errImmutable("data"))
 	}
 	return errs
 }

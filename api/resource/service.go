@@ -29,9 +29,9 @@ var serviceKind = define(
 	},
 	func() *corev1.Service { return &corev1.Service{} },
 	func() runtime.Object { return &corev1.ServiceList{} },
-	typed[*corev1.Service]{
+	strategy[*corev1.Service]{
 		name:     apivalidation.NameIsDNSLabel,
-		defaults: servicespec.DefaultService,
+		defaults: servicespec.Default,
 		create: func(s *corev1.Service) {
 			s.Status = corev1.ServiceStatus{}
 			servicespec.NormalizeClusterIPs(s)
@@ -39,19 +39,19 @@ var serviceKind = define(
 		update: func(n, o *corev1.Service) {
 			servicespec.NormalizeClusterIPs(n)
 			servicespec.KeepAllocated(n, o)
-			servicespec.DropUnneeded(n, o)
+			servicespec.DropTypeDependentFields(n, o)
 		},
 		setStatus: func(dst, src *corev1.Service) { dst.Status = src.Status },
 		statusUpdate: func(n, _ *corev1.Service) {
 			for i := range n.Status.LoadBalancer.Ingress {
 				if in := &n.Status.LoadBalancer.Ingress[i]; in.IP != "" {
-					defaults.SetPointer(&in.IPMode, corev1.LoadBalancerIPModeVIP)
+					defaults.Pointer(&in.IPMode, corev1.LoadBalancerIPModeVIP)
 				}
 			}
 		},
-		validate:             servicespec.ValidateService,
-		validateUpdate:       servicespec.ValidateServiceUpdate,
-		validateStatusUpdate: servicespec.ValidateServiceStatus,
+		validate:             servicespec.Validate,
+		validateUpdate:       servicespec.ValidateUpdate,
+		validateStatusUpdate: servicespec.ValidateStatusUpdate,
 		fields: func(s *corev1.Service) fields.Set {
 			return fields.Set{"spec.clusterIP": s.Spec.ClusterIP, "spec.type": string(s.Spec.Type)}
 		},
@@ -62,7 +62,7 @@ var serviceKind = define(
 			table.Column("External-IP", "string", corev1.ServiceSpec{}.SwaggerDoc()["externalIPs"]),
 			table.Column("Port(s)", "string", corev1.ServiceSpec{}.SwaggerDoc()["ports"]),
 			table.AgeColumn,
-			table.Wide("Selector", "string", corev1.ServiceSpec{}.SwaggerDoc()["selector"]),
+			table.WideColumn("Selector", "string", corev1.ServiceSpec{}.SwaggerDoc()["selector"]),
 		},
 		row: serviceRow,
 	},

@@ -14,18 +14,18 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// ServiceRanges are what Services get their addresses and node ports from.
+// ServiceRanges are the service CIDR and the node port range.
 type ServiceRanges struct {
 	// CIDR is an IPv4 network. Its first address is that of Service
 	// default/kubernetes, its tenth that of the cluster's DNS.
 	CIDR netip.Prefix
-	// NodePortFirst and NodePortLast bound the node ports, both included.
+	// NodePortFirst and NodePortLast are the inclusive limits of the node port range.
 	NodePortFirst, NodePortLast int32
-	// ExternalIPs lets Services take any address of others for themselves.
+	// ExternalIPs allows spec.externalIPs, with which a Service can intercept traffic to any IP.
 	ExternalIPs bool
 }
 
-// Validate says which of the ranges cannot be one.
+// Validate returns an error for an invalid CIDR or port range.
 func (r *ServiceRanges) Validate() error {
 	switch {
 	case !r.CIDR.IsValid() || !r.CIDR.Addr().Is4() || r.CIDR.Bits() < 8 || r.CIDR.Bits() > 28:
@@ -36,19 +36,17 @@ func (r *ServiceRanges) Validate() error {
 	return nil
 }
 
-// DNSService is the name of the Service, in kube-system, at whose address pods
-// ask for names.
+// DNSService is the name of the cluster DNS Service in kube-system.
 const DNSService = "kube-dns"
 
-// dnsOffset is where charts and people expect the cluster's DNS in the range.
+// dnsOffset is the conventional position of the cluster DNS IP in the service CIDR.
 const dnsOffset = 10
 
 // APIAddress is the address of Service default/kubernetes.
 func (r *ServiceRanges) APIAddress() string { return r.at(1).String() }
 
-// DNSAddress is the address for a new DNSService: the tenth of the range, or the
-// next free one where a Service of an earlier version has that. It is "" if all
-// from there on are taken.
+// DNSAddress returns the IP for a new DNSService: the tenth of the CIDR, or the next free one if a
+// Service from an earlier release has that. It returns "" if none of those is free.
 func (r *ServiceRanges) DNSAddress(v *fsm.View) string {
 	for n := uint32(dnsOffset); n < r.size()-1; n++ {
 		if ip := r.at(n).String(); v.Get(ClusterIPKey(ip)) == nil {
@@ -58,18 +56,18 @@ func (r *ServiceRanges) DNSAddress(v *fsm.View) string {
 	return ""
 }
 
-// size counts the addresses of the range, with those of network and broadcast.
+// size counts the IPs of the CIDR, including the network and broadcast addresses.
 func (r *ServiceRanges) size() uint32 { return 1 << (32 - r.CIDR.Bits()) }
 
-// at is an address by its place in the range.
+// at returns the IP at an offset in the CIDR.
 func (r *ServiceRanges) at(n uint32) netip.Addr {
 	b := r.CIDR.Masked().Addr().As4()
 	binary.BigEndian.PutUint32(b[:], binary.BigEndian.Uint32(b[:])+n)
 	return netip.AddrFrom4(b)
 }
 
-// DrawClusterIP picks a free address, or "". The low addresses of the range are
-// left to those who choose theirs, as long as there are others.
+// DrawClusterIP picks a random free IP, or returns "". It prefers the upper band, which leaves the low
+// IPs for static allocation.
 func (r *ServiceRanges) DrawClusterIP(v *fsm.View, source Source) string {
 	low, end := uint32(2), r.size()-1
 	band := low + min(256, (end-low)/4)
@@ -89,12 +87,11 @@ func (r *ServiceRanges) DrawClusterIP(v *fsm.View, source Source) string {
 	return ""
 }
 
-// Allocate gives a Service the address and the ports that it needs and does not
-// have yet, and says what is wrong with those that its client has chosen. old is
-// its stored version, nil for a new one.
+// Allocate assigns the cluster IP and node ports that a Service still needs, and validates those that
+// the client chose. old is the stored version, or nil for a new Service.
 //
-// What is drawn here is fixed in the command that reserves it; if somebody else
-// takes it first, the command fails as a whole and is planned again.
+// The values are reserved by the command that writes the Service. If another Service reserves one
+// first, the whole command fails and is planned again.
 func (r *ServiceRanges) Allocate(v *fsm.View, source Source, s, old *corev1.Service) field.ErrorList {
 	a := allocation{ranges: r, view: v, source: source, service: s}
 	var claimed []string
@@ -116,7 +113,7 @@ func (r *ServiceRanges) Allocate(v *fsm.View, source Source, s, old *corev1.Serv
 	return a.errs
 }
 
-// allocation is the work on one Service.
+// allocation is the state of one call of Allocate.
 type allocation struct {
 	ranges  *ServiceRanges
 	view    *fsm.View
@@ -128,13 +125,13 @@ type allocation struct {
 
 func (a *allocation) fail(err *field.Error) { a.errs = append(a.errs, err) }
 
-// taken says whether somebody else holds the key.
-func (a *allocation) taken(key fsm.Key) bool {
-	holder := a.view.Get(key)
-	return holder != nil && holder.UID != string(a.service.UID)
+// isAllocated reports whether another object has reserved the key.
+func (a *allocation) isAllocated(key fsm.Key) bool {
+	owner := a.view.Get(key)
+	return owner != nil && owner.UID != string(a.service.UID)
 }
 
-// clusterIP settles clusterIP and clusterIPs.
+// clusterIP allocates or checks clusterIP and clusterIPs.
 func (a *allocation) clusterIP() {
 	spec, path := &a.service.Spec, specPath.Child("clusterIPs").Index(0)
 	switch spec.ClusterIP {
@@ -155,7 +152,7 @@ func (a *allocation) clusterIP() {
 func (a *allocation) checkClusterIP(text string, path *field.Path) {
 	ip, err := netip.ParseAddr(text)
 	if err != nil || ip.String() != text {
-		return // validation says what is wrong with it
+		return // validation rejects it
 	}
 	r, key := a.ranges, ClusterIPKey(text)
 	refuse := func(why string) {
@@ -165,7 +162,7 @@ func (a *allocation) checkClusterIP(text string, path *field.Path) {
 	case slices.Contains(a.held, key):
 	case !r.CIDR.Contains(ip) || ip == r.at(0) || ip == r.at(r.size()-1):
 		refuse(fmt.Sprintf("the provided IP (%s) is not in the valid range. The range of valid IPs is %s", text, r.CIDR))
-	case a.taken(key):
+	case a.isAllocated(key):
 		refuse("provided IP is already allocated")
 	case ip == r.at(dnsOffset) && !isDNSService(a.service):
 		refuse(fmt.Sprintf("provided IP is reserved for cluster DNS, Service %s/%s", metav1.NamespaceSystem, DNSService))
@@ -176,7 +173,7 @@ func isDNSService(s *corev1.Service) bool {
 	return s.Namespace == metav1.NamespaceSystem && s.Name == DNSService
 }
 
-// nodePorts settles the node ports of every port, and that of the health check.
+// nodePorts allocates or checks the node port of each port, and that of the health check.
 func (a *allocation) nodePorts() {
 	spec := &a.service.Spec
 	used := map[int32]bool{} // by this Service; one number may serve several protocols
@@ -192,12 +189,12 @@ func (a *allocation) nodePorts() {
 		used[n] = true
 	}
 	for i := range spec.Ports {
-		if port := &spec.Ports[i]; port.NodePort == 0 && servicespec.WantsNodePorts(spec) {
-			port.NodePort = a.drawNodePort(specPath.Child("ports").Index(i).Child("nodePort"), used)
+		if port := &spec.Ports[i]; port.NodePort == 0 && servicespec.AllocatesNodePorts(spec) {
+			port.NodePort = a.pickNodePort(specPath.Child("ports").Index(i).Child("nodePort"), used)
 		}
 	}
 	if servicespec.NeedsHealthCheckPort(spec) && spec.HealthCheckNodePort == 0 {
-		spec.HealthCheckNodePort = a.drawNodePort(check, used)
+		spec.HealthCheckNodePort = a.pickNodePort(check, used)
 	}
 }
 
@@ -208,12 +205,12 @@ func (a *allocation) checkNodePort(path *field.Path, port int32) {
 	case port == 0 || slices.Contains(a.held, key):
 	case port < r.NodePortFirst || port > r.NodePortLast:
 		a.fail(field.Invalid(path, port, fmt.Sprintf("provided port is not in the valid range. The range of valid ports is %d-%d", r.NodePortFirst, r.NodePortLast)))
-	case a.taken(key):
+	case a.isAllocated(key):
 		a.fail(field.Invalid(path, port, "provided port is already allocated"))
 	}
 }
 
-func (a *allocation) drawNodePort(path *field.Path, used map[int32]bool) int32 {
+func (a *allocation) pickNodePort(path *field.Path, used map[int32]bool) int32 {
 	count := uint64(a.ranges.NodePortLast-a.ranges.NodePortFirst) + 1
 	start := a.source.Uint64() % count
 	for i := range count {

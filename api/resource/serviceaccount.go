@@ -22,7 +22,7 @@ var serviceAccountKind = define(
 	},
 	func() *corev1.ServiceAccount { return &corev1.ServiceAccount{} },
 	func() runtime.Object { return &corev1.ServiceAccountList{} },
-	typed[*corev1.ServiceAccount]{
+	strategy[*corev1.ServiceAccount]{
 		name: apivalidation.ValidateServiceAccountName,
 		defaults: func(s *corev1.ServiceAccount) {
 			for i, ref := range s.Secrets {

@@ -11,8 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
-// A ServiceCIDR says from which range Services get their addresses. There is one,
-// with the servers' setting; the leader keeps it.
+// The only ServiceCIDR mirrors the servers' --service-cidr. The leader maintains it.
 var serviceCIDRKind = define(
 	Kind{
 		GVK: networkingv1.SchemeGroupVersion.WithKind("ServiceCIDR"), Resource: "servicecidrs", Singular: "servicecidr",
@@ -21,7 +20,7 @@ var serviceCIDRKind = define(
 	},
 	func() *networkingv1.ServiceCIDR { return &networkingv1.ServiceCIDR{} },
 	func() runtime.Object { return &networkingv1.ServiceCIDRList{} },
-	typed[*networkingv1.ServiceCIDR]{
+	strategy[*networkingv1.ServiceCIDR]{
 		setStatus: func(to, from *networkingv1.ServiceCIDR) { to.Status = from.Status },
 		columns: []metav1.TableColumnDefinition{
 			table.NameColumn,

@@ -32,9 +32,9 @@ var statefulSetKind = define(
 	},
 	func() *appsv1.StatefulSet { return &appsv1.StatefulSet{} },
 	func() runtime.Object { return &appsv1.StatefulSetList{} },
-	typed[*appsv1.StatefulSet]{
+	strategy[*appsv1.StatefulSet]{
 		name:                 statefulSetName,
-		restore:              nameClaimTemplates,
+		restore:              setClaimTemplateKinds,
 		defaults:             defaultStatefulSet,
 		create:               func(s *appsv1.StatefulSet) { s.Status = appsv1.StatefulSetStatus{} },
 		setStatus:            func(dst, src *appsv1.StatefulSet) { dst.Status = src.Status },
@@ -46,8 +46,8 @@ var statefulSetKind = define(
 			table.NameColumn,
 			table.Column("Ready", "string", "Number of the pod with ready state"),
 			table.AgeColumn,
-			table.Wide("Containers", "string", "Names of each container in the template."),
-			table.Wide("Images", "string", "Images referenced by each container in the template."),
+			table.WideColumn("Containers", "string", "Names of each container in the template."),
+			table.WideColumn("Images", "string", "Images referenced by each container in the template."),
 		},
 		row: func(s *appsv1.StatefulSet, now time.Time) []any {
 			containers, images := table.ContainerCells(s.Spec.Template.Spec.Containers)
@@ -61,10 +61,10 @@ var statefulSetKind = define(
 
 func defaultStatefulSet(s *appsv1.StatefulSet) {
 	spec := &s.Spec
-	defaults.SetDefault(&spec.PodManagementPolicy, appsv1.OrderedReadyPodManagement)
+	defaults.Value(&spec.PodManagementPolicy, appsv1.OrderedReadyPodManagement)
 	if spec.UpdateStrategy.Type == "" { // an explicit type gets no rollingUpdate, which would block a patch to OnDelete
 		spec.UpdateStrategy.Type = appsv1.RollingUpdateStatefulSetStrategyType
-		defaults.SetPointer(&spec.UpdateStrategy.RollingUpdate, appsv1.RollingUpdateStatefulSetStrategy{})
+		defaults.Pointer(&spec.UpdateStrategy.RollingUpdate, appsv1.RollingUpdateStatefulSetStrategy{})
 	}
 	if rolling := spec.UpdateStrategy.RollingUpdate; rolling != nil && spec.UpdateStrategy.Type == appsv1.RollingUpdateStatefulSetStrategyType {
 		if rolling.Partition == nil {
@@ -77,8 +77,8 @@ func defaultStatefulSet(s *appsv1.StatefulSet) {
 	if spec.PersistentVolumeClaimRetentionPolicy == nil {
 		spec.PersistentVolumeClaimRetentionPolicy = &appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy{}
 	}
-	defaults.SetDefault(&spec.PersistentVolumeClaimRetentionPolicy.WhenDeleted, appsv1.RetainPersistentVolumeClaimRetentionPolicyType)
-	defaults.SetDefault(&spec.PersistentVolumeClaimRetentionPolicy.WhenScaled, appsv1.RetainPersistentVolumeClaimRetentionPolicyType)
+	defaults.Value(&spec.PersistentVolumeClaimRetentionPolicy.WhenDeleted, appsv1.RetainPersistentVolumeClaimRetentionPolicyType)
+	defaults.Value(&spec.PersistentVolumeClaimRetentionPolicy.WhenScaled, appsv1.RetainPersistentVolumeClaimRetentionPolicyType)
 	if spec.Replicas == nil {
 		spec.Replicas = ptr.To[int32](1)
 	}
@@ -88,22 +88,22 @@ func defaultStatefulSet(s *appsv1.StatefulSet) {
 	for i := range spec.VolumeClaimTemplates {
 		persistentVolumeClaimKind.Default(&spec.VolumeClaimTemplates[i])
 	}
-	nameClaimTemplates(s)
-	podspec.DefaultPodSpec(&spec.Template.Spec)
+	setClaimTemplateKinds(s)
+	podspec.Default(&spec.Template.Spec)
 }
 
-// nameClaimTemplates gives each template its kind, which has no place in protobuf.
-func nameClaimTemplates(s *appsv1.StatefulSet) {
+// setClaimTemplateKinds sets the apiVersion and kind of each template, which protobuf does not store.
+func setClaimTemplateKinds(s *appsv1.StatefulSet) {
 	for i := range s.Spec.VolumeClaimTemplates {
 		s.Spec.VolumeClaimTemplates[i].SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("PersistentVolumeClaim"))
 	}
 }
 
-// maxStatefulSetName leaves room for what follows the name: in the host names of pods
-// "-" and an ordinal, in the label controller-revision-hash "-" and a hash.
+// maxStatefulSetName leaves space for the suffixes: "-" and an ordinal in the hostnames of pods, and
+// "-" and a hash in the label controller-revision-hash.
 const maxStatefulSetName = validation.DNS1123LabelMaxLength - len("-1234567890")
 
-// statefulSetName: the names of the pods are host names, so this one is a part of them.
+// statefulSetName requires a short DNS label, because the name becomes part of the pods' hostnames.
 func statefulSetName(name string, prefix bool) []string {
 	if prefix && len(name) > 1 && name[len(name)-1] == '-' {
 		name = name[:len(name)-1]
@@ -117,14 +117,14 @@ func statefulSetName(name string, prefix bool) []string {
 
 func validateStatefulSet(s *appsv1.StatefulSet) field.ErrorList {
 	spec := &s.Spec
-	errs := validate.ValidateNonNegative(int64(ptr.Deref(spec.Replicas, 0)), specPath.Child("replicas"))
-	errs = append(errs, validate.ValidateNonNegative(int64(spec.MinReadySeconds), specPath.Child("minReadySeconds"))...)
-	errs = append(errs, validate.ValidateNonNegative(int64(ptr.Deref(spec.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
+	errs := validate.NonNegative(int64(ptr.Deref(spec.Replicas, 0)), specPath.Child("replicas"))
+	errs = append(errs, validate.NonNegative(int64(spec.MinReadySeconds), specPath.Child("minReadySeconds"))...)
+	errs = append(errs, validate.NonNegative(int64(ptr.Deref(spec.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
 	if spec.Ordinals != nil {
-		errs = append(errs, validate.ValidateNonNegative(int64(spec.Ordinals.Start), specPath.Child("ordinals", "start"))...)
+		errs = append(errs, validate.NonNegative(int64(spec.Ordinals.Start), specPath.Child("ordinals", "start"))...)
 	}
 	if spec.ServiceName != "" {
-		errs = append(errs, validate.ValidateStrings(spec.ServiceName, validation.IsDNS1123Label(spec.ServiceName), specPath.Child("serviceName"))...)
+		errs = append(errs, validate.Invalid(spec.ServiceName, validation.IsDNS1123Label(spec.ServiceName), specPath.Child("serviceName"))...)
 	}
 	policy := specPath.Child("podManagementPolicy")
 	switch spec.PodManagementPolicy {
@@ -139,7 +139,7 @@ func validateStatefulSet(s *appsv1.StatefulSet) field.ErrorList {
 	errs = append(errs, validateRetention(spec.PersistentVolumeClaimRetentionPolicy, specPath.Child("persistentVolumeClaimRetentionPolicy"))...)
 	errs = append(errs, validateSelector(spec.Selector, &spec.Template, "statefulset")...)
 	errs = append(errs, validateClaimTemplates(s)...)
-	return append(errs, validateTemplate(withClaims(spec), specPath.Child("template"), "StatefulSet")...)
+	return append(errs, validateWorkloadTemplate(withClaims(spec), specPath.Child("template"), "StatefulSet")...)
 }
 
 func validateStatefulStrategy(s *appsv1.StatefulSetUpdateStrategy, path *field.Path) field.ErrorList {
@@ -161,12 +161,12 @@ func validateStatefulStrategy(s *appsv1.StatefulSetUpdateStrategy, path *field.P
 	if s.RollingUpdate == nil {
 		return nil
 	}
-	errs := validate.ValidateNonNegative(int64(ptr.Deref(s.RollingUpdate.Partition, 0)), rolling.Child("partition"))
-	if most := s.RollingUpdate.MaxUnavailable; most != nil {
-		n, more := validate.ValidateShare(most, rolling.Child("maxUnavailable"))
+	errs := validate.NonNegative(int64(ptr.Deref(s.RollingUpdate.Partition, 0)), rolling.Child("partition"))
+	if unavailable := s.RollingUpdate.MaxUnavailable; unavailable != nil {
+		n, more := validate.IntOrPercentUpTo100(unavailable, rolling.Child("maxUnavailable"))
 		errs = append(errs, more...)
 		if n == 0 && len(more) == 0 {
-			errs = append(errs, field.Invalid(rolling.Child("maxUnavailable"), most, "cannot be 0"))
+			errs = append(errs, field.Invalid(rolling.Child("maxUnavailable"), unavailable, "cannot be 0"))
 		}
 	}
 	return errs
@@ -179,21 +179,21 @@ func validateRetention(p *appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy
 	allowed := []appsv1.PersistentVolumeClaimRetentionPolicyType{
 		appsv1.DeletePersistentVolumeClaimRetentionPolicyType, appsv1.RetainPersistentVolumeClaimRetentionPolicyType,
 	}
-	return append(validate.ValidateOneOf(p.WhenDeleted, allowed, path.Child("whenDeleted")), validate.ValidateOneOf(p.WhenScaled, allowed, path.Child("whenScaled"))...)
+	return append(validate.OneOf(p.WhenDeleted, allowed, path.Child("whenDeleted")), validate.OneOf(p.WhenScaled, allowed, path.Child("whenScaled"))...)
 }
 
-// validateClaimTemplates judges each template as the claim that will be made of it.
+// validateClaimTemplates validates each template as the claim that will be created from it.
 func validateClaimTemplates(s *appsv1.StatefulSet) field.ErrorList {
 	path := specPath.Child("volumeClaimTemplates")
 	var errs field.ErrorList
-	if n := len(s.Spec.VolumeClaimTemplates); n > podspec.MaxClaimsOfPod {
-		errs = append(errs, field.TooMany(path, n, podspec.MaxClaimsOfPod))
+	if n := len(s.Spec.VolumeClaimTemplates); n > podspec.MaxClaims {
+		errs = append(errs, field.TooMany(path, n, podspec.MaxClaims))
 	}
 	seen := sets.New[string]()
 	for i := range s.Spec.VolumeClaimTemplates {
 		claim := s.Spec.VolumeClaimTemplates[i].DeepCopy()
 		at := path.Index(i)
-		errs = append(errs, validate.ValidateStrings(claim.Name, validation.IsDNS1123Label(claim.Name), at.Child("metadata", "name"))...)
+		errs = append(errs, validate.Invalid(claim.Name, validation.IsDNS1123Label(claim.Name), at.Child("metadata", "name"))...)
 		if seen.Has(claim.Name) {
 			errs = append(errs, field.Duplicate(at.Child("metadata", "name"), claim.Name))
 		}
@@ -245,9 +245,9 @@ func validateStatefulSetStatusUpdate(n, o *appsv1.StatefulSet) field.ErrorList {
 	errs := validateCounts(statusCount{"replicas", s.Replicas}, statusCount{"readyReplicas", s.ReadyReplicas},
 		statusCount{"currentReplicas", s.CurrentReplicas}, statusCount{"updatedReplicas", s.UpdatedReplicas},
 		statusCount{"availableReplicas", s.AvailableReplicas})
-	errs = append(errs, validate.ValidateNonNegative(s.ObservedGeneration, status.Child("observedGeneration"))...)
+	errs = append(errs, validate.NonNegative(s.ObservedGeneration, status.Child("observedGeneration"))...)
 	if s.AvailableReplicas > s.ReadyReplicas {
 		errs = append(errs, field.Invalid(status.Child("availableReplicas"), s.AvailableReplicas, "cannot be greater than status.readyReplicas"))
 	}
-	return append(errs, validateCollisions(s.CollisionCount, o.Status.CollisionCount)...)
+	return append(errs, validateCollisionCount(s.CollisionCount, o.Status.CollisionCount)...)
 }

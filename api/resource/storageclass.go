@@ -19,7 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// AnnotationDefaultClass marks the class of claims that name none.
+// AnnotationDefaultClass marks the default StorageClass.
 const AnnotationDefaultClass = "storageclass.kubernetes.io/is-default-class"
 
 const (
@@ -36,7 +36,7 @@ var storageClassKind = define(
 	},
 	func() *storagev1.StorageClass { return &storagev1.StorageClass{} },
 	func() runtime.Object { return &storagev1.StorageClassList{} },
-	typed[*storagev1.StorageClass]{
+	strategy[*storagev1.StorageClass]{
 		name: apivalidation.NameIsDNSSubdomain,
 		defaults: func(c *storagev1.StorageClass) {
 			if c.ReclaimPolicy == nil {
@@ -76,7 +76,7 @@ var storageClassKind = define(
 	},
 )
 
-// IsDefaultClass says whether claims that name no class get this one.
+// IsDefaultClass reports whether a StorageClass is marked as the default.
 func IsDefaultClass(c *storagev1.StorageClass) bool {
 	return c.Annotations[AnnotationDefaultClass] == "true" || c.Annotations["storageclass.beta.kubernetes.io/is-default-class"] == "true"
 }
@@ -87,13 +87,13 @@ func validateStorageClass(c *storagev1.StorageClass) field.ErrorList {
 	if c.Provisioner == "" {
 		errs = append(errs, field.Required(provisioner, ""))
 	} else {
-		errs = append(errs, validate.ValidateStrings(c.Provisioner, validation.IsQualifiedName(strings.ToLower(c.Provisioner)), provisioner)...)
+		errs = append(errs, validate.Invalid(c.Provisioner, validation.IsQualifiedName(strings.ToLower(c.Provisioner)), provisioner)...)
 	}
 	errs = append(errs, validateParameters(c.Parameters, field.NewPath("parameters"))...)
-	errs = append(errs, validate.ValidateOneOf(ptr.Deref(c.ReclaimPolicy, ""), []corev1.PersistentVolumeReclaimPolicy{
+	errs = append(errs, validate.OneOf(ptr.Deref(c.ReclaimPolicy, ""), []corev1.PersistentVolumeReclaimPolicy{
 		corev1.PersistentVolumeReclaimDelete, corev1.PersistentVolumeReclaimRetain,
 	}, field.NewPath("reclaimPolicy"))...)
-	errs = append(errs, validate.ValidateOneOf(ptr.Deref(c.VolumeBindingMode, ""), []storagev1.VolumeBindingMode{
+	errs = append(errs, validate.OneOf(ptr.Deref(c.VolumeBindingMode, ""), []storagev1.VolumeBindingMode{
 		storagev1.VolumeBindingImmediate, storagev1.VolumeBindingWaitForFirstConsumer,
 	}, field.NewPath("volumeBindingMode"))...)
 	for i, term := range c.AllowedTopologies {
@@ -118,7 +118,7 @@ func validateTopology(term corev1.TopologySelectorTerm, path *field.Path) field.
 	seen := map[string]bool{}
 	for i, r := range term.MatchLabelExpressions {
 		at := path.Index(i)
-		errs = append(errs, validate.ValidateStrings(r.Key, validation.IsQualifiedName(r.Key), at.Child("key"))...)
+		errs = append(errs, validate.Invalid(r.Key, validation.IsQualifiedName(r.Key), at.Child("key"))...)
 		if seen[r.Key] {
 			errs = append(errs, field.Duplicate(at.Child("key"), r.Key))
 		}
@@ -162,8 +162,8 @@ func validateStorageClassUpdate(n, o *storagev1.StorageClass) field.ErrorList {
 	return append(errs, apivalidation.ValidateImmutableField(n.VolumeBindingMode, o.VolumeBindingMode, field.NewPath("volumeBindingMode"))...)
 }
 
-// ChooseStorageClass gives a claim that names no class the one that is marked as the default;
-// of several, the one made last. It reports whether there was one.
+// ChooseStorageClass sets the default StorageClass on a claim that names none. Of several defaults it
+// takes the newest. It reports whether it set one.
 func ChooseStorageClass(d *Decoder, v *fsm.View, c *corev1.PersistentVolumeClaim) (bool, error) {
 	if _, named := c.Annotations[corev1.BetaStorageClassAnnotation]; named || c.Spec.StorageClassName != nil {
 		return false, nil

@@ -141,8 +141,7 @@ func TestRows(t *testing.T) {
 	}
 }
 
-// TestPodStatusColumn: the line of a pod in each of its conditions, as kubectl
-// prints it.
+// TestPodStatusColumn compares the row of a pod in each state with what kubectl prints.
 func TestPodStatusColumn(t *testing.T) {
 	for name, c := range map[string]struct{ pod, want string }{
 		"running": {`

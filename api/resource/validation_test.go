@@ -138,7 +138,7 @@ func TestValidate(t *testing.T) {
 		{"pods", `spec: {topologySpreadConstraints: [{maxSkew: 1, topologyKey: a, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Perhaps}]}`, `nodeTaintsPolicy: Unsupported value: "Perhaps"`},
 		{"pods", `spec: {topologySpreadConstraints: [{maxSkew: 1, topologyKey: a, whenUnsatisfiable: DoNotSchedule, matchLabelKeys: [b]}]}`, `must not be specified when labelSelector is not set`},
 		{"pods", `spec: {affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: a, labelSelector: {}, matchLabelKeys: [b], mismatchLabelKeys: [b]}]}}}`, `exists in both`},
-		// What nobody would honour.
+		// Unsupported fields.
 		{"pods", `spec: {runtimeClassName: ""}`, ``},
 		{"pods", `spec: {hostUsers: false}`, ``},
 		{"pods", `spec: {hostUsers: false, securityContext: {runAsUser: 65535, fsGroup: 65536}}`, `fsGroup: Invalid value: 65536: must be between 0 and 65535`},
@@ -190,7 +190,7 @@ func TestValidate(t *testing.T) {
 		{"pods", `spec: {containers: [{name: a, image: x, lifecycle: {stopSignal: SIGNOPE}}]}`, `lifecycle.stopSignal: Unsupported value: "SIGNOPE"`},
 		{"pods", `spec: {containers: [{name: a, image: x, livenessProbe: {grpc: {port: 1, mode: Odd}}}]}`, `livenessProbe.grpc.mode: Unsupported value`},
 		{"pods", `spec: {ephemeralContainers: [{name: a, image: x}]}`, `spec.ephemeralContainers: Forbidden`},
-		// The kernel's settings.
+		// Sysctls.
 		{"pods", `spec: {securityContext: {sysctls: [{name: kernel.shmmax, value: "1"}, {name: net/core/somaxconn, value: "1"}]}}`, ``},
 		{"pods", `spec: {securityContext: {sysctls: [{name: foo-, value: "1"}]}}`, `spec.securityContext.sysctls[0].name: Invalid value: "foo-": must consist of`},
 		{"pods", `spec: {securityContext: {sysctls: [{name: kernel.shmmax, value: "1"}, {name: "bar..", value: "1"}]}}`, `spec.securityContext.sysctls[1].name: Invalid value: "bar..": must consist of`},

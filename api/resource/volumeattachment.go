@@ -31,13 +31,13 @@ var VolumeAttachments = define(
 	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("VolumeAttachment"), Resource: "volumeattachments", Singular: "volumeattachment", Level: fsm.LevelVolumes},
 	func() *storagev1.VolumeAttachment { return &storagev1.VolumeAttachment{} },
 	func() runtime.Object { return &storagev1.VolumeAttachmentList{} },
-	typed[*storagev1.VolumeAttachment]{
+	strategy[*storagev1.VolumeAttachment]{
 		create:    func(a *storagev1.VolumeAttachment) { a.Status = storagev1.VolumeAttachmentStatus{} },
 		setStatus: func(dst, src *storagev1.VolumeAttachment) { dst.Status = src.Status },
 		validate: func(a *storagev1.VolumeAttachment) field.ErrorList {
 			errs := volumespec.ValidateDriverName(a.Spec.Attacher, specPath.Child("attacher"))
-			errs = append(errs, validate.RequireObjectName(a.Spec.NodeName, specPath.Child("nodeName"))...)
-			return append(errs, validate.RequireObjectName(ptr.Deref(a.Spec.Source.PersistentVolumeName, ""), specPath.Child("source", "persistentVolumeName"))...)
+			errs = append(errs, validate.RequiredSubdomain(a.Spec.NodeName, specPath.Child("nodeName"))...)
+			return append(errs, validate.RequiredSubdomain(ptr.Deref(a.Spec.Source.PersistentVolumeName, ""), specPath.Child("source", "persistentVolumeName"))...)
 		},
 		validateUpdate: func(n, o *storagev1.VolumeAttachment) field.ErrorList {
 			return apivalidation.ValidateImmutableField(n.Spec, o.Spec, specPath)
@@ -76,7 +76,7 @@ func validateVolumeError(e *storagev1.VolumeError, path *field.Path) field.Error
 	if e == nil {
 		return nil
 	}
-	errs := validate.ValidateNonNegative(int64(ptr.Deref(e.ErrorCode, 0)), path.Child("errorCode"))
+	errs := validate.NonNegative(int64(ptr.Deref(e.ErrorCode, 0)), path.Child("errorCode"))
 	if len(e.Message) > maxAttachmentErrorBytes {
 		errs = append(errs, field.TooLong(path.Child("message"), "", maxAttachmentErrorBytes))
 	}

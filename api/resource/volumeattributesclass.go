@@ -30,12 +30,12 @@ var VolumeAttributesClasses = define(
 	},
 	func() *storagev1.VolumeAttributesClass { return &storagev1.VolumeAttributesClass{} },
 	func() runtime.Object { return &storagev1.VolumeAttributesClassList{} },
-	typed[*storagev1.VolumeAttributesClass]{
+	strategy[*storagev1.VolumeAttributesClass]{
 		create: func(c *storagev1.VolumeAttributesClass) { addFinalizer(c, FinalizerAttributesClassInUse) },
 		validate: func(c *storagev1.VolumeAttributesClass) field.ErrorList {
-			errs := validate.RequireName(c.DriverName, field.NewPath("driverName"))
+			errs := validate.Required(c.DriverName, field.NewPath("driverName"))
 			if errs == nil {
-				errs = validate.ValidateStrings(c.DriverName, validation.IsQualifiedName(strings.ToLower(c.DriverName)), field.NewPath("driverName"))
+				errs = validate.Invalid(c.DriverName, validation.IsQualifiedName(strings.ToLower(c.DriverName)), field.NewPath("driverName"))
 			}
 			if len(c.Parameters) == 0 {
 				errs = append(errs, field.Required(field.NewPath("parameters"), "must contain at least one key/value pair"))

@@ -25,7 +25,7 @@ var validatingWebhooksKind = define(
 		return &registration.ValidatingWebhookConfiguration{}
 	},
 	func() runtime.Object { return &registration.ValidatingWebhookConfigurationList{} },
-	typed[*registration.ValidatingWebhookConfiguration]{
+	strategy[*registration.ValidatingWebhookConfiguration]{
 		spec: func(c *registration.ValidatingWebhookConfiguration) any { return c.Webhooks },
 		defaults: func(c *registration.ValidatingWebhookConfiguration) {
 			for i := range c.Webhooks {
@@ -35,7 +35,7 @@ var validatingWebhooksKind = define(
 		validate: func(c *registration.ValidatingWebhookConfiguration) field.ErrorList {
 			return validateWebhooks(c.Webhooks)
 		},
-		warnings: func(c *registration.ValidatingWebhookConfiguration) []string { return warnOfWebhooks(c.Webhooks) },
+		warnings: func(c *registration.ValidatingWebhookConfiguration) []string { return webhookWarnings(c.Webhooks) },
 		columns:  webhookColumns,
 		row: func(c *registration.ValidatingWebhookConfiguration, now time.Time) []any {
 			return []any{c.Name, int64(len(c.Webhooks)), table.Age(c.CreationTimestamp, now)}
@@ -47,7 +47,7 @@ var mutatingWebhooksKind = define(
 	registrationKind("MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
 	func() *registration.MutatingWebhookConfiguration { return &registration.MutatingWebhookConfiguration{} },
 	func() runtime.Object { return &registration.MutatingWebhookConfigurationList{} },
-	typed[*registration.MutatingWebhookConfiguration]{
+	strategy[*registration.MutatingWebhookConfiguration]{
 		spec: func(c *registration.MutatingWebhookConfiguration) any { return c.Webhooks },
 		defaults: func(c *registration.MutatingWebhookConfiguration) {
 			for i, common := range commonFields(c.Webhooks) {
@@ -55,18 +55,18 @@ var mutatingWebhooksKind = define(
 				h := &c.Webhooks[i]
 				h.FailurePolicy, h.MatchPolicy, h.TimeoutSeconds = common.FailurePolicy, common.MatchPolicy, common.TimeoutSeconds
 				h.NamespaceSelector, h.ObjectSelector = common.NamespaceSelector, common.ObjectSelector
-				defaults.SetDefault(&h.ReinvocationPolicy, ptr.To(registration.NeverReinvocationPolicy))
+				defaults.Value(&h.ReinvocationPolicy, ptr.To(registration.NeverReinvocationPolicy))
 			}
 		},
 		validate: func(c *registration.MutatingWebhookConfiguration) field.ErrorList {
 			errs := validateWebhooks(commonFields(c.Webhooks))
 			for i, h := range c.Webhooks {
-				errs = append(errs, validate.RequireChoice(h.ReinvocationPolicy, field.NewPath("webhooks").Index(i).Child("reinvocationPolicy"), "IfNeeded", "Never")...)
+				errs = append(errs, validate.RequiredOneOf(h.ReinvocationPolicy, field.NewPath("webhooks").Index(i).Child("reinvocationPolicy"), "IfNeeded", "Never")...)
 			}
 			return errs
 		},
 		warnings: func(c *registration.MutatingWebhookConfiguration) []string {
-			return warnOfWebhooks(commonFields(c.Webhooks))
+			return webhookWarnings(commonFields(c.Webhooks))
 		},
 		columns: webhookColumns,
 		row: func(c *registration.MutatingWebhookConfiguration, now time.Time) []any {
@@ -88,27 +88,27 @@ func commonFields(hooks []registration.MutatingWebhook) (out []registration.Vali
 }
 
 func defaultWebhook(h *registration.ValidatingWebhook) {
-	defaults.SetDefault(&h.FailurePolicy, ptr.To(registration.Fail))
-	defaults.SetDefault(&h.MatchPolicy, ptr.To(registration.Equivalent))
-	defaults.SetDefault(&h.NamespaceSelector, &metav1.LabelSelector{})
-	defaults.SetDefault(&h.ObjectSelector, &metav1.LabelSelector{})
-	defaults.SetDefault(&h.TimeoutSeconds, ptr.To[int32](10))
+	defaults.Value(&h.FailurePolicy, ptr.To(registration.Fail))
+	defaults.Value(&h.MatchPolicy, ptr.To(registration.Equivalent))
+	defaults.Value(&h.NamespaceSelector, &metav1.LabelSelector{})
+	defaults.Value(&h.ObjectSelector, &metav1.LabelSelector{})
+	defaults.Value(&h.TimeoutSeconds, ptr.To[int32](10))
 	if service := h.ClientConfig.Service; service != nil {
-		defaults.SetDefault(&service.Port, ptr.To[int32](443))
+		defaults.Value(&service.Port, ptr.To[int32](443))
 	}
 	for i := range h.Rules {
-		defaults.SetDefault(&h.Rules[i].Scope, ptr.To(registration.AllScopes))
+		defaults.Value(&h.Rules[i].Scope, ptr.To(registration.AllScopes))
 	}
 }
 
 func validateWebhooks(hooks []registration.ValidatingWebhook) (errs field.ErrorList) {
-	names := validate.Distinct{}
+	names := validate.Seen{}
 	for i, h := range hooks {
 		at := field.NewPath("webhooks").Index(i)
 		errs = append(errs, slices.Concat(
 			validation.IsFullyQualifiedName(at.Child("name"), h.Name), names.Add(h.Name, at.Child("name")),
-			validate.RequireChoice(h.FailurePolicy, at.Child("failurePolicy"), "Fail", "Ignore"),
-			validate.RequireChoice(h.SideEffects, at.Child("sideEffects"), "None", "NoneOnDryRun"),
+			validate.RequiredOneOf(h.FailurePolicy, at.Child("failurePolicy"), "Fail", "Ignore"),
+			validate.RequiredOneOf(h.SideEffects, at.Child("sideEffects"), "None", "NoneOnDryRun"),
 			validateMatch(&registration.MatchResources{MatchPolicy: h.MatchPolicy, NamespaceSelector: h.NamespaceSelector, ObjectSelector: h.ObjectSelector}, at, allOperations),
 			validateReviewVersions(h.AdmissionReviewVersions, at.Child("admissionReviewVersions")),
 			validateMatchConditions(h.MatchConditions, at.Child("matchConditions")),
@@ -131,10 +131,10 @@ func validateReviewVersions(versions []string, at *field.Path) (errs field.Error
 	if len(versions) == 0 {
 		return field.ErrorList{field.Required(at, known)}
 	}
-	seen := validate.Distinct{}
+	seen := validate.Seen{}
 	for i, version := range versions {
 		errs = append(errs, seen.Add(version, at.Index(i))...)
-		errs = append(errs, validate.ValidateStrings(version, validation.IsDNS1035Label(version), at.Index(i))...)
+		errs = append(errs, validate.Invalid(version, validation.IsDNS1035Label(version), at.Index(i))...)
 	}
 	if !seen["v1"] && !seen["v1beta1"] {
 		errs = append(errs, field.Invalid(at, versions, known))
@@ -142,10 +142,10 @@ func validateReviewVersions(versions []string, at *field.Path) (errs field.Error
 	return errs
 }
 
-func warnOfWebhooks(hooks []registration.ValidatingWebhook) (warnings []string) {
+func webhookWarnings(hooks []registration.ValidatingWebhook) (warnings []string) {
 	for i, h := range hooks {
 		for j, rule := range h.Rules {
-			warnings = append(warnings, warnOfRule(rule, fmt.Sprintf("webhooks[%d].rules[%d]", i, j))...)
+			warnings = append(warnings, ruleWarnings(rule, fmt.Sprintf("webhooks[%d].rules[%d]", i, j))...)
 		}
 	}
 	return warnings

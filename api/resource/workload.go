@@ -38,13 +38,12 @@ type statusCount struct {
 	value int32
 }
 
-// validateCounts checks that the numbers are sane, and that those after the
-// first one, the replicas, do not exceed it.
+// validateCounts checks that the counts are not negative, and that none exceeds the first one, the replicas.
 func validateCounts(counts ...statusCount) field.ErrorList {
 	var errs field.ErrorList
 	status := field.NewPath("status")
 	for i, c := range counts {
-		errs = append(errs, validate.ValidateNonNegative(int64(c.value), status.Child(c.name))...)
+		errs = append(errs, validate.NonNegative(int64(c.value), status.Child(c.name))...)
 		if i > 0 && c.value > counts[0].value {
 			errs = append(errs, field.Invalid(status.Child(c.name), c.value, "cannot be greater than status.replicas"))
 		}
@@ -52,31 +51,30 @@ func validateCounts(counts ...statusCount) field.ErrorList {
 	return errs
 }
 
-// validateCollisions: a smaller count would bring back names that are taken.
-func validateCollisions(count, was *int32) field.ErrorList {
+// validateCollisionCount forbids a decrease, which would generate names that are already in use.
+func validateCollisionCount(count, was *int32) field.ErrorList {
 	if was != nil && ptr.Deref(count, -1) < *was {
 		return field.ErrorList{field.Invalid(field.NewPath("status", "collisionCount"), count, "cannot be decremented")}
 	}
-	return validate.ValidateNonNegative(int64(ptr.Deref(count, 0)), field.NewPath("status", "collisionCount"))
+	return validate.NonNegative(int64(ptr.Deref(count, 0)), field.NewPath("status", "collisionCount"))
 }
 
 // validateReplicaCounts checks the status of a ReplicaSet or a ReplicationController.
 func validateReplicaCounts(replicas, labelled, ready, available int32, generation int64) field.ErrorList {
 	errs := validateCounts(statusCount{"replicas", replicas}, statusCount{"fullyLabeledReplicas", labelled},
 		statusCount{"readyReplicas", ready}, statusCount{"availableReplicas", available})
-	errs = append(errs, validate.ValidateNonNegative(generation, field.NewPath("status", "observedGeneration"))...)
+	errs = append(errs, validate.NonNegative(generation, field.NewPath("status", "observedGeneration"))...)
 	if available > ready {
 		errs = append(errs, field.Invalid(field.NewPath("status", "availableReplicas"), available, "cannot be greater than readyReplicas"))
 	}
 	return errs
 }
 
-// validateTemplate checks the pod template of a kind of workload whose pods run on until
-// they are deleted.
-func validateTemplate(t *corev1.PodTemplateSpec, path *field.Path, kind string) field.ErrorList {
-	errs := podspec.ValidatePodTemplate(t, path)
+// validateWorkloadTemplate checks the pod template of a workload whose pods run until they are deleted.
+func validateWorkloadTemplate(t *corev1.PodTemplateSpec, path *field.Path, kind string) field.ErrorList {
+	errs := podspec.ValidateTemplate(t, path)
 	if kind != "StatefulSet" {
-		errs = append(errs, podspec.NoFence(&t.ObjectMeta, path.Child("metadata"))...)
+		errs = append(errs, podspec.ForbidFence(&t.ObjectMeta, path.Child("metadata"))...)
 	}
 	if t.Spec.RestartPolicy != corev1.RestartPolicyAlways {
 		errs = append(errs, field.NotSupported(path.Child("spec", "restartPolicy"), t.Spec.RestartPolicy, []corev1.RestartPolicy{corev1.RestartPolicyAlways}))

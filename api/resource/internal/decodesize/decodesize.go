@@ -1,3 +1,10 @@
+// Package decodesize estimates how much memory a JSON or protobuf body takes once it is decoded,
+// without decoding it.
+//
+// A small body can decode to a large object: two bytes of protobuf can stand for a struct of a
+// kilobyte, and a quantity like 1e999999999 fills the memory as soon as it is compared. So a body
+// from a client is scanned against the layout of its Go type first. The same scan rejects values
+// that decode but cannot be encoded again.
 package decodesize
 
 import (
@@ -7,9 +14,9 @@ import (
 	"math"
 )
 
-// MaxDecoded bounds the memory of a decoded object, in bytes: about ten times
-// the largest body, which is more than any object needs that has content.
-const MaxDecoded = 32 << 20
+// Limit is the most memory that a decoded object may take, in bytes. It is about ten times the largest
+// request body, which is more than any object with real content needs.
+const Limit = 32 << 20
 
 // maxDepth limits how deeply values are nested.
 const maxDepth = 100
@@ -17,69 +24,66 @@ const maxDepth = 100
 // ErrTooLarge is returned for a body that would cost too much to decode.
 var ErrTooLarge = errors.New("too much to decode")
 
-// scale weighs one body. It is used once.
-type scale struct {
-	data  []byte // of JSON: what is left
-	left  int64
-	depth int
-	count int // of JSON values
+// estimator adds up the decoded size of one body. It is used once.
+type estimator struct {
+	data      []byte // the unread JSON
+	remaining int64
+	depth     int
+	count     int // of JSON values
 }
 
-// CheckJSON returns ErrTooLarge for a JSON value that must not be decoded into
-// obj, a pointer; with a nil obj, into a value without a type; and another error
-// for one with a value that nobody could read back. What is no JSON at all is left
-// to the decoder, which says what is wrong with it.
+// CheckJSON returns ErrTooLarge if decoding data into obj, a pointer or nil for untyped JSON, would
+// cost too much. It returns another error for a value that could not be encoded again. Malformed JSON
+// is left to the decoder, which has the better message.
 func CheckJSON(data []byte, obj any) error {
-	w := scale{data: data, left: MaxDecoded}
-	err := w.value(footprintOf(obj))
+	e := estimator{data: data, remaining: Limit}
+	err := e.value(layoutOf(obj))
 	if err == errSyntax && !json.Valid(data) {
 		return nil
 	}
 	return err
 }
 
-// CheckProtobuf returns ErrTooLarge for a protobuf message that must not be
-// decoded into obj, a pointer, and another error for one that is malformed or has
-// a value that could not be written as JSON.
+// CheckProtobuf is CheckJSON for a protobuf message, but also returns an error for a malformed one.
 func CheckProtobuf(data []byte, obj any) error {
-	w := scale{left: MaxDecoded}
-	return w.message(footprintOf(obj), data)
+	e := estimator{remaining: Limit}
+	return e.message(layoutOf(obj), data)
 }
 
-// OfJSON is the estimate that CheckJSON compares with MaxDecoded.
+// OfJSON returns the estimate that CheckJSON compares with Limit.
 func OfJSON(data []byte, obj any) int64 {
-	w := scale{data: data, left: MaxDecoded}
-	_ = w.value(footprintOf(obj)) // a decoder stops where this does
-	return MaxDecoded - w.left
+	e := estimator{data: data, remaining: Limit}
+	_ = e.value(layoutOf(obj)) // a decoder stops where this does
+	return Limit - e.remaining
 }
 
-// OfProtobuf is the estimate that CheckProtobuf compares with MaxDecoded.
+// OfProtobuf returns the estimate that CheckProtobuf compares with Limit.
 func OfProtobuf(data []byte, obj any) int64 {
-	w := scale{left: MaxDecoded}
-	_ = w.message(footprintOf(obj), data) // a decoder stops where this does
-	return MaxDecoded - w.left
+	e := estimator{remaining: Limit}
+	_ = e.message(layoutOf(obj), data) // a decoder stops where this does
+	return Limit - e.remaining
 }
 
-// CountJSON returns how many values a JSON text has, those inside of others included.
-// One that CheckJSON would refuse has more than any limit.
+// CountJSON returns the number of values in a JSON text, nested ones included. For a text that is
+// malformed or too deep it returns more than any limit.
 func CountJSON(data []byte) int {
-	w := scale{data: data}
-	if w.value(nil) != nil {
+	e := estimator{data: data}
+	if e.value(nil) != nil {
 		return math.MaxInt32
 	}
-	return w.count
+	return e.count
 }
 
-// take adds to the weight.
-func (w *scale) take(size int64) error {
-	if w.left -= size; w.left < 0 {
-		return fmt.Errorf("%w: the object would take more than %d MB of memory, limit is %d MB", ErrTooLarge, MaxDecoded>>20, MaxDecoded>>20)
+// charge adds to the estimate, and fails once that exceeds Limit.
+func (e *estimator) charge(size int64) error {
+	if e.remaining -= size; e.remaining < 0 {
+		return fmt.Errorf("%w: the object would take more than %d MB of memory, limit is %d MB", ErrTooLarge, Limit>>20, Limit>>20)
 	}
 	return nil
 }
 
-func (w *scale) deeper() error {
-	if w.depth++; w.depth > maxDepth {
+func (e *estimator) descend() error {
+	if e.depth++; e.depth > maxDepth {
 		return fmt.Errorf("%w: nesting is too deep, limit is %d levels", ErrTooLarge, maxDepth)
 	}
 	return nil

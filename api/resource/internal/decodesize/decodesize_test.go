@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// ordinaryPod has many containers with all that is usual.
+// ordinaryPod returns a pod with that many typical containers.
 func ordinaryPod(containers int) *corev1.Pod {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a", Labels: map[string]string{"a": "b"}}}
 	for range containers {
@@ -47,7 +47,7 @@ func TestOrdinaryObjectsAreLightEnough(t *testing.T) {
 	}
 }
 
-// FuzzWeighJSON: what is JSON is weighed to its end, or is too heavy.
+// FuzzWeighJSON checks that the scanner reads all valid JSON to its end, unless it exceeds a limit.
 func FuzzWeighJSON(f *testing.F) {
 	for _, text := range []string{
 		`{}`, ` [ ] `, `"a\\\"b"`, `-1e5`, `null`, `{"spec":{"containers":[{"name":"c","resources":{"limits":{"cpu":1}}},null]}}`,

@@ -6,30 +6,29 @@ import (
 	"errors"
 )
 
-// errSyntax ends the weighing of what is no JSON.
+// errSyntax stops the scan of malformed JSON.
 var errSyntax = errors.New("malformed JSON")
 
-// value weighs the next JSON value. A nil footprint is that of an unknown field,
-// which takes no memory.
-func (w *scale) value(s *footprint) error {
-	w.count++
+// value scans the next JSON value. A nil layout is that of an unknown field, which takes no memory.
+func (e *estimator) value(s *layout) error {
+	e.count++
 	if s != nil {
-		if err := w.take(s.size); err != nil {
+		if err := e.charge(s.size); err != nil {
 			return err
 		}
 	}
-	switch w.next() {
+	switch e.peek() {
 	case '{':
-		return w.members(s, '}')
+		return e.members(s, '}')
 	case '[':
-		return w.members(s, ']')
+		return e.members(s, ']')
 	}
-	text, err := w.scalar()
+	text, err := e.scalar()
 	if err != nil || s == nil {
 		return err
 	}
 	if s.rule != nil && s.rule.json != nil {
-		plain, err := unquoted(text)
+		plain, err := unquote(text)
 		if err != nil {
 			return err
 		}
@@ -37,47 +36,47 @@ func (w *scale) value(s *footprint) error {
 			return err
 		}
 	}
-	return w.take(int64(len(text)))
+	return e.charge(int64(len(text)))
 }
 
-// members weighs an object or a list up to its end.
-func (w *scale) members(s *footprint, end byte) error {
-	if err := w.deeper(); err != nil {
+// members scans an object or an array up to its end.
+func (e *estimator) members(s *layout, end byte) error {
+	if err := e.descend(); err != nil {
 		return err
 	}
-	w.data = w.data[1:]
-	if w.next() == end {
-		w.data = w.data[1:]
-		w.depth--
+	e.data = e.data[1:]
+	if e.peek() == end {
+		e.data = e.data[1:]
+		e.depth--
 		return nil
 	}
 	for {
-		var item *footprint
+		var item *layout
 		if s != nil {
 			item = s.items
 		}
 		if end == '}' {
-			key, err := w.key()
+			key, err := e.key()
 			if err != nil {
 				return err
 			}
 			if s != nil && s.fields != nil {
 				item = s.fields[string(key)]
 			} else if item != nil {
-				if err := w.take(mapEntry + int64(len(key))); err != nil {
+				if err := e.charge(mapEntry + int64(len(key))); err != nil {
 					return err
 				}
 			}
 		}
-		if err := w.value(item); err != nil {
+		if err := e.value(item); err != nil {
 			return err
 		}
-		switch w.next() {
+		switch e.peek() {
 		case ',':
-			w.data = w.data[1:]
+			e.data = e.data[1:]
 		case end:
-			w.data = w.data[1:]
-			w.depth--
+			e.data = e.data[1:]
+			e.depth--
 			return nil
 		default:
 			return errSyntax
@@ -85,37 +84,36 @@ func (w *scale) members(s *footprint, end byte) error {
 	}
 }
 
-// next is the next byte that is no white space, which stays; 0 at the end.
-func (w *scale) next() byte {
-	for i, c := range w.data {
+// peek skips white space and returns the next byte without consuming it, or 0 at the end.
+func (e *estimator) peek() byte {
+	for i, c := range e.data {
 		if c != ' ' && c != '\n' && c != '\t' && c != '\r' {
-			w.data = w.data[i:]
+			e.data = e.data[i:]
 			return c
 		}
 	}
-	w.data = nil
+	e.data = nil
 	return 0
 }
 
-// key takes the name of a member and the colon behind it.
-func (w *scale) key() ([]byte, error) {
-	if w.next() != '"' {
+// key consumes the name of a member and its colon.
+func (e *estimator) key() ([]byte, error) {
+	if e.peek() != '"' {
 		return nil, errSyntax
 	}
-	quoted, err := w.scalar()
+	quoted, err := e.scalar()
 	if err != nil {
 		return nil, err
 	}
-	if w.next() != ':' {
+	if e.peek() != ':' {
 		return nil, errSyntax
 	}
-	w.data = w.data[1:]
-	return unquoted(quoted)
+	e.data = e.data[1:]
+	return unquote(quoted)
 }
 
-// unquoted is a scalar as the decoder will see it: another spelling of a text is
-// the same text.
-func unquoted(scalar []byte) ([]byte, error) {
+// unquote returns a scalar as the decoder will see it, so that escapes cannot hide a value from the checks.
+func unquote(scalar []byte) ([]byte, error) {
 	if scalar[0] != '"' {
 		return scalar, nil
 	}
@@ -129,18 +127,18 @@ func unquoted(scalar []byte) ([]byte, error) {
 	return []byte(text), nil
 }
 
-// scalar takes a string, with its quotes, or a word.
-func (w *scale) scalar() ([]byte, error) {
+// scalar consumes a string, with its quotes, or a number or literal.
+func (e *estimator) scalar() ([]byte, error) {
 	end := 0
-	if w.next() == '"' {
+	if e.peek() == '"' {
 		for end = 1; ; end++ {
-			i := bytes.IndexByte(w.data[end:], '"')
+			i := bytes.IndexByte(e.data[end:], '"')
 			if i < 0 {
 				return nil, errSyntax
 			}
 			end += i
 			escapes := 0
-			for w.data[end-1-escapes] == '\\' { // the opening quote ends it
+			for e.data[end-1-escapes] == '\\' { // the opening quote ends it
 				escapes++
 			}
 			if escapes%2 == 0 {
@@ -148,13 +146,13 @@ func (w *scale) scalar() ([]byte, error) {
 				break
 			}
 		}
-	} else if end = bytes.IndexAny(w.data, ",]}: \t\r\n"); end < 0 {
-		end = len(w.data)
+	} else if end = bytes.IndexAny(e.data, ",]}: \t\r\n"); end < 0 {
+		end = len(e.data)
 	}
 	if end == 0 {
 		return nil, errSyntax
 	}
-	text := w.data[:end]
-	w.data = w.data[end:]
+	text := e.data[:end]
+	e.data = e.data[end:]
 	return text, nil
 }

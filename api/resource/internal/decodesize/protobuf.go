@@ -6,12 +6,12 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// message weighs a protobuf message.
-func (w *scale) message(s *footprint, data []byte) error {
-	if err := w.deeper(); err != nil {
+// message scans a protobuf message.
+func (e *estimator) message(s *layout, data []byte) error {
+	if err := e.descend(); err != nil {
 		return err
 	}
-	defer func() { w.depth-- }()
+	defer func() { e.depth-- }()
 	for len(data) > 0 {
 		number, wireType, n := protowire.ConsumeTag(data)
 		if n < 0 {
@@ -25,7 +25,7 @@ func (w *scale) message(s *footprint, data []byte) error {
 		value := data[:n]
 		data = data[n:]
 		if field := s.numbers[number]; field != nil {
-			if err := w.field(field, wireType, value); err != nil {
+			if err := e.field(field, wireType, value); err != nil {
 				return err
 			}
 		}
@@ -33,8 +33,8 @@ func (w *scale) message(s *footprint, data []byte) error {
 	return nil
 }
 
-// field weighs one occurrence of a field: for a list or a map that is an item.
-func (w *scale) field(s *footprint, wireType protowire.Type, value []byte) error {
+// field scans one occurrence of a field, which for a list or a map is one item.
+func (e *estimator) field(s *layout, wireType protowire.Type, value []byte) error {
 	size := s.size
 	if s.items != nil {
 		size = s.items.size
@@ -44,7 +44,7 @@ func (w *scale) field(s *footprint, wireType protowire.Type, value []byte) error
 			s = s.items
 		}
 	}
-	if err := w.take(size); err != nil || wireType != protowire.BytesType {
+	if err := e.charge(size); err != nil || wireType != protowire.BytesType {
 		return err
 	}
 	value, n := protowire.ConsumeBytes(value)
@@ -55,12 +55,12 @@ func (w *scale) field(s *footprint, wireType protowire.Type, value []byte) error
 	case s.rule != nil:
 		return s.rule.protobuf(value)
 	case s.numbers != nil:
-		return w.message(s, value)
+		return e.message(s, value)
 	}
-	return w.take(int64(len(value)))
+	return e.charge(int64(len(value)))
 }
 
-// eachVarint calls do for each number of a message that may hold other fields.
+// eachVarint calls do for each varint field of a message, and skips the other fields.
 func eachVarint(message []byte, do func(protowire.Number, uint64) error) error {
 	for len(message) > 0 {
 		number, wireType, n := protowire.ConsumeTag(message)

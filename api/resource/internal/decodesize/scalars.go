@@ -26,11 +26,11 @@ type scalarRule struct {
 
 var scalarRules = map[reflect.Type]*scalarRule{
 	reflect.TypeFor[apiresource.Quantity](): {json: checkQuantity, protobuf: func(message []byte) error {
-		return envelope.EachBytesField(message, func(_ protowire.Number, text []byte) error { return checkQuantity(text) })
+		return envelope.EachField(message, func(_ protowire.Number, text []byte) error { return checkQuantity(text) })
 	}},
 	reflect.TypeFor[metav1.Time]():      {json: checkTime, protobuf: checkTimestamp},
 	reflect.TypeFor[metav1.MicroTime](): {json: checkTime, protobuf: checkTimestamp},
-	reflect.TypeFor[metav1.FieldsV1]():  {protobuf: checkFields},
+	reflect.TypeFor[metav1.FieldsV1]():  {protobuf: checkManagedFields},
 	reflect.TypeFor[intstr.IntOrString](): {protobuf: func(message []byte) error {
 		return eachVarint(message, func(number protowire.Number, value uint64) error {
 			if number == 1 && value > uint64(intstr.String) {
@@ -44,8 +44,7 @@ var scalarRules = map[reflect.Type]*scalarRule{
 // maxQuantity and maxExponent limit the text of a quantity ("1.5Gi", "3e6").
 const maxQuantity, maxExponent = 128, 99
 
-// checkQuantity refuses a number that would be written out with all its digits
-// as soon as somebody compares it.
+// checkQuantity rejects a number that would expand to a huge number of digits when it is compared.
 func checkQuantity(text []byte) error {
 	if len(text) > maxQuantity {
 		return fmt.Errorf("%w: a quantity of %d characters, limit is %d", ErrTooLarge, len(text), maxQuantity)
@@ -74,7 +73,7 @@ var (
 
 var errTime = errors.New("a time must be between the years 1 and 9999")
 
-// checkTime refuses a time that is in another year by UTC, in which it is written.
+// checkTime rejects a time whose year is out of range in UTC, the zone in which it is encoded.
 func checkTime(text []byte) error {
 	if len(text) >= 4 && string(text[:4]) > "0001" && string(text[:4]) < "9999" {
 		return nil
@@ -83,7 +82,7 @@ func checkTime(text []byte) error {
 	if err == nil && (t.Unix() < firstSecond || t.Unix() > lastSecond) {
 		return errTime
 	}
-	return nil // what is no time is left to the decoder
+	return nil // a malformed time is left to the decoder
 }
 
 func checkTimestamp(message []byte) error {
@@ -96,9 +95,9 @@ func checkTimestamp(message []byte) error {
 	})
 }
 
-// checkFields refuses managed fields that are no JSON.
-func checkFields(message []byte) error {
-	return envelope.EachBytesField(message, func(_ protowire.Number, raw []byte) error {
+// checkManagedFields rejects a fieldsV1 that is not JSON.
+func checkManagedFields(message []byte) error {
+	return envelope.EachField(message, func(_ protowire.Number, raw []byte) error {
 		if !json.Valid(raw) {
 			return errors.New("fieldsV1 must be JSON")
 		}

@@ -1,13 +1,16 @@
+// Package defaults sets the fields that a client left out.
 package defaults
 
-func SetDefault[T comparable](field *T, value T) {
+// Value sets a field that has its zero value.
+func Value[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
 		*field = value
 	}
 }
 
-func SetPointer[T any](field **T, value T) {
+// Pointer sets an optional field that is nil.
+func Pointer[T any](field **T, value T) {
 	if *field == nil {
 		*field = &value
 	}

@@ -1,3 +1,6 @@
+// Package envelope reads and writes the protobuf envelope of Kubernetes, in which objects are
+// stored: a magic number and a runtime.Unknown with the apiVersion, the kind and the object's
+// message. It also reads single fields of a message without decoding it.
 package envelope
 
 import (
@@ -12,8 +15,8 @@ import (
 // ErrMalformed is returned for bytes that are not an envelope.
 var ErrMalformed = errors.New("malformed storage envelope")
 
-// EnvelopePrefix starts every stored object; Kubernetes' protobuf has the same.
-var EnvelopePrefix = []byte("k8s\x00")
+// Prefix is the magic number that starts every envelope. It is read-only.
+var Prefix = []byte("k8s\x00")
 
 // Field numbers of runtime.Unknown and its TypeMeta.
 const (
@@ -25,14 +28,14 @@ const (
 	typeMetaKind           = 2
 )
 
-// Marshaler is what every generated protobuf type of Kubernetes has.
+// Marshaler is implemented by every generated protobuf type of Kubernetes.
 type Marshaler interface {
 	Size() int
 	MarshalToSizedBuffer([]byte) (int, error)
 }
 
-// EncodeEnvelope returns the envelope of a message, in one buffer of the right size.
-func EncodeEnvelope(gvk schema.GroupVersionKind, m Marshaler) ([]byte, error) {
+// Encode returns the envelope of a message, in one buffer of the right size.
+func Encode(gvk schema.GroupVersionKind, m Marshaler) ([]byte, error) {
 	apiVersion, kind := gvk.ToAPIVersionAndKind()
 	typeMeta := protowire.AppendTag(nil, typeMetaAPIVersion, protowire.BytesType)
 	typeMeta = protowire.AppendString(typeMeta, apiVersion)
@@ -40,8 +43,8 @@ func EncodeEnvelope(gvk schema.GroupVersionKind, m Marshaler) ([]byte, error) {
 	typeMeta = protowire.AppendString(typeMeta, kind)
 
 	size := m.Size()
-	data := make([]byte, 0, len(EnvelopePrefix)+len(typeMeta)+size+16)
-	data = append(data, EnvelopePrefix...)
+	data := make([]byte, 0, len(Prefix)+len(typeMeta)+size+16)
+	data = append(data, Prefix...)
 	data = protowire.AppendTag(data, unknownTypeMeta, protowire.BytesType)
 	data = protowire.AppendBytes(data, typeMeta)
 	data = protowire.AppendTag(data, unknownRaw, protowire.BytesType)
@@ -58,10 +61,10 @@ func EncodeEnvelope(gvk schema.GroupVersionKind, m Marshaler) ([]byte, error) {
 	return data, nil
 }
 
-// AppendEnvelope appends the envelope of the message that consists of raw and suffix.
-func AppendEnvelope(dst []byte, gvk schema.GroupVersionKind, raw, suffix []byte) []byte {
+// Append appends the envelope of the message that consists of raw and suffix.
+func Append(dst []byte, gvk schema.GroupVersionKind, raw, suffix []byte) []byte {
 	apiVersion, kind := gvk.ToAPIVersionAndKind()
-	dst = append(dst, EnvelopePrefix...)
+	dst = append(dst, Prefix...)
 	dst = protowire.AppendTag(dst, unknownTypeMeta, protowire.BytesType)
 	dst = protowire.AppendVarint(dst, uint64(2+protowire.SizeBytes(len(apiVersion))+protowire.SizeBytes(len(kind))))
 	dst = protowire.AppendTag(dst, typeMetaAPIVersion, protowire.BytesType)
@@ -74,18 +77,18 @@ func AppendEnvelope(dst []byte, gvk schema.GroupVersionKind, raw, suffix []byte)
 	return append(dst, suffix...)
 }
 
-// OpenEnvelope returns the parts of an envelope. raw aliases data. It returns ErrMalformed for
+// Open returns the parts of an envelope. raw aliases data. It returns ErrMalformed for
 // anything else.
-func OpenEnvelope(data []byte) (gvk schema.GroupVersionKind, raw []byte, err error) {
-	rest, ok := bytes.CutPrefix(data, EnvelopePrefix)
+func Open(data []byte) (gvk schema.GroupVersionKind, raw []byte, err error) {
+	rest, ok := bytes.CutPrefix(data, Prefix)
 	if !ok {
 		return gvk, nil, fmt.Errorf("%w: no prefix", ErrMalformed)
 	}
 	var apiVersion, kind string
-	err = EachBytesField(rest, func(number protowire.Number, value []byte) error {
+	err = EachField(rest, func(number protowire.Number, value []byte) error {
 		switch number {
 		case unknownTypeMeta:
-			return EachBytesField(value, func(number protowire.Number, value []byte) error {
+			return EachField(value, func(number protowire.Number, value []byte) error {
 				switch number {
 				case typeMetaAPIVersion:
 					apiVersion = string(value)
@@ -119,9 +122,9 @@ func OpenEnvelope(data []byte) (gvk schema.GroupVersionKind, raw []byte, err err
 // ObjectField returns the field at a path in the object of an envelope, or nil. It reads nothing
 // else, so it does not check the envelope as Open does.
 func ObjectField(data []byte, path ...protowire.Number) ([]byte, error) {
-	value, err := BytesField(bytes.TrimPrefix(data, EnvelopePrefix), unknownRaw)
+	value, err := Field(bytes.TrimPrefix(data, Prefix), unknownRaw)
 	for i := 0; i < len(path) && err == nil; i++ {
-		value, err = BytesField(value, path[i])
+		value, err = Field(value, path[i])
 	}
 	return value, err
 }

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// BytesField returns the first field of that number, nil if there is none.
-func BytesField(message []byte, wanted protowire.Number) ([]byte, error) {
+// Field returns the first field of that number, nil if there is none.
+func Field(message []byte, wanted protowire.Number) ([]byte, error) {
 	for len(message) > 0 {
 		number, wireType, n := protowire.ConsumeTag(message)
 		if n < 0 {
@@ -29,8 +29,8 @@ func BytesField(message []byte, wanted protowire.Number) ([]byte, error) {
 	return nil, nil
 }
 
-// EachBytesField calls do for each length-delimited field of a message.
-func EachBytesField(message []byte, do func(protowire.Number, []byte) error) error {
+// EachField calls do for each length-delimited field of a message.
+func EachField(message []byte, do func(protowire.Number, []byte) error) error {
 	for len(message) > 0 {
 		number, wireType, n := protowire.ConsumeTag(message)
 		if n < 0 {
@@ -63,7 +63,7 @@ func WithoutField(message []byte, path []protowire.Number) (kept []byte, err err
 		case number != path[0] || wireType != protowire.BytesType:
 			kept = append(kept, message[:n]...)
 		case len(path) > 1:
-			inner, err := BytesField(message[:n], number)
+			inner, err := Field(message[:n], number)
 			if err == nil {
 				inner, err = WithoutField(inner, path[1:])
 			}

@@ -10,26 +10,26 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// finding is a field that is set and has no effect.
+// finding is a field that is set, and is ignored or rejected.
 type finding struct {
 	path  string
 	rule  *rule
 	value any
 }
 
-// shape lists the fields of a type that have to be looked at: those that may be ignored
-// or refused, and those with such fields below them.
-type shape []shapeField
+// checkTree lists the fields of a type that must be checked: those that may be ignored or rejected,
+// and those with such fields below them.
+type checkTree []checkNode
 
-type shapeField struct {
+type checkNode struct {
 	name  string
 	index []int
 	rules []*rule
-	inner shape
+	inner checkTree
 }
 
-// shapeOf prepares a type and all below it.
-func shapeOf(t reflect.Type) shape {
+// newCheckTree builds the tree of a type from the table.
+func newCheckTree(t reflect.Type) checkTree {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
@@ -37,19 +37,19 @@ func shapeOf(t reflect.Type) shape {
 	if !known {
 		return nil
 	}
-	var out shape
+	var out checkTree
 	for _, f := range jsonFields(t) {
-		s := shapeField{name: f.name, index: f.index}
-		settled := false // whatever is below it
+		s := checkNode{name: f.name, index: f.index}
+		covered := false // a rule applies to the whole field
 		for i := range rules {
 			r := &rules[i]
-			if slices.Contains(r.fields, f.name) && r.effect >= ignored {
+			if slices.Contains(r.fields, f.name) && r.effect >= effectIgnored {
 				s.rules = append(s.rules, r)
-				settled = settled || r.values == nil
+				covered = covered || r.values == nil
 			}
 		}
-		if !settled {
-			s.inner = shapeOf(f.typ)
+		if !covered {
+			s.inner = newCheckTree(f.typ)
 		}
 		if s.rules != nil || s.inner != nil {
 			out = append(out, s)
@@ -58,8 +58,7 @@ func shapeOf(t reflect.Type) shape {
 	return out
 }
 
-// jsonField is a field under its name in manifests. Those of embedded structs
-// without a name count as the type's own.
+// jsonField is a struct field with its JSON name. Fields of inlined structs count as the type's own.
 type jsonField struct {
 	name  string
 	index []int
@@ -82,13 +81,13 @@ func jsonFields(t reflect.Type) []jsonField {
 	return out
 }
 
-// find lists what is set in vain in a struct.
-func (s shape) find(v reflect.Value) []finding {
+// find lists the findings in a struct.
+func (s checkTree) find(v reflect.Value) []finding {
 	var out []finding
 	for i := range s {
 		f := &s[i]
 		value := v.FieldByIndex(f.index)
-		if leftOut(value) {
+		if isUnset(value) {
 			continue
 		}
 		for _, r := range f.rules {
@@ -101,9 +100,9 @@ func (s shape) find(v reflect.Value) []finding {
 	return out
 }
 
-// findBelow looks into the struct of that name, or into each struct of a list. Paths are
-// put together only for what is found, since most objects have nothing to find.
-func (s shape) findBelow(name string, v reflect.Value) []finding {
+// findBelow searches the struct of that name, or each struct of a list. It builds paths only for
+// findings, because most objects have none.
+func (s checkTree) findBelow(name string, v reflect.Value) []finding {
 	var out []finding
 	switch v.Kind() {
 	case reflect.Slice:
@@ -130,7 +129,7 @@ func (r *rule) find(name string, v reflect.Value) []finding {
 		v = v.Elem()
 	}
 	switch {
-	case len(r.usual) > 0 && slices.Contains(r.usual, fmt.Sprint(v.Interface())):
+	case len(r.exceptions) > 0 && slices.Contains(r.exceptions, fmt.Sprint(v.Interface())):
 	case len(r.values) == 0:
 		return []finding{{name, r, v.Interface()}}
 	case v.Kind() == reflect.Map:
@@ -156,9 +155,9 @@ func (r *rule) matches(v reflect.Value) bool {
 	})
 }
 
-// leftOut says whether a field is as good as left out: templates of charts leave
-// empty strings, lists and objects behind.
-func leftOut(v reflect.Value) bool {
+// isUnset reports whether a field is absent or empty: chart templates leave empty strings, lists and
+// objects behind.
+func isUnset(v reflect.Value) bool {
 	switch v.Kind() {
 	case reflect.Slice, reflect.Map:
 		return v.Len() == 0
@@ -168,15 +167,15 @@ func leftOut(v reflect.Value) bool {
 	return v.IsZero()
 }
 
-// FieldsInVain returns the function that looks at an object's spec, or at all of an object without
-// one, and lists what is refused of it, and the warnings for what is ignored. The object is
-// only read.
-func FieldsInVain[T any]() func(obj T) (field.ErrorList, []string) {
-	whole := reflect.TypeFor[T]().Elem()
-	spec, hasSpec := whole.FieldByName("Spec")
-	s := shapeOf(whole)
+// Checker returns the check for objects of type T, a pointer to a kind's struct. The check reads the
+// spec, or the whole object if it has none. It returns errors for rejected fields and warnings for
+// ignored ones.
+func Checker[T any]() func(obj T) (field.ErrorList, []string) {
+	objectType := reflect.TypeFor[T]().Elem()
+	spec, hasSpec := objectType.FieldByName("Spec")
+	s := newCheckTree(objectType)
 	if hasSpec {
-		s = shapeOf(spec.Type)
+		s = newCheckTree(spec.Type)
 	}
 	if s == nil {
 		return func(T) (field.ErrorList, []string) { return nil, nil }
@@ -187,14 +186,14 @@ func FieldsInVain[T any]() func(obj T) (field.ErrorList, []string) {
 		}
 		return s.find(obj)
 	}
-	return func(obj T) (refusals field.ErrorList, warnings []string) {
+	return func(obj T) (errs field.ErrorList, warnings []string) {
 		for _, f := range find(reflect.ValueOf(obj).Elem()) {
-			if f.rule.effect == ignored {
-				warnings = append(warnings, f.path+": ignored: "+f.rule.why)
+			if f.rule.effect == effectIgnored {
+				warnings = append(warnings, f.path+": ignored: "+f.rule.reason)
 				continue
 			}
-			refusals = append(refusals, &field.Error{Type: field.ErrorTypeForbidden, Field: f.path, BadValue: f.value, Detail: f.rule.why})
+			errs = append(errs, &field.Error{Type: field.ErrorTypeForbidden, Field: f.path, BadValue: f.value, Detail: f.rule.reason})
 		}
-		return refusals, warnings
+		return errs, warnings
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Limitation describes fields of a type that are not honored.
+// Limitation describes fields of a type that are not supported.
 type Limitation struct {
 	Type   string
 	Fields []string
@@ -16,14 +16,14 @@ type Limitation struct {
 	Reason string
 }
 
-// Limitations lists the fields that are not honored, by type. Its slices are read-only.
+// Limitations lists the fields that are not supported, by type. Its slices are read-only.
 func Limitations() []Limitation {
-	names := map[effect]string{refused: "rejected", ignored: "ignored", moot: "no-op"}
+	names := map[effect]string{effectRejected: "rejected", effectIgnored: "ignored", effectNoOp: "no-op"}
 	var all []Limitation
 	for t, rules := range effects {
 		for _, r := range rules {
-			if r.effect != honoured {
-				all = append(all, Limitation{t.Name(), r.fields, r.values, r.usual, names[r.effect], r.why})
+			if r.effect != effectSupported {
+				all = append(all, Limitation{t.Name(), r.fields, r.values, r.exceptions, names[r.effect], r.reason})
 			}
 		}
 	}

@@ -2,56 +2,58 @@ package fieldsupport
 
 import "strings"
 
-// effect is what becomes of a field that somebody sets. Nothing is accepted and
-// ignored: a requirement that cannot be met is refused, a wish that is not
-// followed is answered with a warning.
+// effect is how the cluster treats a field that is set.
 type effect int
 
 const (
-	// honoured: something reads it. A struct's fields have effects of their own.
-	honoured effect = iota
-	// moot: the field changes nothing, because what it asks for is so anyway or is
-	// said by another field.
-	moot
-	ignored
-	refused
+	// effectSupported: the cluster implements the field. The fields of a struct have their own effects.
+	effectSupported effect = iota
+	// effectNoOp: the field changes nothing, because its value holds anyway, another field has the
+	// same meaning, or only clients read it.
+	effectNoOp
+	// effectIgnored: the object is accepted with a warning.
+	effectIgnored
+	// effectRejected: the object is invalid.
+	effectRejected
 )
 
 // rule gives an effect to some fields of a type.
 type rule struct {
 	effect effect
 	fields []string
-	// why is what the user reads after the field's path.
-	why string
-	// values are the values that the rule is for, as patterns of path.Match; of
-	// a map, its keys. Without any, all are meant.
+	// reason is the message that follows the field's path.
+	reason string
+	// values restricts the rule to values, or keys of a map, that match one of these path.Match
+	// patterns. Without any, it applies to all.
 	values []string
-	// usual are values that it is not for, such as a default.
-	usual []string
+	// exceptions are values to which the rule does not apply, such as a default.
+	exceptions []string
 }
 
-func honours(fields string) rule { return rule{effect: honoured, fields: strings.Fields(fields)} }
-
-func moots(fields, why string) rule {
-	return rule{effect: moot, fields: strings.Fields(fields), why: why}
+func supported(fields string) rule {
+	return rule{effect: effectSupported, fields: strings.Fields(fields)}
 }
 
-func ignores(fields, why string) rule {
-	return rule{effect: ignored, fields: strings.Fields(fields), why: why}
+func noOp(fields, reason string) rule {
+	return rule{effect: effectNoOp, fields: strings.Fields(fields), reason: reason}
 }
 
-func refuses(fields, why string) rule {
-	return rule{effect: refused, fields: strings.Fields(fields), why: why}
+func ignored(fields, reason string) rule {
+	return rule{effect: effectIgnored, fields: strings.Fields(fields), reason: reason}
 }
 
-// of limits a rule to some values of its fields.
-func (r rule) of(values ...string) rule {
+func rejected(fields, reason string) rule {
+	return rule{effect: effectRejected, fields: strings.Fields(fields), reason: reason}
+}
+
+// only limits a rule to some values of its fields.
+func (r rule) only(values ...string) rule {
 	r.values = values
 	return r
 }
 
-// unless leaves some values out.
-func (r rule) unless(values ...string) rule {
-	r.usual = values
+// except exempts some values from a rule.
+func (r rule) except(values ...string) rule {
+	r.exceptions = values
 	return r
 }

@@ -16,30 +16,30 @@ import (
 // because only an external test may import package resource.
 var KindTypes []reflect.Type
 
-// walkKinds visits every type below the specs of all kinds, and below kinds without one,
-// whose fields somebody reads.
+// walkKinds visits every type that is reached through supported fields from the spec of a kind, or
+// from a kind without one.
 func walkKinds(t *testing.T, visit func(reflect.Type, []rule)) {
 	t.Helper()
 	seen := map[reflect.Type]bool{}
 	var walk func(reflect.Type)
 	walk = func(typ reflect.Type) {
-		typ = element(typ)
+		typ = elementType(typ)
 		if typ.Kind() != reflect.Struct || seen[typ] || !(strings.HasPrefix(typ.PkgPath(), "k8s.io/api/") || strings.HasPrefix(typ.PkgPath(), "k8s.io/kube-aggregator/")) {
 			return
 		}
 		seen[typ] = true
 		visit(typ, effects[typ])
 		for _, f := range jsonFields(typ) {
-			if has(effects[typ], f.name, honoured) {
+			if hasRule(effects[typ], f.name, effectSupported) {
 				walk(f.typ)
 			}
 		}
 	}
-	for _, whole := range KindTypes {
-		if spec, ok := whole.FieldByName("Spec"); ok {
+	for _, objectType := range KindTypes {
+		if spec, ok := objectType.FieldByName("Spec"); ok {
 			walk(spec.Type)
 		} else {
-			walk(whole)
+			walk(objectType)
 		}
 	}
 	for typ := range effects {
@@ -49,21 +49,20 @@ func walkKinds(t *testing.T, visit func(reflect.Type, []rule)) {
 	}
 }
 
-// element is what pointers and lists of the type lead to.
-func element(typ reflect.Type) reflect.Type {
+// elementType returns the type behind pointers, slices and maps.
+func elementType(typ reflect.Type) reflect.Type {
 	for typ.Kind() == reflect.Pointer || typ.Kind() == reflect.Slice || typ.Kind() == reflect.Map {
 		typ = typ.Elem()
 	}
 	return typ
 }
 
-// has says whether there is a rule for a field, with that effect.
-func has(rules []rule, field string, e effect) bool {
+// hasRule reports whether there is a rule for a field, with that effect.
+func hasRule(rules []rule, field string, e effect) bool {
 	return slices.ContainsFunc(rules, func(r rule) bool { return r.effect == e && slices.Contains(r.fields, field) })
 }
 
-// TestEveryFieldHasAnEffect fails for a field that a new version of the API has
-// brought: decide what becomes of it.
+// TestEveryFieldHasAnEffect fails for a field that a new Kubernetes version added. Classify it in the table.
 func TestEveryFieldHasAnEffect(t *testing.T) {
 	walkKinds(t, func(typ reflect.Type, rules []rule) {
 		known := map[string]bool{}
@@ -83,14 +82,14 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 					t.Errorf("%s has no field %s", typ, name)
 				}
 			}
-			if r.effect != honoured && r.why == "" {
+			if r.effect != effectSupported && r.reason == "" {
 				t.Errorf("%s: nothing says why %v have no effect", typ, r.fields)
 			}
 		}
 	})
 }
 
-// readElsewhere are the honoured fields that the project's own sources do not name.
+// readElsewhere explains the supported fields that the searched sources do not name.
 var readElsewhere = map[string]string{
 	"PodSpec.NodeSelector":                                       "component-helpers match it for the scheduler",
 	"PodSpec.Overhead":                                           "component-helpers add it to the requests",
@@ -128,8 +127,8 @@ var readElsewhere = map[string]string{
 	"CertificateSigningRequestSpec.Usages":                       "UserRequest, for users",
 }
 
-// TestHonouredFieldsAreRead looks for each field that is said to be honoured in
-// the sources of those who would do it.
+// TestHonouredFieldsAreRead checks that the agent, the controllers or the API server read each
+// supported field.
 func TestHonouredFieldsAreRead(t *testing.T) {
 	read := map[string]bool{}
 	for _, dir := range []string{"agent", "controllers", "api"} {
@@ -159,8 +158,8 @@ func TestHonouredFieldsAreRead(t *testing.T) {
 	walkKinds(t, func(typ reflect.Type, rules []rule) {
 		for _, f := range jsonFields(typ) {
 			name := typ.FieldByIndex(f.index).Name
-			judgedWithin := effects[element(f.typ)] != nil
-			if has(rules, f.name, honoured) && !judgedWithin && !read[name] && readElsewhere[typ.Name()+"."+name] == "" {
+			hasOwnRules := effects[elementType(f.typ)] != nil
+			if hasRule(rules, f.name, effectSupported) && !hasOwnRules && !read[name] && readElsewhere[typ.Name()+"."+name] == "" {
 				t.Errorf("%s.%s is said to be honoured, but nobody reads it", typ, name)
 			}
 		}

@@ -28,7 +28,7 @@ func validateContainers(s *corev1.PodSpec, volumes map[string]*corev1.VolumeSour
 		case names.Has(name):
 			errs = append(errs, field.Duplicate(at, name))
 		default:
-			errs = append(errs, validate.ValidateStrings(name, validation.IsDNS1123Label(name), at)...)
+			errs = append(errs, validate.Invalid(name, validation.IsDNS1123Label(name), at)...)
 		}
 		names.Insert(name)
 	}
@@ -55,7 +55,7 @@ func validateContainers(s *corev1.PodSpec, volumes map[string]*corev1.VolumeSour
 func validateInitContainer(c *corev1.Container, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if c.RestartPolicy != nil {
-		errs = append(errs, validate.ValidateOneOf(*c.RestartPolicy, []corev1.ContainerRestartPolicy{corev1.ContainerRestartPolicyAlways}, path.Child("restartPolicy"))...)
+		errs = append(errs, validate.OneOf(*c.RestartPolicy, []corev1.ContainerRestartPolicy{corev1.ContainerRestartPolicyAlways}, path.Child("restartPolicy"))...)
 	}
 	if IsSidecar(c) {
 		return append(errs, validateProbes(c, path)...)
@@ -79,8 +79,8 @@ func validateContainer(c *corev1.Container, volumes map[string]*corev1.VolumeSou
 	} else if strings.TrimSpace(c.Image) != c.Image {
 		errs = append(errs, field.Invalid(path.Child("image"), c.Image, "must not have leading or trailing whitespace"))
 	}
-	errs = append(errs, validate.ValidateOneOf(c.ImagePullPolicy, []corev1.PullPolicy{corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever}, path.Child("imagePullPolicy"))...)
-	errs = append(errs, validate.ValidateOneOf(c.TerminationMessagePolicy, []corev1.TerminationMessagePolicy{
+	errs = append(errs, validate.OneOf(c.ImagePullPolicy, []corev1.PullPolicy{corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever}, path.Child("imagePullPolicy"))...)
+	errs = append(errs, validate.OneOf(c.TerminationMessagePolicy, []corev1.TerminationMessagePolicy{
 		corev1.TerminationMessageReadFile, corev1.TerminationMessageFallbackToLogsOnError,
 	}, path.Child("terminationMessagePolicy"))...)
 	errs = append(errs, validatePorts(c.Ports, hostNetwork, path.Child("ports"))...)
@@ -89,7 +89,7 @@ func validateContainer(c *corev1.Container, volumes map[string]*corev1.VolumeSou
 	errs = append(errs, ValidateEnvReferences(c, false, path)...)
 	errs = append(errs, validateMounts(c, volumes, path)...)
 	errs = append(errs, validateDevices(c, volumes, path)...)
-	errs = append(errs, validateResources(&c.Resources, path.Child("resources"))...)
+	errs = append(errs, validateRequirements(&c.Resources, path.Child("resources"))...)
 	return append(errs, validateContainerSecurity(c.SecurityContext, path.Child("securityContext"))...)
 }
 
@@ -99,7 +99,7 @@ func validatePorts(ports []corev1.ContainerPort, hostNetwork bool, path *field.P
 	for i, p := range ports {
 		at := path.Index(i)
 		if p.Name != "" {
-			errs = append(errs, validate.ValidateStrings(p.Name, validation.IsValidPortName(p.Name), at.Child("name"))...)
+			errs = append(errs, validate.Invalid(p.Name, validation.IsValidPortName(p.Name), at.Child("name"))...)
 			if names.Has(p.Name) {
 				errs = append(errs, field.Duplicate(at.Child("name"), p.Name))
 			}
@@ -108,15 +108,15 @@ func validatePorts(ports []corev1.ContainerPort, hostNetwork bool, path *field.P
 		if p.ContainerPort == 0 {
 			errs = append(errs, field.Required(at.Child("containerPort"), ""))
 		} else {
-			errs = append(errs, validate.ValidatePortNumber(int64(p.ContainerPort), at.Child("containerPort"))...)
+			errs = append(errs, validate.PortNumber(int64(p.ContainerPort), at.Child("containerPort"))...)
 		}
 		if p.HostPort != 0 {
-			errs = append(errs, validate.ValidatePortNumber(int64(p.HostPort), at.Child("hostPort"))...)
+			errs = append(errs, validate.PortNumber(int64(p.HostPort), at.Child("hostPort"))...)
 		}
 		if hostNetwork && p.HostPort != 0 && p.HostPort != p.ContainerPort {
 			errs = append(errs, field.Invalid(at.Child("containerPort"), p.ContainerPort, "must match `hostPort` when `hostNetwork` is true"))
 		}
-		errs = append(errs, validate.ValidateProtocol(p.Protocol, at.Child("protocol"))...)
+		errs = append(errs, validate.Protocol(p.Protocol, at.Child("protocol"))...)
 		if p.HostIP != "" {
 			errs = append(errs, validation.IsValidIPForLegacyField(at.Child("hostIP"), p.HostIP, false, nil)...)
 			if ip, err := netip.ParseAddr(p.HostIP); err == nil && !ip.Is4() && p.HostPort != 0 && !hostNetwork {
@@ -127,7 +127,7 @@ func validatePorts(ports []corev1.ContainerPort, hostNetwork bool, path *field.P
 	return errs
 }
 
-// validateHostPorts refuses one host port twice in a pod.
+// validateHostPorts rejects duplicate host ports in a pod.
 func validateHostPorts(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	seen := sets.New[string]()
@@ -154,6 +154,7 @@ func validateHostPorts(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	return errs
 }
 
+// IsSidecar reports whether an init container is a sidecar: it has restartPolicy Always.
 func IsSidecar(c *corev1.Container) bool {
 	return c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
 }

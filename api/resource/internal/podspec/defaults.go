@@ -11,9 +11,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 )
 
-// DefaultPod also fills what a template leaves to its pods.
+// DefaultPod is Default, plus the defaults that apply to pods but not to templates.
 func DefaultPod(p *corev1.Pod) {
-	DefaultPodSpec(&p.Spec)
+	Default(&p.Spec)
 	defaultHostPorts(&p.Spec)
 	if *p.Spec.TerminationGracePeriodSeconds < 0 {
 		p.Spec.TerminationGracePeriodSeconds = ptr.To[int64](1)
@@ -40,20 +40,20 @@ func defaultHostPorts(s *corev1.PodSpec) {
 	}
 	EachContainer(s, func(c *corev1.Container) {
 		for i := range c.Ports {
-			defaults.SetDefault(&c.Ports[i].HostPort, c.Ports[i].ContainerPort)
+			defaults.Value(&c.Ports[i].HostPort, c.Ports[i].ContainerPort)
 		}
 	})
 }
 
-// DefaultPodSpec fills a pod's or a template's spec.
-func DefaultPodSpec(s *corev1.PodSpec) {
+// Default sets the defaults of a pod's or a template's spec.
+func Default(s *corev1.PodSpec) {
 	if s.Resources != nil {
-		resourcelist.DefaultResourceList(s.Resources.Limits)
-		resourcelist.DefaultResourceList(s.Resources.Requests)
+		resourcelist.Round(s.Resources.Limits)
+		resourcelist.Round(s.Resources.Requests)
 	}
-	defaults.SetDefault(&s.DNSPolicy, corev1.DNSClusterFirst)
-	defaults.SetDefault(&s.RestartPolicy, corev1.RestartPolicyAlways)
-	defaults.SetDefault(&s.SchedulerName, corev1.DefaultSchedulerName)
+	defaults.Value(&s.DNSPolicy, corev1.DNSClusterFirst)
+	defaults.Value(&s.RestartPolicy, corev1.RestartPolicyAlways)
+	defaults.Value(&s.SchedulerName, corev1.DefaultSchedulerName)
 	if s.SecurityContext == nil {
 		s.SecurityContext = &corev1.PodSecurityContext{}
 	}
@@ -61,9 +61,9 @@ func DefaultPodSpec(s *corev1.PodSpec) {
 		s.TerminationGracePeriodSeconds = ptr.To(int64(corev1.DefaultTerminationGracePeriodSeconds))
 	}
 	// The deprecated name mirrors the present one, in both directions.
-	defaults.SetDefault(&s.ServiceAccountName, s.DeprecatedServiceAccount)
+	defaults.Value(&s.ServiceAccountName, s.DeprecatedServiceAccount)
 	s.DeprecatedServiceAccount = s.ServiceAccountName
-	resourcelist.DefaultResourceList(s.Overhead)
+	resourcelist.Round(s.Overhead)
 	for i := range s.Volumes {
 		defaultVolume(&s.Volumes[i])
 	}
@@ -82,18 +82,18 @@ func defaultContainer(c *corev1.Container) {
 			c.ImagePullPolicy = corev1.PullAlways
 		}
 	}
-	defaults.SetDefault(&c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
-	defaults.SetDefault(&c.TerminationMessagePolicy, corev1.TerminationMessageReadFile)
+	defaults.Value(&c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
+	defaults.Value(&c.TerminationMessagePolicy, corev1.TerminationMessageReadFile)
 	for i := range c.Ports {
-		defaults.SetDefault(&c.Ports[i].Protocol, corev1.ProtocolTCP)
+		defaults.Value(&c.Ports[i].Protocol, corev1.ProtocolTCP)
 	}
 	for i := range c.Env {
 		if from := c.Env[i].ValueFrom; from != nil {
 			defaultFieldRef(from.FieldRef)
 		}
 	}
-	resourcelist.DefaultResourceList(c.Resources.Limits)
-	resourcelist.DefaultResourceList(c.Resources.Requests)
+	resourcelist.Round(c.Resources.Limits)
+	resourcelist.Round(c.Resources.Requests)
 	defaultProbe(c.LivenessProbe)
 	defaultProbe(c.ReadinessProbe)
 	defaultProbe(c.StartupProbe)
@@ -121,10 +121,10 @@ func defaultProbe(p *corev1.Probe) {
 	if p == nil {
 		return
 	}
-	defaults.SetDefault(&p.TimeoutSeconds, 1)
-	defaults.SetDefault(&p.PeriodSeconds, 10)
-	defaults.SetDefault(&p.SuccessThreshold, 1)
-	defaults.SetDefault(&p.FailureThreshold, 3)
+	defaults.Value(&p.TimeoutSeconds, 1)
+	defaults.Value(&p.PeriodSeconds, 10)
+	defaults.Value(&p.SuccessThreshold, 1)
+	defaults.Value(&p.FailureThreshold, 3)
 	defaultHTTPGet(p.HTTPGet)
 	if p.GRPC != nil && p.GRPC.Service == nil {
 		p.GRPC.Service = ptr.To("")
@@ -141,13 +141,13 @@ func defaultHTTPGet(a *corev1.HTTPGetAction) {
 	if a == nil {
 		return
 	}
-	defaults.SetDefault(&a.Path, "/")
-	defaults.SetDefault(&a.Scheme, corev1.URISchemeHTTP)
+	defaults.Value(&a.Path, "/")
+	defaults.Value(&a.Scheme, corev1.URISchemeHTTP)
 }
 
 func defaultFieldRef(f *corev1.ObjectFieldSelector) {
 	if f != nil {
-		defaults.SetDefault(&f.APIVersion, "v1")
+		defaults.Value(&f.APIVersion, "v1")
 	}
 }
 
@@ -185,7 +185,7 @@ func defaultVolume(v *corev1.Volume) {
 		}
 	case v.Ephemeral != nil:
 		if t := v.Ephemeral.VolumeClaimTemplate; t != nil {
-			volumespec.DefaultClaimSpec(&t.Spec)
+			volumespec.DefaultClaim(&t.Spec)
 		}
 	case v.Image != nil:
 		if v.Image.PullPolicy == "" {

@@ -19,7 +19,7 @@ func validateEnv(env []corev1.EnvVar, path *field.Path) field.ErrorList {
 		if e.Name == "" {
 			errs = append(errs, field.Required(at.Child("name"), ""))
 		} else {
-			errs = append(errs, validate.ValidateStrings(e.Name, validation.IsRelaxedEnvVarName(e.Name), at.Child("name"))...)
+			errs = append(errs, validate.Invalid(e.Name, validation.IsRelaxedEnvVarName(e.Name), at.Child("name"))...)
 		}
 		if e.ValueFrom != nil {
 			errs = append(errs, validateEnvSource(e, at.Child("valueFrom"))...)
@@ -74,11 +74,10 @@ func validateKeyRef(name, key string, path *field.Path) field.ErrorList {
 	if key == "" {
 		return append(errs, field.Required(path.Child("key"), ""))
 	}
-	return append(errs, validate.ValidateStrings(key, validation.IsConfigMapKey(key), path.Child("key"))...)
+	return append(errs, validate.Invalid(key, validation.IsConfigMapKey(key), path.Child("key"))...)
 }
 
-// validateFieldRef checks a downward path: one of the known ones, or one
-// annotation or label.
+// validateFieldRef checks a downward API path: one of the known ones, or one annotation or label.
 func validateFieldRef(f *corev1.ObjectFieldSelector, known []string, path *field.Path) field.ErrorList {
 	at := path.Child("fieldPath")
 	switch {
@@ -92,7 +91,7 @@ func validateFieldRef(f *corev1.ObjectFieldSelector, known []string, path *field
 	for _, prefix := range []string{"metadata.annotations['", "metadata.labels['"} {
 		if key, ok := strings.CutPrefix(f.FieldPath, prefix); ok && strings.HasSuffix(key, "']") {
 			key = strings.TrimSuffix(key, "']")
-			return validate.ValidateStrings(key, validation.IsQualifiedName(strings.ToLower(key)), at)
+			return validate.Invalid(key, validation.IsQualifiedName(strings.ToLower(key)), at)
 		}
 	}
 	return field.ErrorList{field.NotSupported(at, f.FieldPath, known)}
@@ -110,7 +109,7 @@ func validateResourceFieldRef(r *corev1.ResourceFieldSelector, path *field.Path)
 	if strings.HasPrefix(r.Resource, "limits."+corev1.ResourceHugePagesPrefix) || strings.HasPrefix(r.Resource, "requests."+corev1.ResourceHugePagesPrefix) {
 		return nil
 	}
-	return validate.ValidateOneOf(r.Resource, resourceFields, path.Child("resource"))
+	return validate.OneOf(r.Resource, resourceFields, path.Child("resource"))
 }
 
 func validateEnvFrom(sources []corev1.EnvFromSource, path *field.Path) field.ErrorList {
@@ -118,7 +117,7 @@ func validateEnvFrom(sources []corev1.EnvFromSource, path *field.Path) field.Err
 	for i, source := range sources {
 		at := path.Index(i)
 		if source.Prefix != "" {
-			errs = append(errs, validate.ValidateStrings(source.Prefix, validation.IsRelaxedEnvVarName(source.Prefix), at.Child("prefix"))...)
+			errs = append(errs, validate.Invalid(source.Prefix, validation.IsRelaxedEnvVarName(source.Prefix), at.Child("prefix"))...)
 		}
 		switch {
 		case source.ConfigMapRef != nil && source.SecretRef != nil:
@@ -140,7 +139,7 @@ func ValidateEnvReferences(c *corev1.Container, optional bool, path *field.Path)
 	var errs field.ErrorList
 	check := func(name string, isOptional *bool, at *field.Path) {
 		if name != "" && ptr.Deref(isOptional, false) == optional {
-			errs = append(errs, validate.ValidateSubdomain(name, at.Child("name"))...)
+			errs = append(errs, validate.Subdomain(name, at.Child("name"))...)
 		}
 	}
 	for i, e := range c.Env {

@@ -12,8 +12,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-// noDebugContainers refuses them in a pod that does not run yet.
-func noDebugContainers(s *corev1.PodSpec, path *field.Path) field.ErrorList {
+// forbidEphemeralContainers rejects ephemeral containers in a new pod or a template.
+func forbidEphemeralContainers(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	if len(s.EphemeralContainers) == 0 {
 		return nil
 	}
@@ -30,7 +30,7 @@ func ValidateEphemeralUpdate(n, o *corev1.Pod) field.ErrorList {
 			errs = append(errs, field.Forbidden(at, fmt.Sprintf("existing ephemeral containers %q may not be removed or changed", old.Name)))
 		}
 	}
-	volumes, _ := validateVolumes(o.Spec.Volumes, specPath.Child("volumes")) // as they are
+	volumes, _ := validateVolumes(o.Spec.Volumes, specPath.Child("volumes")) // they cannot change, so their errors do not count
 	names := map[string]bool{}
 	EachContainer(&n.Spec, func(c *corev1.Container) { names[c.Name] = true })
 	for i := range containers {
@@ -39,7 +39,7 @@ func ValidateEphemeralUpdate(n, o *corev1.Pod) field.ErrorList {
 		if target != "" && !slices.ContainsFunc(o.Spec.Containers, func(c corev1.Container) bool { return c.Name == target }) {
 			errs = append(errs, field.NotFound(path.Child("targetContainerName"), target))
 		}
-		errs = append(errs, validate.ValidateStrings(c.Name, validation.IsDNS1123Label(c.Name), path.Child("name"))...)
+		errs = append(errs, validate.Invalid(c.Name, validation.IsDNS1123Label(c.Name), path.Child("name"))...)
 		if names[c.Name] {
 			errs = append(errs, field.Duplicate(path.Child("name"), c.Name))
 		}

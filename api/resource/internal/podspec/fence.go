@@ -13,32 +13,31 @@ import (
 )
 
 const (
-	// The heartbeats of a node follow the shortest of its pods.
-	shortestFence = 4 * time.Second
-	longestFence  = time.Hour
+	// The limits of the fence timeout. A node's heartbeat interval follows the shortest timeout of its pods.
+	minFenceTimeout = 4 * time.Second
+	maxFenceTimeout = time.Hour
 )
 
-// FenceAfter is how long the pod runs on without contact to the servers; 0: it is not
-// fenced, and runs on for ever.
+// FenceAfter returns the fence timeout of a pod, or 0 if it is not fenced.
 func FenceAfter(pod *corev1.Pod) time.Duration {
 	d, err := time.ParseDuration(pod.Annotations[wire.AnnotationFence])
-	if err != nil || d < shortestFence {
+	if err != nil || d < minFenceTimeout {
 		return 0
 	}
 	return d
 }
 
-// validateFence checks the annotation of a pod or of a template, and what else would keep a
-// fenced pod from ending in time.
+// validateFence checks the fence annotation of a pod or template, and rejects fields that would keep a
+// fenced pod from stopping in time.
 func validateFence(m *metav1.ObjectMeta, spec *corev1.PodSpec, meta, path *field.Path) field.ErrorList {
 	text, fenced := m.Annotations[wire.AnnotationFence]
 	if !fenced {
 		return nil
 	}
 	var errs field.ErrorList
-	if d, err := time.ParseDuration(text); err != nil || d < shortestFence || d > longestFence {
+	if d, err := time.ParseDuration(text); err != nil || d < minFenceTimeout || d > maxFenceTimeout {
 		errs = append(errs, field.Invalid(meta.Child("annotations").Key(wire.AnnotationFence), text,
-			fmt.Sprintf("must be a duration from %v to %v, such as 30s", shortestFence, longestFence)))
+			fmt.Sprintf("must be a duration from %v to %v, such as 30s", minFenceTimeout, maxFenceTimeout)))
 	}
 	if spec.HostPID {
 		errs = append(errs, field.Forbidden(path.Child("hostPID"), "a fenced pod needs its own PID namespace"))
@@ -49,9 +48,9 @@ func validateFence(m *metav1.ObjectMeta, spec *corev1.PodSpec, meta, path *field
 	return errs
 }
 
-// NoFence refuses the annotation in a template whose pods have no names that stay: nothing
-// says which of them is a second copy of which.
-func NoFence(m *metav1.ObjectMeta, meta *field.Path) field.ErrorList {
+// ForbidFence rejects the fence annotation. It is for templates whose pods have no stable identity, so
+// that "at most one instance" has no meaning.
+func ForbidFence(m *metav1.ObjectMeta, meta *field.Path) field.ErrorList {
 	if _, fenced := m.Annotations[wire.AnnotationFence]; !fenced {
 		return nil
 	}

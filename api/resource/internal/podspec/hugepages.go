@@ -12,7 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
 )
 
-func isHugeMedium(m corev1.StorageMedium) bool {
+func isHugePagesMedium(m corev1.StorageMedium) bool {
 	return m == corev1.StorageMediumHugePages || strings.HasPrefix(string(m), string(corev1.StorageMediumHugePagesPrefix))
 }
 
@@ -51,12 +51,12 @@ func validateHugePages(r *corev1.ResourceRequirements, path *field.Path) (errs f
 	return errs
 }
 
-// validateHugeVolumes checks that each emptyDir of huge pages has one page size that the pod requests.
-func validateHugeVolumes(s *corev1.PodSpec, path *field.Path) (errs field.ErrorList) {
+// validateHugePagesVolumes checks that each emptyDir of huge pages has one page size that the pod requests.
+func validateHugePagesVolumes(s *corev1.PodSpec, path *field.Path) (errs field.ErrorList) {
 	var sizes map[int64]bool
 	for i := range s.Volumes {
 		e := s.Volumes[i].EmptyDir
-		if e == nil || !isHugeMedium(e.Medium) {
+		if e == nil || !isHugePagesMedium(e.Medium) {
 			continue
 		}
 		if sizes == nil {

@@ -16,22 +16,22 @@ import (
 // readinessTaints are those of a node that is not ready or not reachable.
 var readinessTaints = [...]string{corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable}
 
-func mentionsTaint(p *corev1.Pod, key string) bool {
+func hasNoExecuteToleration(p *corev1.Pod, key string) bool {
 	return slices.ContainsFunc(p.Spec.Tolerations, func(t corev1.Toleration) bool {
 		return (t.Key == key || t.Key == "") && (t.Effect == corev1.TaintEffectNoExecute || t.Effect == "")
 	})
 }
 
-// KeepAdmitted lets an update leave out what the server added when the pod was created.
-func KeepAdmitted(n, o *corev1.Pod) {
-	defaults.SetDefault(&n.Spec.Resources, o.Spec.Resources)
+// KeepAdmissionDefaults lets an update leave out what the server added when the pod was created.
+func KeepAdmissionDefaults(n, o *corev1.Pod) {
+	defaults.Value(&n.Spec.Resources, o.Spec.Resources)
 	if !apiequality.Semantic.DeepEqual(n.Spec.Resources, o.Spec.Resources) {
-		DefaultPodResources(&n.Spec)
+		DefaultResources(&n.Spec)
 	}
-	defaults.SetDefault(&n.Spec.Priority, o.Spec.Priority)
-	defaults.SetDefault(&n.Spec.PreemptionPolicy, o.Spec.PreemptionPolicy)
+	defaults.Value(&n.Spec.Priority, o.Spec.Priority)
+	defaults.Value(&n.Spec.PreemptionPolicy, o.Spec.PreemptionPolicy)
 	for _, t := range o.Spec.Tolerations {
-		if slices.Contains(readinessTaints[:], t.Key) && t.Effect == corev1.TaintEffectNoExecute && !mentionsTaint(n, t.Key) {
+		if slices.Contains(readinessTaints[:], t.Key) && t.Effect == corev1.TaintEffectNoExecute && !hasNoExecuteToleration(n, t.Key) {
 			n.Spec.Tolerations = append(n.Spec.Tolerations, t)
 		}
 	}
@@ -96,7 +96,7 @@ func EachPodSelector(s *corev1.PodSpec, path *field.Path, visit func(selector *m
 	terms("podAntiAffinity", (*corev1.PodAffinity)(s.Affinity.PodAntiAffinity))
 }
 
-// SyncPodIPs makes podIP the first of podIPs if either has changed. Where they differ, podIP counts.
+// SyncPodIPs makes podIP the first of podIPs if either has changed. If they differ, podIP wins.
 func SyncPodIPs(n, o *corev1.PodStatus) {
 	switch {
 	case n.PodIP == o.PodIP && slices.Equal(n.PodIPs, o.PodIPs):
@@ -107,11 +107,12 @@ func SyncPodIPs(n, o *corev1.PodStatus) {
 	}
 }
 
-// AddDefaultTolerations lets a pod tolerate each readiness taint that it does not mention for some seconds.
+// AddDefaultTolerations lets a pod tolerate not-ready and unreachable nodes for that many seconds,
+// unless it has its own toleration of the taint.
 func AddDefaultTolerations(p *corev1.Pod, seconds int64) {
 	added := make([]corev1.Toleration, 0, len(readinessTaints))
 	for _, key := range readinessTaints {
-		if !mentionsTaint(p, key) {
+		if !hasNoExecuteToleration(p, key) {
 			added = append(added, corev1.Toleration{Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute,
 				TolerationSeconds: ptr.To(seconds)})
 		}

@@ -29,7 +29,7 @@ func validateProbes(c *corev1.Container, path *field.Path) field.ErrorList {
 		errs = append(errs, validateHook(c.Lifecycle.PostStart, path.Child("lifecycle", "postStart"))...)
 		errs = append(errs, validateHook(c.Lifecycle.PreStop, path.Child("lifecycle", "preStop"))...)
 		if s := c.Lifecycle.StopSignal; s != nil {
-			errs = append(errs, validate.ValidateOneOf(*s, signals, path.Child("lifecycle", "stopSignal"))...)
+			errs = append(errs, validate.OneOf(*s, signals, path.Child("lifecycle", "stopSignal"))...)
 		}
 	}
 	return errs
@@ -44,7 +44,7 @@ func validateProbe(p *corev1.Probe, path *field.Path) field.ErrorList {
 		"initialDelaySeconds": p.InitialDelaySeconds, "timeoutSeconds": p.TimeoutSeconds, "periodSeconds": p.PeriodSeconds,
 		"successThreshold": p.SuccessThreshold, "failureThreshold": p.FailureThreshold,
 	} {
-		errs = append(errs, validate.ValidateNonNegative(int64(value), path.Child(name))...)
+		errs = append(errs, validate.NonNegative(int64(value), path.Child(name))...)
 	}
 	if grace := p.TerminationGracePeriodSeconds; grace != nil && *grace <= 0 {
 		errs = append(errs, field.Invalid(path.Child("terminationGracePeriodSeconds"), *grace, "must be greater than 0"))
@@ -88,27 +88,27 @@ func validateHandler(h handler, path *field.Path) field.ErrorList {
 		if h.http.Path == "" {
 			errs = append(errs, field.Required(at.Child("path"), ""))
 		}
-		errs = append(errs, validate.ValidatePortNumOrName(h.http.Port, at.Child("port"))...)
-		errs = append(errs, validate.ValidateOneOf(h.http.Scheme, []corev1.URIScheme{corev1.URISchemeHTTP, corev1.URISchemeHTTPS}, at.Child("scheme"))...)
+		errs = append(errs, validate.PortNumberOrName(h.http.Port, at.Child("port"))...)
+		errs = append(errs, validate.OneOf(h.http.Scheme, []corev1.URIScheme{corev1.URISchemeHTTP, corev1.URISchemeHTTPS}, at.Child("scheme"))...)
 		if p := h.http.Protocol; p != nil {
-			errs = append(errs, validate.ValidateOneOf(*p, []corev1.HTTPProtocol{corev1.HTTPProtocolHTTP1, corev1.HTTPProtocolHTTP2}, at.Child("protocol"))...)
+			errs = append(errs, validate.OneOf(*p, []corev1.HTTPProtocol{corev1.HTTPProtocolHTTP1, corev1.HTTPProtocolHTTP2}, at.Child("protocol"))...)
 		}
 		for i, header := range h.http.HTTPHeaders {
-			errs = append(errs, validate.ValidateStrings(header.Name, validation.IsHTTPHeaderName(header.Name), at.Child("httpHeaders").Index(i).Child("name"))...)
+			errs = append(errs, validate.Invalid(header.Name, validation.IsHTTPHeaderName(header.Name), at.Child("httpHeaders").Index(i).Child("name"))...)
 		}
 	}
 	if h.tcp != nil {
-		errs = append(errs, validate.ValidatePortNumOrName(h.tcp.Port, one("tcpSocket").Child("port"))...)
+		errs = append(errs, validate.PortNumberOrName(h.tcp.Port, one("tcpSocket").Child("port"))...)
 	}
 	if h.grpc != nil {
 		at := one("grpc")
-		errs = append(errs, validate.ValidatePortNumber(int64(h.grpc.Port), at.Child("port"))...)
+		errs = append(errs, validate.PortNumber(int64(h.grpc.Port), at.Child("port"))...)
 		if m := h.grpc.Mode; m != nil {
-			errs = append(errs, validate.ValidateOneOf(*m, []corev1.GRPCProbeMode{corev1.GRPCProbeModePlaintext, corev1.GRPCProbeModeTLS}, at.Child("mode"))...)
+			errs = append(errs, validate.OneOf(*m, []corev1.GRPCProbeMode{corev1.GRPCProbeModePlaintext, corev1.GRPCProbeModeTLS}, at.Child("mode"))...)
 		}
 	}
 	if h.sleep != nil {
-		errs = append(errs, validate.ValidateNonNegative(h.sleep.Seconds, one("sleep").Child("seconds"))...)
+		errs = append(errs, validate.NonNegative(h.sleep.Seconds, one("sleep").Child("seconds"))...)
 	}
 	if found == 0 {
 		errs = append(errs, field.Required(path, "must specify a handler type"))
@@ -116,7 +116,7 @@ func validateHandler(h handler, path *field.Path) field.ErrorList {
 	return errs
 }
 
-// signals are those that may end a container, by their names in manifests.
+// signals are the valid values of lifecycle.stopSignal.
 var signals = signalNames()
 
 func signalNames() []corev1.Signal {

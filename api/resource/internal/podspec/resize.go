@@ -17,27 +17,27 @@ import (
 )
 
 // ResizeContainers copies what a resize may change to the containers, or init containers, of s.
-func ResizeContainers(s *corev1.PodSpec, asked []corev1.Container, init bool) (errs field.ErrorList) {
+func ResizeContainers(s *corev1.PodSpec, requested []corev1.Container, init bool) (errs field.ErrorList) {
 	list, path := s.Containers, specPath.Child("containers")
 	if init {
 		list, path = s.InitContainers, specPath.Child("initContainers")
 	}
-	if len(asked) != len(list) {
+	if len(requested) != len(list) {
 		return field.ErrorList{field.Forbidden(path, "containers may not be added or removed on resize")}
 	}
 	for i := range list {
 		c, at := &list[i], path.Index(i)
-		if asked[i].Name != c.Name {
+		if requested[i].Name != c.Name {
 			return field.ErrorList{field.Forbidden(at.Child("name"), "containers may not be renamed or reordered on resize")}
 		}
-		errs = append(errs, validateResize(&asked[i].Resources, &c.Resources, at.Child("resources"))...)
-		c.Resources, c.ResizePolicy = asked[i].Resources, asked[i].ResizePolicy
+		errs = append(errs, validateResourceChange(&requested[i].Resources, &c.Resources, at.Child("resources"))...)
+		c.Resources, c.ResizePolicy = requested[i].Resources, requested[i].ResizePolicy
 		errs = append(errs, ValidateResizePolicy(s, c, init, at.Child("resizePolicy"))...)
 	}
 	return errs
 }
 
-func validateResize(n, o *corev1.ResourceRequirements, path *field.Path) (errs field.ErrorList) {
+func validateResourceChange(n, o *corev1.ResourceRequirements, path *field.Path) (errs field.ErrorList) {
 	check := func(kind string, now, was corev1.ResourceList) {
 		for _, name := range slices.Sorted(maps.Keys(resourcelist.Sum(now, was))) {
 			amount, kept := now[name]
@@ -54,14 +54,14 @@ func validateResize(n, o *corev1.ResourceRequirements, path *field.Path) (errs f
 	return errs
 }
 
-// ValidateResizePolicy gives errors to a resize, but only warnings to a create: earlier releases
-// accepted any policy.
+// ValidateResizePolicy checks a container's resizePolicy. Its errors reject a resize, but are only
+// warnings on a create, because earlier releases accepted any policy.
 func ValidateResizePolicy(s *corev1.PodSpec, c *corev1.Container, init bool, path *field.Path) field.ErrorList {
-	errs := validate.ValidateUnique(c.ResizePolicy, func(p corev1.ContainerResizePolicy) corev1.ResourceName { return p.ResourceName }, path)
+	errs := validate.Unique(c.ResizePolicy, func(p corev1.ContainerResizePolicy) corev1.ResourceName { return p.ResourceName }, path)
 	for i, p := range c.ResizePolicy {
 		at := path.Index(i).Child("restartPolicy")
-		errs = append(errs, validate.ValidateOptional(&p.ResourceName, path.Index(i).Child("resourceName"), computeResources...)...)
-		errs = append(errs, validate.ValidateOptional(&p.RestartPolicy, at, corev1.NotRequired, corev1.RestartContainer)...)
+		errs = append(errs, validate.OptionalOneOf(&p.ResourceName, path.Index(i).Child("resourceName"), computeResources...)...)
+		errs = append(errs, validate.OptionalOneOf(&p.RestartPolicy, at, corev1.NotRequired, corev1.RestartContainer)...)
 		switch {
 		case p.RestartPolicy != corev1.RestartContainer:
 		case s.RestartPolicy == corev1.RestartPolicyNever:
@@ -73,18 +73,18 @@ func ValidateResizePolicy(s *corev1.PodSpec, c *corev1.Container, init bool, pat
 	return errs
 }
 
-// ValidatePodResize checks the change of the pod-level resources, and that the QoS class stays.
-func ValidatePodResize(n, o *corev1.Pod) (errs field.ErrorList) {
+// ValidateResize checks the change of the pod-level resources, and that the QoS class stays.
+func ValidateResize(n, o *corev1.Pod) (errs field.ErrorList) {
 	if n.Spec.Resources != nil {
 		was := corev1.ResourceRequirements{}
-		if HasPodResources(&o.Spec) {
+		if HasResources(&o.Spec) {
 			was = *o.Spec.Resources
-		} else if HasPodResources(&n.Spec) { // it inherits the containers' huge pages
+		} else if HasResources(&n.Spec) { // it inherits the containers' huge pages
 			_, was.Limits = containerTotals(&o.Spec)
 			maps.DeleteFunc(was.Limits, func(name corev1.ResourceName, _ apiresource.Quantity) bool { return !resourcelist.IsHugePages(name) })
 			was.Requests = was.Limits
 		}
-		errs = append(errs, validateResize(n.Spec.Resources, &was, specPath.Child("resources"))...)
+		errs = append(errs, validateResourceChange(n.Spec.Resources, &was, specPath.Child("resources"))...)
 		if FenceAfter(o) > 0 && was.Limits.Cpu().IsZero() && !n.Spec.Resources.Limits.Cpu().IsZero() {
 			errs = append(errs, field.Forbidden(specPath.Child("resources", "limits").Key("cpu"),
 				"a resize cannot give a fenced pod its first pod-level CPU limit, explicit or defaulted from its containers; replace the pod"))

@@ -14,10 +14,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
 )
 
-// computeResources decide the QoS class, and can be resized.
+// computeResources can be resized.
 var computeResources = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory}
 
-func HasPodResources(s *corev1.PodSpec) bool {
+// HasResources reports whether a pod has pod-level requests or limits.
+func HasResources(s *corev1.PodSpec) bool {
 	return s.Resources != nil && len(s.Resources.Requests)+len(s.Resources.Limits) > 0
 }
 
@@ -27,9 +28,9 @@ func containerTotals(s *corev1.PodSpec) (requests, limits corev1.ResourceList) {
 	return resourcehelper.AggregateContainerRequests(pod, options), resourcehelper.AggregateContainerLimits(pod, options)
 }
 
-// DefaultPodResources replaces a partial s.Resources with a complete copy.
-func DefaultPodResources(s *corev1.PodSpec) {
-	if !HasPodResources(s) {
+// DefaultResources replaces a partial s.Resources with a complete copy.
+func DefaultResources(s *corev1.PodSpec) {
+	if !HasResources(s) {
 		return
 	}
 	r := s.Resources.DeepCopy()
@@ -61,13 +62,13 @@ func DefaultPodResources(s *corev1.PodSpec) {
 	}
 }
 
-// ValidatePodResources checks spec.resources, and that the containers fit into them.
-func ValidatePodResources(s *corev1.PodSpec, spec *field.Path) field.ErrorList {
-	if !HasPodResources(s) {
+// ValidateResources checks spec.resources, and that the containers fit into them.
+func ValidateResources(s *corev1.PodSpec, spec *field.Path) field.ErrorList {
+	if !HasResources(s) {
 		return nil
 	}
 	r, path := s.Resources, spec.Child("resources")
-	errs := validateResources(r, path)
+	errs := validateRequirements(r, path)
 	check := func(kind string, own, total corev1.ResourceList) {
 		for _, name := range slices.Sorted(maps.Keys(own)) {
 			amount, needed, at := own[name], total[name], path.Child(kind).Key(string(name))
@@ -93,8 +94,8 @@ func ValidatePodResources(s *corev1.PodSpec, spec *field.Path) field.ErrorList {
 	return errs
 }
 
-// validateResources checks a container's requests and limits.
-func validateResources(r *corev1.ResourceRequirements, path *field.Path) field.ErrorList {
+// validateRequirements checks a container's requests and limits.
+func validateRequirements(r *corev1.ResourceRequirements, path *field.Path) field.ErrorList {
 	errs := validateHugePages(r, path)
 	limits, requests := path.Child("limits"), path.Child("requests")
 	for name, quantity := range r.Limits {
@@ -105,9 +106,9 @@ func validateResources(r *corev1.ResourceRequirements, path *field.Path) field.E
 		at := requests.Key(string(name))
 		limit, limited := r.Limits[name]
 		switch {
-		case !limited && !overcommitted(name):
+		case !limited && !allowsOvercommit(name):
 			errs = append(errs, field.Required(limits, "Limit must be set for non overcommitable resources"))
-		case limited && !overcommitted(name) && quantity.Cmp(limit) != 0:
+		case limited && !allowsOvercommit(name) && quantity.Cmp(limit) != 0:
 			errs = append(errs, field.Invalid(at, quantity.String(), fmt.Sprintf("must be equal to %s limit of %s", name, limit.String())))
 		case limited && quantity.Cmp(limit) > 0:
 			errs = append(errs, field.Invalid(at, quantity.String(), fmt.Sprintf("must be less than or equal to %s limit of %s", name, limit.String())))
@@ -116,9 +117,9 @@ func validateResources(r *corev1.ResourceRequirements, path *field.Path) field.E
 	return errs
 }
 
-// overcommitted reports whether a node may promise more of the resource than
+// allowsOvercommit reports whether a node may promise more of the resource than
 // it has.
-func overcommitted(name corev1.ResourceName) bool {
+func allowsOvercommit(name corev1.ResourceName) bool {
 	return resourcelist.IsNative(name) && !strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix)
 }
 

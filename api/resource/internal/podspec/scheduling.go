@@ -15,18 +15,18 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-// maxPlacementTerms bounds each list of what a pod says about nodes and other pods. The
-// scheduler looks at all nodes or pods for each of them, while every waiting pod waits.
-const maxPlacementTerms = 100
+// maxSchedulingTerms limits each list of affinity terms and spread constraints. The scheduler scans
+// all nodes or pods for each term, which delays every pending pod.
+const maxSchedulingTerms = 100
 
-func validateTerms(n int, path *field.Path) field.ErrorList {
-	if n > maxPlacementTerms {
-		return field.ErrorList{field.TooMany(path, n, maxPlacementTerms)}
+func validateTermCount(n int, path *field.Path) field.ErrorList {
+	if n > maxSchedulingTerms {
+		return field.ErrorList{field.TooMany(path, n, maxSchedulingTerms)}
 	}
 	return nil
 }
 
-// validateScheduling checks what says where a pod may run.
+// validateScheduling checks the node selector, tolerations, affinities, spread constraints and gates.
 func validateScheduling(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	errs := metav1validation.ValidateLabels(s.NodeSelector, path.Child("nodeSelector"))
 	errs = append(errs, ValidateTolerations(s.Tolerations, path.Child("tolerations"))...)
@@ -44,25 +44,27 @@ func validateScheduling(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 				p.PreferredDuringSchedulingIgnoredDuringExecution, at.Child("podAntiAffinity"))...)
 		}
 	}
-	errs = append(errs, validateSpread(s.TopologySpreadConstraints, path.Child("topologySpreadConstraints"))...)
+	errs = append(errs, validateTopologySpread(s.TopologySpreadConstraints, path.Child("topologySpreadConstraints"))...)
 	gates := sets.New[string]()
 	for i, gate := range s.SchedulingGates {
 		at := path.Child("schedulingGates").Index(i)
-		errs = append(errs, validate.ValidateStrings(gate.Name, validation.IsQualifiedName(gate.Name), at)...)
+		errs = append(errs, validate.Invalid(gate.Name, validation.IsQualifiedName(gate.Name), at)...)
 		if gates.Has(gate.Name) {
 			errs = append(errs, field.Duplicate(at.Child("name"), gate.Name))
 		}
 		gates.Insert(gate.Name)
 	}
 	for i, gate := range s.ReadinessGates {
-		errs = append(errs, validate.ValidateStrings(string(gate.ConditionType), validation.IsQualifiedName(string(gate.ConditionType)),
+		errs = append(errs, validate.Invalid(string(gate.ConditionType), validation.IsQualifiedName(string(gate.ConditionType)),
 			path.Child("readinessGates").Index(i).Child("conditionType"))...)
 	}
 	return errs
 }
 
+// TaintEffects are the valid effects of taints and tolerations.
 var TaintEffects = []corev1.TaintEffect{corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute}
 
+// ValidateTolerations checks the tolerations of a pod or a RuntimeClass.
 func ValidateTolerations(tolerations []corev1.Toleration, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for i, t := range tolerations {
@@ -77,7 +79,7 @@ func ValidateTolerations(tolerations []corev1.Toleration, path *field.Path) fiel
 		}
 		switch t.Operator {
 		case corev1.TolerationOpEqual, "":
-			errs = append(errs, validate.ValidateStrings(t.Value, validation.IsValidLabelValue(t.Value), at.Child("operator"))...)
+			errs = append(errs, validate.Invalid(t.Value, validation.IsValidLabelValue(t.Value), at.Child("operator"))...)
 		case corev1.TolerationOpExists:
 			if t.Value != "" {
 				errs = append(errs, field.Invalid(at.Child("operator"), t, "value must be empty when `operator` is 'Exists'"))
@@ -86,17 +88,17 @@ func ValidateTolerations(tolerations []corev1.Toleration, path *field.Path) fiel
 			errs = append(errs, field.NotSupported(at.Child("operator"), t.Operator, []corev1.TolerationOperator{corev1.TolerationOpEqual, corev1.TolerationOpExists}))
 		}
 		if t.Effect != "" {
-			errs = append(errs, validate.ValidateOneOf(t.Effect, TaintEffects, at.Child("effect"))...)
+			errs = append(errs, validate.OneOf(t.Effect, TaintEffects, at.Child("effect"))...)
 		}
 	}
 	return errs
 }
 
 func validateNodeAffinity(a *corev1.NodeAffinity, path *field.Path) field.ErrorList {
-	errs := validateTerms(len(a.PreferredDuringSchedulingIgnoredDuringExecution), path.Child("preferredDuringSchedulingIgnoredDuringExecution"))
+	errs := validateTermCount(len(a.PreferredDuringSchedulingIgnoredDuringExecution), path.Child("preferredDuringSchedulingIgnoredDuringExecution"))
 	if r := a.RequiredDuringSchedulingIgnoredDuringExecution; r != nil {
 		at := path.Child("requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms")
-		errs = append(errs, validateTerms(len(r.NodeSelectorTerms), at)...)
+		errs = append(errs, validateTermCount(len(r.NodeSelectorTerms), at)...)
 		if len(r.NodeSelectorTerms) == 0 {
 			errs = append(errs, field.Required(at, "must have at least one node selector term"))
 		}
@@ -120,6 +122,7 @@ func validateWeight(weight int32, path *field.Path) field.ErrorList {
 	return nil
 }
 
+// ValidateNodeSelectorTerm checks a term of a pod's or a volume's node affinity.
 func ValidateNodeSelectorTerm(t *corev1.NodeSelectorTerm, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for i, r := range t.MatchExpressions {
@@ -156,14 +159,14 @@ func ValidateNodeSelectorTerm(t *corev1.NodeSelectorTerm, path *field.Path) fiel
 			errs = append(errs, field.Invalid(at.Child("key"), r.Key, "not a valid field selector key"))
 		}
 		for j, name := range r.Values {
-			errs = append(errs, validate.ValidateStrings(name, apivalidation.NameIsDNSSubdomain(name, false), at.Child("values").Index(j))...)
+			errs = append(errs, validate.Invalid(name, apivalidation.NameIsDNSSubdomain(name, false), at.Child("values").Index(j))...)
 		}
 	}
 	return errs
 }
 
 func validatePodAffinity(required []corev1.PodAffinityTerm, preferred []corev1.WeightedPodAffinityTerm, path *field.Path) field.ErrorList {
-	errs := validateTerms(len(required)+len(preferred), path)
+	errs := validateTermCount(len(required)+len(preferred), path)
 	for i := range required {
 		errs = append(errs, validatePodAffinityTerm(&required[i], path.Child("requiredDuringSchedulingIgnoredDuringExecution").Index(i))...)
 	}
@@ -180,7 +183,7 @@ func validatePodAffinityTerm(t *corev1.PodAffinityTerm, path *field.Path) field.
 	errs := metav1validation.ValidateLabelSelector(t.LabelSelector, opts, path.Child("labelSelector"))
 	errs = append(errs, metav1validation.ValidateLabelSelector(t.NamespaceSelector, opts, path.Child("namespaceSelector"))...)
 	for i, namespace := range t.Namespaces {
-		errs = append(errs, validate.ValidateStrings(namespace, apivalidation.ValidateNamespaceName(namespace, false), path.Child("namespaces").Index(i))...)
+		errs = append(errs, validate.Invalid(namespace, apivalidation.ValidateNamespaceName(namespace, false), path.Child("namespaces").Index(i))...)
 	}
 	errs = append(errs, validateLabelKeys(t.MatchLabelKeys, t.LabelSelector, path.Child("matchLabelKeys"))...)
 	errs = append(errs, validateLabelKeys(t.MismatchLabelKeys, t.LabelSelector, path.Child("mismatchLabelKeys"))...)
@@ -195,8 +198,8 @@ func validatePodAffinityTerm(t *corev1.PodAffinityTerm, path *field.Path) field.
 	return append(errs, metav1validation.ValidateLabelName(t.TopologyKey, path.Child("topologyKey"))...)
 }
 
-func validateSpread(constraints []corev1.TopologySpreadConstraint, path *field.Path) field.ErrorList {
-	errs := validateTerms(len(constraints), path)
+func validateTopologySpread(constraints []corev1.TopologySpreadConstraint, path *field.Path) field.ErrorList {
+	errs := validateTermCount(len(constraints), path)
 	type pair struct {
 		key    string
 		action corev1.UnsatisfiableConstraintAction
@@ -212,7 +215,7 @@ func validateSpread(constraints []corev1.TopologySpreadConstraint, path *field.P
 		} else {
 			errs = append(errs, metav1validation.ValidateLabelName(c.TopologyKey, at.Child("topologyKey"))...)
 		}
-		errs = append(errs, validate.ValidateOneOf(c.WhenUnsatisfiable, []corev1.UnsatisfiableConstraintAction{corev1.DoNotSchedule, corev1.ScheduleAnyway}, at.Child("whenUnsatisfiable"))...)
+		errs = append(errs, validate.OneOf(c.WhenUnsatisfiable, []corev1.UnsatisfiableConstraintAction{corev1.DoNotSchedule, corev1.ScheduleAnyway}, at.Child("whenUnsatisfiable"))...)
 		if p := (pair{c.TopologyKey, c.WhenUnsatisfiable}); seen[p] {
 			errs = append(errs, field.Duplicate(at.Child("{topologyKey, whenUnsatisfiable}"), p.key+", "+string(p.action)))
 		} else {
@@ -228,10 +231,10 @@ func validateSpread(constraints []corev1.TopologySpreadConstraint, path *field.P
 		}
 		policies := []corev1.NodeInclusionPolicy{corev1.NodeInclusionPolicyHonor, corev1.NodeInclusionPolicyIgnore}
 		if c.NodeAffinityPolicy != nil {
-			errs = append(errs, validate.ValidateOneOf(*c.NodeAffinityPolicy, policies, at.Child("nodeAffinityPolicy"))...)
+			errs = append(errs, validate.OneOf(*c.NodeAffinityPolicy, policies, at.Child("nodeAffinityPolicy"))...)
 		}
 		if c.NodeTaintsPolicy != nil {
-			errs = append(errs, validate.ValidateOneOf(*c.NodeTaintsPolicy, policies, at.Child("nodeTaintsPolicy"))...)
+			errs = append(errs, validate.OneOf(*c.NodeTaintsPolicy, policies, at.Child("nodeTaintsPolicy"))...)
 		}
 	}
 	return errs

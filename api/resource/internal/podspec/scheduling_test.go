@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// TestPlacementTermsAreBounded: one pod with ten thousand of them kept the scheduler busy for
-// many seconds in each pass.
+// TestPlacementTermsAreBounded checks the limit on scheduling terms. One pod with ten thousand of them
+// would keep the scheduler busy for many seconds in each pass.
 func TestPlacementTermsAreBounded(t *testing.T) {
 	for name, add := range map[string]func(*corev1.PodSpec, string){
 		"spread": func(s *corev1.PodSpec, key string) {
@@ -26,7 +26,7 @@ func TestPlacementTermsAreBounded(t *testing.T) {
 	} {
 		s := &corev1.PodSpec{Affinity: &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{}, NodeAffinity: &corev1.NodeAffinity{
 			RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}}}}}
-		for i := range maxPlacementTerms - 1 {
+		for i := range maxSchedulingTerms - 1 {
 			add(s, fmt.Sprint("key", i))
 		}
 		if errs := validateScheduling(s, specPath); len(errs) > 0 {

@@ -15,10 +15,10 @@ import (
 func validateIDs(user, group *int64, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if user != nil {
-		errs = append(errs, validate.ValidateInts(*user, validation.IsValidUserID(*user), path.Child("runAsUser"))...)
+		errs = append(errs, validate.InvalidInt(*user, validation.IsValidUserID(*user), path.Child("runAsUser"))...)
 	}
 	if group != nil {
-		errs = append(errs, validate.ValidateInts(*group, validation.IsValidGroupID(*group), path.Child("runAsGroup"))...)
+		errs = append(errs, validate.InvalidInt(*group, validation.IsValidGroupID(*group), path.Child("runAsGroup"))...)
 	}
 	return errs
 }
@@ -31,7 +31,7 @@ func validateContainerSecurity(c *corev1.SecurityContext, path *field.Path) fiel
 	errs = append(errs, validateSeccomp(c.SeccompProfile, path.Child("seccompProfile"))...)
 	errs = append(errs, validateAppArmor(c.AppArmorProfile, path)...)
 	if c.ProcMount != nil {
-		errs = append(errs, validate.ValidateOneOf(*c.ProcMount, []corev1.ProcMountType{corev1.DefaultProcMount, corev1.UnmaskedProcMount}, path.Child("procMount"))...)
+		errs = append(errs, validate.OneOf(*c.ProcMount, []corev1.ProcMountType{corev1.DefaultProcMount, corev1.UnmaskedProcMount}, path.Child("procMount"))...)
 	}
 	if c.AllowPrivilegeEscalation == nil || *c.AllowPrivilegeEscalation {
 		return errs
@@ -49,21 +49,21 @@ func validateSeccomp(p *corev1.SeccompProfile, path *field.Path) field.ErrorList
 	if p == nil {
 		return nil
 	}
-	errs := validate.ValidateOneOf(p.Type, []corev1.SeccompProfileType{
+	errs := validate.OneOf(p.Type, []corev1.SeccompProfileType{
 		corev1.SeccompProfileTypeLocalhost, corev1.SeccompProfileTypeRuntimeDefault, corev1.SeccompProfileTypeUnconfined,
 	}, path.Child("type"))
 	switch at, localhost := path.Child("localhostProfile"), p.Type == corev1.SeccompProfileTypeLocalhost; {
 	case localhost && ptr.Deref(p.LocalhostProfile, "") == "":
 		errs = append(errs, field.Required(at, "must be set when seccomp type is Localhost"))
 	case localhost:
-		errs = append(errs, validate.ValidateRelativePath(*p.LocalhostProfile, at)...)
+		errs = append(errs, validate.RelativePath(*p.LocalhostProfile, at)...)
 	case p.LocalhostProfile != nil:
 		errs = append(errs, field.Invalid(at, *p.LocalhostProfile, "can only be set when seccomp type is Localhost"))
 	}
 	return errs
 }
 
-// validateAppArmor checks a Localhost profile. Faults in other types are warnings.
+// validateAppArmor checks a Localhost profile. Errors in other types are only warnings.
 func validateAppArmor(p *corev1.AppArmorProfile, parent *field.Path) field.ErrorList {
 	if p == nil || p.Type != corev1.AppArmorProfileTypeLocalhost {
 		return nil
@@ -80,8 +80,8 @@ func validateAppArmor(p *corev1.AppArmorProfile, parent *field.Path) field.Error
 	return nil
 }
 
-// validateAppArmorUpdate keeps a pod's AppArmor annotations: they override its field at the next
-// restart of a container.
+// validateAppArmorUpdate makes a pod's AppArmor annotations immutable, because they override its field
+// at the next restart of a container.
 func validateAppArmorUpdate(now, was map[string]string) field.ErrorList {
 	for _, annotations := range []map[string]string{now, was} {
 		for key := range annotations {
@@ -114,10 +114,10 @@ func validatePodSecurity(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	errs = append(errs, validateIDs(c.RunAsUser, c.RunAsGroup, at)...)
 	errs = append(errs, validateAppArmor(c.AppArmorProfile, at)...)
 	if c.FSGroup != nil {
-		errs = append(errs, validate.ValidateInts(*c.FSGroup, validation.IsValidGroupID(*c.FSGroup), at.Child("fsGroup"))...)
+		errs = append(errs, validate.InvalidInt(*c.FSGroup, validation.IsValidGroupID(*c.FSGroup), at.Child("fsGroup"))...)
 	}
 	for i, group := range c.SupplementalGroups {
-		errs = append(errs, validate.ValidateInts(group, validation.IsValidGroupID(group), at.Child("supplementalGroups").Index(i))...)
+		errs = append(errs, validate.InvalidInt(group, validation.IsValidGroupID(group), at.Child("supplementalGroups").Index(i))...)
 	}
 	errs = append(errs, validateSeccomp(c.SeccompProfile, at.Child("seccompProfile"))...)
 	return append(errs, validateSysctls(s, at.Child("sysctls"))...)

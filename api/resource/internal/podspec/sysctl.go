@@ -12,12 +12,11 @@ import (
 
 const maxSysctlName = 253
 
-// sysctlName is a name of parts of lower-case letters, digits, "-" and "_",
-// parted by dots or, as in /proc/sys, by slashes.
+// sysctlName matches segments of lower-case letters, digits, "-" and "_", separated by dots or, as in
+// /proc/sys, by slashes.
 var sysctlName = regexp.MustCompile(`^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$`)
 
-// validateSysctls allows the kernel's settings that are the pod's own, which
-// its security context and its node's agent know by the same names.
+// validateSysctls allows only sysctls of the pod's own network and IPC namespaces.
 func validateSysctls(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	seen := sets.New[string]()
@@ -33,9 +32,9 @@ func validateSysctls(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 			errs = append(errs, field.Duplicate(at, c.Name))
 		case strings.HasPrefix(name, "net.") && s.HostNetwork:
 			errs = append(errs, field.Invalid(at, c.Name, "may not be specified when 'hostNetwork' is true"))
-		case ofIPC(name) && s.HostIPC:
+		case isIPCSysctl(name) && s.HostIPC:
 			errs = append(errs, field.Invalid(at, c.Name, "may not be specified when 'hostIPC' is true"))
-		case strings.Contains(name, "/") || !strings.HasPrefix(name, "net.") && !ofIPC(name):
+		case strings.Contains(name, "/") || !strings.HasPrefix(name, "net.") && !isIPCSysctl(name):
 			errs = append(errs, field.Invalid(at, c.Name, "is not a namespaced sysctl; supported: net.*, kernel.shm*, kernel.msg*, kernel.sem and fs.mqueue.*"))
 		}
 		seen.Insert(name)
@@ -43,7 +42,7 @@ func validateSysctls(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	return errs
 }
 
-// ofIPC says whether a setting belongs to the IPC namespace.
-func ofIPC(name string) bool {
+// isIPCSysctl reports whether a sysctl belongs to the IPC namespace.
+func isIPCSysctl(name string) bool {
 	return strings.HasPrefix(name, "kernel.shm") || strings.HasPrefix(name, "kernel.msg") || name == "kernel.sem" || strings.HasPrefix(name, "fs.mqueue.")
 }

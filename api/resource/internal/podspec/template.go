@@ -51,8 +51,8 @@ func KeepHostPorts(new, old runtime.Object) {
 	}
 }
 
-// PodIn returns the pod that an object is or makes; nil if there is none.
-func PodIn(obj runtime.Object) (*metav1.ObjectMeta, *corev1.PodSpec) {
+// Of returns the metadata and spec of a pod or of an object's pod template, or nil.
+func Of(obj runtime.Object) (*metav1.ObjectMeta, *corev1.PodSpec) {
 	if pod, ok := obj.(*corev1.Pod); ok {
 		return &pod.ObjectMeta, &pod.Spec
 	}
@@ -63,11 +63,11 @@ func PodIn(obj runtime.Object) (*metav1.ObjectMeta, *corev1.PodSpec) {
 	return &template.ObjectMeta, &template.Spec
 }
 
-// ValidatePodTemplate checks what all templates of pods have in common.
-func ValidatePodTemplate(t *corev1.PodTemplateSpec, path *field.Path) field.ErrorList {
+// ValidateTemplate checks the rules that apply to the pod template of every kind.
+func ValidateTemplate(t *corev1.PodTemplateSpec, path *field.Path) field.ErrorList {
 	errs := metav1validation.ValidateLabels(t.Labels, path.Child("metadata", "labels"))
 	errs = append(errs, apivalidation.ValidateAnnotations(t.Annotations, path.Child("metadata", "annotations"))...)
 	errs = append(errs, validatePodSpec(&t.Spec, path.Child("spec"))...)
 	errs = append(errs, validateFence(&t.ObjectMeta, &t.Spec, path.Child("metadata"), path.Child("spec"))...)
-	return append(errs, noDebugContainers(&t.Spec, path.Child("spec"))...)
+	return append(errs, forbidEphemeralContainers(&t.Spec, path.Child("spec"))...)
 }

@@ -14,13 +14,13 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// changeablePodSpec tells what an update of a pod may change, in upstream's
-// words.
-const changeablePodSpec = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`," +
+// mutableFieldsMessage is the message of Kubernetes for a change of an immutable pod field.
+const mutableFieldsMessage = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`," +
 	"`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations)," +
 	"`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)"
 
-func ValidatePodUpdate(n, o *corev1.Pod) field.ErrorList {
+// ValidateUpdate checks that an update changes only the mutable fields of a pod.
+func ValidateUpdate(n, o *corev1.Pod) field.ErrorList {
 	var errs field.ErrorList
 	if len(n.Spec.Containers) != len(o.Spec.Containers) {
 		return append(errs, field.Forbidden(specPath.Child("containers"), "pod updates may not add or remove containers"))
@@ -58,13 +58,13 @@ func ValidatePodUpdate(n, o *corev1.Pod) field.ErrorList {
 	}
 	was := &o.Spec
 	if len(o.Spec.SchedulingGates) > 0 {
-		errs = append(errs, validateNarrowing(&n.Spec, &o.Spec)...)
+		errs = append(errs, validateGatedNodeSelection(&n.Spec, &o.Spec)...)
 		was = o.Spec.DeepCopy()
-		dropNodeChoice(same)
-		dropNodeChoice(was)
+		clearNodeSelection(same)
+		clearNodeSelection(was)
 	}
 	if changed := validate.ChangedFields(same, was); len(changed) > 0 {
-		errs = append(errs, field.Forbidden(specPath, changeablePodSpec+"; changed: "+strings.Join(changed, ", ")))
+		errs = append(errs, field.Forbidden(specPath, mutableFieldsMessage+"; changed: "+strings.Join(changed, ", ")))
 	}
 	return errs
 }
@@ -100,23 +100,23 @@ func validateGatesUpdate(n, o *corev1.Pod) field.ErrorList {
 	return nil
 }
 
-// validateNarrowing checks a new choice of nodes for a pod behind a scheduling gate: whoever
-// holds the gate may leave fewer of them, and no others.
-func validateNarrowing(n, o *corev1.PodSpec) field.ErrorList {
+// validateGatedNodeSelection checks a new node selector or node affinity of a pod with a scheduling
+// gate. It may only narrow the set of nodes.
+func validateGatedNodeSelection(n, o *corev1.PodSpec) field.ErrorList {
 	for key, value := range o.NodeSelector {
 		if now, ok := n.NodeSelector[key]; !ok || now != value {
 			return field.ErrorList{field.Invalid(specPath.Child("nodeSelector"), n.NodeSelector, "only additions to spec.nodeSelector are allowed (no mutations or deletions)")}
 		}
 	}
-	was, now := requiredNodes(o), requiredNodes(n)
+	was, now := requiredNodeTerms(o), requiredNodeTerms(n)
 	path := specPath.Child("affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms")
-	if len(was) > 0 && len(now) != len(was) { // one term is enough for a node
+	if len(was) > 0 && len(now) != len(was) { // terms are ORed, so another one would add nodes
 		return field.ErrorList{field.Invalid(path, now, "no additions/deletions to non-empty NodeSelectorTerms list are allowed")}
 	}
 	var errs field.ErrorList
 	for i := range was {
 		matchesNone := len(was[i].MatchExpressions)+len(was[i].MatchFields) == 0
-		if !beginsWith(now[i].MatchExpressions, was[i].MatchExpressions) || !beginsWith(now[i].MatchFields, was[i].MatchFields) ||
+		if !hasPrefix(now[i].MatchExpressions, was[i].MatchExpressions) || !hasPrefix(now[i].MatchFields, was[i].MatchFields) ||
 			matchesNone && !apiequality.Semantic.DeepEqual(now[i], was[i]) {
 			errs = append(errs, field.Invalid(path.Index(i), now[i], "only additions are allowed (no mutations or deletions)"))
 		}
@@ -124,19 +124,19 @@ func validateNarrowing(n, o *corev1.PodSpec) field.ErrorList {
 	return errs
 }
 
-func requiredNodes(s *corev1.PodSpec) []corev1.NodeSelectorTerm {
+func requiredNodeTerms(s *corev1.PodSpec) []corev1.NodeSelectorTerm {
 	if s.Affinity == nil || s.Affinity.NodeAffinity == nil || s.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
 		return nil
 	}
 	return s.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
 }
 
-func beginsWith(all, first []corev1.NodeSelectorRequirement) bool {
+func hasPrefix(all, first []corev1.NodeSelectorRequirement) bool {
 	return len(all) >= len(first) && apiequality.Semantic.DeepEqual(all[:len(first)], first)
 }
 
-// dropNodeChoice removes what a pod says about its nodes.
-func dropNodeChoice(s *corev1.PodSpec) {
+// clearNodeSelection removes the node selector and the node affinity.
+func clearNodeSelection(s *corev1.PodSpec) {
 	s.NodeSelector = nil
 	if s.Affinity == nil {
 		return
@@ -146,9 +146,10 @@ func dropNodeChoice(s *corev1.PodSpec) {
 	}
 }
 
-func ValidatePodStatusUpdate(n, o *corev1.Pod) field.ErrorList {
+// ValidateStatusUpdate checks a write to a pod's status.
+func ValidateStatusUpdate(n, o *corev1.Pod) field.ErrorList {
 	status := field.NewPath("status")
-	errs := validate.ValidateOneOf(n.Status.Phase, []corev1.PodPhase{
+	errs := validate.OneOf(n.Status.Phase, []corev1.PodPhase{
 		"", corev1.PodPending, corev1.PodRunning, corev1.PodSucceeded, corev1.PodFailed, corev1.PodUnknown,
 	}, status.Child("phase"))
 	errs = append(errs, validateAppArmorUpdate(n.Annotations, o.Annotations)...)
@@ -168,7 +169,7 @@ func ValidatePodStatusUpdate(n, o *corev1.Pod) field.ErrorList {
 		errs = append(errs, validation.IsValidIPForLegacyField(status.Child("hostIPs").Index(i), ip.IP, false, nil)...)
 	}
 	if n.Status.NominatedNodeName != "" {
-		errs = append(errs, validate.ValidateStrings(n.Status.NominatedNodeName,
+		errs = append(errs, validate.Invalid(n.Status.NominatedNodeName,
 			apivalidation.NameIsDNSSubdomain(n.Status.NominatedNodeName, false), status.Child("nominatedNodeName"))...)
 	}
 	return errs

@@ -6,7 +6,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// validateUserNamespace refuses what no node can give a pod with hostUsers: false.
+// validateUserNamespace rejects what no node can provide to a pod with hostUsers: false.
 func validateUserNamespace(s *corev1.PodSpec, path *field.Path) (errs field.ErrorList) {
 	mapped := func(id *int64, at *field.Path) {
 		if ptr.Deref(id, 0) > 65535 {

@@ -20,14 +20,15 @@ var metadataPath, specPath = field.NewPath("metadata"), field.NewPath("spec")
 // maxHostname is what Linux allows.
 const maxHostname = 64
 
+// ValidatePod checks a defaulted pod.
 func ValidatePod(p *corev1.Pod) field.ErrorList {
 	errs := validatePodSpec(&p.Spec, specPath)
 	errs = append(errs, validateFence(&p.ObjectMeta, &p.Spec, metadataPath, specPath)...)
 	if p.ResourceVersion == "" { // it is new
-		errs = append(errs, noDebugContainers(&p.Spec, specPath)...)
+		errs = append(errs, forbidEphemeralContainers(&p.Spec, specPath)...)
 		for i := range p.Spec.Volumes {
 			if image := p.Spec.Volumes[i].Image; image != nil { // a template may leave it to a webhook
-				errs = append(errs, validate.RequireName(image.Reference, specPath.Child("volumes").Index(i).Child("image", "reference"))...)
+				errs = append(errs, validate.Required(image.Reference, specPath.Child("volumes").Index(i).Child("image", "reference"))...)
 			}
 		}
 	}
@@ -39,7 +40,7 @@ func validateHostnameOverride(s *corev1.PodSpec, path *field.Path) field.ErrorLi
 	if s.HostnameOverride == nil {
 		return nil
 	}
-	errs := validate.ValidateStrings(*s.HostnameOverride, validation.IsDNS1123Subdomain(*s.HostnameOverride), path)
+	errs := validate.Invalid(*s.HostnameOverride, validation.IsDNS1123Subdomain(*s.HostnameOverride), path)
 	if len(*s.HostnameOverride) > maxHostname {
 		errs = append(errs, field.TooLong(path, "", maxHostname))
 	}
@@ -56,17 +57,17 @@ func validateHostnameOverride(s *corev1.PodSpec, path *field.Path) field.ErrorLi
 func validatePodSpec(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	volumes, errs := validateVolumes(s.Volumes, path.Child("volumes"))
 	errs = append(errs, validateContainers(s, volumes, path)...)
-	errs = append(errs, validate.ValidateOneOf(s.RestartPolicy, []corev1.RestartPolicy{
+	errs = append(errs, validate.OneOf(s.RestartPolicy, []corev1.RestartPolicy{
 		corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever,
 	}, path.Child("restartPolicy"))...)
-	errs = append(errs, ValidatePodResources(s, path)...)
-	errs = append(errs, validateHugeVolumes(s, path)...)
+	errs = append(errs, ValidateResources(s, path)...)
+	errs = append(errs, validateHugePagesVolumes(s, path)...)
 	errs = append(errs, validateDNS(s, path)...)
 	errs = append(errs, validatePodSecurity(s, path)...)
 	errs = append(errs, validateScheduling(s, path)...)
 	subdomain := func(value, name string) {
 		if value != "" {
-			errs = append(errs, validate.ValidateStrings(value, apivalidation.NameIsDNSSubdomain(value, false), path.Child(name))...)
+			errs = append(errs, validate.Invalid(value, apivalidation.NameIsDNSSubdomain(value, false), path.Child(name))...)
 		}
 	}
 	subdomain(ptr.Deref(s.RuntimeClassName, ""), "runtimeClassName")
@@ -75,7 +76,7 @@ func validatePodSpec(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	subdomain(s.PriorityClassName, "priorityClassName")
 	label := func(value, name string) {
 		if value != "" {
-			errs = append(errs, validate.ValidateStrings(value, validation.IsDNS1123Label(value), path.Child(name))...)
+			errs = append(errs, validate.Invalid(value, validation.IsDNS1123Label(value), path.Child(name))...)
 		}
 	}
 	label(s.Hostname, "hostname")
@@ -85,20 +86,20 @@ func validatePodSpec(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 		at := path.Child("hostAliases").Index(i)
 		errs = append(errs, validation.IsValidIPForLegacyField(at.Child("ip"), alias.IP, false, nil)...)
 		for j, name := range alias.Hostnames {
-			errs = append(errs, validate.ValidateStrings(name, validation.IsDNS1123Subdomain(name), at.Child("hostnames").Index(j))...)
+			errs = append(errs, validate.Invalid(name, validation.IsDNS1123Subdomain(name), at.Child("hostnames").Index(j))...)
 		}
 	}
 	if d := s.ActiveDeadlineSeconds; d != nil && (*d < 1 || *d > math.MaxInt32) {
 		errs = append(errs, field.Invalid(path.Child("activeDeadlineSeconds"), *d, validation.InclusiveRangeError(1, math.MaxInt32)))
 	}
 	if s.OS != nil {
-		errs = append(errs, validate.ValidateOneOf(s.OS.Name, []corev1.OSName{corev1.Linux, corev1.Windows}, path.Child("os", "name"))...)
+		errs = append(errs, validate.OneOf(s.OS.Name, []corev1.OSName{corev1.Linux, corev1.Windows}, path.Child("os", "name"))...)
 	}
-	return append(errs, resourcelist.ValidateResourceList(s.Overhead, path.Child("overhead"))...)
+	return append(errs, resourcelist.Validate(s.Overhead, path.Child("overhead"))...)
 }
 
 func validateDNS(s *corev1.PodSpec, path *field.Path) field.ErrorList {
-	errs := validate.ValidateOneOf(s.DNSPolicy, []corev1.DNSPolicy{
+	errs := validate.OneOf(s.DNSPolicy, []corev1.DNSPolicy{
 		corev1.DNSClusterFirstWithHostNet, corev1.DNSClusterFirst, corev1.DNSDefault, corev1.DNSNone,
 	}, path.Child("dnsPolicy"))
 	config := path.Child("dnsConfig")
@@ -125,7 +126,7 @@ func validateDNS(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 		if search == "." {
 			continue
 		}
-		errs = append(errs, validate.ValidateStrings(search, validation.IsDNS1123SubdomainWithUnderscore(strings.TrimSuffix(search, ".")), config.Child("searches").Index(i))...)
+		errs = append(errs, validate.Invalid(search, validation.IsDNS1123SubdomainWithUnderscore(strings.TrimSuffix(search, ".")), config.Child("searches").Index(i))...)
 	}
 	for i, option := range s.DNSConfig.Options {
 		if option.Name == "" {

@@ -14,8 +14,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 )
 
-// MaxClaimsOfPod bounds the claims that are made for one pod.
-const MaxClaimsOfPod = 100
+// MaxClaims limits the claims that are created for one pod from templates.
+const MaxClaims = 100
 
 // validateVolumes returns the volumes by name for the mounts to be checked
 // against.
@@ -30,7 +30,7 @@ func validateVolumes(list []corev1.Volume, path *field.Path) (map[string]*corev1
 		case volumes[v.Name] != nil:
 			errs = append(errs, field.Duplicate(at.Child("name"), v.Name))
 		default:
-			errs = append(errs, validate.ValidateStrings(v.Name, validation.IsDNS1123Label(v.Name), at.Child("name"))...)
+			errs = append(errs, validate.Invalid(v.Name, validation.IsDNS1123Label(v.Name), at.Child("name"))...)
 		}
 		if v.Ephemeral != nil {
 			claims++
@@ -38,15 +38,15 @@ func validateVolumes(list []corev1.Volume, path *field.Path) (map[string]*corev1
 		volumes[v.Name] = &v.VolumeSource
 		errs = append(errs, validateVolumeSource(&v.VolumeSource, at)...)
 	}
-	if claims > MaxClaimsOfPod {
-		errs = append(errs, field.TooMany(path, claims, MaxClaimsOfPod))
+	if claims > MaxClaims {
+		errs = append(errs, field.TooMany(path, claims, MaxClaims))
 	}
 	return volumes, errs
 }
 
 func validateVolumeSource(s *corev1.VolumeSource, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	if found := validate.SetSources(reflect.ValueOf(s).Elem()); len(found) == 0 {
+	if found := validate.SetFields(reflect.ValueOf(s).Elem()); len(found) == 0 {
 		errs = append(errs, field.Required(path, "must specify a volume type"))
 	} else {
 		for _, name := range found[1:] {
@@ -54,8 +54,8 @@ func validateVolumeSource(s *corev1.VolumeSource, path *field.Path) field.ErrorL
 		}
 	}
 	if e := s.EmptyDir; e != nil {
-		if !isHugeMedium(e.Medium) {
-			errs = append(errs, validate.ValidateOneOf(e.Medium, []corev1.StorageMedium{corev1.StorageMediumDefault, corev1.StorageMediumMemory, corev1.StorageMediumHugePages}, path.Child("emptyDir", "medium"))...)
+		if !isHugePagesMedium(e.Medium) {
+			errs = append(errs, validate.OneOf(e.Medium, []corev1.StorageMedium{corev1.StorageMediumDefault, corev1.StorageMediumMemory, corev1.StorageMediumHugePages}, path.Child("emptyDir", "medium"))...)
 		}
 		if e.SizeLimit != nil && e.SizeLimit.Sign() < 0 {
 			errs = append(errs, field.Forbidden(path.Child("emptyDir", "sizeLimit"), "SizeLimit field must be a valid resource quantity"))
@@ -66,13 +66,13 @@ func validateVolumeSource(s *corev1.VolumeSource, path *field.Path) field.ErrorL
 	}
 	if c := s.ConfigMap; c != nil {
 		at := path.Child("configMap")
-		errs = append(errs, validate.RequireName(c.Name, at.Child("name"))...)
+		errs = append(errs, validate.Required(c.Name, at.Child("name"))...)
 		errs = append(errs, validateMode(c.DefaultMode, at.Child("defaultMode"))...)
 		errs = append(errs, validateItems(c.Items, at.Child("items"))...)
 	}
 	if c := s.Secret; c != nil {
 		at := path.Child("secret")
-		errs = append(errs, validate.RequireName(c.SecretName, at.Child("secretName"))...)
+		errs = append(errs, validate.Required(c.SecretName, at.Child("secretName"))...)
 		errs = append(errs, validateMode(c.DefaultMode, at.Child("defaultMode"))...)
 		errs = append(errs, validateItems(c.Items, at.Child("items"))...)
 	}
@@ -82,21 +82,21 @@ func validateVolumeSource(s *corev1.VolumeSource, path *field.Path) field.ErrorL
 		errs = append(errs, validateDownwardItems(d.Items, at.Child("items"))...)
 	}
 	if c := s.PersistentVolumeClaim; c != nil {
-		errs = append(errs, validate.RequireName(c.ClaimName, path.Child("persistentVolumeClaim", "claimName"))...)
+		errs = append(errs, validate.Required(c.ClaimName, path.Child("persistentVolumeClaim", "claimName"))...)
 	}
 	if e := s.Ephemeral; e != nil {
 		at := path.Child("ephemeral", "volumeClaimTemplate")
 		if e.VolumeClaimTemplate == nil {
 			errs = append(errs, field.Required(at, ""))
 		} else {
-			errs = append(errs, volumespec.ValidateClaimSpec(&e.VolumeClaimTemplate.Spec, at.Child("spec"))...)
+			errs = append(errs, volumespec.ValidateClaim(&e.VolumeClaimTemplate.Spec, at.Child("spec"))...)
 		}
 	}
 	if s.CSI != nil {
 		errs = append(errs, volumespec.ValidateInlineCSI(s.CSI, path.Child("csi"))...)
 	}
 	if s.Image != nil {
-		errs = append(errs, validate.ValidateOneOf(s.Image.PullPolicy, []corev1.PullPolicy{corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever}, path.Child("image", "pullPolicy"))...)
+		errs = append(errs, validate.OneOf(s.Image.PullPolicy, []corev1.PullPolicy{corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever}, path.Child("image", "pullPolicy"))...)
 	}
 	if s.NFS != nil {
 		errs = append(errs, volumespec.ValidateNFS(s.NFS, path.Child("nfs"))...)
@@ -118,7 +118,7 @@ func validateItems(items []corev1.KeyToPath, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for i, item := range items {
 		at := path.Index(i)
-		errs = append(errs, validate.RequireName(item.Key, at.Child("key"))...)
+		errs = append(errs, validate.Required(item.Key, at.Child("key"))...)
 		errs = append(errs, validateFilePath(item.Path, at.Child("path"))...)
 		errs = append(errs, validateMode(item.Mode, at.Child("mode"))...)
 	}
@@ -130,7 +130,7 @@ func validateFilePath(p string, path *field.Path) field.ErrorList {
 	if p == "" {
 		return field.ErrorList{field.Required(path, "")}
 	}
-	errs := validate.ValidateRelativePath(p, path)
+	errs := validate.RelativePath(p, path)
 	if len(errs) == 0 && strings.HasPrefix(p, "..") {
 		errs = append(errs, field.Invalid(path, p, "must not start with '..'"))
 	}
@@ -151,7 +151,7 @@ func validateDownwardItems(items []corev1.DownwardAPIVolumeFile, path *field.Pat
 		case item.FieldRef != nil:
 			errs = append(errs, validateFieldRef(item.FieldRef, downwardFields, at.Child("fieldRef"))...)
 		case item.ResourceFieldRef != nil:
-			errs = append(errs, validate.RequireName(item.ResourceFieldRef.ContainerName, at.Child("resourceFieldRef", "containerName"))...)
+			errs = append(errs, validate.Required(item.ResourceFieldRef.ContainerName, at.Child("resourceFieldRef", "containerName"))...)
 			errs = append(errs, validateResourceFieldRef(item.ResourceFieldRef, at.Child("resourceFieldRef"))...)
 		default:
 			errs = append(errs, field.Required(at, "fieldRef or resourceFieldRef is required"))
@@ -165,11 +165,11 @@ func validateProjected(p *corev1.ProjectedVolumeSource, path *field.Path) field.
 	for i, source := range p.Sources {
 		at := path.Child("sources").Index(i)
 		if s := source.Secret; s != nil {
-			errs = append(errs, validate.RequireName(s.Name, at.Child("secret", "name"))...)
+			errs = append(errs, validate.Required(s.Name, at.Child("secret", "name"))...)
 			errs = append(errs, validateItems(s.Items, at.Child("secret", "items"))...)
 		}
 		if c := source.ConfigMap; c != nil {
-			errs = append(errs, validate.RequireName(c.Name, at.Child("configMap", "name"))...)
+			errs = append(errs, validate.Required(c.Name, at.Child("configMap", "name"))...)
 			errs = append(errs, validateItems(c.Items, at.Child("configMap", "items"))...)
 		}
 		if d := source.DownwardAPI; d != nil {
@@ -203,13 +203,13 @@ func validateMounts(c *corev1.Container, volumes map[string]*corev1.VolumeSource
 			errs = append(errs, field.Invalid(at.Child("subPathExpr"), m.SubPathExpr, "subPathExpr and subPath are mutually exclusive"))
 		}
 		if m.SubPath != "" {
-			errs = append(errs, validate.ValidateRelativePath(m.SubPath, at.Child("subPath"))...)
+			errs = append(errs, validate.RelativePath(m.SubPath, at.Child("subPath"))...)
 		}
 		if m.SubPathExpr != "" {
-			errs = append(errs, validate.ValidateRelativePath(m.SubPathExpr, at.Child("subPathExpr"))...)
+			errs = append(errs, validate.RelativePath(m.SubPathExpr, at.Child("subPathExpr"))...)
 		}
 		if r := m.RecursiveReadOnly; r != nil {
-			errs = append(errs, validate.ValidateOneOf(*r, []corev1.RecursiveReadOnlyMode{
+			errs = append(errs, validate.OneOf(*r, []corev1.RecursiveReadOnlyMode{
 				corev1.RecursiveReadOnlyDisabled, corev1.RecursiveReadOnlyEnabled, corev1.RecursiveReadOnlyIfPossible,
 			}, at.Child("recursiveReadOnly"))...)
 			if !m.ReadOnly && *r != corev1.RecursiveReadOnlyDisabled {
@@ -219,7 +219,7 @@ func validateMounts(c *corev1.Container, volumes map[string]*corev1.VolumeSource
 		if m.MountPropagation == nil {
 			continue
 		}
-		errs = append(errs, validate.ValidateOneOf(*m.MountPropagation, []corev1.MountPropagationMode{
+		errs = append(errs, validate.OneOf(*m.MountPropagation, []corev1.MountPropagationMode{
 			corev1.MountPropagationBidirectional, corev1.MountPropagationHostToContainer, corev1.MountPropagationNone,
 		}, at.Child("mountPropagation"))...)
 		privileged := c.SecurityContext != nil && c.SecurityContext.Privileged != nil && *c.SecurityContext.Privileged

@@ -10,10 +10,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
 )
 
-// PodRequests is what a pod takes of its node. During a resize that is the largest of the desired,
-// allocated and applied requests; the desired ones of an infeasible resize do not count.
-func PodRequests(pod *corev1.Pod) corev1.ResourceList {
-	return largest(sizesOf(pod, !isInfeasible(pod)), resourcehelper.PodRequests)
+// Requests returns the effective requests of a pod on its node. During a resize they are the maximum
+// of the desired, allocated and applied requests; the desired ones of an infeasible resize do not
+// count.
+func Requests(pod *corev1.Pod) corev1.ResourceList {
+	return maxTotal(resizeStates(pod, !isInfeasible(pod)), resourcehelper.PodRequests)
 }
 
 // isInfeasible ignores the condition of an earlier resize: the node may accept the present one.
@@ -23,24 +24,24 @@ func isInfeasible(pod *corev1.Pod) bool {
 	})
 }
 
-// RequestsChanged reports whether a change of the pod's status has changed its PodRequests.
+// RequestsChanged reports whether a change of the pod's status has changed its Requests.
 func RequestsChanged(a, b *corev1.Pod) bool {
-	return (resizing(a) || resizing(b)) && !resourcelist.SameAmounts(PodRequests(a), PodRequests(b))
+	return (mayBeResizing(a) || mayBeResizing(b)) && !resourcelist.Equal(Requests(a), Requests(b))
 }
 
-// QuotaAmounts is what a pod takes of a quota. Even an infeasible resize counts: otherwise the
-// next resize would be free, because the condition is still there when it is charged.
-func QuotaAmounts(pod *corev1.Pod) (requests, limits corev1.ResourceList) {
-	sizes := sizesOf(pod, true)
-	return largest(sizes, resourcehelper.PodRequests), largest(sizes, resourcehelper.PodLimits)
+// ForQuota returns what a pod is charged in a ResourceQuota. Even an infeasible resize counts:
+// otherwise the next resize would be free, because the condition is still there when it is charged.
+func ForQuota(pod *corev1.Pod) (requests, limits corev1.ResourceList) {
+	states := resizeStates(pod, true)
+	return maxTotal(states, resourcehelper.PodRequests), maxTotal(states, resourcehelper.PodLimits)
 }
 
-// largest totals each size on its own. The library's UseStatusResources would let a newly added
-// spec.resources hide what the containers still hold.
-func largest(sizes []*corev1.Pod, total func(*corev1.Pod, resourcehelper.PodResourcesOptions) corev1.ResourceList) corev1.ResourceList {
-	out := total(sizes[0], resourcehelper.PodResourcesOptions{})
-	for _, size := range sizes[1:] {
-		for name, amount := range total(size, resourcehelper.PodResourcesOptions{}) {
+// maxTotal totals each state on its own, and returns the maximum. The library's UseStatusResources
+// would let a newly added spec.resources hide what the containers still hold.
+func maxTotal(states []*corev1.Pod, total func(*corev1.Pod, resourcehelper.PodResourcesOptions) corev1.ResourceList) corev1.ResourceList {
+	out := total(states[0], resourcehelper.PodResourcesOptions{})
+	for _, state := range states[1:] {
+		for name, amount := range total(state, resourcehelper.PodResourcesOptions{}) {
 			if amount.Cmp(out[name]) > 0 {
 				out[name] = amount
 			}
@@ -49,23 +50,24 @@ func largest(sizes []*corev1.Pod, total func(*corev1.Pod, resourcehelper.PodReso
 	return out
 }
 
-// sizesOf returns pods whose specs have the applied, the allocated and, if asked, the desired size.
-func sizesOf(pod *corev1.Pod, desired bool) []*corev1.Pod {
-	if !resizing(pod) {
+// resizeStates returns pods whose specs have the applied, the allocated and optionally the desired
+// resources.
+func resizeStates(pod *corev1.Pod, desired bool) []*corev1.Pod {
+	if !mayBeResizing(pod) {
 		return []*corev1.Pod{pod}
 	}
 	applied, allocated := &corev1.Pod{Spec: pod.Spec}, &corev1.Pod{Spec: pod.Spec}
 	applied.Spec.Resources, allocated.Spec.Resources = pod.Status.Resources, &corev1.ResourceRequirements{Requests: pod.Status.AllocatedResources}
-	applied.Spec.Containers, allocated.Spec.Containers = reportedSizes(pod.Spec.Containers, pod.Status.ContainerStatuses)
-	applied.Spec.InitContainers, allocated.Spec.InitContainers = reportedSizes(pod.Spec.InitContainers, pod.Status.InitContainerStatuses)
+	applied.Spec.Containers, allocated.Spec.Containers = reportedContainers(pod.Spec.Containers, pod.Status.ContainerStatuses)
+	applied.Spec.InitContainers, allocated.Spec.InitContainers = reportedContainers(pod.Spec.InitContainers, pod.Status.InitContainerStatuses)
 	if desired {
 		return []*corev1.Pod{pod, applied, allocated}
 	}
 	return []*corev1.Pod{applied, allocated}
 }
 
-// reportedSizes copies containers with the resources in their statuses. Allocations have no limits.
-func reportedSizes(specs []corev1.Container, statuses []corev1.ContainerStatus) (applied, allocated []corev1.Container) {
+// reportedContainers copies containers with the resources in their statuses. Allocations have no limits.
+func reportedContainers(specs []corev1.Container, statuses []corev1.ContainerStatus) (applied, allocated []corev1.Container) {
 	applied, allocated = slices.Clone(specs), slices.Clone(specs)
 	for i := range specs {
 		allocated[i].Resources.Limits = nil
@@ -78,14 +80,14 @@ func reportedSizes(specs []corev1.Container, statuses []corev1.ContainerStatus) 
 	return applied, allocated
 }
 
-// resizing reports whether the status may show other resources than the spec.
-func resizing(pod *corev1.Pod) bool {
-	added := podspec.HasPodResources(&pod.Spec) // unless the status has them too
+// mayBeResizing reports whether the status may show other resources than the spec.
+func mayBeResizing(pod *corev1.Pod) bool {
+	added := podspec.HasResources(&pod.Spec) // unless the status has them too
 	differ := func(specs []corev1.Container, statuses []corev1.ContainerStatus) bool {
 		for i := range min(len(specs), len(statuses)) {
 			want, s := &specs[i].Resources, &statuses[i]
-			if s.Resources != nil && (added || s.Name != specs[i].Name || !resourcelist.SameAmounts(want.Requests, s.AllocatedResources) ||
-				!resourcelist.SameAmounts(want.Requests, s.Resources.Requests) || !resourcelist.SameAmounts(want.Limits, s.Resources.Limits)) {
+			if s.Resources != nil && (added || s.Name != specs[i].Name || !resourcelist.Equal(want.Requests, s.AllocatedResources) ||
+				!resourcelist.Equal(want.Requests, s.Resources.Requests) || !resourcelist.Equal(want.Limits, s.Resources.Limits)) {
 				return true
 			}
 		}

@@ -6,7 +6,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func PodShape(pod *corev1.Pod) *corev1.Pod {
+// Shape reduces a pod to the fields that Requests, ForQuota and quota scopes read. It shares memory
+// with the pod.
+func Shape(pod *corev1.Pod) *corev1.Pod {
 	strip := func(containers []corev1.Container) []corev1.Container {
 		out := make([]corev1.Container, len(containers))
 		for i := range containers {
@@ -20,10 +22,10 @@ func PodShape(pod *corev1.Pod) *corev1.Pod {
 		Priority: spec.Priority, PriorityClassName: spec.PriorityClassName, ActiveDeadlineSeconds: spec.ActiveDeadlineSeconds,
 	}}
 	shape.DeletionTimestamp, shape.DeletionGracePeriodSeconds = pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds
-	if resizing(pod) {
+	if mayBeResizing(pod) {
 		addResizeToShape(shape, pod)
 	}
-	if LooksAcross(spec.Affinity) {
+	if HasCrossNamespaceAffinity(spec.Affinity) {
 		shape.Spec.Affinity = spec.Affinity
 	}
 	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
@@ -52,8 +54,8 @@ func addResizeToShape(shape, pod *corev1.Pod) {
 	}
 }
 
-// LooksAcross reports whether a pod wants to be with, or away from, pods of other namespaces.
-func LooksAcross(a *corev1.Affinity) bool {
+// HasCrossNamespaceAffinity reports whether a pod affinity or anti-affinity term selects namespaces.
+func HasCrossNamespaceAffinity(a *corev1.Affinity) bool {
 	if a == nil {
 		return false
 	}

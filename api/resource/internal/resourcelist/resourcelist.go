@@ -1,3 +1,4 @@
+// Package resourcelist has the arithmetic and the validation of corev1.ResourceList.
 package resourcelist
 
 import (
@@ -8,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// DefaultResourceList rounds quantities up to thousandths.
-func DefaultResourceList(list corev1.ResourceList) {
+// Round rounds quantities up to thousandths.
+func Round(list corev1.ResourceList) {
 	for name, quantity := range list {
 		if quantity.RoundUp(resource.Milli) {
 			continue // it was exact already
@@ -31,7 +32,7 @@ func Fill(list *corev1.ResourceList, from corev1.ResourceList) {
 	}
 }
 
-// Sum returns a new list with all of them added up.
+// Sum returns a new list with the totals.
 func Sum(lists ...corev1.ResourceList) corev1.ResourceList {
 	out := corev1.ResourceList{}
 	for _, list := range lists {
@@ -44,12 +45,15 @@ func Sum(lists ...corev1.ResourceList) corev1.ResourceList {
 	return out
 }
 
-func SameAmounts(a, b corev1.ResourceList) bool { return maps.EqualFunc(a, b, resource.Quantity.Equal) }
+// Equal reports whether two lists have the same resources and amounts.
+func Equal(a, b corev1.ResourceList) bool { return maps.EqualFunc(a, b, resource.Quantity.Equal) }
 
+// IsNative reports whether a resource is built into Kubernetes, and so is not an extended resource.
 func IsNative(name corev1.ResourceName) bool {
 	return !strings.Contains(string(name), "/") || strings.Contains(string(name), corev1.ResourceDefaultNamespacePrefix)
 }
 
+// IsHugePages reports whether a resource is huge pages of some size.
 func IsHugePages(name corev1.ResourceName) bool {
 	return strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix)
 }

@@ -8,31 +8,32 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 )
 
-// Session affinity by client address lasts three hours unless told otherwise.
-const clientIPSeconds = 10800
+// defaultAffinitySeconds is the default timeout of ClientIP session affinity, three hours.
+const defaultAffinitySeconds = 10800
 
-func DefaultService(s *corev1.Service) {
+// Default sets the defaults of a Service.
+func Default(s *corev1.Service) {
 	spec := &s.Spec
-	defaults.SetDefault(&spec.SessionAffinity, corev1.ServiceAffinityNone)
+	defaults.Value(&spec.SessionAffinity, corev1.ServiceAffinityNone)
 	if spec.SessionAffinity == corev1.ServiceAffinityNone {
 		spec.SessionAffinityConfig = nil
 	}
 	if spec.SessionAffinity == corev1.ServiceAffinityClientIP &&
 		(spec.SessionAffinityConfig == nil || spec.SessionAffinityConfig.ClientIP == nil || spec.SessionAffinityConfig.ClientIP.TimeoutSeconds == nil) {
 		spec.SessionAffinityConfig = &corev1.SessionAffinityConfig{
-			ClientIP: &corev1.ClientIPConfig{TimeoutSeconds: ptr.To[int32](clientIPSeconds)},
+			ClientIP: &corev1.ClientIPConfig{TimeoutSeconds: ptr.To[int32](defaultAffinitySeconds)},
 		}
 	}
-	defaults.SetDefault(&spec.Type, corev1.ServiceTypeClusterIP)
+	defaults.Value(&spec.Type, corev1.ServiceTypeClusterIP)
 	for i := range spec.Ports {
 		p := &spec.Ports[i]
-		defaults.SetDefault(&p.Protocol, corev1.ProtocolTCP)
+		defaults.Value(&p.Protocol, corev1.ProtocolTCP)
 		if p.TargetPort == intstr.FromInt32(0) || p.TargetPort == intstr.FromString("") {
 			p.TargetPort = intstr.FromInt32(p.Port)
 		}
 	}
 	if isExternal(spec) {
-		defaults.SetDefault(&spec.ExternalTrafficPolicy, corev1.ServiceExternalTrafficPolicyCluster)
+		defaults.Value(&spec.ExternalTrafficPolicy, corev1.ServiceExternalTrafficPolicyCluster)
 	}
 	if spec.Type == corev1.ServiceTypeExternalName {
 		return
@@ -47,7 +48,7 @@ func DefaultService(s *corev1.Service) {
 		spec.IPFamilyPolicy = ptr.To(corev1.IPFamilyPolicySingleStack)
 	}
 	if len(spec.IPFamilies) == 0 {
-		spec.IPFamilies = []corev1.IPFamily{FamilyOf(spec.ClusterIP)}
+		spec.IPFamilies = []corev1.IPFamily{IPFamilyOf(spec.ClusterIP)}
 	}
 }
 

@@ -16,11 +16,11 @@ func KeepAllocated(n, o *corev1.Service) {
 	if n.Spec.Type == corev1.ServiceTypeExternalName || o.Spec.Type == corev1.ServiceTypeExternalName {
 		return
 	}
-	if holder, ok := o.Annotations[wire.AnnotationVIPOwner]; ok && n.Spec.Type == corev1.ServiceTypeLoadBalancer {
+	if owner, ok := o.Annotations[wire.AnnotationVIPOwner]; ok && n.Spec.Type == corev1.ServiceTypeLoadBalancer {
 		if n.Annotations == nil {
 			n.Annotations = map[string]string{}
 		}
-		n.Annotations[wire.AnnotationVIPOwner] = holder
+		n.Annotations[wire.AnnotationVIPOwner] = owner
 	}
 	if n.Spec.ClusterIP == "" && len(n.Spec.ClusterIPs) == 0 {
 		n.Spec.ClusterIP = o.Spec.ClusterIP
@@ -32,7 +32,7 @@ func KeepAllocated(n, o *corev1.Service) {
 	keepNodePorts(n, o, func(p corev1.ServicePort) string { return p.Name })
 	keepNodePorts(n, o, func(p corev1.ServicePort) string { return fmt.Sprint(p.Port, p.Protocol) }) // a renamed port
 	if NeedsHealthCheckPort(&n.Spec) && NeedsHealthCheckPort(&o.Spec) {
-		defaults.SetDefault(&n.Spec.HealthCheckNodePort, o.Spec.HealthCheckNodePort)
+		defaults.Value(&n.Spec.HealthCheckNodePort, o.Spec.HealthCheckNodePort)
 	}
 }
 
@@ -47,21 +47,21 @@ func keepNodePorts(n, o *corev1.Service, key func(corev1.ServicePort) string) {
 	}
 	for i, p := range n.Spec.Ports {
 		if port := former[key(p)]; !used[port] {
-			defaults.SetDefault(&n.Spec.Ports[i].NodePort, port)
+			defaults.Value(&n.Spec.Ports[i].NodePort, port)
 		}
 	}
 }
 
-// DropUnneeded drops what the former type of the service needed, the new one does
-// not have, and the client has carried along unchanged.
-func DropUnneeded(n, o *corev1.Service) {
+// DropTypeDependentFields clears the fields that only the former type of the Service had, if the
+// client left them unchanged.
+func DropTypeDependentFields(n, o *corev1.Service) {
 	now, was := &n.Spec, &o.Spec
 	if now.Type == corev1.ServiceTypeExternalName && was.Type != now.Type && now.ClusterIP == was.ClusterIP {
 		now.ClusterIP, now.ClusterIPs = "", nil
 		now.IPFamilies, now.IPFamilyPolicy, now.InternalTrafficPolicy = nil, nil, nil
 	}
 	if was.Type == corev1.ServiceTypeExternalName && now.Type != was.Type {
-		dropSame(&now.ExternalName, was.ExternalName)
+		clearIfUnchanged(&now.ExternalName, was.ExternalName)
 	}
 	if HasNodePorts(was) && !HasNodePorts(now) {
 		former := map[int32]bool{}
@@ -75,25 +75,25 @@ func DropUnneeded(n, o *corev1.Service) {
 		}
 	}
 	if !isExternal(now) {
-		dropSame(&now.ExternalTrafficPolicy, was.ExternalTrafficPolicy)
+		clearIfUnchanged(&now.ExternalTrafficPolicy, was.ExternalTrafficPolicy)
 	}
 	if !NeedsHealthCheckPort(now) {
-		dropSame(&now.HealthCheckNodePort, was.HealthCheckNodePort)
+		clearIfUnchanged(&now.HealthCheckNodePort, was.HealthCheckNodePort)
 	}
 	if now.Type == corev1.ServiceTypeLoadBalancer {
 		return
 	}
 	n.Status.LoadBalancer = corev1.LoadBalancerStatus{}
 	if was.Type == corev1.ServiceTypeLoadBalancer {
-		dropSame(&now.AllocateLoadBalancerNodePorts, was.AllocateLoadBalancerNodePorts)
-		dropSame(&now.LoadBalancerClass, was.LoadBalancerClass)
-		dropSame(&now.LoadBalancerIP, was.LoadBalancerIP)
-		dropSame(&now.LoadBalancerSourceRanges, was.LoadBalancerSourceRanges)
+		clearIfUnchanged(&now.AllocateLoadBalancerNodePorts, was.AllocateLoadBalancerNodePorts)
+		clearIfUnchanged(&now.LoadBalancerClass, was.LoadBalancerClass)
+		clearIfUnchanged(&now.LoadBalancerIP, was.LoadBalancerIP)
+		clearIfUnchanged(&now.LoadBalancerSourceRanges, was.LoadBalancerSourceRanges)
 	}
 }
 
-// dropSame empties a field that is as it was.
-func dropSame[T any](now *T, was T) {
+// clearIfUnchanged zeroes a field that has its old value.
+func clearIfUnchanged[T any](now *T, was T) {
 	if reflect.DeepEqual(*now, was) {
 		*now = *new(T)
 	}

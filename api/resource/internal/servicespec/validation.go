@@ -21,9 +21,10 @@ var specPath = field.NewPath("spec")
 
 const maxAffinitySeconds = 86400
 
-func ValidateService(s *corev1.Service) field.ErrorList {
+// Validate checks a defaulted Service.
+func Validate(s *corev1.Service) field.ErrorList {
 	spec := &s.Spec
-	errs := validate.ValidateOneOf(spec.Type, []corev1.ServiceType{
+	errs := validate.OneOf(spec.Type, []corev1.ServiceType{
 		corev1.ServiceTypeClusterIP, corev1.ServiceTypeExternalName, corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeNodePort,
 	}, specPath.Child("type"))
 	errs = append(errs, validateServiceAddresses(spec)...)
@@ -33,11 +34,11 @@ func ValidateService(s *corev1.Service) field.ErrorList {
 	}
 	errs = append(errs, validateServicePorts(spec)...)
 	errs = append(errs, metav1validation.ValidateLabels(spec.Selector, specPath.Child("selector"))...)
-	errs = append(errs, validateAffinity(spec)...)
+	errs = append(errs, validateSessionAffinity(spec)...)
 	for i, ip := range spec.ExternalIPs {
-		errs = append(errs, validate.ValidateEndpointIP(ip, specPath.Child("externalIPs").Index(i))...)
+		errs = append(errs, validate.EndpointIP(ip, specPath.Child("externalIPs").Index(i))...)
 	}
-	errs = append(errs, validateBalancing(spec)...)
+	errs = append(errs, validateLoadBalancerFields(spec)...)
 	return append(errs, validateTrafficPolicies(spec)...)
 }
 
@@ -52,7 +53,7 @@ func validateServiceAddresses(s *corev1.ServiceSpec) field.ErrorList {
 		if name == "" {
 			return append(errs, field.Required(specPath.Child("externalName"), ""))
 		}
-		return append(errs, validate.ValidateStrings(name, validation.IsDNS1123Subdomain(name), specPath.Child("externalName"))...)
+		return append(errs, validate.Invalid(name, validation.IsDNS1123Subdomain(name), specPath.Child("externalName"))...)
 	}
 	if s.ClusterIP == "" && len(s.ClusterIPs) == 0 {
 		return nil
@@ -75,7 +76,7 @@ func validateServiceAddresses(s *corev1.ServiceSpec) field.ErrorList {
 	return append(errs, validation.IsValidIPForLegacyField(ips.Index(0), s.ClusterIPs[0], false, nil)...)
 }
 
-// validateFamilies: the cluster has IPv4 addresses and no others.
+// validateFamilies allows only IPv4, because the cluster has no IPv6 addresses.
 func validateFamilies(s *corev1.ServiceSpec) field.ErrorList {
 	policy, families := specPath.Child("ipFamilyPolicy"), specPath.Child("ipFamilies")
 	if s.Type == corev1.ServiceTypeExternalName {
@@ -90,7 +91,7 @@ func validateFamilies(s *corev1.ServiceSpec) field.ErrorList {
 	}
 	var errs field.ErrorList
 	if p := s.IPFamilyPolicy; p != nil {
-		errs = validate.ValidateOneOf(*p, []corev1.IPFamilyPolicy{corev1.IPFamilyPolicyPreferDualStack, corev1.IPFamilyPolicyRequireDualStack, corev1.IPFamilyPolicySingleStack}, policy)
+		errs = validate.OneOf(*p, []corev1.IPFamilyPolicy{corev1.IPFamilyPolicyPreferDualStack, corev1.IPFamilyPolicyRequireDualStack, corev1.IPFamilyPolicySingleStack}, policy)
 		if *p == corev1.IPFamilyPolicyRequireDualStack {
 			errs = append(errs, field.Invalid(policy, *p, "this cluster is not configured for dual-stack services"))
 		}
@@ -123,11 +124,11 @@ func validateServicePorts(s *corev1.ServiceSpec) field.ErrorList {
 		case p.Name != "" && names.Has(p.Name):
 			errs = append(errs, field.Duplicate(at.Child("name"), p.Name))
 		case p.Name != "":
-			errs = append(errs, validate.ValidateStrings(p.Name, validation.IsDNS1123Label(p.Name), at.Child("name"))...)
+			errs = append(errs, validate.Invalid(p.Name, validation.IsDNS1123Label(p.Name), at.Child("name"))...)
 		}
 		names.Insert(p.Name)
-		errs = append(errs, validate.ValidatePortNumber(int64(p.Port), at.Child("port"))...)
-		errs = append(errs, validate.ValidateProtocol(p.Protocol, at.Child("protocol"))...)
+		errs = append(errs, validate.PortNumber(int64(p.Port), at.Child("port"))...)
+		errs = append(errs, validate.Protocol(p.Protocol, at.Child("protocol"))...)
 		errs = append(errs, validateTargetPort(s, p, at.Child("targetPort"))...)
 		key := portKey{p.Protocol, p.Port}
 		if ports.Has(key) {
@@ -135,7 +136,7 @@ func validateServicePorts(s *corev1.ServiceSpec) field.ErrorList {
 		}
 		ports.Insert(key)
 		if p.AppProtocol != nil {
-			errs = append(errs, validate.ValidateStrings(*p.AppProtocol, validation.IsQualifiedName(*p.AppProtocol), at.Child("appProtocol"))...)
+			errs = append(errs, validate.Invalid(*p.AppProtocol, validation.IsQualifiedName(*p.AppProtocol), at.Child("appProtocol"))...)
 		}
 		if p.NodePort == 0 {
 			continue
@@ -156,11 +157,11 @@ func validateTargetPort(s *corev1.ServiceSpec, p corev1.ServicePort, path *field
 	if IsHeadless(s) && p.TargetPort.Type == intstr.Int && p.TargetPort.IntVal != p.Port {
 		return nil // it is unused; an invalid one gets a warning
 	}
-	return validate.ValidatePortNumOrName(p.TargetPort, path)
+	return validate.PortNumberOrName(p.TargetPort, path)
 }
 
-func validateAffinity(s *corev1.ServiceSpec) field.ErrorList {
-	errs := validate.ValidateOneOf(s.SessionAffinity, []corev1.ServiceAffinity{corev1.ServiceAffinityClientIP, corev1.ServiceAffinityNone}, specPath.Child("sessionAffinity"))
+func validateSessionAffinity(s *corev1.ServiceSpec) field.ErrorList {
+	errs := validate.OneOf(s.SessionAffinity, []corev1.ServiceAffinity{corev1.ServiceAffinityClientIP, corev1.ServiceAffinityNone}, specPath.Child("sessionAffinity"))
 	config := specPath.Child("sessionAffinityConfig")
 	if s.SessionAffinity != corev1.ServiceAffinityClientIP {
 		return errs
@@ -181,7 +182,7 @@ func validateTrafficPolicies(s *corev1.ServiceSpec) field.ErrorList {
 	case isExternal(s) && s.ExternalTrafficPolicy == "":
 		errs = append(errs, field.Required(external, "externalTrafficPolicy is required for externally-accessible services"))
 	case isExternal(s):
-		errs = append(errs, validate.ValidateOneOf(s.ExternalTrafficPolicy, []corev1.ServiceExternalTrafficPolicy{
+		errs = append(errs, validate.OneOf(s.ExternalTrafficPolicy, []corev1.ServiceExternalTrafficPolicy{
 			corev1.ServiceExternalTrafficPolicyCluster, corev1.ServiceExternalTrafficPolicyLocal,
 		}, external)...)
 	case s.ExternalTrafficPolicy != "":
@@ -191,7 +192,7 @@ func validateTrafficPolicies(s *corev1.ServiceSpec) field.ErrorList {
 		errs = append(errs, field.Required(specPath.Child("internalTrafficPolicy"), ""))
 	}
 	if s.InternalTrafficPolicy != nil {
-		errs = append(errs, validate.ValidateOneOf(*s.InternalTrafficPolicy, []corev1.ServiceInternalTrafficPolicy{
+		errs = append(errs, validate.OneOf(*s.InternalTrafficPolicy, []corev1.ServiceInternalTrafficPolicy{
 			corev1.ServiceInternalTrafficPolicyCluster, corev1.ServiceInternalTrafficPolicyLocal,
 		}, specPath.Child("internalTrafficPolicy"))...)
 	}
@@ -201,14 +202,14 @@ func validateTrafficPolicies(s *corev1.ServiceSpec) field.ErrorList {
 	return errs
 }
 
-// validateBalancing checks what goes with type LoadBalancer alone.
-func validateBalancing(s *corev1.ServiceSpec) field.ErrorList {
+// validateLoadBalancerFields checks the fields that only type LoadBalancer may have.
+func validateLoadBalancerFields(s *corev1.ServiceSpec) field.ErrorList {
 	var errs field.ErrorList
 	for i, cidr := range s.LoadBalancerSourceRanges {
 		errs = append(errs, validation.IsValidCIDRForLegacyField(specPath.Child("loadBalancerSourceRanges").Index(i), strings.TrimSpace(cidr), false, nil)...)
 	}
 	if class := s.LoadBalancerClass; class != nil {
-		errs = append(errs, validate.ValidateStrings(*class, validation.IsQualifiedName(*class), specPath.Child("loadBalancerClass"))...)
+		errs = append(errs, validate.Invalid(*class, validation.IsQualifiedName(*class), specPath.Child("loadBalancerClass"))...)
 	}
 	if s.Type == corev1.ServiceTypeLoadBalancer {
 		return errs
@@ -224,9 +225,9 @@ func validateBalancing(s *corev1.ServiceSpec) field.ErrorList {
 	return errs
 }
 
-// ValidateServiceUpdate: what others have been told of a service stays as long as
-// the service has it.
-func ValidateServiceUpdate(n, o *corev1.Service) field.ErrorList {
+// ValidateUpdate makes the cluster IP, the health check port and the load balancer class immutable
+// while the Service has them.
+func ValidateUpdate(n, o *corev1.Service) field.ErrorList {
 	var errs field.ErrorList
 	now, was := &n.Spec, &o.Spec
 	if now.Type != corev1.ServiceTypeExternalName && was.Type != corev1.ServiceTypeExternalName && was.ClusterIP != "" && now.ClusterIP != was.ClusterIP {
@@ -241,9 +242,9 @@ func ValidateServiceUpdate(n, o *corev1.Service) field.ErrorList {
 	return errs
 }
 
-// ValidateServiceStatus leaves conditions to who writes them, as Kubernetes does:
-// some come without a time.
-func ValidateServiceStatus(n, _ *corev1.Service) field.ErrorList {
+// ValidateStatusUpdate checks a write to a Service's status. Like Kubernetes it does not check
+// conditions, because some writers omit their times.
+func ValidateStatusUpdate(n, _ *corev1.Service) field.ErrorList {
 	in := n.Status.LoadBalancer.Ingress
 	errs := ValidateLoadBalancerIngress(in)
 	if len(in) > 0 && n.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -252,13 +253,13 @@ func ValidateServiceStatus(n, _ *corev1.Service) field.ErrorList {
 	return errs
 }
 
-// ValidateLoadBalancerIngress checks the addresses at which something is reached from outside.
+// ValidateLoadBalancerIngress checks status.loadBalancer.ingress of a Service or an Ingress.
 func ValidateLoadBalancerIngress(in []corev1.LoadBalancerIngress) field.ErrorList {
 	var errs field.ErrorList
 	for i, p := range in {
 		at := field.NewPath("status", "loadBalancer", "ingress").Index(i)
 		if p.IPMode != nil {
-			errs = append(errs, validate.ValidateOneOf(*p.IPMode, []corev1.LoadBalancerIPMode{corev1.LoadBalancerIPModeProxy, corev1.LoadBalancerIPModeVIP}, at.Child("ipMode"))...)
+			errs = append(errs, validate.OneOf(*p.IPMode, []corev1.LoadBalancerIPMode{corev1.LoadBalancerIPModeProxy, corev1.LoadBalancerIPModeVIP}, at.Child("ipMode"))...)
 			if p.IP == "" {
 				errs = append(errs, field.Forbidden(at.Child("ipMode"), "may not be specified when `ip` is not set"))
 			}
@@ -269,7 +270,7 @@ func ValidateLoadBalancerIngress(in []corev1.LoadBalancerIngress) field.ErrorLis
 		if p.Hostname == "" {
 			continue
 		}
-		errs = append(errs, validate.ValidateStrings(p.Hostname, validation.IsDNS1123Subdomain(p.Hostname), at.Child("hostname"))...)
+		errs = append(errs, validate.Invalid(p.Hostname, validation.IsDNS1123Subdomain(p.Hostname), at.Child("hostname"))...)
 		if _, err := netip.ParseAddr(p.Hostname); err == nil {
 			errs = append(errs, field.Invalid(at.Child("hostname"), p.Hostname, "must be a DNS name, not an IP address"))
 		}

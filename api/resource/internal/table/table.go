@@ -1,3 +1,5 @@
+// Package table has the columns and cell formats that the kinds share in server-side printing
+// (metav1.Table). Each kind defines its own columns and row.
 package table
 
 import (
@@ -12,21 +14,23 @@ import (
 
 var objectMetaDoc = metav1.ObjectMeta{}.SwaggerDoc()
 
-// NameColumn and AgeColumn open and close nearly every table.
+// NameColumn and AgeColumn are the first and the last column of nearly every table.
 var (
 	NameColumn = metav1.TableColumnDefinition{Name: "Name", Type: "string", Format: "name", Description: objectMetaDoc["name"]}
 	AgeColumn  = metav1.TableColumnDefinition{Name: "Age", Type: "string", Description: objectMetaDoc["creationTimestamp"]}
 )
 
-// Column is shown always, wide under -o wide only.
+// Column defines a column that is always shown.
 func Column(name, typ, description string) metav1.TableColumnDefinition {
 	return metav1.TableColumnDefinition{Name: name, Type: typ, Description: description}
 }
 
-func Wide(name, typ, description string) metav1.TableColumnDefinition {
+// WideColumn defines a column that is shown only with -o wide.
+func WideColumn(name, typ, description string) metav1.TableColumnDefinition {
 	return metav1.TableColumnDefinition{Name: name, Type: typ, Description: description, Priority: 1}
 }
 
+// The cells for absent values.
 const (
 	None    = "<none>"
 	Unknown = "<unknown>"
@@ -36,6 +40,7 @@ const (
 // Age prints the time since t as kubectl does.
 func Age(t metav1.Time, now time.Time) string { return Since(t.Time, now) }
 
+// Since is Age for a time.Time.
 func Since(t, now time.Time) string {
 	if t.IsZero() {
 		return Unknown
@@ -51,8 +56,8 @@ func OrNone(text string) string {
 	return text
 }
 
-// FirstOf joins at most limit of the texts and says how many more there are.
-func FirstOf(texts []string, limit int) string {
+// List joins at most limit of the texts, and adds how many more there are.
+func List(texts []string, limit int) string {
 	if len(texts) == 0 {
 		return Unset
 	}
@@ -72,6 +77,7 @@ func ContainerCells(containers []corev1.Container) (names, images string) {
 	return strings.Join(n, ","), strings.Join(i, ",")
 }
 
+// OrUnknown prints an absent text as <unknown>.
 func OrUnknown(text string) string {
 	if text == "" {
 		return Unknown
@@ -79,10 +85,10 @@ func OrUnknown(text string) string {
 	return text
 }
 
-// CreatedColumn stands where others have their age: what a role allows does not
-// depend on how long it has been there.
+// CreatedColumn replaces AgeColumn for some kinds, as in Kubernetes.
 var CreatedColumn = metav1.TableColumnDefinition{Name: "Created At", Type: "date", Description: objectMetaDoc["creationTimestamp"]}
 
+// CreatedAt returns the cell of CreatedColumn.
 func CreatedAt(obj metav1.Object) string {
 	return obj.GetCreationTimestamp().UTC().Format(time.RFC3339)
 }

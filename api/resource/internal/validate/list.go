@@ -2,10 +2,11 @@ package validate
 
 import "k8s.io/apimachinery/pkg/util/validation/field"
 
-// Distinct finds duplicates in a list.
-type Distinct map[string]bool
+// Seen is the set of the values so far, for finding duplicates in a loop.
+type Seen map[string]bool
 
-func (d Distinct) Add(value string, at *field.Path) field.ErrorList {
+// Add adds a value, and returns an error if it is a duplicate.
+func (d Seen) Add(value string, at *field.Path) field.ErrorList {
 	if d[value] {
 		return field.ErrorList{field.Duplicate(at, value)}
 	}
@@ -13,8 +14,8 @@ func (d Distinct) Add(value string, at *field.Path) field.ErrorList {
 	return nil
 }
 
-// Repeats lists the positions of the items whose key an earlier item has.
-func Repeats[T any, K comparable](items []T, key func(T) K) (positions []int) {
+// Duplicates lists the positions of the items whose key an earlier item has.
+func Duplicates[T any, K comparable](items []T, key func(T) K) (positions []int) {
 	if len(items) < 2 {
 		return nil
 	}
@@ -29,11 +30,13 @@ func Repeats[T any, K comparable](items []T, key func(T) K) (positions []int) {
 	return positions
 }
 
-func ValidateUnique[T any, K comparable](items []T, key func(T) K, at *field.Path) (errs field.ErrorList) {
-	for _, i := range Repeats(items, key) {
+// Unique rejects the items whose key an earlier item has.
+func Unique[T any, K comparable](items []T, key func(T) K, at *field.Path) (errs field.ErrorList) {
+	for _, i := range Duplicates(items, key) {
 		errs = append(errs, field.Duplicate(at.Index(i), key(items[i])))
 	}
 	return errs
 }
 
-func Itself[T any](value T) T { return value }
+// Identity is the key function for items that are their own key.
+func Identity[T any](value T) T { return value }

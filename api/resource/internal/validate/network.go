@@ -9,7 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-func ValidatePortNumber(port int64, path *field.Path) field.ErrorList {
+// PortNumber requires a port from 1 to 65535.
+func PortNumber(port int64, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for _, message := range validation.IsValidPortNum(int(port)) {
 		errs = append(errs, field.Invalid(path, port, message))
@@ -17,30 +18,32 @@ func ValidatePortNumber(port int64, path *field.Path) field.ErrorList {
 	return errs
 }
 
-func ValidatePortNumOrName(port intstr.IntOrString, path *field.Path) field.ErrorList {
+// PortNumberOrName requires a port number or an IANA service name.
+func PortNumberOrName(port intstr.IntOrString, path *field.Path) field.ErrorList {
 	if port.Type == intstr.Int {
-		return ValidatePortNumber(int64(port.IntVal), path)
+		return PortNumber(int64(port.IntVal), path)
 	}
-	return ValidateStrings(port.StrVal, validation.IsValidPortName(port.StrVal), path)
+	return Invalid(port.StrVal, validation.IsValidPortName(port.StrVal), path)
 }
 
 var protocols = []corev1.Protocol{corev1.ProtocolSCTP, corev1.ProtocolTCP, corev1.ProtocolUDP}
 
-func ValidateProtocol(p corev1.Protocol, path *field.Path) field.ErrorList {
+// Protocol requires TCP, UDP or SCTP.
+func Protocol(p corev1.Protocol, path *field.Path) field.ErrorList {
 	if p == "" {
 		return field.ErrorList{field.Required(path, "")}
 	}
-	return ValidateOneOf(p, protocols, path)
+	return OneOf(p, protocols, path)
 }
 
-// ValidateEndpointIP refuses what is no address, and those that lead to the node
-// itself or to its neighbours: whoever may write endpoints must not get there.
-func ValidateEndpointIP(text string, path *field.Path) field.ErrorList {
+// EndpointIP requires an IP that is not unspecified, loopback or link-local. Permission to write
+// endpoints must not give access to the node itself or to its link.
+func EndpointIP(text string, path *field.Path) field.ErrorList {
 	if errs := validation.IsValidIPForLegacyField(path, text, false, nil); len(errs) > 0 {
 		return errs
 	}
 	ip, err := netip.ParseAddr(text)
-	if err != nil { // leading zeros, which others read as octal
+	if err != nil { // leading zeros, which some parsers read as octal
 		return field.ErrorList{field.Invalid(path, text, "must be a valid IP address without leading zeros")}
 	}
 	what := ""

@@ -8,39 +8,38 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// Tolerate separates the errors of a new version of an object from those that its
-// stored version has as well. The object was valid by the rules of an earlier version
-// of this program. A stricter rule must not keep users from scaling it, labelling it or
-// removing its finalizers. Each error of the stored version excuses one equal error of
-// the new version: same field and same value, at any position in a list.
-func Tolerate(errs, stored field.ErrorList) (rest, tolerated field.ErrorList) {
-	excuses := make(map[complaint]int, len(stored))
+// Ratchet implements validation ratcheting: it separates the new errors of an update from those that
+// the stored object also has. The stored object was valid in an earlier release, and a stricter rule
+// must not keep users from scaling it, labelling it or removing its finalizers. Each stored error
+// cancels one equal error of the update: same field and same value, at any position in a list.
+func Ratchet(errs, stored field.ErrorList) (rest, ratcheted field.ErrorList) {
+	existing := make(map[errorKey]int, len(stored))
 	for _, e := range stored {
-		excuses[complaintOf(e)]++
+		existing[keyOf(e)]++
 	}
 	for _, e := range errs {
-		if c := complaintOf(e); excuses[c] > 0 {
-			excuses[c]--
-			tolerated = append(tolerated, e)
+		if c := keyOf(e); existing[c] > 0 {
+			existing[c]--
+			ratcheted = append(ratcheted, e)
 		} else {
 			rest = append(rest, e)
 		}
 	}
-	return rest, tolerated
+	return rest, ratcheted
 }
 
-// complaint is what an error says, whatever the indexes in its path.
-type complaint struct {
+// errorKey identifies an error, without the list indexes in its path.
+type errorKey struct {
 	kind                field.ErrorType
 	path, detail, value string
 }
 
-var indexes = regexp.MustCompile(`\[\d+\]`)
+var listIndex = regexp.MustCompile(`\[\d+\]`)
 
-func complaintOf(e *field.Error) complaint {
+func keyOf(e *field.Error) errorKey {
 	value, err := json.Marshal(e.BadValue)
-	if err != nil { // no part of an object
+	if err != nil { // not a value from an API object
 		value = fmt.Append(nil, e.BadValue)
 	}
-	return complaint{e.Type, indexes.ReplaceAllString(e.Field, "[]"), e.Detail, string(value)}
+	return errorKey{e.Type, listIndex.ReplaceAllString(e.Field, "[]"), e.Detail, string(value)}
 }

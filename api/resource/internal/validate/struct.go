@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// ValidateUnionMember requires a member of a union to be set if and only if it is the chosen one.
-func ValidateUnionMember[T ~string](chosen, member T, set bool, at *field.Path) field.ErrorList {
+// UnionMember requires a member of a union to be set if and only if it is the chosen one.
+func UnionMember[T ~string](chosen, member T, set bool, at *field.Path) field.ErrorList {
 	switch {
 	case chosen == member && !set:
 		return field.ErrorList{field.Required(at, "must be set for "+string(member))}
@@ -19,8 +19,8 @@ func ValidateUnionMember[T ~string](chosen, member T, set bool, at *field.Path) 
 	return nil
 }
 
-// SetSources names the pointers of a struct of sources that are set.
-func SetSources(sources reflect.Value) (found []string) {
+// SetFields returns the JSON names of the non-nil members of a union, a struct of pointers.
+func SetFields(sources reflect.Value) (found []string) {
 	for i := range sources.NumField() {
 		if !sources.Field(i).IsNil() {
 			name, _, _ := strings.Cut(sources.Type().Field(i).Tag.Get("json"), ",")
@@ -30,7 +30,8 @@ func SetSources(sources reflect.Value) (found []string) {
 	return found
 }
 
-// ChangedFields names the fields of two structs of one type that differ.
+// ChangedFields returns the JSON names of the fields that differ between two pointers to structs of
+// one type.
 func ChangedFields(n, o any) []string {
 	nv, ov := reflect.ValueOf(n).Elem(), reflect.ValueOf(o).Elem()
 	var names []string

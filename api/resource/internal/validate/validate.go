@@ -1,3 +1,5 @@
+// Package validate has the field checks that the kinds share, and validation ratcheting. A check
+// takes a value and its path, and returns the errors with the messages of Kubernetes.
 package validate
 
 import (
@@ -12,18 +14,19 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// IsNegative is upstream's text for numbers that must not be.
-const IsNegative = "must be greater than or equal to 0"
+// NegativeMessage is the message of Kubernetes for a negative number.
+const NegativeMessage = "must be greater than or equal to 0"
 
-func ValidateNonNegative(n int64, path *field.Path) field.ErrorList {
+// NonNegative rejects a negative number.
+func NonNegative(n int64, path *field.Path) field.ErrorList {
 	if n < 0 {
-		return field.ErrorList{field.Invalid(path, n, IsNegative).WithOrigin("minimum")}
+		return field.ErrorList{field.Invalid(path, n, NegativeMessage).WithOrigin("minimum")}
 	}
 	return nil
 }
 
-// ValidateOneOf refuses values outside of the supported ones.
-func ValidateOneOf[T ~string](value T, supported []T, path *field.Path) field.ErrorList {
+// OneOf requires one of the supported values.
+func OneOf[T ~string](value T, supported []T, path *field.Path) field.ErrorList {
 	for _, s := range supported {
 		if value == s {
 			return nil
@@ -32,8 +35,8 @@ func ValidateOneOf[T ~string](value T, supported []T, path *field.Path) field.Er
 	return field.ErrorList{field.NotSupported(path, value, supported)}
 }
 
-// ValidateStrings reports the messages of a check of one value.
-func ValidateStrings(value string, messages []string, path *field.Path) field.ErrorList {
+// Invalid turns the messages of a check of value into errors.
+func Invalid(value string, messages []string, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for _, message := range messages {
 		errs = append(errs, field.Invalid(path, value, message))
@@ -41,22 +44,24 @@ func ValidateStrings(value string, messages []string, path *field.Path) field.Er
 	return errs
 }
 
-// ValidateOptional checks an enum that may be absent.
-func ValidateOptional[T ~string](value *T, at *field.Path, supported ...T) field.ErrorList {
+// OptionalOneOf checks an enum that may be absent.
+func OptionalOneOf[T ~string](value *T, at *field.Path, supported ...T) field.ErrorList {
 	if value == nil {
 		return nil
 	}
-	return ValidateOneOf(*value, supported, at)
+	return OneOf(*value, supported, at)
 }
 
-func RequireChoice[T ~string](value *T, at *field.Path, choices ...T) field.ErrorList {
+// RequiredOneOf checks an enum that must be present.
+func RequiredOneOf[T ~string](value *T, at *field.Path, choices ...T) field.ErrorList {
 	if value == nil {
 		return field.ErrorList{field.Required(at, "")}
 	}
-	return ValidateOneOf(*value, choices, at)
+	return OneOf(*value, choices, at)
 }
 
-func ValidateInts(value int64, messages []string, path *field.Path) field.ErrorList {
+// InvalidInt is Invalid for a number.
+func InvalidInt(value int64, messages []string, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for _, message := range messages {
 		errs = append(errs, field.Invalid(path, value, message))
@@ -64,62 +69,66 @@ func ValidateInts(value int64, messages []string, path *field.Path) field.ErrorL
 	return errs
 }
 
-func ValidateBetween(n, least, most int32, at *field.Path) field.ErrorList {
+// Between requires a number from lo to hi, both included.
+func Between(n, lo, hi int32, at *field.Path) field.ErrorList {
 	switch {
-	case n < least:
-		return field.ErrorList{field.Invalid(at, n, fmt.Sprintf("must be greater than or equal to %d", least))}
-	case n > most:
-		return field.ErrorList{field.Invalid(at, n, fmt.Sprintf("must be less than or equal to %d", most))}
+	case n < lo:
+		return field.ErrorList{field.Invalid(at, n, fmt.Sprintf("must be greater than or equal to %d", lo))}
+	case n > hi:
+		return field.ErrorList{field.Invalid(at, n, fmt.Sprintf("must be less than or equal to %d", hi))}
 	}
 	return nil
 }
 
-func RequireName(name string, path *field.Path) field.ErrorList {
+// Required rejects an empty string.
+func Required(name string, path *field.Path) field.ErrorList {
 	if name == "" {
 		return field.ErrorList{field.Required(path, "")}
 	}
 	return nil
 }
 
-// RequireText wants a value that is not blank and passes the checks.
-func RequireText(value string, at *field.Path, checks ...func(string) []string) (errs field.ErrorList) {
+// RequiredText requires a value that is not blank and passes the checks.
+func RequiredText(value string, at *field.Path, checks ...func(string) []string) (errs field.ErrorList) {
 	if strings.TrimSpace(value) == "" {
 		return field.ErrorList{field.Required(at, "")}
 	}
 	for _, check := range checks {
-		errs = append(errs, ValidateStrings(value, check(value), at)...)
+		errs = append(errs, Invalid(value, check(value), at)...)
 	}
 	return errs
 }
 
-func ValidateSubdomain(name string, at *field.Path) field.ErrorList {
-	return ValidateStrings(name, validation.IsDNS1123Subdomain(name), at)
+// Subdomain requires an RFC 1123 subdomain.
+func Subdomain(name string, at *field.Path) field.ErrorList {
+	return Invalid(name, validation.IsDNS1123Subdomain(name), at)
 }
 
-func RequireObjectName(name string, path *field.Path) field.ErrorList {
+// RequiredSubdomain is Subdomain with a Required error for an empty name.
+func RequiredSubdomain(name string, path *field.Path) field.ErrorList {
 	if name == "" {
 		return field.ErrorList{field.Required(path, "")}
 	}
-	return ValidateStrings(name, validation.IsDNS1123Subdomain(name), path)
+	return Invalid(name, validation.IsDNS1123Subdomain(name), path)
 }
 
-// ValidateReferencePart checks a kind or a name of an object that need not be served here.
-func ValidateReferencePart(text string, at *field.Path) field.ErrorList {
+// PathSegment requires a non-empty URL path segment, such as the kind or name in a reference to any object.
+func PathSegment(text string, at *field.Path) field.ErrorList {
 	if text == "" {
 		return field.ErrorList{field.Required(at, "")}
 	}
-	return ValidateStrings(text, path.IsValidPathSegmentName(text), at)
+	return Invalid(text, path.IsValidPathSegmentName(text), at)
 }
 
-// ValidateIntOrPercent returns the number, or the number of percents.
-func ValidateIntOrPercent(value *intstr.IntOrString, path *field.Path) (int, field.ErrorList) {
+// IntOrPercent requires a non-negative number or percentage, and returns its number.
+func IntOrPercent(value *intstr.IntOrString, path *field.Path) (int, field.ErrorList) {
 	switch {
 	case value == nil:
 		return 0, field.ErrorList{field.Required(path, "")}
 	case value.Type == intstr.Int:
-		return int(value.IntVal), ValidateNonNegative(int64(value.IntVal), path)
+		return int(value.IntVal), NonNegative(int64(value.IntVal), path)
 	}
-	if errs := ValidateStrings(value.StrVal, validation.IsValidPercent(value.StrVal), path); len(errs) > 0 {
+	if errs := Invalid(value.StrVal, validation.IsValidPercent(value.StrVal), path); len(errs) > 0 {
 		return 0, errs
 	}
 	n, err := strconv.Atoi(strings.TrimSuffix(value.StrVal, "%"))
@@ -129,17 +138,17 @@ func ValidateIntOrPercent(value *intstr.IntOrString, path *field.Path) (int, fie
 	return n, nil
 }
 
-// ValidateShare is ValidateIntOrPercent for a part of all pods.
-func ValidateShare(value *intstr.IntOrString, path *field.Path) (int, field.ErrorList) {
-	n, errs := ValidateIntOrPercent(value, path)
+// IntOrPercentUpTo100 is IntOrPercent with a limit of 100%.
+func IntOrPercentUpTo100(value *intstr.IntOrString, path *field.Path) (int, field.ErrorList) {
+	n, errs := IntOrPercent(value, path)
 	if len(errs) == 0 && value.Type == intstr.String && n > 100 {
 		errs = field.ErrorList{field.Invalid(path, value, "must not be greater than 100%")}
 	}
 	return n, errs
 }
 
-// ValidateRelativePath keeps a path below the directory that it is joined to.
-func ValidateRelativePath(p string, path *field.Path) field.ErrorList {
+// RelativePath requires a path that stays below the directory that it is joined to.
+func RelativePath(p string, path *field.Path) field.ErrorList {
 	if strings.HasPrefix(p, "/") {
 		return field.ErrorList{field.Invalid(path, p, "must be a relative path")}
 	}

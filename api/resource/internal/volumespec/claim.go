@@ -13,35 +13,37 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-func DefaultClaimSpec(s *corev1.PersistentVolumeClaimSpec) {
+// DefaultClaim sets the defaults of the spec of a claim or a claim template.
+func DefaultClaim(s *corev1.PersistentVolumeClaimSpec) {
 	if s.VolumeMode == nil {
 		s.VolumeMode = ptr.To(corev1.PersistentVolumeFilesystem)
 	}
-	resourcelist.DefaultResourceList(s.Resources.Limits)
-	resourcelist.DefaultResourceList(s.Resources.Requests)
+	resourcelist.Round(s.Resources.Limits)
+	resourcelist.Round(s.Resources.Requests)
 }
 
-// ValidateClaimSpec checks that of a claim, or of a template for one.
-func ValidateClaimSpec(s *corev1.PersistentVolumeClaimSpec, path *field.Path) field.ErrorList {
+// ValidateClaim checks the spec of a claim or a claim template.
+func ValidateClaim(s *corev1.PersistentVolumeClaimSpec, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	if len(s.AccessModes) == 0 {
 		errs = append(errs, field.Required(path.Child("accessModes"), "at least 1 access mode is required"))
 	}
 	errs = append(errs, ValidateAccessModes(s.AccessModes, path.Child("accessModes"))...)
 	errs = append(errs, metav1validation.ValidateLabelSelector(s.Selector, metav1validation.LabelSelectorValidationOptions{}, path.Child("selector"))...)
-	errs = append(errs, ValidateStorageSize(s.Resources.Requests, path.Child("resources"))...)
-	errs = append(errs, ValidateStorageClassName(ptr.Deref(s.StorageClassName, ""), path.Child("storageClassName"))...)
-	errs = append(errs, ValidateStorageClassName(ptr.Deref(s.VolumeAttributesClassName, ""), path.Child("volumeAttributesClassName"))...)
+	errs = append(errs, ValidateSize(s.Resources.Requests, path.Child("resources"))...)
+	errs = append(errs, ValidateClassName(ptr.Deref(s.StorageClassName, ""), path.Child("storageClassName"))...)
+	errs = append(errs, ValidateClassName(ptr.Deref(s.VolumeAttributesClassName, ""), path.Child("volumeAttributesClassName"))...)
 	errs = append(errs, validateDataSource(s, path)...)
-	return append(errs, validate.ValidateOneOf(ptr.Deref(s.VolumeMode, ""), []corev1.PersistentVolumeMode{
+	return append(errs, validate.OneOf(ptr.Deref(s.VolumeMode, ""), []corev1.PersistentVolumeMode{
 		corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem,
 	}, path.Child("volumeMode"))...)
 }
 
+// ValidateAccessModes checks the access modes of a claim or a volume.
 func ValidateAccessModes(modes []corev1.PersistentVolumeAccessMode, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for i, mode := range modes {
-		errs = append(errs, validate.ValidateOneOf(mode, []corev1.PersistentVolumeAccessMode{
+		errs = append(errs, validate.OneOf(mode, []corev1.PersistentVolumeAccessMode{
 			corev1.ReadOnlyMany, corev1.ReadWriteMany, corev1.ReadWriteOnce, corev1.ReadWriteOncePod,
 		}, path.Index(i))...)
 	}
@@ -51,8 +53,8 @@ func ValidateAccessModes(modes []corev1.PersistentVolumeAccessMode, path *field.
 	return errs
 }
 
-// ValidateStorageSize checks the one resource of a claim or a volume.
-func ValidateStorageSize(list corev1.ResourceList, path *field.Path) field.ErrorList {
+// ValidateSize requires a positive amount of storage.
+func ValidateSize(list corev1.ResourceList, path *field.Path) field.ErrorList {
 	size, ok := list[corev1.ResourceStorage]
 	at := path.Key(string(corev1.ResourceStorage))
 	if !ok {
@@ -64,13 +66,15 @@ func ValidateStorageSize(list corev1.ResourceList, path *field.Path) field.Error
 	return nil
 }
 
-func ValidateStorageClassName(name string, path *field.Path) field.ErrorList {
+// ValidateClassName checks the optional name of a StorageClass or a VolumeAttributesClass.
+func ValidateClassName(name string, path *field.Path) field.ErrorList {
 	if name == "" {
 		return nil
 	}
-	return validate.ValidateStrings(name, apivalidation.NameIsDNSSubdomain(name, false), path)
+	return validate.Invalid(name, apivalidation.NameIsDNSSubdomain(name, false), path)
 }
 
+// IsBlock reports whether a volume mode is Block.
 func IsBlock(mode *corev1.PersistentVolumeMode) bool {
 	return ptr.Deref(mode, "") == corev1.PersistentVolumeBlock
 }

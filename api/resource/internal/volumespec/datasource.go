@@ -40,15 +40,15 @@ func validateDataSource(s *corev1.PersistentVolumeClaimSpec, path *field.Path) f
 	case source == nil:
 		return nil
 	case isCloneOrSnapshot(source):
-		return validate.RequireName(source.Name, path.Child("dataSource", "name"))
+		return validate.Required(source.Name, path.Child("dataSource", "name"))
 	default: // Kubernetes drops the field, and the user gets an empty volume
 		return field.ErrorList{field.Invalid(path.Child("dataSource"), source,
 			"must be a PersistentVolumeClaim, or a VolumeSnapshot with apiGroup snapshot.storage.k8s.io; use dataSourceRef for a volume populator")}
 	}
 	at := path.Child("dataSourceRef")
-	errs := append(validate.RequireName(ref.Name, at.Child("name")), validate.RequireName(ref.Kind, at.Child("kind"))...)
+	errs := append(validate.Required(ref.Name, at.Child("name")), validate.Required(ref.Kind, at.Child("kind"))...)
 	if group := ptr.Deref(ref.APIGroup, ""); group != "" {
-		errs = append(errs, validate.RequireObjectName(group, at.Child("apiGroup"))...)
+		errs = append(errs, validate.RequiredSubdomain(group, at.Child("apiGroup"))...)
 	} else if ref.Kind != "PersistentVolumeClaim" {
 		errs = append(errs, field.Invalid(at.Child("kind"), ref.Kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup"))
 	}

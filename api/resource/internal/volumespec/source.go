@@ -17,17 +17,19 @@ var specPath = field.NewPath("spec")
 
 const maxDriverName = 63
 
+// ValidateDriverName checks the name of a CSI driver.
 func ValidateDriverName(name string, path *field.Path) field.ErrorList {
 	if len(name) > maxDriverName {
 		return field.ErrorList{field.TooLong(path, "", maxDriverName)}
 	}
-	return validate.RequireObjectName(strings.ToLower(name), path)
+	return validate.RequiredSubdomain(strings.ToLower(name), path)
 }
 
+// ValidateInlineCSI checks a CSI volume in a pod.
 func ValidateInlineCSI(c *corev1.CSIVolumeSource, path *field.Path) field.ErrorList {
 	errs := ValidateDriverName(c.Driver, path.Child("driver"))
 	if ref := c.NodePublishSecretRef; ref != nil {
-		errs = append(errs, validate.RequireObjectName(ref.Name, path.Child("nodePublishSecretRef", "name"))...)
+		errs = append(errs, validate.RequiredSubdomain(ref.Name, path.Child("nodePublishSecretRef", "name"))...)
 	}
 	return errs
 }
@@ -36,7 +38,7 @@ func ValidateInlineCSI(c *corev1.CSIVolumeSource, path *field.Path) field.ErrorL
 func ValidatePersistentCSI(s *corev1.PersistentVolumeSpec) (errs field.ErrorList) {
 	c, path := s.CSI, specPath.Child("csi")
 	if name := s.VolumeAttributesClassName; name != nil && c != nil {
-		errs = validate.RequireObjectName(*name, specPath.Child("volumeAttributesClassName"))
+		errs = validate.RequiredSubdomain(*name, specPath.Child("volumeAttributesClassName"))
 	} else if ptr.Deref(name, "") != "" {
 		errs = append(errs, field.Required(path, "has to be specified when using volumeAttributesClassName"))
 	}
@@ -50,14 +52,15 @@ func ValidatePersistentCSI(s *corev1.PersistentVolumeSpec) (errs field.ErrorList
 		if ref == nil {
 			return nil
 		}
-		return append(validate.RequireObjectName(ref.Name, path.Child(name, "name")),
-			validate.ValidateStrings(ref.Namespace, validation.IsDNS1123Label(ref.Namespace), path.Child(name, "namespace"))...)
+		return append(validate.RequiredSubdomain(ref.Name, path.Child(name, "name")),
+			validate.Invalid(ref.Namespace, validation.IsDNS1123Label(ref.Namespace), path.Child(name, "namespace"))...)
 	}
-	return slices.Concat(errs, ValidateDriverName(c.Driver, path.Child("driver")), validate.RequireName(c.VolumeHandle, path.Child("volumeHandle")),
+	return slices.Concat(errs, ValidateDriverName(c.Driver, path.Child("driver")), validate.Required(c.VolumeHandle, path.Child("volumeHandle")),
 		secret(c.ControllerPublishSecretRef, "controllerPublishSecretRef"), secret(c.ControllerExpandSecretRef, "controllerExpandSecretRef"),
 		secret(c.NodeStageSecretRef, "nodeStageSecretRef"), secret(c.NodePublishSecretRef, "nodePublishSecretRef"), secret(c.NodeExpandSecretRef, "nodeExpandSecretRef"))
 }
 
+// ValidateHostPath checks a hostPath source.
 func ValidateHostPath(h *corev1.HostPathVolumeSource, path *field.Path) field.ErrorList {
 	if h.Path == "" {
 		return field.ErrorList{field.Required(path.Child("path"), "")}
@@ -67,7 +70,7 @@ func ValidateHostPath(h *corev1.HostPathVolumeSource, path *field.Path) field.Er
 		errs = append(errs, field.Invalid(path.Child("path"), h.Path, "must not contain '..'"))
 	}
 	if h.Type != nil {
-		errs = append(errs, validate.ValidateOneOf(*h.Type, []corev1.HostPathType{
+		errs = append(errs, validate.OneOf(*h.Type, []corev1.HostPathType{
 			corev1.HostPathUnset, corev1.HostPathBlockDev, corev1.HostPathCharDev, corev1.HostPathDirectory,
 			corev1.HostPathDirectoryOrCreate, corev1.HostPathFile, corev1.HostPathFileOrCreate, corev1.HostPathSocket,
 		}, path.Child("type"))...)
@@ -75,8 +78,9 @@ func ValidateHostPath(h *corev1.HostPathVolumeSource, path *field.Path) field.Er
 	return errs
 }
 
+// ValidateNFS checks an NFS source.
 func ValidateNFS(n *corev1.NFSVolumeSource, path *field.Path) field.ErrorList {
-	errs := validate.RequireName(n.Server, path.Child("server"))
+	errs := validate.Required(n.Server, path.Child("server"))
 	if strings.ContainsAny(n.Server, ", \t\n\x00") {
 		errs = append(errs, field.Invalid(path.Child("server"), n.Server, "must be a hostname or an IP address"))
 	}
@@ -89,6 +93,7 @@ func ValidateNFS(n *corev1.NFSVolumeSource, path *field.Path) field.ErrorList {
 	return errs
 }
 
+// ValidateTokenLifetime checks the expirationSeconds of a token for a projected or CSI volume.
 func ValidateTokenLifetime(seconds *int64, path *field.Path) field.ErrorList {
 	switch {
 	case seconds == nil:

@@ -24,7 +24,7 @@ func (w *warnings) service(s *corev1.ServiceSpec) {
 		}
 	}
 	unused(s.ExternalName != "" && s.Type != corev1.ServiceTypeExternalName, `spec.externalName is ignored when spec.type is not "ExternalName"`)
-	w.lenient(validate.ValidateOptional(s.TrafficDistribution, specPath.Child("trafficDistribution"), "PreferClose", "PreferSameZone", "PreferSameNode")...)
+	w.lenient(validate.OptionalOneOf(s.TrafficDistribution, specPath.Child("trafficDistribution"), "PreferClose", "PreferSameZone", "PreferSameNode")...)
 	for i, cidr := range s.LoadBalancerSourceRanges {
 		*w = append(*w, validation.GetWarningsForCIDR(specPath.Child("loadBalancerSourceRanges").Index(i), strings.TrimSpace(cidr))...)
 	}
@@ -34,7 +34,7 @@ func (w *warnings) service(s *corev1.ServiceSpec) {
 	unused(s.SessionAffinity == corev1.ServiceAffinityClientIP, "spec.SessionAffinity is ignored for headless services")
 	unused(s.LoadBalancerIP != "", "spec.loadBalancerIP is ignored for headless services")
 	for i, p := range s.Ports {
-		w.lenient(validate.ValidatePortNumOrName(p.TargetPort, specPath.Child("ports").Index(i).Child("targetPort"))...)
+		w.lenient(validate.PortNumberOrName(p.TargetPort, specPath.Child("ports").Index(i).Child("targetPort"))...)
 	}
 }
 
@@ -49,13 +49,13 @@ func (w *warnings) endpointSlice(s *discoveryv1.EndpointSlice) {
 			continue
 		}
 		at := field.NewPath("endpoints").Index(i).Child("hints")
-		w.lenient(validate.ValidateUnique(e.Hints.ForZones, validate.Itself, at.Child("forZones"))...)
-		w.lenient(validate.ValidateUnique(e.Hints.ForNodes, validate.Itself, at.Child("forNodes"))...)
+		w.lenient(validate.Unique(e.Hints.ForZones, validate.Identity, at.Child("forZones"))...)
+		w.lenient(validate.Unique(e.Hints.ForNodes, validate.Identity, at.Child("forNodes"))...)
 		for j, zone := range e.Hints.ForZones {
-			w.lenient(validate.ValidateStrings(zone.Name, validation.IsValidLabelValue(zone.Name), at.Child("forZones").Index(j).Child("name"))...)
+			w.lenient(validate.Invalid(zone.Name, validation.IsValidLabelValue(zone.Name), at.Child("forZones").Index(j).Child("name"))...)
 		}
 		for j, node := range e.Hints.ForNodes {
-			w.lenient(validate.ValidateSubdomain(node.Name, at.Child("forNodes").Index(j).Child("name"))...)
+			w.lenient(validate.Subdomain(node.Name, at.Child("forNodes").Index(j).Child("name"))...)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func (w *warnings) ingress(in *networkingv1.Ingress) {
 	}
 	backend := func(b *networkingv1.IngressBackend, at *field.Path) {
 		if b != nil && b.Resource != nil && b.Resource.APIGroup != nil {
-			w.lenient(validate.ValidateSubdomain(*b.Resource.APIGroup, at.Child("resource", "apiGroup"))...)
+			w.lenient(validate.Subdomain(*b.Resource.APIGroup, at.Child("resource", "apiGroup"))...)
 		}
 	}
 	backend(in.Spec.DefaultBackend, specPath.Child("defaultBackend"))

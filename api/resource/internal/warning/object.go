@@ -30,9 +30,8 @@ import (
 
 var metadataPath, specPath = field.NewPath("metadata"), field.NewPath("spec")
 
-// LenientWarnings turns errors into warnings. It is for rules of Kubernetes that a release did not have,
-// where breaking them did no harm: such manifests keep working.
-func LenientWarnings(errs ...*field.Error) []string {
+// Lenient turns errors into warnings.
+func Lenient(errs ...*field.Error) []string {
 	var warnings []string
 	for _, e := range errs {
 		warnings = append(warnings, e.Error()+" (Kubernetes rejects this)")
@@ -40,23 +39,24 @@ func LenientWarnings(errs ...*field.Error) []string {
 	return warnings
 }
 
-// warnedObject is an API object of any kind.
-type warnedObject interface {
+// Object is an API object of any kind.
+type Object interface {
 	runtime.Object
 	metav1.Object
 }
 
-// warnings collects those about one object.
+// warnings collects the warnings about one object.
 type warnings []string
 
 func (w *warnings) add(at any, format string, args ...any) {
 	*w = append(*w, fmt.Sprint(at)+": "+fmt.Sprintf(format, args...))
 }
 
-func (w *warnings) lenient(errs ...*field.Error) { *w = append(*w, LenientWarnings(errs...)...) }
+func (w *warnings) lenient(errs ...*field.Error) { *w = append(*w, Lenient(errs...)...) }
 
-// KubernetesWarnings returns the warnings that Kubernetes has for a valid object, and Lenient ones.
-func KubernetesWarnings(obj warnedObject, group string, custom bool) []string {
+// ForObject returns the warnings that Kubernetes has for a valid object, and Lenient ones. group is
+// the API group of its kind, and custom is true if a CRD defines that.
+func ForObject(obj Object, group string, custom bool) []string {
 	var w warnings
 	w.name(obj)
 	w.finalizers(obj, group, custom)
@@ -74,17 +74,17 @@ func KubernetesWarnings(obj warnedObject, group string, custom bool) []string {
 		if o.Spec.DoNotUseExternalID != "" {
 			w.add("spec.externalID", "this field is deprecated, and is unused by Kubernetes")
 		}
-		w.lenient(validate.ValidateUnique(o.Spec.PodCIDRs, servicespec.FamilyOf, specPath.Child("podCIDRs"))...)
+		w.lenient(validate.Unique(o.Spec.PodCIDRs, servicespec.IPFamilyOf, specPath.Child("podCIDRs"))...)
 	case *corev1.LimitRange:
 		w.limitRange(o)
 	case *corev1.PersistentVolumeClaim:
-		w.wholeBytes(o.Spec.Resources.Requests, specPath.Child("resources", "requests"))
+		w.fractionalBytes(o.Spec.Resources.Requests, specPath.Child("resources", "requests"))
 	case *appsv1.StatefulSet:
 		for i, claim := range o.Spec.VolumeClaimTemplates {
-			w.wholeBytes(claim.Spec.Resources.Requests, specPath.Child("volumeClaimTemplates").Index(i).Child("resources", "requests"))
+			w.fractionalBytes(claim.Spec.Resources.Requests, specPath.Child("volumeClaimTemplates").Index(i).Child("resources", "requests"))
 		}
 	case *corev1.PersistentVolume:
-		w.wholeBytes(o.Spec.Capacity, specPath.Child("capacity"))
+		w.fractionalBytes(o.Spec.Capacity, specPath.Child("capacity"))
 		if a := o.Spec.NodeAffinity; a != nil {
 			w.nodeSelector(a.Required, specPath.Child("nodeAffinity", "required"))
 		}
@@ -92,7 +92,7 @@ func KubernetesWarnings(obj warnedObject, group string, custom bool) []string {
 		w.topologies(o.AllowedTopologies, field.NewPath("allowedTopologies"))
 	case *nodev1.RuntimeClass:
 		if o.Scheduling != nil {
-			w.lenient(validate.ValidateUnique(o.Scheduling.Tolerations, func(t corev1.Toleration) string { return t.String() }, field.NewPath("scheduling", "tolerations"))...)
+			w.lenient(validate.Unique(o.Scheduling.Tolerations, func(t corev1.Toleration) string { return t.String() }, field.NewPath("scheduling", "tolerations"))...)
 		}
 	case *discoveryv1.EndpointSlice:
 		w.endpointSlice(o)
@@ -163,7 +163,7 @@ func (w *warnings) finalizers(obj metav1.Object, group string, custom bool) {
 	}
 }
 
-func (w *warnings) wholeBytes(list corev1.ResourceList, at *field.Path) {
+func (w *warnings) fractionalBytes(list corev1.ResourceList, at *field.Path) {
 	for _, name := range []corev1.ResourceName{corev1.ResourceMemory, corev1.ResourceEphemeralStorage, corev1.ResourceStorage} {
 		if q, ok := list[name]; ok {
 			if rounded := q.DeepCopy(); !rounded.RoundUp(0) {
@@ -198,14 +198,14 @@ func (w *warnings) limitRange(l *corev1.LimitRange) {
 }
 
 func (w *warnings) topologies(terms []corev1.TopologySelectorTerm, path *field.Path) {
-	w.lenient(validate.ValidateUnique(terms, func(t corev1.TopologySelectorTerm) string { return fmt.Sprint(t.MatchLabelExpressions) }, path)...)
+	w.lenient(validate.Unique(terms, func(t corev1.TopologySelectorTerm) string { return fmt.Sprint(t.MatchLabelExpressions) }, path)...)
 	for i, term := range terms {
 		at := path.Index(i).Child("matchLabelExpressions")
 		if len(term.MatchLabelExpressions) == 0 {
 			w.lenient(field.Required(at, ""))
 		}
 		for j, r := range term.MatchLabelExpressions {
-			w.lenient(validate.ValidateUnique(r.Values, validate.Itself, at.Index(j).Child("values"))...)
+			w.lenient(validate.Unique(r.Values, validate.Identity, at.Index(j).Child("values"))...)
 		}
 	}
 }

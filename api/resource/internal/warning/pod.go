@@ -23,7 +23,7 @@ import (
 func (w *warnings) pod(m *metav1.ObjectMeta, s *corev1.PodSpec, root *field.Path) {
 	path := root.Child("spec")
 	w.podAnnotations(m.Annotations, s, root.Child("metadata", "annotations"))
-	w.placement(s, path)
+	w.scheduling(s, path)
 	w.ports(s, path)
 	for i := range s.InitContainers {
 		w.container(s, &s.InitContainers[i], path.Child("initContainers").Index(i))
@@ -39,10 +39,10 @@ func (w *warnings) pod(m *metav1.ObjectMeta, s *corev1.PodSpec, root *field.Path
 			w.add(path.Child("imagePullSecrets").Index(i).Child("name"), `invalid empty name ""`)
 		}
 	}
-	for _, i := range validate.Repeats(s.ImagePullSecrets, validate.Itself) {
+	for _, i := range validate.Duplicates(s.ImagePullSecrets, validate.Identity) {
 		w.add(path.Child("imagePullSecrets").Index(i).Child("name"), "duplicate name %q", s.ImagePullSecrets[i].Name)
 	}
-	for _, i := range validate.Repeats(s.HostAliases, func(a corev1.HostAlias) string { return a.IP }) {
+	for _, i := range validate.Duplicates(s.HostAliases, func(a corev1.HostAlias) string { return a.IP }) {
 		w.add(path.Child("hostAliases").Index(i).Child("ip"), "duplicate ip %q", s.HostAliases[i].IP)
 	}
 	if ptr.Deref(s.TerminationGracePeriodSeconds, 0) < 0 {
@@ -54,9 +54,9 @@ func (w *warnings) pod(m *metav1.ObjectMeta, s *corev1.PodSpec, root *field.Path
 	if c := s.SecurityContext; c != nil {
 		at := path.Child("securityContext")
 		w.appArmor(c.AppArmorProfile, at)
-		w.lenient(validate.ValidateOptional(c.FSGroupChangePolicy, at.Child("fsGroupChangePolicy"), corev1.FSGroupChangeAlways, corev1.FSGroupChangeOnRootMismatch)...)
-		w.lenient(validate.ValidateOptional(c.SupplementalGroupsPolicy, at.Child("supplementalGroupsPolicy"), corev1.SupplementalGroupsPolicyMerge, corev1.SupplementalGroupsPolicyStrict)...)
-		w.lenient(validate.ValidateOptional(c.SELinuxChangePolicy, at.Child("seLinuxChangePolicy"), corev1.SELinuxChangePolicyMountOption, corev1.SELinuxChangePolicyRecursive)...)
+		w.lenient(validate.OptionalOneOf(c.FSGroupChangePolicy, at.Child("fsGroupChangePolicy"), corev1.FSGroupChangeAlways, corev1.FSGroupChangeOnRootMismatch)...)
+		w.lenient(validate.OptionalOneOf(c.SupplementalGroupsPolicy, at.Child("supplementalGroupsPolicy"), corev1.SupplementalGroupsPolicyMerge, corev1.SupplementalGroupsPolicyStrict)...)
+		w.lenient(validate.OptionalOneOf(c.SELinuxChangePolicy, at.Child("seLinuxChangePolicy"), corev1.SELinuxChangePolicyMountOption, corev1.SELinuxChangePolicyRecursive)...)
 	}
 }
 
@@ -128,13 +128,13 @@ func (w *warnings) nodeSelector(s *corev1.NodeSelector, path *field.Path) {
 			at := path.Child("nodeSelectorTerms").Index(i).Child("matchExpressions").Index(j)
 			w.nodeLabel(r.Key, at.Child("key"))
 			for k, value := range r.Values {
-				w.lenient(validate.ValidateStrings(value, validation.IsValidLabelValue(value), at.Child("values").Index(k))...)
+				w.lenient(validate.Invalid(value, validation.IsValidLabelValue(value), at.Child("values").Index(k))...)
 			}
 		}
 	}
 }
 
-func (w *warnings) placement(s *corev1.PodSpec, path *field.Path) {
+func (w *warnings) scheduling(s *corev1.PodSpec, path *field.Path) {
 	for key := range s.NodeSelector {
 		w.nodeLabel(key, path.Child("nodeSelector").Key(key))
 	}
@@ -148,12 +148,12 @@ func (w *warnings) placement(s *corev1.PodSpec, path *field.Path) {
 		if selector == nil {
 			w.add(at.Child("labelSelector"), "a null labelSelector results in matching no pod")
 		}
-		w.lenient(validate.ValidateUnique(match, validate.Itself, at.Child("matchLabelKeys"))...)
+		w.lenient(validate.Unique(match, validate.Identity, at.Child("matchLabelKeys"))...)
 	})
 	if s.NodeName != "" && len(s.SchedulingGates) > 0 {
 		w.lenient(field.Forbidden(path.Child("nodeName"), "cannot be set until all schedulingGates have been cleared"))
 	}
-	w.lenient(validate.ValidateOptional(s.PreemptionPolicy, path.Child("preemptionPolicy"), corev1.PreemptLowerPriority, corev1.PreemptNever)...)
+	w.lenient(validate.OptionalOneOf(s.PreemptionPolicy, path.Child("preemptionPolicy"), corev1.PreemptLowerPriority, corev1.PreemptNever)...)
 }
 
 func (w *warnings) ports(s *corev1.PodSpec, path *field.Path) {
@@ -178,10 +178,10 @@ func (w *warnings) ports(s *corev1.PodSpec, path *field.Path) {
 }
 
 func (w *warnings) container(s *corev1.PodSpec, c *corev1.Container, path *field.Path) {
-	w.wholeBytes(c.Resources.Limits, path.Child("resources", "limits"))
-	w.wholeBytes(c.Resources.Requests, path.Child("resources", "requests"))
+	w.fractionalBytes(c.Resources.Limits, path.Child("resources", "limits"))
+	w.fractionalBytes(c.Resources.Requests, path.Child("resources", "requests"))
 	w.lenient(podspec.ValidateEnvReferences(c, true, path)...)
-	for _, i := range validate.Repeats(c.Env, func(e corev1.EnvVar) string { return e.Name }) {
+	for _, i := range validate.Duplicates(c.Env, func(e corev1.EnvVar) string { return e.Name }) {
 		if strings.Contains(c.Env[i].Value, "$("+c.Env[i].Name+")") {
 			continue // it extends the earlier one
 		}
@@ -220,7 +220,7 @@ func (w *warnings) appArmor(p *corev1.AppArmorProfile, parent *field.Path) {
 		return
 	}
 	at := parent.Child("appArmorProfile")
-	w.lenient(validate.ValidateOptional(&p.Type, at.Child("type"), corev1.AppArmorProfileTypeLocalhost, corev1.AppArmorProfileTypeRuntimeDefault, corev1.AppArmorProfileTypeUnconfined)...)
+	w.lenient(validate.OptionalOneOf(&p.Type, at.Child("type"), corev1.AppArmorProfileTypeLocalhost, corev1.AppArmorProfileTypeRuntimeDefault, corev1.AppArmorProfileTypeUnconfined)...)
 	if p.LocalhostProfile != nil && p.Type != corev1.AppArmorProfileTypeLocalhost {
 		w.lenient(field.Invalid(at.Child("localhostProfile"), *p.LocalhostProfile, "can only be set when AppArmor type is Localhost"))
 	}
@@ -234,7 +234,7 @@ func (w *warnings) divisor(r *corev1.ResourceFieldSelector, parent *field.Path) 
 	if strings.HasSuffix(r.Resource, ".cpu") {
 		supported = "1m 1"
 	}
-	w.lenient(validate.ValidateOneOf(divisor.String(), strings.Fields(supported), parent.Child("resourceFieldRef", "divisor"))...)
+	w.lenient(validate.OneOf(divisor.String(), strings.Fields(supported), parent.Child("resourceFieldRef", "divisor"))...)
 }
 
 func (w *warnings) volume(v *corev1.Volume, path *field.Path) {
@@ -264,10 +264,10 @@ func (w *warnings) volume(v *corev1.Volume, path *field.Path) {
 		t, at := v.Ephemeral.VolumeClaimTemplate, path.Child("ephemeral", "volumeClaimTemplate")
 		w.lenient(metav1validation.ValidateLabels(t.Labels, at.Child("metadata", "labels"))...)
 		w.lenient(apivalidation.ValidateAnnotations(t.Annotations, at.Child("metadata", "annotations"))...)
-		w.wholeBytes(t.Spec.Resources.Requests, at.Child("spec", "resources", "requests"))
+		w.fractionalBytes(t.Spec.Resources.Requests, at.Child("spec", "resources", "requests"))
 	case v.Projected != nil:
 		for i, s := range v.Projected.Sources {
-			if len(validate.SetSources(reflect.ValueOf(s))) > 1 {
+			if len(validate.SetFields(reflect.ValueOf(s))) > 1 {
 				w.lenient(field.Forbidden(path.Child("projected", "sources").Index(i), "may not specify more than 1 volume type per source"))
 			}
 			switch {
@@ -282,7 +282,7 @@ func (w *warnings) volume(v *corev1.Volume, path *field.Path) {
 			}
 		}
 	}
-	for _, i := range validate.Repeats(files, validate.Itself) {
+	for _, i := range validate.Duplicates(files, validate.Identity) {
 		if v.Projected != nil {
 			w.lenient(field.Invalid(path.Child("projected"), files[i], "conflicting duplicate paths"))
 		} else {

@@ -29,7 +29,7 @@ func ForStatus(obj runtime.Object) []string {
 			for _, name := range names {
 				w.lenient(metav1validation.ValidateLabelName(string(name), status.Child(list))...)
 				if resourcelist.IsNative(name) {
-					w.lenient(validate.ValidateOptional(&name, status.Child(list), corev1.ResourceStorage)...)
+					w.lenient(validate.OptionalOneOf(&name, status.Child(list), corev1.ResourceStorage)...)
 				}
 			}
 		}
@@ -40,17 +40,17 @@ func ForStatus(obj runtime.Object) []string {
 }
 
 func (w *warnings) podStatus(s *corev1.PodStatus, path *field.Path) {
-	w.lenient(validate.ValidateNonNegative(s.ObservedGeneration, path.Child("observedGeneration"))...)
+	w.lenient(validate.NonNegative(s.ObservedGeneration, path.Child("observedGeneration"))...)
 	for i, c := range s.Conditions {
 		at := path.Child("conditions").Index(i)
 		w.lenient(metav1validation.ValidateLabelName(string(c.Type), at.Child("type"))...)
-		w.lenient(validate.ValidateNonNegative(c.ObservedGeneration, at.Child("observedGeneration"))...)
+		w.lenient(validate.NonNegative(c.ObservedGeneration, at.Child("observedGeneration"))...)
 	}
 	if len(s.HostIPs) > 0 && s.HostIPs[0].IP != s.HostIP {
 		w.lenient(field.Invalid(path.Child("hostIPs").Index(0).Child("ip"), s.HostIPs[0].IP, "must be equal to `hostIP`"))
 	}
-	w.lenient(validate.ValidateUnique(s.HostIPs, func(ip corev1.HostIP) corev1.IPFamily { return servicespec.FamilyOf(ip.IP) }, path.Child("hostIPs"))...)
-	w.lenient(validate.ValidateUnique(s.PodIPs, func(ip corev1.PodIP) corev1.IPFamily { return servicespec.FamilyOf(ip.IP) }, path.Child("podIPs"))...)
+	w.lenient(validate.Unique(s.HostIPs, func(ip corev1.HostIP) corev1.IPFamily { return servicespec.IPFamilyOf(ip.IP) }, path.Child("hostIPs"))...)
+	w.lenient(validate.Unique(s.PodIPs, func(ip corev1.PodIP) corev1.IPFamily { return servicespec.IPFamilyOf(ip.IP) }, path.Child("podIPs"))...)
 	for i, c := range s.ResourceClaimStatuses {
 		w.lenient(field.Invalid(path.Child("resourceClaimStatuses").Index(i).Child("name"), c.Name, "must match the name of an entry in `spec.resourceClaims`"))
 	}
