@@ -136,6 +136,8 @@ func TestHonouredFieldsAreRead(t *testing.T) {
 			switch {
 			case err == nil && entry.IsDir() && (entry.Name() == "resource" || entry.Name() == "openapi"):
 				return fs.SkipDir // they know all fields
+			case err == nil && entry.IsDir() && entry.Name() == "plantest":
+				return fs.SkipDir // a test fixture
 			case err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go"):
 				return err
 			}
