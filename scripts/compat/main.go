@@ -1,6 +1,7 @@
-// Command compat fails when something that was released is gone: a flag, configuration key,
-// subcommand, route, metric name, JSON field, or a part of the exported Go API. The lists in
-// released/ may only grow. Additions pass; -record adds them, unless something is gone.
+// Command compat fails when something that was released is gone or has changed: a flag or its
+// default, a configuration key, subcommand, exit code or route, a metric or its labels, a JSON field
+// or its type, or a part of the exported Go API. The lists in released/ may only grow. Additions
+// pass; -record adds them, unless something is gone.
 package main
 
 import (
@@ -70,15 +71,15 @@ func (g *guard) run() error {
 	if packages.PrintErrors(pkgs) > 0 || len(pkgs) == 0 {
 		return fmt.Errorf("%s does not compile", g.source)
 	}
-	names, api := set{}, set{}
+	goAPI := newGoAPI(pkgs, oldAPI)
+	names, api := set{}, goAPI.lines()
 	for _, p := range pkgs {
 		scanSource(p, names)
-		declare(p, api)
 	}
 	if err := g.programs(names, oldNames); err != nil {
 		return err
 	}
-	if broken := append(missing(oldNames, names), incompatible(oldAPI, pkgs)...); len(broken) > 0 {
+	if broken := append(missing(oldNames, names), goAPI.incompatible(oldAPI, api)...); len(broken) > 0 {
 		return fmt.Errorf("%d released names are gone or changed; bring them back, deprecated if need be:\n  %s", len(broken), strings.Join(broken, "\n  "))
 	}
 	fmt.Printf("compat: all %d recorded names and %d Go declarations are kept\n", len(oldNames), len(oldAPI))
@@ -91,19 +92,26 @@ func (g *guard) run() error {
 	return nil
 }
 
+// missing lists the released names that are gone. A line "SUBJECT is VALUE" states a property.
 func missing(released, found set) (gone []string) {
 	for _, line := range released.sorted() {
-		if !found[line] && !renamedStruct(line, released, found) {
+		if found[line] || renamedStruct(line, released, found) {
+			continue
+		}
+		subject, _, _ := strings.Cut(line, " is ")
+		if now := found.after(subject + " is "); len(now) > 0 {
+			gone = append(gone, line+": changed to "+strings.Join(now, ", "))
+		} else {
 			gone = append(gone, line+": removed")
 		}
 	}
 	return gone
 }
 
-// renamedStruct reports whether a JSON field's struct only has another Go name: it is gone,
-// and a new struct has all its fields.
+// renamedStruct reports whether a JSON field's struct only has another Go name or package: a new
+// struct has all its fields, with their types.
 func renamedStruct(line string, released, found set) bool {
-	words := strings.Fields(line)
+	words := strings.SplitN(line, " ", 3)
 	fields := func(s set, owner string) []string { return s.after("json " + owner + " ") }
 	if words[0] != "json" || len(fields(found, words[1])) > 0 {
 		return false

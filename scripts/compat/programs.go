@@ -1,11 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,7 +16,11 @@ import (
 )
 
 var (
-	helpFlag      = regexp.MustCompile(`(?m)^ {2,6}(?:(-\w), )?(--[\w-]+)`)
+	helpFlag = regexp.MustCompile(`(?m)^ {2,6}(?:(-\w), )?(--[\w-]+)`)
+	// clientDefault matches a flag in kubectl's help, daemonDefault one in pflag's or in that of
+	// `shepherd install`, which puts the value right after the name.
+	clientDefault = regexp.MustCompile(`^=(.*):\n`)
+	daemonDefault = regexp.MustCompile(`^(\d\w*) |.*\(default (.*)\)$`)
 	daemonCommand = regexp.MustCompile(`(?m)^  shepherd ([a-z][\w-]*)`)
 	commandList   = regexp.MustCompile(`(?m)^\S.*Commands.*:\n(?: .*\n)+`)
 	listedCommand = regexp.MustCompile(`(?m)^  ([a-z][\w-]*) `)
@@ -30,7 +33,7 @@ type programs struct {
 	found, released set
 }
 
-// scanPrograms adds subcommands, flags, configuration keys, and the routes of API discovery.
+// scanPrograms adds subcommands, flags, configuration keys, exit codes, and the routes of API discovery.
 func scanPrograms(source, bin string, found, released set) (err error) {
 	dir, err := os.MkdirTemp("", "compat")
 	if err != nil {
@@ -46,11 +49,15 @@ func scanPrograms(source, bin string, found, released set) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
 	p := programs{ctx, bin, dir, found, released}
-	return errors.Join(p.daemon(), p.configKeys(), p.client("sheepctl"), p.discovery())
+	return errors.Join(p.daemon(), p.configKeys(), p.client("sheepctl"), p.exitCodes("", usageErrors), p.server())
 }
 
+// command prepares a command line, in which ~ stands for the temporary directory.
 func (p programs) command(line string, args ...string) *exec.Cmd {
 	words := strings.Fields(line)
+	for i, word := range words {
+		words[i] = strings.Replace(word, "~", p.dir, 1)
+	}
 	cmd := exec.CommandContext(p.ctx, filepath.Join(p.bin, words[0]), append(words[1:], args...)...)
 	cmd.Env = []string{"HOME=" + p.dir, "KUBECONFIG=" + filepath.Join(p.dir, "data", "admin.kubeconfig")}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -65,26 +72,55 @@ func (p programs) run(line string, args ...string) (string, error) {
 	return string(out), err
 }
 
-// help adds a command and its own flags, and returns its help text.
+// help adds a command and its own flags with their defaults, and returns its help text.
 func (p programs) help(command string) (string, error) {
 	text, err := p.run(command, "--help")
 	if err != nil {
 		return "", err
 	}
 	p.found.add("command", command)
-	for _, m := range helpFlag.FindAllStringSubmatch(text, -1) {
-		for _, name := range m[1:] {
-			if name != "" && !p.found["flag "+strings.Fields(command)[0]+" "+name] {
-				p.found.add("flag", command, name)
+	all := helpFlag.FindAllStringSubmatchIndex(text, -1)
+	for i, m := range helpFlag.FindAllStringSubmatch(text, -1) {
+		end := len(text)
+		if i+1 < len(all) {
+			end = all[i+1][0]
+		}
+		own := func(name string) bool { return name != "" && !p.found["flag "+strings.Fields(command)[0]+" "+name] }
+		if own(m[1]) {
+			p.found.add("flag", command, m[1])
+		}
+		if own(m[2]) {
+			p.found.add("flag", command, m[2])
+			if value := defaultOf(command, text[all[i][1]:end]); value != "" {
+				p.found.add("default", command, m[2], "is", strings.ReplaceAll(value, p.dir, "~"))
 			}
 		}
 	}
 	for _, name := range p.released.after("flag " + command + " -") { // help hides deprecated flags
 		if !p.found["flag "+command+" -"+name] && p.command(command, "-"+name+"=0", "--help").Run() == nil {
 			p.found.add("flag", command, "-"+name)
+			for _, value := range p.released.after("default " + command + " -" + name + " is ") { // and their defaults
+				p.found.add("default", command, "-"+name, "is", value)
+			}
 		}
 	}
 	return text, nil
+}
+
+// defaultOf reads a flag's default from the help that follows its name. It returns "" for a flag in
+// an example.
+func defaultOf(command, help string) string {
+	if strings.HasPrefix(command, "sheepctl") {
+		if m := clientDefault.FindStringSubmatch(help); m != nil {
+			return cmp.Or(m[1], "zero")
+		}
+		return ""
+	}
+	paragraph, _, _ := strings.Cut(help, "\n\n")
+	if m := daemonDefault.FindStringSubmatch(strings.Join(strings.Fields(paragraph), " ")); m != nil {
+		return m[1] + m[2]
+	}
+	return "zero" // which pflag does not print
 }
 
 func (p programs) daemon() error {
@@ -131,69 +167,4 @@ func (p programs) configKeys() error {
 		}
 	}
 	return nil
-}
-
-// discovery starts a server on loopback and adds each verb of each resource that it serves.
-func (p programs) discovery() error {
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
-	}
-	if err := free.Close(); err != nil {
-		return err
-	}
-	data := filepath.Join(p.dir, "data")
-	server := p.command("shepherd --mode server --bootstrap --name one --node-name one --log-level error",
-		"--addr", free.Addr().String(), "--data-dir", data, "--run-dir", filepath.Join(p.dir, "run"))
-	server.Stderr = os.Stderr
-	if err := server.Start(); err != nil {
-		return err
-	}
-	alive, ended := context.WithCancelCause(context.Background())
-	go func() { ended(server.Wait()) }()
-	defer func() {
-		_ = server.Process.Kill() // it may have ended by itself
-		<-alive.Done()
-	}()
-	for {
-		if _, err := os.Stat(filepath.Join(data, "admin.kubeconfig")); err == nil && p.command("sheepctl get --raw /readyz").Run() == nil {
-			return errors.Join(p.resources("/api/v1"), p.resources("/apis"))
-		}
-		select {
-		case <-alive.Done():
-			return fmt.Errorf("the server ended before it was ready: %w", context.Cause(alive))
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
-}
-
-func (p programs) resources(path string) error {
-	text, err := p.run("sheepctl get --raw", path)
-	if err != nil {
-		return err
-	}
-	var document struct {
-		Groups []struct {
-			Versions []struct{ GroupVersion string }
-		}
-		Resources []struct {
-			Name  string
-			Verbs []string
-		}
-	}
-	if err := json.Unmarshal([]byte(text), &document); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	p.found.add("route server", path)
-	for _, r := range document.Resources {
-		for _, verb := range r.Verbs {
-			p.found.add("route server", path+"/"+r.Name, verb)
-		}
-	}
-	for _, g := range document.Groups {
-		for _, v := range g.Versions {
-			err = errors.Join(err, p.resources(path+"/"+v.GroupVersion))
-		}
-	}
-	return err
 }

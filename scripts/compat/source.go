@@ -1,12 +1,10 @@
 package main
 
 import (
-	"cmp"
 	"go/ast"
 	"go/constant"
 	"go/token"
 	"go/types"
-	"reflect"
 	"regexp"
 	"strings"
 
@@ -28,15 +26,19 @@ type scanner struct {
 	// arguments are what the package passes for each parameter, and for each field of a
 	// struct literal without keys.
 	arguments map[types.Object][]ast.Expr
+	// callSites hold the arguments of each call, by the function's signature.
+	callSites map[*types.Signature][]bindings
+	// initial are the values with which variables are declared.
+	initial map[types.Object]ast.Expr
 }
 
-// scanSource adds a package's metric names, JSON fields, and routes outside of API discovery.
+// scanSource adds a package's metrics, JSON fields, and routes outside of API discovery.
 func scanSource(p *packages.Package, found set) {
 	if strings.HasPrefix(relative(p), "scripts/") || strings.HasPrefix(relative(p), "api/openapi/build") {
 		return
 	}
-	s := scanner{p, found, map[types.Object][]ast.Expr{}}
-	for _, visit := range []func(ast.Node) bool{s.calls, s.metrics, s.routes, s.fields} {
+	s := scanner{p, found, map[types.Object][]ast.Expr{}, map[*types.Signature][]bindings{}, map[types.Object]ast.Expr{}}
+	for _, visit := range []func(ast.Node) bool{s.calls, s.definitions, s.metrics, s.labels, s.routes, s.fields} {
 		for _, file := range p.Syntax {
 			ast.Inspect(file, visit)
 		}
@@ -108,13 +110,7 @@ func (s scanner) metrics(n ast.Node) bool {
 				parts[types.ExprString(kv.Key)] = s.values(kv.Value)
 			}
 		}
-		names := parts["Name"]
-		for _, prefix := range []string{"Subsystem", "Namespace"} {
-			if parts[prefix] != nil {
-				names = product(parts[prefix], "_", names)
-			}
-		}
-		s.add("metric", metricName, names)
+		s.add("metric", metricName, fullNames(parts))
 	case ast.Expr:
 		for _, v := range s.values(n) {
 			s.add("metric", metricName, []string{v})
@@ -126,7 +122,18 @@ func (s scanner) metrics(n ast.Node) bool {
 	return true
 }
 
-// routes finds the patterns of a ServeMux, and the paths that package api compares with.
+// fullNames joins the parts of a name in the options of a Prometheus metric.
+func fullNames(options map[string][]string) []string {
+	names := options["Name"]
+	for _, prefix := range []string{"Subsystem", "Namespace"} {
+		if options[prefix] != nil {
+			names = product(options[prefix], "_", names)
+		}
+	}
+	return names
+}
+
+// routes finds the patterns of a ServeMux, and the paths that api and its internal packages compare with.
 func (s scanner) routes(n ast.Node) bool {
 	kind := "route server"
 	if strings.HasPrefix(relative(s.Package), "agent") {
@@ -145,43 +152,10 @@ func (s scanner) routes(n ast.Node) bool {
 			compared = []ast.Expr{n.Y}
 		}
 	}
-	if relative(s.Package) == "api" {
+	if path := relative(s.Package); path == "api" || strings.HasPrefix(path, "api/internal/") {
 		for _, e := range compared {
 			s.add(kind, urlPath, s.values(e))
 		}
 	}
 	return true
-}
-
-func (s scanner) fields(n ast.Node) bool {
-	owner := func(name *ast.Ident) {
-		ast.Inspect(n, func(n ast.Node) bool {
-			if e, ok := n.(*ast.StructType); ok {
-				s.structFields(relative(s.Package)+"."+name.Name, s.TypesInfo.TypeOf(e).(*types.Struct))
-			}
-			return true
-		})
-	}
-	switch n := n.(type) {
-	case *ast.TypeSpec:
-		owner(n.Name)
-	case *ast.FuncDecl:
-		owner(n.Name)
-	default:
-		return true
-	}
-	return false
-}
-
-// structFields adds the JSON names of a struct that has at least one json tag.
-func (s scanner) structFields(owner string, t *types.Struct) {
-	if !strings.Contains(t.String(), `json:\"`) {
-		return
-	}
-	for i := range t.NumFields() {
-		name, _, _ := strings.Cut(reflect.StructTag(t.Tag(i)).Get("json"), ",")
-		if f := t.Field(i); name != "-" && f.Exported() && (name != "" || !f.Embedded()) {
-			s.found.add("json", owner, cmp.Or(name, f.Name()))
-		}
-	}
 }
