@@ -94,8 +94,8 @@ func fillFlows(t *testing.T, ns netns.NsHandle, from netip.Addr, count int) {
 	}
 }
 
-// roomFor is how many connections the kernel keeps.
-func roomFor(t *testing.T) int {
+// conntrackLimit is how many connections the kernel keeps.
+func conntrackLimit(t *testing.T) int {
 	t.Helper()
 	most, err := readNumber("/proc/sys/net/netfilter/nf_conntrack_max")
 	if errors.Is(err, os.ErrNotExist) || most > 1<<19 {
@@ -107,7 +107,7 @@ func roomFor(t *testing.T) int {
 	return most
 }
 
-// greedyPod has one take all the room that is left. It loses its connections, and does not get
+// greedyPod has one fill the conntrack table. It loses its connections, and does not get
 // others at once.
 func greedyPod(t *testing.T, p *pair, at string, left int) {
 	t.Helper()
@@ -134,7 +134,7 @@ func TestNoRoomForConnections(t *testing.T) {
 	names := p.answerNames(t)
 	var log bytes.Buffer
 	p.a.logger = hclog.New(&hclog.LoggerOptions{Output: &log})
-	most := roomFor(t)
+	most := conntrackLimit(t)
 	at := netip.AddrPortFrom(p.ipB, 999).String()
 	echo(t, p.podB, at)
 	last := netip.AddrPortFrom(p.ipB, 81).String()

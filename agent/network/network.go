@@ -137,7 +137,7 @@ type Manager struct {
 	router     bool                     // the machine is one
 	bridges    []int                    // of the machine
 	local      bool                     // the node takes answers to the gateway's address
-	full       bool                     // it was said that there is hardly room for more connections
+	full       bool                     // the nearly full conntrack table was logged
 	lookAt     time.Time                // not before that who has taken it
 	greedy     map[netip.Addr]time.Time // pods that begin no connections until then
 	lenient    bool                     // the kernel cannot tell whether a pod sends from its own address

@@ -73,7 +73,7 @@ func (m *Manager) SyncRules(ctx context.Context) error {
 		m.router, m.addresses, m.version = router, addresses, 0
 	}
 	_, err = m.syncLocked(ctx)
-	return errors.Join(err, m.checkRoom(ctx))
+	return errors.Join(err, m.checkConntrackCapacity(ctx))
 }
 
 // SyncServices lets pods reach Services and what is outside of the cluster, get

@@ -14,7 +14,7 @@ const setUntracked = "untracked"
 
 // addUntracked has the kernel keep no connections to what the node itself answers at the
 // address of a Service, the questions for names above all. Nothing of them is translated,
-// and each comes from a port of its own. So they take nobody's room, and are answered when
+// and each comes from a port of its own. So they use no conntrack entries, and are answered when
 // there is none.
 func (r *rules) addUntracked(t *nft.Table) {
 	left := r.plan.Left()

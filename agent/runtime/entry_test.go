@@ -43,8 +43,8 @@ func TestNothingOfTheMachineAtExecve(t *testing.T) {
 					t.Errorf("%+v", e.Status)
 				}
 				// Whoever may trace it there could make it do anything from the first moment on.
-				if alone := n == 1 && !shared; !alone && (!restricted(e.Birth.Status) || strings.Join(e.Birth.Files, " ") != want) {
-					t.Errorf("at its birth: %+v", e.Birth)
+				if alone := n == 1 && !shared; !alone && (!restricted(e.Initial.Status) || strings.Join(e.Initial.Files, " ") != want) {
+					t.Errorf("at its first system call: %+v", e.Initial)
 				}
 			}
 			if n != 2 {
@@ -66,7 +66,7 @@ type execution struct {
 	Threads int
 	Inside  bool
 	Status  map[string]string
-	Birth   *execution // as it was at its first system call
+	Initial *execution // as it was at its first system call
 }
 
 // traceProcess follows a shim and all that it starts, until none is left.

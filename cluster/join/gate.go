@@ -126,7 +126,7 @@ func (g *Gate) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathRemove, g.serve(g.only(pki.RoleAdmin), g.administer(pathRemove)))
 	mux.HandleFunc("POST "+wire.PathPromote, g.serve(g.only(pki.RoleAdmin), g.administer(pathPromote)))
 	mux.HandleFunc("POST "+wire.PathRotateToken, g.serve(g.only(pki.RoleAdmin), g.rotateToken))
-	mux.HandleFunc("POST "+pathStanding, g.serve(g.only(pki.RoleServer), g.standing))
+	mux.HandleFunc("POST "+pathSupersession, g.serve(g.only(pki.RoleServer), g.supersession))
 }
 
 // refused is an error with the status that it is answered with.

@@ -15,10 +15,10 @@ type children struct {
 	mu      sync.Mutex // held from fork to registration: no exit is missed, no reused PID is hit
 	waiting map[int]chan unix.WaitStatus
 	// When a stage starts a process in a container, the shim may have to reap that
-	// process before the stage has told its PID. So while births (their number) are
-	// under way, the ends of unknown children are kept in early.
-	births int
-	early  map[int]unix.WaitStatus
+	// process before the stage has told its PID. So while any process is
+	// starting, the ends of unknown children are kept in early.
+	starting int
+	early    map[int]unix.WaitStatus
 }
 
 func newChildren() *children {
@@ -48,7 +48,7 @@ func (c *children) reap() {
 		if ch := c.waiting[pid]; ch != nil {
 			delete(c.waiting, pid)
 			ch <- ws
-		} else if c.births > 0 {
+		} else if c.starting > 0 {
 			c.early[pid] = ws
 		}
 	}
@@ -98,23 +98,23 @@ func (c *children) waitLocked(pid int) *child {
 	return &child{pid: pid, done: ch}
 }
 
-// expect begins a birth: a child that ends from now on can still be asked for.
+// expect announces a fork: a child that ends from now on can still be asked for.
 // The function that it returns must be called when nobody will ask any more.
 func (c *children) expect() (settle func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.births++
+	c.starting++
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.births--; c.births == 0 {
+		if c.starting--; c.starting == 0 {
 			clear(c.early)
 		}
 	}
 }
 
-// born names a child that a stage gave birth to.
-func (c *children) born(pid int) *child {
+// adopt returns a child that a stage has forked.
+func (c *children) adopt(pid int) *child {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.waitLocked(pid)

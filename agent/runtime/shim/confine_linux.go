@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newBirth begins the script of the process, and does what needs the host's /proc.
-func (p *Process) newBirth() (*script, error) {
-	s, err := newBirth()
+// newScript begins the script of the process, and does what needs the host's /proc.
+func (p *Process) newScript() (*script, error) {
+	s, err := newScript()
 	if err != nil {
 		return nil, err
 	}

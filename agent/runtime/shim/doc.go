@@ -56,15 +56,15 @@
 //	           <------------ Listener (of a seccomp filter; for 32-bit x86 only)
 //	                         fork -------------------------->
 //	                                                            performs the script: gives up
-//	                                                            rights, closes all, execve
+//	                                                            privileges, closes all, execve
 //	                              <-------------------------- end of the pipe: it has executed
 //	           <------------ Born{PID, User}
 //	           <------------ Failed{StepError}, instead, at any time
 //
-// In a PID namespace with other processes it is born without rights and descriptors
+// In a PID namespace with other processes it is forked without privileges and descriptors
 // that the container lacks: a neighbour may trace it from its first moment on. What prepares
 // it is then a process outside of the namespace, a run of this program of its own.
-// Alone in a new namespace it gives up its rights by itself, and a thread of the
+// Alone in a new namespace it drops its privileges by itself, and a thread of the
 // shim, with a mount namespace and descriptors of its own, prepares it: that saves
 // the start of a program.
 //

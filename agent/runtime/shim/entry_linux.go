@@ -24,9 +24,9 @@ type entry struct {
 	timeout  time.Duration
 	terminal func(fd int) // takes the other side of a terminal
 
-	usher *child // the stage
-	guest *child // the process in the container, once it has executed
-	user  *User  // who that is
+	setupProcess *child // the stage
+	guest        *child // the process in the container, once it has executed
+	user         *User  // who that is
 }
 
 // enter returns when the program was executed, or with the reason why not. After
@@ -56,7 +56,7 @@ func (e *entry) enter(spec any) error {
 
 // startThread prepares the way on a thread with a file system, a mount namespace and
 // descriptors of its own, which end with it. That saves the time of a stage, but a
-// process that is born there has a copy of the shim's memory until it executes: it
+// process that is forked there has a copy of the shim's memory until it executes: it
 // must be alone in its PID namespace. It closes conn.
 //
 // An os.File that such a thread opens it must close as well: its finalizer would
@@ -109,11 +109,11 @@ func (e *entry) start(conn int) error {
 		defer unix.Close(s.cgroup)
 	}
 	var err error
-	if e.usher, err = e.children.start(s); err != nil {
+	if e.setupProcess, err = e.children.start(s); err != nil {
 		return err
 	}
 	if e.group.Unified == "" {
-		return e.group.Join(e.usher.pid)
+		return e.group.Join(e.setupProcess.pid)
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (e *entry) await(conn *sock) error {
 			go socketBroker(conn.takeFD()).serve()
 		case f.Type == TypeBorn && len(f.Payload) >= 4:
 			e.user = decodeUser(f.Payload[4:])
-			e.guest = e.children.born(int(binary.BigEndian.Uint32(f.Payload)))
+			e.guest = e.children.adopt(int(binary.BigEndian.Uint32(f.Payload)))
 			return nil
 		default:
 			return failure(f)
@@ -154,12 +154,12 @@ func (e *entry) died(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return step("start", errors.New("timed out"))
 	}
-	if e.usher == nil {
+	if e.setupProcess == nil {
 		return step("start", fmt.Errorf("lost the container setup process: %w", err))
 	}
 	select {
-	case ws := <-e.usher.done:
-		e.usher.done <- ws // for abort
+	case ws := <-e.setupProcess.done:
+		e.setupProcess.done <- ws // for abort
 		msg := fmt.Sprintf("the container setup process exited with %d", ws.ExitStatus())
 		if ws.Signaled() {
 			msg = fmt.Sprintf("the container setup process was killed by signal %d", int(ws.Signal()))
@@ -176,7 +176,7 @@ func (e *entry) died(err error) error {
 // abort kills what came of the entry and waits until it is gone. It returns what
 // does not die for long.
 func (e *entry) abort() (left []*child) {
-	for _, c := range []*child{e.usher, e.guest} {
+	for _, c := range []*child{e.setupProcess, e.guest} {
 		if c == nil {
 			continue
 		}

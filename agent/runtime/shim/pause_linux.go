@@ -69,7 +69,7 @@ func runPause(conn line) error {
 	if err := order(conn, &spec); err != nil {
 		return err
 	}
-	s, err := newBirth()
+	s, err := newScript()
 	if err != nil {
 		return err
 	}

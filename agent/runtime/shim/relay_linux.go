@@ -15,7 +15,7 @@ func (p *Process) relayed() bool { return p.FirstID != 0 || p.Profile != nil }
 
 const relayFlags = unix.CLONE_PARENT | unix.CLONE_PARENT_SETTID | uintptr(unix.SIGCHLD)
 
-// enterPIDNamespace has the script's process born in the PID namespace of another process.
+// enterPIDNamespace has the script's process forked into the PID namespace of another process.
 func (s *script) enterPIDNamespace(pidfd int, relayed bool) error {
 	const what = "enter PID namespace"
 	if relayed {

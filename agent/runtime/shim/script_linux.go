@@ -86,8 +86,8 @@ func (s *script) texts(v []string) uintptr {
 	return point(s, &p[0])
 }
 
-// newBirth begins the script of a new process, a child of this process's parent.
-func newBirth() (*script, error) {
+// newScript begins the script of a new process, a child of this process's parent.
+func newScript() (*script, error) {
 	const usual = 192 // calls
 	s := &script{
 		calls: make([]call, 0, usual), steps: make([]string, 0, usual), owned: make([]any, 0, usual),
@@ -100,7 +100,7 @@ func newBirth() (*script, error) {
 }
 
 // nest puts the process into a new PID namespace within that of this thread's children.
-// Only a member of the outer one can make that, so one is born, makes the process, and
+// Only a member of the outer one can make that, so one is forked, makes the process, and
 // ends. It does not know the process's number on this machine; procfs tells it.
 func (s *script) nest() error {
 	machine, err := openMachineProc()
@@ -117,13 +117,13 @@ func (s *script) nest() error {
 	return nil
 }
 
-// number is that of the process which birth has made, as this one's is counted.
-func (s *script) number(born int) (int, error) {
+// number is that of the process which forkExec has made, as this one's is counted.
+func (s *script) number(forked int) (int, error) {
 	if s.relayedPID != nil {
 		return s.relayedNumber()
 	}
 	if s.nested == nil {
-		return born, nil
+		return forked, nil
 	}
 	text, _, _ := strings.Cut(string(s.nested), "\x00")
 	pid, err := strconv.Atoi(text)
@@ -157,8 +157,8 @@ func (s *script) perform() error {
 	return nil
 }
 
-// birth makes a process that performs the script. See the function birth.
-func (s *script) birth() (pid int, errno syscall.Errno) {
+// forkExec makes a process that performs the script. See the function forkExec.
+func (s *script) forkExec() (pid int, errno syscall.Errno) {
 	defer runtime.KeepAlive(s)
 	// The handlers of the Go runtime must not run in the new process.
 	all, before := ^uint64(0), uint64(0)
@@ -166,7 +166,7 @@ func (s *script) birth() (pid int, errno syscall.Errno) {
 		return 0, errno
 	}
 	s.fork.args[5] = s.cookie // for the report of a failure
-	child, errno := birth(&s.fork, s.calls, uintptr(s.pipe[1]))
+	child, errno := forkExec(&s.fork, s.calls, uintptr(s.pipe[1]))
 	if errno := signalMask(&before, nil); errno != 0 {
 		return int(child), errno
 	}
@@ -264,7 +264,7 @@ func perform(calls []call) (failed int, errno syscall.Errno) {
 	return 0, 0
 }
 
-// birth makes a process of one thread, which performs the calls. The last one is
+// forkExec makes a process of one thread, which performs the calls. The last one is
 // execve or does not return. The process is in the PID namespace of this thread's
 // children, and has a copy of all else that this thread has: whatever a container
 // must not get has to be gone by now, or be taken away by the calls before the
@@ -275,7 +275,7 @@ func perform(calls []call) (failed int, errno syscall.Errno) {
 //
 //go:norace
 //go:nosplit
-func birth(fork *call, calls []call, report uintptr) (pid uintptr, errno syscall.Errno) {
+func forkExec(fork *call, calls []call, report uintptr) (pid uintptr, errno syscall.Errno) {
 	pid, _, errno = syscall.RawSyscall6(fork.nr, fork.args[0], fork.args[1], 0, 0, 0, 0)
 	if errno != 0 || pid != 0 {
 		return pid, errno

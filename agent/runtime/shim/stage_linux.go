@@ -11,7 +11,7 @@ import (
 )
 
 // The stages that the shim's binary runs as, told by its first argument. A stage
-// prepares the way of one process into a container and then gives birth to it.
+// prepares the way of one process into a container and then forks it.
 const (
 	stageInit  = "shepherd-init"  // builds a container, for its first process
 	stageExec  = "shepherd-exec"  // enters a running one
@@ -83,7 +83,7 @@ func runInit(conn line) error {
 // namespaces can do; for the others this process has to be in that cgroup. within is a
 // process in the PID namespace to enter, or to make the container's own in; -1: none.
 func build(conn line, spec *ContainerSpec, within int) error {
-	s, err := spec.newBirth()
+	s, err := spec.newScript()
 	if err != nil {
 		return err
 	}
@@ -151,12 +151,12 @@ func runExec(conn line) error {
 	if err := here.perform(); err != nil {
 		return err
 	}
-	s, err := spec.newBirth()
+	s, err := spec.newScript()
 	if err != nil {
 		return err
 	}
 	// Threads share root and working directory; this one must not, to move. The
-	// others stay with the machine's: what is born here has only this one's.
+	// others stay with the machine's: what is forked here has only this one's.
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return step("unshare file system state", err)
 	}
@@ -181,11 +181,11 @@ func runExec(conn line) error {
 	return prog.deliver(conn, s, false)
 }
 
-// deliver completes the script of the program's process and gives birth to it.
+// deliver completes the script of the program's process and forks it.
 //
-// Only one that is alone in its PID namespace may be born with all privileges and
+// Only one that is alone in its PID namespace may start with all privileges and
 // descriptors and give them up by itself. Others may be traced from their first
-// moment on, and are born with no more than the container has.
+// moment on, and start with no more than the container has.
 func (g *program) deliver(conn line, s *script, alone bool) error {
 	s.user = g.id.encode()
 	switch {
@@ -209,10 +209,10 @@ func (g *program) deliver(conn line, s *script, alone bool) error {
 	return s.deliver(conn)
 }
 
-// deliver gives birth to a process that performs the script, and tells the shim
+// deliver forks a process that performs the script, and tells the shim
 // once that has closed its end of the pipe, without having said what failed.
 func (s *script) deliver(conn line) error {
-	pid, errno := s.birth()
+	pid, errno := s.forkExec()
 	if errno != 0 {
 		return step("fork", errno)
 	}
@@ -229,8 +229,8 @@ func (s *script) deliver(conn line) error {
 		return step("find its PID", err)
 	}
 	return s.others.do(func() error {
-		born := Frame{Type: TypeBorn, Payload: append(binary.BigEndian.AppendUint32(nil, uint32(pid)), s.user...)}
-		if err := WriteFrame(conn, born); err != nil {
+		started := Frame{Type: TypeBorn, Payload: append(binary.BigEndian.AppendUint32(nil, uint32(pid)), s.user...)}
+		if err := WriteFrame(conn, started); err != nil {
 			return errors.Join(step("report", err), unix.Kill(pid, unix.SIGKILL)) // nobody else knows it
 		}
 		return nil

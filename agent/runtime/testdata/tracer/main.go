@@ -24,10 +24,10 @@ type Exec struct {
 	Threads int
 	Inside  bool // its root is the container's
 	Status  map[string]string
-	Birth   *Exec // as it was at its first system call
+	Initial *Exec // as it was at its first system call
 }
 
-var births = map[int]*Exec{} // by process ID
+var initial = map[int]*Exec{} // by process ID
 
 const options = unix.PTRACE_O_TRACESYSGOOD | unix.PTRACE_O_TRACECLONE | unix.PTRACE_O_TRACEFORK | unix.PTRACE_O_TRACEVFORK
 
@@ -109,13 +109,13 @@ func inspect(id int) {
 		return
 	}
 	dir := "/proc/" + strconv.Itoa(id)
-	if births[id] == nil {
-		births[id] = &Exec{Status: readStatus(dir), Files: readFiles(dir)}
+	if initial[id] == nil {
+		initial[id] = &Exec{Status: readStatus(dir), Files: readFiles(dir)}
 	}
 	if i.number != syscall.SYS_EXECVE {
 		return
 	}
-	e := Exec{Status: readStatus(dir), Files: readFiles(dir), Birth: births[id]}
+	e := Exec{Status: readStatus(dir), Files: readFiles(dir), Initial: initial[id]}
 	if mem, err := os.Open(dir + "/mem"); err == nil {
 		b := make([]byte, 256)
 		n, _ := mem.ReadAt(b, int64(i.args[0]))

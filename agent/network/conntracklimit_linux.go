@@ -23,23 +23,23 @@ import (
 )
 
 const (
-	// A pod that has begun more than the greedyShare-th part of all connections, when there
-	// is no room for more, begins no others for greedyRest.
+	// A pod that has begun more than the greedyShare-th part of all connections, when the
+	// conntrack table is full, begins no others for greedyRest.
 	greedyShare = 4
 	greedyRest  = time.Minute
-	// roomRest: after all connections were looked at, the pause is so many times as long as
+	// scanPauseFactor: after all connections were looked at, the pause is so many times as long as
 	// that took.
-	roomRest = 9
+	scanPauseFactor = 9
 )
 
-// checkRoom looks whether the kernel can keep more connections. If not, it drops the first
-// packets of all others, and tells nobody but its own log. Connections that are half open or
-// about to end make room by themselves: the kernel drops them for new ones.
+// checkConntrackCapacity checks whether the conntrack table is full. If so, the kernel drops the
+// first packets of all new connections, and says so only in its own log. Connections that are half
+// open or about to end do not count: the kernel drops them for new ones.
 //
 // The kernel can also count for itself, with "ct count" in a rule. But then each new connection
 // of a pod waits until the kernel has looked at all that the pod has: 0.4 ms for 1,000, 7 ms
 // for 10,000.
-func (m *Manager) checkRoom(ctx context.Context) error {
+func (m *Manager) checkConntrackCapacity(ctx context.Context) error {
 	var count, most int
 	err := m.inNode(func() (err error) {
 		if count, err = readNumber("/proc/sys/net/netfilter/nf_conntrack_count"); err == nil {
@@ -59,7 +59,7 @@ func (m *Manager) checkRoom(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m.lookAt = time.Now().Add(roomRest * time.Since(began))
+		m.lookAt = time.Now().Add(scanPauseFactor * time.Since(began))
 		var greedy []netip.Addr
 		var busiest netip.Addr
 		for ip, its := range all {
@@ -106,7 +106,7 @@ func (m *Manager) restrained() []netip.Addr {
 	return slices.SortedFunc(maps.Keys(m.greedy), netip.Addr.Compare)
 }
 
-// addGreedy drops the first packets of pods that have taken the room of all others. No other
+// addGreedy drops the first packets of pods that have filled the conntrack table. No other
 // packet is asked for that, and none at all while there are no such pods.
 func (r *rules) addGreedy(t *nft.Table) {
 	if len(r.greedy) == 0 {

@@ -18,15 +18,15 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// pathStanding is where a server asks whether the cluster went on without it.
-const pathStanding = wire.PathPrefix + "standing"
+// pathSupersession is where a server asks whether the cluster went on without it.
+const pathSupersession = wire.PathPrefix + "standing"
 
-// standingTimeout bounds that question: a server that does not answer must not delay a
+// supersessionTimeout bounds that question: a server that does not answer must not delay a
 // start for long.
-const standingTimeout = time.Second
+const supersessionTimeout = time.Second
 
-// standing is the answer.
-type standing struct {
+// supersession is the response at pathSupersession.
+type supersession struct {
 	Superseded bool   `json:"superseded"`
 	Epoch      uint64 `json:"epoch"`
 	// Cluster are the servers of the cluster that the answer comes from.
@@ -45,15 +45,15 @@ func (e *SupersededError) Error() string {
 	return fmt.Sprintf("the cluster was recovered or restored without this server (restore epoch %d): its Raft log is superseded", e.Epoch)
 }
 
-// standing answers pathStanding. This server's own state is enough for that: servers
+// supersession answers pathSupersession. This server's own state is enough for that: servers
 // are marked as left behind only while it is stopped, and the marks stay for good.
-func (g *Gate) standing(r *http.Request, _ []byte) (any, error) {
+func (g *Gate) supersession(r *http.Request, _ []byte) (any, error) {
 	id, err := g.caller(r, pki.RoleServer)
 	if err != nil {
 		return nil, err
 	}
 	v := g.cfg.Store.View()
-	return standing{Superseded: cluster.Superseded(v, id.Name), Epoch: v.Epoch(), Cluster: g.cfg.Cluster.Servers()}, nil
+	return supersession{Superseded: cluster.Superseded(v, id.Name), Epoch: v.Epoch(), Cluster: g.cfg.Cluster.Servers()}, nil
 }
 
 // CheckStanding asks the other servers once whether the cluster went on without this
@@ -62,13 +62,13 @@ func (g *Gate) standing(r *http.Request, _ []byte) (any, error) {
 // two clusters, and it returns an error that says so. dial opens the connections; nil
 // means net.Dialer's.
 func CheckStanding(ctx context.Context, dial Dial, verifier *pki.Verifier, source *pki.Source, view *fsm.View, others []wire.Server) error {
-	ctx, cancel := context.WithTimeout(ctx, standingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, supersessionTimeout)
 	defer cancel()
 	answers := make(chan error, len(others))
 	for _, s := range others {
 		go func() {
-			var a standing
-			err := AskOnce(ctx, dial, verifier.PeerConfig(source, http1), http.MethodPost, s.Address, pathStanding, &a)
+			var a supersession
+			err := AskOnce(ctx, dial, verifier.PeerConfig(source, http1), http.MethodPost, s.Address, pathSupersession, &a)
 			switch {
 			case err != nil || !a.Superseded || a.Epoch <= view.Epoch():
 				answers <- nil
