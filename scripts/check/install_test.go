@@ -14,12 +14,15 @@ import (
 
 var programs = []string{"shepherd", "sheepctl", "shepherd-shim", "shepherd-dns"}
 
-// checkout is a copy of scripts beside stand-ins for the programs: install does
+// checkout is a copy of scripts and the units beside stand-ins for the programs: install does
 // not look into them, and building them is another tier's business.
 func checkout(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.CopyFS(filepath.Join(dir, "scripts"), os.DirFS("..")); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.CopyFS(filepath.Join(dir, "cmd", "systemd"), os.DirFS("../../cmd/systemd")); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o755); err != nil {

@@ -68,7 +68,7 @@ func (r release) tree() (fs.FS, error) {
 	patterns := map[string]string{r.bin + "/she*": "bin", "README.md": ".", "cmd/docs/*.*": "cmd/docs"}
 	if r.os == "linux" {
 		patterns["scripts/*install"] = "scripts"
-		patterns["scripts/systemd/*.service"], patterns["scripts/systemd/*.yaml"] = "scripts/systemd", "scripts/systemd"
+		patterns["cmd/systemd/*.service"], patterns["cmd/systemd/*.yaml"] = "cmd/systemd", "cmd/systemd"
 	}
 	tree := fstest.MapFS{}
 	for pattern, dir := range patterns {

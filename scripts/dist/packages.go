@@ -32,7 +32,7 @@ func (r release) packages() error {
 		return err
 	}
 	for _, name := range []string{"shepherd-server.service", "shepherd-agent.service"} {
-		unit, err := os.ReadFile("scripts/systemd/" + name)
+		unit, err := os.ReadFile("cmd/systemd/" + name)
 		if err == nil {
 			err = os.WriteFile(filepath.Join(units, name), bytes.ReplaceAll(unit, []byte("@PREFIX@"), []byte("/usr")), 0o644)
 		}
@@ -62,7 +62,7 @@ func (r release) describe(units string) *nfpm.Info {
 	}
 	add(r.bin+"/she*", "/usr/bin/", 0o755)
 	add(units+"/*", "/usr/lib/systemd/system/", 0o644)
-	add("scripts/systemd/*.yaml", "/usr/share/shepherd/", 0o644)
+	add("cmd/systemd/*.yaml", "/usr/share/shepherd/", 0o644)
 	add("cmd/docs/*.*", "/usr/share/doc/shepherd/", 0o644)
 	for _, dir := range []string{"/usr/share/shepherd", "/usr/share/doc/shepherd"} {
 		info.Contents = append(info.Contents, &files.Content{Destination: dir, Type: files.TypeDir})

@@ -52,7 +52,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	laptop.ok("sheepctl cluster status; sheepctl get nodes", "v9.0.0", "v9.0.0", "v9.0.0", "shepherd.9.0.0", "shepherd.9.0.0")
 	laptop.ok("sheepctl backup inspect first.backup --passphrase-file pass", "pods")
-	d.ok("sed s,@PREFIX@,/usr/local, /builds/new/scripts/systemd/shepherd-agent.service | cmp - /etc/systemd/system/shepherd-agent.service")
+	d.ok("sed s,@PREFIX@,/usr/local, /builds/new/cmd/systemd/shepherd-agent.service | cmp - /etc/systemd/system/shepherd-agent.service")
 	server := a.unchanged(daemons)
 	laptop.ok(upgrade, "nothing to upgrade")
 	server()

@@ -1,9 +1,7 @@
-// Package systemd embeds the units, so that `shepherd install` needs no checkout.
+// Package systemd keeps the released name of cmd/systemd at its old import path.
 package systemd
 
-import "embed"
+import "github.com/shepherd-project/shepherd/cmd/systemd"
 
-// Files has MODE.yaml and shepherd-MODE.service, in which @PREFIX@ stands for the parent of bin.
-//
-//go:embed *.service *.yaml
-var Files embed.FS
+// Files is [systemd.Files].
+var Files = systemd.Files

@@ -12,7 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/scripts/systemd"
+	"github.com/shepherd-project/shepherd/cmd/systemd"
 )
 
 // Path is a setting that names a file or directory of the server.

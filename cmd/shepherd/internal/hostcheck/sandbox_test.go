@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/shepherd-project/shepherd/scripts/systemd"
+	"github.com/shepherd-project/shepherd/cmd/systemd"
 )
 
 func TestUnitObstacles(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/scripts/systemd"
+	"github.com/shepherd-project/shepherd/cmd/systemd"
 )
 
 // shippedUnits are the checksums of the units of all releases. Any other unit was edited by an

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/scripts/systemd"
+	"github.com/shepherd-project/shepherd/cmd/systemd"
 )
 
 func TestUnitsAreRecorded(t *testing.T) {
