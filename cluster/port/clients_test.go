@@ -42,7 +42,7 @@ func TestAgentHasItsShareOfRequests(t *testing.T) {
 		t.Errorf("an agent that asks: %d", status)
 	}
 	port.entrance.mu.Lock()
-	port.entrance.clients.parties[`agent "w1"`].requests.Store(maxNodeRequests)
+	port.entrance.clients.groups[`agent "w1"`].requests.Store(maxNodeRequests)
 	port.entrance.mu.Unlock()
 	if status, retry := ask("w1"); status != http.StatusTooManyRequests || retry == "" {
 		t.Errorf("an agent that asks too much: %d, Retry-After %q", status, retry)

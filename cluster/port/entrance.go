@@ -92,11 +92,11 @@ type guest struct {
 	identity *pki.Identity
 	cert     *x509.Certificate
 	welcomed atomic.Bool
-	owner    *party // of a client
+	owner    *connGroup // of a client
 
 	// Where it counts, guarded by entrance.mu. See shares.
 	in    *shares
-	party *party
+	group *connGroup
 	place *list.Element
 	life  *time.Timer // of a stranger after its handshake
 }
@@ -197,8 +197,8 @@ func (e *entrance) settle(g *guest, id pki.Identity) (goes *guest, err error) {
 		return nil, nil
 	}
 	e.clients.add(g, id.String())
-	g.owner = g.party
-	if id.Role == pki.RoleAgent && g.party.guests.Len() > e.maxPerNode {
+	g.owner = g.group
+	if id.Role == pki.RoleAgent && g.group.guests.Len() > e.maxPerNode {
 		e.clients.remove(g)
 		e.refuseLocked("clients", g)
 		return nil, errTooManyOfNode
@@ -232,7 +232,7 @@ func (e *entrance) boundLocked(g *guest) (goes *guest, err error) {
 	}
 	e.refuseLocked("clients", g)
 	most := e.clients.largest()
-	if most.guests.Len() <= g.party.guests.Len() {
+	if most.guests.Len() <= g.group.guests.Len() {
 		e.clients.remove(g)
 		return nil, errTooManyClients
 	}

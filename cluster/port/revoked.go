@@ -53,11 +53,11 @@ func (p *Port) CloseOutOfDate(now time.Time) (closed int) {
 func (e *entrance) agents(node string) (guests []*guest) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	parties := e.clients.parties
+	groups := e.clients.groups
 	if node != "" {
-		parties = map[string]*party{node: parties[pki.Identity{Role: pki.RoleAgent, Name: node}.String()]}
+		groups = map[string]*connGroup{node: groups[pki.Identity{Role: pki.RoleAgent, Name: node}.String()]}
 	}
-	for _, p := range parties {
+	for _, p := range groups {
 		if p == nil {
 			continue
 		}

@@ -25,13 +25,13 @@ func origin(from net.Addr) string {
 // shares counts connections by owner, and always knows which owner has most.
 // It is not safe for concurrent use.
 type shares struct {
-	taken   int
-	parties map[string]*party
-	tiers   []*list.List // tiers[i] lists the *party that have i guests; the one that has been there for longest comes first
+	taken  int
+	groups map[string]*connGroup
+	tiers  []*list.List // tiers[i] lists the *connGroup that have i guests; the one that has been there for longest comes first
 }
 
-// party is an origin or a client that has at least one guest.
-type party struct {
+// connGroup holds the connections of one origin or client. It has at least one.
+type connGroup struct {
 	name   string
 	guests list.List     // of *guest, the oldest first
 	place  *list.Element // in the tier
@@ -39,38 +39,38 @@ type party struct {
 	requests atomic.Int64 // how many are under way, see TendClients
 }
 
-func (p *party) oldest() *guest { return p.guests.Front().Value.(*guest) }
-func (p *party) newest() *guest { return p.guests.Back().Value.(*guest) }
+func (p *connGroup) oldest() *guest { return p.guests.Front().Value.(*guest) }
+func (p *connGroup) newest() *guest { return p.guests.Back().Value.(*guest) }
 
 // add counts the guest, which must not be counted anywhere.
 func (s *shares) add(g *guest, name string) {
-	if s.parties == nil {
-		s.parties = make(map[string]*party)
+	if s.groups == nil {
+		s.groups = make(map[string]*connGroup)
 	}
-	p := s.parties[name]
+	p := s.groups[name]
 	if p == nil {
-		p = &party{name: name}
-		s.parties[name] = p
+		p = &connGroup{name: name}
+		s.groups[name] = p
 	}
-	g.in, g.party, g.place = s, p, p.guests.PushBack(g)
+	g.in, g.group, g.place = s, p, p.guests.PushBack(g)
 	s.taken++
 	s.move(p, p.guests.Len()-1)
 }
 
 // remove stops counting the guest.
 func (s *shares) remove(g *guest) {
-	p := g.party
+	p := g.group
 	p.guests.Remove(g.place)
-	g.in, g.party, g.place = nil, nil, nil
+	g.in, g.group, g.place = nil, nil, nil
 	s.taken--
 	s.move(p, p.guests.Len()+1)
 	if p.guests.Len() == 0 {
-		delete(s.parties, p.name)
+		delete(s.groups, p.name)
 	}
 }
 
-// move puts a party into the tier for its new number of guests.
-func (s *shares) move(p *party, had int) {
+// move puts a group into the tier for its new number of guests.
+func (s *shares) move(p *connGroup, had int) {
 	if had > 0 {
 		s.tiers[had].Remove(p.place)
 	}
@@ -86,10 +86,10 @@ func (s *shares) move(p *party, had int) {
 	}
 }
 
-// largest is the party with the most guests; nil if there is none.
-func (s *shares) largest() *party {
+// largest is the group with the most guests; nil if there is none.
+func (s *shares) largest() *connGroup {
 	if len(s.tiers) == 0 {
 		return nil
 	}
-	return s.tiers[len(s.tiers)-1].Front().Value.(*party)
+	return s.tiers[len(s.tiers)-1].Front().Value.(*connGroup)
 }

@@ -30,7 +30,7 @@ import (
 func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wire.Response {
 	f := srv.forwards.Load()
 	switch {
-	case f == nil, !srv.standing.Load():
+	case f == nil, !srv.notSuperseded.Load():
 		return &wire.Response{NotLeader: true} // still starting
 	case f.gate.Handles(req):
 		return f.gate.HandleForwarded(ctx, req)

@@ -61,9 +61,9 @@ type instance struct {
 	network fault.Network
 	disk    fault.Disk
 
-	forwards atomic.Pointer[forwards]
-	standing atomic.Bool // the other servers were asked, and did not say that the cluster went on without this one
-	ready    atomic.Bool // the first upkeep has succeeded
+	forwards      atomic.Pointer[forwards]
+	notSuperseded atomic.Bool // the other servers were asked, and did not say that the cluster went on without this one
+	ready         atomic.Bool // the first upkeep has succeeded
 
 	asking      context.Context // for questions to other servers; it ends when this server begins to stop
 	askNoMore   context.CancelFunc
@@ -115,7 +115,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	}
 	srv.loops.Go(func() { srv.index.Run(srv.stopCh) })
 	srv.loops.Go(srv.watchNode)
-	srv.loops.Go(srv.watchStanding)
+	srv.loops.Go(srv.watchSupersession)
 	srv.loops.Go(srv.upkeep)
 	srv.logger.Info("server started", "name", srv.home.Name(), "id", srv.home.ID(), "cluster", srv.home.CA.ClusterID(),
 		"addr", srv.port.Addr(), "advertise", cfg.Advertise)

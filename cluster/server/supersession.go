@@ -9,25 +9,25 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 )
 
-// standingInterval is how often a server asks the members that it does not hear whether
+// supersessionInterval is how often a server asks the members that it does not hear whether
 // the cluster went on without it.
-const standingInterval = 2 * time.Second
+const supersessionInterval = 2 * time.Second
 
-// watchStanding finds out whether the cluster was recovered or restored without this
+// watchSupersession finds out whether the cluster was recovered or restored without this
 // server. It asks the members that this server does not hear: once at the start, before
 // this server can take a write as leader, and then again and again, because they may be
 // started later. If this server has served clients by then, it does not join the other
 // cluster by itself, because the writes that it has acknowledged would be lost. It
 // stops serving, and an administrator decides.
-func (srv *instance) watchStanding() {
-	tick := time.NewTicker(standingInterval)
+func (srv *instance) watchSupersession() {
+	tick := time.NewTicker(supersessionInterval)
 	defer tick.Stop()
 	said := ""
 	for {
 		err := join.CheckStanding(srv.asking, srv.cfg.Dial, srv.verifier, srv.home.Server, srv.store.View(), srv.node.Unheard())
 		var superseded *join.SupersededError
 		switch {
-		case errors.As(err, &superseded) && srv.standing.Load() && srv.node.Ready() == nil:
+		case errors.As(err, &superseded) && srv.notSuperseded.Load() && srv.node.Ready() == nil:
 			srv.node.StopServing(srv.twoClusters(superseded))
 			return
 		case errors.As(err, &superseded):
@@ -37,7 +37,7 @@ func (srv *instance) watchStanding() {
 			said = err.Error()
 			srv.logger.Error("split brain: there are two clusters", "reason", err)
 		}
-		srv.standing.Store(true)
+		srv.notSuperseded.Store(true)
 		select {
 		case <-tick.C:
 		case <-srv.asking.Done():
