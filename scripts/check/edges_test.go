@@ -65,6 +65,7 @@ var allowed = map[string][]string{
 	"agent/dns/responder":                {},
 	"agent/...":                          {"api/wire", "agent/..."},
 	"cmd/...":                            {"..."},
+	"scripts/systemd":                    {"cmd/systemd"}, // forwards a released name
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},
 }
 
@@ -119,7 +120,7 @@ func TestSmallProgramsAreLean(t *testing.T) {
 	}
 }
 
-// What only simulates is linked by tests and by nothing that is installed.
+// What only simulates, and all of scripts, is linked by tests and by nothing that is installed.
 func TestProgramsLinkNoSimulation(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", module+"cmd/...").Output()
 	if err != nil {
@@ -127,6 +128,11 @@ func TestProgramsLinkNoSimulation(t *testing.T) {
 	}
 	if deps := strings.Fields(string(out)); slices.Contains(deps, module+"cluster/simnet") || slices.Contains(deps, module+"cluster/pki/pkitest") || !slices.Contains(deps, module+"cluster") {
 		t.Error("a program links cluster/simnet or cluster/pki/pkitest, or the list of its packages is wrong")
+	}
+	for _, dep := range strings.Fields(string(out)) {
+		if strings.HasPrefix(dep, module+"scripts/") {
+			t.Errorf("a program links %s; only tests may import scripts", dep)
+		}
 	}
 }
 
