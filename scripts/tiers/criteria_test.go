@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
@@ -28,12 +27,8 @@ func testsOf(t *testing.T, pkg string) (names []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, group := range file.Comments {
-			for _, c := range group.List {
-				if c.Pos() < file.Package && constraint.IsGoBuild(c.Text) {
-					t.Errorf("%s has a build tag: this test does not know whether it is built", path)
-				}
-			}
+		if hasBuildTag(file) {
+			continue
 		}
 		for _, d := range file.Decls {
 			if f, ok := d.(*ast.FuncDecl); ok && f.Recv == nil {
@@ -44,44 +39,53 @@ func testsOf(t *testing.T, pkg string) (names []string) {
 	return names
 }
 
+func hasBuildTag(file *ast.File) bool {
+	for _, group := range file.Comments {
+		for _, c := range group.List {
+			if c.Pos() < file.Package && constraint.IsGoBuild(c.Text) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Each criterion names tests that exist and run, and what is said to be in
 // scripts/soak is there.
 func TestEachCriterionIsProven(t *testing.T) {
-	list, err := readCriteria(root)
-	if err != nil {
-		t.Fatal(err)
-	}
 	soak, err := os.ReadFile(filepath.Join(root, "scripts", "soak"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	before := 0
-	for _, c := range list {
-		number, err := strconv.Atoi(c.number)
-		if err != nil || number <= before {
-			t.Errorf("criterion %s comes after %d", c.number, before)
+	before, declared := 0, map[string][]string{}
+	for _, c := range criteria {
+		if c.number <= before {
+			t.Errorf("criterion %d comes after %d", c.number, before)
 		}
-		before = number
+		before = c.number
 		if len(c.tests) == 0 {
-			t.Errorf("criterion %s names no test", c.number)
+			t.Errorf("criterion %d names no test", c.number)
 		}
 		for _, name := range c.tests {
 			pkg, test, _ := strings.Cut(name, ".")
-			if !slices.Contains(testsOf(t, pkg), test) {
-				t.Errorf("criterion %s: there is no %s", c.number, name)
+			if declared[pkg] == nil {
+				declared[pkg] = testsOf(t, pkg)
+			}
+			if !slices.Contains(declared[pkg], test) {
+				t.Errorf("criterion %d: there is no %s in a file without a build tag", c.number, name)
 			}
 			if !whole(everything, pkg) {
-				t.Errorf("criterion %s: no tier runs %s", c.number, name)
+				t.Errorf("criterion %d: no tier runs %s", c.number, name)
 			}
 		}
 		for _, name := range c.soak {
 			if !strings.Contains(string(soak), "'^"+name+"$'") {
-				t.Errorf("criterion %s: scripts/soak runs no %s", c.number, name)
+				t.Errorf("criterion %d: scripts/soak runs no %s", c.number, name)
 			}
 		}
 	}
 	for n := 1; n <= 24; n++ {
-		if there := slices.ContainsFunc(list, func(c criterion) bool { return c.number == strconv.Itoa(n) }); there == (n == 21 || n == 22) {
+		if there := slices.ContainsFunc(criteria, func(c criterion) bool { return c.number == n }); there == (n == 21 || n == 22) {
 			t.Errorf("criterion %d is in the list: %v", n, there)
 		}
 	}

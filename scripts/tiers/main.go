@@ -33,8 +33,7 @@ import (
 // that run are ended: many times what any test needs on a slow and busy machine.
 const silence = 10 * time.Minute
 
-// required must have run and passed, beside the proofs of the criteria in
-// cluster/criteria.go: they are what the promises stand on.
+// required must have run and passed, beside the tests of the criteria.
 var required = []string{
 	"fsm.TestRefusedCommandsChangeNothing",
 	"fsm.TestHistoryIsExact",
@@ -194,10 +193,7 @@ func run(ctx context.Context, tiers []tier) error {
 		all.failed = append(all.failed, o.failed...)
 		all.cpu += o.cpu
 	}
-	absent, err := missing(&all, tiers, ".")
-	if err != nil {
-		return err
-	}
+	absent := missing(&all, tiers)
 	for _, f := range all.failed {
 		fmt.Printf("\n%v", f)
 	}
@@ -259,12 +255,8 @@ func compile(ctx context.Context, tiers []tier, race bool) error {
 }
 
 // missing names what should have run and did not: what is required, and what
-// proves a criterion of the tree at root, of the packages that the tiers run whole.
-func missing(all *testResults, tiers []tier, root string) (problems []string, err error) {
-	criteria, err := readCriteria(root)
-	if err != nil {
-		return nil, err
-	}
+// proves a criterion, of the packages that the tiers run whole.
+func missing(all *testResults, tiers []tier) (problems []string) {
 	wanted := slices.Clone(required)
 	for _, c := range criteria {
 		wanted = append(wanted, c.tests...)
@@ -276,7 +268,7 @@ func missing(all *testResults, tiers []tier, root string) (problems []string, er
 		}
 	}
 	if os.Getenv("CI") == "" {
-		return problems, nil
+		return problems
 	}
 	for name := range all.skipped {
 		if !slices.Contains(allowedSkips, name) {
@@ -284,7 +276,7 @@ func missing(all *testResults, tiers []tier, root string) (problems []string, er
 		}
 	}
 	slices.Sort(problems)
-	return problems, nil
+	return problems
 }
 
 func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {

@@ -79,18 +79,7 @@ func TestSilenceIsNoticed(t *testing.T) {
 
 func TestSkipsFailInCI(t *testing.T) {
 	all := testResults{passed: map[string]bool{}, skipped: map[string]bool{"fsm.TestX": true}}
-	absent := func() []string {
-		t.Helper()
-		problems, err := missing(&all, everything, root)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return problems
-	}
-	criteria, err := readCriteria(root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	absent := func() []string { return missing(&all, everything) }
 	for _, c := range criteria {
 		for _, r := range c.tests {
 			all.passed[r] = true
@@ -115,7 +104,7 @@ func TestSkipsFailInCI(t *testing.T) {
 	if p := absent(); len(p) != 3 {
 		t.Fatalf("with the proof of a criterion missing: %v", p)
 	}
-	if problems, err := missing(&all, []tier{{args: []string{"-run=^TestX$", "./" + strings.Split(required[0], ".")[0]}}}, root); err != nil || len(problems) != 1 {
-		t.Fatalf("of a package that is tested in part: %v, %v", problems, err)
+	if problems := missing(&all, []tier{{args: []string{"-run=^TestX$", "./" + strings.Split(required[0], ".")[0]}}}); len(problems) != 1 {
+		t.Fatalf("of a package that is tested in part: %v", problems)
 	}
 }
