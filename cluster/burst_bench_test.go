@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
@@ -37,7 +38,7 @@ func BenchmarkBurst(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	eventually(b, "not all are voters", first, func() bool { return len(voters(first.servers())) == 3 })
+	eventually(b, "not all are voters", first, func() bool { return len(quorum.Voters(first.servers())) == 3 })
 
 	sizes := watchSizes(servers)
 	took := make([]time.Duration, b.N)

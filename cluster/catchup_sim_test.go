@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 )
 
 const mbit = 1_000_000
@@ -27,11 +29,9 @@ func mustWriteLarge(t *testing.T, c *simCluster, via *simHost, count, size int) 
 func (c *simCluster) lostPeers() (count uint64) {
 	for _, h := range c.hosts {
 		n, _ := h.current()
-		n.detector.mu.Lock()
-		for _, p := range n.detector.peers {
-			count += p.failures
+		for _, peer := range c.hosts {
+			count += n.detector.View().Peer(raft.ServerID(peer.id)).Failures
 		}
-		n.detector.mu.Unlock()
 	}
 	return count
 }
@@ -71,9 +71,9 @@ func TestCatchUpOnSlowLink(t *testing.T) {
 				case k.proxy:
 					c.net.ThrottleEach(leader.addr, behind.addr, k.rate)
 				case k.relay:
-					via, routes := c.followersOf(leader)[1], *leader.transport.layer.router.Load()
-					routes.relay = func(to raft.ServerID) string { return map[string]string{behind.id: via.id}[string(to)] }
-					leader.transport.layer.router.Store(&routes)
+					via, routes := c.followersOf(leader)[1], ln.routing()
+					routes.Relay = func(to raft.ServerID) string { return map[string]string{behind.id: via.id}[string(to)] }
+					ln.transport.SetRouting(routes)
 					c.net.Refuse("raft", leader.addr, behind.addr)
 					c.net.Throttle(via.addr, behind.addr, k.rate)
 				default:
@@ -124,7 +124,7 @@ func TestCatchUpOnSlowLink(t *testing.T) {
 				if lost = c.lostPeers() - lost; lost > 0 || ln.raft.CurrentTerm() != term {
 					t.Errorf("peers were lost %d times, and the term went from %d to %d", lost, term, ln.raft.CurrentTerm())
 				}
-				if got := behind.transport.installs.Load(); (got == 1) != k.snapshot || got > 1 {
+				if got := transport.ControlOf(behind.transport).Stats().Installs; (got == 1) != k.snapshot || got > 1 {
 					t.Errorf("%d snapshots were sent", got)
 				}
 				c.converge()
@@ -151,7 +151,7 @@ func TestStalledSnapshotYieldsToElection(t *testing.T) {
 		c.net.Throttle(leader.addr, behind.addr, mbit)
 		c.restart(behind)
 		time.Sleep(3 * time.Second)
-		if behind.transport.installs.Load() != 1 {
+		if transport.ControlOf(behind.transport).Stats().Installs != 1 {
 			t.Fatal("no snapshot is in flight")
 		}
 		c.net.isolate(leader.addr, c.addrs(), true)
@@ -178,39 +178,19 @@ func TestLargeForwardOnSlowLink(t *testing.T) {
 	})
 }
 
-// TestBatchesAreLimitedByBytes: Raft holds no large entry, and a batch commits only what it covers.
-func TestBatchesAreLimitedByBytes(t *testing.T) {
+// TestRaftHoldsNoLargeEntry: once it is applied, Raft reads a placeholder.
+func TestRaftHoldsNoLargeEntry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newSimCluster(t, 10, 1, nil)
 		defer c.stop()
 		n := c.waitLeader()
-		first := n.raft.LastIndex() + 1
-		mustWriteLarge(t, c, c.hosts[0], 5, maxBatchBytes/2)
+		mustWriteLarge(t, c, c.hosts[0], 1, 1<<20)
 		synctest.Wait()
-		log := placeholderLog{n.disk, &c.hosts[0].transport.applied}
-		req := &raft.AppendEntriesRequest{PrevLogEntry: first - 1, PrevLogTerm: n.raft.CurrentTerm(), LeaderCommitIndex: n.raft.LastIndex()}
-		for index := first; index <= req.LeaderCommitIndex; index++ {
-			entry := new(raft.Log)
-			if err := log.GetLog(index, entry); err != nil || len(entry.Data) > maxInlineBytes {
-				t.Fatalf("entry %d has %d bytes: %v", index, len(entry.Data), err)
-			}
-			req.Entries = append(req.Entries, entry)
-		}
-		total := 0
-		for sent := 0; sent < len(req.Entries); {
-			batch, size, err := batchOf(n.disk, req, sent)
-			if err != nil {
-				t.Fatal(err)
-			}
-			last := batch.Entries[len(batch.Entries)-1].Index
-			if size > maxBatchBytes+maxInlineBytes || batch.PrevLogEntry != first-1+uint64(sent) || batch.LeaderCommitIndex != last {
-				t.Errorf("a batch of %d bytes follows entry %d, ends at %d and commits %d", size, batch.PrevLogEntry, last, batch.LeaderCommitIndex)
-			}
-			sent, total = sent+len(batch.Entries), total+size
-		}
-		if total < 5*maxBatchBytes/2 {
-			t.Errorf("the batches have only %d bytes", total)
+		var stored, read raft.Log
+		last := n.raft.LastIndex()
+		if err := errors.Join(n.disk.GetLog(last, &stored), n.transport.Log().GetLog(last, &read)); err != nil || len(stored.Data) < 1<<20 || len(read.Data) > 0 {
+			t.Errorf("Raft reads %d bytes of an entry of %d: %v", len(read.Data), len(stored.Data), err)
 		}
 	})
 }

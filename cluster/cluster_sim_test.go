@@ -334,7 +334,7 @@ func TestLostMajorityIsToldSoon(t *testing.T) {
 		})
 		told("a transfer", func() error { return n.Transfer(t.Context(), "") })
 		time.Sleep(2 * n.timing.Majority)
-		var lost *noMajority
+		var lost *quorumLostError
 		if err := n.ReadIndex(t.Context()); !errors.As(err, &lost) || !lost.Lasting() {
 			t.Errorf("after a while: %v does not say that it will last", err)
 		}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/election"
 )
 
 // watched is a simulated cluster whose detectors' decisions are counted.
@@ -49,7 +51,7 @@ func (w *watched) count(h *simHost, name, label string) (n float64) {
 	return n
 }
 
-func (w *watched) decided(d decision) (n float64) {
+func (w *watched) decided(d election.Action) (n float64) {
 	for _, h := range w.hosts {
 		n += w.count(h, "shepherd_detector_decisions_total", string(d))
 	}
@@ -194,10 +196,10 @@ func TestOneFollowerAloneDoesNotElect(t *testing.T) {
 					if now := w.leader(); w.term() != term+1 || now == leader || now == alone {
 						t.Errorf("term %d after %d: want one transfer to a third server", w.term(), term)
 					}
-					if n := w.decided(decideStand); n != 0 {
+					if n := w.decided(election.Campaign); n != 0 {
 						t.Errorf("%v servers stood for election", n)
 					}
-					if len(protocols) != 1 && w.count(alone, "shepherd_detector_decisions_total", string(decideVeto)) == 0 {
+					if len(protocols) != 1 && w.count(alone, "shepherd_detector_decisions_total", string(election.Veto)) == 0 {
 						t.Error("nobody had to veto: the test shows nothing")
 					}
 					w.mustWrite(others[:1])
@@ -224,10 +226,10 @@ func TestMinorityDoesNotElect(t *testing.T) {
 				}
 			}
 			time.Sleep(20 * time.Second)
-			if n := w.decided(decideStand); n != 0 || w.term() != term {
+			if n := w.decided(election.Campaign); n != 0 || w.term() != term {
 				t.Errorf("%v servers stood for election, term %d, was %d", n, w.term(), term)
 			}
-			if w.decided(decideAlone) == 0 {
+			if w.decided(election.Minority) == 0 {
 				t.Error("nobody missed a majority: the test shows nothing")
 			}
 			w.mustWrite(others[size/2:])
@@ -284,7 +286,7 @@ func TestDetectorCanBeTurnedOff(t *testing.T) {
 		if took := w.mustWrite(others); took < 400*time.Millisecond {
 			t.Errorf("a write took only %v", took)
 		}
-		if n := w.decided(decideStand); n != 0 {
+		if n := w.decided(election.Campaign); n != 0 {
 			t.Errorf("%v servers stood for election", n)
 		}
 		w.converge()

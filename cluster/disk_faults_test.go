@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -11,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -37,7 +37,10 @@ func TestFullDiskAfterTruncation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := newDisk(t.Context(), files, cfg.Timing, func() error { return nil }, cfg.Logger)
+		d := disk.New(disk.Config{
+			Context: t.Context(), Files: files, Raft: func() *raft.Raft { return nil },
+			RetryInterval: cfg.Timing.Round, ElectionTimeout: cfg.Timing.Election, Logger: cfg.Logger,
+		})
 		address, transport := raft.NewInmemTransport("s1")
 		_, leader := raft.NewInmemTransport("s2")
 		leader.Connect(address, transport)
@@ -67,16 +70,4 @@ func TestFullDiskAfterTruncation(t *testing.T) {
 			t.Errorf("with space again, its last index is %d", r.LastIndex())
 		}
 	})
-}
-
-// TestUnreadableEntryIsNeverSent: Raft gets an entry of term 0 in place of one that is damaged.
-func TestUnreadableEntryIsNeverSent(t *testing.T) {
-	for _, req := range []*raft.AppendEntriesRequest{
-		{PrevLogEntry: 4, PrevLogTerm: 1, Entries: []*raft.Log{{Index: 5, Term: 1}, {Index: 6, Type: raft.LogNoop}}},
-		{PrevLogEntry: 4, Entries: []*raft.Log{{Index: 5, Term: 1}}},
-	} {
-		if _, _, err := batchOf(nil, req, 0); !errors.Is(err, storage.ErrDamaged) {
-			t.Errorf("%+v: %v", req, err)
-		}
-	}
 }

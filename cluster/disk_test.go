@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -116,14 +118,14 @@ func testFullDisk(t *testing.T, why error, rounds int) {
 			}
 			checkReads(t, c, sick, fmt.Sprintf("later-%d-0", round))
 			n, _ := sick.current()
-			if st := n.serverStatus(); !strings.Contains(st.Problem, why.Error()) {
+			if st := n.status.local(); !strings.Contains(st.Problem, why.Error()) {
 				t.Errorf("round %d: the status of %s says %q", round, sick.name, st.Problem)
 			}
 			full[sick.name].Store(false)
 			time.Sleep(10 * time.Second)
 			mustWrite(t, c, sick, fmt.Sprintf("free-%d", round))
 			c.converge()
-			if st := n.serverStatus(); st.Problem != "" {
+			if st := n.status.local(); st.Problem != "" {
 				t.Errorf("round %d: with space again %s says %q", round, sick.name, st.Problem)
 			}
 		}
@@ -322,7 +324,7 @@ func TestStopWithFullDisk(t *testing.T) {
 			select {
 			case <-done:
 			case <-time.After(time.Minute):
-				t.Fatalf("%s does not stop: %v", h.name, n.disk.problem())
+				t.Fatalf("%s does not stop: %v", h.name, n.disk.Problem())
 			}
 		}
 	})
@@ -370,12 +372,9 @@ func TestTermsPassWhileDiskIsFull(t *testing.T) {
 		if missed := leader.raft.CurrentTerm() - n.raft.CurrentTerm(); missed < 2 {
 			t.Errorf("%d terms have passed: the test shows nothing", missed)
 		}
-		open := sick.transport.layer.open
-		open.mu.Lock()
-		if len(open.conns) > 2*maxPool {
-			t.Errorf("%d connections are open", len(open.conns))
+		if open := n.transport.Stats().OpenConns; open > 2*transport.MaxPool {
+			t.Errorf("%d connections are open", open)
 		}
-		open.mu.Unlock()
 		full[sick.name].Store(false)
 		time.Sleep(time.Second)
 		mustWrite(t, c, sick, "free")

@@ -33,8 +33,8 @@ func TestLeaderBesideAnotherClusterStops(t *testing.T) {
 		if h := w.leader(); h != nil {
 			t.Errorf("%s leads", h.name)
 		}
-		if _, _, err := w.write(t.Context(), old, "PUT", "/r", "x"); !errors.Is(err, reason) || n.serverStatus().Problem != reason.Error() {
-			t.Errorf("a write: %v; status: %q", err, n.serverStatus().Problem)
+		if _, _, err := w.write(t.Context(), old, "PUT", "/r", "x"); !errors.Is(err, reason) || n.status.local().Problem != reason.Error() {
+			t.Errorf("a write: %v; status: %q", err, n.status.local().Problem)
 		}
 	})
 }

@@ -4,12 +4,14 @@ import (
 	"errors"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 )
 
 var (
 	// ErrNotLeader is returned when this server does not lead, or its state is
 	// not complete yet. Nothing was changed.
-	ErrNotLeader = errors.New("not the leader")
+	ErrNotLeader = quorum.ErrNotLeader
 	// ErrAmbiguous is wire.ErrAmbiguous.
 	ErrAmbiguous = wire.ErrAmbiguous
 	// ErrNoLeader is returned when no leader answered in the time allowed. It
@@ -18,7 +20,7 @@ var (
 	// ErrBusy is returned when too many commands wait already. Nothing was changed.
 	ErrBusy = errors.New("too many pending proposals")
 	// ErrStopped is returned once the node is shutting down.
-	ErrStopped = errors.New("server is shutting down")
+	ErrStopped = task.ErrStopped
 	// ErrNoQuorum is returned when a majority did not answer a question.
 	ErrNoQuorum = errors.New("no response from a quorum")
 	// ErrNameTaken is returned when another server has the name.

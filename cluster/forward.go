@@ -11,20 +11,31 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/detector"
+	"github.com/shepherd-project/shepherd/cluster/internal/inflight"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // forwarder brings requests to the leader, and handles them if that is this server.
 type forwarder struct {
-	node    *Node
-	slots   chan struct{} // of requests being handled
-	flights *flights      // those requests
-	crew    *crew         // which handles them
+	*replica
+	health  *healthMonitor
+	peers   *peers
+	quorum  *quorumCheck
+	reads   *reader
+	rotator *keyRotator // nil if nothing is sealed
+
+	slots   chan struct{}   // concurrency slots of the handler
+	calls   *inflight.Table // the requests that it works on
+	workers *task.Pool      // which run it
 }
 
-func newForwarder(n *Node) *forwarder {
-	return &forwarder{node: n, slots: make(chan struct{}, n.cfg.MaxForwards), flights: newFlights(n.store.View), crew: newCrew(&n.tasks, n.ctx.Done())}
-}
+// maxFailedLeaders is how many leaders may die while they handle one request. Perhaps the
+// request is what kills them. Without a limit it would go to the next leader, and again
+// to the first one after its restart, and the cluster would never work again.
+const maxFailedLeaders = 2
 
 // Forward brings a request to the leader and returns its answer. When the leader
 // changes, Forward stops waiting and sends another copy, with the same ID, to the next
@@ -37,146 +48,130 @@ func newForwarder(n *Node) *forwarder {
 // Forward fails with ErrNoLeader after Timing.Forward, or with the context's error. The
 // error contains ErrAmbiguous if a leader may have carried the request out. It fails
 // sooner if no majority can write to its logs, if too few voters are there, or if
-// maxLost leaders have died. The caller must never change req afterwards: it may still
+// maxFailedLeaders leaders have died. The caller must never change req afterwards: it may still
 // be on its way.
 func (n *Node) Forward(ctx context.Context, req *wire.Request) (*wire.Response, error) {
+	return n.forwarder.forward(ctx, req)
+}
+
+func (f *forwarder) forward(ctx context.Context, req *wire.Request) (*wire.Response, error) {
 	start := time.Now()
-	resp, err := n.forwarder.bring(ctx, req)
-	n.metrics.forward(time.Since(start), err)
+	resp, err := f.sendWithRetries(ctx, req)
+	f.metrics.forward(time.Since(start), err)
 	return resp, err
 }
 
-// bring is Forward without the counting.
-func (f *forwarder) bring(ctx context.Context, req *wire.Request) (*wire.Response, error) {
-	n := f.node
+func (f *forwarder) sendWithRetries(ctx context.Context, req *wire.Request) (*wire.Response, error) {
 	if len(req.Body) > wire.MaxBody {
 		return nil, fmt.Errorf("body of %d bytes, at most %d are allowed", len(req.Body), wire.MaxBody)
 	}
-	drawn := req.Nonce == [16]byte{}
-	if drawn {
-		req = underNewID(req, n.store.View().Revision())
+	generated := req.Nonce == [16]byte{}
+	if generated {
+		req = withNewID(req, f.store.View().Revision())
 	}
-	bound, cancel := context.WithTimeout(ctx, n.timing.Forward)
+	limited, cancel := context.WithTimeout(ctx, f.timing.Forward)
 	defer cancel()
-	var last error   // of the copy that was sent last
-	var perhaps bool // a copy may have changed something
-	sent, leaders := 0, unanswered{}
-	for again := false; ; again = true {
-		l := n.destination()
-		fail := func(err error) (*wire.Response, error) { return nil, forwardError(err, perhaps, last) }
+	var last error     // of the copy that was sent last
+	var ambiguous bool // a copy may have changed something
+	sent, leaders := 0, detector.Attempts{}
+	for retry := false; ; retry = true {
+		l := f.peers.destination()
+		fail := func(err error) (*wire.Response, error) { return nil, forwardError(err, ambiguous, last) }
 		switch {
-		case n.trust.problem() != nil:
-			return fail(n.trust.problem())
-		case n.ctx.Err() != nil:
+		case f.health.distrusted() != nil:
+			return fail(f.health.distrusted())
+		case f.ctx.Err() != nil:
 			return fail(ErrStopped)
 		case ctx.Err() != nil:
 			return fail(ctx.Err())
-		case bound.Err() != nil:
-			return fail(fmt.Errorf("%w within %v", ErrNoLeader, n.timing.Forward))
-		case again && n.unwritable() != nil:
-			return fail(fmt.Errorf("%w: %w", ErrNoLeader, n.unwritable()))
-		case leaders.lost(n.detector) >= maxLost:
-			return fail(fmt.Errorf("%d leaders failed while handling the request; it is not retried", maxLost))
+		case limited.Err() != nil:
+			return fail(fmt.Errorf("%w within %v", ErrNoLeader, f.timing.Forward))
+		case retry && f.peers.unwritable() != nil:
+			return fail(fmt.Errorf("%w: %w", ErrNoLeader, f.peers.unwritable()))
+		case leaders.FailedLeaders(f.peers.view()) >= maxFailedLeaders:
+			return fail(fmt.Errorf("%d leaders failed while handling the request; it is not retried", maxFailedLeaders))
 		case l.leader == "":
-			if err := n.majorityLost(bound); err != nil {
+			if err := f.quorum.lost(limited); err != nil {
 				return fail(err)
 			}
-			n.pauseUnder(bound, l.changed, n.timing.Round)
+			f.pauseContext(limited, l.changed, f.timing.Round)
 			continue
 		}
-		if err := n.checkTime(bound); err != nil {
+		if err := f.checkTime(limited); err != nil {
 			return fail(err)
 		}
 		if sent++; sent > 1 {
-			n.metrics.resends.Inc()
+			f.metrics.resends.Inc()
 		}
 		one := *req
 		one.Term, one.Attempt = l.term, uint64(sent)
-		before, _ := n.detector.uptimeOf(l.leader)
-		resp, err := f.once(bound, l, &one)
+		before := f.peers.view().Uptime(l.leader)
+		resp, err := f.send(limited, l, &one)
 		switch {
-		case err == nil && resp.NewBirth > 0 && drawn && !perhaps:
+		case err == nil && resp.NewBirth > 0 && generated && !ambiguous:
 			// The ID is too old. All copies with it came from here, and each was
 			// answered: nothing was changed. So a new ID cannot make the request happen
 			// twice.
-			req, sent = underNewID(req, resp.NewBirth), 0
+			req, sent = withNewID(req, resp.NewBirth), 0
 			continue
 		case err == nil && !resp.NotLeader:
-			if perhaps && resp.Status >= http.StatusInternalServerError {
+			if ambiguous && resp.Status >= http.StatusInternalServerError {
 				// An earlier leader may have carried it out. Retry-After would invite
 				// the client to send it once more, as a new request.
 				delete(resp.Header, "Retry-After")
 			}
 			return resp, nil
 		case err == nil:
-			perhaps = perhaps || !resp.Untouched
+			ambiguous = ambiguous || !resp.Untouched
 			err = fmt.Errorf("%s: %w", l.leader, ErrNotLeader)
-		case !errors.Is(err, errNoConnection):
-			perhaps = true
-			leaders.add(l.term, before)
+		case !errors.Is(err, link.ErrNoConnection):
+			ambiguous = true
+			leaders.Add(l.term, before)
 		}
 		last = err
-		n.pauseUnder(bound, l.changed, n.timing.Commit)
+		f.pauseContext(limited, l.changed, f.timing.Commit)
 	}
 }
 
-// underNewID is the request with a new ID, which is as old as the revision.
-func underNewID(req *wire.Request, birth uint64) *wire.Request {
+// withNewID is the request with a new ID, which is as old as the revision.
+func withNewID(req *wire.Request, birth uint64) *wire.Request {
 	id, one := fsm.NewRequestID(birth), *req
 	one.Nonce, one.Birth = id.Nonce, id.Birth
 	return &one
 }
 
-// destination says to which leader requests can go. Raft names a new leader only after
-// it has written the new term down, and on a full disk that takes long. Sending a
-// request needs no disk, so the failure detector's knowledge is used then.
-func (n *Node) destination() *leadership {
-	l := n.leadership.Load()
-	if l.leader != "" || n.disk.problem() == nil {
-		return l
-	}
-	id, term := n.detector.leaderSince(l.term)
-	for _, s := range n.servers() {
-		if s.ID == id {
-			return &leadership{term: term, leader: s.ID, address: n.where.of(s), changed: l.changed}
-		}
-	}
-	return l
-}
-
-func forwardError(err error, perhaps bool, last error) error {
-	if !perhaps {
+func forwardError(err error, ambiguous bool, last error) error {
+	if !ambiguous {
 		return err
 	}
 	return fmt.Errorf("%w: %w: %w", err, ErrAmbiguous, last)
 }
 
-// once sends the request to one leader. It gives up soon after the leader has changed.
-func (f *forwarder) once(ctx context.Context, l *leadership, req *wire.Request) (*wire.Response, error) {
-	n := f.node
+// send sends the request to one leader. It gives up soon after the leader has changed.
+func (f *forwarder) send(ctx context.Context, l *leadership, req *wire.Request) (*wire.Response, error) {
 	if l.elected {
 		// lead returns by itself when this server stops leading
 		return f.lead(ctx, req), nil
 	}
 	encoded := wire.EncodeRequest(req)
-	if len(encoded) <= maxStreamed {
-		return n.links.forward(ctx, l.changed, func() time.Duration { return f.linger(l.leader) }, string(l.address), encoded)
+	if len(encoded) <= link.MaxStreamed {
+		return f.peers.links.Forward(ctx, l.changed, func() time.Duration { return f.gracePeriod(l.leader) }, string(l.address), encoded)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer n.cancelOn(l.changed, func() {
-		n.pauseUnder(ctx, nil, f.linger(l.leader))
+	defer cancelOn(l.changed, func() {
+		f.pauseContext(ctx, nil, f.gracePeriod(l.leader))
 		cancel()
 	})()
-	return call(ctx, n, l.address, wire.LinkForward, encoded, wire.DecodeResponse)
+	return call(ctx, f.peers, l.address, wire.LinkForward, encoded, wire.DecodeResponse)
 }
 
-// linger is how long to wait for an answer after the leader has changed. If the old
+// gracePeriod is how long to wait for an answer after the leader has changed. If the old
 // leader is still there, it answers at once whether it has changed anything. If it is
 // gone, no answer will come.
-func (f *forwarder) linger(leader raft.ServerID) time.Duration {
-	if f.node.detector.incarnationOf(leader) != "" {
-		return 2 * f.node.timing.Commit
+func (f *forwarder) gracePeriod(leader raft.ServerID) time.Duration {
+	if f.peers.view().Responds(leader) {
+		return 2 * f.timing.Commit
 	}
 	return 0
 }
@@ -187,17 +182,16 @@ func (f *forwarder) linger(leader raft.ServerID) time.Duration {
 // refuses, and the sender goes to the next leader: nothing that belongs to an earlier
 // term can be applied any more.
 func (f *forwarder) lead(ctx context.Context, req *wire.Request) *wire.Response {
-	n := f.node
 	for {
-		l := n.leadership.Load()
+		l := f.leadership.Load()
 		switch {
-		case l.term > req.Term || l.term == req.Term && !l.elected && n.raft.State() != raft.Leader,
-			n.trust.problem() != nil, ctx.Err() != nil, n.ctx.Err() != nil:
+		case l.term > req.Term || l.term == req.Term && !l.elected && f.raft.State() != raft.Leader,
+			f.health.distrusted() != nil, ctx.Err() != nil, f.ctx.Err() != nil:
 			return &wire.Response{NotLeader: true, Untouched: true}
-		case !l.ready && n.unwritable() != nil: // it was elected, but cannot write and so may never be ready
+		case !l.ready && f.peers.unwritable() != nil: // it was elected, but cannot write and so may never be ready
 			return &wire.Response{NotLeader: true, Untouched: true}
 		case !l.ready || l.term < req.Term: // the sender may know of the new leader before this server does
-			n.pauseUnder(ctx, l.changed, n.timing.Round)
+			f.pauseContext(ctx, l.changed, f.timing.Round)
 			continue
 		}
 		return f.leadIn(ctx, l.term, req)
@@ -206,21 +200,21 @@ func (f *forwarder) lead(ctx context.Context, req *wire.Request) *wire.Response 
 
 // leadIn waits for the request's flight, and starts it if there is none.
 func (f *forwarder) leadIn(ctx context.Context, term uint64, req *wire.Request) *wire.Response {
-	fl, first := f.flights.join(req)
-	if fl == nil {
+	call, first := f.calls.Join(req)
+	if call == nil {
 		return &wire.Response{NotLeader: true, Untouched: true}
 	}
 	if first {
-		f.fly(fl, req)
+		f.startHandler(call, req)
 	}
 	for {
-		l := f.node.leadership.Load()
+		l := f.leadership.Load()
 		if l.term != term || !l.ready {
-			return f.deposed(ctx, fl) // let the sender go on at once
+			return f.deposed(ctx, call) // let the sender go on at once
 		}
 		select {
-		case <-fl.done:
-			return fl.resp
+		case <-call.Done():
+			return call.Response()
 		case <-l.changed:
 		case <-ctx.Done():
 			return &wire.Response{NotLeader: true} // the sender does not wait any more
@@ -228,38 +222,38 @@ func (f *forwarder) leadIn(ctx context.Context, term uint64, req *wire.Request) 
 	}
 }
 
-// fly starts the handler. It does not stop when the client goes away: a command that is
+// startHandler starts the handler. It does not stop when the client goes away: a command that is
 // in the log is carried out anyway.
-func (f *forwarder) fly(fl *flight, req *wire.Request) {
+func (f *forwarder) startHandler(call *inflight.Call, req *wire.Request) {
 	select {
 	case f.slots <- struct{}{}:
 	default:
 		resp := failure(http.StatusServiceUnavailable, "ServiceUnavailable", "too many requests in flight")
 		resp.Header["Retry-After"] = []string{"1"}
-		f.flights.land(fl, resp)
+		f.calls.Finish(call, resp)
 		return
 	}
-	if !f.crew.run(func() {
-		ctx, cancel := context.WithTimeout(f.node.ctx, f.node.timing.Forward)
-		resp := f.handle(ctx, fl.of.term, req)
+	if !f.workers.Go(func() {
+		ctx, cancel := context.WithTimeout(f.ctx, f.timing.Forward)
+		resp := f.handle(ctx, call.Term(), req)
 		cancel()
 		<-f.slots
-		f.flights.land(fl, resp)
+		f.calls.Finish(call, resp)
 	}) {
 		<-f.slots
-		f.flights.land(fl, &wire.Response{NotLeader: true, Untouched: true})
+		f.calls.Finish(call, &wire.Response{NotLeader: true, Untouched: true})
 	}
 }
 
 // deposed is the answer of a server that leads no more. It waits a moment for the
 // handler, because only the handler knows whether it has changed anything. That is
 // mostly quick: Raft ends all proposals when it steps down.
-func (f *forwarder) deposed(ctx context.Context, fl *flight) *wire.Response {
-	t := time.NewTimer(f.node.timing.Commit)
+func (f *forwarder) deposed(ctx context.Context, call *inflight.Call) *wire.Response {
+	t := time.NewTimer(f.timing.Commit)
 	defer t.Stop()
 	select {
-	case <-fl.done:
-		return fl.resp
+	case <-call.Done():
+		return call.Response()
 	case <-t.C:
 	case <-ctx.Done():
 	}
@@ -271,36 +265,35 @@ func (f *forwarder) deposed(ctx context.Context, fl *flight) *wire.Response {
 // state, or another leader may have changed it meanwhile. And it had applied all that
 // is committed, or the client may have seen newer objects on another replica already.
 func (f *forwarder) handle(ctx context.Context, term uint64, req *wire.Request) (resp *wire.Response) {
-	n := f.node
 	defer func() {
 		if p := recover(); p != nil {
-			n.metrics.panics.Inc()
-			n.logger.Error("request handler panicked", "method", req.Method, "path", req.Path, "panic", p, "stack", string(debug.Stack()))
+			f.metrics.panics.Inc()
+			f.logger.Error("request handler panicked", "method", req.Method, "path", req.Path, "panic", p, "stack", string(debug.Stack()))
 			resp = failure(http.StatusInternalServerError, "InternalError", "the request handler failed")
 		}
 	}()
-	if err := n.reads.applyCommitted(ctx); err != nil {
-		n.logger.Debug("request not handled: the state machine is lagging", "method", req.Method, "path", req.Path, "error", err)
+	if err := f.reads.applyCommitted(ctx); err != nil {
+		f.logger.Debug("request not handled: the state machine is lagging", "method", req.Method, "path", req.Path, "error", err)
 		return &wire.Response{NotLeader: true, Untouched: true}
 	}
 	if req.Path == wire.PathRotateKey {
-		resp = n.keys.leadRotation(ctx, req)
+		resp = f.rotator.handle(ctx, req)
 	} else {
-		resp = n.cfg.Handler(ctx, req)
+		resp = f.cfg.Handler(ctx, req)
 	}
 	switch {
 	case resp == nil:
-		n.logger.Error("request handler gave no response", "method", req.Method, "path", req.Path)
+		f.logger.Error("request handler gave no response", "method", req.Method, "path", req.Path)
 		return failure(http.StatusInternalServerError, "InternalError", "the request handler gave no response")
 	case resp.NotLeader || resp.Committed:
 		return resp
 	}
 	// The round proves that this server leads in the term in which the round begins.
 	// The handler read the state in the request's term: it must still be the same.
-	if _, err := n.reads.confirms.join(ctx); err != nil {
+	if _, err := f.reads.confirms.Join(ctx); err != nil {
 		return &wire.Response{NotLeader: true}
 	}
-	if now, leading := n.Leadership(); now != term || !leading {
+	if now, leading := f.leading(); now != term || !leading {
 		return &wire.Response{NotLeader: true}
 	}
 	return resp

@@ -27,8 +27,8 @@ func TestHandlerSeesAllThatIsCommitted(t *testing.T) {
 		n, _ := c.hosts[0].current()
 		slow := fsm.New(fsm.DefaultConfig())
 		// The same leader, but for its state: that has nothing of the log yet.
-		late := &Node{raft: n.raft, files: n.files, life: life{ctx: n.ctx}, logger: n.logger, store: slow}
-		late.forwarder, late.reads = &forwarder{node: late}, &reader{node: late, confirms: n.reads.confirms}
+		late := &replica{raft: n.raft, files: n.files, lifecycle: lifecycle{ctx: n.ctx}, logger: n.logger, store: slow}
+		f := &forwarder{replica: late, reads: &reader{replica: late, confirms: n.reads.confirms}}
 		late.leadership.Store(n.leadership.Load())
 		late.cfg.Handler = func(context.Context, *wire.Request) *wire.Response {
 			if slow.View().Get(registerKey("x")) == nil {
@@ -50,7 +50,7 @@ func TestHandlerSeesAllThatIsCommitted(t *testing.T) {
 				}
 			}
 		})
-		if resp := late.forwarder.handle(t.Context(), late.leadership.Load().term, &wire.Request{}); resp.Status != 200 {
+		if resp := f.handle(t.Context(), late.leadership.Load().term, &wire.Request{}); resp.Status != 200 {
 			t.Errorf("a write is answered from an old state: %+v", resp)
 		}
 	})
@@ -114,7 +114,7 @@ func TestNewLeaderWaitsForItsOwnLevel(t *testing.T) {
 		n.leadership.Store(&leadership{term: known.term, changed: make(chan struct{})})
 		close(known.changed)
 		w := httptest.NewRecorder()
-		n.linkServer.readIndex(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, wire.LinkReadIndex, nil))
+		n.reads.serveLink(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, wire.LinkReadIndex, nil))
 		if r, err := wire.DecodeReadIndexReply(w.Body.Bytes()); err != nil || r.NotLeader {
 			t.Errorf("the leader refuses a read: %+v, %v", r, err)
 		}
@@ -157,7 +157,7 @@ func TestRequestThatEndsLeadersIsNotSentOn(t *testing.T) {
 					}
 					continue
 				}
-				if died++; died > maxLost {
+				if died++; died > maxFailedLeaders {
 					t.Fatal("a third leader has the request")
 				}
 				for _, h := range c.hosts {
@@ -166,7 +166,7 @@ func TestRequestThatEndsLeadersIsNotSentOn(t *testing.T) {
 					}
 				}
 			case err := <-answer:
-				if died != maxLost || !errors.Is(err, ErrAmbiguous) {
+				if died != maxFailedLeaders || !errors.Is(err, ErrAmbiguous) {
 					t.Errorf("%d leaders died, then: %v", died, err)
 				}
 				return

@@ -14,147 +14,146 @@ import (
 // maxSmallBody bounds the bodies on Shepherd's own paths, in bytes.
 const maxSmallBody = 64 << 10
 
-// apiPaths answers agents and administrators on the API port.
-type apiPaths struct{ node *Node }
+// apiHandler serves agents and administrators on the API port.
+type apiHandler struct {
+	*replica
+	readiness *readiness
+	live      *liveness
+	status    *statusReporter
+	discovery *discovery
+	transfer  *leaderTransfer
+	forwarder *forwarder
+}
 
 // Handler serves the cluster's own paths on the API port: heartbeat, status,
 // transfer, meeting and the server list. Who may use them is decided by Config.Agent,
 // Config.Admin and Config.Member.
 func (n *Node) Handler() http.Handler {
+	h := &apiHandler{&n.replica, n.readiness, n.live, n.status, n.discovery, n.transfer, n.forwarder}
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST "+wire.PathHeartbeat, n.paths.heartbeat)
-	mux.HandleFunc("GET "+wire.PathStatus, n.paths.status)
-	mux.HandleFunc("POST "+wire.PathTransfer, n.paths.transfer)
-	mux.HandleFunc("POST "+wire.PathRotateKey, n.paths.rotateKey)
-	mux.HandleFunc("POST "+wire.PathMeet, n.paths.meet)
-	mux.HandleFunc("GET "+wire.PathServers, n.paths.servers)
+	mux.HandleFunc("POST "+wire.PathHeartbeat, h.serveHeartbeat)
+	mux.HandleFunc("GET "+wire.PathStatus, h.serveStatus)
+	mux.HandleFunc("POST "+wire.PathTransfer, h.serveTransfer)
+	mux.HandleFunc("POST "+wire.PathRotateKey, h.serveRotateKey)
+	mux.HandleFunc("POST "+wire.PathMeet, h.serveMeet)
+	mux.HandleFunc("GET "+wire.PathServers, h.serveServers)
 	return mux
 }
 
-func (p *apiPaths) isAdmin(r *http.Request) bool {
-	return p.node.cfg.Admin != nil && p.node.cfg.Admin(r)
+func (h *apiHandler) isAdmin(r *http.Request) bool {
+	return h.cfg.Admin != nil && h.cfg.Admin(r)
 }
 
-func (p *apiPaths) agentOf(r *http.Request) (string, bool) {
-	if p.node.cfg.Agent == nil {
+func (h *apiHandler) agentOf(r *http.Request) (string, bool) {
+	if h.cfg.Agent == nil {
 		return "", false
 	}
-	node, ok := p.node.cfg.Agent(r)
+	node, ok := h.cfg.Agent(r)
 	return node, ok && node != ""
 }
 
-func (p *apiPaths) isMember(r *http.Request) bool {
-	if p.node.cfg.Member != nil {
-		return p.node.cfg.Member(r)
+func (h *apiHandler) isMember(r *http.Request) bool {
+	if h.cfg.Member != nil {
+		return h.cfg.Member(r)
 	}
-	_, agent := p.agentOf(r)
-	return agent || p.isAdmin(r)
+	_, agent := h.agentOf(r)
+	return agent || h.isAdmin(r)
 }
 
 // deny answers a request without the right credential.
-func (p *apiPaths) deny(w http.ResponseWriter, what string) {
-	p.writeJSON(w, http.StatusUnauthorized, wire.Error{Message: what})
-}
-
-func (p *apiPaths) writeJSON(w http.ResponseWriter, code int, v any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(code)
-	if err := json.NewEncoder(w).Encode(v); err != nil {
-		p.node.logger.Debug("answer", "error", err)
-	}
+func (h *apiHandler) deny(w http.ResponseWriter, what string) {
+	h.writeJSON(w, http.StatusUnauthorized, wire.Error{Message: what})
 }
 
 // readJSON reads a small body; it answers and returns false if there is none.
-func (p *apiPaths) readJSON(w http.ResponseWriter, r *http.Request, v any) bool {
+func (h *apiHandler) readJSON(w http.ResponseWriter, r *http.Request, v any) bool {
 	body, err := port.ReadBody(w, r, maxSmallBody)
 	if err == nil {
 		err = json.Unmarshal(body, v)
 	}
 	if err != nil {
-		p.writeJSON(w, http.StatusBadRequest, wire.Error{Message: "read request: " + err.Error()})
+		h.writeJSON(w, http.StatusBadRequest, wire.Error{Message: "read request: " + err.Error()})
 		return false
 	}
 	return true
 }
 
-func (p *apiPaths) heartbeat(w http.ResponseWriter, r *http.Request) {
-	n := p.node
-	node, ok := p.agentOf(r)
+func (h *apiHandler) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
+	node, ok := h.agentOf(r)
 	if !ok {
-		p.deny(w, "a valid agent certificate is required; if this machine's Node was deleted, it must join again with a join token and a new key")
+		h.deny(w, "a valid agent certificate is required; if this machine's Node was deleted, it must join again with a join token and a new key")
 		return
 	}
-	if !n.live.begin(node) {
+	if !h.live.acquire(node) {
 		port.TooManyRequests(w, "too many pending heartbeats from this node")
 		return
 	}
-	defer n.live.end(node)
+	defer h.live.release(node)
 	var beat wire.Heartbeat
-	if !p.readJSON(w, r, &beat) {
+	if !h.readJSON(w, r, &beat) {
 		return
 	}
 	// Without the refusal, a node that reaches only this server would stay Ready and get no pods.
-	replicas, err := 0, n.Outdone()
+	replicas, err := 0, h.readiness.redirect()
 	if err == nil {
-		replicas, err = n.Heartbeat(r.Context(), node)
+		replicas, err = h.live.heartbeat(r.Context(), node)
 	}
 	if err != nil {
-		n.metrics.heartbeats.WithLabelValues("unrecorded").Inc()
-		p.writeJSON(w, http.StatusServiceUnavailable, wire.Error{Message: err.Error()})
+		h.metrics.heartbeats.WithLabelValues("unrecorded").Inc()
+		h.writeJSON(w, http.StatusServiceUnavailable, wire.Error{Message: err.Error()})
 		return
 	}
-	n.metrics.heartbeats.WithLabelValues("recorded").Inc()
-	p.writeJSON(w, http.StatusOK, wire.HeartbeatAck{Sequence: beat.Sequence, Replicas: replicas})
+	h.metrics.heartbeats.WithLabelValues("recorded").Inc()
+	h.writeJSON(w, http.StatusOK, wire.HeartbeatAck{Sequence: beat.Sequence, Replicas: replicas})
 }
 
-func (p *apiPaths) status(w http.ResponseWriter, r *http.Request) {
-	if !p.isAdmin(r) {
-		p.deny(w, "an administrator certificate is required")
+func (h *apiHandler) serveStatus(w http.ResponseWriter, r *http.Request) {
+	if !h.isAdmin(r) {
+		h.deny(w, "an administrator certificate is required")
 		return
 	}
-	p.writeJSON(w, http.StatusOK, p.node.Status(r.Context()))
+	h.writeJSON(w, http.StatusOK, h.status.cluster(r.Context()))
 }
 
-func (p *apiPaths) servers(w http.ResponseWriter, r *http.Request) {
-	if !p.isMember(r) {
-		p.deny(w, "an agent or administrator certificate is required")
+func (h *apiHandler) serveServers(w http.ResponseWriter, r *http.Request) {
+	if !h.isMember(r) {
+		h.deny(w, "an agent or administrator certificate is required")
 		return
 	}
-	p.writeJSON(w, http.StatusOK, wire.ServerList{Servers: p.node.Servers()})
+	h.writeJSON(w, http.StatusOK, wire.ServerList{Servers: wireServers(h.servers())})
 }
 
 // maxMeet bounds the addresses of one request.
 const maxMeet = 32
 
-func (p *apiPaths) meet(w http.ResponseWriter, r *http.Request) {
-	if !p.isAdmin(r) {
-		p.deny(w, "an administrator certificate is required")
+func (h *apiHandler) serveMeet(w http.ResponseWriter, r *http.Request) {
+	if !h.isAdmin(r) {
+		h.deny(w, "an administrator certificate is required")
 		return
 	}
 	var req wire.MeetRequest
-	if !p.readJSON(w, r, &req) {
+	if !h.readJSON(w, r, &req) {
 		return
 	}
 	if len(req.Addresses) == 0 || len(req.Addresses) > maxMeet {
-		p.writeJSON(w, http.StatusBadRequest, wire.Error{Message: fmt.Sprintf("%d addresses: between 1 and %d are needed", len(req.Addresses), maxMeet)})
+		h.writeJSON(w, http.StatusBadRequest, wire.Error{Message: fmt.Sprintf("%d addresses: between 1 and %d are needed", len(req.Addresses), maxMeet)})
 		return
 	}
-	p.writeJSON(w, http.StatusOK, p.node.Meet(r.Context(), req.Addresses))
+	h.writeJSON(w, http.StatusOK, h.discovery.meet(r.Context(), req.Addresses))
 }
 
-func (p *apiPaths) transfer(w http.ResponseWriter, r *http.Request) {
-	n := p.node
-	if !p.isAdmin(r) {
-		p.deny(w, "an administrator certificate is required")
+func (h *apiHandler) serveTransfer(w http.ResponseWriter, r *http.Request) {
+	if !h.isAdmin(r) {
+		h.deny(w, "an administrator certificate is required")
 		return
 	}
 	var req wire.TransferRequest
-	if !p.readJSON(w, r, &req) {
+	if !h.readJSON(w, r, &req) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), n.timing.Read)
+	ctx, cancel := context.WithTimeout(r.Context(), h.timing.Read)
 	defer cancel()
-	if err := n.Transfer(ctx, req.Name); err != nil {
+	if err := h.transfer.request(ctx, req.Name); err != nil {
 		code := http.StatusConflict
 		switch {
 		case errors.Is(err, ErrUnknownServer):
@@ -162,9 +161,30 @@ func (p *apiPaths) transfer(w http.ResponseWriter, r *http.Request) {
 		case errors.Is(err, ErrNoLeader), errors.Is(err, ErrStopped):
 			code = http.StatusServiceUnavailable
 		}
-		p.writeJSON(w, code, wire.Error{Message: err.Error()})
+		h.writeJSON(w, code, wire.Error{Message: err.Error()})
 		return
 	}
-	l := n.leadership.Load()
-	p.writeJSON(w, http.StatusOK, wire.TransferResponse{Leader: ServerName(string(l.leader)), Term: l.term})
+	l := h.leadership.Load()
+	h.writeJSON(w, http.StatusOK, wire.TransferResponse{Leader: ServerName(string(l.leader)), Term: l.term})
+}
+
+// serveRotateKey takes an administrator's request at any server.
+func (h *apiHandler) serveRotateKey(w http.ResponseWriter, r *http.Request) {
+	if !h.isAdmin(r) {
+		h.deny(w, "an administrator certificate is required")
+		return
+	}
+	if !h.readJSON(w, r, &struct{}{}) {
+		return
+	}
+	res, err := h.forwarder.forward(r.Context(), &wire.Request{Method: http.MethodPost, Path: wire.PathRotateKey})
+	if err != nil {
+		h.writeJSON(w, http.StatusServiceUnavailable, wire.Error{Message: fmt.Sprintf("rotate the data key: %v", err)})
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(res.Status)
+	if _, err := w.Write(res.Body); err != nil {
+		h.logger.Debug("answer", "error", err)
+	}
 }

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
 // maxAges bounds the ages in one message: that many of the longest names fit
@@ -24,61 +27,65 @@ const maxAges = 2048
 // one message. It fails with ErrNoQuorum, after Timing.Collect and twice
 // Timing.Round at the latest.
 func (n *Node) Heartbeat(ctx context.Context, node string) (replicas int, err error) {
-	if err := n.trust.problem(); err != nil {
+	return n.live.heartbeat(ctx, node)
+}
+
+func (l *liveness) heartbeat(ctx context.Context, node string) (replicas int, err error) {
+	if err := l.health.distrusted(); err != nil {
 		return 0, err
 	}
-	n.live.heard(node)
-	got, err := n.live.rounds.join(ctx)
+	l.recordLocal(node)
+	got, err := l.rounds.Join(ctx)
 	return int(got), err
 }
 
-// maxBeats bounds the heartbeats of one node that wait at once. Its agent sends one,
+// maxPendingHeartbeats bounds the heartbeats of one node that wait at once. Its agent sends one,
 // and another one if the first takes too long.
-const maxBeats = 4
+const maxPendingHeartbeats = 4
 
-// begin reports whether another heartbeat of the node may wait. If so, end must follow.
-func (l *liveness) begin(node string) bool {
+// acquire reports whether another heartbeat of the node may wait. If so, end must follow.
+func (l *liveness) acquire(node string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.beats[node] >= maxBeats {
+	if l.pending[node] >= maxPendingHeartbeats {
 		return false
 	}
-	l.beats[node]++
+	l.pending[node]++
 	return true
 }
 
-func (l *liveness) end(node string) {
+func (l *liveness) release(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.beats[node]--; l.beats[node] == 0 {
-		delete(l.beats, node)
+	if l.pending[node]--; l.pending[node] == 0 {
+		delete(l.pending, node)
 	}
 }
 
-// heard records that the node is alive now, which the replicas are to be told.
-func (l *liveness) heard(node string) {
+// recordLocal records that the node is alive now, which the replicas are to be told.
+func (l *liveness) recordLocal(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.recordLocked(node, 0)
-	l.fresh[node] = struct{}{}
+	l.unreplicated[node] = struct{}{}
 }
 
-// news returns the nodes that the other replicas have not been told of yet, and counts
+// takeUnreplicated returns the nodes that the other replicas have not been told of yet, and counts
 // them as told.
-func (l *liveness) news() []string {
+func (l *liveness) takeUnreplicated() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	nodes := slices.Collect(maps.Keys(l.fresh))
-	clear(l.fresh)
+	nodes := slices.Collect(maps.Keys(l.unreplicated))
+	clear(l.unreplicated)
 	return nodes
 }
 
-// again marks nodes as not told, because a majority did not get the news.
-func (l *liveness) again(nodes []string) {
+// requeue marks nodes as not told, because a majority did not get the news.
+func (l *liveness) requeue(nodes []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, node := range nodes {
-		l.fresh[node] = struct{}{}
+		l.unreplicated[node] = struct{}{}
 	}
 }
 
@@ -97,37 +104,36 @@ func (l *liveness) agesOf(nodes []string) []wire.Age {
 }
 
 func (l *liveness) collect() {
-	t := time.NewTimer(l.node.timing.Collect)
+	t := time.NewTimer(l.timing.Collect)
 	defer t.Stop()
 	select {
 	case <-t.C:
-	case <-l.node.ctx.Done():
+	case <-l.ctx.Done():
 	}
 }
 
-// share is one round: it tells the other replicas which nodes were heard here, and
+// replicate is one round: it tells the other replicas which nodes were heard here, and
 // returns how many replicas know it, once that is a majority. A heartbeat may wait for
 // this round although the round before has told of its node already. If that round
 // reached a majority, all is well; if not, it has marked the node again, and this round
 // tells of it.
-func (l *liveness) share() (uint64, error) {
-	n := l.node
-	nodes := l.news()
-	servers := n.servers()
-	all := voters(servers)
+func (l *liveness) replicate() (uint64, error) {
+	nodes := l.takeUnreplicated()
+	servers := l.servers()
+	all := quorum.Voters(servers)
 	if len(all) == 0 {
-		l.again(nodes)
+		l.requeue(nodes)
 		return 0, fmt.Errorf("%w: there are no voters", ErrNoQuorum)
 	}
-	need, got := majority(len(all)), 0
-	if len(n.others(all)) < len(all) {
+	need, got := quorum.Size(len(all)), 0
+	if len(l.others(all)) < len(all) {
 		got = 1
 	}
 	var failed []error
-	wait, cancel := context.WithTimeout(n.ctx, n.timing.Round)
+	wait, cancel := context.WithTimeout(l.ctx, l.timing.Round)
 	defer cancel()
-	err := askAll(wait, &n.tasks, n.others(servers), func(_ context.Context, s raft.Server) (struct{}, error) {
-		return struct{}{}, l.tell(s, nodes)
+	err := quorum.AskAll(wait, &l.tasks, l.others(servers), func(_ context.Context, s raft.Server) (struct{}, error) {
+		return struct{}{}, l.send(s, nodes)
 	}, func(s raft.Server, _ struct{}, err error) bool {
 		switch {
 		case err != nil:
@@ -140,24 +146,38 @@ func (l *liveness) share() (uint64, error) {
 	if got >= need {
 		return uint64(got), nil
 	}
-	l.again(nodes)
+	l.requeue(nodes)
 	return uint64(got), fmt.Errorf("%w: %d of %d replicas recorded the heartbeat: %w", ErrNoQuorum, got, len(all), errors.Join(append(failed, err)...))
 }
 
-// tell brings one replica the ages of the nodes. It goes on after a majority knows
+// send brings one replica the ages of the nodes. It goes on after a majority knows
 // them: the more replicas know, the better.
-func (l *liveness) tell(s raft.Server, nodes []string) error {
-	n := l.node
-	ctx, cancel := context.WithTimeout(n.ctx, n.timing.Round)
+func (l *liveness) send(s raft.Server, nodes []string) error {
+	ctx, cancel := context.WithTimeout(l.ctx, l.timing.Round)
 	defer cancel()
 	for first := true; first || len(nodes) > 0; first = false {
 		some := nodes[:min(len(nodes), maxAges)]
 		nodes = nodes[len(some):]
-		n.metrics.beatMessages.Inc()
-		record := wire.EncodeHeartbeatRecord(&wire.HeartbeatRecord{From: n.cfg.ID, Ages: l.agesOf(some)})
-		if _, err := callMember(ctx, n, s, wire.LinkHeartbeat, record, wire.DecodeHeartbeatRecorded); err != nil {
+		l.metrics.heartbeatMessages.Inc()
+		record := wire.EncodeHeartbeatRecord(&wire.HeartbeatRecord{From: l.cfg.ID, Ages: l.agesOf(some)})
+		if _, err := callMember(ctx, l.peers, s, wire.LinkHeartbeat, record, wire.DecodeHeartbeatRecorded); err != nil {
 			return fmt.Errorf("%s: %w", s.ID, err)
 		}
 	}
 	return nil
+}
+
+func (l *liveness) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
+	rec, ok := link.ReadRequest(w, r, wire.MaxSmall, wire.DecodeHeartbeatRecord)
+	if !ok {
+		return
+	}
+	if err := l.health.distrusted(); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	for _, a := range rec.Ages {
+		l.record(a.Node, a.Age)
+	}
+	l.respond(w, wire.EncodeHeartbeatRecorded(&wire.HeartbeatRecorded{ID: l.cfg.ID}))
 }

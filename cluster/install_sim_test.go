@@ -2,14 +2,14 @@ package cluster
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 )
 
 // TestLateSnapshotIsRefused sends a follower a snapshot that was long under
@@ -36,7 +36,7 @@ func TestLateSnapshotIsRefused(t *testing.T) {
 		}
 		body := bytes.NewReader(late)
 		err := leader.transport.InstallSnapshot(raft.ServerID(follower.id), raft.ServerAddress(follower.addr), req, &raft.InstallSnapshotResponse{}, body)
-		if err == nil || !strings.Contains(err.Error(), errLate.Error()) {
+		if err == nil || !strings.Contains(err.Error(), transport.ErrStaleSnapshot.Error()) {
 			t.Errorf("a late snapshot: %v", err)
 		}
 		if body.Len() > 0 {
@@ -51,7 +51,7 @@ func TestLateSnapshotIsRefused(t *testing.T) {
 		if store.View().Hash() != hash {
 			t.Error("the state changed")
 		}
-		if got := follower.transport.lateInstalls.Load(); got != 1 {
+		if got := n.transport.Stats().StaleSnapshots; got != 1 {
 			t.Errorf("%d late snapshots were counted", got)
 		}
 		mustWrite(t, c, c.hosts[0], "afterwards")
@@ -66,28 +66,4 @@ func mustFirst(t *testing.T, h *simHost) uint64 {
 		t.Fatal(err)
 	}
 	return first
-}
-
-// TestSnapshotThatBecomesLateInTheQueue is refused by the look that is taken
-// when Raft begins to read it, which can still drain it.
-func TestSnapshotThatBecomesLateInTheQueue(t *testing.T) {
-	applied := uint64(10)
-	read := func() uint64 { return applied }
-	var transport Transport
-	transport.applied.Store(&read)
-	rpc := raft.RPC{Command: &raft.InstallSnapshotRequest{LastLogIndex: 10}, Reader: strings.NewReader("state")}
-	rpc, err := transport.screen(rpc)
-	if err != nil {
-		t.Fatal("a snapshot of what is applied was refused:", err)
-	}
-	applied = 11
-	if n, err := rpc.Reader.Read(make([]byte, 8)); n != 0 || !errors.Is(err, errLate) {
-		t.Errorf("read %d, %v", n, err)
-	}
-	if rest, err := io.ReadAll(rpc.Reader); string(rest) != "state" || err != nil {
-		t.Errorf("drained %q, %v", rest, err)
-	}
-	if transport.installs.Load() != 0 || transport.lateInstalls.Load() != 1 {
-		t.Errorf("counted %d begun, %d late", transport.installs.Load(), transport.lateInstalls.Load())
-	}
 }

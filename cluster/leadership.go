@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -27,8 +29,10 @@ func (l *leadership) same(o *leadership) bool {
 // Leadership reports the current term, and whether this server leads in it and has
 // applied all entries of earlier terms. It may be wrong a moment later. So every
 // command carries the term in which it was planned, and is refused in another.
-func (n *Node) Leadership() (term uint64, leading bool) {
-	l := n.leadership.Load()
+func (n *Node) Leadership() (term uint64, leading bool) { return n.leading() }
+
+func (r *replica) leading() (term uint64, leading bool) {
+	l := r.leadership.Load()
 	return l.term, l.ready
 }
 
@@ -44,9 +48,17 @@ func (n *Node) Leader() (id, address string) {
 	return string(l.leader), string(l.address)
 }
 
-// watchLeadership keeps n.leadership up to date. Raft may drop notifications, so each
+// leaderWatcher publishes replica.leadership, and prepares this server after it is elected.
+type leaderWatcher struct {
+	*replica
+	health     *healthMonitor
+	timekeeper *timekeeper
+	onReady    func() // called when this server leads with its state complete
+}
+
+// run keeps the leadership up to date. Raft may drop notifications, so each
 // one only makes it read Raft's state again.
-func (n *Node) watchLeadership() {
+func (w *leaderWatcher) run() {
 	kicks := make(chan raft.Observation, 1)
 	observer := raft.NewObserver(kicks, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
@@ -55,33 +67,33 @@ func (n *Node) watchLeadership() {
 		}
 		return false
 	})
-	n.raft.RegisterObserver(observer)
-	defer n.raft.DeregisterObserver(observer)
+	w.raft.RegisterObserver(observer)
+	defer w.raft.DeregisterObserver(observer)
 
 	ready := make(chan uint64, 1) // the term whose barrier was applied
-	asking := uint64(0)           // the term a barrier runs for, 0 for none
-	tick := time.NewTicker(n.timing.Heartbeat)
+	pending := uint64(0)          // the term a barrier runs for, 0 for none
+	tick := time.NewTicker(w.timing.Heartbeat)
 	defer tick.Stop()
 	completed := uint64(0)
 	for {
-		l := n.observe(completed)
-		if l.elected && completed != l.term && asking == 0 {
-			asking = l.term
+		l := w.observe(completed)
+		if l.elected && completed != l.term && pending == 0 {
+			pending = l.term
 			term := l.term
-			if !n.tasks.run(func() { ready <- n.barrier(term) }) {
-				asking = 0
+			if !w.tasks.Go(func() { ready <- w.barrier(term) }) {
+				pending = 0
 			}
 		}
 		select {
 		case <-kicks:
 		case <-tick.C:
-		case <-n.trust.lost:
+		case <-w.health.distrustCh:
 		case completed = <-ready:
-			asking = 0
-		case <-n.ctx.Done():
+			pending = 0
+		case <-w.ctx.Done():
 			// A barrier that still runs can send its result: the channel has room for
 			// it.
-			n.publish(&leadership{term: l.term})
+			w.publish(&leadership{term: l.term})
 			return
 		}
 	}
@@ -89,28 +101,28 @@ func (n *Node) watchLeadership() {
 
 // observe reads Raft's state, publishes it and returns it. completed is the last term
 // whose barrier was applied.
-func (n *Node) observe(completed uint64) *leadership {
+func (w *leaderWatcher) observe(completed uint64) *leadership {
 	for {
-		term := n.raft.CurrentTerm()
-		address, id := n.raft.LeaderWithID()
-		leads := n.raft.State() == raft.Leader
-		if n.raft.CurrentTerm() != term {
+		term := w.raft.CurrentTerm()
+		address, id := w.raft.LeaderWithID()
+		leads := w.raft.State() == raft.Leader
+		if w.raft.CurrentTerm() != term {
 			continue // read in the middle of an election
 		}
-		l := &leadership{term: term, elected: leads, ready: leads && completed == term && n.trust.problem() == nil, leader: id, address: address}
+		l := &leadership{term: term, elected: leads, ready: leads && completed == term && w.health.distrusted() == nil, leader: id, address: address}
 		if leads {
-			l.leader, l.address = raft.ServerID(n.cfg.ID), raft.ServerAddress(n.cfg.Address)
-		} else if id == raft.ServerID(n.cfg.ID) {
+			l.leader, l.address = raft.ServerID(w.cfg.ID), raft.ServerAddress(w.cfg.Address)
+		} else if id == raft.ServerID(w.cfg.ID) {
 			l.leader, l.address = "", "" // about to lead, or to stop leading
 		}
-		n.publish(l)
+		w.publish(l)
 		return l
 	}
 }
 
-// publish is called by watchLeadership alone.
-func (n *Node) publish(l *leadership) {
-	old := n.leadership.Load()
+// publish is called by run alone.
+func (w *leaderWatcher) publish(l *leadership) {
+	old := w.leadership.Load()
 	if old.same(l) {
 		return
 	}
@@ -118,36 +130,36 @@ func (n *Node) publish(l *leadership) {
 	if old.leader != "" {
 		l.leaderless = time.Now()
 	}
-	n.leadership.Store(l)
+	w.leadership.Store(l)
 	close(old.changed)
 	if old.leader != l.leader {
-		n.metrics.leaderChanges.Inc()
-		n.logger.Info("leader changed", "leader", string(l.leader), "term", l.term)
+		w.metrics.leaderChanges.Inc()
+		w.logger.Info("leader changed", "leader", string(l.leader), "term", l.term)
 	}
 	if old.ready != l.ready || l.ready && old.term != l.term {
-		n.logger.Info("leadership", "leading", l.ready, "term", l.term)
+		w.logger.Info("leadership", "leading", l.ready, "term", l.term)
 	}
 	if l.ready {
-		n.members.kickPromotion()
+		w.onReady()
 	}
 }
 
 // barrier waits until all entries of earlier terms are applied here. It returns the
 // term if this server still leads in it, else 0.
-func (n *Node) barrier(term uint64) uint64 {
-	if err := n.raft.Barrier(n.timing.Transport).Error(); err != nil {
-		n.logger.Debug("barrier", "term", term, "error", err)
+func (w *leaderWatcher) barrier(term uint64) uint64 {
+	if err := w.raft.Barrier(w.timing.Transport).Error(); err != nil {
+		w.logger.Debug("barrier", "term", term, "error", err)
 		// Raft may refuse it while leadership is being handed over: wait a little
 		// before the next try.
-		n.pause(nil, n.timing.Commit)
+		w.pause(nil, w.timing.Commit)
 		return 0
 	}
 	// Terms only grow. If it is still the same term, the barrier belongs to it.
-	if n.raft.CurrentTerm() != term || n.raft.State() != raft.Leader {
+	if w.raft.CurrentTerm() != term || w.raft.State() != raft.Leader {
 		return 0
 	}
-	if !n.startClock(term) {
-		n.pause(nil, n.timing.Commit)
+	if !w.timekeeper.initialize(term) {
+		w.pause(nil, w.timing.Commit)
 		return 0
 	}
 	return term
@@ -155,21 +167,37 @@ func (n *Node) barrier(term uint64) uint64 {
 
 // whileLeading runs ensure whenever this server begins to lead, and repeats it until it
 // has succeeded once. It calls failed for each new reason.
-func (n *Node) whileLeading(ensure func() error, failed func(error)) {
+func (r *replica) whileLeading(ensure func() error, failed func(error)) {
 	logged := ""
-	for n.ctx.Err() == nil {
-		changed := n.LeadershipChanged()
+	for r.ctx.Err() == nil {
+		changed := r.leadership.Load().changed
 		wait := time.Hour
-		if _, leading := n.Leadership(); leading {
+		if _, leading := r.leading(); leading {
 			err := ensure()
 			if err != nil && !errors.Is(err, ErrNotLeader) && err.Error() != logged {
 				logged = err.Error()
 				failed(err)
 			}
 			if err != nil {
-				wait = 10 * n.timing.Round
+				wait = 10 * r.timing.Round
 			}
 		}
-		n.pause(changed, wait)
+		r.pause(changed, wait)
+	}
+}
+
+// awaitLeader waits until this server knows a leader and fits returns true.
+func (r *replica) awaitLeader(ctx context.Context, accept func(*leadership) bool) (*leadership, error) {
+	for {
+		l := r.leadership.Load()
+		switch {
+		case l.leader != "" && accept(l):
+			return l, nil
+		case r.ctx.Err() != nil:
+			return nil, ErrStopped
+		case ctx.Err() != nil:
+			return nil, fmt.Errorf("%w: %w", ErrNoLeader, ctx.Err())
+		}
+		r.await(ctx, l.changed)
 	}
 }

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -23,19 +26,21 @@ const forgetAfter = time.Hour
 // monotonic clock. It is in memory only: a replica that has just started knows
 // nothing, and says so by its uptime.
 type liveness struct {
-	node   *Node
-	rounds *rounds // tell the other replicas of heartbeats that came here
+	*replica
+	health *healthMonitor
+	peers  *peers
+	rounds *task.Rounds // tell the other replicas of heartbeats that came here
 	start  time.Time
 
-	mu    sync.Mutex
-	seen  map[string]time.Time
-	fresh map[string]struct{} // heard here, and the other replicas have not been told yet
-	beats map[string]int      // heartbeats of a node that wait for a majority
+	mu           sync.Mutex
+	seen         map[string]time.Time
+	unreplicated map[string]struct{} // heard here, and the other replicas have not been told yet
+	pending      map[string]int      // heartbeats of a node that wait for a majority
 }
 
-func newLiveness(n *Node) *liveness {
-	l := &liveness{node: n, start: time.Now(), seen: make(map[string]time.Time), fresh: make(map[string]struct{}), beats: make(map[string]int)}
-	l.rounds = newRounds(&n.tasks, l.share, l.collect)
+func newLiveness(r *replica, health *healthMonitor, peers *peers) *liveness {
+	l := &liveness{replica: r, health: health, peers: peers, start: time.Now(), seen: make(map[string]time.Time), unreplicated: make(map[string]struct{}), pending: make(map[string]int)}
+	l.rounds = task.NewRounds(&r.tasks, l.replicate, l.collect)
 	return l
 }
 
@@ -64,18 +69,18 @@ func (l *liveness) ages() (uptime time.Duration, ages []wire.Age) {
 }
 
 // prune forgets nodes that are long gone.
-func (l *liveness) prune(known func(node string) bool) {
+func (l *liveness) prune() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for node, at := range l.seen {
-		if time.Since(at) > forgetAfter && !known(node) {
+		if time.Since(at) > forgetAfter && !l.isKnown(node) {
 			delete(l.seen, node)
 		}
 	}
 }
 
 func (l *liveness) isKnown(name string) bool {
-	return l.node.store.View().Get(fsm.Key{Resource: nodesResource, Name: name}) != nil
+	return l.store.View().Get(fsm.Key{Resource: nodesResource, Name: name}) != nil
 }
 
 // Ages tells how long ago each node's agent was heard, as a majority of the
@@ -89,28 +94,32 @@ func (l *liveness) isKnown(name string) bool {
 // age. Such ages, and the time that answers need, can only make a node look alive for
 // longer, never dead too early.
 func (n *Node) Ages(ctx context.Context) (map[string]time.Duration, error) {
-	l := n.leadership.Load()
-	if !l.ready {
+	return n.live.quorumAges(ctx)
+}
+
+func (l *liveness) quorumAges(ctx context.Context) (map[string]time.Duration, error) {
+	lead := l.leadership.Load()
+	if !lead.ready {
 		return nil, ErrNotLeader
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.timing.Round)
+	ctx, cancel := context.WithTimeout(ctx, l.timing.Round)
 	defer cancel()
-	defer n.cancelOn(l.changed, cancel)()
-	all := voters(n.servers())
-	need := majority(len(all))
+	defer cancelOn(lead.changed, cancel)()
+	all := quorum.Voters(l.servers())
+	need := quorum.Size(len(all))
 	var replies []*wire.AgesReply
 	var failed []error
-	later := n.raft.CurrentTerm()
-	if len(n.others(all)) < len(all) {
-		replies = append(replies, n.live.reply())
+	later := l.raft.CurrentTerm()
+	if len(l.others(all)) < len(all) {
+		replies = append(replies, l.reply())
 	}
-	err := askAll(ctx, &n.tasks, n.detector.answering(n.others(all), need-len(replies)), func(ctx context.Context, s raft.Server) (*wire.AgesReply, error) {
-		return callMember(ctx, n, s, wire.LinkAges, nil, wire.DecodeAgesReply)
+	err := quorum.AskAll(ctx, &l.tasks, l.peers.view().WithoutDown(l.others(all), need-len(replies)), func(ctx context.Context, s raft.Server) (*wire.AgesReply, error) {
+		return callMember(ctx, l.peers, s, wire.LinkAges, nil, wire.DecodeAgesReply)
 	}, func(s raft.Server, r *wire.AgesReply, err error) bool {
 		switch {
 		case err != nil:
 			failed = append(failed, fmt.Errorf("%s: %w", s.ID, err))
-		case r.Term > l.term:
+		case r.Term > lead.term:
 			later = r.Term
 			return true
 		default:
@@ -119,12 +128,12 @@ func (n *Node) Ages(ctx context.Context) (map[string]time.Duration, error) {
 		return false // ask all: each answer can make an age smaller, and so more exact
 	})
 	switch {
-	case later > l.term:
+	case later > lead.term:
 		return nil, fmt.Errorf("%w: term %d has begun", ErrNotLeader, later)
 	case len(replies) < need:
 		return nil, fmt.Errorf("%w: heartbeat ages from %d of %d voters: %w", ErrNoQuorum, len(replies), len(all), errors.Join(append(failed, err)...))
 	}
-	return n.live.merge(replies), nil
+	return l.merge(replies), nil
 }
 
 func (l *liveness) merge(replies []*wire.AgesReply) map[string]time.Duration {
@@ -134,7 +143,7 @@ func (l *liveness) merge(replies []*wire.AgesReply) map[string]time.Duration {
 			nodes[a.Node] = struct{}{}
 		}
 	}
-	for o := range l.node.store.View().List(nodesResource, "") {
+	for o := range l.store.View().List(nodesResource, "") {
 		nodes[o.Key.Name] = struct{}{}
 	}
 	lowest := make(map[string]time.Duration, len(nodes))
@@ -157,7 +166,10 @@ func (l *liveness) merge(replies []*wire.AgesReply) map[string]time.Duration {
 }
 
 func (l *liveness) reply() *wire.AgesReply {
-	n := l.node
 	uptime, ages := l.ages()
-	return &wire.AgesReply{ID: n.cfg.ID, Term: n.raft.CurrentTerm(), Uptime: uptime, Ages: ages}
+	return &wire.AgesReply{ID: l.cfg.ID, Term: l.raft.CurrentTerm(), Uptime: uptime, Ages: ages}
+}
+
+func (l *liveness) serveAges(w http.ResponseWriter, _ *http.Request) {
+	l.respond(w, wire.EncodeAgesReply(l.reply()))
 }

@@ -199,7 +199,7 @@ func TestHandlerServesWhoMayAsk(t *testing.T) {
 		for range 10 {
 			count[<-codes]++
 		}
-		if count[200] != maxBeats || count[429] != 10-maxBeats {
+		if count[200] != maxPendingHeartbeats || count[429] != 10-maxPendingHeartbeats {
 			t.Errorf("ten heartbeats of one node at once: %v", count)
 		}
 		for _, denied := range []struct{ method, path, header string }{
@@ -278,7 +278,7 @@ func TestHeartbeatsShareMessages(t *testing.T) {
 		// those who came while the first began. Heartbeats are acknowledged once
 		// one of the two knows them: the other is told all the same, a little later.
 		time.Sleep(entry.timing.Round)
-		if got := readMetric(t, entry.metrics.beatMessages); got < 4 || got > 8 {
+		if got := readMetric(t, entry.metrics.heartbeatMessages); got < 4 || got > 8 {
 			t.Errorf("%v messages for %d heartbeats", got, agents)
 		}
 		time.Sleep(time.Minute)

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"sync/atomic"
 
@@ -45,45 +44,19 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
-// configuration is the members at one index. A change of the members is decided on it,
-// and Raft refuses the change if the index is no longer the latest.
-type configuration struct {
-	index   uint64
-	servers []raft.Server
-}
-
-// configuration returns the latest configuration. This server must lead, with its state
-// complete. The index is read first: if the members change before they are read, the
-// index is too old, and Raft refuses what was decided.
-func (m *members) configuration() (configuration, error) {
-	n := m.node
-	index := n.machine.index.Load()
-	snapshots, err := n.files.Snapshots.List()
-	if err != nil {
-		return configuration{}, fmt.Errorf("look for the configuration in the snapshots: %w", err)
-	}
-	for _, s := range snapshots {
-		index = max(index, s.ConfigurationIndex)
-	}
-	if index == 0 {
-		return configuration{}, fmt.Errorf("%w: it has not applied the configuration", ErrNotLeader)
-	}
-	return configuration{index, n.servers()}, nil
-}
-
-// keepLogShort takes a snapshot as soon as the log has grown by Config.SnapshotBytes.
+// compactLoop takes a snapshot as soon as the log has grown by Config.SnapshotBytes.
 // Raft itself counts only entries, and looks only every Timing.Snapshot.
-func (n *Node) keepLogShort() {
-	for n.ctx.Err() == nil {
+func (r *replica) compactLoop() {
+	for r.ctx.Err() == nil {
 		select {
-		case <-n.files.SnapshotDue():
-		case <-n.ctx.Done():
+		case <-r.files.SnapshotDue():
+		case <-r.ctx.Done():
 			return
 		}
-		err := n.raft.Snapshot().Error()
+		err := r.raft.Snapshot().Error()
 		if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !errors.Is(err, raft.ErrRaftShutdown) {
-			n.logger.Warn("snapshot for log compaction failed; retrying after the next entries", "error", err)
+			r.logger.Warn("snapshot for log compaction failed; retrying after the next entries", "error", err)
 		}
-		n.pause(nil, n.timing.Round)
+		r.pause(nil, r.timing.Round)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
 // A server that comes back at another address tells the leader, which writes the new
@@ -23,11 +26,10 @@ import (
 // answers there, and tells all of them where the others are. They use these addresses
 // until there is a leader that writes them into the configuration.
 
-// whereabouts are the addresses of members that have moved, until the configuration has
+// addressOverrides are the addresses of members that have moved, until the configuration has
 // them. They are kept in memory only: with a leader, that takes a second. It is safe
 // for concurrent use.
-type whereabouts struct {
-	node  *Node
+type addressOverrides struct {
 	mu    sync.Mutex
 	moved map[raft.ServerID]move
 }
@@ -37,92 +39,84 @@ type whereabouts struct {
 type move struct{ from, to raft.ServerAddress }
 
 // put notes where members are now. It reports whether anything was new.
-func (w *whereabouts) put(members []raft.Server, found []wire.Server) (news bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	old := maps.Clone(w.moved)
+func (o *addressOverrides) put(members []raft.Server, found []wire.Server) (changed bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	old := maps.Clone(o.moved)
 	for _, m := range members {
 		for _, s := range found {
 			if s.ID != string(m.ID) {
 				continue
 			}
 			if s.Address == string(m.Address) {
-				delete(w.moved, m.ID)
+				delete(o.moved, m.ID)
 				continue
 			}
-			if w.moved == nil {
-				w.moved = make(map[raft.ServerID]move)
+			if o.moved == nil {
+				o.moved = make(map[raft.ServerID]move)
 			}
-			w.moved[m.ID] = move{m.Address, raft.ServerAddress(s.Address)}
+			o.moved[m.ID] = move{m.Address, raft.ServerAddress(s.Address)}
 		}
 	}
-	return !maps.Equal(old, w.moved)
+	return !maps.Equal(old, o.moved)
 }
 
 // of is the address at which the member is reached. It is looked up by the member's ID,
 // because another member may have its old address by now.
-func (w *whereabouts) of(s raft.Server) raft.ServerAddress {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if m, ok := w.moved[s.ID]; ok && m.from == s.Address {
+func (o *addressOverrides) of(s raft.Server) raft.ServerAddress {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if m, ok := o.moved[s.ID]; ok && m.from == s.Address {
 		return m.to
 	}
 	return s.Address
 }
 
-// Addresses are where the members are reached, this server's own included: those
-// of the configuration unless Meet has found others. unfit are those of members that
-// say that they cannot serve clients, or that have not responded for some seconds.
-func (n *Node) Addresses() (all, unfit []string) {
-	sick := map[string]bool{}
-	for _, s := range n.Unfit() {
-		sick[s.ID] = true
-	}
-	for _, s := range n.servers() {
-		address := string(n.where.of(s))
-		all = append(all, address)
-		if sick[string(s.ID)] || n.detector.gone(s.ID) {
-			unfit = append(unfit, address)
-		}
-	}
-	return all, unfit
+// discovery finds members that have moved.
+type discovery struct {
+	*replica
+	peers  *peers
+	notify func() // makes the failure detector use the new addresses
 }
 
 // Meet asks the servers at the addresses who they are. Then it tells this server and
 // all of them where the others are. It needs no leader. The answer says for each
 // address what was found there; its Message says who is still missing.
 func (n *Node) Meet(ctx context.Context, addresses []string) *wire.MeetResponse {
-	members := n.servers()
-	answer := &wire.MeetResponse{}
-	found := []wire.Server{{ID: n.cfg.ID, Name: n.cfg.Name, Address: n.cfg.Address}}
+	return n.discovery.meet(ctx, addresses)
+}
+
+func (d *discovery) meet(ctx context.Context, addresses []string) *wire.MeetResponse {
+	members := d.servers()
+	resp := &wire.MeetResponse{}
+	found := []wire.Server{{ID: d.cfg.ID, Name: d.cfg.Name, Address: d.cfg.Address}}
 	for _, address := range addresses {
-		met := n.where.meetOne(ctx, members, address)
-		answer.Met = append(answer.Met, met)
-		if met.Error == "" && met.ID != n.cfg.ID {
+		met := d.meetOne(ctx, members, address)
+		resp.Met = append(resp.Met, met)
+		if met.Error == "" && met.ID != d.cfg.ID {
 			found = append(found, wire.Server{ID: met.ID, Name: met.Name, Address: met.Address})
 		}
 	}
-	n.where.learn(found)
-	for i := range answer.Met {
-		if m := &answer.Met[i]; m.Error == "" && m.ID != n.cfg.ID {
-			if _, err := n.where.introduce(ctx, m.Address, found); err != nil {
+	d.learn(found)
+	for i := range resp.Met {
+		if m := &resp.Met[i]; m.Error == "" && m.ID != d.cfg.ID {
+			if _, err := d.peers.introduce(ctx, m.Address, found); err != nil {
 				m.Error = fmt.Sprintf("it responded, but sending it the peer addresses failed: %v", err)
 			}
 		}
 	}
-	answer.Message = n.where.missing(ctx, members)
-	return answer
+	resp.Message = d.missing(ctx, members)
+	return resp
 }
 
 // meetOne asks the server at the address who it is.
-func (w *whereabouts) meetOne(ctx context.Context, members []raft.Server, address string) wire.Met {
-	n := w.node
+func (d *discovery) meetOne(ctx context.Context, members []raft.Server, address string) wire.Met {
 	met := wire.Met{Asked: address}
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		met.Error = fmt.Sprintf("%q is not HOST:PORT", address)
 		return met
 	}
-	reply, err := w.introduce(ctx, address, []wire.Server{{ID: n.cfg.ID, Name: n.cfg.Name, Address: n.cfg.Address}})
+	reply, err := d.peers.introduce(ctx, address, []wire.Server{{ID: d.cfg.ID, Name: d.cfg.Name, Address: d.cfg.Address}})
 	if err != nil {
 		met.Error = fmt.Sprintf("no server of this cluster responds there: %v", err)
 		return met
@@ -140,14 +134,14 @@ func (w *whereabouts) meetOne(ctx context.Context, members []raft.Server, addres
 
 // introduce tells the server at an address where others are. The first server in its
 // answer is itself.
-func (w *whereabouts) introduce(ctx context.Context, address string, found []wire.Server) (*wire.ServerList, error) {
-	ctx, cancel := context.WithTimeout(ctx, w.node.timing.Transport)
+func (p *peers) introduce(ctx context.Context, address string, found []wire.Server) (*wire.ServerList, error) {
+	ctx, cancel := context.WithTimeout(ctx, p.timing.Transport)
 	defer cancel()
 	body, err := json.Marshal(wire.ServerList{Servers: found})
 	if err != nil {
 		return nil, err
 	}
-	return call(ctx, w.node, raft.ServerAddress(address), wire.LinkMeet, body, func(data []byte) (*wire.ServerList, error) {
+	return call(ctx, p, raft.ServerAddress(address), wire.LinkMeet, body, func(data []byte) (*wire.ServerList, error) {
 		list, err := decodeServerList(data)
 		if err == nil && len(list.Servers) == 0 {
 			err = errors.New("it did not report its server ID")
@@ -165,42 +159,50 @@ func decodeServerList(data []byte) (*wire.ServerList, error) {
 }
 
 // learn notes where members are, and makes the failure detector look at once.
-func (w *whereabouts) learn(found []wire.Server) {
-	n := w.node
-	if w.put(n.servers(), found) {
+func (d *discovery) learn(found []wire.Server) {
+	if d.peers.overrides.put(d.servers(), found) {
 		for _, s := range found {
-			n.logger.Info("member found at a new address", "server", s.ID, "address", s.Address)
+			d.logger.Info("member found at a new address", "server", s.ID, "address", s.Address)
 		}
-		n.detector.look()
+		d.notify()
 	}
 }
 
 // missing names the voters that do not answer at their known addresses.
-func (w *whereabouts) missing(ctx context.Context, members []raft.Server) string {
-	n := w.node
-	ctx, cancel := context.WithTimeout(ctx, n.timing.Transport)
+func (d *discovery) missing(ctx context.Context, members []raft.Server) string {
+	ctx, cancel := context.WithTimeout(ctx, d.timing.Transport)
 	defer cancel()
-	all := voters(members)
+	all := quorum.Voters(members)
 	silent := map[string]bool{}
-	for _, s := range n.others(all) {
-		silent[fmt.Sprintf("%s (%s)", ServerName(string(s.ID)), w.of(s))] = true
+	for _, s := range d.others(all) {
+		silent[fmt.Sprintf("%s (%s)", ServerName(string(s.ID)), d.peers.address(s))] = true
 	}
-	err := askAll(ctx, &n.tasks, n.others(all), n.askStatus, func(s raft.Server, _ *wire.ServerStatus, err error) bool {
+	err := quorum.AskAll(ctx, &d.tasks, d.others(all), d.peers.askStatus, func(s raft.Server, _ *wire.ServerStatus, err error) bool {
 		if err == nil {
-			delete(silent, fmt.Sprintf("%s (%s)", ServerName(string(s.ID)), w.of(s)))
+			delete(silent, fmt.Sprintf("%s (%s)", ServerName(string(s.ID)), d.peers.address(s)))
 		}
 		return false
 	})
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-		n.logger.Debug("discover members", "error", err)
+		d.logger.Debug("discover members", "error", err)
 	}
-	answering := len(all) - len(silent)
-	message := fmt.Sprintf("%d of %d voters respond", answering, len(all))
+	responding := len(all) - len(silent)
+	message := fmt.Sprintf("%d of %d voters respond", responding, len(all))
 	if len(silent) > 0 {
 		message += "; not found: " + strings.Join(slices.Sorted(maps.Keys(silent)), ", ")
 	}
-	if need := majority(len(all)); answering < need {
-		message += fmt.Sprintf("; %d more needed to elect a leader: name their addresses too", need-answering)
+	if need := quorum.Size(len(all)); responding < need {
+		message += fmt.Sprintf("; %d more needed to elect a leader: name their addresses too", need-responding)
 	}
 	return message
+}
+
+// serveLink learns where other members are and says who this server is.
+func (d *discovery) serveLink(w http.ResponseWriter, r *http.Request) {
+	list, ok := link.ReadRequest(w, r, wire.MaxSmall, decodeServerList)
+	if !ok {
+		return
+	}
+	d.learn(slices.DeleteFunc(list.Servers, func(s wire.Server) bool { return s.ID == d.cfg.ID }))
+	d.writeJSON(w, http.StatusOK, wire.ServerList{Servers: []wire.Server{{ID: d.cfg.ID, Name: d.cfg.Name, Address: d.cfg.Address}}})
 }

@@ -18,7 +18,7 @@ import (
 // member may be at the old address by now.
 func TestWhereaboutsEndWithTheConfiguration(t *testing.T) {
 	a, b := raft.Server{ID: "a", Address: "old-a"}, raft.Server{ID: "b", Address: "old-b"}
-	var w whereabouts
+	var w addressOverrides
 	found := []wire.Server{{ID: "a", Address: "new-a"}, {ID: "b", Address: "old-b"}, {ID: "stranger", Address: "old-a"}}
 	if !w.put([]raft.Server{a, b}, found) {
 		t.Error("a new address is no news")

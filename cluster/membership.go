@@ -33,24 +33,11 @@ func (n *Node) Members() []wire.Member {
 }
 
 // Servers lists the servers as agents and clients need to know them.
-func (n *Node) Servers() []wire.Server {
-	var list []wire.Server
-	for _, s := range n.servers() {
-		list = append(list, wire.Server{ID: string(s.ID), Name: ServerName(string(s.ID)), Address: string(s.Address)})
-	}
-	return list
-}
+func (n *Node) Servers() []wire.Server { return wireServers(n.servers()) }
 
-// Unheard lists the other members that do not answer this one: they are down,
-// cut off, or went on without it.
-func (n *Node) Unheard() (list []wire.Server) {
-	servers := n.Servers()
-	n.detector.mu.Lock()
-	defer n.detector.mu.Unlock()
+func wireServers(servers []raft.Server) (list []wire.Server) {
 	for _, s := range servers {
-		if p := n.detector.peers[raft.ServerID(s.ID)]; s.ID != n.cfg.ID && (p == nil || p.state != peerUp) {
-			list = append(list, s)
-		}
+		list = append(list, wire.Server{ID: string(s.ID), Name: ServerName(string(s.ID)), Address: string(s.Address)})
 	}
 	return list
 }
@@ -78,18 +65,16 @@ func (n *Node) Approved(id string) bool {
 
 // members changes who belongs to the cluster, on the leader.
 type members struct {
-	node      *Node
-	changing  chan struct{} // capacity one: full while somebody looks at the configuration and changes it
-	promotion chan struct{} // kicks promoteLoop
-	reach     *reachability
-	admitting atomic.Pointer[string] // the ID of a server that takes a dead one's place
-}
+	*replica
+	machine  *machine
+	peers    *peers
+	batch    *batcher
+	reach    *reachability
+	transfer *leaderTransfer
 
-func newMembers(n *Node) *members {
-	return &members{
-		node: n, changing: make(chan struct{}, 1), promotion: make(chan struct{}, 1),
-		reach: &reachability{node: n, failed: make(map[raft.ServerID]*failedCheck)},
-	}
+	changing  chan struct{}          // a lock, held while the configuration is read and changed
+	promotion chan struct{}          // wakes promoteLoop
+	admitting atomic.Pointer[string] // the ID of a server that must be reached before it is a member
 }
 
 // AddServer makes a server a member. It has no vote until it has caught up and it and
@@ -103,15 +88,19 @@ func newMembers(n *Node) *members {
 // ErrOldBuild that it cannot apply this cluster's commands. If its address is taken a
 // member may try again, because the other server may be moving, too.
 func (n *Node) AddServer(ctx context.Context, id, address string) error {
+	return n.members.add(ctx, id, address)
+}
+
+func (m *members) add(ctx context.Context, id, address string) error {
 	if id == "" || address == "" {
 		return fmt.Errorf("server %q at %q has no ID or no address", id, address)
 	}
-	if err := n.members.lock(ctx); err != nil {
+	if err := m.lock(ctx); err != nil {
 		return err
 	}
-	defer n.members.unlock()
+	defer m.unlock()
 	for range maxChanges {
-		done, err := n.members.addLocked(ctx, id, address)
+		done, err := m.addLocked(ctx, id, address)
 		if done || !errors.Is(err, errChanged) {
 			return err
 		}
@@ -120,12 +109,11 @@ func (n *Node) AddServer(ctx context.Context, id, address string) error {
 }
 
 func (m *members) addLocked(ctx context.Context, id, address string) (done bool, err error) {
-	n := m.node
 	name := ServerName(id)
-	if _, leading := n.Leadership(); !leading {
+	if _, leading := m.leading(); !leading {
 		return false, ErrNotLeader
 	}
-	if IsRetired(n.store.View(), id) {
+	if IsRetired(m.store.View(), id) {
 		return false, RemovedError(id)
 	}
 	c, err := m.configuration()
@@ -154,18 +142,18 @@ func (m *members) addLocked(ctx context.Context, id, address string) (done bool,
 			return false, err
 		}
 	}
-	if err := n.commandLevels.checkJoiner(ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(address)}); err != nil {
+	if err := m.checkJoiner(ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(address)}); err != nil {
 		return false, err
 	}
 	// If the members change after these checks, the index is no longer the latest, and
 	// Raft refuses.
 	err = m.change(ctx, func(timeout time.Duration) raft.IndexFuture {
-		return n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), c.index, timeout)
+		return m.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), c.index, timeout)
 	})
 	if err != nil {
 		return false, fmt.Errorf("add server %s: %w", name, err)
 	}
-	n.logger.Info("server added", "server", id, "address", address)
+	m.logger.Info("server added", "server", id, "address", address)
 	m.kickPromotion()
 	return true, nil
 }
@@ -174,9 +162,9 @@ func (m *members) addLocked(ctx context.Context, id, address string) (done bool,
 // its data directory, and the copy asks. Both would vote and write a log under one ID. A
 // member that has moved says its new address, also if it is still reached at the old one.
 func (m *members) checkMoved(ctx context.Context, s raft.Server) error {
-	n, there := m.node, wire.Server{ID: m.node.cfg.ID, Address: m.node.cfg.Address}
-	if string(s.ID) != n.cfg.ID {
-		answer, err := n.where.introduce(ctx, string(s.Address), []wire.Server{{ID: n.cfg.ID, Name: n.cfg.Name, Address: n.cfg.Address}})
+	there := wire.Server{ID: m.cfg.ID, Address: m.cfg.Address}
+	if string(s.ID) != m.cfg.ID {
+		answer, err := m.peers.introduce(ctx, string(s.Address), []wire.Server{{ID: m.cfg.ID, Name: m.cfg.Name, Address: m.cfg.Address}})
 		if err != nil {
 			return nil // nobody is there any more
 		}
@@ -193,19 +181,18 @@ func (m *members) checkMoved(ctx context.Context, s raft.Server) error {
 // more. The old one is removed before the new one is added. If both were members, the
 // new one would get what Raft sends to the old one.
 func (m *members) replaceLocked(ctx context.Context, old raft.Server, id string) error {
-	n := m.node
 	m.admitting.Store(&id)
 	defer m.admitting.Store(nil)
-	asking, cancel := context.WithTimeout(ctx, n.timing.Transport)
+	query, cancel := context.WithTimeout(ctx, m.timing.Transport)
 	defer cancel()
-	st, err := call(asking, n, n.where.of(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever answers there
+	st, err := call(query, m.peers, m.peers.address(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever answers there
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w: %s by %s, which may still be running: %w", ErrNotProven, ServerName(id), old.ID, err)
 	case st.ID != id:
 		return fmt.Errorf("%w: %s by %s, which responds at %s", ErrNameTaken, ServerName(id), st.ID, old.Address)
 	}
-	n.logger.Info("rebuilt server replaces its predecessor", "old", string(old.ID), "new", id, "address", string(old.Address))
+	m.logger.Info("rebuilt server replaces its predecessor", "old", string(old.ID), "new", id, "address", string(old.Address))
 	if _, err := m.removeLocked(ctx, string(old.ID)); err != nil {
 		return err
 	}
@@ -217,11 +204,10 @@ func (m *members) replaceLocked(ctx context.Context, old raft.Server, id string)
 // address twice. That happens when two servers have exchanged their addresses. The old
 // one will tell its new address by itself.
 func (m *members) displaceLocked(ctx context.Context, c configuration, old raft.Server, id string) error {
-	n := m.node
-	if n.where.of(old) == old.Address {
-		asking, cancel := context.WithTimeout(ctx, n.timing.Transport)
+	if m.peers.address(old) == old.Address {
+		query, cancel := context.WithTimeout(ctx, m.timing.Transport)
 		defer cancel()
-		st, err := call(asking, n, n.where.of(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever answers there
+		st, err := call(query, m.peers, m.peers.address(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever answers there
 		switch {
 		case err != nil:
 			return fmt.Errorf("%w: %s by %s, which may or may not have moved too: %w", ErrAddressTaken, old.Address, old.ID, err)
@@ -229,9 +215,9 @@ func (m *members) displaceLocked(ctx context.Context, c configuration, old raft.
 			return fmt.Errorf("%w: %s by %s, and %s responds there", ErrAddressTaken, old.Address, old.ID, st.ID)
 		}
 	}
-	n.logger.Info("a server has moved to the address of another server, whose new address is not known yet", "server", id, "other", string(old.ID), "address", string(old.Address))
+	m.logger.Info("a server has moved to the address of another server, whose new address is not known yet", "server", id, "other", string(old.ID), "address", string(old.Address))
 	err := m.change(ctx, func(timeout time.Duration) raft.IndexFuture {
-		return n.raft.AddNonvoter(old.ID, raft.ServerAddress(old.ID)+".invalid:1", c.index, timeout) // a voter keeps its vote
+		return m.raft.AddNonvoter(old.ID, raft.ServerAddress(old.ID)+".invalid:1", c.index, timeout) // a voter keeps its vote
 	})
 	if err != nil {
 		return fmt.Errorf("free the address of server %s: %w", old.ID, err)
@@ -244,7 +230,7 @@ func (m *members) lock(ctx context.Context) error {
 	select {
 	case m.changing <- struct{}{}:
 		return nil
-	case <-m.node.ctx.Done():
+	case <-m.ctx.Done():
 		return ErrStopped
 	case <-ctx.Done():
 		return fmt.Errorf("wait for another membership change: %w", ctx.Err())
@@ -260,7 +246,7 @@ var errChanged = errors.New("concurrent membership change")
 // change makes one change of configuration and waits for its commit.
 func (m *members) change(ctx context.Context, begin func(timeout time.Duration) raft.IndexFuture) error {
 	done := make(chan error, 1)
-	if !m.node.tasks.run(func() { done <- begin(m.node.timing.Propose).Error() }) {
+	if !m.tasks.Go(func() { done <- begin(m.timing.Propose).Error() }) {
 		return ErrStopped
 	}
 	select {
@@ -278,4 +264,51 @@ func (m *members) change(ctx context.Context, begin func(timeout time.Duration) 
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrAmbiguous, ctx.Err())
 	}
+}
+
+// configuration is the members at one index. A change of the members is decided on it,
+// and Raft refuses the change if the index is no longer the latest.
+type configuration struct {
+	index   uint64
+	servers []raft.Server
+}
+
+// configuration returns the latest configuration. This server must lead, with its state
+// complete. The index is read first: if the members change before they are read, the
+// index is too old, and Raft refuses what was decided.
+func (m *members) configuration() (configuration, error) {
+	index := m.machine.index.Load()
+	snapshots, err := m.files.Snapshots.List()
+	if err != nil {
+		return configuration{}, fmt.Errorf("look for the configuration in the snapshots: %w", err)
+	}
+	for _, s := range snapshots {
+		index = max(index, s.ConfigurationIndex)
+	}
+	if index == 0 {
+		return configuration{}, fmt.Errorf("%w: it has not applied the configuration", ErrNotLeader)
+	}
+	return configuration{index, m.servers()}, nil
+}
+
+// checkJoiner refuses a server that cannot apply what the members can. Called
+// with the members locked: the level does not rise before it is one of them.
+func (m *members) checkJoiner(ctx context.Context, s raft.Server) error {
+	need := uint64(m.store.View().Level())
+	if need == 1 {
+		return nil // every build can apply level 1
+	}
+	id := string(s.ID)
+	m.admitting.Store(&id)
+	defer m.admitting.Store(nil)
+	ctx, cancel := context.WithTimeout(ctx, m.timing.Transport)
+	defer cancel()
+	level, err := m.peers.askLevel(ctx, s)
+	switch {
+	case err != nil:
+		return fmt.Errorf("query its command level: %w", err)
+	case level < need:
+		return fmt.Errorf("%w: it can apply command level %d at most, and the cluster is at level %d; run a build that can apply level %d there", ErrOldBuild, level, need, need)
+	}
+	return nil
 }

@@ -5,53 +5,49 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/clock"
+	"github.com/shepherd-project/shepherd/cluster/internal/detector"
+	"github.com/shepherd-project/shepherd/cluster/internal/disk"
+	"github.com/shepherd-project/shepherd/cluster/internal/inflight"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
+	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 	"github.com/shepherd-project/shepherd/cluster/storage"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // Node is one server of the cluster. All methods are safe for concurrent use.
 // Shutdown must be called, also after the node has stopped by itself.
 type Node struct {
-	cfg     Config
-	timing  Timing // scaled
-	logger  hclog.Logger
-	metrics *metrics
-	life    // its context, its goroutines and its end
+	replica
+	machine    *machine // the store, as Raft sees it
+	linkServer *link.Server
 
-	// The log and the state that comes from it.
-	files   *storage.Files
-	disk    *disk // files, as Raft sees them
-	raft    *raft.Raft
-	store   *fsm.Store
-	machine *machine  // store, as Raft sees it
-	keys    *keychain // nil if nothing is sealed
-	clock   *clock
-
-	// Who is there, and who leads.
-	leadership atomic.Pointer[leadership]
-	links      *links // to the other servers
-	linkServer *linkServer
-	detector   *detector
-	where      whereabouts
-	quorum     *rounds     // asks whether there is a majority
-	trust      trust       // whether this server's own state is right
-	caughtUp   atomic.Bool // a read index has succeeded since the start
-	serving    *serving
-
-	// What this server does for others. Each has a file of its own.
-	batch         *batcher   // commands on their way into the log
-	forwarder     *forwarder // requests on their way to the leader, and at it
-	reads         *reader    // read indexes
+	// The components. Each needs only the replica and components above it.
+	health        *healthMonitor
+	detector      *detector.Detector
+	peers         *peers
+	watchdog      *diskWatchdog
+	relay         *relay
+	discovery     *discovery
+	reach         *reachability
+	readiness     *readiness
+	status        *statusReporter
+	quorum        *quorumCheck
+	reads         *reader
+	keys          *keychain // nil if nothing is sealed
+	batch         *batcher
+	rotator       *keyRotator // nil if nothing is sealed
+	forwarder     *forwarder
+	transfer      *leaderTransfer
 	members       *members
 	commandLevels *commandLevels
-	live          *liveness // of agents
-	paths         *apiPaths // for agents and administrators
+	stateChecker  *stateChecker
+	live          *liveness
 }
 
 // New opens the storage and starts the node. The node owns the transport and
@@ -63,7 +59,7 @@ func New(cfg Config) (*Node, error) {
 	if cfg.Wall == nil {
 		cfg.Wall = time.Now
 	}
-	n := &Node{cfg: cfg, life: life{done: make(chan struct{})}}
+	n := &Node{replica: replica{cfg: cfg, lifecycle: lifecycle{stopped: make(chan struct{})}}}
 	if err := n.start(); err != nil {
 		return nil, errors.Join(err, n.abandon())
 	}
@@ -93,24 +89,18 @@ func (n *Node) start() (err error) {
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.leadership.Store(&leadership{changed: make(chan struct{}), leaderless: time.Now()})
-	n.clock = newClock(n.store)
-	n.batch = newBatcher(n)
-	n.forwarder = newForwarder(n)
-	n.members = newMembers(n)
-	n.commandLevels = &commandLevels{node: n}
-	n.paths = &apiPaths{node: n}
-	n.where.node = n
-	n.serving = newServing(n)
-	n.live = newLiveness(n)
-	n.links = newLinks(n.cfg.DialLink, n.timing.Transport)
-	if n.metrics, err = newMetrics(n); err != nil {
+	n.clock = clock.New(n.store)
+	n.metrics = newMetrics(n.files)
+	n.transport = transport.ControlOf(n.cfg.Transport)
+	n.disk = disk.New(disk.Config{
+		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable,
+		RetryInterval: n.timing.Round, ElectionTimeout: n.timing.Election, StallTimeout: n.timing.DiskStall, Logger: n.logger,
+	})
+	n.wire()
+	if err := n.registerMetrics(); err != nil {
 		return err
 	}
-	n.reads = newReader(n)
-	n.quorum = newRounds(&n.tasks, n.askForMajority, nil)
-	n.detector = newDetector(n)
-	n.trust.node, n.trust.lost = n, make(chan struct{}, 1)
-	if err := n.trust.resume(); err != nil {
+	if err := n.stateChecker.resume(); err != nil {
 		return err
 	}
 	if err := n.commandLevels.checkBuild(); err != nil {
@@ -123,24 +113,51 @@ func (n *Node) start() (err error) {
 	return nil
 }
 
+// wire makes the components.
+func (n *Node) wire() {
+	r := &n.replica
+	n.health = newHealthMonitor(r)
+	n.detector = n.newDetector()
+	n.peers = &peers{replica: r, links: link.NewClient(n.cfg.DialLink, n.timing.Transport), view: n.detector.View}
+	n.watchdog = &diskWatchdog{replica: r, detector: n.detector, links: n.peers.links}
+	n.relay = &relay{replica: r, peers: n.peers}
+	n.discovery = &discovery{replica: r, peers: n.peers, notify: n.detector.Notify}
+	n.reach = &reachability{replica: r, health: n.health, peers: n.peers, failed: make(map[raft.ServerID]*failedCheck)}
+	n.readiness = &readiness{replica: r, health: n.health, peers: n.peers, reach: n.reach}
+	n.status = &statusReporter{replica: r, health: n.health, readiness: n.readiness, peers: n.peers}
+	n.quorum = newQuorumCheck(r, n.status)
+	n.reads = newReader(r, n.health, n.peers, n.quorum)
+	if n.cfg.Keys != nil {
+		n.keys = &keychain{replica: r, peers: n.peers, ring: n.cfg.Keys, log: n.logger.Named("seal")}
+	}
+	n.batch = &batcher{replica: r, keys: n.keys, idle: make(chan struct{})}
+	if n.keys != nil {
+		n.rotator = &keyRotator{keychain: n.keys, batch: n.batch, rotating: make(chan struct{}, 1)}
+	}
+	n.forwarder = &forwarder{
+		replica: r, health: n.health, peers: n.peers, quorum: n.quorum, reads: n.reads, rotator: n.rotator,
+		slots: make(chan struct{}, n.cfg.MaxForwards), calls: inflight.New(n.store.View), workers: task.NewPool(&n.tasks, n.ctx.Done()),
+	}
+	n.transfer = &leaderTransfer{replica: r, peers: n.peers, batch: n.batch, quorum: n.quorum}
+	n.members = &members{
+		replica: r, machine: n.machine, peers: n.peers, batch: n.batch, reach: n.reach, transfer: n.transfer,
+		changing: make(chan struct{}, 1), promotion: make(chan struct{}, 1),
+	}
+	n.commandLevels = &commandLevels{replica: r, peers: n.peers, batch: n.batch, members: n.members, status: n.status}
+	n.stateChecker = &stateChecker{replica: r, health: n.health, peers: n.peers, transfer: n.transfer}
+	n.live = newLiveness(r, n.health, n.peers)
+}
+
 // startRaft gives the log and the state machine to Raft. If Raft does not start, the
 // error says what is wrong with them.
 func (n *Node) startRaft() (err error) {
 	var machine raft.FSM = n.machine
 	var sealed *sealedStore
-	if n.cfg.Keys != nil {
-		n.keys = newKeychain(n)
+	if n.keys != nil {
 		sealed = newSealedStore(n.machine, n.keys)
 		machine = sealed
 	}
-	n.disk = newDisk(n.ctx, n.files, n.timing, n.trust.problem, n.logger)
-	n.disk.unreadable = n.unreadable
-	if t, ok := n.cfg.Transport.(*Transport); ok {
-		where := n.where.of
-		t.layer.where.Store(&where)
-		t.disk.Store(n.disk)
-	}
-	n.raft, err = raft.NewRaft(n.cfg.raftConfig(n.timing), machine, n.replicationLog(), n.disk, n.files.Snapshots, n.cfg.Transport)
+	n.raft, err = raft.NewRaft(n.cfg.raftConfig(n.timing), machine, n.attachTransport(), n.disk, n.files.Snapshots, n.cfg.Transport)
 	if err != nil {
 		switch {
 		case sealed != nil && sealed.failed != nil:
@@ -152,37 +169,32 @@ func (n *Node) startRaft() (err error) {
 		}
 		return fmt.Errorf("start raft: %w", err)
 	}
-	n.disk.pace.raft.Store(n.raft)
-	if t, ok := n.cfg.Transport.(*Transport); ok {
-		applied := n.raft.AppliedIndex
-		t.applied.Store(&applied)
-	}
-	if n.keys != nil {
-		n.keys.raft.Store(n.raft)
-	}
+	n.started.Store(n.raft)
 	return nil
 }
 
 // startTasks starts what runs until the node stops.
 func (n *Node) startTasks() {
-	if n.keys != nil {
-		n.tasks.run(n.keys.keepSealed)
+	r := &n.replica
+	if n.rotator != nil {
+		n.tasks.Go(n.rotator.run)
 	}
-	n.tasks.run(n.commandLevels.keep)
-	n.linkServer = newLinkServer(n)
-	n.tasks.run(n.watchLeadership)
-	n.tasks.run(n.linkServer.run)
-	n.tasks.run(n.members.promoteLoop)
-	n.tasks.run(n.members.reach.watchLeader)
-	n.tasks.run(n.members.removeDeadLoop)
-	n.tasks.run(n.keepClock)
-	n.tasks.run(n.serving.probe)
-	n.tasks.run(n.trust.keepComparing)
-	n.tasks.run(n.keepLogShort)
+	n.tasks.Go(n.commandLevels.run)
+	n.linkServer = link.NewServer(n.ctx, n.linkRoutes(), n.cfg.MaxForwards+1024, n.logger.Named("link"))
+	keeper := &timekeeper{replica: r, health: n.health, peers: n.peers, batch: n.batch, prune: n.live.prune}
+	n.tasks.Go((&leaderWatcher{replica: r, health: n.health, timekeeper: keeper, onReady: n.members.kickPromotion}).run)
+	n.tasks.Go(n.serveLinks)
+	n.tasks.Go(n.members.promoteLoop)
+	n.tasks.Go(n.reach.watchLeader)
+	n.tasks.Go(n.members.removeDeadLoop)
+	n.tasks.Go(keeper.run)
+	n.tasks.Go((&healthProbe{replica: r, health: n.health, peers: n.peers, reads: n.reads}).run)
+	n.tasks.Go(n.stateChecker.run)
+	n.tasks.Go(n.compactLoop)
 	if n.files.OnDisk() {
-		n.tasks.run(n.keepSound)
+		n.tasks.Go((&scrubber{replica: r, transfer: n.transfer}).run)
 	}
-	n.startDetector()
+	n.startFailover()
 	go n.watchStore() // not a task: it may stop the node, and stopping waits for all tasks
 }
 
@@ -250,32 +262,18 @@ func (n *Node) watchStore() {
 	}
 }
 
-// Ready returns nil if this server's state has caught up with the leader since its start,
-// and it is not stopping. Otherwise it returns the reason. See also CanServe.
-func (n *Node) Ready() error {
-	switch {
-	case n.store.Err() != nil:
-		return n.store.Err()
-	case n.draining.Load(), n.ctx.Err() != nil:
-		return ErrStopped
-	case !n.caughtUp.Load():
-		return ErrNotReady
-	}
-	return nil
-}
-
 // Shutdown hands leadership over if this server has it, stops everything and
 // waits for it, or until the context ends. It may be called more than once.
 func (n *Node) Shutdown(ctx context.Context) error {
 	first := false
-	n.once.Do(func() { first = true })
+	n.stopOnce.Do(func() { first = true })
 	if first {
 		n.draining.Store(true)
-		n.handOver(ctx)
+		n.transfer.handOver(ctx)
 		go n.stop()
 	}
 	select {
-	case <-n.done:
+	case <-n.stopped:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("stop server: %w", ctx.Err())
@@ -285,14 +283,14 @@ func (n *Node) Shutdown(ctx context.Context) error {
 // stop ends everything. Proposals end before Raft does: when Raft shuts down it never
 // answers a proposal that it has not looked at, and somebody would wait for it.
 func (n *Node) stop() {
-	defer close(n.done)
+	defer close(n.stopped)
 	n.cancel()
 	n.batch.close()
-	n.links.close()
-	if err := n.linkServer.http.Close(); err != nil {
+	n.peers.links.Close()
+	if err := n.linkServer.Close(); err != nil {
 		n.logger.Debug("close links", "error", err)
 	}
-	n.tasks.wait()
+	n.tasks.Wait()
 	if err := n.raft.Shutdown().Error(); err != nil {
 		n.logger.Error("stop raft", "error", err)
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxBehind is how many entries a server may lack when it gets its vote. It gets so
+// maxLag is how many entries a server may lack when it gets its vote. It gets so
 // many between two heartbeats.
-const maxBehind = 512
+const maxLag = 512
 
 func (m *members) kickPromotion() {
 	select {
@@ -23,14 +23,13 @@ func (m *members) kickPromotion() {
 // promoteLoop gives the vote to non-voters that have caught up, while this
 // server leads. It looks often while there are any, and otherwise when kicked.
 func (m *members) promoteLoop() {
-	n := m.node
 	for {
 		wait := time.Hour
-		if _, leading := n.Leadership(); leading {
+		if _, leading := m.leading(); leading {
 			wait = m.promoteOne()
 		}
-		n.pause(m.promotion, wait)
-		if n.ctx.Err() != nil {
+		m.pause(m.promotion, wait)
+		if m.ctx.Err() != nil {
 			return
 		}
 	}
@@ -39,23 +38,22 @@ func (m *members) promoteLoop() {
 // promoteOne promotes at most one server, as each promotion must be committed
 // before the next. It returns how long to wait before the next call.
 func (m *members) promoteOne() (wait time.Duration) {
-	n := m.node
 	wait = time.Hour
-	for _, s := range n.servers() {
-		if s.Suffrage == raft.Voter || IsRetired(n.store.View(), string(s.ID)) {
+	for _, s := range m.servers() {
+		if s.Suffrage == raft.Voter || IsRetired(m.store.View(), string(s.ID)) {
 			continue
 		}
-		if err := m.eligible(n.ctx, s); errors.Is(err, ErrUnreachable) && m.reach.lasting(s.ID) != "" {
-			wait = min(wait, n.timing.Round)
+		if err := m.eligible(m.ctx, s); errors.Is(err, ErrUnreachable) && m.reach.persistentFailure(s.ID) != "" {
+			wait = min(wait, m.timing.Round)
 			continue
 		} else if err != nil {
-			wait = n.timing.Promote
+			wait = m.timing.Promote
 			continue
 		}
-		if _, err := m.promote(n.ctx, string(s.ID)); err != nil {
-			n.logger.Warn("cannot promote server", "server", string(s.ID), "error", err)
+		if _, err := m.promote(m.ctx, string(s.ID)); err != nil {
+			m.logger.Warn("cannot promote server", "server", string(s.ID), "error", err)
 		}
-		return n.timing.Promote
+		return m.timing.Promote
 	}
 	return wait
 }
@@ -71,12 +69,11 @@ func (n *Node) PromoteServer(ctx context.Context, name string) (promoted bool, e
 }
 
 func (m *members) promote(ctx context.Context, name string) (promoted bool, err error) {
-	n := m.node
 	if err := m.lock(ctx); err != nil {
 		return false, err
 	}
 	defer m.unlock()
-	if _, leading := n.Leadership(); !leading {
+	if _, leading := m.leading(); !leading {
 		return false, fmt.Errorf("promote server %s: %w", name, ErrNotLeader)
 	}
 	c, err := m.configuration()
@@ -89,34 +86,33 @@ func (m *members) promote(ctx context.Context, name string) (promoted bool, err 
 		return false, fmt.Errorf("promote: %w: %s", ErrUnknownServer, name)
 	case s.Suffrage == raft.Voter:
 		return false, nil
-	case IsRetired(n.store.View(), string(s.ID)):
+	case IsRetired(m.store.View(), string(s.ID)):
 		return false, fmt.Errorf("promote: %w", RemovedError(string(s.ID)))
 	}
 	if err := m.eligible(ctx, s); err != nil {
 		return false, fmt.Errorf("promote server %s: %w; it becomes a voter automatically once that changes", name, err)
 	}
 	err = m.change(ctx, func(timeout time.Duration) raft.IndexFuture {
-		return n.raft.AddVoter(s.ID, s.Address, c.index, timeout)
+		return m.raft.AddVoter(s.ID, s.Address, c.index, timeout)
 	})
 	if err != nil {
 		return false, fmt.Errorf("promote server %s: %w", name, err)
 	}
-	n.logger.Info("server promoted to voter", "server", string(s.ID))
+	m.logger.Info("server promoted to voter", "server", string(s.ID))
 	return true, nil
 }
 
 // eligible returns nil if the server can get a vote, and otherwise mostly ErrNotCaughtUp or
 // ErrUnreachable.
 func (m *members) eligible(ctx context.Context, s raft.Server) error {
-	n := m.node
-	asking, cancel := context.WithTimeout(ctx, n.timing.Round)
+	query, cancel := context.WithTimeout(ctx, m.timing.Round)
 	defer cancel()
-	last := n.raft.LastIndex()
-	st, err := n.askStatus(asking, s)
+	last := m.raft.LastIndex()
+	st, err := m.peers.askStatus(query, s)
 	if err != nil {
-		return fmt.Errorf("%w: it does not respond at its --advertise address %s: %w", ErrNotCaughtUp, n.where.of(s), err)
+		return fmt.Errorf("%w: it does not respond at its --advertise address %s: %w", ErrNotCaughtUp, m.peers.address(s), err)
 	}
-	if err := m.lacks(st, last); err != nil {
+	if err := m.checkFollower(st, last); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotCaughtUp, err)
 	}
 	return m.reach.check(ctx, s, st)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -24,15 +25,19 @@ const maxInFlight = 2
 // was changed. ErrAmbiguous means that something may have been changed. The wait is
 // bounded by Timing.Propose.
 func (n *Node) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	if term, leading := n.Leadership(); !leading || cmd.Term > term {
+	return n.batch.propose(ctx, cmd)
+}
+
+func (b *batcher) propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	if term, leading := b.leading(); !leading || cmd.Term > term {
 		return fsm.Result{}, ErrNotLeader
 	}
-	if err := n.commandLevels.checkCommand(&cmd); err != nil {
+	if err := b.checkLevel(&cmd); err != nil {
 		return fsm.Result{}, err
 	}
 	start := time.Now()
-	res, err := n.batch.propose(ctx, cmd)
-	n.metrics.commit(time.Since(start), err)
+	res, err := b.submit(ctx, cmd)
+	b.metrics.commit(time.Since(start), err)
 	return res, err
 }
 
@@ -41,7 +46,7 @@ type proposal struct {
 	cmd  fsm.Command
 	size int
 	done chan commitResult
-	sent bool // under batcher.mu: it is part of an entry, and takeBack comes too late
+	sent bool // under batcher.mu: it is part of an entry, and withdraw comes too late
 }
 
 type commitResult struct {
@@ -52,28 +57,28 @@ type commitResult struct {
 // batcher commits in groups: commands that arrive while entries are in flight
 // go into the next entry together.
 type batcher struct {
-	n *Node
+	*replica
+	keys *keychain // nil if nothing is sealed
 
-	mu       sync.Mutex
-	waiting  []*proposal
-	inFlight int
-	sending  bool          // a goroutine is in send
-	pauses   int           // while above zero nothing is sent
-	drained  chan struct{} // closed when nothing is in flight any more; nil if nobody waits for that
-	closed   bool
-	idle     chan struct{} // closed when closed and nothing is in flight
+	mu        sync.Mutex
+	waiting   []*proposal
+	inFlight  int
+	sending   bool          // a goroutine is in send
+	suspended int           // while above zero nothing is sent
+	drained   chan struct{} // closed when nothing is in flight any more; nil if nobody waits for that
+	closed    bool
+	idle      chan struct{} // closed when closed and nothing is in flight
 }
 
-func newBatcher(n *Node) *batcher { return &batcher{n: n, idle: make(chan struct{})} }
-
-func (b *batcher) propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+// submit queues a command, without the checks of propose.
+func (b *batcher) submit(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	p := &proposal{cmd: cmd, size: commandSize(&cmd), done: make(chan commitResult, 1)}
 	b.mu.Lock()
 	if b.closed {
 		b.mu.Unlock()
 		return fsm.Result{}, fmt.Errorf("%w: %w", ErrNotLeader, ErrStopped)
 	}
-	if len(b.waiting) >= b.n.cfg.MaxPending {
+	if len(b.waiting) >= b.cfg.MaxPending {
 		b.mu.Unlock()
 		return fsm.Result{}, ErrBusy
 	}
@@ -81,25 +86,25 @@ func (b *batcher) propose(ctx context.Context, cmd fsm.Command) (fsm.Result, err
 	b.kickLocked()
 	b.mu.Unlock()
 
-	bound := time.NewTimer(b.n.timing.Propose)
-	defer bound.Stop()
-	var why error
+	timeout := time.NewTimer(b.timing.Propose)
+	defer timeout.Stop()
+	var cause error
 	select {
 	case o := <-p.done:
 		return o.result, o.err
 	case <-ctx.Done():
-		why = ctx.Err()
-	case <-bound.C:
-		why = context.DeadlineExceeded
+		cause = ctx.Err()
+	case <-timeout.C:
+		cause = context.DeadlineExceeded
 	}
-	if b.takeBack(p) {
-		return fsm.Result{}, why
+	if b.withdraw(p) {
+		return fsm.Result{}, cause
 	}
 	select {
 	case o := <-p.done: // the answer came just in time
 		return o.result, o.err
 	default:
-		return fsm.Result{}, fmt.Errorf("%w: %w", ErrAmbiguous, why)
+		return fsm.Result{}, fmt.Errorf("%w: %w", ErrAmbiguous, cause)
 	}
 }
 
@@ -110,8 +115,8 @@ func (b *batcher) waitingCount() int {
 	return len(b.waiting)
 }
 
-// takeBack removes a proposal that is not part of an entry yet.
-func (b *batcher) takeBack(p *proposal) bool {
+// withdraw removes a proposal that is not part of an entry yet.
+func (b *batcher) withdraw(p *proposal) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if p.sent {
@@ -128,7 +133,7 @@ func (b *batcher) takeBack(p *proposal) bool {
 
 // kickLocked starts a sender if there is something to send and room for it.
 func (b *batcher) kickLocked() {
-	if b.sending || b.pauses > 0 || b.inFlight >= maxInFlight || len(b.waiting) == 0 {
+	if b.sending || b.suspended > 0 || b.inFlight >= maxInFlight || len(b.waiting) == 0 {
 		return
 	}
 	b.sending = true
@@ -141,7 +146,7 @@ func (b *batcher) send() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer func() { b.sending = false }()
-	for b.pauses == 0 && b.inFlight < maxInFlight && len(b.waiting) > 0 {
+	for b.suspended == 0 && b.inFlight < maxInFlight && len(b.waiting) > 0 {
 		group := b.takeLocked()
 		b.inFlight++
 		b.mu.Unlock()
@@ -149,21 +154,21 @@ func (b *batcher) send() {
 		for i, p := range group {
 			cmds[i] = p.cmd
 		}
-		b.n.clock.stamp(cmds)
-		entry, err := b.n.keys.seal(fsm.EncodeEntry(cmds))
+		b.clock.Stamp(cmds)
+		entry, err := b.keys.seal(fsm.EncodeEntry(cmds))
 		if err != nil {
-			b.n.logger.Error("proposals are refused", "error", err)
+			b.logger.Error("proposals are refused", "error", err)
 		} else {
-			err = b.n.disk.fits(len(entry))
+			err = b.disk.Fits(len(entry))
 		}
 		if err != nil {
 			go b.finish(group, refusedEntry{err: err})
 			b.mu.Lock()
 			continue
 		}
-		b.n.metrics.batchSize.Observe(float64(len(group)))
-		b.n.metrics.batchBytes.Observe(float64(len(entry)))
-		future := b.n.raft.Apply(entry, b.n.timing.Propose)
+		b.metrics.batchSize.Observe(float64(len(group)))
+		b.metrics.batchBytes.Observe(float64(len(entry)))
+		future := b.raft.Apply(entry, b.timing.Propose)
 		go b.finish(group, future)
 		b.mu.Lock()
 	}
@@ -172,7 +177,7 @@ func (b *batcher) send() {
 func (b *batcher) takeLocked() []*proposal {
 	count, size := 0, 0
 	for _, p := range b.waiting {
-		if count > 0 && (count >= b.n.cfg.MaxBatch || size+p.size > b.n.cfg.MaxBatchBytes) {
+		if count > 0 && (count >= b.cfg.MaxBatch || size+p.size > b.cfg.MaxBatchBytes) {
 			break
 		}
 		p.sent = true
@@ -188,7 +193,7 @@ func (b *batcher) takeLocked() []*proposal {
 func (b *batcher) finish(group []*proposal, future raft.ApplyFuture) {
 	results, err := b.results(group, future)
 	if err == nil {
-		b.n.announceCommit()
+		b.announceCommit()
 	}
 	for i, p := range group {
 		if err != nil {
@@ -202,6 +207,14 @@ func (b *batcher) finish(group []*proposal, future raft.ApplyFuture) {
 	b.inFlight--
 	b.kickLocked()
 	b.settleLocked()
+}
+
+// announceCommit tells the followers how far the log is committed.
+func (b *batcher) announceCommit() {
+	if b.transport != nil {
+		index := b.raft.CommitIndex() // before the term
+		b.transport.AnnounceCommit(b.raft.CurrentTerm(), index)
+	}
 }
 
 func (b *batcher) results(group []*proposal, future raft.ApplyFuture) ([]fsm.Result, error) {
@@ -236,11 +249,11 @@ func repeat(r fsm.Result, count int) []fsm.Result {
 // the entry: nothing was changed. After the others nobody knows.
 func proposalError(err error) error {
 	switch {
-	case errors.Is(err, errNotSealed), errors.Is(err, errNoRoom): // Raft was not asked
+	case errors.Is(err, errNotSealed), errors.Is(err, disk.ErrNoSpace): // Raft was not asked
 		return fmt.Errorf("%w: %w", ErrNotLeader, err)
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%w: %w", ErrNotLeader, err)
-	case notWritten(err): // Raft steps down, and has not sent the entry to anybody
+	case disk.NotWritten(err): // Raft steps down, and has not sent the entry to anybody
 		return fmt.Errorf("%w: stepped down because the Raft log cannot be written: %w", ErrNotLeader, err)
 	}
 	return fmt.Errorf("%w: %w", ErrAmbiguous, err)
@@ -259,20 +272,20 @@ func (b *batcher) close() {
 	b.waiting = nil
 	b.settleLocked()
 	b.mu.Unlock()
-	t := time.NewTimer(b.n.timing.Propose)
+	t := time.NewTimer(b.timing.Propose)
 	defer t.Stop()
 	select {
 	case <-b.idle:
 	case <-t.C:
-		b.n.logger.Error("a proposal did not finish; the disk may be stalled")
+		b.logger.Error("a proposal did not finish; the disk may be stalled")
 	}
 }
 
-// pause stops sending, and waits until all entries in flight are answered or the
+// suspend stops sending, and waits until all entries in flight are answered or the
 // context ends. The caller must call resume in both cases.
-func (b *batcher) pause(ctx context.Context) (resume func(), err error) {
+func (b *batcher) suspend(ctx context.Context) (resume func(), err error) {
 	b.mu.Lock()
-	b.pauses++
+	b.suspended++
 	if b.inFlight > 0 && b.drained == nil {
 		b.drained = make(chan struct{})
 	}
@@ -281,7 +294,7 @@ func (b *batcher) pause(ctx context.Context) (resume func(), err error) {
 	resume = func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.pauses--
+		b.suspended--
 		b.kickLocked()
 	}
 	if drained == nil {
@@ -323,3 +336,10 @@ func commandSize(c *fsm.Command) int {
 }
 
 func keySize(k fsm.Key) int { return len(k.Resource) + len(k.Namespace) + len(k.Name) }
+
+// refusedEntry is the answer for an entry that was not given to Raft.
+type refusedEntry struct{ err error }
+
+func (r refusedEntry) Error() error  { return r.err }
+func (r refusedEntry) Response() any { return nil }
+func (r refusedEntry) Index() uint64 { return 0 }

@@ -3,100 +3,81 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 )
-
-// servers is the latest configuration, committed or not, as Raft itself uses it.
-func (n *Node) servers() []raft.Server {
-	return n.raft.GetConfiguration().Configuration().Servers
-}
-
-func voters(servers []raft.Server) (list []raft.Server) {
-	for _, s := range servers {
-		if s.Suffrage == raft.Voter {
-			list = append(list, s)
-		}
-	}
-	return list
-}
-
-func majority(voters int) int { return voters/2 + 1 }
 
 // Quorum counts the voters for which has returns true, and reports whether they are a
 // majority of all voters.
 func Quorum(servers []raft.Server, has func(raft.ServerID) bool) (have, all int, enough bool) {
-	for _, s := range voters(servers) {
+	for _, s := range quorum.Voters(servers) {
 		all++
 		if has(s.ID) {
 			have++
 		}
 	}
-	return have, all, have >= majority(all)
+	return have, all, have >= quorum.Size(all)
 }
 
-// others returns the servers without this one.
-func (n *Node) others(servers []raft.Server) (list []raft.Server) {
-	for _, s := range servers {
-		if string(s.ID) != n.cfg.ID {
-			list = append(list, s)
-		}
-	}
-	return list
+// quorumLostError is the error of reads and writes when too few voters are there to answer
+// them. It is an ErrNoLeader. Like Status, it says who is missing and what to do.
+type quorumLostError struct {
+	message string
+	lasting bool
 }
 
-func (n *Node) termReply() *wire.TermReply {
-	r := &wire.TermReply{ID: n.cfg.ID, Term: n.raft.CurrentTerm(), Wall: n.cfg.Wall().UnixNano(), KeepsTime: true}
-	if n.clock.isKnown() {
-		now, offset := n.clock.read()
-		r.Time, r.Offset = now.UnixNano(), int64(offset)
-	}
-	return r
+func (e *quorumLostError) Error() string { return e.message }
+func (e *quorumLostError) Unwrap() error { return ErrNoLeader }
+
+// Lasting tells whether the majority has been missing for longer than a short
+// disturbance takes. The client is then not asked to try again: kubectl would do that
+// ten times before it shows the reason.
+func (e *quorumLostError) Lasting() bool { return e.lasting }
+
+// quorumCheck lets requests fail fast when no leader can be elected.
+type quorumCheck struct {
+	*replica
+	status *statusReporter
+	rounds *task.Rounds
 }
 
-// confirmTerm returns nil if a majority of the voters says, after the call began, that
-// it knows no later term. Then no later leader existed when the call began, because its
-// election would have raised the term of at least one of them.
-func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
-	all := voters(n.servers())
-	need, got := majority(len(all)), 0
-	later := n.raft.CurrentTerm()
-	count := func(r *wire.TermReply) {
-		if r.Term > term {
-			later = max(later, r.Term)
-			return
-		}
-		got++
+func newQuorumCheck(r *replica, status *statusReporter) *quorumCheck {
+	q := &quorumCheck{replica: r, status: status}
+	q.rounds = task.NewRounds(&r.tasks, q.countVoters, nil)
+	return q
+}
+
+// lost returns a quorumLostError if it is useless to wait for a leader: none has
+// been known for longer than an election takes, and too few voters answer to elect one.
+// Callers at the same time share one question to the voters.
+func (q *quorumCheck) lost(ctx context.Context) error {
+	l := q.leadership.Load()
+	if l.leader != "" || time.Since(l.leaderless) < q.timing.Majority {
+		return nil
 	}
-	rest := n.others(all)
-	if len(rest) < len(all) {
-		count(n.termReply())
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer cancelOn(l.changed, cancel)() // the waiting ends as soon as there may be a leader
+	var lost *quorumLostError
+	if _, err := q.rounds.Join(ctx); errors.As(err, &lost) {
+		return lost
 	}
-	var failed []error
-	if got < need && later <= term {
-		query := wire.EncodeTermQuery(&wire.TermQuery{From: n.cfg.ID, Term: term})
-		err := askAll(ctx, &n.tasks, rest, func(ctx context.Context, s raft.Server) (*wire.TermReply, error) {
-			return callMember(ctx, n, s, wire.LinkTerm, query, wire.DecodeTermReply)
-		}, func(s raft.Server, r *wire.TermReply, err error) bool {
-			if err != nil {
-				failed = append(failed, fmt.Errorf("%s: %w", s.ID, err))
-			} else {
-				count(r)
-			}
-			return got >= need || later > term
-		})
-		if err != nil {
-			failed = append(failed, err)
-		}
+	return nil // or nobody could be asked; then the caller goes on waiting
+}
+
+// countVoters is the shared query of lost.
+func (q *quorumCheck) countVoters() (uint64, error) {
+	s := q.status.survey(q.ctx)
+	responding, silent := s.voters()
+	if s.leader != "" || len(responding) >= quorum.Size(len(responding)+len(silent)) {
+		return uint64(len(responding)), nil
 	}
-	switch {
-	case later > term:
-		return fmt.Errorf("%w: term %d has begun", ErrNotLeader, later)
-	case got < need:
-		return fmt.Errorf("%w: %d of %d voters: %w", ErrNoQuorum, got, len(all), errors.Join(failed...))
+	return uint64(len(responding)), &quorumLostError{
+		message: s.message(),
+		lasting: time.Since(q.leadership.Load().leaderless) > 2*q.timing.Majority,
 	}
-	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -113,7 +114,7 @@ func TestRealServers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "not all are voters", first, func() bool { return len(voters(first.servers())) == 3 })
+	eventually(t, "not all are voters", first, func() bool { return len(quorum.Voters(first.servers())) == 3 })
 	for _, s := range servers {
 		eventually(t, "not ready", s.node, func() bool { return s.node.Ready() == nil })
 		if err := s.put(ctx, "/"+s.id, "1"); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
 // maxChanges is how often a change of the members is decided again, because somebody
@@ -24,18 +25,21 @@ const maxChanges = 4
 // go on without this one. ErrRemoveLeader says that leadership must be moved first. If a
 // removal fails halfway, the leader finishes it later.
 func (n *Node) RemoveServer(ctx context.Context, name string) (removed bool, err error) {
-	if err := n.members.lock(ctx); err != nil {
+	return n.members.remove(ctx, name)
+}
+
+func (m *members) remove(ctx context.Context, name string) (removed bool, err error) {
+	if err := m.lock(ctx); err != nil {
 		return false, err
 	}
-	defer n.members.unlock()
-	return n.members.removeLocked(ctx, name)
+	defer m.unlock()
+	return m.removeLocked(ctx, name)
 }
 
 func (m *members) removeLocked(ctx context.Context, name string) (removed bool, err error) {
-	n := m.node
 	fresh := false // this call has made the reservation
 	for range maxChanges {
-		term, leading := n.Leadership()
+		term, leading := m.leading()
 		if !leading {
 			return false, fmt.Errorf("remove server %s: %w", name, ErrNotLeader)
 		}
@@ -47,9 +51,9 @@ func (m *members) removeLocked(ctx context.Context, name string) (removed bool, 
 		if !ok {
 			return false, nil
 		}
-		if err := m.mayRemove(ctx, c, s); err != nil {
+		if err := m.checkRemoval(ctx, c, s); err != nil {
 			if fresh {
-				err = errors.Join(err, m.reprieve(ctx, term, s.ID))
+				err = errors.Join(err, m.unretire(ctx, term, s.ID))
 			}
 			return false, fmt.Errorf("remove server %s: %w", name, err)
 		}
@@ -59,11 +63,11 @@ func (m *members) removeLocked(ctx context.Context, name string) (removed bool, 
 		}
 		fresh = fresh || first
 		err = m.change(ctx, func(timeout time.Duration) raft.IndexFuture {
-			return n.raft.RemoveServer(s.ID, c.index, timeout)
+			return m.raft.RemoveServer(s.ID, c.index, timeout)
 		})
 		switch {
 		case err == nil:
-			n.logger.Info("server removed", "server", string(s.ID), "address", string(s.Address))
+			m.logger.Info("server removed", "server", string(s.ID), "address", string(s.Address))
 			return true, nil
 		case !errors.Is(err, errChanged):
 			return false, fmt.Errorf("remove server %s: %w", name, err)
@@ -72,10 +76,10 @@ func (m *members) removeLocked(ctx context.Context, name string) (removed bool, 
 	return false, fmt.Errorf("remove server %s: %w", name, errChanged)
 }
 
-// mayRemove returns nil if the cluster can go on without the server.
-func (m *members) mayRemove(ctx context.Context, c configuration, s raft.Server) error {
+// checkRemoval returns nil if the cluster can go on without the server.
+func (m *members) checkRemoval(ctx context.Context, c configuration, s raft.Server) error {
 	var rest []raft.Server
-	for _, v := range voters(c.servers) {
+	for _, v := range quorum.Voters(c.servers) {
 		if v.ID != s.ID {
 			rest = append(rest, v)
 		}
@@ -85,37 +89,36 @@ func (m *members) mayRemove(ctx context.Context, c configuration, s raft.Server)
 		return nil
 	case len(rest) == 0:
 		return fmt.Errorf("%w: it is the only voter", ErrLosesQuorum)
-	case string(s.ID) == m.node.cfg.ID:
+	case string(s.ID) == m.cfg.ID:
 		return fmt.Errorf("%w; transfer leadership first: sheepctl cluster transfer", ErrRemoveLeader)
 	}
-	able, missing, err := m.able(ctx, rest)
+	healthy, missing, err := m.healthyVoters(ctx, rest)
 	if err != nil {
 		return err
 	}
-	if need := majority(len(rest)); len(able) < need {
+	if need := quorum.Size(len(rest)); len(healthy) < need {
 		return fmt.Errorf("%w: %d of the %d remaining voters must respond, and %d do (%s); missing: %s; bring them back or first remove those that are permanently lost",
-			ErrLosesQuorum, need, len(rest), len(able), strings.Join(able, ", "), strings.Join(missing, ", "))
+			ErrLosesQuorum, need, len(rest), len(healthy), strings.Join(healthy, ", "), strings.Join(missing, ", "))
 	}
 	return nil
 }
 
-// able asks the servers for their state. It returns the names of those that follow this
+// healthyVoters asks the servers for their state. It returns the names of those that follow this
 // leader closely, and the others with the reason why they do not.
-func (m *members) able(ctx context.Context, servers []raft.Server) (able, missing []string, err error) {
-	n := m.node
-	ctx, cancel := context.WithTimeout(ctx, n.timing.Round)
+func (m *members) healthyVoters(ctx context.Context, servers []raft.Server) (healthy, missing []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, m.timing.Round)
 	defer cancel()
 	reasons := make(map[raft.ServerID]error)
 	for _, s := range servers {
 		reasons[s.ID] = errors.New("does not respond")
 	}
-	last := n.raft.LastIndex()
-	if _, here := reasons[raft.ServerID(n.cfg.ID)]; here {
-		reasons[raft.ServerID(n.cfg.ID)] = nil
+	last := m.raft.LastIndex()
+	if _, here := reasons[raft.ServerID(m.cfg.ID)]; here {
+		reasons[raft.ServerID(m.cfg.ID)] = nil
 	}
-	err = askAll(ctx, &n.tasks, n.others(servers), n.askStatus, func(s raft.Server, st *wire.ServerStatus, err error) bool {
+	err = quorum.AskAll(ctx, &m.tasks, m.others(servers), m.peers.askStatus, func(s raft.Server, st *wire.ServerStatus, err error) bool {
 		if err == nil {
-			err = m.lacks(st, last)
+			err = m.checkFollower(st, last)
 		}
 		reasons[s.ID] = err
 		return false
@@ -128,22 +131,22 @@ func (m *members) able(ctx context.Context, servers []raft.Server) (able, missin
 		if reason := reasons[s.ID]; reason != nil {
 			missing = append(missing, fmt.Sprintf("%s at %s (%v)", name, s.Address, reason))
 		} else {
-			able = append(able, name)
+			healthy = append(healthy, name)
 		}
 	}
-	return able, missing, nil
+	return healthy, missing, nil
 }
 
-// lacks says why a server that has answered cannot be counted on; nil if it can. last
+// checkFollower says why a server that has answered cannot be counted on; nil if it can. last
 // is where the leader's log ended when it asked.
-func (m *members) lacks(st *wire.ServerStatus, last uint64) error {
+func (m *members) checkFollower(st *wire.ServerStatus, last uint64) error {
 	switch {
 	case st.Problem != "":
 		return errors.New(st.Problem)
-	case st.Leader != m.node.cfg.ID:
+	case st.Leader != m.cfg.ID:
 		return errors.New("does not follow the leader")
-	case st.AppliedIndex+maxBehind <= last:
-		return fmt.Errorf("lacks %d of %d entries; it must come within %d", last-st.AppliedIndex, last, maxBehind)
+	case st.AppliedIndex+maxLag <= last:
+		return fmt.Errorf("lacks %d of %d entries; it must come within %d", last-st.AppliedIndex, last, maxLag)
 	}
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
 // TestRemoveKeepsQuorum: a removal after which too few voters would answer is
@@ -130,10 +132,10 @@ func TestPromoteSaysWhatIsLacking(t *testing.T) {
 		c.hosts = append(c.hosts, h)
 		c.start(h, false)
 		time.Sleep(5 * time.Second)
-		if _, err := n.PromoteServer(t.Context(), "s4"); !errors.Is(err, ErrRemoved) || len(voters(n.servers())) != 3 {
+		if _, err := n.PromoteServer(t.Context(), "s4"); !errors.Is(err, ErrRemoved) || len(quorum.Voters(n.servers())) != 3 {
 			t.Errorf("one that is about to be removed: %v", err)
 		}
-		if err := n.members.reprieve(t.Context(), term, raft.ServerID(h.id)); err != nil {
+		if err := n.members.unretire(t.Context(), term, raft.ServerID(h.id)); err != nil {
 			t.Fatal(err)
 		}
 		c.waitVoters(4)

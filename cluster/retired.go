@@ -65,11 +65,11 @@ func LastRetired(view *fsm.View, name string) (last Retired, found bool, err err
 // call has made the reservation.
 func (m *members) retire(ctx context.Context, term uint64, s raft.Server) (fresh bool, err error) {
 	key := retiredKey(string(s.ID))
-	data, err := json.Marshal(Retired{Version: 1, ID: string(s.ID), Address: string(s.Address), Time: m.node.Now()})
+	data, err := json.Marshal(Retired{Version: 1, ID: string(s.ID), Address: string(s.Address), Time: m.now()})
 	if err != nil {
 		return false, fmt.Errorf("reserve server ID %s: %w", s.ID, err)
 	}
-	res, err := m.node.Propose(ctx, fsm.Command{
+	res, err := m.batch.propose(ctx, fsm.Command{
 		Term: term, Pre: []fsm.Precondition{{Key: key, Absent: true}},
 		Ops: []fsm.Op{{Verb: fsm.Create, Key: key, UID: string(uuid.NewUUID()), Data: data}},
 	})
@@ -86,13 +86,13 @@ func (m *members) retire(ctx context.Context, term uint64, s raft.Server) (fresh
 	return true, nil
 }
 
-// reprieve deletes the reservation, because the server stays a member after all.
-func (m *members) reprieve(ctx context.Context, term uint64, id raft.ServerID) error {
-	o := m.node.store.View().Get(retiredKey(string(id)))
+// unretire deletes the reservation, because the server stays a member after all.
+func (m *members) unretire(ctx context.Context, term uint64, id raft.ServerID) error {
+	o := m.store.View().Get(retiredKey(string(id)))
 	if o == nil {
 		return nil
 	}
-	res, err := m.node.Propose(ctx, fsm.Command{
+	res, err := m.batch.propose(ctx, fsm.Command{
 		Term: term, Pre: []fsm.Precondition{{Key: o.Key, UID: o.UID, Revision: o.Modified}},
 		Ops: []fsm.Op{{Verb: fsm.Delete, Key: o.Key, UID: o.UID}},
 	})

@@ -36,9 +36,8 @@ func BenchmarkSnapshot(b *testing.B) {
 		b.Fatalf("%d objects", n)
 	}
 	for name, keys := range map[string]seal.Keys{"plain": {}, "sealed": seal.Begin(time.Unix(1000, 0))} {
-		n := &Node{store: store, logger: hclog.NewNullLogger(), cfg: Config{Keys: seal.NewRing(keys, nil)}}
-		n.keys = newKeychain(n)
-		sealed := newSealedStore(&machine{Store: store}, n.keys)
+		chain := &keychain{replica: &replica{store: store}, ring: seal.NewRing(keys, nil), log: hclog.NewNullLogger()}
+		sealed := newSealedStore(&machine{Store: store}, chain)
 		var sink bufferSink
 		persist := func(b *testing.B) {
 			sink.Reset()
@@ -59,7 +58,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		})
 		b.Run(name+"/restore", func(b *testing.B) {
 			b.SetBytes(int64(sink.Len()))
-			into := newSealedStore(&machine{Store: fsm.New(fsm.DefaultConfig())}, n.keys)
+			into := newSealedStore(&machine{Store: fsm.New(fsm.DefaultConfig())}, chain)
 			for b.Loop() {
 				if err := into.Restore(io.NopCloser(bytes.NewReader(sink.Bytes()))); err != nil {
 					b.Fatal(err)

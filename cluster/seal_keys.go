@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
 	"github.com/shepherd-project/shepherd/cluster/seal"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -36,13 +37,12 @@ type sealingRecord struct {
 // keychain is the node's use of the data keys: which one seals, and where to
 // get one that is missing. Safe for concurrent use.
 type keychain struct {
-	n      *Node
+	*replica
+	peers  *peers
 	ring   *seal.Ring
-	logger hclog.Logger
+	log    hclog.Logger
 	sealer seal.Sealer
-	raft   atomic.Pointer[raft.Raft] // nil until Raft has started
 	seen   atomic.Pointer[seenRecord]
-	turn   chan struct{} // holds one token: rotations take turns
 }
 
 // seenRecord is the last record that was decoded, so that it is not decoded again for
@@ -50,10 +50,6 @@ type keychain struct {
 type seenRecord struct {
 	object *fsm.Object
 	key    uint32
-}
-
-func newKeychain(n *Node) *keychain {
-	return &keychain{n: n, ring: n.cfg.Keys, logger: n.logger.Named("seal"), turn: make(chan struct{}, 1)}
 }
 
 // recorded is the key that the state names, 0 if it names none.
@@ -80,7 +76,7 @@ func (k *keychain) recorded(view *fsm.View) (uint32, error) {
 // cluster of an earlier version begins only when all of its servers can open what is
 // sealed.
 func (k *keychain) current() (seal.Key, error) {
-	id, err := k.recorded(k.n.store.View())
+	id, err := k.recorded(k.store.View())
 	if err != nil {
 		return seal.Key{}, err
 	}
@@ -114,26 +110,19 @@ func (k *keychain) seal(entry []byte) ([]byte, error) {
 	return entry, nil
 }
 
-// refusedEntry is the answer for an entry that was not given to Raft.
-type refusedEntry struct{ err error }
-
-func (r refusedEntry) Error() error  { return r.err }
-func (r refusedEntry) Response() any { return nil }
-func (r refusedEntry) Index() uint64 { return 0 }
-
 // await gets a missing key from the other servers. It asks again and again until
 // Timing.Forward has passed or the node stops.
 func (k *keychain) await(id uint32) error {
-	k.logger.Warn("a data key is missing; requesting it from the other servers", "key", id)
-	ctx, cancel := context.WithTimeout(k.n.ctx, k.n.timing.Forward)
+	k.log.Warn("a data key is missing; requesting it from the other servers", "key", id)
+	ctx, cancel := context.WithTimeout(k.ctx, k.timing.Forward)
 	defer cancel()
 	for {
 		err := k.ask(id)
 		if err == nil {
-			k.logger.Info("the data key was received", "key", id)
+			k.log.Info("the data key was received", "key", id)
 			return nil
 		}
-		if k.n.pauseUnder(ctx, nil, k.n.timing.Round); ctx.Err() != nil {
+		if k.pauseContext(ctx, nil, k.timing.Round); ctx.Err() != nil {
 			return err
 		}
 	}
@@ -141,21 +130,21 @@ func (k *keychain) await(id uint32) error {
 
 // ask asks the other servers once.
 func (k *keychain) ask(id uint32) error {
-	ctx, cancel := context.WithTimeout(k.n.ctx, k.n.timing.Transport)
+	ctx, cancel := context.WithTimeout(k.ctx, k.timing.Transport)
 	defer cancel()
-	servers, err := k.peers()
+	servers, err := k.keySources()
 	if err != nil {
 		return err
 	}
 	// A snapshot names the servers of its time. The leader that sent it may have moved or joined since.
-	if r := k.raft.Load(); r != nil {
+	if r := k.started.Load(); r != nil {
 		address, id := r.LeaderWithID()
 		if leader := (raft.Server{ID: id, Address: address}); id != "" && !slices.Contains(servers, leader) {
 			servers = append([]raft.Server{leader}, servers...)
 		}
 	}
 	failed := []error{fmt.Errorf("%w: key %d is neither in the data directory nor on any reachable server", seal.ErrNoKey, id)}
-	for _, s := range k.n.others(servers) {
+	for _, s := range k.others(servers) {
 		if err := k.exchange(ctx, s, seal.Keys{}); err != nil {
 			failed = append(failed, fmt.Errorf("%s: %w", ServerName(string(s.ID)), err))
 			continue
@@ -167,15 +156,15 @@ func (k *keychain) ask(id uint32) error {
 	return fmt.Errorf("%w; restore %s from a copy, or start the servers that have the key", errors.Join(failed...), seal.FileName)
 }
 
-// peers are the servers to ask. While Raft has no configuration yet, they come from the
+// keySources are the servers to ask. While Raft has no configuration yet, they come from the
 // latest snapshot: Raft restores the snapshot first, and may need a key for it.
-func (k *keychain) peers() ([]raft.Server, error) {
-	if r := k.raft.Load(); r != nil {
+func (k *keychain) keySources() ([]raft.Server, error) {
+	if r := k.started.Load(); r != nil {
 		if servers := r.GetConfiguration().Configuration().Servers; len(servers) > 0 {
 			return servers, nil
 		}
 	}
-	metas, err := k.n.files.Snapshots.List()
+	metas, err := k.files.Snapshots.List()
 	if err != nil {
 		return nil, fmt.Errorf("look for the servers in the snapshots: %w", err)
 	}
@@ -188,8 +177,8 @@ func (k *keychain) peers() ([]raft.Server, error) {
 // exchange gives keys to a server and takes all keys that it has. If there is no error,
 // both have stored them on their disks.
 func (k *keychain) exchange(ctx context.Context, s raft.Server, keys seal.Keys) error {
-	msg := wire.EncodeDataKeys(&wire.DataKeys{ID: k.n.cfg.ID, Keys: keys.Encode()})
-	reply, err := callMember(ctx, k.n, s, wire.LinkKeys, msg, wire.DecodeDataKeys)
+	msg := wire.EncodeDataKeys(&wire.DataKeys{ID: k.cfg.ID, Keys: keys.Encode()})
+	reply, err := callMember(ctx, k.peers, s, wire.LinkKeys, msg, wire.DecodeDataKeys)
 	if err != nil {
 		return err
 	}
@@ -200,13 +189,13 @@ func (k *keychain) exchange(ctx context.Context, s raft.Server, keys seal.Keys) 
 	return k.ring.Add(theirs)
 }
 
-// link is the other side of exchange. A nil keychain answers that there are no keys.
-func (k *keychain) link(w http.ResponseWriter, r *http.Request) {
+// serveLink is the other side of exchange. A nil keychain answers that there are no keys.
+func (k *keychain) serveLink(w http.ResponseWriter, r *http.Request) {
 	if k == nil {
 		http.Error(w, "this server keeps no data keys", http.StatusNotImplemented)
 		return
 	}
-	msg, ok := readLink(w, r, wire.MaxSmall, wire.DecodeDataKeys)
+	msg, ok := link.ReadRequest(w, r, wire.MaxSmall, wire.DecodeDataKeys)
 	if !ok {
 		return
 	}
@@ -215,9 +204,9 @@ func (k *keychain) link(w http.ResponseWriter, r *http.Request) {
 		err = k.ring.Add(keys)
 	}
 	if err != nil {
-		k.logger.Warn("data keys were refused", "server", msg.ID, "error", err)
+		k.log.Warn("data keys were refused", "server", msg.ID, "error", err)
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	k.n.linkServer.write(w, wire.EncodeDataKeys(&wire.DataKeys{ID: k.n.cfg.ID, Keys: k.ring.Keys().Encode()}))
+	k.respond(w, wire.EncodeDataKeys(&wire.DataKeys{ID: k.cfg.ID, Keys: k.ring.Keys().Encode()}))
 }

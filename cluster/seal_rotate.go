@@ -29,32 +29,37 @@ import (
 // rotation uses it. So an entry never needs a key that a member lacks. The one exception
 // is a server that joined during the rotation with the older keys: it asks the others.
 
-// keepSealed makes the cluster record which key it seals with. In a cluster that an
+type keyRotator struct {
+	*keychain
+	batch    *batcher
+	rotating chan struct{} // a lock, held during a rotation
+}
+
+// run makes the cluster record which key it seals with. In a cluster that an
 // earlier version began, sealing starts then. It waits until all members can open what
 // is sealed.
-func (k *keychain) keepSealed() {
-	k.n.whileLeading(k.ensureSealed, func(err error) {
-		k.logger.Warn("encryption of new log entries is not enabled yet; retrying", "error", err)
+func (k *keyRotator) run() {
+	k.whileLeading(k.ensureSealed, func(err error) {
+		k.log.Warn("encryption of new log entries is not enabled yet; retrying", "error", err)
 	})
 }
 
-func (k *keychain) ensureSealed() error {
-	n := k.n
-	ctx, cancel := context.WithTimeout(n.ctx, n.timing.Propose)
+func (k *keyRotator) ensureSealed() error {
+	ctx, cancel := context.WithTimeout(k.ctx, k.timing.Propose)
 	defer cancel()
-	if id, err := k.recorded(n.store.View()); err != nil || id != 0 {
+	if id, err := k.recorded(k.store.View()); err != nil || id != 0 {
 		return err
 	}
 	_, err := k.rotate(ctx, fsm.RequestID{}, false)
 	return err
 }
 
-// errForgotten is returned for a request that is so old that nobody knows whether it
+// errRequestExpired is returned for a request that is so old that nobody knows whether it
 // was carried out before. This time it was not.
-var errForgotten = errors.New("the request timed out and the data key may have been rotated; check before you retry")
+var errRequestExpired = errors.New("the request timed out and the data key may have been rotated; check before you retry")
 
-// leadRotation is the leader's half of a request to rotate.
-func (k *keychain) leadRotation(ctx context.Context, req *wire.Request) *wire.Response {
+// handle is the leader's half of a request to rotate.
+func (k *keyRotator) handle(ctx context.Context, req *wire.Request) *wire.Response {
 	if k == nil {
 		return wire.Refusal(http.StatusNotImplemented, "this server keeps no data keys")
 	}
@@ -62,9 +67,9 @@ func (k *keychain) leadRotation(ctx context.Context, req *wire.Request) *wire.Re
 	switch {
 	case errors.Is(err, ErrNotLeader), errors.Is(err, ErrAmbiguous), errors.Is(err, ErrStopped):
 		return &wire.Response{NotLeader: true} // the sender repeats it with the same ID, and then learns what happened
-	case errors.Is(err, errForgotten):
+	case errors.Is(err, errRequestExpired):
 		resp := wire.Refusal(http.StatusConflict, err.Error())
-		resp.NewBirth = k.n.store.View().Revision()
+		resp.NewBirth = k.store.View().Revision()
 		return resp
 	case err != nil:
 		return wire.Refusal(http.StatusConflict, err.Error())
@@ -78,19 +83,18 @@ func (k *keychain) leadRotation(ctx context.Context, req *wire.Request) *wire.Re
 
 // rotate makes the cluster seal with another key: the newest one if it was never used,
 // else a new one. Without fresh, the cluster's first key will do as well.
-func (k *keychain) rotate(ctx context.Context, id fsm.RequestID, fresh bool) (wire.RotateKeyResponse, error) {
-	n := k.n
+func (k *keyRotator) rotate(ctx context.Context, id fsm.RequestID, fresh bool) (wire.RotateKeyResponse, error) {
 	select {
-	case k.turn <- struct{}{}:
-		defer func() { <-k.turn }()
+	case k.rotating <- struct{}{}:
+		defer func() { <-k.rotating }()
 	case <-ctx.Done():
 		return wire.RotateKeyResponse{}, fmt.Errorf("another rotation is in progress: %w", ctx.Err())
 	}
-	term, leading := n.Leadership()
+	term, leading := k.leading()
 	if !leading {
 		return wire.RotateKeyResponse{}, ErrNotLeader
 	}
-	view := n.store.View()
+	view := k.store.View()
 	previous, err := k.recorded(view)
 	if err != nil {
 		return wire.RotateKeyResponse{}, err
@@ -105,26 +109,26 @@ func (k *keychain) rotate(ctx context.Context, id fsm.RequestID, fresh bool) (wi
 	if inUse == 0 && fresh {
 		inUse = k.ring.Keys().Initial
 	}
-	key, err := k.next(inUse, n.clock.now())
+	key, err := k.next(inUse, k.clock.Now())
 	if err != nil {
 		return wire.RotateKeyResponse{}, err
 	}
-	members := n.servers()
-	if err := k.handOut(ctx, members); err != nil {
+	members := k.servers()
+	if err := k.distribute(ctx, members); err != nil {
 		return wire.RotateKeyResponse{}, fmt.Errorf("the data key was not rotated: %w", err)
 	}
-	if !slices.Equal(members, n.servers()) {
+	if !slices.Equal(members, k.servers()) {
 		return wire.RotateKeyResponse{}, errors.New("the data key was not rotated: membership changed meanwhile; try again")
 	}
 	if err := k.record(ctx, term, id, view, key.ID); err != nil {
 		return wire.RotateKeyResponse{}, err
 	}
-	k.logger.Info("log entries and snapshots are now encrypted with a new data key", "key", key.ID, "previous", inUse)
+	k.log.Info("log entries and snapshots are now encrypted with a new data key", "key", key.ID, "previous", inUse)
 	return wire.RotateKeyResponse{Key: key.ID, Previous: inUse}, nil
 }
 
 // next is the newest key if it is newer than the one in use, else a new one.
-func (k *keychain) next(inUse uint32, now time.Time) (seal.Key, error) {
+func (k *keyRotator) next(inUse uint32, now time.Time) (seal.Key, error) {
 	keys := k.ring.Keys()
 	newest, ok := keys.Newest()
 	if ok && newest.ID != inUse {
@@ -141,12 +145,11 @@ func (k *keychain) next(inUse uint32, now time.Time) (seal.Key, error) {
 	return key, k.ring.Add(with)
 }
 
-// handOut gives all keys to all members. It returns once every one has stored them, or
+// distribute gives all keys to all members. It returns once every one has stored them, or
 // with an error that names those that have not.
-func (k *keychain) handOut(ctx context.Context, members []raft.Server) error {
-	n := k.n
+func (k *keyRotator) distribute(ctx context.Context, members []raft.Server) error {
 	keys := k.ring.Keys()
-	missing, err := n.everyOther(ctx, members, func(ctx context.Context, s raft.Server) error {
+	missing, err := k.peers.askOthers(ctx, members, func(ctx context.Context, s raft.Server) error {
 		return k.exchange(ctx, s, keys)
 	})
 	if err != nil {
@@ -159,7 +162,7 @@ func (k *keychain) handOut(ctx context.Context, members []raft.Server) error {
 }
 
 // record commits which key the cluster seals with.
-func (k *keychain) record(ctx context.Context, term uint64, id fsm.RequestID, view *fsm.View, key uint32) error {
+func (k *keyRotator) record(ctx context.Context, term uint64, id fsm.RequestID, view *fsm.View, key uint32) error {
 	data, err := json.Marshal(sealingRecord{Version: 1, Key: key})
 	if err != nil {
 		return err
@@ -172,37 +175,16 @@ func (k *keychain) record(ctx context.Context, term uint64, id fsm.RequestID, vi
 		cmd.Pre = []fsm.Precondition{{Key: sealingKey, UID: o.UID, Revision: o.Modified}}
 		cmd.Ops = []fsm.Op{{Verb: fsm.Update, Key: sealingKey, UID: o.UID, Data: data}}
 	}
-	res, err := k.n.Propose(ctx, cmd)
+	res, err := k.batch.propose(ctx, cmd)
 	switch {
 	case err != nil:
 		return err
 	case res.Code == fsm.StaleTerm:
 		return ErrNotLeader
 	case res.Code == fsm.Expired:
-		return errForgotten
+		return errRequestExpired
 	case res.Code != fsm.OK:
 		return fmt.Errorf("the data key was not rotated: %s %s", res.FailedKey, res.Detail)
 	}
 	return nil
-}
-
-// rotateKey takes an administrator's request at any server.
-func (p *apiPaths) rotateKey(w http.ResponseWriter, r *http.Request) {
-	if !p.isAdmin(r) {
-		p.deny(w, "an administrator certificate is required")
-		return
-	}
-	if !p.readJSON(w, r, &struct{}{}) {
-		return
-	}
-	res, err := p.node.Forward(r.Context(), &wire.Request{Method: http.MethodPost, Path: wire.PathRotateKey})
-	if err != nil {
-		p.writeJSON(w, http.StatusServiceUnavailable, wire.Error{Message: fmt.Sprintf("rotate the data key: %v", err)})
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(res.Status)
-	if _, err := w.Write(res.Body); err != nil {
-		p.node.logger.Debug("answer", "error", err)
-	}
 }

@@ -87,7 +87,7 @@ func (s *sealedStore) Snapshot() (raft.FSMSnapshot, error) {
 func (s *sealedStore) Restore(r io.ReadCloser) error {
 	plain, err := seal.OpenSnapshot(r, s.find)
 	if err != nil {
-		if errors.Is(err, seal.ErrNoKey) && s.keys.raft.Load() != nil {
+		if errors.Is(err, seal.ErrNoKey) && s.keys.started.Load() != nil {
 			s.Halt(err) // else the leader would send it again and again
 		}
 		return s.note(err)
@@ -99,7 +99,7 @@ func (s *sealedStore) Restore(r io.ReadCloser) error {
 func (s *sealedStore) find(id uint32) (seal.Key, bool) {
 	if _, ok := s.keys.ring.Get(id); !ok {
 		if err := s.keys.await(id); err != nil {
-			s.keys.logger.Error("cannot decrypt a snapshot", "error", err)
+			s.keys.log.Error("cannot decrypt a snapshot", "error", err)
 		}
 	}
 	return s.keys.ring.Get(id)

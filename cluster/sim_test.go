@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -76,7 +77,7 @@ func newSimCluster(t testing.TB, seed int64, size int, tune func(*Config)) *simC
 	c.waitVoters(size)
 	poll(t, "every server knows every voter", func() error {
 		for _, h := range c.hosts {
-			if n, _ := h.current(); len(voters(n.servers())) != size {
+			if n, _ := h.current(); len(quorum.Voters(n.servers())) != size {
 				return fmt.Errorf("%s does not", h.name)
 			}
 		}
@@ -138,8 +139,8 @@ func (c *simCluster) crash(h *simHost) {
 		return
 	}
 	c.net.crash(h.addr)
-	n.once.Do(func() { go n.stop() })
-	<-n.done
+	n.stopOnce.Do(func() { go n.stop() })
+	<-n.stopped
 }
 
 func (c *simCluster) restart(h *simHost) {
@@ -220,7 +221,7 @@ func (c *simCluster) waitVoters(count int) {
 		if n == nil {
 			return errors.New("the leader has died")
 		}
-		if servers := n.servers(); len(voters(servers)) != count {
+		if servers := n.servers(); len(quorum.Voters(servers)) != count {
 			return fmt.Errorf("not %d voters: %v", count, servers)
 		}
 		return nil

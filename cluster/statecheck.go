@@ -7,12 +7,13 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -29,46 +30,31 @@ import (
 // But it does not lead, read, write or acknowledge heartbeats. Its data directory
 // remembers that, because a restart does not repair the state.
 
-// keyDiffers is where a server keeps why it must not serve any more.
-var keyDiffers = []byte("ShepherdDiffers")
+// keyDiverged is where a server keeps why it must not serve any more.
+var keyDiverged = []byte("ShepherdDiffers")
 
-// trust knows whether this server may rely on its own state. Safe for concurrent use.
-type trust struct {
-	node *Node
-	lost chan struct{} // kicks watchLeadership when wrong is set
-
-	mu    sync.Mutex
-	wrong error // why it must not; nil if it may
-	doubt error // a difference that does not show which server is wrong
+// stateChecker detects state divergence.
+type stateChecker struct {
+	*replica
+	health   *healthMonitor
+	peers    *peers
+	transfer *leaderTransfer
 }
 
-// problem is why this server must not serve, or nil.
-func (t *trust) problem() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.wrong
-}
-
-func (t *trust) doubted() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.doubt
-}
-
-// finding is what a comparison gave.
-type finding string
+// comparison is what a comparison gave.
+type comparison string
 
 const (
-	findEqual      finding = "equal"
-	findOther      finding = "other"
-	findUndecided  finding = "undecided"
-	findDiffers    finding = "differs"
-	findUnanswered finding = "unanswered"
+	digestsEqual     comparison = "equal"
+	peerDiverged     comparison = "other"
+	noMajorityDigest comparison = "undecided"
+	selfDiverged     comparison = "differs"
+	noDigests        comparison = "unanswered"
 )
 
-// judgeDigests compares a server's digest with those that others have at the
+// compareDigests compares a server's digest with those that others have at the
 // same index. against are the names of those that it differs from.
-func judgeDigests(self string, mine fsm.Digest, others map[string]fsm.Digest, voters []string) (found finding, against []string) {
+func compareDigests(self string, mine fsm.Digest, others map[string]fsm.Digest, voters []string) (found comparison, against []string) {
 	count := make(map[fsm.Digest]int) // voters
 	if slices.Contains(voters, self) {
 		count[mine] = 1
@@ -82,72 +68,69 @@ func judgeDigests(self string, mine fsm.Digest, others map[string]fsm.Digest, vo
 		}
 	}
 	slices.Sort(against)
-	need := majority(len(voters))
+	need := quorum.Size(len(voters))
 	switch {
 	case len(others) == 0:
-		return findUnanswered, nil
+		return noDigests, nil
 	case len(against) == 0:
-		return findEqual, nil
+		return digestsEqual, nil
 	case count[mine] >= need:
-		return findOther, against
+		return peerDiverged, against
 	}
 	for d, n := range count {
 		if d != mine && n >= need {
-			return findDiffers, against
+			return selfDiverged, against
 		}
 	}
-	return findUndecided, against
+	return noMajorityDigest, against
 }
 
-// keepComparing compares until the node stops, or has found itself wrong.
-func (t *trust) keepComparing() {
-	n := t.node
-	tick := time.NewTicker(n.timing.Compare)
+// run compares until the node stops, or has found itself wrong.
+func (c *stateChecker) run() {
+	tick := time.NewTicker(c.timing.Compare)
 	defer tick.Stop()
-	for t.problem() == nil {
+	for c.health.distrusted() == nil {
 		select {
 		case <-tick.C:
-			t.compare()
-		case <-n.ctx.Done():
+			c.compare()
+		case <-c.ctx.Done():
 			return
 		}
 	}
-	if errors.Is(t.problem(), ErrDiffers) { // for other reasons no other server may lead either
-		t.resign()
+	if errors.Is(c.health.distrusted(), ErrDiffers) { // for other reasons no other server may lead either
+		c.resign()
 	}
 }
 
 // resign hands leadership over whenever this server has it.
-func (t *trust) resign() {
-	n := t.node
-	for n.ctx.Err() == nil {
-		changed := n.leadership.Load().changed
-		if n.raft.State() == raft.Leader {
-			if err := n.giveAway(n.ctx); err != nil {
-				n.logger.Error("leadership transfer from a server with diverged state failed; retrying", "error", err)
+func (c *stateChecker) resign() {
+	for c.ctx.Err() == nil {
+		changed := c.leadership.Load().changed
+		if c.raft.State() == raft.Leader {
+			if err := c.transfer.toAnyVoter(c.ctx); err != nil {
+				c.logger.Error("leadership transfer from a server with diverged state failed; retrying", "error", err)
 			}
 		}
-		n.pause(changed, n.timing.Round)
+		c.pause(changed, c.timing.Round)
 	}
 }
 
 // compare asks all other servers once.
-func (t *trust) compare() {
-	n := t.node
-	mine := n.store.Digest()
-	servers := n.servers()
-	if mine.Index == 0 || len(n.others(servers)) == 0 {
+func (c *stateChecker) compare() {
+	mine := c.store.Digest()
+	servers := c.servers()
+	if mine.Index == 0 || len(c.others(servers)) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, n.timing.Round)
+	ctx, cancel := context.WithTimeout(c.ctx, c.timing.Round)
 	defer cancel()
 	query := wire.EncodeDigestQuery(&wire.DigestQuery{Index: mine.Index})
-	answers := make(map[string]fsm.Digest)
-	err := askAll(ctx, &n.tasks, n.others(servers), func(ctx context.Context, s raft.Server) (*wire.DigestReply, error) {
-		return callMember(ctx, n, s, wire.LinkDigest, query, wire.DecodeDigestReply)
+	digests := make(map[string]fsm.Digest)
+	err := quorum.AskAll(ctx, &c.tasks, c.others(servers), func(ctx context.Context, s raft.Server) (*wire.DigestReply, error) {
+		return callMember(ctx, c.peers, s, wire.LinkDigest, query, wire.DecodeDigestReply)
 	}, func(s raft.Server, r *wire.DigestReply, err error) bool {
 		if err == nil && r.Version == fsm.DigestVersion && len(r.Sum) == len(mine.Sum) {
-			answers[r.ID] = fsm.Digest{Index: mine.Index, Epoch: r.Epoch, Sum: [16]byte(r.Sum)}
+			digests[r.ID] = fsm.Digest{Index: mine.Index, Epoch: r.Epoch, Sum: [16]byte(r.Sum)}
 		}
 		return false
 	})
@@ -155,38 +138,37 @@ func (t *trust) compare() {
 		return // the node stops
 	}
 	var ids []string
-	for _, s := range voters(servers) {
+	for _, s := range quorum.Voters(servers) {
 		ids = append(ids, string(s.ID))
 	}
-	found, against := judgeDigests(n.cfg.ID, mine, answers, ids)
-	n.metrics.comparisons.WithLabelValues(string(found)).Inc()
-	t.conclude(found, mine, strings.Join(against, ", "))
+	found, against := compareDigests(c.cfg.ID, mine, digests, ids)
+	c.metrics.comparisons.WithLabelValues(string(found)).Inc()
+	c.conclude(found, mine, strings.Join(against, ", "))
 }
 
 // conclude acts on a comparison.
-func (t *trust) conclude(found finding, mine fsm.Digest, against string) {
-	n := t.node
+func (c *stateChecker) conclude(found comparison, mine fsm.Digest, against string) {
 	switch found {
-	case findDiffers:
-		err := fmt.Errorf("%w: %s at index %d; %s", ErrDiffers, against, mine.Index, t.remedy())
-		if storeErr := n.files.Stable.Set(keyDiffers, []byte(err.Error())); storeErr != nil {
-			n.logger.Error("cannot persist that this server's state has diverged; do not restart it", "error", storeErr)
+	case selfDiverged:
+		err := fmt.Errorf("%w: %s at index %d; %s", ErrDiffers, against, mine.Index, c.remedy())
+		if storeErr := c.files.Stable.Set(keyDiverged, []byte(err.Error())); storeErr != nil {
+			c.logger.Error("cannot persist that this server's state has diverged; do not restart it", "error", storeErr)
 		}
-		n.StopServing(err)
-	case findOther:
-		n.logger.Warn("another server's state differs from that of the majority; see its log", "servers", against, "index", mine.Index)
-	case findUndecided:
-		t.setDoubt(fmt.Errorf("the state of this server differs from that of %s at index %d, and no majority of the voters agrees on one state; back up each server and check its disk and memory", against, mine.Index))
-	case findEqual:
-		t.setDoubt(nil)
+		c.health.distrust(err)
+	case peerDiverged:
+		c.logger.Warn("another server's state differs from that of the majority; see its log", "servers", against, "index", mine.Index)
+	case noMajorityDigest:
+		c.health.setSuspicion(fmt.Errorf("the state of this server differs from that of %s at index %d, and no majority of the voters agrees on one state; back up each server and check its disk and memory", against, mine.Index))
+	case digestsEqual:
+		c.health.setSuspicion(nil)
 	}
 }
 
 // remedy is the advice for a server that a majority differs from. Equal hashes do not outvote
 // files that verify: a server without checksums may have spread its damage to the others.
-func (t *trust) remedy() string {
-	if files := t.node.files; files.OnDisk() {
-		if found, err := files.Scrub(t.node.ctx); err == nil && len(found) == 0 {
+func (c *stateChecker) remedy() string {
+	if files := c.files; files.OnDisk() {
+		if found, err := files.Scrub(c.ctx); err == nil && len(found) == 0 {
 			return "its files pass all checksums, so it may have the only right copy: keep its data directory, check the disks and memory of " +
 				"all servers, and see \"Diverged state\" in repair.md"
 		}
@@ -194,37 +176,12 @@ func (t *trust) remedy() string {
 	return "stop it, move its data directory away and join it again as a new server"
 }
 
-// setDoubt remembers that another server differs, or with nil that none does any more.
-func (t *trust) setDoubt(err error) {
-	n := t.node
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if err != nil && t.doubt == nil {
-		n.logger.Error("state divergence detected", "error", err)
-	}
-	t.doubt = err
-}
-
-// StopServing ends this server's service until it is restarted: it does not lead,
-// read, write or acknowledge heartbeats any more, and its status says why.
-func (n *Node) StopServing(err error) {
-	n.logger.Error("this server stops serving", "reason", err)
-	n.trust.mu.Lock()
-	n.trust.wrong = err
-	n.trust.mu.Unlock()
-	n.store.Distrust(err)
-	select {
-	case n.trust.lost <- struct{}{}:
-	default: // a kick is waiting already
-	}
-}
-
 // resume stops a server from serving if it had stopped for a wrong state before its
 // restart.
-func (t *trust) resume() error {
-	why, err := DiffersAs(t.node.files.Stable)
+func (c *stateChecker) resume() error {
+	why, err := DiffersAs(c.files.Stable)
 	if err == nil && why != "" {
-		t.node.StopServing(fmt.Errorf("%w, and did before its restart: %s", ErrDiffers, why))
+		c.health.distrust(fmt.Errorf("%w, and did before its restart: %s", ErrDiffers, why))
 	}
 	return err
 }
@@ -232,7 +189,7 @@ func (t *trust) resume() error {
 // DiffersAs is what was found when a server's state was judged to be wrong, or
 // "" if it never was.
 func DiffersAs(stable raft.StableStore) (string, error) {
-	why, err := stable.Get(keyDiffers)
+	why, err := stable.Get(keyDiverged)
 	if err != nil && err.Error() != "not found" {
 		return "", fmt.Errorf("read the state divergence marker: %w", err)
 	}
@@ -242,28 +199,27 @@ func DiffersAs(stable raft.StableStore) (string, error) {
 // ForgetDifference makes a server's state count again. That is for a server that goes
 // on alone: there is no other state left.
 func ForgetDifference(stable raft.StableStore) error {
-	if err := stable.Set(keyDiffers, nil); err != nil {
+	if err := stable.Set(keyDiverged, nil); err != nil {
 		return fmt.Errorf("clear the state divergence marker: %w", err)
 	}
 	return nil
 }
 
-// link answers another server's question: the digest of this server's state at an
+// serveLink responds to another server's query: the digest of this server's state at an
 // index. It waits until the entry is applied. The answer is empty if the digest is not
 // known.
-func (t *trust) link(w http.ResponseWriter, r *http.Request) {
-	n := t.node
-	q, ok := readLink(w, r, wire.MaxSmall, wire.DecodeDigestQuery)
+func (c *stateChecker) serveLink(w http.ResponseWriter, r *http.Request) {
+	q, ok := link.ReadRequest(w, r, wire.MaxSmall, wire.DecodeDigestQuery)
 	if !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), linkBudget(r, n.timing.Round)/2)
+	ctx, cancel := context.WithTimeout(r.Context(), link.Timeout(r, c.timing.Round)/2)
 	defer cancel()
-	reply := &wire.DigestReply{ID: n.cfg.ID}
-	if err := n.store.WaitApplied(ctx, q.Index); err == nil {
-		if d, ok := n.store.DigestAt(q.Index); ok {
+	reply := &wire.DigestReply{ID: c.cfg.ID}
+	if err := c.store.WaitApplied(ctx, q.Index); err == nil {
+		if d, ok := c.store.DigestAt(q.Index); ok {
 			reply.Version, reply.Epoch, reply.Sum = fsm.DigestVersion, d.Epoch, d.Sum[:]
 		}
 	}
-	n.linkServer.write(w, wire.EncodeDigestReply(reply))
+	c.respond(w, wire.EncodeDigestReply(reply))
 }

@@ -68,7 +68,7 @@ func (w *watched) refuses(h *simHost) {
 	if _, leading := n.Leadership(); leading || n.raft.State() == raft.Leader {
 		w.t.Errorf("%s leads", h.name)
 	}
-	if st := n.serverStatus(); !bytes.Contains([]byte(st.Problem), []byte("join it again as a new server")) {
+	if st := n.status.local(); !bytes.Contains([]byte(st.Problem), []byte("join it again as a new server")) {
 		w.t.Errorf("%s: status: %q", h.name, st.Problem)
 	}
 }
@@ -88,7 +88,7 @@ func TestReplicaThatDiffersStops(t *testing.T) {
 				old, others := w.split()
 				bad := others[0]
 				time.Sleep(30 * time.Second)
-				if w.count(bad, "shepherd_state_comparisons_total", string(findEqual)) == 0 {
+				if w.count(bad, "shepherd_state_comparisons_total", string(digestsEqual)) == 0 {
 					t.Error("healthy servers do not compare themselves")
 				}
 				lies[bad.name].Store(true)
@@ -139,7 +139,7 @@ func TestDifferenceWithoutMajorityIsSaid(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		for _, h := range w.hosts {
 			n, _ := h.current()
-			if st := n.serverStatus(); st.Notice == "" || st.Problem != "" || n.Ready() != nil {
+			if st := n.status.local(); st.Notice == "" || st.Problem != "" || n.Ready() != nil {
 				t.Errorf("%s: notice %q, problem %q, ready %v", h.name, st.Notice, st.Problem, n.Ready())
 			}
 		}
@@ -156,24 +156,24 @@ func TestJudgeDigests(t *testing.T) {
 		mine   fsm.Digest
 		others map[string]fsm.Digest
 		voters []string
-		want   finding
+		want   comparison
 	}{
-		{"nobody answers", "a", d(0, 1), nil, three, findUnanswered},
-		{"all equal", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 1), "c": d(0, 1)}, three, findEqual},
-		{"the odd one", "a", d(0, 2), map[string]fsm.Digest{"b": d(0, 1), "c": d(0, 1)}, three, findDiffers},
-		{"beside the odd one", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 1), "c": d(0, 2)}, three, findOther},
-		{"two of three", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 2)}, three, findUndecided},
-		{"all differ", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 2), "c": d(0, 3)}, three, findUndecided},
-		{"two of five are no majority", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 2), "c": d(0, 2)}, five, findUndecided},
-		{"three of five are", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 2), "c": d(0, 2), "d": d(0, 2)}, five, findDiffers},
-		{"one has a later epoch", "a", d(0, 1), map[string]fsm.Digest{"b": d(1, 1), "c": d(0, 1)}, three, findOther},
-		{"one of two has a later epoch", "a", d(0, 1), map[string]fsm.Digest{"b": d(1, 1)}, three, findUndecided},
-		{"outnumbered by a later epoch", "a", d(0, 1), map[string]fsm.Digest{"b": d(1, 1), "c": d(1, 1)}, three, findDiffers},
-		{"outnumbered by an earlier epoch", "a", d(1, 1), map[string]fsm.Digest{"b": d(0, 1), "c": d(0, 1)}, three, findDiffers},
-		{"a non-voter that differs", "x", d(0, 2), map[string]fsm.Digest{"a": d(0, 1), "b": d(0, 1)}, three, findDiffers},
-		{"non-voters do not count", "a", d(0, 1), map[string]fsm.Digest{"x": d(0, 2), "y": d(0, 2)}, three, findUndecided},
+		{"nobody answers", "a", d(0, 1), nil, three, noDigests},
+		{"all equal", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 1), "c": d(0, 1)}, three, digestsEqual},
+		{"the odd one", "a", d(0, 2), map[string]fsm.Digest{"b": d(0, 1), "c": d(0, 1)}, three, selfDiverged},
+		{"beside the odd one", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 1), "c": d(0, 2)}, three, peerDiverged},
+		{"two of three", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 2)}, three, noMajorityDigest},
+		{"all differ", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 2), "c": d(0, 3)}, three, noMajorityDigest},
+		{"two of five are no majority", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 2), "c": d(0, 2)}, five, noMajorityDigest},
+		{"three of five are", "a", d(0, 1), map[string]fsm.Digest{"b": d(0, 2), "c": d(0, 2), "d": d(0, 2)}, five, selfDiverged},
+		{"one has a later epoch", "a", d(0, 1), map[string]fsm.Digest{"b": d(1, 1), "c": d(0, 1)}, three, peerDiverged},
+		{"one of two has a later epoch", "a", d(0, 1), map[string]fsm.Digest{"b": d(1, 1)}, three, noMajorityDigest},
+		{"outnumbered by a later epoch", "a", d(0, 1), map[string]fsm.Digest{"b": d(1, 1), "c": d(1, 1)}, three, selfDiverged},
+		{"outnumbered by an earlier epoch", "a", d(1, 1), map[string]fsm.Digest{"b": d(0, 1), "c": d(0, 1)}, three, selfDiverged},
+		{"a non-voter that differs", "x", d(0, 2), map[string]fsm.Digest{"a": d(0, 1), "b": d(0, 1)}, three, selfDiverged},
+		{"non-voters do not count", "a", d(0, 1), map[string]fsm.Digest{"x": d(0, 2), "y": d(0, 2)}, three, noMajorityDigest},
 	} {
-		if got, _ := judgeDigests(c.self, c.mine, c.others, c.voters); got != c.want {
+		if got, _ := compareDigests(c.self, c.mine, c.others, c.voters); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -12,34 +13,48 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/clock"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
-// serverStatus is this server's own view.
-func (n *Node) serverStatus() *wire.ServerStatus {
-	l := n.leadership.Load()
+// statusReporter describes this server, and the cluster as it sees it.
+type statusReporter struct {
+	*replica
+	health    *healthMonitor
+	readiness *readiness
+	peers     *peers
+}
+
+func (r *statusReporter) serveLink(w http.ResponseWriter, _ *http.Request) {
+	r.respond(w, wire.EncodeServerStatus(r.local()))
+}
+
+// local is this server's own view.
+func (r *statusReporter) local() *wire.ServerStatus {
+	l := r.leadership.Load()
 	st := &wire.ServerStatus{
-		ID:           n.cfg.ID,
-		Name:         n.cfg.Name,
-		Term:         n.raft.CurrentTerm(),
+		ID:           r.cfg.ID,
+		Name:         r.cfg.Name,
+		Term:         r.raft.CurrentTerm(),
 		Leader:       string(l.leader),
-		LastIndex:    n.raft.LastIndex(),
-		AppliedIndex: n.raft.AppliedIndex(),
-		MaxLevel:     uint64(n.store.MaxLevel()),
+		LastIndex:    r.raft.LastIndex(),
+		AppliedIndex: r.raft.AppliedIndex(),
+		MaxLevel:     uint64(r.store.MaxLevel()),
 		Version:      wire.ThisRelease().String(),
-		KnowsTime:    n.KnowsTime(),
-		ClockOffset:  int64(n.wallOffset()),
+		KnowsTime:    r.clock.IsKnown(),
+		ClockOffset:  int64(r.wallOffset()),
 	}
-	switch err := n.store.Err(); {
+	switch err := r.store.Err(); {
 	case err != nil:
 		st.Problem = err.Error()
-	case n.disk.problem() != nil:
-		st.Problem = n.disk.problem().Error()
-	case n.trust.doubted() != nil:
-		st.Notice = n.trust.doubted().Error()
-	case n.draining.Load():
+	case r.disk.Problem() != nil:
+		st.Problem = r.disk.Problem().Error()
+	case r.health.suspected() != nil:
+		st.Notice = r.health.suspected().Error()
+	case r.draining.Load():
 		st.Problem = ErrStopped.Error()
 	case l.leader != "": // without one, the status says that instead
-		if err := n.CanServe(); err != nil {
+		if err := r.readiness.canServe(); err != nil {
 			st.Notice = "cannot serve clients: " + err.Error()
 		}
 	}
@@ -48,34 +63,34 @@ func (n *Node) serverStatus() *wire.ServerStatus {
 
 // survey is what all members say about themselves, and who leads according to that.
 type survey struct {
-	servers  []raft.Server
-	answers  map[raft.ServerID]*wire.ServerStatus
-	problems map[raft.ServerID]string // why others have given no answer
-	term     uint64
-	leader   raft.ServerID // "" if nobody says that it leads in the latest term
+	servers   []raft.Server
+	responses map[raft.ServerID]*wire.ServerStatus
+	problems  map[raft.ServerID]string // why others have given no answer
+	term      uint64
+	leader    raft.ServerID // "" if nobody says that it leads in the latest term
 }
 
 // survey asks all members, for at most Timing.Status.
-func (n *Node) survey(ctx context.Context) *survey {
-	ctx, cancel := context.WithTimeout(ctx, n.timing.Status)
+func (r *statusReporter) survey(ctx context.Context) *survey {
+	ctx, cancel := context.WithTimeout(ctx, r.timing.Status)
 	defer cancel()
-	s := &survey{servers: n.servers(), problems: make(map[raft.ServerID]string),
-		answers: map[raft.ServerID]*wire.ServerStatus{raft.ServerID(n.cfg.ID): n.serverStatus()}}
-	err := askAll(ctx, &n.tasks, n.others(s.servers), n.askStatus, func(who raft.Server, st *wire.ServerStatus, err error) bool {
+	s := &survey{servers: r.servers(), problems: make(map[raft.ServerID]string),
+		responses: map[raft.ServerID]*wire.ServerStatus{raft.ServerID(r.cfg.ID): r.local()}}
+	err := quorum.AskAll(ctx, &r.tasks, r.others(s.servers), r.peers.askStatus, func(who raft.Server, st *wire.ServerStatus, err error) bool {
 		if err != nil {
 			s.problems[who.ID] = err.Error()
 		} else {
-			s.answers[who.ID] = st
+			s.responses[who.ID] = st
 		}
 		return false
 	})
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-		n.logger.Debug("status", "error", err)
+		r.logger.Debug("status", "error", err)
 	}
-	for _, st := range s.answers {
+	for _, st := range s.responses {
 		s.term = max(s.term, st.Term)
 	}
-	for id, st := range s.answers {
+	for id, st := range s.responses {
 		// Only the leader itself is believed, and only in the latest term.
 		if st.Leader == string(id) && st.Term == s.term {
 			s.leader = id
@@ -87,9 +102,13 @@ func (n *Node) survey(ctx context.Context) *survey {
 // Status asks all members for their state, for at most Timing.Status, and describes the
 // cluster. It works without a leader, too.
 func (n *Node) Status(ctx context.Context) wire.ClusterStatus {
-	seen := n.survey(ctx)
-	answers, leader := seen.answers, seen.leader
-	status := wire.ClusterStatus{Server: n.cfg.Name, DataDir: n.cfg.DataDir, Term: seen.term, Members: []wire.Member{}}
+	return n.status.cluster(ctx)
+}
+
+func (r *statusReporter) cluster(ctx context.Context) wire.ClusterStatus {
+	seen := r.survey(ctx)
+	responses, leader := seen.responses, seen.leader
+	status := wire.ClusterStatus{Server: r.cfg.Name, DataDir: r.cfg.DataDir, Term: seen.term, Members: []wire.Member{}}
 	for _, s := range seen.servers {
 		m := wire.Member{ID: string(s.ID), Name: ServerName(string(s.ID)), Address: string(s.Address), Role: wire.RoleNonvoter}
 		if s.Suffrage == raft.Voter {
@@ -98,31 +117,29 @@ func (n *Node) Status(ctx context.Context) wire.ClusterStatus {
 		if s.ID == leader {
 			m.Role, status.Leader = wire.RoleLeader, m.Name
 		}
-		describeMember(&m, answers[s.ID], seen.problems[s.ID], leader)
-		m.LastContact = n.lastContact(s.ID, answers[s.ID] != nil)
+		describeMember(&m, responses[s.ID], seen.problems[s.ID], leader)
+		m.LastContact = r.lastContact(s.ID, responses[s.ID] != nil)
 		status.Members = append(status.Members, m)
 	}
 	slices.SortFunc(status.Members, func(a, b wire.Member) int { return cmp.Compare(a.Name, b.Name) })
-	status.Level = uint64(n.store.View().Level())
+	status.Level = uint64(r.store.View().Level())
 	status.LevelNote = levelNote(status.Level, status.Members)
-	status.Message = n.statusMessage(seen)
+	status.Message = seen.message()
 	return status
 }
 
 // lastContact is how many milliseconds ago this server heard the other one, as
 // far as its failure detector knows; nil if never.
-func (n *Node) lastContact(id raft.ServerID, now bool) *int64 {
-	n.detector.mu.Lock()
-	defer n.detector.mu.Unlock()
+func (r *statusReporter) lastContact(id raft.ServerID, now bool) *int64 {
 	age := new(int64)
 	if now {
 		return age
 	}
-	p := n.detector.peers[id]
-	if p == nil || p.heard.IsZero() {
+	heard := r.peers.view().Peer(id).HeardAt
+	if heard.IsZero() {
 		return nil
 	}
-	*age = time.Since(p.heard).Milliseconds()
+	*age = time.Since(heard).Milliseconds()
 	return age
 }
 
@@ -150,9 +167,9 @@ func describeMember(m *wire.Member, st *wire.ServerStatus, problem string, leade
 
 // voters names the voters that answer and those that do not.
 func (s *survey) voters() (heard, silent []string) {
-	for _, v := range voters(s.servers) {
+	for _, v := range quorum.Voters(s.servers) {
 		name := fmt.Sprintf("%s (%s)", ServerName(string(v.ID)), v.Address)
-		if s.answers[v.ID] != nil {
+		if s.responses[v.ID] != nil {
 			heard = append(heard, name)
 		} else {
 			silent = append(silent, name)
@@ -161,8 +178,8 @@ func (s *survey) voters() (heard, silent []string) {
 	return heard, silent
 }
 
-// statusMessage says why there is no leader, if there is none.
-func (n *Node) statusMessage(s *survey) string {
+// message says why there is no leader, if there is none.
+func (s *survey) message() string {
 	switch {
 	case len(s.servers) == 0:
 		return "this server has not joined a cluster yet"
@@ -171,7 +188,7 @@ func (n *Node) statusMessage(s *survey) string {
 	}
 	heard, silent := s.voters()
 	all := len(heard) + len(silent)
-	need := majority(all)
+	need := quorum.Size(all)
 	if len(heard) >= need {
 		return fmt.Sprintf("no leader; %d of %d voters respond, enough to elect one: wait for the election", len(heard), all)
 	}
@@ -180,4 +197,47 @@ func (n *Node) statusMessage(s *survey) string {
 	// This server cannot tell dead peers from its own isolation, so it never advises recovery.
 	return message + ". They are down, or this server is partitioned from them: `sheepctl cluster status` queries all servers and says " +
 		"what to do. If their addresses have changed, run: sheepctl cluster meet ADDRESS..."
+}
+
+// describeClock adds a server's wall clock to its status. A wrong one harms nothing, so the server
+// stays healthy.
+func describeClock(m *wire.Member, st *wire.ServerStatus) {
+	if !st.KnowsTime {
+		return
+	}
+	offset := time.Duration(st.ClockOffset)
+	millis := offset.Milliseconds()
+	m.ClockOffset = &millis
+	if m.Detail != "" || offset.Abs() <= clock.MaxSkew {
+		return
+	}
+	side := "ahead of"
+	if offset < 0 {
+		side = "behind"
+	}
+	m.Detail = fmt.Sprintf("its clock is %v %s the cluster time", offset.Abs().Round(time.Second), side)
+}
+
+// levelNote says which servers keep the level from rising, "" if none does.
+func levelNote(level uint64, members []wire.Member) string {
+	most := level
+	for _, m := range members {
+		most = max(most, m.MaxLevel)
+	}
+	if most == level {
+		return ""
+	}
+	var behind []string
+	for _, m := range members {
+		switch {
+		case m.MaxLevel == 0:
+			behind = append(behind, m.Name+" does not respond")
+		case m.MaxLevel < most:
+			behind = append(behind, fmt.Sprintf("the build of %s can apply level %d", m.Name, m.MaxLevel))
+		}
+	}
+	if len(behind) == 0 {
+		return fmt.Sprintf("all servers can apply level %d; the leader raises it within seconds", most)
+	}
+	return fmt.Sprintf("level %d needs every server: %s", most, strings.Join(behind, ", "))
 }

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -10,52 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/fsm"
 )
-
-func TestJudgeClocks(t *testing.T) {
-	const h = time.Hour
-	for _, c := range []struct {
-		walls  []time.Duration
-		want   time.Duration
-		differ bool
-	}{
-		{walls: []time.Duration{-h}, want: -h},
-		{walls: []time.Duration{0, h}, differ: true},
-		{walls: []time.Duration{2 * h, 5 * h}, differ: true},
-		{walls: []time.Duration{-h - time.Minute, -h}, want: -h},
-		{walls: []time.Duration{0, 0, day}},
-		{walls: []time.Duration{-day, h, 2 * h}, want: h},
-		{walls: []time.Duration{0, 0, h, h}},
-		{walls: []time.Duration{-day, h, h, day}, want: h},
-	} {
-		if got, err := judgeClocks(c.walls); got != c.want || errors.Is(err, errClocksDiffer) != c.differ {
-			t.Errorf("%v: %v, %v", c.walls, got, err)
-		}
-	}
-}
-
-func TestOldLeadersTimeIsLeftOnlyByAStep(t *testing.T) {
-	stamped := time.Unix(1000, 0)
-	for name, c := range map[string]struct {
-		by        time.Duration
-		caughtUp  bool
-		committed time.Time
-		want      time.Duration
-		known     bool
-	}{
-		"near":            {shortOutage, false, stamped, shortOutage, true},
-		"leader ahead":    {-time.Hour, true, stamped, 0, true},
-		"leader behind":   {2 * time.Hour, true, stamped, 0, true},
-		"replaying":       {2 * time.Hour, false, stamped, 0, false},
-		"nothing applied": {day, false, time.Time{}, 0, false},
-		"no command yet":  {day, true, time.Time{}, day, true},
-	} {
-		if got, known := underOldLeader(c.by, c.caughtUp, c.committed); got != c.want || known != c.known {
-			t.Errorf("%s: %v, %v", name, got, known)
-		}
-	}
-}
 
 // newTimed starts a cluster whose servers can apply the level.
 func newTimed(t *testing.T, size int, level uint32) *watched {
@@ -118,7 +74,7 @@ func TestClusterTimeFollowsTheVoters(t *testing.T) {
 				}
 			})
 			for _, offset := range []time.Duration{200 * day, -2 * time.Hour, 0, -1500 * time.Millisecond} {
-				for _, h := range w.hosts[:majority(size)] {
+				for _, h := range w.hosts[:quorum.Size(size)] {
 					h.wrong.Store(int64(offset))
 				}
 				time.Sleep(10 * time.Second)

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -35,35 +36,39 @@ var keyPromised = []byte("ShepherdCommandLevel")
 
 // commandLevels raises the command level and keeps this server's promise.
 type commandLevels struct {
-	node     *Node
+	*replica
+	peers   *peers
+	batch   *batcher
+	members *members
+	status  *statusReporter
+
 	promised sync.Mutex // held while what keyPromised holds is changed
 }
 
-// keep raises the command level, if it can, while this server leads.
-func (l *commandLevels) keep() {
-	l.node.whileLeading(l.ensure, func(err error) {
-		l.node.logger.Warn("the command level is not raised yet; retrying", "reason", err)
+// run raises the command level, if it can, while this server leads.
+func (l *commandLevels) run() {
+	l.whileLeading(l.ensure, func(err error) {
+		l.logger.Warn("the command level is not raised yet; retrying", "reason", err)
 	})
 }
 
 // ensure returns nil once the level is what this build can apply.
 func (l *commandLevels) ensure() error {
-	n := l.node
-	ctx, cancel := context.WithTimeout(n.ctx, n.timing.Propose)
+	ctx, cancel := context.WithTimeout(l.ctx, l.timing.Propose)
 	defer cancel()
-	if err := n.members.lock(ctx); err != nil {
+	if err := l.members.lock(ctx); err != nil {
 		return err
 	}
-	defer n.members.unlock()
-	term, leading := n.Leadership()
+	defer l.members.unlock()
+	term, leading := l.leading()
 	if !leading {
 		return ErrNotLeader
 	}
-	view, want := n.store.View(), n.store.MaxLevel()
+	view, want := l.store.View(), l.store.MaxLevel()
 	if view.Level() >= want {
 		return nil
 	}
-	members := n.servers()
+	members := l.servers()
 	least, behind, err := l.least(ctx, members)
 	if err != nil {
 		return err
@@ -82,12 +87,11 @@ func (l *commandLevels) ensure() error {
 // least returns the highest level that all members can apply, and names those that hold
 // the others back. It is 0 if a member does not answer.
 func (l *commandLevels) least(ctx context.Context, members []raft.Server) (least uint8, behind []string, err error) {
-	n := l.node
-	want := uint64(n.store.MaxLevel())
+	want := uint64(l.store.MaxLevel())
 	var mu sync.Mutex
 	levels := make(map[raft.ServerID]uint64) // 0: no answer
-	behind, err = n.everyOther(ctx, members, func(ctx context.Context, s raft.Server) error {
-		level, err := l.ask(ctx, s)
+	behind, err = l.peers.askOthers(ctx, members, func(ctx context.Context, s raft.Server) error {
+		level, err := l.peers.askLevel(ctx, s)
 		mu.Lock()
 		levels[s.ID] = level
 		mu.Unlock()
@@ -99,15 +103,15 @@ func (l *commandLevels) least(ctx context.Context, members []raft.Server) (least
 	mu.Lock()
 	defer mu.Unlock()
 	lowest := want
-	for _, s := range n.others(members) {
+	for _, s := range l.others(members) {
 		lowest = min(lowest, levels[s.ID])
 	}
 	return uint8(lowest), behind, err
 }
 
-// ask returns the highest level that a server's build can apply.
-func (l *commandLevels) ask(ctx context.Context, s raft.Server) (uint64, error) {
-	st, err := l.node.askStatus(ctx, s)
+// askLevel returns the highest level that a server's build can apply.
+func (p *peers) askLevel(ctx context.Context, s raft.Server) (uint64, error) {
+	st, err := p.askStatus(ctx, s)
 	if err != nil {
 		return 0, err
 	}
@@ -116,13 +120,12 @@ func (l *commandLevels) ask(ctx context.Context, s raft.Server) (uint64, error) 
 
 // raise makes all members promise the level, and then raises it.
 func (l *commandLevels) raise(ctx context.Context, term uint64, view *fsm.View, members []raft.Server, level uint8) error {
-	n := l.node
 	if err := l.promise(uint64(level)); err != nil {
 		return err
 	}
 	msg := wire.EncodeLevelPromise(&wire.LevelPromise{Level: uint64(level)})
-	missing, err := n.everyOther(ctx, members, func(ctx context.Context, s raft.Server) error {
-		_, err := callMember(ctx, n, s, wire.LinkLevel, msg, wire.DecodeServerStatus)
+	missing, err := l.peers.askOthers(ctx, members, func(ctx context.Context, s raft.Server) error {
+		_, err := callMember(ctx, l.peers, s, wire.LinkLevel, msg, wire.DecodeServerStatus)
 		return err
 	})
 	switch {
@@ -130,7 +133,7 @@ func (l *commandLevels) raise(ctx context.Context, term uint64, view *fsm.View, 
 		return err
 	case len(missing) > 0:
 		return fmt.Errorf("not every server has promised to apply level %d: %s", level, strings.Join(missing, "; "))
-	case !slices.Equal(members, n.servers()):
+	case !slices.Equal(members, l.servers()):
 		return errors.New("membership changed meanwhile")
 	}
 	cmd := fsm.Command{Term: term}
@@ -140,7 +143,7 @@ func (l *commandLevels) raise(ctx context.Context, term uint64, view *fsm.View, 
 		cmd.Pre = []fsm.Precondition{{Key: fsm.LevelKey, UID: o.UID, Revision: o.Modified}}
 	}
 	cmd.Ops = []fsm.Op{op}
-	res, err := n.Propose(ctx, cmd)
+	res, err := l.batch.propose(ctx, cmd)
 	switch {
 	case err != nil:
 		return err
@@ -149,14 +152,14 @@ func (l *commandLevels) raise(ctx context.Context, term uint64, view *fsm.View, 
 	case res.Code != fsm.OK:
 		return fmt.Errorf("the command was refused: %s %s", res.FailedKey, res.Detail)
 	}
-	n.logger.Info("the command level was raised: servers can no longer be downgraded", "level", level, "before", view.Level())
+	l.logger.Info("the command level was raised: servers can no longer be downgraded", "level", level, "before", view.Level())
 	return nil
 }
 
 // promise writes down that builds which cannot apply the level must not run on this
 // server's data any more.
 func (l *commandLevels) promise(level uint64) error {
-	if most := l.node.store.MaxLevel(); level > uint64(most) {
+	if most := l.store.MaxLevel(); level > uint64(most) {
 		return fmt.Errorf("this build can apply level %d at most, not %d", most, level)
 	}
 	l.promised.Lock()
@@ -165,7 +168,7 @@ func (l *commandLevels) promise(level uint64) error {
 	if err != nil || have >= level {
 		return err
 	}
-	if err := l.node.files.Stable.SetUint64(keyPromised, level); err != nil {
+	if err := l.files.Stable.SetUint64(keyPromised, level); err != nil {
 		return fmt.Errorf("persist the promised command level: %w", err)
 	}
 	return nil
@@ -173,16 +176,16 @@ func (l *commandLevels) promise(level uint64) error {
 
 // promisedLevel is 0 if nothing was promised.
 func (l *commandLevels) promisedLevel() (uint64, error) {
-	level, err := l.node.files.Stable.GetUint64(keyPromised)
+	level, err := l.files.Stable.GetUint64(keyPromised)
 	if err != nil && err.Error() != "not found" {
 		return 0, fmt.Errorf("read the promised command level: %w", err)
 	}
 	return level, nil
 }
 
-// link takes the promise that another server asks for.
-func (l *commandLevels) link(w http.ResponseWriter, r *http.Request) {
-	msg, ok := readLink(w, r, wire.MaxSmall, wire.DecodeLevelPromise)
+// serveLink takes the promise that another server asks for.
+func (l *commandLevels) serveLink(w http.ResponseWriter, r *http.Request) {
+	msg, ok := link.ReadRequest(w, r, wire.MaxSmall, wire.DecodeLevelPromise)
 	if !ok {
 		return
 	}
@@ -190,71 +193,24 @@ func (l *commandLevels) link(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	l.node.linkServer.write(w, wire.EncodeServerStatus(l.node.serverStatus()))
+	l.respond(w, wire.EncodeServerStatus(l.status.local()))
 }
 
 // checkBuild refuses to start on data that this build must not run on.
 func (l *commandLevels) checkBuild() error {
 	level, err := l.promisedLevel()
-	if err == nil && level > uint64(l.node.store.MaxLevel()) {
-		err = fsm.TooOld("this server's data is", level, l.node.store.MaxLevel())
+	if err == nil && level > uint64(l.store.MaxLevel()) {
+		err = fsm.TooOld("this server's data is", level, l.store.MaxLevel())
 	}
 	return err
 }
 
-// checkJoiner refuses a server that cannot apply what the members can. Called
-// with the members locked: the level does not rise before it is one of them.
-func (l *commandLevels) checkJoiner(ctx context.Context, s raft.Server) error {
-	n := l.node
-	need := uint64(n.store.View().Level())
-	if need == 1 {
-		return nil // every build can apply level 1
-	}
-	id := string(s.ID)
-	n.members.admitting.Store(&id)
-	defer n.members.admitting.Store(nil)
-	ctx, cancel := context.WithTimeout(ctx, n.timing.Transport)
-	defer cancel()
-	level, err := l.ask(ctx, s)
-	switch {
-	case err != nil:
-		return fmt.Errorf("query its command level: %w", err)
-	case level < need:
-		return fmt.Errorf("%w: it can apply command level %d at most, and the cluster is at level %d; run a build that can apply level %d there", ErrOldBuild, level, need, need)
-	}
-	return nil
-}
-
-// checkCommand refuses a command that some server may not be able to apply.
-func (l *commandLevels) checkCommand(cmd *fsm.Command) error {
+// checkLevel refuses a command that some server may not be able to apply.
+func (r *replica) checkLevel(cmd *fsm.Command) error {
 	if cmd.Level > 1 {
-		if level := l.node.store.View().Level(); cmd.Level > level {
+		if level := r.store.View().Level(); cmd.Level > level {
 			return fmt.Errorf("%w: it requires level %d, and the cluster is at level %d", ErrLevel, cmd.Level, level)
 		}
 	}
 	return nil
-}
-
-// levelNote says which servers keep the level from rising, "" if none does.
-func levelNote(level uint64, members []wire.Member) string {
-	most := level
-	for _, m := range members {
-		most = max(most, m.MaxLevel)
-	}
-	if most == level {
-		return ""
-	}
-	var behind []string
-	for _, m := range members {
-		switch {
-		case m.MaxLevel == 0:
-			behind = append(behind, m.Name+" does not respond")
-		case m.MaxLevel < most:
-			behind = append(behind, fmt.Sprintf("the build of %s can apply level %d", m.Name, m.MaxLevel))
-		}
-	}
-	if len(behind) == 0 {
-		return fmt.Sprintf("all servers can apply level %d; the leader raises it within seconds", most)
-	}
-	return fmt.Sprintf("level %d needs every server: %s", most, strings.Join(behind, ", "))
 }

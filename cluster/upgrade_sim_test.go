@@ -192,7 +192,7 @@ func TestPromiseComesBeforeTheLevel(t *testing.T) {
 		c.upgrade(h, 2)
 		n := c.waitLeader()
 		ask := func(level uint64) error {
-			_, err := call(t.Context(), n, raft.ServerAddress(h.addr), wire.LinkLevel, wire.EncodeLevelPromise(&wire.LevelPromise{Level: level}), wire.DecodeServerStatus)
+			_, err := call(t.Context(), n.peers, raft.ServerAddress(h.addr), wire.LinkLevel, wire.EncodeLevelPromise(&wire.LevelPromise{Level: level}), wire.DecodeServerStatus)
 			return err
 		}
 		if err := ask(3); err == nil || !strings.Contains(err.Error(), "level 2 at most") {

@@ -1,11 +1,16 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/detector"
+	"github.com/shepherd-project/shepherd/cluster/internal/disk"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
 // The disk watchdog. A leader whose disk hangs still sends heartbeats but commits nothing,
@@ -25,168 +30,117 @@ import (
 // disk keeps its connections open until the disk answers.
 
 // ErrDiskHangs is the reason when a leader gives up.
-var ErrDiskHangs = errors.New("the disk is stalled")
+var ErrDiskHangs = disk.ErrStalled
 
-// keyTrial is written to see whether the disk works.
-var keyTrial = []byte("ShepherdDiskTrial")
+type diskWatchdog struct {
+	*replica
+	detector *detector.Detector
+	links    *link.Client
 
-// watchDisk looks at the calls to the log until the node stops.
-func (d *detector) watchDisk() {
-	n := d.node
-	tick := time.NewTicker(n.timing.DiskStall / 16)
+	mu       sync.Mutex
+	probing  bool      // a probe write is in flight
+	probedAt time.Time // when the last one ended
+}
+
+// run watches the calls to the log until the node stops.
+func (w *diskWatchdog) run() {
+	tick := time.NewTicker(w.timing.DiskStall / 16)
 	defer tick.Stop()
-	var noticed uint64 // the call that was last reported as hanging
+	var noticed uint64 // the call that was last reported as stalled
 	var last string    // what was last decided about it
 	for {
 		select {
 		case <-tick.C:
-		case <-n.ctx.Done():
+		case <-w.ctx.Done():
 			return
 		}
-		call, id, ok := n.files.Calls.Oldest()
+		call, id, ok := w.files.Calls.Oldest()
 		age := time.Since(call.Begun)
-		hangs := ok && age >= n.timing.DiskStall/2
-		d.setHangs(hangs)
-		if !hangs {
+		stalled := ok && age >= w.timing.DiskStall/2
+		w.detector.SetDiskStalled(stalled)
+		if !stalled {
 			if noticed != 0 {
-				n.logger.Info("the disk has recovered")
+				w.logger.Info("the disk has recovered")
 			}
 			noticed, last = 0, ""
 			continue
 		}
 		if noticed != id {
 			noticed = id
-			n.metrics.diskStalls.Inc()
-			n.logger.Warn("the disk is stalled", "call", call.What, "for", age.Round(time.Millisecond))
+			w.metrics.diskStalls.Inc()
+			w.logger.Warn("the disk is stalled", "call", call.What, "for", age.Round(time.Millisecond))
 		}
-		if age < n.timing.DiskStall || n.raft.State() != raft.Leader {
+		if age < w.timing.DiskStall || w.raft.State() != raft.Leader {
 			continue
 		}
-		stay := d.whyStay()
+		stay := w.whyStay()
 		if stay == "" {
-			d.giveUp(fmt.Errorf("%w: a write to the Raft log in %s has been blocked for %v, and the other servers can continue without this one; check the disk, then start the server again",
-				ErrDiskHangs, n.cfg.DataDir, age.Round(time.Millisecond)))
+			w.giveUp(fmt.Errorf("%w: a write to the Raft log in %s has been blocked for %v, and the other servers can continue without this one; check the disk, then start the server again",
+				ErrDiskHangs, w.cfg.DataDir, age.Round(time.Millisecond)))
 			return
 		}
 		if stay != last {
 			last = stay
-			n.metrics.diskDecisions.WithLabelValues("stay").Inc()
-			n.logger.Warn("the disk is stalled, but this server remains the leader", "reason", stay)
+			w.metrics.diskDecisions.WithLabelValues("stay").Inc()
+			w.logger.Warn("the disk is stalled, but this server remains the leader", "reason", stay)
 		}
 	}
 }
 
 // whyStay says why this leader must not give up; "" if it should.
-func (d *detector) whyStay() string {
-	n := d.node
-	if n.cfg.GiveUp == nil {
+func (w *diskWatchdog) whyStay() string {
+	if w.cfg.GiveUp == nil {
 		return "no disk stall handler is configured"
 	}
-	all := voters(n.servers())
-	committed := n.raft.CommitIndex()
-	term := n.raft.CurrentTerm()
-	well, need := 0, majority(len(all))
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, s := range n.others(all) {
-		p := d.peers[s.ID]
-		if p == nil || p.state != peerUp || p.report == nil || time.Since(p.reported) >= n.timing.Silence {
-			continue
-		}
-		r := p.report
+	all := quorum.Voters(w.servers())
+	committed := w.raft.CommitIndex()
+	term := w.raft.CurrentTerm()
+	healthy, need := 0, quorum.Size(len(all))
+	view := w.detector.View()
+	for _, s := range w.others(all) {
 		// Entries of this term come from this leader, so the same index means the same
 		// log. A log that ends in an earlier term has none of them.
-		if r.DiskWorks && r.Term == term && r.LastTerm == term && r.LastIndex >= committed {
-			well++
+		if r := view.CurrentReport(s.ID, time.Now()); r != nil && r.DiskWorks && r.Term == term && r.LastTerm == term && r.LastIndex >= committed {
+			healthy++
 		}
 	}
-	if well < need {
-		return fmt.Sprintf("%d other voters of %d have working disks and its log, %d needed", well, len(all), need)
+	if healthy < need {
+		return fmt.Sprintf("%d other voters of %d have working disks and its log, %d needed", healthy, len(all), need)
 	}
 	return ""
 }
 
 // giveUp makes this server look dead to the others, and then ends the process.
-func (d *detector) giveUp(err error) {
-	n := d.node
-	n.metrics.diskDecisions.WithLabelValues("give up").Inc()
-	n.logger.Error("exiting to give up leadership", "reason", err)
-	d.mu.Lock()
-	d.mute = true
-	d.tellAllLocked() // wakes the goroutines that send pings, so that they end
-	d.mu.Unlock()
-	n.fail(err)
-	// Not the transport's Close, which waits for goroutines that may hang.
-	if t, ok := n.cfg.Transport.(*Transport); ok {
-		t.layer.open.closeAll()
-	}
-	n.links.open.closeAll()
-	n.cfg.GiveUp(err)
+func (w *diskWatchdog) giveUp(err error) {
+	w.metrics.diskDecisions.WithLabelValues("give up").Inc()
+	w.logger.Error("exiting to give up leadership", "reason", err)
+	w.detector.Mute()
+	w.fail(err)
+	w.transport.Abort()
+	w.links.Abort()
+	w.cfg.GiveUp(err)
 }
 
-func (d *detector) muted() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.mute
-}
-
-func (d *detector) setHangs(hangs bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.diskHangs != hangs {
-		d.diskHangs = hangs
-		d.tellAllLocked()
+// probeDisk starts a probe write to this server's log, unless one is in flight or has just ended.
+func (w *diskWatchdog) probeDisk() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.probing && time.Since(w.probedAt) >= w.timing.DiskStall/8 {
+		w.probing = w.tasks.Go(w.probe)
 	}
 }
 
-// peerDiskHangs reports whether the peer says that its disk hangs.
-func (d *detector) peerDiskHangs(id raft.ServerID) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	p := d.peers[id]
-	return p != nil && p.report != nil && p.report.DiskHangs
-}
-
-// diskFailures is what the peers that answer say about their disks.
-func (d *detector) diskFailures() map[raft.ServerID]string {
-	reasons := make(map[raft.ServerID]string)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for id, p := range d.peers {
-		if p.report != nil && p.report.DiskFails != "" && time.Since(p.reported) < d.node.timing.Silence {
-			reasons[id] = p.report.DiskFails
-		}
-	}
-	return reasons
-}
-
-// tryDisk makes a trial write to this server's log, unless one is under way or has just
-// ended.
-func (d *detector) tryDisk() {
-	n := d.node
-	d.mu.Lock()
-	due := !d.trying && time.Since(d.tried) >= n.timing.DiskStall/8
-	d.trying = d.trying || due
-	d.mu.Unlock()
-	if !due {
-		return
-	}
-	if !n.tasks.run(func() {
-		begun := time.Now()
-		err := n.files.Stable.SetUint64(keyTrial, uint64(begun.UnixNano()))
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.trying, d.tried = false, time.Now()
-		switch {
-		case err != nil:
-			n.logger.Error("a peer's disk is stalled, and the local disk is not writable", "error", err)
-		case time.Since(begun) < n.timing.DiskStall/4:
-			d.worked = d.tried
-			d.tellAllLocked()
-		}
-	}) {
-		d.mu.Lock()
-		d.trying = false
-		d.mu.Unlock()
+func (w *diskWatchdog) probe() {
+	start := time.Now()
+	err := w.files.Stable.SetUint64(disk.ProbeKey, uint64(start.UnixNano()))
+	end := time.Now()
+	w.mu.Lock()
+	w.probing, w.probedAt = false, end
+	w.mu.Unlock()
+	switch {
+	case err != nil:
+		w.logger.Error("a peer's disk is stalled, and the local disk is not writable", "error", err)
+	case end.Sub(start) < w.timing.DiskStall/4:
+		w.detector.SetDiskGood(end.Add(w.timing.DiskStall / 2))
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 )
 
 // hangingDisk is a server's log whose writes wait while it hangs.
@@ -80,9 +82,9 @@ func newWithDisks(t *testing.T, size int) *withDisks {
 	w := &withDisks{disks: make(map[string]*hangingDisk), reason: make(map[string]error)}
 	w.watched = newWatched(t, 7, size, func(cfg *Config) {
 		name := cfg.Name
-		disk := &hangingDisk{InmemStore: cfg.Log.(*raft.InmemStore)}
-		w.disks[name] = disk
-		cfg.Log, cfg.Stable = disk, disk
+		stalling := &hangingDisk{InmemStore: cfg.Log.(*raft.InmemStore)}
+		w.disks[name] = stalling
+		cfg.Log, cfg.Stable = stalling, stalling
 		cfg.GiveUp = func(err error) {
 			w.mu.Lock()
 			w.reason[name] = err
@@ -90,7 +92,7 @@ func newWithDisks(t *testing.T, size int) *withDisks {
 			h := w.host(name)
 			w.net.crash(h.addr)
 			w.gone.Go(func() {
-				disk.work() // a real process goes away; this one has to be stopped
+				stalling.work() // a real process goes away; this one has to be stopped
 				w.crash(h)
 			})
 		}
@@ -239,7 +241,7 @@ type trials struct {
 }
 
 func (s *trials) SetUint64(key []byte, value uint64) error {
-	if !bytes.Equal(key, keyTrial) {
+	if !bytes.Equal(key, disk.ProbeKey) {
 		return s.StableStore.SetUint64(key, value)
 	}
 	s.count.Add(1)
@@ -251,17 +253,17 @@ func (s *trials) SetUint64(key []byte, value uint64) error {
 func TestFailedTrialIsNotRepeatedAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var disk *trials
+		var store *trials
 		c := newSimCluster(t, 1, 1, func(cfg *Config) {
-			disk = &trials{StableStore: cfg.Stable}
-			cfg.Stable = disk
+			store = &trials{StableStore: cfg.Stable}
+			cfg.Stable = store
 		})
 		defer c.stop()
 		n, _ := c.hosts[0].current()
 		for begun := time.Now(); time.Since(begun) < time.Second; time.Sleep(n.timing.Ping) {
-			n.detector.tryDisk()
+			n.watchdog.probeDisk()
 		}
-		if got := disk.count.Load(); got < 2 || got > 5 {
+		if got := store.count.Load(); got < 2 || got > 5 {
 			t.Errorf("%d trials in a second", got)
 		}
 	})

@@ -147,7 +147,7 @@ func (s *settings) clusterFlags(f *pflag.FlagSet) {
 	f.DurationVar(&t.Status, "status-timeout", t.Status, "timeout for collecting the status of the members")
 	f.DurationVar(&t.Majority, "majority-timeout", t.Majority, "timeout for reads and writes while too few servers are reachable for a quorum")
 	f.DurationVar(&t.Snapshot, "snapshot-interval", t.Snapshot, "interval between checks whether the Raft log needs a snapshot and compaction")
-	f.BoolVar(&s.cluster.FailureDetector, "failure-detector", s.cluster.FailureDetector, "elect a new leader as soon as a majority of the servers has lost the old one")
+	f.BoolVar(&s.cluster.FailureDetector, "failure-detector", s.cluster.FailureDetector, "elect a new leader as soon as a majority of the servers has lost the old one; false also stops the disk watchdog, relays and leadership transfers in a partial partition")
 	f.DurationVar(&t.Ping, "detector-ping", t.Ping, "interval between failure detector pings to the leader")
 	f.DurationVar(&t.Silence, "detector-silence", t.Silence, "failure detector timeout: a server that does not respond for this long is considered lost")
 	f.DurationVar(&t.Standby, "detector-standby", t.Standby, "how long the next candidate waits for the preferred one to start an election")

@@ -19,8 +19,9 @@ func TestNoClockAndNoChance(t *testing.T) {
 		"math/rand": nil, // as a whole
 	}
 	for dir, exempt := range map[string]map[string]bool{
-		"fsm":                   {"crypto/rand": true}, // NewRequestID, which no Apply calls
-		"controllers/scheduler": {},
+		"fsm":                       {"crypto/rand": true}, // NewRequestID, which no Apply calls
+		"cluster/internal/election": {},
+		"controllers/scheduler":     {},
 	} {
 		files, err := filepath.Glob(filepath.Join("..", "..", dir, "*.go"))
 		if err != nil || len(files) == 0 {

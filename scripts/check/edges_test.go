@@ -22,7 +22,17 @@ var allowed = map[string][]string{
 	"api/wire":                           {},
 	"cluster":                            {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/internal/...", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/internal/bulk":              {},
-	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
+	"cluster/internal/clock":             {"fsm"},
+	"cluster/internal/connset":           {},
+	"cluster/internal/detector":          {"api/wire", "cluster/internal/election", "cluster/internal/link", "cluster/internal/task"},
+	"cluster/internal/disk":              {"cluster/storage", "cluster/internal/quorum", "cluster/internal/task"},
+	"cluster/internal/election":          {"api/wire", "cluster/internal/quorum"},
+	"cluster/internal/inflight":          {"fsm", "api/wire"},
+	"cluster/internal/link":              {"api/wire", "cluster/internal/connset", "cluster/internal/task"},
+	"cluster/internal/quorum":            {"cluster/internal/task"},
+	"cluster/internal/task":              {},
+	"cluster/internal/transport":         {"cluster/storage", "cluster/internal/bulk", "cluster/internal/connset", "cluster/internal/detector", "cluster/internal/disk", "cluster/internal/quorum", "cluster/internal/task", "cluster/simnet"}, // the last one in tests alone
+	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                 // the last two in tests alone
 	"cluster/storage":                    {},
 	"cluster/join":                       {"fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/backup":                     {"fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone

@@ -32,7 +32,7 @@ var rest = []tier{
 	{"1 same answers as Kubernetes", true, []string{"./scripts/parity"}},
 	{"1 Helm", true, []string{"-run=^TestHelm", "./api"}},
 	{"1 controllers under the race detector", true, []string{"-race", "./controllers/..."}},
-	{"2 state machine under the race detector", true, []string{"-race", "./fsm/...", "./cluster/port", "./cluster/storage", "./cluster/join", "./cluster/backup", "./cluster/pki/...", "./cluster/seal/..."}},
+	{"2 state machine under the race detector", true, []string{"-race", "./fsm/...", "./cluster/internal/...", "./cluster/port", "./cluster/storage", "./cluster/join", "./cluster/backup", "./cluster/pki/...", "./cluster/seal/..."}},
 	{"3 simulation under the race detector", true, []string{"-race", "./cluster", "-sim.seeds=4"}},
 	{"3 drill and doctor", true, []string{"./cmd/sheepctl/internal/..."}},
 	{"5 histories of the simulated API", true, []string{"./scripts/histories", "-seeds=500", "-time=3s"}},

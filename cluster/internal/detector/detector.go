@@ -1,0 +1,283 @@
+// Package detector is the failure detector among servers. It pings every peer, and publishes
+// what it learns as one immutable View. It decides nothing: elections, leader steering, relays,
+// the append gate and the disk watchdog read the view.
+//
+// A peer is dead if its connection was lost and a new one is refused. It has restarted if it
+// responds with another incarnation. It is silent if it has responded to no ping for
+// Config.Timeout. Connections go to the server's own address: a proxy in between that refuses
+// them would look like a dead server.
+//
+// Each peer is pinged over a connection of its own, so that a ping never waits behind a large
+// message. Pings and responses are the same wire.WatchReport. A server that notices a change
+// sends one at once.
+package detector
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
+)
+
+// Config is what a Detector needs.
+type Config struct {
+	ID      string          // of this server
+	Context context.Context // ends when the server stops
+	Tasks   *task.Group
+	Dial    func(ctx context.Context, address string) (net.Conn, error)
+
+	PingInterval    time.Duration // to the leader, while all is well
+	Timeout         time.Duration // a peer that has not responded for that long is silent
+	ConnectTimeout  time.Duration
+	PaddingInterval time.Duration // between two pings that test the MTU
+
+	Local Local
+	// OnPeerDiskStall is called for each report that says that a peer's disk is stalled. It must not block.
+	OnPeerDiskStall func()
+
+	Logger      hclog.Logger
+	Transitions *prometheus.CounterVec // of peers, by their new state
+	Stalls      prometheus.Counter     // of this process
+}
+
+// Local is the source of what this server reports about itself.
+type Local struct {
+	// Report returns a new report with the Raft state and the health. The detector adds the rest.
+	Report    func() *wire.WatchReport
+	Leader    func() (id raft.ServerID, lastContact time.Time)
+	LastIndex func() uint64
+	LastEntry func() (term, index uint64) // costly
+}
+
+// Detector pings all other members, and publishes what it learns as a View. It is safe for
+// concurrent use.
+type Detector struct {
+	cfg         Config
+	logger      hclog.Logger
+	incarnation string
+	events      chan struct{}
+	view        atomic.Pointer[View]
+	muted       atomic.Bool
+
+	mu        sync.Mutex
+	peers     []*monitor    // sorted by ID
+	stalledAt time.Time     // see View
+	changed   chan struct{} // see View
+
+	// What this server's reports say, also under mu.
+	sequence      uint64
+	nominee       string
+	leaderLost    bool
+	diskStalled   bool
+	diskGoodUntil time.Time
+}
+
+// monitor is the state of one peer's pings. Its Peer is guarded by Detector.mu.
+type monitor struct {
+	Peer
+	address raft.ServerAddress
+	cancel  context.CancelFunc
+	pingNow chan struct{}
+}
+
+// New returns a detector without peers; see Watch.
+func New(cfg Config) *Detector {
+	d := &Detector{cfg: cfg, logger: cfg.Logger.Named("detector"), incarnation: rand.Text(), events: make(chan struct{}, 1), changed: make(chan struct{})}
+	d.publishLocked(false)
+	return d
+}
+
+// View returns the latest view. It takes no lock.
+func (d *Detector) View() *View { return d.view.Load() }
+
+// publishLocked replaces the view. Every change of a peer must be followed by it. With
+// changed, it then wakes those who wait on View.Changed.
+func (d *Detector) publishLocked(changed bool) {
+	old := d.changed
+	if changed {
+		d.changed = make(chan struct{})
+	}
+	v := &View{StalledAt: d.stalledAt, Changed: d.changed, timeout: d.cfg.Timeout, peers: make([]Peer, len(d.peers))}
+	for i, p := range d.peers {
+		v.peers[i] = p.Peer
+	}
+	d.view.Store(v)
+	if changed {
+		close(old)
+	}
+}
+
+// Events receives when the view has changed in a way that matters for an election. It is for
+// one receiver.
+func (d *Detector) Events() <-chan struct{} { return d.events }
+
+// Notify sends an event, unless one is pending.
+func (d *Detector) Notify() {
+	select {
+	case d.events <- struct{}{}:
+	default:
+	}
+}
+
+// Watch pings the servers at these addresses, and no others.
+func (d *Detector) Watch(addresses map[raft.ServerID]raft.ServerAddress) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	before := len(d.peers)
+	d.peers = slices.DeleteFunc(d.peers, func(p *monitor) bool {
+		if addresses[p.ID] == p.address {
+			return false
+		}
+		p.cancel()
+		return true
+	})
+	removed := len(d.peers) < before
+	for id, address := range addresses {
+		if d.monitorLocked(id) != nil {
+			continue
+		}
+		ctx, cancel := context.WithCancel(d.cfg.Context)
+		p := &monitor{Peer: Peer{ID: id, LostAt: time.Now()}, address: address, cancel: cancel, pingNow: make(chan struct{}, 1)}
+		if !d.cfg.Tasks.Go(func() { d.keepConnected(ctx, p) }) {
+			cancel()
+			break
+		}
+		d.peers = append(d.peers, p)
+	}
+	slices.SortFunc(d.peers, func(a, b *monitor) int { return cmp.Compare(a.ID, b.ID) })
+	d.publishLocked(removed)
+}
+
+func (d *Detector) monitorLocked(id raft.ServerID) *monitor {
+	for _, p := range d.peers {
+		if p.ID == id {
+			return p
+		}
+	}
+	return nil
+}
+
+// setState changes a peer's state, and tells all peers.
+func (d *Detector) setState(p *monitor, s State, reason string) {
+	d.mu.Lock()
+	old := p.State
+	if old == s {
+		d.mu.Unlock()
+		return
+	}
+	p.State = s
+	if old == Up {
+		p.LostAt = time.Now()
+	}
+	if old == Up || s == Dead {
+		p.Failures++
+	}
+	d.publishLocked(true)
+	if old != Unknown || s != Up {
+		d.broadcastLocked()
+	}
+	d.mu.Unlock()
+	d.cfg.Transitions.WithLabelValues(s.String()).Inc()
+	d.logger.Info("peer changed", "peer", string(p.ID), "state", s.String(), "was", old.String(), "reason", reason)
+	d.Notify()
+}
+
+// onResponse records a peer's response to a ping.
+func (d *Detector) onResponse(p *monitor, r *wire.WatchReport) {
+	d.mu.Lock()
+	p.HeardAt, p.Refused = time.Now(), false
+	restarted := p.Incarnation != "" && p.Incarnation != r.Incarnation
+	p.Incarnation = r.Incarnation
+	if restarted {
+		p.Failures++
+		d.broadcastLocked()
+	}
+	d.publishLocked(restarted)
+	d.mu.Unlock()
+	if restarted {
+		d.cfg.Transitions.WithLabelValues("restarted").Inc()
+		d.logger.Info("peer has restarted", "peer", string(p.ID))
+		d.Notify()
+	}
+	d.setState(p, Up, "it responds")
+	d.onReport(r)
+}
+
+// onReport records a peer's report, from a ping or from a response.
+func (d *Detector) onReport(r *wire.WatchReport) {
+	d.mu.Lock()
+	p := d.monitorLocked(raft.ServerID(r.ID))
+	if p == nil || p.Report != nil && p.Report.Incarnation == r.Incarnation && r.Sequence < p.Report.Sequence {
+		d.mu.Unlock()
+		return // it is not a member, or a newer report has overtaken this one
+	}
+	old := p.Report
+	p.Report, p.ReportedAt = r, time.Now()
+	d.publishLocked(old != nil && old.DiskHangs != r.DiskHangs)
+	d.mu.Unlock()
+	if old == nil || affectsElection(old, r) {
+		d.Notify()
+	}
+	if r.DiskHangs {
+		d.cfg.OnPeerDiskStall()
+	}
+}
+
+// affectsElection reports whether two reports differ in what an election depends on.
+func affectsElection(a, b *wire.WatchReport) bool {
+	return a.Term != b.Term || a.State != b.State || a.LastTerm != b.LastTerm || a.LastIndex != b.LastIndex ||
+		a.Elect != b.Elect || a.Incarnation != b.Incarnation || a.Behind != b.Behind || !slices.Equal(a.Peers, b.Peers)
+}
+
+// onDisconnect sets the peer's state after a connection has ended or could not be opened.
+func (d *Detector) onDisconnect(p *monitor, err error) {
+	refused := errors.Is(err, syscall.ECONNREFUSED)
+	d.mu.Lock()
+	was, quiet := p.State, time.Since(p.HeardAt)
+	if p.Refused != refused {
+		p.Refused = refused
+		d.publishLocked(true)
+	}
+	d.mu.Unlock()
+	switch {
+	case was == Unknown:
+	case refused:
+		d.setState(p, Dead, err.Error())
+	case was == Dead:
+	case was != Up && quiet >= d.cfg.Timeout, errors.Is(err, errSilent):
+		d.setState(p, Silent, err.Error())
+	case was == Up:
+		d.setState(p, Suspect, err.Error())
+	}
+}
+
+// onLocalStall restarts the timeouts of all peers, because this process itself was stalled:
+// responses may have arrived that it has not read yet.
+func (d *Detector) onLocalStall(duration time.Duration) {
+	now := time.Now()
+	d.mu.Lock()
+	known := now.Sub(d.stalledAt) < duration/2 // the goroutine of each peer notices it
+	d.stalledAt = now
+	for _, p := range d.peers {
+		p.HeardAt = now
+	}
+	d.publishLocked(false)
+	d.mu.Unlock()
+	if !known {
+		d.cfg.Stalls.Inc()
+		d.logger.Warn("this server was stalled", "for", duration.Round(time.Millisecond))
+	}
+}

@@ -1,0 +1,226 @@
+package detector
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"syscall"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
+)
+
+var (
+	errSilent = errors.New("no response to pings")
+	errMuted  = errors.New("this server has stepped down")
+)
+
+// keepConnected pings one peer over one connection after another,
+// until ctx ends.
+func (d *Detector) keepConnected(ctx context.Context, p *monitor) {
+	redial := backoff.Exponential{Base: d.cfg.PingInterval / 16, Limit: 2 * d.cfg.PingInterval}
+	for wait := time.Duration(0); ctx.Err() == nil && !d.muted.Load(); {
+		start := time.Now()
+		responded, err := d.session(ctx, p)
+		if ctx.Err() != nil {
+			return
+		}
+		d.onDisconnect(p, err)
+		// After a session, connect again at once, and then once more: a server
+		// that is about to stop still accepts a connection, and then resets it.
+		if responded && time.Since(start) > d.cfg.PingInterval {
+			wait = 0
+			continue
+		}
+		wait = redial.Next(wait)
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			wait = redial.Limit
+		}
+		timer := time.NewTimer(wait)
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+		timer.Stop()
+	}
+}
+
+// session opens a connection and sends pings on it until it breaks or the peer
+// has been silent for too long. It reports whether the peer ever responded.
+func (d *Detector) session(ctx context.Context, p *monitor) (responded bool, err error) {
+	opening, cancel := context.WithTimeout(ctx, d.connectTimeout(p))
+	defer cancel()
+	conn, err := d.cfg.Dial(opening, string(p.address))
+	if err != nil {
+		return false, err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends what waits on it
+	defer stop()
+	defer conn.Close() //nolint:errcheck // it is being thrown away
+	if deadline, ok := opening.Deadline(); ok {
+		if err := conn.SetDeadline(deadline); err != nil {
+			return false, err
+		}
+	}
+	in, err := link.Upgrade(conn, string(p.address)+wire.LinkWatch, wire.WatchProtocol)
+	if err != nil {
+		return false, err
+	}
+	if err := conn.SetDeadline(time.Time{}); err != nil {
+		return false, err
+	}
+	broken := make(chan error, 1)
+	first, ended := make(chan struct{}), make(chan struct{})
+	if !d.cfg.Tasks.Go(func() {
+		defer close(ended)
+		broken <- d.readResponses(p, in, first)
+	}) {
+		return false, task.ErrStopped
+	}
+	err = d.ping(ctx, p, conn, broken)
+	_ = conn.Close() // ends the reader: no response may be recorded after the disconnect
+	<-ended
+	select {
+	case <-first:
+		return true, err
+	default:
+		return false, fmt.Errorf("before the first response: %w", err)
+	}
+}
+
+// connectTimeout is how long opening a connection may take. For a peer that still counts as
+// alive, it ends when the peer would count as silent.
+func (d *Detector) connectTimeout(p *monitor) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p.State == Up || p.State == Suspect {
+		return max(d.cfg.Timeout-time.Since(p.HeardAt), d.cfg.PingInterval)
+	}
+	return max(d.cfg.ConnectTimeout/2, d.cfg.Timeout)
+}
+
+// ping sends pings until the connection is broken or silent.
+func (d *Detector) ping(ctx context.Context, p *monitor, conn net.Conn, broken <-chan error) error {
+	last := time.Now()
+	start := last
+	padding := padder{interval: d.cfg.PaddingInterval}
+	for {
+		if d.muted.Load() {
+			return errMuted
+		}
+		if err := conn.SetWriteDeadline(time.Now().Add(d.cfg.Timeout)); err != nil {
+			return err
+		}
+		report := d.report()
+		report.Padding = padding.next(time.Now(), d.cfg.Local.LastIndex())
+		if err := writeReport(conn, report); err != nil {
+			return fmt.Errorf("send ping: %w", err)
+		}
+		wait := d.nextPing(p)
+		select {
+		case <-time.After(wait):
+		case <-p.pingNow:
+		case err := <-broken:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		now := time.Now()
+		if late := now.Sub(last) - wait; late > d.cfg.Timeout/2 {
+			d.onLocalStall(late)
+		}
+		last = now
+		d.mu.Lock()
+		quiet := now.Sub(p.HeardAt)
+		d.mu.Unlock()
+		if quiet = min(quiet, now.Sub(start)); quiet >= d.cfg.Timeout {
+			return fmt.Errorf("%w for %v", errSilent, quiet.Round(time.Millisecond))
+		}
+	}
+}
+
+// nextPing is how long to wait before the next ping. Nothing is as urgent as the silence of
+// the leader, so the other servers are pinged half as often while all is well, and everybody
+// more often while it is not.
+func (d *Detector) nextPing(p *monitor) time.Duration {
+	leader, _ := d.cfg.Local.Leader()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	every := 2 * d.cfg.PingInterval
+	switch {
+	case leader == "" || d.leaderLost || p.State != Up || time.Since(p.HeardAt) >= d.cfg.Timeout/2:
+		every = d.cfg.PingInterval / 2
+	case leader == p.ID:
+		every = d.cfg.PingInterval
+	}
+	return task.UntilTick(time.Now(), every)
+}
+
+// readResponses reads until the connection ends. first is closed by the first response.
+func (d *Detector) readResponses(p *monitor, in io.Reader, first chan struct{}) error {
+	for once := true; ; once = false {
+		r, err := readReport(in)
+		if err != nil {
+			return fmt.Errorf("wait for response: %w", err)
+		}
+		if r.ID != string(p.ID) {
+			return fmt.Errorf("%w: %s", link.ErrWrongServer, r.ID)
+		}
+		d.onResponse(p, r)
+		if once {
+			close(first)
+		}
+	}
+}
+
+// ServeHTTP responds to each of a peer's reports with one of this server's.
+func (d *Detector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Header.Get("Upgrade") != wire.WatchProtocol {
+		http.Error(w, "this is for "+wire.WatchProtocol, http.StatusUpgradeRequired)
+		return
+	}
+	conn, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		http.Error(w, "cannot upgrade: "+err.Error(), http.StatusHTTPVersionNotSupported)
+		return
+	}
+	defer conn.Close() //nolint:errcheck // its end is the end of the session
+	if err := d.respond(conn, buffered.Reader); err != nil {
+		d.cfg.Logger.Debug("a peer's watch ended", "remote", conn.RemoteAddr(), "reason", err)
+	}
+}
+
+func (d *Detector) respond(conn net.Conn, in io.Reader) error {
+	if err := conn.SetDeadline(time.Now().Add(d.cfg.ConnectTimeout)); err != nil {
+		return err
+	}
+	if err := link.AcceptUpgrade(conn, wire.WatchProtocol); err != nil {
+		return err
+	}
+	for d.cfg.Context.Err() == nil {
+		// The other side gives up long before that.
+		if err := conn.SetDeadline(time.Now().Add(max(d.cfg.ConnectTimeout, 4*d.cfg.Timeout))); err != nil {
+			return err
+		}
+		report, err := readReport(in)
+		if err != nil {
+			return err
+		}
+		if d.muted.Load() {
+			return errMuted
+		}
+		d.onReport(report)
+		response := d.report()
+		response.Padding = min(report.Padding, jumboPacket)
+		if err := writeReport(conn, response); err != nil {
+			return err
+		}
+	}
+	return task.ErrStopped
+}

@@ -1,0 +1,105 @@
+package transport
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// AppendEntriesPipeline opens a pipeline that closes itself after its first failure.
+// Without that, Raft can hang for ever: after a failure it reads no more answers, but
+// notices the failure only between two sends. If a send is waiting for room then,
+// nothing ends it. The leader would never replicate to that follower again, although
+// heartbeats go on, and Raft could not be shut down. Closing the pipeline ends the
+// send.
+func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, t.route(id, target))
+	if err != nil {
+		return nil, fmt.Errorf("pipeline to %s: %w", id, err)
+	}
+	p := newPipeline(batchingPipeline{inner, t.layer.host.Load()})
+	go p.announceCommits(&t.commits)
+	return p, nil
+}
+
+func newPipeline(inner raft.AppendPipeline) *pipeline {
+	p := &pipeline{AppendPipeline: inner, sending: make(chan struct{}, 1), responses: make(chan raft.AppendFuture), closed: make(chan struct{})}
+	go p.forward()
+	return p
+}
+
+// repeatCommit is how long an idle leader waits before it says again how far the log is
+// committed. A follower that was started anew may wait for that, and a connection that
+// broke while nothing was sent is noticed by it.
+const repeatCommit = 250 * time.Millisecond
+
+// pipeline passes on the answers of a pipeline until the first failure.
+type pipeline struct {
+	raft.AppendPipeline
+
+	sending   chan struct{}             // a lock that is held during a send; it guards empty and told
+	empty     raft.AppendEntriesRequest // without entries, to follow the last request
+	announced struct {                  // what the peer was told last
+		committed uint64
+		at        time.Time
+	}
+
+	responses chan raft.AppendFuture
+	once      sync.Once
+	closed    chan struct{}
+	err       error // of closing; set once
+}
+
+// AppendEntries sends entries, or how far the log is committed. Raft says the latter again
+// 20 times a second, also when nothing happens: most of that is left out.
+func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	p.sending <- struct{}{}
+	defer func() { <-p.sending }()
+	if len(req.Entries) == 0 && p.announced.committed == req.LeaderCommitIndex && time.Since(p.announced.at) < repeatCommit {
+		return nil, nil // Raft reads the answers of Consumer, not this one
+	}
+	return p.sendLocked(req, resp)
+}
+
+func (p *pipeline) sendLocked(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	p.empty = *req
+	if n := len(req.Entries); n > 0 {
+		p.empty.Entries, p.empty.PrevLogEntry, p.empty.PrevLogTerm = nil, req.Entries[n-1].Index, req.Entries[n-1].Term
+	}
+	p.announced.committed, p.announced.at = req.LeaderCommitIndex, time.Now()
+	return p.AppendPipeline.AppendEntries(req, resp)
+}
+
+// Consumer returns the answers.
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
+
+// Close closes the pipeline.
+func (p *pipeline) Close() error {
+	p.once.Do(func() {
+		close(p.closed)
+		p.err = p.AppendPipeline.Close()
+	})
+	return p.err
+}
+
+func (p *pipeline) forward() {
+	for {
+		select {
+		case f := <-p.AppendPipeline.Consumer():
+			select {
+			case p.responses <- f:
+			case <-p.closed:
+				return
+			}
+			// This does not wait: f has its answer already.
+			if f.Error() != nil || !f.Response().Success {
+				_ = p.Close() // Raft closes it too, and gets an error then
+				return
+			}
+		case <-p.closed:
+			return
+		}
+	}
+}

@@ -1,0 +1,115 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// voteAttempts is how often a request for a vote is sent at most. The pool may hold
+// MaxPool connections that the peer has closed long ago, and each of them makes one try
+// fail.
+const voteAttempts = MaxPool + 3
+
+// retryInterval is the wait before each further try.
+const retryInterval = 5 * time.Millisecond
+
+// ErrNotAllowed is returned by Elect when allowed returns false.
+var ErrNotAllowed = errors.New("the server must not start an election now")
+
+// Elect makes the local Raft stand for election at once, by the call that a transfer of
+// leadership sends. Raft obeys it in any state, even as a leader. So allowed is asked
+// again and again until Raft takes the call. Elect fails if Raft has not taken it
+// before the context ends, for example because Raft has shut down.
+func (t *Transport) Elect(ctx context.Context, id raft.ServerID, address raft.ServerAddress, allowed func() bool) error {
+	responses := make(chan raft.RPCResponse, 1)
+	rpc := raft.RPC{
+		Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: t.EncodePeer(id, address),
+		}},
+		RespChan: responses,
+	}
+	again := time.NewTicker(retryInterval)
+	defer again.Stop()
+	for taken := false; !taken; {
+		if !allowed() {
+			return ErrNotAllowed
+		}
+		select {
+		case t.inbound <- rpc:
+			taken = true
+		case <-again.C: // Raft is busy: ask allowed again
+		case <-t.closed:
+			return raft.ErrTransportShutdown
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	select {
+	case response := <-responses:
+		return response.Error
+	case <-t.closed:
+		return raft.ErrTransportShutdown
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// cannotCampaign returns an error while this server should not become the leader.
+func (t *Transport) cannotCampaign() error {
+	if t.resigned.Load() {
+		return errResigned
+	}
+	return t.layer.host.Load().CannotLead()
+}
+
+// RequestVote asks a peer for its vote.
+func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	if err := t.cannotCampaign(); err != nil {
+		return err
+	}
+	return t.retryVote(func() error {
+		begun := time.Now()
+		err := t.NetworkTransport.RequestVote(id, t.route(id, target), req, resp)
+		if d := t.layer.host.Load().Disk; d != nil && err == nil {
+			d.ObserveVote(time.Since(begun))
+		}
+		return err
+	})
+}
+
+// RequestPreVote asks a peer whether it would vote.
+func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	if err := t.cannotCampaign(); err != nil {
+		return err
+	}
+	return t.retryVote(func() error { return t.NetworkTransport.RequestPreVote(id, t.route(id, target), req, resp) })
+}
+
+// retryVote sends a request for a vote again if it failed on an old connection. Raft
+// itself would ask again only in its next election. It does not try again if the peer
+// refuses connections, if another server answers at its address, or if a whole timeout
+// has passed.
+func (t *Transport) retryVote(send func() error) error {
+	deadline := time.Now().Add(t.timeout)
+	for try := 1; ; try++ {
+		err := send()
+		if err == nil || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errWrongServer) ||
+			errors.Is(err, raft.ErrTransportShutdown) || try >= voteAttempts || !time.Now().Before(deadline) {
+			return err
+		}
+		if try > MaxPool {
+			pause := time.NewTimer(retryInterval)
+			select {
+			case <-pause.C:
+			case <-t.closed:
+				pause.Stop()
+				return err
+			}
+		}
+		t.voteRetries.Add(1)
+	}
+}
