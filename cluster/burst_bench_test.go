@@ -20,7 +20,7 @@ import (
 // writers, on three servers with sockets and files. It reports the largest log
 // and log file of any of them, and the median and the 99th percentile of the
 // first and of the last tenth of the writes: with -benchtime 1000000x that is
-// before and after a million. It fails if a log outgrows its bounds.
+// before and after a million. It fails if a log outgrows its limits.
 func BenchmarkBurst(b *testing.B) {
 	ctx, cancel := context.WithTimeout(b.Context(), time.Hour)
 	defer cancel()
@@ -70,7 +70,7 @@ func BenchmarkBurst(b *testing.B) {
 		b.ReportMetric(float64(part[tenth/2].Microseconds())/1000, name+"-p50-ms")
 		b.ReportMetric(float64(part[tenth*99/100].Microseconds())/1000, name+"-p99-ms")
 	}
-	// Writes go on while a snapshot that is due is written; the file has room for
+	// Writes go on while a snapshot that is due is written; the file has a buffer for
 	// what was deleted.
 	bound := 2 * (first.cfg.TrailingBytes + max(first.cfg.SnapshotBytes, 2*snapshot))
 	if logBytes > bound || fileBytes > 2*bound {

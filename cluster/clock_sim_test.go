@@ -18,7 +18,7 @@ func (h *simHost) jump(d time.Duration) { h.wrong.Add(int64(d)) }
 func TestClockJumpsElectNobodyAndKillNoNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatched(t, 1, 3, nil)
+		w := newMeteredCluster(t, 1, 3, nil)
 		defer w.stop()
 		leader, _ := w.split()
 		node, _ := leader.current()
@@ -60,7 +60,7 @@ func TestOneWrongClockDoesNotMoveClusterTime(t *testing.T) {
 	for _, wrong := range []time.Duration{day, -day} {
 		for liar := range 3 {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWatched(t, int64(liar), 3, nil)
+				w := newMeteredCluster(t, int64(liar), 3, nil)
 				defer w.stop()
 				w.mustWrite(w.hosts)
 				w.hosts[liar].jump(wrong)

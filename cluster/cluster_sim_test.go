@@ -172,7 +172,7 @@ func faults(c *simCluster, rng *rand.Rand, d time.Duration) {
 // TestFrozenLeaderReadsNothingOld: a leader that is cut off still believes in
 // itself for its lease. Another one is elected by force and acknowledges a
 // write meanwhile. Reads at the old leader must not see the time before it, even
-// when answers to its earlier messages arrive in time to keep its lease.
+// when responses to its earlier messages arrive in time to keep its lease.
 func TestFrozenLeaderReadsNothingOld(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 10, func(t *testing.T, seed int64) {
@@ -195,7 +195,7 @@ func TestFrozenLeaderReadsNothingOld(t *testing.T) {
 			if status, _, err := c.write(ctx, heir, "PUT", "/r", "old"); err != nil || status != 200 {
 				t.Fatal(status, err)
 			}
-			// Its messages arrive, the answers come late.
+			// Its messages arrive, the responses come late.
 			c.net.slow(heir.addr, old.addr, 150*time.Millisecond)
 			c.net.slow(third.addr, old.addr, 150*time.Millisecond)
 			time.Sleep(60 * time.Millisecond)

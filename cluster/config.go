@@ -18,7 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Timing holds every period and bound of a node. Scale multiplies all of the
+// Timing holds every period and timeout of a node. Scale multiplies all of the
 // durations: the one knob for slow links.
 type Timing struct {
 	Scale float64
@@ -27,28 +27,28 @@ type Timing struct {
 	Election    time.Duration // a candidate without a result for that long tries again
 	LeaderLease time.Duration // a leader without a majority for that long steps down
 	Commit      time.Duration // how long an idle leader waits before it tells followers the commit index
-	Transport   time.Duration // bound of one Raft RPC, and of connecting to a peer
+	Transport   time.Duration // timeout for one Raft RPC, and for connecting to a peer
 
-	Forward time.Duration // bound of Forward over all leaders
-	Propose time.Duration // bound of one proposal, from enqueuing to its result
-	Read    time.Duration // bound of ReadIndex over all leaders
-	Round   time.Duration // bound of asking a majority once
+	Forward time.Duration // timeout for Forward over all leaders
+	Propose time.Duration // timeout for one proposal, from enqueuing to its result
+	Read    time.Duration // timeout for ReadIndex over all leaders
+	Round   time.Duration // timeout for asking a majority once
 	Collect time.Duration // how long an agent's heartbeat waits for others, so that all go to the other servers in one message
-	Promote time.Duration // how often a leader looks whether a non-voter has caught up
-	Status  time.Duration // bound of asking the members for their state
+	Promote time.Duration // how often a leader checks whether a non-voter has caught up
+	Status  time.Duration // timeout for asking the members for their state
 
-	Majority time.Duration // reads and writes wait that long for a leader before they ask whether enough voters are there to elect one
+	Majority time.Duration // reads and writes wait that long for a leader before they ask whether a quorum responds
 
-	Snapshot time.Duration // how often to look whether the log should be compacted
+	Snapshot time.Duration // how often to check whether the log should be compacted
 
 	Compare time.Duration // how often a server compares its state with that of the others
 
-	Ping     time.Duration // how often the failure detector asks the leader whether it is there, and everybody when something is wrong
-	Silence  time.Duration // a peer that has not answered for that long is lost
-	Standby  time.Duration // how long the next in rank waits for the first to stand for election
+	Ping     time.Duration // how often the failure detector pings the leader, and all peers when something is wrong
+	Silence  time.Duration // a peer that has not responded for that long is lost
+	Standby  time.Duration // how long the next in rank waits for the first to campaign
 	Patience time.Duration // how long to wait for the result of an election that has begun
 
-	DiskStall time.Duration // a leader gives up when a call to its log hangs for that long, if others can go on
+	DiskStall time.Duration // a leader gives up when a call to its log stalls for that long, if others can go on
 }
 
 // Config is what a Node needs. Fields without a default must be set.
@@ -105,22 +105,22 @@ type Config struct {
 	// leader, instead of waiting for Timing.Heartbeat. It needs a Transport
 	// made by NewTransport.
 	FailureDetector bool
-	// GiveUp is called, at most once, when this server leads, its disk hangs and
+	// GiveUp is called, at most once, when this server leads, its disk stalls and
 	// the others can go on without it: it must close the server's listener and
 	// connections at once and then end the process, which may not succeed while
-	// the disk hangs. The node is of no use afterwards; Shutdown may not return.
+	// the disk stalls. The node is of no use afterwards; Shutdown may not return.
 	// Nil: such a leader stays. It needs FailureDetector.
 	GiveUp func(error)
 	// DeadServerGrace is how long a voter may be dead before the leader removes
 	// it, as long as three are left; DeadJoinerGrace is the same for servers that
 	// have no vote yet. Zero: never.
 	DeadServerGrace, DeadJoinerGrace time.Duration
-	// MaxBatch and MaxBatchBytes bound the commands in one log entry.
+	// MaxBatch and MaxBatchBytes limit the commands in one log entry.
 	MaxBatch      int
 	MaxBatchBytes int
-	// MaxPending bounds the commands that wait for a place in an entry.
+	// MaxPending limits the commands that wait for an entry.
 	MaxPending int
-	// MaxForwards bounds the forwarded requests that a leader handles at once.
+	// MaxForwards limits the forwarded requests that a leader handles at once.
 	MaxForwards int
 	// The next snapshot is due after SnapshotThreshold entries, or after SnapshotBytes
 	// bytes of entries.

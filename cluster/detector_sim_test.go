@@ -13,14 +13,14 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/election"
 )
 
-// watched is a simulated cluster whose detectors' decisions are counted.
-type watched struct {
+// meteredCluster is a simulated cluster whose detectors' decisions are counted.
+type meteredCluster struct {
 	*simCluster
 	counts map[string]*prometheus.Registry // by server name
 }
 
-func newWatched(t *testing.T, seed int64, size int, tune func(*Config)) *watched {
-	w := &watched{counts: make(map[string]*prometheus.Registry)}
+func newMeteredCluster(t *testing.T, seed int64, size int, tune func(*Config)) *meteredCluster {
+	w := &meteredCluster{counts: make(map[string]*prometheus.Registry)}
 	w.simCluster = newSimCluster(t, seed, size, func(cfg *Config) {
 		r := prometheus.NewRegistry()
 		w.counts[cfg.Name], cfg.Registerer = r, r
@@ -33,7 +33,7 @@ func newWatched(t *testing.T, seed int64, size int, tune func(*Config)) *watched
 }
 
 // count is one counter of a server, by its label.
-func (w *watched) count(h *simHost, name, label string) (n float64) {
+func (w *meteredCluster) count(h *simHost, name, label string) (n float64) {
 	families, err := w.counts[h.name].Gather()
 	if err != nil {
 		w.t.Fatal(err)
@@ -51,7 +51,7 @@ func (w *watched) count(h *simHost, name, label string) (n float64) {
 	return n
 }
 
-func (w *watched) decided(d election.Action) (n float64) {
+func (w *meteredCluster) decided(d election.Action) (n float64) {
 	for _, h := range w.hosts {
 		n += w.count(h, "shepherd_detector_decisions_total", string(d))
 	}
@@ -59,7 +59,7 @@ func (w *watched) decided(d election.Action) (n float64) {
 }
 
 // split tells the leader from the others.
-func (w *watched) split() (leader *simHost, others []*simHost) {
+func (w *meteredCluster) split() (leader *simHost, others []*simHost) {
 	leader = w.leader()
 	for _, h := range w.hosts {
 		if h != leader {
@@ -70,7 +70,7 @@ func (w *watched) split() (leader *simHost, others []*simHost) {
 }
 
 // term is the highest that any server knows.
-func (w *watched) term() (term uint64) {
+func (w *meteredCluster) term() (term uint64) {
 	for _, h := range w.hosts {
 		if n, _ := h.current(); n != nil {
 			term = max(term, n.raft.CurrentTerm())
@@ -80,7 +80,7 @@ func (w *watched) term() (term uint64) {
 }
 
 // mustWrite writes through each of the servers and returns how long the slowest took.
-func (w *watched) mustWrite(hosts []*simHost) (slowest time.Duration) {
+func (w *meteredCluster) mustWrite(hosts []*simHost) (slowest time.Duration) {
 	w.t.Helper()
 	for _, h := range hosts {
 		begun := time.Now()
@@ -100,7 +100,7 @@ func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		eachSeed(t, 8, func(t *testing.T, seed int64) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWatched(t, seed, size, nil)
+				w := newMeteredCluster(t, seed, size, nil)
 				defer w.stop()
 				for range size {
 					old, others := w.split()
@@ -125,7 +125,7 @@ func TestMutePeersAreReplaced(t *testing.T) {
 			t.Run(fmt.Sprintf("%s of %d", way, size), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					w := newWatched(t, 1, size, nil)
+					w := newMeteredCluster(t, 1, size, nil)
 					defer w.stop()
 					for range 3 {
 						old, others := w.split()
@@ -155,7 +155,7 @@ func TestRestartedLeaderIsReplaced(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 5, func(t *testing.T, seed int64) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWatched(t, seed, 3, nil)
+			w := newMeteredCluster(t, seed, 3, nil)
 			defer w.stop()
 			old, _ := w.split()
 			w.crash(old)
@@ -176,7 +176,7 @@ func TestOneFollowerAloneDoesNotElect(t *testing.T) {
 			t.Run(fmt.Sprint(size, protocols), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					w := newWatched(t, 2, size, nil)
+					w := newMeteredCluster(t, 2, size, nil)
 					defer w.stop()
 					leader, others := w.split()
 					alone, term := others[0], w.term()
@@ -215,7 +215,7 @@ func TestMinorityDoesNotElect(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{3, 5} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWatched(t, 3, size, nil)
+			w := newMeteredCluster(t, 3, size, nil)
 			defer w.stop()
 			leader, others := w.split()
 			minority, term := others[:size/2], w.term()
@@ -245,7 +245,7 @@ func TestMinorityDoesNotElect(t *testing.T) {
 func TestSurvivorThatMustNotLeadGoesLast(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatched(t, 1, 3, nil)
+		w := newMeteredCluster(t, 1, 3, nil)
 		defer w.stop()
 		old, others := w.split()
 		barred, _ := others[0].current() // else it would be the first
@@ -262,7 +262,7 @@ func TestTwoOfFiveDieAtOnce(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 5, func(t *testing.T, seed int64) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWatched(t, seed, 5, nil)
+			w := newMeteredCluster(t, seed, 5, nil)
 			defer w.stop()
 			leader, others := w.split()
 			w.crash(others[0])
@@ -279,7 +279,7 @@ func TestTwoOfFiveDieAtOnce(t *testing.T) {
 func TestDetectorCanBeTurnedOff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatched(t, 4, 3, func(cfg *Config) { cfg.FailureDetector = false })
+		w := newMeteredCluster(t, 4, 3, func(cfg *Config) { cfg.FailureDetector = false })
 		defer w.stop()
 		old, others := w.split()
 		w.crash(old)
@@ -298,7 +298,7 @@ func TestDetectorCanBeTurnedOff(t *testing.T) {
 func TestReturningPeerIsServedAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatched(t, 5, 3, nil)
+		w := newMeteredCluster(t, 5, 3, nil)
 		defer w.stop()
 		leader, others := w.split()
 		w.crash(others[0])

@@ -101,32 +101,32 @@ func testFullDisk(t *testing.T, why error, rounds int) {
 			if follower == leader {
 				follower = c.hosts[1]
 			}
-			sick := leader
+			faulty := leader
 			if round%2 == 1 {
-				sick = follower
+				faulty = follower
 			}
-			full[sick.name].Store(true)
+			full[faulty.name].Store(true)
 			mustWrite(t, c, follower, fmt.Sprintf("full-%d", round))
 			c.waitLeader()
-			if c.leader() == sick {
-				t.Errorf("round %d: %s leads with a full disk", round, sick.name)
+			if c.leader() == faulty {
+				t.Errorf("round %d: %s leads with a full disk", round, faulty.name)
 			}
 			time.Sleep(10 * time.Second)
 			for i, h := range c.hosts {
 				// The sick one may be unable to store the new leader's term, and so to follow it.
 				mustWrite(t, c, h, fmt.Sprintf("later-%d-%d", round, i))
 			}
-			checkReads(t, c, sick, fmt.Sprintf("later-%d-0", round))
-			n, _ := sick.current()
+			checkReads(t, c, faulty, fmt.Sprintf("later-%d-0", round))
+			n, _ := faulty.current()
 			if st := n.status.local(); !strings.Contains(st.Problem, why.Error()) {
-				t.Errorf("round %d: the status of %s says %q", round, sick.name, st.Problem)
+				t.Errorf("round %d: the status of %s says %q", round, faulty.name, st.Problem)
 			}
-			full[sick.name].Store(false)
+			full[faulty.name].Store(false)
 			time.Sleep(10 * time.Second)
-			mustWrite(t, c, sick, fmt.Sprintf("free-%d", round))
+			mustWrite(t, c, faulty, fmt.Sprintf("free-%d", round))
 			c.converge()
 			if st := n.status.local(); st.Problem != "" {
-				t.Errorf("round %d: with space again %s says %q", round, sick.name, st.Problem)
+				t.Errorf("round %d: with space again %s says %q", round, faulty.name, st.Problem)
 			}
 		}
 		for _, f := range full {
@@ -159,11 +159,11 @@ func testFullDisk(t *testing.T, why error, rounds int) {
 
 // checkReads reads through a server that cannot write down what the others have
 // written: it says so, and tells nothing old. What it has it shows.
-func checkReads(t *testing.T, c *simCluster, sick *simHost, key string) {
+func checkReads(t *testing.T, c *simCluster, faulty *simHost, key string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	if got, err := c.read(ctx, sick, key); !errors.Is(err, ErrNotReady) {
+	if got, err := c.read(ctx, faulty, key); !errors.Is(err, ErrNotReady) {
 		t.Errorf("%s is read as %q by a server that cannot have it: %v", key, got, err)
 	}
 }
@@ -216,14 +216,14 @@ func TestOnlyServerWithFullDisk(t *testing.T) {
 	})
 }
 
-// smallDisk is stores that have room for some bytes at a time.
+// smallDisk is stores that have space for some bytes at a time.
 type smallDisk struct {
 	*raft.InmemStore
-	room atomic.Int64
+	space atomic.Int64
 }
 
 func (d *smallDisk) check(size int) error {
-	if int64(size) > d.room.Load() {
+	if int64(size) > d.space.Load() {
 		return &fs.PathError{Op: "write", Path: "raft.db", Err: syscall.ENOSPC}
 	}
 	return nil
@@ -245,7 +245,7 @@ func (d *smallDisk) Set(key, value []byte) error {
 	return d.InmemStore.Set(key, value)
 }
 
-// TestOnlyServerWithLittleSpace: whoever writes more than there is room for does not keep the others
+// TestOnlyServerWithLittleSpace: whoever writes more than there is space for does not keep the others
 // from writing.
 func TestOnlyServerWithLittleSpace(t *testing.T) {
 	t.Parallel()
@@ -253,12 +253,12 @@ func TestOnlyServerWithLittleSpace(t *testing.T) {
 		var d *smallDisk
 		c := newSimCluster(t, 1, 1, func(cfg *Config) {
 			d = &smallDisk{InmemStore: cfg.Log.(*raft.InmemStore)}
-			d.room.Store(1 << 30)
+			d.space.Store(1 << 30)
 			cfg.Log, cfg.Stable = d, d
 		})
 		defer c.stop()
 		node := c.waitLeader()
-		d.room.Store(4 << 10)
+		d.space.Store(4 << 10)
 		term := node.raft.CurrentTerm()
 		large := strings.Repeat("x", 10<<10)
 		for i := range 100 {
@@ -271,7 +271,7 @@ func TestOnlyServerWithLittleSpace(t *testing.T) {
 		if passed := node.raft.CurrentTerm() - term; passed > 1 {
 			t.Errorf("%d terms have passed", passed)
 		}
-		d.room.Store(1 << 30)
+		d.space.Store(1 << 30)
 		if code, body, err := c.write(t.Context(), c.hosts[0], "PUT", "large", large); err != nil || code >= 300 {
 			t.Errorf("a write with space again: %d %s %v", code, body, err)
 		}
@@ -330,13 +330,13 @@ func TestStopWithFullDisk(t *testing.T) {
 	})
 }
 
-// oneWay is a store whose term must not go back.
-type oneWay struct {
+// monotonicTerms is a store whose term must not go back.
+type monotonicTerms struct {
 	raft.StableStore
 	t *testing.T
 }
 
-func (s *oneWay) SetUint64(key []byte, value uint64) error {
+func (s *monotonicTerms) SetUint64(key []byte, value uint64) error {
 	if old, err := s.GetUint64(key); err == nil && string(key) == storage.KeyTerm && value < old {
 		s.t.Errorf("term %d is written after %d", value, old)
 	}
@@ -353,21 +353,21 @@ func TestTermsPassWhileDiskIsFull(t *testing.T) {
 		full, tune := fullDisks(syscall.ENOSPC)
 		c := newSimCluster(t, 1, 3, func(cfg *Config) {
 			tune(cfg)
-			cfg.Stable = &oneWay{cfg.Stable, t}
+			cfg.Stable = &monotonicTerms{cfg.Stable, t}
 		})
 		defer c.stop()
-		sick := c.followersOf(c.leader())[0]
-		full[sick.name].Store(true)
+		faulty := c.followersOf(c.leader())[0]
+		full[faulty.name].Store(true)
 		for range 4 {
 			for _, h := range c.followersOf(c.leader()) {
-				if h != sick {
+				if h != faulty {
 					c.forceElection(h)
 				}
 			}
 			time.Sleep(10 * time.Second)
 			c.waitLeader()
 		}
-		n, _ := sick.current()
+		n, _ := faulty.current()
 		leader, _ := c.leader().current()
 		if missed := leader.raft.CurrentTerm() - n.raft.CurrentTerm(); missed < 2 {
 			t.Errorf("%d terms have passed: the test shows nothing", missed)
@@ -375,9 +375,9 @@ func TestTermsPassWhileDiskIsFull(t *testing.T) {
 		if open := n.transport.Stats().OpenConns; open > 2*transport.MaxPool {
 			t.Errorf("%d connections are open", open)
 		}
-		full[sick.name].Store(false)
+		full[faulty.name].Store(false)
 		time.Sleep(time.Second)
-		mustWrite(t, c, sick, "free")
+		mustWrite(t, c, faulty, "free")
 		c.converge()
 	})
 }

@@ -12,7 +12,7 @@ import (
 func TestLeaderBesideAnotherClusterStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatched(t, 1, 3, nil)
+		w := newMeteredCluster(t, 1, 3, nil)
 		defer w.stop()
 		old, others := w.split()
 		w.crash(others[1])

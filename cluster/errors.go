@@ -14,14 +14,14 @@ var (
 	ErrNotLeader = quorum.ErrNotLeader
 	// ErrAmbiguous is wire.ErrAmbiguous.
 	ErrAmbiguous = wire.ErrAmbiguous
-	// ErrNoLeader is returned when no leader answered in the time allowed. It
+	// ErrNoLeader is returned when no leader responded in the time allowed. It
 	// comes together with ErrAmbiguous if one was asked to write something.
 	ErrNoLeader = errors.New("no leader responded")
 	// ErrBusy is returned when too many commands wait already. Nothing was changed.
 	ErrBusy = errors.New("too many pending proposals")
 	// ErrStopped is returned once the node is shutting down.
 	ErrStopped = task.ErrStopped
-	// ErrNoQuorum is returned when a majority did not answer a question.
+	// ErrNoQuorum is returned when a majority did not respond to a query.
 	ErrNoQuorum = errors.New("no response from a quorum")
 	// ErrNameTaken is returned when another server has the name.
 	ErrNameTaken = errors.New("server name is in use")
@@ -36,7 +36,7 @@ var (
 	// ErrNotVoter is returned for a server that cannot lead.
 	ErrNotVoter = errors.New("server is not a voter")
 	// ErrLosesQuorum is returned for a removal after which too few voters would
-	// be left that answer.
+	// be left that respond.
 	ErrLosesQuorum = errors.New("the cluster would lose its quorum")
 	// ErrRemoveLeader is returned for the removal of the leader itself.
 	ErrRemoveLeader = errors.New("the server is the leader")
@@ -53,6 +53,6 @@ var (
 	// ErrNotReady is returned by Ready while this server's state is behind.
 	ErrNotReady = errors.New("state has not caught up with the leader")
 	// ErrDiffers is returned by a server whose state is not that of the others.
-	// It has stopped to serve for good.
+	// It has stopped serving permanently.
 	ErrDiffers = errors.New("this server's state differs from that of the other servers")
 )

@@ -14,20 +14,20 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// journal is what one server logs. It is safe for concurrent use.
-type journal struct {
+// logRecorder is what one server logs. It is safe for concurrent use.
+type logRecorder struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (j *journal) Write(p []byte) (int, error) {
+func (j *logRecorder) Write(p []byte) (int, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.Write(p)
 }
 
 // take returns what was logged since the last call.
-func (j *journal) take() string {
+func (j *logRecorder) take() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	defer j.text.Reset()
@@ -88,9 +88,9 @@ func TestRecordedFailover(t *testing.T) {
 }
 
 func replayFailover(t *testing.T, seed int64, winner, other map[string][]string) {
-	journals := map[string]*journal{}
-	w := newWatched(t, seed, 3, func(cfg *Config) {
-		journals[cfg.Name] = &journal{}
+	journals := map[string]*logRecorder{}
+	w := newMeteredCluster(t, seed, 3, func(cfg *Config) {
+		journals[cfg.Name] = &logRecorder{}
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: journals[cfg.Name], Level: hclog.Info})
 	})
 	defer w.stop()

@@ -37,7 +37,7 @@ type forwarder struct {
 // to the first one after its restart, and the cluster would never work again.
 const maxFailedLeaders = 2
 
-// Forward brings a request to the leader and returns its answer. When the leader
+// Forward brings a request to the leader and returns its response. When the leader
 // changes, Forward stops waiting and sends another copy, with the same ID, to the next
 // leader. wire.Request tells why the request still takes effect only once. If the
 // context ends, the request may still be carried out.
@@ -47,7 +47,7 @@ const maxFailedLeaders = 2
 //
 // Forward fails with ErrNoLeader after Timing.Forward, or with the context's error. The
 // error contains ErrAmbiguous if a leader may have carried the request out. It fails
-// sooner if no majority can write to its logs, if too few voters are there, or if
+// sooner if no majority can write to its logs, if too few voters respond, or if
 // maxFailedLeaders leaders have died. The caller must never change req afterwards: it may still
 // be on its way.
 func (n *Node) Forward(ctx context.Context, req *wire.Request) (*wire.Response, error) {
@@ -110,7 +110,7 @@ func (f *forwarder) sendWithRetries(ctx context.Context, req *wire.Request) (*wi
 		switch {
 		case err == nil && resp.NewBirth > 0 && generated && !ambiguous:
 			// The ID is too old. All copies with it came from here, and each was
-			// answered: nothing was changed. So a new ID cannot make the request happen
+			// refused: nothing was changed. So a new ID cannot make the request happen
 			// twice.
 			req, sent = withNewID(req, resp.NewBirth), 0
 			continue
@@ -166,9 +166,9 @@ func (f *forwarder) send(ctx context.Context, l *leadership, req *wire.Request) 
 	return call(ctx, f.peers, l.address, wire.LinkForward, encoded, wire.DecodeResponse)
 }
 
-// gracePeriod is how long to wait for an answer after the leader has changed. If the old
-// leader is still there, it answers at once whether it has changed anything. If it is
-// gone, no answer will come.
+// gracePeriod is how long to wait for a response after the leader has changed. If the old
+// leader is still there, it says at once whether it has changed anything. If it is
+// gone, no response will come.
 func (f *forwarder) gracePeriod(leader raft.ServerID) time.Duration {
 	if f.peers.view().Responds(leader) {
 		return 2 * f.timing.Commit
@@ -178,7 +178,7 @@ func (f *forwarder) gracePeriod(leader raft.ServerID) time.Duration {
 
 // lead is the leader's half of Forward. It waits until this server leads, with its
 // state complete, in the term that the copy was sent to. Then it runs the handler, and
-// makes sure that this server still led when it answered. If another term has begun, it
+// makes sure that this server still led when it responded. If another term has begun, it
 // refuses, and the sender goes to the next leader: nothing that belongs to an earlier
 // term can be applied any more.
 func (f *forwarder) lead(ctx context.Context, req *wire.Request) *wire.Response {
@@ -198,7 +198,7 @@ func (f *forwarder) lead(ctx context.Context, req *wire.Request) *wire.Response 
 	}
 }
 
-// leadIn waits for the request's flight, and starts it if there is none.
+// leadIn waits for the request's call, and starts it if there is none.
 func (f *forwarder) leadIn(ctx context.Context, term uint64, req *wire.Request) *wire.Response {
 	call, first := f.calls.Join(req)
 	if call == nil {
@@ -245,7 +245,7 @@ func (f *forwarder) startHandler(call *inflight.Call, req *wire.Request) {
 	}
 }
 
-// deposed is the answer of a server that leads no more. It waits a moment for the
+// deposed is the response of a server that leads no more. It waits a moment for the
 // handler, because only the handler knows whether it has changed anything. That is
 // mostly quick: Raft ends all proposals when it steps down.
 func (f *forwarder) deposed(ctx context.Context, call *inflight.Call) *wire.Response {
@@ -260,7 +260,7 @@ func (f *forwarder) deposed(ctx context.Context, call *inflight.Call) *wire.Resp
 	return &wire.Response{NotLeader: true}
 }
 
-// handle runs the handler. An answer that committed nothing (not found, conflict,
+// handle runs the handler. A response that committed nothing (not found, conflict,
 // unchanged) is true only if two things hold. This server still led when it read the
 // state, or another leader may have changed it meanwhile. And it had applied all that
 // is committed, or the client may have seen newer objects on another replica already.
@@ -299,7 +299,7 @@ func (f *forwarder) handle(ctx context.Context, term uint64, req *wire.Request) 
 	return resp
 }
 
-// failure is an answer of the node itself. It does not ask the client to try again:
+// failure is a response of the node itself. It does not ask the client to try again:
 // after a panic the change may have been made.
 func failure(code int, reason, message string) *wire.Response {
 	return &wire.Response{

@@ -21,11 +21,11 @@ func TestWritesThroughALaggingServer(t *testing.T) {
 		c := newSealedCluster(t, 7, seal.Keys{}, tune)
 		defer c.stop()
 		c.awaitSealed()
-		sick := c.hosts[2]
-		if c.leader() == sick {
-			sick = c.hosts[1]
+		faulty := c.hosts[2]
+		if c.leader() == faulty {
+			faulty = c.hosts[1]
 		}
-		full[sick.name].Store(true)
+		full[faulty.name].Store(true)
 		large := string(bytes.Repeat([]byte{'x'}, wire.MaxBody))
 		for i := range 6 {
 			if code, _, err := c.write(t.Context(), c.leader(), "PUT", fmt.Sprint("large", i), large); err != nil || code != 200 {
@@ -33,11 +33,11 @@ func TestWritesThroughALaggingServer(t *testing.T) {
 			}
 		}
 		for i := range 3 {
-			mustWrite(t, c.simCluster, sick, fmt.Sprint("small", i))
+			mustWrite(t, c.simCluster, faulty, fmt.Sprint("small", i))
 		}
-		if _, err := c.rotate(sick); err != nil {
+		if _, err := c.rotate(faulty); err != nil {
 			t.Errorf("rotate the data key: %v", err)
 		}
-		full[sick.name].Store(false)
+		full[faulty.name].Store(false)
 	})
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // serveStream handles the requests of another server's link.Stream, each on
-// its own, and sends each answer as soon as it is known.
+// its own, and sends each response as soon as it is known.
 func (f *forwarder) serveStream(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	control := http.NewResponseController(w)
@@ -88,7 +88,7 @@ func (f *forwarder) leadsIn(term uint64) bool {
 }
 
 // respondAsync does the same as lead, for a server that leads already. It does not
-// wait: the answer is sent when the flight has ended.
+// wait: the response is sent when the call has ended.
 func (f *forwarder) respondAsync(number uint64, req *wire.Request, responder *link.Responder) {
 	responder.Begin(number, req.Term)
 	call, first := f.calls.Join(req)
@@ -105,9 +105,9 @@ func (f *forwarder) respondAsync(number uint64, req *wire.Request, responder *li
 	}
 }
 
-// refuseDeposed answers the requests that were sent to this server as the leader, when
+// refuseDeposed refuses the requests that were sent to this server as the leader, when
 // it leads no more, so that the sender goes to the next leader. As in deposed, the
-// handlers may answer first: only they know whether anything was changed.
+// handlers may respond first: only they know whether anything was changed.
 func (f *forwarder) refuseDeposed(ctx context.Context, responder *link.Responder) {
 	for ctx.Err() == nil {
 		l := f.leadership.Load()

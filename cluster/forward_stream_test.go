@@ -20,7 +20,7 @@ import (
 
 // TestForwardStreamHoldsNobodyUp sends requests through one follower: one that
 // takes long, many small ones, one too large for the stream. Each gets its own
-// answer as soon as that is known, and a stream that breaks is replaced.
+// response as soon as that is known, and a stream that breaks is replaced.
 func TestForwardStreamHoldsNobodyUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

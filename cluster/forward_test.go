@@ -66,7 +66,7 @@ func TestRefusedConnectionIsNotAmbiguous(t *testing.T) {
 	t.Parallel()
 	var err error
 	for range 5 {
-		synctest.Test(t, func(t *testing.T) { err = writeToTheDead(t) })
+		synctest.Test(t, func(t *testing.T) { err = writeToDeadLeader(t) })
 		if !errors.Is(err, ErrNoLeader) {
 			break
 		}
@@ -77,8 +77,8 @@ func TestRefusedConnectionIsNotAmbiguous(t *testing.T) {
 	t.Errorf("a write that never left its server: %v", err)
 }
 
-// writeToTheDead asks a server to write whose leader has just died.
-func writeToTheDead(t *testing.T) error {
+// writeToDeadLeader asks a server to write whose leader has just died.
+func writeToDeadLeader(t *testing.T) error {
 	c := newSimCluster(t, 1, 3, nil)
 	defer c.stop()
 	leader := c.leader()

@@ -11,7 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/port"
 )
 
-// maxSmallBody bounds the bodies on Shepherd's own paths, in bytes.
+// maxSmallBody limits the bodies on Shepherd's own paths, in bytes.
 const maxSmallBody = 64 << 10
 
 // apiHandler serves agents and administrators on the API port.
@@ -60,12 +60,12 @@ func (h *apiHandler) isMember(r *http.Request) bool {
 	return agent || h.isAdmin(r)
 }
 
-// deny answers a request without the right credential.
+// deny rejects a request without the right credential.
 func (h *apiHandler) deny(w http.ResponseWriter, what string) {
 	h.writeJSON(w, http.StatusUnauthorized, wire.Error{Message: what})
 }
 
-// readJSON reads a small body; it answers and returns false if there is none.
+// readJSON reads a small body; it sends an error and returns false if there is none.
 func (h *apiHandler) readJSON(w http.ResponseWriter, r *http.Request, v any) bool {
 	body, err := port.ReadBody(w, r, maxSmallBody)
 	if err == nil {
@@ -123,7 +123,7 @@ func (h *apiHandler) serveServers(w http.ResponseWriter, r *http.Request) {
 	h.writeJSON(w, http.StatusOK, wire.ServerList{Servers: wireServers(h.servers())})
 }
 
-// maxMeet bounds the addresses of one request.
+// maxMeet limits the addresses of one request.
 const maxMeet = 32
 
 func (h *apiHandler) serveMeet(w http.ResponseWriter, r *http.Request) {

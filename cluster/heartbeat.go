@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
-// maxAges bounds the ages in one message: that many of the longest names fit
+// maxAges limits the ages in one message: that many of the longest names fit
 // into wire.MaxSmall.
 const maxAges = 2048
 
@@ -39,7 +39,7 @@ func (l *liveness) heartbeat(ctx context.Context, node string) (replicas int, er
 	return int(got), err
 }
 
-// maxPendingHeartbeats bounds the heartbeats of one node that wait at once. Its agent sends one,
+// maxPendingHeartbeats limits the heartbeats of one node that wait at once. Its agent sends one,
 // and another one if the first takes too long.
 const maxPendingHeartbeats = 4
 
@@ -80,7 +80,7 @@ func (l *liveness) takeUnreplicated() []string {
 	return nodes
 }
 
-// requeue marks nodes as not told, because a majority did not get the news.
+// requeue marks nodes as not told, because a majority did not record them.
 func (l *liveness) requeue(nodes []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

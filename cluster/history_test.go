@@ -22,7 +22,7 @@ type registerOp struct {
 	from, to  string
 }
 
-// registerOut is what it answered. unknown: it may have happened, or not, or
+// registerOut is its response. unknown: it may have happened, or not, or
 // may still.
 type registerOut struct {
 	value   string
@@ -30,7 +30,7 @@ type registerOut struct {
 	unknown bool
 }
 
-// registerModel says what a linearizable register may answer.
+// registerModel says what a linearizable register may return.
 var registerModel = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		byKey := make(map[string][]porcupine.Operation)

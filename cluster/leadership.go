@@ -59,8 +59,8 @@ type leaderWatcher struct {
 // run keeps the leadership up to date. Raft may drop notifications, so each
 // one only makes it read Raft's state again.
 func (w *leaderWatcher) run() {
-	kicks := make(chan raft.Observation, 1)
-	observer := raft.NewObserver(kicks, false, func(o *raft.Observation) bool {
+	observations := make(chan raft.Observation, 1)
+	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.LeaderObservation, raft.RaftState:
 			return true
@@ -85,13 +85,13 @@ func (w *leaderWatcher) run() {
 			}
 		}
 		select {
-		case <-kicks:
+		case <-observations:
 		case <-tick.C:
 		case <-w.health.distrustCh:
 		case completed = <-ready:
 			pending = 0
 		case <-w.ctx.Done():
-			// A barrier that still runs can send its result: the channel has room for
+			// A barrier that still runs can send its result: the channel has a buffer for
 			// it.
 			w.publish(&leadership{term: l.term})
 			return

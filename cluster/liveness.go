@@ -91,7 +91,7 @@ func (l *liveness) isKnown(name string) bool {
 // Every acknowledged heartbeat is known to a majority. So at least one replica of any
 // majority knows the newest one, and the smallest age is the right one. A replica that
 // has not heard of a node since its own start gives the time since that start as the
-// age. Such ages, and the time that answers need, can only make a node look alive for
+// age. Such ages, and the time that responses need, can only make a node look alive for
 // longer, never dead too early.
 func (n *Node) Ages(ctx context.Context) (map[string]time.Duration, error) {
 	return n.live.quorumAges(ctx)
@@ -125,7 +125,7 @@ func (l *liveness) quorumAges(ctx context.Context) (map[string]time.Duration, er
 		default:
 			replies = append(replies, r)
 		}
-		return false // ask all: each answer can make an age smaller, and so more exact
+		return false // ask all: each response can make an age smaller, and so more exact
 	})
 	switch {
 	case later > lead.term:

@@ -23,7 +23,7 @@ const (
 )
 
 // simAgents are agents that heartbeat to any server, as far as the network lets
-// them. Of an answer that does not arrive they know nothing, and ask the next.
+// them. Of a response that does not arrive they know nothing, and ask the next.
 type simAgents struct {
 	c    *simCluster
 	stop chan struct{}
@@ -79,7 +79,7 @@ func (s *simAgents) run(node string, current int) {
 	}
 }
 
-// beat sends one heartbeat to one server and reports whether the answer came.
+// beat sends one heartbeat to one server and reports whether the response came.
 func (s *simAgents) beat(node string, h *simHost, pause func(time.Duration) bool) bool {
 	n, _ := h.current()
 	if n == nil {
@@ -106,7 +106,7 @@ func (s *simAgents) dead(node string) bool {
 	return dead
 }
 
-// kill ends an agent for good.
+// kill ends an agent permanently.
 func (s *simAgents) kill(node string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,7 +120,7 @@ func (s *simAgents) end() {
 
 // check asks every server that thinks it leads, as its node controller does: no
 // living node is dead to it, and no dead one younger than its death. It reports
-// whether anybody answered.
+// whether anybody responded.
 func (s *simAgents) check(t *testing.T) (answered bool) {
 	t.Helper()
 	for _, h := range s.c.hosts {
@@ -153,7 +153,7 @@ func (s *simAgents) check(t *testing.T) (answered bool) {
 
 // TestOneWayPartitionsKillNoLiveNode: in turn each server loses one direction,
 // or both, to some of the others and of the agents, for up to a minute. No live
-// node is ever declared dead, and dead ones are within the bound.
+// node is ever declared dead, and dead ones are within the limit.
 func TestOneWayPartitionsKillNoLiveNode(t *testing.T) {
 	t.Parallel()
 	const count = 9
@@ -166,15 +166,15 @@ func TestOneWayPartitionsKillNoLiveNode(t *testing.T) {
 			defer agents.end()
 			time.Sleep(2 * beatEvery)
 			for round := range 6 {
-				sick := c.hosts[rng.Intn(len(c.hosts))]
+				faulty := c.hosts[rng.Intn(len(c.hosts))]
 				others := c.addrs()
 				for i := range count {
 					others = append(others, fmt.Sprintf("w%d", i))
 				}
 				for _, o := range others {
-					if o != sick.addr && rng.Intn(2) == 0 {
-						c.net.set(sick.addr, o, rng.Intn(2) == 0)
-						c.net.set(o, sick.addr, rng.Intn(2) == 0)
+					if o != faulty.addr && rng.Intn(2) == 0 {
+						c.net.set(faulty.addr, o, rng.Intn(2) == 0)
+						c.net.set(o, faulty.addr, rng.Intn(2) == 0)
 					}
 				}
 				if round%3 == 2 {
@@ -281,7 +281,7 @@ func TestFlappingLeadershipAppliesNothingOfAnOldTerm(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed int64) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWatched(t, seed, 3, nil)
+			w := newMeteredCluster(t, seed, 3, nil)
 			defer w.stop()
 			rng := rand.New(rand.NewSource(seed))
 			var mu sync.Mutex

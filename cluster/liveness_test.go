@@ -79,12 +79,12 @@ func TestAgesOutliveTheLeader(t *testing.T) {
 }
 
 // TestAgesDoNotWaitForAStoppedServer: the old leader is there and does not
-// answer, as one that is stopped. The first reconcile of the next one's node
-// controller asks for ages, and waits for those that answer.
+// respond, as one that is stopped. The first reconcile of the next one's node
+// controller asks for ages, and waits for those that respond.
 func TestAgesDoNotWaitForAStoppedServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatched(t, 1, 3, nil)
+		w := newMeteredCluster(t, 1, 3, nil)
 		defer w.stop()
 		old, others := w.split()
 		w.net.isolate(old.addr, w.addrs(), true)

@@ -45,7 +45,7 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 }
 
 // compactLoop takes a snapshot as soon as the log has grown by Config.SnapshotBytes.
-// Raft itself counts only entries, and looks only every Timing.Snapshot.
+// Raft itself counts only entries, and checks only every Timing.Snapshot.
 func (r *replica) compactLoop() {
 	for r.ctx.Err() == nil {
 		select {

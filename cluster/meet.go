@@ -23,7 +23,7 @@ import (
 // address into the configuration. But if most servers have moved, there is no leader:
 // each looks for the others at their old addresses and finds nobody. Then an
 // administrator tells one server some of the new addresses (Meet). That server asks who
-// answers there, and tells all of them where the others are. They use these addresses
+// responds there, and tells all of them where the others are. They use these addresses
 // until there is a leader that writes them into the configuration.
 
 // addressOverrides are the addresses of members that have moved, until the configuration has
@@ -80,7 +80,7 @@ type discovery struct {
 }
 
 // Meet asks the servers at the addresses who they are. Then it tells this server and
-// all of them where the others are. It needs no leader. The answer says for each
+// all of them where the others are. It needs no leader. The response says for each
 // address what was found there; its Message says who is still missing.
 func (n *Node) Meet(ctx context.Context, addresses []string) *wire.MeetResponse {
 	return n.discovery.meet(ctx, addresses)
@@ -133,7 +133,7 @@ func (d *discovery) meetOne(ctx context.Context, members []raft.Server, address 
 }
 
 // introduce tells the server at an address where others are. The first server in its
-// answer is itself.
+// response is itself.
 func (p *peers) introduce(ctx context.Context, address string, found []wire.Server) (*wire.ServerList, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.timing.Transport)
 	defer cancel()
@@ -158,7 +158,7 @@ func decodeServerList(data []byte) (*wire.ServerList, error) {
 	return &list, nil
 }
 
-// learn notes where members are, and makes the failure detector look at once.
+// learn notes where members are, and makes the failure detector ping them there at once.
 func (d *discovery) learn(found []wire.Server) {
 	if d.peers.overrides.put(d.servers(), found) {
 		for _, s := range found {
@@ -168,7 +168,7 @@ func (d *discovery) learn(found []wire.Server) {
 	}
 }
 
-// missing names the voters that do not answer at their known addresses.
+// missing names the voters that do not respond at their known addresses.
 func (d *discovery) missing(ctx context.Context, members []raft.Server) string {
 	ctx, cancel := context.WithTimeout(ctx, d.timing.Transport)
 	defer cancel()

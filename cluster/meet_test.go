@@ -74,7 +74,7 @@ func TestOneServerIsCountedOnce(t *testing.T) {
 }
 
 // TestVoteIsForAServer: a vote is for a server and not for its address, which
-// another one may have when it stands for election in the same term.
+// another one may have when it campaigns in the same term.
 func TestVoteIsForAServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -154,7 +154,7 @@ func (m *members) addLocked(ctx context.Context, id, address string) (done bool,
 		return false, fmt.Errorf("add server %s: %w", name, err)
 	}
 	m.logger.Info("server added", "server", id, "address", address)
-	m.kickPromotion()
+	m.wakePromoter()
 	return true, nil
 }
 
@@ -166,7 +166,7 @@ func (m *members) checkMoved(ctx context.Context, s raft.Server) error {
 	if string(s.ID) != m.cfg.ID {
 		answer, err := m.peers.introduce(ctx, string(s.Address), []wire.Server{{ID: m.cfg.ID, Name: m.cfg.Name, Address: m.cfg.Address}})
 		if err != nil {
-			return nil // nobody is there any more
+			return nil // no server responds there any more
 		}
 		there = answer.Servers[0]
 	}
@@ -177,7 +177,7 @@ func (m *members) checkMoved(ctx context.Context, s raft.Server) error {
 }
 
 // replaceLocked removes the dead member old, because its machine was rebuilt: a new
-// server has its name and answers at its address, so the old one cannot run there any
+// server has its name and responds at its address, so the old one cannot run there any
 // more. The old one is removed before the new one is added. If both were members, the
 // new one would get what Raft sends to the old one.
 func (m *members) replaceLocked(ctx context.Context, old raft.Server, id string) error {
@@ -185,7 +185,7 @@ func (m *members) replaceLocked(ctx context.Context, old raft.Server, id string)
 	defer m.admitting.Store(nil)
 	query, cancel := context.WithTimeout(ctx, m.timing.Transport)
 	defer cancel()
-	st, err := call(query, m.peers, m.peers.address(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever answers there
+	st, err := call(query, m.peers, m.peers.address(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever responds there
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w: %s by %s, which may still be running: %w", ErrNotProven, ServerName(id), old.ID, err)
@@ -196,18 +196,18 @@ func (m *members) replaceLocked(ctx context.Context, old raft.Server, id string)
 	if _, err := m.removeLocked(ctx, string(old.ID)); err != nil {
 		return err
 	}
-	return errChanged // the configuration is another one now: look again
+	return errChanged // the configuration is another one now: decide again
 }
 
 // displaceLocked gives the member old an address that leads nowhere. Another server
-// answers at its address now and wants to be moved there, and Raft refuses the same
+// responds at its address now and wants to be moved there, and Raft refuses the same
 // address twice. That happens when two servers have exchanged their addresses. The old
 // one will tell its new address by itself.
 func (m *members) displaceLocked(ctx context.Context, c configuration, old raft.Server, id string) error {
 	if m.peers.address(old) == old.Address {
 		query, cancel := context.WithTimeout(ctx, m.timing.Transport)
 		defer cancel()
-		st, err := call(query, m.peers, m.peers.address(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever answers there
+		st, err := call(query, m.peers, m.peers.address(old), wire.LinkStatus, nil, wire.DecodeServerStatus) // whoever responds there
 		switch {
 		case err != nil:
 			return fmt.Errorf("%w: %s by %s, which may or may not have moved too: %w", ErrAddressTaken, old.Address, old.ID, err)
@@ -222,7 +222,7 @@ func (m *members) displaceLocked(ctx context.Context, c configuration, old raft.
 	if err != nil {
 		return fmt.Errorf("free the address of server %s: %w", old.ID, err)
 	}
-	return errChanged // the configuration is another one now: look again
+	return errChanged // the configuration is another one now: decide again
 }
 
 // lock waits until nobody else changes the members here.

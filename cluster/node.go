@@ -182,7 +182,7 @@ func (n *Node) startTasks() {
 	n.tasks.Go(n.commandLevels.run)
 	n.linkServer = link.NewServer(n.ctx, n.linkRoutes(), n.cfg.MaxForwards+1024, n.logger.Named("link"))
 	keeper := &timekeeper{replica: r, health: n.health, peers: n.peers, batch: n.batch, prune: n.live.prune}
-	n.tasks.Go((&leaderWatcher{replica: r, health: n.health, timekeeper: keeper, onReady: n.members.kickPromotion}).run)
+	n.tasks.Go((&leaderWatcher{replica: r, health: n.health, timekeeper: keeper, onReady: n.members.wakePromoter}).run)
 	n.tasks.Go(n.serveLinks)
 	n.tasks.Go(n.members.promoteLoop)
 	n.tasks.Go(n.reach.watchLeader)
@@ -281,7 +281,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 }
 
 // stop ends everything. Proposals end before Raft does: when Raft shuts down it never
-// answers a proposal that it has not looked at, and somebody would wait for it.
+// completes a proposal that it has not read, and somebody would wait for it.
 func (n *Node) stop() {
 	defer close(n.stopped)
 	n.cancel()

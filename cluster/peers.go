@@ -121,7 +121,7 @@ func (p *peers) probe(ctx context.Context, id string) error {
 }
 
 // askOthers asks all other members at once, for at most Timing.Transport. missing
-// lists, sorted by name, those that did not agree or did not answer, each with its
+// lists, sorted by name, those that did not agree or did not respond, each with its
 // reason. An error means that this server stops.
 func (p *peers) askOthers(ctx context.Context, members []raft.Server, ask func(context.Context, raft.Server) error) (missing []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, p.timing.Transport)
@@ -154,12 +154,12 @@ func (p *peers) askOthers(ctx context.Context, members []raft.Server, ask func(c
 // the scheme is "http".
 func (n *Node) LinkTransport() http.RoundTripper { return n.peers.links }
 
-// call asks the server at an address one question over its link.
+// call sends the server at an address one query over its link.
 func call[R any](ctx context.Context, p *peers, address raft.ServerAddress, path string, body []byte, decode func([]byte) (*R, error)) (*R, error) {
 	return link.Call(ctx, p.links, string(address), path, body, decode)
 }
 
-// callMember asks a member. It fails if another server answers, which may have got the
+// callMember asks a member. It fails if another server responds, which may have got the
 // member's address.
 func callMember[R any, P interface {
 	*R

@@ -13,15 +13,15 @@ import (
 // many between two heartbeats.
 const maxLag = 512
 
-func (m *members) kickPromotion() {
+func (m *members) wakePromoter() {
 	select {
 	case m.promotion <- struct{}{}:
-	default: // one kick waits already
+	default: // a wakeup is pending
 	}
 }
 
 // promoteLoop gives the vote to non-voters that have caught up, while this
-// server leads. It looks often while there are any, and otherwise when kicked.
+// server leads. It checks often while there are any, and otherwise when woken.
 func (m *members) promoteLoop() {
 	for {
 		wait := time.Hour
@@ -64,7 +64,7 @@ func (m *members) promoteOne() (wait time.Duration) {
 // says what the server lacks, ErrUnreachable which address cannot be reached from where,
 // and ErrUnknownServer that it is not a member.
 func (n *Node) PromoteServer(ctx context.Context, name string) (promoted bool, err error) {
-	n.members.kickPromotion()
+	n.members.wakePromoter()
 	return n.members.promote(ctx, name)
 }
 

@@ -23,7 +23,7 @@ const maxInFlight = 2
 //
 // ErrNotLeader, ErrBusy, ErrLevel, and a context that ended in time, mean that nothing
 // was changed. ErrAmbiguous means that something may have been changed. The wait is
-// bounded by Timing.Propose.
+// limited by Timing.Propose.
 func (n *Node) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	return n.batch.propose(ctx, cmd)
 }
@@ -83,7 +83,7 @@ func (b *batcher) submit(ctx context.Context, cmd fsm.Command) (fsm.Result, erro
 		return fsm.Result{}, ErrBusy
 	}
 	b.waiting = append(b.waiting, p)
-	b.kickLocked()
+	b.startSenderLocked()
 	b.mu.Unlock()
 
 	timeout := time.NewTimer(b.timing.Propose)
@@ -101,7 +101,7 @@ func (b *batcher) submit(ctx context.Context, cmd fsm.Command) (fsm.Result, erro
 		return fsm.Result{}, cause
 	}
 	select {
-	case o := <-p.done: // the answer came just in time
+	case o := <-p.done: // the response came just in time
 		return o.result, o.err
 	default:
 		return fsm.Result{}, fmt.Errorf("%w: %w", ErrAmbiguous, cause)
@@ -131,8 +131,8 @@ func (b *batcher) withdraw(p *proposal) bool {
 	return false
 }
 
-// kickLocked starts a sender if there is something to send and room for it.
-func (b *batcher) kickLocked() {
+// startSenderLocked starts a sender if there is something to send and a free slot for it.
+func (b *batcher) startSenderLocked() {
 	if b.sending || b.suspended > 0 || b.inFlight >= maxInFlight || len(b.waiting) == 0 {
 		return
 	}
@@ -205,7 +205,7 @@ func (b *batcher) finish(group []*proposal, future raft.ApplyFuture) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.inFlight--
-	b.kickLocked()
+	b.startSenderLocked()
 	b.settleLocked()
 }
 
@@ -260,7 +260,7 @@ func proposalError(err error) error {
 }
 
 // close refuses the commands that wait, and returns when no entry is in flight any
-// more. Raft still runs and answers them all. If its disk hangs it does not, and close
+// more. Raft still runs and completes them all. If its disk stalls it does not, and close
 // waits only as long as a leader without a majority may lead.
 func (b *batcher) close() {
 	b.mu.Lock()
@@ -281,7 +281,7 @@ func (b *batcher) close() {
 	}
 }
 
-// suspend stops sending, and waits until all entries in flight are answered or the
+// suspend stops sending, and waits until all entries in flight are complete or the
 // context ends. The caller must call resume in both cases.
 func (b *batcher) suspend(ctx context.Context) (resume func(), err error) {
 	b.mu.Lock()
@@ -295,7 +295,7 @@ func (b *batcher) suspend(ctx context.Context) (resume func(), err error) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.suspended--
-		b.kickLocked()
+		b.startSenderLocked()
 	}
 	if drained == nil {
 		return resume, nil
@@ -337,7 +337,7 @@ func commandSize(c *fsm.Command) int {
 
 func keySize(k fsm.Key) int { return len(k.Resource) + len(k.Namespace) + len(k.Name) }
 
-// refusedEntry is the answer for an entry that was not given to Raft.
+// refusedEntry is the response for an entry that was not given to Raft.
 type refusedEntry struct{ err error }
 
 func (r refusedEntry) Error() error  { return r.err }

@@ -23,11 +23,11 @@ func Quorum(servers []raft.Server, has func(raft.ServerID) bool) (have, all int,
 	return have, all, have >= quorum.Size(all)
 }
 
-// quorumLostError is the error of reads and writes when too few voters are there to answer
-// them. It is an ErrNoLeader. Like Status, it says who is missing and what to do.
+// quorumLostError is the error of reads and writes when too few voters respond.
+// It is an ErrNoLeader. Like Status, it says who is missing and what to do.
 type quorumLostError struct {
-	message string
-	lasting bool
+	message    string
+	persistent bool
 }
 
 func (e *quorumLostError) Error() string { return e.message }
@@ -36,7 +36,7 @@ func (e *quorumLostError) Unwrap() error { return ErrNoLeader }
 // Lasting tells whether the majority has been missing for longer than a short
 // disturbance takes. The client is then not asked to try again: kubectl would do that
 // ten times before it shows the reason.
-func (e *quorumLostError) Lasting() bool { return e.lasting }
+func (e *quorumLostError) Lasting() bool { return e.persistent }
 
 // quorumCheck lets requests fail fast when no leader can be elected.
 type quorumCheck struct {
@@ -52,8 +52,8 @@ func newQuorumCheck(r *replica, status *statusReporter) *quorumCheck {
 }
 
 // lost returns a quorumLostError if it is useless to wait for a leader: none has
-// been known for longer than an election takes, and too few voters answer to elect one.
-// Callers at the same time share one question to the voters.
+// been known for longer than an election takes, and too few voters respond for an election.
+// Callers at the same time share one query to the voters.
 func (q *quorumCheck) lost(ctx context.Context) error {
 	l := q.leadership.Load()
 	if l.leader != "" || time.Since(l.leaderless) < q.timing.Majority {
@@ -77,7 +77,7 @@ func (q *quorumCheck) countVoters() (uint64, error) {
 		return uint64(len(responding)), nil
 	}
 	return uint64(len(responding)), &quorumLostError{
-		message: s.message(),
-		lasting: time.Since(q.leadership.Load().leaderless) > 2*q.timing.Majority,
+		message:    s.message(),
+		persistent: time.Since(q.leadership.Load().leaderless) > 2*q.timing.Majority,
 	}
 }

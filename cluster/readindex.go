@@ -38,9 +38,9 @@ func newReader(base *replica, health *healthMonitor, peers *peers, check *quorum
 //
 // It fails with ErrNoLeader after Timing.Read, or with the context's error. It fails
 // sooner with ErrNotReady if this replica cannot write to its disk while others go on,
-// and with ErrNoLeader if no majority can write or too few voters are there.
+// and with ErrNoLeader if no majority can write or too few voters respond.
 //
-// Raft's VerifyLeader is not used. It also counts answers to messages that were sent
+// Raft's VerifyLeader is not used. It also counts responses to messages that were sent
 // before the read began. As elections can begin at any time here, another leader may
 // have written something since then.
 func (n *Node) ReadIndex(ctx context.Context) error {

@@ -17,11 +17,11 @@ import (
 // else has changed them meanwhile.
 const maxChanges = 4
 
-// RemoveServer takes the server with this name or ID out of the cluster for good: its ID
+// RemoveServer takes the server with this name or ID out of the cluster permanently: its ID
 // never comes back. It works only on the leader (ErrNotLeader). It reports false, and no
 // error, for a server that is not a member (any more).
 //
-// It asks the remaining voters first. ErrLosesQuorum says that too few of them answer to
+// It asks the remaining voters first. ErrLosesQuorum says that too few of them respond for the cluster to
 // go on without this one. ErrRemoveLeader says that leadership must be moved first. If a
 // removal fails halfway, the leader finishes it later.
 func (n *Node) RemoveServer(ctx context.Context, name string) (removed bool, err error) {
@@ -137,7 +137,7 @@ func (m *members) healthyVoters(ctx context.Context, servers []raft.Server) (hea
 	return healthy, missing, nil
 }
 
-// checkFollower says why a server that has answered cannot be counted on; nil if it can. last
+// checkFollower says why a server that has responded cannot be counted on; nil if it can. last
 // is where the leader's log ended when it asked.
 func (m *members) checkFollower(st *wire.ServerStatus, last uint64) error {
 	switch {

@@ -15,12 +15,12 @@ import (
 // itself.
 const minVoters = 3
 
-// downtimes says since when each other member has not answered this server. Every server
+// downtimes says since when each other member has not responded to this server. Every server
 // keeps it, by its own clock and from its own start. So a new leader knows it already,
 // and a server that has just started does not take anybody for dead.
 type downtimes struct {
 	since map[raft.ServerID]time.Time
-	last  time.Time // when it was last looked
+	last  time.Time // of the last poll
 }
 
 // removeDeadLoop removes dead members while this server leads: those whose removal
@@ -38,7 +38,7 @@ func (m *members) removeDeadLoop() {
 	for m.ctx.Err() == nil {
 		m.pause(nil, every)
 		if time.Since(a.last) > 2*every+m.timing.Round {
-			clear(a.since) // this process stood still, and may have missed answers
+			clear(a.since) // this process was stalled, and may have missed responses
 		}
 		a.last = time.Now()
 		m.pollMembers(a)
@@ -48,7 +48,7 @@ func (m *members) removeDeadLoop() {
 	}
 }
 
-// pollMembers asks all other members whether they are there.
+// pollMembers asks all other members for their status.
 func (m *members) pollMembers(a *downtimes) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.timing.Round)
 	defer cancel()

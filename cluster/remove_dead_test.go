@@ -35,7 +35,7 @@ func (c *simCluster) drop(h *simHost) {
 }
 
 // TestRebuiltServerTakesItsPlace: a server that lost its disk comes back under
-// its name and address without a change of leader; one that still answers there
+// its name and address without a change of leader; one that still responds there
 // is never replaced.
 func TestRebuiltServerTakesItsPlace(t *testing.T) {
 	t.Parallel()

@@ -13,7 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
-// TestRemoveKeepsQuorum: a removal after which too few voters would answer is
+// TestRemoveKeepsQuorum: a removal after which too few voters would respond is
 // refused and changes nothing; that of a dead server is not.
 func TestRemoveKeepsQuorum(t *testing.T) {
 	t.Parallel()
@@ -60,7 +60,7 @@ func TestRemoveKeepsQuorum(t *testing.T) {
 		if !errors.Is(err, errChanged) || len(n.servers()) != 2 {
 			t.Errorf("a removal decided on an old configuration: %v, servers %v", err, n.servers())
 		}
-		// Its ID is gone for good, its name is free.
+		// Its ID is permanently retired, its name is free.
 		if err := n.AddServer(t.Context(), dead.id, dead.addr); !errors.Is(err, ErrRemoved) {
 			t.Errorf("a removed ID came back: %v", err)
 		}

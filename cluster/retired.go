@@ -102,6 +102,6 @@ func (m *members) unretire(ctx context.Context, term uint64, id raft.ServerID) e
 	if err != nil {
 		return fmt.Errorf("keep server %s a member: %w", id, err)
 	}
-	m.kickPromotion()
+	m.wakePromoter()
 	return nil
 }

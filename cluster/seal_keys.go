@@ -189,7 +189,7 @@ func (k *keychain) exchange(ctx context.Context, s raft.Server, keys seal.Keys) 
 	return k.ring.Add(theirs)
 }
 
-// serveLink is the other side of exchange. A nil keychain answers that there are no keys.
+// serveLink is the other side of exchange. A nil keychain responds that there are no keys.
 func (k *keychain) serveLink(w http.ResponseWriter, r *http.Request) {
 	if k == nil {
 		http.Error(w, "this server keeps no data keys", http.StatusNotImplemented)

@@ -292,7 +292,7 @@ func (c *simCluster) forceElection(target *simHost) {
 	}
 }
 
-// write puts a value through a server and returns the answer's status.
+// write puts a value through a server and returns the response's status.
 func (c *simCluster) write(ctx context.Context, h *simHost, method, key, value string) (int, string, error) {
 	n, _ := h.current()
 	if n == nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // slowDisk is a server's stores, each write of which takes a while. Unlike a
-// hanging disk, it always answers.
+// hanging disk, it always responds.
 type slowDisk struct {
 	*raft.InmemStore
 	takes *atomic.Int64 // nanoseconds of one write
@@ -56,7 +56,7 @@ func TestSlowDisksEverywhere(t *testing.T) {
 func slowDisks(t *testing.T, seed int64) {
 	var takes atomic.Int64
 	var said warnings
-	w := newWatched(t, seed, 3, func(c *Config) {
+	w := newMeteredCluster(t, seed, 3, func(c *Config) {
 		d := &slowDisk{InmemStore: c.Log.(*raft.InmemStore), takes: &takes}
 		c.Log, c.Stable = d, d
 		c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &said})

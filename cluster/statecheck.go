@@ -23,7 +23,7 @@ import (
 // compares:
 //
 //	a majority of the voters has another digest: this server is wrong, and stops
-//	serving for good;
+//	serving permanently;
 //	the digests differ, but no majority agrees: each server that sees it says so.
 //
 // A server that is wrong stays a voter and a follower, because its log is still right.
@@ -206,7 +206,7 @@ func ForgetDifference(stable raft.StableStore) error {
 }
 
 // serveLink responds to another server's query: the digest of this server's state at an
-// index. It waits until the entry is applied. The answer is empty if the digest is not
+// index. It waits until the entry is applied. The response is empty if the digest is not
 // known.
 func (c *stateChecker) serveLink(w http.ResponseWriter, r *http.Request) {
 	q, ok := link.ReadRequest(w, r, wire.MaxSmall, wire.DecodeDigestQuery)

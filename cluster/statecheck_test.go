@@ -15,37 +15,37 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// lyingLog is a log that gives back another value than it was given.
-type lyingLog struct {
+// corruptingLog is a log that gives back another value than it was given.
+type corruptingLog struct {
 	*raft.InmemStore
-	lies *atomic.Bool
+	corrupts *atomic.Bool
 }
 
-func (l *lyingLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
+func (l *corruptingLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-func (l *lyingLog) StoreLogs(entries []*raft.Log) error {
+func (l *corruptingLog) StoreLogs(entries []*raft.Log) error {
 	for _, e := range entries {
-		if l.lies.Load() {
+		if l.corrupts.Load() {
 			e.Data = bytes.ReplaceAll(bytes.Clone(e.Data), []byte("good"), []byte("evil"))
 		}
 	}
 	return l.InmemStore.StoreLogs(entries)
 }
 
-// newWithLiars is a cluster whose servers' logs can lie.
-func newWithLiars(t *testing.T, size int) (*watched, map[string]*atomic.Bool) {
-	lies := make(map[string]*atomic.Bool)
-	return newWatched(t, 3, size, func(cfg *Config) {
-		if lies[cfg.Name] == nil {
-			lies[cfg.Name] = &atomic.Bool{}
+// newWithCorruptingLogs is a cluster whose servers' logs can lie.
+func newWithCorruptingLogs(t *testing.T, size int) (*meteredCluster, map[string]*atomic.Bool) {
+	corrupts := make(map[string]*atomic.Bool)
+	return newMeteredCluster(t, 3, size, func(cfg *Config) {
+		if corrupts[cfg.Name] == nil {
+			corrupts[cfg.Name] = &atomic.Bool{}
 		}
-		l := &lyingLog{cfg.Log.(*raft.InmemStore), lies[cfg.Name]}
+		l := &corruptingLog{cfg.Log.(*raft.InmemStore), corrupts[cfg.Name]}
 		cfg.Log, cfg.Stable = l, l
-	}), lies
+	}), corrupts
 }
 
 // refuses fails the test unless the server does nothing for anybody.
-func (w *watched) refuses(h *simHost) {
+func (w *meteredCluster) refuses(h *simHost) {
 	w.t.Helper()
 	n, store := h.current()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -81,7 +81,7 @@ func TestReplicaThatDiffersStops(t *testing.T) {
 		t.Run(fmt.Sprint("leads=", lead), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w, lies := newWithLiars(t, 3)
+				w, corrupts := newWithCorruptingLogs(t, 3)
 				defer w.stop()
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
@@ -91,12 +91,12 @@ func TestReplicaThatDiffersStops(t *testing.T) {
 				if w.count(bad, "shepherd_state_comparisons_total", string(digestsEqual)) == 0 {
 					t.Error("healthy servers do not compare themselves")
 				}
-				lies[bad.name].Store(true)
+				corrupts[bad.name].Store(true)
 				if code, _, err := w.write(ctx, old, "PUT", "/r", "good"); code != 200 {
 					t.Fatal(code, err)
 				}
 				time.Sleep(time.Second) // a majority without the liar may have sufficed
-				lies[bad.name].Store(false)
+				corrupts[bad.name].Store(false)
 				if lead {
 					n, _ := old.current()
 					if err := n.Transfer(ctx, bad.name); err != nil {
@@ -127,10 +127,10 @@ func TestReplicaThatDiffersStops(t *testing.T) {
 func TestDifferenceWithoutMajorityIsSaid(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, lies := newWithLiars(t, 2)
+		w, corrupts := newWithCorruptingLogs(t, 2)
 		defer w.stop()
 		old, others := w.split()
-		lies[others[0].name].Store(true)
+		corrupts[others[0].name].Store(true)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if code, _, err := w.write(ctx, old, "PUT", "/r", "good"); code != 200 {

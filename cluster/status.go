@@ -65,7 +65,7 @@ func (r *statusReporter) local() *wire.ServerStatus {
 type survey struct {
 	servers   []raft.Server
 	responses map[raft.ServerID]*wire.ServerStatus
-	problems  map[raft.ServerID]string // why others have given no answer
+	problems  map[raft.ServerID]string // why others have given no response
 	term      uint64
 	leader    raft.ServerID // "" if nobody says that it leads in the latest term
 }
@@ -165,7 +165,7 @@ func describeMember(m *wire.Member, st *wire.ServerStatus, problem string, leade
 	describeClock(m, st)
 }
 
-// voters names the voters that answer and those that do not.
+// voters names the voters that respond and those that do not.
 func (s *survey) voters() (heard, silent []string) {
 	for _, v := range quorum.Voters(s.servers) {
 		name := fmt.Sprintf("%s (%s)", ServerName(string(v.ID)), v.Address)

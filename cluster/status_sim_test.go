@@ -11,7 +11,7 @@ import (
 func TestHealthyMeansServing(t *testing.T) {
 	eachSeed(t, 10, func(t *testing.T, seed int64) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWatched(t, seed, 3, nil)
+			w := newMeteredCluster(t, seed, 3, nil)
 			defer w.stop()
 			_, others := w.split()
 			w.crash(others[0])

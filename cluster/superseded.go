@@ -20,7 +20,7 @@ const epochStep = 10 * time.Second
 // NextEpoch is the restore epoch that follows the current one. It is made from the
 // time, so that two restores of the same backup get different epochs, and the later one
 // the higher. If the clock has gone back, it is the current epoch plus one. Revisions
-// have room for such epochs until 2068.
+// have space for such epochs until 2068.
 func NextEpoch(current uint64, now time.Time) uint64 {
 	next := current + 1
 	if since := now.Sub(epochStart); since > 0 {

@@ -44,7 +44,7 @@ type timekeeper struct {
 	skewed  bool
 }
 
-// run runs until the node stops.
+// run sets the clock until the node stops.
 func (k *timekeeper) run() {
 	for pruned := time.Now(); k.ctx.Err() == nil; {
 		l, wait := k.peers.destination(), samplePeriod
@@ -92,7 +92,7 @@ type clockPoll struct {
 	known *reading // of a voter that knows the cluster time, if any does
 }
 
-// pollVoters waits for all voters, but with hasty only until a majority agrees.
+// pollVoters waits for all voters, but with early only until a majority agrees.
 func (k *timekeeper) pollVoters(early bool) (p clockPoll, err error) {
 	ctx, cancel := context.WithTimeout(k.ctx, k.timing.Round)
 	defer cancel()
@@ -101,7 +101,7 @@ func (k *timekeeper) pollVoters(early bool) (p clockPoll, err error) {
 	if p.Mark = k.clock.Mark(); len(rest) < len(all) {
 		p.walls = append(p.walls, k.cfg.Wall().Round(0).Sub(p.Now()))
 	}
-	m := p.Mark // for questions that outlive this call
+	m := p.Mark // for queries that outlive this call
 	ask := func(ctx context.Context, s raft.Server) (reading, error) { return k.readClocks(ctx, m, s) }
 	err = quorum.AskAll(ctx, &k.tasks, rest, ask, func(_ raft.Server, r reading, err error) bool {
 		if err != nil {

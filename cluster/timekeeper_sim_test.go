@@ -14,8 +14,8 @@ import (
 )
 
 // newTimed starts a cluster whose servers can apply the level.
-func newTimed(t *testing.T, size int, level uint32) *watched {
-	w := newWatched(t, 1, size, nil)
+func newTimed(t *testing.T, size int, level uint32) *meteredCluster {
+	w := newMeteredCluster(t, 1, size, nil)
 	for _, h := range w.hosts {
 		w.upgrade(h, level)
 	}
@@ -29,7 +29,7 @@ func newTimed(t *testing.T, size int, level uint32) *watched {
 }
 
 // wantTime checks every running server, and the time that a write commits.
-func (w *watched) wantTime(when string, offset time.Duration) {
+func (w *meteredCluster) wantTime(when string, offset time.Duration) {
 	w.t.Helper()
 	for _, h := range w.hosts {
 		n, store := h.current()

@@ -105,11 +105,11 @@ func (t *leaderTransfer) fromHere(ctx context.Context, name string) error {
 		candidates = append(candidates, *target)
 	}
 	err = fmt.Errorf("%w: no other voter responds", ErrNoQuorum)
-	// Under load a target may lack the last entries when it stands for election. Then
+	// Under load a target may lack the last entries when it campaigns. Then
 	// it loses, and this server may win again. So each target gets a second chance.
 	for _, c := range slices.Repeat(candidates, 2) {
 		term := t.raft.CurrentTerm()
-		if err = t.to(ctx, c); err == nil {
+		if err = t.handTo(ctx, c); err == nil {
 			l, waitErr := t.awaitLeader(ctx, func(now *leadership) bool { return string(now.leader) != t.cfg.ID || now.term > term })
 			if waitErr != nil || string(l.leader) != t.cfg.ID {
 				return waitErr
@@ -124,14 +124,14 @@ func (t *leaderTransfer) fromHere(ctx context.Context, name string) error {
 	return fmt.Errorf("transfer: %w", err)
 }
 
-// to makes the server stand for election as soon as its log is as long as this
+// handTo makes the server campaign as soon as its log is as long as this
 // leader's. It returns when leadership has moved, or when the time for an election is over.
 // Writes wait meanwhile.
 //
 // Raft's own LeadershipTransfer is not used. If a partition interrupts it, its goroutine
-// can wait for ever for a replication that has ended. That leader then refuses every
+// can wait forever for a replication that has ended. That leader then refuses every
 // write, in all its later terms, too (https://github.com/hashicorp/raft/issues/696).
-func (t *leaderTransfer) to(ctx context.Context, s raft.Server) error {
+func (t *leaderTransfer) handTo(ctx context.Context, s raft.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, t.disk.ScaleTimeout(t.timing.Election))
 	defer cancel()
 	term := t.raft.CurrentTerm()
@@ -174,7 +174,7 @@ func (t *leaderTransfer) awaitLog(ctx context.Context, s raft.Server) error {
 	}
 }
 
-// sendTimeoutNow tells a follower to stand for election, if this server still leads in
+// sendTimeoutNow tells a follower to campaign, if this server still leads in
 // the term. The check is needed because Raft obeys anybody who sends this, even if it
 // leads itself.
 func (t *leaderTransfer) sendTimeoutNow(ctx context.Context, s raft.Server, term uint64) error {
@@ -197,7 +197,7 @@ func (t *leaderTransfer) sendTimeoutNow(ctx context.Context, s raft.Server, term
 	}
 }
 
-// successors lists the other voters that answer, first the one that reaches most voters
+// successors lists the other voters that respond, first the one that reaches most voters
 // and, among equals, is furthest ahead.
 func (t *leaderTransfer) successors(ctx context.Context) []raft.Server {
 	ctx, cancel := context.WithTimeout(ctx, t.timing.Round)

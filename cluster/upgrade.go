@@ -26,7 +26,7 @@ import (
 //	                                   v
 //	a command raises the level; whoever proposes after it may use that
 //
-// No member is added meanwhile. The promise comes after the question, so that an upgraded
+// No member is added meanwhile. The promise comes after the query, so that an upgraded
 // server can go back to the old build as long as any other server still runs it. It comes
 // before the command, so that no server can go back after it. A server that was not asked,
 // because it is not a member, is refused when it wants to become one.
@@ -85,11 +85,11 @@ func (l *commandLevels) ensure() error {
 }
 
 // least returns the highest level that all members can apply, and names those that hold
-// the others back. It is 0 if a member does not answer.
+// the others back. It is 0 if a member does not respond.
 func (l *commandLevels) least(ctx context.Context, members []raft.Server) (least uint8, behind []string, err error) {
 	want := uint64(l.store.MaxLevel())
 	var mu sync.Mutex
-	levels := make(map[raft.ServerID]uint64) // 0: no answer
+	levels := make(map[raft.ServerID]uint64) // 0: no response
 	behind, err = l.peers.askOthers(ctx, members, func(ctx context.Context, s raft.Server) error {
 		level, err := l.peers.askLevel(ctx, s)
 		mu.Lock()

@@ -13,21 +13,21 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
-// The disk watchdog. A leader whose disk hangs still sends heartbeats but commits nothing,
-// for ever: Raft writes to its own log before it sends entries, and its main loop waits for
+// The disk watchdog. A leader whose disk stalls still sends heartbeats but commits nothing,
+// forever: Raft writes to its own log before it sends entries, and its main loop waits for
 // that. It cannot even be told to step down. So the server ends itself. That only helps if
 // the others can go on, so they have to prove it first:
 //
-//   - A server says that its disk hangs when a call has not returned for half of
+//   - A server says that its disk stalls when a call has not returned for half of
 //     Timing.DiskStall.
-//   - Each server that hears this makes a trial write to its own log. When that has
+//   - Each server that hears this makes a probe write to its own log. When that has
 //     succeeded it says so, and where its log ends.
 //   - A leader whose call has not returned for all of Timing.DiskStall gives up if enough
 //     others for a majority have said so, and have all that it has committed.
 //
 // So no server ends because there is no majority, or because all disks are slow. The
 // connections are closed before the process is told to end: a process that waits for its
-// disk keeps its connections open until the disk answers.
+// disk keeps its connections open until the disk responds.
 
 // ErrDiskHangs is the reason when a leader gives up.
 var ErrDiskHangs = disk.ErrStalled

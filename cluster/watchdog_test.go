@@ -16,73 +16,73 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 )
 
-// hangingDisk is a server's log whose writes wait while it hangs.
-type hangingDisk struct {
+// stallingDisk is a server's log whose writes wait while it hangs.
+type stallingDisk struct {
 	*raft.InmemStore
 
-	mu   sync.Mutex
-	hung chan struct{} // closed when it works again; nil while it works
+	mu      sync.Mutex
+	stalled chan struct{} // closed when it works again; nil while it works
 }
 
-func (d *hangingDisk) hang() {
+func (d *stallingDisk) stall() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.hung == nil {
-		d.hung = make(chan struct{})
+	if d.stalled == nil {
+		d.stalled = make(chan struct{})
 	}
 }
 
-func (d *hangingDisk) work() {
+func (d *stallingDisk) resume() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.hung != nil {
-		close(d.hung)
-		d.hung = nil
+	if d.stalled != nil {
+		close(d.stalled)
+		d.stalled = nil
 	}
 }
 
-func (d *hangingDisk) wait() {
+func (d *stallingDisk) wait() {
 	d.mu.Lock()
-	hung := d.hung
+	stalled := d.stalled
 	d.mu.Unlock()
-	if hung != nil {
-		<-hung
+	if stalled != nil {
+		<-stalled
 	}
 }
 
-func (d *hangingDisk) StoreLog(entry *raft.Log) error { return d.StoreLogs([]*raft.Log{entry}) }
+func (d *stallingDisk) StoreLog(entry *raft.Log) error { return d.StoreLogs([]*raft.Log{entry}) }
 
-func (d *hangingDisk) StoreLogs(entries []*raft.Log) error {
+func (d *stallingDisk) StoreLogs(entries []*raft.Log) error {
 	d.wait()
 	return d.InmemStore.StoreLogs(entries)
 }
 
-func (d *hangingDisk) Set(key, value []byte) error {
+func (d *stallingDisk) Set(key, value []byte) error {
 	d.wait()
 	return d.InmemStore.Set(key, value)
 }
 
-func (d *hangingDisk) SetUint64(key []byte, value uint64) error {
+func (d *stallingDisk) SetUint64(key []byte, value uint64) error {
 	d.wait()
 	return d.InmemStore.SetUint64(key, value)
 }
 
-// withDisks is a watched cluster whose disks can hang, and whose servers end as
+// stallingCluster is a watched cluster whose disks can hang, and whose servers end as
 // a process does when they give up.
-type withDisks struct {
-	*watched
-	disks map[string]*hangingDisk // by server name
+type stallingCluster struct {
+	*meteredCluster
+	disks map[string]*stallingDisk // by server name
 	gone  sync.WaitGroup
 
 	mu     sync.Mutex
 	reason map[string]error // why servers gave up
 }
 
-func newWithDisks(t *testing.T, size int) *withDisks {
-	w := &withDisks{disks: make(map[string]*hangingDisk), reason: make(map[string]error)}
-	w.watched = newWatched(t, 7, size, func(cfg *Config) {
+func newStallingCluster(t *testing.T, size int) *stallingCluster {
+	w := &stallingCluster{disks: make(map[string]*stallingDisk), reason: make(map[string]error)}
+	w.meteredCluster = newMeteredCluster(t, 7, size, func(cfg *Config) {
 		name := cfg.Name
-		stalling := &hangingDisk{InmemStore: cfg.Log.(*raft.InmemStore)}
+		stalling := &stallingDisk{InmemStore: cfg.Log.(*raft.InmemStore)}
 		w.disks[name] = stalling
 		cfg.Log, cfg.Stable = stalling, stalling
 		cfg.GiveUp = func(err error) {
@@ -92,7 +92,7 @@ func newWithDisks(t *testing.T, size int) *withDisks {
 			h := w.host(name)
 			w.net.crash(h.addr)
 			w.gone.Go(func() {
-				stalling.work() // a real process goes away; this one has to be stopped
+				stalling.resume() // a real process goes away; this one has to be stopped
 				w.crash(h)
 			})
 		}
@@ -100,7 +100,7 @@ func newWithDisks(t *testing.T, size int) *withDisks {
 	return w
 }
 
-func (w *withDisks) host(name string) *simHost {
+func (w *stallingCluster) host(name string) *simHost {
 	for _, h := range w.hosts {
 		if h.name == name {
 			return h
@@ -110,7 +110,7 @@ func (w *withDisks) host(name string) *simHost {
 	return nil
 }
 
-func (w *withDisks) gaveUp() (names []string) {
+func (w *stallingCluster) gaveUp() (names []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for name := range w.reason {
@@ -125,10 +125,10 @@ func TestLeaderWithHangingDiskGivesUp(t *testing.T) {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWithDisks(t, size)
+				w := newStallingCluster(t, size)
 				defer w.stop()
 				leader, others := w.split()
-				w.disks[leader.name].hang()
+				w.disks[leader.name].stall()
 				if took := w.mustWrite(others); took > 5*time.Second {
 					t.Errorf("a write took %v", took)
 				}
@@ -152,12 +152,12 @@ func TestSlowDisksEverywhereAreNoReasonToGiveUp(t *testing.T) {
 		t.Run(fmt.Sprint(hang, " of 3"), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWithDisks(t, 3)
+				w := newStallingCluster(t, 3)
 				defer w.stop()
 				leader, others := w.split()
 				term := w.term()
 				for _, h := range append([]*simHost{leader}, others...)[:hang] {
-					w.disks[h.name].hang()
+					w.disks[h.name].stall()
 				}
 				written := make(chan time.Duration)
 				go func() { written <- w.mustWrite(others) }()
@@ -169,7 +169,7 @@ func TestSlowDisksEverywhereAreNoReasonToGiveUp(t *testing.T) {
 					t.Error("it was never considered: the test shows nothing")
 				}
 				for _, d := range w.disks {
-					d.work()
+					d.resume()
 				}
 				<-written
 				w.converge()
@@ -185,10 +185,10 @@ func TestSlowDisksEverywhereAreNoReasonToGiveUp(t *testing.T) {
 func TestLeaderWithoutQuorumAndDiskDoesNotEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWithDisks(t, 3)
+		w := newStallingCluster(t, 3)
 		defer w.stop()
 		leader, others := w.split()
-		w.disks[leader.name].hang()
+		w.disks[leader.name].stall()
 		for _, o := range others {
 			w.net.set(leader.addr, o.addr, true)
 			w.net.set(o.addr, leader.addr, true)
@@ -197,7 +197,7 @@ func TestLeaderWithoutQuorumAndDiskDoesNotEnd(t *testing.T) {
 		if names := w.gaveUp(); len(names) != 0 {
 			t.Errorf("%v gave up", names)
 		}
-		w.disks[leader.name].work()
+		w.disks[leader.name].resume()
 		w.mustWrite(others)
 		w.converge()
 	})
@@ -207,15 +207,15 @@ func TestLeaderWithoutQuorumAndDiskDoesNotEnd(t *testing.T) {
 func TestStalledFollowerCatchesUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWithDisks(t, 3)
+		w := newStallingCluster(t, 3)
 		defer w.stop()
 		leader, others := w.split()
 		term, slow := w.term(), others[0]
-		w.disks[slow.name].hang()
+		w.disks[slow.name].stall()
 		for begun := time.Now(); time.Since(begun) < 30*time.Second; time.Sleep(100 * time.Millisecond) {
 			w.mustWrite([]*simHost{leader})
 		}
-		w.disks[slow.name].work()
+		w.disks[slow.name].resume()
 		ln, _ := leader.current()
 		sn, _ := slow.current()
 		for begun, want := time.Now(), ln.raft.LastIndex(); sn.raft.AppliedIndex() < want; time.Sleep(10 * time.Millisecond) {
@@ -233,14 +233,14 @@ func TestStalledFollowerCatchesUp(t *testing.T) {
 	})
 }
 
-// trials is a store that counts what is written to see whether the disk works,
+// probeCounter is a store that counts what is written to see whether the disk works,
 // and fails it.
-type trials struct {
+type probeCounter struct {
 	raft.StableStore
 	count atomic.Int64
 }
 
-func (s *trials) SetUint64(key []byte, value uint64) error {
+func (s *probeCounter) SetUint64(key []byte, value uint64) error {
 	if !bytes.Equal(key, disk.ProbeKey) {
 		return s.StableStore.SetUint64(key, value)
 	}
@@ -253,9 +253,9 @@ func (s *trials) SetUint64(key []byte, value uint64) error {
 func TestFailedTrialIsNotRepeatedAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var store *trials
+		var store *probeCounter
 		c := newSimCluster(t, 1, 1, func(cfg *Config) {
-			store = &trials{StableStore: cfg.Stable}
+			store = &probeCounter{StableStore: cfg.Stable}
 			cfg.Stable = store
 		})
 		defer c.stop()

@@ -160,7 +160,7 @@ const EntryOverhead = 64
 
 // Fits returns an error if this server leads alone and has no space for a command of that
 // many bytes. Raft would step down over it, and small ones would have to wait, too. It
-// only looks if a write of that size has failed.
+// only probes if a write of that size has failed.
 func (s *Store) Fits(size int) error {
 	s.mu.Lock()
 	failedSize := s.failedSize

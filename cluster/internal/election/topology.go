@@ -52,7 +52,7 @@ func (t Topology) BetterLeader() string {
 		switch {
 		case len(t.Reach(id)) <= most, !t.HasQuorum(id), r.DiskHangs, r.DiskFails != "":
 		case t.HasQuorum(t.Self) && (r.Unfit || r.Behind || !t.covers(id, t.Self)):
-		default: // under a leader without a majority, every server is unfit
+		default: // under a leader without a majority, no server can serve
 			best, most = id, len(t.Reach(id))
 		}
 	}

@@ -110,7 +110,7 @@ func (t *Table) OnFinish(call *Call, callback func(*wire.Response)) {
 	callback(call.resp)
 }
 
-// Finish ends a call and gives the answer to all copies.
+// Finish ends a call and gives the response to all copies.
 func (t *Table) Finish(call *Call, resp *wire.Response) {
 	call.resp = resp
 	t.mu.Lock()

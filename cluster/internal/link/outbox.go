@@ -42,8 +42,8 @@ func (o *outbox) take(done <-chan struct{}) ([]byte, bool) {
 	case <-done:
 		return nil, false
 	}
-	// Let others add first: the commands of one entry are answered at the same moment,
-	// and their answers should go out together.
+	// Let others add first: the commands of one entry complete at the same moment,
+	// and their responses should go out together.
 	runtime.Gosched()
 	o.mu.Lock()
 	defer o.mu.Unlock()

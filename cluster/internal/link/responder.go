@@ -12,10 +12,10 @@ import (
 // one response: the first one. It is safe for concurrent use.
 type Responder struct {
 	unsent outbox        // to be sent
-	slots  chan struct{} // one is held for each call without an answer
+	slots  chan struct{} // one is held for each call without a response
 
 	mu   sync.Mutex
-	open map[uint64]uint64 // calls without an answer: their number, and the term of the leader that they were sent to
+	open map[uint64]uint64 // calls without a response: their number, and the term of the leader that they were sent to
 }
 
 // NewResponder returns a responder for up to limit open calls.
@@ -60,7 +60,7 @@ func (r *Responder) Respond(number uint64, resp *wire.Response) {
 	<-r.slots
 }
 
-// Refuse answers all open calls that were sent to a leader of these terms.
+// Refuse refuses all open calls that were sent to a leader of these terms.
 func (r *Responder) Refuse(of func(term uint64) bool) {
 	r.mu.Lock()
 	var numbers []uint64

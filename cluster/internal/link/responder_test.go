@@ -9,7 +9,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// TestAnswers: each call is answered once, by whoever does it first, and its
+// TestAnswers: each call gets one response, by whoever does it first, and its
 // slot is free then; only calls to a deposed leader are refused.
 func TestAnswers(t *testing.T) {
 	t.Parallel()

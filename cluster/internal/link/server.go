@@ -64,7 +64,7 @@ func (l *trackedListener) Accept() (net.Conn, error) {
 	return l.open.Track(conn)
 }
 
-// ReadRequest reads a request's body, or answers why it cannot.
+// ReadRequest reads a request's body, or responds with the reason why it cannot.
 func ReadRequest[R any](w http.ResponseWriter, r *http.Request, limit int64, decode func([]byte) (*R, error)) (*R, bool) {
 	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if err != nil {
@@ -79,7 +79,7 @@ func ReadRequest[R any](w http.ResponseWriter, r *http.Request, limit int64, dec
 	return msg, true
 }
 
-// Timeout is how long the sender of a request still waits for the answer, but at
+// Timeout is how long the sender of a request still waits for the response, but at
 // most d.
 func Timeout(r *http.Request, d time.Duration) time.Duration {
 	ms, err := strconv.ParseInt(r.Header.Get(wire.HeaderTimeout), 10, 64)

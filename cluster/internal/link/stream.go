@@ -18,7 +18,7 @@ import (
 // leader. A larger one is sent on its own, so that others do not wait behind it.
 const MaxStreamed = 256 << 10
 
-// maxUnsent bounds what waits to be sent on one stream, in bytes.
+// maxUnsent limits what waits to be sent on one stream, in bytes.
 const maxUnsent = 32 << 20
 
 // Stream carries requests to one server, see wire.LinkForwards. Requests that
@@ -32,7 +32,7 @@ type Stream struct {
 	mu    sync.Mutex
 	err   error                    // why it has ended
 	last  uint64                   // number that was given to a call
-	calls map[uint64]chan<- result // those without an answer; nil once the stream has ended
+	calls map[uint64]chan<- result // those without a response; nil once the stream has ended
 }
 
 // result is what became of a call.
@@ -58,8 +58,8 @@ func (c *Client) Stream(address string) (*Stream, error) {
 }
 
 // Forward sends an encoded request to the server at an address, and waits for the
-// answer until the context ends. Once leaderChanged is closed it waits only for linger.
-func (c *Client) Forward(ctx context.Context, leaderChanged <-chan struct{}, linger func() time.Duration, address string, request []byte) (*wire.Response, error) {
+// response until the context ends. Once leaderChanged is closed it waits only for the grace period.
+func (c *Client) Forward(ctx context.Context, leaderChanged <-chan struct{}, grace func() time.Duration, address string, request []byte) (*wire.Response, error) {
 	s, err := c.Stream(address)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (c *Client) Forward(ctx context.Context, leaderChanged <-chan struct{}, lin
 		case <-c.ctx.Done():
 			return nil, task.ErrStopped
 		case <-leaderChanged:
-			timer := time.NewTimer(linger())
+			timer := time.NewTimer(grace())
 			defer timer.Stop()
 			leaderChanged, late = nil, timer.C
 		case <-late:
@@ -119,7 +119,7 @@ func (s *Stream) begin(request []byte, timeout time.Duration) (uint64, <-chan re
 	return s.last, reply, nil
 }
 
-// forget ends the wait for an answer. The server is not told: it goes on.
+// forget ends the wait for a response. The server is not told: it goes on.
 func (s *Stream) forget(number uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 )
 
 // TestRoundsAreSharedAndBeginLater: who asks while a round runs must not get
-// its answer, and all who ask meanwhile share the next one.
+// its response, and all who ask meanwhile share the next one.
 func TestRoundsAreSharedAndBeginLater(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

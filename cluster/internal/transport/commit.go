@@ -20,7 +20,7 @@ type commitUpdate struct {
 	replaced    chan struct{}
 }
 
-// commitFeed holds the latest news. The zero value is ready for concurrent use.
+// commitFeed holds the latest update. The zero value is ready for concurrent use.
 type commitFeed struct{ latest atomic.Pointer[commitUpdate] }
 
 func (f *commitFeed) load() *commitUpdate {
@@ -58,7 +58,7 @@ func (p *pipeline) announceCommits(feed *commitFeed) {
 	}
 }
 
-// announce never commits beyond the entries that this pipeline has sent, nor on news from
+// announce never commits beyond the entries that this pipeline has sent, nor on an update from
 // another term: the follower may have other entries at those indexes.
 func (p *pipeline) announce(update *commitUpdate) error {
 	p.sending <- struct{}{}

@@ -17,8 +17,8 @@ var errHeld = errors.New("replication to an unreachable server is paused")
 // after each failure, up to 10 s, and goes on waiting after the peer has come back.
 // Entries that are held back are sent as soon as the peer is back.
 
-// failing is a peer whose last entries did not arrive.
-type failing struct{ reached chan struct{} } // closed when something did
+// failedPeer is a peer whose last entries did not arrive.
+type failedPeer struct{ reached chan struct{} } // closed when something did
 
 // AppendEntries sends entries or a heartbeat to a peer. Heartbeats are never held back,
 // and entries only after a first failure. So a mistake of the failure detector cannot
@@ -85,7 +85,7 @@ func (t *Transport) failed(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.failures[id] == nil {
-		t.failures[id] = &failing{reached: make(chan struct{})}
+		t.failures[id] = &failedPeer{reached: make(chan struct{})}
 	}
 }
 

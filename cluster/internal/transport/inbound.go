@@ -13,7 +13,7 @@ import (
 // Elect.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.inbound }
 
-// errBusy is the answer to a call that Raft has not taken.
+// errBusy is the response to a call that Raft has not taken.
 var errBusy = errors.New("raft is not accepting RPCs: it may be blocked on its disk")
 
 // forward hands calls from the network to Raft until the transport is closed.
@@ -81,7 +81,7 @@ func (t *Transport) queueTimeout(rpc raft.RPC) time.Duration {
 	return t.timeout
 }
 
-// reject answers a call instead of Raft.
+// reject responds to a call instead of Raft.
 func reject(rpc raft.RPC, err error) {
 	if rpc.Reader != nil {
 		// Read the rest of the call, or it would be taken for the next one

@@ -15,14 +15,14 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/connset"
 )
 
-// errWrongServer is returned if another server answers at the address of the one that was
+// errWrongServer is returned if another server responds at the address of the one that was
 // called.
 var errWrongServer = errors.New("another server responds there")
 
 // memberAt names a member for Raft's transport: its ID and its address. The transport
 // keeps connections by this name and asks the layer to dial it. An address alone would
-// not say who must answer. When members have exchanged addresses, one server could then
-// answer for two and be counted twice.
+// not say who must respond. When members have exchanged addresses, one server could then
+// respond for two and be counted twice.
 func memberAt(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(id) + "@" + address
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // AppendEntriesPipeline opens a pipeline that closes itself after its first failure.
-// Without that, Raft can hang for ever: after a failure it reads no more answers, but
-// notices the failure only between two sends. If a send is waiting for room then,
+// Without that, Raft can hang forever: after a failure it reads no more responses, but
+// notices the failure only between two sends. If a send is waiting for buffer space then,
 // nothing ends it. The leader would never replicate to that follower again, although
 // heartbeats go on, and Raft could not be shut down. Closing the pipeline ends the
 // send.
@@ -35,11 +35,11 @@ func newPipeline(inner raft.AppendPipeline) *pipeline {
 // broke while nothing was sent is noticed by it.
 const repeatCommit = 250 * time.Millisecond
 
-// pipeline passes on the answers of a pipeline until the first failure.
+// pipeline passes on the responses of a pipeline until the first failure.
 type pipeline struct {
 	raft.AppendPipeline
 
-	sending   chan struct{}             // a lock that is held during a send; it guards empty and told
+	sending   chan struct{}             // a lock that is held during a send; it guards empty and announced
 	empty     raft.AppendEntriesRequest // without entries, to follow the last request
 	announced struct {                  // what the peer was told last
 		committed uint64
@@ -58,7 +58,7 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	p.sending <- struct{}{}
 	defer func() { <-p.sending }()
 	if len(req.Entries) == 0 && p.announced.committed == req.LeaderCommitIndex && time.Since(p.announced.at) < repeatCommit {
-		return nil, nil // Raft reads the answers of Consumer, not this one
+		return nil, nil // Raft reads the responses of Consumer, not this one
 	}
 	return p.sendLocked(req, resp)
 }
@@ -72,7 +72,7 @@ func (p *pipeline) sendLocked(req *raft.AppendEntriesRequest, resp *raft.AppendE
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 
-// Consumer returns the answers.
+// Consumer returns the responses.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
 // Close closes the pipeline.
@@ -93,7 +93,7 @@ func (p *pipeline) forward() {
 			case <-p.closed:
 				return
 			}
-			// This does not wait: f has its answer already.
+			// This does not wait: f has its response already.
 			if f.Error() != nil || !f.Response().Success {
 				_ = p.Close() // Raft closes it too, and gets an error then
 				return

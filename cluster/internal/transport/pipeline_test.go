@@ -24,7 +24,7 @@ func (p *stuckPipeline) Consumer() <-chan raft.AppendFuture { return p.responses
 
 func (p *stuckPipeline) Close() error { close(p.closed); return nil }
 
-// rejected is an answer that ends Raft's reading of the pipeline.
+// rejected is a response that ends Raft's reading of the pipeline.
 type rejected struct{ raft.AppendFuture }
 
 func (rejected) Error() error { return nil }
@@ -44,7 +44,7 @@ func TestPipelineEndsWithItsFirstFailure(t *testing.T) {
 			sent <- err
 		}()
 		inner.responses <- rejected{}
-		<-p.Consumer() // Raft's last look at the answers
+		<-p.Consumer() // Raft's last look at the responses
 		select {
 		case err := <-sent:
 			if !errors.Is(err, raft.ErrPipelineShutdown) {
@@ -59,7 +59,7 @@ func TestPipelineEndsWithItsFirstFailure(t *testing.T) {
 	})
 }
 
-// countedPipeline counts what is sent, and answers nothing.
+// countedPipeline counts what is sent, and never responds.
 type countedPipeline struct {
 	stuckPipeline
 	sent int

@@ -13,11 +13,11 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 )
 
-// ErrStaleSnapshot is the answer to a snapshot that is older than this server's state.
+// ErrStaleSnapshot is the response to a snapshot that is older than this server's state.
 var ErrStaleSnapshot = errors.New("stale snapshot: this server has already applied later entries")
 
 // checkStale returns an error if a leader's snapshot ends before the last entry that is
-// applied here. That happens when it was under way for long. Raft would install it: the
+// applied here. That happens when it was in flight for long. Raft would install it: the
 // state would go back, and acknowledged entries would be lost from the log.
 func (t *Transport) checkStale(req *raft.InstallSnapshotRequest) error {
 	if applied := t.layer.host.Load().Applied(); req.LastLogIndex < applied {

@@ -42,7 +42,7 @@ func New(layer raft.StreamLayer, timeout time.Duration, logger hclog.Logger) *Tr
 		timeout:  timeout,
 		inbound:  make(chan raft.RPC),
 		closed:   make(chan struct{}),
-		failures: make(map[raft.ServerID]*failing),
+		failures: make(map[raft.ServerID]*failedPeer),
 	}
 	t.wg.Go(t.forward)
 	return t
@@ -69,7 +69,7 @@ type Transport struct {
 	voteRetries, holds, installs, staleSnapshots atomic.Uint64 // see Stats
 
 	mu       sync.Mutex
-	failures map[raft.ServerID]*failing // peers that entries did not reach
+	failures map[raft.ServerID]*failedPeer // peers that entries did not reach
 }
 
 var (
@@ -97,7 +97,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	return t.NetworkTransport.InstallSnapshot(id, t.route(id, target), req, resp, data)
 }
 
-// TimeoutNow tells a peer to stand for election.
+// TimeoutNow tells a peer to campaign.
 func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return t.NetworkTransport.TimeoutNow(id, t.route(id, target), req, resp)
 }

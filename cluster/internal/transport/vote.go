@@ -20,7 +20,7 @@ const retryInterval = 5 * time.Millisecond
 // ErrNotAllowed is returned by Elect when allowed returns false.
 var ErrNotAllowed = errors.New("the server must not start an election now")
 
-// Elect makes the local Raft stand for election at once, by the call that a transfer of
+// Elect makes the local Raft campaign at once, by the call that a transfer of
 // leadership sends. Raft obeys it in any state, even as a leader. So allowed is asked
 // again and again until Raft takes the call. Elect fails if Raft has not taken it
 // before the context ends, for example because Raft has shut down.
@@ -91,7 +91,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 
 // retryVote sends a request for a vote again if it failed on an old connection. Raft
 // itself would ask again only in its next election. It does not try again if the peer
-// refuses connections, if another server answers at its address, or if a whole timeout
+// refuses connections, if another server responds at its address, or if a whole timeout
 // has passed.
 func (t *Transport) retryVote(send func() error) error {
 	deadline := time.Now().Add(t.timeout)

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// unfitAt is what a server tells of: the names of those that cannot serve clients.
-func unfitAt(h *simHost) string {
+// unhealthyAt is what a server tells of: the names of those that cannot serve clients.
+func unhealthyAt(h *simHost) string {
 	n, _ := h.current()
 	var names []string
 	for _, s := range n.Unfit() {
@@ -27,30 +27,30 @@ func TestUnfitServers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		full, tune := fullDisks(syscall.ENOSPC)
-		w := newWatched(t, 1, 3, tune)
+		w := newMeteredCluster(t, 1, 3, tune)
 		defer w.stop()
 		leader, others := w.split()
-		sick, well := others[0], others[1]
+		faulty, well := others[0], others[1]
 		outdone := func(h *simHost) error { n, _ := h.current(); return n.Outdone() }
 
 		for i := range 20 { // it has space for half of the time
-			full[sick.name].Store(i%2 == 0)
+			full[faulty.name].Store(i%2 == 0)
 			mustWrite(t, w.simCluster, leader, fmt.Sprintf("short-%d", i))
 			time.Sleep(500 * time.Millisecond)
-			if got := unfitAt(leader); got != "" || outdone(sick) != nil {
-				t.Fatalf("after a short failure: %q, %v", got, outdone(sick))
+			if got := unhealthyAt(leader); got != "" || outdone(faulty) != nil {
+				t.Fatalf("after a short failure: %q, %v", got, outdone(faulty))
 			}
 		}
 
-		full[sick.name].Store(true)
+		full[faulty.name].Store(true)
 		mustWrite(t, w.simCluster, leader, "long")
 		time.Sleep(5 * time.Second)
 		for _, h := range w.hosts {
-			if got := unfitAt(h); got != sick.name {
-				t.Errorf("%s says that %q cannot serve clients, want %s", h.name, got, sick.name)
+			if got := unhealthyAt(h); got != faulty.name {
+				t.Errorf("%s says that %q cannot serve clients, want %s", h.name, got, faulty.name)
 			}
 		}
-		if err := outdone(sick); !errors.Is(err, syscall.ENOSPC) || outdone(leader) != nil || outdone(well) != nil {
+		if err := outdone(faulty); !errors.Is(err, syscall.ENOSPC) || outdone(leader) != nil || outdone(well) != nil {
 			t.Errorf("%v, %v, %v", err, outdone(leader), outdone(well))
 		}
 
@@ -73,16 +73,16 @@ func TestUnfitServers(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		w.waitLeader()
-		mustWrite(t, w.simCluster, sick, "free")
+		mustWrite(t, w.simCluster, faulty, "free")
 		w.converge()
 		leader, others = w.split()
-		if got := unfitAt(leader); got != "" {
+		if got := unhealthyAt(leader); got != "" {
 			t.Errorf("with space again %q cannot serve clients", got)
 		}
 		n, _ := others[0].current()
 		n.StopServing(errors.New("its state is wrong"))
 		time.Sleep(time.Second)
-		if got := unfitAt(leader); got != others[0].name {
+		if got := unhealthyAt(leader); got != others[0].name {
 			t.Errorf("beside a wrong state %q cannot serve clients", got)
 		}
 	})
