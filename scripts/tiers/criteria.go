@@ -153,7 +153,7 @@ var criteria = []criterion{
 		"cluster.TestClockJumpsElectNobodyAndKillNoNode",
 		"cluster.TestOneWrongClockDoesNotMoveClusterTime",
 		"cluster.TestClusterTimeFollowsTheVoters",
-		"controllers.TestStepsDoNotMoveEvictions",
+		"controllers/internal/nodelifecycle.TestStepsDoNotMoveEvictions",
 	}},
 	// If agents lose their server together with the leader, they make at most three times as
 	// many requests as before, and are calm again within 30 s.
