@@ -66,7 +66,8 @@ var allowed = map[string][]string{
 	"api/rbac":                           {"fsm", "api/resource"},
 	"api/openapi/...":                    {"api/openapi/...", "api/resource"},
 	"controllers":                        {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "controllers/..."},
-	"controllers/internal/...":           {"fsm"},
+	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
+	"controllers/internal/workqueue":     {"fsm"},
 	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource"},
 	"api":                                {"fsm", "api/resource", "api/index", "api/admission", "api/rbac", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
 	"agent":                              {"api/wire", "api/nodefeature", "agent/..."},
@@ -136,8 +137,9 @@ func TestProgramsLinkNoSimulation(t *testing.T) {
 	if err != nil {
 		t.Fatal(explain(err))
 	}
-	if deps := strings.Fields(string(out)); slices.Contains(deps, module+"cluster/simnet") || slices.Contains(deps, module+"cluster/pki/pkitest") || !slices.Contains(deps, module+"cluster") {
-		t.Error("a program links cluster/simnet or cluster/pki/pkitest, or the list of its packages is wrong")
+	if deps := strings.Fields(string(out)); slices.Contains(deps, module+"cluster/simnet") || slices.Contains(deps, module+"cluster/pki/pkitest") ||
+		slices.Contains(deps, module+"controllers/internal/plantest") || !slices.Contains(deps, module+"cluster") {
+		t.Error("a program links cluster/simnet, cluster/pki/pkitest or controllers/internal/plantest, or the list of its packages is wrong")
 	}
 	for _, dep := range strings.Fields(string(out)) {
 		if strings.HasPrefix(dep, module+"scripts/") {
