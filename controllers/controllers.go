@@ -97,8 +97,8 @@ func (g *leaderTerm) env() *runner.Env {
 	}
 }
 
-// gatherAges asks a majority of the servers how long ago each node was heard of.
-// Without an answer, no node is judged in this pass.
+// gatherAges asks a quorum of the servers for each node's heartbeat age. Without a response, this
+// pass marks no node as lost.
 func (g *leaderTerm) gatherAges(ctx context.Context, w *plan.World) {
 	ages, err := g.Ages(ctx)
 	if err != nil {

@@ -35,22 +35,22 @@ type Deps struct {
 	// works only while this server leads. After an error it may be unknown whether the
 	// command was applied.
 	Propose func(context.Context, fsm.Command) (fsm.Result, error)
-	// Ages returns how long ago a majority of the servers last heard of each node. If
-	// it fails, no node is judged.
+	// Ages returns the time since each node's last heartbeat, according to a quorum of the servers.
+	// If it fails, no node is marked as lost.
 	Ages func(context.Context) (map[string]time.Duration, error)
-	// Usage asks the agents of nodes what the pods there use. It leaves out those that do
-	// not answer, and returns the error of one of them. It may be nil.
+	// Usage asks the agents of some nodes for the resource usage of their pods. It omits those that
+	// do not respond, and returns the error of one of them. It may be nil.
 	Usage func(ctx context.Context, nodes []string) (map[string]*wire.Usage, error)
 	// Servers returns the HOST:PORT addresses of the API servers, for the endpoints of
 	// service default/kubernetes, and of those that cannot serve clients. It may be nil.
 	Servers func() (all, unfit []string)
-	// RootCA returns the certificate, in PEM, by which pods know the API servers. It may
-	// be nil.
+	// RootCA returns the CA certificate, in PEM, with which pods verify the API servers. It may be
+	// nil.
 	RootCA func() string
 	// Aggregator may be nil.
 	Aggregator Aggregator
-	// FrontProxyCA is the certificate, in PEM, by which extension API servers know the API servers.
-	// It may be empty.
+	// FrontProxyCA is the CA certificate, in PEM, with which extension API servers verify the API
+	// servers. It may be empty.
 	FrontProxyCA string
 	// IssueUser may be nil.
 	IssueUser IssueUser
@@ -85,7 +85,7 @@ func (d *Deps) validate() error {
 	return d.Config.Validate()
 }
 
-// Leadership tells who leads now.
+// Leadership reports whether this server is the Raft leader.
 type Leadership interface {
 	// Leadership returns the term, and whether this server leads in it and
 	// has applied everything that was committed before.
@@ -106,5 +106,5 @@ type Aggregator interface {
 	Get(ctx context.Context, gv schema.GroupVersion, path string, query url.Values, into any) error
 }
 
-// IssueUser signs the certificate of a user of the API.
+// IssueUser signs a client certificate for a user of the API.
 type IssueUser func(request *x509.CertificateRequest, ttl time.Duration) (certificate []byte, err error)

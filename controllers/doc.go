@@ -1,10 +1,10 @@
-// Package controllers holds the loops that only the leader runs. A Loop runs a reconcile
-// again and again: at fixed times, and as soon as something has changed. Each reconcile
-// plans the keys that the changes affect, and the ticks sweep all keys in slices. For each
-// term of leadership the Manager starts new loops, after all old ones have ended.
+// Package controllers runs the reconcile loops of the leader. It has three parts: the Manager
+// (manager.go) starts new loops for each term of leadership, after all old ones have ended; a Loop
+// (loop.go) reconciles on a timer and after each watched change, until its stop channel is closed;
+// and controllers.go lists the controllers. Each of them is a package under internal.
 //
-// A planner decides what a controller does. It is a pure function: it gets a world (the
-// cluster time, an immutable view, a seeded random source) and returns commands. Every
-// command names what its decision depended on. If that has changed meanwhile, the state
-// machine refuses the command, and the controller plans again from a newer view.
+// A controller's planner is a pure function: it gets a world (the cluster time, an immutable view,
+// a seeded random source) and returns commands. Every command has preconditions for what its
+// decision read. If that has changed meanwhile, the state machine rejects the command, and the
+// controller plans again from a newer view.
 package controllers

@@ -20,7 +20,8 @@ import (
 const (
 	// maxIdlePeriods is how many periods an idle loop waits at most.
 	maxIdlePeriods = 4
-	// minThrottle is how much rest a loop may owe, so that the steps of one change do not wait.
+	// minThrottle is the shortest delay that a busy loop observes. Shorter ones are skipped, so
+	// that the steps of one change do not wait.
 	minThrottle = 4 * time.Millisecond
 	// pollInterval is how often an input from outside the store is checked.
 	pollInterval = 250 * time.Millisecond
@@ -31,19 +32,20 @@ var (
 	errNotStopped = errors.New("controller did not stop in time")
 )
 
-// Loop runs one reconcile again and again: at once when it starts, then after each period,
-// and as soon as a watched object has changed (a kick). A lost kick does no harm: the next
-// period still comes, and over the periods the reconciles cover the whole state.
+// Loop calls a reconcile function immediately, then after each period, and as soon as a watched
+// object has changed (a kick). A lost kick does no harm: the next period still comes, and over the
+// periods the reconciles cover the whole state.
 //
 // A Loop is used once, by one goroutine, and shares nothing with other loops.
 type Loop struct {
 	name      string
 	period    time.Duration
 	reconcile func(context.Context) (runner.Result, error)
-	// watches says which changes in the store are kicks. store may be nil.
+	// isKick selects the changes in the store that start a reconcile. store may be nil.
 	store  *fsm.Store
 	isKick func(fsm.Event) bool
-	// kick, if set, lets others kick too; background is what the reconciles leave running.
+	// kick, if set, takes kicks from other goroutines too. background counts the goroutines that
+	// reconciles leave running.
 	kick       chan struct{}
 	background *sync.WaitGroup
 	// external, if set, describes an input that is not in the store. A change of it is a kick.
@@ -51,8 +53,8 @@ type Loop struct {
 	stopTimeout time.Duration
 	fatal       func(error)
 	onFirstSync func() // called after the first complete reconcile without an error; may be nil
-	// lastOK: the last reconcile gave no error. The log tells only of the first
-	// success, and of the first one after a failure.
+	// lastOK is set if the last reconcile succeeded. Only the first success, and the first one
+	// after a failure, are logged at level Info.
 	lastOK  bool
 	metrics *metrics
 	logger  hclog.Logger
@@ -90,13 +92,14 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 	l.logger.Info("controller stopped", "name", l.name)
 }
 
-// cycle reconciles until the context ends.
+// cycle is the ticker loop. It reconciles until the context ends, which closing stopCh
+// causes. The period doubles while there is nothing to do.
 func (l *Loop) cycle(ctx context.Context, kick <-chan struct{}) {
 	periods := 1
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	first := l.onFirstSync
-	var throttledUntil time.Time // when the loop will have rested for as long as it has computed
+	var throttledUntil time.Time // when the loop will have slept for as long as it has computed
 	for ctx.Err() == nil {
 		start := time.Now()
 		out, err := l.reconcileOnce(ctx)
@@ -156,7 +159,7 @@ func (l *Loop) reconcileOnce(ctx context.Context) (runner.Result, error) {
 	switch {
 	case err == nil:
 		l.metrics.reconciles.WithLabelValues(l.name, "ok").Inc()
-		level := hclog.Debug // how much there is to do is shown by the metrics
+		level := hclog.Debug // the metrics show the amount of work
 		if !l.lastOK {
 			level = hclog.Info
 		}
@@ -205,8 +208,8 @@ func (l *Loop) watchdog(stopCh, done <-chan struct{}, cancel context.CancelFunc)
 	}
 }
 
-// kickOnChanges gives a kick whenever a watched object changes, until the context ends. err is
-// the error of opening the cursor.
+// kickOnChanges sends a kick whenever a watched object changes, until the context ends. err is the
+// error of opening the cursor.
 func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error, kick chan<- struct{}) {
 	notify := func() {
 		select {
@@ -231,7 +234,7 @@ func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error,
 	}
 }
 
-// poll gives a kick whenever the input from outside changes, until the context ends.
+// poll sends a kick whenever the external input changes, until the context ends.
 func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
 	for sleep(ctx, pollInterval) {
 		if now := l.external(); now != seen {
@@ -244,7 +247,7 @@ func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
 	}
 }
 
-// follow gives kicks for watched events, and returns the error that ended it.
+// follow calls notify for watched events, and returns the error that ended it.
 func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, notify func()) error {
 	for {
 		if err := cursor.Wait(ctx); err != nil {

@@ -16,7 +16,7 @@ type Manager struct {
 	leadership Leadership
 	deps       Deps
 	metrics    *metrics
-	// loops makes the controllers of one generation.
+	// loops creates the loops of one term.
 	loops func(leaderTerm) []*Loop
 }
 
@@ -29,7 +29,7 @@ type leaderTerm struct {
 	metrics *metrics
 }
 
-// runningLoops is the loops of one generation.
+// runningLoops are the loops of one term.
 type runningLoops struct {
 	term   uint64
 	stopCh chan struct{}
@@ -114,8 +114,8 @@ func (m *Manager) start(term uint64) *runningLoops {
 	return r
 }
 
-// awaitFirstSync notes when every loop has finished its first sweep. From then on,
-// everything that had to wait while there was no leader has been looked at.
+// awaitFirstSync records when every loop has finished its first sweep. From then on, all work that
+// waited while there was no leader has been planned.
 func (m *Manager) awaitFirstSync(r *runningLoops, first <-chan struct{}, loops int, started time.Time) {
 	for range loops {
 		select {

@@ -14,14 +14,14 @@ const (
 
 // fits reports whether the node can take the pod.
 func (r *request) fits(n *node) bool {
-	return r.standings.of[n.index].why == "" && n.has(r.amounts) && r.disturbed(n) == "" && r.freePorts(n) && r.lacksVolumes(n) == ""
+	return r.nodeFits.of[n.index].why == "" && n.has(r.amounts) && r.disturbed(n) == "" && r.freePorts(n) && r.lacksVolumes(n) == ""
 }
 
 // reasons lists why the node cannot take the pod; nothing means that it can. Only
 // resources can give more than one reason: the others end the look at the node, in the
 // order in which Kubernetes has them.
 func (r *request) reasons(n *node) []string {
-	if why := r.standings.of[n.index].why; why != "" {
+	if why := r.nodeFits.of[n.index].why; why != "" {
 		return []string{why}
 	}
 	if !r.freePorts(n) {

@@ -67,7 +67,7 @@ func (s *State) Preempt(pod *corev1.Pod, random *rand.Rand) (*Room, error) {
 	}
 	first := random.IntN(len(s.nodes))
 	if n := s.byName[pod.Status.NominatedNodeName]; n != nil {
-		first = n.index // where room was made for it before
+		first = n.index // the node that was nominated for it before
 	}
 	var best *candidate
 	found := 0
@@ -86,21 +86,21 @@ func (s *State) Preempt(pod *corev1.Pod, random *rand.Rand) (*Room, error) {
 	if best == nil {
 		return nil, nil
 	}
-	room := &Room{Node: best.node.object}
+	chosen := &Room{Node: best.node.object}
 	for _, v := range best.victims {
 		v.leaves = true
-		room.Victims = append(room.Victims, v.pod)
+		chosen.Victims = append(chosen.Victims, v.pod)
 		s.spend(s.budgets, v.pod)
 	}
 	s.book(pod, best.node)
-	return room, nil
+	return chosen, nil
 }
 
 // candidate takes all pods of lower priority from a node and, if the pod fits then, gives
 // back as many as it can. It leaves the state as it was.
 func (s *State) candidate(r *request, n *node) *candidate {
 	tooLarge := func(a amount) bool { return a.resource >= len(n.capacity) || a.quantity > n.capacity[a.resource] }
-	if r.standings.of[n.index].why != "" || slices.ContainsFunc(r.amounts, tooLarge) {
+	if r.nodeFits.of[n.index].why != "" || slices.ContainsFunc(r.amounts, tooLarge) {
 		return nil
 	}
 	if s.loadVictims(n); !n.couldHave(r) {

@@ -84,14 +84,14 @@ func harmless(node string, pods []*corev1.Pod, budgets []Budget, pod *corev1.Pod
 	}
 	for set := range 1 << len(lower) {
 		var some []*corev1.Pod
-		names, room := []string{}, int64(0)
+		names, freed := []string{}, int64(0)
 		for i, p := range lower {
 			if set>>i&1 == 1 {
 				some, names = append(some, p), append(names, p.Name)
-				room += p.Spec.Containers[0].Resources.Requests.Cpu().MilliValue()
+				freed += p.Spec.Containers[0].Resources.Requests.Cpu().MilliValue()
 			}
 		}
-		if room >= milli && keeps(budgets, some) {
+		if freed >= milli && keeps(budgets, some) {
 			return names
 		}
 	}

@@ -18,17 +18,17 @@ func important(priority int32) func(*corev1.Pod) {
 // preempt returns the node and the names of the victims.
 func preempt(t *testing.T, s *State, pod *corev1.Pod) (node string, victims []string) {
 	t.Helper()
-	room, err := s.Preempt(pod, rand.New(rand.NewPCG(1, 1)))
+	chosen, err := s.Preempt(pod, rand.New(rand.NewPCG(1, 1)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if room == nil {
+	if chosen == nil {
 		return "", nil
 	}
-	for _, v := range room.Victims {
+	for _, v := range chosen.Victims {
 		victims = append(victims, v.Name)
 	}
-	return room.Node.Name, victims
+	return chosen.Node.Name, victims
 }
 
 func TestPreemptTakesTheLeastImportant(t *testing.T) {

@@ -8,11 +8,11 @@ import (
 
 // request is all that a pod wants, prepared so that each node can be judged quickly.
 type request struct {
-	pod       *corev1.Pod
-	amounts   []amount
-	scored    sizes // those of amounts that count in the score
-	ports     []hostPort
-	standings *standings
+	pod      *corev1.Pod
+	amounts  []amount
+	scored   sizes // those of amounts that count in the score
+	ports    []hostPort
+	nodeFits *nodeFits
 	companies
 	spreads     []spread // that must hold
 	softSpreads []spread
@@ -35,13 +35,13 @@ func (s *State) newRequest(pod *corev1.Pod) (*request, error) {
 	}
 	s.loadRelated(r)
 	var err error
-	if r.standings, err = s.standingsFor(pod); err != nil {
+	if r.nodeFits, err = s.nodeFitsFor(pod); err != nil {
 		return nil, err
 	}
 	if r.companies, err = s.companiesOf(pod); err != nil {
 		return nil, err
 	}
-	r.spreads, r.softSpreads, err = s.spreadsOf(pod, r.standings)
+	r.spreads, r.softSpreads, err = s.spreadsOf(pod, r.nodeFits)
 	return r, err
 }
 

@@ -34,7 +34,7 @@ type State struct {
 	byName     map[string]*node
 	namespaces map[string]labels.Set
 	resources  *resources
-	standings  map[string]*standings
+	nodeFits   map[string]*nodeFits
 	topologies map[string]*topology
 	pods       map[string][]*placed  // by namespace
 	matching   censuses              // pods that a selector selects
@@ -58,7 +58,7 @@ type State struct {
 func New(c Cluster) *State {
 	s := &State{
 		byName: make(map[string]*node, len(c.Nodes)), namespaces: c.Namespaces, resources: newResources(),
-		standings: map[string]*standings{}, topologies: map[string]*topology{}, pods: map[string][]*placed{},
+		nodeFits: map[string]*nodeFits{}, topologies: map[string]*topology{}, pods: map[string][]*placed{},
 		matching: newCensuses(), keepingOff: newCensuses(), wishing: newCensuses(), owned: map[types.UID][]int{}, images: map[string]*heldImage{},
 		shortlists: map[types.UID]*shortlist{}, budgets: slices.Clone(c.Budgets), volumes: c.Volumes, lowest: math.MaxInt32,
 	}

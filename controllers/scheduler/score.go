@@ -31,7 +31,7 @@ func (s *score) better(o *score) bool {
 
 // score rates a node that fits.
 func (r *request) score(n *node, siblings int) score {
-	at := &r.standings.of[n.index]
+	at := &r.nodeFits.of[n.index]
 	s := score{softTaints: at.softTaints, preferred: at.preferred, siblings: siblings, free: r.freeShare(n)}
 	if len(r.images) > 0 {
 		s.free += r.imagesAt(n)

@@ -123,7 +123,7 @@ func (l *shortlist) best(siblings *siblings, random *rand.Rand) *node {
 // between can only have made nodes worse for them.
 func (r *request) same(o *request) bool {
 	attracted := len(r.near) > 0 || slices.ContainsFunc(r.preferred, func(c company) bool { return c.weight > 0 })
-	return !attracted && r.volumes == nil && o.volumes == nil && r.standings == o.standings && slices.Equal(r.amounts, o.amounts) && slices.Equal(r.ports, o.ports) && slices.Equal(r.images, o.images) &&
+	return !attracted && r.volumes == nil && o.volumes == nil && r.nodeFits == o.nodeFits && slices.Equal(r.amounts, o.amounts) && slices.Equal(r.ports, o.ports) && slices.Equal(r.images, o.images) &&
 		len(o.near) == 0 && slices.Equal(r.far, o.far) && slices.Equal(r.preferred, o.preferred) && slices.Equal(r.keptOff, o.keptOff) &&
 		slices.Equal(r.spreads, o.spreads) && slices.Equal(r.softSpreads, o.softSpreads)
 }

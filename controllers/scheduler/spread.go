@@ -41,7 +41,7 @@ func (c *spread) skew(n *node) (skew int, ok bool) {
 }
 
 // spreadsOf returns the constraints that must hold, and those that are only wishes.
-func (s *State) spreadsOf(pod *corev1.Pod, on *standings) (must, wish []spread, err error) {
+func (s *State) spreadsOf(pod *corev1.Pod, on *nodeFits) (must, wish []spread, err error) {
 	constraints := pod.Spec.TopologySpreadConstraints
 	for i := range constraints {
 		c, err := s.spreadOf(pod, on, constraints, &constraints[i])
@@ -57,7 +57,7 @@ func (s *State) spreadsOf(pod *corev1.Pod, on *standings) (must, wish []spread, 
 	return must, wish, nil
 }
 
-func (s *State) spreadOf(pod *corev1.Pod, on *standings, all []corev1.TopologySpreadConstraint, constraint *corev1.TopologySpreadConstraint) (spread, error) {
+func (s *State) spreadOf(pod *corev1.Pod, on *nodeFits, all []corev1.TopologySpreadConstraint, constraint *corev1.TopologySpreadConstraint) (spread, error) {
 	selector, err := selectorOf(pod, constraint.LabelSelector, constraint.MatchLabelKeys, nil)
 	if err != nil {
 		return spread{}, fmt.Errorf("label selector of a topology spread constraint: %w", err)

@@ -45,7 +45,7 @@ type Admitter struct {
 	reported fsm.Key
 }
 
-// New returns the admitter of one pass. With exempt, its plan method admits everything.
+// New returns the admitter of one pass. With exempt, Admitter.Plan admits everything.
 func New(ctx context.Context, chain *admission.Chain, w *plan.World, reviews *Reviews, exempt bool) *Admitter {
 	return &Admitter{ctx: ctx, chain: chain, w: w, exempt: exempt, reviews: reviews}
 }
@@ -59,7 +59,7 @@ func (a *Admitter) Plan(planner plan.Func) (*plan.Plan, error) {
 	return p, a.Admit(p, planner)
 }
 
-// Admit makes the chains of a plan from its drafts.
+// Admit replaces the chains of a plan by its admitted drafts.
 func (a *Admitter) Admit(p *plan.Plan, planner plan.Func) error {
 	a.out = p
 	drafts := p.Drafts
@@ -157,7 +157,8 @@ func (a *Admitter) admitDraft(d plan.Draft) {
 	}
 }
 
-// nearlyFull: owners share no command, so that runner.applyStorageQuota can judge each.
+// nearlyFull reports whether the state is near the storage quota. Then owners share no command, so
+// that the runner can apply that quota to each.
 func (a *Admitter) nearlyFull() bool {
 	limit := config.MaxStateBytes(a.w.Config)
 	return limit > 0 && limit-a.w.View.Size() < 2*quotaBatchBytes
@@ -246,7 +247,7 @@ func (a *Admitter) deny(d plan.Draft, obj plan.Object, err error) {
 	a.replan = append(a.replan, d.Keys...)
 }
 
-// reportDenial tells of a denial in an event about the object that was planned.
+// reportDenial records a denial in an event about the object that was planned.
 func (a *Admitter) reportDenial(d plan.Draft, reason, message string) {
 	if a.reported == d.Keys[0] && a.reported != plan.Everything { // a second event of that name would conflict
 		return

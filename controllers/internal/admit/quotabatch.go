@@ -11,10 +11,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-const (
-	// The size up to which a QuotaBatch takes more.
-	quotaBatchOps, quotaBatchBytes = 1000, 1 << 20
-)
+// The limits of a QuotaBatch.
+const quotaBatchOps, quotaBatchBytes = 1000, 1 << 20
 
 // QuotaBatch is the one command of a plan that charges the quotas of a namespace. A command names
 // the quotas' versions, so a second one would be refused. Other owners join this one instead.
@@ -43,7 +41,7 @@ func (b *QuotaBatch) charge(kind *resource.Kind, obj plan.Object, charged *[]pla
 	return err
 }
 
-// accepts reports whether the command has room for one more member, and would write no key twice.
+// accepts reports whether one more member fits into the command, and would write no key twice.
 func (b *QuotaBatch) accepts(m batchMember) bool {
 	ops, size, keys := 0, 0, map[fsm.Key]bool{}
 	for i, each := range append([]batchMember{m}, b.members...) {
@@ -110,7 +108,7 @@ func (b *QuotaBatch) readmit(v *fsm.View, m batchMember) bool {
 	return true
 }
 
-// conflicts predicts whether the state machine would refuse a command.
+// conflicts predicts whether the state machine would reject a command.
 func conflicts(v *fsm.View, pre []fsm.Precondition, ops []fsm.Op) bool {
 	return slices.ContainsFunc(pre, func(p fsm.Precondition) bool {
 		o := v.Get(p.Key)

@@ -223,7 +223,7 @@ func (w *reviewedWrite) changesNothing() bool {
 	return errAfter == nil && errBefore == nil && bytes.Equal(after, before)
 }
 
-// checkMutation refuses the errors that a mutation has added, and a change after which the owner
+// checkMutation rejects the errors that a mutation has added, and a change after which the owner
 // would not recognize its object: it would make another one in every pass.
 func (w *reviewedWrite) checkMutation(planned plan.Object) error {
 	kind, obj := w.request.Kind, w.obj

@@ -20,14 +20,14 @@ import (
 // command's worth of pods.
 const maxReviewWrites = 50
 
-// Reviews runs webhooks and policies for a controller, beside its loop: a slow one delays only
-// the keys whose writes it matches. A draft leaves the pass that planned it, and comes back with
-// verdicts to be charged and proposed. Its preconditions cover the time in between. Only the
-// loop's goroutine uses the fields.
+// Reviews runs webhooks and policies for a controller, beside its loop: a slow one delays only the
+// keys whose writes it matches. A draft leaves the pass that planned it, and comes back with
+// verdicts to be charged and proposed. Its preconditions cover the time in between. Only the loop's
+// goroutine calls the methods.
 type Reviews struct {
 	controller string
 	running    map[fsm.Key]*review
-	// denials are remembered for a period, so that a webhook is not asked in every pass.
+	// denials are cached for a period, so that a webhook is not called in every pass.
 	denials map[fsm.Key]cachedDenial
 	Wake    chan struct{}
 	Workers sync.WaitGroup
@@ -49,6 +49,8 @@ type review struct {
 	more, truncated bool
 }
 
+// NewReviews returns the reviews of a controller. Its name selects the service account of its
+// requests.
 func NewReviews(controller string) *Reviews {
 	return &Reviews{controller: controller, running: map[fsm.Key]*review{}, denials: map[fsm.Key]cachedDenial{}, Wake: make(chan struct{}, 1)}
 }

@@ -41,23 +41,10 @@ type Prober interface {
 // probeResults has the Available condition of each APIService that was probed.
 type probeResults = map[types.UID]apiregistrationv1.APIServiceCondition
 
-// controller is the controller's state during one term.
+// controller holds the state of one term.
 type controller struct {
 	prober   Prober    // may be nil
 	reworded time.Time // when a message alone was last rewritten; see messageInterval
-}
-
-func (st *controller) gather(_ context.Context, w *plan.World) {
-	if st.prober != nil {
-		w.Gathered = st.prober.Availability()
-	}
-}
-
-func (st *controller) poll() string {
-	if st.prober == nil {
-		return ""
-	}
-	return fmt.Sprint(st.prober.Availability())
 }
 
 // Controller returns the APIService controller. Without a prober it does nothing.
@@ -73,6 +60,19 @@ func Controller(c *config.Config, prober Prober) plan.Controller {
 		Gather:        st.gather,
 		Plan:          st.plan,
 	}
+}
+
+func (st *controller) gather(_ context.Context, w *plan.World) {
+	if st.prober != nil {
+		w.Gathered = st.prober.Availability()
+	}
+}
+
+func (st *controller) poll() string {
+	if st.prober == nil {
+		return ""
+	}
+	return fmt.Sprint(st.prober.Availability())
 }
 
 // plan writes the Available conditions, and keeps a local APIService for each group

@@ -64,7 +64,7 @@ func Controller(c *config.Config, gatherAges plan.GatherFunc) plan.Controller {
 	}
 }
 
-// controller is the controller's state during one term.
+// controller holds the state of one term.
 type controller struct {
 	gatherAges plan.GatherFunc
 	needAges   map[fsm.Key]bool // keys whose next pass needs heartbeat ages; see csiVolume.haveAges

@@ -46,9 +46,9 @@ type nodeAccess struct {
 	node     string
 	epoch    string // the restore epoch in which it was created
 	granted  bool
-	cutsOff  bool        // ending it makes the storage system refuse the node's writes
+	cutsOff  bool        // ending it makes the storage system reject the node's writes
 	subject  plan.Object // of events
-	storedIn plan.Object // in which it is stored
+	storedIn plan.Object // the VolumeAttachment or PersistentVolume
 	end      func(*plan.Change)
 }
 

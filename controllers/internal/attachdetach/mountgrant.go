@@ -47,7 +47,7 @@ func (v *csiVolume) replaceGrant(c *plan.Change, from, to volumeutil.MountGrant)
 	}
 }
 
-// syncGrant is follow for a grant.
+// syncGrant is syncAttachment for a mount grant.
 func (v *csiVolume) syncGrant(g volumeutil.MountGrant) string {
 	node, epoch := g.Parse()
 	revoke := func(c *plan.Change) { v.replaceGrant(c, g, "") }

@@ -35,7 +35,7 @@ type autoscaler struct {
 	target   plan.Object
 	kind     *resource.Kind
 	missing  error
-	replicas int32 // replicas that the target is to have now
+	replicas int32 // the target's spec.replicas
 	// pods are those that the target owns, not those that its selector matches: these may
 	// be others' as well.
 	pods        []*corev1.Pod
@@ -57,14 +57,13 @@ func Controller(c *config.Config, sources Sources) plan.Controller {
 	}
 }
 
-// controller is the controller's state during one term.
+// controller holds the state of one term.
 type controller struct {
 	scaling map[historyKey]*scalingHistory
 }
 
-// plan gives the targets of autoscalers as many replicas as their usage asks
-// for. The numbers come with the world: agents have measured them for this pass, and they
-// are never put into the log as such.
+// plan scales the target of each autoscaler. The metrics were gathered for this pass, and are never
+// written to the log as such.
 func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	all, err := listAutoscalers(w)
 	if err != nil {
@@ -160,8 +159,7 @@ func (a *autoscaler) findTarget() error {
 	return nil
 }
 
-// step plans the new number of replicas and the status in one command: whoever sees one
-// sees the other.
+// step plans the new replica count and the status in one command, so clients see both or neither.
 func (a *autoscaler) step() *plan.Change {
 	c, s := &plan.Change{}, &a.updated.Status
 	s.ObservedGeneration, s.CurrentMetrics = &a.updated.Generation, nil
@@ -199,8 +197,8 @@ func (a *autoscaler) rescale(c *plan.Change, size int32, reason string) {
 	a.RecordEvent(c, a.current, plan.Event{Source: eventSource, Reason: "SuccessfulRescale", Message: fmt.Sprintf("New size: %d; reason: %s", size, reason)})
 }
 
-// decide returns how many replicas the target should have, and why, if that is another
-// number than now. The conditions tell more.
+// decide returns the desired replica count, and the reason if it differs from the current one. It
+// sets the conditions.
 func (a *autoscaler) decide() (size int32, reason string) {
 	s := &a.updated.Spec
 	least := ptr.Deref(s.MinReplicas, 1)

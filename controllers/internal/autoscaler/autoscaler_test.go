@@ -34,7 +34,7 @@ type scaling struct {
 	*plantest.Cluster
 	deployment *appsv1.Deployment
 	hpa        *autoscalingv2.HorizontalPodAutoscaler
-	// load is what all pods together use, in thousandths of a processor. Each one
+	// load is what all pods together use, in thousandths of a core. Each one
 	// requests 100 of them, and 100 MB.
 	load  int
 	state *controller

@@ -15,25 +15,23 @@ import (
 )
 
 const (
-	// scaleDownWindow is how long fewer replicas must have been enough before they are
-	// given up, unless the autoscaler says so itself.
+	// scaleDownWindow is the default stabilization window for scaling down, in seconds.
 	scaleDownWindow = 300
-	// longestWindow is the longest time that an autoscaler can ask for.
+	// longestWindow is the longest stabilization window that validation allows.
 	longestWindow = time.Hour
 )
 
-// scalingHistory is what this leader remembers of an autoscaler and its target.
+// scalingHistory holds the recommendations and scale events of an autoscaler and its target.
 //
-// It is not in the state, so a new leader begins without it. All that it knows is how many
-// replicas there are, and when their number was last changed. It takes the first as a size
-// that was asked for just now: so it gives up no replica before its own window has passed,
-// also if the former leader was about to. And if the last change is within the period of a
-// policy, it takes the policy as used up. A change of leaders makes scaling later, never
-// earlier.
+// It is not in the state, so a new leader begins without it, and knows only the replica count and
+// the last scale time. It treats the count as a fresh recommendation: so it does not scale down
+// before its own window has passed, even if the former leader was about to. If the last scale time
+// is within the period of a policy, it treats the policy as used up. A change of leaders makes
+// scaling later, never earlier.
 type scalingHistory struct {
-	recommendations []timedReplicas // sizes that the usage asked for, until when
-	changes         []timedReplicas // by how much the number of replicas was changed
-	inherited       time.Time       // when a former leader changed it last
+	recommendations []timedReplicas // each with the time when it was last made
+	changes         []timedReplicas // scale events, as differences
+	inherited       time.Time       // the last scale time under a former leader
 }
 
 type timedReplicas struct {
@@ -51,7 +49,7 @@ func newScalingHistory(now time.Time, replicas int32, changed *metav1.Time) *sca
 	return h
 }
 
-// confirm forgets the last change if the state does not show it: it was refused.
+// confirm forgets the last change if the state does not show it: it was rejected.
 func (h *scalingHistory) confirm(changed *metav1.Time) {
 	if last := len(h.changes) - 1; last >= 0 && (changed == nil || !changed.Time.Equal(h.changes[last].at)) {
 		h.changes = h.changes[:last]
@@ -74,8 +72,8 @@ func recent(all []timedReplicas, now time.Time) []timedReplicas {
 	return slices.DeleteFunc(all, func(s timedReplicas) bool { return now.Sub(s.at).Abs() > longestWindow })
 }
 
-// stabilized returns the size nearest to the present one that all sizes of the window
-// allow: more replicas only if all asked for more, fewer only if all did with fewer.
+// stabilized applies the stabilization windows. It scales up only as far as all recommendations in
+// the window agree, and likewise down.
 func (a *autoscaler) stabilized(wanted int32) int32 {
 	b := resource.ScalingBehavior(a.updated.Spec.Behavior)
 	up, down := plan.Seconds(*b.ScaleUp.StabilizationWindowSeconds), plan.Seconds(ptr.Deref(b.ScaleDown.StabilizationWindowSeconds, scaleDownWindow))
@@ -101,7 +99,7 @@ func (a *autoscaler) stabilized(wanted int32) int32 {
 	return size
 }
 
-// limited brings a size within the bounds of the autoscaler and of its policies.
+// limited applies minReplicas, maxReplicas and the scaling policies.
 func (a *autoscaler) limited(size int32) int32 {
 	s, b := &a.updated.Spec, resource.ScalingBehavior(a.updated.Spec.Behavior)
 	least, most := ptr.Deref(s.MinReplicas, 1), s.MaxReplicas
@@ -129,8 +127,7 @@ func (a *autoscaler) limited(size int32) int32 {
 	return size
 }
 
-// rateLimit is by how much the policies let the number of replicas grow at the moment, for the
-// direction 1, or shrink, for -1.
+// rateLimit returns how many replicas the policies allow to add (direction 1) or remove (-1) now.
 func (a *autoscaler) rateLimit(rules *autoscalingv2.HPAScalingRules, direction float64) int32 {
 	if *rules.SelectPolicy == autoscalingv2.DisabledPolicySelect {
 		return 0

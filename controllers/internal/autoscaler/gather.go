@@ -180,8 +180,8 @@ func queryAdapter(ctx context.Context, adapter Adapter, group string, results ma
 	_ = queries.Wait() // the errors are in the results
 }
 
-// gatherUsage asks the agents of those nodes that have pods of autoscalers. What a node
-// does not answer is missing, and the planner is careful then.
+// gatherUsage queries the agents of the nodes that run pods of autoscalers. A node that does not
+// respond is omitted, and the planner treats its pods conservatively.
 func (s Sources) gatherUsage(ctx context.Context, w *plan.World) map[string]*wire.Usage {
 	all, err := listAutoscalers(w.At(s.Index.Current()))
 	if err != nil || s.Usage == nil {

@@ -31,7 +31,7 @@ func (a *autoscaler) setAble(reason, message string) {
 	a.setCondition(autoscalingv2.AbleToScale, corev1.ConditionTrue, reason, message)
 }
 
-// setUnable and inactive also warn by an event.
+// setUnable and setInactive also record a warning event.
 func (a *autoscaler) setUnable(reason, message string) {
 	a.setCondition(autoscalingv2.AbleToScale, corev1.ConditionFalse, reason, message)
 	a.warnings = append(a.warnings, plan.Event{Source: eventSource, Reason: reason, Message: message})
@@ -42,9 +42,9 @@ func (a *autoscaler) setInactive(reason, message string) {
 	a.warnings = append(a.warnings, plan.Event{Source: eventSource, Reason: reason, Message: message})
 }
 
-// unchanged reports whether the status need not be written. What pods use changes all the
-// time, so that alone is written only when it has moved by a tenth of the target: else
-// each autoscaler would put its measurements into the log at each pass.
+// unchanged reports whether the status need not be written. Usage changes all the time, so it alone
+// causes a write only when it has moved by a tenth of the target. Otherwise each autoscaler would
+// write a log entry in each pass.
 func (a *autoscaler) unchanged() bool {
 	was, now := &a.current.Status, a.updated.Status
 	measured := now.CurrentMetrics
@@ -61,7 +61,7 @@ func (a *autoscaler) unchanged() bool {
 	return true
 }
 
-// usageRatio is how much of its target a metric has reached, and -1 if nobody knows.
+// usageRatio is a metric's value divided by its target, or -1 if that is unknown.
 func usageRatio(target *autoscalingv2.MetricTarget, m *autoscalingv2.MetricStatus) float64 {
 	current := resource.CurrentOf(m)
 	switch {

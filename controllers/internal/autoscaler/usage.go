@@ -18,7 +18,8 @@ import (
 const (
 	// defaultTolerance is how far usage may be from its target before anything changes.
 	defaultTolerance = 0.1
-	// cpuInitializationPeriod is how long the processor time of a pod may be that of its start.
+	// cpuInitializationPeriod is how long after its start a pod's CPU usage may be that of its
+	// startup.
 	cpuInitializationPeriod = 5 * time.Minute
 	// initialReadinessDelay: a pod that became unready so soon after its start was never ready.
 	initialReadinessDelay = 30 * time.Second
@@ -29,8 +30,8 @@ var (
 	errNoUsage    = errors.New("did not receive metrics for targeted pods (pods might be unready)")
 )
 
-// desiredReplicas returns how many replicas the usage asks for: as many as the metric that asks
-// for most. If a metric is not known, the others may still ask for more, but not for fewer.
+// desiredReplicas returns the highest replica count that any metric recommends. If a metric is
+// unavailable, the others may scale up, but not down.
 func (a *autoscaler) desiredReplicas() (size int32, metric string, ok bool) {
 	var reason, message string
 	for i := range a.updated.Spec.Metrics {
@@ -78,17 +79,17 @@ func metricName(m *autoscalingv2.MetricSpec) string {
 	return name
 }
 
-// usageSum adds up what the pods of a target use, in nanoseconds a second or bytes.
+// usageSum adds up the usage of a target's pods, in CPU nanoseconds per second or in bytes.
 type usageSum struct {
 	measured amounts
-	// missing pods run, but nobody has measured them; starting ones say nothing yet.
+	// missing pods are running but have no metrics; unready ones have no meaningful metrics yet.
 	missing, unready amounts
 }
 
 type amounts struct {
 	pods      float64
 	used      float64
-	requested float64 // 0 if the target is no share of it
+	requested float64 // 0 unless the target is a utilization
 	target    float64 // what they would use if they were at the target
 }
 
@@ -168,7 +169,7 @@ func podAmounts(pod *corev1.Pod, source resource.MetricSource, usage *wire.Usage
 	return one, measured, nil
 }
 
-// inUnits is a quantity in the units of tally: whole numbers, so that sums are exact.
+// inUnits converts a quantity to the units of usageSum: whole numbers, so that sums are exact.
 func inUnits(name corev1.ResourceName, q apiresource.Quantity) float64 {
 	n := q.AsApproximateFloat64()
 	if name == corev1.ResourceCPU {
@@ -177,8 +178,8 @@ func inUnits(name corev1.ResourceName, q apiresource.Quantity) float64 {
 	return max(math.Round(n), 1)
 }
 
-// warmingUp reports whether the processor time of a pod is that of its start, which says
-// nothing about its work.
+// warmingUp reports whether a pod's CPU usage is still that of its startup, which says nothing
+// about its load.
 func warmingUp(pod *corev1.Pod, usage *wire.Usage, now time.Time) bool {
 	c := podutil.Condition(pod, corev1.PodReady)
 	if c == nil || pod.Status.StartTime == nil {
@@ -191,9 +192,8 @@ func warmingUp(pod *corev1.Pod, usage *wire.Usage, now time.Time) bool {
 	return !podutil.Ready(pod) && turned.Before(started.Add(initialReadinessDelay))
 }
 
-// size returns how many pods would bring the usage to its target. Pods of which nothing is
-// known count against a change: as idle ones if there would be more, as busy ones if there
-// would be fewer.
+// size returns the replica count that would bring the usage to its target. Pods without metrics
+// count against a change: as idle when scaling up, and as busy when scaling down.
 func (t *usageSum) size(replicas int32, b *autoscalingv2.HorizontalPodAutoscalerBehavior) int32 {
 	sum := t.measured
 	grows := sum.used > sum.target

@@ -105,7 +105,7 @@ func TestMetricsOfAutoscalers(t *testing.T) {
 }
 
 // TestMeasurementsStayOutOfTheLog: usage that goes up and down near the target costs no
-// command, and a rescale that was refused is not remembered.
+// command, and a rescale that was rejected is not remembered.
 func TestMeasurementsStayOutOfTheLog(t *testing.T) {
 	scalingTest(t, 4, nil, func(s *scaling) {
 		s.load = 200

@@ -66,9 +66,8 @@ func Controller(c *config.Config, api APIServers) plan.Controller {
 	}
 }
 
-// Plan makes what every cluster has: the system's namespaces and PriorityClasses,
-// what pods need in each namespace to use the API, what the nodes must know about the network of Services,
-// and the Service default/kubernetes with the addresses of the API servers.
+// Plan creates the system namespaces and PriorityClasses, each namespace's default service account
+// and CA certificate, the ServiceCIDR, and the Services kube-dns and default/kubernetes.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	p, info := &plan.Plan{}, plan.GatheredAs[serverInfo](w)
 	if err := planAccounts(w, p, info.rootCA); err != nil {
@@ -121,7 +120,7 @@ func affects(i *plan.Impact) {
 	}
 }
 
-// kicks: only those objects matter that bootstrap makes, or waits for.
+// kicks selects the objects that bootstrap creates or waits for.
 func kicks(e fsm.Event) bool {
 	switch e.Object.Key.Resource {
 	case res.Services, res.EndpointSlices:

@@ -22,8 +22,8 @@ import (
 
 const kubernetesService = "kubernetes"
 
-// createKubernetesService plans service default/kubernetes with its cluster IP,
-// the first address of the range.
+// createKubernetesService plans the Service default/kubernetes, with the first address of the
+// service CIDR.
 func createKubernetesService(w *plan.World, servers []string) *plan.Change {
 	ip := service.Ranges(w).APIAddress()
 	port := int32(9876)

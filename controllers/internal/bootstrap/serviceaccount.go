@@ -14,9 +14,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// planAccounts gives each namespace what its pods need to use the API: the default service
-// account, and the CA's certificate in a ConfigMap, which is put right when somebody
-// changes it.
+// planAccounts gives each namespace its default service account, and a ConfigMap with the CA
+// certificate. Changes of that ConfigMap are undone.
 func planAccounts(w *plan.World, p *plan.Plan, rootCA string) error {
 	for key := range w.Keys(p, res.Namespaces) {
 		name := key.Name
@@ -66,10 +65,10 @@ func planRootCA(w *plan.World, p *plan.Plan, namespace, rootCA string) error {
 	return nil
 }
 
-// planPodTokens has new pods get tokens as soon as all servers and nodes can deal with them:
-// at once in a new cluster, after its upgrade in an older one. There the accounts that are
-// named by what makes pods may be missing, because nobody has looked at them so far. They
-// are made first: pods without one are refused afterwards.
+// planPodTokens turns on service account tokens for new pods as soon as all servers and nodes
+// support them: immediately in a new cluster, after its upgrade in an older one. There the service
+// accounts that pod templates name may be missing, because nothing has checked them so far. They
+// are created first: afterwards, pods without one are rejected.
 func planPodTokens(w *plan.World, p *plan.Plan) error {
 	if w.View.Get(resource.PodTokensKey) != nil || w.View.Level() < fsm.LevelTokens {
 		return nil

@@ -16,20 +16,18 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
 )
 
-const (
-	// servedByNode is the value of wire.LabelServedBy.
-	servedByNode = "node"
-)
+// servedByNode is the value of wire.LabelServedBy.
+const servedByNode = "node"
 
-// planServiceNetwork tells the nodes the range of service addresses. It also keeps the
-// Service at whose address every node answers its pods' DNS questions.
+// planServiceNetwork publishes the service CIDR for the nodes. It also keeps the Service at whose
+// cluster IP each node's local DNS server listens.
 func planServiceNetwork(w *plan.World, p *plan.Plan, systemLive bool) error {
 	if err := planServiceCIDR(w, p); err != nil {
 		return err
 	}
 	dns := endpointslice.ServiceKey(metav1.NamespaceSystem, resource.DNSService)
 	if !systemLive || w.View.Get(dns) != nil {
-		return nil // it is there; somebody may have put another DNS server behind it
+		return nil // it exists; a user may have put another DNS server behind it
 	}
 	ip := service.Ranges(w).DNSAddress(w.View)
 	if ip == "" {
@@ -40,7 +38,7 @@ func planServiceNetwork(w *plan.World, p *plan.Plan, systemLive bool) error {
 	return nil
 }
 
-// planServiceCIDR keeps the object that says which range this server was started with.
+// planServiceCIDR keeps the ServiceCIDR object equal to this server's setting.
 func planServiceCIDR(w *plan.World, p *plan.Plan) error {
 	cidrs := []string{w.Config.ServiceCIDR.String()}
 	current, found, err := plan.Get[*networkingv1.ServiceCIDR](w, res.ServiceCIDRs, "", kubernetesService)

@@ -16,11 +16,10 @@ import (
 )
 
 const (
-	// requestTTL is how long a request for a certificate is kept. Whoever asked has
-	// fetched the answer by then, or asks again.
+	// requestTTL is how long a CSR is kept. By then its requester has fetched the certificate, or
+	// submits another.
 	requestTTL = 24 * time.Hour
-	// maxCertificateTTL is the longest life of a user's certificate, and that of one for which
-	// nothing else was asked.
+	// maxCertificateTTL is the longest and the default lifetime of a user's certificate.
 	maxCertificateTTL = 365 * 24 * time.Hour
 )
 
@@ -39,8 +38,8 @@ func Controller(c *config.Config, sign Signer) plan.Controller {
 	}
 }
 
-// plan signs approved requests for certificates of users, and removes old requests.
-// Those to other signers are for others to sign.
+// plan signs approved CSRs for client certificates, and deletes old CSRs. It leaves those for other
+// signers unsigned.
 func (sign Signer) plan(w *plan.World) (*plan.Plan, error) {
 	p := &plan.Plan{}
 	for r := range plan.Each[*certificatesv1.CertificateSigningRequest](w, p, res.CertificateRequests) {
@@ -57,7 +56,7 @@ func (sign Signer) plan(w *plan.World) (*plan.Plan, error) {
 	return p, w.Err
 }
 
-// issue plans the certificate, or the reason why there will be none.
+// issue plans the certificate, or the condition Failed.
 func (sign Signer) issue(w *plan.World, p *plan.Plan, r *certificatesv1.CertificateSigningRequest) {
 	updated := r.DeepCopy()
 	request, err := resource.UserRequest(r)

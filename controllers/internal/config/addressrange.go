@@ -8,17 +8,17 @@ import (
 	"strings"
 )
 
-// AddressRange is a run of IPv4 addresses, both ends included.
+// AddressRange is a range of IPv4 addresses, both ends included.
 type AddressRange struct{ First, Last netip.Addr }
 
-// AddressRanges is a setting: a list of networks and of runs,
-// "10.0.0.50-10.0.0.99,10.0.1.0/24". It may be repeated.
+// AddressRanges is a flag value with CIDRs and ranges: "10.0.0.50-10.0.0.99,10.0.1.0/24". The flag
+// may be repeated.
 type AddressRanges []AddressRange
 
 var errNoRange = errors.New("must be an IPv4 CIDR, an address, or a range FIRST-LAST")
 
-// parseAddressRange reads one of them. A network's own address and that of its
-// broadcast are left out.
+// parseAddressRange parses a CIDR, a range or one address. Of a CIDR it omits the network and
+// broadcast addresses.
 func parseAddressRange(text string) (AddressRange, error) {
 	first, last, isRun := strings.Cut(text, "-")
 	r := AddressRange{}

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Config is the settings of all controllers. A period is the time between two
-// reconciles if no change makes one come sooner. If there is nothing to do, it grows up
-// to four times, unless the controller has a deadline to watch.
+// Config holds the settings of all controllers. A period is the time between two reconciles unless
+// a change starts one sooner. An idle controller backs off to four periods, unless it has a
+// deadline.
 type Config struct {
 	SchedulerPeriod   time.Duration
 	ReplicationPeriod time.Duration
@@ -21,34 +21,33 @@ type Config struct {
 	GCPeriod          time.Duration
 	NamespacePeriod   time.Duration
 
-	// NodeMonitorGrace: a node whose last heartbeat is older than this is NotReady.
+	// NodeMonitorGrace is the heartbeat age at which a node becomes NotReady.
 	NodeMonitorGrace time.Duration
 	// EvictionGrace is how long a node may be NotReady before its pods are removed.
 	// Pods may name a time of their own, with tolerations.
 	EvictionGrace time.Duration
 	// LeasePeriod is the time between two batches of node leases.
 	LeasePeriod time.Duration
-	// MaxStateBytes is how large new objects of controllers may make the state, by fsm's
-	// View.Size; 0: there is no bound.
+	// MaxStateBytes is the storage quota for new objects of controllers, by fsm's View.Size; 0
+	// means unlimited.
 	MaxStateBytes int64
 	// StorageQuota replaces MaxStateBytes with a value that may change. It may be nil.
 	StorageQuota *atomic.Int64
 
-	// ClusterCIDR is divided into ranges of pod addresses, one for each node; their
-	// prefix has NodeMask bits. ServiceCIDR holds the cluster IPs. Its first address
-	// belongs to the Service default/kubernetes.
+	// ClusterCIDR is divided into one pod CIDR for each node, with a prefix of NodeMask bits.
+	// ServiceCIDR holds the cluster IPs. Its first address belongs to the Service
+	// default/kubernetes.
 	ClusterCIDR netip.Prefix
 	NodeMask    int
 	ServiceCIDR netip.Prefix
 
-	// LoadBalancerRange are addresses of the local network, for services of type
-	// LoadBalancer.
+	// LoadBalancerRange is the pool of VIPs for Services of type LoadBalancer, in the local
+	// network.
 	LoadBalancerRange AddressRanges
-	// Reserved are addresses that no load balancer gets although they are in the range,
-	// beside those of nodes and servers: the shared one of the API, and the gateway's.
+	// Reserved are addresses in the pool that no Service gets, beside those of nodes and servers:
+	// the API's VIP and the gateway.
 	Reserved []netip.Addr
-	// HolderGrace: if a node's last heartbeat is older than this, other nodes take over
-	// its addresses of load balancers.
+	// HolderGrace is the heartbeat age at which a node's VIPs fail over.
 	HolderGrace time.Duration
 
 	// EventTTL is how long events are kept, in cluster time.

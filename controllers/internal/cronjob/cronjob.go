@@ -24,16 +24,17 @@ import (
 )
 
 const (
-	eventSource = "cronjob-controller" // the source of its events
+	eventSource = "cronjob-controller"
 
-	// maxMissedRuns: if a CronJob has missed more runs than this, its users are warned.
+	// maxMissedRuns is the number of missed runs above which a CronJob gets a warning.
 	maxMissedRuns = 100
-	// shortStep: a last run that a step back has left nearer in the future than this is remembered.
+	// shortStep limits the backward steps of the cluster time that keep the last schedule time. It
+	// is kept if the step has left it less than this far in the future.
 	shortStep = 24 * time.Hour
 )
 
-// step is the next step of one CronJob. It is one command: a new Job exists together
-// with the note of its time, and only if nobody has changed the CronJob meanwhile.
+// step is the next step of one CronJob. It is one command: it creates a Job and sets the last
+// schedule time, on condition that the CronJob is unchanged.
 type step struct {
 	*plan.World
 	plan    *plan.Plan
@@ -41,7 +42,7 @@ type step struct {
 	updated *batchv1.CronJob
 	change  *plan.Change
 	warning *plan.Change // a warning, if there is one
-	// running and ended are the Jobs that the CronJob owns, oldest first.
+	// running and finished are the Jobs that the CronJob owns, oldest first.
 	running, finished []*batchv1.Job
 }
 
@@ -108,7 +109,7 @@ func (s *step) decide(owned []*batchv1.Job) []*plan.Change {
 	return []*plan.Change{s.change, s.warning}
 }
 
-// pruneHistory notes which Jobs have ended, and deletes the oldest of them.
+// pruneHistory records which Jobs have finished, and deletes those beyond the history limits.
 func (s *step) pruneHistory() {
 	var succeeded, failed []*batchv1.Job
 	for _, job := range s.finished {
@@ -147,7 +148,7 @@ func (s *step) delete(job *batchv1.Job) {
 	}
 }
 
-// warn tells of a problem, whatever becomes of the step.
+// warn records a warning event, in a command of its own.
 func (s *step) warn(reason, message string) {
 	s.warning = s.WarnBlocked(s.current, plan.Event{Source: eventSource, Reason: reason, Message: message})
 }
@@ -156,7 +157,7 @@ func (s *step) warn(reason, message string) {
 // last one counts.
 func (s *step) schedule() {
 	times, err := resource.ScheduleOf(s.current)
-	if err != nil { // the rules were others when it was written
+	if err != nil { // an earlier version has validated it
 		s.warn("UnparseableSchedule", fmt.Sprintf("unparseable schedule %q: %v", s.current.Spec.Schedule, err))
 		return
 	}
@@ -187,7 +188,7 @@ func (s *step) schedule() {
 	s.start(at, times.Zone)
 }
 
-// maxDeadline bounds a deadline, so that it can be counted in nanoseconds.
+// maxDeadline limits startingDeadlineSeconds, so that it fits a time.Duration.
 const maxDeadline = 100 * 365 * 24 * 60 * 60
 
 // since is the time after which runs are still to be started.
@@ -202,7 +203,7 @@ func (s *step) since() time.Time {
 	if ahead <= plan.MaxClockSkew {
 		return since
 	}
-	// It may be the present time that is wrong, as after a boot without a hardware clock. The
+	// It may be the current time that is wrong, as after a boot without a hardware clock. The
 	// status stays, so that the last run is not repeated when that is corrected.
 	if step := s.Steps.Last(); step.To.Before(step.From) && ahead < shortStep {
 		return step.To

@@ -21,7 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
-const eventSource = "daemonset-controller" // the source of its events
+const eventSource = "daemonset-controller"
 
 // pass is one pass over DaemonSets.
 type pass struct {
@@ -44,7 +44,7 @@ func Controller(c *config.Config) plan.Controller {
 	}
 }
 
-// Plan keeps a pod of each DaemonSet on each node that is fit for it.
+// Plan keeps one pod of each DaemonSet on each eligible node.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	d := &pass{World: w, plan: &plan.Plan{}, podsOf: plan.NewOwned[*corev1.Pod](w, res.Pods), revisions: podcontrol.NewHistory(w)}
 	for set := range plan.Each[*appsv1.DaemonSet](w, d.plan, res.DaemonSets) {
@@ -73,13 +73,13 @@ type daemonSet struct {
 	*pass
 	set      *appsv1.DaemonSet
 	selector labels.Selector
-	revision *appsv1.ControllerRevision // of the present template
+	revision *appsv1.ControllerRevision // of the current template
 	nodes    []*nodePods
 
-	toCreate  []*nodePods   // they get a pod
-	toDelete  []*corev1.Pod // they are deleted, whatever becomes of others
-	toReplace []*corev1.Pod // they are deleted because enough others serve
-	serving   []*corev1.Pod // the others
+	toCreate  []*nodePods   // nodes that need a pod
+	toDelete  []*corev1.Pod // deleted unconditionally
+	toReplace []*corev1.Pod // deleted by a rolling update, on condition that the serving ones still exist
+	serving   []*corev1.Pod // the available pods that stay
 }
 
 func (d *pass) daemonSet(set *appsv1.DaemonSet) []*plan.Change {
@@ -109,7 +109,7 @@ func (d *pass) daemonSet(set *appsv1.DaemonSet) []*plan.Change {
 	return append(changes, s.status())
 }
 
-// uses reports whether the revision is the present one, or a pod is of it.
+// uses reports whether the revision is the current one, or that of a pod.
 func (s *daemonSet) uses(revision *appsv1.ControllerRevision) bool {
 	return revision == s.revision || slices.ContainsFunc(s.podsOf.By(s.set), func(pod *corev1.Pod) bool {
 		return pod.Labels[podcontrol.RevisionLabel] == revision.Labels[podcontrol.RevisionLabel]
@@ -167,9 +167,7 @@ func (s *daemonSet) creations() []*plan.Change {
 	return changes
 }
 
-// newPod makes a pod for a node. It is pinned to the node by its affinity, and the
-// scheduler binds it. So one place alone decides whether a node has room for a pod, and its
-// events say why a pod has to wait.
+// newPod returns a pod that node affinity pins to a node. The scheduler binds it.
 func (s *daemonSet) newPod(node *corev1.Node, taken map[string]bool) (*corev1.Pod, error) {
 	names, err := podcontrol.NameSource(s.set, node.Name)
 	if err != nil {

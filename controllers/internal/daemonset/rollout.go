@@ -24,8 +24,8 @@ type nodePods struct {
 	shouldRun         bool         // it should have a pod
 	shouldKeepRunning bool         // a pod that is there may stay
 
-	current, old *corev1.Pod   // of the present template, and of an earlier one
-	surplus      []*corev1.Pod // more of the same
+	current, old *corev1.Pod   // of the current template, and of an earlier one
+	surplus      []*corev1.Pod // duplicates of those
 	failed       []*corev1.Pod
 	terminating  bool // a pod is being deleted
 }
@@ -40,8 +40,8 @@ func (p *nodePods) running() []*corev1.Pod {
 	return pods
 }
 
-// oldest is the pod that counts in the status, as in Kubernetes, or nil. So a rollout with a
-// surge is not over while new pods do not serve: the former ones are there until then.
+// oldest returns the pod that counts in the status, as in Kubernetes, or nil. So a rollout with a
+// surge is not complete while new pods are unavailable: the old ones exist until then.
 func (p *nodePods) oldest() *corev1.Pod {
 	if p.old == nil || p.current != nil && p.current.CreationTimestamp.Before(&p.old.CreationTimestamp) {
 		return p.current
@@ -49,8 +49,8 @@ func (p *nodePods) oldest() *corev1.Pod {
 	return p.old
 }
 
-// daemonTolerations are what each pod of a DaemonSet tolerates, as in Kubernetes: it stays
-// on a node in trouble, and starts on one that takes no other pods.
+// daemonTolerations are added to each pod, as in Kubernetes: it stays on an unhealthy node, and
+// starts on a cordoned one.
 var daemonTolerations = []corev1.Toleration{
 	{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute},
 	{Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute},
@@ -76,7 +76,7 @@ func (s *daemonSet) template() *corev1.PodTemplateSpec {
 	return template
 }
 
-// groupByNode finds out what is where. Pods of nodes that are gone have a place, too.
+// groupByNode sorts the pods by node. It includes the pods of deleted nodes.
 func (s *daemonSet) groupByNode() {
 	byNode := map[string]*nodePods{}
 	spec := s.template().Spec
@@ -103,7 +103,7 @@ func (s *daemonSet) groupByNode() {
 	}
 }
 
-// addPod adds a pod to its place; older ones come first.
+// addPod adds a pod to those of its node. Call it for older pods first.
 func (s *daemonSet) addPod(p *nodePods, pod *corev1.Pod) {
 	at := &p.old
 	if pod.Labels[podcontrol.RevisionLabel] == s.revision.Labels[podcontrol.RevisionLabel] {
@@ -121,8 +121,8 @@ func (s *daemonSet) addPod(p *nodePods, pod *corev1.Pod) {
 	}
 }
 
-// nodeShouldRunDaemon reports whether a node should get a pod, and whether one that is there may
-// stay. A taint that keeps new pods away does not drive out the present one.
+// nodeShouldRunDaemon reports whether a node should get a pod, and whether a pod may keep running
+// there. A NoSchedule taint does not evict.
 func nodeShouldRunDaemon(spec *corev1.PodSpec, affinity *nodeaffinity.RequiredNodeAffinity, node *corev1.Node) (wanted, stays bool) {
 	if spec.NodeName != "" && spec.NodeName != node.Name {
 		return false, false
@@ -141,7 +141,7 @@ func nodeShouldRunDaemon(spec *corev1.PodSpec, affinity *nodeaffinity.RequiredNo
 	return node.DeletionTimestamp == nil && !repels(corev1.TaintEffectNoSchedule), true
 }
 
-// syncNode brings a place in order, apart from a rollout.
+// syncNode decides which pods to create and delete on one node, apart from a rolling update.
 func (s *daemonSet) syncNode(p *nodePods) {
 	s.toDelete = append(s.toDelete, p.surplus...)
 	if !p.shouldKeepRunning {
@@ -209,7 +209,7 @@ func (s *daemonSet) rollingUpdate() {
 	}
 }
 
-// rolloutLimits is how many nodes may have two pods, or else none that serves, during a rollout.
+// rolloutLimits returns maxSurge and maxUnavailable as numbers of nodes.
 func (s *daemonSet) rolloutLimits(nodes int32) (surge, unavailable int) {
 	rolling := s.set.Spec.UpdateStrategy.RollingUpdate
 	if rolling == nil {
@@ -229,8 +229,8 @@ func (s *daemonSet) available(pod *corev1.Pod) bool {
 	return yes
 }
 
-// pin lets a pod run on one node only. The affinity of the template has been looked at
-// already.
+// pin restricts a pod to one node. That replaces the template's node affinity, which the node is
+// known to match.
 func pin(spec *corev1.PodSpec, node string) {
 	if spec.Affinity == nil {
 		spec.Affinity = &corev1.Affinity{}

@@ -58,7 +58,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 	}
 	for set := range plan.Each[*appsv1.ReplicaSet](w, r.plan, res.ReplicaSets) {
 		if done[set.UID] {
-			r.plan.RequeueAfter(plan.ConflictWait) // in case that its adoption is refused
+			r.plan.RequeueAfter(plan.ConflictWait) // in case that its adoption is rejected
 		} else if w.ControllerIn(res.Deployments, set) == nil {
 			r.plan.Add(r.replicaSet(set)...)
 		}

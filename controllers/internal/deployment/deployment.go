@@ -19,7 +19,7 @@ import (
 // rollout is one step of one Deployment. It works on copies. At the end, change
 // compares them with what was read, and makes one command of all differences. That
 // command also names every ReplicaSet that was looked at: if one of them has changed
-// meanwhile, the whole step is refused.
+// meanwhile, the whole step is rejected.
 type rollout struct {
 	*pass
 	current *appsv1.Deployment // as it is in the view
@@ -169,9 +169,9 @@ func (ro *rollout) recordScaled(c *plan.Change, set *appsv1.ReplicaSet, before i
 		Message: fmt.Sprintf("Scaled %s replica set %s from %d to %d", direction, set.Name, before, after)})
 }
 
-// countSet counts the active pods that a ReplicaSet owns. Those of an old set are
-// available as soon as that set says so: a Deployment that asks for more now must not
-// take them for broken, and delete them first.
+// countSet counts the active pods that a ReplicaSet owns. An old set's pods are available by its
+// own minReadySeconds: a Deployment that now asks for more must not treat them as unhealthy, and
+// delete them first.
 func (ro *rollout) countSet(set *appsv1.ReplicaSet) counts {
 	minReady := set.Spec.MinReadySeconds
 	if set == ro.newSet {
@@ -235,9 +235,9 @@ func total(sets []*appsv1.ReplicaSet, of func(*appsv1.ReplicaSet) int32) int32 {
 	return sum
 }
 
-// rolloutLimits returns how many pods there may be beyond the wanted number, and how many may
-// be unavailable. Percentages are rounded up for the first and down for the second. If
-// both were zero the rollout could not move, so one pod may be unavailable then.
+// rolloutLimits returns maxSurge and maxUnavailable as numbers of pods. Percentages are rounded up
+// for the first and down for the second. If both were zero the rollout could not move, so one pod
+// may be unavailable then.
 func rolloutLimits(d *appsv1.Deployment) (surge, unavailable int32) {
 	rolling := d.Spec.Strategy.RollingUpdate
 	if d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {

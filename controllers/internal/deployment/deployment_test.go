@@ -431,7 +431,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// A namespace refuses the pods of a ReplicaSet as it would a client's.
+// A namespace rejects the pods of a ReplicaSet as it would a client's.
 func TestPodSecurityHoldsForReplicas(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		const label = "pod-security.kubernetes.io/enforce"

@@ -82,14 +82,13 @@ func (r *pass) replicate(set *replicator) []*plan.Change {
 	return []*plan.Change{r.setStatus(set, pods, nil)}
 }
 
-const (
-	// failureWindow is how long a failed pod counts, from its creation.
-	failureWindow = 10 * time.Minute
-)
+// failureWindow is how long a failed pod counts, from its creation.
+const failureWindow = 10 * time.Minute
 
-// failureBackoff is how long the ReplicaSet must wait before it creates pods, because all of its
-// pods have failed several times. A machine may end pods as soon as they start, by
-// mistake or on purpose, and each new pod costs the cluster several writes.
+// failureBackoff returns how long the ReplicaSet must wait before it creates pods, because all of
+// its pods have failed several times. The first replacement is immediate; then the delay doubles,
+// counted from the newest pod's creation. A node may fail pods as soon as they start, by mistake or
+// on purpose, and each new pod costs the cluster several writes.
 func (r *pass) failureBackoff(set *replicator) time.Duration {
 	failed, newest := 0, time.Time{}
 	for _, pod := range r.podsOf.By(set.owner) {
@@ -105,11 +104,11 @@ func (r *pass) failureBackoff(set *replicator) time.Duration {
 	if rounds < 2 {
 		return 0
 	}
-	return newest.Add(min(podcontrol.ReplaceBase<<min(rounds-2, 10), podcontrol.ReplaceLimit)).Sub(r.Now)
+	return newest.Add(podcontrol.ReplaceBackoff.Delay(rounds - 2)).Sub(r.Now)
 }
 
 // createPods plans n new pods. Their names are computed from the owner's version and the
-// names in use. So if the same decision is proposed twice, the second proposal is refused
+// names in use. So if the same decision is proposed twice, the second proposal is rejected
 // because the names exist, and there are not twice as many pods.
 func (r *pass) createPods(set *replicator, n int) []*plan.Change {
 	nextName, err := podcontrol.NameGenerator(r.World, set.owner)
@@ -179,7 +178,7 @@ func priorityWarning(w *plan.World, namespace string, template *corev1.PodTempla
 }
 
 // deletePods plans the deletion of n pods, in the order of podcontrol.RankForDeletion. If one of
-// them has changed since it was chosen, its deletion is refused.
+// them has changed since it was chosen, its deletion is rejected.
 func (r *pass) deletePods(set *replicator, pods []*corev1.Pod, n int) []*plan.Change {
 	var changes []*plan.Change
 	for batch := range slices.Chunk(podcontrol.RankForDeletion(pods)[:n], podcontrol.Batch) {

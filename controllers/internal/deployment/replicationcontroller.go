@@ -14,7 +14,7 @@ import (
 func (r *pass) replicationController(rc *corev1.ReplicationController) []*plan.Change {
 	template := rc.Spec.Template
 	if template == nil {
-		template = &corev1.PodTemplateSpec{} // validation refuses it
+		template = &corev1.PodTemplateSpec{} // validation rejects it
 	}
 	return r.replicate(&replicator{
 		owner: rc, source: "replication-controller", selector: &metav1.LabelSelector{MatchLabels: rc.Spec.Selector}, template: template,

@@ -92,7 +92,7 @@ func (ro *rollout) scaleProportionally() {
 	}
 	delta := allowed - total(ro.all(), replicas)
 	if delta > 0 {
-		delta = max(0, allowed-total(ro.all(), ro.present)) // pods still to be deleted take up room
+		delta = max(0, allowed-total(ro.all(), ro.present)) // pods that are still to be deleted count against the surge
 	}
 	// Of equal sizes, the newer one grows first, and the older one shrinks first.
 	sort.SliceStable(sized, func(i, j int) bool {
@@ -121,8 +121,8 @@ func (ro *rollout) scaleProportionally() {
 	}
 }
 
-// share is how many pods a ReplicaSet gains or loses. room is the number for all of
-// them, and given of it is used already.
+// share returns how many pods a ReplicaSet gains or loses. delta is the total for all of them, and
+// given of it is assigned already.
 func (ro *rollout) share(set *appsv1.ReplicaSet, delta, given int32) int32 {
 	left := delta - given
 	if replicas(set) == 0 || left == 0 {

@@ -56,7 +56,7 @@ func (ro *rollout) syncStatus(progress bool) {
 	}
 }
 
-// syncFailure says why a ReplicaSet cannot make its pods: the new one, or else an old one.
+// syncFailure copies the ReplicaFailure condition of the new ReplicaSet, or else of an old one.
 // Users look at the Deployment.
 func (ro *rollout) syncFailure() {
 	var failure *appsv1.ReplicaSetCondition

@@ -25,9 +25,8 @@ func Controller(c *config.Config) plan.Controller {
 	}
 }
 
-// Plan writes into each PodDisruptionBudget how many of its pods are
-// healthy, and how many may be disrupted. Evictions count for themselves, so they are right
-// also while this is late.
+// Plan updates the status of each PodDisruptionBudget. Evictions count the pods themselves, so they
+// are correct even while that status is stale.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	p := &plan.Plan{}
 	for b := range plan.Each[*policyv1.PodDisruptionBudget](w, p, res.DisruptionBudgets) {

@@ -24,18 +24,17 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// PortGroup is endpoints whose pods use the same port numbers for the service's ports.
+// PortGroup holds the endpoints that have the same port numbers.
 type PortGroup struct {
 	Ports     []discoveryv1.EndpointPort
 	Endpoints []discoveryv1.Endpoint
 }
 
-// Set is all slices that belong together: those with the pods of one service,
-// or with the peers of one policy selector.
+// Set describes the slices of one Service, or of one NetworkPolicy selector.
 type Set struct {
 	Namespace string
 	Name      string // the names of all slices begin with this
-	Seed      string // makes the names differ from those of other families
+	Seed      string // makes the names differ from those of other sets
 	Labels    map[string]string
 	Owners    []metav1.OwnerReference
 	// Preconditions adds to a command the preconditions that a slice's content depends on.
@@ -44,9 +43,9 @@ type Set struct {
 	ID func(*discoveryv1.Endpoint) string
 }
 
-// Reconcile makes the slices say what the groups say. An endpoint stays in the slice that
-// has it, so that only one slice changes when a pod comes or goes. If live is false no
-// new slice is made.
+// Reconcile plans the writes that give the slices the endpoints of the groups. An endpoint stays in
+// its slice, so that only one slice changes when a pod comes or goes. If live is false, it creates
+// no slice.
 func (f *Set) Reconcile(w *plan.World, groups map[string]*PortGroup, current []*discoveryv1.EndpointSlice, live bool) []*plan.Change {
 	used := map[string]bool{}
 	var chain []*plan.Change
@@ -94,6 +93,7 @@ func PodAddress(pod *corev1.Pod) (string, bool) {
 	return "", false
 }
 
+// IPv4 returns the text, and whether it is an IPv4 address.
 func IPv4(text string) (string, bool) {
 	ip, err := netip.ParseAddr(text)
 	return text, err == nil && ip.Is4()
@@ -108,9 +108,9 @@ func PortSignature(ports []discoveryv1.EndpointPort) string {
 	return strings.Join(parts, ",")
 }
 
-// distribute splits the endpoints into one list for each slice. An endpoint stays in
-// its present slice. New ones fill free places, and the rest needs new slices. The
-// first lists belong to the current slices, in their order. There is at least one list.
+// distribute splits the endpoints into one list for each slice. An endpoint stays in its slice. New
+// ones fill slices that are not full, and the rest needs new slices. The first lists belong to the
+// current slices, in their order. There is at least one list.
 func (f *Set) distribute(endpoints []discoveryv1.Endpoint, current []*discoveryv1.EndpointSlice) [][]discoveryv1.Endpoint {
 	at := map[string]int{}
 	for i, slice := range current {
@@ -141,8 +141,8 @@ func (f *Set) distribute(endpoints []discoveryv1.Endpoint, current []*discoveryv
 	return lists
 }
 
-// sliceName returns a free name for a slice. It is computed from the family and the
-// ports, so that a slice that is proposed twice is not made twice.
+// sliceName returns a free name for a slice. It is a hash of the set and the ports, so that a slice
+// that is proposed twice is not created twice.
 func (f *Set) sliceName(w *plan.World, signature string, used map[string]bool) string {
 	for i := 0; ; i++ {
 		sum := fnv.New32a()

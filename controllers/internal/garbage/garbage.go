@@ -24,10 +24,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// pass is one pass of the garbage collector. If an owner's UID is not in the view, the owner
-// is gone for good, because UIDs are never used again. So its dependents can be deleted
-// without a precondition on the owner. Most objects neither have an owner nor need any
-// other work here, and are not decoded.
+// pass is one pass of the garbage collector. If an owner's UID is not in the view, the owner cannot
+// return, because UIDs are never reused. So its dependents can be deleted without a precondition on
+// the owner. Most objects neither have an owner nor need any other work here, and are not decoded.
 type pass struct {
 	*plan.World
 	plan *plan.Plan
@@ -128,7 +127,7 @@ func affects(i *plan.Impact) {
 	case i.Key.Resource == res.Pods && i.Index().Has(i.Key, index.Finished):
 		i.Add(i.Key)
 	}
-	if i.Key.Resource == resource.DefinitionResource { // it waits for these; see cleanUp
+	if i.Key.Resource == resource.DefinitionResource { // it waits for these; see finalizeCRD
 		if def := i.Decoder.Kinds(i.View).Definition(i.Key.Name); def != nil && def.Stored.Deleting {
 			i.AddAll(i.Index().Find(index.OwnedByKind(def.Storage.GVK.GroupKind())))
 		}
@@ -158,7 +157,7 @@ func affects(i *plan.Impact) {
 	}
 }
 
-// kicks: other changes seldom make work, and wait for the tick.
+// kicks selects deletions. Other changes seldom cause work, and wait for the tick.
 func kicks(e fsm.Event) bool {
 	return (e.Deleted || e.Object.Deleting) && !e.Object.Key.Internal() && e.Object.Key.Resource != res.Events
 }
@@ -195,7 +194,7 @@ func routedToService(w *plan.World, gv schema.GroupVersion) bool {
 	return ok && s.Spec.Service != nil
 }
 
-// ownerState returns the standing of an owner of obj.
+// ownerState returns the state of an owner of obj.
 func (g *pass) ownerState(obj plan.Object, ref *metav1.OwnerReference) ownerState {
 	stored, known := findOwner(g.World, obj, ref)
 	switch {
@@ -210,9 +209,8 @@ func (g *pass) ownerState(obj plan.Object, ref *metav1.OwnerReference) ownerStat
 	return ownerExists
 }
 
-// checkOwners decides about an object by its owners. If one of them stays, the object stays,
-// and its references to owners that are gone are removed. If none stays, the object is
-// deleted, unless it is a system namespace.
+// checkOwners deletes an object none of whose owners exists, unless it is a system namespace. If
+// one exists, it only removes the references to the others.
 func (g *pass) checkOwners(obj plan.Object) {
 	count := map[ownerState]int{}
 	var keep []metav1.OwnerReference
@@ -298,9 +296,8 @@ func (g *pass) orphanDependents(obj plan.Object) {
 	}
 }
 
-// releaseReservation deletes a reservation that no object holds. That is always safe:
-// an object and the reservations of its address, ports or pod range are created by the
-// same command.
+// releaseReservation deletes a reservation that no object holds. That is always safe: one command
+// creates an object and the reservations of its cluster IP, node ports or pod CIDR.
 func (g *pass) releaseReservation(reservation *fsm.Object) {
 	if reservation == nil {
 		return
@@ -315,7 +312,7 @@ func (g *pass) releaseReservation(reservation *fsm.Object) {
 	default:
 		return // other reservations are not held by objects
 	}
-	for claimant := range g.Index().Find(index.Claims(reservation.Key)) { // its holder is among them
+	for claimant := range g.Index().Find(index.Claims(reservation.Key)) { // its owner is among them
 		if claimant.UID == reservation.UID {
 			return
 		}

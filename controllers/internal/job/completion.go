@@ -15,12 +15,14 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
 )
 
-// interimCondition is a condition that a Job ends by: its pods are stopped first.
+// interimCondition returns a FailureTarget or SuccessCriteriaMet condition. The Job has it while
+// its pods stop.
 func interimCondition(kind batchv1.JobConditionType, reason, message string) *batchv1.JobCondition {
 	return &batchv1.JobCondition{Type: kind, Status: corev1.ConditionTrue, Reason: reason, Message: message}
 }
 
-// endCondition says how the Job ends, or nil if it goes on. Once said, it stays.
+// endCondition returns the interim condition with which the Job ends, or nil if it continues. Once
+// set, it is final.
 func (s *step) endCondition() *batchv1.JobCondition {
 	for i := range s.updated.Status.Conditions {
 		c := s.updated.Status.Conditions[i]
@@ -31,15 +33,15 @@ func (s *step) endCondition() *batchv1.JobCondition {
 	if s.policyFailure != nil {
 		return s.policyFailure
 	}
-	// Work that is done is done, also if a limit was reached at the same time.
+	// Success wins over a limit that was reached at the same time.
 	if c := s.success(); c != nil {
 		return c
 	}
 	return s.failure()
 }
 
-// success says why the Job has succeeded. Who gave it a policy waits for that reason, also
-// if all of the work is done by then.
+// success returns why the Job has succeeded, or nil. The success policy comes first: its users wait
+// for that reason, even if all completions are reached too.
 func (s *step) success() *batchv1.JobCondition {
 	if c := s.policyMet(); c != nil {
 		return c
@@ -48,7 +50,7 @@ func (s *step) success() *batchv1.JobCondition {
 	switch {
 	case s.indexed:
 		done = s.succeeded.Len() >= int(ptr.Deref(completions, 0))
-	case completions == nil: // the pods know themselves when there is no more work
+	case completions == nil: // a work queue: the pods decide when it is empty
 		done = s.updated.Status.Succeeded > 0 && len(s.active)+s.terminating == 0
 	default:
 		done = s.updated.Status.Succeeded >= *completions
@@ -103,7 +105,8 @@ func (s *step) failure() *batchv1.JobCondition {
 	return nil
 }
 
-// pastBackoffLimitOnFailure: containers that are started again in their pod count as well.
+// pastBackoffLimitOnFailure reports whether the restarts of containers have reached the backoff
+// limit.
 func (s *step) pastBackoffLimitOnFailure() bool {
 	if s.current.Spec.Template.Spec.RestartPolicy != corev1.RestartPolicyOnFailure {
 		return false

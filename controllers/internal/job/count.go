@@ -22,8 +22,8 @@ type retry struct {
 	counts   bool
 }
 
-// count adds the pods that have ended to the status, and lets them go. It reports whether
-// these were all of them.
+// count adds the finished pods to the status, and removes their finalizers. It reports whether it
+// has counted all of them.
 func (s *step) count() (all bool) {
 	for _, pod := range s.ended {
 		if len(s.change.Ops) >= podcontrol.Batch {
@@ -82,7 +82,7 @@ func (s *step) countRetry(index int) {
 	s.change.RemoveFinalizer(r.pod, batchv1.JobTrackingFinalizer)
 }
 
-// intAnnotation reads a number from an annotation. What is no number counts as none.
+// intAnnotation parses an annotation as a count. An invalid one counts as 0.
 func intAnnotation(pod *corev1.Pod, annotation string) int {
 	n, err := strconv.ParseInt(pod.Annotations[annotation], 10, 32)
 	if err != nil {

@@ -23,15 +23,10 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
-const eventSource = "job-controller" // the source of its events
+const eventSource = "job-controller"
 
-// pass is one pass over Jobs and their pods.
-//
-// A pod of a Job has a finalizer until it is counted. So it cannot go unseen, whoever
-// deletes it. The step of a Job is one command: it counts the pods that have ended, takes
-// the finalizer from them, starts others, and writes the status. All of that happens, or
-// nothing, and only to the version of the Job that was read. So each pod counts once, and
-// no pod is started twice, whoever leads.
+// pass is one pass over Jobs and their pods. A pod has a finalizer until it is counted, so no
+// deletion can hide it from its Job.
 type pass struct {
 	*plan.World
 	plan   *plan.Plan
@@ -57,7 +52,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 	for job := range plan.Each[*batchv1.Job](w, j.plan, res.Jobs) {
 		if managedHere(job) {
 			j.plan.Add(j.job(job)...)
-		} else { // another controller sees to its pods
+		} else { // another controller manages its pods
 			j.plan.Add(j.expire(job))
 		}
 	}
@@ -195,7 +190,7 @@ func (j *pass) claim(job *batchv1.Job, selector labels.Selector) *plan.Change {
 	return c
 }
 
-// adopt makes a Job the controller of a pod, and sees to it that the pod is counted.
+// adopt makes a Job the controller of a pod, and adds the tracking finalizer.
 func adopt(pod *corev1.Pod, job *batchv1.Job) {
 	plan.SetController(pod, job)
 	if !uncounted(pod) {

@@ -309,7 +309,7 @@ func TestFinishedJobExpires(t *testing.T) {
 	})
 }
 
-// TestReplacementPolicy: only a patient Job waits until a deleted pod has stopped.
+// TestReplacementPolicy: only a Job with the policy Failed waits until a deleted pod has stopped.
 func TestReplacementPolicy(t *testing.T) {
 	for policy, want := range map[batchv1.PodReplacementPolicy]int{batchv1.TerminatingOrFailed: 1, batchv1.Failed: 0} {
 		t.Run(string(policy), func(t *testing.T) {

@@ -11,13 +11,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
 )
 
-// After failures a Job waits before it starts the next pod, twice as long each time.
-const retryBase, retryLimit = 10 * time.Second, 10 * time.Minute
+// retryBackoff is how long a Job waits after failures before it starts the next pod.
+var retryBackoff = backoff.Exponential{Base: 10 * time.Second, Limit: 10 * time.Minute}
 
 // indexVariable tells a container the index of its pod.
 const indexVariable = "JOB_COMPLETION_INDEX"
@@ -158,11 +159,11 @@ func (s *step) waitAfter(failures int, last time.Time) time.Duration {
 	if failures == 0 {
 		return 0
 	}
-	return last.Add(min(retryBase<<min(failures-1, 10), retryLimit)).Sub(s.Now)
+	return last.Add(retryBackoff.Delay(failures - 1)).Sub(s.Now)
 }
 
-// finishTime is when the last container of a finished pod has ended, by its node's clock. If
-// that clock is ahead, the pod's creation has to do.
+// finishTime returns when the last container of a finished pod has ended, by its node's clock. If
+// that clock is ahead, it returns the pod's creation time.
 func (s *step) finishTime(pod *corev1.Pod) time.Time {
 	end := s.AdjustTime(pod.CreationTimestamp.Time)
 	for i := range pod.Status.ContainerStatuses {

@@ -37,7 +37,7 @@ type step struct {
 	retries           map[int]retry
 	surplus           []*corev1.Pod // a second pod of an index, or one without a valid index
 
-	policyFailure *batchv1.JobCondition // the end of the Job, by a rule about one of its pods
+	policyFailure *batchv1.JobCondition // set if the pod failure policy fails the Job
 }
 
 func newStep(j *pass, job *batchv1.Job) *step {
@@ -57,8 +57,8 @@ func newStep(j *pass, job *batchv1.Job) *step {
 	return s
 }
 
-// indexes reads a set of indexes in a Job's status. If somebody has spoilt it, it counts as
-// empty, and the indexes run again.
+// indexes parses a set of indexes in a Job's status. An invalid one counts as empty, and the
+// indexes run again.
 func (j *pass) indexes(job *batchv1.Job, text string) resource.Indexes {
 	x, err := resource.ParseIndexes(text, math.MaxInt32)
 	if err != nil {
@@ -67,7 +67,7 @@ func (j *pass) indexes(job *batchv1.Job, text string) resource.Indexes {
 	return x.Below(int(ptr.Deref(job.Spec.Completions, 0)))
 }
 
-// classify puts a pod where it belongs.
+// classify adds a pod to the active, surplus, terminating or finished ones.
 func (s *step) classify(pod *corev1.Pod) {
 	terminating := pod.DeletionTimestamp != nil && !s.stopped(pod)
 	if terminating {
@@ -99,8 +99,8 @@ func (s *step) stopped(pod *corev1.Pod) bool {
 	return pod.DeletionTimestamp != nil && (ptr.Deref(pod.DeletionGracePeriodSeconds, 0) == 0 || node == nil)
 }
 
-// waitsForTermination Jobs replace a pod only after it has stopped. For others it has failed as soon as
-// it is deleted.
+// waitsForTermination reports whether the Job replaces a pod only after it has stopped. Otherwise a
+// pod counts as failed as soon as it is deleted.
 func (s *step) waitsForTermination() bool {
 	return ptr.Deref(s.current.Spec.PodReplacementPolicy, "") == batchv1.Failed
 }
@@ -137,7 +137,7 @@ func (s *step) decide() []*plan.Change {
 
 func (s *step) suspended() bool { return ptr.Deref(s.current.Spec.Suspend, false) }
 
-// start begins the time that the Job may take.
+// start sets the start time, from which activeDeadlineSeconds counts.
 func (s *step) start() {
 	now := s.Timestamp()
 	s.updated.Status.StartTime = &now

@@ -19,9 +19,9 @@ type ipPort struct {
 	port     int32
 }
 
-// assignAddresses decides which service gets which address. What a service has stays its
-// own until it has moved, whoever asks for it. Then the oldest come first. Services of one
-// namespace can have the same address if they ask for it and their ports differ.
+// assignAddresses allocates the VIPs. A Service keeps its VIP until it has moved to another, even
+// if others request it. Then the oldest Services come first. Services of one namespace can share a
+// VIP if they request it and their ports differ.
 func assignAddresses(all []*balancer, ranges config.AddressRanges, taken map[netip.Addr]bool) {
 	ordered := slices.Clone(all)
 	slices.SortStableFunc(ordered, func(a, b *balancer) int {
@@ -46,7 +46,7 @@ func assignAddresses(all []*balancer, ranges config.AddressRanges, taken map[net
 	}
 }
 
-// allocator is the work of assignAddresses on all services.
+// allocator is the state of one call of assignAddresses.
 type allocator struct {
 	ranges    config.AddressRanges
 	next      func() (netip.Addr, bool) // the next address of the ranges
@@ -55,9 +55,9 @@ type allocator struct {
 	namespace map[netip.Addr]string // of the services that have the address
 }
 
-// assign gives the service an address, or says why it cannot have it. Nobody gets a port at the
-// address of another namespace: whoever answers at port 80 can have certificates made for the
-// names that lead there. Only what was given by an earlier version is left.
+// assign gives the Service a VIP, or returns why it cannot have it. No Service gets a port at the
+// VIP of another namespace: whoever serves port 80 can get certificates for its DNS names. Only an
+// assignment by an earlier version is kept.
 func (a *allocator) assign(b *balancer, ip netip.Addr) (problem string) {
 	s := b.service
 	if owner, used := a.namespace[ip]; used && owner != s.Namespace && ip != currentAddress(s) {

@@ -56,7 +56,7 @@ func Controller(c *config.Config, servers func() (all, unfit []string), gatherAg
 	}
 }
 
-// controller is the controller's state during one term.
+// controller holds the state of one term.
 type controller struct {
 	servers    func() (all, unfit []string)
 	gatherAges plan.GatherFunc
@@ -79,13 +79,9 @@ func (st *controller) gather(ctx context.Context, w *plan.World) {
 	}
 }
 
-// plan gives each service of type LoadBalancer an address of the local
-// network, and chooses a node that answers for this address. The nodes read from the
-// services which addresses they have. On every node, the packet filter leads the address
-// to the endpoints.
-//
-// An address that was given stays, even if the setting has changed, because others know
-// it. It moves to another node only when its node is lost.
+// plan allocates a VIP to each Service of type LoadBalancer, and chooses the node that announces
+// it. Nodes read their VIPs from the Services. On every node, nftables forwards the VIP to the
+// endpoints.
 func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	p := &plan.Plan{}
 	all, external := balancers(w, p), externalServices(w)
@@ -190,7 +186,7 @@ func takenAddresses(w *plan.World, nodes []*corev1.Node) map[netip.Addr]bool {
 		taken[ip] = true
 	}
 	for _, server := range plan.GatheredAs[serverAddresses](w) {
-		if address, err := netip.ParseAddrPort(server); err == nil { // one with a name has no agent beside it to ask
+		if address, err := netip.ParseAddrPort(server); err == nil { // a server with a host name is not resolved
 			taken[address.Addr().Unmap()] = true
 		}
 	}

@@ -65,8 +65,8 @@ func TestAddressRanges(t *testing.T) {
 	}
 }
 
-// wish is a service of a table: "NAME PORT has=IP asks=IP on=NODE in=NAMESPACE", the older ones first.
-func wish(text string, age int) *balancer {
+// parseBalancer reads a Service of a table: "NAME PORT has=IP asks=IP on=NODE in=NAMESPACE", the older ones first.
+func parseBalancer(text string, age int) *balancer {
 	parts := strings.Fields(text)
 	port := intstr.Parse(parts[1])
 	s := &corev1.Service{
@@ -97,10 +97,10 @@ func wish(text string, age int) *balancer {
 	return b
 }
 
-func wishes(texts []string) []*balancer {
+func parseBalancers(texts []string) []*balancer {
 	var all []*balancer
 	for i, text := range texts {
-		all = append(all, wish(text, i))
+		all = append(all, parseBalancer(text, i))
 	}
 	return all
 }
@@ -110,7 +110,7 @@ func TestWhoGetsWhichAddress(t *testing.T) {
 	for _, c := range []struct {
 		name, ranges string
 		services     []string
-		want         []string // "IP" or "IP trouble" or " trouble"
+		want         []string // "IP" or "IP problem" or " problem"
 	}{
 		{"the first free ones", free, []string{"a 80", "b 80"}, []string{"10.0.0.50", "10.0.0.51"}},
 		{"the one asked for", free, []string{"a 80", "b 80 asks=10.0.0.50"}, []string{"10.0.0.51", "10.0.0.50"}},
@@ -129,7 +129,7 @@ func TestWhoGetsWhichAddress(t *testing.T) {
 		{"no address", free, []string{"a 80 asks=fd00::1"}, []string{" not an IPv4 address"}},
 		{"used up", "10.0.0.50", []string{"a 80", "b 80"}, []string{"10.0.0.50", " No address is free"}},
 	} {
-		all := wishes(c.services)
+		all := parseBalancers(c.services)
 		taken := map[netip.Addr]bool{}
 		if c.name == "of a machine" {
 			taken[netip.MustParseAddr("10.0.0.51")] = true
@@ -161,7 +161,7 @@ func TestWhoHoldsAnAddress(t *testing.T) {
 		{"they are spread", "w1 w2", []string{"a 80 has=10.0.0.1 ready=w1,w2", "b 80 has=10.0.0.2 ready=w1,w2", "c 80 has=10.0.0.3 on=w1 ready=w1,w2"}, []string{"w2", "w1", "w1"}},
 		{"one address, one holder", "w1 w2", []string{"a 80 has=10.0.0.1 ready=w1", "b 81 has=10.0.0.1 ready=w2 local"}, []string{"w2", "w2"}},
 	} {
-		all := wishes(c.services)
+		all := parseBalancers(c.services)
 		for _, b := range all {
 			b.ip = currentAddress(b.service)
 		}
@@ -181,7 +181,7 @@ func TestWhoHoldsAnAddress(t *testing.T) {
 func newBalancerPlanner() plan.Func { return (&controller{}).plan }
 
 // TestLoadBalancersMove follows a service from its creation over the loss of its
-// holder to its end.
+// owner to its end.
 func TestLoadBalancersMove(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		c.ReadyNodes("w1", "w2")

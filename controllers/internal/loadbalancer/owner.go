@@ -14,15 +14,13 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
-// idleGrace is how long a node may be silent if it has no address of a load balancer:
-// its agent sends a heartbeat every ten seconds. As soon as an agent knows that its
-// node has such an address, it sends one each second.
+// idleGrace is the heartbeat timeout of a node without a VIP: its agent sends a heartbeat every ten
+// seconds. As soon as an agent knows that its node owns a VIP, it sends one each second.
 const idleGrace = 15 * time.Second
 
-// recordOwners remembers since when each node has addresses. HolderGrace counts from
-// then at the earliest, because the agent did not send a heartbeat each second before.
-// For addresses that an earlier leader has given, that moment is the start of these
-// controllers.
+// recordOwners records since when each node has owned a VIP. HolderGrace counts from then at the
+// earliest, because the agent did not send a heartbeat each second before. For VIPs that an earlier
+// leader has assigned, it counts from the start of the term.
 func (st *controller) recordOwners(w *plan.World, all []*balancer) {
 	before := st.ownedSince
 	now := map[string]time.Time{}
@@ -39,8 +37,8 @@ func (st *controller) recordOwners(w *plan.World, all []*balancer) {
 	st.ownedSince = now
 }
 
-// eligibleOwners are the nodes that can have addresses now: they are ready, their last
-// heartbeat is recent, and nobody has excluded them.
+// eligibleOwners returns the nodes that can own a VIP now: they are ready, their last heartbeat is
+// recent, and no label excludes them.
 func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev1.Node) map[string]bool {
 	fit := map[string]bool{}
 	for _, node := range nodes {
@@ -56,16 +54,15 @@ func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev
 			if left <= 0 {
 				continue
 			}
-			p.RequeueAfter(left) // silence makes no event that would start the next pass
+			p.RequeueAfter(left) // a missing heartbeat causes no event
 		}
 		fit[node.Name] = true
 	}
 	return fit
 }
 
-// assignOwners chooses a node for each address. The present node stays if it can.
-// Otherwise it is one with ready endpoints that has few other addresses. Services with
-// the same address get the same node.
+// assignOwners chooses a node for each VIP. The current owner stays if it can. Otherwise it is a
+// node with ready endpoints and few other VIPs. Services that share a VIP get the same node.
 func assignOwners(all []*balancer, fit map[string]bool) {
 	shared := map[netip.Addr][]*balancer{}
 	var order []netip.Addr
@@ -117,9 +114,8 @@ func currentOwner(sharing []*balancer) string {
 	return ""
 }
 
-// canKeep reports whether an address can stay on its node. The node must be fit. And if
-// a service accepts requests only on nodes with its own endpoints, the node must have
-// one, unless no other node has one either.
+// canKeep reports whether a VIP can stay on its node. The node must be eligible. For a Service with
+// externalTrafficPolicy Local it must have an endpoint, unless no other node has one either.
 func canKeep(sharing []*balancer, owner string, fit map[string]bool) bool {
 	if !fit[owner] {
 		return false
@@ -128,7 +124,7 @@ func canKeep(sharing []*balancer, owner string, fit map[string]bool) bool {
 		!slices.ContainsFunc(candidates(sharing, fit), func(name string) bool { return endpointsAt(sharing, name, true) > 0 })
 }
 
-// candidates are the fit nodes from which a ready endpoint is reached, sorted by name.
+// candidates returns the eligible nodes that reach a ready endpoint, sorted by name.
 func candidates(sharing []*balancer, fit map[string]bool) []string {
 	able := map[string]bool{}
 	for _, b := range sharing {

@@ -95,8 +95,7 @@ func affects(i *plan.Impact) {
 	}
 }
 
-// kicks: a namespace has changed, or an object has gone that may have been
-// the last one in its namespace.
+// kicks selects changes of namespaces, and deletions that may have emptied one.
 func kicks(e fsm.Event) bool {
 	return e.Object.Key.Resource == res.Namespaces || (e.Deleted && e.Object.Key.Namespace != "")
 }
@@ -109,7 +108,7 @@ type remaining struct {
 	deleted             bool     // this pass has deleted some of them
 }
 
-// isWorkload says that objects of the kind are pods, or make or scale them.
+// isWorkload reports whether objects of the kind are pods, or create or scale pods.
 func isWorkload(kind *resource.Kind) bool {
 	switch kind.GVK.Group {
 	case "apps", "batch", "autoscaling":
@@ -168,8 +167,8 @@ func emptyOfKind(w *plan.World, p *plan.Plan, ns *corev1.Namespace, kind *resour
 	return nil
 }
 
-// reportRemaining says in the namespace's conditions what it waits for, in the words that
-// users know from elsewhere.
+// reportRemaining sets the namespace's conditions to what it waits for, with the messages of
+// Kubernetes.
 func reportRemaining(w *plan.World, ns *corev1.Namespace, left remaining) *plan.Change {
 	updated := ns.DeepCopy()
 	set := func(kind corev1.NamespaceConditionType, status corev1.ConditionStatus, reason, message string) {

@@ -152,7 +152,7 @@ func (n *pass) planAddresses() {
 	}
 }
 
-// spareSlices is how many slices with free places patch considers, beyond one for each address.
+// spareSlices is how many slices with free capacity patch considers, beyond one for each address.
 const spareSlices = 4
 
 // patch plans only the slices that have one of these addresses or may get it. Their other

@@ -10,18 +10,17 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
-// fenceTimeout is how long the node of a fenced pod must not have been heard of for the pod to
-// have ended. A tenth more is for clocks that do not run at the same speed.
+// fenceTimeout is the heartbeat age of its node at which a fenced pod must have stopped.
 func fenceTimeout(pod *corev1.Pod) time.Duration {
 	return nodeutil.FenceTimeout(resource.FenceAfter(pod))
 }
 
-// releaseFenced removes a fenced pod that is being deleted from a node that was not heard of for
-// that long, as soon as it must have ended.
+// releaseFenced removes a terminating fenced pod once its node's heartbeat age shows that it must
+// have stopped.
 //
-// The view of this pass is older than the ages. So the servers were asked after the pod was
-// marked as being deleted. An agent that comes back later looks at the mark before it starts
-// the pod again; one that came back before has made the age small.
+// The view of this pass is older than the ages. So the servers were asked after the pod was marked
+// as deleted. An agent that returns later sees the mark before it starts the pod again; one that
+// returned before has made the age small.
 func (n *pass) releaseFenced(c *plan.Change, pod *corev1.Pod, age time.Duration) {
 	if len(pod.Finalizers) > 0 {
 		return // it keeps its name until the owner of the finalizer has done its part

@@ -114,7 +114,7 @@ func (n *pass) graceOf(node *corev1.Node, ready *readyNodes) *grace {
 	lost, _ := n.lostAt(node)
 	g := &grace{start: lost.Add(-time.Second)} // TimeAdded is rounded up
 	unreachable := nodeutil.ReadyStatus(node) == corev1.ConditionUnknown
-	// A node that fell silent at about the same time is Ready for some seconds more.
+	// A node whose heartbeats stopped at about the same time is Ready for some seconds more.
 	if len(ready.outages) == 0 || unreachable && n.NodeAge(node)-ready.age < timeout/2 {
 		g.suspended, g.why = true, "no node is known to be ready"
 		return g
@@ -136,8 +136,8 @@ func (n *pass) graceOf(node *corev1.Node, ready *readyNodes) *grace {
 	return g
 }
 
-// stagger gives lost nodes their turn one by one. When most nodes are lost, a common cause is
-// likely, and the rest could not run all the pods.
+// stagger evicts lost nodes one at a time. When most nodes are lost, a common cause is likely, and
+// the rest could not run all the pods.
 func (n *pass) stagger(lost []*corev1.Node, graces map[string]*grace) {
 	slices.SortStableFunc(lost, func(a, b *corev1.Node) int {
 		lostA, _ := n.lostAt(a)

@@ -65,8 +65,7 @@ func (n *pass) renewLeases(nodes []*corev1.Node) {
 
 func (n *pass) renew(c *plan.Change, node *corev1.Node, lease *coordinationv1.Lease, due bool) {
 	renewed := metav1.NewMicroTime(n.Now.UTC())
-	// A lease is good until the next one is written, plus the time that a node may be
-	// silent.
+	// A lease lasts until the next renewal, plus the heartbeat timeout.
 	holder, duration := node.Name, int32((n.Config.LeasePeriod + n.Config.NodeMonitorGrace).Seconds())
 	spec := coordinationv1.LeaseSpec{HolderIdentity: &holder, LeaseDurationSeconds: &duration, RenewTime: &renewed}
 	switch {

@@ -45,9 +45,8 @@ func Controller(c *config.Config, gatherAges plan.GatherFunc) plan.Controller {
 	}
 }
 
-// Plan gives each node its range of pod addresses and finds out which nodes are
-// lost. It taints these, and later evicts their pods. It also writes the leases that
-// Kubernetes clients read.
+// Plan allocates a pod CIDR to each node, taints the nodes without heartbeats, and later evicts
+// their pods. It also renews the Leases that Kubernetes clients read.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	n := &pass{World: w, plan: &plan.Plan{}, podsOn: plan.Memoize(func(node string) []*corev1.Pod { return plan.Find[*corev1.Pod](w, index.OnNode(node)) })}
 	nodes := w.AllNodes()
@@ -81,7 +80,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 	return n.plan, w.Err
 }
 
-// alive reports whether the node was heard of lately enough.
+// alive reports whether the node's last heartbeat is within NodeMonitorGrace.
 func (n *pass) alive(node *corev1.Node) bool { return n.NodeAge(node) < n.Config.NodeMonitorGrace }
 
 // updateHealth updates the node by its last heartbeat. If that is too old, the node's
@@ -96,7 +95,7 @@ func (n *pass) updateHealth(node *corev1.Node) *plan.Change {
 	if n.Ages != nil {
 		if n.alive(node) {
 			if nodeutil.ReadyStatus(node) != corev1.ConditionUnknown {
-				n.plan.RequeueAfter(n.Config.NodeMonitorGrace - n.NodeAge(node)) // at that time the node counts as lost, unless it is heard of before
+				n.plan.RequeueAfter(n.Config.NodeMonitorGrace - n.NodeAge(node)) // the node is lost then, unless it sends a heartbeat
 			}
 		} else {
 			n.markUnknown(updated)

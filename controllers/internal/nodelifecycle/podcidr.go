@@ -11,10 +11,10 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
-// errNoPodCIDR is reported for a node if the cluster's range has no free part left.
+// errNoPodCIDR is reported for a node when the cluster CIDR is exhausted.
 var errNoPodCIDR = errors.New("no pod CIDR is free")
 
-// cidrAllocator knows which ranges of pod addresses are taken.
+// cidrAllocator allocates pod CIDRs from the cluster CIDR.
 type cidrAllocator struct {
 	*plan.World
 	used map[netip.Prefix]string
@@ -32,8 +32,8 @@ func newCIDRAllocator(w *plan.World, nodes []*corev1.Node) *cidrAllocator {
 	return r
 }
 
-// plan gives the node a range and reserves it in the same command. If the node has a
-// range already, it makes sure that this is reserved.
+// plan gives the node a pod CIDR and reserves it in the same command. If the node has one already,
+// it makes sure that this is reserved.
 func (r *cidrAllocator) plan(p *plan.Plan, node *corev1.Node) *plan.Change {
 	if node.Spec.PodCIDR != "" {
 		key := resource.PodCIDRKey(node.Spec.PodCIDR)
@@ -54,7 +54,7 @@ func (r *cidrAllocator) plan(p *plan.Plan, node *corev1.Node) *plan.Change {
 	return (&plan.Change{}).IfLive(node).Reserve(resource.PodCIDRKey(prefix.String()), node).Update(node, updated)
 }
 
-// free returns the lowest range that is not reserved.
+// free returns the lowest pod CIDR that is not reserved.
 func (r *cidrAllocator) free() (netip.Prefix, error) {
 	for prefix := r.next; r.Config.ClusterCIDR.Contains(prefix.Addr()); {
 		following, err := nextPrefix(prefix)
@@ -70,7 +70,7 @@ func (r *cidrAllocator) free() (netip.Prefix, error) {
 	return netip.Prefix{}, fmt.Errorf("%w in %s", errNoPodCIDR, r.Config.ClusterCIDR)
 }
 
-// nextPrefix returns the range of the same size that follows p.
+// nextPrefix returns the CIDR of the same size that follows p.
 func nextPrefix(p netip.Prefix) (netip.Prefix, error) {
 	bytes := p.Addr().As4()
 	carry := uint32(1) << (32 - p.Bits())

@@ -21,8 +21,8 @@ func (n *pass) syncTaints(node *corev1.Node) {
 		corev1.TaintNodeUnreachable:   status == corev1.ConditionUnknown,
 		corev1.TaintNodeUnschedulable: node.Spec.Unschedulable,
 		taintCannotStart:              nodeutil.ConditionStatus(node, conditionCannotStart) == corev1.ConditionTrue,
-		// Of these the effect is milder than elsewhere: who fills one node after the other
-		// could else keep everybody's new pods off all of them.
+		// The pressure taints are PreferNoSchedule, unlike in Kubernetes. Otherwise a tenant who
+		// fills one node after another could keep all new pods off every node.
 		corev1.TaintNodeDiskPressure:   nodeutil.ConditionStatus(node, corev1.NodeDiskPressure) == corev1.ConditionTrue,
 		corev1.TaintNodeMemoryPressure: nodeutil.ConditionStatus(node, corev1.NodeMemoryPressure) == corev1.ConditionTrue,
 	}

@@ -13,6 +13,7 @@ func ReadyStatus(node *corev1.Node) corev1.ConditionStatus {
 	return ConditionStatus(node, corev1.NodeReady)
 }
 
+// ConditionStatus returns the status of a condition of the node, Unknown if it has none.
 func ConditionStatus(node *corev1.Node, kind corev1.NodeConditionType) corev1.ConditionStatus {
 	for i := range node.Status.Conditions {
 		if c := &node.Status.Conditions[i]; c.Type == kind {
@@ -29,8 +30,10 @@ func OutOfService(node *corev1.Node) bool {
 		slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeOutOfService })
 }
 
-// KillTimeout is how long the kernel may take to end all processes of a fenced pod once its
-// time is over.
+// KillTimeout is how long the kernel may take to kill all processes of a fenced pod after its lease
+// has expired.
 const KillTimeout = 5 * time.Second
 
+// FenceTimeout returns the heartbeat age of a node at which a pod with this fencing lease must have
+// stopped. It adds 10% for clocks that run at different rates.
 func FenceTimeout(lease time.Duration) time.Duration { return (lease + KillTimeout) * 11 / 10 }

@@ -67,7 +67,8 @@ func addDeletedAttributesClasses(i *plan.Impact) {
 	}
 }
 
-// addReleasable adds the PersistentVolumes whose remainingNode a change may have removed.
+// addReleasable adds the PersistentVolumes whose attachdetach.RemainingNode a change may have
+// removed.
 func addReleasable(i *plan.Impact) {
 	if i.Prev == nil || i.Index().Count(index.CSIVolumes, 1) == 0 {
 		return

@@ -15,8 +15,9 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
 
-// usableCapacity is what a claim gets when it is bound. If that is less than it requests, the
-// resizer completes the expansion.
+// usableCapacity is the capacity that a claim gets when it is bound. If that is less than it
+// requests, the driver's external-resizer completes the expansion. That resizer also modifies bound
+// volumes, and owns that part of a claim's status.
 func usableCapacity(v *corev1.PersistentVolume) corev1.ResourceList {
 	if size, err := apiresource.ParseQuantity(v.Annotations[volumeutil.AnnotationPreResizeCapacity]); err == nil {
 		return corev1.ResourceList{corev1.ResourceStorage: size}

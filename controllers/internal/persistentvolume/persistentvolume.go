@@ -23,10 +23,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Annotations that users, provisioners and backup programs of Kubernetes know.
-const (
-	eventSource = "persistentvolume-controller"
-)
+const eventSource = "persistentvolume-controller"
 
 // Controller returns the controller of PersistentVolumes and their claims.
 func Controller(c *config.Config) plan.Controller {
@@ -44,9 +41,8 @@ func Controller(c *config.Config) plan.Controller {
 // pass is one pass over claims and volumes.
 type pass struct{ *volumeutil.Cache }
 
-// Plan binds claims to volumes, makes volumes for those that find none, and frees
-// volumes whose claims are gone. A claim and its volume are bound by one command, so there
-// are no halves to be repaired.
+// Plan binds claims to volumes, provisions volumes for those that find none, and reclaims volumes
+// whose claims are gone.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	p, s := &plan.Plan{}, &pass{volumeutil.NewCache(w)}
 	if p.Begin(fsm.Key{Resource: res.StorageClasses, Name: volumeutil.LocalClass}); s.Class(volumeutil.LocalClass) == nil {
@@ -65,7 +61,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 	}
 	for v := range plan.Each[*corev1.PersistentVolume](w, p, res.Volumes) {
 		if s.Taken[v.Name] {
-			p.RequeueAfter(plan.ConflictWait) // in case that the binding is refused
+			p.RequeueAfter(plan.ConflictWait) // in case that the binding is rejected
 		} else {
 			s.planVolume(p, v)
 		}

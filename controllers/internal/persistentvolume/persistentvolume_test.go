@@ -357,7 +357,7 @@ func TestEphemeralVolume(t *testing.T) {
 	})
 }
 
-// A claim may say itself that it is bound. Commands that are refused for ever would keep the
+// A claim may say itself that it is bound. Commands that are rejected for ever would keep the
 // controller busy ten times a second.
 func TestClaimOfADeletedVolumeWaitsQuietly(t *testing.T) {
 	storageCluster(t, func(t *testing.T, c *plantest.Cluster) {

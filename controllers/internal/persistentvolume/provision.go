@@ -22,7 +22,7 @@ func (s *pass) provision(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 	}
 	node := c.Annotations[volumeutil.AnnotationSelectedNode]
 	if users := s.RunningPods(volumeutil.NameOf(c)); node == "" && len(users) > 0 {
-		node = users[0].Spec.NodeName // somebody else than the scheduler has chosen it
+		node = users[0].Spec.NodeName // the scheduler did not choose it
 	}
 	switch {
 	case name == "":

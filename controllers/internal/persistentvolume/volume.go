@@ -56,7 +56,7 @@ func (s *pass) reclaim(p *plan.Plan, v *corev1.PersistentVolume) {
 	case resource.IsLocalData(v):
 		p.Add((&plan.Change{}).Delete(v, s.Now)) // its node removes the data first
 	case provisioner != "" || v.Spec.CSI != nil:
-		// Whoever has made it removes it.
+		// Its provisioner deletes it.
 	case v.Status.Phase != corev1.VolumeFailed:
 		s.setPhase(p, v, corev1.VolumeFailed, "VolumeFailedDelete",
 			fmt.Sprintf("error getting deleter volume plugin for volume %q: no deletable volume plugin matched; remove the data manually, then the volume", v.Name))

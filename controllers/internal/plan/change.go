@@ -23,31 +23,32 @@ type Change struct {
 	Pre []fsm.Precondition
 	Ops []fsm.Op
 	Err error
-	// blocked: the change tells why an object has to wait; see World.ReportBlocked.
+	// blocked is set if the change reports why an object has to wait; see World.ReportBlocked.
 	blocked bool
-	// Created are the new objects that admission judges: all but events.
+	// Created are the new objects that go through admission: all but events.
 	Created []Creation
 }
 
 // Creation is a new object of a change.
 type Creation struct {
 	Object Object
-	Op     int // its index in the change; -1 if it is only tried out
+	Op     int // its index in the change; -1 for a dry run
 	// Selector, if set, must still match after admission, or the owner would not count the object.
 	Selector labels.Selector
 	Denied   error // by its review
 }
 
+// Fail records an error. The first one is kept, and Plan.Add reports it.
 func (c *Change) Fail(err error) {
 	if c.Err == nil {
 		c.Err = err
 	}
 }
 
-// IfUnchanged demands that the object still has the version that was read.
+// IfUnchanged requires that the object still has the version that was read.
 func (c *Change) IfUnchanged(obj Object) *Change { return c.require(obj, false) }
 
-// IfLive demands that the object still has the version that was read, and is not being
+// IfLive requires that the object still has the version that was read, and is not being
 // deleted.
 func (c *Change) IfLive(obj Object) *Change { return c.require(obj, true) }
 
@@ -61,20 +62,20 @@ func (c *Change) require(obj Object, live bool) *Change {
 	return c
 }
 
-// IfExists demands that the object still exists, with the same UID, and is not being
+// IfExists requires that the object still exists, with the same UID, and is not being
 // deleted. It may have changed otherwise.
 func (c *Change) IfExists(obj Object) *Change {
 	c.Pre = append(c.Pre, fsm.Precondition{Key: KeyOf(obj), UID: string(obj.GetUID()), Live: true})
 	return c
 }
 
-// IfAbsent demands that there is no such object.
+// IfAbsent requires that there is no such object.
 func (c *Change) IfAbsent(key fsm.Key) *Change {
 	c.Pre = append(c.Pre, fsm.Precondition{Key: key, Absent: true})
 	return c
 }
 
-// IfNamespaceActive demands that the namespace exists and is not being deleted.
+// IfNamespaceActive requires that the namespace exists and is not being deleted.
 func (c *Change) IfNamespaceActive(name string) *Change {
 	pre := fsm.Precondition{Key: fsm.Key{Resource: res.Namespaces, Name: name}, Live: true}
 	if !slices.Contains(c.Pre, pre) {
@@ -95,7 +96,7 @@ func (c *Change) Create(obj Object) *Change {
 	return c.AddOp(op)
 }
 
-// CreatePod is create for a pod from podcontrol.DraftPod. It is encoded only once, after admission.
+// CreatePod is Create for a pod from podcontrol.DraftPod. It is encoded only once, after admission.
 func (c *Change) CreatePod(pod *corev1.Pod, selector labels.Selector) *Change {
 	c.Created = append(c.Created, Creation{Object: pod, Op: len(c.Ops), Selector: selector})
 	return c.AddOp(fsm.Op{Verb: fsm.Create, Key: KeyOf(pod), UID: string(pod.UID)})
@@ -124,14 +125,15 @@ func (c *Change) Remove(obj Object) *Change {
 	return c.IfUnchanged(obj).AddOp(fsm.Op{Verb: fsm.Delete, Key: KeyOf(obj), UID: string(obj.GetUID())})
 }
 
+// AddOp appends an operation without a precondition.
 func (c *Change) AddOp(op fsm.Op) *Change {
 	c.Ops = append(c.Ops, op)
 	return c
 }
 
-// Delete deletes an object as a client would. A pod that runs gets time to stop, an
-// object with finalizers gets a deletion time, and all others are removed at once. If
-// the object is being deleted already, delete adds nothing.
+// Delete deletes an object as a client would. A running pod gets its grace period, an object with
+// finalizers gets a deletion timestamp, and all others are removed immediately. If the object is
+// being deleted already, Delete adds nothing.
 func (c *Change) Delete(obj Object, now time.Time) *Change {
 	grace := int64(0)
 	if k := resource.ForObject(obj); k != nil && k.GracePeriod != nil {
@@ -160,7 +162,7 @@ func (c *Change) RemoveFinalizer(obj Object, name string) *Change {
 	return c.Update(obj, updated)
 }
 
-// UpdateIfChanged is update, or nothing where both are the same.
+// UpdateIfChanged is Update, but adds nothing if both objects are equal.
 func (c *Change) UpdateIfChanged(old, obj Object) *Change {
 	if apiequality.Semantic.DeepEqual(old, obj) {
 		return c

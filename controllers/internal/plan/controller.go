@@ -17,18 +17,18 @@ type Func = func(*World) (*Plan, error)
 // GatherFunc adds inputs from outside the store to a world, before the planner runs. It may do I/O.
 type GatherFunc = func(context.Context, *World)
 
-// Controller is a planner and its triggers. It serves one term of leadership. One goroutine
-// calls affects, gather and plan, so they may share state; kicks and poll run concurrently.
+// Controller is a planner and its triggers. It serves one term of leadership. One goroutine calls
+// Affects, Gather and Plan, so they may share state; Kicks and Poll run concurrently.
 type Controller struct {
 	Name   string // in logs and metrics
 	Period time.Duration
 	// FixedPeriod turns off the idle backoff, for planners whose inputs change without an event.
 	FixedPeriod bool
-	// Kinds are the watched resources; nil means all. A change of one starts a reconcile,
-	// unless kicks is set and returns false.
+	// Kinds are the watched resources; nil means all. A change of one starts a reconcile, unless
+	// Kicks is set and returns false.
 	Kinds []string
 	Kicks func(fsm.Event) bool
-	// CustomKinds adds all custom resources to kinds.
+	// CustomKinds adds all custom resources to Kinds.
 	CustomKinds bool
 	// Affects maps a change to the keys to plan. Without it, every reconcile plans everything.
 	Affects func(*Impact)
@@ -49,11 +49,12 @@ type Controller struct {
 	Plan   Func
 }
 
+// Watches reports whether changes of a resource matter to the controller.
 func (c *Controller) Watches(resource string) bool {
 	return c.Kinds == nil || slices.Contains(c.Kinds, resource) || c.CustomKinds && res.IsCustom(resource)
 }
 
-// IgnoreReservations lets every change kick but those of reservations other than the command level.
+// IgnoreReservations is a Kicks function that ignores all reservations but the command level.
 func IgnoreReservations(e fsm.Event) bool {
 	return e.Object.Key.Resource != fsm.ReservationResource || e.Object.Key == fsm.LevelKey
 }

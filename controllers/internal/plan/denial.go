@@ -11,6 +11,7 @@ import (
 // denial is an error of admission: the owner has to wait, and nothing is wrong with the controller.
 type denial struct{ error }
 
+// IsDenial reports whether an error came from World.Denied.
 func IsDenial(err error) bool { return errors.As(err, &denial{}) }
 
 // Deny records that admission has rejected the write of a key.
@@ -21,7 +22,7 @@ func (w *World) Deny(key fsm.Key, err error) {
 	w.Denials[key] = denial{err}
 }
 
-// Denied returns why admission has refused this new object in an earlier plan, or nil.
+// Denied returns why admission has rejected this new object in an earlier plan, or nil.
 func (w *World) Denied(obj Object) error {
 	if len(w.Denials) == 0 {
 		return nil

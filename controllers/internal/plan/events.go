@@ -28,8 +28,8 @@ const (
 	maxSeparateEvents = 10
 )
 
-// Event is what a controller says about an object. The words are those that users of
-// Kubernetes search for.
+// Event describes a Kubernetes Event to record. Use the sources and reasons of Kubernetes: users
+// search for them.
 type Event struct {
 	Source  string // "default-scheduler"
 	Reason  string // "Scheduled"
@@ -38,8 +38,8 @@ type Event struct {
 	count   int // how many equal ones it stands for; 0 means 1
 }
 
-// RecordEvent adds an event to the change that it tells of: both are applied, or neither. If
-// the same event exists already, its count grows.
+// RecordEvent adds an event to the change that it describes: both are applied, or neither. If the
+// same event exists already, its count grows.
 func (w *World) RecordEvent(c *Change, about Object, r Event) {
 	e := w.newEvent(about, r)
 	old, found, err := Get[*corev1.Event](w, res.Events, e.Namespace, e.Name)
@@ -69,15 +69,15 @@ func repeated(old, e *corev1.Event) *corev1.Event {
 	return updated
 }
 
-// WarnBlocked plans an event about a problem that keeps an object waiting. There is one
-// event for each object and reason, and it is renewed from time to time. The change is
-// empty if there is nothing new to say.
+// WarnBlocked plans a warning event about a problem that blocks an object, and marks the key as
+// blocked. There is one event for each object and reason, and it is renewed from time to time. The
+// change is empty if the event is up to date.
 func (w *World) WarnBlocked(about Object, r Event) *Change {
 	r.Warning = true
 	return w.ReportBlocked(about, r)
 }
 
-// ReportBlocked is trouble for what is as it should be.
+// ReportBlocked is WarnBlocked for a wait that is normal.
 func (w *World) ReportBlocked(about Object, r Event) *Change {
 	e := w.newEvent(about, r)
 	e.Name = w.newEvent(about, Event{Source: r.Source, Reason: r.Reason}).Name
@@ -100,9 +100,9 @@ func (w *World) ReportBlocked(about Object, r Event) *Change {
 	return c
 }
 
-// newEvent turns the report into an object. Its name is computed from its content, so that
-// the same report has the same name. It begins with a zero: clients show the events of one
-// second by their names, and what an agent then does with a pod has the time in its name.
+// newEvent builds the object. Its name is a hash of its content, so that equal events have the same
+// name. The hash begins with a zero: clients sort the events of one second by name, and an agent's
+// later events about a pod have the time in their names.
 func (w *World) newEvent(about Object, r Event) *corev1.Event {
 	ref := corev1.ObjectReference{Namespace: about.GetNamespace(), Name: about.GetName(), UID: about.GetUID(), ResourceVersion: about.GetResourceVersion()}
 	if k := resource.ForObject(about); k != nil {

@@ -48,7 +48,7 @@ func TestControllersTellWhatTheyDo(t *testing.T) {
 }
 
 // TestUnschedulablePodWritesLittle: one event for as long as it waits, counted
-// now and then, with the present reasons by number.
+// now and then, with the current reasons by number.
 func TestUnschedulablePodWritesLittle(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		small := c.ReadyNodes("w1", "w2", "w3")

@@ -10,9 +10,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Impact is one change of one object. A controller's affects function reads it, and adds the
-// keys whose plans may differ because of it. The world is the newest one, not that of the change:
-// what has changed since has an impact of its own.
+// Impact is one change of one object. A controller's Affects function reads it, and adds the keys
+// whose plans may differ because of it. The world is the newest one, not that of the change: each
+// later change has an Impact of its own.
 type Impact struct {
 	*World
 	fsm.Event
@@ -33,6 +33,7 @@ func Versions[T Object](i *Impact) []T {
 // AffectsItself is for controllers that plan each object from that object alone.
 func AffectsItself(i *Impact) { i.Add(i.Key) }
 
+// AddAll adds the keys of the objects.
 func (i *Impact) AddAll(objects iter.Seq[*fsm.Object]) {
 	for o := range objects {
 		i.Add(o.Key)

@@ -23,7 +23,7 @@ type Object interface {
 func KeyOf(obj Object) fsm.Key {
 	k := resource.ForObject(obj)
 	if k == nil {
-		return fsm.Key{} // the store refuses it as malformed; CreateOp and UpdateOp report the error before that
+		return fsm.Key{} // the store rejects it as malformed; CreateOp and UpdateOp report the error before that
 	}
 	return k.Key(obj.GetNamespace(), obj.GetName())
 }
@@ -63,6 +63,7 @@ func ObjectError(obj Object, err error) error {
 	return fmt.Errorf("%s: %w", KeyOf(obj), err)
 }
 
+// HasFinalizer reports whether the object has that finalizer.
 func HasFinalizer(obj Object, name string) bool { return slices.Contains(obj.GetFinalizers(), name) }
 
 // ControllerOf returns the reference to the object's controller, or nil.
@@ -76,6 +77,7 @@ func SetController(obj metav1.Object, owner Object) {
 	obj.SetOwnerReferences(append(obj.GetOwnerReferences(), ref))
 }
 
+// OwnerReference returns a reference to an owner, without the controller flag.
 func OwnerReference(owner Object) metav1.OwnerReference {
 	ref := metav1.OwnerReference{Name: owner.GetName(), UID: owner.GetUID()}
 	if k := resource.ForObject(owner); k != nil {

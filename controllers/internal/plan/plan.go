@@ -12,13 +12,13 @@ import (
 // passed would otherwise make the loop run without a pause.
 const MinWait = 10 * time.Millisecond
 
-// ConflictWait is how long a controller waits after a refused command before it
+// ConflictWait is how long a controller waits after a rejected command before it
 // plans again, if no change makes it run sooner.
 const ConflictWait = 100 * time.Millisecond
 
 // Plan is what a planner has decided. It consists of chains of commands. Chains do not
 // depend on each other and may be proposed at the same time. The commands of one chain
-// are proposed in order; if one is refused, the rest of its chain is dropped.
+// are proposed in order; if one is rejected, the rest of its chain is dropped.
 type Plan struct {
 	Chains [][]fsm.Command
 	// After, if positive, is the longest time until the next pass.
@@ -26,8 +26,8 @@ type Plan struct {
 	// Problems are errors about single objects. The plan covers all other objects.
 	Problems []error
 
-	// Outcomes tell the runner which keys to plan again, and when. current are the keys that
-	// are being planned; none means everything.
+	// Outcomes tell the runner which keys to plan again, and when. Current are the keys that are
+	// being planned; none means Everything.
 	Outcomes map[fsm.Key]*Outcome
 	Current  []fsm.Key
 
@@ -39,19 +39,19 @@ type Plan struct {
 type Draft struct {
 	Keys    []fsm.Key
 	Changes []*Change
-	// Reviewed: it has passed the chain, but for the quotas.
+	// Reviewed is set once it has passed all of admission but the quotas.
 	Reviewed bool
 }
 
 // Outcome is what a plan says about one key. A key that needs nothing has none.
 type Outcome struct {
-	HasCommands bool // it has commands
+	HasCommands bool
 	Blocked     bool // it waits for something, and an event says for what
 	After       time.Duration
 	Problems    []error
 }
 
-// Begin says which keys the following additions are for.
+// Begin attributes the following changes, problems and deadlines to these keys.
 func (p *Plan) Begin(keys ...fsm.Key) { p.Current = append(p.Current[:0], keys...) }
 
 // Record changes the outcomes of the current keys.

@@ -19,10 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// This file is how planners read the state. A decoding error is kept in World.Err, and the
-// planner returns it at its end: the whole plan is dropped then.
-
-// Everything is the key that stands for all that a controller looks after.
+// Everything is the key that stands for all objects of a controller.
 var Everything = fsm.Key{}
 
 // Keys yields the keys of a resource that this pass has to plan. Their objects may be gone. What
@@ -48,7 +45,7 @@ func (w *World) Keys(p *Plan, groupResource string) iter.Seq[fsm.Key] {
 	}
 }
 
-// Each is keys for the objects that exist.
+// Each is World.Keys for the objects that exist.
 func Each[T Object](w *World, p *Plan, groupResource string) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for key := range w.Keys(p, groupResource) {
@@ -78,6 +75,7 @@ func Decode[T Object](w *World, stored *fsm.Object) (obj T, ok bool) {
 	return obj, ok
 }
 
+// DecodeAll returns the typed forms of stored objects. It skips nil.
 func DecodeAll[T Object](w *World, stored iter.Seq[*fsm.Object]) (all []T) {
 	for o := range stored {
 		if obj, ok := Decode[T](w, o); ok {
@@ -151,11 +149,12 @@ type Owned[T Object] struct {
 	found    map[types.UID][]T
 }
 
+// NewOwned returns an empty cache for the objects of a resource.
 func NewOwned[T Object](w *World, groupResource string) Owned[T] {
 	return Owned[T]{w, groupResource, map[types.UID][]T{}}
 }
 
-// By returns the objects of a controller. Anybody can write somebody else's UID into an object,
+// By returns the objects of a controller. Any user can write another's UID into an owner reference,
 // so it counts only in the controller's own namespace.
 func (o Owned[T]) By(owner metav1.Object) []T {
 	all, known := o.found[owner.GetUID()]

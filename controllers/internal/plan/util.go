@@ -13,6 +13,7 @@ func Memoize[K comparable, V any](f func(K) V) func(K) V {
 	}
 }
 
+// FalseFirst compares two booleans for sorting.
 func FalseFirst(a, b bool) int {
 	switch {
 	case a == b:

@@ -18,7 +18,7 @@ type World struct {
 	Now      time.Time // cluster time
 	Steps    fsm.Steps // of the cluster time; see AdjustTime
 	View     *fsm.View
-	Snapshot *index.Snapshot // of view; see index
+	Snapshot *index.Snapshot // of View; read it through Index
 	Decoder  *resource.Decoder
 	Rand     *rand.Rand
 	Config   *config.Config
@@ -27,18 +27,18 @@ type World struct {
 	// controllers started.
 	Ages      map[string]time.Duration
 	TermStart time.Time // when the controllers of this term started
-	// Gathered is what the controller's gather function has collected for this pass, or nil.
+	// Gathered is what the controller's Gather function has collected for this pass, or nil.
 	Gathered any
 	Nodes    NodeCache // outlives the pass
 
-	// Denials are the new objects that admission has refused; see Denied.
+	// Denials are the new objects that admission has rejected; see Denied.
 	Denials map[fsm.Key]error
 
-	// Partial: this pass plans only the keys in scope, which are sorted. See keys.
+	// Partial is set if this pass plans only the keys in Scope, which are sorted. See Keys.
 	Partial bool
 	Scope   []fsm.Key
 	Reads   int   // how many objects this pass has read
-	Err     error // the first one that could not be decoded
+	Err     error // the first error of decoding
 }
 
 // At returns a copy of the world that reads another snapshot.
@@ -54,6 +54,8 @@ func GatheredAs[T any](w *World) T {
 	return input
 }
 
+// HeartbeatAge returns the time since a node's last heartbeat, or since the start of the term if no
+// server has received one.
 func (w *World) HeartbeatAge(node string) time.Duration {
 	if age, ok := w.Ages[node]; ok {
 		return age
@@ -61,10 +63,9 @@ func (w *World) HeartbeatAge(node string) time.Duration {
 	return w.Now.Sub(w.TermStart)
 }
 
-// NodeAge is how long ago the node was last heard of. It is never more than the age of the
-// Node object, because the agent of a new node may be about to send its first heartbeat.
-// A node that no server has heard of counts from the start of these controllers. Both
-// rules can only make a lost node noticed later, never a live one look lost.
+// NodeAge is HeartbeatAge, but at most the age of the Node object: the agent of a new node may be
+// about to send its first heartbeat. Both fallbacks can only delay the detection of a lost node,
+// and never make a live one look lost.
 func (w *World) NodeAge(node *corev1.Node) time.Duration {
 	return max(min(w.HeartbeatAge(node.Name), w.Elapsed(node.CreationTimestamp.Time)), 0)
 }

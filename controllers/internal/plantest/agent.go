@@ -73,6 +73,7 @@ func (c *Cluster) Kubelet(name string, stopCh <-chan struct{}) {
 	}
 }
 
+// SyncPod advances one pod as its agent would. seen records when each of its phases began.
 func (c *Cluster) SyncPod(pod *corev1.Pod, seen map[string]time.Time) {
 	since := func(what string) time.Duration {
 		key := fmt.Sprintf("%s/%s", pod.UID, what)
@@ -111,7 +112,7 @@ func (c *Cluster) Heartbeat(names ...string) {
 	}
 }
 
-// ReadyNodes makes nodes that were just heard of.
+// ReadyNodes creates ready nodes with a fresh heartbeat.
 func (c *Cluster) ReadyNodes(names ...string) []*corev1.Node {
 	var nodes []*corev1.Node
 	for _, name := range names {
@@ -122,6 +123,7 @@ func (c *Cluster) ReadyNodes(names ...string) []*corev1.Node {
 	return nodes
 }
 
+// PodOn creates a running pod on a node.
 func (c *Cluster) PodOn(name, node string, tolerations ...corev1.Toleration) *corev1.Pod {
 	pod := Create(c, Pod(name, nil))
 	pod.Spec.NodeName, pod.Spec.Tolerations = node, tolerations
@@ -137,7 +139,7 @@ func (c *Cluster) SetReady(name string, status corev1.ConditionStatus) {
 	})
 }
 
-// RunAll makes the pods that pick chooses run.
+// RunAll runs the pods that pick selects.
 func (c *Cluster) RunAll(pick func(*corev1.Pod) bool) {
 	for _, pod := range c.ActivePods("default") {
 		if !podutil.Ready(pod) && pick(pod) {
@@ -146,9 +148,10 @@ func (c *Cluster) RunAll(pick func(*corev1.Pod) bool) {
 	}
 }
 
+// AnyPod selects every pod.
 func AnyPod(*corev1.Pod) bool { return true }
 
-// StopTerminating lets the agents' part of deletions happen.
+// StopTerminating removes the terminating pods, as their agents would.
 func (c *Cluster) StopTerminating() {
 	for _, pod := range c.Pods("default") {
 		if pod.DeletionTimestamp != nil {

@@ -24,10 +24,11 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+// ErrNotLeading is returned by Propose while the server does not lead.
 var ErrNotLeading = errors.New("not the leader")
 
-// Cluster is a state machine with a log of its own: one server, whose
-// leadership tests can give and take.
+// Cluster is one server with a state machine and a log of its own. Tests set its leadership. While
+// other goroutines run, hold Mu to use the fields below it.
 type Cluster struct {
 	T       testing.TB
 	Store   *fsm.Store
@@ -51,6 +52,7 @@ type Cluster struct {
 	nodes         plan.NodeCache // of the controller that is being settled
 }
 
+// NewCluster returns an empty cluster whose server leads in term 1.
 func NewCluster(t testing.TB, seed uint64) *Cluster {
 	store := fsm.New(fsm.DefaultConfig())
 	return &Cluster{
@@ -60,20 +62,24 @@ func NewCluster(t testing.TB, seed uint64) *Cluster {
 	}
 }
 
+// QuietLogger returns a logger that discards everything.
 func QuietLogger() hclog.Logger { return hclog.New(&hclog.LoggerOptions{Output: io.Discard}) }
 
+// Leadership implements controllers.Leadership.
 func (c *Cluster) Leadership() (uint64, bool) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
 	return c.Term, c.Leading
 }
 
+// LeadershipChanged implements controllers.Leadership.
 func (c *Cluster) LeadershipChanged() <-chan struct{} {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
 	return c.changed
 }
 
+// SetLeadership changes the term and the server's role.
 func (c *Cluster) SetLeadership(term uint64, leading bool) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -82,6 +88,7 @@ func (c *Cluster) SetLeadership(term uint64, leading bool) {
 	c.changed = make(chan struct{})
 }
 
+// Propose applies a command after Latency, if the server leads.
 func (c *Cluster) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	if c.Latency > 0 {
 		time.Sleep(c.Latency) // in a bubble: the disk and the network
@@ -94,6 +101,7 @@ func (c *Cluster) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, err
 	return c.ApplyLocked(cmd), ctx.Err()
 }
 
+// ApplyLocked applies a command, and runs the Checks.
 func (c *Cluster) ApplyLocked(cmd fsm.Command) fsm.Result {
 	c.lastIndex++
 	cmd.Time = time.Now().UnixNano()
@@ -114,7 +122,7 @@ func (c *Cluster) ApplyLocked(cmd fsm.Command) fsm.Result {
 	return results[0]
 }
 
-// Apply applies a change as a client's and reports whether it fitted.
+// Apply applies a change as a client's, and reports whether it was accepted.
 func (c *Cluster) Apply(ch *plan.Change) bool {
 	c.T.Helper()
 	if ch.Err != nil {
@@ -125,6 +133,7 @@ func (c *Cluster) Apply(ch *plan.Change) bool {
 	return c.ApplyLocked(fsm.Command{Term: c.Term, Pre: ch.Pre, Ops: ch.Ops}).Code == fsm.OK
 }
 
+// MustApply is Apply, and fails the test on a conflict.
 func (c *Cluster) MustApply(ch *plan.Change) {
 	c.T.Helper()
 	if !c.Apply(ch) {
@@ -132,6 +141,7 @@ func (c *Cluster) MustApply(ch *plan.Change) {
 	}
 }
 
+// Ages returns the heartbeat age of each node, or AgesErr.
 func (c *Cluster) Ages(context.Context) (map[string]time.Duration, error) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -203,7 +213,7 @@ func Remove[T plan.Object](c *Cluster, obj T, finalizers ...string) {
 	}
 }
 
-// World is what planners see Now. The caller holds the lock.
+// World returns what planners see now. The caller holds Mu if other goroutines run.
 func (c *Cluster) World() *plan.World {
 	w := &plan.World{Now: time.Now().Add(c.Skew), Steps: c.Store.View().Steps(), View: c.Store.View(), Snapshot: c.Index.Current(), Decoder: c.Decoder, Rand: c.Random, Config: &c.Config, TermStart: c.Start, Nodes: c.nodes}
 	if c.AgesErr == nil {
@@ -225,6 +235,7 @@ func Bubble(t *testing.T, test func(*testing.T, *Cluster)) {
 	})
 }
 
+// AllowExtensions raises the command level to the one that API extensions need.
 func (c *Cluster) AllowExtensions() {
 	if c.Store.View().Get(fsm.LevelKey) == nil {
 		c.MustApply((&plan.Change{}).AddOp(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelExtensions)}))
@@ -243,6 +254,7 @@ func (c *Cluster) StepTime(by time.Duration) {
 	c.Skew, c.Start = c.Skew+by, c.Start.Add(by)
 }
 
+// ForEachStep runs a subtest for each of several steps of the cluster time.
 func ForEachStep(t *testing.T, test func(t *testing.T, by time.Duration)) {
 	for _, by := range []time.Duration{200 * 24 * time.Hour, 2 * time.Hour, -2 * time.Hour, -200 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) { test(t, by) })
@@ -258,6 +270,7 @@ func (*memorySink) Cancel() error { return nil }
 
 func (*memorySink) Close() error { return nil }
 
+// SnapshotOf returns a Raft snapshot of a store.
 func SnapshotOf(t testing.TB, s *fsm.Store) io.ReadCloser {
 	t.Helper()
 	snap, err := s.Snapshot()

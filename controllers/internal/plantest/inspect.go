@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+// All lists the objects of a resource in a namespace, or in all for "".
 func All[T plan.Object](c *Cluster, groupResource, namespace string) []T {
 	c.T.Helper()
 	objs, err := resource.List[T](c.Decoder, c.Store.View(), groupResource, namespace)
@@ -28,16 +29,20 @@ func All[T plan.Object](c *Cluster, groupResource, namespace string) []T {
 	return objs
 }
 
+// Exists reports whether an object of that key is stored.
 func (c *Cluster) Exists(obj plan.Object) bool { return c.Store.View().Get(plan.KeyOf(obj)) != nil }
 
+// Pods lists the pods of a namespace, or of all for "".
 func (c *Cluster) Pods(namespace string) []*corev1.Pod {
 	return All[*corev1.Pod](c, res.Pods, namespace)
 }
 
+// ActivePods lists the pods that are neither finished nor terminating.
 func (c *Cluster) ActivePods(namespace string) []*corev1.Pod {
 	return slices.DeleteFunc(c.Pods(namespace), func(p *corev1.Pod) bool { return !podutil.Active(p) })
 }
 
+// CountReady returns how many of the pods are ready.
 func CountReady(pods []*corev1.Pod) int {
 	n := 0
 	for _, pod := range pods {
@@ -48,6 +53,7 @@ func CountReady(pods []*corev1.Pod) int {
 	return n
 }
 
+// ReplicaSetSizes returns spec.replicas of each ReplicaSet, by image.
 func (c *Cluster) ReplicaSetSizes() map[string]int32 {
 	sizes := map[string]int32{}
 	for _, set := range All[*appsv1.ReplicaSet](c, res.ReplicaSets, "default") {
@@ -85,6 +91,7 @@ func (c *Cluster) Jobs() map[string]bool {
 	return jobs
 }
 
+// RunningJobs returns how many Jobs have not finished.
 func (c *Cluster) RunningJobs() int {
 	n := 0
 	for _, runs := range c.Jobs() {
@@ -105,6 +112,7 @@ func JobReason(j *batchv1.Job, kind batchv1.JobConditionType) string {
 	return ""
 }
 
+// EndpointSlices lists the slices of a Service.
 func (c *Cluster) EndpointSlices(service string) []*discoveryv1.EndpointSlice {
 	return slices.DeleteFunc(All[*discoveryv1.EndpointSlice](c, res.EndpointSlices, "default"),
 		func(s *discoveryv1.EndpointSlice) bool { return s.Labels[discoveryv1.LabelServiceName] != service })
@@ -120,6 +128,7 @@ func (c *Cluster) Events(reason string) (lines []string) {
 	return lines
 }
 
+// WantEvents fails the test unless there are n events with that reason, and the text is in them.
 func (c *Cluster) WantEvents(reason string, n int, want string) {
 	c.T.Helper()
 	lines := c.Events(reason)

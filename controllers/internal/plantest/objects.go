@@ -15,12 +15,12 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
-// Objects of tests.
-
+// Namespace returns a sample object.
 func Namespace(name string) *corev1.Namespace {
 	return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
 }
 
+// Node returns a node without a status.
 func Node(name string) *corev1.Node {
 	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}}}
 }
@@ -34,6 +34,7 @@ func AsReady(n *corev1.Node) {
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady"}}
 }
 
+// Template returns a pod template with one container.
 func Template(app, image string) corev1.PodTemplateSpec {
 	return corev1.PodTemplateSpec{
 		ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": app}},
@@ -42,15 +43,19 @@ func Template(app, image string) corev1.PodTemplateSpec {
 	}
 }
 
+// Pod returns a pod with one container. Like all sample objects, it is in the namespace default and
+// not stored yet.
 func Pod(name string, labels map[string]string) *corev1.Pod {
 	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Labels: labels},
 		Spec: Template("x", "v1").Spec}
 }
 
+// Selector returns a selector of one label.
 func Selector(key, value string) *metav1.LabelSelector {
 	return &metav1.LabelSelector{MatchLabels: map[string]string{key: value}}
 }
 
+// Service returns a Service with one port.
 func Service(name string, target intstr.IntOrString) *corev1.Service {
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
@@ -59,15 +64,18 @@ func Service(name string, target intstr.IntOrString) *corev1.Service {
 	}
 }
 
+// PodQuota returns a quota on the number of pods.
 func PodQuota(pods int64) *corev1.ResourceQuota {
 	return &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "pods"}, Spec: corev1.ResourceQuotaSpec{
 		Hard: corev1.ResourceList{"pods": *apiresource.NewQuantity(pods, apiresource.DecimalSI)}}}
 }
 
+// Storage returns a resource list with that much storage.
 func Storage(text string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceStorage: apiresource.MustParse(text)}
 }
 
+// Claim returns a PersistentVolumeClaim of a class and size.
 func Claim(name, class, wanted string) *corev1.PersistentVolumeClaim {
 	return &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Spec: corev1.PersistentVolumeClaimSpec{
 		AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: &class,
@@ -75,6 +83,7 @@ func Claim(name, class, wanted string) *corev1.PersistentVolumeClaim {
 	}}
 }
 
+// Volume returns a PersistentVolume of a class and size.
 func Volume(name, class, capacity string) *corev1.PersistentVolume {
 	return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PersistentVolumeSpec{
 		AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: class, Capacity: Storage(capacity),
@@ -82,6 +91,7 @@ func Volume(name, class, capacity string) *corev1.PersistentVolume {
 	}}
 }
 
+// PodWithClaim returns a pod that mounts a claim.
 func PodWithClaim(name, claim string) *corev1.Pod {
 	pod := Pod(name, nil)
 	pod.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
@@ -89,7 +99,7 @@ func PodWithClaim(name, claim string) *corev1.Pod {
 	return pod
 }
 
-// Autoscaler aims at half of the requested processor time of a Deployment.
+// Autoscaler aims at half of the requested CPU time of a Deployment.
 func Autoscaler(name string, least, most int32) *autoscalingv2.HorizontalPodAutoscaler {
 	return &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Spec: autoscalingv2.HorizontalPodAutoscalerSpec{
 		ScaleTargetRef: autoscalingv2.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: "Deployment", Name: name},
@@ -108,6 +118,7 @@ func UtilizationMetric(name corev1.ResourceName, container string, percent int32
 	return autoscalingv2.MetricSpec{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{Name: name, Target: target}}
 }
 
+// CRD is a CustomResourceDefinition.
 type CRD = apiextensionsv1.CustomResourceDefinition
 
 // DefineWidgets creates a CRD of the kind Widget, and settles the planner that establishes it.
@@ -122,6 +133,7 @@ func DefineWidgets(c *Cluster, plural string, planner plan.Func) *CRD {
 	return crd
 }
 
+// CreateWidget stores an object of the kind that DefineWidgets defines.
 func CreateWidget(c *Cluster, name string, size int64, finalizers ...string) *resource.Custom {
 	w := c.Decoder.Kinds(c.Store.View()).Definition("widgets.example.com").Storage.New().(*resource.Custom)
 	w.Namespace, w.Name, w.Finalizers = "default", name, finalizers
@@ -132,8 +144,7 @@ func CreateWidget(c *Cluster, name string, size int64, finalizers ...string) *re
 // RandomApp returns one of three values for the label app.
 func RandomApp(random *rand.Rand) string { return fmt.Sprint("a", random.IntN(3)) }
 
-// RandomPod returns a pod with random scheduling constraints and priority.
-// newPod makes a pod with one of the scheduler's rules.
+// RandomPod returns a pod with a random priority and one of the scheduler's constraints.
 func RandomPod(random *rand.Rand, name string) *corev1.Pod {
 	pod := Pod(name, map[string]string{"app": RandomApp(random)})
 	spec, container := &pod.Spec, &pod.Spec.Containers[0]

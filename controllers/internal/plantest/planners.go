@@ -39,7 +39,7 @@ func (c *Cluster) Plan(planner plan.Func) int {
 	return n
 }
 
-// PlanWithProblems is plan for a state that the planner has to complain about.
+// PlanWithProblems is Plan for a state in which the planner must report problems.
 func (c *Cluster) PlanWithProblems(planner plan.Func) {
 	c.T.Helper()
 	p, err := Admitted(planner, c.World())

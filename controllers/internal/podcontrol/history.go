@@ -29,12 +29,13 @@ import (
 // RevisionLabel is on each ControllerRevision, and on the pods that were made of it.
 const RevisionLabel = appsv1.ControllerRevisionHashLabelKey
 
-// History are the templates that DaemonSets and StatefulSets have had.
+// History keeps the former pod templates of DaemonSets and StatefulSets in ControllerRevisions.
 type History struct {
 	*plan.World
 	plan.Owned[*appsv1.ControllerRevision]
 }
 
+// NewHistory returns the history for one pass.
 func NewHistory(w *plan.World) *History {
 	return &History{w, plan.NewOwned[*appsv1.ControllerRevision](w, res.ControllerRevisions)}
 }
@@ -137,8 +138,8 @@ func templatePatch(template *corev1.PodTemplateSpec) ([]byte, error) {
 	return json.Marshal(map[string]any{"spec": map[string]any{"template": fields}})
 }
 
-// RevisionTemplate reads the template back. A client may have written the revision, so it
-// is weighed first.
+// RevisionTemplate decodes the template of a revision. A client may have written it, so its decoded
+// size is estimated first.
 func RevisionTemplate(revision *appsv1.ControllerRevision) (*corev1.PodTemplateSpec, error) {
 	var data struct {
 		Spec struct {
@@ -147,7 +148,7 @@ func RevisionTemplate(revision *appsv1.ControllerRevision) (*corev1.PodTemplateS
 	}
 	err := resource.WeighJSON(revision.Data.Raw, &data)
 	if err == nil {
-		err = kjson.UnmarshalCaseSensitivePreserveInts(revision.Data.Raw, &data) // as it was weighed
+		err = kjson.UnmarshalCaseSensitivePreserveInts(revision.Data.Raw, &data) // as in the estimate
 	}
 	if err != nil {
 		return nil, plan.ObjectError(revision, err)
@@ -198,6 +199,7 @@ func SameTemplate(a, b *corev1.PodTemplateSpec) bool {
 	return plan.SameBytes(a, b) || apiequality.Semantic.DeepEqual(a, b)
 }
 
+// WithLabel returns a copy of the labels with one more.
 func WithLabel(labels map[string]string, key, text string) map[string]string {
 	labels = maps.Clone(labels)
 	if labels == nil {

@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -29,27 +30,26 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Burst is how many pods of one ReplicaSet are created or deleted in
-// one pass, and Batch how many by one command.
+// Burst is how many pods of one owner a pass creates or deletes.
 const Burst = 500
 
+// Batch is how many pods one command creates or deletes.
 const Batch = 50
 
-// If all pods of a ReplicaSet have failed, it replaces them at once. If they fail
-// again it waits, twice as long each time, counted from their creation.
-const ReplaceBase, ReplaceLimit = time.Second, time.Minute
+// ReplaceBackoff is the delay before pods that keep failing are replaced.
+var ReplaceBackoff = backoff.Exponential{Base: time.Second, Limit: time.Minute}
 
 // DraftPod gives a new pod its defaults and identity, and returns its denial if it has one.
-// Admission does the rest of what born does.
+// Admission does the rest of World.PrepareForCreate.
 func DraftPod(w *plan.World, pod *corev1.Pod) error {
 	resource.ForObject(pod).Default(pod)
 	resource.SetCreated(pod, resource.NewUID(w.Rand), w.Now)
 	return w.Denied(pod)
 }
 
-// NewPod makes a pod for its controller. The template is changed: hand over a copy. The
-// controllers add labels of their own, and a selector may exclude these. Then the pod would
-// not count, and there would be one more in each pass.
+// NewPod returns a pod for its controller. It modifies the template, so pass a copy. Controllers
+// add labels of their own, which a selector may exclude. That is an error: the pod would not count,
+// and each pass would create another.
 func NewPod(w *plan.World, owner plan.Object, selector labels.Selector, template *corev1.PodTemplateSpec, name string) (*corev1.Pod, error) {
 	if !selector.Matches(labels.Set(template.Labels)) {
 		return nil, errors.New("the selector does not match the labels that the pods get")
@@ -65,11 +65,11 @@ func NewPod(w *plan.World, owner plan.Object, selector labels.Selector, template
 	return pod, DraftPod(w, pod)
 }
 
-// MaxUnscheduledBytes is how much the pods of one owner may take that have no node.
+// MaxUnscheduledBytes limits the total size of one owner's unscheduled pods.
 const MaxUnscheduledBytes = 16 << 20
 
-// CreateLimit is how many more pods of the template the owner of these may get now. More than
-// Burst that have no node help nobody, and every server would have to keep them.
+// CreateLimit returns how many more pods of the template the owner of these may create now, within
+// Burst and MaxUnscheduledBytes for unscheduled pods.
 func CreateLimit(template *corev1.PodTemplateSpec, pods iter.Seq[*corev1.Pod]) int {
 	left := min(Burst, max(MaxUnscheduledBytes/(template.Size()+1), 1))
 	for pod := range pods {
@@ -82,7 +82,7 @@ func CreateLimit(template *corev1.PodTemplateSpec, pods iter.Seq[*corev1.Pod]) i
 
 // NameGenerator returns a function that draws names for new pods of an owner. They follow from
 // the owner's version and the names in use. So if the same decision is proposed twice, the
-// second proposal is refused because the names exist, and there are not twice as many pods.
+// second proposal is rejected because the names exist, and there are not twice as many pods.
 func NameGenerator(w *plan.World, owner plan.Object) (func(base string) string, error) {
 	names, err := NameSource(owner, "")
 	taken := map[string]bool{}
@@ -141,16 +141,16 @@ func ClaimPods(owner plan.Object, selector labels.Selector, owned, orphans []*co
 
 // ReplaceDelay is how long a failed pod has to stay, before its owner may delete it and
 // make another one in its place. The pod must have existed for as long as its owner had
-// when the pod was created, so that the waits double: 1 s, 2 s, 4 s, up to ReplaceLimit.
+// when the pod was created, so that the waits double: 1 s, 2 s, 4 s, up to a minute.
 // Nothing but the two times has to be remembered, and a pod that has run for a while is
 // replaced at once.
 func ReplaceDelay(w *plan.World, owner plan.Object, pod *corev1.Pod) time.Duration {
 	created := w.AdjustTime(pod.CreationTimestamp.Time)
-	stay := min(max(created.Sub(w.AdjustTime(owner.GetCreationTimestamp().Time)), ReplaceBase), ReplaceLimit)
+	stay := min(max(created.Sub(w.AdjustTime(owner.GetCreationTimestamp().Time)), ReplaceBackoff.Base), ReplaceBackoff.Limit)
 	return created.Add(stay).Sub(w.Now)
 }
 
-// Selector reads the selector of a workload. An empty one would match the pods of all.
+// Selector parses the selector of a workload. It rejects an empty one, which would match all pods.
 func Selector(s *metav1.LabelSelector) (labels.Selector, error) {
 	if s != nil && len(s.MatchLabels) > 0 && len(s.MatchExpressions) == 0 {
 		return labels.SelectorFromValidatedSet(s.MatchLabels), nil // most are so; the API has checked them
@@ -176,7 +176,7 @@ func Available(w *plan.World, pod *corev1.Pod, minReady time.Duration) (yes bool
 		return false, 0
 	}
 	since := w.AdjustTime(c.LastTransitionTime.Time)
-	if since.Sub(w.Now) > plan.MaxClockSkew { // its node's clock is ahead, so the pod's creation has to do
+	if since.Sub(w.Now) > plan.MaxClockSkew { // its node's clock is ahead, so use the creation time
 		since = w.AdjustTime(pod.CreationTimestamp.Time)
 	}
 	left = since.Add(minReady).Sub(w.Now)
@@ -184,7 +184,7 @@ func Available(w *plan.World, pod *corev1.Pod, minReady time.Duration) (yes bool
 }
 
 // ScaledValue turns a number or a percentage into a number. Anything else counts as zero;
-// validation refuses it.
+// validation rejects it.
 func ScaledValue(v intstr.IntOrString, of int32, up bool) int32 {
 	n, err := intstr.GetScaledValueFromIntOrPercent(&v, int(of), up)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+// Kinds are the resources that have a pod template.
 var Kinds = []string{res.Deployments, res.ReplicaSets, res.ReplicationControllers, res.StatefulSets, res.DaemonSets, res.Jobs, res.CronJobs}
 
 // Controller returns the controller that checks pod templates against admission.

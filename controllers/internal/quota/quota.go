@@ -23,8 +23,7 @@ func Controller(c *config.Config) plan.Controller {
 	}
 }
 
-// Plan lowers the counts of ResourceQuotas when something has been deleted. Whoever
-// creates something raises them himself.
+// Plan recounts the usage of ResourceQuotas.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	p := &plan.Plan{}
 	for q := range plan.Each[*corev1.ResourceQuota](w, p, res.Quotas) {
@@ -46,7 +45,7 @@ func affects(i *plan.Impact) {
 	}
 }
 
-// kicks: other changes cannot lower a count, and wait for the tick.
+// kicks selects the changes that can lower usage. Others wait for the tick.
 func kicks(e fsm.Event) bool {
 	switch e.Object.Key.Resource {
 	case res.Quotas, res.Pods, res.Services, res.Claims:

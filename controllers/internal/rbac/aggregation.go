@@ -13,7 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
-// maxAggregatedBytes bounds the rules that a ClusterRole gathers from others, in bytes.
+// maxAggregatedBytes limits the size of an aggregated ClusterRole's rules.
 const maxAggregatedBytes = 1 << 20
 
 // planAggregation gives each ClusterRole with an aggregation rule the rules of those that it
@@ -43,8 +43,8 @@ func planAggregation(w *plan.World, p *plan.Plan) error {
 	return nil
 }
 
-// aggregateRules joins the rules of the roles that role selects. The change is to find these as
-// they are now: a right that is taken away must not come back.
+// aggregateRules joins the rules of the roles that role selects. The change requires those to be
+// unchanged: a revoked permission must not come back.
 func aggregateRules(c *plan.Change, role *rbacv1.ClusterRole, roles []*rbacv1.ClusterRole) ([]rbacv1.PolicyRule, error) {
 	var selectors []labels.Selector
 	for i := range role.AggregationRule.ClusterRoleSelectors {

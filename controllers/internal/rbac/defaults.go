@@ -7,8 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// The roles that Kubernetes has in every cluster, and charts rely on, as far as they are
-// about what this cluster has.
+// Verbs and groups of the default roles. Those are the roles of Kubernetes that charts rely on,
+// limited to the resources that this cluster has.
 
 const (
 	ReadVerbs      = "get list watch"
@@ -22,7 +22,7 @@ const (
 	groupUnauthenticated = "system:unauthenticated"
 )
 
-// Rule is a rule; the lists have spaces, and "" is the core group.
+// Rule returns a PolicyRule. Verbs and resources are separated by spaces, and "" is the core group.
 func Rule(verbs, group, resources string) rbacv1.PolicyRule {
 	return rbacv1.PolicyRule{Verbs: strings.Fields(verbs), APIGroups: []string{group}, Resources: strings.Fields(resources)}
 }
@@ -40,7 +40,7 @@ func DefaultMeta(name string) metav1.ObjectMeta {
 	}
 }
 
-// aggregateTo makes a role one of those that another one gathers.
+// aggregateTo labels a role for aggregation into another.
 func aggregateTo(target string, role *rbacv1.ClusterRole) *rbacv1.ClusterRole {
 	role.Labels[aggregateLabel+target] = "true"
 	return role
@@ -50,15 +50,15 @@ func clusterRole(name string, rules ...rbacv1.PolicyRule) *rbacv1.ClusterRole {
 	return &rbacv1.ClusterRole{ObjectMeta: DefaultMeta(name), Rules: rules}
 }
 
-// aggregatedRole is a role of the rules of others, by their labels. So a chart can add what it
-// brings to admin, edit and view.
+// aggregatedRole returns a role with an aggregation rule. So a chart can add its resources to
+// admin, edit and view.
 func aggregatedRole(name string) *rbacv1.ClusterRole {
 	return &rbacv1.ClusterRole{ObjectMeta: DefaultMeta(name), AggregationRule: &rbacv1.AggregationRule{
 		ClusterRoleSelectors: []metav1.LabelSelector{{MatchLabels: map[string]string{aggregateLabel + name: "true"}}},
 	}}
 }
 
-// defaultRoles are the caller's own.
+// defaultRoles returns new objects, which the caller may change.
 func defaultRoles() []*rbacv1.ClusterRole {
 	const (
 		rbac, authentication, authorization = rbacv1.GroupName, "authentication.k8s.io", "authorization.k8s.io"
@@ -118,7 +118,7 @@ func defaultRoles() []*rbacv1.ClusterRole {
 	}
 }
 
-// defaultBindings are the caller's own.
+// defaultBindings returns new objects, which the caller may change.
 func defaultBindings() []*rbacv1.ClusterRoleBinding {
 	bind := func(role string, groups ...string) *rbacv1.ClusterRoleBinding {
 		b := &rbacv1.ClusterRoleBinding{ObjectMeta: DefaultMeta(role), RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role}}

@@ -29,8 +29,7 @@ func Controller(c *config.Config) plan.Controller {
 	}
 }
 
-// Plan keeps the ClusterRoles and bindings that every cluster has, and fills the
-// ClusterRoles that gather the rules of others.
+// Plan keeps the default ClusterRoles and bindings, and fills the aggregated ClusterRoles.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	p := &plan.Plan{}
 	for _, wanted := range defaultRoles() {
@@ -61,7 +60,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		}
 	}
 	if len(p.Chains) > 0 {
-		return p, nil // what is gathered follows from them, and their changes kick the next pass
+		return p, nil // aggregation follows from them, and their changes kick the next pass
 	}
 	if err := planRetiredRole(w, p); err != nil || len(p.Chains) > 0 {
 		return p, err
@@ -69,7 +68,8 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 	return p, planAggregation(w, p)
 }
 
-// AutoUpdates: an administrator keeps a default as it is with an annotation.
+// AutoUpdates reports whether a default may be restored. An administrator opts out with an
+// annotation.
 func AutoUpdates(obj metav1.Object) bool {
 	return obj.GetDeletionTimestamp() == nil && obj.GetAnnotations()[rbacv1.AutoUpdateAnnotationKey] != "false"
 }

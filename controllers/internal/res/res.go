@@ -60,7 +60,7 @@ func IsCustom(name string) bool {
 	return strings.Contains(name, ".") && resource.ByGroupResource(name) == nil && !(fsm.Key{Resource: name}).Internal()
 }
 
-// Custom returns those that have objects.
+// Custom returns the custom resources that have objects.
 func Custom(v *fsm.View) (names []string) {
 	for _, name := range v.Resources() {
 		if IsCustom(name) {

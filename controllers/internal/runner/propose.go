@@ -12,22 +12,22 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// maxProposals is how many commands of one controller are under way at once. The log
+// maxProposals is how many commands of one controller are in flight at once. The log
 // writes several of them together.
 const maxProposals = 64
 
-// passTimeout is how long a controller proposes what it has planned before it plans again.
-// One user can make work for minutes, and what others change meanwhile must not wait.
+// passTimeout is how long a controller proposes one plan before it plans again. One user can cause
+// minutes of work, and the changes of others must not wait for it.
 const passTimeout = time.Second
 
 // quotaBatchRetries is how often a batch is proposed again without the members that conflict.
 const quotaBatchRetries = 8
 
-// roundRobin orders chains so that the namespaces take turns: whoever has made most of the work
+// roundRobin interleaves the chains of different namespaces, so that the one with the most work
 // waits longest.
 func roundRobin(chains [][]fsm.Command) [][]fsm.Command {
 	var rounds [][][]fsm.Command
-	counts := map[string]int{} // turns, by namespace
+	counts := map[string]int{} // chains so far, by namespace
 	for _, chain := range chains {
 		namespace := ""
 		for _, op := range chain[0].Ops[:min(1, len(chain[0].Ops))] {
@@ -43,7 +43,7 @@ func roundRobin(chains [][]fsm.Command) [][]fsm.Command {
 	return slices.Concat(rounds...)
 }
 
-// propose proposes the chains, several at once. What it does not come to is planned again.
+// propose proposes the chains concurrently. Those that remain after passTimeout are planned again.
 func (r *Runner) propose(ctx context.Context, p *plan.Plan, batches admit.QuotaBatches) (Result, error) {
 	if len(p.Chains) == 0 {
 		return Result{}, nil
@@ -91,8 +91,9 @@ func (r *Runner) propose(ctx context.Context, p *plan.Plan, batches admit.QuotaB
 	return out, first
 }
 
-// proposeBatch is run for a chain that may be a batch. After a conflict, the members whose decisions
-// still hold are charged to the newest quotas and proposed again: one owner cannot stop the others.
+// proposeBatch is proposeChain for a chain that may be a quota batch. After a conflict, the members
+// whose decisions still hold are charged to the newest quotas and proposed again: one owner cannot
+// stop the others.
 func (r *Runner) proposeBatch(ctx context.Context, chain []fsm.Command, b admit.QuotaBatch) (applied int, complete bool, err error) {
 	applied, complete, err = r.proposeChain(ctx, chain)
 	for try := 0; !complete && applied == 0 && err == nil && !b.Empty() && try < quotaBatchRetries; try++ {
@@ -103,7 +104,7 @@ func (r *Runner) proposeBatch(ctx context.Context, chain []fsm.Command, b admit.
 	return applied, complete, err
 }
 
-// proposeChain proposes the commands of a chain in order. complete is false if one was refused
+// proposeChain proposes the commands of a chain in order. complete is false if one was rejected
 // because the state had changed. An error ends the whole pass.
 func (r *Runner) proposeChain(ctx context.Context, chain []fsm.Command) (applied int, complete bool, err error) {
 	for _, command := range chain {
@@ -123,8 +124,8 @@ func (r *Runner) proposeChain(ctx context.Context, chain []fsm.Command) (applied
 			r.env.Logger.Debug("conflict, retrying", "name", r.Name, "object", result.FailedKey, "reason", result.Detail)
 			return applied, false, nil
 		case result.Code == fsm.Malformed:
-			// It comes again in each pass, and may be due to what one user has written: all
-			// others must not wait for it.
+			// It recurs in each pass, and one user's object may cause it. The other commands must
+			// not wait for it.
 			r.env.Logger.Error("a planned command can never be applied", "name", r.Name, "object", result.FailedKey, "reason", result.Detail)
 			return applied, true, nil
 		default:

@@ -71,7 +71,7 @@ func TestOwnersUnderOneQuotaShareACommand(t *testing.T) {
 	})
 }
 
-// In a state without room for more, controllers make nothing new, and remove as before.
+// At the storage quota, controllers create nothing, and delete as before.
 func TestFullStateGetsNoNewObjects(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		old := plantest.Create(c, plantest.ReplicaSet("old", 4))

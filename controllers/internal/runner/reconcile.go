@@ -22,7 +22,7 @@ const (
 	passKeys, sliceKeys = 256, 32
 	// sliceReads is how many objects the sweep reads before it lets queued keys go first.
 	sliceReads = 256
-	// sweepIdleFactor is how many times longer the sweep rests than it works.
+	// sweepIdleFactor is how many times longer the sweep sleeps than it works.
 	sweepIdleFactor = 9
 	// sweepDelay is how long queued keys can keep the sweep from its next slice.
 	sweepDelay = 100 * time.Millisecond
@@ -65,8 +65,8 @@ type backlog struct {
 }
 
 // Reconcile plans the keys whose inputs have changed or whose deadline has come, then a slice of
-// the sweep, and proposes the plans. The commands carry the term of this generation. If another
-// leader has taken over, the state machine refuses them.
+// the sweep, and proposes the plans. The commands carry the runner's term. If another leader has
+// taken over, the state machine rejects them.
 func (r *Runner) Reconcile(ctx context.Context) (out Result, err error) {
 	reviewing := r.Reviews.InFlight()
 	if err := r.finishReviews(ctx, &out); err != nil {
@@ -115,7 +115,7 @@ func (r *Runner) tick(now time.Duration, view *fsm.View) {
 func (r *Runner) readChanges(w plan.World) {
 	cursor, revision := r.cursor, w.View.Revision()
 	read := r.read
-	r.cursor, r.read = nil, w.View // until they are all read: affects may panic
+	r.cursor, r.read = nil, w.View // until they are all read: Affects may panic
 	since := r.env.Now().Add(-r.uptime())
 	complete := cursor != nil && since.Sub(r.since).Abs() < time.Second
 	if r.since.IsZero() {
@@ -246,7 +246,7 @@ func (r *Runner) requeue(p *plan.Plan, start time.Duration, proposed Result) {
 	}
 }
 
-// recordBlocked replaces what is known about the troubles of the planned keys.
+// recordBlocked updates which of the planned keys are blocked, and logs their new problems.
 func (r *Runner) recordBlocked(keys []fsm.Key, p *plan.Plan) {
 	changed := len(p.Problems) > 0
 	for _, key := range keys {

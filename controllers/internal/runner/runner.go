@@ -40,17 +40,17 @@ type Env struct {
 	Conflicts, PlannedKeys *prometheus.CounterVec // by controller
 }
 
-// Runner is the reconcile of a Loop: it calls a planner and proposes what that returns.
+// Runner runs one controller for one term. One goroutine calls Reconcile, and another IsKick.
 type Runner struct {
 	plan.Controller
 	env   *Env
-	world plan.World // what stays the same during the generation
+	world plan.World // the part that all passes share
 	// problems are those that last, so that each problem is logged only once.
 	problems map[string]bool
 	uptime   func() time.Duration
 	backlog
 	Reviews  *admit.Reviews
-	lastKick uint64 // the revision of the last kick; for watches alone
+	lastKick uint64 // the revision of the last kick; only IsKick uses it
 }
 
 // New returns the runner of a controller for one term.
@@ -61,7 +61,7 @@ func New(env *Env, c plan.Controller) *Runner {
 	}}
 }
 
-// IsKick reports whether a change is a kick. It runs beside reconcile.
+// IsKick reports whether a change should start a reconcile.
 func (r *Runner) IsKick(e fsm.Event) bool {
 	kind := e.Object.Key.Resource
 	kick := r.Watches(kind) && (r.Kicks == nil || r.Kicks(e)) || r.RetryOnAdmissionChange && slices.Contains(admissionKinds, kind) ||
@@ -100,9 +100,9 @@ type Result struct {
 	// After, if positive, is the longest time until the next reconcile. It is for
 	// deadlines, which no event announces.
 	After time.Duration
-	// Waited is the part of its time in which it waited for the log.
+	// Waited is the time that it spent waiting for the log.
 	Waited time.Duration
-	// Incomplete: a full sweep is still running.
+	// Incomplete is set while a full sweep is running.
 	Incomplete bool
 }
 

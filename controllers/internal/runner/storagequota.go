@@ -12,8 +12,8 @@ import (
 // errStorageQuota is a problem of the whole cluster, not of one object.
 var errStorageQuota = errors.New("storage quota exceeded (--max-state-bytes): controllers cannot create some objects")
 
-// applyStorageQuota takes out of the plan what would make new objects in a state of more than limit
-// bytes; 0 is no limit. All else goes on, removals first of all.
+// applyStorageQuota drops the creates that would grow the state beyond limit bytes; 0 means
+// unlimited. All other commands stay, above all deletions.
 func applyStorageQuota(p *plan.Plan, v *fsm.View, limit int64) {
 	if limit == 0 {
 		return
@@ -24,7 +24,7 @@ func applyStorageQuota(p *plan.Plan, v *fsm.View, limit int64) {
 		for i := range chain {
 			growth := v.Growth(chain[i].Ops)
 			if growth > free && chain[i].Ops[0].Verb == fsm.Create {
-				chain, full = chain[:i], true // what follows stands on it
+				chain, full = chain[:i], true // the rest of the chain depends on it
 				break
 			}
 			free -= growth

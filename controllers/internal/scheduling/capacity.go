@@ -41,7 +41,7 @@ func largestVolumes(w *plan.World, class string) func(*corev1.Node) int64 {
 			candidates = append(candidates, byLabel[label{key, value}]...)
 		}
 		for _, c := range candidates {
-			selector, err := metav1.LabelSelectorAsSelector(c.NodeTopology) // validation has refused those with an error
+			selector, err := metav1.LabelSelectorAsSelector(c.NodeTopology) // validation has rejected those with an error
 			if size := cmp.Or(c.MaximumVolumeSize, c.Capacity); err == nil && size != nil && selector.Matches(labels.Set(node.Labels)) {
 				largest = max(largest, size.Value())
 			}

@@ -19,8 +19,8 @@ import (
 // untriedPods is the key of the waiting pods without those that were found to fit nowhere.
 var untriedPods = fsm.Key{Resource: res.Pods}
 
-// affects tries all waiting pods again only after a change that can make room. They
-// are planned together, so the room goes to the one with the highest priority.
+// affects retries all pending pods only after a change that can free capacity. They are planned
+// together, so the capacity goes to the one with the highest priority.
 func affects(i *plan.Impact) {
 	if i.Key.Resource != res.Pods {
 		if !addStorageUsers(i) {

@@ -12,9 +12,9 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/scheduler"
 )
 
-// preempt tells pods of lower priority to leave a node, and notes on the pod that waits for
-// their room which node that is. The pod is placed as soon as they are gone. Until then they
-// are being deleted, so the next pass finds the same room and removes nobody else.
+// preempt deletes the victims, and nominates their node for the pod. The pod is bound as soon as
+// they are gone. Until then they are terminating, so the next pass finds the same capacity and
+// preempts no others.
 func preempt(w *plan.World, pod *corev1.Pod, candidate *scheduler.Room, why string) *plan.Change {
 	waiting := pod.DeepCopy()
 	waiting.Status.NominatedNodeName = candidate.Node.Name

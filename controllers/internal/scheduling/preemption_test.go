@@ -45,7 +45,7 @@ func TestConformanceOfPreemption(t *testing.T) {
 	t.Run("preempt-replicasets", preemptReplicaSets)
 }
 
-// preemptOne: of two full nodes the one with the less important pod makes room.
+// preemptOne: of two full nodes the one with the less important pod is chosen.
 func preemptOne(t *testing.T, priority int32) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		withDevices(c, "w1", "w2")
@@ -154,7 +154,7 @@ func TestBudgetsAreCountedAndSpentByPreemption(t *testing.T) {
 }
 
 // TestQuotaOfAReplicaSet: it makes as many pods as the quota allows, says why there are no
-// more, and goes on when there is room.
+// more, and goes on when the quota allows it.
 func TestQuotaOfAReplicaSet(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		q := plantest.Create(c, &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "q"},

@@ -19,7 +19,7 @@ import (
 // runner.passTimeout, and would be planned again and again.
 const passPlacements = 1024
 
-// queuedPod is the place of an unscheduled pod in the queue.
+// queuedPod is the sort key of an unscheduled pod.
 type queuedPod struct {
 	stored          *fsm.Object
 	needsScheduling bool
@@ -29,9 +29,8 @@ type queuedPod struct {
 	created         int64
 }
 
-// queue returns those pods of a set or in scope that wait for this scheduler: higher priority
-// first, then those for which others had to leave, then older ones. A long queue is not decoded again
-// in each pass.
+// queue returns the pods of a set or in scope that wait for this scheduler: higher priority first,
+// then nominated ones, then older ones. A long queue is not decoded again in each pass.
 func (st *controller) queue(w *plan.World, set index.Term) (queue []queuedPod) {
 	known := st.waiting
 	st.waiting = map[*fsm.Object]queuedPod{}
@@ -74,7 +73,7 @@ func fairShare(w *plan.World, p *plan.Plan, queue []queuedPod) iter.Seq[*corev1.
 			if entry.priority < postponed {
 				return
 			}
-			if decided[namespace] >= share && !entry.nominated { // its room has to be kept
+			if decided[namespace] >= share && !entry.nominated { // its capacity must stay reserved
 				postponed = entry.priority
 				p.RequeueAfter(0)
 				continue

@@ -31,19 +31,18 @@ func Controller(c *config.Config) plan.Controller {
 	}
 }
 
-// controller is the controller's state during one term.
+// controller holds the state of one term.
 type controller struct {
-	waiting map[*fsm.Object]queuedPod // the queue of the last pass; see queue
+	waiting map[*fsm.Object]queuedPod // the pods of the last pass; see queue
 }
 
 // NewPlanner returns the controller's planner, with new state.
 func NewPlanner() plan.Func { return (&controller{}).plan }
 
-// plan binds waiting pods to nodes. The command demands that the pod still
-// has the version that was read, that the node still exists, and that no pod on it was
-// resized. So a pod is bound at most once. If a pod fits nowhere, its PodScheduled condition and an event say why;
-// they are written only if something has changed. Then pods of lower priority may have to
-// leave for it.
+// plan binds pending pods to nodes. The command requires that the pod is unchanged, that the node
+// still exists, and that no pod on it was resized. So a pod is bound at most once. If a pod fits
+// nowhere, its PodScheduled condition and an event say why; they are written only if something has
+// changed. Then it may preempt pods of lower priority.
 func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	p, which := &plan.Plan{}, index.Unscheduled
 	if w.Partial {

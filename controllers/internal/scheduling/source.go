@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// schedulerSource answers the scheduler's questions from the index.
+// schedulerSource lets package scheduler read pods from the index on demand.
 func schedulerSource(w *plan.World) *scheduler.Source {
 	x, asked, given := w.Index(), map[index.Term]bool{}, map[*fsm.Object]bool{}
 	// The scheduler keeps the pods that it was given.
@@ -78,7 +78,7 @@ func budgets(w *plan.World) (out []scheduler.Budget) {
 		}
 		allowed := b.Status.DisruptionsAllowed
 		if b.Status.ObservedGeneration < b.Generation {
-			allowed = 0 // nobody has counted yet
+			allowed = 0 // its status is stale
 		}
 		out = append(out, scheduler.Budget{Namespace: b.Namespace, Selector: selector, Allowed: allowed})
 	}

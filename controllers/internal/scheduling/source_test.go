@@ -42,9 +42,9 @@ func TestSchedulerSourceChangesNoDecision(t *testing.T) {
 					all = append(all, pod.Name+" on "+node.Name)
 					continue
 				}
-				room, err := s.Preempt(pod, random)
+				candidate, err := s.Preempt(pod, random)
 				all = append(all, fmt.Sprint(pod.Name, unfit, err))
-				for _, victim := range ptr.Deref(room, scheduler.Room{}).Victims {
+				for _, victim := range ptr.Deref(candidate, scheduler.Room{}).Victims {
 					all = append(all, "preempts "+victim.Name)
 				}
 			}

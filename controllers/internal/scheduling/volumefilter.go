@@ -11,8 +11,8 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
 
-// filter says why a pod cannot have its volumes on a node, or "". The scheduler asks it for
-// each node that could take the pod otherwise, if the claims are not unusable.
+// filter returns why a pod cannot have its volumes on a node, or "". The scheduler calls it for
+// each node that passes its other filters, after preFilter has passed.
 func (s *volumeBinder) filter(pod *corev1.Pod, node *corev1.Node) string {
 	if s.only != "" && node.Name != s.only {
 		return "node(s) didn't have the pod's ReadWriteOnce volume mounted"
@@ -66,7 +66,7 @@ func (s *volumeBinder) preFilter(pod *corev1.Pod) string {
 	return ""
 }
 
-// checkVolume says why the claim's volume is not to be had on the node, or "".
+// checkVolume returns why the claim cannot have a volume on the node, or "".
 func (s *volumeBinder) checkVolume(c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
 	const conflict = "node(s) had volume node affinity conflict"
 	selected := c.Annotations[volumeutil.AnnotationSelectedNode]

@@ -26,7 +26,7 @@ type volumeBinder struct {
 	// placed are the pods that got a node in this pass, by claim; placedOn has their nodes.
 	placed   map[types.NamespacedName][]*corev1.Pod
 	placedOn map[types.UID]string
-	// only is the one node that unfit allows, or ""; see place.
+	// only is the one node that filter allows, or ""; see place.
 	only string
 }
 
@@ -171,9 +171,8 @@ func (s *volumeBinder) assign(pod *corev1.Pod, node *corev1.Node) *plan.Change {
 	return c
 }
 
-// bindVolumes adds to the binding of a pod to a node what its claims need for it. They must not be
-// deleted meanwhile. One without a volume gets the one that is there for it on that node, or
-// learns where to have one made.
+// bindVolumes adds what a pod's claims need to the command that binds it. They must not be deleted
+// meanwhile. An unbound claim gets a matching volume on that node, or the selected-node annotation.
 func (s *volumeBinder) bindVolumes(binding *plan.Change, pod *corev1.Pod, node *corev1.Node) {
 	if counted := s.counts.byNode[node.Name]; counted != nil {
 		s.addCSIVolumes(counted, pod, node)
@@ -211,7 +210,7 @@ func (s *volumeBinder) bindVolumes(binding *plan.Change, pod *corev1.Pod, node *
 	s.placedOn[pod.UID] = node.Name
 }
 
-// assume notes that the pod has a node.
+// assume records that this pass has given the pod a node.
 func (s *volumeBinder) assume(pod *corev1.Pod) {
 	for _, name := range volumeutil.ClaimsOf(pod) {
 		s.placed[name] = append(s.placed[name], pod)

@@ -10,7 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
-// ErrNoClusterIP is reported for a service if the range has no free address left.
+// ErrNoClusterIP is reported for a Service when the service CIDR is exhausted.
 var ErrNoClusterIP = errors.New("no cluster IP is free")
 
 // planClusterIP makes sure that a service has a cluster IP, and that this and its node
@@ -38,8 +38,7 @@ func planClusterIP(w *plan.World, p *plan.Plan, service *corev1.Service) {
 	p.Add((&plan.Change{}).IfLive(service).Reserve(resource.ClusterIPKey(ip), service).Update(service, updated))
 }
 
-// Ranges is the range of cluster IPs. It has no node ports: only the API chooses
-// these.
+// Ranges returns the allocator of cluster IPs. It has no node ports: only the API allocates those.
 func Ranges(w *plan.World) *resource.ServiceRanges {
 	return &resource.ServiceRanges{CIDR: w.Config.ServiceCIDR}
 }

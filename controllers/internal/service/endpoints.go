@@ -142,9 +142,8 @@ func writeEndpoints(w *plan.World, service *corev1.Service, current *corev1.Endp
 	return c
 }
 
-// subsetsOf turns slices into the form of Endpoints. Each address is either ready or
-// not ready; those of pods that are being stopped are left out. cut says that there
-// were too many.
+// subsetsOf converts slices to the subsets of Endpoints. Each address is either ready or not ready;
+// those of terminating pods are omitted. truncated is set if there were too many.
 func subsetsOf(sources []*discoveryv1.EndpointSlice) (subsets []corev1.EndpointSubset, truncated bool) {
 	byPorts := map[string]*corev1.EndpointSubset{}
 	n := 0

@@ -25,7 +25,7 @@ func IPAddressController(c *config.Config) plan.Controller {
 }
 
 // planIPAddresses keeps an IPAddress for each address that is reserved for a Service. The
-// reservation decides who has the address; the IPAddress only tells it to clients.
+// reservation is authoritative; the IPAddress only shows it to clients.
 func planIPAddresses(w *plan.World) (*plan.Plan, error) {
 	p := &plan.Plan{}
 	for address := range plan.Each[*networkingv1.IPAddress](w, p, res.IPAddresses) {
@@ -54,15 +54,15 @@ func affectsIPAddresses(i *plan.Impact) {
 	}
 }
 
-// planIPAddress deletes an IPAddress that does not tell the truth about a Service. If a
-// Service has the address, the next pass makes a new one: an IPAddress never changes hands.
+// planIPAddress deletes an IPAddress that disagrees with the reservation. If a Service has the
+// address, the next pass creates a new one: the parent of an IPAddress is immutable.
 func planIPAddress(w *plan.World, p *plan.Plan, address *networkingv1.IPAddress, reservation *fsm.Object) {
 	service, held := resource.ServiceOf(reservation)
 	forService := resource.IsServiceAddress(address)
 	switch {
 	case held != forService || held && *address.Spec.ParentRef != service:
 		p.Add((&plan.Change{}).Delete(address, w.Now))
-	case reservation == nil: // a server of an earlier version has led, and released what it found no holder for
+	case reservation == nil: // a leader of an earlier version has released it, because it found no owner
 		p.Add((&plan.Change{}).IfUnchanged(address).Reserve(resource.ClusterIPKey(address.Name), address))
 	}
 }

@@ -37,7 +37,7 @@ func Controller(c *config.Config) plan.Controller {
 //
 // A slice only repeats what the pods say, and the next pass corrects it. So its command
 // does not depend on the versions of the pods: pods change often, and each change would
-// make the state machine refuse the whole slice. It depends on the service and on the slice.
+// make the state machine reject the whole slice. It depends on the service and on the slice.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	p := &plan.Plan{}
 	zone := plan.Memoize(func(name string) string {

@@ -27,8 +27,8 @@ func (s *statefulSet) mountClaims(spec *corev1.PodSpec, pod string) {
 	}
 }
 
-// claimOwner is with whom the claims of a pod go, by the retention policy: the pod itself if
-// it is not wanted any more, else the set; nil if they stay.
+// claimOwner returns the owner that the retention policy gives a pod's claims: the pod itself if it
+// is being scaled down, else the set; nil if they are retained.
 func (s *statefulSet) claimOwner(condemned *corev1.Pod) *metav1.OwnerReference {
 	policy := s.set.Spec.PersistentVolumeClaimRetentionPolicy
 	switch {
@@ -42,22 +42,22 @@ func (s *statefulSet) claimOwner(condemned *corev1.Pod) *metav1.OwnerReference {
 	return nil
 }
 
-// deletesScaled reports whether the claims of pods that are not wanted any more go, too.
+// deletesScaled reports whether a scale-down deletes the claims of its pods.
 func (s *statefulSet) deletesScaled() bool {
 	policy := s.set.Spec.PersistentVolumeClaimRetentionPolicy
 	return policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
 }
 
-// stale reports whether the claim goes with a former pod of that name.
+// stale reports whether the claim is owned by a former pod of that name.
 func (s *statefulSet) stale(claim *corev1.PersistentVolumeClaim, pod *corev1.Pod) bool {
 	return s.deletesScaled() && slices.ContainsFunc(claim.OwnerReferences, func(ref metav1.OwnerReference) bool {
 		return ref.Kind == "Pod" && ref.Name == pod.Name && ref.UID != pod.UID
 	})
 }
 
-// syncClaims adds to a change what the claims of a pod need: to exist, and to have that
-// owner. It returns false while one of them is being deleted, or is going to be: the pod must
-// not get data that are about to go.
+// syncClaims adds to a change what the claims of a pod need: to exist, and to have that owner. It
+// returns false while one of them is being deleted, or is about to be: the pod must not get data
+// that will be deleted.
 func (s *statefulSet) syncClaims(c *plan.Change, pod *corev1.Pod, owner *metav1.OwnerReference) bool {
 	for i := range s.set.Spec.VolumeClaimTemplates {
 		template := &s.set.Spec.VolumeClaimTemplates[i]

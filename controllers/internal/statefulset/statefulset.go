@@ -24,7 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-const eventSource = "statefulset-controller" // the source of its events
+const eventSource = "statefulset-controller"
 
 // pass is one pass over StatefulSets.
 type pass struct {
@@ -47,8 +47,7 @@ func Controller(c *config.Config) plan.Controller {
 	}
 }
 
-// Plan keeps the numbered pods of each StatefulSet. A pod is replaced only when
-// it is gone from the state, because the new one has its name: there are never two.
+// Plan keeps one pod for each ordinal of each StatefulSet.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	s := &pass{World: w, plan: &plan.Plan{}, podsOf: plan.NewOwned[*corev1.Pod](w, res.Pods), revisions: podcontrol.NewHistory(w)}
 	for set := range plan.Each[*appsv1.StatefulSet](w, s.plan, res.StatefulSets) {
@@ -84,8 +83,8 @@ type statefulSet struct {
 	*pass
 	set      *appsv1.StatefulSet
 	selector labels.Selector
-	// update is the revision of the present template, current the one that all pods had
-	// before; they are the same unless a rollout is under way.
+	// update is the revision of the current template, and current the one that all pods had before.
+	// They differ only during a rollout.
 	update, current *appsv1.ControllerRevision
 
 	first, last int                 // ordinals; last is the first one that is not wanted
@@ -126,7 +125,7 @@ func (all *pass) statefulSet(set *appsv1.StatefulSet) []*plan.Change {
 	return append(s.changes, s.status())
 }
 
-// uses reports whether a revision is one of the two present ones, or a pod is of it.
+// uses reports whether a revision is the current or update revision, or that of a pod.
 func (s *statefulSet) uses(revision *appsv1.ControllerRevision) bool {
 	return revision == s.update || revision == s.current || slices.ContainsFunc(s.podsOf.By(s.set), func(pod *corev1.Pod) bool {
 		return pod.Labels[podcontrol.RevisionLabel] == revision.Name

@@ -44,7 +44,7 @@ func (s *statefulSet) sync() {
 	}
 }
 
-// syncPod plans what a wanted pod needs, and reports whether it serves.
+// syncPod plans what a desired pod needs, and reports whether it is available.
 func (s *statefulSet) syncPod(pod *corev1.Pod) bool {
 	switch {
 	case pod.DeletionTimestamp != nil:
@@ -68,17 +68,17 @@ func (s *statefulSet) syncPod(pod *corev1.Pod) bool {
 	return false
 }
 
-// abandoned reports whether a pod is of a rollout that was given up. The others must not
-// wait for it: it may never serve.
+// abandoned reports whether a pod is from a superseded rollout. The others must not wait for it: it
+// may never become ready.
 func (s *statefulSet) abandoned(pod *corev1.Pod) bool {
 	revision := pod.Labels[podcontrol.RevisionLabel]
 	return s.rolls() && revision != s.update.Name && revision != s.current.Name
 }
 
-// scaleDown deletes the pods that are not wanted, the highest ordinal first. If they go in
-// order, none goes while another one does not serve, unless that is the one to go.
+// scaleDown deletes the condemned pods, the highest ordinal first. With OrderedReady, none is
+// deleted while another is not ready, unless it is that one.
 func (s *statefulSet) scaleDown(ordered bool) {
-	unhealthy := -1 // the lowest one that does not serve
+	unhealthy := -1 // the lowest ordinal that is not ready
 	for _, n := range s.condemned {
 		if !podutil.Ready(s.pods[n]) {
 			unhealthy = n
@@ -104,7 +104,7 @@ func (s *statefulSet) rolls() bool {
 	return s.set.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType
 }
 
-// partition is the first ordinal that gets the present template.
+// partition is the first ordinal that gets the current template.
 func (s *statefulSet) partition() int {
 	if rolling := s.set.Spec.UpdateStrategy.RollingUpdate; s.rolls() && rolling != nil {
 		return s.first + int(ptr.Deref(rolling.Partition, 0))
@@ -135,7 +135,7 @@ func (s *statefulSet) rollingUpdate() {
 			serving = append(serving, pod)
 		case updated || !podutil.Active(pod):
 			replacing = true
-		case old && !podutil.Ready(pod) && !s.abandoned(pod): // keep has deleted those
+		case old && !podutil.Ready(pod) && !s.abandoned(pod): // syncPod has deleted those
 			unhealthy = append(unhealthy, pod)
 		}
 	}
@@ -227,8 +227,8 @@ func (s *statefulSet) newPod(n int) (*corev1.Pod, error) {
 	if err != nil || revision == s.update {
 		return pod, err
 	}
-	// The API has judged the set's own template, but not what is in a revision, which a
-	// client may have written.
+	// The API has validated the set's own template, but not that of a revision, which a client may
+	// have written.
 	if errs := resource.ForObject(pod).Validate(pod); len(errs) > 0 {
 		return nil, fmt.Errorf("the template in ControllerRevision %s is refused: %w", revision.Name, errs.ToAggregate())
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Cache is one pass over claims and volumes. It looks each of them up once: the scheduler
-// asks about them for every node.
+// Cache looks up each claim, volume, class and node once in a pass: the scheduler asks about them
+// for every node.
 type Cache struct {
 	*plan.World
 	Claim       func(types.NamespacedName) *corev1.PersistentVolumeClaim
@@ -30,7 +30,7 @@ type Cache struct {
 	CsiDriver   func(name string) *storagev1.CSIDriver
 	NodeMatcher func(*corev1.PersistentVolume) func(*corev1.Node) bool
 	IsCSI       func(provisioner string) bool
-	// withClaimRef are the volumes whose ClaimRef has the name of a claim.
+	// withClaimRef returns the volumes whose claimRef has the name of a claim.
 	withClaimRef func(*corev1.PersistentVolumeClaim) []*corev1.PersistentVolume
 	// RunningPods are the pods that use a claim, have a node, and have not finished.
 	RunningPods func(types.NamespacedName) []*corev1.Pod
@@ -38,6 +38,7 @@ type Cache struct {
 	Taken map[string]bool
 }
 
+// NewCache returns an empty cache for one pass.
 func NewCache(w *plan.World) *Cache {
 	return &Cache{
 		World: w, Taken: map[string]bool{},
@@ -68,10 +69,12 @@ func NewCache(w *plan.World) *Cache {
 	}
 }
 
+// NameOf returns the namespace and name of an object.
 func NameOf(obj metav1.Object) types.NamespacedName {
 	return types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}
 }
 
+// ClaimKey returns the key of a claim.
 func ClaimKey(name types.NamespacedName) fsm.Key {
 	return fsm.Key{Resource: res.Claims, Namespace: name.Namespace, Name: name.Name}
 }

@@ -35,6 +35,7 @@ func (s *Cache) AttachRequired(driver string) bool {
 	return d == nil || ptr.Deref(d.Spec.AttachRequired, true)
 }
 
+// AllowsOneNode reports whether the volume's access modes allow only one node at a time.
 func AllowsOneNode(source *corev1.PersistentVolume) bool {
 	return !slices.Contains(source.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(source.Spec.AccessModes, corev1.ReadOnlyMany)
 }
@@ -44,17 +45,20 @@ func AllowsOneNode(source *corev1.PersistentVolume) bool {
 // tell that the volume has been elsewhere.
 type MountGrant string
 
+// Parse returns the grant's node and restore epoch.
 func (g MountGrant) Parse() (node, epoch string) {
 	node, serial, _ := strings.Cut(string(g), "/")
 	epoch, _, _ = strings.Cut(serial, ".")
 	return node, epoch
 }
 
+// Node returns the node that may mount the volume.
 func (g MountGrant) Node() string {
 	node, _ := g.Parse()
 	return node
 }
 
+// GrantOf returns the mount grant of a volume, or "".
 func GrantOf(source *corev1.PersistentVolume) MountGrant {
 	return MountGrant(source.Annotations[wire.AnnotationMountGrant])
 }

@@ -26,6 +26,8 @@ func (s *Cache) DelaysBinding(c *corev1.PersistentVolumeClaim) bool {
 	return WaitsForConsumer(s.Class(resource.ClassOfClaim(c)))
 }
 
+// WaitsForConsumer reports whether a class has the binding mode WaitForFirstConsumer. It may be
+// nil.
 func WaitsForConsumer(class *storagev1.StorageClass) bool {
 	return class != nil && ptr.Deref(class.VolumeBindingMode, storagev1.VolumeBindingImmediate) == storagev1.VolumeBindingWaitForFirstConsumer
 }
@@ -55,6 +57,7 @@ func (s *Cache) Match(c *corev1.PersistentVolumeClaim, node *corev1.Node, reserv
 	return best
 }
 
+// HasDataSource reports whether the claim asks for a volume with initial data.
 func HasDataSource(c *corev1.PersistentVolumeClaim) bool {
 	return c.Spec.DataSource != nil || c.Spec.DataSourceRef != nil
 }
@@ -96,7 +99,7 @@ func selectorMatches(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume
 		return true
 	}
 	selector, err := metav1.LabelSelectorAsSelector(c.Spec.Selector)
-	return err == nil && selector.Matches(labels.Set(v.Labels)) // validation has refused those with an error
+	return err == nil && selector.Matches(labels.Set(v.Labels)) // validation has rejected those with an error
 }
 
 // nodeMatcher returns a function that says whether pods on a node can use the volume.
@@ -108,6 +111,7 @@ func nodeMatcher(v *corev1.PersistentVolume) func(*corev1.Node) bool {
 	return func(node *corev1.Node) bool { return err == nil && selector.Match(node) }
 }
 
+// ClaimRef returns the reference from a volume to its claim.
 func ClaimRef(c *corev1.PersistentVolumeClaim) *corev1.ObjectReference {
 	return &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: c.Namespace, Name: c.Name, UID: c.UID}
 }

@@ -35,6 +35,7 @@ func rejectedNodes(w *plan.World, c *corev1.PersistentVolumeClaim) (nodes []stri
 	return strings.SplitN(names, ",", maxTriedNodes), pause
 }
 
+// NodeRejected reports whether the node must not be selected for the claim in this round.
 func NodeRejected(w *plan.World, c *corev1.PersistentVolumeClaim, node string) bool {
 	nodes, _ := rejectedNodes(w, c)
 	return len(nodes) >= maxTriedNodes || slices.Contains(nodes, node)

@@ -12,8 +12,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// standing is what a pod thinks of a node before it looks at other pods.
-type standing struct {
+// nodeFit is how a node fits a pod, without regard to other pods.
+type nodeFit struct {
 	why        string // why it cannot go there, or ""
 	matches    bool   // the node selector and the required node affinity
 	tolerated  bool   // all taints but those that only ask to be avoided
@@ -21,19 +21,19 @@ type standing struct {
 	preferred  int64  // the weight of the preferred node affinity terms that match
 }
 
-// standings are those of all nodes, for all pods that say the same about nodes.
-type standings struct {
+// nodeFits caches the fit of all nodes, for all pods with equal constraints.
+type nodeFits struct {
 	wishes string // what these pods say
-	of     []standing
+	of     []nodeFit
 }
 
-// maxStandings is for how many different wishes standings are kept at once. One takes
-// about 250 KB for 5,000 nodes.
-const maxStandings = 128
+// maxNodeFits is for how many sets of constraints the fit is cached. One takes about 250 KB for
+// 5,000 nodes.
+const maxNodeFits = 128
 
-// standingsFor works out the standings, or returns those of an earlier pod with the same
-// wishes: the pods of one owner have the same.
-func (s *State) standingsFor(pod *corev1.Pod) (*standings, error) {
+// nodeFitsFor computes the fit of all nodes, or returns that of an earlier pod with equal
+// constraints, as the pods of one owner have.
+func (s *State) nodeFitsFor(pod *corev1.Pod) (*nodeFits, error) {
 	spec := corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Tolerations: pod.Spec.Tolerations}
 	if a := pod.Spec.Affinity; a != nil && a.NodeAffinity != nil {
 		spec.Affinity = &corev1.Affinity{NodeAffinity: a.NodeAffinity}
@@ -49,34 +49,34 @@ func (s *State) standingsFor(pod *corev1.Pod) (*standings, error) {
 	for _, need := range needs {
 		wishes = append(wishes, need.String()...)
 	}
-	if known := s.standings[string(wishes)]; known != nil {
+	if known := s.nodeFits[string(wishes)]; known != nil {
 		return known, nil
 	}
 	preferred, err := preference(pod)
 	if err != nil {
 		return nil, err
 	}
-	out := &standings{wishes: string(wishes), of: make([]standing, len(s.nodes))}
+	out := &nodeFits{wishes: string(wishes), of: make([]nodeFit, len(s.nodes))}
 	required := nodeaffinity.GetRequiredNodeAffinity(pod)
 	for i, n := range s.nodes {
-		out.of[i] = standingOf(pod, n.object, required)
+		out.of[i] = nodeFitOf(pod, n.object, required)
 		out.of[i].preferred = preferred(n.object)
 		if need := nodefeature.Missing(n.object, needs...); need != nil && out.of[i].why == "" {
 			out.of[i].why = "node(s) lacked the feature " + need.String()
 		}
 	}
-	if len(s.standings) >= maxStandings {
-		clear(s.standings)
+	if len(s.nodeFits) >= maxNodeFits {
+		clear(s.nodeFits)
 	}
-	s.standings[out.wishes] = out
+	s.nodeFits[out.wishes] = out
 	return out, nil
 }
 
-// standingOf gives the first reason against the node, in the order in which Kubernetes
+// nodeFitOf gives the first reason against the node, in the order in which Kubernetes
 // looks for them.
-func standingOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNodeAffinity) standing {
+func nodeFitOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNodeAffinity) nodeFit {
 	matches, err := required.Match(n)
-	s := standing{matches: matches && err == nil}
+	s := nodeFit{matches: matches && err == nil}
 	taint := untolerated(pod, n)
 	cordoned := n.Spec.Unschedulable && !tolerates(pod, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule})
 	s.tolerated = taint == nil && !cordoned
