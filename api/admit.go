@@ -24,7 +24,7 @@ func newAdmission(s *Server) *admission.Chain {
 		if node, ok := strings.CutPrefix(id.User, "system:node:"); ok && slices.Contains(id.Groups, user.NodesGroup) {
 			id.Node = node
 		}
-		err := s.authorize(s.cfg.Store.View(), id, requestInfo{
+		err := s.authz.authorize(s.cfg.Store.View(), id, requestInfo{
 			Verb: a.GetVerb(), Path: a.GetPath(), Namespace: a.GetNamespace(), Name: a.GetName(), Subresource: a.GetSubresource(),
 			GVR: schema.GroupVersionResource{Group: a.GetAPIGroup(), Version: a.GetAPIVersion(), Resource: a.GetResource()},
 		})
@@ -60,7 +60,7 @@ func admissionRequest(v *fsm.View, id Identity, info requestInfo, old, obj runti
 
 func (w *write) admissionRequest(v *fsm.View, old, obj runtime.Object) admission.Request {
 	r := admissionRequest(v, w.caller, w.info, old, obj)
-	r.Rand, r.DryRun, r.DeleteOptions, r.Memo, r.Waiter = &w.s.writes.random, w.options.dryRun, w.deleting, &w.memo, w
+	r.Rand, r.DryRun, r.DeleteOptions, r.Memo, r.Waiter = w.s.cfg.Rand, w.options.dryRun, w.deleting, &w.memo, w
 	return r
 }
 
@@ -96,7 +96,7 @@ func addNotes(header http.Header, warnings []string, annotations map[string]stri
 func (w *write) mutate(v *fsm.View, old, obj runtime.Object) error {
 	r := w.admissionRequest(v, old, obj)
 	defer w.noteAdmission(&r)
-	if err := w.s.Admission.Mutate(w.ctx, &r); err != nil || !r.Mutated {
+	if err := w.s.cfg.Admission.Mutate(w.ctx, &r); err != nil || !r.Mutated {
 		return err
 	}
 	return w.fillNames(obj.(metav1.Object)) // it must still be the object that was authorized
@@ -106,7 +106,7 @@ func (w *write) mutate(v *fsm.View, old, obj runtime.Object) error {
 func (w *write) validate(v *fsm.View, old, obj runtime.Object) error {
 	r := w.admissionRequest(v, old, obj)
 	defer w.noteAdmission(&r)
-	return w.s.Admission.Validate(w.ctx, &r)
+	return w.s.cfg.Admission.Validate(w.ctx, &r)
 }
 
 // admit runs both, where nothing has to happen in between.
@@ -129,7 +129,7 @@ func (w *write) chargeQuotas(v *fsm.View, p *plan, old, obj runtime.Object) erro
 	if !w.info.Kind.Namespaced {
 		return nil
 	}
-	quota, err := w.s.Admission.Quota(v, w.s.cfg.Index.Current, w.info.Namespace, w.s.now())
+	quota, err := w.s.cfg.Admission.Quota(v, w.s.cfg.Index.Current, w.info.Namespace, w.s.now())
 	if err == nil {
 		err = quota.Charge(w.info.Kind, obj, old)
 	}

@@ -25,7 +25,7 @@ func admitLocal(ctx context.Context, chain *admission.Chain, w http.ResponseWrit
 	}
 	addWarnings(w.Header(), r.Warnings)
 	if rec, ok := w.(*recorder); ok {
-		rec.notes = merged(rec.notes, r.Annotations)
+		rec.annotate(r.Annotations)
 	}
 	return err
 }

@@ -19,8 +19,52 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/fsm"
 )
+
+// allowsName reports whether the agent may write an object of that name. Its Node, Lease and
+// CSINode must have the name of the node.
+func (r agentRules) allowsName(name string) bool {
+	switch r.info.groupResource().String() {
+	case "nodes", "leases.coordination.k8s.io", "csinodes.storage.k8s.io":
+		return name == r.node
+	}
+	return true
+}
+
+// checkObject returns why the agent must not store obj, or "". m is the metadata of obj, and old
+// is the stored version, or nil for a create.
+func (r agentRules) checkObject(old, obj runtime.Object, m metav1.Object) (reason string, err error) {
+	if volume, ok := obj.(*corev1.PersistentVolume); ok {
+		if !givesUpData(old, volume) {
+			return "a node may only confirm that the data of a deleted volume was removed", nil
+		}
+		return "", nil
+	}
+	if reason := forbiddenTies(old, m, r.node); reason != "" {
+		return reason, nil
+	}
+	if before, ok := old.(*corev1.Pod); ok && !maps.Equal(before.Annotations, m.GetAnnotations()) {
+		return "a node may only write the status of its pods", nil
+	}
+	if before, ok := old.(*corev1.PersistentVolumeClaim); ok && !onlyExpands(before, obj.(*corev1.PersistentVolumeClaim)) {
+		return "a node may only report the expansion of a claim: status.capacity, conditions and allocatedResourceStatuses", nil
+	}
+	switch obj := obj.(type) {
+	case *corev1.Node:
+		before, _ := old.(*corev1.Node)
+		topology, err := topologyLabels(r.decoder, r.view, r.node)
+		if err != nil {
+			return "", err
+		}
+		if reason := forbiddenInNode(before, obj, topology); reason != "" {
+			return reason, nil
+		}
+		return r.forbiddenKey(before, obj), nil
+	case *corev1.Event:
+		return r.forbiddenInEvent(obj)
+	}
+	return "", nil
+}
 
 // forbiddenInNode returns why an agent must not write its Node like this, or "". An
 // agent writes the status, and when it creates the Node also its taints and most
@@ -63,12 +107,12 @@ func equalButReports(a, b map[string]string) bool {
 
 // forbiddenKey returns why an agent must not offer the WireGuard key of its Node, or "":
 // with that of another node it would get what is sent to that one's pods.
-func (s *Server) forbiddenKey(before, node *corev1.Node) string {
+func (r agentRules) forbiddenKey(before, node *corev1.Node) string {
 	if before != nil && before.Annotations[resource.AnnotationTunnel] == node.Annotations[resource.AnnotationTunnel] {
 		return ""
 	}
 	for _, key := range index.TunnelKeys(node) {
-		for other := range s.cfg.Index.Current().Find(key) {
+		for other := range r.index.Current().Find(key) {
 			if other.Key.Name != node.Name {
 				return "its WireGuard key belongs to node " + other.Key.Name
 			}
@@ -179,10 +223,7 @@ const maxNodeAddresses = 16
 // limitReport keeps what an agent reports within bounds, and from drawing to its
 // node what is not meant for it: what is too much is a 413, and what it may not
 // claim is left out.
-func (w *write) limitReport(v *fsm.View, old, obj runtime.Object) error {
-	if w.caller.Node == "" {
-		return nil
-	}
+func (r agentRules) limitReport(old, obj runtime.Object, warn func(...string)) error {
 	m, err := meta.Accessor(obj)
 	if err != nil {
 		return apierrors.NewInternalError(err)
@@ -199,11 +240,11 @@ func (w *write) limitReport(v *fsm.View, old, obj runtime.Object) error {
 		if size = rest.Status.Size(); old == nil {
 			size = rest.Size()
 		}
-		err = w.limitNode(old, o)
+		err = r.limitNode(old, o, warn)
 	case *corev1.Pod:
 		size = o.Status.Size()
 		limit += maxContainerState * (len(o.Spec.InitContainers) + len(o.Spec.Containers) + len(o.Spec.EphemeralContainers))
-		err = w.limitPod(v, old, o)
+		err = r.limitPod(old, o, warn)
 	case *corev1.Event:
 		size, limit = o.Size(), maxAgentEvent
 	case *coordinationv1.Lease:
@@ -214,7 +255,7 @@ func (w *write) limitReport(v *fsm.View, old, obj runtime.Object) error {
 		size = o.Status.Size()
 	}
 	if size > limit {
-		return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("node %s reports %d bytes of %s %s, limit is %d", w.caller.Node, size, w.info.GVR.Resource, m.GetName(), limit))
+		return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("node %s reports %d bytes of %s %s, limit is %d", r.node, size, r.info.GVR.Resource, m.GetName(), limit))
 	}
 	return err
 }
@@ -228,16 +269,16 @@ func volumeReportSize(node *corev1.Node) int {
 // whoever uses a Service that the pod belongs to would be sent there. A pod that
 // has ended stays so: it was replaced, and if it came back, a good one of another
 // node would have to go.
-func (w *write) limitPod(v *fsm.View, old runtime.Object, pod *corev1.Pod) error {
+func (r agentRules) limitPod(old runtime.Object, pod *corev1.Pod, warn func(...string)) error {
 	before, _ := old.(*corev1.Pod)
 	if before != nil && (before.Status.Phase == corev1.PodSucceeded || before.Status.Phase == corev1.PodFailed) && pod.Status.Phase != before.Status.Phase {
-		w.warn(fmt.Sprintf("pod %s/%s: phase %s is terminal", pod.Namespace, pod.Name, before.Status.Phase))
+		warn(fmt.Sprintf("pod %s/%s: phase %s is terminal", pod.Namespace, pod.Name, before.Status.Phase))
 		pod.Status.Phase = before.Status.Phase
 	}
 	if before != nil && before.Status.PodIP == pod.Status.PodIP && slices.Equal(before.Status.PodIPs, pod.Status.PodIPs) {
 		return nil
 	}
-	node, _, err := resource.Get[*corev1.Node](w.s.decoder, v, "nodes", "", w.caller.Node)
+	node, _, err := resource.Get[*corev1.Node](r.decoder, r.view, "nodes", "", r.node)
 	if err != nil {
 		return err
 	}
@@ -245,7 +286,7 @@ func (w *write) limitPod(v *fsm.View, old runtime.Object, pod *corev1.Pod) error
 		if address == "" || node != nil && hasAddress(node, address) {
 			return false
 		}
-		w.warn(fmt.Sprintf("pod %s/%s: ignoring IP %s: it does not belong to node %s", pod.Namespace, pod.Name, address, w.caller.Node))
+		warn(fmt.Sprintf("pod %s/%s: ignoring IP %s: it does not belong to node %s", pod.Namespace, pod.Name, address, r.node))
 		return true
 	}
 	if foreign(pod.Status.PodIP) {
@@ -269,8 +310,8 @@ func hasAddress(node *corev1.Node, address string) bool {
 
 // limitNode counts the size that an agent reports up to what was accepted, and
 // leaves out an address that another live node has until that node gives it up.
-func (w *write) limitNode(old runtime.Object, node *corev1.Node) error {
-	if old != nil && w.info.Subresource != "status" {
+func (r agentRules) limitNode(old runtime.Object, node *corev1.Node, warn func(...string)) error {
+	if old != nil && r.info.Subresource != "status" {
 		return nil
 	}
 	before, _ := old.(*corev1.Node)
@@ -278,7 +319,7 @@ func (w *write) limitNode(old runtime.Object, node *corev1.Node) error {
 		return fmt.Errorf("node %s: %w", node.Name, err)
 	}
 	if more := len(node.Status.Addresses) - maxNodeAddresses; more > 0 {
-		w.warn(fmt.Sprintf("node %s: ignoring %d addresses, the limit is %d", node.Name, more, maxNodeAddresses))
+		warn(fmt.Sprintf("node %s: ignoring %d addresses, the limit is %d", node.Name, more, maxNodeAddresses))
 		node.Status.Addresses = node.Status.Addresses[:maxNodeAddresses]
 	}
 	var known []corev1.NodeAddress
@@ -292,8 +333,8 @@ func (w *write) limitNode(old runtime.Object, node *corev1.Node) error {
 			return false
 		}
 		var holder string
-		if holder, err = w.addressHolder(node.Name, a.Address); holder != "" {
-			w.warn(fmt.Sprintf("node %s: ignoring address %s: it is in use by Ready node %s", node.Name, a.Address, holder))
+		if holder, err = r.addressHolder(node.Name, a.Address); holder != "" {
+			warn(fmt.Sprintf("node %s: ignoring address %s: it is in use by Ready node %s", node.Name, a.Address, holder))
 		}
 		return holder != ""
 	})
@@ -302,12 +343,12 @@ func (w *write) limitNode(old runtime.Object, node *corev1.Node) error {
 
 // addressHolder is the other node that is ready and has the address, or "".
 // Loopback addresses, and texts that are no address, belong to nobody and are allowed.
-func (w *write) addressHolder(name, address string) (string, error) {
+func (r agentRules) addressHolder(name, address string) (string, error) {
 	if ip, err := netip.ParseAddr(address); err != nil || ip.IsLoopback() {
 		return "", nil
 	}
-	for o := range w.s.cfg.Index.Current().Find(index.Address("nodes", address)) {
-		obj, err := w.s.decoder.Decode(o)
+	for o := range r.index.Current().Find(index.Address("nodes", address)) {
+		obj, err := r.decoder.Decode(o)
 		if err != nil {
 			return "", err
 		}

@@ -58,8 +58,8 @@ func (s *Server) checkResume(ctx context.Context, revision uint64) error {
 }
 
 // historyAt returns the annotations of a broadcast's bookmark; none if the revision is compacted.
-func (s *Server) historyAt(revision uint64) map[string]string {
-	view, err := s.cfg.Store.ViewAt(revision)
+func historyAt(store *fsm.Store, revision uint64) map[string]string {
+	view, err := store.ViewAt(revision)
 	if err != nil {
 		return nil
 	}

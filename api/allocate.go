@@ -22,7 +22,7 @@ func (w *write) allocate(v *fsm.View, obj, old runtime.Object) ([]fsm.Op, field.
 	switch o := obj.(type) {
 	case *corev1.Service:
 		before, _ := old.(*corev1.Service)
-		if errs := w.s.cfg.Write.Services.Allocate(v, &w.s.writes.random, o, before); len(errs) > 0 {
+		if errs := w.s.cfg.Services.Allocate(v, w.s.cfg.Rand, o, before); len(errs) > 0 {
 			return nil, errs
 		}
 	case *networkingv1.IPAddress:

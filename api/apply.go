@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"sync"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -183,16 +184,16 @@ func (w *write) merge(old runtime.Object, wanted *unstructured.Unstructured) (ru
 		return nil, cannotApply(err)
 	}
 	m := obj.(metav1.Object)
-	m.SetManagedFields(w.timed(m.GetManagedFields(), known))
+	m.SetManagedFields(timed(m.GetManagedFields(), known, w.s.now()))
 	w.applied = true
 	return obj, nil
 }
 
 // checkPatchOptions refuses options that do not go with the type of a patch.
-func (w *write) checkPatchOptions(patchType types.PatchType) error {
-	options := &metav1.PatchOptions{FieldManager: w.info.Query.Get("fieldManager")}
-	if w.info.Query.Has("force") {
-		force := queryBool(w.info.Query, "force")
+func checkPatchOptions(query url.Values, patchType types.PatchType) error {
+	options := &metav1.PatchOptions{FieldManager: query.Get("fieldManager")}
+	if query.Has("force") {
+		force := queryBool(query, "force")
 		options.Force = &force
 	}
 	if errs := metav1validation.ValidatePatchOptions(options, patchType); len(errs) > 0 {

@@ -32,8 +32,8 @@ func isAudited(info requestInfo, status int) bool {
 	switch {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return true
-	case info.extension.backend != nil:
-		return info.GVR.Resource != "" && (!isRead(info.Verb) || info.extension.long && info.Verb != "watch")
+	case info.extension:
+		return info.GVR.Resource != "" && (!isRead(info.Verb) || info.extensionLong && info.Verb != "watch")
 	case !info.isResource():
 		return false
 	}
@@ -50,19 +50,19 @@ func (s *Server) audit(w *recorder, r *http.Request, info requestInfo, took time
 	}
 	now := s.now()
 	e := &audit.Event{
-		AuditID: string(resource.NewUID(&s.writes.random)), Stage: audit.StageResponseComplete,
+		AuditID: string(resource.NewUID(&s.random)), Stage: audit.StageResponseComplete,
 		RequestURI: shortened(auditURI(r.URL, info), maxAuditURI), Verb: info.Verb, UserAgent: shortened(r.UserAgent(), maxAuditAgent),
 		ResponseStatus: audit.ResponseStatus{Code: w.status},
 		Received:       metav1.NewMicroTime(now.Add(-took)), Reached: metav1.NewMicroTime(now), Annotations: w.notes,
 	}
-	if info.Verb == "watch" || info.extension.long || info.isResource() && (info.isPodStream() || info.isProxy()) {
+	if info.Verb == "watch" || info.extensionLong || info.isResource() && (info.isPodStream() || info.isProxy()) {
 		e.Stage = audit.StageResponseStarted
 	}
 	id := identityFrom(r.Context())
-	e.User = id.audited()
-	if id.actor != nil {
+	e.User = auditUser(id)
+	if actor := impersonator(id); actor != nil {
 		as := e.User
-		e.User, e.ImpersonatedUser = id.actor.audited(), &as
+		e.User, e.ImpersonatedUser = auditUser(*actor), &as
 	}
 	if host, _, err := net.SplitHostPort(r.RemoteAddr); err == nil {
 		e.SourceIPs = []string{host}
@@ -79,7 +79,7 @@ func (s *Server) audit(w *recorder, r *http.Request, info requestInfo, took time
 	s.cfg.Audit.Record(e, id.Payer())
 }
 
-func (i Identity) audited() audit.User {
+func auditUser(i Identity) audit.User {
 	return audit.User{Username: i.User, UID: i.UID, Groups: i.Groups, Extra: i.Extra}
 }
 
@@ -88,7 +88,7 @@ func (i Identity) audited() audit.User {
 func auditURI(u *url.URL, info requestInfo) string {
 	shown := url.URL{Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery}
 	switch {
-	case info.extension.long:
+	case info.extensionLong:
 		shown.RawQuery = ""
 	case !info.isResource():
 	case info.isProxy():

@@ -35,14 +35,13 @@ func (s *Server) ByToken(r *http.Request) (id Identity, until time.Time, known b
 		s.logger.Debug("token refused", "remote", r.RemoteAddr, "reason", err)
 		return Identity{}, time.Time{}, false
 	}
-	id.byToken = true
-	return id, until, true
+	return fromToken(id), until, true
 }
 
 // isStillKnown says whether the token of a request that takes long is good yet: its account
 // or its pod may be gone. Certificates are good until their end.
 func (s *Server) isStillKnown(r *http.Request) bool {
-	if !identityFrom(r.Context()).sender().byToken {
+	if !usesToken(identityFrom(r.Context())) {
 		return true
 	}
 	_, _, known := s.ByToken(r)

@@ -3,20 +3,34 @@ package api
 import (
 	"errors"
 	"fmt"
-	"maps"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/rbac"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // nodeLeaseNamespace holds the nodes' leases, for Kubernetes clients.
 const nodeLeaseNamespace = "kube-node-lease"
+
+// accessControl authorizes requests. It is safe for concurrent use.
+type accessControl struct {
+	rights    *rbac.Cache
+	decoder   *resource.Decoder
+	index     *index.Index
+	checkNode func(view *fsm.View, node, key string) error
+}
+
+// newAccessControl returns an authorizer for the store. checkNode returns why a node's key is revoked in a
+// view; it may be nil.
+func newAccessControl(store *fsm.Store, decoder *resource.Decoder, index *index.Index, checkNode func(view *fsm.View, node, key string) error) *accessControl {
+	return &accessControl{rights: rbac.NewCache(store, decoder), decoder: decoder, index: index, checkNode: checkNode}
+}
 
 // authorize says whether the identity may do what info asks for, in the state
 // of view: nil, or 403 with upstream's sentence. A write that it allows needs
@@ -26,14 +40,14 @@ const nodeLeaseNamespace = "kube-node-lease"
 // and what these refer to, whatever roles are bound to them. Everybody else may do what a
 // Role or a ClusterRole allows. It judges by info.GVR and info.Path, so that it can also
 // answer reviews.
-func (s *Server) authorize(view *fsm.View, id Identity, info requestInfo) error {
+func (a *accessControl) authorize(view *fsm.View, id Identity, info requestInfo) error {
 	switch {
-	case id.isAdmin():
+	case isAdmin(id):
 		return nil
 	case id.Node != "":
-		return s.authorizeAgent(view, id, info)
+		return a.authorizeAgent(view, id, info)
 	}
-	allowed, err := s.allows(id, info)
+	allowed, err := a.allows(id, info)
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 	}
@@ -44,18 +58,17 @@ func (s *Server) authorize(view *fsm.View, id Identity, info requestInfo) error 
 }
 
 // allows says whether a role allows a user what info asks for.
-func (s *Server) allows(id Identity, info requestInfo) (bool, error) {
+func (a *accessControl) allows(id Identity, info requestInfo) (bool, error) {
 	namespace, request := info.right()
-	index, err := s.rights.In(namespace)
-	return err == nil && index.Allows(id.rbacUser(), request), err
+	index, err := a.rights.In(namespace)
+	return err == nil && index.Allows(rbacUser(id), request), err
 }
 
-func (s *Server) authorizeAgent(view *fsm.View, id Identity, info requestInfo) error {
-	if err := s.checkNodeKey(view, id); err != nil {
+func (a *accessControl) authorizeAgent(view *fsm.View, id Identity, info requestInfo) error {
+	if err := a.checkNodeKey(view, id); err != nil {
 		return err
 	}
-	rules := agentRules{view: view, index: s.cfg.Index, decoder: s.decoder, node: id.Node, info: info}
-	allowed, reason, err := rules.check()
+	allowed, reason, err := a.nodeRequest(view, id, info).check()
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 	}
@@ -63,6 +76,11 @@ func (s *Server) authorizeAgent(view *fsm.View, id Identity, info requestInfo) e
 		return forbid(id, info, reason)
 	}
 	return nil
+}
+
+// nodeRequest describes an agent's request to the node authorizer.
+func (a *accessControl) nodeRequest(view *fsm.View, id Identity, info requestInfo) agentRules {
+	return agentRules{view: view, index: a.index, decoder: a.decoder, node: id.Node, info: info}
 }
 
 // right is what the request asks for as rules say it, and in which namespace. One of a
@@ -89,62 +107,28 @@ func (i requestInfo) right() (namespace string, r rbac.Request) {
 // lease, and no other's. Of its Node it may write only what describes the machine
 // (forbiddenInNode), and events only about itself and its pods. old is the object as it is
 // stored, nil for one that is created; obj is the object as it would be stored.
-func (s *Server) authorizeObject(view *fsm.View, id Identity, info requestInfo, old, obj runtime.Object) error {
+func (a *accessControl) authorizeObject(view *fsm.View, id Identity, info requestInfo, old, obj runtime.Object) error {
 	switch {
-	case id.isAdmin():
+	case isAdmin(id):
 		return nil
 	case id.Node == "":
-		return s.checkGrant(view, id, info, old, obj)
+		return a.checkGrant(view, id, info, old, obj)
 	}
 	accessor, err := meta.Accessor(obj)
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 	}
-	switch info.groupResource().String() {
-	case "nodes", "leases.coordination.k8s.io", "csinodes.storage.k8s.io":
-		if accessor.GetName() != id.Node {
-			info.Name = accessor.GetName()
-			return forbid(id, info, "a node may only write the object with its own name")
-		}
+	node := a.nodeRequest(view, id, info)
+	if !node.allowsName(accessor.GetName()) {
+		info.Name = accessor.GetName()
+		return forbid(id, info, "a node may only write the object with its own name")
 	}
-	if volume, ok := obj.(*corev1.PersistentVolume); ok {
-		if !givesUpData(old, volume) {
-			return forbid(id, info, "a node may only confirm that the data of a deleted volume was removed")
-		}
-		return nil
+	reason, err := node.checkObject(old, obj, accessor)
+	if err != nil {
+		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 	}
-	if reason := forbiddenTies(old, accessor, id.Node); reason != "" {
+	if reason != "" {
 		return forbid(id, info, reason)
-	}
-	if before, ok := old.(*corev1.Pod); ok && !maps.Equal(before.Annotations, accessor.GetAnnotations()) {
-		return forbid(id, info, "a node may only write the status of its pods")
-	}
-	if before, ok := old.(*corev1.PersistentVolumeClaim); ok && !onlyExpands(before, obj.(*corev1.PersistentVolumeClaim)) {
-		return forbid(id, info, "a node may only report the expansion of a claim: status.capacity, conditions and allocatedResourceStatuses")
-	}
-	if node, ok := obj.(*corev1.Node); ok {
-		before, _ := old.(*corev1.Node)
-		topology, err := topologyLabels(s.decoder, view, id.Node)
-		if err != nil {
-			return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
-		}
-		reason := forbiddenInNode(before, node, topology)
-		if reason == "" {
-			reason = s.forbiddenKey(before, node)
-		}
-		if reason != "" {
-			return forbid(id, info, reason)
-		}
-	}
-	if event, ok := obj.(*corev1.Event); ok {
-		rules := agentRules{view: view, index: s.cfg.Index, decoder: s.decoder, node: id.Node, info: info}
-		reason, err := rules.forbiddenInEvent(event)
-		if err != nil {
-			return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
-		}
-		if reason != "" {
-			return forbid(id, info, reason)
-		}
 	}
 	return nil
 }

@@ -109,14 +109,14 @@ func TestAuthorizeAgent(t *testing.T) {
 	for _, tt := range tests {
 		path, rawQuery, _ := strings.Cut(tt.target, "?")
 		info := mustParseMethod(t, tt.method, path, rawQuery)
-		err := f.server.authorize(f.store.View(), agent, info)
+		err := f.server.authz.authorize(f.store.View(), agent, info)
 		if (err == nil) != tt.allowed {
 			t.Errorf("%s %s: %v", tt.method, tt.target, err)
 		}
-		if err := f.server.authorize(f.store.View(), Identity{User: "root", Groups: []string{groupMasters}}, info); err != nil {
+		if err := f.server.authz.authorize(f.store.View(), Identity{User: "root", Groups: []string{groupMasters}}, info); err != nil {
 			t.Errorf("the administrator: %s %s: %v", tt.method, tt.target, err)
 		}
-		if err := f.server.authorize(f.store.View(), Identity{User: "nobody"}, info); err == nil {
+		if err := f.server.authz.authorize(f.store.View(), Identity{User: "nobody"}, info); err == nil {
 			t.Errorf("a stranger: %s %s is allowed", tt.method, tt.target)
 		}
 	}

@@ -256,12 +256,12 @@ func FuzzPatch(f *testing.F) {
 	}
 	f.Add(uint8(0), []byte(growingPatch()))
 	f.Add(uint8(2), []byte(`{"spec":{"$setElementOrder/containers":[[1]],"containers":[{"name":{}}]}}`))
-	f.Fuzz(func(t *testing.T, which uint8, patch []byte) {
+	f.Fuzz(func(t *testing.T, which uint8, body []byte) {
 		defer boundedMemory(t)()
 		patchType := []types.PatchType{types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType}[which%3]
-		after, _, err := patchJSON(patchType, before, patch, kind.New())
+		after, _, err := patchJSON(patchType, before, body, kind.New())
 		if err == nil && !json.Valid(after) {
-			t.Fatalf("%q gives %q", patch, after)
+			t.Fatalf("%q gives %q", body, after)
 		}
 	})
 }

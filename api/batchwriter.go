@@ -23,8 +23,9 @@ type batchWriter struct {
 	grant *budget.Grant
 }
 
-func (s *Server) newBatchWriter(out io.Writer, payer string) *batchWriter {
-	return &batchWriter{out: out, spare: s.memory.spare.Pool, payer: payer}
+// newBatchWriter charges its buffer to payer in the spare pool.
+func newBatchWriter(out io.Writer, spare *budget.Pool, payer string) *batchWriter {
+	return &batchWriter{out: out, spare: spare, payer: payer}
 }
 
 func (w *batchWriter) Write(p []byte) (int, error) {

@@ -25,12 +25,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-const (
-	// firstBuffer is how much memory a request gets before any of its body has come, in bytes.
-	firstBuffer = 4 << 10
-	// heavyBody is the size in bytes from which a body waits for memory, and is decoded in turn.
-	heavyBody = 64 << 10
-)
+// firstBuffer is how much memory a request gets before any of its body has come, in bytes.
+const firstBuffer = 4 << 10
+
+// heavyBody is the size in bytes from which a body waits for memory, and is decoded in turn.
+const heavyBody = 64 << 10
 
 // receiveBody reads the whole body. Its first part counts as memory in flight. Once that has
 // arrived, the request waits for the memory of the whole body and of the copy that is forwarded. The
@@ -117,11 +116,11 @@ func (s *Server) bodyError(err error) error {
 
 // takeTurn waits until the client may have size bytes decoded, and returns what
 // ends that.
-func (s *Server) takeTurn(ctx context.Context, c client, size int) (end func(), err error) {
+func (t *turns) beginForBody(ctx context.Context, c client, size int) (end func(), err error) {
 	if size < heavyBody {
 		return func() {}, nil
 	}
-	return s.turns.begin(ctx, c)
+	return t.begin(ctx, c)
 }
 
 // checkedBody is a body that the leader may have: JSON or protobuf that is cheap
@@ -157,7 +156,7 @@ func (s *Server) checkedBody(r *http.Request, info requestInfo, body []byte, obj
 		}
 		defer g.Release()
 	}
-	end, err := s.takeTurn(r.Context(), clientFrom(r.Context()), effort)
+	end, err := s.turns.beginForBody(r.Context(), clientFrom(r.Context()), effort)
 	if err != nil {
 		return "", nil, nil, err
 	}

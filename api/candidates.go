@@ -10,7 +10,7 @@ import (
 
 // candidates yields, in key order, the view's objects after a key that the selector may match.
 // It scans the collection only if neither a name nor the index helps.
-func (s *Server) candidates(view *fsm.View, sel selector, after fsm.Key) iter.Seq[*fsm.Object] {
+func (s *readSource) candidates(view *fsm.View, sel selector, after fsm.Key) iter.Seq[*fsm.Object] {
 	keys, ok := s.candidateKeys(view, sel)
 	if !ok {
 		return view.ListAfter(sel.kind.GroupResource(), sel.namespace, after)
@@ -27,7 +27,7 @@ func (s *Server) candidates(view *fsm.View, sel selector, after fsm.Key) iter.Se
 	}
 }
 
-func (s *Server) candidateKeys(view *fsm.View, sel selector) (keys []fsm.Key, ok bool) {
+func (s *readSource) candidateKeys(view *fsm.View, sel selector) (keys []fsm.Key, ok bool) {
 	groupResource := sel.kind.GroupResource()
 	if sel.name != "" && (sel.namespace != "" || !sel.kind.Namespaced) {
 		return []fsm.Key{sel.kind.Key(sel.namespace, sel.name)}, true
@@ -37,11 +37,11 @@ func (s *Server) candidateKeys(view *fsm.View, sel selector) (keys []fsm.Key, ok
 	}
 	// The index knows only the newest state. What matched in the view matches there too, or
 	// has changed since.
-	cursor, err := s.cfg.Store.Cursor(view.Revision())
+	cursor, err := s.Store.Cursor(view.Revision())
 	if err != nil {
 		return nil, false
 	}
-	newest := s.cfg.Index.Current()
+	newest := s.Index.Current()
 	events, err := cursor.Next(int(newest.View().Revision() - view.Revision()))
 	if err != nil {
 		return nil, false

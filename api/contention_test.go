@@ -49,7 +49,7 @@ func TestControllersYieldToAStarvedWrite(t *testing.T) {
 	key, lost := fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}, 0
 	ops := []fsm.Op{{Verb: fsm.Update, Key: key}}
 	f.consensus.setHooks(func(fsm.Command) error { // a controller that always wins, unless it has to wait
-		if f.server.writes.counters.starved(ops) == nil {
+		if f.server.leader.starved(ops) == nil {
 			live := f.store.View().Get(key)
 			data := append([]byte(nil), live.Data...)
 			data[len(data)-1] ^= 1
@@ -59,7 +59,7 @@ func TestControllersYieldToAStarvedWrite(t *testing.T) {
 		return nil
 	}, nil)
 	f.want(f.do("PATCH", configMaps+"/hot", "application/merge-patch+json", `{"metadata":{"labels":{"x":"y"}}}`), 200, "")
-	if waits := f.server.writes.counters.starved(ops) != nil; lost != starvedAfter || waits {
+	if waits := f.server.leader.starved(ops) != nil; lost != starvedAfter || waits {
 		t.Errorf("the write lost %d times; the controller still waits: %v", lost, waits)
 	}
 }
@@ -92,7 +92,7 @@ func TestStalledWebhookHoldsUpNoOtherWriter(t *testing.T) {
 		case r := <-done:
 			t.Fatalf("round %d: %d %s", round, r.code, r.body)
 		}
-		if round == 2 && f.server.writes.counters.busy(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
+		if round == 2 && f.server.leader.counters.busy(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
 			t.Error("the write keeps its place although its webhook is known to be slow")
 		}
 		if key != "" {

@@ -58,16 +58,16 @@ func parseContinue(text string) (continueToken, error) {
 
 // begun is when the list of which a page was asked for began: now for a first page, and
 // for one that goes on in the newest state.
-func (s *Server) begun(o listOptions) int64 {
+func (s *readSource) begun(o listOptions) int64 {
 	if t, err := parseContinue(o.Continue); err == nil && t.Revision != 0 && t.Begun != 0 {
 		return t.Begun
 	}
-	return s.now().Unix()
+	return s.Now().Unix()
 }
 
 // tooOld says that the state of the token is no longer given out.
-func (s *Server) tooOld(t continueToken) bool {
-	return t.Begun != 0 && s.now().Sub(time.Unix(t.Begun, 0)) > continueLife
+func (t continueToken) tooOld(now time.Time) bool {
+	return t.Begun != 0 && now.Sub(time.Unix(t.Begun, 0)) > continueLife
 }
 
 const expiredContinue = "The provided continue parameter is too old to display a consistent list result. " +

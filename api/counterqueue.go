@@ -15,8 +15,6 @@ import (
 const (
 	// starvedAfter is after how many conflicts a write has controllers wait for it.
 	starvedAfter = 2
-	// maxYield is how long a controller waits for such a write.
-	maxYield = 5 * time.Second
 	// maxHold is how long a write keeps the head of its queues while it is planned again.
 	maxHold = 2 * time.Second
 )
@@ -57,10 +55,10 @@ func (w *write) awaitTurn(ctx context.Context, v *fsm.View, p *plan) (stale bool
 // enter waits in the queue of one key. If a webhook is slow, the queue is too, and its writes
 // must not take all slots of the server that forwarded them.
 func (w *write) enter(ctx context.Context, v *fsm.View, key fsm.Key) (leave holding, stale bool, err error) {
-	queues := &w.s.writes.counters
+	queues := &w.s.counters
 	if w.waited && w.own == nil && key == w.key() {
 		defer queues.slow.Add(-1)
-		if queues.slow.Add(1) > int64(max(w.s.cfg.Write.MaxAtOnce/4-1, 1)) && queues.busy(key) {
+		if queues.slow.Add(1) > int64(max(w.s.cfg.MaxAtOnce/4-1, 1)) && queues.busy(key) {
 			return nil, false, apierrors.NewTooManyRequests(fmt.Sprintf("the change was not made: too many writes are queued for %s, and each waits for a webhook", key), 1)
 		}
 	}
@@ -75,7 +73,7 @@ func (w *write) enter(ctx context.Context, v *fsm.View, key fsm.Key) (leave hold
 func (w *write) conflict(p *plan, key fsm.Key) {
 	counter, _ := p.counter()
 	if w.conflicts++; w.conflicts >= starvedAfter && (w.own != nil && key == w.key() || w.queue != nil && key == counter) {
-		w.s.writes.counters.starve(key)
+		w.s.counters.starve(key)
 	}
 }
 
@@ -105,17 +103,9 @@ func (w *write) leaveQueues() {
 	w.own.release()
 }
 
-// Yield is for controllers, before they propose. It waits while a client's write to one of the
-// same objects keeps losing to them, as it does if a webhook makes it the slower one.
-func (s *Server) Yield(ctx context.Context, ops []fsm.Op) {
-	if starved := s.writes.counters.starved(ops); starved != nil {
-		select {
-		case <-starved:
-		case <-time.After(maxYield):
-		case <-ctx.Done():
-		}
-	}
-}
+// starved returns nil unless a write to one of the objects keeps losing to controllers. Then it
+// returns a channel that is closed when that write has ended.
+func (s *writeHandler) starved(ops []fsm.Op) <-chan struct{} { return s.counters.starved(ops) }
 
 // counter is the first object, besides its own, that the plan updates.
 func (p *plan) counter() (fsm.Key, bool) {

@@ -87,7 +87,7 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	if err := w.trackCreate(obj); err != nil {
 		return nil, err
 	}
-	if err := w.s.authorizeObject(v, w.caller, w.info, nil, obj); err != nil {
+	if err := w.s.cfg.Authorizer.authorizeObject(v, w.caller, w.info, nil, obj); err != nil {
 		return nil, err
 	}
 	if err := w.limitReport(v, nil, obj); err != nil {
@@ -168,7 +168,7 @@ func (w *write) generateName(v *fsm.View, m metav1.Object) error {
 	}
 	for range maxNameDraws {
 		if w.generated == "" {
-			w.generated = resource.GenerateName(&w.s.writes.random, base)
+			w.generated = resource.GenerateName(w.s.cfg.Rand, base)
 		}
 		if v.Get(w.info.Kind.Key(m.GetNamespace(), w.generated)) == nil {
 			m.SetName(w.generated)

@@ -142,7 +142,8 @@ func TestCustomConversionFaults(t *testing.T) {
 	}
 
 	// While a list and a large write wait for the webhook, they hold nothing that others need.
-	f.server.reads, f.server.turns = newTurns(1, &f.server.metrics.flows), newTurns(1, &f.server.metrics.flows)
+	f.leaveOneSlot(f.server.reads)
+	f.leaveOneSlot(f.server.turns)
 	waiting, release, codes := make(chan bool, 2), make(chan bool), make(chan int, 2)
 	hook.fault.Store(new(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		waiting <- true

@@ -251,7 +251,7 @@ func finalizersFor(old []string, policy *metav1.DeletionPropagation) []string {
 // removal is the operations that take a stored object away, with what is
 // reserved for it.
 func (w *write) removal(v *fsm.View, live *fsm.Object) ([]fsm.Op, error) {
-	obj, err := w.s.decoder.Decode(live)
+	obj, err := w.s.cfg.Decoder.Decode(live)
 	if err != nil {
 		return nil, apierrors.NewInternalError(err)
 	}

@@ -32,7 +32,7 @@ const (
 // each object, each under the request's ID with the object's UID, so that a
 // resend finds out for each whether it was carried out.
 type collection struct {
-	s    *Server
+	s    *writeHandler
 	req  *wire.Request
 	base *write
 	opts *metav1.DeleteOptions
@@ -53,12 +53,9 @@ type collection struct {
 // runCollection deletes what the selectors match. Objects that are gone by then
 // do not matter; the first other failure is the answer, and the other objects
 // are deleted all the same, as upstream has it.
-func (s *Server) runCollection(ctx context.Context, w *write) *wire.Response {
+func (s *writeHandler) runCollection(ctx context.Context, w *write) *wire.Response {
 	c := &collection{s: s, req: w.req, base: w}
-	c.reader = &reader{
-		s: s, kind: w.info.Kind, payer: w.payer(), ctx: ctx, timeout: memoryTimeout, buffered: true,
-		turn: (&readTurn{turns: s.reads, client: clientOf(w.payer(), 0)}).of(w.info.Kind),
-	}
+	c.reader = s.cfg.Source.newBufferedReader(ctx, w.info.Kind, w.payer())
 	done, err := c.choose()
 	switch { // nothing is proposed yet
 	case err == errNotLeading:
@@ -100,14 +97,14 @@ func (s *Server) runCollection(ctx context.Context, w *write) *wire.Response {
 // may only now have been sent to this leader.
 func (c *collection) choose() (done []*fsm.Object, err error) {
 	w := c.base
-	if term, leading := c.s.cfg.Consensus.Leadership(); !leading || term != c.req.Term {
+	if term, leading := c.s.cfg.Leader.Leadership(); !leading || term != c.req.Term {
 		return nil, errNotLeading
 	}
 	v := c.s.cfg.Store.View()
 	if v.Expired(w.id) {
 		return nil, errForgotten
 	}
-	if err := c.s.authorize(v, w.caller, w.info); err != nil {
+	if err := c.s.cfg.Authorizer.authorize(v, w.caller, w.info); err != nil {
 		return nil, err
 	}
 	if c.opts, err = w.deleteOptions(); err != nil {
@@ -192,14 +189,14 @@ func (c *collection) remove(ctx context.Context, i int) {
 func (c *collection) removeSafely(ctx context.Context, target *fsm.Object) (after *fsm.Object, committed bool, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			c.s.metrics.panics.Inc()
-			c.s.logger.Error("panic in a deletion", "object", target.Key, "panic", p, "stack", string(debug.Stack()))
+			c.s.cfg.Panics.Inc()
+			c.s.cfg.Logger.Error("panic in a deletion", "object", target.Key, "panic", p, "stack", string(debug.Stack()))
 			// Perhaps it was carried out; in any case no other leader is to try it.
 			after, committed, err = nil, true, apierrors.NewInternalError(fmt.Errorf("delete %s: panic: %v", target.Key, p))
 		}
 	}()
 	if bytes := c.reader.copies(copiesToStore) * shownCopyBytes(c.base.info.Kind, target); bytes > 0 {
-		g, err := c.s.memory.work.waitUpTo(ctx, c.s.cfg.Write.DecisionTimeout, c.base.payer(), bytes)
+		g, err := c.s.cfg.Memory.work.waitUpTo(ctx, c.s.cfg.DecisionTimeout, c.base.payer(), bytes)
 		if err != nil {
 			return nil, false, err
 		}
@@ -219,8 +216,8 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 	w.info.Namespace, w.info.Name = target.Key.Namespace, target.Key.Name
 	w.id = w.id.WithSub("delete/" + target.UID)
 	defer w.leaveQueues()
-	for round := 0; round < c.s.cfg.Write.MaxPlans; round++ {
-		term, leading := c.s.cfg.Consensus.Leadership()
+	for round := 0; round < c.s.cfg.MaxPlans; round++ {
+		term, leading := c.s.cfg.Leader.Leadership()
 		if !leading || term != c.req.Term {
 			return nil, false, errNotLeading
 		}
@@ -247,7 +244,7 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 			round-- // waiting is not a conflict
 			continue
 		}
-		result, err := c.s.cfg.Consensus.Propose(ctx, fsm.Command{ID: w.id, Term: term, Pre: p.pre, Ops: p.ops})
+		result, err := c.s.cfg.Leader.Propose(ctx, fsm.Command{ID: w.id, Term: term, Pre: p.pre, Ops: p.ops})
 		switch {
 		case err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)):
 			return nil, true, apierrors.NewTimeoutError("timed out before all objects of the collection were deleted", 0)
@@ -266,7 +263,7 @@ func (c *collection) removeOne(ctx context.Context, target *fsm.Object) (after *
 			return nil, false, apierrors.NewInternalError(fmt.Errorf("the command was refused as %s: %s %s", result.Code, result.FailedKey, result.Detail))
 		}
 	}
-	return nil, false, apierrors.NewConflict(w.info.groupResource(), w.info.Name, fmt.Errorf("it was modified concurrently %d times in a row", c.s.cfg.Write.MaxPlans))
+	return nil, false, apierrors.NewConflict(w.info.groupResource(), w.info.Name, fmt.Errorf("it was modified concurrently %d times in a row", c.s.cfg.MaxPlans))
 }
 
 // note keeps the new warnings of one deletion, and the annotations of the first that has any.

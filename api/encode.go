@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -22,7 +23,7 @@ var protobufPrefix = []byte("k8s\x00")
 // as its metadata. obj is only read, so a shared object may be given. It needs
 // no http.Request, so the leader can encode the answer to a forwarded write.
 // The error is errNotAcceptable, or an object that cannot be encoded.
-func (s *Server) render(accept string, info requestInfo, obj runtime.Object) (contentType string, body []byte, err error) {
+func render(accept string, info requestInfo, obj runtime.Object, now func() time.Time) (contentType string, body []byte, err error) {
 	gvk, err := objectKind(obj)
 	if err != nil {
 		return "", nil, err
@@ -41,7 +42,7 @@ func (s *Server) render(accept string, info requestInfo, obj runtime.Object) (co
 		if e, err = encodingOf(media, info.Query); err != nil {
 			return "", nil, err
 		}
-		body, err = s.encodeAs(e, kind, obj)
+		body, err = encodeAs(e, kind, obj, now)
 		return media.form.contentType(), append(body, media.form.terminator()...), err
 	}
 	body, err = encodeObject(media.form, gvk, obj)

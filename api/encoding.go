@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"net/url"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -51,14 +52,14 @@ func (e encoding) layout() listLayout {
 }
 
 // encodeAs encodes an object of the kind, which is only read. JSON has no final newline.
-func (s *Server) encodeAs(e encoding, kind *resource.Kind, obj runtime.Object) (data []byte, err error) {
+func encodeAs(e encoding, kind *resource.Kind, obj runtime.Object, now func() time.Time) (data []byte, err error) {
 	if e.item {
-		return s.encodeItem(e, kind, obj)
+		return encodeItem(e, kind, obj, now)
 	}
 	gvk := kind.GVK
 	switch e.media.shape {
 	case shapeTable:
-		table, err := s.tableOf(kind, e.include, obj)
+		table, err := tableOf(kind, e.include, obj, now)
 		if err != nil {
 			return nil, err
 		}
@@ -85,11 +86,11 @@ func (s *Server) encodeAs(e encoding, kind *resource.Kind, obj runtime.Object) (
 }
 
 // encodeItem is encodeAs for all items of lists but objects in protobuf, which need no decoding.
-func (s *Server) encodeItem(e encoding, kind *resource.Kind, obj runtime.Object) (data []byte, err error) {
+func encodeItem(e encoding, kind *resource.Kind, obj runtime.Object, now func() time.Time) (data []byte, err error) {
 	switch e.media.shape {
 	case shapeTable:
 		var row metav1.TableRow
-		if row, err = s.rowOf(kind, e.include, obj); err == nil {
+		if row, err = rowOf(kind, e.include, obj, now); err == nil {
 			data, err = json.Marshal(row)
 		}
 	case shapeMetaList:

@@ -25,14 +25,14 @@ var everything = []rbacv1.PolicyRule{
 // checkGrant refuses a role or a binding that gives away rights which its writer does
 // not have: otherwise whoever may write roles could do everything. The right to escalate a
 // role, or to bind one, stands for those in it.
-func (s *Server) checkGrant(view *fsm.View, id Identity, info requestInfo, old, obj runtime.Object) error {
+func (a *accessControl) checkGrant(view *fsm.View, id Identity, info requestInfo, old, obj runtime.Object) error {
 	switch o := obj.(type) {
 	case *rbacv1.Role:
 		if before, ok := old.(*rbacv1.Role); ok && apiequality.Semantic.DeepEqual(before.Rules, o.Rules) {
 			return nil
 		}
 		info.Name = o.Name
-		return s.checkEscalation(id, info, o.Rules)
+		return a.checkEscalation(id, info, o.Rules)
 	case *rbacv1.ClusterRole:
 		before, ok := old.(*rbacv1.ClusterRole)
 		if ok && apiequality.Semantic.DeepEqual(before.Rules, o.Rules) && apiequality.Semantic.DeepEqual(before.AggregationRule, o.AggregationRule) &&
@@ -41,33 +41,33 @@ func (s *Server) checkGrant(view *fsm.View, id Identity, info requestInfo, old, 
 		}
 		info.Name = o.Name
 		if o.AggregationRule != nil || ok && before.AggregationRule != nil { // it may gather anything, later
-			if s.checkEscalation(id, info, everything) != nil {
+			if a.checkEscalation(id, info, everything) != nil {
 				return apierrors.NewForbidden(info.groupResource(), o.Name, errors.New("must have cluster-admin privileges to use the aggregationRule"))
 			}
 		}
-		return s.checkEscalation(id, info, o.Rules)
+		return a.checkEscalation(id, info, o.Rules)
 	case *rbacv1.RoleBinding:
 		before, ok := old.(*rbacv1.RoleBinding)
 		if ok && apiequality.Semantic.DeepEqual(before.Subjects, o.Subjects) {
 			return nil
 		}
 		info.Name = o.Name
-		return s.checkBound(view, id, info, o.RoleRef)
+		return a.checkBound(view, id, info, o.RoleRef)
 	case *rbacv1.ClusterRoleBinding:
 		before, ok := old.(*rbacv1.ClusterRoleBinding)
 		if ok && apiequality.Semantic.DeepEqual(before.Subjects, o.Subjects) {
 			return nil
 		}
 		info.Name = o.Name
-		return s.checkBound(view, id, info, o.RoleRef)
+		return a.checkBound(view, id, info, o.RoleRef)
 	case *certificatesv1.CertificateSigningRequest:
-		return s.checkSigner(id, info, old, o)
+		return a.checkSigner(id, info, old, o)
 	}
 	return nil
 }
 
 // checkBound is checkHeld for the rules of the role that a binding is for.
-func (s *Server) checkBound(view *fsm.View, id Identity, info requestInfo, ref rbacv1.RoleRef) error {
+func (a *accessControl) checkBound(view *fsm.View, id Identity, info requestInfo, ref rbacv1.RoleRef) error {
 	bind := info
 	bind.Verb, bind.Name = "bind", ref.Name
 	var rules []rbacv1.PolicyRule
@@ -76,19 +76,19 @@ func (s *Server) checkBound(view *fsm.View, id Identity, info requestInfo, ref r
 	if ref.Kind == "Role" {
 		var role *rbacv1.Role
 		bind.GVR.Resource = "roles"
-		if role, found, err = resource.Get[*rbacv1.Role](s.decoder, view, bind.groupResource().String(), info.Namespace, ref.Name); found {
+		if role, found, err = resource.Get[*rbacv1.Role](a.decoder, view, bind.groupResource().String(), info.Namespace, ref.Name); found {
 			rules = role.Rules
 		}
 	} else {
 		var role *rbacv1.ClusterRole
 		bind.GVR.Resource = "clusterroles"
-		if role, found, err = resource.Get[*rbacv1.ClusterRole](s.decoder, view, bind.groupResource().String(), "", ref.Name); found {
+		if role, found, err = resource.Get[*rbacv1.ClusterRole](a.decoder, view, bind.groupResource().String(), "", ref.Name); found {
 			rules = role.Rules
 		}
 	}
 	may := false
 	if err == nil {
-		may, err = s.allows(id, bind)
+		may, err = a.allows(id, bind)
 	}
 	switch {
 	case err != nil:
@@ -98,30 +98,30 @@ func (s *Server) checkBound(view *fsm.View, id Identity, info requestInfo, ref r
 	case !found:
 		return apierrors.NewNotFound(bind.groupResource(), ref.Name)
 	}
-	return s.checkHeld(id, info, rules)
+	return a.checkHeld(id, info, rules)
 }
 
 // checkEscalation is checkHeld, unless the caller has the right to escalate the role.
-func (s *Server) checkEscalation(id Identity, info requestInfo, rules []rbacv1.PolicyRule) error {
+func (a *accessControl) checkEscalation(id Identity, info requestInfo, rules []rbacv1.PolicyRule) error {
 	escalate := info
 	escalate.Verb = "escalate"
-	may, err := s.allows(id, escalate)
+	may, err := a.allows(id, escalate)
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 	}
 	if may {
 		return nil
 	}
-	return s.checkHeld(id, info, rules)
+	return a.checkHeld(id, info, rules)
 }
 
 // checkHeld wants the caller to have all of the rules that info is to hand out.
-func (s *Server) checkHeld(id Identity, info requestInfo, rules []rbacv1.PolicyRule) error {
-	index, err := s.rights.In(info.Namespace)
+func (a *accessControl) checkHeld(id Identity, info requestInfo, rules []rbacv1.PolicyRule) error {
+	index, err := a.rights.In(info.Namespace)
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 	}
-	missing, err := index.Missing(id.rbacUser(), rules)
+	missing, err := index.Missing(rbacUser(id), rules)
 	if err != nil {
 		return apierrors.NewForbidden(info.groupResource(), info.Name, fmt.Errorf("%w: divide them among several roles", err))
 	}

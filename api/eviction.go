@@ -61,7 +61,7 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 // are written only if the budgets have not changed since: so two evictions at once never
 // both take the last disruption that is allowed.
 func (w *write) spendBudgets(p *plan, now metav1.Time) error {
-	obj, err := w.s.decoder.Decode(p.live)
+	obj, err := w.s.cfg.Decoder.Decode(p.live)
 	if err != nil {
 		return apierrors.NewInternalError(err)
 	}
@@ -70,7 +70,7 @@ func (w *write) spendBudgets(p *plan, now metav1.Time) error {
 		return nil // nobody relies on it
 	}
 	newest := w.s.cfg.Index.Current()
-	budgets, err := newest.BudgetsOf(w.s.decoder, pod)
+	budgets, err := newest.BudgetsOf(w.s.cfg.Decoder, pod)
 	if err != nil {
 		return apierrors.NewInternalError(err)
 	}
@@ -78,14 +78,14 @@ func (w *write) spendBudgets(p *plan, now metav1.Time) error {
 		return apierrors.NewForbidden(w.info.groupResource(), pod.Name, fmt.Errorf("%d PodDisruptionBudgets select this pod, limit is %d", n, resource.MaxBudgets))
 	}
 	for _, b := range budgets {
-		before, err := newest.CountBudget(w.s.decoder, b, nil, now)
+		before, err := newest.CountBudget(w.s.cfg.Decoder, b, nil, now)
 		if err != nil {
 			return apierrors.NewInternalError(err)
 		}
 		if !evictable(pod, before) {
 			return overBudget(before)
 		}
-		after, err := newest.CountBudget(w.s.decoder, b, map[types.UID]bool{pod.UID: true}, now)
+		after, err := newest.CountBudget(w.s.cfg.Decoder, b, map[types.UID]bool{pod.UID: true}, now)
 		if err != nil {
 			return apierrors.NewInternalError(err)
 		}

@@ -13,38 +13,36 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// extensionRoute marks a request for an extension API server. Its requestInfo has no Kind.
-type extensionRoute struct {
-	backend *aggregator.Backend
-	long    bool // it has no timeout
-}
+// extensionKey is the context key of the backend that serves a request.
+type extensionKey struct{}
 
 // routeExtension reports whether an APIService claims a request's path.
-func routeExtension(a *aggregator.Aggregator, r *http.Request) (requestInfo, bool) {
+func routeExtension(a *aggregator.Aggregator, r *http.Request) (*http.Request, requestInfo, bool) {
 	rest, ok := strings.CutPrefix(strings.TrimPrefix(r.URL.Path, "/openapi/v3"), "/apis/")
 	if !ok {
-		return requestInfo{}, false
+		return r, requestInfo{}, false
 	}
 	group, rest, _ := strings.Cut(rest, "/")
 	version, _, _ := strings.Cut(rest, "/")
 	backend := a.Lookup(schema.GroupVersion{Group: group, Version: version})
 	if backend == nil {
-		return requestInfo{}, false
+		return r, requestInfo{}, false
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return requestInfo{}, false // parseRequest refuses it
+		return r, requestInfo{}, false // parseRequest refuses it
 	}
 	// The error only says that no local kind has the path.
 	info, _ := parsePathIn(func(schema.GroupVersionResource) *resource.Kind { return nil }, r.Method, r.URL.Path, query)
-	info.extension = extensionRoute{backend, info.Verb == "watch" || r.Header.Get("Upgrade") != "" ||
-		slices.Contains([]string{"attach", "exec", "log", "portforward", "proxy"}, info.Subresource)}
-	return info, true
+	info.extension = true
+	info.extensionLong = info.Verb == "watch" || r.Header.Get("Upgrade") != "" ||
+		slices.Contains([]string{"attach", "exec", "log", "portforward", "proxy"}, info.Subresource)
+	return r.WithContext(context.WithValue(r.Context(), extensionKey{}, backend)), info, true
 }
 
 // serve authorizes the request and proxies it from this server. It must not go through Forward,
 // which resends a write after a failover: an extension cannot recognize the duplicate.
-func (e extensionRoute) serve(s *Server, w http.ResponseWriter, r *http.Request, info requestInfo) error {
+func (s *Server) serveExtension(w http.ResponseWriter, r *http.Request, info requestInfo) error {
 	timeout, refused := timeoutOf(info.Query, s.cfg.RequestTimeout)
 	if refused != nil {
 		return refused
@@ -61,16 +59,17 @@ func (e extensionRoute) serve(s *Server, w http.ResponseWriter, r *http.Request,
 		return err
 	}
 	id := identityFrom(ctx)
-	if err := s.authorize(view, id, info); err != nil {
+	if err := s.authz.authorize(view, id, info); err != nil {
 		return err
 	}
 	if r.ContentLength > s.cfg.MaxRequestBytes {
 		return &http.MaxBytesError{Limit: s.cfg.MaxRequestBytes}
 	}
-	if e.long {
+	if info.extensionLong {
 		ctx, cancel = s.whileOpen(r)
 		defer cancel()
 	}
 	user := aggregator.User{Name: id.User, UID: id.UID, Groups: id.Groups, Extra: id.Extra}
-	return e.backend.Proxy(s.patient(w), r.WithContext(ctx), user, func(resp *http.Response) { guardProxied(w, resp) })
+	backend := r.Context().Value(extensionKey{}).(*aggregator.Backend)
+	return backend.Proxy(s.patient(w), r.WithContext(ctx), user, func(resp *http.Response) { guardProxied(w, resp) })
 }

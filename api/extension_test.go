@@ -155,7 +155,7 @@ func TestExtensionProxy(t *testing.T) {
 	}
 
 	for request, want := range map[[2]string]bool{{"GET", ""}: false, {"GET", "?watch=1"}: false, {"POST", ""}: true, {"GET", "/a/exec"}: true} {
-		if info, _ := routeExtension(f.server.Aggregator, httptest.NewRequest(request[0], notesPath+request[1], nil)); isAudited(info, 200) != want {
+		if _, info, _ := routeExtension(f.server.Aggregator, httptest.NewRequest(request[0], notesPath+request[1], nil)); isAudited(info, 200) != want {
 			t.Errorf("%v: audited is not %v", request, want)
 		}
 	}

@@ -222,7 +222,7 @@ func (f *fixture) put(obj runtime.Object) {
 	f.t.Helper()
 	kind := resource.ForObject(obj)
 	kind.Default(obj)
-	resource.SetCreated(obj.(metav1.Object), resource.NewUID(&f.server.writes.random), f.consensus.Now())
+	resource.SetCreated(obj.(metav1.Object), resource.NewUID(&f.server.random), f.consensus.Now())
 	kind.PrepareForCreate(obj)
 	op, err := resource.CreateOp(obj)
 	if err != nil {

@@ -7,10 +7,13 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/hashicorp/go-hclog"
 	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/internal/flowcontrol"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // flow is what sort of request waits. Where requests wait for each other (see turns), the
@@ -52,16 +55,23 @@ func clientOf(payer string, underWay int64) client {
 	return client{payer, flowPeople}
 }
 
+// classifier assigns requests to flows and queues.
+type classifier struct {
+	Store   *fsm.Store
+	Decoder *resource.Decoder
+	Logger  hclog.Logger
+}
+
 // classify is clientOf with FlowSchemas. They apply neither to agents nor to administrators: a
 // wrong schema must not slow down the nodes, or its own removal.
-func classify(cfg *Config, id Identity, info requestInfo, payer string, inFlight int64) (c client, schemaUID string) {
-	if c = clientOf(payer, inFlight); id.Node != "" || id.isAdmin() {
+func (cl classifier) classify(id Identity, info requestInfo, payer string, inFlight int64) (c client, schemaUID string) {
+	if c = clientOf(payer, inFlight); id.Node != "" || isAdmin(id) {
 		return c, ""
 	}
 	namespace, request := info.right()
-	class, err := flowcontrol.Classify(cfg.Decoder, cfg.Store.View(), flowcontrol.Request{Request: request, User: id.rbacUser(), Namespace: namespace})
+	class, err := flowcontrol.Classify(cl.Decoder, cl.Store.View(), flowcontrol.Request{Request: request, User: rbacUser(id), Namespace: namespace})
 	if err != nil {
-		cfg.Logger.Error("cannot read FlowSchemas, using the default flow", "error", err)
+		cl.Logger.Error("cannot read FlowSchemas, using the default flow", "error", err)
 	}
 	for f := range flows {
 		if f.String() == class.Flow && inFlight < bulkFrom {
@@ -73,6 +83,11 @@ func classify(cfg *Config, id Identity, info requestInfo, payer string, inFlight
 }
 
 type clientKey struct{}
+
+// withClient records the client of a request.
+func withClient(ctx context.Context, c client) context.Context {
+	return context.WithValue(ctx, clientKey{}, c)
+}
 
 // clientFrom is who waits for the turns of a request.
 func clientFrom(ctx context.Context) client {
@@ -89,7 +104,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, info requestInfo)
 	if info.lasts() {
 		places = s.watches
 	}
-	c, schemaUID := classify(&s.cfg, identityFrom(r.Context()), info, payer, s.requests.heldBy(payer))
+	c, schemaUID := s.classifier.classify(identityFrom(r.Context()), info, payer, s.requests.heldBy(payer))
 	if schemaUID != "" {
 		w.Header().Set(flowcontrolv1.ResponseHeaderMatchedFlowSchemaUID, schemaUID)
 	}
@@ -99,7 +114,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, info requestInfo)
 	}
 	underWay := s.metrics.flows.underWay.WithLabelValues(c.flow.String())
 	underWay.Inc()
-	return r.WithContext(context.WithValue(r.Context(), clientKey{}, c)), func() {
+	return r.WithContext(withClient(r.Context(), c)), func() {
 		underWay.Dec()
 		places.give(payer, 1)
 	}, nil

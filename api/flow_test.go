@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -33,7 +34,9 @@ func TestClientsBelongToFlows(t *testing.T) {
 }
 
 // TestTurnsGoRound: flows come by their weight, and the clients of each flow in turn.
-func TestTurnsGoRound(t *testing.T) {
+func TestTurnsGoRound(t *testing.T) { synctest.Test(t, testTurnsGoRound) }
+
+func testTurnsGoRound(t *testing.T) {
 	metrics := newFlowMetrics()
 	turns := newTurns(1, &metrics)
 	end, err := turns.begin(t.Context(), client{"a", flowPeople})
@@ -52,13 +55,7 @@ func TestTurnsGoRound(t *testing.T) {
 				}
 			}()
 			waiting++
-			until(t, "it waits", func() bool {
-				n := 0
-				for _, who := range []string{"B", "a", "b", "c", "n"} {
-					n += turns.waitingFor(who)
-				}
-				return n == waiting
-			})
+			synctest.Wait() // it is queued
 		}
 	}
 	wait("B", flowBulk, 4)
@@ -94,7 +91,7 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 		return nil
 	}, nil)
 	var lists []func() // which are being made, and take long
-	for range f.server.reads.free {
+	for range f.server.reads.idle() {
 		end, err := f.server.reads.begin(t.Context(), client{"admin", flowBulk})
 		if err != nil {
 			t.Fatal(err)
@@ -105,7 +102,7 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 	send := func(token, method, path, contentType, body string) {
 		go func() { codes <- f.as(token, method, path, contentType, body).code }()
 	}
-	writes := f.server.writes.turns
+	writes := f.server.forwards
 	for i := range many {
 		send("admin", "GET", configMaps, "", "")
 		send("admin", "POST", configMaps, typeJSON, fmt.Sprintf(`{"metadata":{"name":"greedy-%d"}}`, i))

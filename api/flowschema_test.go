@@ -42,7 +42,7 @@ func TestFlowSchemas(t *testing.T) {
 	check := func(id Identity, path string, inFlight int64, want client) {
 		t.Helper()
 		info, _ := parsePath("GET", path, nil)
-		if got, _ := classify(&f.server.cfg, id, info, id.Payer(), inFlight); got != want {
+		if got, _ := f.server.classifier.classify(id, info, id.Payer(), inFlight); got != want {
 			t.Errorf("%s at %s: %v, want %v", id.User, path, got, want)
 		}
 	}

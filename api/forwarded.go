@@ -5,17 +5,79 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"runtime/debug"
 	"strconv"
+	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 
+	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
+
+// leaderConfig is what a handler needs. Only Tokens and StorageQuota may be nil.
+type leaderConfig struct {
+	Store   *fsm.Store
+	Index   *index.Index
+	Decoder *resource.Decoder
+	Leader  proposer
+	Logger  hclog.Logger
+	Panics  prometheus.Counter
+
+	// Parse routes a forwarded request.
+	Parse      func(method, path string, query url.Values) (requestInfo, *apierrors.StatusError)
+	Authorizer *accessControl
+	Admission  *admission.Chain
+	Tokens     *token.Authority
+	Source     *readSource
+	// Rand draws UIDs, name suffixes and addresses. It must be safe for concurrent use.
+	Rand     resource.Source
+	Services *resource.ServiceRanges
+
+	Memory     *memoryBudget
+	Classifier classifier
+	Queue      *turns // limits concurrent decoding of large bodies
+	Turnstile  turnstile
+
+	// The limits are described in the configuration of package api.
+	StorageQuota    *atomic.Int64
+	MaxStateBytes   int64
+	MaxRequestBytes int64
+	MaxAtOnce       int
+	MaxPlans        int
+	DecisionTimeout time.Duration
+}
+
+// proposer is the leader's side of consensus.
+type proposer interface {
+	Leadership() (term uint64, leading bool)
+	Propose(context.Context, fsm.Command) (fsm.Result, error)
+	Now() time.Time
+}
+
+// writeHandler plans and proposes forwarded writes. It is safe for concurrent use.
+type writeHandler struct {
+	cfg        leaderConfig
+	counters   counterQueues
+	allowances *allowances
+}
+
+// newWriteHandler returns a handler. It starts no goroutine.
+func newWriteHandler(cfg leaderConfig) *writeHandler {
+	return &writeHandler{cfg: cfg, allowances: newAllowances()}
+}
+
+func (s *writeHandler) now() time.Time { return s.cfg.Leader.Now() }
 
 // HandleForwarded is the leader's half of a write: it authorises, decides and
 // proposes, and answers a request that was applied before with what it did
@@ -24,16 +86,16 @@ import (
 // for an earlier copy once a later one was answered.
 //
 // A context that ends does not take a proposal back.
-func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) (resp *wire.Response) {
-	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > s.cfg.Write.DecisionTimeout {
+func (s *writeHandler) HandleForwarded(ctx context.Context, req *wire.Request) (resp *wire.Response) {
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > s.cfg.DecisionTimeout {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, s.cfg.Write.DecisionTimeout)
+		ctx, cancel = context.WithTimeout(ctx, s.cfg.DecisionTimeout)
 		defer cancel()
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			s.metrics.panics.Inc()
-			s.logger.Error("panic in a write", "method", req.Method, "path", req.Path, "panic", p, "stack", string(debug.Stack()))
+			s.cfg.Panics.Inc()
+			s.cfg.Logger.Error("panic in a write", "method", req.Method, "path", req.Path, "panic", p, "stack", string(debug.Stack()))
 			resp = s.finalResponse(req, apierrors.NewInternalError(fmt.Errorf("panic: %v", p)))
 		}
 	}()
@@ -49,7 +111,7 @@ func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) (resp *
 const maxAnswer = wire.MaxMessage - 1<<20
 
 // handleWrite takes a request apart and runs its decision to an outcome.
-func (s *Server) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Request) *wire.Response {
+func (s *writeHandler) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Request) *wire.Response {
 	w, err := s.newWrite(id, req)
 	if err != nil {
 		return s.errorResponse(req, err)
@@ -74,8 +136,8 @@ func (s *Server) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Re
 
 // refusedForMemory answers a write that got no memory, or may have none. The refusal says that nothing
 // was changed, so it is given only if no earlier copy of the request was applied.
-func (s *Server) refusedForMemory(w *write, refusal error) *wire.Response {
-	if term, leading := s.cfg.Consensus.Leadership(); !leading || term != w.req.Term {
+func (s *writeHandler) refusedForMemory(w *write, refusal error) *wire.Response {
+	if term, leading := s.cfg.Leader.Leadership(); !leading || term != w.req.Term {
 		return &wire.Response{NotLeader: true, Untouched: true}
 	}
 	v := s.cfg.Store.View()
@@ -91,10 +153,10 @@ func (s *Server) refusedForMemory(w *write, refusal error) *wire.Response {
 // runWrite decides and proposes until there is an outcome. Each round looks up
 // the request's own outcome in the view that the decision reads: a proposal of
 // an earlier round, or of an earlier leader, counts once.
-func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
+func (s *writeHandler) runWrite(ctx context.Context, w *write) *wire.Response {
 	defer w.leaveQueues()
-	for round := 0; round < s.cfg.Write.MaxPlans; round++ {
-		term, leading := s.cfg.Consensus.Leadership()
+	for round := 0; round < s.cfg.MaxPlans; round++ {
+		term, leading := s.cfg.Leader.Leadership()
 		if !leading || term != w.req.Term {
 			return &wire.Response{NotLeader: true, Untouched: true}
 		}
@@ -121,7 +183,7 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 			round-- // waiting is not a conflict
 			continue
 		}
-		result, err := s.cfg.Consensus.Propose(ctx, fsm.Command{ID: w.id, Term: term, Pre: p.pre, Ops: p.ops})
+		result, err := s.cfg.Leader.Propose(ctx, fsm.Command{ID: w.id, Term: term, Pre: p.pre, Ops: p.ops})
 		switch {
 		case err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)):
 			// The command may still be applied in this term. To send the request again
@@ -129,7 +191,7 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 			return s.errorResponse(w.req, apierrors.NewTimeoutError("timed out waiting for the commit: the change may or may not have been made", 0))
 		case err != nil:
 			// If it may have been applied, the resend finds out.
-			s.logger.Debug("proposal failed", "method", w.req.Method, "path", w.req.Path, "error", err)
+			s.cfg.Logger.Debug("proposal failed", "method", w.req.Method, "path", w.req.Path, "error", err)
 			return &wire.Response{NotLeader: true, Untouched: !errors.Is(err, wire.ErrAmbiguous)}
 		}
 		switch result.Code {
@@ -147,23 +209,23 @@ func (s *Server) runWrite(ctx context.Context, w *write) *wire.Response {
 			}
 		case fsm.Conflict:
 			w.conflict(p, result.FailedKey)
-			s.logger.Debug("retrying after a conflict", "method", w.req.Method, "path", w.req.Path, "key", result.FailedKey, "detail", result.Detail)
+			s.cfg.Logger.Debug("retrying after a conflict", "method", w.req.Method, "path", w.req.Path, "key", result.FailedKey, "detail", result.Detail)
 		default:
 			return s.errorResponse(w.req, apierrors.NewInternalError(fmt.Errorf("the command was refused as %s: %s %s", result.Code, result.FailedKey, result.Detail)))
 		}
 	}
 	return s.errorResponse(w.req, apierrors.NewConflict(w.info.groupResource(), w.info.Name,
-		fmt.Errorf("the object or one of its dependencies was modified concurrently %d times in a row", s.cfg.Write.MaxPlans)))
+		fmt.Errorf("the object or one of its dependencies was modified concurrently %d times in a row", s.cfg.MaxPlans)))
 }
 
 // planInTurn decides a write in the newest state, which it returns. Without an
 // error there is no plan if that state knows the request already, or cannot know
 // it any more. There is no state if the context has ended before it was the
 // client's turn.
-func (s *Server) planInTurn(ctx context.Context, w *write) (*fsm.View, *plan, error) {
-	s.cpu.pass()
-	c, _ := classify(&s.cfg, w.caller, w.info, w.payer(), 0)
-	end, err := s.takeTurn(ctx, c, w.effort())
+func (s *writeHandler) planInTurn(ctx context.Context, w *write) (*fsm.View, *plan, error) {
+	s.cfg.Turnstile.pass()
+	c, _ := s.cfg.Classifier.classify(w.caller, w.info, w.payer(), 0)
+	end, err := s.cfg.Queue.beginForBody(ctx, c, w.effort())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -203,7 +265,7 @@ func (w *write) effort() int {
 // not, because runWrite returns as soon as a proposal may have been. And from now on no
 // copy will be: Apply refuses IDs that are older than the table. So a sender that knows
 // that no earlier copy was applied either may send the request under a new ID.
-func (s *Server) forgotten(w *write) *wire.Response {
+func (s *writeHandler) forgotten(w *write) *wire.Response {
 	resp := statusResponse(w.req, toStatus(apierrors.NewTimeoutError(fmt.Sprintf(
 		"%s %s: the request is too old to tell whether it was applied; read the object before you try again", w.info.Verb, w.info.Path), 0)))
 	resp.NewBirth = s.cfg.Store.View().Revision()
@@ -213,7 +275,7 @@ func (s *Server) forgotten(w *write) *wire.Response {
 
 // finalResponse is errorResponse for what no other leader is to try again, even
 // if this one does not lead any more: it may be the request that has broken it.
-func (s *Server) finalResponse(req *wire.Request, err error) *wire.Response {
+func (s *writeHandler) finalResponse(req *wire.Request, err error) *wire.Response {
 	resp := s.errorResponse(req, err)
 	resp.Committed = true
 	return resp
@@ -221,10 +283,10 @@ func (s *Server) finalResponse(req *wire.Request, err error) *wire.Response {
 
 // errorResponse is err as the answer to a forwarded request. That a request is
 // too large is final.
-func (s *Server) errorResponse(req *wire.Request, err error) *wire.Response {
+func (s *writeHandler) errorResponse(req *wire.Request, err error) *wire.Response {
 	status := toStatus(err)
 	if status.Code >= 500 {
-		s.logger.Warn("write failed", "method", req.Method, "path", req.Path, "code", status.Code, "error", err)
+		s.cfg.Logger.Warn("write failed", "method", req.Method, "path", req.Path, "code", status.Code, "error", err)
 	}
 	resp := statusResponse(req, status)
 	resp.Committed = status.Code == http.StatusRequestEntityTooLarge

@@ -58,7 +58,7 @@ func TestResendIsAnsweredWithTheRecordedOutcome(t *testing.T) {
 				t.Fatalf("got %d committed %v: %s", first.Status, first.Committed, first.Body)
 			}
 			// Others go on meanwhile.
-			f.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "other-" + string(f.server.writes.name())}})
+			f.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "other-" + string(f.server.random.name())}})
 			f.unchanged(func() {
 				again := f.server.HandleForwarded(ctx, req)
 				if again.Status != first.Status || string(again.Body) != string(first.Body) || !again.Committed {
@@ -70,10 +70,10 @@ func TestResendIsAnsweredWithTheRecordedOutcome(t *testing.T) {
 }
 
 // name draws a name for tests.
-func (w *writer) name() []byte {
+func (s *lockedSource) name() []byte {
 	name := []byte("abcdefgh")
 	for i := range name {
-		name[i] = 'a' + byte(w.random.intN(26))
+		name[i] = 'a' + byte(s.Uint64()%26)
 	}
 	return name
 }

@@ -21,7 +21,7 @@ func (s *Server) serveGet(w http.ResponseWriter, r *http.Request, info requestIn
 		s.writeError(w, r, err)
 		return
 	}
-	if err := s.authorize(view, identityFrom(r.Context()), info); err != nil {
+	if err := s.authz.authorize(view, identityFrom(r.Context()), info); err != nil {
 		s.writeError(w, r, err)
 		return
 	}
@@ -50,7 +50,7 @@ func (s *Server) writeStored(w http.ResponseWriter, r *http.Request, info reques
 		s.writeError(w, r, err)
 		return
 	}
-	body, g, err := s.newReader(r, info.Kind).encoded(objectVersion{Object: o}, e)
+	body, g, err := s.source.newReader(r, info.Kind).encoded(objectVersion{Object: o}, e)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -62,8 +62,8 @@ func (s *Server) writeStored(w http.ResponseWriter, r *http.Request, info reques
 // writeScale answers with the scale of a stored object.
 func (s *Server) writeScale(w http.ResponseWriter, r *http.Request, info requestInfo, o *fsm.Object) {
 	var scale *autoscalingv1.Scale
-	err := s.newReader(r, info.Kind).decoding(o, func() error {
-		obj, err := s.decodeShown(info.Kind, o)
+	err := s.source.newReader(r, info.Kind).decoding(o, func() error {
+		obj, err := s.source.decodeShown(info.Kind, o)
 		if err == nil {
 			scale, err = info.Kind.Scale.Get(obj)
 		}

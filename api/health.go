@@ -114,7 +114,7 @@ func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info r
 		s.writeError(w, r, errMethodNotAllowed(schema.GroupResource{}, strings.ToLower(r.Method)))
 		return
 	}
-	if err := s.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil { // without the read index: it needs a leader
+	if err := s.authz.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil { // without the read index: it needs a leader
 		s.writeError(w, r, err)
 		return
 	}

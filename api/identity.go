@@ -32,6 +32,19 @@ func (i Identity) sender() Identity {
 	return i
 }
 
+// impersonator returns who sends the request as id, or nil.
+func impersonator(id Identity) *Identity { return id.actor }
+
+// fromToken returns id, marked as authenticated by a token.
+func fromToken(id Identity) Identity {
+	id.byToken = true
+	return id
+}
+
+// usesToken reports whether the sender was authenticated by a token, which may be revoked or
+// expire while the request runs.
+func usesToken(id Identity) bool { return id.sender().byToken }
+
 // Payer is whose share a request takes. An identity that was only put on has none, and
 // the service accounts of a namespace have one together: who may make one may make many.
 func (i Identity) Payer() string {
@@ -43,13 +56,13 @@ func (i Identity) Payer() string {
 }
 
 // rbacUser is the identity as rules name it.
-func (i Identity) rbacUser() rbac.User { return rbac.User{Name: i.User, Groups: i.Groups} }
+func rbacUser(i Identity) rbac.User { return rbac.User{Name: i.User, Groups: i.Groups} }
 
 // groupMasters may do everything.
 const groupMasters = "system:masters"
 
 // isAdmin says whether the identity may do everything.
-func (i Identity) isAdmin() bool { return slices.Contains(i.Groups, groupMasters) }
+func isAdmin(i Identity) bool { return slices.Contains(i.Groups, groupMasters) }
 
 type identityKey struct{}
 

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -14,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/rbac"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const (
@@ -28,18 +28,42 @@ const (
 // as that user, with each of the groups and what else they say. Nobody becomes the agent
 // of a node this way: that takes its certificate.
 func (s *Server) impersonate(r *http.Request) (*http.Request, error) {
+	caller := identityFrom(r.Context())
+	as, header, err := parseImpersonation(caller, r.Header)
+	if err != nil {
+		return nil, err
+	}
+	if header == nil {
+		return r, nil
+	}
+	if !isAdmin(caller) {
+		if err := s.readIndex(r.Context()); err != nil {
+			return nil, err
+		}
+		if err := s.authz.authorizeImpersonation(s.cfg.Store.View(), caller, as); err != nil {
+			return nil, err
+		}
+	}
+	as.Groups = impliedGroups(as)
+	r = r.WithContext(withIdentity(r.Context(), as))
+	r.Header = header
+	return r, nil
+}
+
+// parseImpersonation returns the identity that the Impersonate-* headers name, and a copy of the
+// header without them. The copy is nil if there are none. The caller must still be authorized.
+func parseImpersonation(caller Identity, all http.Header) (as Identity, header http.Header, err error) {
 	var asked []string
-	for name := range r.Header {
+	for name := range all {
 		if strings.HasPrefix(name, impersonatePrefix) {
 			asked = append(asked, name)
 		}
 	}
 	if len(asked) == 0 {
-		return r, nil
+		return Identity{}, nil, nil
 	}
-	caller := identityFrom(r.Context())
-	as := Identity{Extra: map[string][]string{}, actor: &caller}
-	header := r.Header.Clone()
+	as = Identity{Extra: map[string][]string{}, actor: &caller}
+	header = all.Clone()
 	for _, name := range asked {
 		values := header[name]
 		header.Del(name) // what is passed on is no business of others
@@ -58,29 +82,17 @@ func (s *Server) impersonate(r *http.Request) (*http.Request, error) {
 			}
 			as.Extra[key] = append(as.Extra[key], values...)
 		default:
-			return nil, apierrors.NewBadRequest(fmt.Sprintf("cannot impersonate %q", strings.TrimPrefix(name, impersonatePrefix)))
+			return Identity{}, nil, apierrors.NewBadRequest(fmt.Sprintf("cannot impersonate %q", strings.TrimPrefix(name, impersonatePrefix)))
 		}
 	}
 	if as.User == "" {
-		return nil, apierrors.NewBadRequest("groups, uid and extra can only be impersonated together with a user: the header Impersonate-User is missing")
+		return Identity{}, nil, apierrors.NewBadRequest("groups, uid and extra can only be impersonated together with a user: the header Impersonate-User is missing")
 	}
-	if err := s.authorizeImpersonation(r.Context(), caller, as); err != nil {
-		return nil, err
-	}
-	as.Groups = impliedGroups(as)
-	r = r.WithContext(withIdentity(r.Context(), as))
-	r.Header = header
-	return r, nil
+	return as, header, nil
 }
 
 // authorizeImpersonation asks for each part of an identity whether the caller may take it.
-func (s *Server) authorizeImpersonation(ctx context.Context, caller, as Identity) error {
-	if caller.isAdmin() {
-		return nil
-	}
-	if err := s.readIndex(ctx); err != nil {
-		return err
-	}
+func (a *accessControl) authorizeImpersonation(view *fsm.View, caller, as Identity) error {
 	user := requestInfo{GVR: corev1.SchemeGroupVersion.WithResource("users"), Name: as.User}
 	if namespace, name, ok := splitServiceAccount(as.User); ok {
 		user = requestInfo{GVR: corev1.SchemeGroupVersion.WithResource("serviceaccounts"), Namespace: namespace, Name: name}
@@ -98,10 +110,9 @@ func (s *Server) authorizeImpersonation(ctx context.Context, caller, as Identity
 			parts = append(parts, requestInfo{GVR: gv.WithResource("userextras"), Subresource: key, Name: value})
 		}
 	}
-	view := s.cfg.Store.View()
 	for _, part := range parts {
 		part.Verb = "impersonate"
-		if err := s.authorize(view, caller, part); err != nil {
+		if err := a.authorize(view, caller, part); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -27,7 +28,7 @@ type router struct {
 type caughtUp struct{}
 
 // mayBeCustom reports whether a route that names no built-in kind could be that of a CRD.
-func (i *requestInfo) mayBeCustom() bool {
+func mayBeCustom(i *requestInfo) bool {
 	return i.Kind == nil && strings.Contains(i.GVR.Group, ".") && !crd.Reserved(i.GVR.Group)
 }
 
@@ -36,17 +37,26 @@ func (k router) parse(method string, info requestInfo) (requestInfo, *apierrors.
 	return parsePathIn(k.cfg.Decoder.Kinds(k.cfg.Store.View()).ByResource, method, info.Path, info.Query)
 }
 
+// parseForwarded parses a forwarded write, with the custom kinds of the local state.
+func (k router) parseForwarded(method, path string, query url.Values) (requestInfo, *apierrors.StatusError) {
+	info, refused := parsePath(method, path, query)
+	if mayBeCustom(&info) {
+		return k.parse(method, info)
+	}
+	return info, refused
+}
+
 // route is parseRequest with custom kinds. A read catches up before its CRD is looked up, and a
 // write before it is refused, so every server serves a CRD as soon as it is committed.
 func (k router) route(w http.ResponseWriter, r *http.Request) (*http.Request, requestInfo, error) {
-	if info, ok := routeExtension(k.extensions, r); ok {
+	if r, info, ok := routeExtension(k.extensions, r); ok {
 		return r, info, nil
 	}
 	builtin, refused := parseRequest(r)
 	if refused == nil {
 		return r, builtin, nil
 	}
-	if !builtin.mayBeCustom() {
+	if !mayBeCustom(&builtin) {
 		return r, builtin, refused
 	}
 	info, refused := k.parse(r.Method, builtin)
@@ -66,7 +76,7 @@ func (k router) route(w http.ResponseWriter, r *http.Request) (*http.Request, re
 		if revision == 0 {
 			r = r.WithContext(context.WithValue(r.Context(), caughtUp{}, true))
 		}
-		if info, ok := routeExtension(k.extensions, r); ok {
+		if r, info, ok := routeExtension(k.extensions, r); ok {
 			return r, info, nil
 		}
 		if info, refused = k.parse(r.Method, builtin); refused != nil {
@@ -102,13 +112,13 @@ func withoutProtobuf(header http.Header, verb string) error {
 func (w *write) useKindOf(v *fsm.View) error {
 	switch kind := w.info.Kind; {
 	case kind.Definition != nil && kind.Definition.Stored != v.Get(kind.Definition.Stored.Key):
-		info, refused := parsePathIn(w.s.decoder.Kinds(v).ByResource, w.req.Method, w.info.Path, w.info.Query)
+		info, refused := parsePathIn(w.s.cfg.Decoder.Kinds(v).ByResource, w.req.Method, w.info.Path, w.info.Query)
 		if refused != nil {
 			return refused
 		}
 		w.info.Kind = info.Kind
 	case kind.GVK == resource.CustomResourceDefinitions.GVK:
-		w.info.Kind = crd.DefinitionKind(w.s.decoder.Kinds(v), w.s.now())
+		w.info.Kind = crd.DefinitionKind(w.s.cfg.Decoder.Kinds(v), w.s.now())
 	}
 	return nil
 }

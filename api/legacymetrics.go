@@ -33,7 +33,7 @@ func newLegacyMetrics() legacyMetrics {
 // legacyLabels come from small sets: a client's text must not create a series.
 type legacyLabels struct{ verb, resource string }
 
-func (i *requestInfo) legacyLabels() legacyLabels {
+func legacyLabelsOf(i *requestInfo) legacyLabels {
 	l := legacyLabels{i.Verb, "none"}
 	if metricVerbs[i.Verb] == "" || i.Verb == "head" {
 		l.verb = "other"

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 
@@ -37,11 +38,11 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestI
 		return
 	}
 	// Whoever may read is asked of the newest state, also for an old page.
-	if err := s.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil {
+	if err := s.authz.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	rd := s.newReader(r, info.Kind)
+	rd := s.source.newReader(r, info.Kind)
 	defer rd.turn.end()
 	p, held, err := rd.pageToSend(view, options, after)
 	if err != nil {
@@ -50,7 +51,15 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestI
 		return
 	}
 	defer held.Release()
-	rd.streamList(w, r, e, p)
+	rd.streamList(w, r, e, p, func(err error, begun bool) {
+		switch {
+		case !begun:
+			s.writeError(w, r, err)
+		case !errors.Is(r.Context().Err(), context.Canceled):
+			s.logger.Debug("list response aborted", "path", r.URL.Path, "error", err)
+			panic(http.ErrAbortHandler) // half a list must not look whole
+		}
+	})
 }
 
 // listedItem is what a response holds for each item until it is sent, in bytes.
@@ -66,7 +75,7 @@ func (rd *reader) pageToSend(view *fsm.View, o listOptions, after fsm.Key) (p pa
 		_, err = rd.convertAhead(slices.Values(p.items), convertedAhead)
 	}
 	if err == nil && len(p.items) > 0 {
-		held, err = rd.s.memory.requests.take(rd.payer, int64(listedItem*len(p.items)))
+		held, err = rd.s.Memory.requests.take(rd.payer, int64(listedItem*len(p.items)))
 	}
 	return p, held, err
 }
@@ -109,7 +118,7 @@ func (s *Server) continueView(ctx context.Context, info requestInfo, o listOptio
 		view, err := s.readView(ctx, 0)
 		return view, after, err
 	}
-	if s.tooOld(token) {
+	if token.tooOld(s.now()) {
 		return nil, fsm.Key{}, s.continueError(fsm.ErrCompacted, token)
 	}
 	if err := s.waitRevision(ctx, token.Revision); err != nil {
@@ -172,10 +181,10 @@ func (rd *reader) listPage(view *fsm.View, o listOptions, after fsm.Key) (page, 
 }
 
 // decodeShown is a stored object as the kind shows it: shared and read-only.
-func (s *Server) decodeShown(kind *resource.Kind, o *fsm.Object) (runtime.Object, error) {
+func (s *readSource) decodeShown(kind *resource.Kind, o *fsm.Object) (runtime.Object, error) {
 	o, err := kind.Show(o)
 	if err != nil {
 		return nil, err
 	}
-	return s.decoder.Decode(o)
+	return s.Decoder.Decode(o)
 }

@@ -28,11 +28,11 @@ const (
 
 // streamList sends a list, a table or a list of metadata item by item, so that it is never in
 // memory as a whole. An error before the first bytes are sent is an ordinary response.
-func (rd *reader) streamList(w http.ResponseWriter, r *http.Request, e encoding, p page) {
+func (rd *reader) streamList(w http.ResponseWriter, r *http.Request, e encoding, p page, fail func(err error, begun bool)) {
 	s := rd.s
-	body := s.newBodyWriter(w, r, http.StatusOK, e.media.form.contentType(), storedBytes(p.items), rd.turn)
+	body := newBodyWriter(withWriteTimeout(w, s.WriteTimeout), r, http.StatusOK, e.media.form.contentType(), storedBytes(p.items), rd.turn, s.Memory.spare.Pool)
 	defer body.release()
-	batch := s.newBatchWriter(body, rd.payer)
+	batch := newBatchWriter(body, s.Memory.spare.Pool, rd.payer)
 	defer batch.discard()
 	rd.ctx, body.onBegin = context.Background(), func() { rd.timeout = streamTimeout } // until then, a 429 is possible
 	defer rd.pin(w, p.revision, p.items)()
@@ -44,12 +44,8 @@ func (rd *reader) streamList(w http.ResponseWriter, r *http.Request, e encoding,
 		err = body.close()
 	}
 	rd.turn.end()
-	switch {
-	case err != nil && !body.begun:
-		s.writeError(w, r, err)
-	case err != nil && !errors.Is(r.Context().Err(), context.Canceled):
-		s.logger.Debug("list response aborted", "path", r.URL.Path, "error", err)
-		panic(http.ErrAbortHandler) // half a list must not look whole
+	if err != nil {
+		fail(err, body.hasBegun())
 	}
 }
 
@@ -122,26 +118,22 @@ func (rd *reader) listProtobuf(w io.Writer, e encoding, gvk schema.GroupVersionK
 		return err
 	}
 	sizes := make([]int, len(p.items))
-	raw := protowire.SizeTag(fieldListMeta) + protowire.SizeBytes(len(meta))
 	err = rd.protobufItems(e, p, func(i int, first, second []byte) error {
 		sizes[i] = len(first) + len(second)
-		raw += protowire.SizeTag(fieldListItem) + protowire.SizeBytes(sizes[i])
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	head := appendEnvelopeHead(nil, gvk, raw)
-	head = protowire.AppendTag(head, fieldListMeta, protowire.BytesType)
-	if _, err := w.Write(protowire.AppendBytes(head, meta)); err != nil {
+	head := protobufListHead(gvk, meta, sizes)
+	if _, err := w.Write(head); err != nil {
 		return err
 	}
 	return rd.protobufItems(e, p, func(i int, first, second []byte) error {
 		if len(first)+len(second) != sizes[i] {
 			return errItemChanged
 		}
-		head = protowire.AppendTag(head[:0], fieldListItem, protowire.BytesType)
-		return writeAll(w, protowire.AppendVarint(head, uint64(sizes[i])), first, second)
+		return writeAll(w, appendItemHead(head[:0], sizes[i]), first, second)
 	})
 }
 
@@ -163,6 +155,22 @@ func (rd *reader) protobufItems(e encoding, p page, do func(i int, first, second
 		defer g.Release()
 		return do(i, data, nil)
 	})
+}
+
+// protobufListHead returns all that precedes the items of a list: its envelope and its encoded
+// metadata. sizes are those of the items' messages.
+func protobufListHead(gvk schema.GroupVersionKind, meta []byte, sizes []int) []byte {
+	raw := protowire.SizeTag(fieldListMeta) + protowire.SizeBytes(len(meta))
+	for _, size := range sizes {
+		raw += protowire.SizeTag(fieldListItem) + protowire.SizeBytes(size)
+	}
+	head := protowire.AppendTag(appendEnvelopeHead(nil, gvk, raw), fieldListMeta, protowire.BytesType)
+	return protowire.AppendBytes(head, meta)
+}
+
+// appendItemHead appends what precedes a protobuf list item of that size.
+func appendItemHead(dst []byte, size int) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(dst, fieldListItem, protowire.BytesType), uint64(size))
 }
 
 // appendEnvelopeHead appends the envelope of an object of kind gvk up to its

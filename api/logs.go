@@ -92,7 +92,7 @@ func (s *Server) authorizedPod(r *http.Request, info requestInfo) (*corev1.Pod, 
 	if err != nil {
 		return nil, err
 	}
-	if err := s.authorize(view, identityFrom(r.Context()), info); err != nil {
+	if err := s.authz.authorize(view, identityFrom(r.Context()), info); err != nil {
 		return nil, err
 	}
 	pod, found, err := resource.Get[*corev1.Pod](s.decoder, view, "pods", info.Namespace, info.Name)

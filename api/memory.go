@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -46,7 +47,6 @@ const (
 const (
 	requestBytes = 20 << 10  // goroutines, stream and parsed request
 	tunnelBytes  = 384 << 10 // the receive window and copy buffers of a stream from an agent or extension
-	gzipBytes    = 1200 << 10
 	metricsBytes = 4 << 20
 	profileBytes = 16 << 20
 	pageBytes    = 4 * maxToken // of a proxied page whose links are rewritten
@@ -54,12 +54,12 @@ const (
 	BodyWindow = 256 << 10
 )
 
-func newMemoryBudget(cfg *Config, metrics *memoryMetrics) *memoryBudget {
+func newMemoryBudget(memoryLimit *atomic.Int64, maxBodies, maxResponses int64, metrics *memoryMetrics) *memoryBudget {
 	pool := func(name string, sixteenths, most int64) memoryPool {
 		p := memoryPool{name: name, metrics: metrics, Pool: budget.NewPool(func() int64 {
 			limit := int64(defaultMemoryLimit)
-			if cfg.MemoryLimit != nil {
-				limit = cfg.MemoryLimit.Load()
+			if memoryLimit != nil {
+				limit = memoryLimit.Load()
 			}
 			return min(limit/3/16*sixteenths, most)
 		})}
@@ -68,13 +68,16 @@ func newMemoryBudget(cfg *Config, metrics *memoryMetrics) *memoryBudget {
 	}
 	return &memoryBudget{
 		requests:  pool("requests", 7, math.MaxInt64),
-		bodies:    pool("bodies", 2, cfg.Write.MaxBufferedBytes),
-		responses: pool("responses", 3, cfg.MaxUnreadBytes),
+		bodies:    pool("bodies", 2, maxBodies),
+		responses: pool("responses", 3, maxResponses),
 		work:      pool("work", 3, math.MaxInt64),
 		spare:     pool("spare", 1, math.MaxInt64),
 		exports:   pool("exports", 1, math.MaxInt64),
 	}
 }
+
+// all returns the pools.
+func (b *memoryBudget) all() []memoryPool { return b.requests.metrics.pools }
 
 // take charges a client without waiting. The error is a 429.
 func (p memoryPool) take(payer string, bytes int64) (*budget.Grant, error) {
@@ -126,18 +129,18 @@ func inFlightBytes(r *http.Request) int64 {
 // authorizeEarly keeps a forbidden write from reserving memory on the server that forwards it. The
 // leader still decides. This replica may lack a new role, so it refuses only once it is up to date.
 func (s *Server) authorizeEarly(ctx context.Context, info requestInfo) error {
-	if s.authorize(s.cfg.Store.View(), identityFrom(ctx), info) == nil {
+	if s.authz.authorize(s.cfg.Store.View(), identityFrom(ctx), info) == nil {
 		return nil
 	}
 	if err := s.readIndex(ctx); err != nil {
 		return err
 	}
-	return s.authorize(s.cfg.Store.View(), identityFrom(ctx), info)
+	return s.authz.authorize(s.cfg.Store.View(), identityFrom(ctx), info)
 }
 
 // isTunneled says whether the response is streamed from an agent or an extension.
 func (i requestInfo) isTunneled() bool {
-	return i.extension.backend != nil || i.lasts() && !i.isWatch()
+	return i.extension || i.lasts() && !i.isWatch()
 }
 
 // serveReserved runs a handler that builds its whole response of about that size, and sends it.
@@ -158,7 +161,7 @@ func (s *Server) ExportHandler(next http.HandlerFunc) http.HandlerFunc {
 	const buffers = 1 << 20
 	return func(w http.ResponseWriter, r *http.Request) {
 		id, known := s.cfg.Authenticate(r)
-		if !known || !id.isAdmin() {
+		if !known || !isAdmin(id) {
 			next(w, r) // it refuses
 			return
 		}

@@ -36,7 +36,7 @@ func (f *fixture) exhaust(p memoryPool, payer string) (release func()) {
 
 func (f *fixture) awaitNothingCharged() {
 	f.t.Helper()
-	for _, p := range f.server.metrics.memory.pools {
+	for _, p := range f.server.memory.all() {
 		until(f.t.(*testing.T), "all of "+p.name+" is returned", func() bool { used, _, _ := p.Usage(); return used == 0 })
 	}
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -45,6 +46,11 @@ func newFlowMetrics() flowMetrics {
 	}
 }
 
+// collectors returns the metrics to register.
+func (m *flowMetrics) collectors() []prometheus.Collector {
+	return []prometheus.Collector{m.underWay, m.waiting, m.refused, m.waited}
+}
+
 // wait counts a wait for a turn; the result ends it.
 func (m *flowMetrics) wait(f flow) (end func()) {
 	begun, waiting := time.Now(), m.waiting.WithLabelValues(f.String())
@@ -76,8 +82,8 @@ func newMetrics(registry *prometheus.Registry) (*metrics, error) {
 		flows:    newFlowMetrics(),
 		memory:   newMemoryMetrics(),
 	}
-	for _, c := range append(m.requests.collectors(), m.panics, m.events, m.wakeups, m.slow, m.expired,
-		m.flows.underWay, m.flows.waiting, m.flows.refused, m.flows.waited, m.memory) {
+	for _, c := range slices.Concat(m.requests.collectors(), m.flows.collectors(),
+		[]prometheus.Collector{m.panics, m.events, m.wakeups, m.slow, m.expired, m.memory}) {
 		if err := registry.Register(c); err != nil {
 			return nil, fmt.Errorf("api: register metrics: %w", err)
 		}

@@ -62,7 +62,7 @@ func (s *Server) admitImport(r *http.Request, info requestInfo) error {
 	if err != nil {
 		return err
 	}
-	if err := s.authorize(view, identityFrom(ctx), info); err != nil {
+	if err := s.authz.authorize(view, identityFrom(ctx), info); err != nil {
 		return err
 	}
 	switch _, found, err := resource.Get[*corev1.Node](s.decoder, view, "nodes", "", info.Name); {

@@ -31,11 +31,11 @@ func (i Identity) NodeKey() string {
 
 // checkNodeKey repeats an agent's authentication in the view that its request reads or changes.
 // The server that received the request may not have applied the deletion of its Node yet.
-func (s *Server) checkNodeKey(view *fsm.View, id Identity) error {
-	if s.cfg.CheckNode == nil {
+func (a *accessControl) checkNodeKey(view *fsm.View, id Identity) error {
+	if a.checkNode == nil {
 		return nil
 	}
-	if err := s.cfg.CheckNode(view, id.Node, id.NodeKey()); err != nil {
+	if err := a.checkNode(view, id.Node, id.NodeKey()); err != nil {
 		return apierrors.NewUnauthorized(err.Error())
 	}
 	return nil

@@ -74,7 +74,7 @@ func (w *write) patchType() (types.PatchType, error) {
 	}
 	switch t := types.PatchType(media); t {
 	case types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType, types.ApplyYAMLPatchType:
-		return t, w.checkPatchOptions(t)
+		return t, checkPatchOptions(w.info.Query, t)
 	}
 	return "", errUnsupportedMediaType(acceptedPatches)
 }

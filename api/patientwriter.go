@@ -15,8 +15,13 @@ type patientWriter struct {
 	timeout time.Duration
 }
 
+// withWriteTimeout returns a writer that fails if the client takes longer than timeout for one chunk.
+func withWriteTimeout(w http.ResponseWriter, timeout time.Duration) http.ResponseWriter {
+	return patientWriter{w, timeout}
+}
+
 func (s *Server) patient(w http.ResponseWriter) http.ResponseWriter {
-	return patientWriter{w, s.cfg.WatchWriteTimeout}
+	return withWriteTimeout(w, s.cfg.WatchWriteTimeout)
 }
 
 // Unwrap lets http.ResponseController flush and hijack.

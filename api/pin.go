@@ -17,7 +17,7 @@ const pinInterval = time.Second
 // watch history they cost nothing. After that, those that were changed or deleted count, and a
 // client that cannot pay is disconnected.
 type pin struct {
-	s        *Server
+	s        *readSource
 	payer    string
 	revision uint64
 	abort    func()
@@ -60,15 +60,15 @@ func (p *pin) check() {
 	if p.objects == nil {
 		return
 	}
-	if _, err := p.s.cfg.Store.Cursor(p.revision); err != nil {
-		view, bytes := p.s.cfg.Store.View(), 0
+	if _, err := p.s.Store.Cursor(p.revision); err != nil {
+		view, bytes := p.s.Store.View(), 0
 		for _, o := range p.objects {
 			if view.Get(o.Key) != o {
 				bytes += len(o.Data)
 			}
 		}
 		p.grant.Release()
-		if p.grant, err = p.s.memory.requests.take(p.payer, int64(bytes)); err != nil {
+		if p.grant, err = p.s.Memory.requests.take(p.payer, int64(bytes)); err != nil {
 			p.abort()
 			return
 		}

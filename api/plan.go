@@ -54,7 +54,7 @@ type action interface {
 
 // write is one write request in the leader's half. It is used by one goroutine.
 type write struct {
-	s        *Server
+	s        *writeHandler
 	req      *wire.Request
 	id       fsm.RequestID
 	info     requestInfo
@@ -92,15 +92,12 @@ type write struct {
 }
 
 // newWrite takes a forwarded request apart. Its error is the client's.
-func (s *Server) newWrite(id fsm.RequestID, req *wire.Request) (*write, error) {
+func (s *writeHandler) newWrite(id fsm.RequestID, req *wire.Request) (*write, error) {
 	query, err := url.ParseQuery(req.RawQuery)
 	if err != nil {
 		return nil, apierrors.NewBadRequest("malformed query: " + err.Error())
 	}
-	info, refused := parsePath(req.Method, req.Path, query)
-	if info.mayBeCustom() {
-		info, refused = s.router.parse(req.Method, info)
-	}
+	info, refused := s.cfg.Parse(req.Method, req.Path, query)
 	if refused != nil {
 		return nil, refused
 	}
@@ -110,7 +107,7 @@ func (s *Server) newWrite(id fsm.RequestID, req *wire.Request) (*write, error) {
 	w := &write{
 		s: s, ctx: context.Background(), req: req, id: id, info: info,
 		caller: Identity{User: req.User, UID: req.UID, Groups: req.Groups, Extra: req.Extra, Node: req.Node},
-		uid:    resource.NewUID(&s.writes.random),
+		uid:    resource.NewUID(s.cfg.Rand),
 	}
 	if w.options, err = parseWriteOptions(query, w.header("User-Agent")); err != nil {
 		return nil, err
@@ -119,6 +116,20 @@ func (s *Server) newWrite(id fsm.RequestID, req *wire.Request) (*write, error) {
 		return nil, errMethodNotAllowed(info.groupResource(), info.Verb)
 	}
 	return w, nil
+}
+
+// planOnly returns the operations that a request would propose in a view. It lets a benchmark
+// measure planning alone.
+func (s *writeHandler) planOnly(req *wire.Request, v *fsm.View) ([]fsm.Op, error) {
+	w, err := s.newWrite(fsm.RequestID{}, req)
+	if err != nil {
+		return nil, err
+	}
+	p, err := w.plan(v)
+	if err != nil {
+		return nil, err
+	}
+	return p.ops, nil
 }
 
 // actionFor returns the action of a route, or nil if there is none.
@@ -146,7 +157,7 @@ func actionFor(info requestInfo) action {
 
 // plan authorises the request and decides it, both in the same view.
 func (w *write) plan(v *fsm.View) (*plan, error) {
-	if err := w.s.authorize(v, w.caller, w.info); err != nil {
+	if err := w.s.cfg.Authorizer.authorize(v, w.caller, w.info); err != nil {
 		return nil, err
 	}
 	if err := w.useKindOf(v); err != nil {
@@ -165,6 +176,14 @@ func (w *write) plan(v *fsm.View) (*plan, error) {
 		return nil, err
 	}
 	return p, w.checkRoom(v, p)
+}
+
+// limitReport applies the limits on what an agent reports. Other clients have none.
+func (w *write) limitReport(v *fsm.View, old, obj runtime.Object) error {
+	if w.caller.Node == "" {
+		return nil
+	}
+	return w.s.cfg.Authorizer.nodeRequest(v, w.caller, w.info).limitReport(old, obj, w.warn)
 }
 
 // warn adds texts that the client is shown with the answer, as many as fit.
@@ -243,7 +262,7 @@ func (w *write) encodedAnswer(o outcome) (status int, contentType string, body [
 	if err != nil {
 		return 0, "", nil, err
 	}
-	contentType, body, err = w.s.render(accept, w.info, obj)
+	contentType, body, err = render(accept, w.info, obj, w.s.now)
 	return status, contentType, body, err
 }
 
@@ -309,7 +328,7 @@ func (w *write) liveObject(v *fsm.View) (*fsm.Object, runtime.Object, error) {
 	if live == nil {
 		return nil, nil, apierrors.NewNotFound(w.info.groupResource(), w.info.Name)
 	}
-	obj, err := w.s.decodeShown(w.info.Kind, live)
+	obj, err := w.s.cfg.Source.decodeShown(w.info.Kind, live)
 	if err != nil {
 		return nil, nil, apierrors.NewInternalError(err)
 	}

@@ -40,7 +40,7 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 	defer cancel()
 	view, err := s.readView(ctx, 0)
 	if err == nil {
-		err = s.authorize(view, identityFrom(ctx), info)
+		err = s.authz.authorize(view, identityFrom(ctx), info)
 	}
 	if err == nil {
 		err = admitConnect(s.Admission, view, w, r, info)

@@ -25,7 +25,3 @@ func (s *lockedSource) Uint64() uint64 {
 	defer s.mu.Unlock()
 	return s.r.Uint64()
 }
-
-// intN returns a number in [0, n). The bias of the modulo does not matter for
-// picking a first candidate.
-func (s *lockedSource) intN(n int) int { return int(s.Uint64() % uint64(n)) }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -25,10 +26,24 @@ const (
 	convertedAhead = 8 << 20
 )
 
+// readSource is what all reads of one server share. It is safe for concurrent use.
+type readSource struct {
+	Store   *fsm.Store
+	Index   *index.Index
+	Decoder *resource.Decoder
+	Cache   *encodedCache
+	Memory  *memoryBudget
+	Queue   *turns // limits concurrent decoding and encoding
+	// Now is the cluster's time.
+	Now func() time.Time
+	// WriteTimeout is how long a client may take to read one chunk of a response.
+	WriteTimeout time.Duration
+}
+
 // reader decodes and encodes the stored objects of one request, one at a time and within the
 // memory budget. It belongs to the request's goroutine.
 type reader struct {
-	s       *Server
+	s       *readSource
 	kind    *resource.Kind
 	payer   string
 	turn    *readTurn
@@ -38,10 +53,24 @@ type reader struct {
 	buffered bool
 }
 
-func (s *Server) newReader(r *http.Request, kind *resource.Kind) *reader {
-	return &reader{
-		s: s, kind: kind, payer: identityFrom(r.Context()).Payer(), turn: s.newReadTurn(r).of(kind), ctx: r.Context(), timeout: memoryTimeout,
+// newReader returns the reader of a request.
+func (s *readSource) newReader(r *http.Request, kind *resource.Kind) *reader {
+	return s.readerFor(r.Context(), kind, identityFrom(r.Context()).Payer(), clientFrom(r.Context()))
+}
+
+// newBufferedReader returns a reader for a response that is built in memory which payer has reserved.
+func (s *readSource) newBufferedReader(ctx context.Context, kind *resource.Kind, payer string) *reader {
+	rd := s.readerFor(ctx, kind, payer, clientOf(payer, 0))
+	rd.buffered = true
+	return rd
+}
+
+func (s *readSource) readerFor(ctx context.Context, kind *resource.Kind, payer string, c client) *reader {
+	queue := s.Queue
+	if kind.Definition.HasWebhook() {
+		queue = nil // nobody may hold a slot while waiting for a conversion webhook
 	}
+	return &reader{s: s, kind: kind, payer: payer, turn: newReadTurn(queue, c), ctx: ctx, timeout: memoryTimeout}
 }
 
 // begun says that the status is sent: the request's timeout no longer applies.
@@ -60,11 +89,11 @@ func (rd *reader) work(cost func() int64, do func() error) error {
 	if bytes == 0 {
 		return do()
 	}
-	g := rd.s.memory.work.TryTake(rd.payer, bytes)
+	g := rd.s.Memory.work.TryTake(rd.payer, bytes)
 	if g == nil {
 		rd.turn.end()
 		var err error
-		if g, err = rd.s.memory.work.waitUpTo(rd.ctx, rd.timeout, rd.payer, bytes); err != nil {
+		if g, err = rd.s.Memory.work.waitUpTo(rd.ctx, rd.timeout, rd.payer, bytes); err != nil {
 			return err
 		}
 	}
@@ -89,7 +118,7 @@ func (rd *reader) decoding(o *fsm.Object, do func() error) error {
 		return do()
 	}
 	return rd.work(func() int64 {
-		if rd.s.decoder.Has(o) && !rd.kind.Definition.HasWebhook() && crd.ReadGrowth(rd.kind, o) < largeGrowth {
+		if rd.s.Decoder.Has(o) && !rd.kind.Definition.HasWebhook() && crd.ReadGrowth(rd.kind, o) < largeGrowth {
 			return 0
 		}
 		return rd.copies(copiesToRead) * shownCopyBytes(rd.kind, o)
@@ -99,10 +128,10 @@ func (rd *reader) decoding(o *fsm.Object, do func() error) error {
 // matches is selector.matches within the budget.
 func (rd *reader) matches(sel selector, o *fsm.Object) (ok bool, err error) {
 	if sel.empty() || !isLarge(rd.kind, o) || !sel.hasKey(o.Key) {
-		return sel.matches(rd.s.decoder, o)
+		return sel.matches(rd.s.Decoder, o)
 	}
 	err = rd.decoding(o, func() (err error) {
-		ok, err = sel.matches(rd.s.decoder, o)
+		ok, err = sel.matches(rd.s.Decoder, o)
 		return err
 	})
 	return ok, err
@@ -122,7 +151,7 @@ type objectVersion struct {
 // Their size is known only once they exist. If they find no memory, they are dropped, so that a
 // waiting request holds nothing, and fetched again with the memory in hand.
 func (rd *reader) encoded(v objectVersion, e encoding) (data []byte, g *budget.Grant, err error) {
-	responses := rd.s.memory.responses
+	responses := rd.s.Memory.responses
 	for {
 		if data, err = rd.lookUp(v, e); err != nil || len(data) < largeResponse || rd.buffered {
 			g.Release()
@@ -141,7 +170,7 @@ func (rd *reader) encoded(v objectVersion, e encoding) (data []byte, g *budget.G
 
 // lookUp encodes an object unless another request has done so.
 func (rd *reader) lookUp(v objectVersion, e encoding) (data []byte, err error) {
-	large, cache := isLarge(rd.kind, v.Object), rd.s.encoded
+	large, cache := isLarge(rd.kind, v.Object), rd.s.Cache
 	if v.preview {
 		cache = newEncodedCache(0)
 	}
@@ -183,7 +212,7 @@ func (rd *reader) keyOf(v objectVersion, e encoding) encodedKey {
 		key.definition = def.Stored.Modified
 	}
 	if e.media.shape == shapeTable {
-		key.second = rd.s.now().Unix()
+		key.second = rd.s.Now().Unix()
 	}
 	return key
 }
@@ -199,7 +228,7 @@ func (rd *reader) encode(v objectVersion, e encoding) ([]byte, error) {
 		}
 		return resource.AppendEnvelope(nil, o)
 	}
-	decode := rd.s.decoder.Decode
+	decode := rd.s.Decoder.Decode
 	if v.former || v.preview {
 		decode = resource.Decode
 	}
@@ -207,7 +236,7 @@ func (rd *reader) encode(v objectVersion, e encoding) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return rd.s.encodeAs(e, rd.kind, obj)
+	return encodeAs(e, rd.kind, obj, rd.s.Now)
 }
 
 // convertAhead has a conversion webhook convert the first objects in batches, up to about limit

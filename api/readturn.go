@@ -3,9 +3,6 @@ package api
 import (
 	"context"
 	"io"
-	"net/http"
-
-	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // readTurn is the right of one request to compute its answer (see turns). The request
@@ -18,17 +15,11 @@ type readTurn struct {
 	over   func() // nil while it is others' turn
 }
 
-func (s *Server) newReadTurn(r *http.Request) *readTurn {
-	return &readTurn{turns: s.reads, client: clientFrom(r.Context())}
-}
+// newReadTurn returns a handle that holds no slot yet. With a nil queue it never waits.
+func newReadTurn(q *turns, c client) *readTurn { return &readTurn{turns: q, client: c} }
 
-// of exempts a kind with a conversion webhook: nobody may hold a turn while waiting for one.
-func (t *readTurn) of(kind *resource.Kind) *readTurn {
-	if kind.Definition.HasWebhook() {
-		t.turns = nil
-	}
-	return t
-}
+// demote moves the request to the bulk flow.
+func (t *readTurn) demote() { t.client.flow = flowBulk }
 
 // begin waits for a turn, or for the context's end. To have one already is fine.
 func (t *readTurn) begin(ctx context.Context) (err error) {
@@ -60,6 +51,6 @@ type yieldingWriter struct {
 
 func (w yieldingWriter) Write(p []byte) (int, error) {
 	w.turn.end()
-	w.turn.client.flow = flowBulk // what is still to come waits behind short answers
+	w.turn.demote() // what is still to come waits behind short answers
 	return w.Writer.Write(p)
 }

@@ -11,14 +11,16 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// waitingFor is how many turns a client waits for.
-func (t *turns) waitingFor(who string) (n int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, l := range t.lines {
-		n += len(l.waiting[who])
+// leaveOneSlot takes all other slots of a queue for the rest of the test.
+func (f *fixture) leaveOneSlot(q *turns) {
+	f.t.Helper()
+	for range q.idle() - 1 {
+		end, err := q.begin(f.t.Context(), client{payer: "other"})
+		if err != nil {
+			f.t.Fatal(err)
+		}
+		f.t.Cleanup(end)
 	}
-	return n
 }
 
 // TestLongAnswersAreMadeInTurn has an agent ask for many lists at once, in every
@@ -26,7 +28,7 @@ func (t *turns) waitingFor(who string) (n int) {
 func TestLongAnswersAreMadeInTurn(t *testing.T) {
 	f := newFixture(t)
 	var ends []func()
-	for range f.server.reads.free {
+	for range f.server.reads.idle() {
 		end, err := f.server.reads.begin(t.Context(), client{payer: "other"})
 		if err != nil {
 			t.Fatal(err)

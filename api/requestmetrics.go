@@ -97,13 +97,13 @@ func (sliMetric) Desc() *prometheus.Desc { return sliDurationDesc }
 func (m *requestMetrics) begin(info *requestInfo) (end func()) {
 	g := m.writing
 	if info.lasts() {
-		labels := info.labels()
+		labels := labelsOf(info)
 		g = m.lasting.WithLabelValues(labels.values()...)
 	} else if info.Verb == "get" || info.Verb == "list" || info.Verb == "head" {
 		g = m.reading
 	}
 	g.Inc()
-	legacy := info.legacyLabels()
+	legacy := legacyLabelsOf(info)
 	m.legacy.addInFlight(legacy, 1)
 	return func() {
 		g.Dec()
@@ -116,7 +116,7 @@ func (m *requestMetrics) observe(info *requestInfo, status int, took time.Durati
 	if http.StatusText(status) == "" { // pods and their proxies may answer with any number
 		status -= status % 100
 	}
-	a := m.of(answerSort{info.labels(), info.legacyLabels(), status}, info.lasts())
+	a := m.of(answerSort{labelsOf(info), legacyLabelsOf(info), status}, info.lasts())
 	a.total.Inc()
 	a.legacyTotal.Inc()
 	if a.duration != nil {
@@ -155,7 +155,7 @@ func (l *requestLabels) values(more ...string) []string {
 	return append([]string{l.verb, l.group, l.version, l.resource, l.subresource, l.scope}, more...)
 }
 
-func (i *requestInfo) labels() requestLabels {
+func labelsOf(i *requestInfo) requestLabels {
 	l := requestLabels{verb: metricVerbs[i.Verb]}
 	if l.verb == "" {
 		l.verb = "other"

@@ -19,10 +19,13 @@ import (
 // gzipThreshold is the size in bytes from which an answer may be compressed.
 const gzipThreshold = 128 << 10
 
+// gzipBytes estimates the memory of a compressor.
+const gzipBytes = 1200 << 10
+
 // writeObject answers with one object in the form that the request accepts.
 // obj is only read.
 func (s *Server) writeObject(w http.ResponseWriter, r *http.Request, info requestInfo, status int, obj runtime.Object) {
-	contentType, body, err := s.render(r.Header.Get("Accept"), info, obj)
+	contentType, body, err := render(r.Header.Get("Accept"), info, obj, s.now)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -86,11 +89,11 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, conten
 
 // sendLarge sends a response of exactly size bytes, which write produces.
 func (s *Server) sendLarge(w http.ResponseWriter, r *http.Request, status int, contentType string, size int, write func(io.Writer, *readTurn) error) error {
-	turn := s.newReadTurn(r)
+	turn := newReadTurn(s.reads, clientFrom(r.Context()))
 	defer turn.end()
-	body := s.newBodyWriter(w, r, status, contentType, size, turn)
+	body := newBodyWriter(s.patient(w), r, status, contentType, size, turn, s.memory.spare.Pool)
 	defer body.release()
-	if body.zip == nil {
+	if !body.compresses() {
 		w.Header().Set("Content-Length", strconv.Itoa(size))
 	}
 	if err := write(body, turn); err != nil {
@@ -113,10 +116,10 @@ type bodyWriter struct {
 }
 
 // newBodyWriter takes the approximate size. The caller must call release.
-func (s *Server) newBodyWriter(w http.ResponseWriter, r *http.Request, status int, contentType string, size int, turn *readTurn) *bodyWriter {
-	b := &bodyWriter{w: s.patient(w), status: status, contentType: contentType, turn: turn}
+func newBodyWriter(w http.ResponseWriter, r *http.Request, status int, contentType string, size int, turn *readTurn, spare *budget.Pool) *bodyWriter {
+	b := &bodyWriter{w: w, status: status, contentType: contentType, turn: turn}
 	if wantsGzip(r, size) {
-		if b.zipMemory = s.memory.spare.TryTake(identityFrom(r.Context()).Payer(), gzipBytes); b.zipMemory != nil {
+		if b.zipMemory = spare.TryTake(identityFrom(r.Context()).Payer(), gzipBytes); b.zipMemory != nil {
 			b.zip = newGzip(yieldingWriter{b.w, turn})
 		}
 	}
@@ -155,6 +158,12 @@ func (b *bodyWriter) close() error {
 	}
 	return b.zip.Close()
 }
+
+// compresses reports whether the body is sent with gzip.
+func (b *bodyWriter) compresses() bool { return b.zip != nil }
+
+// hasBegun reports whether the status was sent.
+func (b *bodyWriter) hasBegun() bool { return b.begun }
 
 func (b *bodyWriter) release() { b.zipMemory.Release() }
 

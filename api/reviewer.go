@@ -1,10 +1,13 @@
 package api
 
 import (
+	"fmt"
 	"net/url"
 
+	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
@@ -18,6 +21,49 @@ type reviewer struct {
 	id     Identity // who asks
 	info   requestInfo
 	kind   schema.GroupKind // of the question
+}
+
+// complete fills in the status of a review.
+func (r reviewer) complete(body runtime.Object) (err error) {
+	switch review := body.(type) {
+	case *authenticationv1.TokenReview:
+		review.Status = r.server.reviewToken(&review.Spec)
+	case *authenticationv1.SelfSubjectReview:
+		review.Status.UserInfo = userInfo(r.id)
+	case *authorizationv1.SelfSubjectAccessReview:
+		review.Status, err = r.access(r.id, review.Spec.ResourceAttributes, review.Spec.NonResourceAttributes)
+	case *authorizationv1.SubjectAccessReview:
+		review.Status, err = r.accessOf(review.Spec)
+	case *authorizationv1.LocalSubjectAccessReview:
+		at := field.NewPath("spec")
+		switch a := review.Spec.ResourceAttributes; {
+		case review.Spec.NonResourceAttributes != nil:
+			return r.invalid(field.Invalid(at.Child("nonResourceAttributes"), review.Spec.NonResourceAttributes, "disallowed on this kind of request"))
+		case a != nil && a.Namespace != r.info.Namespace:
+			return r.invalid(field.Invalid(at.Child("resourceAttributes", "namespace"), a.Namespace, "must match metadata.namespace"))
+		}
+		review.Namespace = r.info.Namespace
+		review.Status, err = r.accessOf(review.Spec)
+	case *authorizationv1.SelfSubjectRulesReview:
+		if review.Spec.Namespace == "" {
+			return apierrors.NewBadRequest("no namespace on request")
+		}
+		review.Status, err = r.server.authz.rules(r.id, review.Spec.Namespace)
+	default:
+		return fmt.Errorf("the virtual resource %s has no handler", r.info.GVR.Resource)
+	}
+	return err
+}
+
+func userInfo(id Identity) authenticationv1.UserInfo {
+	user := authenticationv1.UserInfo{Username: id.User, UID: id.UID, Groups: id.Groups}
+	for key, values := range id.Extra {
+		if user.Extra == nil {
+			user.Extra = map[string]authenticationv1.ExtraValue{}
+		}
+		user.Extra[key] = values
+	}
+	return user
 }
 
 func (r reviewer) invalid(err *field.Error) error {
@@ -45,7 +91,7 @@ func (r reviewer) access(who Identity, a *authorizationv1.ResourceAttributes, n 
 	default:
 		return status, r.invalid(field.Invalid(at.Child("resourceAttributes"), a, "exactly one of nonResourceAttributes or resourceAttributes must be specified"))
 	}
-	err := r.server.authorize(r.view, who, info)
+	err := r.server.authz.authorize(r.view, who, info)
 	switch {
 	case err == nil:
 		status.Allowed = true
@@ -71,7 +117,7 @@ const maxRulesShown = 1 << 20
 
 // rules lists what the caller may do in a namespace. An agent's rules depend on the
 // objects, so its list is marked incomplete.
-func (r reviewer) rules(namespace string) (authorizationv1.SubjectRulesReviewStatus, error) {
+func (a *accessControl) rules(id Identity, namespace string) (authorizationv1.SubjectRulesReviewStatus, error) {
 	status := authorizationv1.SubjectRulesReviewStatus{
 		ResourceRules:    []authorizationv1.ResourceRule{},
 		NonResourceRules: []authorizationv1.NonResourceRule{},
@@ -84,12 +130,12 @@ func (r reviewer) rules(namespace string) (authorizationv1.SubjectRulesReviewSta
 		status.ResourceRules = append(status.ResourceRules, authorizationv1.ResourceRule{Verbs: verbs, APIGroups: groups, Resources: resources, ResourceNames: names})
 	}
 	switch {
-	case r.id.isAdmin():
+	case isAdmin(id):
 		for _, rule := range everything {
 			add(rule.Verbs, rule.APIGroups, rule.Resources, nil, rule.NonResourceURLs)
 		}
 		return status, nil
-	case r.id.Node != "":
+	case id.Node != "":
 		status.Incomplete = true
 		read := []string{"get", "list", "watch"}
 		add([]string{"get"}, nil, nil, nil, []string{"/api", "/api/*", "/apis", "/apis/*", "/openapi/*"})
@@ -99,12 +145,12 @@ func (r reviewer) rules(namespace string) (authorizationv1.SubjectRulesReviewSta
 		add([]string{"create", "patch"}, []string{""}, []string{"events"}, nil, nil)
 		return status, nil
 	}
-	index, err := r.server.rights.In(namespace)
+	index, err := a.rights.In(namespace)
 	if err != nil {
 		return status, apierrors.NewInternalError(err)
 	}
 	size := 0
-	for rule := range index.Rules(r.id.rbacUser()) {
+	for rule := range index.Rules(rbacUser(id)) {
 		if size += rule.Size(); size > maxRulesShown {
 			status.Incomplete, status.EvaluationError = true, "there are too many rules to show all"
 			break

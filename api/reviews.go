@@ -6,24 +6,20 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// virtualResource is a resource that is only ever created, and never stored:
-// the answer is computed from the request.
+// virtualResource is a resource that is only created and never stored, such as a TokenReview. The
+// response is computed from the request.
 type virtualResource struct {
 	gvr        schema.GroupVersionResource
 	singular   string
 	namespaced bool
 	newBody    func() runtime.Object
-	// answer completes the body. Its error is the client's.
-	answer func(reviewer, runtime.Object) error
 }
 
 func (v virtualResource) gvk() schema.GroupVersionKind {
@@ -34,75 +30,38 @@ func (v virtualResource) gvk() schema.GroupVersionKind {
 	return kinds[0]
 }
 
+// virtualResources lists them all. It is read-only.
 var virtualResources = []virtualResource{
-	tokenReviews,
+	{
+		gvr:      authenticationv1.SchemeGroupVersion.WithResource("tokenreviews"),
+		singular: "tokenreview",
+		newBody:  func() runtime.Object { return &authenticationv1.TokenReview{} },
+	},
 	{
 		gvr:      authenticationv1.SchemeGroupVersion.WithResource("selfsubjectreviews"),
 		singular: "selfsubjectreview",
 		newBody:  func() runtime.Object { return &authenticationv1.SelfSubjectReview{} },
-		answer: func(r reviewer, body runtime.Object) error {
-			user := authenticationv1.UserInfo{Username: r.id.User, UID: r.id.UID, Groups: r.id.Groups}
-			for key, values := range r.id.Extra {
-				if user.Extra == nil {
-					user.Extra = map[string]authenticationv1.ExtraValue{}
-				}
-				user.Extra[key] = values
-			}
-			body.(*authenticationv1.SelfSubjectReview).Status.UserInfo = user
-			return nil
-		},
 	},
 	{
 		gvr:      authorizationv1.SchemeGroupVersion.WithResource("selfsubjectaccessreviews"),
 		singular: "selfsubjectaccessreview",
 		newBody:  func() runtime.Object { return &authorizationv1.SelfSubjectAccessReview{} },
-		answer: func(r reviewer, body runtime.Object) (err error) {
-			review := body.(*authorizationv1.SelfSubjectAccessReview)
-			review.Status, err = r.access(r.id, review.Spec.ResourceAttributes, review.Spec.NonResourceAttributes)
-			return err
-		},
 	},
 	{
 		gvr:      authorizationv1.SchemeGroupVersion.WithResource("subjectaccessreviews"),
 		singular: "subjectaccessreview",
 		newBody:  func() runtime.Object { return &authorizationv1.SubjectAccessReview{} },
-		answer: func(r reviewer, body runtime.Object) (err error) {
-			review := body.(*authorizationv1.SubjectAccessReview)
-			review.Status, err = r.accessOf(review.Spec)
-			return err
-		},
 	},
 	{
 		gvr:        authorizationv1.SchemeGroupVersion.WithResource("localsubjectaccessreviews"),
 		singular:   "localsubjectaccessreview",
 		namespaced: true,
 		newBody:    func() runtime.Object { return &authorizationv1.LocalSubjectAccessReview{} },
-		answer: func(r reviewer, body runtime.Object) (err error) {
-			review := body.(*authorizationv1.LocalSubjectAccessReview)
-			at := field.NewPath("spec")
-			switch a := review.Spec.ResourceAttributes; {
-			case review.Spec.NonResourceAttributes != nil:
-				return r.invalid(field.Invalid(at.Child("nonResourceAttributes"), review.Spec.NonResourceAttributes, "disallowed on this kind of request"))
-			case a != nil && a.Namespace != r.info.Namespace:
-				return r.invalid(field.Invalid(at.Child("resourceAttributes", "namespace"), a.Namespace, "must match metadata.namespace"))
-			}
-			review.Namespace = r.info.Namespace
-			review.Status, err = r.accessOf(review.Spec)
-			return err
-		},
 	},
 	{
 		gvr:      authorizationv1.SchemeGroupVersion.WithResource("selfsubjectrulesreviews"),
 		singular: "selfsubjectrulesreview",
 		newBody:  func() runtime.Object { return &authorizationv1.SelfSubjectRulesReview{} },
-		answer: func(r reviewer, body runtime.Object) (err error) {
-			review := body.(*authorizationv1.SelfSubjectRulesReview)
-			if review.Spec.Namespace == "" {
-				return apierrors.NewBadRequest("no namespace on request")
-			}
-			review.Status, err = r.rules(review.Spec.Namespace)
-			return err
-		},
 	},
 }
 
@@ -155,8 +114,8 @@ func (s *Server) serveVirtual(w http.ResponseWriter, r *http.Request, info reque
 	}
 	if err = s.readIndex(r.Context()); err == nil {
 		reviewer := reviewer{server: s, view: s.cfg.Store.View(), id: identityFrom(r.Context()), info: info, kind: gvk.GroupKind()}
-		if err = s.authorize(reviewer.view, reviewer.id, info); err == nil {
-			err = v.answer(reviewer, body)
+		if err = s.authz.authorize(reviewer.view, reviewer.id, info); err == nil {
+			err = reviewer.complete(body)
 		}
 	}
 	if err != nil {

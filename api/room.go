@@ -19,7 +19,7 @@ const smallGrowth = 1 << 10
 // of them, and again after each restart. Removals always go on, and so does what agents
 // report about what is there.
 func (w *write) checkRoom(v *fsm.View, p *plan) error {
-	quota := w.s.cfg.Write.MaxStateBytes
+	quota := w.s.cfg.MaxStateBytes
 	if w.s.cfg.StorageQuota != nil {
 		quota = w.s.cfg.StorageQuota.Load()
 	}
@@ -29,7 +29,7 @@ func (w *write) checkRoom(v *fsm.View, p *plan) error {
 	}
 	growth := v.Growth(p.ops)
 	if p.ops[0].Verb == fsm.Update && growth <= smallGrowth {
-		limit = StateReserve(limit)
+		limit = stateReserve(limit)
 	}
 	if growth <= 0 || v.Size()+growth <= limit {
 		return nil
@@ -50,7 +50,7 @@ func (p *plan) removes(v *fsm.View) bool {
 
 // StateReserve is how large the state may become if its limit for users is so many bytes.
 // Controllers need the rest to replace pods, and clients to renew their leases.
-func StateReserve(limit int64) int64 { return limit + limit/8 }
+func stateReserve(limit int64) int64 { return limit + limit/8 }
 
 func errNoRoom(limit int64) error {
 	return &apierrors.StatusError{ErrStatus: metav1.Status{

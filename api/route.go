@@ -26,7 +26,10 @@ type requestInfo struct {
 	Subresource string
 	Path        string     // as asked
 	Query       url.Values // never nil
-	extension   extensionRoute
+	// extension is set for a request that an extension API server handles. It has no Kind.
+	extension bool
+	// extensionLong marks a long-running request among those.
+	extensionLong bool
 }
 
 // isResource says whether the request names a stored resource.
@@ -40,7 +43,7 @@ func (i requestInfo) isLogs() bool {
 
 // lasts says whether the request may go on for as long as the client wants.
 func (i requestInfo) lasts() bool {
-	return i.isWatch() || i.isLogs() || i.isPodStream() || i.isProxy() || i.isImageImport() || i.extension.long
+	return i.isWatch() || i.isLogs() || i.isPodStream() || i.isProxy() || i.isImageImport() || i.extensionLong
 }
 
 // groupResource is the resource as errors name it.

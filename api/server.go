@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"runtime"
 	"runtime/debug"
@@ -23,7 +24,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/api/internal/discovery"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
-	"github.com/shepherd-project/shepherd/api/rbac"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -170,7 +170,6 @@ type Server struct {
 	cfg       Config
 	logger    hclog.Logger
 	decoder   *resource.Decoder
-	encoded   *encodedCache
 	streams   *Streams
 	provider  *token.Provider // nil without one
 	metrics   *metrics
@@ -178,17 +177,20 @@ type Server struct {
 	router    router
 	tunnel    *tunnel.Tunnel
 
-	writes writer // state of the write side
-	rights *rbac.Cache
-	turns  *turns // of writes that take long to compute
-	reads  *turns // of answers that do
-	cpu    turnstile
-	memory *memoryBudget
-	// requests and watches under way, by client.
+	authz  *accessControl
+	source *readSource
+	watch  watchConfig
+	leader *writeHandler
+	random lockedSource
+
+	classifier classifier
+	memory     *memoryBudget
+	cpu        turnstile
+	// Fair queues for decoding large bodies, for encoding responses, and for forwarding writes.
+	turns, reads, forwards *turns
+	// Per-client limits on requests and watches in flight.
 	requests, watches *shares
-	// allowances are what agents may write while this replica leads.
-	allowances *allowances
-	imports    atomic.Int32 // image imports in flight
+	imports           atomic.Int32 // image imports in flight
 
 	closeOnce sync.Once
 	closed    chan struct{} // ends watches and followed logs
@@ -223,12 +225,13 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, logger: cfg.Logger, decoder: cfg.Decoder, streams: cfg.Streams, metrics: m, discovery: newCatalog(),
-		encoded: newEncodedCache(cfg.EncoderBytes), closed: make(chan struct{}),
+		closed: make(chan struct{}), random: lockedSource{r: cfg.Write.Rand},
+		classifier: classifier{Store: cfg.Store, Decoder: cfg.Decoder, Logger: cfg.Logger}, forwards: newTurns(cfg.Write.MaxAtOnce, &m.flows),
 		turns: newTurns(max(1, runtime.GOMAXPROCS(0)/2), &m.flows), reads: newTurns(max(1, runtime.GOMAXPROCS(0)/2), &m.flows),
-		cpu: newTurnstile(), allowances: newAllowances(), rights: rbac.NewCache(cfg.Store, cfg.Decoder),
+		cpu: newTurnstile(), authz: newAccessControl(cfg.Store, cfg.Decoder, cfg.Index, cfg.CheckNode),
 		requests: newShares(cfg.MaxRequests), watches: newShares(cfg.MaxWatches),
 	}
-	s.memory = newMemoryBudget(&s.cfg, m.memory)
+	s.memory = newMemoryBudget(cfg.MemoryLimit, cfg.Write.MaxBufferedBytes, cfg.MaxUnreadBytes, m.memory)
 	if cfg.OIDC.IssuerURL != "" {
 		if s.provider, err = token.NewProvider(cfg.OIDC, s.now); err != nil {
 			return nil, err
@@ -242,8 +245,33 @@ func New(cfg Config) (*Server, error) {
 	s.discovery.Remote = s.Aggregator.Versions
 	s.router = router{&s.cfg, s.readView, s.Aggregator}
 	s.decoder.CompleteWith(crd.NewCompiler(s.tunnel.DialContext, s.tunnel).Complete)
-	s.writes.init(s)
+	s.initReads()
+	s.initWrites()
 	return s, nil
+}
+
+func (s *Server) initReads() {
+	cfg := &s.cfg
+	s.source = &readSource{
+		Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder, Cache: newEncodedCache(cfg.EncoderBytes),
+		Memory: s.memory, Queue: s.reads, Now: s.now, WriteTimeout: cfg.WatchWriteTimeout,
+	}
+	s.watch = watchConfig{
+		Source: s.source, BookmarkInterval: cfg.BookmarkInterval, Serving: cfg.Serving, Ready: s.ready, Closed: s.closed,
+		Turnstile: s.cpu, Logger: cfg.Logger, Events: s.metrics.events, Wakeups: s.metrics.wakeups, Expired: s.metrics.expired,
+	}
+}
+
+func (s *Server) initWrites() {
+	cfg := &s.cfg
+	s.leader = newWriteHandler(leaderConfig{
+		Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder, Leader: cfg.Consensus, Logger: cfg.Logger, Panics: s.metrics.panics,
+		Parse: s.router.parseForwarded, Authorizer: s.authz, Admission: s.Admission, Tokens: cfg.Tokens, Source: s.source,
+		Rand: &s.random, Services: &cfg.Write.Services,
+		Memory: s.memory, Classifier: s.classifier, Queue: s.turns, Turnstile: s.cpu,
+		StorageQuota: cfg.StorageQuota, MaxStateBytes: cfg.Write.MaxStateBytes, MaxRequestBytes: cfg.MaxRequestBytes,
+		MaxAtOnce: cfg.Write.MaxAtOnce, MaxPlans: cfg.Write.MaxPlans, DecisionTimeout: cfg.Write.DecisionTimeout,
+	})
 }
 
 // Close ends all watches and followed logs, so that the HTTP server can shut
@@ -252,6 +280,32 @@ func (s *Server) Close() { s.closeOnce.Do(func() { close(s.closed) }) }
 
 // Streams are the agents' sessions that this replica holds.
 func (s *Server) Streams() *Streams { return s.streams }
+
+// HandleForwarded is the leader's half of a write: it authorises, decides and
+// proposes, and answers a request that was applied before with what it did
+// then. On a replica that does not lead in the copy's term, the answer is
+// Response.NotLeader. There must be one call for a request at a time, and none
+// for an earlier copy once a later one was answered.
+//
+// A context that ends does not take a proposal back.
+func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Response {
+	return s.leader.HandleForwarded(ctx, req)
+}
+
+// maxYield is how long a controller waits for a starved write.
+const maxYield = 5 * time.Second
+
+// Yield is for controllers, before they propose. It waits while a client's write to one of the
+// same objects keeps losing to them, as it does if a webhook makes it the slower one.
+func (s *Server) Yield(ctx context.Context, ops []fsm.Op) {
+	if starved := s.leader.starved(ops); starved != nil {
+		select {
+		case <-starved:
+		case <-time.After(maxYield):
+		case <-ctx.Done():
+		}
+	}
+}
 
 // now is the cluster's time, by which ages are shown.
 func (s *Server) now() time.Time { return s.cfg.Consensus.Now() }
@@ -342,8 +396,8 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info requestIn
 		defer buffers.Release()
 	}
 	switch {
-	case info.extension.backend != nil:
-		if err := info.extension.serve(s, w, r, info); err != nil {
+	case info.extension:
+		if err := s.serveExtension(w, r, info); err != nil {
 			s.writeError(w, r, err)
 		}
 		return
@@ -412,6 +466,14 @@ func (r *recorder) answer(status int) {
 			r.answered()
 		}
 	}
+}
+
+// annotate adds annotations to the request's audit event.
+func (r *recorder) annotate(more map[string]string) {
+	if r.notes == nil && len(more) > 0 {
+		r.notes = make(map[string]string, len(more))
+	}
+	maps.Copy(r.notes, more)
 }
 
 func (r *recorder) WriteHeader(status int) {

@@ -24,7 +24,7 @@ func nameRequester(r *certificatesv1.CertificateSigningRequest, id Identity) {
 // checkSigner wants the right to approve requests to a signer, or to sign in its name: who
 // only may write the subresource could become anybody. The right is one to the signer's name
 // or, as DOMAIN/*, to all of its domain.
-func (s *Server) checkSigner(id Identity, info requestInfo, old runtime.Object, r *certificatesv1.CertificateSigningRequest) error {
+func (a *accessControl) checkSigner(id Identity, info requestInfo, old runtime.Object, r *certificatesv1.CertificateSigningRequest) error {
 	signer := info
 	switch info.Subresource {
 	case "approval":
@@ -40,7 +40,7 @@ func (s *Server) checkSigner(id Identity, info requestInfo, old runtime.Object, 
 	signer.GVR.Resource, signer.Subresource = "signers", ""
 	domain, _, _ := strings.Cut(r.Spec.SignerName, "/")
 	for _, signer.Name = range []string{r.Spec.SignerName, domain + "/*"} {
-		if may, err := s.allows(id, signer); err != nil {
+		if may, err := a.allows(id, signer); err != nil {
 			return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 		} else if may {
 			return nil

@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/url"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,8 +13,8 @@ import (
 )
 
 // tableOf prints one object as a Table. It only reads obj.
-func (s *Server) tableOf(kind *resource.Kind, include metav1.IncludeObjectPolicy, obj runtime.Object) (*metav1.Table, error) {
-	row, err := s.rowOf(kind, include, obj)
+func tableOf(kind *resource.Kind, include metav1.IncludeObjectPolicy, obj runtime.Object, now func() time.Time) (*metav1.Table, error) {
+	row, err := rowOf(kind, include, obj, now)
 	table := &metav1.Table{ColumnDefinitions: columnsOf(kind), Rows: []metav1.TableRow{row}}
 	if m, ok := obj.(metav1.Object); ok {
 		table.ResourceVersion = m.GetResourceVersion()
@@ -30,8 +31,8 @@ func columnsOf(kind *resource.Kind) []metav1.TableColumnDefinition {
 }
 
 // rowOf prints the row of an object, with its metadata, the whole object, or nothing.
-func (s *Server) rowOf(kind *resource.Kind, include metav1.IncludeObjectPolicy, obj runtime.Object) (row metav1.TableRow, err error) {
-	row.Cells = kind.Row(obj, s.now())
+func rowOf(kind *resource.Kind, include metav1.IncludeObjectPolicy, obj runtime.Object, now func() time.Time) (row metav1.TableRow, err error) {
+	row.Cells = kind.Row(obj, now())
 	shortenCells(row.Cells)
 	switch include {
 	case metav1.IncludeObject:

@@ -9,7 +9,6 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -42,7 +41,7 @@ func (s *Server) serveTokenRequest(w http.ResponseWriter, r *http.Request, info 
 		view, err = s.readView(r.Context(), 0)
 	}
 	if err == nil {
-		err = s.authorize(view, identityFrom(r.Context()), info)
+		err = s.authz.authorize(view, identityFrom(r.Context()), info)
 	}
 	if err == nil {
 		warnings = append(warnings, defaultTokenRequest(request)...)
@@ -102,11 +101,10 @@ func (s *Server) issue(view *fsm.View, caller Identity, info requestInfo, t *aut
 		return err
 	}
 	if caller.Node != "" {
-		ofDrivers, err := driverTokens(s.decoder, view, pod)
+		longest, ok, err := s.authz.nodeRequest(view, caller, info).checkToken(pod, t.Spec.Audiences)
 		if err != nil {
 			return apierrors.NewInternalError(err)
 		}
-		longest, ok := deservedToken(caller.Node, pod, ofDrivers, t.Spec.Audiences)
 		if !ok {
 			return forbid(caller, info, "a node may only request tokens that its pods' volumes reference, bound to those pods")
 		}
@@ -115,7 +113,7 @@ func (s *Server) issue(view *fsm.View, caller Identity, info requestInfo, t *aut
 	if dryRun {
 		return nil
 	}
-	text, expires, err := s.cfg.Tokens.Issue(subject, string(resource.NewUID(&s.writes.random)), t.Spec.Audiences, time.Duration(*t.Spec.ExpirationSeconds)*time.Second)
+	text, expires, err := s.cfg.Tokens.Issue(subject, string(resource.NewUID(&s.random)), t.Spec.Audiences, time.Duration(*t.Spec.ExpirationSeconds)*time.Second)
 	switch {
 	case errors.Is(err, token.ErrTooEarly):
 		return unavailable("", err)
@@ -179,9 +177,13 @@ func (s *Server) bind(view *fsm.View, subject *token.Subject, ref *authenticatio
 // deservedToken says whether a node may have a token that is bound to the pod, and for how
 // many seconds at most: the pod runs there, and a volume of it or its CSI driver wants one for each of the
 // audiences.
-func deservedToken(node string, pod *corev1.Pod, ofDrivers []storagev1.TokenRequest, audiences []string) (longest int64, ok bool) {
-	if pod == nil || pod.Spec.NodeName != node {
-		return 0, false
+func (r agentRules) checkToken(pod *corev1.Pod, audiences []string) (longest int64, ok bool, err error) {
+	ofDrivers, err := driverTokens(r.decoder, r.view, pod)
+	if err != nil {
+		return 0, false, err
+	}
+	if pod == nil || pod.Spec.NodeName != r.node {
+		return 0, false, nil
 	}
 	wanted := map[string]int64{}
 	want := func(audience string, seconds *int64) {
@@ -205,9 +207,9 @@ func deservedToken(node string, pod *corev1.Pod, ofDrivers []storagev1.TokenRequ
 	for _, audience := range audiences {
 		life, ok := wanted[audience]
 		if !ok {
-			return 0, false
+			return 0, false, nil
 		}
 		longest = min(longest, life)
 	}
-	return longest, true
+	return longest, true, nil
 }

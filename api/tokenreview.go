@@ -8,7 +8,6 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/token"
@@ -16,18 +15,6 @@ import (
 
 // reviewTimeout bounds the look at a token that somebody else was shown.
 const reviewTimeout = 10 * time.Second
-
-// tokenReviews tell others who a token stands for that they were shown.
-var tokenReviews = virtualResource{
-	gvr:      authenticationv1.SchemeGroupVersion.WithResource("tokenreviews"),
-	singular: "tokenreview",
-	newBody:  func() runtime.Object { return &authenticationv1.TokenReview{} },
-	answer: func(r reviewer, body runtime.Object) error {
-		review := body.(*authenticationv1.TokenReview)
-		review.Status = r.server.reviewToken(&review.Spec)
-		return nil
-	},
-}
 
 func (s *Server) reviewToken(spec *authenticationv1.TokenReviewSpec) authenticationv1.TokenReviewStatus {
 	audiences := spec.Audiences

@@ -23,7 +23,7 @@ func (w *write) fillTokenSecret(v *fsm.View, secret *corev1.Secret, uid types.UI
 		ptr.Deref(secret.Immutable, false) || w.s.cfg.Tokens == nil {
 		return nil
 	}
-	account, found, err := resource.Get[*corev1.ServiceAccount](w.s.decoder, v, "serviceaccounts", secret.Namespace, name)
+	account, found, err := resource.Get[*corev1.ServiceAccount](w.s.cfg.Decoder, v, "serviceaccounts", secret.Namespace, name)
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func (w *write) fillTokenSecret(v *fsm.View, secret *corev1.Secret, uid types.UI
 		w.warn(fmt.Sprintf("the Secret gets no token: there is no ServiceAccount %q yet; change or create the Secret once it is there", name))
 		return nil
 	}
-	root, _, err := resource.Get[*corev1.ConfigMap](w.s.decoder, v, "configmaps", secret.Namespace, resource.RootCAConfigMap)
+	root, _, err := resource.Get[*corev1.ConfigMap](w.s.cfg.Decoder, v, "configmaps", secret.Namespace, resource.RootCAConfigMap)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -97,7 +98,7 @@ func (w *write) recordUpdate(obj, old runtime.Object) error {
 		m.SetManagedFields(old.(metav1.Object).GetManagedFields())
 	}
 	if _, err = manager.Update(old, obj, w.options.manager); err == nil { // it changes obj itself
-		m.SetManagedFields(w.timed(m.GetManagedFields(), known))
+		m.SetManagedFields(timed(m.GetManagedFields(), known, w.s.now()))
 	}
 	return err
 }
@@ -139,7 +140,10 @@ func firstOwners(kind *resource.Kind, obj runtime.Object) (runtime.Object, error
 			n := noted.(metav1.Object)
 			n.SetUID("")
 			n.SetManagedFields(nil)
-			n.SetAnnotations(merged(n.GetAnnotations(), map[string]string{corev1.LastAppliedConfigAnnotation: text}))
+			annotations := map[string]string{}
+			maps.Copy(annotations, n.GetAnnotations())
+			annotations[corev1.LastAppliedConfigAnnotation] = text
+			n.SetAnnotations(annotations)
 			if made, err = manager.Update(made, noted, ownerClientApply); err != nil {
 				return nil, err
 			}
@@ -231,7 +235,7 @@ func (w *write) keepOwners(live *fsm.Object, obj runtime.Object) error {
 	if err != nil || len(m.GetManagedFields()) == 0 {
 		return err
 	}
-	old, err := w.s.decoder.Decode(live)
+	old, err := w.s.cfg.Decoder.Decode(live)
 	if err != nil {
 		return err
 	}
@@ -251,8 +255,8 @@ func (w *write) keepOwners(live *fsm.Object, obj runtime.Object) error {
 
 // timed returns entries with the cluster's time in those that are new or that the
 // library has given the machine's: before does not have them with that time.
-func (w *write) timed(entries, before []metav1.ManagedFieldsEntry) []metav1.ManagedFieldsEntry {
-	now := metav1.NewTime(w.s.now().UTC().Truncate(time.Second))
+func timed(entries, before []metav1.ManagedFieldsEntry, clusterTime time.Time) []metav1.ManagedFieldsEntry {
+	now := metav1.NewTime(clusterTime.UTC().Truncate(time.Second))
 	entries = slices.Clone(entries)
 	for i, e := range entries {
 		known := func(b metav1.ManagedFieldsEntry) bool { return ownerOf(b) == ownerOf(e) && b.Time.Equal(e.Time) }

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // BenchmarkPlan plans a change of a small Deployment: what it costs to record who owns
@@ -37,12 +36,8 @@ func BenchmarkPlan(b *testing.B) {
 			}
 			v := f.store.View()
 			for b.Loop() {
-				w, err := f.server.newWrite(fsm.RequestID{}, req)
-				if err != nil {
-					b.Fatal(err)
-				}
-				if p, err := w.plan(v); err != nil || len(p.ops) != 1 {
-					b.Fatal(p, err)
+				if ops, err := f.server.leader.planOnly(req, v); err != nil || len(ops) != 1 {
+					b.Fatal(ops, err)
 				}
 			}
 		})

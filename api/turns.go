@@ -84,6 +84,23 @@ func (t *turns) leave(c client, mine chan struct{}) {
 	}
 }
 
+// idle returns the number of free slots.
+func (t *turns) idle() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.free
+}
+
+// waitingFor returns the number of a client's queued requests.
+func (t *turns) waitingFor(who string) (n int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, l := range t.lines {
+		n += len(l.waiting[who])
+	}
+	return n
+}
+
 // join puts a wait at the end of its client's. A flow in which nobody has waited has saved
 // up no turns: it begins where the others are.
 func (l *line) join(who string, mine chan struct{}, latest uint64) {

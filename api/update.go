@@ -50,7 +50,7 @@ func (a *updateAction) decide(w *write, v *fsm.View) (*plan, error) {
 func (w *write) mayCreate(v *fsm.View) error {
 	create := w.info
 	create.Verb = "create"
-	return w.s.authorize(v, w.caller, create)
+	return w.s.cfg.Authorizer.authorize(v, w.caller, create)
 }
 
 // createsOnUpdate says whether a PUT of obj, which does not exist, makes it. One
@@ -112,7 +112,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 		reservations, errs = w.allocate(v, obj, old)
 		errs = append(errs, w.validateUpdate(obj, old)...)
 	}
-	if err := w.s.authorizeObject(v, w.caller, w.info, old, obj); err != nil {
+	if err := w.s.cfg.Authorizer.authorizeObject(v, w.caller, w.info, old, obj); err != nil {
 		return nil, err
 	}
 	if err := w.limitReport(v, old, obj); err != nil {

@@ -36,7 +36,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request, info request
 		view, err = s.readView(ctx, 0)
 	}
 	if err == nil {
-		err = s.authorize(view, identityFrom(ctx), info)
+		err = s.authz.authorize(view, identityFrom(ctx), info)
 	}
 	var reserved *budget.Grant
 	if err == nil {
@@ -44,7 +44,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request, info request
 	}
 	var wanted []measurable
 	if err == nil {
-		wanted, err = s.measurables(s.newReader(r, info.Kind), view, info, options.selector)
+		wanted, err = s.measurables(s.source.newReader(r, info.Kind), view, info, options.selector)
 	}
 	var contentType string
 	var body []byte
@@ -77,7 +77,7 @@ func (s *Server) renderUsage(r *http.Request, info requestInfo, revision uint64,
 	case info.Name == "":
 		return s.renderUsageList(r.Header.Get("Accept"), info, revision, objs)
 	case len(objs) == 1:
-		return s.render(r.Header.Get("Accept"), info, objs[0])
+		return render(r.Header.Get("Accept"), info, objs[0], s.now)
 	case err == nil:
 		err = apierrors.NewNotFound(info.groupResource(), info.Name)
 	}
@@ -103,7 +103,7 @@ func (s *Server) renderUsageList(accept string, info requestInfo, revision uint6
 		var text bytes.Buffer
 		err = listText(&text, e, info.Kind, gvk, listMeta, func(write func([]byte) error) error {
 			for _, obj := range objs {
-				item, err := s.encodeAs(e, info.Kind, obj)
+				item, err := encodeAs(e, info.Kind, obj, s.now)
 				if err == nil {
 					err = write(item)
 				}
@@ -146,7 +146,7 @@ func (s *Server) measurables(rd *reader, view *fsm.View, info requestInfo, sel s
 	if info.Kind.Namespaced {
 		stored.kind = resource.ForObject(&corev1.Pod{})
 	}
-	for o := range s.candidates(view, stored, fsm.Key{}) {
+	for o := range s.source.candidates(view, stored, fsm.Key{}) {
 		if !sel.hasKey(o.Key) {
 			continue
 		}

@@ -50,19 +50,27 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 		s.writeError(w, r, err)
 		return
 	}
-	if err := s.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil {
+	if err := s.authz.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	rd := s.newReader(r, info.Kind)
-	watcher := &watcher{
-		server: s, selector: options.selector, bookmarks: options.AllowWatchBookmarks, broadcast: broadcast,
-		cursor: start.cursor, announce: start.announce,
-		reader: rd, events: eventEncoder{reader: rd, encoding: e}, out: newWatchWriter(w, rd),
+	rd := s.source.newReader(r, info.Kind)
+	opts := watchOptions{
+		Selector: options.selector, Encoding: e, Cursor: start.cursor,
+		Bookmarks: options.AllowWatchBookmarks, Broadcast: broadcast, MarkInitialEnd: start.announce,
 	}
-	defer watcher.release()
+	if id := identityFrom(r.Context()); !isAdmin(id) && (id.Node == "" || followsPods(info.Kind.GroupResource())) {
+		opts.Authorize = func() error {
+			if !s.isStillKnown(r) {
+				return apierrors.NewUnauthorized("Unauthorized")
+			}
+			return s.authz.authorize(s.cfg.Store.View(), id, info)
+		}
+	}
+	stream := newWatcher(&s.watch, w, rd, opts)
+	defer stream.release()
 	if start.initial != nil {
-		if err := watcher.collectInitial(start.initial); err != nil {
+		if err := stream.collectInitial(start.initial); err != nil {
 			s.writeError(w, r, err)
 			return
 		}
@@ -70,21 +78,9 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 	rd.begun()
 	ctx, cancel := context.WithTimeout(r.Context(), s.watchDuration(options))
 	defer cancel()
-	if id := identityFrom(r.Context()); !id.isAdmin() && (id.Node == "" || followsPods(info.Kind.GroupResource())) {
-		watcher.allowed = func() error {
-			if !s.isStillKnown(r) {
-				return apierrors.NewUnauthorized("Unauthorized")
-			}
-			return s.authorize(s.cfg.Store.View(), id, info)
-		}
-	}
 	w.Header().Set("Content-Type", media.form.streamType())
 	w.WriteHeader(http.StatusOK)
-	if def := info.Kind.Definition; def != nil {
-		err = definitionWatch{def, s.cfg.Store, s.decoder}.run(ctx, watcher)
-	} else {
-		err = watcher.run(ctx)
-	}
+	err = stream.serve(ctx)
 	switch {
 	case errors.Is(err, errSlowWatcher): // it also ends the request's context
 		s.metrics.slow.Inc()

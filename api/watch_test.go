@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -280,9 +281,9 @@ func TestWatchLeftBehindEndsWithError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rd := &reader{s: f.server, kind: options.selector.kind}
-	w := &watcher{server: f.server, selector: options.selector, cursor: cursor, reader: rd, events: eventEncoder{reader: rd}, out: newWatchWriter(rec, rd)}
-	if err := w.run(t.Context()); err == nil {
+	rd := f.server.source.newReader(httptest.NewRequest("GET", "/", nil), options.selector.kind)
+	w := newWatcher(&f.server.watch, rec, rd, watchOptions{Selector: options.selector, Cursor: cursor})
+	if err := w.serve(t.Context()); err == nil {
 		t.Fatal("a watcher that was left behind must end with an error")
 	}
 	var e rawEvent

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
@@ -20,29 +22,71 @@ import (
 // watchBatch is how many events are read from the store at a time.
 const watchBatch = 256
 
-// watcher is one watch under way. It belongs to its request's goroutine.
-type watcher struct {
-	cursor *fsm.Cursor
-	// initial is the state that is sent first, as additions; nil for none. held pays for it.
-	initial  *page
-	held     *budget.Grant
-	announce bool // see watchStart
+// watchConfig is what all watches of one server share.
+type watchConfig struct {
+	Source           *readSource
+	BookmarkInterval time.Duration
+	// Serving returns a context that ends when the replica's state may be stale.
+	Serving func() context.Context
+	// Ready is nil while the replica keeps up with the leader.
+	Ready func() error
+	// Closed is closed when the server shuts down.
+	Closed    <-chan struct{}
+	Turnstile turnstile
+	Logger    hclog.Logger
 
-	server    *Server
-	selector  selector
-	bookmarks bool // the client wants them
-	broadcast bool // see isBroadcast
-	resource  string
-	changes   *fsm.Subscription
-	// allowed is asked again before each change is sent, and at each bookmark, where
-	// that may change during the watch; nil where it cannot.
-	allowed func() error
-	reader  *reader
-	events  eventEncoder
-	out     *watchWriter
+	// Counters of events sent, of wakeups, and of watches that ended with 410.
+	Events, Wakeups, Expired prometheus.Counter
+}
+
+// watchOptions describe one watch.
+type watchOptions struct {
+	Selector  selector
+	Encoding  encoding
+	Cursor    *fsm.Cursor
+	Bookmarks bool // the client wants them
+	Broadcast bool // see isBroadcast
+	// MarkInitialEnd asks for a bookmark after the initial state.
+	MarkInitialEnd bool
+	// Authorize is called before each event and bookmark. It is nil if permissions cannot change.
+	Authorize func() error
+}
+
+// watcher is one watch in flight. It belongs to its request's goroutine.
+type watcher struct {
+	cfg  *watchConfig
+	opts watchOptions
+
+	// initial is the state that is sent first, as additions; nil for none. held pays for it.
+	initial *page
+	held    *budget.Grant
+
+	resource string
+	changes  *fsm.Subscription
+	reader   *reader
+	events   eventEncoder
+	conn     http.ResponseWriter
+	out      *watchWriter
 	// outdated reports that the schema of a custom kind has changed; nil for other kinds. The old
 	// schema would prune new fields from an event, and the client would resume behind that event.
 	outdated func() bool
+}
+
+// newWatcher returns a watcher that has sent nothing. The caller must call release.
+func newWatcher(cfg *watchConfig, w http.ResponseWriter, rd *reader, opts watchOptions) *watcher {
+	return &watcher{
+		cfg: cfg, opts: opts, reader: rd, conn: w,
+		events: eventEncoder{reader: rd, encoding: opts.Encoding, now: cfg.Source.Now},
+		out:    newWatchWriter(w, cfg.Source.WriteTimeout, rd.turn, cfg.Source.Memory.spare.Pool, rd.payer),
+	}
+}
+
+// serve sends events until the watch ends. A watch of custom objects also ends when its CRD changes.
+func (w *watcher) serve(ctx context.Context) error {
+	if def := w.reader.kind.Definition; def != nil {
+		return definitionWatch{def, w.cfg.Source.Store, w.cfg.Source.Decoder}.run(ctx, w)
+	}
+	return w.run(ctx)
 }
 
 var errSchemaChanged = errors.New("the CustomResourceDefinition has changed")
@@ -51,7 +95,7 @@ var errSchemaChanged = errors.New("the CustomResourceDefinition has changed")
 // client would keep all of an old state in memory.
 func (w *watcher) collectInitial(view *fsm.View) error {
 	defer w.reader.turn.end()
-	p, held, err := w.reader.pageToSend(view, listOptions{selector: w.selector}, fsm.Key{})
+	p, held, err := w.reader.pageToSend(view, listOptions{selector: w.opts.Selector}, fsm.Key{})
 	w.initial, w.held = &p, held
 	return err
 }
@@ -59,45 +103,45 @@ func (w *watcher) collectInitial(view *fsm.View) error {
 // release returns the watch's memory.
 func (w *watcher) release() {
 	w.held.Release()
-	w.out.batch.discard()
+	w.out.release()
 }
 
 // run sends the initial state and then every change. It returns nil at the
 // watch's natural end; the context's deadline is one.
 func (w *watcher) run(ctx context.Context) error {
-	w.resource = w.selector.kind.GroupResource()
-	w.changes = w.cursor.Subscribe(w.selector.topic(), resource.NodeOfPod)
+	w.resource = w.opts.Selector.kind.GroupResource()
+	w.changes = w.opts.Cursor.Subscribe(w.opts.Selector.topic(), resource.NodeOfPod)
 	defer w.changes.Close()
 	if err := w.sendInitial(); err != nil {
 		return err
 	}
-	interval := w.server.cfg.BookmarkInterval
+	interval := w.cfg.BookmarkInterval
 	bookmark := time.NewTicker(interval - interval/10 + rand.N(interval/5+1)) // spread out over the watches
 	defer bookmark.Stop()
-	stale := w.server.cfg.Serving().Done()
+	stale := w.cfg.Serving().Done()
 	for {
-		if err := w.sendPending(w.broadcast); err != nil {
+		if err := w.sendPending(w.opts.Broadcast); err != nil {
 			return err
 		}
 		sent := time.Now()
 		select {
 		case <-w.changes.Ready():
-			w.server.metrics.wakeups.Inc()
-			if w.broadcast {
+			w.cfg.Wakeups.Inc()
+			if w.opts.Broadcast {
 				w.collect(ctx, time.Since(sent))
 			}
-			w.server.cpu.pass()
+			w.cfg.Turnstile.pass()
 		case <-bookmark.C:
 			if err := w.check(); err != nil { // nothing may ever come that would ask
 				return err
 			}
 			err := w.sendPending(true)
-			if err != nil || w.server.ready() != nil { // a server that is left behind tells nothing new
+			if err != nil || w.cfg.Ready() != nil { // a server that is left behind tells nothing new
 				return err
 			}
 		case <-stale:
 			return w.sendPending(true)
-		case <-w.server.closed:
+		case <-w.cfg.Closed:
 			return w.sendPending(true)
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -113,7 +157,7 @@ func (w *watcher) collect(ctx context.Context, quiet time.Duration) {
 	if delay := batchDelay(w.changes.Subscribers(), quiet); delay > 0 {
 		select {
 		case <-time.After(delay):
-		case <-w.server.closed:
+		case <-w.cfg.Closed:
 		case <-ctx.Done():
 		}
 	}
@@ -121,7 +165,7 @@ func (w *watcher) collect(ctx context.Context, quiet time.Duration) {
 
 // sendInitial sends the state that the watch starts with.
 func (w *watcher) sendInitial() error {
-	if w.broadcast {
+	if w.opts.Broadcast {
 		return w.sendBookmark(w.changes.Position(), false)
 	}
 	if w.initial == nil {
@@ -133,14 +177,14 @@ func (w *watcher) sendInitial() error {
 	revision := w.initial.revision
 	w.held.Release()
 	w.initial, w.held = nil, nil
-	if w.announce {
+	if w.opts.MarkInitialEnd {
 		return w.sendBookmark(revision, true)
 	}
 	return w.out.flush()
 }
 
 func (w *watcher) sendAdded(p page) error {
-	defer w.reader.pin(w.out.w, p.revision, p.items)()
+	defer w.reader.pin(w.conn, p.revision, p.items)()
 	defer w.reader.turn.end()
 	var sendErr error
 	err := w.reader.each(p.items, func(_ int, o *fsm.Object) error {
@@ -161,10 +205,10 @@ func (w *watcher) sendPending(bookmark bool) error {
 			return w.fail(err)
 		}
 		if len(events) == 0 {
-			if err := w.server.cfg.Store.Err(); err != nil {
+			if err := w.cfg.Source.Store.Err(); err != nil {
 				return w.fail(err)
 			}
-			if bookmark && w.bookmarks {
+			if bookmark && w.opts.Bookmarks {
 				return w.sendBookmark(w.changes.Position(), false)
 			}
 			return w.out.flush()
@@ -172,7 +216,7 @@ func (w *watcher) sendPending(bookmark bool) error {
 		if w.outdated != nil && w.outdated() {
 			return errors.Join(errSchemaChanged, w.out.flush())
 		}
-		if w.broadcast {
+		if w.opts.Broadcast {
 			events = coalesce(events)
 		}
 		if err := w.sendBatch(events); err != nil {
@@ -190,7 +234,7 @@ func (w *watcher) sendBatch(events []fsm.Event) error {
 			}
 		}
 	}
-	defer w.reader.pin(w.out.w, events[len(events)-1].Revision, large)()
+	defer w.reader.pin(w.conn, events[len(events)-1].Revision, large)()
 	for _, e := range events {
 		if err := w.sendEvent(e); err != nil {
 			return err
@@ -203,18 +247,18 @@ func (w *watcher) sendBatch(events []fsm.Event) error {
 // the selection is added, what leaves it is deleted, with its last state inside
 // and the revision of the change.
 func (w *watcher) sendEvent(e fsm.Event) error {
-	if e.Object.Key.Resource != w.resource || !w.selector.hasKey(e.Object.Key) {
+	if e.Object.Key.Resource != w.resource || !w.opts.Selector.hasKey(e.Object.Key) {
 		return nil
 	}
 	was, is := e.Prev != nil, !e.Deleted
 	var err error
 	if was {
-		if was, err = w.reader.matches(w.selector, e.Prev); err != nil {
+		if was, err = w.reader.matches(w.opts.Selector, e.Prev); err != nil {
 			return w.fail(err)
 		}
 	}
 	if is {
-		if is, err = w.reader.matches(w.selector, e.Object); err != nil {
+		if is, err = w.reader.matches(w.opts.Selector, e.Object); err != nil {
 			return w.fail(err)
 		}
 	}
@@ -233,10 +277,10 @@ func (w *watcher) sendEvent(e fsm.Event) error {
 
 // check ends the watch of a client that may not see the objects any more.
 func (w *watcher) check() error {
-	if w.allowed == nil {
+	if w.opts.Authorize == nil {
 		return nil
 	}
-	if err := w.allowed(); err != nil {
+	if err := w.opts.Authorize(); err != nil {
 		return w.fail(err)
 	}
 	return nil
@@ -251,13 +295,13 @@ func (w *watcher) send(event watch.EventType, v objectVersion) error {
 		return w.fail(err)
 	}
 	defer g.Release()
-	w.server.metrics.events.Inc()
+	w.cfg.Events.Inc()
 	return w.add(event, body)
 }
 
 // add writes the frame around an encoded object, which other watches may share.
 func (w *watcher) add(event watch.EventType, body []byte) error {
-	head, tail := w.events.frame(event, len(body))
+	head, tail := w.events.encoding.media.form.eventFrame(event, len(body))
 	return w.out.add(head, body, tail)
 }
 
@@ -268,8 +312,8 @@ func (w *watcher) sendBookmark(revision uint64, initial bool) error {
 	switch {
 	case initial:
 		annotations = map[string]string{metav1.InitialEventsAnnotationKey: "true"}
-	case w.broadcast:
-		annotations = w.server.historyAt(revision)
+	case w.opts.Broadcast:
+		annotations = historyAt(w.cfg.Source.Store, revision)
 	}
 	body, err := w.events.bookmark(revision, annotations)
 	if err != nil {
@@ -285,10 +329,10 @@ func (w *watcher) sendBookmark(revision uint64, initial bool) error {
 func (w *watcher) fail(err error) error {
 	wire := err
 	if errors.Is(err, fsm.ErrCompacted) {
-		w.server.metrics.expired.Inc()
+		w.cfg.Expired.Inc()
 		wire = apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d", w.changes.Position()))
 	} else if toStatus(err).Code >= http.StatusInternalServerError { // not the end of what an agent may see
-		w.server.logger.Warn("watch failed", "resource", w.selector.kind.GroupResource(), "error", err)
+		w.cfg.Logger.Warn("watch failed", "resource", w.opts.Selector.kind.GroupResource(), "error", err)
 	}
 	body, encodeErr := w.events.failure(toStatus(wire))
 	if encodeErr != nil {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/binary"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -25,6 +26,7 @@ const (
 type eventEncoder struct {
 	reader   *reader
 	encoding encoding
+	now      func() time.Time
 }
 
 // object encodes a stored object, see reader.encoded.
@@ -45,7 +47,7 @@ func (e *eventEncoder) bookmark(revision uint64, annotations map[string]string) 
 	m := obj.(metav1.Object)
 	m.SetResourceVersion(resource.FormatRevision(revision))
 	m.SetAnnotations(annotations)
-	return e.reader.s.encodeAs(e.next(), e.reader.kind, obj)
+	return encodeAs(e.next(), e.reader.kind, obj, e.now)
 }
 
 // failure encodes the object of an ERROR event.
@@ -59,9 +61,9 @@ func (e *eventEncoder) failure(status *metav1.Status) ([]byte, error) {
 var jsonEventEnd = []byte("}\n")
 
 // frame returns what goes before and after an encoded object of that size.
-func (e *eventEncoder) frame(event watch.EventType, size int) (head, tail []byte) {
+func (f form) eventFrame(event watch.EventType, size int) (head, tail []byte) {
 	head = make([]byte, 0, 32)
-	if e.encoding.media.form != formProtobuf {
+	if f != formProtobuf {
 		head = append(head, `{"type":"`...)
 		head = append(head, event...)
 		return append(head, `","object":`...), jsonEventEnd

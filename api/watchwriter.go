@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 )
 
 // errSlowWatcher is returned when the client of a watch has not read a batch in
@@ -22,11 +24,15 @@ type watchWriter struct {
 	dirty   bool // something was added that is not flushed
 }
 
-func newWatchWriter(w http.ResponseWriter, rd *reader) *watchWriter {
-	out := &watchWriter{w: w, control: http.NewResponseController(w), timeout: rd.s.cfg.WatchWriteTimeout, turn: rd.turn, dirty: true}
-	out.batch = rd.s.newBatchWriter(out, rd.payer)
+// newWatchWriter returns a writer that releases the slot whenever it writes to the client.
+func newWatchWriter(w http.ResponseWriter, timeout time.Duration, turn *readTurn, spare *budget.Pool, payer string) *watchWriter {
+	out := &watchWriter{w: w, control: http.NewResponseController(w), timeout: timeout, turn: turn, dirty: true}
+	out.batch = newBatchWriter(out, spare, payer)
 	return out
 }
+
+// release returns the buffer's memory.
+func (w *watchWriter) release() { w.batch.discard() }
 
 // add writes the parts of a frame, which may stay in a buffer until flush.
 func (w *watchWriter) add(parts ...[]byte) error {

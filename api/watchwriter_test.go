@@ -4,12 +4,15 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/internal/budget"
 )
 
 // TestIdleWatchHoldsNoBuffer: thousands of watches wait for changes that are rare.
 func TestIdleWatchHoldsNoBuffer(t *testing.T) {
 	client := httptest.NewRecorder()
-	w := newWatchWriter(client, &reader{s: newFixture(t).server})
+	w := newWatchWriter(client, time.Hour, nil, budget.NewPool(func() int64 { return 1 << 20 }), "")
 	want := ""
 	for _, frame := range []string{"a", "b", strings.Repeat("c", batchBytes), "d"} {
 		if err := w.add([]byte(frame)); err != nil {

@@ -250,7 +250,7 @@ func TestWebhookEndsBeforeItsRequest(t *testing.T) {
 // The waiting requests are large and under a quota, and there are more of them than slots.
 func TestWebhookDelaysOnlyMatchingRequests(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Write.MaxAtOnce = 8 })
-	f.server.turns = newTurns(1, &f.server.metrics.flows)
+	f.leaveOneSlot(f.server.turns)
 	f.want(f.do("POST", inDefault+"resourcequotas", typeJSON, object("q", `"spec":{"hard":{"configmaps":"99","secrets":"99"}}`)), 201, "")
 	arrived, release, codes := make(chan bool, 9), make(chan bool), make(chan int, 9)
 	f.webhook("validating", "fine", "secrets", func(*hookRequest, *hookResponse) {})

@@ -60,7 +60,7 @@ func isLarge(kind *resource.Kind, o *fsm.Object) bool {
 
 // writeGrowth is the most that a CRD's defaults add to the object of a write. It compiles the
 // schema, so the write must be authorized.
-func (s *Server) writeGrowth(info requestInfo, body []byte) int64 {
+func (s *writeHandler) writeGrowth(info requestInfo, body []byte) int64 {
 	if info.Kind.Codec == nil {
 		return 0
 	}
@@ -132,7 +132,7 @@ func (w *write) payer() string { return cmp.Or(w.req.Payer, w.caller.User) }
 
 // reserveWork waits for the memory of a write. A small one needs none, and a forbidden one gets none.
 func (w *write) reserveWork(ctx context.Context) (*budget.Grant, error) {
-	authorize := func() error { return w.s.authorize(w.s.cfg.Store.View(), w.caller, w.info) }
+	authorize := func() error { return w.s.cfg.Authorizer.authorize(w.s.cfg.Store.View(), w.caller, w.info) }
 	if w.info.Kind.Codec != nil { // the estimate compiles the schema
 		if err := authorize(); err != nil {
 			return nil, err
@@ -145,11 +145,11 @@ func (w *write) reserveWork(ctx context.Context) (*budget.Grant, error) {
 	if err := authorize(); err != nil {
 		return nil, err
 	}
-	return w.s.memory.work.wait(ctx, w.payer(), bytes)
+	return w.s.cfg.Memory.work.wait(ctx, w.payer(), bytes)
 }
 
 // responseBytes estimates the response to a write, on the server that forwards it.
-func (s *Server) responseBytes(info requestInfo, accept, contentType string, body []byte) int64 {
+func (s *writeHandler) responseBytes(info requestInfo, accept, contentType string, body []byte) int64 {
 	bytes := jsontext.Size(body)
 	if info.Name != "" {
 		if live := s.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)); live != nil && len(live.Data) >= resource.LargeObject {

@@ -77,18 +77,9 @@ func (c *WriteConfig) Validate() error {
 	return c.Services.Validate()
 }
 
-// writer is the state of a Server's write side.
-type writer struct {
-	turns  *turns // of what the leader is handling for this replica
-	random lockedSource
-
-	counters counterQueues
-}
-
-func (w *writer) init(s *Server) {
-	w.turns = newTurns(s.cfg.Write.MaxAtOnce, &s.metrics.flows)
-	w.random.r = s.cfg.Write.Rand
-}
+// StateReserve is how large the state may become if its limit for users is so many bytes.
+// Controllers need the rest to replace pods, and clients to renew their leases.
+func StateReserve(limit int64) int64 { return stateReserve(limit) }
 
 // forwardedHeaders are what the leader needs of a request's header. Nothing
 // that could pass for an identity is among them.
@@ -132,7 +123,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 	}
 	var reserved *budget.Grant // before the change is made, while a 429 is still true
 	defer func() { reserved.Release() }()
-	if size := s.responseBytes(info, r.Header.Get("Accept"), contentType, body); size >= largeResponse {
+	if size := s.leader.responseBytes(info, r.Header.Get("Accept"), contentType, body); size >= largeResponse {
 		if err = authorize(); err == nil {
 			reserved, err = s.memory.responses.wait(r.Context(), caller.Payer(), size)
 		}
@@ -204,7 +195,7 @@ var errNoTurn = apierrors.NewTooManyRequests("the change was not made: timed out
 // forwardInTurn has the leader handle a write, among not too many others: so the log and
 // the leader's handlers never have a long line in which somebody's many writes are first.
 func (s *Server) forwardInTurn(ctx context.Context, req *wire.Request) (*wire.Response, error) {
-	end, err := s.writes.turns.begin(ctx, clientFrom(ctx))
+	end, err := s.forwards.begin(ctx, clientFrom(ctx))
 	if err != nil {
 		return nil, errNoTurn
 	}
