@@ -4,13 +4,15 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // boundPolicy creates the policy "p" of a phase, and its binding.
 func (f *fixture) boundPolicy(phase, resources, spec, binding string) reply {
 	f.t.Helper()
-	f.want(f.do("POST", registrations+phase+"admissionpolicybindings", typeJSON, object("p", `"spec":{"policyName":"p"`+binding+`}`)), 201, "")
-	return f.want(f.do("POST", registrations+phase+"admissionpolicies", typeJSON,
+	f.want(f.do("POST", registrations+phase+"admissionpolicybindings", codec.TypeJSON, object("p", `"spec":{"policyName":"p"`+binding+`}`)), 201, "")
+	return f.want(f.do("POST", registrations+phase+"admissionpolicies", codec.TypeJSON,
 		object("p", `"spec":{"matchConstraints":{"resourceRules":`+admissionRules(resources)+`},`+spec+`}`)), 201, "")
 }
 
@@ -29,9 +31,9 @@ func TestAdmissionPolicyWithCustomParams(t *testing.T) {
 		"validations":[{"expression":"variables.n <= params.spec.size","reason":"Forbidden","messageExpression":"'at most ' + string(params.spec.size)"}]`,
 		`,"validationActions":["Deny"],"paramRef":{"name":"limit","parameterNotFoundAction":"Deny"}`)
 	f.want(f.newIn("configmaps", "a"), 422, "install its CRD")
-	f.want(f.do("POST", crdsPath, typeYAML, widgetDefinition), 201, "")
+	f.want(f.do("POST", crdsPath, codec.TypeYAML, widgetDefinition), 201, "")
 	f.want(f.newIn("configmaps", "a"), 422, "no params found")
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("limit", `{"size":3}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("limit", `{"size":3}`)), 201, "")
 	f.want(f.newIn("configmaps", "a"), 201, "")
 	f.want(f.newIn("configmaps", "exempt"), 201, "")
 	f.want(f.newIn("configmaps", "long"), 403, "ValidatingAdmissionPolicy 'p' with binding 'p' denied request: at most 3")
@@ -86,9 +88,9 @@ func TestAdmissionPolicyMutates(t *testing.T) {
 	}
 	f.want(f.do("DELETE", inDefault+"pods/p", "", ""), 200, "")
 	f.want(f.editPolicy(policies, mutations("size: object.spec.size + 1")+`,"reinvocationPolicy":"Never"`), 200, "")
-	f.want(f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"size":1}`)), 201, `"size":2`), 201, `"by":"kube-public"`)
+	f.want(f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"size":1}`)), 201, `"size":2`), 201, `"by":"kube-public"`)
 	f.want(f.do("PATCH", widgetsPath+"/a", mergeType, `{"spec":{"size":5}}`), 200, `"size":6`)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("b", `{"size":10}`)), 422, "spec.size")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("b", `{"size":10}`)), 422, "spec.size")
 	f.want(f.editPolicy(policies, mutations("(")), 422, "spec.mutations[0].applyConfiguration.expression")
 }
 

@@ -13,6 +13,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 const (
@@ -31,7 +33,7 @@ type storageCall struct {
 func (f *fixture) storageCalls(user string, calls []storageCall) {
 	f.t.Helper()
 	for _, c := range calls {
-		contentType := typeJSON
+		contentType := codec.TypeJSON
 		if c.method == "PATCH" {
 			contentType = string(types.MergePatchType)
 		}

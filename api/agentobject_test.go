@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/nodeauth"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -32,7 +34,7 @@ func TestAgentLearnsNothingByTrying(t *testing.T) {
 		string(types.MergePatchType):          `{}`,
 		string(types.StrategicMergePatchType): `{}`,
 		string(types.JSONPatchType):           `[]`,
-		typeJSON:                              `{"metadata":{"name":"hidden"}}`,
+		codec.TypeJSON:                        `{"metadata":{"name":"hidden"}}`,
 	}
 	for _, k := range resource.All() {
 		if slices.Contains(readable, k.Resource) {
@@ -64,7 +66,7 @@ func TestAgentLearnsNothingByTrying(t *testing.T) {
 			for _, target := range targets {
 				for _, method := range []string{"GET", "POST", "PUT", "PATCH", "DELETE"} {
 					for contentType, body := range bodies {
-						if (method == "PATCH") == (contentType == typeJSON) {
+						if (method == "PATCH") == (contentType == codec.TypeJSON) {
 							continue
 						}
 						if reply := f.as("node:n1", method, target, contentType, body); reply.code < 400 || strings.Contains(string(reply.body), secret) {
@@ -108,7 +110,7 @@ func TestAgentTellsOfItsOwn(t *testing.T) {
 		{event("h", "Service", "unheld", "n1"), http.StatusForbidden},
 		{event("i", "Service", "gone", "n1"), http.StatusForbidden},
 	} {
-		if reply := f.as("node:n1", "POST", events, typeJSON, tt.body); reply.code != tt.code {
+		if reply := f.as("node:n1", "POST", events, codec.TypeJSON, tt.body); reply.code != tt.code {
 			t.Errorf("%s: %d %s", tt.body, reply.code, reply.body)
 		}
 	}
@@ -126,9 +128,9 @@ func TestAgentReportsWithinBounds(t *testing.T) {
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Spec: corev1.NodeSpec{PodCIDR: "10.42.1.0/24"}})
 	f.put(testPod("default", "mine", "n1"))
 	const events, status = "/api/v1/namespaces/default/events", "/api/v1/namespaces/default/pods/mine/status"
-	f.want(f.as("node:n1", "POST", events, typeJSON, eventBody("n1", "e", 20<<10)), http.StatusCreated, "")
+	f.want(f.as("node:n1", "POST", events, codec.TypeJSON, eventBody("n1", "e", 20<<10)), http.StatusCreated, "")
 	f.want(f.as("node:n1", "PATCH", nodePath+"/status", mergeType, `{"status":{"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]}}`), http.StatusOK, "")
-	long := strings.Repeat("x", maxAgentReport+maxContainerState)
+	long := strings.Repeat("x", nodeauth.MaxAgentReport+nodeauth.MaxContainerState)
 	f.unchanged(func() {
 		f.want(f.as("node:n1", "PATCH", nodePath+"/status", mergeType, `{"status":{"nodeInfo":{"osImage":"`+long+`"}}}`), http.StatusRequestEntityTooLarge, "n1 reports")
 		f.want(f.as("node:n1", "PATCH", status, mergeType, `{"status":{"message":"`+long+`"}}`), http.StatusRequestEntityTooLarge, "n1 reports")
@@ -175,12 +177,12 @@ func TestAgentHoldsUpNoRemoval(t *testing.T) {
 	}
 	for _, ties := range []string{`"finalizers":["example.com/stay"]`, owner("Pod", "mine", false), owner("Node", "n2", false), owner("Node", "n1", true)} {
 		event := strings.Replace(eventBody("n1", "e", 1), `"metadata":{`, `"metadata":{`+ties+`,`, 1)
-		f.want(f.as("node:n1", "POST", events, typeJSON, event), http.StatusForbidden, "a node may not")
-		f.want(f.as("node:n1", "POST", leases, typeJSON, `{"metadata":{"name":"n1",`+ties+`}}`), http.StatusForbidden, "a node may not")
+		f.want(f.as("node:n1", "POST", events, codec.TypeJSON, event), http.StatusForbidden, "a node may not")
+		f.want(f.as("node:n1", "POST", leases, codec.TypeJSON, `{"metadata":{"name":"n1",`+ties+`}}`), http.StatusForbidden, "a node may not")
 	}
-	f.want(f.as("node:n1", "POST", events, typeJSON, eventBody("n1", "e", 1)), http.StatusCreated, "")
+	f.want(f.as("node:n1", "POST", events, codec.TypeJSON, eventBody("n1", "e", 1)), http.StatusCreated, "")
 	f.want(f.as("node:n1", "PATCH", events+"/e", mergeType, `{"metadata":{"finalizers":["example.com/stay"]}}`), http.StatusForbidden, "finalizers")
-	f.want(f.as("node:n1", "POST", leases, typeJSON, `{"metadata":{"name":"n1",`+owner("Node", "n1", false)+`}}`), http.StatusCreated, "")
+	f.want(f.as("node:n1", "POST", leases, codec.TypeJSON, `{"metadata":{"name":"n1",`+owner("Node", "n1", false)+`}}`), http.StatusCreated, "")
 }
 
 const nodePath, mergeType = "/api/v1/nodes/n1", string(types.MergePatchType)
@@ -190,7 +192,7 @@ const nodePath, mergeType = "/api/v1/nodes/n1", string(types.MergePatchType)
 func TestAgentDrawsNoPodsByLabels(t *testing.T) {
 	f := newFixture(t)
 	join := func(labels string) reply {
-		return f.as("node:n1", "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"n1","labels":`+labels+`}}`)
+		return f.as("node:n1", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"n1","labels":`+labels+`}}`)
 	}
 	for _, labels := range []string{
 		`{"node-restriction.kubernetes.io/pci":"yes"}`, `{"node-role.kubernetes.io/control-plane":""}`, `{"kubernetes.io/hostname":"n2"}`, `{"team.k8s.io/x":"y"}`,
@@ -262,11 +264,11 @@ func TestAgentIsCountedAsAccepted(t *testing.T) {
 	counted(r, "2", "16Gi")
 
 	// Without a capacity, what can be allocated is the size.
-	f.want(f.as("node:n3", "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"n3"},"status":{"allocatable":{"cpu":"2"}}}`), http.StatusCreated, `"cpu=2"`)
+	f.want(f.as("node:n3", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"n3"},"status":{"allocatable":{"cpu":"2"}}}`), http.StatusCreated, `"cpu=2"`)
 	f.want(f.as("node:n3", "PATCH", "/api/v1/nodes/n3/status", mergeType, `{"status":{"allocatable":{"cpu":"1000"}}}`), http.StatusOK, `"allocatable":{"cpu":"2"}`)
 
 	// A new Node sets its own bound.
-	f.want(f.as("node:n2", "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"n2"},`+status("2", "1Gi", "")[1:]), http.StatusCreated, "cpu=2,memory=1Gi")
+	f.want(f.as("node:n2", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"n2"},`+status("2", "1Gi", "")[1:]), http.StatusCreated, "cpu=2,memory=1Gi")
 }
 
 // TestAgentTakesNoAddressOfALiveNode: but that of a dead one, or of one that has
@@ -277,7 +279,7 @@ func TestAgentTakesNoAddressOfALiveNode(t *testing.T) {
 		return fmt.Sprintf(`{"status":{"addresses":[{"type":"InternalIP","address":%q}],"conditions":[{"type":"Ready","status":%q}]}}`, address, ready)
 	}
 	for _, name := range []string{"n1", "n2"} {
-		f.want(f.as("node:"+name, "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"`+name+`"}}`), http.StatusCreated, "")
+		f.want(f.as("node:"+name, "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"`+name+`"}}`), http.StatusCreated, "")
 	}
 	report := func(node, address, ready string) string {
 		t.Helper()

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -81,9 +82,9 @@ func TestClaimGetsTheDefaultClass(t *testing.T) {
 	f := newFixture(t)
 	const claims = "/api/v1/namespaces/default/persistentvolumeclaims"
 	const spec = `"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Gi"}}`
-	f.want(f.do("POST", claims, typeJSON, `{"metadata":{"name":"early"},`+spec+`}}`), http.StatusCreated, `"kubernetes.io/pvc-protection"`)
-	f.want(f.do("POST", "/apis/storage.k8s.io/v1/storageclasses", typeJSON,
+	f.want(f.do("POST", claims, codec.TypeJSON, `{"metadata":{"name":"early"},`+spec+`}}`), http.StatusCreated, `"kubernetes.io/pvc-protection"`)
+	f.want(f.do("POST", "/apis/storage.k8s.io/v1/storageclasses", codec.TypeJSON,
 		`{"metadata":{"name":"fast","annotations":{"storageclass.kubernetes.io/is-default-class":"true"}},"provisioner":"example.com/fast"}`), http.StatusCreated, "")
-	f.want(f.do("POST", claims, typeJSON, `{"metadata":{"name":"silent"},`+spec+`}}`), http.StatusCreated, `"storageClassName":"fast"`)
-	f.want(f.do("POST", claims, typeJSON, `{"metadata":{"name":"none"},`+spec+`,"storageClassName":""}}`), http.StatusCreated, `"storageClassName":""`)
+	f.want(f.do("POST", claims, codec.TypeJSON, `{"metadata":{"name":"silent"},`+spec+`}}`), http.StatusCreated, `"storageClassName":"fast"`)
+	f.want(f.do("POST", claims, codec.TypeJSON, `{"metadata":{"name":"none"},`+spec+`,"storageClassName":""}}`), http.StatusCreated, `"storageClassName":""`)
 }

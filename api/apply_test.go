@@ -16,6 +16,8 @@ import (
 	corev1ac "k8s.io/client-go/applyconfigurations/core/v1"
 	metav1ac "k8s.io/client-go/applyconfigurations/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/fieldmanager"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -143,7 +145,7 @@ func TestApplyKinds(t *testing.T) {
 func TestNothingIsRecordedBeforeTheFirstApply(t *testing.T) {
 	f := newFixture(t)
 	path := deployments + "/web"
-	f.want(f.do("POST", deployments, typeJSON, deploymentBody), 201, "")
+	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
 	if r := f.want(f.do("PATCH", path, mergePatch, `{"spec":{"replicas":2}}`), 200, ""); len(owners(t, r)) != 0 {
 		t.Errorf("recorded before the first apply: %v", owners(t, r))
 	}
@@ -180,7 +182,7 @@ func TestNothingIsRecordedBeforeTheFirstApply(t *testing.T) {
 // TestApplySubresources applies to the status and to the scale alone.
 func TestApplySubresources(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", deployments, typeJSON, deploymentBody), 201, "")
+	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
 	status := `{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"labels":{"no":"no"}},"spec":{"replicas":9},"status":{"replicas":7}}`
 	r := f.want(f.applies(deployments+"/web/status", "m", status, "force=true"), 200, `"replicas":7`)
 	if got := owners(t, r)["m Apply status"]; got != "map[f:status:map[f:replicas:map[]]]" || strings.Contains(string(r.body), `"no":"no"`) {
@@ -202,7 +204,7 @@ func TestApplyAfterClientSideApply(t *testing.T) {
 	f := newFixture(t)
 	noted := `{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\",\"metadata\":{\"name\":\"a\"},\"data\":{\"x\":\"1\"}}`
 	body := `{"metadata":{"name":"a","annotations":{"` + corev1.LastAppliedConfigAnnotation + `":"` + noted + `"}},"data":{"x":"1","other":"1"}}`
-	f.want(f.do("POST", configMaps, typeJSON, body), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, body), 201, "")
 	r := f.want(f.applies(configMaps+"/a", "kubectl", configMapOf(`{"x":"2"}`)), 200, `"x":"2"`)
 	got := owners(t, r)
 	if !strings.Contains(got["kubectl-client-side-apply Update"], "last-applied") || got["before-first-apply Update"] != "map[f:data:map[f:other:map[]]]" {
@@ -218,7 +220,7 @@ func TestApplyToOnesOwn(t *testing.T) {
 	body := func(data string) string {
 		return strings.Replace(configMapOf(data), `"name":"a"`, `"name":"a","labels":{"app.kubernetes.io/managed-by":"Helm"}`, 1)
 	}
-	f.want(f.do("POST", configMaps, typeJSON, body(`{"x":"1","z":"1","other":"1"}`)), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, body(`{"x":"1","z":"1","other":"1"}`)), 201, "")
 	f.want(f.applies(configMaps+"/a", "else", body(`{"x":"2"}`)), 409, "before-first-apply")
 	f.want(f.applies(configMaps+"/a", "helm", body(`{"x":"2","z":"1"}`)), 200, `"x":"2"`)
 	f.want(f.applies(configMaps+"/a", "helm", body(`{"x":"2"}`)), 200, `"data":{"other":"1","x":"2"}`)
@@ -328,7 +330,7 @@ func TestAppliesAtOnce(t *testing.T) {
 func TestApplyIsBounded(t *testing.T) {
 	f := newFixture(t)
 	var data strings.Builder
-	for i := range maxOwnedFields {
+	for i := range fieldmanager.MaxOwnedFields {
 		data.WriteString(`,"k` + resource.FormatRevision(uint64(i+1)) + `":""`)
 	}
 	many := configMapOf(`{` + data.String()[1:] + `}`)
@@ -336,7 +338,7 @@ func TestApplyIsBounded(t *testing.T) {
 	f.want(f.applies(configMaps+"/a", "m", configMapOf(strings.Repeat(`{"a":`, 200)+`1`+strings.Repeat(`}`, 200))), 413, "too deep")
 
 	f.want(f.applies(configMaps+"/a", "m", configMapOf(`{"x":"1"}`)), 201, "")
-	r := f.want(f.do("PUT", configMaps+"/a", typeJSON, many), 200, "")
+	r := f.want(f.do("PUT", configMaps+"/a", codec.TypeJSON, many), 200, "")
 	if r.at("metadata.managedFields") != nil || !strings.Contains(r.header.Get("Warning"), "no longer tracked") {
 		t.Errorf("warning %q", r.header.Get("Warning"))
 	}

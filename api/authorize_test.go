@@ -8,6 +8,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // agentPod refers to one object of every kind that a pod can refer to.
@@ -109,14 +112,14 @@ func TestAuthorizeAgent(t *testing.T) {
 	for _, tt := range tests {
 		path, rawQuery, _ := strings.Cut(tt.target, "?")
 		info := mustParseMethod(t, tt.method, path, rawQuery)
-		err := f.server.authz.authorize(f.store.View(), agent, info)
+		err := f.server.authz.Authorize(f.store.View(), agent, info)
 		if (err == nil) != tt.allowed {
 			t.Errorf("%s %s: %v", tt.method, tt.target, err)
 		}
-		if err := f.server.authz.authorize(f.store.View(), Identity{User: "root", Groups: []string{groupMasters}}, info); err != nil {
+		if err := f.server.authz.Authorize(f.store.View(), Identity{User: "root", Groups: []string{authn.GroupMasters}}, info); err != nil {
 			t.Errorf("the administrator: %s %s: %v", tt.method, tt.target, err)
 		}
-		if err := f.server.authz.authorize(f.store.View(), Identity{User: "nobody"}, info); err == nil {
+		if err := f.server.authz.Authorize(f.store.View(), Identity{User: "nobody"}, info); err == nil {
 			t.Errorf("a stranger: %s %s is allowed", tt.method, tt.target)
 		}
 	}
@@ -138,7 +141,7 @@ func TestAuthorizeOnTheWire(t *testing.T) {
 	}
 	f.unchanged(func() {
 		for _, tt := range tests {
-			reply := f.as(tt.token, tt.method, tt.path, typeJSON, tt.body)
+			reply := f.as(tt.token, tt.method, tt.path, codec.TypeJSON, tt.body)
 			if reply.code != http.StatusForbidden || reply.text("reason") != "Forbidden" || !strings.Contains(string(reply.body), tt.want) {
 				t.Errorf("%s %s: %d %s", tt.method, tt.path, reply.code, reply.body)
 			}
@@ -149,7 +152,7 @@ func TestAuthorizeOnTheWire(t *testing.T) {
 			}
 		}
 	})
-	if reply := f.as("node:n1", "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"n1"}}`); reply.code != http.StatusCreated {
+	if reply := f.as("node:n1", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"n1"}}`); reply.code != http.StatusCreated {
 		t.Errorf("an agent's own node: %d %s", reply.code, reply.body)
 	}
 }
@@ -167,12 +170,12 @@ func TestAgentRulesItsNodeOnlyInPart(t *testing.T) {
 			`{"metadata":{"name":"n1","finalizers":["example.com/stay"]}}`,
 			`{"metadata":{"name":"n1"},"spec":{"podCIDR":"10.42.9.0/24"}}`,
 		} {
-			if reply := f.as("node:n1", "POST", "/api/v1/nodes", typeJSON, body); reply.code != http.StatusForbidden || !strings.Contains(string(reply.body), "a node may not change its own") {
+			if reply := f.as("node:n1", "POST", "/api/v1/nodes", codec.TypeJSON, body); reply.code != http.StatusForbidden || !strings.Contains(string(reply.body), "a node may not change its own") {
 				t.Errorf("create %s: %d %s", body, reply.code, reply.body)
 			}
 		}
 	})
-	made := f.as("node:n1", "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"n1"},"spec":{"taints":[{"key":"gpu","effect":"NoSchedule"}]}}`)
+	made := f.as("node:n1", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"n1"},"spec":{"taints":[{"key":"gpu","effect":"NoSchedule"}]}}`)
 	if made.code != http.StatusCreated {
 		t.Fatalf("its node, with its taints: %d %s", made.code, made.body)
 	}
@@ -193,7 +196,7 @@ func TestAgentRulesItsNodeOnlyInPart(t *testing.T) {
 				t.Errorf("patch %s: %d %s", body, reply.code, reply.body)
 			}
 		}
-		if reply := f.as("node:n1", "PUT", path, typeJSON, `{"metadata":{"name":"n1"}}`); reply.code != http.StatusForbidden {
+		if reply := f.as("node:n1", "PUT", path, codec.TypeJSON, `{"metadata":{"name":"n1"}}`); reply.code != http.StatusForbidden {
 			t.Errorf("a replacement without the taints: %d %s", reply.code, reply.body)
 		}
 		f.as("node:n1", "PATCH", path+"/status", merge, confirm) // takes the status alone

@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 const (
@@ -26,7 +28,7 @@ const memoryMetric = `{"type":"Resource","resource":{"name":"memory","target":{"
 // changes it there loses nothing of the rest.
 func TestAutoscalersOfBothVersions(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", oldAutoscalers, typeJSON, autoscalerBody("v1", `,"targetCPUUtilizationPercentage":60`)), 201, `"targetCPUUtilizationPercentage":60`)
+	f.want(f.do("POST", oldAutoscalers, codec.TypeJSON, autoscalerBody("v1", `,"targetCPUUtilizationPercentage":60`)), 201, `"targetCPUUtilizationPercentage":60`)
 	for range 2 { // also from the cache
 		f.want(f.do("GET", newAutoscalers+"/web", "", ""), 200, `"metrics":[{"type":"Resource","resource":{"name":"cpu","target":{"type":"Utilization","averageUtilization":60}}}]`)
 		f.want(f.do("GET", oldAutoscalers+"/web", "", ""), 200, `"apiVersion":"autoscaling/v1"`)
@@ -72,7 +74,7 @@ func TestAutoscalersAreChecked(t *testing.T) {
 			{"version 1: an annotation that is no JSON", "POST", oldAutoscalers, "", strings.Replace(autoscalerBody("v1", ""), `"name":"web"}`, `"name":"web","annotations":{"shepherd.io/autoscaling-v2":"{"}}`, 1), 422, "metadata.annotations[shepherd.io/autoscaling-v2]"},
 		})
 	})
-	r := f.want(f.do("POST", newAutoscalers, typeJSON, metric(memoryMetric+","+pods)), 201, "")
+	r := f.want(f.do("POST", newAutoscalers, codec.TypeJSON, metric(memoryMetric+","+pods)), 201, "")
 	if got := r.header.Values("Warning"); len(got) != 0 {
 		t.Errorf("warnings %q", got)
 	}

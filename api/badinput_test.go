@@ -20,17 +20,22 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/patch"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // protobufBody is an object as typed clients send it.
 func protobufBody(t testing.TB, obj runtime.Object) []byte {
 	t.Helper()
-	gvk, err := objectKind(obj)
+	gvk, err := codec.ObjectKind(obj)
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := encodeProtobuf(gvk, obj)
+	body, err := codec.EncodeProtobuf(gvk, obj)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +44,7 @@ func protobufBody(t testing.TB, obj runtime.Object) []byte {
 
 func TestBadBodiesChangeNothing(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"}}`), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 201, "")
 	pod := testPod("default", "p", "")
 	pod.Finalizers = []string{"x/y"}
 	f.put(pod)
@@ -57,32 +62,32 @@ func TestBadBodiesChangeNothing(t *testing.T) {
 		{"wrong type of a field", "POST", configMaps, "", `{"metadata":{"name":"b"},"data":[1]}`, 400, "cannot be handled"},
 		{"deep nesting", "POST", configMaps, "", strings.Repeat(`{"a":`, 20000), 413, "levels"},
 		{"bad quantity", "POST", pods, "", `{"metadata":{"name":"q"},"spec":{"containers":[{"name":"c","image":"i","resources":{"requests":{"cpu":"many"}}}]}}`, 400, "quantit"},
-		{"port of no type", "POST", pods, typeProtobuf, string(protobufBody(t, oddPort)), 400, "neither the type"},
-		{"YAML that is none", "POST", configMaps, typeYAML, "a: [b\n", 400, "cannot be handled"},
-		{"YAML list", "POST", configMaps, typeYAML, "- a\n", 400, "not an object"},
-		{"YAML bomb of values", "POST", configMaps, typeYAML, yamlBomb(), 400, "aliasing"},
-		{"YAML bomb of text", "POST", configMaps, typeYAML, yamlTextBomb(), 413, "with its aliases"},
-		{"YAML of too many values", "POST", configMaps, typeYAML, "a: [" + strings.Repeat("a,", maxYAMLMarks) + "]", 413, "send JSON"},
-		{"YAML bomb in a review", "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", typeYAML, yamlTextBomb(), 413, "with its aliases"},
-		{"YAML bomb in a deletion", "DELETE", configMaps + "/a", typeYAML, yamlTextBomb(), 413, "with its aliases"},
+		{"port of no type", "POST", pods, codec.TypeProtobuf, string(protobufBody(t, oddPort)), 400, "neither the type"},
+		{"YAML that is none", "POST", configMaps, codec.TypeYAML, "a: [b\n", 400, "cannot be handled"},
+		{"YAML list", "POST", configMaps, codec.TypeYAML, "- a\n", 400, "not an object"},
+		{"YAML bomb of values", "POST", configMaps, codec.TypeYAML, yamlBomb(), 400, "aliasing"},
+		{"YAML bomb of text", "POST", configMaps, codec.TypeYAML, yamlTextBomb(), 413, "with its aliases"},
+		{"YAML of too many values", "POST", configMaps, codec.TypeYAML, "a: [" + strings.Repeat("a,", codec.MaxYAMLIndicators) + "]", 413, "send JSON"},
+		{"YAML bomb in a review", "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", codec.TypeYAML, yamlTextBomb(), 413, "with its aliases"},
+		{"YAML bomb in a deletion", "DELETE", configMaps + "/a", codec.TypeYAML, yamlTextBomb(), 413, "with its aliases"},
 		{"empty containers", "POST", pods, "", `{"metadata":{"name":"q"},"spec":{"containers":[` + strings.Repeat("{},", 200_000) + `{}]}}`, 413, "memory"},
-		{"empty containers in protobuf", "POST", pods, typeProtobuf, emptyContainers(1_000_000), 413, "memory"},
+		{"empty containers in protobuf", "POST", pods, codec.TypeProtobuf, emptyContainers(1_000_000), 413, "memory"},
 		{"quantity of endless digits", "POST", pods, "", quantityPod("1e-2147483647"), 413, "exponent"},
 		{"quantity beyond all memory", "POST", pods, "", quantityPod("1e2147483647"), 413, "exponent"},
 		{"quantity in another spelling", "POST", pods, "", strings.Replace(quantityPod("1e2147483647"), "limits", `l\u0069mits`, 1), 413, "exponent"},
 		{"deep patch", "PATCH", configMaps + "/a", mergePatch, strings.Repeat(`{"a":`, 9000) + "1" + strings.Repeat("}", 9000), 413, "levels"},
 		{"patch of the wrong types", "PATCH", "/api/v1/namespaces/default/pods/p", strategic, `{"metadata":{"$setElementOrder/finalizers":[[1]]}}`, 400, "invalid patch"},
-		{"protobuf without its prefix", "POST", configMaps, typeProtobuf, "\x0a\x00", 400, "prefix"},
-		{"protobuf with a broken envelope", "POST", configMaps, typeProtobuf, "k8s\x00\xff\xff\xff", 400, "envelope"},
-		{"protobuf cut off", "POST", configMaps, typeProtobuf, good[:len(good)-6], 400, "protobuf"},
-		{"protobuf of another kind", "POST", configMaps, typeProtobuf, foreign, 400, "does not match the expected kind"},
-		{"protobuf to a patch", "PATCH", configMaps + "/a", typeProtobuf, good, 415, ""},
+		{"protobuf without its prefix", "POST", configMaps, codec.TypeProtobuf, "\x0a\x00", 400, "prefix"},
+		{"protobuf with a broken envelope", "POST", configMaps, codec.TypeProtobuf, "k8s\x00\xff\xff\xff", 400, "envelope"},
+		{"protobuf cut off", "POST", configMaps, codec.TypeProtobuf, good[:len(good)-6], 400, "protobuf"},
+		{"protobuf of another kind", "POST", configMaps, codec.TypeProtobuf, foreign, 400, "does not match the expected kind"},
+		{"protobuf to a patch", "PATCH", configMaps + "/a", codec.TypeProtobuf, good, 415, ""},
 		{"senseless media type", "POST", configMaps, ";;;", `{}`, 415, ""},
 		{"senseless query", "POST", configMaps + "?a=%zz", "", `{}`, 400, "query"},
 		{"copies that grow", "PATCH", configMaps + "/a", jsonPatch, growingPatch(), 413, "TooLarge"},
-		{"too many operations", "PATCH", configMaps + "/a", jsonPatch, "[" + strings.Repeat(`{"op":"test","path":"/kind","value":"ConfigMap"},`, maxPatchOperations) + `{"op":"remove","path":"/kind"}]`, 413, "operations"},
+		{"too many operations", "PATCH", configMaps + "/a", jsonPatch, "[" + strings.Repeat(`{"op":"test","path":"/kind","value":"ConfigMap"},`, patch.MaxOperations) + `{"op":"remove","path":"/kind"}]`, 413, "operations"},
 		{"object that is too large", "POST", configMaps, "", `{"metadata":{"name":"b"},"data":{"a":"` + strings.Repeat("x", 2<<20) + `"}}`, 422, "Too long"},
-		{"protobuf", "POST", configMaps, typeProtobuf, good, 201, `"a":"b"`},
+		{"protobuf", "POST", configMaps, codec.TypeProtobuf, good, 201, `"a":"b"`},
 	})
 }
 
@@ -100,7 +105,7 @@ func emptyContainers(n int) string {
 	if err != nil {
 		panic(err)
 	}
-	return string(protobufPrefix) + string(data)
+	return string(codec.ProtobufPrefix) + string(data)
 }
 
 func quantityPod(quantity string) string {
@@ -131,7 +136,7 @@ func TestOversizedBodies(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.MaxRequestBytes = 1 << 20 })
 	body := `{"metadata":{"name":"big"},"data":{"a":"` + strings.Repeat("x", 1<<20) + `"}}`
 	f.unchanged(func() {
-		f.want(f.do("POST", configMaps, typeJSON, body), 413, "RequestEntityTooLarge")
+		f.want(f.do("POST", configMaps, codec.TypeJSON, body), 413, "RequestEntityTooLarge")
 		// The same without a length in front.
 		req, err := http.NewRequest("POST", f.http.URL+configMaps, io.NopCloser(bytes.NewReader([]byte(body))))
 		if err != nil {
@@ -151,23 +156,23 @@ func TestOversizedBodies(t *testing.T) {
 }
 
 func TestBufferedBytesAreBounded(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.Write.MaxBufferedBytes = 8 * heavyBody })
-	body := `{"metadata":{"name":"more"},"data":{"a":"` + strings.Repeat("x", heavyBody) + `"}}`
-	release := f.exhaust(f.server.memory.bodies, "admin")
+	f := newFixture(t, func(c *Config) { c.Write.MaxBufferedBytes = 8 * fairqueue.LargeBodyBytes })
+	body := `{"metadata":{"name":"more"},"data":{"a":"` + strings.Repeat("x", fairqueue.LargeBodyBytes) + `"}}`
+	release := f.exhaust(f.server.memory.Bodies, "admin")
 	f.unchanged(func() {
-		r := f.want(f.do("POST", configMaps+"?timeout=20ms", typeJSON, body), 429, "memory budget (bodies)")
+		r := f.want(f.do("POST", configMaps+"?timeout=20ms", codec.TypeJSON, body), 429, "memory budget (bodies)")
 		if r.header.Get("Retry-After") == "" {
 			t.Error("no Retry-After")
 		}
 	})
 	release()
-	f.want(f.do("POST", configMaps, typeJSON, body), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, body), 201, "")
 	f.awaitNothingCharged()
-	_, capacity, _ := f.server.memory.requests.Usage()
-	defer f.server.memory.requests.TryTake("admin", capacity/2-4*requestBytes).Release()
+	_, capacity, _ := f.server.memory.Requests.Usage()
+	defer f.server.memory.Requests.TryTake("admin", capacity/2-4*requestBytes).Release()
 	f.unchanged(func() { // few bytes that say much
-		aliases := "metadata: {name: y}\na: &a " + strings.Repeat("x", firstBuffer) + "\nb: [" + strings.Repeat("*a ,", 20) + "]\n"
-		f.want(f.do("POST", configMaps, typeYAML, aliases), 429, "memory budget (requests)")
+		aliases := "metadata: {name: y}\na: &a " + strings.Repeat("x", firstBufferBytes) + "\nb: [" + strings.Repeat("*a ,", 20) + "]\n"
+		f.want(f.do("POST", configMaps, codec.TypeYAML, aliases), 429, "memory budget (requests)")
 	})
 }
 
@@ -196,26 +201,26 @@ func TestWriteConfigValidation(t *testing.T) {
 // more memory than a few times what an object may have.
 func FuzzDecodeBody(f *testing.F) {
 	kind := resource.ByGroupResource("pods")
-	f.Add(typeJSON, []byte(`{"metadata":{"name":"a"},"spec":{"containers":[{"name":"c","resources":{"limits":{"cpu":0.5}}}]},"x":1}`))
-	f.Add(typeYAML, []byte("metadata:\n  name: a\n  name: b\nspec: {containers: [{name: c}]}\n"))
-	f.Add(typeProtobuf, protobufBody(f, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}}))
+	f.Add(codec.TypeJSON, []byte(`{"metadata":{"name":"a"},"spec":{"containers":[{"name":"c","resources":{"limits":{"cpu":0.5}}}]},"x":1}`))
+	f.Add(codec.TypeYAML, []byte("metadata:\n  name: a\n  name: b\nspec: {containers: [{name: c}]}\n"))
+	f.Add(codec.TypeProtobuf, protobufBody(f, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}}))
 	f.Add("", []byte(`null`))
-	f.Add(typeYAML, []byte(yamlBomb()))
-	f.Add(typeYAML, []byte(yamlTextBomb()))
-	f.Add(typeProtobuf, []byte(emptyContainers(100_000)))
-	f.Add(typeJSON, []byte(quantityPod("1e-2147483647")))
+	f.Add(codec.TypeYAML, []byte(yamlBomb()))
+	f.Add(codec.TypeYAML, []byte(yamlTextBomb()))
+	f.Add(codec.TypeProtobuf, []byte(emptyContainers(100_000)))
+	f.Add(codec.TypeJSON, []byte(quantityPod("1e-2147483647")))
 	f.Fuzz(func(t *testing.T, contentType string, body []byte) {
 		defer boundedMemory(t)()
 		obj := kind.New()
-		if media, _ := bodyMediaType(contentType); media == typeYAML {
-			converted, _, err := yamlToJSON(body, 3<<20)
+		if media, _ := codec.BodyMediaType(contentType); media == codec.TypeYAML {
+			converted, _, err := codec.YAMLToJSON(body, 3<<20)
 			if err != nil {
 				return
 			}
-			contentType, body = typeJSON, converted
+			contentType, body = codec.TypeJSON, converted
 		}
-		if _, err := decodeBody(contentType, body, obj, kind.GVK, metav1.FieldValidationWarn); err != nil {
-			if code := toStatus(err).Code; code != 400 && code != 413 && code != 415 {
+		if _, err := codec.DecodeBody(contentType, body, obj, kind.GVK, metav1.FieldValidationWarn); err != nil {
+			if code := apistatus.FromError(err).Code; code != 400 && code != 413 && code != 415 {
 				t.Fatalf("%d for %v", code, err)
 			}
 			return
@@ -225,7 +230,7 @@ func FuzzDecodeBody(f *testing.F) {
 		if _, err := resource.Encode(obj); err != nil {
 			t.Fatalf("decoded but cannot be stored: %v", err)
 		}
-		if _, err := encodeJSON(kind.GVK, obj); err != nil {
+		if _, err := codec.EncodeJSON(kind.GVK, obj); err != nil {
 			t.Fatalf("decoded but cannot be shown: %v", err)
 		}
 	})
@@ -250,7 +255,7 @@ func FuzzPatch(f *testing.F) {
 	f.Add(uint8(1), []byte(`{"metadata":{"labels":null},"spec":{"containers":[]}}`))
 	f.Add(uint8(2), []byte(`{"spec":{"$setElementOrder/containers":[{"name":"c"}],"containers":[{"name":"c","$patch":"replace"}]}}`))
 	kind := resource.ByGroupResource("pods")
-	before, err := encodeJSON(kind.GVK, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}})
+	before, err := codec.EncodeJSON(kind.GVK, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -259,7 +264,7 @@ func FuzzPatch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, which uint8, body []byte) {
 		defer boundedMemory(t)()
 		patchType := []types.PatchType{types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType}[which%3]
-		after, _, err := patchJSON(patchType, before, body, kind.New())
+		after, _, err := patch.Apply(patchType, before, body, kind.New())
 		if err == nil && !json.Valid(after) {
 			t.Fatalf("%q gives %q", body, after)
 		}
@@ -277,7 +282,7 @@ func TestTimeoutOfARequest(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, refused := timeoutOf(values, limit)
+		got, refused := request.Timeout(values, limit)
 		if got != want || (refused != nil) != (want == 0) {
 			t.Errorf("%q: %v, %v; want %v", query, got, refused, want)
 		}

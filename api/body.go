@@ -11,9 +11,6 @@ import (
 	"strings"
 	"time"
 
-	autoscalingv1 "k8s.io/api/autoscaling/v1"
-	corev1 "k8s.io/api/core/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -21,26 +18,28 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// firstBuffer is how much memory a request gets before any of its body has come, in bytes.
-const firstBuffer = 4 << 10
-
-// heavyBody is the size in bytes from which a body waits for memory, and is decoded in turn.
-const heavyBody = 64 << 10
+// firstBufferBytes is how much memory a request gets before any of its body has come, in bytes.
+const firstBufferBytes = 4 << 10
 
 // receiveBody reads the whole body. Its first part counts as memory in flight. Once that has
 // arrived, the request waits for the memory of the whole body and of the copy that is forwarded. The
 // bytes belong to the caller until it calls release, which is never nil. The request is authorized
 // before that wait, and before it sends YAML, whose conversion reserves memory too.
-func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info requestInfo) (body []byte, release func(), err error) {
+func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info request.Info) (body []byte, release func(), err error) {
 	var held *budget.Grant
 	release = func() { held.Release() }
 	limit := s.bodyLimit(info)
 	if r.ContentLength > limit {
-		return nil, release, errBodyTooLarge(limit)
+		return nil, release, apistatus.BodyTooLarge(limit)
 	}
 	if strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "yaml") {
 		if err := s.authorizeEarly(r.Context(), info); err != nil {
@@ -57,17 +56,17 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info reques
 	defer late.Stop()
 	for int64(len(body)) < limit {
 		if len(body) == cap(body) {
-			room := min(limit, max(firstBuffer, 4*int64(cap(body))))
-			if room > heavyBody && held == nil {
+			size := min(limit, max(firstBufferBytes, 4*int64(cap(body))))
+			if size > fairqueue.LargeBodyBytes && held == nil {
 				late.Stop()
 				if err := s.authorizeEarly(r.Context(), info); err != nil {
 					return nil, release, err
 				}
-				if held, err = s.memory.bodies.wait(r.Context(), identityFrom(r.Context()).Payer(), 2*limit); err != nil {
+				if held, err = s.memory.Bodies.Wait(r.Context(), authn.FromContext(r.Context()).Payer(), 2*limit); err != nil {
 					return nil, release, err
 				}
 			}
-			body = append(make([]byte, 0, room), body...)
+			body = append(make([]byte, 0, size), body...)
 			late.Reset(s.cfg.Write.BodyTimeout)
 		}
 		n, err := r.Body.Read(body[len(body):cap(body)])
@@ -81,7 +80,7 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info reques
 	}
 	if r.ContentLength < 0 { // it is as large as it may be: is there more?
 		if n, err := io.ReadFull(r.Body, make([]byte, 1)); n > 0 || err != io.EOF {
-			return nil, release, errBodyTooLarge(limit)
+			return nil, release, apistatus.BodyTooLarge(limit)
 		}
 	}
 	return body, release, nil
@@ -89,22 +88,18 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info reques
 
 // bodyLimit is the size limit of a body. Every account may ask about itself, so those reviews must
 // be too small to hold memory that others wait for.
-func (s *Server) bodyLimit(info requestInfo) int64 {
-	if isVirtual(info.GVR) && strings.HasPrefix(info.GVR.Resource, "selfsubject") {
-		return min(heavyBody, s.cfg.MaxRequestBytes)
+func (s *Server) bodyLimit(info request.Info) int64 {
+	if request.IsVirtual(info.GVR) && strings.HasPrefix(info.GVR.Resource, "selfsubject") {
+		return min(fairqueue.LargeBodyBytes, s.cfg.MaxRequestBytes)
 	}
 	return s.cfg.MaxRequestBytes
-}
-
-func errBodyTooLarge(limit int64) error {
-	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("limit is %d", limit))
 }
 
 func (s *Server) bodyError(err error) error {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return errBodyTooLarge(tooLarge.Limit)
+		return apistatus.BodyTooLarge(tooLarge.Limit)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return &apierrors.StatusError{ErrStatus: metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusRequestTimeout, Reason: metav1.StatusReasonTimeout,
@@ -114,49 +109,40 @@ func (s *Server) bodyError(err error) error {
 	return apierrors.NewBadRequest(fmt.Sprintf("read the request's body: %v", err))
 }
 
-// takeTurn waits until the client may have size bytes decoded, and returns what
-// ends that.
-func (t *turns) beginForBody(ctx context.Context, c client, size int) (end func(), err error) {
-	if size < heavyBody {
-		return func() {}, nil
-	}
-	return t.begin(ctx, c)
-}
-
 // checkedBody is a body that the leader may have: JSON or protobuf that is cheap
 // enough to decode. YAML becomes JSON here and now, at the expense of the server
 // that the client has chosen; what is wrong with it is an error or a warning, as
 // for JSON. What has another type goes on as it is: the leader reads none. obj is
 // an empty object of the kind gvk, which the body holds.
-func (s *Server) checkedBody(r *http.Request, info requestInfo, body []byte, obj runtime.Object, gvk schema.GroupVersionKind) (contentType string, _ []byte, warnings []string, err error) {
+func (s *Server) checkedBody(r *http.Request, info request.Info, body []byte, obj runtime.Object, gvk schema.GroupVersionKind) (contentType string, _ []byte, warnings []string, err error) {
 	contentType = r.Header.Get("Content-Type")
-	media, refused := bodyMediaType(contentType)
+	media, refused := codec.BodyMediaType(contentType)
 	if refused != nil {
 		return contentType, body, nil, nil
 	}
 	if strings.HasSuffix(media, "json") || strings.HasSuffix(media, "yaml") {
 		if body, err = input.UTF8(body); err != nil {
-			return "", nil, nil, badBody(gvk, err)
+			return "", nil, nil, codec.InvalidBody(gvk, err)
 		}
 		if int64(len(body)) > s.cfg.MaxRequestBytes { // it was UTF-16
-			return "", nil, nil, errBodyTooLarge(s.cfg.MaxRequestBytes)
+			return "", nil, nil, apistatus.BodyTooLarge(s.cfg.MaxRequestBytes)
 		}
 	}
 	if len(body) == 0 { // the leader knows which requests need one
 		return contentType, body, nil, nil
 	}
 	apply := info.Verb == "patch" && media == string(types.ApplyYAMLPatchType)
-	isYAML := apply && !json.Valid(body) || info.Verb != "patch" && media == typeYAML
+	isYAML := apply && !json.Valid(body) || info.Verb != "patch" && media == codec.TypeYAML
 	effort := len(body)
 	if isYAML {
-		effort = max(effort, heavyBody) // a short one may say much
-		g, err := s.memory.work.wait(r.Context(), identityFrom(r.Context()).Payer(), yamlWorkBytes(body))
+		effort = max(effort, fairqueue.LargeBodyBytes) // a short one may say much
+		g, err := s.memory.Work.Wait(r.Context(), authn.FromContext(r.Context()).Payer(), codec.YAMLWorkBytes(body))
 		if err != nil {
 			return "", nil, nil, err
 		}
 		defer g.Release()
 	}
-	end, err := s.turns.beginForBody(r.Context(), clientFrom(r.Context()), effort)
+	end, err := s.bodyQueue.AcquireForBody(r.Context(), fairqueue.FromContext(r.Context()), effort)
 	if err != nil {
 		return "", nil, nil, err
 	}
@@ -166,29 +152,29 @@ func (s *Server) checkedBody(r *http.Request, info requestInfo, body []byte, obj
 	}
 	switch {
 	case err != nil:
-	case apply || media == typeJSON && info.Verb != "patch":
+	case apply || media == codec.TypeJSON && info.Verb != "patch":
 		err = resource.WeighJSON(body, obj)
 	case info.Verb == "patch":
 		err = resource.WeighJSON(body, nil)
-	case media == typeProtobuf:
-		err = weighProtobuf(body, obj)
-	case media == typeYAML:
-		contentType, err = typeJSON, resource.WeighJSON(body, obj)
+	case media == codec.TypeProtobuf:
+		err = codec.CheckProtobufSize(body, obj)
+	case media == codec.TypeYAML:
+		contentType, err = codec.TypeJSON, resource.WeighJSON(body, obj)
 	}
 	if err != nil {
-		return "", nil, nil, badBody(gvk, err)
+		return "", nil, nil, codec.InvalidBody(gvk, err)
 	}
 	return contentType, body, warnings, nil
 }
 
 // readRequest decodes the body of a request that this server answers by itself, without
 // the leader, into obj.
-func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, info requestInfo, obj runtime.Object, gvk schema.GroupVersionKind) (options writeOptions, warnings []string, err error) {
-	if options, err = parseWriteOptions(info.Query, r.UserAgent()); err != nil {
+func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, info request.Info, obj runtime.Object, gvk schema.GroupVersionKind) (options request.WriteOptions, warnings []string, err error) {
+	if options, err = request.ParseWriteOptions(info.Query, r.UserAgent()); err != nil {
 		return options, nil, err
 	}
-	if _, ok := negotiate(r.Header.Get("Accept"), shapesObject); !ok {
-		return options, nil, errNotAcceptable(acceptedTypes)
+	if _, ok := codec.Negotiate(r.Header.Get("Accept"), codec.ObjectShapes); !ok {
+		return options, nil, apistatus.NotAcceptable(codec.AcceptedTypes)
 	}
 	body, release, err := s.receiveBody(w, r, info)
 	defer release()
@@ -202,46 +188,31 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, info reques
 	if err != nil {
 		return options, nil, err
 	}
-	more, err := decodeBody(contentType, body, obj, gvk, options.validation)
+	more, err := codec.DecodeBody(contentType, body, obj, gvk, options.Validation)
 	return options, append(warnings, more...), err
 }
 
 // holdDecoded charges a body that this server decodes and answers itself, until the request ends.
 func (s *Server) holdDecoded(r *http.Request, contentType string, body []byte, obj runtime.Object) error {
-	bytes := bodyCopyBytes(contentType, body, obj)
+	bytes := codec.BodyCopyBytes(contentType, body, obj)
 	if bytes == 0 {
 		return nil
 	}
-	g, err := s.memory.requests.take(identityFrom(r.Context()).Payer(), bytes+int64(len(body)))
+	g, err := s.memory.Requests.Charge(authn.FromContext(r.Context()).Payer(), bytes+int64(len(body)))
 	context.AfterFunc(r.Context(), g.Release)
 	return err
 }
 
 // convertYAML makes JSON of a body; what is given twice is an error or a warning.
-func (s *Server) convertYAML(info requestInfo, body []byte, gvk schema.GroupVersionKind) (converted []byte, warnings []string, err error) {
-	options, err := parseWriteOptions(info.Query, "")
+func (s *Server) convertYAML(info request.Info, body []byte, gvk schema.GroupVersionKind) (converted []byte, warnings []string, err error) {
+	options, err := request.ParseWriteOptions(info.Query, "")
 	if err != nil {
 		return nil, nil, err
 	}
-	converted, strict, err := yamlToJSON(body, s.bodyLimit(info))
+	converted, strict, err := codec.YAMLToJSON(body, s.bodyLimit(info))
 	if err != nil {
 		return nil, nil, err
 	}
-	warnings, err = strictResult(gvk, strict, options.validation)
+	warnings, err = codec.StrictResult(gvk, strict, options.Validation)
 	return converted, warnings, err
-}
-
-// bodyObject is an empty object of the kind that the body of a write holds.
-func bodyObject(info requestInfo) (runtime.Object, schema.GroupVersionKind) {
-	switch {
-	case info.Verb == "delete" || info.Verb == "deletecollection":
-		return &metav1.DeleteOptions{}, deleteOptionsGVK
-	case info.Subresource == "scale":
-		return &autoscalingv1.Scale{}, scaleGVK
-	case info.Subresource == "binding":
-		return &corev1.Binding{}, bindingGVK
-	case info.Subresource == "eviction":
-		return &policyv1.Eviction{}, evictionGVK
-	}
-	return info.Kind.New(), info.Kind.GVK
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -36,7 +37,7 @@ func (f *fixture) guarded(pods, ready int, spec policyv1.PodDisruptionBudgetSpec
 }
 
 func (f *fixture) evict(pod string) reply {
-	return f.do("POST", pods+"/"+pod+"/eviction", typeJSON, `{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"`+pod+`"}}`)
+	return f.do("POST", pods+"/"+pod+"/eviction", codec.TypeJSON, `{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"`+pod+`"}}`)
 }
 
 func atLeast(n int32) policyv1.PodDisruptionBudgetSpec {
@@ -67,15 +68,15 @@ func TestConformanceOfBudgets(t *testing.T) {
 		f := newFixture(t)
 		f.put(&policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a"}, Spec: atLeast(1)})
 		budget := f.want(f.do("GET", budgets+"/a/status", "", ""), 200, "")
-		f.want(f.do("PUT", budgets+"/a/status", typeJSON, strings.Replace(string(budget.body), `"status":{`, `"status":{"disruptedPods":{"x":"2026-01-01T00:00:00Z"},`, 1)), 200, "")
+		f.want(f.do("PUT", budgets+"/a/status", codec.TypeJSON, strings.Replace(string(budget.body), `"status":{`, `"status":{"disruptedPods":{"x":"2026-01-01T00:00:00Z"},`, 1)), 200, "")
 		f.want(f.do("PATCH", budgets+"/a/status", mergePatch, `{"status":{"disruptedPods":{"y":"2026-01-01T00:00:00Z"}}}`), 200, "")
 		f.want(f.do("GET", budgets+"/a", "", ""), 200, `"disruptedPods":{"x":"2026-01-01T00:00:00Z","y":"2026-01-01T00:00:00Z"}`)
 	})
 	t.Run("pdb-crud", func(t *testing.T) {
 		f := newFixture(t)
-		f.want(f.do("POST", budgets, typeJSON, `{"metadata":{"name":"a"},"spec":{"minAvailable":1,"maxUnavailable":1}}`), 422, "cannot be both set")
-		f.want(f.do("POST", budgets, typeJSON, `{"metadata":{"name":"a"},"spec":{"minAvailable":"150%"}}`), 422, "must not be greater than 100%")
-		f.want(f.do("POST", budgets, typeJSON, `{"metadata":{"name":"a"},"spec":{"minAvailable":"50%","selector":{}}}`), 201, `"generation":1`)
+		f.want(f.do("POST", budgets, codec.TypeJSON, `{"metadata":{"name":"a"},"spec":{"minAvailable":1,"maxUnavailable":1}}`), 422, "cannot be both set")
+		f.want(f.do("POST", budgets, codec.TypeJSON, `{"metadata":{"name":"a"},"spec":{"minAvailable":"150%"}}`), 422, "must not be greater than 100%")
+		f.want(f.do("POST", budgets, codec.TypeJSON, `{"metadata":{"name":"a"},"spec":{"minAvailable":"50%","selector":{}}}`), 201, `"generation":1`)
 		f.want(f.do("PATCH", budgets+"/a", mergePatch, `{"spec":{"minAvailable":2}}`), 200, `"generation":2`)
 		f.want(f.do("PATCH", budgets+"/a/status", mergePatch, `{"status":{"disruptedPods":{"x":"2026-01-01T00:00:00Z"}}}`), 200, `"disruptedPods"`)
 		f.want(f.do("DELETE", budgets+"/a", "", ""), 200, "")

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/write"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -30,7 +32,7 @@ func TestUnconditionalWritesTakeTurns(t *testing.T) {
 				case i == 21:
 					r = f.do("DELETE", configMaps, "", "")
 				case i%2 == 0:
-					r = f.do("PUT", configMaps+"/hot", typeJSON, fmt.Sprintf(`{"metadata":{"name":"hot","finalizers":["example.com/hold"]},"data":{"a":"%d"}}`, i))
+					r = f.do("PUT", configMaps+"/hot", codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":"hot","finalizers":["example.com/hold"]},"data":{"a":"%d"}}`, i))
 				default:
 					r = f.do("PATCH", configMaps+"/hot", "application/merge-patch+json", fmt.Sprintf(`{"data":{"k%d":"v"}}`, i))
 				}
@@ -45,11 +47,11 @@ func TestUnconditionalWritesTakeTurns(t *testing.T) {
 
 func TestControllersYieldToAStarvedWrite(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", configMaps, typeJSON, object("hot", `"data":{"n":"0"}`)), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, object("hot", `"data":{"n":"0"}`)), 201, "")
 	key, lost := fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}, 0
 	ops := []fsm.Op{{Verb: fsm.Update, Key: key}}
 	f.consensus.setHooks(func(fsm.Command) error { // a controller that always wins, unless it has to wait
-		if f.server.leader.starved(ops) == nil {
+		if f.server.writes.Starved(ops) == nil {
 			live := f.store.View().Get(key)
 			data := append([]byte(nil), live.Data...)
 			data[len(data)-1] ^= 1
@@ -59,7 +61,7 @@ func TestControllersYieldToAStarvedWrite(t *testing.T) {
 		return nil
 	}, nil)
 	f.want(f.do("PATCH", configMaps+"/hot", "application/merge-patch+json", `{"metadata":{"labels":{"x":"y"}}}`), 200, "")
-	if waits := f.server.leader.starved(ops) != nil; lost != starvedAfter || waits {
+	if waits := f.server.writes.Starved(ops) != nil; lost != write.StarvedAfter || waits {
 		t.Errorf("the write lost %d times; the controller still waits: %v", lost, waits)
 	}
 }
@@ -92,7 +94,7 @@ func TestStalledWebhookHoldsUpNoOtherWriter(t *testing.T) {
 		case r := <-done:
 			t.Fatalf("round %d: %d %s", round, r.code, r.body)
 		}
-		if round == 2 && f.server.leader.counters.busy(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
+		if round == 2 && f.server.writes.KeyQueues.Busy(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
 			t.Error("the write keeps its place although its webhook is known to be slow")
 		}
 		if key != "" {

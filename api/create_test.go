@@ -10,6 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // accepted says whether a write was refused, for tables of rules.
@@ -26,7 +29,7 @@ func (f *fixture) check(t *testing.T, rules []rule) {
 		t.Run(r.name, func(t *testing.T) {
 			f.t = t
 			if r.contentType == "" {
-				r.contentType = typeJSON
+				r.contentType = codec.TypeJSON
 			}
 			run := func() { f.want(f.do(r.method, r.path, r.contentType, r.body), r.code, r.text) }
 			if r.code >= 400 {
@@ -59,7 +62,7 @@ func TestCreateRules(t *testing.T) {
 		{"other version", "POST", configMaps, "", `{"apiVersion":"v2","kind":"ConfigMap","metadata":{"name":"b"}}`, 400, "does not match the expected API version"},
 		{"no kind is fine", "POST", configMaps, "", `{"metadata":{"name":"c"}}`, 201, `"kind":"ConfigMap"`},
 		{"no media type is JSON", "POST", configMaps, " ", `{"metadata":{"name":"d"}}`, 201, ""},
-		{"YAML", "POST", configMaps, typeYAML, "metadata:\n  name: e\ndata:\n  a: b\n", 201, `"a":"b"`},
+		{"YAML", "POST", configMaps, codec.TypeYAML, "metadata:\n  name: e\ndata:\n  a: b\n", 201, `"a":"b"`},
 		{"other media type", "POST", configMaps, "text/plain", `{}`, 415, "UnsupportedMediaType"},
 		{"dry run", "POST", configMaps + "?dryRun=All", "", `{"metadata":{"name":"f"}}`, 201, `"uid"`},
 		{"after the dry run", "POST", configMaps, "", `{"metadata":{"name":"f"}}`, 201, ""},
@@ -67,7 +70,7 @@ func TestCreateRules(t *testing.T) {
 		{"unknown field validation", "POST", configMaps + "?fieldValidation=Maybe", "", `{"metadata":{"name":"g"}}`, 422, "fieldValidation"},
 		{"strict", "POST", configMaps + "?fieldValidation=Strict", "", `{"metadata":{"name":"g"},"dataa":{}}`, 400, `strict decoding error: unknown field \"dataa\"`},
 		{"strict twice", "POST", configMaps + "?fieldValidation=Strict", "", `{"metadata":{"name":"g"},"data":{"a":"1","a":"2"}}`, 400, `duplicate field \"data.a\"`},
-		{"strict YAML twice", "POST", configMaps + "?fieldValidation=Strict", typeYAML, "metadata: {name: g}\ndata:\n  a: b\n  a: c\n", 400, "strict decoding error"},
+		{"strict YAML twice", "POST", configMaps + "?fieldValidation=Strict", codec.TypeYAML, "metadata: {name: g}\ndata:\n  a: b\n  a: c\n", 400, "strict decoding error"},
 		{"ignore", "POST", configMaps + "?fieldValidation=Ignore", "", `{"metadata":{"name":"g"},"dataa":{}}`, 201, ""},
 		{"quantities", "POST", "/api/v1/namespaces/default/pods", "", `{"metadata":{"name":"q"},"spec":{"containers":[{"name":"c","image":"i","resources":{"requests":{"cpu":0.5,"memory":"1024Mi"},"limits":{"memory":"1024Mi","cpu":"1000m"}}}]}}`, 201, `"requests":{"cpu":"500m","memory":"1Gi"}`},
 		{"status is cleared", "POST", "/apis/apps/v1/namespaces/default/deployments", "", `{"metadata":{"name":"d"},"spec":{"selector":{"matchLabels":{"a":"b"}},"template":{"metadata":{"labels":{"a":"b"}},"spec":{"containers":[{"name":"c","image":"i"}]}}},"status":{"replicas":7}}`, 201, `"status":{}`},
@@ -79,7 +82,7 @@ func TestCreateRules(t *testing.T) {
 
 func TestCreateFillsMetadata(t *testing.T) {
 	f := newFixture(t)
-	r := f.do("POST", configMaps, typeJSON, `{"metadata":{"generateName":"web-","uid":"mine","selfLink":"/x","creationTimestamp":"2001-01-01T00:00:00Z","deletionTimestamp":"2001-01-01T00:00:00Z","generation":9}}`)
+	r := f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"generateName":"web-","uid":"mine","selfLink":"/x","creationTimestamp":"2001-01-01T00:00:00Z","deletionTimestamp":"2001-01-01T00:00:00Z","generation":9}}`)
 	f.want(r, 201, "")
 	name := r.text("metadata.name")
 	if !strings.HasPrefix(name, "web-") || len(name) != len("web-")+5 {
@@ -100,7 +103,7 @@ func TestCreateFillsMetadata(t *testing.T) {
 
 func TestWarningsOfUnknownFields(t *testing.T) {
 	f := newFixture(t)
-	r := f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"w"},"dataa":{}}`), 201, "")
+	r := f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"w"},"dataa":{}}`), 201, "")
 	if got := r.header.Values("Warning"); len(got) != 1 || got[0] != `299 - "unknown field \"dataa\""` {
 		t.Errorf("warnings %q", got)
 	}
@@ -108,8 +111,8 @@ func TestWarningsOfUnknownFields(t *testing.T) {
 	for i := range 500 {
 		many.WriteString(`,"x` + strings.Repeat("y", i) + `":1`)
 	}
-	r = f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"w2"}`+many.String()+`}`), 201, "")
-	if got := len(r.header.Values("Warning")); got != maxWarnings {
+	r = f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"w2"}`+many.String()+`}`), 201, "")
+	if got := len(r.header.Values("Warning")); got != apistatus.MaxWarnings {
 		t.Errorf("%d warnings", got)
 	}
 }
@@ -118,14 +121,14 @@ func TestGeneratedNamesAvoidTakenOnes(t *testing.T) {
 	f := newFixture(t)
 	seen := map[string]bool{}
 	for range 50 {
-		name := f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"generateName":"n"}}`), 201, "").text("metadata.name")
+		name := f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"generateName":"n"}}`), 201, "").text("metadata.name")
 		if seen[name] {
 			t.Fatalf("%s twice", name)
 		}
 		seen[name] = true
 	}
 	// A base of the greatest length still makes a valid name.
-	name := f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"generateName":"`+strings.Repeat("a", 80)+`"}}`), 201, "").text("metadata.name")
+	name := f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"generateName":"`+strings.Repeat("a", 80)+`"}}`), 201, "").text("metadata.name")
 	if len(name) != 63 {
 		t.Errorf("name of %d bytes", len(name))
 	}
@@ -178,9 +181,9 @@ func TestPodsInheritPullSecrets(t *testing.T) {
 	pod := func(name, spec string) string {
 		return `{"metadata":{"name":"` + name + `"},"spec":{"containers":[{"name":"c","image":"i"}]` + spec + `}}`
 	}
-	f.want(f.do("POST", pods, typeJSON, pod("a", `,"serviceAccountName":"builder"`)), 201, `"imagePullSecrets":[{"name":"registry"}]`)
-	f.want(f.do("POST", pods, typeJSON, pod("b", `,"serviceAccountName":"builder","imagePullSecrets":[{"name":"own"}]`)), 201, `"imagePullSecrets":[{"name":"own"}]`)
-	if r := f.want(f.do("POST", pods, typeJSON, pod("c", "")), 201, ""); r.at("spec.imagePullSecrets") != nil {
+	f.want(f.do("POST", pods, codec.TypeJSON, pod("a", `,"serviceAccountName":"builder"`)), 201, `"imagePullSecrets":[{"name":"registry"}]`)
+	f.want(f.do("POST", pods, codec.TypeJSON, pod("b", `,"serviceAccountName":"builder","imagePullSecrets":[{"name":"own"}]`)), 201, `"imagePullSecrets":[{"name":"own"}]`)
+	if r := f.want(f.do("POST", pods, codec.TypeJSON, pod("c", "")), 201, ""); r.at("spec.imagePullSecrets") != nil {
 		t.Error("a pod has the Secrets of another service account")
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -59,7 +61,7 @@ func (h *conversionHook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			spec[to] = spec[from] // the server prunes the other
 		}
 	}
-	w.Header().Set("Content-Type", typeJSON)
+	w.Header().Set("Content-Type", codec.TypeJSON)
 	_ = json.NewEncoder(w).Encode(map[string]any{"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview", "response": map[string]any{
 		"uid": review.Request.UID, "convertedObjects": review.Request.Objects, "result": map[string]any{"status": "Success"},
 	}})
@@ -110,7 +112,7 @@ func TestCustomVersions(t *testing.T) {
 func TestCustomConversionWebhook(t *testing.T) {
 	f, hook := newConversionFixture(t)
 	for i := range 20 {
-		f.want(f.do("POST", widgetsPath, typeJSON, widgetBody(numbered("w", i), `{}`)), 201, "")
+		f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody(numbered("w", i), `{}`)), 201, "")
 	}
 	f.want(f.do("GET", widgetsV2Path+"?fieldSelector=spec.paint=red", "", ""), 200, `"spec":{"paint":"red"}`)
 	f.want(f.do("GET", widgetsV2Path, "", ""), 200, `"spec":{"paint":"red"}`)
@@ -128,7 +130,7 @@ func TestCustomConversionWebhook(t *testing.T) {
 
 func TestCustomConversionFaults(t *testing.T) {
 	f, hook := newConversionFixture(t)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
 	for _, fault := range []http.HandlerFunc{
 		func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
 		func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") },
@@ -137,13 +139,13 @@ func TestCustomConversionFaults(t *testing.T) {
 		hook.fault.Store(&fault)
 		f.unchanged(func() {
 			f.want(f.do("GET", widgetsV2Path, "", ""), 500, "spec.conversion of CustomResourceDefinition widgets.example.com")
-			f.want(f.do("POST", widgetsV2Path, typeJSON, widgetV2Body("b", `{}`)), 500, "conversion webhook")
+			f.want(f.do("POST", widgetsV2Path, codec.TypeJSON, widgetV2Body("b", `{}`)), 500, "conversion webhook")
 		})
 	}
 
 	// While a list and a large write wait for the webhook, they hold nothing that others need.
-	f.leaveOneSlot(f.server.reads)
-	f.leaveOneSlot(f.server.turns)
+	f.leaveOneSlot(f.server.readQueue)
+	f.leaveOneSlot(f.server.bodyQueue)
 	waiting, release, codes := make(chan bool, 2), make(chan bool), make(chan int, 2)
 	hook.fault.Store(new(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		waiting <- true
@@ -153,14 +155,14 @@ func TestCustomConversionFaults(t *testing.T) {
 		case <-t.Context().Done():
 		}
 	})))
-	large := strings.Repeat("x", heavyBody)
+	large := strings.Repeat("x", fairqueue.LargeBodyBytes)
 	go func() { codes <- f.do("GET", widgetsV2Path, "", "").code }()
 	go func() {
-		codes <- f.do("POST", widgetsV2Path, typeJSON, widgetV2Body("b", `{"paint":"`+large+`"}`)).code
+		codes <- f.do("POST", widgetsV2Path, codec.TypeJSON, widgetV2Body("b", `{"paint":"`+large+`"}`)).code
 	}()
 	<-waiting
 	<-waiting
-	f.want(f.do("POST", "/api/v1/namespaces/default/configmaps", typeJSON, `{"metadata":{"name":"c"},"data":{"k":"`+large+`"}}`), 201, "")
+	f.want(f.do("POST", "/api/v1/namespaces/default/configmaps", codec.TypeJSON, `{"metadata":{"name":"c"},"data":{"k":"`+large+`"}}`), 201, "")
 	f.want(f.do("GET", crdsPath, "", ""), 200, "")
 	f.want(f.do("GET", widgetsPath, "", ""), 200, "red")
 	f.setInWidgetCRD("/metadata/labels", `{"a":"b"}`)
@@ -182,7 +184,7 @@ func TestCustomConversionUsesOnlyReadyEndpoints(t *testing.T) {
 	f.addWidgetsV2()
 	f.setInWidgetCRD("/spec/conversion", fmt.Sprintf(`{"strategy":"Webhook","webhook":{"conversionReviewVersions":["v1"],
 		"clientConfig":{"service":{"namespace":"default","name":"hook"},"caBundle":%q}}}`, base64.StdEncoding.EncodeToString(chain)))
-	f.want(f.do("POST", widgetsV2Path, typeJSON, widgetV2Body("a", `{"paint":"blue"}`)), 201, "blue")
+	f.want(f.do("POST", widgetsV2Path, codec.TypeJSON, widgetV2Body("a", `{"paint":"blue"}`)), 201, "blue")
 	f.want(f.do("DELETE", "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/hook", "", ""), 200, "")
-	f.want(f.do("POST", widgetsV2Path, typeJSON, widgetV2Body("b", `{"paint":"blue"}`)), 500, "no endpoints available")
+	f.want(f.do("POST", widgetsV2Path, codec.TypeJSON, widgetV2Body("b", `{"paint":"blue"}`)), 500, "no endpoints available")
 }

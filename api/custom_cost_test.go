@@ -8,6 +8,7 @@ import (
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -56,7 +57,7 @@ func TestCustomValidationCostIsLinear(t *testing.T) {
 				schema, value := input(n)
 				f.setInWidgetCRD(widgetSpec+"/properties/parts", schema)
 				return bytesAllocatedBy(func() {
-					f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"parts":`+value+"}")), 201, "")
+					f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"parts":`+value+"}")), 201, "")
 					f.want(f.do("PATCH", widgetsPath+"/a", mergePatch, `{"spec":{"size":1}}`), 200, "")
 				})
 			}
@@ -74,9 +75,9 @@ func TestCustomLongEnum(t *testing.T) {
 		f.setInWidgetCRD(widgetSpec+"/properties/color", `{"type":"string","enum":[`+series(n, `"v%d"`, ",")+`]}`)
 	}
 	enum(100)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"color":"v100"}`)), 422, "and 36 more")
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"color":"... and 36 more"}`)), 422, "Unsupported value")
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"color":"v99"}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"color":"v100"}`)), 422, "and 36 more")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"color":"... and 36 more"}`)), 422, "Unsupported value")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"color":"v99"}`)), 201, "")
 	enum(90)
 	f.want(f.do("PATCH", widgetsPath+"/a", mergePatch, `{"spec":{"size":1}}`), 200, "")
 	f.want(f.do("PATCH", widgetsPath+"/a", mergePatch, `{"spec":{"color":"v98"}}`), 422, "Unsupported value")
@@ -90,17 +91,17 @@ func TestCustomProductsOfSchemaAndObjectAreLimited(t *testing.T) {
 		`{"type":"string","pattern":"` + series(2000, "a*%d", "|") + `"}`:                                                `"` + strings.Repeat("a", 200_000) + `"`,
 	} {
 		f.setInWidgetCRD(widgetSpec+"/properties/parts", schema)
-		f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"parts":`+value+"}")), 422, "steps to validate")
+		f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"parts":`+value+"}")), 422, "steps to validate")
 	}
 	values := series(5000, `"v%d"`, ",")
-	f.want(f.do("POST", crdsPath, typeJSON, definitionBody("as", "example.com", "A",
+	f.want(f.do("POST", crdsPath, codec.TypeJSON, definitionBody("as", "example.com", "A",
 		`{"type":"object","properties":{"x":{"type":"array","default":[`+values+`],"items":{"type":"string","enum":[`+values+`]}}}}`)), 422, "bytes of defaults times")
 }
 
 func TestLongCELExpressionsAreRefused(t *testing.T) {
 	f := newWidgetFixture(t)
 	crd := func(rule string) reply {
-		return f.do("POST", crdsPath+"?dryRun=All", typeJSON, definitionBody("as", "example.com", "A",
+		return f.do("POST", crdsPath+"?dryRun=All", codec.TypeJSON, definitionBody("as", "example.com", "A",
 			fmt.Sprintf(`{"type":"object","properties":{"x":{"type":"integer","x-kubernetes-validations":[{"rule":%q}]}}}`, rule)))
 	}
 	f.want(crd(series(500, "self != %d", " && ")), 201, "")
@@ -112,7 +113,7 @@ func TestLongCELExpressionsAreRefused(t *testing.T) {
 			t.Errorf("the refusal has allocated %d bytes", n)
 		}
 	}
-	f.want(f.do("POST", "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies", typeJSON, fmt.Sprintf(`{"metadata":{"name":"p"},"spec":{"validations":[{"expression":%q}],
+	f.want(f.do("POST", "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies", codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":"p"},"spec":{"validations":[{"expression":%q}],
 		"matchConstraints":{"resourceRules":[{"apiGroups":[""],"apiVersions":["v1"],"operations":["CREATE"],"resources":["pods"]}]}}}`,
 		series(501, "object.x != %d", " && "))), 422, "501 operations")
 }
@@ -128,8 +129,8 @@ func TestStoredLongCELRuleKeepsWorking(t *testing.T) {
 	stored.(*apiextensionsv1.CustomResourceDefinition).Spec.Versions[0].Schema.OpenAPIV3Schema.Properties["spec"].Properties["n"] =
 		apiextensionsv1.JSONSchemaProps{Type: "integer", XValidations: apiextensionsv1.ValidationRules{{Rule: rule, Message: "is taken"}}}
 	f.change(stored)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"n":599}`)), 422, "is taken")
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"n":600}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"n":599}`)), 422, "is taken")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"n":600}`)), 201, "")
 	f.setInWidgetCRD(widgetSpec+"/properties/more", `{"type":"string"}`)
 	f.want(f.do("PATCH", widgetCRD+"/status", mergePatch, `{"status":{"storedVersions":["v1"]}}`), 200, "")
 	f.want(f.do("PATCH", widgetCRD, jsonPatch, string(addPatch(widgetSpec+"/properties/n/x-kubernetes-validations/0/rule", `"`+rule+` && true"`))), 422, "600 operations")

@@ -8,6 +8,9 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 func TestCustomErrorsInBranchesAreLimited(t *testing.T) {
@@ -16,7 +19,7 @@ func TestCustomErrorsInBranchesAreLimited(t *testing.T) {
 	list := func(n int) string { return "[" + strings.Repeat("2,", n-1) + "2]" }
 	post := func(branches string, lists ...string) reply {
 		f.setInWidgetCRD(widgetSpec+"/properties/parts", fmt.Sprintf(`{"type":"array","items":{"type":"array","items":{"type":"integer"},%s}}`, branches))
-		return f.do("POST", widgetsPath+"?dryRun=All", typeJSON, widgetBody("a", `{"parts":[`+strings.Join(lists, ",")+"]}"))
+		return f.do("POST", widgetsPath+"?dryRun=All", codec.TypeJSON, widgetBody("a", `{"parts":[`+strings.Join(lists, ",")+"]}"))
 	}
 	for _, branches := range []string{`"allOf":[%s]`, `"anyOf":[%s]`, `"oneOf":[%s]`, `"not":%s`, `"allOf":[{"anyOf":[%s]}]`} {
 		f.want(post(fmt.Sprintf(branches, low), list(6000)), 422, "spec.parts[0]: Forbidden: too many values")
@@ -41,7 +44,7 @@ func TestCustomOwnersSurviveDeadWebhook(t *testing.T) {
 
 func TestCustomDeleteNeedsNoConversion(t *testing.T) {
 	f, hook := newConversionFixture(t)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
 	f.want(f.do("PATCH", widgetCRD, "application/json-patch+json",
 		`[{"op":"add","path":"/spec/versions/0/storage","value":false},{"op":"add","path":"/spec/versions/1/storage","value":true}]`), 200, "")
 	hook.fault.Store(new(http.HandlerFunc(http.NotFound)))
@@ -60,13 +63,13 @@ func (laggingClient) SetWriteDeadline(time.Time) error { return nil }
 
 func TestCustomLaggingWatchPrunesNoNewField(t *testing.T) {
 	f := newWidgetFixture(t)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
 	f.setInWidgetCRD("/metadata/labels", `{"a":"b"}`) // reads prune only objects that are older than the CRD
 	w := laggingClient{httptest.NewRecorder(), sync.OnceFunc(func() {
 		f.setInWidgetCRD(widgetSpec+"/properties/shape", `{"type":"string"}`)
 		f.want(f.do("PATCH", widgetsPath+"/a", mergePatch, `{"spec":{"shape":"round"}}`), 200, "round")
 	})}
-	ctx := withIdentity(testContext(t), Identity{User: "admin", Groups: []string{groupMasters}})
+	ctx := authn.NewContext(testContext(t), Identity{User: "admin", Groups: []string{authn.GroupMasters}})
 	r, info, err := f.server.router.route(w, httptest.NewRequestWithContext(ctx, "GET", widgetsPath+"?watch=1&resourceVersion="+f.revision(), nil))
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/kube-openapi/pkg/util/proto"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -68,7 +69,7 @@ spec:
 func newWidgetFixture(t *testing.T) *fixture {
 	f := newFixture(t)
 	f.raiseLevel()
-	f.want(f.do("POST", crdsPath, typeYAML, widgetDefinition), 201, `"type":"Established","status":"True"`)
+	f.want(f.do("POST", crdsPath, codec.TypeYAML, widgetDefinition), 201, `"type":"Established","status":"True"`)
 	return f
 }
 
@@ -88,26 +89,26 @@ func definitionBody(plural, group, kind, schema string) string {
 
 func TestCustomSchema(t *testing.T) {
 	f := newWidgetFixture(t)
-	r := f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"size":5,"serial":"1","note":null,"ports":null,"typo":1,"free":{"n":9007199254740993}}`)), 201,
+	r := f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"size":5,"serial":"1","note":null,"ports":null,"typo":1,"free":{"n":9007199254740993}}`)), 201,
 		`"spec":{"color":"red","free":{"n":9007199254740993},"note":null,"serial":"1","size":5},"status":{"size":0}`)
 	if !strings.Contains(r.header.Get("Warning"), "spec.typo") {
 		t.Errorf("warnings: %v", r.header)
 	}
 	f.unchanged(func() {
-		f.want(f.do("PUT", widgetsPath+"/a", typeJSON, string(r.body)), 200, `"generation":1`)
+		f.want(f.do("PUT", widgetsPath+"/a", codec.TypeJSON, string(r.body)), 200, `"generation":1`)
 		for spec, want := range map[string]string{
 			`{"size":11}`: "less than or equal to 10", `{"size":-1}`: ".spec.size", `{"size":"x"}`: "must be of type integer",
 			`{"ports":[{}]}`: "Required", `{"ports":[{"name":"a"},{"name":"a"}]}`: "Duplicate", `{"template":{}}`: "spec.template.kind",
 		} {
-			f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("b", spec)), 422, want)
+			f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("b", spec)), 422, want)
 		}
-		f.want(f.do("POST", widgetsPath+"?fieldValidation=Strict", typeJSON, `{"metadata":{"name":"b","typo":1}}`), 400, "metadata.typo")
-		f.want(f.do("POST", widgetsPath, typeJSON, `{"metadata":{"name":7}}`), 400, "")
-		f.want(f.do("POST", widgetsPath, typeJSON, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"b"}}`), 400, "")
-		f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("B!", "{}")), 422, "metadata.name")
-		f.want(f.do("POST", widgetsPath, typeProtobuf, "k8s\x00"), 415, "")
-		f.want(f.do("POST", widgetsPath+"?dryRun=All", typeJSON, widgetBody("b", "{}")), 201, `"color":"red"`)
-		f.want(f.do("PUT", widgetsPath+"/a", typeJSON, widgetBody("a", "{}")), 422, "resourceVersion")
+		f.want(f.do("POST", widgetsPath+"?fieldValidation=Strict", codec.TypeJSON, `{"metadata":{"name":"b","typo":1}}`), 400, "metadata.typo")
+		f.want(f.do("POST", widgetsPath, codec.TypeJSON, `{"metadata":{"name":7}}`), 400, "")
+		f.want(f.do("POST", widgetsPath, codec.TypeJSON, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"b"}}`), 400, "")
+		f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("B!", "{}")), 422, "metadata.name")
+		f.want(f.do("POST", widgetsPath, codec.TypeProtobuf, "k8s\x00"), 415, "")
+		f.want(f.do("POST", widgetsPath+"?dryRun=All", codec.TypeJSON, widgetBody("b", "{}")), 201, `"color":"red"`)
+		f.want(f.do("PUT", widgetsPath+"/a", codec.TypeJSON, widgetBody("a", "{}")), 422, "resourceVersion")
 		f.want(f.do("PATCH", widgetsPath+"/a", "application/strategic-merge-patch+json", "{}"), 415, "")
 		f.want(f.do("PATCH", widgetsPath+"/a", mergePatch, `{"spec":{"serial":"2"}}`), 422, "is immutable")
 		f.want(f.as("user:eve", "GET", widgetsPath, "", ""), 403, "")
@@ -127,7 +128,7 @@ func TestCustomObjectLimits(t *testing.T) {
 	f := newWidgetFixture(t)
 	f.setInWidgetCRD(widgetSpec+"/properties/parts", `{"type":"array","items":{"type":"object","properties":{"text":{"type":"string","default":"`+strings.Repeat("x", 100_000)+`"}}}}`)
 	post := func(item string, n int) reply {
-		return f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"parts":[`+strings.Repeat(item+",", n)+item+"]}"))
+		return f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"parts":[`+strings.Repeat(item+",", n)+item+"]}"))
 	}
 	f.want(post("{}", 1000), 422, "with its defaults")
 	if r := f.want(post("1", 50_000), 422, "spec.parts[0]"); !strings.Contains(string(r.body), " 901 more") {
@@ -141,7 +142,7 @@ func TestCustomObjectLimits(t *testing.T) {
 func TestCustomSubresources(t *testing.T) {
 	f := newWidgetFixture(t)
 	a := widgetsPath + "/a"
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{"size":1},"status":{"size":9}`)), 201, `"status":{"size":0}`)
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"size":1},"status":{"size":9}`)), 201, `"status":{"size":0}`)
 	f.unchanged(func() { f.want(f.do("PATCH", a, mergePatch, `{"status":{"size":9}}`), 200, "") })
 	f.want(f.do("PATCH", a+"/status", mergePatch, `{"spec":{"size":9},"status":{"size":2,"selector":"a=b"}}`), 200, `"generation":1`)
 	f.want(f.do("PATCH", a+"/status", mergePatch, `{"status":{"size":"x"}}`), 422, "status.size")
@@ -167,13 +168,13 @@ func TestCustomApply(t *testing.T) {
 
 func TestCustomLists(t *testing.T) {
 	f := newWidgetFixture(t)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{}`)), 201, "")
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("b", `{"color":"blue"},"items":["x"]`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("b", `{"color":"blue"},"items":["x"]`)), 201, "")
 	f.want(f.do("GET", widgetsPath+"?limit=1", "", ""), 200, `{"kind":"WidgetCatalog"`)
 	f.want(f.do("GET", widgetsPath+"?fieldSelector=spec.color=blue", "", ""), 200, `"items":[{"kind":"Widget","apiVersion":"example.com/v1","metadata":{"name":"b"`)
 	f.want(f.do("GET", widgetsPath+"?fieldSelector=spec.size=1", "", ""), 400, "spec.size")
 	for accept, want := range map[string]string{
-		typeJSON + ";as=Table;g=meta.k8s.io;v=v1": `"cells":["b","blue"]`, typeProtobuf + "," + typeJSON: `"color":"blue"`, typeYAML: "color: blue", typeProtobuf: "NotAcceptable",
+		codec.TypeJSON + ";as=Table;g=meta.k8s.io;v=v1": `"cells":["b","blue"]`, codec.TypeProtobuf + "," + codec.TypeJSON: `"color":"blue"`, codec.TypeYAML: "color: blue", codec.TypeProtobuf: "NotAcceptable",
 	} {
 		if _, body := f.get("admin", widgetsPath, accept); !strings.Contains(string(body), want) {
 			t.Errorf("%s: %s", accept, body)
@@ -183,17 +184,17 @@ func TestCustomLists(t *testing.T) {
 	if err != nil || len(list.Items) != 2 || list.Items[1].Name != "b" {
 		t.Errorf("metadata: %v, %v", list, err)
 	}
-	f.want(f.do("POST", "/api/v1/namespaces/default/resourcequotas", typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"count/widgets.example.com":"2"}}}`), 201, "")
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("c", `{}`)), 403, "count/widgets.example.com=2")
+	f.want(f.do("POST", "/api/v1/namespaces/default/resourcequotas", codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"count/widgets.example.com":"2"}}}`), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("c", `{}`)), 403, "count/widgets.example.com=2")
 	f.want(f.do("DELETE", widgetsPath+"?fieldSelector=spec.color=red", "", ""), 200, `"name":"a"`)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("c", `{}`)), 201, "")
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("d", `{}`)), 403, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("c", `{}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("d", `{}`)), 403, "")
 }
 
 func TestCustomWatchFollowsCRD(t *testing.T) {
 	f := newWidgetFixture(t)
 	watch := func(from string) func(want string) {
-		resp := f.open(testContext(t), "admin", widgetsPath+"?watch=1&resourceVersion="+from, typeJSON)
+		resp := f.open(testContext(t), "admin", widgetsPath+"?watch=1&resourceVersion="+from, codec.TypeJSON)
 		t.Cleanup(func() { resp.Body.Close() })
 		events := json.NewDecoder(resp.Body)
 		return func(want string) {
@@ -207,14 +208,14 @@ func TestCustomWatchFollowsCRD(t *testing.T) {
 	start := f.revision()
 	next := watch(start)
 	f.setInWidgetCRD("/metadata/labels", `{"a":"b"}`)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
 	next("ADDED")
 	f.setInWidgetCRD(widgetSpec+"/properties/shape", `{"type":"string","default":"round"}`)
 	next("")
 	next = watch(start)
 	next(`"shape":"round"`)
 	f.want(f.do("DELETE", widgetCRD, "", ""), 200, apiextensionsv1.CustomResourceCleanupFinalizer)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("b", `{}`)), 403, "terminating")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("b", `{}`)), 403, "terminating")
 	f.want(f.do("DELETE", widgetsPath+"/a", "", ""), 200, "")
 	f.setInWidgetCRD("/metadata/finalizers", "[]")
 	next("DELETED")
@@ -230,12 +231,12 @@ func TestCustomWriteDependsOnCRD(t *testing.T) {
 		f.setInWidgetCRD(widgetSpec+"/required", `["size"]`)
 		return nil
 	}, nil)
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("a", `{}`)), 422, "spec.size")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 422, "spec.size")
 }
 
 func TestCustomOpenAPIV3(t *testing.T) {
 	f := newWidgetFixture(t)
-	f.want(f.do("POST", crdsPath, typeJSON, definitionBody("as", "example.com", "A", `{"type":"object"}`)), 201, "")
+	f.want(f.do("POST", crdsPath, codec.TypeJSON, definitionBody("as", "example.com", "A", `{"type":"object"}`)), 201, "")
 	urlOf := func(wants ...string) string {
 		paths, err := f.typed().Discovery().OpenAPIV3().Paths()
 		doc := paths["apis/example.com/v1"]
@@ -282,7 +283,7 @@ func TestCRDRefused(t *testing.T) {
 	const object = `{"type":"object"}`
 	f := newFixture(t)
 	post := func(plural, group, kind, schema string) reply {
-		return f.do("POST", crdsPath, typeJSON, definitionBody(plural, group, kind, schema))
+		return f.do("POST", crdsPath, codec.TypeJSON, definitionBody(plural, group, kind, schema))
 	}
 	f.want(post("as", "example.com", "A", object), 503, "until every server is upgraded")
 	f.raiseLevel()
@@ -326,12 +327,12 @@ func TestCRDRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.want(f.do("POST", crdsPath, typeProtobuf, string(body)), 413, "")
+		f.want(f.do("POST", crdsPath, codec.TypeProtobuf, string(body)), 413, "")
 	})
 
 	// A rule whose estimate passes is stopped by its cost at run time.
 	f.want(post("as", "example.com", "A", many(1, `{"type":"string","maxLength":200000,"x-kubernetes-validations":[{"rule":"self.matches('`+strings.Repeat("x", 300)+`')"}]}`)), 201, "")
-	f.want(f.do("POST", "/apis/example.com/v1/as", typeJSON, `{"metadata":{"name":"a"},"p0":"`+strings.Repeat("x", 200_000)+`"}`), 422, "cost limit")
+	f.want(f.do("POST", "/apis/example.com/v1/as", codec.TypeJSON, `{"metadata":{"name":"a"},"p0":"`+strings.Repeat("x", 200_000)+`"}`), 422, "cost limit")
 
 	f.want(post("bs", "example.com", "A", object), 201, "already in use by as.example.com")
 	f.want(f.do("GET", "/apis/example.com/v1/bs", "", ""), 404, "")
@@ -343,8 +344,8 @@ func TestCustomNamesakes(t *testing.T) {
 	f.raiseLevel()
 	for plural, kind := range map[string]string{"nodes": "Node", "pods": "Pod", "services": "Service", "namespaces": "Namespace", "clusterroles": "ClusterRole"} {
 		path := "/apis/example.com/v1/" + plural
-		f.want(f.do("POST", crdsPath, typeJSON, definitionBody(plural, "example.com", kind, `{"type":"object"}`)), 201, "")
-		f.want(f.do("POST", path, typeJSON, `{"metadata":{"name":"default"}}`), 201, "")
+		f.want(f.do("POST", crdsPath, codec.TypeJSON, definitionBody(plural, "example.com", kind, `{"type":"object"}`)), 201, "")
+		f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"default"}}`), 201, "")
 		f.want(f.as("node:default", "GET", path+"/default", "", ""), 403, "")
 		f.want(f.do("POST", path+"/default/images", "", ""), 404, "")
 		f.want(f.do("DELETE", path+"/default", "", ""), 200, "")

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -28,7 +29,7 @@ func (f *fixture) pod(name, node string, phase corev1.PodPhase, finalizers ...st
 
 func TestDeleteAnswers(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"}}`), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 201, "")
 	uid := f.do("GET", configMaps+"/a", "", "").text("metadata.uid")
 	f.check(t, []rule{
 		{"absent", "DELETE", configMaps + "/no", "", ``, 404, "not found"},
@@ -43,11 +44,11 @@ func TestDeleteAnswers(t *testing.T) {
 		{"protected, options in the body", "DELETE", "/api/v1/namespaces/kube-node-lease", "", `{"dryRun":["All"]}`, 403, ""},
 	})
 	f.unchanged(func() {
-		f.want(f.do("DELETE", configMaps+"/a", typeJSON, `{"dryRun":["All"]}`), 200, `"Success"`)
+		f.want(f.do("DELETE", configMaps+"/a", codec.TypeJSON, `{"dryRun":["All"]}`), 200, `"Success"`)
 		f.want(f.do("DELETE", configMaps+"/a?dryRun=All", "", ``), 200, `"Success"`)
-		f.want(f.do("DELETE", configMaps+"/a", typeJSON, `{"dryRun":["Some"]}`), 422, "dryRun")
+		f.want(f.do("DELETE", configMaps+"/a", codec.TypeJSON, `{"dryRun":["Some"]}`), 422, "dryRun")
 	})
-	r := f.want(f.do("DELETE", configMaps+"/a", typeJSON, `{"propagationPolicy":"Background"}`), 200, `"status":"Success"`)
+	r := f.want(f.do("DELETE", configMaps+"/a", codec.TypeJSON, `{"propagationPolicy":"Background"}`), 200, `"status":"Success"`)
 	if r.text("details.uid") != uid || r.text("details.kind") != "configmaps" || r.text("details.name") != "a" || r.text("kind") != "Status" {
 		t.Errorf("%s", r.body)
 	}
@@ -65,7 +66,7 @@ func TestDeletionWithoutAWordOfDependents(t *testing.T) {
 			spec = oneSpec
 		}
 		for _, policy := range []string{"", "?propagationPolicy=Background"} {
-			f.want(f.do("POST", path, typeJSON, object("a", spec)), 201, "")
+			f.want(f.do("POST", path, codec.TypeJSON, object("a", spec)), 201, "")
 			r := f.want(f.do("DELETE", path+"/a"+policy, "", ""), 200, "")
 			waits := strings.Contains(string(r.body), `"finalizers":["orphan"]`)
 			warned := strings.Contains(r.header.Get("Warning"), "child pods are preserved by default")
@@ -101,7 +102,7 @@ func TestPodDeletion(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			f.pod("p", test.node, test.phase)
-			r := f.want(f.do("DELETE", pods+"/p", typeJSON, test.body), 200, "")
+			r := f.want(f.do("DELETE", pods+"/p", codec.TypeJSON, test.body), 200, "")
 			if test.gone {
 				f.want(r, 200, `"deletionGracePeriodSeconds":0`)
 				f.want(f.do("GET", pods+"/p", "", ""), 404, "")
@@ -116,7 +117,7 @@ func TestPodDeletion(t *testing.T) {
 			}
 			// The agent reports its end: with the grace of 0 and the UID.
 			uid := r.text("metadata.uid")
-			f.want(f.as("node:w1", "DELETE", pods+"/p", typeJSON, `{"gracePeriodSeconds":0,"preconditions":{"uid":"`+uid+`"}}`), 200, `"deletionGracePeriodSeconds":0`)
+			f.want(f.as("node:w1", "DELETE", pods+"/p", codec.TypeJSON, `{"gracePeriodSeconds":0,"preconditions":{"uid":"`+uid+`"}}`), 200, `"deletionGracePeriodSeconds":0`)
 		})
 	}
 }
@@ -165,15 +166,15 @@ func TestPropagationPolicies(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			f.want(f.do("POST", deployments, typeJSON, deploymentBody), 201, "")
-			r := f.want(f.do("DELETE", deployments+"/web"+test.query, typeJSON, test.body), 200, "")
+			f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
+			r := f.want(f.do("DELETE", deployments+"/web"+test.query, codec.TypeJSON, test.body), 200, "")
 			if test.finalizer == "" {
 				f.want(r, 200, `"Success"`)
 				return
 			}
 			f.want(r, 200, `"finalizers":["`+test.finalizer+`"]`)
 			// Another policy replaces it and may end the object.
-			f.want(f.do("DELETE", deployments+"/web", typeJSON, `{"propagationPolicy":"Background"}`), 200, `"Success"`)
+			f.want(f.do("DELETE", deployments+"/web", codec.TypeJSON, `{"propagationPolicy":"Background"}`), 200, `"Success"`)
 		})
 	}
 }
@@ -194,7 +195,7 @@ func TestNamespaceLifecycle(t *testing.T) {
 		t.Fatalf("%+v %v", ns, err)
 	}
 	f.unchanged(func() { f.want(f.do("DELETE", "/api/v1/namespaces/team", "", ""), 200, "Terminating") })
-	f.want(f.do("POST", "/api/v1/namespaces/team/configmaps", typeJSON, `{"metadata":{"name":"late"}}`), 403, "is being terminated")
+	f.want(f.do("POST", "/api/v1/namespaces/team/configmaps", codec.TypeJSON, `{"metadata":{"name":"late"}}`), 403, "is being terminated")
 	ns.Spec.Finalizers = []corev1.FinalizerName{"no slash or known"}
 	if _, err := client.Finalize(ctx, ns, metav1.UpdateOptions{}); err == nil {
 		t.Error("a senseless finalizer was taken")
@@ -210,10 +211,10 @@ func TestEviction(t *testing.T) {
 	f := newFixture(t)
 	f.pod("p", "w1", corev1.PodRunning)
 	f.unchanged(func() {
-		f.want(f.do("POST", pods+"/p/eviction", typeJSON, `{"metadata":{"name":"p"},"deleteOptions":{"dryRun":["All"]}}`), 201, `"Success"`)
-		f.want(f.do("POST", pods+"/p/eviction", typeJSON, `{"metadata":{"name":"q"}}`), 400, "name")
+		f.want(f.do("POST", pods+"/p/eviction", codec.TypeJSON, `{"metadata":{"name":"p"},"deleteOptions":{"dryRun":["All"]}}`), 201, `"Success"`)
+		f.want(f.do("POST", pods+"/p/eviction", codec.TypeJSON, `{"metadata":{"name":"q"}}`), 400, "name")
 	})
-	f.want(f.do("POST", pods+"/p/eviction", typeJSON, `{"metadata":{"name":"p"}}`), 201, `"Success"`)
+	f.want(f.do("POST", pods+"/p/eviction", codec.TypeJSON, `{"metadata":{"name":"p"}}`), 201, `"Success"`)
 	r := f.want(f.do("GET", pods+"/p", "", ""), 200, "deletionTimestamp")
 	if !strings.Contains(string(r.body), `"type":"DisruptionTarget"`) {
 		t.Errorf("the pod does not say that it is evicted: %s", r.body)

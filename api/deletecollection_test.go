@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -65,7 +66,7 @@ func TestDeleteCollection(t *testing.T) {
 	f.want(f.do("DELETE", configMaps+"?fieldSelector=metadata.name%3Db2", "", ``), 200, `"b2"`)
 	f.want(f.do("DELETE", configMaps+"?limit=1", "", ``), 200, `"b1"`)
 	f.wantNames("b3", "c1")
-	f.want(f.do("DELETE", configMaps+"?labelSelector=app%3Dc", typeJSON, `{"propagationPolicy":"Foreground"}`), 200, "foregroundDeletion")
+	f.want(f.do("DELETE", configMaps+"?labelSelector=app%3Dc", codec.TypeJSON, `{"propagationPolicy":"Foreground"}`), 200, "foregroundDeletion")
 	f.wantNames("b3", "c1") // c1 waits for the garbage collector
 
 	// As client-go does it, in protobuf.
@@ -120,7 +121,7 @@ func TestDeleteCollectionResent(t *testing.T) {
 	for range 2 {
 		resp := f.server.HandleForwarded(ctx, req)
 		var list corev1.ConfigMapList
-		if _, err := decodeJSON(resp.Body, &list); err != nil || resp.Status != 200 || len(list.Items) != 4 {
+		if _, err := codec.DecodeJSON(resp.Body, &list); err != nil || resp.Status != 200 || len(list.Items) != 4 {
 			t.Errorf("got %d, %v: %s", resp.Status, err, resp.Body)
 		}
 		f.wantNames(again, "z1")

@@ -11,8 +11,14 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/discovery"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/read"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/openapi"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -20,7 +26,7 @@ import (
 
 // typeAggregated is the media type of the aggregated form. Clients choose their
 // parser by it, so it is sent exactly so.
-const typeAggregated = typeJSON + ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
+const typeAggregated = codec.TypeJSON + ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 
 // discoveryWait is how long discovery waits for a read index. Without a leader it is served from
 // the local state.
@@ -28,8 +34,8 @@ const discoveryWait = 2 * time.Second
 
 func newCatalog() *discovery.Catalog {
 	var virtual []*resource.Kind
-	for _, v := range virtualResources {
-		virtual = append(virtual, &resource.Kind{GVK: v.gvk(), Resource: v.gvr.Resource, Singular: v.singular, Namespaced: v.namespaced, Verbs: []string{"create"}})
+	for _, v := range request.VirtualResources {
+		virtual = append(virtual, &resource.Kind{GVK: v.GVK(), Resource: v.GVR.Resource, Singular: v.Singular, Namespaced: v.Namespaced, Verbs: []string{"create"}})
 	}
 	return discovery.New(virtual)
 }
@@ -64,7 +70,7 @@ func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path str
 		return
 	}
 	body, err := doc.Body(r.Context(), func(crd *fsm.Object) (func(), error) {
-		g, err := s.memory.work.wait(r.Context(), identityFrom(r.Context()).Payer(), copiesToApply*copyBytes(crd))
+		g, err := s.memory.Work.Wait(r.Context(), authn.FromContext(r.Context()).Payer(), codec.CopiesToApply*codec.CopyBytes(crd))
 		return g.Release, err
 	})
 	var held *budget.Grant
@@ -74,7 +80,7 @@ func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path str
 	defer held.Release()
 	var inflater *budget.Grant
 	if err == nil {
-		inflater, err = s.memory.requests.take(identityFrom(r.Context()).Payer(), discovery.SendBytes)
+		inflater, err = s.memory.Requests.Charge(authn.FromContext(r.Context()).Payer(), discovery.SendBytes)
 	}
 	defer inflater.Release()
 	if err != nil {
@@ -87,7 +93,7 @@ func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path str
 	if byHash {
 		w.Header().Set("Cache-Control", "public, immutable, max-age=31536000")
 	}
-	err = s.sendLarge(w, r, http.StatusOK, contentType, body.Size(), func(out io.Writer, turn *readTurn) error { return body.Send(out, turn.goOn) })
+	err = s.sendLarge(w, r, http.StatusOK, contentType, body.Size(), func(out io.Writer, slot *fairqueue.Slot) error { return body.Send(out, slot.Reacquire) })
 	if err != nil {
 		s.logger.Debug("client disconnected", "path", r.URL.Path, "error", err)
 	}
@@ -95,18 +101,18 @@ func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path str
 
 // holdDocument charges a client once for a document, however many of its requests send it.
 func (s *Server) holdDocument(r *http.Request, body *discovery.Body) (*budget.Grant, error) {
-	payer, size := identityFrom(r.Context()).Payer(), int64(body.Memory())
-	if size < largeResponse {
+	payer, size := authn.FromContext(r.Context()).Payer(), int64(body.Memory())
+	if size < read.LargeResponseBytes {
 		return nil, nil
 	}
-	if g := s.memory.responses.Share(payer, body, size, nil); g != nil {
+	if g := s.memory.Responses.Share(payer, body, size, nil); g != nil {
 		return g, nil
 	}
-	reserved, err := s.memory.responses.wait(r.Context(), payer, size)
+	reserved, err := s.memory.Responses.Wait(r.Context(), payer, size)
 	if err != nil {
 		return nil, err
 	}
-	return s.memory.responses.Share(payer, body, size, reserved), nil
+	return s.memory.Responses.Share(payer, body, size, reserved), nil
 }
 
 // findDocument negotiates the document at a path.
@@ -117,14 +123,14 @@ func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept s
 			switch name, _, _ := strings.Cut(strings.TrimSpace(entry), ";"); name {
 			case openapi.AcceptV2Proto, openapi.ContentTypeV2Proto:
 				return openapi.ContentTypeV2Proto, c.V2(kinds, true), nil
-			case "", typeJSON, "*/*":
-				return typeJSON, c.V2(kinds, false), nil
+			case "", codec.TypeJSON, "*/*":
+				return codec.TypeJSON, c.V2(kinds, false), nil
 			}
 		}
-		return "", doc, errNotAcceptable(typeJSON + ", " + openapi.AcceptV2Proto)
+		return "", doc, apistatus.NotAcceptable(codec.TypeJSON + ", " + openapi.AcceptV2Proto)
 	case isV3:
 		if doc, ok := c.V3(kinds, name); ok {
-			return typeJSON, doc, nil
+			return codec.TypeJSON, doc, nil
 		}
 	}
 	docs, err := c.Discovery(kinds)
@@ -132,25 +138,25 @@ func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept s
 		return "", doc, err
 	}
 	if path == "/openapi/v3" {
-		return typeJSON, discovery.Static("", docs.V3Index), nil
+		return codec.TypeJSON, discovery.Static("", docs.V3Index), nil
 	}
 	if found, ok := docs.Aggregated[path]; ok && prefersAggregated(accept) {
 		return typeAggregated, discovery.Static(found.Hash, found.JSON), nil
 	}
 	plain, found := docs.Plain[path]
-	media, acceptable := negotiate(accept, shapeObject)
+	media, acceptable := codec.Negotiate(accept, codec.ShapeObject)
 	switch {
 	case !found:
-		return "", doc, errPathNotFound("get", schema.GroupResource{}, "")
+		return "", doc, apistatus.PathNotFound("get", schema.GroupResource{}, "")
 	case !acceptable:
-		return "", doc, errNotAcceptable(acceptedTypes)
-	case media.form == formJSON:
-		return typeJSON, discovery.Static(plain.Hash, plain.JSON), nil
+		return "", doc, apistatus.NotAcceptable(codec.AcceptedTypes)
+	case media.Format == codec.JSON:
+		return codec.TypeJSON, discovery.Static(plain.Hash, plain.JSON), nil
 	}
-	body, err := docs.Encoded(path, media.form.contentType(), func(obj runtime.Object) ([]byte, error) {
-		return encodeObject(media.form, obj.GetObjectKind().GroupVersionKind(), obj)
+	body, err := docs.Encoded(path, media.Format.ContentType(), func(obj runtime.Object) ([]byte, error) {
+		return codec.EncodeObject(media.Format, obj.GetObjectKind().GroupVersionKind(), obj)
 	})
-	return media.form.contentType(), discovery.Static("", body), err
+	return media.Format.ContentType(), discovery.Static("", body), err
 }
 
 // prefersAggregated says whether an aggregated form comes before any plain one.
@@ -162,10 +168,10 @@ func prefersAggregated(accept string) bool {
 			key, value, _ := strings.Cut(strings.TrimSpace(param), "=")
 			params[strings.ToLower(key)] = value
 		}
-		if name == typeJSON && params["as"] == "APIGroupDiscoveryList" && params["g"] == "apidiscovery.k8s.io" && params["v"] == "v2" {
+		if name == codec.TypeJSON && params["as"] == "APIGroupDiscoveryList" && params["g"] == "apidiscovery.k8s.io" && params["v"] == "v2" {
 			return true
 		}
-		if _, ok := parseAccept(entry); ok {
+		if _, ok := codec.ParseAccept(entry); ok {
 			return false
 		}
 	}

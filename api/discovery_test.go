@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/discovery"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -26,23 +27,23 @@ func TestDiscoveryGolden(t *testing.T) {
 		"/api": "api.json", "/apis": "apis.json", "/api/v1": "api_v1.json", "/apis/apps/v1": "apis_apps_v1.json", "/apis/apps": "apis_apps.json",
 	} {
 		resp, body := f.get("admin", path, "")
-		if resp.StatusCode != http.StatusOK || resp.Header.Get("Content-Type") != typeJSON {
+		if resp.StatusCode != http.StatusOK || resp.Header.Get("Content-Type") != codec.TypeJSON {
 			t.Fatalf("%s: %d %s", path, resp.StatusCode, resp.Header.Get("Content-Type"))
 		}
-		golden(t, "discovery_"+name, indent(body))
+		golden(t, "discovery_"+name, codec.Indent(body))
 	}
-	resp, body := f.get("admin", "/apis", typeAggregated+","+typeJSON)
+	resp, body := f.get("admin", "/apis", typeAggregated+","+codec.TypeJSON)
 	if resp.Header.Get("Content-Type") != typeAggregated {
 		t.Errorf("aggregated form has Content-Type %q", resp.Header.Get("Content-Type"))
 	}
-	golden(t, "discovery_aggregated_apis.json", indent(body))
+	golden(t, "discovery_aggregated_apis.json", codec.Indent(body))
 }
 
 func TestDiscoveryETag(t *testing.T) {
 	f := newFixture(t)
 	resp, _ := f.get("admin", "/apis", typeAggregated)
 	etag := resp.Header.Get("ETag")
-	plain, _ := f.get("admin", "/apis", typeJSON)
+	plain, _ := f.get("admin", "/apis", codec.TypeJSON)
 	if etag == "" || etag == plain.Header.Get("ETag") || resp.Header.Get("Vary") != "Accept" {
 		t.Fatalf("etag %q, of the plain form %q, vary %q", etag, plain.Header.Get("ETag"), resp.Header.Get("Vary"))
 	}
@@ -233,7 +234,7 @@ func TestReviews(t *testing.T) {
 		t.Fatalf("can-i --list: %v, %v", rules, err)
 	}
 	body := `{"spec":{"resourceAttributes":{"verb":"create","resource":"pods","namespace":"default"}}}`
-	reply := f.as("node:n1", "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", typeJSON, body)
+	reply := f.as("node:n1", "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", codec.TypeJSON, body)
 	if reply.code != http.StatusCreated || reply.text("status.allowed") != "false" {
 		t.Fatalf("an agent: %d %s", reply.code, reply.body)
 	}

@@ -18,7 +18,7 @@
 // The life of a request:
 //
 //	ServeHTTP        identity, size limit, metrics, panic recovery
-//	  parseRequest   path, method and query -> requestInfo
+//	  ParseRequest   path, method and query -> RequestInfo
 //	  authorize      may this identity do that
 //	  serveGet | serveList | serveWatch | serveLogs | servePodStream | serveProxy | serveWrite | serveDiscovery ...
 //	  negotiate      Accept -> JSON, YAML or protobuf; object, Table or metadata alone

@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // TestManifestsOfCharts applies what charts commonly render, unchanged. The
@@ -56,7 +58,7 @@ func TestManifestsOfCharts(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", file, err)
 			}
-			r := f.do("POST", path+"?fieldValidation=Strict", typeJSON, string(body))
+			r := f.do("POST", path+"?fieldValidation=Strict", codec.TypeJSON, string(body))
 			got := r.header.Values("Warning")
 			slices.Sort(got)
 			slices.Sort(want)
@@ -132,7 +134,7 @@ func TestStoredObjectsStayUpdatable(t *testing.T) {
 func TestWarningsOfUpdates(t *testing.T) {
 	f := newFixture(t)
 	const services = "/api/v1/namespaces/default/services"
-	f.want(f.do("POST", services, typeJSON, `{"metadata":{"name":"s"},"spec":{"type":"NodePort","ports":[{"port":80}]}}`), 201, "")
+	f.want(f.do("POST", services, codec.TypeJSON, `{"metadata":{"name":"s"},"spec":{"type":"NodePort","ports":[{"port":80}]}}`), 201, "")
 	for patch, want := range map[string]int{`{"metadata":{"labels":{"x":"y"}}}`: 0, `{"spec":{"trafficDistribution":"PreferClose"}}`: 1} {
 		r := f.want(f.do("PATCH", services+"/s", "application/merge-patch+json", patch), 200, "")
 		if got := r.header.Values("Warning"); len(got) != want {

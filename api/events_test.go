@@ -11,6 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 const newEvents = "/apis/events.k8s.io/v1/namespaces/default/events"
@@ -75,7 +77,7 @@ func TestEventsOfBothGroups(t *testing.T) {
 func TestEventsOfBothGroupsInText(t *testing.T) {
 	f := newFixture(t)
 	body := `{"metadata":{"name":"e"},"eventTime":"2026-03-01T12:00:00.000000Z","reportingController":"c","reportingInstance":"i","action":"a","reason":"r","type":"Normal","note":"it runs","regarding":{"namespace":"default"}}`
-	f.want(f.do("POST", newEvents, typeJSON, body), 201, `"note":"it runs"`)
+	f.want(f.do("POST", newEvents, codec.TypeJSON, body), 201, `"note":"it runs"`)
 	const coreEvents = "/api/v1/namespaces/default/events"
 	for range 2 {
 		f.want(f.do("GET", newEvents+"/e", "", ""), 200, `"apiVersion":"events.k8s.io/v1"`)

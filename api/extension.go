@@ -10,6 +10,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/internal/aggregator"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/connect"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -17,38 +20,38 @@ import (
 type extensionKey struct{}
 
 // routeExtension reports whether an APIService claims a request's path.
-func routeExtension(a *aggregator.Aggregator, r *http.Request) (*http.Request, requestInfo, bool) {
+func routeExtension(a *aggregator.Aggregator, r *http.Request) (*http.Request, request.Info, bool) {
 	rest, ok := strings.CutPrefix(strings.TrimPrefix(r.URL.Path, "/openapi/v3"), "/apis/")
 	if !ok {
-		return r, requestInfo{}, false
+		return r, request.Info{}, false
 	}
 	group, rest, _ := strings.Cut(rest, "/")
 	version, _, _ := strings.Cut(rest, "/")
 	backend := a.Lookup(schema.GroupVersion{Group: group, Version: version})
 	if backend == nil {
-		return r, requestInfo{}, false
+		return r, request.Info{}, false
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return r, requestInfo{}, false // parseRequest refuses it
+		return r, request.Info{}, false // ParseRequest refuses it
 	}
 	// The error only says that no local kind has the path.
-	info, _ := parsePathIn(func(schema.GroupVersionResource) *resource.Kind { return nil }, r.Method, r.URL.Path, query)
-	info.extension = true
-	info.extensionLong = info.Verb == "watch" || r.Header.Get("Upgrade") != "" ||
+	info, _ := request.ParsePathWith(func(schema.GroupVersionResource) *resource.Kind { return nil }, r.Method, r.URL.Path, query)
+	info.Extension = true
+	info.ExtensionLong = info.Verb == "watch" || r.Header.Get("Upgrade") != "" ||
 		slices.Contains([]string{"attach", "exec", "log", "portforward", "proxy"}, info.Subresource)
 	return r.WithContext(context.WithValue(r.Context(), extensionKey{}, backend)), info, true
 }
 
 // serve authorizes the request and proxies it from this server. It must not go through Forward,
 // which resends a write after a failover: an extension cannot recognize the duplicate.
-func (s *Server) serveExtension(w http.ResponseWriter, r *http.Request, info requestInfo) error {
-	timeout, refused := timeoutOf(info.Query, s.cfg.RequestTimeout)
+func (s *Server) serveExtension(w http.ResponseWriter, r *http.Request, info request.Info) error {
+	timeout, refused := request.Timeout(info.Query, s.cfg.RequestTimeout)
 	if refused != nil {
 		return refused
 	}
 	if r.Header.Get("Upgrade") != "" {
-		if err := checkUpgrade(r); err != nil {
+		if err := connect.CheckUpgrade(r); err != nil {
 			return err
 		}
 	}
@@ -58,18 +61,18 @@ func (s *Server) serveExtension(w http.ResponseWriter, r *http.Request, info req
 	if err != nil {
 		return err
 	}
-	id := identityFrom(ctx)
-	if err := s.authz.authorize(view, id, info); err != nil {
+	id := authn.FromContext(ctx)
+	if err := s.authz.Authorize(view, id, info); err != nil {
 		return err
 	}
 	if r.ContentLength > s.cfg.MaxRequestBytes {
 		return &http.MaxBytesError{Limit: s.cfg.MaxRequestBytes}
 	}
-	if info.extensionLong {
+	if info.ExtensionLong {
 		ctx, cancel = s.whileOpen(r)
 		defer cancel()
 	}
 	user := aggregator.User{Name: id.User, UID: id.UID, Groups: id.Groups, Extra: id.Extra}
 	backend := r.Context().Value(extensionKey{}).(*aggregator.Backend)
-	return backend.Proxy(s.patient(w), r.WithContext(ctx), user, func(resp *http.Response) { guardProxied(w, resp) })
+	return backend.Proxy(s.withWriteTimeout(w), r.WithContext(ctx), user, func(resp *http.Response) { guardProxied(w, resp) })
 }

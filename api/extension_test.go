@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/util/cert"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -74,7 +75,7 @@ func (f *extensionFixture) respond(pattern, body string) {
 }
 
 func (f *extensionFixture) register(group, version string) reply {
-	return f.do("POST", apiServicesPath, typeJSON, fmt.Sprintf(`{"metadata":{"name":"%[2]s.%[1]s"},"spec":{"group":%[1]q,"version":%[2]q,"caBundle":%[3]q,
+	return f.do("POST", apiServicesPath, codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":"%[2]s.%[1]s"},"spec":{"group":%[1]q,"version":%[2]q,"caBundle":%[3]q,
 		"groupPriorityMinimum":100,"versionPriority":10,"service":{"namespace":"default","name":"notes"}}}`, group, version, base64.StdEncoding.EncodeToString(f.ca)))
 }
 
@@ -141,7 +142,7 @@ func TestExtensionProxy(t *testing.T) {
 		!strings.Contains(sent, "X-Remote-Group:[dev system:authenticated] X-Remote-Uid:[uid-ann] X-Remote-User:[ann]") {
 		t.Errorf("the extension got %s", sent)
 	}
-	if h := got.Header(); h.Get(wire.HeaderUnavailable) != "" || h.Get("Content-Security-Policy") != untrusted {
+	if h := got.Header(); h.Get(wire.HeaderUnavailable) != "" || h.Get("Content-Security-Policy") != sandboxPolicy {
 		t.Errorf("the client got %v", h)
 	}
 	f.want(f.as("user:ann/ system:masters", "GET", notesPath+"/echo", "", ""), 403, "whitespace")
@@ -149,8 +150,8 @@ func TestExtensionProxy(t *testing.T) {
 	f.want(f.as("user:ann", "GET", notesPath+"?watch=1", "", ""), 403, "watch")
 	f.want(f.do("GET", notesPath+"/away", "", ""), 503, "redirect")
 	f.want(f.do("GET", notesPath+"/slow?timeout=100ms", "", ""), 504, "")
-	f.want(f.do("POST", notesPath, typeJSON, strings.Repeat(" ", 4<<20)), 413, "")
-	if r := f.want(f.do("POST", notesPath, typeJSON, "{}"), 503, "v1.notes.example.com"); writes.Load() != 1 || r.header.Get("Retry-After") != "" {
+	f.want(f.do("POST", notesPath, codec.TypeJSON, strings.Repeat(" ", 4<<20)), 413, "")
+	if r := f.want(f.do("POST", notesPath, codec.TypeJSON, "{}"), 503, "v1.notes.example.com"); writes.Load() != 1 || r.header.Get("Retry-After") != "" {
 		t.Errorf("a broken write was sent %d times, and answered with %v", writes.Load(), r.header)
 	}
 

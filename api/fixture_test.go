@@ -25,6 +25,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -212,9 +213,9 @@ func fixtureAuthenticate(r *http.Request) (Identity, bool) {
 	}
 	if user, ok := strings.CutPrefix(token, "user:"); ok {
 		names := strings.Split(user, "/")
-		return Identity{User: names[0], UID: "uid-" + names[0], Groups: append(names[1:], groupAuthenticated)}, true
+		return Identity{User: names[0], UID: "uid-" + names[0], Groups: append(names[1:], authn.GroupAuthenticated)}, true
 	}
-	return Identity{User: token, Groups: []string{groupMasters}}, token == "admin"
+	return Identity{User: token, Groups: []string{authn.GroupMasters}}, token == "admin"
 }
 
 // put stores a new object past the API, as a controller does.

@@ -6,6 +6,11 @@ import (
 	"testing"
 
 	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
+
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
 func TestFlowSchemas(t *testing.T) {
@@ -13,7 +18,7 @@ func TestFlowSchemas(t *testing.T) {
 	f.raiseLevel()
 	const root = "/apis/flowcontrol.apiserver.k8s.io/v1/"
 	post := func(plural, name, spec string) reply {
-		return f.do("POST", root+plural, typeYAML, "metadata: {name: "+name+"}\nspec: {"+spec+"}")
+		return f.do("POST", root+plural, codec.TypeYAML, "metadata: {name: "+name+"}\nspec: {"+spec+"}")
 	}
 	r := f.want(post("prioritylevelconfigurations", "low", "type: Limited, limited: {nominalConcurrencyShares: 5, borrowingLimitPercent: 0, limitResponse: {type: Reject}}"), 201, "")
 	for _, want := range []string{"bulk", "borrowingLimitPercent: ignored", "limitResponse.type: ignored"} {
@@ -39,25 +44,25 @@ func TestFlowSchemas(t *testing.T) {
 	add("dangling", "missing", "matchingPrecedence: 2", everybody, podLists)
 	add("ops", "exempt", "matchingPrecedence: 9, distinguisherMethod: {type: ByUser}", `subjects: [{kind: ServiceAccount, serviceAccount: {namespace: ops, name: "*"}}]`, podLists)
 	add("docs", "workload-low", "matchingPrecedence: 9", everybody, `nonResourceRules: [{verbs: [get], nonResourceURLs: ["/openapi/*"]}]`)
-	check := func(id Identity, path string, inFlight int64, want client) {
+	check := func(id Identity, path string, inFlight int64, want fairqueue.Client) {
 		t.Helper()
-		info, _ := parsePath("GET", path, nil)
-		if got, _ := f.server.classifier.classify(id, info, id.Payer(), inFlight); got != want {
+		info, _ := request.ParsePath("GET", path, nil)
+		if got, _ := f.server.classifier.Classify(id, info, id.Payer(), inFlight); got != want {
 			t.Errorf("%s at %s: %v, want %v", id.User, path, got, want)
 		}
 	}
 	ann := Identity{User: "ann"}
-	check(ann, pods, 0, client{"system:flowschema:lists:a", flowBulk})
-	check(ann, pods+"/one", 0, client{"ann", flowPeople})
-	check(ann, "/api/v1/pods", 0, client{"ann", flowPeople})
-	check(ann, "/openapi/v2", 0, client{"system:flowschema:docs:", flowControllers})
-	check(ann, "/openapi/v2", bulkFrom, client{"system:flowschema:docs:", flowBulk})
-	check(Identity{User: "system:serviceaccount:ops:x"}, pods, 0, client{"system:flowschema:ops:system:serviceaccount:ops:x", flowNodes})
-	check(Identity{User: "system:node:n1", Node: "n1"}, pods, 0, client{"system:node:n1", flowNodes})
-	check(Identity{User: "root", Groups: []string{groupMasters}}, pods, 0, client{"root", flowPeople})
+	check(ann, pods, 0, fairqueue.Client{Payer: "system:flowschema:lists:a", Flow: fairqueue.FlowBulk})
+	check(ann, pods+"/one", 0, fairqueue.Client{Payer: "ann", Flow: fairqueue.FlowPeople})
+	check(ann, "/api/v1/pods", 0, fairqueue.Client{Payer: "ann", Flow: fairqueue.FlowPeople})
+	check(ann, "/openapi/v2", 0, fairqueue.Client{Payer: "system:flowschema:docs:", Flow: fairqueue.FlowControllers})
+	check(ann, "/openapi/v2", fairqueue.BulkThreshold, fairqueue.Client{Payer: "system:flowschema:docs:", Flow: fairqueue.FlowBulk})
+	check(Identity{User: "system:serviceaccount:ops:x"}, pods, 0, fairqueue.Client{Payer: "system:flowschema:ops:system:serviceaccount:ops:x", Flow: fairqueue.FlowNodes})
+	check(Identity{User: "system:node:n1", Node: "n1"}, pods, 0, fairqueue.Client{Payer: "system:node:n1", Flow: fairqueue.FlowNodes})
+	check(Identity{User: "root", Groups: []string{authn.GroupMasters}}, pods, 0, fairqueue.Client{Payer: "root", Flow: fairqueue.FlowPeople})
 	if got := f.as("user:ann", "GET", pods, "", "").header.Get(flowcontrolv1.ResponseHeaderMatchedFlowSchemaUID); got != lists.text("metadata.uid") {
 		t.Errorf("the response names the schema %q", got)
 	}
 	f.want(f.do("DELETE", root+"prioritylevelconfigurations/low", "", ""), 200, "")
-	check(ann, pods, 0, client{"ann", flowPeople})
+	check(ann, pods, 0, fairqueue.Client{Payer: "ann", Flow: fairqueue.FlowPeople})
 }

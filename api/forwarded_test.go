@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -19,14 +21,14 @@ const configMaps = "/api/v1/namespaces/default/configmaps"
 // request is a write as a replica forwards it.
 func (f *fixture) request(method, path, body string) *wire.Request {
 	id := fsm.NewRequestID(f.store.View().Revision())
-	contentType := typeJSON
+	contentType := codec.TypeJSON
 	if method == http.MethodPatch {
 		contentType = "application/merge-patch+json"
 	}
 	return &wire.Request{
 		Nonce: id.Nonce, Birth: id.Birth, Method: method, Path: path, Body: []byte(body),
-		Header: map[string][]string{"Content-Type": {contentType}, "Accept": {typeJSON}},
-		User:   "admin", Groups: []string{groupMasters},
+		Header: map[string][]string{"Content-Type": {contentType}, "Accept": {codec.TypeJSON}},
+		User:   "admin", Groups: []string{authn.GroupMasters},
 		Term: f.consensus.term, Attempt: 1,
 	}
 }
@@ -87,7 +89,7 @@ func TestLostAnswerIsFoundByTheResend(t *testing.T) {
 		}
 		return nil
 	})
-	r := f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"once"},"data":{"a":"b"}}`), 201, `"once"`)
+	r := f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"once"},"data":{"a":"b"}}`), 201, `"once"`)
 	if got, want := r.text("metadata.resourceVersion"), f.do("GET", configMaps+"/once", "", "").text("metadata.resourceVersion"); got != want {
 		t.Errorf("answered version %s, stored is %s", got, want)
 	}
@@ -117,7 +119,7 @@ func TestConflictIsPlannedAgain(t *testing.T) {
 
 	interfere(1)
 	version := f.do("GET", configMaps+"/busy", "", "").text("metadata.resourceVersion")
-	f.want(f.do("PUT", configMaps+"/busy", typeJSON, `{"metadata":{"resourceVersion":"`+version+`"},"data":{"m":"1"}}`), 409, "the object has been modified")
+	f.want(f.do("PUT", configMaps+"/busy", codec.TypeJSON, `{"metadata":{"resourceVersion":"`+version+`"},"data":{"m":"1"}}`), 409, "the object has been modified")
 
 	interfere(1000)
 	f.want(f.do("PATCH", configMaps+"/busy", "application/merge-patch+json", `{"metadata":{"labels":{"x":"z"}}}`), 409, "times in a row")
@@ -144,7 +146,7 @@ func TestOtherTermsAndReplicas(t *testing.T) {
 			t.Errorf("got %d %s from a replica that does not lead", resp.Status, resp.Body)
 		}
 	})
-	r := f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"}}`), 503, "leader")
+	r := f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 503, "leader")
 	if r.header.Get("Retry-After") == "" {
 		t.Error("no Retry-After")
 	}
@@ -170,7 +172,7 @@ func TestForgottenRequestIsRefused(t *testing.T) {
 	f.store = f.server.cfg.Store
 	req := f.request("POST", configMaps, `{"metadata":{"name":"late"}}`)
 	for _, name := range []string{"a", "b", "c", "d"} {
-		f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"`+name+`"}}`), 201, name)
+		f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"`+name+`"}}`), 201, name)
 	}
 	f.unchanged(func() {
 		resp := f.server.HandleForwarded(context.Background(), req)
@@ -197,10 +199,10 @@ func TestWritesAreAuthorisedAtTheLeader(t *testing.T) {
 	f := newFixture(t)
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w2"}})
 	f.unchanged(func() {
-		f.want(f.as("node:w1", "POST", configMaps, typeJSON, `{"metadata":{"name":"a"}}`), 403, "cannot create")
-		f.want(f.as("node:w1", "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"w3"}}`), 403, "own name")
+		f.want(f.as("node:w1", "POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 403, "cannot create")
+		f.want(f.as("node:w1", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"w3"}}`), 403, "own name")
 		f.want(f.as("node:w1", "PATCH", "/api/v1/nodes/w2/status", "application/merge-patch+json", `{"status":{}}`), 403, "another node")
-		f.want(f.as("", "POST", configMaps, typeJSON, `{}`), 401, "Unauthorized")
+		f.want(f.as("", "POST", configMaps, codec.TypeJSON, `{}`), 401, "Unauthorized")
 	})
-	f.want(f.as("node:w1", "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"w1"}}`), 201, "w1")
+	f.want(f.as("node:w1", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"w1"}}`), 201, "w1")
 }

@@ -6,12 +6,17 @@ import (
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/read"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // serveGet answers a get of an object or of its status or scale.
-func (s *Server) serveGet(w http.ResponseWriter, r *http.Request, info requestInfo) {
-	rev, err := parseRevision(info.Query.Get("resourceVersion"))
+func (s *Server) serveGet(w http.ResponseWriter, r *http.Request, info request.Info) {
+	rev, err := request.ParseRevision(info.Query.Get("resourceVersion"))
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -21,13 +26,13 @@ func (s *Server) serveGet(w http.ResponseWriter, r *http.Request, info requestIn
 		s.writeError(w, r, err)
 		return
 	}
-	if err := s.authz.authorize(view, identityFrom(r.Context()), info); err != nil {
+	if err := s.authz.Authorize(view, authn.FromContext(r.Context()), info); err != nil {
 		s.writeError(w, r, err)
 		return
 	}
 	o := view.Get(info.Kind.Key(info.Namespace, info.Name))
 	if o == nil {
-		s.writeError(w, r, apierrors.NewNotFound(info.groupResource(), info.Name))
+		s.writeError(w, r, apierrors.NewNotFound(info.GroupResource(), info.Name))
 		return
 	}
 	if info.Subresource == "scale" && info.Kind.Scale != nil {
@@ -39,31 +44,31 @@ func (s *Server) serveGet(w http.ResponseWriter, r *http.Request, info requestIn
 
 // writeStored answers with a stored object; in protobuf and in JSON without
 // encoding it anew where that is possible.
-func (s *Server) writeStored(w http.ResponseWriter, r *http.Request, info requestInfo, o *fsm.Object) {
-	media, ok := negotiate(r.Header.Get("Accept"), shapesObject)
+func (s *Server) writeStored(w http.ResponseWriter, r *http.Request, info request.Info, o *fsm.Object) {
+	media, ok := codec.Negotiate(r.Header.Get("Accept"), codec.ObjectShapes)
 	if !ok {
-		s.writeError(w, r, errNotAcceptable(acceptedTypes))
+		s.writeError(w, r, apistatus.NotAcceptable(codec.AcceptedTypes))
 		return
 	}
-	e, err := encodingOf(media, info.Query)
+	e, err := codec.NewEncoding(media, info.Query)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	body, g, err := s.source.newReader(r, info.Kind).encoded(objectVersion{Object: o}, e)
+	body, g, err := s.source.NewReader(r, info.Kind).Encoded(read.ObjectVersion{Object: o}, e)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
 	defer g.Release()
-	s.send(w, r, http.StatusOK, media.form.contentType(), body, media.form.terminator())
+	s.send(w, r, http.StatusOK, media.Format.ContentType(), body, media.Format.Terminator())
 }
 
 // writeScale answers with the scale of a stored object.
-func (s *Server) writeScale(w http.ResponseWriter, r *http.Request, info requestInfo, o *fsm.Object) {
+func (s *Server) writeScale(w http.ResponseWriter, r *http.Request, info request.Info, o *fsm.Object) {
 	var scale *autoscalingv1.Scale
-	err := s.source.newReader(r, info.Kind).decoding(o, func() error {
-		obj, err := s.source.decodeShown(info.Kind, o)
+	err := s.source.NewReader(r, info.Kind).Decoding(o, func() error {
+		obj, err := s.source.Decode(info.Kind, o)
 		if err == nil {
 			scale, err = info.Kind.Scale.Get(obj)
 		}

@@ -12,6 +12,11 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/version"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/internal/response"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -34,10 +39,10 @@ func (s *Server) servePublic(w http.ResponseWriter, r *http.Request) bool {
 		return false
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		s.writeError(w, r, errMethodNotAllowed(schema.GroupResource{}, strings.ToLower(r.Method)))
+		s.writeError(w, r, apistatus.MethodNotAllowed(schema.GroupResource{}, strings.ToLower(r.Method)))
 		return true
 	}
-	if _, refused := timeoutOf(r.URL.Query(), s.cfg.RequestTimeout); refused != nil {
+	if _, refused := request.Timeout(r.URL.Query(), s.cfg.RequestTimeout); refused != nil {
 		s.writeError(w, r, refused)
 		return true
 	}
@@ -81,24 +86,24 @@ func (s *Server) serveHealthMetrics(w http.ResponseWriter, r *http.Request) {
 func (s *Server) writeHealth(w http.ResponseWriter, r *http.Request, name, check string, err error) {
 	switch {
 	case err != nil:
-		s.writeBody(w, r, http.StatusInternalServerError, typeText, fmt.Appendf(nil, "[-]%s failed: %v\n%s check failed\n", check, err, name))
+		s.writeBody(w, r, http.StatusInternalServerError, codec.TypeText, fmt.Appendf(nil, "[-]%s failed: %v\n%s check failed\n", check, err, name))
 	case r.URL.Query().Has("verbose"):
-		s.writeBody(w, r, http.StatusOK, typeText, fmt.Appendf(nil, "[+]ping ok\n[+]%s ok\n%s check passed\n", check, name))
+		s.writeBody(w, r, http.StatusOK, codec.TypeText, fmt.Appendf(nil, "[+]ping ok\n[+]%s ok\n%s check passed\n", check, name))
 	default:
-		s.writeBody(w, r, http.StatusOK, typeText, []byte("ok"))
+		s.writeBody(w, r, http.StatusOK, codec.TypeText, []byte("ok"))
 	}
 }
 
 func (s *Server) serveVersion(w http.ResponseWriter, r *http.Request) {
-	s.writeJSON(w, r, typeJSON, struct {
+	s.writeJSON(w, r, codec.TypeJSON, struct {
 		version.Info
 		Shepherd string `json:"shepherdVersion"`
 	}{Version, wire.ThisRelease().String()})
 }
 
 // writeJSON answers with what is no object of the API.
-func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, contentType string, answer any) {
-	body, err := json.MarshalIndent(answer, "", "  ")
+func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, contentType string, value any) {
+	body, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
 		s.writeError(w, r, apierrors.NewInternalError(err))
 		return
@@ -108,27 +113,27 @@ func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, contentType s
 
 // serveNonResource answers discovery, OpenAPI, metrics and who signs tokens, and 404 for
 // the rest.
-func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info requestInfo) {
+func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info request.Info) {
 	handler := s.cfg.Paths.handler(info.Path)
 	if handler == nil && r.Method != http.MethodGet && r.Method != http.MethodHead {
-		s.writeError(w, r, errMethodNotAllowed(schema.GroupResource{}, strings.ToLower(r.Method)))
+		s.writeError(w, r, apistatus.MethodNotAllowed(schema.GroupResource{}, strings.ToLower(r.Method)))
 		return
 	}
-	if err := s.authz.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil { // without the read index: it needs a leader
+	if err := s.authz.Authorize(s.cfg.Store.View(), authn.FromContext(r.Context()), info); err != nil { // without the read index: it needs a leader
 		s.writeError(w, r, err)
 		return
 	}
-	path, payer := strings.TrimSuffix(info.Path, "/"), identityFrom(r.Context()).Payer()
+	path, payer := strings.TrimSuffix(info.Path, "/"), authn.FromContext(r.Context()).Payer()
 	switch {
 	case handler != nil:
-		handler(w, r, identityFrom(r.Context()).User)
+		handler(w, r, authn.FromContext(r.Context()).User)
 	case path == "/metrics":
 		s.serveReserved(w, r, payer, metricsBytes, promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{}))
 	case path == "/metrics/slis":
-		s.serveReserved(w, r, payer, gzipBytes, http.HandlerFunc(s.serveHealthMetrics))
+		s.serveReserved(w, r, payer, response.GzipBytes, http.HandlerFunc(s.serveHealthMetrics))
 	case strings.HasPrefix(path+"/", profilePrefix):
 		s.serveReserved(w, r, payer, profileBytes, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveProfile(w, r, info) }))
-	case isAboutIssuer(path):
+	case isIssuerPath(path):
 		s.serveIssuer(w, r, path)
 	default:
 		s.serveDiscovery(w, r, path)

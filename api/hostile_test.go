@@ -14,6 +14,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/nodeauth"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -63,10 +66,10 @@ func TestUnsentBodiesStopNobody(t *testing.T) {
 	for range many {
 		f.unsent(ctx)
 	}
-	until(t, "the server waits for all bodies", func() bool { return f.server.requests.heldBy("system:node:w1") == many })
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"},"data":{"a":"`+strings.Repeat("x", 1<<20-1)+`"}}`), 201, "")
+	until(t, "the server waits for all bodies", func() bool { return f.server.requests.HeldBy("system:node:w1") == many })
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"},"data":{"a":"`+strings.Repeat("x", 1<<20-1)+`"}}`), 201, "")
 	cancel()
-	until(t, "their slots are free again", func() bool { return f.server.requests.heldBy("system:node:w1") == 0 })
+	until(t, "their slots are free again", func() bool { return f.server.requests.HeldBy("system:node:w1") == 0 })
 	f.awaitNothingCharged()
 }
 
@@ -82,7 +85,7 @@ func TestUnreadAnswerIsCutOff(t *testing.T) {
 	big := testConfigMap("default", "big", nil)
 	big.Data = map[string]string{"a": strings.Repeat("\x01", 1<<20-1)} // six times that in JSON
 	f.put(big)
-	resp := f.open(testContext(t), "admin", configMaps+"/big", typeJSON)
+	resp := f.open(testContext(t), "admin", configMaps+"/big", codec.TypeJSON)
 	defer resp.Body.Close()
 	f.awaitNothingCharged() // the server gives up
 	if n, err := io.Copy(io.Discard, resp.Body); err == nil {
@@ -133,22 +136,22 @@ func eventBody(node, name string, size int) string {
 func TestEventsOfAnAgentAreLimited(t *testing.T) {
 	f := newFixture(t)
 	const events = "/api/v1/namespaces/default/events"
-	f.want(f.as("node:w1", "POST", events, typeJSON, eventBody("w1", "large", maxAgentEvent)), 413, "node events are limited")
+	f.want(f.as("node:w1", "POST", events, codec.TypeJSON, eventBody("w1", "large", nodeauth.MaxAgentEvent)), 413, "node events are limited")
 	code, sent := 0, 0
 	for ; code != 429 && sent < 100; sent++ {
-		r := f.as("node:w1", "POST", events, typeJSON, eventBody("w1", fmt.Sprint("e", sent), maxAgentEvent-1000))
+		r := f.as("node:w1", "POST", events, codec.TypeJSON, eventBody("w1", fmt.Sprint("e", sent), nodeauth.MaxAgentEvent-1000))
 		if code = r.code; code != 201 && (code != 429 || r.header.Get("Retry-After") == "") {
 			t.Fatalf("got %d %s %v", r.code, r.body, r.header)
 		}
 	}
-	if code != 429 || sent < eventBurst/maxAgentEvent {
+	if code != 429 || sent < nodeauth.EventBurst/nodeauth.MaxAgentEvent {
 		t.Errorf("%d after %d events", code, sent)
 	}
-	f.want(f.as("node:w1", "POST", "/api/v1/nodes", typeJSON, `{"metadata":{"name":"w1"}}`), 201, "") // its other writes go on
-	f.want(f.as("node:w2", "POST", events, typeJSON, eventBody("w2", "other", 10)), 201, "")
-	f.want(f.do("POST", events, typeJSON, eventBody("", "any", maxAgentEvent)), 201, "")
+	f.want(f.as("node:w1", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"w1"}}`), 201, "") // its other writes go on
+	f.want(f.as("node:w2", "POST", events, codec.TypeJSON, eventBody("w2", "other", 10)), 201, "")
+	f.want(f.do("POST", events, codec.TypeJSON, eventBody("", "any", nodeauth.MaxAgentEvent)), 201, "")
 	f.consensus.advance(time.Minute)
-	f.want(f.as("node:w1", "POST", events, typeJSON, eventBody("w1", "later", 10)), 201, "")
+	f.want(f.as("node:w1", "POST", events, codec.TypeJSON, eventBody("w1", "later", 10)), 201, "")
 }
 
 // TestPanicInACollectionIsAnswered has a panic where no request's handler catches it.
@@ -171,17 +174,17 @@ func TestLeaderReadsNoYAML(t *testing.T) {
 	f.unchanged(func() {
 		for method, path := range map[string]string{"POST": configMaps, "PUT": configMaps + "/a", "DELETE": configMaps + "/a"} {
 			req := f.request(method, path, "metadata: {name: a}")
-			req.Header["Content-Type"] = []string{typeYAML}
+			req.Header["Content-Type"] = []string{codec.TypeYAML}
 			if resp := f.server.HandleForwarded(t.Context(), req); resp.Status != 415 || !strings.Contains(string(resp.Body), "older version") {
 				t.Errorf("%s: got %d %s", method, resp.Status, resp.Body)
 			}
 		}
 	})
-	r := f.want(f.do("POST", configMaps, typeYAML, "metadata: {name: b}\ndata: &d {a: b}\nbinaryData: {}\ndata: *d\n"), 201, `"a":"b"`)
+	r := f.want(f.do("POST", configMaps, codec.TypeYAML, "metadata: {name: b}\ndata: &d {a: b}\nbinaryData: {}\ndata: *d\n"), 201, `"a":"b"`)
 	if !strings.Contains(r.header.Get("Warning"), "data") {
 		t.Errorf("no warning of a key that was given twice: %v", r.header)
 	}
-	f.want(f.do("POST", configMaps+"?fieldValidation=Strict", typeYAML, "metadata: {name: c}\ndata: {}\ndata: {}\n"), 400, "data")
+	f.want(f.do("POST", configMaps+"?fieldValidation=Strict", codec.TypeYAML, "metadata: {name: c}\ndata: {}\ndata: {}\n"), 400, "data")
 }
 
 func TestAnswerThatBreaksTheLinkIsReplaced(t *testing.T) {
@@ -189,25 +192,8 @@ func TestAnswerThatBreaksTheLinkIsReplaced(t *testing.T) {
 	f.put(testPod("default", "p", ""))
 	patch := `{"metadata":{"annotations":{"a":"b"}},"spec":{"containers":[{"name":"main","env":[{"name":"` + strings.Repeat(`\u0001`, 400<<10) + `"}]}]}}`
 	r := f.do("PATCH", pods+"/p", strategic, patch)
-	if r.code != 422 || len(r.body) > 8*maxMessage {
+	if r.code != 422 || len(r.body) > 8*apistatus.MaxMessageBytes {
 		t.Errorf("got %d with %d bytes", r.code, len(r.body))
-	}
-}
-
-func TestSharesLeaveRoom(t *testing.T) {
-	s := newShares(1000)
-	most := func(who string) (n int) {
-		for s.take(who, 1) {
-			n++
-		}
-		return n
-	}
-	if a, b, c := most("a"), most("b"), most("c"); a != 500 || b != 250 || c != 125 {
-		t.Errorf("%d, %d, %d", a, b, c)
-	}
-	s.give("a", 500)
-	if s.heldBy("a") != 0 || !s.take("d", 300) {
-		t.Error("what was given back is not to be had")
 	}
 }
 
@@ -228,16 +214,16 @@ func TestNoObjectSpoilsLists(t *testing.T) {
 		code                      int
 		text                      string
 	}{
-		{"PUT", typeProtobuf, report(func(p *corev1.Pod) { p.Status.StartTime = at(1 << 40) }), 400, "between the years"},
-		{"PUT", typeProtobuf, report(func(p *corev1.Pod) { p.Status.StartTime = at(-1 << 40) }), 400, "between the years"},
-		{"PUT", typeProtobuf, report(func(p *corev1.Pod) {
+		{"PUT", codec.TypeProtobuf, report(func(p *corev1.Pod) { p.Status.StartTime = at(1 << 40) }), 400, "between the years"},
+		{"PUT", codec.TypeProtobuf, report(func(p *corev1.Pod) { p.Status.StartTime = at(-1 << 40) }), 400, "between the years"},
+		{"PUT", codec.TypeProtobuf, report(func(p *corev1.Pod) {
 			p.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: "x", FieldsV1: &metav1.FieldsV1{Raw: []byte("{bad")}}}
 		}), 400, "must be JSON"},
 		{"PATCH", strategic, `{"status":{"startTime":"9999-12-31T23:00:00-23:00"}}`, 422, "between the years"},
 		{"PATCH", strategic, `{"status":{"startTime":"\u00399\u00399-12-31T23:00:00-23:00"}}`, 422, "between the years"},
 		{"PATCH", strategic, `{"status":{"startTime":"0001-01-01T00:00:00+01:00"}}`, 422, "between the years"},
 		{"PATCH", strategic, `{"status":{"startTime":"9999-12-31T23:59:59Z"}}`, 200, ""},
-		{"PUT", typeProtobuf, report(func(p *corev1.Pod) { p.Status.StartTime = at(lastSecond) }), 200, ""},
+		{"PUT", codec.TypeProtobuf, report(func(p *corev1.Pod) { p.Status.StartTime = at(lastSecond) }), 200, ""},
 	} {
 		f.want(f.as("node:w1", tt.method, status, tt.contentType, tt.body), tt.code, tt.text)
 		r := f.want(f.do("GET", pods, "", ""), 200, `"mine"`)

@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // whoami asks as token, with headers "Name: value", who the server takes it for.
@@ -31,20 +33,20 @@ func (f *fixture) whoami(token string, headers ...string) (int, authenticationv1
 		f.t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	var answer struct {
+	var value struct {
 		Message string
 		Status  json.RawMessage
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(&value); err != nil {
 		f.t.Fatal(err)
 	}
 	var review authenticationv1.SelfSubjectReviewStatus
 	if resp.StatusCode == http.StatusCreated {
-		if err := json.Unmarshal(answer.Status, &review); err != nil {
+		if err := json.Unmarshal(value.Status, &review); err != nil {
 			f.t.Fatal(err)
 		}
 	}
-	return resp.StatusCode, review.UserInfo, answer.Message
+	return resp.StatusCode, review.UserInfo, value.Message
 }
 
 func TestImpersonation(t *testing.T) {
@@ -140,10 +142,10 @@ func reviewsOfAccounts(t *testing.T, f *fixture) {
 		}
 	}
 	const reviews = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
-	f.want(f.as("user:ann", "POST", reviews, typeJSON, `{"spec":{"user":"x","resourceAttributes":{"verb":"get"}}}`), 403, "cannot create")
-	f.want(f.do("POST", reviews, typeJSON, `{"spec":{"resourceAttributes":{"verb":"get"}}}`), 422, "at least one of user or group must be specified")
-	f.want(f.do("POST", reviews, typeJSON, `{"spec":{"user":"x"}}`), 422, "exactly one of")
-	f.want(f.do("POST", "/apis/authorization.k8s.io/v1/namespaces/default/localsubjectaccessreviews", typeJSON,
+	f.want(f.as("user:ann", "POST", reviews, codec.TypeJSON, `{"spec":{"user":"x","resourceAttributes":{"verb":"get"}}}`), 403, "cannot create")
+	f.want(f.do("POST", reviews, codec.TypeJSON, `{"spec":{"resourceAttributes":{"verb":"get"}}}`), 422, "at least one of user or group must be specified")
+	f.want(f.do("POST", reviews, codec.TypeJSON, `{"spec":{"user":"x"}}`), 422, "exactly one of")
+	f.want(f.do("POST", "/apis/authorization.k8s.io/v1/namespaces/default/localsubjectaccessreviews", codec.TypeJSON,
 		`{"spec":{"user":"x","resourceAttributes":{"verb":"get","namespace":"other"}}}`), 422, "must match metadata.namespace")
 }
 

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -70,8 +71,8 @@ func TestIPAddressesOfUsers(t *testing.T) {
 
 func TestAnIPAddressKeepsServicesFromItsAddress(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", ipAddresses, typeJSON, addressBody("10.43.0.7", gateway)), 201, "")
-	f.want(f.do("POST", services, typeJSON, serviceBody("web", `"clusterIP":"10.43.0.8",`)), 201, "")
+	f.want(f.do("POST", ipAddresses, codec.TypeJSON, addressBody("10.43.0.7", gateway)), 201, "")
+	f.want(f.do("POST", services, codec.TypeJSON, serviceBody("web", `"clusterIP":"10.43.0.8",`)), 201, "")
 	f.wantReservations("clusterip/10.43.0.7", "clusterip/10.43.0.8")
 	f.check(t, []rule{
 		{"a Service at that address", "POST", services, "", serviceBody("b", `"clusterIP":"10.43.0.7",`), 422, "provided IP is already allocated"},
@@ -84,16 +85,16 @@ func TestAnIPAddressKeepsServicesFromItsAddress(t *testing.T) {
 		{"another holder", "PATCH", ipAddresses + "/10.43.0.7", mergePatch, `{"spec":{"parentRef":{"name":"other"}}}`, 422, "spec.parentRef: Invalid value"},
 	})
 	f.want(f.do("DELETE", ipAddresses+"/10.43.0.7", "", ""), 200, "")
-	f.want(f.do("POST", services, typeJSON, serviceBody("b", `"clusterIP":"10.43.0.7",`)), 201, "")
+	f.want(f.do("POST", services, codec.TypeJSON, serviceBody("b", `"clusterIP":"10.43.0.7",`)), 201, "")
 }
 
 // The leader keeps the IPAddresses of Services. Whatever becomes of them, the address is the Service's.
 func TestAnIPAddressOfAServiceHoldsNothing(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", services, typeJSON, serviceBody("web", `"clusterIP":"10.43.0.8",`)), 201, "")
+	f.want(f.do("POST", services, codec.TypeJSON, serviceBody("web", `"clusterIP":"10.43.0.8",`)), 201, "")
 	f.put(resource.NewServiceAddress("10.43.0.8", networkingv1.ParentReference{Resource: "services", Namespace: "default", Name: "web"}))
 	f.want(f.do("PATCH", ipAddresses+"/10.43.0.8", mergePatch, `{"metadata":{"labels":null}}`), 200, "")
 	f.want(f.do("DELETE", ipAddresses+"/10.43.0.8", "", ""), 200, "")
-	f.want(f.do("POST", services, typeJSON, serviceBody("b", `"clusterIP":"10.43.0.8",`)), 422, "provided IP is already allocated")
+	f.want(f.do("POST", services, codec.TypeJSON, serviceBody("b", `"clusterIP":"10.43.0.8",`)), 422, "provided IP is already allocated")
 	f.wantReservations("clusterip/10.43.0.8")
 }

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/util/csaupgrade"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // TestMigrationToServerSideApply sends what kubectl does, from 1.26 on, for an object that
@@ -23,7 +25,7 @@ func TestMigrationToServerSideApply(t *testing.T) {
 	ctx := testContext(t)
 	manifest := strings.Replace(configMapOf(`{"x":"1","z":"1"}`), `"`, `\"`, -1)
 	body := `{"metadata":{"name":"a","annotations":{"` + corev1.LastAppliedConfigAnnotation + `":"` + manifest + `"}},"data":{"x":"1","z":"1"}}`
-	f.want(f.do("POST", configMaps, typeJSON, body), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, body), 201, "")
 
 	client := f.typed().CoreV1().ConfigMaps("default")
 	patch := func(kind types.PatchType, manager string, data []byte) *corev1.ConfigMap {

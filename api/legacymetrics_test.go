@@ -20,7 +20,7 @@ func TestMetricsOfTheFirstRelease(t *testing.T) {
 	f.get("admin", "/api/v1/namespaces/default/pods/none/log", "")
 	f.as("admin", "DELETE", "/api/v1/namespaces/default/configmaps", "", "")
 	watch := mustParse(t, "/api/v1/pods?watch=true")
-	end := f.server.metrics.requests.begin(&watch)
+	end := f.server.metrics.requests.Begin(&watch)
 	served(`shepherd_api_requests_total{code="200",resource="deployments.apps",verb="list"} 1`,
 		`shepherd_api_requests_total{code="404",resource="pods/log",verb="get"} 1`,
 		`shepherd_api_requests_total{code="200",resource="configmaps",verb="deletecollection"} 1`,

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 const (
@@ -16,7 +18,7 @@ const (
 
 // newPod creates a pod with more in its spec, and with these resources of its container.
 func (f *fixture) newPod(name, more, resources string) reply {
-	return f.do("POST", pods, typeJSON, fmt.Sprintf(`{"metadata":{"name":%q},"spec":{%s"containers":[{"name":"a","image":"i","resources":{%s}}]}}`, name, more, resources))
+	return f.do("POST", pods, codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":%q},"spec":{%s"containers":[{"name":"a","image":"i","resources":{%s}}]}}`, name, more, resources))
 }
 
 func TestConformanceOfLimits(t *testing.T) {
@@ -40,8 +42,8 @@ func TestConformanceOfLimits(t *testing.T) {
 }
 
 func limitRangeDefaults(t *testing.T, f *fixture) {
-	f.want(f.do("POST", limits, typeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"Container","min":{"cpu":"2"},"max":{"cpu":"1"}}]}}`), 422, "greater than")
-	f.want(f.do("POST", limits, typeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"Container",
+	f.want(f.do("POST", limits, codec.TypeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"Container","min":{"cpu":"2"},"max":{"cpu":"1"}}]}}`), 422, "greater than")
+	f.want(f.do("POST", limits, codec.TypeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"Container",
 		"min":{"cpu":"50m"},"max":{"cpu":"500m"},"default":{"cpu":"400m"},"defaultRequest":{"cpu":"100m"}}]}}`), 201, "")
 	r := f.want(f.newPod("plain", "", ""), 201, `"limits":{"cpu":"400m"},"requests":{"cpu":"100m"}`)
 	if r.text("status.qosClass") != "Burstable" {
@@ -60,26 +62,26 @@ func limitRangeDefaults(t *testing.T, f *fixture) {
 func limitRangeOfClaims(t *testing.T, f *fixture) {
 	const claims = "/api/v1/namespaces/default/persistentvolumeclaims"
 	claim := func(name, size string) reply {
-		return f.do("POST", claims, typeJSON, fmt.Sprintf(`{"metadata":{"name":%q},"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":%q}}}}`, name, size))
+		return f.do("POST", claims, codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":%q},"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":%q}}}}`, name, size))
 	}
-	f.want(f.do("POST", limits, typeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"PersistentVolumeClaim"}]}}`), 422, "either minimum or maximum storage value is required")
-	f.want(f.do("POST", limits, typeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"PersistentVolumeClaim","min":{"storage":"1Gi"},"max":{"storage":"2Gi"},"default":{"storage":"1Gi"}}]}}`), 422, "may not be specified when `type` is 'PersistentVolumeClaim'")
-	f.want(f.do("POST", limits, typeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"PersistentVolumeClaim","min":{"storage":"1Gi"},"max":{"storage":"2Gi"}}]}}`), 201, "")
+	f.want(f.do("POST", limits, codec.TypeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"PersistentVolumeClaim"}]}}`), 422, "either minimum or maximum storage value is required")
+	f.want(f.do("POST", limits, codec.TypeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"PersistentVolumeClaim","min":{"storage":"1Gi"},"max":{"storage":"2Gi"},"default":{"storage":"1Gi"}}]}}`), 422, "may not be specified when `type` is 'PersistentVolumeClaim'")
+	f.want(f.do("POST", limits, codec.TypeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"PersistentVolumeClaim","min":{"storage":"1Gi"},"max":{"storage":"2Gi"}}]}}`), 201, "")
 	f.want(claim("small", "1Mi"), 403, "minimum storage usage per PersistentVolumeClaim is 1Gi, but request is 1Mi")
 	f.want(claim("large", "3Gi"), 403, "maximum storage usage per PersistentVolumeClaim is 2Gi, but request is 3Gi")
 	f.want(claim("right", "2Gi"), 201, "")
 }
 
 func limitRangeRatio(t *testing.T, f *fixture) {
-	f.want(f.do("POST", limits, typeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"Pod","maxLimitRequestRatio":{"memory":"2"}}]}}`), 201, "")
+	f.want(f.do("POST", limits, codec.TypeJSON, `{"metadata":{"name":"l"},"spec":{"limits":[{"type":"Pod","maxLimitRequestRatio":{"memory":"2"}}]}}`), 201, "")
 	f.want(f.newPod("even", "", `"requests":{"memory":"64Mi"},"limits":{"memory":"128Mi"}`), 201, "")
 	f.want(f.newPod("steep", "", `"requests":{"memory":"64Mi"},"limits":{"memory":"129Mi"}`), 403, "memory max limit to request ratio per Pod is 2")
 }
 
 func priorityClasses(t *testing.T, f *fixture) {
-	f.want(f.do("POST", classes, typeJSON, `{"metadata":{"name":"system-mine"},"value":1}`), 422, "reserved for system use")
-	f.want(f.do("POST", classes, typeJSON, `{"metadata":{"name":"high"},"value":1000000001}`), 422, "maximum allowed value")
-	f.want(f.do("POST", classes, typeJSON, `{"metadata":{"name":"high"},"value":1000,"preemptionPolicy":"Never"}`), 201, "")
+	f.want(f.do("POST", classes, codec.TypeJSON, `{"metadata":{"name":"system-mine"},"value":1}`), 422, "reserved for system use")
+	f.want(f.do("POST", classes, codec.TypeJSON, `{"metadata":{"name":"high"},"value":1000000001}`), 422, "maximum allowed value")
+	f.want(f.do("POST", classes, codec.TypeJSON, `{"metadata":{"name":"high"},"value":1000,"preemptionPolicy":"Never"}`), 201, "")
 	f.want(f.do("PATCH", classes+"/high", mergePatch, `{"description":"for the impatient"}`), 200, "impatient")
 	f.want(f.do("PATCH", classes+"/high", mergePatch, `{"value":5}`), 422, "may not be changed")
 	if r := f.want(f.newPod("a", `"priorityClassName":"high",`, ""), 201, `"priority":1000`); r.text("spec.preemptionPolicy") != "Never" {
@@ -91,13 +93,13 @@ func priorityClasses(t *testing.T, f *fixture) {
 	if r := f.newPod("c", "", ""); r.at("spec.priority") != 0.0 {
 		t.Errorf("without a class: %s", r.body)
 	}
-	f.want(f.do("POST", classes, typeJSON, `{"metadata":{"name":"usual"},"value":3,"globalDefault":true}`), 201, "")
+	f.want(f.do("POST", classes, codec.TypeJSON, `{"metadata":{"name":"usual"},"value":3,"globalDefault":true}`), 201, "")
 	f.want(f.newPod("d", "", ""), 201, `"priorityClassName":"usual"`)
 }
 
 func runtimeClassMissing(t *testing.T, f *fixture) {
 	f.want(f.newPod("a", `"runtimeClassName":"sandbox",`, ""), 403, `RuntimeClass \"sandbox\" not found`)
-	r := f.want(f.do("POST", runtimes, typeJSON, `{"metadata":{"name":"sandbox"},"handler":"runsc"}`), 201, "")
+	r := f.want(f.do("POST", runtimes, codec.TypeJSON, `{"metadata":{"name":"sandbox"},"handler":"runsc"}`), 201, "")
 	if !strings.Contains(r.header.Get("Warning"), "runsc") {
 		t.Errorf("warning %q", r.header.Get("Warning"))
 	}
@@ -105,7 +107,7 @@ func runtimeClassMissing(t *testing.T, f *fixture) {
 }
 
 func runtimeClassOverhead(t *testing.T, f *fixture) {
-	f.want(f.do("POST", runtimes, typeJSON, `{"metadata":{"name":"plain"},"handler":"runc","overhead":{"podFixed":{"cpu":"10m"}},
+	f.want(f.do("POST", runtimes, codec.TypeJSON, `{"metadata":{"name":"plain"},"handler":"runc","overhead":{"podFixed":{"cpu":"10m"}},
 		"scheduling":{"nodeSelector":{"disk":"fast"},"tolerations":[{"key":"x","operator":"Exists"}]}}`), 201, "")
 	r := f.want(f.newPod("a", `"runtimeClassName":"plain",`, ""), 201, `"overhead":{"cpu":"10m"}`)
 	if r.text("spec.nodeSelector.disk") != "fast" || !strings.Contains(string(r.body), `"tolerations":[{"key":"x"`) {
@@ -116,7 +118,7 @@ func runtimeClassOverhead(t *testing.T, f *fixture) {
 }
 
 func runtimeClassDeleted(t *testing.T, f *fixture) {
-	f.want(f.do("POST", runtimes, typeJSON, `{"metadata":{"name":"plain"},"handler":"runc"}`), 201, "")
+	f.want(f.do("POST", runtimes, codec.TypeJSON, `{"metadata":{"name":"plain"},"handler":"runc"}`), 201, "")
 	if r := f.want(f.newPod("a", `"runtimeClassName":"plain",`, ""), 201, ""); strings.Contains(string(r.body), "overhead") { // runtimeclass-no-overhead
 		t.Errorf("%s", r.body)
 	}
@@ -131,7 +133,7 @@ func bulk(version, resource, spec, changed string) func(*testing.T, *fixture) {
 		in := func(namespace string) string { return "/" + version + "/namespaces/" + namespace + "/" + resource }
 		everywhere := "/" + version + "/" + resource + "?labelSelector=a=b"
 		for _, namespace := range []string{"default", "kube-public"} {
-			f.want(f.do("POST", in(namespace), typeJSON, `{"metadata":{"name":"x","labels":{"a":"b"}},"spec":{`+spec+`}}`), 201, "")
+			f.want(f.do("POST", in(namespace), codec.TypeJSON, `{"metadata":{"name":"x","labels":{"a":"b"}},"spec":{`+spec+`}}`), 201, "")
 		}
 		if n := len(f.do("GET", everywhere, "", "").at("items").([]any)); n != 2 {
 			t.Errorf("%d objects in two namespaces", n)
@@ -155,31 +157,31 @@ func quotaOfPods(t *testing.T, f *fixture) {
 		if want == "" {
 			code = 201
 		}
-		f.want(f.do("POST", quotas+"?dryRun=All", typeJSON, `{"metadata":{"name":"bad"},"spec":{`+spec+`}}`), code, want)
+		f.want(f.do("POST", quotas+"?dryRun=All", codec.TypeJSON, `{"metadata":{"name":"bad"},"spec":{`+spec+`}}`), code, want)
 	}
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"persistentvolumes":"1"}}}`), 422, "unsupported quota resource")
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"requests.cpu":"1","count/configmaps":"1"}}}`), 201, "")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"persistentvolumes":"1"}}}`), 422, "unsupported quota resource")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"requests.cpu":"1","count/configmaps":"1"}}}`), 201, "")
 	f.want(f.newPod("a", "", `"requests":{"cpu":"600m"}`), 201, "")
 	f.want(f.newPod("b", "", `"requests":{"cpu":"600m"}`), 403, "exceeded quota: q, requested: requests.cpu=600m, used: requests.cpu=600m, limited: requests.cpu=1")
 	f.want(f.do("GET", quotas+"/q", "", ""), 200, `"used":{"count/configmaps":"0","requests.cpu":"600m"}`)
 	f.want(f.do("DELETE", pods+"/a", "", ""), 200, "")
 	f.want(f.newPod("b", "", `"requests":{"cpu":"600m"}`), 201, "") // though nobody has lowered the count
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"}}`), 201, "")
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"b"}}`), 403, "exceeded quota: q, requested: count/configmaps=1")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"b"}}`), 403, "exceeded quota: q, requested: count/configmaps=1")
 }
 
 func quotaNeedsRequests(t *testing.T, f *fixture) {
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"limits.memory":"1Gi"}}}`), 201, "")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"limits.memory":"1Gi"}}}`), 201, "")
 	f.want(f.newPod("a", "", ""), 403, "each container must specify limits.memory")
 }
 
 func quotaScopes(t *testing.T, f *fixture) {
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"scopes":["BestEffort"],"hard":{"pods":"1","services":"1"}}}`), 422, "for pods only")
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"scopes":["BestEffort"],"hard":{"pods":"1"}}}`), 201, "")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"scopes":["BestEffort"],"hard":{"pods":"1","services":"1"}}}`), 422, "for pods only")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"scopes":["BestEffort"],"hard":{"pods":"1"}}}`), 201, "")
 	f.want(f.newPod("a", "", ""), 201, "")
 	f.want(f.newPod("b", "", ""), 403, "exceeded quota")
 	f.want(f.newPod("b", "", `"requests":{"cpu":"1m"}`), 201, "")
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"own"},"spec":{"scopes":["CrossNamespacePodAffinity"],"hard":{"pods":"0"}}}`), 201, "")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"own"},"spec":{"scopes":["CrossNamespacePodAffinity"],"hard":{"pods":"0"}}}`), 201, "")
 	const term = `"affinity":{"podAntiAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":[{"topologyKey":"kubernetes.io/hostname"%s}]}},`
 	f.want(f.newPod("c", fmt.Sprintf(term, ""), `"requests":{"cpu":"1m"}`), 201, "")
 	f.want(f.newPod("d", fmt.Sprintf(term, `,"namespaces":["kube-system"]`), `"requests":{"cpu":"1m"}`), 403, "exceeded quota: own")
@@ -189,7 +191,7 @@ func quotaScopes(t *testing.T, f *fixture) {
 // quota. Without a charge for that, one pod after the other would leave the first quota.
 func TestQuotaCountsWhoComesLater(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"jobs"},"spec":{"scopes":["Terminating"],"hard":{"pods":"1"}}}`), 201, "")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"jobs"},"spec":{"scopes":["Terminating"],"hard":{"pods":"1"}}}`), 201, "")
 	f.want(f.newPod("a", "", ""), 201, "")
 	f.want(f.newPod("b", "", ""), 201, "")
 	f.want(f.do("PATCH", pods+"/a", mergePatch, `{"spec":{"activeDeadlineSeconds":9}}`), 200, "")
@@ -203,13 +205,13 @@ func TestQuotaCountsWhoComesLater(t *testing.T) {
 // TestQuotaCountsEveryVersion: kubectl autoscale sends version 1, and version 2 is stored.
 func TestQuotaCountsEveryVersion(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"count/horizontalpodautoscalers.autoscaling":"2"}}}`), 201, "")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"count/horizontalpodautoscalers.autoscaling":"2"}}}`), 201, "")
 	for i, version := range []string{"v1", "v2", "v1", "v2"} {
 		code, text := 201, ""
 		if i >= 2 {
 			code, text = 403, "exceeded quota: q"
 		}
-		f.want(f.do("POST", "/apis/autoscaling/"+version+"/namespaces/default/horizontalpodautoscalers", typeJSON, fmt.Sprintf(
+		f.want(f.do("POST", "/apis/autoscaling/"+version+"/namespaces/default/horizontalpodautoscalers", codec.TypeJSON, fmt.Sprintf(
 			`{"metadata":{"name":"a-%d"},"spec":{"maxReplicas":3,"scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"d"}}}`, i)), code, text)
 	}
 }
@@ -218,7 +220,7 @@ func TestQuotaCountsEveryVersion(t *testing.T) {
 // is room for.
 func TestQuotaHoldsAgainstMany(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"7"}}}`), 201, "")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"7"}}}`), 201, "")
 	var all sync.WaitGroup
 	codes := make([]int, 50)
 	for i := range codes {

@@ -4,54 +4,55 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/shepherd-project/shepherd/api/internal/budget"
-	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/read"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // serveList answers a list: one page of a collection at one revision.
-func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestInfo) {
-	media, ok := negotiate(r.Header.Get("Accept"), shapesList)
+func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info request.Info) {
+	media, ok := codec.Negotiate(r.Header.Get("Accept"), codec.ListShapes)
 	if !ok {
-		s.writeError(w, r, errNotAcceptable(acceptedTypes))
+		s.writeError(w, r, apistatus.NotAcceptable(codec.AcceptedTypes))
 		return
 	}
-	e, err := encodingOf(media, info.Query)
-	var options listOptions
+	e, err := codec.NewEncoding(media, info.Query)
+	var options request.ListOptions
 	if err == nil {
-		options, err = parseListOptions(info)
+		options, err = request.ParseListOptions(info)
 	}
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	options.selector.limitToNode(identityFrom(r.Context()).Node)
+	options.Selector.LimitToNode(authn.FromContext(r.Context()).Node)
 	view, after, err := s.listView(r.Context(), info, options)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
 	// Whoever may read is asked of the newest state, also for an old page.
-	if err := s.authz.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil {
+	if err := s.authz.Authorize(s.cfg.Store.View(), authn.FromContext(r.Context()), info); err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	rd := s.source.newReader(r, info.Kind)
-	defer rd.turn.end()
-	p, held, err := rd.pageToSend(view, options, after)
+	rd := s.source.NewReader(r, info.Kind)
+	defer rd.Slot.Release()
+	p, held, err := rd.PreparePage(view, options, after)
 	if err != nil {
-		rd.turn.end()
+		rd.Slot.Release()
 		s.writeError(w, r, err)
 		return
 	}
 	defer held.Release()
-	rd.streamList(w, r, e, p, func(err error, begun bool) {
+	rd.StreamList(w, r, e, p, func(err error, begun bool) {
 		switch {
 		case !begun:
 			s.writeError(w, r, err)
@@ -62,52 +63,34 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info requestI
 	})
 }
 
-// listedItem is what a response holds for each item until it is sent, in bytes.
-const listedItem = 16
-
-// pageToSend does all that can fail before the status of a list or a watch is sent. The page is
-// charged until the grant is released. The reader may have the turn afterwards.
-func (rd *reader) pageToSend(view *fsm.View, o listOptions, after fsm.Key) (p page, held *budget.Grant, err error) {
-	if err = rd.turn.begin(rd.ctx); err == nil {
-		p, err = rd.listPage(view, o, after)
-	}
-	if err == nil && rd.kind.Definition.HasWebhook() {
-		_, err = rd.convertAhead(slices.Values(p.items), convertedAhead)
-	}
-	if err == nil && len(p.items) > 0 {
-		held, err = rd.s.Memory.requests.take(rd.payer, int64(listedItem*len(p.items)))
-	}
-	return p, held, err
-}
-
 // listView gives the state that a list reads and the key that it starts behind.
-func (s *Server) listView(ctx context.Context, info requestInfo, o listOptions) (*fsm.View, fsm.Key, error) {
+func (s *Server) listView(ctx context.Context, info request.Info, o request.ListOptions) (*fsm.View, fsm.Key, error) {
 	if o.Continue != "" {
 		return s.continueView(ctx, info, o)
 	}
 	exact := o.ResourceVersionMatch == metav1.ResourceVersionMatchExact ||
 		o.ResourceVersionMatch == "" && o.Limit > 0
-	if o.revision == 0 || !exact {
-		view, err := s.readView(ctx, o.revision)
+	if o.Revision == 0 || !exact {
+		view, err := s.readView(ctx, o.Revision)
 		return view, fsm.Key{}, err
 	}
-	if err := s.waitRevision(ctx, o.revision); err != nil {
+	if err := s.waitRevision(ctx, o.Revision); err != nil {
 		return nil, fsm.Key{}, err
 	}
-	view, err := s.cfg.Store.ViewAt(o.revision)
+	view, err := s.cfg.Store.ViewAt(o.Revision)
 	if err != nil {
-		return nil, fsm.Key{}, s.storeError(err, o.revision)
+		return nil, fsm.Key{}, s.storeError(err, o.Revision)
 	}
 	return view, fsm.Key{}, nil
 }
 
 // continueView is listView for a later page.
-func (s *Server) continueView(ctx context.Context, info requestInfo, o listOptions) (*fsm.View, fsm.Key, error) {
-	token, err := parseContinue(o.Continue)
+func (s *Server) continueView(ctx context.Context, info request.Info, o request.ListOptions) (*fsm.View, fsm.Key, error) {
+	token, err := read.ParseContinueToken(o.Continue)
 	if err != nil {
 		return nil, fsm.Key{}, err
 	}
-	if o.revision != 0 {
+	if o.Revision != 0 {
 		return nil, fsm.Key{}, apierrors.NewBadRequest("specifying resource version is not allowed when using continue")
 	}
 	after := info.Kind.Key(token.Namespace, token.Name)
@@ -118,7 +101,7 @@ func (s *Server) continueView(ctx context.Context, info requestInfo, o listOptio
 		view, err := s.readView(ctx, 0)
 		return view, after, err
 	}
-	if token.tooOld(s.now()) {
+	if token.Expired(s.now()) {
 		return nil, fsm.Key{}, s.continueError(fsm.ErrCompacted, token)
 	}
 	if err := s.waitRevision(ctx, token.Revision); err != nil {
@@ -131,60 +114,23 @@ func (s *Server) continueView(ctx context.Context, info requestInfo, o listOptio
 	return view, after, nil
 }
 
-// page is the outcome of a list, as it is stored.
-type page struct {
-	items    []*fsm.Object
-	meta     metav1.ListMeta
-	revision uint64
-	// previews: some items are those of a dry run, and must stay out of the caches.
-	previews bool
-}
+const expiredContinue = "The provided continue parameter is too old to display a consistent list result. " +
+	"You can start a new list without the continue parameter, or use the continue token in this response " +
+	"to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent " +
+	"list - objects that were created, modified, or deleted between the time the first chunk was returned and " +
+	"now may show up in the list."
 
-// listPage collects the objects behind after that match, up to the limit.
-func (rd *reader) listPage(view *fsm.View, o listOptions, after fsm.Key) (page, error) {
-	s := rd.s
-	p := page{revision: view.Revision(), meta: metav1.ListMeta{ResourceVersion: resource.FormatRevision(view.Revision())}}
-	sel := o.selector
-	var rest int64
-	if sel.kind.Definition.HasWebhook() && !sel.empty() {
-		if _, err := rd.convertAhead(s.candidates(view, sel, after), convertedAhead); err != nil {
-			return p, err
-		}
+// continueError turns an error of the store about a token's revision into its
+// answer: for a compacted one 410 with a fresh token that goes on behind the
+// same object in the newest state.
+func (s *Server) continueError(err error, t read.ContinueToken) error {
+	if !errors.Is(err, fsm.ErrCompacted) {
+		return s.storeError(err, t.Revision)
 	}
-	for obj := range s.candidates(view, sel, after) {
-		full := o.Limit > 0 && int64(len(p.items)) == o.Limit
-		if full && sel.empty() {
-			rest++ // only their number is of interest
-			continue
-		}
-		ok, err := rd.matches(sel, obj)
-		if err != nil {
-			return p, err
-		}
-		if !ok {
-			continue
-		}
-		if full {
-			rest++
-			break
-		}
-		p.items = append(p.items, obj)
-	}
-	if rest > 0 {
-		last := p.items[len(p.items)-1].Key
-		p.meta.Continue = continueToken{Revision: view.Revision(), Namespace: last.Namespace, Name: last.Name, Begun: s.begun(o)}.encode()
-		if sel.empty() {
-			p.meta.RemainingItemCount = &rest
-		}
-	}
-	return p, nil
-}
-
-// decodeShown is a stored object as the kind shows it: shared and read-only.
-func (s *readSource) decodeShown(kind *resource.Kind, o *fsm.Object) (runtime.Object, error) {
-	o, err := kind.Show(o)
-	if err != nil {
-		return nil, err
-	}
-	return s.Decoder.Decode(o)
+	gone := apierrors.NewResourceExpired(expiredContinue)
+	rev := t.Revision
+	t.Revision = 0
+	gone.ErrStatus.ListMeta.Continue = t.Encode()
+	s.logger.Debug("continue token expired", "revision", rev)
+	return gone
 }

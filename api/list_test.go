@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/metadata"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/read"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -70,7 +72,7 @@ func pagesOfOneSnapshot(t *testing.T, f *fixture) {
 func TestListContinueExpires(t *testing.T) {
 	t.Run("changes", func(t *testing.T) { listContinueExpires(t, (*fixture).overflow) })
 	t.Run("time", func(t *testing.T) {
-		listContinueExpires(t, func(f *fixture) { f.consensus.advance(continueLife + 2*time.Second) })
+		listContinueExpires(t, func(f *fixture) { f.consensus.advance(read.ContinueTTL + 2*time.Second) })
 	})
 }
 
@@ -117,7 +119,7 @@ func TestListRevisions(t *testing.T) {
 	f.put(testConfigMap("default", "b", nil))
 	now := f.revision()
 	path := "/api/v1/namespaces/default/configmaps"
-	token := continueToken{Revision: 1, Namespace: "default", Name: "a"}.encode()
+	token := read.ContinueToken{Revision: 1, Namespace: "default", Name: "a"}.Encode()
 	tests := []struct {
 		query     string
 		code      int
@@ -315,10 +317,10 @@ func TestErrorsOnTheWire(t *testing.T) {
 		"group": "/apis/resource.k8s.io/v1/resourceslices", "selector": "/api/v1/pods?fieldSelector=a%3Db",
 	} {
 		_, body := f.get("admin", path, "")
-		golden(t, "error_"+name+".json", indent(body))
+		golden(t, "error_"+name+".json", codec.Indent(body))
 	}
 	_, body := f.get("", "/api/v1/pods", "")
-	golden(t, "error_anonymous.json", indent(body))
+	golden(t, "error_anonymous.json", codec.Indent(body))
 	_, err := f.typed().CoreV1().Pods("default").Get(testContext(t), "none", metav1.GetOptions{})
 	if !apierrors.IsNotFound(err) || err.Error() != `pods "none" not found` {
 		t.Errorf("got %v", err)

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // TestListsSayTheSameInEachText: in YAML and indented they are put together from
@@ -19,11 +21,11 @@ func TestListsSayTheSameInEachText(t *testing.T) {
 		f.put(c)
 	}
 	for _, path := range []string{"/api/v1/namespaces/default/configmaps", "/api/v1/namespaces/none/configmaps"} {
-		_, plain := f.get("admin", path, typeJSON)
-		if _, pretty := f.get("admin", path+"?pretty=1", typeJSON); !bytes.Equal(pretty, indent(plain)) {
+		_, plain := f.get("admin", path, codec.TypeJSON)
+		if _, pretty := f.get("admin", path+"?pretty=1", codec.TypeJSON); !bytes.Equal(pretty, codec.Indent(plain)) {
 			t.Errorf("indented:\n%s", pretty)
 		}
-		_, text := f.get("admin", path, typeYAML) // which may break lines elsewhere
+		_, text := f.get("admin", path, codec.TypeYAML) // which may break lines elsewhere
 		got, err := yaml.YAMLToJSON(text)
 		if err != nil {
 			t.Fatalf("%v in\n%s", err, text)

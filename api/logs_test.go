@@ -148,18 +148,18 @@ func TestLogsAfterAPartition(t *testing.T) {
 	go func() { defer close(held); _ = f.server.Streams().Serve(near, "n1") }()
 	defer func() { far.Close(); <-held }()
 
-	type answer struct {
+	type value struct {
 		code int
 		body string
 	}
-	answered := make(chan answer, 1)
+	answered := make(chan value, 1)
 	go func() {
 		resp, body := f.get("admin", "/api/v1/namespaces/default/pods/web/log", "")
-		answered <- answer{resp.StatusCode, string(body)}
+		answered <- value{resp.StatusCode, string(body)}
 	}()
 	<-asked
 	startAgent(t, f.server.Streams(), "n1", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "alive") }))
-	if got := <-answered; got != (answer{200, "alive"}) {
+	if got := <-answered; got != (value{200, "alive"}) {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -283,7 +283,7 @@ func TestCopiedMachineIsNoticed(t *testing.T) {
 
 func TestStreamsReplaceAndClose(t *testing.T) {
 	streams := NewStreams(nil)
-	answer := func(text string) http.Handler {
+	value := func(text string) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) })
 	}
 	client := &http.Client{Timeout: testTimeout, Transport: &http.Transport{
@@ -299,11 +299,11 @@ func TestStreamsReplaceAndClose(t *testing.T) {
 		body, err := io.ReadAll(resp.Body)
 		return string(body), err
 	}
-	first := startAgent(t, streams, "n1", answer("first"))
+	first := startAgent(t, streams, "n1", value("first"))
 	if got, err := ask(); err != nil || got != "first" {
 		t.Fatalf("got %q, %v", got, err)
 	}
-	startAgent(t, streams, "n1", answer("second"))
+	startAgent(t, streams, "n1", value("second"))
 	select {
 	case <-first.CloseChan():
 	case <-testContext(t).Done():
@@ -325,7 +325,7 @@ func TestStreamsReplaceAndClose(t *testing.T) {
 		}
 		late <- err
 	}()
-	startAgent(t, streams, "n2", answer("late"))
+	startAgent(t, streams, "n2", value("late"))
 	if err := <-late; err != nil {
 		t.Fatal(err)
 	}

@@ -13,12 +13,12 @@ import (
 // logUpgrader speaks the protocol of messages that carry a log, or none.
 var logUpgrader = websocket.Upgrader{
 	Subprotocols: []string{"binary.k8s.io"},
-	CheckOrigin:  func(*http.Request) bool { return true }, // checkUpgrade did
+	CheckOrigin:  func(*http.Request) bool { return true }, // CheckUpgrade did
 }
 
-// sendMessages sends a log in the messages of a WebSocket, each of what there was to
+// sendLogOverWebSocket sends a log in the messages of a WebSocket, each of what there was to
 // be read at once, until the log ends or the client leaves.
-func (s *Server) sendMessages(ctx context.Context, w http.ResponseWriter, r *http.Request, log io.ReadCloser) {
+func (s *Server) sendLogOverWebSocket(ctx context.Context, w http.ResponseWriter, r *http.Request, log io.ReadCloser) {
 	ws, err := logUpgrader.Upgrade(w, r, nil)
 	if err != nil {
 		s.logger.Debug("log over a WebSocket", "path", r.URL.Path, "error", err) // the client has its answer

@@ -16,6 +16,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/read"
 )
 
 // TestConformanceOfMachinery asks what others' tests of conformance ask of reads, watches and
@@ -95,7 +98,7 @@ func pagesAfterCompaction(t *testing.T, f *fixture) {
 		t.Fatal(err)
 	}
 	f.put(testConfigMap("default", "later", nil))
-	f.consensus.advance(2 * continueLife)
+	f.consensus.advance(2 * read.ContinueTTL)
 	_, err = client.List(ctx, metav1.ListOptions{Limit: limit, Continue: first.Continue})
 	status, ok := err.(apierrors.APIStatus)
 	if !ok || !apierrors.IsResourceExpired(err) {
@@ -336,7 +339,7 @@ func eventsAtOnce(_ *testing.T, f *fixture) {
 // the last byte that Go can tell apart.
 func TestAnswersAndListsAreEqual(t *testing.T) {
 	f := newFixture(t)
-	for _, accept := range []string{typeJSON, typeProtobuf} {
+	for _, accept := range []string{codec.TypeJSON, codec.TypeProtobuf} {
 		cfg := f.config("admin")
 		cfg.ContentType, cfg.AcceptContentTypes = accept, accept
 		client, err := kubernetes.NewForConfig(cfg)

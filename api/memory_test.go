@@ -15,11 +15,12 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // exhaust takes all that a client can get of a pool.
-func (f *fixture) exhaust(p memoryPool, payer string) (release func()) {
+func (f *fixture) exhaust(p budget.MeteredPool, payer string) (release func()) {
 	var grants []*budget.Grant
 	_, capacity, _ := p.Usage()
 	for size := capacity / 2; size > 0; size /= 2 {
@@ -36,8 +37,8 @@ func (f *fixture) exhaust(p memoryPool, payer string) (release func()) {
 
 func (f *fixture) awaitNothingCharged() {
 	f.t.Helper()
-	for _, p := range f.server.memory.all() {
-		until(f.t.(*testing.T), "all of "+p.name+" is returned", func() bool { used, _, _ := p.Usage(); return used == 0 })
+	for _, p := range f.server.memory.Pools() {
+		until(f.t.(*testing.T), "all of "+p.Name+" is returned", func() bool { used, _, _ := p.Usage(); return used == 0 })
 	}
 }
 
@@ -67,10 +68,10 @@ func TestLargeRequestsWaitForMemory(t *testing.T) {
 		{"work", "GET", configMaps + "?labelSelector=large", "", ""},
 		{"responses", "GET", "/openapi/v2?", "", ""},
 		{"responses", "GET", "/metrics?", "", ""},
-		{"bodies", "POST", configMaps + "?", typeJSON, large},
-		{"responses", "POST", configMaps + "?", typeJSON, large},
-		{"work", "POST", configMaps + "?", typeJSON, large},
-		{"work", "POST", configMaps + "?", typeYAML, "metadata: {name: new}"},
+		{"bodies", "POST", configMaps + "?", codec.TypeJSON, large},
+		{"responses", "POST", configMaps + "?", codec.TypeJSON, large},
+		{"work", "POST", configMaps + "?", codec.TypeJSON, large},
+		{"work", "POST", configMaps + "?", codec.TypeYAML, "metadata: {name: new}"},
 		{"work", "PATCH", configMaps + "/large?", strategic, `{"data":{"b":"c"}}`},
 		{"work", "PATCH", configMaps + "/small?", jsonPatch, `[{"op":"c\u006fpy","from":"/data/a","path":"/data/b"}]`},
 		{"responses", "DELETE", configMaps + "?", "", ""},
@@ -81,7 +82,7 @@ func TestLargeRequestsWaitForMemory(t *testing.T) {
 			f.putLarge("large", "x", 100<<10)
 			f.putLarge("small", "x", 1)
 			m := f.server.memory
-			pool := map[string]memoryPool{"work": m.work, "bodies": m.bodies, "responses": m.responses}[c.pool]
+			pool := map[string]budget.MeteredPool{"work": m.Work, "bodies": m.Bodies, "responses": m.Responses}[c.pool]
 			release := f.exhaust(pool, "admin")
 			if c.method == "GET" { // a write's timeout can also end at the leader
 				r := f.do(c.method, c.path+"&timeout=200ms", c.contentType, c.body)
@@ -108,11 +109,11 @@ func TestBudgetFollowsTheLimit(t *testing.T) {
 	limit.Store(1 << 30)
 	quota.Store(1 << 20)
 	f := newFixture(t, func(c *Config) { c.MemoryLimit, c.StorageQuota = &limit, &quota })
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"}}`), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 201, "")
 	quota.Store(1)
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"b"}}`), 507, "storage quota")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"b"}}`), 507, "storage quota")
 	f.awaitNothingCharged()
-	defer f.server.memory.requests.TryTake("admin", 10<<20).Release()
+	defer f.server.memory.Requests.TryTake("admin", 10<<20).Release()
 	f.want(f.do("GET", configMaps, "", ""), 200, "")
 	limit.Store(100 << 20)
 	f.want(f.do("GET", configMaps, "", ""), 429, "memory budget (requests)")
@@ -127,13 +128,13 @@ func TestWatchersShareAnEvent(t *testing.T) {
 	from := f.revision()
 	f.putLarge("large", "\x01", size/6)
 	for range watches {
-		body := f.open(testContext(t), "admin", configMaps+"?watch=1&resourceVersion="+from, typeJSON).Body
+		body := f.open(testContext(t), "admin", configMaps+"?watch=1&resourceVersion="+from, codec.TypeJSON).Body
 		defer body.Close()
 		if _, err := io.CopyN(io.Discard, body, 100); err != nil { // the event has begun
 			t.Fatal(err)
 		}
 	}
-	if used, _, _ := f.server.memory.responses.Usage(); used < size || used > 2*size {
+	if used, _, _ := f.server.memory.Responses.Usage(); used < size || used > 2*size {
 		t.Errorf("%d watches hold %d bytes of an event of %d", watches, used, size)
 	}
 }
@@ -147,7 +148,7 @@ func TestSlowListPaysForReplacedObjects(t *testing.T) {
 	for i := range objects {
 		f.putLarge(numbered("c", i), "x", 1<<20-1)
 	}
-	resp := f.open(testContext(t), "admin", configMaps, typeProtobuf)
+	resp := f.open(testContext(t), "admin", configMaps, codec.TypeProtobuf)
 	defer resp.Body.Close()
 	for i := range objects {
 		f.putLarge(numbered("c", i), "y", 1<<20-1)
@@ -167,15 +168,15 @@ func TestTablesAndMetadataSayTheSameInEachText(t *testing.T) {
 	f.putLarge("large", "x", 100<<10)
 	for _, shape := range []string{asTable, asMetaList} {
 		for path, want := range map[string]int{configMaps + "?includeObject=Object": 502, "/api/v1/namespaces/none/configmaps?": 0} {
-			_, plain := f.get("admin", path, typeJSON+shape)
+			_, plain := f.get("admin", path, codec.TypeJSON+shape)
 			var list struct{ Rows, Items []json.RawMessage }
 			if err := json.Unmarshal(plain, &list); err != nil || len(list.Rows)+len(list.Items) != want {
 				t.Fatalf("%s %s: %v in %.300s", path, shape, err, plain)
 			}
-			if _, pretty := f.get("admin", path+"&pretty=1", typeJSON+shape); !bytes.Equal(pretty, indent(plain)) {
+			if _, pretty := f.get("admin", path+"&pretty=1", codec.TypeJSON+shape); !bytes.Equal(pretty, codec.Indent(plain)) {
 				t.Errorf("%s %s indented: %.1000s", path, shape, pretty)
 			}
-			_, text := f.get("admin", path, typeYAML+shape)
+			_, text := f.get("admin", path, codec.TypeYAML+shape)
 			got, gotErr := yaml.YAMLToJSON(text)
 			if same, err := yaml.YAMLToJSON(plain); gotErr != nil || err != nil || !bytes.Equal(got, same) {
 				t.Errorf("%s %s in YAML: %v, %v, %.1000s", path, shape, gotErr, err, text)
@@ -187,7 +188,7 @@ func TestTablesAndMetadataSayTheSameInEachText(t *testing.T) {
 
 func TestDryRunOfACollectionIsNotCached(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", configMaps, typeProtobuf, string(protobufBody(t, testConfigMap("default", "a", nil)))), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeProtobuf, string(protobufBody(t, testConfigMap("default", "a", nil)))), 201, "")
 	f.want(f.do("PATCH", configMaps+"/a", strategic, `{"metadata":{"finalizers":["example.com/hold"]}}`), 200, "")
 	f.want(f.do("DELETE", configMaps+"?dryRun=All", "", ""), 200, "deletionTimestamp")
 	if r := f.do("GET", configMaps+"/a", "", ""); bytes.Contains(r.body, []byte("deletionTimestamp")) {
@@ -200,15 +201,15 @@ func TestForbiddenWritesReserveNothing(t *testing.T) {
 	f := newFixture(t)
 	f.putLarge("large", "x", 10<<10) // its response needs no reservation, but the leader's work does
 	m := f.server.memory
-	for _, p := range []memoryPool{m.bodies, m.responses, m.work} {
+	for _, p := range []budget.MeteredPool{m.Bodies, m.Responses, m.Work} {
 		defer f.exhaust(p, "nobody")()
 	}
 	for _, c := range [][4]string{
 		{"PATCH", configMaps + "/none", jsonPatch, `[{"op":"copy","from":"/data/a","path":"/data/b"}]`},
 		{"PATCH", configMaps + "/large", strategic, `{}`},
 		{"DELETE", configMaps + "?pretty=1"},
-		{"POST", configMaps, typeYAML, "metadata: {name: new}"},
-		{"POST", configMaps, typeJSON, `{"data":{"a":"` + strings.Repeat("x", 100<<10) + `"}}`},
+		{"POST", configMaps, codec.TypeYAML, "metadata: {name: new}"},
+		{"POST", configMaps, codec.TypeJSON, `{"data":{"a":"` + strings.Repeat("x", 100<<10) + `"}}`},
 	} {
 		f.want(f.as("user:nobody", c[0], c[1], c[2], c[3]), 403, "cannot")
 	}
@@ -217,7 +218,7 @@ func TestForbiddenWritesReserveNothing(t *testing.T) {
 func TestTenantsCannotHoldUpAnExport(t *testing.T) {
 	f := newFixture(t)
 	m := f.server.memory
-	for _, p := range []memoryPool{m.requests, m.responses} {
+	for _, p := range []budget.MeteredPool{m.Requests, m.Responses} {
 		_, capacity, _ := p.Usage()
 		defer p.TryTake("a", capacity/2).Release()
 		defer p.TryTake("b", capacity-capacity/2).Release()
@@ -225,8 +226,8 @@ func TestTenantsCannotHoldUpAnExport(t *testing.T) {
 	r, w := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer admin")
 	var charged int64
-	f.server.ExportHandler(func(http.ResponseWriter, *http.Request) { charged, _, _ = m.exports.Usage() })(w, r)
-	if left, _, _ := m.exports.Usage(); w.Code != 200 || charged < f.store.View().Size() || left != 0 {
+	f.server.ExportHandler(func(http.ResponseWriter, *http.Request) { charged, _, _ = m.Exports.Usage() })(w, r)
+	if left, _, _ := m.Exports.Usage(); w.Code != 200 || charged < f.store.View().Size() || left != 0 {
 		t.Errorf("got %d %s; %d bytes were charged, %d still are", w.Code, w.Body, charged, left)
 	}
 }
@@ -237,30 +238,30 @@ func TestDefaultsAreCharged(t *testing.T) {
 	const parts, text = widgetSpec + "/properties/parts", 100_000
 	body := func(name string) string { return widgetBody(name, `{"parts":[`+strings.Repeat("{},", 19)+"{}]}") }
 	f.setInWidgetCRD(parts, `{"type":"array","items":{"type":"object","properties":{"text":{"type":"string"}}}}`)
-	f.want(f.do("POST", widgetsPath, typeJSON, body("old")), 201, "")
-	f.want(f.do("POST", widgetsPath, typeJSON, widgetBody("empty", `{}`)), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, body("old")), 201, "")
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("empty", `{}`)), 201, "")
 	m := f.server.memory
-	release := f.exhaust(m.work, "admin")
-	f.want(f.do("POST", widgetsPath+"?dryRun=All", typeJSON, body("a")), 201, `"color":"red"`) // small defaults are free
+	release := f.exhaust(m.Work, "admin")
+	f.want(f.do("POST", widgetsPath+"?dryRun=All", codec.TypeJSON, body("a")), 201, `"color":"red"`) // small defaults are free
 	release()
 	f.setInWidgetCRD(parts+"/items/properties/text/default", `"`+strings.Repeat("x", text)+`"`)
 	for _, c := range []struct {
-		pool                            memoryPool
+		pool                            budget.MeteredPool
 		method, path, contentType, body string
 	}{
-		{m.work, "GET", "/old", "", ""},
-		{m.work, "GET", "?fieldSelector=spec.color=red", "", ""},
-		{m.work, "POST", "?dryRun=All", typeJSON, body("a")},
-		{m.responses, "POST", "?dryRun=All", typeJSON, body("a")},
-		{m.work, "PATCH", "/empty?dryRun=All", mergePatch, body("empty")},
-		{m.work, "PATCH", "/old?dryRun=All", mergePatch, `{"spec":{"size":1}}`},
+		{m.Work, "GET", "/old", "", ""},
+		{m.Work, "GET", "?fieldSelector=spec.color=red", "", ""},
+		{m.Work, "POST", "?dryRun=All", codec.TypeJSON, body("a")},
+		{m.Responses, "POST", "?dryRun=All", codec.TypeJSON, body("a")},
+		{m.Work, "PATCH", "/empty?dryRun=All", mergePatch, body("empty")},
+		{m.Work, "PATCH", "/old?dryRun=All", mergePatch, `{"spec":{"size":1}}`},
 	} {
 		release := f.exhaust(c.pool, "admin")
 		done := make(chan reply, 1)
 		go func() { done <- f.do(c.method, widgetsPath+c.path, c.contentType, c.body) }()
 		until(t, "it is queued or done", func() bool { _, _, waiting := c.pool.Usage(); return waiting+len(done) > 0 })
 		if len(done) > 0 {
-			t.Errorf("%s %s was not charged to %s", c.method, c.path, c.pool.name)
+			t.Errorf("%s %s was not charged to %s", c.method, c.path, c.pool.Name)
 		}
 		release()
 		if r := <-done; r.code >= 300 || len(r.body) < 20*text {
@@ -279,21 +280,21 @@ func TestReviewsWithoutARoleHoldNoBodies(t *testing.T) {
 		return `{"spec":{"resourceAttributes":{"verb":"get","resource":"pods","name":"` + strings.Repeat("x", size) + `"}}}`
 	}
 	aliases := "spec: {resourceAttributes: {verb: &a " + strings.Repeat("x", 30<<10) + ", name: *a, resource: *a}}"
-	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", typeYAML, aliases), 413, "with its aliases")
+	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", codec.TypeYAML, aliases), 413, "with its aliases")
 	m := f.server.memory
-	defer f.exhaust(m.bodies, "nobody")()
-	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", typeJSON, body(60<<10)), 201, `"allowed":false`)
-	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", typeJSON, body(100<<10)), 413, "limit is 65536")
-	defer f.exhaust(m.work, "nobody")()
-	defer f.exhaust(m.responses, "nobody")()
+	defer f.exhaust(m.Bodies, "nobody")()
+	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", codec.TypeJSON, body(60<<10)), 201, `"allowed":false`)
+	f.want(f.as("user:nobody", "POST", reviews+"selfsubjectaccessreviews", codec.TypeJSON, body(100<<10)), 413, "limit is 65536")
+	defer f.exhaust(m.Work, "nobody")()
+	defer f.exhaust(m.Responses, "nobody")()
 	for _, path := range []string{
 		reviews + "subjectaccessreviews", reviews + "namespaces/default/localsubjectaccessreviews",
 		"/apis/authentication.k8s.io/v1/tokenreviews", inDefault + "serviceaccounts/robot/token",
 	} {
-		f.want(f.as("user:nobody", "POST", path, typeJSON, body(100<<10)), 403, "cannot")
-		f.want(f.as("user:nobody", "POST", path, typeYAML, "spec: {}"), 403, "cannot")
+		f.want(f.as("user:nobody", "POST", path, codec.TypeJSON, body(100<<10)), 403, "cannot")
+		f.want(f.as("user:nobody", "POST", path, codec.TypeYAML, "spec: {}"), 403, "cannot")
 	}
 	// It has all that it can get of every pool, and others still get theirs.
-	f.want(f.do("POST", reviews+"selfsubjectaccessreviews", typeYAML, aliases[:60]+"}}"), 201, "")
-	f.want(f.do("POST", configMaps, typeJSON, object("large", `"data":{"a":"`+strings.Repeat("x", 900<<10)+`"}`)), 201, "")
+	f.want(f.do("POST", reviews+"selfsubjectaccessreviews", codec.TypeYAML, aliases[:60]+"}}"), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, object("large", `"data":{"a":"`+strings.Repeat("x", 900<<10)+`"}`)), 201, "")
 }

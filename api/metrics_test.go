@@ -1,13 +1,15 @@
 package api
 
 import (
-	"fmt"
 	"net/url"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
 func metricValue(t *testing.T, c prometheus.Metric) float64 {
@@ -19,13 +21,13 @@ func metricValue(t *testing.T, c prometheus.Metric) float64 {
 	return m.GetCounter().GetValue() + m.GetGauge().GetValue()
 }
 
-func mustParse(t *testing.T, target string) requestInfo {
+func mustParse(t *testing.T, target string) request.Info {
 	t.Helper()
 	u, err := url.Parse(target)
 	if err != nil {
 		t.Fatal(err)
 	}
-	info, refused := parsePath("GET", u.Path, u.Query())
+	info, refused := request.ParsePath("GET", u.Path, u.Query())
 	if refused != nil {
 		t.Fatal(refused)
 	}
@@ -39,7 +41,7 @@ func TestMetricsAreCountedAndServed(t *testing.T) {
 	f.get("admin", "/api/v1/namespaces/none", "")
 	f.get("admin", "/apis/apps/v1/namespaces/default/deployments", "")
 	f.as("admin", "DELETE", "/api/v1/namespaces/default/configmaps", "", "")
-	f.as("admin", "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", typeJSON, "{}")
+	f.as("admin", "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", codec.TypeJSON, "{}")
 	f.get("admin", "/api/v1/namespaces/default/pods/none/log", "")
 	resp, body := f.get("admin", "/metrics", "")
 	for _, want := range []string{
@@ -72,35 +74,13 @@ func TestMetricsAreCountedAndServed(t *testing.T) {
 	}
 }
 
-// Whatever clients and pods come up with, the number of series is bounded.
-func TestMetricsOfNonsense(t *testing.T) {
-	m := newRequestMetrics()
-	for _, c := range []struct{ method, path string }{
-		{"GET", "/api/v1/namespaces/default/pods/a/%s"}, {"GET", "/api/v1/%s"}, {"GET", "/apis/%s/v1/pods"}, {"GET", "/apis/apps/%s/deployments"},
-		{"%s", "/api/v1/pods"}, {"GET", "/api/v1/namespaces/%s/pods/%[1]s"}, {"GET", "/%s"}, {"%s", "/"},
-	} {
-		for i := range 50 {
-			text := fmt.Sprintf("x%d", i)
-			info, _ := parsePath(strings.Replace(c.method, "%s", text, 1), strings.NewReplacer("%s", text, "%[1]s", text).Replace(c.path), nil)
-			m.observe(&info, 200, 0)
-		}
-	}
-	proxied := mustParse(t, "/api/v1/namespaces/default/pods/a/proxy/")
-	for code := range 1000 {
-		m.observe(&proxied, code, 0)
-	}
-	if n := len(m.seen); n > 90 {
-		t.Errorf("%d series", n)
-	}
-}
-
-func mustParseMethod(t *testing.T, method, path, rawQuery string) requestInfo {
+func mustParseMethod(t *testing.T, method, path, rawQuery string) request.Info {
 	t.Helper()
 	values, err := url.ParseQuery(rawQuery)
 	if err != nil {
 		t.Fatal(err)
 	}
-	info, refused := parsePath(method, path, values)
+	info, refused := request.ParsePath(method, path, values)
 	if refused != nil {
 		t.Fatalf("%s %s: %v", method, path, refused)
 	}

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 )
 
@@ -19,10 +20,10 @@ func TestPodsNeedNodeFeatures(t *testing.T) {
 	}
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "virtual"}})
 	create := func(name, node string) reply {
-		return f.do("POST", pods, typeJSON, object(name, fmt.Sprintf(`"spec":{"nodeName":%q,"setHostnameAsFQDN":true,"containers":[{"name":"c","image":"i"}]}`, node)))
+		return f.do("POST", pods, codec.TypeJSON, object(name, fmt.Sprintf(`"spec":{"nodeName":%q,"setHostnameAsFQDN":true,"containers":[{"name":"c","image":"i"}]}`, node)))
 	}
 	bind := func(node string) reply {
-		return f.do("POST", pods+"/c/binding", typeJSON, object("c", fmt.Sprintf(`"target":{"name":%q}`, node)))
+		return f.do("POST", pods+"/c/binding", codec.TypeJSON, object("c", fmt.Sprintf(`"target":{"name":%q}`, node)))
 	}
 	const lacks = "node old lacks the feature HostnameFQDN (for setHostnameAsFQDN)"
 	f.want(create("a", "new"), 403, "setHostnameAsFQDN cannot be used until every server is upgraded")

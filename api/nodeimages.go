@@ -14,6 +14,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/internal/response"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -26,15 +30,9 @@ const (
 	maxAuditImages     = 4 << 10
 )
 
-// isImageImport says whether the request is for nodes/NAME/images. It is not a subresource of
-// Kubernetes and has no kind, so discovery does not list it.
-func (i requestInfo) isImageImport() bool {
-	return i.isResource() && i.GVR.Group == "" && i.Kind.Resource == "nodes" && i.Subresource == "images"
-}
-
 // serveImageImport streams an archive to a node's agent. Nothing is buffered or goes through Raft.
 // The response begins when the node is done, so the audit log has the outcome.
-func (s *Server) serveImageImport(w http.ResponseWriter, r *http.Request, info requestInfo) {
+func (s *Server) serveImageImport(w http.ResponseWriter, r *http.Request, info request.Info) {
 	result, err := s.importImages(w, r, info)
 	var body []byte
 	if err == nil {
@@ -49,20 +47,20 @@ func (s *Server) serveImageImport(w http.ResponseWriter, r *http.Request, info r
 		for _, img := range result.Images {
 			images = append(images, img.Name+"@"+img.Digest)
 		}
-		rec.notes = map[string]string{"shepherd.io/images": shortened(strings.Join(images, ","), maxAuditImages)}
+		rec.annotations = map[string]string{"shepherd.io/images": apistatus.Truncate(strings.Join(images, ","), maxAuditImages)}
 	}
 	s.writeBody(w, r, http.StatusOK, "application/json", body)
 }
 
-// admitImport authorises the request.
-func (s *Server) admitImport(r *http.Request, info requestInfo) error {
+// authorizeImport authorises the request.
+func (s *Server) authorizeImport(r *http.Request, info request.Info) error {
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.RequestTimeout)
 	defer cancel()
 	view, err := s.readView(ctx, 0)
 	if err != nil {
 		return err
 	}
-	if err := s.authz.authorize(view, identityFrom(ctx), info); err != nil {
+	if err := s.authz.Authorize(view, authn.FromContext(ctx), info); err != nil {
 		return err
 	}
 	switch _, found, err := resource.Get[*corev1.Node](s.decoder, view, "nodes", "", info.Name); {
@@ -82,8 +80,8 @@ func errArchiveTooLarge() error {
 	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("the limit for an image archive is %d GiB: import it on the node itself", wire.MaxImageArchive>>30))
 }
 
-func (s *Server) importImages(w http.ResponseWriter, r *http.Request, info requestInfo) (result wire.ImageImport, err error) {
-	if err := s.admitImport(r, info); err != nil {
+func (s *Server) importImages(w http.ResponseWriter, r *http.Request, info request.Info) (result wire.ImageImport, err error) {
+	if err := s.authorizeImport(r, info); err != nil {
 		return result, err
 	}
 	defer s.imports.Add(-1)
@@ -98,7 +96,7 @@ func (s *Server) importImages(w http.ResponseWriter, r *http.Request, info reque
 	defer abort(nil)
 	body := &upload{body: r.Body, timeout: s.cfg.RequestTimeout, abort: abort, conn: http.NewResponseController(w)}
 	body.stall = time.AfterFunc(body.timeout, func() {
-		abort(apierrors.NewTimeoutError(fmt.Sprintf("less than %d KiB of the archive reached node %s in %v", patientChunk>>10, info.Name, body.timeout), 0))
+		abort(apierrors.NewTimeoutError(fmt.Sprintf("less than %d KiB of the archive reached node %s in %v", response.ChunkBytes>>10, info.Name, body.timeout), 0))
 	})
 	defer body.interrupt()
 	defer context.AfterFunc(ctx, body.interrupt)()
@@ -142,7 +140,7 @@ func (u *upload) Read(p []byte) (int, error) {
 		u.abort(err)
 	case err == io.EOF:
 		u.ended.Do(func() { u.stall.Stop() }) // the node unpacks
-	case u.read-u.timed >= patientChunk:
+	case u.read-u.timed >= response.ChunkBytes:
 		u.timed = u.read
 		u.stall.Reset(u.timeout)
 	}

@@ -13,7 +13,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -27,12 +30,12 @@ const summaryPath = "stats/summary"
 
 // serveNodeMetrics answers GET nodes/NAME/proxy/metrics and the like with what the node's agent
 // counts. There is nothing else that nodes are asked for this way.
-func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info requestInfo) {
+func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info request.Info) {
 	ctx, cancel := s.whileOpen(r)
 	defer cancel()
 	view, err := s.readView(ctx, 0)
 	if err == nil {
-		err = s.authz.authorize(view, identityFrom(ctx), info)
+		err = s.authz.Authorize(view, authn.FromContext(ctx), info)
 	}
 	if err == nil {
 		err = admitConnect(s.Admission, view, w, r, info)
@@ -59,9 +62,9 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 	}
 	defer resp.Body.Close()
 	var reserved *budget.Grant
-	text, err := io.ReadAll(io.LimitReader(resp.Body, heavyBody))
-	if err == nil && len(text) == heavyBody { // its size is unknown, so it waits for the largest
-		if reserved, err = s.memory.responses.wait(ctx, identityFrom(ctx).Payer(), maxNodeMetrics); err != nil {
+	text, err := io.ReadAll(io.LimitReader(resp.Body, fairqueue.LargeBodyBytes))
+	if err == nil && len(text) == fairqueue.LargeBodyBytes { // its size is unknown, so it waits for the largest
+		if reserved, err = s.memory.Responses.Wait(ctx, authn.FromContext(ctx).Payer(), maxNodeMetrics); err != nil {
 			s.writeError(w, r, err)
 			return
 		}

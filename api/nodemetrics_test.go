@@ -14,14 +14,14 @@ import (
 func TestNodeMetrics(t *testing.T) {
 	f := newFixture(t)
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "away"}})
-	answer := func(text string) http.Handler {
+	value := func(text string) http.Handler {
 		mux := http.NewServeMux()
 		mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) })
 		mux.HandleFunc("GET /metrics/cadvisor", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "used 2\n") })
 		return mux
 	}
-	f.startAgent("n1", answer("counted 1\n"))
-	f.startAgent("big", answer(strings.Repeat("x", maxNodeMetrics+1)))
+	f.startAgent("n1", value("counted 1\n"))
+	f.startAgent("big", value(strings.Repeat("x", maxNodeMetrics+1)))
 	f.startAgent("older", http.NotFoundHandler())
 	for _, c := range []struct {
 		who, method, path string

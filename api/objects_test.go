@@ -8,6 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 const (
@@ -22,7 +24,7 @@ func TestConformanceOfObjects(t *testing.T) {
 	for id, test := range map[string]func(*testing.T, *fixture){
 		"cm-lifecycle": func(t *testing.T, f *fixture) {
 			f.watched("configmaps", "default", func() {
-				f.want(f.do("POST", configMaps, typeJSON, object("c", `"data":{"a":"b"}`)), 201, "")
+				f.want(f.do("POST", configMaps, codec.TypeJSON, object("c", `"data":{"a":"b"}`)), 201, "")
 				f.want(f.do("PATCH", configMaps+"/c", typeMerge, `{"data":{"a":"c"}}`), 200, "")
 				f.want(f.do("GET", configMaps+"/c", "", ""), 200, `"data":{"a":"c"}`)
 				f.want(f.do("GET", "/api/v1/configmaps?labelSelector=set%3Dmine", "", ""), 200, `"name":"c"`)
@@ -44,7 +46,7 @@ func TestConformanceOfObjects(t *testing.T) {
 		"pod-update-label": func(_ *testing.T, f *fixture) {
 			f.put(testPod("default", "p", "n1"))
 			pod := f.do("GET", pods+"/p", "", "")
-			f.want(f.do("PUT", pods+"/p", typeJSON, strings.Replace(string(pod.body), `"app":"web"`, `"app":"other"`, 1)), 200, "")
+			f.want(f.do("PUT", pods+"/p", codec.TypeJSON, strings.Replace(string(pod.body), `"app":"web"`, `"app":"other"`, 1)), 200, "")
 			f.want(f.do("GET", pods+"?labelSelector=app%3Dother", "", ""), 200, `"name":"p"`)
 		},
 		"pod-status-patch": func(t *testing.T, f *fixture) {
@@ -77,7 +79,7 @@ func (f *fixture) watched(resource, namespace string, do func(), want ...watch.E
 }
 
 func immutableConfigMap(_ *testing.T, f *fixture) {
-	f.want(f.do("POST", configMaps, typeJSON, object("c", `"data":{"a":"b"}`)), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, object("c", `"data":{"a":"b"}`)), 201, "")
 	f.want(f.do("PATCH", configMaps+"/c", typeMerge, `{"data":{"a":"c"}}`), 200, "")
 	f.want(f.do("PATCH", configMaps+"/c", typeMerge, `{"immutable":true}`), 200, "")
 	for _, change := range []string{`{"data":{"a":"d"}}`, `{"binaryData":{"x":"Yg=="}}`, `{"immutable":false}`, `{"immutable":null}`} {
@@ -89,9 +91,9 @@ func immutableConfigMap(_ *testing.T, f *fixture) {
 
 func leaseLifecycle(t *testing.T, f *fixture) {
 	const spec = `"spec":{"holderIdentity":"me","leaseDurationSeconds":30,"acquireTime":"2026-03-01T12:00:00.000001Z","leaseTransitions":2}`
-	f.want(f.do("POST", pathLeases, typeJSON, object("l", spec)), 201, "")
+	f.want(f.do("POST", pathLeases, codec.TypeJSON, object("l", spec)), 201, "")
 	lease := f.want(f.do("GET", pathLeases+"/l", "", ""), 200, `"acquireTime":"2026-03-01T12:00:00.000001Z"`)
-	f.want(f.do("PUT", pathLeases+"/l", typeJSON, strings.Replace(string(lease.body), `"me"`, `"you"`, 1)), 200, `"holderIdentity":"you"`)
+	f.want(f.do("PUT", pathLeases+"/l", codec.TypeJSON, strings.Replace(string(lease.body), `"me"`, `"you"`, 1)), 200, `"holderIdentity":"you"`)
 	f.want(f.do("DELETE", pathLeases+"/l", "", ""), 200, "")
 	f.want(f.do("GET", pathLeases+"/l", "", ""), 404, "")
 	patchAndDeleteAll(f, pathLeases, spec, `{"spec":{"leaseTransitions":3}}`, "spec.leaseTransitions", "3")
@@ -99,11 +101,11 @@ func leaseLifecycle(t *testing.T, f *fixture) {
 
 func nodeLifecycle(_ *testing.T, f *fixture) {
 	f.watched("nodes", "", func() {
-		f.want(f.do("POST", pathNodes, typeJSON, object("n", `"spec":{}`)), 201, "")
+		f.want(f.do("POST", pathNodes, codec.TypeJSON, object("n", `"spec":{}`)), 201, "")
 		f.want(f.do("PATCH", pathNodes+"/n", typeStrategic, labelled), 200, "")
 		f.want(f.do("GET", pathNodes+"?labelSelector=patched%3Dyes", "", ""), 200, `"name":"n"`)
 		node := f.do("GET", pathNodes+"/n", "", "")
-		f.want(f.do("PUT", pathNodes+"/n", typeJSON, strings.Replace(string(node.body), `"patched":"yes"`, `"patched":"again"`, 1)), 200, `"again"`)
+		f.want(f.do("PUT", pathNodes+"/n", codec.TypeJSON, strings.Replace(string(node.body), `"patched":"yes"`, `"patched":"again"`, 1)), 200, `"again"`)
 		f.want(f.do("DELETE", pathNodes+"/n", "", ""), 200, "")
 	}, watch.Added, watch.Modified, watch.Modified, watch.Deleted)
 	f.want(f.do("GET", pathNodes+"/n", "", ""), 404, "")
@@ -114,10 +116,10 @@ func runtimeClassLifecycle(_ *testing.T, f *fixture) {
 	f.want(f.do("GET", "/apis/node.k8s.io", "", ""), 200, `"node.k8s.io/v1"`)
 	f.want(f.do("GET", "/apis/node.k8s.io/v1", "", ""), 200, `"runtimeclasses"`)
 	f.watched("runtimeclasses", "", func() {
-		f.want(f.do("POST", runtimes, typeJSON, object("r", `"handler":"runc"`)), 201, "")
+		f.want(f.do("POST", runtimes, codec.TypeJSON, object("r", `"handler":"runc"`)), 201, "")
 		f.want(f.do("PATCH", runtimes+"/r", typeMerge, labelled), 200, "")
 		class := f.want(f.do("GET", runtimes+"/r", "", ""), 200, `"handler":"runc"`)
-		f.want(f.do("PUT", runtimes+"/r", typeJSON, strings.Replace(string(class.body), `"yes"`, `"again"`, 1)), 200, `"again"`)
+		f.want(f.do("PUT", runtimes+"/r", codec.TypeJSON, strings.Replace(string(class.body), `"yes"`, `"again"`, 1)), 200, `"again"`)
 		f.want(f.do("DELETE", runtimes+"/r", "", ""), 200, "")
 	}, watch.Added, watch.Modified, watch.Modified, watch.Deleted)
 	patchAndDeleteAll(f, runtimes, `"handler":"runc"`, labelled, "metadata.labels.patched", "yes")
@@ -134,10 +136,10 @@ func malformedSysctls(t *testing.T, f *fixture) {
 
 func podLifecycle(t *testing.T, f *fixture) {
 	f.watched("pods", "default", func() {
-		f.want(f.do("POST", pods, typeJSON, object("p", `"spec":{"containers":[{"name":"a","image":"i:1"}]}`)), 201, "")
+		f.want(f.do("POST", pods, codec.TypeJSON, object("p", `"spec":{"containers":[{"name":"a","image":"i:1"}]}`)), 201, "")
 		f.want(f.do("PATCH", pods+"/p", typeStrategic, `{"metadata":{"labels":{"patched":"yes"}},"spec":{"containers":[{"name":"a","image":"i:2"}]}}`), 200, `"image":"i:2"`)
 		pod := f.do("GET", pods+"/p/status", "", "")
-		f.want(f.do("PUT", pods+"/p/status", typeJSON, strings.Replace(string(pod.body), `"status":{`, `"status":{"message":"replaced",`, 1)), 200, "")
+		f.want(f.do("PUT", pods+"/p/status", codec.TypeJSON, strings.Replace(string(pod.body), `"status":{`, `"status":{"message":"replaced",`, 1)), 200, "")
 		if got := f.do("GET", pods+"/p", "", ""); got.text("status.message") != "replaced" || got.text("metadata.labels.patched") != "yes" {
 			t.Errorf("%s", got.body)
 		}

@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // securePod is a body of a pod, or of its template, that every level accepts, or a
@@ -48,7 +50,7 @@ func TestPodSecurity(t *testing.T) {
 		{"warned", false, 201, "", ""},
 	} {
 		name := map[bool]string{true: "bad", false: "good"}[c.privileged]
-		got := f.do("POST", "/api/v1/namespaces/"+c.namespace+"/pods", typeJSON, securePod(name, c.privileged))
+		got := f.do("POST", "/api/v1/namespaces/"+c.namespace+"/pods", codec.TypeJSON, securePod(name, c.privileged))
 		warnings := strings.ReplaceAll(strings.Join(got.header.Values("Warning"), " "), `\"`, `"`)
 		if got.code != c.code || !strings.Contains(string(got.body), c.text) || !strings.Contains(warnings, c.warning) || c.warning == "" && strings.Contains(warnings, "PodSecurity") {
 			t.Errorf("%s in %s: %d %s, warnings %s", name, c.namespace, got.code, got.body, warnings)
@@ -59,7 +61,7 @@ func TestPodSecurity(t *testing.T) {
 		}
 	}
 	template := `{"metadata":{"name":"d"},"spec":{"selector":{"matchLabels":{"app":"a"}},"template":` + securePod("x", true) + `}}`
-	got := f.want(f.do("POST", "/apis/apps/v1/namespaces/strict/deployments", typeJSON, template), 201, "")
+	got := f.want(f.do("POST", "/apis/apps/v1/namespaces/strict/deployments", codec.TypeJSON, template), 201, "")
 	if warnings := strings.Join(got.header.Values("Warning"), " "); !strings.Contains(warnings, "would violate PodSecurity") {
 		t.Errorf("a Deployment whose pods will be refused: warnings %q", warnings)
 	}
@@ -69,7 +71,7 @@ func TestPodSecurity(t *testing.T) {
 func TestStricterNamespacesTellOfTheirPods(t *testing.T) {
 	f := newFixture(t)
 	for _, name := range []string{"a", "b"} {
-		f.want(f.do("POST", "/api/v1/namespaces/default/pods", typeJSON, securePod(name, true)), 201, "")
+		f.want(f.do("POST", "/api/v1/namespaces/default/pods", codec.TypeJSON, securePod(name, true)), 201, "")
 	}
 	const merge = "application/merge-patch+json"
 	label := func(level string) reply {

@@ -9,13 +9,15 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
 const profilePrefix = "/debug/pprof/"
 
 // serveProfile serves Go's profiles of this server, to callers whom RBAC has allowed the path.
 // The command line is not served: it may contain a token.
-func (s *Server) serveProfile(w http.ResponseWriter, r *http.Request, info requestInfo) {
+func (s *Server) serveProfile(w http.ResponseWriter, r *http.Request, info request.Info) {
 	if text := info.Query.Get("seconds"); text != "" {
 		deadline, _ := r.Context().Deadline()
 		limit := int(time.Until(deadline) / time.Second)

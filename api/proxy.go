@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -10,28 +9,26 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
-	"strconv"
 	"strings"
 
 	"github.com/gorilla/websocket"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	utilnet "k8s.io/apimachinery/pkg/util/net"
 
+	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/connect"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 )
 
 // maxProxiedHeader limits the response header of a pod, in bytes.
 const maxProxiedHeader = 128 << 10
 
-// isProxy says whether the request is meant for a program behind this server.
-func (i requestInfo) isProxy() bool { return i.isResource() && i.Subresource == "proxy" }
-
 // serveProxy passes a request on to a pod, or to one that a Service leads to. The agent
 // of its node connects: a server needs no way into the pods' network.
-func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info requestInfo) {
+func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request.Info) {
 	if websocket.IsWebSocketUpgrade(r) {
-		if err := checkUpgrade(r); err != nil {
+		if err := connect.CheckUpgrade(r); err != nil {
 			s.writeError(w, r, err)
 			return
 		}
@@ -40,7 +37,7 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 	defer cancel()
 	view, err := s.readView(ctx, 0)
 	if err == nil {
-		err = s.authz.authorize(view, identityFrom(ctx), info)
+		err = s.authz.Authorize(view, authn.FromContext(ctx), info)
 	}
 	if err == nil {
 		err = admitConnect(s.Admission, view, w, r, info)
@@ -48,13 +45,13 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 	var backend url.URL
 	var endpoints []tunnel.Endpoint
 	if err == nil {
-		backend, endpoints, err = proxyTarget(s.tunnel, info)
+		backend, endpoints, err = connect.ProxyTarget(s.tunnel, info)
 	}
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	base, rest := splitProxyPath(r.URL.EscapedPath(), info.Name)
+	base, rest := connect.SplitProxyPath(r.URL.EscapedPath(), info.Name)
 	if rest == "" && (r.Method == http.MethodGet || r.Method == http.MethodHead) { // relative links need the slash
 		target := url.URL{Path: r.URL.Path + "/", RawQuery: r.URL.RawQuery}
 		http.Redirect(w, r, target.String(), http.StatusMovedPermanently)
@@ -79,7 +76,7 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 			p.Out.Host = ""
 			p.Out.Header.Del("Authorization") // it is for this server
 			if strings.Contains(p.Out.Header.Get("Accept"), "text/html") {
-				// rewriteLinks cannot read a compressed page
+				// RewriteLinks cannot read a compressed page
 				p.Out.Header.Del("Accept-Encoding")
 			}
 			p.SetXForwarded()
@@ -91,11 +88,11 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 				to.Scheme, to.Host, to.Path, to.RawPath = "", "", "", ""
 				resp.Header.Set("Location", base+path+to.String())
 			}
-			if !isPage(resp) {
+			if !connect.IsHTML(resp) {
 				return nil
 			}
-			rewriteLinks(resp, base)
-			page, err = s.memory.responses.wait(ctx, identityFrom(ctx).Payer(), pageBytes)
+			connect.RewriteLinks(resp, base)
+			page, err = s.memory.Responses.Wait(ctx, authn.FromContext(ctx).Payer(), pageBytes)
 			if err != nil {
 				return unsentError(r, resp.StatusCode, err)
 			}
@@ -115,40 +112,12 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 // guardProxied prepares a response that comes from a pod.
 func guardProxied(w http.ResponseWriter, resp *http.Response) {
 	if rec, ok := w.(*recorder); ok && resp.StatusCode == http.StatusSwitchingProtocols { // the proxy sends it past w
-		rec.answer(resp.StatusCode)
+		rec.setStatus(resp.StatusCode)
 	}
-	resp.Header.Add("Content-Security-Policy", untrusted)
+	resp.Header.Add("Content-Security-Policy", sandboxPolicy)
 }
 
-// untrusted keeps a pod's pages from acting as who looks at them: to a browser they
+// sandboxPolicy keeps a pod's pages from acting as who looks at them: to a browser they
 // come from this server, and it adds its user's certificate to what they ask for here.
 // So it has to treat them as pages of an origin of their own.
-const untrusted = "sandbox allow-scripts allow-forms allow-popups allow-downloads"
-
-// splitProxyPath divides an escaped path behind the word proxy that follows the name.
-func splitProxyPath(path, name string) (base, rest string) {
-	parts := strings.Split(path, "/")
-	for i, part := range parts[1:] {
-		if before, err := url.PathUnescape(parts[i]); err == nil && before == name && part == "proxy" {
-			base = strings.Join(parts[:i+2], "/")
-			return base, path[len(base):]
-		}
-	}
-	return path, ""
-}
-
-// proxyTarget resolves [SCHEME:]NAME[:PORT] of a pod or a Service.
-func proxyTarget(t *tunnel.Tunnel, info requestInfo) (target url.URL, endpoints []tunnel.Endpoint, err error) {
-	scheme, name, port, ok := utilnet.SplitSchemeNamePort(info.Name)
-	if !ok {
-		return target, nil, apierrors.NewBadRequest(fmt.Sprintf("%q is not of the form [http:|https:]NAME[:PORT]", info.Name))
-	}
-	resolve := t.Pod
-	if info.Kind.Resource == "services" {
-		resolve = t.ServicePods
-	}
-	if endpoints, err = resolve(info.Namespace, name, port); err != nil {
-		return target, nil, err
-	}
-	return url.URL{Scheme: cmp.Or(scheme, "http"), Host: net.JoinHostPort(name, strconv.Itoa(int(endpoints[0].Port)))}, endpoints, nil
-}
+const sandboxPolicy = "sandbox allow-scripts allow-forms allow-popups allow-downloads"

@@ -6,6 +6,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -28,20 +29,20 @@ func (s *Server) readView(ctx context.Context, rev uint64) (*fsm.View, error) {
 // readIndex waits until the local store holds all that was acknowledged before.
 func (s *Server) readIndex(ctx context.Context) error {
 	err := s.cfg.Consensus.ReadIndex(ctx)
-	s.cpu.pass()
+	s.turnstile.Pass()
 	var status apierrors.APIStatus
 	switch {
 	case err == nil || errors.As(err, &status) || ctx.Err() != nil:
 		return err
 	default:
-		return unavailable("", err)
+		return apistatus.Unavailable("", err)
 	}
 }
 
 // waitRevision waits, for a bounded time, until this replica has reached rev.
 func (s *Server) waitRevision(ctx context.Context, rev uint64) error {
 	if err := s.cfg.Store.Err(); err != nil {
-		return unavailable("read: ", err)
+		return apistatus.Unavailable("read: ", err)
 	}
 	if s.cfg.Store.View().Revision() >= rev {
 		return nil
@@ -50,7 +51,18 @@ func (s *Server) waitRevision(ctx context.Context, rev uint64) error {
 	defer cancel()
 	err := s.cfg.Store.WaitRevision(bounded, rev)
 	if err != nil && bounded.Err() != nil && ctx.Err() == nil {
-		return errTooLargeResourceVersion(rev, s.cfg.Store.View().Revision())
+		return apistatus.ResourceVersionTooLarge(rev, s.cfg.Store.View().Revision())
+	}
+	return err
+}
+
+// storeError turns an error of the store about revision rev into its answer.
+func (s *Server) storeError(err error, rev uint64) error {
+	switch {
+	case errors.Is(err, fsm.ErrCompacted):
+		return apistatus.Expired(rev)
+	case errors.Is(err, fsm.ErrFuture):
+		return apistatus.ResourceVersionTooLarge(rev, s.cfg.Store.View().Revision())
 	}
 	return err
 }

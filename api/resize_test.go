@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -22,7 +23,7 @@ func (f *fixture) sendYAML(method, path, text string) reply {
 	if method == "PATCH" {
 		return f.do(method, path, "application/strategic-merge-patch+json", string(body))
 	}
-	return f.do(method, path, typeJSON, string(body))
+	return f.do(method, path, codec.TypeJSON, string(body))
 }
 
 func (f *fixture) resize(resources string) reply {
@@ -59,8 +60,8 @@ func TestResizeSubresource(t *testing.T) {
 	})
 	f.want(f.resize("requests: {cpu: 2}"), 200, `"generation":2`)
 	got := f.want(f.do("GET", path, "", ""), 200, `"cpu":"2"`)
-	f.want(f.do("PUT", path, typeJSON, strings.Replace(string(got.body), `"cpu":"2"`, `"cpu":"3"`, 1)), 200, `"cpu":"3"`)
-	f.want(f.do("PUT", path, typeJSON, string(got.body)), 409, "")
+	f.want(f.do("PUT", path, codec.TypeJSON, strings.Replace(string(got.body), `"cpu":"2"`, `"cpu":"3"`, 1)), 200, `"cpu":"3"`)
+	f.want(f.do("PUT", path, codec.TypeJSON, string(got.body)), 409, "")
 	applied := f.want(f.applies(path, "vpa", "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: i, resources: {requests: {cpu: 4}}}]}}", "force=true"), 200, `"cpu":"4"`)
 	if owned := owners(t, applied)["vpa Apply resize"]; !strings.Contains(owned, "f:cpu") || strings.Contains(owned, "f:image") {
 		t.Errorf("the applier owns %s", owned)

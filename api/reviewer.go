@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -19,7 +21,7 @@ type reviewer struct {
 	server *Server
 	view   *fsm.View
 	id     Identity // who asks
-	info   requestInfo
+	info   request.Info
 	kind   schema.GroupKind // of the question
 }
 
@@ -48,7 +50,7 @@ func (r reviewer) complete(body runtime.Object) (err error) {
 		if review.Spec.Namespace == "" {
 			return apierrors.NewBadRequest("no namespace on request")
 		}
-		review.Status, err = r.server.authz.rules(r.id, review.Spec.Namespace)
+		review.Status, err = r.server.authz.Rules(r.id, review.Spec.Namespace)
 	default:
 		return fmt.Errorf("the virtual resource %s has no handler", r.info.GVR.Resource)
 	}
@@ -74,14 +76,14 @@ func (r reviewer) invalid(err *field.Error) error {
 func (r reviewer) access(who Identity, a *authorizationv1.ResourceAttributes, n *authorizationv1.NonResourceAttributes) (authorizationv1.SubjectAccessReviewStatus, error) {
 	var status authorizationv1.SubjectAccessReviewStatus
 	at := field.NewPath("spec")
-	var info requestInfo
+	var info request.Info
 	switch {
 	case a != nil && n != nil:
 		return status, r.invalid(field.Invalid(at.Child("nonResourceAttributes"), n, "cannot be specified in combination with resourceAttributes"))
 	case n != nil:
-		info = requestInfo{Verb: n.Verb, Path: n.Path}
+		info = request.Info{Verb: n.Verb, Path: n.Path}
 	case a != nil:
-		info = requestInfo{
+		info = request.Info{
 			Verb: a.Verb, Namespace: a.Namespace, Name: a.Name, Subresource: a.Subresource, Query: url.Values{},
 			GVR: schema.GroupVersionResource{Group: a.Group, Version: a.Version, Resource: a.Resource},
 		}
@@ -91,14 +93,14 @@ func (r reviewer) access(who Identity, a *authorizationv1.ResourceAttributes, n 
 	default:
 		return status, r.invalid(field.Invalid(at.Child("resourceAttributes"), a, "exactly one of nonResourceAttributes or resourceAttributes must be specified"))
 	}
-	err := r.server.authz.authorize(r.view, who, info)
+	err := r.server.authz.Authorize(r.view, who, info)
 	switch {
 	case err == nil:
 		status.Allowed = true
 	case !apierrors.IsForbidden(err):
 		return status, err
 	case who.Node != "": // others lack a rule, and there is no more to say
-		status.Reason = toStatus(err).Message
+		status.Reason = apistatus.FromError(err).Message
 	}
 	return status, nil
 }
@@ -110,52 +112,4 @@ func (r reviewer) accessOf(spec authorizationv1.SubjectAccessReviewSpec) (author
 		return authorizationv1.SubjectAccessReviewStatus{}, r.invalid(field.Invalid(field.NewPath("spec", "user"), spec.User, "at least one of user or group must be specified"))
 	}
 	return r.access(Identity{User: spec.User, UID: spec.UID, Groups: spec.Groups}, spec.ResourceAttributes, spec.NonResourceAttributes)
-}
-
-// maxRulesShown bounds the rules in one answer, in bytes.
-const maxRulesShown = 1 << 20
-
-// rules lists what the caller may do in a namespace. An agent's rules depend on the
-// objects, so its list is marked incomplete.
-func (a *accessControl) rules(id Identity, namespace string) (authorizationv1.SubjectRulesReviewStatus, error) {
-	status := authorizationv1.SubjectRulesReviewStatus{
-		ResourceRules:    []authorizationv1.ResourceRule{},
-		NonResourceRules: []authorizationv1.NonResourceRule{},
-	}
-	add := func(verbs, groups, resources, names, paths []string) {
-		if len(paths) > 0 {
-			status.NonResourceRules = append(status.NonResourceRules, authorizationv1.NonResourceRule{Verbs: verbs, NonResourceURLs: paths})
-			return
-		}
-		status.ResourceRules = append(status.ResourceRules, authorizationv1.ResourceRule{Verbs: verbs, APIGroups: groups, Resources: resources, ResourceNames: names})
-	}
-	switch {
-	case isAdmin(id):
-		for _, rule := range everything {
-			add(rule.Verbs, rule.APIGroups, rule.Resources, nil, rule.NonResourceURLs)
-		}
-		return status, nil
-	case id.Node != "":
-		status.Incomplete = true
-		read := []string{"get", "list", "watch"}
-		add([]string{"get"}, nil, nil, nil, []string{"/api", "/api/*", "/apis", "/apis/*", "/openapi/*"})
-		add(read, []string{""}, []string{"nodes", "services", "namespaces"}, nil, nil)
-		add(read, []string{"discovery.k8s.io"}, []string{"endpointslices"}, nil, nil)
-		add(read, []string{"networking.k8s.io"}, []string{"servicecidrs", "networkpolicies"}, nil, nil)
-		add([]string{"create", "patch"}, []string{""}, []string{"events"}, nil, nil)
-		return status, nil
-	}
-	index, err := a.rights.In(namespace)
-	if err != nil {
-		return status, apierrors.NewInternalError(err)
-	}
-	size := 0
-	for rule := range index.Rules(rbacUser(id)) {
-		if size += rule.Size(); size > maxRulesShown {
-			status.Incomplete, status.EvaluationError = true, "there are too many rules to show all"
-			break
-		}
-		add(rule.Verbs, rule.APIGroups, rule.Resources, rule.ResourceNames, rule.NonResourceURLs)
-	}
-	return status, nil
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 func TestBodiesAsEditorsSaveThem(t *testing.T) {
@@ -17,16 +19,16 @@ func TestBodiesAsEditorsSaveThem(t *testing.T) {
 		media, body, refusal string
 		utf16                bool
 	}{
-		{media: typeJSON, body: "\ufeff" + asJSON},
-		{media: typeJSON, body: asJSON, utf16: true},
-		{media: typeYAML, body: asYAML, utf16: true},
-		{media: typeYAML, body: "---\n" + asYAML + "---\n# the end\n"},
-		{media: typeYAML, body: "---\n# a header\n---\n" + asYAML},
-		{media: typeYAML, body: asYAML + "---\n" + asYAML, refusal: "more than one YAML document"},
-		{media: typeYAML, body: " metadata: {name: NAME}\ndata: {a: b}\n", refusal: "indented"},
-		{media: typeYAML, refusal: "the body is empty"},
-		{media: typeYAML, body: "# nothing\n", refusal: "the body is empty"},
-		{media: typeJSON, body: "\ufeff", refusal: "the body is empty"},
+		{media: codec.TypeJSON, body: "\ufeff" + asJSON},
+		{media: codec.TypeJSON, body: asJSON, utf16: true},
+		{media: codec.TypeYAML, body: asYAML, utf16: true},
+		{media: codec.TypeYAML, body: "---\n" + asYAML + "---\n# the end\n"},
+		{media: codec.TypeYAML, body: "---\n# a header\n---\n" + asYAML},
+		{media: codec.TypeYAML, body: asYAML + "---\n" + asYAML, refusal: "more than one YAML document"},
+		{media: codec.TypeYAML, body: " metadata: {name: NAME}\ndata: {a: b}\n", refusal: "indented"},
+		{media: codec.TypeYAML, refusal: "the body is empty"},
+		{media: codec.TypeYAML, body: "# nothing\n", refusal: "the body is empty"},
+		{media: codec.TypeJSON, body: "\ufeff", refusal: "the body is empty"},
 	} {
 		for _, method := range []string{"POST", "PATCH"} {
 			name := fmt.Sprint(strings.ToLower(method), i)
@@ -46,5 +48,5 @@ func TestBodiesAsEditorsSaveThem(t *testing.T) {
 		}
 	}
 	f.want(f.do("PATCH", path+"/post0", "application/merge-patch+json", "\ufeff"+`{"data":{"a":"c"}}`), 200, `"a":"c"`)
-	f.want(f.do("DELETE", path+"/post0", typeYAML, ""), 200, "")
+	f.want(f.do("DELETE", path+"/post0", codec.TypeYAML, ""), 200, "")
 }

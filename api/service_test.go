@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -38,7 +39,7 @@ func serviceBody(name, spec string) string {
 
 func TestServiceAllocation(t *testing.T) {
 	f := newFixture(t)
-	r := f.want(f.do("POST", services, typeJSON, serviceBody("a", "")), 201, `"ipFamilies":["IPv4"]`)
+	r := f.want(f.do("POST", services, codec.TypeJSON, serviceBody("a", "")), 201, `"ipFamilies":["IPv4"]`)
 	ip := r.text("spec.clusterIP")
 	if addr, err := netip.ParseAddr(ip); err != nil || !f.server.cfg.Write.Services.CIDR.Contains(addr) {
 		t.Fatalf("cluster IP %q", ip)
@@ -68,7 +69,7 @@ func TestServiceAllocation(t *testing.T) {
 
 func TestServiceUpdatesKeepWhatIsAllocated(t *testing.T) {
 	f := newFixture(t)
-	r := f.want(f.do("POST", services, typeJSON, serviceBody("a", `"type":"NodePort",`)), 201, "")
+	r := f.want(f.do("POST", services, codec.TypeJSON, serviceBody("a", `"type":"NodePort",`)), 201, "")
 	ip := r.text("spec.clusterIP")
 	svc, err := f.typed().CoreV1().Services("default").Get(context.Background(), "a", metav1.GetOptions{})
 	if err != nil {
@@ -78,14 +79,14 @@ func TestServiceUpdatesKeepWhatIsAllocated(t *testing.T) {
 	f.wantReservations("clusterip/"+ip, resource.NodePortKey(port).Name)
 	f.unchanged(func() {
 		// What kubectl replace sends: the manifest.
-		f.want(f.do("PUT", services+"/a", typeJSON, serviceBody("a", `"type":"NodePort",`)), 200, ip)
+		f.want(f.do("PUT", services+"/a", codec.TypeJSON, serviceBody("a", `"type":"NodePort",`)), 200, ip)
 	})
 	f.check(t, []rule{
 		{"other address", "PATCH", services + "/a", mergePatch, `{"spec":{"clusterIP":"10.43.9.9","clusterIPs":["10.43.9.9"]}}`, 422, "immutable"},
 		{"chosen node port", "PATCH", services + "/a", strategic, `{"spec":{"ports":[{"port":80,"nodePort":30123}]}}`, 200, `"nodePort":30123`},
 	})
 	f.wantReservations("clusterip/"+ip, "nodeport/30123")
-	f.want(f.do("POST", services, typeJSON, `{"metadata":{"name":"b"},"spec":{"type":"NodePort","ports":[{"port":80,"nodePort":30123}]}}`), 422, "already allocated")
+	f.want(f.do("POST", services, codec.TypeJSON, `{"metadata":{"name":"b"},"spec":{"type":"NodePort","ports":[{"port":80,"nodePort":30123}]}}`), 422, "already allocated")
 
 	f.want(f.do("PATCH", services+"/a", mergePatch, `{"spec":{"type":"ClusterIP"}}`), 200, ip)
 	f.wantReservations("clusterip/" + ip)
@@ -110,8 +111,8 @@ func TestServicePortsOfTwoProtocolsShareANodePort(t *testing.T) {
 	body := func(second string) string {
 		return `{"metadata":{"name":"dns"},"spec":{"type":"NodePort","clusterIP":"10.43.0.12","ports":[{"name":"t","port":53,"nodePort":30053},{"name":"u","port":` + second + `,"nodePort":30053}]}}`
 	}
-	f.want(f.do("POST", services, typeJSON, body(`54`)), 422, "")
-	f.want(f.do("POST", services, typeJSON, body(`53,"protocol":"UDP"`)), 201, "")
+	f.want(f.do("POST", services, codec.TypeJSON, body(`54`)), 422, "")
+	f.want(f.do("POST", services, codec.TypeJSON, body(`53,"protocol":"UDP"`)), 201, "")
 	f.wantReservations("clusterip/10.43.0.12", "nodeport/30053")
 }
 
@@ -126,7 +127,7 @@ func TestServiceAddressTakenByOthersIsDrawnAgain(t *testing.T) {
 		}
 		return nil
 	}, nil)
-	r := f.want(f.do("POST", services, typeJSON, serviceBody("a", "")), 201, "")
+	r := f.want(f.do("POST", services, codec.TypeJSON, serviceBody("a", "")), 201, "")
 	held := f.store.View().Get(resource.ClusterIPKey(r.text("spec.clusterIP")))
 	if held == nil || held.UID != r.text("metadata.uid") || len(f.reservations()) != 4 {
 		t.Errorf("%v, all %v", held, f.reservations())
@@ -136,10 +137,10 @@ func TestServiceAddressTakenByOthersIsDrawnAgain(t *testing.T) {
 func TestServiceRangeRunsOut(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Write.Services.CIDR = netip.MustParsePrefix("10.43.0.0/28") })
 	for i := range 12 { // 16 less network, broadcast, and those of service default/kubernetes and the DNS
-		f.want(f.do("POST", services, typeJSON, serviceBody("s"+string(rune('a'+i)), "")), 201, "")
+		f.want(f.do("POST", services, codec.TypeJSON, serviceBody("s"+string(rune('a'+i)), "")), 201, "")
 	}
-	f.unchanged(func() { f.want(f.do("POST", services, typeJSON, serviceBody("full", "")), 422, "range is full") })
-	f.want(f.do("POST", services, typeJSON, serviceBody("kubernetes", `"clusterIP":"10.43.0.1",`)), 201, "10.43.0.1")
+	f.unchanged(func() { f.want(f.do("POST", services, codec.TypeJSON, serviceBody("full", "")), 422, "range is full") })
+	f.want(f.do("POST", services, codec.TypeJSON, serviceBody("kubernetes", `"clusterIP":"10.43.0.1",`)), 201, "10.43.0.1")
 }
 
 func TestNodeDeletionReleasesItsRange(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -243,7 +244,7 @@ func TestHolderOfAnAddressStays(t *testing.T) {
 	wish.Namespace, wish.Annotations = "default", map[string]string{resource.AnnotationHolder: "w1"}
 	f.put(wish)
 	body := `{"metadata":{"name":"web"},"spec":{"type":"LoadBalancer","selector":{"app":"web"},"ports":[{"port":80}]}}`
-	f.want(f.do("PUT", services+"/web", typeJSON, body), 200, `"shepherd.io/address-holder":"w1"`)
+	f.want(f.do("PUT", services+"/web", codec.TypeJSON, body), 200, `"shepherd.io/address-holder":"w1"`)
 }
 
 // Addresses of others are for Services only where the servers allow it, but one
@@ -384,7 +385,7 @@ func TestIngressWithoutAControllerIsTold(t *testing.T) {
 	f := newFixture(t)
 	f.put(&networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "edge"}, Spec: networkingv1.IngressClassSpec{Controller: "example.com/edge"}})
 	for class, want := range map[string]string{`"edge"`: "", `"other"`: `there is no IngressClass \"other\"`, "null": "no class is named"} {
-		r := f.do("POST", "/apis/networking.k8s.io/v1/namespaces/default/ingresses", typeJSON,
+		r := f.do("POST", "/apis/networking.k8s.io/v1/namespaces/default/ingresses", codec.TypeJSON,
 			`{"metadata":{"generateName":"i-"},"spec":{"ingressClassName":`+class+`,"defaultBackend":{"service":{"name":"web","port":{"number":80}}}}}`)
 		f.want(r, 201, "")
 		if got := r.header.Get("Warning"); !strings.Contains(got, want) || (got == "") != (want == "") {
@@ -402,6 +403,6 @@ func TestServiceCIDRIsASetting(t *testing.T) {
 	f.unchanged(func() {
 		f.want(f.do("DELETE", path+"/kubernetes", "", ""), 405, "--service-cidr")
 		f.want(f.do("PATCH", path+"/kubernetes/status", mergePatch, `{"status":{}}`), 405, "--service-cidr")
-		f.want(f.do("POST", path, typeJSON, `{"metadata":{"name":"more"},"spec":{"cidrs":["10.50.0.0/16"]}}`), 405, "--service-cidr")
+		f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"more"},"spec":{"cidrs":["10.50.0.0/16"]}}`), 405, "--service-cidr")
 	})
 }

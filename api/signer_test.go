@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 // annsRequest is of a key that nobody has any more, with the subject CN=ann, as JSON has it.
@@ -15,7 +17,7 @@ func TestSignersAndApproversNeedTheSignersRight(t *testing.T) {
 	f.grant("", "Group/system:authenticated", "create,get,update certificates.k8s.io certificatesigningrequests,certificatesigningrequests/approval,certificatesigningrequests/status")
 	f.grant("", "User/boss", "approve certificates.k8s.io signers")
 	f.grant("", "User/ca", "sign certificates.k8s.io signers")
-	made := f.want(f.as("user:ann", "POST", path, typeJSON, fmt.Sprintf(
+	made := f.want(f.as("user:ann", "POST", path, codec.TypeJSON, fmt.Sprintf(
 		`{"metadata":{"name":"ann"},"spec":{"request":%q,"signerName":"example.com/any","usages":["client auth"],"username":"boss","groups":["system:masters"]},"status":{"certificate":"eA=="}}`, annsRequest)), 201, `"username":"ann"`)
 	for _, text := range []string{"system:masters", "boss", `"certificate":`} {
 		if strings.Contains(string(made.body), text) {
@@ -37,6 +39,6 @@ func TestSignersAndApproversNeedTheSignersRight(t *testing.T) {
 		{"user:ann", "/status", failure, 403, "not permitted to sign"},
 		{"user:ca", "/status", failure, 200, `"type":"Failed"`},
 	} {
-		f.want(f.as(c.who, "PUT", path+"/ann"+c.sub, typeJSON, c.body), c.code, c.text)
+		f.want(f.as(c.who, "PUT", path+"/ann"+c.sub, codec.TypeJSON, c.body), c.code, c.text)
 	}
 }

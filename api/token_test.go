@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -270,13 +271,13 @@ func TestTokenRequestIsChecked(t *testing.T) {
 			{path, `{"expirationSeconds":1000000}`, 201, `"expirationSeconds":86400`},
 			{path + "?dryRun=All", `{}`, 201, `"token":""`},
 		} {
-			f.want(f.do("POST", c.path, typeJSON, `{"spec":`+c.spec+`}`), c.code, c.text)
+			f.want(f.do("POST", c.path, codec.TypeJSON, `{"spec":`+c.spec+`}`), c.code, c.text)
 		}
 	})
 	f.want(f.do("GET", path, "", ""), 405, "")
 	early := newFixture(t, withTokens)
 	early.put(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "robot"}})
-	early.want(early.do("POST", path, typeJSON, `{}`), 503, "until all servers are upgraded")
+	early.want(early.do("POST", path, codec.TypeJSON, `{}`), 503, "until all servers are upgraded")
 }
 
 // TestTokenReview tells others who a token stands for, and on which pod and node.
@@ -320,7 +321,7 @@ func TestRequestsEndWithTheirToken(t *testing.T) {
 	if !known || id.User != robot {
 		t.Fatal("the token is refused")
 	}
-	watch, end := f.server.asCaller(req, id, until)
+	watch, end := f.server.withCaller(req, id, until)
 	defer end()
 	<-watch.Context().Done()
 	if err := watch.Context().Err(); err != context.DeadlineExceeded {

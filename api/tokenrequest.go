@@ -16,6 +16,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/authz"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/internal/write"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -26,14 +31,9 @@ var (
 	tokenRequestGVK = authenticationv1.SchemeGroupVersion.WithKind("TokenRequest")
 )
 
-// isTokenRequest says whether the request asks for a token of a service account.
-func (i requestInfo) isTokenRequest() bool {
-	return i.isResource() && i.Kind.Resource == "serviceaccounts" && i.Subresource == "token"
-}
-
 // serveTokenRequest answers serviceaccounts/NAME/token. It is no write: this server signs
 // the token, and nothing is stored.
-func (s *Server) serveTokenRequest(w http.ResponseWriter, r *http.Request, info requestInfo) {
+func (s *Server) serveTokenRequest(w http.ResponseWriter, r *http.Request, info request.Info) {
 	request := &authenticationv1.TokenRequest{}
 	options, warnings, err := s.readRequest(w, r, info, request, tokenRequestGVK)
 	var view *fsm.View
@@ -41,24 +41,24 @@ func (s *Server) serveTokenRequest(w http.ResponseWriter, r *http.Request, info 
 		view, err = s.readView(r.Context(), 0)
 	}
 	if err == nil {
-		err = s.authz.authorize(view, identityFrom(r.Context()), info)
+		err = s.authz.Authorize(view, authn.FromContext(r.Context()), info)
 	}
 	if err == nil {
 		warnings = append(warnings, defaultTokenRequest(request)...)
-		admitted := admissionRequest(view, identityFrom(r.Context()), info, nil, request)
-		admitted.Name, admitted.DryRun = info.Name, options.dryRun
+		admitted := write.AdmissionRequest(view, authn.FromContext(r.Context()), info, nil, request)
+		admitted.Name, admitted.DryRun = info.Name, options.DryRun
 		request.Namespace, request.Name = info.Namespace, info.Name
 		err = admitLocal(r.Context(), s.Admission, w, &admitted)
 	}
 	if err == nil {
 		warnings = append(warnings, defaultTokenRequest(request)...) // a mutation is capped too
-		err = s.issue(view, identityFrom(r.Context()), info, request, options.dryRun)
+		err = s.issueToken(view, authn.FromContext(r.Context()), info, request, options.DryRun)
 	}
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	addWarnings(w.Header(), warnings)
+	apistatus.AddWarnings(w.Header(), warnings)
 	s.writeObject(w, r, info, http.StatusCreated, request)
 }
 
@@ -79,8 +79,8 @@ func defaultTokenRequest(t *authenticationv1.TokenRequest) (warnings []string) {
 	return warnings
 }
 
-// issue completes the request with a token, for a dry run without one.
-func (s *Server) issue(view *fsm.View, caller Identity, info requestInfo, t *authenticationv1.TokenRequest, dryRun bool) error {
+// issueToken completes the request with a token, for a dry run without one.
+func (s *Server) issueToken(view *fsm.View, caller Identity, info request.Info, t *authenticationv1.TokenRequest, dryRun bool) error {
 	if s.cfg.Tokens == nil {
 		return apierrors.NewServiceUnavailable(errNoTokens.Error())
 	}
@@ -93,20 +93,20 @@ func (s *Server) issue(view *fsm.View, caller Identity, info requestInfo, t *aut
 		return apierrors.NewInternalError(err)
 	}
 	if !found {
-		return apierrors.NewNotFound(info.groupResource(), info.Name)
+		return apierrors.NewNotFound(info.GroupResource(), info.Name)
 	}
 	subject := token.Subject{Namespace: info.Namespace, Account: token.Ref{Name: account.Name, UID: string(account.UID)}}
-	pod, err := s.bind(view, &subject, t.Spec.BoundObjectRef)
+	pod, err := s.bindToken(view, &subject, t.Spec.BoundObjectRef)
 	if err != nil {
 		return err
 	}
 	if caller.Node != "" {
-		longest, ok, err := s.authz.nodeRequest(view, caller, info).checkToken(pod, t.Spec.Audiences)
+		longest, ok, err := s.authz.NodeRequest(view, caller, info).AuthorizeToken(pod, t.Spec.Audiences)
 		if err != nil {
 			return apierrors.NewInternalError(err)
 		}
 		if !ok {
-			return forbid(caller, info, "a node may only request tokens that its pods' volumes reference, bound to those pods")
+			return authz.Forbidden(caller, info, "a node may only request tokens that its pods' volumes reference, bound to those pods")
 		}
 		t.Spec.ExpirationSeconds = ptr.To(min(*t.Spec.ExpirationSeconds, longest))
 	}
@@ -116,7 +116,7 @@ func (s *Server) issue(view *fsm.View, caller Identity, info requestInfo, t *aut
 	text, expires, err := s.cfg.Tokens.Issue(subject, string(resource.NewUID(&s.random)), t.Spec.Audiences, time.Duration(*t.Spec.ExpirationSeconds)*time.Second)
 	switch {
 	case errors.Is(err, token.ErrTooEarly):
-		return unavailable("", err)
+		return apistatus.Unavailable("", err)
 	case errors.Is(err, token.ErrTooLong):
 		return apierrors.NewInvalid(tokenRequestGVK.GroupKind(), info.Name, field.ErrorList{field.TooMany(field.NewPath("spec", "audiences"), len(t.Spec.Audiences), 0)})
 	case err != nil:
@@ -127,8 +127,8 @@ func (s *Server) issue(view *fsm.View, caller Identity, info requestInfo, t *aut
 	return nil
 }
 
-// bind notes in the subject what its token ends with. It returns the pod, if it is one.
-func (s *Server) bind(view *fsm.View, subject *token.Subject, ref *authenticationv1.BoundObjectReference) (*corev1.Pod, error) {
+// bindToken notes in the subject what its token ends with. It returns the pod, if it is one.
+func (s *Server) bindToken(view *fsm.View, subject *token.Subject, ref *authenticationv1.BoundObjectReference) (*corev1.Pod, error) {
 	if ref == nil {
 		return nil, nil
 	}
@@ -172,44 +172,4 @@ func (s *Server) bind(view *fsm.View, subject *token.Subject, ref *authenticatio
 		subject.Node = &token.Ref{Name: node.Key.Name, UID: node.UID}
 	}
 	return pod, nil
-}
-
-// deservedToken says whether a node may have a token that is bound to the pod, and for how
-// many seconds at most: the pod runs there, and a volume of it or its CSI driver wants one for each of the
-// audiences.
-func (r agentRules) checkToken(pod *corev1.Pod, audiences []string) (longest int64, ok bool, err error) {
-	ofDrivers, err := driverTokens(r.decoder, r.view, pod)
-	if err != nil {
-		return 0, false, err
-	}
-	if pod == nil || pod.Spec.NodeName != r.node {
-		return 0, false, nil
-	}
-	wanted := map[string]int64{}
-	want := func(audience string, seconds *int64) {
-		audience = cmp.Or(audience, token.Issuer)
-		wanted[audience] = max(wanted[audience], ptr.Deref(seconds, int64(time.Hour/time.Second)))
-	}
-	for _, t := range ofDrivers {
-		want(t.Audience, t.ExpirationSeconds)
-	}
-	for _, v := range pod.Spec.Volumes {
-		if v.Projected == nil {
-			continue
-		}
-		for _, source := range v.Projected.Sources {
-			if t := source.ServiceAccountToken; t != nil {
-				want(t.Audience, t.ExpirationSeconds)
-			}
-		}
-	}
-	longest = int64(token.MaxLife / time.Second)
-	for _, audience := range audiences {
-		life, ok := wanted[audience]
-		if !ok {
-			return 0, false, nil
-		}
-		longest = min(longest, life)
-	}
-	return longest, true, nil
 }

@@ -10,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/token"
 )
 
@@ -23,7 +25,7 @@ func (s *Server) reviewToken(spec *authenticationv1.TokenReviewSpec) authenticat
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), reviewTimeout)
 	defer cancel()
-	id, _, good, err := s.readToken(ctx, spec.Token, audiences)
+	id, _, good, err := s.verifyToken(ctx, spec.Token, audiences)
 	if err != nil {
 		return authenticationv1.TokenReviewStatus{Error: err.Error()}
 	}
@@ -43,7 +45,7 @@ const (
 	pathKeys   = "/openid/v1/jwks"
 )
 
-func isAboutIssuer(path string) bool { return path == pathIssuer || path == pathKeys }
+func isIssuerPath(path string) bool { return path == pathIssuer || path == pathKeys }
 
 // issuerDocument is what OpenID Connect Discovery asks for.
 type issuerDocument struct {
@@ -57,11 +59,11 @@ type issuerDocument struct {
 // serveIssuer answers the two paths.
 func (s *Server) serveIssuer(w http.ResponseWriter, r *http.Request, path string) {
 	if s.cfg.Tokens == nil {
-		s.writeError(w, r, errPathNotFound("get", schema.GroupResource{}, ""))
+		s.writeError(w, r, apistatus.PathNotFound("get", schema.GroupResource{}, ""))
 		return
 	}
 	if path == pathIssuer {
-		s.writeJSON(w, r, typeJSON, issuerDocument{
+		s.writeJSON(w, r, codec.TypeJSON, issuerDocument{
 			Issuer: token.Issuer, KeysURI: token.Issuer + pathKeys,
 			ResponseTypes: []string{"id_token"}, SubjectTypes: []string{"public"}, Algorithms: []string{"ES256"},
 		})

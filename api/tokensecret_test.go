@@ -5,9 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shepherd-project/shepherd/api/resource"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // Programs outside of the cluster, such as those that deliver software into it, log in with a
@@ -17,7 +19,7 @@ func TestTokenInASecret(t *testing.T) {
 	const secrets, whoami = "/api/v1/namespaces/default/secrets", "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 	f.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: resource.RootCAConfigMap}, Data: map[string]string{"ca.crt": "the CA"}})
 	create := func(name, account string) reply {
-		return f.want(f.do("POST", secrets, typeJSON, `{"metadata":{"name":"`+name+`","annotations":{"kubernetes.io/service-account.name":"`+account+`"}},"type":"kubernetes.io/service-account-token"}`), 201, "")
+		return f.want(f.do("POST", secrets, codec.TypeJSON, `{"metadata":{"name":"`+name+`","annotations":{"kubernetes.io/service-account.name":"`+account+`"}},"type":"kubernetes.io/service-account-token"}`), 201, "")
 	}
 	tokenOf := func(r reply) string {
 		t.Helper()
@@ -33,7 +35,7 @@ func TestTokenInASecret(t *testing.T) {
 	}
 	is := func(token string, code int, text string) {
 		t.Helper()
-		f.want(f.as(token, "POST", whoami, typeJSON, `{}`), code, text)
+		f.want(f.as(token, "POST", whoami, codec.TypeJSON, `{}`), code, text)
 	}
 	token := tokenOf(first)
 	is(token, 201, "system:serviceaccount:default:robot")

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -14,7 +16,7 @@ func BenchmarkPlan(b *testing.B) {
 	f := newFixture(b)
 	body := `{"apiVersion":"apps/v1","kind":"Deployment",` + deploymentBody[1:]
 	for _, name := range []string{"untracked", "tracked"} {
-		if r := f.do("POST", deployments, typeJSON, strings.Replace(body, `"web"`, `"`+name+`"`, 1)); r.code != http.StatusCreated {
+		if r := f.do("POST", deployments, codec.TypeJSON, strings.Replace(body, `"web"`, `"`+name+`"`, 1)); r.code != http.StatusCreated {
 			b.Fatalf("%s", r.body)
 		}
 	}
@@ -24,19 +26,19 @@ func BenchmarkPlan(b *testing.B) {
 	}
 	change := strings.Replace(body, `"spec":{`, `"spec":{"minReadySeconds":7,`, 1)
 	for _, c := range []struct{ name, object, method, contentType, body string }{
-		{"update", "untracked", "PUT", typeJSON, change},
-		{"update with owners", "tracked", "PUT", typeJSON, change},
+		{"update", "untracked", "PUT", codec.TypeJSON, change},
+		{"update with owners", "tracked", "PUT", codec.TypeJSON, change},
 		{"apply", "tracked", "PATCH", applyPatch, strings.Replace(applied, "5", "7", 1)},
 		{"merge patch", "untracked", "PATCH", mergePatch, `{"spec":{"minReadySeconds":7}}`},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			req := &wire.Request{
-				Method: c.method, Path: deployments + "/" + c.object, RawQuery: "fieldManager=m", User: "admin", Groups: []string{groupMasters},
+				Method: c.method, Path: deployments + "/" + c.object, RawQuery: "fieldManager=m", User: "admin", Groups: []string{authn.GroupMasters},
 				Header: map[string][]string{"Content-Type": {c.contentType}}, Body: []byte(strings.Replace(c.body, `"web"`, `"`+c.object+`"`, 1)),
 			}
 			v := f.store.View()
 			for b.Loop() {
-				if ops, err := f.server.leader.planOnly(req, v); err != nil || len(ops) != 1 {
+				if ops, err := f.server.writes.PlanOnly(req, v); err != nil || len(ops) != 1 {
 					b.Fatal(ops, err)
 				}
 			}

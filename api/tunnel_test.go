@@ -15,6 +15,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/internal/connect"
 )
 
 // putService stores a Service with port 443 and one ready pod on each node, on port 8443.
@@ -52,7 +54,7 @@ func relayAgent(t testing.TB, addr string) http.Handler {
 			t.Error(errors.Join(err, pod.Close()))
 			return
 		}
-		join(conn, buffered.Reader, pod)
+		connect.Splice(conn, buffered.Reader, pod)
 	})
 }
 

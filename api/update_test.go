@@ -9,6 +9,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 const (
@@ -24,10 +26,10 @@ const (
 
 func TestUpdateRules(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a","finalizers":["x/y"]},"data":{"k":"v"}}`), 201, "")
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"dying","finalizers":["x/y"]}}`), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a","finalizers":["x/y"]},"data":{"k":"v"}}`), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"dying","finalizers":["x/y"]}}`), 201, "")
 	f.want(f.do("DELETE", configMaps+"/dying", "", ""), 200, "deletionTimestamp")
-	f.want(f.do("POST", leases, typeJSON, `{"metadata":{"name":"l"}}`), 201, "")
+	f.want(f.do("POST", leases, codec.TypeJSON, `{"metadata":{"name":"l"}}`), 201, "")
 	f.check(t, []rule{
 		{"absent", "PUT", configMaps + "/no", "", `{"metadata":{"name":"no"}}`, 404, "not found"},
 		{"namespace is filled in", "PUT", configMaps + "/a", "", `{"metadata":{"name":"a","finalizers":["x/y"]},"data":{"k":"w"}}`, 200, `"namespace":"default"`},
@@ -64,7 +66,7 @@ func TestUpdateRules(t *testing.T) {
 	})
 	t.Run("dry runs", func(t *testing.T) {
 		f.unchanged(func() {
-			f.want(f.do("PUT", configMaps+"/a?dryRun=All", typeJSON, `{"metadata":{"name":"a"},"data":{"dry":"run"}}`), 200, `"dry":"run"`)
+			f.want(f.do("PUT", configMaps+"/a?dryRun=All", codec.TypeJSON, `{"metadata":{"name":"a"},"data":{"dry":"run"}}`), 200, `"dry":"run"`)
 			f.want(f.do("PATCH", configMaps+"/a?dryRun=All", mergePatch, `{"data":{"dry":"run"}}`), 200, `"dry":"run"`)
 		})
 	})
@@ -72,7 +74,7 @@ func TestUpdateRules(t *testing.T) {
 
 func TestStrategicPatchMergesByKey(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", deployments, typeJSON, deploymentBody), 201, "")
+	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
 	f.want(f.do("PATCH", deployments+"/web", strategic, `{"spec":{"template":{"spec":{"containers":[{"name":"c","image":"i:2","env":[{"name":"B","value":"2"}]}]}}}}`), 200, `"image":"i:2"`)
 	r := f.do("GET", deployments+"/web", "", "")
 	for _, part := range []string{`{"name":"A","value":"1"}`, `{"name":"B","value":"2"}`, `"image":"j"`} {
@@ -88,16 +90,16 @@ func TestStrategicPatchMergesByKey(t *testing.T) {
 
 func TestWritesThatChangeNothing(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", deployments, typeJSON, deploymentBody), 201, "")
+	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
 	version := f.do("GET", deployments+"/web", "", "").text("metadata.resourceVersion")
 	f.unchanged(func() {
 		for _, r := range []reply{
-			f.do("PUT", deployments+"/web", typeJSON, deploymentBody),
+			f.do("PUT", deployments+"/web", codec.TypeJSON, deploymentBody),
 			f.do("PATCH", deployments+"/web", mergePatch, `{}`),
 			f.do("PATCH", deployments+"/web", strategic, `{"spec":{"replicas":2}}`),
 			f.do("PATCH", deployments+"/web", jsonPatch, `[]`),
-			f.do("PUT", deployments+"/web/status", typeJSON, deploymentBody),
-			f.do("PUT", deployments+"/web/scale", typeJSON, `{"spec":{"replicas":2}}`),
+			f.do("PUT", deployments+"/web/status", codec.TypeJSON, deploymentBody),
+			f.do("PUT", deployments+"/web/scale", codec.TypeJSON, `{"spec":{"replicas":2}}`),
 		} {
 			if f.want(r, 200, ""); r.text("metadata.resourceVersion") != version {
 				t.Errorf("version %s, want %s", r.text("metadata.resourceVersion"), version)
@@ -108,13 +110,13 @@ func TestWritesThatChangeNothing(t *testing.T) {
 
 func TestGenerationAndStatus(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", deployments, typeJSON, deploymentBody), 201, `"generation":1`)
+	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, `"generation":1`)
 	steps := []struct{ name, method, path, contentType, body, generation, text string }{
 		{"a label keeps it", "PATCH", "/web", mergePatch, `{"metadata":{"labels":{"x":"y"}}}`, "1", `"x":"y"`},
 		{"a scale counts", "PATCH", "/web", mergePatch, `{"spec":{"replicas":3}}`, "2", `"replicas":3`},
 		{"a client cannot set it", "PATCH", "/web", mergePatch, `{"metadata":{"generation":9}}`, "2", ""},
 		{"the status keeps it", "PATCH", "/web/status", mergePatch, `{"status":{"replicas":3,"observedGeneration":2},"spec":{"replicas":9},"metadata":{"labels":{"no":"no"}}}`, "2", `"observedGeneration":2`},
-		{"the spec's write keeps the status", "PUT", "/web", typeJSON, strings.Replace(deploymentBody, `"replicas":2`, `"replicas":4`, 1), "3", `"observedGeneration":2`},
+		{"the spec's write keeps the status", "PUT", "/web", codec.TypeJSON, strings.Replace(deploymentBody, `"replicas":2`, `"replicas":4`, 1), "3", `"observedGeneration":2`},
 	}
 	for _, s := range steps {
 		t.Run(s.name, func(t *testing.T) {
@@ -135,9 +137,9 @@ func TestGenerationAndStatus(t *testing.T) {
 func TestManagedFieldsAreKept(t *testing.T) {
 	f := newFixture(t)
 	list := `[{"manager":"helm","operation":"Update","apiVersion":"v1","fieldsType":"FieldsV1","fieldsV1":{"f:data":{"f:k":{}}}}]`
-	f.want(f.do("POST", configMaps, typeJSON, `{"metadata":{"name":"a"},"data":{"k":"v"}}`), 201, "")
+	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"},"data":{"k":"v"}}`), 201, "")
 	f.want(f.do("PATCH", configMaps+"/a", mergePatch, `{"metadata":{"managedFields":`+list+`}}`), 200, `"manager":"helm"`)
-	f.want(f.do("PUT", configMaps+"/a", typeJSON, `{"metadata":{"name":"a"},"data":{"k":"v","l":"v"}}`), 200, `"manager":"helm"`)
+	f.want(f.do("PUT", configMaps+"/a", codec.TypeJSON, `{"metadata":{"name":"a"},"data":{"k":"v","l":"v"}}`), 200, `"manager":"helm"`)
 	f.want(f.do("PATCH", configMaps+"/a", jsonPatch, `[{"op":"replace","path":"/metadata/managedFields/0/manager","value":"mine"}]`), 200, `"manager":"mine"`)
 	f.want(f.do("PATCH", configMaps+"/a", mergePatch, `{"metadata":{"managedFields":`+strings.Replace(list, `{"f:data":{"f:k":{}}}`, `{"x":1}`, 1)+`}}`), 400, "metadata.managedFields cannot be read")
 	if r := f.do("PATCH", configMaps+"/a", jsonPatch, `[{"op":"replace","path":"/metadata/managedFields","value":[{}]}]`); r.at("metadata.managedFields") != nil {
@@ -148,7 +150,7 @@ func TestManagedFieldsAreKept(t *testing.T) {
 func TestScale(t *testing.T) {
 	ctx := context.Background()
 	f := newFixture(t)
-	f.want(f.do("POST", deployments, typeJSON, deploymentBody), 201, "")
+	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
 	path := deployments + "/web/scale"
 	f.want(f.do("GET", path, "", ""), 200, `"selector":"a=b"`)
 	f.check(t, []rule{
@@ -203,5 +205,5 @@ func TestBinding(t *testing.T) {
 	}
 	f.want(f.do("GET", path+"p", "", ""), 200, `"nodeName":"w1"`)
 	f.want(f.do("GET", path+"p", "", ""), 200, `"by":"me"`)
-	f.want(f.do("POST", path+"p/binding", typeJSON, `{"target":{"name":"w1"}}`), 409, "already assigned")
+	f.want(f.do("POST", path+"p/binding", codec.TypeJSON, `{"target":{"name":"w1"}}`), 409, "already assigned")
 }

@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/fieldmanager"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -22,13 +24,13 @@ func TestManifestSentAgainKeepsFormerDefaults(t *testing.T) {
 			return fmt.Sprintf(`{"apiVersion":"apps/v1","kind":%q,"metadata":{"name":"a"},"spec":{"selector":{"matchLabels":{"a":"b"}},"template":{
 				"metadata":{"labels":{"a":"b"}},"spec":{"hostNetwork":true,"containers":[{"name":"c","image":%q,"ports":[{"containerPort":80%s}]}]}}}}`, kind.GVK.Kind, image, port)
 		}
-		f.want(f.do("POST", path, typeJSON, manifest("i", `,"hostPort":80`)), 201, "")
+		f.want(f.do("POST", path, codec.TypeJSON, manifest("i", `,"hostPort":80`)), 201, "")
 		f.unchanged(func() {
-			f.want(f.do("PUT", path+"/a", typeJSON, manifest("i", "")), 200, "")
+			f.want(f.do("PUT", path+"/a", codec.TypeJSON, manifest("i", "")), 200, "")
 			f.want(f.do("PATCH", path+"/a", mergePatch, manifest("i", "")), 200, "")
 		})
 		f.want(f.applies(path+"/a", "m", manifest("i", "")), 200, `"generation":1`)
-		f.want(f.do("PUT", path+"/a", typeJSON, manifest("j", "")), 200, `"ports":[{"containerPort":80,"protocol":"TCP"}]`)
+		f.want(f.do("PUT", path+"/a", codec.TypeJSON, manifest("j", "")), 200, `"ports":[{"containerPort":80,"protocol":"TCP"}]`)
 	}
 }
 
@@ -47,7 +49,7 @@ func TestStoredFaultsStayUpdatable(t *testing.T) {
 	f.want(f.do("PATCH", path+"/a", mergePatch, `{"metadata":{"labels":{"a":"b"}}}`), 200, "")
 	f.want(f.do("PATCH", path+"/a/status", mergePatch, `{"status":{"phase":"Failed"}}`), 200, "")
 	f.want(f.do("PATCH", path+"/a/status", mergePatch, `{"status":{"podIP":"y"}}`), 422, "valid IP")
-	f.want(f.do("POST", path, typeJSON, `{"metadata":{"name":"b"},"spec":{"containers":[{"name":"c","image":"i","envFrom":[{"secretRef":{"name":"Bad"}}]}]}}`), 422, "secretRef.name")
+	f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"b"},"spec":{"containers":[{"name":"c","image":"i","envFrom":[{"secretRef":{"name":"Bad"}}]}]}}`), 422, "secretRef.name")
 }
 
 // The server adds to two lists that an apply replaces as a whole.
@@ -75,6 +77,6 @@ func TestFirstApplyAfterAnAutoscaler(t *testing.T) {
 	}
 	f.unchanged(func() { f.want(f.do("PATCH", deployments+"/web", mergePatch, `{}`), 200, "") })
 	f.want(apply("helm", `{"replicas":1}`), 409, resource.ControllerManager)
-	f.want(apply("other", `{"revisionHistoryLimit":1}`), 409, ownerBeforeApply)
+	f.want(apply("other", `{"revisionHistoryLimit":1}`), 409, fieldmanager.BeforeFirstApply)
 	f.want(apply("helm", `{"revisionHistoryLimit":1}`), 200, `"replicas":3`)
 }

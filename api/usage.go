@@ -15,36 +15,36 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/read"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// isMeasured says whether agents measure what the request asks for.
-func (i requestInfo) isMeasured() bool {
-	return i.Kind == resource.NodeMetrics || i.Kind == resource.PodMetrics
-}
-
 // serveUsage answers a get or a list of what nodes or pods use: kubectl top. A list
 // leaves out what cannot be measured at the moment; a get says why.
-func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request, info requestInfo) {
+func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request, info request.Info) {
 	ctx := r.Context()
-	options, err := parseListOptions(info)
+	options, err := request.ParseListOptions(info)
 	var view *fsm.View
 	if err == nil {
 		view, err = s.readView(ctx, 0)
 	}
 	if err == nil {
-		err = s.authz.authorize(view, identityFrom(ctx), info)
+		err = s.authz.Authorize(view, authn.FromContext(ctx), info)
 	}
 	var reserved *budget.Grant
 	if err == nil {
-		reserved, err = s.memory.responses.wait(ctx, identityFrom(ctx).Payer(), usageBytes(view, info))
+		reserved, err = s.memory.Responses.Wait(ctx, authn.FromContext(ctx).Payer(), usageBytes(view, info))
 	}
-	var wanted []measurable
+	var wanted []usageTarget
 	if err == nil {
-		wanted, err = s.measurables(s.source.newReader(r, info.Kind), view, info, options.selector)
+		wanted, err = s.usageTargets(s.source.NewReader(r, info.Kind), view, info, options.Selector)
 	}
 	var contentType string
 	var body []byte
@@ -60,7 +60,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request, info request
 }
 
 // usageBytes estimates what a request needs for the agents' reports and for its response.
-func usageBytes(view *fsm.View, info requestInfo) int64 {
+func usageBytes(view *fsm.View, info request.Info) int64 {
 	const perObject, perAgent, agentsAtOnce = 4 << 10, 64 << 10, 32
 	objects, nodes := 1, view.Count("nodes", "")
 	if info.Name == "" && info.Kind.Namespaced {
@@ -71,39 +71,39 @@ func usageBytes(view *fsm.View, info requestInfo) int64 {
 	return int64(perObject*objects + perAgent*min(objects, nodes, agentsAtOnce))
 }
 
-func (s *Server) renderUsage(r *http.Request, info requestInfo, revision uint64, wanted []measurable) (contentType string, body []byte, err error) {
+func (s *Server) renderUsage(r *http.Request, info request.Info, revision uint64, wanted []usageTarget) (contentType string, body []byte, err error) {
 	objs, err := s.measure(r.Context(), wanted)
 	switch {
 	case info.Name == "":
 		return s.renderUsageList(r.Header.Get("Accept"), info, revision, objs)
 	case len(objs) == 1:
-		return render(r.Header.Get("Accept"), info, objs[0], s.now)
+		return codec.Render(r.Header.Get("Accept"), info, objs[0], s.now)
 	case err == nil:
-		err = apierrors.NewNotFound(info.groupResource(), info.Name)
+		err = apierrors.NewNotFound(info.GroupResource(), info.Name)
 	}
 	return "", nil, err
 }
 
-func (s *Server) renderUsageList(accept string, info requestInfo, revision uint64, objs []runtime.Object) (contentType string, body []byte, err error) {
-	media, ok := negotiate(accept, shapesList)
+func (s *Server) renderUsageList(accept string, info request.Info, revision uint64, objs []runtime.Object) (contentType string, body []byte, err error) {
+	media, ok := codec.Negotiate(accept, codec.ListShapes)
 	if !ok {
-		return "", nil, errNotAcceptable(acceptedTypes)
+		return "", nil, apistatus.NotAcceptable(codec.AcceptedTypes)
 	}
-	e, err := encodingOf(media, info.Query)
+	e, err := codec.NewEncoding(media, info.Query)
 	if err != nil {
 		return "", nil, err
 	}
-	e.item = true
+	e.Item = true
 	list, gvk, listMeta := info.Kind.NewList(), info.Kind.ListGVK(), metav1.ListMeta{}
-	if media.shape != shapeObject {
-		gvk, listMeta.ResourceVersion = media.gvk(), resource.FormatRevision(revision)
+	if media.Shape != codec.ShapeObject {
+		gvk, listMeta.ResourceVersion = media.GVK(), resource.FormatRevision(revision)
 	}
 	switch {
-	case media.form != formProtobuf:
+	case media.Format != codec.Protobuf:
 		var text bytes.Buffer
-		err = listText(&text, e, info.Kind, gvk, listMeta, func(write func([]byte) error) error {
+		err = codec.WriteListText(&text, e, info.Kind, gvk, listMeta, func(write func([]byte) error) error {
 			for _, obj := range objs {
-				item, err := encodeAs(e, info.Kind, obj, s.now)
+				item, err := codec.EncodeAs(e, info.Kind, obj, s.now)
 				if err == nil {
 					err = write(item)
 				}
@@ -113,52 +113,52 @@ func (s *Server) renderUsageList(accept string, info requestInfo, revision uint6
 			}
 			return nil
 		})
-		return media.form.contentType(), text.Bytes(), err
-	case media.shape == shapeMetaList:
+		return media.Format.ContentType(), text.Bytes(), err
+	case media.Shape == codec.ShapeMetadataList:
 		list = &metav1.PartialObjectMetadataList{ListMeta: listMeta}
 		for i, obj := range objs {
-			if objs[i], err = partialMetadata(obj); err != nil {
+			if objs[i], err = codec.PartialMetadata(obj); err != nil {
 				return "", nil, err
 			}
 		}
 	}
 	if err = meta.SetList(list, objs); err == nil {
-		body, err = encodeProtobuf(gvk, list)
+		body, err = codec.EncodeProtobuf(gvk, list)
 	}
-	return typeProtobuf, body, err
+	return codec.TypeProtobuf, body, err
 }
 
-// measurable is a node or a pod, and the node whose agent measures it.
-type measurable struct {
+// usageTarget is a node or a pod, and the node whose agent measures it.
+type usageTarget struct {
 	node string
 	pod  string // its UID; "": the node itself
 	meta metav1.ObjectMeta
 }
 
-// measurables are the nodes or running pods that the request asks for.
-func (s *Server) measurables(rd *reader, view *fsm.View, info requestInfo, sel selector) ([]measurable, error) {
+// usageTargets are the nodes or running pods that the request asks for.
+func (s *Server) usageTargets(rd *read.Reader, view *fsm.View, info request.Info, sel request.Selector) ([]usageTarget, error) {
 	if info.Name != "" {
-		sel.name = info.Name
+		sel.Name = info.Name
 	}
-	var found []measurable
+	var found []usageTarget
 	stored := sel
-	stored.kind = resource.ForObject(&corev1.Node{})
+	stored.Kind = resource.ForObject(&corev1.Node{})
 	if info.Kind.Namespaced {
-		stored.kind = resource.ForObject(&corev1.Pod{})
+		stored.Kind = resource.ForObject(&corev1.Pod{})
 	}
-	for o := range s.source.candidates(view, stored, fsm.Key{}) {
-		if !sel.hasKey(o.Key) {
+	for o := range s.source.Candidates(view, stored, fsm.Key{}) {
+		if !sel.HasKey(o.Key) {
 			continue
 		}
 		var obj runtime.Object
-		err := rd.decoding(o, func() (err error) {
+		err := rd.Decoding(o, func() (err error) {
 			obj, err = s.decoder.Decode(o)
 			return err
 		})
 		if err != nil {
 			return nil, err
 		}
-		one := measurable{node: o.Key.Name}
+		one := usageTarget{node: o.Key.Name}
 		if pod, ok := obj.(*corev1.Pod); ok {
 			if pod.Spec.NodeName == "" || pod.Status.Phase != corev1.PodRunning {
 				continue
@@ -170,7 +170,7 @@ func (s *Server) measurables(rd *reader, view *fsm.View, info requestInfo, sel s
 			return nil, err
 		}
 		one.meta = metav1.ObjectMeta{Name: m.GetName(), Namespace: m.GetNamespace(), Labels: m.GetLabels()}
-		if ok, err := sel.matchesObject(one.object(nil)); err != nil {
+		if ok, err := sel.MatchesObject(one.object(nil)); err != nil {
 			return nil, err
 		} else if ok {
 			found = append(found, one)
@@ -181,7 +181,7 @@ func (s *Server) measurables(rd *reader, view *fsm.View, info requestInfo, sel s
 
 // measure asks the agents that it takes, and returns what they say in the order of
 // wanted. The error is that of one of those that did not answer.
-func (s *Server) measure(ctx context.Context, wanted []measurable) ([]runtime.Object, error) {
+func (s *Server) measure(ctx context.Context, wanted []usageTarget) ([]runtime.Object, error) {
 	var nodes []string
 	for _, one := range wanted {
 		nodes = append(nodes, one.node)
@@ -203,7 +203,7 @@ func (s *Server) Usage(ctx context.Context, nodes []string) (map[string]*wire.Us
 }
 
 // object is what the API shows of one; without a usage only what selectors look at.
-func (m measurable) object(u *wire.Usage) runtime.Object {
+func (m usageTarget) object(u *wire.Usage) runtime.Object {
 	var at metav1.Time
 	var window metav1.Duration
 	if u != nil {

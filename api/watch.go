@@ -3,44 +3,52 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/nodeauth"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/internal/response"
+	"github.com/shepherd-project/shepherd/api/internal/watcher"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // serveWatch streams the changes of a collection until the client goes away,
 // its time is up, it falls behind, or the server closes or cannot serve.
-func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info requestInfo) {
-	media, ok := negotiate(r.Header.Get("Accept"), shapesObject)
-	if !ok || media.form == formYAML {
-		s.writeError(w, r, errNotAcceptable(typeJSON+", "+typeProtobuf))
+func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request.Info) {
+	media, ok := codec.Negotiate(r.Header.Get("Accept"), codec.ObjectShapes)
+	if !ok || media.Format == codec.YAML {
+		s.writeError(w, r, apistatus.NotAcceptable(codec.TypeJSON+", "+codec.TypeProtobuf))
 		return
 	}
-	e, err := encodingOf(media, info.Query)
+	e, err := codec.NewEncoding(media, info.Query)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	e.pretty = false // an event is one line
-	options, err := parseListOptions(info)
+	e.Pretty = false // an event is one line
+	options, err := request.ParseListOptions(info)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	options.selector.limitToNode(identityFrom(r.Context()).Node)
+	options.Selector.LimitToNode(authn.FromContext(r.Context()).Node)
 	if s.cfg.Serving().Err() != nil { // a watch from a revision would otherwise begin, and stay silent
 		if err := s.readIndex(r.Context()); err != nil {
 			s.writeError(w, r, err)
 			return
 		}
 	}
-	broadcast := isBroadcast(identityFrom(r.Context()), options)
+	broadcast := watcher.IsBroadcast(authn.FromContext(r.Context()), options)
 	if broadcast {
-		if err := s.checkResume(r.Context(), options.revision); err != nil {
+		if err := s.checkResume(r.Context(), options.Revision); err != nil {
 			s.writeError(w, r, err)
 			return
 		}
@@ -50,41 +58,41 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 		s.writeError(w, r, err)
 		return
 	}
-	if err := s.authz.authorize(s.cfg.Store.View(), identityFrom(r.Context()), info); err != nil {
+	if err := s.authz.Authorize(s.cfg.Store.View(), authn.FromContext(r.Context()), info); err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	rd := s.source.newReader(r, info.Kind)
-	opts := watchOptions{
-		Selector: options.selector, Encoding: e, Cursor: start.cursor,
-		Bookmarks: options.AllowWatchBookmarks, Broadcast: broadcast, MarkInitialEnd: start.announce,
+	rd := s.source.NewReader(r, info.Kind)
+	opts := watcher.Options{
+		Selector: options.Selector, Encoding: e, Cursor: start.cursor,
+		Bookmarks: options.AllowWatchBookmarks, Broadcast: broadcast, MarkInitialEnd: start.markInitialEnd,
 	}
-	if id := identityFrom(r.Context()); !isAdmin(id) && (id.Node == "" || followsPods(info.Kind.GroupResource())) {
+	if id := authn.FromContext(r.Context()); !authn.IsAdmin(id) && (id.Node == "" || nodeauth.DependsOnPods(info.Kind.GroupResource())) {
 		opts.Authorize = func() error {
-			if !s.isStillKnown(r) {
+			if !s.isStillAuthenticated(r) {
 				return apierrors.NewUnauthorized("Unauthorized")
 			}
-			return s.authz.authorize(s.cfg.Store.View(), id, info)
+			return s.authz.Authorize(s.cfg.Store.View(), id, info)
 		}
 	}
-	stream := newWatcher(&s.watch, w, rd, opts)
-	defer stream.release()
+	stream := watcher.New(&s.watch, w, rd, opts)
+	defer stream.Release()
 	if start.initial != nil {
-		if err := stream.collectInitial(start.initial); err != nil {
+		if err := stream.CollectInitial(start.initial); err != nil {
 			s.writeError(w, r, err)
 			return
 		}
 	}
-	rd.begun()
+	rd.Detach()
 	ctx, cancel := context.WithTimeout(r.Context(), s.watchDuration(options))
 	defer cancel()
-	w.Header().Set("Content-Type", media.form.streamType())
+	w.Header().Set("Content-Type", media.Format.StreamType())
 	w.WriteHeader(http.StatusOK)
-	err = stream.serve(ctx)
+	err = stream.Run(ctx)
 	switch {
-	case errors.Is(err, errSlowWatcher): // it also ends the request's context
+	case errors.Is(err, response.ErrSlowWatcher): // it also ends the request's context
 		s.metrics.slow.Inc()
-		s.logger.Debug("closed a watch whose client did not read", "path", r.URL.Path, "user", identityFrom(r.Context()).User)
+		s.logger.Debug("closed a watch whose client did not read", "path", r.URL.Path, "user", authn.FromContext(r.Context()).User)
 		panic(http.ErrAbortHandler)
 	case err != nil && r.Context().Err() == nil:
 		s.logger.Debug("watch ended", "path", r.URL.Path, "error", err)
@@ -92,7 +100,7 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 }
 
 // watchDuration is how long a watch lasts at most.
-func (s *Server) watchDuration(o listOptions) time.Duration {
+func (s *Server) watchDuration(o request.ListOptions) time.Duration {
 	if o.TimeoutSeconds != nil && *o.TimeoutSeconds > 0 {
 		return time.Duration(min(*o.TimeoutSeconds, 24*60*60)) * time.Second
 	}
@@ -104,27 +112,27 @@ type watchStart struct {
 	cursor *fsm.Cursor
 	// initial is the state that is sent first, as additions; nil for none.
 	initial *fsm.View
-	// announce: the end of the initial state is marked by a bookmark.
-	announce bool
+	// markInitialEnd: the end of the initial state is marked by a bookmark.
+	markInitialEnd bool
 }
 
 // startWatch finds the beginning of a watch: a revision to go on from, or the
 // present state with what follows it.
-func (s *Server) startWatch(ctx context.Context, o listOptions) (watchStart, error) {
+func (s *Server) startWatch(ctx context.Context, o request.ListOptions) (watchStart, error) {
 	asked := o.SendInitialEvents != nil && *o.SendInitialEvents
 	refused := o.SendInitialEvents != nil && !*o.SendInitialEvents
-	if o.revision != 0 && !asked {
-		if err := s.waitRevision(ctx, o.revision); err != nil {
+	if o.Revision != 0 && !asked {
+		if err := s.waitRevision(ctx, o.Revision); err != nil {
 			return watchStart{}, err
 		}
-		cursor, err := s.cfg.Store.Cursor(o.revision)
+		cursor, err := s.cfg.Store.Cursor(o.Revision)
 		if err != nil {
-			return watchStart{}, s.storeError(err, o.revision)
+			return watchStart{}, s.storeError(err, o.Revision)
 		}
 		return watchStart{cursor: cursor}, nil
 	}
 	for {
-		view, err := s.readView(ctx, o.revision)
+		view, err := s.readView(ctx, o.Revision)
 		if err != nil {
 			return watchStart{}, err
 		}
@@ -135,10 +143,19 @@ func (s *Server) startWatch(ctx context.Context, o listOptions) (watchStart, err
 		if err != nil {
 			return watchStart{}, s.storeError(err, view.Revision())
 		}
-		start := watchStart{cursor: cursor, announce: asked && o.AllowWatchBookmarks}
+		start := watchStart{cursor: cursor, markInitialEnd: asked && o.AllowWatchBookmarks}
 		if !refused {
 			start.initial = view
 		}
 		return start, nil
 	}
+}
+
+// checkResume makes sure that a watch which has caught up with this server is not stale.
+func (s *Server) checkResume(ctx context.Context, revision uint64) error {
+	view, err := s.readView(ctx, 0)
+	if err == nil && view.Revision() < revision {
+		return apierrors.NewResourceExpired(fmt.Sprintf("resource version %d is newer than the cluster's, %d: list again", revision, view.Revision()))
+	}
+	return err
 }

@@ -15,6 +15,9 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/internal/watcher"
 )
 
 // rawWatch is a watch in JSON as it is on the wire.
@@ -277,13 +280,13 @@ func TestWatchLeftBehindEndsWithError(t *testing.T) {
 	}
 	f.overflow()
 	rec := &streamRecorder{header: http.Header{}}
-	options, err := parseListOptions(mustParse(t, "/api/v1/configmaps?watch=1"))
+	options, err := request.ParseListOptions(mustParse(t, "/api/v1/configmaps?watch=1"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	rd := f.server.source.newReader(httptest.NewRequest("GET", "/", nil), options.selector.kind)
-	w := newWatcher(&f.server.watch, rec, rd, watchOptions{Selector: options.selector, Cursor: cursor})
-	if err := w.serve(t.Context()); err == nil {
+	rd := f.server.source.NewReader(httptest.NewRequest("GET", "/", nil), options.Selector.Kind)
+	w := watcher.New(&f.server.watch, rec, rd, watcher.Options{Selector: options.Selector, Cursor: cursor})
+	if err := w.Run(t.Context()); err == nil {
 		t.Fatal("a watcher that was left behind must end with an error")
 	}
 	var e rawEvent

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -35,14 +36,14 @@ func TestDeadWebhookFailsNoRecoveryWrite(t *testing.T) {
 		f.want(f.as("node:n1", "PATCH", podStatus, mergeType, `{"status":{"message":"m"}}`), 200, `"message":"m"`)
 		f.want(f.do("PATCH", podStatus, mergeType, `{"status":{"message":"other"}}`), 500, failed)
 		f.want(f.newIn("configmaps", "a"), 500, failed)
-		f.want(f.as("node:n2", "POST", "/api/v1/nodes", typeJSON, object("n2", `"spec":{}`)), 500, failed)
-		f.want(f.as("node:n1", "DELETE", inDefault+"pods/p", typeJSON, ""), 500, failed)
+		f.want(f.as("node:n2", "POST", "/api/v1/nodes", codec.TypeJSON, object("n2", `"spec":{}`)), 500, failed)
+		f.want(f.as("node:n1", "DELETE", inDefault+"pods/p", codec.TypeJSON, ""), 500, failed)
 
 		const leases, account = "/apis/coordination.k8s.io/v1/namespaces/default/leases", "user:system:serviceaccount:default:hook"
 		for _, namespace := range []string{"other", "default"} {
 			f.want(f.editWebhook(phase, "dead", fmt.Sprintf(`"clientConfig":{"url":null,"service":{"namespace":%q,"name":"hook"}}`, namespace)), 200, "")
-			f.want(f.do("POST", leases, typeJSON, object("l", `"spec":{}`)), 500, failed)
-			f.want(f.as(account, "POST", leases, typeJSON, object("l", `"spec":{}`)), map[string]int{"other": 500, "default": 201}[namespace], "")
+			f.want(f.do("POST", leases, codec.TypeJSON, object("l", `"spec":{}`)), 500, failed)
+			f.want(f.as(account, "POST", leases, codec.TypeJSON, object("l", `"spec":{}`)), map[string]int{"other": 500, "default": 201}[namespace], "")
 		}
 	}
 }
@@ -69,7 +70,7 @@ func TestLiveWebhookDecidesOnRecoveryWrites(t *testing.T) {
 func TestWebhookPodsEscapeNoOtherWebhook(t *testing.T) {
 	f := newFixture(t)
 	for _, name := range []string{"a", "b"} {
-		f.want(f.do("POST", "/api/v1/namespaces", typeJSON, object(name, `"spec":{}`)), 201, "")
+		f.want(f.do("POST", "/api/v1/namespaces", codec.TypeJSON, object(name, `"spec":{}`)), 201, "")
 		f.put(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: name, Name: "hook"}, Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "hook"}}})
 		f.webhook("validating", name, "pods", func(*hookRequest, *hookResponse) {}).Close()
 		f.want(f.editWebhook("validating", name, fmt.Sprintf(`"clientConfig":{"url":null,"service":{"namespace":%q,"name":"hook"}}`, name)), 200, "")

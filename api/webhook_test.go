@@ -19,6 +19,9 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/audit"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/write"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -60,7 +63,7 @@ func (f *fixture) webhook(phase, name, resources string, decide func(*hookReques
 		if decide(review.Request, review.Response); review.Response.Patch != nil {
 			review.Response.PatchType = ptr.To(admissionv1.PatchTypeJSONPatch)
 		}
-		w.Header().Set("Content-Type", typeJSON)
+		w.Header().Set("Content-Type", codec.TypeJSON)
 		_ = json.NewEncoder(w).Encode(review)
 	}))
 	chain, pair := hookCertificate()
@@ -70,7 +73,7 @@ func (f *fixture) webhook(phase, name, resources string, decide func(*hookReques
 	if f.store.View().Level() < fsm.LevelExtensions {
 		f.raiseLevel()
 	}
-	f.want(f.do("POST", registrations+phase+"webhookconfigurations", typeJSON, object(name, fmt.Sprintf(
+	f.want(f.do("POST", registrations+phase+"webhookconfigurations", codec.TypeJSON, object(name, fmt.Sprintf(
 		`"webhooks":[{"name":"%s.example.com","sideEffects":"None","admissionReviewVersions":["v1"],"timeoutSeconds":30,"rules":%s,"clientConfig":{"url":%q,"caBundle":%q}}]`,
 		name, admissionRules(resources), server.URL, base64.StdEncoding.EncodeToString(chain)))), 201, `"failurePolicy":"Fail","matchPolicy":"Equivalent"`)
 	return server
@@ -82,7 +85,7 @@ func (f *fixture) editWebhook(phase, name, fields string) reply {
 }
 
 func (f *fixture) newIn(resource, name string) reply {
-	return f.do("POST", inDefault+resource, typeJSON, object(name, `"data":{}`))
+	return f.do("POST", inDefault+resource, codec.TypeJSON, object(name, `"data":{}`))
 }
 
 func addPatch(path, value string) []byte {
@@ -116,7 +119,7 @@ func TestWebhookSeesEveryOperation(t *testing.T) {
 		{"GET", "/api/v1/nodes/n1/proxy/metrics", "", "CONNECT n1/proxy NodeProxyOptions"},
 		{"PATCH", "/apis/apps/v1/namespaces/default/deployments/d1/scale", `{"spec":{"replicas":2}}`, "UPDATE d1/scale Scale new=true old=true"},
 	} {
-		path, contentType := c[1], typeJSON
+		path, contentType := c[1], codec.TypeJSON
 		if path[0] != '/' {
 			path = inDefault + path
 		}
@@ -126,7 +129,7 @@ func TestWebhookSeesEveryOperation(t *testing.T) {
 		f.unchanged(func() {
 			r := f.want(f.do(c[0], path, contentType, c[2]), 403, `webhook \"no.example.com\" denied the request: admin `+c[3])
 			event := log.last()
-			if !strings.Contains(fmt.Sprint(r.header["Warning"]), "take care") || r.header.Get(headerAnnotations) != "" ||
+			if !strings.Contains(fmt.Sprint(r.header["Warning"]), "take care") || r.header.Get(write.HeaderAnnotations) != "" ||
 				event.Annotations["no.example.com/seen"] != "yes" {
 				t.Errorf("%s: header %v, audit %+v", path, r.header, event)
 			}
@@ -140,7 +143,7 @@ func TestWebhookSeesEveryOperation(t *testing.T) {
 
 func TestWebhookMutatesThroughTheTunnel(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.do("POST", inDefault+"limitranges", typeJSON, object("l", `"spec":{"limits":[{"type":"Container","default":{"cpu":"1"}}]}`)), 201, "")
+	f.want(f.do("POST", inDefault+"limitranges", codec.TypeJSON, object("l", `"spec":{"limits":[{"type":"Container","default":{"cpu":"1"}}]}`)), 201, "")
 	f.webhook("mutating", "a", "pods", func(r *hookRequest, out *hookResponse) {
 		out.Patch = addPatch("/metadata/labels", fmt.Sprintf(`{"containers":"%d"}`, strings.Count(string(r.Object.Raw), `"image":`)))
 	})
@@ -180,7 +183,7 @@ func TestWebhookMatching(t *testing.T) {
 	})
 	f.setInWidgetCRD("/spec/versions/-", `{"name":"v2","served":true,"storage":false,"schema":{"openAPIV3Schema":{"type":"object","x-kubernetes-preserve-unknown-fields":true}}}`)
 	f.want(f.editWebhook("mutating", "m", `"rules":[{"operations":["CREATE"],"apiGroups":["*"],"apiVersions":["v2"],"resources":["*"]}]`), 200, "")
-	f.want(f.do("POST", "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers", typeJSON,
+	f.want(f.do("POST", "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers", codec.TypeJSON,
 		object("h", `"spec":{"maxReplicas":2,"scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"d"}}`)), 201, "v1-as-v2")
 	for i, c := range []struct {
 		fields string
@@ -194,7 +197,7 @@ func TestWebhookMatching(t *testing.T) {
 		{`"matchConditions":[{"name":"c","expression":"!authorizer.group('').resource('pods').check('get').allowed()"}]`, false},
 	} {
 		f.want(f.editWebhook("mutating", "m", c.fields), 200, "")
-		r := f.want(f.do("POST", widgetsPath, typeJSON, widgetBody(fmt.Sprint("w", i), `{"size":3}`)), 201, `"size":3`)
+		r := f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody(fmt.Sprint("w", i), `{"size":3}`)), 201, `"size":3`)
 		if strings.Contains(string(r.body), "v1-as-v2") != c.called {
 			t.Errorf("%s: %s", c.fields, r.body)
 		}
@@ -235,7 +238,7 @@ func TestWebhookFailures(t *testing.T) {
 	server.Listener.Close()
 	server.CloseClientConnections()
 	f.want(f.newIn("configmaps", "dead"), 500, `failed calling webhook \"bad.example.com\"`)
-	f.want(f.do("POST", "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases", typeJSON, object("n1", `"spec":{}`)), 201, "")
+	f.want(f.do("POST", "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases", codec.TypeJSON, object("n1", `"spec":{}`)), 201, "")
 	f.want(f.editWebhook("mutating", "bad", `"failurePolicy":"Ignore"`), 200, "")
 	f.want(f.newIn("configmaps", "dead"), 201, "")
 }
@@ -250,8 +253,8 @@ func TestWebhookEndsBeforeItsRequest(t *testing.T) {
 // The waiting requests are large and under a quota, and there are more of them than slots.
 func TestWebhookDelaysOnlyMatchingRequests(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Write.MaxAtOnce = 8 })
-	f.leaveOneSlot(f.server.turns)
-	f.want(f.do("POST", inDefault+"resourcequotas", typeJSON, object("q", `"spec":{"hard":{"configmaps":"99","secrets":"99"}}`)), 201, "")
+	f.leaveOneSlot(f.server.bodyQueue)
+	f.want(f.do("POST", inDefault+"resourcequotas", codec.TypeJSON, object("q", `"spec":{"hard":{"configmaps":"99","secrets":"99"}}`)), 201, "")
 	arrived, release, codes := make(chan bool, 9), make(chan bool), make(chan int, 9)
 	f.webhook("validating", "fine", "secrets", func(*hookRequest, *hookResponse) {})
 	f.webhook("validating", "slow", "configmaps", func(*hookRequest, *hookResponse) {
@@ -261,13 +264,13 @@ func TestWebhookDelaysOnlyMatchingRequests(t *testing.T) {
 		case <-t.Context().Done():
 		}
 	})
-	large := `{"metadata":{"generateName":"a"},"data":{"a":"` + strings.Repeat("eHh4", heavyBody/4) + `"}}`
+	large := `{"metadata":{"generateName":"a"},"data":{"a":"` + strings.Repeat("eHh4", fairqueue.LargeBodyBytes/4) + `"}}`
 	for range 3 {
-		go func() { codes <- f.do("POST", inDefault+"configmaps", typeJSON, large).code }()
+		go func() { codes <- f.do("POST", inDefault+"configmaps", codec.TypeJSON, large).code }()
 		<-arrived
 	}
 	f.want(f.newIn("configmaps", "more"), 429, "slow.example.com")
-	f.want(f.do("POST", inDefault+"secrets", typeJSON, large), 201, "")
+	f.want(f.do("POST", inDefault+"secrets", codec.TypeJSON, large), 201, "")
 	f.want(f.do("DELETE", registrations+"validatingwebhookconfigurations/slow", "", ""), 200, "")
 	f.want(f.newIn("configmaps", "more"), 201, "")
 	close(release)
@@ -291,7 +294,7 @@ func TestWebhookIsCalledOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			f.want(f.do("POST", inDefault+"resourcequotas", typeJSON, object("q", `"spec":{"hard":{"configmaps":"9","secrets":"9"}}`)), 201, "")
+			f.want(f.do("POST", inDefault+"resourcequotas", codec.TypeJSON, object("q", `"spec":{"hard":{"configmaps":"9","secrets":"9"}}`)), 201, "")
 			var calls atomic.Int32
 			var validated atomic.Value
 			f.webhook("mutating", "m", "configmaps", func(_ *hookRequest, out *hookResponse) {
@@ -302,7 +305,7 @@ func TestWebhookIsCalledOnce(t *testing.T) {
 				validated.Store(r.Name)
 				meanwhile(f)
 			})
-			f.want(f.do("POST", inDefault+"configmaps", typeJSON, `{"metadata":{"generateName":"a"}}`), 201, `"call":"1"`)
+			f.want(f.do("POST", inDefault+"configmaps", codec.TypeJSON, `{"metadata":{"generateName":"a"}}`), 201, `"call":"1"`)
 			if f.wantNames(validated.Load().(string)); calls.Load() != 2 {
 				t.Errorf("%d calls of two webhooks", calls.Load())
 			}
@@ -314,7 +317,7 @@ func TestWebhookConfigurationIsValidated(t *testing.T) {
 	f := newFixture(t)
 	for _, phase := range []string{"mutating", "validating"} {
 		for _, kind := range []string{"webhookconfigurations", "admissionpolicies", "admissionpolicybindings"} {
-			f.want(f.do("POST", registrations+phase+kind, typeJSON, `{"metadata":{"name":"a"}}`), 503, "every server is upgraded")
+			f.want(f.do("POST", registrations+phase+kind, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 503, "every server is upgraded")
 		}
 	}
 	f.webhook("mutating", "m", "pods", func(*hookRequest, *hookResponse) {})

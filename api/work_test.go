@@ -13,6 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/nodeauth"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -57,7 +59,7 @@ func TestRequestsReadTheSameAtAnySize(t *testing.T) {
 	} {
 		reads := func(f *fixture) uint64 {
 			before, _ := f.server.decoder.Stats()
-			f.want(f.as(c.who, c.method, c.path, typeJSON, c.body), c.code, c.text)
+			f.want(f.as(c.who, c.method, c.path, codec.TypeJSON, c.body), c.code, c.text)
 			after, _ := f.server.decoder.Stats()
 			return after - before
 		}
@@ -102,7 +104,7 @@ func TestNodeLosesSecretWithItsLastPod(t *testing.T) {
 		f.want(f.as("node:n000", "GET", secret, "", ""), http.StatusOK, "")
 		f.remove(testPod("default", numbered("n000-", i), ""))
 	}
-	f.want(f.as("node:n000", "GET", secret, "", ""), http.StatusForbidden, reasonReference)
+	f.want(f.as("node:n000", "GET", secret, "", ""), http.StatusForbidden, nodeauth.ReasonReference)
 }
 
 func TestStatusPatchOfNodeKeepsTheRest(t *testing.T) {
@@ -148,7 +150,7 @@ func TestChangeWakesOnlyItsWatchers(t *testing.T) {
 func TestCreatesUnderOneQuotaDoNotConflict(t *testing.T) {
 	const creates = 100
 	f := newFixture(t)
-	f.want(f.do("POST", quotas, typeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"1000"}}}`), 201, "")
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"1000"}}}`), 201, "")
 	var proposals, created atomic.Int64
 	f.consensus.setHooks(func(fsm.Command) error {
 		proposals.Add(1)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
 const (
@@ -63,9 +65,9 @@ func object(name, content string) string {
 func patchAndDeleteAll(f *fixture, path, content, patch, field, want string) {
 	f.t.Helper()
 	for _, name := range []string{"a", "b"} {
-		f.want(f.do("POST", path, typeJSON, object(name, content)), 201, "")
+		f.want(f.do("POST", path, codec.TypeJSON, object(name, content)), 201, "")
 	}
-	f.want(f.do("POST", path, typeJSON, strings.Replace(object("other", content), "mine", "others", 1)), 201, "")
+	f.want(f.do("POST", path, codec.TypeJSON, strings.Replace(object("other", content), "mine", "others", 1)), 201, "")
 	if got := f.want(f.do("PATCH", path+"/a", typeStrategic, patch), 200, "").text(field); got != want {
 		f.t.Errorf("%s is %s after the patch", field, got)
 	}
@@ -83,26 +85,26 @@ func patchAndDeleteAll(f *fixture, path, content, patch, field, want string) {
 }
 
 func podTemplateLifecycle(f *fixture) {
-	created := f.want(f.do("POST", pathTemplates, typeJSON, object("t", `"template":`+oneTemplate)), 201, "")
+	created := f.want(f.do("POST", pathTemplates, codec.TypeJSON, object("t", `"template":`+oneTemplate)), 201, "")
 	f.want(f.do("PATCH", pathTemplates+"/t", typeMerge, `{"metadata":{"labels":{"more":"yes"}}}`), 200, "")
 	f.want(f.do("GET", "/api/v1/podtemplates?labelSelector=more%3Dyes", "", ""), 200, `"name":"t"`)
 	annotated := strings.Replace(string(created.body), `"labels":{"set"`, `"annotations":{"new":"here"},"labels":{"set"`, 1)
-	f.want(f.do("PUT", pathTemplates+"/t", typeJSON, annotated), 409, "the object has been modified")
+	f.want(f.do("PUT", pathTemplates+"/t", codec.TypeJSON, annotated), 409, "the object has been modified")
 	newest := f.do("GET", pathTemplates+"/t", "", "").text("metadata.resourceVersion")
 	annotated = strings.Replace(annotated, created.text("metadata.resourceVersion"), newest, 1)
-	f.want(f.do("PUT", pathTemplates+"/t", typeJSON, annotated), 200, "")
+	f.want(f.do("PUT", pathTemplates+"/t", codec.TypeJSON, annotated), 200, "")
 	f.want(f.do("GET", pathTemplates+"/t", "", ""), 200, `"new":"here"`)
 	f.want(f.do("DELETE", pathTemplates+"/t", "", ""), 200, "")
-	f.want(f.do("POST", pathTemplates, typeJSON, object("t", `"template":`+strings.Replace(oneTemplate, `"spec":{`, `"spec":{"resourceClaims":[{"name":"gpu"}],`, 1))),
+	f.want(f.do("POST", pathTemplates, codec.TypeJSON, object("t", `"template":`+strings.Replace(oneTemplate, `"spec":{`, `"spec":{"resourceClaims":[{"name":"gpu"}],`, 1))),
 		422, "template.spec.resourceClaims: Forbidden")
 }
 
 // statusLifecycle reads, replaces and patches the status. The rest stays as it is.
 func statusLifecycle(f *fixture, path, content, field string) {
 	f.t.Helper()
-	f.want(f.do("POST", path, typeJSON, object("s", content)), 201, "")
+	f.want(f.do("POST", path, codec.TypeJSON, object("s", content)), 201, "")
 	read := f.want(f.do("GET", path+"/s/status", "", ""), 200, "")
-	f.want(f.do("PUT", path+"/s/status", typeJSON, fmt.Sprintf(
+	f.want(f.do("PUT", path+"/s/status", codec.TypeJSON, fmt.Sprintf(
 		`{"metadata":{"name":"s","resourceVersion":%q,"labels":{"set":"other"}},"status":{%q:1,"conditions":[{"type":"Mine","status":"True"}]}}`,
 		read.text("metadata.resourceVersion"), field)), 200, `"type":"Mine"`)
 	f.want(f.do("PATCH", path+"/s/status", typeMerge, `{"status":{"conditions":[{"type":"Patched","status":"True"}]}}`), 200, "")
@@ -115,12 +117,12 @@ func statusLifecycle(f *fixture, path, content, field string) {
 
 func scaleLifecycle(f *fixture, path, content string) {
 	f.t.Helper()
-	f.want(f.do("POST", path, typeJSON, object("s", content)), 201, "")
+	f.want(f.do("POST", path, codec.TypeJSON, object("s", content)), 201, "")
 	scale := f.want(f.do("GET", path+"/s/scale", "", ""), 200, `"kind":"Scale"`)
 	if scale.text("spec.replicas") != "1" || scale.text("status.selector") != "app=web" {
 		f.t.Errorf("got %s", scale.body)
 	}
-	f.want(f.do("PUT", path+"/s/scale", typeJSON, strings.Replace(string(scale.body), `"spec":{"replicas":1}`, `"spec":{"replicas":2}`, 1)), 200, `"replicas":2`)
+	f.want(f.do("PUT", path+"/s/scale", codec.TypeJSON, strings.Replace(string(scale.body), `"spec":{"replicas":1}`, `"spec":{"replicas":2}`, 1)), 200, `"replicas":2`)
 	f.want(f.do("PATCH", path+"/s/scale", typeMerge, `{"spec":{"replicas":4}}`), 200, `"replicas":4`)
 	if scale, set := f.do("GET", path+"/s/scale", "", ""), f.do("GET", path+"/s", "", ""); scale.text("spec.replicas") != "4" || set.text("spec.replicas") != "4" {
 		f.t.Errorf("%s and %s replicas after the patch", scale.text("spec.replicas"), set.text("spec.replicas"))
@@ -132,12 +134,12 @@ func scaleLifecycle(f *fixture, path, content string) {
 func TestRevisionBringsATemplateBack(t *testing.T) {
 	f := newFixture(t)
 	const path = "/apis/apps/v1/namespaces/default/controllerrevisions"
-	f.want(f.do("POST", pathDaemons, typeJSON, object("d", strings.Replace(oneSpec, `"spec":{"containers"`, `"spec":{"nodeSelector":{"a":"b"},"containers"`, 1))), 201, "")
+	f.want(f.do("POST", pathDaemons, codec.TypeJSON, object("d", strings.Replace(oneSpec, `"spec":{"containers"`, `"spec":{"nodeSelector":{"a":"b"},"containers"`, 1))), 201, "")
 	data := `{"spec":{"template":` + strings.Replace(oneTemplate, `{`, `{"$patch":"replace",`, 1) + `}}`
-	f.want(f.do("POST", path, typeJSON, `{"metadata":{"name":"r"},"revision":1,"data":`+data+`}`), 201, "")
+	f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"r"},"revision":1,"data":`+data+`}`), 201, "")
 	f.want(f.do("PATCH", path+"/r", typeMerge, `{"data":{"spec":null}}`), 422, "field is immutable")
-	f.want(f.do("POST", path, typeJSON, `{"metadata":{"name":"none"},"revision":1}`), 422, "data is mandatory")
-	f.want(f.do("POST", path, typeJSON, `{"metadata":{"name":"text"},"revision":1,"data":"x"}`), 422, "must be a JSON object")
+	f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"none"},"revision":1}`), 422, "data is mandatory")
+	f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"text"},"revision":1,"data":"x"}`), 422, "must be a JSON object")
 	if got := f.want(f.do("PATCH", pathDaemons+"/d", typeStrategic, data), 200, ""); got.at("spec.template.spec.nodeSelector") != nil {
 		t.Errorf("what the old template did not have is still there: %s", got.body)
 	}
@@ -147,7 +149,7 @@ func TestRevisionBringsATemplateBack(t *testing.T) {
 func TestStatefulSetWithClaimsChanges(t *testing.T) {
 	f := newFixture(t)
 	const path = "/apis/apps/v1/namespaces/default/statefulsets"
-	f.want(f.do("POST", path, typeJSON, `{"metadata":{"name":"db"},"spec":{"serviceName":"db","selector":{"matchLabels":{"app":"db"}},
+	f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"db"},"spec":{"serviceName":"db","selector":{"matchLabels":{"app":"db"}},
 		"template":{"metadata":{"labels":{"app":"db"}},"spec":{"containers":[{"name":"db","image":"db:1"}]}},
 		"volumeClaimTemplates":[{"metadata":{"name":"data"},"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Gi"}}}}]}}`), 201, "")
 	f.want(f.do("GET", path+"/db", "", ""), 200, `"kind":"PersistentVolumeClaim"`)

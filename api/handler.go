@@ -1,0 +1,176 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"runtime/debug"
+	"time"
+
+	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/connect"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+)
+
+// ServeHTTP answers one request: panics are caught and counted, bodies bounded,
+// the caller identified and authorised.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	start := time.Now()
+	rec := &recorder{ResponseWriter: w}
+	var info request.Info
+	if s.cfg.Audit != nil {
+		rec.onStatus = func() { s.audit(rec, r, info, time.Since(start)) }
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			if p == http.ErrAbortHandler {
+				panic(p)
+			}
+			s.metrics.panics.Inc()
+			s.logger.Error("panic in a request", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
+			if rec.status != 0 {
+				panic(http.ErrAbortHandler) // half an answer was sent: break the stream
+			}
+			s.writeError(rec, r, apierrors.NewInternalError(fmt.Errorf("panic: %v", p)))
+		}
+		s.metrics.requests.Observe(&info, rec.status, time.Since(start))
+	}()
+	unlimited := r.Body
+	r.Body = http.MaxBytesReader(w, r.Body, s.cfg.MaxRequestBytes)
+	w = rec
+	w.Header().Set("Cache-Control", "no-cache, private")
+
+	id, until, known := s.authenticate(r)
+	if known {
+		var end func()
+		r, end = s.withCaller(r, id, until)
+		defer end()
+	}
+	if s.servePublic(w, r) {
+		return
+	}
+	if !known {
+		s.writeError(w, r, apierrors.NewUnauthorized("Unauthorized"))
+		return
+	}
+	inFlight, err := s.memory.Requests.Charge(id.Payer(), inFlightBytes(r))
+	if err != nil {
+		s.writeError(w, r, err)
+		return
+	}
+	defer inFlight.Release()
+	if err := new(http.CrossOriginProtection).Check(r); err != nil {
+		s.writeError(w, r, connect.CrossOriginError(r))
+		return
+	}
+	as, err := s.impersonate(r)
+	if err != nil {
+		s.writeError(w, r, err)
+		return
+	}
+	r = as
+	if r, info, err = s.router.route(w, r); err != nil {
+		s.writeError(w, r, err)
+		return
+	}
+	if info.IsImageImport() {
+		r.Body = unlimited // it has its own limit
+	}
+	s.dispatch(w, r, info)
+}
+
+// dispatch hands an identified request to what serves it. Stored resources are
+// authorised by their handlers: writes at the leader, reads after the read index.
+func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info request.Info) {
+	defer s.metrics.requests.Begin(&info)()
+	r, end, err := s.limitConcurrency(w, r, info)
+	if err != nil {
+		s.writeError(w, r, err)
+		return
+	}
+	defer end()
+	if info.IsTunneled() {
+		buffers, err := s.memory.Requests.Charge(authn.FromContext(r.Context()).Payer(), tunnelBytes)
+		if err != nil {
+			s.writeError(w, r, err)
+			return
+		}
+		defer buffers.Release()
+	}
+	switch {
+	case info.Extension:
+		if err := s.serveExtension(w, r, info); err != nil {
+			s.writeError(w, r, err)
+		}
+		return
+	case info.IsWatch():
+		s.serveWatch(w, r, info)
+		return
+	case info.IsImageImport():
+		s.serveImageImport(w, r, info)
+		return
+	case info.IsLogs():
+		s.serveLogs(w, r, info)
+		return
+	case info.IsProxy() && info.Kind.Resource == "nodes":
+		s.serveNodeMetrics(w, r, info)
+		return
+	case info.IsProxy():
+		s.serveProxy(w, r, info)
+		return
+	case info.IsPodStream():
+		s.servePodStream(w, r, info)
+		return
+	}
+	timeout, refused := request.Timeout(info.Query, s.cfg.RequestTimeout)
+	if refused != nil {
+		s.writeError(w, r, refused)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	defer cancel()
+	r = r.WithContext(ctx)
+	switch {
+	case request.IsVirtual(info.GVR):
+		s.serveVirtual(w, r, info)
+	case !info.IsResource():
+		s.serveNonResource(w, r, info)
+	case info.IsUsage():
+		s.serveUsage(w, r, info)
+	case info.IsTokenRequest():
+		s.serveTokenRequest(w, r, info)
+	case info.Verb == "get":
+		s.serveGet(w, r, info)
+	case info.Verb == "list":
+		s.serveList(w, r, info)
+	default:
+		s.serveWrite(w, r, info)
+	}
+}
+
+// limitConcurrency gives a request one of the places that its client has a share of, until end.
+// The error is a 429 that says when to try again.
+func (s *Server) limitConcurrency(w http.ResponseWriter, r *http.Request, info request.Info) (admitted *http.Request, end func(), err error) {
+	payer, limiter := authn.FromContext(r.Context()).Payer(), s.requests
+	if info.IsLongRunning() {
+		limiter = s.watches
+	}
+	c, schemaUID := s.classifier.Classify(authn.FromContext(r.Context()), info, payer, s.requests.HeldBy(payer))
+	if schemaUID != "" {
+		w.Header().Set(flowcontrolv1.ResponseHeaderMatchedFlowSchemaUID, schemaUID)
+	}
+	if !limiter.TryAcquire(payer, 1) {
+		s.metrics.flows.Rejected.WithLabelValues(c.Flow.String()).Inc()
+		return r, nil, apierrors.NewTooManyRequests(fmt.Sprintf("%s has too many requests or watches in flight at this server, try again", payer), 1)
+	}
+	inFlight := s.metrics.flows.InFlight.WithLabelValues(c.Flow.String())
+	inFlight.Inc()
+	return r.WithContext(fairqueue.NewContext(r.Context(), c)), func() {
+		inFlight.Dec()
+		limiter.Release(payer, 1)
+	}, nil
+}

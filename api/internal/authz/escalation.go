@@ -1,0 +1,139 @@
+package authz
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	certificatesv1 "k8s.io/api/certificates/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/rbac"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// clusterAdminRules is what cluster-admin may do.
+var clusterAdminRules = []rbacv1.PolicyRule{
+	{Verbs: []string{"*"}, APIGroups: []string{"*"}, Resources: []string{"*"}},
+	{Verbs: []string{"*"}, NonResourceURLs: []string{"*"}},
+}
+
+// checkGrant refuses a role or a binding that gives away rights which its writer does
+// not have: otherwise whoever may write roles could do everything. The right to escalate a
+// role, or to bind one, stands for those in it.
+func (a *Authorizer) checkGrant(view *fsm.View, id authn.Identity, info request.Info, old, obj runtime.Object) error {
+	switch o := obj.(type) {
+	case *rbacv1.Role:
+		if before, ok := old.(*rbacv1.Role); ok && apiequality.Semantic.DeepEqual(before.Rules, o.Rules) {
+			return nil
+		}
+		info.Name = o.Name
+		return a.checkEscalation(id, info, o.Rules)
+	case *rbacv1.ClusterRole:
+		before, ok := old.(*rbacv1.ClusterRole)
+		if ok && apiequality.Semantic.DeepEqual(before.Rules, o.Rules) && apiequality.Semantic.DeepEqual(before.AggregationRule, o.AggregationRule) &&
+			apiequality.Semantic.DeepEqual(before.Labels, o.Labels) { // by its labels a role becomes part of others
+			return nil
+		}
+		info.Name = o.Name
+		if o.AggregationRule != nil || ok && before.AggregationRule != nil { // it may gather anything, later
+			if a.checkEscalation(id, info, clusterAdminRules) != nil {
+				return apierrors.NewForbidden(info.GroupResource(), o.Name, errors.New("must have cluster-admin privileges to use the aggregationRule"))
+			}
+		}
+		return a.checkEscalation(id, info, o.Rules)
+	case *rbacv1.RoleBinding:
+		before, ok := old.(*rbacv1.RoleBinding)
+		if ok && apiequality.Semantic.DeepEqual(before.Subjects, o.Subjects) {
+			return nil
+		}
+		info.Name = o.Name
+		return a.checkBinding(view, id, info, o.RoleRef)
+	case *rbacv1.ClusterRoleBinding:
+		before, ok := old.(*rbacv1.ClusterRoleBinding)
+		if ok && apiequality.Semantic.DeepEqual(before.Subjects, o.Subjects) {
+			return nil
+		}
+		info.Name = o.Name
+		return a.checkBinding(view, id, info, o.RoleRef)
+	case *certificatesv1.CertificateSigningRequest:
+		return a.checkSigner(id, info, old, o)
+	}
+	return nil
+}
+
+// checkBinding is checkCovered for the rules of the role that a binding is for.
+func (a *Authorizer) checkBinding(view *fsm.View, id authn.Identity, info request.Info, ref rbacv1.RoleRef) error {
+	bind := info
+	bind.Verb, bind.Name = "bind", ref.Name
+	var rules []rbacv1.PolicyRule
+	var found bool
+	var err error
+	if ref.Kind == "Role" {
+		var role *rbacv1.Role
+		bind.GVR.Resource = "roles"
+		if role, found, err = resource.Get[*rbacv1.Role](a.decoder, view, bind.GroupResource().String(), info.Namespace, ref.Name); found {
+			rules = role.Rules
+		}
+	} else {
+		var role *rbacv1.ClusterRole
+		bind.GVR.Resource = "clusterroles"
+		if role, found, err = resource.Get[*rbacv1.ClusterRole](a.decoder, view, bind.GroupResource().String(), "", ref.Name); found {
+			rules = role.Rules
+		}
+	}
+	may := false
+	if err == nil {
+		may, err = a.allows(id, bind)
+	}
+	switch {
+	case err != nil:
+		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
+	case may:
+		return nil
+	case !found:
+		return apierrors.NewNotFound(bind.GroupResource(), ref.Name)
+	}
+	return a.checkCovered(id, info, rules)
+}
+
+// checkEscalation is checkCovered, unless the caller has the right to escalate the role.
+func (a *Authorizer) checkEscalation(id authn.Identity, info request.Info, rules []rbacv1.PolicyRule) error {
+	escalate := info
+	escalate.Verb = "escalate"
+	may, err := a.allows(id, escalate)
+	if err != nil {
+		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
+	}
+	if may {
+		return nil
+	}
+	return a.checkCovered(id, info, rules)
+}
+
+// checkCovered wants the caller to have all of the rules that info is to hand out.
+func (a *Authorizer) checkCovered(id authn.Identity, info request.Info, rules []rbacv1.PolicyRule) error {
+	index, err := a.rbac.In(info.Namespace)
+	if err != nil {
+		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
+	}
+	missing, err := index.Missing(authn.RBACUser(id), rules)
+	if err != nil {
+		return apierrors.NewForbidden(info.GroupResource(), info.Name, fmt.Errorf("%w: divide them among several roles", err))
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	texts := make([]string, len(missing))
+	for i, rule := range missing {
+		texts[i] = rbac.Text(rule)
+	}
+	return apierrors.NewForbidden(info.GroupResource(), info.Name, fmt.Errorf(
+		"user %q (groups=%q) is attempting to grant RBAC permissions not currently held:\n%s", id.User, id.Groups, strings.Join(texts, "\n")))
+}

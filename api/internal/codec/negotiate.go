@@ -1,0 +1,142 @@
+package codec
+
+import (
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+// Format is an encoding of objects on the wire.
+type Format uint8
+
+const (
+	JSON Format = iota
+	YAML
+	Protobuf
+)
+
+const (
+	TypeJSON     = "application/json"
+	TypeYAML     = "application/yaml"
+	TypeProtobuf = runtime.ContentTypeProtobuf
+	TypeText     = "text/plain; charset=utf-8"
+)
+
+// ContentType is the media type of one object in this form.
+func (f Format) ContentType() string {
+	switch f {
+	case YAML:
+		return TypeYAML
+	case Protobuf:
+		return TypeProtobuf
+	}
+	return TypeJSON
+}
+
+// StreamType is the media type of a stream of watch events in this form.
+func (f Format) StreamType() string {
+	if f == Protobuf {
+		return TypeProtobuf + ";stream=watch"
+	}
+	return TypeJSON
+}
+
+// Shape says what stands for an object: the object itself, a Table, or its
+// metadata alone.
+type Shape uint8
+
+const (
+	ShapeObject Shape = 1 << iota
+	ShapeTable
+	shapeMetadata     // PartialObjectMetadata
+	ShapeMetadataList // PartialObjectMetadataList
+
+	ObjectShapes = ShapeObject | ShapeTable | shapeMetadata     // an answer of one object, or a watch
+	ListShapes   = ShapeObject | ShapeTable | ShapeMetadataList // an answer of a list
+	AllShapes    = ShapeObject | ShapeTable | shapeMetadata | ShapeMetadataList
+)
+
+// MediaType is the outcome of negotiation.
+type MediaType struct {
+	Format Format
+	Shape  Shape
+	beta   bool // the shape is asked for by the name that it had before v1
+}
+
+// GVK is the kind of what stands for an object, where that is not the object itself.
+func (m MediaType) GVK() schema.GroupVersionKind {
+	gvk := metav1.SchemeGroupVersion.WithKind(shapeKinds[m.Shape])
+	if m.beta {
+		gvk.Version = "v1beta1"
+	}
+	return gvk
+}
+
+var shapeKinds = map[Shape]string{
+	ShapeTable: "Table", shapeMetadata: "PartialObjectMetadata", ShapeMetadataList: "PartialObjectMetadataList",
+}
+
+// AcceptedTypes is how an answer of 406 lists what there is.
+const AcceptedTypes = TypeJSON + ", " + TypeYAML + ", " + TypeProtobuf
+
+// Negotiate takes the first entry of an Accept header that can be served with
+// one of the allowed shapes. Entries are in order of preference; q-values are
+// not looked at, as the clients of this API do not send them. No header means
+// JSON.
+func Negotiate(accept string, allowed Shape) (MediaType, bool) {
+	if strings.TrimSpace(accept) == "" {
+		return MediaType{Format: JSON, Shape: ShapeObject}, true
+	}
+	for entry := range strings.SplitSeq(accept, ",") {
+		if m, ok := ParseAccept(entry); ok && m.Shape&allowed != 0 {
+			return m, true
+		}
+	}
+	return MediaType{}, false
+}
+
+// ParseAccept reads one entry of an Accept header; ok is false when this server
+// has no such form or shape.
+func ParseAccept(entry string) (m MediaType, ok bool) {
+	name, params, _ := strings.Cut(entry, ";")
+	switch strings.ToLower(strings.TrimSpace(name)) {
+	case TypeJSON, "*/*", "application/*":
+		m.Format = JSON
+	case TypeYAML:
+		m.Format = YAML
+	case TypeProtobuf:
+		m.Format = Protobuf
+	default:
+		return m, false
+	}
+	var as, group, version string
+	for param := range strings.SplitSeq(params, ";") {
+		key, value, _ := strings.Cut(strings.TrimSpace(param), "=")
+		value = strings.Trim(value, `"`)
+		switch strings.ToLower(key) {
+		case "as":
+			as = value
+		case "g":
+			group = value
+		case "v":
+			version = value
+		}
+	}
+	if as == "" {
+		m.Shape = ShapeObject
+		return m, true
+	}
+	for s, kind := range shapeKinds {
+		if kind == as {
+			m.Shape = s
+		}
+	}
+	m.beta = version == "v1beta1"
+	if group != metav1.GroupName || version != "v1" && !m.beta {
+		return m, false
+	}
+	// A Table has no protobuf form; the client's next entry is taken.
+	return m, m.Shape != 0 && (m.Shape != ShapeTable || m.Format != Protobuf)
+}

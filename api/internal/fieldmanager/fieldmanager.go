@@ -1,0 +1,176 @@
+package fieldmanager
+
+import (
+	"fmt"
+	"sync"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/managedfields"
+	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
+	"sigs.k8s.io/structured-merge-diff/v6/typed"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/openapi"
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// New records who owns the fields of a kind that are written through a
+// subresource; "" is the object itself.
+func New(kind *resource.Kind, subresource string) (*managedfields.FieldManager, error) {
+	types, err := typesOf(kind)
+	if err != nil {
+		return nil, fmt.Errorf("schemas of the kinds: %w", err)
+	}
+	gv := kind.GVK.GroupVersion()
+	written := map[fieldpath.APIVersion]fieldpath.Filter{fieldpath.APIVersion(gv.String()): writableFields(kind, subresource)}
+	if kind.Definition != nil {
+		return managedfields.NewDefaultCRDFieldManager(types, kind.Scheme(), kind.Scheme(), kind.Scheme(), kind.GVK, gv, subresource, written)
+	}
+	return managedfields.NewDefaultFieldManager(types, resource.Scheme, resource.Scheme, resource.Scheme, kind.GVK, gv, subresource, written)
+}
+
+// writableFields lets those fields pass that a write can change. The others belong to
+// nobody for having been sent along.
+func writableFields(kind *resource.Kind, subresource string) fieldpath.Filter {
+	only := func(path ...any) fieldpath.Filter {
+		return fieldpath.NewIncludeMatcherFilter(fieldpath.MakePrefixMatcherOrDie(path...))
+	}
+	switch subresource {
+	case "status", "approval":
+		return only("status")
+	case "scale":
+		var path []any
+		for _, name := range kind.Scale.Path() {
+			path = append(path, name)
+		}
+		return only(path...)
+	case "resize":
+		paths := []*fieldpath.SetMatcher{fieldpath.MakePrefixMatcherOrDie("spec", "resources")}
+		for _, list := range []string{"containers", "initContainers"} {
+			for _, name := range []string{"resources", "resizePolicy"} {
+				paths = append(paths, fieldpath.MakePrefixMatcherOrDie("spec", list, fieldpath.MatchAnyPathElement(), name))
+			}
+		}
+		return fieldpath.NewIncludeMatcherFilter(paths...)
+	case "ephemeralcontainers":
+		return only("spec", "ephemeralContainers")
+	case "finalize":
+		return only("spec", "finalizers")
+	}
+	if !kind.HasStatus {
+		return nil
+	}
+	return fieldpath.NewExcludeSetFilter(fieldpath.NewSet(fieldpath.MakePathOrDie("status")))
+}
+
+// BuiltinTypes knows how the fields of each kind are merged. It is made when somebody first
+// applies, and kept.
+var BuiltinTypes = sync.OnceValues(func() (managedfields.TypeConverter, error) {
+	definitions, err := openapi.Definitions()
+	if err != nil {
+		return nil, err
+	}
+	return managedfields.NewTypeConverter(definitions, false)
+})
+
+func typesOf(kind *resource.Kind) (managedfields.TypeConverter, error) {
+	if kind.FieldTypes != nil {
+		return kind.FieldTypes()
+	}
+	return BuiltinTypes()
+}
+
+// WithDefaults returns wanted with its values as the server writes them: a quantity in its
+// usual form, and with their defaults the objects that belong to one owner as a whole. Two
+// senders of the same manifest would else compete for these. typedBody is the same object.
+func WithDefaults(kind *resource.Kind, wanted *unstructured.Unstructured, typedBody runtime.Object) (*unstructured.Unstructured, error) {
+	if kind.Definition != nil {
+		return wanted, nil
+	}
+	types, err := BuiltinTypes()
+	if err != nil {
+		return nil, err
+	}
+	given := wanted.DeepCopy()
+	DropNulls(given.Object, "") // a null gets no default
+	value, err := types.ObjectToTyped(given)
+	if err != nil {
+		return nil, err
+	}
+	named, err := value.ToFieldSet()
+	if err != nil {
+		return nil, err
+	}
+	kind.Default(typedBody)
+	written, err := types.ObjectToTyped(typedBody, typed.AllowDuplicates)
+	if err != nil {
+		return nil, err
+	}
+	if value, err = types.ObjectToTyped(wanted); err != nil {
+		return nil, err
+	}
+	if value, err = value.Merge(written.ExtractItems(named)); err != nil {
+		return nil, err
+	}
+	obj, err := types.TypedToObject(value)
+	if err != nil {
+		return nil, err
+	}
+	return obj.(*unstructured.Unstructured), nil
+}
+
+// DropNulls removes the null members of that name, or all for "".
+func DropNulls(value any, name string) {
+	switch v := value.(type) {
+	case map[string]any:
+		for key, member := range v {
+			if member == nil && (name == "" || key == name) {
+				delete(v, key)
+			}
+			DropNulls(member, name)
+		}
+	case []any:
+		for _, item := range v {
+			DropNulls(item, name)
+		}
+	}
+}
+
+// Bounds of an object whose owners are recorded. At both of them, an apply takes about
+// half a second.
+const (
+	MaxOwnedFields = 10_000  // values
+	maxOwnerBytes  = 1 << 20 // of managedFields
+)
+
+// CheckSize returns an error if an object has too many fields, or owners, to record who
+// owns each.
+func CheckSize(objs ...runtime.Object) error {
+	for _, obj := range objs {
+		owners := 0
+		for _, entry := range obj.(metav1.Object).GetManagedFields() {
+			owners += entry.Size()
+		}
+		if owners > maxOwnerBytes {
+			return fmt.Errorf("its metadata.managedFields have %d bytes, limit is %d", owners, maxOwnerBytes)
+		}
+		if obj.GetObjectKind().GroupVersionKind() == resource.CustomResourceDefinitions.GVK {
+			continue // its schemas have one owner as a whole
+		}
+		if sized, ok := obj.(interface{ Size() int }); ok && sized.Size() < 2*MaxOwnedFields {
+			continue // each value takes two bytes at least
+		}
+		obj = obj.DeepCopyObject()
+		obj.(metav1.Object).SetManagedFields(nil)
+		data, err := codec.EncodeJSON(obj.GetObjectKind().GroupVersionKind(), obj)
+		if err != nil {
+			return err
+		}
+		if fields := resource.CountJSON(data); fields > MaxOwnedFields {
+			return fmt.Errorf("too many fields to track in managedFields: %d, limit is %d", fields, MaxOwnedFields)
+		}
+	}
+	return nil
+}

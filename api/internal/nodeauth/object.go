@@ -1,0 +1,206 @@
+package nodeauth
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// AllowsName reports whether the agent may write an object of that name. Its Node, Lease and
+// CSINode must have the name of the node.
+func (r Request) AllowsName(name string) bool {
+	switch r.Info.GroupResource().String() {
+	case "nodes", "leases.coordination.k8s.io", "csinodes.storage.k8s.io":
+		return name == r.Node
+	}
+	return true
+}
+
+// AuthorizeObject returns why the agent must not store obj, or "". m is the metadata of obj, and old
+// is the stored version, or nil for a create.
+func (r Request) AuthorizeObject(old, obj runtime.Object, m metav1.Object) (reason string, err error) {
+	if volume, ok := obj.(*corev1.PersistentVolume); ok {
+		if !onlyRemovesDataFinalizer(old, volume) {
+			return "a node may only confirm that the data of a deleted volume was removed", nil
+		}
+		return "", nil
+	}
+	if reason := forbiddenMetadata(old, m, r.Node); reason != "" {
+		return reason, nil
+	}
+	if before, ok := old.(*corev1.Pod); ok && !maps.Equal(before.Annotations, m.GetAnnotations()) {
+		return "a node may only write the status of its pods", nil
+	}
+	if before, ok := old.(*corev1.PersistentVolumeClaim); ok && !onlyExpands(before, obj.(*corev1.PersistentVolumeClaim)) {
+		return "a node may only report the expansion of a claim: status.capacity, conditions and allocatedResourceStatuses", nil
+	}
+	switch obj := obj.(type) {
+	case *corev1.Node:
+		before, _ := old.(*corev1.Node)
+		topology, err := topologyLabels(r.Decoder, r.View, r.Node)
+		if err != nil {
+			return "", err
+		}
+		if reason := forbiddenInNode(before, obj, topology); reason != "" {
+			return reason, nil
+		}
+		return r.forbiddenKey(before, obj), nil
+	case *corev1.Event:
+		return r.forbiddenInEvent(obj)
+	}
+	return "", nil
+}
+
+// forbiddenInNode returns why an agent must not write its Node like this, or "". An
+// agent writes the status, and when it creates the Node also its taints and most
+// labels. All else belongs to the administrator and the controllers: labels that draw
+// pods to the machine, a cordon, taints, the range of pod addresses, the confirmation
+// of a restore. before is nil when the Node is created.
+func forbiddenInNode(before, node *corev1.Node, topology []string) string {
+	created := before == nil
+	if created {
+		before = &corev1.Node{Spec: corev1.NodeSpec{Taints: node.Spec.Taints, Unschedulable: node.Spec.Unschedulable}}
+	}
+	what := ""
+	switch {
+	case !apiequality.Semantic.DeepEqual(before.Spec, node.Spec):
+		what = "spec"
+	case !equalExceptAgentKeys(before.Annotations, node.Annotations):
+		what = "annotations"
+	case len(node.Annotations[resource.AnnotationTunnel]) > maxTunnelBytes:
+		return fmt.Sprintf("the annotation %s is too long: the limit is %d bytes", resource.AnnotationTunnel, maxTunnelBytes)
+	default:
+		return forbiddenLabel(before.Labels, node, created, topology)
+	}
+	return "a node may not change its own " + what
+}
+
+// maxTunnelBytes is the longest way to be reached, in bytes.
+const maxTunnelBytes = 128
+
+const annotationCSINodeIDs = "csi.volume.kubernetes.io/nodeid"
+
+// equalExceptAgentKeys compares the annotations of a Node, except those that its agent writes.
+func equalExceptAgentKeys(a, b map[string]string) bool {
+	a, b = maps.Clone(a), maps.Clone(b)
+	for _, key := range []string{resource.AnnotationTunnel, resource.AnnotationFencedVolumes, annotationCSINodeIDs} {
+		delete(a, key)
+		delete(b, key)
+	}
+	return maps.Equal(a, b)
+}
+
+// forbiddenKey returns why an agent must not offer the WireGuard key of its Node, or "":
+// with that of another node it would get what is sent to that one's pods.
+func (r Request) forbiddenKey(before, node *corev1.Node) string {
+	if before != nil && before.Annotations[resource.AnnotationTunnel] == node.Annotations[resource.AnnotationTunnel] {
+		return ""
+	}
+	for _, key := range index.TunnelKeys(node) {
+		for other := range r.Index.Current().Find(key) {
+			if other.Key.Name != node.Name {
+				return "its WireGuard key belongs to node " + other.Key.Name
+			}
+		}
+	}
+	return ""
+}
+
+// forbiddenMetadata returns why an agent must not write these finalizers and owner
+// references, or "". With them it could hold up the removal of namespaces and of whole
+// applications. Only its Lease and CSINode may belong to its own Node, as in Kubernetes. old is nil
+// when the object is created.
+func forbiddenMetadata(old runtime.Object, obj metav1.Object, node string) string {
+	before, ok := old.(metav1.Object)
+	if !ok {
+		before = &metav1.ObjectMeta{}
+	}
+	if !slices.Equal(before.GetFinalizers(), obj.GetFinalizers()) {
+		return "a node may not change its own finalizers or those of objects that it writes"
+	}
+	_, lease := obj.(*coordinationv1.Lease)
+	_, csiNode := obj.(*storagev1.CSINode)
+	binds := func(ref metav1.OwnerReference) bool {
+		return ref.APIVersion != "v1" || ref.Kind != "Node" || ref.Name != node || ptr.Deref(ref.BlockOwnerDeletion, false)
+	}
+	refs := obj.GetOwnerReferences()
+	if !apiequality.Semantic.DeepEqual(before.GetOwnerReferences(), refs) && (!lease && !csiNode || slices.ContainsFunc(refs, binds)) {
+		return "a node may not change its own ownerReferences or set another owner on objects that it writes"
+	}
+	return ""
+}
+
+// forbiddenLabel returns why an agent must not label its Node like this, or "": labels
+// decide which pods come to a machine. An agent may always write the labels that
+// describe the machine (wire.IsMachineLabel). When it creates the Node it may also write those
+// of its configuration, except reserved ones (wire.IsReservedLabel). Later it may add, but not
+// change, the topology labels of its CSI drivers.
+func forbiddenLabel(before map[string]string, node *corev1.Node, created bool, topology []string) string {
+	keys := slices.Sorted(maps.Keys(node.Labels))
+	for key := range before {
+		if _, ok := node.Labels[key]; !ok {
+			keys = append(keys, key)
+		}
+	}
+	for _, key := range keys {
+		value, ok := node.Labels[key]
+		old, had := before[key]
+		switch {
+		case ok == had && value == old:
+		case key == corev1.LabelHostname && value != node.Name:
+			return fmt.Sprintf("the label %s must equal the node name", key)
+		case ok && wire.IsMachineLabel(key):
+		case !had && slices.Contains(topology, key):
+		case created && !wire.IsReservedLabel(key):
+		default:
+			command := fmt.Sprintf("%s=%s", key, value)
+			if !ok {
+				command = key + "-"
+			}
+			return fmt.Sprintf("a node may not change its label %s; an administrator can: sheepctl label --overwrite node %s %s", key, node.Name, command)
+		}
+	}
+	return ""
+}
+
+// forbiddenInEvent returns why the agent of a node must not write this event, or "": it
+// may report on its own node, the pods there, and the services whose addresses it should
+// have, with itself as the source.
+func (r Request) forbiddenInEvent(event *corev1.Event) (string, error) {
+	about := event.InvolvedObject
+	if event.Source.Host != r.Node || event.ReportingInstance != "" && event.ReportingInstance != r.Node {
+		return "source.host of a node's event must be that node", nil
+	}
+	switch {
+	case about.Kind == "Node" && about.Name == r.Node:
+		return "", nil
+	case about.Kind == "Service":
+		service, found, err := resource.Get[*corev1.Service](r.Decoder, r.View, "services", event.Namespace, about.Name)
+		if err != nil || found && service.UID == about.UID && service.Annotations[resource.AnnotationHolder] == r.Node {
+			return "", err
+		}
+		return "the Service's VIP belongs to another node", nil
+	case about.Kind == "PersistentVolumeClaim" && r.Index.NodeUses(r.Node, claimKey(event.Namespace, about.Name)):
+		return "", nil
+	case about.Kind != "Pod":
+		return "a node may only report events about itself, its pods, their claims, and Services whose VIPs it owns", nil
+	}
+	// If the pod is gone it may have been this node's: its last events come late.
+	pod, found, err := resource.Get[*corev1.Pod](r.Decoder, r.View, "pods", event.Namespace, about.Name)
+	if err != nil || !found || pod.UID != about.UID || pod.Spec.NodeName == r.Node {
+		return "", err
+	}
+	return "the pod belongs to another node", nil
+}

@@ -1,0 +1,172 @@
+package nodeauth
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// Bounds of what an agent says of one object, in bytes as it is stored: everybody
+// who lists the objects gets it, and all other agents follow the Nodes.
+const (
+	MaxAgentReport    = 64 << 10  // beside what each container of a pod may need
+	MaxContainerState = 16 << 10  // it has the last words of two runs
+	maxVolumeReport   = 128 << 10 // the volumes in use on a node, and their annotations
+)
+
+// maxNodeAddresses is how many addresses an agent may claim: no other machine can
+// join with them.
+const maxNodeAddresses = 16
+
+// LimitReport keeps what an agent reports within bounds, and from drawing to its
+// node what is not meant for it: what is too much is a 413, and what it may not
+// claim is left out.
+func (r Request) LimitReport(old, obj runtime.Object, warn func(...string)) error {
+	m, err := meta.Accessor(obj)
+	if err != nil {
+		return apierrors.NewInternalError(err)
+	}
+	size, limit := 0, MaxAgentReport
+	switch o := obj.(type) {
+	case *corev1.Node:
+		if size = volumeReportSize(o); size > maxVolumeReport {
+			limit = maxVolumeReport
+			break
+		}
+		rest := *o
+		rest.Status.VolumesInUse, rest.Status.VolumesAttached = nil, nil
+		if size = rest.Status.Size(); old == nil {
+			size = rest.Size()
+		}
+		err = r.limitNode(old, o, warn)
+	case *corev1.Pod:
+		size = o.Status.Size()
+		limit += MaxContainerState * (len(o.Spec.InitContainers) + len(o.Spec.Containers) + len(o.Spec.EphemeralContainers))
+		err = r.limitPod(old, o, warn)
+	case *corev1.Event:
+		size, limit = o.Size(), MaxAgentEvent
+	case *coordinationv1.Lease:
+		size = o.Size()
+	case *storagev1.CSINode:
+		size = o.Size()
+	case *corev1.PersistentVolumeClaim:
+		size = o.Status.Size()
+	}
+	if size > limit {
+		return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("node %s reports %d bytes of %s %s, limit is %d", r.Node, size, r.Info.GVR.Resource, m.GetName(), limit))
+	}
+	return err
+}
+
+func volumeReportSize(node *corev1.Node) int {
+	inUse := corev1.NodeStatus{VolumesInUse: node.Status.VolumesInUse}
+	return inUse.Size() + len(node.Annotations[annotationCSINodeIDs]) + len(node.Annotations[resource.AnnotationFencedVolumes])
+}
+
+// limitPod leaves out addresses that are neither in the node's range nor its own:
+// whoever uses a Service that the pod belongs to would be sent there. A pod that
+// has ended stays so: it was replaced, and if it came back, a good one of another
+// node would have to go.
+func (r Request) limitPod(old runtime.Object, pod *corev1.Pod, warn func(...string)) error {
+	before, _ := old.(*corev1.Pod)
+	if before != nil && (before.Status.Phase == corev1.PodSucceeded || before.Status.Phase == corev1.PodFailed) && pod.Status.Phase != before.Status.Phase {
+		warn(fmt.Sprintf("pod %s/%s: phase %s is terminal", pod.Namespace, pod.Name, before.Status.Phase))
+		pod.Status.Phase = before.Status.Phase
+	}
+	if before != nil && before.Status.PodIP == pod.Status.PodIP && slices.Equal(before.Status.PodIPs, pod.Status.PodIPs) {
+		return nil
+	}
+	node, _, err := resource.Get[*corev1.Node](r.Decoder, r.View, "nodes", "", r.Node)
+	if err != nil {
+		return err
+	}
+	foreign := func(address string) bool {
+		if address == "" || node != nil && hasAddress(node, address) {
+			return false
+		}
+		warn(fmt.Sprintf("pod %s/%s: ignoring IP %s: it does not belong to node %s", pod.Namespace, pod.Name, address, r.Node))
+		return true
+	}
+	if foreign(pod.Status.PodIP) {
+		pod.Status.PodIP = ""
+	}
+	pod.Status.PodIPs = slices.DeleteFunc(pod.Status.PodIPs, func(ip corev1.PodIP) bool { return foreign(ip.IP) })
+	return nil
+}
+
+// hasAddress says whether the address is the node's, or one that its pods get.
+func hasAddress(node *corev1.Node, address string) bool {
+	if slices.ContainsFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Address == address }) {
+		return true
+	}
+	ip, err := netip.ParseAddr(address)
+	return err == nil && slices.ContainsFunc(node.Spec.PodCIDRs, func(cidr string) bool {
+		prefix, err := netip.ParsePrefix(cidr)
+		return err == nil && prefix.Contains(ip)
+	})
+}
+
+// limitNode counts the size that an agent reports up to what was accepted, and
+// leaves out an address that another live node has until that node gives it up.
+func (r Request) limitNode(old runtime.Object, node *corev1.Node, warn func(...string)) error {
+	if old != nil && r.Info.Subresource != "status" {
+		return nil
+	}
+	before, _ := old.(*corev1.Node)
+	if err := resource.LimitCapacity(before, node); err != nil {
+		return fmt.Errorf("node %s: %w", node.Name, err)
+	}
+	if more := len(node.Status.Addresses) - maxNodeAddresses; more > 0 {
+		warn(fmt.Sprintf("node %s: ignoring %d addresses, the limit is %d", node.Name, more, maxNodeAddresses))
+		node.Status.Addresses = node.Status.Addresses[:maxNodeAddresses]
+	}
+	var known []corev1.NodeAddress
+	node.Status.VolumesAttached = nil // only the controller writes it
+	if before != nil {
+		known, node.Status.VolumesAttached = before.Status.Addresses, slices.Clone(before.Status.VolumesAttached)
+	}
+	var err error
+	node.Status.Addresses = slices.DeleteFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool {
+		if err != nil || slices.Contains(known, a) {
+			return false
+		}
+		var owner string
+		if owner, err = r.addressOwner(node.Name, a.Address); owner != "" {
+			warn(fmt.Sprintf("node %s: ignoring address %s: it is in use by Ready node %s", node.Name, a.Address, owner))
+		}
+		return owner != ""
+	})
+	return err
+}
+
+// addressOwner is the other node that is ready and has the address, or "".
+// Loopback addresses, and texts that are no address, belong to nobody and are allowed.
+func (r Request) addressOwner(name, address string) (string, error) {
+	if ip, err := netip.ParseAddr(address); err != nil || ip.IsLoopback() {
+		return "", nil
+	}
+	for o := range r.Index.Current().Find(index.Address("nodes", address)) {
+		obj, err := r.Decoder.Decode(o)
+		if err != nil {
+			return "", err
+		}
+		node := obj.(*corev1.Node)
+		ready := slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+		})
+		if node.Name != name && ready {
+			return node.Name, nil
+		}
+	}
+	return "", nil
+}

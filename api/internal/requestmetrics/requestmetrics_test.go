@@ -1,0 +1,34 @@
+package requestmetrics
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/api/internal/request"
+)
+
+// Whatever clients and pods come up with, the number of series is bounded.
+func TestMetricsOfNonsense(t *testing.T) {
+	m := New()
+	for _, c := range []struct{ method, path string }{
+		{"GET", "/api/v1/namespaces/default/pods/a/%s"}, {"GET", "/api/v1/%s"}, {"GET", "/apis/%s/v1/pods"}, {"GET", "/apis/apps/%s/deployments"},
+		{"%s", "/api/v1/pods"}, {"GET", "/api/v1/namespaces/%s/pods/%[1]s"}, {"GET", "/%s"}, {"%s", "/"},
+	} {
+		for i := range 50 {
+			text := fmt.Sprintf("x%d", i)
+			info, _ := request.ParsePath(strings.Replace(c.method, "%s", text, 1), strings.NewReplacer("%s", text, "%[1]s", text).Replace(c.path), nil)
+			m.Observe(&info, 200, 0)
+		}
+	}
+	proxied, refused := request.ParsePath("GET", "/api/v1/namespaces/default/pods/a/proxy/", nil)
+	if refused != nil {
+		t.Fatal(refused)
+	}
+	for code := range 1000 {
+		m.Observe(&proxied, code, 0)
+	}
+	if n := len(m.cache); n > 90 {
+		t.Errorf("%d series", n)
+	}
+}

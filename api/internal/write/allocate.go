@@ -1,0 +1,62 @@
+package write
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+var specPath = field.NewPath("spec")
+
+// allocate gives a Service the addresses and ports that it needs and does not
+// have yet, and returns the operations that reserve what an object holds and
+// release what it held. old is nil for a create. Most kinds need nothing.
+func (w *write) allocate(v *fsm.View, obj, old runtime.Object) ([]fsm.Op, field.ErrorList) {
+	switch o := obj.(type) {
+	case *corev1.Service:
+		before, _ := old.(*corev1.Service)
+		if errs := w.h.cfg.Services.Allocate(v, w.h.cfg.Rand, o, before); len(errs) > 0 {
+			return nil, errs
+		}
+	case *networkingv1.IPAddress:
+	default:
+		return nil, nil
+	}
+	m := obj.(metav1.Object)
+	owner, uid := w.info.Kind.Key(m.GetNamespace(), m.GetName()), string(m.GetUID())
+	wanted := resource.Reservations(obj)
+	var ops []fsm.Op
+	for _, key := range wanted {
+		if v.Get(key) == nil {
+			ops = append(ops, resource.Reserve(key, owner, uid))
+		}
+	}
+	dropped := slices.DeleteFunc(resource.Reservations(old), func(k fsm.Key) bool { return slices.Contains(wanted, k) })
+	return append(ops, releaseOps(v, dropped, uid)...), nil
+}
+
+// releaseOps are the operations that delete those of the keys that the object of
+// that UID holds.
+func releaseOps(v *fsm.View, keys []fsm.Key, uid string) []fsm.Op {
+	var ops []fsm.Op
+	for _, key := range keys {
+		if held := v.Get(key); held != nil && held.UID == uid {
+			ops = append(ops, fsm.Op{Verb: fsm.Delete, Key: key, UID: uid})
+		}
+	}
+	return ops
+}
+
+// addressTaken says whether the address of a new IPAddress belongs to somebody, also
+// in the moment before the IPAddress exists that tells so.
+func addressTaken(v *fsm.View, obj runtime.Object) bool {
+	a, ok := obj.(*networkingv1.IPAddress)
+	return ok && !resource.IsServiceAddress(a) && v.Get(resource.ClusterIPKey(a.Name)) != nil
+}

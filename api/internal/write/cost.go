@@ -1,0 +1,127 @@
+package write
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"net/url"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/crd"
+	"github.com/shepherd-project/shepherd/api/internal/jsontext"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// writeGrowth is the most that a CRD's defaults add to the object of a write. It compiles the
+// schema, so the write must be authorized.
+func (h *Handler) writeGrowth(info request.Info, body []byte) int64 {
+	if info.Kind.Codec == nil {
+		return 0
+	}
+	if live := h.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)); live != nil {
+		return crd.WriteGrowth(info.Kind, body, live.Data) + crd.ReadGrowth(info.Kind, live)
+	}
+	return crd.WriteGrowth(info.Kind, body)
+}
+
+// workBytes estimates the memory that the leader needs to plan, propose and answer a write.
+func (w *write) workBytes() int64 {
+	contentType, copies := strings.ToLower(w.header("Content-Type")), int64(codec.CopiesToStore)
+	bytes := codec.DefaultsCopyBytes(w.h.writeGrowth(w.info, w.req.Body))
+	if len(w.req.Body) >= resource.LargeObject {
+		obj, _ := codec.NewBody(w.info)
+		bytes += codec.BodyCopyBytes(contentType, w.req.Body, obj)
+	}
+	if w.info.Name != "" {
+		bytes += codec.CopyBytes(w.h.cfg.Store.View().Get(w.key()))
+	}
+	switch {
+	case strings.Contains(contentType, string(types.ApplyYAMLPatchType)):
+		copies = codec.CopiesToApply
+	case w.info.Verb == "patch":
+		copies = codec.CopiesToPatch
+	}
+	if mayCopy(contentType, w.req.Body) {
+		bytes += resource.MaxWeight
+	}
+	if w.info.Kind.Definition.HasWebhook() {
+		copies += codec.CopiesToConvert
+	}
+	if isFormatted(w.header("Accept"), w.info.Query) {
+		copies += codec.CopiesToFormat
+	}
+	return copies * bytes
+}
+
+// mayCopy reports whether a body could be a JSON patch that copies: a short one can double an
+// object many times.
+func mayCopy(contentType string, body []byte) bool {
+	return strings.Contains(contentType, string(types.JSONPatchType)) && (bytes.Contains(body, []byte(`"copy"`)) || bytes.Contains(body, []byte(`\u006`)) || bytes.Contains(body, []byte(`\u007`)))
+}
+
+func isFormatted(accept string, query url.Values) bool {
+	media, _ := codec.Negotiate(accept, codec.AllShapes)
+	return media.Format == codec.YAML || codec.IsPretty(query)
+}
+
+// payer is whose share of the leader a write takes.
+func (w *write) payer() string { return cmp.Or(w.req.Payer, w.caller.User) }
+
+// reserveWork waits for the memory of a write. A small one needs none, and a forbidden one gets none.
+func (w *write) reserveWork(ctx context.Context) (*budget.Grant, error) {
+	authorize := func() error { return w.h.cfg.Authorizer.Authorize(w.h.cfg.Store.View(), w.caller, w.info) }
+	if w.info.Kind.Codec != nil { // the estimate compiles the schema
+		if err := authorize(); err != nil {
+			return nil, err
+		}
+	}
+	bytes := w.workBytes()
+	if bytes == 0 {
+		return nil, nil
+	}
+	if err := authorize(); err != nil {
+		return nil, err
+	}
+	return w.h.cfg.Memory.Work.Wait(ctx, w.payer(), bytes)
+}
+
+// ResponseBytes estimates the response to a write, on the server that forwards it.
+func (h *Handler) ResponseBytes(info request.Info, accept, contentType string, body []byte) int64 {
+	bytes := jsontext.Size(body)
+	if info.Name != "" {
+		if live := h.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)); live != nil && len(live.Data) >= resource.LargeObject {
+			bytes += jsontext.Size(live.Data)
+		}
+	}
+	if growth := h.writeGrowth(info, body); growth >= codec.LargeGrowth {
+		bytes += min(growth, h.cfg.MaxRequestBytes) // a larger object is refused
+	}
+	if info.Verb == "deletecollection" || mayCopy(strings.ToLower(contentType), body) {
+		bytes += maxCollectionBytes
+	}
+	if isFormatted(accept, info.Query) {
+		bytes *= jsontext.Growth
+	}
+	return bytes
+}
+
+// decodeBytes is about how many bytes have to be decoded to decide the write. A patch
+// takes the object apart, too, and merges lists.
+func (w *write) decodeBytes() int {
+	if w.info.Kind.Definition.HasWebhook() {
+		return 0 // it must hold no turn while it waits; the webhook has its own limit
+	}
+	size := len(w.req.Body)
+	if w.info.Verb != "patch" {
+		return size
+	}
+	if live := w.h.cfg.Store.View().Get(w.key()); live != nil {
+		size += len(live.Data)
+	}
+	return 4 * size
+}

@@ -1,0 +1,125 @@
+package write
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// evictionRetry is after how many seconds a client should ask again for an eviction that a
+// budget does not allow.
+const evictionRetry = 1
+
+// evictionAction deletes a pod at the request of somebody who drains a node, if the pod's
+// disruption budgets allow that.
+type evictionAction struct{}
+
+func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
+	eviction := &policyv1.Eviction{}
+	warnings, err := codec.DecodeBody(w.header("Content-Type"), w.req.Body, eviction, codec.EvictionGVK, w.options.Validation)
+	if err != nil {
+		return nil, err
+	}
+	w.warn(warnings...)
+	if err := w.fillNames(eviction); err != nil {
+		return nil, err
+	}
+	w.options.DryRun = w.options.DryRun || eviction.DeleteOptions != nil && request.IsDryRun(eviction.DeleteOptions.DryRun)
+	if err := w.admit(v, nil, eviction); err != nil {
+		return nil, err
+	}
+	opts := eviction.DeleteOptions
+	if opts == nil {
+		opts = &metav1.DeleteOptions{}
+	}
+	if err := request.CheckDeleteOptions(opts); err != nil {
+		return nil, err
+	}
+	now := metav1.NewTime(w.h.now().UTC().Truncate(time.Second))
+	p, err := w.remove(v, opts, func(obj runtime.Object) {
+		resource.MarkDisrupted(obj.(*corev1.Pod), "EvictionByEvictionAPI", "Eviction API: evicting", now)
+	})
+	if err != nil || len(p.ops) == 0 {
+		return p, err
+	}
+	return p, w.spendBudgets(p, now)
+}
+
+// spendBudgets adds to the plan of an eviction the new counts of the pod's budgets. They
+// are written only if the budgets have not changed since: so two evictions at once never
+// both take the last disruption that is allowed.
+func (w *write) spendBudgets(p *plan, now metav1.Time) error {
+	obj, err := w.h.cfg.Decoder.Decode(p.live)
+	if err != nil {
+		return apierrors.NewInternalError(err)
+	}
+	pod := obj.(*corev1.Pod)
+	if pod.DeletionTimestamp != nil || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed || pod.Status.Phase == corev1.PodPending {
+		return nil // nobody relies on it
+	}
+	newest := w.h.cfg.Index.Current()
+	budgets, err := newest.BudgetsOf(w.h.cfg.Decoder, pod)
+	if err != nil {
+		return apierrors.NewInternalError(err)
+	}
+	if n := len(budgets); n > resource.MaxBudgets {
+		return apierrors.NewForbidden(w.info.GroupResource(), pod.Name, fmt.Errorf("%d PodDisruptionBudgets select this pod, limit is %d", n, resource.MaxBudgets))
+	}
+	for _, b := range budgets {
+		before, err := newest.CountBudget(w.h.cfg.Decoder, b, nil, now)
+		if err != nil {
+			return apierrors.NewInternalError(err)
+		}
+		if !evictable(pod, before) {
+			return overBudget(before)
+		}
+		after, err := newest.CountBudget(w.h.cfg.Decoder, b, map[types.UID]bool{pod.UID: true}, now)
+		if err != nil {
+			return apierrors.NewInternalError(err)
+		}
+		op, err := resource.UpdateOp(after)
+		if err != nil {
+			return apierrors.NewInternalError(err)
+		}
+		p.pre = append(p.pre, unchanged(newest.View().Get(op.Key)))
+		p.ops = append(p.ops, op)
+	}
+	return nil
+}
+
+// evictable reports whether a budget lets the pod go. One that is not healthy anyway may go
+// if enough others are, or if the budget says so.
+func evictable(pod *corev1.Pod, b *policyv1.PodDisruptionBudget) bool {
+	if resource.Healthy(pod) {
+		return b.Status.DisruptionsAllowed > 0
+	}
+	policy := b.Spec.UnhealthyPodEvictionPolicy
+	return policy != nil && *policy == policyv1.AlwaysAllow ||
+		b.Status.DesiredHealthy > 0 && b.Status.CurrentHealthy >= b.Status.DesiredHealthy
+}
+
+func overBudget(b *policyv1.PodDisruptionBudget) error {
+	err := apierrors.NewTooManyRequests("Cannot evict pod as it would violate the pod's disruption budget.", evictionRetry)
+	err.ErrStatus.Details.Causes = append(err.ErrStatus.Details.Causes, metav1.StatusCause{
+		Type: policyv1.DisruptionBudgetCause,
+		Message: fmt.Sprintf("The disruption budget %s needs %d healthy pods and has %d currently",
+			b.Name, b.Status.DesiredHealthy, b.Status.CurrentHealthy),
+	})
+	return err
+}
+
+func (evictionAction) result(*write, outcome) (int, runtime.Object, error) {
+	return http.StatusCreated, success(), nil
+}

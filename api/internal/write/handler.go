@@ -1,0 +1,268 @@
+package write
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"runtime/debug"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/authz"
+	"github.com/shepherd-project/shepherd/api/internal/budget"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/flowcontrol"
+	"github.com/shepherd-project/shepherd/api/internal/keyqueue"
+	"github.com/shepherd-project/shepherd/api/internal/nodeauth"
+	"github.com/shepherd-project/shepherd/api/internal/read"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/token"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// Config is what a handler needs. Only Tokens and StorageQuota may be nil.
+type Config struct {
+	Store   *fsm.Store
+	Index   *index.Index
+	Decoder *resource.Decoder
+	Leader  Leader
+	Logger  hclog.Logger
+	Panics  prometheus.Counter
+
+	// Parse routes a forwarded request.
+	Parse      func(method, path string, query url.Values) (request.Info, *apierrors.StatusError)
+	Authorizer *authz.Authorizer
+	Admission  *admission.Chain
+	Tokens     *token.Authority
+	Source     *read.Source
+	// Rand draws UIDs, name suffixes and addresses. It must be safe for concurrent use.
+	Rand     resource.Source
+	Services *resource.ServiceRanges
+
+	Memory     *budget.Budget
+	Classifier flowcontrol.Classifier
+	Queue      *fairqueue.Queue // limits concurrent decoding of large bodies
+	Turnstile  fairqueue.Turnstile
+
+	// The limits are described in the configuration of package api.
+	StorageQuota    *atomic.Int64
+	MaxStateBytes   int64
+	MaxRequestBytes int64
+	MaxAtOnce       int
+	MaxPlans        int
+	DecisionTimeout time.Duration
+}
+
+// Leader is the leader's side of consensus.
+type Leader interface {
+	Leadership() (term uint64, leading bool)
+	Propose(context.Context, fsm.Command) (fsm.Result, error)
+	Now() time.Time
+}
+
+// Handler plans and proposes forwarded writes. It is safe for concurrent use.
+type Handler struct {
+	cfg         Config
+	KeyQueues   keyqueue.Set
+	nodeLimiter *nodeauth.RateLimiter
+}
+
+// New returns a handler. It starts no goroutine.
+func New(cfg Config) *Handler {
+	return &Handler{cfg: cfg, nodeLimiter: nodeauth.NewRateLimiter()}
+}
+
+func (h *Handler) now() time.Time { return h.cfg.Leader.Now() }
+
+// Handle is the leader's half of a write: it authorises, decides and
+// proposes, and answers a request that was applied before with what it did
+// then. On a replica that does not lead in the copy's term, the answer is
+// Response.NotLeader. There must be one call for a request at a time, and none
+// for an earlier copy once a later one was answered.
+//
+// A context that ends does not take a proposal back.
+func (h *Handler) Handle(ctx context.Context, req *wire.Request) (resp *wire.Response) {
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > h.cfg.DecisionTimeout {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, h.cfg.DecisionTimeout)
+		defer cancel()
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			h.cfg.Panics.Inc()
+			h.cfg.Logger.Error("panic in a write", "method", req.Method, "path", req.Path, "panic", p, "stack", string(debug.Stack()))
+			resp = h.finalResponse(req, apierrors.NewInternalError(fmt.Errorf("panic: %v", p)))
+		}
+	}()
+	resp = h.handleWrite(ctx, fsm.RequestID{Nonce: req.Nonce, Birth: req.Birth}, req)
+	if len(resp.Body) > maxResponseBytes {
+		return h.finalResponse(req, apierrors.NewInternalError(fmt.Errorf("the response would have %d bytes, limit is %d; read the object to see what was done", len(resp.Body), maxResponseBytes)))
+	}
+	return resp
+}
+
+// maxResponseBytes bounds the body of an answer, in bytes: a larger one would break the
+// link to the server that waits for it, and the other requests on it.
+const maxResponseBytes = wire.MaxMessage - 1<<20
+
+// handleWrite takes a request apart and runs its decision to an outcome.
+func (h *Handler) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Request) *wire.Response {
+	w, err := h.newWrite(id, req)
+	if err != nil {
+		return h.errorResponse(req, err)
+	}
+	w.ctx = ctx
+	if _, ok := codec.Negotiate(w.header("Accept"), codec.ObjectShapes); !ok {
+		return h.errorResponse(req, apistatus.NotAcceptable(codec.AcceptedTypes))
+	}
+	if err := h.nodeLimiter.Allow(w.caller.Node, w.info, len(req.Body), h.now()); err != nil {
+		return h.errorResponse(req, err)
+	}
+	if w.info.Verb == "deletecollection" {
+		return h.runCollection(ctx, w)
+	}
+	g, err := w.reserveWork(ctx)
+	if err != nil {
+		return h.rejectForMemory(w, err)
+	}
+	defer g.Release()
+	return h.runWrite(ctx, w)
+}
+
+// rejectForMemory answers a write that got no memory, or may have none. The refusal says that nothing
+// was changed, so it is given only if no earlier copy of the request was applied.
+func (h *Handler) rejectForMemory(w *write, refusal error) *wire.Response {
+	if term, leading := h.cfg.Leader.Leadership(); !leading || term != w.req.Term {
+		return &wire.Response{NotLeader: true, Untouched: true}
+	}
+	v := h.cfg.Store.View()
+	if outcome, applied := v.Outcome(w.id); applied {
+		return w.replay(v, outcome.Objects)
+	}
+	if v.Expired(w.id) {
+		return h.expiredResponse(w)
+	}
+	return h.errorResponse(w.req, refusal)
+}
+
+// runWrite decides and proposes until there is an outcome. Each round looks up
+// the request's own outcome in the view that the decision reads: a proposal of
+// an earlier round, or of an earlier leader, counts once.
+func (h *Handler) runWrite(ctx context.Context, w *write) *wire.Response {
+	defer w.unlockKeys()
+	for round := 0; round < h.cfg.MaxPlans; round++ {
+		term, leading := h.cfg.Leader.Leadership()
+		if !leading || term != w.req.Term {
+			return &wire.Response{NotLeader: true, Untouched: true}
+		}
+		v, p, err := h.planQueued(ctx, w)
+		switch {
+		case v == nil:
+			return h.finalResponse(w.req, apierrors.NewTimeoutError("the change was not made: timed out in the queue for large requests", 1))
+		case err != nil:
+			resp := h.errorResponse(w.req, err)
+			addAdmissionHeaders(resp.Header, w.admissionWarnings, w.annotations)
+			return resp
+		case p == nil:
+			if outcome, ok := v.Outcome(w.id); ok {
+				return w.replay(v, outcome.Objects)
+			}
+			return h.expiredResponse(w)
+		}
+		if len(p.ops) == 0 || w.options.DryRun {
+			return w.respond(w.preview(p), false)
+		}
+		if stale, err := w.lockKeys(ctx, v, p); err != nil {
+			return h.finalResponse(w.req, err)
+		} else if stale {
+			round-- // waiting is not a conflict
+			continue
+		}
+		result, err := h.cfg.Leader.Propose(ctx, fsm.Command{ID: w.id, Term: term, Pre: p.pre, Ops: p.ops})
+		switch {
+		case err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)):
+			// The command may still be applied in this term. To send the request again
+			// would not help: another copy could not find out in time either.
+			return h.errorResponse(w.req, apierrors.NewTimeoutError("timed out waiting for the commit: the change may or may not have been made", 0))
+		case err != nil:
+			// If it may have been applied, the resend finds out.
+			h.cfg.Logger.Debug("proposal failed", "method", w.req.Method, "path", w.req.Path, "error", err)
+			return &wire.Response{NotLeader: true, Untouched: !errors.Is(err, wire.ErrAmbiguous)}
+		}
+		switch result.Code {
+		case fsm.OK:
+			if result.Duplicate {
+				return w.replay(h.cfg.Store.View(), result.Objects)
+			}
+			verb := p.ops[0].Verb
+			return w.respond(outcome{objects: result.Objects, gone: verb == fsm.Delete, created: verb == fsm.Create}, true)
+		case fsm.StaleTerm:
+			return &wire.Response{NotLeader: true, Untouched: true}
+		case fsm.Expired:
+			if !w.waited {
+				return h.expiredResponse(w)
+			}
+		case fsm.Conflict:
+			w.conflict(p, result.FailedKey)
+			h.cfg.Logger.Debug("retrying after a conflict", "method", w.req.Method, "path", w.req.Path, "key", result.FailedKey, "detail", result.Detail)
+		default:
+			return h.errorResponse(w.req, apierrors.NewInternalError(fmt.Errorf("the command was refused as %s: %s %s", result.Code, result.FailedKey, result.Detail)))
+		}
+	}
+	return h.errorResponse(w.req, apierrors.NewConflict(w.info.GroupResource(), w.info.Name,
+		fmt.Errorf("the object or one of its dependencies was modified concurrently %d times in a row", h.cfg.MaxPlans)))
+}
+
+// planQueued decides a write in the newest state, which it returns. Without an
+// error there is no plan if that state knows the request already, or cannot know
+// it any more. There is no state if the context has ended before it was the
+// client's turn.
+func (h *Handler) planQueued(ctx context.Context, w *write) (*fsm.View, *plan, error) {
+	h.cfg.Turnstile.Pass()
+	c, _ := h.cfg.Classifier.Classify(w.caller, w.info, w.payer(), 0)
+	end, err := h.cfg.Queue.AcquireForBody(ctx, c, w.decodeBytes())
+	if err != nil {
+		return nil, nil, err
+	}
+	w.slot = end
+	defer w.slot.release()
+	v := h.cfg.Store.View()
+	if w.waited && v.Expired(w.id) {
+		// A webhook has outlasted the outcome table, and would again under a new ID. This handler
+		// saw in time that no copy was applied, and no other copy can be now: it needs no ID.
+		w.id = fsm.RequestID{}
+	}
+	if _, known := v.Outcome(w.id); known || v.Expired(w.id) {
+		return v, nil, nil
+	}
+	p, err := w.plan(v)
+	return v, p, err
+}
+
+// headerOf joins the values of a forwarded header, as a list-valued header may
+// be spread over several lines.
+func headerOf(req *wire.Request, name string) string {
+	values := req.Header[name]
+	switch len(values) {
+	case 0:
+		return ""
+	case 1:
+		return values[0]
+	}
+	joined := values[0]
+	for _, v := range values[1:] {
+		joined += "," + v
+	}
+	return joined
+}

@@ -1,0 +1,198 @@
+package write
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// What only the leader knows of a write, for the audit log of the server that has received
+// it. These headers go no further.
+const (
+	HeaderCreated    = "Shepherd-Audit-Created"
+	HeaderViolations = "Shepherd-Audit-Violations"
+)
+
+// HeaderAnnotations carries admission's audit annotations from the leader, as a JSON object.
+const HeaderAnnotations = "Shepherd-Audit-Annotations"
+
+// respond turns an outcome into the answer. committed says that the outcome
+// went through the log.
+func (w *write) respond(o outcome, committed bool) *wire.Response {
+	status, contentType, body, err := w.encodeResponse(o)
+	if err != nil {
+		return w.h.errorResponse(w.req, err)
+	}
+	header := http.Header{"Content-Type": {contentType}}
+	addAdmissionHeaders(header, w.warnings, w.annotations)
+	if w.info.Verb == "create" && w.info.Name == "" && len(o.objects) > 0 && o.objects[0] != nil {
+		header.Set(HeaderCreated, o.objects[0].Key.Name)
+	}
+	return &wire.Response{Status: status, Header: header, Body: body, Committed: committed}
+}
+
+func (w *write) encodeResponse(o outcome) (status int, contentType string, body []byte, err error) {
+	accept := w.header("Accept")
+	if len(o.objects) > 0 {
+		shown, err := w.info.Kind.Show(o.objects[0])
+		if err != nil {
+			return 0, "", nil, err
+		}
+		o.objects = []*fsm.Object{shown}
+	}
+	if _, ok := w.action.(interface{ asStored() }); ok && !o.gone && len(o.objects) > 0 && o.objects[0] != nil {
+		if media, ok := codec.Negotiate(accept, codec.ObjectShapes); ok && media == (codec.MediaType{Format: codec.Protobuf, Shape: codec.ShapeObject}) {
+			body, err = resource.AppendEnvelope(nil, o.objects[0])
+			return o.status(), codec.TypeProtobuf, body, err
+		}
+	}
+	status, obj, err := w.resultOf(o)
+	if err != nil {
+		return 0, "", nil, err
+	}
+	contentType, body, err = codec.Render(accept, w.info, obj, w.h.now)
+	return status, contentType, body, err
+}
+
+func (w *write) resultOf(o outcome) (int, runtime.Object, error) {
+	if len(o.objects) == 0 || o.objects[0] == nil {
+		return 0, nil, apierrors.NewInternalError(errors.New("the outcome of the write holds no object"))
+	}
+	return w.action.result(w, o)
+}
+
+// returnsObject is the part of an action whose answer is its object.
+type returnsObject struct{}
+
+func (returnsObject) result(w *write, o outcome) (int, runtime.Object, error) {
+	return w.objectResult(o)
+}
+
+// asStored marks actions that may answer with the stored bytes, to clients that accept
+// protobuf.
+func (returnsObject) asStored() {}
+
+// objectResult is the usual answer: the object, 201 if the write made it.
+func (w *write) objectResult(o outcome) (int, runtime.Object, error) {
+	obj, err := resource.Decode(o.objects[0])
+	if err != nil {
+		return 0, nil, err
+	}
+	if o.gone {
+		// The write took away the last finalizer, and with it the object.
+		// Its last state is recorded, with the finalizers that were left.
+		accessor, err := meta.Accessor(obj)
+		if err != nil {
+			return 0, nil, err
+		}
+		if accessor.GetDeletionTimestamp() != nil {
+			accessor.SetFinalizers(nil)
+		}
+	}
+	return o.status(), obj, nil
+}
+
+// status is 201 if the write made its object.
+func (o outcome) status() int {
+	if o.created {
+		return http.StatusCreated
+	}
+	return http.StatusOK
+}
+
+// preview is the outcome of a plan that is not carried out: the live object
+// for one without operations, what would be stored for a dry run.
+func (w *write) preview(p *plan) outcome {
+	o := outcome{created: p.live == nil}
+	if len(p.ops) == 0 {
+		o.objects = []*fsm.Object{p.live}
+		return o
+	}
+	op := p.ops[0]
+	object := &fsm.Object{Key: op.Key, UID: op.UID, Deleting: op.Deleting, Data: op.Data}
+	if p.live != nil {
+		object.Created, object.Modified = p.live.Created, p.live.Modified
+	}
+	if op.Verb == fsm.Delete {
+		object, o.gone = p.live, true
+	}
+	o.objects = []*fsm.Object{object}
+	return o
+}
+
+// replay answers a request that was applied before. What it did is recorded;
+// whether that removed its object is seen in the view.
+func (w *write) replay(v *fsm.View, objects []*fsm.Object) *wire.Response {
+	o := outcome{objects: objects}
+	if len(objects) > 0 {
+		now := v.Get(objects[0].Key)
+		o.gone = now == nil || now.UID != objects[0].UID
+		o.created = objects[0].Created == objects[0].Modified
+	}
+	return w.respond(o, true)
+}
+
+// addAdmissionHeaders puts warnings, and annotations for the receiving server's audit log, into a response.
+func addAdmissionHeaders(header http.Header, warnings []string, annotations map[string]string) {
+	apistatus.AddWarnings(header, warnings)
+	if violations := annotations[admission.AnnotationViolations]; violations != "" && len(annotations) == 1 {
+		header.Set(HeaderViolations, violations) // older servers know only this header
+	} else if len(annotations) > 0 {
+		text, _ := json.Marshal(annotations) // strings always encode
+		header.Set(HeaderAnnotations, string(text))
+	}
+}
+
+// expiredResponse answers a request whose ID is older than the table of outcomes. The
+// table no longer tells whether another copy of the request was applied. This copy was
+// not, because runWrite returns as soon as a proposal may have been. And from now on no
+// copy will be: Apply refuses IDs that are older than the table. So a sender that knows
+// that no earlier copy was applied either may send the request under a new ID.
+func (h *Handler) expiredResponse(w *write) *wire.Response {
+	resp := statusResponse(w.req, apistatus.FromError(apierrors.NewTimeoutError(fmt.Sprintf(
+		"%s %s: the request is too old to tell whether it was applied; read the object before you try again", w.info.Verb, w.info.Path), 0)))
+	resp.NewBirth = h.cfg.Store.View().Revision()
+	resp.Committed = true // it stays true, whoever leads
+	return resp
+}
+
+// finalResponse is errorResponse for what no other leader is to try again, even
+// if this one does not lead any more: it may be the request that has broken it.
+func (h *Handler) finalResponse(req *wire.Request, err error) *wire.Response {
+	resp := h.errorResponse(req, err)
+	resp.Committed = true
+	return resp
+}
+
+// errorResponse is err as the answer to a forwarded request. That a request is
+// too large is final.
+func (h *Handler) errorResponse(req *wire.Request, err error) *wire.Response {
+	status := apistatus.FromError(err)
+	if status.Code >= 500 {
+		h.cfg.Logger.Warn("write failed", "method", req.Method, "path", req.Path, "code", status.Code, "error", err)
+	}
+	resp := statusResponse(req, status)
+	resp.Committed = status.Code == http.StatusRequestEntityTooLarge
+	return resp
+}
+
+func statusResponse(req *wire.Request, status *metav1.Status) *wire.Response {
+	header := http.Header{}
+	apistatus.SetErrorHeaders(header, status)
+	contentType, body := codec.EncodeStatus(headerOf(req, "Accept"), status)
+	header.Set("Content-Type", contentType)
+	return &wire.Response{Status: int(status.Code), Header: header, Body: body}
+}

@@ -1,0 +1,99 @@
+package write
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const (
+	// StarvedAfter is after how many conflicts a write has controllers wait for it.
+	StarvedAfter = 2
+	// maxHold is how long a write keeps the head of its queues while it is planned again.
+	maxHold = 2 * time.Second
+)
+
+// lockKeys puts a write at the head of the queues of the objects that its plan changes. It
+// reports whether one of them has changed since the view, so that the plan would conflict. A write
+// queues only when it has a plan: it is authorized and valid then, and changes something.
+func (w *write) lockKeys(ctx context.Context, v *fsm.View, p *plan) (stale bool, err error) {
+	if p.live != nil && w.objectLock == nil {
+		w.counterLock.release() // always in this order, or two writes could wait for each other
+		if w.objectLock, stale, err = w.lockKey(ctx, v, p.live.Key); stale || err != nil {
+			return stale, err
+		}
+	}
+	if counter, ok := p.counter(); ok && w.counterLock == nil {
+		w.counterLock, stale, err = w.lockKey(ctx, v, counter)
+	}
+	return stale, err
+}
+
+// lockKey waits in the queue of one key. If a webhook is slow, the queue is too, and its writes
+// must not take all slots of the server that forwarded them.
+func (w *write) lockKey(ctx context.Context, v *fsm.View, key fsm.Key) (leave held, stale bool, err error) {
+	queues := &w.h.KeyQueues
+	if w.waited && w.objectLock == nil && key == w.key() {
+		defer queues.Slow.Add(-1)
+		if queues.Slow.Add(1) > int64(max(w.h.cfg.MaxAtOnce/4-1, 1)) && queues.Busy(key) {
+			return nil, false, apierrors.NewTooManyRequests(fmt.Sprintf("the change was not made: too many writes are queued for %s, and each waits for a webhook", key), 1)
+		}
+	}
+	if leave, err = queues.Acquire(ctx, key); err != nil {
+		return nil, false, apierrors.NewTimeoutError(fmt.Sprintf("the change was not made: too many writes are queued for %s", key), 1)
+	}
+	return leave, w.h.cfg.Store.View().Get(key) != v.Get(key), nil
+}
+
+// conflict notes that a proposal has lost to a change of the key. At the head of that key's queue
+// only a controller can have made it.
+func (w *write) conflict(p *plan, key fsm.Key) {
+	counter, _ := p.counter()
+	if w.conflicts++; w.conflicts >= StarvedAfter && (w.objectLock != nil && key == w.key() || w.counterLock != nil && key == counter) {
+		w.h.KeyQueues.MarkStarved(key)
+	}
+}
+
+// limitHold lets the next writes go on if a plan takes longer than maxHold, as it does with a
+// dead webhook. They may not need that webhook. The write then queues again with its plan, and keeps
+// no place while its webhook stays that slow. The caller runs done after the plan.
+func (w *write) limitHold() (done func()) {
+	if w.slowPlan {
+		w.unlockKeys()
+	}
+	start := time.Now()
+	var timer *time.Timer
+	if own, queue := w.objectLock, w.counterLock; own != nil || queue != nil {
+		timer = time.AfterFunc(maxHold, func() { queue.release(); own.release() })
+	}
+	return func() {
+		if timer != nil && !timer.Stop() {
+			w.unlockKeys()
+		}
+		w.slowPlan = (w.waited || w.info.Kind.Definition.HasWebhook()) && time.Since(start) >= maxHold
+	}
+}
+
+// unlockKeys lets the next writes go on.
+func (w *write) unlockKeys() {
+	w.counterLock.release()
+	w.objectLock.release()
+}
+
+// Starved returns nil unless a write to one of the objects keeps losing to controllers. Then it
+// returns a channel that is closed when that write has ended.
+func (h *Handler) Starved(ops []fsm.Op) <-chan struct{} { return h.KeyQueues.Starved(ops) }
+
+// counter is the first object, besides its own, that the plan updates.
+func (p *plan) counter() (fsm.Key, bool) {
+	for _, op := range p.ops[1:] {
+		if op.Verb == fsm.Update {
+			return op.Key, true
+		}
+	}
+	return fsm.Key{}, false
+}

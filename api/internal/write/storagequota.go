@@ -1,0 +1,61 @@
+package write
+
+import (
+	"fmt"
+	"net/http"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// SmallGrowth is by how many bytes a write may make an object longer that is no news in
+// it: another owner of fields, a finalizer, a condition.
+const SmallGrowth = 1 << 10
+
+// checkStorageQuota refuses a plan that would make the state larger than the servers' memory
+// allows. Every server holds the whole state, so one user's endless objects would end all
+// of them, and again after each restart. Removals always go on, and so does what agents
+// report about what is there.
+func (w *write) checkStorageQuota(v *fsm.View, p *plan) error {
+	quota := w.h.cfg.MaxStateBytes
+	if w.h.cfg.StorageQuota != nil {
+		quota = w.h.cfg.StorageQuota.Load()
+	}
+	limit := quota
+	if limit == 0 || len(p.ops) == 0 || p.removes(v) || w.caller.Node != "" && p.ops[0].Verb == fsm.Update {
+		return nil
+	}
+	growth := v.Growth(p.ops)
+	if p.ops[0].Verb == fsm.Update && growth <= SmallGrowth {
+		limit = StateReserve(limit)
+	}
+	if growth <= 0 || v.Size()+growth <= limit {
+		return nil
+	}
+	return errStorageQuota(quota)
+}
+
+// removes says whether a plan removes its object or marks it as deleted. One that is marked
+// already can still grow, for as long as a finalizer holds it.
+func (p *plan) removes(v *fsm.View) bool {
+	op := &p.ops[0]
+	if op.Verb == fsm.Delete {
+		return true
+	}
+	live := v.Get(op.Key)
+	return op.Deleting && live != nil && !live.Deleting
+}
+
+// StateReserve is how large the state may become if its limit for users is so many bytes.
+// Controllers need the rest to replace pods, and clients to renew their leases.
+func StateReserve(limit int64) int64 { return limit + limit/8 }
+
+func errStorageQuota(limit int64) error {
+	return &apierrors.StatusError{ErrStatus: metav1.Status{
+		Status: metav1.StatusFailure, Code: http.StatusInsufficientStorage, Reason: "InsufficientStorage",
+		Message: fmt.Sprintf("storage quota exceeded, nothing was changed: the cluster's objects use all %d MB; delete unneeded "+
+			"objects, or start the servers with a higher --max-state-bytes", limit>>20),
+	}}
+}

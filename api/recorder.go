@@ -1,0 +1,52 @@
+package api
+
+import (
+	"maps"
+	"net/http"
+)
+
+// recorder remembers the status that was sent.
+type recorder struct {
+	http.ResponseWriter
+	status int
+	// onStatus, if set, is called once, when the status is known and before it is sent.
+	onStatus func()
+
+	// For the audit log: the name of what was created, and annotations.
+	created     string
+	annotations map[string]string
+}
+
+// setStatus says with which status the answer begins; only the first counts.
+func (r *recorder) setStatus(status int) {
+	if r.status == 0 {
+		r.status = status
+		if r.onStatus != nil {
+			r.onStatus()
+		}
+	}
+}
+
+// annotate adds annotations to the request's audit event.
+func (r *recorder) annotate(more map[string]string) {
+	if r.annotations == nil && len(more) > 0 {
+		r.annotations = make(map[string]string, len(more))
+	}
+	maps.Copy(r.annotations, more)
+}
+
+func (r *recorder) WriteHeader(status int) {
+	if status >= http.StatusOK || status == http.StatusSwitchingProtocols { // others announce an answer
+		r.setStatus(status)
+	}
+	r.ResponseWriter.WriteHeader(status)
+}
+
+func (r *recorder) Write(p []byte) (int, error) {
+	r.setStatus(http.StatusOK)
+	return r.ResponseWriter.Write(p)
+}
+
+// Unwrap gives http.ResponseController the connection's own writer, for
+// flushes, deadlines and hijacking.
+func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }

@@ -1,0 +1,44 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/write"
+)
+
+// A user who fills the servers' memory harms all others, for good: the state comes back
+// with each restart.
+func TestStateHasABound(t *testing.T) {
+	const limit = 1 << 20
+	f := newFixture(t, func(cfg *Config) { cfg.Write.MaxStateBytes = limit })
+	fill := func(name string, size int) reply {
+		return f.do("POST", configMaps, codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":%q},"data":{"a":%q}}`, name, strings.Repeat("x", size)))
+	}
+	const full = "delete unneeded objects, or start the servers with a higher --max-state-bytes"
+	for i := range 10 {
+		f.want(fill(fmt.Sprint("a-", i), 100_000), 201, "")
+	}
+	f.want(f.newPod("before", "", ""), 201, "")
+	f.want(fill("b", 100_000), 507, full)
+	f.want(f.do("POST", configMaps+"?dryRun=All", codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":"b"},"data":{"a":%q}}`, strings.Repeat("x", 100_000))), 507, full)
+	f.want(f.do("PATCH", configMaps+"/a-0", mergePatch, fmt.Sprintf(`{"data":{"b":%q}}`, strings.Repeat("x", 100_000))), 507, full)
+	f.want(f.do("PATCH", configMaps+"/a-0", mergePatch, `{"metadata":{"finalizers":["example.com/keep"]}}`), 200, "")
+	if size := f.store.View().Size(); size > limit {
+		t.Errorf("the state has %d bytes", size)
+	}
+
+	// Whoever grows objects in small steps comes to an end, too. What frees room still works.
+	for i := 0; f.store.View().Size() < StateReserve(limit)-write.SmallGrowth; i++ {
+		f.want(f.do("PATCH", configMaps+"/a-1", mergePatch, fmt.Sprintf(`{"data":{"b-%d":%q}}`, i, strings.Repeat("x", 900))), 200, "")
+	}
+	f.want(f.do("PATCH", configMaps+"/a-1", mergePatch, fmt.Sprintf(`{"data":{"c":%q}}`, strings.Repeat("x", 1000))), 507, full)
+	f.want(f.do("DELETE", pods+"/before", "", ""), 200, "")
+	f.want(f.do("DELETE", configMaps+"/a-0", "", ""), 200, "deletionTimestamp")
+	f.want(f.do("PATCH", configMaps+"/a-0", mergePatch, fmt.Sprintf(`{"data":{"b":%q}}`, strings.Repeat("x", 100_000))), 507, full)
+	f.want(f.do("PATCH", configMaps+"/a-0", mergePatch, `{"metadata":{"finalizers":null}}`), 200, "")
+	f.want(f.do("DELETE", configMaps+"/a-1", "", ""), 200, "")
+	f.want(fill("b", 50_000), 201, "")
+}
