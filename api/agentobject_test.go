@@ -22,9 +22,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// TestAgentLearnsNothingByTrying: whatever an agent sends to an object that is
-// none of its business, the answer shows nothing of it: neither to a read nor to
-// a write that changes nothing, fails, or is only tried.
+// TestAgentLearnsNothingByTrying: whatever an agent sends to an object that is none of its business,
+// the response shows nothing of it: neither to a read nor to a write that changes nothing, fails, or
+// is only tried.
 func TestAgentLearnsNothingByTrying(t *testing.T) {
 	f := newFixture(t)
 	f.put(testPod("default", "mine", "n1"))

@@ -30,7 +30,7 @@ func (f *fixture) applies(path, manager, body string, more ...string) reply {
 	return f.do("PATCH", path+"?"+query, applyPatch, body)
 }
 
-// owners are the managedFields of an answer by manager, operation and subresource.
+// owners are the managedFields of a response by manager, operation and subresource.
 func owners(t *testing.T, r reply) map[string]string {
 	t.Helper()
 	all := map[string]string{}

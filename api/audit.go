@@ -17,15 +17,15 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// Bounds of what a client can put into an event, in bytes.
+// Limits of what a client can put into an event, in bytes.
 const (
 	maxAuditURI   = 2 << 10
 	maxAuditAgent = 256
 	maxAuditName  = 253 // no name of an object is longer
 )
 
-// isAudited says which requests the audit log tells of: what changes something or is
-// refused, what reaches into pods, and whoever looks at Secrets.
+// isAudited reports whether a request is audited: writes, denials, connections to pods, and reads of
+// Secrets.
 func isAudited(info request.Info, status int) bool {
 	switch {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
@@ -38,12 +38,12 @@ func isAudited(info request.Info, status int) bool {
 	return !request.IsRead(info.Verb) || info.IsPodStream() || info.IsProxy() || info.Kind.Resource == "secrets"
 }
 
-// audit records a request whose answer begins now.
+// audit records a request whose response begins now.
 func (s *Server) audit(w *recorder, r *http.Request, info request.Info, took time.Duration) {
 	if !isAudited(info, w.status) && (request.IsRead(info.Verb) || s.cfg.Paths.handler(info.Path) == nil) {
 		return
 	}
-	if info.Verb == "" { // a stranger, whose request nobody has looked at
+	if info.Verb == "" { // an unauthenticated request, which was not parsed
 		info, _ = request.Parse(r)
 	}
 	now := s.now()
@@ -81,8 +81,8 @@ func auditUser(i Identity) audit.User {
 	return audit.User{Username: i.User, UID: i.UID, Groups: i.Groups, Extra: i.Extra}
 }
 
-// auditURI is the request's URL without what may be secret: the arguments of a command,
-// and what a program behind the server is asked.
+// auditURI returns the request's URL without what may be secret: a command's arguments, and the query
+// of a proxied request.
 func auditURI(u *url.URL, info request.Info) string {
 	shown := url.URL{Path: u.Path, RawPath: u.RawPath, RawQuery: u.RawQuery}
 	switch {
@@ -102,7 +102,7 @@ func auditURI(u *url.URL, info request.Info) string {
 	return shown.String()
 }
 
-// takeAuditHeaders takes what the leader says for the audit log out of its answer.
+// takeAuditHeaders moves the leader's audit headers from its response to the recorder.
 func takeAuditHeaders(w http.ResponseWriter, header http.Header) {
 	created, violations := header.Get(write.HeaderCreated), header.Get(write.HeaderViolations)
 	header.Del(write.HeaderCreated)
@@ -117,7 +117,7 @@ func takeAuditHeaders(w http.ResponseWriter, header http.Header) {
 	}
 }
 
-// takeAnnotations moves them from the leader's response to the audit log.
+// takeAnnotations moves admission's annotations from the leader's response to the recorder.
 func takeAnnotations(w http.ResponseWriter, header http.Header) {
 	text := header.Get(write.HeaderAnnotations)
 	if text == "" {
@@ -125,6 +125,6 @@ func takeAnnotations(w http.ResponseWriter, header http.Header) {
 	}
 	header.Del(write.HeaderAnnotations)
 	if rec, ok := w.(*recorder); ok {
-		_ = json.Unmarshal([]byte(text), &rec.annotations) // addNotes has encoded them
+		_ = json.Unmarshal([]byte(text), &rec.annotations) // the leader has encoded them
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/shepherd-project/shepherd/api/token"
 )
 
-// authenticate says who sends a request: by its certificate, or else by its token. until
-// is when the token ends, zero for a certificate. Who has neither is somebody only to ask
-// how tokens are checked: others who do that have no account here, and the roles of
-// system:unauthenticated say whether they may.
+// authenticate identifies the sender by its certificate, or else by its token. until is the token's
+// expiry, and zero for a certificate. A request without credentials is anonymous only on the issuer's
+// discovery paths, which external verifiers of tokens need; RBAC for system:unauthenticated then
+// decides.
 func (s *Server) authenticate(r *http.Request) (id Identity, until time.Time, known bool) {
 	if id, known = s.cfg.Authenticate(r); known {
 		return id, time.Time{}, true
@@ -25,7 +25,7 @@ func (s *Server) authenticate(r *http.Request) (id Identity, until time.Time, kn
 	return s.ByToken(r)
 }
 
-// ByToken says whose token a request has, and until when that is good.
+// ByToken authenticates a request by its bearer token, and returns the token's expiry.
 func (s *Server) ByToken(r *http.Request) (id Identity, until time.Time, known bool) {
 	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") || text == "" {
@@ -39,8 +39,8 @@ func (s *Server) ByToken(r *http.Request) (id Identity, until time.Time, known b
 	return authn.FromToken(id), until, true
 }
 
-// isStillAuthenticated says whether the token of a request that takes long is good yet: its account
-// or its pod may be gone. Certificates are good until their end.
+// isStillAuthenticated verifies the token of a long-running request again, because its account or pod
+// may be gone. Certificates are not checked again.
 func (s *Server) isStillAuthenticated(r *http.Request) bool {
 	if !authn.UsesToken(authn.FromContext(r.Context())) {
 		return true
@@ -49,7 +49,7 @@ func (s *Server) isStillAuthenticated(r *http.Request) bool {
 	return known
 }
 
-// verifyToken says who a token stands for, until when, and for which audiences it is good.
+// verifyToken returns a token's identity, expiry and valid audiences.
 func (s *Server) verifyToken(ctx context.Context, text string, audiences []string) (id Identity, until time.Time, good []string, err error) {
 	if s.provider != nil && slices.Contains(audiences, token.Issuer) {
 		if user, ours, err := s.provider.Verify(ctx, text); err != nil {
@@ -69,8 +69,7 @@ func (s *Server) verifyToken(ctx context.Context, text string, audiences []strin
 	return id, c.Expires, c.Audiences, nil
 }
 
-// withCaller gives a request its sender's identity, and ends it, a watch as well, when the
-// credential ends.
+// withCaller puts the identity into a request's context, which ends when the credential expires.
 func (s *Server) withCaller(r *http.Request, id Identity, until time.Time) (_ *http.Request, end func()) {
 	ctx, end := authn.NewContext(r.Context(), id), func() {}
 	if !until.IsZero() {
@@ -79,9 +78,8 @@ func (s *Server) withCaller(r *http.Request, id Identity, until time.Time) (_ *h
 	return r.WithContext(ctx), end
 }
 
-// impersonate returns r as a request of whom its headers name, once the caller may act
-// as that user, with each of the groups and what else they say. Nobody becomes the agent
-// of a node this way: that takes its certificate.
+// impersonate authorizes the Impersonate-* headers, and returns r with the identity that they name.
+// That is never an agent, which needs its certificate.
 func (s *Server) impersonate(r *http.Request) (*http.Request, error) {
 	caller := authn.FromContext(r.Context())
 	as, header, err := authn.ParseImpersonation(caller, r.Header)
@@ -105,7 +103,8 @@ func (s *Server) impersonate(r *http.Request) (*http.Request, error) {
 	return r, nil
 }
 
-// whileOpen is a context that also ends when the server closes.
+// whileOpen returns the context of a long-running request. It also ends when the server closes or the
+// token is revoked.
 func (s *Server) whileOpen(r *http.Request) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(r.Context())
 	go func() {
@@ -125,5 +124,5 @@ func (s *Server) whileOpen(r *http.Request) (context.Context, context.CancelFunc
 	return ctx, cancel
 }
 
-// reauthenticateInterval is how often it is asked whether the sender of a long request is known yet.
+// reauthenticateInterval is how often the token of a long-running request is verified again.
 const reauthenticateInterval = 30 * time.Second

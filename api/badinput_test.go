@@ -196,9 +196,8 @@ func TestWriteConfigValidation(t *testing.T) {
 	}
 }
 
-// FuzzDecodeBody: whatever comes in, decoding ends with an object that can be
-// stored and read again, or with an answer of 400, 413 or 415, and neither takes
-// more memory than a few times what an object may have.
+// FuzzDecodeBody: whatever comes in, decoding ends with an object that can be stored and read again,
+// or with a 400, 413 or 415, and neither takes more memory than a few times what an object may have.
 func FuzzDecodeBody(f *testing.F) {
 	kind := resource.ByGroupResource("pods")
 	f.Add(codec.TypeJSON, []byte(`{"metadata":{"name":"a"},"spec":{"containers":[{"name":"c","resources":{"limits":{"cpu":0.5}}}]},"x":1}`))

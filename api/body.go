@@ -109,11 +109,9 @@ func (s *Server) bodyError(err error) error {
 	return apierrors.NewBadRequest(fmt.Sprintf("read the request's body: %v", err))
 }
 
-// checkedBody is a body that the leader may have: JSON or protobuf that is cheap
-// enough to decode. YAML becomes JSON here and now, at the expense of the server
-// that the client has chosen; what is wrong with it is an error or a warning, as
-// for JSON. What has another type goes on as it is: the leader reads none. obj is
-// an empty object of the kind gvk, which the body holds.
+// checkedBody prepares a body for the leader: JSON or protobuf whose decoded size is within the limit.
+// YAML is converted here, at the expense of the receiving server. A body of another type passes
+// unchanged, because the leader does not read it. obj is an empty object of the body's kind gvk.
 func (s *Server) checkedBody(r *http.Request, info request.Info, body []byte, obj runtime.Object, gvk schema.GroupVersionKind) (contentType string, _ []byte, warnings []string, err error) {
 	contentType = r.Header.Get("Content-Type")
 	media, refused := codec.BodyMediaType(contentType)
@@ -135,7 +133,7 @@ func (s *Server) checkedBody(r *http.Request, info request.Info, body []byte, ob
 	isYAML := apply && !json.Valid(body) || info.Verb != "patch" && media == codec.TypeYAML
 	effort := len(body)
 	if isYAML {
-		effort = max(effort, fairqueue.LargeBodyBytes) // a short one may say much
+		effort = max(effort, fairqueue.LargeBodyBytes) // aliases can expand a short one
 		g, err := s.memory.Work.Wait(r.Context(), authn.FromContext(r.Context()).Payer(), codec.YAMLWorkBytes(body))
 		if err != nil {
 			return "", nil, nil, err
@@ -167,8 +165,8 @@ func (s *Server) checkedBody(r *http.Request, info request.Info, body []byte, ob
 	return contentType, body, warnings, nil
 }
 
-// readRequest decodes the body of a request that this server answers by itself, without
-// the leader, into obj.
+// readRequest decodes the body of a request that this server handles itself, without the leader, into
+// obj.
 func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, info request.Info, obj runtime.Object, gvk schema.GroupVersionKind) (options request.WriteOptions, warnings []string, err error) {
 	if options, err = request.ParseWriteOptions(info.Query, r.UserAgent()); err != nil {
 		return options, nil, err
@@ -192,7 +190,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, info reques
 	return options, append(warnings, more...), err
 }
 
-// holdDecoded charges a body that this server decodes and answers itself, until the request ends.
+// holdDecoded charges a body that this server decodes and handles itself, until the request ends.
 func (s *Server) holdDecoded(r *http.Request, contentType string, body []byte, obj runtime.Object) error {
 	bytes := codec.BodyCopyBytes(contentType, body, obj)
 	if bytes == 0 {

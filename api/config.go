@@ -80,7 +80,7 @@ type Config struct {
 	Logger   hclog.Logger
 	// Paths are served beside the Kubernetes API.
 	Paths Paths
-	// Audit takes what the audit log tells; nil for none.
+	// Audit records audit events. It may be nil.
 	Audit interface {
 		Record(e *audit.Event, sender string)
 	}
@@ -91,18 +91,18 @@ type Config struct {
 	// StorageQuota replaces Write.MaxStateBytes with a value that may change. It may be nil.
 	StorageQuota *atomic.Int64
 
-	MaxRequestBytes   int64         // a body beyond it is answered with 413
-	MaxRequests       int64         // under way at once; beyond a client's share of it a request is answered with 429
+	MaxRequestBytes   int64         // a larger body gets 413
+	MaxRequests       int64         // in flight; a client beyond its per-client limit gets 429
 	MaxWatches        int64         // the same for watches and logs
 	MaxUnreadBytes    int64         // the most that the memory budget has for large responses
-	DecoderBytes      int           // bound of the typed object cache
-	EncoderBytes      int           // bound of the cache of encoded objects
+	DecoderBytes      int           // size of the typed object cache
+	EncoderBytes      int           // size of the cache of encoded objects
 	RequestTimeout    time.Duration // of anything but watches and logs
 	RevisionWait      time.Duration // how long a read waits for a revision from the future
 	WatchMin          time.Duration // a watch without timeoutSeconds lasts between
 	WatchMax          time.Duration // WatchMin and WatchMax, at random
 	BookmarkInterval  time.Duration // between bookmarks of a watch that asked for them
-	WatchWriteTimeout time.Duration // a client that takes longer to read 64 KB of an answer or a watch is cut off
+	WatchWriteTimeout time.Duration // a client that takes longer to read 64 KB of a response or a watch is cut off
 	StreamDialTimeout time.Duration // how long a log request waits for the node's session
 
 	Write WriteConfig // of the write side
@@ -156,8 +156,8 @@ func (c *Config) Validate() error {
 type WriteConfig struct {
 	// MaxBufferedBytes is the most that the memory budget has for large bodies.
 	MaxBufferedBytes int64
-	// MaxStateBytes is how large users may make the state, by fsm's View.Size; 0: there is
-	// no bound. The setting of the leader counts.
+	// MaxStateBytes is the storage quota, measured by fsm's View.Size; 0 means no limit. The setting
+	// of the leader counts.
 	MaxStateBytes int64
 	// EvictionGrace is what the default tolerations of new pods state.
 	EvictionGrace time.Duration
@@ -167,8 +167,8 @@ type WriteConfig struct {
 	// BodyTimeout is how long a client may take for one part of a body. The first part
 	// is 4 KB. Each later part is three times as large as all that came before it.
 	BodyTimeout time.Duration
-	// DecisionTimeout bounds the leader's work on one request, the proposal
-	// included. It does not depend on the client's patience.
+	// DecisionTimeout limits the leader's work on one request, the proposal included. It does not
+	// depend on the client's timeout.
 	DecisionTimeout time.Duration
 	// MaxPlans is how often the leader plans a request anew because what it
 	// depended on has changed meanwhile.

@@ -15,7 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 )
 
-// accepted says whether a write was refused, for tables of rules.
+// accepted reports whether a write was refused, for tables of rules.
 type rule struct {
 	name, method, path, contentType, body string
 	code                                  int

@@ -85,9 +85,8 @@ func TestDeleteCollection(t *testing.T) {
 	f.wantNames("c1")
 }
 
-// TestDeleteCollectionResent: the leader dies in the middle. The resend deletes
-// the rest, deletes nothing twice, spares what was made since, and answers with
-// all objects of both attempts.
+// TestDeleteCollectionResent: the leader dies in the middle. The resend deletes the rest, deletes
+// nothing twice, spares what was made since, and responds with all objects of both attempts.
 func TestDeleteCollectionResent(t *testing.T) {
 	ctx := context.Background()
 	f := newFixture(t)

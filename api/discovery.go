@@ -159,7 +159,7 @@ func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept s
 	return media.Format.ContentType(), discovery.Static("", body), err
 }
 
-// prefersAggregated says whether an aggregated form comes before any plain one.
+// prefersAggregated reports whether an aggregated form comes before any plain one.
 func prefersAggregated(accept string) bool {
 	for entry := range strings.SplitSeq(accept, ",") {
 		params := map[string]string{}

@@ -1,25 +1,15 @@
-// Package api is the HTTP server of the control plane: the Kubernetes API on
-// the wire, served by every replica.
+// Package api serves the Kubernetes API on every replica. It holds the configuration, the wiring
+// and the HTTP handlers. The packages under internal/ do the work.
 //
-// Reads and watches are answered from this replica's own store. A read without
-// an explicit resourceVersion first asks for a read index, so that what a
-// client sees never goes back when it moves from one replica to another.
-// Writes are buffered whole and forwarded to the leader, which decides and
-// proposes them; the package knows the consensus only through the small
-// interfaces declared in server.go.
+// Reads and watches use this replica's store. A read without a resourceVersion first gets a read
+// index, so a client's view never goes back when it changes replicas. Writes are buffered and
+// forwarded to the leader, which plans and proposes them. The package sees Raft only through the
+// interfaces Consensus and Leader.
 //
-// Whoever causes a cost pays for it. A client has a share of a server's places for
-// requests and of its memory for bodies and unread answers (shares), and its turn
-// when something takes long to compute (turns). A body is weighed before anything is
-// made of it, and becomes JSON or protobuf on the server that the client has chosen:
-// the leader reads nothing else, and answers what is too much for it instead of
-// leaving it to the next leader.
+// Each client pays for what it causes: it has limits on concurrency and memory, and expensive work
+// goes through fair queues. The receiving server estimates a body's decoded size and converts YAML,
+// so the leader decodes only JSON and protobuf. A request that is too much for the leader fails
+// there, and is not resent to the next one.
 //
-// The life of a request:
-//
-//	ServeHTTP        identity, size limit, metrics, panic recovery
-//	  ParseRequest   path, method and query -> RequestInfo
-//	  authorize      may this identity do that
-//	  serveGet | serveList | serveWatch | serveLogs | servePodStream | serveProxy | serveWrite | serveDiscovery ...
-//	  negotiate      Accept -> JSON, YAML or protobuf; object, Table or metadata alone
+// Start with Server.ServeHTTP and Server.dispatch.
 package api

@@ -33,7 +33,7 @@ func routeExtension(a *aggregator.Aggregator, r *http.Request) (*http.Request, r
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return r, request.Info{}, false // ParseRequest refuses it
+		return r, request.Info{}, false // request.Parse rejects it
 	}
 	// The error only says that no local kind has the path.
 	info, _ := request.ParsePathWith(func(schema.GroupVersionResource) *resource.Kind { return nil }, r.Method, r.URL.Path, query)
@@ -43,8 +43,8 @@ func routeExtension(a *aggregator.Aggregator, r *http.Request) (*http.Request, r
 	return r.WithContext(context.WithValue(r.Context(), extensionKey{}, backend)), info, true
 }
 
-// serve authorizes the request and proxies it from this server. It must not go through Forward,
-// which resends a write after a failover: an extension cannot recognize the duplicate.
+// serveExtension authorizes the request and proxies it from this server. It must not go through
+// Forward, which resends a write after a failover: an extension cannot recognize the duplicate.
 func (s *Server) serveExtension(w http.ResponseWriter, r *http.Request, info request.Info) error {
 	timeout, refused := request.Timeout(info.Query, s.cfg.RequestTimeout)
 	if refused != nil {

@@ -32,7 +32,7 @@ import (
 )
 
 // single is a consensus of one replica over a real store: a proposal is an
-// entry that is applied at once. Tests can make it lose leadership or answers.
+// entry that is applied at once. Tests can make it lose leadership or responses.
 type single struct {
 	heard []string // guarded by mu
 	store *fsm.Store
@@ -43,8 +43,8 @@ type single struct {
 	term    uint64
 	leading bool
 	now     time.Time
-	// before, if set, sees each command before it is applied; an error keeps
-	// it out of the log. after, if set, can replace the answer.
+	// before, if set, sees each command before it is applied; an error keeps it out of the log. after,
+	// if set, can replace the response.
 	before func(fsm.Command) error
 	after  func(fsm.Command, fsm.Result) error
 	// proposals counts the commands that were applied.
@@ -127,8 +127,8 @@ func (c *single) Heartbeat(_ context.Context, node string) (int, error) {
 	return 1, nil
 }
 
-// Forward sends the request through its wire form, and again while there is no
-// leader's answer or, under another ID, where the ID was too old.
+// Forward sends the request through its wire form, and again while there is no leader's response or,
+// under another ID, where the ID was too old.
 func (c *single) Forward(ctx context.Context, req *wire.Request) (*wire.Response, error) {
 	id := fsm.NewRequestID(c.store.View().Revision())
 	perhaps := false // it may have been applied
@@ -264,7 +264,7 @@ func (f *fixture) dynamic() dynamic.Interface {
 	return client
 }
 
-// reply is an answer on the wire.
+// reply is a response on the wire.
 type reply struct {
 	code   int
 	header http.Header

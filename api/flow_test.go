@@ -64,7 +64,7 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 	}
 }
 
-// TestClientWithTooManyRequestsIsRefused: it is told when to come back, and others have room.
+// TestClientWithTooManyRequestsIsRefused: it is told when to come back, and others are served.
 func TestClientWithTooManyRequestsIsRefused(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.MaxRequests = 8 })
 	for f.server.requests.TryAcquire("admin", 1) {

@@ -14,7 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// serveGet answers a get of an object or of its status or scale.
+// serveGet serves a get of an object or of its status or scale.
 func (s *Server) serveGet(w http.ResponseWriter, r *http.Request, info request.Info) {
 	rev, err := request.ParseRevision(info.Query.Get("resourceVersion"))
 	if err != nil {
@@ -42,8 +42,8 @@ func (s *Server) serveGet(w http.ResponseWriter, r *http.Request, info request.I
 	s.writeStored(w, r, info, o)
 }
 
-// writeStored answers with a stored object; in protobuf and in JSON without
-// encoding it anew where that is possible.
+// writeStored responds with a stored object; in protobuf and in JSON without encoding it anew where
+// that is possible.
 func (s *Server) writeStored(w http.ResponseWriter, r *http.Request, info request.Info, o *fsm.Object) {
 	media, ok := codec.Negotiate(r.Header.Get("Accept"), codec.ObjectShapes)
 	if !ok {
@@ -64,7 +64,7 @@ func (s *Server) writeStored(w http.ResponseWriter, r *http.Request, info reques
 	s.send(w, r, http.StatusOK, media.Format.ContentType(), body, media.Format.Terminator())
 }
 
-// writeScale answers with the scale of a stored object.
+// writeScale responds with the scale of a stored object.
 func (s *Server) writeScale(w http.ResponseWriter, r *http.Request, info request.Info, o *fsm.Object) {
 	var scale *autoscalingv1.Scale
 	err := s.source.NewReader(r, info.Kind).Decoding(o, func() error {

@@ -16,8 +16,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
-// ServeHTTP answers one request: panics are caught and counted, bodies bounded,
-// the caller identified and authorised.
+// ServeHTTP authenticates, routes and serves one request. It limits the body's size, and recovers from
+// panics.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	start := time.Now()
 	rec := &recorder{ResponseWriter: w}
@@ -33,7 +33,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			s.metrics.panics.Inc()
 			s.logger.Error("panic in a request", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 			if rec.status != 0 {
-				panic(http.ErrAbortHandler) // half an answer was sent: break the stream
+				panic(http.ErrAbortHandler) // half a response was sent: break the stream
 			}
 			s.writeError(rec, r, apierrors.NewInternalError(fmt.Errorf("panic: %v", p)))
 		}
@@ -83,8 +83,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.dispatch(w, r, info)
 }
 
-// dispatch hands an identified request to what serves it. Stored resources are
-// authorised by their handlers: writes at the leader, reads after the read index.
+// dispatch calls the handler of an authenticated request. Each handler authorizes its request: a write
+// on the leader, a read after the read index.
 func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info request.Info) {
 	defer s.metrics.requests.Begin(&info)()
 	r, end, err := s.limitConcurrency(w, r, info)
@@ -152,8 +152,8 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info request.I
 	}
 }
 
-// limitConcurrency gives a request one of the places that its client has a share of, until end.
-// The error is a 429 that says when to try again.
+// limitConcurrency classifies a request, and counts it against its client's concurrency limit until
+// end is called. The error is a 429 with Retry-After.
 func (s *Server) limitConcurrency(w http.ResponseWriter, r *http.Request, info request.Info) (admitted *http.Request, end func(), err error) {
 	payer, limiter := authn.FromContext(r.Context()).Payer(), s.requests
 	if info.IsLongRunning() {

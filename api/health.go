@@ -20,12 +20,12 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// Version is what /version answers. Clients check the skew of its minor
+// Version is the response of /version. Clients check the skew of its minor
 // version, helm checks gitVersion against a chart's kubeVersion.
 var Version = wire.ThisRelease().Kubernetes()
 
-// servePublic answers the paths that need no credential: health and version.
-// It returns false for any other path.
+// servePublic serves the paths that need no credential: health and version. It returns false for any
+// other path.
 func (s *Server) servePublic(w http.ResponseWriter, r *http.Request) bool {
 	var serve func(http.ResponseWriter, *http.Request)
 	switch r.URL.Path {
@@ -55,7 +55,7 @@ func (s *Server) serveLive(w http.ResponseWriter, r *http.Request) {
 	s.writeHealth(w, r, "livez", "state", s.cfg.Store.Err())
 }
 
-// serveReady says whether this replica's state has caught up, and keeps up.
+// serveReady reports whether this replica's state has caught up, and keeps up.
 func (s *Server) serveReady(w http.ResponseWriter, r *http.Request) {
 	s.writeHealth(w, r, "readyz", "caught-up", s.ready())
 }
@@ -101,7 +101,7 @@ func (s *Server) serveVersion(w http.ResponseWriter, r *http.Request) {
 	}{Version, wire.ThisRelease().String()})
 }
 
-// writeJSON answers with what is no object of the API.
+// writeJSON responds with a value that is not an API object.
 func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, contentType string, value any) {
 	body, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
@@ -111,8 +111,8 @@ func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, contentType s
 	s.writeBody(w, r, http.StatusOK, contentType, body)
 }
 
-// serveNonResource answers discovery, OpenAPI, metrics and who signs tokens, and 404 for
-// the rest.
+// serveNonResource serves discovery, OpenAPI, metrics, profiles, the token issuer and Config.Paths,
+// and 404 for other paths.
 func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info request.Info) {
 	handler := s.cfg.Paths.handler(info.Path)
 	if handler == nil && r.Method != http.MethodGet && r.Method != http.MethodHead {

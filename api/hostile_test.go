@@ -35,8 +35,8 @@ func until(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// unsent begins a request of an agent that declares a large body and sends none of
-// it. The channel gives the status of the answer, 0 if there is none.
+// unsent begins a request of an agent that declares a large body and sends none of it. The channel
+// gives the status of the response, 0 if there is none.
 func (f *fixture) unsent(ctx context.Context) <-chan int {
 	body, _ := io.Pipe()
 	req, err := http.NewRequestWithContext(ctx, "POST", f.http.URL+configMaps, body)
@@ -81,7 +81,7 @@ func TestUnsentBodyIsNotWaitedForLong(t *testing.T) {
 }
 
 func TestUnreadAnswerIsCutOff(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second }) // the answer has to begin
+	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second }) // the response has to begin
 	big := testConfigMap("default", "big", nil)
 	big.Data = map[string]string{"a": strings.Repeat("\x01", 1<<20-1)} // six times that in JSON
 	f.put(big)

@@ -216,8 +216,8 @@ func TestQuotaCountsEveryVersion(t *testing.T) {
 	}
 }
 
-// TestQuotaHoldsAgainstMany: of fifty who create at the same time, as many succeed as there
-// is room for.
+// TestQuotaHoldsAgainstMany: of fifty who create at the same time, as many succeed as the
+// quota allows.
 func TestQuotaHoldsAgainstMany(t *testing.T) {
 	f := newFixture(t)
 	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"7"}}}`), 201, "")

@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// serveList answers a list: one page of a collection at one revision.
+// serveList serves a list: one page of a collection at one revision.
 func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info request.Info) {
 	media, ok := codec.Negotiate(r.Header.Get("Accept"), codec.ListShapes)
 	if !ok {
@@ -38,7 +38,7 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info request.
 		s.writeError(w, r, err)
 		return
 	}
-	// Whoever may read is asked of the newest state, also for an old page.
+	// Authorization uses the newest state, also for an old page.
 	if err := s.authz.Authorize(s.cfg.Store.View(), authn.FromContext(r.Context()), info); err != nil {
 		s.writeError(w, r, err)
 		return
@@ -63,7 +63,7 @@ func (s *Server) serveList(w http.ResponseWriter, r *http.Request, info request.
 	})
 }
 
-// listView gives the state that a list reads and the key that it starts behind.
+// listView returns the view that a list reads, and the key after which it starts.
 func (s *Server) listView(ctx context.Context, info request.Info, o request.ListOptions) (*fsm.View, fsm.Key, error) {
 	if o.Continue != "" {
 		return s.continueView(ctx, info, o)
@@ -120,9 +120,8 @@ const expiredContinue = "The provided continue parameter is too old to display a
 	"list - objects that were created, modified, or deleted between the time the first chunk was returned and " +
 	"now may show up in the list."
 
-// continueError turns an error of the store about a token's revision into its
-// answer: for a compacted one 410 with a fresh token that goes on behind the
-// same object in the newest state.
+// continueError converts a store error about a continue token's revision. A compacted one is a 410
+// with a new token, which continues after the same object at the newest revision.
 func (s *Server) continueError(err error, t read.ContinueToken) error {
 	if !errors.Is(err, fsm.ErrCompacted) {
 		return s.storeError(err, t.Revision)

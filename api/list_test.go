@@ -349,7 +349,7 @@ func TestPanicIsAnsweredAndCounted(t *testing.T) {
 // TestUnreadAnswersEnd: a client that asks for much and takes nothing does not keep it
 // in the server's memory.
 func TestUnreadAnswersEnd(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second }) // the answer has to begin
+	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second }) // the response has to begin
 	for i := range 6 {
 		big := testConfigMap("default", fmt.Sprint("big-", i), nil)
 		big.BinaryData = map[string][]byte{"x": make([]byte, 1<<20)}

@@ -15,8 +15,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// serveLogs answers with the log of one container, from the agent of the pod's
-// node; with follow until the container ends or the client goes away.
+// serveLogs responds with the log of one container, from the agent of the pod's node; with follow
+// until the container ends or the client goes away.
 func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request, info request.Info) {
 	ctx, cancel := s.whileOpen(r)
 	defer cancel()

@@ -148,18 +148,18 @@ func TestLogsAfterAPartition(t *testing.T) {
 	go func() { defer close(held); _ = f.server.Streams().Serve(near, "n1") }()
 	defer func() { far.Close(); <-held }()
 
-	type value struct {
+	type result struct {
 		code int
 		body string
 	}
-	answered := make(chan value, 1)
+	results := make(chan result, 1)
 	go func() {
 		resp, body := f.get("admin", "/api/v1/namespaces/default/pods/web/log", "")
-		answered <- value{resp.StatusCode, string(body)}
+		results <- result{resp.StatusCode, string(body)}
 	}()
 	<-asked
 	startAgent(t, f.server.Streams(), "n1", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "alive") }))
-	if got := <-answered; got != (value{200, "alive"}) {
+	if got := <-results; got != (result{200, "alive"}) {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -10,18 +10,18 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// logUpgrader speaks the protocol of messages that carry a log, or none.
+// logUpgrader accepts Kubernetes' binary WebSocket subprotocol, or none.
 var logUpgrader = websocket.Upgrader{
 	Subprotocols: []string{"binary.k8s.io"},
 	CheckOrigin:  func(*http.Request) bool { return true }, // CheckUpgrade did
 }
 
-// sendLogOverWebSocket sends a log in the messages of a WebSocket, each of what there was to
-// be read at once, until the log ends or the client leaves.
+// sendLogOverWebSocket sends each read of a log as one message, until the log ends or the client
+// disconnects.
 func (s *Server) sendLogOverWebSocket(ctx context.Context, w http.ResponseWriter, r *http.Request, log io.ReadCloser) {
 	ws, err := logUpgrader.Upgrade(w, r, nil)
 	if err != nil {
-		s.logger.Debug("log over a WebSocket", "path", r.URL.Path, "error", err) // the client has its answer
+		s.logger.Debug("log over a WebSocket", "path", r.URL.Path, "error", err) // Upgrade has responded
 		return
 	}
 	defer ws.Close()

@@ -132,7 +132,7 @@ func pagesAfterCompaction(t *testing.T, f *fixture) {
 	}
 }
 
-// settings writes one ConfigMap as a client, and remembers what the answers were.
+// settings writes one ConfigMap as a client, and remembers what the responses were.
 type settings struct {
 	*fixture
 	ctx context.Context

@@ -52,7 +52,7 @@ func (s *Server) serveImageImport(w http.ResponseWriter, r *http.Request, info r
 	s.writeBody(w, r, http.StatusOK, "application/json", body)
 }
 
-// authorizeImport authorises the request.
+// authorizeImport authorizes and validates an image import.
 func (s *Server) authorizeImport(r *http.Request, info request.Info) error {
 	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.RequestTimeout)
 	defer cancel()

@@ -20,16 +20,16 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// maxNodeMetrics bounds what an agent may send, in bytes.
+// maxNodeMetrics limits what an agent may send, in bytes.
 const maxNodeMetrics = 16 << 20
 
-// nodePaths are what agents answer of the paths that kubelets have.
+// nodePaths are the kubelet paths that agents serve.
 var nodePaths = []string{"metrics", "metrics/cadvisor", "metrics/resource", "metrics/probes", "metrics/slis", "healthz", "diagnosis", "network", summaryPath}
 
 const summaryPath = "stats/summary"
 
-// serveNodeMetrics answers GET nodes/NAME/proxy/metrics and the like with what the node's agent
-// counts. There is nothing else that nodes are asked for this way.
+// serveNodeMetrics proxies GET nodes/NAME/proxy/PATH to the node's agent, for the paths in nodePaths
+// only.
 func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info request.Info) {
 	ctx, cancel := s.whileOpen(r)
 	defer cancel()

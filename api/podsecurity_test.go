@@ -39,7 +39,7 @@ func TestPodSecurity(t *testing.T) {
 		namespace  string
 		privileged bool
 		code       int
-		text       string // of the answer
+		text       string // of the response
 		warning    string
 	}{
 		{"default", true, 201, "", ""},

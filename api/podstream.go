@@ -11,14 +11,14 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
-// servePodStream lets a client and the agent of a pod's node speak with each other:
-// both leave HTTP, and their bytes are passed on as they come.
+// servePodStream serves exec, attach and port-forward. It upgrades the connections to the client and
+// to the agent, and copies bytes between them.
 func (s *Server) servePodStream(w http.ResponseWriter, r *http.Request, info request.Info) {
 	if err := connect.CheckUpgrade(r); err != nil {
 		s.writeError(w, r, err)
 		return
 	}
-	info.Verb = "create" // also of a WebSocket, which opens with a GET: whoever may only read may not do this
+	info.Verb = "create" // also of a WebSocket, which opens with a GET: read permission must not be enough
 	pod, err := s.authorizedPod(r, info)
 	if err != nil {
 		s.writeError(w, r, err)

@@ -24,8 +24,8 @@ import (
 // maxProxiedHeader limits the response header of a pod, in bytes.
 const maxProxiedHeader = 128 << 10
 
-// serveProxy passes a request on to a pod, or to one that a Service leads to. The agent
-// of its node connects: a server needs no way into the pods' network.
+// serveProxy proxies a request to a pod, or to an endpoint of a Service. The pod's agent dials it, so
+// a server needs no route into the pod network.
 func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request.Info) {
 	if websocket.IsWebSocketUpgrade(r) {
 		if err := connect.CheckUpgrade(r); err != nil {
@@ -60,7 +60,7 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 	transport := &http.Transport{
 		DisableKeepAlives: true, DisableCompression: true, ResponseHeaderTimeout: s.cfg.RequestTimeout, TLSHandshakeTimeout: s.cfg.RequestTimeout,
 		MaxResponseHeaderBytes: maxProxiedHeader,
-		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // as everywhere: pods have no names that a certificate could prove
+		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // as in Kubernetes: a pod has no name that a certificate could prove
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return s.tunnel.Dial(ctx, endpoints)
 		},
@@ -117,7 +117,6 @@ func guardProxied(w http.ResponseWriter, resp *http.Response) {
 	resp.Header.Add("Content-Security-Policy", sandboxPolicy)
 }
 
-// sandboxPolicy keeps a pod's pages from acting as who looks at them: to a browser they
-// come from this server, and it adds its user's certificate to what they ask for here.
-// So it has to treat them as pages of an origin of their own.
+// sandboxPolicy gives a pod's pages an origin of their own. Otherwise a browser would treat them as
+// this server's pages, and add its user's certificate to their API requests.
 const sandboxPolicy = "sandbox allow-scripts allow-forms allow-popups allow-downloads"

@@ -76,7 +76,7 @@ func TestUsersMayDoWhatTheirRolesAllow(t *testing.T) {
 			t.Errorf("%s %s %s: %d %s", c.who, c.method, c.path, got.code, got.body)
 		}
 	}
-	// A PUT that would make the object needs the right to create.
+	// A PUT that would make the object needs the verb create.
 	f.grant("default", "User/putter", "update coordination.k8s.io leases")
 	f.want(f.as("user:putter", "PUT", "/apis/coordination.k8s.io/v1/namespaces/default/leases/l", codec.TypeJSON, `{"metadata":{"name":"l"}}`), 403, "cannot create")
 }
@@ -92,7 +92,7 @@ func TestReadersGetNoShell(t *testing.T) {
 	}
 }
 
-// Bindings to the nodes' group, or to all who are known, widen no agent's rights.
+// Bindings to the nodes' group, or to all who are known, widen no agent's permissions.
 func TestRolesGiveAgentsNothing(t *testing.T) {
 	f := newFixture(t)
 	for _, subject := range []string{"Group/system:nodes", "Group/system:authenticated", "User/system:node:n1"} {
@@ -180,7 +180,7 @@ func TestNobodyGivesAwayWhatTheyLack(t *testing.T) {
 	f.want(f.as("user:boss", "PATCH", group+"/clusterrolebindings/role-root-", merge, `{"subjects":[{"kind":"User","name":"boss"}]}`), 403, "not currently held")
 }
 
-// An apply is a patch, and where it makes an object a create as well. It hands out no rights
+// An apply is a patch, and where it makes an object a create as well. It grants no permissions
 // that its sender lacks.
 func TestApplyNeedsRights(t *testing.T) {
 	f := newFixture(t)

@@ -20,7 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// testTimeout bounds every wait of a test for something that must come.
+// testTimeout limits every wait of a test for something that must come.
 const testTimeout = 10 * time.Minute
 
 func testContext(t testing.TB) context.Context {
@@ -30,7 +30,7 @@ func testContext(t testing.TB) context.Context {
 	return ctx
 }
 
-// get asks for a path with an Accept header and gives the answer with its body.
+// get asks for a path with an Accept header and gives the response with its body.
 func (f *fixture) get(token, path, accept string) (*http.Response, []byte) {
 	f.t.Helper()
 	resp := f.open(testContext(f.t), token, path, accept)

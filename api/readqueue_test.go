@@ -26,7 +26,7 @@ func (f *fixture) leaveOneSlot(q *fairqueue.Queue) {
 }
 
 // TestLongAnswersAreMadeInTurn has an agent ask for many lists at once, in every
-// form, while others have the processors.
+// form, while others hold all slots.
 func TestLongAnswersAreMadeInTurn(t *testing.T) {
 	f := newFixture(t)
 	var ends []func()
@@ -56,7 +56,7 @@ func TestLongAnswersAreMadeInTurn(t *testing.T) {
 	}
 }
 
-// TestSlowReadersHoldNoTurn has more clients than there are turns read nothing of
+// TestSlowReadersHoldNoTurn has more clients than there are slots read nothing of
 // long lists and of the beginning of watches.
 func TestSlowReadersHoldNoTurn(t *testing.T) {
 	f := newFixture(t)
@@ -74,8 +74,8 @@ func TestSlowReadersHoldNoTurn(t *testing.T) {
 	f.want(f.do("GET", configMaps+"?limit=1", "", ""), 200, "big0")
 }
 
-// TestChangeIsNotAskedForAgain has a change made whose answer finds no room: who
-// is told to try again would make it twice.
+// TestChangeIsNotAskedForAgain has a change made whose response finds no memory: a client told to try
+// again would make it twice.
 func TestChangeIsNotAskedForAgain(t *testing.T) {
 	f := newFixture(t)
 	f.consensus.setHooks(nil, func(fsm.Command, fsm.Result) error { // the estimate was too low, and nothing is left

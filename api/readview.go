@@ -10,9 +10,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// readView gives the state that a read is answered from: after a read index
-// when no revision is asked for (rev 0), else the newest state once this
-// replica has reached rev.
+// readView returns the view for a read. For rev 0 it follows a read index. Otherwise it is the newest
+// view, once this replica has reached rev.
 func (s *Server) readView(ctx context.Context, rev uint64) (*fsm.View, error) {
 	if rev == 0 && ctx.Value(caughtUp{}) == nil {
 		if err := s.readIndex(ctx); err != nil {
@@ -56,7 +55,7 @@ func (s *Server) waitRevision(ctx context.Context, rev uint64) error {
 	return err
 }
 
-// storeError turns an error of the store about revision rev into its answer.
+// storeError turns an error of the store about revision rev into its response.
 func (s *Server) storeError(err error, rev uint64) error {
 	switch {
 	case errors.Is(err, fsm.ErrCompacted):

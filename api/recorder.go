@@ -17,7 +17,7 @@ type recorder struct {
 	annotations map[string]string
 }
 
-// setStatus says with which status the answer begins; only the first counts.
+// setStatus records the status of the response. Only the first call counts.
 func (r *recorder) setStatus(status int) {
 	if r.status == 0 {
 		r.status = status
@@ -36,7 +36,7 @@ func (r *recorder) annotate(more map[string]string) {
 }
 
 func (r *recorder) WriteHeader(status int) {
-	if status >= http.StatusOK || status == http.StatusSwitchingProtocols { // others announce an answer
+	if status >= http.StatusOK || status == http.StatusSwitchingProtocols { // other 1xx codes are informational
 		r.setStatus(status)
 	}
 	r.ResponseWriter.WriteHeader(status)

@@ -21,8 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// writeObject answers with one object in the form that the request accepts.
-// obj is only read.
+// writeObject responds with one object in the form that the request accepts. obj is only read.
 func (s *Server) writeObject(w http.ResponseWriter, r *http.Request, info request.Info, status int, obj runtime.Object) {
 	contentType, body, err := codec.Render(r.Header.Get("Accept"), info, obj, s.now)
 	if err != nil {
@@ -57,7 +56,7 @@ func (s *Server) writeReserved(w http.ResponseWriter, r *http.Request, status in
 	s.send(w, r, status, contentType, body)
 }
 
-// unsentError is refusal, but for a change that has been made: to send it again would make it twice.
+// unsentError returns refusal, unless the change was made: a client that retried would make it twice.
 func unsentError(r *http.Request, status int, refusal error) error {
 	if r.Method == http.MethodGet || status >= http.StatusBadRequest {
 		return refusal
@@ -65,8 +64,8 @@ func unsentError(r *http.Request, status int, refusal error) error {
 	return apierrors.NewInternalError(errors.New("the change was made, but this server's memory budget has no space for the response; read the object to see the result"))
 }
 
-// send sends bytes that are paid for. An error of the connection is the client's going away:
-// nothing is left to do about it.
+// send sends bytes that are already charged. A connection error means that the client is gone, so it
+// is only logged.
 func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, contentType string, parts ...[]byte) {
 	size := 0
 	for _, part := range parts {
@@ -105,12 +104,12 @@ func (s *Server) withWriteTimeout(w http.ResponseWriter) http.ResponseWriter {
 	return response.WithWriteTimeout(w, s.cfg.WatchWriteTimeout)
 }
 
-// statusClientGone counts requests whose client did not wait for the answer.
+// statusClientGone counts requests whose client did not wait for the response.
 const statusClientGone = 499
 
-// writeError answers with err as a metav1.Status in the form that the request
-// accepts. It must be called before anything was written. A client that has
-// gone away is told nothing: only the metrics show it, as code 499.
+// writeError responds with err as a metav1.Status in the form that the request accepts. It must be
+// called before anything was written. A client that has gone away is told nothing: only the metrics
+// show it, as code 499.
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if errors.Is(r.Context().Err(), context.Canceled) {
 		s.logger.Debug("client disconnected", "method", r.Method, "path", r.URL.Path, "error", err)

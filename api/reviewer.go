@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// reviewer answers questions about rights, in one state.
+// reviewer evaluates the reviews of one request in one view.
 type reviewer struct {
 	server *Server
 	view   *fsm.View
@@ -72,7 +72,7 @@ func (r reviewer) invalid(err *field.Error) error {
 	return apierrors.NewInvalid(r.kind, "", field.ErrorList{err})
 }
 
-// access answers "may they do that?" as the request itself would be answered.
+// access authorizes the described request as the real one would be authorized.
 func (r reviewer) access(who Identity, a *authorizationv1.ResourceAttributes, n *authorizationv1.NonResourceAttributes) (authorizationv1.SubjectAccessReviewStatus, error) {
 	var status authorizationv1.SubjectAccessReviewStatus
 	at := field.NewPath("spec")
@@ -99,14 +99,13 @@ func (r reviewer) access(who Identity, a *authorizationv1.ResourceAttributes, n 
 		status.Allowed = true
 	case !apierrors.IsForbidden(err):
 		return status, err
-	case who.Node != "": // others lack a rule, and there is no more to say
+	case who.Node != "": // RBAC has no reason but a missing rule
 		status.Reason = apistatus.FromError(err).Message
 	}
 	return status, nil
 }
 
-// accessOf is access for whom the question names. It is about a user with what roles
-// give it, never about the agent of a node.
+// accessOf is access for the subject in spec. That is always an RBAC subject, never an agent.
 func (r reviewer) accessOf(spec authorizationv1.SubjectAccessReviewSpec) (authorizationv1.SubjectAccessReviewStatus, error) {
 	if spec.User == "" && len(spec.Groups) == 0 {
 		return authorizationv1.SubjectAccessReviewStatus{}, r.invalid(field.Invalid(field.NewPath("spec", "user"), spec.User, "at least one of user or group must be specified"))

@@ -11,7 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
-// serveVirtual answers a POST of a virtual resource with its completed body.
+// serveVirtual serves a review: it responds with the body and its status.
 func (s *Server) serveVirtual(w http.ResponseWriter, r *http.Request, info request.Info) {
 	v, ok := request.FindVirtual(info.GVR)
 	switch {

@@ -46,8 +46,8 @@ func (k router) parseForwarded(method, path string, query url.Values) (request.I
 	return info, refused
 }
 
-// route is ParseRequest with custom kinds. A read catches up before its CRD is looked up, and a
-// write before it is refused, so every server serves a CRD as soon as it is committed.
+// route is request.Parse with custom kinds. A read catches up before its CRD is looked up, and a write
+// before it is refused, so every server serves a CRD as soon as it is committed.
 func (k router) route(w http.ResponseWriter, r *http.Request) (*http.Request, request.Info, error) {
 	if r, info, ok := routeExtension(k.extensions, r); ok {
 		return r, info, nil

@@ -30,7 +30,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Server answers the API of one replica. It is safe for concurrent use.
+// Server serves the API on one replica. It is safe for concurrent use.
 type Server struct {
 	// Aggregator reaches extension API servers. The caller runs it, and shares it with the controllers.
 	Aggregator *aggregator.Aggregator
@@ -144,8 +144,8 @@ func (s *Server) initWrites() {
 	})
 }
 
-// Close ends all watches and followed logs, so that the HTTP server can shut
-// down without waiting for them. Requests that come later are still answered.
+// Close ends all watches and followed logs, so that the HTTP server can shut down without waiting for
+// them. Requests that come later are still served.
 func (s *Server) Close() { s.closeOnce.Do(func() { close(s.closed) }) }
 
 // Streams are the agents' sessions that this replica holds.
@@ -154,13 +154,12 @@ func (s *Server) Streams() *Streams { return s.streams }
 // OIDC returns the provider that authenticates users, or nil if there is none.
 func (s *Server) OIDC() *token.Provider { return s.provider }
 
-// HandleForwarded is the leader's half of a write: it authorises, decides and
-// proposes, and answers a request that was applied before with what it did
-// then. On a replica that does not lead in the copy's term, the answer is
-// Response.NotLeader. There must be one call for a request at a time, and none
-// for an earlier copy once a later one was answered.
+// HandleForwarded is the leader's half of a write. It authorizes, plans and proposes, and returns the
+// recorded outcome if the request was already applied. If this replica is not the leader in the
+// request's term, the response has NotLeader. The caller must handle one copy of a request at a time,
+// and no earlier copy after a later one.
 //
-// A context that ends does not take a proposal back.
+// Cancelling ctx does not withdraw a proposal.
 func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Response {
 	return s.writes.Handle(ctx, req)
 }

@@ -30,7 +30,7 @@ func TestStateHasABound(t *testing.T) {
 		t.Errorf("the state has %d bytes", size)
 	}
 
-	// Whoever grows objects in small steps comes to an end, too. What frees room still works.
+	// Growth in small steps is limited too. Deletions still work.
 	for i := 0; f.store.View().Size() < StateReserve(limit)-write.SmallGrowth; i++ {
 		f.want(f.do("PATCH", configMaps+"/a-1", mergePatch, fmt.Sprintf(`{"data":{"b-%d":%q}}`, i, strings.Repeat("x", 900))), 200, "")
 	}

@@ -31,8 +31,8 @@ var (
 	tokenRequestGVK = authenticationv1.SchemeGroupVersion.WithKind("TokenRequest")
 )
 
-// serveTokenRequest answers serviceaccounts/NAME/token. It is no write: this server signs
-// the token, and nothing is stored.
+// serveTokenRequest serves serviceaccounts/NAME/token. It is no write: this server signs the token,
+// and nothing is stored.
 func (s *Server) serveTokenRequest(w http.ResponseWriter, r *http.Request, info request.Info) {
 	request := &authenticationv1.TokenRequest{}
 	options, warnings, err := s.readRequest(w, r, info, request, tokenRequestGVK)
@@ -62,8 +62,7 @@ func (s *Server) serveTokenRequest(w http.ResponseWriter, r *http.Request, info 
 	s.writeObject(w, r, info, http.StatusCreated, request)
 }
 
-// defaultTokenRequest fills what is left out, and shortens a life that is too long, with a
-// warning.
+// defaultTokenRequest sets defaults, and caps the lifetime with a warning.
 func defaultTokenRequest(t *authenticationv1.TokenRequest) (warnings []string) {
 	const most = int64(token.MaxLife / time.Second)
 	if len(t.Spec.Audiences) == 0 {
@@ -127,7 +126,8 @@ func (s *Server) issueToken(view *fsm.View, caller Identity, info request.Info, 
 	return nil
 }
 
-// bindToken notes in the subject what its token ends with. It returns the pod, if it is one.
+// bindToken records in the subject the object that the token is bound to. It returns that object if it
+// is a pod.
 func (s *Server) bindToken(view *fsm.View, subject *token.Subject, ref *authenticationv1.BoundObjectReference) (*corev1.Pod, error) {
 	if ref == nil {
 		return nil, nil

@@ -15,7 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/token"
 )
 
-// reviewTimeout bounds the look at a token that somebody else was shown.
+// reviewTimeout limits the verification in a TokenReview.
 const reviewTimeout = 10 * time.Second
 
 func (s *Server) reviewToken(spec *authenticationv1.TokenReviewSpec) authenticationv1.TokenReviewStatus {
@@ -39,7 +39,7 @@ func (s *Server) reviewToken(spec *authenticationv1.TokenReviewSpec) authenticat
 	}
 }
 
-// Paths by which others learn how to check tokens by themselves.
+// Paths of OIDC discovery, by which others can verify service account tokens.
 const (
 	pathIssuer = "/.well-known/openid-configuration"
 	pathKeys   = "/openid/v1/jwks"
@@ -56,7 +56,7 @@ type issuerDocument struct {
 	Algorithms    []string `json:"id_token_signing_alg_values_supported"`
 }
 
-// serveIssuer answers the two paths.
+// serveIssuer serves the OIDC discovery document and the public keys.
 func (s *Server) serveIssuer(w http.ResponseWriter, r *http.Request, path string) {
 	if s.cfg.Tokens == nil {
 		s.writeError(w, r, apistatus.PathNotFound("get", schema.GroupResource{}, ""))

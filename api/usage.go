@@ -26,8 +26,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// serveUsage answers a get or a list of what nodes or pods use: kubectl top. A list
-// leaves out what cannot be measured at the moment; a get says why.
+// serveUsage serves node and pod metrics, for kubectl top. A list leaves out what cannot be measured
+// at the moment; a get says why.
 func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request, info request.Info) {
 	ctx := r.Context()
 	options, err := request.ParseListOptions(info)
@@ -179,30 +179,31 @@ func (s *Server) usageTargets(rd *read.Reader, view *fsm.View, info request.Info
 	return found, nil
 }
 
-// measure asks the agents that it takes, and returns what they say in the order of
-// wanted. The error is that of one of those that did not answer.
+// measure fetches usage from the agents, and returns it in the order of wanted. The error is that of
+// one agent that did not respond.
 func (s *Server) measure(ctx context.Context, wanted []usageTarget) ([]runtime.Object, error) {
 	var nodes []string
 	for _, one := range wanted {
 		nodes = append(nodes, one.node)
 	}
-	answers, err := s.tunnel.Usage(ctx, nodes)
+	reports, err := s.tunnel.Usage(ctx, nodes)
 	var objs []runtime.Object
 	for _, one := range wanted {
-		if u := answers[one.node]; u != nil && (one.pod == "" || len(u.Pods[one.pod]) > 0) {
+		if u := reports[one.node]; u != nil && (one.pod == "" || len(u.Pods[one.pod]) > 0) {
 			objs = append(objs, one.object(u))
 		}
 	}
 	return objs, err
 }
 
-// Usage returns what the agents of these nodes measure, by node. One that does not
-// answer is left out, and the error is that of one of these.
+// Usage returns the usage that the nodes' agents report, by node. An agent that does not respond is
+// left out, and the error is that of one such agent.
 func (s *Server) Usage(ctx context.Context, nodes []string) (map[string]*wire.Usage, error) {
 	return s.tunnel.Usage(ctx, nodes)
 }
 
-// object is what the API shows of one; without a usage only what selectors look at.
+// object returns the target's metrics object. Without a usage it has only the metadata that selectors
+// need.
 func (m usageTarget) object(u *wire.Usage) runtime.Object {
 	var at metav1.Time
 	var window metav1.Duration

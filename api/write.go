@@ -23,9 +23,9 @@ import (
 // that could pass for an identity is among them.
 var forwardedHeaders = []string{"Accept", "Content-Type", "User-Agent"}
 
-// serveWrite is the receiving half of a write, on any replica: it buffers the
-// body and has the leader handle the request, wherever that is. It is sent again
-// under the same ID when a leader dies, so a client sees one effect and one answer.
+// serveWrite is the receiving half of a write, on any replica: it buffers the body and forwards the
+// request to the leader. After a failover it is resent under the same ID, so a client sees one effect
+// and one response.
 func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request.Info) {
 	authorize := func() error { return s.authorizeEarly(r.Context(), info) }
 	body, release, err := s.receiveBody(w, r, info)
@@ -127,11 +127,11 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 	s.writeReserved(w, r, resp.Status, contentType, resp.Body, g)
 }
 
-// errWriteQueueTimeout is the answer to a write that nobody has begun with.
+// errWriteQueueTimeout is the response to a write that was never forwarded.
 var errWriteQueueTimeout = apierrors.NewTooManyRequests("the change was not made: timed out in the write queue", 1)
 
-// forwardQueued has the leader handle a write, among not too many others: so the log and
-// the leader's handlers never have a long line in which somebody's many writes are first.
+// forwardQueued forwards a write through the fair queue, so that one client's many writes cannot build
+// a long backlog on the leader.
 func (s *Server) forwardQueued(ctx context.Context, req *wire.Request) (*wire.Response, error) {
 	end, err := s.forwardQueue.Acquire(ctx, fairqueue.FromContext(ctx))
 	if err != nil {

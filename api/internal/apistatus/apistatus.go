@@ -1,3 +1,5 @@
+// Package apistatus turns errors into the Status objects, headers and warnings that Kubernetes clients
+// expect. It truncates every text that can quote a request.
 package apistatus
 
 import (
@@ -14,11 +16,11 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
+// GVK is the kind of a Status.
 var GVK = schema.GroupVersionKind{Version: "v1", Kind: "Status"}
 
-// FromError gives the metav1.Status that stands for err on the wire: an API
-// error as it is, an expired deadline as 504, a store that has stopped as 503,
-// anything else as 500.
+// FromError returns the Status of err: an API error as it is, an oversized body as 413, an ended
+// context as 504, and anything else as 500.
 func FromError(err error) *metav1.Status {
 	var api apierrors.APIStatus
 	var status metav1.Status
@@ -44,13 +46,14 @@ func FromError(err error) *metav1.Status {
 	return &status
 }
 
-// Bounds of texts that may quote any part of a body, in bytes.
+// Limits of texts that may quote any part of a body, in bytes.
 const (
 	MaxMessageBytes      = 64 << 10 // an error
 	maxCauseBytes        = 4 << 10  // one of its causes
 	MaxFieldWarningBytes = 512      // a warning, which travels in a header
 )
 
+// Truncate shortens a text to about limit bytes, and marks the cut.
 func Truncate(text string, limit int) string {
 	if len(text) <= limit {
 		return text
@@ -58,10 +61,10 @@ func Truncate(text string, limit int) string {
 	return strings.ToValidUTF8(text[:limit], "") + "..."
 }
 
-// maxCauses bounds how many causes are told: each field of an apply can be a conflict.
+// maxCauses limits the causes in a Status: each field of an apply can be a conflict.
 const maxCauses = 1000
 
-// truncateStatus bounds texts that may quote what a client has sent.
+// truncateStatus limits texts that may quote what a client has sent.
 func truncateStatus(status *metav1.Status) {
 	status.Message = Truncate(status.Message, MaxMessageBytes)
 	if status.Details == nil || len(status.Details.Causes) == 0 {

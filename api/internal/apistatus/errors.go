@@ -10,17 +10,17 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// PathNotFound is the answer to a path that the server does not know.
+// PathNotFound is the 404 for an unknown path.
 func PathNotFound(verb string, gr schema.GroupResource, name string) *apierrors.StatusError {
 	return apierrors.NewGenericServerResponse(http.StatusNotFound, verb, gr, name, "", 0, true)
 }
 
-// MethodNotAllowed is the answer to a method that the path does not have.
+// MethodNotAllowed is the 405 for a verb that the resource does not support.
 func MethodNotAllowed(gr schema.GroupResource, verb string) *apierrors.StatusError {
 	return apierrors.NewMethodNotSupported(gr, verb)
 }
 
-// NotAcceptable is the answer when no entry of Accept can be served.
+// NotAcceptable is the 406 for an Accept header without a supported type.
 func NotAcceptable(accepted string) *apierrors.StatusError {
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status:  metav1.StatusFailure,
@@ -30,7 +30,7 @@ func NotAcceptable(accepted string) *apierrors.StatusError {
 	}}
 }
 
-// UnsupportedMediaType is the answer to a body of a type that cannot be read.
+// UnsupportedMediaType is the 415 for a body of an unsupported type.
 func UnsupportedMediaType(accepted string) *apierrors.StatusError {
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status:  metav1.StatusFailure,
@@ -40,9 +40,8 @@ func UnsupportedMediaType(accepted string) *apierrors.StatusError {
 	}}
 }
 
-// ResourceVersionTooLarge is the answer to a resourceVersion that this
-// replica has not reached within the time that it waits: 504 with a cause that
-// clients know, and a retry after a second.
+// ResourceVersionTooLarge is the 504 for a resourceVersion that this replica has not reached in time.
+// Clients recognize its cause, and retry after a second.
 func ResourceVersionTooLarge(asked, current uint64) *apierrors.StatusError {
 	err := apierrors.NewTimeoutError(fmt.Sprintf("Too large resource version: %d, current: %d", asked, current), 1)
 	err.ErrStatus.Details.Causes = []metav1.StatusCause{{
@@ -57,12 +56,13 @@ func Expired(rev uint64) *apierrors.StatusError {
 	return apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d", rev))
 }
 
+// BodyTooLarge is the 413 for a body of more than limit bytes.
 func BodyTooLarge(limit int64) error {
 	return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("limit is %d", limit))
 }
 
-// Unavailable is a 503 that clients may retry: nothing is known to have changed. It
-// asks them to, unless the cause says that it will last.
+// Unavailable is the 503 for a request that changed nothing. It has Retry-After, unless the cause is
+// permanent.
 func Unavailable(what string, cause error) error {
 	err := apierrors.NewServiceUnavailable(what + cause.Error())
 	var c interface{ Lasting() bool }

@@ -12,7 +12,7 @@ type lasting struct{ error }
 
 func (lasting) Lasting() bool { return true }
 
-// TestRetryAfter: clients repeat what is answered with Retry-After, and show nothing
+// TestRetryAfter: clients repeat a request that gets Retry-After, and show nothing
 // to their users meanwhile.
 func TestRetryAfter(t *testing.T) {
 	cause := errors.New("1 of 3 voters answer")

@@ -7,9 +7,8 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 )
 
-// MaxWarnings and MaxWarningBytes bound the warnings of one answer, and each of
-// them; a hostile body could have as many unknown fields as bytes, or one with a
-// name of megabytes.
+// Limits on the number and size of a response's warnings. A body could have as many unknown fields as
+// bytes, or one with a name of megabytes.
 const (
 	MaxWarnings     = 20
 	MaxWarningBytes = 1 << 10

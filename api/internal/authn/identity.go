@@ -1,3 +1,6 @@
+// Package authn describes the authenticated sender of a request, including impersonation. Package api
+// verifies the credentials. Package api also exports Identity, so helpers that must stay internal are
+// functions, not methods.
 package authn
 
 import (
@@ -7,9 +10,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/rbac"
 )
 
-// Identity is who sends a request, as its credential proved. UID tells two users of the
-// same name apart, and Extra is what else a credential says of its user; both may be
-// missing. Node is set for an agent's certificate alone: the name of its node.
+// Identity is the authenticated sender of a request. UID and Extra are optional: UID distinguishes
+// users of the same name, and Extra holds further claims of the credential. Node is the node's name if
+// the credential is an agent's certificate.
 type Identity struct {
 	User   string
 	UID    string
@@ -17,13 +20,13 @@ type Identity struct {
 	Extra  map[string][]string
 	Node   string
 
-	// impersonator is who sends the request as somebody else; nil where nobody does.
+	// impersonator is the real sender of an impersonated request, else nil.
 	impersonator *Identity
-	// byToken: it was proved by a token, which may end before the request.
+	// byToken is set if the credential is a token.
 	byToken bool
 }
 
-// sender is who sends the request, whomever it stands for.
+// sender returns the real sender, also of an impersonated request.
 func (i Identity) sender() Identity {
 	if i.impersonator != nil {
 		return *i.impersonator
@@ -44,8 +47,9 @@ func FromToken(id Identity) Identity {
 // expire while the request runs.
 func UsesToken(id Identity) bool { return id.sender().byToken }
 
-// Payer is whose share a request takes. An identity that was only put on has none, and
-// the service accounts of a namespace have one together: who may make one may make many.
+// Payer returns the client whose limits a request counts against. That is the real sender of an
+// impersonated request. All service accounts of a namespace are one client, because a tenant can
+// create any number of them.
 func (i Identity) Payer() string {
 	user := i.sender().User
 	if namespace, _, ok := SplitServiceAccount(user); ok {
@@ -54,22 +58,23 @@ func (i Identity) Payer() string {
 	return user
 }
 
-// RBACUser is the identity as rules name it.
+// RBACUser returns the identity as an RBAC subject.
 func RBACUser(i Identity) rbac.User { return rbac.User{Name: i.User, Groups: i.Groups} }
 
-// GroupMasters may do everything.
+// GroupMasters is the group of administrators, who bypass authorization.
 const GroupMasters = "system:masters"
 
-// IsAdmin says whether the identity may do everything.
+// IsAdmin reports whether the identity is in GroupMasters.
 func IsAdmin(i Identity) bool { return slices.Contains(i.Groups, GroupMasters) }
 
 type identityKey struct{}
 
+// NewContext returns a context that carries the identity.
 func NewContext(ctx context.Context, id Identity) context.Context {
 	return context.WithValue(ctx, identityKey{}, id)
 }
 
-// FromContext is the caller's identity; the zero value when there is none.
+// FromContext returns the identity of a request, or the zero value.
 func FromContext(ctx context.Context) Identity {
 	id, _ := ctx.Value(identityKey{}).(Identity)
 	return id

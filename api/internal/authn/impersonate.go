@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/rbac"
 )
 
+// Header prefix of impersonation, and the user and groups that Kubernetes defines.
 const (
 	impersonatePrefix = "Impersonate-"
 
@@ -37,7 +38,7 @@ func ParseImpersonation(caller Identity, all http.Header) (as Identity, header h
 	header = all.Clone()
 	for _, name := range asked {
 		values := header[name]
-		header.Del(name) // what is passed on is no business of others
+		header.Del(name) // it must not reach a proxied backend
 		extra, isExtra := strings.CutPrefix(name, authenticationv1.ImpersonateUserExtraHeaderPrefix)
 		switch {
 		case name == authenticationv1.ImpersonateUserHeader:
@@ -62,7 +63,7 @@ func ParseImpersonation(caller Identity, all http.Header) (as Identity, header h
 	return as, header, nil
 }
 
-// SplitServiceAccount takes the user name of a service account apart.
+// SplitServiceAccount parses the user name of a service account.
 func SplitServiceAccount(user string) (namespace, name string, ok bool) {
 	rest, ok := strings.CutPrefix(user, rbac.ServiceAccountPrefix)
 	if !ok {
@@ -72,8 +73,8 @@ func SplitServiceAccount(user string) (namespace, name string, ok bool) {
 	return namespace, name, ok && namespace != "" && name != "" && !strings.Contains(name, ":")
 }
 
-// ImpliedGroups are the groups of an impersonated user with those that it would have if it
-// had come by itself.
+// ImpliedGroups returns the groups of an impersonated user, with those that authentication would have
+// added.
 func ImpliedGroups(as Identity) []string {
 	groups := as.Groups
 	if namespace, _, ok := SplitServiceAccount(as.User); ok && len(groups) == 0 {

@@ -1,3 +1,5 @@
+// Package authz authorizes requests. Administrators may do everything, agents are subject to package
+// nodeauth, and everybody else to RBAC, with its privilege escalation checks.
 package authz
 
 import (
@@ -31,14 +33,9 @@ func New(store *fsm.Store, decoder *resource.Decoder, index *index.Index, checkN
 	return &Authorizer{rbac: rbac.NewCache(store, decoder), decoder: decoder, index: index, checkNode: checkNode}
 }
 
-// Authorize says whether the identity may do what info asks for, in the state
-// of view: nil, or 403 with upstream's sentence. A write that it allows needs
-// AuthorizeObject besides, once its body is known.
-//
-// The administrator may do everything and an agent what concerns its node, its pods
-// and what these refer to, whatever roles are bound to them. Everybody else may do what a
-// Role or a ClusterRole allows. It judges by info.GVR and info.Path, so that it can also
-// answer reviews.
+// Authorize returns nil if the request is allowed in the view, else a 403 with Kubernetes' message. A
+// write also needs AuthorizeObject, once its body is decoded. Role bindings do not apply to
+// administrators and agents. It does not read info.Kind, so it also serves access reviews.
 func (a *Authorizer) Authorize(view *fsm.View, id authn.Identity, info request.Info) error {
 	switch {
 	case authn.IsAdmin(id):
@@ -56,7 +53,7 @@ func (a *Authorizer) Authorize(view *fsm.View, id authn.Identity, info request.I
 	return nil
 }
 
-// allows says whether a role allows a user what info asks for.
+// allows reports whether RBAC allows the request.
 func (a *Authorizer) allows(id authn.Identity, info request.Info) (bool, error) {
 	namespace, request := info.RBACAttributes()
 	index, err := a.rbac.In(namespace)
@@ -82,11 +79,9 @@ func (a *Authorizer) NodeRequest(view *fsm.View, id authn.Identity, info request
 	return nodeauth.Request{View: view, Index: a.index, Decoder: a.decoder, Node: id.Node, Info: info}
 }
 
-// AuthorizeObject checks what can only be decided with the object of a write. Nobody may
-// hand out rights that they lack (checkGrant). An agent may write its own Node and its own
-// lease, and no other's. Of its Node it may write only what describes the machine
-// (forbiddenInNode), and events only about itself and its pods. old is the object as it is
-// stored, nil for one that is created; obj is the object as it would be stored.
+// AuthorizeObject runs the checks that need the object of a write: privilege escalation for users, and
+// node restrictions for agents. old is the stored object, or nil for a create. obj is the object as it
+// would be stored.
 func (a *Authorizer) AuthorizeObject(view *fsm.View, id authn.Identity, info request.Info, old, obj runtime.Object) error {
 	switch {
 	case authn.IsAdmin(id):
@@ -113,7 +108,7 @@ func (a *Authorizer) AuthorizeObject(view *fsm.View, id authn.Identity, info req
 	return nil
 }
 
-// Forbidden is the 403 for what info asks for.
+// Forbidden is the 403 for a request. reason may be empty.
 func Forbidden(id authn.Identity, info request.Info, reason string) *apierrors.StatusError {
 	var message string
 	if info.GVR.Resource == "" {

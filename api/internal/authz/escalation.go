@@ -18,15 +18,14 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// clusterAdminRules is what cluster-admin may do.
+// clusterAdminRules are the permissions of cluster-admin.
 var clusterAdminRules = []rbacv1.PolicyRule{
 	{Verbs: []string{"*"}, APIGroups: []string{"*"}, Resources: []string{"*"}},
 	{Verbs: []string{"*"}, NonResourceURLs: []string{"*"}},
 }
 
-// checkGrant refuses a role or a binding that gives away rights which its writer does
-// not have: otherwise whoever may write roles could do everything. The right to escalate a
-// role, or to bind one, stands for those in it.
+// checkGrant prevents privilege escalation: a role or binding must not grant permissions that its
+// writer lacks. The verbs escalate and bind lift that restriction for a role.
 func (a *Authorizer) checkGrant(view *fsm.View, id authn.Identity, info request.Info, old, obj runtime.Object) error {
 	switch o := obj.(type) {
 	case *rbacv1.Role:
@@ -38,11 +37,11 @@ func (a *Authorizer) checkGrant(view *fsm.View, id authn.Identity, info request.
 	case *rbacv1.ClusterRole:
 		before, ok := old.(*rbacv1.ClusterRole)
 		if ok && apiequality.Semantic.DeepEqual(before.Rules, o.Rules) && apiequality.Semantic.DeepEqual(before.AggregationRule, o.AggregationRule) &&
-			apiequality.Semantic.DeepEqual(before.Labels, o.Labels) { // by its labels a role becomes part of others
+			apiequality.Semantic.DeepEqual(before.Labels, o.Labels) { // labels aggregate a role into others
 			return nil
 		}
 		info.Name = o.Name
-		if o.AggregationRule != nil || ok && before.AggregationRule != nil { // it may gather anything, later
+		if o.AggregationRule != nil || ok && before.AggregationRule != nil { // it can aggregate any rule later
 			if a.checkEscalation(id, info, clusterAdminRules) != nil {
 				return apierrors.NewForbidden(info.GroupResource(), o.Name, errors.New("must have cluster-admin privileges to use the aggregationRule"))
 			}
@@ -68,7 +67,7 @@ func (a *Authorizer) checkGrant(view *fsm.View, id authn.Identity, info request.
 	return nil
 }
 
-// checkBinding is checkCovered for the rules of the role that a binding is for.
+// checkBinding is checkCovered for the role of a binding, unless the caller may bind that role.
 func (a *Authorizer) checkBinding(view *fsm.View, id authn.Identity, info request.Info, ref rbacv1.RoleRef) error {
 	bind := info
 	bind.Verb, bind.Name = "bind", ref.Name
@@ -103,7 +102,7 @@ func (a *Authorizer) checkBinding(view *fsm.View, id authn.Identity, info reques
 	return a.checkCovered(id, info, rules)
 }
 
-// checkEscalation is checkCovered, unless the caller has the right to escalate the role.
+// checkEscalation is checkCovered, unless the caller may escalate the role.
 func (a *Authorizer) checkEscalation(id authn.Identity, info request.Info, rules []rbacv1.PolicyRule) error {
 	escalate := info
 	escalate.Verb = "escalate"
@@ -117,7 +116,7 @@ func (a *Authorizer) checkEscalation(id authn.Identity, info request.Info, rules
 	return a.checkCovered(id, info, rules)
 }
 
-// checkCovered wants the caller to have all of the rules that info is to hand out.
+// checkCovered requires the caller to hold all permissions in rules.
 func (a *Authorizer) checkCovered(id authn.Identity, info request.Info, rules []rbacv1.PolicyRule) error {
 	index, err := a.rbac.In(info.Namespace)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// AuthorizeImpersonation asks for each part of an identity whether the caller may take it.
+// AuthorizeImpersonation requires the verb impersonate on the user, and on each group, UID and extra
+// value.
 func (a *Authorizer) AuthorizeImpersonation(view *fsm.View, caller, as authn.Identity) error {
 	user := request.Info{GVR: corev1.SchemeGroupVersion.WithResource("users"), Name: as.User}
 	if namespace, name, ok := authn.SplitServiceAccount(as.User); ok {

@@ -7,7 +7,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/authn"
 )
 
-// maxRulesBytes bounds the rules in one answer, in bytes.
+// maxRulesBytes limits the rules in one response, in bytes.
 const maxRulesBytes = 1 << 20
 
 // Rules lists what the caller may do in a namespace. An agent's rules depend on the

@@ -13,9 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
-// checkSigner wants the right to approve requests to a signer, or to sign in its name: who
-// only may write the subresource could become anybody. The right is one to the signer's name
-// or, as DOMAIN/*, to all of its domain.
+// checkSigner requires the verb approve or sign on the signer's name, or on DOMAIN/*. Otherwise anyone
+// who may write the subresource could obtain any identity.
 func (a *Authorizer) checkSigner(id authn.Identity, info request.Info, old runtime.Object, r *certificatesv1.CertificateSigningRequest) error {
 	signer := info
 	switch info.Subresource {

@@ -10,13 +10,13 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
-// Budget is the third of a server's memory that requests may use. It is divided by what the
-// holder waits for, so that no wait is circular: a request waits for bodies, responses, work and a
-// turn in that order. Raft and heartbeats are not charged. It is safe for concurrent use.
+// Budget is the third of a server's memory that requests may use. It is divided by what the holder
+// waits for, so that no wait is circular: a request waits for Bodies, Responses, Work and a
+// concurrency slot in that order. Raft and heartbeats are not charged. It is safe for concurrent use.
 type Budget struct {
 	// Requests pays for being in flight. It has no queue, because waiting would cost the same.
 	Requests MeteredPool
-	// Bodies and responses pay for large ones while the client or the leader is waited for.
+	// Bodies and Responses pay for large ones while the client or the leader is waited for.
 	Bodies, Responses MeteredPool
 	// Work pays for decoding and encoding. Its holder never waits for a client.
 	Work MeteredPool
@@ -26,7 +26,7 @@ type Budget struct {
 	Exports MeteredPool
 }
 
-// MeteredPool is one part of the budget.
+// MeteredPool is one pool of the Budget. It counts rejections, and returns them as 429.
 type MeteredPool struct {
 	*Pool
 	Name    string
@@ -34,12 +34,14 @@ type MeteredPool struct {
 }
 
 const (
-	// defaultMemoryLimit stands in for Config.MemoryLimit.
+	// defaultMemoryLimit applies if no limit is given.
 	defaultMemoryLimit = 16 << 30
 	// QueueTimeout is how long a request is queued for memory before it gets 429.
 	QueueTimeout = 15 * time.Second
 )
 
+// New returns a budget that follows memoryLimit, or assumes 16 GiB if that is nil. maxBodies and
+// maxResponses cap those two pools, in bytes.
 func New(memoryLimit *atomic.Int64, maxBodies, maxResponses int64, metrics *Metrics) *Budget {
 	pool := func(name string, sixteenths, most int64) MeteredPool {
 		p := MeteredPool{Name: name, metrics: metrics, Pool: NewPool(func() int64 {
@@ -62,10 +64,10 @@ func New(memoryLimit *atomic.Int64, maxBodies, maxResponses int64, metrics *Metr
 	}
 }
 
-// Pools returns the pools.
+// Pools returns all pools.
 func (b *Budget) Pools() []MeteredPool { return b.Requests.metrics.pools }
 
-// Charge charges a client without waiting. The error is a 429.
+// Charge takes bytes for a client without waiting. The error is a 429.
 func (p MeteredPool) Charge(payer string, bytes int64) (*Grant, error) {
 	if g := p.TryTake(payer, bytes); g != nil {
 		return g, nil
@@ -78,6 +80,7 @@ func (p MeteredPool) Wait(ctx context.Context, payer string, bytes int64) (*Gran
 	return p.WaitUpTo(ctx, QueueTimeout, payer, bytes)
 }
 
+// WaitUpTo is Wait with a timeout other than QueueTimeout.
 func (p MeteredPool) WaitUpTo(ctx context.Context, timeout time.Duration, payer string, bytes int64) (*Grant, error) {
 	if g := p.TryTake(payer, bytes); g != nil {
 		return g, nil

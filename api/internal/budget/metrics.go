@@ -11,6 +11,7 @@ type Metrics struct {
 	rejected             *prometheus.CounterVec
 }
 
+// NewMetrics returns a collector, to which New adds the pools.
 func NewMetrics() *Metrics {
 	labels := []string{"pool"}
 	return &Metrics{

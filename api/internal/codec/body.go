@@ -11,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
+// Kinds of the bodies of subresources.
 var BindingGVK = corev1.SchemeGroupVersion.WithKind("Binding")
 
 var EvictionGVK = policyv1.SchemeGroupVersion.WithKind("Eviction")
@@ -19,7 +20,7 @@ var ScaleGVK = autoscalingv1.SchemeGroupVersion.WithKind("Scale")
 
 var deleteOptionsGVK = metav1.SchemeGroupVersion.WithKind("DeleteOptions")
 
-// NewBody is an empty object of the kind that the body of a write holds.
+// NewBody returns an empty object for the body of a write, and its kind.
 func NewBody(info request.Info) (runtime.Object, schema.GroupVersionKind) {
 	switch {
 	case info.Verb == "delete" || info.Verb == "deletecollection":

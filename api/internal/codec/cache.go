@@ -8,12 +8,11 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Cache remembers encoded object versions within a bound of bytes: a list, and a change
-// that many watchers see, are encoded once. It is safe for concurrent use; its bytes are read-only.
+// Cache holds encoded object versions up to a size limit, so that a list or a watch event is encoded
+// once for all clients. It is safe for concurrent use, and its bytes are read-only.
 //
-// Chance decides what has to go. The least recently used one would be the wrong choice:
-// in a list that is longer than the cache, that is the one that the next such list needs
-// first, and nothing would ever be found.
+// Eviction is random. With LRU, a list that is larger than the cache would always evict the object
+// that the next list needs first, and nothing would ever hit.
 type Cache struct {
 	max int
 
@@ -26,7 +25,7 @@ type Cache struct {
 type CacheKey struct {
 	Object     fsm.Key
 	Revision   uint64
-	Previous   bool // see ObjectVersion
+	Previous   bool // the state before that revision
 	As         schema.GroupVersion
 	Definition uint64 // the revision of the CRD
 	Encoding   Encoding
@@ -38,17 +37,19 @@ func cacheCost(data []byte) int {
 	return cap(data) + entry
 }
 
-// NewCache makes a cache of about max bytes; 0 remembers nothing.
+// NewCache returns a cache of about max bytes. With 0 it stores nothing.
 func NewCache(max int) *Cache {
 	return &Cache{max: max, all: map[CacheKey][]byte{}}
 }
 
+// Get returns the cached bytes, or nil.
 func (c *Cache) Get(key CacheKey) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.all[key]
 }
 
+// Add stores data, unless the key is present or data is larger than the cache.
 func (c *Cache) Add(key CacheKey, data []byte) {
 	cost := cacheCost(data)
 	if cost > c.max {
@@ -59,7 +60,7 @@ func (c *Cache) Add(key CacheKey, data []byte) {
 	if c.all[key] != nil {
 		return // another request was faster, and its bytes may be shared already
 	}
-	for other, old := range c.all { // in an order of chance
+	for other, old := range c.all { // in random order
 		if c.bytes+cost <= c.max {
 			break
 		}

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-// TestCacheHelpsListsLongerThanItself: with room for 900 of 1,000 objects, most are found
+// TestCacheHelpsListsLongerThanItself: with capacity for 900 of 1,000 objects, most are found
 // when all are read again and again.
 func TestCacheHelpsListsLongerThanItself(t *testing.T) {
 	json := make([]byte, 1000)

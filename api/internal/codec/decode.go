@@ -31,15 +31,12 @@ func BodyMediaType(header string) (string, *apierrors.StatusError) {
 	return media, nil
 }
 
-// DecodeBody decodes a request body into obj, an empty object of the kind that
-// the route names. A body without apiVersion and kind is taken to be of that
-// kind; another kind is a 400. Unknown and duplicate fields are an error, a
-// list of warnings or nothing, as validation (one of the metav1.FieldValidation
-// constants) says. Protobuf bodies have no field names to be strict about.
+// DecodeBody decodes a request body into obj, an empty object of the kind gvk, and returns warnings. A
+// missing apiVersion and kind are filled in; another kind is a 400. validation is one of the
+// metav1.FieldValidation constants, and applies to unknown and duplicate fields in JSON.
 //
-// A body that would cost too much is a 413. YAML is a 415: the server that takes
-// a request has made JSON of it, so none comes here but from a server of an
-// earlier version.
+// A body whose decoded size would be too large is a 413. YAML is a 415: the receiving server converts
+// it, so only an older server forwards it.
 func DecodeBody(contentType string, data []byte, obj runtime.Object, gvk schema.GroupVersionKind, validation string) ([]string, error) {
 	media, refused := BodyMediaType(contentType)
 	if refused != nil {
@@ -69,8 +66,7 @@ func DecodeBody(contentType string, data []byte, obj runtime.Object, gvk schema.
 	return StrictResult(gvk, strict, validation)
 }
 
-// StrictResult turns the strictness findings of a decoding into an error or
-// warnings.
+// StrictResult turns unknown and duplicate fields into an error or warnings, as validation says.
 func StrictResult(gvk schema.GroupVersionKind, strict []error, validation string) ([]string, error) {
 	if len(strict) == 0 {
 		return nil, nil
@@ -92,12 +88,13 @@ func StrictResult(gvk schema.GroupVersionKind, strict []error, validation string
 	return warnings, nil
 }
 
-// ErrForwardedYAML is the leader's answer to YAML.
+// ErrForwardedYAML is the leader's response to YAML.
 var ErrForwardedYAML = &apierrors.StatusError{ErrStatus: metav1.Status{
 	Status: metav1.StatusFailure, Code: http.StatusUnsupportedMediaType, Reason: metav1.StatusReasonUnsupportedMediaType,
 	Message: "the server that received the request runs an older version, which cannot convert YAML: send JSON, or use another server until the upgrade is done",
 }}
 
+// InvalidBody turns a decoding error into a 400 or 413.
 func InvalidBody(gvk schema.GroupVersionKind, err error) error {
 	var status apierrors.APIStatus
 	switch {
@@ -109,13 +106,14 @@ func InvalidBody(gvk schema.GroupVersionKind, err error) error {
 	return apierrors.NewBadRequest(fmt.Sprintf("%s in version %q cannot be handled as a %s: %v", gvk.Kind, gvk.Version, gvk.Kind, err))
 }
 
+// ErrNotAnObject is returned by DecodeJSON if the data does not begin with a brace.
 var (
 	ErrNotAnObject = errors.New("the body is not an object")
 	errEmptyBody   = errors.New("the body is empty, not an object")
 )
 
-// DecodeJSON returns strictness findings apart from the error that makes the
-// body useless. Names are case-sensitive and integers stay integers.
+// DecodeJSON returns unknown and duplicate fields separately from a fatal error. Names are
+// case-sensitive, and integers stay integers.
 func DecodeJSON(data []byte, into any) ([]error, error) {
 	if trimmed := bytes.TrimLeft(data, " \t\r\n"); len(trimmed) == 0 {
 		return nil, errEmptyBody
@@ -155,7 +153,8 @@ func decodeProtobuf(data []byte, obj runtime.Object) error {
 	return nil
 }
 
-// CheckProtobufSize is what decodeProtobuf does first.
+// CheckProtobufSize returns an error if the envelope is invalid, or the decoded object would be too
+// large.
 func CheckProtobufSize(data []byte, obj runtime.Object) error {
 	unknown, err := openEnvelope(data)
 	if err != nil {
@@ -181,7 +180,8 @@ func openEnvelope(data []byte) (*runtime.Unknown, error) {
 	return unknown, nil
 }
 
-// formerKinds is a version that clients up to Kubernetes 1.21 send. It has the same fields.
+// formerKinds maps the versions that clients up to Kubernetes 1.21 send to today's. The fields are the
+// same.
 var formerKinds = map[schema.GroupVersionKind]schema.GroupVersionKind{
 	{Group: "policy", Version: "v1beta1", Kind: "Eviction"}: EvictionGVK,
 }

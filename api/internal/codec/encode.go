@@ -21,10 +21,9 @@ import (
 // ProtobufPrefix starts every object in protobuf form.
 var ProtobufPrefix = []byte("k8s\x00")
 
-// Render encodes one object as the Accept header asks: as itself, as a Table or
-// as its metadata. obj is only read, so a shared object may be given. It needs
-// no http.Request, so the leader can encode the answer to a forwarded write.
-// The error is ErrNotAcceptable, or an object that cannot be encoded.
+// Render encodes one object as the Accept header asks: as itself, as a Table or as its metadata. obj
+// is only read. now is called only for the ages in a Table. The error is a 406, a 400 for a bad query,
+// or that of the encoder.
 func Render(accept string, info request.Info, obj runtime.Object, now func() time.Time) (contentType string, body []byte, err error) {
 	gvk, err := ObjectKind(obj)
 	if err != nil {
@@ -65,7 +64,7 @@ func (f Format) Terminator() []byte {
 	return nil
 }
 
-// ObjectKind is the kind of obj: what it says itself, else what its Go type is.
+// ObjectKind returns the kind that obj declares, or else that of its Go type.
 func ObjectKind(obj runtime.Object) (schema.GroupVersionKind, error) {
 	if gvk := obj.GetObjectKind().GroupVersionKind(); gvk.Kind != "" && gvk.Version != "" {
 		return gvk, nil
@@ -156,6 +155,7 @@ func PartialMetadata(obj runtime.Object) (*metav1.PartialObjectMetadata, error) 
 	return partial, nil
 }
 
+// IsPretty reports whether the query asks for indented JSON.
 func IsPretty(query url.Values) bool {
 	return query.Has("pretty") && request.QueryBool(query, "pretty")
 }
@@ -163,8 +163,8 @@ func IsPretty(query url.Values) bool {
 // Indent returns body, which is valid JSON, indented for people to read.
 func Indent(body []byte) []byte { return jsontext.Indent(body, "") }
 
-// EncodeStatus encodes a Status in the first form of accept that can hold it,
-// and as JSON when none can: an error must always reach the client.
+// EncodeStatus encodes a Status in the first accepted format, or else as JSON: an error must always
+// reach the client.
 func EncodeStatus(accept string, status *metav1.Status) (contentType string, body []byte) {
 	media, ok := Negotiate(accept, AllShapes)
 	if !ok {

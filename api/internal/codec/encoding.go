@@ -34,8 +34,10 @@ func NewEncoding(media MediaType, query url.Values) (e Encoding, err error) {
 	return e, err
 }
 
+// Formatted reports whether the output is YAML or indented, which takes more memory.
 func (e Encoding) Formatted() bool { return e.Pretty || e.Media.Format == YAML }
 
+// IsPlainObject reports whether the output is the whole object in compact JSON.
 func (e Encoding) IsPlainObject() bool {
 	return e.Media == MediaType{Format: JSON, Shape: ShapeObject} && !e.Pretty
 }
@@ -51,7 +53,8 @@ func (e Encoding) layout() listLayout {
 	return plainList
 }
 
-// EncodeAs encodes an object of the kind, which is only read. JSON has no final newline.
+// EncodeAs encodes an object of the kind, which is only read. JSON has no final newline. now is called
+// only for the ages in a Table.
 func EncodeAs(e Encoding, kind *resource.Kind, obj runtime.Object, now func() time.Time) (data []byte, err error) {
 	if e.Item {
 		return encodeItem(e, kind, obj, now)

@@ -10,8 +10,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/jsontext"
 )
 
-// listLayout is how a list looks as text. The text is made item by item: to convert a long
-// list to YAML as a whole takes gigabytes of memory.
+// listLayout is the text format of a list. Lists are written item by item, because converting a long
+// list to YAML as a whole takes gigabytes.
 type listLayout struct {
 	// frame takes the JSON of the list without items, and the name of their field. It gives what
 	// comes before them and after them, and what comes after in case that there are none.

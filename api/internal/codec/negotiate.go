@@ -1,3 +1,6 @@
+// Package codec negotiates media types, decodes request bodies and encodes responses: JSON, YAML and
+// protobuf, as objects, tables or metadata. It estimates a body's decoded size before it decodes the
+// body. Its errors are API errors.
 package codec
 
 import (
@@ -8,15 +11,17 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Format is an encoding of objects on the wire.
+// Format is a wire format of objects.
 type Format uint8
 
+// The formats.
 const (
 	JSON Format = iota
 	YAML
 	Protobuf
 )
 
+// Media types.
 const (
 	TypeJSON     = "application/json"
 	TypeYAML     = "application/yaml"
@@ -24,7 +29,7 @@ const (
 	TypeText     = "text/plain; charset=utf-8"
 )
 
-// ContentType is the media type of one object in this form.
+// ContentType is the media type of one object in this format.
 func (f Format) ContentType() string {
 	switch f {
 	case YAML:
@@ -35,7 +40,7 @@ func (f Format) ContentType() string {
 	return TypeJSON
 }
 
-// StreamType is the media type of a stream of watch events in this form.
+// StreamType is the media type of a watch in this format.
 func (f Format) StreamType() string {
 	if f == Protobuf {
 		return TypeProtobuf + ";stream=watch"
@@ -43,18 +48,19 @@ func (f Format) StreamType() string {
 	return TypeJSON
 }
 
-// Shape says what stands for an object: the object itself, a Table, or its
-// metadata alone.
+// Shape is the representation of an object: the object itself, a Table, or only its metadata. Shapes
+// can be combined into a set.
 type Shape uint8
 
+// The shapes, and the sets that handlers allow.
 const (
 	ShapeObject Shape = 1 << iota
 	ShapeTable
 	shapeMetadata     // PartialObjectMetadata
 	ShapeMetadataList // PartialObjectMetadataList
 
-	ObjectShapes = ShapeObject | ShapeTable | shapeMetadata     // an answer of one object, or a watch
-	ListShapes   = ShapeObject | ShapeTable | ShapeMetadataList // an answer of a list
+	ObjectShapes = ShapeObject | ShapeTable | shapeMetadata     // a response of one object, or a watch
+	ListShapes   = ShapeObject | ShapeTable | ShapeMetadataList // a response of a list
 	AllShapes    = ShapeObject | ShapeTable | shapeMetadata | ShapeMetadataList
 )
 
@@ -62,10 +68,10 @@ const (
 type MediaType struct {
 	Format Format
 	Shape  Shape
-	beta   bool // the shape is asked for by the name that it had before v1
+	beta   bool // the client asked for the v1beta1 name of the shape
 }
 
-// GVK is the kind of what stands for an object, where that is not the object itself.
+// GVK returns the kind of a Table or metadata shape.
 func (m MediaType) GVK() schema.GroupVersionKind {
 	gvk := metav1.SchemeGroupVersion.WithKind(shapeKinds[m.Shape])
 	if m.beta {
@@ -78,7 +84,7 @@ var shapeKinds = map[Shape]string{
 	ShapeTable: "Table", shapeMetadata: "PartialObjectMetadata", ShapeMetadataList: "PartialObjectMetadataList",
 }
 
-// AcceptedTypes is how an answer of 406 lists what there is.
+// AcceptedTypes lists the supported types in a 406 or 415.
 const AcceptedTypes = TypeJSON + ", " + TypeYAML + ", " + TypeProtobuf
 
 // Negotiate takes the first entry of an Accept header that can be served with
@@ -97,8 +103,8 @@ func Negotiate(accept string, allowed Shape) (MediaType, bool) {
 	return MediaType{}, false
 }
 
-// ParseAccept reads one entry of an Accept header; ok is false when this server
-// has no such form or shape.
+// ParseAccept parses one entry of an Accept header. ok is false if its format or shape is not
+// supported.
 func ParseAccept(entry string) (m MediaType, ok bool) {
 	name, params, _ := strings.Cut(entry, ";")
 	switch strings.ToLower(strings.TrimSpace(name)) {

@@ -16,7 +16,8 @@ const (
 
 var jsonEventEnd = []byte("}\n")
 
-// frame returns what goes before and after an encoded object of that size.
+// WatchFrame returns the bytes before and after an encoded object of that size in a watch. JSON has
+// one {"type":T,"object":O} per line. Protobuf has a four-byte big-endian length, then a WatchEvent.
 func (f Format) WatchFrame(event watch.EventType, size int) (head, tail []byte) {
 	head = make([]byte, 0, 32)
 	if f != Protobuf {

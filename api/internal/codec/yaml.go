@@ -13,8 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// MaxYAMLIndicators bounds the characters of a YAML document that may begin another
-// value: the parser makes some hundred bytes out of each.
+// MaxYAMLIndicators limits the characters of a YAML document that may begin another value: the parser
+// makes some hundred bytes out of each.
 const MaxYAMLIndicators = 200_000
 
 func countYAMLIndicators(data []byte) (marks int) {
@@ -27,7 +27,7 @@ func countYAMLIndicators(data []byte) (marks int) {
 // yamlAnchor matches what may be an anchor, without which there is no alias.
 var yamlAnchor = regexp.MustCompile(`&[\w-]`)
 
-// YAMLWorkBytes estimates the memory of YamlToJSON.
+// YAMLWorkBytes estimates the memory of YAMLToJSON.
 func YAMLWorkBytes(data []byte) int64 {
 	const perMark, perByte = 512, 8
 	size := int64(perMark*min(countYAMLIndicators(data), MaxYAMLIndicators) + perByte*len(data))
@@ -92,7 +92,8 @@ func onlyDocument(data []byte) (document any, err error) {
 	}
 }
 
-// fitsAsJSON takes the size of a value in JSON, at least, from what is left.
+// fitsAsJSON subtracts a lower bound of the value's size in JSON from left, and reports whether left
+// was enough.
 func fitsAsJSON(value any, left *int64) bool {
 	switch v := value.(type) {
 	case map[any]any:

@@ -11,10 +11,11 @@ import (
 	"golang.org/x/net/html"
 )
 
-// MaxHTMLToken bounds what is kept of a page. What follows a longer tag or script keeps its links.
+// MaxHTMLToken limits the buffer of the HTML tokenizer. Links after a longer tag or script are not
+// rewritten.
 const MaxHTMLToken = 1 << 20
 
-// linkAttributes name what a browser fetches or opens.
+// linkAttributes are the HTML attributes that hold URLs.
 var linkAttributes = map[string]bool{
 	"action": true, "background": true, "cite": true, "codebase": true, "data": true, "formaction": true,
 	"href": true, "icon": true, "longdesc": true, "manifest": true, "poster": true, "src": true,
@@ -26,8 +27,8 @@ func IsHTML(resp *http.Response) bool {
 	return err == nil && kind == "text/html" && resp.Header.Get("Content-Encoding") == "" && resp.StatusCode != http.StatusPartialContent
 }
 
-// RewriteLinks has a page's links to /path lead to base/path: the page does not know that it is
-// seen through a proxy.
+// RewriteLinks prefixes a page's absolute paths with base, because the page does not know that it is
+// proxied.
 func RewriteLinks(resp *http.Response, base string) {
 	if !IsHTML(resp) {
 		return

@@ -63,7 +63,7 @@ func LogTarget(pod *corev1.Pod, query url.Values) (*url.URL, error) {
 	return &url.URL{Scheme: "http", Path: path, RawQuery: out.Encode()}, nil
 }
 
-// chooseContainer is the container that is meant: the only one when none is named.
+// chooseContainer validates a container name. An empty name means the pod's only container.
 func chooseContainer(pod *corev1.Pod, name string) (string, error) {
 	var containers, inits, ephemeral []string
 	for _, c := range pod.Spec.Containers {

@@ -1,3 +1,6 @@
+// Package connect supports the subresources that connect a client to a pod or node: log, exec, attach,
+// portforward and proxy. It validates their options, builds the agent's URL, upgrades connections and
+// rewrites the links of proxied pages.
 package connect
 
 import (
@@ -13,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
+// Options returns the options object of a CONNECT request, for admission.
 func Options(info request.Info) (runtime.Object, error) {
 	q := info.Query
 	stdin, stdout, stderr, tty := request.QueryBool(q, "stdin"), request.QueryBool(q, "stdout"), request.QueryBool(q, "stderr"), request.QueryBool(q, "tty")
@@ -68,7 +72,7 @@ func StreamTarget(pod *corev1.Pod, info request.Info) (*url.URL, error) {
 	return &url.URL{Scheme: "http", Host: pod.Spec.NodeName, Path: path, RawQuery: out.Encode()}, nil
 }
 
-// processOptions copies what the query says of a process and its streams.
+// processOptions validates the command and streams of exec or attach, and copies them to out.
 func processOptions(info request.Info, out url.Values) error {
 	for _, name := range []string{"stdin", "stdout", "stderr", "tty"} {
 		if request.QueryBool(info.Query, name) {

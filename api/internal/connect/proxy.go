@@ -15,7 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 )
 
-// SplitProxyPath divides an escaped path behind the word proxy that follows the name.
+// SplitProxyPath splits an escaped path after NAME/proxy.
 func SplitProxyPath(path, name string) (base, rest string) {
 	parts := strings.Split(path, "/")
 	for i, part := range parts[1:] {

@@ -14,15 +14,15 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// CrossOriginError refuses what a page of another server asks for. A browser adds its
-// user's certificate, whoever wrote the page.
+// CrossOriginError is the 403 for a cross-origin request. A browser adds its user's certificate to the
+// requests of any page.
 func CrossOriginError(r *http.Request) error {
 	return apierrors.NewForbidden(schema.GroupResource{}, "", fmt.Errorf("cross-origin request from %s is forbidden", cmp.Or(r.Header.Get("Origin"), "another server")))
 }
 
-// CheckUpgrade refuses what cannot become a stream. A browser opens a WebSocket with a
-// GET, which is otherwise harmless: only pages of this server may, and of the user's own
-// machine. Go's older WebSocket client has to name a page, and calls itself http://localhost.
+// CheckUpgrade rejects a request that is not an HTTP/1.1 upgrade, or is cross-origin. A browser opens
+// a WebSocket with a GET, which passes the usual cross-origin check. The origin localhost is allowed,
+// because Go's older WebSocket client always sends it.
 func CheckUpgrade(r *http.Request) error {
 	if r.ProtoMajor != 1 || !strings.Contains(strings.ToLower(r.Header.Get("Connection")), "upgrade") {
 		return apierrors.NewBadRequest("Upgrade request required: this path needs a SPDY or WebSocket client, such as kubectl exec")
@@ -46,7 +46,7 @@ func UpgradeHeader(r *http.Request) http.Header {
 	return header
 }
 
-// SwitchProtocols tells the client what the agent has answered.
+// SwitchProtocols sends the agent's 101 response to the client.
 func SwitchProtocols(client net.Conn, header http.Header) error {
 	out := bufio.NewWriter(client)
 	fmt.Fprintf(out, "HTTP/1.1 %d %s\r\n", http.StatusSwitchingProtocols, http.StatusText(http.StatusSwitchingProtocols))
@@ -57,9 +57,8 @@ func SwitchProtocols(client net.Conn, header http.Header) error {
 	return out.Flush()
 }
 
-// Splice passes bytes on until one side has ended. read is what of the client was read
-// already, and then the client. A side that does not read holds up the other one
-// alone.
+// Splice copies bytes in both directions until one side ends. read is the client's buffered reader. A
+// side that does not read blocks only the other side.
 func Splice(client net.Conn, read io.Reader, agent io.ReadWriteCloser) {
 	done := make(chan struct{})
 	go func() {

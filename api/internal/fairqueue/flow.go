@@ -7,33 +7,35 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/authn"
 )
 
-// Flow is what sort of request waits. Where requests wait for each other (see turns), the
-// flows take turns, and the clients within each flow.
+// Flow is a priority class of requests. See Queue.
 type Flow int
 
+// The flows, in descending weight.
 const (
-	FlowNodes       Flow = iota // of the cluster's agents, who report how nodes and pods are
-	FlowControllers             // of service accounts and the system's own users
-	FlowPeople                  // of everybody else
-	FlowBulk                    // what a client asks beyond BulkFrom requests at a time, and the rest of a long answer
+	FlowNodes       Flow = iota // agents
+	FlowControllers             // service accounts and system users
+	FlowPeople                  // everybody else
+	FlowBulk                    // a client's requests beyond BulkThreshold, and the rest of a long response
 	NumFlows                    // how many there are
 )
 
+// String returns the name in metrics and priority levels.
 func (f Flow) String() string { return [...]string{"nodes", "controllers", "people", "bulk"}[f] }
 
-// strides divide the turns while all flows wait: nodes get eight for each one of bulk.
+// strides are the inverse weights of the flows: if all are busy, nodes get eight slots for each one of
+// bulk.
 var strides = [NumFlows]uint64{1, 2, 4, 8}
 
-// BulkThreshold is how many requests a client may have under way before more of them are bulk.
+// BulkThreshold is the number of requests in flight from which a client's further ones are bulk.
 const BulkThreshold = 32
 
-// Client is who waits for a turn: who pays for the request, and its flow.
+// Client identifies the queue of a request.
 type Client struct {
 	Payer string
 	Flow  Flow
 }
 
-// NewClient is a client that has underWay other requests under way.
+// NewClient returns the default classification of a client with that many other requests in flight.
 func NewClient(payer string, inFlight int64) Client {
 	switch {
 	case inFlight >= BulkThreshold:
@@ -53,7 +55,7 @@ func NewContext(ctx context.Context, c Client) context.Context {
 	return context.WithValue(ctx, clientKey{}, c)
 }
 
-// FromContext is who waits for the turns of a request.
+// FromContext returns the client of a request, or the default for its identity.
 func FromContext(ctx context.Context) Client {
 	if c, ok := ctx.Value(clientKey{}).(Client); ok {
 		return c

@@ -4,19 +4,19 @@ import (
 	"sync"
 )
 
-// Limiter divides something scarce among clients, without knowing how many will come:
-// no client may hold more than what is still free. So one client alone can take half,
-// two can take a third each, and so on, and the next client always finds as much as
-// each of the others has. It is safe for concurrent use.
+// Limiter is a per-client concurrency limit for an unknown number of clients: none may hold more than
+// remains free. So one client can take half, two can take a third each, and the next always finds as
+// much as each of the others has. It is safe for concurrent use.
 type Limiter struct {
 	mu   sync.Mutex
-	free int64            // guarded by mu, as what follows
-	held map[string]int64 // by who holds it; nothing is not listed
+	free int64            // guarded by mu, like the fields below
+	held map[string]int64 // by client, without zeros
 }
 
+// NewLimiter returns a limiter with that capacity.
 func NewLimiter(all int64) *Limiter { return &Limiter{free: all, held: map[string]int64{}} }
 
-// TryAcquire gives n to somebody, and reports false if that would be more than its share.
+// TryAcquire takes n for a client, and reports false if that would exceed its limit.
 func (s *Limiter) TryAcquire(payer string, n int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -28,7 +28,7 @@ func (s *Limiter) TryAcquire(payer string, n int64) bool {
 	return true
 }
 
-// Release returns n of what somebody has taken.
+// Release returns n that the client has acquired.
 func (s *Limiter) Release(payer string, n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -38,7 +38,7 @@ func (s *Limiter) Release(payer string, n int64) {
 	}
 }
 
-// HeldBy is how much somebody has.
+// HeldBy returns how much a client holds.
 func (s *Limiter) HeldBy(payer string) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

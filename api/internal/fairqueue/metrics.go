@@ -6,13 +6,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics count by flow.
+// Metrics count requests by flow.
 type Metrics struct {
 	InFlight, waiting *prometheus.GaugeVec
 	Rejected          *prometheus.CounterVec
 	waited            *prometheus.HistogramVec
 }
 
+// NewMetrics returns metrics that are not registered yet.
 func NewMetrics() Metrics {
 	labels := []string{"flow"}
 	return Metrics{
@@ -37,7 +38,7 @@ func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.InFlight, m.waiting, m.Rejected, m.waited}
 }
 
-// observeWait counts a wait for a turn; the result ends it.
+// observeWait counts a queued request until end is called.
 func (m *Metrics) observeWait(f Flow) (end func()) {
 	begun, waiting := time.Now(), m.waiting.WithLabelValues(f.String())
 	waiting.Inc()

@@ -1,3 +1,6 @@
+// Package fairqueue limits the concurrency of API requests, and shares it fairly among clients. Queue
+// makes requests wait, Limiter rejects them, and Turnstile protects Raft from bursts of runnable
+// goroutines.
 package fairqueue
 
 import (
@@ -6,26 +9,27 @@ import (
 	"sync"
 )
 
-// Queue lets few do something at a time, so that something is left for everybody else:
-// processors for consensus, heartbeats and short requests, or room in the log. Those who
-// wait come in turn by their flow, and within it by who they are: many requests of one
-// client are no more than one of another. It is safe for concurrent use.
+// Queue is a concurrency limiter with weighted fair queuing across flows (stride scheduling), and
+// round-robin among a flow's clients. It leaves CPU time for consensus and short requests, or keeps
+// the leader's backlog short. Many requests of one client delay another client by one request. It is
+// safe for concurrent use.
 type Queue struct {
 	metrics *Metrics
 
 	mu          sync.Mutex
-	free        int // guarded by mu, as what follows
+	free        int // guarded by mu, like the fields below
 	flows       [NumFlows]flowQueue
-	virtualTime uint64 // where the flow was that had the last turn
+	virtualTime uint64 // the pass of the flow that got the latest slot
 }
 
-// flowQueue is who waits in one flow.
+// flowQueue holds the waiters of one flow.
 type flowQueue struct {
-	pass       uint64                     // each turn moves the flow on by its step; the one that is behind is next
-	waiting    map[string][]chan struct{} // by who waits, the first in front
-	roundRobin []string                   // who waits, in the order in which they get a turn
+	pass       uint64                     // grows by the stride with each slot; the lowest is served next
+	waiting    map[string][]chan struct{} // FIFO queues by client
+	roundRobin []string                   // the waiting clients, in the order of service
 }
 
+// New returns a queue with that many slots.
 func New(most int, m *Metrics) *Queue {
 	t := &Queue{metrics: m, free: most}
 	for f := range t.flows {
@@ -34,7 +38,7 @@ func New(most int, m *Metrics) *Queue {
 	return t
 }
 
-// Acquire waits for a turn, or for the context's end. The turn lasts until end.
+// Acquire waits for a slot, or returns the context's error. The caller must call end once.
 func (t *Queue) Acquire(ctx context.Context, c Client) (end func(), err error) {
 	t.mu.Lock()
 	if t.free > 0 {
@@ -55,7 +59,7 @@ func (t *Queue) Acquire(ctx context.Context, c Client) (end func(), err error) {
 	}
 }
 
-// release gives the turn to the next who waits.
+// release passes a slot to the next waiter.
 func (t *Queue) release() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,7 +78,7 @@ func (t *Queue) release() {
 	close(t.flows[first].pop())
 }
 
-// cancel ends a wait; a turn that was given meanwhile goes on to the next.
+// cancel removes a waiter. If it has got a slot meanwhile, that goes to the next.
 func (t *Queue) cancel(c Client, ready chan struct{}) {
 	t.mu.Lock()
 	left := t.flows[c.Flow].remove(c.Payer, ready)
@@ -101,8 +105,8 @@ func (t *Queue) Waiting(payer string) (n int) {
 	return n
 }
 
-// push puts a wait at the end of its client's. A flow in which nobody has waited has saved
-// up no turns: it begins where the others are.
+// push appends a waiter to its client's queue. An idle flow saves no credit: it starts at the current
+// virtual time.
 func (l *flowQueue) push(payer string, ready chan struct{}, latest uint64) {
 	if len(l.roundRobin) == 0 {
 		l.pass = max(l.pass, latest)
@@ -113,7 +117,7 @@ func (l *flowQueue) push(payer string, ready chan struct{}, latest uint64) {
 	l.waiting[payer] = append(l.waiting[payer], ready)
 }
 
-// pop takes the first wait of the client whose turn it is, which goes to the end of the line.
+// pop removes the first waiter of the next client, and moves that client to the back.
 func (l *flowQueue) pop() chan struct{} {
 	payer := l.roundRobin[0]
 	l.roundRobin = l.roundRobin[1:]
@@ -127,7 +131,7 @@ func (l *flowQueue) pop() chan struct{} {
 	return queue[0]
 }
 
-// remove takes a wait out, and reports false if it has had its turn.
+// remove removes a waiter, and reports false if it has already got a slot.
 func (l *flowQueue) remove(payer string, ready chan struct{}) bool {
 	i := slices.Index(l.waiting[payer], ready)
 	if i < 0 {
@@ -141,11 +145,10 @@ func (l *flowQueue) remove(payer string, ready chan struct{}) bool {
 	return true
 }
 
-// LargeBodyBytes is the size in bytes from which a body waits for memory, and is decoded in turn.
+// LargeBodyBytes is the size from which a request body waits for memory, and for a slot to be decoded.
 const LargeBodyBytes = 64 << 10
 
-// takeTurn waits until the client may have size bytes decoded, and returns what
-// ends that.
+// AcquireForBody is Acquire for decoding a body of that size. A small one needs no slot.
 func (t *Queue) AcquireForBody(ctx context.Context, c Client, size int) (end func(), err error) {
 	if size < LargeBodyBytes {
 		return func() {}, nil

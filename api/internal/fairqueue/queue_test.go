@@ -10,7 +10,7 @@ import (
 func TestClientsBelongToFlows(t *testing.T) {
 	for _, tt := range []struct {
 		payer    string
-		underWay int64
+		inFlight int64
 		want     Flow
 	}{
 		{"system:node:w1", 0, FlowNodes},
@@ -20,19 +20,19 @@ func TestClientsBelongToFlows(t *testing.T) {
 		{"ann", BulkThreshold, FlowBulk},
 		{"system:node:w1", BulkThreshold, FlowBulk},
 	} {
-		if got := NewClient(tt.payer, tt.underWay); got != (Client{tt.payer, tt.want}) {
-			t.Errorf("%s with %d others: %v", tt.payer, tt.underWay, got)
+		if got := NewClient(tt.payer, tt.inFlight); got != (Client{tt.payer, tt.want}) {
+			t.Errorf("%s with %d others: %v", tt.payer, tt.inFlight, got)
 		}
 	}
 }
 
-// TestTurnsGoRound: flows come by their weight, and the clients of each flow in turn.
+// TestTurnsGoRound: flows are served by weight, and their clients round-robin.
 func TestTurnsGoRound(t *testing.T) { synctest.Test(t, testTurnsGoRound) }
 
 func testTurnsGoRound(t *testing.T) {
 	metrics := NewMetrics()
-	turns := New(1, &metrics)
-	end, err := turns.Acquire(t.Context(), Client{"a", FlowPeople})
+	q := New(1, &metrics)
+	end, err := q.Acquire(t.Context(), Client{"a", FlowPeople})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func testTurnsGoRound(t *testing.T) {
 	wait := func(name string, f Flow, times int) {
 		for range times {
 			go func() {
-				end, err := turns.Acquire(t.Context(), Client{name, f})
+				end, err := q.Acquire(t.Context(), Client{name, f})
 				if err == nil {
 					order <- name
 					end()
@@ -58,7 +58,7 @@ func testTurnsGoRound(t *testing.T) {
 	wait("n", FlowNodes, 8)
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := turns.Acquire(gone, Client{"d", FlowPeople}); !errors.Is(err, context.Canceled) {
+	if _, err := q.Acquire(gone, Client{"d", FlowPeople}); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
 	end()
@@ -67,6 +67,6 @@ func testTurnsGoRound(t *testing.T) {
 		got += <-order
 	}
 	if want := "ncaBnncnncbnnnaBaBB"; got != want {
-		t.Errorf("turns went to %s, want %s", got, want)
+		t.Errorf("slots went to %s, want %s", got, want)
 	}
 }

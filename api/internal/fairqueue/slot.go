@@ -2,14 +2,13 @@ package fairqueue
 
 import "context"
 
-// Slot is the right of one request to compute its answer (see turns). The request
-// gives it back whenever it waits for its client. So a client that reads slowly, or asks
-// for a hundred long lists at once, delays nobody else. It belongs to the request's
-// goroutine. A nil ReadTurn never waits.
+// Slot is one request's handle on a Queue. The request releases it whenever it waits for its client,
+// so a slow reader, or a client with a hundred long lists, delays nobody else. It belongs to the
+// request's goroutine. A nil Slot never waits.
 type Slot struct {
 	queue   *Queue
 	client  Client
-	release func() // nil while it is others' turn
+	release func() // nil while no slot is held
 }
 
 // NewSlot returns a handle that holds no slot yet. With a nil queue it never waits.
@@ -18,7 +17,7 @@ func NewSlot(q *Queue, c Client) *Slot { return &Slot{queue: q, client: c} }
 // Demote moves the request to the bulk flow.
 func (t *Slot) Demote() { t.client.Flow = FlowBulk }
 
-// Acquire waits for a turn, or for the context's end. To have one already is fine.
+// Acquire waits for a slot unless one is held, or returns the context's error.
 func (t *Slot) Acquire(ctx context.Context) (err error) {
 	if t != nil && t.queue != nil && t.release == nil {
 		t.release, err = t.queue.Acquire(ctx, t.client)
@@ -26,13 +25,14 @@ func (t *Slot) Acquire(ctx context.Context) (err error) {
 	return err
 }
 
+// Held reports whether a slot is held.
 func (t *Slot) Held() bool { return t != nil && t.release != nil }
 
-// Reacquire waits for the next turn of an answer that is half sent. The wait always ends,
-// because nobody waits for a client while it holds a turn.
+// Reacquire is Acquire without a deadline, for a response that has begun. The wait always ends,
+// because nobody holds a slot while waiting for a client.
 func (t *Slot) Reacquire() { _ = t.Acquire(context.Background()) }
 
-// Release gives the turn to others, if this one has it.
+// Release gives up the slot, if one is held.
 func (t *Slot) Release() {
 	if t.Held() {
 		t.release()

@@ -10,6 +10,7 @@ import (
 // requests through in each round of the scheduler; the others sleep, in FIFO order.
 type Turnstile chan struct{}
 
+// NewTurnstile returns a turnstile sized for the number of cores.
 func NewTurnstile() Turnstile { return make(Turnstile, 16*runtime.GOMAXPROCS(0)) }
 
 // Pass is called before work that needs CPU time. It waits for nothing but the scheduler.

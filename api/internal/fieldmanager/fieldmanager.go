@@ -1,3 +1,6 @@
+// Package fieldmanager tracks field ownership (metadata.managedFields) for server-side apply, with
+// Kubernetes' field manager. Tracking starts at an object's first apply, so it also assigns the
+// initial owners.
 package fieldmanager
 
 import (
@@ -16,8 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// New records who owns the fields of a kind that are written through a
-// subresource; "" is the object itself.
+// New returns the field manager for writes to a kind through a subresource; "" is the object itself.
 func New(kind *resource.Kind, subresource string) (*managedfields.FieldManager, error) {
 	types, err := typesOf(kind)
 	if err != nil {
@@ -31,8 +33,8 @@ func New(kind *resource.Kind, subresource string) (*managedfields.FieldManager, 
 	return managedfields.NewDefaultFieldManager(types, resource.Scheme, resource.Scheme, resource.Scheme, kind.GVK, gv, subresource, written)
 }
 
-// writableFields lets those fields pass that a write can change. The others belong to
-// nobody for having been sent along.
+// writableFields selects the fields that a write through the subresource can change. Sending other
+// fields does not make the client their owner.
 func writableFields(kind *resource.Kind, subresource string) fieldpath.Filter {
 	only := func(path ...any) fieldpath.Filter {
 		return fieldpath.NewIncludeMatcherFilter(fieldpath.MakePrefixMatcherOrDie(path...))
@@ -65,8 +67,7 @@ func writableFields(kind *resource.Kind, subresource string) fieldpath.Filter {
 	return fieldpath.NewExcludeSetFilter(fieldpath.NewSet(fieldpath.MakePathOrDie("status")))
 }
 
-// BuiltinTypes knows how the fields of each kind are merged. It is made when somebody first
-// applies, and kept.
+// BuiltinTypes returns the merge schemas of the built-in kinds. They are built on first use.
 var BuiltinTypes = sync.OnceValues(func() (managedfields.TypeConverter, error) {
 	definitions, err := openapi.Definitions()
 	if err != nil {
@@ -82,9 +83,9 @@ func typesOf(kind *resource.Kind) (managedfields.TypeConverter, error) {
 	return BuiltinTypes()
 }
 
-// WithDefaults returns wanted with its values as the server writes them: a quantity in its
-// usual form, and with their defaults the objects that belong to one owner as a whole. Two
-// senders of the same manifest would else compete for these. typedBody is the same object.
+// WithDefaults normalizes an applied object as the server would: canonical quantities, and defaults
+// inside atomic fields. Otherwise two managers that apply the same manifest would conflict. typedBody
+// is the same object, typed.
 func WithDefaults(kind *resource.Kind, wanted *unstructured.Unstructured, typedBody runtime.Object) (*unstructured.Unstructured, error) {
 	if kind.Definition != nil {
 		return wanted, nil
@@ -138,15 +139,13 @@ func DropNulls(value any, name string) {
 	}
 }
 
-// Bounds of an object whose owners are recorded. At both of them, an apply takes about
-// half a second.
+// Limits of a tracked object. At both of them, an apply takes about half a second.
 const (
 	MaxOwnedFields = 10_000  // values
 	maxOwnerBytes  = 1 << 20 // of managedFields
 )
 
-// CheckSize returns an error if an object has too many fields, or owners, to record who
-// owns each.
+// CheckSize returns an error if an object has too many fields or owners to be tracked.
 func CheckSize(objs ...runtime.Object) error {
 	for _, obj := range objs {
 		owners := 0

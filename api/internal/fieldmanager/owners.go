@@ -20,16 +20,18 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// Names of owners that Kubernetes' clients know.
+// Manager names that Kubernetes clients know.
 const (
 	BeforeFirstApply = "before-first-apply"
 	clientSideApply  = "kubectl-client-side-apply"
 )
 
+// HasContent reports whether an entry is more than the empty one that resets managedFields.
 func HasContent(e metav1.ManagedFieldsEntry) bool {
 	return e.Manager != "" || e.Operation != "" || e.FieldsV1 != nil
 }
 
+// MetadataOf returns the metadata of an object and of its previous version.
 func MetadataOf(obj, old runtime.Object) (m, before metav1.Object, err error) {
 	if m, err = meta.Accessor(obj); err == nil {
 		before, err = meta.Accessor(old)
@@ -40,10 +42,9 @@ func MetadataOf(obj, old runtime.Object) (m, before metav1.Object, err error) {
 	return m, before, err
 }
 
-// initialOwners returns a copy of obj, of whose fields nothing was recorded, with the
-// owners that it has when the first apply comes. What `kubectl apply` has noted in its
-// annotation is its own, so that kubectl can take it over and remove what a later
-// manifest leaves out. All else belongs to "before-first-apply".
+// initialOwners returns a copy of an untracked object with its owners at the first apply. The fields
+// in kubectl's last-applied annotation belong to kubectl, so that it can remove what a later manifest
+// leaves out. All others belong to "before-first-apply".
 func initialOwners(kind *resource.Kind, obj runtime.Object) (runtime.Object, error) {
 	manager, err := New(kind, "")
 	if err != nil {
@@ -58,7 +59,7 @@ func initialOwners(kind *resource.Kind, obj runtime.Object) (runtime.Object, err
 	made := before.(runtime.Object)
 	if text := m.GetAnnotations()[corev1.LastAppliedConfigAnnotation]; text != "" {
 		noted := kind.New()
-		// Anybody can write the annotation. One that makes no sense says nothing.
+		// Anybody can write the annotation. An invalid one is ignored.
 		if _, err := codec.DecodeJSON([]byte(text), noted); err == nil && codec.CheckKind(noted, kind.GVK) == nil {
 			n := noted.(metav1.Object)
 			n.SetUID("")
@@ -80,8 +81,8 @@ func Untracked(m metav1.Object) bool {
 	return !slices.ContainsFunc(m.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool { return e.Manager != resource.ControllerManager })
 }
 
-// WithInitialOwners returns a stored object as it is if its writes are recorded, else a copy with its
-// first owners. What a controller has taken stays the controller's.
+// WithInitialOwners returns a tracked object as it is, and otherwise a copy with its initial owners.
+// Controllers keep the fields that they own.
 func WithInitialOwners(kind *resource.Kind, obj runtime.Object) (runtime.Object, error) {
 	m := obj.(metav1.Object)
 	known := m.GetManagedFields()
@@ -144,8 +145,8 @@ func Disown(kind *resource.Kind, obj runtime.Object, wanted *unstructured.Unstru
 	return obj, err
 }
 
-// WithClusterTime returns entries with the cluster's time in those that are new or that the
-// library has given the machine's: before does not have them with that time.
+// WithClusterTime returns a copy of entries in which those that are not in before have the cluster's
+// time. The library uses the machine's clock.
 func WithClusterTime(entries, before []metav1.ManagedFieldsEntry, clusterTime time.Time) []metav1.ManagedFieldsEntry {
 	now := metav1.NewTime(clusterTime.UTC().Truncate(time.Second))
 	entries = slices.Clone(entries)
@@ -166,7 +167,7 @@ func entryIdentity(e metav1.ManagedFieldsEntry) metav1.ManagedFieldsEntry {
 	return e
 }
 
-// SameOwners says that the lists differ in times and order at most.
+// SameOwners reports whether the lists differ at most in times and order.
 func SameOwners(a, b []metav1.ManagedFieldsEntry) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(e metav1.ManagedFieldsEntry) bool {
 		return !slices.ContainsFunc(b, func(o metav1.ManagedFieldsEntry) bool {

@@ -19,8 +19,9 @@ type Classifier struct {
 	Logger  hclog.Logger
 }
 
-// Classify is ClientOf with FlowSchemas. They apply neither to agents nor to administrators: a
-// wrong schema must not slow down the nodes, or its own removal.
+// Classify returns the queue of a request, and the UID of its FlowSchema if it has one. FlowSchemas
+// apply neither to agents nor to administrators: a wrong schema must not slow down the nodes, or its
+// own removal.
 func (cl Classifier) Classify(id authn.Identity, info request.Info, payer string, inFlight int64) (c fairqueue.Client, schemaUID string) {
 	if c = fairqueue.NewClient(payer, inFlight); id.Node != "" || authn.IsAdmin(id) {
 		return c, ""

@@ -1,4 +1,4 @@
-// Package flowcontrol classifies requests by FlowSchemas. The queues themselves are in package api.
+// Package flowcontrol classifies requests by FlowSchemas. The queues themselves are in package fairqueue.
 package flowcontrol
 
 import (

@@ -1,3 +1,5 @@
+// Package keyqueue serializes the leader's writes to one key, so that they do not conflict with each
+// other.
 package keyqueue
 
 import (
@@ -8,9 +10,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Set serialize the writes that update the same object: their own, or a quota or
-// disruption budget. Of n such writes proposed together, n-1 would conflict, and again in the next
-// round. Correctness rests on the preconditions alone. The zero value is ready for concurrent use.
+// Set has a FIFO lock for each key: a write's own object, or a quota or disruption budget. Of n writes
+// to one key that are proposed together, n-1 would conflict, and again in the next round. Correctness
+// rests on the preconditions alone. The zero value is ready for concurrent use.
 type Set struct {
 	// Slow counts the queued writes that have waited for a webhook.
 	Slow atomic.Int64
@@ -20,7 +22,7 @@ type Set struct {
 }
 
 type queue struct {
-	head    chan struct{} // full while a write has its turn
+	head    chan struct{} // full while a write holds the lock
 	members int
 	starved chan struct{} // not nil while the head asks controllers to wait; closed when it leaves
 }
@@ -63,7 +65,7 @@ func (c *Set) Busy(key fsm.Key) bool {
 	return c.queues[key] != nil
 }
 
-// MarkStarved is for the head of the key's queue.
+// MarkStarved asks controllers to wait until the key's current holder has released it.
 func (c *Set) MarkStarved(key fsm.Key) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,3 +1,6 @@
+// Package nodeauth restricts what a node's agent may read and write, like Kubernetes' Node authorizer
+// and NodeRestriction admission. An agent gets its own Node, its pods and the objects that they
+// reference. The size and rate of its writes are limited too.
 package nodeauth
 
 import (
@@ -11,7 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Request decide what the agent of one node may do.
+// Request is one request of an agent, with the state in which it is authorized.
 type Request struct {
 	View    *fsm.View
 	Decoder *resource.Decoder
@@ -29,13 +32,13 @@ const (
 	reasonMetrics     = "node metrics require administrator permissions"
 )
 
-// isDiscoveryPath says whether a path is one of those that tell clients what there is.
+// isDiscoveryPath reports whether a path belongs to discovery or OpenAPI.
 func isDiscoveryPath(path string) bool {
 	first, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	return first == "api" || first == "apis" || first == "openapi"
 }
 
-// Authorize gives the decision, and for a refusal its reason where one helps.
+// Authorize decides by verb, resource and name. A denial has a reason where one helps.
 func (r Request) Authorize() (allowed bool, reason string, err error) {
 	switch r.Info.GroupResource().String() {
 	case "":
@@ -48,11 +51,11 @@ func (r Request) Authorize() (allowed bool, reason string, err error) {
 		return r.checkPods()
 	case "serviceaccounts":
 		if r.Info.Subresource == "token" && r.Info.Verb == "create" {
-			// Who may read the account may ask. Which pod the token is for, deservesToken checks.
+			// A node that may read the account may request a token. AuthorizeToken checks the pod.
 			r.Info.Subresource, r.Info.Verb = "", "get"
 		}
 		return r.checkReferenced()
-	case "configmaps": // see FollowsPods
+	case "configmaps": // see DependsOnPods
 		return r.checkReferenced()
 	case "secrets":
 		return r.checkSecret()
@@ -102,13 +105,13 @@ func (r Request) checkPods() (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
-	// An absent pod is answered with 404, which an agent that cleans up must see.
+	// An absent pod gets 404, which an agent that cleans up must see.
 	return !found || pod.Spec.NodeName == r.Node, reasonOtherNode, nil
 }
 
-// checkEvents lets an agent create events, and patch those that it has created. That
-// is decided before the patch is applied: the answer to a patch shows the whole event,
-// and so may an error that quotes it.
+// checkEvents lets an agent create events, and patch those that it has created. That is decided before
+// the patch is applied: the response to a patch shows the whole event, and so may an error that quotes
+// it.
 func (r Request) checkEvents() (bool, string, error) {
 	switch r.Info.Subresource + ":" + r.Info.Verb {
 	case ":create":
@@ -121,7 +124,7 @@ func (r Request) checkEvents() (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
-	// An expired event is answered with 404: the agent writes a new one.
+	// An expired event gets 404: the agent writes a new one.
 	return !found || event.Source.Host == r.Node, reasonOtherSource, nil
 }
 
@@ -138,8 +141,8 @@ func (r Request) checkLease() (bool, string, error) {
 	return false, "", nil
 }
 
-// DependsOnPods says that what an agent may read of a resource changes with the
-// pods on its node: a watch has to ask again.
+// DependsOnPods reports whether an agent's access to a resource changes with the pods on its node. A
+// watch of it must be authorized again.
 func DependsOnPods(resource string) bool {
 	return resource == "configmaps" || resource == "secrets" || resource == "serviceaccounts" || resource == "persistentvolumeclaims" || resource == "persistentvolumes"
 }

@@ -63,11 +63,10 @@ func (r Request) AuthorizeObject(old, obj runtime.Object, m metav1.Object) (reas
 	return "", nil
 }
 
-// forbiddenInNode returns why an agent must not write its Node like this, or "". An
-// agent writes the status, and when it creates the Node also its taints and most
-// labels. All else belongs to the administrator and the controllers: labels that draw
-// pods to the machine, a cordon, taints, the range of pod addresses, the confirmation
-// of a restore. before is nil when the Node is created.
+// forbiddenInNode returns why an agent must not write its Node like this, or "". An agent writes the
+// status, and at creation also the taints and most labels. All else belongs to administrators and
+// controllers: labels that attract pods, a cordon, taints, the pod CIDR, the confirmation of a
+// restore. before is nil for a create.
 func forbiddenInNode(before, node *corev1.Node, topology []string) string {
 	created := before == nil
 	if created {
@@ -87,7 +86,7 @@ func forbiddenInNode(before, node *corev1.Node, topology []string) string {
 	return "a node may not change its own " + what
 }
 
-// maxTunnelBytes is the longest way to be reached, in bytes.
+// maxTunnelBytes limits the annotation with a node's tunnel endpoint and key.
 const maxTunnelBytes = 128
 
 const annotationCSINodeIDs = "csi.volume.kubernetes.io/nodeid"
@@ -102,8 +101,8 @@ func equalExceptAgentKeys(a, b map[string]string) bool {
 	return maps.Equal(a, b)
 }
 
-// forbiddenKey returns why an agent must not offer the WireGuard key of its Node, or "":
-// with that of another node it would get what is sent to that one's pods.
+// forbiddenKey returns why an agent must not publish this WireGuard key, or "". With another node's
+// key it would receive the traffic for that node's pods.
 func (r Request) forbiddenKey(before, node *corev1.Node) string {
 	if before != nil && before.Annotations[resource.AnnotationTunnel] == node.Annotations[resource.AnnotationTunnel] {
 		return ""
@@ -175,9 +174,8 @@ func forbiddenLabel(before map[string]string, node *corev1.Node, created bool, t
 	return ""
 }
 
-// forbiddenInEvent returns why the agent of a node must not write this event, or "": it
-// may report on its own node, the pods there, and the services whose addresses it should
-// have, with itself as the source.
+// forbiddenInEvent returns why an agent must not write this event, or "". It must be the source, and
+// the subject must be its node, one of its pods or their claims, or a Service whose VIP it owns.
 func (r Request) forbiddenInEvent(event *corev1.Event) (string, error) {
 	about := event.InvolvedObject
 	if event.Source.Host != r.Node || event.ReportingInstance != "" && event.ReportingInstance != r.Node {

@@ -12,29 +12,30 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
-// What one agent may write, in bytes. All of it goes into the log and to every
-// server's disk, and events stay there for an hour.
+// Limits on one agent's writes, in bytes. All of them go into the log on every server's disk, and
+// events stay for an hour.
 const (
 	MaxAgentEvent = 32 << 10 // one event, or a change of one
 
-	eventRate, EventBurst = 8 << 10, 1 << 20    // events: a second, and at once
+	eventRate, EventBurst = 8 << 10, 1 << 20    // events: bytes per second, and burst
 	writeRate, writeBurst = 512 << 10, 32 << 20 // everything
 
 	// writeCost is what a write costs beside its body.
 	writeCost = 512
-	// maxRateLimitedNodes is how many agents are remembered with what they have written.
+	// maxRateLimitedNodes is the size of the LRU cache of buckets.
 	maxRateLimitedNodes = 16384
 )
 
-// RateLimiter limit how much each agent writes; a node's certificate is all that
-// it takes to be one. They are kept by the leader: agents write through any
-// server. They are safe for concurrent use.
+// RateLimiter has token buckets for the bytes that each agent writes, because a node's certificate is
+// enough to act as one. It runs on the leader, since agents write through any server. It is safe for
+// concurrent use.
 type RateLimiter struct {
 	byNode *lru.Cache[string, *nodeLimiters] // by node
 }
 
 type nodeLimiters struct{ events, writes *rate.Limiter }
 
+// NewRateLimiter returns a limiter in which every node has its full burst.
 func NewRateLimiter() *RateLimiter {
 	cache, err := lru.New[string, *nodeLimiters](maxRateLimitedNodes)
 	if err != nil {
@@ -43,9 +44,8 @@ func NewRateLimiter() *RateLimiter {
 	return &RateLimiter{byNode: cache}
 }
 
-// Allow takes a write of a node's agent from what it may write. An event that is
-// too large is a 413, and more than the allowance a 429 that says when to try
-// again. Others than agents, with an empty node, are not limited.
+// Allow charges a write to a node. An event that is too large is a 413, and a write above the rate
+// limit a 429 with Retry-After. Other clients, whose node is "", are not limited.
 func (a *RateLimiter) Allow(node string, info request.Info, size int, now time.Time) error {
 	if node == "" {
 		return nil

@@ -16,21 +16,20 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// Bounds of what an agent says of one object, in bytes as it is stored: everybody
-// who lists the objects gets it, and all other agents follow the Nodes.
+// Size limits of an agent's report in one object, in stored bytes. Every client that lists the objects
+// gets it, and all agents watch the Nodes.
 const (
 	MaxAgentReport    = 64 << 10  // beside what each container of a pod may need
-	MaxContainerState = 16 << 10  // it has the last words of two runs
+	MaxContainerState = 16 << 10  // it has the termination messages of two runs
 	maxVolumeReport   = 128 << 10 // the volumes in use on a node, and their annotations
 )
 
-// maxNodeAddresses is how many addresses an agent may claim: no other machine can
-// join with them.
+// maxNodeAddresses limits the addresses that an agent may claim, because no other machine can join
+// with them.
 const maxNodeAddresses = 16
 
-// LimitReport keeps what an agent reports within bounds, and from drawing to its
-// node what is not meant for it: what is too much is a 413, and what it may not
-// claim is left out.
+// LimitReport returns a 413 if an agent's report is too large. It removes from obj what the agent may
+// not claim, such as another node's address, and calls warn for that.
 func (r Request) LimitReport(old, obj runtime.Object, warn func(...string)) error {
 	m, err := meta.Accessor(obj)
 	if err != nil {
@@ -73,10 +72,9 @@ func volumeReportSize(node *corev1.Node) int {
 	return inUse.Size() + len(node.Annotations[annotationCSINodeIDs]) + len(node.Annotations[resource.AnnotationFencedVolumes])
 }
 
-// limitPod leaves out addresses that are neither in the node's range nor its own:
-// whoever uses a Service that the pod belongs to would be sent there. A pod that
-// has ended stays so: it was replaced, and if it came back, a good one of another
-// node would have to go.
+// limitPod removes pod IPs that are neither in the node's pod CIDR nor its own, because Service
+// traffic would be sent to them. It also keeps a terminal phase: the pod was replaced, and its return
+// would cause the deletion of a healthy replica on another node.
 func (r Request) limitPod(old runtime.Object, pod *corev1.Pod, warn func(...string)) error {
 	before, _ := old.(*corev1.Pod)
 	if before != nil && (before.Status.Phase == corev1.PodSucceeded || before.Status.Phase == corev1.PodFailed) && pod.Status.Phase != before.Status.Phase {
@@ -104,7 +102,7 @@ func (r Request) limitPod(old runtime.Object, pod *corev1.Pod, warn func(...stri
 	return nil
 }
 
-// hasAddress says whether the address is the node's, or one that its pods get.
+// hasAddress reports whether the address is the node's, or in its pod CIDRs.
 func hasAddress(node *corev1.Node, address string) bool {
 	if slices.ContainsFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Address == address }) {
 		return true
@@ -116,8 +114,8 @@ func hasAddress(node *corev1.Node, address string) bool {
 	})
 }
 
-// limitNode counts the size that an agent reports up to what was accepted, and
-// leaves out an address that another live node has until that node gives it up.
+// limitNode caps the reported capacity at the accepted one, and removes an address while another Ready
+// node has it.
 func (r Request) limitNode(old runtime.Object, node *corev1.Node, warn func(...string)) error {
 	if old != nil && r.Info.Subresource != "status" {
 		return nil
@@ -149,8 +147,8 @@ func (r Request) limitNode(old runtime.Object, node *corev1.Node, warn func(...s
 	return err
 }
 
-// addressOwner is the other node that is ready and has the address, or "".
-// Loopback addresses, and texts that are no address, belong to nobody and are allowed.
+// addressOwner returns the other Ready node that has the address, or "". Loopback addresses and host
+// names have no owner.
 func (r Request) addressOwner(name, address string) (string, error) {
 	if ip, err := netip.ParseAddr(address); err != nil || ip.IsLoopback() {
 		return "", nil

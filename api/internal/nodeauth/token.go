@@ -10,9 +10,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/token"
 )
 
-// deservedToken says whether a node may have a token that is bound to the pod, and for how
-// many seconds at most: the pod runs there, and a volume of it or its CSI driver wants one for each of the
-// audiences.
+// AuthorizeToken reports whether the agent may have a token that is bound to the pod, and its longest
+// lifetime in seconds. The pod must run on the node, and a projected volume or CSI driver of the pod
+// must request each audience. pod may be nil.
 func (r Request) AuthorizeToken(pod *corev1.Pod, audiences []string) (longest int64, ok bool, err error) {
 	ofDrivers, err := driverTokens(r.Decoder, r.View, pod)
 	if err != nil {

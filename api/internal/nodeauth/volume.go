@@ -29,7 +29,7 @@ func (r Request) checkVolume() (bool, string, error) {
 	}
 	volume, found, err := resource.Get[*corev1.PersistentVolume](r.Decoder, r.View, "persistentvolumes", "", name)
 	if err != nil || !found {
-		return !lists, reasonOtherVolume, err // an absent one is answered with 404, which an agent that cleans up must see
+		return !lists, reasonOtherVolume, err // an absent one gets 404, which an agent that cleans up must see
 	}
 	here := resource.NodeOfVolume(volume) == r.Node
 	if r.Info.Verb == "patch" {
@@ -45,8 +45,8 @@ func (r Request) checkVolume() (bool, string, error) {
 	return !released && r.Index.NodeUses(r.Node, key), reasonOtherVolume, nil
 }
 
-// onlyRemovesDataFinalizer says whether an agent changes nothing of a PersistentVolume but that the data is
-// no longer on its node.
+// onlyRemovesDataFinalizer reports whether the only change to a PersistentVolume is the removal of the
+// finalizer for its local data.
 func onlyRemovesDataFinalizer(old runtime.Object, volume *corev1.PersistentVolume) bool {
 	before, ok := old.(*corev1.PersistentVolume)
 	if !ok {

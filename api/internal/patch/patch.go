@@ -1,3 +1,5 @@
+// Package patch applies JSON patches, JSON merge patches and strategic merge patches, with limits on
+// their CPU time and memory.
 package patch
 
 import (
@@ -14,13 +16,13 @@ import (
 )
 
 const (
-	// MaxOperations bounds a JSON patch: each costs a walk of the object.
+	// MaxOperations limits a JSON patch: each costs a walk of the object.
 	MaxOperations = 10000
-	// maxWork bounds the operations times the bytes of object and patch: one
-	// that changes a list copies it.
+	// maxWork limits the operations times the bytes of object and patch: one that changes a list
+	// copies it.
 	maxWork = 1 << 30
-	// CopyFactor bounds what the copies of a JSON patch may add, in
-	// multiples of the largest object: a patch can double a value per operation.
+	// CopyFactor limits what the copies of a JSON patch may add, in multiples of the largest object: a
+	// patch can double a value per operation.
 	CopyFactor = 4
 )
 
@@ -63,8 +65,8 @@ func Apply(patchType types.PatchType, before, patch []byte, like any) (after []b
 	return after, strict, err
 }
 
-// mergePatch applies a JSON merge patch: null takes a member away, an object is
-// merged into the one that is there, everything else replaces it.
+// mergePatch applies a JSON merge patch: null deletes a member, an object is merged, and any other
+// value replaces the old one.
 func mergePatch(into, patch map[string]any) {
 	for key, value := range patch {
 		inner, isObject := value.(map[string]any)

@@ -9,9 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 )
 
-// maxComparisons bounds how many pairs of list items a strategic merge patch
-// compares: it merges two lists in more than the square of their length, and
-// nothing can interrupt it. Two lists of a thousand items each are fine.
+// maxComparisons limits how many pairs of list items a strategic merge patch compares: it merges two
+// lists in more than the square of their length, and nothing can interrupt it. Two lists of a thousand
+// items each are fine.
 const maxComparisons = 8 << 20
 
 // strategicMerge applies a patch to an object; like is an object of its type,

@@ -11,19 +11,18 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
-// ContinueTTL is how long after its first page a list can be continued in the same
-// state, even if the store still has it: a client that works must not come to rely on
-// more than it gets on a busy day.
+// ContinueTTL is how long after its first page a list can be continued at the same revision, even if
+// the store still has it. Clients must not come to rely on more history than a busy cluster keeps.
 const ContinueTTL = 5 * time.Minute
 
-// continueVersion is that of the token's format.
+// continueVersion is the version of the token's format.
 const continueVersion = 1
 
 // ContinueToken says where the next page of a list begins, and in which state.
 // On the wire it is opaque: base64url of this in JSON.
 type ContinueToken struct {
 	Version   int    `json:"v"`
-	Revision  uint64 `json:"rv"` // 0: go on in the newest state
+	Revision  uint64 `json:"rv"` // 0: continue at the newest revision
 	Namespace string `json:"ns,omitempty"`
 	Name      string `json:"name"` // the last object of the page before
 	// Begun is when the first page was made, in Unix seconds of the cluster's time.
@@ -31,6 +30,7 @@ type ContinueToken struct {
 	Begun int64 `json:"t,omitempty"`
 }
 
+// Encode returns the token's wire form.
 func (t ContinueToken) Encode() string {
 	t.Version = continueVersion
 	data, err := json.Marshal(t)
@@ -40,7 +40,7 @@ func (t ContinueToken) Encode() string {
 	return base64.RawURLEncoding.EncodeToString(data)
 }
 
-// ParseContinueToken reads a token that this or another replica gave out.
+// ParseContinueToken parses a token from any replica. The error is a 400.
 func ParseContinueToken(text string) (ContinueToken, error) {
 	var t ContinueToken
 	data, err := base64.RawURLEncoding.DecodeString(text)
@@ -56,8 +56,8 @@ func ParseContinueToken(text string) (ContinueToken, error) {
 	return t, nil
 }
 
-// listStartTime is when the list of which a page was asked for began: now for a first page, and
-// for one that goes on in the newest state.
+// listStartTime returns when a paginated list began. That is now for a first page, and for one that
+// continues at the newest revision.
 func (s *Source) listStartTime(o request.ListOptions) int64 {
 	if t, err := ParseContinueToken(o.Continue); err == nil && t.Revision != 0 && t.Begun != 0 {
 		return t.Begun
@@ -65,7 +65,7 @@ func (s *Source) listStartTime(o request.ListOptions) int64 {
 	return s.Now().Unix()
 }
 
-// Expired says that the state of the token is no longer given out.
+// Expired reports whether the list is older than ContinueTTL.
 func (t ContinueToken) Expired(now time.Time) bool {
 	return t.Begun != 0 && now.Sub(time.Unix(t.Begun, 0)) > ContinueTTL
 }

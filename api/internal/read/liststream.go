@@ -15,8 +15,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// StreamList sends a list, a table or a list of metadata item by item, so that it is never in
-// memory as a whole. An error before the first bytes are sent is an ordinary response.
+// StreamList sends a list, a table or a list of metadata item by item, so that it is never in memory
+// as a whole. After an error it calls fail, which can still send an error status unless the response
+// has begun.
 func (rd *Reader) StreamList(w http.ResponseWriter, r *http.Request, e codec.Encoding, p Page, fail func(err error, begun bool)) {
 	s := rd.src
 	body := response.NewBodyWriter(response.WithWriteTimeout(w, s.WriteTimeout), r, http.StatusOK, e.Media.Format.ContentType(), StoredBytes(p.Items), rd.Slot, s.Memory.Spare.Pool)
@@ -38,6 +39,7 @@ func (rd *Reader) StreamList(w http.ResponseWriter, r *http.Request, e codec.Enc
 	}
 }
 
+// WriteList encodes a page to w. The reader may hold its slot afterwards.
 func (rd *Reader) WriteList(w io.Writer, e codec.Encoding, p Page) error {
 	gvk := e.Media.GVK()
 	if e.Media.Shape == codec.ShapeObject {

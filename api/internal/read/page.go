@@ -15,7 +15,7 @@ import (
 const listedItemBytes = 16
 
 // PreparePage does all that can fail before the status of a list or a watch is sent. The page is
-// charged until the grant is released. The reader may have the turn afterwards.
+// charged until the grant is released. The reader may hold its slot afterwards.
 func (rd *Reader) PreparePage(view *fsm.View, o request.ListOptions, after fsm.Key) (p Page, held *budget.Grant, err error) {
 	if err = rd.Slot.Acquire(rd.ctx); err == nil {
 		p, err = rd.ListPage(view, o, after)
@@ -29,7 +29,7 @@ func (rd *Reader) PreparePage(view *fsm.View, o request.ListOptions, after fsm.K
 	return p, held, err
 }
 
-// Page is the outcome of a list, as it is stored.
+// Page is one page of a list, as stored objects.
 type Page struct {
 	Items    []*fsm.Object
 	Meta     metav1.ListMeta
@@ -38,7 +38,7 @@ type Page struct {
 	DryRun bool
 }
 
-// ListPage collects the objects behind after that match, up to the limit.
+// ListPage collects the matching objects whose keys follow after, up to the limit.
 func (rd *Reader) ListPage(view *fsm.View, o request.ListOptions, after fsm.Key) (Page, error) {
 	s := rd.src
 	p := Page{Revision: view.Revision(), Meta: metav1.ListMeta{ResourceVersion: resource.FormatRevision(view.Revision())}}

@@ -29,8 +29,8 @@ type pin struct {
 	timer   *time.Timer
 }
 
-// Pin watches over objects that were in the state at a revision, or later, until end is called.
-// The response must have begun.
+// Pin charges the reader's client for objects that leave the state and its history, until end is
+// called. They were in the state at the revision, or later. The response must have begun.
 func (rd *Reader) Pin(w http.ResponseWriter, revision uint64, objects []*fsm.Object) (end func()) {
 	if StoredBytes(objects) <= response.ChunkBytes {
 		return func() {}
@@ -77,6 +77,7 @@ func (p *pin) check() {
 	p.timer.Reset(pinInterval)
 }
 
+// StoredBytes returns the total stored size of the objects.
 func StoredBytes(objects []*fsm.Object) (bytes int) {
 	for _, o := range objects {
 		bytes += len(o.Data)

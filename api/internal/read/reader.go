@@ -1,3 +1,6 @@
+// Package read selects, decodes and encodes stored objects for gets, lists and watches. It handles one
+// object at a time, within the memory budget and the fair queue. The caller authorizes the request and
+// chooses the view.
 package read
 
 import (
@@ -79,10 +82,10 @@ func (s *Source) readerFor(ctx context.Context, kind *resource.Kind, payer strin
 	return &Reader{src: s, Kind: kind, Payer: payer, Slot: fairqueue.NewSlot(queue, c), ctx: ctx, timeout: budget.QueueTimeout}
 }
 
-// Detach says that the status is sent: the request's timeout no longer applies.
+// Detach frees the reader from the request's timeout, once the status is sent.
 func (rd *Reader) Detach() { rd.ctx, rd.timeout = context.Background(), streamTimeout }
 
-// work runs do with a turn and with the memory that cost estimates. It gives up the turn while it
+// work runs do with a slot and with the memory that cost estimates. It releases the slot while it
 // waits for memory.
 func (rd *Reader) work(cost func() int64, do func() error) error {
 	if !rd.Slot.Held() {
@@ -110,7 +113,7 @@ func (rd *Reader) work(cost func() int64, do func() error) error {
 	return do()
 }
 
-// Copies adds those of a conversion to a number of copies.
+// Copies adds to n the copies of an object that a conversion webhook needs.
 func (rd *Reader) Copies(n int64) int64 {
 	if rd.Kind.Definition.HasWebhook() {
 		return n + codec.CopiesToConvert
@@ -131,7 +134,7 @@ func (rd *Reader) Decoding(o *fsm.Object, do func() error) error {
 	}, do)
 }
 
-// Matches is selector.matches within the budget.
+// Matches is Selector.Matches within the budget.
 func (rd *Reader) Matches(sel request.Selector, o *fsm.Object) (ok bool, err error) {
 	if sel.Empty() || !codec.IsLarge(rd.Kind, o) || !sel.HasKey(o.Key) {
 		return sel.Matches(rd.src.Decoder, o)
@@ -174,7 +177,7 @@ func (rd *Reader) Encoded(v ObjectVersion, e codec.Encoding) (data []byte, g *bu
 	}
 }
 
-// cached encodes an object unless another request has done so.
+// cached returns an encoded object from the cache, or encodes it.
 func (rd *Reader) cached(v ObjectVersion, e codec.Encoding) (data []byte, err error) {
 	large, cache := codec.IsLarge(rd.Kind, v.Object), rd.src.Cache
 	if v.dryRun {
@@ -202,7 +205,7 @@ func (rd *Reader) cached(v ObjectVersion, e codec.Encoding) (data []byte, err er
 	}
 	err = rd.work(func() int64 {
 		switch {
-		case cache.Get(key) != nil: // while this request waited for its turn
+		case cache.Get(key) != nil: // while this request waited for its slot
 			return 0
 		case e.Formatted():
 			return rd.Copies(codec.CopiesToFormat) * codec.ShownCopyBytes(rd.Kind, v.Object)
@@ -281,7 +284,7 @@ func (rd *Reader) convertAhead(objects iter.Seq[*fsm.Object], limit int) (n int,
 	return n, convert()
 }
 
-// Each calls do for the items of a response. It waits for the turn before each one.
+// Each calls do for the items of a response. It acquires the slot before each one.
 func (rd *Reader) Each(items []*fsm.Object, do func(i int, o *fsm.Object) error) error {
 	converted := 0
 	for i, o := range items {
@@ -300,7 +303,7 @@ func (rd *Reader) Each(items []*fsm.Object, do func(i int, o *fsm.Object) error)
 	return nil
 }
 
-// Decode is a stored object as the kind shows it: shared and read-only.
+// Decode returns a stored object in the version of the kind. The result is shared and read-only.
 func (s *Source) Decode(kind *resource.Kind, o *fsm.Object) (runtime.Object, error) {
 	o, err := kind.Show(o)
 	if err != nil {

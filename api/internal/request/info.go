@@ -1,3 +1,5 @@
+// Package request parses what an API request asks for: verb, resource, name, options and selectors. It
+// does no I/O, and its errors are API errors.
 package request
 
 import (
@@ -14,8 +16,8 @@ import (
 // NodeLeaseNamespace holds the nodes' leases, for Kubernetes clients.
 const NodeLeaseNamespace = "kube-node-lease"
 
-// Info says what one request asks for. Kind is nil for a path that
-// names no stored resource (discovery, health, virtual resources).
+// Info describes one request. Kind is nil for a path that names no stored resource: discovery, health
+// and virtual resources.
 type Info struct {
 	Verb        string // get, list, watch, create, update, patch, delete, deletecollection; else the method in lower case
 	Kind        *resource.Kind
@@ -31,11 +33,11 @@ type Info struct {
 	ExtensionLong bool
 }
 
+// IsRead reports whether a verb only reads.
 func IsRead(verb string) bool { return verb == "get" || verb == "list" || verb == "watch" }
 
-// RBACAttributes is what the request asks for as rules say it, and in which namespace. One of a
-// collection that selects an object by its name is about that object, and a namespace
-// belongs to itself.
+// RBACAttributes returns the request as RBAC matches it, and its namespace. A list or watch that
+// selects one name is about that object, and a Namespace is in itself.
 func (i Info) RBACAttributes() (namespace string, r rbac.Request) {
 	if i.GVR.Resource == "" {
 		return "", rbac.Request{Verb: i.Verb, Path: i.Path}
@@ -52,7 +54,7 @@ func (i Info) RBACAttributes() (namespace string, r rbac.Request) {
 	return i.Namespace, r
 }
 
-// Selects says whether the request's field selector pins the label to value.
+// Selects reports whether the request's field selector pins the label to value.
 func (i Info) Selects(label, value string) bool {
 	selector, err := fields.ParseSelector(i.Query.Get("fieldSelector"))
 	if err != nil {
@@ -62,35 +64,37 @@ func (i Info) Selects(label, value string) bool {
 	return ok && got == value
 }
 
-// IsTunneled says whether the response is streamed from an agent or an extension.
+// IsTunneled reports whether the response is streamed from an agent or an extension.
 func (i Info) IsTunneled() bool {
 	return i.Extension || i.IsLongRunning() && !i.IsWatch()
 }
 
-// IsImageImport says whether the request is for nodes/NAME/images. It is not a subresource of
+// IsImageImport reports whether the request is for nodes/NAME/images. It is not a subresource of
 // Kubernetes and has no kind, so discovery does not list it.
 func (i Info) IsImageImport() bool {
 	return i.IsResource() && i.GVR.Group == "" && i.Kind.Resource == "nodes" && i.Subresource == "images"
 }
 
-// IsPodStream says whether the request is for the streams of a running pod.
+// IsPodStream reports whether the request is for exec, attach or port-forward.
 func (i Info) IsPodStream() bool {
 	return i.IsResource() && i.Kind.Resource == "pods" && slices.Contains([]string{"exec", "attach", "portforward"}, i.Subresource)
 }
 
-// IsProxy says whether the request is meant for a program behind this server.
+// IsProxy reports whether the request is for the proxy subresource of a pod, Service or node.
 func (i Info) IsProxy() bool { return i.IsResource() && i.Subresource == "proxy" }
 
-// IsResource says whether the request names a stored resource.
+// IsResource reports whether the request names a stored resource.
 func (i Info) IsResource() bool { return i.Kind != nil }
 
+// IsWatch reports whether the request watches a stored resource.
 func (i Info) IsWatch() bool { return i.IsResource() && i.Verb == "watch" }
 
+// IsLogs reports whether the request is for a pod's log.
 func (i Info) IsLogs() bool {
 	return i.IsResource() && i.Kind.Resource == "pods" && i.Subresource == "log"
 }
 
-// IsLongRunning says whether the request may go on for as long as the client wants.
+// IsLongRunning reports whether the request is exempt from the request timeout.
 func (i Info) IsLongRunning() bool {
 	return i.IsWatch() || i.IsLogs() || i.IsPodStream() || i.IsProxy() || i.IsImageImport() || i.ExtensionLong
 }
@@ -98,19 +102,18 @@ func (i Info) IsLongRunning() bool {
 // GroupResource is the resource as errors name it.
 func (i Info) GroupResource() schema.GroupResource { return i.GVR.GroupResource() }
 
-// IsTokenRequest says whether the request asks for a token of a service account.
+// IsTokenRequest reports whether the request asks for a token of a service account.
 func (i Info) IsTokenRequest() bool {
 	return i.IsResource() && i.Kind.Resource == "serviceaccounts" && i.Subresource == "token"
 }
 
-// IsUsage says whether agents measure what the request asks for.
+// IsUsage reports whether the request is for node or pod metrics, which agents measure.
 func (i Info) IsUsage() bool {
 	return i.Kind == resource.NodeMetrics || i.Kind == resource.PodMetrics
 }
 
-// RenewsNodeLease says whether a write, if it succeeds, tells that a node is alive. The
-// cluster's own agents say so in another way. Nodes that other programs run, such as a
-// virtual kubelet, renew a lease as in Kubernetes.
+// RenewsNodeLease reports whether a write renews a node's Lease, and so counts as a heartbeat. Agents
+// have their own heartbeats, but other node programs, such as a virtual kubelet, use the Lease.
 func (i Info) RenewsNodeLease() bool {
 	return i.Kind != nil && i.Kind.Definition == nil && i.Kind.Resource == "leases" && i.Namespace == NodeLeaseNamespace && i.Name != "" &&
 		(i.Verb == "update" || i.Verb == "patch") && !i.Query.Has("dryRun")

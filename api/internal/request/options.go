@@ -26,8 +26,7 @@ type ListOptions struct {
 	Selector Selector
 }
 
-// ParseListOptions reads the query of a list or a watch of the kind. The error
-// is the client's, ready for writeError.
+// ParseListOptions parses and validates the query of a list or a watch.
 func ParseListOptions(info Info) (ListOptions, error) {
 	var o ListOptions
 	if err := resource.ParameterCodec.DecodeParameters(info.Query, schema.GroupVersion{Version: "v1"}, &o.ListOptions); err != nil {
@@ -63,7 +62,7 @@ func ParseRevision(text string) (uint64, error) {
 
 // WriteOptions are the query parameters that all writes share.
 type WriteOptions struct {
-	// DryRun: decide, validate and answer, but change nothing.
+	// DryRun: decide, validate and respond, but change nothing.
 	DryRun bool
 	// Validation is one of the metav1.FieldValidation constants.
 	Validation string
@@ -92,7 +91,7 @@ func ParseWriteOptions(query url.Values, userAgent string) (WriteOptions, error)
 	return o, nil
 }
 
-// IsDryRun says whether a validated list of stages asks for a dry run.
+// IsDryRun reports whether a validated list of stages asks for a dry run.
 func IsDryRun(stages []string) bool { return len(stages) > 0 }
 
 // CheckPatchOptions refuses options that do not go with the type of a patch.
@@ -108,6 +107,7 @@ func CheckPatchOptions(query url.Values, patchType types.PatchType) error {
 	return nil
 }
 
+// QueryDeleteOptions parses the options in the query of a DELETE.
 func QueryDeleteOptions(query url.Values) (*metav1.DeleteOptions, error) {
 	opts := &metav1.DeleteOptions{DryRun: query["dryRun"]}
 	if text := query.Get("gracePeriodSeconds"); text != "" {
@@ -127,8 +127,8 @@ func QueryDeleteOptions(query url.Values) (*metav1.DeleteOptions, error) {
 	return opts, nil
 }
 
-// CheckDeleteOptions validates options and settles the old spelling of the
-// propagation policy and negative grace periods.
+// CheckDeleteOptions validates options. It converts orphanDependents to a propagation policy, and a
+// negative grace period to one second.
 func CheckDeleteOptions(opts *metav1.DeleteOptions) error {
 	if errs := metav1validation.ValidateDeleteOptions(opts); len(errs) > 0 {
 		return apierrors.NewInvalid(metav1.SchemeGroupVersion.WithKind("DeleteOptions").GroupKind(), "", errs)
@@ -171,7 +171,7 @@ func QueryBool(query url.Values, name string) bool {
 	return true
 }
 
-// Timeout is how long the client wants to wait for an answer, and limit at most.
+// Timeout returns the timeout in the query, capped at limit.
 func Timeout(query url.Values, limit time.Duration) (time.Duration, *apierrors.StatusError) {
 	text := query.Get("timeout")
 	if text == "" {

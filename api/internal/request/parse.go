@@ -14,8 +14,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// Parse says what r asks for. The error is ready for writeError: 404 for
-// an unknown path, 405 for a verb that the resource lacks.
+// Parse parses a request for a built-in kind. The error is a 400 for a malformed query, a 404 for an
+// unknown path, or a 405 for an unsupported verb.
 func Parse(r *http.Request) (Info, *apierrors.StatusError) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -24,7 +24,7 @@ func Parse(r *http.Request) (Info, *apierrors.StatusError) {
 	return ParsePath(r.Method, r.URL.Path, query)
 }
 
-// ParsePath is ParseRequest on the request's parts, for a forwarded write.
+// ParsePath is Parse on the request's parts, for a forwarded write.
 //
 //	/api/v1 | /apis/GROUP/VERSION, then one of
 //	  RESOURCE[/NAME[/SUBRESOURCE]]
@@ -68,7 +68,7 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 		info.Subresource = parts[2]
 	}
 	if info.Subresource == "proxy" {
-		parts = parts[:3] // the rest is for whom it is passed on to
+		parts = parts[:3] // the rest is the backend's path
 	}
 	info.Verb = verbFor(method, info, oldWatch)
 	if len(parts) > 3 || slices.Contains(parts, "") || namespaced && info.Namespace == "" {
@@ -88,8 +88,7 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 	return info, info.validate(method, namespaced)
 }
 
-// pathNotFound is the answer to a path that the server does not have, with the
-// reason where other servers have it.
+// pathNotFound is the 404 for an unknown path. It gives the reason if Kubernetes serves that path.
 func (i *Info) pathNotFound() *apierrors.StatusError {
 	err := apistatus.PathNotFound(i.Verb, i.GroupResource(), i.Name)
 	if kind := resource.ByResource(i.GVR); kind != nil && kind.Unserved[i.Subresource] != "" {
@@ -98,7 +97,7 @@ func (i *Info) pathNotFound() *apierrors.StatusError {
 	return err
 }
 
-// validate refuses what the kind does not have.
+// validate rejects a verb, scope or subresource that the kind does not have.
 func (i *Info) validate(method string, namespaced bool) *apierrors.StatusError {
 	if i.Kind.ReadOnly != "" && !i.Kind.Supports(i.Verb) {
 		err := apistatus.MethodNotAllowed(i.GroupResource(), i.Verb)

@@ -14,7 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Selector chooses objects by name, labels and fields.
+// Selector selects objects by name, labels and fields.
 type Selector struct {
 	Kind      *resource.Kind
 	Namespace string // "" is all
@@ -27,8 +27,8 @@ type Selector struct {
 	literals [][]byte
 }
 
-// Bounds of a selector, which is compared with every object of a collection, and
-// by a watch with every change.
+// Limits of a selector, which is compared with every object of a collection, and by a watch with every
+// change.
 const (
 	maxSelectorText  = 16 << 10 // bytes
 	maxSelectorTerms = 256
@@ -68,7 +68,7 @@ func parseSelector(info Info, o metav1.ListOptions) (Selector, error) {
 	return sel, nil
 }
 
-// Empty says whether the selector lets every object of the namespace pass.
+// Empty reports whether the selector matches every object of its namespace.
 func (s Selector) Empty() bool { return s.Labels.Empty() && s.fields.Empty() }
 
 // Topic is the narrowest one that has all changes of the selection.
@@ -80,13 +80,12 @@ func (s Selector) Topic() fsm.Topic {
 	return topic
 }
 
-// HasKey says whether the object's key alone lets it pass. It is cheap and
-// comes first.
+// HasKey reports whether the namespace and name match. It is cheap, so it is checked first.
 func (s Selector) HasKey(k fsm.Key) bool {
 	return (s.Namespace == "" || k.Namespace == s.Namespace) && (s.Name == "" || k.Name == s.Name)
 }
 
-// Matches says whether the object passes. It decodes only where it must.
+// Matches reports whether a stored object matches. It decodes the object only if it must.
 func (s Selector) Matches(d *resource.Decoder, o *fsm.Object) (bool, error) {
 	if !s.HasKey(o.Key) {
 		return false, nil
@@ -115,6 +114,7 @@ func (s Selector) Matches(d *resource.Decoder, o *fsm.Object) (bool, error) {
 	return s.MatchesObject(obj)
 }
 
+// MatchesObject reports whether a decoded object's labels and fields match.
 func (s Selector) MatchesObject(obj runtime.Object) (bool, error) {
 	if !s.Labels.Empty() {
 		m, ok := obj.(metav1.Object)

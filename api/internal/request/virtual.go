@@ -20,6 +20,7 @@ type Virtual struct {
 	New        func() runtime.Object
 }
 
+// GVK returns the kind of the body.
 func (v Virtual) GVK() schema.GroupVersionKind {
 	kinds, _, err := resource.Scheme.ObjectKinds(v.New())
 	if err != nil {
@@ -28,7 +29,7 @@ func (v Virtual) GVK() schema.GroupVersionKind {
 	return kinds[0]
 }
 
-// VirtualResources lists them all. It is read-only.
+// VirtualResources lists all virtual resources. It is read-only.
 var VirtualResources = []Virtual{
 	{
 		GVR:      authenticationv1.SchemeGroupVersion.WithResource("tokenreviews"),
@@ -63,6 +64,7 @@ var VirtualResources = []Virtual{
 	},
 }
 
+// FindVirtual looks up a virtual resource.
 func FindVirtual(gvr schema.GroupVersionResource) (Virtual, bool) {
 	for _, v := range VirtualResources {
 		if v.GVR == gvr {
@@ -72,6 +74,7 @@ func FindVirtual(gvr schema.GroupVersionResource) (Virtual, bool) {
 	return Virtual{}, false
 }
 
+// IsVirtual reports whether a resource is virtual.
 func IsVirtual(gvr schema.GroupVersionResource) bool {
 	_, ok := FindVirtual(gvr)
 	return ok

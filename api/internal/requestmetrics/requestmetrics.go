@@ -1,3 +1,5 @@
+// Package requestmetrics counts API requests in Prometheus metrics, under Kubernetes' names and under
+// those of the first release.
 package requestmetrics
 
 import (
@@ -12,8 +14,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
-// Metrics count requests under the names and labels that dashboards and alert rules for
-// Kubernetes ask for.
+// Metrics count requests under the names and labels that Kubernetes dashboards and alert rules use.
+// They are safe for concurrent use.
 type Metrics struct {
 	total       *prometheus.CounterVec
 	duration    *prometheus.HistogramVec
@@ -24,10 +26,10 @@ type Metrics struct {
 	legacy      legacyMetrics
 
 	mu    sync.RWMutex
-	cache map[seriesKey]series // with the labels, Prometheus takes much longer to find them
+	cache map[seriesKey]series // Prometheus' own lookup by labels is much slower
 }
 
-// seriesKey is what answers have in common that are counted together.
+// seriesKey holds all labels of a completed request.
 type seriesKey struct {
 	labels requestLabels
 	legacy legacyLabels
@@ -36,12 +38,13 @@ type seriesKey struct {
 
 type series struct {
 	total, legacyTotal       prometheus.Counter
-	duration, legacyDuration prometheus.Observer // nil if it says nothing
+	duration, legacyDuration prometheus.Observer // nil for long-running requests
 }
 
 // requestBuckets include 1, 5 and 30 seconds, which alert rules ask for.
 var requestBuckets = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}
 
+// New returns metrics that are not registered yet.
 func New() *Metrics {
 	m := &Metrics{
 		cache: map[seriesKey]series{}, legacy: newLegacyMetrics(),
@@ -63,7 +66,7 @@ func New() *Metrics {
 	return m
 }
 
-// Collectors are what a registry takes.
+// Collectors returns the metrics to register.
 func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.total, m.duration, m.longRunning, m.inFlight, sliDuration{m.duration},
 		m.legacy.total, m.legacy.duration, m.legacy.inFlight, m.legacy.watches}
@@ -95,7 +98,7 @@ type sliMetric struct{ prometheus.Metric }
 // Desc implements prometheus.Metric.
 func (sliMetric) Desc() *prometheus.Desc { return sliDurationDesc }
 
-// Begin counts a request that is under way; the result ends that.
+// Begin counts a request as in flight until end is called.
 func (m *Metrics) Begin(info *request.Info) (end func()) {
 	g := m.writing
 	if info.IsLongRunning() {
@@ -113,9 +116,9 @@ func (m *Metrics) Begin(info *request.Info) (end func()) {
 	}
 }
 
-// Observe counts one answered request.
+// Observe counts a completed request.
 func (m *Metrics) Observe(info *request.Info, status int, took time.Duration) {
-	if http.StatusText(status) == "" { // pods and their proxies may answer with any number
+	if http.StatusText(status) == "" { // pods and their proxies may respond with any number
 		status -= status % 100
 	}
 	a := m.seriesOf(seriesKey{labelsOf(info), legacyLabelsOf(info), status}, info.IsLongRunning())
@@ -146,8 +149,8 @@ func (m *Metrics) seriesOf(key seriesKey, longRunning bool) series {
 	return a
 }
 
-// requestLabels say what was asked. They come from small sets: a client's text may not make a
-// series each.
+// requestLabels describe a request. They come from small sets: a client's text must not create a
+// series.
 type requestLabels struct{ verb, group, version, resource, subresource, scope string }
 
 var requestLabelNames = []string{"verb", "group", "version", "resource", "subresource", "scope"}

@@ -28,6 +28,7 @@ func NewBatchWriter(out io.Writer, spare *budget.Pool, payer string) *BatchWrite
 	return &BatchWriter{out: out, spare: spare, payer: payer}
 }
 
+// Write buffers a small p, and sends a large one after what is buffered.
 func (w *BatchWriter) Write(p []byte) (int, error) {
 	large := len(p) >= batchBytes/2
 	if w.buf != nil && (large || len(*w.buf)+len(p) > batchBytes) {
@@ -47,7 +48,7 @@ func (w *BatchWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Flush writes what waits.
+// Flush writes the buffered bytes.
 func (w *BatchWriter) Flush() error {
 	if w.buf == nil {
 		return nil
@@ -61,12 +62,13 @@ func (w *BatchWriter) Flush() error {
 	return err
 }
 
-// Discard drops what waits. It must be called at the end.
+// Discard drops the buffered bytes. It must be called at the end.
 func (w *BatchWriter) Discard() {
 	w.grant.Release()
 	w.buf, w.grant = nil, nil
 }
 
+// WriteAll writes the non-empty parts in order.
 func WriteAll(w io.Writer, parts ...[]byte) error {
 	for _, part := range parts {
 		if len(part) == 0 {

@@ -1,3 +1,6 @@
+// Package response has the writers of response bodies: with write timeouts, batching and gzip. Their
+// buffers are charged to the memory budget, and they release the request's concurrency slot before
+// they wait for a client.
 package response
 
 import (
@@ -13,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
 )
 
-// gzipThreshold is the size in bytes from which an answer may be compressed.
+// gzipThreshold is the size in bytes from which a response may be compressed.
 const gzipThreshold = 128 << 10
 
 // GzipBytes estimates the memory of a compressor.
@@ -32,7 +35,8 @@ type BodyWriter struct {
 	OnBegin     func() // may be nil
 }
 
-// NewBodyWriter takes the approximate size. The caller must call release.
+// NewBodyWriter returns a writer for a body of about size bytes. w should have a write timeout. The
+// caller must call Release.
 func NewBodyWriter(w http.ResponseWriter, r *http.Request, status int, contentType string, size int, slot *fairqueue.Slot, spare *budget.Pool) *BodyWriter {
 	b := &BodyWriter{w: w, status: status, contentType: contentType, slot: slot}
 	if wantsGzip(r, size) {
@@ -43,6 +47,7 @@ func NewBodyWriter(w http.ResponseWriter, r *http.Request, status int, contentTy
 	return b
 }
 
+// Write sends the header first, if it is not sent yet.
 func (b *BodyWriter) Write(p []byte) (written int, err error) {
 	if !b.begun {
 		if b.begun = true; b.OnBegin != nil {
@@ -82,9 +87,10 @@ func (b *BodyWriter) Compresses() bool { return b.zip != nil }
 // HasBegun reports whether the status was sent.
 func (b *BodyWriter) HasBegun() bool { return b.begun }
 
+// Release returns the compressor's memory.
 func (b *BodyWriter) Release() { b.zipMemory.Release() }
 
-// yieldingWriter writes to a client, for which nobody else is to wait.
+// yieldingWriter releases the slot before each write, so that nobody else waits for this client.
 type yieldingWriter struct {
 	io.Writer
 	slot *fairqueue.Slot
@@ -92,12 +98,12 @@ type yieldingWriter struct {
 
 func (w yieldingWriter) Write(p []byte) (int, error) {
 	w.slot.Release()
-	w.slot.Demote() // what is still to come waits behind short answers
+	w.slot.Demote() // the rest queues behind short responses
 	return w.Writer.Write(p)
 }
 
-// wantsGzip says whether a body of size bytes is to be compressed: the client
-// asks for it, the body is large, and it has a network to cross.
+// wantsGzip reports whether to compress: the client accepts gzip, the body is large, and the client is
+// not on loopback.
 func wantsGzip(r *http.Request, size int) bool {
 	if size < gzipThreshold {
 		return false
@@ -120,7 +126,7 @@ func wantsGzip(r *http.Request, size int) bool {
 func newGzip(w io.Writer) *gzip.Writer {
 	zip, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
 	if err != nil {
-		return gzip.NewWriter(w) // only an invalid level errs
+		return gzip.NewWriter(w) // only an invalid level fails
 	}
 	return zip
 }

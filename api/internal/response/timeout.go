@@ -9,7 +9,7 @@ import (
 // ChunkBytes is how many bytes a client must read within a timeout.
 const ChunkBytes = 64 << 10
 
-// timeoutWriter writes an answer for as long as the client reads it.
+// timeoutWriter aborts a response whose client stops reading.
 type timeoutWriter struct {
 	http.ResponseWriter
 	timeout time.Duration
@@ -23,7 +23,7 @@ func WithWriteTimeout(w http.ResponseWriter, timeout time.Duration) http.Respons
 // Unwrap lets http.ResponseController flush and hijack.
 func (w timeoutWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// Write fails if a chunk takes longer than the timeout; the answer is cut off then.
+// Write fails if a chunk takes longer than the timeout; the response is cut off then.
 func (w timeoutWriter) Write(p []byte) (written int, err error) {
 	timer := time.AfterFunc(w.timeout, func() {
 		// This ends the Write. It fails only where there is no connection, as in tests.
@@ -52,7 +52,7 @@ func writeFrames(w io.Writer, p []byte) (written int, err error) {
 	return written, err
 }
 
-// CopyFlushing copies a stream and sends on at once what has arrived.
+// CopyFlushing copies a stream, and flushes after each write.
 func CopyFlushing(w http.ResponseWriter, from io.Reader) error {
 	control := http.NewResponseController(w)
 	if err := control.Flush(); err != nil {

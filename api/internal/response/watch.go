@@ -20,7 +20,7 @@ type WatchWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 	timeout time.Duration
-	slot    *fairqueue.Slot // others have it while the client is waited for
+	slot    *fairqueue.Slot // released before each write
 	batch   *BatchWriter
 	dirty   bool // something was added that is not flushed
 }
@@ -35,7 +35,7 @@ func NewWatchWriter(w http.ResponseWriter, timeout time.Duration, slot *fairqueu
 // Release returns the buffer's memory.
 func (w *WatchWriter) Release() { w.batch.Discard() }
 
-// Add writes the parts of a frame, which may stay in a buffer until flush.
+// Add writes the parts of a frame, which may stay in a buffer until Flush.
 func (w *WatchWriter) Add(parts ...[]byte) error {
 	w.dirty = true
 	return WriteAll(w.batch, parts...)
@@ -53,7 +53,7 @@ func (w *WatchWriter) Flush() error {
 	return w.withTimeout(w.control.Flush)
 }
 
-// Write is for the BatchWriter.
+// Write sends p unbuffered. Only the BatchWriter calls it.
 func (w *WatchWriter) Write(p []byte) (written int, err error) {
 	for chunk := range slices.Chunk(p, ChunkBytes) {
 		err = w.withTimeout(func() error {

@@ -40,10 +40,10 @@ func NewStreams(logger hclog.Logger) *Streams {
 // replaces the node's old one.
 func (s *Streams) Serve(conn net.Conn, node string) error {
 	config := yamux.DefaultConfig()
-	config.KeepAliveInterval = time.Minute // that often a hung agent is looked for; the kernel finds a dead machine
+	config.KeepAliveInterval = time.Minute // detects a hung agent; the kernel detects a dead machine
 	config.ConnectionWriteTimeout = 10 * time.Second
-	config.StreamCloseTimeout = 10 * time.Second                                                                     // an agent hears of a client that has gone, whatever it waits for
-	config.LogOutput = s.logger.Named("yamux").StandardWriter(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}) // the agent's doing
+	config.StreamCloseTimeout = 10 * time.Second                                                                     // so that a blocked agent learns that the client is gone
+	config.LogOutput = s.logger.Named("yamux").StandardWriter(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}) // an agent can cause these messages
 	session, err := yamux.Client(conn, config)
 	if err != nil {
 		return errors.Join(fmt.Errorf("session of node %s: %w", node, err), conn.Close())
@@ -65,9 +65,9 @@ func (s *Streams) Serve(conn net.Conn, node string) error {
 	return session.Close()
 }
 
-// logReplaced warns if a node's agent speaks from another machine while the session of
-// the first one stands. Either the node has a new address, or a machine was copied with
-// its data directory: then both run the node's pods, and take the sessions from each other.
+// logReplaced warns if a node's agent connects from another address while its old session is open.
+// Either the node has a new address, or a machine was cloned with its data directory: then both run
+// the node's pods, and keep replacing each other's session.
 func (s *Streams) logReplaced(node string, old, now *yamux.Session) {
 	before, _, _ := net.SplitHostPort(old.RemoteAddr().String())
 	after, _, _ := net.SplitHostPort(now.RemoteAddr().String())
@@ -105,11 +105,9 @@ func (s *Streams) wakeLocked() {
 	s.changed = make(chan struct{})
 }
 
-// Dial opens a stream to the node's agent once that has shown that it lives: an
-// agent that was cut off has a session here until somebody notices. Without a
-// session, or when a new one takes the place of a dead one, it waits until ctx is
-// done, and then returns ErrNoStream: agents come back within seconds after a
-// server has restarted.
+// Dial opens a stream to the node's agent after a ping, because a disconnected agent keeps its session
+// until that is noticed. Without a live session it waits for one until ctx is done, and then returns
+// ErrNoStream: agents reconnect within seconds after a server restart.
 func (s *Streams) Dial(ctx context.Context, node string) (net.Conn, error) {
 	for {
 		s.mu.Lock()
@@ -140,8 +138,7 @@ func (s *Streams) Dial(ctx context.Context, node string) (net.Conn, error) {
 	}
 }
 
-// openStream opens a stream to a peer that answers, and waits no longer than ctx for
-// one that does not.
+// openStream pings the peer and opens a stream, or returns the context's error.
 func openStream(ctx context.Context, session *yamux.Session) (net.Conn, error) {
 	type result struct {
 		stream *yamux.Stream

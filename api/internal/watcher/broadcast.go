@@ -13,8 +13,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// A broadcast is a watch that every agent has on the same collection, such as EndpointSlices.
-// It can be resumed (wire.AnnotationHistory), and in a large cluster it is batched.
+// IsBroadcast reports whether a watch is one that every agent has on the same collection, such as
+// EndpointSlices. A broadcast can be resumed (wire.AnnotationHistory), and in a large cluster it is
+// batched.
 func IsBroadcast(id authn.Identity, o request.ListOptions) bool {
 	return id.Node != "" && o.AllowWatchBookmarks && o.Revision != 0 && o.SendInitialEvents == nil && o.Selector.Empty()
 }

@@ -12,17 +12,14 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// eventEncoder encodes the events of one watch.
-//
-// JSON: one {"type":T,"object":O} a line. Protobuf: the length of a frame in
-// four bytes, high byte first, then a WatchEvent whose object is an envelope.
+// eventEncoder encodes the objects of one watch's events.
 type eventEncoder struct {
 	reader   *read.Reader
 	encoding codec.Encoding
 	now      func() time.Time
 }
 
-// object encodes a stored object, see reader.encoded.
+// object encodes a stored object; see Reader.Encoded.
 func (e *eventEncoder) object(v read.ObjectVersion) ([]byte, *budget.Grant, error) {
 	return e.reader.Encoded(v, e.next())
 }

@@ -1,3 +1,5 @@
+// Package watcher streams the events of one watch from the store to a client: the initial state,
+// changes and bookmarks.
 package watcher
 
 import (
@@ -78,7 +80,7 @@ type Watcher struct {
 	outdated func() bool
 }
 
-// New returns a watcher that has sent nothing. The caller must call release.
+// New returns a watcher that has sent nothing. The caller must call Release.
 func New(cfg *Config, w http.ResponseWriter, rd *read.Reader, opts Options) *Watcher {
 	return &Watcher{
 		cfg: cfg, opts: opts, reader: rd, conn: w,
@@ -138,11 +140,11 @@ func (w *Watcher) loop(ctx context.Context) error {
 			}
 			w.cfg.Turnstile.Pass()
 		case <-bookmark.C:
-			if err := w.authorize(); err != nil { // nothing may ever come that would ask
+			if err := w.authorize(); err != nil { // an idle watch must end too
 				return err
 			}
 			err := w.sendPending(true)
-			if err != nil || w.cfg.Ready() != nil { // a server that is left behind tells nothing new
+			if err != nil || w.cfg.Ready() != nil { // a lagging replica would stay silent
 				return err
 			}
 		case <-stale:
@@ -281,7 +283,7 @@ func (w *Watcher) sendEvent(e fsm.Event) error {
 	return nil
 }
 
-// authorize ends the watch of a client that may not see the objects any more.
+// authorize ends the watch if the client has lost its permission.
 func (w *Watcher) authorize() error {
 	if w.opts.Authorize == nil {
 		return nil
@@ -331,13 +333,13 @@ func (w *Watcher) sendBookmark(revision uint64, initial bool) error {
 	return w.out.Flush()
 }
 
-// fail ends the watch with an ERROR event: 410 when it was left behind.
+// fail ends the watch with an ERROR event, which is a 410 if its events were compacted.
 func (w *Watcher) fail(err error) error {
 	wire := err
 	if errors.Is(err, fsm.ErrCompacted) {
 		w.cfg.Expired.Inc()
 		wire = apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d", w.changes.Position()))
-	} else if apistatus.FromError(err).Code >= http.StatusInternalServerError { // not the end of what an agent may see
+	} else if apistatus.FromError(err).Code >= http.StatusInternalServerError { // a lost permission is not logged
 		w.cfg.Logger.Warn("watch failed", "resource", w.opts.Selector.Kind.GroupResource(), "error", err)
 	}
 	body, encodeErr := w.events.failure(apistatus.FromError(wire))
@@ -353,8 +355,8 @@ func (w *Watcher) fail(err error) error {
 	return err
 }
 
-// atRevision is prev, the state before an event, as of the revision of that
-// event: what a watcher is told of an object that left its selection.
+// atRevision returns prev with the revision of an event. A watch shows it for an object that has left
+// its selection.
 func atRevision(prev *fsm.Object, rev uint64) *fsm.Object {
 	o := *prev
 	o.Modified = rev

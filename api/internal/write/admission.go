@@ -32,14 +32,15 @@ func (w *write) admissionRequest(v *fsm.View, old, obj runtime.Object) admission
 	return r
 }
 
-// BeforeWait gives up what other writes may be waiting for.
+// BeforeWait implements the admission chain's waiter. It releases what other writes may be waiting
+// for.
 func (w *write) BeforeWait() {
 	w.waited = true
 	w.slot.release()
 	w.counterLock.release()
 }
 
-// held releases a concurrency slot; it is nil while none is held.
+// held releases a slot or lock. It is nil while none is held.
 type held func()
 
 func (h *held) release() {

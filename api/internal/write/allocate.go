@@ -42,8 +42,7 @@ func (w *write) allocate(v *fsm.View, obj, old runtime.Object) ([]fsm.Op, field.
 	return append(ops, releaseOps(v, dropped, uid)...), nil
 }
 
-// releaseOps are the operations that delete those of the keys that the object of
-// that UID holds.
+// releaseOps returns the operations that delete the reservations among keys that belong to the UID.
 func releaseOps(v *fsm.View, keys []fsm.Key, uid string) []fsm.Op {
 	var ops []fsm.Op
 	for _, key := range keys {
@@ -54,8 +53,8 @@ func releaseOps(v *fsm.View, keys []fsm.Key, uid string) []fsm.Op {
 	return ops
 }
 
-// addressTaken says whether the address of a new IPAddress belongs to somebody, also
-// in the moment before the IPAddress exists that tells so.
+// addressTaken reports whether the address of a new IPAddress is reserved, even if no IPAddress shows
+// that yet.
 func addressTaken(v *fsm.View, obj runtime.Object) bool {
 	a, ok := obj.(*networkingv1.IPAddress)
 	return ok && !resource.IsServiceAddress(a) && v.Get(resource.ClusterIPKey(a.Name)) != nil

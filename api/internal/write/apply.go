@@ -19,10 +19,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// apply plans a server-side apply: the body says how the fields that it names have to
-// be, and that they belong to its sender. A field that belongs to somebody else and
-// would change is a conflict. One that the sender has applied before and no longer
-// names goes, unless others own it too. An object that does not exist is made.
+// apply plans a server-side apply. The manager takes ownership of the fields in the body. Changing
+// another manager's field is a conflict. A field that the manager no longer names is removed, unless
+// others own it too. A missing object is created.
 func (w *write) apply(v *fsm.View) (*plan, error) {
 	if w.caller.Node != "" {
 		return nil, authz.Forbidden(w.caller, w.info, "a node may not use server-side apply; use update")
@@ -59,14 +58,13 @@ func (w *write) apply(v *fsm.View) (*plan, error) {
 	return w.replace(v, live, old, obj)
 }
 
-// cannotApply is the answer to a field that nobody knows, or two items of a list with one
-// key.
+// cannotApply is the 400 for an unknown field, or for two list items with one key.
 func cannotApply(err error) error {
 	return apierrors.NewBadRequest("the object cannot be applied: " + err.Error())
 }
 
-// appliedBody returns the body of an apply as it came, with the fields that it has and
-// no others. like is an empty object of the kind gvk; it becomes the body as well.
+// appliedBody returns the body of an apply with exactly the fields that were sent. It also decodes the
+// body into like, an empty object of the kind gvk.
 func (w *write) appliedBody(like runtime.Object, gvk schema.GroupVersionKind) (*unstructured.Unstructured, error) {
 	strict, err := codec.DecodeJSON(w.req.Body, like)
 	if errors.Is(err, codec.ErrNotAnObject) && !json.Valid(w.req.Body) {
@@ -128,7 +126,7 @@ func (w *write) merge(old runtime.Object, wanted *unstructured.Unstructured) (ru
 	return obj, nil
 }
 
-// checkManagedSize is ownable with the answer to whoever applies.
+// checkManagedSize returns a 413 if the object is too large for server-side apply.
 func (w *write) checkManagedSize(obj runtime.Object) error {
 	if err := fieldmanager.CheckSize(obj); err != nil {
 		return apierrors.NewRequestEntityTooLargeError(fmt.Sprintf("%s %s: %v; apply without --server-side", w.info.GVR.Resource, w.info.Name, err))

@@ -104,7 +104,7 @@ func merged(old, more map[string]string) map[string]string {
 	return old
 }
 
-// success is the answer to what has no object to show.
+// success is the response of a write that has no object to return.
 func success() *metav1.Status {
 	status := &metav1.Status{Status: metav1.StatusSuccess, Code: http.StatusCreated}
 	status.SetGroupVersionKind(apistatus.GVK)

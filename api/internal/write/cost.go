@@ -29,7 +29,7 @@ func (h *Handler) writeGrowth(info request.Info, body []byte) int64 {
 	return crd.WriteGrowth(info.Kind, body)
 }
 
-// workBytes estimates the memory that the leader needs to plan, propose and answer a write.
+// workBytes estimates the memory that the leader needs to plan, propose and respond to a write.
 func (w *write) workBytes() int64 {
 	contentType, copies := strings.ToLower(w.header("Content-Type")), int64(codec.CopiesToStore)
 	bytes := codec.DefaultsCopyBytes(w.h.writeGrowth(w.info, w.req.Body))
@@ -69,7 +69,7 @@ func isFormatted(accept string, query url.Values) bool {
 	return media.Format == codec.YAML || codec.IsPretty(query)
 }
 
-// payer is whose share of the leader a write takes.
+// payer returns the client whose limits the write counts against.
 func (w *write) payer() string { return cmp.Or(w.req.Payer, w.caller.User) }
 
 // reserveWork waits for the memory of a write. A small one needs none, and a forbidden one gets none.
@@ -110,11 +110,11 @@ func (h *Handler) ResponseBytes(info request.Info, accept, contentType string, b
 	return bytes
 }
 
-// decodeBytes is about how many bytes have to be decoded to decide the write. A patch
-// takes the object apart, too, and merges lists.
+// decodeBytes estimates how many bytes are decoded to plan the write. A patch also decodes the stored
+// object, and merges lists.
 func (w *write) decodeBytes() int {
 	if w.info.Kind.Definition.HasWebhook() {
-		return 0 // it must hold no turn while it waits; the webhook has its own limit
+		return 0 // it must hold no slot while it waits; the webhook has its own limit
 	}
 	size := len(w.req.Body)
 	if w.info.Verb != "patch" {

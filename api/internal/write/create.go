@@ -21,7 +21,7 @@ import (
 // maxNameAttempts is how many random names are tried for a generateName.
 const maxNameAttempts = 8
 
-// createAction makes the object of the body.
+// createAction creates the object in the body.
 type createAction struct{ returnsObject }
 
 func (a *createAction) decide(w *write, v *fsm.View) (*plan, error) {
@@ -136,8 +136,8 @@ func (w *write) dropDuplicateOwners(m metav1.Object) {
 	}))
 }
 
-// requireNamespace asks that the namespace exists and is not on its way out, now
-// and when the command is applied.
+// requireNamespace requires the namespace to exist and not be terminating, now and when the command is
+// applied.
 func (w *write) requireNamespace(v *fsm.View, p *plan, namespace, name string) error {
 	key := fsm.Key{Resource: "namespaces", Name: namespace}
 	switch ns := v.Get(key); {
@@ -155,14 +155,13 @@ func (w *write) requireNamespace(v *fsm.View, p *plan, namespace, name string) e
 	}
 	pre := fsm.Precondition{Key: key, Live: true}
 	if w.info.Kind.Resource == "pods" {
-		pre.Revision = v.Get(key).Modified // its labels say which pods it takes
+		pre.Revision = v.Get(key).Modified // its labels configure Pod Security admission
 	}
 	p.pre = append(p.pre, pre)
 	return nil
 }
 
-// generateName draws a free name for an object that has only the beginning of
-// one.
+// generateName chooses an unused name for an object that has only generateName.
 func (w *write) generateName(v *fsm.View, m metav1.Object) error {
 	base := m.GetGenerateName()
 	if m.GetName() != "" || base == "" {
@@ -181,7 +180,7 @@ func (w *write) generateName(v *fsm.View, m metav1.Object) error {
 	return apierrors.NewGenerateNameConflict(w.info.GroupResource(), base, 1)
 }
 
-// setRequester notes who asks for a certificate, whatever the request itself says of it.
+// setRequester overwrites the requester of a CertificateSigningRequest with the caller.
 func setRequester(r *certificatesv1.CertificateSigningRequest, id authn.Identity) {
 	r.Spec.Username, r.Spec.UID, r.Spec.Groups, r.Spec.Extra = id.User, id.UID, id.Groups, nil
 	for key, values := range id.Extra {

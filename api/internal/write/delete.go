@@ -23,7 +23,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// protectedNamespaces are there as long as the cluster is.
+// protectedNamespaces cannot be deleted.
 var protectedNamespaces = []string{"default", "kube-system", "kube-public", request.NodeLeaseNamespace}
 
 // deleteAction removes an object, or marks it as being deleted while a grace
@@ -68,8 +68,8 @@ var returnedWhenDeleted = []string{
 	"volumeattributesclasses.storage.k8s.io",
 }
 
-// deletedStatus is the answer when the object is gone. Clients that wait for
-// the end of this very object read the UID.
+// deletedStatus is the response when the object is gone. Clients that wait for the end of this very
+// object read the UID.
 func deletedStatus(info request.Info, o *fsm.Object) *metav1.Status {
 	status := &metav1.Status{
 		Status: metav1.StatusSuccess,
@@ -93,8 +93,8 @@ func (w *write) deleteOptions() (*metav1.DeleteOptions, error) {
 	return opts, request.CheckDeleteOptions(opts)
 }
 
-// remove plans the deletion of the object that the route names. mark, if set, writes into
-// the object why it goes.
+// remove plans the deletion of the object that the route names. mark, if set, records the reason in
+// the object.
 func (w *write) remove(v *fsm.View, opts *metav1.DeleteOptions, mark func(runtime.Object)) (*plan, error) {
 	if w.info.Kind.GroupResource() == "namespaces" && slices.Contains(protectedNamespaces, w.info.Name) {
 		return nil, apierrors.NewForbidden(w.info.GroupResource(), w.info.Name, fmt.Errorf("this namespace may not be deleted"))
@@ -139,7 +139,7 @@ func (w *write) remove(v *fsm.View, opts *metav1.DeleteOptions, mark func(runtim
 			w.warn(fmt.Sprintf("node %s keeps its credentials until its finalizers are removed: %s", o.Name, strings.Join(o.Finalizers, ", ")))
 		}
 	case *corev1.Pod:
-		if w.info.Subresource == "eviction" { // whoever counts failures can tell this one apart
+		if w.info.Subresource == "eviction" { // a pod failure policy can match this condition
 			resource.SetPodCondition(o, corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue,
 				LastTransitionTime: metav1.NewTime(w.h.now().UTC().Truncate(time.Second)), Reason: "EvictionByEvictionAPI", Message: "Eviction API: evicting"})
 		}
@@ -177,8 +177,7 @@ func (w *write) checkDeletePreconditions(live *fsm.Object, pre *metav1.Precondit
 	return nil
 }
 
-// propagationPolicy is what becomes of the dependents: what the client says, else what is usual for
-// the kind.
+// propagationPolicy returns the client's policy, or else the kind's default.
 func (w *write) propagationPolicy(m metav1.Object, opts *metav1.DeleteOptions) *metav1.DeletionPropagation {
 	if opts.PropagationPolicy != nil || !w.info.Kind.OrphansByDefault || m.GetDeletionTimestamp() != nil {
 		return opts.PropagationPolicy
@@ -209,8 +208,7 @@ func finalizersFor(old []string, policy *metav1.DeletionPropagation) []string {
 	return kept
 }
 
-// removal is the operations that take a stored object away, with what is
-// reserved for it.
+// removal returns the operations that delete a stored object and its reservations.
 func (w *write) removal(v *fsm.View, live *fsm.Object) ([]fsm.Op, error) {
 	obj, err := w.h.cfg.Decoder.Decode(live)
 	if err != nil {

@@ -24,11 +24,11 @@ import (
 )
 
 const (
-	// collectionWorkers is how many deletions of one request are on their way
-	// at once; the log takes them in groups.
+	// collectionWorkers is how many deletions of one request are in flight; the log commits them in
+	// groups.
 	collectionWorkers = 32
-	// maxCollectionBytes bounds the list that is answered, in bytes of its
-	// objects; beyond it the answer is a Status.
+	// maxCollectionBytes limits the returned list, in bytes of its objects. Beyond it, the response is
+	// a Status.
 	maxCollectionBytes = 4 << 20
 )
 
@@ -42,7 +42,7 @@ type collection struct {
 	opts *metav1.DeleteOptions
 	list request.ListOptions
 	page read.Page
-	// reader is for choose and answer, not for the workers.
+	// reader is for selectObjects and result, not for the workers.
 	reader *read.Reader
 
 	mu        sync.Mutex
@@ -54,9 +54,9 @@ type collection struct {
 	admitted  write // only its warnings and annotations: those of all objects
 }
 
-// runCollection deletes what the selectors match. Objects that are gone by then
-// do not matter; the first other failure is the answer, and the other objects
-// are deleted all the same, as upstream has it.
+// runCollection deletes what the selectors match. Objects that are gone by then do not matter; the
+// first other failure is the response, and the other objects are deleted all the same, as upstream has
+// it.
 func (h *Handler) runCollection(ctx context.Context, w *write) *wire.Response {
 	c := &collection{h: h, req: w.req, base: w}
 	c.reader = h.cfg.Source.NewBufferedReader(ctx, w.info.Kind, w.payer())
@@ -145,8 +145,8 @@ func (c *collection) selectObjects() (done []*fsm.Object, err error) {
 	return done, err
 }
 
-// remainingPage is the page that a resent request goes on with: the objects that the first attempt
-// would have deleted after those that it has.
+// remainingPage returns the objects that a resent request still has to delete: those that the first
+// attempt selected and did not delete.
 func (c *collection) remainingPage(v *fsm.View, after fsm.Key, first uint64, done []*fsm.Object) (read.Page, error) {
 	finished := make(map[string]bool, len(done))
 	for _, o := range done {
@@ -188,8 +188,8 @@ func (c *collection) remove(ctx context.Context, i int) {
 	}
 }
 
-// removeSafely is removeOne with a panic as its error: here no handler of a
-// request catches it, and it would end the server.
+// removeSafely is removeOne with a panic as its error. It runs on a worker goroutine, where a panic
+// would end the server.
 func (c *collection) removeSafely(ctx context.Context, target *fsm.Object) (after *fsm.Object, committed bool, err error) {
 	defer func() {
 		if p := recover(); p != nil {

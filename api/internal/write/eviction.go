@@ -22,8 +22,7 @@ import (
 // budget does not allow.
 const evictionRetry = 1
 
-// evictionAction deletes a pod at the request of somebody who drains a node, if the pod's
-// disruption budgets allow that.
+// evictionAction deletes a pod if its disruption budgets allow that.
 type evictionAction struct{}
 
 func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {

@@ -1,3 +1,6 @@
+// Package write is the leader's half of a write. It authorizes a forwarded request, plans it against
+// the newest view, proposes the plan, and plans again after a conflict. Each verb is an action in a
+// file of its own; see actionFor.
 package write
 
 import (
@@ -85,13 +88,12 @@ func New(cfg Config) *Handler {
 
 func (h *Handler) now() time.Time { return h.cfg.Leader.Now() }
 
-// Handle is the leader's half of a write: it authorises, decides and
-// proposes, and answers a request that was applied before with what it did
-// then. On a replica that does not lead in the copy's term, the answer is
-// Response.NotLeader. There must be one call for a request at a time, and none
-// for an earlier copy once a later one was answered.
+// Handle authorizes, plans and proposes a write, and returns the recorded outcome if the request was
+// already applied. If this replica is not the leader in the request's term, the response has
+// NotLeader. The caller must handle one copy of a request at a time, and no earlier copy after a later
+// one.
 //
-// A context that ends does not take a proposal back.
+// Cancelling ctx does not withdraw a proposal.
 func (h *Handler) Handle(ctx context.Context, req *wire.Request) (resp *wire.Response) {
 	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > h.cfg.DecisionTimeout {
 		var cancel context.CancelFunc
@@ -112,11 +114,11 @@ func (h *Handler) Handle(ctx context.Context, req *wire.Request) (resp *wire.Res
 	return resp
 }
 
-// maxResponseBytes bounds the body of an answer, in bytes: a larger one would break the
-// link to the server that waits for it, and the other requests on it.
+// maxResponseBytes limits the body of a response, in bytes: a larger one would break the link to the
+// server that waits for it, and the other requests on it.
 const maxResponseBytes = wire.MaxMessage - 1<<20
 
-// handleWrite takes a request apart and runs its decision to an outcome.
+// handleWrite parses a request, applies the rate limit and the memory budget, and runs it.
 func (h *Handler) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.Request) *wire.Response {
 	w, err := h.newWrite(id, req)
 	if err != nil {
@@ -140,8 +142,8 @@ func (h *Handler) handleWrite(ctx context.Context, id fsm.RequestID, req *wire.R
 	return h.runWrite(ctx, w)
 }
 
-// rejectForMemory answers a write that got no memory, or may have none. The refusal says that nothing
-// was changed, so it is given only if no earlier copy of the request was applied.
+// rejectForMemory responds to a write that got no memory, or is forbidden. The rejection says that
+// nothing was changed, so it is given only if no earlier copy of the request was applied.
 func (h *Handler) rejectForMemory(w *write, refusal error) *wire.Response {
 	if term, leading := h.cfg.Leader.Leadership(); !leading || term != w.req.Term {
 		return &wire.Response{NotLeader: true, Untouched: true}
@@ -224,10 +226,8 @@ func (h *Handler) runWrite(ctx context.Context, w *write) *wire.Response {
 		fmt.Errorf("the object or one of its dependencies was modified concurrently %d times in a row", h.cfg.MaxPlans)))
 }
 
-// planQueued decides a write in the newest state, which it returns. Without an
-// error there is no plan if that state knows the request already, or cannot know
-// it any more. There is no state if the context has ended before it was the
-// client's turn.
+// planQueued plans a write in the newest view, which it returns. Plan and error are both nil if the
+// view has the request's outcome, or its ID has expired. The view is nil if ctx ended in the queue.
 func (h *Handler) planQueued(ctx context.Context, w *write) (*fsm.View, *plan, error) {
 	h.cfg.Turnstile.Pass()
 	c, _ := h.cfg.Classifier.Classify(w.caller, w.info, w.payer(), 0)

@@ -16,11 +16,10 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Who owns which field is in metadata.managedFields. To record it takes most of a
-// write's processor time, so nothing is recorded until the first server-side apply on
-// an object, until a client sends entries of its own, or until somebody edits what a tool
-// has installed. From then on each write through the API is recorded, except those of
-// agents. Controllers record their own changes.
+// Who owns which field is in metadata.managedFields. Recording it takes most of a write's CPU time, so
+// nothing is recorded until the first server-side apply on an object, until a client sends entries of
+// its own, or until a client edits what a tool has installed. From then on each write through the API
+// is recorded, except those of agents. Controllers record their own changes.
 //
 // Writes are recorded between defaulting and allocation: what the server allocates
 // must not become the client's.
@@ -99,8 +98,8 @@ func (w *write) editsInstalled(m metav1.Object) bool {
 		w.info.Subresource != "status" && metav1.GetControllerOfNoCopy(m) == nil
 }
 
-// keepManagedFields gives obj, the next version of live, the managedFields of live back if it
-// differs from it in nothing but their times: then nothing has changed.
+// keepManagedFields restores the stored managedFields if only their times would change, so that the
+// write is a no-op.
 func (w *write) keepManagedFields(live *fsm.Object, obj runtime.Object) error {
 	m, err := meta.Accessor(obj)
 	if err != nil || len(m.GetManagedFields()) == 0 {

@@ -113,8 +113,8 @@ func (w *write) ignoresSpec(patchType types.PatchType) bool {
 	return w.caller.Node != "" && w.info.Subresource == "status" && patchType != types.JSONPatchType
 }
 
-// patchError is the answer to a patch that could not be applied: a 400 for one
-// that makes no sense, a 422 for one that does not fit the live object.
+// patchError is the response to a patch that could not be applied: a 400 for one that makes no sense,
+// a 422 for one that does not fit the live object.
 func (w *write) patchError(err error) error {
 	var status *apierrors.StatusError
 	switch {

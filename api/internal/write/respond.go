@@ -19,8 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// What only the leader knows of a write, for the audit log of the server that has received
-// it. These headers go no further.
+// Headers by which the leader informs the audit log of the receiving server. Clients do not see them.
 const (
 	HeaderCreated    = "Shepherd-Audit-Created"
 	HeaderViolations = "Shepherd-Audit-Violations"
@@ -29,8 +28,7 @@ const (
 // HeaderAnnotations carries admission's audit annotations from the leader, as a JSON object.
 const HeaderAnnotations = "Shepherd-Audit-Annotations"
 
-// respond turns an outcome into the answer. committed says that the outcome
-// went through the log.
+// respond turns an outcome into the response. committed reports that the outcome went through the log.
 func (w *write) respond(o outcome, committed bool) *wire.Response {
 	status, contentType, body, err := w.encodeResponse(o)
 	if err != nil {
@@ -74,18 +72,17 @@ func (w *write) resultOf(o outcome) (int, runtime.Object, error) {
 	return w.action.result(w, o)
 }
 
-// returnsObject is the part of an action whose answer is its object.
+// returnsObject is the part of an action whose response is its object.
 type returnsObject struct{}
 
 func (returnsObject) result(w *write, o outcome) (int, runtime.Object, error) {
 	return w.objectResult(o)
 }
 
-// asStored marks actions that may answer with the stored bytes, to clients that accept
-// protobuf.
+// asStored marks actions that may respond with the stored bytes, to clients that accept protobuf.
 func (returnsObject) asStored() {}
 
-// objectResult is the usual answer: the object, 201 if the write made it.
+// objectResult is the usual response: the object, 201 if the write made it.
 func (w *write) objectResult(o outcome) (int, runtime.Object, error) {
 	obj, err := resource.Decode(o.objects[0])
 	if err != nil {
@@ -133,8 +130,8 @@ func (w *write) preview(p *plan) outcome {
 	return o
 }
 
-// replay answers a request that was applied before. What it did is recorded;
-// whether that removed its object is seen in the view.
+// replay responds to a request that was already applied. Its objects are recorded, and the view shows
+// whether it removed its own.
 func (w *write) replay(v *fsm.View, objects []*fsm.Object) *wire.Response {
 	o := outcome{objects: objects}
 	if len(objects) > 0 {
@@ -156,11 +153,11 @@ func addAdmissionHeaders(header http.Header, warnings []string, annotations map[
 	}
 }
 
-// expiredResponse answers a request whose ID is older than the table of outcomes. The
-// table no longer tells whether another copy of the request was applied. This copy was
-// not, because runWrite returns as soon as a proposal may have been. And from now on no
-// copy will be: Apply refuses IDs that are older than the table. So a sender that knows
-// that no earlier copy was applied either may send the request under a new ID.
+// expiredResponse responds to a request whose ID is older than the table of outcomes. The table no
+// longer tells whether another copy of the request was applied. This copy was not, because runWrite
+// returns as soon as a proposal may have been. And from now on no copy will be: Apply refuses IDs that
+// are older than the table. So a sender that knows that no earlier copy was applied either may send
+// the request under a new ID.
 func (h *Handler) expiredResponse(w *write) *wire.Response {
 	resp := statusResponse(w.req, apistatus.FromError(apierrors.NewTimeoutError(fmt.Sprintf(
 		"%s %s: the request is too old to tell whether it was applied; read the object before you try again", w.info.Verb, w.info.Path), 0)))
@@ -169,16 +166,15 @@ func (h *Handler) expiredResponse(w *write) *wire.Response {
 	return resp
 }
 
-// finalResponse is errorResponse for what no other leader is to try again, even
-// if this one does not lead any more: it may be the request that has broken it.
+// finalResponse is errorResponse for a request that must not be resent to another leader, because it
+// may be what broke this one.
 func (h *Handler) finalResponse(req *wire.Request, err error) *wire.Response {
 	resp := h.errorResponse(req, err)
 	resp.Committed = true
 	return resp
 }
 
-// errorResponse is err as the answer to a forwarded request. That a request is
-// too large is final.
+// errorResponse turns err into the response to a forwarded request. A 413 is final.
 func (h *Handler) errorResponse(req *wire.Request, err error) *wire.Response {
 	status := apistatus.FromError(err)
 	if status.Code >= 500 {

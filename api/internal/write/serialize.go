@@ -49,7 +49,7 @@ func (w *write) lockKey(ctx context.Context, v *fsm.View, key fsm.Key) (leave he
 	return leave, w.h.cfg.Store.View().Get(key) != v.Get(key), nil
 }
 
-// conflict notes that a proposal has lost to a change of the key. At the head of that key's queue
+// conflict records that a proposal has lost to a change of the key. At the head of that key's queue
 // only a controller can have made it.
 func (w *write) conflict(p *plan, key fsm.Key) {
 	counter, _ := p.counter()
@@ -58,9 +58,9 @@ func (w *write) conflict(p *plan, key fsm.Key) {
 	}
 }
 
-// limitHold lets the next writes go on if a plan takes longer than maxHold, as it does with a
-// dead webhook. They may not need that webhook. The write then queues again with its plan, and keeps
-// no place while its webhook stays that slow. The caller runs done after the plan.
+// limitHold lets the next writes go on if a plan takes longer than maxHold, as it does with a dead
+// webhook. They may not need that webhook. The write then queues again with its plan, and holds no
+// lock while its webhook stays that slow. The caller runs done after the plan.
 func (w *write) limitHold() (done func()) {
 	if w.slowPlan {
 		w.unlockKeys()
@@ -78,7 +78,7 @@ func (w *write) limitHold() (done func()) {
 	}
 }
 
-// unlockKeys lets the next writes go on.
+// unlockKeys releases the write's locks.
 func (w *write) unlockKeys() {
 	w.counterLock.release()
 	w.objectLock.release()

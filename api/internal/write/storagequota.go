@@ -10,14 +10,13 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// SmallGrowth is by how many bytes a write may make an object longer that is no news in
-// it: another owner of fields, a finalizer, a condition.
+// SmallGrowth is the growth in bytes that counts as bookkeeping: another field manager, a finalizer, a
+// condition. Such an update may use the reserve.
 const SmallGrowth = 1 << 10
 
-// checkStorageQuota refuses a plan that would make the state larger than the servers' memory
-// allows. Every server holds the whole state, so one user's endless objects would end all
-// of them, and again after each restart. Removals always go on, and so does what agents
-// report about what is there.
+// checkStorageQuota rejects a plan that would exceed the storage quota. Every server holds the whole
+// state in memory, so unlimited objects would crash all of them, and again after each restart.
+// Deletions and agents' updates are always allowed.
 func (w *write) checkStorageQuota(v *fsm.View, p *plan) error {
 	quota := w.h.cfg.MaxStateBytes
 	if w.h.cfg.StorageQuota != nil {
@@ -37,8 +36,8 @@ func (w *write) checkStorageQuota(v *fsm.View, p *plan) error {
 	return errStorageQuota(quota)
 }
 
-// removes says whether a plan removes its object or marks it as deleted. One that is marked
-// already can still grow, for as long as a finalizer holds it.
+// removes reports whether a plan removes its object or marks it as deleted. One that is marked already
+// can still grow, for as long as a finalizer holds it.
 func (p *plan) removes(v *fsm.View) bool {
 	op := &p.ops[0]
 	if op.Verb == fsm.Delete {
@@ -48,8 +47,7 @@ func (p *plan) removes(v *fsm.View) bool {
 	return op.Deleting && live != nil && !live.Deleting
 }
 
-// StateReserve is how large the state may become if its limit for users is so many bytes.
-// Controllers need the rest to replace pods, and clients to renew their leases.
+// StateReserve returns the size that the state may reach if the quota for users is limit.
 func StateReserve(limit int64) int64 { return limit + limit/8 }
 
 func errStorageQuota(limit int64) error {

@@ -14,9 +14,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// fillTokenSecret puts a token without an end into a Secret that is there for one, if it has
-// none yet: programs outside of the cluster log in with such tokens. The Secret goes with its
-// account.
+// fillTokenSecret puts a non-expiring token into a service account token Secret that has none yet.
+// Programs outside the cluster log in with such tokens. The account becomes the Secret's owner.
 func (w *write) fillTokenSecret(v *fsm.View, secret *corev1.Secret, uid types.UID) error {
 	name := secret.Annotations[corev1.ServiceAccountNameKey]
 	if secret.Type != corev1.SecretTypeServiceAccountToken || name == "" || len(secret.Data[corev1.ServiceAccountTokenKey]) > 0 ||

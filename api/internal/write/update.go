@@ -46,15 +46,15 @@ func (a *updateAction) decide(w *write, v *fsm.View) (*plan, error) {
 	return w.replace(v, live, old, obj)
 }
 
-// authorizeCreate asks for the right that a write needs besides its own if it makes the object.
+// authorizeCreate requires the verb create, for an update or apply that creates its object.
 func (w *write) authorizeCreate(v *fsm.View) error {
 	create := w.info
 	create.Verb = "create"
 	return w.h.cfg.Authorizer.Authorize(v, w.caller, create)
 }
 
-// createsOnUpdate says whether a PUT of obj, which does not exist, makes it. One
-// that names a version meant an object that is gone.
+// createsOnUpdate reports whether a PUT of obj, which does not exist, makes it. One that names a
+// version meant an object that is gone.
 func (w *write) createsOnUpdate(obj runtime.Object) bool {
 	m, err := meta.Accessor(obj)
 	return err == nil && m.GetResourceVersion() == "" && w.info.Kind.CreateOnUpdate && w.info.Subresource == ""
@@ -132,7 +132,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 	case *corev1.Service, *corev1.PersistentVolumeClaim, *corev1.Pod: // a pod can come into the scope of a quota, by a deadline
 		return p, w.chargeQuotas(v, p, old, obj)
 	}
-	return p, nil // nothing else can grow in the eyes of a quota
+	return p, nil // no other update increases quota usage
 }
 
 // validateUpdate returns what is wrong with obj, the next version of old. It warns
@@ -210,8 +210,8 @@ func (w *write) checkVersion(live *fsm.Object, obj metav1.Object) error {
 	return nil
 }
 
-// isFinalized says that an object is deleted and nothing holds it any longer: no
-// finalizer, no grace period, and for a namespace no content.
+// isFinalized reports whether a deleted object can be removed: it has no finalizer, no grace period,
+// and, if it is a namespace, no content.
 func isFinalized(obj runtime.Object) bool {
 	m, err := meta.Accessor(obj)
 	if err != nil || m.GetDeletionTimestamp() == nil || len(m.GetFinalizers()) > 0 {

@@ -22,9 +22,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// plan is what a write has decided against one view: the operations, the
-// request's own object first, and everything that the decision depended on.
-// A plan without operations changes nothing; its answer is the object as it is.
+// plan is what a write has decided against one view: the operations, the request's own object first,
+// and everything that the decision depended on. A plan without operations changes nothing; its
+// response is the object as it is.
 type plan struct {
 	pre []fsm.Precondition
 	ops []fsm.Op
@@ -41,14 +41,13 @@ type outcome struct {
 	created bool
 }
 
-// action is one way to write. An action serves one request and is used by one
-// goroutine; decide may be called again after the state has changed.
+// action is the handler of one write verb. It serves one request, on one goroutine. decide may be
+// called again after a conflict.
 type action interface {
 	// decide makes a plan out of the request and the view alone.
 	decide(w *write, v *fsm.View) (*plan, error)
-	// result is the status and the body for an outcome. It must not depend on
-	// anything that decide has found out: a recorded outcome is answered by an
-	// action that has decided nothing.
+	// result is the status and the body for an outcome. It must not depend on anything that decide has
+	// found out: an action that replays a recorded outcome has decided nothing.
 	result(w *write, o outcome) (int, runtime.Object, error)
 }
 
@@ -66,15 +65,15 @@ type write struct {
 	admissionWarnings []string
 	// annotations are what admission adds to the audit log.
 	annotations map[string]string
-	// ctx bounds admission.
+	// ctx limits admission.
 	ctx  context.Context
 	memo admission.Memo
 	// deleting is the options of a delete.
 	deleting *metav1.DeleteOptions
-	// slot is its slot among the large writes, queue its place at a quota or budget.
+	// slot is its slot for decoding a large body, and counterLock its lock on a quota or budget.
 	slot, counterLock held
-	// objectLock is its place at the head of its object's queue, which it keeps while it waits for
-	// webhooks, up to maxHold.
+	// objectLock is its lock on its own object, which it keeps while it waits for webhooks, up to
+	// maxHold.
 	objectLock held
 	// slowPlan: its last plan has waited for a webhook for maxHold or longer.
 	slowPlan bool
@@ -91,7 +90,7 @@ type write struct {
 	applied bool
 }
 
-// newWrite takes a forwarded request apart. Its error is the client's.
+// newWrite parses a forwarded request. Its error is the client's.
 func (h *Handler) newWrite(id fsm.RequestID, req *wire.Request) (*write, error) {
 	query, err := url.ParseQuery(req.RawQuery)
 	if err != nil {
@@ -155,7 +154,7 @@ func actionFor(info request.Info) action {
 	return nil
 }
 
-// plan authorises the request and decides it, both in the same view.
+// plan authorizes the request and decides it, both in the same view.
 func (w *write) plan(v *fsm.View) (*plan, error) {
 	if err := w.h.cfg.Authorizer.Authorize(v, w.caller, w.info); err != nil {
 		return nil, err
@@ -186,7 +185,7 @@ func (w *write) limitReport(v *fsm.View, old, obj runtime.Object) error {
 	return w.h.cfg.Authorizer.NodeRequest(v, w.caller, w.info).LimitReport(old, obj, w.warn)
 }
 
-// warn adds texts that the client is shown with the answer, as many as fit.
+// warn adds warnings to the response, up to the limit.
 func (w *write) warn(texts ...string) {
 	for _, text := range texts[:min(len(texts), apistatus.MaxWarnings-len(w.warnings))] {
 		if len(text) > apistatus.MaxWarningBytes {
@@ -240,7 +239,7 @@ func (w *write) fillNames(obj metav1.Object) error {
 	return nil
 }
 
-// maxInvalid bounds how many faults of an object are told at once.
+// maxInvalid limits the validation errors in one response.
 const maxInvalid = 100
 
 // invalid is the 422 for what validation has found, or nil.
