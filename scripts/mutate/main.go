@@ -23,13 +23,13 @@ type mutation struct {
 
 var (
 	mutations = []mutation{
-		{"the outcome of a resend is not looked up", "api/forwarded.go", "if outcome, ok := v.Outcome(w.id); ok {", "if outcome, ok := v.Outcome(w.id); ok && false {",
+		{"the outcome of a resend is not looked up", "api/internal/write/handler.go", "if outcome, ok := v.Outcome(w.id); ok {", "if outcome, ok := v.Outcome(w.id); ok && false {",
 			"./scripts/histories", "TestGhostOfACreate", nil},
 		{"each copy of a request has a handler", "cluster/internal/inflight/inflight.go", "if running := t.running[key]; running != nil {", "if running := t.running[key]; running != nil && false {",
 			"./scripts/histories", "TestGhostTwinsOnOneLeader", nil},
 		{"a copy that was given up is handled in its term", "cluster/internal/inflight/inflight.go", "key.term == t.term && req.Attempt < t.latest[key.id]:", "false:",
 			"./cluster", "TestLateCopyOfARefusal", nil},
-		{"a copy that was given up is planned in a later term", "api/forwarded.go", "if !leading || term != w.req.Term {", "if !leading {",
+		{"a copy that was given up is planned in a later term", "api/internal/write/handler.go", "if !leading || term != w.req.Term {", "if !leading {",
 			"./scripts/histories", "TestGhostOfARefusedCreate", nil},
 		{"a copy is handled in a later term", "cluster/forward.go", "case l.term > req.Term ||", "case",
 			"./cluster", "TestCopyIsHandledInItsTermOnly", nil},
@@ -45,9 +45,9 @@ var (
 			"./scripts/histories", "TestSimulatedHistories", nil},
 		{"a leader reads without asking a majority", "cluster/readindex.go", "if err := r.confirmTerm(ctx, l.term); err != nil {", "if err := ctx.Err(); err != nil {",
 			"./cluster", "TestFrozenLeaderReadsNothingOld", nil},
-		{"watches leave out an event", "api/watcher.go", "if err := w.sendEvent(e); err != nil {", "if e.Revision%7 == 0 {\ncontinue\n}\nif err := w.sendEvent(e); err != nil {",
+		{"watches leave out an event", "api/internal/watcher/watcher.go", "if err := w.sendEvent(e); err != nil {", "if e.Revision%7 == 0 {\ncontinue\n}\nif err := w.sendEvent(e); err != nil {",
 			"./scripts/histories", "TestSimulatedHistories", []string{"-seeds=2"}},
-		{"bookmarks are ahead", "api/watcher.go", "w.events.bookmark(revision,",
+		{"bookmarks are ahead", "api/internal/watcher/watcher.go", "w.events.bookmark(revision,",
 			"w.events.bookmark(revision+1,", "./scripts/histories", "TestSimulatedHistories", []string{"-seeds=2"}},
 		{"the drill misses lost writes", "cmd/sheepctl/internal/drill/objects.go", "if found[number] == 0 {", "if found[number] < 0 {",
 			"./cmd/sheepctl/internal/drill", "TestVerdictLost", nil},
