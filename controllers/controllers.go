@@ -35,17 +35,17 @@ import (
 
 // controllers is the one list of everything that runs on the leader. Each call returns
 // controllers with new state.
-func controllers(g *leaderTerm) []plan.Controller {
-	c := &g.Config
+func controllers(t *leaderTerm) []plan.Controller {
+	c := &t.Config
 	return []plan.Controller{
-		bootstrap.Controller(c, bootstrap.APIServers{Addresses: g.Servers, RootCA: g.RootCA, FrontProxyCA: g.FrontProxyCA}),
+		bootstrap.Controller(c, bootstrap.APIServers{Addresses: t.Servers, RootCA: t.RootCA, FrontProxyCA: t.FrontProxyCA}),
 		rbac.Controller(c),
-		apiservice.Controller(c, g.Aggregator),
+		apiservice.Controller(c, t.Aggregator),
 		flowschema.Controller(c),
-		certificate.Controller(c, certificate.Signer(g.IssueUser)),
+		certificate.Controller(c, certificate.Signer(t.IssueUser)),
 		scheduling.Controller(c),
 		persistentvolume.Controller(c),
-		attachdetach.Controller(c, g.gatherAges),
+		attachdetach.Controller(c, t.gatherAges),
 		disruption.Controller(c),
 		quota.Controller(c),
 		deployment.Controller(c),
@@ -54,56 +54,56 @@ func controllers(g *leaderTerm) []plan.Controller {
 		job.Controller(c),
 		cronjob.Controller(c),
 		podtemplate.Controller(c),
-		autoscaler.Controller(c, autoscaler.Sources{Usage: g.Usage, Adapter: g.Aggregator, Index: g.Index, Logger: g.Logger}),
+		autoscaler.Controller(c, autoscaler.Sources{Usage: t.Usage, Adapter: t.Aggregator, Index: t.Index, Logger: t.Logger}),
 		service.Controller(c),
 		service.IPAddressController(c),
 		service.EndpointsController(c),
 		networkpolicy.Controller(c),
-		loadbalancer.Controller(c, g.Servers, g.gatherAges),
-		nodelifecycle.Controller(c, g.gatherAges),
+		loadbalancer.Controller(c, t.Servers, t.gatherAges),
+		nodelifecycle.Controller(c, t.gatherAges),
 		garbage.Controller(c),
 		garbage.CRDController(c),
-		namespace.Controller(c, g.Aggregator),
+		namespace.Controller(c, t.Aggregator),
 	}
 }
 
 // newLoops returns a new loop for each controller.
-func newLoops(g leaderTerm) []*Loop {
-	env := g.env()
+func newLoops(t leaderTerm) []*Loop {
+	env := t.env()
 	var loops []*Loop
-	for _, c := range controllers(&g) {
+	for _, c := range controllers(&t) {
 		r := runner.New(env, c)
 		loops = append(loops, &Loop{
 			name: c.Name, period: c.Period, reconcile: r.Reconcile,
-			store: g.Store, isKick: r.IsKick, external: c.Poll, kick: r.Reviews.Wake, background: &r.Reviews.Workers,
-			stopTimeout: g.Config.StopTimeout, fatal: g.Fatal, metrics: g.metrics, logger: g.Logger,
+			store: t.Store, isKick: r.IsKick, external: c.Poll, kick: r.Reviews.Wake, background: &r.Reviews.Workers,
+			stopTimeout: t.Config.StopTimeout, fatal: t.Fatal, metrics: t.metrics, logger: t.Logger,
 		})
 	}
 	return loops
 }
 
 // env fills in the optional dependencies, and returns what the runners of this term share.
-func (g *leaderTerm) env() *runner.Env {
-	if g.Index == nil {
-		g.Index = index.New(g.Store)
+func (t *leaderTerm) env() *runner.Env {
+	if t.Index == nil {
+		t.Index = index.New(t.Store)
 	}
-	if g.Admission == nil {
-		g.Admission = admission.New(admission.Config{Decoder: g.Decoder, EvictionGrace: g.Config.EvictionGrace})
+	if t.Admission == nil {
+		t.Admission = admission.New(admission.Config{Decoder: t.Decoder, EvictionGrace: t.Config.EvictionGrace})
 	}
 	return &runner.Env{
-		Term: g.term, Leading: g.leading, Store: g.Store, Index: g.Index, Decoder: g.Decoder, Admission: g.Admission,
-		Propose: g.Propose, Now: g.Now, Rand: g.Rand, Config: &g.Config, Logger: g.Logger,
-		Conflicts: g.metrics.conflicts, PlannedKeys: g.metrics.keys,
+		Term: t.term, Leading: t.leading, Store: t.Store, Index: t.Index, Decoder: t.Decoder, Admission: t.Admission,
+		Propose: t.Propose, Now: t.Now, Rand: t.Rand, Config: &t.Config, Logger: t.Logger,
+		Conflicts: t.metrics.conflicts, PlannedKeys: t.metrics.keys,
 	}
 }
 
 // gatherAges asks a quorum of the servers for each node's heartbeat age. Without a response, this
 // pass marks no node as lost.
-func (g *leaderTerm) gatherAges(ctx context.Context, w *plan.World) {
-	ages, err := g.Ages(ctx)
+func (t *leaderTerm) gatherAges(ctx context.Context, w *plan.World) {
+	ages, err := t.Ages(ctx)
 	if err != nil {
-		if ctx.Err() == nil && g.leading() {
-			g.Logger.Warn("node heartbeats are unavailable, skipping node health checks", "error", err)
+		if ctx.Err() == nil && t.leading() {
+			t.Logger.Warn("node heartbeats are unavailable, skipping node health checks", "error", err)
 		}
 		return
 	}

@@ -38,8 +38,8 @@ func deps(c *plantest.Cluster) Deps {
 	}
 }
 
-// generation returns the cluster's current term, as the Manager would start it.
-func generation(c *plantest.Cluster, deps Deps) *leaderTerm {
+// currentTerm returns the cluster's current term, as the Manager would start it.
+func currentTerm(c *plantest.Cluster, deps Deps) *leaderTerm {
 	m, err := newMetrics(nil)
 	if err != nil {
 		c.T.Fatal(err)
@@ -240,7 +240,7 @@ func TestLeadershipFlapsDuringRollouts(t *testing.T) {
 func TestStaleTermIsRefused(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		plantest.Create(c, plantest.ReplicaSet("web", 3))
-		g := generation(c, deps(c))
+		g := currentTerm(c, deps(c))
 		g.leading = func() bool { term, leading := c.Leadership(); return leading && term == 1 }
 		g.Propose = func(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 			c.SetLeadership(2, true) // deposed and elected again between plan and proposal

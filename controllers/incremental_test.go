@@ -38,7 +38,7 @@ var agreementSeeds = flag.Uint64("seeds", 1, "number of seeds for TestIncrementa
 func runners(c *plantest.Cluster) (all []*runner.Runner) {
 	deps := deps(c)
 	deps.Servers = nil
-	g := generation(c, deps)
+	g := currentTerm(c, deps)
 	env := g.env()
 	for _, controller := range controllers(g) {
 		if controller.Affects != nil {

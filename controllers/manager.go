@@ -97,11 +97,11 @@ func stopped(stopCh <-chan struct{}) bool {
 func (m *Manager) start(term uint64) *runningLoops {
 	m.deps.Logger.Info("controllers start", "term", term)
 	r := &runningLoops{term: term, stopCh: make(chan struct{})}
-	g := leaderTerm{Deps: m.deps, term: term, metrics: m.metrics, leading: func() bool {
+	t := leaderTerm{Deps: m.deps, term: term, metrics: m.metrics, leading: func() bool {
 		now, leading := m.leadership.Leadership()
 		return leading && now == term
 	}}
-	loops, started := m.loops(g), time.Now()
+	loops, started := m.loops(t), time.Now()
 	first := make(chan struct{}, len(loops))
 	for _, loop := range loops {
 		loop.onFirstSync = func() { first <- struct{}{} }

@@ -29,6 +29,7 @@ type Reviews struct {
 	running    map[fsm.Key]*review
 	// denials are cached for a period, so that a webhook is not called in every pass.
 	denials map[fsm.Key]cachedDenial
+	// Wake gets a signal when a review is done. Workers counts the goroutines of all reviews.
 	Wake    chan struct{}
 	Workers sync.WaitGroup
 }

@@ -22,7 +22,7 @@ import (
 // TestUsageThatIsNotKnown: what is missing never makes a change larger.
 func TestUsageThatIsNotKnown(t *testing.T) {
 	now := metav1.Now()
-	silent := func(p *corev1.Pod, u *wire.Usage) { delete(u.Pods, string(p.UID)) }
+	noMetrics := func(p *corev1.Pod, u *wire.Usage) { delete(u.Pods, string(p.UID)) }
 	fresh := func(p *corev1.Pod, _ *wire.Usage) {
 		p.Status.StartTime = &now
 		podutil.SetCondition(p, corev1.PodCondition{Type: corev1.PodReady, Status: "False"}, now)
@@ -36,17 +36,17 @@ func TestUsageThatIsNotKnown(t *testing.T) {
 		want int32
 	}{
 		{"all are known", 100, 0, nil, 8},
-		{"one counts as idle", 100, 1, silent, 6},
+		{"one counts as idle", 100, 1, noMetrics, 6},
 		{"two starting ones count as idle", 150, 2, fresh, 6},
 		{"a waiting one counts as idle", 100, 1, waits, 6},
 		{"enough if the others are idle", 90, 2, fresh, 4},
 		{"fewer if all are idle", 10, 0, nil, 1},
-		{"one counts as busy", 10, 1, silent, 3},
-		{"two count as busy", 10, 2, silent, 4},
+		{"one counts as busy", 10, 1, noMetrics, 3},
+		{"two count as busy", 10, 2, noMetrics, 4},
 		{"a starting one does not hold the others", 10, 1, fresh, 1},
 		{"within the tolerance", 54, 0, nil, 4},
 		{"beyond it", 56, 0, nil, 5},
-		{"nothing is known", 100, 4, silent, 4},
+		{"nothing is known", 100, 4, noMetrics, 4},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			scalingTest(t, 4, func(a *autoscalingv2.HorizontalPodAutoscaler) {

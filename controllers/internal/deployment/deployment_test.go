@@ -443,10 +443,10 @@ func TestPodSecurityHoldsForReplicas(t *testing.T) {
 		if n := len(c.Pods("default")); n > 0 {
 			t.Errorf("%d pods that the namespace forbids", n)
 		}
-		told := slices.ContainsFunc(plantest.All[*corev1.Event](c, res.Events, "default"), func(e *corev1.Event) bool {
+		warned := slices.ContainsFunc(plantest.All[*corev1.Event](c, res.Events, "default"), func(e *corev1.Event) bool {
 			return e.Reason == "FailedCreate" && strings.Contains(e.Message, `violates PodSecurity "baseline:latest": host namespaces`)
 		})
-		if !told || plantest.Read(c, set).Status.ObservedGeneration == 0 {
+		if !warned || plantest.Read(c, set).Status.ObservedGeneration == 0 {
 			t.Error("the ReplicaSet does not say why it has no pods")
 		}
 		plantest.Edit(c, plantest.Namespace("default"), func(ns *corev1.Namespace) { delete(ns.Labels, label) })

@@ -226,8 +226,8 @@ func TestLoadBalancersMove(t *testing.T) {
 		expect("w1 back", "192.0.2.10", "w2")
 		c.Config.LoadBalancerRange = nil
 		expect("another leader has no range", "192.0.2.10", "w2")
-		if told := plantest.All[*corev1.Event](c, res.Events, "default"); !slices.ContainsFunc(told, func(e *corev1.Event) bool { return e.Reason == "nodeAssigned" && strings.Contains(e.Message, "w2") }) {
-			t.Errorf("events %+v", told)
+		if events := plantest.All[*corev1.Event](c, res.Events, "default"); !slices.ContainsFunc(events, func(e *corev1.Event) bool { return e.Reason == "nodeAssigned" && strings.Contains(e.Message, "w2") }) {
+			t.Errorf("events %+v", events)
 		}
 		plantest.Edit(c, web, func(s *corev1.Service) { s.Spec.Type = corev1.ServiceTypeClusterIP })
 		expect("no load balancer", "", "")
@@ -280,7 +280,7 @@ func TestForeignLoadBalancers(t *testing.T) {
 }
 
 // Of two services with the same external address and port the older one has it, and the
-// other one is told. What a load balancer has is nobody else's.
+// other one is warned. What a load balancer has is nobody else's.
 func TestContestedExternalIPs(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		c.Config.LoadBalancerRange = ranges(t, "192.0.2.10-192.0.2.20")
@@ -297,16 +297,16 @@ func TestContestedExternalIPs(t *testing.T) {
 		if got := currentAddress(plantest.Read(c, web)).String(); got != "192.0.2.11" {
 			t.Errorf("drew %s, an external address of others", got)
 		}
-		var told []string
+		var events []string
 		for _, e := range plantest.All[*corev1.Event](c, res.Events, "default") {
 			if e.Reason == "ExternalIPInUse" {
-				told = append(told, e.InvolvedObject.Name+": "+e.Message)
+				events = append(events, e.InvolvedObject.Name+": "+e.Message)
 			}
 		}
-		slices.Sort(told)
-		if len(told) != 2 || !strings.Contains(told[0], "s-7: The external IP 192.0.2.30 is in use: port 80/TCP there belongs to service default/s-8") ||
-			!strings.Contains(told[1], "s-8: The external IP 192.0.2.10 is in use: port 80/TCP there belongs to service default/s-9") {
-			t.Errorf("told %q", told)
+		slices.Sort(events)
+		if len(events) != 2 || !strings.Contains(events[0], "s-7: The external IP 192.0.2.30 is in use: port 80/TCP there belongs to service default/s-8") ||
+			!strings.Contains(events[1], "s-8: The external IP 192.0.2.10 is in use: port 80/TCP there belongs to service default/s-9") {
+			t.Errorf("events %q", events)
 		}
 	})
 }

@@ -87,7 +87,7 @@ func TestFencedPodOfANodeThatReturns(t *testing.T) {
 			passTime(c, 30*time.Second)
 		}
 		if got := plantest.Read(c, pod); got.UID != pod.UID {
-			t.Error("replaced within 120 s after the node was heard of")
+			t.Error("replaced within 120 s after a heartbeat")
 		}
 	})
 }

@@ -120,9 +120,9 @@ func (n *pass) graceOf(node *corev1.Node, ready *readyNodes) *grace {
 		return g
 	}
 	if unreachable {
-		silent := n.Now.Add(timeout - n.NodeAge(node))
-		g.postpone(silent, "the node sent a heartbeat again, or a server restarted")
-		if silent.Before(n.TermStart) && !lost.Before(n.TermStart) {
+		timedOut := n.Now.Add(timeout - n.NodeAge(node))
+		g.postpone(timedOut, "the node sent a heartbeat again, or a server restarted")
+		if timedOut.Before(n.TermStart) && !lost.Before(n.TermStart) {
 			g.postpone(n.TermStart.Add(timeout), "the node was lost while the servers had no leader")
 		}
 	}

@@ -38,8 +38,8 @@ func (n *pass) renewLeases(nodes []*corev1.Node) {
 	}
 	c := &plan.Change{}
 	for _, node := range nodes {
-		_, heard := n.Ages[node.Name]
-		if !heard || !n.alive(node) || node.DeletionTimestamp != nil {
+		_, hasAge := n.Ages[node.Name]
+		if !hasAge || !n.alive(node) || node.DeletionTimestamp != nil {
 			continue
 		}
 		// Agents write checkpoints to their leases, and one such conflict fails a whole batch. The

@@ -169,7 +169,7 @@ func TestNodeWithoutAgeCountsFromTheStartOfTheTerm(t *testing.T) {
 
 func TestNewNodeIsNotDeadBeforeItsFirstHeartbeat(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
-		c.Heartbeat("w1") // what a server says that has not heard of it since it started
+		c.Heartbeat("w1") // as a server reports it that has had no heartbeat since it started
 		time.Sleep(time.Hour)
 		node := plantest.Edit(c, plantest.Create(c, plantest.Node("w1")), plantest.AsReady)
 		c.Settle(Plan)

@@ -51,7 +51,7 @@ func configuresAdmission(resource string) bool {
 // backlog is what a controller still has to plan. All of it can be lost: the sweep finds the
 // same work. Times count from the runner's start.
 type backlog struct {
-	Queue  *workqueue.Queue
+	Queue  *workqueue.Queue // exported for tests, as is NextTick
 	sweep  workqueue.Sweep
 	cursor *fsm.Cursor // nil if changes were missed
 	read   *fsm.View   // up to which they were read
