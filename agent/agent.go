@@ -1,41 +1,43 @@
-// Package agent is what runs on every worker machine: it registers the
-// machine as a Node, heartbeats to any live server, runs the pods bound to it
-// and reports what they do.
+// Package agent runs on every worker machine. It registers the machine as a Node, sends heartbeats,
+// runs the pods bound to it, and reports their status.
 //
-// Each concern is a loop in a goroutine of its own, so nothing that can take
-// long (an image, a container's grace period, a slow server) stands between
-// two heartbeats. The agent dials out only; servers reach it over the streams
-// that it holds to each of them.
+// This package only configures and wires the components in its internal packages. Each has its own
+// goroutines, so nothing slow (an image pull, a grace period, a slow server) delays a heartbeat.
+// The agent only dials out. Servers reach it over the connections that it holds to each of them.
 //
-// It never acts on a stale view: pods are listed by linearizable reads after
-// every reconnect, views older than what was acted on are refused, also over
-// restarts, and before a pod is killed because it is missing from a list, the
-// server is asked for it by name and UID.
+// It never acts on a stale view. It lists pods linearizably after every reconnect, and rejects a
+// list older than one it has acted on, also across restarts. Before it kills a pod that a list
+// lacks, it asks the server for that pod by name and UID.
 package agent
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/dns"
 	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/events"
+	"github.com/shepherd-project/shepherd/agent/internal/heartbeat"
+	"github.com/shepherd-project/shepherd/agent/internal/machine"
+	"github.com/shepherd-project/shepherd/agent/internal/netsync"
+	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
+	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
+	"github.com/shepherd-project/shepherd/agent/internal/podsource"
+	"github.com/shepherd-project/shepherd/agent/internal/podsync"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/internal/systemd"
 	"github.com/shepherd-project/shepherd/agent/network"
-	"github.com/shepherd-project/shepherd/agent/network/address"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/agent/volume"
@@ -43,26 +45,33 @@ import (
 
 // Agent is one machine's agent. Make it with New, then call Run once.
 type Agent struct {
-	cfg       Config
-	logger    hclog.Logger
-	pool      *upstream.Pool
-	transport *upstream.Transport // for everything but heartbeats
-	beats     *upstream.Transport
-	client    *client
-	images    *image.Store
-	network   *network.Manager
-	addresses *address.Keeper
-	dns       *dns.Keeper
-	runtime   *runtime.Runtime
-	volumes   *volume.Manager
-	csi       *csi.Manager
-	revisions *revisions
-	heartbeat *heartbeat
-	problems  *problem.Set
-	scope     *systemd.Scope // nil: pods run below CgroupRoot
+	cfg      Config
+	logger   hclog.Logger
+	problems *problem.Set
+	// nodeStatus triggers a sync of the Node's status, and routes one of the routes.
+	nodeStatus, routes chan struct{}
 
-	podManager atomic.Pointer[podManager] // nil until pods are recovered
-	stopBy     atomic.Pointer[time.Time]  // not nil while the host shuts down
+	pool               *upstream.Pool
+	transport          *upstream.Transport // for everything but heartbeats
+	heartbeatTransport *upstream.Transport
+	client             *apiclient.Client
+	heartbeat          *heartbeat.Sender
+	events             *events.Recorder
+	revisions          *podsource.Revisions
+	nodes              *nodewatch.Watcher
+	pods               *podsync.Registry
+
+	scope   *systemd.Scope // nil: pods run below CgroupRoot
+	images  *image.Store
+	network *network.Manager
+	vips    *netsync.VIPs
+	dns     *dns.Keeper
+	runtime *runtime.Runtime
+	csi     *csi.Manager
+	volumes *volume.Manager
+
+	podManager       atomic.Pointer[podsync.Manager] // nil until pods are recovered
+	shutdownDeadline atomic.Pointer[time.Time]       // not nil while the host shuts down
 }
 
 // New checks the configuration and opens what the agent keeps on disk. It
@@ -79,7 +88,8 @@ func New(cfg Config) (*Agent, error) {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	resetUmask()
-	a := &Agent{cfg: cfg, logger: cfg.Logger.Named("agent"), problems: problem.NewSet()}
+	a := &Agent{cfg: cfg, logger: cfg.Logger.Named("agent"), problems: problem.NewSet(),
+		nodeStatus: make(chan struct{}, 1), routes: make(chan struct{}, 1), pods: podsync.NewRegistry()}
 	up := upstream.DefaultConfig()
 	up.Seeds, up.TLS, up.Logger = cfg.Servers, cfg.TLS, a.logger.Named("upstream")
 	up.Path = filepath.Join(cfg.DataDir, "agent", "upstream.json")
@@ -88,22 +98,25 @@ func New(cfg Config) (*Agent, error) {
 	if a.pool, err = upstream.New(up); err != nil {
 		return nil, err
 	}
-	a.transport, a.beats = a.pool.NewTransport(), a.pool.NewQuietTransport()
-	if a.client, err = newClient(a.transport); err != nil {
+	a.transport, a.heartbeatTransport = a.pool.NewTransport(), a.pool.NewQuietTransport()
+	if a.client, err = apiclient.New(a.transport); err != nil {
 		return nil, err
 	}
-	if a.revisions, err = openRevisions(filepath.Join(cfg.DataDir, "agent", "revision")); err != nil {
+	if a.revisions, err = podsource.OpenRevisions(filepath.Join(cfg.DataDir, "agent", "revision")); err != nil {
 		return nil, err
 	}
-	boot, err := readBootID()
+	boot, err := machine.BootID()
 	if err != nil {
 		return nil, err
 	}
-	a.heartbeat = &heartbeat{transport: a.client.time.observe(a.beats), interval: cfg.HeartbeatInterval, logger: a.logger.Named("heartbeat"), bootID: boot, kick: make(chan struct{}, 1)}
+	a.events = events.New(events.Config{NodeName: cfg.NodeName, Client: a.client, Logger: a.logger})
+	a.nodes = nodewatch.New(nodewatch.Config{NodeName: cfg.NodeName, BootID: boot, Client: a.client,
+		Changed: a.routes, NodeStatus: a.nodeStatus, ConfirmRestore: a.revisions.Confirm, Logger: a.logger})
 	if err := a.openLocal(); err != nil {
 		return nil, err
 	}
-	a.heartbeat.acked, a.heartbeat.lease = a.runtime.Renew, a.runtime.Lease
+	a.heartbeat = heartbeat.New(heartbeat.Config{Transport: a.client.Clock().Observe(a.heartbeatTransport), Interval: cfg.HeartbeatInterval,
+		BootID: boot, OnAck: a.runtime.Renew, Lease: a.runtime.Lease, Logger: a.logger})
 	return a, nil
 }
 
@@ -119,7 +132,7 @@ func (a *Agent) openLocal() error {
 	if err != nil {
 		return err
 	}
-	if a.addresses, err = address.New(a.cfg.addresses()); err != nil {
+	if a.vips, err = netsync.NewVIPs(netsync.VIPConfig{NodeName: a.cfg.NodeName, Keeper: a.cfg.vips(), Events: a.events}); err != nil {
 		return err
 	}
 	dc, err := a.cfg.dns()
@@ -145,55 +158,31 @@ func (a *Agent) openLocal() error {
 	return a.openVolumes()
 }
 
-// runtime is the configuration of the runtime that belongs to the agent's.
-func (c *Config) runtime() (runtime.Config, error) {
-	rc := runtime.DefaultConfig()
-	rc.RunDir, rc.DataDir, rc.CgroupRoot = c.RunDir, c.DataDir, strings.Trim(c.CgroupRoot, "/")
-	rc.ShimPath, rc.ContainerPids = c.ShimPath, c.ContainerPids
-	if rc.ShimPath == "" {
-		self, err := os.Executable()
-		if err != nil {
-			return rc, fmt.Errorf("find shepherd-shim: %w", err)
-		}
-		rc.ShimPath = filepath.Join(filepath.Dir(self), "shepherd-shim")
+// openVolumes opens the volume manager, and the CSI records behind it.
+func (a *Agent) openVolumes() (err error) {
+	c := a.client
+	a.csi, err = csi.New(csi.Config{
+		NodeName: a.cfg.NodeName, KubeletDir: a.cfg.KubeletDir, RecordDir: a.cfg.csiRecordDir(), Logger: a.logger.Named("csi"),
+		API: csi.API{
+			Nodes: c.Nodes(), Volumes: c.Volumes(), CSINodes: c.CSINodes(), Drivers: c.CSIDrivers(), Attachments: c.VolumeAttachments(),
+			Secret: c.Objects().Secret, Token: apiclient.NewTokenCache(c).ForDriver,
+			Claims: func(namespace string) csi.Writer[*corev1.PersistentVolumeClaim] { return c.Claims(namespace) },
+		},
+		Hooks: csi.Hooks{Node: a.nodes.Own, Pod: a.pods.Find, Wake: a.pods.VolumeChanged, Event: a.events.Object},
+		Chown: func(ctx context.Context, pod *corev1.Pod, path string) error {
+			return volume.ApplyFSGroup(ctx, pod, path, corev1.FSGroupChangeAlways)
+		},
+	})
+	if err != nil {
+		return err
 	}
-	if c.Logger != nil {
-		rc.Logger = c.Logger.Named("runtime")
+	if damaged := a.csi.Damaged(); len(damaged) > 0 {
+		a.problems.Report(problem.Problem{Type: "CSIRecordUnreadable", Cause: strings.Join(damaged, "; "), Remedy: csi.DamageRemedy})
 	}
-	return rc, nil
-}
-
-func (c *Config) network() network.Config {
-	nc := network.Config{RunDir: c.RunDir, NodeName: c.NodeName, TunnelKeyFile: filepath.Join(c.DataDir, "agent", "wireguard.key")}
-	nc.MTU, nc.AlwaysTunnel, nc.LeaveFirewall = c.PodMTU, c.PodTunnel == "always", c.HostFirewall == "off"
-	for _, n := range c.MasqueradeExempt {
-		if ip, ok := netip.AddrFromSlice(n.IP); ok {
-			bits, _ := n.Mask.Size()
-			nc.MasqueradeExempt = append(nc.MasqueradeExempt, netip.PrefixFrom(ip.Unmap(), bits))
-		}
-	}
-	if c.Logger != nil {
-		nc.Logger = c.Logger.Named("network")
-	}
-	return nc
-}
-
-// addresses of load balancers stay while the agent is away: pods answer there.
-func (c *Config) addresses() address.Config {
-	ac := address.Config{Dir: filepath.Join(c.RunDir, "addresses")}
-	if c.Logger != nil {
-		ac.Logger = c.Logger.Named("addresses")
-	}
-	return ac
-}
-
-func (c *Config) volumes(api *client) volume.Config {
-	vc := volume.Config{DataDir: filepath.Join(c.DataDir, "volumes"), RunDir: filepath.Join(c.RunDir, "volumes"), KubeletDir: c.KubeletDir,
-		LocalDir: filepath.Join(c.DataDir, "local-volumes"), Objects: objects{api}, Claims: objects{api}, Tokens: newTokens(api)}
-	if c.Logger != nil {
-		vc.Logger = c.Logger.Named("volume")
-	}
-	return vc
+	vc := a.cfg.volumes(c)
+	vc.CSI = a.csi
+	a.volumes, err = volume.New(vc)
+	return err
 }
 
 // Servers are the addresses at which the cluster may be found now: those that
@@ -227,16 +216,17 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 	}()
 	defer func() { err = errors.Join(err, a.finishShutdown(), a.runtime.Close(), a.dns.Close()) }()
 	defer a.transport.CloseIdleConnections()
-	defer a.beats.CloseIdleConnections()
+	defer a.heartbeatTransport.CloseIdleConnections()
 
-	machine, err := a.awaitMachine(ctx, a.peers())
+	m, err := a.awaitMachine(ctx)
 	if err != nil || ctx.Err() != nil {
 		return nil
 	}
-	standing := a.standing(machine)
-	switch err := standing.take(ctx); {
-	case errors.Is(err, errCopied):
-		standing.rest(ctx)
+	clones := nodestatus.NewCloneDetector(nodestatus.CloneConfig{NodeName: a.cfg.NodeName, DataDir: a.cfg.DataDir, RunDir: a.cfg.RunDir,
+		Client: a.client.Nodes(), Machine: m, Logger: a.logger})
+	switch err := clones.Claim(ctx); {
+	case errors.Is(err, nodestatus.ErrClone):
+		clones.Idle(ctx)
 		return nil
 	case ctx.Err() != nil:
 		return nil
@@ -249,153 +239,43 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 			return err
 		}
 	}
-	if err := a.cfg.noteFormat(); err != nil { // a full disk, perhaps, which is no reason to leave the pods alone
+	if err := a.cfg.writeFormat(); err != nil { // a full disk, perhaps, which is no reason to leave the pods alone
 		a.logger.Error("downgrade protection is not in place: an older agent will not detect the newer state format", "error", err)
 	}
-	working, yield := context.WithCancelCause(ctx)
-	defer yield(nil)
-	l, err := a.loops(working, machine, standing, yield)
+	working, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	c, err := newComponents(a, m, clones, stop)
 	if err != nil {
 		return err
 	}
-	if local != nil {
-		l.spawn("local API proxy", func(ctx context.Context) {
-			persist(ctx, a.logger, "local API proxy", 5*time.Second, local.Run)
-		})
-	}
-	l.wait()
-	if errors.Is(context.Cause(working), errCopied) {
-		standing.rest(ctx)
+	c.run(working, local)
+	if errors.Is(context.Cause(working), nodestatus.ErrClone) {
+		clones.Idle(ctx)
 	}
 	return nil
 }
 
-func (a *Agent) standing(m *machine) *standing {
-	return &standing{path: filepath.Join(a.cfg.DataDir, "agent", "boot"), ran: filepath.Join(a.cfg.RunDir, "pods"), node: a.cfg.NodeName, boot: m.info.BootID, client: a.client.Nodes(),
-		address: func() string { return m.address().String() }, logger: a.logger.Named("node")}
-}
-
-// peers are the servers that may decide which of the machine's addresses is its own.
-func (a *Agent) peers() []string {
-	servers, _ := a.pool.Servers()
-	return append(servers, a.cfg.Servers...)
-}
-
-// readdress tells the cluster when the machine has another address.
-func (a *Agent) readdress(m *machine, report chan struct{}) {
-	was := m.address()
-	changed, err := m.readdress(a.peers())
+// awaitMachine reads the host, and fails only when ctx ends.
+func (a *Agent) awaitMachine(ctx context.Context) (*machine.Machine, error) {
+	servers := func() []string {
+		known, _ := a.pool.Servers()
+		return append(known, a.cfg.Servers...)
+	}
+	host, err := machine.Inspect(ctx, machine.InspectOptions{NodeIP: a.cfg.NodeIP, Servers: servers(), Version: a.cfg.Version,
+		MaxPods: a.cfg.MaxPods, DataDir: a.cfg.DataDir, HugePages: a.runtime.HugePages(), Logger: a.logger})
 	if err != nil {
-		a.logger.Debug("no node IP to advertise", "error", err) // the heartbeat says that no server answers
+		return nil, err
 	}
-	if changed {
-		a.logger.Warn("node IP changed; advertising it to other nodes", "was", was, "now", m.address())
-		kick(report)
-	}
+	return machine.New(machine.Config{Host: host, Servers: servers, NodeStatus: a.nodeStatus, Logger: a.logger}), nil
 }
 
-// awaitMachine looks at the machine. A network that is not up yet is waited
-// for: machines boot in any order.
-func (a *Agent) awaitMachine(ctx context.Context, peers []string) (*machine, error) {
-	again := retry{base: 200 * time.Millisecond, limit: 5 * time.Second}
-	for {
-		m, err := readMachine(&a.cfg, peers)
-		if err == nil {
-			return m, nil
-		}
-		a.logger.Warn("cannot collect node information yet", "error", err)
-		if !pause(ctx, again.next()) {
-			return nil, ctx.Err()
-		}
-	}
-}
+// ClusterTime is the time by which the servers judge this node's certificate.
+func (a *Agent) ClusterTime() time.Time { return a.client.Clock().Now() }
 
-// Cleanup stops every pod of the machine that cfg describes and removes all
-// that an agent has made on it, but for images and the node's identity. No
-// agent may be running. NodeName, Servers and TLS are not needed.
-func Cleanup(ctx context.Context, cfg Config) (err error) {
-	if err := cfg.checkFormat(); err != nil {
-		return err
-	}
-	rc, err := cfg.runtime()
-	if err != nil {
-		return err
-	}
-	rc.Scope = cfg.scope()
-	r, err := runtime.New(rc)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, r.Close()) }()
-	if cfg.PodLogDir != "" {
-		if err := newCollected(&cfg, runtime.LogsDir(cfg.DataDir)).remove(); err != nil {
-			return fmt.Errorf("unmount the pod logs: %w", err)
-		}
-	}
-	if err := r.Cleanup(ctx); err != nil {
-		return fmt.Errorf("stop pods: %w", err)
-	}
-	if err := cleanupNames(ctx, &cfg); err != nil {
-		return err
-	}
-	if rc.Scope != nil {
-		if err := rc.Scope.Stop(ctx); err != nil {
-			return err
-		}
-	}
-	n, err := network.New(cfg.network())
-	if err != nil {
-		return err
-	}
-	if err := n.Cleanup(ctx); err != nil {
-		return fmt.Errorf("remove the pods' network: %w", err)
-	}
-	held, err := address.New(cfg.addresses())
-	if err != nil {
-		return err
-	}
-	if err := held.Cleanup(); err != nil {
-		return fmt.Errorf("release load balancer VIPs: %w", err)
-	}
-	v, err := volume.New(cfg.volumes(nil))
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(v.Cleanup(ctx), csi.Cleanup(cfg.csiRecordDir(), cfg.Logger)); err != nil {
-		return fmt.Errorf("remove the pods' volumes: %w", err)
-	}
-	if err := v.ReleaseKubeletDir(); err != nil {
-		return fmt.Errorf("unmount the kubelet directory: %w", err)
-	}
-	if err := os.Remove(cfg.formatFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove the agent's state format marker: %w", err)
-	}
-	return nil
-}
+// ClusterTimeJumped receives when ClusterTime has changed by more than a minute at once.
+func (a *Agent) ClusterTimeJumped() <-chan struct{} { return a.client.Clock().Jumped() }
 
-// loops are the agent's goroutines.
-type loops struct {
-	ctx    context.Context
-	logger hclog.Logger
-	wg     sync.WaitGroup
-	after  []func() // wait for what the goroutines have started
-}
-
-func (l *loops) wait() {
-	l.wg.Wait()
-	for _, wait := range l.after {
-		wait()
-	}
-}
-
-// spawn runs fn in a goroutine. A panic that leaves fn is followed by a new
-// run of it.
-func (l *loops) spawn(name string, fn func(context.Context)) {
-	l.wg.Go(func() {
-		again := retry{base: 200 * time.Millisecond, limit: 10 * time.Second}
-		for l.ctx.Err() == nil {
-			guard(l.logger, name, func() { fn(l.ctx) })
-			pause(l.ctx, again.next())
-		}
-	})
+// FencedPods names the pods that end if this agent stops renewing their leases.
+func (a *Agent) FencedPods(ctx context.Context) []string {
+	return podsync.FencedPods(a.runtime.Pods(ctx))
 }

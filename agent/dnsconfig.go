@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -82,10 +80,8 @@ func parseServers(list []string) ([]netip.AddrPort, error) {
 	return out, nil
 }
 
-// upstreams returns whom to ask for names that are not the cluster's. The
-// machine's files may name the responder itself, which is left out: it would ask
-// itself for ever.
-func (c *DNSConfig) upstreams(self netip.Addr, machineFiles ...string) (servers []netip.AddrPort, zones []responder.Zone, err error) {
+// upstreams parses the servers and zones for names outside the cluster.
+func (c *DNSConfig) upstreams() (servers []netip.AddrPort, zones []responder.Zone, err error) {
 	if servers, err = parseServers(c.Servers); err != nil {
 		return nil, nil, err
 	}
@@ -95,26 +91,6 @@ func (c *DNSConfig) upstreams(self netip.Addr, machineFiles ...string) (servers 
 			return nil, nil, err
 		}
 		zones = append(zones, responder.Zone{Name: strings.ToLower(z.Name), Servers: of})
-	}
-	if len(servers) > 0 {
-		return servers, zones, nil
-	}
-	// Those behind a server of the machine itself come last: it may know more than
-	// they do, and it may ask the responder.
-	for _, name := range machineFiles {
-		data, err := os.ReadFile(name)
-		if err != nil {
-			continue
-		}
-		found := parseResolver(string(data))
-		for _, text := range found.servers {
-			if ip, err := netip.ParseAddr(text); err == nil && ip != self && !slices.Contains(servers, netip.AddrPortFrom(ip, 53)) {
-				servers = append(servers, netip.AddrPortFrom(ip, 53))
-			}
-		}
-		if len(servers) > 0 && !found.local() {
-			break
-		}
 	}
 	return servers, zones, nil
 }

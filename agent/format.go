@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"github.com/shepherd-project/shepherd/agent/atomicfile"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
 // stateFormat is the format of what the agent keeps in its directories. Raise it with
@@ -40,8 +40,8 @@ func (c *Config) checkFormat() error {
 	return nil
 }
 
-// noteFormat says that from now on there is state of this version's format.
-func (c *Config) noteFormat() error {
+// writeFormat says that from now on there is state of this version's format.
+func (c *Config) writeFormat() error {
 	text := strconv.Itoa(stateFormat) + "\n"
 	if data, err := os.ReadFile(c.formatFile()); err == nil && string(data) == text {
 		return nil

@@ -20,7 +20,7 @@ func TestStateOfANewerVersion(t *testing.T) {
 		t.Error("without any state: ", err)
 	}
 	for range 2 { // a start, and a restart
-		if err := cfg.noteFormat(); err != nil {
+		if err := cfg.writeFormat(); err != nil {
 			t.Fatal(err)
 		}
 		if err := cfg.checkFormat(); err != nil {

@@ -1,14 +1,12 @@
 package agent
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/image"
-	"github.com/shepherd-project/shepherd/agent/internal/problem"
 )
 
 // ImageConfig holds the settings for registries and image garbage collection.
@@ -24,9 +22,6 @@ type ImageConfig struct {
 	// GCMinAge is how long an image must be unused before the thresholds apply to it.
 	GCMinAge time.Duration
 }
-
-// registryCheckInterval is how often the registry files are checked for mistakes.
-const registryCheckInterval = 10 * time.Second
 
 func (c *Config) imageStore() image.Config {
 	ic := image.DefaultConfig(filepath.Join(c.DataDir, "images"))
@@ -46,15 +41,4 @@ func (c *Config) validateImages() error {
 		errs = append(errs, fmt.Errorf("image-gc-min-age %v: must not be negative", c.Images.GCMinAge))
 	}
 	return errors.Join(errs...)
-}
-
-// checkRegistries reports registry files that are broken.
-func (a *Agent) checkRegistries(context.Context) {
-	const condition = "RegistryConfigInvalid"
-	store := a.cfg.imageStore()
-	if err := store.CheckRegistries(); err != nil {
-		a.problems.Report(problem.Problem{Type: condition, Cause: "image pulls can fail: " + err.Error(), Remedy: "correct this on the node; the agent needs no restart"})
-	} else {
-		a.problems.Clear(condition)
-	}
 }

@@ -86,7 +86,10 @@ var allowed = map[string][]string{
 	"controllers/internal/workqueue":     {"fsm"},
 	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource"},
 	"api":                                {"fsm", "api/resource", "api/index", "api/admission", "api/rbac", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
-	"agent":                              {"api/wire", "api/nodefeature", "agent/..."},
+	"agent":                              {"agent/..."},
+	"agent/internal/loop":                {},
+	"agent/internal/machine":             {"api/wire", "api/nodefeature", "agent/..."},
+	"agent/internal/podplan":             {"agent/runtime", "agent/internal/podspec"},
 	"agent/runtime/shim":                 {"agent/runtime/cgroup", "agent/internal/mounts"},
 	"agent/runtime/cgroup":               {},
 	"agent/dns/responder":                {},
@@ -158,8 +161,8 @@ func TestProgramsLinkNoSimulation(t *testing.T) {
 		t.Error("a program links cluster/simnet, cluster/pki/pkitest or controllers/internal/plantest, or the list of its packages is wrong")
 	}
 	for _, dep := range strings.Fields(string(out)) {
-		if strings.HasPrefix(dep, module+"scripts/") {
-			t.Errorf("a program links %s; only tests may import scripts", dep)
+		if strings.HasPrefix(dep, module+"scripts/") || dep == module+"agent/internal/agenttest" {
+			t.Errorf("a program links %s, which only tests may import", dep)
 		}
 	}
 }

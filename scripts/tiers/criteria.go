@@ -145,7 +145,7 @@ var criteria = []criterion{
 	// its Node stays Ready.
 	{number: 20, tests: []string{
 		"agent/upstream.TestMovesOffASilentServer",
-		"agent.TestHeartbeatFailsOver",
+		"agent/internal/heartbeat.TestHeartbeatFailsOver",
 	}},
 	// A clock that jumps by a day, on any machine and either way, makes no node NotReady and
 	// no election.

@@ -1,0 +1,99 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/agent/dns"
+	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
+	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/address"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/volume"
+)
+
+// Cleanup stops every pod of the machine that cfg describes and removes all
+// that an agent has made on it, but for images and the node's identity. No
+// agent may be running. NodeName, Servers and TLS are not needed.
+func Cleanup(ctx context.Context, cfg Config) (err error) {
+	if err := cfg.checkFormat(); err != nil {
+		return err
+	}
+	rc, err := cfg.runtime()
+	if err != nil {
+		return err
+	}
+	rc.Scope = cfg.scope()
+	r, err := runtime.New(rc)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+	if cfg.PodLogDir != "" {
+		if err := loglinks.New(cfg.logLinks(hclog.NewNullLogger())).Remove(); err != nil {
+			return fmt.Errorf("unmount the pod logs: %w", err)
+		}
+	}
+	if err := r.Cleanup(ctx); err != nil {
+		return fmt.Errorf("stop pods: %w", err)
+	}
+	if err := stopDNS(ctx, &cfg); err != nil {
+		return err
+	}
+	if rc.Scope != nil {
+		if err := rc.Scope.Stop(ctx); err != nil {
+			return err
+		}
+	}
+	n, err := network.New(cfg.network())
+	if err != nil {
+		return err
+	}
+	if err := n.Cleanup(ctx); err != nil {
+		return fmt.Errorf("remove the pods' network: %w", err)
+	}
+	held, err := address.New(cfg.vips())
+	if err != nil {
+		return err
+	}
+	if err := held.Cleanup(); err != nil {
+		return fmt.Errorf("release load balancer VIPs: %w", err)
+	}
+	v, err := volume.New(cfg.volumes(nil))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(v.Cleanup(ctx), csi.Cleanup(cfg.csiRecordDir(), cfg.Logger)); err != nil {
+		return fmt.Errorf("remove the pods' volumes: %w", err)
+	}
+	if err := v.ReleaseKubeletDir(); err != nil {
+		return fmt.Errorf("unmount the kubelet directory: %w", err)
+	}
+	if err := os.Remove(cfg.formatFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove the agent's state format marker: %w", err)
+	}
+	return nil
+}
+
+// stopDNS ends the responder.
+func stopDNS(ctx context.Context, cfg *Config) (err error) {
+	dc, err := cfg.dns()
+	if err != nil {
+		return err
+	}
+	k, err := dns.New(dc)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, k.Close()) }()
+	if err := k.Stop(ctx); err != nil {
+		return fmt.Errorf("stop the node-local DNS server: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,193 @@
+package agent
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/dnssync"
+	"github.com/shepherd-project/shepherd/agent/internal/eviction"
+	"github.com/shepherd-project/shepherd/agent/internal/housekeeping"
+	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
+	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
+	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/machine"
+	"github.com/shepherd-project/shepherd/agent/internal/metrics"
+	"github.com/shepherd-project/shepherd/agent/internal/netsync"
+	"github.com/shepherd-project/shepherd/agent/internal/nodeapi"
+	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
+	"github.com/shepherd-project/shepherd/agent/internal/podsource"
+	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+	"github.com/shepherd-project/shepherd/agent/internal/podsync"
+	"github.com/shepherd-project/shepherd/agent/internal/selftest"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/upstream"
+)
+
+// components are the parts that exist only while this machine acts as the node. They are listed in
+// dependency order.
+type components struct {
+	*Agent
+	machine      *machine.Machine
+	features     machine.Features
+	pressure     *nodestatus.Pressure
+	podStarts    prometheus.Histogram
+	probes       *prometheus.CounterVec
+	podStore     *podsource.Store
+	podWatcher   *podsource.Watcher
+	netSync      *netsync.Syncer
+	dnsSync      *dnssync.Syncer
+	puller       *imagepull.Puller
+	podStatus    *podstatus.Reporter
+	localVolumes *localvolume.Manager
+	selfTest     *selftest.Checker
+	recovery     *podsync.Recovery
+	podSync      *podsync.Manager
+	eviction     *eviction.Manager
+	reporter     *nodestatus.Reporter
+	housekeeping *housekeeping.Tasks
+	metrics      *metrics.Server
+	api          *nodeapi.Server
+}
+
+// newComponents wires the components, and starts none. stop ends them all with a cause.
+func newComponents(a *Agent, m *machine.Machine, clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) (*components, error) {
+	c := &components{Agent: a, machine: m, pressure: &nodestatus.Pressure{}, podStarts: podstatus.NewStartHistogram(),
+		probes: podsync.NewProbeCounter(), podStore: podsource.NewStore(a.revisions)}
+	var err error
+	c.podWatcher, err = podsource.New(podsource.Config{
+		NodeName: a.cfg.NodeName, CheckpointPath: filepath.Join(a.cfg.DataDir, "agent", "checkpoint.json"), Client: a.client, Store: c.podStore,
+		Problems: a.problems, Confirmation: a.nodes.RollbackConfirmation, RunReflector: a.nodes.RunReflector, Logger: a.logger,
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.features = machine.ProbeFeatures(a.runtime, a.cfg.KubeletDir, a.logger)
+	if err := c.wireNetwork(); err != nil {
+		return nil, err
+	}
+	c.wirePods()
+	c.wireNode(clones, stop)
+	return c, nil
+}
+
+func (c *components) wireNetwork() error {
+	upstreams, zones, err := c.cfg.DNS.upstreams()
+	if err != nil {
+		return err
+	}
+	c.netSync = netsync.New(netsync.Config{
+		NodeName: c.cfg.NodeName, ExternalIPs: c.cfg.ExternalIPs, SyncInterval: c.cfg.SyncInterval,
+		Client: c.client, Transport: c.transport, Network: c.network, VIPs: c.vips, Problems: c.problems, Nodes: c.nodes, Pods: c.podStore.Snapshot,
+		Routes: c.routes, NodeStatus: c.nodeStatus, OnPodCIDR: c.podStore.Kick, SetVIPOwner: c.heartbeat.SetVIPOwner, Logger: c.logger,
+	})
+	c.dnsSync = dnssync.New(dnssync.Config{
+		Domain: c.cfg.DNS.Domain, Upstreams: upstreams, Zones: zones, Interval: c.cfg.SyncInterval, Source: c.netSync.Services(),
+		PodCIDRs: c.nodes.PodCIDRs, Keeper: c.dns, Network: c.network, Problems: c.problems, OnChange: c.pods.WakeAll, Logger: c.logger,
+	})
+	return nil
+}
+
+func (c *components) wirePods() {
+	cfg := &c.cfg
+	layersInUse := func() ([]string, error) { return runtime.LayersInUse(cfg.DataDir) }
+	c.puller = imagepull.New(imagepull.Config{
+		Store: c.images, Objects: c.client.Objects(), Parallel: cfg.MaxParallelPulls, LayersInUse: layersInUse, Logger: c.logger,
+	})
+	c.podStatus = podstatus.New(podstatus.Config{Client: c.client, Latest: c.pods.Find, OnUpdate: c.pods.Updated, Starts: c.podStarts, Logger: c.logger})
+	c.localVolumes = localvolume.New(localvolume.Config{
+		NodeName: cfg.NodeName, Client: c.client, Volumes: c.volumes, RunReflector: c.nodes.RunReflector, Logger: c.logger,
+	})
+	c.selfTest = selftest.New(selftest.Config{
+		DataDir: cfg.DataDir, RunDir: cfg.RunDir, ImageDir: cfg.imageStore().Dir, Runtime: c.runtime, Network: c.network, Problems: c.problems,
+		Reclaiming: c.pressure.Reclaiming, ShuttingDown: c.shuttingDown, OnRecovery: c.pods.WakeAll, Logger: c.logger,
+	})
+	c.recovery = podsync.NewRecovery(podsync.RecoveryConfig{Runtime: c.runtime, NodeStatus: c.nodeStatus, Logger: c.logger})
+	c.podSync = podsync.New(podsync.Config{
+		NodeName: cfg.NodeName, ClusterDomain: cfg.DNS.Domain, RunDir: cfg.RunDir, KubeletDir: cfg.KubeletDir, SyncInterval: cfg.SyncInterval,
+		Registry: c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
+		Machine: c.machine, Features: c.features, Runtime: c.runtime, Images: c.images, Puller: c.puller,
+		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,
+		Volumes: c.volumes, CSI: c.csi, SelfTest: c.selfTest, Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Logger: c.logger,
+	})
+	c.eviction = eviction.New(eviction.Config{
+		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) { return eviction.SpaceAt(cfg.DataDir) },
+		Pods: c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes,
+		Images: c.images, GCHighThreshold: cfg.Images.GCHighThreshold, GCLowThreshold: cfg.Images.GCLowThreshold, GCMinAge: cfg.Images.GCMinAge,
+		BoundPods: c.podStore.Snapshot, LayersInUse: layersInUse,
+		Pressure: c.pressure, SelfTest: c.selfTest, Events: c.events, NodeStatus: c.nodeStatus, Logger: c.logger,
+	})
+}
+
+func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) {
+	cfg, services := &c.cfg, c.netSync.Services()
+	c.reporter = nodestatus.New(nodestatus.Config{
+		NodeName: cfg.NodeName, Labels: cfg.Labels, Taints: cfg.Taints, KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
+		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi,
+		NotReady: c.recovery.Err, Images: c.images.Sizes, Tunnel: c.network.TunnelOffer, Clones: clones, Stop: stop, Logger: c.logger,
+	})
+	c.housekeeping = housekeeping.New(housekeeping.Config{
+		Scope: c.scope, ShuttingDown: c.shuttingDown, Images: cfg.imageStore(), Runtime: c.runtime, Volumes: c.volumes, Problems: c.problems, Logger: c.logger,
+	})
+	c.metrics = metrics.New(metrics.Config{
+		NodeName: cfg.NodeName, TLS: cfg.TLS, Runtime: c.runtime, Network: c.network, Problems: c.problems,
+		FindPod: c.pods.Find, ClaimSpace: c.podSync.ClaimSpace, ServiceOwners: services.Owners,
+		Collectors: []prometheus.Collector{c.podStarts, c.csi.Metrics()}, Probes: c.probes, Logger: c.logger,
+	})
+	importer := imagepull.NewImporter(imagepull.ImporterConfig{Store: c.images, Puller: c.puller, OnImport: func() {
+		loop.Kick(c.nodeStatus)
+		c.pods.WakeAll()
+	}})
+	c.api = nodeapi.New(nodeapi.Config{
+		NodeName: cfg.NodeName, Version: cfg.Version, ClusterDomain: cfg.DNS.Domain, KubeletPort: cfg.KubeletPort, TLS: cfg.TLS, Process: cfg.Process,
+		Pool: c.pool, Runtime: c.runtime, Network: c.network, Problems: c.problems, Metrics: c.metrics, Importer: importer,
+		FindPod: c.pods.Find, DNSServers: c.dnsSync.Servers, OnReachable: services.SetServerReachable, Logger: c.logger,
+	})
+}
+
+// run runs every component until ctx ends. proxy may be nil.
+func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
+	defer c.puller.Wait()
+	g := loop.NewGroup(ctx, c.logger)
+	defer g.Wait()
+	g.Go("heartbeat", c.heartbeat.Run)
+	g.Go("node", c.reporter.Run)
+	g.Go("CSI", c.csi.Run)
+	if !c.cfg.NodeIP.IsValid() {
+		g.Go("address", c.machine.Run)
+	}
+	g.Go("housekeeping", c.housekeeping.Run)
+	g.Go("server list", func(ctx context.Context) { apiclient.PollServers(ctx, c.pool, c.transport, c.logger) })
+	g.Go("node watch", c.nodes.Run)
+	g.Go("network", c.netSync.Run)
+	g.Go("local volumes", c.localVolumes.Run)
+	g.Go("names", c.dnsSync.Run)
+	g.Go("pod source", c.podWatcher.Run)
+	if c.cfg.PodLogDir != "" {
+		g.Go("pod logs", loglinks.New(c.cfg.logLinks(c.cfg.Logger)).Run)
+	}
+	g.Go("usage", c.metrics.Run)
+	g.Go("status", c.podStatus.Run)
+	g.Go("events", c.events.Run)
+	g.Go("image pull", c.puller.Run)
+	g.Go("node API", c.api.Run)
+	if proxy != nil {
+		g.Retry("local API proxy", 5*time.Second, proxy.Run)
+	}
+
+	// Nothing touches a pod before those of the previous agent are adopted.
+	if !c.recovery.Run(ctx) {
+		return
+	}
+	if c.podManager.Store(c.podSync); c.shuttingDown() {
+		return
+	}
+	c.heartbeat.Kick() // the leases of adopted pods have run on meanwhile
+	g.Go("eviction", c.eviction.Run)
+	g.Go("self-test", c.selfTest.Run)
+	g.Go("pods", c.podSync.Run)
+}

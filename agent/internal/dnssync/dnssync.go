@@ -1,0 +1,162 @@
+// Package dnssync feeds the node-local DNS server with the cluster's Services and the upstream
+// servers, and knows the cluster DNS address for pods.
+package dnssync
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/agent/dns"
+	"github.com/shepherd-project/shepherd/agent/dns/responder"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/internal/resolvconf"
+	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/service"
+)
+
+// Source tells what the cluster's names stand for.
+type Source interface {
+	// Names returns what Services are called, nil if nothing has changed since that
+	// version. Version 0 says that nothing is known yet.
+	Names(since uint64) (*service.Names, uint64)
+	// Range is where the addresses of Services are, if that is known.
+	Range() netip.Prefix
+	// NamesChanged wakes its one receiver when Names has a new version.
+	NamesChanged() <-chan struct{}
+}
+
+// Config configures a Syncer.
+type Config struct {
+	Domain string
+	// Upstreams resolve names outside the cluster. Without any, the host's servers do.
+	Upstreams []netip.AddrPort
+	Zones     []responder.Zone
+	Interval  time.Duration
+
+	Source   Source
+	PodCIDRs func() []netip.Prefix
+	Keeper   *dns.Keeper
+	Network  *network.Manager
+	Problems *problem.Set
+	// OnChange is called when the result of Servers has changed.
+	OnChange func()
+	Logger   hclog.Logger
+}
+
+// Syncer keeps the node-local DNS server up to date. One goroutine calls Run, and any may call Servers.
+type Syncer struct {
+	cfg    Config
+	logger hclog.Logger
+
+	// These belong to Run.
+	last       *service.Names
+	version    uint64 // of last
+	noUpstream bool
+
+	mu     sync.Mutex
+	known  bool
+	server netip.Addr // the cluster DNS address
+}
+
+// New returns a Syncer.
+func New(cfg Config) *Syncer { return &Syncer{cfg: cfg, logger: cfg.Logger.Named("dns")} }
+
+// Run keeps the responder until ctx ends, and leaves it running. Many changes at
+// once become one.
+func (n *Syncer) Run(ctx context.Context) {
+	ticker := time.NewTicker(n.cfg.Interval)
+	defer ticker.Stop()
+	for ctx.Err() == nil {
+		began := time.Now()
+		loop.Guard(n.logger, "dns", func() { n.sync(ctx) })
+		loop.Throttle(ctx, began)
+		select {
+		case <-ticker.C:
+		case <-n.cfg.Source.NamesChanged():
+		case <-n.cfg.Keeper.Ended():
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (n *Syncer) sync(ctx context.Context) {
+	names, version := n.cfg.Source.Names(n.version)
+	if version == 0 {
+		return
+	}
+	if names != nil {
+		n.last, n.version = names, version
+	}
+	err := n.serve(ctx)
+	if ctx.Err() != nil {
+		return
+	}
+	n.report(err)
+	server := n.last.Server
+	n.mu.Lock()
+	if err != nil && n.server != server && !n.cfg.Keeper.Running() {
+		server = netip.Addr{} // nobody has ever answered there: the machine's servers know other names at least
+	}
+	fresh := !n.known || n.server != server
+	n.known, n.server = true, server
+	n.mu.Unlock()
+	if fresh {
+		n.cfg.OnChange()
+	}
+}
+
+// serve has the responder answer, unless somebody's pods do, or nobody.
+func (n *Syncer) serve(ctx context.Context) error {
+	if !n.last.Served {
+		return errors.Join(n.cfg.Network.SetLocal(netip.Addr{}), n.cfg.Keeper.Stop(ctx))
+	}
+	self := n.last.Server
+	servers := upstreams(n.cfg.Upstreams, self, resolvconf.HostPath, resolvconf.SystemdPath)
+	if noUpstream := len(servers) == 0; noUpstream != n.noUpstream {
+		if n.noUpstream = noUpstream; noUpstream {
+			n.logger.Warn("pods cannot resolve external names: " + resolvconf.HostPath + " lists no upstream DNS server; set --dns-servers")
+		}
+	}
+	all := &responder.Names{Domain: n.cfg.Domain, Servers: servers, Zones: n.cfg.Zones, Services: n.last.Services, Networks: n.cfg.PodCIDRs()}
+	if cidr := n.cfg.Source.Range(); cidr.IsValid() {
+		all.Networks = append(all.Networks, cidr)
+	}
+	return errors.Join(n.cfg.Keeper.Sync(ctx, self, all), n.cfg.Network.SetLocal(self))
+}
+
+// Servers is what pods ask for the cluster's names: nobody on a cluster that has
+// no such address. ok is false before that is known.
+func (n *Syncer) Servers() (list []string, ok bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.server.IsValid() {
+		list = []string{n.server.String()}
+	}
+	return list, n.known
+}
+
+// report publishes the result of a sync. A Node that cannot run the DNS server at all is NotReady.
+func (n *Syncer) report(err error) {
+	const kind = "ClusterDNSUnavailable"
+	switch {
+	case err == nil:
+		n.cfg.Problems.Clear(kind)
+	case errors.Is(err, dns.ErrProgram):
+		cause, _, _ := strings.Cut(err.Error(), "; install")
+		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: cause, NotReady: !n.cfg.Keeper.Running(),
+			Remedy: "install the shepherd-dns that was built with this shepherd beside it, or name it with --dns"})
+	case errors.Is(err, dns.ErrTaken):
+		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: err.Error(),
+			Remedy: "find the other DNS server with `ss -lunp sport = :53`, and bind it to its own addresses only"})
+	default:
+		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: "the node-local DNS server is not up to date: " + err.Error(),
+			Remedy: "check /etc/resolv.conf and the free space in the run directory; the agent retries"})
+	}
+}

@@ -1,0 +1,327 @@
+package eviction
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/agent/volume"
+)
+
+const (
+	// DiskInterval is how often the disk is looked at.
+	DiskInterval = 10 * time.Second
+	// measureTimeout bounds one look at one pod's files. The next look at them comes
+	// after measureCooldown times as long as the last one took.
+	measureTimeout, measureCooldown = 20 * time.Second, 20
+	// The pods are to leave the size of the disk divided by diskReserve free: enough
+	// for images, logs and other pods.
+	diskReserve     = 20
+	reservePerMille = 1000 / diskReserve // in thousandths of the disk
+	// A disk without its reserve takes no new pods, unless it is so large that this much is still free.
+	diskFloorBytes, diskFloorFiles = 1 << 30, 50_000
+)
+
+// diskMonitor evicts pods that exceed their own storage limits, or that fill the disk.
+type diskMonitor struct {
+	*Manager
+	images *imageGC // nil without an image store
+
+	usage         map[string]*podDisk // by pod UID
+	cooldownUntil time.Time           // the files of the last evicted pod are being removed until then
+	lastShares    map[string]int64    // what each pod used at that eviction; see evictLargest
+	full          bool                // the node takes no new pods
+
+	oversize     map[types.NamespacedName]int64 // see oversizeClaims
+	nextOversize time.Time
+}
+
+func newDiskMonitor(m *Manager) *diskMonitor {
+	var images *imageGC
+	if m.cfg.Images != nil {
+		images = &imageGC{Manager: m, lastEvent: map[string]time.Time{}}
+	}
+	return &diskMonitor{Manager: m, images: images, usage: map[string]*podDisk{}}
+}
+
+// DiskSpace is what the file system of the data directory has.
+type DiskSpace struct{ Total, Free tree.Usage }
+
+// podDisk is what a pod took when it was last measured.
+type podDisk struct {
+	containers, volumes map[string]tree.Usage
+	all                 tree.Usage
+	tooDeep             bool // some of it lies too deep to be measured
+	nextMeasure         time.Time
+}
+
+func SpaceAt(dir string) (DiskSpace, error) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return DiskSpace{}, fmt.Errorf("space in %s: %w", dir, err)
+	}
+	return DiskSpace{
+		Total: tree.Usage{Bytes: int64(st.Blocks) * st.Bsize, Files: int64(st.Files)},
+		Free:  tree.Usage{Bytes: int64(st.Bavail) * st.Bsize, Files: int64(st.Ffree)},
+	}, nil
+}
+
+// shortfall returns what the disk lacks of its reserve.
+func (s DiskSpace) shortfall() tree.Usage {
+	return tree.Usage{Bytes: max(s.Total.Bytes/diskReserve-s.Free.Bytes, 0), Files: max(s.Total.Files/diskReserve-s.Free.Files, 0)}
+}
+
+// check measures the pods that have limits and, while the disk is nearly full,
+// all others.
+func (d *diskMonitor) check(ctx context.Context) {
+	space, err := d.cfg.DiskSpace()
+	if err != nil {
+		d.logger.Warn("cannot check disk usage", "error", err)
+	}
+	space = d.images.byThresholds(ctx, space)
+	shortfall := space.shortfall()
+	pods := d.cfg.Pods.Running()
+	for uid := range d.usage {
+		if pods[uid] == nil {
+			delete(d.usage, uid)
+		}
+	}
+	evictedOne := false
+	for uid, pod := range pods {
+		if ctx.Err() != nil {
+			return
+		}
+		if shortfall == (tree.Usage{}) && !limitsDisk(pod) {
+			continue
+		}
+		if excess := d.measure(ctx, pod).excess(pod); excess != "" {
+			d.cfg.Pods.Evict(pod, excess)
+			delete(pods, uid)
+			evictedOne = true
+		}
+	}
+	volumes := shortfall != (tree.Usage{}) && d.evictOversizeClaims(ctx, pods, space, shortfall)
+	if shortfall != (tree.Usage{}) && !volumes {
+		d.evictLargest(ctx, pods, space, shortfall)
+	}
+	if space, err = d.cfg.DiskSpace(); err == nil { // images may have been removed
+		d.report(space, volumes || evictedOne || d.cfg.Pressure.Reclaiming())
+	}
+}
+
+// report sets the Node's conditions. While pods are to blame and are being evicted, the node stays
+// in service: else a tenant could take one node after the other out of it.
+func (d *diskMonitor) report(space DiskSpace, podsAtFault bool) {
+	below := func(floor tree.Usage) string {
+		switch {
+		case space.Free.Bytes < floor.Bytes:
+			return "space"
+		case space.Free.Files < floor.Files:
+			return "inodes"
+		}
+		return ""
+	}
+	reserve := tree.Usage{Bytes: space.Total.Bytes / diskReserve, Files: space.Total.Files / diskReserve}
+	cause, missing := "", below(d.floor(space))
+	if d.full = missing != "" && (d.full || !podsAtFault); d.full {
+		cause = fmt.Sprintf("the disk of %s is nearly out of %s", d.cfg.DataDir, missing)
+	}
+	d.cfg.SelfTest.SetDiskFull(cause, "remove files from that file system, or enlarge it")
+	if low := below(reserve); low != "" {
+		cause = fmt.Sprintf("the disk of %s has less than %d%% of its %s free", d.cfg.DataDir, 100/diskReserve, low)
+	}
+	if d.cfg.Pressure.SetLowDisk(cause) {
+		loop.Kick(d.cfg.NodeStatus)
+	}
+}
+
+// floor is the free space below which the node takes no new pods.
+func (d *diskMonitor) floor(space DiskSpace) tree.Usage {
+	floor := tree.Usage{Bytes: min(space.Total.Bytes/diskReserve, diskFloorBytes), Files: min(space.Total.Files/diskReserve, diskFloorFiles)}
+	if d.full { // hysteresis
+		floor = floor.Add(tree.Usage{Bytes: floor.Bytes / 5, Files: floor.Files / 5})
+	}
+	return floor
+}
+
+// evictLargest evicts the pod that has taken most of what is scarce, beyond what it has requested.
+// If there is none and the disk is below its floor, requests protect no pod. Soon after an
+// eviction, it evicts only a pod that has grown much since.
+func (d *diskMonitor) evictLargest(ctx context.Context, pods map[string]*corev1.Pod, space DiskSpace, shortfall tree.Usage) {
+	var uids []string
+	parts, beyond := map[string]int64{}, map[string]int64{} // in thousandths of the disk
+	for uid, pod := range pods {
+		seen := d.usage[uid]
+		switch {
+		case seen == nil:
+			continue
+		case shortfall.Bytes > 0:
+			parts[uid] = seen.all.Bytes * 1000 / space.Total.Bytes
+			beyond[uid] = max(seen.all.Bytes-diskRequest(pod), 0) * 1000 / space.Total.Bytes
+		default:
+			parts[uid] = seen.all.Files * 1000 / space.Total.Files
+			beyond[uid] = parts[uid]
+		}
+		if time.Now().After(d.cooldownUntil) || parts[uid]-d.lastShares[uid] >= reservePerMille {
+			uids = append(uids, uid)
+		}
+	}
+	most := d.largest(uids, beyond)
+	if most == "" && space.Free.Bytes < d.floor(space).Bytes {
+		most = d.largest(uids, parts)
+	}
+	if most == "" || d.images.avertsEviction(ctx, space) {
+		return
+	}
+	u := d.usage[most].all
+	d.cooldownUntil, d.lastShares = time.Now().Add(GracePeriod+time.Minute), parts
+	d.evictForPressure(corev1.NodeDiskPressure, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod uses the most ephemeral storage: %s in %d files", bytesText(u.Bytes), u.Files))
+}
+
+// largest returns the one of uids with the largest part. If even that pod has taken little, evicting
+// it would not help, unless there are many like it: then it returns "".
+func (d *diskMonitor) largest(uids []string, parts map[string]int64) string {
+	if len(uids) == 0 {
+		return ""
+	}
+	var sum int64
+	for _, part := range parts {
+		sum += part
+	}
+	most := slices.MaxFunc(uids, func(a, b string) int { return cmp.Compare(parts[a], parts[b]) })
+	u := d.usage[most].all
+	negligible := u.Bytes < 1<<20 && u.Files < 100 && parts[most] < reservePerMille // on a small disk, any pod has 1%
+	if negligible || parts[most] < reservePerMille/5 && sum < 2*reservePerMille {
+		return ""
+	}
+	return most
+}
+
+// evictOversizeClaims says whether persistent volumes beyond their size are why the disk is full, and
+// evicts the pods that use them: this is their problem alone. The data stays, so they are
+// evicted again whenever they come back, until somebody makes room.
+func (d *diskMonitor) evictOversizeClaims(ctx context.Context, pods map[string]*corev1.Pod, space DiskSpace, shortfall tree.Usage) bool {
+	over := d.oversizeClaims(ctx)
+	var sum int64
+	for _, bytes := range over {
+		sum += bytes
+	}
+	if shortfall.Bytes == 0 || sum < shortfall.Bytes {
+		return false
+	}
+	averted := sync.OnceValue(func() bool { return d.images.avertsEviction(ctx, space) })
+	for _, pod := range pods {
+		for i := range pod.Spec.Volumes {
+			claim := volume.ClaimName(pod, &pod.Spec.Volumes[i])
+			if bytes := over[types.NamespacedName{Namespace: pod.Namespace, Name: claim}]; bytes > 0 && !averted() {
+				d.cfg.Pods.Evict(pod, fmt.Sprintf("the node's disk is nearly full, and claim %s uses %s more than its size", claim, bytesText(bytes)))
+				break
+			}
+		}
+	}
+	return true
+}
+
+// oversizeClaims measures the local volumes, or returns the last result during the cooldown.
+func (d *diskMonitor) oversizeClaims(ctx context.Context) map[types.NamespacedName]int64 {
+	began := time.Now()
+	if began.Before(d.nextOversize) {
+		return d.oversize
+	}
+	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+	defer cancel()
+	d.oversize = d.cfg.LocalVolumes.Oversize(ctx)
+	d.nextOversize = time.Now().Add(measureCooldown * time.Since(began))
+	return d.oversize
+}
+
+// measure returns what the pod takes, as last seen while another look would
+// cost too much.
+func (d *diskMonitor) measure(ctx context.Context, pod *corev1.Pod) *podDisk {
+	uid := string(pod.UID)
+	if u := d.usage[uid]; u != nil && time.Now().Before(u.nextMeasure) {
+		return u
+	}
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+	defer cancel()
+	u := &podDisk{}
+	var errC, errV error
+	u.containers, errC = d.cfg.Runtime.DiskUsage(ctx, uid)
+	u.volumes, errV = d.cfg.Volumes.DiskUsage(ctx, pod)
+	if err := errors.Join(errC, errV); err != nil { // what was counted counts
+		d.logger.Debug("pod disk usage was measured only in part", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+	}
+	u.tooDeep = errors.Is(errC, tree.ErrTooDeep) || errors.Is(errV, tree.ErrTooDeep)
+	for _, part := range []map[string]tree.Usage{u.containers, u.volumes} {
+		for _, one := range part {
+			u.all = u.all.Add(one)
+		}
+	}
+	u.nextMeasure = time.Now().Add(measureCooldown * time.Since(began))
+	d.usage[uid] = u
+	return u
+}
+
+// excess says which limit of the pod is exceeded, "" for none.
+func (u *podDisk) excess(pod *corev1.Pod) string {
+	if u.tooDeep {
+		return "cannot measure the pod's disk usage: " + tree.ErrTooDeep.Error()
+	}
+	for i := range pod.Spec.Volumes {
+		v := &pod.Spec.Volumes[i]
+		if v.EmptyDir == nil || v.EmptyDir.SizeLimit == nil {
+			continue
+		}
+		if used := u.volumes[v.Name].Bytes; used > v.EmptyDir.SizeLimit.Value() {
+			return fmt.Sprintf("volume %s uses %s, its sizeLimit is %s", v.Name, bytesText(used), v.EmptyDir.SizeLimit)
+		}
+	}
+	var total resource.Quantity
+	for i := range pod.Spec.Containers {
+		c := &pod.Spec.Containers[i]
+		limit, ok := c.Resources.Limits[corev1.ResourceEphemeralStorage]
+		if !ok {
+			continue
+		}
+		total.Add(limit)
+		if used := u.containers[c.Name].Bytes; used > limit.Value() {
+			return fmt.Sprintf("container %s uses %s of disk, its ephemeral-storage limit is %s", c.Name, bytesText(used), &limit)
+		}
+	}
+	if !total.IsZero() && u.all.Bytes > total.Value() {
+		return fmt.Sprintf("the pod uses %s of disk, the total ephemeral-storage limit of its containers is %s", bytesText(u.all.Bytes), &total)
+	}
+	return ""
+}
+
+func limitsDisk(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+		return v.EmptyDir != nil && v.EmptyDir.SizeLimit != nil && v.EmptyDir.Medium == corev1.StorageMediumDefault
+	}) || slices.ContainsFunc(pod.Spec.Containers, func(c corev1.Container) bool {
+		_, ok := c.Resources.Limits[corev1.ResourceEphemeralStorage]
+		return ok
+	})
+}
+
+// diskRequest is what the pod's containers were promised, in bytes.
+func diskRequest(pod *corev1.Pod) int64 {
+	var sum int64
+	for i := range pod.Spec.Containers {
+		sum += pod.Spec.Containers[i].Resources.Requests.StorageEphemeral().Value()
+	}
+	return sum
+}
+
+func bytesText(n int64) string { return resource.NewQuantity(n>>20<<20, resource.BinarySI).String() }

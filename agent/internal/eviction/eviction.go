@@ -1,0 +1,97 @@
+// Package eviction evicts pods under disk, memory or PID pressure, and pods that exceed their
+// ephemeral storage limits. It removes unused images before it evicts for disk space.
+package eviction
+
+import (
+	"context"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/events"
+	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
+	"github.com/shepherd-project/shepherd/agent/internal/selftest"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/agent/volume"
+)
+
+const (
+	// Reason is in the status and the event of an evicted pod.
+	Reason = "Evicted"
+	// GracePeriod is the grace period of an evicted pod. It is short, as in Kubernetes, because the
+	// pod goes on using the scarce resource.
+	GracePeriod = time.Second
+)
+
+// Pods are the node's pods; see podsync.Manager.
+type Pods interface {
+	Running() map[string]*corev1.Pod
+	Evict(pod *corev1.Pod, message string)
+}
+
+// Runtime measures pods; see runtime.Runtime.
+type Runtime interface {
+	Pods(ctx context.Context) []runtime.PodStatus
+	DiskUsage(ctx context.Context, podUID string) (map[string]tree.Usage, error)
+	Memory(podUID string) (held, limit int64, err error)
+	PIDs(podUID string) (used, limit int64, err error)
+}
+
+// Config configures a Manager.
+type Config struct {
+	NodeName string
+	DataDir  string
+	// DiskSpace measures the file system of DataDir; see SpaceAt.
+	DiskSpace func() (DiskSpace, error)
+
+	Pods         Pods
+	Runtime      Runtime
+	Volumes      *volume.Manager
+	LocalVolumes *localvolume.Manager
+
+	// Images may be nil, which turns image garbage collection off. The thresholds are those of agent.ImageConfig.
+	Images                          *image.Store
+	GCHighThreshold, GCLowThreshold int
+	GCMinAge                        time.Duration
+	// BoundPods returns all pods bound to this node, and whether they were ever listed.
+	BoundPods   func() (map[types.UID]*corev1.Pod, bool)
+	LayersInUse func() ([]string, error)
+
+	Pressure *nodestatus.Pressure
+	SelfTest *selftest.Checker
+	Events   *events.Recorder
+	// NodeStatus is kicked when the Node's conditions or images have changed.
+	NodeStatus chan<- struct{}
+	Logger     hclog.Logger
+}
+
+// Manager runs a monitor for each resource.
+type Manager struct {
+	cfg    Config
+	logger hclog.Logger
+}
+
+// New returns a Manager.
+func New(cfg Config) *Manager { return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods")} }
+
+// Run monitors the node until ctx ends.
+func (m *Manager) Run(ctx context.Context) {
+	g := loop.NewGroup(ctx, m.cfg.Logger)
+	defer g.Wait()
+	g.Every("disk", DiskInterval, nil, newDiskMonitor(m).check)
+	g.Every("memory", memoryInterval, nil, (&memoryMonitor{Manager: m}).check)
+	g.Every("pids", pidInterval, nil, pidMonitor{m}.check)
+}
+
+// evictForPressure evicts a pod, and sets the Node's condition for the scarce resource.
+func (m *Manager) evictForPressure(kind corev1.NodeConditionType, pod *corev1.Pod, message string) {
+	m.cfg.Pressure.RecordEviction(kind)
+	loop.Kick(m.cfg.NodeStatus)
+	m.cfg.Pods.Evict(pod, message)
+}

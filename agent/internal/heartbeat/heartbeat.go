@@ -1,0 +1,174 @@
+// Package heartbeat sends the node's heartbeats, which also renew the leases of fenced pods.
+package heartbeat
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// Config configures a Sender.
+type Config struct {
+	// Transport should have its own connection, so that no large response delays a heartbeat.
+	Transport http.RoundTripper
+	Interval  time.Duration
+	BootID    string
+	// OnAck gets the send time of each acknowledged heartbeat, on CLOCK_BOOTTIME. It must not block.
+	OnAck func(sent time.Duration)
+	// Lease returns the shortest fencing lease of the node's pods, or 0.
+	Lease  func() time.Duration
+	Logger hclog.Logger
+}
+
+// Sender sends heartbeats. It is safe for concurrent use, but only one goroutine calls Run.
+type Sender struct {
+	cfg     Config
+	logger  hclog.Logger
+	kick    chan struct{}
+	ownsVIP atomic.Bool
+
+	sequence uint64 // belongs to Run
+
+	mu   sync.Mutex
+	sent time.Duration // of the last acknowledged heartbeat, on CLOCK_BOOTTIME
+	next chan struct{} // closed when the next one is acknowledged; nil if nobody waits
+}
+
+// New returns a Sender.
+func New(cfg Config) *Sender {
+	return &Sender{cfg: cfg, logger: cfg.Logger.Named("heartbeat"), kick: make(chan struct{}, 1)}
+}
+
+// Kick sends the next heartbeat now, and does not wait for it.
+func (h *Sender) Kick() { loop.Kick(h.kick) }
+
+// beatsPerLease is how often a lease is renewed before it would run out.
+const beatsPerLease = 4
+
+// vipOwnerInterval is the time between two heartbeats of a machine that holds an address,
+// and how long one server may take.
+const vipOwnerInterval = time.Second
+
+// SetVIPOwner says whether the machine holds an address now.
+func (h *Sender) SetVIPOwner(owner bool) {
+	if h.ownsVIP.Swap(owner) != owner {
+		loop.Kick(h.kick)
+	}
+}
+
+// period is the time between two heartbeats now.
+func (h *Sender) period() time.Duration {
+	pace := h.cfg.Interval
+	if h.ownsVIP.Load() {
+		pace = min(pace, vipOwnerInterval)
+	}
+	if lease := h.cfg.Lease(); lease > 0 {
+		pace = min(pace, lease/beatsPerLease)
+	}
+	return pace
+}
+
+// Run beats until ctx ends. After a failure it tries again soon: the interval
+// is for healthy times.
+func (h *Sender) Run(ctx context.Context) {
+	retry := loop.Backoff{Base: 500 * time.Millisecond, Limit: h.cfg.Interval}
+	var failing bool
+	for ctx.Err() == nil {
+		wait := h.period()
+		var err error
+		loop.Guard(h.logger, "heartbeat", func() {
+			err = errors.New("panic")
+			err = h.send(ctx)
+		})
+		switch {
+		case err == nil:
+			if failing {
+				h.logger.Info("heartbeats are acknowledged again")
+			}
+			failing = false
+			retry.Reset()
+			wait = h.period()
+		case ctx.Err() == nil:
+			if !failing {
+				h.logger.Warn("heartbeat not acknowledged", "error", err)
+			}
+			failing = true
+			wait = min(retry.Next(), h.period())
+		}
+		select {
+		case <-time.After(wait):
+		case <-h.kick:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// send sends one heartbeat, to as many servers as it takes.
+func (h *Sender) send(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(upstream.WithRetry(ctx), 2*h.cfg.Interval)
+	defer cancel()
+	if pace := h.period(); pace < h.cfg.Interval {
+		ctx = upstream.WithPatience(ctx, pace)
+	}
+	h.sequence++
+	sent, err := runtime.BootTime()
+	if err != nil {
+		return err
+	}
+	var ack wire.HeartbeatAck
+	beat := wire.Heartbeat{Sequence: h.sequence, BootID: h.cfg.BootID}
+	if err := apiclient.Call(ctx, h.cfg.Transport, http.MethodPost, wire.PathHeartbeat, beat, &ack); err != nil {
+		return err
+	}
+	if ack.Sequence != h.sequence {
+		return fmt.Errorf("heartbeat %d was acknowledged as %d", h.sequence, ack.Sequence)
+	}
+	h.mu.Lock()
+	h.sent = sent
+	if h.next != nil {
+		close(h.next)
+		h.next = nil
+	}
+	h.mu.Unlock()
+	h.cfg.OnAck(sent)
+	return nil
+}
+
+// SendNow has a heartbeat sent now, and returns when that was, on CLOCK_BOOTTIME, once it is
+// acknowledged.
+func (h *Sender) SendNow(ctx context.Context) (time.Duration, error) {
+	asked, err := runtime.BootTime()
+	if err != nil {
+		return 0, err
+	}
+	for {
+		h.mu.Lock()
+		sent := h.sent
+		if h.next == nil {
+			h.next = make(chan struct{})
+		}
+		next := h.next
+		h.mu.Unlock()
+		if sent >= asked {
+			return sent, nil
+		}
+		loop.Kick(h.kick) // also after one that was under way
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return 0, fmt.Errorf("no quorum of servers acknowledges this node's heartbeats: %w", ctx.Err())
+		}
+	}
+}

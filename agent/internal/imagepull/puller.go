@@ -1,0 +1,281 @@
+// Package imagepull pulls images for pods, with fair queuing across namespaces, and imports archives.
+package imagepull
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/backoff"
+)
+
+const (
+	retryBase = time.Second
+	// RetryLimit keeps the wait short enough that pods start within seconds of
+	// a registry's return; the jitter and the bound on parallel pulls protect it.
+	RetryLimit = 10 * time.Second
+	// fullDiskLimit replaces RetryLimit for an image that does not fit: each attempt downloads it anew.
+	fullDiskLimit = 2 * time.Minute
+	// Progress is reported at intervals that double, which stays within a pod's rate limit for events.
+	firstProgress, maxProgress = 3 * time.Second, 2 * time.Minute
+	// failureTTL is after how long without another try a failure is forgotten.
+	failureTTL = time.Minute
+	// sweepInterval is how often leftovers of images are looked for.
+	sweepInterval = time.Hour
+)
+
+// Store is what the puller needs of the images.
+type Store interface {
+	Ensure(context.Context, image.Request) (*image.Image, error)
+	ImportDir(context.Context) ([]*image.Image, error)
+	Sweep(context.Context) error
+	Prune(inUse func() ([]string, error)) (int, error)
+	Reclaim(inUse func() ([]string, error)) (int, error)
+}
+
+// Config configures a Puller.
+type Config struct {
+	Store   Store
+	Objects volume.Objects // reads image pull Secrets
+	// Parallel is how many pulls run at once.
+	Parallel int
+	// LayersInUse returns the layers of existing containers.
+	LayersInUse func() ([]string, error)
+	Logger      hclog.Logger
+}
+
+// Puller pulls images in the background. Pods of one namespace that want the same image share a
+// pull and its backoff. A pull is canceled when no pod wants it. It is safe for concurrent use.
+type Puller struct {
+	cfg       Config
+	logger    hclog.Logger
+	queue     *queue
+	wg        sync.WaitGroup
+	importMu  sync.Mutex    // serializes scans of the import directory and reclaims
+	leftovers chan struct{} // kicked when a failure may have left files
+
+	mu   sync.Mutex
+	jobs map[string]*job
+}
+
+// New returns a Puller.
+func New(cfg Config) *Puller {
+	return &Puller{cfg: cfg, logger: cfg.Logger.Named("image"), queue: newQueue(cfg.Parallel), leftovers: make(chan struct{}, 1), jobs: map[string]*job{}}
+}
+
+// Run scans the import directory once, and removes leftovers and unused layers until ctx ends.
+func (p *Puller) Run(ctx context.Context) {
+	g := loop.NewGroup(ctx, p.cfg.Logger)
+	defer g.Wait()
+	g.Go("images", func(ctx context.Context) { p.importDir(ctx); <-ctx.Done() })
+	g.Every("image cleanup", sweepInterval, p.leftovers, p.sweep)
+	g.Every("unused layers", sweepInterval, nil, p.prune)
+}
+
+// Wait returns when all pulls have ended. Call it after the last Start.
+func (p *Puller) Wait() { p.wg.Wait() }
+
+// Request says which image a pod wants. Two that are equal can share a pull.
+type Request struct {
+	Namespace string
+	Ref       string
+	Policy    image.PullPolicy
+	Secrets   []string                    // names of Secrets with credentials
+	Progress  func(received, total int64) // may be nil; must not block
+}
+
+func (r *Request) key() string {
+	return strings.Join(append([]string{r.Namespace, r.Ref, string(r.Policy)}, r.Secrets...), "\n")
+}
+
+// Pull is an image on its way to one pod. Its result may be read once done is
+// closed.
+type Pull struct {
+	Done           chan struct{}
+	Began          time.Time
+	Image          *image.Image
+	Err            error
+	RetryAt        time.Time // no further try has a use before; after an error
+	CredentialsErr error     // why credentials could not be read; the pull went on without them
+	onDone         func()
+	progress       func(received, total int64)
+	Cancel         func() // says that the pod does not want it any more
+}
+
+// job is what pulls for equal requests have in common.
+type job struct {
+	waiters map[*Pull]bool // empty: no attempt is under way
+	cancel  context.CancelFunc
+	retry   loop.Backoff
+	at      time.Time // of the next attempt at the soonest
+
+	reported time.Time
+	interval time.Duration // until the next report of progress
+}
+
+// Start gets an image; tell is called when it has arrived or failed.
+func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
+	t := &Pull{Done: make(chan struct{}), Began: time.Now(), onDone: notify, progress: r.Progress}
+	key := r.key()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.forgetLocked()
+	j := p.jobs[key]
+	if j == nil {
+		j = &job{waiters: map[*Pull]bool{}, retry: loop.Backoff{Base: retryBase, Limit: RetryLimit}, reported: time.Now(), interval: firstProgress}
+		p.jobs[key] = j
+	}
+	t.Cancel = func() { p.drop(key, j, t) }
+	j.waiters[t] = true
+	if len(j.waiters) > 1 {
+		return t
+	}
+	ctx, cancel := context.WithCancel(life)
+	j.cancel = cancel
+	r.Progress = func(received, total int64) { p.report(j, received, total) }
+	p.wg.Go(func() {
+		defer cancel()
+		result := Pull{Err: context.Canceled} // should what follows panic
+		loop.Guard(p.logger, "image pull", func() {
+			if r.Policy != image.PullAlways {
+				p.importDir(life) // other pods need the imports too
+			}
+			p.attempt(ctx, r, j.at, &result)
+		})
+		p.finish(key, j, &result)
+	})
+	return t
+}
+
+// report tells the pods of a job how far it is, if that is due.
+func (p *Puller) report(j *job, received, total int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(j.reported) < j.interval || received <= 0 || received >= total {
+		return
+	}
+	j.reported, j.interval = time.Now(), backoff.Exponential{Base: firstProgress, Limit: maxProgress}.Next(j.interval)
+	for t := range j.waiters {
+		if t.progress != nil {
+			t.progress(received, total)
+		}
+	}
+}
+
+// forgetLocked forgets failures that nobody has asked about for a while.
+func (p *Puller) forgetLocked() {
+	for key, j := range p.jobs {
+		if len(j.waiters) == 0 && time.Since(j.at) > failureTTL {
+			delete(p.jobs, key)
+		}
+	}
+}
+
+// drop takes one pod from a job, and ends a job that has none left.
+func (p *Puller) drop(key string, j *job, t *Pull) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !j.waiters[t] {
+		return
+	}
+	delete(j.waiters, t)
+	if len(j.waiters) == 0 {
+		j.cancel()
+		delete(p.jobs, key) // a pod that comes now begins anew
+	}
+}
+
+func (p *Puller) finish(key string, j *job, result *Pull) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if result.Err != nil {
+		if j.retry.Limit = RetryLimit; errors.Is(result.Err, image.ErrNoSpace) {
+			j.retry.Limit = fullDiskLimit
+		}
+		j.at = time.Now().Add(j.retry.Next())
+	} else if p.jobs[key] == j {
+		delete(p.jobs, key)
+	}
+	for t := range j.waiters {
+		t.Image, t.Err, t.CredentialsErr, t.RetryAt = result.Image, result.Err, result.CredentialsErr, j.at
+		close(t.Done)
+		t.onDone()
+	}
+	clear(j.waiters)
+}
+
+func (p *Puller) attempt(ctx context.Context, r Request, at time.Time, result *Pull) {
+	if !loop.Sleep(ctx, time.Until(at)) {
+		result.Err = ctx.Err()
+		return
+	}
+	req := image.Request{Ref: r.Ref, Policy: r.Policy, Namespace: r.Namespace, Progress: r.Progress}
+	if r.Policy != image.PullNever && len(r.Secrets) > 0 {
+		req.Keys, result.CredentialsErr = registryKeys(ctx, p.cfg.Objects, r.Namespace, r.Secrets)
+	}
+	release, err := p.queue.acquire(ctx, r.Namespace)
+	if err != nil {
+		result.Err = err
+		return
+	}
+	defer release()
+	result.Image, result.Err = p.cfg.Store.Ensure(ctx, req)
+	if errors.Is(result.Err, image.ErrNoSpace) && p.reclaim() {
+		result.Image, result.Err = p.cfg.Store.Ensure(ctx, req)
+	}
+	if result.Err != nil {
+		loop.Kick(p.leftovers)
+	}
+}
+
+// reclaim makes room on a full disk by removing pulled images that no container
+// uses; otherwise they would keep other pods' images away. It reports whether there
+// were any.
+func (p *Puller) reclaim() bool {
+	p.importMu.Lock()
+	defer p.importMu.Unlock()
+	n, err := p.cfg.Store.Reclaim(p.cfg.LayersInUse)
+	if err != nil {
+		p.logger.Warn("unused images not removed from a full disk", "error", err)
+	}
+	if n > 0 {
+		p.logger.Info("unused images removed: the disk is nearly full", "images", n)
+	}
+	return n > 0
+}
+
+// importDir takes in the archives that an administrator has put in place.
+func (p *Puller) importDir(ctx context.Context) {
+	p.importMu.Lock()
+	defer p.importMu.Unlock()
+	images, err := p.cfg.Store.ImportDir(ctx)
+	if err != nil && ctx.Err() == nil {
+		p.logger.Error("image archive refused", "error", err)
+	}
+	for _, img := range images {
+		p.logger.Info("image imported", "image", img.Ref, "device nodes skipped", img.Devices)
+	}
+}
+
+// sweep removes what refused and interrupted images have left on the disk.
+func (p *Puller) sweep(ctx context.Context) {
+	if err := p.cfg.Store.Sweep(ctx); err != nil && ctx.Err() == nil {
+		p.logger.Warn("cannot clean up files of rejected or removed images, retrying later", "in", sweepInterval, "error", err)
+	}
+}
+
+// prune removes layers that neither an image nor a container has.
+func (p *Puller) prune(context.Context) {
+	if n, err := p.cfg.Store.Prune(p.cfg.LayersInUse); err != nil {
+		p.logger.Warn("unused image layers not removed, retrying later", "in", sweepInterval, "error", err)
+	} else if n > 0 {
+		p.logger.Info("unused image layers removed", "layers", n)
+	}
+}

@@ -1,0 +1,167 @@
+// Package localvolume watches the PersistentVolumes on this node's disk, and removes the data of
+// deleted ones. It removes nothing else: data without a volume may have been retained, or the
+// cluster may have been restored from an older backup.
+package localvolume
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/listwatch"
+	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+const (
+	// finalizerInUse keeps a volume until no claim has it.
+	finalizerInUse = "kubernetes.io/pv-protection"
+	// reclaimInterval is how soon a failed removal is retried.
+	reclaimInterval = 30 * time.Second
+)
+
+// Config configures a Manager.
+type Config struct {
+	NodeName string
+	Client   *apiclient.Client
+	Volumes  *volume.Manager
+	// RunReflector is nodewatch.Watcher.RunReflector.
+	RunReflector func(ctx context.Context, name string, r *listwatch.Reflector)
+	Logger       hclog.Logger
+}
+
+// Manager caches and reclaims the node's local PersistentVolumes. It is safe for concurrent use.
+type Manager struct {
+	cfg    Config
+	logger hclog.Logger
+	kick   chan struct{}
+
+	mu    sync.Mutex
+	known map[string]*corev1.PersistentVolume
+}
+
+// New returns a Manager.
+func New(cfg Config) *Manager {
+	return &Manager{cfg: cfg, logger: cfg.Logger.Named("volume"), kick: make(chan struct{}, 1), known: map[string]*corev1.PersistentVolume{}}
+}
+
+// Run watches and reclaims volumes until ctx ends.
+func (l *Manager) Run(ctx context.Context) {
+	g := loop.NewGroup(ctx, l.cfg.Logger)
+	defer g.Wait()
+	g.Go("volume watch", func(ctx context.Context) { l.cfg.RunReflector(ctx, "volume watch", l.Reflector()) })
+	g.Every("deleted volumes", reclaimInterval, l.kick, l.Reclaim)
+}
+
+func (l *Manager) Reflector() *listwatch.Reflector {
+	here := func(o metav1.ListOptions) metav1.ListOptions {
+		o.FieldSelector = "spec.nodeName=" + l.cfg.NodeName
+		return o
+	}
+	return &listwatch.Reflector{
+		List: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			return l.cfg.Client.Volumes().List(ctx, here(o))
+		},
+		Watch: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+			return l.cfg.Client.Volumes().Watch(ctx, here(o))
+		},
+		Replace: func(_ string, items []runtime.Object) error {
+			known := map[string]*corev1.PersistentVolume{}
+			for _, item := range items {
+				if v, ok := item.(*corev1.PersistentVolume); ok {
+					known[v.Name] = v
+				}
+			}
+			l.mu.Lock()
+			l.known = known
+			l.mu.Unlock()
+			loop.Kick(l.kick)
+			return nil
+		},
+		Apply: func(kind watch.EventType, obj runtime.Object) error {
+			if v, ok := obj.(*corev1.PersistentVolume); ok {
+				l.mu.Lock()
+				if l.known[v.Name] = v; kind == watch.Deleted {
+					delete(l.known, v.Name)
+				}
+				l.mu.Unlock()
+				loop.Kick(l.kick)
+			}
+			return nil
+		},
+	}
+}
+
+// all are the volumes on this node, as last heard of.
+func (l *Manager) all() (volumes []*corev1.PersistentVolume) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, v := range l.known {
+		volumes = append(volumes, v)
+	}
+	return volumes
+}
+
+// Reclaim removes the data of deleted volumes that no claim has any more.
+func (l *Manager) Reclaim(ctx context.Context) {
+	for _, v := range l.all() {
+		if ctx.Err() != nil {
+			return
+		}
+		if v.DeletionTimestamp == nil || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete ||
+			slices.Contains(v.Finalizers, finalizerInUse) || !slices.Contains(v.Finalizers, wire.FinalizerLocalData) {
+			continue
+		}
+		err := l.cfg.Volumes.RemoveLocal(ctx, v)
+		if err == nil {
+			err = l.removeFinalizer(ctx, v)
+		}
+		if err != nil && ctx.Err() == nil {
+			l.logger.Warn("cannot remove the data of a deleted volume, retrying", "volume", v.Name, "error", err)
+		}
+	}
+}
+
+// removeFinalizer tells the servers that the data is gone. If the volume has changed since, the next
+// look begins anew.
+func (l *Manager) removeFinalizer(ctx context.Context, v *corev1.PersistentVolume) error {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"uid": v.UID, "resourceVersion": v.ResourceVersion,
+		"finalizers": slices.DeleteFunc(slices.Clone(v.Finalizers), func(f string) bool { return f == wire.FinalizerLocalData }),
+	}})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
+	defer cancel()
+	_, err = l.cfg.Client.Volumes().Patch(ctx, v.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	return err
+}
+
+// Oversize returns how many bytes volumes use beyond their capacity, by claim. That happens on a
+// file system without project quotas. It walks their directories.
+func (l *Manager) Oversize(ctx context.Context) map[types.NamespacedName]int64 {
+	over := map[types.NamespacedName]int64{}
+	for _, v := range l.all() {
+		// A partial result counts. An administrator's own directory is not measured.
+		used, err := l.cfg.Volumes.LocalUsage(ctx, v)
+		if err != nil {
+			l.logger.Debug("volume usage is unknown or incomplete", "volume", v.Name, "error", err)
+		}
+		if more := used.Bytes - v.Spec.Capacity.Storage().Value(); more > 0 && v.Spec.ClaimRef != nil {
+			over[types.NamespacedName{Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}] = more
+		}
+	}
+	return over
+}

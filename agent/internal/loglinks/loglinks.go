@@ -1,0 +1,172 @@
+// Package loglinks shows pod logs where log collectors expect them on a Kubernetes node: as
+// DIR/pods/NAMESPACE_POD_UID/CONTAINER/N.log, with a symlink to each in DIR/containers. A collector's
+// pod sees only DIR, so the logs are bind-mounted there and not linked.
+package loglinks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+)
+
+// podsLink is where the links to the logs lead, as seen from their own directory.
+const podsLink = "../pods/"
+
+// Config configures a Linker.
+type Config struct {
+	// LogsDir is where the runtime keeps the logs, and Dir where collectors look for them.
+	LogsDir, Dir string
+	Interval     time.Duration
+	Logger       hclog.Logger
+}
+
+// Linker keeps the mount and the symlinks up to date. It is for one goroutine.
+type Linker struct {
+	cfg       Config
+	logger    hclog.Logger
+	lastError string
+}
+
+// New returns a Linker.
+func New(cfg Config) *Linker { return &Linker{cfg: cfg, logger: cfg.Logger.Named("pod logs")} }
+
+// Run syncs the links until ctx ends, and leaves them in place.
+func (c *Linker) Run(ctx context.Context) {
+	loop.Every(ctx, c.cfg.Logger, "pod logs", c.cfg.Interval, nil, c.check)
+}
+
+func (c *Linker) pods() string { return filepath.Join(c.cfg.Dir, "pods") }
+
+func (c *Linker) links() string { return filepath.Join(c.cfg.Dir, "containers") }
+
+// check shows what there is now. A failure is logged once: pods run without it.
+func (c *Linker) check(context.Context) {
+	failed := ""
+	if err := c.sync(); err != nil {
+		failed = err.Error()
+	}
+	if failed != "" && failed != c.lastError {
+		c.logger.Warn("cannot expose pod logs to log collectors", "error", failed)
+	}
+	c.lastError = failed
+}
+
+func (c *Linker) sync() error {
+	if err := c.mount(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(c.links(), 0o755); err != nil {
+		return err
+	}
+	logs, err := fs.Glob(os.DirFS(c.cfg.LogsDir), "*/*/*.log")
+	if err != nil {
+		return err
+	}
+	want := make(map[string]string, len(logs))
+	for _, log := range logs {
+		if name, ok := linkName(log); ok {
+			want[name] = podsLink + log
+		}
+	}
+	errs := []error{c.unlink(want)}
+	for name, target := range want {
+		errs = append(errs, os.Symlink(target, filepath.Join(c.links(), name)))
+	}
+	return errors.Join(errs...)
+}
+
+// linkName is POD_NAMESPACE_CONTAINER-ID.log: collectors read all of these from it.
+func linkName(log string) (string, bool) {
+	pod, file, _ := strings.Cut(log, "/")
+	container, attempt, _ := strings.Cut(file, "/")
+	parts := strings.Split(pod, "_")
+	var n int
+	if _, err := fmt.Sscanf(attempt, "%d.log", &n); err != nil || len(parts) != 3 {
+		return "", false
+	}
+	_, id, _ := strings.Cut(podspec.ContainerID(parts[2], container, n), "://")
+	name := parts[1] + "_" + parts[0] + "_" + container + "-" + id
+	return name[:min(len(name), unix.NAME_MAX-len(".log"))] + ".log", true // cut as a kubelet does
+}
+
+// mount makes the logs appear in the directory, unless they do already. It hides nothing: with
+// files of somebody else there, such as a kubelet's, it fails.
+func (c *Linker) mount() error {
+	if c.mounted() {
+		return nil
+	}
+	if err := os.MkdirAll(c.pods(), 0o755); err != nil {
+		return err
+	}
+	others, err := os.ReadDir(c.pods())
+	if err != nil {
+		return err
+	}
+	if len(others) > 0 {
+		return fmt.Errorf("%s has files that are not from this agent, such as %s", c.pods(), others[0].Name())
+	}
+	if err := unix.Mount(c.cfg.LogsDir, c.pods(), "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("mount %s on %s: %w", c.cfg.LogsDir, c.pods(), err)
+	}
+	return nil
+}
+
+func (c *Linker) mounted() bool {
+	shown, err := os.Stat(c.pods())
+	if err != nil {
+		return false
+	}
+	logs, err := os.Stat(c.cfg.LogsDir)
+	return err == nil && os.SameFile(shown, logs)
+}
+
+// unlink removes the agent's own links that are not wanted, and takes those that are there from want.
+func (c *Linker) unlink(want map[string]string) error {
+	entries, err := os.ReadDir(c.links())
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, e := range entries {
+		path := filepath.Join(c.links(), e.Name())
+		target, err := os.Readlink(path)
+		switch {
+		case err != nil || !strings.HasPrefix(target, podsLink): // somebody else's
+		case want[e.Name()] == target:
+			delete(want, e.Name())
+		default:
+			errs = append(errs, os.Remove(path))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Remove takes away all that show has made. The logs stay.
+func (c *Linker) Remove() error {
+	if !c.mounted() {
+		return nil
+	}
+	if err := unix.Unmount(c.pods(), unix.MNT_DETACH); err != nil {
+		return fmt.Errorf("unmount %s: %w", c.pods(), err)
+	}
+	if err := c.unlink(nil); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, dir := range []string{c.pods(), c.links()} {
+		if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,97 @@
+// Package machine describes the host: its capacity, system information, node IP and features.
+package machine
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	podruntime "github.com/shepherd-project/shepherd/agent/runtime"
+)
+
+// ipInterval is how often the agent checks that the host still has its node IP.
+const ipInterval = 2 * time.Second
+
+// Config configures a Machine.
+type Config struct {
+	Host Host
+	// Servers returns the HOST:PORT addresses whose routes decide a new node IP.
+	Servers func() []string
+	// NodeStatus is kicked when the node IP has changed.
+	NodeStatus chan<- struct{}
+	Logger     hclog.Logger
+}
+
+// Machine is a Host and its current node IP. It is safe for concurrent use.
+type Machine struct {
+	Host
+	cfg Config
+
+	mu sync.Mutex
+	ip netip.Addr
+}
+
+// New returns a Machine.
+func New(cfg Config) *Machine { return &Machine{Host: cfg.Host, cfg: cfg, ip: cfg.Host.InitialIP} }
+
+// Run follows changes of the node IP until ctx ends. A configured node IP needs no Run.
+func (m *Machine) Run(ctx context.Context) {
+	loop.Every(ctx, m.cfg.Logger, "address", ipInterval, nil, func(context.Context) {
+		was := m.IP()
+		changed, err := m.refreshIP(m.cfg.Servers())
+		if err != nil {
+			m.cfg.Logger.Debug("no node IP to advertise", "error", err) // the heartbeat reports that no server responds
+		}
+		if changed {
+			m.cfg.Logger.Warn("node IP changed; advertising it to other nodes", "was", was, "now", m.IP())
+			loop.Kick(m.cfg.NodeStatus)
+		}
+	})
+}
+
+// IP is where others reach the machine.
+func (m *Machine) IP() netip.Addr {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.ip
+}
+
+// refreshIP finds another address when the machine has lost its own, and reports whether
+// there is one. While it has it a route may lead elsewhere: nobody else learns of that.
+func (m *Machine) refreshIP(peers []string) (changed bool, err error) {
+	was := m.IP()
+	all, err := net.InterfaceAddrs()
+	if err != nil {
+		return false, fmt.Errorf("list addresses: %w", err)
+	}
+	for _, a := range all {
+		if n, err := netip.ParsePrefix(a.String()); err == nil && n.Addr() == was {
+			return false, nil
+		}
+	}
+	now, err := sourceAddress(peers)
+	if err != nil {
+		return false, fmt.Errorf("the machine has lost its address %s: %w", was, err)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ip = now
+	return true, nil
+}
+
+// Allocatable is what pods may take of the machine.
+func (m *Machine) Allocatable() corev1.ResourceList {
+	available := corev1.ResourceList{}
+	maps.Copy(available, m.Capacity)
+	available[corev1.ResourceMemory] = *resource.NewQuantity(podruntime.MemoryForPods(m.Memory-m.HugeMemory), resource.BinarySI)
+	return available
+}

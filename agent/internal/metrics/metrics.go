@@ -1,0 +1,73 @@
+// Package metrics serves the node's resource usage and Prometheus metrics, under the kubelet's paths
+// and names. Only CPU usage is sampled in the background; the rest is read on request.
+package metrics
+
+import (
+	"context"
+	"crypto/tls"
+	"net/http"
+	"slices"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/volume"
+)
+
+// Config configures a Server.
+type Config struct {
+	NodeName string
+	TLS      func() (*tls.Config, error) // has the node's certificate
+
+	Runtime  *runtime.Runtime
+	Network  *network.Manager
+	Problems *problem.Set
+	// FindPod returns a pod by its UID, or nil.
+	FindPod func(uid string) *corev1.Pod
+	// ClaimSpace returns the usage of mounted claims; see volume.Manager.ClaimSpace.
+	ClaimSpace func() (map[types.NamespacedName]*volume.Space, error)
+	// ServiceOwners returns the Service behind each address and port.
+	ServiceOwners func(*service.Node) map[service.Front]service.Owner
+
+	// Collectors are added to /metrics, and Probes is /metrics/probes.
+	Collectors []prometheus.Collector
+	Probes     prometheus.Collector
+	Logger     hclog.Logger
+}
+
+// Server has the handlers for usage and metrics.
+type Server struct {
+	cfg   Config
+	usage *usageSampler
+}
+
+// New returns a Server.
+func New(cfg Config) *Server {
+	return &Server{cfg: cfg, usage: newUsageSampler(cfg.Runtime, cfg.Logger.Named("usage"))}
+}
+
+// Run samples resource usage until ctx ends.
+func (s *Server) Run(ctx context.Context) {
+	loop.Every(ctx, s.cfg.Logger, "usage", usageInterval, nil, s.usage.sample)
+}
+
+// Register adds the handlers to mux.
+func (s *Server) Register(mux *http.ServeMux) {
+	cfg := &s.cfg
+	kubelet := &kubeletMetrics{node: cfg.NodeName, pods: cfg.Runtime.Pods, space: cfg.ClaimSpace, tls: cfg.TLS, logger: cfg.Logger.Named("volume")}
+	containers := &containerMetrics{pods: cfg.Runtime.Pods, stats: cfg.Runtime.Stats, traffic: cfg.Network.Traffic, find: cfg.FindPod, procfs: "/proc"}
+	mux.Handle("GET /usage", s.usage)
+	mux.Handle("GET /stats/summary", &summary{node: cfg.NodeName, usage: s.usage, find: cfg.FindPod, claims: kubelet.claims})
+	mux.Handle("GET /metrics", newNodeMetrics(&networkMetrics{count: cfg.Network.Counts, owners: cfg.ServiceOwners}, append(slices.Clip(cfg.Collectors), kubelet)...))
+	mux.Handle("GET /metrics/cadvisor", containers)
+	mux.Handle("GET /metrics/resource", containers)
+	mux.Handle("GET /metrics/probes", metricsOf(cfg.Probes))
+	mux.Handle("GET /metrics/slis", metricsOf(newHealthCheck(cfg.Problems)))
+}

@@ -1,0 +1,92 @@
+package netsync
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/agent/network/service"
+)
+
+// healthPorts answers at the healthCheckNodePort of each Service that has one. Load balancers
+// that are not the cluster's own ask there which nodes have endpoints: the others would refuse
+// what is sent to them.
+type healthPorts struct {
+	checks func() map[uint16]service.Name          // the ports, and whose they are
+	count  func(service.Name) int                  // ready endpoints on this node
+	listen func(port uint16) (net.Listener, error) // on all addresses of the machine
+	logger hclog.Logger
+
+	open   map[uint16]*http.Server
+	failed map[uint16]bool // somebody else has the port; it was said
+}
+
+func newHealthPorts(w *Services, logger hclog.Logger) *healthPorts {
+	return &healthPorts{
+		checks: w.healthCheckPorts, count: w.localEndpoints, logger: logger,
+		listen: func(port uint16) (net.Listener, error) { return net.Listen("tcp4", ":"+strconv.Itoa(int(port))) },
+		open:   map[uint16]*http.Server{}, failed: map[uint16]bool{},
+	}
+}
+
+// sync opens the ports that are new, and closes those that are gone. When the context has
+// ended it closes all.
+func (h *healthPorts) sync(ctx context.Context) {
+	wanted := h.checks()
+	if ctx.Err() != nil {
+		wanted = nil
+	}
+	for port, server := range h.open {
+		if _, ok := wanted[port]; !ok {
+			_ = server.Close() // nobody is to be answered any more
+			delete(h.open, port)
+		}
+	}
+	for port, name := range wanted {
+		if h.open[port] != nil {
+			continue
+		}
+		l, err := h.listen(port)
+		if err != nil {
+			if !h.failed[port] {
+				h.logger.Warn("cannot listen on a Service's healthCheckNodePort", "service", name.Namespace+"/"+name.Name, "port", port, "error", err)
+			}
+			h.failed[port] = true
+			continue
+		}
+		delete(h.failed, port)
+		server := &http.Server{Handler: h.handler(port), ReadTimeout: 5 * time.Second, WriteTimeout: 5 * time.Second, MaxHeaderBytes: 8 << 10,
+			ErrorLog: h.logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}
+		h.open[port] = server
+		go func() {
+			if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+				h.logger.Warn("a health check port was closed", "port", port, "error", err)
+			}
+		}()
+	}
+}
+
+// handler answers as kube-proxy does: 200 with endpoints, 503 without.
+func (h *healthPorts) handler(port uint16) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		name, ok := h.checks()[port]
+		n := 0
+		if ok {
+			n = h.count(name)
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("X-Load-Balancing-Endpoint-Weight", strconv.Itoa(n))
+		if n == 0 {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+		_ = json.NewEncoder(w).Encode(map[string]any{ // who has gone needs none
+			"service": map[string]string{"namespace": name.Namespace, "name": name.Name}, "localEndpoints": n, "serviceProxyHealthy": true,
+		})
+	})
+}

@@ -1,0 +1,252 @@
+package netsync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/listwatch"
+	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/policy"
+	"github.com/shepherd-project/shepherd/agent/network/service"
+)
+
+// ErrNotEnforced is why a pod does not start: a policy is for it, and nothing would hold
+// it to that.
+var ErrNotEnforced = errors.New("its network policies cannot be enforced yet")
+
+// Policies follows NetworkPolicies and the slices with their peers. It implements
+// network.Policies.
+type Policies struct {
+	client  apiclient.PolicyClient
+	pods    func() (map[types.UID]*corev1.Pod, bool) // bound to this node
+	enforce func(context.Context) (bool, error)      // has the packet filter take in what is known
+	store   podStore
+	logger  hclog.Logger
+	changed chan struct{}
+
+	mu             sync.Mutex
+	state          *policy.State
+	policiesSynced bool   // listed
+	peersSynced    bool   // listed
+	revision       uint64 // up to which the policies are known
+	fetched        uint64 // of the newest list that a pod was admitted by
+	version        uint64 // of state
+	plan           *policy.Plan
+	planned        uint64 // the version that plan is for
+	own            []policy.Pod
+}
+
+// podStore keeps what policies go by for as long as a pod has an address, whatever
+// becomes of the agent.
+type podStore interface {
+	Remember(uid string, pod *policy.Pod) error
+	Recall(uid string) *policy.Pod // nil: nothing is known
+}
+
+func newPolicies(c *apiclient.Client, pods func() (map[types.UID]*corev1.Pod, bool), n *network.Manager, changed chan struct{}, logger hclog.Logger) *Policies {
+	return &Policies{client: c.NetworkPolicies(), pods: pods, enforce: n.Enforce, store: n, logger: logger, changed: changed, state: policy.NewState(), version: 1}
+}
+
+// Plan implements network.Policies.
+func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
+	bound, listed := w.pods()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.policiesSynced || !w.peersSynced || !listed {
+		return nil // an empty list is not the same as no list
+	}
+	var own []policy.Pod
+	for _, uid := range slices.Sorted(maps.Keys(addresses)) {
+		var pod *policy.Pod
+		if o := bound[types.UID(uid)]; o != nil {
+			pod = &policy.Pod{Namespace: o.Namespace, Name: o.Name, Labels: o.Labels, Ports: podspec.NamedPorts(o)}
+			if err := w.store.Remember(uid, pod); err != nil {
+				w.logger.Error("if the pod is force deleted, its NetworkPolicies will not survive an agent restart", "error", err)
+			}
+		} else if pod = w.store.Recall(uid); pod == nil {
+			continue
+		} // else it was removed by force, and still runs
+		one := *pod
+		one.UID, one.IP = uid, addresses[uid].As4()
+		own = append(own, one)
+	}
+	if w.plan == nil || w.planned != w.version || !reflect.DeepEqual(own, w.own) {
+		w.plan, w.planned, w.own = policy.Make(w.state, own), w.version, own
+	}
+	return w.plan
+}
+
+// Admit returns once the pod's policies are in force. It is asked before the pod runs
+// anything, so that they hold for its first packet, too.
+func (w *Policies) Admit(ctx context.Context, pod *corev1.Pod) error {
+	if pod.Spec.HostNetwork {
+		return nil
+	}
+	if err := w.fetch(ctx, pod.Namespace); err != nil {
+		return fmt.Errorf("network policies of its namespace: %w", err)
+	}
+	done, err := w.enforce(ctx)
+	if done {
+		return nil
+	}
+	w.mu.Lock()
+	selected := w.state.Selects(pod.Namespace, pod.Labels)
+	w.mu.Unlock()
+	if selected {
+		return errors.Join(ErrNotEnforced, err)
+	}
+	return nil // without a packet filter pods go on, and the node says so
+}
+
+func (w *Policies) Any() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.state.Empty()
+}
+
+// fetch asks for the policies of a namespace: what was written before the pod may still
+// be on its way to the watch. While no server answers, what the watch has brought counts.
+func (w *Policies) fetch(ctx context.Context, namespace string) error {
+	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
+	defer cancel()
+	list, err := w.client.Namespace(namespace).List(ctx, metav1.ListOptions{})
+	if apiclient.IsUnserved(err) {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err != nil {
+		if w.policiesSynced {
+			return nil
+		}
+		return err
+	}
+	revision, err := strconv.ParseUint(list.ResourceVersion, 10, 64)
+	if err != nil || revision <= w.revision {
+		return err // the watch has come further already
+	}
+	for i := range list.Items {
+		w.addLocked(w.state, &list.Items[i])
+	}
+	w.fetched = max(w.fetched, revision)
+	w.version++
+	return nil
+}
+
+// addLocked keeps what is needed of a policy.
+func (w *Policies) addLocked(state *policy.State, o *networkingv1.NetworkPolicy) {
+	p, err := policy.Reduce(o)
+	if err != nil {
+		w.logger.Error("part of a NetworkPolicy is not supported and allows no traffic", "error", err)
+	}
+	state.SetPolicy(p.Name, p)
+}
+
+// update lets fn change what is known, and wakes who follows it.
+func (w *Policies) update(fn func()) {
+	w.mu.Lock()
+	fn()
+	w.version++
+	w.mu.Unlock()
+	loop.Kick(w.changed)
+}
+
+func (w *Policies) reflector() *listwatch.Reflector {
+	all := w.client.Namespace(metav1.NamespaceAll)
+	return &listwatch.Reflector{
+		List: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			w.mu.Lock()
+			w.fetched = 0 // this list is newer, even if a rollback has lowered the revisions
+			w.mu.Unlock()
+			list, err := all.List(ctx, o)
+			if apiclient.IsUnserved(err) {
+				w.update(func() { w.policiesSynced = true }) // there are none
+			}
+			return list, err
+		},
+		Watch: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) { return all.Watch(ctx, o) },
+		Replace: func(revision string, items []runtime.Object) error {
+			at, err := strconv.ParseUint(revision, 10, 64)
+			if err != nil {
+				return err
+			}
+			w.mu.Lock()
+			old := at < w.fetched
+			w.mu.Unlock()
+			if old {
+				return fmt.Errorf("a list of revision %d came after a newer one", at)
+			}
+			w.update(func() {
+				fresh := policy.NewState()
+				for _, item := range items {
+					if o, ok := item.(*networkingv1.NetworkPolicy); ok {
+						w.addLocked(fresh, o)
+					}
+				}
+				w.state.TakePolicies(fresh)
+				w.policiesSynced, w.revision = true, at
+			})
+			return nil
+		},
+		Apply: func(kind watch.EventType, obj runtime.Object) error {
+			o, ok := obj.(*networkingv1.NetworkPolicy)
+			if !ok {
+				return nil
+			}
+			at, err := strconv.ParseUint(o.ResourceVersion, 10, 64)
+			if err != nil {
+				return err
+			}
+			w.update(func() {
+				w.revision = at
+				if kind == watch.Deleted {
+					w.state.SetPolicy(service.NameOf(o), nil)
+				} else {
+					w.addLocked(w.state, o)
+				}
+			})
+			return nil
+		},
+	}
+}
+
+// replacePeers replaces all peers: these are what the slices of a list hold.
+func (w *Policies) replacePeers(from *policy.State) {
+	w.update(func() { w.state.TakePeers(from); w.peersSynced = true })
+}
+
+// setPeers takes a changed slice.
+func (w *Policies) setPeers(kind watch.EventType, s *discoveryv1.EndpointSlice) {
+	var reduced *policy.Peers
+	if kind != watch.Deleted {
+		reduced = policy.ReducePeers(s)
+	}
+	w.mu.Lock()
+	changed := w.state.SetPeers(service.NameOf(s), reduced)
+	if changed {
+		w.version++
+	}
+	w.mu.Unlock()
+	if changed {
+		loop.Kick(w.changed)
+	}
+}

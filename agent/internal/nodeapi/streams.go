@@ -1,0 +1,121 @@
+package nodeapi
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/yamux"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// streams holds one multiplexed connection to every server. Over it the servers
+// ask this agent for logs, exec, attach, port-forward and metrics. The agent
+// dials; no server dials an agent.
+type streams struct {
+	pool    *upstream.Pool
+	handler http.Handler
+	logger  hclog.Logger
+	// tell is called when a server begins or ceases to answer.
+	onReachable func(addr string, reachable bool)
+}
+
+// run keeps a connection to each server of the list, as the list changes,
+// until ctx ends.
+func (s *streams) run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	held := map[string]context.CancelFunc{}
+	for {
+		servers, changed := s.pool.Servers()
+		want := map[string]bool{}
+		for _, addr := range servers {
+			want[addr] = true
+			if held[addr] != nil {
+				continue
+			}
+			one, cancel := context.WithCancel(ctx)
+			held[addr] = cancel
+			wg.Go(func() {
+				loop.Retry(one, s.logger, "stream to "+addr, 5*time.Second, func(ctx context.Context) error { return s.serve(ctx, addr) })
+			})
+		}
+		for addr, cancel := range held {
+			if !want[addr] {
+				cancel()
+				delete(held, addr)
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			for _, cancel := range held {
+				cancel()
+			}
+			return
+		}
+	}
+}
+
+// serve connects to one server and serves its requests until the connection
+// breaks or ctx ends.
+func (s *streams) serve(ctx context.Context, addr string) error {
+	defer func() {
+		if ctx.Err() == nil {
+			s.onReachable(addr, false)
+		}
+	}()
+	conn, err := s.pool.DialTLS(ctx, addr, wire.ProtoAgent)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if got := conn.ConnectionState().NegotiatedProtocol; got != wire.ProtoAgent {
+		return fmt.Errorf("server %s negotiated protocol %q, want %q", addr, got, wire.ProtoAgent)
+	}
+	config := yamux.DefaultConfig()
+	config.KeepAliveInterval = time.Minute // the kernel looks after dropped packets; see upstream.Config
+	config.ConnectionWriteTimeout = 10 * time.Second
+	config.StreamCloseTimeout = 0 // a reset would drop what a slow client has yet to read; the server closes its end
+	config.LogOutput = s.logger.Named("yamux").StandardWriter(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
+	session, err := yamux.Server(conn, config)
+	if err != nil {
+		return err
+	}
+	server := &http.Server{
+		Handler: s.handler, ReadHeaderTimeout: 10 * time.Second,
+		BaseContext: func(net.Listener) context.Context { return ctx },
+		ErrorLog:    s.logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
+	}
+	stop := context.AfterFunc(ctx, func() { server.Close(); session.Close() })
+	defer stop()
+	defer session.Close()
+	defer server.Close()
+	s.logger.Debug("stream established", "server", addr)
+	s.onReachable(addr, true)
+	if err := server.Serve(sessionListener{session}); err != nil && ctx.Err() == nil {
+		return fmt.Errorf("stream to %s: %w", addr, err)
+	}
+	return nil
+}
+
+// sessionListener accepts the streams of a session until that ends.
+type sessionListener struct{ *yamux.Session }
+
+// Accept hides the kind of its error: a session that has ended stays so, but
+// net/http would go on asking it after an error that says it will pass, as the
+// kernel's says when the other machine's packets no longer arrive.
+func (l sessionListener) Accept() (net.Conn, error) {
+	conn, err := l.Session.Accept()
+	if err != nil {
+		return nil, fmt.Errorf("session ended: %w", err)
+	}
+	return conn, nil
+}

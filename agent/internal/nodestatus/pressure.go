@@ -1,0 +1,63 @@
+package nodestatus
+
+import (
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// pressureDuration is how long a Node says that the machine had too little of something, as in
+// Kubernetes.
+const pressureDuration = 5 * time.Minute
+
+// reclaimTime is how long an eviction may take to free what the pod had.
+const reclaimTime = 20 * time.Second
+
+// Pressure records which resources caused evictions, the time of the latest one, and what is low
+// now. Its zero value is ready to use, by several goroutines.
+type Pressure struct {
+	mu      sync.Mutex
+	evicted map[corev1.NodeConditionType]time.Time
+	lowDisk string // the message of DiskPressure; "" while the disk has its reserve
+}
+
+// SetLowDisk reports whether the message has changed.
+func (p *Pressure) SetLowDisk(message string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	changed := p.lowDisk != message
+	p.lowDisk = message
+	return changed
+}
+
+// Reclaiming reports whether a pod was just evicted for disk space or PIDs.
+func (p *Pressure) Reclaiming() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.evicted[corev1.NodeDiskPressure]) < reclaimTime || time.Since(p.evicted[corev1.NodePIDPressure]) < reclaimTime
+}
+
+func (p *Pressure) RecordEviction(kind corev1.NodeConditionType) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.evicted == nil {
+		p.evicted = map[corev1.NodeConditionType]time.Time{}
+	}
+	p.evicted[kind] = time.Now()
+}
+
+// Condition is what the Node says. The servers then rather send new pods elsewhere: the
+// successor of an evicted pod would soon take as much again.
+func (p *Pressure) Condition(kind corev1.NodeConditionType) corev1.NodeCondition {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := corev1.NodeCondition{Type: kind, Status: corev1.ConditionFalse, Reason: reasonAgent}
+	if at, ok := p.evicted[kind]; ok && time.Since(at) < pressureDuration {
+		c.Status, c.Message = corev1.ConditionTrue, "a pod was evicted because the node was low on this resource"
+	}
+	if kind == corev1.NodeDiskPressure && p.lowDisk != "" {
+		c.Status, c.Message = corev1.ConditionTrue, p.lowDisk
+	}
+	return c
+}

@@ -1,0 +1,313 @@
+// Package nodestatus registers the Node and keeps its labels, status and conditions up to date. It
+// also detects that this machine is a clone of a running node.
+package nodestatus
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/events"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/machine"
+	"github.com/shepherd-project/shepherd/agent/internal/podsize"
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// Config configures a Reporter.
+type Config struct {
+	NodeName    string
+	Labels      map[string]string
+	Taints      []corev1.Taint
+	KubeletPort int
+	// Interval is about the time after which an unchanged status is written again.
+	Interval time.Duration
+	// Changed triggers a sync.
+	Changed <-chan struct{}
+
+	Client   apiclient.NodeClient
+	Events   *events.Recorder
+	Machine  *machine.Machine
+	Features machine.Features
+	Pressure *Pressure
+	Problems *problem.Set
+	CSI      *csi.Manager // may be nil
+	// NotReady returns why no pod can run here, or nil.
+	NotReady func() error
+	// Images returns the sizes of the node's images, by name.
+	Images func() (map[string]int64, error)
+	// Tunnel returns the node's WireGuard endpoint; "" while no node is in another subnet.
+	Tunnel func() string
+
+	Clones *CloneDetector
+	// Stop ends the agent's work when this machine turns out to be a clone.
+	Stop   context.CancelCauseFunc
+	Logger hclog.Logger
+}
+
+// Reporter creates the Node, and writes its own labels and status. It keeps what others have set.
+// One goroutine calls Run.
+type Reporter struct {
+	cfg      Config
+	logger   hclog.Logger
+	problems problemPublisher
+
+	registered bool
+	reported   time.Time // when the status was last written
+	// The warnings that were logged last, so that each is logged once.
+	loggedCapacity, loggedLabels, loggedTunnel string
+}
+
+// New returns a Reporter.
+func New(cfg Config) *Reporter {
+	return &Reporter{cfg: cfg, logger: cfg.Logger.Named("node"), problems: problemPublisher{set: cfg.Problems, events: cfg.Events}}
+}
+
+// pollInterval is how often it is looked whether there is something new to report that nobody
+// waits for, such as an image.
+const pollInterval = 5 * time.Minute
+
+// Run keeps the Node up to date until ctx ends.
+func (n *Reporter) Run(ctx context.Context) {
+	retry := loop.Backoff{Base: 200 * time.Millisecond, Limit: 10 * time.Second}
+	for ctx.Err() == nil {
+		// With some jitter: many machines may have been switched on at the same moment.
+		wait := min(n.cfg.Interval, pollInterval)
+		wait += rand.N(wait/10 + 1)
+		n.problems.log(n.logger)
+		var err error
+		loop.Guard(n.logger, "node", func() {
+			err = errors.New("panic")
+			for range 3 { // others write the Node too
+				if err = n.sync(ctx); !apierrors.IsConflict(err) {
+					break
+				}
+			}
+		})
+		if err != nil && ctx.Err() == nil {
+			wait = retry.Next()
+			n.logger.Warn("node status update failed, retrying", "error", err)
+		} else {
+			retry.Reset()
+		}
+		t := time.NewTimer(wait)
+		select {
+		case <-t.C:
+		case <-n.cfg.Changed:
+		case <-n.problems.set.Changed():
+		case <-ctx.Done():
+		}
+		t.Stop()
+	}
+}
+
+func (n *Reporter) sync(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
+	defer cancel()
+	node, err := n.cfg.Client.Get(ctx, n.cfg.NodeName, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		fresh := &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: n.cfg.NodeName, Labels: n.labels()},
+			Spec:       corev1.NodeSpec{Taints: n.cfg.Taints},
+		}
+		n.status(&fresh.Status)
+		n.cfg.CSI.MarkInUse(fresh)
+		node, err = n.cfg.Client.Create(ctx, fresh, metav1.CreateOptions{})
+	}
+	if err != nil {
+		return fmt.Errorf("register: %w", err)
+	}
+	if err := n.cfg.Clones.check(node); err != nil {
+		n.cfg.Stop(err)
+		return err
+	}
+	if !n.registered {
+		n.registered = true
+		n.logger.Info("node registered", "node", node.Name, "address", n.cfg.Machine.IP())
+	}
+	n.checkLabels(node)
+	if node, err = n.syncLabels(ctx, node); err != nil {
+		return err
+	}
+	if node, err = n.syncTunnel(ctx, node); err != nil {
+		return err
+	}
+	n.problems.recordEvents(node)
+	updated := node.DeepCopy()
+	n.status(&updated.Status)
+	unchanged := apiequality.Semantic.DeepEqual(node.Status, updated.Status)
+	if unchanged && time.Since(n.reported) < n.cfg.Interval {
+		return nil
+	}
+	now := metav1.NewTime(time.Now().Truncate(time.Second))
+	for i := range updated.Status.Conditions {
+		if updated.Status.Conditions[i].Reason == reasonAgent || updated.Status.Conditions[i].Type == corev1.NodeReady {
+			updated.Status.Conditions[i].LastHeartbeatTime = now
+		}
+	}
+	addresses := updated.Status.Addresses
+	if updated, err = n.cfg.Client.UpdateStatus(ctx, updated, metav1.UpdateOptions{}); err != nil {
+		return fmt.Errorf("report node status: %w", err)
+	}
+	n.cfg.Clones.markCorrected(node)
+	n.checkCapacity(updated)
+	if !slices.Equal(addresses, updated.Status.Addresses) {
+		return fmt.Errorf("report node status: another live node uses one of the addresses %v", addresses)
+	}
+	n.reported = time.Now()
+	return nil
+}
+
+// checkCapacity says once how the size of this machine is accepted, if the cluster
+// counts less of it than there is.
+func (n *Reporter) checkCapacity(node *corev1.Node) {
+	accept := ""
+	if more := node.Annotations[wire.AnnotationReportedCapacity]; more != "" {
+		accept = fmt.Sprintf("sheepctl annotate --overwrite node %s %s=%s", node.Name, wire.AnnotationAcceptedCapacity, more)
+	}
+	if accept != n.loggedCapacity && accept != "" {
+		n.logger.Warn("this machine has more capacity than the cluster has accepted; an administrator can accept it", "command", accept)
+	}
+	n.loggedCapacity = accept
+}
+
+func (n *Reporter) syncLabels(ctx context.Context, node *corev1.Node) (*corev1.Node, error) {
+	updated := node.DeepCopy()
+	if updated.Labels == nil {
+		updated.Labels = map[string]string{}
+	}
+	maps.Copy(updated.Labels, n.labels())
+	if maps.Equal(updated.Labels, node.Labels) {
+		return node, nil
+	}
+	updated, err := n.cfg.Client.Update(ctx, updated, metav1.UpdateOptions{})
+	if apierrors.IsForbidden(err) {
+		// Only a new Node takes all labels of the configuration.
+		if err.Error() != n.loggedLabels {
+			n.loggedLabels = err.Error()
+			n.logger.Warn("cannot update the Node's labels", "reason", err)
+		}
+		return node, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("label node: %w", err)
+	}
+	return updated, nil
+}
+
+// syncTunnel tells other nodes how this one is reached.
+func (n *Reporter) syncTunnel(ctx context.Context, node *corev1.Node) (*corev1.Node, error) {
+	offer := n.cfg.Tunnel()
+	if offer == "" || node.Annotations[wire.AnnotationTunnel] == offer {
+		return node, nil // what an earlier run has said is true until this one knows better
+	}
+	updated := node.DeepCopy()
+	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationTunnel, offer)
+	updated, err := n.cfg.Client.Update(ctx, updated, metav1.UpdateOptions{})
+	if apierrors.IsForbidden(err) { // by a server of an earlier version
+		if err.Error() != n.loggedTunnel {
+			n.loggedTunnel = err.Error()
+			n.logger.Warn("cannot publish this node's WireGuard endpoint to nodes in other subnets", "reason", err)
+		}
+		return node, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("publish the WireGuard endpoint: %w", err)
+	}
+	return updated, nil
+}
+
+const reasonAgent = "ShepherdAgent"
+
+// status puts the machine's state into st and keeps the rest.
+func (n *Reporter) status(st *corev1.NodeStatus) {
+	if st.Capacity == nil {
+		st.Capacity = corev1.ResourceList{}
+	}
+	if st.Allocatable == nil {
+		st.Allocatable = corev1.ResourceList{}
+	}
+	clearHugePages(st.Capacity, st.Allocatable)
+	maps.Copy(st.Capacity, n.cfg.Machine.Capacity)
+	maps.Copy(st.Allocatable, n.cfg.Machine.Allocatable())
+	st.Addresses = []corev1.NodeAddress{
+		{Type: corev1.NodeInternalIP, Address: n.cfg.Machine.IP().String()},
+		{Type: corev1.NodeHostName, Address: n.cfg.NodeName},
+	}
+	n.cfg.Clones.reportClone(st)
+	st.DaemonEndpoints.KubeletEndpoint.Port = int32(n.cfg.KubeletPort)
+	st.NodeInfo = n.cfg.Machine.Info
+	if sizes, err := n.cfg.Images(); err != nil {
+		n.logger.Warn("cannot list images for the Node status", "error", err)
+	} else {
+		st.Images = largestImages(sizes)
+	}
+	st.DeclaredFeatures = n.cfg.Features.Declared()
+	n.cfg.Features.DescribeRuntime(st)
+	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady", Message: "the agent is ready to run pods"}
+	if err := n.cfg.NotReady(); err != nil {
+		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", err.Error()
+	}
+	n.problems.conditions(st, &ready)
+	setNodeCondition(st, ready)
+	for _, kind := range []corev1.NodeConditionType{corev1.NodeMemoryPressure, corev1.NodeDiskPressure, corev1.NodePIDPressure} {
+		setNodeCondition(st, n.cfg.Pressure.Condition(kind))
+	}
+}
+
+// clearHugePages zeroes an earlier report: the host may have released the pages.
+func clearHugePages(lists ...corev1.ResourceList) {
+	for _, list := range lists {
+		for name := range list {
+			if podsize.IsHugePages(name) {
+				list[name] = resource.Quantity{}
+			}
+		}
+	}
+}
+
+// reportedImages is how many images a Node names. The scheduler looks only for large ones, and
+// all other nodes get the list.
+const reportedImages = 50
+
+// largestImages lists the largest images, the first one first.
+func largestImages(sizes map[string]int64) []corev1.ContainerImage {
+	names := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int {
+		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b))
+	})
+	var images []corev1.ContainerImage
+	for _, name := range names[:min(len(names), reportedImages)] {
+		images = append(images, corev1.ContainerImage{Names: []string{name}, SizeBytes: sizes[name]})
+	}
+	return images
+}
+
+// setNodeCondition keeps the times of a condition that has not changed.
+func setNodeCondition(st *corev1.NodeStatus, c corev1.NodeCondition) {
+	at := slices.IndexFunc(st.Conditions, func(o corev1.NodeCondition) bool { return o.Type == c.Type })
+	c.LastTransitionTime = metav1.NewTime(time.Now().Truncate(time.Second))
+	c.LastHeartbeatTime = c.LastTransitionTime
+	if at < 0 {
+		st.Conditions = append(st.Conditions, c)
+		return
+	}
+	if old := st.Conditions[at]; old.Status == c.Status {
+		c.LastTransitionTime, c.LastHeartbeatTime = old.LastTransitionTime, old.LastHeartbeatTime
+	}
+	st.Conditions[at] = c
+}

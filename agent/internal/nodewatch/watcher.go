@@ -1,0 +1,185 @@
+// Package nodewatch caches all Nodes, and reacts to changes of the agent's own.
+package nodewatch
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/listwatch"
+	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// relistLimit is the longest backoff between two attempts at a list.
+const relistLimit = 5 * time.Second
+
+// Config configures a Watcher.
+type Config struct {
+	NodeName string
+	BootID   string
+	Client   *apiclient.Client
+	// Changed is kicked after a change of any Node, and NodeStatus when the own Node needs a sync.
+	Changed, NodeStatus chan<- struct{}
+	// ConfirmRestore gets the restore epoch that an administrator has confirmed on the own Node.
+	ConfirmRestore func(epoch uint64)
+	Logger         hclog.Logger
+}
+
+// Watcher is a cache of all Nodes. It is safe for concurrent use. The Nodes that it returns are read-only.
+type Watcher struct {
+	cfg Config
+
+	mu       sync.Mutex
+	nodes    map[string]*corev1.Node
+	synced   bool              // a list has arrived
+	accepted string            // the own Node's accepted capacity, as last seen
+	labels   map[string]string // of the own Node, as last seen
+}
+
+// New returns an empty Watcher.
+func New(cfg Config) *Watcher { return &Watcher{cfg: cfg, nodes: map[string]*corev1.Node{}} }
+
+// Run watches Nodes until ctx ends.
+func (w *Watcher) Run(ctx context.Context) {
+	w.RunReflector(ctx, "node watch", w.reflector(w.cfg.Client.Nodes()))
+}
+
+// RunReflector runs any of the agent's reflectors until ctx ends. A watch that ended cleanly is
+// reopened soon. A broken one waits longer, with a jitter that grows with the number of nodes,
+// because all agents of a dead server lose their watches at once.
+func (w *Watcher) RunReflector(ctx context.Context, name string, r *listwatch.Reflector) {
+	loop.Retry(ctx, w.cfg.Logger, name, relistLimit, func(ctx context.Context) error {
+		for {
+			if err := r.Run(ctx); !errors.Is(err, listwatch.ErrEnded) {
+				loop.Sleep(ctx, upstream.Spread(w.count()))
+				return err
+			}
+			loop.Sleep(ctx, upstream.Rewatch(w.count()))
+		}
+	})
+}
+
+// Own returns the agent's Node, or nil.
+func (w *Watcher) Own() *corev1.Node {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.nodes[w.cfg.NodeName]
+}
+
+// List returns all Nodes, and whether they were ever listed.
+func (w *Watcher) List() (nodes []*corev1.Node, synced bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Collect(maps.Values(w.nodes)), w.synced
+}
+
+// count is how many nodes the cluster has, as far as is known.
+func (w *Watcher) count() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.nodes)
+}
+
+// PodCIDRs are the ranges of all pods, in order.
+func (w *Watcher) PodCIDRs() []netip.Prefix {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var list []netip.Prefix
+	for _, node := range w.nodes {
+		if p, err := netip.ParsePrefix(node.Spec.PodCIDR); err == nil {
+			list = append(list, p.Masked())
+		}
+	}
+	slices.SortFunc(list, netip.Prefix.Compare)
+	return list
+}
+
+func (w *Watcher) reflector(client apiclient.NodeClient) *listwatch.Reflector {
+	return &listwatch.Reflector{
+		List:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return client.List(ctx, o) },
+		Watch: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) { return client.Watch(ctx, o) },
+		Replace: func(_ string, items []runtime.Object) error {
+			nodes := map[string]*corev1.Node{}
+			for _, item := range items {
+				if node, ok := item.(*corev1.Node); ok {
+					nodes[node.Name] = node
+				}
+			}
+			w.mu.Lock()
+			w.nodes, w.synced = nodes, true
+			w.mu.Unlock()
+			w.notify()
+			return nil
+		},
+		Apply: func(kind watch.EventType, obj runtime.Object) error {
+			node, ok := obj.(*corev1.Node)
+			if !ok {
+				return nil
+			}
+			w.mu.Lock()
+			if kind == watch.Deleted {
+				delete(w.nodes, node.Name)
+			} else {
+				w.nodes[node.Name] = node
+			}
+			w.mu.Unlock()
+			w.notify()
+			return nil
+		},
+	}
+}
+
+// notify looks at this machine's own Node and wakes whom it concerns.
+func (w *Watcher) notify() {
+	w.mu.Lock()
+	own := w.nodes[w.cfg.NodeName]
+	resized := own != nil && own.Annotations[wire.AnnotationAcceptedCapacity] != w.accepted
+	relabeled := own != nil && !maps.Equal(own.Labels, w.labels)
+	if relabeled {
+		w.labels = own.Labels
+	}
+	if resized {
+		w.accepted = own.Annotations[wire.AnnotationAcceptedCapacity]
+	}
+	w.mu.Unlock()
+	loop.Kick(w.cfg.Changed)
+	if own == nil || !IsReady(own) || resized || relabeled || own.Status.NodeInfo.BootID != w.cfg.BootID {
+		loop.Kick(w.cfg.NodeStatus) // somebody has removed it, thought it dead, accepted its size, labeled it, or wants to be it
+	}
+	if own != nil {
+		if epoch, err := strconv.ParseUint(own.Annotations[wire.AnnotationRestoreEpoch], 10, 64); err == nil {
+			w.cfg.ConfirmRestore(epoch)
+		}
+	}
+}
+
+func IsReady(node *corev1.Node) bool {
+	for _, c := range node.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			return c.Status == corev1.ConditionTrue
+		}
+	}
+	return false
+}
+
+// RollbackConfirmation returns the own Node's wire.AnnotationRollback.
+func (w *Watcher) RollbackConfirmation() string {
+	if own := w.Own(); own != nil {
+		return own.Annotations[wire.AnnotationRollback]
+	}
+	return ""
+}

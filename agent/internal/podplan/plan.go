@@ -1,0 +1,159 @@
+// Package podplan decides which containers of a pod start next, and when the pod is done. It is pure.
+package podplan
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+)
+
+// Container is all that decides what happens to a container next.
+type Container struct {
+	Attempt    int                    // the latest; -1 when there was none
+	State      runtime.ContainerState // of the latest attempt; "" when there was none
+	ExitCode   int
+	Finished   time.Time
+	Delay      time.Duration // before a restart
+	Starting   bool          // its post-start hook has not returned
+	Started    bool          // that has, and its startup probe has passed
+	Replace    bool          // it was ended to be run anew
+	OldSandbox bool          // all this was in a sandbox that is gone
+}
+
+func (v *Container) Exited() bool { return v.State == runtime.Exited }
+
+// ShouldRestart says whether a container that ended is to be run again.
+func ShouldRestart(policy corev1.RestartPolicy, exitCode int) bool {
+	switch policy {
+	case corev1.RestartPolicyNever:
+		return false
+	case corev1.RestartPolicyOnFailure:
+		return exitCode != 0
+	}
+	return true
+}
+
+// restartPolicy is the container's own, where it has one, or the pod's. An
+// ordinary init container of a pod that always restarts is repeated only when
+// it fails.
+func restartPolicy(pod *corev1.Pod, c *corev1.Container, init bool) corev1.RestartPolicy {
+	if c.RestartPolicy != nil {
+		return corev1.RestartPolicy(*c.RestartPolicy)
+	}
+	if init && pod.Spec.RestartPolicy != corev1.RestartPolicyNever {
+		return corev1.RestartPolicyOnFailure
+	}
+	if pod.Spec.RestartPolicy == "" {
+		return corev1.RestartPolicyAlways
+	}
+	return pod.Spec.RestartPolicy
+}
+
+// Start is one container to be started.
+type Start struct {
+	Container *corev1.Container
+	Attempt   int
+	At        time.Time // not before; zero means now
+}
+
+// Plan is what a pod needs next.
+type Plan struct {
+	Starts []Start
+	// initialized: all init containers have done their part.
+	Initialized bool
+	// done: nothing of this pod will ever run again.
+	Done bool
+	// failed: it ended badly. Only meaningful with done.
+	Failed bool
+}
+
+// Make decides which containers of a pod are to be started. It is a pure
+// function of what is known. views holds a view for each container.
+func Make(pod *corev1.Pod, views map[string]Container) Plan {
+	p := planContainers(pod, views)
+	if p.Done {
+		return p
+	}
+	for i := range pod.Spec.EphemeralContainers { // each runs once, whatever the others do
+		c := corev1.Container(pod.Spec.EphemeralContainers[i].EphemeralContainerCommon)
+		if views[c.Name].Attempt < 0 || views[c.Name] == (Container{}) {
+			p.Starts = append(p.Starts, Start{Container: &c})
+		}
+	}
+	return p
+}
+
+func planContainers(pod *corev1.Pod, views map[string]Container) Plan {
+	p := Plan{}
+	failed := p.init(pod, views)
+	if failed {
+		p.Done, p.Failed = true, true
+		return p
+	}
+	if !p.Initialized {
+		return p
+	}
+	ended := 0
+	for i := range pod.Spec.Containers {
+		c := &pod.Spec.Containers[i]
+		v := views[c.Name]
+		switch {
+		case v.Starting:
+			return p // those after it are started when its hook has returned
+		case v.State == "":
+			p.Starts = append(p.Starts, Start{Container: c, Attempt: v.Attempt + 1})
+		case v.Exited() && (v.Replace || ShouldRestart(restartPolicy(pod, c, false), v.ExitCode)):
+			p.Starts = append(p.Starts, restart(c, v))
+		case v.Exited():
+			ended++
+			p.Failed = p.Failed || v.ExitCode != 0
+		}
+	}
+	if p.Done = ended == len(pod.Spec.Containers); p.Done {
+		p.Starts = nil // sidecars end with the pod
+	}
+	return p
+}
+
+func restart(c *corev1.Container, v Container) Start {
+	return Start{Container: c, Attempt: v.Attempt + 1, At: v.Finished.Add(v.Delay)}
+}
+
+// init plans the init containers, one after the other, and reports whether one
+// has failed for good. Once an app container has run in this sandbox they are not looked at
+// again, except for sidecars.
+func (p *Plan) init(pod *corev1.Pod, views map[string]Container) (failed bool) {
+	past := false
+	for i := range pod.Spec.Containers {
+		v := views[pod.Spec.Containers[i].Name]
+		past = past || v.State != "" && !v.OldSandbox
+	}
+	for i := range pod.Spec.InitContainers {
+		c := &pod.Spec.InitContainers[i]
+		v := views[c.Name]
+		sidecar := podspec.IsSidecar(c)
+		if past && !sidecar {
+			continue
+		}
+		switch {
+		case v.State == "":
+			p.Starts = append(p.Starts, Start{Container: c, Attempt: v.Attempt + 1})
+		case v.Exited() && !sidecar && v.ExitCode == 0:
+			continue
+		case v.Exited() && !ShouldRestart(restartPolicy(pod, c, true), v.ExitCode):
+			return true
+		case v.Exited():
+			p.Starts = append(p.Starts, restart(c, v))
+		case sidecar && v.State == runtime.Running && v.Started:
+			continue
+		}
+		if !past {
+			return false // this one first
+		}
+	}
+	p.Initialized = true
+	return false
+}

@@ -1,0 +1,136 @@
+package podsource
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/shepherd-project/shepherd/api/atomicfile"
+)
+
+// epochBits: a restore or recovery adds 2^36 to the cluster's revisions.
+const epochBits = 36
+
+var (
+	// errStale refuses a view that is older than one already acted on.
+	errStale = errors.New("the server's view is older than what this agent has acted on")
+	// ErrRestored holds back kills after the cluster was restored.
+	ErrRestored = errors.New("the cluster was restored from a backup: pods that it does not know are kept until you run `sheepctl cluster confirm-restore`")
+)
+
+// Revisions remembers, over restarts, the highest revision that the agent has
+// acted on. It is safe for concurrent use.
+type Revisions struct {
+	path string
+
+	mu      sync.Mutex
+	acted   uint64 // highest revision acted on
+	epoch   uint64 // restore epoch in which kills are allowed
+	written string
+}
+
+// OpenRevisions reads what an earlier run has left. The file holds the
+// revision and the confirmed epoch as two decimal numbers.
+//
+// A crash of the machine may leave nothing in it. No pod has outlived that, so any view will do
+// to begin with. But pods have left data, and the same power cut may be why the cluster had to be
+// restored. So, unlike on a new node, no epoch counts as confirmed but that before any restore.
+func OpenRevisions(path string) (*Revisions, error) {
+	r := &Revisions{path: path}
+	text, err := atomicfile.Read(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read last revision: %w", err)
+	}
+	if text == "" {
+		r.acted = 1 // older than any view
+		return r, nil
+	}
+	acted, epoch, _ := strings.Cut(text, " ")
+	var err1, err2 error
+	r.acted, err1 = strconv.ParseUint(acted, 10, 64)
+	r.epoch, err2 = strconv.ParseUint(epoch, 10, 64)
+	if err1 != nil || err2 != nil {
+		return nil, fmt.Errorf("%s must hold two numbers, the last revision and the restore epoch, not %.40q: empty the file, and the agent resyncs from the servers", path, text)
+	}
+	r.written = text + "\n"
+	return r, nil
+}
+
+// observe takes note of a revision. For a list, an older one than before is
+// refused with errStale.
+func (r *Revisions) observe(revision string, list bool) error {
+	rev, err := strconv.ParseUint(revision, 10, 64)
+	if err != nil {
+		return fmt.Errorf("resource version %q is not a number", revision)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if rev < r.acted {
+		if list {
+			return fmt.Errorf("%w (%d, was at %d)", errStale, rev, r.acted)
+		}
+		return nil
+	}
+	if r.acted == 0 {
+		r.epoch = rev >> epochBits
+	}
+	r.acted = rev
+	return nil
+}
+
+// highest is the highest revision acted on.
+func (r *Revisions) highest() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.acted
+}
+
+// rewind goes back to the revision of a confirmed rollback.
+func (r *Revisions) rewind(revision uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.acted, r.epoch = revision, revision>>epochBits
+}
+
+// MayKill returns ErrRestored while pods that the cluster does not know must be
+// kept.
+func (r *Revisions) MayKill() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.acted>>epochBits != r.epoch {
+		return ErrRestored
+	}
+	return nil
+}
+
+// Confirm allows kills in the given restore epoch.
+func (r *Revisions) Confirm(epoch uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if epoch == r.acted>>epochBits {
+		r.epoch = epoch
+	}
+}
+
+// Save writes the revision to disk if it has changed.
+func (r *Revisions) Save() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	text := fmt.Sprintf("%d %d\n", r.acted, r.epoch)
+	if r.acted == 0 || text == r.written {
+		return nil
+	}
+	// The file may be too old after a crash of the machine, but no pod runs any more then
+	// that the agent could kill because of an old view.
+	if err := atomicfile.Write(r.path, []byte(text), 0o600); err != nil {
+		return fmt.Errorf("save last revision: %w", err)
+	}
+	r.written = text
+	return nil
+}

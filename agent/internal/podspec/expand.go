@@ -1,0 +1,83 @@
+package podspec
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// What Linux gives a program in one argument or variable, and in all of them, in
+// bytes. Without a bound ten variables that name each other ten times fill the memory.
+const maxStringSize, maxTotalSize = 128 << 10, 6 << 20
+
+var (
+	errStringTooLong = fmt.Errorf("longer than the limit of %d bytes for one argument or environment variable", maxStringSize)
+	errTotalTooLong  = fmt.Errorf("arguments and environment together exceed the limit of %d bytes", maxTotalSize)
+)
+
+// expand replaces each $(NAME) by lookup's value. $$ stands for one dollar
+// sign, and a name that lookup does not know is left as it is written.
+func expand(s string, lookup func(string) (string, bool)) (string, error) {
+	var out strings.Builder
+	for i := 0; i < len(s); i++ {
+		if out.Len() > maxStringSize {
+			return "", errStringTooLong
+		}
+		if s[i] != '$' || i+1 == len(s) {
+			out.WriteByte(s[i])
+			continue
+		}
+		switch s[i+1] {
+		case '$':
+			out.WriteByte('$')
+			i++
+		case '(':
+			end := strings.IndexByte(s[i:], ')')
+			if end < 0 {
+				out.WriteString(s[i:])
+				return out.String(), nil
+			}
+			name := s[i+2 : i+end]
+			if v, ok := lookup(name); ok {
+				out.WriteString(v)
+			} else {
+				out.WriteString(s[i : i+end+1])
+			}
+			i += end
+		default:
+			out.WriteByte('$')
+		}
+	}
+	if out.Len() > maxStringSize {
+		return "", errStringTooLong
+	}
+	return out.String(), nil
+}
+
+// Resolve is expand for what must not be left as it is written.
+func (e *Env) Resolve(s string) (string, error) {
+	var unknown error
+	out, err := expand(s, func(name string) (string, bool) {
+		v, ok := e.lookup(name)
+		if !ok {
+			unknown = fmt.Errorf("the container has no environment variable %s", name)
+		}
+		return v, ok
+	})
+	return out, errors.Join(unknown, err)
+}
+
+func expandAll(list []string, lookup func(string) (string, bool)) ([]string, error) {
+	out := make([]string, len(list))
+	size := 0
+	for i, s := range list {
+		var err error
+		if out[i], err = expand(s, lookup); err != nil {
+			return nil, fmt.Errorf("argument %d: %w", i, err)
+		}
+		if size += len(out[i]); size > maxTotalSize {
+			return nil, fmt.Errorf("argument %d: %w", i, errTotalTooLong)
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,78 @@
+// Package podspec interprets a Pod object: it derives the runtime configuration, environment,
+// resources, ports and hosts file of its containers. It keeps no state.
+package podspec
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+)
+
+// IsTerminal says whether a pod of this status has ended for good.
+func IsTerminal(s *corev1.PodStatus) bool {
+	return s.Phase == corev1.PodSucceeded || s.Phase == corev1.PodFailed
+}
+
+// EphemeralContainers are the pod's containers for debugging, as others are described.
+func EphemeralContainers(pod *corev1.Pod) []corev1.Container {
+	var out []corev1.Container
+	for i := range pod.Spec.EphemeralContainers {
+		out = append(out, corev1.Container(pod.Spec.EphemeralContainers[i].EphemeralContainerCommon))
+	}
+	return out
+}
+
+func AllContainers(pod *corev1.Pod) []corev1.Container {
+	return slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers, EphemeralContainers(pod))
+}
+
+// IsSidecar: an init container that goes on running beside the others.
+func IsSidecar(c *corev1.Container) bool {
+	return c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
+}
+
+// FindContainer finds a container of any kind by name.
+func FindContainer(pod *corev1.Pod, name string) *corev1.Container {
+	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+		for i := range list {
+			if list[i].Name == name {
+				return &list[i]
+			}
+		}
+	}
+	return nil
+}
+
+// GracePeriod is how long the pod's containers have to end by themselves.
+func GracePeriod(pod *corev1.Pod) time.Duration {
+	seconds := int64(corev1.DefaultTerminationGracePeriodSeconds)
+	switch {
+	case pod.DeletionGracePeriodSeconds != nil:
+		seconds = *pod.DeletionGracePeriodSeconds
+	case pod.Spec.TerminationGracePeriodSeconds != nil:
+		seconds = *pod.Spec.TerminationGracePeriodSeconds
+	}
+	return time.Duration(max(seconds, 0)) * time.Second
+}
+
+// IsNewer compares resource versions, which in this cluster are numbers that
+// only grow.
+func IsNewer(a, b *corev1.Pod) bool {
+	x, err1 := strconv.ParseUint(a.ResourceVersion, 10, 64)
+	y, err2 := strconv.ParseUint(b.ResourceVersion, 10, 64)
+	return err1 != nil || err2 != nil || x > y
+}
+
+// ContainerID names one attempt of one container for ever, whichever agent asks.
+func ContainerID(uid, name string, attempt int) string {
+	return fmt.Sprintf("shepherd://%x", sha256.Sum256(fmt.Appendf(nil, "%s/%s/%d", uid, name, attempt)))
+}
+
+func HasUserNamespace(pod *corev1.Pod) bool { return !ptr.Deref(pod.Spec.HostUsers, true) }
+
+func isTrue(b *bool) bool { return b != nil && *b }

@@ -1,0 +1,67 @@
+package podspec
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/component-helpers/node/util/sysctl"
+	podresource "k8s.io/component-helpers/resource"
+
+	"github.com/shepherd-project/shepherd/agent/internal/podsize"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// ContainerResources are the limits of one container, and how soon the kernel
+// picks it when memory runs out.
+func ContainerResources(pod *corev1.Pod, c *corev1.Container, memory int64) runtime.Resources {
+	r := runtime.Resources{
+		MemoryLimit: podsize.Limit(pod, c, corev1.ResourceMemory).Value(),
+		CPURequest:  podsize.CPUWeight(pod, c),
+		CPULimit:    podsize.Limit(pod, c, corev1.ResourceCPU).MilliValue(),
+	}
+	switch QOSClass(pod) {
+	case corev1.PodQOSGuaranteed:
+		r.OOMScoreAdj = -997
+	case corev1.PodQOSBestEffort:
+		r.OOMScoreAdj = 1000
+	default:
+		r.OOMScoreAdj = 999
+		if want := podsize.MemoryRequest(pod, c); memory > 0 {
+			r.OOMScoreAdj = int(min(max(1000-1000*want/memory, 3), 999))
+		}
+	}
+	return r
+}
+
+// PodResources are the limits and the weight of a pod among others: its own, or the sum of its
+// containers' as far as they run side by side.
+func PodResources(pod *corev1.Pod) runtime.Resources {
+	requests := podresource.PodRequests(pod, podresource.PodResourcesOptions{})
+	return runtime.Resources{
+		CPURequest: max(requests.Cpu().MilliValue(), 1), // who asks for nothing comes last
+		CPULimit:   podsize.PodCPULimit(pod), MemoryLimit: podsize.PodMemoryLimit(pod),
+	}
+}
+
+// QOSClass returns the class that the server has stored, and computes it only if there is none.
+func QOSClass(pod *corev1.Pod) corev1.PodQOSClass {
+	if pod.Status.QOSClass != "" {
+		return pod.Status.QOSClass
+	}
+	return wire.QOSClass(&pod.Spec)
+}
+
+// Sysctls are what the pod asks for. In a network of its own every user may listen at any
+// port and ping, unless the pod says otherwise: containerd and Docker do the same, and images
+// whose user is not root count on it.
+func Sysctls(pod *corev1.Pod) map[string]string {
+	all := map[string]string{}
+	if !pod.Spec.HostNetwork {
+		all["net.ipv4.ip_unprivileged_port_start"], all["net.ipv4.ping_group_range"] = "0", "0 2147483647"
+	}
+	if psc := pod.Spec.SecurityContext; psc != nil {
+		for _, s := range psc.Sysctls {
+			all[sysctl.NormalizeName(s.Name)] = s.Value
+		}
+	}
+	return all
+}

@@ -1,0 +1,233 @@
+package podsync
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
+	"github.com/shepherd-project/shepherd/agent/internal/podplan"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+	"github.com/shepherd-project/shepherd/agent/probe"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/runtime/shim"
+)
+
+// containerState is what a worker knows of one container: its latest attempt,
+// the end of the one before, and what keeps the next from starting.
+type containerState struct {
+	name       string
+	attempt    int                    // -1 = none yet
+	id         string                 // of that attempt, as the status shows it
+	state      runtime.ContainerState // "" = this container has not run in this sandbox
+	exit       int
+	signal     int
+	reason     string
+	message    string
+	oldSandbox bool // state is from a sandbox that is gone
+	startedAt  time.Time
+	finishedAt time.Time
+	last       *corev1.ContainerStateTerminated
+	user       *corev1.ContainerUser
+	imageID    string
+	imageRef   string // as the pod named it when the attempt began; "" if not known
+
+	backoff     podplan.Backoff
+	waiting     string
+	waitMessage string
+
+	image  *image.Image // for the next start
+	pull   *imagepull.Pull
+	pullAt time.Time
+
+	probes       *probe.Runner
+	probeAttempt int
+	adoptReady   bool // the server's last word on a container that is adopted
+	postStart    *hookRun
+	preStop      *hookRun
+	killing      bool // being stopped
+	replace      bool // to be run again whatever its restart policy says
+}
+
+func newContainerState(name string) *containerState {
+	return &containerState{name: name, attempt: -1, probeAttempt: -1}
+}
+
+func (w *worker) container(name string) *containerState {
+	c := w.containers[name]
+	if c == nil {
+		c = newContainerState(name)
+		w.containers[name] = c
+	}
+	return c
+}
+
+func (w *worker) isRunning(container string) bool {
+	return w.container(container).state == runtime.Running
+}
+
+// view is what decisions are made from.
+func (c *containerState) view() podplan.Container {
+	v := podplan.Container{Attempt: c.attempt, State: c.state, ExitCode: c.exit, Finished: c.finishedAt, Delay: c.backoff.Delay(), OldSandbox: c.oldSandbox}
+	v.Starting, v.Replace = c.starting(), c.replace
+	v.Started = c.state == runtime.Running && !v.Starting && c.probes != nil && c.probes.State().Started
+	return v
+}
+
+// starting says that the container runs, but not yet for others to see.
+func (c *containerState) starting() bool {
+	return c.state == runtime.Running && (c.postStart.pending() || c.postStart.failed())
+}
+
+func (w *worker) views() map[string]podplan.Container {
+	out := map[string]podplan.Container{}
+	for name, c := range w.containers {
+		out[name] = c.view()
+	}
+	return out
+}
+
+func (c *containerState) report() podstatus.Container {
+	r := podstatus.Container{
+		View: c.view(), StartedAt: c.startedAt, Signal: c.signal, Reason: c.reason, Message: c.message,
+		Waiting: c.waiting, WaitMessage: c.waitMessage, Last: c.last, Image: c.imageRef, ImageID: c.imageID, User: c.user, ContainerID: c.id,
+	}
+	r.Ready = c.state == runtime.Running && c.probes != nil && c.probes.State().Ready && !c.killing
+	return r
+}
+
+// outdated says that the container runs another image than the pod names now.
+func (c *containerState) outdated(spec *corev1.Container) bool {
+	return c.state == runtime.Running && c.imageRef != "" && c.imageRef != spec.Image
+}
+
+// markExited notes the end of the latest attempt.
+func (c *containerState) markExited(exit, signal int, reason, message string, at time.Time) {
+	c.state, c.exit, c.signal, c.reason, c.message, c.finishedAt = runtime.Exited, exit, signal, reason, message, at
+	c.killing = false
+	c.stopHooks()
+	c.backoff.Exited(at.Sub(c.startedAt))
+}
+
+// beginAttempt notes that a new attempt has begun.
+func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) {
+	if c.state == runtime.Exited {
+		r := podstatus.Container{View: c.view(), StartedAt: c.startedAt, Signal: c.signal, Reason: c.reason, Message: c.message, ContainerID: c.id}
+		c.last = r.Terminated()
+	}
+	c.attempt, c.id, c.startedAt, c.oldSandbox = attempt, podspec.ContainerID(uid, c.name, attempt), began, false
+	c.postStart, c.preStop, c.killing, c.replace = nil, nil, false, false
+	c.exit, c.signal, c.reason, c.message, c.finishedAt = 0, 0, "", "", time.Time{}
+	c.waiting, c.waitMessage = "", ""
+}
+
+// observe brings the containers' states in line with what really runs.
+func (w *worker) observe(ctx context.Context, pod *corev1.Pod) {
+	st := w.sandboxStatus(ctx)
+	if !w.seeded {
+		w.seed(pod, st != nil && st.Alive)
+		for _, name := range w.resizer.seed(pod, st != nil && st.Alive) {
+			w.container(name).replace = true
+		}
+		w.seeded = true
+	}
+	listed := map[string]bool{}
+	if st != nil {
+		for i := range st.Containers {
+			listed[st.Containers[i].Name] = true
+			w.observeContainer(pod, &st.Containers[i])
+		}
+	}
+	for name, c := range w.containers {
+		alive := st != nil && st.Alive && listed[name]
+		if c.state == runtime.Running && !alive {
+			c.markExited(137, 9, "ContainerStatusUnknown", "The container could not be located when the pod was inspected", time.Now())
+		}
+	}
+}
+
+func (w *worker) observeContainer(pod *corev1.Pod, rc *runtime.ContainerStatus) {
+	c := w.container(rc.Name)
+	if rc.Attempt < c.attempt {
+		return
+	}
+	if rc.Attempt > c.attempt {
+		c.beginAttempt(w.uid, rc.Attempt, rc.StartedAt)
+	}
+	if id := rc.Labels[podspec.LabelImageID]; id != "" {
+		c.imageID = id
+	}
+	if rc.User != nil {
+		c.user = containerUser(rc.User)
+	}
+	c.imageRef = rc.Labels[podspec.LabelImage]
+	switch rc.State {
+	case runtime.Running:
+		c.state, c.startedAt = runtime.Running, rc.StartedAt
+		c.waiting, c.waitMessage = "", ""
+	case runtime.Exited:
+		if c.state == runtime.Exited && c.finishedAt.Equal(rc.FinishedAt) {
+			return
+		}
+		c.startedAt = rc.StartedAt
+		c.markExited(rc.ExitCode, rc.Signal, rc.Reason, w.terminationMessage(pod, rc), rc.FinishedAt)
+	}
+}
+
+// seed takes over from the server's status what an earlier agent has known.
+// What it calls running but is not here was lost with the machine.
+func (w *worker) seed(pod *corev1.Pod, alive bool) {
+	w.startTime = time.Now()
+	if pod.Status.StartTime != nil {
+		w.startTime = pod.Status.StartTime.Time
+	}
+	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses} {
+		for i := range list {
+			w.seedContainer(&list[i], alive)
+		}
+	}
+}
+
+func (w *worker) seedContainer(s *corev1.ContainerStatus, alive bool) {
+	c := w.container(s.Name)
+	c.imageID, c.adoptReady, c.user = s.ImageID, s.Ready, s.User
+	ran := s.State.Running != nil || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil || s.RestartCount > 0
+	if !ran {
+		return
+	}
+	c.attempt, c.id = int(s.RestartCount), s.ContainerID // an earlier version's may look otherwise
+	if c.id == "" {
+		c.id = podspec.ContainerID(w.uid, c.name, c.attempt)
+	}
+	c.last = s.LastTerminationState.Terminated
+	ended := s.State.Terminated
+	if s.State.Waiting != nil && c.last != nil { // between two attempts
+		ended, c.last = c.last, nil
+	}
+	switch {
+	case ended != nil:
+		c.startedAt = ended.StartedAt.Time
+		c.markExited(int(ended.ExitCode), int(ended.Signal), ended.Reason, ended.Message, ended.FinishedAt.Time)
+	case s.State.Running != nil && !alive:
+		c.startedAt = s.State.Running.StartedAt.Time
+		c.markExited(137, 9, "ContainerStatusUnknown", "The machine was restarted or lost its pods", time.Now())
+	case s.State.Running != nil:
+		c.state, c.startedAt = runtime.Running, s.State.Running.StartedAt.Time
+	}
+}
+
+func (c *containerState) stopHooks() {
+	c.postStart.stop()
+	c.preStop.stop()
+}
+
+func containerUser(u *shim.User) *corev1.ContainerUser {
+	linux := &corev1.LinuxContainerUser{UID: int64(u.UID), GID: int64(u.GID)}
+	for _, g := range u.Groups {
+		linux.SupplementalGroups = append(linux.SupplementalGroups, int64(g))
+	}
+	return &corev1.ContainerUser{Linux: linux}
+}

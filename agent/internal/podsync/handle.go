@@ -1,0 +1,75 @@
+package podsync
+
+import (
+	"context"
+	"slices"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+)
+
+// podHandle is what a worker shares with its parts: the pod's identity and the node's components.
+// It has no mutable state.
+type podHandle struct {
+	uid    string
+	cfg    *Config
+	logger hclog.Logger
+	life   context.Context // ends with the agent, not with a sync
+	wake   chan struct{}   // triggers the worker's next sync
+}
+
+// sandboxStatus is what runs of the pod; nil for nothing.
+func (h *podHandle) sandboxStatus(ctx context.Context) *runtime.PodStatus {
+	for _, st := range h.cfg.Runtime.Pods(ctx) {
+		if st.UID == h.uid {
+			return &st
+		}
+	}
+	return nil
+}
+
+func (h *podHandle) podIP(pod *corev1.Pod) string {
+	if pod.Spec.HostNetwork {
+		return h.cfg.Machine.IP().String()
+	}
+	if ip, ok := h.cfg.Network.PodIP(h.uid); ok {
+		return ip.String()
+	}
+	return ""
+}
+
+// fetch asks the server for the pod as it is now; nil: it is not there, or not to run here.
+// It does not get the pod by its name: another may have that by now, and a node is refused
+// what runs on another node.
+func (h *podHandle) fetch(ctx context.Context, namespace, name string) (*corev1.Pod, error) {
+	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
+	defer cancel()
+	selector := fields.Set{"metadata.name": name, "spec.nodeName": h.cfg.NodeName}.String()
+	found, err := h.cfg.Client.Pods(namespace).List(ctx, metav1.ListOptions{FieldSelector: selector})
+	if err != nil {
+		return nil, err
+	}
+	for i := range found.Items {
+		if pod := &found.Items[i]; pod.UID == types.UID(h.uid) {
+			return pod, nil
+		}
+	}
+	return nil, nil
+}
+
+// ranUnderOldAgent reports whether an agent may have run the container with those fields ignored.
+// Such a container must still restart.
+func (h *podHandle) ranUnderOldAgent(ctx context.Context, pod *corev1.Pod, c *corev1.Container) bool {
+	st := h.sandboxStatus(ctx)
+	return st != nil && st.Labels[labelProfiles] == "" &&
+		!slices.ContainsFunc(pod.Spec.EphemeralContainers, func(e corev1.EphemeralContainer) bool { return e.Name == c.Name })
+}
+
+// labelProfiles marks a sandbox of an agent that applies profiles and Bidirectional mounts.
+const labelProfiles = "shepherd.io/profiles"

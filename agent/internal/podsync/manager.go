@@ -1,0 +1,347 @@
+// Package podsync makes the pods on this node match those bound to it.
+//
+// The Manager has one worker goroutine per pod, so a slow pod delays no other. A worker owns the
+// state of its containers and its sandbox. It hands in-place resize to a resizer, volumes to a
+// volumeSyncer, fencing to a fencer, and image pulls to an imageFetcher.
+package podsync
+
+import (
+	"context"
+	"io"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/events"
+	"github.com/shepherd-project/shepherd/agent/internal/eviction"
+	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/machine"
+	"github.com/shepherd-project/shepherd/agent/internal/podsource"
+	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+	"github.com/shepherd-project/shepherd/agent/internal/selftest"
+	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
+	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// Runtime is what pod sync needs of the runtime.
+type Runtime interface {
+	Pods(ctx context.Context) []runtime.PodStatus
+	PrepareUserNamespace(podUID string) (netns string, err error)
+	CreatePod(ctx context.Context, p runtime.PodConfig) error
+	StartContainer(ctx context.Context, podUID string, c runtime.ContainerConfig) error
+	StopContainer(ctx context.Context, podUID, name string, grace time.Duration) error
+	StopPod(ctx context.Context, podUID string) error
+	RemovePod(ctx context.Context, podUID string, grace time.Duration) error
+	Exec(ctx context.Context, podUID, container string, e runtime.ExecConfig) (int, error)
+	DiskUsage(ctx context.Context, podUID string) (map[string]tree.Usage, error)
+	SetResolvConf(ctx context.Context, podUID, text string) error
+	Memory(podUID string) (held, limit int64, err error)
+	Resize(ctx context.Context, podUID string, c cgroup.Controller, sizes map[string]runtime.Resources) (done []string, err error)
+	LastWords(podUID, container string, attempt int) (string, error)
+	Logs(ctx context.Context, podUID, container string, o runtime.LogOptions) (io.ReadCloser, error)
+	LoggedPods() ([]string, error)
+	Changed() <-chan struct{}
+}
+
+// Network is what pod sync needs of the network.
+type Network interface {
+	AddPod(ctx context.Context, uid string, ports ...network.HostPort) (netns string, ip netip.Addr, err error)
+	AddPodIn(ctx context.Context, uid, source string, ports ...network.HostPort) (netns string, ip netip.Addr, err error)
+	Rest(known []netip.Addr) error
+	PodIP(uid string) (netip.Addr, bool)
+	RemovePod(ctx context.Context, uid string) error
+	Pods() []string
+}
+
+// Policies is what pod sync needs of network policies.
+type Policies interface {
+	// admit returns once those of a new pod are in force.
+	Admit(ctx context.Context, pod *corev1.Pod) error
+	// exist says whether there are any, of whichever pod.
+	Any() bool
+}
+
+// Source has the pods bound to this node; see podsource.Store.
+type Source interface {
+	Snapshot() (pods map[types.UID]*corev1.Pod, synced bool)
+	TakeRewound() bool
+	Changed() <-chan struct{}
+}
+
+// Images has the images that are present on this node; see image.Store.
+type Images interface {
+	LookupFor(namespace, ref string) (*image.Image, error)
+}
+
+// DNS has the cluster DNS address; see dnssync.Syncer.
+type DNS interface {
+	Servers() (list []string, synced bool)
+}
+
+// Services has the Service environment variables; see netsync.Services.
+type Services interface {
+	Variables(ctx context.Context, namespace string, links bool) ([]service.Variable, error)
+}
+
+// Config configures a Manager.
+type Config struct {
+	NodeName, ClusterDomain string
+	RunDir, KubeletDir      string
+	// SyncInterval is the longest time between two syncs of a pod.
+	SyncInterval time.Duration
+
+	Registry  *Registry
+	Source    Source
+	Revisions *podsource.Revisions
+	Client    *apiclient.Client
+	Reporter  *podstatus.Reporter
+	Events    *events.Recorder
+
+	Machine  *machine.Machine
+	Features machine.Features
+	Runtime  Runtime
+	Images   Images
+	Puller   *imagepull.Puller
+	Network  Network
+	Policies Policies
+	Services Services
+	DNS      DNS
+	Volumes  *volume.Manager
+	CSI      *csi.Manager // may be nil
+	SelfTest *selftest.Checker
+
+	// Heartbeat is heartbeat.Sender.SendNow.
+	Heartbeat func(ctx context.Context) (sent time.Duration, err error)
+	// Probes counts probe results; see NewProbeCounter. It may be nil.
+	Probes *prometheus.CounterVec
+	Logger hclog.Logger
+}
+
+// Manager starts and stops the pod workers. It is safe for concurrent use, but only one goroutine
+// calls Run.
+type Manager struct {
+	*Registry
+	cfg    Config
+	logger hclog.Logger
+	rounds apiclient.RefreshRounds
+	wg     sync.WaitGroup
+
+	shutdown       atomic.Pointer[nodeShutdown] // not nil while the host shuts down
+	killsSuspended bool                         // that was logged; guarded by Registry.mu
+	saveFailed     bool                         // that was logged; belongs to sync
+}
+
+// New returns a Manager.
+func New(cfg Config) *Manager {
+	return &Manager{Registry: cfg.Registry, cfg: cfg, logger: cfg.Logger.Named("pods")}
+}
+
+// Run syncs pods until ctx ends, and waits for the workers. Pods keep running. Call it after
+// Recovery.Run has succeeded.
+func (m *Manager) Run(ctx context.Context) {
+	defer m.wg.Wait()
+	g := loop.NewGroup(ctx, m.cfg.Logger)
+	defer g.Wait()
+	g.Go("runtime watch", m.watchRuntime)
+	if m.cfg.CSI != nil {
+		g.Go("fenced volumes", m.releaseFencedVolumes)
+	}
+	g.Every("pod sync", m.cfg.SyncInterval, m.cfg.Source.Changed(), m.sync)
+}
+
+var _ Network = (*network.Manager)(nil)
+
+// sync hands every worker what the server wants of its pod, and makes workers
+// for pods that are new on either side. It does nothing that can take long.
+func (m *Manager) sync(ctx context.Context) {
+	if m.cfg.Source.TakeRewound() {
+		m.forgetVersions()
+	}
+	pods, synced := m.cfg.Source.Snapshot()
+	if !synced {
+		return // without a list nothing is known to be missing
+	}
+	m.coolDownIPs(pods)
+	for _, pod := range pods {
+		m.ensureWorker(ctx, string(pod.UID)).update(pod)
+	}
+	local := map[string]runtime.PodStatus{}
+	for _, st := range m.cfg.Runtime.Pods(ctx) {
+		local[st.UID] = st
+	}
+	m.eachLocal(local, func(uid string) {
+		if _, wanted := pods[types.UID(uid)]; !wanted {
+			m.ensureWorker(ctx, uid).markAbsent(local[uid].Namespace, local[uid].Name)
+		}
+	})
+	err := m.cfg.Revisions.Save()
+	if err != nil && !m.saveFailed {
+		m.logger.Error("cannot persist the last seen revision; retrying", "error", err)
+	}
+	m.saveFailed = err != nil
+}
+
+// coolDownIPs keeps those that the pods had from each other, before any of them is made anew.
+func (m *Manager) coolDownIPs(pods map[types.UID]*corev1.Pod) {
+	m.mu.Lock()
+	begun := len(m.workers) > 0
+	m.mu.Unlock()
+	if begun {
+		return
+	}
+	var known []netip.Addr
+	for _, pod := range pods {
+		if ip, err := netip.ParseAddr(pod.Status.PodIP); err == nil && !pod.Spec.HostNetwork {
+			known = append(known, ip)
+		}
+	}
+	if len(known) == 0 {
+		return
+	}
+	if err := m.cfg.Network.Rest(known); err != nil {
+		m.logger.Warn("IP reuse cooldown failed: pod IPs may be reused too early", "error", err)
+	}
+}
+
+// eachLocal calls fn for every pod that has anything on this machine.
+func (m *Manager) eachLocal(local map[string]runtime.PodStatus, fn func(uid string)) {
+	seen := map[string]bool{selftest.PodUID: true}
+	add := func(uid string) {
+		if !seen[uid] {
+			seen[uid] = true
+			fn(uid)
+		}
+	}
+	for uid := range local {
+		add(uid)
+	}
+	for _, uid := range m.cfg.Network.Pods() {
+		add(uid)
+	}
+	for _, list := range []func() ([]string, error){m.cfg.Volumes.Pods, m.cfg.Runtime.LoggedPods} {
+		uids, err := list()
+		if err != nil {
+			m.logger.Error("cannot list all orphaned pod resources", "error", err)
+		}
+		for _, uid := range uids {
+			add(uid)
+		}
+	}
+	m.mu.Lock()
+	workers := make([]string, 0, len(m.workers))
+	for uid := range m.workers {
+		workers = append(workers, uid)
+	}
+	m.mu.Unlock()
+	for _, uid := range workers {
+		add(uid)
+	}
+}
+
+// ensureWorker returns the pod's worker and starts one if there is none.
+func (m *Manager) ensureWorker(ctx context.Context, uid string) *worker {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if w := m.workers[uid]; w != nil {
+		return w
+	}
+	w := newWorker(ctx, m, uid)
+	m.workers[uid] = w
+	m.wg.Go(func() { w.run() })
+	return w
+}
+
+// forget removes a worker that has nothing more to do, unless it was told of
+// something new meanwhile.
+func (m *Manager) forget(w *worker) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.dirty {
+		return false
+	}
+	delete(m.workers, w.uid)
+	if m.cfg.Probes != nil {
+		m.cfg.Probes.DeletePartialMatch(prometheus.Labels{"pod_uid": w.uid})
+	}
+	return true
+}
+
+// ClaimSpace is how full the volumes of claims are.
+func (m *Manager) ClaimSpace() (map[types.NamespacedName]*volume.Space, error) {
+	pods, _ := m.cfg.Source.Snapshot()
+	return m.cfg.Volumes.ClaimSpace(slices.Collect(maps.Values(pods)))
+}
+
+// watchRuntime wakes the workers of pods in which something has changed.
+func (m *Manager) watchRuntime(ctx context.Context) {
+	last := map[string]runtime.PodStatus{}
+	for {
+		select {
+		case <-m.cfg.Runtime.Changed():
+		case <-ctx.Done():
+			return
+		}
+		now := map[string]runtime.PodStatus{}
+		for _, st := range m.cfg.Runtime.Pods(ctx) {
+			now[st.UID] = st
+			if !reflect.DeepEqual(last[st.UID], st) {
+				m.wake(st.UID)
+			}
+		}
+		for uid := range last {
+			if _, ok := now[uid]; !ok {
+				m.wake(uid)
+			}
+		}
+		last = now
+	}
+}
+
+// MayKill says whether pods that the cluster does not know may be killed now.
+func (m *Manager) mayKill() error {
+	err := m.cfg.Revisions.MayKill()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err != nil && !m.killsSuspended {
+		m.logger.Error("removal of unknown pods is suspended", "error", err, "annotation", wire.AnnotationRestoreEpoch)
+	}
+	m.killsSuspended = err != nil
+	return err
+}
+
+// Evict ends a pod because it takes too much of the machine. The pod's status
+// becomes Failed, and its controller makes another one.
+func (m *Manager) Evict(pod *corev1.Pod, message string) {
+	m.mu.Lock()
+	w := m.workers[string(pod.UID)]
+	m.mu.Unlock()
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	w.evicted = message
+	w.mu.Unlock()
+	m.logger.Warn("pod evicted", "pod", pod.Namespace+"/"+pod.Name, "reason", message)
+	m.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, eviction.Reason, "Evicted: %s", message)
+	loop.Kick(w.wake)
+}

@@ -1,0 +1,56 @@
+package podsync
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+)
+
+func TestBidirectionalInOldSandbox(t *testing.T) {
+	onNode(t, func(n *node) {
+		pod := agenttest.Pod("a")
+		pod.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: t.TempDir()}}}}
+		c := &pod.Spec.Containers[0]
+		c.VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v", MountPropagation: new(corev1.MountPropagationBidirectional)}}
+		n.after(time.Second)
+		w := newWorker(context.Background(), n.Manager, string(pod.UID))
+		if err := n.runtime.CreatePod(t.Context(), runtime.PodConfig{UID: w.uid}); err != nil {
+			n.t.Fatal(err)
+		}
+		got, err := w.volumes.mounts(t.Context(), pod, c, nil)
+		if err != nil || got[0].Bidirectional || !got[0].Follows || *c.VolumeMounts[0].MountPropagation != corev1.MountPropagationBidirectional {
+			n.t.Errorf("%+v, %v", got, err)
+		}
+	})
+}
+
+// A missing profile holds up a container, except in the sandbox of an agent that ignored the field.
+func TestMissingProfile(t *testing.T) {
+	for _, older := range []bool{false, true} {
+		onNode(t, func(n *node) {
+			pod := agenttest.Pod("a")
+			pod.Spec.SecurityContext = &corev1.PodSecurityContext{
+				AppArmorProfile: &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeLocalhost, LocalhostProfile: ptr.To("absent")},
+			}
+			n.after(time.Second)
+			if older {
+				if err := n.runtime.CreatePod(t.Context(), runtime.PodConfig{UID: string(pod.UID), Namespace: pod.Namespace, Name: pod.Name}); err != nil {
+					n.t.Fatal(err)
+				}
+			}
+			n.run(pod)
+			s := n.after(time.Minute).Status.ContainerStatuses[0].State
+			waits := s.Waiting != nil && s.Waiting.Reason == "CreateContainerError" && strings.Contains(s.Waiting.Message, `"absent"`)
+			if waits == older || older && s.Running == nil {
+				n.t.Errorf("older sandbox: %v: %+v", older, s)
+			}
+		})
+	}
+}

@@ -1,0 +1,130 @@
+package podsync
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/probe"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+)
+
+// syncProbes starts and stops probes as containers come and go, and restarts those
+// whose probes have failed.
+func (w *worker) syncProbes(pod *corev1.Pod) {
+	for n, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+		for i := range list {
+			spec := &list[i]
+			c := w.container(spec.Name)
+			if c.starting() && c.postStart.failed() && !c.killing {
+				w.stopOne(pod, spec, podspec.GracePeriod(pod), fmt.Sprintf("Container %s failed its post-start hook", spec.Name))
+			}
+			if c.outdated(spec) && !c.killing && (n == 1 || podspec.IsSidecar(spec)) {
+				c.replace = true
+				w.stopOne(pod, spec, podspec.GracePeriod(pod), fmt.Sprintf("Container %s definition changed, will be restarted", spec.Name))
+			}
+			if c.state != runtime.Running || c.starting() {
+				c.stopProbes()
+				continue
+			}
+			if c.probes == nil || c.probeAttempt != c.attempt {
+				c.stopProbes()
+				c.probeAttempt = c.attempt
+				c.probes = probe.Start(w.life, spec, w.probeTarget(pod, spec), c.startedAt, c.adoptReady, func(kind probe.Kind, err error) {
+					if err != nil {
+						w.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "Unhealthy", "%s probe failed: %v", kind, err)
+					}
+					loop.Kick(w.wake)
+				})
+			}
+			c.adoptReady = false
+			if s := c.probes.State(); s.Failed && !c.killing {
+				w.killUnhealthy(pod, spec, s)
+			}
+		}
+	}
+}
+
+func (c *containerState) stopProbes() {
+	if c.probes != nil {
+		c.probes.Stop()
+		c.probes = nil
+	}
+}
+
+func (w *worker) stopProbes() {
+	for _, c := range w.containers {
+		c.stopProbes()
+	}
+}
+
+func (w *worker) probeTarget(pod *corev1.Pod, spec *corev1.Container) probe.Target {
+	exec := func(ctx context.Context, args []string) (int, string, error) {
+		out := &limitedBuffer{limit: 4096}
+		code, err := w.cfg.Runtime.Exec(ctx, w.uid, spec.Name, runtime.ExecConfig{Args: args, Stdout: out, Stderr: out})
+		return code, out.String(), err
+	}
+	warn := func(text string) {
+		w.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "ProbeWarning", "%s", text)
+	}
+	return probe.Target{IP: w.podIP(pod), Ports: spec.Ports, Exec: exec, Warn: warn, Observe: countProbes(w.cfg.Probes, pod, spec.Name)}
+}
+
+// killUnhealthy stops a container whose startup or liveness probe has failed.
+func (w *worker) killUnhealthy(pod *corev1.Pod, spec *corev1.Container, s probe.State) {
+	wait := podspec.GracePeriod(pod)
+	if s.Grace != nil {
+		wait = time.Duration(*s.Grace) * time.Second
+	}
+	w.stopOne(pod, spec, wait, fmt.Sprintf("Container %s failed %s probe, will be restarted", spec.Name, strings.ToLower(string(s.Kind))))
+}
+
+func NewProbeCounter() *prometheus.CounterVec {
+	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "prober_probe_total", Help: "Liveness, readiness and startup probes, by result."},
+		[]string{"namespace", "pod", "pod_uid", "container", "probe_type", "result"})
+}
+
+// countProbes returns what counts the probes of a container, or nil if there are no counts.
+func countProbes(counts *prometheus.CounterVec, pod *corev1.Pod, container string) func(probe.Kind, error) {
+	if counts == nil {
+		return nil
+	}
+	namespace, name, uid := pod.Namespace, pod.Name, string(pod.UID)
+	return func(kind probe.Kind, err error) {
+		result := "successful"
+		if err != nil {
+			result = "failed"
+		}
+		counts.WithLabelValues(namespace, name, uid, container, string(kind), result).Inc()
+	}
+}
+
+// limitedBuffer keeps the beginning of what is written to it. It is safe for
+// concurrent use.
+type limitedBuffer struct {
+	limit int
+
+	mu   sync.Mutex
+	data []byte
+}
+
+// Write keeps as much as there is room for and drops the rest without an error.
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.data = append(b.data, p[:min(len(p), max(b.limit-len(b.data), 0))]...)
+	return len(p), nil
+}
+
+func (b *limitedBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return string(b.data)
+}

@@ -1,0 +1,100 @@
+package podsync
+
+import (
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+)
+
+// Registry holds the pod workers. It is separate from the Manager so that the components which the
+// Manager depends on can find and wake pods. It is safe for concurrent use.
+type Registry struct {
+	mu      sync.Mutex // also serializes node admission; locked before a worker's mutex
+	workers map[string]*worker
+}
+
+// NewRegistry returns an empty Registry.
+func NewRegistry() *Registry { return &Registry{workers: map[string]*worker{}} }
+
+// Find returns the pod with this UID as last seen.
+func (r *Registry) Find(uid string) *corev1.Pod {
+	r.mu.Lock()
+	w := r.workers[uid]
+	r.mu.Unlock()
+	if w == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.pod
+}
+
+// Updated takes the pod as the server has it after a status report.
+func (r *Registry) Updated(pod *corev1.Pod) {
+	r.mu.Lock()
+	w := r.workers[string(pod.UID)]
+	r.mu.Unlock()
+	if w != nil {
+		w.refresh(pod)
+	}
+}
+
+func (r *Registry) wake(uid string) {
+	r.mu.Lock()
+	w := r.workers[uid]
+	r.mu.Unlock()
+	if w != nil {
+		loop.Kick(w.wake)
+	}
+}
+
+// WakeAll makes every worker look at its pod again.
+func (r *Registry) WakeAll() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.workers {
+		loop.Kick(w.wake)
+	}
+}
+
+// VolumeChanged ends the backoff of a pod that waits for a volume.
+func (r *Registry) VolumeChanged(uid string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w := r.workers[uid]; w != nil {
+		w.volumes.changed.Store(true)
+		loop.Kick(w.wake)
+	}
+}
+
+// Running are the pods that are neither finished nor being deleted.
+func (r *Registry) Running() map[string]*corev1.Pod {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := map[string]*corev1.Pod{}
+	for uid, w := range r.workers {
+		w.mu.Lock()
+		if pod := w.pod; pod != nil && !w.absent && w.evicted == "" && pod.DeletionTimestamp == nil && !podspec.IsTerminal(&pod.Status) {
+			out[uid] = pod
+		}
+		w.mu.Unlock()
+	}
+	return out
+}
+
+// forgetVersions makes the workers accept the next version of their pods, however old it is.
+func (r *Registry) forgetVersions() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.workers {
+		w.mu.Lock()
+		if w.pod != nil {
+			w.pod = w.pod.DeepCopy()
+			w.pod.ResourceVersion = "1"
+		}
+		w.mu.Unlock()
+	}
+}

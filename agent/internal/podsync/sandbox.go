@@ -1,0 +1,174 @@
+package podsync
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"syscall"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/netsync"
+	"github.com/shepherd-project/shepherd/agent/internal/podsize"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+	"github.com/shepherd-project/shepherd/agent/internal/resolvconf"
+	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/volume"
+)
+
+// createSandbox makes what the pod's containers share. It returns how long to
+// wait after a failure, zero for success.
+func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Duration {
+	if wait := time.Until(w.sandboxAt); !w.volumes.changed.Swap(false) && wait > 0 {
+		return wait
+	}
+	err := w.tryCreateSandbox(ctx, pod)
+	if err == nil {
+		w.sandboxRetry.Reset()
+		return 0
+	}
+	if ctx.Err() != nil {
+		return time.Millisecond
+	}
+	if errors.Is(err, csi.ErrAttachLimit) { // its controller replaces it on another node
+		w.rejection = podstatus.Rejection{Reason: "VolumeAttachmentLimitExceeded", Message: err.Error()}
+		return time.Millisecond
+	}
+	if errors.Is(err, csi.ErrPending) {
+		w.sandboxAt = time.Now().Add(time.Second)
+		return time.Second
+	}
+	if !errors.As(err, new(volumeError)) || errors.As(err, new(syscall.Errno)) { // not for a missing Secret or claim
+		w.cfg.SelfTest.Suspect()
+	}
+	wait := w.sandboxRetry.Next()
+	if lease := fenceLease(pod); lease > 0 {
+		wait = min(wait, lease/3) // see Manager.lostLease
+	}
+	if errors.Is(err, volume.ErrUnbound) || errors.Is(err, network.ErrNotConfigured) || errors.Is(err, errDNSUnknown) || errors.Is(err, netsync.ErrNotEnforced) || errors.Is(err, errPredecessor) {
+		wait = time.Second // the node gets its range, and learns of Services, at any moment
+	}
+	first := w.sandboxAt.IsZero()
+	w.sandboxAt = time.Now().Add(wait)
+	if first && errors.Is(err, volume.ErrUnbound) {
+		return wait // so it is for a moment with every new claim
+	}
+	w.logger.Warn("cannot create pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+	if errors.As(err, new(volumeError)) {
+		w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedMount", "Failed to set up volumes: %v", err)
+	} else {
+		w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedCreatePodSandBox", "Failed to create pod sandbox: %v", err)
+	}
+	return wait
+}
+
+func (w *worker) tryCreateSandbox(ctx context.Context, pod *corev1.Pod) error {
+	if err := w.fence.checkPredecessor(ctx, pod); err != nil {
+		return volumeError{err}
+	}
+	if err := w.cfg.Features.Check(pod); err != nil {
+		return err
+	}
+	name, err := podspec.KernelHostname(pod, w.cfg.ClusterDomain, w.cfg.Machine.Hostname)
+	if err != nil {
+		return err
+	}
+	cfg := runtime.PodConfig{
+		UID: w.uid, Namespace: pod.Namespace, Name: pod.Name, Hostname: name,
+		HostNetwork: pod.Spec.HostNetwork, HostIPC: pod.Spec.HostIPC, HostPID: pod.Spec.HostPID,
+		HugePages:         podsize.PodHugePages(pod),
+		SharePIDNamespace: ptr.Deref(pod.Spec.ShareProcessNamespace, false), UserNamespace: podspec.HasUserNamespace(pod), Labels: map[string]string{labelProfiles: "true"},
+		Resources: podspec.PodResources(pod), Sysctls: podspec.Sysctls(pod), StopGrace: max(podspec.GracePeriod(pod), time.Millisecond),
+	}
+	if !pod.Spec.HostNetwork {
+		path, err := w.addNetwork(ctx, pod)
+		if err != nil {
+			return err
+		}
+		cfg.NetNS = path
+		if w.cfg.Policies.Any() { // others let the pod in once they have heard of its address
+			w.cfg.Reporter.Set(w.report(ctx, pod))
+		}
+	}
+	if err := w.cfg.Policies.Admit(ctx, pod); err != nil {
+		return err
+	}
+	if err := w.volumes.create(ctx, pod); err != nil {
+		return err
+	}
+	if cfg.Hosts, err = podspec.HostsFile(pod, w.cfg.ClusterDomain, podspec.Hostname(pod), w.podIP(pod), podspec.NodeHostsPath); err != nil {
+		return err
+	}
+	if cfg.ResolvConf, err = w.resolvConf(pod); err != nil {
+		return err
+	}
+	if cfg.Lease, cfg.LeaseFrom, err = w.fence.lease(ctx, pod); err != nil {
+		return err
+	}
+	if err := w.volumes.useImages(&cfg); err != nil {
+		return err
+	}
+	if err := w.cfg.Volumes.Hold(pod, func() error { return w.cfg.Runtime.CreatePod(ctx, cfg) }); err != nil && !errors.Is(err, runtime.ErrExists) {
+		return err
+	}
+	// In a new sandbox the init containers run again, before the others.
+	for i := range pod.Spec.InitContainers {
+		w.container(pod.Spec.InitContainers[i].Name).state = ""
+	}
+	for i := range pod.Spec.Containers {
+		w.container(pod.Spec.Containers[i].Name).oldSandbox = true
+	}
+	return nil
+}
+
+// addNetwork connects the pod, and returns the path of its network namespace.
+func (w *worker) addNetwork(ctx context.Context, pod *corev1.Pod) (netns string, err error) {
+	if !podspec.HasUserNamespace(pod) {
+		netns, _, err = w.cfg.Network.AddPod(ctx, w.uid, podspec.HostPorts(pod)...)
+		return netns, err
+	}
+	owned, err := w.cfg.Runtime.PrepareUserNamespace(w.uid)
+	if err != nil {
+		return "", err
+	}
+	netns, _, err = w.cfg.Network.AddPodIn(ctx, w.uid, owned, podspec.HostPorts(pod)...)
+	return netns, err
+}
+
+// errDNSUnknown says that Services are not known yet.
+var errDNSUnknown = errors.New("cluster DNS address unknown: Services have not synced yet")
+
+// ForPod is what the pod is to have now.
+func (w *worker) resolvConf(pod *corev1.Pod) (string, error) {
+	servers, ok := w.cfg.DNS.Servers()
+	if !ok && resolvconf.UsesClusterDNS(pod) {
+		return "", errDNSUnknown
+	}
+	r := resolvconf.ForPod(pod, w.cfg.ClusterDomain, servers, resolvconf.HostPath, resolvconf.SystemdPath)
+	left, text := r.Truncate(), r.String()
+	if len(left) > 0 && text != w.lastResolvConf {
+		w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "DNSConfigForming", "resolv.conf limits exceeded, omitted: %s", strings.Join(left, " "))
+	}
+	return text, nil
+}
+
+// refreshResolvConf brings the resolv.conf of a running pod up to date: that of an
+// earlier version, and the machine's own, which changes with its networks.
+func (w *worker) refreshResolvConf(ctx context.Context, pod *corev1.Pod) {
+	text, err := w.resolvConf(pod)
+	if err != nil || text == w.lastResolvConf {
+		return
+	}
+	if err := w.cfg.Runtime.SetResolvConf(ctx, w.uid, text); err != nil {
+		if ctx.Err() == nil {
+			w.logger.Warn("cannot update the pod's resolv.conf; keeping the previous DNS settings", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		}
+		return
+	}
+	w.lastResolvConf = text
+}

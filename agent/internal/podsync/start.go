@@ -1,0 +1,204 @@
+package podsync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/apparmor"
+	"github.com/shepherd-project/shepherd/agent/internal/podplan"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+)
+
+// configRetry is how soon a container's configuration is tried again after something was missing.
+const configRetry = 5 * time.Second
+
+// start does what the plan asks for and returns when to look again.
+func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) time.Duration {
+	st := w.sandboxStatus(ctx)
+	alive := st != nil && st.Alive
+	if alive && !st.Leased && isFenced(pod) {
+		if !w.fence.killUnleased(ctx, pod) {
+			return w.removalRetry.Next()
+		}
+		return time.Millisecond
+	}
+	if alive {
+		w.volumes.refresh(ctx, pod)
+		w.refreshResolvConf(ctx, pod)
+	}
+	var next time.Duration
+	soonest := func(d time.Duration) {
+		if d > 0 && (next == 0 || d < next) {
+			next = d
+		}
+	}
+	for _, s := range p.Starts {
+		if ctx.Err() != nil {
+			return time.Millisecond
+		}
+		c := w.container(s.Container.Name)
+		if wait := time.Until(s.At); wait > 0 {
+			w.backOff(pod, s.Container.Name, c, wait)
+			soonest(wait)
+			continue
+		}
+		img := w.images.ensure(pod, s.Container, c)
+		if img == nil {
+			soonest(c.pullWait())
+			continue
+		}
+		if !alive {
+			if wait, done := w.volumes.pullImages(pod); !done {
+				soonest(wait)
+				return next
+			}
+			if wait := w.createSandbox(ctx, pod); wait > 0 {
+				return wait
+			}
+			return time.Millisecond // everything is planned anew for the new sandbox
+		}
+		soonest(w.startContainer(ctx, pod, s, c, img))
+		if c.starting() {
+			break // the next ones wait for its hook
+		}
+	}
+	return next
+}
+
+func (w *worker) backOff(pod *corev1.Pod, name string, c *containerState, wait time.Duration) {
+	if c.waiting != "CrashLoopBackOff" {
+		w.cfg.Events.Pod(pod, name, corev1.EventTypeWarning, "BackOff", "Back-off restarting failed container %s in pod %s_%s(%s)", name, pod.Name, pod.Namespace, pod.UID)
+	}
+	c.waiting = "CrashLoopBackOff"
+	c.waitMessage = fmt.Sprintf("back-off %v restarting failed container=%s pod=%s_%s(%s)", c.backoff.Delay(), name, pod.Name, pod.Namespace, pod.UID)
+}
+
+// cancelPulls cancels the pulls of the pod's containers and volumes.
+func (w *worker) cancelPulls() {
+	cancelPulls(w.containers)
+	cancelPulls(w.volumes.images)
+}
+
+// startContainer starts one attempt. It returns when to look again, zero when
+// the container runs.
+func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.Start, c *containerState, img *image.Image) time.Duration {
+	name := s.Container.Name
+	cfg, err := w.containerConfig(ctx, pod, s, img)
+	if err != nil {
+		if ctx.Err() != nil {
+			return time.Millisecond
+		}
+		reason := "CreateContainerConfigError"
+		if errors.As(err, new(profileError)) {
+			reason = "CreateContainerError"
+		}
+		if c.waiting != reason || c.waitMessage != err.Error() {
+			w.cfg.Events.Pod(pod, name, corev1.EventTypeWarning, "Failed", "Error: %v", err)
+		}
+		c.waiting, c.waitMessage = reason, err.Error()
+		return configRetry
+	}
+	began := time.Now()
+	restart := c.state == runtime.Exited
+	err = w.cfg.Runtime.StartContainer(ctx, w.uid, cfg)
+	switch {
+	case err == nil:
+	case ctx.Err() != nil, errors.Is(err, runtime.ErrPodDead), errors.Is(err, runtime.ErrNotFound):
+		return 200 * time.Millisecond
+	case errors.Is(err, runtime.ErrExists):
+		c.attempt = max(c.attempt, s.Attempt) // used before: the next number then
+		return 10 * time.Millisecond
+	default:
+		w.startFailed(pod, s, c, began, err)
+		return time.Millisecond
+	}
+	c.image = nil // the next attempt looks anew
+	c.beginAttempt(w.uid, s.Attempt, began)
+	c.state, c.imageID = runtime.Running, img.RepoDigest()
+	if restart {
+		c.backoff.Restarted()
+	}
+	w.cfg.Events.Pod(pod, name, corev1.EventTypeNormal, "Created", "Created container: %s", name)
+	w.cfg.Events.Pod(pod, name, corev1.EventTypeNormal, "Started", "Started container %s", name)
+	w.postStart(pod, s.Container, c)
+	return 0
+}
+
+const reasonStartError = "StartError"
+
+// startFailed counts a start that came to nothing as an attempt that ended at
+// once: the same back-off applies.
+func (w *worker) startFailed(pod *corev1.Pod, s podplan.Start, c *containerState, began time.Time, err error) {
+	w.logger.Warn("container not started", "pod", pod.Namespace+"/"+pod.Name, "container", s.Container.Name, "error", err)
+	w.cfg.Events.Pod(pod, s.Container.Name, corev1.EventTypeWarning, "Failed", "Error: %v", err)
+	c.image = nil
+	c.beginAttempt(w.uid, s.Attempt, began)
+	w.cfg.SelfTest.Suspect()
+	c.markExited(128, 0, reasonStartError, err.Error(), time.Now())
+	c.backoff.Restarted() // never again at once: it would fail the same way
+}
+
+func (w *worker) containerConfig(ctx context.Context, pod *corev1.Pod, s podplan.Start, img *image.Image) (runtime.ContainerConfig, error) {
+	services, err := w.cfg.Services.Variables(ctx, pod.Namespace, pod.Spec.EnableServiceLinks == nil || *pod.Spec.EnableServiceLinks)
+	if err != nil {
+		return runtime.ContainerConfig{}, err
+	}
+	source := podspec.EnvSource{Objects: w.cfg.Client.Objects(), Services: services, PodIP: w.podIP(pod), HostIP: w.cfg.Machine.IP().String(), Allocatable: w.cfg.Machine.Allocatable()}
+	env, err := source.Build(ctx, pod, s.Container)
+	if err != nil {
+		return runtime.ContainerConfig{}, err
+	}
+	mounts, err := w.volumes.mounts(ctx, pod, s.Container, env.Resolve)
+	if err != nil {
+		return runtime.ContainerConfig{}, err
+	}
+	devices, err := w.cfg.Volumes.Devices(pod, s.Container)
+	if err != nil {
+		return runtime.ContainerConfig{}, err
+	}
+	spec := podspec.Container{
+		Pod: pod, Spec: s.Container, Image: img, Attempt: s.Attempt, Env: env, Mounts: mounts, Devices: devices,
+		NodeMemory: w.cfg.Machine.Memory,
+	}
+	cfg, err := spec.Config()
+	if err == nil {
+		err = w.loadProfiles(ctx, pod, s.Container, &cfg)
+	}
+	return cfg, err
+}
+
+// profileError is why the node cannot provide a container's seccomp or AppArmor profile. The
+// container waits until it can.
+type profileError struct{ error }
+
+// loadProfiles completes a container's configuration with the profiles that the node provides.
+func (w *worker) loadProfiles(ctx context.Context, pod *corev1.Pod, c *corev1.Container, out *runtime.ContainerConfig) error {
+	lacks := func(err error, required bool) error {
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil || required && !w.ranUnderOldAgent(ctx, pod, c) {
+			return profileError{err}
+		}
+		w.cfg.Events.Pod(pod, c.Name, corev1.EventTypeWarning, "ProfileNotApplied", "Container %s starts without its profile: %v", c.Name, err)
+		return nil
+	}
+	if err := lacks(podspec.LoadSeccomp(w.cfg.KubeletDir, pod, c, out), true); err != nil {
+		return err
+	}
+	name, required := podspec.AppArmorProfile(pod, c)
+	if !required && (name == "" || name == apparmor.Default && out.Privileged) {
+		return nil
+	}
+	if err := apparmor.Ensure(ctx, name); err != nil {
+		return lacks(fmt.Errorf("cannot apply AppArmor profile %q: %w", name, err), required)
+	}
+	out.AppArmorProfile = name
+	return nil
+}

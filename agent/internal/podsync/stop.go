@@ -1,0 +1,129 @@
+package podsync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/podplan"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+)
+
+// minGrace is how long a container has to end by itself when its grace period is
+// used up already: by its pre-stop hook, or by containers that had to end first.
+const minGrace = 2 * time.Second
+
+// containerStop is a container that is to be stopped: its hook first, then those that
+// must end before it, then the container itself.
+type containerStop struct {
+	w        *worker
+	pod      *corev1.Pod
+	name     string
+	hook     *hookRun
+	deadline time.Time // of a gentle end; zero for one at once
+	done     chan struct{}
+}
+
+// beginStop begins to stop a running container and says so, in the words of why.
+// Whatever ends a container comes through here: a deletion, a probe, a deadline.
+func (w *worker) beginStop(pod *corev1.Pod, spec *corev1.Container, since time.Time, grace time.Duration, message string) *containerStop {
+	c := w.container(spec.Name)
+	if !c.killing {
+		c.killing = true
+		w.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeNormal, "Killing", "%s", message)
+	}
+	e := &containerStop{w: w, pod: pod, name: spec.Name, done: make(chan struct{})}
+	if grace > 0 {
+		w.preStop(pod, spec, c, grace)
+		e.hook, e.deadline = c.preStop, since.Add(grace)
+	}
+	return e
+}
+
+// wait returns when the container has ended or ctx has. It waits for its turn
+// until the others have ended, but not for longer than the grace period.
+func (e *containerStop) wait(ctx context.Context, others ...*containerStop) {
+	defer close(e.done)
+	var grace time.Duration
+	if !e.deadline.IsZero() {
+		timeout := time.NewTimer(time.Until(e.deadline))
+		defer timeout.Stop()
+		first := make([]<-chan struct{}, 0, len(others)+1)
+		if e.hook != nil {
+			first = append(first, e.hook.done)
+		}
+		for _, o := range others {
+			first = append(first, o.done)
+		}
+		loop.Await(ctx, timeout.C, first)
+		if ctx.Err() != nil {
+			return // whoever goes on with it knows how long it may take
+		}
+		grace = max(time.Until(e.deadline), minGrace)
+	}
+	err := e.w.cfg.Runtime.StopContainer(ctx, e.w.uid, e.name, grace)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, runtime.ErrNotFound) {
+		e.w.logger.Warn("container not stopped", "pod", e.pod.Namespace+"/"+e.pod.Name, "container", e.name, "error", err)
+	}
+}
+
+// stopContainers stops all containers that run: the ordinary ones together, then
+// the sidecars, the last one first. Its time runs from the first call on, also
+// when a pass was interrupted for a shorter grace period.
+func (w *worker) stopContainers(ctx context.Context, pod *corev1.Pod, grace time.Duration) {
+	st := w.sandboxStatus(ctx)
+	if st == nil || !st.Alive {
+		return
+	}
+	if w.stoppingSince.IsZero() {
+		w.stoppingSince = time.Now()
+	}
+	runs := func(c *corev1.Container) bool {
+		return slices.ContainsFunc(st.Containers, func(s runtime.ContainerStatus) bool { return s.Name == c.Name && s.State != runtime.Exited })
+	}
+	var wg sync.WaitGroup
+	var before []*containerStop
+	stop := func(c *corev1.Container, others []*containerStop) {
+		e := w.beginStop(pod, c, w.stoppingSince, grace, "Stopping container "+c.Name)
+		before = append(before, e)
+		wg.Go(func() { e.wait(ctx, others...) })
+	}
+	for _, list := range [][]corev1.Container{pod.Spec.Containers, podspec.EphemeralContainers(pod), pod.Spec.InitContainers} {
+		for i := range list {
+			if c := &list[i]; runs(c) && !podspec.IsSidecar(c) {
+				stop(c, nil)
+			}
+		}
+	}
+	for i := range slices.Backward(pod.Spec.InitContainers) {
+		if c := &pod.Spec.InitContainers[i]; runs(c) && podspec.IsSidecar(c) {
+			stop(c, slices.Clone(before))
+		}
+	}
+	wg.Wait()
+}
+
+// stopOne stops one container while the others go on, without holding up the
+// worker. What becomes of it then is decided by its restart policy.
+func (w *worker) stopOne(pod *corev1.Pod, spec *corev1.Container, grace time.Duration, message string) {
+	e := w.beginStop(pod, spec, time.Now(), grace, message)
+	w.wg.Go(func() {
+		defer loop.Kick(w.wake)
+		loop.Guard(w.logger, "stop container", func() { e.wait(w.life) })
+	})
+}
+
+// restartForResize stops a container whose resize policy requires it. It starts again without a backoff.
+func (w *worker) restartForResize(pod *corev1.Pod, spec *corev1.Container) {
+	c := w.container(spec.Name)
+	if c.replace, c.backoff = true, (podplan.Backoff{}); !c.killing {
+		w.stopOne(pod, spec, podspec.GracePeriod(pod), fmt.Sprintf("Container %s resize requires restart", spec.Name))
+	}
+}

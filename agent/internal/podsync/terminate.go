@@ -1,0 +1,131 @@
+package podsync
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+)
+
+// orphanGrace is for containers of a pod whose spec nobody knows any more.
+const orphanGrace = 10 * time.Second
+
+// deleteRetry is when an object that is still there, for a finalizer's sake,
+// is deleted once more.
+const deleteRetry = 10 * time.Second
+
+// finalStatusTimeout is how long a deletion waits for the last status to be told.
+const finalStatusTimeout = 2 * time.Second
+
+// terminate ends a pod that is being deleted: its containers, then everything
+// else that it has here, then the object itself.
+func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Duration, done bool) {
+	w.cancelPulls()
+	if !w.removed.Load() {
+		w.observe(ctx, pod)
+		w.stopProbes()
+		w.stopContainers(ctx, pod, podspec.GracePeriod(pod))
+		if ctx.Err() != nil {
+			return time.Millisecond, false
+		}
+		w.observe(ctx, pod)
+		last := w.report(ctx, pod)
+		last.Terminated = true
+		// The status does not wait for the volumes. A CSI driver can take forever, and
+		// Services must not keep an IP that another pod may get.
+		var reported <-chan struct{}
+		if err := w.removeAll(ctx, 0, func() { reported = w.cfg.Reporter.Set(last) }); err != nil {
+			w.logger.Error("cannot remove pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+			return w.removalRetry.Next(), false
+		}
+		w.removed.Store(true)
+		w.removalRetry.Reset()
+		loop.Await(ctx, time.After(finalStatusTimeout), []<-chan struct{}{reported})
+	}
+	if wait := time.Until(w.deleteAt); wait > 0 {
+		return w.afterDeletion(wait)
+	}
+	zero := int64(0)
+	uid := types.UID(w.uid)
+	callCtx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
+	defer cancel()
+	err := w.cfg.Client.Pods(pod.Namespace).Delete(callCtx, pod.Name, metav1.DeleteOptions{
+		GracePeriodSeconds: &zero, Preconditions: &metav1.Preconditions{UID: &uid},
+	})
+	if err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
+		// Gone, or another pod has its name by now. With a finalizer it is
+		// still there, and this worker has nothing more to do about it.
+		w.deleteAt = time.Now().Add(deleteRetry)
+		return w.afterDeletion(deleteRetry)
+	}
+	if ctx.Err() == nil {
+		w.logger.Log(w.removalRetry.Level(), "deletion not finished, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+	}
+	return w.removalRetry.Next(), false
+}
+
+// afterDeletion ends the worker once the source no longer has the pod. Until
+// the watch has said so, a worker for a pod that is wanted would be made anew.
+func (w *worker) afterDeletion(wait time.Duration) (time.Duration, bool) {
+	pods, _ := w.cfg.Source.Snapshot()
+	_, listed := pods[types.UID(w.uid)]
+	return wait, !listed
+}
+
+// reportFinal reports how the containers ended, before the object goes. It is
+// worth a moment: the deletion does not wait for a server that is away.
+func (w *worker) reportFinal(ctx context.Context, r *podstatus.Report) {
+	timeout := time.NewTimer(finalStatusTimeout)
+	defer timeout.Stop()
+	loop.Await(ctx, timeout.C, []<-chan struct{}{w.cfg.Reporter.Set(r)})
+}
+
+// removeOrphan removes a pod that the server has confirmed not to have.
+func (w *worker) removeOrphan(ctx context.Context, pod *corev1.Pod) (time.Duration, bool) {
+	wait := orphanGrace
+	if pod != nil {
+		wait = min(podspec.GracePeriod(pod), corev1.DefaultTerminationGracePeriodSeconds*time.Second)
+	}
+	w.stopProbes()
+	w.cancelPulls()
+	if !w.removed.Load() {
+		w.logger.Debug("removing a pod that the cluster no longer has", "uid", w.uid)
+	}
+	if err := w.removeAll(ctx, wait, func() {}); err != nil {
+		if ctx.Err() == nil {
+			w.logger.Error("cannot remove pod, retrying", "uid", w.uid, "error", err)
+		}
+		return w.removalRetry.Next(), false
+	}
+	w.removed.Store(true)
+	// What sync has told meanwhile is that the pod is still missing.
+	w.mu.Lock()
+	w.dirty = !w.absent
+	w.mu.Unlock()
+	return time.Second, true
+}
+
+// removeAll removes everything that the pod has on this machine. Each step can
+// be repeated. It calls stopped when only the volumes are left.
+func (w *worker) removeAll(ctx context.Context, grace time.Duration, stopped func()) error {
+	if err := w.cfg.Runtime.RemovePod(ctx, w.uid, grace); err != nil {
+		return fmt.Errorf("remove from the runtime: %w", err)
+	}
+	if err := w.cfg.Network.RemovePod(ctx, w.uid); err != nil {
+		return fmt.Errorf("remove the network: %w", err)
+	}
+	stopped()
+	if err := w.cfg.Volumes.Remove(ctx, w.uid); err != nil {
+		return fmt.Errorf("remove the volumes: %w", err)
+	}
+	return nil
+}

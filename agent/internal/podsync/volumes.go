@@ -1,0 +1,135 @@
+package podsync
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/volume"
+)
+
+// volumeSyncer sets up, refreshes and removes the volumes of one pod. Except for changed, it belongs
+// to the worker's goroutine.
+type volumeSyncer struct {
+	*podHandle
+	rounds  *apiclient.RefreshRounds
+	changed atomic.Bool // a CSI operation has ended since the last attempt at a sandbox
+
+	refreshedAt time.Time                  // of the last periodic refresh
+	readAt      time.Time                  // when the last setup of any kind ended
+	rendered    *corev1.Pod                // as downward API volumes show it
+	missing     string                     // the objects that were missing at the last periodic refresh
+	removed     bool                       // the pod has finished, and its volumes are gone
+	images      map[string]*containerState // image pulls for the next sandbox, by volume
+}
+
+func newVolumeSyncer(h *podHandle, rounds *apiclient.RefreshRounds) *volumeSyncer {
+	return &volumeSyncer{podHandle: h, rounds: rounds, images: map[string]*containerState{}}
+}
+
+// create sets up the volumes for a new sandbox.
+func (v *volumeSyncer) create(ctx context.Context, pod *corev1.Pod) error {
+	v.refreshedAt = time.Now()
+	if err := v.setup(ctx, pod, false); err != nil {
+		return volumeError{err}
+	}
+	return nil
+}
+
+// invalidate makes the next refresh set the volumes up again.
+func (v *volumeSyncer) invalidate() { v.rendered = nil }
+
+// removeFinished removes the volumes of a finished pod, once.
+func (v *volumeSyncer) removeFinished(ctx context.Context, pod *corev1.Pod) {
+	if v.removed {
+		return
+	}
+	if err := v.cfg.Volumes.Remove(ctx, v.uid); err != nil {
+		v.logger.Warn("cannot remove the volumes of a finished pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		return
+	}
+	v.removed = true
+}
+
+// volumeError is why a new pod has no volumes.
+type volumeError struct{ error }
+
+func (e volumeError) Unwrap() error { return e.error }
+
+// setup makes the pod's volumes or brings them up to date. deleted says
+// that what is missing will not come back.
+func (v *volumeSyncer) setup(ctx context.Context, pod *corev1.Pod, deleted bool) error {
+	st := v.sandboxStatus(ctx)
+	info := volume.Info{
+		Deleted: deleted, Running: st != nil && st.Alive, Lease: fenceLease(pod),
+		PodIP: v.podIP(pod), HostIP: v.cfg.Machine.IP().String(),
+		Resource: func(pod *corev1.Pod, container string, ref *corev1.ResourceFieldSelector) (string, error) {
+			return podspec.ResourceField(pod, container, ref, v.cfg.Machine.Allocatable())
+		},
+		Field: func(pod *corev1.Pod, path string) (string, error) {
+			return podspec.PodField(pod, path, v.podIP(pod), v.cfg.Machine.IP().String())
+		},
+		Notice: func(reason, message string) {
+			v.cfg.Events.Pod(pod, "", corev1.EventTypeNormal, reason, "%s", message)
+		},
+	}
+	v.rendered = pod
+	defer func() { v.readAt = time.Now() }()
+	return v.cfg.Volumes.Setup(ctx, pod, info)
+}
+
+// refresh brings the files of a running pod up to date, now and then
+// and when its labels or annotations change. With the server away it keeps what
+// it has.
+//
+// What was deleted goes at the second look: an object that is replaced is away
+// for a moment, and programs that read their certificates again just then are
+// to find them.
+func (v *volumeSyncer) refresh(ctx context.Context, pod *corev1.Pod) {
+	same := v.rendered != nil && maps.Equal(v.rendered.Labels, pod.Labels) && maps.Equal(v.rendered.Annotations, pod.Annotations)
+	due := v.rounds.Due(v.refreshedAt) && (v.missing == "" || time.Since(v.refreshedAt) >= apiclient.RefreshInterval/2)
+	if len(pod.Spec.Volumes) == 0 || same && !due {
+		return
+	}
+	if due {
+		v.refreshedAt = time.Now() // whatever comes of it
+		ctx = v.rounds.Share(ctx, v.readAt)
+	}
+	err := v.setup(ctx, pod, v.missing != "" && due)
+	if ctx.Err() != nil {
+		return
+	}
+	missing := ""
+	if errors.Is(err, volume.ErrMissing) {
+		missing = err.Error()
+	}
+	if err != nil && (missing == "" || missing != v.missing) {
+		v.logger.Warn("cannot update volumes", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+	}
+	if missing != "" && missing != v.missing {
+		v.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedMount", "Failed to update volumes: %v", err)
+	}
+	if due {
+		v.missing = missing
+	}
+}
+
+// mounts returns the container's mounts. Bidirectional ones need more of the host than an old sandbox did.
+func (v *volumeSyncer) mounts(ctx context.Context, pod *corev1.Pod, c *corev1.Container, expand func(string) (string, error)) ([]volume.Mount, error) {
+	for i, m := range c.VolumeMounts {
+		if ptr.Deref(m.MountPropagation, "") == corev1.MountPropagationBidirectional && v.ranUnderOldAgent(ctx, pod, c) {
+			c = c.DeepCopy()
+			c.VolumeMounts[i].MountPropagation = new(corev1.MountPropagationHostToContainer)
+			v.cfg.Events.Pod(pod, c.Name, corev1.EventTypeWarning, "PropagationNotApplied",
+				"Mount %s is HostToContainer, because an older agent started the pod: replace the pod to make it Bidirectional", m.MountPath)
+		}
+	}
+	return v.cfg.Volumes.Mounts(pod, c, expand)
+}

@@ -1,0 +1,180 @@
+// Package resolvconf parses resolv.conf files, and makes a pod's from its DNS policy.
+package resolvconf
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Files of this machine that say whom it asks for names.
+const (
+	HostPath = "/etc/resolv.conf"
+	// SystemdPath names the servers behind systemd-resolved, which answers
+	// on a loopback address that means something else in a pod.
+	SystemdPath = "/run/systemd/resolve/resolv.conf"
+)
+
+// Limits of a pod's resolv.conf: resolvers take no more servers, and old ones no
+// more domains than fit.
+const (
+	maxNameservers = 3
+	maxSearches    = 32
+	maxSearchChars = 2048
+)
+
+// File is the content of a resolv.conf.
+type File struct{ Servers, Searches, Options []string }
+
+// ForPod is the pod's /etc/resolv.conf by its DNS policy: the cluster's
+// name server, the machine's, or none but those of dnsConfig. Without a name
+// server of the cluster there are those of the machine, from the first file that
+// a pod can use.
+func ForPod(pod *corev1.Pod, domain string, cluster []string, machineFiles ...string) *File {
+	var r File
+	policy := pod.Spec.DNSPolicy
+	switch {
+	case policy == corev1.DNSNone:
+	case UsesClusterDNS(pod) && len(cluster) > 0:
+		r.Servers = slices.Clone(cluster)
+		r.Searches = []string{pod.Namespace + ".svc." + domain, "svc." + domain, domain}
+		r.Searches = appendNew(r.Searches, readHost(pod, machineFiles).Searches)
+		r.Options = []string{"ndots:5"}
+	default:
+		r = readHost(pod, machineFiles)
+		if !pod.Spec.HostNetwork && r.IsLocal() && len(cluster) > 0 {
+			r.Servers = slices.Clone(cluster) // which asks them
+		}
+	}
+	if c := pod.Spec.DNSConfig; c != nil {
+		r.Servers = appendNew(r.Servers, c.Nameservers)
+		r.Searches = appendNew(r.Searches, c.Searches)
+		for _, o := range c.Options {
+			text := o.Name
+			if o.Value != nil {
+				text += ":" + *o.Value
+			}
+			r.Options = slices.DeleteFunc(r.Options, func(s string) bool { return s == o.Name || strings.HasPrefix(s, o.Name+":") })
+			r.Options = append(r.Options, text)
+		}
+	}
+	return &r
+}
+
+// UsesClusterDNS says whether the pod is to find the cluster's names.
+func UsesClusterDNS(pod *corev1.Pod) bool {
+	policy := pod.Spec.DNSPolicy
+	return policy == corev1.DNSClusterFirstWithHostNet || !pod.Spec.HostNetwork && (policy == corev1.DNSClusterFirst || policy == "")
+}
+
+// readHost is what the machine's own programs use, as far as the pod can.
+func readHost(pod *corev1.Pod, files []string) File {
+	var r File
+	for _, name := range files {
+		data, err := os.ReadFile(name)
+		if err != nil {
+			continue
+		}
+		if found := Parse(string(data)); len(r.Servers) == 0 || !found.IsLocal() {
+			r = found
+		}
+		if pod.Spec.HostNetwork || !r.IsLocal() {
+			break
+		}
+	}
+	return r
+}
+
+// Truncate leaves out what resolvers would not take, and returns what.
+func (r *File) Truncate() (left []string) {
+	if n := len(r.Servers); n > maxNameservers {
+		left = append(left, r.Servers[maxNameservers:]...)
+		r.Servers = r.Servers[:maxNameservers]
+	}
+	n := min(len(r.Searches), maxSearches)
+	for len(strings.Join(r.Searches[:n], " ")) > maxSearchChars {
+		n--
+	}
+	left = append(left, r.Searches[n:]...)
+	r.Searches = r.Searches[:n]
+	return left
+}
+
+// IsLocal says whether only this machine's own processes can ask the servers.
+func (r *File) IsLocal() bool {
+	return !slices.ContainsFunc(r.Servers, func(s string) bool {
+		ip, err := netip.ParseAddr(s)
+		return err != nil || !ip.IsLoopback()
+	})
+}
+
+func appendNew(to, more []string) []string {
+	for _, s := range more {
+		if !slices.Contains(to, s) {
+			to = append(to, s)
+		}
+	}
+	return to
+}
+
+func Parse(text string) File {
+	var r File
+	for line := range strings.Lines(text) {
+		fields := strings.Fields(line)
+		if len(fields) < 2 {
+			continue
+		}
+		switch fields[0] {
+		case "nameserver":
+			r.Servers = append(r.Servers, fields[1])
+		case "search", "domain":
+			r.Searches = fields[1:]
+		case "options":
+			r.Options = append(r.Options, fields[1:]...)
+		}
+	}
+	return r
+}
+
+func (r *File) String() string {
+	var b strings.Builder
+	if len(r.Searches) > 0 {
+		fmt.Fprintf(&b, "search %s\n", strings.Join(r.Searches, " "))
+	}
+	for _, s := range r.Servers {
+		fmt.Fprintf(&b, "nameserver %s\n", s)
+	}
+	if len(r.Options) > 0 {
+		fmt.Fprintf(&b, "options %s\n", strings.Join(r.Options, " "))
+	}
+	if b.Len() == 0 {
+		return "# No name servers are configured.\n" // empty would mean the machine's
+	}
+	return b.String()
+}
+
+// Candidates lists the names that a resolver asks for, in its order.
+func (r *File) Candidates(host string) []string {
+	if strings.HasSuffix(host, ".") {
+		return []string{host}
+	}
+	dots := 1 // without an option
+	for _, o := range r.Options {
+		if n, err := strconv.Atoi(strings.TrimPrefix(o, "ndots:")); err == nil {
+			dots = n
+		}
+	}
+	var list []string
+	for _, s := range r.Searches {
+		list = append(list, host+"."+strings.TrimSuffix(s, ".")+".")
+	}
+	if strings.Count(host, ".") >= dots {
+		return append([]string{host + "."}, list...)
+	}
+	return append(list, host+".")
+}

@@ -1,0 +1,72 @@
+package trace
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/dns/responder"
+	"github.com/shepherd-project/shepherd/agent/internal/resolvconf"
+)
+
+// resolve finds the addresses of the call's host as the pod does.
+func (t *tracer) resolve() ([]netip.Addr, error) {
+	host := t.call.Host
+	if ip, err := netip.ParseAddr(host); err == nil {
+		if ip = ip.Unmap(); !ip.Is4() {
+			return nil, fmt.Errorf("%s is an IPv6 address, and the pod network is IPv4 only", host)
+		}
+		return []netip.Addr{ip}, nil
+	}
+	names := t.services.Names()
+	if !names.Server.IsValid() {
+		return nil, fmt.Errorf("the cluster has no DNS server (Service kube-system/kube-dns): give the address of %s instead", host)
+	}
+	r := resolvconf.ForPod(t.pod, t.Domain, []string{names.Server.String()})
+	policy := t.pod.Spec.DNSPolicy
+	if !resolvconf.UsesClusterDNS(t.pod) && policy != corev1.DNSNone || !slices.Contains(r.Servers, names.Server.String()) {
+		return nil, fmt.Errorf("pod %s/%s does not use cluster DNS (its dnsPolicy is %s): give the address of %s instead", t.pod.Namespace, t.pod.Name, policy, host)
+	}
+	if !names.Served {
+		t.addStep("name", "pods behind Service kube-system/kube-dns replace the node-local DNS server: their responses may differ")
+	} else if !t.firewall(t.node(t.pod.Spec.NodeName), "input", true, netip.AddrPortFrom(names.Server, 53)) {
+		return nil, nil
+	}
+	tries := r.Candidates(host)
+	found := (&responder.Names{Domain: t.Domain, Services: names.Services}).Find(tries)
+	if found == nil {
+		return nil, t.resolveError(names.Services, tries)
+	}
+	text := fmt.Sprintf("%s is %s (try %d of %d)", host, found.Name, slices.Index(tries, found.Name)+1, len(tries))
+	for _, a := range found.Aliases {
+		text += ", an alias (CNAME) for " + a
+	}
+	if found.Outside {
+		t.addStep("name", "%s", text)
+		return nil, t.end(false, "upstream DNS servers resolve that name: trace the address that they return")
+	}
+	t.addStep("name", "%s: %s", text, addressList(found.Addresses))
+	return found.Addresses, nil
+}
+
+// resolveError says why no name leads anywhere.
+func (t *tracer) resolveError(known []responder.Service, tries []string) error {
+	for _, s := range known {
+		full := s.Name + "." + s.Namespace + ".svc." + t.Domain + "."
+		if !s.Address.IsValid() && s.External == "" && len(s.Endpoints) == 0 && slices.Contains(tries, full) {
+			return fmt.Errorf("%s does not resolve: Service %s/%s is headless and has no ready endpoint", t.call.Host, s.Namespace, s.Name)
+		}
+	}
+	return fmt.Errorf("no Service has the name %s (tried %s): for an external name, give its address instead", t.call.Host, strings.Join(tries, " "))
+}
+
+func addressList(list []netip.Addr) string {
+	var out []string
+	for _, a := range list {
+		out = append(out, a.String())
+	}
+	return strings.Join(out, ", ")
+}

@@ -1,0 +1,316 @@
+// Package trace explains, step by step, what happens to a connection from a pod: DNS, Services,
+// NetworkPolicies, firewalls and routes. It works on API objects, and sends no packet.
+package trace
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/netsync"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/policy"
+	"github.com/shepherd-project/shepherd/agent/network/service"
+)
+
+// World is what Trace looks at: objects of the API.
+type World struct {
+	Domain   string       // the cluster's
+	Range    netip.Prefix // of Services' addresses; invalid: not known
+	Pods     []corev1.Pod
+	Nodes    []corev1.Node
+	Services []corev1.Service
+	Slices   []discoveryv1.EndpointSlice
+	Policies []networkingv1.NetworkPolicy
+	// Network asks a node's agent for its firewalls and probes. Nil: they are left out.
+	Network func(node string) (netsync.NodeNetwork, error) `json:"-"`
+}
+
+// Call is a connection that a pod may begin.
+type Call struct {
+	Namespace, Pod string
+	Host           string // a name or an address
+	Port           uint16
+	Protocol       corev1.Protocol
+}
+
+// Step is one thing that happens to a connection.
+type Step struct {
+	At   string `json:"step"` // name, service, endpoint, policy, firewall, route or end
+	Text string `json:"text"`
+}
+
+// Trace is what becomes of a connection.
+type Trace struct {
+	Steps []Step `json:"steps"`
+	// Ends is at how many places the connection may end: a Service has several
+	// endpoints, of which it gets one. Reached is how many of them it gets to.
+	Ends    int `json:"ends"`
+	Reached int `json:"reached"`
+	// Unverified is how many of the reached ones depend on a step whose outcome is unknown.
+	Unverified int `json:"unverified,omitempty"`
+}
+
+// tracer works on one trace. Each decision is made by the code that makes it on the
+// nodes; this one only knows in which order they come.
+type tracer struct {
+	*World
+	Trace
+	call         Call
+	pod          *corev1.Pod
+	protocol     uint8
+	services     *service.State
+	policies     *policy.State
+	policyErrors map[service.Name]error        // what is not understood of a policy
+	pods         map[netip.Addr]*corev1.Pod    // those with an address of their own
+	nodes        map[netip.Addr]*corev1.Node   // by each of their addresses
+	routes       map[string]*network.NodeRoute // by name
+	guides       map[string]*service.Guide     // of nodes, by name
+	judges       map[*corev1.Pod]*policy.Judge
+	hosts        map[string]hostState
+	unverified   bool // a step since the last end
+}
+
+// New says step by step what becomes of a connection. An error says that there is
+// no such pod, name or port.
+func New(w *World, c Call) (*Trace, error) {
+	t := &tracer{World: w, call: c, services: service.NewState(), policies: policy.NewState(), policyErrors: map[service.Name]error{},
+		pods: map[netip.Addr]*corev1.Pod{}, nodes: map[netip.Addr]*corev1.Node{}, routes: map[string]*network.NodeRoute{},
+		guides: map[string]*service.Guide{}, judges: map[*corev1.Pod]*policy.Judge{}, hosts: map[string]hostState{}}
+	var known bool
+	if t.protocol, known = service.ProtocolOf(&c.Protocol); !known {
+		return nil, fmt.Errorf("protocol %q: use TCP, UDP or SCTP", c.Protocol)
+	}
+	t.index()
+	from, err := t.sourceIP()
+	if err != nil {
+		return nil, err
+	}
+	addresses, err := t.resolve()
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range addresses {
+		if err := t.dispatch(t.node(t.pod.Spec.NodeName), from, netip.AddrPortFrom(a, c.Port), true, 0); err != nil {
+			return nil, err
+		}
+	}
+	return &t.Trace, nil
+}
+
+// index reduces the objects as an agent does.
+func (t *tracer) index() {
+	for i := range t.Services {
+		s := &t.Services[i]
+		t.services.SetService(service.NameOf(s), service.Reduce(s, false))
+	}
+	for i := range t.Slices {
+		s := &t.Slices[i]
+		t.services.SetSlice(service.NameOf(s), service.ReduceSlice(s))
+		t.policies.SetPeers(service.NameOf(s), policy.ReducePeers(s))
+	}
+	for i := range t.Policies {
+		p, err := policy.Reduce(&t.Policies[i])
+		t.policies.SetPolicy(p.Name, p)
+		t.policyErrors[p.Name] = err
+	}
+	for i := range t.Pods {
+		pod := &t.Pods[i]
+		ip, err := netip.ParseAddr(pod.Status.PodIP)
+		if err == nil && !pod.Spec.HostNetwork && !podspec.IsTerminal(&pod.Status) {
+			t.pods[ip] = pod
+		}
+	}
+	slices.SortFunc(t.Nodes, func(a, b corev1.Node) int { return netsync.CompareAge(&a, &b) })
+	for i := range t.Nodes {
+		node := &t.Nodes[i]
+		for _, ip := range nodeIPs(node) {
+			t.nodes[ip] = node
+		}
+		if r, ok := netsync.RouteTo(node); ok {
+			t.routes[node.Name] = &r
+		}
+	}
+}
+
+func nodeIPs(node *corev1.Node) (list []netip.Addr) {
+	for _, a := range node.Status.Addresses {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && ip.Is4() && !slices.Contains(list, ip) {
+			list = append(list, ip)
+		}
+	}
+	return list
+}
+
+func (t *tracer) node(name string) *corev1.Node {
+	i := slices.IndexFunc(t.Nodes, func(n corev1.Node) bool { return n.Name == name })
+	if i < 0 {
+		return &corev1.Node{} // which nothing is on
+	}
+	return &t.Nodes[i]
+}
+
+// sourceIP finds the pod, and the address that it calls from.
+func (t *tracer) sourceIP() (netip.Addr, error) {
+	name := t.call.Namespace + "/" + t.call.Pod
+	i := slices.IndexFunc(t.Pods, func(p corev1.Pod) bool { return p.Namespace == t.call.Namespace && p.Name == t.call.Pod })
+	if i < 0 {
+		return netip.Addr{}, fmt.Errorf("there is no pod %s", name)
+	}
+	t.pod = &t.Pods[i]
+	ip, err := netip.ParseAddr(t.pod.Status.PodIP)
+	switch {
+	case podspec.IsTerminal(&t.pod.Status):
+		return ip, fmt.Errorf("pod %s has terminated and makes no connections", name)
+	case t.pod.Spec.NodeName == "":
+		return ip, fmt.Errorf("pod %s has no IP because it is not scheduled yet: see `sheepctl describe pod`", name)
+	case err != nil || !ip.Is4():
+		return ip, fmt.Errorf("pod %s has no IP yet: see `sheepctl describe pod`", name)
+	case t.node(t.pod.Spec.NodeName).Name == "":
+		return ip, fmt.Errorf("pod %s is on node %s, which does not exist any more", name, t.pod.Spec.NodeName)
+	}
+	return ip, nil
+}
+
+func (t *tracer) addStep(at, format string, args ...any) {
+	t.Steps = append(t.Steps, Step{at, fmt.Sprintf(format, args...)})
+}
+
+// end is where a connection ends.
+func (t *tracer) end(reached bool, format string, args ...any) error {
+	t.Ends++
+	if reached {
+		t.Reached++
+	}
+	if reached && t.unverified {
+		t.Unverified++
+		format += "; not verified, see above"
+	}
+	t.unverified = false
+	t.addStep("end", format, args...)
+	return nil
+}
+
+// maxHops is how often a connection may be led on: endpoints may be fronts themselves.
+const maxHops = 4
+
+// dispatch is what a node does first with a connection: it may be for a Service.
+func (t *tracer) dispatch(node *corev1.Node, from netip.Addr, to netip.AddrPort, inside bool, hops int) error {
+	if hops > maxHops {
+		return t.end(false, "%s: the endpoints of Services form a loop", to)
+	}
+	if to.Addr().IsLoopback() && !t.pod.Spec.HostNetwork {
+		return t.end(true, "%s is the pod itself: it has its own loopback interface", to)
+	}
+	way := t.lookup(node, to, inside)
+	if way == nil {
+		return t.dispatchNonService(node, from, to, hops)
+	}
+	if way.Service == nil {
+		t.addStep("service", "%s is a host port of node %s", to, node.Name)
+	} else {
+		t.addStep("service", "%s is the %s of Service %s/%s, port %s", to, way.Kind(), way.Service.Namespace, way.Service.Name.Name, portText(way.Port))
+	}
+	if from.Is4() && way.Refuses(from.As4()) {
+		return t.end(false, "refused by node %s: spec.loadBalancerSourceRanges of the Service has no CIDR that contains %s", node.Name, from)
+	}
+	if way.Left {
+		if !t.firewall(node, "input", true, to) {
+			return nil
+		}
+		return t.end(true, "a host process of node %s serves %s", node.Name, to)
+	}
+	for _, u := range way.Uses(t.Slices) {
+		use := "used"
+		if u.Unused != "" {
+			use = "not used: " + u.Unused
+		}
+		t.addStep("endpoint", "%s%s: %s", u.Address, t.ownerText(netip.AddrFrom4(u.Target.IP)), use)
+	}
+	if len(way.Targets) == 0 {
+		return t.end(false, "refused by node %s: the Service has no usable endpoint", node.Name)
+	}
+	for _, target := range way.Targets {
+		if err := t.forward(node, from, netip.AddrPortFrom(netip.AddrFrom4(target.IP), target.Port), true, hops); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dispatchNonService is for what is no front of the node's.
+func (t *tracer) dispatchNonService(node *corev1.Node, from netip.Addr, to netip.AddrPort, hops int) error {
+	for i := range t.Services {
+		s := &t.Services[i]
+		if s.Spec.ClusterIP == to.Addr().String() {
+			var ports []string
+			for _, p := range service.Reduce(s, false).Ports {
+				ports = append(ports, portText(&p))
+			}
+			return fmt.Errorf("Service %s/%s has no port %d/%s: it has %s", s.Namespace, s.Name, to.Port(), t.call.Protocol, strings.Join(ports, ", "))
+		}
+		if slices.Contains(s.Spec.ExternalIPs, to.Addr().String()) {
+			t.addStep("service", "Service %s/%s has the external IP %s: only nodes that allow external IPs forward it, which is not traced here", s.Namespace, s.Name, to.Addr())
+		}
+	}
+	if t.Range.IsValid() && t.Range.Contains(to.Addr()) {
+		return t.end(false, "refused by node %s: no Service has the address %s", node.Name, to.Addr())
+	}
+	return t.forward(node, from, to, false, hops)
+}
+
+// lookup is where the node's plan leads.
+func (t *tracer) lookup(node *corev1.Node, to netip.AddrPort, inside bool) *service.Way {
+	g := t.guides[node.Name]
+	if g == nil {
+		g = service.NewGuide(t.services, t.serviceNode(node))
+		t.guides[node.Name] = g
+	}
+	return g.Way(service.Front{IP: to.Addr().As4(), Protocol: t.protocol, Port: to.Port()}, inside)
+}
+
+// serviceNode is what the node's plan follows from, as far as the API knows.
+func (t *tracer) serviceNode(node *corev1.Node) *service.Node {
+	out := &service.Node{Name: node.Name, Loopback: true}
+	for _, ip := range nodeIPs(node) {
+		out.Addresses = append(out.Addresses, ip.As4())
+	}
+	for ip, pod := range t.pods {
+		if pod.Spec.NodeName != node.Name || !ip.Is4() {
+			continue
+		}
+		for _, h := range podspec.HostPorts(pod) {
+			port := service.HostPort{Protocol: h.Protocol, Port: h.Port, Pod: service.Target{IP: ip.As4(), Port: h.PodPort}}
+			if h.IP.Is4() {
+				port.IP = h.IP.As4()
+			}
+			out.HostPorts = append(out.HostPorts, port)
+		}
+	}
+	return out
+}
+
+func portText(p *service.Port) string {
+	text := fmt.Sprintf("%d/%s", p.Port, podspec.Protocols[p.Protocol])
+	if p.Name != "" {
+		text = p.Name + " " + text
+	}
+	return text
+}
+
+// ownerText names the pod or the node that has an address.
+func (t *tracer) ownerText(ip netip.Addr) string {
+	if pod := t.pods[ip]; pod != nil {
+		return fmt.Sprintf(" (pod %s/%s on node %s)", pod.Namespace, pod.Name, pod.Spec.NodeName)
+	}
+	if node := t.nodes[ip]; node != nil {
+		return fmt.Sprintf(" (node %s)", node.Name)
+	}
+	return ""
+}
