@@ -120,7 +120,7 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// openLocal opens the parts that deal with this machine.
+// openLocal opens the components that manage this machine.
 func (a *Agent) openLocal() error {
 	images := a.cfg.imageStore()
 	images.Logger = a.logger.Named("image")
@@ -185,8 +185,7 @@ func (a *Agent) openVolumes() (err error) {
 	return err
 }
 
-// Servers are the addresses at which the cluster may be found now: those that
-// it named last, then those of the configuration.
+// Servers returns the known server addresses: the last server list, then the configured ones.
 func (a *Agent) Servers() []string {
 	servers, _ := a.pool.Servers()
 	for _, s := range a.cfg.Servers {
@@ -239,7 +238,7 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 			return err
 		}
 	}
-	if err := a.cfg.writeFormat(); err != nil { // a full disk, perhaps, which is no reason to leave the pods alone
+	if err := a.cfg.writeFormat(); err != nil { // perhaps a full disk, which must not stop the agent
 		a.logger.Error("downgrade protection is not in place: an older agent will not detect the newer state format", "error", err)
 	}
 	working, stop := context.WithCancelCause(ctx)
@@ -269,13 +268,13 @@ func (a *Agent) awaitMachine(ctx context.Context) (*machine.Machine, error) {
 	return machine.New(machine.Config{Host: host, Servers: servers, NodeStatus: a.nodeStatus, Logger: a.logger}), nil
 }
 
-// ClusterTime is the time by which the servers judge this node's certificate.
+// ClusterTime is the time against which the servers validate this node's certificate.
 func (a *Agent) ClusterTime() time.Time { return a.client.Clock().Now() }
 
 // ClusterTimeJumped receives when ClusterTime has changed by more than a minute at once.
 func (a *Agent) ClusterTimeJumped() <-chan struct{} { return a.client.Clock().Jumped() }
 
-// FencedPods names the pods that end if this agent stops renewing their leases.
+// FencedPods names the pods that are killed if this agent stops renewing their leases.
 func (a *Agent) FencedPods(ctx context.Context) []string {
 	return podsync.FencedPods(a.runtime.Pods(ctx))
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
-// Cleanup stops every pod of the machine that cfg describes and removes all
-// that an agent has made on it, but for images and the node's identity. No
-// agent may be running. NodeName, Servers and TLS are not needed.
+// Cleanup stops every pod of the machine that cfg describes, and removes all that an agent has
+// created on it except images and the node's identity. No agent may be running. NodeName, Servers
+// and TLS are not needed.
 func Cleanup(ctx context.Context, cfg Config) (err error) {
 	if err := cfg.checkFormat(); err != nil {
 		return err
@@ -81,7 +81,7 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 	return nil
 }
 
-// stopDNS ends the responder.
+// stopDNS stops the node-local DNS server.
 func stopDNS(ctx context.Context, cfg *Config) (err error) {
 	dc, err := cfg.dns()
 	if err != nil {

@@ -78,28 +78,27 @@ type Config struct {
 
 	// HeartbeatInterval is the time between two heartbeats.
 	HeartbeatInterval time.Duration
-	// HeartbeatTimeout bounds one attempt at one server.
+	// HeartbeatTimeout is the timeout of one attempt at one server.
 	HeartbeatTimeout time.Duration
-	// SyncInterval is the time between two looks at all pods; an event makes
-	// one come at once.
+	// SyncInterval is the time between two syncs of all pods. A change triggers one at once.
 	SyncInterval time.Duration
-	// NodeStatusInterval is about the time after which an unchanged node status is
-	// written again: every such write goes to the log and to all who watch nodes.
-	// That a node lives is for its heartbeats to say, and its Lease shows it.
+	// NodeStatusInterval is about the time after which an unchanged node status is written again. Each
+	// write goes to the Raft log and to all node watchers. Liveness does not depend on it: heartbeats
+	// prove that, and the node's Lease shows it.
 	NodeStatusInterval time.Duration
 
-	// MaxParallelPulls bounds the images pulled at the same time.
+	// MaxParallelPulls limits concurrent image pulls.
 	MaxParallelPulls int
-	// InsecureRegistries are HOST[:PORT] of registries spoken to over plain
-	// HTTP. Those on loopback addresses always are tried that way too.
+	// InsecureRegistries are the HOST[:PORT] of registries that use plain HTTP. Those on loopback
+	// addresses are always tried that way too.
 	InsecureRegistries []string
 	// Images configures registries and image garbage collection.
 	Images ImageConfig
-	// MasqueradeExempt are IPv4 networks outside of the cluster that know the way
-	// to its pods, and so see their own addresses. All others see the node's.
+	// MasqueradeExempt are IPv4 networks outside the cluster that have routes to its pods, and so see
+	// pod IPs. All others see the node IP.
 	MasqueradeExempt []net.IPNet
-	// ExternalIPs has the node lead spec.externalIPs of Services to their pods.
-	// Whoever may create Services can then take over any address (CVE-2020-8554).
+	// ExternalIPs makes the node forward spec.externalIPs of Services to their pods. Whoever may create
+	// Services can then take over any address (CVE-2020-8554).
 	ExternalIPs bool
 	// PodMTU is the MTU of the pods' interfaces; 0 follows the uplink and the tunnel.
 	PodMTU int
@@ -108,7 +107,7 @@ type Config struct {
 	// HostFirewall is "off" to leave the host's firewall alone; "auto" or empty: the agent opens
 	// it for the cluster's traffic.
 	HostFirewall string
-	// DNS says how pods find names.
+	// DNS configures name resolution for pods.
 	DNS DNSConfig
 
 	// Process lets a drill freeze the agent. Nil refuses that.
@@ -117,11 +116,11 @@ type Config struct {
 		Hang(time.Duration) error
 	}
 
-	// Logger receives everything the agent has to say. Nil discards.
+	// Logger receives the agent's log. Nil discards it.
 	Logger hclog.Logger
 }
 
-// DefaultConfig returns the settings that an agent has unless told otherwise.
+// DefaultConfig returns the default settings.
 func DefaultConfig() Config {
 	return Config{
 		DataDir:            "/var/lib/shepherd",
@@ -175,8 +174,8 @@ func (c *Config) Validate() error {
 	return errors.Join(append(errs, c.ValidateSettings())...)
 }
 
-// ValidateSettings is the part of Validate that does not depend on the cluster. So mistakes can be
-// told before the machine joins one.
+// ValidateSettings is the part of Validate that does not depend on the cluster, so that mistakes
+// are reported before the machine joins one.
 func (c *Config) ValidateSettings() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }

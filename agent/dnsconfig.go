@@ -12,18 +12,18 @@ import (
 	"github.com/shepherd-project/shepherd/agent/dns/responder"
 )
 
-// DNSConfig says how this node's pods find names.
+// DNSConfig configures name resolution for this node's pods.
 type DNSConfig struct {
 	// Domain is the cluster's, "cluster.local" if empty. Case and a final dot do not matter.
 	Domain string
-	// Servers are asked for names outside of the cluster, as ADDRESS or
-	// ADDRESS:PORT. Without any the machine's are.
+	// Servers resolve names outside the cluster, as ADDRESS or ADDRESS:PORT. Without any, the host's
+	// servers do.
 	Servers []string
 	// Zones are domains with servers of their own.
 	Zones []DNSZone
 }
 
-// DNSZone is a domain and the servers that know it.
+// DNSZone is a domain and the servers that resolve it.
 type DNSZone struct {
 	Name    string
 	Servers []string

@@ -40,7 +40,7 @@ func (c *Config) checkFormat() error {
 	return nil
 }
 
-// writeFormat says that from now on there is state of this version's format.
+// writeFormat records that the state has this version's format from now on.
 func (c *Config) writeFormat() error {
 	text := strconv.Itoa(stateFormat) + "\n"
 	if data, err := os.ReadFile(c.formatFile()); err == nil && string(data) == text {

@@ -20,7 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
-// runtime is the configuration of the runtime that belongs to the agent's.
+// runtime returns the configuration of the container runtime.
 func (c *Config) runtime() (runtime.Config, error) {
 	rc := runtime.DefaultConfig()
 	rc.RunDir, rc.DataDir, rc.CgroupRoot = c.RunDir, c.DataDir, strings.Trim(c.CgroupRoot, "/")
@@ -53,7 +53,8 @@ func (c *Config) network() network.Config {
 	return nc
 }
 
-// vips of load balancers stay while the agent is away: pods answer there.
+// vips returns the configuration of the VIP keeper. VIPs stay while the agent is stopped, because
+// pods still serve them.
 func (c *Config) vips() address.Config {
 	ac := address.Config{Dir: filepath.Join(c.RunDir, "addresses")}
 	if c.Logger != nil {

@@ -19,8 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/upstream"
 )
 
-// Pod is a pod with these containers; names that begin with "init" are init
-// containers.
+// Pod returns a pod with these containers. Names that begin with "init" are init containers.
 func Pod(names ...string) *corev1.Pod {
 	grace := int64(30)
 	pod := &corev1.Pod{
@@ -38,6 +37,7 @@ func Pod(names ...string) *corev1.Pod {
 	return pod
 }
 
+// Condition returns the pod's condition of that type, or the zero value.
 func Condition(st corev1.PodStatus, kind corev1.PodConditionType) corev1.PodCondition {
 	for _, c := range st.Conditions {
 		if c.Type == kind {
@@ -47,11 +47,13 @@ func Condition(st corev1.PodStatus, kind corev1.PodConditionType) corev1.PodCond
 	return corev1.PodCondition{}
 }
 
+// Memory returns a memory request and limit of that many GiB.
 func Memory(gib int64) corev1.ResourceRequirements {
 	list := corev1.ResourceList{"memory": *resource.NewQuantity(gib<<30, resource.BinarySI)}
 	return corev1.ResourceRequirements{Requests: list, Limits: list}
 }
 
+// WriteFile writes a temporary file, and returns its path.
 func WriteFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
@@ -61,6 +63,7 @@ func WriteFile(t *testing.T, text string) string {
 	return path
 }
 
+// Pool returns a server pool with these seeds.
 func Pool(t *testing.T, roots *x509.CertPool, addrs ...string) *upstream.Pool {
 	t.Helper()
 	cfg := upstream.DefaultConfig()

@@ -27,7 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 )
 
-// Cluster is the API for one pod and its events.
+// Cluster is a fake API server for one pod and its events.
 type Cluster struct {
 	t *testing.T
 
@@ -36,28 +36,31 @@ type Cluster struct {
 	object      *corev1.Pod
 	History     []*corev1.Pod // every version
 	events      map[string]*corev1.Event
-	EventWrites int                          // of events
+	EventWrites int                          // requests that wrote an event
 	maps        map[string]map[string]string // ConfigMaps and Secrets
-	Released    []string                     // volumes that the node has given up
-	// before is called ahead of each request and may answer it.
+	Released    []string                     // volumes whose finalizer the node has removed
+	// Before is called ahead of each request, and may respond to it.
 	Before func(*http.Request) *metav1.Status
 	notify func(watch.EventType, *corev1.Pod)
 }
 
+// NewCluster returns a Cluster without a pod.
 func NewCluster(t *testing.T) *Cluster {
 	return &Cluster{t: t, revision: 1, events: map[string]*corev1.Event{}, maps: map[string]map[string]string{},
 		Before: func(*http.Request) *metav1.Status { return nil }}
 }
 
-func (c *Cluster) Watch(tell func(watch.EventType, *corev1.Pod)) {
+// Watch sends the pod, and each later change of it, to notify.
+func (c *Cluster) Watch(notify func(watch.EventType, *corev1.Pod)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.notify = tell
+	c.notify = notify
 	if c.object != nil {
-		tell(watch.Modified, c.object)
+		notify(watch.Modified, c.object)
 	}
 }
 
+// Put stores the pod.
 func (c *Cluster) Put(pod *corev1.Pod) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,7 +77,7 @@ func (c *Cluster) putLocked(pod *corev1.Pod) *corev1.Pod {
 	return pod
 }
 
-// Change is somebody else's write.
+// Change updates the pod as another client would.
 func (c *Cluster) Change(fn func(*corev1.Pod)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -83,7 +86,7 @@ func (c *Cluster) Change(fn func(*corev1.Pod)) {
 	c.putLocked(pod)
 }
 
-// Replace deletes the pod without waiting for its end. Another has its name, on that node.
+// Replace force-deletes the pod. A new one has its name, on the given node.
 func (c *Cluster) Replace(uid, node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,7 +95,7 @@ func (c *Cluster) Replace(uid, node string) {
 	c.object.UID, c.object.Spec.NodeName = types.UID(uid), node
 }
 
-// Delete asks for the pod's end.
+// Delete starts the pod's graceful deletion.
 func (c *Cluster) Delete(grace int64) {
 	c.Change(func(p *corev1.Pod) {
 		now := metav1.Now()
@@ -100,14 +103,14 @@ func (c *Cluster) Delete(grace int64) {
 	})
 }
 
-// Pod is the object as it is; nil when it is gone.
+// Pod returns the stored pod, or nil.
 func (c *Cluster) Pod() *corev1.Pod {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.object
 }
 
-// EventCounts are the events, as "REASON FIELD: MESSAGE" with how often.
+// EventCounts returns the count of each event, by "REASON FIELD: MESSAGE".
 func (c *Cluster) EventCounts() map[string]int32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

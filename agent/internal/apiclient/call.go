@@ -14,10 +14,10 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// Timeout bounds one call to the API other than a watch.
+// Timeout is the timeout of an API request other than a watch.
 const Timeout = 15 * time.Second
 
-// maxResponse is the largest answer on Shepherd's own paths, in bytes.
+// maxResponse is the size limit of a response on Shepherd's own paths, in bytes.
 const maxResponse = 1 << 20
 
 // Call sends a request on one of Shepherd's own paths. in may be nil.

@@ -24,12 +24,11 @@ import (
 	"github.com/shepherd-project/shepherd/agent/upstream"
 )
 
-// Client speaks the core, discovery, networking and storage groups of the Kubernetes
-// API to any live server. Its methods may be called from many goroutines.
+// Client is a client of the core, discovery, networking and storage groups. It is safe for
+// concurrent use.
 //
-// It is what client-go's own clientset is made of, for the kinds that an agent
-// handles alone: the clientset links the types of every API group, which an
-// agent would hold in memory and every build of it would compile.
+// It is built from the same parts as client-go's clientset, for the agent's kinds only. The
+// clientset links the types of every API group, which costs memory and build time.
 type Client struct {
 	rest       rest.Interface
 	discovery  rest.Interface
@@ -40,7 +39,8 @@ type Client struct {
 }
 
 type (
-	podClient       = *gentype.ClientWithList[*corev1.Pod, *corev1.PodList]
+	podClient = *gentype.ClientWithList[*corev1.Pod, *corev1.PodList]
+	// NodeClient reads and writes Nodes.
 	NodeClient      = *gentype.ClientWithList[*corev1.Node, *corev1.NodeList]
 	configMapClient = *gentype.Client[*corev1.ConfigMap]
 	secretClient    = *gentype.Client[*corev1.Secret]
@@ -61,7 +61,7 @@ func New(transport http.RoundTripper) (*Client, error) {
 			Host:      "https://" + upstream.Host,
 			APIPath:   path,
 			UserAgent: "shepherd-agent",
-			QPS:       -1, // the loops bound themselves; a limiter here would put them in one queue
+			QPS:       -1, // the loops limit themselves; a limiter here would put them in one queue
 			ContentConfig: rest.ContentConfig{
 				ContentType:          runtime.ContentTypeProtobuf,
 				AcceptContentTypes:   runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON,
@@ -116,35 +116,41 @@ func nodeLease(r *rest.Request, node string) *rest.Request {
 	return r.AbsPath("/apis/coordination.k8s.io/v1/namespaces", corev1.NamespaceNodeLease, "leases", node).SetHeader("Accept", runtime.ContentTypeJSON)
 }
 
+// Pods returns a client for the pods of a namespace.
 func (c *Client) Pods(namespace string) podClient {
 	return gentype.NewClientWithList("pods", c.rest, c.params, namespace,
 		func() *corev1.Pod { return &corev1.Pod{} }, func() *corev1.PodList { return &corev1.PodList{} },
 		gentype.PrefersProtobuf[*corev1.Pod]())
 }
 
+// Nodes returns a client for Nodes.
 func (c *Client) Nodes() NodeClient {
 	return gentype.NewClientWithList("nodes", c.rest, c.params, "",
 		func() *corev1.Node { return &corev1.Node{} }, func() *corev1.NodeList { return &corev1.NodeList{} },
 		gentype.PrefersProtobuf[*corev1.Node]())
 }
 
+// Claims returns a client for the PersistentVolumeClaims of a namespace.
 func (c *Client) Claims(namespace string) claimClient {
 	return gentype.NewClient("persistentvolumeclaims", c.rest, c.params, namespace,
 		func() *corev1.PersistentVolumeClaim { return &corev1.PersistentVolumeClaim{} }, gentype.PrefersProtobuf[*corev1.PersistentVolumeClaim]())
 }
 
+// Volumes returns a client for PersistentVolumes.
 func (c *Client) Volumes() volumeClient {
 	return gentype.NewClientWithList("persistentvolumes", c.rest, c.params, "",
 		func() *corev1.PersistentVolume { return &corev1.PersistentVolume{} }, func() *corev1.PersistentVolumeList { return &corev1.PersistentVolumeList{} },
 		gentype.PrefersProtobuf[*corev1.PersistentVolume]())
 }
 
+// Services returns a client for the Services of all namespaces.
 func (c *Client) Services() serviceClient {
 	return gentype.NewClientWithList("services", c.rest, c.params, "",
 		func() *corev1.Service { return &corev1.Service{} }, func() *corev1.ServiceList { return &corev1.ServiceList{} },
 		gentype.PrefersProtobuf[*corev1.Service]())
 }
 
+// EndpointSlices returns a client for the EndpointSlices of all namespaces.
 func (c *Client) EndpointSlices() sliceClient {
 	return gentype.NewClientWithList("endpointslices", c.discovery, c.params, "",
 		func() *discoveryv1.EndpointSlice { return &discoveryv1.EndpointSlice{} }, func() *discoveryv1.EndpointSliceList { return &discoveryv1.EndpointSliceList{} },
@@ -154,40 +160,44 @@ func (c *Client) EndpointSlices() sliceClient {
 // PolicyClient reads NetworkPolicies, of one namespace or of all.
 type PolicyClient struct{ c *Client }
 
+// NetworkPolicies returns a client for NetworkPolicies.
 func (c *Client) NetworkPolicies() PolicyClient { return PolicyClient{c} }
 
+// Namespace selects a namespace; "" selects all.
 func (p PolicyClient) Namespace(name string) *gentype.ClientWithList[*networkingv1.NetworkPolicy, *networkingv1.NetworkPolicyList] {
 	return gentype.NewClientWithList("networkpolicies", p.c.networking, p.c.params, name,
 		func() *networkingv1.NetworkPolicy { return &networkingv1.NetworkPolicy{} }, func() *networkingv1.NetworkPolicyList { return &networkingv1.NetworkPolicyList{} },
 		gentype.PrefersProtobuf[*networkingv1.NetworkPolicy]())
 }
 
-// CreateEvent and PatchEvent try once: their caller waits as long as the server
-// asks for, and counts what happens meanwhile.
+// CreateEvent and PatchEvent do not retry: their caller honors Retry-After, and counts repeats meanwhile.
 func (c *Client) CreateEvent(ctx context.Context, e *corev1.Event) error {
 	return c.rest.Post().UseProtobufAsDefault().Namespace(e.Namespace).Resource("events").Body(e).MaxRetries(0).Do(ctx).Error()
 }
 
+// PatchEvent applies a merge patch to an event; see CreateEvent.
 func (c *Client) PatchEvent(ctx context.Context, e *corev1.Event, patch []byte) error {
 	return c.rest.Patch(types.MergePatchType).Namespace(e.Namespace).Resource("events").Name(e.Name).Body(patch).MaxRetries(0).Do(ctx).Error()
 }
 
-// requestToken asks for a token of a service account.
+// requestToken requests a service account token.
 func (c *Client) requestToken(ctx context.Context, namespace, account string, r *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 	response := &authenticationv1.TokenRequest{}
 	err := c.rest.Post().UseProtobufAsDefault().Namespace(namespace).Resource("serviceaccounts").Name(account).SubResource("token").Body(r).Do(ctx).Into(response)
 	return response, err
 }
 
+// ConfigMaps returns a client for the ConfigMaps of a namespace.
 func (c *Client) ConfigMaps(namespace string) configMapClient {
 	return gentype.NewClient("configmaps", c.rest, c.params, namespace,
 		func() *corev1.ConfigMap { return &corev1.ConfigMap{} }, gentype.PrefersProtobuf[*corev1.ConfigMap]())
 }
 
+// Secrets returns a client for the Secrets of a namespace.
 func (c *Client) Secrets(namespace string) secretClient {
 	return gentype.NewClient("secrets", c.rest, c.params, namespace,
 		func() *corev1.Secret { return &corev1.Secret{} }, gentype.PrefersProtobuf[*corev1.Secret]())
 }
 
-// IsUnserved says that the servers are of a version without policies.
+// IsUnserved reports whether the servers lack a resource or deny it to nodes, as older versions do.
 func IsUnserved(err error) bool { return apierrors.IsNotFound(err) || apierrors.IsForbidden(err) }

@@ -8,23 +8,23 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 )
 
-// jumpThreshold is the change of the cluster time that is worth a look at the certificate.
+// jumpThreshold is the step of the cluster time after which certificates and tokens are checked.
 const jumpThreshold = time.Minute
 
-// Clock is the cluster time, as the Date header of the servers' responses tells it. Servers
-// judge certificates and tokens by that, and this machine's clock may be wrong. It is safe for
+// Clock is the cluster time, from the Date header of the servers' responses. Servers validate
+// certificates and tokens against it, and this machine's clock may be wrong. It is safe for
 // concurrent use.
 type Clock struct {
 	jumped chan struct{}
 
 	mu   sync.Mutex
-	date time.Time // zero until a server has told it
+	date time.Time // zero until a server has sent it
 	at   time.Time // when; only its monotonic reading counts
 }
 
 func newClock() *Clock { return &Clock{jumped: make(chan struct{}, 1)} }
 
-// Now is this machine's time until a server has responded.
+// Now returns the cluster time, or this machine's time until a server has responded.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -47,7 +47,7 @@ func (c *Clock) set(date time.Time) {
 	}
 }
 
-// Observe returns a transport that takes the time from the responses of next, refusals included.
+// Observe returns a transport that takes the time from the responses of next, including errors.
 func (c *Clock) Observe(next http.RoundTripper) http.RoundTripper { return dateReader{c, next} }
 
 type dateReader struct {

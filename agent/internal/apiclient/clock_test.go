@@ -14,7 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// datedServer refuses every request, at a time that is off by so much.
+// datedServer rejects every request, with a Date header that is off by this offset.
 type datedServer time.Duration
 
 func (d datedServer) RoundTrip(*http.Request) (*http.Response, error) {

@@ -7,7 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Objects reads what pods refer to, the newest unless the context comes from RefreshRounds.share.
+// Objects reads the objects that pods refer to. It reads the newest version unless the context
+// comes from RefreshRounds.Share.
 type Objects struct{ client *Client }
 
 // ConfigMap implements volume.Objects.

@@ -76,7 +76,7 @@ func (r *RefreshRounds) join(key string, after time.Time) (read *sharedRead, own
 	return read, true
 }
 
-// readShared calls get, unless ctx comes from share and another pod has just read the key.
+// readShared calls get, unless ctx comes from Share and another pod has just read the key.
 func readShared[T any](ctx context.Context, key string, get func() (*T, error)) (*T, error) {
 	s, ok := ctx.Value(sharingKey{}).(sharing)
 	if !ok {

@@ -18,9 +18,9 @@ import (
 // maxTokenAge is when a token is renewed at the latest.
 const maxTokenAge = 24 * time.Hour
 
-// TokenCache asks the API for the tokens of service accounts that volumes of pods want. It keeps
-// each one in memory, and renews it when four fifths of its life have passed: by this
-// machine's monotonic clock or by the cluster time, whatever its wall clock says.
+// TokenCache requests and caches the service account tokens of pod volumes. It renews a token after
+// four fifths of its lifetime, by the monotonic clock or by the cluster time. It ignores this
+// machine's wall clock.
 type TokenCache struct {
 	request func(ctx context.Context, namespace, account string, r *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
 	now     func() time.Time // the cluster time
@@ -29,7 +29,7 @@ type TokenCache struct {
 	cache map[tokenKey]cachedToken // guarded by mu
 }
 
-// tokenKey says what a token is for. Volumes that want the same share it.
+// tokenKey identifies a token. Volumes with the same key share it.
 type tokenKey struct {
 	pod      types.UID
 	audience string
@@ -52,12 +52,13 @@ func (t *TokenCache) outdated(h cachedToken) bool {
 	return now.After(h.renewDate) || h.issued.Sub(now) > jumpThreshold
 }
 
+// NewTokenCache returns an empty TokenCache.
 func NewTokenCache(c *Client) *TokenCache {
 	return &TokenCache{request: c.requestToken, now: func() time.Time { return c.clock.Now() }, cache: map[tokenKey]cachedToken{}}
 }
 
-// Token implements volume.Tokens. While no server gives a new token, the old one stays until
-// its end.
+// Token implements volume.Tokens. While no server issues a new token, it returns the old one until
+// that expires.
 func (t *TokenCache) Token(ctx context.Context, pod *corev1.Pod, p *corev1.ServiceAccountTokenProjection) (string, error) {
 	held, err := t.get(ctx, pod, p)
 	return held.token, err

@@ -15,7 +15,7 @@ import (
 )
 
 // TestTokensAreRenewed: a token is asked for once, again when four fifths of its life have
-// passed, and kept to its end while no server answers.
+// passed, and kept to its end while no server responds.
 func TestTokensAreRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked, away := 0, false

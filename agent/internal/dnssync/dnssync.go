@@ -21,12 +21,12 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// Source tells what the cluster's names stand for.
+// Source provides the DNS records of Services.
 type Source interface {
-	// Names returns what Services are called, nil if nothing has changed since that
-	// version. Version 0 says that nothing is known yet.
+	// Names returns the records, or nil if nothing has changed since that version. Version 0 means that
+	// Services have not synced yet.
 	Names(since uint64) (*service.Names, uint64)
-	// Range is where the addresses of Services are, if that is known.
+	// Range returns the service CIDR, if it is known.
 	Range() netip.Prefix
 	// NamesChanged wakes its one receiver when Names has a new version.
 	NamesChanged() <-chan struct{}
@@ -68,8 +68,7 @@ type Syncer struct {
 // New returns a Syncer.
 func New(cfg Config) *Syncer { return &Syncer{cfg: cfg, logger: cfg.Logger.Named("dns")} }
 
-// Run keeps the responder until ctx ends, and leaves it running. Many changes at
-// once become one.
+// Run syncs the node-local DNS server until ctx ends, and leaves it running. It batches changes.
 func (n *Syncer) Run(ctx context.Context) {
 	ticker := time.NewTicker(n.cfg.Interval)
 	defer ticker.Stop()
@@ -102,7 +101,7 @@ func (n *Syncer) sync(ctx context.Context) {
 	server := n.last.Server
 	n.mu.Lock()
 	if err != nil && n.server != server && !n.cfg.Keeper.Running() {
-		server = netip.Addr{} // nobody has ever answered there: the machine's servers know other names at least
+		server = netip.Addr{} // it has never served that address; the host's servers at least resolve external names
 	}
 	fresh := !n.known || n.server != server
 	n.known, n.server = true, server
@@ -112,7 +111,7 @@ func (n *Syncer) sync(ctx context.Context) {
 	}
 }
 
-// serve has the responder answer, unless somebody's pods do, or nobody.
+// serve runs the node-local DNS server, unless the cluster DNS Service is served by pods or is absent.
 func (n *Syncer) serve(ctx context.Context) error {
 	if !n.last.Served {
 		return errors.Join(n.cfg.Network.SetLocal(netip.Addr{}), n.cfg.Keeper.Stop(ctx))
@@ -131,8 +130,8 @@ func (n *Syncer) serve(ctx context.Context) error {
 	return errors.Join(n.cfg.Keeper.Sync(ctx, self, all), n.cfg.Network.SetLocal(self))
 }
 
-// Servers is what pods ask for the cluster's names: nobody on a cluster that has
-// no such address. ok is false before that is known.
+// Servers returns the cluster DNS address for pods, if the cluster has one. ok is false until that
+// is known.
 func (n *Syncer) Servers() (list []string, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

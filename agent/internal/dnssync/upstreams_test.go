@@ -8,8 +8,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
 )
 
-// TestUpstreams: whoever the machine's files name is asked, but never the responder by
-// itself, which would ask for ever.
+// The host's servers are used, but never the node-local DNS server itself, which would loop.
 func TestUpstreams(t *testing.T) {
 	self := netip.MustParseAddr("10.43.0.10")
 	ours := agenttest.WriteFile(t, "nameserver 10.43.0.10\n")

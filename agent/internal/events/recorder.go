@@ -24,14 +24,13 @@ import (
 )
 
 const (
-	// queueLength is how many events wait at most; further ones are dropped, since
-	// nothing may wait for an event to be written.
+	// queueLength is how many events may wait. Further ones are dropped, so that no caller blocks.
 	queueLength = 1024
-	// A pod may cause burst writes of events at once, and then one in each
-	// refillInterval. Further events are counted and told with the next write.
+	// An object may cause burst writes at once, and then one per refillInterval. Further repeats are
+	// counted, and sent with the next write.
 	burst          = 25
 	refillInterval = time.Minute
-	// MaxMessage is in bytes: some of it is what a container has said.
+	// MaxMessage is the length limit of a message in bytes. Messages can hold container output.
 	MaxMessage = 1024
 )
 
@@ -56,8 +55,7 @@ type Recorder struct {
 	last    int64 // the time in the name of the latest event
 }
 
-// eventSeries is one event as it is to be on the server. Its fields are guarded
-// by the recorder's mutex.
+// eventSeries is the desired state of one event. Its fields are guarded by the Recorder's mutex.
 type eventSeries struct {
 	event  *corev1.Event
 	stored bool // the server has it, perhaps with a lower count
@@ -74,13 +72,13 @@ func New(cfg Config) *Recorder {
 		limit: rate.NewLimiter(10, 50), series: series, budgets: ratelimit.New(refillInterval, burst)}
 }
 
-// Pod reports something about a pod, or about one of its containers.
+// Pod records an event about a pod, or about one of its containers.
 func (r *Recorder) Pod(pod *corev1.Pod, container, kind, reason, format string, args ...any) {
 	r.Object(corev1.ObjectReference{Kind: "Pod", APIVersion: "v1", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID,
 		ResourceVersion: pod.ResourceVersion, FieldPath: fieldPath(pod, container)}, kind, reason, fmt.Sprintf(format, args...))
 }
 
-// Object reports something about any object.
+// Object records an event about any object.
 func (r *Recorder) Object(ref corev1.ObjectReference, kind, reason, message string) {
 	message = strings.ToValidUTF8(message, "?")
 	if len(message) > MaxMessage {
@@ -105,7 +103,7 @@ func (r *Recorder) Object(ref corev1.ObjectReference, kind, reason, message stri
 	s.event.Count++
 	s.event.LastTimestamp = now
 	budget := r.budgets.For(ref.UID)
-	if s.queued || ok && budget.Tokens() < burst/2 || !budget.Allow() { // repetitions leave half of it for news
+	if s.queued || ok && budget.Tokens() < burst/2 || !budget.Allow() { // repeats leave half of the burst for new events
 		return
 	}
 	select {
@@ -116,8 +114,8 @@ func (r *Recorder) Object(ref corev1.ObjectReference, kind, reason, message stri
 	}
 }
 
-// nameLocked gives an event a name that is after those of earlier ones. Events have times in
-// whole seconds, and clients show those of one second by their names.
+// nameLocked returns an event name that sorts after all earlier ones. Event times are whole
+// seconds, and clients sort the events of one second by name.
 func (r *Recorder) nameLocked(about string) string {
 	r.last = max(r.last+1, time.Now().UnixNano())
 	return fmt.Sprintf("%s.%016x", about, r.last)
@@ -135,8 +133,8 @@ func fieldPath(pod *corev1.Pod, container string) string {
 	return fmt.Sprintf("spec.%s{%s}", list, container)
 }
 
-// Run writes events until ctx ends. While the servers are away or ask for
-// patience, events wait and are counted.
+// Run writes events until ctx ends. While the servers are unavailable or throttle the node, events
+// wait and repeats are counted.
 func (r *Recorder) Run(ctx context.Context) {
 	for {
 		select {
@@ -148,7 +146,7 @@ func (r *Recorder) Run(ctx context.Context) {
 	}
 }
 
-// deliver writes one event, however often that takes, unless it is refused.
+// deliver writes one event, and retries unless it is rejected.
 func (r *Recorder) deliver(ctx context.Context, s *eventSeries) {
 	retry := loop.Backoff{Base: 500 * time.Millisecond, Limit: 30 * time.Second}
 	for r.limit.Wait(ctx) == nil {
@@ -169,7 +167,7 @@ func (r *Recorder) deliver(ctx context.Context, s *eventSeries) {
 	}
 }
 
-// isTransient says whether a server's refusal is about the moment, not the request.
+// isTransient reports whether a retry of the same request may succeed.
 func isTransient(err error) bool {
 	return apierrors.IsTooManyRequests(err) || apierrors.IsServiceUnavailable(err) || apierrors.IsTimeout(err) || apierrors.IsServerTimeout(err)
 }
@@ -179,7 +177,7 @@ func (r *Recorder) write(ctx context.Context, s *eventSeries) error {
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
 	defer cancel()
 	r.mu.Lock()
-	s.queued = false // what happens from here on needs another write
+	s.queued = false // a repeat from here on needs another write
 	e, stored := s.event.DeepCopy(), s.stored
 	r.mu.Unlock()
 	if stored {
@@ -192,10 +190,10 @@ func (r *Recorder) write(ctx context.Context, s *eventSeries) error {
 			return err
 		}
 		r.mu.Lock()
-		e.Name = r.nameLocked(e.InvolvedObject.Name) // it has expired: begin anew
+		e.Name = r.nameLocked(e.InvolvedObject.Name) // it has expired: create a new one
 		r.mu.Unlock()
 	}
-	if err := r.cfg.Client.CreateEvent(ctx, e); err != nil && !apierrors.IsAlreadyExists(err) { // an answer was lost
+	if err := r.cfg.Client.CreateEvent(ctx, e); err != nil && !apierrors.IsAlreadyExists(err) { // a response was lost
 		return err
 	}
 	r.mu.Lock()

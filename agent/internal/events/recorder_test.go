@@ -35,7 +35,7 @@ func (*fixture) after(d time.Duration) {
 	synctest.Wait()
 }
 
-// What one pod causes is bounded, and takes nothing from the others.
+// The events of one pod are rate limited, and do not delay those of others.
 func TestEventsOfANoisyPod(t *testing.T) {
 	withRecorder(t, func(n *fixture) {
 		noisy, quiet := agenttest.Pod("a"), agenttest.Pod("a")
@@ -61,7 +61,7 @@ func TestEventsOfANoisyPod(t *testing.T) {
 	})
 }
 
-// What repeats itself does not keep what is new from being told.
+// Repeats do not suppress new events.
 func TestEventsAfterRepetitions(t *testing.T) {
 	withRecorder(t, func(n *fixture) {
 		pod := agenttest.Pod("a")
@@ -95,7 +95,7 @@ func TestEventsInOrder(t *testing.T) {
 	}
 }
 
-// A server that asks for patience gets it, and the events all the same.
+// The recorder honors Retry-After, and loses no event.
 func TestEventsWaitForTheServer(t *testing.T) {
 	withRecorder(t, func(n *fixture) {
 		var asked []time.Time

@@ -20,13 +20,12 @@ import (
 )
 
 const (
-	// DiskInterval is how often the disk is looked at.
+	// DiskInterval is how often disk usage is checked.
 	DiskInterval = 10 * time.Second
-	// measureTimeout bounds one look at one pod's files. The next look at them comes
-	// after measureCooldown times as long as the last one took.
+	// measureTimeout limits one walk of a pod's files. The next walk waits measureCooldown times as
+	// long as the last one took.
 	measureTimeout, measureCooldown = 20 * time.Second, 20
-	// The pods are to leave the size of the disk divided by diskReserve free: enough
-	// for images, logs and other pods.
+	// Pods must leave the disk size divided by diskReserve free, for images, logs and other pods.
 	diskReserve     = 20
 	reservePerMille = 1000 / diskReserve // in thousandths of the disk
 	// A disk without its reserve takes no new pods, unless it is so large that this much is still free.
@@ -55,17 +54,18 @@ func newDiskMonitor(m *Manager) *diskMonitor {
 	return &diskMonitor{Manager: m, images: images, usage: map[string]*podDisk{}}
 }
 
-// DiskSpace is what the file system of the data directory has.
+// DiskSpace is the size and free space of a file system.
 type DiskSpace struct{ Total, Free tree.Usage }
 
-// podDisk is what a pod took when it was last measured.
+// podDisk is a pod's disk usage at its last measurement.
 type podDisk struct {
 	containers, volumes map[string]tree.Usage
 	all                 tree.Usage
-	tooDeep             bool // some of it lies too deep to be measured
+	tooDeep             bool // some files are nested too deeply to be measured
 	nextMeasure         time.Time
 }
 
+// SpaceAt measures the file system of dir.
 func SpaceAt(dir string) (DiskSpace, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
@@ -120,8 +120,8 @@ func (d *diskMonitor) check(ctx context.Context) {
 	}
 }
 
-// report sets the Node's conditions. While pods are to blame and are being evicted, the node stays
-// in service: else a tenant could take one node after the other out of it.
+// report sets the Node's conditions. While the pods that filled the disk are being evicted, the
+// node stays in service. Otherwise a tenant could take one node after another out of service.
 func (d *diskMonitor) report(space DiskSpace, podsAtFault bool) {
 	below := func(floor tree.Usage) string {
 		switch {
@@ -155,9 +155,9 @@ func (d *diskMonitor) floor(space DiskSpace) tree.Usage {
 	return floor
 }
 
-// evictLargest evicts the pod that has taken most of what is scarce, beyond what it has requested.
-// If there is none and the disk is below its floor, requests protect no pod. Soon after an
-// eviction, it evicts only a pod that has grown much since.
+// evictLargest evicts the pod that exceeds its request for the scarce resource the most. If there
+// is none and the disk is below its floor, requests protect no pod. Soon after an eviction, it
+// evicts only a pod that has grown much since.
 func (d *diskMonitor) evictLargest(ctx context.Context, pods map[string]*corev1.Pod, space DiskSpace, shortfall tree.Usage) {
 	var uids []string
 	parts, beyond := map[string]int64{}, map[string]int64{} // in thousandths of the disk
@@ -189,8 +189,8 @@ func (d *diskMonitor) evictLargest(ctx context.Context, pods map[string]*corev1.
 	d.evictForPressure(corev1.NodeDiskPressure, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod uses the most ephemeral storage: %s in %d files", bytesText(u.Bytes), u.Files))
 }
 
-// largest returns the one of uids with the largest part. If even that pod has taken little, evicting
-// it would not help, unless there are many like it: then it returns "".
+// largest returns the one of uids with the largest part. It returns "" if even that pod uses little
+// and there are few like it, because an eviction would not help.
 func (d *diskMonitor) largest(uids []string, parts map[string]int64) string {
 	if len(uids) == 0 {
 		return ""
@@ -208,9 +208,9 @@ func (d *diskMonitor) largest(uids []string, parts map[string]int64) string {
 	return most
 }
 
-// evictOversizeClaims says whether persistent volumes beyond their size are why the disk is full, and
-// evicts the pods that use them: this is their problem alone. The data stays, so they are
-// evicted again whenever they come back, until somebody makes room.
+// evictOversizeClaims reports whether persistent volumes beyond their size have filled the disk,
+// and evicts only the pods that use them. The data stays, so those pods are evicted again whenever
+// they return, until space is freed.
 func (d *diskMonitor) evictOversizeClaims(ctx context.Context, pods map[string]*corev1.Pod, space DiskSpace, shortfall tree.Usage) bool {
 	over := d.oversizeClaims(ctx)
 	var sum int64
@@ -246,8 +246,7 @@ func (d *diskMonitor) oversizeClaims(ctx context.Context) map[types.NamespacedNa
 	return d.oversize
 }
 
-// measure returns what the pod takes, as last seen while another look would
-// cost too much.
+// measure returns the pod's disk usage, from the cache during its cooldown.
 func (d *diskMonitor) measure(ctx context.Context, pod *corev1.Pod) *podDisk {
 	uid := string(pod.UID)
 	if u := d.usage[uid]; u != nil && time.Now().Before(u.nextMeasure) {
@@ -260,7 +259,7 @@ func (d *diskMonitor) measure(ctx context.Context, pod *corev1.Pod) *podDisk {
 	var errC, errV error
 	u.containers, errC = d.cfg.Runtime.DiskUsage(ctx, uid)
 	u.volumes, errV = d.cfg.Volumes.DiskUsage(ctx, pod)
-	if err := errors.Join(errC, errV); err != nil { // what was counted counts
+	if err := errors.Join(errC, errV); err != nil { // a partial result counts
 		d.logger.Debug("pod disk usage was measured only in part", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
 	u.tooDeep = errors.Is(errC, tree.ErrTooDeep) || errors.Is(errV, tree.ErrTooDeep)
@@ -315,7 +314,7 @@ func limitsDisk(pod *corev1.Pod) bool {
 	})
 }
 
-// diskRequest is what the pod's containers were promised, in bytes.
+// diskRequest is the pod's ephemeral storage request, in bytes.
 func diskRequest(pod *corev1.Pod) int64 {
 	var sum int64
 	for i := range pod.Spec.Containers {

@@ -11,23 +11,21 @@ import (
 )
 
 const (
-	// memoryInterval is how often the memory of all pods is looked at.
+	// memoryInterval is how often the memory usage of all pods is checked.
 	memoryInterval = 2 * time.Second
-	// All pods together are to leave memoryReserveBytes bytes of their memory free. On a
-	// small node it is less: the memory divided by memoryReserve.
+	// Pods must leave memoryReserveBytes of their total limit free. On a small node it is less: the
+	// limit divided by memoryReserve.
 	memoryReserveBytes, memoryReserve = 100 << 20, 20
-	// If less than the memory divided by memoryLow is free when the kernel kills
-	// a container for want of memory, the fault may be another pod's.
+	// If less than the limit divided by memoryLow is free at an OOM kill, another pod may be the cause.
 	memoryLow = 10
 )
 
-// memoryMonitor evicts the pod that takes the others' memory. The kernel does not
-// help here: it kills processes, but the files that they wrote into memory stay, and
-// then it kills whichever pod asks for a little memory next, again and again.
+// memoryMonitor evicts the pod that causes memory pressure. The OOM killer is not enough: the tmpfs
+// files of a killed process stay, and then it keeps killing whichever pod allocates next.
 type memoryMonitor struct {
 	*Manager
-	lastCheck     time.Time // when the last look began; containers killed since then count
-	cooldownUntil time.Time // no pod is evicted before: the files of the last one are being removed
+	lastCheck     time.Time // when the last check began; OOM kills since then count
+	cooldownUntil time.Time // the files of the last evicted pod are being removed until then
 }
 
 func (w *memoryMonitor) check(ctx context.Context) {
@@ -44,14 +42,13 @@ func (w *memoryMonitor) check(ctx context.Context) {
 		return
 	}
 	var worst *corev1.Pod
-	most := limit / memoryReserve // to evict a pod that has taken less would not help
+	most := limit / memoryReserve // evicting a pod that uses less would not help
 	for uid, pod := range w.cfg.Pods.Running() {
 		held, _, err := w.cfg.Runtime.Memory(uid)
 		if err != nil {
 			w.logger.Debug("cannot measure a pod's memory usage", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 		}
-		// After a pod was killed and made anew, its cgroup no longer counts the files
-		// that it had written into memory. So they are measured as well.
+		// The cgroup of a recreated sandbox does not count the pod's older tmpfs files, so they are measured too.
 		if beyond := max(held, w.cfg.Volumes.MemoryUsage(pod)) - MemoryRequest(pod); beyond > most {
 			worst, most = pod, beyond
 		}
@@ -62,7 +59,7 @@ func (w *memoryMonitor) check(ctx context.Context) {
 	}
 }
 
-// oomKilledSince tells whether the kernel has killed a container for memory since then.
+// oomKilledSince reports whether a container was OOM-killed since then.
 func (w *memoryMonitor) oomKilledSince(ctx context.Context, since time.Time) bool {
 	for _, pod := range w.cfg.Runtime.Pods(ctx) {
 		for _, c := range pod.Containers {
@@ -74,7 +71,7 @@ func (w *memoryMonitor) oomKilledSince(ctx context.Context, since time.Time) boo
 	return false
 }
 
-// MemoryRequest is what the pod was promised, in bytes.
+// MemoryRequest is the pod's allocated memory request, in bytes.
 func MemoryRequest(pod *corev1.Pod) int64 {
 	requests := podsize.Requests(pod, podsize.Reported(pod))
 	return requests.Memory().Value()

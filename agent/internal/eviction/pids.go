@@ -10,7 +10,7 @@ import (
 
 const (
 	pidInterval = 5 * time.Second
-	// All pods together are to leave their PID limit divided by pidReserve free.
+	// Pods must leave their total PID limit divided by pidReserve free.
 	pidReserve = 20
 )
 

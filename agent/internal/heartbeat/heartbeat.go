@@ -57,11 +57,11 @@ func (h *Sender) Kick() { loop.Kick(h.kick) }
 // beatsPerLease is how often a lease is renewed before it would run out.
 const beatsPerLease = 4
 
-// vipOwnerInterval is the time between two heartbeats of a machine that holds an address,
-// and how long one server may take.
+// vipOwnerInterval is the heartbeat interval of a VIP owner, and its timeout at one server. Other
+// nodes take over its VIPs when its heartbeats stop.
 const vipOwnerInterval = time.Second
 
-// SetVIPOwner says whether the machine holds an address now.
+// SetVIPOwner sets whether the node owns a VIP, which shortens the interval.
 func (h *Sender) SetVIPOwner(owner bool) {
 	if h.ownsVIP.Swap(owner) != owner {
 		loop.Kick(h.kick)
@@ -80,8 +80,7 @@ func (h *Sender) period() time.Duration {
 	return pace
 }
 
-// Run beats until ctx ends. After a failure it tries again soon: the interval
-// is for healthy times.
+// Run sends heartbeats until ctx ends. It retries a failed one sooner than the interval.
 func (h *Sender) Run(ctx context.Context) {
 	retry := loop.Backoff{Base: 500 * time.Millisecond, Limit: h.cfg.Interval}
 	var failing bool
@@ -115,7 +114,7 @@ func (h *Sender) Run(ctx context.Context) {
 	}
 }
 
-// send sends one heartbeat, to as many servers as it takes.
+// send sends one heartbeat, with failover between servers.
 func (h *Sender) send(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(upstream.WithRetry(ctx), 2*h.cfg.Interval)
 	defer cancel()
@@ -146,8 +145,8 @@ func (h *Sender) send(ctx context.Context) error {
 	return nil
 }
 
-// SendNow has a heartbeat sent now, and returns when that was, on CLOCK_BOOTTIME, once it is
-// acknowledged.
+// SendNow sends a heartbeat and waits until it is acknowledged. It returns the send time, on
+// CLOCK_BOOTTIME.
 func (h *Sender) SendNow(ctx context.Context) (time.Duration, error) {
 	asked, err := runtime.BootTime()
 	if err != nil {
@@ -164,7 +163,7 @@ func (h *Sender) SendNow(ctx context.Context) (time.Duration, error) {
 		if sent >= asked {
 			return sent, nil
 		}
-		loop.Kick(h.kick) // also after one that was under way
+		loop.Kick(h.kick) // also after one that was in flight
 		select {
 		case <-next:
 		case <-ctx.Done():

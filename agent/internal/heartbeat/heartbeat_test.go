@@ -33,7 +33,7 @@ func (ackServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(response))}, err
 }
 
-// TestFreshHeartbeat: who needs one does not wait until it is time for the next.
+// SendNow does not wait for the interval.
 func TestFreshHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Transport: ackServer{}, Interval: time.Hour, Logger: hclog.NewNullLogger(),
@@ -56,7 +56,7 @@ func TestFreshHeartbeat(t *testing.T) {
 	})
 }
 
-// TestHoldersSpeakMoreOften: their silence has to be noticed soon.
+// The loss of a VIP owner must be detected quickly.
 func TestHoldersSpeakMoreOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var beats, lease atomic.Int64
@@ -121,7 +121,7 @@ func TestHeartbeatFailsOver(t *testing.T) {
 	}
 	defer close(stop)
 	cfg := upstream.DefaultConfig()
-	cfg.Seeds, cfg.HeaderTimeout = addrs, 3*time.Second // in which the good one answers on a busy machine, too
+	cfg.Seeds, cfg.HeaderTimeout = addrs, 3*time.Second // long enough for the good one on a busy machine
 	cfg.TLS = func() (*tls.Config, error) { return &tls.Config{RootCAs: roots}, nil }
 	pool, err := upstream.New(cfg)
 	if err != nil {

@@ -32,6 +32,7 @@ type Importer struct {
 // NewImporter returns an Importer.
 func NewImporter(cfg ImporterConfig) *Importer { return &Importer{cfg: cfg} }
 
+// ServeHTTP imports the archive in the request's body.
 func (i *Importer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer i.inFlight.Add(-1)
 	if i.inFlight.Add(1) > maxImports {

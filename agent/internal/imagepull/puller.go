@@ -18,20 +18,20 @@ import (
 
 const (
 	retryBase = time.Second
-	// RetryLimit keeps the wait short enough that pods start within seconds of
-	// a registry's return; the jitter and the bound on parallel pulls protect it.
+	// RetryLimit is the longest backoff. It lets pods start within seconds of a registry's return; the
+	// jitter and the limit on parallel pulls protect the registry.
 	RetryLimit = 10 * time.Second
-	// fullDiskLimit replaces RetryLimit for an image that does not fit: each attempt downloads it anew.
+	// fullDiskLimit replaces RetryLimit for an image that does not fit: each attempt downloads it again.
 	fullDiskLimit = 2 * time.Minute
 	// Progress is reported at intervals that double, which stays within a pod's rate limit for events.
 	firstProgress, maxProgress = 3 * time.Second, 2 * time.Minute
-	// failureTTL is after how long without another try a failure is forgotten.
+	// failureTTL is how long a failure is remembered without another attempt.
 	failureTTL = time.Minute
-	// sweepInterval is how often leftovers of images are looked for.
+	// sweepInterval is how often leftovers of images are removed.
 	sweepInterval = time.Hour
 )
 
-// Store is what the puller needs of the images.
+// Store holds the node's images; see image.Store.
 type Store interface {
 	Ensure(context.Context, image.Request) (*image.Image, error)
 	ImportDir(context.Context) ([]*image.Image, error)
@@ -95,32 +95,32 @@ func (r *Request) key() string {
 	return strings.Join(append([]string{r.Namespace, r.Ref, string(r.Policy)}, r.Secrets...), "\n")
 }
 
-// Pull is an image on its way to one pod. Its result may be read once done is
-// closed.
+// Pull is one pod's pull in flight. Its result may be read once Done is closed.
 type Pull struct {
 	Done           chan struct{}
 	Began          time.Time
 	Image          *image.Image
 	Err            error
-	RetryAt        time.Time // no further try has a use before; after an error
+	RetryAt        time.Time // after an error, when the backoff ends
 	CredentialsErr error     // why credentials could not be read; the pull went on without them
 	onDone         func()
 	progress       func(received, total int64)
-	Cancel         func() // says that the pod does not want it any more
+	Cancel         func() // withdraws the pod from the pull
 }
 
-// job is what pulls for equal requests have in common.
+// job is the pull that equal requests share.
 type job struct {
-	waiters map[*Pull]bool // empty: no attempt is under way
+	waiters map[*Pull]bool // empty if no attempt is in flight
 	cancel  context.CancelFunc
 	retry   loop.Backoff
-	at      time.Time // of the next attempt at the soonest
+	at      time.Time // the earliest time of the next attempt
 
 	reported time.Time
 	interval time.Duration // until the next report of progress
 }
 
-// Start gets an image; tell is called when it has arrived or failed.
+// Start starts or joins a pull, and calls notify when it has succeeded or failed. Other pods may
+// join it, so life must be the agent's context and not the pod's.
 func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
 	t := &Pull{Done: make(chan struct{}), Began: time.Now(), onDone: notify, progress: r.Progress}
 	key := r.key()
@@ -142,7 +142,7 @@ func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
 	r.Progress = func(received, total int64) { p.report(j, received, total) }
 	p.wg.Go(func() {
 		defer cancel()
-		result := Pull{Err: context.Canceled} // should what follows panic
+		result := Pull{Err: context.Canceled} // in case of a panic
 		loop.Guard(p.logger, "image pull", func() {
 			if r.Policy != image.PullAlways {
 				p.importDir(life) // other pods need the imports too
@@ -154,7 +154,7 @@ func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
 	return t
 }
 
-// report tells the pods of a job how far it is, if that is due.
+// report sends a job's progress to its pods, if that is due.
 func (p *Puller) report(j *job, received, total int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -169,7 +169,7 @@ func (p *Puller) report(j *job, received, total int64) {
 	}
 }
 
-// forgetLocked forgets failures that nobody has asked about for a while.
+// forgetLocked drops failures that are older than failureTTL.
 func (p *Puller) forgetLocked() {
 	for key, j := range p.jobs {
 		if len(j.waiters) == 0 && time.Since(j.at) > failureTTL {
@@ -178,7 +178,7 @@ func (p *Puller) forgetLocked() {
 	}
 }
 
-// drop takes one pod from a job, and ends a job that has none left.
+// drop removes one pod from a job, and cancels a job that has none left.
 func (p *Puller) drop(key string, j *job, t *Pull) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -188,7 +188,7 @@ func (p *Puller) drop(key string, j *job, t *Pull) {
 	delete(j.waiters, t)
 	if len(j.waiters) == 0 {
 		j.cancel()
-		delete(p.jobs, key) // a pod that comes now begins anew
+		delete(p.jobs, key) // the next pod starts a new job
 	}
 }
 
@@ -235,9 +235,8 @@ func (p *Puller) attempt(ctx context.Context, r Request, at time.Time, result *P
 	}
 }
 
-// reclaim makes room on a full disk by removing pulled images that no container
-// uses; otherwise they would keep other pods' images away. It reports whether there
-// were any.
+// reclaim frees a full disk by removing pulled images that no container uses, because they would
+// block other pods' pulls. It reports whether there were any.
 func (p *Puller) reclaim() bool {
 	p.importMu.Lock()
 	defer p.importMu.Unlock()
@@ -251,7 +250,7 @@ func (p *Puller) reclaim() bool {
 	return n > 0
 }
 
-// importDir takes in the archives that an administrator has put in place.
+// importDir imports the archives in the import directory.
 func (p *Puller) importDir(ctx context.Context) {
 	p.importMu.Lock()
 	defer p.importMu.Unlock()

@@ -104,8 +104,8 @@ func TestNamespacesPullInTurn(t *testing.T) {
 	})
 }
 
-// A registry that is away sees few attempts, however many pods want its image,
-// and once it is back they have it within seconds.
+// An unavailable registry sees few attempts, however many pods want its image. Once it is back,
+// they have the image within seconds.
 func TestPullsAfterARegistrysReturn(t *testing.T) {
 	var tries atomic.Int32
 	var back atomic.Bool

@@ -8,25 +8,25 @@ import (
 )
 
 const (
-	// slotTimeout is how long a pull counts against the bound on parallel pulls. A pull
-	// that takes longer mostly waits for its registry, and others may begin.
+	// slotTimeout is how long a pull holds its concurrency slot. A slower one mostly waits for its
+	// registry, so others may begin.
 	slotTimeout = 30 * time.Second
-	// maxPulls bounds all pulls, also those that no longer count: each has buffers.
+	// maxPulls limits all pulls, including those without a slot: each has buffers.
 	maxPulls = 32
 )
 
-// queue lets pulls begin, a few at a time and the namespaces in turn: a
-// hundred pods of one delay no pod of another by more than one pull. No
-// namespace has more than parallel pulls at once.
+// queue is a concurrency limiter with fair queuing across namespaces: a hundred pods of one
+// namespace delay a pod of another by at most one pull. No namespace has more than parallel pulls
+// at once.
 type queue struct {
 	parallel int
 
 	mu        sync.Mutex
 	waiting   []*waiter      // in order of arrival
 	running   map[string]int // by namespace
-	slotsUsed int            // running, in their turn
+	slotsUsed int            // by running pulls
 	total     int
-	last      map[string]uint64 // when, in begun pulls, a waiting namespace had one begin
+	last      map[string]uint64 // the value of admitted at each waiting namespace's last pull
 	admitted  uint64
 }
 
@@ -64,7 +64,7 @@ func (q *queue) acquire(ctx context.Context, namespace string) (release func(), 
 	return nil, ctx.Err()
 }
 
-// holdSlot begins the turn of an admitted pull and returns what ends the pull.
+// holdSlot starts the slot timeout of an admitted pull, and returns what ends the pull.
 func (q *queue) holdSlot(namespace string) (release func()) {
 	over := sync.OnceFunc(func() { q.slotsUsed-- }) // with the lock held
 	timer := time.AfterFunc(slotTimeout, func() {
@@ -86,8 +86,8 @@ func (q *queue) holdSlot(namespace string) (release func()) {
 	}
 }
 
-// admitLocked lets as many begin as may, of the namespace first that has waited
-// longest since its last one.
+// admitLocked admits pulls while slots are free. The namespace that has waited longest since its
+// last pull goes first.
 func (q *queue) admitLocked() {
 	for q.slotsUsed < q.parallel && q.total < maxPulls {
 		next := -1

@@ -37,8 +37,8 @@ func addKeys(keys *image.Keyring, secret *corev1.Secret) error {
 	return fmt.Errorf("has neither %s nor %s, so it holds no credentials for registries", corev1.DockerConfigJsonKey, corev1.DockerConfigKey)
 }
 
-// SecretNames are the names of the Secrets that a pod's images may need. Those
-// of its service account were added when the pod was made.
+// SecretNames returns the pod's image pull Secrets. Those of its service account were added at its
+// creation.
 func SecretNames(pod *corev1.Pod) []string {
 	var names []string
 	for _, ref := range pod.Spec.ImagePullSecrets {

@@ -64,6 +64,7 @@ func (l *Manager) Run(ctx context.Context) {
 	g.Every("deleted volumes", reclaimInterval, l.kick, l.Reclaim)
 }
 
+// Reflector returns a reflector that fills the cache.
 func (l *Manager) Reflector() *listwatch.Reflector {
 	here := func(o metav1.ListOptions) metav1.ListOptions {
 		o.FieldSelector = "spec.nodeName=" + l.cfg.NodeName
@@ -103,7 +104,7 @@ func (l *Manager) Reflector() *listwatch.Reflector {
 	}
 }
 
-// all are the volumes on this node, as last heard of.
+// all returns the cached volumes.
 func (l *Manager) all() (volumes []*corev1.PersistentVolume) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,8 +134,8 @@ func (l *Manager) Reclaim(ctx context.Context) {
 	}
 }
 
-// removeFinalizer tells the servers that the data is gone. If the volume has changed since, the next
-// look begins anew.
+// removeFinalizer reports that the data is gone. If the volume has changed since, the next Reclaim
+// starts over.
 func (l *Manager) removeFinalizer(ctx context.Context, v *corev1.PersistentVolume) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": v.UID, "resourceVersion": v.ResourceVersion,

@@ -20,7 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 )
 
-// podsLink is where the links to the logs lead, as seen from their own directory.
+// podsLink is the prefix of the symlinks' relative targets.
 const podsLink = "../pods/"
 
 // Config configures a Linker.
@@ -50,7 +50,7 @@ func (c *Linker) pods() string { return filepath.Join(c.cfg.Dir, "pods") }
 
 func (c *Linker) links() string { return filepath.Join(c.cfg.Dir, "containers") }
 
-// check shows what there is now. A failure is logged once: pods run without it.
+// check syncs, and logs a failure once. Pods run without the links.
 func (c *Linker) check(context.Context) {
 	failed := ""
 	if err := c.sync(); err != nil {
@@ -100,8 +100,8 @@ func linkName(log string) (string, bool) {
 	return name[:min(len(name), unix.NAME_MAX-len(".log"))] + ".log", true // cut as a kubelet does
 }
 
-// mount makes the logs appear in the directory, unless they do already. It hides nothing: with
-// files of somebody else there, such as a kubelet's, it fails.
+// mount bind-mounts the logs, once. It fails rather than hide another program's files, such as a
+// kubelet's.
 func (c *Linker) mount() error {
 	if c.mounted() {
 		return nil
@@ -131,7 +131,7 @@ func (c *Linker) mounted() bool {
 	return err == nil && os.SameFile(shown, logs)
 }
 
-// unlink removes the agent's own links that are not wanted, and takes those that are there from want.
+// unlink removes the agent's stale links, and deletes from want the links that exist.
 func (c *Linker) unlink(want map[string]string) error {
 	entries, err := os.ReadDir(c.links())
 	if err != nil {
@@ -142,7 +142,7 @@ func (c *Linker) unlink(want map[string]string) error {
 		path := filepath.Join(c.links(), e.Name())
 		target, err := os.Readlink(path)
 		switch {
-		case err != nil || !strings.HasPrefix(target, podsLink): // somebody else's
+		case err != nil || !strings.HasPrefix(target, podsLink): // not the agent's
 		case want[e.Name()] == target:
 			delete(want, e.Name())
 		default:
@@ -152,7 +152,7 @@ func (c *Linker) unlink(want map[string]string) error {
 	return errors.Join(errs...)
 }
 
-// Remove takes away all that show has made. The logs stay.
+// Remove removes the mount and the links. The logs stay.
 func (c *Linker) Remove() error {
 	if !c.mounted() {
 		return nil

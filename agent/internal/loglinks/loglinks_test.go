@@ -96,7 +96,7 @@ func TestCollectorsFindLogs(t *testing.T) {
 	}
 }
 
-// TestCollectedHidesNothing: the logs of another node agent on the machine stay in sight.
+// The logs of another node agent on the machine stay visible.
 func TestCollectedHidesNothing(t *testing.T) {
 	c := newFixture(t)
 	writeAt(t, filepath.Join(c.pods(), "kube-system_dns_u2/dns/0.log"), "another's")

@@ -9,8 +9,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
-// Backoff is an exponential back-off with jitter: many agents that lost the same
-// server must not come back at the same moment.
+// Backoff is an exponential backoff with jitter, so that agents that lost the same server do not
+// retry together. It is for one goroutine.
 type Backoff struct {
 	Base, Limit time.Duration
 	failures    int
@@ -23,9 +23,10 @@ func (r *Backoff) Next() time.Duration {
 	return backoff.Jitter(d, rand.N[time.Duration])
 }
 
+// Reset forgets the failures.
 func (r *Backoff) Reset() { r.failures = 0 }
 
-// Level is that of a message about a failure: a warning for the first in a row.
+// Level is the log level for a failure: a warning for the first in a row, then debug.
 func (r *Backoff) Level() hclog.Level {
 	if r.failures == 0 {
 		return hclog.Warn

@@ -34,9 +34,8 @@ func Every(ctx context.Context, logger hclog.Logger, name string, period time.Du
 	}
 }
 
-// Retry runs fn until it returns because ctx ended: a panic or an early
-// return is followed by another try, after a pause that grows to limit. Of
-// several failures in a row only the first is logged as a warning.
+// Retry runs fn until ctx ends. After a panic or an early return it runs fn again, with a backoff
+// up to limit. Of several failures in a row only the first is logged as a warning.
 func Retry(ctx context.Context, logger hclog.Logger, name string, limit time.Duration, fn func(context.Context) error) {
 	b := Backoff{Base: 200 * time.Millisecond, Limit: limit}
 	for ctx.Err() == nil {
@@ -54,7 +53,7 @@ func Retry(ctx context.Context, logger hclog.Logger, name string, limit time.Dur
 	}
 }
 
-// Sleep waits for d or the context's end, which it reports as false.
+// Sleep waits for d. It reports false if ctx ended first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -66,8 +65,7 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Kick puts a token into a channel of capacity one. A token that is already
-// there stands for this one too.
+// Kick wakes the receiver of a channel of capacity one. It never blocks, and kicks coalesce.
 func Kick(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -87,7 +85,7 @@ func SleepOrKick(ctx context.Context, d time.Duration, kick <-chan struct{}) boo
 	return ctx.Err() == nil
 }
 
-// Await returns when all channels are closed, the time is up or ctx ends.
+// Await returns when all channels are closed, the timeout fires or ctx ends.
 func Await(ctx context.Context, timeout <-chan time.Time, all []<-chan struct{}) {
 	for _, ch := range all {
 		select {

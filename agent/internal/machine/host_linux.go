@@ -95,8 +95,8 @@ func inspect(o *InspectOptions) (h Host, err error) {
 	return h, nil
 }
 
-// sourceAddress is the address that packets to one of the peers leave with.
-// Connecting a UDP socket sends nothing.
+// sourceAddress returns the source address of the route to the first reachable peer. Connecting a
+// UDP socket sends nothing.
 func sourceAddress(peers []string) (netip.Addr, error) {
 	var errs []error
 	for _, peer := range peers {
@@ -171,7 +171,7 @@ func diskSize(path string) (int64, error) {
 	return int64(st.Blocks) * st.Bsize, nil
 }
 
-// BootID identifies this run of the machine.
+// BootID returns the kernel's ID of this boot.
 func BootID() (string, error) {
 	data, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {

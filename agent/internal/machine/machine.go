@@ -58,15 +58,15 @@ func (m *Machine) Run(ctx context.Context) {
 	})
 }
 
-// IP is where others reach the machine.
+// IP returns the node IP.
 func (m *Machine) IP() netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.ip
 }
 
-// refreshIP finds another address when the machine has lost its own, and reports whether
-// there is one. While it has it a route may lead elsewhere: nobody else learns of that.
+// refreshIP picks a new node IP if the host has lost its own, and reports whether it did. A changed
+// route alone changes nothing.
 func (m *Machine) refreshIP(peers []string) (changed bool, err error) {
 	was := m.IP()
 	all, err := net.InterfaceAddrs()
@@ -88,7 +88,7 @@ func (m *Machine) refreshIP(peers []string) (changed bool, err error) {
 	return true, nil
 }
 
-// Allocatable is what pods may take of the machine.
+// Allocatable returns the resources that are available to pods.
 func (m *Machine) Allocatable() corev1.ResourceList {
 	available := corev1.ResourceList{}
 	maps.Copy(available, m.Capacity)

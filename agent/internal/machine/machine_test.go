@@ -11,7 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 )
 
-// TestMachineGetsAnotherAddress: it keeps its own for as long as it has it.
+// The node IP changes only when the host has lost it.
 func TestMachineGetsAnotherAddress(t *testing.T) {
 	m := New(Config{Host: Host{InitialIP: netip.MustParseAddr("192.0.2.7")}})
 	if changed, err := m.refreshIP(nil); changed || err == nil || m.IP().String() != "192.0.2.7" {

@@ -18,9 +18,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
-// containerMetrics answers GET /metrics/cadvisor and /metrics/resource with what containers and
-// the machine use, under the names that kubelets give these counters: dashboards and alerts for
-// Kubernetes ask for them. Nothing is read while nobody asks.
+// containerMetrics serves GET /metrics/cadvisor and /metrics/resource under the kubelet's metric
+// names, which dashboards and alerts expect. It reads only on request.
 type containerMetrics struct {
 	pods  func(context.Context) []runtime.PodStatus
 	stats func(ctx context.Context, podUID, container string) (runtime.Stats, error)
@@ -45,7 +44,7 @@ type series struct {
 
 func seconds(s runtime.Stats) float64 { return s.CPUUsage.Seconds() }
 
-// What both answers have.
+// commonSeries are served at both paths.
 var commonSeries = []series{
 	{"container_cpu_usage_seconds_total", "counter", "Cumulative CPU time, in seconds.", func(m *sample) float64 { return seconds(m.stats) }},
 	{"container_memory_working_set_bytes", "gauge", "Working set: memory that cannot be reclaimed immediately.", func(m *sample) float64 { return float64(m.stats.MemoryWorkingSet) }},
@@ -78,7 +77,7 @@ func (c *containerMetrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	_, _ = w.Write(out.Bytes()) // who has gone needs none
+	_, _ = w.Write(out.Bytes()) // fails only if the client has gone
 }
 
 // measure reads the counters of all running containers, in the order of their names.
@@ -90,7 +89,7 @@ func (c *containerMetrics) measure(ctx context.Context) (all []sample) {
 			}
 			counted, err := c.stats(ctx, pod.UID, status.Name)
 			if err != nil {
-				continue // it has just ended
+				continue // it has just exited
 			}
 			_, id, _ := strings.Cut(podspec.ContainerID(pod.UID, status.Name, status.Attempt), "://")
 			all = append(all, sample{status: status, stats: counted, labels: fmt.Sprintf("namespace=%q,pod=%q,container=%q,id=%q,name=%q,image=%q",
@@ -101,7 +100,7 @@ func (c *containerMetrics) measure(ctx context.Context) (all []sample) {
 	return all
 }
 
-// imageIn is the image that a pod's container is to run; "" if the pod is not known yet.
+// imageIn returns the image in a container's spec; "" if the pod is not known yet.
 func imageIn(pod *corev1.Pod, container string) (image string) {
 	if pod == nil {
 		return ""
@@ -146,7 +145,7 @@ var trafficSeries = []struct {
 	{"transmit_packets_dropped_total", "Packets dropped on transmit.", func(t *network.Traffic) uint64 { return t.Sent.Dropped }},
 }
 
-// writeTraffic tells what pods receive and send.
+// writeTraffic writes the network counters of pods.
 func (c *containerMetrics) writeTraffic(ctx context.Context, out *bytes.Buffer) error {
 	all, err := c.traffic()
 	if err != nil {
@@ -165,7 +164,7 @@ func (c *containerMetrics) writeTraffic(ctx context.Context, out *bytes.Buffer) 
 	return nil
 }
 
-// writeMachine tells what the machine has.
+// writeMachine writes the machine's capacity.
 func (c *containerMetrics) writeMachine(out *bytes.Buffer) error {
 	total, _, err := readMemory(c.procfs + "/meminfo")
 	writeOne(out, "machine_cpu_cores", "gauge", "CPU cores of the machine.", float64(goruntime.NumCPU()))
@@ -173,10 +172,10 @@ func (c *containerMetrics) writeMachine(out *bytes.Buffer) error {
 	return err
 }
 
-// ticksPerSecond is USER_HZ, in which the kernel tells times to programs.
+// ticksPerSecond is USER_HZ, the unit of /proc/stat.
 const ticksPerSecond = 100
 
-// writeNode tells what the whole machine uses.
+// writeNode writes the usage of the whole node.
 func (c *containerMetrics) writeNode(out *bytes.Buffer) error {
 	ticks, err := readCPUTicks(c.procfs + "/stat")
 	if err != nil {

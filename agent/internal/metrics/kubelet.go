@@ -20,7 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
-// nodeMetrics answers GET /metrics, which a server asks for an administrator.
+// nodeMetrics serves GET /metrics.
 type nodeMetrics struct {
 	own     http.Handler
 	network *networkMetrics
@@ -34,15 +34,15 @@ func newNodeMetrics(network *networkMetrics, own ...prometheus.Collector) *nodeM
 
 func (m *nodeMetrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, err := m.network.current()
-	if err != nil { // the rest is worth having all the same
+	if err != nil { // the other metrics are still served
 		text = fmt.Appendf(nil, "# Network metrics are unavailable: %q\n", err)
 	}
 	m.own.ServeHTTP(w, r)
-	_, _ = w.Write(text) // who has gone needs none
+	_, _ = w.Write(text) // fails only if the client has gone
 }
 
-// kubeletMetrics are what dashboards and alert rules for Kubernetes ask a kubelet for. Nothing is
-// looked at while nobody asks.
+// kubeletMetrics are the kubelet's metrics that dashboards and alert rules expect. They are read
+// only on request.
 type kubeletMetrics struct {
 	node   string
 	pods   func(context.Context) []runtime.PodStatus
@@ -50,7 +50,7 @@ type kubeletMetrics struct {
 	tls    func() (*tls.Config, error)                            // see Config.TLS
 	logger hclog.Logger
 
-	mu       sync.Mutex // one asks the file systems, others wait for what it has heard
+	mu       sync.Mutex // held while measuring, so that concurrent requests share the result
 	cached   map[types.NamespacedName]*volume.Space
 	cachedAt time.Time
 }
@@ -122,7 +122,7 @@ func (k *kubeletMetrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// certificateTTL is for how many seconds servers will still take this node for what it is.
+// certificateTTL returns the seconds until the node's certificate expires.
 func (k *kubeletMetrics) certificateTTL() float64 {
 	config, err := k.tls()
 	if err == nil && config.GetClientCertificate != nil {
@@ -131,10 +131,10 @@ func (k *kubeletMetrics) certificateTTL() float64 {
 			return time.Until(cert.Leaf.NotAfter).Seconds()
 		}
 	}
-	return math.Inf(1) // as a kubelet says it
+	return math.Inf(1) // as the kubelet reports it
 }
 
-// claims are how full the claims' volumes are, as heard not long ago.
+// claims returns the usage of claims, cached for cacheTTL.
 func (k *kubeletMetrics) claims() map[types.NamespacedName]*volume.Space {
 	k.mu.Lock()
 	defer k.mu.Unlock()

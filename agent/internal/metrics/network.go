@@ -14,16 +14,15 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// cacheTTL is how long counts are shown before the kernel is asked again: listing ten
-// thousand Services costs it much.
+// cacheTTL is how long counters are cached: listing ten thousand Services is expensive for the kernel.
 const cacheTTL = 10 * time.Second
 
-// networkMetrics are what the packet filter has counted. Nothing is read while nobody asks.
+// networkMetrics are the nftables counters. They are read only on request.
 type networkMetrics struct {
 	count  func() (*network.Counts, error)
 	owners func(*service.Node) map[service.Front]service.Owner
 
-	mu   sync.Mutex // one reads, others wait for what it has read
+	mu   sync.Mutex // held while reading, so that concurrent requests share the result
 	text []byte
 	read time.Time
 }

@@ -21,27 +21,26 @@ import (
 )
 
 const (
-	// usageInterval is how often it is measured what the machine and its containers use.
+	// usageInterval is how often resource usage is sampled.
 	usageInterval = 15 * time.Second
-	// usageMaxAge is how old an answer may be. It bounds what asking costs, and is long
-	// enough for an average.
+	// usageMaxAge is how old a response may be. It limits the cost of requests, and is long enough for
+	// an average.
 	usageMaxAge = 5 * time.Second
 )
 
-// usageSampler measures what the machine and its containers use, and tells it to servers
-// that ask.
+// usageSampler samples the CPU and memory usage of the node and its containers, and serves it.
 type usageSampler struct {
 	pods   func(context.Context) []runtime.PodStatus
 	stats  func(ctx context.Context, podUID, container string) (runtime.Stats, error)
 	procfs string
 	logger hclog.Logger
 
-	mu sync.Mutex // held while looking
-	// The counters as they were in the last look.
+	mu sync.Mutex // held while sampling
+	// The counters of the last sample.
 	containers map[string]runtime.Stats // by the pod's UID, the container's name and its attempt
 	machine    cpuTicks
 	sampledAt  time.Time
-	response   []byte // the answer
+	response   []byte // a wire.Usage as JSON
 }
 
 func newUsageSampler(r *runtime.Runtime, logger hclog.Logger) *usageSampler {
@@ -75,7 +74,7 @@ func (w *usageSampler) sampleLocked(ctx context.Context) {
 			stats, err := w.stats(ctx, pod.UID, c.Name)
 			if err != nil {
 				w.logger.Debug("cannot measure container resource usage", "pod", pod.Namespace+"/"+pod.Name, "container", c.Name, "error", err)
-				continue // it has just ended
+				continue // it has just exited
 			}
 			key := fmt.Sprintf("%s/%s/%d", pod.UID, c.Name, c.Attempt)
 			last, known := before[key]
@@ -94,7 +93,7 @@ func (w *usageSampler) sampleLocked(ctx context.Context) {
 	}
 }
 
-// cpuRate is the processor time used in one second, in nanoseconds, on average.
+// cpuRate is the average CPU time per second, in nanoseconds.
 func cpuRate(from, to runtime.Stats) uint64 {
 	time, used := to.Time.Sub(from.Time).Seconds(), to.CPUUsage-from.CPUUsage
 	if time <= 0 || used < 0 {
@@ -121,10 +120,10 @@ func (w *usageSampler) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		return
 	}
 	out.Header().Set("Content-Type", "application/json")
-	_, _ = out.Write(text) // who has gone needs none
+	_, _ = out.Write(text) // fails only if the client has gone
 }
 
-// cpuTicks are the kernel's counters of all processors together (proc_stat(5)).
+// cpuTicks are the kernel's counters of all cores together (proc_stat(5)).
 type cpuTicks struct{ busy, all uint64 }
 
 func (w *usageSampler) sampleNode() (wire.Used, error) {
@@ -152,7 +151,7 @@ func readCPUTicks(path string) (t cpuTicks, err error) {
 	}
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	for i, word := range strings.Fields(string(line)) {
-		if i == 0 || i > 8 { // "cpu"; what guests take is in the others
+		if i == 0 || i > 8 { // "cpu"; guest time is included in the others
 			continue
 		}
 		n, err := strconv.ParseUint(word, 10, 64)
@@ -160,14 +159,14 @@ func readCPUTicks(path string) (t cpuTicks, err error) {
 			return t, fmt.Errorf("%s: %w", path, err)
 		}
 		t.all += n
-		if idle := i == 4 || i == 5 || i == 8; !idle { // idle, waiting for a disk, another machine's turn
+		if idle := i == 4 || i == 5 || i == 8; !idle { // idle, iowait, steal
 			t.busy += n
 		}
 	}
 	return t, nil
 }
 
-// readMemory returns all memory of the machine and what of it programs could not have, in bytes.
+// readMemory returns the machine's total and unavailable memory, in bytes.
 func readMemory(path string) (total, used uint64, err error) {
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -14,17 +14,16 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// healthPorts answers at the healthCheckNodePort of each Service that has one. Load balancers
-// that are not the cluster's own ask there which nodes have endpoints: the others would refuse
-// what is sent to them.
+// healthPorts serves the healthCheckNodePort of each Service that has one. External load balancers
+// use it to find the nodes with endpoints, because the other nodes reject the traffic.
 type healthPorts struct {
-	checks func() map[uint16]service.Name          // the ports, and whose they are
+	checks func() map[uint16]service.Name          // the ports and their Services
 	count  func(service.Name) int                  // ready endpoints on this node
 	listen func(port uint16) (net.Listener, error) // on all addresses of the machine
 	logger hclog.Logger
 
 	open   map[uint16]*http.Server
-	failed map[uint16]bool // somebody else has the port; it was said
+	failed map[uint16]bool // the port is in use, and that was logged
 }
 
 func newHealthPorts(w *Services, logger hclog.Logger) *healthPorts {
@@ -44,7 +43,7 @@ func (h *healthPorts) sync(ctx context.Context) {
 	}
 	for port, server := range h.open {
 		if _, ok := wanted[port]; !ok {
-			_ = server.Close() // nobody is to be answered any more
+			_ = server.Close() // open requests need no response
 			delete(h.open, port)
 		}
 	}
@@ -72,7 +71,7 @@ func (h *healthPorts) sync(ctx context.Context) {
 	}
 }
 
-// handler answers as kube-proxy does: 200 with endpoints, 503 without.
+// handler responds as kube-proxy does: 200 with endpoints, 503 without.
 func (h *healthPorts) handler(port uint16) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		name, ok := h.checks()[port]
@@ -85,7 +84,7 @@ func (h *healthPorts) handler(port uint16) http.Handler {
 		if n == 0 {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-		_ = json.NewEncoder(w).Encode(map[string]any{ // who has gone needs none
+		_ = json.NewEncoder(w).Encode(map[string]any{ // fails only if the client has gone
 			"service": map[string]string{"namespace": name.Namespace, "name": name.Name}, "localEndpoints": n, "serviceProxyHealthy": true,
 		})
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// TestHealthPorts: load balancers of others learn which nodes have endpoints of a Service.
+// External load balancers learn which nodes have endpoints of a Service.
 func TestHealthPorts(t *testing.T) {
 	w := newServices(&Config{NodeName: "w1", Logger: hclog.NewNullLogger()}, nil, nil)
 	web := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}, Spec: corev1.ServiceSpec{ClusterIP: "10.43.0.7", HealthCheckNodePort: 30500}}

@@ -24,10 +24,10 @@ type nftablesSyncer struct {
 	logger   hclog.Logger
 
 	mu        sync.Mutex
-	lastError string // error, as logged
+	lastError string // as logged
 }
 
-// resync brings everything in line, the machine's own changes included.
+// resync rewrites the rules that differ, also after changes on the host.
 func (f *nftablesSyncer) resync(ctx context.Context) { f.report(ctx, f.network.SyncRules(ctx)) }
 
 // run applies changes of Services and pods until ctx ends.

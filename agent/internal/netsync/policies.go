@@ -29,16 +29,15 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// ErrNotEnforced is why a pod does not start: a policy is for it, and nothing would hold
-// it to that.
+// ErrNotEnforced keeps a pod from starting while a policy selects it that the node cannot enforce.
 var ErrNotEnforced = errors.New("its network policies cannot be enforced yet")
 
-// Policies follows NetworkPolicies and the slices with their peers. It implements
-// network.Policies.
+// Policies caches NetworkPolicies and the slices with their peers. It implements network.Policies,
+// and is safe for concurrent use.
 type Policies struct {
 	client  apiclient.PolicyClient
 	pods    func() (map[types.UID]*corev1.Pod, bool) // bound to this node
-	enforce func(context.Context) (bool, error)      // has the packet filter take in what is known
+	enforce func(context.Context) (bool, error)      // writes the cached policies to nftables
 	store   podStore
 	logger  hclog.Logger
 	changed chan struct{}
@@ -55,8 +54,7 @@ type Policies struct {
 	own            []policy.Pod
 }
 
-// podStore keeps what policies go by for as long as a pod has an address, whatever
-// becomes of the agent.
+// podStore persists what policies select on for as long as a pod has an IP, across agent restarts.
 type podStore interface {
 	Remember(uid string, pod *policy.Pod) error
 	Recall(uid string) *policy.Pod // nil: nothing is known
@@ -84,7 +82,7 @@ func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 			}
 		} else if pod = w.store.Recall(uid); pod == nil {
 			continue
-		} // else it was removed by force, and still runs
+		} // else it was force-deleted, and still runs
 		one := *pod
 		one.UID, one.IP = uid, addresses[uid].As4()
 		own = append(own, one)
@@ -95,8 +93,8 @@ func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 	return w.plan
 }
 
-// Admit returns once the pod's policies are in force. It is asked before the pod runs
-// anything, so that they hold for its first packet, too.
+// Admit returns once the pod's policies are enforced. It is called before the pod runs anything, so
+// they apply to its first packet.
 func (w *Policies) Admit(ctx context.Context, pod *corev1.Pod) error {
 	if pod.Spec.HostNetwork {
 		return nil
@@ -114,17 +112,18 @@ func (w *Policies) Admit(ctx context.Context, pod *corev1.Pod) error {
 	if selected {
 		return errors.Join(ErrNotEnforced, err)
 	}
-	return nil // without a packet filter pods go on, and the node says so
+	return nil // without nftables pods still run, and the Node reports the problem
 }
 
+// Any reports whether the cluster has any NetworkPolicy.
 func (w *Policies) Any() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.state.Empty()
 }
 
-// fetch asks for the policies of a namespace: what was written before the pod may still
-// be on its way to the watch. While no server answers, what the watch has brought counts.
+// fetch lists the policies of a namespace, because the watch may not have delivered one that was
+// written before the pod. While no server responds, the cache counts.
 func (w *Policies) fetch(ctx context.Context, namespace string) error {
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
 	defer cancel()
@@ -142,7 +141,7 @@ func (w *Policies) fetch(ctx context.Context, namespace string) error {
 	}
 	revision, err := strconv.ParseUint(list.ResourceVersion, 10, 64)
 	if err != nil || revision <= w.revision {
-		return err // the watch has come further already
+		return err // the watch is already newer
 	}
 	for i := range list.Items {
 		w.addLocked(w.state, &list.Items[i])
@@ -161,7 +160,7 @@ func (w *Policies) addLocked(state *policy.State, o *networkingv1.NetworkPolicy)
 	state.SetPolicy(p.Name, p)
 }
 
-// update lets fn change what is known, and wakes who follows it.
+// update changes the cache with fn, and triggers a sync of the rules.
 func (w *Policies) update(fn func()) {
 	w.mu.Lock()
 	fn()
@@ -229,12 +228,12 @@ func (w *Policies) reflector() *listwatch.Reflector {
 	}
 }
 
-// replacePeers replaces all peers: these are what the slices of a list hold.
+// replacePeers replaces all peers with those of a list of slices.
 func (w *Policies) replacePeers(from *policy.State) {
 	w.update(func() { w.state.TakePeers(from); w.peersSynced = true })
 }
 
-// setPeers takes a changed slice.
+// setPeers applies a changed slice.
 func (w *Policies) setPeers(kind watch.EventType, s *discoveryv1.EndpointSlice) {
 	var reduced *policy.Peers
 	if kind != watch.Deleted {

@@ -23,15 +23,14 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// fakePodStore is what stays when an agent ends.
+// fakePodStore is the state that survives an agent restart.
 type fakePodStore map[string]*policy.Pod
 
 func (m fakePodStore) Remember(uid string, pod *policy.Pod) error { m[uid] = pod; return nil }
 
 func (m fakePodStore) Recall(uid string) *policy.Pod { return m[uid] }
 
-// TestPoliciesHoldWhileAPodRuns: neither an agent that has just started nor the removal
-// of a pod by force sets its processes free, nor one after the other.
+// Policies stay enforced across an agent restart, a force deletion, and both.
 func TestPoliciesHoldWhileAPodRuns(t *testing.T) {
 	pods := map[types.UID]*corev1.Pod{"1": {ObjectMeta: metav1.ObjectMeta{Namespace: "shop", UID: "1"}}}
 	listed := false
@@ -64,15 +63,15 @@ func TestPoliciesHoldWhileAPodRuns(t *testing.T) {
 	}
 }
 
-// fixedResponse are what a server says to each request.
+// fixedResponse is a server's response to every request.
 type fixedResponse string
 
 func (a fixedResponse) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(strings.NewReader(string(a))), Request: r}, nil
 }
 
-// TestPodWaitsForItsPolicies also for one that no watch has told of yet. On a node that
-// cannot enforce any only those pods run that none is for.
+// A pod also waits for a policy that the watch has not delivered. A node that cannot enforce
+// policies runs only pods that none selects.
 func TestPodWaitsForItsPolicies(t *testing.T) {
 	client, err := apiclient.New(fixedResponse(`{"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicyList", "metadata": {"resourceVersion": "7"}, "items": [
 		{"metadata": {"namespace": "shop", "name": "deny"}, "spec": {"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"]}}]}`))
@@ -97,7 +96,7 @@ func TestPodWaitsForItsPolicies(t *testing.T) {
 	}
 }
 
-// TestPeersAreNoEndpoints: when they change, Services need not be planned anew.
+// TestPeersAreNoEndpoints: when they change, Services need not be planned again.
 func TestPeersAreNoEndpoints(t *testing.T) {
 	client, err := apiclient.New(fixedResponse(""))
 	if err != nil {

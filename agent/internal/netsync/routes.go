@@ -64,12 +64,12 @@ func (w *routeSyncer) sync(ctx context.Context) {
 	}
 }
 
-// CompareAge sorts by age: what two nodes claim is the older one's.
+// CompareAge sorts Nodes by age. If two claim the same address, the older one gets it.
 func CompareAge(a, b *corev1.Node) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 }
 
-// logError tells of the same problem once.
+// logError logs the same error once.
 func (w *routeSyncer) logError(ctx context.Context, err error) {
 	problem := ""
 	if err != nil {
@@ -81,7 +81,7 @@ func (w *routeSyncer) logError(ctx context.Context, err error) {
 	w.lastError = problem
 }
 
-// configure reports whether the node has got its range just now.
+// configure sets the node's pod CIDR, and reports whether it is new.
 func (w *routeSyncer) configure(cidr string) bool {
 	if cidr == "" || cidr == w.configured {
 		return false
@@ -99,7 +99,7 @@ func (w *routeSyncer) configure(cidr string) bool {
 	return true
 }
 
-// RouteTo says how another node's pods are reached.
+// RouteTo returns the route to another node's pods, if it has a pod CIDR and an IP.
 func RouteTo(node *corev1.Node) (network.NodeRoute, bool) {
 	prefix, err := netip.ParsePrefix(node.Spec.PodCIDR)
 	if err != nil {

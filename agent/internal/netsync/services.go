@@ -26,9 +26,9 @@ import (
 const (
 	// servicePage is how many objects are in memory at once while all are listed.
 	servicePage = 500
-	// cidrInterval is how often the range of Services' addresses is asked for.
+	// cidrInterval is how often the service CIDR is fetched.
 	cidrInterval = 10 * time.Minute
-	// pathServiceCIDR is the object that says it.
+	// pathServiceCIDR is the object that holds it.
 	pathServiceCIDR = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes"
 )
 
@@ -74,14 +74,14 @@ func (w *Services) Plan(node *service.Node, since uint64) (*service.Plan, uint64
 	return service.Make(w.state, node), w.version
 }
 
-// Owners says whose the node's fronts are.
+// Owners returns the Service behind each of the node's frontends.
 func (w *Services) Owners(node *service.Node) map[service.Front]service.Owner {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return service.NewGuide(w.state, node).Owners
 }
 
-// Names implements Source.
+// Names implements dnssync.Source.
 func (w *Services) Names(since uint64) (*service.Names, uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -101,8 +101,8 @@ func (w *Services) Range() netip.Prefix {
 	return w.cidr
 }
 
-// Variables tell a container of a namespace where Services are. They wait for the
-// first list of Services.
+// Variables returns the Service environment variables for a namespace. It waits for the first list
+// of Services.
 func (w *Services) Variables(ctx context.Context, namespace string, links bool) ([]service.Variable, error) {
 	select {
 	case <-w.listed:
@@ -114,8 +114,8 @@ func (w *Services) Variables(ctx context.Context, namespace string, links bool) 
 	return w.state.Variables(namespace, links), nil
 }
 
-// setUnreachable takes the names of nodes that do not answer. Their endpoints get new
-// connections only where there are no others.
+// setUnreachable sets the nodes that do not respond. Their endpoints get new connections only if
+// there are no others.
 func (w *Services) setUnreachable(nodes map[string]bool) {
 	if len(nodes) > 0 {
 		w.logger.Warn("nodes do not respond to pings: new connections to Services avoid them", "nodes", slices.Sorted(maps.Keys(nodes)))
@@ -125,12 +125,12 @@ func (w *Services) setUnreachable(nodes map[string]bool) {
 	w.update(func() { w.unreachable = nodes })
 }
 
-// SetServerReachable says whether a server of the cluster answers. It is an endpoint of
-// Service default/kubernetes, and its agents are the first to know.
+// SetServerReachable sets whether an API server responds. It is an endpoint of Service
+// default/kubernetes, and agents detect its loss first.
 func (w *Services) SetServerReachable(address string, reachable bool) {
 	a, err := netip.ParseAddrPort(address)
 	if err != nil || !a.Addr().Is4() {
-		return // an endpoint has no name
+		return // endpoints are IPv4 addresses
 	}
 	t := service.Target{IP: a.Addr().As4(), Port: a.Port()}
 	w.mu.Lock()
@@ -148,7 +148,7 @@ func (w *Services) SetServerReachable(address string, reachable bool) {
 	})
 }
 
-// update lets fn change what is known, and wakes who follows it.
+// update changes the cache with fn, and triggers a sync of the rules and, if needed, of DNS.
 func (w *Services) update(fn func()) {
 	w.mu.Lock()
 	named := w.state.Named()
@@ -162,7 +162,7 @@ func (w *Services) update(fn func()) {
 	}
 }
 
-// pollCIDR asks now and then, and soon again while nobody says.
+// pollCIDR fetches the service CIDR periodically, with a backoff after a failure.
 func (w *Services) pollCIDR(ctx context.Context) {
 	retry := loop.Backoff{Base: time.Second, Limit: cidrInterval}
 	for ctx.Err() == nil {
@@ -176,8 +176,7 @@ func (w *Services) pollCIDR(ctx context.Context) {
 	}
 }
 
-// fetchCIDR asks where the addresses of Services are, and reports whether it was told.
-// Older servers do not say.
+// fetchCIDR fetches the service CIDR, and reports whether it got one. Older servers have none.
 func (w *Services) fetchCIDR(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
 	defer cancel()
@@ -253,8 +252,8 @@ func (w *Services) serviceReflector() *listwatch.Reflector {
 	}
 }
 
-// hasSlice says whether a slice is a Service's. The peers of policies are in others, whose
-// changes must not have all Services planned anew.
+// hasSlice reports whether a slice belongs to a Service. Other slices hold the peers of policies,
+// and their changes must not cause a new plan for all Services.
 func (w *Services) hasSlice(name service.Name) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -305,7 +304,7 @@ func (w *Services) sliceReflector() *listwatch.Reflector {
 	}
 }
 
-// healthCheckPorts are the ports at which load balancers ask for the endpoints of a Service.
+// healthCheckPorts returns the Service of each healthCheckNodePort.
 func (w *Services) healthCheckPorts() map[uint16]service.Name {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -58,25 +58,24 @@ func (v *VIPs) warn(ip netip.Addr, cause string) {
 	}
 }
 
-// vipTable are the load balancers' addresses by Service, and what the node has to
-// do about each. It is for one goroutine.
+// vipTable holds the load balancer VIPs by Service, and whether this node owns each. It is for one
+// goroutine.
 type vipTable struct {
 	node     string
 	claims   map[types.UID]map[netip.Addr]address.Claim
-	services map[types.UID]corev1.ObjectReference // whose claims they are
+	services map[types.UID]corev1.ObjectReference // the Service of each claim
 }
 
 func newVIPTable(node string) *vipTable {
 	return &vipTable{node: node, claims: map[types.UID]map[netip.Addr]address.Claim{}, services: map[types.UID]corev1.ObjectReference{}}
 }
 
-// set takes a Service as it is now, and reports whether that changes anything. An
-// address without a holder is let go.
+// set applies a Service, and reports whether that changes anything. A VIP without an owner is released.
 func (h *vipTable) set(s *corev1.Service, deleted bool) (changed bool) {
 	claims := map[netip.Addr]address.Claim{}
 	if owner := s.Annotations[wire.AnnotationVIPOwner]; owner != "" && !deleted {
 		for _, ingress := range s.Status.LoadBalancer.Ingress {
-			if ip, err := netip.ParseAddr(ingress.IP); err == nil && ip.Is4() { // others are not given out here
+			if ip, err := netip.ParseAddr(ingress.IP); err == nil && ip.Is4() { // VIPs are IPv4 only
 				claims[ip] = address.Claim{Mine: owner == h.node}
 			}
 		}
@@ -93,7 +92,7 @@ func (h *vipTable) set(s *corev1.Service, deleted bool) (changed bool) {
 	return true
 }
 
-// owners are the Services whose addresses this node should have.
+// owners returns the Services of each VIP that this node owns.
 func (h *vipTable) owners() map[netip.Addr][]corev1.ObjectReference {
 	owners := map[netip.Addr][]corev1.ObjectReference{}
 	for uid, claims := range h.claims {

@@ -17,7 +17,7 @@ import (
 
 const dnsProbeTimeout = 5 * time.Second
 
-// serveDiagnosis tries this node's DNS and pod network for `sheepctl doctor`.
+// serveDiagnosis probes this node's DNS and pod network for `sheepctl doctor`.
 func (s *Server) serveDiagnosis(w http.ResponseWriter, r *http.Request) {
 	var d wire.NodeDiagnosis
 	d.Received, d.Build = time.Now(), wire.Build(s.cfg.Version)
@@ -91,7 +91,7 @@ func dnsProbe(target, server string, err error) wire.Probe {
 		return wire.Probe{Target: target, Passed: true, Detail: server + " resolves " + target}
 	}
 	if e, ok := errors.AsType[*net.DNSError](err); ok {
-		err = errors.New(e.Err) // the rest names the server of resolv.conf, which was not asked
+		err = errors.New(e.Err) // the rest names the server of resolv.conf, which was not queried
 	}
 	return wire.Probe{Target: target, Failed: true, Detail: fmt.Sprintf("%s does not resolve %s: %v", server, target, err)}
 }
@@ -99,7 +99,7 @@ func dnsProbe(target, server string, err error) wire.Probe {
 func (s *Server) serveNetwork(w http.ResponseWriter, r *http.Request) {
 	var state netsync.NodeNetwork
 	var err error
-	if state.Firewalls, err = s.cfg.Network.SyncFirewall(r.Context()); err == nil || len(state.Firewalls) > 0 { // the chains tell of failed edits
+	if state.Firewalls, err = s.cfg.Network.SyncFirewall(r.Context()); err == nil || len(state.Firewalls) > 0 { // the chains report failed edits
 		state.Peers, err = s.cfg.Network.ProbePeers(r.Context())
 	}
 	if err != nil {

@@ -22,8 +22,7 @@ type logRuntime interface {
 	Logs(ctx context.Context, podUID, container string, o runtime.LogOptions) (io.ReadCloser, error)
 }
 
-// logServer answers the servers' requests for logs:
-// GET /containerLogs/NAMESPACE/POD/CONTAINER?podUID=UID&...
+// logServer serves GET /containerLogs/NAMESPACE/POD/CONTAINER?podUID=UID&...
 type logServer struct {
 	runtime logRuntime
 	find    func(uid string) *corev1.Pod
@@ -60,7 +59,7 @@ func (l *logServer) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer logs.Close()
-	// Reading waits for new lines without looking at the request.
+	// A read blocks for new lines, and ignores the request's context.
 	stop := context.AfterFunc(r.Context(), func() { logs.Close() })
 	defer stop()
 	w.Header().Set("Content-Type", "text/plain")
@@ -71,7 +70,7 @@ func (l *logServer) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// copyLogs sends on at once what has been read.
+// copyLogs flushes after each read.
 func copyLogs(w http.ResponseWriter, logs io.Reader) error {
 	control := http.NewResponseController(w)
 	if err := control.Flush(); err != nil {
@@ -100,7 +99,7 @@ func copyLogs(w http.ResponseWriter, logs io.Reader) error {
 	}
 }
 
-// logMissing says why there is no log, in the words that clients know.
+// logMissing explains why there is no log, in the kubelet's words.
 func logMissing(pod *corev1.Pod, name, container string, previous bool) (int, string) {
 	if previous {
 		return http.StatusBadRequest, fmt.Sprintf("previous terminated container %q in pod %q not found", container, name)
@@ -114,7 +113,7 @@ func logMissing(pod *corev1.Pod, name, container string, previous bool) (int, st
 			if s.Name != container {
 				continue
 			}
-			if end := s.State.Terminated; end != nil { // one that did not start, above all
+			if end := s.State.Terminated; end != nil { // mostly one that failed to start
 				return http.StatusBadRequest, fmt.Sprintf("container %q in pod %q has no log: %s", container, name, cmp.Or(end.Message, end.Reason))
 			}
 			if s.State.Waiting != nil && s.State.Waiting.Reason != "" {

@@ -16,14 +16,13 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// streams holds one multiplexed connection to every server. Over it the servers
-// ask this agent for logs, exec, attach, port-forward and metrics. The agent
-// dials; no server dials an agent.
+// streams holds one multiplexed connection to every server, which carries its requests for logs,
+// exec, attach, port-forward and metrics. The agent dials; no server dials an agent.
 type streams struct {
 	pool    *upstream.Pool
 	handler http.Handler
 	logger  hclog.Logger
-	// tell is called when a server begins or ceases to answer.
+	// onReachable is called when a connection is established or lost.
 	onReachable func(addr string, reachable bool)
 }
 
@@ -81,7 +80,7 @@ func (s *streams) serve(ctx context.Context, addr string) error {
 		return fmt.Errorf("server %s negotiated protocol %q, want %q", addr, got, wire.ProtoAgent)
 	}
 	config := yamux.DefaultConfig()
-	config.KeepAliveInterval = time.Minute // the kernel looks after dropped packets; see upstream.Config
+	config.KeepAliveInterval = time.Minute // TCP keepalive detects dropped packets; see upstream.Config
 	config.ConnectionWriteTimeout = 10 * time.Second
 	config.StreamCloseTimeout = 0 // a reset would drop what a slow client has yet to read; the server closes its end
 	config.LogOutput = s.logger.Named("yamux").StandardWriter(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
@@ -109,9 +108,8 @@ func (s *streams) serve(ctx context.Context, addr string) error {
 // sessionListener accepts the streams of a session until that ends.
 type sessionListener struct{ *yamux.Session }
 
-// Accept hides the kind of its error: a session that has ended stays so, but
-// net/http would go on asking it after an error that says it will pass, as the
-// kernel's says when the other machine's packets no longer arrive.
+// Accept hides the type of its error. An ended session stays ended, but net/http would keep
+// retrying after a temporary error, such as the kernel's timeout for a silent peer.
 func (l sessionListener) Accept() (net.Conn, error) {
 	conn, err := l.Session.Accept()
 	if err != nil {

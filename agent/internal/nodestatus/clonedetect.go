@@ -23,38 +23,37 @@ import (
 )
 
 const (
-	// conditionCloned on a Node says that another machine was copied from this one. While a
-	// machine asks whether the node runs already, its status is Unknown.
+	// conditionCloned on a Node says that another machine was cloned from this one. Its status is
+	// Unknown while a new boot checks whether the node is already running.
 	conditionCloned corev1.NodeConditionType = "Copied"
-	// objectionTime is how long the machine that is the node has to object to another one.
-	// Its watch tells it at once.
+	// objectionTime is how long the running node has to object to a new boot. Its watch notifies it at once.
 	objectionTime = 3 * time.Second
-	// conditionTTL is how long the Node tells of a copy.
+	// conditionTTL is how long the Node reports a clone.
 	conditionTTL = time.Hour
 )
 
-// ErrClone: the machine that this one was copied from runs.
+// ErrClone means that the machine which this one was cloned from is running.
 var ErrClone = errors.New("this machine is a clone of a running node")
 
-// CloneDetector is whether this machine is the node that its certificate names. A copy of a machine
-// has the same certificate. Both would run the node's pods, and report them.
+// CloneDetector decides whether this machine is the node that its certificate names. A clone of a
+// machine has the same certificate, and both would run and report the node's pods.
 //
-// Each boot of a machine has an ID, and the Node's status says which boot is the node. A machine
-// that has booted cannot know whether it is the same one or a copy. So it asks:
+// Each boot has an ID, and the Node's status says which boot is the node. A machine that has booted
+// cannot know whether it is the original or a clone, so it claims the Node:
 //
-//	the new boot                            the one that is the node
+//	the new boot                            the running node
 //	writes its ID into the Node ---------->
-//	                            <---------- writes its own again: it runs, so the other is a copy
-//	after objectionTime without an answer
+//	                            <---------- writes its own again, so the other is a clone
+//	after objectionTime without that,
 //	it is the node
 //
-// A machine that could not answer in time does so later, and the other one then gives way. The
-// agent's restart, its server and its address do not matter.
+// A machine that could not object in time does so later, and the other one then stops. Agent
+// restarts, the server and the node IP do not matter. It is for one goroutine at a time.
 type CloneDetector struct {
-	path    string // the file with the boots that are this node and were it before, as far as this machine knows
+	path    string // the file with the node's current and previous boot IDs
 	node    string
 	boot    string
-	podsDir string // a directory that has a pod if an agent, of an earlier version perhaps, has run in this boot
+	podsDir string // has a pod if an agent of any version has run in this boot
 	client  apiclient.NodeClient
 	address func() string
 	logger  hclog.Logger
@@ -81,7 +80,7 @@ func NewCloneDetector(cfg CloneConfig) *CloneDetector {
 	}
 }
 
-// Claim returns when this machine is the node, or with ErrClone.
+// Claim returns nil once this machine is the node, or ErrClone.
 func (s *CloneDetector) Claim(ctx context.Context) error {
 	text, err := atomicfile.Read(s.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -92,7 +91,7 @@ func (s *CloneDetector) Claim(ctx context.Context) error {
 		s.previous = boots[1]
 		return nil
 	}
-	// After an upgrade the pods that run are looked after, also while no server answers.
+	// After an upgrade, running pods are managed even while no server responds.
 	if pods, err := os.ReadDir(s.podsDir); boots[0] == "" && err == nil && len(pods) > 0 {
 		s.record()
 		return nil
@@ -114,7 +113,7 @@ func (s *CloneDetector) Claim(ctx context.Context) error {
 	}
 }
 
-// tryClaim asks once. last is the boot that this data directory was used in, "" if it does not say.
+// tryClaim runs the protocol once. last is the boot that this data directory was used in, or "".
 func (s *CloneDetector) tryClaim(ctx context.Context, last string) error {
 	node, err := s.get(ctx)
 	if err != nil || node == nil {
@@ -124,7 +123,7 @@ func (s *CloneDetector) tryClaim(ctx context.Context, last string) error {
 	case "":
 		return nil
 	case s.boot:
-		if s.previous == "" { // it has not asked yet, or not since the agent's start
+		if s.previous == "" { // it has not written its ID yet, or not since the agent's start
 			s.previous = last
 		}
 		if s.previous == "" { // an earlier version has run in this boot
@@ -163,7 +162,7 @@ func (s *CloneDetector) get(ctx context.Context) (*corev1.Node, error) {
 	return node, err
 }
 
-// record notes that this boot is the node. If it cannot, the next start asks again.
+// record persists that this boot is the node. If that fails, the next start runs the protocol again.
 func (s *CloneDetector) record() {
 	if err := s.save(s.boot, s.previous); err != nil {
 		s.logger.Warn("clone detection will run again at the next start", "error", err)
@@ -177,23 +176,24 @@ func (s *CloneDetector) save(boots ...string) error {
 	return nil
 }
 
-// check returns ErrClone if the machine that was the node before says again that it is. Once does
-// not count: a Node that was restored from a backup names an old boot, too.
+// check returns ErrClone if the previous boot claims the Node again. Once does not count: a Node
+// that was restored from a backup names an old boot too.
 func (s *CloneDetector) check(node *corev1.Node) error {
 	if s.previous == "" || node.Status.NodeInfo.BootID != s.previous || s.correctedAt.IsZero() || time.Since(s.correctedAt) > time.Minute {
 		return nil
 	}
-	return errors.Join(ErrClone, s.save(s.previous)) // so that the next start asks first
+	return errors.Join(ErrClone, s.save(s.previous)) // so that the next start runs the protocol
 }
 
-// markCorrected notes that the Node, which was read like that, names this boot now.
+// markCorrected records that the Node, as read before the update, now names this boot.
 func (s *CloneDetector) markCorrected(node *corev1.Node) {
 	if node.Status.NodeInfo.BootID == s.previous {
 		s.correctedAt = time.Now()
 	}
 }
 
-// reportClone tells administrators of a copy that asks. It must be called before the status names this boot.
+// reportClone sets the condition if another boot is claiming the Node. It must be called before the
+// status names this boot.
 func (s *CloneDetector) reportClone(st *corev1.NodeStatus) {
 	at := slices.IndexFunc(st.Conditions, func(c corev1.NodeCondition) bool { return c.Type == conditionCloned })
 	if at < 0 {
@@ -210,7 +210,7 @@ func (s *CloneDetector) reportClone(st *corev1.NodeStatus) {
 	}
 }
 
-// Idle does nothing until ctx ends.
+// Idle logs that this machine is a clone, and blocks until ctx ends.
 func (s *CloneDetector) Idle(ctx context.Context) {
 	s.logger.Error("clone detected: this machine was copied from a running node, so it runs no pods. To make it a separate node, stop "+
 		"shepherd here, run `shepherd cleanup`, empty the data directory, and join again. To replace the other machine, turn that "+

@@ -33,7 +33,7 @@ type oneNode struct {
 	requests int
 }
 
-// link is a machine's way to the server. It is cut at the request with that number.
+// link is a machine's connection to the server. It fails the request with the number cut.
 type link struct {
 	*oneNode
 	requests, cut int
@@ -82,7 +82,7 @@ type boot struct {
 	stopped error
 }
 
-// watchedBy has a boot hear of what others write, as its watch tells it.
+// watchedBy makes a boot sync after others' writes, as its watch would.
 func (s *oneNode) watchedBy(t *testing.T, b *boot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,7 +170,7 @@ func TestRebootIsNoCopy(t *testing.T) {
 		if node := s.get(); node.Status.NodeInfo.BootID != "two" || clonedCondition(node) != nil {
 			t.Errorf("%+v", node.Status)
 		}
-		// The agent's restart asks nobody, whatever its server and its address are.
+		// An agent restart makes no request, whatever its server and its address are.
 		asked := s.requests
 		again := s.newBootAt(t, "two", dir, "192.0.2.8")
 		if err := again.cfg.Clones.Claim(t.Context()); err != nil || s.requests != asked {
@@ -194,9 +194,9 @@ func TestCopyOfAWorkerDoesNothing(t *testing.T) {
 		original.mustClaim(t)
 		s.watchedBy(t, original)
 		clone := s.newBootAt(t, "two", original.cloneDir(t), "192.0.2.99")
-		earlier := s.newBootAt(t, "three", t.TempDir(), "192.0.2.99") // of a version that did not note its boots
+		earlier := s.newBootAt(t, "three", t.TempDir(), "192.0.2.99") // of a version that did not record its boots
 		for _, b := range []*boot{clone, clone, earlier} {            // also when it is started again
-			b.link.cut = b.link.requests + 3 // after the question has come there
+			b.link.cut = b.link.requests + 3 // after the server has its claim
 			if err := b.cfg.Clones.Claim(t.Context()); !errors.Is(err, ErrClone) {
 				t.Fatalf("the copy is the node: %v", err)
 			}
@@ -217,7 +217,7 @@ func TestCopyOfAWorkerDoesNothing(t *testing.T) {
 	})
 }
 
-// TestCopyGivesWayLater: the original was suspended or cut off while the copy asked.
+// The original was suspended or partitioned during the clone's claim.
 func TestCopyGivesWayLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newOneNode()

@@ -7,8 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// pressureDuration is how long a Node says that the machine had too little of something, as in
-// Kubernetes.
+// pressureDuration is how long a pressure condition lasts after an eviction, as in Kubernetes.
 const pressureDuration = 5 * time.Minute
 
 // reclaimTime is how long an eviction may take to free what the pod had.
@@ -38,6 +37,7 @@ func (p *Pressure) Reclaiming() bool {
 	return time.Since(p.evicted[corev1.NodeDiskPressure]) < reclaimTime || time.Since(p.evicted[corev1.NodePIDPressure]) < reclaimTime
 }
 
+// RecordEviction records an eviction for the resource of that condition.
 func (p *Pressure) RecordEviction(kind corev1.NodeConditionType) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,8 +47,8 @@ func (p *Pressure) RecordEviction(kind corev1.NodeConditionType) {
 	p.evicted[kind] = time.Now()
 }
 
-// Condition is what the Node says. The servers then rather send new pods elsewhere: the
-// successor of an evicted pod would soon take as much again.
+// Condition returns a pressure condition. While it is true, the scheduler prefers other nodes: the
+// replacement of an evicted pod would soon use as much again.
 func (p *Pressure) Condition(kind corev1.NodeConditionType) corev1.NodeCondition {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -78,8 +78,7 @@ func New(cfg Config) *Reporter {
 	return &Reporter{cfg: cfg, logger: cfg.Logger.Named("node"), problems: problemPublisher{set: cfg.Problems, events: cfg.Events}}
 }
 
-// pollInterval is how often it is looked whether there is something new to report that nobody
-// waits for, such as an image.
+// pollInterval is how often the status is checked for changes that trigger no sync, such as a new image.
 const pollInterval = 5 * time.Minute
 
 // Run keeps the Node up to date until ctx ends.
@@ -173,8 +172,7 @@ func (n *Reporter) sync(ctx context.Context) error {
 	return nil
 }
 
-// checkCapacity says once how the size of this machine is accepted, if the cluster
-// counts less of it than there is.
+// checkCapacity logs once how to accept the machine's capacity, if the cluster counts less than it has.
 func (n *Reporter) checkCapacity(node *corev1.Node) {
 	accept := ""
 	if more := node.Annotations[wire.AnnotationReportedCapacity]; more != "" {
@@ -210,11 +208,11 @@ func (n *Reporter) syncLabels(ctx context.Context, node *corev1.Node) (*corev1.N
 	return updated, nil
 }
 
-// syncTunnel tells other nodes how this one is reached.
+// syncTunnel publishes the node's WireGuard endpoint.
 func (n *Reporter) syncTunnel(ctx context.Context, node *corev1.Node) (*corev1.Node, error) {
 	offer := n.cfg.Tunnel()
 	if offer == "" || node.Annotations[wire.AnnotationTunnel] == offer {
-		return node, nil // what an earlier run has said is true until this one knows better
+		return node, nil // the previous run's value stays until this one has its own
 	}
 	updated := node.DeepCopy()
 	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationTunnel, offer)
@@ -281,11 +279,11 @@ func clearHugePages(lists ...corev1.ResourceList) {
 	}
 }
 
-// reportedImages is how many images a Node names. The scheduler looks only for large ones, and
-// all other nodes get the list.
+// reportedImages is how many images a Node lists. The scheduler considers only large ones, and
+// every other node receives the list.
 const reportedImages = 50
 
-// largestImages lists the largest images, the first one first.
+// largestImages lists the largest images, in descending order.
 func largestImages(sizes map[string]int64) []corev1.ContainerImage {
 	names := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int {
 		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b))

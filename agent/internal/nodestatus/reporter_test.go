@@ -66,8 +66,7 @@ func (s *strictServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: code, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(bytes.NewReader(body)), Request: r}, err
 }
 
-// TestNodeIsReportedWhateverIsRefusedOfIt: a label or a size that only an
-// administrator can give keeps nothing else back, and the log says once what to do.
+// A label or capacity that needs an administrator blocks nothing else, and the remedy is logged once.
 func TestNodeIsReportedWhateverIsRefusedOfIt(t *testing.T) {
 	server := &strictServer{t: t, node: corev1.Node{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: "w1"}}}
 	client, err := apiclient.New(server)

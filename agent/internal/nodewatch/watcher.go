@@ -94,7 +94,7 @@ func (w *Watcher) count() int {
 	return len(w.nodes)
 }
 
-// PodCIDRs are the ranges of all pods, in order.
+// PodCIDRs returns the pod CIDRs of all nodes, sorted.
 func (w *Watcher) PodCIDRs() []netip.Prefix {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -143,7 +143,7 @@ func (w *Watcher) reflector(client apiclient.NodeClient) *listwatch.Reflector {
 	}
 }
 
-// notify looks at this machine's own Node and wakes whom it concerns.
+// notify wakes the components that a change concerns.
 func (w *Watcher) notify() {
 	w.mu.Lock()
 	own := w.nodes[w.cfg.NodeName]
@@ -158,7 +158,7 @@ func (w *Watcher) notify() {
 	w.mu.Unlock()
 	loop.Kick(w.cfg.Changed)
 	if own == nil || !IsReady(own) || resized || relabeled || own.Status.NodeInfo.BootID != w.cfg.BootID {
-		loop.Kick(w.cfg.NodeStatus) // somebody has removed it, thought it dead, accepted its size, labeled it, or wants to be it
+		loop.Kick(w.cfg.NodeStatus) // it was deleted, marked NotReady, resized or labeled, or another boot claims it
 	}
 	if own != nil {
 		if epoch, err := strconv.ParseUint(own.Annotations[wire.AnnotationRestoreEpoch], 10, 64); err == nil {
@@ -167,6 +167,7 @@ func (w *Watcher) notify() {
 	}
 }
 
+// IsReady reports whether the Node's Ready condition is true.
 func IsReady(node *corev1.Node) bool {
 	for _, c := range node.Status.Conditions {
 		if c.Type == corev1.NodeReady {

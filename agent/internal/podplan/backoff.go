@@ -26,11 +26,12 @@ func (b *Backoff) Delay() time.Duration {
 	return backoff.Exponential{Base: restartBase, Limit: restartLimit}.Delay(b.restarts - 1)
 }
 
-// Exited is told of each end before the delay is asked for.
+// Exited must be called after each exit, before Delay.
 func (b *Backoff) Exited(ran time.Duration) {
 	if ran >= restartReset {
 		b.restarts = 0
 	}
 }
 
+// Restarted counts a restart.
 func (b *Backoff) Restarted() { b.restarts++ }

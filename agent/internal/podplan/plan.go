@@ -10,7 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
-// Container is all that decides what happens to a container next.
+// Container is the state of a container that planning depends on.
 type Container struct {
 	Attempt    int                    // the latest; -1 when there was none
 	State      runtime.ContainerState // of the latest attempt; "" when there was none
@@ -18,11 +18,12 @@ type Container struct {
 	Finished   time.Time
 	Delay      time.Duration // before a restart
 	Starting   bool          // its post-start hook has not returned
-	Started    bool          // that has, and its startup probe has passed
-	Replace    bool          // it was ended to be run anew
+	Started    bool          // the hook has returned, and its startup probe has passed
+	Replace    bool          // it was stopped in order to be restarted
 	OldSandbox bool          // all this was in a sandbox that is gone
 }
 
+// Exited reports whether the latest attempt has exited.
 func (v *Container) Exited() bool { return v.State == runtime.Exited }
 
 // ShouldRestart says whether a container that ended is to be run again.
@@ -62,16 +63,15 @@ type Start struct {
 // Plan is what a pod needs next.
 type Plan struct {
 	Starts []Start
-	// initialized: all init containers have done their part.
+	// Initialized is true when all init containers have completed, and all sidecars have started.
 	Initialized bool
-	// done: nothing of this pod will ever run again.
+	// Done is true when nothing of this pod will run again.
 	Done bool
-	// failed: it ended badly. Only meaningful with done.
+	// Failed is only meaningful with Done.
 	Failed bool
 }
 
-// Make decides which containers of a pod are to be started. It is a pure
-// function of what is known. views holds a view for each container.
+// Make decides which containers of a pod to start. views holds the state of each container.
 func Make(pod *corev1.Pod, views map[string]Container) Plan {
 	p := planContainers(pod, views)
 	if p.Done {
@@ -122,9 +122,8 @@ func restart(c *corev1.Container, v Container) Start {
 	return Start{Container: c, Attempt: v.Attempt + 1, At: v.Finished.Add(v.Delay)}
 }
 
-// init plans the init containers, one after the other, and reports whether one
-// has failed for good. Once an app container has run in this sandbox they are not looked at
-// again, except for sidecars.
+// init plans the init containers in order, and reports whether one has failed permanently. Once an
+// app container has run in this sandbox, only sidecars are planned.
 func (p *Plan) init(pod *corev1.Pod, views map[string]Container) (failed bool) {
 	past := false
 	for i := range pod.Spec.Containers {

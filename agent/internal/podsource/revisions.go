@@ -11,18 +11,17 @@ import (
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
-// epochBits: a restore or recovery adds 2^36 to the cluster's revisions.
+// epochBits places the restore epoch in a revision: a restore or recovery adds 2^36.
 const epochBits = 36
 
 var (
 	// errStale refuses a view that is older than one already acted on.
 	errStale = errors.New("the server's view is older than what this agent has acted on")
-	// ErrRestored holds back kills after the cluster was restored.
+	// ErrRestored suspends the killing of unknown pods after the cluster was restored.
 	ErrRestored = errors.New("the cluster was restored from a backup: pods that it does not know are kept until you run `sheepctl cluster confirm-restore`")
 )
 
-// Revisions remembers, over restarts, the highest revision that the agent has
-// acted on. It is safe for concurrent use.
+// Revisions persists the highest revision that the agent has acted on. It is safe for concurrent use.
 type Revisions struct {
 	path string
 
@@ -32,12 +31,12 @@ type Revisions struct {
 	written string
 }
 
-// OpenRevisions reads what an earlier run has left. The file holds the
-// revision and the confirmed epoch as two decimal numbers.
+// OpenRevisions reads the file of the previous run. It holds the revision and the confirmed restore
+// epoch as two decimal numbers.
 //
-// A crash of the machine may leave nothing in it. No pod has outlived that, so any view will do
-// to begin with. But pods have left data, and the same power cut may be why the cluster had to be
-// restored. So, unlike on a new node, no epoch counts as confirmed but that before any restore.
+// A crash of the machine may leave it empty. No pod survives that, so any view is acceptable. But
+// pods have left data, and the same power cut may be why the cluster was restored. So, unlike on a
+// new node, only the epoch before any restore counts as confirmed.
 func OpenRevisions(path string) (*Revisions, error) {
 	r := &Revisions{path: path}
 	text, err := atomicfile.Read(path)
@@ -62,8 +61,7 @@ func OpenRevisions(path string) (*Revisions, error) {
 	return r, nil
 }
 
-// observe takes note of a revision. For a list, an older one than before is
-// refused with errStale.
+// observe records a revision. It rejects a list with an older one with errStale.
 func (r *Revisions) observe(revision string, list bool) error {
 	rev, err := strconv.ParseUint(revision, 10, 64)
 	if err != nil {

@@ -17,18 +17,19 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 )
 
-// Store is the pods that are bound to this node, as the server has them.
+// Store caches the pods that are bound to this node. It is safe for concurrent use.
 type Store struct {
 	revisions  *Revisions
 	changed    chan struct{}
 	membership chan struct{} // kicked when a pod has come or gone
 
 	mu      sync.Mutex
-	pods    map[types.UID]*corev1.Pod // never changed once they are here
+	pods    map[types.UID]*corev1.Pod // the pods are read-only
 	synced  bool                      // a list has arrived
 	rewound bool                      // see rewind
 }
 
+// NewStore returns an empty Store that records in rev what it has seen.
 func NewStore(rev *Revisions) *Store {
 	return &Store{revisions: rev, changed: make(chan struct{}, 1), membership: make(chan struct{}, 1), pods: map[types.UID]*corev1.Pod{}}
 }
@@ -72,6 +73,7 @@ func (s *Store) TakeRewound() (rewound bool) {
 	return rewound
 }
 
+// Replace takes a list. It rejects one that is older than what the agent has acted on.
 func (s *Store) Replace(revision string, items []runtime.Object) error {
 	if err := s.revisions.observe(revision, true); err != nil {
 		return err
@@ -92,6 +94,7 @@ func (s *Store) Replace(revision string, items []runtime.Object) error {
 	return nil
 }
 
+// Apply takes a watch event.
 func (s *Store) Apply(kind watch.EventType, obj runtime.Object) error {
 	pod, ok := obj.(*corev1.Pod)
 	if !ok {

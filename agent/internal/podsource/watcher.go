@@ -38,8 +38,8 @@ var rolledBack = problem.Problem{
 	Remedy: "to accept the older state and stop the pods that it lacks, run `sheepctl cluster confirm-restore`",
 }
 
-// Watcher refuses pod lists after the servers' data was rolled back, until an
-// administrator confirms that.
+// Watcher lists and watches pods into a Store. After a rollback of the servers' data it rejects
+// lists until an administrator confirms the rollback.
 //
 // A rollback shows as a revision that went back, but only until new writes overtake the old
 // revision. So whenever pods come or go, the agent also increments a counter on its Lease, which
@@ -51,7 +51,7 @@ type Watcher struct {
 	state rollbackState
 }
 
-// rollbackState outlives the agent.
+// rollbackState is the content of the checkpoint file.
 type rollbackState struct {
 	Checkpoint checkpoint `json:"checkpoint"` // the last one that was acknowledged
 	Detected   bool       `json:"detected,omitempty"`
@@ -133,7 +133,7 @@ func (w *Watcher) last() (_ checkpoint, detected bool) {
 	return w.state.Checkpoint, w.state.Detected
 }
 
-// reflector is the pod source's reflector, with each list checked first.
+// reflector is the Store's reflector, with each list checked first.
 func (w *Watcher) reflector() *listwatch.Reflector {
 	f := w.cfg.Store.reflector(w.cfg.Client, w.cfg.NodeName)
 	list, replace := f.List, f.Replace

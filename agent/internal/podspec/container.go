@@ -16,8 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
-// Container turns a container of a pod into what the runtime starts. All
-// that needs to be looked up was looked up before.
+// Container holds the resolved inputs of a container's runtime configuration.
 type Container struct {
 	Pod        *corev1.Pod
 	Spec       *corev1.Container
@@ -29,6 +28,7 @@ type Container struct {
 	NodeMemory int64 // bytes of memory of the node
 }
 
+// Config returns the container's runtime configuration, without its profiles.
 func (s *Container) Config() (runtime.ContainerConfig, error) {
 	c := s.Spec
 	args, err := command(c, s.Image.Config.Entrypoint, s.Image.Config.Cmd, s.Env)

@@ -64,8 +64,8 @@ func formatMap(m map[string]string) string {
 	return strings.Join(lines, "\n")
 }
 
-// ResourceField returns a container's request or limit, divided and rounded
-// up as the downward API wants it. A missing limit is the pod's, or what the node has for pods.
+// ResourceField returns a container's request or limit, divided and rounded up as the downward API
+// requires. A missing limit is the pod's, or else the node's allocatable.
 func ResourceField(pod *corev1.Pod, container string, ref *corev1.ResourceFieldSelector, allocatable corev1.ResourceList) (string, error) {
 	if ref.ContainerName != "" {
 		container = ref.ContainerName

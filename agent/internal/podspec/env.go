@@ -17,8 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
-// errConfig marks what keeps a container from being created until somebody
-// changes the pod's spec or what it refers to.
+// errConfig marks an error that lasts until the pod's spec, or an object that it refers to, changes.
 var errConfig = errors.New("container configuration")
 
 // Env is a container's variables in the order they were given.
@@ -55,7 +54,7 @@ func (e *Env) list() []string {
 	return out
 }
 
-// EnvSource gives what variables can refer to.
+// EnvSource holds what environment variables can refer to.
 type EnvSource struct {
 	Objects       volume.Objects
 	Services      []service.Variable
@@ -63,8 +62,8 @@ type EnvSource struct {
 	Allocatable   corev1.ResourceList
 }
 
-// Build returns the variables of a container: where Services are, then those of
-// envFrom and env, each of which may use $(NAME) of those before it.
+// Build returns a container's environment: the Service variables, then envFrom and env. Each may
+// use $(NAME) of those before it.
 func (s *EnvSource) Build(ctx context.Context, pod *corev1.Pod, c *corev1.Container) (*Env, error) {
 	env := &Env{values: map[string]string{}}
 	for _, v := range s.Services {

@@ -117,8 +117,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-// Variables that name each other can mean more than any machine has, in a pod of a
-// few lines. They cost no more than a program can be given.
+// Variables that refer to each other grow exponentially. Their expansion stops at the kernel's limits.
 func TestVariablesThatMultiply(t *testing.T) {
 	ten := func(s string) string { return strings.Repeat(s, 10) }
 	multiply := []corev1.EnvVar{{Name: "V0", Value: ten("x")}}

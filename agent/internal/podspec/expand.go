@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// What Linux gives a program in one argument or variable, and in all of them, in
-// bytes. Without a bound ten variables that name each other ten times fill the memory.
+// Linux's limits for one argument or variable, and for all of them, in bytes. Without a limit, ten
+// variables that each refer to the previous one ten times would fill the memory.
 const maxStringSize, maxTotalSize = 128 << 10, 6 << 20
 
 var (
@@ -54,7 +54,7 @@ func expand(s string, lookup func(string) (string, bool)) (string, error) {
 	return out.String(), nil
 }
 
-// Resolve is expand for what must not be left as it is written.
+// Resolve is like expand, but fails for an unknown variable.
 func (e *Env) Resolve(s string) (string, error) {
 	var unknown error
 	out, err := expand(s, func(name string) (string, bool) {

@@ -13,7 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// NodeHostsPath is the file of this machine that pods on its network get.
+// NodeHostsPath is the hosts file that pods on the host network get.
 const NodeHostsPath = "/etc/hosts"
 
 // maxHostname is the kernel's limit less the terminating zero.
@@ -50,9 +50,8 @@ func fqdn(pod *corev1.Pod, hostname, domain string) string {
 	return fmt.Sprintf("%s.%s.%s.svc.%s", hostname, pod.Spec.Subdomain, pod.Namespace, domain)
 }
 
-// HostsFile is the pod's /etc/hosts: the machine's own names where the pod is on
-// the machine's network, else the pod's. The first line is a kubelet's: programs tell
-// by it whether a file is the image's own.
+// HostsFile returns the pod's /etc/hosts: the node's entries for a pod on the host network, else
+// the pod's own. The first line is the kubelet's, by which programs tell the file from the image's.
 func HostsFile(pod *corev1.Pod, domain, hostname, ip, machineFile string) (string, error) {
 	var b strings.Builder
 	if pod.Spec.HostNetwork {

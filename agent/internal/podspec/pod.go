@@ -13,12 +13,12 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// IsTerminal says whether a pod of this status has ended for good.
+// IsTerminal reports whether the phase is Succeeded or Failed.
 func IsTerminal(s *corev1.PodStatus) bool {
 	return s.Phase == corev1.PodSucceeded || s.Phase == corev1.PodFailed
 }
 
-// EphemeralContainers are the pod's containers for debugging, as others are described.
+// EphemeralContainers returns the pod's ephemeral containers as ordinary ones.
 func EphemeralContainers(pod *corev1.Pod) []corev1.Container {
 	var out []corev1.Container
 	for i := range pod.Spec.EphemeralContainers {
@@ -27,16 +27,17 @@ func EphemeralContainers(pod *corev1.Pod) []corev1.Container {
 	return out
 }
 
+// AllContainers returns the init, app and ephemeral containers.
 func AllContainers(pod *corev1.Pod) []corev1.Container {
 	return slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers, EphemeralContainers(pod))
 }
 
-// IsSidecar: an init container that goes on running beside the others.
+// IsSidecar reports whether an init container keeps running beside the others.
 func IsSidecar(c *corev1.Container) bool {
 	return c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
 }
 
-// FindContainer finds a container of any kind by name.
+// FindContainer returns the init or app container of that name, or nil.
 func FindContainer(pod *corev1.Pod, name string) *corev1.Container {
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range list {
@@ -48,7 +49,7 @@ func FindContainer(pod *corev1.Pod, name string) *corev1.Container {
 	return nil
 }
 
-// GracePeriod is how long the pod's containers have to end by themselves.
+// GracePeriod returns the pod's termination grace period.
 func GracePeriod(pod *corev1.Pod) time.Duration {
 	seconds := int64(corev1.DefaultTerminationGracePeriodSeconds)
 	switch {
@@ -60,19 +61,19 @@ func GracePeriod(pod *corev1.Pod) time.Duration {
 	return time.Duration(max(seconds, 0)) * time.Second
 }
 
-// IsNewer compares resource versions, which in this cluster are numbers that
-// only grow.
+// IsNewer reports whether a has a higher resource version than b, or whether either is no number.
 func IsNewer(a, b *corev1.Pod) bool {
 	x, err1 := strconv.ParseUint(a.ResourceVersion, 10, 64)
 	y, err2 := strconv.ParseUint(b.ResourceVersion, 10, 64)
 	return err1 != nil || err2 != nil || x > y
 }
 
-// ContainerID names one attempt of one container for ever, whichever agent asks.
+// ContainerID returns the stable ID of one attempt of a container.
 func ContainerID(uid, name string, attempt int) string {
 	return fmt.Sprintf("shepherd://%x", sha256.Sum256(fmt.Appendf(nil, "%s/%s/%d", uid, name, attempt)))
 }
 
+// HasUserNamespace reports whether the pod sets hostUsers to false.
 func HasUserNamespace(pod *corev1.Pod) bool { return !ptr.Deref(pod.Spec.HostUsers, true) }
 
 func isTrue(b *bool) bool { return b != nil && *b }

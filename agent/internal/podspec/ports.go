@@ -10,7 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// HostPorts lists the node's ports that lead to the pod.
+// HostPorts returns the pod's host ports.
 func HostPorts(pod *corev1.Pod) []network.HostPort {
 	var out []network.HostPort
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
@@ -36,10 +36,11 @@ func HostPorts(pod *corev1.Pod) []network.HostPort {
 	return out
 }
 
-// PortSet is the node's ports that a pod wants. Looking one up takes the same time however
-// many there are. Each port is in it twice: with its address, and without one.
+// PortSet is a set of host ports with constant-time lookup. Each port is in it twice: with its
+// address, and without one.
 type PortSet map[network.HostPort]bool
 
+// NewPortSet returns the set of these ports.
 func NewPortSet(ports []network.HostPort) PortSet {
 	set := PortSet{}
 	for _, p := range ports {
@@ -69,7 +70,7 @@ func hostAddress(p network.HostPort) netip.Addr {
 	return p.IP
 }
 
-// NamedPorts are those that have a name.
+// NamedPorts returns the container ports that have a name.
 func NamedPorts(pod *corev1.Pod) []service.Port {
 	var list []service.Port
 	for _, containers := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
@@ -84,4 +85,5 @@ func NamedPorts(pod *corev1.Pod) []service.Port {
 	return list
 }
 
+// Protocols maps IP protocol numbers to their names in the API.
 var Protocols = map[uint8]corev1.Protocol{unix.IPPROTO_TCP: corev1.ProtocolTCP, unix.IPPROTO_UDP: corev1.ProtocolUDP, unix.IPPROTO_SCTP: corev1.ProtocolSCTP}

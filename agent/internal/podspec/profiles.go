@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
+// CheckLocalhostSeccomp says why the node cannot load Localhost seccomp profiles, or returns nil.
 func CheckLocalhostSeccomp(kubeletDir string) error {
 	if kubeletDir == "" {
 		return errors.New("seccomp profiles are read below --kubelet-dir, which is empty")
@@ -19,6 +20,7 @@ func CheckLocalhostSeccomp(kubeletDir string) error {
 	return nil
 }
 
+// LoadSeccomp adds the container's Localhost seccomp profile to out, if it has one.
 func LoadSeccomp(kubeletDir string, pod *corev1.Pod, c *corev1.Container, out *runtime.ContainerConfig) error {
 	p := ptr.Deref(c.SecurityContext, corev1.SecurityContext{}).SeccompProfile
 	if p == nil && pod.Spec.SecurityContext != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// ContainerResources are the limits of one container, and how soon the kernel
-// picks it when memory runs out.
+// ContainerResources returns the limits, CPU weight and OOM score of a container. memory is the
+// node's, in bytes.
 func ContainerResources(pod *corev1.Pod, c *corev1.Container, memory int64) runtime.Resources {
 	r := runtime.Resources{
 		MemoryLimit: podsize.Limit(pod, c, corev1.ResourceMemory).Value(),
@@ -32,12 +32,12 @@ func ContainerResources(pod *corev1.Pod, c *corev1.Container, memory int64) runt
 	return r
 }
 
-// PodResources are the limits and the weight of a pod among others: its own, or the sum of its
-// containers' as far as they run side by side.
+// PodResources returns the limits and CPU weight of a pod's cgroup: its pod-level resources, or the
+// sum over the containers that run at the same time.
 func PodResources(pod *corev1.Pod) runtime.Resources {
 	requests := podresource.PodRequests(pod, podresource.PodResourcesOptions{})
 	return runtime.Resources{
-		CPURequest: max(requests.Cpu().MilliValue(), 1), // who asks for nothing comes last
+		CPURequest: max(requests.Cpu().MilliValue(), 1), // a pod without a request gets the lowest weight
 		CPULimit:   podsize.PodCPULimit(pod), MemoryLimit: podsize.PodMemoryLimit(pod),
 	}
 }
@@ -50,9 +50,9 @@ func QOSClass(pod *corev1.Pod) corev1.PodQOSClass {
 	return wire.QOSClass(&pod.Spec)
 }
 
-// Sysctls are what the pod asks for. In a network of its own every user may listen at any
-// port and ping, unless the pod says otherwise: containerd and Docker do the same, and images
-// whose user is not root count on it.
+// Sysctls returns the pod's sysctls. In its own network namespace, any user may bind any port and
+// ping, unless the pod says otherwise. containerd and Docker do the same, and non-root images rely
+// on it.
 func Sysctls(pod *corev1.Pod) map[string]string {
 	all := map[string]string{}
 	if !pod.Spec.HostNetwork {

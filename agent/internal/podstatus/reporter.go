@@ -26,8 +26,8 @@ import (
 const (
 	// senders is how many statuses are sent at the same time.
 	senders = 4
-	// A pod's status is sent so often at once, and then once in each interval:
-	// readiness may change as often as a container likes.
+	// A pod's status is sent Burst times at once, and then once per refillInterval. A container can
+	// flip its readiness at any rate.
 	Burst          = 10
 	refillInterval = time.Second
 )
@@ -57,14 +57,14 @@ type Reporter struct {
 	limiters *ratelimit.PerObject
 }
 
-// entry is what is to be said of one pod.
+// entry is the pending status of one pod.
 type entry struct {
 	report   *Report
 	dirty    bool // report is newer than what is being sent
-	queued   bool // or will be, when its time has come
+	queued   bool // in the queue, or waiting for its timer
 	inFlight bool
 	retry    loop.Backoff
-	done     chan struct{} // closed when nothing is left to be said
+	done     chan struct{} // closed when nothing is left to send
 }
 
 // New returns a Reporter.
@@ -73,7 +73,7 @@ func New(cfg Config) *Reporter {
 		limiters: ratelimit.New(refillInterval, Burst)}
 }
 
-// base is the pod that the report's status replaces that of.
+// base returns the pod whose status the report replaces.
 func (s *Reporter) base(r *Report) *corev1.Pod {
 	if pod := s.cfg.Latest(string(r.Pod.UID)); pod != nil && !podspec.IsNewer(r.Pod, pod) {
 		return pod
@@ -81,8 +81,8 @@ func (s *Reporter) base(r *Report) *corev1.Pod {
 	return r.Pod
 }
 
-// Set says how a pod does. It never blocks. The channel is closed once the server
-// has been told, or has refused to hear it.
+// Set queues a report. It never blocks. The channel is closed once the server has accepted or
+// rejected it.
 func (s *Reporter) Set(r *Report) <-chan struct{} {
 	old := &s.base(r).Status
 	known := apiequality.Semantic.DeepEqual(*old, r.status(old))
@@ -114,7 +114,7 @@ func (s *Reporter) forgetLocked(uid types.UID, e *entry) {
 	close(e.done)
 }
 
-// scheduleLocked has the entry sent, at once unless that was done too often.
+// scheduleLocked queues the entry, after the pod's rate limit.
 func (s *Reporter) scheduleLocked(uid types.UID, e *entry) {
 	if !e.queued {
 		s.enqueueLocked(uid, e, s.limiters.For(uid).Reserve().Delay())
@@ -188,7 +188,7 @@ func (s *Reporter) finish(ctx context.Context, uid types.UID, e *entry, err erro
 	rejected := apierrors.IsInvalid(err) || apierrors.IsForbidden(err)
 	switch {
 	case err == nil || apierrors.IsNotFound(err) || rejected:
-		if rejected { // the next look at the pod says it anew, if the pod is still to run here
+		if rejected { // the next pod sync reports again, if the pod still belongs here
 			s.logger.Warn("pod status update rejected", "pod", name, "error", err)
 		}
 		e.retry.Reset()
@@ -204,8 +204,7 @@ func (s *Reporter) finish(ctx context.Context, uid types.UID, e *entry, err erro
 	}
 }
 
-// maxConflicts is how often a status is computed anew at once because somebody
-// else has changed the pod; afterwards it waits as after any other failure.
+// maxConflicts is how many conflicts are retried at once, before the backoff applies.
 const maxConflicts = 5
 
 // send computes the status and patches the pod with it. The patch names the
@@ -242,8 +241,8 @@ func (s *Reporter) send(ctx context.Context, r *Report) error {
 	}
 }
 
-// statusPatch is the patch that gives exactly that version of the pod the
-// status; nil if it has it.
+// statusPatch returns the patch that sets the status on exactly that version of the pod; nil if
+// nothing changes.
 func statusPatch(pod *corev1.Pod, status corev1.PodStatus) ([]byte, error) {
 	if apiequality.Semantic.DeepEqual(pod.Status, status) {
 		return nil, nil
@@ -265,6 +264,7 @@ func statusPatch(pod *corev1.Pod, status corev1.PodStatus) ([]byte, error) {
 	return patch, nil
 }
 
+// NewStartHistogram returns the metric for Config.Starts.
 func NewStartHistogram() prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "kubelet_pod_start_duration_seconds", Help: "Time from when the node first saw a pod until it was running, including image pulls.",

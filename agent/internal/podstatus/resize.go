@@ -10,11 +10,11 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 )
 
-// Rejection is why the machine does not take a pod; the zero value: it does.
+// Rejection is why the node does not admit a pod or a resize. The zero value admits it.
 type Rejection struct{ Reason, Message string }
 
 // Size is the state of a pod's in-place resize. A size is first desired (in the spec), then
-// allocated (the node has room for it), then applied (to the cgroups).
+// allocated (admitted by the node), then applied (to the cgroups).
 type Size struct {
 	Allocated, Applied podsize.Size
 	Pending            Rejection // why the desired size is not allocated

@@ -19,7 +19,7 @@ type Container struct {
 	View        podplan.Container
 	StartedAt   time.Time
 	Signal      int
-	Reason      string // of an end
+	Reason      string // of an exit
 	Message     string
 	Waiting     string // reason why it does not run
 	WaitMessage string
@@ -33,7 +33,7 @@ type Container struct {
 
 // Report is what is known of a pod for its status. Once made it is not changed.
 type Report struct {
-	Pod         *corev1.Pod // as acted on; its status is of no interest
+	Pod         *corev1.Pod // as acted on; its status is ignored
 	Containers  map[string]Container
 	Plan        podplan.Plan
 	Size        Size
@@ -43,9 +43,9 @@ type Report struct {
 	Now         time.Time
 	FailReason  string // set when the pod failed as a whole
 	FailMessage string
-	Rejected    bool // the machine had no room for it
+	Rejected    bool // by node admission
 	HasSandbox  bool // the pod's namespaces and network exist
-	Terminated  bool // all its containers were ended for good
+	Terminated  bool // all its containers were stopped for its deletion
 
 	SandboxLabels map[string]string
 }
@@ -89,8 +89,8 @@ func (r *Report) status(old *corev1.PodStatus) corev1.PodStatus {
 	return out
 }
 
-// phase follows from the containers. A phase that is final stays, and there is none while
-// one of them runs: a pod that has ended may be replaced at once.
+// phase follows from the containers. A terminal phase stays. No phase is terminal while a container
+// runs, because a finished pod may be replaced at once.
 func (r *Report) phase(old *corev1.PodStatus) (corev1.PodPhase, string, string) {
 	running := false
 	for _, c := range r.Containers {
@@ -148,7 +148,7 @@ func (r *Report) containerStatus(c *corev1.Container, before *corev1.ContainerSt
 		Name: c.Name, Image: c.Image, ImageID: rep.ImageID, ContainerID: rep.ContainerID, User: rep.User,
 		RestartCount: int32(max(rep.View.Attempt, 0)),
 		Started:      &started,
-		// An ordinary init container is ready when it has done its part.
+		// An ordinary init container is ready when it has completed.
 		Ready: rep.Ready && started && (!init || podspec.IsSidecar(c)),
 	}
 	s.VolumeMounts = r.mountStatuses(c, before)
@@ -168,7 +168,7 @@ func (r *Report) containerStatus(c *corev1.Container, before *corev1.ContainerSt
 		s.State.Terminated = rep.Terminated()
 		s.Ready = init && !podspec.IsSidecar(c) && rep.View.ExitCode == 0
 	case rep.View.Exited():
-		// It waits for its next start: the end that it waits after is the last state.
+		// It waits for a restart, so its exit is the last state.
 		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: rep.Waiting, Message: rep.WaitMessage}
 		s.LastTerminationState.Terminated = rep.Terminated()
 	default:
@@ -184,6 +184,7 @@ func (r *Report) containerStatus(c *corev1.Container, before *corev1.ContainerSt
 	return s
 }
 
+// Terminated returns the status of the container's exit.
 func (c *Container) Terminated() *corev1.ContainerStateTerminated {
 	t := &corev1.ContainerStateTerminated{
 		ExitCode: int32(c.View.ExitCode), Signal: int32(c.Signal), Reason: c.Reason, Message: c.Message,

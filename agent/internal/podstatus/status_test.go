@@ -132,8 +132,8 @@ func TestCrashLoopShowsTheLastEnd(t *testing.T) {
 	}
 }
 
-// TestStatusForgetsTheAddress that a pod has no more: policies would let in whoever gets it,
-// and names lead there. One that has ended keeps it, for people to see.
+// A lost pod IP leaves the status: policies would admit its next owner, and DNS would point there.
+// A finished pod keeps it, for display.
 func TestStatusForgetsTheAddress(t *testing.T) {
 	pod := twoContainers("Always")
 	pod.Status = reportOf(pod, map[string]Container{"i": hasExited(0), "a": nowRunning(true), "b": nowRunning(true)})

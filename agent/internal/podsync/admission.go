@@ -16,15 +16,15 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
 )
 
-// isRejected says whether the machine refuses a new pod, before anything of it runs. The
-// scheduler asks the same of most pods, but whoever creates one may name its node. One that
-// requests more than there is would keep everybody else's pods away, and be the last one that
-// is evicted. One that wants a port of the node that another pod has would take it away.
+// isRejected runs node admission for a new pod, before anything of it runs. The scheduler has
+// checked most pods, but a pod's creator may set its node. A pod that requests more than the node
+// has would keep all other pods away, and be evicted last. One that wants another pod's host port
+// would steal it.
 func (w *worker) isRejected(ctx context.Context, pod *corev1.Pod) bool {
 	w.mu.Lock()
 	unchecked := !w.placed && (!isScheduled(pod) || pod.Status.StartTime == nil)
 	w.mu.Unlock()
-	// One that an earlier agent has started, but not reported, was checked then, unless it has grown since.
+	// A pod that an earlier agent started but did not report was checked then, unless it has grown since.
 	if w.rejection.Reason == "" && unchecked && (mayBeResized(pod) || w.sandboxStatus(ctx) == nil) {
 		if w.rejection = w.m.admit(w, pod); w.rejection.Reason != "" {
 			w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, w.rejection.Reason, "%s", w.rejection.Message)
@@ -41,15 +41,15 @@ func rejectUnscheduled(reason, missing string) podstatus.Rejection {
 	return podstatus.Rejection{Reason: reason, Message: fmt.Sprintf("Node didn't have %s; omit spec.nodeName to let the scheduler choose a node", missing)}
 }
 
-// isScheduled: the scheduler says so when it binds a pod, and the agent in each report.
+// isScheduled reads the condition that the scheduler sets at binding, and the agent in each report.
 func isScheduled(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodScheduled && c.Status == corev1.ConditionTrue
 	})
 }
 
-// admit gives the pod its place beside the others, or says why there is none. It is serialized with
-// admitResize, so of a new pod and a resize that want the same room, the first one gets it.
+// admit reserves the pod's resources, or says why it cannot. It is serialized with admitResize, so
+// of a new pod and a resize that want the same resources, the first one gets them.
 func (m *Manager) admit(w *worker, pod *corev1.Pod) podstatus.Rejection {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,7 +116,7 @@ func (m *Manager) neighborsLocked(w *worker, pod *corev1.Pod) map[types.UID]*cor
 		case p == nil:
 		case isScheduled(pod) && !placed && mayBeResized(p) && p.Status.StartTime == nil && !podsize.IsReported(p):
 			delete(all, types.UID(uid)) // its own check is still to come, and will count this pod
-		case !isScheduled(pod): // the scheduler has given away the room of a force-deleted pod
+		case !isScheduled(pod): // the scheduler no longer counts a force-deleted pod
 			all[types.UID(uid)] = p
 		}
 	}
@@ -155,13 +155,14 @@ func (r reservation) subtractFrom(free corev1.ResourceList) {
 	}
 }
 
-// admitResize reserves room for a pod's desired size, or says why it cannot. Other pods count with
+// admitResize reserves resources for the desired size, or says why it cannot. Other pods count with
 // what they hold, not with what they want: two deferred resizes would block each other.
 func (w *worker) admitResize(pod *corev1.Pod, size *podstatus.Size, desired podsize.Size) podstatus.Rejection {
 	m := w.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// After a restart, some have no worker yet. Without the lock, take could admit one that is missing here.
+	// After a restart, some have no worker yet. Without the lock, admit could accept one that is
+	// missing here.
 	pods, _ := m.cfg.Source.Snapshot()
 	own := reservation{held: podsize.Requests(pod, size.Allocated, size.Applied), wanted: podsize.Requests(pod, desired)}
 	w.reserve(own.held, own.wanted)
@@ -198,7 +199,7 @@ func (w *worker) admitResize(pod *corev1.Pod, size *podstatus.Size, desired pods
 	return podstatus.Rejection{}
 }
 
-// reservationOf is empty for a pod that has no place on the node. w is its worker, or nil.
+// reservationOf is empty for a pod that is not admitted. w is its worker, or nil.
 func reservationOf(pod *corev1.Pod, w *worker) (r reservation) {
 	placed := isScheduled(pod)
 	if w != nil {
@@ -209,7 +210,8 @@ func reservationOf(pod *corev1.Pod, w *worker) (r reservation) {
 	if !placed || r.rejected || podspec.IsTerminal(&pod.Status) {
 		return reservation{}
 	}
-	// A pod that shrinks keeps its room until its status says so: that is what a restarted agent knows.
+	// A pod that shrinks keeps its reservation until its status shows the new size, which is all that a
+	// restarted agent knows.
 	if r.held == nil || podsize.IsReported(pod) {
 		r.held = podsize.Larger(r.held, podsize.Requests(pod, podsize.Reported(pod)))
 	}

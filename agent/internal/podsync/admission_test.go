@@ -39,7 +39,7 @@ func podWithCPU(cpu string) *corev1.Pod {
 	return pod
 }
 
-// place gives the node a pod that has its place there.
+// place adds an admitted pod to the node.
 func (n *node) place(pod *corev1.Pod) *worker {
 	w := newWorker(context.Background(), n.Manager, "other")
 	w.pod, w.placed = pod, true
@@ -152,8 +152,8 @@ func TestScheduledPodIsRejectedOnlyForHeldRoom(t *testing.T) {
 	}
 }
 
-// Two pods grow and two are bound, and the node has room for two of the four. All see the objects
-// of all, or only those that came before.
+// Two pods grow and two are bound, and only two of the four fit. Each sees all objects, or only the
+// earlier ones.
 func TestNoOrderOfResizesAndBindingsOvercommits(t *testing.T) {
 	var orders func(done, left []string)
 	orders = func(done, left []string) {

@@ -11,8 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
 )
 
-// TestConformanceOfPods runs what others' tests of conformance ask of a node. Each part is
-// named by the id of its row.
+// TestConformanceOfPods covers node conformance cases. Each subtest is named by the ID of its case.
 func TestConformanceOfPods(t *testing.T) {
 	for id, test := range map[string]func(*testing.T, *node){
 		"restart-policy-phases":      restartPolicies,

@@ -45,7 +45,7 @@ type containerState struct {
 
 	probes       *probe.Runner
 	probeAttempt int
-	adoptReady   bool // the server's last word on a container that is adopted
+	adoptReady   bool // the stored readiness of an adopted container
 	postStart    *hookRun
 	preStop      *hookRun
 	killing      bool // being stopped
@@ -69,7 +69,7 @@ func (w *worker) isRunning(container string) bool {
 	return w.container(container).state == runtime.Running
 }
 
-// view is what decisions are made from.
+// view returns the input of planning.
 func (c *containerState) view() podplan.Container {
 	v := podplan.Container{Attempt: c.attempt, State: c.state, ExitCode: c.exit, Finished: c.finishedAt, Delay: c.backoff.Delay(), OldSandbox: c.oldSandbox}
 	v.Starting, v.Replace = c.starting(), c.replace
@@ -77,7 +77,7 @@ func (c *containerState) view() podplan.Container {
 	return v
 }
 
-// starting says that the container runs, but not yet for others to see.
+// starting reports whether the container runs, but its postStart hook has not succeeded.
 func (c *containerState) starting() bool {
 	return c.state == runtime.Running && (c.postStart.pending() || c.postStart.failed())
 }
@@ -104,7 +104,7 @@ func (c *containerState) outdated(spec *corev1.Container) bool {
 	return c.state == runtime.Running && c.imageRef != "" && c.imageRef != spec.Image
 }
 
-// markExited notes the end of the latest attempt.
+// markExited records the exit of the latest attempt.
 func (c *containerState) markExited(exit, signal int, reason, message string, at time.Time) {
 	c.state, c.exit, c.signal, c.reason, c.message, c.finishedAt = runtime.Exited, exit, signal, reason, message, at
 	c.killing = false
@@ -112,7 +112,7 @@ func (c *containerState) markExited(exit, signal int, reason, message string, at
 	c.backoff.Exited(at.Sub(c.startedAt))
 }
 
-// beginAttempt notes that a new attempt has begun.
+// beginAttempt records the start of a new attempt.
 func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) {
 	if c.state == runtime.Exited {
 		r := podstatus.Container{View: c.view(), StartedAt: c.startedAt, Signal: c.signal, Reason: c.reason, Message: c.message, ContainerID: c.id}
@@ -124,7 +124,7 @@ func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) 
 	c.waiting, c.waitMessage = "", ""
 }
 
-// observe brings the containers' states in line with what really runs.
+// observe updates the containers' states from the runtime.
 func (w *worker) observe(ctx context.Context, pod *corev1.Pod) {
 	st := w.sandboxStatus(ctx)
 	if !w.seeded {
@@ -177,8 +177,8 @@ func (w *worker) observeContainer(pod *corev1.Pod, rc *runtime.ContainerStatus) 
 	}
 }
 
-// seed takes over from the server's status what an earlier agent has known.
-// What it calls running but is not here was lost with the machine.
+// seed restores what an earlier agent knew from the pod's status. A container that is running
+// there, but absent here, was lost in a reboot.
 func (w *worker) seed(pod *corev1.Pod, alive bool) {
 	w.startTime = time.Now()
 	if pod.Status.StartTime != nil {
@@ -198,7 +198,7 @@ func (w *worker) seedContainer(s *corev1.ContainerStatus, alive bool) {
 	if !ran {
 		return
 	}
-	c.attempt, c.id = int(s.RestartCount), s.ContainerID // an earlier version's may look otherwise
+	c.attempt, c.id = int(s.RestartCount), s.ContainerID // an earlier version's ID may have another format
 	if c.id == "" {
 		c.id = podspec.ContainerID(w.uid, c.name, c.attempt)
 	}

@@ -35,7 +35,7 @@ func ignoreStopSignal(n *node, pod *corev1.Pod) *corev1.Pod {
 	return pod
 }
 
-// A pod that takes more of the disk than it may ends; it is the one who pays.
+// A pod that exceeds its disk limits, or fills the disk, is evicted.
 func TestDiskLimits(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("volumes are mounted: needs root")
@@ -219,8 +219,7 @@ func TestPIDExhaustionEvictsItsCause(t *testing.T) {
 	}
 }
 
-// Who fills the memory with what the kernel cannot take back ends, not those who
-// want a little of it.
+// The pod that fills the memory with unreclaimable pages is evicted, not those that need a little.
 func TestMemoryIsSharedOut(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("volumes are mounted: needs root")
@@ -232,7 +231,7 @@ func TestMemoryIsSharedOut(t *testing.T) {
 		all, mine int64 // of 16 GiB
 		files     int   // bytes in a volume in memory, which count as nobody's; of 16 MiB in all
 		request   string
-		killed    bool // somebody, for memory
+		killed    bool // another container was OOM-killed
 		want      bool // it is evicted
 	}{
 		{"roomy", 8 * gi, 8 * gi, 0, "0", true, false},
@@ -328,11 +327,11 @@ func TestImagesGoBeforePods(t *testing.T) {
 				evicted := n.after(5*time.Second).Status.Phase != corev1.PodRunning
 				_, own := store.Lookup("web:1")
 				_, gone := store.Lookup("unused:1")
-				told := slices.ContainsFunc(n.cluster.Events(), func(e *corev1.Event) bool {
+				reported := slices.ContainsFunc(n.cluster.Events(), func(e *corev1.Event) bool {
 					return e.Reason == "ImportedImageRemoved" && strings.Contains(e.Message, "unused:1")
 				})
-				if own != nil || (gone != nil) != c.removed || told != c.removed || evicted != c.evicted {
-					n.t.Errorf("the pod's image: %v; the other: %v; event %t; evicted %t", own, gone, told, evicted)
+				if own != nil || (gone != nil) != c.removed || reported != c.removed || evicted != c.evicted {
+					n.t.Errorf("the pod's image: %v; the other: %v; event %t; evicted %t", own, gone, reported, evicted)
 				}
 			})
 		})

@@ -23,9 +23,9 @@ import (
 type fencer struct{ *podHandle }
 
 var (
-	// errNotWanted: the leader may be about to replace the pod.
+	// errNotWanted means that the leader may be about to replace the pod.
 	errNotWanted = errors.New("the pod is being deleted or is no longer assigned to this node")
-	// errPredecessor: a pod that was deleted by force has left the cluster before it has ended here.
+	// errPredecessor means that a force-deleted pod of the same name still runs here.
 	errPredecessor = errors.New("the previous pod with this name is still running here and may write to the same volumes")
 )
 
@@ -41,12 +41,12 @@ func (f fencer) killUnleased(ctx context.Context, pod *corev1.Pod) (killed bool)
 	return err == nil
 }
 
-// lease returns how long a new sandbox of the pod runs without being renewed, and since when,
-// on CLOCK_BOOTTIME; zero for a pod without a fence.
+// lease returns the duration of a new sandbox's fencing lease, and its start on CLOCK_BOOTTIME.
+// Both are zero for an unfenced pod.
 //
-// The order makes it safe. A majority has noted the heartbeat before the pod is looked up. If
-// the leader marks the pod for replacement after that, it knows of this heartbeat when it
-// looks for how long the machine has been silent.
+// The order makes it safe. A quorum has recorded the heartbeat before the pod is fetched. If the
+// leader marks the pod for replacement after that, it sees this heartbeat when it collects the
+// node's heartbeat age.
 func (f fencer) lease(ctx context.Context, pod *corev1.Pod) (lease, from time.Duration, err error) {
 	if !isFenced(pod) {
 		return 0, 0, nil
@@ -67,8 +67,9 @@ func (f fencer) lease(ctx context.Context, pod *corev1.Pod) (lease, from time.Du
 	return lease, from, err
 }
 
-// checkPredecessor returns errPredecessor while the pod would share its claims with the one before it.
-// No lock file of a database helps: a process of another pod is not seen.
+// checkPredecessor returns errPredecessor while the pod would share its claims with its
+// predecessor. A database's lock file does not help, because it cannot see the processes of another
+// pod.
 func (f fencer) checkPredecessor(ctx context.Context, pod *corev1.Pod) error {
 	if !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }) {
 		return nil
@@ -83,7 +84,7 @@ func (f fencer) checkPredecessor(ctx context.Context, pod *corev1.Pod) error {
 
 // fenceLease is zero for a pod without a valid fence annotation.
 func fenceLease(pod *corev1.Pod) time.Duration {
-	lease, _ := time.ParseDuration(pod.Annotations[wire.AnnotationFence]) // worker.lease reports the error
+	lease, _ := time.ParseDuration(pod.Annotations[wire.AnnotationFence]) // fencer.lease reports the error
 	return max(lease, 0)
 }
 
@@ -135,6 +136,7 @@ func (m *Manager) lostLease(ctx context.Context, uid string) bool {
 	return time.Since(last.Requested) > last.Lease
 }
 
+// FencedPods returns NAMESPACE/NAME of the running pods that hold a lease.
 func FencedPods(pods []runtime.PodStatus) (names []string) {
 	for _, p := range pods {
 		if p.Alive && p.Leased {

@@ -18,12 +18,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// TestFencedPodStartsWhenItMay: after a majority of the servers has noted the machine, and only
-// if the cluster still wants the pod here then.
+// A fenced pod starts after a quorum has recorded a heartbeat, and only if it is still wanted here then.
 func TestFencedPodStartsWhenItMay(t *testing.T) {
 	for name, test := range map[string]struct {
-		heard  func(n *node) error
-		starts bool
+		heartbeat func(n *node) error
+		starts    bool
 	}{
 		"heard":                        {func(*node) error { return nil }, true},
 		"cut off":                      {func(*node) error { return errors.New("nobody answers") }, false},
@@ -31,7 +30,7 @@ func TestFencedPodStartsWhenItMay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onNode(t, func(n *node) {
-				n.cfg.Heartbeat = func(context.Context) (time.Duration, error) { return time.Second, test.heard(n) }
+				n.cfg.Heartbeat = func(context.Context) (time.Duration, error) { return time.Second, test.heartbeat(n) }
 				pod := agenttest.Pod("a")
 				pod.Annotations = map[string]string{wire.AnnotationFence: "30s"}
 				n.run(pod)
@@ -50,7 +49,7 @@ func TestFencedPodStartsWhenItMay(t *testing.T) {
 	}
 }
 
-// TestFencedPodOfAnEarlierAgent runs without a lease, and is started anew with one.
+// TestFencedPodOfAnEarlierAgent runs without a lease, and is started again with one.
 func TestFencedPodOfAnEarlierAgent(t *testing.T) {
 	onNode(t, func(n *node) {
 		n.cfg.Heartbeat = func(context.Context) (time.Duration, error) { return time.Second, nil }
@@ -68,8 +67,8 @@ func TestFencedPodOfAnEarlierAgent(t *testing.T) {
 	})
 }
 
-// TestPodWaitsForItsPredecessor: one that was deleted by force goes on here for a while, and the
-// new pod of that name would write to the same claims.
+// A force-deleted pod keeps running for a while, and the new pod of that name would write to the
+// same claims.
 func TestPodWaitsForItsPredecessor(t *testing.T) {
 	claims := []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
 		PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data-web"},

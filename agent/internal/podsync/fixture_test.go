@@ -131,7 +131,7 @@ func execProbe(command string) *corev1.Probe {
 	return &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{command}}}, PeriodSeconds: 10, FailureThreshold: 1}
 }
 
-// fakeDNS are the name servers of the cluster: none.
+// fakeDNS are the cluster DNS addresses.
 type fakeDNS []string
 
 func newMachine(memory int64) *machine.Machine {

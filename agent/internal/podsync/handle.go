@@ -24,7 +24,7 @@ type podHandle struct {
 	wake   chan struct{}   // triggers the worker's next sync
 }
 
-// sandboxStatus is what runs of the pod; nil for nothing.
+// sandboxStatus returns the runtime's status of the pod, or nil.
 func (h *podHandle) sandboxStatus(ctx context.Context) *runtime.PodStatus {
 	for _, st := range h.cfg.Runtime.Pods(ctx) {
 		if st.UID == h.uid {
@@ -44,9 +44,9 @@ func (h *podHandle) podIP(pod *corev1.Pod) string {
 	return ""
 }
 
-// fetch asks the server for the pod as it is now; nil: it is not there, or not to run here.
-// It does not get the pod by its name: another may have that by now, and a node is refused
-// what runs on another node.
+// fetch returns the pod from the server, or nil if it is gone or bound to another node. It lists
+// instead of getting by name: another pod may have the name by now, and a node may not read the
+// pods of other nodes.
 func (h *podHandle) fetch(ctx context.Context, namespace, name string) (*corev1.Pod, error) {
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
 	defer cancel()
@@ -63,8 +63,8 @@ func (h *podHandle) fetch(ctx context.Context, namespace, name string) (*corev1.
 	return nil, nil
 }
 
-// ranUnderOldAgent reports whether an agent may have run the container with those fields ignored.
-// Such a container must still restart.
+// ranUnderOldAgent reports whether an older agent may have run the container with its profiles and
+// Bidirectional mounts ignored. Such a container must still restart.
 func (h *podHandle) ranUnderOldAgent(ctx context.Context, pod *corev1.Pod, c *corev1.Container) bool {
 	st := h.sandboxStatus(ctx)
 	return st != nil && st.Labels[labelProfiles] == "" &&

@@ -10,11 +10,10 @@ import (
 	"github.com/shepherd-project/shepherd/agent/probe"
 )
 
-// noTimeout is the limit of a hook that may take as long as it likes.
+// noTimeout is the limit of a hook that has none.
 const noTimeout = 365 * 24 * time.Hour
 
-// hookRun is a lifecycle hook on its way. Its error may be read once done is
-// closed.
+// hookRun is a lifecycle hook in flight. Its error may be read once done is closed.
 type hookRun struct {
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -37,16 +36,16 @@ func (h *hookRun) pending() bool {
 // failed says whether the hook has returned with an error.
 func (h *hookRun) failed() bool { return h != nil && !h.pending() && h.err != nil }
 
-// stop gives up a hook that has not returned; that is no failure.
+// stop cancels a running hook. That is no failure.
 func (h *hookRun) stop() {
 	if h != nil {
 		h.cancel()
 	}
 }
 
-// runHook runs a lifecycle handler of a running container in the background, for
-// at most limit. It outlives the pass that began it, but not its container. A
-// failure becomes an event with the given reason.
+// runHook runs a lifecycle handler of a running container in the background, for at most limit. It
+// outlives the sync that began it, but not its container. A failure becomes an event with the given
+// reason.
 func (w *worker) runHook(pod *corev1.Pod, spec *corev1.Container, h *corev1.LifecycleHandler, limit time.Duration, name, reason string) *hookRun {
 	ctx, cancel := context.WithCancel(w.life)
 	run := &hookRun{cancel: cancel, done: make(chan struct{})}

@@ -16,8 +16,8 @@ import (
 // about them. The state of each pull is in its containerState.
 type imageFetcher struct{ *podHandle }
 
-// ensure returns the container's image once it is here. Until then it says why
-// not and takes care that it comes.
+// ensure returns the container's image once it is present. Until then it pulls the image, and sets
+// the container's waiting reason.
 func (f imageFetcher) ensure(pod *corev1.Pod, spec *corev1.Container, c *containerState) *image.Image {
 	if c.image != nil {
 		return c.image
@@ -49,16 +49,16 @@ func (f imageFetcher) ensure(pod *corev1.Pod, spec *corev1.Container, c *contain
 	return c.image
 }
 
-// waiter is when to look again for an image that is not here.
+// pullWait is when to check again for a missing image.
 func (c *containerState) pullWait() time.Duration {
 	wait := time.Until(c.pullAt)
 	if c.waiting == "ErrImagePull" {
-		wait /= 2 // to say that it waits
+		wait /= 2 // to report ImagePullBackOff
 	}
 	return wait
 }
 
-// beginPull starts to get the image and reports whether it had to.
+// beginPull starts a pull if one is needed and due, and reports whether it did.
 func (f imageFetcher) beginPull(pod *corev1.Pod, spec *corev1.Container, c *containerState) bool {
 	policy := pullPolicy(spec)
 	if policy != image.PullAlways {

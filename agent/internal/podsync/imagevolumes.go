@@ -12,8 +12,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
-// pullImages gets the images of the pod's volumes, in the same way as those of containers.
-// Until all are here it returns when to look again; zero: when a pull ends.
+// pullImages pulls the images of the pod's image volumes. Until all are present it returns when to
+// check again; zero means when a pull ends.
 func (v *volumeSyncer) pullImages(pod *corev1.Pod) (next time.Duration, done bool) {
 	done = true
 	for i := range pod.Spec.Volumes {
@@ -37,10 +37,10 @@ func (v *volumeSyncer) pullImages(pod *corev1.Pod) (next time.Duration, done boo
 	return next, done
 }
 
-// useImages gives a sandbox what pullImages has got. The sandbox's record keeps the
-// layers from garbage collection.
+// useImages adds the pulled images to a sandbox's configuration. The sandbox's record protects
+// their layers from garbage collection.
 func (v *volumeSyncer) useImages(cfg *runtime.PodConfig) error {
-	defer clear(v.images) // the next sandbox looks anew
+	defer clear(v.images) // the next sandbox resolves them again
 	if cfg.Labels == nil {
 		cfg.Labels = map[string]string{}
 	}

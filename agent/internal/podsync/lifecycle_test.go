@@ -70,7 +70,7 @@ func TestLivenessFailureRunsPreStop(t *testing.T) {
 	})
 }
 
-// TestAddressIsToldFirst: the policies of other nodes' pods go by it.
+// The pod IP is reported first, because the policies of other nodes need it.
 func TestAddressIsToldFirst(t *testing.T) {
 	onNode(t, func(n *node) {
 		n.cfg.Policies = fakePolicies(10 * time.Second)
@@ -81,8 +81,7 @@ func TestAddressIsToldFirst(t *testing.T) {
 	})
 }
 
-// TestRestartedMachineMixesNoAddresses: clients that know a pod by its address would come to
-// another one.
+// After a reboot, clients that know a pod's old IP must not reach another pod.
 func TestRestartedMachineMixesNoAddresses(t *testing.T) {
 	onNode(t, func(n *node) {
 		pod := agenttest.Pod("a")
@@ -98,8 +97,7 @@ func TestRestartedMachineMixesNoAddresses(t *testing.T) {
 	})
 }
 
-// A container runs, for others to see, once its post-start hook has returned;
-// those after it wait for that.
+// A container counts as running once its postStart hook has returned, and later containers wait for that.
 func TestPostStartHoldsBack(t *testing.T) {
 	onNode(t, func(n *node) {
 		n.runtime.exec = func(ctx context.Context, _, command string) int { loop.Sleep(ctx, 90*time.Second); return 0 }
@@ -222,7 +220,7 @@ func TestInitializedNamesWhatIsMissing(t *testing.T) {
 	})
 }
 
-// The log stands for the last words of a container that failed without any.
+// The log tail replaces the empty termination message of a failed container.
 func TestFallbackToLogs(t *testing.T) {
 	for name, c := range map[string]struct {
 		policy       corev1.TerminationMessagePolicy
@@ -251,14 +249,13 @@ func TestFallbackToLogs(t *testing.T) {
 	}
 }
 
-// Each status is one whole state that was, whatever else changes the pod
-// meanwhile and however late the agent hears of it.
+// Each status is a consistent state that existed, despite concurrent writes and a slow server.
 func TestStatusesAreStatesThatWere(t *testing.T) {
 	onNode(t, func(n *node) {
 		patches, others := 0, map[string]bool{}
 		n.cluster.Before = func(r *http.Request) *metav1.Status {
 			if r.Method == http.MethodPatch && strings.HasSuffix(r.URL.Path, "/status") {
-				if patches++; patches%2 == 0 { // between the look at the pod and the patch
+				if patches++; patches%2 == 0 { // between the read of the pod and the patch
 					n.cluster.Change(func(p *corev1.Pod) {
 						for i := range p.Status.Conditions {
 							c := &p.Status.Conditions[i]
@@ -267,7 +264,7 @@ func TestStatusesAreStatesThatWere(t *testing.T) {
 					})
 					others[n.cluster.Pod().ResourceVersion] = true
 				}
-				time.Sleep(700 * time.Millisecond) // a slow server: the next state is there before this one is told
+				time.Sleep(700 * time.Millisecond) // a slow server: the next state arrives before this one is stored
 			}
 			return nil
 		}
@@ -331,7 +328,7 @@ func TestContainerIDs(t *testing.T) {
 	})
 }
 
-// A pod that runs since before the cluster answered for names asks it from then on.
+// A pod that started before cluster DNS existed gets it in its resolv.conf.
 func TestRunningPodFindsNames(t *testing.T) {
 	onNode(t, func(n *node) {
 		n.run(agenttest.Pod("a"))
@@ -365,7 +362,7 @@ func lateDeadline(t *testing.T, n *node) {
 	}
 }
 
-// A container whose image is changed is run anew from it, also in a pod that
+// A container whose image is changed is run again from it, also in a pod that
 // never restarts.
 func TestImageChange(t *testing.T) {
 	onNode(t, func(n *node) {
@@ -425,9 +422,8 @@ func TestLogsOfReplacedPodsGo(t *testing.T) {
 	})
 }
 
-// TestPodEndsWhenReplacedElsewhere: while the node was cut off, its pod was deleted by force, and
-// the successor of the same name runs on another node. This one is told nothing about that. The
-// old pod ends here, and what was still to be said of it is dropped.
+// While the node was partitioned, its pod was force-deleted, and a successor of the same name runs
+// on another node. The old pod stops here, and its pending status is dropped.
 func TestPodEndsWhenReplacedElsewhere(t *testing.T) {
 	onNode(t, func(n *node) {
 		began := time.Now()
@@ -500,8 +496,8 @@ func TestEventsOfAnAbsentImage(t *testing.T) {
 				t.Errorf("no event %q among %v", want, recorded)
 			}
 		}
-		if told := len(n.cluster.History); told > 4 { // the pod, that it waits, why, and for what
-			t.Errorf("the pod changed %d times", told)
+		if versions := len(n.cluster.History); versions > 4 { // the pod, that it waits, why, and for what
+			t.Errorf("the pod changed %d times", versions)
 		}
 	})
 }

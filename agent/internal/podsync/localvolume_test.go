@@ -75,7 +75,7 @@ func TestDataThatStays(t *testing.T) {
 	})
 }
 
-// A volume that fills the disk beyond its size is the problem of its own pod alone.
+// A volume that fills the disk beyond its size gets only its own pod evicted.
 func TestVolumeFillsTheDisk(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("volumes are mounted: needs root")
@@ -85,7 +85,7 @@ func TestVolumeFillsTheDisk(t *testing.T) {
 			n.onDisk("pvc-1", 9<<20)
 			n.runtime.mu.Lock()
 			n.space = eviction.DiskSpace{Total: tree.Usage{Bytes: 100 << 20, Files: 1000}, Free: tree.Usage{Bytes: 1 << 20, Files: 500}}
-			n.runtime.disk = map[string]tree.Usage{"a": {Bytes: 40 << 20}} // of which nobody complains
+			n.runtime.disk = map[string]tree.Usage{"a": {Bytes: 40 << 20}} // this causes no eviction
 			n.runtime.mu.Unlock()
 			pod := agenttest.Pod("a")
 			pod.Namespace = "default"

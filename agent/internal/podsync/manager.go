@@ -41,7 +41,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// Runtime is what pod sync needs of the runtime.
+// Runtime runs pods and containers; see runtime.Runtime.
 type Runtime interface {
 	Pods(ctx context.Context) []runtime.PodStatus
 	PrepareUserNamespace(podUID string) (netns string, err error)
@@ -61,7 +61,7 @@ type Runtime interface {
 	Changed() <-chan struct{}
 }
 
-// Network is what pod sync needs of the network.
+// Network connects pods; see network.Manager.
 type Network interface {
 	AddPod(ctx context.Context, uid string, ports ...network.HostPort) (netns string, ip netip.Addr, err error)
 	AddPodIn(ctx context.Context, uid, source string, ports ...network.HostPort) (netns string, ip netip.Addr, err error)
@@ -71,11 +71,11 @@ type Network interface {
 	Pods() []string
 }
 
-// Policies is what pod sync needs of network policies.
+// Policies enforces NetworkPolicies; see netsync.Policies.
 type Policies interface {
-	// admit returns once those of a new pod are in force.
+	// Admit returns once those of a new pod are enforced.
 	Admit(ctx context.Context, pod *corev1.Pod) error
-	// exist says whether there are any, of whichever pod.
+	// Any reports whether the cluster has any.
 	Any() bool
 }
 
@@ -169,8 +169,8 @@ func (m *Manager) Run(ctx context.Context) {
 
 var _ Network = (*network.Manager)(nil)
 
-// sync hands every worker what the server wants of its pod, and makes workers
-// for pods that are new on either side. It does nothing that can take long.
+// sync hands each worker its pod's desired state, and starts workers for pods that are new in the
+// API or on the node. It does nothing slow.
 func (m *Manager) sync(ctx context.Context) {
 	if m.cfg.Source.TakeRewound() {
 		m.forgetVersions()
@@ -199,7 +199,8 @@ func (m *Manager) sync(ctx context.Context) {
 	m.saveFailed = err != nil
 }
 
-// coolDownIPs keeps those that the pods had from each other, before any of them is made anew.
+// coolDownIPs starts the IP reuse cooldown for the pods' previous IPs, before any sandbox is
+// recreated. So no pod gets another one's IP after a reboot.
 func (m *Manager) coolDownIPs(pods map[types.UID]*corev1.Pod) {
 	m.mu.Lock()
 	begun := len(m.workers) > 0
@@ -269,8 +270,7 @@ func (m *Manager) ensureWorker(ctx context.Context, uid string) *worker {
 	return w
 }
 
-// forget removes a worker that has nothing more to do, unless it was told of
-// something new meanwhile.
+// forget removes a finished worker, unless it got an update meanwhile.
 func (m *Manager) forget(w *worker) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -286,7 +286,7 @@ func (m *Manager) forget(w *worker) bool {
 	return true
 }
 
-// ClaimSpace is how full the volumes of claims are.
+// ClaimSpace returns the usage of the claims that pods mount.
 func (m *Manager) ClaimSpace() (map[types.NamespacedName]*volume.Space, error) {
 	pods, _ := m.cfg.Source.Snapshot()
 	return m.cfg.Volumes.ClaimSpace(slices.Collect(maps.Values(pods)))
@@ -317,7 +317,7 @@ func (m *Manager) watchRuntime(ctx context.Context) {
 	}
 }
 
-// MayKill says whether pods that the cluster does not know may be killed now.
+// mayKill says whether pods that the cluster does not know may be killed now.
 func (m *Manager) mayKill() error {
 	err := m.cfg.Revisions.MayKill()
 	m.mu.Lock()
@@ -329,8 +329,7 @@ func (m *Manager) mayKill() error {
 	return err
 }
 
-// Evict ends a pod because it takes too much of the machine. The pod's status
-// becomes Failed, and its controller makes another one.
+// Evict stops a pod and makes it Failed, so that its controller replaces it.
 func (m *Manager) Evict(pod *corev1.Pod, message string) {
 	m.mu.Lock()
 	w := m.workers[string(pod.UID)]

@@ -86,6 +86,7 @@ func (w *worker) killUnhealthy(pod *corev1.Pod, spec *corev1.Container, s probe.
 	w.stopOne(pod, spec, wait, fmt.Sprintf("Container %s failed %s probe, will be restarted", spec.Name, strings.ToLower(string(s.Kind))))
 }
 
+// NewProbeCounter returns the metric for Config.Probes.
 func NewProbeCounter() *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "prober_probe_total", Help: "Liveness, readiness and startup probes, by result."},
 		[]string{"namespace", "pod", "pod_uid", "container", "probe_type", "result"})
@@ -115,7 +116,7 @@ type limitedBuffer struct {
 	data []byte
 }
 
-// Write keeps as much as there is room for and drops the rest without an error.
+// Write keeps what fits, and drops the rest without an error.
 func (b *limitedBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

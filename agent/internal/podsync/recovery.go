@@ -39,7 +39,7 @@ func (r *Recovery) Err() error {
 	return nil
 }
 
-// Run reports false when ctx ended first.
+// Run retries until the pods are adopted. It reports false if ctx ended first.
 func (r *Recovery) Run(ctx context.Context) bool {
 	retry := loop.Backoff{Base: time.Second, Limit: 30 * time.Second}
 	for {

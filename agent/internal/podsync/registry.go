@@ -19,7 +19,7 @@ type Registry struct {
 // NewRegistry returns an empty Registry.
 func NewRegistry() *Registry { return &Registry{workers: map[string]*worker{}} }
 
-// Find returns the pod with this UID as last seen.
+// Find returns the pod with this UID as last seen, or nil.
 func (r *Registry) Find(uid string) *corev1.Pod {
 	r.mu.Lock()
 	w := r.workers[uid]
@@ -32,7 +32,7 @@ func (r *Registry) Find(uid string) *corev1.Pod {
 	return w.pod
 }
 
-// Updated takes the pod as the server has it after a status report.
+// Updated takes the pod that a status update returned.
 func (r *Registry) Updated(pod *corev1.Pod) {
 	r.mu.Lock()
 	w := r.workers[string(pod.UID)]
@@ -51,7 +51,7 @@ func (r *Registry) wake(uid string) {
 	}
 }
 
-// WakeAll makes every worker look at its pod again.
+// WakeAll triggers a sync of every pod.
 func (r *Registry) WakeAll() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -70,7 +70,7 @@ func (r *Registry) VolumeChanged(uid string) {
 	}
 }
 
-// Running are the pods that are neither finished nor being deleted.
+// Running returns the pods that are not finished, evicted or being deleted.
 func (r *Registry) Running() map[string]*corev1.Pod {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -79,7 +79,7 @@ func (r *resizer) seed(pod *corev1.Pod, alive bool) (restarting []string) {
 	return restarting
 }
 
-// record records that a container has the resources that it has in pod.
+// record notes that a container has the resources that it has in pod.
 func (r *resizer) record(pod *corev1.Pod, c *corev1.Container, names ...corev1.ResourceName) {
 	for _, name := range names {
 		r.set[sizeKey{c.Name, name}] = resourceSize{c.Resources.Requests[name], *podsize.Limit(pod, c, name)}

@@ -51,12 +51,12 @@ func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Durati
 		wait = min(wait, lease/3) // see Manager.lostLease
 	}
 	if errors.Is(err, volume.ErrUnbound) || errors.Is(err, network.ErrNotConfigured) || errors.Is(err, errDNSUnknown) || errors.Is(err, netsync.ErrNotEnforced) || errors.Is(err, errPredecessor) {
-		wait = time.Second // the node gets its range, and learns of Services, at any moment
+		wait = time.Second // the pod CIDR and the Services may arrive at any moment
 	}
 	first := w.sandboxAt.IsZero()
 	w.sandboxAt = time.Now().Add(wait)
 	if first && errors.Is(err, volume.ErrUnbound) {
-		return wait // so it is for a moment with every new claim
+		return wait // every new claim is unbound for a moment
 	}
 	w.logger.Warn("cannot create pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	if errors.As(err, new(volumeError)) {
@@ -91,7 +91,7 @@ func (w *worker) tryCreateSandbox(ctx context.Context, pod *corev1.Pod) error {
 			return err
 		}
 		cfg.NetNS = path
-		if w.cfg.Policies.Any() { // others let the pod in once they have heard of its address
+		if w.cfg.Policies.Any() { // the policies of other nodes need the pod's IP
 			w.cfg.Reporter.Set(w.report(ctx, pod))
 		}
 	}
@@ -143,7 +143,7 @@ func (w *worker) addNetwork(ctx context.Context, pod *corev1.Pod) (netns string,
 // errDNSUnknown says that Services are not known yet.
 var errDNSUnknown = errors.New("cluster DNS address unknown: Services have not synced yet")
 
-// ForPod is what the pod is to have now.
+// resolvConf returns the pod's current resolv.conf.
 func (w *worker) resolvConf(pod *corev1.Pod) (string, error) {
 	servers, ok := w.cfg.DNS.Servers()
 	if !ok && resolvconf.UsesClusterDNS(pod) {
@@ -157,8 +157,8 @@ func (w *worker) resolvConf(pod *corev1.Pod) (string, error) {
 	return text, nil
 }
 
-// refreshResolvConf brings the resolv.conf of a running pod up to date: that of an
-// earlier version, and the machine's own, which changes with its networks.
+// refreshResolvConf updates the resolv.conf of a running pod. It may be from an earlier version,
+// and the host's own changes with its networks.
 func (w *worker) refreshResolvConf(ctx context.Context, pod *corev1.Pod) {
 	text, err := w.resolvConf(pod)
 	if err != nil || text == w.lastResolvConf {

@@ -24,8 +24,8 @@ type nodeShutdown struct {
 	ordinaryStopped  chan struct{} // closed when those have stopped
 }
 
-// ShutDown has every worker stop its pod and end. Critical pods and CSI drivers go last, and get at least a quarter
-// of the time.
+// ShutDown makes every worker stop its pod and exit. Critical pods and CSI drivers go last, and get
+// at least a quarter of the time.
 func (m *Manager) ShutDown(ctx context.Context, deadline time.Time) {
 	s := &nodeShutdown{deadline: deadline, ordinaryDeadline: deadline, ordinaryStopped: make(chan struct{})}
 	m.mu.Lock()
@@ -72,8 +72,9 @@ func isCritical(pod *corev1.Pod) bool {
 
 func (m *Manager) stopsLast(pod *corev1.Pod) bool { return isCritical(pod) || m.isDriver(pod) }
 
-// ShutDown is a worker's last pass. A pod that always restarts stays bound, and runs again after the
-// boot. Any other fails: its exit code 0 after a stop signal does not mean that its work is done.
+// shutDown is a worker's last sync. A pod that always restarts stays bound, and runs again after
+// the boot. Any other fails: its exit code 0 after a stop signal does not mean that its work is
+// done.
 func (w *worker) shutDown(ctx context.Context, s *nodeShutdown) {
 	pod := w.m.Find(w.uid)
 	if pod == nil || w.removed.Load() {

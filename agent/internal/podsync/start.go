@@ -18,7 +18,7 @@ import (
 // configRetry is how soon a container's configuration is tried again after something was missing.
 const configRetry = 5 * time.Second
 
-// start does what the plan asks for and returns when to look again.
+// start carries out the plan, and returns when to sync again.
 func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) time.Duration {
 	st := w.sandboxStatus(ctx)
 	alive := st != nil && st.Alive
@@ -61,7 +61,7 @@ func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) ti
 			if wait := w.createSandbox(ctx, pod); wait > 0 {
 				return wait
 			}
-			return time.Millisecond // everything is planned anew for the new sandbox
+			return time.Millisecond // everything is planned again for the new sandbox
 		}
 		soonest(w.startContainer(ctx, pod, s, c, img))
 		if c.starting() {
@@ -85,8 +85,7 @@ func (w *worker) cancelPulls() {
 	cancelPulls(w.volumes.images)
 }
 
-// startContainer starts one attempt. It returns when to look again, zero when
-// the container runs.
+// startContainer starts one attempt. It returns when to sync again, zero if the container runs.
 func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.Start, c *containerState, img *image.Image) time.Duration {
 	name := s.Container.Name
 	cfg, err := w.containerConfig(ctx, pod, s, img)
@@ -112,13 +111,13 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.
 	case ctx.Err() != nil, errors.Is(err, runtime.ErrPodDead), errors.Is(err, runtime.ErrNotFound):
 		return 200 * time.Millisecond
 	case errors.Is(err, runtime.ErrExists):
-		c.attempt = max(c.attempt, s.Attempt) // used before: the next number then
+		c.attempt = max(c.attempt, s.Attempt) // that attempt number is taken
 		return 10 * time.Millisecond
 	default:
 		w.startFailed(pod, s, c, began, err)
 		return time.Millisecond
 	}
-	c.image = nil // the next attempt looks anew
+	c.image = nil // the next attempt resolves the image again
 	c.beginAttempt(w.uid, s.Attempt, began)
 	c.state, c.imageID = runtime.Running, img.RepoDigest()
 	if restart {
@@ -132,8 +131,7 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.
 
 const reasonStartError = "StartError"
 
-// startFailed counts a start that came to nothing as an attempt that ended at
-// once: the same back-off applies.
+// startFailed counts a failed start as an attempt that exited at once, so the same backoff applies.
 func (w *worker) startFailed(pod *corev1.Pod, s podplan.Start, c *containerState, began time.Time, err error) {
 	w.logger.Warn("container not started", "pod", pod.Namespace+"/"+pod.Name, "container", s.Container.Name, "error", err)
 	w.cfg.Events.Pod(pod, s.Container.Name, corev1.EventTypeWarning, "Failed", "Error: %v", err)

@@ -16,23 +16,23 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
-// minGrace is how long a container has to end by itself when its grace period is
-// used up already: by its pre-stop hook, or by containers that had to end first.
+// minGrace is the grace period of a container whose own is already used up, by its preStop hook or
+// by containers that had to stop first.
 const minGrace = 2 * time.Second
 
-// containerStop is a container that is to be stopped: its hook first, then those that
-// must end before it, then the container itself.
+// containerStop is the stop of one container: first its preStop hook, then the containers that must
+// stop before it, then the container itself.
 type containerStop struct {
 	w        *worker
 	pod      *corev1.Pod
 	name     string
 	hook     *hookRun
-	deadline time.Time // of a gentle end; zero for one at once
+	deadline time.Time // of the grace period; zero kills at once
 	done     chan struct{}
 }
 
-// beginStop begins to stop a running container and says so, in the words of why.
-// Whatever ends a container comes through here: a deletion, a probe, a deadline.
+// beginStop starts the preStop hook of a running container, and records an event with the message.
+// Every stop goes through here: a deletion, a failed probe, a deadline.
 func (w *worker) beginStop(pod *corev1.Pod, spec *corev1.Container, since time.Time, grace time.Duration, message string) *containerStop {
 	c := w.container(spec.Name)
 	if !c.killing {
@@ -47,8 +47,8 @@ func (w *worker) beginStop(pod *corev1.Pod, spec *corev1.Container, since time.T
 	return e
 }
 
-// wait returns when the container has ended or ctx has. It waits for its turn
-// until the others have ended, but not for longer than the grace period.
+// wait stops the container, and returns when it has exited or ctx has ended. It first waits for the
+// others, but not beyond the grace period.
 func (e *containerStop) wait(ctx context.Context, others ...*containerStop) {
 	defer close(e.done)
 	var grace time.Duration
@@ -64,7 +64,7 @@ func (e *containerStop) wait(ctx context.Context, others ...*containerStop) {
 		}
 		loop.Await(ctx, timeout.C, first)
 		if ctx.Err() != nil {
-			return // whoever goes on with it knows how long it may take
+			return // the next sync continues, perhaps with a shorter grace period
 		}
 		grace = max(time.Until(e.deadline), minGrace)
 	}
@@ -74,9 +74,9 @@ func (e *containerStop) wait(ctx context.Context, others ...*containerStop) {
 	}
 }
 
-// stopContainers stops all containers that run: the ordinary ones together, then
-// the sidecars, the last one first. Its time runs from the first call on, also
-// when a pass was interrupted for a shorter grace period.
+// stopContainers stops all running containers: the ordinary ones together, then the sidecars in
+// reverse order. The grace period runs from the first call, also if a shorter one interrupts the
+// sync.
 func (w *worker) stopContainers(ctx context.Context, pod *corev1.Pod, grace time.Duration) {
 	st := w.sandboxStatus(ctx)
 	if st == nil || !st.Alive {
@@ -110,8 +110,7 @@ func (w *worker) stopContainers(ctx context.Context, pod *corev1.Pod, grace time
 	wg.Wait()
 }
 
-// stopOne stops one container while the others go on, without holding up the
-// worker. What becomes of it then is decided by its restart policy.
+// stopOne stops one container in the background. Its restart policy decides what happens next.
 func (w *worker) stopOne(pod *corev1.Pod, spec *corev1.Container, grace time.Duration, message string) {
 	e := w.beginStop(pod, spec, time.Now(), grace, message)
 	w.wg.Go(func() {

@@ -16,18 +16,17 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
 )
 
-// orphanGrace is for containers of a pod whose spec nobody knows any more.
+// orphanGrace is the grace period of a pod whose spec is unknown.
 const orphanGrace = 10 * time.Second
 
-// deleteRetry is when an object that is still there, for a finalizer's sake,
-// is deleted once more.
+// deleteRetry is when a pod that a finalizer keeps is deleted again.
 const deleteRetry = 10 * time.Second
 
-// finalStatusTimeout is how long a deletion waits for the last status to be told.
+// finalStatusTimeout is how long a deletion waits for the final status update.
 const finalStatusTimeout = 2 * time.Second
 
-// terminate ends a pod that is being deleted: its containers, then everything
-// else that it has here, then the object itself.
+// terminate handles a pod that is being deleted. It stops the containers, removes the pod's other
+// resources on the node, and deletes the object.
 func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Duration, done bool) {
 	w.cancelPulls()
 	if !w.removed.Load() {
@@ -73,16 +72,15 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 	return w.removalRetry.Next(), false
 }
 
-// afterDeletion ends the worker once the source no longer has the pod. Until
-// the watch has said so, a worker for a pod that is wanted would be made anew.
+// afterDeletion ends the worker once the source no longer has the pod. Before that, the Manager
+// would start a new worker for it.
 func (w *worker) afterDeletion(wait time.Duration) (time.Duration, bool) {
 	pods, _ := w.cfg.Source.Snapshot()
 	_, listed := pods[types.UID(w.uid)]
 	return wait, !listed
 }
 
-// reportFinal reports how the containers ended, before the object goes. It is
-// worth a moment: the deletion does not wait for a server that is away.
+// reportFinal sends a report, and waits for it briefly: an unavailable server must not block a shutdown.
 func (w *worker) reportFinal(ctx context.Context, r *podstatus.Report) {
 	timeout := time.NewTimer(finalStatusTimeout)
 	defer timeout.Stop()
@@ -107,7 +105,7 @@ func (w *worker) removeOrphan(ctx context.Context, pod *corev1.Pod) (time.Durati
 		return w.removalRetry.Next(), false
 	}
 	w.removed.Store(true)
-	// What sync has told meanwhile is that the pod is still missing.
+	// Further updates that the pod is missing are no reason to keep the worker.
 	w.mu.Lock()
 	w.dirty = !w.absent
 	w.mu.Unlock()

@@ -16,16 +16,16 @@ import (
 )
 
 const (
-	// fallbackBytes and fallbackLines are how much of its log stands for the
-	// message of a container that has left none: the smaller of the two.
+	// fallbackBytes and fallbackLines limit the log tail that replaces an empty termination message.
+	// The smaller one applies.
 	fallbackBytes = 2048
 	fallbackLines = 80
 	// logTailTimeout is how long reading that may take.
 	logTailTimeout = 5 * time.Second
 )
 
-// terminationMessage is what the container has left as its last words, or the
-// end of its log where the pod asks for that after a failure.
+// terminationMessage returns the container's termination message, or its log tail after a failure
+// if its policy asks for that.
 func (w *worker) terminationMessage(pod *corev1.Pod, rc *runtime.ContainerStatus) string {
 	text := w.readTerminationLog(pod, rc)
 	if text != "" || rc.ExitCode == 0 || !fallsBackToLogs(pod, rc.Name) {
@@ -44,7 +44,7 @@ func fallsBackToLogs(pod *corev1.Pod, container string) bool {
 	})
 }
 
-// readTerminationLog is what the container has left as its termination message.
+// readTerminationLog returns the content of the container's terminationMessagePath.
 func (w *worker) readTerminationLog(pod *corev1.Pod, rc *runtime.ContainerStatus) string {
 	text, err := w.cfg.Runtime.LastWords(w.uid, rc.Name, rc.Attempt)
 	if errors.Is(err, fs.ErrNotExist) { // an agent of an earlier version has started it
@@ -58,7 +58,7 @@ func (w *worker) readTerminationLog(pod *corev1.Pod, rc *runtime.ContainerStatus
 
 // logTail is the end of the log of the attempt that rc is about.
 func (w *worker) logTail(rc *runtime.ContainerStatus) (string, error) {
-	ctx, cancel := context.WithTimeout(w.life, logTailTimeout) // not a pass, which a deletion interrupts
+	ctx, cancel := context.WithTimeout(w.life, logTailTimeout) // not the sync's context, which a deletion cancels
 	defer cancel()
 	lines := int64(fallbackLines)
 	log, err := w.cfg.Runtime.Logs(ctx, w.uid, rc.Name, runtime.LogOptions{Attempt: &rc.Attempt, TailLines: &lines})

@@ -63,8 +63,7 @@ type volumeError struct{ error }
 
 func (e volumeError) Unwrap() error { return e.error }
 
-// setup makes the pod's volumes or brings them up to date. deleted says
-// that what is missing will not come back.
+// setup creates or updates the pod's volumes. deleted means that missing objects will not come back.
 func (v *volumeSyncer) setup(ctx context.Context, pod *corev1.Pod, deleted bool) error {
 	st := v.sandboxStatus(ctx)
 	info := volume.Info{
@@ -85,13 +84,11 @@ func (v *volumeSyncer) setup(ctx context.Context, pod *corev1.Pod, deleted bool)
 	return v.cfg.Volumes.Setup(ctx, pod, info)
 }
 
-// refresh brings the files of a running pod up to date, now and then
-// and when its labels or annotations change. With the server away it keeps what
-// it has.
+// refresh updates the volumes of a running pod, periodically and when its labels or annotations
+// change. While no server responds, the files stay.
 //
-// What was deleted goes at the second look: an object that is replaced is away
-// for a moment, and programs that read their certificates again just then are
-// to find them.
+// The files of a deleted object are removed only at the second refresh. An object that is replaced
+// is absent for a moment, and a program that reloads its certificates just then must find them.
 func (v *volumeSyncer) refresh(ctx context.Context, pod *corev1.Pod) {
 	same := v.rendered != nil && maps.Equal(v.rendered.Labels, pod.Labels) && maps.Equal(v.rendered.Annotations, pod.Annotations)
 	due := v.rounds.Due(v.refreshedAt) && (v.missing == "" || time.Since(v.refreshedAt) >= apiclient.RefreshInterval/2)
@@ -99,7 +96,7 @@ func (v *volumeSyncer) refresh(ctx context.Context, pod *corev1.Pod) {
 		return
 	}
 	if due {
-		v.refreshedAt = time.Now() // whatever comes of it
+		v.refreshedAt = time.Now() // even if it fails
 		ctx = v.rounds.Share(ctx, v.readAt)
 	}
 	err := v.setup(ctx, pod, v.missing != "" && due)

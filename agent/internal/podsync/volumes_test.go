@@ -57,8 +57,8 @@ func asVolume(name string, p corev1.VolumeProjection, projected bool) corev1.Vol
 	return v
 }
 
-// TestConformanceOfUpdates: the files of a running pod follow what they show. Each part is
-// named by the id of its row.
+// The volumes of a running pod follow their sources. Each subtest is named by the ID of its
+// conformance case.
 func TestConformanceOfUpdates(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("volumes are mounted: needs root")

@@ -73,7 +73,7 @@ func newWorker(life context.Context, m *Manager, uid string) *worker {
 	}
 }
 
-// update tells the worker what the server has.
+// update gives the worker the pod from the watch.
 func (w *worker) update(pod *corev1.Pod) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -112,7 +112,7 @@ func (w *worker) markAbsent(namespace, name string) {
 	loop.Kick(w.wake)
 }
 
-// isUrgent: the pod is to be deleted, or faster than before.
+// isUrgent reports whether the pod's deletion has begun, or its grace period was shortened.
 func isUrgent(before, now *corev1.Pod) bool {
 	if now.DeletionTimestamp == nil {
 		return false
@@ -120,8 +120,7 @@ func isUrgent(before, now *corev1.Pod) bool {
 	return before == nil || before.DeletionTimestamp == nil || podspec.GracePeriod(now) < podspec.GracePeriod(before)
 }
 
-// run makes passes until the pod is gone or ctx ends. Containers go on
-// running when it is ctx that ends.
+// run syncs until the pod is gone or the agent stops. Containers keep running when the agent stops.
 func (w *worker) run() {
 	ctx := w.life
 	defer w.wg.Wait()
@@ -154,7 +153,7 @@ func (w *worker) run() {
 
 func (w *worker) sleep(ctx context.Context, d time.Duration) {
 	if d <= 0 {
-		d = time.Hour // nothing to do by itself: the manager's tick comes anyway
+		d = time.Hour // nothing is due; the Manager's tick comes anyway
 	}
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -165,8 +164,8 @@ func (w *worker) sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// sync does what is next for the pod. It returns when to look again, zero for
-// not before something happens, and whether the worker is no longer needed.
+// sync takes the pod's next step. It returns when to sync again, zero for only after a change, and
+// whether the worker is no longer needed.
 func (w *worker) sync(ctx context.Context) (next time.Duration, done bool) {
 	w.mu.Lock()
 	pod, absent := w.pod, w.absent
@@ -194,8 +193,8 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, done bool) {
 	return w.syncRunning(ctx, pod), false
 }
 
-// confirmAbsent asks the server, with a linearizable read, whether the pod exists.
-// It returns nil if it does not. A pod of which nothing runs is not asked for.
+// confirmAbsent checks with a linearizable read whether the pod exists, and returns nil if it does
+// not. It makes no request for nameless leftovers.
 func (w *worker) confirmAbsent(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
 	if err := w.m.mayKill(); err != nil {
 		return nil, err
@@ -215,8 +214,7 @@ func (w *worker) confirmAbsent(ctx context.Context, pod *corev1.Pod) (*corev1.Po
 	return w.fetch(ctx, namespace, name)
 }
 
-// syncRunning makes the pod run as it should, reports how it does, and returns when
-// to look again.
+// syncRunning syncs a pod that is not being deleted, reports its status, and returns when to sync again.
 func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration {
 	w.observe(ctx, pod)
 	w.retryAfterRecovery()
@@ -248,7 +246,7 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 	return next
 }
 
-// expired says whether the pod has run for longer than it may.
+// expired reports whether the pod has exceeded activeDeadlineSeconds.
 func (w *worker) expired(pod *corev1.Pod) bool {
 	d := pod.Spec.ActiveDeadlineSeconds
 	if d == nil || time.Since(w.startTime) < time.Duration(*d)*time.Second {
@@ -307,7 +305,7 @@ func (w *worker) release(ctx context.Context, pod *corev1.Pod) {
 	}
 }
 
-// report is how the pod does now.
+// report returns the pod's current state.
 func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report {
 	st := w.sandboxStatus(ctx)
 	r := &podstatus.Report{
@@ -322,7 +320,7 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 	return r
 }
 
-// retryAfterRecovery ends the back-offs that a fault of the node may have caused.
+// retryAfterRecovery resets the backoffs that a fault of the node may have caused.
 func (w *worker) retryAfterRecovery() {
 	n := w.cfg.SelfTest.Recoveries()
 	if n == w.recoveries {

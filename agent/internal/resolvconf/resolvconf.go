@@ -12,11 +12,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Files of this machine that say whom it asks for names.
+// The host's resolver configuration.
 const (
 	HostPath = "/etc/resolv.conf"
-	// SystemdPath names the servers behind systemd-resolved, which answers
-	// on a loopback address that means something else in a pod.
+	// SystemdPath lists the upstream servers of systemd-resolved, whose loopback address a pod cannot reach.
 	SystemdPath = "/run/systemd/resolve/resolv.conf"
 )
 
@@ -31,10 +30,9 @@ const (
 // File is the content of a resolv.conf.
 type File struct{ Servers, Searches, Options []string }
 
-// ForPod is the pod's /etc/resolv.conf by its DNS policy: the cluster's
-// name server, the machine's, or none but those of dnsConfig. Without a name
-// server of the cluster there are those of the machine, from the first file that
-// a pod can use.
+// ForPod returns the pod's resolv.conf by its DNS policy: cluster DNS, the host's servers, or only
+// those of dnsConfig. Without cluster DNS it has the host's servers, from the first file that a pod
+// can use.
 func ForPod(pod *corev1.Pod, domain string, cluster []string, machineFiles ...string) *File {
 	var r File
 	policy := pod.Spec.DNSPolicy
@@ -48,7 +46,7 @@ func ForPod(pod *corev1.Pod, domain string, cluster []string, machineFiles ...st
 	default:
 		r = readHost(pod, machineFiles)
 		if !pod.Spec.HostNetwork && r.IsLocal() && len(cluster) > 0 {
-			r.Servers = slices.Clone(cluster) // which asks them
+			r.Servers = slices.Clone(cluster) // cluster DNS forwards to them
 		}
 	}
 	if c := pod.Spec.DNSConfig; c != nil {
@@ -66,13 +64,13 @@ func ForPod(pod *corev1.Pod, domain string, cluster []string, machineFiles ...st
 	return &r
 }
 
-// UsesClusterDNS says whether the pod is to find the cluster's names.
+// UsesClusterDNS reports whether the pod's DNS policy selects cluster DNS.
 func UsesClusterDNS(pod *corev1.Pod) bool {
 	policy := pod.Spec.DNSPolicy
 	return policy == corev1.DNSClusterFirstWithHostNet || !pod.Spec.HostNetwork && (policy == corev1.DNSClusterFirst || policy == "")
 }
 
-// readHost is what the machine's own programs use, as far as the pod can.
+// readHost returns the host's resolver configuration, as far as the pod can use it.
 func readHost(pod *corev1.Pod, files []string) File {
 	var r File
 	for _, name := range files {
@@ -90,7 +88,7 @@ func readHost(pod *corev1.Pod, files []string) File {
 	return r
 }
 
-// Truncate leaves out what resolvers would not take, and returns what.
+// Truncate removes what exceeds the resolver limits, and returns it.
 func (r *File) Truncate() (left []string) {
 	if n := len(r.Servers); n > maxNameservers {
 		left = append(left, r.Servers[maxNameservers:]...)
@@ -105,7 +103,7 @@ func (r *File) Truncate() (left []string) {
 	return left
 }
 
-// IsLocal says whether only this machine's own processes can ask the servers.
+// IsLocal reports whether all servers are on loopback addresses.
 func (r *File) IsLocal() bool {
 	return !slices.ContainsFunc(r.Servers, func(s string) bool {
 		ip, err := netip.ParseAddr(s)
@@ -122,6 +120,7 @@ func appendNew(to, more []string) []string {
 	return to
 }
 
+// Parse reads a resolv.conf, and ignores the lines that it does not know.
 func Parse(text string) File {
 	var r File
 	for line := range strings.Lines(text) {
@@ -141,6 +140,7 @@ func Parse(text string) File {
 	return r
 }
 
+// String returns the file's text.
 func (r *File) String() string {
 	var b strings.Builder
 	if len(r.Searches) > 0 {
@@ -158,7 +158,7 @@ func (r *File) String() string {
 	return b.String()
 }
 
-// Candidates lists the names that a resolver asks for, in its order.
+// Candidates returns the names that a resolver queries for host, in order.
 func (r *File) Candidates(host string) []string {
 	if strings.HasSuffix(host, ".") {
 		return []string{host}

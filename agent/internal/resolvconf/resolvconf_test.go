@@ -42,8 +42,8 @@ func TestResolvConf(t *testing.T) {
 	}
 }
 
-// TestDNSConfig: what a pod says itself is added, its options replace those of the same name,
-// and what resolvers would not read is left out and told.
+// A pod's dnsConfig is merged, its options replace those of the same name, and what exceeds the
+// limits is omitted and reported.
 func TestDNSConfig(t *testing.T) {
 	host := agenttest.WriteFile(t, "nameserver 192.0.2.53\nsearch lan\n")
 	one := "1"

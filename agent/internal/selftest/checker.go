@@ -23,8 +23,8 @@ const (
 	Condition = "CannotStartPods"
 	// interval also limits how often failing pods can cause a self-test.
 	interval = 5 * time.Second
-	// failureThreshold in a row are a fault. They take longer than the disk and PID watches need
-	// to evict a pod that is the cause, and up to maxExcusedFailures are excused while they do.
+	// failureThreshold failures in a row are a fault. They take longer than eviction needs for a pod
+	// that is the cause, and up to maxExcusedFailures are excused during an eviction.
 	failureThreshold, maxExcusedFailures = 4, 12
 	// timeout is when a self-test counts as hung.
 	timeout = time.Minute
@@ -74,7 +74,7 @@ func (c *Checker) Recoveries() int64 { return c.recoveries.Load() }
 // SetDiskFull sets the condition because of a full disk. An empty cause clears that finding.
 func (c *Checker) SetDiskFull(cause, remedy string) { c.setFinding(&c.disk, cause, remedy) }
 
-// Suspect asks for a self-test with a pod.
+// Suspect requests a self-test with a pod.
 func (c *Checker) Suspect() { c.suspected.Store(true) }
 
 // check runs the self-test once: with a pod only if one has failed, or the last test has.
@@ -104,7 +104,7 @@ func (c *Checker) check(ctx context.Context, test func(ctx context.Context, with
 	}
 }
 
-// setFinding sets the finding of one source, a field of c.starts. An empty cause clears it.
+// setFinding sets the finding of one source, c.disk or c.test. An empty cause clears it.
 func (c *Checker) setFinding(source *problem.Problem, cause, remedy string) {
 	c.mu.Lock()
 	was := cmp.Or(c.disk, c.test)

@@ -52,7 +52,7 @@ func (t *tracer) resolve() ([]netip.Addr, error) {
 	return found.Addresses, nil
 }
 
-// resolveError says why no name leads anywhere.
+// resolveError explains why no candidate name resolves.
 func (t *tracer) resolveError(known []responder.Service, tries []string) error {
 	for _, s := range known {
 		full := s.Name + "." + s.Namespace + ".svc." + t.Domain + "."

@@ -11,13 +11,13 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network"
 )
 
-// hostState is what a node's agent has said, or why it has not.
+// hostState is a node's response, or the error of the request.
 type hostState struct {
 	netsync.NodeNetwork
 	err error
 }
 
-// host asks each agent once.
+// host queries each agent once.
 func (t *tracer) host(node *corev1.Node) hostState {
 	state, known := t.hosts[node.Name]
 	if !known && t.Network != nil {
@@ -62,7 +62,7 @@ func (t *tracer) firewall(node *corev1.Node, hook string, marked bool, to netip.
 	return true
 }
 
-// podPath says how a node reaches another one's pods: as probed, or else by what Nodes offer.
+// podPath returns how a node reaches another one's pods: as probed, or else by what the Nodes advertise.
 func (t *tracer) podPath(node *corev1.Node, from, to network.NodeRoute, others []network.NodeRoute) (string, error) {
 	for _, p := range t.host(node).Peers {
 		if p.Node != to.Name || !p.Supported {

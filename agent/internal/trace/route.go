@@ -14,8 +14,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// forward follows a connection from a node to where it ends: the policies of the pod that
-// sends it, the way to the other node, and the policies of the pod that receives it.
+// forward follows a connection from a node to its destination: the sender's egress policies, the
+// route to the other node, and the receiver's ingress policies.
 func (t *tracer) forward(node *corev1.Node, from netip.Addr, to netip.AddrPort, viaService bool, hops int) error {
 	if from == to.Addr() {
 		return t.end(true, "%s is the pod itself; NetworkPolicies do not apply", to)
@@ -48,10 +48,10 @@ func (t *tracer) forward(node *corev1.Node, from netip.Addr, to netip.AddrPort, 
 		if receiver == nil || sender == nil || sender.Spec.NodeName != node.Name {
 			from = netip.Addr{}
 			if r := t.routes[node.Name]; r != nil {
-				from = r.NodeIP // which stands for the sender's
+				from = r.NodeIP // masquerade
 			}
 		}
-		if receiver == nil { // one of its ports may lead on
+		if receiver == nil { // the port may be a node port or a host port
 			return t.enter(there, from, to, hops)
 		}
 		if !t.firewall(there, "forward", true, to) {
@@ -61,7 +61,7 @@ func (t *tracer) forward(node *corev1.Node, from netip.Addr, to netip.AddrPort, 
 	if receiver == nil {
 		return t.end(true, "%s is node %s itself", to, there.Name)
 	}
-	// What a node says to its own pods does not pass the policies.
+	// NetworkPolicies do not apply to traffic from a node to its own pods.
 	if own := t.nodes[from]; own == nil || own.Name != there.Name {
 		if allowed, err := t.checkPolicies("receives", receiver, from, to); err != nil || !allowed {
 			return err
@@ -70,7 +70,7 @@ func (t *tracer) forward(node *corev1.Node, from netip.Addr, to netip.AddrPort, 
 	return t.end(true, "%s%s", to, t.ownerText(to.Addr()))
 }
 
-// enter is for what comes to another node's own address.
+// enter follows a connection to another node's own address.
 func (t *tracer) enter(there *corev1.Node, from netip.Addr, to netip.AddrPort, hops int) error {
 	if t.lookup(there, to, false) != nil {
 		return t.dispatch(there, from, to, false, hops+1)
@@ -81,7 +81,7 @@ func (t *tracer) enter(there *corev1.Node, from netip.Addr, to netip.AddrPort, h
 	return t.end(true, "%s is node %s itself", to, there.Name)
 }
 
-// outside is for addresses that neither a pod nor a node has.
+// outside follows a connection to an address that no pod or node has.
 func (t *tracer) outside(node *corev1.Node, to netip.AddrPort) error {
 	for _, r := range t.routes {
 		if r.PodCIDR.Contains(to.Addr()) {
@@ -92,7 +92,7 @@ func (t *tracer) outside(node *corev1.Node, to netip.AddrPort) error {
 	return t.end(true, "%s, if the external network routes there", to)
 }
 
-// route says how a node reaches another one.
+// route adds the step from one node to another, and reports whether it succeeds.
 func (t *tracer) route(node, there *corev1.Node, to netip.AddrPort) bool {
 	from, target := t.routes[node.Name], t.routes[there.Name]
 	if from == nil || target == nil {
@@ -121,7 +121,7 @@ func (t *tracer) route(node, there *corev1.Node, to netip.AddrPort) bool {
 	return true
 }
 
-// checkPolicies asks the policies for one side's pod.
+// checkPolicies evaluates the policies of the sending or the receiving pod.
 func (t *tracer) checkPolicies(does string, pod *corev1.Pod, from netip.Addr, to netip.AddrPort) (bool, error) {
 	ip := from
 	if does == "receives" {

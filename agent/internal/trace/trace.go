@@ -19,10 +19,10 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// World is what Trace looks at: objects of the API.
+// World holds the API objects that a trace is computed from.
 type World struct {
 	Domain   string       // the cluster's
-	Range    netip.Prefix // of Services' addresses; invalid: not known
+	Range    netip.Prefix // the service CIDR; invalid if unknown
 	Pods     []corev1.Pod
 	Nodes    []corev1.Node
 	Services []corev1.Service
@@ -32,7 +32,7 @@ type World struct {
 	Network func(node string) (netsync.NodeNetwork, error) `json:"-"`
 }
 
-// Call is a connection that a pod may begin.
+// Call is a connection from a pod.
 type Call struct {
 	Namespace, Pod string
 	Host           string // a name or an address
@@ -46,19 +46,19 @@ type Step struct {
 	Text string `json:"text"`
 }
 
-// Trace is what becomes of a connection.
+// Trace is what happens to a connection.
 type Trace struct {
 	Steps []Step `json:"steps"`
-	// Ends is at how many places the connection may end: a Service has several
-	// endpoints, of which it gets one. Reached is how many of them it gets to.
+	// Ends is the number of possible destinations: a connection to a Service gets one of several
+	// endpoints. Reached is how many of them are reachable.
 	Ends    int `json:"ends"`
 	Reached int `json:"reached"`
 	// Unverified is how many of the reached ones depend on a step whose outcome is unknown.
 	Unverified int `json:"unverified,omitempty"`
 }
 
-// tracer works on one trace. Each decision is made by the code that makes it on the
-// nodes; this one only knows in which order they come.
+// tracer computes one trace. It calls the same code that decides on the nodes, and knows only the
+// order of the decisions.
 type tracer struct {
 	*World
 	Trace
@@ -67,18 +67,17 @@ type tracer struct {
 	protocol     uint8
 	services     *service.State
 	policies     *policy.State
-	policyErrors map[service.Name]error        // what is not understood of a policy
+	policyErrors map[service.Name]error        // the unsupported parts of policies
 	pods         map[netip.Addr]*corev1.Pod    // those with an address of their own
 	nodes        map[netip.Addr]*corev1.Node   // by each of their addresses
 	routes       map[string]*network.NodeRoute // by name
 	guides       map[string]*service.Guide     // of nodes, by name
 	judges       map[*corev1.Pod]*policy.Judge
 	hosts        map[string]hostState
-	unverified   bool // a step since the last end
+	unverified   bool // a step since the last end is unverified
 }
 
-// New says step by step what becomes of a connection. An error says that there is
-// no such pod, name or port.
+// New explains step by step what happens to a connection. It fails if there is no such pod, name or port.
 func New(w *World, c Call) (*Trace, error) {
 	t := &tracer{World: w, call: c, services: service.NewState(), policies: policy.NewState(), policyErrors: map[service.Name]error{},
 		pods: map[netip.Addr]*corev1.Pod{}, nodes: map[netip.Addr]*corev1.Node{}, routes: map[string]*network.NodeRoute{},
@@ -151,12 +150,12 @@ func nodeIPs(node *corev1.Node) (list []netip.Addr) {
 func (t *tracer) node(name string) *corev1.Node {
 	i := slices.IndexFunc(t.Nodes, func(n corev1.Node) bool { return n.Name == name })
 	if i < 0 {
-		return &corev1.Node{} // which nothing is on
+		return &corev1.Node{} // a node without pods
 	}
 	return &t.Nodes[i]
 }
 
-// sourceIP finds the pod, and the address that it calls from.
+// sourceIP finds the pod, and returns its IP.
 func (t *tracer) sourceIP() (netip.Addr, error) {
 	name := t.call.Namespace + "/" + t.call.Pod
 	i := slices.IndexFunc(t.Pods, func(p corev1.Pod) bool { return p.Namespace == t.call.Namespace && p.Name == t.call.Pod })
@@ -182,7 +181,7 @@ func (t *tracer) addStep(at, format string, args ...any) {
 	t.Steps = append(t.Steps, Step{at, fmt.Sprintf(format, args...)})
 }
 
-// end is where a connection ends.
+// end records one destination of the connection.
 func (t *tracer) end(reached bool, format string, args ...any) error {
 	t.Ends++
 	if reached {
@@ -197,10 +196,10 @@ func (t *tracer) end(reached bool, format string, args ...any) error {
 	return nil
 }
 
-// maxHops is how often a connection may be led on: endpoints may be fronts themselves.
+// maxHops limits chains of Services: an endpoint may itself be a Service address.
 const maxHops = 4
 
-// dispatch is what a node does first with a connection: it may be for a Service.
+// dispatch is a node's first step with a connection, which may be for a Service.
 func (t *tracer) dispatch(node *corev1.Node, from netip.Addr, to netip.AddrPort, inside bool, hops int) error {
 	if hops > maxHops {
 		return t.end(false, "%s: the endpoints of Services form a loop", to)
@@ -244,7 +243,7 @@ func (t *tracer) dispatch(node *corev1.Node, from netip.Addr, to netip.AddrPort,
 	return nil
 }
 
-// dispatchNonService is for what is no front of the node's.
+// dispatchNonService handles an address and port that is no frontend of the node.
 func (t *tracer) dispatchNonService(node *corev1.Node, from netip.Addr, to netip.AddrPort, hops int) error {
 	for i := range t.Services {
 		s := &t.Services[i]
@@ -265,7 +264,7 @@ func (t *tracer) dispatchNonService(node *corev1.Node, from netip.Addr, to netip
 	return t.forward(node, from, to, false, hops)
 }
 
-// lookup is where the node's plan leads.
+// lookup returns where the node's Service rules send an address, or nil.
 func (t *tracer) lookup(node *corev1.Node, to netip.AddrPort, inside bool) *service.Way {
 	g := t.guides[node.Name]
 	if g == nil {
@@ -275,7 +274,7 @@ func (t *tracer) lookup(node *corev1.Node, to netip.AddrPort, inside bool) *serv
 	return g.Way(service.Front{IP: to.Addr().As4(), Protocol: t.protocol, Port: to.Port()}, inside)
 }
 
-// serviceNode is what the node's plan follows from, as far as the API knows.
+// serviceNode returns the input of the node's Service rules, as far as the API knows it.
 func (t *tracer) serviceNode(node *corev1.Node) *service.Node {
 	out := &service.Node{Name: node.Name, Loopback: true}
 	for _, ip := range nodeIPs(node) {

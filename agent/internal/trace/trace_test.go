@@ -196,7 +196,7 @@ func callOf(t *testing.T, pod, target string) Call {
 	return c
 }
 
-// What cannot be traced is said in a sentence that tells what to do.
+// An error about what cannot be traced says what to do.
 func TestTraceRefuses(t *testing.T) {
 	for _, c := range []struct{ pod, target, want string }{
 		{"none", "db:5432", "there is no pod shop/none"},
