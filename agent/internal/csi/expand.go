@@ -39,7 +39,7 @@ func (v *volume) expand(ctx context.Context, p *plugin, u *use) {
 		err = v.grow(ctx, &operation{Request: r, use: u, plugin: p}, claim)
 	}
 	if err != nil && ctx.Err() == nil {
-		v.m.hooks.Event(u.ref(), corev1.EventTypeWarning, "FileSystemResizeFailed", fmt.Sprintf("Failed to expand claim %s: %v", u.Claim, err))
+		v.m.cfg.Hooks.Event(u.ref(), corev1.EventTypeWarning, "FileSystemResizeFailed", fmt.Sprintf("Failed to expand claim %s: %v", u.Claim, err))
 	}
 }
 
@@ -85,7 +85,7 @@ func (v *volume) grow(ctx context.Context, o *operation, claim *corev1.Persisten
 		return err
 	}
 	v.note(func() { v.Size = size.Value() })
-	v.m.hooks.Event(o.use.ref(), corev1.EventTypeNormal, "FileSystemResizeSuccessful", fmt.Sprintf("Expanded claim %s to %s", claim.Name, size))
+	v.m.cfg.Hooks.Event(o.use.ref(), corev1.EventTypeNormal, "FileSystemResizeSuccessful", fmt.Sprintf("Expanded claim %s to %s", claim.Name, size))
 	return update(func(s *corev1.PersistentVolumeClaimStatus) {
 		s.Capacity = corev1.ResourceList{corev1.ResourceStorage: *size}
 		delete(s.AllocatedResourceStatuses, corev1.ResourceStorage)

@@ -28,6 +28,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
 )
 
@@ -178,6 +179,8 @@ func (f *fixture) records() string { return filepath.Join(f.dir, "records") }
 func (f *fixture) start() {
 	m, err := New(Config{NodeName: "n", KubeletDir: f.kubelet, RecordDir: f.records(), Logger: hclog.NewNullLogger(),
 		Chown: func(context.Context, *corev1.Pod, string) error { f.chowns.Add(1); return nil },
+		Hooks: Hooks{Node: f.node, Pod: f.pods.peek, Wake: func(string) {},
+			Event: func(_ corev1.ObjectReference, _, reason, message string) { f.events.Store(reason, message) }},
 		API: API{Nodes: f.nodes, CSINodes: f.csiNodes, Drivers: f.drivers, Attachments: f.attachments, Volumes: f.volumes,
 			Claims: func(string) Writer[*corev1.PersistentVolumeClaim] { return f.claims },
 			Secret: func(_ context.Context, namespace, name string) (*corev1.Secret, error) {
@@ -190,8 +193,6 @@ func (f *fixture) start() {
 	f.must(err)
 	const tick = 10 * time.Millisecond
 	m.timing = timing{scan: tick, call: f.callTimeout, slow: 3 * tick, retry: tick / 5, upkeep: tick, refresh: 2 * tick}
-	m.Use(Hooks{Node: f.node, Pod: f.pods.peek, Wake: func(string) {},
-		Event: func(_ corev1.ObjectReference, _, reason, message string) { f.events.Store(reason, message) }})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { m.Run(ctx) })
@@ -236,7 +237,7 @@ func (f *fixture) await(want string, value func() any) string {
 		if strings.Contains(got, want) {
 			return got
 		}
-		if !sleep(ctx, 3*time.Millisecond, nil) {
+		if !loop.SleepOrKick(ctx, 3*time.Millisecond, nil) {
 			f.Fatalf("got %s, want %s", got, want)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -30,7 +31,7 @@ func (v *volume) awaitGrant(ctx context.Context, o *operation) error {
 	if !o.needsGrant() {
 		// The report only delays the volume's deletion, so the pod need not wait for it.
 		v.m.locked(func() { v.Grant = ""; v.countUsersLocked() })
-		kick(v.m.report)
+		loop.Kick(v.m.report)
 		return nil
 	}
 	if err := v.announce(ctx, o.use); err != nil {

@@ -18,6 +18,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
@@ -82,7 +83,6 @@ type timing struct {
 // Manager runs the CSI volumes of a node. It is safe for concurrent use.
 type Manager struct {
 	cfg        Config
-	hooks      Hooks
 	timing     timing
 	operations *prometheus.HistogramVec
 	kick       chan struct{}     // a volume needs its goroutine
@@ -100,7 +100,7 @@ type Manager struct {
 // New reads the records. It contacts no driver and no server, and touches no mount.
 func New(cfg Config) (*Manager, error) {
 	m := &Manager{
-		cfg: cfg, hooks: cfg.Hooks, kick: make(chan struct{}, 1), report: make(chan struct{}, 1), changed: make(chan struct{}),
+		cfg: cfg, kick: make(chan struct{}, 1), report: make(chan struct{}, 1), changed: make(chan struct{}),
 		volumes: map[string]*volume{}, sockets: map[string]*socket{}, damaged: map[string]string{},
 		timing: timing{scan: time.Second, call: 2 * time.Minute, slow: 5 * time.Second, retry: 200 * time.Millisecond,
 			upkeep: 15 * time.Second, refresh: time.Minute},
@@ -111,9 +111,6 @@ func New(cfg Config) (*Manager, error) {
 	}
 	return m, m.load()
 }
-
-// Use sets the hooks. Call it before Run.
-func (m *Manager) Use(h Hooks) { m.hooks = h }
 
 // Metrics returns the metrics of driver calls.
 func (m *Manager) Metrics() prometheus.Collector { return m.operations }
@@ -133,8 +130,8 @@ func (m *Manager) Run(ctx context.Context) {
 			}
 		}
 		m.mu.Unlock()
-		kick(m.report)
-		if !sleep(ctx, m.timing.scan, m.kick) {
+		loop.Kick(m.report)
+		if !loop.SleepOrKick(ctx, m.timing.scan, m.kick) {
 			return
 		}
 	}
@@ -173,8 +170,8 @@ func (m *Manager) backoff(failures int) time.Duration {
 
 func (m *Manager) warnNode(reason string, err error) {
 	m.cfg.Logger.Warn("CSI operation failed, retrying", "reason", reason, "error", err)
-	if node := m.hooks.Node(); node != nil {
-		m.hooks.Event(corev1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: node.Name, UID: node.UID}, corev1.EventTypeWarning, reason, err.Error())
+	if node := m.cfg.Hooks.Node(); node != nil {
+		m.cfg.Hooks.Event(corev1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: node.Name, UID: node.UID}, corev1.EventTypeWarning, reason, err.Error())
 	}
 }
 
@@ -182,21 +179,4 @@ func get[T any](ctx context.Context, r Reader[T], name string) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	return r.Get(ctx, name, metav1.GetOptions{})
-}
-
-func kick(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
-
-// sleep waits for d or for wake, and reports false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	select {
-	case <-time.After(d):
-	case <-wake:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

@@ -167,7 +167,7 @@ func (v *volume) chown(ctx context.Context, o *operation) error {
 	defer v.during("fsGroup to be applied to all files; fsGroupChangePolicy: OnRootMismatch does that only once")()
 	err := interruptible(ctx, func() error { return v.m.cfg.Chown(ctx, o.Pod, o.use.path) })
 	if errors.Is(err, ErrPartialFSGroup) {
-		v.m.hooks.Event(o.use.ref(), corev1.EventTypeWarning, "FSGroupNotApplied", fmt.Sprintf("Volume %q: %v", o.use.Names[0], err))
+		v.m.cfg.Hooks.Event(o.use.ref(), corev1.EventTypeWarning, "FSGroupNotApplied", fmt.Sprintf("Volume %q: %v", o.use.Names[0], err))
 		return nil
 	}
 	return err

@@ -14,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 )
 
 // annotationNodeID maps drivers to their IDs of a node. A driver is added here before it is added
@@ -161,8 +163,8 @@ func (m *Manager) withdraw(ctx context.Context, node *corev1.Node) error {
 
 // keepNode corrects the Node whenever its cached copy differs from the local state.
 func (m *Manager) keepNode(ctx context.Context) {
-	for failures := 0; sleep(ctx, m.timing.refresh, m.report); {
-		node := m.hooks.Node()
+	for failures := 0; loop.SleepOrKick(ctx, m.timing.refresh, m.report); {
+		node := m.cfg.Hooks.Node()
 		if node == nil {
 			continue
 		}

@@ -156,7 +156,7 @@ func (m *Manager) Unpublish(ctx context.Context, podUID string) (err error) {
 		return !errors.Is(err, ErrPending)
 	})
 	if err != nil && !errors.Is(err, ErrPending) {
-		m.hooks.Event(pod, corev1.EventTypeWarning, "FailedUnmount", "Failed to tear down "+err.Error())
+		m.cfg.Hooks.Event(pod, corev1.EventTypeWarning, "FailedUnmount", "Failed to tear down "+err.Error())
 	}
 	return err
 }
@@ -189,7 +189,7 @@ func (m *Manager) Drain(ctx context.Context, except ...string) (err error) {
 	if len(left) > 0 {
 		err = fmt.Errorf("cannot unstage %v", left)
 	}
-	if node := m.hooks.Node(); node == nil || m.inUse(node).matches(node) {
+	if node := m.cfg.Hooks.Node(); node == nil || m.inUse(node).matches(node) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.timing.slow)

@@ -17,6 +17,8 @@ import (
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"k8s.io/apimachinery/pkg/util/validation"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 )
 
 // socket is a file in the registration directory. Manager.mu guards tried and plugin.
@@ -112,7 +114,7 @@ func (m *Manager) serve(ctx context.Context, path string, s *socket) {
 			reported = err.Error()
 			m.warnNode("FailedCSIRegistration", fmt.Errorf("register %s: %w", path, err))
 		}
-		if !sleep(ctx, m.backoff(failures), nil) {
+		if !loop.SleepOrKick(ctx, m.backoff(failures), nil) {
 			return
 		}
 	}
@@ -194,8 +196,8 @@ func (m *Manager) refreshDriver(ctx context.Context, p *plugin) error {
 func (m *Manager) keepDriver(ctx context.Context, p *plugin) {
 	asked, failures := time.Now(), 0
 	var due time.Time
-	for sleep(ctx, max(m.timing.scan, m.backoff(failures)), nil) {
-		node := m.hooks.Node()
+	for loop.SleepOrKick(ctx, max(m.timing.scan, m.backoff(failures)), nil) {
+		node := m.cfg.Hooks.Node()
 		if current, _ := m.plugin(p.name); current != p || node == nil || time.Now().Before(due) && nodeIDs(node)[p.name] == p.info.Load().NodeId {
 			continue
 		}

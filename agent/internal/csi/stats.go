@@ -49,7 +49,7 @@ func (v *volume) measure(ctx context.Context, p *plugin, active []*use) {
 	v.m.locked(func() { v.stats = &stats })
 	if stats.Abnormal {
 		for _, u := range active {
-			v.m.hooks.Event(u.ref(), corev1.EventTypeWarning, "VolumeConditionAbnormal", fmt.Sprintf("Volume %q: %s", u.Names[0], strings.Join(faults, "; ")))
+			v.m.cfg.Hooks.Event(u.ref(), corev1.EventTypeWarning, "VolumeConditionAbnormal", fmt.Sprintf("Volume %q: %s", u.Names[0], strings.Join(faults, "; ")))
 		}
 	}
 }

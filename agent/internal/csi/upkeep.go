@@ -49,14 +49,14 @@ func (v *volume) upkeep(ctx context.Context) {
 	}
 	for _, u := range active {
 		if err := v.republish(ctx, &operation{use: u, plugin: p, driver: d}); err != nil && ctx.Err() == nil {
-			m.hooks.Event(u.ref(), corev1.EventTypeWarning, "FailedMount", fmt.Sprintf("Failed to republish volume %q: %v", u.Names[0], err))
+			m.cfg.Hooks.Event(u.ref(), corev1.EventTypeWarning, "FailedMount", fmt.Sprintf("Failed to republish volume %q: %v", u.Names[0], err))
 		}
 	}
 }
 
 // requestOf rebuilds the request for a running pod. It returns nil while the pod is unknown.
 func (v *volume) requestOf(ctx context.Context, u *use, claim *corev1.PersistentVolumeClaim) (*Request, error) {
-	pod := v.m.hooks.Pod(u.PodUID)
+	pod := v.m.cfg.Hooks.Pod(u.PodUID)
 	if pod == nil {
 		return nil, nil
 	}

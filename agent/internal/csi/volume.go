@@ -8,6 +8,8 @@ import (
 	"os"
 	"runtime/debug"
 	"time"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 )
 
 // volume is the state of one volume on this node. Only its goroutine changes the record, with
@@ -81,7 +83,7 @@ func (m *Manager) addLocked(r record) *volume {
 	}
 	v := &volume{m: m, name: uniqueName(r.Driver, r.Handle), wake: make(chan struct{}, 1), record: r, uses: map[string]*use{}}
 	m.volumes[v.name] = v
-	kick(m.kick)
+	loop.Kick(m.kick)
 	return v
 }
 
@@ -90,7 +92,7 @@ func (v *volume) wakeLocked(released *use) {
 	if v.interrupt != nil && (v.serving == nil || v.serving == released) {
 		v.interrupt()
 	}
-	kick(v.wake)
+	loop.Kick(v.wake)
 }
 
 func (v *volume) retryNowLocked() {
@@ -98,7 +100,7 @@ func (v *volume) retryNowLocked() {
 	for _, u := range v.uses {
 		u.next = time.Time{}
 	}
-	kick(v.wake)
+	loop.Kick(v.wake)
 }
 
 // during names a step that may take long, until the returned function is called.
@@ -123,7 +125,7 @@ func (v *volume) run(life context.Context) {
 		v.interrupt = cancel
 		m.mu.Unlock()
 		if wait := time.Until(at); wait > 0 {
-			sleep(life, wait, v.wake)
+			loop.SleepOrKick(life, wait, v.wake)
 		} else {
 			v.guard(ctx, task)
 		}
@@ -136,7 +138,7 @@ func (v *volume) guard(ctx context.Context, task func(context.Context)) {
 	defer func() {
 		if r := recover(); r != nil {
 			v.m.cfg.Logger.Error("panic", "volume", v.name, "panic", r, "stack", string(debug.Stack()))
-			sleep(v.life, v.m.timing.upkeep, nil)
+			loop.SleepOrKick(v.life, v.m.timing.upkeep, nil)
 		}
 	}()
 	task(ctx)
@@ -191,10 +193,10 @@ func (v *volume) serve(ctx context.Context, u *use, r *Request) {
 	})
 	if r == nil && err == nil && len(v.Users) > 0 {
 		v.note(v.countUsersLocked)
-		kick(v.m.report)
+		loop.Kick(v.m.report)
 	}
 	if news {
-		v.m.hooks.Wake(u.PodUID)
+		v.m.cfg.Hooks.Wake(u.PodUID)
 	}
 }
 
@@ -229,5 +231,5 @@ func (v *volume) retire(context.Context) {
 			delete(m.volumes, v.name)
 		}
 	})
-	kick(m.report)
+	loop.Kick(m.report)
 }
