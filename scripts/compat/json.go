@@ -43,7 +43,9 @@ func (s scanner) structFields(owner string, t *types.Struct) {
 				kind = "quoted " + kind
 			}
 			s.found.add("json", owner, cmp.Or(name, f.Name()))
-			s.found.add("json", owner, cmp.Or(name, f.Name()), "is", kind)
+			if kind != "any" { // the source does not say what such a field holds
+				s.found.add("json", owner, cmp.Or(name, f.Name()), "is", kind)
+			}
 		}
 	}
 }

@@ -205,6 +205,7 @@ type status struct {
 	Key   []byte
 	Role  Role
 	Next  *status
+	Extra any
 }
 
 func (Role) MarshalText() ([]byte, error) { return nil, nil }
@@ -212,6 +213,7 @@ func (Role) MarshalText() ([]byte, error) { return nil, nil }
 	checkEdits(t, recordSource(t, release), release, []edit{
 		{"uint64", "*int64", ""},
 		{"Role  Role", "Role  string", ""},
+		{"Extra any", "Extra int", ""},
 		{"uint64", "string", "term is integer: changed to string"},
 		{"uint64", "float64", "term is integer: changed to number"},
 		{`term\"`, `term,string\"`, "changed to quoted integer"},
