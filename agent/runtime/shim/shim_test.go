@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -20,11 +21,16 @@ func TestLean(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// These replace code that the shim would otherwise have itself.
+	shared := []string{
+		"github.com/shepherd-project/shepherd/api/atomicfile", "github.com/shepherd-project/shepherd/api/backoff",
+		"github.com/google/renameio/v2", "github.com/moby/sys/mountinfo", "github.com/moby/sys/mountinfo/internal/sys",
+	}
 	for pkg := range strings.FieldsSeq(string(out)) {
 		host, _, _ := strings.Cut(pkg, "/")
 		ours := strings.HasPrefix(pkg, "github.com/shepherd-project/shepherd/agent/runtime/") || strings.HasSuffix(pkg, "/agent/internal/mounts") ||
 			pkg == "github.com/shepherd-project/shepherd/cmd/shepherd-shim" || strings.HasPrefix(pkg, "golang.org/x/sys/")
-		if strings.Contains(host, ".") && !ours || pkg == "net" || pkg == "net/http" || pkg == "os/exec" {
+		if strings.Contains(host, ".") && !ours && !slices.Contains(shared, pkg) || pkg == "net" || pkg == "net/http" || pkg == "os/exec" {
 			t.Errorf("the shim links %s", pkg)
 		}
 	}
