@@ -134,8 +134,8 @@ func (f *forwarder) sendWithRetries(ctx context.Context, req *wire.Request) (*wi
 }
 
 // withNewID is the request with a new ID, which is as old as the revision.
-func withNewID(req *wire.Request, birth uint64) *wire.Request {
-	id, one := fsm.NewRequestID(birth), *req
+func withNewID(req *wire.Request, revision uint64) *wire.Request {
+	id, one := fsm.NewRequestID(revision), *req
 	one.Nonce, one.Birth = id.Nonce, id.Birth
 	return &one
 }
