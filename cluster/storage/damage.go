@@ -67,6 +67,7 @@ type boltFile struct {
 	pageSize int
 	end      uint64              // the first page that is not in use
 	seen     map[uint64]struct{} // pages that something refers to
+	last     uint64              // the last index that the walk has found in the log
 
 	// visit, if set, is called for each value, in order. It must not keep the bytes.
 	visit func(bucket string, key, value []byte)
@@ -134,6 +135,9 @@ func (b *boltFile) check(f *os.File) error {
 		return err
 	}
 	if err := b.walk(m.root, "", nil, nil, 0); err != nil {
+		return err
+	}
+	if err := b.checkEndMark(m); err != nil {
 		return err
 	}
 	if m.freelist == noFreelist || b.skip != nil {
@@ -308,6 +312,9 @@ func (b *boltFile) leaf(e []byte, bucket string, key []byte, depth int) error {
 	flags, from := order.Uint32(e), uint64(order.Uint32(e[4:]))+uint64(len(key))
 	value := e[from : from+uint64(order.Uint32(e[12:]))]
 	if bucket != "" && flags == 0 {
+		if bucket == logsBucket {
+			b.last = binary.BigEndian.Uint64(key)
+		}
 		if b.visit != nil {
 			b.visit(bucket, key, value)
 		}

@@ -19,6 +19,7 @@ import (
 // bbolt panics, or the kernel signals a fault in its mapping. That becomes an error here.
 type boltStore struct {
 	db   *raftboltdb.BoltStore
+	file *os.File // that db has open
 	info os.FileInfo
 	// broken is set after a panic. bbolt may still hold its locks then, so it is not called again.
 	broken atomic.Bool
@@ -39,6 +40,7 @@ func openBolt(path string) (_ *boltStore, values map[string][]byte, err error) {
 		if b.info, err = f.Stat(); err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
+		b.file = f
 		return f, nil
 	}
 	b.db, err = raftboltdb.New(raftboltdb.Options{
@@ -110,6 +112,7 @@ func openLogFile(path string, v Verifier, suspect func()) (*logFile, error) {
 	if err != nil {
 		return nil, errors.Join(err, b.close())
 	}
+	f.markWritten(f.last)
 	return f, nil
 }
 
@@ -181,9 +184,19 @@ func (f *logFile) write(tx func(*raftboltdb.BoltStore) error, done func()) error
 		return f.note(err)
 	}
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	done()
+	last := f.last
+	f.mu.Unlock()
+	f.markWritten(last)
 	return nil
+}
+
+// markWritten sets the end mark after a transaction. That is committed, so an error here must not
+// fail it. The mark before still holds, and a scrub or the next transaction finds what is wrong.
+func (f *logFile) markWritten(last uint64) {
+	if err := markEnd(f.store.Load().file, last); err != nil {
+		f.suspect()
+	}
 }
 
 // StoreLog stores an entry.
@@ -204,7 +217,19 @@ func (f *logFile) StoreLogs(entries []*raft.Log) error {
 
 // DeleteRange deletes the beginning or the end of the log.
 func (f *logFile) DeleteRange(from, to uint64) error {
-	return f.write(func(db *raftboltdb.BoltStore) error { return db.DeleteRange(from, to) }, func() {
+	remove := func(db *raftboltdb.BoltStore) error {
+		if first, last := f.bounds(); to >= last && from <= last {
+			remains := from - 1
+			if from <= first {
+				remains = 0
+			}
+			if err := markEnd(f.store.Load().file, remains); err != nil { // a power cut may leave only this mark
+				return err
+			}
+		}
+		return db.DeleteRange(from, to)
+	}
+	return f.write(remove, func() {
 		switch {
 		case from <= f.first && to >= f.last:
 			f.first, f.last = 0, 0

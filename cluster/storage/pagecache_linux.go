@@ -14,3 +14,9 @@ func dropCache(path string) {
 		_ = f.Close()
 	}
 }
+
+// startWriteback makes the kernel write a range now, and not within its usual 30 s. It does not
+// wait. It is only advice, and the next fsync reports a write that failed.
+func startWriteback(f *os.File, offset, size int64) {
+	_ = unix.SyncFileRange(int(f.Fd()), offset, size, unix.SYNC_FILE_RANGE_WRITE)
+}

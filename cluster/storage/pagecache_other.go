@@ -2,4 +2,8 @@
 
 package storage
 
+import "os"
+
 func dropCache(string) {}
+
+func startWriteback(*os.File, int64, int64) {}

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// keyCommitted holds an index that was committed. bbolt's pages have no checksums, and a
-	// wrong page number can lead to an older version of the log. This shows that it ends too early.
+	// keyCommitted holds an index that was committed. It shows that a snapshot is missing where
+	// the log is empty.
 	keyCommitted = "ShepherdCommitted"
 	// rewriteSuffix is that of a log file while it is written anew.
 	rewriteSuffix = ".repair"
@@ -200,7 +200,9 @@ func (s *Files) RewriteLog() error {
 	if f.first, f.damage = first, nil; first > last {
 		f.first, f.last = 0, 0
 	}
+	last = f.last
 	f.mu.Unlock()
+	f.markWritten(last)
 	return errors.Join(err, old.close())
 }
 
