@@ -20,7 +20,8 @@ type Snapshots struct {
 
 	mu     sync.Mutex
 	index  uint64 // last entry in the last one
-	size   uint64 // of that, in bytes
+	term   uint64 // of that entry
+	size   uint64 // of the last one, in bytes
 	open   map[*reading]struct{}
 	ended  []uint64 // last entries in those that were read since the last compaction
 	spoilt error    // why one could not be opened; nil if all could
@@ -38,7 +39,7 @@ func newSnapshots(store raft.SnapshotStore) (*Snapshots, error) {
 	}
 	for _, meta := range list {
 		if meta.Index >= s.index {
-			s.index, s.size = meta.Index, uint64(max(meta.Size, 0))
+			s.index, s.term, s.size = meta.Index, meta.Term, uint64(max(meta.Size, 0))
 		}
 	}
 	return s, nil
@@ -60,6 +61,12 @@ func (s *Snapshots) Latest() (index, size uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.index, s.size
+}
+
+func (s *Snapshots) latestEntry() (index, term uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.index, s.term
 }
 
 // held returns the oldest snapshot that is being sent to a follower, or was sent since
@@ -152,7 +159,7 @@ func (s *Snapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Co
 	if err != nil {
 		return nil, err
 	}
-	return &writing{SnapshotSink: sink, of: s, index: index, end: s.Timed("write")}, nil
+	return &writing{SnapshotSink: sink, of: s, index: index, term: term, end: s.Timed("write")}, nil
 }
 
 // writing is a snapshot that is being written. One goroutine uses it.
@@ -160,6 +167,7 @@ type writing struct {
 	raft.SnapshotSink
 	of    *Snapshots
 	index uint64
+	term  uint64
 	size  uint64
 	end   func()
 	done  bool
@@ -183,7 +191,7 @@ func (w *writing) Close() error {
 	w.of.mu.Lock()
 	defer w.of.mu.Unlock()
 	if w.index >= w.of.index {
-		w.of.index, w.of.size = w.index, w.size
+		w.of.index, w.of.term, w.of.size = w.index, w.term, w.size
 	}
 	return nil
 }

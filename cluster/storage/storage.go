@@ -1,8 +1,9 @@
 // Package storage is what a server keeps on its disk for Raft: the log, the votes
 // and the snapshots.
 //
-//	Raft ──> log cache ──> bounded log ──> timed calls ──> checksums ──> bbolt
+//	Raft ──> replaced log ──> log cache ──> bounded log ──> timed calls ──> checksums ──> bbolt
 //
+// The replaced log lets Raft go on after a snapshot that ends before the log does.
 // The cache holds the latest entries in memory. The bounded log decides, by bytes,
 // how much stays behind a snapshot, and has no gaps. The timed calls know which
 // write has not returned, for the watchdog that looks for a disk that hangs.
@@ -150,7 +151,7 @@ func (s *Files) bound(cfg *Config, kept raft.SnapshotStore) (err error) {
 	}
 	s.Snapshots.log, s.Snapshots.suspect = s.bounded, s.raiseSuspicion
 	s.cache = newLogCache(s.bounded, cachedEntries, cachedBytes)
-	s.Log, s.Stable = s.cache, &timedStable{s.Stable, s.Calls}
+	s.Log, s.Stable = &replacedLog{LogStore: s.cache, snapshots: s.Snapshots}, &timedStable{s.Stable, s.Calls}
 	return nil
 }
 
