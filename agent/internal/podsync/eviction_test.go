@@ -45,8 +45,8 @@ func TestDiskLimits(t *testing.T) {
 	volume := corev1.Volume{Name: "scratch", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}
 	limited := *volume.DeepCopy()
 	limited.EmptyDir.SizeLimit = &limit
-	roomy := eviction.DiskSpace{Total: tree.Usage{Bytes: 100 << 20, Files: 1000}, Free: tree.Usage{Bytes: 50 << 20, Files: 500}}
-	full, crowded := roomy, roomy
+	plenty := eviction.DiskSpace{Total: tree.Usage{Bytes: 100 << 20, Files: 1000}, Free: tree.Usage{Bytes: 50 << 20, Files: 500}}
+	full, crowded := plenty, plenty
 	full.Free.Bytes, crowded.Free.Files = 1<<20, 10
 	for _, c := range []struct {
 		name   string
@@ -57,11 +57,11 @@ func TestDiskLimits(t *testing.T) {
 		deep   int
 		want   string // "" lets it live
 	}{
-		{"no limit", volume, false, roomy, mega(40), 0, ""},
-		{"volume", limited, false, roomy, nil, 0, "volume scratch uses 2Mi, its sizeLimit is 1Mi"},
-		{"container", volume, true, roomy, mega(3), 0, "container a uses 3Mi of disk, its ephemeral-storage limit is 1Mi"},
-		{"both", volume, true, roomy, nil, 0, "the pod uses 2Mi of disk, the total ephemeral-storage limit of its containers is 1Mi"},
-		{"hidden", limited, false, roomy, nil, 300, "cannot measure"},
+		{"no limit", volume, false, plenty, mega(40), 0, ""},
+		{"volume", limited, false, plenty, nil, 0, "volume scratch uses 2Mi, its sizeLimit is 1Mi"},
+		{"container", volume, true, plenty, mega(3), 0, "container a uses 3Mi of disk, its ephemeral-storage limit is 1Mi"},
+		{"both", volume, true, plenty, nil, 0, "the pod uses 2Mi of disk, the total ephemeral-storage limit of its containers is 1Mi"},
+		{"hidden", limited, false, plenty, nil, 300, "cannot measure"},
 		{"full disk", volume, false, full, mega(40), 0, "nearly full"},
 		{"many files", volume, false, crowded, mega(40), 0, "nearly full"},
 		{"not its fault", volume, false, full, mega(-2), 0, ""}, // takes next to nothing
@@ -73,7 +73,7 @@ func TestDiskLimits(t *testing.T) {
 					defer n.runtime.mu.Unlock()
 					n.space, n.runtime.disk = s, containers
 				}
-				setSpace(roomy, nil)
+				setSpace(plenty, nil)
 				pod := ignoreStopSignal(n, agenttest.Pod("a"))
 				pod.Spec.Volumes = []corev1.Volume{c.volume}
 				if c.limit {
@@ -101,10 +101,10 @@ func TestDiskLimits(t *testing.T) {
 					t.Errorf("phase %s, reason %s, message %q, volume %v", got.Status.Phase, got.Status.Reason, got.Status.Message, left)
 				}
 				pressed := n.pressure.Condition(corev1.NodeDiskPressure).Status == corev1.ConditionTrue
-				if pressed != (c.space != roomy) {
+				if pressed != (c.space != plenty) {
 					t.Errorf("the node says that its disk is full: %t", pressed)
 				}
-				setSpace(roomy, nil)
+				setSpace(plenty, nil)
 				n.cluster.Delete(0)
 				n.after(5 * time.Minute)
 				if got := n.pressure.Condition(corev1.NodeDiskPressure); got.Status != corev1.ConditionFalse {
@@ -234,7 +234,7 @@ func TestMemoryIsSharedOut(t *testing.T) {
 		killed    bool // another container was OOM-killed
 		want      bool // it is evicted
 	}{
-		{"roomy", 8 * gi, 8 * gi, 0, "0", true, false},
+		{"plenty free", 8 * gi, 8 * gi, 0, "0", true, false},
 		{"well used", 15 * gi, 12 * gi, 0, "0", false, false},
 		{"others die of it", 15 * gi, 12 * gi, 0, "0", true, true},
 		{"full", 16*gi - 1, 12 * gi, 0, "0", false, true},
