@@ -27,10 +27,8 @@ const (
 	pollInterval = 250 * time.Millisecond
 )
 
-var (
-	// errNotStopped is the reason when the process ends because a loop did not stop.
-	errNotStopped = errors.New("controller did not stop in time")
-)
+// errNotStopped is the reason when the process ends because a loop did not stop.
+var errNotStopped = errors.New("controller did not stop in time")
 
 // Loop calls a reconcile function immediately, then after each period, and as soon as a watched
 // object has changed (a kick). A lost kick does no harm: the next period still comes, and over the

@@ -43,7 +43,7 @@ func testLoop(t *testing.T, reconcile func(context.Context) (runner.Result, erro
 		fatal: func(err error) { t.Errorf("fatal: %v", err) }, metrics: m, logger: plantest.QuietLogger()}
 }
 
-// running starts a loop and returns how to stop it and wait.
+// startLoop starts a loop and returns how to stop it and wait.
 func startLoop(l *Loop) (stop func()) {
 	stopCh, done := make(chan struct{}), make(chan struct{})
 	go func() { defer close(done); l.Run(stopCh) }()

@@ -51,10 +51,11 @@ func Controller(c *config.Config, api APIServers) plan.Controller {
 		poll = func() string { return fmt.Sprint(api.Addresses()) }
 	}
 	return plan.Controller{
-		Name:            "bootstrap",
-		Period:          c.NamespacePeriod,
-		FixedPeriod:     true,
-		Kinds:           []string{res.Namespaces, res.ServiceAccounts, res.ConfigMaps, res.Services, res.EndpointSlices, res.ServiceCIDRs, res.PriorityClasses, res.Roles, fsm.ReservationResource},
+		Name:        "bootstrap",
+		Period:      c.NamespacePeriod,
+		FixedPeriod: true,
+		Kinds: []string{res.Namespaces, res.ServiceAccounts, res.ConfigMaps, res.Services, res.EndpointSlices,
+			res.ServiceCIDRs, res.PriorityClasses, res.Roles, fsm.ReservationResource},
 		Kicks:           kicks,
 		Affects:         affects,
 		Sweeps:          []string{res.Namespaces},
