@@ -94,7 +94,7 @@ func TestStalledWebhookHoldsUpNoOtherWriter(t *testing.T) {
 		case r := <-done:
 			t.Fatalf("round %d: %d %s", round, r.code, r.body)
 		}
-		if round == 2 && f.server.writes.KeyQueues.Busy(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
+		if round == 2 && f.server.writes.IsLocked(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
 			t.Error("the write keeps its place although its webhook is known to be slow")
 		}
 		if key != "" {

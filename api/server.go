@@ -96,12 +96,9 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{
 		cfg: cfg, logger: cfg.Logger, decoder: cfg.Decoder, streams: cfg.Streams, metrics: m, discovery: newCatalog(),
 		closed: make(chan struct{}), random: lockedSource{r: cfg.Write.Rand},
-		classifier: flowcontrol.Classifier{Store: cfg.Store, Decoder: cfg.Decoder, Logger: cfg.Logger}, forwardQueue: fairqueue.New(cfg.Write.MaxAtOnce, &m.flows),
-		bodyQueue: fairqueue.New(max(1, runtime.GOMAXPROCS(0)/2), &m.flows), readQueue: fairqueue.New(max(1, runtime.GOMAXPROCS(0)/2), &m.flows),
-		turnstile: fairqueue.NewTurnstile(), authz: authz.New(cfg.Store, cfg.Decoder, cfg.Index, cfg.CheckNode),
-		requests: fairqueue.NewLimiter(cfg.MaxRequests), watches: fairqueue.NewLimiter(cfg.MaxWatches),
+		authz: authz.New(cfg.Store, cfg.Decoder, cfg.Index, cfg.CheckNode),
 	}
-	s.memory = budget.New(cfg.MemoryLimit, cfg.Write.MaxBufferedBytes, cfg.MaxUnreadBytes, m.memory)
+	s.initLimits()
 	if cfg.OIDC.IssuerURL != "" {
 		if s.provider, err = token.NewProvider(cfg.OIDC, s.now); err != nil {
 			return nil, err
@@ -118,6 +115,16 @@ func New(cfg Config) (*Server, error) {
 	s.initReads()
 	s.initWrites()
 	return s, nil
+}
+
+func (s *Server) initLimits() {
+	cfg, flows, halfOfCores := &s.cfg, &s.metrics.flows, max(1, runtime.GOMAXPROCS(0)/2)
+	s.classifier = flowcontrol.Classifier{Store: cfg.Store, Decoder: cfg.Decoder, Logger: cfg.Logger}
+	s.memory = budget.New(cfg.MemoryLimit, cfg.Write.MaxBufferedBytes, cfg.MaxUnreadBytes, s.metrics.memory)
+	s.turnstile = fairqueue.NewTurnstile()
+	s.bodyQueue, s.readQueue = fairqueue.New(halfOfCores, flows), fairqueue.New(halfOfCores, flows)
+	s.forwardQueue = fairqueue.New(cfg.Write.MaxAtOnce, flows)
+	s.requests, s.watches = fairqueue.NewLimiter(cfg.MaxRequests), fairqueue.NewLimiter(cfg.MaxWatches)
 }
 
 func (s *Server) initReads() {

@@ -77,7 +77,7 @@ type Leader interface {
 // Handler plans and proposes forwarded writes. It is safe for concurrent use.
 type Handler struct {
 	cfg         Config
-	KeyQueues   keyqueue.Set
+	keyQueues   keyqueue.Set
 	nodeLimiter *nodeauth.RateLimiter
 }
 

@@ -36,7 +36,7 @@ func (w *write) lockKeys(ctx context.Context, v *fsm.View, p *plan) (stale bool,
 // lockKey waits in the queue of one key. If a webhook is slow, the queue is too, and its writes
 // must not take all slots of the server that forwarded them.
 func (w *write) lockKey(ctx context.Context, v *fsm.View, key fsm.Key) (leave held, stale bool, err error) {
-	queues := &w.h.KeyQueues
+	queues := &w.h.keyQueues
 	if w.waited && w.objectLock == nil && key == w.key() {
 		defer queues.Slow.Add(-1)
 		if queues.Slow.Add(1) > int64(max(w.h.cfg.MaxAtOnce/4-1, 1)) && queues.Busy(key) {
@@ -54,7 +54,7 @@ func (w *write) lockKey(ctx context.Context, v *fsm.View, key fsm.Key) (leave he
 func (w *write) conflict(p *plan, key fsm.Key) {
 	counter, _ := p.counter()
 	if w.conflicts++; w.conflicts >= StarvedAfter && (w.objectLock != nil && key == w.key() || w.counterLock != nil && key == counter) {
-		w.h.KeyQueues.MarkStarved(key)
+		w.h.keyQueues.MarkStarved(key)
 	}
 }
 
@@ -86,7 +86,10 @@ func (w *write) unlockKeys() {
 
 // Starved returns nil unless a write to one of the objects keeps losing to controllers. Then it
 // returns a channel that is closed when that write has ended.
-func (h *Handler) Starved(ops []fsm.Op) <-chan struct{} { return h.KeyQueues.Starved(ops) }
+func (h *Handler) Starved(ops []fsm.Op) <-chan struct{} { return h.keyQueues.Starved(ops) }
+
+// IsLocked reports whether a write holds the lock of a key, or waits for it.
+func (h *Handler) IsLocked(key fsm.Key) bool { return h.keyQueues.Busy(key) }
 
 // counter is the first object, besides its own, that the plan updates.
 func (p *plan) counter() (fsm.Key, bool) {
