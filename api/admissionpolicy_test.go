@@ -21,6 +21,7 @@ func (f *fixture) editPolicy(resource, spec string) reply {
 }
 
 func TestAdmissionPolicyWithCustomParams(t *testing.T) {
+	t.Parallel()
 	log := &auditLog{}
 	f := newFixture(t, func(c *Config) { c.Audit = log })
 	f.raiseLevel()
@@ -46,6 +47,7 @@ func TestAdmissionPolicyWithCustomParams(t *testing.T) {
 }
 
 func TestAdmissionPolicyIsChecked(t *testing.T) {
+	t.Parallel()
 	const policies = "validatingadmissionpolicies"
 	f := newWidgetFixture(t)
 	f.want(f.boundPolicy("validating", "*", `"validations":[{"expression":"false"}]`, `,"validationActions":["Deny"]`), 201, `"observedGeneration":1,"typeChecking":{}`)
@@ -74,6 +76,7 @@ func TestAdmissionPolicyIsChecked(t *testing.T) {
 }
 
 func TestAdmissionPolicyMutates(t *testing.T) {
+	t.Parallel()
 	const policies = "mutatingadmissionpolicies"
 	f := newWidgetFixture(t)
 	mutations := func(apply string) string {
@@ -96,6 +99,7 @@ func TestAdmissionPolicyMutates(t *testing.T) {
 
 // Run to its end, the expression would take 10^12 steps.
 func TestAdmissionPolicyCostIsLimited(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.raiseLevel()
 	expression := strings.Repeat("[0,1,2,3,4,5,6,7,8,9].all(x, ", 12) + "x >= 0" + strings.Repeat(")", 12)

@@ -89,6 +89,7 @@ func (f *fixture) watchOfNode(node, path string) *rawWatch {
 }
 
 func TestCSISecretsOfANode(t *testing.T) {
+	t.Parallel()
 	f, pod, claim := csiFixture(t)
 	const secrets, volumes = "/api/v1/namespaces/csi/secrets", "/api/v1/persistentvolumes"
 	reads := func(node string, code int) {
@@ -131,6 +132,7 @@ func TestCSISecretsOfANode(t *testing.T) {
 }
 
 func TestCSIAttachmentsOfANode(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	const all = storageAPI + "volumeattachments"
 	attach := func(name, node string) *storagev1.VolumeAttachment {
@@ -164,6 +166,7 @@ func TestCSIAttachmentsOfANode(t *testing.T) {
 }
 
 func TestCSIWritesOfANode(t *testing.T) {
+	t.Parallel()
 	f, _, _ := csiFixture(t)
 	const node, csiNodes, status = "/api/v1/nodes/w1", storageAPI + "csinodes", claimsAPI + "/data/status"
 	f.storageCalls("admin", []storageCall{{"PATCH", node + "/status", `{"status":{"volumesAttached":[{"name":"kept"}]}}`, 200, ""}})
@@ -210,6 +213,7 @@ func TestCSIWritesOfANode(t *testing.T) {
 }
 
 func TestCSITokensOfANode(t *testing.T) {
+	t.Parallel()
 	f, _, _ := csiFixture(t)
 	f.put(claimOfDisk("other"))
 	f.put(podWithClaim("other", "w1", "other"))

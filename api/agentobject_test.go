@@ -26,6 +26,7 @@ import (
 // the response shows nothing of it: neither to a read nor to a write that changes nothing, fails, or
 // is only tried.
 func TestAgentLearnsNothingByTrying(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "mine", "n1"))
 	const secret = "xyzzy"
@@ -82,6 +83,7 @@ func TestAgentLearnsNothingByTrying(t *testing.T) {
 // TestAgentTellsOfItsOwn: an agent's events are about its node, its pods and the
 // services whose addresses it has, and it counts on its own.
 func TestAgentTellsOfItsOwn(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "mine", "n1"))
 	f.put(testPod("default", "theirs", "n2"))
@@ -124,6 +126,7 @@ func TestAgentTellsOfItsOwn(t *testing.T) {
 // TestAgentReportsWithinBounds has an agent say more than there is to say, also by
 // a short patch that copies, and give its pod addresses that are not its own.
 func TestAgentReportsWithinBounds(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Spec: corev1.NodeSpec{PodCIDR: "10.42.1.0/24"}})
 	f.put(testPod("default", "mine", "n1"))
@@ -156,6 +159,7 @@ func TestAgentReportsWithinBounds(t *testing.T) {
 // TestEndedPodStaysSo: an agent that failed its pod and took that back would have
 // those of other nodes deleted as too many.
 func TestEndedPodStaysSo(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "mine", "n1"))
 	const status = "/api/v1/namespaces/default/pods/mine/status"
@@ -170,6 +174,7 @@ func TestEndedPodStaysSo(t *testing.T) {
 // TestAgentHoldsUpNoRemoval: what an agent writes goes with its namespace, and
 // keeps nothing else from going.
 func TestAgentHoldsUpNoRemoval(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const events, leases = "/api/v1/namespaces/default/events", "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 	owner := func(kind, name string, blocks bool) string {
@@ -190,6 +195,7 @@ const nodePath, mergeType = "/api/v1/nodes/n1", string(types.MergePatchType)
 // TestAgentDrawsNoPodsByLabels: after it has joined, only an administrator says
 // more of a machine than what it is.
 func TestAgentDrawsNoPodsByLabels(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	join := func(labels string) reply {
 		return f.as("node:n1", "POST", "/api/v1/nodes", codec.TypeJSON, `{"metadata":{"name":"n1","labels":`+labels+`}}`)
@@ -216,6 +222,7 @@ func TestAgentDrawsNoPodsByLabels(t *testing.T) {
 // TestAgentIsCountedAsAccepted: the first size of a node bounds what its agent
 // can claim, until an administrator accepts more.
 func TestAgentIsCountedAsAccepted(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	status := func(cpu, memory, more string) string {
 		list := fmt.Sprintf(`{"cpu":%q,"memory":%q%s}`, cpu, memory, more)
@@ -274,6 +281,7 @@ func TestAgentIsCountedAsAccepted(t *testing.T) {
 // TestAgentTakesNoAddressOfALiveNode: but that of a dead one, or of one that has
 // moved.
 func TestAgentTakesNoAddressOfALiveNode(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	status := func(address, ready string) string {
 		return fmt.Sprintf(`{"status":{"addresses":[{"type":"InternalIP","address":%q}],"conditions":[{"type":"Ready","status":%q}]}}`, address, ready)
@@ -307,6 +315,7 @@ func (c complaint) Write(line []byte) (int, error) {
 // TestWatchOfASecretEndsWithItsPod: what a pod referred to is no longer shown
 // when the pod is gone. That is everyday life, of which no warning is logged.
 func TestWatchOfASecretEndsWithItsPod(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) {
 		c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: complaint{t}})
 	})

@@ -16,6 +16,7 @@ import (
 // An agent reads the claims and volumes of its pods, follows those on its node, and may say of
 // a deleted one that the data is gone, and nothing else.
 func TestAgentAndVolumes(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	pod := testPod("default", "mine", "n1")
 	pod.Spec.Volumes = []corev1.Volume{
@@ -79,6 +80,7 @@ func TestAgentAndVolumes(t *testing.T) {
 }
 
 func TestClaimGetsTheDefaultClass(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const claims = "/api/v1/namespaces/default/persistentvolumeclaims"
 	const spec = `"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Gi"}}`

@@ -3,6 +3,7 @@ package api
 import "testing"
 
 func TestAppArmorAnnotationIsImmutable(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.newPod("p", "", ""), 201, "")
 	for _, path := range []string{"/p", "/p/status"} {

@@ -51,6 +51,7 @@ func configMapOf(data string) string {
 }
 
 func TestApply(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	path := configMaps + "/a"
 	r := f.want(f.applies(path, "one", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {x: '1', z: '1'}\n"), 201, `"x":"1"`)
@@ -84,6 +85,7 @@ func TestApply(t *testing.T) {
 }
 
 func TestApplyRefuses(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	good, path := configMapOf(`{"x":"1"}`), configMaps+"/a"
 	unknown := strings.Replace(good, `"data"`, `"dataa"`, 1)
@@ -110,6 +112,7 @@ func TestApplyRefuses(t *testing.T) {
 
 // TestApplyKinds applies an object of each kind: a second time changes nothing.
 func TestApplyKinds(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const pod = `,"spec":{"containers":[{"name":"main","image":"i","resources":{"limits":{"cpu":"0.5"}}}]}`
 	const workload = `,"spec":{"selector":{"matchLabels":{"a":"b"}},"template":{"metadata":{"labels":{"a":"b"}}` + pod + `}}`
@@ -143,6 +146,7 @@ func TestApplyKinds(t *testing.T) {
 
 // TestNothingIsRecordedBeforeTheFirstApply and then every write is.
 func TestNothingIsRecordedBeforeTheFirstApply(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	path := deployments + "/web"
 	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
@@ -181,6 +185,7 @@ func TestNothingIsRecordedBeforeTheFirstApply(t *testing.T) {
 
 // TestApplySubresources applies to the status and to the scale alone.
 func TestApplySubresources(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
 	status := `{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"labels":{"no":"no"}},"spec":{"replicas":9},"status":{"replicas":7}}`
@@ -201,6 +206,7 @@ func TestApplySubresources(t *testing.T) {
 
 // TestApplyAfterClientSideApply: what kubectl has noted in its annotation is its own.
 func TestApplyAfterClientSideApply(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	noted := `{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\",\"metadata\":{\"name\":\"a\"},\"data\":{\"x\":\"1\"}}`
 	body := `{"metadata":{"name":"a","annotations":{"` + corev1.LastAppliedConfigAnnotation + `":"` + noted + `"}},"data":{"x":"1","other":"1"}}`
@@ -216,6 +222,7 @@ func TestApplyAfterClientSideApply(t *testing.T) {
 // TestApplyToOnesOwn: a tool that begins to apply takes over what it has made before, if
 // the object is labelled as its own, and can remove it later.
 func TestApplyToOnesOwn(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	body := func(data string) string {
 		return strings.Replace(configMapOf(data), `"name":"a"`, `"name":"a","labels":{"app.kubernetes.io/managed-by":"Helm"}`, 1)
@@ -228,6 +235,7 @@ func TestApplyToOnesOwn(t *testing.T) {
 
 // TestTypedApply is what controllers do with client-go.
 func TestTypedApply(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	labels := map[string]string{"a": "b"}
 	pod := corev1ac.PodTemplateSpec().WithLabels(labels).WithSpec(corev1ac.PodSpec().WithContainers(corev1ac.Container().WithName("main").WithImage("i")))
@@ -256,6 +264,7 @@ func TestTypedApply(t *testing.T) {
 // TestApplyWhatToolsPrint: `kubectl create --dry-run=client -o yaml` prints empty fields
 // and null, and people write stringData. Applied again, neither changes anything.
 func TestApplyWhatToolsPrint(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	printed := "apiVersion: apps/v1\nkind: Deployment\nmetadata: {creationTimestamp: null, name: web}\nspec:\n  selector: {matchLabels: {a: b}}\n  strategy: {}\n" +
 		"  template:\n    metadata: {creationTimestamp: null, labels: {a: b}}\n    spec: {containers: [{image: i, name: main, resources: {}}]}\nstatus: {}\n"
@@ -274,6 +283,7 @@ func TestApplyWhatToolsPrint(t *testing.T) {
 // TestApplyOddValues: what people write as numbers or leave empty is no other object, and
 // what makes no sense is refused.
 func TestApplyOddValues(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	pod := func(container string) string {
 		return "apiVersion: v1\nkind: Pod\nmetadata: {name: x}\nspec:\n  nodeName: n1\n  containers:\n  - {name: main, image: i" + container + "}\n"
@@ -309,6 +319,7 @@ func TestApplyOddValues(t *testing.T) {
 
 // TestAppliesAtOnce: each is decided against what the others have made.
 func TestAppliesAtOnce(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.applies(configMaps+"/a", "m", configMapOf(`{"x":"1"}`)), 201, "")
 	var wait sync.WaitGroup
@@ -328,6 +339,7 @@ func TestAppliesAtOnce(t *testing.T) {
 
 // TestApplyIsBounded: what would take too long is refused before it is begun.
 func TestApplyIsBounded(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	var data strings.Builder
 	for i := range fieldmanager.MaxOwnedFields {

@@ -43,6 +43,7 @@ func (l *auditLog) take(t *testing.T) *audit.Event {
 }
 
 func TestAuditLogTells(t *testing.T) {
+	t.Parallel()
 	log := &auditLog{}
 	f := newFixture(t, func(c *Config) { c.Audit = log })
 	f.put(testPod("default", "p", "n1"))

@@ -31,6 +31,7 @@ func agentPod() *corev1.Pod {
 }
 
 func TestAuthorizeAgent(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(agentPod())
 	f.put(testPod("default", "theirs", "n2"))
@@ -126,6 +127,7 @@ func TestAuthorizeAgent(t *testing.T) {
 }
 
 func TestAuthorizeOnTheWire(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "theirs", "n2"))
 	tests := []struct{ token, method, path, body, want string }{
@@ -161,6 +163,7 @@ func TestAuthorizeOnTheWire(t *testing.T) {
 // administrator and the controllers say about the machine is not, by whatever
 // verb.
 func TestAgentRulesItsNodeOnlyInPart(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const path, merge = "/api/v1/nodes/n1", "application/merge-patch+json"
 	const confirm = `{"metadata":{"annotations":{"shepherd.io/confirm-restore-epoch":"1"}}}`

@@ -27,6 +27,7 @@ const memoryMetric = `{"type":"Resource","resource":{"name":"memory","target":{"
 // TestAutoscalersOfBothVersions: version 1 knows only a part of an autoscaler. Whoever
 // changes it there loses nothing of the rest.
 func TestAutoscalersOfBothVersions(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", oldAutoscalers, codec.TypeJSON, autoscalerBody("v1", `,"targetCPUUtilizationPercentage":60`)), 201, `"targetCPUUtilizationPercentage":60`)
 	for range 2 { // also from the cache
@@ -54,6 +55,7 @@ func TestAutoscalersOfBothVersions(t *testing.T) {
 }
 
 func TestAutoscalersAreChecked(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	metric := func(text string) string { return autoscalerBody("v2", `,"metrics":[`+text+`]`) }
 	const pods = `{"type":"Pods","pods":{"metric":{"name":"requests"},"target":{"type":"AverageValue","averageValue":"5"}}}`
@@ -82,6 +84,7 @@ func TestAutoscalersAreChecked(t *testing.T) {
 
 // TestKubectlAutoscale uses version 1 or 2, as the version of kubectl has it.
 func TestKubectlAutoscale(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	k := f.kubectl()
 	k.run("created", "apply", "-f", k.file("web.yaml", kubectlManifest))

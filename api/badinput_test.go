@@ -43,6 +43,7 @@ func protobufBody(t testing.TB, obj runtime.Object) []byte {
 }
 
 func TestBadBodiesChangeNothing(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 201, "")
 	pod := testPod("default", "p", "")
@@ -133,6 +134,7 @@ func growingPatch() string {
 }
 
 func TestOversizedBodies(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.MaxRequestBytes = 1 << 20 })
 	body := `{"metadata":{"name":"big"},"data":{"a":"` + strings.Repeat("x", 1<<20) + `"}}`
 	f.unchanged(func() {
@@ -177,6 +179,7 @@ func TestBufferedBytesAreBounded(t *testing.T) {
 }
 
 func TestWriteConfigValidation(t *testing.T) {
+	t.Parallel()
 	good := DefaultWriteConfig()
 	if err := good.Validate(); err != nil {
 		t.Fatal(err)
@@ -272,6 +275,7 @@ func FuzzPatch(f *testing.F) {
 
 // A client says how long it waits, as kubectl does with --request-timeout.
 func TestTimeoutOfARequest(t *testing.T) {
+	t.Parallel()
 	const limit = time.Minute
 	for query, want := range map[string]time.Duration{
 		"": limit, "timeout=": limit, "timeout=0s": limit, "timeout=3m": limit, "timeout=5s": 5 * time.Second, "limit=5&timeout=1m": limit,

@@ -45,6 +45,7 @@ func atLeast(n int32) policyv1.PodDisruptionBudgetSpec {
 }
 
 func TestConformanceOfBudgets(t *testing.T) {
+	t.Parallel()
 	t.Run("pdb-blocks-eviction", func(t *testing.T) {
 		f := newFixture(t)
 		f.guarded(3, 3, atLeast(3))
@@ -87,6 +88,7 @@ func TestConformanceOfBudgets(t *testing.T) {
 // TestEvictionsAtOnceKeepTheMinimum: however many ask at the same time, only as many pods go
 // as the budget has to spare.
 func TestEvictionsAtOnceKeepTheMinimum(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.guarded(8, 8, atLeast(5))
 	var all sync.WaitGroup
@@ -105,6 +107,7 @@ func TestEvictionsAtOnceKeepTheMinimum(t *testing.T) {
 }
 
 func TestUnhealthyPodsMayGo(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.guarded(3, 1, atLeast(2))
 	f.want(f.evict("db-2"), 429, "DisruptionBudget") // too few others are healthy
@@ -116,6 +119,7 @@ func TestUnhealthyPodsMayGo(t *testing.T) {
 // TestTooManyBudgetsOfOnePod: each of them costs a look at all pods of the namespace and a
 // write, so thousands would occupy the leader with each eviction.
 func TestTooManyBudgetsOfOnePod(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.guarded(2, 2, atLeast(1))
 	for i := range resource.MaxBudgets {

@@ -9,6 +9,7 @@ import (
 )
 
 func TestClientThatIsGoneIsToldNothing(t *testing.T) {
+	t.Parallel()
 	s := &Server{logger: hclog.NewNullLogger()}
 	ctx, cancel := context.WithCancel(t.Context())
 	r := httptest.NewRequestWithContext(ctx, "POST", "/api/v1/namespaces/default/configmaps", nil)

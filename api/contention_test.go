@@ -14,6 +14,7 @@ import (
 
 // With one attempt for each write, any race between two clients would be a 409.
 func TestUnconditionalWritesTakeTurns(t *testing.T) {
+	t.Parallel()
 	for _, webhook := range []bool{false, true} {
 		f := newFixture(t, func(c *Config) { c.Write.MaxPlans = 1 })
 		f.want(f.newIn("configmaps", "hot"), 201, "")
@@ -46,6 +47,7 @@ func TestUnconditionalWritesTakeTurns(t *testing.T) {
 }
 
 func TestControllersYieldToAStarvedWrite(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", configMaps, codec.TypeJSON, object("hot", `"data":{"n":"0"}`)), 201, "")
 	key, lost := fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}, 0
@@ -68,6 +70,7 @@ func TestControllersYieldToAStarvedWrite(t *testing.T) {
 
 // A patch has lost a race and is planned again at the head of the queue. Its webhook then stops responding.
 func TestStalledWebhookHoldsUpNoOtherWriter(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.newIn("configmaps", "hot"), 201, "")
 	patch := func(key string) reply {

@@ -43,6 +43,7 @@ func (f *fixture) check(t *testing.T, rules []rule) {
 }
 
 func TestCreateRules(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "ending"}})
 	f.want(f.do("DELETE", "/api/v1/namespaces/ending", "", ""), 200, "Terminating")
@@ -81,6 +82,7 @@ func TestCreateRules(t *testing.T) {
 }
 
 func TestCreateFillsMetadata(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	r := f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"generateName":"web-","uid":"mine","selfLink":"/x","creationTimestamp":"2001-01-01T00:00:00Z","deletionTimestamp":"2001-01-01T00:00:00Z","generation":9}}`)
 	f.want(r, 201, "")
@@ -102,6 +104,7 @@ func TestCreateFillsMetadata(t *testing.T) {
 }
 
 func TestWarningsOfUnknownFields(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	r := f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"w"},"dataa":{}}`), 201, "")
 	if got := r.header.Values("Warning"); len(got) != 1 || got[0] != `299 - "unknown field \"dataa\""` {
@@ -118,6 +121,7 @@ func TestWarningsOfUnknownFields(t *testing.T) {
 }
 
 func TestGeneratedNamesAvoidTakenOnes(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	seen := map[string]bool{}
 	for range 50 {
@@ -135,6 +139,7 @@ func TestGeneratedNamesAvoidTakenOnes(t *testing.T) {
 }
 
 func TestClientGoWrites(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	f := newFixture(t)
 	client := f.typed().CoreV1().ConfigMaps("default")
@@ -175,6 +180,7 @@ func TestClientGoWrites(t *testing.T) {
 }
 
 func TestPodsInheritPullSecrets(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "builder", Namespace: "default"},
 		ImagePullSecrets: []corev1.LocalObjectReference{{Name: "registry"}}})

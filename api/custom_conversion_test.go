@@ -85,6 +85,7 @@ func (f *fixture) wantStoredWidget(name, text string) {
 }
 
 func TestCustomVersions(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	f.want(f.applies(widgetsPath+"/a", "old", widgetBody("a", `{"size":1}`)), 201, "")
 	f.addWidgetsV2()
@@ -110,6 +111,7 @@ func TestCustomVersions(t *testing.T) {
 }
 
 func TestCustomConversionWebhook(t *testing.T) {
+	t.Parallel()
 	f, hook := newConversionFixture(t)
 	for i := range 20 {
 		f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody(numbered("w", i), `{}`)), 201, "")
@@ -129,6 +131,7 @@ func TestCustomConversionWebhook(t *testing.T) {
 }
 
 func TestCustomConversionFaults(t *testing.T) {
+	t.Parallel()
 	f, hook := newConversionFixture(t)
 	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
 	for _, fault := range []http.HandlerFunc{
@@ -174,6 +177,7 @@ func TestCustomConversionFaults(t *testing.T) {
 }
 
 func TestCustomConversionUsesOnlyReadyEndpoints(t *testing.T) {
+	t.Parallel()
 	f, server := newWidgetFixture(t), httptest.NewUnstartedServer(&conversionHook{})
 	chain, pair := hookCertificate()
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}

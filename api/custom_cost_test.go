@@ -70,6 +70,7 @@ func TestCustomValidationCostIsLinear(t *testing.T) {
 }
 
 func TestCustomLongEnum(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	enum := func(n int) {
 		f.setInWidgetCRD(widgetSpec+"/properties/color", `{"type":"string","enum":[`+series(n, `"v%d"`, ",")+`]}`)
@@ -84,6 +85,7 @@ func TestCustomLongEnum(t *testing.T) {
 }
 
 func TestCustomProductsOfSchemaAndObjectAreLimited(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	for schema, value := range map[string]string{
 		`{"type":"array","items":{"type":"object","properties":{` + series(1000, `"p%d":{"type":"string"}`, ",") + `}}}`: "[" + strings.Repeat("{},", 6000) + "{}]",
@@ -120,6 +122,7 @@ func TestLongCELExpressionsAreRefused(t *testing.T) {
 
 // An earlier release had no limit on the operations of a rule.
 func TestStoredLongCELRuleKeepsWorking(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	stored, err := resource.Decode(f.store.View().Get(resource.CustomResourceDefinitions.Key("", "widgets.example.com")))
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 )
 
 func TestCustomErrorsInBranchesAreLimited(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	const low, high = `{"items":{"maximum":1}}`, `{"items":{"minimum":2}}`
 	list := func(n int) string { return "[" + strings.Repeat("2,", n-1) + "2]" }
@@ -31,6 +32,7 @@ func TestCustomErrorsInBranchesAreLimited(t *testing.T) {
 }
 
 func TestCustomOwnersSurviveDeadWebhook(t *testing.T) {
+	t.Parallel()
 	f, hook := newConversionFixture(t)
 	f.want(f.applies(widgetsV2Path+"/a", "installer", widgetV2Body("a", `{"paint":"blue"}`)), 201, "")
 	hook.fault.Store(new(http.HandlerFunc(http.NotFound)))
@@ -43,6 +45,7 @@ func TestCustomOwnersSurviveDeadWebhook(t *testing.T) {
 }
 
 func TestCustomDeleteNeedsNoConversion(t *testing.T) {
+	t.Parallel()
 	f, hook := newConversionFixture(t)
 	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
 	f.want(f.do("PATCH", widgetCRD, "application/json-patch+json",
@@ -62,6 +65,7 @@ func (c laggingClient) Flush()                         { c.meanwhile() }
 func (laggingClient) SetWriteDeadline(time.Time) error { return nil }
 
 func TestCustomLaggingWatchPrunesNoNewField(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
 	f.setInWidgetCRD("/metadata/labels", `{"a":"b"}`) // reads prune only objects that are older than the CRD

@@ -88,6 +88,7 @@ func definitionBody(plural, group, kind, schema string) string {
 }
 
 func TestCustomSchema(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	r := f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"size":5,"serial":"1","note":null,"ports":null,"typo":1,"free":{"n":9007199254740993}}`)), 201,
 		`"spec":{"color":"red","free":{"n":9007199254740993},"note":null,"serial":"1","size":5},"status":{"size":0}`)
@@ -125,6 +126,7 @@ func TestCustomSchema(t *testing.T) {
 }
 
 func TestCustomObjectLimits(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	f.setInWidgetCRD(widgetSpec+"/properties/parts", `{"type":"array","items":{"type":"object","properties":{"text":{"type":"string","default":"`+strings.Repeat("x", 100_000)+`"}}}}`)
 	post := func(item string, n int) reply {
@@ -140,6 +142,7 @@ func TestCustomObjectLimits(t *testing.T) {
 }
 
 func TestCustomSubresources(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	a := widgetsPath + "/a"
 	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"size":1},"status":{"size":9}`)), 201, `"status":{"size":0}`)
@@ -153,6 +156,7 @@ func TestCustomSubresources(t *testing.T) {
 }
 
 func TestCustomApply(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	a, first := widgetsPath+"/a", widgetBody("a", `{"size":1,"note":null,"ports":[{"name":"x"}]}`)
 	f.want(f.applies(a, "one", first), 201, `"note":null`)
@@ -167,6 +171,7 @@ func TestCustomApply(t *testing.T) {
 }
 
 func TestCustomLists(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{}`)), 201, "")
 	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("b", `{"color":"blue"},"items":["x"]`)), 201, "")
@@ -192,6 +197,7 @@ func TestCustomLists(t *testing.T) {
 }
 
 func TestCustomWatchFollowsCRD(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	watch := func(from string) func(want string) {
 		resp := f.open(testContext(t), "admin", widgetsPath+"?watch=1&resourceVersion="+from, codec.TypeJSON)
@@ -225,6 +231,7 @@ func TestCustomWatchFollowsCRD(t *testing.T) {
 }
 
 func TestCustomWriteDependsOnCRD(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	f.consensus.setHooks(func(fsm.Command) error {
 		f.consensus.setHooks(nil, nil)
@@ -235,6 +242,7 @@ func TestCustomWriteDependsOnCRD(t *testing.T) {
 }
 
 func TestCustomOpenAPIV3(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	f.want(f.do("POST", crdsPath, codec.TypeJSON, definitionBody("as", "example.com", "A", `{"type":"object"}`)), 201, "")
 	urlOf := func(wants ...string) string {
@@ -258,6 +266,7 @@ func TestCustomOpenAPIV3(t *testing.T) {
 }
 
 func TestCustomWithKubectl(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	doc, err := f.typed().Discovery().OpenAPISchema()
 	if err != nil {
@@ -280,6 +289,7 @@ func TestCustomWithKubectl(t *testing.T) {
 }
 
 func TestCRDRefused(t *testing.T) {
+	t.Parallel()
 	const object = `{"type":"object"}`
 	f := newFixture(t)
 	post := func(plural, group, kind, schema string) reply {
@@ -340,6 +350,7 @@ func TestCRDRefused(t *testing.T) {
 
 // A custom kind may have the plural of a built-in one, and gets none of its special treatment.
 func TestCustomNamesakes(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.raiseLevel()
 	for plural, kind := range map[string]string{"nodes": "Node", "pods": "Pod", "services": "Service", "namespaces": "Namespace", "clusterroles": "ClusterRole"} {

@@ -28,6 +28,7 @@ func (f *fixture) pod(name, node string, phase corev1.PodPhase, finalizers ...st
 }
 
 func TestDeleteAnswers(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 201, "")
 	uid := f.do("GET", configMaps+"/a", "", "").text("metadata.uid")
@@ -56,6 +57,7 @@ func TestDeleteAnswers(t *testing.T) {
 
 // Who deletes and says nothing of the pods keeps those of the oldest kinds, as ever.
 func TestDeletionWithoutAWordOfDependents(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for path, keeps := range map[string]bool{pathControllers: true, "/apis/batch/v1/namespaces/default/jobs": true, pathReplicaSets: false} {
 		spec := `"spec":{"template":` + oneTemplate + `}`
@@ -81,6 +83,7 @@ func TestDeletionWithoutAWordOfDependents(t *testing.T) {
 }
 
 func TestPodDeletion(t *testing.T) {
+	t.Parallel()
 	tests := []struct {
 		name, node string
 		phase      corev1.PodPhase
@@ -123,6 +126,7 @@ func TestPodDeletion(t *testing.T) {
 }
 
 func TestSecondPodDeletionOnlyShortens(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.pod("p", "w1", corev1.PodRunning)
 	f.want(f.do("DELETE", pods+"/p", "", ""), 200, `"deletionGracePeriodSeconds":20`)
@@ -136,6 +140,7 @@ func TestSecondPodDeletionOnlyShortens(t *testing.T) {
 }
 
 func TestFinalizersHoldObjects(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.pod("p", "w1", corev1.PodRunning, "x/y")
 	f.want(f.do("DELETE", pods+"/p?gracePeriodSeconds=0", "", ""), 200, `"deletionTimestamp"`)
@@ -154,6 +159,7 @@ func TestFinalizersHoldObjects(t *testing.T) {
 }
 
 func TestPropagationPolicies(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	tests := []struct{ name, query, body, finalizer string }{
 		{"foreground", "", `{"propagationPolicy":"Foreground"}`, "foregroundDeletion"},
@@ -180,6 +186,7 @@ func TestPropagationPolicies(t *testing.T) {
 }
 
 func TestNamespaceLifecycle(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	f := newFixture(t)
 	client := f.typed().CoreV1().Namespaces()
@@ -208,6 +215,7 @@ func TestNamespaceLifecycle(t *testing.T) {
 }
 
 func TestEviction(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.pod("p", "w1", corev1.PodRunning)
 	f.unchanged(func() {
@@ -223,6 +231,7 @@ func TestEviction(t *testing.T) {
 
 // TestForceVoidsAFence, and says so to whoever uses it. The pod's own node only reports its end.
 func TestForceVoidsAFence(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		who, fence, query string
 		warned            bool

@@ -37,6 +37,7 @@ func (f *fixture) wantNames(names ...string) {
 }
 
 func TestDeleteCollection(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	f := newFixture(t)
 	f.configMaps("a1", "a2", "b1", "b2", "b3", "c1")
@@ -88,6 +89,7 @@ func TestDeleteCollection(t *testing.T) {
 // TestDeleteCollectionResent: the leader dies in the middle. The resend deletes the rest, deletes
 // nothing twice, spares what was made since, and responds with all objects of both attempts.
 func TestDeleteCollectionResent(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	f := newFixture(t)
 	f.configMaps("a1", "a2", "a3", "a4")
@@ -130,6 +132,7 @@ func TestDeleteCollectionResent(t *testing.T) {
 // TestDeleteCollectionBeyondTheTable: a request with more objects than the table
 // of outcomes holds is carried out to its end.
 func TestDeleteCollectionBeyondTheTable(t *testing.T) {
+	t.Parallel()
 	bounds := fsm.DefaultConfig()
 	bounds.MaxOutcomes = 4
 	f := newFixture(t, func(c *Config) {

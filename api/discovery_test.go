@@ -22,6 +22,7 @@ import (
 )
 
 func TestDiscoveryGolden(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for path, name := range map[string]string{
 		"/api": "api.json", "/apis": "apis.json", "/api/v1": "api_v1.json", "/apis/apps/v1": "apis_apps_v1.json", "/apis/apps": "apis_apps.json",
@@ -40,6 +41,7 @@ func TestDiscoveryGolden(t *testing.T) {
 }
 
 func TestDiscoveryETag(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	resp, _ := f.get("admin", "/apis", typeAggregated)
 	etag := resp.Header.Get("ETag")
@@ -65,6 +67,7 @@ func TestDiscoveryETag(t *testing.T) {
 }
 
 func TestDiscoveryClients(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	client, err := discovery.NewDiscoveryClientForConfig(f.config("node:n1"))
 	if err != nil {
@@ -150,6 +153,7 @@ func findResource(lists []*metav1.APIResourceList, k *resource.Kind) error {
 }
 
 func TestOpenAPI(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	client, err := discovery.NewDiscoveryClientForConfig(f.config("admin"))
 	if err != nil {
@@ -185,6 +189,7 @@ func TestOpenAPI(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
+	t.Parallel()
 	ready := errors.New("the log is still being replayed")
 	f := newFixture(t, func(c *Config) { c.Ready = func() error { return ready } })
 	for _, path := range []string{"/livez", "/healthz", "/version"} {
@@ -216,6 +221,7 @@ func TestHealth(t *testing.T) {
 }
 
 func TestReviews(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	ctx := testContext(t)
 	who, err := f.typed().AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})

@@ -10,6 +10,7 @@ import (
 // TestKubectlDrain: a drain takes no more pods than their budget has to spare, says why it
 // is not done, and goes on when the budget allows it.
 func TestKubectlDrain(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	k := f.kubectl()
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w1"}})

@@ -21,6 +21,7 @@ import (
 // TestManifestsOfCharts applies what charts commonly render, unchanged. The
 // warnings that each object gets stand in its comments.
 func TestManifestsOfCharts(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	files, err := filepath.Glob("testdata/manifests/*.yaml")
 	if err != nil || len(files) == 0 {
@@ -80,6 +81,7 @@ func TestManifestsOfCharts(t *testing.T) {
 // changed in all other ways, and says what is wrong with it. Such a new object
 // is refused, and so is another value of the same kind.
 func TestStoredObjectsStayUpdatable(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	template := corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"a": "b"}}, Spec: corev1.PodSpec{
 		OS: &corev1.PodOS{Name: corev1.Windows},
@@ -132,6 +134,7 @@ func TestStoredObjectsStayUpdatable(t *testing.T) {
 
 // TestWarningsOfUpdates: only what an update brings is warned of.
 func TestWarningsOfUpdates(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const services = "/api/v1/namespaces/default/services"
 	f.want(f.do("POST", services, codec.TypeJSON, `{"metadata":{"name":"s"},"spec":{"type":"NodePort","ports":[{"port":80}]}}`), 201, "")

@@ -27,6 +27,7 @@ func testNewEvent(name string) *eventsv1.Event {
 
 // TestEventsOfBothGroups: what one group writes, the other has under its own names.
 func TestEventsOfBothGroups(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	ctx := testContext(t)
 	newer, core := f.typed().EventsV1().Events("default"), f.typed().CoreV1().Events("default")
@@ -75,6 +76,7 @@ func TestEventsOfBothGroups(t *testing.T) {
 
 // TestEventsOfBothGroupsInText: JSON, which is cached, does not mix them up.
 func TestEventsOfBothGroupsInText(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	body := `{"metadata":{"name":"e"},"eventTime":"2026-03-01T12:00:00.000000Z","reportingController":"c","reportingInstance":"i","action":"a","reason":"r","type":"Normal","note":"it runs","regarding":{"namespace":"default"}}`
 	f.want(f.do("POST", newEvents, codec.TypeJSON, body), 201, `"note":"it runs"`)

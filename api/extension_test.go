@@ -174,6 +174,7 @@ func TestExtensionProxy(t *testing.T) {
 }
 
 func TestExtensionAvailabilityAndDiscovery(t *testing.T) {
+	t.Parallel()
 	f := newExtensionFixture(t)
 	f.putService("empty")
 	f.putService("misnamed", "n1")
@@ -207,6 +208,7 @@ func TestExtensionAvailabilityAndDiscovery(t *testing.T) {
 }
 
 func TestExtensionReplacesResourceMetricsWhileAvailable(t *testing.T) {
+	t.Parallel()
 	f := newExtensionFixture(t)
 	const path = "/apis/metrics.k8s.io/v1beta1/pods"
 	f.respond(path, `{"from":"extension"}`)
@@ -221,6 +223,7 @@ func TestExtensionReplacesResourceMetricsWhileAvailable(t *testing.T) {
 }
 
 func TestExtensionEmptiesNamespaces(t *testing.T) {
+	t.Parallel()
 	f := newExtensionFixture(t)
 	var deleted sync.Map // by namespace
 	f.mux.HandleFunc("GET /apis/notes.example.com/v1/namespaces/{ns}/notes", func(w http.ResponseWriter, r *http.Request) {

@@ -3,12 +3,19 @@ package api
 import (
 	"bytes"
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	crand "crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -159,7 +166,8 @@ func (c *single) Forward(ctx context.Context, req *wire.Request) (*wire.Response
 	return nil, errors.New("no leader")
 }
 
-// fixture is a real Server behind TLS, over one store.
+// fixture is a real Server behind TLS, over one store. Tests with a fixture of their own run in
+// parallel, unless they count allocations or set short timeouts.
 type fixture struct {
 	t         testing.TB
 	store     *fsm.Store
@@ -190,6 +198,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	f := &fixture{t: t, store: store, consensus: consensus, server: server}
 	f.http = httptest.NewUnstartedServer(server)
 	f.http.EnableHTTP2 = true
+	f.http.TLS = &tls.Config{Certificates: []tls.Certificate{fixtureCertificate()}}
 	f.http.StartTLS()
 	t.Cleanup(func() {
 		server.Close()
@@ -200,6 +209,24 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	}
 	return f
 }
+
+// fixtureCertificate is self-signed, for loopback. Its ECDSA handshakes cost a fraction of those
+// with httptest's RSA key.
+var fixtureCertificate = sync.OnceValue(func() tls.Certificate {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), crand.Reader)
+	if err != nil {
+		panic(err)
+	}
+	template := &x509.Certificate{
+		NotAfter: time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback},
+		Subject: pkix.Name{CommonName: "fixture"}, IsCA: true, BasicConstraintsValid: true,
+	}
+	der, err := x509.CreateCertificate(crand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		panic(err)
+	}
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+})
 
 // fixtureAuthenticate takes "Bearer admin" for the administrator, "Bearer node:NAME" for
 // the agent of that node and "Bearer user:NAME" for a user, with groups after slashes.

@@ -16,6 +16,7 @@ import (
 // TestGreedyClientDelaysNobody has one client make many writes and ask for many long lists,
 // and then a node and another user come. Each write is let through only when all wait.
 func TestGreedyClientDelaysNobody(t *testing.T) {
+	t.Parallel()
 	const many = 2 * fairqueue.BulkThreshold
 	f := newFixture(t, func(c *Config) { c.Write.MaxAtOnce = 1 })
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w1"}})
@@ -66,6 +67,7 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 
 // TestClientWithTooManyRequestsIsRefused: it is told when to come back, and others are served.
 func TestClientWithTooManyRequestsIsRefused(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.MaxRequests = 8 })
 	for f.server.requests.TryAcquire("admin", 1) {
 	}

@@ -14,6 +14,7 @@ import (
 )
 
 func TestFlowSchemas(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.raiseLevel()
 	const root = "/apis/flowcontrol.apiserver.k8s.io/v1/"

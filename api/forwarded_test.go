@@ -34,6 +34,7 @@ func (f *fixture) request(method, path, body string) *wire.Request {
 }
 
 func TestResendIsAnsweredWithTheRecordedOutcome(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	f := newFixture(t)
 	f.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "old", Finalizers: []string{"a/b"}}, Data: map[string]string{"n": "1"}})
@@ -81,6 +82,7 @@ func (s *lockedSource) name() []byte {
 }
 
 func TestLostAnswerIsFoundByTheResend(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	lost := 2
 	f.consensus.setHooks(nil, func(fsm.Command, fsm.Result) error {
@@ -99,6 +101,7 @@ func TestLostAnswerIsFoundByTheResend(t *testing.T) {
 }
 
 func TestConflictIsPlannedAgain(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "busy"}, Data: map[string]string{"n": "0"}})
 	interfere := func(times int) {
@@ -126,6 +129,7 @@ func TestConflictIsPlannedAgain(t *testing.T) {
 }
 
 func TestOtherTermsAndReplicas(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	f := newFixture(t)
 	req := f.request("POST", configMaps, `{"metadata":{"name":"a"}}`)
@@ -163,6 +167,7 @@ func TestOtherTermsAndReplicas(t *testing.T) {
 }
 
 func TestForgottenRequestIsRefused(t *testing.T) {
+	t.Parallel()
 	bounds := fsm.DefaultConfig()
 	bounds.MaxOutcomes = 2
 	f := newFixture(t, func(c *Config) {
@@ -183,6 +188,7 @@ func TestForgottenRequestIsRefused(t *testing.T) {
 }
 
 func TestPanicIsAnsweredAndTheRequestForgotten(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.consensus.setHooks(func(fsm.Command) error { panic("boom") }, nil)
 	req := f.request("POST", configMaps, `{"metadata":{"name":"a"}}`)
@@ -196,6 +202,7 @@ func TestPanicIsAnsweredAndTheRequestForgotten(t *testing.T) {
 }
 
 func TestWritesAreAuthorisedAtTheLeader(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w2"}})
 	f.unchanged(func() {

@@ -11,6 +11,9 @@ import (
 // helmOf finds a version of Helm and gives it a chart with a port that can be left out.
 func helmOf(k *kubectl, version string) (helm *kubectl, chart string) {
 	k.t.Helper()
+	if testing.Short() {
+		k.t.Skip("Helm has a tier of its own in make test-all")
+	}
 	binary, err := exec.LookPath(version)
 	if err != nil {
 		k.t.Skipf("no %s on this machine (scripts/setup clients)", version)
@@ -50,6 +53,7 @@ func upgradeByHelm(k, helm *kubectl, chart string) {
 
 // TestHelm3 patches from what the chart was before.
 func TestHelm3(t *testing.T) {
+	t.Parallel()
 	k := newFixture(t).kubectl()
 	helm, chart := helmOf(k, "helm3")
 	upgradeByHelm(k, helm, chart)
@@ -59,6 +63,7 @@ func TestHelm3(t *testing.T) {
 
 // TestHelm4 applies on the server.
 func TestHelm4(t *testing.T) {
+	t.Parallel()
 	k := newFixture(t).kubectl()
 	helm, chart := helmOf(k, "helm4")
 	upgradeByHelm(k, helm, chart)

@@ -59,6 +59,7 @@ func (f *fixture) unsent(ctx context.Context) <-chan int {
 }
 
 func TestUnsentBodiesStopNobody(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -108,6 +109,7 @@ func deploymentWithVariables(n int) *appsv1.Deployment {
 // TestLongListsArePatchedInTime has lists merged that are long, and refuses those
 // whose merge would take the leader's time.
 func TestLongListsArePatchedInTime(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	patch := func(n int) string {
 		var b strings.Builder
@@ -134,6 +136,7 @@ func eventBody(node, name string, size int) string {
 }
 
 func TestEventsOfAnAgentAreLimited(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const events = "/api/v1/namespaces/default/events"
 	f.want(f.as("node:w1", "POST", events, codec.TypeJSON, eventBody("w1", "large", nodeauth.MaxAgentEvent)), 413, "node events are limited")
@@ -156,6 +159,7 @@ func TestEventsOfAnAgentAreLimited(t *testing.T) {
 
 // TestPanicInACollectionIsAnswered has a panic where no request's handler catches it.
 func TestPanicInACollectionIsAnswered(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testConfigMap("default", "a", nil))
 	f.consensus.setHooks(func(fsm.Command) error { panic("boom") }, nil)
@@ -169,6 +173,7 @@ func TestPanicInACollectionIsAnswered(t *testing.T) {
 
 // TestLeaderReadsNoYAML: an earlier version sends it on as it came.
 func TestLeaderReadsNoYAML(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testConfigMap("default", "a", nil))
 	f.unchanged(func() {
@@ -188,6 +193,7 @@ func TestLeaderReadsNoYAML(t *testing.T) {
 }
 
 func TestAnswerThatBreaksTheLinkIsReplaced(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "p", ""))
 	patch := `{"metadata":{"annotations":{"a":"b"}},"spec":{"containers":[{"name":"main","env":[{"name":"` + strings.Repeat(`\u0001`, 400<<10) + `"}]}]}}`
@@ -200,6 +206,7 @@ func TestAnswerThatBreaksTheLinkIsReplaced(t *testing.T) {
 // TestNoObjectSpoilsLists has an agent say of its pod what has no form in JSON, or
 // one that no client can read: all lists with the pod would be lost.
 func TestNoObjectSpoilsLists(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "mine", "w1"))
 	report := func(change func(*corev1.Pod)) string {

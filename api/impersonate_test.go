@@ -50,6 +50,7 @@ func (f *fixture) whoami(token string, headers ...string) (int, authenticationv1
 }
 
 func TestImpersonation(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.grant("", "Group/system:authenticated", "create authentication.k8s.io selfsubjectreviews")
 	f.grant("", "User/proxy", "impersonate - users,groups,serviceaccounts", "impersonate authentication.k8s.io uids,userextras/scopes")
@@ -91,6 +92,7 @@ func TestImpersonation(t *testing.T) {
 // The name and the group of a node's agent do not make one: its rules are for whoever has
 // its certificate.
 func TestNobodyImpersonatesAnAgent(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	cfg := f.config("admin")
 	cfg.Impersonate = rest.ImpersonationConfig{UserName: "system:node:n1", Groups: []string{"system:nodes"}}
@@ -169,6 +171,7 @@ func reviewAsTable(t *testing.T, f *fixture) {
 }
 
 func TestKubectlAuth(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.grant("", "Group/system:authenticated", "get /api,/api/*,/apis,/apis/*,/openapi/*",
 		"create authorization.k8s.io selfsubjectaccessreviews,selfsubjectrulesreviews", "create authentication.k8s.io selfsubjectreviews")

@@ -19,6 +19,7 @@ import (
 // TestInformers drives client-go's informers, which list and watch in protobuf
 // with WatchList.
 func TestInformers(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for i := range 50 {
 		f.put(testPod("default", numbered("p", i), "n1"))
@@ -67,6 +68,7 @@ func TestInformers(t *testing.T) {
 }
 
 func TestMetadataInformer(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testConfigMap("default", "a", map[string]string{"k": "v"}))
 	client, err := metadata.NewForConfig(f.config("admin"))
@@ -97,6 +99,7 @@ func TestMetadataInformer(t *testing.T) {
 
 // TestTypedWatch checks the framing of protobuf, an ERROR event's Status included.
 func TestTypedWatch(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	client := f.typed()
 	ctx, cancel := context.WithCancel(testContext(t))

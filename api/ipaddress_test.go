@@ -24,6 +24,7 @@ const gateway = `{"group":"example.com","resource":"gateways","namespace":"defau
 // What Kubernetes asks of every cluster: addresses of any kind can be noted, found, watched,
 // changed and deleted.
 func TestIPAddressesOfUsers(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	ctx, client := context.Background(), f.typed().NetworkingV1().IPAddresses()
 	for ip, label := range map[string]string{"255.255.255.255": "broadcast", "fe80::42:1dff:fe84:f9e2": "local"} {
@@ -70,6 +71,7 @@ func TestIPAddressesOfUsers(t *testing.T) {
 }
 
 func TestAnIPAddressKeepsServicesFromItsAddress(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", ipAddresses, codec.TypeJSON, addressBody("10.43.0.7", gateway)), 201, "")
 	f.want(f.do("POST", services, codec.TypeJSON, serviceBody("web", `"clusterIP":"10.43.0.8",`)), 201, "")
@@ -90,6 +92,7 @@ func TestAnIPAddressKeepsServicesFromItsAddress(t *testing.T) {
 
 // The leader keeps the IPAddresses of Services. Whatever becomes of them, the address is the Service's.
 func TestAnIPAddressOfAServiceHoldsNothing(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", services, codec.TypeJSON, serviceBody("web", `"clusterIP":"10.43.0.8",`)), 201, "")
 	f.put(resource.NewServiceAddress("10.43.0.8", networkingv1.ParentReference{Resource: "services", Namespace: "default", Name: "web"}))

@@ -50,6 +50,7 @@ func seen(ctx context.Context, t testing.TB, w watch.Interface, want ...watch.Ev
 }
 
 func TestConformanceOfJobs(t *testing.T) {
+	t.Parallel()
 	t.Run("job-lifecycle", func(t *testing.T) {
 		f, ctx := newFixture(t), testContext(t)
 		jobs, job := f.typed().BatchV1().Jobs("default"), must[*batchv1.Job](t)

@@ -21,6 +21,7 @@ import (
 // makes it the owner of what it had noted, and the first again. Then it can remove what a
 // manifest leaves out.
 func TestMigrationToServerSideApply(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	ctx := testContext(t)
 	manifest := strings.Replace(configMapOf(`{"x":"1","z":"1"}`), `"`, `\"`, -1)
@@ -56,6 +57,7 @@ func TestMigrationToServerSideApply(t *testing.T) {
 
 // TestKubectlServerSideApply applies on the server what was made by `kubectl apply`.
 func TestKubectlServerSideApply(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	k := f.kubectl()
 	manifest := k.file("web.yaml", kubectlManifest)
@@ -81,6 +83,7 @@ func TestKubectlServerSideApply(t *testing.T) {
 // TestKubectlChanges uses the commands that change an object in place or look before
 // they do.
 func TestKubectlChanges(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	k := f.kubectl()
 	manifest := k.file("web.yaml", kubectlManifest)

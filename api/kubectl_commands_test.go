@@ -16,6 +16,7 @@ import (
 
 // TestConformanceOfKubectl has one test for each command that the independent suite names.
 func TestConformanceOfKubectl(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	k := f.kubectlAs("admin")
 	manifest := k.file("web.yaml", kubectlManifest)

@@ -89,6 +89,7 @@ func (k *kubectl) file(name, text string) string {
 func (k *kubectl) command(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(k.ctx, k.binary, args...)
 	cmd.Env = []string{"HOME=" + k.dir, "KUBECONFIG=" + filepath.Join(k.dir, "config"), "PATH=" + os.Getenv("PATH"), "KUBE_EDITOR=" + filepath.Join(k.dir, "editor")}
+	cmd.Env = append(cmd.Env, "GOGC=off") // a short run spends much of its CPU time on garbage collection
 	return cmd
 }
 
@@ -113,6 +114,7 @@ func (k *kubectl) refused(want string, args ...string) {
 
 // TestKubectl drives kubectl through what a user does.
 func TestKubectl(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	k := f.kubectl()
 	run, refused, command, ctx := k.run, k.refused, k.command, k.ctx

@@ -10,6 +10,7 @@ import (
 
 // A node whose lease is renewed is alive: that is how nodes speak that other programs run.
 func TestLeaseCountsAsHeartbeat(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const merge = "application/merge-patch+json"
 	for _, namespace := range []string{"default", "kube-node-lease"} {

@@ -6,6 +6,7 @@ import (
 )
 
 func TestMetricsOfTheFirstRelease(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	served := func(lines ...string) {
 		t.Helper()

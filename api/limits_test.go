@@ -22,6 +22,7 @@ func (f *fixture) newPod(name, more, resources string) reply {
 }
 
 func TestConformanceOfLimits(t *testing.T) {
+	t.Parallel()
 	for id, test := range map[string]func(*testing.T, *fixture){
 		"limitrange-defaults":               limitRangeDefaults,
 		"priorityclass-endpoints":           priorityClasses,
@@ -190,6 +191,7 @@ func quotaScopes(t *testing.T, f *fixture) {
 // TestQuotaCountsWhoComesLater: a deadline brings a running pod into the scope of another
 // quota. Without a charge for that, one pod after the other would leave the first quota.
 func TestQuotaCountsWhoComesLater(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"jobs"},"spec":{"scopes":["Terminating"],"hard":{"pods":"1"}}}`), 201, "")
 	f.want(f.newPod("a", "", ""), 201, "")
@@ -204,6 +206,7 @@ func TestQuotaCountsWhoComesLater(t *testing.T) {
 
 // TestQuotaCountsEveryVersion: kubectl autoscale sends version 1, and version 2 is stored.
 func TestQuotaCountsEveryVersion(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"count/horizontalpodautoscalers.autoscaling":"2"}}}`), 201, "")
 	for i, version := range []string{"v1", "v2", "v1", "v2"} {
@@ -219,6 +222,7 @@ func TestQuotaCountsEveryVersion(t *testing.T) {
 // TestQuotaHoldsAgainstMany: of fifty who create at the same time, as many succeed as the
 // quota allows.
 func TestQuotaHoldsAgainstMany(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"7"}}}`), 201, "")
 	var all sync.WaitGroup

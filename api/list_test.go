@@ -70,6 +70,7 @@ func pagesOfOneSnapshot(t *testing.T, f *fixture) {
 
 // TestListContinueExpires: by the number of changes since, and by the time.
 func TestListContinueExpires(t *testing.T) {
+	t.Parallel()
 	t.Run("changes", func(t *testing.T) { listContinueExpires(t, (*fixture).overflow) })
 	t.Run("time", func(t *testing.T) {
 		listContinueExpires(t, func(f *fixture) { f.consensus.advance(read.ContinueTTL + 2*time.Second) })
@@ -113,6 +114,7 @@ func listContinueExpires(t *testing.T, expire func(*fixture)) {
 }
 
 func TestListRevisions(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.RevisionWait = 50 * time.Millisecond })
 	f.put(testConfigMap("default", "a", nil))
 	at := f.revision()
@@ -163,6 +165,7 @@ func TestListRevisions(t *testing.T) {
 }
 
 func TestListSelectors(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for i, phase := range []corev1.PodPhase{corev1.PodPending, corev1.PodRunning, corev1.PodSucceeded} {
 		pod := testPod("default", numbered("p", i), fmt.Sprintf("n%d", i%2))
@@ -206,6 +209,7 @@ func TestListSelectors(t *testing.T) {
 // TestProtobufFromStoredBytes checks that client-go's decoder merges the
 // revision behind the stored bytes into the metadata, for every way out.
 func TestProtobufFromStoredBytes(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	pod := testPod("default", "p", "n1")
 	pod.Annotations = map[string]string{"a": "b"}
@@ -254,6 +258,7 @@ func equalJSON(t *testing.T, a, b runtime.Object) bool {
 }
 
 func TestTable(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	pod := testPod("default", "web", "n1")
 	f.put(pod)
@@ -311,6 +316,7 @@ func TestTable(t *testing.T) {
 }
 
 func TestErrorsOnTheWire(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for name, path := range map[string]string{
 		"object": "/api/v1/namespaces/default/pods/none", "resource": "/api/v1/gizmos", "path": "/nothing",
@@ -328,6 +334,7 @@ func TestErrorsOnTheWire(t *testing.T) {
 }
 
 func TestPanicIsAnsweredAndCounted(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) {
 		authenticate := c.Authenticate
 		c.Authenticate = func(r *http.Request) (Identity, bool) {

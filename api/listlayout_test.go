@@ -13,6 +13,7 @@ import (
 // TestListsSayTheSameInEachText: in YAML and indented they are put together from
 // their items.
 func TestListsSayTheSameInEachText(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	text := map[string]string{"a": "one\n\n  two: \n- three\n", "b": "  x\ny", "c": strings.Repeat("long words ", 50), "d": "#\u00e9\t\u2028", "e": "\n", "f": "no\nend"}
 	for _, name := range []string{"x", "y", "z"} {

@@ -80,6 +80,7 @@ func startAgentAt(t testing.TB, streams *Streams, node, ip string, handler http.
 }
 
 func TestLogs(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	pod := testPod("default", "web", "n1")
 	f.put(pod)
@@ -133,6 +134,7 @@ func TestLogs(t *testing.T) {
 // An agent whose packets no longer arrive has a session here still: a request
 // waits for the one that takes its place, and is not lost on the dead one.
 func TestLogsAfterAPartition(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(readyNode("n1", nil))
 	f.put(testPod("default", "web", "n1"))
@@ -165,6 +167,7 @@ func TestLogsAfterAPartition(t *testing.T) {
 }
 
 func TestLogsFollow(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "web", "n1"))
 	lines, gone := make(chan string), make(chan struct{})
@@ -205,6 +208,7 @@ func TestLogsFollow(t *testing.T) {
 }
 
 func TestLogsOverWebSocket(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "web", "n1"))
 	f.startAgent("n1", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -246,6 +250,7 @@ func TestLogsOverWebSocket(t *testing.T) {
 // TestAgentOpensNoStreams: the server would keep what is sent on them, and nobody
 // reads it.
 func TestAgentOpensNoStreams(t *testing.T) {
+	t.Parallel()
 	session := startAgent(t, NewStreams(nil), "n1", http.NotFoundHandler())
 	if _, err := session.Open(); err != nil {
 		t.Fatal(err)
@@ -260,6 +265,7 @@ func TestAgentOpensNoStreams(t *testing.T) {
 // TestCopiedMachineIsNoticed: two machines with one data directory are one node, and
 // both run its pods. Whoever made the copy finds it in the log.
 func TestCopiedMachineIsNoticed(t *testing.T) {
+	t.Parallel()
 	var log strings.Builder // written before the old session ends
 	streams := NewStreams(hclog.New(&hclog.LoggerOptions{Output: &log}))
 	first := startAgentAt(t, streams, "n1", "10.0.0.1", http.NotFoundHandler())
@@ -282,6 +288,7 @@ func TestCopiedMachineIsNoticed(t *testing.T) {
 }
 
 func TestStreamsReplaceAndClose(t *testing.T) {
+	t.Parallel()
 	streams := NewStreams(nil)
 	value := func(text string) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) })

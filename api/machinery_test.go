@@ -24,6 +24,7 @@ import (
 // TestConformanceOfMachinery asks what others' tests of conformance ask of reads, watches and
 // events, whatever the kind. Each part is named by the id of its row.
 func TestConformanceOfMachinery(t *testing.T) {
+	t.Parallel()
 	for id, test := range map[string]func(*testing.T, *fixture){
 		"aggdisc-raw-accept-builtins":          readsDocuments,
 		"discovery-preferred-version":          preferredVersions,
@@ -338,6 +339,7 @@ func eventsAtOnce(_ *testing.T, f *fixture) {
 // TestAnswersAndListsAreEqual: what a client got when it made an object is in the list, to
 // the last byte that Go can tell apart.
 func TestAnswersAndListsAreEqual(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for _, accept := range []string{codec.TypeJSON, codec.TypeProtobuf} {
 		cfg := f.config("admin")

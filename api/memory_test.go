@@ -105,6 +105,7 @@ func TestLargeRequestsWaitForMemory(t *testing.T) {
 }
 
 func TestBudgetFollowsTheLimit(t *testing.T) {
+	t.Parallel()
 	var limit, quota atomic.Int64
 	limit.Store(1 << 30)
 	quota.Store(1 << 20)
@@ -123,6 +124,7 @@ func TestBudgetFollowsTheLimit(t *testing.T) {
 // TestWatchersShareAnEvent has watches of one client stall on an event that is larger than their
 // connections' buffers.
 func TestWatchersShareAnEvent(t *testing.T) {
+	t.Parallel()
 	const size, watches = 6 << 20, 8
 	f := newFixture(t)
 	from := f.revision()
@@ -141,6 +143,7 @@ func TestWatchersShareAnEvent(t *testing.T) {
 
 // TestSlowListPaysForReplacedObjects: it would otherwise keep a whole old state in memory.
 func TestSlowListPaysForReplacedObjects(t *testing.T) {
+	t.Parallel()
 	var limit atomic.Int64
 	limit.Store(200 << 20)
 	f := newFixture(t, func(c *Config) { c.MemoryLimit, c.WatchWriteTimeout = &limit, c.WatchMax })
@@ -161,6 +164,7 @@ func TestSlowListPaysForReplacedObjects(t *testing.T) {
 }
 
 func TestTablesAndMetadataSayTheSameInEachText(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for i := range 501 {
 		f.putLarge(numbered("c", i), "x", 1)
@@ -187,6 +191,7 @@ func TestTablesAndMetadataSayTheSameInEachText(t *testing.T) {
 }
 
 func TestDryRunOfACollectionIsNotCached(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", configMaps, codec.TypeProtobuf, string(protobufBody(t, testConfigMap("default", "a", nil)))), 201, "")
 	f.want(f.do("PATCH", configMaps+"/a", strategic, `{"metadata":{"finalizers":["example.com/hold"]}}`), 200, "")
@@ -198,6 +203,7 @@ func TestDryRunOfACollectionIsNotCached(t *testing.T) {
 
 // TestForbiddenWritesReserveNothing: with all memory taken, a reservation would end in 429.
 func TestForbiddenWritesReserveNothing(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.putLarge("large", "x", 10<<10) // its response needs no reservation, but the leader's work does
 	m := f.server.memory
@@ -216,6 +222,7 @@ func TestForbiddenWritesReserveNothing(t *testing.T) {
 }
 
 func TestTenantsCannotHoldUpAnExport(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	m := f.server.memory
 	for _, p := range []budget.MeteredPool{m.Requests, m.Responses} {
@@ -234,6 +241,7 @@ func TestTenantsCannotHoldUpAnExport(t *testing.T) {
 
 // TestDefaultsAreCharged: a body of 100 bytes and a stored object of that size become 2 MB.
 func TestDefaultsAreCharged(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	const parts, text = widgetSpec + "/properties/parts", 100_000
 	body := func(name string) string { return widgetBody(name, `{"parts":[`+strings.Repeat("{},", 19)+"{}]}") }
@@ -273,6 +281,7 @@ func TestDefaultsAreCharged(t *testing.T) {
 
 // TestReviewsWithoutARoleHoldNoBodies: with all memory taken, a reservation would end in 429.
 func TestReviewsWithoutARoleHoldNoBodies(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	f.grant("", "User/nobody", "create authorization.k8s.io selfsubjectaccessreviews") // as every account may
 	const reviews = "/apis/authorization.k8s.io/v1/"

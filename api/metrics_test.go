@@ -36,6 +36,7 @@ func mustParse(t *testing.T, target string) request.Info {
 
 // Dashboards and alert rules for Kubernetes look for these names, labels and bounds.
 func TestMetricsAreCountedAndServed(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.get("admin", "/api/v1/namespaces", "")
 	f.get("admin", "/api/v1/namespaces/none", "")

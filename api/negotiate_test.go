@@ -13,6 +13,7 @@ import (
 )
 
 func TestAnswersInTheFormThatIsAccepted(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testConfigMap("default", "c", map[string]string{"k": "v"}))
 	one, many := "/api/v1/namespaces/default/configmaps/c", "/api/v1/namespaces/default/configmaps"
@@ -48,6 +49,7 @@ func TestAnswersInTheFormThatIsAccepted(t *testing.T) {
 
 // TestScaleAsTable is what `kubectl get deployment web --subresource=scale` shows.
 func TestScaleAsTable(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", "/apis/apps/v1/namespaces/default/deployments", codec.TypeYAML, strings.Split(kubectlManifest, "---")[0]), 201, "")
 	_, body := f.get("admin", "/apis/apps/v1/namespaces/default/deployments/web/scale", codec.TypeJSON+";as=Table;g=meta.k8s.io;v=v1")

@@ -12,6 +12,7 @@ import (
 )
 
 func TestPodsNeedNodeFeatures(t *testing.T) {
+	t.Parallel()
 	const pods = "/api/v1/namespaces/default/pods"
 	f := newFixture(t)
 	for name, declared := range map[string][]string{"old": nil, "new": {nodefeature.HostnameFQDN}} {

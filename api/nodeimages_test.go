@@ -19,6 +19,7 @@ var countingImporter = http.HandlerFunc(func(w http.ResponseWriter, r *http.Requ
 })
 
 func TestImageImport(t *testing.T) {
+	t.Parallel()
 	log := &auditLog{}
 	f := newFixture(t, func(c *Config) { c.Audit = log })
 	f.startAgent("n1", countingImporter)

@@ -12,6 +12,7 @@ import (
 
 // What a node counts is for administrators, and nothing else of it can be asked for.
 func TestNodeMetrics(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "away"}})
 	value := func(text string) http.Handler {

@@ -21,6 +21,7 @@ const (
 // TestConformanceOfObjects runs what others' tests of conformance ask of the API alone about
 // pods, nodes and what they use. Each part is named by the id of its row.
 func TestConformanceOfObjects(t *testing.T) {
+	t.Parallel()
 	for id, test := range map[string]func(*testing.T, *fixture){
 		"cm-lifecycle": func(t *testing.T, f *fixture) {
 			f.watched("configmaps", "default", func() {

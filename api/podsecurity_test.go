@@ -21,6 +21,7 @@ func securePod(name string, privileged bool) string {
 }
 
 func TestPodSecurity(t *testing.T) {
+	t.Parallel()
 	log := &auditLog{}
 	f := newFixture(t, func(c *Config) { c.Audit = log })
 	for name, labels := range map[string]map[string]string{
@@ -69,6 +70,7 @@ func TestPodSecurity(t *testing.T) {
 }
 
 func TestStricterNamespacesTellOfTheirPods(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for _, name := range []string{"a", "b"} {
 		f.want(f.do("POST", "/api/v1/namespaces/default/pods", codec.TypeJSON, securePod(name, true)), 201, "")

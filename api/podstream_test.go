@@ -55,6 +55,7 @@ func (f *fixture) upgrade(token, path string, header ...string) (*tls.Conn, *buf
 }
 
 func TestPodStream(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	pod := testPod("default", "web", "n1")
 	f.put(pod)
@@ -83,6 +84,7 @@ func TestPodStream(t *testing.T) {
 }
 
 func TestPodStreamRefused(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "web", "n1"))
 	f.put(testPod("default", "unbound", ""))

@@ -7,6 +7,7 @@ import (
 )
 
 func TestProfilesAreForAdministrators(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for _, c := range []struct {
 		token, path string

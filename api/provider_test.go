@@ -21,6 +21,7 @@ import (
 
 // TestUsersOfAProvider: who logs in elsewhere is known by the name from there.
 func TestUsersOfAProvider(t *testing.T) {
+	t.Parallel()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)

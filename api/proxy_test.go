@@ -48,6 +48,7 @@ func dialAgent(t *testing.T) http.Handler {
 }
 
 func TestProxy(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	pod := testPod("default", "web", "n1")
 	pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{Name: "http", ContainerPort: 8080}}
@@ -117,6 +118,7 @@ func TestProxy(t *testing.T) {
 
 // A browser adds its user's certificate to what any page asks for.
 func TestForeignPageWritesNothing(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for _, header := range []http.Header{{"Sec-Fetch-Site": {"cross-site"}}, {"Origin": {"https://example.com"}}, {"Origin": {"null"}}} {
 		f.unchanged(func() {
@@ -140,6 +142,7 @@ func TestForeignPageWritesNothing(t *testing.T) {
 
 // TestDebugContainers: one is added to a pod that runs, and nothing else changes so.
 func TestDebugContainers(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "web", "n1"))
 	const path, patch = "/api/v1/namespaces/default/pods/web", "application/strategic-merge-patch+json"

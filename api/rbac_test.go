@@ -46,6 +46,7 @@ func (f *fixture) grant(namespace, subject string, rules ...string) (binding met
 }
 
 func TestUsersMayDoWhatTheirRolesAllow(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.grant("default", "User/ann", "get,list,create - configmaps", "get - namespaces", "get - pods/log", "get,patch,update apps deployments/scale")
 	f.grant("", "Group/system:authenticated", "get /api,/api/*")
@@ -83,6 +84,7 @@ func TestUsersMayDoWhatTheirRolesAllow(t *testing.T) {
 
 // Whoever may only read pods gets no shell, although a WebSocket begins with a GET.
 func TestReadersGetNoShell(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "p", "n1"))
 	f.grant("default", "User/ann", "get - pods,pods/exec")
@@ -94,6 +96,7 @@ func TestReadersGetNoShell(t *testing.T) {
 
 // Bindings to the nodes' group, or to all who are known, widen no agent's permissions.
 func TestRolesGiveAgentsNothing(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for _, subject := range []string{"Group/system:nodes", "Group/system:authenticated", "User/system:node:n1"} {
 		f.grant("", subject, "* * *", "* *")
@@ -105,6 +108,7 @@ func TestRolesGiveAgentsNothing(t *testing.T) {
 }
 
 func TestWatchEndsWithItsRight(t *testing.T) {
+	t.Parallel()
 	for name, interval := range map[string]time.Duration{"at the next change": time.Hour, "without one": 50 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, func(c *Config) { c.BookmarkInterval = interval })
@@ -132,6 +136,7 @@ func TestWatchEndsWithItsRight(t *testing.T) {
 }
 
 func TestNobodyGivesAwayWhatTheyLack(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.grant("default", "User/ann", "create,patch rbac.authorization.k8s.io roles,rolebindings", "get,list - pods")
 	f.grant("", "User/boss", "create,patch rbac.authorization.k8s.io clusterroles,clusterrolebindings", "get - pods")
@@ -183,6 +188,7 @@ func TestNobodyGivesAwayWhatTheyLack(t *testing.T) {
 // An apply is a patch, and where it makes an object a create as well. It grants no permissions
 // that its sender lacks.
 func TestApplyNeedsRights(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.grant("default", "User/ann", "patch,get - configmaps", "patch,create,get rbac.authorization.k8s.io roles")
 	f.put(testConfigMap("default", "seen", nil))

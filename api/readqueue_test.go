@@ -28,6 +28,7 @@ func (f *fixture) leaveOneSlot(q *fairqueue.Queue) {
 // TestLongAnswersAreMadeInTurn has an agent ask for many lists at once, in every
 // form, while others hold all slots.
 func TestLongAnswersAreMadeInTurn(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	var ends []func()
 	for range f.server.readQueue.Idle() {
@@ -59,6 +60,7 @@ func TestLongAnswersAreMadeInTurn(t *testing.T) {
 // TestSlowReadersHoldNoTurn has more clients than there are slots read nothing of
 // long lists and of the beginning of watches.
 func TestSlowReadersHoldNoTurn(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for i := range 20 {
 		big := testConfigMap("default", fmt.Sprint("big", i), nil)
@@ -77,6 +79,7 @@ func TestSlowReadersHoldNoTurn(t *testing.T) {
 // TestChangeIsNotAskedForAgain has a change made whose response finds no memory: a client told to try
 // again would make it twice.
 func TestChangeIsNotAskedForAgain(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.consensus.setHooks(nil, func(fsm.Command, fsm.Result) error { // the estimate was too low, and nothing is left
 		f.exhaust(f.server.memory.Responses, "admin")

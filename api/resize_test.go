@@ -39,6 +39,7 @@ func resizeFixture(t *testing.T) *fixture {
 }
 
 func TestResizeSubresource(t *testing.T) {
+	t.Parallel()
 	f := resizeFixture(t)
 	for resources, want := range map[string]string{
 		"requests: {cpu: 8}":               "QOS Class may not change",
@@ -71,6 +72,7 @@ func TestResizeSubresource(t *testing.T) {
 }
 
 func TestResizeAdmission(t *testing.T) {
+	t.Parallel()
 	f := resizeFixture(t)
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "sized"}}
 	node.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://1"
@@ -107,6 +109,7 @@ func TestResizeAdmission(t *testing.T) {
 }
 
 func TestPodLevelResourcesAndHugePages(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.raiseLevel()
 	try := func(pod, container, medium string, code int, want string) {
@@ -144,6 +147,7 @@ func TestPodLevelResourcesAndHugePages(t *testing.T) {
 
 // A container that cannot shrink keeps its memory, whatever the new pod-level resources say.
 func TestResizeToPodLevelFreesNoQuotaEarly(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"requests.memory", "limits.memory"} {
 		f := newFixture(t)
 		f.raiseLevel()
@@ -169,6 +173,7 @@ func TestResizeToPodLevelFreesNoQuotaEarly(t *testing.T) {
 
 // The limit needs a cgroup that spares the shim, and running containers cannot be put into one.
 func TestFencedPodGetsNoLateCPULimit(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.raiseLevel()
 	for name, c := range map[string]struct {

@@ -9,6 +9,7 @@ import (
 )
 
 func TestBodiesAsEditorsSaveThem(t *testing.T) {
+	t.Parallel()
 	const (
 		path   = "/api/v1/namespaces/default/configmaps"
 		asYAML = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: NAME}\ndata: {a: b}\n"

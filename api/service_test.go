@@ -38,6 +38,7 @@ func serviceBody(name, spec string) string {
 }
 
 func TestServiceAllocation(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	r := f.want(f.do("POST", services, codec.TypeJSON, serviceBody("a", "")), 201, `"ipFamilies":["IPv4"]`)
 	ip := r.text("spec.clusterIP")
@@ -68,6 +69,7 @@ func TestServiceAllocation(t *testing.T) {
 }
 
 func TestServiceUpdatesKeepWhatIsAllocated(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	r := f.want(f.do("POST", services, codec.TypeJSON, serviceBody("a", `"type":"NodePort",`)), 201, "")
 	ip := r.text("spec.clusterIP")
@@ -107,6 +109,7 @@ func TestServiceUpdatesKeepWhatIsAllocated(t *testing.T) {
 }
 
 func TestServicePortsOfTwoProtocolsShareANodePort(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	body := func(second string) string {
 		return `{"metadata":{"name":"dns"},"spec":{"type":"NodePort","clusterIP":"10.43.0.12","ports":[{"name":"t","port":53,"nodePort":30053},{"name":"u","port":` + second + `,"nodePort":30053}]}}`
@@ -117,6 +120,7 @@ func TestServicePortsOfTwoProtocolsShareANodePort(t *testing.T) {
 }
 
 func TestServiceAddressTakenByOthersIsDrawnAgain(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	races := 3
 	f.consensus.setHooks(func(cmd fsm.Command) error {
@@ -135,6 +139,7 @@ func TestServiceAddressTakenByOthersIsDrawnAgain(t *testing.T) {
 }
 
 func TestServiceRangeRunsOut(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.Write.Services.CIDR = netip.MustParsePrefix("10.43.0.0/28") })
 	for i := range 12 { // 16 less network, broadcast, and those of service default/kubernetes and the DNS
 		f.want(f.do("POST", services, codec.TypeJSON, serviceBody("s"+string(rune('a'+i)), "")), 201, "")
@@ -144,6 +149,7 @@ func TestServiceRangeRunsOut(t *testing.T) {
 }
 
 func TestNodeDeletionReleasesItsRange(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w1"}, Spec: corev1.NodeSpec{PodCIDR: "10.42.3.0/24", PodCIDRs: []string{"10.42.3.0/24"}}})
 	node := f.store.View().Get(fsm.Key{Resource: "nodes", Name: "w1"})

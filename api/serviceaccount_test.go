@@ -22,6 +22,7 @@ import (
 // TestServiceAccounts runs what others' tests of conformance ask of the API alone about
 // accounts; the rest is in controllers and in scripts/e2e.
 func TestServiceAccounts(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	accounts := f.typed().CoreV1().ServiceAccounts("default")
 	t.Run("sa-lifecycle", func(t *testing.T) {
@@ -107,6 +108,7 @@ func (v viaFixture) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestPodsGetTheirAccount(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	f.apply(fsm.Op{Verb: fsm.Create, Key: resource.PodTokensKey, UID: "given", Data: []byte("x")}, nil)
 	yes, no := ptr.To(true), ptr.To(false)

@@ -25,6 +25,7 @@ import (
 // TestConformance runs what others' tests of conformance ask of the API alone about
 // services and endpoints. Each part is named by the id of its row.
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	for id, test := range map[string]func(*testing.T){
 		"svc-affinity-switch-clusterip": func(t *testing.T) { switchAffinity(t, corev1.ServiceTypeClusterIP) },
 		"svc-affinity-switch-nodeport":  func(t *testing.T) { switchAffinity(t, corev1.ServiceTypeNodePort) },
@@ -55,6 +56,7 @@ func patchService(t *testing.T, client typedcorev1.ServiceInterface, spec string
 // TestServiceTypesChange takes a Service through every pair of types: it has what
 // its type needs, nothing else, and no reservation is left behind.
 func TestServiceTypesChange(t *testing.T) {
+	t.Parallel()
 	kinds := []corev1.ServiceType{corev1.ServiceTypeClusterIP, corev1.ServiceTypeNodePort, corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeExternalName}
 	for _, from := range kinds {
 		for _, to := range kinds {
@@ -199,6 +201,7 @@ func serviceStatusLifecycle(t *testing.T) {
 }
 
 func TestServiceChangesOfPolicies(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	client := f.typed().CoreV1().Services("default")
 	wish := webService(corev1.ServiceTypeLoadBalancer)
@@ -239,6 +242,7 @@ func TestServiceChangesOfPolicies(t *testing.T) {
 
 // A manifest that is sent again leaves out who holds the address: it stays where it is.
 func TestHolderOfAnAddressStays(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	wish := webService(corev1.ServiceTypeLoadBalancer)
 	wish.Namespace, wish.Annotations = "default", map[string]string{resource.AnnotationHolder: "w1"}
@@ -250,6 +254,7 @@ func TestHolderOfAnAddressStays(t *testing.T) {
 // Addresses of others are for Services only where the servers allow it, but one
 // that was stored before can still be changed in all other ways.
 func TestExternalIPsNeedThePermission(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.Write.Services.ExternalIPs = true })
 	wish := webService(corev1.ServiceTypeClusterIP)
 	wish.Spec.ExternalIPs = []string{"192.0.2.7"}
@@ -359,6 +364,7 @@ func endpointSliceVerbs(t *testing.T) {
 }
 
 func TestIngressGetsTheDefaultClass(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	classes := f.typed().NetworkingV1().IngressClasses()
 	for _, name := range []string{"edge", "other"} {
@@ -382,6 +388,7 @@ func TestIngressGetsTheDefaultClass(t *testing.T) {
 }
 
 func TestIngressWithoutAControllerIsTold(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "edge"}, Spec: networkingv1.IngressClassSpec{Controller: "example.com/edge"}})
 	for class, want := range map[string]string{`"edge"`: "", `"other"`: `there is no IngressClass \"other\"`, "null": "no class is named"} {
@@ -395,6 +402,7 @@ func TestIngressWithoutAControllerIsTold(t *testing.T) {
 }
 
 func TestServiceCIDRIsASetting(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(&networkingv1.ServiceCIDR{ObjectMeta: metav1.ObjectMeta{Name: "kubernetes"}, Spec: networkingv1.ServiceCIDRSpec{CIDRs: []string{"10.43.0.0/16"}}})
 	const path = "/apis/networking.k8s.io/v1/servicecidrs"

@@ -12,6 +12,7 @@ import (
 const annsRequest = "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUlISU1IQUNBUUF3RGpFTU1Bb0dBMVVFQXd3RFlXNXVNRmt3RXdZSEtvWkl6ajBDQVFZSUtvWkl6ajBEQVFjRApRZ0FFcWl3cTZHb09HQjBFL01ycFR6U1FjU2UycXhPbDZHWUpicVVZV0VHVEtSWHpTT0o5bUdVNHpaTDE4Wnh2Cm9kZFlVSllnN2VWdjVIRHRtVmIyWjJjelRhQUFNQW9HQ0NxR1NNNDlCQU1DQTBnQU1FVUNJUURGdmtTL3RzSVMKdzlUQVBNZ1BoMWpXQXdjN0luYkpoSVdzRXo4MUt3UmtxQUlnZTd4Q2RocEczNWM4N1pOeVY5cWNGL2oyVXVOYgpRa2pXQW1oa2VhR29TSTA9Ci0tLS0tRU5EIENFUlRJRklDQVRFIFJFUVVFU1QtLS0tLQo="
 
 func TestSignersAndApproversNeedTheSignersRight(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const path = "/apis/certificates.k8s.io/v1/certificatesigningrequests"
 	f.grant("", "Group/system:authenticated", "create,get,update certificates.k8s.io certificatesigningrequests,certificatesigningrequests/approval,certificatesigningrequests/status")

@@ -24,6 +24,7 @@ const (
 )
 
 func TestCSIWaitsForTheUpgrade(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.apply(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelExtensions)}, nil)
 	create := func(code int, text string) {
@@ -46,6 +47,7 @@ func TestCSIWaitsForTheUpgrade(t *testing.T) {
 }
 
 func TestCSIFieldsAreRefusedByTheLocalClass(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.raiseLevel()
 	f.storageCalls("admin", []storageCall{
@@ -63,6 +65,7 @@ func TestCSIFieldsAreRefusedByTheLocalClass(t *testing.T) {
 }
 
 func TestCSIChangesAreCharged(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.raiseLevel()
 	const a, quotas = claimsAPI + "/a", "/api/v1/namespaces/default/resourcequotas"
@@ -96,6 +99,7 @@ func TestCSIChangesAreCharged(t *testing.T) {
 
 // Another class would bring its quota and its allowVolumeExpansion to an existing volume.
 func TestClaimKeepsItsClass(t *testing.T) {
+	t.Parallel()
 	const annotate = `{"metadata":{"annotations":{"volume.beta.kubernetes.io/storage-class":"gold"}}}`
 	newFixture(t).storageCalls("admin", []storageCall{
 		{"POST", claimsAPI, claimJSON("static", `"volumeName":"v","storageClassName":""`), 201, ""},

@@ -12,12 +12,17 @@ import (
 // A user who fills the servers' memory harms all others, for good: the state comes back
 // with each restart.
 func TestStateHasABound(t *testing.T) {
+	t.Parallel()
 	const limit = 1 << 20
 	f := newFixture(t, func(cfg *Config) { cfg.Write.MaxStateBytes = limit })
 	fill := func(name string, size int) reply {
 		return f.do("POST", configMaps, codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":%q},"data":{"a":%q}}`, name, strings.Repeat("x", size)))
 	}
 	const full = "delete unneeded objects, or start the servers with a higher --max-state-bytes"
+	const growing = 32 // small objects, because a patch decodes and returns the whole object
+	for i := range growing {
+		f.want(fill(fmt.Sprint("small-", i), 1), 201, "")
+	}
 	for i := range 10 {
 		f.want(fill(fmt.Sprint("a-", i), 100_000), 201, "")
 	}
@@ -32,7 +37,7 @@ func TestStateHasABound(t *testing.T) {
 
 	// Growth in small steps is limited too. Deletions still work.
 	for i := 0; f.store.View().Size() < StateReserve(limit)-write.SmallGrowth; i++ {
-		f.want(f.do("PATCH", configMaps+"/a-1", mergePatch, fmt.Sprintf(`{"data":{"b-%d":%q}}`, i, strings.Repeat("x", 900))), 200, "")
+		f.want(f.do("PATCH", fmt.Sprint(configMaps, "/small-", i%growing), mergePatch, fmt.Sprintf(`{"data":{"b-%d":%q}}`, i, strings.Repeat("x", 900))), 200, "")
 	}
 	f.want(f.do("PATCH", configMaps+"/a-1", mergePatch, fmt.Sprintf(`{"data":{"c":%q}}`, strings.Repeat("x", 1000))), 507, full)
 	f.want(f.do("DELETE", pods+"/before", "", ""), 200, "")

@@ -123,6 +123,7 @@ const robot = "system:serviceaccount:default:robot"
 // TestTokenEnds: a token is good until its time is up, or what it is bound to is gone or was
 // replaced.
 func TestTokenEnds(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	f.put(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "key"}})
 	plain := f.mustToken(authenticationv1.TokenRequestSpec{})
@@ -154,6 +155,7 @@ func TestTokenEnds(t *testing.T) {
 
 // TestForgedTokensAreRefused, whatever is wrong with them, with 401.
 func TestForgedTokensAreRefused(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	good := f.mustToken(authenticationv1.TokenRequestSpec{})
 	parsed, err := jwt.ParseSigned(good, []jose.SignatureAlgorithm{jose.ES256})
@@ -199,6 +201,7 @@ func TestForgedTokensAreRefused(t *testing.T) {
 
 // TestKeysAreReplaced: a token outlives the period in which it was signed.
 func TestKeysAreReplaced(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	f.consensus.advance(30*24*time.Hour - time.Duration(f.consensus.Now().Unix()%(30*24*3600))*time.Second - time.Minute)
 	before := f.mustToken(authenticationv1.TokenRequestSpec{ExpirationSeconds: ptr.To[int64](24 * 3600)})
@@ -214,6 +217,7 @@ func TestKeysAreReplaced(t *testing.T) {
 
 // TestAudienceIsAList: Vault refuses a token that has a single audience as a string.
 func TestAudienceIsAList(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	text := f.mustToken(authenticationv1.TokenRequestSpec{Audiences: []string{"vault"}})
 	claims, err := base64.RawURLEncoding.DecodeString(strings.Split(text, ".")[1])
@@ -233,6 +237,7 @@ func keyOfToken(t *testing.T, text string) string {
 
 // TestNodeGetsTokensOfItsPods, and no others.
 func TestNodeGetsTokensOfItsPods(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	f.put(robotPod("elsewhere", "w2"))
 	for _, c := range []struct {
@@ -254,6 +259,7 @@ func TestNodeGetsTokensOfItsPods(t *testing.T) {
 }
 
 func TestTokenRequestIsChecked(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	const path = "/api/v1/namespaces/default/serviceaccounts/robot/token"
 	f.unchanged(func() {
@@ -282,6 +288,7 @@ func TestTokenRequestIsChecked(t *testing.T) {
 
 // TestTokenReview tells others who a token stands for, and on which pod and node.
 func TestTokenReview(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	text := f.mustToken(authenticationv1.TokenRequestSpec{Audiences: []string{"vault", "shop"}, BoundObjectRef: boundTo("Pod", "web")})
 	review := func(as, text string, audiences ...string) authenticationv1.TokenReviewStatus {
@@ -331,6 +338,7 @@ func TestRequestsEndWithTheirToken(t *testing.T) {
 
 // A watch ends with the account whose token began it, whatever roles are bound to its name.
 func TestWatchEndsWithItsAccount(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	f.grant("default", "User/"+robot, "watch - configmaps")
 	text := f.mustToken(authenticationv1.TokenRequestSpec{})

@@ -15,6 +15,7 @@ import (
 // Programs outside of the cluster, such as those that deliver software into it, log in with a
 // token from a Secret, for years.
 func TestTokenInASecret(t *testing.T) {
+	t.Parallel()
 	f := tokenFixture(t)
 	const secrets, whoami = "/api/v1/namespaces/default/secrets", "/apis/authentication.k8s.io/v1/selfsubjectreviews"
 	f.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: resource.RootCAConfigMap}, Data: map[string]string{"ca.crt": "the CA"}})

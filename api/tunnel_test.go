@@ -59,6 +59,7 @@ func relayAgent(t testing.TB, addr string) http.Handler {
 }
 
 func TestTunnelTriesOtherEndpoints(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	pod := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "alive") }))
 	defer pod.Close()

@@ -25,6 +25,7 @@ const (
 )
 
 func TestUpdateRules(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a","finalizers":["x/y"]},"data":{"k":"v"}}`), 201, "")
 	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"dying","finalizers":["x/y"]}}`), 201, "")
@@ -73,6 +74,7 @@ func TestUpdateRules(t *testing.T) {
 }
 
 func TestStrategicPatchMergesByKey(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
 	f.want(f.do("PATCH", deployments+"/web", strategic, `{"spec":{"template":{"spec":{"containers":[{"name":"c","image":"i:2","env":[{"name":"B","value":"2"}]}]}}}}`), 200, `"image":"i:2"`)
@@ -89,6 +91,7 @@ func TestStrategicPatchMergesByKey(t *testing.T) {
 }
 
 func TestWritesThatChangeNothing(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
 	version := f.do("GET", deployments+"/web", "", "").text("metadata.resourceVersion")
@@ -109,6 +112,7 @@ func TestWritesThatChangeNothing(t *testing.T) {
 }
 
 func TestGenerationAndStatus(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, `"generation":1`)
 	steps := []struct{ name, method, path, contentType, body, generation, text string }{
@@ -135,6 +139,7 @@ func TestGenerationAndStatus(t *testing.T) {
 }
 
 func TestManagedFieldsAreKept(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	list := `[{"manager":"helm","operation":"Update","apiVersion":"v1","fieldsType":"FieldsV1","fieldsV1":{"f:data":{"f:k":{}}}}]`
 	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"},"data":{"k":"v"}}`), 201, "")
@@ -148,6 +153,7 @@ func TestManagedFieldsAreKept(t *testing.T) {
 }
 
 func TestScale(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	f := newFixture(t)
 	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
@@ -181,6 +187,7 @@ func TestScale(t *testing.T) {
 }
 
 func TestBinding(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	f := newFixture(t)
 	pod := func(name string) {

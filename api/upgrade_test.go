@@ -17,6 +17,7 @@ import (
 
 // Earlier releases stored a hostNetwork template with its hostPorts defaulted.
 func TestManifestSentAgainKeepsFormerDefaults(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"deployments", "statefulsets", "daemonsets"} {
 		f, kind := newFixture(t), resource.ByGroupResource(name+".apps")
 		path := "/apis/apps/v1/namespaces/default/" + name
@@ -35,6 +36,7 @@ func TestManifestSentAgainKeepsFormerDefaults(t *testing.T) {
 }
 
 func TestStoredFaultsStayUpdatable(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const path = "/api/v1/namespaces/default/pods"
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a", UID: "a"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{
@@ -54,6 +56,7 @@ func TestStoredFaultsStayUpdatable(t *testing.T) {
 
 // The server adds to two lists that an apply replaces as a whole.
 func TestPodAppliedAgainKeepsWhatTheServerAdded(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const path, pod = "/api/v1/namespaces/default/pods/a", `{"apiVersion":"v1","kind":"Pod","metadata":{"labels":{"h":"1"}},"spec":{
 		"containers":[{"name":"c","image":"i"}],"tolerations":[{"key":"k","operator":"Exists"}],"affinity":{"podAntiAffinity":{
@@ -63,6 +66,7 @@ func TestPodAppliedAgainKeepsWhatTheServerAdded(t *testing.T) {
 }
 
 func TestFirstApplyAfterAnAutoscaler(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	d := &appsv1.Deployment{}
 	if err := json.Unmarshal([]byte(deploymentBody), d); err != nil {

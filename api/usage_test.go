@@ -10,6 +10,7 @@ import (
 
 // Agents measure, but which pods are theirs is for the state to say.
 func TestUsage(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for _, name := range []string{"n1", "away"} {
 		node := readyNode(name, map[string]string{"disk": name})

@@ -86,6 +86,7 @@ func (e rawEvent) String() string {
 }
 
 func TestWatchResumesWithoutLossInOrder(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	var revisions []string
 	for i := range 20 {
@@ -119,6 +120,7 @@ func TestWatchResumesWithoutLossInOrder(t *testing.T) {
 }
 
 func TestWatchWithoutRevisionStartsWithTheState(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testConfigMap("default", "a", nil))
 	f.put(testConfigMap("default", "b", nil))
@@ -133,6 +135,7 @@ func TestWatchWithoutRevisionStartsWithTheState(t *testing.T) {
 }
 
 func TestWatchSelectorTransitions(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	in, out := map[string]string{"app": "a", "step": "1"}, map[string]string{"app": "b"}
 	cm := testConfigMap("default", "c", in)
@@ -168,6 +171,7 @@ func TestWatchSelectorTransitions(t *testing.T) {
 }
 
 func TestWatchListEndsInitialEventsWithABookmark(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testConfigMap("default", "a", nil))
 	list := query("watch", "1", "sendInitialEvents", "true", "allowWatchBookmarks", "true", "resourceVersionMatch", "NotOlderThan")
@@ -199,6 +203,7 @@ func TestWatchListEndsInitialEventsWithABookmark(t *testing.T) {
 }
 
 func TestWatchBookmarksAndTimeout(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.BookmarkInterval = 20 * time.Millisecond })
 	path := "/api/v1/configmaps" + query("watch", "1", "allowWatchBookmarks", "true", "resourceVersion", f.revision())
 	w := f.rawWatch(path, "")
@@ -229,6 +234,7 @@ func TestWatchBookmarksAndTimeout(t *testing.T) {
 
 // TestWatchLeavesServerLeftBehind: its client would hear of no change for up to an hour.
 func TestWatchLeavesServerLeftBehind(t *testing.T) {
+	t.Parallel()
 	var behind atomic.Bool
 	f := newFixture(t, func(c *Config) {
 		c.BookmarkInterval = 20 * time.Millisecond
@@ -252,6 +258,7 @@ func TestWatchLeavesServerLeftBehind(t *testing.T) {
 }
 
 func TestWatchTooOld(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	old := f.revision()
 	w := f.rawWatch("/api/v1/configmaps"+query("watch", "1", "resourceVersion", old), "")
@@ -273,6 +280,7 @@ func TestWatchTooOld(t *testing.T) {
 }
 
 func TestWatchLeftBehindEndsWithError(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	cursor, err := f.store.Cursor(f.store.View().Revision())
 	if err != nil {
@@ -308,6 +316,7 @@ func (r *streamRecorder) WriteHeader(int)     {}
 func (r *streamRecorder) Flush()              {}
 
 func TestWatchFromTheFuture(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.RevisionWait = 50 * time.Millisecond })
 	resp, body := f.get("admin", "/api/v1/configmaps"+query("watch", "1", "resourceVersion", "999999"), "")
 	if resp.StatusCode != http.StatusGatewayTimeout || !strings.Contains(string(body), "ResourceVersionTooLarge") {
@@ -349,6 +358,7 @@ func readAfter(body io.Reader, f *fixture, t *testing.T) io.Reader {
 }
 
 func TestWatchTable(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.put(testPod("default", "a", "n1"))
 	w := f.rawWatch("/api/v1/namespaces/default/pods?watch=1", "application/json;as=Table;v=v1;g=meta.k8s.io,application/json")
@@ -370,6 +380,7 @@ func TestWatchTable(t *testing.T) {
 }
 
 func TestWatchEndsWhenTheServerCloses(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	w := f.rawWatch("/api/v1/configmaps?watch=1&allowWatchBookmarks=true&resourceVersion="+f.revision(), "")
 	f.server.Close()

@@ -27,6 +27,7 @@ func recoveryFixture(t *testing.T) *fixture {
 }
 
 func TestDeadWebhookFailsNoRecoveryWrite(t *testing.T) {
+	t.Parallel()
 	for _, phase := range []string{"mutating", "validating"} {
 		f := recoveryFixture(t)
 		f.grant("default", "User/system:serviceaccount:default:hook", "create coordination.k8s.io leases")
@@ -49,6 +50,7 @@ func TestDeadWebhookFailsNoRecoveryWrite(t *testing.T) {
 }
 
 func TestLiveWebhookDecidesOnRecoveryWrites(t *testing.T) {
+	t.Parallel()
 	f := recoveryFixture(t)
 	f.webhook("validating", "no", "*/*", func(r *hookRequest, out *hookResponse) {
 		if out.Allowed = false; strings.Contains(string(r.Object.Raw), "stall") {
@@ -68,6 +70,7 @@ func TestLiveWebhookDecidesOnRecoveryWrites(t *testing.T) {
 // Two dead webhooks in different namespaces. The pod of one never escapes the other, so only a
 // namespaceSelector brings them back, and the error says so.
 func TestWebhookPodsEscapeNoOtherWebhook(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for _, name := range []string{"a", "b"} {
 		f.want(f.do("POST", "/api/v1/namespaces", codec.TypeJSON, object(name, `"spec":{}`)), 201, "")

@@ -93,6 +93,7 @@ func addPatch(path, value string) []byte {
 }
 
 func TestWebhookSeesEveryOperation(t *testing.T) {
+	t.Parallel()
 	log := &auditLog{}
 	f := newFixture(t, func(c *Config) { c.Audit = log })
 	f.put(testPod("default", "p", "n1"))
@@ -142,6 +143,7 @@ func TestWebhookSeesEveryOperation(t *testing.T) {
 }
 
 func TestWebhookMutatesThroughTheTunnel(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.want(f.do("POST", inDefault+"limitranges", codec.TypeJSON, object("l", `"spec":{"limits":[{"type":"Container","default":{"cpu":"1"}}]}`)), 201, "")
 	f.webhook("mutating", "a", "pods", func(r *hookRequest, out *hookResponse) {
@@ -160,6 +162,7 @@ func TestWebhookMutatesThroughTheTunnel(t *testing.T) {
 }
 
 func TestWebhookLeavesAPodThatIsNoLongerReady(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.putService("hook", "old")
 	f.put(testPod("default", "hook-new", "new"))
@@ -177,6 +180,7 @@ func TestWebhookLeavesAPodThatIsNoLongerReady(t *testing.T) {
 }
 
 func TestWebhookMatching(t *testing.T) {
+	t.Parallel()
 	f := newWidgetFixture(t)
 	f.webhook("mutating", "m", "widgets", func(r *hookRequest, out *hookResponse) {
 		out.Patch = addPatch("/metadata/labels", fmt.Sprintf(`{"seen":"%s-as-%s"}`, r.RequestKind.Version, r.Kind.Version))
@@ -252,6 +256,7 @@ func TestWebhookEndsBeforeItsRequest(t *testing.T) {
 
 // The waiting requests are large and under a quota, and there are more of them than slots.
 func TestWebhookDelaysOnlyMatchingRequests(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.Write.MaxAtOnce = 8 })
 	f.leaveOneSlot(f.server.bodyQueue)
 	f.want(f.do("POST", inDefault+"resourcequotas", codec.TypeJSON, object("q", `"spec":{"hard":{"configmaps":"99","secrets":"99"}}`)), 201, "")
@@ -282,6 +287,7 @@ func TestWebhookDelaysOnlyMatchingRequests(t *testing.T) {
 }
 
 func TestWebhookIsCalledOnce(t *testing.T) {
+	t.Parallel()
 	for name, meanwhile := range map[string]func(*fixture){
 		"quota conflict": func(f *fixture) { f.newIn("secrets", "other") },
 		"outcome table overflows": func(f *fixture) {
@@ -314,6 +320,7 @@ func TestWebhookIsCalledOnce(t *testing.T) {
 }
 
 func TestWebhookConfigurationIsValidated(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	for _, phase := range []string{"mutating", "validating"} {
 		for _, kind := range []string{"webhookconfigurations", "admissionpolicies", "admissionpolicybindings"} {

@@ -36,6 +36,7 @@ func (f *fixture) populate(nodes int) {
 }
 
 func TestRequestsReadTheSameAtAnySize(t *testing.T) {
+	t.Parallel()
 	small, large := newFixture(t), newFixture(t)
 	small.populate(2)
 	large.populate(60)
@@ -71,6 +72,7 @@ func TestRequestsReadTheSameAtAnySize(t *testing.T) {
 
 // The index has only the newest state, and later pages are of an older one.
 func TestIndexedListsKeepTheirRevision(t *testing.T) {
+	t.Parallel()
 	for _, o := range []metav1.ListOptions{{LabelSelector: "app=web"}, {FieldSelector: "spec.nodeName=w1"}} {
 		f := newFixture(t)
 		all := []*corev1.Pod{testPod("default", "a", "w1"), testPod("default", "b", "w1"), testPod("kube-public", "c", "w1"), testPod("kube-system", "d", "w1")}
@@ -97,6 +99,7 @@ func TestIndexedListsKeepTheirRevision(t *testing.T) {
 }
 
 func TestNodeLosesSecretWithItsLastPod(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.populate(1)
 	const secret = "/api/v1/namespaces/default/secrets/n000"
@@ -108,6 +111,7 @@ func TestNodeLosesSecretWithItsLastPod(t *testing.T) {
 }
 
 func TestStatusPatchOfNodeKeepsTheRest(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	f.populate(1)
 	const path = pods + "/n000-000/status"
@@ -130,6 +134,7 @@ func (f *fixture) wakeups() (count int) {
 }
 
 func TestChangeWakesOnlyItsWatchers(t *testing.T) {
+	t.Parallel()
 	const nodes = 20
 	f := newFixture(t)
 	var byNode, byName [nodes]*rawWatch
@@ -148,6 +153,7 @@ func TestChangeWakesOnlyItsWatchers(t *testing.T) {
 }
 
 func TestCreatesUnderOneQuotaDoNotConflict(t *testing.T) {
+	t.Parallel()
 	const creates = 100
 	f := newFixture(t)
 	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"1000"}}}`), 201, "")
@@ -174,6 +180,7 @@ func TestCreatesUnderOneQuotaDoNotConflict(t *testing.T) {
 }
 
 func TestAgentWatchesProveTheirHistory(t *testing.T) {
+	t.Parallel()
 	const path = "/api/v1/nodes?watch=1&allowWatchBookmarks=true&resourceVersion="
 	open := func(f *fixture, revision string) *rawWatch {
 		resp := f.open(testContext(t), "node:n000", path+revision, "")

@@ -25,6 +25,7 @@ const (
 // TestConformanceOfWorkloads runs what others' tests of conformance ask of the API alone
 // about objects that make pods. Each part is named by the id of its row.
 func TestConformanceOfWorkloads(t *testing.T) {
+	t.Parallel()
 	for id, test := range map[string]func(*fixture){
 		"sts-list-patch-bulk-delete": func(f *fixture) {
 			patchAndDeleteAll(f, pathSets, oneSpec, `{"spec":{"replicas":3}}`, "spec.replicas", "3")
@@ -132,6 +133,7 @@ func scaleLifecycle(f *fixture, path, content string) {
 // TestRevisionBringsATemplateBack does what kubectl rollout undo does: it sends the data of
 // a ControllerRevision as a patch.
 func TestRevisionBringsATemplateBack(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const path = "/apis/apps/v1/namespaces/default/controllerrevisions"
 	f.want(f.do("POST", pathDaemons, codec.TypeJSON, object("d", strings.Replace(oneSpec, `"spec":{"containers"`, `"spec":{"nodeSelector":{"a":"b"},"containers"`, 1))), 201, "")
@@ -147,6 +149,7 @@ func TestRevisionBringsATemplateBack(t *testing.T) {
 
 // TestStatefulSetWithClaimsChanges: its template changes as that of one without claims does.
 func TestStatefulSetWithClaimsChanges(t *testing.T) {
+	t.Parallel()
 	f := newFixture(t)
 	const path = "/apis/apps/v1/namespaces/default/statefulsets"
 	f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"db"},"spec":{"serviceName":"db","selector":{"matchLabels":{"app":"db"}},
