@@ -30,7 +30,7 @@ var (
 	// unexportedType matches a lower-case name that is not that of a parameter.
 	unexportedType = regexp.MustCompile(`[ *\](\[{]([a-z]\w*)\b(?:[,;)}\]\[]|$)`)
 	// counter matches the constants whose purpose is to rise.
-	counter = regexp.MustCompile(`^(Level|Generation): value changed`)
+	counter = regexp.MustCompile(`^(Level|Generation): value changed from (\d+) to (\d+)$`)
 )
 
 // goAPI holds today's packages.
@@ -240,12 +240,21 @@ func (a *goAPI) incompatible(released, today set) (broken []string) {
 			continue
 		}
 		for _, c := range apidiff.Changes(old, now).Changes {
-			if !c.Compatible && !counter.MatchString(c.Message) {
+			if !c.Compatible && !counterRose(c.Message) {
 				report(c.Message)
 			}
 		}
 	}
 	return broken
+}
+
+func counterRose(change string) bool {
+	m := counter.FindStringSubmatch(change)
+	if m == nil {
+		return false
+	}
+	number := func(digits string) constant.Value { return constant.MakeFromLiteral(digits, token.INT, 0) }
+	return constant.Compare(number(m[2]), token.LSS, number(m[3]))
 }
 
 // check type-checks lines as the declarations of p.

@@ -30,24 +30,54 @@ func (s scanner) fields(n ast.Node) bool {
 	return false
 }
 
-// structFields adds the JSON names of a struct that has at least one json tag.
+// structFields adds the JSON names and types of a struct that has at least one json tag.
 func (s scanner) structFields(owner string, t *types.Struct) {
 	if !strings.Contains(t.String(), `json:\"`) {
 		return
 	}
+	for _, f := range jsonFields(t, nil) {
+		if f.name == "-" {
+			continue
+		}
+		s.found.add("json", owner, f.name)
+		if f.kind != "any" { // the source does not say what such a field holds
+			s.found.add("json", owner, f.name, "is", f.kind)
+		}
+	}
+}
+
+type jsonField struct{ name, kind string }
+
+// jsonFields lists a struct's fields. As in encoding/json, an embedded struct without a name in its
+// tag stands for its own fields, unless a field of the outer one has their name.
+func jsonFields(t *types.Struct, outer []*types.Struct) (fields []jsonField) {
+	if slices.Contains(outer, t) {
+		return nil
+	}
+	var promoted []jsonField
 	for i := range t.NumFields() {
+		f := t.Field(i)
 		name, options, _ := strings.Cut(reflect.StructTag(t.Tag(i)).Get("json"), ",")
-		if f := t.Field(i); name != "-" && f.Exported() && (name != "" || !f.Embedded()) {
+		inner := f.Type().Underlying()
+		if p, ok := inner.(*types.Pointer); ok {
+			inner = p.Elem().Underlying()
+		}
+		if embedded, ok := inner.(*types.Struct); ok && f.Embedded() && name == "" {
+			promoted = append(promoted, jsonFields(embedded, append(outer, t))...)
+		} else if f.Exported() {
 			kind := jsonType(f.Type(), nil)
 			if slices.Contains(strings.Split(options, ","), "string") {
 				kind = "quoted " + kind
 			}
-			s.found.add("json", owner, cmp.Or(name, f.Name()))
-			if kind != "any" { // the source does not say what such a field holds
-				s.found.add("json", owner, cmp.Or(name, f.Name()), "is", kind)
-			}
+			fields = append(fields, jsonField{cmp.Or(name, f.Name()), kind})
 		}
 	}
+	for _, p := range promoted {
+		if !slices.ContainsFunc(fields, func(f jsonField) bool { return f.name == p.name }) {
+			fields = append(fields, p)
+		}
+	}
+	return fields
 }
 
 // jsonType describes how encoding/json writes a type. It names none of our Go types, so they can be

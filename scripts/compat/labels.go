@@ -103,6 +103,9 @@ func (s scanner) constructorLabels(call *ast.CallExpr, site bindings) {
 			labels = append(labels, s.evaluate(arg, site, 0)...)
 		}
 	}
+	for _, name := range names { // also those that metricName does not match
+		s.found.add("metric", name)
+	}
 	for _, pair := range product(names, " ", labels) {
 		s.found.add("label", pair)
 	}

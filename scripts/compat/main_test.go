@@ -96,6 +96,7 @@ func TestRemovalsFailAndAdditionsPass(t *testing.T) {
 		{"Port int", "Port, Added int", ""},
 		{"type status", "type renamed", ""},
 		{"0.25, 1", "0.25, 2", ""},
+		{"0.25, 1", "0.25, 0", "Level: value changed"},
 		{"0.25, 1", "0.5, 1", "Ratio: value changed"},
 		{"Validate", "Check", "Validate: removed"},
 		{"Promoted", "promoted", "Promoted: removed"},
@@ -206,7 +207,9 @@ type status struct {
 	Role  Role
 	Next  *status
 	Extra any
+	Info
 }
+type Info struct{ Version string }
 
 func (Role) MarshalText() ([]byte, error) { return nil, nil }
 `
@@ -214,6 +217,9 @@ func (Role) MarshalText() ([]byte, error) { return nil, nil }
 		{"uint64", "*int64", ""},
 		{"Role  Role", "Role  string", ""},
 		{"Extra any", "Extra int", ""},
+		{"	Info\n", "	Version string\n", ""},
+		{"	Info\n", "", "json api.status Version: removed"},
+		{"	Info\n", "	Info `json:\"info\"`\n", "json api.status Version: removed"},
 		{"uint64", "string", "term is integer: changed to string"},
 		{"uint64", "float64", "term is integer: changed to number"},
 		{`term\"`, `term,string\"`, "changed to quoted integer"},
@@ -249,6 +255,7 @@ func init() {
 	counter("reads_total", "code", "flow")
 	counter("writes_total", "code")
 	prometheus.NewDesc("shepherd_up", "Help.", nil, map[string]string{"zone": "a"})
+	prometheus.NewDesc("probes_total", "Help.", nil, nil)
 	println("shepherd_drops_total{pod=%q,direction=%q} %d", "namespace=%q,image=%q")
 }
 `
@@ -256,6 +263,7 @@ func init() {
 		{`"writes_total", "code"`, `"writes_total", "added", "code"`, ""},
 		{`"writes_total", "code"`, `"writes_total"`, "label shepherd_writes_total code: removed"},
 		{`"verb"`, `"method"`, "label shepherd_reads_total verb: removed"},
+		{"probes_total", "checks_total", "metric probes_total: removed"},
 		{`"zone"`, `"region"`, "label shepherd_up zone: removed"},
 		{",direction=%q", "", "label shepherd_drops_total direction: removed"},
 		{"image=", "tag=", "label * image: removed"},

@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	metricName = regexp.MustCompile(`^(shepherd|apiserver|kubelet|(container|pod|node|machine)_[a-z]+)(_[a-z0-9]+)+$`)
+	metricName = regexp.MustCompile(`^(shepherd|apiserver|kubelet|(container|pod|node|machine)_[a-z]+)(_[a-z0-9]+)+$|^container_threads$`)
 	metricType = regexp.MustCompile(`# TYPE (\w+)`) // where the text format is written by hand
 	urlPath    = regexp.MustCompile(`^([A-Z]+ )?/\.?[a-z]`)
 )
