@@ -92,7 +92,8 @@ func (s *Store) commit(ctx context.Context, st *staging, sources []source) error
 		}
 		for _, src := range sources {
 			for _, blob := range [][]byte{src.manifest, src.config} {
-				if err := atomicfile.Save(s.blobPath(digestBytes(blob)), blob, 0o600); err != nil {
+				// Save would list all blobs. The store removes leftovers with the unused ones.
+				if err := atomicfile.SaveShared(s.blobPath(digestBytes(blob)), blob, 0o600); err != nil {
 					return fmt.Errorf("write blob: %w", err)
 				}
 			}
