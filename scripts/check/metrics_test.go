@@ -22,7 +22,7 @@ var (
 	metricDefinition = regexp.MustCompile(`(?:(Histogram|Counter|Gauge)Opts\{[^{}]*?)?"([a-z][a-z0-9_]+)"[,:]\s*(?:"(counter|gauge)",\s*)?(?:Help:\s*|\{)?"([A-Z1][^"\n]*\.)"`)
 	metricText       = regexp.MustCompile(`()# HELP (\w+) ()(.*?)\\n`) // the same groups, in the exposition format
 	metricPrefix     = regexp.MustCompile(`"((?:shepherd|kubelet|container)_\w+)_" ?\+|Namespace: "(\w+)", Subsystem: "(\w+)"`)
-	metricFamily     = regexp.MustCompile(`^(shepherd|apiserver|kubelet|container|node|machine)_`)
+	metricFamily     = regexp.MustCompile(`^(shepherd|apiserver|kubelet|kubernetes|container|node|machine)_`)
 )
 
 type metric struct{ kind, help, file string }
