@@ -5,7 +5,9 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/write"
@@ -89,7 +91,7 @@ func TestStalledWebhookHoldsUpNoOtherWriter(t *testing.T) {
 			}
 		}
 	})
-	done := make(chan reply, 1)
+	done, begun, firstWasQuick := make(chan reply, 1), time.Now(), false
 	go func() { done <- patch("stalled") }()
 	for round, key := range []string{"first", "second", "third", ""} {
 		select {
@@ -97,7 +99,10 @@ func TestStalledWebhookHoldsUpNoOtherWriter(t *testing.T) {
 		case r := <-done:
 			t.Fatalf("round %d: %d %s", round, r.code, r.body)
 		}
-		if round == 2 && f.server.writes.IsLocked(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
+		if round == 1 { // on a busy machine it is slow too, and the write is starved by round 2
+			firstWasQuick = time.Since(begun) < time.Second
+		}
+		if round == 2 && firstWasQuick && f.server.writes.IsLocked(fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}) {
 			t.Error("the write keeps its place although its webhook is known to be slow")
 		}
 		if key != "" {
@@ -106,4 +111,28 @@ func TestStalledWebhookHoldsUpNoOtherWriter(t *testing.T) {
 		proceed <- struct{}{}
 	}
 	f.want(<-done, 200, `"data":{"first":"v","second":"v","stalled":"v","third":"v"}`)
+}
+
+// A healthy webhook takes longer than a write may usually hold its lock. During each call, a
+// controller changes the object, unless it has to yield.
+func TestSlowWebhookStarvesNoWrite(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, func(c *Config) { c.RequestTimeout, c.Write.DecisionTimeout = 3*time.Minute, 3*time.Minute })
+	f.want(f.do("POST", configMaps, codec.TypeJSON, object("hot", `"data":{"n":"0"}`)), 201, "")
+	key := fsm.Key{Resource: "configmaps", Namespace: "default", Name: "hot"}
+	var lost atomic.Int32
+	f.webhook("validating", "v", "configmaps", func(*hookRequest, *hookResponse) {
+		<-time.After(2100 * time.Millisecond)
+		if f.server.writes.Starved([]fsm.Op{{Verb: fsm.Update, Key: key}}) == nil {
+			live := f.store.View().Get(key)
+			data := append([]byte(nil), live.Data...)
+			data[len(data)-1] ^= 1
+			f.consensus.apply(fsm.Command{Term: 1, Ops: []fsm.Op{{Verb: fsm.Update, Key: key, UID: live.UID, Data: data}}})
+			lost.Add(1)
+		}
+	})
+	f.want(f.do("PATCH", configMaps+"/hot", mergePatch, `{"metadata":{"labels":{"x":"y"}}}`), 200, `"x":"y"`)
+	if locked := f.server.writes.IsLocked(key); lost.Load() < write.StarvedAfter || locked {
+		t.Errorf("the write lost %d times; the object is still locked: %v", lost.Load(), locked)
+	}
 }

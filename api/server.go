@@ -171,16 +171,13 @@ func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) *wire.R
 	return s.writes.Handle(ctx, req)
 }
 
-// maxYield is how long a controller waits for a starved write.
-const maxYield = 5 * time.Second
-
 // Yield is for controllers, before they propose. It waits while a client's write to one of the
 // same objects keeps losing to them, as it does if a webhook makes it the slower one.
 func (s *Server) Yield(ctx context.Context, ops []fsm.Op) {
 	if starved := s.writes.Starved(ops); starved != nil {
 		select {
 		case <-starved:
-		case <-time.After(maxYield):
+		case <-time.After(write.MaxYield):
 		case <-ctx.Done():
 		}
 	}

@@ -15,6 +15,8 @@ const (
 	StarvedAfter = 2
 	// maxHold is how long a write keeps the head of its queues while it is planned again.
 	maxHold = 2 * time.Second
+	// MaxYield is how long other writers wait for one plan of a starved write.
+	MaxYield = 5 * time.Second
 )
 
 // lockKeys puts a write at the head of the queues of the objects that its plan changes. It
@@ -24,6 +26,9 @@ func (w *write) lockKeys(ctx context.Context, v *fsm.View, p *plan) (stale bool,
 	if p.live != nil && w.objectLock == nil {
 		w.counterLock.release() // always in this order, or two writes could wait for each other
 		if w.objectLock, stale, err = w.lockKey(ctx, v, p.live.Key); stale || err != nil {
+			if stale {
+				w.noteOvertaken()
+			}
 			return stale, err
 		}
 	}
@@ -52,29 +57,55 @@ func (w *write) lockKey(ctx context.Context, v *fsm.View, key fsm.Key) (leave he
 // conflict records that a proposal has lost to a change of the key. At the head of that key's queue
 // only a controller can have made it.
 func (w *write) conflict(p *plan, key fsm.Key) {
+	if key == w.key() {
+		w.noteOvertaken()
+	}
 	counter, _ := p.counter()
 	if w.conflicts++; w.conflicts >= StarvedAfter && (w.objectLock != nil && key == w.key() || w.counterLock != nil && key == counter) {
 		w.h.keyQueues.MarkStarved(key)
 	}
 }
 
+// noteOvertaken counts a slow plan that was in vain. A starved write has controllers wait from now
+// on, which is before the view of its next plan is taken.
+func (w *write) noteOvertaken() {
+	if w.planTime < maxHold {
+		return
+	}
+	if w.overtaken++; w.slowAndStarved() {
+		w.h.keyQueues.MarkStarved(w.key())
+	}
+}
+
+// slowAndStarved reports whether the next plan may keep the object's lock for MaxYield. That would
+// not help one that takes longer.
+func (w *write) slowAndStarved() bool {
+	return w.objectLock != nil && w.overtaken >= StarvedAfter && w.planTime < MaxYield
+}
+
 // limitHold lets the next writes go on if a plan takes longer than maxHold, as it does with a dead
 // webhook. They may not need that webhook. The write then queues again with its plan, and holds no
-// lock while its webhook stays that slow. The caller runs done after the plan.
+// lock while its webhook stays that slow, until it is starved. The caller runs done after the plan.
 func (w *write) limitHold() (done func()) {
-	if w.slowPlan {
+	limit := maxHold
+	if w.slowAndStarved() {
+		limit = MaxYield
+	} else if w.planTime >= maxHold {
 		w.unlockKeys()
 	}
 	start := time.Now()
 	var timer *time.Timer
 	if own, queue := w.objectLock, w.counterLock; own != nil || queue != nil {
-		timer = time.AfterFunc(maxHold, func() { queue.release(); own.release() })
+		timer = time.AfterFunc(limit, func() { queue.release(); own.release() })
 	}
 	return func() {
 		if timer != nil && !timer.Stop() {
 			w.unlockKeys()
+			w.overtaken = 0
 		}
-		w.slowPlan = (w.waited || w.info.Kind.Definition.HasWebhook()) && time.Since(start) >= maxHold
+		if w.waited || w.info.Kind.Definition.HasWebhook() {
+			w.planTime = time.Since(start)
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -75,8 +76,10 @@ type write struct {
 	// objectLock is its lock on its own object, which it keeps while it waits for webhooks, up to
 	// maxHold.
 	objectLock held
-	// slowPlan: its last plan has waited for a webhook for maxHold or longer.
-	slowPlan bool
+	// planTime is how long its last plan took, if it has waited for a webhook.
+	planTime time.Duration
+	// overtaken counts its slow plans that another change to its object has made useless.
+	overtaken int
 	// conflicts counts its proposals that lost to another change.
 	conflicts int
 	// waited: it has waited for a webhook or policy.
