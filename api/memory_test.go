@@ -307,3 +307,16 @@ func TestReviewsWithoutARoleHoldNoBodies(t *testing.T) {
 	f.want(f.do("POST", reviews+"selfsubjectaccessreviews", codec.TypeYAML, aliases[:60]+"}}"), 201, "")
 	f.want(f.do("POST", configMaps, codec.TypeJSON, object("large", `"data":{"a":"`+strings.Repeat("x", 900<<10)+`"}`)), 201, "")
 }
+
+// Braces in strings and managedFields get no defaults: with all memory taken, a charge would end in 429.
+func TestSmallApplyWithDefaultsIsFree(t *testing.T) {
+	t.Parallel()
+	f := newWidgetFixture(t)
+	f.setInWidgetCRD(widgetSpec+"/properties/parts",
+		`{"type":"array","items":{"type":"object","properties":{"text":{"type":"string","default":"`+strings.Repeat("x", 10_000)+`"}}}}`)
+	body := widgetBody("a", `{"note":"`+strings.Repeat("{{ null }}", 100)+`","free":{`+series(40, `"k%d":1`, ",")+`},"parts":[{"text":"a"},{"text":"b"}]}`)
+	defer f.exhaust(f.server.memory.Work, "admin")()
+	for _, code := range []int{201, 200} {
+		f.want(f.do("PATCH", widgetsPath+"/a?fieldManager=m", "application/apply-patch+yaml", body), code, "managedFields")
+	}
+}

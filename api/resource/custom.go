@@ -157,12 +157,19 @@ func (c *Custom) encode() ([]byte, error) {
 }
 
 // IsCustom reports whether a stored object is a custom one.
-func IsCustom(o *fsm.Object) bool {
+func IsCustom(o *fsm.Object) bool { return CustomContent(o) != nil }
+
+// CustomContent returns the JSON of a stored custom object without its metadata, or nil for any
+// other object. It aliases the object's bytes.
+func CustomContent(o *fsm.Object) []byte {
 	_, raw, err := Open(o.Data)
 	if err == nil {
 		raw, err = envelope.Field(raw, customContent)
 	}
-	return err == nil && raw != nil
+	if err != nil {
+		return nil
+	}
+	return raw
 }
 
 func decodeCustom(o *fsm.Object, gvk schema.GroupVersionKind, raw []byte) (runtime.Object, error) {

@@ -9,18 +9,22 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// WriteGrowth is an upper bound of the memory that defaults add to an object that is written as
-// kind k and is made of these JSON texts or stored bytes. It is 0 for a built-in kind.
-func WriteGrowth(k *resource.Kind, parts ...[]byte) int64 {
+// WriteGrowth estimates the memory that defaults add to an object that is written as kind k, from
+// the JSON of the body and from live, which may be nil. It is 0 for a built-in kind. Versions have
+// mostly the same defaults, so the one with the largest counts.
+func WriteGrowth(k *resource.Kind, body []byte, live *fsm.Object) (most int64) {
 	v, custom := k.Codec.(*version)
 	if !custom {
 		return 0
 	}
-	total := v.growth(parts...)
-	if storage := v.def.Storage; storage != nil && storage.GVK != k.GVK {
-		total += storage.Codec.(*version).growth(parts...)
+	var content []byte
+	if live != nil {
+		content, most = resource.CustomContent(live), ReadGrowth(k, live)
 	}
-	return total
+	if storage := v.def.Storage; storage != nil && storage.GVK != k.GVK {
+		most = max(most, storage.Codec.(*version).growth(body, content))
+	}
+	return max(most, v.growth(body, content))
 }
 
 // ReadGrowth is an upper bound of the memory that defaults add when kind k shows a stored object.
@@ -32,12 +36,12 @@ func ReadGrowth(k *resource.Kind, o *fsm.Object) int64 {
 	}
 	gvk, _, err := resource.Open(o.Data)
 	if from := v.def.Version(gvk.Version); err == nil && from != nil {
-		return from.Codec.(*version).growth(o.Data)
+		return from.Codec.(*version).growth(resource.CustomContent(o))
 	}
 	return 0 // Show sets no defaults either
 }
 
-// growth parses nothing: defaults are set only in a JSON object, or in place of a null.
+// growth is an upper bound of what this version's defaults add to an object made of these JSON texts.
 func (v *version) growth(parts ...[]byte) int64 {
 	d, err := compile(v, v.kind.GVK.Version, "sizes of defaults", func() (defaultSizes, int, error) {
 		s, err := v.structural()
@@ -54,10 +58,40 @@ func (v *version) growth(parts ...[]byte) int64 {
 	total := d.once
 	if d.each > 0 {
 		for _, part := range parts {
-			total += d.each * int64(bytes.Count(part, []byte("{"))+bytes.Count(part, []byte("null")))
+			total += d.each * defaultSites(part)
 		}
 	}
 	return min(total, resource.MaxWeight) // normalize sets no defaults beyond it
+}
+
+// defaultSites counts the objects and nulls of a JSON text, which are where defaults are set. It leaves
+// out the top-level metadata, which gets none and may have many objects in its managedFields.
+func defaultSites(text []byte) (n int64) {
+	depth, inMetadata := 0, false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; c {
+		case '"':
+			start := i
+			for i++; i < len(text) && text[i] != '"'; i++ {
+				if text[i] == '\\' {
+					i++
+				}
+			}
+			if depth == 1 && i < len(text) {
+				inMetadata = bytes.HasPrefix(text[start:], []byte(`"metadata"`)) && bytes.HasPrefix(bytes.TrimLeft(text[i+1:], " \t\r\n"), []byte(":"))
+			}
+		case '{', '[', 'n': // outside of strings, only null has an n
+			if c != '[' && !inMetadata {
+				n++
+			}
+			if c != 'n' {
+				depth++
+			}
+		case '}', ']':
+			depth--
+		}
+	}
+	return n
 }
 
 // defaultSizes is the decoded size of a schema's defaults, in bytes.

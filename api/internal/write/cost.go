@@ -23,10 +23,7 @@ func (h *Handler) writeGrowth(info request.Info, body []byte) int64 {
 	if info.Kind.Codec == nil {
 		return 0
 	}
-	if live := h.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)); live != nil {
-		return crd.WriteGrowth(info.Kind, body, live.Data) + crd.ReadGrowth(info.Kind, live)
-	}
-	return crd.WriteGrowth(info.Kind, body)
+	return crd.WriteGrowth(info.Kind, body, h.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)))
 }
 
 // workBytes estimates the memory that the leader needs to plan, propose and respond to a write.
