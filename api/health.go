@@ -24,18 +24,25 @@ import (
 // version, helm checks gitVersion against a chart's kubeVersion.
 var Version = wire.ThisRelease().Kubernetes()
 
-// servePublic serves the paths that need no credential: health and version. It returns false for any
-// other path.
-func (s *Server) servePublic(w http.ResponseWriter, r *http.Request) bool {
-	var serve func(http.ResponseWriter, *http.Request)
-	switch r.URL.Path {
+// IsPublic reports whether a path needs no credential: health and version.
+func (s *Server) IsPublic(path string) bool { return s.publicHandler(path) != nil }
+
+func (s *Server) publicHandler(path string) http.HandlerFunc {
+	switch path {
 	case "/livez", "/healthz", "/livez/ping", "/healthz/ping":
-		serve = s.serveLive
+		return s.serveLive
 	case "/readyz", "/readyz/ping":
-		serve = s.serveReady
+		return s.serveReady
 	case "/version", "/version/":
-		serve = s.serveVersion
-	default:
+		return s.serveVersion
+	}
+	return nil
+}
+
+// servePublic serves a public path. It returns false for any other.
+func (s *Server) servePublic(w http.ResponseWriter, r *http.Request) bool {
+	serve := s.publicHandler(r.URL.Path)
+	if serve == nil {
 		return false
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {

@@ -262,6 +262,11 @@ func TestTokensAtAServerWithAWrongClock(t *testing.T) {
 			setClocks(c.clock, h)
 			s.restart(h)
 			s.poll("its status needs no leader", func() error { return s.send(t.Context(), h, "GET", wire.PathStatus, "").want(http.StatusOK) })
+			for _, public := range []string{"/livez", "/healthz", "/version"} {
+				if r := s.kubectl(h, now, "unknown", "GET", public, ""); r.code != http.StatusOK { // the body need not be JSON
+					t.Errorf("%s without a quorum: %d %s %v", public, r.code, r.text, r.err)
+				}
+			}
 			s.heal()
 			replied := s.kubectl(h, now, c.token, c.method, c.path, c.body)
 			if replied.code != http.StatusServiceUnavailable || !strings.Contains(replied.text, "expired") {
