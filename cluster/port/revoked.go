@@ -3,7 +3,6 @@ package port
 import (
 	"crypto/x509"
 	"errors"
-	"time"
 
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -37,11 +36,10 @@ func (p *Port) CloseRevoked(node string) (closed int) {
 	return closed
 }
 
-// CloseOutOfDate closes the connections of agents whose certificate has expired or not begun at
-// that time, and returns how many.
-func (p *Port) CloseOutOfDate(now time.Time) (closed int) {
+// CloseAgents closes the connections of the agents whose certificate matches, and returns how many.
+func (p *Port) CloseAgents(matches func(*x509.Certificate) bool) (closed int) {
 	for _, g := range p.entrance.agents("") {
-		if now.Before(g.cert.NotBefore) || now.After(g.cert.NotAfter) {
+		if matches(g.cert) {
 			_ = g.Close() // its owner notices that the connection is closed
 			closed++
 		}

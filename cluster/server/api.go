@@ -97,7 +97,7 @@ func (srv *instance) startAPI() (err error) {
 	}
 	srv.port.SetRevoked(srv.revoked)
 	srv.loops.Go(srv.closeRevoked)
-	srv.loops.Go(srv.closeOutOfDate)
+	srv.loops.Go(srv.announceSteps)
 	srv.loops.Go(srv.serveHTTP)
 	srv.loops.Go(srv.serveAgents)
 	srv.loops.Go(func() { srv.api.Aggregator.Run(srv.stopCh) })

@@ -17,6 +17,8 @@ const (
 	resweepPause = 200 * time.Millisecond
 	// revocationBatch is how many events are read at once.
 	revocationBatch = 256
+	// largeStep is a step of the cluster time after which any agent's certificate may be due.
+	largeStep = 24 * time.Hour
 )
 
 // revoked reports whether this server's state refuses an agent's certificate.
@@ -52,16 +54,21 @@ func (srv *instance) closeRevoked() {
 	})
 }
 
-// closeOutOfDate closes the connections of agents whose certificate a step of the cluster time has
-// made invalid, until the server stops. They connect again, learn the time from the refusal and
-// renew. An idle agent would otherwise learn it only at its next heartbeat.
-func (srv *instance) closeOutOfDate() {
+// announceSteps closes the connections of agents after a step of the cluster time that is large, or
+// has made their certificate invalid, until the server stops. They connect again, learn the time from
+// the response and renew. An idle agent would otherwise learn it only at its next heartbeat.
+func (srv *instance) announceSteps() {
+	offset := srv.store.View().Steps().Offset
 	sweep := func() {
-		if !srv.node.KnowsTime() {
+		before := offset
+		if offset = srv.store.View().Steps().Offset; !srv.node.KnowsTime() {
 			return
 		}
-		if n := srv.port.CloseOutOfDate(srv.node.Now()); n > 0 {
-			srv.logger.Info("closed the connections of agent certificates that are not valid at the cluster time", "connections", n)
+		now, large := srv.node.Now(), (offset-before).Abs() >= largeStep
+		if n := srv.port.CloseAgents(func(cert *x509.Certificate) bool {
+			return large || now.Before(cert.NotBefore) || now.After(cert.NotAfter)
+		}); n > 0 {
+			srv.logger.Info("closed the connections of agents, so that they check their certificates by the new cluster time", "connections", n)
 		}
 	}
 	srv.followEvents(fsm.StepsKey.Resource, sweep, func(key fsm.Key) {
