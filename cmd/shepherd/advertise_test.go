@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/scripts/machines"
 )
 
@@ -87,4 +88,22 @@ func TestAdvertiseWithPublicAndPrivateInterface(t *testing.T) {
 	memberAt("b", "10.99.0.12:9876")
 	b.kill()
 	server("b", "advertise=10.99.0.12:9876") // without --join, too
+}
+
+// TestCheckNamesAdvertise: the first server advertises an address that the second machine cannot reach.
+func TestCheckNamesAdvertise(t *testing.T) {
+	l := newLab(t)
+	a, b := l.server("a"), l.server("b")
+	check(t, addPublicInterface(a.machine, net.IPv4(203, 0, 113, 11)))
+	const public = "203.0.113.11:9876"
+	a.run(t, "--bootstrap", "--addr=:9876", "--advertise", public).awaitReady()
+	for address, want := range map[string]string{public: "restart the server with another --advertise", a.address: "responds with a certificate from the token's CA"} {
+		p := startOn(t, b.machine, nil, "check", "--mode=server", "--data-dir", b.dir, "--advertise", b.address, "--join", address, "--token-file", a.token(pki.RoleServer))
+		if code := p.wait(20 * time.Second); (code == 1) != (address == public) || !strings.Contains(p.out.String(), want) {
+			t.Errorf("check with --join %s: exit %d, want %q", address, code, want)
+		}
+		t.Log(p.out)
+	}
+	// The check sees only the address in --join. The join itself tests the advertised one.
+	b.run(t, "--join", a.address, "--token-file", a.token(pki.RoleServer)).awaitLog("restart a with an --advertise that b can reach")
 }

@@ -25,8 +25,10 @@ func sheepctl(t *testing.T) func(s *testServer, args ...string) (string, bool) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), bin, args...)
 		cmd.Env = append(os.Environ(), "KUBECONFIG="+filepath.Join(s.dir, "admin.kubeconfig"))
-		out, err := cmd.CombinedOutput()
-		return string(out), err == nil
+		var out strings.Builder
+		cmd.Stdout, cmd.Stderr = &out, &out
+		err := s.desk.Run(cmd)
+		return out.String(), err == nil
 	}
 }
 

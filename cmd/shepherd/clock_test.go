@@ -17,6 +17,8 @@ import (
 // clockFile names a file that says by how much the daemon's wall clock is wrong.
 const clockFile = "SHEPHERD_TEST_CLOCK"
 
+const day = 24 * time.Hour
+
 func clockFrom(path string) func() time.Time {
 	return func() time.Time {
 		text, err := os.ReadFile(path)
@@ -37,16 +39,10 @@ func TestStandaloneFollowsItsClock(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("needs root: the agent makes namespaces and cgroups")
 	}
-	const day = 24 * time.Hour
 	dir := t.TempDir()
-	build := exec.Command("go", "build", "-o", dir, "github.com/shepherd-project/shepherd/cmd/shepherd-shim")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the shim: %v\n%s", err, out)
-	}
 	data, clock := filepath.Join(dir, "data"), filepath.Join(dir, "clock")
 	args := []string{
-		"--data-dir", data, "--run-dir", filepath.Join(dir, "run"), "--shim", filepath.Join(dir, "shepherd-shim"),
+		"--data-dir", data, "--run-dir", filepath.Join(dir, "run"), "--shim", buildProgram(t, "../shepherd-shim"),
 		"--cgroup-root", "/shepherd-test-clock-" + strconv.Itoa(os.Getpid()), "--name", "solo", "--node-name", "solo",
 		"--pod-log-dir", filepath.Join(dir, "pod-logs"), "--kubelet-dir", filepath.Join(dir, "kubelet"),
 	}
@@ -85,6 +81,9 @@ func TestStandaloneFollowsItsClock(t *testing.T) {
 		t.Logf("with the clock at %v, all certificates were valid after %v", offset, time.Since(begun).Round(100*time.Millisecond))
 		if log := p.out.String(); strings.Contains(log, "0001-01-01") || i > 0 && strings.Contains(log, "machine is joining") {
 			t.Error("the log has a date of the year 1, or the agent needed its token")
+		}
+		if i == 2 { // so that it need not wait for its next heartbeat
+			p.awaitLog("closed the connections of agents")
 		}
 		if i == 0 || i == 3 {
 			p.signal(syscall.SIGTERM)

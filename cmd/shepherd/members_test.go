@@ -17,29 +17,39 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
-// sheepctlDir holds the client program once a test has asked for it; TestMain
-// removes it.
-var sheepctlDir string
+// programs are those that tests have asked for, by package. TestMain removes their directory.
+var programs struct {
+	sync.Mutex
+	dir   string
+	built map[string]bool
+}
 
-var sheepctlBuilt = sync.OnceValues(func() (path string, err error) {
-	if sheepctlDir, err = os.MkdirTemp("", "sheepctl-"); err != nil {
-		return "", err
+// buildProgram builds a package once for all tests, and returns the program's path.
+func buildProgram(t *testing.T, pkg string) string {
+	t.Helper()
+	programs.Lock()
+	defer programs.Unlock()
+	if programs.dir == "" {
+		dir, err := os.MkdirTemp("", "shepherd-programs-")
+		check(t, err)
+		programs.dir, programs.built = dir, map[string]bool{}
 	}
-	path = filepath.Join(sheepctlDir, "sheepctl")
-	if out, err := exec.Command("go", "build", "-o", path, "../sheepctl").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%w\n%s", err, out)
+	path := filepath.Join(programs.dir, filepath.Base(pkg))
+	if !programs.built[pkg] {
+		build := exec.Command("go", "build", "-o", path, pkg)
+		build.Env = append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("build %s: %v\n%s", pkg, err, out)
+		}
+		programs.built[pkg] = true
 	}
-	return path, nil
-})
+	return path
+}
 
 // buildSheepctl returns the path of the client program.
 func buildSheepctl(t *testing.T) string {
 	t.Helper()
-	path, err := sheepctlBuilt()
-	if err != nil {
-		t.Fatalf("build sheepctl: %v", err)
-	}
-	return path
+	return buildProgram(t, "../sheepctl")
 }
 
 // TestRemoveAndReplace runs the commands about members as an administrator does:

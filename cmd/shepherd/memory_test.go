@@ -15,6 +15,10 @@ import (
 	"testing"
 	"time"
 
+	authenticationv1 "k8s.io/api/authentication/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/shepherd-project/shepherd/cluster/backup"
 )
 
@@ -56,12 +60,19 @@ type limitedServer struct {
 	*testServer
 	group *memoryGroup
 	http  *http.Client
+	// bearer, if set, is the token of its calls.
+	bearer string
 }
 
 func newLimitedServer(t *testing.T) *limitedServer {
-	s := &limitedServer{group: newMemoryGroup(t, 1<<30)}
-	s.testServer = newServer(t, "a").calm().runAs(t, s.group.enter, "--bootstrap",
-		"--request-timeout=10m", "--decision-timeout=10m", "--watch-write-timeout=10m") // a flood on a busy machine is slow
+	return limited(t, newServer(t, "a"), "--bootstrap")
+}
+
+// limited starts a server in a cgroup of its own.
+func limited(t *testing.T, server *testServer, args ...string) *limitedServer {
+	s := &limitedServer{testServer: server, group: newMemoryGroup(t, 1<<30)}
+	s.calm().runAs(t, s.group.enter, append(args,
+		"--request-timeout=10m", "--decision-timeout=10m", "--watch-write-timeout=10m")...) // a flood on a busy machine is slow
 	s.awaitReady()
 	s.http = s.client()
 	transport := s.http.Transport.(*http.Transport)
@@ -78,18 +89,26 @@ type call struct {
 	least                     int64
 }
 
+// send sends a call once.
+func (s *limitedServer) send(c call, i int) (*http.Response, error) {
+	numbered := strings.NewReplacer("%d", strconv.Itoa(i)).Replace
+	req, err := http.NewRequestWithContext(s.t.Context(), c.method, "https://"+s.address+numbered(c.path), strings.NewReader(numbered(c.body)))
+	if err != nil {
+		return nil, err
+	}
+	if req.Header.Set("Accept", c.media); c.body != "" {
+		req.Header = http.Header{"Content-Type": {c.media}}
+	}
+	if s.bearer != "" {
+		req.Header.Set("Authorization", "Bearer "+s.bearer)
+	}
+	return s.http.Do(req)
+}
+
 // open sends a call again after 429, as clients do.
 func (s *limitedServer) open(c call, i int) (*http.Response, error) {
-	numbered := strings.NewReplacer("%d", strconv.Itoa(i)).Replace
 	for {
-		req, err := http.NewRequestWithContext(s.t.Context(), c.method, "https://"+s.address+numbered(c.path), strings.NewReader(numbered(c.body)))
-		if err != nil {
-			return nil, err
-		}
-		if req.Header.Set("Accept", c.media); c.body != "" {
-			req.Header = http.Header{"Content-Type": {c.media}}
-		}
-		resp, err := s.http.Do(req)
+		resp, err := s.send(c, i)
 		if err != nil || resp.StatusCode < http.StatusMultipleChoices {
 			return resp, err
 		}
@@ -155,6 +174,29 @@ func thingsCRD(group, properties string) string {
 		{"name":"v1","served":true,"storage":true,"schema":{"openAPIV3Schema":{"type":"object","properties":{` + properties + `}}}}]}}`
 }
 
+// largeThing is a custom object of 150 KB.
+func largeThing() string {
+	item := `{"a":"` + strings.Repeat("x", 141) + `"}`
+	return `{"apiVersion":"example.com/v1","kind":"Thing","metadata":{"name":"t%d"},"spec":[` + strings.Repeat(item+",", 1000) + item + `]}`
+}
+
+// withoutRole returns the same server with the client of a new service account that has no role.
+func (s *limitedServer) withoutRole() *limitedServer {
+	t, accounts := s.t, s.clientset(s.t).CoreV1().ServiceAccounts("default")
+	_, err := accounts.Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "nobody"}}, metav1.CreateOptions{})
+	check(t, err)
+	issued, err := accounts.CreateToken(t.Context(), "nobody", &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
+	check(t, err)
+	transport := s.http.Transport.(*http.Transport).Clone()
+	transport.TLSClientConfig.GetClientCertificate = nil
+	t.Cleanup(transport.CloseIdleConnections)
+	nobody := &limitedServer{testServer: s.testServer, group: s.group, http: &http.Client{Transport: transport}, bearer: issued.Status.Token}
+	if _, err := nobody.open(call{path: "/api/v1/pods"}, 0); !strings.Contains(fmt.Sprint(err), "serviceaccount:default:nobody") {
+		t.Fatalf("a list by an account without a role: %v", err)
+	}
+	return nobody
+}
+
 func TestMemoryLimitOfCustomObjects(t *testing.T) {
 	s := newLimitedServer(t)
 	const things, objects, whole = "/apis/example.com/v1/things", 500, 500 * 150_000
@@ -166,8 +208,7 @@ func TestMemoryLimitOfCustomObjects(t *testing.T) {
 		}
 		return resp.Body.Close()
 	})
-	item := `{"a":"` + strings.Repeat("x", 141) + `"}`
-	thing := `{"apiVersion":"example.com/v1","kind":"Thing","metadata":{"name":"t%d"},"spec":[` + strings.Repeat(item+",", 1000) + item + `]}`
+	thing := largeThing()
 	s.all(objects, call{method: "POST", path: things, media: mediaJSON, body: thing})
 	s.all(1, call{path: things, media: mediaJSON + asTable, least: objects * 100})
 	s.all(2, call{path: things, media: mediaJSON, least: whole})
@@ -197,7 +238,7 @@ func TestMemoryLimitOfDocuments(t *testing.T) {
 		}
 		return err
 	})
-	s.all(64, call{path: "/openapi/v2", media: "application/com.github.proto-openapi.spec.v2@v1.0+protobuf", least: 10 << 20})
+	s.withoutRole().all(64, call{path: "/openapi/v2", media: "application/com.github.proto-openapi.spec.v2@v1.0+protobuf", least: 10 << 20})
 	s.all(8, call{path: "/openapi/v2", least: 10 << 20})
 	s.all(64, call{path: "/openapi/v3/apis/g%d.example.com/v1", least: 100_000})
 	for _, path := range []string{"/openapi/v3/api/v1", "/apis", "/metrics", "/ui/", "/debug/pprof/goroutine"} {

@@ -46,8 +46,8 @@ func TestMain(m *testing.M) {
 		main()
 	}
 	code := m.Run()
-	if sheepctlDir != "" {
-		if err := os.RemoveAll(sheepctlDir); err != nil {
+	if programs.dir != "" {
+		if err := os.RemoveAll(programs.dir); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			code = max(code, 1)
 		}
@@ -267,7 +267,7 @@ func (s *testServer) clientset(t *testing.T) kubernetes.Interface {
 	if err != nil {
 		t.Fatal(err)
 	}
-	config.QPS = -1
+	config.QPS, config.Dial = -1, s.dial()
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		t.Fatal(err)

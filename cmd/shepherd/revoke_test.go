@@ -1,15 +1,21 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
 // TestDeletedNodeIsRevoked removes a Node by each route, while its agent watches on all servers.
@@ -77,4 +83,63 @@ func TestDeletedNodeIsRevoked(t *testing.T) {
 	c.kill()
 	c.run(t).awaitReady()
 	watch(a.agentClient("delete"), c, http.StatusUnauthorized)
+}
+
+// TestStandaloneRevokesDeletedNodes expels a worker from a standalone server, and then deletes the
+// server's own Node. Its agent reads the token from the data directory, so it returns with a new key.
+func TestStandaloneRevokesDeletedNodes(t *testing.T) {
+	l, ctl := newLab(t), sheepctl(t)
+	solo := l.agent("solo")
+	s := &testServer{name: "solo", dir: solo.dir, address: solo.machine.IP + ":9876", desk: l.desk}
+	s.process = solo.run(t, "--mode=standalone", "--name=solo", "--timing-scale=4", "--advertise", s.address).process
+	s.awaitReady()
+	token := filepath.Join(t.TempDir(), "token")
+	text, err := os.ReadFile(s.token(pki.RoleAgent))
+	check(t, err)
+	check(t, os.WriteFile(token, text, 0o600))
+	worker := l.agent("worker").run(t, "--mode=agent", "--join", s.address, "--token-file", token)
+	nodes := s.clientset(t).CoreV1().Nodes()
+	registered := func(name string) {
+		t.Helper()
+		eventually(t, 20*time.Second, name, func() error { _, err := nodes.Get(t.Context(), name, metav1.GetOptions{}); return err })
+	}
+	registered("solo")
+	registered("worker")
+	if out, ok := ctl(s, "cluster", "rotate-token"); !ok {
+		t.Fatal(out)
+	}
+	ca, err := pki.LoadCA(filepath.Join(s.dir, "pki"))
+	check(t, err)
+	for name, agent := range map[string]*testAgent{"worker": worker, "solo": solo} {
+		copied, err := agent.certificate()
+		check(t, err)
+		client := &http.Client{Transport: &http.Transport{TLSClientConfig: pki.NewVerifier(ca, time.Now).ClientConfig(copied), DialContext: s.dial()}}
+		watch := func(want int) io.ReadCloser {
+			resp, err := client.Get("https://" + s.address + "/api/v1/services?watch=true")
+			if err != nil || resp.StatusCode != want {
+				t.Fatalf("a watch with the key of %s: %v, %v; want %d", name, resp, err, want)
+			}
+			return resp.Body
+		}
+		open, ended := watch(http.StatusOK), make(chan error, 1)
+		go func() { _, err := io.Copy(io.Discard, open); ended <- errors.Join(err, open.Close()) }()
+		if out, ok := ctl(s, "delete", "node", name); !ok {
+			t.Fatal(out)
+		}
+		eventually(t, 20*time.Second, name, func() error {
+			if len(ended) == 0 {
+				return errors.New("its watch is still open")
+			}
+			return nil
+		})
+		if agent == solo {
+			registered(name)
+		} else {
+			agent.awaitLog("cannot join again")
+		}
+		check(t, watch(http.StatusUnauthorized).Close())
+	}
+	if _, err := nodes.Get(t.Context(), "worker", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
+		t.Errorf("the expelled worker's Node: %v", err)
+	}
 }

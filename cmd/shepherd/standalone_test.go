@@ -19,15 +19,9 @@ func TestStandalone(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("needs root: the agent makes namespaces and cgroups")
 	}
-	bin := t.TempDir()
-	build := exec.Command("go", "build", "-o", bin, "github.com/shepherd-project/shepherd/cmd/shepherd-shim")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the shim: %v\n%s", err, out)
-	}
 	dir := t.TempDir()
 	args := []string{
-		"--data-dir", filepath.Join(dir, "data"), "--run-dir", filepath.Join(dir, "run"), "--shim", filepath.Join(bin, "shepherd-shim"),
+		"--data-dir", filepath.Join(dir, "data"), "--run-dir", filepath.Join(dir, "run"), "--shim", buildProgram(t, "../shepherd-shim"),
 		"--cgroup-root", "/shepherd-test-" + strconv.Itoa(os.Getpid()), "--name", "solo", "--node-name", "solo",
 		"--pod-log-dir", filepath.Join(dir, "pod-logs"), "--kubelet-dir", filepath.Join(dir, "kubelet"),
 	}
