@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
@@ -99,17 +98,5 @@ func TestEndMarkAccusesNoSoundLog(t *testing.T) {
 	must(t, err)
 	if last, err := lastIndexOf(t, dir, content); last != 20 || err != nil {
 		t.Errorf("after an earlier release: entry %d, %v", last, err)
-	}
-}
-
-// TestTailThatContinuesASnapshotStays: Raft deletes the whole log after it has installed a snapshot.
-func TestTailThatContinuesASnapshotStays(t *testing.T) {
-	t.Parallel()
-	s, _ := testServer(t)
-	takeSnapshot(t, s, 25)
-	must(t, s.Log.DeleteRange(5, testLast))
-	var last raft.Log
-	if err := s.Log.GetLog(testLast, &last); err != nil || !bytes.Equal(last.Data, testEntry(testLast).Data) {
-		t.Errorf("the last entry is %+v, %v", last, err)
 	}
 }

@@ -1,8 +1,6 @@
 package storage
 
 import (
-	"errors"
-	"fmt"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -13,8 +11,8 @@ import (
 // would fail to read the entries that it compares new ones with, and reject them forever.
 //
 // So until the next append the deleted tail reads as entries of term 0. Raft finds a conflict at
-// the first one, and truncates. A tail that continues the snapshot is kept instead, because its
-// entries may have been acknowledged.
+// the first one, and truncates. The transport sees to it that Raft commits none of them, and
+// installs no snapshot that the log continues.
 //
 // Safe for concurrent use.
 type replacedLog struct {
@@ -28,31 +26,18 @@ func (l *replacedLog) GetLog(index uint64, entry *raft.Log) error {
 	if end := l.tailEnd.Load(); end == 0 || index > end {
 		return l.LogStore.GetLog(index, entry)
 	}
-	switch snapshot, term := l.snapshots.latestEntry(); {
-	case index < snapshot:
+	if snapshot, _ := l.snapshots.Latest(); index <= snapshot {
 		return raft.ErrLogNotFound
-	case index == snapshot:
-		*entry = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
-	default:
-		*entry = raft.Log{Index: index, Type: raft.LogNoop}
 	}
+	*entry = raft.Log{Index: index, Type: raft.LogNoop}
 	return nil
 }
 
-// DeleteRange deletes entries, unless they are a tail that continues the latest snapshot.
+// DeleteRange deletes entries. Only an installed snapshot deletes some on both sides of its end.
 func (l *replacedLog) DeleteRange(from, to uint64) error {
-	index, term := l.snapshots.latestEntry()
-	if index == 0 || from > index || to <= index {
-		return l.LogStore.DeleteRange(from, to)
+	if snapshot, _ := l.snapshots.Latest(); snapshot > 0 && from <= snapshot && snapshot < to {
+		l.tailEnd.Store(to)
 	}
-	var own raft.Log
-	switch err := l.LogStore.GetLog(index, &own); {
-	case err == nil && own.Term == term:
-		return nil
-	case err != nil && !errors.Is(err, raft.ErrLogNotFound):
-		return fmt.Errorf("compare the log with the snapshot: %w", err)
-	}
-	l.tailEnd.Store(to)
 	return l.LogStore.DeleteRange(from, to)
 }
 

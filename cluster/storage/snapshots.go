@@ -63,7 +63,8 @@ func (s *Snapshots) Latest() (index, size uint64) {
 	return s.index, s.size
 }
 
-func (s *Snapshots) latestEntry() (index, term uint64) {
+// LatestEntry is the last entry in the last snapshot, zero if there is none.
+func (s *Snapshots) LatestEntry() (index, term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.index, s.term

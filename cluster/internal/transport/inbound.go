@@ -32,11 +32,17 @@ func (t *Transport) forward() {
 // refuses the call, so that the connection is not blocked for as long as Raft waits for
 // its disk.
 func (t *Transport) deliver(rpc raft.RPC) {
-	if req, ok := rpc.Command.(*raft.RequestVoteRequest); ok {
+	switch req := rpc.Command.(type) {
+	case *raft.RequestVoteRequest:
 		req.Addr = []byte(memberAt(raft.ServerID(req.ID), raft.ServerAddress(req.Addr)))
+	case *raft.AppendEntriesRequest:
+		t.correctAppend(req)
 	}
 	if rpc.Reader != nil {
 		rpc = t.interruptible(rpc)
+	}
+	if t.skipSnapshot(rpc) {
+		return
 	}
 	guarded, err := t.guardSnapshot(rpc)
 	if err == nil {

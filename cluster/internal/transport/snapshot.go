@@ -18,10 +18,14 @@ var ErrStaleSnapshot = errors.New("stale snapshot: this server has already appli
 
 // checkStale returns an error if a leader's snapshot ends before the last entry that is
 // applied here. That happens when it was in flight for long. Raft would install it: the
-// state would go back, and acknowledged entries would be lost from the log.
+// state would go back, and acknowledged entries would be lost from the log. A redundant
+// snapshot is refused for the same reason, and skipSnapshot acknowledges the leader's next try.
 func (t *Transport) checkStale(req *raft.InstallSnapshotRequest) error {
 	if applied := t.layer.host.Load().Applied(); req.LastLogIndex < applied {
 		return fmt.Errorf("%w: it ends at entry %d, and entry %d is applied", ErrStaleSnapshot, req.LastLogIndex, applied)
+	}
+	if t.redundant(req) {
+		return errRedundantSnapshot
 	}
 	return nil
 }

@@ -1,0 +1,19 @@
+package disk
+
+import "github.com/hashicorp/raft"
+
+// BeginsAfter reports whether the entry is the last one of the latest snapshot, and the log has
+// neither it nor any before it. That is so after a leader's snapshot was installed.
+func (s *Store) BeginsAfter(index, term uint64) bool {
+	if last, lastTerm := s.cfg.Files.Snapshots.LatestEntry(); index == 0 || index != last || term != lastTerm {
+		return false
+	}
+	first, err := s.FirstIndex()
+	return err == nil && (first == 0 || first > index)
+}
+
+// Contains reports whether the log has the entry in a sound copy.
+func (s *Store) Contains(index, term uint64) bool {
+	var entry raft.Log
+	return s.LogStore.GetLog(index, &entry) == nil && entry.Term == term
+}
