@@ -47,14 +47,14 @@ func (f *forwarder) serveStream(w http.ResponseWriter, r *http.Request) {
 	})
 	running.Go(func() { f.refuseDeposed(ctx, responder) })
 	err := f.receive(ctx, bufio.NewReaderSize(r.Body, 64<<10), &running, responder)
-	if err != nil && !errors.Is(err, io.EOF) && ctx.Err() == nil {
+	if !errors.Is(err, io.EOF) && ctx.Err() == nil {
 		f.logger.Debug("requests on link", "error", err)
 	}
 	cancel()
 	running.Wait()
 }
 
-// receive sees to each request until the stream ends.
+// receive handles each request until the stream ends, and returns why it did.
 func (f *forwarder) receive(ctx context.Context, in io.Reader, running *sync.WaitGroup, responder *link.Responder) error {
 	for {
 		call, err := wire.ReadForwardCall(in)

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -205,4 +206,14 @@ func TestWrongClocksAreCorrectedLive(t *testing.T) {
 		c.wantTime(fmt.Sprintf("a live step to day %d", offset/day), offset, all...)
 	}
 	c.stop(all...)
+}
+
+func (a *testAgent) joinVia(t *testing.T, s *testServer) *testAgent {
+	t.Helper()
+	return a.run(t, "--mode=agent", "--join", s.address, "--token-file", s.token(pki.RoleAgent))
+}
+
+func (a *testAgent) stop() {
+	a.signal(syscall.SIGTERM)
+	a.wait(15 * time.Second)
 }

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -98,16 +97,6 @@ func (a *testAgent) run(t *testing.T, args ...string) *testAgent {
 	}
 	a.process = startOn(t, a.machine, nil, append(args, a.args...)...)
 	return a
-}
-
-func (a *testAgent) joinVia(t *testing.T, s *testServer) *testAgent {
-	t.Helper()
-	return a.run(t, "--mode=agent", "--join", s.address, "--token-file", s.token(pki.RoleAgent))
-}
-
-func (a *testAgent) stop() {
-	a.signal(syscall.SIGTERM)
-	a.wait(15 * time.Second)
 }
 
 // certificate returns the agent's key and certificate as they are on its disk now.
