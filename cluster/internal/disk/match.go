@@ -1,6 +1,10 @@
 package disk
 
-import "github.com/hashicorp/raft"
+import (
+	"errors"
+
+	"github.com/hashicorp/raft"
+)
 
 // BeginsAfter reports whether the entry is the last one of the latest snapshot, and the log has
 // neither it nor any before it. That is so after a leader's snapshot was installed.
@@ -12,8 +16,12 @@ func (s *Store) BeginsAfter(index, term uint64) bool {
 	return err == nil && (first == 0 || first > index)
 }
 
-// Contains reports whether the log has the entry in a sound copy.
-func (s *Store) Contains(index, term uint64) bool {
+// Contains reports whether the log has the entry. After an error that is not known.
+func (s *Store) Contains(index, term uint64) (bool, error) {
 	var entry raft.Log
-	return s.LogStore.GetLog(index, &entry) == nil && entry.Term == term
+	err := s.LogStore.GetLog(index, &entry)
+	if errors.Is(err, raft.ErrLogNotFound) {
+		return false, nil
+	}
+	return err == nil && entry.Term == term, err
 }

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/hashicorp/raft"
@@ -28,17 +29,28 @@ func (t *Transport) hasInstalled(index, term uint64) bool {
 	return host.Disk != nil && host.Disk.BeginsAfter(index, term) && host.Applied() >= index
 }
 
-// redundant reports whether this server already agrees with a snapshot up to its last entry. Raft
-// would install it and delete the entries that follow, which may have been acknowledged.
-func (t *Transport) redundant(req *raft.InstallSnapshotRequest) bool {
+// checkRedundant returns errRedundantSnapshot if this server already agrees with a snapshot up to
+// its last entry, and another error if it cannot tell. Raft would install the snapshot and delete
+// the entries that follow, which may have been acknowledged.
+func (t *Transport) checkRedundant(req *raft.InstallSnapshotRequest) error {
 	d := t.layer.host.Load().Disk
-	return d != nil && d.Contains(req.LastLogIndex, req.LastLogTerm) || t.hasInstalled(req.LastLogIndex, req.LastLogTerm)
+	if d == nil {
+		return nil
+	}
+	found, err := d.Contains(req.LastLogIndex, req.LastLogTerm)
+	if err != nil {
+		return fmt.Errorf("compare the snapshot with the log: %w", err)
+	}
+	if found || t.hasInstalled(req.LastLogIndex, req.LastLogTerm) {
+		return errRedundantSnapshot
+	}
+	return nil
 }
 
 // skipSnapshot acknowledges a redundant snapshot of the current leader, and reports whether it did.
 func (t *Transport) skipSnapshot(rpc raft.RPC) bool {
 	req, ok := rpc.Command.(*raft.InstallSnapshotRequest)
-	if !ok || !t.redundant(req) || !t.layer.host.Load().Disk.InTerm(req.Term, func() {}) {
+	if !ok || !errors.Is(t.checkRedundant(req), errRedundantSnapshot) || !t.layer.host.Load().Disk.InTerm(req.Term, func() {}) {
 		return false
 	}
 	_, err := io.Copy(io.Discard, rpc.Reader)

@@ -1,10 +1,13 @@
 package transport
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 )
 
 // TestAppendCommitsOnlyWhatMatches: the follower's log may go on with entries of another leader.
@@ -16,5 +19,21 @@ func TestAppendCommitsOnlyWhatMatches(t *testing.T) {
 		if transport.correctAppend(req); req.LeaderCommitIndex != c.want || req.PrevLogEntry != 10 {
 			t.Errorf("%+v: the request follows entry %d and commits %d", c, req.PrevLogEntry, req.LeaderCommitIndex)
 		}
+	}
+}
+
+var errUnreadable = errors.New("unreadable")
+
+type unreadableLog struct{ raft.LogStore }
+
+func (unreadableLog) GetLog(uint64, *raft.Log) error { return errUnreadable }
+
+// TestSnapshotWaitsForAnUnreadableEntry: acknowledged entries may follow it.
+func TestSnapshotWaitsForAnUnreadableEntry(t *testing.T) {
+	transport, host := Transport{layer: &streamLayer{}}, noHost(time.Second)
+	host.Disk = &disk.Store{LogStore: unreadableLog{}}
+	transport.layer.host.Store(host)
+	if err := transport.checkStale(&raft.InstallSnapshotRequest{LastLogIndex: 10, LastLogTerm: 2}); !errors.Is(err, errUnreadable) {
+		t.Errorf("the snapshot is admitted: %v", err)
 	}
 }

@@ -24,10 +24,7 @@ func (t *Transport) checkStale(req *raft.InstallSnapshotRequest) error {
 	if applied := t.layer.host.Load().Applied(); req.LastLogIndex < applied {
 		return fmt.Errorf("%w: it ends at entry %d, and entry %d is applied", ErrStaleSnapshot, req.LastLogIndex, applied)
 	}
-	if t.redundant(req) {
-		return errRedundantSnapshot
-	}
-	return nil
+	return t.checkRedundant(req)
 }
 
 // guardSnapshot returns the call for Raft, or an error for a late snapshot. It is checked a
