@@ -308,6 +308,24 @@ func TestReviewsWithoutARoleHoldNoBodies(t *testing.T) {
 	f.want(f.do("POST", configMaps, codec.TypeJSON, object("large", `"data":{"a":"`+strings.Repeat("x", 900<<10)+`"}`)), 201, "")
 }
 
+// TestMoveIsCharged: a JSON patch can move what was not counted to where defaults apply.
+func TestMoveIsCharged(t *testing.T) {
+	t.Parallel()
+	f := newWidgetFixture(t)
+	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"free":{"x":1}}`)), 201, "")
+	pool, done := f.server.memory.Work, make(chan reply, 1)
+	release := f.exhaust(pool, "admin")
+	go func() {
+		done <- f.do("PATCH", widgetsPath+"/a", "application/json-patch+json", `[{"op":"move","from":"/spec/free/x","path":"/spec/free/y"}]`)
+	}()
+	until(t, "it is queued or done", func() bool { _, _, waiting := pool.Usage(); return waiting+len(done) > 0 })
+	if len(done) > 0 {
+		t.Error("the patch was not charged")
+	}
+	release()
+	f.want(<-done, 200, `"y":1`)
+}
+
 // Braces in strings and managedFields get no defaults: with all memory taken, a charge would end in 429.
 func TestSmallApplyWithDefaultsIsFree(t *testing.T) {
 	t.Parallel()

@@ -17,7 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// writeGrowth is the most that a CRD's defaults add to the object of a write. It compiles the
+// writeGrowth estimates what a CRD's defaults add to the object of a write. It compiles the
 // schema, so the write must be authorized.
 func (h *Handler) writeGrowth(info request.Info, body []byte) int64 {
 	if info.Kind.Codec == nil {
@@ -43,7 +43,7 @@ func (w *write) workBytes() int64 {
 	case w.info.Verb == "patch":
 		copies = codec.CopiesToPatch
 	}
-	if mayCopy(contentType, w.req.Body) {
+	if mayCopy(contentType, w.req.Body) || w.info.Kind.Codec != nil && mayMove(contentType, w.req.Body) {
 		bytes += resource.MaxWeight
 	}
 	if w.info.Kind.Definition.HasWebhook() {
@@ -59,6 +59,12 @@ func (w *write) workBytes() int64 {
 // object many times.
 func mayCopy(contentType string, body []byte) bool {
 	return strings.Contains(contentType, string(types.JSONPatchType)) && (bytes.Contains(body, []byte(`"copy"`)) || bytes.Contains(body, []byte(`\u006`)) || bytes.Contains(body, []byte(`\u007`)))
+}
+
+// mayMove reports whether a body could be a JSON patch that moves. It can bring metadata, for
+// which writeGrowth counts nothing, to a place where defaults apply. mayCopy finds the escaped forms.
+func mayMove(contentType string, body []byte) bool {
+	return strings.Contains(contentType, string(types.JSONPatchType)) && bytes.Contains(body, []byte(`"move"`))
 }
 
 func isFormatted(accept string, query url.Values) bool {
