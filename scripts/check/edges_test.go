@@ -19,6 +19,7 @@ const module = "github.com/shepherd-project/shepherd/"
 var allowed = map[string][]string{
 	"fsm":                                {},
 	"api/nodefeature":                    {},
+	"api/routetable":                     {},
 	"api/wire":                           {},
 	"cluster":                            {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/internal/...", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/internal/bulk":              {},
@@ -93,7 +94,7 @@ var allowed = map[string][]string{
 	"agent/runtime/shim":                 {"agent/runtime/cgroup", "agent/internal/mounts"},
 	"agent/runtime/cgroup":               {},
 	"agent/dns/responder":                {},
-	"agent/...":                          {"api/wire", "agent/..."},
+	"agent/...":                          {"api/wire", "api/routetable", "agent/..."},
 	"cmd/...":                            {"..."},
 	"scripts/systemd":                    {"cmd/systemd"}, // forwards a released name
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},
