@@ -47,6 +47,14 @@ const (
 	// The leader writes it, and it stays when a client leaves it out.
 	AnnotationVIPOwner = "shepherd.io/address-holder"
 
+	// AnnotationIssuer on an Ingress or Gateway asks for certificates for its TLS hosts, in its
+	// Secrets. The value is IssuerACME or IssuerPrivate.
+	AnnotationIssuer = "shepherd.io/issuer"
+
+	// AnnotationIssued on a TLS Secret is a digest of what the cluster wrote there. The cluster
+	// replaces the content only while the digest matches.
+	AnnotationIssued = "shepherd.io/issued"
+
 	// LabelServedBy marks a Service without endpoints that every node serves by itself at its
 	// cluster IP, such as the cluster's DNS.
 	LabelServedBy = "shepherd.io/served-by"
