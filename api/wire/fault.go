@@ -7,8 +7,12 @@ import (
 
 // PathFaults responds to GET with a FaultState. A POST to PathFaults/NAME at the leader starts
 // that fault and responds with a Fault. Its parameters are in the query, so that the audit log
-// has them: duration, target, term (refuse in any other) and dryRun.
+// has them: duration, target, server, term (refuse in any other) and dryRun.
 const PathFaults = "/shepherd/v1/faults"
+
+// PathUnplug is where the leader POSTs FaultUnplug to an agent or to another server, with the
+// parameters duration and dryRun. The response is a FaultMachine.
+const PathUnplug = "/shepherd/v1/unplug"
 
 // Names of faults.
 const (
@@ -19,6 +23,7 @@ const (
 	FaultCutLink   = "cut-link"
 	FaultStallDisk = "stall-disk"
 	FaultWorker    = "worker"
+	FaultUnplug    = "unplug"
 )
 
 const (
@@ -31,9 +36,21 @@ const (
 // Fault is a fault that the leader has accepted.
 type Fault struct {
 	Name string `json:"name"`
-	// Target is the follower of FaultCutLink, or the node of FaultWorker.
+	// Target is the follower of FaultCutLink, or the node of FaultWorker and FaultUnplug.
 	Target   string        `json:"target,omitempty"`
 	Duration time.Duration `json:"durationNanos"`
+	// Machine is the victim of FaultUnplug, and Server is the server on it, if there is one.
+	Machine *FaultMachine `json:"machine,omitempty"`
+	Server  string        `json:"server,omitempty"`
+}
+
+// FaultMachine describes the machine of a server or an agent.
+type FaultMachine struct {
+	// ID is equal for all processes that share a network stack. It changes with each boot.
+	ID        string   `json:"id"`
+	Addresses []string `json:"addresses,omitempty"`
+	// Refusal says why this process would not unplug the machine. It is empty if it would.
+	Refusal string `json:"refusal,omitempty"`
 }
 
 // FaultState is what one server tells a drill.
