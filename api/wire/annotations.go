@@ -62,3 +62,36 @@ const (
 	// FinalizerLocalData keeps a local PersistentVolume until its node's agent has removed the data.
 	FinalizerLocalData = "shepherd.io/local-data"
 )
+
+// Keys of the built-in ingress proxy.
+const (
+	// AnnotationIngressNode on a Node makes it an ingress node, and says what its agent watches:
+	// IngressOnly or IngressWithGateways. The leader writes it, and an agent cannot.
+	AnnotationIngressNode = "shepherd.io/ingress-node"
+
+	// LabelIngress marks the ConfigMaps in IngressNamespace that ingress nodes read.
+	LabelIngress = "shepherd.io/ingress"
+
+	// AnnotationHandWritten marks an EndpointSlice that a client wrote under the name of the
+	// endpoints controller. The proxy uses only its verified addresses.
+	AnnotationHandWritten = "shepherd.io/hand-written"
+
+	// AnnotationHTTPSRedirect "false" on an Ingress serves its TLS hosts by plain HTTP too.
+	AnnotationHTTPSRedirect = "shepherd.io/https-redirect"
+
+	// Limits on an Ingress, or as defaults on the built-in IngressClass.
+	AnnotationMaxBodySize     = "shepherd.io/max-body-size"
+	AnnotationResponseTimeout = "shepherd.io/response-timeout"
+
+	// Settings of the proxy, on the built-in IngressClass.
+	AnnotationTrustedProxies       = "shepherd.io/trusted-proxies"
+	AnnotationProxyProtocolFrom    = "shepherd.io/proxy-protocol-from"
+	AnnotationExternalBackends     = "shepherd.io/external-backends"
+	AnnotationGatewayPorts         = "shepherd.io/gateway-ports"
+	AnnotationAccessLog            = "shepherd.io/access-log"
+	AnnotationMaxHeaderSize        = "shepherd.io/max-header-size"
+	AnnotationHeaderTimeout        = "shepherd.io/header-timeout"
+	AnnotationStallTimeout         = "shepherd.io/stall-timeout"
+	AnnotationConnectionsPerClient = "shepherd.io/connections-per-client"
+	AnnotationRequestsPerClient    = "shepherd.io/requests-per-client"
+)
