@@ -28,6 +28,8 @@ const (
 	UserNamespaces      = "UserNamespaces"
 	// InPlaceResize is needed by a resize, not by a pod.
 	InPlaceResize = "InPlaceResize"
+	// Observer means that the agent probes other nodes, and reports those that do not respond.
+	Observer = "NodeObserver"
 )
 
 // Need is a feature and the field that asks for it.

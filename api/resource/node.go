@@ -89,6 +89,9 @@ func nodeRow(n *corev1.Node, now time.Time) []any {
 		status = "NotReady"
 		if c.Status == corev1.ConditionTrue {
 			status = "Ready"
+			if wire.VerdictOf(n) != wire.Reachable {
+				status = string(wire.Unreachable)
+			}
 		}
 	}
 	if n.Spec.Unschedulable {

@@ -74,6 +74,8 @@ const (
 	LinkKeys      = "/link/v1/keys"
 	LinkDigest    = "/link/v1/digest"
 	LinkMeet      = "/link/v1/meet"
+	// LinkProbes takes a JSON list of ProbeReports.
+	LinkProbes = "/link/v1/probes"
 	// LinkWatch is upgraded to a stream of WatchReports in both directions:
 	// each one is preceded by its length in two bytes, the high one first.
 	LinkWatch = "/link/v1/watch"
@@ -177,6 +179,8 @@ type Heartbeat struct {
 	Sequence uint64 `json:"sequence"`
 	// BootID identifies the boot of the machine.
 	BootID string `json:"bootID,omitempty"`
+	// Probes replaces the node's earlier report. Nil means that all its subjects respond.
+	Probes *ProbeReport `json:"probes,omitempty"`
 }
 
 // HeartbeatAck is sent only after a majority of the replicas has recorded the
