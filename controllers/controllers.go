@@ -75,7 +75,7 @@ func newLoops(t leaderTerm) []*Loop {
 		r := runner.New(env, c)
 		loops = append(loops, &Loop{
 			name: c.Name, period: c.Period, reconcile: r.Reconcile,
-			store: t.Store, isKick: r.IsKick, external: c.Poll, kick: r.Reviews.Wake, background: &r.Reviews.Workers,
+			store: t.Store, isKick: r.IsKick, external: c.Poll, beside: c.Background, kick: r.Reviews.Wake, background: &r.Reviews.Workers,
 			stopTimeout: t.Config.StopTimeout, fatal: t.Fatal, metrics: t.metrics, logger: t.Logger,
 		})
 	}

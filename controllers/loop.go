@@ -48,6 +48,7 @@ type Loop struct {
 	background *sync.WaitGroup
 	// external, if set, describes an input that is not in the store. A change of it is a kick.
 	external    func() string
+	beside      func(ctx context.Context, kick func()) // see plan.Controller.Background; may be nil
 	stopTimeout time.Duration
 	fatal       func(error)
 	onFirstSync func() // called after the first complete reconcile without an error; may be nil
@@ -77,6 +78,9 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 	if l.external != nil {
 		seen := l.external()
 		helpers.Go(func() { l.poll(ctx, seen, kick) })
+	}
+	if l.beside != nil {
+		helpers.Go(func() { l.beside(ctx, func() { notify(kick) }) })
 	}
 
 	l.cycle(ctx, kick)
@@ -209,15 +213,9 @@ func (l *Loop) watchdog(stopCh, done <-chan struct{}, cancel context.CancelFunc)
 // kickOnChanges sends a kick whenever a watched object changes, until the context ends. err is the
 // error of opening the cursor.
 func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error, kick chan<- struct{}) {
-	notify := func() {
-		select {
-		case kick <- struct{}{}:
-		default: // a kick is waiting already, and its reconcile will see this change, too
-		}
-	}
 	for {
 		if err == nil {
-			err = l.follow(ctx, cursor, notify)
+			err = l.follow(ctx, cursor, kick)
 		}
 		if ctx.Err() != nil {
 			return
@@ -228,7 +226,7 @@ func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error,
 			return
 		}
 		cursor, err = l.store.Cursor(l.store.View().Revision())
-		notify() // some changes were missed: the next reconcile sees them
+		notify(kick) // some changes were missed: the next reconcile sees them
 	}
 }
 
@@ -237,16 +235,20 @@ func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
 	for sleep(ctx, pollInterval) {
 		if now := l.external(); now != seen {
 			seen = now
-			select {
-			case kick <- struct{}{}:
-			default: // one is waiting already
-			}
+			notify(kick)
 		}
 	}
 }
 
-// follow calls notify for watched events, and returns the error that ended it.
-func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, notify func()) error {
+func notify(kick chan<- struct{}) {
+	select {
+	case kick <- struct{}{}:
+	default: // a kick is waiting already, and its reconcile will see this change, too
+	}
+}
+
+// follow sends a kick for watched events, and returns the error that ended it.
+func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, kick chan<- struct{}) error {
 	for {
 		if err := cursor.Wait(ctx); err != nil {
 			return err
@@ -257,7 +259,7 @@ func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, notify func()) er
 		}
 		for i := range events {
 			if l.isKick(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
-				notify()
+				notify(kick)
 				break
 			}
 		}

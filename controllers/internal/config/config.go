@@ -26,6 +26,8 @@ type Config struct {
 	// EvictionGrace is how long a node may be NotReady before its pods are removed.
 	// Pods may name a time of their own, with tolerations.
 	EvictionGrace time.Duration
+	// DisableEarlyFailover turns off the early verdict on nodes, and so all steps that follow from it.
+	DisableEarlyFailover bool
 	// LeasePeriod is the time between two batches of node leases.
 	LeasePeriod time.Duration
 	// MaxStateBytes is the storage quota for new objects of controllers, by fsm's View.Size; 0
@@ -47,7 +49,7 @@ type Config struct {
 	// Reserved are addresses in the pool that no Service gets, beside those of nodes and servers:
 	// the API's VIP and the gateway.
 	Reserved []netip.Addr
-	// HolderGrace is the heartbeat age at which a node's VIPs fail over.
+	// HolderGrace is the heartbeat age at which a node's VIPs fail over, if other nodes cannot probe it.
 	HolderGrace time.Duration
 
 	// EventTTL is how long events are kept, in cluster time.

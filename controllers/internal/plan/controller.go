@@ -18,7 +18,7 @@ type Func = func(*World) (*Plan, error)
 type GatherFunc = func(context.Context, *World)
 
 // Controller is a planner and its triggers. It serves one term of leadership. One goroutine calls
-// Affects, Gather and Plan, so they may share state; Kicks and Poll run concurrently.
+// Affects, Gather and Plan, so they may share state; Kicks, Poll and Background run concurrently.
 type Controller struct {
 	Name   string // in logs and metrics
 	Period time.Duration
@@ -44,9 +44,12 @@ type Controller struct {
 	// PassWithoutKeys runs a pass in every reconcile, even if no key is queued.
 	PassWithoutKeys bool
 	// Poll, if set, describes an input from outside the store. A change of it starts a reconcile.
-	Poll   func() string
-	Gather GatherFunc // may be nil
-	Plan   Func
+	Poll func() string
+	// Background, if set, runs beside the loop until ctx ends, for I/O that must not delay a pass.
+	// kick starts a reconcile, and does not block.
+	Background func(ctx context.Context, kick func())
+	Gather     GatherFunc // may be nil
+	Plan       Func
 }
 
 // Watches reports whether changes of a resource matter to the controller.
