@@ -133,6 +133,7 @@ func (e *entry) content(obj runtime.Object) {
 		e.peerSlice(o)
 	case *corev1.Node:
 		e.terms = append(e.terms, TunnelKeys(o)...)
+		e.addIf(wire.VerdictOf(o) != wire.Reachable, Unreachable)
 		for _, a := range o.Status.Addresses {
 			e.add(Address(nodes, a.Address))
 		}

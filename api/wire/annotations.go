@@ -55,6 +55,14 @@ const (
 	// replaces the content only while the digest matches.
 	AnnotationIssued = "shepherd.io/issued"
 
+	// AnnotationMove on a pod says that another pod takes its place; the value is a resource.Move.
+	// When such a pod is deleted, its agent lets it leave its Services before it stops it.
+	AnnotationMove = "shepherd.io/move"
+
+	// AnnotationRebalance on a Deployment is "false" to keep its pods where they are, or "true" to
+	// move them although they have emptyDir or hostPath volumes.
+	AnnotationRebalance = "shepherd.io/rebalance"
+
 	// LabelServedBy marks a Service without endpoints that every node serves by itself at its
 	// cluster IP, such as the cluster's DNS.
 	LabelServedBy = "shepherd.io/served-by"
