@@ -108,7 +108,7 @@ func validateDeployment(d *appsv1.Deployment) field.ErrorList {
 			errs = append(errs, field.Invalid(at, *deadline, "must be greater than minReadySeconds"))
 		}
 	}
-	return errs
+	return append(errs, validateAutoRollback(d)...)
 }
 
 func validateStrategy(s *appsv1.DeploymentStrategy, path *field.Path) field.ErrorList {

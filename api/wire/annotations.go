@@ -63,6 +63,17 @@ const (
 	// move them although they have emptyDir or hostPath volumes.
 	AnnotationRebalance = "shepherd.io/rebalance"
 
+	// AnnotationAutoRollback "true" on a Deployment returns it to its last good revision when a
+	// rollout misses the progress deadline.
+	AnnotationAutoRollback = "shepherd.io/auto-rollback"
+
+	// AnnotationLastGood marks the ReplicaSet of that revision. The controller writes it.
+	AnnotationLastGood = "shepherd.io/last-good-revision"
+
+	// AnnotationFailedTemplate on that ReplicaSet is the hash of the template that was last rolled
+	// back to it, followed by ",held" while the Deployment has that template but must not run it.
+	AnnotationFailedTemplate = "shepherd.io/failed-template"
+
 	// LabelServedBy marks a Service without endpoints that every node serves by itself at its
 	// cluster IP, such as the cluster's DNS.
 	LabelServedBy = "shepherd.io/served-by"

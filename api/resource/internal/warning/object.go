@@ -59,6 +59,7 @@ func (w *warnings) lenient(errs ...*field.Error) { *w = append(*w, Lenient(errs.
 func ForObject(obj Object, group string, custom bool) []string {
 	var w warnings
 	w.name(obj)
+	w.autoRollback(obj)
 	w.finalizers(obj, group, custom)
 	if template, at := podspec.TemplateOf(obj); template != nil {
 		w.pod(&template.ObjectMeta, &template.Spec, at)
