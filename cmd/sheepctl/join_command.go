@@ -21,24 +21,30 @@ import (
 func newJoinCommand(streams genericiooptions.IOStreams) *cobra.Command {
 	var dataDir string
 	cmd := &cobra.Command{
-		Use:   "join-command [worker|server]",
+		Use:   "join-command [worker|server|both]",
 		Short: "Print the command that joins another machine to this server's cluster",
 		Long: "Print the command that joins another machine to this server's cluster, by default as a worker.\n" +
 			"Run this as root on a server, and paste the output into a shell on a machine that has the programs.\n" +
 			"The output contains a join token: keep it secret. `sheepctl cluster rotate-token` revokes it.",
-		Example:   "  sudo sheepctl cluster join-command\n  sudo sheepctl cluster join-command server",
-		ValidArgs: []string{"worker", "agent", "server"},
+		Example:   "  sudo sheepctl cluster join-command\n  sudo sheepctl cluster join-command server\n  sudo sheepctl cluster join-command both   # a server that also runs pods",
+		ValidArgs: []string{"worker", "agent", "server", "both"},
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
 		RunE: func(_ *cobra.Command, args []string) error {
-			role := layout.Agent
+			roles := []layout.Role{layout.Agent}
 			if slices.Contains(args, "server") {
-				role = layout.Server
+				roles = []layout.Role{layout.Server}
+			} else if slices.Contains(args, "both") {
+				roles = layout.Roles
 			}
-			line, err := joinCommand(role, dataDir)
-			if err != nil {
-				return fmt.Errorf("run this as root on a server, because the API does not hand out join tokens: %w", err)
+			var commands []string
+			for _, role := range roles {
+				line, err := joinCommand(role, dataDir)
+				if err != nil {
+					return fmt.Errorf("run this as root on a server, because the API does not hand out join tokens: %w", err)
+				}
+				commands = append(commands, line)
 			}
-			_, err = fmt.Fprintln(streams.Out, line)
+			_, err := fmt.Fprintln(streams.Out, strings.Join(commands, " && "))
 			return err
 		},
 	}

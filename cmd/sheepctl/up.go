@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/term"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/tools/clientcmd"
@@ -19,14 +21,16 @@ import (
 
 func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "up [FILE]",
+		Use:   "up [MACHINES | FILE]",
 		Short: "Create a cluster over SSH, or add machines to one",
 		Long: "Create a cluster over SSH, or add machines to one. It checks all machines, installs Shepherd as\n" +
 			"systemd services, joins them, and adds the cluster to your kubeconfig (or to --kubeconfig).\n" +
 			"It uses your ssh and its configuration, and needs root or sudo without a password.\n\n" +
+			"MACHINES are [USER@]HOST[:SSH-PORT], separated by commas or spaces. All run pods, and the first\n" +
+			"three are servers too; of one or two, only the first. To choose the roles, use --servers and --workers.\n\n" +
 			"It can be repeated: machines that have joined are kept, and those of another cluster are refused.",
-		Example: "  sheepctl cluster up --servers a,b,c --workers d,e\n" +
-			"  sheepctl cluster up --servers a,b,c --workers a,b,c   # the servers also run pods\n" +
+		Example: "  sheepctl cluster up a,b,c                             # three servers that also run pods\n" +
+			"  sheepctl cluster up --servers a,b,c --workers d,e     # servers without pods\n" +
 			"  sheepctl cluster up --servers a --workers admin@f     # add a worker\n" +
 			"  sheepctl cluster up -f cluster.yaml --dry-run",
 	}
@@ -58,7 +62,7 @@ func refuseClusterFlags(cmd *cobra.Command) error {
 func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(context.Context, deploy.Options) error) *deploy.Options {
 	o := &deploy.Options{Out: streams.Out}
 	f := cmd.Flags()
-	file := f.StringP("file", "f", "", "YAML file with servers, workers, ssh-user, ssh-key, ssh-config, from and settings; flags override it")
+	file := f.StringP("file", "f", "", "YAML file with machines, servers, workers, ssh-user, ssh-key, ssh-config, from and settings; flags override it")
 	f.StringArrayVar(&o.Servers, "servers", nil, "Comma-separated server machines, each [USER@]HOST[:SSH-PORT] or a Host of your ssh configuration")
 	f.StringArrayVar(&o.Workers, "workers", nil, "Comma-separated machines that run pods; they may be servers too")
 	f.StringVar(&o.SSHUser, "ssh-user", "", "SSH user for machines without USER@")
@@ -69,11 +73,17 @@ func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(co
 	f.BoolVar(&o.DryRun, "dry-run", false, "Check the machines with a temporary copy of the programs, print the plan, and install nothing")
 	f.DurationVar(&o.Timeout, "timeout", 5*time.Minute, "Timeout for each machine to become healthy")
 	f.VisitAll(shareDurationParser)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if len(args) == 1 && *file == "" && len(o.Servers)+len(o.Workers) == 0 {
-			*file = args[0]
-		} else if len(args) > 0 {
-			return fmt.Errorf("unexpected argument %q: separate machines with commas and no spaces, and name a file with -f", args[0])
+	// In "--workers d e", e was meant as a worker, and must not become a server.
+	leading := math.MaxInt // the arguments before the first list of a role
+	for _, flag := range []*pflag.Flag{f.Lookup("servers"), f.Lookup("workers")} {
+		flag.Value = observedValue{flag.Value, func() { leading = min(leading, f.NArg()) }}
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if len(args) > leading {
+			return fmt.Errorf("unexpected argument %q: separate the machines of --servers and --workers with commas and no spaces; other machines or a file go before these flags", args[leading])
+		}
+		if *file, o.Machines, err = deploy.SplitArgs(args, *file); err != nil {
+			return err
 		}
 		if *file != "" {
 			if err := o.Load(*file); err != nil {
@@ -87,4 +97,15 @@ func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(co
 		return run(ctx, *o)
 	}
 	return o
+}
+
+// observedValue calls onSet when its flag is parsed.
+type observedValue struct {
+	pflag.Value
+	onSet func()
+}
+
+func (v observedValue) Set(text string) error {
+	v.onSet()
+	return v.Value.Set(text)
 }

@@ -22,18 +22,20 @@ func newUpgradeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	var pass passphrase
 	var u deploy.UpgradeOptions
 	cmd := &cobra.Command{
-		Use:   "upgrade [FILE]",
+		Use:   "upgrade [MACHINES | FILE]",
 		Short: "Upgrade a cluster over SSH, one machine at a time",
 		Long: "Upgrade a cluster over SSH to the programs beside this sheepctl, or to those of --from. It saves a\n" +
 			"backup, then restarts the followers, the leader and the agents, one at a time. Pods keep running.\n" +
 			"It stops at the first unhealthy machine, and continues there when you run it again.\n\n" +
-			"Without --servers or a file, it connects to the servers and nodes of your kubeconfig's cluster.",
-		Example: "  sheepctl cluster upgrade --servers a,b,c --workers d,e\n" +
+			"MACHINES keep the roles that they have; list a server first.\n" +
+			"Without machines or a file, it connects to the servers and nodes of your kubeconfig's cluster.",
+		Example: "  sheepctl cluster upgrade a,b,c\n" +
+			"  sheepctl cluster upgrade --servers a,b,c --workers d,e\n" +
 			"  sheepctl cluster upgrade -f cluster.yaml --from downloads --passphrase-file pass\n" +
 			"  sheepctl cluster upgrade --ssh-user admin --dry-run",
 	}
 	o := overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) (err error) {
-		if len(o.Servers)+len(o.Workers) > 0 {
+		if len(o.Machines)+len(o.Servers)+len(o.Workers) > 0 {
 			err = refuseClusterFlags(cmd)
 		} else if u.ServerIDs, err = c.machines(ctx, &o.Spec); err != nil {
 			err = fmt.Errorf("find the cluster's machines: %w; or name them with --servers and --workers", err)

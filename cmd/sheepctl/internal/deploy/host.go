@@ -18,10 +18,11 @@ import (
 // host is one machine. One goroutine at a time works on it.
 type host struct {
 	target
-	label  string                          // as the user wrote it
-	wanted map[layout.Role]layout.Settings // the roles for which it is listed
-	run    *run
-	said   map[string]bool
+	label   string                          // as the user wrote it
+	wanted  map[layout.Role]layout.Settings // the roles for which it is listed
+	anyRole bool                            // it is listed as a machine, so its roles follow from the cluster
+	run     *run
+	said    map[string]bool
 
 	hostname, arch string
 	address        string // its end of the SSH connection

@@ -31,6 +31,8 @@ type Options struct {
 	AcceptNewHostKeys bool
 	Timeout           time.Duration // for one machine to become healthy
 	Out               io.Writer
+
+	discovered bool // the machines were taken from a kubeconfig's cluster
 }
 
 // run is one Up or Upgrade.
@@ -38,6 +40,7 @@ type run struct {
 	Options
 	id      string
 	hosts   []*host
+	aliases []*host // further addresses of hosts
 	source  *source
 	sockets string // directory of ssh's shared connections
 	began   time.Time
@@ -73,6 +76,9 @@ func (o Options) with(ctx context.Context, work func(*run) error) (err error) {
 	}
 	if err := each(r.hosts, func(h *host) error { return h.inspect(ctx) }); err != nil {
 		return unchanged(err)
+	}
+	if r.discovered {
+		r.hosts, r.aliases = mergeAliases(r.hosts)
 	}
 	if err := r.checkIdentities(); err != nil {
 		return unchanged(err)
@@ -115,7 +121,7 @@ func (r *run) validate() (err error) {
 }
 
 func (r *run) close() error {
-	leftover := each(r.hosts, func(h *host) (err error) {
+	leftover := each(slices.Concat(r.hosts, r.aliases), func(h *host) (err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
 		if h.stage != "" {

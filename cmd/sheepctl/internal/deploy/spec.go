@@ -21,6 +21,7 @@ import (
 // Spec is a cluster as the user describes it, in flags or in a file.
 type Spec struct {
 	Servers, Workers           []string // lists of [USER@]HOST[:PORT]
+	Machines                   []string // workers, of which three are servers too; instead of Servers
 	SSHUser, SSHKey, SSHConfig string
 	From                       string   // where the programs are; empty: beside this one
 	Set                        []string // KEY=VALUE for all machines
@@ -52,14 +53,14 @@ func (s *Spec) parse(text, dir string) error {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
-	if len(s.Servers) == 0 {
-		return errors.New("it names no servers; add a line such as servers: [10.0.0.1, 10.0.0.2, 10.0.0.3]")
+	if len(s.Servers)+len(s.Machines) == 0 {
+		return errors.New("it names no servers; add a line such as machines: [10.0.0.1, 10.0.0.2, 10.0.0.3]")
 	}
 	return nil
 }
 
 func (s *Spec) setKey(key string, v configfile.Value, dir string) (err error) {
-	list := map[string]*[]string{"servers": &s.Servers, "workers": &s.Workers}[key]
+	list := map[string]*[]string{"machines": &s.Machines, "servers": &s.Servers, "workers": &s.Workers}[key]
 	scalar := map[string]*string{"ssh-user": &s.SSHUser, "ssh-key": &s.SSHKey, "ssh-config": &s.SSHConfig, "from": &s.From}[key]
 	switch {
 	case key == "settings", key == "server-settings", key == "worker-settings":
@@ -73,7 +74,7 @@ func (s *Spec) setKey(key string, v configfile.Value, dir string) (err error) {
 			*list = v.Items
 		}
 	case scalar == nil:
-		return errors.New("unknown key; the keys are servers, workers, ssh-user, ssh-key, ssh-config, from, settings, server-settings, worker-settings and host-settings")
+		return errors.New("unknown key; the keys are machines, servers, workers, ssh-user, ssh-key, ssh-config, from, settings, server-settings, worker-settings and host-settings")
 	case len(v.Items) != 1:
 		return errors.New("it takes one value")
 	case *scalar != "":
@@ -177,11 +178,14 @@ func (s *Spec) hosts() (hosts []*host, err error) {
 		}
 		set[key] = append(set[key], value)
 	}
-	if hosts, err = s.addRole(nil, layout.Server, "server", s.Servers, set); err != nil {
+	if hosts, err = s.addMachines(set); err != nil {
+		return nil, err
+	}
+	if hosts, err = s.addRole(hosts, layout.Server, "server", s.Servers, set); err != nil {
 		return nil, err
 	}
 	if len(hosts) == 0 {
-		return nil, errors.New("no servers: give --servers a,b,c or --file cluster.yaml. To add workers, also name a server of their cluster")
+		return nil, errors.New("no servers: list machines as a,b,c, or give --servers or --file cluster.yaml. To add workers, also name a server of their cluster")
 	}
 	if hosts, err = s.addRole(hosts, layout.Agent, "worker", s.Workers, set); err != nil {
 		return nil, err
@@ -190,7 +194,7 @@ func (s *Spec) hosts() (hosts []*host, err error) {
 		t, err := parseTarget(name, "")
 		i := slices.IndexFunc(hosts, func(h *host) bool { return h.same(t) })
 		if err != nil || i < 0 {
-			return nil, fmt.Errorf("host-settings: %q is not among the servers and workers; write it as it is written there", name)
+			return nil, fmt.Errorf("host-settings: %q is not among the machines, servers and workers; write it as it is written there", name)
 		}
 		for _, wanted := range hosts[i].wanted {
 			maps.Copy(wanted, settings)
@@ -217,9 +221,10 @@ func (s *Spec) addRole(hosts []*host, role layout.Role, noun string, lists []str
 			i, hosts = len(hosts), append(hosts, &host{target: t, label: item, wanted: map[layout.Role]layout.Settings{}})
 		}
 		if hosts[i].wanted[role] != nil {
-			return nil, fmt.Errorf("%ss: %s is listed twice", noun, item)
+			return nil, fmt.Errorf("%ss: %s is listed twice: list it once", noun, item)
 		}
-		hosts[i].wanted[role] = merged(s.sections["settings"], s.sections[noun+"-settings"], set)
+		own := map[layout.Role]string{layout.Server: "server-settings", layout.Agent: "worker-settings"}[role]
+		hosts[i].wanted[role] = merged(s.sections["settings"], s.sections[own], set)
 	}
 	return hosts, nil
 }

@@ -47,8 +47,8 @@ func missing(s *service) bool { return listed(s) && !s.member() }
 
 // prepare prints the plan, and checks every machine before any is installed.
 func (u *up) prepare(ctx context.Context) error {
-	for _, s := range u.services(listed) {
-		if err := u.plan(ctx, s); err != nil {
+	for _, s := range u.services(func(s *service) bool { return listed(s) && s.member() }) {
+		if err := u.planJoined(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -56,6 +56,12 @@ func (u *up) prepare(ctx context.Context) error {
 		if err := u.readCluster(ctx); err != nil {
 			return err
 		}
+	}
+	for _, h := range chooseServers(u.hosts, len(u.cluster.Members)) {
+		h.say("gets no server: a list of machines gives a cluster one or three. For another number, use --servers")
+	}
+	for _, s := range u.services(missing) {
+		u.planMissing(s)
 	}
 	return each(hostsOf(u.services(missing)), func(h *host) error {
 		if err := h.upload(ctx); err != nil {
@@ -76,34 +82,37 @@ func (u *up) prepare(ctx context.Context) error {
 	})
 }
 
-// plan says what becomes of a service, and starts a member that is stopped.
-func (u *up) plan(ctx context.Context, s *service) error {
+// planJoined says what differs in a service that has joined, and starts it if it is stopped.
+func (u *up) planJoined(ctx context.Context, s *service) error {
 	h := s.host
-	switch {
-	case s.member():
-		h.say("%s %s has joined already", s.role, s.name())
-		if keys := s.settings.Ignored(h.wanted[s.role]); len(keys) > 0 {
-			h.say("warning: not applied: %s; edit %s there and restart %s", strings.Join(keys, ", "), s.role.Config(), s.role.Unit())
-		}
-		if s.settings.Get("bootstrap") == "true" {
-			h.say("warning: remove bootstrap from %s: if the data directory is lost, it creates a second cluster", s.role.Config())
-		}
-		if s.running == "" && !u.DryRun {
-			return h.do(ctx, nil, `if systemctl is-enabled --quiet "$1"; then echo "starting $1"; systemctl start "$1"
+	h.say("%s %s has joined already", s.role, s.name())
+	if keys := s.settings.Ignored(h.wanted[s.role]); len(keys) > 0 {
+		h.say("warning: not applied: %s; edit %s there and restart %s", strings.Join(keys, ", "), s.role.Config(), s.role.Unit())
+	}
+	if s.settings.Get("bootstrap") == "true" {
+		h.say("warning: remove bootstrap from %s: if the data directory is lost, it creates a second cluster", s.role.Config())
+	}
+	if s.running == "" && !u.DryRun {
+		return h.do(ctx, nil, `if systemctl is-enabled --quiet "$1"; then echo "starting $1"; systemctl start "$1"
 else echo "warning: $1 is stopped and disabled; to start it: systemctl enable --now $1"; fi`, s.role.Unit())
-		}
-	case s == u.first():
-		// On a machine with several networks, the user's choice for SSH is the best guess.
-		wanted := h.wanted[s.role]
-		listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
-		if ip, err := netip.ParseAddr(h.address); err == nil && ip.Is4() && ip.IsGlobalUnicast() && listensOnAll && wanted.Get("advertise") == "" {
-			wanted["advertise"] = []string{h.address}
-		}
-		h.say("will create a new cluster as server %s", strings.TrimSuffix(s.name()+" at "+wanted.Get("advertise"), " at "))
-	default:
-		h.say("will join as %s %s", s.role, s.name())
 	}
 	return nil
+}
+
+// planMissing says what becomes of a new service.
+func (u *up) planMissing(s *service) {
+	h := s.host
+	if s != u.first() {
+		h.say("will join as %s %s", s.role, s.name())
+		return
+	}
+	// On a machine with several networks, the user's choice for SSH is the best guess.
+	wanted := h.wanted[s.role]
+	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
+	if ip, err := netip.ParseAddr(h.address); err == nil && ip.Is4() && ip.IsGlobalUnicast() && listensOnAll && wanted.Get("advertise") == "" {
+		wanted["advertise"] = []string{h.address}
+	}
+	h.say("will create a new cluster as server %s", strings.TrimSuffix(s.name()+" at "+wanted.Get("advertise"), " at "))
 }
 
 // readCluster gets the members and the join tokens from the first server.
@@ -213,6 +222,9 @@ func (u *up) verify(ctx context.Context) error {
 	u.say("all listed machines are healthy; the cluster has %d server(s) and %d node(s), and its leader is %s", len(status.Members), len(nodes), status.Leader)
 	if len(nodes) == 0 {
 		u.say("warning: no machine runs pods yet. Add --workers; a server may be listed there too")
+	}
+	if len(status.Members) == 1 && u.first().host.anyRole {
+		u.say("warning: the API stops if %s fails. With three machines, a cluster survives the loss of any one", u.first().host.label)
 	}
 	if n := len(status.Members); n%2 == 0 {
 		u.say("warning: %d servers survive no more failures than %d; use an odd number", n, n-1)

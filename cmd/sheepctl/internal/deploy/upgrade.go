@@ -30,6 +30,7 @@ type UpgradeOptions struct {
 // Upgrade saves a backup, then restarts followers, leader and agents with the new programs, one
 // at a time. It skips services that run them already.
 func Upgrade(ctx context.Context, o Options, options UpgradeOptions) error {
+	o.discovered = len(options.ServerIDs) > 0
 	return o.with(ctx, func(r *run) error {
 		u := &upgrade{run: r, UpgradeOptions: options, replaced: map[*host]bool{}}
 		if err := u.prepare(ctx); err != nil {
@@ -99,6 +100,7 @@ func (u *upgrade) findPending() error {
 	if len(u.ServerIDs) > 0 && !slices.Contains(u.ServerIDs, u.first().joined.ID) {
 		return fmt.Errorf("ssh to %s does not lead to a server of the kubeconfig's cluster: give --servers and --workers", u.first().host.label)
 	}
+	keepJoinedRoles(u.hosts)
 	for _, s := range u.services(func(s *service) bool { return listed(s) || s.member() }) {
 		h := s.host
 		switch {
