@@ -36,6 +36,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 	"github.com/shepherd-project/shepherd/agent/internal/systemd"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/runtime"
@@ -62,6 +63,7 @@ type Agent struct {
 	pods               *podsync.Registry
 
 	scope   *systemd.Scope // nil: pods run below CgroupRoot
+	reserve *reserve.Keeper
 	images  *image.Store
 	network *network.Manager
 	vips    *netsync.VIPs
@@ -151,11 +153,30 @@ func (a *Agent) openLocal() error {
 	if err := checkShim(rc.ShimPath); err != nil {
 		return err
 	}
-	rc.Scope = a.scope
+	if a.reserve, err = a.newReserveKeeper(); err != nil {
+		return err
+	}
+	rc.Scope, rc.Reserved = a.scope, a.reserve.Current(context.Background())
 	if a.runtime, err = runtime.New(rc); err != nil {
 		return err
 	}
 	return a.openVolumes()
+}
+
+// newReserveKeeper may be called before the runtime is open.
+func (a *Agent) newReserveKeeper() (*reserve.Keeper, error) {
+	setting, err := reserve.Parse(a.cfg.SystemReserved)
+	if err != nil {
+		return nil, err
+	}
+	return reserve.New(reserve.Config{
+		Setting: setting, Problems: a.problems, NodeStatus: a.nodeStatus, Logger: a.logger,
+		Servers: func() []string {
+			members, _ := a.pool.Servers()
+			return members
+		},
+		Apply: func(ctx context.Context, r reserve.Reservation) error { return a.runtime.Reserve(ctx, r) },
+	}), nil
 }
 
 // openVolumes opens the volume manager, and the CSI records behind it.
@@ -265,7 +286,7 @@ func (a *Agent) awaitMachine(ctx context.Context) (*machine.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return machine.New(machine.Config{Host: host, Servers: servers, NodeStatus: a.nodeStatus, Logger: a.logger}), nil
+	return machine.New(machine.Config{Host: host, Servers: servers, Reserved: a.runtime.Reserved, NodeStatus: a.nodeStatus, Logger: a.logger}), nil
 }
 
 // ClusterTime is the time against which the servers validate this node's certificate.

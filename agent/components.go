@@ -161,6 +161,7 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 		g.Go("address", c.machine.Run)
 	}
 	g.Go("housekeeping", c.housekeeping.Run)
+	g.Go("reservation", c.reserve.Run)
 	g.Go("server list", func(ctx context.Context) { apiclient.PollServers(ctx, c.pool, c.transport, c.logger) })
 	g.Go("node watch", c.nodes.Run)
 	g.Go("network", c.netSync.Run)

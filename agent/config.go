@@ -14,6 +14,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 )
 
 // Config holds every setting of the agent. Start from DefaultConfig and fill
@@ -73,6 +75,9 @@ type Config struct {
 	// ContainerPids is how many processes and threads a container may have; 0: an
 	// eighth of what the machine has for all pods.
 	ContainerPids int64
+	// SystemReserved is the cpu and memory that pods must leave, as quantities. What it omits has a
+	// default, which is larger on a machine with a server.
+	SystemReserved map[string]string
 	// Version is reported as the node's kubelet version.
 	Version string
 
@@ -208,6 +213,9 @@ func (c *Config) ValidateSettings() error {
 	}
 	if c.ContainerPids < 0 {
 		bad("container PID limit %d: must not be negative", c.ContainerPids)
+	}
+	if _, err := reserve.Parse(c.SystemReserved); err != nil {
+		errs = append(errs, err)
 	}
 	if c.MaxParallelPulls <= 0 {
 		bad("parallel pulls %d: must be positive", c.MaxParallelPulls)

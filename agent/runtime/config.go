@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 	"github.com/shepherd-project/shepherd/agent/internal/systemd"
 )
 
@@ -37,6 +38,8 @@ type Config struct {
 	// ContainerPids is how many processes and threads a container may have that
 	// names no limit itself; 0: an eighth of what the machine has for all pods.
 	ContainerPids int64
+	// Reserved is what all pods together must leave, until Runtime.Reserve changes it.
+	Reserved reserve.Reservation
 	// StartTimeout bounds the start of a shim and of a container.
 	StartTimeout time.Duration
 	Logger       hclog.Logger

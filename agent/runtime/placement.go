@@ -31,5 +31,7 @@ func (r *Runtime) prepareRoot() (cgroup.Group, error) {
 		r.log.Warn("starting a pod outside of the delegated cgroup", "error", err)
 		root = r.root
 	}
+	r.sharing.Lock()
+	defer r.sharing.Unlock()
 	return root, root.Create(r.share)
 }

@@ -8,8 +8,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 )
 
@@ -23,13 +25,16 @@ type Runtime struct {
 	capabilities uint64 // that containers can have at all
 	binary       *os.File
 	root         cgroup.Group
-	share        Resources // the limits of all pods together
+	reserved     atomic.Pointer[reserve.Reservation]
 	huge         hugePages
 	// containerPids is the limit of processes for containers that name none.
 	containerPids int64
 	filters       filterCache
 	changed       chan struct{}
 	work          sync.WaitGroup // goroutines that tidy up
+
+	sharing sync.Mutex // guards the memory limit in share, and in the cgroups
+	share   Resources  // the limits of all pods together
 
 	preparing sync.Mutex // held from the choice of an ID range until it is in prepared
 

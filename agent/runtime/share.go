@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -8,8 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 )
 
@@ -17,56 +17,116 @@ import (
 // bound one of them that forks without end, or fills the memory, takes the agent,
 // the servers and all other pods with it.
 const (
-	reservedMemory = 100 << 20 // bytes that pods leave alone, as Kubernetes does by default
-	reservedTenth  = 10        // or one part in so many, where that is less
-	containerShare = 8         // a container may have one in so many of all pods' processes
+	containerShare = 8 // a container may have one in so many of all pods' processes
+	// A memory limit is lowered only if one part in so many of it stays free: less causes evictions.
+	memoryHeadroom = 8
 )
 
-// MemoryForPods is how much of a machine's memory all pods together may use, bytes.
-func MemoryForPods(total int64) int64 { return total - min(reservedMemory, total/reservedTenth) }
+// MemoryForPods is how much memory all pods together may use on a machine without a server, bytes.
+func MemoryForPods(total int64) int64 { return reserve.Reservation{}.MemoryForPods(total, 0) }
 
-// podsShare is what all pods of this machine may take together.
-func podsShare(hugePages int64) (Resources, error) {
-	var si unix.Sysinfo_t
-	if err := unix.Sysinfo(&si); err != nil {
-		return Resources{}, fmt.Errorf("memory size: %w", err)
-	}
-	r := Resources{MemoryLimit: MemoryForPods(int64(si.Totalram)*int64(si.Unit) - hugePages)}
+// pidsForPods is how many processes all pods together may have.
+func pidsForPods() (limit int64, err error) {
 	// Threads count as processes do, and the kernel has a bound for each.
 	for _, name := range []string{"pid_max", "threads-max"} {
 		b, err := os.ReadFile("/proc/sys/kernel/" + name)
 		if err != nil {
-			return r, err
+			return 0, err
 		}
 		n, err := strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
 		if err != nil {
-			return r, fmt.Errorf("read %s: %w", name, err)
+			return 0, fmt.Errorf("read %s: %w", name, err)
 		}
-		if n = n / 4 * 3; r.PidsLimit == 0 || n < r.PidsLimit {
-			r.PidsLimit = n
+		if n = n / 4 * 3; limit == 0 || n < limit {
+			limit = n
 		}
 	}
-	return r, nil
+	return limit, nil
 }
 
 // bound limits what all pods take together, and finds the limit of processes for
 // each container.
-func (r *Runtime) bound() error {
-	share, err := podsShare(r.huge.total())
-	if err != nil {
+func (r *Runtime) bound() (err error) {
+	if r.share.PidsLimit, err = pidsForPods(); err != nil {
 		return err
 	}
 	if r.containerPids = r.cfg.ContainerPids; r.containerPids == 0 {
-		r.containerPids = share.PidsLimit / containerShare
+		r.containerPids = r.share.PidsLimit / containerShare
 	}
-	if r.share = share; r.cfg.Scope != nil {
-		return nil // see prepareRoot
+	if r.cfg.Scope == nil { // else see prepareRoot
+		if err := r.root.Create(r.share); err != nil {
+			return err
+		}
 	}
-	if err := r.root.Create(share); !errors.Is(err, unix.EINVAL) {
+	r.reserved.Store(&r.cfg.Reserved)
+	if err := r.limitMemory(r.cfg.Reserved); err != nil { // the agent must adopt its pods; Reserve tries again
+		r.log.Warn("the memory limit of all pods is not set yet", "error", err)
+	}
+	return nil
+}
+
+// Reserved returns the reservation of the configuration, or that of the last call of Reserve.
+func (r *Runtime) Reserved() reserve.Reservation { return *r.reserved.Load() }
+
+// Reserve sets the memory limit and the weights of all pods together. It kills nothing: while pods
+// hold too much for a lower limit, it keeps the present one and returns an error.
+func (r *Runtime) Reserve(ctx context.Context, reserved reserve.Reservation) error {
+	r.reserved.Store(&reserved)
+	errs := []error{r.limitMemory(reserved)}
+	if r.cfg.Scope != nil {
+		errs = append(errs, r.cfg.Scope.Yield(ctx, reserved.Server))
+	}
+	weight, err := r.root.NextWeight(reserved.Server)
+	if weight != 0 {
+		err = r.root.SetWeight(weight)
+	}
+	return errors.Join(append(errs, err)...)
+}
+
+func (r *Runtime) limitMemory(reserved reserve.Reservation) error {
+	total, err := reserve.TotalMemory()
+	if err != nil {
 		return err
 	}
-	// Huge pages were released, and cgroup v1 raises a memory limit in another order.
-	return errors.Join(r.root.Resize(cgroup.Memory, share), r.root.Create(share))
+	wanted := reserved.MemoryForPods(total, r.huge.total())
+	r.sharing.Lock()
+	defer r.sharing.Unlock()
+	if r.share.MemoryLimit == wanted {
+		return nil
+	}
+	held, limit, err := r.Memory("")
+	if err != nil {
+		return err
+	}
+	r.share.MemoryLimit = limit // new pods must not lower it either
+	if (limit == 0 || wanted < limit) && held > wanted-wanted/memoryHeadroom {
+		return fmt.Errorf("their memory limit cannot be lowered to %dMi while they use nearly that much, or more", wanted>>20)
+	}
+	share := r.share
+	share.MemoryLimit = wanted
+	for _, root := range r.roots() {
+		if !root.Exists() {
+			continue
+		}
+		// Resize reclaims the page cache first, and keeps the order of writes that cgroup v1 needs.
+		if err := root.Resize(cgroup.Memory, share); err != nil {
+			return err
+		}
+		if err := root.Create(share); err != nil {
+			return err
+		}
+	}
+	r.share.MemoryLimit = wanted
+	return nil
+}
+
+// oomScore puts a container before a server in the order of the OOM killer. The score of
+// Guaranteed pods would not: a server's memory counts against it too.
+func (r *Runtime) oomScore(score int) int {
+	if r.Reserved().Server {
+		return max(score, 0)
+	}
+	return score
 }
 
 // Memory returns how much of the memory a pod holds, or all pods together where

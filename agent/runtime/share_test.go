@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 )
 
 // TestForkBomb: a container that names no limit cannot take all processes of the
@@ -60,6 +62,47 @@ func TestMemoryOutlivesContainers(t *testing.T) {
 			t.Errorf("pod %q holds %d of %d bytes, %v", uid, held, limit, err)
 		}
 	}
+}
+
+// A server that appears beside running pods gets its memory only once they have left it.
+func TestReserveKillsNothing(t *testing.T) {
+	r, ctx := newRuntime(t), testContext(t)
+	output(t, r, guest("a", "write", "/dev/shm/file", "x"))
+	output(t, r, guest("b", "fill", "/dev/shm/file"))
+	total, err := reserve.TotalMemory()
+	if err != nil {
+		t.Fatal(err)
+	}
+	expect := func(reserved reserve.Reservation, wantLimit int64, refused bool) {
+		t.Helper()
+		err := r.Reserve(ctx, reserved)
+		_, limit, statErr := r.Memory("")
+		if (err != nil) != refused || statErr != nil || limit>>20 != wantLimit>>20 {
+			t.Fatalf("the limit is %d, want %d: %v, %v", limit, wantLimit, err, statErr)
+		}
+		if next, err := r.root.NextWeight(!reserved.Server); next == 0 || err != nil {
+			t.Fatalf("the weight does not follow %+v: %v", reserved, err)
+		}
+	}
+	huge := r.huge.total()
+	server, tight := reserve.Reservation{Server: true}, reserve.Reservation{Server: true, Memory: new(total - huge - 64<<20)}
+	expect(server, server.MemoryForPods(total, huge), false)
+	for _, name := range []string{"c", "d", "e"} {
+		output(t, r, guest(name+"-file", "write", "/dev/shm/"+name, "x"))
+		output(t, r, guest(name, "fill", "/dev/shm/"+name))
+	}
+	expect(tight, server.MemoryForPods(total, huge), true)
+
+	guaranteed := guest("guaranteed", "cat", "/proc/self/oom_score_adj")
+	guaranteed.Resources.OOMScoreAdj = -997
+	if got := output(t, r, guaranteed); strings.TrimSpace(got) != "0" {
+		t.Errorf("oom_score_adj beside a server: %q", got)
+	}
+	if err := r.RemovePod(ctx, "uid-1", 0); err != nil {
+		t.Fatal(err)
+	}
+	expect(tight, 64<<20, false)
+	expect(reserve.Reservation{}, MemoryForPods(total-huge), false)
 }
 
 // TestWhoIsKilledForMemory: what enters a container is killed as soon as that, and

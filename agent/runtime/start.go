@@ -209,7 +209,7 @@ func (p *pod) processSpec(c *ContainerConfig) (shim.Process, error) {
 	s := shim.Process{
 		Args: c.Args, Env: slices.Clone(c.Env), Cwd: c.Cwd, User: c.User, Groups: c.Groups, MergeGroups: c.MergeGroups, TTY: c.TTY,
 		Capabilities: caps, NoNewPrivileges: !c.AllowPrivilegeEscalation && !c.Privileged,
-		Rlimits: slices.Clone(c.Rlimits), OOMScoreAdj: c.Resources.OOMScoreAdj, StrictGroups: c.StrictGroups, AppArmor: c.AppArmorProfile,
+		Rlimits: slices.Clone(c.Rlimits), OOMScoreAdj: p.r.oomScore(c.Resources.OOMScoreAdj), StrictGroups: c.StrictGroups, AppArmor: c.AppArmorProfile,
 	}
 	switch {
 	case c.Privileged || c.SeccompUnconfined:

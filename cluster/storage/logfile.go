@@ -180,6 +180,7 @@ func (f *logFile) read(index uint64, entry *raft.Log) error {
 func (f *logFile) write(tx func(*raftboltdb.BoltStore) error, done func()) error {
 	f.writes.Lock()
 	defer f.writes.Unlock()
+	defer raiseIOPriority()()
 	if err := f.store.Load().call(tx); err != nil {
 		return f.note(err)
 	}

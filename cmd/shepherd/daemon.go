@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"sync"
 	"syscall"
 	"time"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
 	"github.com/shepherd-project/shepherd/cluster/server"
+	"github.com/shepherd-project/shepherd/cluster/storage"
+	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/logspace"
 )
 
 // runDaemon runs what the mode says until ctx ends or a part of it fails, then
@@ -47,6 +50,7 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 		if err != nil {
 			return unlessStopped(ctx, err)
 		}
+		running.Go(func() { logspace.Keep(ctx, filepath.Join(s.DataDir, storage.LogFile), logger) })
 		running.Go(func() {
 			defer cancel()                                                // neither part goes on without the other
 			defer context.AfterFunc(serving, func() { _ = srv.Stop() })() // Wait has the error, too

@@ -10,6 +10,7 @@ func (s *settings) agentFlags(f *pflag.FlagSet) {
 	f.Var(&taints{&a.Taints}, "node-taints", "taints that the Node is created with, KEY[=VALUE]:EFFECT")
 	f.IntVar(&a.MaxPods, "max-pods", a.MaxPods, "maximum pods on this node")
 	f.Int64Var(&a.ContainerPids, "container-pids", 0, "PID limit of a container, counting processes and threads (default: 1/8 of the node's limit for all pods)")
+	f.StringToStringVar(&a.SystemReserved, "system-reserved", nil, "CPU and memory that pods must leave to the host and its server, as in cpu=500m,memory=2Gi (default: 100Mi, and about 1/8 of the machine if it has a server)")
 	f.StringVar(&a.PodLogDir, "pod-log-dir", a.PodLogDir, "directory whose subdirectories pods and containers expose pod logs to log collectors; empty disables it")
 	f.StringVar(&a.KubeletDir, "kubelet-dir", a.KubeletDir, "directory for the sockets and mounts of CSI drivers, with the kubelet's layout; drivers must be configured with the same path; empty disables CSI")
 	f.StringVar(&a.ShimPath, "shim", "", "path of shepherd-shim (default: beside this binary)")

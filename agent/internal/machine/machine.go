@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
-	podruntime "github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 )
 
 // ipInterval is how often the agent checks that the host still has its node IP.
@@ -26,6 +26,8 @@ type Config struct {
 	Host Host
 	// Servers returns the HOST:PORT addresses whose routes decide a new node IP.
 	Servers func() []string
+	// Reserved returns what pods must leave of the host. Nil stands for the default without a server.
+	Reserved func() reserve.Reservation
 	// NodeStatus is kicked when the node IP has changed.
 	NodeStatus chan<- struct{}
 	Logger     hclog.Logger
@@ -92,6 +94,13 @@ func (m *Machine) refreshIP(peers []string) (changed bool, err error) {
 func (m *Machine) Allocatable() corev1.ResourceList {
 	available := corev1.ResourceList{}
 	maps.Copy(available, m.Capacity)
-	available[corev1.ResourceMemory] = *resource.NewQuantity(podruntime.MemoryForPods(m.Memory-m.HugeMemory), resource.BinarySI)
+	var reserved reserve.Reservation
+	if m.cfg.Reserved != nil {
+		reserved = m.cfg.Reserved()
+	}
+	if cpu, known := m.Capacity[corev1.ResourceCPU]; known {
+		available[corev1.ResourceCPU] = *resource.NewMilliQuantity(reserved.CPUForPods(cpu.MilliValue()), resource.DecimalSI)
+	}
+	available[corev1.ResourceMemory] = *resource.NewQuantity(reserved.MemoryForPods(m.Memory, m.HugeMemory), resource.BinarySI)
 	return available
 }

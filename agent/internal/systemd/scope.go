@@ -31,7 +31,7 @@ const (
 // has enabled controllers for its children. A second service would be restarted, with all pods, by
 // tools that restart services after a library upgrade.
 type Scope struct {
-	group cgroup.Group
+	slice, group cgroup.Group
 
 	mu      sync.Mutex
 	failure error
@@ -43,7 +43,7 @@ func NewScope(h *cgroup.Hierarchy) *Scope {
 	if !booted() || !h.V2() {
 		return nil
 	}
-	return &Scope{group: h.Group(sliceUnit + "/" + scopeUnit)}
+	return &Scope{slice: h.Group(sliceUnit), group: h.Group(sliceUnit + "/" + scopeUnit)}
 }
 
 // Group names a cgroup in the scope. Call Ensure before creating it.
@@ -127,6 +127,16 @@ func (s *Scope) start() error {
 	}
 	if err != nil {
 		_ = cmd.Process.Kill() // it has usually exited
+	}
+	return err
+}
+
+// Yield lowers or restores the CPU and I/O weights of the scope's slice, which competes with
+// system.slice. systemd would overwrite a weight that was written to the cgroup.
+func (s *Scope) Yield(ctx context.Context, yield bool) error {
+	weight, err := s.slice.NextWeight(yield)
+	if weight != 0 {
+		_, err = systemctl(ctx, "set-property", "--runtime", sliceUnit, fmt.Sprint("CPUWeight=", weight), fmt.Sprint("IOWeight=", weight))
 	}
 	return err
 }

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package storage
+
+func raiseIOPriority() (restore func()) { return func() {} }
