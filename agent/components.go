@@ -128,7 +128,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.reporter = nodestatus.New(nodestatus.Config{
 		NodeName: cfg.NodeName, Labels: cfg.Labels, Taints: cfg.Taints, KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
 		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi,
-		NotReady: c.recovery.Err, Images: c.images.Sizes, Tunnel: c.network.TunnelOffer, Clones: clones, Stop: stop, Logger: c.logger,
+		NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, Tunnel: c.network.TunnelOffer, Clones: clones, Stop: stop, Logger: c.logger,
 	})
 	c.housekeeping = housekeeping.New(housekeeping.Config{
 		Scope: c.scope, ShuttingDown: c.shuttingDown, Images: cfg.imageStore(), Runtime: c.runtime, Volumes: c.volumes, Problems: c.problems, Logger: c.logger,

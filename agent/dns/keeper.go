@@ -119,6 +119,16 @@ func (k *Keeper) Ended() <-chan struct{} {
 // Running reports whether there is a responder, perhaps of an earlier version.
 func (k *Keeper) Running() bool { return k.process != nil && k.process.alive() }
 
+// Down reports whether there is certainly no responder. That of an earlier agent may run, although
+// Sync has failed before it could adopt it.
+func (k *Keeper) Down() bool {
+	if k.adopted {
+		return !k.Running()
+	}
+	_, err := os.Stat(k.recordPath())
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
+
 // Sync makes a responder of the program as it is now answer with these names at
 // the address. The machine should have the address afterwards, not before:
 // servers that take each address as it comes would have taken it.

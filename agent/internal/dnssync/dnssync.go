@@ -59,6 +59,10 @@ type Syncer struct {
 	last       *service.Names
 	version    uint64 // of last
 	noUpstream bool
+	firstSync  time.Time
+
+	checked     chan struct{}
+	markChecked func()
 
 	mu     sync.Mutex
 	known  bool
@@ -66,7 +70,17 @@ type Syncer struct {
 }
 
 // New returns a Syncer.
-func New(cfg Config) *Syncer { return &Syncer{cfg: cfg, logger: cfg.Logger.Named("dns")} }
+func New(cfg Config) *Syncer {
+	checked := make(chan struct{})
+	return &Syncer{cfg: cfg, logger: cfg.Logger.Named("dns"), checked: checked, markChecked: sync.OnceFunc(func() { close(checked) })}
+}
+
+// serviceTimeout is how long the leader has to create the cluster DNS Service, as in a new cluster.
+const serviceTimeout = 10 * time.Second
+
+// Checked is closed once the node-local DNS server has started, has failed and is reported as a
+// problem, or has turned out not to be needed.
+func (n *Syncer) Checked() <-chan struct{} { return n.checked }
 
 // Run syncs the node-local DNS server until ctx ends, and leaves it running. It batches changes.
 func (n *Syncer) Run(ctx context.Context) {
@@ -99,6 +113,12 @@ func (n *Syncer) sync(ctx context.Context) {
 	}
 	n.report(err)
 	server := n.last.Server
+	if n.firstSync.IsZero() {
+		n.firstSync = time.Now()
+	}
+	if server.IsValid() || time.Since(n.firstSync) >= serviceTimeout {
+		n.markChecked()
+	}
 	n.mu.Lock()
 	if err != nil && n.server != server && !n.cfg.Keeper.Running() {
 		server = netip.Addr{} // it has never served that address; the host's servers at least resolve external names
@@ -154,6 +174,9 @@ func (n *Syncer) report(err error) {
 	case errors.Is(err, dns.ErrTaken):
 		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: err.Error(),
 			Remedy: "find the other DNS server with `ss -lunp sport = :53`, and bind it to its own addresses only"})
+	case n.last.Served && n.cfg.Keeper.Down():
+		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: "the node-local DNS server cannot start: " + err.Error(), NotReady: true,
+			Remedy: "check that the run directory and the cgroups are writable; the agent retries"})
 	default:
 		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: "the node-local DNS server is not up to date: " + err.Error(),
 			Remedy: "check /etc/resolv.conf and the free space in the run directory; the agent retries"})

@@ -24,6 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
+	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/internal/podsize"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -49,6 +50,9 @@ type Config struct {
 	CSI      *csi.Manager // may be nil
 	// NotReady returns why no pod can run here, or nil.
 	NotReady func() error
+	// DNSChecked is closed once a failure of the node-local DNS server would be in Problems. Until
+	// then the Node does not become Ready. It may be nil.
+	DNSChecked <-chan struct{}
 	// Images returns the sizes of the node's images, by name.
 	Images func() (map[string]int64, error)
 	// Tunnel returns the node's WireGuard endpoint; "" while no node is in another subnet.
@@ -81,10 +85,31 @@ func New(cfg Config) *Reporter {
 // pollInterval is how often the status is checked for changes that trigger no sync, such as a new image.
 const pollInterval = 5 * time.Minute
 
+// dnsTimeout is how long the first report waits for DNSChecked, which saves a second one.
+const dnsTimeout = 2 * time.Second
+
+// pendingDNS returns DNSChecked while it is open, and then nil.
+func (n *Reporter) pendingDNS() <-chan struct{} {
+	select {
+	case <-n.cfg.DNSChecked:
+		return nil
+	default:
+		return n.cfg.DNSChecked
+	}
+}
+
 // Run keeps the Node up to date until ctx ends.
 func (n *Reporter) Run(ctx context.Context) {
+	if pending := n.pendingDNS(); pending != nil {
+		select {
+		case <-pending:
+		case <-time.After(dnsTimeout):
+		case <-ctx.Done():
+		}
+	}
 	retry := loop.Backoff{Base: 200 * time.Millisecond, Limit: 10 * time.Second}
 	for ctx.Err() == nil {
+		pending := n.pendingDNS()
 		// With some jitter: many machines may have been switched on at the same moment.
 		wait := min(n.cfg.Interval, pollInterval)
 		wait += rand.N(wait/10 + 1)
@@ -107,6 +132,7 @@ func (n *Reporter) Run(ctx context.Context) {
 		t := time.NewTimer(wait)
 		select {
 		case <-t.C:
+		case <-pending:
 		case <-n.cfg.Changed:
 		case <-n.problems.set.Changed():
 		case <-ctx.Done():
@@ -234,6 +260,8 @@ const reasonAgent = "ShepherdAgent"
 
 // status puts the machine's state into st and keeps the rest.
 func (n *Reporter) status(st *corev1.NodeStatus) {
+	// A restarted agent has the DNS server of its predecessor, and must not make its Node flap.
+	awaitsDNS := n.pendingDNS() != nil && !(st.NodeInfo.BootID == n.cfg.Machine.Info.BootID && nodewatch.IsReady(&corev1.Node{Status: *st}))
 	if st.Capacity == nil {
 		st.Capacity = corev1.ResourceList{}
 	}
@@ -262,6 +290,9 @@ func (n *Reporter) status(st *corev1.NodeStatus) {
 		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", err.Error()
 	}
 	n.problems.conditions(st, &ready)
+	if awaitsDNS && ready.Status == corev1.ConditionTrue {
+		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", "the node-local DNS server has not started yet: it waits for the cluster's Services"
+	}
 	setNodeCondition(st, ready)
 	for _, kind := range []corev1.NodeConditionType{corev1.NodeMemoryPressure, corev1.NodeDiskPressure, corev1.NodePIDPressure} {
 		setNodeCondition(st, n.cfg.Pressure.Condition(kind))

@@ -104,6 +104,35 @@ func TestNodeIsReportedWhateverIsRefusedOfIt(t *testing.T) {
 	}
 }
 
+func TestNodeIsNotReadyBeforeItsDNSServerIsChecked(t *testing.T) {
+	var st corev1.NodeStatus
+	expect := func(when string, n *Reporter, want bool) {
+		t.Helper()
+		if n.status(&st); nodewatch.IsReady(&corev1.Node{Status: st}) != want {
+			t.Errorf("%s: %+v", when, st.Conditions)
+		}
+	}
+	agent := func(boot string) (*Reporter, chan struct{}) {
+		checked := make(chan struct{})
+		return New(Config{Machine: machine.New(machine.Config{Host: machine.Host{Info: corev1.NodeSystemInfo{BootID: boot}}}),
+			Pressure: &Pressure{}, Clones: &CloneDetector{}, Problems: problem.NewSet(), DNSChecked: checked, Logger: hclog.NewNullLogger(),
+			NotReady: func() error { return nil }, Images: func() (map[string]int64, error) { return nil, nil }}), checked
+	}
+	n, checked := agent("first")
+	expect("a new node", n, false)
+	n.cfg.Problems.Report(problem.Problem{Type: "ClusterDNSUnavailable", NotReady: true})
+	close(checked)
+	expect("without the program", n, false)
+	n, checked = agent("first")
+	expect("after a restart of the broken node's agent", n, false)
+	close(checked)
+	expect("after the repair", n, true)
+	n, _ = agent("first")
+	expect("after a restart of the agent", n, true)
+	n, _ = agent("second")
+	expect("after a reboot", n, false)
+}
+
 func TestNodeRegistersWithoutReservedLabels(t *testing.T) {
 	const role = "node-role.kubernetes.io/worker"
 	n := New(Config{NodeName: "w1", Labels: map[string]string{role: "", corev1.LabelHostname: "rack7", corev1.LabelTopologyZone: "a"},
