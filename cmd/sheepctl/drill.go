@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -16,7 +15,6 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
-	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/drill"
 )
 
@@ -49,20 +47,33 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 		Example: "  sheepctl drill --fault kill --report drill.html\n" +
 			"  sheepctl drill --fault hang --rounds 5 --max-gap 1s --probe http://shop.example.com/healthz -o json\n" +
 			"  sheepctl drill --kill-command 'ssh \"$LEADER\" systemctl kill -s KILL shepherd-server'",
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if err := o.complete(cmd.Flags(), streams); err != nil {
-				return err
+		Args: func(cmd *cobra.Command, args []string) error {
+			if err := cobra.NoArgs(cmd, args); err != nil {
+				return o.refuse(err, streams.Out)
 			}
-			if o.Cluster, err = c.cluster(); err != nil {
-				return err
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			err := o.complete(cmd.Flags(), streams)
+			if err == nil {
+				o.Cluster, err = c.cluster()
 			}
-			if o.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
-				return err
+			if err == nil {
+				o.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace()
+			}
+			if err != nil {
+				return o.refuse(err, streams.Out)
 			}
 			return o.run(cmd.Context(), streams)
 		},
 	}
+	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		o.findOutputs(os.Args[1:])
+		if cmd.HasParent() {
+			err = cmd.Parent().FlagErrorFunc()(cmd, err)
+		}
+		return o.refuse(err, streams.Out)
+	})
 	for _, fault := range drill.Faults() {
 		cmd.Long += fmt.Sprintf("\n  %-11s %s", fault.Name, fault.Description)
 	}
@@ -74,6 +85,7 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	f.StringArrayVar(&o.Probes, "probe", nil, "URL that must respond to this machine throughout the drill; can be repeated")
 	f.StringVar(&o.PodImage, "pod-image", "", "Image for measuring the time until a new pod runs (default: registry.k8s.io/pause, if all nodes have it)")
 	f.DurationVar(&o.MaxGap, "max-gap", 0, "Fail if writes or reads pause for longer (default: no limit)")
+	f.DurationVar(&o.MaxProbeGap, "max-probe-gap", 0, "Fail if a --probe URL does not respond for longer (default: --max-gap)")
 	f.DurationVar(&o.HealTimeout, "heal-timeout", o.HealTimeout, "How long the victim may take to be healthy after the fault has ended")
 	f.StringVar(&o.report, "report", "", "Also write the report, with a timeline, to this HTML file")
 	f.StringVar(&o.kill, "kill-command", "", "Shell command that kills the leader, instead of --fault")
@@ -93,7 +105,7 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 			return fmt.Errorf("--%s is empty: give a value, or leave the flag out", name)
 		}
 	}
-	for name, value := range map[string]time.Duration{"kill-timeout": o.killTimeout, "max-gap": o.MaxGap, "fault-duration": o.FaultDuration, "heal-timeout": o.HealTimeout} {
+	for name, value := range map[string]time.Duration{"kill-timeout": o.killTimeout, "max-gap": o.MaxGap, "max-probe-gap": o.MaxProbeGap, "fault-duration": o.FaultDuration, "heal-timeout": o.HealTimeout} {
 		if f.Changed(name) && value <= 0 {
 			return fmt.Errorf("--%s must be positive", name)
 		}
@@ -106,7 +118,7 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 	case f.Changed("fault"):
 		return errors.New("--fault and --kill-command exclude each other: give one of them")
 	default:
-		o.Fault = drill.Command(o.kill, o.killTimeout, streams.ErrOut)
+		o.fault, o.Fault = "kill-command", drill.Command(o.kill, o.killTimeout, streams.ErrOut)
 	}
 	if o.Progress = streams.Out; o.output != "" {
 		o.Progress = streams.ErrOut
@@ -117,31 +129,6 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 	return saveDrillReport(o.report, nil)
 }
 
-// saveDrillReport replaces the file atomically. Without a report it only checks that it could.
-func saveDrillReport(path string, report *drill.Report) (err error) {
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
-	}
-	if info, err := os.Lstat(path); path == "-" || err == nil && !info.Mode().IsRegular() {
-		return fmt.Errorf("--report %s is not a regular file: give a name such as drill.html", path)
-	}
-	file, err := atomicfile.Create(path, 0o666)
-	if err != nil {
-		return fmt.Errorf("--report %s cannot be written: %w", path, errors.Unwrap(err))
-	}
-	defer func() { err = errors.Join(err, file.Discard()) }()
-	if report == nil {
-		return nil
-	}
-	if err = report.WriteHTML(file); err == nil {
-		err = file.Commit()
-	}
-	if err != nil {
-		return fmt.Errorf("write the report %s: %w", path, err)
-	}
-	return nil
-}
-
 func (o *drillOptions) run(ctx context.Context, streams genericiooptions.IOStreams) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
@@ -149,21 +136,26 @@ func (o *drillOptions) run(ctx context.Context, streams genericiooptions.IOStrea
 	context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, stop) })
 	// Ctrl-C also ends the reader in `sheepctl drill | tee`; the cleanup must survive that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	if o.report != "" { // in case this process is killed
+		if err := saveDrillReport(o.report, drill.Unfinished(o.fault, errors.New("the drill is still running, or was killed"))); err != nil {
+			return o.refuse(err, streams.Out)
+		}
+	}
 	report, err := drill.Run(ctx, o.Config)
-	switch {
-	case report == nil:
-		return err
-	case o.output != "":
-		err = errors.Join(err, printJSON(streams.Out, report))
-	default:
+	if report == nil {
+		report = drill.Unfinished(o.fault, err)
+	} else if err = errors.Join(report.Err(), err); o.output == "" {
 		_, failed := fmt.Fprint(streams.Out, report)
 		err = errors.Join(err, failed)
 	}
+	if o.output != "" {
+		err = errors.Join(err, printJSON(streams.Out, report))
+	}
 	if o.report != "" {
 		if failed := saveDrillReport(o.report, report); failed != nil {
-			return errors.Join(report.Err(), err, failed)
+			return errors.Join(err, failed)
 		}
 		fmt.Fprintf(o.Progress, "%-17s %s\n", "report", o.report)
 	}
-	return errors.Join(report.Err(), err)
+	return err
 }

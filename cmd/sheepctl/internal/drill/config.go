@@ -35,6 +35,8 @@ type Config struct {
 	Interval time.Duration
 	// MaxGap, if not 0, limits the write and read gaps.
 	MaxGap time.Duration
+	// MaxProbeGap limits how long a probe may get no response; 0 means MaxGap.
+	MaxProbeGap time.Duration
 	// Probes are URLs that must respond throughout.
 	Probes []string
 	// PodImage is started during the fault; empty looks for a pause image on the nodes.
@@ -66,8 +68,10 @@ func (c Config) Validate() error {
 		return fmt.Errorf("--rounds must be from 1 to %d", MaxRounds)
 	case min(c.Before, c.After) < 0:
 		return errors.New("--before and --after must not be negative")
-	case min(c.MaxGap, c.HealTimeout) < 0:
-		return errors.New("--max-gap and --heal-timeout must not be negative")
+	case min(c.MaxGap, c.MaxProbeGap, c.HealTimeout) < 0:
+		return errors.New("--max-gap, --max-probe-gap and --heal-timeout must not be negative")
+	case c.MaxProbeGap != 0 && len(c.Probes) == 0:
+		return errors.New("--max-probe-gap needs --probe")
 	case c.FaultDuration != 0 && !c.Fault.lasts():
 		return errors.New("--fault-duration needs --fault hang, isolate, cut-link, stall-disk or worker")
 	case c.FaultDuration != 0 && (c.FaultDuration < wire.MinFaultDuration || c.FaultDuration > wire.MaxFaultDuration):

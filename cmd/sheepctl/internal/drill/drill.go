@@ -120,10 +120,10 @@ func (r *run) publish() (stop func()) {
 	return func() { cancel(); publisher.Wait() }
 }
 
-// refusal does not wrap: kubectl would print an API error without our context.
-func refusal(cause error) error {
-	return fmt.Errorf("the drill was refused before the fault: %v", cause)
-}
+var errRefused = errors.New("the drill was refused before the fault")
+
+// refusal does not wrap its cause: kubectl would print an API error without our context.
+func refusal(cause error) error { return fmt.Errorf("%w: %v", errRefused, cause) }
 
 // connect checks the cluster and makes the clients.
 func (r *run) connect(ctx context.Context) error {

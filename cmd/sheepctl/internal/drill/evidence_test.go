@@ -158,3 +158,61 @@ func TestFaultPrecedesItsElection(t *testing.T) {
 		t.Error(&r)
 	}
 }
+
+func TestProbeFollowsRedirects(t *testing.T) {
+	app := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Referer() != "" {
+			t.Errorf("the probe's query has leaked: %s", r.Referer())
+		}
+	}))
+	defer app.Close()
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if to := map[string]string{"/app": app.URL + "/?token=secret", "/loop": "/loop"}[r.URL.Path]; to != "" {
+			w.Header().Set("Location", to)
+		}
+		w.WriteHeader(http.StatusPermanentRedirect)
+	}))
+	defer proxy.Close()
+	p, err := newProbe(t.Context(), proxy.URL+"/app?token=secret")
+	if err != nil || p.try() != nil || p.RedirectsTo != app.URL+"/" {
+		t.Fatal(p, err)
+	}
+	if app.Close(); p.try() == nil || verdictOf(func(r *Report) { r.Probes = []*Probe{p} }) != "probe" {
+		t.Errorf("a redirect to a dead address passes: %+v", p)
+	}
+	for path, want := range map[string]string{"/app": "after a redirect to " + app.URL, "/loop": "more than 10 redirects", "/nowhere": "HTTP 308"} {
+		if _, err := newProbe(t.Context(), proxy.URL+path); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %v, want %q", path, err, want)
+		}
+	}
+}
+
+func TestUnplannedElections(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault   string
+		elected []uint64 // the fault is in term 2
+		after   uint64
+		want    string
+	}{
+		"the failover":             {wire.FaultHang, []uint64{3}, 3, "[]"},
+		"a split vote":             {wire.FaultHang, []uint64{4}, 4, "[]"},
+		"a second one":             {wire.FaultHang, []uint64{3, 4}, 4, "[4]"},
+		"before the fault":         {wire.FaultHang, []uint64{2, 3}, 3, "[2]"},
+		"the leader was not hit":   {wire.FaultWorker, []uint64{3}, 3, "[3]"},
+		"its winner did not say":   {wire.FaultHang, []uint64{3}, 5, "[5]"},
+		"servers that do not tell": {wire.FaultTransfer, nil, 3, "[]"},
+	} {
+		r := Report{Fault: FaultReport{Name: c.fault}, Before: Leader{"s1", 2}, After: Leader{"s2", c.after}}
+		for _, term := range c.elected {
+			r.Timeline.Events = append(r.Timeline.Events, Event{Kind: wire.EventElected, Subject: "s2", Term: term})
+		}
+		var terms []uint64
+		r.UnplannedElections = r.unplannedElections()
+		for _, e := range r.UnplannedElections {
+			terms = append(terms, e.Term)
+		}
+		if fmt.Sprint(terms) != c.want || strings.Contains(r.String(), "UNPLANNED") != (len(terms) > 0) {
+			t.Errorf("%s: terms %v, want %s:%v", name, terms, c.want, &r)
+		}
+	}
+}

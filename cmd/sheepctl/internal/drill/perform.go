@@ -18,7 +18,8 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	var observers sync.WaitGroup
 	defer observers.Wait()
 	defer cancel()
-	report := &Report{Run: r.id, Round: r.round, Probes: r.probes, MaxGapMillis: float64(r.MaxGap) / float64(time.Millisecond)}
+	report := &Report{Run: r.id, Round: r.round, Probes: r.probes, MaxGapMillis: float64(r.MaxGap) / float64(time.Millisecond),
+		MaxProbeGapMillis: float64(cmp.Or(r.MaxProbeGap, r.MaxGap)) / float64(time.Millisecond)}
 
 	// 1. Start the clients, and see that they work.
 	if report.NewPod, err = r.baseline(ctx); err != nil {
@@ -142,6 +143,7 @@ func (r *run) measure(report *Report, load *load) {
 	t := r.recorder.snapshot()
 	report.Timeline, report.Acknowledged, report.Unacknowledged = t, len(load.acked), load.failed
 	report.backdate(r.asked)
+	report.UnplannedElections = report.unplannedElections()
 	report.GapMillis = gap(load.times, r.asked, t.End).Milliseconds()
 	report.ReadGapMillis = gap(t.responses(groupReads), r.asked, t.End).Milliseconds()
 	for _, p := range r.probes {

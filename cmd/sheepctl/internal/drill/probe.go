@@ -14,6 +14,7 @@ const (
 	probeInterval = 20 * time.Millisecond
 	probeTimeout  = 5 * time.Second
 	maxProbeBody  = 1 << 20
+	maxRedirects  = 10
 )
 
 // Probe is how one of the user's URLs responded.
@@ -23,6 +24,9 @@ type Probe struct {
 	Failed    int    `json:"failed"`
 	GapMillis int64  `json:"gapMillis"`
 	Error     string `json:"error,omitempty"` // the first
+	// SlowestMillis is the longest time that a successful request took.
+	SlowestMillis int64  `json:"slowestMillis"`
+	RedirectsTo   string `json:"redirectsTo,omitempty"` // before the fault
 
 	target string
 	lane   int
@@ -30,10 +34,12 @@ type Probe struct {
 
 // probeClient has none of the cluster's credentials. Each request opens a connection, because an
 // established one would bypass the Service's load balancing.
-var probeClient = &http.Client{
-	Transport:     &http.Transport{DisableKeepAlives: true, Proxy: http.ProxyFromEnvironment},
-	Timeout:       probeTimeout,
-	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+var probeClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, Proxy: http.ProxyFromEnvironment}, Timeout: probeTimeout}
+
+// redact leaves out credentials and the query.
+func redact(u url.URL) string {
+	u.User, u.RawQuery, u.Fragment = nil, "", ""
+	return u.String()
 }
 
 // newProbe fails if the URL does not work now.
@@ -42,26 +48,41 @@ func newProbe(ctx context.Context, target string) (*Probe, error) {
 	if err != nil {
 		return nil, err
 	}
-	u.User, u.RawQuery, u.Fragment = nil, "", ""
-	p := &Probe{URL: u.String(), target: target}
-	if err := p.get(ctx); err != nil {
+	p := &Probe{URL: redact(*u), target: target}
+	if p.RedirectsTo, err = p.get(ctx); err != nil {
 		return nil, fmt.Errorf("--probe %s fails already (%v): give a URL that works from this machine", p.URL, err)
 	}
 	return p, nil
 }
 
-func (p *Probe) get(ctx context.Context) error {
+// get follows redirects, because a proxy sends those without its application. It returns where they led.
+func (p *Probe) get(ctx context.Context) (redirectedTo string, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.target, nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 	req.Header.Set("User-Agent", "sheepctl-drill")
-	resp, err := probeClient.Do(req)
+	client := *probeClient
+	client.CheckRedirect = func(next *http.Request, via []*http.Request) error {
+		redirectedTo = redact(*next.URL)
+		next.Header.Del("Referer") // it has the query
+		if len(via) > maxRedirects {
+			return fmt.Errorf("more than %d redirects", maxRedirects)
+		}
+		return nil
+	}
+	if err = readSuccess(client.Do(req)); err != nil && redirectedTo != "" {
+		err = fmt.Errorf("after a redirect to %s: %w", redirectedTo, err)
+	}
+	return redirectedTo, err
+}
+
+func readSuccess(resp *http.Response, err error) error {
 	if err != nil {
 		return errors.Unwrap(err) // of a url.Error, which has the query
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode >= http.StatusBadRequest {
+	if resp.StatusCode >= http.StatusMultipleChoices {
 		return fmt.Errorf("HTTP %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, maxProbeBody))
@@ -70,11 +91,14 @@ func (p *Probe) get(ctx context.Context) error {
 
 // try counts one request. It is never aborted: one that hangs at the end is a failure, too.
 func (p *Probe) try() error {
-	err := p.get(context.Background())
+	sent := time.Now()
+	_, err := p.get(context.Background())
 	if p.Requests++; err != nil {
 		if p.Failed++; p.Failed == 1 {
 			p.Error = err.Error()
 		}
+	} else {
+		p.SlowestMillis = max(p.SlowestMillis, time.Since(sent).Milliseconds())
 	}
 	return err
 }

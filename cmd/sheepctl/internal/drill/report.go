@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,6 +42,23 @@ type Report struct {
 	Timeline      Timeline    `json:"timeline"`
 	Round         int         `json:"round"`
 	Rounds        []*Report   `json:"rounds,omitempty"` // if more than one was asked for
+
+	MaxProbeGapMillis float64 `json:"maxProbeGapMillis,omitempty"`
+	// UnplannedElections are those that the fault does not explain. They do not fail the drill.
+	UnplannedElections []Election `json:"unplannedElections,omitempty"`
+}
+
+// Refused is the report of a drill that did not start.
+func Refused(fault string, cause error) *Report { return Unfinished(fault, refusal(cause)) }
+
+// Unfinished is the report of a drill for which Run has none. It has no evidence, and has not passed.
+func Unfinished(fault string, cause error) *Report {
+	failure := Failure{"incomplete", cause.Error()}
+	if errors.Is(cause, errRefused) {
+		failure.Verdict = "refused"
+	}
+	now := time.Now()
+	return &Report{Fault: FaultReport{Name: fault}, Failures: []Failure{failure}, Timeline: Timeline{Start: now, End: now}}
 }
 
 // FaultReport is what was done, and to whom.
@@ -135,6 +153,9 @@ func (r *Report) judge() {
 	}
 	for _, p := range r.Probes {
 		failIf(p.Failed > 0, "probe", "%d of %d requests to %s failed: %s", p.Failed, p.Requests, p.URL, p.Error)
+		stall := max(p.GapMillis, p.SlowestMillis)
+		failIf(r.MaxProbeGapMillis > 0 && float64(stall) > r.MaxProbeGapMillis, "probe-gap",
+			"%s did not respond for %d ms; the limit is %g ms (--max-probe-gap)", p.URL, stall, r.MaxProbeGapMillis)
 	}
 	failIf(r.NewPod.Error != "", "no-pod", "%s", r.NewPod.Error)
 	failIf(r.Unhealed != "", "not-healed", "the cluster was not healthy again within --heal-timeout: %s", r.Unhealed)

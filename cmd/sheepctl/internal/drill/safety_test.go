@@ -123,3 +123,30 @@ func TestOnlyExpectedHarmIsExcused(t *testing.T) {
 		}
 	}
 }
+
+// serveProbes responds to the drill's probes with the status that the function returns.
+func (s *simulation) serveProbes(respond func() int) {
+	real := probeClient.Transport
+	s.Cleanup(func() { probeClient.Transport = real })
+	probeClient.Transport = roundTripFunc(func(req *http.Request) (*http.Response, error) {
+		return &http.Response{StatusCode: respond(), Body: http.NoBody, Request: req}, nil
+	})
+	s.cfg.Probes = []string{"http://shop.test/"}
+}
+
+func TestStalledProbe(t *testing.T) {
+	simulate(t, 3, func(s *simulation) {
+		var requests atomic.Int32
+		s.serveProbes(func() int {
+			if requests.Add(1) == 20 {
+				time.Sleep(4400 * time.Millisecond)
+			}
+			return http.StatusOK
+		})
+		s.cfg.MaxGap = 3 * time.Second
+		s.wantVerdicts("probe-gap")
+		requests.Store(0)
+		s.cfg.MaxProbeGap = 5 * time.Second
+		s.wantVerdicts()
+	})
+}

@@ -14,7 +14,7 @@ type line struct{ Name, Text string }
 func (r *Report) String() string {
 	var lines []line
 	for _, round := range r.Rounds {
-		lines = append(lines, line{fmt.Sprint("round ", round.Round), fmt.Sprintf("%s: gap %d ms, read gap %d ms, %s", round.Fault.Victim, round.GapMillis, round.ReadGapMillis, round.verdict())})
+		lines = append(lines, line{fmt.Sprint("round ", round.Round), round.summary()})
 	}
 	if len(r.Rounds) > 0 {
 		lines = append(lines, line{"all rounds", r.spread()}, line{"worst round", fmt.Sprint(r.Round, ", shown below\n")})
@@ -24,6 +24,15 @@ func (r *Report) String() string {
 		fmt.Fprintf(w, "\n%-17s %s", l.Name, l.Text)
 	}
 	return w.String()
+}
+
+// summary is one round in one line.
+func (r *Report) summary() string {
+	text := fmt.Sprintf("%s: gap %d ms, read gap %d ms", r.Fault.Victim, r.GapMillis, r.ReadGapMillis)
+	if n := len(r.UnplannedElections); n > 0 {
+		text += fmt.Sprintf(", unplanned elections: %d", n)
+	}
+	return text + ", " + r.verdict()
 }
 
 func (r *Report) verdict() string {
@@ -63,6 +72,7 @@ func (r *Report) rows() (lines []line) {
 			row("  at "+human(e.Time.Sub(r.FaultTime)), "%s", e.label())
 		}
 	}
+	row("elections", "%s", r.describeElections())
 	row("acknowledged", "%d writes (%d more failed or got no response)", r.Acknowledged, r.Unacknowledged)
 	row("gap", "%d ms without an acknowledgement", r.GapMillis)
 	row("read gap", "%d ms without a successful read", r.ReadGapMillis)
@@ -72,6 +82,9 @@ func (r *Report) rows() (lines []line) {
 	}
 	for i, p := range r.Probes {
 		row(fmt.Sprint("probe ", i+1), "%s: %d of %d requests failed, gap %d ms", p.URL, p.Failed, p.Requests, p.GapMillis)
+		if p.RedirectsTo != "" {
+			row("  redirects to", "%s", p.RedirectsTo)
+		}
 	}
 	if p := r.NewPod; p.Image == "" || p.Error != "" {
 		row("new pod", "%s", cmp.Or(p.Error, "not measured: name an image with --pod-image"))
