@@ -166,15 +166,14 @@ func eventually(t *testing.T, within time.Duration, what string, f func() error)
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience*within)
 	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	for start := time.Now(); ; {
+		tried := time.Now()
 		err := f()
 		if err == nil {
 			return
 		}
 		select {
-		case <-tick.C:
+		case <-time.After(daemons.PollPause(time.Since(start), time.Since(tried))):
 		case <-ctx.Done():
 			t.Fatalf("%s: %v", what, err)
 		}
