@@ -11,7 +11,8 @@ import (
 
 const top = "../.."
 
-// Each recipe is followed to its last line, in a copy of the repository.
+// Each recipe is followed to its last line, in a copy of the repository. Copies are not shared:
+// after a new kind, the other recipes would compile nearly everything again.
 func TestRecipesWork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it compiles what the recipes change; TestRecipesFit looks at the changes alone")
@@ -20,10 +21,10 @@ func TestRecipesWork(t *testing.T) {
 	if err != nil || len(all) < 3 {
 		t.Fatalf("found %d recipes: %v", len(all), err)
 	}
-	root := t.TempDir()
-	copySources(t, root)
 	for _, r := range all {
 		t.Run(strings.ReplaceAll(r.Title, " ", "_"), func(t *testing.T) {
+			root := t.TempDir()
+			copySources(t, root)
 			commands := 0
 			for _, s := range r.Steps {
 				if s.Kind != "sh" {
@@ -36,7 +37,7 @@ func TestRecipesWork(t *testing.T) {
 				run := exec.Command("bash", "-euo", "pipefail", "-c", s.Text)
 				run.Dir = root
 				// As `make test` has it: what is compiled once is used by all.
-				run.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath -tags=grpcnotrace -buildvcs=false")
+				run.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath -tags=grpcnotrace -buildvcs=false -vet=off -ldflags=-s")
 				if out, err := run.CombinedOutput(); err != nil {
 					t.Fatalf("%s: %v\n%s\n%s", r.Readme, err, s.Text, out)
 				}
