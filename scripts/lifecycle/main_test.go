@@ -62,7 +62,7 @@ func need(t *testing.T, names ...string) {
 			continue
 		}
 		cmd := exec.Command("sh", "-ec", "umask 022; "+recipes[name])
-		cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0", "MAKEFLAGS=", "WORK="+work, "OUT="+path, "TARGET=linux/"+runtime.GOARCH)
+		cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0", "GOGC=400", "MAKEFLAGS=", "WORK="+work, "OUT="+path, "TARGET=linux/"+runtime.GOARCH)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("build %s: %v\n%s", name, err, out)
 			must(t, os.RemoveAll(path))

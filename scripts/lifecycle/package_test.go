@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/machines"
 )
 
 // upgradeWithPod starts a cluster with the given shepherd and runs a pod, which must survive
@@ -51,21 +53,40 @@ func TestPackages(t *testing.T) {
 	}
 }
 
-func TestGoInstall(t *testing.T) {
-	s := newSite(t, "a")
+// goInstall runs `go install` of the working tree, as a published commit, into /builds/gobin. It
+// returns the commit and what go printed. The machine gives it mounts of its own, and no network.
+func goInstall(t *testing.T, m *machines.Machine, flags ...string) (commit, log string) {
+	t.Helper()
 	script, err := filepath.Abs("testdata/goinstall")
 	must(t, err)
 	must(t, exec.Command("go", "mod", "graph").Run()) // downloads the go.mod files that a build does not need
-	var out strings.Builder
-	cmd := exec.Command(script, t.TempDir(), work+"/gobin")
-	cmd.Stdout, cmd.Stderr = &out, os.Stderr
-	must(t, s.laptop.Run(cmd)) // with this machine's files, but without its network and mounts
-	t.Logf("go install took %v of CPU time", cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
+	var stdout, stderr strings.Builder
+	cmd := exec.Command(script, append([]string{t.TempDir(), work + "/gobin"}, flags...)...)
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if err := m.Run(cmd); err != nil {
+		t.Fatalf("go install: %v\n%s", err, &stderr)
+	}
+	return stdout.String()[:7], stderr.String()
+}
 
-	a, commit := s.hosts["a"], out.String()[:7]
-	a.ok("/builds/gobin/shepherd version; /builds/gobin/sheepctl version --client", "v0.8.1-0.20260101000000+"+commit, "v1.37.2+shepherd.0.8.1-0.20260101000000."+commit)
-	a.upgradeWithPod("/builds/gobin/shepherd", "/builds/new/bin/shepherd install; systemctl restart shepherd-server shepherd-agent")
-	a.remove("systemctl stop shepherd-agent; shepherd cleanup; /builds/new/scripts/uninstall")
+// TestGoInstallFindsEverything downloads the module and plans its build. That fails on a replace
+// directive, on a file that a module may not have, and on an embedded file that git ignores.
+func TestGoInstallFindsEverything(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("test machines need root")
+	}
+	t.Parallel()
+	lab, err := machines.New()
+	must(t, err)
+	t.Cleanup(func() { must(t, lab.Close()) })
+	m, err := lab.Add("laptop", 100)
+	must(t, err)
+	commit, plan := goInstall(t, m, "-n")
+	for _, want := range []string{"/gobin/shepherd\n", "/gobin/sheepctl\n", "/gobin/shepherd-shim\n", "/gobin/shepherd-dns\n", "v0.8.1-0.20260101000000-" + commit} {
+		if !strings.Contains(plan, want) {
+			t.Errorf("the plan of go install lacks %q", want)
+		}
+	}
 }
 
 // `go install` uses cgo wherever there is a C compiler, and the DNS server filters system calls.
