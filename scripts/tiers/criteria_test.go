@@ -5,9 +5,11 @@ import (
 	"go/build/constraint"
 	"go/parser"
 	"go/token"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -107,5 +109,25 @@ func TestEveryPackageIsInATier(t *testing.T) {
 		if pkg := strings.TrimPrefix(path, module); pkg != "scripts/check" && !whole(everything, pkg) {
 			t.Errorf("no tier runs all tests of %s", pkg)
 		}
+	}
+}
+
+// Pure planners are left out of the race tiers, because one goroutine cannot race.
+func TestControllersWithGoroutinesRunUnderTheRaceDetector(t *testing.T) {
+	goroutine := regexp.MustCompile(`(?m)^\s*go \S+\(|\.Go\(|\.AfterFunc\(`)
+	err := fs.WalkDir(os.DirFS(root), "controllers", func(path string, _ fs.DirEntry, err error) error {
+		pkg := filepath.Dir(path)
+		raced := slices.ContainsFunc(rest, func(t tier) bool { some, _ := t.has(pkg); return some && t.races() })
+		if err != nil || filepath.Ext(path) != ".go" || raced || len(testsOf(t, pkg)) == 0 {
+			return err
+		}
+		text, err := os.ReadFile(filepath.Join(root, path))
+		if goroutine.Match(text) {
+			t.Errorf("%s starts goroutines: add ./%s to the race tier of the controllers in tiers.go", path, pkg)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -2,12 +2,12 @@
 // fails or when one that must run did not: `tiers` what `make test` runs, `tiers -all`
 // what `make test-all` adds. Words select tiers by name.
 //
-// Tests that start processes wait most of the time. Beside them, with a lower
-// priority, run those that only compute. No test is ended for being slow, only for
-// silence.
+// Tiers that start processes wait much of the time, so two of them run at once. Beside
+// them, with a lower priority, run those that only compute. No test is ended for being
+// slow, only for silence.
 //
 // With CI set in the environment a skipped test is a failure, but for the
-// names in allowedSkips.
+// names in allowedSkips, and so is a tier in which no test passed.
 package main
 
 import (
@@ -127,13 +127,16 @@ var required = []string{
 var allowedSkips = []string{
 	"scripts/e2e.TestWorkersReturnOneByOne", // scripts/soak runs it
 
-	"api.TestHelm3", "api.TestHelm4", "scripts/e2e.TestHelmHooks/helm3", "scripts/e2e.TestK9s", "scripts/e2e.TestJavaScript", // where these programs are not to be had; make test-all fetches them
+	"scripts/e2e.TestK9s", "scripts/e2e.TestJavaScript", // where these programs are not to be had; make test-all fetches them
 	"agent/network.TestNftPrintsTheTable",  // where nft is not installed, which nothing else needs
 	"agent/network.TestNodesBehindRouters", // where the kernel has no WireGuard; scripts/vm runs it in one that has
 	"agent/network.TestTunnelInOneSubnet",  // likewise
 	"agent/volume.TestSizeIsEnforced",      // where the kernel has no project quotas
 	"agent/volume.TestNFS",                 // where it has no NFS server; scripts/vm runs both in one that has
 }
+
+// skippedWhenShort may be skipped in CI by a tier with -short. Another tier must run them.
+var skippedWhenShort = []string{"api.TestHelm3", "api.TestHelm4"}
 
 func main() {
 	// An interrupt ends the tests, too, which are in sessions of their own.
@@ -160,44 +163,46 @@ func main() {
 // run compiles what the tiers need, runs them side by side, and reports.
 func run(ctx context.Context, tiers []tier) error {
 	start := time.Now()
-	for _, race := range []bool{false, true} {
-		if err := compile(ctx, tiers, race); err != nil {
-			return err
-		}
-	}
 	out := &printer{to: os.Stdout}
-	results, times := make([]testResults, len(tiers)), make([]string, len(tiers))
-	var lanes sync.WaitGroup
-	for _, computes := range []bool{false, true} {
-		lanes.Go(func() {
-			for i, t := range tiers {
-				if t.computes != computes {
-					continue
-				}
-				fmt.Fprintf(out, "--- tier %s\n", t.name)
-				began := time.Now()
-				o, err := t.run(ctx, out)
-				if err != nil {
-					o.failed = append(o.failed, failure{name: fmt.Sprintf("tier %s: %v", t.name, err)})
-				}
-				results[i] = o
-				times[i] = fmt.Sprintf("%-44s %6.1f s %7.1f s\n", t.name, time.Since(began).Seconds(), o.cpu.Seconds())
-			}
-		})
+	if err := compile(ctx, tiers, false, out); err != nil {
+		return err
 	}
-	lanes.Wait()
+	// Compiling for the race detector fills the time in which the first tiers wait.
+	compileForRaces := sync.OnceValue(func() error { return compile(ctx, tiers, true, out) })
+	results, times := make([]testResults, len(tiers)), make([]string, len(tiers))
+	schedule(tiers, func(i int) {
+		t, o, began := tiers[i], newTestResults(), time.Now()
+		fmt.Fprintf(out, "--- tier %s\n", t.name)
+		var err error
+		if t.races() {
+			err = compileForRaces()
+		}
+		if err == nil {
+			o, err = t.run(ctx, out)
+		}
+		if err == nil {
+			err = t.checkSkips(o)
+		}
+		if err != nil {
+			o.failed = append(o.failed, failure{name: fmt.Sprintf("tier %s: %v", t.name, err)})
+		}
+		results[i] = o
+		times[i] = fmt.Sprintf("%-44s %6.1f s %7.1f s\n", t.name, time.Since(began).Seconds(), o.cpu.Seconds())
+	})
 	all := newTestResults()
 	for _, o := range results {
 		maps.Copy(all.passed, o.passed)
 		maps.Copy(all.skipped, o.skipped)
 		all.failed = append(all.failed, o.failed...)
+		all.slow = append(all.slow, o.slow...)
 		all.cpu += o.cpu
 	}
 	absent := missing(&all, tiers)
 	for _, f := range all.failed {
 		fmt.Printf("\n%v", f)
 	}
-	fmt.Printf("\n%-44s %8s %9s\n%s", "tier", "time", "processor", strings.Join(times, ""))
+	all.printSlowest(os.Stdout)
+	fmt.Printf("\n%-44s %8s %9s\n%s", "tier", "time", "CPU", strings.Join(times, ""))
 	fmt.Printf("%-44s %6.1f s %7.1f s\n", "all, side by side", time.Since(start).Seconds(), all.cpu.Seconds())
 	for _, f := range all.failed {
 		fmt.Println("FAIL", f.name)
@@ -213,11 +218,41 @@ func run(ctx context.Context, tiers []tier) error {
 	return nil
 }
 
+// processLanes is how many tiers that start processes run at once. Each can have a core
+// of the smallest machine that CI runs on.
+const processLanes = 2
+
+// schedule calls run with the index of each tier, and returns when all calls have. Tiers
+// start in their order: those that compute one at a time, the others in processLanes.
+func schedule(tiers []tier, run func(i int)) {
+	var lanes sync.WaitGroup
+	for computes, width := range map[bool]int{true: 1, false: processLanes} {
+		queue := make(chan int, len(tiers))
+		for i, t := range tiers {
+			if t.computes == computes {
+				queue <- i
+			}
+		}
+		close(queue)
+		for range width {
+			lanes.Go(func() {
+				for i := range queue {
+					run(i)
+				}
+			})
+		}
+	}
+	lanes.Wait()
+}
+
+// rareGC trades memory for CPU time. Servers that tests start run without it, as they are shipped.
+const rareGC = "GOGC=400"
+
 // compile has the tiers' packages compiled once, before several need them, with
 // or without the race detector.
-func compile(ctx context.Context, tiers []tier, race bool) error {
+func compile(ctx context.Context, tiers []tier, race bool, w io.Writer) error {
 	args, what := []string{"list", "-export", "-test"}, "the tests"
-	env := os.Environ()
+	env := append(os.Environ(), rareGC)
 	if race {
 		args, what, env = append(args, "-race"), "the tests with the race detector", append(env, "CGO_ENABLED=1")
 	}
@@ -231,8 +266,11 @@ func compile(ctx context.Context, tiers []tier, race bool) error {
 		return nil
 	}
 	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Env, cmd.Stderr = env, os.Stderr
-	fmt.Printf("compiling %s; cached packages are skipped\n", what)
+	cmd.Env, cmd.Stderr = env, w
+	fmt.Fprintf(w, "compiling %s; cached packages are skipped\n", what)
+	if err := startSession(cmd, race, w); err != nil {
+		return fmt.Errorf("compile %s: %w", what, err)
+	}
 	start, done := time.Now(), make(chan struct{})
 	var ticking sync.WaitGroup
 	ticking.Go(func() {
@@ -241,11 +279,11 @@ func compile(ctx context.Context, tiers []tier, race bool) error {
 			case <-done:
 				return
 			case <-time.After(15 * time.Second):
-				fmt.Printf("still compiling %s, for %.0f s\n", what, time.Since(start).Seconds())
+				fmt.Fprintf(w, "still compiling %s, for %.0f s\n", what, time.Since(start).Seconds())
 			}
 		}
 	})
-	err := cmd.Run()
+	err := cmd.Wait()
 	close(done)
 	ticking.Wait()
 	if err != nil {
@@ -267,16 +305,26 @@ func missing(all *testResults, tiers []tier) (problems []string) {
 			problems = append(problems, name+": must run and pass, and did not")
 		}
 	}
-	if os.Getenv("CI") == "" {
-		return problems
-	}
-	for name := range all.skipped {
-		if !slices.Contains(allowedSkips, name) {
-			problems = append(problems, name+": skipped, and must not be here")
-		}
-	}
-	slices.Sort(problems)
 	return problems
+}
+
+// checkSkips fails in CI if the tier has left out tests that it should have run.
+func (t tier) checkSkips(o testResults) error {
+	if os.Getenv("CI") == "" || t.script() {
+		return nil
+	}
+	allowed := allowedSkips
+	if slices.Contains(t.args, "-short") {
+		allowed = slices.Concat(allowed, skippedWhenShort)
+	}
+	skipped := slices.DeleteFunc(slices.Sorted(maps.Keys(o.skipped)), func(name string) bool { return slices.Contains(allowed, name) })
+	switch {
+	case len(skipped) > 0:
+		return fmt.Errorf("skipped %s, which CI must run", strings.Join(skipped, ", "))
+	case len(o.passed)+len(o.failed) == 0:
+		return errors.New("ran no test")
+	}
+	return nil
 }
 
 func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
@@ -292,25 +340,17 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 	cmd.Stderr = w
 	cmd.Env = os.Environ()
 	if t.computes {
-		cmd.Env = append(cmd.Env, "GOGC=400") // memory for time; servers that tests start are to be as they are shipped
+		cmd.Env = append(cmd.Env, rareGC)
 	}
 	if t.races() {
 		cmd.Env = append(cmd.Env, "CGO_ENABLED=1")
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	signal := func(s syscall.Signal) error { return syscall.Kill(-cmd.Process.Pid, s) }
-	cmd.Cancel = func() error { return signal(syscall.SIGTERM) }
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return o, err
 	}
-	if err := cmd.Start(); err != nil {
+	if err := startSession(cmd, t.computes, w); err != nil {
 		return o, err
-	}
-	if t.computes {
-		if err := yield(cmd.Process.Pid); err != nil {
-			fmt.Fprintf(w, "tier %s takes CPU time from the others: %v\n", t.name, err)
-		}
 	}
 	patience := silence
 	if t.script() { // which may have to compile a lot before it says anything
@@ -321,7 +361,7 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 		if times == 1 && askTests(cmd.Process.Pid) > 0 {
 			return // the tier goes on without them
 		}
-		if err := signal(syscall.SIGKILL); err != nil {
+		if err := syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL); err != nil {
 			fmt.Fprintf(w, "end tier %s: %v\n", t.name, err)
 		}
 	}}
@@ -334,6 +374,19 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 		return o, fmt.Errorf("%s: %w", command[0], err) // it did not get as far as a test
 	}
 	return o, nil
+}
+
+// startSession starts a command in a session of its own, which ends with its context.
+func startSession(cmd *exec.Cmd, lowPriority bool, w io.Writer) error {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	if err := cmd.Start(); err != nil || !lowPriority {
+		return err
+	}
+	if err := yield(cmd.Process.Pid); err != nil {
+		fmt.Fprintf(w, "%s takes CPU time from the other tiers: %v\n", cmd, err)
+	}
+	return nil
 }
 
 // niceness lets the servers of other tiers go first, and keeps tests that compute

@@ -78,7 +78,36 @@ func TestSilenceIsNoticed(t *testing.T) {
 }
 
 func TestSkipsFailInCI(t *testing.T) {
-	all := testResults{passed: map[string]bool{}, skipped: map[string]bool{"fsm.TestX": true}}
+	plain, short := tier{args: []string{"./api"}}, tier{args: []string{"-short", "./api"}}
+	for _, c := range []struct {
+		tier            tier
+		passed, skipped string
+		want            string // in CI
+	}{
+		{plain, "api.TestA", "api.TestX", "skipped api.TestX"},
+		{short, "api.TestA", "api.TestX", "skipped api.TestX"},
+		{plain, "api.TestA", allowedSkips[0], ""},
+		{short, "api.TestA", "api.TestHelm3", ""},
+		{plain, "api.TestHelm4", "api.TestHelm3", "skipped api.TestHelm3"},
+		{plain, "", "", "ran no test"},
+		{tier{args: []string{"scripts/lint"}}, "", "", ""},
+	} {
+		o := testResults{passed: map[string]bool{c.passed: true}, skipped: map[string]bool{c.skipped: true}}
+		delete(o.passed, "")
+		delete(o.skipped, "")
+		t.Setenv("CI", "")
+		if err := c.tier.checkSkips(o); err != nil {
+			t.Errorf("%+v on a laptop: %v", c, err)
+		}
+		t.Setenv("CI", "true")
+		if err := c.tier.checkSkips(o); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v in CI: %v", c, err)
+		}
+	}
+}
+
+func TestRequiredTestsMustPass(t *testing.T) {
+	all := newTestResults()
 	absent := func() []string { return missing(&all, everything) }
 	for _, c := range criteria {
 		for _, r := range c.tests {
@@ -88,23 +117,33 @@ func TestSkipsFailInCI(t *testing.T) {
 	for _, r := range required {
 		all.passed[r] = true
 	}
-	t.Setenv("CI", "")
 	if p := absent(); len(p) != 0 {
-		t.Fatalf("on a laptop: %v", p)
-	}
-	t.Setenv("CI", "true")
-	if p := absent(); len(p) != 1 || !strings.Contains(p[0], "fsm.TestX") {
-		t.Fatalf("in CI: %v", p)
+		t.Fatalf("with all passed: %v", p)
 	}
 	delete(all.passed, required[0])
-	if p := absent(); len(p) != 2 {
+	if p := absent(); len(p) != 1 {
 		t.Fatalf("with a required test missing: %v", p)
 	}
 	delete(all.passed, criteria[0].tests[0])
-	if p := absent(); len(p) != 3 {
+	if p := absent(); len(p) != 2 {
 		t.Fatalf("with the proof of a criterion missing: %v", p)
 	}
-	if problems := missing(&all, []tier{{args: []string{"-run=^TestX$", "./" + strings.Split(required[0], ".")[0]}}}); len(problems) != 1 {
+	if problems := missing(&all, []tier{{args: []string{"-run=^TestX$", "./" + strings.Split(required[0], ".")[0]}}}); len(problems) != 0 {
 		t.Fatalf("of a package that is tested in part: %v", problems)
 	}
+}
+
+func TestScheduleFillsItsLanes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tiers := []tier{{}, {computes: true}, {}, {}, {computes: true}, {}}
+		takes := []time.Duration{10, 3, 4, 4, 3, 4}
+		start, began := time.Now(), make([]time.Duration, len(tiers))
+		schedule(tiers, func(i int) {
+			began[i] = time.Since(start)
+			time.Sleep(takes[i])
+		})
+		if want := []time.Duration{0, 0, 0, 4, 3, 8}; !slices.Equal(began, want) || time.Since(start) != 12 {
+			t.Errorf("tiers began at %v, want %v; all took %v", began, want, time.Since(start))
+		}
+	})
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -20,6 +21,7 @@ type event struct {
 	ImportPath string // of what does not compile
 	Test       string
 	Output     string
+	Elapsed    float64 // seconds
 }
 
 // failure is a test, or a package beyond its tests, that failed.
@@ -40,7 +42,28 @@ func (f failure) String() string {
 type testResults struct {
 	passed, skipped map[string]bool
 	failed          []failure
+	slow            []slowTest
 	cpu             time.Duration // of all its processes
+}
+
+// slowTest is a top-level test that took slowAfter seconds or more.
+type slowTest struct {
+	name    string
+	seconds float64
+}
+
+const slowAfter = 20
+
+// printSlowest shows where to look when the tiers take too long.
+func (o *testResults) printSlowest(w io.Writer) {
+	if len(o.slow) == 0 {
+		return
+	}
+	slices.SortFunc(o.slow, func(a, b slowTest) int { return cmp.Compare(b.seconds, a.seconds) })
+	fmt.Fprintln(w, "\nslowest tests")
+	for _, s := range o.slow[:min(len(o.slow), 25)] {
+		fmt.Fprintf(w, "%6.1f s  %s\n", s.seconds, s.name)
+	}
 }
 
 func newTestResults() testResults {
@@ -101,6 +124,9 @@ func (r *reader) take(e event) {
 		delete(r.running, pkg)
 	case e.Action == "pass":
 		r.passed[name] = true
+		if e.Elapsed >= slowAfter && !strings.Contains(e.Test, "/") {
+			r.slow = append(r.slow, slowTest{name, e.Elapsed})
+		}
 		delete(tests, e.Test)
 	case e.Action == "skip":
 		r.skipped[name] = true

@@ -17,31 +17,56 @@ type tier struct {
 // first is what `make test` runs before each commit: every package that takes
 // little, compiled once, and one cluster with real pods.
 var first = []tier{
-	{"1 API, planners, state machine, simulation", true, []string{"-short", "./api/...", "./cmd/sheepctl", "./cmd/sheepctl/internal/failover", "./cmd/sheepctl/internal/survey", "./controllers/...", "./fsm/...", "./cluster/...", "./scripts/histories"}},
+	{"1 API, planners, state machine, simulation", true, []string{"-short", "./api/...", "./cmd/sheepctl", "./cmd/sheepctl/internal/failover", "./cmd/sheepctl/internal/survey", "./controllers/...", "./fsm/...", "./cluster/..."}},
+	{"6 agent and containers", false, []string{"-skip=^(TestUpgrade|TestCycles|TestManyAtOnce|TestHostFirewalls|TestAgentCrashLoop|TestImageReachesNoProgramOfTheMachine|TestNothingOfTheMachineAtExecve)$", "./agent/..."}},
 	{"0 rules", false, []string{"-skip=^TestReadmeCommands$", "./scripts/check"}},
 	{"0 tests of tests", false, []string{"./scripts/tiers", "./scripts/mutate", "./scripts/failover", "./scripts/demo"}},
 	{"4 a cluster and its pods", false, []string{"-run=^TestPodsServe$", "./scripts/e2e"}},
-	{"6 agent and containers", false, []string{"-skip=^(TestUpgrade|TestCycles|TestManyAtOnce|TestHostFirewalls|TestAgentCrashLoop|TestImageReachesNoProgramOfTheMachine|TestNothingOfTheMachineAtExecve)$", "./agent/..."}},
 }
 
-// rest is what `make test-all` adds.
+// rest is what `make test-all` adds. The tiers that wait most come first, so that those that
+// compute fill their pauses. The installation tests are last, because they take every core.
 var rest = []tier{
 	{"0 rules and analyzers", true, []string{"scripts/lint"}},
 	{"0 released names", true, []string{"scripts/compat/run"}},
 	{"0 recipes", true, []string{"./scripts/recipes"}},
 	{"1 same answers as Kubernetes", true, []string{"./scripts/parity"}},
 	{"1 Helm", true, []string{"-run=^TestHelm", "./api"}},
-	{"1 controllers under the race detector", true, []string{"-race", "./controllers/..."}},
-	{"2 state machine under the race detector", true, []string{"-race", "./fsm/...", "./cluster/internal/...", "./cluster/port", "./cluster/storage", "./cluster/join", "./cluster/backup", "./cluster/pki/...", "./cluster/seal/..."}},
-	{"3 simulation under the race detector", true, []string{"-race", "./cluster", "-sim.seeds=4"}},
+	{"1 controllers under the race detector", true, []string{"-race", skip(sequential), "./controllers", "./controllers/internal/autoscaler", "./controllers/internal/runner"}},
+	{"2 state machine under the race detector", true, []string{"-race", skip(sequential), "./fsm/...", "./cluster/internal/...", "./cluster/port", "./cluster/storage", "./cluster/join", "./cluster/backup", "./cluster/pki/...", "./cluster/seal/..."}},
+	{"3 simulation under the race detector", true, []string{"-race", skip(longSimulations), "./cluster", "-sim.seeds=2"}},
 	{"3 drill and doctor", true, []string{"./cmd/sheepctl/internal/..."}},
-	{"5 histories of the simulated API", true, []string{"./scripts/histories", "-seeds=500", "-time=3s"}},
+	{"5 histories of the simulated API", true, []string{"./scripts/histories"}},
+	{"6 clients and real pods", false, []string{"./scripts/e2e/..."}},
 	{"4 processes", false, []string{"./cmd/shepherd/...", "./cmd/internal/...", "./scripts/agents/...", "./scripts/scale", "./scripts/daemons", "./scripts/internal/cloud"}},
 	{"6 agent under the race detector", false, []string{"-race", "./agent/...", "./scripts/machines/..."}},
-	{"6 clients and real pods", false, []string{"./scripts/e2e/..."}},
-	{"6 install and upgrade", false, []string{"./scripts/lifecycle"}},
 	{"6 another kernel", false, []string{"./scripts/vm/..."}},
+	{"6 install and upgrade", false, []string{"./scripts/lifecycle"}},
 }
+
+// The race detector makes a test five to ten times slower. The tests of the next two lists run
+// without it in `make test`, and with it in `make soak`.
+
+// sequential tests check a computation, in one goroutine or step by step.
+var sequential = []string{
+	"TestAnyOrderComesToTheSame", "TestIncrementalAndFullPlanningAgree", "TestChangeCostsTheSameAtEverySize",
+	"TestTwinsAgree", "TestDamagedSnapshotIsRefused",
+	"TestEveryByteIsGuarded", "TestDamagedLog", "TestLogCacheAgreesWithItsLog", "TestBoundedLogAgreesWithItsStore",
+	"TestBackupDamage", "TestBackupOfAnEarlierBuild", "TestOldPassphraseFileOpensOldAndNewBackups",
+}
+
+// longSimulations each have a shorter one of the same mechanism under the race detector.
+var longSimulations = []string{
+	"TestFaultsOfFive",                   // TestFaults
+	"TestCatchUpOnSlowLink",              // TestLaggardCatchesUpInOneTransfer
+	"TestSlowDisksEverywhere",            // TestSlowDisksEverywhereAreNoReasonToGiveUp
+	"TestFullDisk",                       // TestTermsPassWhileDiskIsFull
+	"TestRemovedServerIsQuiet",           // TestGrowAndShrinkUnderWrites
+	"TestClusterTimeFollowsTheVoters",    // TestOneWrongClockDoesNotMoveClusterTime
+	"TestOneWayPartitionsKillNoLiveNode", // TestNodeThatDiesWithTheLeaderIsFoundInTheSameTime
+}
+
+func skip(tests []string) string { return "-skip=^(" + strings.Join(tests, "|") + ")$" }
 
 // script says whether the tier is a script, which tells of its tests in its own words.
 func (t tier) script() bool { return strings.HasPrefix(t.args[0], "scripts/") }
