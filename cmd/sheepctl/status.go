@@ -20,7 +20,7 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show members, leader, health, and which server reaches which",
-		Long: "Show members, leader, term, indexes, health, and which server reaches which. All servers are\n" +
+		Long: "Show members, leader, term, indexes, health, nodes, and which server reaches which. All servers are\n" +
 			"queried. Leader and term are from the best-informed one, or from the one that --server names.\n" +
 			"Without a leader it says what to do. The exit code is 0 when there is a leader, else 1.\n" +
 			"LEVEL is the highest command level that a server's build can apply. The cluster's own is\n" +
@@ -31,11 +31,15 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if err := textOrJSON(output); err != nil {
 				return err
 			}
-			status, err := c.survey(cmd.Context())
+			cluster, err := c.cluster()
 			if err != nil {
 				return err
 			}
-			if output == "json" {
+			status, err := cluster.Ask(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if status.Nodes = cluster.Nodes(cmd.Context(), status); output == "json" {
 				err = printJSON(streams.Out, status)
 			} else {
 				err = printStatus(streams.Out, status)
@@ -72,6 +76,9 @@ func printStatus(w io.Writer, s *survey.Result) error {
 		fmt.Fprintf(w, " (%s)", s.LevelNote)
 	}
 	fmt.Fprintln(w)
+	if s.Nodes != nil {
+		fmt.Fprintln(w, "Nodes:", s.Nodes)
+	}
 	if s.Message != "" {
 		fmt.Fprintln(w, s.Message)
 	}

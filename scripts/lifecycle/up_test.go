@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-const clusterFile = `servers: [a, b, c]
-workers: [c, admin@d]
+const clusterFile = `machines: [a, b, c]
+workers: [admin@d]
 server-settings:
   service-cidr: 10.77.0.0/16
 host-settings:
@@ -28,7 +28,7 @@ func TestUp(t *testing.T) {
 	laptop.ok(`sheepctl cluster up -f cluster.yaml >log 2>&1 &
 		tail -n +1 -F -s 0.1 --pid=$! log | { sed '/b: starting/q'; kill -9 $!; }`, "a: will create a new cluster", "a: server a is ready")
 	first := a.unchanged(daemons + "; cat /var/lib/shepherd/pki/ca.crt")
-	laptop.ok("sheepctl cluster up -f cluster.yaml", "server a has joined already", "3 server(s) and 2 node(s)", "/root/.kube/config")
+	laptop.ok("sheepctl cluster up -f cluster.yaml", "server a has joined already", "3 server(s) and 4 node(s)", "/root/.kube/config")
 	b.ok("grep -q 'shepherd install' /tmp/processes")
 	for _, h := range []*host{laptop, b} {
 		h.ok("systemctl stop watch; ! grep shp1 /tmp/processes")
@@ -37,6 +37,9 @@ func TestUp(t *testing.T) {
 	a.fails("grep bootstrap /etc/shepherd/server.yaml || ls -d /var/lib/shepherd-upload*")
 	laptop.ok("stat -c %a .kube/config; sheepctl cluster status", "600", "v9.0.0+", "v9.0.0+", "v9.0.0+")
 	laptop.ok("sheepctl get nodes -l rack=010 -o wide; sheepctl get --raw /version", "v1.37.2+shepherd.9.0.0.", "shepherd://9.0.0+", `"shepherdVersion": "v9.0.0+`)
+	laptop.ok("sheepctl cluster up a b c --dry-run; sheepctl cluster upgrade a,b,c,admin@d --dry-run", "agent c has joined already", "nothing to upgrade")
+	laptop.ok("sheepctl cluster up a,e --dry-run", "e: gets no server", "e: will join as agent e")
+	laptop.ok("sheepctl cluster status", "Nodes: 4 of 4 Ready")
 	pod := laptop.runPod("web", s.hosts["d"])
 
 	// As in a cloud, the laptop reaches b only at an address that b does not advertise.

@@ -69,7 +69,7 @@ func (r *run) nodes(ctx context.Context, agents []*service) ([]corev1.Node, erro
 	}
 	ready := map[string]bool{}
 	for _, node := range list.Items {
-		ready[node.Name] = slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		ready[node.Name] = wire.VerdictOf(&node) == wire.Reachable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		})
 	}

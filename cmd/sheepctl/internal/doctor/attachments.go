@@ -3,7 +3,6 @@ package doctor
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -31,9 +30,7 @@ func (v *verdict) allAttachments() {
 	}
 	ready := map[string]bool{}
 	for _, n := range v.nodes {
-		ready[n.object.Name] = slices.ContainsFunc(n.object.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-		})
+		ready[n.object.Name] = n.up()
 	}
 	healthy := 0
 	for i := range v.attachments.Items {

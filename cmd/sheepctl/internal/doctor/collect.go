@@ -25,6 +25,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nodeloss"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
@@ -44,6 +45,8 @@ type evidence struct {
 	servers   []*server
 	nodes     []*node
 	nodesErr  error
+	pods      *nodeloss.Cluster // nil with fewer than two nodes
+	podsErr   error
 
 	attachments    storagev1.VolumeAttachmentList
 	attachmentsErr error
@@ -139,7 +142,11 @@ func (e *evidence) askNodes(ctx context.Context, via *server, progress io.Writer
 			return nil
 		})
 	}
-	return requests.Wait()
+	if err := requests.Wait(); err != nil || len(e.nodes) < 2 {
+		return err
+	}
+	e.podsErr = e.askPods(ctx, via, progress)
+	return nil
 }
 
 func (m *machine) fetch(ctx context.Context, req *rest.Request, into any) {

@@ -11,9 +11,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nodeloss"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
@@ -38,8 +41,31 @@ func healthy() *evidence {
 		n.Name = fmt.Sprint("w", i)
 		p := wire.Probe{Target: fmt.Sprint("w", 1-i), Passed: true}
 		e.nodes = append(e.nodes, &node{asked(n.Name), wire.NodeDiagnosis{Diagnosis: d, ClusterDNS: p, UpstreamDNS: p, Peers: []wire.Probe{p}}, n})
+		n.Status.Allocatable = corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
 	}
+	e.pods = nodeloss.New(e.nodesUp())
 	return e
+}
+
+// addReplicas puts a pod of one StatefulSet on each of the nodes.
+func addReplicas(t *testing.T, e *evidence, nodes ...string) {
+	for _, name := range nodes {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{NodeName: name}}
+		pod.Namespace, pod.OwnerReferences = "ns", []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", Controller: new(true)}}
+		if err := e.pods.Add(pod); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestOneNodeHasNoFindingsAboutItsLoss(t *testing.T) {
+	e := healthy()
+	e.nodes, e.pods = e.nodes[:1], nil
+	for _, f := range e.judge().Findings {
+		if f.Status != finding.OK || f.Check == "spread" || f.Check == "capacity" {
+			t.Errorf("%+v", f)
+		}
+	}
 }
 
 func TestFindings(t *testing.T) {
@@ -76,6 +102,13 @@ func TestFindings(t *testing.T) {
 		"failed node w1": func(e *evidence) {
 			s := &e.nodes[1].object.Status
 			s.Conditions = append(s.Conditions, corev1.NodeCondition{Type: "X", Status: corev1.ConditionTrue, Reason: problemReason, Message: "\x1b[2J. Remedy: y"})
+		},
+		"warning spread statefulset/ns/db":                   func(e *evidence) { addReplicas(t, e, "w0", "w0") },
+		"warning capacity node/w0, warning capacity node/w1": func(e *evidence) { addReplicas(t, e, "w0", "w0", "w1") },
+		"unknown spread cluster, unknown capacity cluster":   func(e *evidence) { e.podsErr = errors.New("forbidden") },
+		"failed node w0, failed node w1": func(e *evidence) {
+			wire.SetVerdict(e.nodes[0].object, wire.Unreachable, now)
+			wire.SetVerdict(e.nodes[1].object, wire.Lost, now)
 		},
 		"failed clock cluster": func(e *evidence) {
 			for i := range e.status.Members {
@@ -120,7 +153,7 @@ func TestMissingEvidenceIsNeverOK(t *testing.T) {
 	for _, n := range older.nodes {
 		n.err, n.NodeDiagnosis = errOlder, wire.NodeDiagnosis{}
 	}
-	for e, known := range map[*evidence][]string{down: {"quorum", "server"}, older: {"quorum", "server", "server-links", "node"}} {
+	for e, known := range map[*evidence][]string{down: {"quorum", "server"}, older: {"quorum", "server", "server-links", "node", "spread", "capacity"}} {
 		got := map[string][]finding.Status{}
 		for _, f := range e.judge().Findings {
 			got[f.Check] = slices.Compact(append(got[f.Check], f.Status))

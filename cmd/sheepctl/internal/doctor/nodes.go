@@ -47,6 +47,13 @@ func (v *verdict) allNodes() {
 	}
 }
 
+// up reports whether the node is Ready, and no early verdict says otherwise.
+func (n *node) up() bool {
+	return wire.VerdictOf(n.object) == wire.Reachable && slices.ContainsFunc(n.object.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	})
+}
+
 func (v *verdict) conditions(n *node) {
 	c, before := v.Check("node", n.subject), len(v.Findings)
 	ready := corev1.NodeCondition{Message: "it has not reported yet"}
@@ -57,6 +64,10 @@ func (v *verdict) conditions(n *node) {
 			cause, remedy, _ := strings.Cut(condition.Message, remedySeparator)
 			c.Add(finding.Failed, fmt.Sprintf("%s: %s", condition.Type, cause), cmp.Or(remedy, badConditions[condition.Type], agentLog))
 		}
+	}
+	if wire.VerdictOf(n.object) != wire.Reachable {
+		c.Add(finding.Failed, "unreachable: its machine responds neither to other nodes nor to the servers",
+			"check the machine's power and network; the node returns by itself")
 	}
 	if ready.Status != corev1.ConditionTrue {
 		c.Add(finding.Failed, "not Ready: "+ready.Message, agentLog)

@@ -16,6 +16,8 @@ type Result struct {
 	Servers []Server `json:"servers"`
 	// Warnings name servers that respond but are not members.
 	Warnings []string `json:"warnings,omitempty"`
+	// Nodes is left to callers that want it; see Cluster.Nodes.
+	Nodes *Nodes `json:"nodes,omitempty"`
 }
 
 // Server is what one member told this client.

@@ -9,6 +9,7 @@ export const severity: Record<Tone, number> = { failed: 0, warning: 1, unknown: 
 export function toneOf({ cells: { Status = "", Ready = "" } }: Row): Tone {
   if (Status === "Running") return /^(\d+)\/(?!\1$)/.test(Ready) ? "warning" : "ok";
   if (/^(Ready|Active|Bound|Available|Complete)$/.test(Status)) return "ok";
+  if (Status.startsWith("Unreachable")) return "failed";
   if (
     /Err|BackOff|Fail|Invalid|Killed|Evicted|Lost|NotReady|Unknown|Exceeded|Cannot|OutOf|ExitCode|Signal/.test(Status)
   )
@@ -47,6 +48,8 @@ export function machineFindings(status: ClusterStatus | undefined, nodes: Row[])
       const problem = c.reason === "AgentFoundProblem" || /(Pressure|Unavailable)$/.test(c.type);
       const subject = `node/${object.metadata.name}`;
       if (c.type === "Ready" && c.status !== "True") add("node", subject, `not Ready: ${cause}`, remedy);
+      else if (c.type === "Unreachable" && c.status === "True")
+        add("node", subject, `unreachable: ${cause}`, "check the machine’s power and network");
       else if (problem && c.status === "True") add("node", subject, `${c.type}: ${cause}`, remedy);
     }
   }

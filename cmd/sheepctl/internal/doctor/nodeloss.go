@@ -1,0 +1,114 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/finding"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nodeloss"
+)
+
+const (
+	podPage = 1000
+	// maxLosses is how many workloads, and how many nodes, get a finding of their own.
+	maxLosses = 10
+)
+
+// nodesUp returns the Nodes that run pods now.
+func (e *evidence) nodesUp() (up []*corev1.Node) {
+	for _, n := range e.nodes {
+		if n.up() {
+			up = append(up, n.object)
+		}
+	}
+	return up
+}
+
+func (e *evidence) askPods(ctx context.Context, via *server, progress io.Writer) error {
+	e.pods = nodeloss.New(e.nodesUp())
+	for options, count := (metav1.ListOptions{Limit: podPage}), 0; ; count += podPage {
+		if count%(10*podPage) == 0 {
+			fmt.Fprintf(progress, "examining pods, from number %d\n", count+1)
+		}
+		listing, cancel := context.WithTimeout(ctx, requestTimeout)
+		page, err := via.api.Pods("").List(listing, options)
+		cancel()
+		if err != nil {
+			return err
+		}
+		for i := range page.Items {
+			if err := e.pods.Add(&page.Items[i]); err != nil {
+				return err
+			}
+		}
+		if options.Continue = page.Continue; options.Continue == "" {
+			return nil
+		}
+	}
+}
+
+// nodeLoss adds nothing for a single node: its owner knows what its loss costs.
+func (v *verdict) nodeLoss() {
+	switch {
+	case v.nodesErr != nil:
+		v.unknown("cluster", v.nodesErr, "spread", "capacity")
+	case v.podsErr != nil:
+		v.unknown("cluster", v.podsErr, "spread", "capacity")
+	case len(v.nodes) > 1:
+		v.spreadOfReplicas()
+		v.spareCapacity()
+	}
+}
+
+func (v *verdict) spreadOfReplicas() {
+	concentrated, spread, single := v.pods.Spread()
+	if len(concentrated) == 0 {
+		text := fmt.Sprintf("no workload has all of several replicas on one node; %d are on several nodes", spread)
+		if single > 0 {
+			text += fmt.Sprintf(", and %d with one replica would be down until it is replaced", single)
+		}
+		v.Check("spread", "cluster").OK(text)
+	}
+	for _, c := range concentrated[:min(len(concentrated), maxLosses)] {
+		remedy := "no other node can take its pods: check its node selector, affinity and tolerations, and nodes that are down or cordoned"
+		if c.Movable {
+			remedy = fmt.Sprintf("move one: sheepctl delete pod -n %s %s. If it returns, check its volumes and affinity, or add topologySpreadConstraints for %s",
+				c.Workload.Namespace, c.Pod, corev1.LabelHostname)
+		}
+		v.Check("spread", c.Workload.String()).Add(finding.Warning, fmt.Sprintf("all %d replicas are on node %s, and would be lost with it", c.Replicas, c.Node), remedy)
+	}
+	if len(concentrated) > maxLosses {
+		v.Check("spread", "cluster").Add(finding.Warning, fmt.Sprintf("%d more workloads have all replicas on one node", len(concentrated)-maxLosses),
+			"spread the workloads that are listed, then run doctor again")
+	}
+}
+
+func (v *verdict) spareCapacity() {
+	const remedy = "add a node, or lower the requests or replicas of workloads"
+	shortages, pinned := v.pods.Capacity(maxLosses + 1)
+	if len(shortages) == 0 {
+		text := "if any one node is lost, the others have the capacity for its pods"
+		if pinned > 0 {
+			text += fmt.Sprintf("; not counting %d pod(s) that no other node is allowed to take", pinned)
+		}
+		v.Check("capacity", "cluster").OK(text)
+	}
+	for _, s := range shortages[:min(len(shortages), maxLosses)] {
+		var lacking []string
+		for _, name := range slices.Sorted(maps.Keys(s.Requests)) {
+			lacking = append(lacking, fmt.Sprintf("%s=%s", name, new(s.Requests[name])))
+		}
+		v.Check("capacity", "node/"+s.Node).Add(finding.Warning, fmt.Sprintf("if it is lost, %d pod(s) of %s would stay Pending: they request %s, which no other node has free",
+			s.Pods, some(s.Workloads), strings.Join(lacking, ", ")), remedy)
+	}
+	if len(shortages) > maxLosses {
+		v.Check("capacity", "cluster").Add(finding.Warning, "the pods of further nodes would not fit on the others either", remedy)
+	}
+}

@@ -1,0 +1,141 @@
+// Package nodeloss estimates what the loss of one node would cost. It is pure. It considers
+// requests, node selectors, node affinity and taints, but not volumes, host ports, rules between
+// pods, or preemption.
+package nodeloss
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	podresource "k8s.io/component-helpers/resource"
+	scheduling "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
+)
+
+// amounts are in millicores, and in whole units of the other resources.
+type amounts map[corev1.ResourceName]int64
+
+func amountsOf(list corev1.ResourceList) amounts {
+	a := amounts{}
+	for name, q := range list {
+		if a[name] = q.Value(); name == corev1.ResourceCPU {
+			a[name] = q.MilliValue()
+		}
+	}
+	return a
+}
+
+func (a amounts) list() corev1.ResourceList {
+	list := corev1.ResourceList{}
+	for name, amount := range a {
+		if list[name] = *resource.NewQuantity(amount, resource.BinarySI); name == corev1.ResourceCPU {
+			list[name] = *resource.NewMilliQuantity(amount, resource.DecimalSI)
+		}
+	}
+	return list
+}
+
+func (a amounts) add(b amounts, sign int64) {
+	for name, amount := range b {
+		a[name] += sign * amount
+	}
+}
+
+type node struct {
+	*corev1.Node
+	free amounts
+	pods []*pod // those that a controller would replace on another node
+}
+
+type pod struct {
+	name     string
+	workload Workload
+	requests amounts
+	eligible []*node // that would take it, if they had the resources; shared with similar pods
+}
+
+// Workload names the owner of replicas.
+type Workload struct{ Kind, Namespace, Name string }
+
+func (w Workload) String() string {
+	return strings.ToLower(w.Kind) + "/" + w.Namespace + "/" + w.Name
+}
+
+// Cluster keeps a summary of each pod. It is not safe for concurrent use.
+type Cluster struct {
+	nodes    []*node
+	byName   map[string]*node
+	eligible map[string][]*node // by a pod's constraints
+	replicas map[Workload]*replicas
+}
+
+// New takes the nodes that are up.
+func New(nodes []*corev1.Node) *Cluster {
+	c := &Cluster{byName: map[string]*node{}, eligible: map[string][]*node{}, replicas: map[Workload]*replicas{}}
+	for _, object := range nodes {
+		n := &node{Node: object, free: amountsOf(object.Status.Allocatable)}
+		c.nodes, c.byName[n.Name] = append(c.nodes, n), n
+	}
+	return c
+}
+
+// Add counts a pod, unless it has ended, is ending, or is on none of the nodes.
+func (c *Cluster) Add(object *corev1.Pod) error {
+	n := c.byName[object.Spec.NodeName]
+	if n == nil || object.DeletionTimestamp != nil || object.Status.Phase == corev1.PodSucceeded || object.Status.Phase == corev1.PodFailed {
+		return nil
+	}
+	requests := amountsOf(podresource.PodRequests(object, podresource.PodResourcesOptions{}))
+	requests[corev1.ResourcePods] = 1
+	n.free.add(requests, -1)
+	owner := metav1.GetControllerOf(object)
+	if owner == nil || owner.Kind == "DaemonSet" || owner.Kind == "Node" {
+		return nil
+	}
+	eligible, err := c.eligibleFor(object)
+	if err != nil {
+		return fmt.Errorf("pod %s/%s: %w", object.Namespace, object.Name, err)
+	}
+	p := &pod{name: object.Name, workload: Workload{owner.Kind, object.Namespace, owner.Name}, requests: requests, eligible: eligible}
+	if name, ok := strings.CutSuffix(owner.Name, "-"+object.Labels[appsv1.DefaultDeploymentUniqueLabelKey]); ok && owner.Kind == "ReplicaSet" {
+		p.workload.Kind, p.workload.Name = "Deployment", name
+	}
+	if n.pods = append(n.pods, p); owner.Kind != "Job" { // a Job serves nobody, and only takes longer
+		c.countReplica(p, n, owner.Name)
+	}
+	return nil
+}
+
+func (c *Cluster) eligibleFor(p *corev1.Pod) ([]*node, error) {
+	constraints := corev1.PodSpec{NodeSelector: p.Spec.NodeSelector, Tolerations: p.Spec.Tolerations}
+	if a := p.Spec.Affinity; a != nil {
+		constraints.Affinity = &corev1.Affinity{NodeAffinity: a.NodeAffinity}
+	}
+	key, err := constraints.Marshal()
+	if list, known := c.eligible[string(key)]; known || err != nil {
+		return list, err
+	}
+	required := nodeaffinity.GetRequiredNodeAffinity(p)
+	repels := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
+	var list []*node
+	for _, n := range c.nodes {
+		matches, err := required.Match(n.Node) // the scheduler takes an invalid term as no match, too
+		_, tainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, p.Spec.Tolerations, repels, false)
+		if err == nil && matches && !tainted && !n.Spec.Unschedulable {
+			list = append(list, n)
+		}
+	}
+	c.eligible[string(key)] = list
+	return list, nil
+}
+
+// movable reports whether the pod is allowed on another node than its own.
+func (p *pod) movable(own *node) bool {
+	return slices.ContainsFunc(p.eligible, func(n *node) bool { return n != own })
+}

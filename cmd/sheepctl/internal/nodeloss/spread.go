@@ -1,0 +1,56 @@
+package nodeloss
+
+import (
+	"slices"
+	"strings"
+)
+
+// replicas are the pods of one workload.
+type replicas struct {
+	node   *node // of the first one
+	spread bool  // another node has one too
+	// byOwner counts the pods of each ReplicaSet: the two pods of a rollout are not two replicas.
+	byOwner map[string]int
+	last    *pod
+}
+
+func (c *Cluster) countReplica(p *pod, n *node, owner string) {
+	r := c.replicas[p.workload]
+	if r == nil {
+		r = &replicas{node: n, byOwner: map[string]int{}}
+		c.replicas[p.workload] = r
+	}
+	r.byOwner[owner]++
+	r.spread, r.last = r.spread || n != r.node, p
+}
+
+// Concentration is a workload whose replicas are all on one node.
+type Concentration struct {
+	Workload Workload
+	Node     string
+	Replicas int
+	// Pod is one of them, and Movable says whether another node would take it.
+	Pod     string
+	Movable bool
+}
+
+// Spread returns the workloads that have several replicas on one node and none elsewhere, and
+// counts those that are on several nodes and those with a single replica.
+func (c *Cluster) Spread() (concentrated []Concentration, spread, single int) {
+	for workload, r := range c.replicas {
+		count := 0
+		for _, n := range r.byOwner {
+			count = max(count, n)
+		}
+		switch {
+		case count == 1 && (!r.spread || len(r.byOwner) > 1):
+			single++
+		case r.spread:
+			spread++
+		default:
+			concentrated = append(concentrated, Concentration{workload, r.node.Name, count, r.last.name, r.last.movable(r.node)})
+		}
+	}
+	slices.SortFunc(concentrated, func(a, b Concentration) int { return strings.Compare(a.Workload.String(), b.Workload.String()) })
+	return concentrated, spread, single
+}
