@@ -102,6 +102,9 @@ func main() {
 			fmt.Println(err)
 			os.Exit(1)
 		}
+	case "hog":
+		fmt.Println(hog(os.Args[2], os.Args[3]))
+		os.Exit(1)
 	case "sleep":
 		fmt.Println("ready")
 		time.Sleep(time.Hour)

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"syscall"
+)
+
+// hog takes all that it gets of a resource, without end.
+func hog(resource, path string) error {
+	switch resource {
+	case "cpu":
+		runtime.GOMAXPROCS(16)
+		for range 16 {
+			go func() {
+				for {
+				}
+			}()
+		}
+		select {}
+	case "memory":
+		var held [][]byte
+		for {
+			held = append(held, bytes.Repeat([]byte{1}, 16<<20))
+		}
+	case "disk":
+		return hogDisk(path)
+	}
+	return fmt.Errorf("unknown resource %q", resource)
+}
+
+// hogDisk fills the disk, and then overwrites its file again and again.
+func hogDisk(path string) error {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	block := bytes.Repeat([]byte{1}, 1<<20)
+	for at := int64(0); err == nil; {
+		var n int
+		n, err = f.WriteAt(block, at)
+		if at += int64(n); errors.Is(err, syscall.ENOSPC) {
+			at, err = 0, f.Sync()
+		}
+	}
+	return err
+}
