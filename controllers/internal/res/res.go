@@ -33,6 +33,8 @@ const (
 	Events                 = "events"
 	FlowSchemas            = "flowschemas.flowcontrol.apiserver.k8s.io"
 	IPAddresses            = "ipaddresses.networking.k8s.io"
+	IngressClasses         = "ingressclasses.networking.k8s.io"
+	Ingresses              = "ingresses.networking.k8s.io"
 	Jobs                   = "jobs.batch"
 	Leases                 = "leases.coordination.k8s.io"
 	LimitRanges            = "limitranges"
@@ -47,12 +49,19 @@ const (
 	ReplicationControllers = "replicationcontrollers"
 	Roles                  = "roles.rbac.authorization.k8s.io"
 	RuntimeClasses         = "runtimeclasses.node.k8s.io"
+	Secrets                = "secrets"
 	ServiceAccounts        = "serviceaccounts"
 	ServiceCIDRs           = "servicecidrs.networking.k8s.io"
 	Services               = "services"
 	StatefulSets           = "statefulsets.apps"
 	StorageClasses         = "storageclasses.storage.k8s.io"
 	Volumes                = "persistentvolumes"
+)
+
+// The custom resources of Gateway API.
+const (
+	GatewayClasses = "gatewayclasses.gateway.networking.k8s.io"
+	Gateways       = "gateways.gateway.networking.k8s.io"
 )
 
 // IsCustom reports whether a resource in a key is that of a CRD.
