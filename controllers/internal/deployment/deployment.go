@@ -57,15 +57,20 @@ func (r *pass) deployment(d *appsv1.Deployment) (*plan.Change, map[types.UID]boo
 	for _, set := range ro.sets {
 		ro.counted[set.UID] = ro.countSet(set)
 	}
+	var rolledBack *plan.Event
 	if d.DeletionTimestamp != nil {
 		ro.syncStatus(false)
 	} else {
-		ro.sync()
+		rolledBack = ro.syncWithRollback()
 	}
 	if ro.denial != nil {
 		r.plan.Add(podcontrol.FailedCreate(r.World, d, "deployment-controller", ro.denial))
 	}
-	return ro.change()
+	c, touched := ro.change()
+	if rolledBack != nil {
+		r.RecordEvent(c, d, *rolledBack)
+	}
+	return c, touched
 }
 
 // claimSets adopts ReplicaSets that match and have no controller, and releases

@@ -189,9 +189,9 @@ func trimHistory(history string) string {
 }
 
 // pruneHistory removes old ReplicaSets without pods beyond revisionHistoryLimit, the
-// lowest revisions first.
+// lowest revisions first. The one that an automatic rollback needs stays, and does not count.
 func (ro *rollout) pruneHistory() {
-	old := slices.DeleteFunc(ro.old(), func(set *appsv1.ReplicaSet) bool { return set.DeletionTimestamp != nil })
+	old := slices.DeleteFunc(ro.old(), func(set *appsv1.ReplicaSet) bool { return set.DeletionTimestamp != nil || isLastGood(set) })
 	excess := len(old) - int(ptr.Deref(ro.updated.Spec.RevisionHistoryLimit, 10))
 	sort.SliceStable(old, func(i, j int) bool { return revisionOf(old[i]) < revisionOf(old[j]) })
 	for _, set := range old[:max(0, min(excess, len(old)))] {
