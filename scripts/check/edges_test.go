@@ -19,6 +19,7 @@ const module = "github.com/shepherd-project/shepherd/"
 var allowed = map[string][]string{
 	"fsm":                                {},
 	"api/nodefeature":                    {},
+	"api/ingress":                        {"api/wire", "api/routetable"},
 	"api/routetable":                     {},
 	"api/wire":                           {},
 	"cluster":                            {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/internal/...", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
@@ -83,7 +84,7 @@ var allowed = map[string][]string{
 	"api/rbac":                           {"fsm", "api/resource"},
 	"api/openapi/...":                    {"api/openapi/...", "api/resource"},
 	"controllers":                        {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "controllers/..."},
-	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
+	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "api/ingress", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
 	"controllers/internal/workqueue":     {"fsm"},
 	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource"},
 	"api":                                {"fsm", "api/resource", "api/index", "api/admission", "api/rbac", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
@@ -94,7 +95,7 @@ var allowed = map[string][]string{
 	"agent/runtime/shim":                 {"agent/runtime/cgroup", "agent/internal/mounts"},
 	"agent/runtime/cgroup":               {},
 	"agent/dns/responder":                {},
-	"agent/...":                          {"api/wire", "api/routetable", "agent/..."},
+	"agent/...":                          {"api/wire", "api/routetable", "api/ingress", "agent/..."},
 	"cmd/...":                            {"..."},
 	"scripts/systemd":                    {"cmd/systemd"}, // forwards a released name
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},

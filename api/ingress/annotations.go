@@ -1,0 +1,174 @@
+package ingress
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// ReasonUnsupportedAnnotation is the Problem of a route that asks another controller for protection.
+const ReasonUnsupportedAnnotation = "UnsupportedAnnotation"
+
+// A refusal is why no request may reach a route's backends.
+type refusal struct {
+	Problem
+	// wholeHost says that the protection was meant for all paths of the host.
+	wholeHost bool
+}
+
+// Annotations are classified by the words in their keys. A list of exact keys would miss the next
+// release of any controller, and a miss publishes a protected site.
+var (
+	// controllerWords mark the prefix of an ingress controller's annotation.
+	controllerWords = wordSet("ingress nginx traefik haproxy konghq kong projectcontour contour apisix zalando skipper pomerium citrix netscaler " +
+		"higress ngrok caddy bunkerweb voyager appscode getambassador gloo kgateway envoyproxy f5 appprotect appprotectdos ako gke ncp tyk")
+	// protectiveWords mean protection under any prefix.
+	protectiveWords = wordSet("auth authn authz authentication authorization authenticate basicauth forwardauth oauth oauth2 oidc jwt mtls " +
+		"whitelist allowlist blacklist denylist blocklist ipallowlist ipwhitelist waf wafv2 modsecurity")
+	// protectiveControllerWords mean protection, or may, under a controller's prefix.
+	protectiveControllerWords = wordSet("allow allowed deny block cidr cidrs range ranges acl snippet snippets config middleware middlewares plugin plugins " +
+		"policy policies filter predicate routes satisfy verify security owasp protect csrf limit ratelimit passthrough ciphers options scheme " +
+		"entrypoints shield frontendconfig conditions access internal responder ca")
+	// harmlessPhrases are parts of names that have such a word and protect nothing.
+	harmlessPhrases = []string{"cors-allow", "cors-config", "ingress.allow-http", "affinity-canary", "serversscheme", "traffic-policy", "lb-policy", "access-log"}
+	// hostWidePhrases are parts of names whose effect is on the whole host.
+	hostWidePhrases = []string{"server-snippet", "auth-tls", "passthrough", "client-ca", "mtls", "mutual-auth", "tls.options", "verify-client"}
+)
+
+func wordSet(text string) map[string]bool {
+	set := map[string]bool{}
+	for word := range strings.FieldsSeq(text) {
+		set[word] = true
+	}
+	return set
+}
+
+func hasWord(text string, set map[string]bool) bool {
+	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '.' || r == '-' || r == '_' }) {
+		if set[word] {
+			return true
+		}
+	}
+	return false
+}
+
+func hasPhrase(text string, phrases []string) bool {
+	return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, phrase) })
+}
+
+// splitKey returns the name in an annotation's key, and whether the prefix is an ingress controller's.
+func splitKey(key string) (name string, ofController bool) {
+	prefix, name, ok := strings.Cut(strings.ToLower(key), "/")
+	if !ok {
+		return prefix, false
+	}
+	return name, hasWord(prefix, controllerWords)
+}
+
+// protects reports whether an annotation restricts who reaches a site.
+func protects(key, value string, controllersOnly bool) bool {
+	name, ofController := splitKey(key)
+	switch {
+	case !ofController && controllersOnly, hasPhrase(name, harmlessPhrases), isHarmless(name, value):
+		return false
+	case strings.HasSuffix(strings.ToLower(key), "pomerium.io/"+name):
+		return true // it authenticates every request
+	}
+	return hasWord(name, protectiveWords) || ofController && hasWord(name, protectiveControllerWords)
+}
+
+// isHarmless reports whether a value turns the protection off. cert-manager's solver, for one, sets an
+// allow list with every address.
+func isHarmless(name, value string) bool {
+	switch {
+	case strings.HasPrefix(name, "enable-") || strings.HasSuffix(name, "passthrough"):
+		return value == "false"
+	case strings.HasPrefix(name, "whitelist") || strings.HasPrefix(name, "allow"):
+		return slices.Contains(splitList(value), "0.0.0.0/0")
+	case name == "scheme":
+		return value == "internet-facing"
+	case name == "router.entrypoints": // Traefik's public ones
+		return !slices.ContainsFunc(splitList(value), func(e string) bool { return e != "web" && e != "websecure" })
+	}
+	return false
+}
+
+func splitList(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' })
+}
+
+// findProtection returns a refusal that names the protective annotations of an object, or nil.
+func findProtection(object string, annotations map[string]string, controllersOnly bool) *refusal {
+	var keys []string
+	for key, value := range annotations {
+		if protects(key, value, controllersOnly) {
+			keys = append(keys, key)
+		}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	slices.Sort(keys)
+	return &refusal{
+		Problem: *problemf(ReasonUnsupportedAnnotation, "Not served: %s has the annotation %s, which may protect the site, and which this proxy does not implement. "+
+			"Move the protection into the application and remove the annotation, or use the class of the controller that implements it", object, listed(keys)),
+		wholeHost: slices.ContainsFunc(keys, func(key string) bool { return hasPhrase(key, hostWidePhrases) }),
+	}
+}
+
+// listed joins the first few items.
+func listed(items []string) string {
+	const most = 8
+	if len(items) > most {
+		return strings.Join(items[:most], ", ") + " and others"
+	}
+	return strings.Join(items, ", ")
+}
+
+// options are what the annotations of an Ingress set.
+type options struct {
+	noRedirect bool
+	// httpsOnly redirects even while there is no certificate.
+	httpsOnly       bool
+	bodyBytes       int64
+	responseTimeout time.Duration
+}
+
+// readOptions reports bad values, and annotations that have no effect.
+func readOptions(annotations map[string]string, warn func(*Problem)) (o options) {
+	var ignored []string
+	for _, key := range slices.Sorted(maps.Keys(annotations)) {
+		value := annotations[key]
+		var err error
+		switch name, ofController := splitKey(key); {
+		case key == wire.AnnotationHTTPSRedirect:
+			var redirect bool
+			redirect, err = parseBool(value)
+			o.noRedirect = err == nil && !redirect
+		case key == wire.AnnotationMaxBodySize:
+			o.bodyBytes, err = parseBodySize(value)
+		case key == wire.AnnotationResponseTimeout:
+			o.responseTimeout, err = parseTimeout(value)
+		case name == "ingress.allow-http" && value == "false", ofController && name == "force-ssl-redirect" && value == "true":
+			o.httpsOnly = true
+		case ofController && !protects(key, value, false), settings[key] != nil:
+			if !isHarmless(name, value) {
+				ignored = append(ignored, key)
+			}
+		}
+		if err != nil {
+			warn(invalidAnnotation(key, value, err))
+		}
+	}
+	if len(ignored) > 0 {
+		warn(problemf("IgnoredAnnotation", "These annotations have no effect on an Ingress of this class: %s", listed(ignored)))
+	}
+	return o
+}
+
+func invalidAnnotation(key, value string, err error) *Problem {
+	return problemf("InvalidAnnotation", "Annotation %s has the value %.100q, so its default applies: %v", key, value, err)
+}

@@ -1,0 +1,201 @@
+package ingress
+
+import (
+	"cmp"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+// challengePath is where other ACME clients, such as cert-manager, respond by plain HTTP.
+const challengePath = "/.well-known/acme-challenge/"
+
+// precedence orders the kinds of rules.
+type precedence int
+
+const (
+	wholeHost precedence = iota // a refusal that concerns every path
+	exactPath
+	regexpPath
+	prefixPath
+	defaultBackend
+)
+
+// rule is a rule of the table, with what decides its position.
+type rule struct {
+	routetable.Rule
+	object     metav1.Object
+	precedence precedence
+	pathLength int
+	refused    bool
+}
+
+func newRule(object metav1.Object, route string, match routetable.Match) rule {
+	r := rule{Rule: routetable.Rule{Route: route, Match: match}, object: object, precedence: prefixPath, pathLength: len(match.Path)}
+	switch match.PathType {
+	case routetable.PathExact:
+		r.precedence = exactPath
+	case routetable.PathRegexp:
+		r.precedence = regexpPath
+	default:
+		r.pathLength = len(strings.TrimRight(match.Path, "/"))
+	}
+	return r
+}
+
+// refuse makes the rule respond with an error. The cause is in the object's status or events: it
+// is not for the site's visitors.
+func (r *rule) refuse(status int) {
+	r.Rule = routetable.Rule{Route: r.Route, Match: r.Match, Response: &routetable.Response{
+		Status: status, Body: "This route is refused. Its owner finds the reason with sheepctl describe.\n"}}
+	r.refused = true
+}
+
+// compareRules is the order of the Gateway API, which includes that of Ingresses. Of equal matches a
+// refused one wins.
+func compareRules(a, b rule) int {
+	first := func(x, y bool) int {
+		if x == y {
+			return 0
+		} else if x {
+			return -1
+		}
+		return 1
+	}
+	return cmp.Or(int(a.precedence-b.precedence), b.pathLength-a.pathLength, first(a.Match.Method != "", b.Match.Method != ""),
+		len(b.Match.Headers)-len(a.Match.Headers), len(b.Match.Query)-len(a.Match.Query), first(a.refused, b.refused), compareAge(a.object, b.object))
+}
+
+// virtualHost is the sites of one host name on one port.
+type virtualHost struct {
+	sites []*site
+	// authors are the namespaces of its rules.
+	authors []string
+}
+
+// listener is the hosts of one port.
+type listener map[hostName]*virtualHost
+
+// assemble merges the sites into the table's listeners.
+func (b *builder) assemble(owners ownership) {
+	listeners := map[uint16]listener{}
+	for port := range b.tls {
+		listeners[port] = listener{}
+	}
+	for _, s := range b.sites {
+		if l := listeners[s.port]; s.conflict == nil && l != nil {
+			l.add(s)
+		}
+	}
+	b.addDefaultCertificates(listeners, owners)
+	for _, port := range slices.Sorted(maps.Keys(listeners)) {
+		l := listeners[port]
+		l.shield(owners)
+		out := routetable.Listener{Port: port, TLS: b.tls[port], Hosts: make([]routetable.Host, 0, len(l))}
+		for name := range l {
+			out.Hosts = append(out.Hosts, l.host(name, owners, listeners[PortHTTPS][name].hasCertificate()))
+		}
+		slices.SortFunc(out.Hosts, func(a, b routetable.Host) int {
+			if c := cmp.Compare(a.Name, b.Name); c != 0 || a.SingleLabel == b.SingleLabel {
+				return c
+			} else if a.SingleLabel {
+				return -1
+			}
+			return 1
+		})
+		b.out.Table.Listeners = append(b.out.Table.Listeners, out)
+	}
+}
+
+func (l listener) add(s *site) {
+	h := l[s.host]
+	if h == nil {
+		h = &virtualHost{}
+		l[s.host] = h
+	}
+	h.sites = append(h.sites, s)
+	if author := s.object.GetNamespace(); len(s.rules) > 0 && !slices.Contains(h.authors, author) {
+		h.authors = append(h.authors, author)
+	}
+}
+
+func (h *virtualHost) hasCertificate() bool {
+	return h != nil && slices.ContainsFunc(h.sites, func(s *site) bool { return len(s.certificates) > 0 })
+}
+
+// shield adds an empty host for each name that has no site on this port, if its requests would
+// otherwise reach the wildcard or the catch-all of another namespace.
+func (l listener) shield(owners ownership) {
+	var exposed []hostName
+	for name := range owners.hosts {
+		if l[name] == nil && l.reachesOthers(name, []string{owners.byName[name.name]}) {
+			exposed = append(exposed, name)
+		}
+	}
+	for _, name := range exposed {
+		l[name] = &virtualHost{}
+	}
+}
+
+// reachesOthers reports whether a less specific host has rules of a namespace that is not trusted.
+func (l listener) reachesOthers(name hostName, trusted []string) bool {
+	for next := range name.wider() {
+		if h := l[next]; h != nil && slices.ContainsFunc(h.authors, func(author string) bool { return !slices.Contains(trusted, author) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// host merges the sites of a name. secure says whether it has a certificate on the HTTPS port.
+func (l listener) host(name hostName, owners ownership, secure bool) routetable.Host {
+	out := routetable.Host{Name: strings.TrimSuffix(name.name, anyHost), SingleLabel: name.singleLabel}
+	trusted, isolated := []string{owners.byName[name.name]}, name.name == anyHost || len(l[name].sites) == 0
+	var rules []rule
+	for _, s := range l[name].sites {
+		if isolated = isolated || s.isolated; s.gateway != "" && !slices.Contains(trusted, s.gateway) {
+			trusted = append(trusted, s.gateway)
+		}
+		for _, key := range s.certificates {
+			if !slices.Contains(out.Certificates, key) {
+				out.Certificates = append(out.Certificates, key)
+			}
+		}
+		for _, r := range s.rules {
+			if s.redirect && secure {
+				r.redirectToHTTPS()
+			}
+			rules = append(rules, r)
+		}
+	}
+	slices.SortStableFunc(rules, compareRules)
+	for i := range rules {
+		out.Rules = append(out.Rules, rules[i].Rule)
+	}
+	out.Fallthrough = !isolated && !l.reachesOthers(name, trusted)
+	return out
+}
+
+func (r *rule) redirectToHTTPS() {
+	if !strings.HasPrefix(r.Match.Path, challengePath) {
+		r.Redirect = &routetable.Redirect{Scheme: "https", Status: http.StatusPermanentRedirect}
+	}
+}
+
+// addDefaultCertificates offers the certificates of listeners without a host name to clients that
+// ask for no known name. If the catch-all has an owner, only its listeners count.
+func (b *builder) addDefaultCertificates(listeners map[uint16]listener, owners ownership) {
+	owner, owned := owners.byName[anyHost]
+	for _, g := range b.out.Gateways {
+		for _, l := range g.Listeners {
+			if l.host.name == anyHost && l.Usable() && len(l.certificates) > 0 && (!owned || owner == g.Object.Namespace) {
+				listeners[l.Port].add(&site{object: g.Object, host: l.host, certificates: l.certificates})
+			}
+		}
+	}
+}

@@ -1,0 +1,167 @@
+// Package ingress turns Ingresses and Gateway API objects into the routing table of the built-in
+// proxy, and into a report on each object. It is pure. The leader runs it for status and grants, and
+// each ingress node for its table, so a route change reaches the proxies without the leader.
+//
+// Build works in three steps:
+//
+//  1. Each object becomes sites: what it adds to one host name on one port (ingress.go, gateway.go,
+//     httproute.go).
+//  2. Each host name gets one owning namespace, and the sites of others are dropped (owners.go).
+//  3. The remaining sites are merged into listeners (assemble.go).
+//
+// Endpoints change far more often than routes, so they are added separately (endpoints.go).
+//
+// A refused route stays in the table as an error response. If it were left out, a shorter path of
+// another object could serve the same requests without the protection that it asked for.
+package ingress
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+// The ports of Ingresses. They never change their protocol.
+const (
+	PortHTTP  = 80
+	PortHTTPS = 443
+)
+
+// Name is the name of an object in a namespace.
+type Name = types.NamespacedName
+
+// Input is the state of a cluster. Build only reads it, and the order of its lists does not matter.
+type Input struct {
+	IngressClasses  []*networkingv1.IngressClass
+	Ingresses       []*networkingv1.Ingress
+	GatewayClasses  []*gatewayv1.GatewayClass
+	Gateways        []*gatewayv1.Gateway
+	HTTPRoutes      []*gatewayv1.HTTPRoute
+	ReferenceGrants []*gatewayv1.ReferenceGrant
+	// Records are the ConfigMaps in wire.IngressNamespace that have wire.LabelIngress.
+	Records []*corev1.ConfigMap
+
+	// Service returns a Service, or nil.
+	Service func(Name) *corev1.Service
+	// KeyPair returns ParseSecret of a Secret.
+	KeyPair func(Name) KeyPair
+	// NamespaceLabels returns the labels of a namespace.
+	NamespaceLabels func(string) map[string]string
+}
+
+// Result is what Build has decided.
+type Result struct {
+	// Table has no Backends; see Endpoints.
+	Table *routetable.Table
+	// Backends are the Service ports that the table refers to, by its keys.
+	Backends map[string]ServicePort
+	// Services and Secrets are those that Build has asked for, whether they exist or not.
+	Services, Secrets map[Name]bool
+	// Grants are what each namespace uses now, and Recorded what Input.Records had.
+	Grants, Recorded map[string]Grants
+	Settings         Settings
+
+	// The reports cover the objects of the proxy's classes, oldest first.
+	Ingresses      []*IngressReport
+	GatewayClasses []*GatewayClassReport
+	Gateways       []*GatewayReport
+	HTTPRoutes     []*RouteReport
+}
+
+// InUse reports whether any object names the proxy.
+func (r *Result) InUse() bool { return len(r.Ingresses)+len(r.Gateways) > 0 }
+
+// A Problem is the reason and the message of a condition or an event.
+type Problem struct{ Reason, Message string }
+
+func problemf[R ~string](reason R, format string, args ...any) *Problem {
+	return &Problem{Reason: string(reason), Message: fmt.Sprintf(format, args...)}
+}
+
+// builder is the state of one call of Build.
+type builder struct {
+	*Input
+	out   *Result
+	sites []*site
+	usage map[string]*usage // by namespace
+	// tls says for each port in use whether it has TLS.
+	tls map[uint16]bool
+	// referenceGrants are by the namespace that grants.
+	referenceGrants map[string][]*gatewayv1.ReferenceGrant
+}
+
+// Build computes the table and the reports. Equal inputs give equal results.
+func Build(in *Input) *Result {
+	b := &builder{Input: in, usage: map[string]*usage{}, tls: map[uint16]bool{}, out: &Result{
+		Backends: map[string]ServicePort{}, Services: map[Name]bool{}, Secrets: map[Name]bool{},
+		Grants: map[string]Grants{}, Recorded: readGrants(in.Records), Settings: readSettings(in.IngressClasses),
+	}}
+	b.out.Table = b.out.Settings.table()
+	b.out.Table.Certificates = map[string]routetable.Certificate{}
+	b.out.Table.Challenges = readChallenges(in.Records)
+
+	b.addIngresses()
+	b.addHTTPRoutes(b.addGateways())
+	owners := b.assignOwners()
+	for _, r := range b.out.Ingresses {
+		r.finish()
+	}
+	for _, r := range b.out.Gateways {
+		r.finish()
+	}
+	for _, r := range b.out.HTTPRoutes {
+		r.finish()
+	}
+	b.assemble(owners)
+	return b.out
+}
+
+// oldestFirst returns a sorted copy.
+func oldestFirst[T metav1.Object](objects []T) []T {
+	return slices.SortedFunc(slices.Values(objects), func(a, b T) int { return compareAge(a, b) })
+}
+
+func compareAge(a, b metav1.Object) int {
+	if c := a.GetCreationTimestamp().Compare(b.GetCreationTimestamp().Time); c != 0 {
+		return c
+	}
+	return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetName(), b.GetName()))
+}
+
+// Limits of one namespace. They keep its grants within a ConfigMap, and the cost of a table that
+// all namespaces share within bounds.
+const (
+	maxRules     = 50000
+	maxNameBytes = 512 << 10
+	nameOverhead = 32 // what a name costs beside its length
+)
+
+// usage is what one namespace adds to the table.
+type usage struct{ rules, nameBytes int }
+
+// charge counts an object's rules and names against its namespace, or returns why they do not fit.
+func (b *builder) charge(namespace string, rules int, names []string) *Problem {
+	u := b.usage[namespace]
+	if u == nil {
+		u = &usage{}
+		b.usage[namespace] = u
+	}
+	next := usage{rules: u.rules + rules, nameBytes: u.nameBytes}
+	for _, name := range names {
+		next.nameBytes += len(name) + nameOverhead
+	}
+	if next.rules > maxRules || next.nameBytes > maxNameBytes {
+		return problemf("TooManyRoutes", "Not served: namespace %s would exceed %d rules or %d KiB of host, Secret and Ingress names. Remove routes, or move some to another namespace",
+			namespace, maxRules, maxNameBytes>>10)
+	}
+	*u = next
+	return nil
+}

@@ -1,0 +1,99 @@
+package ingress
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// Slice is what the proxy needs of an EndpointSlice.
+type Slice struct {
+	Service Name
+	// HandWritten says that the leader did not derive it from pods. It may name any address: that
+	// of another namespace's pod, of a node or of a metadata service. Only granted ones are used.
+	HandWritten bool
+	Ports       map[string]uint16 // by name; TCP only
+	// Endpoints have port zero.
+	Endpoints []routetable.Endpoint
+}
+
+// IsHandWritten reports what Slice.HandWritten does.
+func IsHandWritten(s *discoveryv1.EndpointSlice) bool {
+	_, marked := s.Annotations[wire.AnnotationHandWritten]
+	return marked || s.Labels[discoveryv1.LabelManagedBy] != wire.EndpointsManager
+}
+
+// ReduceSlice returns nil for a slice that belongs to no Service, or has no IP addresses.
+func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
+	service := s.Labels[discoveryv1.LabelServiceName]
+	if service == "" || s.AddressType == discoveryv1.AddressTypeFQDN {
+		return nil
+	}
+	out := &Slice{Service: Name{Namespace: s.Namespace, Name: service}, HandWritten: IsHandWritten(s), Ports: map[string]uint16{}}
+	for _, p := range s.Ports {
+		if number := ptr.Deref(p.Port, 0); number > 0 && number <= 0xffff && ptr.Deref(p.Protocol, corev1.ProtocolTCP) == corev1.ProtocolTCP {
+			out.Ports[ptr.Deref(p.Name, "")] = uint16(number)
+		}
+	}
+	for i := range s.Endpoints {
+		e := &s.Endpoints[i]
+		if len(e.Addresses) == 0 {
+			continue
+		}
+		// The other addresses are the same endpoint's. Loopback and link-local ones are the node's own.
+		if ip, err := netip.ParseAddr(e.Addresses[0]); err == nil && ip.IsGlobalUnicast() {
+			out.Endpoints = append(out.Endpoints, routetable.Endpoint{Address: netip.AddrPortFrom(ip.Unmap(), 0),
+				Ready: ptr.Deref(e.Conditions.Ready, true), Serving: ptr.Deref(e.Conditions.Serving, true), Terminating: ptr.Deref(e.Conditions.Terminating, false)})
+		}
+	}
+	return out
+}
+
+// Endpoints returns the table with its backends. slicesOf returns the slices of a Service.
+func (r *Result) Endpoints(slicesOf func(Name) []*Slice) *routetable.Table {
+	table := *r.Table
+	table.Backends = make(map[string]routetable.Backend, len(r.Backends))
+	for key, port := range r.Backends {
+		table.Backends[key] = port.backend(slicesOf(port.Service), r.Recorded[port.Service.Namespace][wire.GrantedAddresses])
+	}
+	return &table
+}
+
+func (p ServicePort) backend(all []*Slice, granted map[string]bool) routetable.Backend {
+	var endpoints []routetable.Endpoint
+	for _, s := range all {
+		number, ok := s.Ports[p.PortName]
+		if !ok {
+			continue
+		}
+		for _, e := range s.Endpoints {
+			if ip := e.Address.Addr(); !s.HandWritten || granted[ip.String()] {
+				e.Address = netip.AddrPortFrom(ip, number)
+				endpoints = append(endpoints, e)
+			}
+		}
+	}
+	// An endpoint can be in two slices for a moment. The better state counts.
+	slices.SortFunc(endpoints, func(a, b routetable.Endpoint) int {
+		if c := a.Address.Compare(b.Address); c != 0 {
+			return c
+		}
+		return health(b) - health(a)
+	})
+	return routetable.Backend{Protocol: p.Protocol, Endpoints: slices.CompactFunc(endpoints, func(a, b routetable.Endpoint) bool { return a.Address == b.Address })}
+}
+
+func health(e routetable.Endpoint) (n int) {
+	for _, set := range []bool{e.Ready, e.Serving, e.Terminating} {
+		if n *= 2; set {
+			n++
+		}
+	}
+	return n
+}

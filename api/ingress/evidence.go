@@ -1,0 +1,63 @@
+package ingress
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// PortState is what a node's proxy does with a port.
+type PortState string
+
+// A port that is in none of these states has not been tried yet.
+const (
+	PortServed PortState = "served"
+	PortInUse  PortState = "in use"
+	PortFailed PortState = "failed"
+)
+
+// Evidence is what a node reports about its proxy's ports, in the condition wire.NodeIngressReady.
+type Evidence map[uint16]PortState
+
+// Condition returns the Node condition, whose message reads "port 80: served; port 443: in use".
+func (e Evidence) Condition() corev1.NodeCondition {
+	c := corev1.NodeCondition{Type: wire.NodeIngressReady, Status: corev1.ConditionTrue, Reason: "ProxyServing"}
+	var parts []string
+	for _, port := range slices.Sorted(maps.Keys(e)) {
+		if parts = append(parts, "port "+strconv.Itoa(int(port))+": "+string(e[port])); e[port] != PortServed {
+			c.Status, c.Reason = corev1.ConditionFalse, "PortUnavailable"
+		}
+	}
+	if c.Message = strings.Join(parts, "; "); len(e) == 0 {
+		c.Status, c.Reason, c.Message = corev1.ConditionFalse, "NoListeners", "no route needs a port"
+	}
+	return c
+}
+
+// EvidenceOf reads a Node's condition.
+func EvidenceOf(node *corev1.Node) Evidence {
+	e := Evidence{}
+	for _, c := range node.Status.Conditions {
+		if c.Type != wire.NodeIngressReady {
+			continue
+		}
+		for part := range strings.SplitSeq(c.Message, "; ") {
+			number, state, _ := strings.Cut(strings.TrimPrefix(part, "port "), ": ")
+			port, err := strconv.ParseUint(number, 10, 16)
+			if err == nil && slices.Contains([]PortState{PortServed, PortInUse, PortFailed}, PortState(state)) {
+				e[uint16(port)] = PortState(state)
+			}
+		}
+	}
+	return e
+}
+
+// Serves reports whether all the ports are served.
+func (e Evidence) Serves(ports ...uint16) bool {
+	return !slices.ContainsFunc(ports, func(port uint16) bool { return e[port] != PortServed })
+}

@@ -1,0 +1,174 @@
+package ingress
+
+import (
+	"cmp"
+	"slices"
+
+	"k8s.io/utils/ptr"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+// RouteReport says what became of an HTTPRoute that names one of the proxy's Gateways.
+type RouteReport struct {
+	Object  *gatewayv1.HTTPRoute
+	Parents []*ParentReport
+	// BadReference is the first backend that cannot be used.
+	BadReference *Problem
+	// Invalid is the first rule that responds with an error, because the proxy cannot do what it says.
+	Invalid *Problem
+}
+
+// ParentReport says what became of one parentRef.
+type ParentReport struct {
+	Ref      gatewayv1.ParentReference
+	Rejected *Problem
+	// Conflict is the first host name that is not served, although others are.
+	Conflict *Problem
+
+	listeners []*ListenerReport
+	sites     []*site
+}
+
+func (r *RouteReport) finish() {
+	var attached []*ListenerReport
+	for _, p := range r.Parents {
+		if conflict, served := firstConflict(p.sites); served {
+			p.Conflict = conflict
+		} else {
+			p.Rejected = cmp.Or(p.Rejected, conflict)
+		}
+		for _, l := range p.listeners {
+			if p.Rejected == nil && !slices.Contains(attached, l) {
+				attached = append(attached, l)
+				l.AttachedRoutes++
+			}
+		}
+	}
+}
+
+func (b *builder) addHTTPRoutes(gateways map[Name]*GatewayReport) {
+	for _, route := range oldestFirst(b.HTTPRoutes) {
+		a := &attacher{builder: b, route: route, sites: map[siteKey]*site{}}
+		r := &RouteReport{Object: route}
+		for _, ref := range route.Spec.ParentRefs {
+			isGateway := ptr.Deref(ref.Group, gatewayv1.GroupName) == gatewayv1.GroupName && ptr.Deref(ref.Kind, KindGateway) == KindGateway
+			if g := gateways[referenced(route.Namespace, ref.Namespace, ref.Name)]; isGateway && g != nil {
+				r.Parents = append(r.Parents, a.attach(g, ref))
+			}
+		}
+		if len(r.Parents) > 0 {
+			a.addSites(r)
+			b.out.HTTPRoutes = append(b.out.HTTPRoutes, r)
+		}
+	}
+}
+
+// attacher finds the sites of one HTTPRoute.
+type attacher struct {
+	*builder
+	route *gatewayv1.HTTPRoute
+	sites map[siteKey]*site
+	order []*site
+}
+
+type siteKey struct {
+	host  hostName
+	port  uint16
+	owner string
+}
+
+// addSites gives the sites their rules. Those of a rejected route are errors.
+func (a *attacher) addSites(r *RouteReport) {
+	rules, rejected := a.translateRules(r, len(a.order) > 0)
+	names := make([]string, len(a.order))
+	for i, s := range a.order {
+		s.rules, names[i] = rules, s.host.name
+	}
+	if tooMany := a.charge(a.route.Namespace, len(rules)*len(a.order), names); tooMany != nil {
+		rejected = tooMany
+	} else {
+		a.builder.sites = append(a.builder.sites, a.order...)
+	}
+	for _, p := range r.Parents {
+		p.Rejected = cmp.Or(p.Rejected, rejected)
+	}
+}
+
+func (a *attacher) attach(g *GatewayReport, ref gatewayv1.ParentReference) *ParentReport {
+	p := &ParentReport{Ref: ref}
+	var admitting, named []*ListenerReport
+	for _, l := range g.Listeners {
+		if a.admits(l, a.route.Namespace) {
+			admitting = append(admitting, l)
+		}
+		if ptr.Deref(ref.SectionName, l.Spec.Name) == l.Spec.Name && ptr.Deref(ref.Port, l.Spec.Port) == l.Spec.Port {
+			named = append(named, l)
+		}
+	}
+	if len(named) == 0 {
+		p.Rejected = problemf(gatewayv1.RouteReasonNoMatchingParent, "Gateway %s has no listener with this sectionName and port", ref.Name)
+		return p
+	}
+	if named = slices.DeleteFunc(named, func(l *ListenerReport) bool { return !slices.Contains(admitting, l) }); len(named) == 0 {
+		p.Rejected = problemf(gatewayv1.RouteReasonNotAllowedByListeners, "The allowedRoutes of Gateway %s admit no HTTPRoute of namespace %s", ref.Name, a.route.Namespace)
+		return p
+	}
+	// The most specific listener comes first: a host gets its certificates.
+	slices.SortStableFunc(named, func(x, y *ListenerReport) int { return specificity(y.host) - specificity(x.host) })
+	for _, l := range named {
+		hosts := intersect(l.host, a.route.Spec.Hostnames)
+		for _, host := range hosts {
+			p.sites = append(p.sites, a.site(l, host, admitting))
+		}
+		if len(hosts) > 0 {
+			p.listeners = append(p.listeners, l)
+		}
+	}
+	if len(p.sites) == 0 {
+		p.Rejected = problemf(gatewayv1.RouteReasonNoMatchingListenerHostname, "No listener of Gateway %s matches one of spec.hostnames", ref.Name)
+	}
+	return p
+}
+
+func specificity(h hostName) int {
+	if h.name[0] == '*' {
+		return len(h.name)
+	}
+	return 1 << 10
+}
+
+// intersect returns the names that both a listener and a route match.
+func intersect(listener hostName, route []gatewayv1.Hostname) (hosts []hostName) {
+	if len(route) == 0 {
+		return []hostName{listener}
+	}
+	for _, name := range route {
+		if host := (hostName{name: cmp.Or(string(name), anyHost)}); listener.covers(host) {
+			hosts = append(hosts, host)
+		} else if host.covers(listener) {
+			hosts = append(hosts, listener)
+		}
+	}
+	return hosts
+}
+
+// site returns the route's site for a host. A name that a listener states belongs to the Gateway's
+// namespace, and is shared by the routes that it admits. A more specific one belongs to the route's.
+func (a *attacher) site(l *ListenerReport, host hostName, admitting []*ListenerReport) *site {
+	s := &site{object: a.route, host: host, owner: a.route.Namespace, gateway: l.gateway.Object.Namespace, certificates: l.certificates}
+	for _, other := range admitting {
+		if other.host == host {
+			s.owner = s.gateway
+		} else if isWildcard(other.host.name) && other.host.covers(host) {
+			s.delegated = true
+		}
+	}
+	if l.Usable() {
+		s.port = l.Port
+	}
+	key := siteKey{host, s.port, s.owner}
+	if a.sites[key] == nil {
+		a.sites[key], a.order = s, append(a.order, s)
+	}
+	return a.sites[key]
+}

@@ -1,0 +1,230 @@
+package ingress
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"regexp/syntax"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+	"k8s.io/utils/ptr"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+// translateRules returns the rules of an HTTPRoute, and why it is rejected as a whole. If it is not
+// attached, its references are only checked: they must not bring a Service into the table.
+func (b *builder) translateRules(r *RouteReport, attached bool) (rules []rule, rejected *Problem) {
+	route := r.Object
+	t := &ruleTranslator{builder: b, report: r, attached: attached, refusal: findProtection("this HTTPRoute", route.Annotations, false)}
+	specs, valid := route.Spec.Rules, 0
+	if len(specs) == 0 {
+		specs = []gatewayv1.HTTPRouteRule{{}}
+	}
+	for i := range specs {
+		some, err := t.rules(&specs[i])
+		if rules = append(rules, some...); err == nil {
+			valid++
+		} else if r.Invalid == nil {
+			r.Invalid = problemf(gatewayv1.RouteReasonUnsupportedValue, "Dropped Rule spec.rules[%d], whose requests get status 500: %v", i, err)
+		}
+	}
+	if t.refusal != nil {
+		for i := range rules {
+			rules[i].refuse(http.StatusInternalServerError)
+		}
+		return rules, &t.refusal.Problem
+	} else if valid == 0 {
+		return rules, r.Invalid
+	}
+	return rules, nil
+}
+
+// ruleTranslator translates the rules of one HTTPRoute.
+type ruleTranslator struct {
+	*builder
+	report   *RouteReport
+	attached bool
+	refusal  *refusal
+}
+
+// rules returns one for each match. With an error they are refusals.
+func (t *ruleTranslator) rules(spec *gatewayv1.HTTPRouteRule) (rules []rule, err error) {
+	route := t.report.Object
+	action, err := t.action(spec)
+	matches := spec.Matches
+	if len(matches) == 0 {
+		matches = []gatewayv1.HTTPRouteMatch{{}}
+	}
+	for i := range matches {
+		match, invalid := translateMatch(&matches[i])
+		if err = cmp.Or(err, invalid); invalid != nil {
+			continue // it selects no request
+		}
+		r := newRule(route, "HTTPRoute/"+route.Namespace+"/"+route.Name, match)
+		action.Route, action.Match = r.Route, r.Match
+		r.Rule = action
+		rules = append(rules, r)
+	}
+	for i := 0; err != nil && i < len(rules); i++ {
+		rules[i].refuse(http.StatusInternalServerError)
+	}
+	return rules, err
+}
+
+func translateMatch(m *gatewayv1.HTTPRouteMatch) (out routetable.Match, err error) {
+	path := ptr.Deref(m.Path, gatewayv1.HTTPPathMatch{})
+	out.Path, out.Method = ptr.Deref(path.Value, "/"), string(ptr.Deref(m.Method, ""))
+	switch kind := ptr.Deref(path.Type, gatewayv1.PathMatchPathPrefix); kind {
+	case gatewayv1.PathMatchPathPrefix:
+	case gatewayv1.PathMatchExact:
+		out.PathType = routetable.PathExact
+	case gatewayv1.PathMatchRegularExpression:
+		out.PathType, err = routetable.PathRegexp, checkRegexp(out.Path)
+	default:
+		err = fmt.Errorf("the path type %s is not supported", kind)
+	}
+	// Of several conditions on one name only the first counts.
+	add := func(to *[]routetable.ValueMatch, name, value, kind string) {
+		if slices.ContainsFunc(*to, func(o routetable.ValueMatch) bool { return o.Name == name }) {
+			return
+		}
+		*to = append(*to, routetable.ValueMatch{Name: name, Value: value, Regexp: kind == "RegularExpression"})
+		if kind == "RegularExpression" {
+			err = cmp.Or(err, checkRegexp(value))
+		} else if kind != "Exact" {
+			err = fmt.Errorf("the match type %s is not supported", kind)
+		}
+	}
+	for _, h := range m.Headers {
+		add(&out.Headers, http.CanonicalHeaderKey(string(h.Name)), h.Value, string(ptr.Deref(h.Type, gatewayv1.HeaderMatchExact)))
+	}
+	for _, q := range m.QueryParams {
+		add(&out.Query, string(q.Name), q.Value, string(ptr.Deref(q.Type, gatewayv1.QueryParamMatchExact)))
+	}
+	return out, err
+}
+
+func checkRegexp(pattern string) error {
+	_, err := syntax.Parse(pattern, syntax.Perl)
+	return err
+}
+
+// action returns what a rule does with its requests.
+func (t *ruleTranslator) action(spec *gatewayv1.HTTPRouteRule) (out routetable.Rule, err error) {
+	for i := range spec.Filters {
+		err = cmp.Or(err, t.applyFilter(&out, &spec.Filters[i]))
+	}
+	for i := range spec.BackendRefs {
+		ref := &spec.BackendRefs[i]
+		var own routetable.Rule
+		for j := range ref.Filters {
+			err = cmp.Or(err, t.applyFilter(&own, &ref.Filters[j]))
+		}
+		if own.Redirect != nil || own.Rewrite != nil {
+			err = errors.New("a backendRef supports only the filters RequestHeaderModifier and ResponseHeaderModifier")
+		}
+		key, problem := t.resolve(&ref.BackendObjectReference)
+		t.report.BadReference = cmp.Or(t.report.BadReference, problem)
+		out.Targets = append(out.Targets, routetable.Target{
+			Backend: key, Weight: uint32(max(ptr.Deref(ref.Weight, 1), 0)), RequestHeaders: own.RequestHeaders, ResponseHeaders: own.ResponseHeaders})
+	}
+	if spec.Retry != nil || spec.SessionPersistence != nil {
+		err = errors.New("retry and sessionPersistence are not supported")
+	}
+	timeouts := ptr.Deref(spec.Timeouts, gatewayv1.HTTPRouteTimeouts{})
+	var errRequest, errBackend error
+	out.Timeout, errRequest = translateTimeout(timeouts.Request)
+	out.BackendTimeout, errBackend = translateTimeout(timeouts.BackendRequest)
+	return out, cmp.Or(err, errRequest, errBackend)
+}
+
+// translateTimeout returns a negative duration for "0s", which turns the timeout off.
+func translateTimeout(text *gatewayv1.Duration) (time.Duration, error) {
+	if text == nil {
+		return 0, nil
+	}
+	d, err := time.ParseDuration(string(*text))
+	return cmp.Or(d, -1), err
+}
+
+func (t *ruleTranslator) resolve(ref *gatewayv1.BackendObjectReference) (key string, problem *Problem) {
+	namespace := t.report.Object.Namespace
+	service := referenced(namespace, ref.Namespace, ref.Name)
+	switch {
+	case ptr.Deref(ref.Group, "") != "" || ptr.Deref(ref.Kind, "Service") != "Service":
+		return "", problemf(gatewayv1.RouteReasonInvalidKind, "Backend %s is not a Service", ref.Name)
+	case !t.permits(KindHTTPRoute, namespace, "Service", service):
+		return "", problemf(gatewayv1.RouteReasonRefNotPermitted, "No ReferenceGrant in namespace %s lets this HTTPRoute use Service %s", service.Namespace, service.Name)
+	}
+	t.refusal = cmp.Or(t.refusal, t.serviceProtection(service))
+	known := len(t.out.Backends)
+	if key, problem = t.backend(service, "", ptr.Deref(ref.Port, 0)); !t.attached && len(t.out.Backends) > known {
+		delete(t.out.Backends, key)
+	}
+	return key, problem
+}
+
+func (t *ruleTranslator) applyFilter(out *routetable.Rule, f *gatewayv1.HTTPRouteFilter) (err error) {
+	switch {
+	case f.Type == gatewayv1.HTTPRouteFilterRequestHeaderModifier && f.RequestHeaderModifier != nil:
+		out.RequestHeaders, err = translateHeaders(f.RequestHeaderModifier)
+	case f.Type == gatewayv1.HTTPRouteFilterResponseHeaderModifier && f.ResponseHeaderModifier != nil:
+		out.ResponseHeaders, err = translateHeaders(f.ResponseHeaderModifier)
+	case f.Type == gatewayv1.HTTPRouteFilterRequestRedirect && f.RequestRedirect != nil:
+		r := f.RequestRedirect
+		out.Redirect = &routetable.Redirect{Scheme: ptr.Deref(r.Scheme, ""), Host: string(ptr.Deref(r.Hostname, "")),
+			Port: uint16(ptr.Deref(r.Port, 0)), Status: ptr.Deref(r.StatusCode, http.StatusFound)}
+		out.Redirect.Path, err = translatePath(r.Path)
+	case f.Type == gatewayv1.HTTPRouteFilterURLRewrite && f.URLRewrite != nil:
+		out.Rewrite = &routetable.Rewrite{Host: string(ptr.Deref(f.URLRewrite.Hostname, ""))}
+		out.Rewrite.Path, err = translatePath(f.URLRewrite.Path)
+	case f.ExtensionRef != nil:
+		t.report.BadReference = cmp.Or(t.report.BadReference, problemf(gatewayv1.RouteReasonInvalidKind, "Filter %s %s is not supported", f.ExtensionRef.Kind, f.ExtensionRef.Name))
+		fallthrough
+	default:
+		err = fmt.Errorf("the filter %s is not supported", f.Type)
+	}
+	return err
+}
+
+func translatePath(m *gatewayv1.HTTPPathModifier) (*routetable.PathRewrite, error) {
+	switch {
+	case m == nil:
+		return nil, nil
+	case m.Type == gatewayv1.FullPathHTTPPathModifier && m.ReplaceFullPath != nil:
+		return &routetable.PathRewrite{Value: *m.ReplaceFullPath}, nil
+	case m.Type == gatewayv1.PrefixMatchHTTPPathModifier && m.ReplacePrefixMatch != nil:
+		return &routetable.PathRewrite{Value: *m.ReplacePrefixMatch, Prefix: true}, nil
+	}
+	return nil, fmt.Errorf("the path modifier %s is not supported", m.Type)
+}
+
+// framingHeaders delimit messages on connections that many routes share.
+var framingHeaders = wordSet("content-length transfer-encoding connection upgrade te trailer")
+
+func translateHeaders(f *gatewayv1.HTTPHeaderFilter) (out routetable.HeaderChanges, err error) {
+	check := func(name, value string) routetable.Header {
+		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+			err = fmt.Errorf("the header %.100q has an invalid name or value", name)
+		} else if framingHeaders[strings.ToLower(name)] {
+			err = fmt.Errorf("the header %s cannot be changed", name)
+		}
+		return routetable.Header{Name: name, Value: value}
+	}
+	for _, h := range f.Set {
+		out.Set = append(out.Set, check(string(h.Name), h.Value))
+	}
+	for _, h := range f.Add {
+		out.Add = append(out.Add, check(string(h.Name), h.Value))
+	}
+	for _, name := range f.Remove {
+		out.Remove = append(out.Remove, check(name, "").Name)
+	}
+	return out, err
+}
