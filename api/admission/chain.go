@@ -116,6 +116,7 @@ func (c *Chain) Mutate(ctx context.Context, r *Request) error {
 	if err := c.extend(ctx, r, true); err != nil {
 		return err
 	}
+	markHandWritten(r)
 	return completePodResources(r)
 }
 

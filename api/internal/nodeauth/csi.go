@@ -35,8 +35,12 @@ func (r Request) checkAttachment() (bool, string, error) {
 	return !found || a.Spec.NodeName == r.Node, reasonOtherNode, err
 }
 
-// checkSecret lets an agent read the Secrets of its pods, and the node Secrets of their volumes.
+// checkSecret lets an agent read the Secrets of its pods and the node Secrets of their volumes, and
+// an ingress node the certificates in use.
 func (r Request) checkSecret() (bool, string, error) {
+	if served, err := r.isServedCertificate(); served || err != nil {
+		return served, "", err
+	}
 	allowed, reason, err := r.checkReferenced()
 	if allowed || err != nil || r.Info.Subresource != "" || !request.IsRead(r.Info.Verb) {
 		return allowed, reason, err

@@ -56,7 +56,7 @@ func (r Request) Authorize() (allowed bool, reason string, err error) {
 		}
 		return r.checkReferenced()
 	case "configmaps": // see DependsOnPods
-		return r.checkReferenced()
+		return r.checkConfigMap()
 	case "secrets":
 		return r.checkSecret()
 	case "persistentvolumeclaims":
@@ -74,6 +74,9 @@ func (r Request) Authorize() (allowed bool, reason string, err error) {
 		return r.checkEvents()
 	case "leases.coordination.k8s.io":
 		return r.checkLease()
+	}
+	if isRouteResource(r.Info.GroupResource().String()) {
+		return r.checkRoutes()
 	}
 	return false, "", nil
 }
@@ -141,10 +144,11 @@ func (r Request) checkLease() (bool, string, error) {
 	return false, "", nil
 }
 
-// DependsOnPods reports whether an agent's access to a resource changes with the pods on its node. A
-// watch of it must be authorized again.
+// DependsOnPods reports whether an agent's access to a resource changes with the pods on its node, or
+// with its being an ingress node. A watch of it must be authorized again.
 func DependsOnPods(resource string) bool {
-	return resource == "configmaps" || resource == "secrets" || resource == "serviceaccounts" || resource == "persistentvolumeclaims" || resource == "persistentvolumes"
+	return resource == "configmaps" || resource == "secrets" || resource == "serviceaccounts" || resource == "persistentvolumeclaims" || resource == "persistentvolumes" ||
+		isRouteResource(resource)
 }
 
 // checkReferenced lets an agent read one object by its name if a pod on its
