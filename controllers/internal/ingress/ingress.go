@@ -1,0 +1,207 @@
+// Package ingress is the leader's part of the built-in proxy. It creates the classes, chooses the
+// ingress nodes, records what each namespace may use, and writes status and events. The routing
+// table itself is computed by each ingress node, with the same function (api/ingress).
+//
+// All objects are planned together, because they compete for host names and ports. Until an object
+// names one of the proxy's classes, the controller reads no Node, Service or Secret.
+package ingress
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	routes "github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const eventSource = "ingress-controller"
+
+// Resources of the Gateway API. Their CRDs have the same names.
+const (
+	gatewayClasses  = res.GatewayClasses
+	gateways        = res.Gateways
+	httpRoutes      = "httproutes." + gatewayv1.GroupName
+	referenceGrants = "referencegrants." + gatewayv1.GroupName
+)
+
+// Controller returns the ingress controller.
+func Controller(c *config.Config) plan.Controller {
+	st := &controller{last: &routes.Result{}}
+	return plan.Controller{
+		Name:   "ingress",
+		Period: c.ServicePeriod,
+		Kinds: []string{res.Ingresses, res.IngressClasses, res.CRDs, gatewayClasses, gateways, httpRoutes, referenceGrants,
+			res.Services, res.EndpointSlices, res.Secrets, res.ConfigMaps, res.Namespaces, res.Nodes, res.Pods},
+		Kicks:         st.kicks,
+		Affects:       st.affects,
+		SkipAdmission: true,
+		Plan:          st.plan,
+	}
+}
+
+// controller holds the state of one term: caches, and what the last pass has read.
+type controller struct {
+	// active is set while the proxy is in use, and verifying while hand-written endpoints are.
+	active, verifying atomic.Bool
+
+	last      *routes.Result
+	addresses map[string]bool // of hand-written endpoints
+	parsed    cache
+}
+
+// pass is one run of the planner.
+type pass struct {
+	*plan.World
+	plan   *plan.Plan
+	input  *routes.Input
+	result *routes.Result
+	front  front
+}
+
+func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
+	p := &pass{World: w, plan: &plan.Plan{}}
+	p.input = p.readInput(&st.parsed)
+	p.result = routes.Build(p.input)
+	st.parsed.sweep()
+	st.last, st.addresses = p.result, p.grantAddresses()
+
+	active := p.result.InUse() || len(p.result.Recorded) > 0
+	wasActive, wasVerifying := st.active.Swap(active), st.verifying.Swap(len(st.addresses) > 0)
+	if active && !wasActive || len(st.addresses) > 0 && !wasVerifying {
+		p.plan.RequeueAfter(time.Millisecond) // changes during this pass were no kicks
+	}
+	p.planClasses()
+	if active {
+		// The records outlast the marks on the nodes. So without records no Node needs to be read.
+		if settled := p.planNodes(); settled || len(p.result.Table.Listeners) > 0 {
+			p.planGrants()
+		}
+		p.planVIP()
+	}
+	p.planIngresses()
+	p.planGatewayAPI()
+	return p.plan, w.Err
+}
+
+func (st *controller) kicks(e fsm.Event) bool {
+	switch key := e.Object.Key; key.Resource {
+	case res.Pods:
+		return st.verifying.Load()
+	case res.ConfigMaps:
+		return isRecord(key)
+	case res.Services, res.EndpointSlices, res.Secrets, res.Namespaces, res.Nodes:
+		return st.active.Load()
+	}
+	return true
+}
+
+func isRecord(key fsm.Key) bool {
+	return key.Namespace == wire.IngressNamespace && strings.HasPrefix(key.Name, wire.IngressGrantsName(""))
+}
+
+func (st *controller) affects(i *plan.Impact) {
+	if st.kicks(i.Event) && st.matters(i) {
+		i.Add(plan.Everything)
+	}
+}
+
+func (st *controller) matters(i *plan.Impact) bool {
+	name := routes.Name{Namespace: i.Key.Namespace, Name: i.Key.Name}
+	switch i.Key.Resource {
+	case res.Ingresses:
+		return slices.ContainsFunc(plan.Versions[*networkingv1.Ingress](i), func(in *networkingv1.Ingress) bool {
+			class := plan.Lookup[*networkingv1.IngressClass](i.World, res.IngressClasses, "", routes.ClassName(in))
+			return class != nil && class.Spec.Controller == wire.IngressController
+		})
+	case res.CRDs:
+		return strings.HasSuffix(name.Name, "."+gatewayv1.GroupName)
+	case res.Services:
+		return st.last.Services[name] || name == vipName
+	case res.Secrets:
+		return st.last.Secrets[name]
+	case res.EndpointSlices:
+		return name == vipName || slices.ContainsFunc(plan.Versions[*discoveryv1.EndpointSlice](i), func(s *discoveryv1.EndpointSlice) bool {
+			return routes.IsHandWritten(s) && st.last.Services[routes.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}]
+		})
+	case res.Pods:
+		return slices.ContainsFunc(plan.Versions[*corev1.Pod](i), func(pod *corev1.Pod) bool { return st.addresses[pod.Status.PodIP] })
+	case res.Namespaces:
+		return len(st.last.Gateways) > 0 || name.Name == wire.IngressNamespace
+	case res.Nodes:
+		n := plan.Versions[*corev1.Node](i)
+		return len(n) < 2 || summarize(n[0]) != summarize(n[1]) || !maps.Equal(routes.EvidenceOf(n[0]), routes.EvidenceOf(n[1]))
+	}
+	return true
+}
+
+// planClasses creates the built-in classes. A class of that name that exists is left as it is.
+func (p *pass) planClasses() {
+	class := plan.Lookup[*networkingv1.IngressClass](p.World, res.IngressClasses, "", wire.IngressClass)
+	if class == nil {
+		class = &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: wire.IngressClass}, Spec: networkingv1.IngressClassSpec{Controller: wire.IngressController}}
+		p.PrepareForCreate(class)
+		p.plan.Add((&plan.Change{}).Create(class))
+	} else if problem := p.result.Settings.Problem; problem != nil {
+		p.warn(class, problem)
+	}
+	if p.hasGatewayAPI() && p.View.Get(fsm.Key{Resource: gatewayClasses, Name: wire.IngressClass}) == nil {
+		p.createGatewayClass()
+	}
+}
+
+func (p *pass) warn(about plan.Object, problem *routes.Problem) {
+	p.plan.Add(p.WarnBlocked(about, plan.Event{Source: eventSource, Reason: problem.Reason, Message: problem.Message}))
+}
+
+// addressTimeout is how long a new Ingress may wait for the proxies before it gets a warning.
+const addressTimeout = 30 * time.Second
+
+func (p *pass) planIngresses() {
+	for _, r := range p.result.Ingresses {
+		var addresses []string
+		if len(r.Ports) > 0 {
+			addresses = p.front.addresses(r.Ports...)
+			problem := p.front.portProblem(r.Ports...)
+			if len(addresses) == 0 && problem == nil && (len(p.front.nodes) == 0 && !p.front.starting || p.Elapsed(r.Object.CreationTimestamp.Time) >= addressTimeout) {
+				problem = p.front.waitProblem()
+			}
+			if problem != nil {
+				p.warn(r.Object, problem)
+			}
+		}
+		p.plan.Add(setIngressAddresses(r.Object, addresses))
+		for _, problem := range r.Problems {
+			if _, ordered := r.Object.Annotations[wire.AnnotationIssuer]; ordered && problem.Reason == routes.ReasonCertificate {
+				continue // the issuer reports its progress
+			}
+			p.warn(r.Object, &problem)
+		}
+	}
+}
+
+func setIngressAddresses(in *networkingv1.Ingress, addresses []string) *plan.Change {
+	c := &plan.Change{}
+	if slices.EqualFunc(in.Status.LoadBalancer.Ingress, addresses, func(a networkingv1.IngressLoadBalancerIngress, b string) bool { return cmp.Or(a.Hostname, a.IP) == b }) {
+		return c
+	}
+	updated := in.DeepCopy()
+	updated.Status.LoadBalancer.Ingress = nil
+	for _, address := range addresses {
+		updated.Status.LoadBalancer.Ingress = append(updated.Status.LoadBalancer.Ingress, networkingv1.IngressLoadBalancerIngress{IP: address})
+	}
+	return c.Update(in, updated)
+}

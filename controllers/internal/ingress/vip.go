@@ -1,0 +1,86 @@
+package ingress
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	routes "github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+)
+
+// vipName is that of the Service with the proxy's VIP, and of its EndpointSlice.
+var vipName = routes.Name{Namespace: wire.IngressNamespace, Name: wire.IngressService}
+
+// labelServiceProxy keeps nodes from forwarding a Service's addresses. So a connection to the VIP
+// reaches the owner's own socket on any port, with the client's address.
+const labelServiceProxy = "service.kubernetes.io/service-proxy-name"
+
+// planVIP has the load balancer controller keep a VIP on one of the nodes whose proxy serves. The
+// Service stays when the proxy is no longer in use, because DNS records point at its address.
+func (p *pass) planVIP() {
+	if !p.NamespaceActive(vipName.Namespace) {
+		return
+	}
+	service := plan.Lookup[*corev1.Service](p.World, res.Services, vipName.Namespace, vipName.Name)
+	if service == nil {
+		if len(p.Config.LoadBalancerRange) > 0 && len(p.result.Table.Listeners) > 0 {
+			p.createVIPService()
+		}
+		return
+	}
+	if service.Labels[labelServiceProxy] != wire.IngressService || service.DeletionTimestamp != nil {
+		return // it is somebody else's
+	}
+	candidates := p.front.vipCandidates()
+	// If no serving node may own a VIP, the nodes' own addresses are published.
+	if in := service.Status.LoadBalancer.Ingress; len(in) > 0 && len(candidates) > 0 {
+		p.front.vip, p.front.vipOwner = in[0].IP, service.Annotations[wire.AnnotationVIPOwner]
+	}
+	p.planVIPSlice(service, candidates)
+}
+
+func (p *pass) createVIPService() {
+	ip := (&resource.ServiceRanges{CIDR: p.Config.ServiceCIDR}).DrawClusterIP(p.View, p.Rand)
+	if ip == "" {
+		p.plan.AddProblem(fmt.Errorf("create Service %s: no cluster IP is free in %s", vipName, p.Config.ServiceCIDR))
+		return
+	}
+	service := &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Namespace: vipName.Namespace, Name: vipName.Name, Labels: map[string]string{labelServiceProxy: wire.IngressService}},
+		Spec: corev1.ServiceSpec{
+			Type: corev1.ServiceTypeLoadBalancer, ClusterIP: ip, ClusterIPs: []string{ip},
+			ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal, AllocateLoadBalancerNodePorts: new(false),
+			Ports: []corev1.ServicePort{{Name: "http", Port: routes.PortHTTP}, {Name: "https", Port: routes.PortHTTPS}},
+		},
+	}
+	p.PrepareForCreate(service)
+	p.plan.Add((&plan.Change{}).IfNamespaceActive(service.Namespace).Create(service).Reserve(resource.ClusterIPKey(ip), service))
+}
+
+func (p *pass) planVIPSlice(service *corev1.Service, nodes []*ingressNode) {
+	var endpoints []discoveryv1.Endpoint
+	for _, n := range nodes {
+		endpoints = append(endpoints, discoveryv1.Endpoint{Addresses: []string{n.address}, NodeName: new(n.Name), Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
+	}
+	if current := plan.Lookup[*discoveryv1.EndpointSlice](p.World, res.EndpointSlices, vipName.Namespace, vipName.Name); current != nil {
+		updated := current.DeepCopy()
+		if updated.Endpoints = endpoints; !plan.SameBytes(current, updated) {
+			plan.BumpGeneration(updated)
+			p.plan.Add((&plan.Change{}).Update(current, updated))
+		}
+		return
+	}
+	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Endpoints: endpoints, ObjectMeta: metav1.ObjectMeta{
+		Namespace: vipName.Namespace, Name: vipName.Name,
+		Labels: map[string]string{discoveryv1.LabelServiceName: service.Name, discoveryv1.LabelManagedBy: "ingress-controller.shepherd"},
+	}}
+	plan.SetController(slice, service)
+	p.PrepareForCreate(slice)
+	p.plan.Add((&plan.Change{}).IfNamespaceActive(slice.Namespace).IfExists(service).Create(slice))
+}
