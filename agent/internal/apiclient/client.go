@@ -56,6 +56,7 @@ func New(transport http.RoundTripper) (*Client, error) {
 	if err := errors.Join(corev1.AddToScheme(scheme), authenticationv1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme), storagev1.AddToScheme(scheme)); err != nil {
 		return nil, fmt.Errorf("API client: %w", err)
 	}
+	addGatewayAPI(scheme)
 	group := func(path string, version schema.GroupVersion) (rest.Interface, error) {
 		return rest.RESTClientForConfigAndClient(&rest.Config{
 			Host:      "https://" + upstream.Host,

@@ -57,6 +57,9 @@ type Config struct {
 	Images func() (map[string]int64, error)
 	// Tunnel returns the node's WireGuard endpoint; "" while no node is in another subnet.
 	Tunnel func() string
+	// Ingress returns the condition wire.NodeIngressReady, or nil for none. While known is false, the
+	// last report of this boot stands. It may be nil.
+	Ingress func() (c *corev1.NodeCondition, known bool)
 
 	Clones *CloneDetector
 	// Stop ends the agent's work when this machine turns out to be a clone.
@@ -260,6 +263,7 @@ const reasonAgent = "ShepherdAgent"
 
 // status puts the machine's state into st and keeps the rest.
 func (n *Reporter) status(st *corev1.NodeStatus) {
+	n.ingressCondition(st)
 	// A restarted agent has the DNS server of its predecessor, and must not make its Node flap.
 	awaitsDNS := n.pendingDNS() != nil && !(st.NodeInfo.BootID == n.cfg.Machine.Info.BootID && nodewatch.IsReady(&corev1.Node{Status: *st}))
 	if st.Capacity == nil {
@@ -296,6 +300,18 @@ func (n *Reporter) status(st *corev1.NodeStatus) {
 	setNodeCondition(st, ready)
 	for _, kind := range []corev1.NodeConditionType{corev1.NodeMemoryPressure, corev1.NodeDiskPressure, corev1.NodePIDPressure} {
 		setNodeCondition(st, n.cfg.Pressure.Condition(kind))
+	}
+}
+
+// ingressCondition must run before st gets this boot's ID.
+func (n *Reporter) ingressCondition(st *corev1.NodeStatus) {
+	if n.cfg.Ingress == nil {
+		return
+	}
+	if c, known := n.cfg.Ingress(); known && c != nil {
+		setNodeCondition(st, *c)
+	} else if known || st.NodeInfo.BootID != n.cfg.Machine.Info.BootID {
+		st.Conditions = slices.DeleteFunc(st.Conditions, func(c corev1.NodeCondition) bool { return c.Type == wire.NodeIngressReady })
 	}
 }
 

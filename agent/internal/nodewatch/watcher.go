@@ -41,17 +41,21 @@ type Config struct {
 
 // Watcher is a cache of all Nodes. It is safe for concurrent use. The Nodes that it returns are read-only.
 type Watcher struct {
-	cfg Config
+	cfg    Config
+	marked chan struct{}
 
 	mu       sync.Mutex
 	nodes    map[string]*corev1.Node
 	synced   bool              // a list has arrived
 	accepted string            // the own Node's accepted capacity, as last seen
 	labels   map[string]string // of the own Node, as last seen
+	mark     *string           // its wire.AnnotationIngressNode; nil until it was seen
 }
 
 // New returns an empty Watcher.
-func New(cfg Config) *Watcher { return &Watcher{cfg: cfg, nodes: map[string]*corev1.Node{}} }
+func New(cfg Config) *Watcher {
+	return &Watcher{cfg: cfg, marked: make(chan struct{}, 1), nodes: map[string]*corev1.Node{}}
+}
 
 // Run watches Nodes until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
@@ -79,6 +83,10 @@ func (w *Watcher) Own() *corev1.Node {
 	defer w.mu.Unlock()
 	return w.nodes[w.cfg.NodeName]
 }
+
+// IngressMarkChanged wakes its one receiver when the own Node is first seen, and after each change of
+// its wire.AnnotationIngressNode.
+func (w *Watcher) IngressMarkChanged() <-chan struct{} { return w.marked }
 
 // List returns all Nodes, and whether they were ever listed.
 func (w *Watcher) List() (nodes []*corev1.Node, synced bool) {
@@ -154,6 +162,10 @@ func (w *Watcher) notify() {
 	}
 	if resized {
 		w.accepted = own.Annotations[wire.AnnotationAcceptedCapacity]
+	}
+	if own != nil && (w.mark == nil || *w.mark != own.Annotations[wire.AnnotationIngressNode]) {
+		w.mark = new(own.Annotations[wire.AnnotationIngressNode])
+		loop.Kick(w.marked)
 	}
 	w.mu.Unlock()
 	loop.Kick(w.cfg.Changed)

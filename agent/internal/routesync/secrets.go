@@ -1,0 +1,114 @@
+package routesync
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/shepherd-project/shepherd/agent/listwatch"
+	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// secret is a TLS Secret that routes name. The session's lock guards it.
+type secret struct {
+	pair ingress.KeyPair
+	// awaited is set until it has been read, or routes have stopped waiting for it.
+	awaited bool
+	// stop ends its watch. It is nil until the leader has granted it.
+	stop context.CancelFunc
+}
+
+var errUnread = errors.New("it has not been read")
+
+func (s *session) keyPair(name ingress.Name) ingress.KeyPair {
+	if s.secrets[name] == nil {
+		s.secrets[name] = &secret{pair: ingress.KeyPair{Err: errUnread}, awaited: true}
+	}
+	return s.secrets[name].pair
+}
+
+// watchSecrets opens one watch for each Secret, since a node may read only those in use.
+func (s *session) watchSecrets(ctx context.Context) {
+	for name := range s.built.Secrets {
+		one := s.secrets[name]
+		if one.stop != nil || !s.built.Recorded[name.Namespace][wire.GrantedSecrets][name.Name] {
+			continue
+		}
+		watchCtx, stop := context.WithCancel(ctx)
+		one.stop = stop
+		r := s.secretReflector(name, one)
+		s.secretWatches.Go(func() { s.cfg.RunReflector(watchCtx, "watch of Secret "+name.String(), r) })
+	}
+}
+
+// secretWait returns how much longer the built routes wait for Secrets.
+func (s *session) secretWait(now time.Time) time.Duration {
+	for name := range s.built.Secrets {
+		if !s.secrets[name].awaited {
+			continue
+		}
+		if s.waitingSince.IsZero() {
+			s.waitingSince = now
+		}
+		if s.served == nil {
+			return firstSecretTimeout - now.Sub(s.waitingSince)
+		}
+		return secretTimeout - now.Sub(s.waitingSince)
+	}
+	return 0
+}
+
+// dropSecrets forgets those that the served routes do not name, and waits for none of the others.
+func (s *session) dropSecrets() {
+	for name, one := range s.secrets {
+		if one.awaited = false; s.served.Secrets[name] {
+			continue
+		}
+		if delete(s.secrets, name); one.stop != nil {
+			one.stop()
+		}
+	}
+}
+
+func (s *session) secretReflector(name ingress.Name, one *secret) *listwatch.Reflector {
+	source := s.cfg.Client.SecretSource(name.Namespace, name.Name)
+	set := func(obj runtime.Object) {
+		found, _ := obj.(*corev1.Secret)
+		pair := ingress.ParseSecret(found)
+		s.update(func() { one.pair, one.awaited, s.routesChanged = pair, false, true })
+	}
+	return &listwatch.Reflector{
+		List: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			select {
+			case s.lists <- struct{}{}:
+				defer func() { <-s.lists }()
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+			list, err := source.List(ctx, o)
+			if apierrors.IsForbidden(err) { // it is no TLS Secret; what was read before stays in use
+				s.update(func() { one.awaited, s.routesChanged = false, s.routesChanged || one.awaited })
+			}
+			return list, err
+		},
+		Watch: source.Watch,
+		Replace: func(_ string, items []runtime.Object) error {
+			set(append(items, nil)[0])
+			return nil
+		},
+		Apply: func(kind watch.EventType, obj runtime.Object) error {
+			if kind == watch.Deleted {
+				obj = nil
+			}
+			set(obj)
+			return nil
+		},
+	}
+}
