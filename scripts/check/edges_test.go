@@ -94,7 +94,8 @@ var allowed = map[string][]string{
 	"agent/internal/podplan":             {"agent/runtime", "agent/internal/podspec"},
 	"agent/runtime/shim":                 {"agent/runtime/cgroup", "agent/internal/mounts"},
 	"agent/runtime/cgroup":               {},
-	"agent/dns/responder":                {},
+	"agent/dns/responder":                {"agent/internal/confine"},
+	"agent/internal/confine":             {},
 	"agent/...":                          {"api/wire", "api/routetable", "api/ingress", "agent/..."},
 	"cmd/...":                            {"..."},
 	"scripts/systemd":                    {"cmd/systemd"}, // forwards a released name

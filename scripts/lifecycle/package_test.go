@@ -91,7 +91,7 @@ func TestGoInstallFindsEverything(t *testing.T) {
 
 // `go install` uses cgo wherever there is a C compiler, and the DNS server filters system calls.
 func TestDNSServerWithCgo(t *testing.T) {
-	cmd := exec.Command("go", "test", "-vet=off", "-v", "-run=^TestThreadsStartUnderSeccomp$", "../../agent/dns/responder")
+	cmd := exec.Command("go", "test", "-vet=off", "-v", "-run=^TestThreadsStartUnderSeccomp$", "../../agent/internal/confine")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=1")
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS") {
 		t.Errorf("%v\n%s", err, out)

@@ -23,6 +23,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/internal/confine"
 )
 
 // The descriptors that the agent hands over.
@@ -32,6 +34,10 @@ const (
 	// that the next process can be given them.
 	FirstSocket = 4
 )
+
+// User is who a responder runs as: a number that no account, no container and no
+// service manager is given by itself.
+const User = 61053
 
 // Ready is what the process says when it answers.
 const Ready = "ready"
@@ -56,7 +62,7 @@ func run(dir string, ready *os.File) error {
 	if err != nil {
 		return err
 	}
-	if err := confine(dir); err != nil {
+	if err := confine.Process(dir, User); err != nil {
 		return err
 	}
 	signal.Ignore(syscall.SIGPIPE)

@@ -1,4 +1,4 @@
-package responder
+package confine
 
 import "golang.org/x/sys/unix"
 

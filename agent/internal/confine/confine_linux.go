@@ -1,4 +1,5 @@
-package responder
+// Package confine takes the privileges from a network server that the agent has started.
+package confine
 
 import (
 	"fmt"
@@ -9,13 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// User is who a responder runs as: a number that no account, no container and no
-// service manager is given by itself.
-const User = 61053
-
-// confine gives up all that the process does not need: it goes on as a user of
-// its own, sees only what is below dir, and has a few system calls left.
-func confine(dir string) error {
+// Process gives up all that the process does not need: it goes on as a user of
+// its own, sees only what is below dir, and has a few system calls left, with those in more.
+func Process(dir string, user int, more ...uint32) error {
 	// Nobody else of this user may look into it, nor core dumps show what it knows.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
 		return fmt.Errorf("make the process non-dumpable: %w", err)
@@ -30,13 +27,13 @@ func confine(dir string) error {
 	if err := syscall.Setgroups(nil); err != nil {
 		return fmt.Errorf("drop supplementary groups: %w", err)
 	}
-	if err := syscall.Setgid(User); err != nil {
+	if err := syscall.Setgid(user); err != nil {
 		return fmt.Errorf("change group: %w", err)
 	}
-	if err := syscall.Setuid(User); err != nil {
+	if err := syscall.Setuid(user); err != nil {
 		return fmt.Errorf("change user: %w", err)
 	}
-	return filterCalls()
+	return filterCalls(more...)
 }
 
 // calls are what the Go runtime and its network package need.
@@ -65,7 +62,7 @@ const newNamespaces = unix.CLONE_NEWNS | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC |
 	unix.CLONE_NEWPID | unix.CLONE_NEWNET | unix.CLONE_NEWCGROUP
 
 // filterCalls refuses all other system calls, to every thread.
-func filterCalls() error {
+func filterCalls(more ...uint32) error {
 	allow, refuse := bpf.RetConstant{Val: unix.SECCOMP_RET_ALLOW}, bpf.RetConstant{Val: unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM)}
 	program := []bpf.Instruction{
 		bpf.LoadAbsolute{Off: dataArch, Size: 4},
@@ -73,7 +70,7 @@ func filterCalls() error {
 		refuse,
 		bpf.LoadAbsolute{Off: dataNumber, Size: 4},
 	}
-	for _, nr := range calls {
+	for _, nr := range append(more, calls...) {
 		program = append(program, bpf.JumpIf{Cond: bpf.JumpEqual, Val: nr, SkipFalse: 1}, allow)
 	}
 	program = append(program,

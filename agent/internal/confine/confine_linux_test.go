@@ -1,6 +1,6 @@
 //go:build !race
 
-package responder
+package confine
 
 import (
 	"os"
