@@ -119,6 +119,8 @@ type Manager struct {
 	localMu      sync.Mutex
 	localAddress netip.Addr // as last given to SetLocal
 
+	proxyPorts atomic.Pointer[[]netip.AddrPort] // as last given to SetProxyPorts
+
 	firewallMu sync.Mutex
 	firewall   firewall.Keeper
 	noFirewall atomic.Bool // none was found, so packets need no mark

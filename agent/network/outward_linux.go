@@ -99,7 +99,7 @@ func (m *Manager) syncLocked(ctx context.Context) (done bool, err error) {
 	}
 	r := planRules(own, m.nodes, m.cfg.MasqueradeExempt, m.router)
 	r.here, r.bridges, r.lenient, r.greedy = m.ipam.addresses(), m.bridges, m.lenient, m.restrained()
-	r.tunnelPort, r.noFirewall = m.tunnel.port, m.noFirewall.Load()
+	r.tunnelPort, r.noFirewall, r.proxyPorts = m.tunnel.port, m.noFirewall.Load(), m.listProxyPorts()
 	if m.services != nil {
 		ports := m.ipam.hostPorts()
 		if !slices.Equal(ports, m.ports) {

@@ -41,6 +41,9 @@ type rules struct {
 	nodes []span
 	// tunnelPort is WireGuard's, 0 without a tunnel.
 	tunnelPort uint16
+	// podCIDRs are those of all nodes, and proxyPorts where this node's ingress proxy listens.
+	podCIDRs   []netip.Prefix
+	proxyPorts []netip.AddrPort
 	// noFirewall says that no other program filters packets.
 	noFirewall bool
 }
@@ -55,7 +58,7 @@ func planRules(own netip.Prefix, nodes []NodeRoute, exempt []netip.Prefix, route
 	for _, n := range nodes {
 		pods = append(pods, n.PodCIDR)
 	}
-	return rules{own: own, pods: merge(pods), nodes: nodeSpans(nodes), exempt: merge(slices.Concat(pods, exempt)), guard: !router, plan: &service.Plan{}, policies: &policy.Plan{}}
+	return rules{own: own, pods: merge(pods), podCIDRs: pods, nodes: nodeSpans(nodes), exempt: merge(slices.Concat(pods, exempt)), guard: !router, plan: &service.Plan{}, policies: &policy.Plan{}}
 }
 
 // merge turns networks, which may contain each other, into spans that neither

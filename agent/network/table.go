@@ -49,7 +49,7 @@ func (r *rules) table() *nft.Table {
 	t.Chains = append(slices.Concat(r.plan.Chains, r.policies.Chains),
 		nft.Chain{Name: "prerouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeRouting}, Rules: r.incoming()},
 		nft.Chain{Name: "output", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_LOCAL_OUT, Priority: beforeRouting}, Rules: r.outgoing()},
-		nft.Chain{Name: "postrouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_POST_ROUTING, Priority: afterRouting}, Rules: r.senders()},
+		nft.Chain{Name: "postrouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_POST_ROUTING, Priority: afterRouting}, Rules: append(r.proxySource(), r.senders()...)},
 		nft.Chain{Name: "origin", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: append(r.origin(), r.onlyProbes())},
 		nft.Chain{Name: "forward", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_FORWARD}, Rules: slices.Concat([]nft.Rule{clampMSS()}, r.circling(), r.through(), r.allowed())},
 	)
@@ -57,6 +57,7 @@ func (r *rules) table() *nft.Table {
 	r.addUntracked(t)
 	r.addGreedy(t)
 	r.addAPIReset(t)
+	r.addProxyPolicies(t)
 	r.addMarks(t)
 	return t
 }

@@ -39,6 +39,7 @@ type Policies struct {
 	pods    func() (map[types.UID]*corev1.Pod, bool) // bound to this node
 	enforce func(context.Context) (bool, error)      // writes the cached policies to nftables
 	store   podStore
+	proxy   func() netip.Addr // the address of the node's ingress proxy, if it has one; may be nil
 	logger  hclog.Logger
 	changed chan struct{}
 
@@ -61,7 +62,7 @@ type podStore interface {
 }
 
 func newPolicies(c *apiclient.Client, pods func() (map[types.UID]*corev1.Pod, bool), n *network.Manager, changed chan struct{}, logger hclog.Logger) *Policies {
-	return &Policies{client: c.NetworkPolicies(), pods: pods, enforce: n.Enforce, store: n, logger: logger, changed: changed, state: policy.NewState(), version: 1}
+	return &Policies{client: c.NetworkPolicies(), pods: pods, enforce: n.Enforce, store: n, proxy: n.ProxyAddress, logger: logger, changed: changed, state: policy.NewState(), version: 1}
 }
 
 // Plan implements network.Policies.
@@ -71,6 +72,9 @@ func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 	defer w.mu.Unlock()
 	if !w.policiesSynced || !w.peersSynced || !listed {
 		return nil // an empty list is not the same as no list
+	}
+	if w.proxy != nil && w.state.SetProxy(w.proxy()) {
+		w.version++
 	}
 	var own []policy.Pod
 	for _, uid := range slices.Sorted(maps.Keys(addresses)) {

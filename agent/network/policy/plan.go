@@ -23,6 +23,10 @@ type Plan struct {
 	// Rules are for what is forwarded. They are empty if no policy is for any pod of
 	// the node.
 	Rules []nft.Rule
+	// ProxyRules are for what the node's own ingress proxy sends.
+	ProxyRules []nft.Rule
+	// NamesProxy says that the chains need SetProxies.
+	NamesProxy bool
 }
 
 // direction is one half of the question. A connection that a pod sends is asked of it
@@ -99,6 +103,7 @@ func Make(state *State, pods []Pod) *Plan {
 	if !restricted {
 		return &Plan{}
 	}
+	p.restrictOwnProxy(policies)
 	p.plan.Sets = append(p.plan.Sets, waiting, told)
 	p.plan.Chains = append(p.plan.Chains, wait, deny, nft.Chain{Name: chainReceive, Rules: []nft.Rule{
 		lead(destinationAt, setReceiving), {&expr.Verdict{Kind: expr.VerdictAccept}},
@@ -181,6 +186,10 @@ func (p *planner) allow(c *content, d *direction, pod *Pod, namespace string, r 
 			p.means(c, namespace, peer.Selected)
 		}
 		c.add(set, nft.Rule{load(d.peer, 8), &expr.Lookup{SourceRegister: 8, SetName: set}, then})
+		if peer.Proxy && d == &in {
+			p.plan.NamesProxy = true
+			c.add(SetProxies, nft.Rule{load(d.peer, 8), &expr.Lookup{SourceRegister: 8, SetName: SetProxies}, then})
+		}
 	}
 }
 

@@ -29,12 +29,12 @@ func Reduce(o *networkingv1.NetworkPolicy) (*Policy, error) {
 		case networkingv1.PolicyTypeIngress:
 			p.In = &Side{}
 			for _, r := range o.Spec.Ingress {
-				err = errors.Join(err, p.In.add(r.Ports, r.From))
+				err = errors.Join(err, p.In.add(o.Namespace, r.Ports, r.From))
 			}
 		case networkingv1.PolicyTypeEgress:
 			p.Out = &Side{}
 			for _, r := range o.Spec.Egress {
-				err = errors.Join(err, p.Out.add(r.Ports, r.To))
+				err = errors.Join(err, p.Out.add(o.Namespace, r.Ports, r.To))
 			}
 		}
 	}
@@ -45,7 +45,7 @@ func Reduce(o *networkingv1.NetworkPolicy) (*Policy, error) {
 }
 
 // add takes a rule if it is understood.
-func (s *Side) add(ports []networkingv1.NetworkPolicyPort, peers []networkingv1.NetworkPolicyPeer) (err error) {
+func (s *Side) add(namespace string, ports []networkingv1.NetworkPolicyPort, peers []networkingv1.NetworkPolicyPeer) (err error) {
 	var r Rule
 	for i := range ports {
 		p, known := reducePorts(&ports[i])
@@ -69,7 +69,7 @@ func (s *Side) add(ports []networkingv1.NetworkPolicyPort, peers []networkingv1.
 		if failed != nil {
 			return failed
 		}
-		peer := Peer{Selected: selected}
+		peer := Peer{Selected: selected, Proxy: selectsProxy(namespace, &peers[i])}
 		if peers[i].NamespaceSelector == nil {
 			if peer.Own, err = metav1.LabelSelectorAsSelector(peers[i].PodSelector); err != nil {
 				return err

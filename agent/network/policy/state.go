@@ -13,7 +13,7 @@
 // A connection passes if the sender's policies let it go there and the receiver's let
 // it come from there. That is asked of each packet of the caller, so that a policy ends
 // connections that it forbids; answers pass. What a pod and its own node say to each other
-// does not come here, so probes and names always work.
+// does not come here, so probes and names always work. The ingress proxy is the exception: see proxy.go.
 package policy
 
 import (
@@ -64,6 +64,8 @@ type Peer struct {
 	// before they run. It is nil if the peer may be of other namespaces.
 	Own   labels.Selector
 	Block []service.Span
+	// Proxy says that the selectors also select the ingress proxy.
+	Proxy bool
 }
 
 // Peers is what is needed of a slice with the addresses of peers.
@@ -88,6 +90,7 @@ type Pod struct {
 type State struct {
 	policies map[service.Name]*Policy
 	slices   map[service.Name]*Peers
+	proxy    service.IP // of this node's ingress proxy; zero if it has none
 }
 
 // NewState returns an empty one.
