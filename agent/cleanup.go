@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/dns"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
 	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
+	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/address"
 	"github.com/shepherd-project/shepherd/agent/runtime"
@@ -45,6 +46,9 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 	}
 	if err := stopDNS(ctx, &cfg); err != nil {
 		return err
+	}
+	if err := proxysync.Stop(ctx, cfg.proxy()); err != nil {
+		return fmt.Errorf("stop the ingress proxy: %w", err)
 	}
 	if rc.Scope != nil {
 		if err := rc.Scope.Stop(ctx); err != nil {

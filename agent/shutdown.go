@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
 	"github.com/shepherd-project/shepherd/agent/internal/systemd"
 )
 
@@ -65,5 +66,5 @@ func (a *Agent) finishShutdown() error {
 	}
 	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(shutdownReserve))
 	defer cancel()
-	return errors.Join(a.runtime.Recover(ctx), a.runtime.StopAll(ctx, time.Until(*deadline)), a.dns.Stop(ctx))
+	return errors.Join(a.runtime.Recover(ctx), a.runtime.StopAll(ctx, time.Until(*deadline)), a.dns.Stop(ctx), proxysync.Stop(ctx, a.cfg.proxy()))
 }

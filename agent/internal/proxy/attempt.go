@@ -1,0 +1,188 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+const (
+	// maxSends limits the endpoints that one request may reach, since it may be what crashes them.
+	// maxAttempts includes those to which no connection was made.
+	maxSends, maxAttempts = 3, 8
+	// connectTimeout allows for two lost SYNs. With another endpoint at hand, a probe gives up sooner.
+	connectTimeout = 5 * time.Second
+	// backendIdleTimeout is below the 5 s after which many servers close an idle connection. A
+	// request that is sent at that moment fails, and only an idempotent one may be repeated.
+	backendIdleTimeout = 4 * time.Second
+)
+
+var (
+	errNoEndpoint = errors.New("no ready endpoint")
+	errTimeout    = errors.New("the backend's response timed out")
+	errLost       = errors.New("the endpoint was lost")
+)
+
+// transports are the connection pools for each protocol.
+type transports struct{ http1, h2c, https *http.Transport }
+
+func newTransports() transports {
+	// Keep-alive probes end a response that a lost node has left unfinished.
+	dialer := &net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}}
+	pool := func() *http.Transport {
+		return &http.Transport{
+			DialContext: dialer.DialContext, Protocols: &http.Protocols{}, DisableCompression: true,
+			MaxIdleConns: 4096, MaxIdleConnsPerHost: 1024, IdleConnTimeout: backendIdleTimeout,
+			TLSHandshakeTimeout: connectTimeout, ExpectContinueTimeout: time.Second, MaxResponseHeaderBytes: 256 << 10,
+			// By default, each client that reads slowly could make the proxy hold 4 MiB.
+			HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: 128 << 10},
+		}
+	}
+	t := transports{pool(), pool(), pool()}
+	t.http1.Protocols.SetHTTP1(true)
+	t.h2c.Protocols.SetUnencryptedHTTP2(true)
+	t.https.Protocols.SetHTTP1(true)
+	t.https.Protocols.SetHTTP2(true)
+	t.https.TLSClientConfig = &tls.Config{InsecureSkipVerify: true} // an endpoint has no name to verify
+	return t
+}
+
+func (x *exchange) transport(out *http.Request) (_ *http.Transport, scheme string) {
+	t := &x.server.transports
+	switch protocol := x.target.backend.set.Load().protocol; {
+	case protocol == routetable.HTTPS:
+		return t.https, "https"
+	case out.Header["Upgrade"] == nil && (protocol == routetable.H2C || isGRPC(x.request)):
+		return t.h2c, "http"
+	}
+	return t.http1, "http"
+}
+
+// attempt is the sending of a request to one endpoint.
+type attempt struct {
+	x        *exchange
+	endpoint *endpoint
+	cancel   context.CancelCauseFunc
+	// connected: the request may have arrived.
+	connected atomic.Bool
+	// streamed: a body that is not in memory may have been read.
+	streamed atomic.Bool
+}
+
+// retrier is the http.RoundTripper that tries one endpoint after another.
+type retrier struct{}
+
+func (retrier) RoundTrip(out *http.Request) (*http.Response, error) {
+	x := exchangeOf(out.Context())
+	err := errNoEndpoint
+	for sends := 0; sends < maxSends && len(x.tried) < maxAttempts; {
+		e := x.target.backend.pick(x.tried)
+		if e == nil {
+			break
+		}
+		if x.tried = append(x.tried, e); len(x.tried) > 1 {
+			x.server.retries.Add(1)
+		}
+		a := &attempt{x: x, endpoint: e}
+		var response *http.Response
+		if response, err = a.send(out); err == nil {
+			x.length = response.ContentLength
+			changeHeaders(response.Header, &x.rule.ResponseHeaders)
+			changeHeaders(response.Header, &x.target.ResponseHeaders)
+			return response, nil
+		}
+		if out.Context().Err() != nil || errors.Is(err, errTimeout) {
+			break
+		}
+		if a.connected.Load() {
+			sends++
+		} else {
+			e.failing.Store(true)
+		}
+		if !a.repeatable() {
+			break
+		}
+	}
+	return nil, err
+}
+
+// send returns when the response's header has arrived. Its contexts end with the client's request.
+func (a *attempt) send(template *http.Request) (*http.Response, error) {
+	x := a.x
+	ctx, cancel := context.WithCancelCause(template.Context())
+	a.cancel = cancel
+	if timeout := x.rule.BackendTimeout; timeout > 0 {
+		timer := time.AfterFunc(timeout, func() { cancel(errTimeout) })
+		context.AfterFunc(ctx, func() { timer.Stop() })
+	}
+	// The transport asks for a second connection only if it is safe to repeat what it sent on the first.
+	out := template.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { a.connected.Store(false) },
+		GotConn: func(httptrace.GotConnInfo) { a.connected.Store(true); a.streamed.Store(true) },
+	}))
+	u := *template.URL
+	transport, scheme := x.transport(out)
+	u.Scheme, u.Host, out.URL = scheme, a.endpoint.address, &u
+	if x.body != nil {
+		out.Body, _ = x.body.open() // it never fails
+		if x.body.whole != nil {
+			out.GetBody = x.body.open
+		}
+	}
+	x.progress.Store(x.now())
+	x.setWaiting(a)
+	response, err := transport.RoundTrip(out)
+	x.setWaiting(nil)
+	if cause := context.Cause(ctx); cause != nil { // perhaps just after the response had arrived
+		if err == nil {
+			_ = response.Body.Close() // it is not used
+		}
+		return nil, cause
+	}
+	if err != nil {
+		cancel(err)
+	}
+	return response, err
+}
+
+// repeatable reports whether the request may go to another endpoint if this attempt fails.
+func (a *attempt) repeatable() bool {
+	if b := a.x.body; b != nil && b.whole == nil && a.streamed.Load() {
+		return false
+	}
+	return !a.connected.Load() || idempotent(a.x.request.Method)
+}
+
+// idempotent follows RFC 9110, section 9.2.2.
+func idempotent(method string) bool {
+	switch method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
+		return true
+	}
+	return false
+}
+
+// watch is called by the watchdog while the attempt has no response. idle is the time without
+// progress, and awaitsClient says that the client is the cause.
+func (a *attempt) watch(idle time.Duration, awaitsClient bool) {
+	x := a.x
+	if idle > probeAfter && !awaitsClient {
+		a.endpoint.probe()
+	}
+	if a.endpoint.lost() && a.repeatable() && len(x.tried) < maxSends && x.target.backend.hasOther(x.tried) {
+		a.cancel(errLost)
+		return
+	}
+	// A gRPC stream sends its header with its first message, and has a deadline of its own.
+	timeout := x.routes.limits.ResponseTimeout
+	if timeout > 0 && idle > timeout && !awaitsClient && x.rule.Timeout == 0 && x.rule.BackendTimeout == 0 && !isGRPC(x.request) {
+		a.cancel(errTimeout)
+	}
+}

@@ -1,0 +1,128 @@
+package proxy
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+const (
+	// probeInterval is the least time between two probes of an endpoint.
+	probeInterval = time.Second
+	// probeTimeout allows for one lost SYN, which Linux repeats after a second.
+	probeTimeout = 1500 * time.Millisecond
+)
+
+// backend is one port of a Service. It outlives tables, so a retry sees the newest endpoints.
+// It is safe for concurrent use, with one caller of update.
+type backend struct {
+	set  atomic.Pointer[endpointSet]
+	turn atomic.Uint64
+}
+
+type endpointSet struct {
+	protocol routetable.Protocol
+	all      map[netip.AddrPort]*endpoint
+	usable   []*endpoint // get new requests
+}
+
+// endpoint has what the table says of an address, and what the proxy has seen itself. The latter
+// works without the agent and the servers.
+type endpoint struct {
+	address string
+	// withdrawn: it has left the table, or is neither ready nor terminating.
+	withdrawn atomic.Bool
+	// failing: a connection failed, and no probe has succeeded since.
+	failing atomic.Bool
+	// silent: not even its kernel responded to the last probe.
+	silent  atomic.Bool
+	probing atomic.Bool
+}
+
+func (b *backend) update(from routetable.Backend) {
+	var previous map[netip.AddrPort]*endpoint
+	if set := b.set.Load(); set != nil {
+		previous = set.all
+	}
+	set := &endpointSet{protocol: from.Protocol, all: map[netip.AddrPort]*endpoint{}}
+	var terminating []*endpoint
+	for _, e := range from.Endpoints {
+		if !e.Ready && !e.Terminating || set.all[e.Address] != nil {
+			continue
+		}
+		known := previous[e.Address]
+		if known == nil {
+			known = &endpoint{address: e.Address.String()}
+		}
+		set.all[e.Address] = known
+		if e.Ready {
+			set.usable = append(set.usable, known)
+		} else if e.Serving {
+			terminating = append(terminating, known)
+		}
+	}
+	if len(set.usable) == 0 {
+		set.usable = terminating
+	}
+	b.set.Store(set)
+	for address, e := range previous {
+		if set.all[address] == nil {
+			e.withdrawn.Store(true)
+		}
+	}
+}
+
+// pick returns the next endpoint in round-robin order that was not tried, or nil. It returns a
+// failing one only if there is no other.
+func (b *backend) pick(tried []*endpoint) (picked *endpoint) {
+	usable := b.set.Load().usable
+	turn := b.turn.Add(1)
+	for i := range uint64(len(usable)) {
+		e := usable[(turn+i)%uint64(len(usable))]
+		if slices.Contains(tried, e) {
+			continue
+		}
+		if !e.failing.Load() {
+			if i > 0 && len(tried) == 0 {
+				b.turn.Add(i) // or e would also get the turns of those that were skipped
+			}
+			return e
+		}
+		if e.probe(); picked == nil {
+			picked = e
+		}
+	}
+	return picked
+}
+
+// hasOther reports whether a retry would find an endpoint that seems to work.
+func (b *backend) hasOther(tried []*endpoint) bool {
+	return slices.ContainsFunc(b.set.Load().usable, func(e *endpoint) bool { return !e.failing.Load() && !slices.Contains(tried, e) })
+}
+
+// lost reports whether a response from e is no longer to be expected.
+func (e *endpoint) lost() bool { return e.withdrawn.Load() || e.silent.Load() }
+
+// probe connects to e in the background. A refusal is no silence: a pod that shuts down closes its
+// port, and then finishes its requests.
+func (e *endpoint) probe() {
+	if !e.probing.CompareAndSwap(false, true) {
+		return
+	}
+	go func() {
+		c, err := net.DialTimeout("tcp", e.address, probeTimeout)
+		if err == nil {
+			_ = c.Close() // nothing was written
+		}
+		var timeout net.Error
+		e.failing.Store(err != nil)
+		e.silent.Store(errors.As(err, &timeout) && timeout.Timeout() || errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH))
+		time.AfterFunc(probeInterval, func() { e.probing.Store(false) })
+	}()
+}

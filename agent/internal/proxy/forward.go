@@ -1,0 +1,111 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net/http"
+	"net/http/httputil"
+	"strings"
+	"sync"
+)
+
+// statusClientGone is nginx's code for a client that did not wait. Only the log and the metrics have it.
+const statusClientGone = 499
+
+func newReverseProxy(errorLog *log.Logger) *httputil.ReverseProxy {
+	return &httputil.ReverseProxy{
+		Rewrite:   func(p *httputil.ProxyRequest) { exchangeOf(p.In.Context()).rewrite(p.Out) },
+		Transport: retrier{}, BufferPool: &bufferPool{}, ErrorLog: errorLog,
+		ErrorHandler: func(_ http.ResponseWriter, r *http.Request, err error) { exchangeOf(r.Context()).explain(err) },
+	}
+}
+
+// forward sends the request to one of its rule's backends.
+func (x *exchange) forward() {
+	if x.target = x.rule.pickTarget(); x.target == nil || x.target.backend == nil {
+		x.fail(http.StatusInternalServerError, "The route has no valid backend.")
+		return
+	}
+	ctx := context.WithValue(x.request.Context(), exchangeKey{}, x)
+	if x.rule.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, x.rule.Timeout, errTimeout)
+		defer cancel()
+	}
+	if x.body != nil {
+		if err := x.body.prepare(cmp.Or(x.rule.BodyBytes, x.routes.limits.BodyBytes)); err != nil {
+			x.explain(err)
+			return
+		}
+	}
+	x.server.reverse.ServeHTTP(x, x.request.WithContext(ctx))
+}
+
+// rewrite turns a copy of the client's request into the backend's.
+func (x *exchange) rewrite(out *http.Request) {
+	path := x.path.escaped
+	if to := x.rule.Rewrite; to != nil {
+		out.Host, path = cmp.Or(to.Host, out.Host), x.path.rewritten(to.Path, x.rule.path)
+	}
+	out.URL.User = nil
+	setPath(out.URL, path)
+	if x.query == nil { // httputil removes parameters that Go cannot parse, which matters only if a rule read them
+		out.URL.RawQuery = x.request.URL.RawQuery
+	}
+	h := out.Header
+	delete(h, "Proxy") // CGI programs would take it for HTTP_PROXY
+	// After an upgrade to HTTP/2, the client could send the backend requests that no rule has seen.
+	if upgrade := h["Upgrade"]; len(upgrade) > 0 && strings.Contains(strings.ToLower(upgrade[0]), "h2") {
+		delete(h, "Upgrade")
+		delete(h, "Connection")
+	}
+	x.setForwardingHeaders(h)
+	changeHeaders(h, &x.rule.RequestHeaders)
+	changeHeaders(h, &x.target.RequestHeaders)
+	// http.Transport repeats any request that has one of these, but knows only this spelling.
+	for _, name := range [...]string{"Idempotency-Key", "X-Idempotency-Key"} {
+		if values, ok := h[name]; ok {
+			delete(h, name)
+			h[strings.ToLower(name)] = values
+		}
+	}
+}
+
+// explain responds to a request that has no response from a backend.
+func (x *exchange) explain(err error) {
+	x.failure = err.Error()
+	switch b := x.body; {
+	case x.hijacked:
+	case b != nil && b.tooLarge.Load():
+		x.fail(http.StatusRequestEntityTooLarge, fmt.Sprintf("The request body exceeds the limit of %d bytes.", b.limit))
+	case b != nil && b.stalled.Load():
+		x.fail(http.StatusRequestTimeout, fmt.Sprintf("No part of the request body arrived for %v.", x.routes.limits.StallTimeout))
+	case x.request.Context().Err() != nil:
+		x.fail(statusClientGone, "The client closed the connection.")
+	case b != nil && b.failedToReceive.Load():
+		x.fail(http.StatusBadRequest, "The request body is malformed or incomplete.")
+	case errors.Is(err, errTimeout):
+		x.fail(http.StatusGatewayTimeout, "The backend did not respond in time.")
+	case errors.Is(err, errNoEndpoint):
+		x.fail(http.StatusServiceUnavailable, "The Service has no ready endpoint.")
+	default:
+		x.fail(http.StatusBadGateway, "The connection to the backend failed.")
+	}
+}
+
+const bufferSize = 32 << 10
+
+// bufferPool is an httputil.BufferPool.
+type bufferPool struct{ pool sync.Pool }
+
+func (p *bufferPool) Get() []byte {
+	if b, ok := p.pool.Get().(*[bufferSize]byte); ok {
+		return b[:]
+	}
+	return make([]byte, bufferSize)
+}
+
+func (p *bufferPool) Put(b []byte) { p.pool.Put((*[bufferSize]byte)(b)) }

@@ -1,0 +1,140 @@
+package proxy
+
+import (
+	"bufio"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+func TestRefusedConnectionIsRetriedForAnyRequest(t *testing.T) {
+	for _, size := range []int{1, 2 * replayLimit} {
+		f := newFixture(t, refusing(t), refusing(t), serve(t, says("web")))
+		body := strings.Repeat("x", size)
+		for range 6 {
+			want(t, f.send("POST", "/", strings.NewReader(body)), "200 web"+body)
+		}
+		if retries := f.server.retries.Load(); retries == 0 || retries > 2 {
+			t.Errorf("%d retries: a failing endpoint must be tried, and then avoided", retries)
+		}
+	}
+	want(t, newFixture(t, refusing(t)).send("GET", "/", nil), "502")
+}
+
+func TestEndpointReturnsAfterAProbe(t *testing.T) {
+	f := newFixture(t, serve(t, says("a")), serve(t, says("b")))
+	f.server.routes.Load().backends["web"].set.Load().usable[0].failing.Store(true)
+	eventually(t, "a request to the endpoint", func() bool { return f.send("GET", "/", nil) == "200 a" })
+}
+
+func TestOnlyIdempotentRequestsAreRepeated(t *testing.T) {
+	var arrived atomic.Int32
+	crash := func(w http.ResponseWriter, r *http.Request) {
+		if _, err := io.Copy(io.Discard, r.Body); err == nil && r.URL.Path == "/crash" && arrived.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+	}
+	f := newFixture(t, serve(t, crash), serve(t, crash))
+	for _, c := range []struct {
+		method string
+		size   int
+		sends  int32
+	}{{"GET", 0, 2}, {"PUT", 10, 2}, {"DELETE", 0, 2}, {"PUT", 2 * replayLimit, 1}, {"POST", 0, 1}, {"POST", 10, 1}, {"PATCH", 10, 1}} {
+		for range 2 { // on a reused connection, http.Transport has rules of its own
+			want(t, f.send("GET", "/", nil), "200")
+		}
+		arrived.Store(0)
+		got := f.send(c.method, "/crash", strings.NewReader(strings.Repeat("x", c.size)), "Idempotency-Key", "1")
+		if want(t, got, map[int32]string{1: "502", 2: "200"}[c.sends]); arrived.Load() != c.sends {
+			t.Errorf("%+v arrived %d times", c, arrived.Load())
+		}
+	}
+}
+
+// hanging is a backend that responds only when it is released.
+type hanging struct{ arrived, release chan struct{} }
+
+func newHanging() *hanging { return &hanging{make(chan struct{}, 100), make(chan struct{})} }
+
+func (h *hanging) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	says("slow")(w, r) // buffered
+	h.arrived <- struct{}{}
+	select {
+	case <-h.release:
+	case <-r.Context().Done():
+	}
+}
+
+// start sends a request, and returns when it has arrived.
+func (h *hanging) start(f *fixture, method string) <-chan string {
+	result := make(chan string, 1)
+	go func() { result <- f.send(method, "/", strings.NewReader("!")) }()
+	<-h.arrived
+	return result
+}
+
+func TestRequestsInFlightWhenEndpointsChange(t *testing.T) {
+	t.Parallel()
+	h := newHanging()
+	unready, terminating, other := serve(t, h.ServeHTTP), serve(t, h.ServeHTTP), serve(t, says("other"))
+	f := newFixture(t, terminating)
+	drained := h.start(f, "PUT")
+	draining := routetable.Endpoint{Address: terminating, Serving: true, Terminating: true}
+	f.setEndpoints(append(ready(unready), draining)...)
+	kept, moved := h.start(f, "POST"), h.start(f, "PUT")
+	f.setEndpoints(append(ready(other), draining, routetable.Endpoint{Address: unready})...)
+	want(t, <-moved, "200 other!")
+	close(h.release)
+	want(t, <-kept, "200 slow!")
+	want(t, <-drained, "200 slow!")
+	want(t, f.send("GET", "/", nil), "200 other")
+	f.setEndpoints(draining)
+	want(t, f.send("GET", "/", nil), "200 slow")
+}
+
+// Without a new table, as while the servers are down.
+func TestRequestLeavesASilentEndpoint(t *testing.T) {
+	t.Parallel()
+	h := newHanging()
+	var plainTCP net.ListenConfig
+	plainTCP.SetMultipathTCP(false) // which takes no socket filter
+	lost := &httptest.Server{Listener: must(plainTCP.Listen(t.Context(), "tcp", "127.0.0.1:0")), Config: &http.Server{Handler: h}}
+	lost.Start()
+	defer lost.Close()
+	defer close(h.release)
+	endpoints := []netip.AddrPort{addressOf(lost.Listener.Addr()), serve(t, says("other"))}
+	f := newFixture(t, endpoints[0])
+	result := h.start(f, "PUT")
+	dropAll := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K}}
+	must(0, must(lost.Listener.(*net.TCPListener).SyscallConn()).Control(func(fd uintptr) {
+		must(0, unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &dropAll[0]}))
+	}))
+	f.setEndpoints(ready(endpoints...)...)
+	want(t, <-result, "200 other!")
+	for range 4 {
+		want(t, f.send("POST", "/", nil), "200 other")
+	}
+}
+
+func TestDrainClosesNoIdleConnection(t *testing.T) {
+	f := newFixture(t, serve(t, says("web")))
+	c := f.dial(get)
+	responses := bufio.NewReader(c)
+	want(t, summary(http.ReadResponse(responses, nil)), "200 web")
+	drained := f.server.drain()
+	must(io.WriteString(c, get))
+	last := must(http.ReadResponse(responses, nil))
+	if want(t, summary(last, nil), "200 web"); !last.Close {
+		t.Error("the client was not told to reconnect")
+	}
+	<-drained
+}

@@ -1,0 +1,21 @@
+//go:build soak
+
+package proxysync
+
+import (
+	"syscall"
+	"testing"
+)
+
+func TestHungProxyIsReplaced(t *testing.T) {
+	n := newNode(t)
+	s, _ := n.run("v1")
+	s.Set(n.table(says("one")))
+	hung := n.awaitProxy(s, 0)
+	if err := hung.handle.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	n.awaitProxy(s, hung.pid)
+	n.awaitExit(hung)
+	n.want(n.post(reconnecting), "one")
+}

@@ -1,0 +1,252 @@
+package proxysync
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/internal/proxy"
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+type testNetwork struct {
+	ports    atomic.Int32
+	hostPort atomic.Uint32
+}
+
+func (n *testNetwork) SetProxyPorts(ports []netip.AddrPort) { n.ports.Store(int32(len(ports))) }
+func (n *testNetwork) IsHostPort(port uint16) bool          { return n.hostPort.Load() == uint32(port) }
+
+// node runs real proxies: the test binary under the proxy's name.
+type node struct {
+	t       testing.TB
+	cfg     Config
+	network testNetwork
+	// address is on a loopback IP of its own, so nobody else takes the port while it is closed.
+	address netip.AddrPort
+}
+
+func newNode(t testing.TB) *node {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	ip := [4]byte{127, 33}
+	rand.Read(ip[2:])
+	n := &node{t: t, address: netip.AddrPortFrom(netip.AddrFrom4(ip), 18033)}
+	n.cfg = Config{Dir: filepath.Join(t.TempDir(), "proxy"), LogDir: filepath.Join(t.TempDir(), "log"), Cgroup: "shepherd-test-" + strings.ToLower(rand.Text()[:8]),
+		Network: &n.network, Problems: problem.NewSet(), Logger: hclog.New(&hclog.LoggerOptions{Output: t.Output(), Level: hclog.Warn})}
+	t.Cleanup(func() {
+		if output, _ := os.ReadFile(filepath.Join(n.cfg.Dir, "crash.log")); len(output) > 0 {
+			t.Errorf("the proxy wrote: %s", output)
+		}
+		if err := Stop(context.Background(), n.cfg); err != nil {
+			t.Error(err)
+		}
+	})
+	return n
+}
+
+// run starts an agent of some version.
+func (n *node) run(program string) (s *Syncer, stop func()) {
+	s = New(n.cfg)
+	s.program = program
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { s.Run(ctx) })
+	stop = func() { cancel(); wg.Wait() }
+	n.t.Cleanup(stop)
+	return s, stop
+}
+
+func (n *node) table(rule routetable.Rule) *routetable.Table {
+	rule.Route = "Ingress/default/web"
+	return &routetable.Table{Version: routetable.Version, Listeners: []routetable.Listener{{
+		Address: n.address.Addr(), Port: n.address.Port(), Hosts: []routetable.Host{{Rules: []routetable.Rule{rule}}},
+	}}}
+}
+
+func says(body string) routetable.Rule {
+	return routetable.Rule{Response: &routetable.Response{Status: 200, Body: body}}
+}
+
+// post returns the response's body or an error's text. Go's client repeats no POST that was sent.
+func (n *node) post(client *http.Client) string {
+	response, err := client.Post("http://"+n.address.String(), "text/plain", strings.NewReader("!"))
+	if err != nil {
+		return err.Error()
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return err.Error()
+	}
+	return string(body)
+}
+
+var reconnecting = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+
+func (n *node) await(what string, holds func() bool) {
+	n.t.Helper()
+	for timeout := time.After(2 * time.Minute); !holds(); {
+		select {
+		case <-timeout:
+			n.t.Fatalf("never: %s; problems: %v", what, n.cfg.Problems.List())
+		case <-time.After(5 * time.Millisecond):
+		}
+	}
+}
+
+// awaitProxy waits for a serving proxy other than the one with that PID.
+func (n *node) awaitProxy(s *Syncer, other int) (p *process) {
+	n.t.Helper()
+	n.await("a proxy serves", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		p = s.serving
+		return p != nil && p.pid != other && s.ports[0].Err == nil
+	})
+	return p
+}
+
+func (n *node) awaitExit(p *process) {
+	n.t.Helper()
+	n.await("the proxy has exited", func() bool { return p.handle.Signal(syscall.Signal(0)) != nil })
+}
+
+func (n *node) want(got, want string) {
+	n.t.Helper()
+	if !strings.Contains(got, want) {
+		n.t.Fatalf("got %q, want %q", got, want)
+	}
+}
+
+func TestProxyLifecycle(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	squatter, err := net.Listen("tcp", n.address.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, stop := n.run("v1")
+	s.Set(n.table(says("one")))
+	n.await("the port is reported", func() bool { ports := s.Ports(); return len(ports) == 1 && ports[0].InUse })
+	n.want(fmt.Sprint(n.cfg.Problems.List(), n.network.ports.Load()), "in use by another program")
+	squatter.Close()
+	first := n.awaitProxy(s, 0)
+	n.want(n.post(reconnecting), "one")
+	n.want(fmt.Sprint(n.cfg.Problems.List(), n.network.ports.Load()), "[] 1")
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", first.pid))
+	for _, line := range []string{fmt.Sprintf("Uid:\t%d\t%[1]d\t%[1]d", proxy.User), "CapPrm:\t0000000000000000", "Seccomp:\t2", "Name:\t" + proxy.Name} {
+		n.want(string(status), line)
+	}
+	n.await("the request is logged", func() bool {
+		log, _ := os.ReadFile(filepath.Join(n.cfg.LogDir, proxy.LogFile))
+		return strings.Contains(string(log), `"status":200`)
+	})
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(s)
+	families, err := registry.Gather()
+	n.want(fmt.Sprint(families, err), "shepherd_ingress_requests_total")
+
+	stop()
+	n.want(n.post(reconnecting), "one")
+	n.network.ports.Store(0)
+	s, _ = n.run("v1") // without a server, so without Set
+	n.want(fmt.Sprint(n.network.ports.Load()), "1")
+	if adopted := n.awaitProxy(s, 0); adopted.pid != first.pid {
+		t.Fatal("an agent of the same version replaced the proxy")
+	}
+	if err := first.handle.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	n.awaitExit(first)
+	n.want(n.post(reconnecting), "one") // it waits in the socket's backlog
+	second := n.awaitProxy(s, first.pid)
+
+	s.Set(&routetable.Table{Version: routetable.Version})
+	n.awaitExit(second)
+	n.want(n.post(reconnecting), "connection refused")
+	n.await("the keys are gone", func() bool { _, err := os.Stat(s.savedPath()); return err != nil })
+
+	n.network.hostPort.Store(uint32(n.address.Port()))
+	s.Set(n.table(says("two")))
+	n.await("the hostPort is reported", func() bool { return strings.Contains(fmt.Sprint(s.Ports()), "hostPort") })
+}
+
+func TestUpgradeDropsNoRequest(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "web") }))
+	defer backend.Close()
+	table := n.table(routetable.Rule{Targets: []routetable.Target{{Backend: "web", Weight: 1}}})
+	table.Backends = map[string]routetable.Backend{"web": {Endpoints: []routetable.Endpoint{{Address: netip.MustParseAddrPort(backend.Listener.Addr().String()), Ready: true}}}}
+	s, stop := n.run("v1")
+	s.Set(table)
+	old := n.awaitProxy(s, 0)
+	idle := &http.Client{Transport: &http.Transport{}}
+	n.want(n.post(idle), "web")
+
+	h2c := &http.Transport{Protocols: &http.Protocols{}}
+	h2c.Protocols.SetUnencryptedHTTP2(true)
+	ctx, endLoad := context.WithCancel(t.Context())
+	var load sync.WaitGroup
+	defer load.Wait()
+	defer endLoad()
+	for _, client := range []*http.Client{reconnecting, {Transport: &http.Transport{}}, {Transport: h2c}} {
+		load.Go(func() {
+			defer client.CloseIdleConnections()
+			for tick := time.Tick(2 * time.Millisecond); ctx.Err() == nil; <-tick {
+				if got := n.post(client); got != "web" && got != "new" {
+					t.Errorf("a request failed: %s", got)
+					return
+				}
+			}
+		})
+	}
+	stop()
+	s, _ = n.run("v2")
+	n.awaitProxy(s, old.pid)
+	s.Set(n.table(says("new")))
+	n.await("the table has gone to all proxies, and is saved", func() bool {
+		saved, _ := os.ReadFile(s.savedPath())
+		return strings.Contains(string(saved), `"new"`)
+	})
+	if old.handle.Signal(syscall.Signal(0)) != nil {
+		t.Error("the old proxy has exited while it had a connection")
+	}
+	n.want(n.post(idle), "new")
+	n.awaitExit(old)
+}
+
+func TestSavedTableIsNotUsedAfterAReboot(t *testing.T) {
+	n := newNode(t)
+	s := New(n.cfg)
+	s.save(n.table(says("one")))
+	if New(n.cfg).table == nil {
+		t.Fatal("the table was not loaded in the same boot")
+	}
+	saved, _ := os.ReadFile(s.savedPath())
+	if err := os.WriteFile(s.savedPath(), []byte(strings.Replace(string(saved), `"bootID":"`, `"bootID":"other`, 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if New(n.cfg).table != nil {
+		t.Error("the table of another boot was loaded")
+	}
+}

@@ -1,0 +1,82 @@
+package proxysync
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/shepherd-project/shepherd/agent/internal/machine"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+// savedTable lets the next agent restart or replace the proxy without a server. It is not used
+// after a reboot: its endpoints' addresses may belong to other pods by then.
+type savedTable struct {
+	BootID string            `json:"bootID"`
+	Table  *routetable.Table `json:"table"`
+	Ports  []netip.AddrPort  `json:"ports"` // that were open
+}
+
+func (s *Syncer) savedPath() string { return filepath.Join(s.cfg.Dir, "table.json") }
+
+// load takes the previous agent's table, and returns the ports that its proxy had.
+func (s *Syncer) load() []netip.AddrPort {
+	data, err := os.ReadFile(s.savedPath())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var saved savedTable
+	if err == nil {
+		err = json.Unmarshal(data, &saved)
+	}
+	boot, bootErr := machine.BootID()
+	if err = errors.Join(err, bootErr); err != nil {
+		s.cfg.Logger.Warn("the saved ingress routing table is unreadable: the proxy is not supervised until a server responds", "error", err)
+		return nil
+	}
+	if saved.BootID != boot || saved.Table == nil {
+		return nil
+	}
+	if saved.Table.Version <= routetable.Version {
+		s.table = saved.Table
+	}
+	return saved.Ports
+}
+
+func (s *Syncer) save(table *routetable.Table) {
+	ports := s.sockets.addresses()
+	if table == s.saved.Table && slices.Equal(ports, s.saved.Ports) {
+		return
+	}
+	s.saved, s.savedAt = savedTable{Table: table, Ports: ports}, time.Now()
+	if err := s.write(s.saved); err != nil {
+		s.cfg.Logger.Error("cannot save the ingress routing table: the next agent needs a server to restart the proxy", "error", err)
+		_ = os.Remove(s.savedPath()) // an outdated table is worse than none; the error above is the cause
+	}
+}
+
+func (s *Syncer) write(saved savedTable) (err error) {
+	if len(saved.Table.Listeners) == 0 {
+		if err := os.Remove(s.savedPath()); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	if saved.BootID, err = machine.BootID(); err != nil {
+		return err
+	}
+	data, err := json.Marshal(saved)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Replace(s.savedPath(), data, 0o600)
+}

@@ -1,0 +1,122 @@
+package proxysync
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/internal/proxy"
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+var errInUse = errors.New("in use")
+
+// sockets are the descriptors of the listening sockets, by their addresses.
+type sockets map[netip.AddrPort]int
+
+func (s sockets) addresses() []netip.AddrPort {
+	return slices.SortedFunc(maps.Keys(s), netip.AddrPort.Compare)
+}
+
+// open makes the sockets those of the listeners, and returns why ports could not be opened.
+func (s sockets) open(listeners []routetable.Listener, isHostPort func(uint16) bool) (refused map[uint16]error) {
+	refused = map[uint16]error{}
+	wanted := map[netip.AddrPort]bool{}
+	for i := range listeners {
+		if port := listeners[i].Port; isHostPort(port) {
+			refused[port] = fmt.Errorf("TCP port %d is %w as the hostPort of a pod", port, errInUse)
+		} else {
+			wanted[proxy.ListenAddress(&listeners[i])] = true
+		}
+	}
+	for address := range wanted { // a socket for all addresses serves the single ones too
+		if all := netip.AddrPortFrom(netip.IPv6Unspecified(), address.Port()); address != all && wanted[all] {
+			delete(wanted, address)
+		}
+	}
+	for address, fd := range s {
+		if !wanted[address] {
+			proxy.CloseDescriptors([]int{fd})
+			delete(s, address)
+		}
+	}
+	for _, address := range slices.SortedFunc(maps.Keys(wanted), netip.AddrPort.Compare) {
+		if _, have := s[address]; have {
+			continue
+		}
+		port := address.Port()
+		if len(s) >= proxy.MaxSockets {
+			refused[port] = fmt.Errorf("TCP port %d is beyond the limit of %d ports", port, proxy.MaxSockets)
+			continue
+		}
+		switch fd, err := listen(address); {
+		case errors.Is(err, unix.EADDRINUSE):
+			refused[port] = fmt.Errorf("TCP port %d is %w by another program, which `ss -ltnp sport = :%d` names", port, errInUse, port)
+		case err != nil:
+			refused[port] = fmt.Errorf("listen on TCP port %d: %w", port, err)
+		default:
+			s[address] = fd
+		}
+	}
+	return refused
+}
+
+// listen opens a socket, also at an address that the node does not have yet.
+func listen(address netip.AddrPort) (int, error) {
+	if address.Port() == 0 {
+		return -1, unix.EINVAL
+	}
+	ip, port := address.Addr(), int(address.Port())
+	if ip.Is4() {
+		return listenAt(unix.AF_INET, &unix.SockaddrInet4{Addr: ip.As4(), Port: port})
+	}
+	fd, err := listenAt(unix.AF_INET6, &unix.SockaddrInet6{Addr: ip.As16(), Port: port})
+	if errors.Is(err, unix.EAFNOSUPPORT) && ip.IsUnspecified() {
+		return listenAt(unix.AF_INET, &unix.SockaddrInet4{Port: port})
+	}
+	return fd, err
+}
+
+func listenAt(family int, address unix.Sockaddr) (int, error) {
+	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return -1, err
+	}
+	err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1))
+	if err == nil && family == unix.AF_INET6 {
+		err = unix.SetsockoptInt(fd, unix.SOL_IPV6, unix.IPV6_V6ONLY, 0)
+	}
+	if err == nil {
+		err = unix.Bind(fd, address)
+	}
+	if err == nil {
+		err = unix.Listen(fd, 1<<16-1) // net.core.somaxconn limits the backlog
+	}
+	if err != nil {
+		return -1, errors.Join(err, unix.Close(fd))
+	}
+	return fd, nil
+}
+
+// adopt takes descriptors from a proxy, and keeps those that the kernel says are listening sockets.
+func (s sockets) adopt(fds []int) {
+	for _, fd := range fds {
+		var address netip.AddrPort
+		switch name, _ := unix.Getsockname(fd); name := name.(type) { // nil after an error
+		case *unix.SockaddrInet4:
+			address = proxy.ListenAddress(&routetable.Listener{Address: netip.AddrFrom4(name.Addr), Port: uint16(name.Port)})
+		case *unix.SockaddrInet6:
+			address = netip.AddrPortFrom(netip.AddrFrom16(name.Addr), uint16(name.Port))
+		}
+		listens, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ACCEPTCONN)
+		if _, have := s[address]; have || !address.IsValid() || err != nil || listens == 0 {
+			proxy.CloseDescriptors([]int{fd})
+		} else {
+			s[address] = fd
+		}
+	}
+}
