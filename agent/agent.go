@@ -29,6 +29,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/heartbeat"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/netsync"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
@@ -96,6 +97,7 @@ func New(cfg Config) (*Agent, error) {
 	up.Seeds, up.TLS, up.Logger = cfg.Servers, cfg.TLS, a.logger.Named("upstream")
 	up.Path = filepath.Join(cfg.DataDir, "agent", "upstream.json")
 	up.HeaderTimeout, up.Unauthorized = cfg.HeartbeatTimeout, cfg.Unauthorized
+	up.OnServerIP = func() { loop.Kick(a.routes) }
 	var err error
 	if a.pool, err = upstream.New(up); err != nil {
 		return nil, err

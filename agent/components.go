@@ -83,7 +83,7 @@ func (c *components) wireNetwork() error {
 	c.netSync = netsync.New(netsync.Config{
 		NodeName: c.cfg.NodeName, ExternalIPs: c.cfg.ExternalIPs, SyncInterval: c.cfg.SyncInterval,
 		Client: c.client, Transport: c.transport, Network: c.network, VIPs: c.vips, Problems: c.problems, Nodes: c.nodes, Pods: c.podStore.Snapshot,
-		Routes: c.routes, NodeStatus: c.nodeStatus, OnPodCIDR: c.podStore.Kick, SetVIPOwner: c.heartbeat.SetVIPOwner, Logger: c.logger,
+		Routes: c.routes, NodeStatus: c.nodeStatus, OnPodCIDR: c.podStore.Kick, Heartbeat: c.heartbeat, Servers: c.pool, Logger: c.logger,
 	})
 	c.dnsSync = dnssync.New(dnssync.Config{
 		Domain: c.cfg.DNS.Domain, Upstreams: upstreams, Zones: zones, Interval: c.cfg.SyncInterval, Source: c.netSync.Services(),

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"sync"
@@ -52,6 +53,8 @@ type Config struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Unauthorized, if set, is called for each response with the status 401.
 	Unauthorized func()
+	// OnServerIP, if set, is called when Pool.ServerIPs has changed. It must not block.
+	OnServerIP func()
 	// Logger may be nil.
 	Logger hclog.Logger
 }
@@ -90,11 +93,14 @@ type Pool struct {
 
 	mu      sync.Mutex
 	learned []string
-	order   []string             // learned servers shuffled, then the other seeds
-	current string               // the server that requests go to
-	down    map[string]time.Time // server -> not to be tried before
-	strikes map[string]int       // failures in a row
-	changed chan struct{}        // closed when the list changes
+	order   []string                 // learned servers shuffled, then the other seeds
+	current string                   // the server that requests go to
+	down    map[string]time.Time     // server -> not to be tried before
+	strikes map[string]int           // failures in a row
+	changed chan struct{}            // closed when the list changes
+	ips     map[string]netip.Addr    // by server
+	conns   map[net.Conn]netip.Addr  // of the Transports
+	avoided map[netip.Addr]time.Time // until then
 }
 
 // serverFile is what Path holds.
@@ -111,7 +117,8 @@ func New(cfg Config) (*Pool, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	p := &Pool{cfg: cfg, logger: cfg.Logger, down: map[string]time.Time{}, strikes: map[string]int{}, changed: make(chan struct{})}
+	p := &Pool{cfg: cfg, logger: cfg.Logger, down: map[string]time.Time{}, strikes: map[string]int{}, changed: make(chan struct{}),
+		ips: map[string]netip.Addr{}, conns: map[net.Conn]netip.Addr{}, avoided: map[netip.Addr]time.Time{}}
 	p.dialer = net.Dialer{
 		Timeout:         cfg.DialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: cfg.ProbeInterval, Interval: time.Second, Count: 3},
@@ -302,6 +309,11 @@ func (p *Pool) DialAny(ctx context.Context) (net.Conn, error) {
 
 // DialTLS opens a TLS connection to one server that speaks one of protos.
 func (p *Pool) DialTLS(ctx context.Context, addr string, protos ...string) (*tls.Conn, error) {
+	return p.dialTLS(ctx, addr, false, protos)
+}
+
+// dialTLS is DialTLS. Avoid closes a tracked connection.
+func (p *Pool) dialTLS(ctx context.Context, addr string, tracked bool, protos []string) (*tls.Conn, error) {
 	cfg, err := p.cfg.TLS()
 	if err != nil {
 		return nil, fmt.Errorf("TLS configuration: %w", err)
@@ -318,6 +330,9 @@ func (p *Pool) DialTLS(ctx context.Context, addr string, protos ...string) (*tls
 	raw, err := p.cfg.Dial(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
+	}
+	if p.recordIP(addr, raw); tracked {
+		raw = p.track(addr, raw)
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
 	defer cancel()

@@ -65,7 +65,10 @@ func (p *Pool) newTransport(cfg *http.HTTP2Config) *Transport {
 	t := &http.Transport{
 		ForceAttemptHTTP2: true,
 		DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			conn, err := p.DialTLS(ctx, addr, "h2", "http/1.1")
+			if p.isAvoided(addr) {
+				return nil, &dialError{errAvoided}
+			}
+			conn, err := p.dialTLS(ctx, addr, true, []string{"h2", "http/1.1"})
 			if err != nil {
 				return nil, &dialError{err}
 			}

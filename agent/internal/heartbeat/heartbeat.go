@@ -34,10 +34,11 @@ type Config struct {
 
 // Sender sends heartbeats. It is safe for concurrent use, but only one goroutine calls Run.
 type Sender struct {
-	cfg     Config
-	logger  hclog.Logger
-	kick    chan struct{}
-	ownsVIP atomic.Bool
+	cfg                  Config
+	logger               hclog.Logger
+	kick                 chan struct{}
+	ownsVIP, unreachable atomic.Bool
+	probes               atomic.Pointer[func() []wire.ProbeResult]
 
 	sequence uint64 // belongs to Run
 
@@ -57,9 +58,9 @@ func (h *Sender) Kick() { loop.Kick(h.kick) }
 // beatsPerLease is how often a lease is renewed before it would run out.
 const beatsPerLease = 4
 
-// vipOwnerInterval is the heartbeat interval of a VIP owner, and its timeout at one server. Other
-// nodes take over its VIPs when its heartbeats stop.
-const vipOwnerInterval = time.Second
+// shortInterval is the heartbeat interval of a VIP owner or a node with a verdict, and its timeout at
+// one server. The leader waits for those heartbeats.
+const shortInterval = time.Second
 
 // SetVIPOwner sets whether the node owns a VIP, which shortens the interval.
 func (h *Sender) SetVIPOwner(owner bool) {
@@ -68,11 +69,24 @@ func (h *Sender) SetVIPOwner(owner bool) {
 	}
 }
 
+// SetUnreachable sets whether the Node has an early verdict. Only steady heartbeats end that.
+func (h *Sender) SetUnreachable(unreachable bool) {
+	if h.unreachable.Swap(unreachable) != unreachable {
+		loop.Kick(h.kick)
+	}
+}
+
+// SetProbes sets the source of the probe results that each heartbeat carries, and sends one now.
+func (h *Sender) SetProbes(results func() []wire.ProbeResult) {
+	h.probes.Store(&results)
+	loop.Kick(h.kick)
+}
+
 // period is the time between two heartbeats now.
 func (h *Sender) period() time.Duration {
 	pace := h.cfg.Interval
-	if h.ownsVIP.Load() {
-		pace = min(pace, vipOwnerInterval)
+	if h.ownsVIP.Load() || h.unreachable.Load() {
+		pace = min(pace, shortInterval)
 	}
 	if lease := h.cfg.Lease(); lease > 0 {
 		pace = min(pace, lease/beatsPerLease)
@@ -128,6 +142,11 @@ func (h *Sender) send(ctx context.Context) error {
 	}
 	var ack wire.HeartbeatAck
 	beat := wire.Heartbeat{Sequence: h.sequence, BootID: h.cfg.BootID}
+	if probes := h.probes.Load(); probes != nil {
+		if results := (*probes)(); len(results) > 0 {
+			beat.Probes = &wire.ProbeReport{Results: results}
+		}
+	}
 	if err := apiclient.Call(ctx, h.cfg.Transport, http.MethodPost, wire.PathHeartbeat, beat, &ack); err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ func checkCSI(kubeletDir string) error {
 
 // Declared is the Node's status.declaredFeatures.
 func (f Features) Declared() []string {
-	names := []string{featureFence, FeatureProbes, featureTokens, featureVolumes}
+	names := []string{featureFence, FeatureProbes, featureTokens, featureVolumes, nodefeature.Observer}
 	for name, err := range f {
 		if err == nil {
 			names = append(names, name)

@@ -18,7 +18,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/listwatch"
 	"github.com/shepherd-project/shepherd/agent/network"
-	"github.com/shepherd-project/shepherd/agent/network/pulse"
 )
 
 // Config configures a Syncer.
@@ -44,9 +43,9 @@ type Config struct {
 	NodeStatus chan<- struct{}
 	// OnPodCIDR is called once the node's pod CIDR is configured.
 	OnPodCIDR func()
-	// SetVIPOwner is told whether the node owns a VIP; see heartbeat.Sender.SetVIPOwner.
-	SetVIPOwner func(bool)
-	Logger      hclog.Logger
+	Heartbeat Heartbeat
+	Servers   Servers
+	Logger    hclog.Logger
 }
 
 // Syncer runs the loops that keep the node's network up to date.
@@ -66,7 +65,7 @@ func New(cfg Config) *Syncer {
 	cfg.Network.UseServices(services)
 	cfg.Network.UsePolicies(policies)
 	nftables := &nftablesSyncer{network: cfg.Network, problems: cfg.Problems, logger: logger}
-	routes := &routeSyncer{cfg: &cfg, logger: cfg.Logger.Named("nodes"), nftables: nftables, liveness: pulse.New(services.setUnreachable)}
+	routes := &routeSyncer{cfg: &cfg, logger: cfg.Logger.Named("nodes"), nftables: nftables, observer: newObserver(&cfg, services.setUnreachable, cfg.VIPs.keeper.SetIsolated)}
 	return &Syncer{cfg: &cfg, services: services, policies: policies, nftables: nftables, routes: routes}
 }
 
@@ -86,7 +85,7 @@ func (s *Syncer) Run(ctx context.Context) {
 	g.Every("routes", routeInterval, s.cfg.Routes, s.routes.sync)
 	s.startHostLoops(g)
 	g.Every("nftables", nftablesInterval, nil, s.nftables.resync)
-	g.Retry("peer liveness", time.Minute, s.routes.liveness.Run)
+	g.Retry("peer liveness", time.Minute, s.routes.observer.watch.Run)
 	g.Go("services", func(ctx context.Context) { s.nftables.run(ctx, s.services.changed) })
 	watch("service watch", s.services.serviceReflector)
 	watch("endpoint watch", s.services.sliceReflector)

@@ -14,7 +14,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/network"
-	"github.com/shepherd-project/shepherd/agent/network/pulse"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -26,7 +25,7 @@ type routeSyncer struct {
 	cfg      *Config
 	logger   hclog.Logger
 	nftables *nftablesSyncer
-	liveness *pulse.Watch
+	observer *observer
 
 	configured string // the pod CIDR
 	lastError  string
@@ -51,7 +50,7 @@ func (w *routeSyncer) sync(ctx context.Context) {
 			others[r.NodeIP] = node.Name
 		}
 	}
-	w.liveness.Set(others)
+	w.observer.setNodes(nodes, others)
 	fresh := w.configure(own)
 	offered := w.cfg.Network.TunnelOffer()
 	w.logError(ctx, w.cfg.Network.SyncRoutes(ctx, routes))

@@ -122,6 +122,6 @@ func (h *vipTable) merged() (all map[netip.Addr]address.Claim, owner bool) {
 func (w *Services) applyVIPs(h *vipTable) {
 	w.cfg.VIPs.setOwners(h.owners())
 	claims, owner := h.merged()
-	w.cfg.SetVIPOwner(owner)
+	w.cfg.Heartbeat.SetVIPOwner(owner)
 	w.cfg.VIPs.keeper.Set(claims)
 }

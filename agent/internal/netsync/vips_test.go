@@ -28,8 +28,8 @@ func TestServiceHearsOfTroubleWithItsAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ownsVIP := false
-		w := newServices(&Config{NodeName: "one", VIPs: vips, SetVIPOwner: func(owner bool) { ownsVIP = owner }, Logger: hclog.NewNullLogger()}, nil, nil)
+		beat := &recordedHeartbeat{}
+		w := newServices(&Config{NodeName: "one", VIPs: vips, Heartbeat: beat, Logger: hclog.NewNullLogger()}, nil, nil)
 		h := newVIPTable("one")
 		for name, owner := range map[string]string{"mine": "one", "theirs": "two"} {
 			s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name), Annotations: map[string]string{wire.AnnotationVIPOwner: owner}}}
@@ -41,8 +41,8 @@ func TestServiceHearsOfTroubleWithItsAddress(t *testing.T) {
 		vips.keeper.Trouble(netip.MustParseAddr("192.0.2.1"), "another machine answers")
 		synctest.Wait()
 		got := cluster.Events()
-		if len(got) != 1 || !ownsVIP {
-			t.Fatalf("%d events; the heartbeat knows of the VIP: %t", len(got), ownsVIP)
+		if len(got) != 1 || !beat.ownsVIP {
+			t.Fatalf("%d events; the heartbeat knows of the VIP: %t", len(got), beat.ownsVIP)
 		}
 		if e := got[0]; e.InvolvedObject.Kind != "Service" || e.InvolvedObject.Name != "mine" || e.Type != corev1.EventTypeWarning || !strings.Contains(e.Message, "192.0.2.1: another machine answers") {
 			t.Errorf("%+v", e)

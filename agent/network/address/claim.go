@@ -49,13 +49,16 @@ type claim struct {
 
 	held bool
 	// doubt: another machine may have taken it while this one could not hear.
-	doubt   bool
-	asked   int       // questions since anybody has answered
-	refused int       // times that somebody has answered
-	told    int       // announcements since it was taken
-	rival   hardware  // who answered last
-	next    time.Time // when there is something to do without being asked
-	spoke   time.Time // when it last let others have it
+	doubt    bool
+	isolated bool // this machine hears no other; see Keeper.SetIsolated
+	// inherited: another machine of the cluster had it, so no stranger does, and one question is enough.
+	inherited bool
+	asked     int       // questions since anybody has answered
+	refused   int       // times that somebody has answered
+	told      int       // announcements since it was taken
+	rival     hardware  // who answered last
+	next      time.Time // when there is something to do without being asked
+	spoke     time.Time // when it last let others have it
 }
 
 // set takes what is wanted now.
@@ -63,7 +66,14 @@ func (c *claim) set(now time.Time, want Claim) {
 	if want.Mine != c.Mine {
 		c.next, c.asked, c.refused, c.told = now, 0, 0, 0
 	}
-	c.Claim = want
+	c.Claim, c.inherited = want, c.inherited || !want.Mine
+}
+
+func (c *claim) setIsolated(now time.Time, isolated bool) {
+	if isolated && !c.isolated && c.held {
+		c.wonder(now)
+	}
+	c.isolated = isolated
 }
 
 // idle says that there is nothing to hold and nothing to get.
@@ -78,12 +88,14 @@ func (c *claim) tick(now time.Time) deed {
 	case c.held && !c.Mine:
 		c.next = now.Add(time.Second)
 		return c.offer(now)
+	case c.held && c.doubt && c.isolated:
+		c.asked = 0
 	case c.held && !c.doubt:
 		return c.announce(now)
 	case c.asked == questions && c.held:
 		c.doubt, c.told = false, 0
 		return c.announce(now)
-	case c.asked == questions, c.asked == 1 && !c.held && len(c.From) > 0:
+	case c.asked == questions, c.asked == 1 && !c.held && (len(c.From) > 0 || c.inherited && c.refused == 0):
 		return c.take(now)
 	}
 	c.asked++
@@ -155,6 +167,9 @@ func (c *claim) hearAsHolder(now time.Time, p packet) deed {
 		return drop
 	case !c.Mine && p.isQuestion() && p.target == c.addr:
 		return c.offer(now)
+	case !c.doubt && p.isQuestion() && p.target == c.addr && now.Sub(c.spoke) >= askInterval:
+		c.spoke = now // an earlier holder has returned, and lets go only when it hears this
+		return announce
 	}
 	return 0
 }

@@ -76,6 +76,30 @@ func TestOneHolderInTheEnd(t *testing.T) {
 }
 
 // TestHolderSpeaksEachMinute: switches and neighbours forget where an address is.
+// An unplugged holder cannot know that it was replaced.
+func TestUnpluggedHolder(t *testing.T) {
+	for _, notices := range []bool{true, false} {
+		old, next := &claim{addr: shared, own: hardware{1}}, &claim{addr: shared, own: hardware{2}}
+		w := &wire{now: time.Unix(0, 0), claims: []*claim{old, next}}
+		old.set(w.now, Claim{Mine: true})
+		next.set(w.now, Claim{})
+		w.run(200 * time.Second)
+		old.setIsolated(w.now, notices)
+		next.set(w.now, Claim{Mine: true})
+		w.claims = []*claim{next}
+		if w.run(askInterval + 20*time.Millisecond); !next.held {
+			t.Fatal("the successor needs more than one question")
+		}
+		w.run(15 * time.Second)
+		if w.claims = []*claim{old, next}; !notices {
+			old.set(w.now, Claim{}) // it has reached a server
+		}
+		if w.run(2 * askInterval); old.held || !next.held {
+			t.Errorf("after its return (it noticed the cut: %t) the holders are %v", notices, w.holders())
+		}
+	}
+}
+
 func TestHolderSpeaksEachMinute(t *testing.T) {
 	c := &claim{addr: shared, own: hardware{1}}
 	start := time.Unix(0, 0)

@@ -81,10 +81,11 @@ type Keeper struct {
 	// that is to be its own, each time that it has tried. It must not block.
 	Trouble func(addr netip.Addr, why string)
 
-	mu   sync.Mutex
-	want map[netip.Addr]Claim
-	held []netip.Addr
-	kick chan struct{}
+	mu       sync.Mutex
+	want     map[netip.Addr]Claim
+	held     []netip.Addr
+	isolated bool
+	kick     chan struct{}
 }
 
 // New opens the records of an earlier process. What it held is kept until Set says
@@ -122,6 +123,20 @@ func (k *Keeper) Set(want map[netip.Addr]Claim) {
 	select {
 	case k.kick <- struct{}{}:
 	default:
+	}
+}
+
+// SetIsolated says whether this machine seems to be cut off from the network. Its addresses may move
+// meanwhile, so it keeps them without announcements, and lets go as soon as another machine replies.
+func (k *Keeper) SetIsolated(isolated bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.isolated != isolated {
+		k.isolated = isolated
+		select {
+		case k.kick <- struct{}{}:
+		default:
+		}
 	}
 }
 

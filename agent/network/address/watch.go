@@ -79,7 +79,7 @@ func (w *watch) look(now time.Time) {
 	asleep := !w.looked.IsZero() && now.Sub(w.looked) > 3*lookInterval
 	w.looked = now
 	w.mu.Lock()
-	want := maps.Clone(w.want)
+	want, isolated := maps.Clone(w.want), w.isolated
 	w.mu.Unlock()
 	var machine *links
 	if len(want) > 0 {
@@ -96,6 +96,7 @@ func (w *watch) look(now time.Time) {
 			w.claims[addr] = h
 		}
 		h.set(now, claim)
+		h.setIsolated(now, isolated)
 		w.say(h, &h.homeless, w.settle(now, h, machine, asleep))
 	}
 	for addr, h := range w.claims {

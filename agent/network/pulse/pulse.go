@@ -1,123 +1,99 @@
-// Package pulse notices within ten seconds that another node has lost its power.
+// Package pulse detects within a second that another machine has stopped responding.
 //
-// The cluster gives a silent node 40 seconds before it believes that, for it
-// replaces the node's pods. Whoever connects to a Service does not want to wait for
-// it. So each node asks the others' kernels for a sign of life, which they give
-// also while their agent is stopped or upgraded.
-//
-// A false alarm must cost nobody a connection: a node that does not answer gets no
-// new ones as long as there are other endpoints, and keeps those that it has. One
-// that has never answered is not judged: its network may not allow it.
+// It sends ICMP echo requests. The kernel replies to them, so an agent that is stopped, upgraded or
+// starved causes no alarm. A few peers are probed five times a second, and the others in rotation, so
+// the traffic does not grow with the cluster. A peer that has never replied is not judged: its network
+// may drop ICMP.
 package pulse
 
 import (
 	"maps"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-const (
-	// Interval is the time between two questions to the same node.
-	Interval = 2 * time.Second
-	// patience is how many questions in a row stay without an answer before a node
-	// is lost. The last of them is given time for it, so that it is noticed in four
-	// intervals at most.
-	patience = 3
-)
+// Interval is the time in which the rotation probes 20 peers.
+const Interval = 2 * time.Second
 
-// nodes is what is known of the others. It is safe for concurrent use.
-type nodes struct {
-	mu    sync.Mutex
-	known map[netip.Addr]*node
+// Peer is a machine to probe.
+type Peer struct {
+	Name string
+	// Frequent peers are probed in every round. There must be only a few.
+	Frequent bool
 }
 
-type node struct {
-	name     string
-	heard    bool // it has answered once
-	answered bool // the last question
-	missed   int  // questions in a row
+// Silence describes a peer that does not respond.
+type Silence struct {
+	Name  string
+	State wire.ProbeState
+	Since time.Time // of the first probe without a reply; zero for wire.ProbeUnknown
 }
 
-// set replaces the list. What is known of an address stays as long as it is a
-// node's.
-func (n *nodes) set(list map[netip.Addr]string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	next := make(map[netip.Addr]*node, len(list))
-	for ip, name := range list {
-		if old := n.known[ip]; old != nil && old.name == name {
-			next[ip] = old
-		} else {
-			next[ip] = &node{name: name, answered: true}
-		}
-	}
-	n.known = next
-}
-
-// ask begins a round of questions, and says whom to ask.
-func (n *nodes) ask() []netip.Addr {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, o := range n.known {
-		if !o.answered {
-			o.missed++
-		}
-		o.answered = false
-	}
-	return slices.Collect(maps.Keys(n.known))
-}
-
-// answer takes a sign of life, and reports whether the node was thought lost.
-func (n *nodes) answer(from netip.Addr) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	o := n.known[from]
-	if o == nil {
-		return false
-	}
-	back := o.lost()
-	o.heard, o.answered, o.missed = true, true, 0
-	return back
-}
-
-func (o *node) lost() bool { return o.heard && o.missed >= patience }
-
-// lost names the nodes that do not answer.
-func (n *nodes) lost() map[string]bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	out := map[string]bool{}
-	for _, o := range n.known {
-		if o.lost() {
-			out[o.name] = true
-		}
-	}
-	return out
-}
-
-// Watch asks the other nodes. Make it with New, then call Run.
+// Watch probes peers. Make it with NewWatch, then call Run. It is safe for concurrent use.
 type Watch struct {
-	nodes nodes
-	tell  func(lost map[string]bool)
+	onChange func(map[netip.Addr]Silence)
 
-	mu   sync.Mutex
-	told map[string]bool
+	mu      sync.Mutex
+	tracker tracker
+
+	reported map[netip.Addr]Silence // belongs to Run
 }
 
-// New returns a Watch that tells which nodes do not answer, whenever that changes.
-func New(tell func(lost map[string]bool)) *Watch { return &Watch{tell: tell} }
+// NewWatch returns a Watch. Run calls onChange with all silent peers whenever they change.
+func NewWatch(onChange func(map[netip.Addr]Silence)) *Watch { return &Watch{onChange: onChange} }
 
-// Set replaces the nodes to ask: names by addresses.
-func (w *Watch) Set(list map[netip.Addr]string) { w.nodes.set(list) }
+// New returns a Watch that reports only the names of the peers that have failed.
+//
+// Deprecated: Use NewWatch.
+func New(tell func(lost map[string]bool)) *Watch {
+	var told map[string]bool
+	return NewWatch(func(silent map[netip.Addr]Silence) {
+		if lost := Failed(silent); !maps.Equal(lost, told) {
+			told = lost
+			tell(lost)
+		}
+	})
+}
 
-func (w *Watch) report() {
+// Failed returns the names of the peers whose timeout has passed.
+func Failed(silent map[netip.Addr]Silence) map[string]bool {
+	failed := map[string]bool{}
+	for _, s := range silent {
+		if s.State == wire.ProbeFailed && s.Name != "" {
+			failed[s.Name] = true
+		}
+	}
+	return failed
+}
+
+// SetPeers replaces the peers. What is known of an address stays while its name does.
+func (w *Watch) SetPeers(peers map[netip.Addr]Peer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	lost := w.nodes.lost()
-	if !maps.Equal(lost, w.told) {
-		w.told = lost
-		w.tell(lost)
+	w.tracker.set(peers)
+}
+
+// Set is SetPeers without frequent peers: it takes names by address.
+func (w *Watch) Set(list map[netip.Addr]string) {
+	peers := make(map[netip.Addr]Peer, len(list))
+	for ip, name := range list {
+		peers[ip] = Peer{Name: name}
 	}
+	w.SetPeers(peers)
+}
+
+// step takes the replies since the last step. It returns whom to probe now, and the time to the next step.
+func (w *Watch) step(now time.Time, replies []netip.Addr) (probes []netip.Addr, wait time.Duration) {
+	w.mu.Lock()
+	probes, wait = w.tracker.step(now, replies)
+	silent := w.tracker.silent()
+	w.mu.Unlock()
+	if !maps.Equal(silent, w.reported) {
+		w.reported = silent
+		w.onChange(silent)
+	}
+	return probes, wait
 }

@@ -1,42 +1,152 @@
 package pulse
 
 import (
+	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-func TestWhoIsLost(t *testing.T) {
-	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
-	for _, c := range []struct {
-		name   string
-		rounds string // who answers in each round: a, b, both (+) or nobody (-)
-		want   map[string]bool
-	}{
-		{"nobody has ever answered", "-----", map[string]bool{}},
-		{"two questions are no alarm", "+aa", map[string]bool{}},
-		{"three are", "+aaa", map[string]bool{"b": true}},
-		{"back at its first answer", "+aaaa+", map[string]bool{}},
-		{"all others are gone: this node is cut off", "+---", map[string]bool{"a": true, "b": true}},
-	} {
-		var n nodes
-		list := map[netip.Addr]string{a: "a", b: "b"}
-		n.set(list)
-		for _, who := range c.rounds {
-			if got := len(n.ask()); got != 2 {
-				t.Fatalf("%d were asked", got)
+// network drives a Watch on a simulated clock.
+type network struct {
+	watch    *Watch
+	now      time.Time
+	random   *rand.Rand
+	loss     float64 // in each direction
+	rtt      time.Duration
+	down     func(netip.Addr) bool
+	inFlight []reply
+	probes   int
+	silent   map[netip.Addr]Silence
+	failures int // reports with a failed peer
+}
+
+type reply struct {
+	from netip.Addr
+	at   time.Time
+}
+
+func address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}) }
+
+// newNetwork has n peers, named by their number. The first five are frequent.
+func newNetwork(n int) *network {
+	s := &network{now: time.Unix(0, 0), random: rand.New(rand.NewPCG(1, 2)), down: func(netip.Addr) bool { return false }}
+	s.watch = NewWatch(func(silent map[netip.Addr]Silence) {
+		if s.silent = silent; len(Failed(silent)) > 0 {
+			s.failures++
+		}
+	})
+	s.watch.SetPeers(peers(n))
+	return s
+}
+
+func peers(n int) map[netip.Addr]Peer {
+	list := map[netip.Addr]Peer{}
+	for i := range n {
+		list[address(i)] = Peer{Name: fmt.Sprint(i), Frequent: i < wire.ObserversPerNode}
+	}
+	return list
+}
+
+func (s *network) run(d time.Duration) {
+	for end := s.now.Add(d); !s.now.After(end); {
+		var arrived []netip.Addr
+		s.inFlight = slices.DeleteFunc(s.inFlight, func(r reply) bool {
+			if !r.at.After(s.now) {
+				arrived = append(arrived, r.from)
 			}
-			n.set(maps.Clone(list)) // which says nothing new
-			if who == 'a' || who == '+' {
-				n.answer(a)
-			}
-			if who == 'b' || who == '+' {
-				n.answer(b)
+			return !r.at.After(s.now)
+		})
+		probes, wait := s.watch.step(s.now, arrived)
+		for _, ip := range probes {
+			if s.probes++; !s.down(ip) && s.random.Float64() >= s.loss && s.random.Float64() >= s.loss {
+				s.inFlight = append(s.inFlight, reply{ip, s.now.Add(s.rtt + time.Duration(s.random.Float64()*float64(s.rtt)/4))})
 			}
 		}
-		n.ask()
-		if got := n.lost(); !maps.Equal(got, c.want) {
-			t.Errorf("%s: lost %v, want %v", c.name, got, c.want)
+		s.now = s.now.Add(wait)
+	}
+}
+
+func TestWhoIsLost(t *testing.T) {
+	s := newNetwork(25)
+	want := func(when string, names ...string) {
+		t.Helper()
+		if got := slices.Sorted(maps.Keys(Failed(s.silent))); !slices.Equal(got, names) {
+			t.Fatalf("%s: %v have failed, want %v", when, got, names)
+		}
+	}
+	s.down = func(netip.Addr) bool { return true }
+	s.run(time.Minute)
+	if want("without ICMP"); len(s.silent) != 5 || s.silent[address(0)].State != wire.ProbeUnknown {
+		t.Fatalf("without ICMP: %v", s.silent)
+	}
+	s.down = func(netip.Addr) bool { return false }
+	s.run(time.Minute)
+
+	s.down = func(ip netip.Addr) bool { return ip == address(1) || ip == address(17) }
+	cut := s.now
+	s.run(350 * time.Millisecond)
+	if want("after 350 ms"); s.silent[address(1)] != (Silence{"1", wire.ProbeSuspect, cut}) {
+		t.Fatalf("after 350 ms: %v", s.silent)
+	}
+	s.watch.SetPeers(peers(25)) // which says nothing new
+	s.run(200 * time.Millisecond)
+	want("after 600 ms", "1")
+	s.run(Interval + time.Second)
+	want("after a rotation", "1", "17")
+
+	s.down = func(netip.Addr) bool { return false }
+	s.run(3 * round)
+	want("after their return")
+	s.down = func(ip netip.Addr) bool { return ip == address(1) }
+	s.run(600 * time.Millisecond)
+	want("an outage does not lengthen the timeout", "1")
+}
+
+func TestNoAlarmOnABadNetwork(t *testing.T) {
+	for _, c := range []struct {
+		loss float64
+		rtt  time.Duration
+	}{{0.05, 0}, {0, 80 * time.Millisecond}, {0.05, 80 * time.Millisecond}, {0.1, 300 * time.Millisecond}} {
+		s := newNetwork(10)
+		s.loss, s.rtt = c.loss, c.rtt
+		if s.run(20 * time.Minute); s.failures > 0 {
+			t.Errorf("%d alarms in 20 minutes with %v loss and an RTT of %v", s.failures, c.loss, c.rtt)
+		}
+		s.down = func(ip netip.Addr) bool { return ip == address(0) }
+		if s.run(2 * time.Second); !Failed(s.silent)["0"] {
+			t.Errorf("no alarm after 2 s with %v loss and an RTT of %v", c.loss, c.rtt)
+		}
+	}
+}
+
+func TestPausedObserverAccusesNobody(t *testing.T) {
+	s := newNetwork(5)
+	s.run(time.Second)
+	for range 3 {
+		s.inFlight, s.now = nil, s.now.Add(30*time.Second)
+		s.run(0)
+	}
+	if s.run(time.Second); s.failures > 0 || len(s.silent) > 0 {
+		t.Errorf("%d alarms, silent: %v", s.failures, s.silent)
+	}
+}
+
+func TestProbeTrafficIsConstant(t *testing.T) {
+	for _, n := range []int{10, 500, 5000} {
+		s := newNetwork(n)
+		s.run(time.Minute - round)
+		if rate := s.probes / 60; rate != 35 {
+			t.Errorf("%d probes a second with %d peers, want 35", rate, n)
+		}
+		s.probes, s.down = 0, func(netip.Addr) bool { return true }
+		if s.run(time.Minute); s.probes/60 > 120 {
+			t.Errorf("%d probes a second with %d dead peers", s.probes/60, n)
 		}
 	}
 }

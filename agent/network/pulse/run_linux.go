@@ -6,83 +6,90 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// ICMP's messages for "are you there?" and "yes".
+// The ICMP message types.
 const echo, echoReply = 8, 0
 
-// Run asks until ctx ends.
+// maxReplies limits what one step reads.
+const maxReplies = 1024
+
+// Run probes until ctx ends. It reads the replies only when it sends, so they cause no wakeups, and
+// none that has arrived counts as a miss.
 func (w *Watch) Run(ctx context.Context) error {
-	c, err := net.ListenIP("ip4:icmp", nil)
-	if err != nil {
-		return fmt.Errorf("send liveness pings to other nodes: %w", err)
-	}
-	defer c.Close()
-	stop := context.AfterFunc(ctx, func() { c.Close() })
-	defer stop()
-	if err := onlyReplies(c); err != nil {
-		return fmt.Errorf("send liveness pings to other nodes: %w", err)
-	}
 	id := uint16(rand.Uint32())
-	heard := make(chan error, 1)
-	go func() { heard <- w.hear(c, id) }()
-	// A node that is gone is told by questions without an answer, not by the clock:
-	// a process that was stopped for a while has not asked.
-	tick := time.NewTicker(Interval)
-	defer tick.Stop()
-	for sequence := uint16(0); ; sequence++ {
-		for _, ip := range w.nodes.ask() {
-			// That it cannot be sent is as good as no answer.
-			_, _ = c.WriteToIP(question(id, sequence), &net.IPAddr{IP: ip.AsSlice()})
-		}
-		w.report()
-		select {
-		case <-tick.C:
-		case err := <-heard:
-			if ctx.Err() != nil {
-				return nil
-			}
-			return err
-		}
-	}
-}
-
-func (w *Watch) hear(c *net.IPConn, id uint16) error {
-	buffer := make([]byte, 64)
-	for {
-		n, from, err := c.ReadFromIP(buffer)
-		if err != nil {
-			return fmt.Errorf("receive liveness pings from other nodes: %w", err)
-		}
-		if n < 8 || buffer[0] != echoReply || binary.BigEndian.Uint16(buffer[4:]) != id {
-			continue
-		}
-		if ip, ok := netip.AddrFromSlice(from.IP.To4()); ok && w.nodes.answer(ip) {
-			w.report()
-		}
-	}
-}
-
-// onlyReplies has the kernel keep all other ICMP messages to itself.
-func onlyReplies(c *net.IPConn) error {
-	const filter = 1 // ICMP_FILTER
-	raw, err := c.SyscallConn()
+	fd, err := openSocket(id)
 	if err != nil {
-		return err
+		return fmt.Errorf("open the ICMP socket for probes of other nodes: %w", err)
 	}
-	var failed error
-	err = raw.Control(func(fd uintptr) {
-		failed = unix.SetsockoptInt(int(fd), unix.SOL_RAW, filter, ^(1 << echoReply))
-	})
-	return errors.Join(err, failed)
+	defer unix.Close(fd)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for sequence := uint16(0); ; sequence++ {
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			return nil
+		}
+		replies, err := receive(fd)
+		if err != nil {
+			return fmt.Errorf("receive replies to probes of other nodes: %w", err)
+		}
+		probes, wait := w.step(time.Now(), replies)
+		for _, ip := range probes {
+			if ip.Is4() {
+				_ = unix.Sendto(fd, request(id, sequence), 0, &unix.SockaddrInet4{Addr: ip.As4()}) // an error counts as a miss
+			}
+		}
+		timer.Reset(wait)
+	}
 }
 
-func question(id, sequence uint16) []byte {
+// openSocket returns a raw socket that receives only the echo replies with this ID. The pings of
+// other programs would fill its buffer.
+func openSocket(id uint16) (int, error) {
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.IPPROTO_ICMP)
+	if err != nil {
+		return -1, err
+	}
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LDX | unix.BPF_B | unix.BPF_MSH}, // the length of the IP header
+		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_IND},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: echoReply, Jf: 3},
+		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: 4},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(id), Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: 128},
+		{Code: unix.BPF_RET | unix.BPF_K},
+	}
+	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}); err != nil {
+		return -1, errors.Join(err, unix.Close(fd))
+	}
+	return fd, nil
+}
+
+// receive returns the senders of the replies that wait in the socket.
+func receive(fd int) (senders []netip.Addr, err error) {
+	var buffer [128]byte
+	for range maxReplies {
+		_, from, err := unix.Recvfrom(fd, buffer[:], 0)
+		if errors.Is(err, unix.EAGAIN) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		if address, ok := from.(*unix.SockaddrInet4); ok {
+			senders = append(senders, netip.AddrFrom4(address.Addr))
+		}
+	}
+	return senders, nil
+}
+
+func request(id, sequence uint16) []byte {
 	m := []byte{echo, 0, 0, 0}
 	m = binary.BigEndian.AppendUint16(m, id)
 	m = binary.BigEndian.AppendUint16(m, sequence)
