@@ -19,6 +19,7 @@ type apiHandler struct {
 	*replica
 	readiness *readiness
 	live      *liveness
+	probes    *probeReports
 	status    *statusReporter
 	discovery *discovery
 	transfer  *leaderTransfer
@@ -29,7 +30,7 @@ type apiHandler struct {
 // transfer, meeting and the server list. Who may use them is decided by Config.Agent,
 // Config.Admin and Config.Member.
 func (n *Node) Handler() http.Handler {
-	h := &apiHandler{&n.replica, n.readiness, n.live, n.status, n.discovery, n.transfer, n.forwarder}
+	h := &apiHandler{&n.replica, n.readiness, n.live, n.probes, n.status, n.discovery, n.transfer, n.forwarder}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+wire.PathHeartbeat, h.serveHeartbeat)
 	mux.HandleFunc("GET "+wire.PathStatus, h.serveStatus)
@@ -93,6 +94,11 @@ func (h *apiHandler) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	if !h.readJSON(w, r, &beat) {
 		return
 	}
+	if err := validateProbeReport(beat.Probes); err != nil {
+		h.writeJSON(w, http.StatusBadRequest, wire.Error{Message: err.Error()})
+		return
+	}
+	h.probes.receive(node, beat.Probes) // also during an election: the next leader needs it
 	// Without the refusal, a node that reaches only this server would stay Ready and get no pods.
 	replicas, err := 0, h.readiness.redirect()
 	if err == nil {

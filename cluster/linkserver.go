@@ -17,6 +17,7 @@ func (n *Node) linkRoutes() http.Handler {
 	mux.HandleFunc("POST "+wire.LinkReadIndex, n.reads.serveLink)
 	mux.HandleFunc("POST "+wire.LinkTerm, n.serveTerm)
 	mux.HandleFunc("POST "+wire.LinkHeartbeat, n.live.serveHeartbeat)
+	mux.HandleFunc("POST "+wire.LinkProbes, n.probes.serveLink)
 	mux.HandleFunc("POST "+wire.LinkAges, n.live.serveAges)
 	mux.HandleFunc("POST "+wire.LinkStatus, n.status.serveLink)
 	mux.HandleFunc("POST "+wire.LinkTransfer, n.transfer.serveLink)

@@ -48,6 +48,7 @@ type Node struct {
 	commandLevels *commandLevels
 	stateChecker  *stateChecker
 	live          *liveness
+	probes        *probeReports
 }
 
 // New opens the storage and starts the node. The node owns the transport and
@@ -146,6 +147,7 @@ func (n *Node) wire() {
 	n.commandLevels = &commandLevels{replica: r, peers: n.peers, batch: n.batch, members: n.members, status: n.status}
 	n.stateChecker = &stateChecker{replica: r, health: n.health, peers: n.peers, transfer: n.transfer}
 	n.live = newLiveness(r, n.health, n.peers)
+	n.probes = newProbeReports(r, n.peers)
 }
 
 // startRaft gives the log and the state machine to Raft. If Raft does not start, the
@@ -181,9 +183,10 @@ func (n *Node) startTasks() {
 	}
 	n.tasks.Go(n.commandLevels.run)
 	n.linkServer = link.NewServer(n.ctx, n.linkRoutes(), n.cfg.MaxForwards+1024, n.logger.Named("link"))
-	keeper := &timekeeper{replica: r, health: n.health, peers: n.peers, batch: n.batch, prune: n.live.prune}
+	keeper := &timekeeper{replica: r, health: n.health, peers: n.peers, batch: n.batch, prune: func() { n.live.prune(); n.probes.prune() }}
 	n.tasks.Go((&leaderWatcher{replica: r, health: n.health, timekeeper: keeper, onReady: n.members.wakePromoter}).run)
 	n.tasks.Go(n.serveLinks)
+	n.tasks.Go(n.probes.run)
 	n.tasks.Go(n.members.promoteLoop)
 	n.tasks.Go(n.reach.watchLeader)
 	n.tasks.Go(n.members.removeDeadLoop)
