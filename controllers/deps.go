@@ -38,6 +38,8 @@ type Deps struct {
 	// Ages returns the time since each node's last heartbeat, according to a quorum of the servers.
 	// If it fails, no node is marked as lost.
 	Ages func(context.Context) (map[string]time.Duration, error)
+	// Probes is what the agents report about silent nodes. If it is nil, no node gets an early verdict.
+	Probes ProbeSource
 	// Usage asks the agents of some nodes for the resource usage of their pods. It omits those that
 	// do not respond, and returns the error of one of them. It may be nil.
 	Usage func(ctx context.Context, nodes []string) (map[string]*wire.Usage, error)
@@ -93,6 +95,16 @@ type Leadership interface {
 	// LeadershipChanged returns a channel that is closed when Leadership may return
 	// something else. Take the channel first, and call Leadership after it.
 	LeadershipChanged() <-chan struct{}
+}
+
+// ProbeSource is what one server knows of the agents' probes and heartbeats. cluster.Node is one.
+type ProbeSource interface {
+	// ProbeReports returns the current reports of silent nodes, by observer.
+	ProbeReports() map[string]wire.ProbeReport
+	// ProbeReportsChanged receives a value after a report has arrived.
+	ProbeReportsChanged() <-chan struct{}
+	// LocalAges returns the time since each node's last heartbeat. It does not block.
+	LocalAges() map[string]time.Duration
 }
 
 // Aggregator reaches the extension API servers. api.Server has one.

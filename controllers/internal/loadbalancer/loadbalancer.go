@@ -34,8 +34,9 @@ type balancer struct {
 	service *corev1.Service
 	// ready are the nodes with a ready endpoint. anywhere: there is an endpoint that
 	// belongs to no node, so every node reaches it equally well.
-	ready    map[string]bool
-	anywhere bool
+	ready         map[string]bool
+	anywhere      bool
+	sliceVersions []string // of its EndpointSlices
 
 	ip      netip.Addr // invalid: none
 	owner   string
@@ -62,8 +63,7 @@ type controller struct {
 	gatherAges plan.GatherFunc
 	// balancing is set while load balancers exist. Only then are heartbeat ages needed.
 	balancing bool
-	// ownedSince has the time since which each node has owned a VIP; see recordOwners.
-	ownedSince map[string]time.Time
+	owners    map[string]ownership // by node; see recordOwners
 }
 
 // serverAddresses are the HOST:PORT addresses of the API servers.
@@ -168,6 +168,7 @@ func findEndpoints(w *plan.World, all []*balancer) {
 }
 
 func (b *balancer) addEndpoints(slice *discoveryv1.EndpointSlice) {
+	b.sliceVersions = append(b.sliceVersions, slice.ResourceVersion)
 	for i := range slice.Endpoints {
 		switch e := &slice.Endpoints[i]; {
 		case !ptr.Deref(e.Conditions.Ready, true):

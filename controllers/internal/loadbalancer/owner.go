@@ -5,11 +5,15 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
@@ -18,38 +22,65 @@ import (
 // seconds. As soon as an agent knows that its node owns a VIP, it sends one each second.
 const idleGrace = 15 * time.Second
 
+// ownership is what a VIP owner's agent has to know.
+type ownership struct {
+	since     time.Time
+	endpoints string    // the versions of its Services' EndpointSlices
+	changed   time.Time // when they last changed
+}
+
 // recordOwners records since when each node has owned a VIP. HolderGrace counts from then at the
 // earliest, because the agent did not send a heartbeat each second before. For VIPs that an earlier
 // leader has assigned, it counts from the start of the term.
 func (st *controller) recordOwners(w *plan.World, all []*balancer) {
-	before := st.ownedSince
-	now := map[string]time.Time{}
+	endpoints := map[string][]string{}
 	for _, b := range all {
-		owner := b.service.Annotations[resource.AnnotationHolder]
-		if since, known := before[owner]; known {
-			now[owner] = since
-		} else if owner != "" && before == nil {
-			now[owner] = w.TermStart
-		} else if owner != "" {
-			now[owner] = w.Now
+		if owner := b.service.Annotations[resource.AnnotationHolder]; owner != "" {
+			endpoints[owner] = append(append(endpoints[owner], string(b.service.UID)), b.sliceVersions...)
 		}
 	}
-	st.ownedSince = now
+	before := st.owners
+	st.owners = map[string]ownership{}
+	for owner, list := range endpoints {
+		o, known := before[owner]
+		if !known {
+			o.since = w.Now
+		}
+		if before == nil {
+			o.since = w.TermStart
+		}
+		slices.Sort(list)
+		if text := strings.Join(list, " "); text != o.endpoints {
+			o.endpoints = text
+			if age := w.HeartbeatAge(owner); !known || age < w.Elapsed(o.changed) { // else an earlier change still waits
+				o.changed = w.Now
+			}
+		}
+		st.owners[owner] = o
+	}
 }
 
-// eligibleOwners returns the nodes that can own a VIP now: they are ready, their last heartbeat is
-// recent, and no label excludes them.
+// eligibleOwners returns the nodes that can own a VIP now: they are ready, have no early verdict, their
+// last heartbeat is recent, and no label excludes them.
 func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev1.Node) map[string]bool {
 	fit := map[string]bool{}
 	for _, node := range nodes {
 		_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
-		if excluded || node.DeletionTimestamp != nil || nodeutil.ReadyStatus(node) != corev1.ConditionTrue {
+		o, owns := st.owners[node.Name]
+		waits := owns && w.Config.HolderGrace > config.Default().HolderGrace
+		if excluded || node.DeletionTimestamp != nil || nodeutil.ReadyStatus(node) != corev1.ConditionTrue || wire.VerdictOf(node) != wire.Reachable && !waits {
 			continue
 		}
 		if w.Ages != nil {
 			left := max(idleGrace, w.Config.HolderGrace) - w.NodeAge(node)
-			if since, holds := st.ownedSince[node.Name]; holds {
-				left = w.Config.HolderGrace - min(w.NodeAge(node), w.Elapsed(since))
+			if owns {
+				left = w.Config.HolderGrace - min(w.NodeAge(node), w.Elapsed(o.since))
+			}
+			// The kernel serves a VIP while the agent is stopped, until its rules are out of date.
+			if changed := w.Elapsed(o.changed); owns && left <= 0 && observersHear(w, nodes, node.Name) {
+				if left = time.Second; changed < w.NodeAge(node) {
+					left = w.Config.HolderGrace - changed
+				}
 			}
 			if left <= 0 {
 				continue
@@ -59,6 +90,21 @@ func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev
 		fit[node.Name] = true
 	}
 	return fit
+}
+
+// observersHear reports whether a majority of a node's observers gets replies from it.
+func observersHear(w *plan.World, nodes []*corev1.Node, name string) bool {
+	if w.Reports == nil {
+		return false
+	}
+	observers, hear := wire.NewObserverRing(nodes).Observers(name), 0
+	for _, node := range nodes {
+		if slices.Contains(observers, node.Name) && slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) && w.NodeAge(node) < idleGrace &&
+			!slices.ContainsFunc(w.Reports[node.Name].Results, func(r wire.ProbeResult) bool { return r.Node == name }) {
+			hear++
+		}
+	}
+	return 2*hear > len(observers)
 }
 
 // assignOwners chooses a node for each VIP. The current owner stays if it can. Otherwise it is a

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -25,7 +26,10 @@ type World struct {
 	// Ages is the time since each node's last heartbeat, for controllers that gather it. If it is
 	// nil, no node may be marked as lost. A node without an entry has sent none since the
 	// controllers started.
-	Ages      map[string]time.Duration
+	Ages map[string]time.Duration
+	// Reports are the agents' reports of silent nodes, by observer. They are gathered with Ages. If
+	// they are nil, nothing is known of the probes.
+	Reports   map[string]wire.ProbeReport
 	TermStart time.Time // when the controllers of this term started
 	// Gathered is what the controller's Gather function has collected for this pass, or nil.
 	Gathered any

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -46,6 +47,10 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		}
 		return ""
 	})
+	unreachable := plan.Memoize(func(name string) bool {
+		node := plan.Lookup[*corev1.Node](w, res.Nodes, "", name)
+		return node != nil && wire.VerdictOf(node) != wire.Reachable
+	})
 	for service := range plan.Each[*corev1.Service](w, p, res.Services) {
 		if service.DeletionTimestamp != nil {
 			continue
@@ -57,7 +62,9 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 			continue
 		}
 		pods := plan.Selected[*corev1.Pod](w, res.Pods, service.Namespace, labels.SelectorFromValidatedSet(service.Spec.Selector))
-		p.Add(podSlices(service).Reconcile(w, groupEndpoints(service, pods, zone), ours, w.NamespaceActive(service.Namespace))...)
+		groups := groupEndpoints(service, pods, zone)
+		avoidUnreachable(service, groups, unreachable)
+		p.Add(podSlices(service).Reconcile(w, groups, ours, w.NamespaceActive(service.Namespace))...)
 	}
 	dropStraySlices(w, p, sliceManager)
 	return p, w.Err
@@ -75,7 +82,8 @@ func affects(i *plan.Impact) {
 	case res.Pods:
 		addServices(plan.Versions[*corev1.Pod](i))
 	case res.Nodes:
-		if n := plan.Versions[*corev1.Node](i); len(n) < 2 || n[0].Labels[corev1.LabelTopologyZone] != n[1].Labels[corev1.LabelTopologyZone] {
+		if n := plan.Versions[*corev1.Node](i); len(n) < 2 || n[0].Labels[corev1.LabelTopologyZone] != n[1].Labels[corev1.LabelTopologyZone] ||
+			wire.VerdictOf(n[0]) != wire.VerdictOf(n[1]) {
 			addServices(plan.Find[*corev1.Pod](i.World, index.OnNode(i.Key.Name)))
 		}
 	case fsm.ReservationResource:

@@ -1,0 +1,78 @@
+package loadbalancer
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+)
+
+// In each case the agent of the owner w1 falls silent.
+func TestVIPFollowsTheVerdict(t *testing.T) {
+	unknown := wire.ProbeReport{Results: []wire.ProbeResult{{Node: "w1", State: wire.ProbeUnknown}}}
+	for _, tc := range []struct {
+		name        string
+		verdict     wire.Verdict
+		holderGrace time.Duration
+		reports     map[string]wire.ProbeReport
+		rollout     bool
+		movesAfter  int // seconds; -1: not within 30
+	}{
+		{name: "its machine is gone", verdict: wire.Unreachable},
+		{name: "a longer grace", verdict: wire.Unreachable, holderGrace: 20 * time.Second, movesAfter: 20},
+		{name: "its machine responds", reports: map[string]wire.ProbeReport{}, movesAfter: -1},
+		{name: "its rules become outdated", reports: map[string]wire.ProbeReport{}, rollout: true, movesAfter: 14},
+		{name: "no ICMP", reports: map[string]wire.ProbeReport{"w2": unknown}, movesAfter: 4},
+		{name: "early failover is off", movesAfter: 4},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+				c.Config.LoadBalancerRange, c.Config.HolderGrace = ranges(t, "192.0.2.10"), max(tc.holderGrace, c.Config.HolderGrace)
+				slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web-1", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}}}
+				nodes := c.ReadyNodes("w1", "w2")
+				for _, node := range nodes {
+					plantest.Edit(c, node, func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{nodefeature.Observer} })
+					slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{"10.42.0.2"}, NodeName: &node.Name})
+				}
+				web := plantest.Service("web", intstr.FromInt32(80))
+				web.Spec.Type = corev1.ServiceTypeLoadBalancer
+				web, slice = plantest.Create(c, web), plantest.Create(c, slice)
+				planner := newBalancerPlanner()
+				owner := func() string {
+					c.Settle(func(w *plan.World) (*plan.Plan, error) { w.Reports = tc.reports; return planner(w) })
+					return plantest.Read(c, web).Annotations[resource.AnnotationHolder]
+				}
+				if got := owner(); got != "w1" {
+					t.Fatalf("the first owner is %q", got)
+				}
+				time.Sleep(time.Second) // in a bubble
+				c.Heartbeat("w1")
+				if tc.verdict != "" {
+					plantest.Edit(c, nodes[0], func(n *corev1.Node) { wire.SetVerdict(n, tc.verdict, time.Now()) })
+				}
+				moved := -1
+				for second := 0; second < 30 && moved < 0; second++ {
+					if c.Heartbeat("w2"); tc.rollout && second >= 10 {
+						plantest.Edit(c, slice, func(s *discoveryv1.EndpointSlice) { s.Endpoints[1].Addresses[0] += "0" })
+					}
+					if owner() == "w2" {
+						moved = second
+					}
+					time.Sleep(time.Second)
+				}
+				if moved != tc.movesAfter {
+					t.Errorf("the VIP moved after %d s, want %d", moved, tc.movesAfter)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,39 @@
+package service
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
+)
+
+// avoidUnreachable marks the endpoints on nodes with an early verdict as not ready. The verdict may be
+// wrong, so an endpoint stays if no reachable one serves one of its ports.
+func avoidUnreachable(service *corev1.Service, groups map[string]*endpointslice.PortGroup, unreachable func(node string) bool) {
+	if service.Spec.PublishNotReadyAddresses || ptr.Deref(service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal {
+		return // readiness does not matter, or each node's endpoints are the last ones of its own clients
+	}
+	lost := func(e *discoveryv1.Endpoint) bool { return e.NodeName != nil && unreachable(*e.NodeName) }
+	served, anyServed := map[string]bool{}, false // by port name
+	for _, g := range groups {
+		if slices.ContainsFunc(g.Endpoints, func(e discoveryv1.Endpoint) bool { return *e.Conditions.Ready && !lost(&e) }) {
+			anyServed = true
+			for _, port := range g.Ports {
+				served[*port.Name] = true
+			}
+		}
+	}
+	for _, g := range groups {
+		if !anyServed || slices.ContainsFunc(g.Ports, func(port discoveryv1.EndpointPort) bool { return !served[*port.Name] }) {
+			continue
+		}
+		for i := range g.Endpoints {
+			if e := &g.Endpoints[i]; lost(e) {
+				e.Conditions.Ready, e.Conditions.Serving = ptr.To(false), ptr.To(false)
+			}
+		}
+	}
+}

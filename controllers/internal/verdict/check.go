@@ -1,0 +1,152 @@
+package verdict
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	// A check makes several attempts, because TCP repeats a lost SYN only after a second. Each attempt
+	// waits until the last one has had attemptGap.
+	attempts, attemptGap = 3, 80 * time.Millisecond
+	// checkPause is the time between two checks of one node.
+	checkPause = 250 * time.Millisecond
+	// maxChecks is how many nodes are checked at once.
+	maxChecks = 64
+	// kickPause is the shortest time between two passes that reports start.
+	kickPause = 10 * time.Millisecond
+)
+
+// dialFunc reports whether the kernel at an address responds before ctx ends.
+type dialFunc func(ctx context.Context, address string) bool
+
+// dial opens a TCP connection and sends nothing. A refusal is a response too: the agent may be stopped.
+func dial(ctx context.Context, address string) bool {
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	if err == nil {
+		conn.Close()
+	}
+	// Without a descriptor the check has no result, which must not count against the node.
+	return err == nil || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+}
+
+// checkResults says of each checked node whether it responded the last time.
+type checkResults map[string]bool
+
+// checker makes the leader an observer of the nodes that others suspect. It uses TCP, so it also sees
+// a machine that has begun to drop ICMP. It is safe for concurrent use.
+type checker struct {
+	dial   dialFunc
+	wanted chan struct{}
+
+	mu        sync.Mutex
+	addresses map[string]string // by node
+	results   checkResults
+	running   map[string]bool
+}
+
+func newChecker(dial dialFunc) *checker {
+	return &checker{dial: dial, wanted: make(chan struct{}, 1), results: checkResults{}, running: map[string]bool{}}
+}
+
+// exchange sets the nodes to check, and returns the results so far.
+func (c *checker) exchange(addresses map[string]string) checkResults {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.results, func(node string, _ bool) bool { return addresses[node] != c.addresses[node] })
+	if c.addresses = addresses; len(addresses) > 0 {
+		select {
+		case c.wanted <- struct{}{}:
+		default:
+		}
+	}
+	return maps.Clone(c.results)
+}
+
+// run starts checks, and a pass after each new result or report, until ctx ends.
+func (c *checker) run(ctx context.Context, reports <-chan struct{}, kick func()) {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-reports:
+			kick()
+			pause(ctx, kickPause)
+		case <-c.wanted:
+			for node, address := range c.start() {
+				checks.Go(func() {
+					if c.record(node, address, c.check(ctx, address)) {
+						kick()
+					}
+					pause(ctx, checkPause)
+					c.finish(node)
+				})
+			}
+		}
+	}
+}
+
+// start returns the checks to begin. The order of a map is random, so each node gets its turn.
+func (c *checker) start() map[string]string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	started := map[string]string{}
+	for node, address := range c.addresses {
+		if !c.running[node] && len(c.running) < maxChecks {
+			c.running[node], started[node] = true, address
+		}
+	}
+	return started
+}
+
+// record stores a result, and reports whether it is new.
+func (c *checker) record(node, address string, responds bool) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old, known := c.results[node]; known && old == responds || c.addresses[node] != address {
+		return false
+	}
+	c.results[node] = responds
+	return true
+}
+
+func (c *checker) finish(node string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.running, node)
+}
+
+func (c *checker) check(ctx context.Context, address string) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	var dials sync.WaitGroup
+	defer dials.Wait()
+	defer cancel()
+	responded := make(chan struct{}, attempts)
+	for range attempts {
+		dials.Go(func() {
+			if c.dial(ctx, address) {
+				responded <- struct{}{}
+			}
+		})
+		select {
+		case <-responded:
+			return true
+		case <-time.After(attemptGap):
+		}
+	}
+	return len(responded) > 0
+}
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}

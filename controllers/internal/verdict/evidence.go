@@ -1,0 +1,116 @@
+package verdict
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+)
+
+const (
+	// recentHeartbeat is the age up to which any heartbeat shows that the node is alive.
+	recentHeartbeat = 500 * time.Millisecond
+	// transitTime is how long a heartbeat that was sent before a failure may take to be recorded.
+	transitTime = time.Second
+	// kubeletPort is checked if a node names no other.
+	kubeletPort = 10250
+)
+
+// evidence is the sum of the reports, heartbeats and checks.
+type evidence struct {
+	failed    map[string]bool   // the nodes that deserve a verdict
+	addresses map[string]string // of the nodes that the leader must check
+}
+
+// weigh sums up the evidence on all nodes.
+func weigh(w *plan.World, nodes []*corev1.Node) *evidence {
+	e := &evidence{failed: map[string]bool{}, addresses: map[string]string{}}
+	if len(w.Reports) == 0 {
+		return e
+	}
+	ring, byName := wire.NewObserverRing(nodes), map[string]*corev1.Node{}
+	for _, node := range nodes {
+		byName[node.Name] = node
+	}
+	checks, silent := plan.GatheredAs[checkResults](w), map[string]bool{}
+	for _, name := range ring.Members() {
+		observers := slices.DeleteFunc(ring.Observers(name), func(o string) bool { return wire.VerdictOf(byName[o]) != wire.Reachable })
+		suspects, votes := count(w, name, observers)
+		address, ok := addressOf(byName[name])
+		if suspects == 0 || !ok {
+			continue
+		}
+		e.addresses[name] = address
+		responds, checked := checks[name]
+		silent[name] = !responds
+		if 2*votes > len(observers) && checked && !responds {
+			e.failed[name] = true
+		}
+	}
+	if halfIsSilent(w, ring, silent) {
+		clear(e.failed)
+	}
+	return e
+}
+
+// count returns how many observers report a node as silent, and how many of those vote against it. A
+// report does not count if the node's agent has been heard in spite of it.
+func count(w *plan.World, node string, observers []string) (suspects, votes int) {
+	age, heard := w.Ages[node]
+	own, reports := w.Reports[node]
+	for _, observer := range observers {
+		report := w.Reports[observer]
+		i := slices.IndexFunc(report.Results, func(r wire.ProbeResult) bool { return r.Node == node })
+		if i < 0 || report.Results[i].State != wire.ProbeSuspect && report.Results[i].State != wire.ProbeFailed {
+			continue
+		}
+		silence := report.Results[i].Silence + report.Age
+		// Both ends of a broken link report it.
+		reportsBack := reports && own.Age < silence && slices.ContainsFunc(own.Results, func(r wire.ProbeResult) bool {
+			return r.Node == observer && r.State != wire.ProbeUnknown
+		})
+		if reportsBack || heard && age < silence-transitTime {
+			continue
+		}
+		if suspects++; report.Results[i].State == wire.ProbeFailed && (!heard || age >= recentHeartbeat) {
+			votes++
+		}
+	}
+	return suspects, votes
+}
+
+// halfIsSilent reports whether two or more nodes are silent, and they are at least half of all. Nobody
+// can report a node whose observers are all silent, so it counts too unless it sends reports itself.
+func halfIsSilent(w *plan.World, ring *wire.ObserverRing, silent map[string]bool) bool {
+	members, n := ring.Members(), 0
+	for _, name := range slices.Concat(members, members) { // twice, because such a run may wrap around
+		_, reports := w.Reports[name]
+		if _, known := silent[name]; !known && !reports && !slices.ContainsFunc(ring.Observers(name), func(o string) bool { return !silent[o] }) {
+			silent[name] = true
+		}
+	}
+	for _, is := range silent {
+		if is {
+			n++
+		}
+	}
+	return n > 1 && 2*n >= len(members)
+}
+
+// addressOf returns the address of the agent's port, which host firewalls leave open.
+func addressOf(node *corev1.Node) (string, bool) {
+	port := uint16(node.Status.DaemonEndpoints.KubeletEndpoint.Port)
+	if port == 0 {
+		port = kubeletPort
+	}
+	for _, a := range node.Status.Addresses {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
+			return netip.AddrPortFrom(ip, port).String(), true
+		}
+	}
+	return "", false
+}
