@@ -67,8 +67,8 @@ func loseWorker(t *testing.T, c *testCluster, w, server *daemons.Host) time.Dura
 				elsewhere++
 			}
 		}
-		if elsewhere != 6 {
-			return fmt.Errorf("%d are", elsewhere)
+		if elsewhere != 6 || len(after) != 6 { // replacements may come before the eviction
+			return fmt.Errorf("%d of %d are", elsewhere, len(after))
 		}
 		return nil
 	})

@@ -8,25 +8,39 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 )
 
 // Filter makes the machine's nftables drop the packets from an address that are longer
 // than size bytes: all of them for 0. The sender is not told.
 func (m *Machine) Filter(from string, size uint16) error {
+	const totalLength, source = 2, 12 // offsets in the IPv4 header
+	return m.dropInput(
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: source, Len: 4},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: net.ParseIP(from).To4()},
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: totalLength, Len: 2},
+		&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: binaryutil.BigEndian.PutUint16(size)})
+}
+
+// Lose makes the machine drop a random share of the packets that it receives.
+func (m *Machine) Lose(percent uint32) error {
+	return m.dropInput(&expr.Numgen{Register: 1, Type: unix.NFT_NG_RANDOM, Modulus: 100 / percent},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: make([]byte, 4)})
+}
+
+// DropICMP makes the machine drop the ICMP packets that it receives.
+func (m *Machine) DropICMP() error {
+	return m.dropInput(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_ICMP}})
+}
+
+func (m *Machine) dropInput(match ...expr.Any) error {
 	return m.filter(func(c *nftables.Conn, t *nftables.Table) {
 		chain := c.AddChain(&nftables.Chain{Name: "input", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookInput, Priority: nftables.ChainPriorityRaw})
-		const totalLength, source = 2, 12 // offsets in the IPv4 header
-		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: source, Len: 4},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: net.ParseIP(from).To4()},
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: totalLength, Len: 2},
-			&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: binaryutil.BigEndian.PutUint16(size)},
-			&expr.Verdict{Kind: expr.VerdictDrop},
-		}})
+		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: append(match, &expr.Verdict{Kind: expr.VerdictDrop})})
 	})
 }
 
-// Unfilter undoes all calls of Filter.
+// Unfilter undoes all calls of Filter, Lose and DropICMP.
 func (m *Machine) Unfilter() error { return m.filter((*nftables.Conn).DelTable) }
 
 func (m *Machine) filter(change func(*nftables.Conn, *nftables.Table)) error {
