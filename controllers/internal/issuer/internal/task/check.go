@@ -1,0 +1,150 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+const (
+	lookupTimeout = 10 * time.Second
+	probeTimeout  = 2 * time.Second
+	// propagationTimeout is how long the ingress nodes may take to serve a new challenge.
+	propagationTimeout = 10 * time.Second
+	probeInterval      = 100 * time.Millisecond
+	// maxProbed is how many addresses are probed for one name.
+	maxProbed = 16
+)
+
+// errWrongResponse is from a program that is not the proxy, or from a proxy without the challenge.
+var errWrongResponse = errors.New("not the challenge's response")
+
+// check verifies that the hosts resolve to this cluster only, and that it serves the task's
+// challenges there.
+//
+// A tenant chooses the names and controls their DNS. So DNS only selects among Addresses.Own:
+// nothing else is dialled, no redirect is followed, and no response is shown.
+func (r Runner) check(ctx context.Context, t Task) error {
+	for _, host := range t.Hosts {
+		direct, err := r.resolve(ctx, host, t.Addresses)
+		for _, c := range t.Challenges {
+			if err == nil && c.Host == host {
+				err = r.awaitChallenge(ctx, c, direct, t.Addresses.Own)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("%s %w: %w", host, ErrNotHere, err)
+		}
+	}
+	return nil
+}
+
+// resolve returns the cluster's own addresses among those of a host. It fails if the host has one
+// that is neither own nor public, because the CA may pick any.
+func (r Runner) resolve(ctx context.Context, host string, a Addresses) (direct []netip.Addr, err error) {
+	if len(a.Own) == 0 {
+		return nil, errors.New("there is no ingress node yet")
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	var found []netip.Addr
+	if r.Lookup != nil {
+		found, err = r.Lookup(ctx, host)
+	} else {
+		found, err = net.DefaultResolver.LookupNetIP(ctx, "ip", host+".") // the dot turns off search domains
+	}
+	if dns, ok := errors.AsType[*net.DNSError](err); ok && !dns.IsNotFound {
+		return nil, errors.New("the leader's DNS servers fail to resolve it; check the domain's name servers, and the servers' /etc/resolv.conf")
+	}
+	if len(found) == 0 {
+		return nil, fmt.Errorf("it has no address in DNS; create an A record for %s", some(a.Own))
+	}
+	slices.SortFunc(found, netip.Addr.Compare)
+	for _, ip := range found {
+		switch ip = ip.Unmap(); {
+		case slices.Contains(a.Own, ip):
+			direct = append(direct, ip)
+		case !slices.ContainsFunc(a.Public, func(p netip.Prefix) bool { return p.Contains(ip) }):
+			return nil, fmt.Errorf("it resolves to %s, but the proxy is at %s; correct the DNS record, or, if a NAT or load balancer forwards that address, add it to %s in the ConfigMap kube-system/%s",
+				ip, some(a.Own), wire.ACMEPublicAddresses, wire.ACMEConfigMap)
+		}
+	}
+	return direct, nil
+}
+
+// awaitChallenge waits until the addresses serve a challenge. One that does not respond is tolerated
+// if another serves it: a lost machine must not stop renewals. Without direct addresses it is
+// unknown which nodes get the requests, and whether the servers may reach them, so it only waits.
+func (r Runner) awaitChallenge(ctx context.Context, c Challenge, direct, own []netip.Addr) error {
+	targets := direct
+	if len(direct) == 0 {
+		targets = own
+	}
+	targets = targets[:min(len(targets), maxProbed)]
+	errs := make([]error, len(targets))
+	deadline := time.Now().Add(cmp.Or(r.PropagationTimeout, propagationTimeout))
+	var probes errgroup.Group
+	for i, ip := range targets {
+		probes.Go(func() error {
+			for errs[i] = r.probe(ctx, ip, c); errs[i] != nil && time.Now().Before(deadline); errs[i] = r.probe(ctx, ip, c) {
+				if err := sleep(ctx, probeInterval); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	if err := probes.Wait(); err != nil || len(direct) == 0 {
+		return err
+	}
+	if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, errWrongResponse) }); i >= 0 {
+		return fmt.Errorf("port 80 of %s responds with %w; check that no other program has the port, and that the node's agent runs", targets[i], errs[i])
+	}
+	if !slices.Contains(errs, nil) {
+		return fmt.Errorf("the leader gets no response from port 80 of %s; check the node's conditions and the firewalls", some(targets))
+	}
+	return nil
+}
+
+func (r Runner) probe(ctx context.Context, ip netip.Addr, c Challenge) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	u := url.URL{Scheme: "http", Host: netip.AddrPortFrom(ip, cmp.Or(r.HTTPPort, 80)).String(), Path: "/.well-known/acme-challenge/" + c.Token}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return err
+	}
+	req.Host = c.Host
+	resp, err := (&http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 16 << 10}).RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 1024))
+	if err == nil && (resp.StatusCode != http.StatusOK || strings.TrimSpace(string(body)) != c.Response) {
+		err = fmt.Errorf("status %d, %w", resp.StatusCode, errWrongResponse)
+	}
+	return err
+}
+
+// some lists the first few addresses.
+func some(addresses []netip.Addr) string {
+	var texts []string
+	for _, ip := range addresses[:min(len(addresses), 4)] {
+		texts = append(texts, ip.String())
+	}
+	return strings.Join(texts, ", ")
+}

@@ -1,0 +1,361 @@
+package issuer
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/netip"
+	"net/url"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/net/dns/dnsmessage"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/util/cert"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/issuer/internal/task"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+)
+
+// pebble is Let's Encrypt's test CA on loopback, with a DNS server that resolves every name to
+// loopback, and a stand-in for the proxy that serves the challenges of several clusters.
+type pebble struct {
+	url       *url.URL
+	transport *http.Transport
+	httpPort  uint16
+	clusters  sync.Map // by host
+	sites     atomic.Int32
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func startPebble(t *testing.T) *pebble {
+	cache, err := os.UserCacheDir()
+	must(t, err)
+	program := filepath.Join(cache, "shepherd", "pebble")
+	if _, err := os.Stat(program); err != nil {
+		t.Skip("needs pebble: run scripts/setup pebble")
+	}
+	p := &pebble{}
+	proxy := httptest.NewServer(http.HandlerFunc(p.serveChallenge))
+	t.Cleanup(proxy.Close)
+	p.httpPort = proxy.Listener.Addr().(*net.TCPAddr).AddrPort().Port()
+
+	dir := t.TempDir()
+	chain, key, err := cert.GenerateSelfSignedCertKey("127.0.0.1", nil, nil)
+	must(t, err)
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	p.url = &url.URL{Scheme: "https", Host: free.Addr().String()}
+	config := fmt.Sprintf(`{"pebble": {"listenAddress": %q, "certificate": "cert", "privateKey": "key", "httpPort": %d}}`, p.url.Host, p.httpPort)
+	for name, data := range map[string][]byte{"cert": chain, "key": key, "config": []byte(config)} {
+		must(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
+	}
+	cmd := exec.Command(program, "-strict", "-config", "config", "-dnsserver", serveDNS(t))
+	cmd.Dir, cmd.Env = dir, []string{"PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0", "PEBBLE_AUTHZREUSE=0", "PEBBLE_WFE_ORDERS_PER_PAGE=1"}
+	must(t, free.Close())
+	must(t, cmd.Start())
+	t.Cleanup(func() {
+		must(t, cmd.Process.Signal(syscall.SIGKILL))
+		_ = cmd.Wait() // killed
+	})
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(chain)
+	p.transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, MaxIdleConnsPerHost: 64}
+	for deadline, poll := time.Now().Add(time.Minute), time.Tick(20*time.Millisecond); ; <-poll {
+		conn, err := net.Dial("tcp", p.url.Host)
+		if err == nil || time.Now().After(deadline) {
+			must(t, err)
+			must(t, conn.Close())
+			return p
+		}
+	}
+}
+
+func serveDNS(t *testing.T) string {
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	must(t, err)
+	var server sync.WaitGroup
+	t.Cleanup(func() { must(t, conn.Close()); server.Wait() })
+	server.Go(func() {
+		for buf := make([]byte, 1500); ; {
+			n, from, err := conn.ReadFrom(buf)
+			if err != nil {
+				return // closed
+			}
+			var m dnsmessage.Message
+			if m.Unpack(buf[:n]) != nil || len(m.Questions) != 1 {
+				continue
+			}
+			m.Response, m.Authoritative, m.Additionals = true, true, nil
+			if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
+				m.Answers = []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: [4]byte{127, 0, 0, 1}}}}
+			}
+			if out, err := m.Pack(); err == nil {
+				_, _ = conn.WriteTo(out, from) // the client retries
+			}
+		}
+	})
+	return conn.LocalAddr().String()
+}
+
+func (p *pebble) serveChallenge(w http.ResponseWriter, r *http.Request) {
+	host, _, _ := strings.Cut(r.Host, ":")
+	if found, ok := p.clusters.Load(host); ok {
+		c := found.(*pebbleCluster)
+		if m := get[*corev1.ConfigMap](c.cluster, res.ConfigMaps, system, challengesName); m != nil && !(c.firewalled.Load() && strings.Contains(r.UserAgent(), "Pebble")) {
+			if response, ok := strings.CutPrefix(m.Data[path.Base(r.URL.Path)], host+" "); ok {
+				fmt.Fprint(w, response)
+				return
+			}
+		}
+	}
+	http.NotFound(w, r)
+}
+
+// pebbleCluster reaches pebble through a reverse proxy that counts, and injects faults.
+type pebbleCluster struct {
+	*cluster
+	host string
+	// before sees each request to the CA, and returns true if it has responded. after sees each response.
+	before     func(http.ResponseWriter, *http.Request) bool
+	after      func(*http.Response)
+	firewalled atomic.Bool // the CA cannot reach the proxy
+
+	accounts, orders, finalized atomic.Int32
+}
+
+func (p *pebble) newCluster(t *testing.T) *pebbleCluster {
+	lookup := func(context.Context, string) ([]netip.Addr, error) {
+		return []netip.Addr{netip.MustParseAddr("127.0.0.1")}, nil
+	}
+	c := &pebbleCluster{cluster: newCluster(t, task.Runner{Lookup: lookup, HTTPPort: p.httpPort}.Run), host: fmt.Sprintf("site%d.example.test", p.sites.Add(1))}
+	p.clusters.Store(c.host, c)
+	p.clusters.Store("www."+c.host, c)
+	proxy := &httputil.ReverseProxy{
+		Transport: p.transport, ErrorLog: log.New(io.Discard, "", 0),
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(p.url)
+			r.Out.Host = r.In.Host
+		},
+		ModifyResponse: func(resp *http.Response) error {
+			switch at := resp.Request.URL.Path; {
+			case at == "/sign-me-up" && resp.StatusCode == http.StatusCreated:
+				c.accounts.Add(1)
+			case at == "/order-plz" && resp.StatusCode == http.StatusCreated:
+				c.orders.Add(1)
+			case strings.HasPrefix(at, "/finalize-order/") && resp.StatusCode == http.StatusOK:
+				c.finalized.Add(1)
+			}
+			if c.after != nil {
+				c.after(resp)
+			}
+			return nil
+		},
+	}
+	front := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err == nil && (c.before == nil || !c.before(w, r)) {
+			// A request that has left its sender arrives, even if the sender dies.
+			ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+			defer cancel()
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			proxy.ServeHTTP(w, r.WithContext(ctx))
+		}
+	}))
+	front.Config.ErrorLog = proxy.ErrorLog
+	front.StartTLS()
+	t.Cleanup(front.Close)
+	// The library caches directories by URL, and ports are reused.
+	c.accept(front.URL + "/dir?" + c.host)
+	c.set(wire.ACMETrust, string(pem.EncodeToMemory(&pem.Block{Type: cert.CertificateBlockType, Bytes: front.Certificate().Raw})))
+	c.publish(site("default", "web", wire.IssuerACME, c.host, "www."+c.host))
+	return c
+}
+
+func (c *pebbleCluster) awaitCertificate() *x509.Certificate {
+	c.T.Helper()
+	c.await("the certificate", func() bool { return c.secret("web") != nil })
+	leaf := c.leaf("web")
+	must(c.T, leaf.VerifyHostname("www."+c.host))
+	return leaf
+}
+
+func (c *pebbleCluster) wantOrders(n int32) {
+	c.T.Helper()
+	if accounts, orders, finalized := c.accounts.Load(), c.orders.Load(), c.finalized.Load(); accounts != 1 || orders != n || finalized != n {
+		c.T.Errorf("%d accounts, %d orders and %d certificates, want 1, %d and %[4]d", accounts, orders, finalized, n)
+	}
+}
+
+func TestPebble(t *testing.T) {
+	p := startPebble(t)
+	var tests sync.WaitGroup // they mostly wait, so all run at once
+	defer tests.Wait()
+	run := func(name string, test func(*testing.T, *pebbleCluster)) {
+		tests.Go(func() { t.Run(name, func(t *testing.T) { test(t, p.newCluster(t)) }) })
+	}
+	run("lost response", testLostResponse)
+	run("Retry-After", testRetryAfter)
+	run("failed validation", testFailedValidation)
+	run("renewal information", testRenewalInformation)
+	run("contact", testContact)
+
+	// A step is the moment before or after a command or a request to the CA. The first run counts them.
+	var steps int32
+	t.Run("no kill", func(t *testing.T) { steps = killAtStep(p.newCluster(t), 0) })
+	if t.Logf("%d steps", steps); steps < 40 {
+		t.Fatal("too few steps were seen")
+	}
+	for step := range steps {
+		run(fmt.Sprint("kill at step ", step+1), func(_ *testing.T, c *pebbleCluster) { killAtStep(c, step+1) })
+	}
+}
+
+func killAtStep(c *pebbleCluster, at int32) int32 {
+	var steps atomic.Int32
+	step := func() bool {
+		if steps.Add(1) != at {
+			return false
+		}
+		c.killLeader()
+		return true
+	}
+	c.proposing = func() { step() }
+	c.before = func(http.ResponseWriter, *http.Request) bool { return step() }
+	c.after = func(*http.Response) { step() }
+	c.start()
+	c.awaitCertificate()
+	c.await("the end of the challenges", func() bool { return get[*corev1.ConfigMap](c.cluster, res.ConfigMaps, system, challengesName) == nil })
+	c.wantOrders(1)
+	return steps.Load()
+}
+
+func replaceBody(resp *http.Response, body []byte) {
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	resp.Header.Del("Content-Length")
+}
+
+// A gateway's error hides that the CA has made the order. An earlier order fills the list's first page.
+func testLostResponse(_ *testing.T, c *pebbleCluster) {
+	c.after = func(resp *http.Response) {
+		if resp.Request.URL.Path == "/order-plz" && c.orders.Load() == 2 {
+			resp.StatusCode = http.StatusBadGateway
+		}
+	}
+	c.start()
+	c.awaitCertificate()
+	c.deleteSecret()
+	c.awaitCertificate()
+	c.wantOrders(2)
+}
+
+func testRetryAfter(t *testing.T, c *pebbleCluster) {
+	var refused atomic.Pointer[time.Time]
+	c.before = func(w http.ResponseWriter, r *http.Request) bool {
+		if at := refused.Load(); at != nil && time.Since(*at) < 2*time.Second {
+			t.Errorf("%s after %v, in spite of Retry-After", r.URL.Path, time.Since(*at))
+		}
+		if r.URL.Path != "/order-plz" || !refused.CompareAndSwap(nil, new(time.Now())) {
+			return false
+		}
+		w.Header().Set("Retry-After", "2")
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(http.StatusTooManyRequests)
+		fmt.Fprint(w, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many new orders"}`)
+		return true
+	}
+	c.start()
+	c.awaitCertificate()
+	c.wantEvent(reasonRateLimited, "too many new orders")
+	c.wantOrders(1)
+}
+
+func testFailedValidation(t *testing.T, c *pebbleCluster) {
+	c.firewalled.Store(true)
+	c.start()
+	c.await("the event", func() bool { return len(c.Events(reasonFailed)) > 0 })
+	c.wantEvent(reasonFailed, "404")
+	c.wantEvent(reasonFailed, "must reach port 80")
+	if n := c.orders.Load(); n != 1 {
+		t.Errorf("%d orders", n)
+	}
+}
+
+// Debian's pebble has no renewal information, so the reverse proxy adds it.
+func testRenewalInformation(t *testing.T, c *pebbleCluster) {
+	start := time.Now().Add(24 * time.Hour).Truncate(time.Second)
+	c.after = func(resp *http.Response) {
+		if resp.Request.URL.Path != "/dir" {
+			return
+		}
+		var directory map[string]any
+		if err := json.NewDecoder(resp.Body).Decode(&directory); err != nil {
+			t.Error(err)
+			return
+		}
+		directory["renewalInfo"] = "https://" + resp.Request.Host + "/renewal"
+		body, _ := json.Marshal(directory) // it came from JSON
+		replaceBody(resp, body)
+	}
+	c.before = func(w http.ResponseWriter, r *http.Request) bool {
+		if !strings.HasPrefix(r.URL.Path, "/renewal/") {
+			return false
+		}
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"suggestedWindow": {"start": %q, "end": %q}}`, start.Format(time.RFC3339), start.Add(time.Hour).Format(time.RFC3339))
+		return true
+	}
+	c.start()
+	c.await("a renewal within the window", func() bool {
+		at := c.status("web").RenewAt
+		return !at.Before(start) && at.Before(start.Add(time.Hour))
+	})
+}
+
+func testContact(t *testing.T, c *pebbleCluster) {
+	updated := make(chan string, 1)
+	c.after = func(resp *http.Response) {
+		if strings.HasPrefix(resp.Request.URL.Path, "/my-account/") {
+			body, _ := io.ReadAll(resp.Body) // a short body fails the test below
+			replaceBody(resp, body)
+			updated <- string(body)
+		}
+	}
+	c.start()
+	c.awaitCertificate()
+	c.set(wire.ACMEEmail, "ops@example.test")
+	select {
+	case account := <-updated:
+		if !strings.Contains(account, "mailto:ops@example.test") {
+			t.Errorf("the account is %s", account)
+		}
+	case <-time.After(3 * time.Minute):
+		t.Error("the contact was not updated")
+	}
+	c.wantOrders(1)
+}
