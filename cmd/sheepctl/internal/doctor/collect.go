@@ -50,6 +50,7 @@ type evidence struct {
 
 	attachments    storagev1.VolumeAttachmentList
 	attachmentsErr error
+	sites          sites
 }
 
 // machine is one request for a diagnosis, timed by the client's clock.
@@ -125,6 +126,7 @@ func (e *evidence) askNodes(ctx context.Context, via *server, progress io.Writer
 		return err
 	}
 	e.askAttachments(listing, via)
+	e.sites.ask(listing, via)
 	var requests errgroup.Group
 	requests.SetLimit(parallel)
 	for i := range list.Items {

@@ -51,6 +51,7 @@ func (e *evidence) judge() *finding.Report {
 	v.allNodes()
 	v.nodeLoss()
 	v.allAttachments()
+	v.sites.judge(v.Report, v.clusterTime())
 	v.versions()
 	return v.Report
 }

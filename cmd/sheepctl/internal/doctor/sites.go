@@ -1,0 +1,170 @@
+package doctor
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/finding"
+)
+
+const (
+	// expiryWarning is how long before its end a certificate that nothing renews is reported, at most.
+	expiryWarning = 14 * 24 * time.Hour
+	siteCheck     = "site-certificate"
+)
+
+// sites is the evidence about the built-in proxy's Ingresses and certificates.
+type sites struct {
+	ingresses    []*networkingv1.Ingress
+	certificates []*siteCertificate
+	err          error
+}
+
+// siteCertificate is a TLS Secret in use. Its Issuer is empty if the cluster does not issue it.
+type siteCertificate struct {
+	wire.CertificateStatus
+	asked  bool // an Ingress names an issuer for it
+	secret *corev1.Secret
+	err    error
+}
+
+func (s *sites) ask(ctx context.Context, via *server) {
+	var classes networkingv1.IngressClassList
+	var ingresses networkingv1.IngressList
+	const group = "/apis/networking.k8s.io/v1"
+	s.err = via.api.RESTClient().Get().AbsPath(group, "ingressclasses").Do(ctx).Into(&classes)
+	classes.Items = slices.DeleteFunc(classes.Items, func(c networkingv1.IngressClass) bool { return c.Spec.Controller != wire.IngressController })
+	if apierrors.IsNotFound(s.err) { // an older server
+		s.err = nil
+	}
+	if len(classes.Items) == 0 {
+		return
+	}
+	if s.err = via.api.RESTClient().Get().AbsPath(group, "ingresses").Do(ctx).Into(&ingresses); s.err != nil {
+		return
+	}
+	for i := range ingresses.Items {
+		if in := &ingresses.Items[i]; slices.ContainsFunc(classes.Items, func(c networkingv1.IngressClass) bool { return c.Name == ingress.ClassName(in) }) {
+			s.ingresses = append(s.ingresses, in)
+		}
+	}
+	records, err := via.api.Secrets(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{FieldSelector: "type=" + wire.CertificateSecretType})
+	if err != nil {
+		if len(s.ingresses) > 0 || !apierrors.IsForbidden(err) {
+			s.err = err
+		}
+		return
+	}
+	s.findCertificates(records.Items)
+	var requests errgroup.Group
+	requests.SetLimit(parallel)
+	for _, c := range s.certificates {
+		requests.Go(func() error {
+			// Unthrottled: the client would allow 5 requests a second.
+			c.secret = &corev1.Secret{}
+			c.err = via.api.RESTClient().Get().Throttle(nil).Namespace(c.Namespace).Resource("secrets").Name(c.Secret).Do(ctx).Into(c.secret)
+			return nil
+		})
+	}
+	s.err = requests.Wait()
+}
+
+// findCertificates lists those that the issuer keeps, also for Gateways, and those of the Ingresses.
+func (s *sites) findCertificates(records []corev1.Secret) {
+	known := map[[2]string]*siteCertificate{}
+	for _, r := range records {
+		if c := new(siteCertificate); json.Unmarshal(r.Data[wire.CertificateStatusKey], &c.CertificateStatus) == nil && c.UnusedSince.IsZero() { // the issuer rewrites a bad one
+			known[[2]string{c.Namespace, c.Secret}], s.certificates = c, append(s.certificates, c)
+		}
+	}
+	for _, in := range s.ingresses {
+		for _, entry := range in.Spec.TLS {
+			key := [2]string{in.Namespace, entry.SecretName}
+			if entry.SecretName == "" {
+				continue
+			}
+			if known[key] == nil {
+				known[key] = &siteCertificate{CertificateStatus: wire.CertificateStatus{Namespace: in.Namespace, Secret: entry.SecretName}}
+				s.certificates = append(s.certificates, known[key])
+			}
+			c := known[key]
+			c.Hosts, c.asked = append(c.Hosts, entry.Hosts...), c.asked || in.Annotations[wire.AnnotationIssuer] != ""
+		}
+	}
+}
+
+// judge adds nothing for a cluster that does not use the proxy.
+func (s *sites) judge(r *finding.Report, now time.Time) {
+	if s.err != nil {
+		r.Check(siteCheck, "cluster").Add(finding.Unknown, "not checked: "+s.err.Error(), "run doctor again, as an administrator")
+		return
+	}
+	before := len(r.Findings)
+	for _, in := range s.ingresses {
+		if len(in.Status.LoadBalancer.Ingress) == 0 {
+			r.Check("ingress", "ingress/"+in.Namespace+"/"+in.Name).Add(finding.Failed, "no proxy serves it",
+				fmt.Sprintf("its events say why: sheepctl describe ingress %s -n %s", in.Name, in.Namespace))
+		}
+	}
+	if len(s.ingresses) > 0 && len(r.Findings) == before {
+		r.Check("ingress", "cluster").OK(fmt.Sprintf("%d Ingress(es) have an address", len(s.ingresses)))
+	}
+	before = len(r.Findings)
+	for _, c := range s.certificates {
+		c.judge(r.Check(siteCheck, "secret/"+c.Namespace+"/"+c.Secret), now)
+	}
+	if len(s.certificates) > 0 && len(r.Findings) == before {
+		r.Check(siteCheck, "cluster").OK(fmt.Sprintf("%d certificate(s) are valid for their hosts, and no renewal is late", len(s.certificates)))
+	}
+}
+
+func (c *siteCertificate) judge(check finding.Check, now time.Time) {
+	remedy := "put a valid certificate into the Secret; if cert-manager writes it, check its Certificate"
+	switch {
+	case c.Problem != "":
+		remedy = c.Reason + ": " + c.Problem
+	case c.Issuer != "" || c.asked:
+		remedy = fmt.Sprintf("wait for the order, and read the events: sheepctl get events -n %s --field-selector source=%s", c.Namespace, wire.CertificateEventSource)
+	}
+	if apierrors.IsNotFound(c.err) {
+		check.Add(finding.Failed, "there is no certificate, so its hosts have no HTTPS", remedy)
+		return
+	} else if c.err != nil {
+		check.Add(finding.Unknown, "not checked: "+c.err.Error(), "run doctor again, as an administrator")
+		return
+	}
+	pair, err := tls.X509KeyPair(c.secret.Data[corev1.TLSCertKey], c.secret.Data[corev1.TLSPrivateKeyKey])
+	for _, host := range c.Hosts {
+		if err == nil && !slices.Contains(pair.Leaf.DNSNames, host) {
+			err = pair.Leaf.VerifyHostname(host)
+		}
+	}
+	if err != nil {
+		check.Add(finding.Failed, err.Error(), remedy)
+		return
+	}
+	leaf := pair.Leaf
+	until := "valid until " + leaf.NotAfter.Format(time.RFC3339)
+	switch left := leaf.NotAfter.Sub(now); {
+	case left <= 0 || leaf.NotBefore.After(now.Add(clockFailure)):
+		check.Add(finding.Failed, fmt.Sprintf("not valid now, but from %s until %s", leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339)), remedy)
+	case c.Problem != "":
+		check.Add(finding.Warning, until+", but it cannot be renewed now", remedy)
+	case !c.RenewAt.IsZero() && now.Sub(c.RenewAt) > 2*renewalGrace:
+		check.Add(finding.Warning, until+", and its renewal is late", remedy)
+	case c.Issuer == "" && left < min(expiryWarning, leaf.NotAfter.Sub(leaf.NotBefore)/5):
+		check.Add(finding.Warning, until+" only", remedy)
+	}
+}
