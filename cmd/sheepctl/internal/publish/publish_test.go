@@ -1,0 +1,155 @@
+package publish
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/client-go/util/cert"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+func wantError(t *testing.T, err error, want string) {
+	t.Helper()
+	if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+func TestBadInput(t *testing.T) {
+	for _, host := range []string{"", "https://shop.example.com", "shop.example.com:443", "*.example.com", "192.0.2.1", "192.0.2.1.", "a..b", "a b", strings.Repeat("a", 64) + ".com"} {
+		wantError(t, (&Options{Service: "web", Host: host}).normalize(), "is not a host name")
+	}
+	for want, o := range map[string]Options{
+		"the Service comes first": {Service: "shop.example.com"},
+		"unknown --issuer":        {Issuer: "letsencrypt"},
+		"only one of":             {NoTLS: true, Secret: "s"},
+		"only with --issuer acme": {Issuer: wire.IssuerPrivate, ACME: ACME{AcceptTerms: true}},
+		"not an https URL":        {ACME: ACME{Directory: "http://ca.invalid"}},
+		"not an email":            {ACME: ACME{Email: "ops"}},
+		"certificates in PEM":     {ACME: ACME{Trust: []byte{}}},
+		"nor a CIDR":              {ACME: ACME{PublicAddresses: []string{"nat.invalid"}}},
+		"negative":                {Timeout: -1},
+	} {
+		if o.Host = "web"; o.Service == "" {
+			o.Service = "web"
+		}
+		wantError(t, o.normalize(), want)
+	}
+	o := Options{Service: "svc/web", Host: "Bücher.Example.com."}
+	if err := o.normalize(); err != nil || o.Service != "web" || o.Host != "xn--bcher-kva.example.com" {
+		t.Errorf("%+v, %v", o, err)
+	}
+}
+
+func TestChoosePort(t *testing.T) {
+	s := &corev1.Service{Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 53, Protocol: "UDP"}, {Name: "http", Port: 80, Protocol: "TCP"}}}}
+	for _, name := range []string{"", "http", "80"} {
+		if port, err := choosePort(s, name); port != 80 {
+			t.Errorf("%q: %d, %v", name, port, err)
+		}
+	}
+	_, err := choosePort(s, "53")
+	wantError(t, err, "--port: 80 http")
+	s.Spec.Ports[0].Protocol = "TCP"
+	_, err = choosePort(s, "")
+	wantError(t, err, "--port: 53, 80 http")
+}
+
+func TestRepeatedRuns(t *testing.T) {
+	const host = "shop.example.com"
+	var in *networkingv1.Ingress
+	for _, step := range []struct {
+		Options
+		issuer, secret string
+	}{
+		{Options{}, wire.IssuerACME, host + "-tls"},
+		{Options{Issuer: wire.IssuerPrivate}, wire.IssuerPrivate, host + "-tls"},
+		{Options{Secret: "mine"}, "", "mine"},
+		{Options{}, "", "mine"},
+		{Options{Issuer: wire.IssuerACME}, wire.IssuerACME, host + "-tls"},
+		{Options{NoTLS: true}, "", ""},
+	} {
+		step.Service, step.Host = "web", host
+		in = step.ingress(in, 80)
+		if in.Annotations[wire.AnnotationIssuer] != step.issuer || secretOf(in, host) != step.secret || len(in.Spec.Rules) != 1 || len(in.Spec.TLS) > 1 {
+			t.Errorf("%+v: %v %+v", step, in.Annotations, in.Spec)
+		}
+		if again := step.ingress(in, 80); !reflect.DeepEqual(again, in) {
+			t.Errorf("%+v: a second run changes the Ingress", step)
+		}
+	}
+	o := Options{Service: "v2", Host: host}
+	in.Annotations["added"] = "by the user"
+	if in = o.ingress(in, 81); in.Annotations["added"] == "" || rootPath(in, host).Backend.Service.Name != "v2" {
+		t.Errorf("%v %+v", in.Annotations, in.Spec)
+	}
+	in.Name, in.Labels = "by-hand", nil
+	_, err := o.findIngress([]networkingv1.Ingress{*in})
+	wantError(t, err, "not created by publish")
+	if defaultIssuer("wiki.internal") != wire.IssuerPrivate || defaultIssuer("shop.latest") != wire.IssuerACME {
+		t.Error("wrong default issuer")
+	}
+}
+
+func TestTermsHoldForOneCA(t *testing.T) {
+	var data map[string]string
+	for _, step := range []struct {
+		ACME
+		accepted bool
+	}{{ACME{}, false}, {ACME{AcceptTerms: true}, true}, {ACME{}, true}, {ACME{Directory: "https://ca.invalid"}, false}, {ACME{AcceptTerms: true}, true}} {
+		var accepted bool
+		if data, accepted = step.merge(data); accepted != step.accepted {
+			t.Errorf("%+v: %v", step, data)
+		}
+	}
+}
+
+func TestURLNeedsEvidence(t *testing.T) {
+	other, _, err := cert.GenerateSelfSignedCertKey("example.com", nil, nil)
+	wantError(t, err, "")
+	for name, tc := range map[string]struct {
+		status                      int
+		noDNS, validated, otherCert bool
+		want                        string
+	}{
+		"works":               {status: 401},
+		"no backend":          {status: 502, want: "502 Bad Gateway"},
+		"another certificate": {status: 200, otherCert: true, want: "unknown authority"},
+		"no DNS record":       {status: 200, noDNS: true, want: "point example.com at proxy in DNS"},
+		"stale local DNS":     {status: 200, noDNS: true, validated: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(tc.status) }))
+			server.Config.ErrorLog = log.New(io.Discard, "", 0)
+			server.StartTLS()
+			defer server.Close()
+			s := site{host: "example.com", addresses: []string{"proxy"}, tls: true, chain: []*x509.Certificate{server.Certificate()}, validated: tc.validated}
+			s.dial = func(_ context.Context, network, address string) (net.Conn, error) {
+				if tc.noDNS && address != "proxy:443" {
+					return nil, errors.New("no such host")
+				}
+				return net.Dial(network, server.Listener.Addr().String())
+			}
+			if tc.otherCert {
+				chain, err := cert.ParseCertsPEM(other)
+				wantError(t, err, "")
+				s.chain = chain
+			}
+			_, err := s.verify(t.Context())
+			wantError(t, err, tc.want)
+		})
+	}
+}
