@@ -56,7 +56,7 @@ type census struct {
 	topology *topology
 	counts   []int // by domain
 	total    int
-	// nodes, if set, are those on which pods count; then pods that are being deleted do
+	// nodes, if set, are those on which pods count; then departing pods do
 	// not. domains are those with such a node.
 	nodes, domains []bool
 	// weight is that of the wish that the counted pods have in common, if any.
@@ -75,7 +75,7 @@ func (c *census) only(eligible func(node int) bool) {
 
 func (c *census) add(p *placed, by int) {
 	domain := c.topology.of[p.node.index]
-	if domain < 0 || c.nodes != nil && (p.pod.DeletionTimestamp != nil || !c.nodes[p.node.index]) {
+	if domain < 0 || c.nodes != nil && (p.departing || !c.nodes[p.node.index]) {
 		return
 	}
 	c.counts[domain] += by

@@ -31,6 +31,8 @@ type placed struct {
 	heard []*census
 	// leaves: this pass has decided to remove it.
 	leaves bool
+	// departing: it is being deleted or moved, so it does not count for the spread.
+	departing bool
 }
 
 func newNode(index int, object *corev1.Node, r *resources) *node {
@@ -51,11 +53,11 @@ func newNode(index int, object *corev1.Node, r *resources) *node {
 
 // book puts a pod on a node.
 func (s *State) book(pod *corev1.Pod, n *node) *placed {
-	p := &placed{pod: pod, node: n, amounts: s.resources.amounts(pod)}
+	p := &placed{pod: pod, node: n, amounts: s.resources.amounts(pod), departing: pod.DeletionTimestamp != nil || resource.MoveOf(pod).InFlight()}
 	p.heard = append(s.keptOffBy(pod), s.wishesOf(pod)...)
 	s.pods[pod.Namespace] = append(s.pods[pod.Namespace], p)
 	n.pods = append(n.pods, p)
-	if owner := controllerUID(pod); owner != "" && pod.DeletionTimestamp == nil {
+	if owner := controllerUID(pod); owner != "" && !p.departing {
 		s.owned[owner] = append(s.owned[owner], n.index)
 	}
 	s.lowest = min(s.lowest, Priority(pod))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // nodeFit is how a node fits a pod, without regard to other pods.
@@ -79,7 +80,8 @@ func nodeFitOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNo
 	s := nodeFit{matches: matches && err == nil}
 	taint := untolerated(pod, n)
 	cordoned := n.Spec.Unschedulable && !tolerates(pod, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule})
-	s.tolerated = taint == nil && !cordoned
+	reachable := wire.VerdictOf(n) == wire.Reachable
+	s.tolerated = taint == nil && !cordoned && reachable // the verdict comes before the taint does
 	for i := range n.Spec.Taints {
 		if t := &n.Spec.Taints[i]; t.Effect == corev1.TaintEffectPreferNoSchedule && !tolerates(pod, t) {
 			s.softTaints++
@@ -94,6 +96,8 @@ func nodeFitOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNo
 		s.why = fmt.Sprintf("node(s) had untolerated taint {%s: %s}", taint.Key, taint.Value)
 	case !ready(n):
 		s.why = "node(s) were not ready"
+	case !reachable:
+		s.why = "node(s) were unreachable"
 	case resource.FenceAfter(pod) > 0 && !slices.Contains(n.Status.DeclaredFeatures, resource.FeatureFence):
 		s.why = "node(s) had an older agent that does not support fencing"
 	case err != nil:

@@ -86,7 +86,7 @@ var allowed = map[string][]string{
 	"controllers":                        {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "controllers/..."},
 	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "api/ingress", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
 	"controllers/internal/workqueue":     {"fsm"},
-	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource"},
+	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource", "api/wire"},
 	"api":                                {"fsm", "api/resource", "api/index", "api/admission", "api/rbac", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
 	"agent":                              {"agent/..."},
 	"agent/internal/loop":                {},

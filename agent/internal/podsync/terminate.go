@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // orphanGrace is the grace period of a pod whose spec is unknown.
@@ -21,6 +22,9 @@ const orphanGrace = 10 * time.Second
 
 // deleteRetry is when a pod that a finalizer keeps is deleted again.
 const deleteRetry = 10 * time.Second
+
+// movedPodDelay is how long a pod that has been replaced keeps running after its deletion.
+const movedPodDelay = 2 * endpointsDelay
 
 // finalStatusTimeout is how long a deletion waits for the final status update.
 const finalStatusTimeout = 2 * time.Second
@@ -31,6 +35,9 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 	w.cancelPulls()
 	if !w.removed.Load() {
 		w.observe(ctx, pod)
+		if !w.leaveServices(ctx, pod) {
+			return time.Millisecond, false
+		}
 		w.stopProbes()
 		w.stopContainers(ctx, pod, podspec.GracePeriod(pod))
 		if ctx.Err() != nil {
@@ -70,6 +77,16 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 		w.logger.Log(w.removalRetry.Level(), "deletion not finished, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
 	return w.removalRetry.Next(), false
+}
+
+// leaveServices keeps a pod that has been replaced running until all nodes have taken it out of its
+// Services. The cluster has chosen to stop it, so it must not fail requests even without a preStop
+// hook. It reports false if ctx has ended.
+func (w *worker) leaveServices(ctx context.Context, pod *corev1.Pod) bool {
+	if pod.Annotations[wire.AnnotationMove] == "" || !w.stoppingSince.IsZero() || !w.anyRunning() {
+		return true
+	}
+	return loop.Sleep(ctx, min(movedPodDelay, podspec.GracePeriod(pod)))
 }
 
 // afterDeletion ends the worker once the source no longer has the pod. Before that, the Manager

@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
@@ -120,9 +121,28 @@ func listAutoscalers(w *plan.World) ([]*autoscaler, error) {
 				a.pods = append(a.pods, podsOf.By(set)...)
 			}
 		}
+		a.dropReplaced()
 		all = append(all, a)
 	}
 	return all, w.Err
+}
+
+// dropReplaced leaves out the pods of unreachable nodes that have a replacement. They have no
+// metrics, so they would count against every change, and they still say Ready.
+func (a *autoscaler) dropReplaced() {
+	surplus := -int(a.replicas)
+	for _, pod := range a.pods {
+		if podutil.Active(pod) {
+			surplus++
+		}
+	}
+	a.pods = slices.DeleteFunc(slices.Clone(a.pods), func(pod *corev1.Pod) bool {
+		replaced := surplus > 0 && podutil.Active(pod) && a.Index().IsUnreachable(pod.Spec.NodeName)
+		if replaced {
+			surplus--
+		}
+		return replaced
+	})
 }
 
 func (a *autoscaler) findTarget() error {

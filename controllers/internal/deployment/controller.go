@@ -1,5 +1,8 @@
 // Package deployment reconciles Deployments, ReplicaSets and ReplicationControllers. They are one
 // controller, so that a rollout step and the pods that follow from it are planned from one view.
+//
+// A ReplicaSet has more pods than replicas in two cases: it replaces the pods of a lost node without
+// deleting them (lostnode.go), and it starts a new pod before it gives up one that moves (move.go).
 package deployment
 
 import (
@@ -11,7 +14,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -30,7 +35,7 @@ func Controller(c *config.Config) plan.Controller {
 	return plan.Controller{
 		Name:                   "replication",
 		Period:                 c.ReplicationPeriod,
-		Kinds:                  []string{res.Deployments, res.ReplicaSets, res.ReplicationControllers, res.Pods},
+		Kinds:                  []string{res.Deployments, res.ReplicaSets, res.ReplicationControllers, res.Pods, res.Nodes},
 		Affects:                affects,
 		Sweeps:                 []string{res.Deployments, res.ReplicaSets, res.ReplicationControllers},
 		RetryOnAdmissionChange: true,
@@ -83,6 +88,15 @@ func affects(i *plan.Impact) {
 	case res.Pods:
 		addSets(i.Owners(res.ReplicaSets))
 		i.AddAll(i.Owners(res.ReplicationControllers))
+	case res.Nodes:
+		if nodes := plan.Versions[*corev1.Node](i); nodeutil.VerdictChanged(nodes) || uncordoned(nodes) {
+			for _, pod := range plan.Find[*corev1.Pod](i.World, index.OnNode(i.Key.Name)) {
+				addSets(slices.Values([]*fsm.Object{i.ControllerIn(res.ReplicaSets, pod)}))
+				if controller := i.ControllerIn(res.ReplicationControllers, pod); controller != nil {
+					i.Add(controller.Key)
+				}
+			}
+		}
 	case res.ReplicaSets:
 		addSets(slices.Values([]*fsm.Object{i.Object}))
 		i.AddAll(i.Owners(res.Deployments))

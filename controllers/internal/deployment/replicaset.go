@@ -61,22 +61,33 @@ func (r *pass) replicate(set *replicator) []*plan.Change {
 	if claims := podcontrol.ClaimPods(set.owner, selector, r.podsOf.By(set.owner), r.podsOf.Orphans(set.owner, selector)); len(claims) > 0 {
 		return claims // the next pass counts the pods that are owned then
 	}
-	pods := claimed(r.podsOf.By(set.owner), selector)
-	missing := min(set.replicas-len(pods), podcontrol.CreateLimit(set.template, slices.Values(pods)))
+	pods, lost := r.splitLost(set.owner, set.template, set.replicas, claimed(r.podsOf.By(set.owner), selector))
+	moving, ended := r.stepMoves(set, pods)
+	if ended != nil {
+		return []*plan.Change{ended}
+	}
+	wanted := set.replicas
+	if moving != nil {
+		wanted++
+	}
+	missing := min(wanted-len(pods), podcontrol.CreateLimit(set.template, slices.Values(pods)))
 	delay := r.failureBackoff(set)
 	switch {
 	case missing > 0 && delay > 0:
 		r.plan.RequeueAfter(delay)
 	case missing > 0 && r.NamespaceActive(namespace):
 		_, err := podcontrol.NewPod(r.World, set.owner, set.parsedSelector, set.template.DeepCopy(), set.owner.GetName())
+		if err != nil && len(pods) >= set.replicas {
+			return []*plan.Change{r.failMove(set, pods, moving, "the new pod cannot be created: "+err.Error())}
+		}
 		if err != nil { // the others would fail as well
 			return []*plan.Change{podcontrol.FailedCreate(r.World, set.owner, set.source, err), r.setStatus(set, pods, err)}
 		}
 		if len(set.status.Conditions) > 0 { // ReplicaFailure: they will probably be denied again
 			missing = min(missing, podcontrol.Batch)
 		}
-		return r.createPods(set, missing)
-	case missing < 0:
+		return r.explainReplacements(set, lost, r.createPods(set, missing))
+	case missing < 0 && !r.awaitReturned(set, pods):
 		return r.deletePods(set, pods, min(-missing, podcontrol.Burst))
 	}
 	return []*plan.Change{r.setStatus(set, pods, nil)}
@@ -177,14 +188,18 @@ func priorityWarning(w *plan.World, namespace string, template *corev1.PodTempla
 	return ""
 }
 
-// deletePods plans the deletion of n pods, in the order of podcontrol.RankForDeletion. If one of
+// deletePods plans the deletion of n pods, in the order of podcontrol.RankForSpread. If one of
 // them has changed since it was chosen, its deletion is rejected.
 func (r *pass) deletePods(set *replicator, pods []*corev1.Pod, n int) []*plan.Change {
 	var changes []*plan.Change
-	for batch := range slices.Chunk(podcontrol.RankForDeletion(pods)[:n], podcontrol.Batch) {
+	scaled := set.status.ObservedGeneration != set.owner.GetGeneration()
+	for batch := range slices.Chunk(podcontrol.RankForSpread(pods, r.doubtful)[:n], podcontrol.Batch) {
 		c := (&plan.Change{}).IfUnchanged(set.owner)
 		var deleted []string
 		for _, pod := range batch {
+			if !scaled { // nobody has asked for this deletion, so it must not cost a request
+				pod = resource.WithMove(pod, resource.Move{Reason: resource.MoveSurplus, Time: r.Timestamp()})
+			}
 			c.Delete(pod, r.Now)
 			deleted = append(deleted, "Deleted pod: "+pod.Name)
 		}
@@ -235,12 +250,12 @@ func (r *pass) setFailure(status *appsv1.ReplicaSetStatus, failure error) {
 // counts says how many pods are active, ready and available.
 type counts struct{ active, ready, available int32 }
 
-// count counts active pods. If one of them is about to become available, it asks for
-// another pass at that time.
+// count counts active pods. Those on unreachable nodes are not ready, whatever their status says. If
+// a pod is about to become available, it asks for another pass at that time.
 func (r *pass) count(pods []*corev1.Pod, minReadySeconds int32) counts {
 	c := counts{active: int32(len(pods))}
 	for _, pod := range pods {
-		if !podutil.Ready(pod) {
+		if !podutil.Ready(pod) || r.Index().IsUnreachable(pod.Spec.NodeName) {
 			continue
 		}
 		c.ready++

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
@@ -17,7 +18,7 @@ func Controller(c *config.Config) plan.Controller {
 	return plan.Controller{
 		Name:        "disruption",
 		Period:      c.ReplicationPeriod,
-		Kinds:       []string{res.DisruptionBudgets, res.Pods, res.Deployments, res.ReplicaSets, res.StatefulSets, res.ReplicationControllers},
+		Kinds:       []string{res.DisruptionBudgets, res.Pods, res.Nodes, res.Deployments, res.ReplicaSets, res.StatefulSets, res.ReplicationControllers},
 		CustomKinds: true,
 		Affects:     affects,
 		Sweeps:      []string{res.DisruptionBudgets},
@@ -50,6 +51,12 @@ func affects(i *plan.Impact) {
 	case res.Pods:
 		for _, pod := range plan.Versions[*corev1.Pod](i) {
 			i.AddSelecting(res.DisruptionBudgets, pod)
+		}
+	case res.Nodes:
+		if nodeutil.VerdictChanged(plan.Versions[*corev1.Node](i)) {
+			for _, pod := range plan.Find[*corev1.Pod](i.World, index.OnNode(i.Key.Name)) {
+				i.AddSelecting(res.DisruptionBudgets, pod)
+			}
 		}
 	default: // an owner, whose replicas are the pods that a budget expects
 		if i.Index().Count(index.OwnedBy(i.Object.UID), 1) == 0 {

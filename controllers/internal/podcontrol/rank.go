@@ -25,6 +25,35 @@ func RankForDeletion(pods []*corev1.Pod) []*corev1.Pod {
 			together[pod.Spec.NodeName]++
 		}
 	}
+	return rank(pods, func(pod *corev1.Pod) int { return together[pod.Spec.NodeName] })
+}
+
+// RankForSpread is RankForDeletion, but a pod shares its node only with those that are ranked after
+// it. So however many of the first ones are deleted, the others stay spread. Pods for which doubtful
+// is true come right after those without a node.
+func RankForSpread(pods []*corev1.Pod, doubtful func(*corev1.Pod) bool) []*corev1.Pod {
+	onNode, together := map[string]int{}, map[*corev1.Pod]int{}
+	for _, pod := range slices.Backward(RankForDeletion(pods)) {
+		if pod.Spec.NodeName != "" {
+			onNode[pod.Spec.NodeName]++
+			together[pod] = onNode[pod.Spec.NodeName]
+		}
+	}
+	var unscheduled, doubted, others []*corev1.Pod
+	for _, pod := range rank(pods, func(pod *corev1.Pod) int { return together[pod] }) {
+		switch {
+		case pod.Spec.NodeName == "":
+			unscheduled = append(unscheduled, pod)
+		case doubtful(pod):
+			doubted = append(doubted, pod)
+		default:
+			others = append(others, pod)
+		}
+	}
+	return slices.Concat(unscheduled, doubted, others)
+}
+
+func rank(pods []*corev1.Pod, together func(*corev1.Pod) int) []*corev1.Pod {
 	ranked := slices.Clone(pods)
 	slices.SortFunc(ranked, func(a, b *corev1.Pod) int {
 		return cmp.Or(
@@ -32,7 +61,7 @@ func RankForDeletion(pods []*corev1.Pod) []*corev1.Pod {
 			cmp.Compare(phaseRank(a), phaseRank(b)),
 			plan.FalseFirst(podutil.Ready(a), podutil.Ready(b)),
 			cmp.Compare(deletionCost(a), deletionCost(b)),
-			-cmp.Compare(together[a.Spec.NodeName], together[b.Spec.NodeName]),
+			-cmp.Compare(together(a), together(b)),
 			-compareTimes(readySince(a), readySince(b)),
 			-cmp.Compare(restarts(a), restarts(b)),
 			-compareTimes(a.CreationTimestamp, b.CreationTimestamp),
