@@ -22,7 +22,8 @@ import (
 // budget does not allow.
 const evictionRetry = 1
 
-// evictionAction deletes a pod if its disruption budgets allow that.
+// evictionAction deletes a pod if its disruption budgets allow that. In a drain it may first have
+// the pod replaced: see drain.go.
 type evictionAction struct{}
 
 func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
@@ -53,18 +54,26 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 	if err != nil || len(p.ops) == 0 {
 		return p, err
 	}
-	return p, w.spendBudgets(p, now)
+	obj, err := w.h.cfg.Decoder.Decode(p.live)
+	if err != nil {
+		return nil, apierrors.NewInternalError(err)
+	}
+	pod := obj.(*corev1.Pod)
+	switch wait, err := w.awaitsReplacement(v, pod, now); {
+	case err != nil:
+		return nil, apierrors.NewInternalError(err)
+	case wait && w.options.DryRun:
+		return p, nil // it would succeed after the move
+	case wait:
+		return w.beginMove(v, p.live, pod, now)
+	}
+	return p, w.spendBudgets(p, pod, now)
 }
 
 // spendBudgets adds to the plan of an eviction the new counts of the pod's budgets. They
 // are written only if the budgets have not changed since: so two evictions at once never
 // both take the last disruption that is allowed.
-func (w *write) spendBudgets(p *plan, now metav1.Time) error {
-	obj, err := w.h.cfg.Decoder.Decode(p.live)
-	if err != nil {
-		return apierrors.NewInternalError(err)
-	}
-	pod := obj.(*corev1.Pod)
+func (w *write) spendBudgets(p *plan, pod *corev1.Pod, now metav1.Time) error {
 	if pod.DeletionTimestamp != nil || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed || pod.Status.Phase == corev1.PodPending {
 		return nil // nobody relies on it
 	}
@@ -81,7 +90,7 @@ func (w *write) spendBudgets(p *plan, now metav1.Time) error {
 		if err != nil {
 			return apierrors.NewInternalError(err)
 		}
-		if !evictable(pod, before) {
+		if !evictable(resource.Healthy(pod) && !newest.IsUnreachable(pod.Spec.NodeName), before) {
 			return overBudget(before)
 		}
 		after, err := newest.CountBudget(w.h.cfg.Decoder, b, map[types.UID]bool{pod.UID: true}, now)
@@ -100,8 +109,8 @@ func (w *write) spendBudgets(p *plan, now metav1.Time) error {
 
 // evictable reports whether a budget lets the pod go. One that is not healthy anyway may go
 // if enough others are, or if the budget says so.
-func evictable(pod *corev1.Pod, b *policyv1.PodDisruptionBudget) bool {
-	if resource.Healthy(pod) {
+func evictable(healthy bool, b *policyv1.PodDisruptionBudget) bool {
+	if healthy {
 		return b.Status.DisruptionsAllowed > 0
 	}
 	policy := b.Spec.UnhealthyPodEvictionPolicy
@@ -119,6 +128,9 @@ func overBudget(b *policyv1.PodDisruptionBudget) error {
 	return err
 }
 
-func (evictionAction) result(*write, outcome) (int, runtime.Object, error) {
+func (evictionAction) result(_ *write, o outcome) (int, runtime.Object, error) {
+	if !o.gone && !o.objects[0].Deleting {
+		return 0, nil, errAwaitingReplacement()
+	}
 	return http.StatusCreated, success(), nil
 }
