@@ -27,6 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/podtemplate"
 	"github.com/shepherd-project/shepherd/controllers/internal/quota"
 	"github.com/shepherd-project/shepherd/controllers/internal/rbac"
+	"github.com/shepherd-project/shepherd/controllers/internal/rebalance"
 	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
@@ -49,6 +50,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		disruption.Controller(c),
 		quota.Controller(c),
 		deployment.Controller(c),
+		rebalance.Controller(c),
 		daemonset.Controller(c),
 		statefulset.Controller(c),
 		job.Controller(c),

@@ -84,6 +84,7 @@ func TestControllersAreIndependent(t *testing.T) {
 		"bootstrap":        {"rbac", "service"},
 		"persistentvolume": {"attachdetach"},
 		"plantest":         {"admit", "runner"},
+		"rebalance":        {"scheduling"},
 		"runner":           {"admit", "workqueue"},
 	}
 	files, err := filepath.Glob("internal/*/*.go")

@@ -228,6 +228,8 @@ func (s *settings) controllerFlags(f *pflag.FlagSet) {
 	f.DurationVar(&c.NamespacePeriod, "namespace-period", c.NamespacePeriod, "reconcile interval of the namespace controller")
 	f.DurationVar(&c.NodeMonitorGrace, "node-monitor-grace", c.NodeMonitorGrace, "time without a heartbeat after which a node is NotReady")
 	f.DurationVar(&c.EvictionGrace, "eviction-grace", c.EvictionGrace, "time after which the pods of a NotReady node are evicted")
+	f.BoolVar(&c.Rebalance, "rebalance", c.Rebalance, "move pods of Deployments, one at a time, to restore their spread over nodes and zones")
+	f.DurationVar(&c.RebalanceDelay, "rebalance-delay", c.RebalanceDelay, "time for which a node must be stable before pods are rebalanced onto or off it")
 	f.DurationVar(&c.LeasePeriod, "lease-period", c.LeasePeriod, "interval between batched renewals of node Leases")
 	f.DurationVar(&c.EventTTL, "event-ttl", c.EventTTL, "how long events are kept")
 	f.IntVar(&c.FinishedPods, "finished-pods", c.FinishedPods, "maximum terminated pods without a controller that are retained")

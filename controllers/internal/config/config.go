@@ -28,6 +28,10 @@ type Config struct {
 	EvictionGrace time.Duration
 	// DisableEarlyFailover turns off the early verdict on nodes, and so all steps that follow from it.
 	DisableEarlyFailover bool
+	// Rebalance moves pods of Deployments to restore their spread. RebalanceDelay is how long both
+	// nodes of a move must have been stable, and how old the pod must be.
+	Rebalance      bool
+	RebalanceDelay time.Duration
 	// LeasePeriod is the time between two batches of node leases.
 	LeasePeriod time.Duration
 	// MaxStateBytes is the storage quota for new objects of controllers, by fsm's View.Size; 0
@@ -74,6 +78,8 @@ func Default() Config {
 		NamespacePeriod:   5 * time.Second,
 		NodeMonitorGrace:  40 * time.Second,
 		EvictionGrace:     60 * time.Second,
+		Rebalance:         true,
+		RebalanceDelay:    time.Minute,
 		LeasePeriod:       time.Minute,
 		ClusterCIDR:       netip.MustParsePrefix("10.42.0.0/16"),
 		NodeMask:          24,
@@ -110,6 +116,9 @@ func (c *Config) Validate() error {
 	}
 	if c.EvictionGrace < 0 {
 		return fmt.Errorf("controllers: eviction grace must not be negative, not %s", c.EvictionGrace)
+	}
+	if c.RebalanceDelay < 0 {
+		return fmt.Errorf("controllers: rebalance delay must not be negative, not %s", c.RebalanceDelay)
 	}
 	if c.FinishedPods < 0 {
 		return fmt.Errorf("controllers: number of finished pods must not be negative, not %d", c.FinishedPods)
