@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/disruption"
 	"github.com/shepherd-project/shepherd/controllers/internal/flowschema"
 	"github.com/shepherd-project/shepherd/controllers/internal/garbage"
+	"github.com/shepherd-project/shepherd/controllers/internal/ingress"
 	"github.com/shepherd-project/shepherd/controllers/internal/job"
 	"github.com/shepherd-project/shepherd/controllers/internal/loadbalancer"
 	"github.com/shepherd-project/shepherd/controllers/internal/namespace"
@@ -32,6 +33,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
 	"github.com/shepherd-project/shepherd/controllers/internal/statefulset"
+	"github.com/shepherd-project/shepherd/controllers/internal/verdict"
 )
 
 // controllers is the one list of everything that runs on the leader. Each call returns
@@ -62,6 +64,8 @@ func controllers(t *leaderTerm) []plan.Controller {
 		service.EndpointsController(c),
 		networkpolicy.Controller(c),
 		loadbalancer.Controller(c, t.Servers, t.gatherAges),
+		ingress.Controller(c),
+		verdict.Controller(c, t.Probes),
 		nodelifecycle.Controller(c, t.gatherAges),
 		garbage.Controller(c),
 		garbage.CRDController(c),
@@ -112,5 +116,7 @@ func (t *leaderTerm) gatherAges(ctx context.Context, w *plan.World) {
 	if ages == nil {
 		ages = map[string]time.Duration{}
 	}
-	w.Ages = ages
+	if w.Ages = ages; t.Probes != nil && !t.Config.DisableEarlyFailover {
+		w.Reports = t.Probes.ProbeReports()
+	}
 }

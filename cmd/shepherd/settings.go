@@ -237,7 +237,8 @@ func (s *settings) controllerFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.NodeMask, "node-mask", c.NodeMask, "prefix length of each node's pod CIDR")
 	f.TextVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR for the cluster IPs of Services")
 	f.Var(&c.LoadBalancerRange, "load-balancer-range", "address pool in the local network for Services of type LoadBalancer: CIDRs and FIRST-LAST ranges")
-	f.DurationVar(&c.HolderGrace, "holder-grace", c.HolderGrace, "time without a heartbeat after which a node's load balancer VIPs fail over; a VIP owner sends a heartbeat every second")
+	f.DurationVar(&c.HolderGrace, "holder-grace", c.HolderGrace, "time without a heartbeat after which a node's load balancer VIPs fail over, if other nodes cannot probe it; above the default, it also delays the early failover of VIPs")
+	f.BoolVar(&c.DisableEarlyFailover, "disable-early-failover", false, "wait for --node-monitor-grace before endpoints avoid a machine that other nodes cannot reach, and create no early replacements")
 	s.mayBeZero = append(s.mayBeZero, "eviction-grace", "finished-pods")
 }
 
