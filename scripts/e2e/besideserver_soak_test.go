@@ -41,7 +41,8 @@ func clusterOnSmallDisk(t *testing.T) (*testCluster, string) {
 	if out, err := exec.Command("sh", "-ec", `truncate -s 768M "$0.img"; mkfs.ext4 -qm0 "$0.img"; mkdir "$0"; mount -o loop "$0.img" "$0"`, disk).CombinedOutput(); err != nil {
 		t.Fatalf("make a disk: %v: %s", err, out)
 	}
-	t.Cleanup(func() { noError(t, unix.Unmount(disk, unix.MNT_DETACH)) })
+	// Removing the mount point also detaches the copies in mount namespaces that began meanwhile.
+	t.Cleanup(func() { noError(t, errors.Join(unix.Unmount(disk, unix.MNT_DETACH), os.Remove(disk))) })
 	workDir = disk
 	defer func() { workDir = outer }()
 	return newCluster(t, 0, usualConfig), disk

@@ -27,7 +27,7 @@ func TestUp(t *testing.T) {
 	}
 	laptop.ok(`sheepctl cluster up -f cluster.yaml >log 2>&1 &
 		tail -n +1 -F -s 0.1 --pid=$! log | { sed '/b: starting/q'; kill -9 $!; }`, "a: will create a new cluster", "a: server a is ready")
-	first := a.unchanged(daemons + "; cat /var/lib/shepherd/pki/ca.crt")
+	first := a.unchanged("systemctl show -p MainPID shepherd-server; cat /var/lib/shepherd/pki/ca.crt")
 	laptop.ok("sheepctl cluster up -f cluster.yaml", "server a has joined already", "3 server(s) and 4 node(s)", "/root/.kube/config")
 	b.ok("grep -q 'shepherd install' /tmp/processes")
 	for _, h := range []*host{laptop, b} {
@@ -51,6 +51,9 @@ func TestUp(t *testing.T) {
 	laptop.ok("sheepctl cluster up --servers b --workers e --set log-level=warn", "not applied: log-level", "e: agent e is ready")
 	laptop.ok("grep server: .kube/config", "10.99.0.52:9876")
 	e.ok(a.ok("sheepctl cluster join-command server")+"; cat /etc/shepherd/server.yaml", "server e is ready", "10.77.0.0/16")
+	e.ok(a.ok("sheepctl cluster join-command both"), "has joined already", "has joined already")
+	laptop.ok(`cpu() { sheepctl get node $1 -o "jsonpath={.status.$2.cpu}"; }
+		test $(cpu a allocatable) != $(cpu a capacity); test $(cpu d allocatable) = $(cpu d capacity)`) // only a has a server
 	first()
 	pod()
 
