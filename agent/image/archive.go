@@ -18,6 +18,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -57,6 +59,9 @@ func (s *Store) Import(ctx context.Context, r io.Reader) ([]*Image, error) {
 	sources, err := readArchive(&archive{Root: root, left: maxMetadata})
 	if err != nil {
 		return nil, err
+	}
+	for i := range sources {
+		sources[i].grants = []string{wire.GrantPublic}
 	}
 	if err := s.commit(ctx, st, sources); err != nil {
 		return nil, err
@@ -133,6 +138,9 @@ func extractEntry(h *tar.Header, body io.Reader, root *os.Root, b *budget, buf [
 		f, err := root.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 		if err != nil {
 			return err
+		}
+		if b.metadataOnly && h.Size > maxConfig {
+			return errors.Join(f.Truncate(h.Size), f.Close())
 		}
 		_, err = io.CopyBuffer(b.write(f), body, buf)
 		return errors.Join(err, f.Close())
@@ -254,7 +262,7 @@ func layoutImage(a *archive, desc v1.Descriptor, depth int) (source, error) {
 			return source{}, fmt.Errorf("%w: no image for linux/%s in it", ErrArchive, runtime.GOARCH)
 		}
 		src, err := layoutImage(a, next, depth+1)
-		src.index = desc.Digest.String()
+		src.indexes = slices.Insert(src.indexes, 0, data)
 		return src, err
 	}
 	m, err := parseManifest(data)

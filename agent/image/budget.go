@@ -35,6 +35,8 @@ type budget struct {
 	spent    int64
 	nextLook int64
 	pulled   bool // any pod can name the source
+	// metadataOnly makes an archive's large files holes of their size.
+	metadataOnly bool
 }
 
 func (s *Store) newBudget(ctx context.Context, st *staging) *budget {

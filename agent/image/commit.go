@@ -17,6 +17,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/image/internal/recipe"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
@@ -24,25 +25,29 @@ import (
 // maxLayers is how many layers an image may have.
 const maxLayers = 200
 
-// source is one image on its way into the store: what an archive and a
-// registry have in common.
+// source is one image on its way into the store: what an archive, a
+// registry and another node have in common.
 type source struct {
-	refs     []string // normalised
-	manifest []byte
-	config   []byte
-	layers   []layerSource // bottom first
-	pulled   bool
-	index    string                      // see record
-	progress func(received, total int64) // may be nil
-	// namespace is the only one whose pods may use the image so far; empty: all may.
-	namespace string
+	refs      []string // normalised
+	manifest  []byte
+	config    []byte
+	layers    []layerSource               // bottom first
+	pulled    bool                        // a registry has it
+	copied    bool                        // it comes from another node
+	indexes   [][]byte                    // that lead to the manifest, the outermost first
+	progress  func(received, total int64) // may be nil
+	workloads []string                    // see record
+	access                                // who may use the image so far
 }
+
+// remote says whether the source is one that no administrator has chosen.
+func (src *source) remote() bool { return src.pulled || src.copied }
 
 // layerSource is a layer's stored form.
 type layerSource struct {
 	digest string // of the stored form; empty when nothing names one
 	size   int64
-	open   func() (io.ReadCloser, error)    // in an archive
+	open   func() (io.ReadCloser, error)    // in an archive, or at another node
 	fetch  func(offset int64) io.ReadCloser // at a registry
 }
 
@@ -91,7 +96,7 @@ func (s *Store) commit(ctx context.Context, st *staging, sources []source) error
 			}
 		}
 		for _, src := range sources {
-			for _, blob := range [][]byte{src.manifest, src.config} {
+			for _, blob := range append([][]byte{src.manifest, src.config}, src.indexes...) {
 				// Save would list all blobs. The store removes leftovers with the unused ones.
 				if err := atomicfile.SaveShared(s.blobPath(digestBytes(blob)), blob, 0o600); err != nil {
 					return fmt.Errorf("write blob: %w", err)
@@ -111,6 +116,10 @@ func (s *Store) place(dir, diff string) error {
 	path, err := s.layerPath(diff)
 	if err != nil {
 		return err
+	}
+	// The layer of implied directories has no recipe.
+	if err := os.Rename(dir+recipeSuffix, s.recipePath(diff)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("place recipe: %w", err)
 	}
 	err = os.Rename(dir, path)
 	if errors.Is(err, fs.ErrExist) || errors.Is(err, unix.ENOTEMPTY) {
@@ -142,8 +151,15 @@ func (s *Store) prepare(ctx context.Context, st *staging, src *source, staged ma
 		return record{}, err
 	}
 	b := s.newBudget(ctx, st)
-	b.pulled = src.pulled
-	rec := record{Manifest: digestBytes(src.manifest), Config: digestBytes(src.config), Index: src.index, Pulled: src.pulled}
+	b.pulled = src.remote()
+	rec := record{Manifest: digestBytes(src.manifest), Config: digestBytes(src.config), Pulled: src.pulled, Grants: src.grants, Workloads: src.workloads}
+	for i, index := range src.indexes {
+		if i == 0 {
+			rec.Index = digestBytes(index)
+		} else {
+			rec.Nested = append(rec.Nested, digestBytes(index))
+		}
+	}
 	if src.namespace != "" {
 		rec.Namespaces = []string{src.namespace}
 	}
@@ -156,12 +172,12 @@ func (s *Store) prepare(ctx context.Context, st *staging, src *source, staged ma
 		}
 		rec.Layers = append(rec.Layers, diff)
 		rec.Size += l.size
-		if _, err := os.Lstat(path); (err != nil || !src.mayHave(t, diff)) && staged[diff] == "" {
+		if _, err := os.Lstat(path); (err != nil || !s.hasRecipe(diff) || !src.mayHave(t, diff)) && staged[diff] == "" {
 			staged[diff] = st.layerDir(diff)
 			missing = append(missing, missingLayer{l, diff})
 		}
 	}
-	if src.pulled {
+	if src.remote() {
 		rec.Devices, err = st.downloadLayers(b, missing, src.progress)
 	} else {
 		rec.Devices, err = st.importLayers(b, missing)
@@ -207,13 +223,13 @@ func (st *staging) importLayers(b *budget, layers []missingLayer) (devices int, 
 
 // mayHave says whether a layer that is in the store may be used without asking the
 // registry for it. Its name is no proof: a registry that has never had another
-// namespace's private layer can still name it.
+// namespace's private layer can still name it, and so can another node.
 func (src *source) mayHave(t *table, diff string) bool {
-	if !src.pulled {
+	if !src.remote() {
 		return true
 	}
 	for ref, rec := range t.Refs {
-		same := slices.Contains(src.refs, ref) && rec.Manifest == digestBytes(src.manifest)
+		same := !src.copied && slices.Contains(src.refs, ref) && rec.Manifest == digestBytes(src.manifest)
 		if (same || rec.allows(src.namespace)) && slices.Contains(rec.Layers, diff) {
 			return true
 		}
@@ -242,10 +258,14 @@ func (st *staging) unpack(b *budget, r io.Reader, digest, diff string) (devices 
 	if err != nil {
 		return 0, err
 	}
+	recorder, err := recipe.Record(dir+recipeSuffix, dir, b.write)
+	if err != nil {
+		return 0, err
+	}
 	sum := sha256.New()
 	stored := io.TeeReader(r, sum)
-	got, devices, err := unpackLayer(stored, dir, b)
-	if err != nil {
+	got, devices, err := unpackLayer(stored, dir, b, recorder)
+	if err := cmp.Or(err, recorder.Close()); err != nil {
 		return 0, err
 	}
 	if _, err := io.Copy(io.Discard, b.read(stored)); err != nil { // what the decompressor left

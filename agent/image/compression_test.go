@@ -31,7 +31,7 @@ func TestXzAndBzip2Archives(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}
-	_, _, err := unpackLayer(bytes.NewReader(tarOf(t, file("BZh9", "not bzip2"))), t.TempDir(), testBudget(t, 1<<20))
+	_, _, err := unpackLayer(bytes.NewReader(tarOf(t, file("BZh9", "not bzip2"))), t.TempDir(), testBudget(t, 1<<20), nil)
 	check(t, err)
 }
 

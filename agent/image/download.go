@@ -34,7 +34,11 @@ func (s *Store) download(ctx context.Context, src source) (*Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir := filepath.Join(s.cfg.Dir, "downloads", hexOf(digestBytes(fmt.Appendf(boot, "%s\n%s", src.refs[0], src.namespace))))
+	key := fmt.Appendf(boot, "%s\n%s", src.refs[0], src.namespace)
+	if src.copied { // it may run beside a pull that hangs
+		key = append(key, "\ncopy"...)
+	}
+	dir := filepath.Join(s.cfg.Dir, "downloads", hexOf(digestBytes(key)))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, noSpace(fmt.Errorf("create download directory: %w", err))
 	}
@@ -108,7 +112,14 @@ func (s *Store) expireDownloads(ctx context.Context, idle time.Duration) (freed 
 // and what it has cost of the image's budget.
 const finishedSuffix = ".finished"
 
+// recipeSuffix names the recipe beside a staged layer.
+const recipeSuffix = ".recipe"
+
 func (st *staging) layerDir(diff string) string { return filepath.Join(st.dir, hexOf(diff)) }
+
+func (st *staging) finish(diff string, devices int, cost int64) error {
+	return os.WriteFile(st.layerDir(diff)+finishedSuffix, fmt.Append(nil, devices, cost), 0o600)
+}
 
 // finished says whether an earlier attempt has unpacked and verified the layer.
 func (st *staging) finished(diff string) (devices int, cost int64, ok bool) {
@@ -118,7 +129,7 @@ func (st *staging) finished(diff string) (devices int, cost int64, ok bool) {
 	return devices, cost, errors.Join(readErr, statErr, err) == nil
 }
 
-// downloadLayers is importLayers for a registry. It skips what earlier attempts have finished.
+// downloadLayers is importLayers for a registry or another node. It skips what earlier attempts have finished.
 func (st *staging) downloadLayers(b *budget, layers []missingLayer, progress func(received, total int64)) (devices int, err error) {
 	var done, total, spent int64
 	layers = slices.DeleteFunc(layers, func(l missingLayer) bool {
@@ -135,7 +146,11 @@ func (st *staging) downloadLayers(b *budget, layers []missingLayer, progress fun
 		return 0, fmt.Errorf("%w: this one needs at least %d MiB: free some, or see sheepctl image rm", ErrNoSpace, total>>20)
 	}
 	for _, l := range layers {
-		n, err := st.downloadLayer(b, l.layerSource, l.diff, func(offset int64) {
+		get := st.downloadLayer
+		if l.fetch == nil {
+			get = st.copyLayer
+		}
+		n, err := get(b, l.layerSource, l.diff, func(offset int64) {
 			if progress != nil {
 				progress(done+offset, total)
 			}
@@ -185,7 +200,7 @@ func (st *staging) downloadLayer(b *budget, l layerSource, diff string, received
 		return 0, cmp.Or(transfer.err, err) // not the image's fault: keep what has arrived
 	}
 	if err == nil {
-		err = os.WriteFile(st.layerDir(diff)+finishedSuffix, fmt.Append(nil, devices, b.spent-before), 0o600)
+		err = st.finish(diff, devices, b.spent-before)
 	}
 	return devices, errors.Join(err, os.Remove(spool.Name()))
 }

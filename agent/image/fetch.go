@@ -15,18 +15,19 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image/internal/distribution"
 )
 
-// fetch pulls an image from one endpoint with one set of credentials. owner is the namespace
-// that they belong to, or empty if every pod of the node has them.
-func (s *Store) fetch(ctx context.Context, r Request, ref name.Reference, client *distribution.Client, owner string) (*Image, error) {
+// fetch pulls an image from one endpoint with one set of credentials.
+func (s *Store) fetch(ctx context.Context, r Request, ref name.Reference, client *distribution.Client, a access) (*Image, error) {
 	t, err := s.refs.load()
 	if err != nil {
 		return nil, err
 	}
 	records := t.find(r.Ref)
 	cached := func(digest string) *Image {
+		r.responded(digest)
 		for _, rec := range records {
-			if rec.hasDigest(digest) && rec.allows(owner) {
+			if rec.hasDigest(digest) && rec.allows(a.namespace) {
 				if img, err := s.open(r.Ref, rec); err == nil { // else it is pulled again
+					s.addGrants(t, r.Ref, digest, a.grants)
 					return img
 				}
 			}
@@ -56,45 +57,50 @@ func (s *Store) fetch(ctx context.Context, r Request, ref name.Reference, client
 	if err != nil {
 		return nil, err
 	}
-	src.refs, src.pulled, src.namespace, src.progress = []string{r.Ref}, true, owner, r.Progress
+	src.refs, src.pulled, src.access, src.progress = []string{r.Ref}, true, a, r.Progress
 	return s.download(ctx, src)
 }
 
-// platformManifest follows indexes to this machine's manifest.
-func platformManifest(ctx context.Context, client *distribution.Client, data []byte) ([]byte, error) {
+// resolve follows indexes to this machine's manifest. get returns a verified manifest or index.
+func (src *source) resolve(data []byte, get func(digest string) ([]byte, error)) error {
 	for range 5 {
 		index, err := v1.ParseIndexManifest(bytes.NewReader(data))
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("%w: manifest: %w", ErrArchive, err)
+			return fmt.Errorf("%w: manifest: %w", ErrArchive, err)
 		case index.SchemaVersion == 1:
-			return nil, errors.New("the manifest has the obsolete schema 1: push the image again with a current tool")
+			return errors.New("the manifest has the obsolete schema 1: push the image again with a current tool")
 		case index.Manifests == nil:
-			return data, nil
+			src.manifest = data
+			return nil
 		}
 		next, ok := choosePlatform(index.Manifests)
 		if !ok {
-			return nil, fmt.Errorf("the image has no variant for linux/%s", runtime.GOARCH)
+			return fmt.Errorf("the image has no variant for linux/%s", runtime.GOARCH)
 		}
-		digest := next.Digest.String()
-		if data, err = client.Manifest(ctx, digest, digest); err != nil {
-			return nil, err
-		}
-		if err := checkBlob("manifest", data, digest); err != nil {
-			return nil, err
+		src.indexes = append(src.indexes, data)
+		if data, err = get(next.Digest.String()); err != nil {
+			return err
 		}
 	}
-	return nil, fmt.Errorf("%w: indexes nested too deeply", ErrArchive)
+	return fmt.Errorf("%w: indexes nested too deeply", ErrArchive)
 }
 
 // remoteSource gets the manifest and configuration behind a manifest or index. Layers come from
 // the same repository, whatever other addresses the manifest names for them.
 func remoteSource(ctx context.Context, client *distribution.Client, top []byte) (source, error) {
-	manifest, err := platformManifest(ctx, client, top)
+	var src source
+	err := src.resolve(top, func(digest string) ([]byte, error) {
+		data, err := client.Manifest(ctx, digest, digest)
+		if err != nil {
+			return nil, err
+		}
+		return data, checkBlob("manifest", data, digest)
+	})
 	if err != nil {
 		return source{}, err
 	}
-	m, err := parseManifest(manifest)
+	m, err := parseManifest(src.manifest)
 	if err != nil {
 		return source{}, err
 	}
@@ -111,10 +117,7 @@ func remoteSource(ctx context.Context, client *distribution.Client, top []byte) 
 	if err := checkBlob("configuration", config, m.Config.Digest.String()); err != nil {
 		return source{}, err
 	}
-	src := source{manifest: manifest, config: config}
-	if !bytes.Equal(top, manifest) {
-		src.index = digestBytes(top)
-	}
+	src.config = config
 	for _, d := range m.Layers {
 		src.layers = append(src.layers, layerSource{digest: d.Digest.String(), size: d.Size, fetch: func(offset int64) io.ReadCloser {
 			return client.Blob(ctx, d.Digest.String(), offset, d.Size)

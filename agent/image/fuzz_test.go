@@ -84,7 +84,7 @@ func FuzzUnpackLayer(f *testing.F) {
 			t.Fatal(err)
 		}
 		b := testBudget(t, fuzzBudget)
-		frugal(t, func() { _, _, _ = unpackLayer(bytes.NewReader(data), dir, b) })
+		frugal(t, func() { _, _, _ = unpackLayer(bytes.NewReader(data), dir, b, nil) })
 		if left, err := os.ReadDir(top); err != nil || len(left) != 1 {
 			t.Errorf("beside the layer there is %v, %v", left, err)
 		}

@@ -264,5 +264,5 @@ func (s *Store) trashLayers(inUse func() ([]string, error), choose func(*table) 
 		}
 		return back
 	})
-	return moved, errors.Join(err, unknown)
+	return moved, errors.Join(err, unknown, s.pruneRecipes())
 }

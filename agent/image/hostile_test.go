@@ -118,7 +118,7 @@ func TestLayersCostWhatTheyMay(t *testing.T) {
 	for title, data := range cases {
 		t.Run(title, func(t *testing.T) {
 			dir := t.TempDir()
-			_, _, err := unpackLayer(bytes.NewReader(data), dir, testBudget(t, limit))
+			_, _, err := unpackLayer(bytes.NewReader(data), dir, testBudget(t, limit), nil)
 			if !errors.Is(err, ErrArchive) {
 				t.Errorf("error %v, want ErrArchive", err)
 			}
@@ -140,7 +140,7 @@ func TestZstdWindowIsBounded(t *testing.T) {
 	if err = errors.Join(err, w.Flush(), w.Close()); err != nil { // a frame whose size is not known when it begins
 		t.Fatal(err)
 	}
-	if _, _, err := unpackLayer(&buf, t.TempDir(), testBudget(t, 1<<30)); !errors.Is(err, ErrArchive) {
+	if _, _, err := unpackLayer(&buf, t.TempDir(), testBudget(t, 1<<30), nil); !errors.Is(err, ErrArchive) {
 		t.Fatalf("error %v, want ErrArchive", err)
 	}
 }

@@ -4,8 +4,9 @@
 //
 // The store's directory:
 //
-//	blobs/sha256/HEX    manifests and configurations, by digest
+//	blobs/sha256/HEX    indexes, manifests and configurations, by digest
 //	layers/HEX/         an unpacked layer, by the digest of its plain tar
+//	recipes/HEX         how to rebuild that tar for another node
 //	refs.json           the table of references, replaced atomically
 //	downloads/KEY/      what an interrupted pull has received, for its next attempt
 //	tmp/                staging; nothing in it is ever used by a container
@@ -34,6 +35,9 @@ var (
 	// ErrNotYours is returned when an image is in the store, but was pulled with
 	// the credentials of other namespaces and may not be pulled with the pod's.
 	ErrNotYours = fmt.Errorf("%w for pods of this namespace: it was pulled with another namespace's credentials", ErrNotPresent)
+	// ErrRefused is part of the error when the registry has responded that it lacks the image, or
+	// that the credentials do not suffice.
+	ErrRefused = errors.New("the registry refuses the image")
 	// ErrInvalidReference is returned for a reference that cannot be parsed.
 	ErrInvalidReference = errors.New("invalid image reference")
 	// ErrArchive is returned for an archive or layer that is damaged,

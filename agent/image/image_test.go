@@ -332,7 +332,7 @@ func TestWhiteoutsOfTheSameLayer(t *testing.T) {
 		dir("after"), file(".wh.after", ""),
 		file("kept", "k"), file(".wh.kept", ""),
 		file(".wh..wh.plnk", ""))
-	if _, _, err := unpackLayer(bytes.NewReader(layer), dst, testBudget(t, 1<<20)); err != nil {
+	if _, _, err := unpackLayer(bytes.NewReader(layer), dst, testBudget(t, 1<<20), nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, d := range []string{"before", "after"} {

@@ -24,6 +24,7 @@ type Keyring struct{ keys []key }
 type key struct {
 	host, port, path string            // host may have * within its labels
 	auth             *authn.AuthConfig // a pointer, which no log follows
+	ids              []string          // of the Secret that it is from
 }
 
 func (k Keyring) String() string   { return fmt.Sprintf("credentials for %d registries", len(k.keys)) }
@@ -31,7 +32,10 @@ func (k Keyring) GoString() string { return k.String() }
 
 // Add adds the credentials of a Docker configuration: config.json, or the map
 // below its "auths", which is what the older .dockercfg is.
-func (k *Keyring) Add(data []byte) error {
+func (k *Keyring) Add(data []byte) error { return k.AddSecret(data, nil) }
+
+// AddSecret is Add for the content of a Secret with these wire.SecretCredentialIDs.
+func (k *Keyring) AddSecret(data []byte, ids []string) error {
 	var whole struct {
 		Auths map[string]authn.AuthConfig `json:"auths"`
 	}
@@ -47,7 +51,7 @@ func (k *Keyring) Add(data []byte) error {
 		if _, err := path.Match(entry.host, ""); err != nil {
 			return fmt.Errorf("%w: %q is not a registry", ErrCredentials, location)
 		}
-		entry.auth = &auth
+		entry.auth, entry.ids = &auth, ids
 		k.keys = append(k.keys, entry)
 	}
 	// The most specific first; the rest of the order only has to be always the same.
@@ -55,6 +59,13 @@ func (k *Keyring) Add(data []byte) error {
 		return cmp.Or(len(b.path)-len(a.path), strings.Count(a.host, "*")-strings.Count(b.host, "*"), strings.Compare(a.host, b.host))
 	})
 	return nil
+}
+
+func (k *Keyring) ids() (ids []string) {
+	for _, key := range k.keys {
+		ids = append(ids, key.ids...)
+	}
+	return ids
 }
 
 // parseLocation takes [SCHEME://]HOST[:PORT][/PATH] apart.

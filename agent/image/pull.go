@@ -37,6 +37,15 @@ type Request struct {
 	Keys      Keyring // of the pod
 	// Progress, if set, is called often during a download, with bytes of the missing layers.
 	Progress func(received, total int64)
+	// Responded, if set, is called for each response of the registry or a mirror. digest is what
+	// the reference stands for there, once that is known.
+	Responded func(digest string)
+}
+
+func (r *Request) responded(digest string) {
+	if r.Responded != nil {
+		r.Responded(digest)
+	}
 }
 
 // Ensure returns the image a reference stands for, pulling it when the policy
@@ -95,7 +104,7 @@ func (s *Store) pull(ctx context.Context, r Request) (*Image, error) {
 			err = fmt.Errorf("mirror %s: %w", endpoint.Base.Host, err)
 		}
 		if failed != nil {
-			err = fmt.Errorf("%w; before that, %w", err, failed)
+			err = fmt.Errorf("%w; before that, %v", err, failed) // only the last one's refusal is final
 		}
 		if failed = err; ctx.Err() != nil || errors.Is(err, ErrNoSpace) {
 			break
@@ -116,18 +125,18 @@ func (s *Store) pullFrom(ctx context.Context, r Request, ref name.Reference, end
 		plain = append(slices.Clone(plain), endpoint.Base.Host)
 	}
 	t := newRegistryTransport(registry, plain)
-	t.hosts = registries
+	t.hosts, t.responded = registries, func() { r.responded("") }
 	defer t.close()
 	var img *Image
-	settled := func(credentials []authn.AuthConfig, owner string) bool {
+	settled := func(credentials []authn.AuthConfig, accessOf func(authn.AuthConfig, *tls.Config) access) bool {
 		return slices.ContainsFunc(credentials, func(c authn.AuthConfig) bool {
-			img, err = s.fetch(ctx, r, ref, s.registries.Client(endpoint, ref.Identifier(), c, t), owner)
+			img, err = s.fetch(ctx, r, ref, s.registries.Client(endpoint, ref.Identifier(), c, t), accessOf(c, registries.Host(endpoint.Base.Host).TLS))
 			return !refused(err) // other credentials would not help
 		})
 	}
 	repo := registry.Repo(endpoint.Name)
 	podKeys := r.Keys.find(repo)
-	if settled(podKeys, r.Namespace) {
+	if settled(podKeys, r.podAccess) {
 		return img, explain(err, "")
 	}
 	nodeKeys, helperErr := auth.find(ctx, repo)
@@ -145,7 +154,7 @@ func (s *Store) pullFrom(ctx context.Context, r Request, ref name.Reference, end
 		s.logger.Warn("pulling without the credential helper", "image", r.Ref, "error", helperErr)
 		advice = "; " + helperErr.Error()
 	}
-	settled(nodeKeys, "")
+	settled(nodeKeys, nodeAccess)
 	return img, explain(err, advice)
 }
 
@@ -192,7 +201,13 @@ func explain(err error, advice string) error {
 		text += fmt.Sprintf(" (%s: %.200s)", answer.Errors[0].Code, strings.ToValidUTF8(answer.Errors[0].Message, "?"))
 	}
 	if refused(err) {
-		text += advice
+		return refusal(text + advice)
 	}
 	return errors.New(text)
 }
+
+// refusal is ErrRefused in other words.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+func (refusal) Unwrap() error   { return ErrRefused }

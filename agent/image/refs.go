@@ -32,6 +32,21 @@ type record struct {
 	// Namespaces are those whose credentials the registry has accepted for the
 	// image; none when it needs none.
 	Namespaces []string `json:"namespaces,omitempty"`
+	// Nested are the digests of the indexes between Index and the manifest.
+	Nested []string `json:"nested,omitempty"`
+	// Grants say which pods of other nodes may get the image; see wire.MatchGrants.
+	Grants []string `json:"grants,omitempty"`
+	// Workloads know the image by a tag that it does not have here; see workloadName.
+	Workloads []string `json:"workloads,omitempty"`
+}
+
+// blobs returns the digests of the image's files in the blobs directory.
+func (r *record) blobs() []string {
+	blobs := append([]string{r.Manifest, r.Config}, r.Nested...)
+	if r.Index != "" {
+		blobs = append(blobs, r.Index)
+	}
+	return blobs
 }
 
 func (r *record) hasDigest(digest string) bool {
@@ -54,6 +69,10 @@ func (r record) after(old record) record {
 		return r
 	}
 	r.Devices = max(r.Devices, old.Devices)
+	r.Grants, r.Workloads = mergeGrants(old.Grants, r.Grants), appendNew(old.Workloads, r.Workloads)
+	if r.Index == "" {
+		r.Index, r.Nested = old.Index, old.Nested
+	}
 	r.Pulled = r.Pulled && old.Pulled // an import may be there because the registry is not always
 	if len(old.Namespaces) == 0 || len(r.Namespaces) == 0 {
 		r.Namespaces = nil
@@ -86,13 +105,22 @@ type table struct {
 // same repository.
 func (t *table) find(full string) []record {
 	var out []record
-	if rec, ok := t.Refs[full]; ok {
-		out = append(out, rec)
+	for _, key := range t.keys(full) {
+		out = append(out, t.Refs[key])
+	}
+	return out
+}
+
+// keys returns the names of the records that find returns.
+func (t *table) keys(full string) []string {
+	var out []string
+	if _, ok := t.Refs[full]; ok {
+		out = append(out, full)
 	}
 	if repo, digest, ok := strings.Cut(full, "@"); ok {
 		for ref, rec := range t.Refs {
 			if rec.hasDigest(digest) && strings.HasPrefix(ref, repo+":") {
-				out = append(out, rec)
+				out = append(out, ref)
 			}
 		}
 	}

@@ -39,6 +39,8 @@ type registryTransport struct {
 	registry string   // HOST[:PORT] as the image or the mirror's endpoint names it
 	plain    []string // may be spoken to without TLS
 	hosts    *hosts.Config
+	// responded, if set, is called for each response.
+	responded func()
 
 	mu      sync.Mutex
 	inner   map[*tls.Config]*http.Transport
@@ -168,6 +170,9 @@ func (t *registryTransport) RoundTrip(req *http.Request) (*http.Response, error)
 	if err != nil {
 		cancel(nil)
 		return nil, err
+	}
+	if t.responded != nil {
+		t.responded()
 	}
 	resp.Body = newRegistryBody(ctx, cancel, resp.Body)
 	return resp, nil

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -79,7 +80,7 @@ func New(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, logger: cfg.Logger, registries: distribution.NewState()}
 	s.refs.path = filepath.Join(cfg.Dir, "refs.json")
 	s.refs.lockPath = filepath.Join(cfg.Dir, ".lock")
-	for _, d := range []string{"", "blobs/sha256", "layers", "tmp"} {
+	for _, d := range []string{"", "blobs/sha256", "layers", "recipes", "tmp"} {
 		if err := os.MkdirAll(filepath.Join(cfg.Dir, d), 0o700); err != nil {
 			return nil, fmt.Errorf("create image store: %w", err)
 		}
@@ -188,6 +189,21 @@ func (s *Store) Sizes() (map[string]int64, error) {
 	return sizes, nil
 }
 
+// Digests returns the reference by digest for each tag.
+func (s *Store) Digests() (map[string]string, error) {
+	t, err := s.refs.load()
+	if err != nil {
+		return nil, err
+	}
+	digests := make(map[string]string, len(t.Refs))
+	for ref, rec := range t.Refs {
+		if !strings.Contains(ref, "@") {
+			digests[ref] = (&Image{Ref: ref, Digest: rec.Manifest}).RepoDigest()
+		}
+	}
+	return digests, nil
+}
+
 // Remove forgets a reference. Its layers stay until Prune.
 func (s *Store) Remove(ref string) error {
 	full, err := Normalize(ref)
@@ -225,7 +241,7 @@ func (s *Store) Prune(inUse func() ([]string, error)) (int, error) {
 			keep[filepath.Base(path)] = true
 		}
 		for _, rec := range t.Refs {
-			for _, digest := range append([]string{rec.Manifest, rec.Config}, rec.Layers...) {
+			for _, digest := range append(rec.blobs(), rec.Layers...) {
 				keep[hexOf(digest)] = true
 			}
 		}

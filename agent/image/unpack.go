@@ -17,6 +17,7 @@ import (
 	"github.com/ulikunitz/xz"
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/image/internal/recipe"
 	"github.com/shepherd-project/shepherd/agent/tree"
 )
 
@@ -34,8 +35,8 @@ const (
 // unpackLayer unpacks a layer's stream, plain or compressed, into the empty
 // directory dir in the form an overlay reads, and returns the digest of the
 // plain tar and how many device nodes were left out. Every path goes through an
-// os.Root, so nothing lands outside.
-func unpackLayer(r io.Reader, dir string, b *budget) (diffID string, devices int, err error) {
+// os.Root, so nothing lands outside. recorder may be nil.
+func unpackLayer(r io.Reader, dir string, b *budget, recorder *recipe.Recorder) (diffID string, devices int, err error) {
 	plain, closePlain, err := decompress(b.read(r))
 	if err != nil {
 		return "", 0, err
@@ -46,13 +47,13 @@ func unpackLayer(r io.Reader, dir string, b *budget) (diffID string, devices int
 		return "", 0, fmt.Errorf("%w: it is compressed with xz: push the image with gzip or zstd layers", ErrArchive)
 	}
 	sum := sha256.New()
-	stream := b.read(io.TeeReader(plain, sum))
+	stream := b.read(io.TeeReader(plain, io.MultiWriter(sum, recorder)))
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return "", 0, fmt.Errorf("open layer directory: %w", err)
 	}
 	defer root.Close()
-	u := &unpacker{root: root, budget: b, left: map[string]bool{}, buf: make([]byte, 256<<10)}
+	u := &unpacker{root: root, budget: b, recorder: recorder, left: map[string]bool{}, buf: make([]byte, 256<<10)}
 	if err := u.run(tar.NewReader(stream)); err != nil {
 		return "", 0, err
 	}
@@ -67,13 +68,14 @@ func digestOf(h hash.Hash) string { return "sha256:" + hex.EncodeToString(h.Sum(
 
 // unpacker unpacks one layer. Not safe for concurrent use.
 type unpacker struct {
-	root   *os.Root
-	budget *budget
-	left   map[string]bool // device nodes that were left out
-	dirs   []dirTime
-	names  int // bytes of the names in left and dirs
-	buf    []byte
-	count  int
+	root     *os.Root
+	budget   *budget
+	recorder *recipe.Recorder
+	left     map[string]bool // device nodes that were left out
+	dirs     []dirTime
+	names    int // bytes of the names in left and dirs
+	buf      []byte
+	count    int
 }
 
 type dirTime struct {
@@ -243,10 +245,15 @@ func (u *unpacker) clear(name string, isDir bool) (opaque bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if st.IsDir() {
-		if isDir {
-			return false, nil
+	if st.IsDir() && isDir {
+		return false, nil
+	}
+	if st.Mode()&os.ModeCharDevice == 0 { // no file's name leads through a whiteout
+		if err := u.recorder.Detach(); err != nil {
+			return false, err
 		}
+	}
+	if st.IsDir() {
 		return false, u.at(name, func(dir *os.File, base string) error { return tree.RemoveAt(u.budget.ctx, dir, base) })
 	}
 	return st.Mode()&os.ModeCharDevice != 0, u.root.Remove(name)
@@ -257,7 +264,15 @@ func (u *unpacker) file(name string, h *tar.Header, body io.Reader) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.CopyBuffer(u.budget.write(f), body, u.buf)
+	store := func() error {
+		_, err := io.CopyBuffer(u.budget.write(f), body, u.buf)
+		return err
+	}
+	if isSparse(h) {
+		err = store() // the stream differs from the file, so the recipe keeps it
+	} else {
+		err = u.recorder.File(name, h.Size, store)
+	}
 	if err == nil {
 		err = u.meta(f, h)
 	}
@@ -265,6 +280,15 @@ func (u *unpacker) file(name string, h *tar.Header, body io.Reader) error {
 		return err
 	}
 	return u.root.Chtimes(name, h.ModTime, h.ModTime)
+}
+
+func isSparse(h *tar.Header) bool {
+	for key := range h.PAXRecords {
+		if strings.HasPrefix(key, "GNU.sparse.") {
+			return true
+		}
+	}
+	return false
 }
 
 func (u *unpacker) dirMeta(name string, h *tar.Header) error {
