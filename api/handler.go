@@ -113,6 +113,9 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info request.I
 	case info.IsImageImport():
 		s.serveImageImport(w, r, info)
 		return
+	case info.IsImageCopy():
+		s.serveImageCopy(w, r, info)
+		return
 	case info.IsLogs():
 		s.serveLogs(w, r, info)
 		return

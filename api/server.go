@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/discovery"
 	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/api/internal/flowcontrol"
+	"github.com/shepherd-project/shepherd/api/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/api/internal/read"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 	"github.com/shepherd-project/shepherd/api/internal/watcher"
@@ -61,6 +62,7 @@ type Server struct {
 	// Per-client limits on requests and watches in flight.
 	requests, watches *fairqueue.Limiter
 	imports           atomic.Int32 // image imports in flight
+	imageCopies       *imagecopy.Broker
 
 	closeOnce sync.Once
 	closed    chan struct{} // ends watches and followed logs
@@ -105,6 +107,9 @@ func New(cfg Config) (*Server, error) {
 		}
 	}
 	s.tunnel = tunnel.New(tunnel.Config{DialAgent: cfg.Streams.Dial, DialTimeout: cfg.StreamDialTimeout, Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder})
+	s.imageCopies = imagecopy.New(imagecopy.Config{
+		Store: cfg.Store, Index: cfg.Index, Decoder: cfg.Decoder, Get: s.tunnel.Get, ReadIndex: cfg.Consensus.ReadIndex, Logger: cfg.Logger,
+	})
 	s.Admission = newAdmission(s)
 	s.Aggregator = aggregator.New(aggregator.Config{
 		Store: cfg.Store, Decoder: cfg.Decoder, Tunnel: s.tunnel, ReadIndex: cfg.Consensus.ReadIndex, Certificate: cfg.FrontProxy, Logger: cfg.Logger,

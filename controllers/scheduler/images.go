@@ -1,9 +1,9 @@
 package scheduler
 
 import (
-	"strings"
-
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -49,7 +49,7 @@ func (s *State) findImage(name string) *heldImage {
 		s.holders = findHolders(s.nodes)
 	}
 	var image *heldImage
-	if holders := s.holders[shortName(name)]; len(holders) > 0 {
+	if holders := s.holders[wire.ShortImageName(name)]; len(holders) > 0 {
 		image = &heldImage{worth: make([]float64, len(s.nodes))}
 		for _, h := range holders {
 			image.worth[h.node] = h.worth
@@ -69,21 +69,12 @@ func findHolders(nodes []*node) map[string][]holder {
 			}
 			worth := imageWorth * min(float64(images[i].SizeBytes)/largeImage, 1)
 			for _, name := range images[i].Names {
-				name = shortName(name)
+				name = wire.ShortImageName(name)
 				holders[name] = append(holders[name], holder{n.index, worth})
 			}
 		}
 	}
 	return holders
-}
-
-// shortName is an image's name without what may be left out of it.
-func shortName(image string) string {
-	image = strings.TrimPrefix(strings.TrimPrefix(image, "docker.io/"), "library/")
-	if !strings.ContainsAny(image[strings.LastIndexByte(image, '/')+1:], ":@") {
-		image += ":latest"
-	}
-	return image
 }
 
 // imagesAt is what the images are worth that the node has already.

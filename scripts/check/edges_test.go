@@ -67,6 +67,7 @@ var allowed = map[string][]string{
 	"api/internal/fairqueue":             {"api/internal/authn"},
 	"api/internal/fieldmanager":          {"api/openapi", "api/resource", "api/internal/codec"},
 	"api/internal/flowcontrol":           {"fsm", "api/rbac", "api/resource", "api/internal/authn", "api/internal/fairqueue", "api/internal/request"},
+	"api/internal/imagecopy":             {"fsm", "api/index", "api/resource", "api/wire", "api/internal/fairqueue", "api/internal/response"},
 	"api/internal/keyqueue":              {"fsm"},
 	"api/internal/nodeauth":              {"fsm", "api/index", "api/resource", "api/token", "api/wire", "api/internal/request"},
 	"api/internal/patch":                 {"api/resource"},

@@ -100,7 +100,7 @@ func (r Request) checkPods() (bool, string, error) {
 	switch r.Info.Subresource + ":" + r.Info.Verb {
 	case ":list", ":watch":
 		return r.Info.Selects("spec.nodeName", r.Node), reasonSelector, nil
-	case ":get", ":delete", "status:get", "status:update", "status:patch":
+	case ":get", ":delete", "images:get", "status:get", "status:update", "status:patch":
 	default:
 		return false, "", nil
 	}

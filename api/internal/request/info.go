@@ -75,6 +75,11 @@ func (i Info) IsImageImport() bool {
 	return i.IsResource() && i.GVR.Group == "" && i.Kind.Resource == "nodes" && i.Subresource == "images"
 }
 
+// IsImageCopy reports whether the request is for pods/NAME/images, which only agents use.
+func (i Info) IsImageCopy() bool {
+	return i.IsResource() && i.GVR.Group == "" && i.Kind.Resource == "pods" && i.Subresource == "images"
+}
+
 // IsPodStream reports whether the request is for exec, attach or port-forward.
 func (i Info) IsPodStream() bool {
 	return i.IsResource() && i.Kind.Resource == "pods" && slices.Contains([]string{"exec", "attach", "portforward"}, i.Subresource)
@@ -96,7 +101,7 @@ func (i Info) IsLogs() bool {
 
 // IsLongRunning reports whether the request is exempt from the request timeout.
 func (i Info) IsLongRunning() bool {
-	return i.IsWatch() || i.IsLogs() || i.IsPodStream() || i.IsProxy() || i.IsImageImport() || i.ExtensionLong
+	return i.IsWatch() || i.IsLogs() || i.IsPodStream() || i.IsProxy() || i.IsImageImport() || i.IsImageCopy() || i.ExtensionLong
 }
 
 // GroupResource is the resource as errors name it.

@@ -111,6 +111,8 @@ func (i *Info) validate(method string, namespaced bool) *apierrors.StatusError {
 		sub := i.Kind.Subresource(i.Subresource)
 		if i.IsImageImport() {
 			sub = &resource.Subresource{Verbs: []string{"create"}}
+		} else if i.IsImageCopy() {
+			sub = &resource.Subresource{Verbs: []string{"get"}}
 		}
 		if sub == nil {
 			return i.pathNotFound()

@@ -1,0 +1,44 @@
+package api
+
+import (
+	"encoding/json"
+	"net/http"
+
+	"github.com/shepherd-project/shepherd/api/internal/authn"
+	"github.com/shepherd-project/shepherd/api/internal/authz"
+	"github.com/shepherd-project/shepherd/api/internal/imagecopy"
+	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// serveImageCopy helps a pod's node to get the pod's image from other nodes.
+func (s *Server) serveImageCopy(w http.ResponseWriter, r *http.Request, info request.Info) {
+	if err := s.copyImage(w, r, info); err != nil {
+		s.writeError(w, r, err)
+	}
+}
+
+func (s *Server) copyImage(w http.ResponseWriter, r *http.Request, info request.Info) error {
+	pod, err := s.authorizedPod(r, info)
+	if err != nil {
+		return err
+	}
+	if id := authn.FromContext(r.Context()); id.Node == "" || id.Node != pod.Spec.NodeName {
+		return authz.Forbidden(id, info, "only the pod's node may copy its images")
+	}
+	ctx, cancel := s.whileOpen(r)
+	defer cancel()
+	req := imagecopy.Request{Pod: pod, Query: info.Query, Header: r.Header}
+	if info.Query.Has(wire.ImageParamBlob) {
+		return s.imageCopies.Relay(ctx, s.withWriteTimeout(w), req)
+	}
+	sources, err := s.imageCopies.Find(ctx, req)
+	if err != nil {
+		return err
+	}
+	body, err := json.Marshal(sources)
+	if err == nil {
+		s.writeBody(w, r, http.StatusOK, "application/json", body)
+	}
+	return err
+}
