@@ -100,7 +100,24 @@ func (t *importTargets) send(cmd *cobra.Command, clients *clients, in io.Reader,
 	if archive.Size() == 0 {
 		return errors.New("the archive is empty")
 	}
-	return (&imagesend.Upload{Config: config, Archive: archive, Out: streams.Out, ErrOut: streams.ErrOut}).Run(cmd.Context(), nodes)
+	upload := &imagesend.Upload{Config: config, Archive: archive, Out: streams.Out, ErrOut: streams.ErrOut}
+	failed := upload.Run(cmd.Context(), nodes)
+	if upload.Stored.Load() == 0 {
+		return failed
+	}
+	digests, err := archiveDigests(cmd.Context(), io.NewSectionReader(archive, 0, archive.Size()))
+	if err == nil {
+		err = imagesend.Record(cmd.Context(), config, digests)
+	}
+	if err != nil && upload.Stored.Load() == 1 { // two nodes confirm each other
+		return errors.Join(failed, warnUnrecorded(streams.ErrOut, err))
+	}
+	return failed
+}
+
+func warnUnrecorded(w io.Writer, cause error) error {
+	_, err := fmt.Fprintf(w, "Warning: the digests were not recorded in the cluster, so other nodes may refuse to copy these images until a second node has them: %v\n", cause)
+	return err
 }
 
 func regularFile(in io.Reader) *io.SectionReader {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,8 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/imagesend"
 )
 
 func openImages(dataDir string) (*image.Store, error) {
@@ -45,7 +48,9 @@ func importHere(cmd *cobra.Command, dataDir, name string, in io.Reader, streams 
 	if err != nil {
 		return fmt.Errorf("import %s: %w", name, err)
 	}
+	digests := map[string]string{}
 	for _, img := range images {
+		digests[img.Ref] = img.Digest
 		if _, err := fmt.Fprintln(streams.Out, "imported", img.Ref); err != nil {
 			return err
 		}
@@ -55,5 +60,26 @@ func importHere(cmd *cobra.Command, dataDir, name string, in io.Reader, streams 
 			}
 		}
 	}
+	if err := recordHere(cmd.Context(), dataDir, digests); err != nil {
+		return warnUnrecorded(streams.ErrOut, err)
+	}
 	return nil
+}
+
+// recordHere records an import if this machine is also a server. Any other kubeconfig may be that
+// of a different cluster.
+func recordHere(ctx context.Context, dataDir string, digests map[string]string) error {
+	path := filepath.Join(dataDir, filepath.Base(machineKubeconfig()))
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	config, err := clientcmd.BuildConfigFromFlags("", path)
+	if err != nil {
+		return err
+	}
+	return imagesend.Record(ctx, config, digests)
+}
+
+func archiveDigests(ctx context.Context, archive io.Reader) (map[string]string, error) {
+	return image.Inspect(ctx, archive)
 }

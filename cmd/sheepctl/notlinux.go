@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -35,4 +36,8 @@ func newImageRemoveCommand(*string, genericiooptions.IOStreams) *cobra.Command {
 
 func importHere(*cobra.Command, string, string, io.Reader, genericiooptions.IOStreams) error {
 	return errors.New("only Linux machines have an image store: send the images to nodes with --all-nodes, --nodes or --selector")
+}
+
+func archiveDigests(context.Context, io.Reader) (map[string]string, error) {
+	return nil, errors.New("only sheepctl for Linux reads image archives")
 }

@@ -35,6 +35,8 @@ type Upload struct {
 	Config      *rest.Config
 	Archive     *io.SectionReader
 	Out, ErrOut io.Writer // results; progress and failures
+	// Stored counts the nodes that have stored the archive.
+	Stored atomic.Int32
 
 	mu       sync.Mutex
 	printErr error
@@ -54,6 +56,7 @@ func (u *Upload) Run(ctx context.Context, nodes []string) error {
 				u.printf(u.ErrOut, "%s: failed: %v\n", node, err)
 				return err
 			}
+			u.Stored.Add(1)
 			for _, img := range result.Images {
 				u.printf(u.Out, "%s: imported %s\n", node, img.Name)
 				if img.Devices > 0 {
