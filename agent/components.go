@@ -11,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/dnssync"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/housekeeping"
+	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
 	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
 	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
@@ -42,6 +43,7 @@ type components struct {
 	netSync      *netsync.Syncer
 	dnsSync      *dnssync.Syncer
 	puller       *imagepull.Puller
+	bulk         *upstream.Transport // for image copies
 	podStatus    *podstatus.Reporter
 	localVolumes *localvolume.Manager
 	selfTest     *selftest.Checker
@@ -94,9 +96,11 @@ func (c *components) wireNetwork() error {
 
 func (c *components) wirePods() {
 	cfg := &c.cfg
+	c.bulk = c.pool.NewBulkTransport()
 	layersInUse := func() ([]string, error) { return runtime.LayersInUse(cfg.DataDir) }
 	c.puller = imagepull.New(imagepull.Config{
 		Store: c.images, Objects: c.client.Objects(), Parallel: cfg.MaxParallelPulls, LayersInUse: layersInUse, Logger: c.logger,
+		Copier: imagecopy.New(imagecopy.Config{Store: c.images, Transport: c.bulk, Logger: c.logger}),
 	})
 	c.podStatus = podstatus.New(podstatus.Config{Client: c.client, Latest: c.pods.Find, OnUpdate: c.pods.Updated, Starts: c.podStarts, Logger: c.logger})
 	c.localVolumes = localvolume.New(localvolume.Config{
@@ -128,7 +132,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.reporter = nodestatus.New(nodestatus.Config{
 		NodeName: cfg.NodeName, Labels: cfg.Labels, Taints: cfg.Taints, KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
 		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi,
-		NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, Tunnel: c.network.TunnelOffer, Clones: clones, Stop: stop, Logger: c.logger,
+		NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, ImageDigests: c.images.Digests, Tunnel: c.network.TunnelOffer, Clones: clones, Stop: stop, Logger: c.logger,
 	})
 	c.housekeeping = housekeeping.New(housekeeping.Config{
 		Scope: c.scope, ShuttingDown: c.shuttingDown, Images: cfg.imageStore(), Runtime: c.runtime, Volumes: c.volumes, Problems: c.problems, Logger: c.logger,
@@ -151,6 +155,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 
 // run runs every component until ctx ends. proxy may be nil.
 func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
+	defer c.bulk.CloseIdleConnections()
 	defer c.puller.Wait()
 	g := loop.NewGroup(ctx, c.logger)
 	defer g.Wait()

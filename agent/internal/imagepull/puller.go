@@ -4,6 +4,7 @@ package imagepull
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/volume"
 	"github.com/shepherd-project/shepherd/api/backoff"
@@ -44,6 +46,7 @@ type Store interface {
 type Config struct {
 	Store   Store
 	Objects volume.Objects // reads image pull Secrets
+	Copier  Copier         // nil: images come only from registries
 	// Parallel is how many pulls run at once.
 	Parallel int
 	// LayersInUse returns the layers of existing containers.
@@ -57,6 +60,8 @@ type Puller struct {
 	cfg       Config
 	logger    hclog.Logger
 	queue     *queue
+	copyQueue *queue // apart, because pulls that hang keep their slots
+	silence   silenceTracker
 	wg        sync.WaitGroup
 	importMu  sync.Mutex    // serializes scans of the import directory and reclaims
 	leftovers chan struct{} // kicked when a failure may have left files
@@ -67,7 +72,8 @@ type Puller struct {
 
 // New returns a Puller.
 func New(cfg Config) *Puller {
-	return &Puller{cfg: cfg, logger: cfg.Logger.Named("image"), queue: newQueue(cfg.Parallel), leftovers: make(chan struct{}, 1), jobs: map[string]*job{}}
+	return &Puller{cfg: cfg, logger: cfg.Logger.Named("image"), queue: newQueue(cfg.Parallel), copyQueue: newQueue(cfg.Parallel),
+		leftovers: make(chan struct{}, 1), jobs: map[string]*job{}}
 }
 
 // Run scans the import directory once, and removes leftovers and unused layers until ctx ends.
@@ -89,10 +95,24 @@ type Request struct {
 	Policy    image.PullPolicy
 	Secrets   []string                    // names of Secrets with credentials
 	Progress  func(received, total int64) // may be nil; must not block
+	// Pod is the pod's name, and Workload is from the function of that name. Only copies use them.
+	Pod, Workload string
+
+	copy copyMode
+}
+
+// copyMode makes a job copy the image from another node; see imagecopy.Request.
+type copyMode struct {
+	active, importedOnly, siblingsOnly bool
+	digest                             string
 }
 
 func (r *Request) key() string {
-	return strings.Join(append([]string{r.Namespace, r.Ref, string(r.Policy)}, r.Secrets...), "\n")
+	key := strings.Join(append([]string{r.Namespace, r.Ref, string(r.Policy)}, r.Secrets...), "\n")
+	if r.copy.active {
+		key = fmt.Sprintln(key, r.Workload, r.copy)
+	}
+	return key
 }
 
 // Pull is one pod's pull in flight. Its result may be read once Done is closed.
@@ -103,9 +123,16 @@ type Pull struct {
 	Err            error
 	RetryAt        time.Time // after an error, when the backoff ends
 	CredentialsErr error     // why credentials could not be read; the pull went on without them
-	onDone         func()
-	progress       func(received, total int64)
-	Cancel         func() // withdraws the pod from the pull
+	Cancel         func()    // withdraws the pod from the pull
+	// If the registry did not serve the image, Bypassed says why, and Origin where it is from.
+	Bypassed error
+	Origin   string
+
+	onDone     func()
+	progress   func(received, total int64)
+	registry   string
+	backingOff error         // the job's last failure, if the attempt first waits for its backoff
+	resolved   func() string // the digest that the registry has named in this attempt, or ""
 }
 
 // job is the pull that equal requests share.
@@ -114,15 +141,16 @@ type job struct {
 	cancel  context.CancelFunc
 	retry   loop.Backoff
 	at      time.Time // the earliest time of the next attempt
+	err     error     // of the last attempt
+	digest  string    // see Pull.resolved
 
 	reported time.Time
 	interval time.Duration // until the next report of progress
 }
 
-// Start starts or joins a pull, and calls notify when it has succeeded or failed. Other pods may
-// join it, so life must be the agent's context and not the pod's.
-func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
-	t := &Pull{Done: make(chan struct{}), Began: time.Now(), onDone: notify, progress: r.Progress}
+// join is Start for one job: a pull from the registry, or a copy.
+func (p *Puller) join(life context.Context, r Request, notify func()) *Pull {
+	t := &Pull{Done: make(chan struct{}), Began: time.Now(), onDone: notify, progress: r.Progress, registry: image.Registry(r.Ref)}
 	key := r.key()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -133,23 +161,31 @@ func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
 		p.jobs[key] = j
 	}
 	t.Cancel = func() { p.drop(key, j, t) }
+	t.resolved = func() string {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return j.digest
+	}
+	if time.Now().Before(j.at) {
+		t.backingOff = j.err
+	}
 	j.waiters[t] = true
 	if len(j.waiters) > 1 {
 		return t
 	}
 	ctx, cancel := context.WithCancel(life)
-	j.cancel = cancel
+	j.cancel, j.digest = cancel, ""
 	r.Progress = func(received, total int64) { p.report(j, received, total) }
 	p.wg.Go(func() {
 		defer cancel()
 		result := Pull{Err: context.Canceled} // in case of a panic
 		loop.Guard(p.logger, "image pull", func() {
-			if r.Policy != image.PullAlways {
+			if r.Policy != image.PullAlways || r.copy.active {
 				p.importDir(life) // other pods need the imports too
 			}
-			p.attempt(ctx, r, j.at, &result)
+			p.attempt(ctx, r, j, &result)
 		})
-		p.finish(key, j, &result)
+		p.finish(key, j, &result, r.copy.active)
 	})
 	return t
 }
@@ -192,10 +228,11 @@ func (p *Puller) drop(key string, j *job, t *Pull) {
 	}
 }
 
-func (p *Puller) finish(key string, j *job, result *Pull) {
+// finish ends an attempt. A copy follows a pull, so it has no backoff unless the disk is full.
+func (p *Puller) finish(key string, j *job, result *Pull, isCopy bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if result.Err != nil {
+	if j.err = result.Err; j.err != nil && (!isCopy || errors.Is(j.err, image.ErrNoSpace)) {
 		if j.retry.Limit = RetryLimit; errors.Is(result.Err, image.ErrNoSpace) {
 			j.retry.Limit = fullDiskLimit
 		}
@@ -204,15 +241,16 @@ func (p *Puller) finish(key string, j *job, result *Pull) {
 		delete(p.jobs, key)
 	}
 	for t := range j.waiters {
-		t.Image, t.Err, t.CredentialsErr, t.RetryAt = result.Image, result.Err, result.CredentialsErr, j.at
+		t.take(result)
+		t.RetryAt = j.at
 		close(t.Done)
 		t.onDone()
 	}
 	clear(j.waiters)
 }
 
-func (p *Puller) attempt(ctx context.Context, r Request, at time.Time, result *Pull) {
-	if !loop.Sleep(ctx, time.Until(at)) {
+func (p *Puller) attempt(ctx context.Context, r Request, j *job, result *Pull) {
+	if !loop.Sleep(ctx, time.Until(j.at)) {
 		result.Err = ctx.Err()
 		return
 	}
@@ -220,19 +258,51 @@ func (p *Puller) attempt(ctx context.Context, r Request, at time.Time, result *P
 	if r.Policy != image.PullNever && len(r.Secrets) > 0 {
 		req.Keys, result.CredentialsErr = registryKeys(ctx, p.cfg.Objects, r.Namespace, r.Secrets)
 	}
-	release, err := p.queue.acquire(ctx, r.Namespace)
+	queue, get := p.queue, func() { result.Image, result.Err = p.ensure(ctx, req, j) }
+	if mode := r.copy; mode.active {
+		queue, get = p.copyQueue, func() {
+			result.Image, result.Origin, result.Err = p.cfg.Copier.Copy(ctx, imagecopy.Request{
+				Request: req, Pod: r.Pod, Workload: r.Workload, Digest: mode.digest, ImportedOnly: mode.importedOnly, SiblingsOnly: mode.siblingsOnly,
+			})
+		}
+	}
+	release, err := queue.acquire(ctx, r.Namespace)
 	if err != nil {
 		result.Err = err
 		return
 	}
 	defer release()
-	result.Image, result.Err = p.cfg.Store.Ensure(ctx, req)
-	if errors.Is(result.Err, image.ErrNoSpace) && p.reclaim() {
-		result.Image, result.Err = p.cfg.Store.Ensure(ctx, req)
+	if get(); errors.Is(result.Err, image.ErrNoSpace) && p.reclaim() {
+		get()
 	}
 	if result.Err != nil {
 		loop.Kick(p.leftovers)
 	}
+}
+
+// ensure is Store.Ensure, and notes the registry's signs of life.
+func (p *Puller) ensure(ctx context.Context, req image.Request, j *job) (*image.Image, error) {
+	if req.Policy == image.PullNever {
+		return p.cfg.Store.Ensure(ctx, req)
+	}
+	heard, end := p.silence.begin(image.Registry(req.Ref))
+	defer end()
+	report := req.Progress
+	req.Progress = func(received, total int64) {
+		if report(received, total); received < total {
+			heard(0)
+		} else {
+			heard(flushTime)
+		}
+	}
+	req.Responded = func(digest string) {
+		if heard(0); digest != "" {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			j.digest = digest
+		}
+	}
+	return p.cfg.Store.Ensure(ctx, req)
 }
 
 // reclaim frees a full disk by removing pulled images that no container uses, because they would

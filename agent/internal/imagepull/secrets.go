@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // registryKeys reads the credentials in Secrets of a namespace. An error names
@@ -31,7 +32,7 @@ func registryKeys(ctx context.Context, objects volume.Objects, namespace string,
 func addKeys(keys *image.Keyring, secret *corev1.Secret) error {
 	for _, key := range []string{corev1.DockerConfigJsonKey, corev1.DockerConfigKey} {
 		if data, ok := secret.Data[key]; ok {
-			return keys.Add(data)
+			return keys.AddSecret(data, wire.SecretCredentialIDs(secret))
 		}
 	}
 	return fmt.Errorf("has neither %s nor %s, so it holds no credentials for registries", corev1.DockerConfigJsonKey, corev1.DockerConfigKey)

@@ -55,6 +55,8 @@ type Config struct {
 	DNSChecked <-chan struct{}
 	// Images returns the sizes of the node's images, by name.
 	Images func() (map[string]int64, error)
+	// ImageDigests returns the reference by digest for each tag. It may be nil.
+	ImageDigests func() (map[string]string, error)
 	// Tunnel returns the node's WireGuard endpoint; "" while no node is in another subnet.
 	Tunnel func() string
 	// Ingress returns the condition wire.NodeIngressReady, or nil for none. While known is false, the
@@ -285,7 +287,7 @@ func (n *Reporter) status(st *corev1.NodeStatus) {
 	if sizes, err := n.cfg.Images(); err != nil {
 		n.logger.Warn("cannot list images for the Node status", "error", err)
 	} else {
-		st.Images = largestImages(sizes)
+		st.Images = n.withDigests(largestImages(sizes))
 	}
 	st.DeclaredFeatures = n.cfg.Features.Declared()
 	n.cfg.Features.DescribeRuntime(st)
@@ -338,6 +340,24 @@ func largestImages(sizes map[string]int64) []corev1.ContainerImage {
 	var images []corev1.ContainerImage
 	for _, name := range names[:min(len(names), reportedImages)] {
 		images = append(images, corev1.ContainerImage{Names: []string{name}, SizeBytes: sizes[name]})
+	}
+	return images
+}
+
+// withDigests adds each tag's digest, as the last name. With it the Node still confirms a tag for
+// other nodes when it is lost.
+func (n *Reporter) withDigests(images []corev1.ContainerImage) []corev1.ContainerImage {
+	if n.cfg.ImageDigests == nil {
+		return images
+	}
+	digests, err := n.cfg.ImageDigests()
+	if err != nil {
+		n.logger.Warn("cannot list image digests for the Node status", "error", err)
+	}
+	for i := range images {
+		if digest := digests[images[i].Names[0]]; digest != "" {
+			images[i].Names = append(images[i].Names, digest)
+		}
 	}
 	return images
 }

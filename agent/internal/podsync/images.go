@@ -42,6 +42,12 @@ func (f imageFetcher) ensure(pod *corev1.Pod, spec *corev1.Container, c *contain
 	}
 	c.image = t.Image
 	text := fmt.Sprintf("Successfully pulled image %q in %v", spec.Image, time.Since(t.Began).Round(time.Millisecond))
+	if t.Bypassed != nil {
+		text = fmt.Sprintf("Got image %q with digest %s %s in %v", spec.Image, t.Image.Digest, t.Origin, time.Since(t.Began).Round(time.Millisecond))
+		if pullPolicy(spec) != image.PullNever {
+			f.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "RegistryBypassed", "Image %q does not come from its registry: %v", spec.Image, t.Bypassed)
+		}
+	}
 	if n := c.image.Devices; n > 0 {
 		text += fmt.Sprintf("; %d device nodes skipped", n)
 	}
@@ -62,7 +68,7 @@ func (c *containerState) pullWait() time.Duration {
 func (f imageFetcher) beginPull(pod *corev1.Pod, spec *corev1.Container, c *containerState) bool {
 	policy := pullPolicy(spec)
 	if policy != image.PullAlways {
-		img, err := f.cfg.Images.LookupFor(pod.Namespace, spec.Image)
+		img, err := f.cfg.Images.LookupWorkload(pod.Namespace, imagepull.Workload(pod), spec.Image)
 		if err == nil {
 			c.image = img
 			f.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeNormal, "Pulled", "Container image %q already present on machine", spec.Image)
@@ -84,7 +90,8 @@ func (f imageFetcher) beginPull(pod *corev1.Pod, spec *corev1.Container, c *cont
 	if policy != image.PullNever {
 		f.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeNormal, "Pulling", "Pulling image %q", spec.Image)
 	}
-	r := imagepull.Request{Namespace: pod.Namespace, Ref: spec.Image, Policy: policy, Secrets: imagepull.SecretNames(pod)}
+	r := imagepull.Request{Namespace: pod.Namespace, Ref: spec.Image, Policy: policy, Secrets: imagepull.SecretNames(pod),
+		Pod: pod.Name, Workload: imagepull.Workload(pod)}
 	r.Progress = func(received, total int64) {
 		f.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeNormal, "Pulling", "Pulling image %q: %.1f of %.1f MB (%d%%)",
 			spec.Image, float64(received)/1e6, float64(total)/1e6, 100*received/total)
@@ -101,6 +108,8 @@ func (f imageFetcher) pullFailed(pod *corev1.Pod, spec *corev1.Container, c *con
 		c.waiting, c.waitMessage = "ErrImageNeverPull", fmt.Sprintf("Container image %q is not present with pull policy of Never", spec.Image)
 		if errors.Is(err, image.ErrNotYours) {
 			c.waitMessage = err.Error()
+		} else if both, ok := errors.AsType[*imagepull.CopyError](err); ok {
+			c.waitMessage = (&imagepull.CopyError{Pull: errors.New(c.waitMessage), Copy: both.Copy}).Error()
 		}
 	default:
 		c.waitMessage = err.Error()
