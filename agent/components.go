@@ -24,6 +24,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
+	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
+	"github.com/shepherd-project/shepherd/agent/internal/routesync"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/upstream"
@@ -41,6 +43,8 @@ type components struct {
 	podStore     *podsource.Store
 	podWatcher   *podsource.Watcher
 	netSync      *netsync.Syncer
+	proxySync    *proxysync.Syncer
+	routeSync    *routesync.Syncer
 	dnsSync      *dnssync.Syncer
 	puller       *imagepull.Puller
 	bulk         *upstream.Transport // for image copies
@@ -87,6 +91,11 @@ func (c *components) wireNetwork() error {
 		Client: c.client, Transport: c.transport, Network: c.network, VIPs: c.vips, Problems: c.problems, Nodes: c.nodes, Pods: c.podStore.Snapshot,
 		Routes: c.routes, NodeStatus: c.nodeStatus, OnPodCIDR: c.podStore.Kick, Heartbeat: c.heartbeat, Servers: c.pool, Logger: c.logger,
 	})
+	c.proxySync = c.newProxySync(func() { loop.Kick(c.nodeStatus) })
+	c.routeSync = routesync.New(routesync.Config{
+		Client: c.client, Proxy: c.proxySync, Node: c.nodes.Own, NodeChanged: c.nodes.IngressMarkChanged(), RunReflector: c.nodes.RunReflector,
+		NodeStatus: c.nodeStatus, Logger: c.logger,
+	})
 	c.dnsSync = dnssync.New(dnssync.Config{
 		Domain: c.cfg.DNS.Domain, Upstreams: upstreams, Zones: zones, Interval: c.cfg.SyncInterval, Source: c.netSync.Services(),
 		PodCIDRs: c.nodes.PodCIDRs, Keeper: c.dns, Network: c.network, Problems: c.problems, OnChange: c.pods.WakeAll, Logger: c.logger,
@@ -132,7 +141,8 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.reporter = nodestatus.New(nodestatus.Config{
 		NodeName: cfg.NodeName, Labels: cfg.Labels, Taints: cfg.Taints, KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
 		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi,
-		NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, ImageDigests: c.images.Digests, Tunnel: c.network.TunnelOffer, Clones: clones, Stop: stop, Logger: c.logger,
+		NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, ImageDigests: c.images.Digests, Tunnel: c.network.TunnelOffer,
+		Ingress: c.routeSync.Condition, Clones: clones, Stop: stop, Logger: c.logger,
 	})
 	c.housekeeping = housekeeping.New(housekeeping.Config{
 		Scope: c.scope, ShuttingDown: c.shuttingDown, Images: cfg.imageStore(), Runtime: c.runtime, Volumes: c.volumes, Problems: c.problems, Logger: c.logger,
@@ -140,7 +150,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.metrics = metrics.New(metrics.Config{
 		NodeName: cfg.NodeName, TLS: cfg.TLS, Runtime: c.runtime, Network: c.network, Problems: c.problems,
 		FindPod: c.pods.Find, ClaimSpace: c.podSync.ClaimSpace, ServiceOwners: services.Owners,
-		Collectors: []prometheus.Collector{c.podStarts, c.csi.Metrics()}, Probes: c.probes, Logger: c.logger,
+		Collectors: []prometheus.Collector{c.podStarts, c.csi.Metrics(), c.proxySync}, Probes: c.probes, Logger: c.logger,
 	})
 	importer := imagepull.NewImporter(imagepull.ImporterConfig{Store: c.images, Puller: c.puller, OnImport: func() {
 		loop.Kick(c.nodeStatus)
@@ -172,6 +182,8 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	g.Go("network", c.netSync.Run)
 	g.Go("local volumes", c.localVolumes.Run)
 	g.Go("names", c.dnsSync.Run)
+	g.Go("ingress routes", c.routeSync.Run)
+	g.Go("ingress proxy", c.proxySync.Run)
 	g.Go("pod source", c.podWatcher.Run)
 	if c.cfg.PodLogDir != "" {
 		g.Go("pod logs", loglinks.New(c.cfg.logLinks(c.cfg.Logger)).Run)

@@ -38,12 +38,12 @@ func (r Request) checkAttachment() (bool, string, error) {
 // checkSecret lets an agent read the Secrets of its pods and the node Secrets of their volumes, and
 // an ingress node the certificates in use.
 func (r Request) checkSecret() (bool, string, error) {
-	if served, err := r.isServedCertificate(); served || err != nil {
-		return served, "", err
-	}
 	allowed, reason, err := r.checkReferenced()
 	if allowed || err != nil || r.Info.Subresource != "" || !request.IsRead(r.Info.Verb) {
 		return allowed, reason, err
+	}
+	if served, err := r.isServedCertificate(); served || err != nil {
+		return served, "", err
 	}
 	snapshot := r.Index.Current()
 	withSecret := index.Uses("persistentvolumes", fsm.Key{Resource: "secrets", Namespace: r.Info.Namespace, Name: r.objectName()})
