@@ -267,10 +267,15 @@ func (m *Manager) removeStrayLinks() error {
 	}
 	var errs []error
 	for _, l := range links {
-		name := l.Attrs().Name
-		if l.Type() == "veth" && strings.HasPrefix(name, linkPrefix) && len(name) == unix.IFNAMSIZ-1 {
-			errs = append(errs, deleteLinkBy(node, name))
+		if IsPodLink(l) {
+			errs = append(errs, deleteLinkBy(node, l.Attrs().Name))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// IsPodLink reports whether an interface is the node's end of a pod's veth pair.
+func IsPodLink(l netlink.Link) bool {
+	name := l.Attrs().Name
+	return l.Type() == "veth" && strings.HasPrefix(name, linkPrefix) && len(name) == unix.IFNAMSIZ-1
 }

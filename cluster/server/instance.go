@@ -185,9 +185,12 @@ func (srv *instance) startNode() error {
 	}
 	cfg.Agent, cfg.Admin = srv.agentOf, srv.isAdmin
 	cfg.GiveUp = srv.giveUp
+	links := http.NewServeMux()
+	links.Handle("POST "+wire.PathUnplug, srv.faultMachine())
+	cfg.LinkHandler = links
 	if srv.cfg.Holder != nil {
 		srv.address = &apiAddress{instance: srv, holder: srv.cfg.Holder, leaving: map[string]time.Time{}}
-		cfg.LinkHandler = srv.address.serve()
+		links.Handle("/", srv.address.serve())
 	}
 	cfg.Logger, cfg.Registerer = srv.logger, srv.registry
 	node, err := cluster.New(cfg)

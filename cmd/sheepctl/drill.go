@@ -46,6 +46,7 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 		Long:  drillHelp,
 		Example: "  sheepctl drill --fault kill --report drill.html\n" +
 			"  sheepctl drill --fault hang --rounds 5 --max-gap 1s --probe http://shop.example.com/healthz -o json\n" +
+			"  sheepctl drill --fault unplug --probe http://shop.example.com/healthz --max-probe-gap 2s\n" +
 			"  sheepctl drill --kill-command 'ssh \"$LEADER\" systemctl kill -s KILL shepherd-server'",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := cobra.NoArgs(cmd, args); err != nil {
@@ -78,14 +79,14 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 		cmd.Long += fmt.Sprintf("\n  %-11s %s", fault.Name, fault.Description)
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.fault, "fault", o.Fault.Name, "The fault: transfer, kill, hang, isolate, cut-link, stall-disk or worker")
-	f.DurationVar(&o.FaultDuration, "fault-duration", 0, "When the fault ends by itself, from 1s to 10m (default: 5s; for worker, until the node is NotReady)")
-	f.StringVar(&o.Node, "node", "", "Victim of --fault worker (default: the node with the most pods and no fenced pod)")
+	f.StringVar(&o.fault, "fault", o.Fault.Name, "The fault: transfer, kill, hang, isolate, cut-link, stall-disk, worker or unplug")
+	f.DurationVar(&o.FaultDuration, "fault-duration", 0, "When the fault ends by itself, from 1s to 10m (default: 5s; for unplug, 15s; for worker, until the node is NotReady)")
+	f.StringVar(&o.Node, "node", "", "Victim of --fault worker or unplug; for unplug, a node or a server (default: a node without fenced pods: for unplug the leader's, else the busiest)")
 	f.IntVar(&o.Rounds, "rounds", o.Rounds, "Number of rounds; the drill stops at the first that fails")
 	f.StringArrayVar(&o.Probes, "probe", nil, "URL that must respond to this machine throughout the drill; can be repeated")
 	f.StringVar(&o.PodImage, "pod-image", "", "Image for measuring the time until a new pod runs (default: registry.k8s.io/pause, if all nodes have it)")
 	f.DurationVar(&o.MaxGap, "max-gap", 0, "Fail if writes or reads pause for longer (default: no limit)")
-	f.DurationVar(&o.MaxProbeGap, "max-probe-gap", 0, "Fail if a --probe URL does not respond for longer (default: --max-gap)")
+	f.DurationVar(&o.MaxProbeGap, "max-probe-gap", 0, "Fail if a --probe URL does not respond for longer (default: --max-gap; else 5s for unplug, where requests may fail for that long)")
 	f.DurationVar(&o.HealTimeout, "heal-timeout", o.HealTimeout, "How long the victim may take to be healthy after the fault has ended")
 	f.StringVar(&o.report, "report", "", "Also write the report, with a timeline, to this HTML file")
 	f.StringVar(&o.kill, "kill-command", "", "Shell command that kills the leader, instead of --fault")

@@ -72,6 +72,7 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("GET /network", s.serveNetwork)
 	s.cfg.Metrics.Register(mux)
 	mux.HandleFunc("POST /hang", s.serveHang)
+	mux.HandleFunc("POST "+wire.PathUnplug, s.serveUnplug)
 	mux.HandleFunc("GET /diagnosis", s.serveDiagnosis)
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok")) })
 	mux.Handle("/", remote.NewServer(remote.Config{

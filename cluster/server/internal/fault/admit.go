@@ -33,6 +33,8 @@ func (in *Injector) admit(ctx context.Context, req *request) (previous *fsm.Obje
 		return previous, nil
 	case req.Name == wire.FaultWorker:
 		return previous, in.hangWorker(ctx, req, true)
+	case req.Name == wire.FaultUnplug:
+		return previous, in.admitUnplug(ctx, req)
 	case req.Name == wire.FaultStallDisk && !in.DiskWatchdog:
 		return nil, fmt.Errorf("server %s runs with --failure-detector=false, so a stalled disk would stop all writes: choose another fault", name)
 	}
@@ -42,16 +44,27 @@ func (in *Injector) admit(ctx context.Context, req *request) (previous *fsm.Obje
 	return previous, in.checkQuorum(ctx, req)
 }
 
+// healthy fails unless all voters are.
+func healthy(members []wire.Member) error {
+	for _, m := range members {
+		if m.Role != wire.RoleNonvoter && !m.Healthy {
+			return fmt.Errorf("the fault could cost the quorum: server %s is not healthy (%s); repair it first", m.Name, m.Detail)
+		}
+	}
+	return nil
+}
+
 // checkQuorum also chooses the follower whose link is cut.
 func (in *Injector) checkQuorum(ctx context.Context, req *request) error {
-	voters := 0
-	for _, m := range in.Node.Status(ctx).Members {
+	members, voters := in.Node.Status(ctx).Members, 0
+	if err := healthy(members); err != nil {
+		return err
+	}
+	for _, m := range members {
 		if m.Role == wire.RoleNonvoter {
 			continue
 		}
-		if voters++; !m.Healthy {
-			return fmt.Errorf("the fault could cost the quorum: server %s is not healthy (%s); repair it first", m.Name, m.Detail)
-		}
+		voters++
 		if req.Name == wire.FaultCutLink && m.ID != in.ID && (req.Target == "" || req.Target == m.Name) {
 			req.Target, req.peer = m.Name, m.ID
 		}

@@ -2,8 +2,8 @@
 //
 // All faults start at the leader. It checks that the quorum survives (admit.go) and takes a
 // replicated lock (lock.go), so the cluster has one fault at a time. Each fault ends by a timer
-// of its victim. While there is none, a read or write of a peer connection or of the log pays
-// for two atomic loads at most.
+// of its victim; for unplug, that may be any machine (unplug.go). While there is none, a read or
+// write of a peer connection or of the log pays for two atomic loads at most.
 package fault
 
 import (
@@ -154,9 +154,21 @@ func (in *Injector) Serve(w http.ResponseWriter, r *http.Request, user string) {
 		return
 	}
 	respond(http.StatusOK, req.Fault)
-	if req.dryRun || req.Name == wire.FaultTransfer || req.Name == wire.FaultWorker {
-		return
+	switch {
+	case req.dryRun:
+	case in.unplugsLeader(req):
+		go func() {
+			if err := in.unplug(in.running, req); err != nil {
+				in.Logger.Error("the drill's fault failed", "fault", req.Name, "error", err)
+			}
+		}()
+	case req.Name != wire.FaultTransfer && req.Name != wire.FaultWorker && req.Name != wire.FaultUnplug:
+		in.sufferSoon(req)
 	}
+}
+
+// sufferSoon lets the response leave first.
+func (in *Injector) sufferSoon(req *request) {
 	time.AfterFunc(wire.FaultDelay, func() {
 		if err := in.suffer(req); err != nil {
 			in.Logger.Error("the drill's fault failed", "fault", req.Name, "error", err)
@@ -183,12 +195,16 @@ func (in *Injector) start(ctx context.Context, req *request, user string) error 
 			return err
 		}
 	}
-	in.Logger.Warn("a drill starts a fault", "fault", req.Name, "target", req.Target, "duration", req.Duration, "user", user)
+	in.Logger.Warn("a drill starts a fault", "fault", req.Name, "target", req.Target, "server", req.Server, "duration", req.Duration, "user", user)
 	switch req.Name {
 	case wire.FaultTransfer:
 		err = in.Node.Transfer(ctx, "")
 	case wire.FaultWorker:
 		err = in.hangWorker(ctx, req, false)
+	case wire.FaultUnplug:
+		if !in.unplugsLeader(req) {
+			err = in.unplug(ctx, req)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errFailed, err)

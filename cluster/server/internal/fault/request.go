@@ -36,8 +36,10 @@ func parse(u *url.URL, nodeTimeout time.Duration) (*request, error) {
 		req.Duration = killLock
 	case wire.FaultWorker:
 		req.Duration = min(nodeTimeout+defaultDuration, wire.MaxFaultDuration)
+	case wire.FaultUnplug:
+		req.Duration = unplugDuration
 	default:
-		return nil, fmt.Errorf("unknown fault %q: use transfer, kill, hang, isolate, cut-link, stall-disk or worker", req.Name)
+		return nil, fmt.Errorf("unknown fault %q: use transfer, kill, hang, isolate, cut-link, stall-disk, worker or unplug", req.Name)
 	}
 	for name, values := range u.Query() {
 		if len(values) > 1 {
@@ -50,6 +52,9 @@ func parse(u *url.URL, nodeTimeout time.Duration) (*request, error) {
 	if req.Name == wire.FaultWorker && req.Target == "" {
 		return nil, errors.New("the fault worker needs a node as its target")
 	}
+	if req.Name == wire.FaultUnplug && (req.Target == "") == (req.Server == "") {
+		return nil, errors.New("the fault unplug needs either a node as its target, or a server")
+	}
 	return req, nil
 }
 
@@ -59,8 +64,10 @@ func (r *request) set(name, value string) (err error) {
 		r.dryRun, err = strconv.ParseBool(value)
 	case name == "term":
 		r.term, err = strconv.ParseUint(value, 10, 64)
-	case name == "target" && (r.Name == wire.FaultWorker || r.Name == wire.FaultCutLink):
+	case name == "target" && (r.Name == wire.FaultWorker || r.Name == wire.FaultCutLink || r.Name == wire.FaultUnplug):
 		r.Target = value
+	case name == "server" && r.Name == wire.FaultUnplug:
+		r.Server = value
 	case name == "duration" && r.Name != wire.FaultTransfer && r.Name != wire.FaultKill:
 		r.Duration, err = wire.ParseFaultDuration(value)
 	default:

@@ -12,7 +12,12 @@ import (
 
 const agentTimeout = 10 * time.Second
 
-// hangWorker asks the target's agent to freeze, over the stream that the agent holds.
+// agentTransport reaches an agent over the stream that it holds.
+func (in *Injector) agentTransport(ctx context.Context, node string) http.RoundTripper {
+	return &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return in.DialNode(ctx, node) }}
+}
+
+// hangWorker asks the target's agent to freeze.
 func (in *Injector) hangWorker(ctx context.Context, req *request, dryRun bool) error {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
@@ -20,8 +25,7 @@ func (in *Injector) hangWorker(ctx context.Context, req *request, dryRun bool) e
 	if err != nil {
 		return err
 	}
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return in.DialNode(ctx, req.Target) }}
-	resp, err := transport.RoundTrip(call)
+	resp, err := in.agentTransport(ctx, req.Target).RoundTrip(call)
 	if err != nil {
 		return fmt.Errorf("the agent of node %q does not respond (%w): see `sheepctl get nodes`", req.Target, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,6 +38,9 @@ type simulation struct {
 	api     corev1client.CoreV1Interface // of the last server
 	// bug, if set, handles the next write of the drill at the leader.
 	bug atomic.Pointer[func(context.Context, *wire.Request, handler) *wire.Response]
+
+	machineIDs sync.Map    // by server; the default is its name
+	stuckCable atomic.Bool // an unplug has no effect
 }
 
 func simulate(t *testing.T, size int, test func(*simulation)) {
@@ -83,7 +87,7 @@ func (s *simulation) start(dir, name string) {
 		cfg.Join, cfg.TokenFile = []string{"s1:1"}, join.TokenPath(filepath.Join(dir, "s1"), pki.RoleServer)
 	}
 	cfg.Listen = func(context.Context) (net.Listener, error) { return s.net.Listen("tcp", cfg.Advertise), nil }
-	cfg.Process = immortal{}
+	cfg.Process = machine{s: s, name: name}
 	cfg.Exit = func(reason error) { s.Errorf("%s exits: %v", name, reason) }
 	cfg.Handle = func(ctx context.Context, req *wire.Request, next handler) *wire.Response {
 		if req.Path == "/api/v1/namespaces/default/configmaps" {

@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -23,7 +24,7 @@ type Config struct {
 	Fault     Fault
 	// FaultDuration is when the fault ends by itself; 0 lets the leader choose.
 	FaultDuration time.Duration
-	// Node is the victim of the fault worker; empty chooses one.
+	// Node is the victim of the faults worker and unplug, which also takes a server; empty chooses one.
 	Node string
 	// Rounds is how often the drill runs; 0 means once.
 	Rounds int
@@ -35,7 +36,7 @@ type Config struct {
 	Interval time.Duration
 	// MaxGap, if not 0, limits the write and read gaps.
 	MaxGap time.Duration
-	// MaxProbeGap limits how long a probe may get no response; 0 means MaxGap.
+	// MaxProbeGap limits how long a probe may get no response; 0 means MaxGap. See probeLimit.
 	MaxProbeGap time.Duration
 	// Probes are URLs that must respond throughout.
 	Probes []string
@@ -61,6 +62,14 @@ func DefaultConfig() Config {
 		HealTimeout: time.Minute, Interval: 4 * time.Millisecond, Progress: io.Discard}
 }
 
+// probeLimit is 0 if there is none. An unplug always has one, because its probes may fail that long.
+func (c Config) probeLimit() time.Duration {
+	if c.Fault.Name == wire.FaultUnplug {
+		return cmp.Or(c.MaxProbeGap, c.MaxGap, unplugProbeLimit)
+	}
+	return cmp.Or(c.MaxProbeGap, c.MaxGap)
+}
+
 // Validate names the first setting that cannot work.
 func (c Config) Validate() error {
 	switch {
@@ -73,11 +82,11 @@ func (c Config) Validate() error {
 	case c.MaxProbeGap != 0 && len(c.Probes) == 0:
 		return errors.New("--max-probe-gap needs --probe")
 	case c.FaultDuration != 0 && !c.Fault.lasts():
-		return errors.New("--fault-duration needs --fault hang, isolate, cut-link, stall-disk or worker")
+		return errors.New("--fault-duration needs --fault hang, isolate, cut-link, stall-disk, worker or unplug")
 	case c.FaultDuration != 0 && (c.FaultDuration < wire.MinFaultDuration || c.FaultDuration > wire.MaxFaultDuration):
 		return fmt.Errorf("--fault-duration must be from %v to %v", wire.MinFaultDuration, wire.MaxFaultDuration)
-	case c.Node != "" && c.Fault.Name != wire.FaultWorker:
-		return errors.New("--node needs --fault worker")
+	case c.Node != "" && c.Fault.Name != wire.FaultWorker && c.Fault.Name != wire.FaultUnplug:
+		return errors.New("--node needs --fault worker or unplug")
 	case strings.ContainsFunc(c.PodImage, unicode.IsSpace):
 		return fmt.Errorf("--pod-image %q is not an image name", c.PodImage)
 	}

@@ -6,6 +6,7 @@
 package drill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,7 @@ type run struct {
 	id       string
 	round    int
 	start    time.Time
+	leader   string // at the start
 	replicas []replica
 	api      corev1client.CoreV1Interface // any server that can serve
 	batch    batchv1client.BatchV1Interface
@@ -50,16 +52,21 @@ type run struct {
 	slowdown   time.Duration // added to the writers' Interval in a long fault
 	chosenNode bool          // Node was not named by the user
 
+	// Only for the fault unplug.
+	server      string // on the victim's machine
+	connections connections
+
 	external bool      // Fault.Inject makes the fault, not the leader
 	asked    time.Time // for the fault
 	faultEnd time.Time // zero unless the fault heals by itself
 
-	phase    atomic.Value // a string
-	recorder recorder
-	journal  journal
-	register register
-	watchers []*watcher
-	probes   []*Probe
+	phase     atomic.Value // a string
+	recorder  recorder
+	journal   journal
+	register  register
+	workloads *workloads
+	watchers  []*watcher
+	probes    []*Probe
 }
 
 type clients struct {
@@ -80,7 +87,7 @@ func newClients(config *rest.Config) (c clients, err error) {
 
 // replica is a client of one server alone.
 type replica struct {
-	name string
+	name, address string
 	clients
 }
 
@@ -131,6 +138,10 @@ func (r *run) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.unplugs() {
+		r.Cluster.Config = rest.CopyConfig(r.Cluster.Config)
+		r.Cluster.Config.Wrap(r.connections.wrap)
+	}
 	var urls, addresses []string
 	for i, s := range status.Servers {
 		if s.Error != "" || !status.Members[i].Healthy {
@@ -141,13 +152,13 @@ func (r *run) connect(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.replicas = append(r.replicas, replica{s.Name, own})
+		r.replicas = append(r.replicas, replica{s.Name, strings.TrimPrefix(s.URL, "https://"), own})
 		urls, addresses = append(urls, s.URL), append(addresses, strings.TrimPrefix(s.URL, "https://"))
 	}
 	if len(urls) == 0 {
 		return errors.New("no healthy server is reachable: see `sheepctl cluster status`")
 	}
-	r.Cluster.URLs = urls
+	r.Cluster.URLs, r.leader = urls, status.Leader
 	config := r.Cluster.ConfigFor(urls[0])
 	config.Wrap(failover.New(config, addresses).Wrap)
 	pooled, err := newClients(config)
@@ -182,7 +193,7 @@ func (r *run) awaitLeader(ctx context.Context) (status *survey.Result, err error
 // casualty names the victim if the fault may have taken it out and it is not back. One that
 // has healed must be read like any other server.
 func (r *run) casualty(after *survey.Result, report *Report) string {
-	victim := report.Before.Name
+	victim := cmp.Or(r.server, report.Before.Name)
 	i := slices.IndexFunc(after.Servers, func(s survey.Server) bool { return s.Name == victim })
 	if !r.Fault.Fatal || report.HealedMillis != nil || i >= 0 && after.Servers[i].Error == "" && after.Members[i].Healthy {
 		return ""

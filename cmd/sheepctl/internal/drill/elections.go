@@ -15,7 +15,12 @@ type Election struct {
 }
 
 // hitsLeader reports whether the fault explains one election.
-func (r *Report) hitsLeader() bool { return r.Fault.Name != wire.FaultWorker }
+func (r *Report) hitsLeader() bool {
+	if r.Fault.Name == wire.FaultUnplug {
+		return r.Fault.Server == r.Before.Name
+	}
+	return r.Fault.Name != wire.FaultWorker
+}
 
 // unplannedElections are all but the first one after a fault that hit the leader.
 func (r *Report) unplannedElections() (unplanned []Election) {

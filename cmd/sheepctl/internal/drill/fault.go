@@ -25,7 +25,7 @@ type Fault struct {
 	Injected bool
 	// Action is shown before the victim's name.
 	Action string
-	// Fatal means that the leader may be gone afterwards.
+	// Fatal means that a server may be gone afterwards. For unplug, the choice of the victim sets it.
 	Fatal bool
 	// Inject, if set, stands in for a leader that cannot be asked. It is called at most once a round.
 	Inject func(ctx context.Context, api rest.Interface, leader wire.Member) error
@@ -41,6 +41,7 @@ func Faults() []Fault {
 		{Name: wire.FaultCutLink, Fatal: true, Injected: true, Action: "cutting one link of", Description: "The leader loses all traffic with one follower."},
 		{Name: wire.FaultStallDisk, Fatal: true, Injected: true, Action: "stalling the disk of", Description: "The leader's log writes block until its watchdog ends the process."},
 		{Name: wire.FaultWorker, Action: "freezing the agent of", Description: "A worker's agent is frozen by SIGSTOP. Its containers keep running."},
+		{Name: wire.FaultUnplug, Action: "unplugging", Description: "A machine loses all its traffic: that of its pods, its VIPs and its server."},
 	}
 }
 
@@ -107,7 +108,7 @@ func (f Fault) admit(s *survey.Result) (leader wire.Member, err error) {
 		}
 	}
 	switch {
-	case len(voters) < 3 && f.Name != wire.FaultWorker:
+	case len(voters) < 3 && f.Name != wire.FaultWorker && (f.Name != wire.FaultUnplug || f.Fatal):
 		return leader, fmt.Errorf("a drill needs three servers with a vote, and this cluster has %d: add servers with `shepherd --mode server --join`", len(voters))
 	case s.Leader == "":
 		return leader, errors.New("there is no leader: see `sheepctl cluster status`")

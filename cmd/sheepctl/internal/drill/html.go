@@ -7,7 +7,6 @@ import (
 	"html/template"
 	"io"
 	"strings"
-	"time"
 )
 
 var (
@@ -26,13 +25,15 @@ func ReportCSP() string {
 // WriteHTML writes the report as one self-contained page.
 func (r *Report) WriteHTML(w io.Writer) error {
 	page, err := template.New("report").Funcs(template.FuncMap{
-		"csp":     ReportCSP,
-		"css":     func() template.CSS { return template.CSS(reportCSS) },
-		"whole":   func(t Timeline) template.HTML { return template.HTML(t.SVG()) },
-		"closeUp": func(t Timeline) template.HTML { return template.HTML(t.closeUp()) },
-		"ms":      func(n int64) string { return human(time.Duration(n) * time.Millisecond) },
-		"rows":    (*Report).rows,
-		"spread":  (*Report).spread,
+		"csp":        ReportCSP,
+		"css":        func() template.CSS { return template.CSS(reportCSS) },
+		"whole":      func(t Timeline) template.HTML { return template.HTML(t.SVG()) },
+		"closeUp":    func(t Timeline) template.HTML { return template.HTML(t.closeUp()) },
+		"ms":         humanMillis,
+		"lastFailed": (*Report).lastFailedMillis,
+		"restored":   (*Report).restoredMillis,
+		"rows":       (*Report).rows,
+		"spread":     (*Report).spread,
 	}).Parse(reportPage)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -47,13 +48,17 @@ func (r *run) request(ctx context.Context, status *survey.Result, dryRun bool) (
 	}
 	if r.Node != "" {
 		req.Param("target", r.Node)
+	} else if r.server != "" {
+		req.Param("server", r.server)
 	}
 	if r.FaultDuration != 0 {
 		req.Param("duration", r.FaultDuration.String())
 	}
 	body, err := req.DoRaw(ctx)
 	if err == nil {
-		err = json.Unmarshal(body, &granted)
+		if err = json.Unmarshal(body, &granted); err == nil && r.unplugs() && granted.Machine == nil {
+			err = fmt.Errorf("server %s did not describe the victim's machine", leader.name)
+		}
 		return granted, err
 	}
 	var refused wire.Error
@@ -63,6 +68,8 @@ func (r *run) request(ctx context.Context, status *survey.Result, dryRun bool) (
 		return granted, fmt.Errorf("server %s: %s; %w", leader.name, cmp.Or(refused.Message, err.Error()), errUncertain)
 	case code == http.StatusNotFound:
 		return granted, fmt.Errorf("server %s %w", leader.name, errTooOld)
+	case strings.HasPrefix(refused.Message, "unknown fault"):
+		return granted, fmt.Errorf("server %s is too old for the fault %s: upgrade it", leader.name, r.Fault.Name)
 	case code == http.StatusForbidden:
 		return granted, fmt.Errorf("%s: ask an administrator for the ClusterRole shepherd:drill", refused.Message)
 	}
@@ -88,7 +95,12 @@ func (r *run) preflight(ctx context.Context, status *survey.Result) (err error) 
 		r.external = true
 		return nil
 	}
-	planned, err := r.request(ctx, status, true)
+	var planned wire.Fault
+	if r.unplugs() {
+		planned, err = r.chooseMachine(ctx, status)
+	} else {
+		planned, err = r.request(ctx, status, true)
+	}
 	if r.external = errors.Is(err, errTooOld) && r.Fault.Inject != nil; r.external {
 		return nil
 	}
@@ -103,9 +115,15 @@ func (r *run) preflight(ctx context.Context, status *survey.Result) (err error) 
 	return nil
 }
 
+// victim is empty for the faults that hit the leader.
+func (r *run) victim() string { return cmp.Or(r.Node, r.server) }
+
 // inject starts the fault and describes it in the report.
 func (r *run) inject(ctx context.Context, status *survey.Result, leader wire.Member, report *Report) error {
-	report.Fault = FaultReport{Name: cmp.Or(r.Fault.Name, killCommand), Description: r.Fault.Description, Injected: r.Fault.Injected, Victim: cmp.Or(r.Node, leader.Name)}
+	report.Fault = FaultReport{Name: cmp.Or(r.Fault.Name, killCommand), Description: r.Fault.Description, Injected: r.Fault.Injected, Victim: cmp.Or(r.victim(), leader.Name)}
+	if r.unplugs() {
+		report.Fault.Node, report.Fault.Server = r.Node, r.server
+	}
 	if busy := r.journal.state(leader.Name).Busy; busy != "" {
 		return refusal(errors.New(busy))
 	}
@@ -146,6 +164,9 @@ func (r *run) awaitHealing(ctx context.Context, report *Report) {
 		if err == nil && r.Node != "" {
 			err = r.workerHealthy(ctx)
 		}
+		if err == nil && r.unplugs() {
+			err = r.workloads.complete()
+		}
 		if err != nil {
 			report.HealedMillis = nil
 			return err
@@ -182,6 +203,8 @@ func (r *run) missed(report *Report, l *load, incarnation string, end time.Time)
 		return !r.recorder.snapshot().has(wire.EventDropped)
 	case wire.FaultWorker:
 		return !r.recorder.snapshot().has(eventSilent)
+	case wire.FaultUnplug:
+		return !report.Timeline.has(eventSilent) || report.Timeline.has(eventResponded)
 	}
 	return false
 }

@@ -79,7 +79,24 @@ func (r *run) startLoad() *load {
 	}
 	for i, p := range r.probes {
 		p.lane = r.recorder.addLane(groupProbes, fmt.Sprint("probe ", i+1))
-		repeat(probeInterval, func(int) error { return drawn(p.lane, p.try()) })
+		probe := func() {
+			sent := time.Now()
+			r.recorder.probed(p.lane, sent, p.try())
+		}
+		repeat(probeInterval, func(int) error {
+			if !r.unplugs() {
+				probe()
+				return nil
+			}
+			// A request to the victim hangs, and would hide for how long others are sent there.
+			done := make(chan struct{})
+			writers.Go(func() { defer close(done); probe() })
+			select {
+			case <-done:
+			case <-time.After(4 * p.latency):
+			}
+			return nil
+		})
 	}
 	return l
 }

@@ -19,7 +19,7 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	defer observers.Wait()
 	defer cancel()
 	report := &Report{Run: r.id, Round: r.round, Probes: r.probes, MaxGapMillis: float64(r.MaxGap) / float64(time.Millisecond),
-		MaxProbeGapMillis: float64(cmp.Or(r.MaxProbeGap, r.MaxGap)) / float64(time.Millisecond)}
+		MaxProbeGapMillis: float64(r.probeLimit()) / float64(time.Millisecond)}
 
 	// 1. Start the clients, and see that they work.
 	if report.NewPod, err = r.baseline(ctx); err != nil {
@@ -49,6 +49,9 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	if err := cmp.Or(forbidden, r.announceFenced(podsBefore)); err != nil {
 		return nil, refusal(err)
 	}
+	if err := r.watchWorkloads(ctx, &observers); err != nil {
+		return nil, refusal(err)
+	}
 	before, err := r.Cluster.Ask(ctx)
 	if err != nil {
 		return nil, refusal(err)
@@ -69,7 +72,9 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	}
 	r.recorder.change(func(t *Timeline) { t.fault, t.faultEnd = report.FaultTime, r.faultEnd })
 	r.recorder.mark(Event{Kind: eventFault, Subject: report.Fault.Victim, Time: report.FaultTime})
-	if r.Node != "" {
+	if r.unplugs() {
+		r.observeMachine(ctx, &observers, report)
+	} else if r.Node != "" {
 		observers.Go(func() { r.observeWorker(ctx) })
 	}
 	r.endure(ctx, report)
@@ -124,7 +129,7 @@ func (r *run) endure(ctx context.Context, report *Report) {
 	defer waits.Wait()
 	if r.PodImage != "" {
 		waits.Go(func() {
-			took, node, err := r.startCanary(ctx, r.witness(report.Before.Name, report.Fault.Peer), "after")
+			took, node, err := r.startCanary(ctx, r.witness(cmp.Or(r.server, report.Before.Name), report.Fault.Peer), "after")
 			if report.NewPod.Millis = took.Milliseconds(); err != nil {
 				report.NewPod.Error = err.Error()
 				return
@@ -149,6 +154,9 @@ func (r *run) measure(report *Report, load *load) {
 	for _, p := range r.probes {
 		p.GapMillis = t.laneGap(p.lane, r.asked).Milliseconds()
 	}
+	if r.unplugs() {
+		r.measureUnplug(report)
+	}
 	report.History = checkHistory(r.register.accesses, checkTimeout)
 }
 
@@ -167,6 +175,7 @@ func (r *run) checkPods(ctx context.Context, before []corev1.Pod, nodes, silent 
 	pods := comparePods(before, after, jobs, r.asked)
 	t := r.recorder.snapshot()
 	pods.excuse(r.Node, before, t.faultEnd.Sub(t.fault), t.has(eventNotReady))
+	pods.excuseDeleted(before, r.workloads.surplus, "was deleted after another pod had taken its place")
 	for _, node := range silent {
 		pods.Unrelated = append(pods.Unrelated, Pod{"pods on " + node, "the node did not respond before the fault"})
 	}

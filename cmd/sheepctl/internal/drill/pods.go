@@ -125,3 +125,13 @@ func jobOf(p *corev1.Pod) types.UID {
 	}
 	return ""
 }
+
+// excuseDeleted takes the deletion of the matching pods out of the verdict.
+func (p *Pods) excuseDeleted(before []corev1.Pod, match func(*corev1.Pod) bool, reason string) {
+	for i := range before {
+		name := before[i].Namespace + "/" + before[i].Name
+		if j := slices.Index(p.Restarted, Pod{name, reasonDeleted}); j >= 0 && match(&before[i]) {
+			p.Restarted, p.Unrelated = slices.Delete(p.Restarted, j, j+1), append(p.Unrelated, Pod{name, reason})
+		}
+	}
+}

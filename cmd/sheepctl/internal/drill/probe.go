@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"sync"
 	"time"
 )
 
@@ -15,6 +16,8 @@ const (
 	probeTimeout  = 5 * time.Second
 	maxProbeBody  = 1 << 20
 	maxRedirects  = 10
+	// unplugProbeLimit is the default for how long probes may fail after an unplug.
+	unplugProbeLimit = 5 * time.Second
 )
 
 // Probe is how one of the user's URLs responded.
@@ -23,13 +26,26 @@ type Probe struct {
 	Requests  int    `json:"requests"`
 	Failed    int    `json:"failed"`
 	GapMillis int64  `json:"gapMillis"`
-	Error     string `json:"error,omitempty"` // the first
+	Error     string `json:"error,omitempty"` // the first, or one that is not excused
 	// SlowestMillis is the longest time that a successful request took.
 	SlowestMillis int64  `json:"slowestMillis"`
 	RedirectsTo   string `json:"redirectsTo,omitempty"` // before the fault
+	// LastFailedMillis is when the last failed request began, from the start of an unplug.
+	LastFailedMillis *int64 `json:"lastFailedMillis,omitempty"`
+	// Excused is how many of the failed requests began within the limit after an unplug.
+	Excused int `json:"excused,omitempty"`
 
-	target string
-	lane   int
+	target  string
+	lane    int
+	latency time.Duration // of the first request
+
+	mu       sync.Mutex // guards the results while requests are in flight
+	attempts []attempt
+}
+
+type attempt struct {
+	sent, ended time.Time
+	err         error
 }
 
 // probeClient has none of the cluster's credentials. Each request opens a connection, because an
@@ -49,9 +65,11 @@ func newProbe(ctx context.Context, target string) (*Probe, error) {
 		return nil, err
 	}
 	p := &Probe{URL: redact(*u), target: target}
+	sent := time.Now()
 	if p.RedirectsTo, err = p.get(ctx); err != nil {
 		return nil, fmt.Errorf("--probe %s fails already (%v): give a URL that works from this machine", p.URL, err)
 	}
+	p.latency = time.Since(sent)
 	return p, nil
 }
 
@@ -93,6 +111,9 @@ func readSuccess(resp *http.Response, err error) error {
 func (p *Probe) try() error {
 	sent := time.Now()
 	_, err := p.get(context.Background())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.attempts = append(p.attempts, attempt{sent, time.Now(), err})
 	if p.Requests++; err != nil {
 		if p.Failed++; p.Failed == 1 {
 			p.Error = err.Error()
@@ -101,4 +122,27 @@ func (p *Probe) try() error {
 		p.SlowestMillis = max(p.SlowestMillis, time.Since(sent).Milliseconds())
 	}
 	return err
+}
+
+// excuse takes out of the verdict the requests that an unplug must hit: those in flight between the
+// request for the fault and the limit after its start. No request may be in flight now.
+func (p *Probe) excuse(asked, fault time.Time, limit time.Duration) {
+	p.SlowestMillis = 0
+	for _, a := range p.attempts {
+		hit := a.ended.After(asked) && a.sent.Sub(fault) <= limit
+		if a.err == nil {
+			if !hit {
+				p.SlowestMillis = max(p.SlowestMillis, a.ended.Sub(a.sent).Milliseconds())
+			}
+			continue
+		}
+		if millis := max(a.sent.Sub(fault).Milliseconds(), 0); a.ended.After(asked) && (p.LastFailedMillis == nil || millis > *p.LastFailedMillis) {
+			p.LastFailedMillis = &millis
+		}
+		if hit {
+			p.Excused++
+		} else {
+			p.Error = a.err.Error()
+		}
+	}
 }

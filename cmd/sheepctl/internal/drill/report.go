@@ -46,6 +46,10 @@ type Report struct {
 	MaxProbeGapMillis float64 `json:"maxProbeGapMillis,omitempty"`
 	// UnplannedElections are those that the fault does not explain. They do not fail the drill.
 	UnplannedElections []Election `json:"unplannedElections,omitempty"`
+
+	// Only for the fault unplug.
+	NodeVerdicts []NodeVerdict `json:"nodeVerdicts,omitempty"`
+	Replicas     []Replicas    `json:"replicas,omitempty"`
 }
 
 // Refused is the report of a drill that did not start.
@@ -69,6 +73,9 @@ type FaultReport struct {
 	Victim         string `json:"victim"`
 	Peer           string `json:"peer,omitempty"` // the other end of a cut link
 	DurationMillis int64  `json:"durationMillis,omitempty"`
+	// Node and Server are those on an unplugged machine.
+	Node   string `json:"node,omitempty"`
+	Server string `json:"server,omitempty"`
 }
 
 // Nature says whether the fault was real.
@@ -131,7 +138,7 @@ func (r *Report) judge() {
 		failIf(r.After.Name == r.Before.Name, "no-failover", "no failover happened: %s still leads; check that the kill command ends the leader within --after", r.Before.Name)
 		failIf(r.FaultMissed && r.After.Name != r.Before.Name, "no-failover", "no failover happened: leadership moved, but %s never stopped serving; check the kill command", r.Before.Name)
 	} else {
-		needed := r.Fault.Name != wire.FaultCutLink && r.Fault.Name != wire.FaultWorker
+		needed := r.hitsLeader() && r.Fault.Name != wire.FaultCutLink
 		failIf(needed && !r.failedOver(), "no-failover", "no failover happened: %s still leads; a fault must outlast the servers' timeouts (--fault-duration)", r.Before.Name)
 		failIf(r.FaultMissed, "no-fault", "nothing shows that the fault hit %s: see its log", r.Fault.Victim)
 	}
@@ -152,7 +159,11 @@ func (r *Report) judge() {
 		failIf(w.Missed+w.Disordered > 0, "watch", "the watch from %s missed %d events, and got %d twice or out of order", w.Server, w.Missed, w.Disordered)
 	}
 	for _, p := range r.Probes {
-		failIf(p.Failed > 0, "probe", "%d of %d requests to %s failed: %s", p.Failed, p.Requests, p.URL, p.Error)
+		when := ""
+		if r.Fault.Name == wire.FaultUnplug {
+			when = fmt.Sprintf(" outside the %g ms after the unplug (--max-probe-gap)", r.MaxProbeGapMillis)
+		}
+		failIf(p.Failed > p.Excused, "probe", "%d of %d requests to %s failed%s: %s", p.Failed-p.Excused, p.Requests, p.URL, when, p.Error)
 		stall := max(p.GapMillis, p.SlowestMillis)
 		failIf(r.MaxProbeGapMillis > 0 && float64(stall) > r.MaxProbeGapMillis, "probe-gap",
 			"%s did not respond for %d ms; the limit is %g ms (--max-probe-gap)", p.URL, stall, r.MaxProbeGapMillis)
@@ -162,6 +173,29 @@ func (r *Report) judge() {
 	failIf(r.MaxGapMillis > 0 && float64(max(r.GapMillis, r.ReadGapMillis)) > r.MaxGapMillis, "gap",
 		"writes paused for %d ms and reads for %d ms; --max-gap allows %g ms", r.GapMillis, r.ReadGapMillis, r.MaxGapMillis)
 	r.Passed = len(r.Failures) == 0
+}
+
+// lastFailedMillis is nil unless a probe failed after an unplug.
+func (r *Report) lastFailedMillis() (last *int64) {
+	for _, p := range r.Probes {
+		if p.LastFailedMillis != nil && (last == nil || *p.LastFailedMillis > *last) {
+			last = p.LastFailedMillis
+		}
+	}
+	return last
+}
+
+// restoredMillis is when the victim's workloads all had their replicas again; nil if that is not known.
+func (r *Report) restoredMillis() (last *int64) {
+	for _, w := range r.Replicas {
+		if w.RestoredMillis == nil {
+			return nil
+		}
+		if last == nil || *w.RestoredMillis > *last {
+			last = w.RestoredMillis
+		}
+	}
+	return last
 }
 
 // failedOver also holds if the victim leads again after its healing.

@@ -35,14 +35,22 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	}
 }
 
-// worst is the round that failed, or else the one with the longest gap, with all rounds attached.
+// worst is the round that failed, or else the one with the longest impact, with all rounds attached.
 func worst(rounds []*Report) *Report {
 	report := *rounds[0]
 	for _, r := range rounds {
-		if !r.Passed || r.GapMillis > report.GapMillis {
+		if !r.Passed || r.impactMillis() > report.impactMillis() {
 			report = *r
 		}
 	}
 	report.Rounds = rounds
 	return &report
+}
+
+// impactMillis is the write gap, or the time until the last failed request if that is longer.
+func (r *Report) impactMillis() int64 {
+	if last := r.lastFailedMillis(); last != nil {
+		return max(r.GapMillis, *last)
+	}
+	return r.GapMillis
 }

@@ -14,6 +14,7 @@ import (
 const (
 	svgWidth, plotLeft, plotRight = 960, 132, 884
 	rowHeight, barHeight          = 17, 10
+	replicasHeight                = 64
 	charWidth                     = 7 // an upper estimate
 	maxLaneName, maxEventLabel    = 18, 44
 
@@ -67,6 +68,10 @@ func (t Timeline) draw(from, to time.Time) string {
 			bottom += 8
 		}
 	}
+	if len(t.replicas) > 0 {
+		p.replicaCounts(bottom)
+		bottom += replicasHeight + 8
+	}
 	if t.faultEnd.After(t.fault) {
 		fmt.Fprintf(p, `<path d="M%d %dH%dV%dH%[1]dz" fill="%[5]s" opacity=".1"/>`, p.x(t.fault), top-2, p.x(t.faultEnd), bottom, colorFault)
 	}
@@ -102,8 +107,32 @@ func (p *picture) lane(i, y int) {
 	p.text(0, y+barHeight-1, `opacity=".7"`, shorten(l.name, maxLaneName))
 	fmt.Fprintf(p, `<path d="M%d %dH%d" stroke="currentColor" stroke-width="%d" opacity=".06"/>`, plotLeft, y+barHeight/2, plotRight, barHeight)
 	p.ticks(l.ok, y, barHeight, groupColors[l.group])
-	p.ticks(l.failed, y, barHeight/2-1, colorFailed)
+	p.ticks(slices.SortedFunc(slices.Values(l.failed), time.Time.Compare), y, barHeight/2-1, colorFailed)
 	p.text(svgWidth, y+barHeight-1, `text-anchor="end" opacity=".7"`, human(p.laneGap(i, p.zero)))
+}
+
+// replicaCounts draws a step chart, with the number at each step that has room for it.
+func (p *picture) replicaCounts(y int) {
+	most := max(slices.MaxFunc(p.replicas, func(a, b ReplicaCount) int { return a.Ready - b.Ready }).Ready, 1)
+	base := y + replicasHeight
+	p.text(0, base-4, `opacity=".7"`, "Ready replicas")
+	for i, c := range p.replicas {
+		left, right, top := p.x(c.time), plotRight, base-(replicasHeight-rowHeight)*c.Ready/most
+		if i+1 < len(p.replicas) {
+			right = p.x(p.replicas[i+1].time)
+		}
+		if i == 0 {
+			left = plotLeft
+		}
+		color := groupColors[groupWrites]
+		if c.Ready < p.replicas[0].Ready {
+			color = colorFailed
+		}
+		fmt.Fprintf(p, `<path d="M%d %dV%dH%dV%[2]dz" fill="%[5]s" opacity=".45"/>`, left, base, top, right, color)
+		if label := fmt.Sprint(c.Ready); right-left > len(label)*charWidth+4 {
+			p.text(left+2, top-3, `opacity=".7"`, label)
+		}
+	}
 }
 
 // ticks merges those that touch, so the picture's size does not grow with the load.

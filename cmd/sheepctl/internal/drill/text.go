@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // line is one row of evidence, in the text and in the HTML report.
@@ -29,6 +32,12 @@ func (r *Report) String() string {
 // summary is one round in one line.
 func (r *Report) summary() string {
 	text := fmt.Sprintf("%s: gap %d ms, read gap %d ms", r.Fault.Victim, r.GapMillis, r.ReadGapMillis)
+	if last := r.lastFailedMillis(); last != nil {
+		text += ", last failed request at " + humanMillis(*last)
+	}
+	if restored := r.restoredMillis(); restored != nil {
+		text += ", all replicas Ready at " + humanMillis(*restored)
+	}
 	if n := len(r.UnplannedElections); n > 0 {
 		text += fmt.Sprintf(", unplanned elections: %d", n)
 	}
@@ -58,6 +67,9 @@ func (r *Report) rows() (lines []line) {
 		lines = append(lines, line{name, fmt.Sprintf(format, args...)})
 	}
 	fault := r.Fault.Name + " on " + r.Fault.Victim
+	if r.Fault.Server != "" && r.Fault.Node != "" {
+		fault += " and its server " + r.Fault.Server
+	}
 	if r.Fault.Peer != "" {
 		fault += " towards " + r.Fault.Peer
 	}
@@ -82,10 +94,14 @@ func (r *Report) rows() (lines []line) {
 	}
 	for i, p := range r.Probes {
 		row(fmt.Sprint("probe ", i+1), "%s: %d of %d requests failed, gap %d ms", p.URL, p.Failed, p.Requests, p.GapMillis)
+		if p.LastFailedMillis != nil {
+			row("  last failed", "request began at %s", humanMillis(*p.LastFailedMillis))
+		}
 		if p.RedirectsTo != "" {
 			row("  redirects to", "%s", p.RedirectsTo)
 		}
 	}
+	lines = append(lines, r.unplugRows()...)
 	if p := r.NewPod; p.Image == "" || p.Error != "" {
 		row("new pod", "%s", cmp.Or(p.Error, "not measured: name an image with --pod-image"))
 	} else {
@@ -117,3 +133,42 @@ func (r *Report) rows() (lines []line) {
 	}
 	return lines
 }
+
+// unplugRows say how the cluster judged the victim, and what became of its workloads.
+func (r *Report) unplugRows() (lines []line) {
+	if r.Fault.Name != wire.FaultUnplug {
+		return nil
+	}
+	if len(r.Probes) == 0 {
+		lines = append(lines, line{"failed requests", "not measured: name a URL with --probe"})
+	}
+	if r.Fault.Node == "" {
+		return lines
+	}
+	var verdicts []string
+	for _, v := range r.NodeVerdicts {
+		verdicts = append(verdicts, fmt.Sprintf("%s at %s", v.Verdict, humanMillis(v.Millis)))
+	}
+	lines = append(lines, line{"node verdict", cmp.Or(strings.Join(verdicts, ", "), "none: the fault was too short, early failover is off, or too few machines observe the node")})
+	if len(r.Replicas) == 0 {
+		lines = append(lines, line{"replicas", "none ran on " + r.Fault.Node})
+	}
+	for _, w := range r.Replicas {
+		text := fmt.Sprintf("%s %s: %d Ready", w.Kind, w.Name, w.Before)
+		for _, c := range w.Changes {
+			text += fmt.Sprintf(", %d at %s", c.Ready, humanMillis(c.Millis))
+		}
+		switch {
+		case w.RestoredMillis == nil:
+			text += "; NOT RESTORED"
+		case w.Replaced:
+			text += "; replaced after " + humanMillis(*w.RestoredMillis)
+		default:
+			text += "; not replaced, back with the machine"
+		}
+		lines = append(lines, line{"replicas", text})
+	}
+	return lines
+}
+
+func humanMillis(n int64) string { return human(time.Duration(n) * time.Millisecond) }

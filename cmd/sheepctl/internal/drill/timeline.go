@@ -16,6 +16,10 @@ const (
 	eventPod      = "pod"
 	eventSilent   = "silent"
 	eventNotReady = "not-ready"
+
+	eventResponded = "responded" // although it should be unplugged
+	eventVerdict   = "verdict"
+	eventReplicas  = "replicas"
 )
 
 // Groups of lanes, in the order in which they are drawn.
@@ -34,6 +38,7 @@ type Timeline struct {
 
 	fault, faultEnd time.Time // zero before the fault
 	lanes           []lane
+	replicas        []ReplicaCount // of all the victim's workloads; only grows
 }
 
 // Event is one moment of a drill. Subject is a server or a node.
@@ -42,6 +47,8 @@ type Event struct {
 	Subject string    `json:"subject"`
 	Term    uint64    `json:"term,omitempty"`
 	Time    time.Time `json:"time"`
+	// Verdict is the new verdict on the node.
+	Verdict wire.Verdict `json:"verdict,omitempty"`
 
 	uncertainty time.Duration
 }
@@ -66,6 +73,10 @@ func (e Event) label() string {
 		return "new pod runs on " + e.Subject
 	case eventNotReady:
 		return e.Subject + " NotReady"
+	case eventVerdict:
+		return e.Subject + " " + string(e.Verdict)
+	case eventReplicas:
+		return "all replicas Ready"
 	case eventHealed:
 		return e.Subject + " healthy"
 	}
@@ -117,6 +128,15 @@ func (r *recorder) response(lane int, err error) {
 			l.failed = append(l.failed, time.Now())
 		}
 	})
+}
+
+// probed is like response, but draws a failure where its request began.
+func (r *recorder) probed(lane int, sent time.Time, err error) {
+	if err == nil {
+		r.response(lane, nil)
+		return
+	}
+	r.change(func(t *Timeline) { t.lanes[lane].failed = append(t.lanes[lane].failed, sent) })
 }
 
 // mark keeps the most precise report of each event that surely happened during this round.

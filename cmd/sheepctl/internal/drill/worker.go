@@ -24,17 +24,38 @@ func ready(node *corev1.Node) bool {
 	})
 }
 
-// usableNodes are Ready and not cordoned.
-func (r *run) usableNodes(ctx context.Context) (nodes []corev1.Node, err error) {
+// usable nodes are Ready and not cordoned, and have no verdict.
+func usable(node *corev1.Node) bool {
+	return ready(node) && !node.Spec.Unschedulable && wire.VerdictOf(node) == wire.Reachable
+}
+
+func (r *run) nodes(ctx context.Context) (nodes []corev1.Node, err error) {
 	err = retry(ctx, func(ctx context.Context) error {
 		list, err := r.api.Nodes().List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return fmt.Errorf("list nodes: %w", err)
 		}
-		nodes = slices.DeleteFunc(list.Items, func(n corev1.Node) bool { return !ready(&n) || n.Spec.Unschedulable })
+		nodes = list.Items
 		return nil
 	})
 	return nodes, err
+}
+
+func (r *run) usableNodes(ctx context.Context) ([]corev1.Node, error) {
+	nodes, err := r.nodes(ctx)
+	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return !usable(&n) }), err
+}
+
+// podsByNode counts the unfinished pods of each node, and says whether one is fenced.
+func podsByNode(pods []corev1.Pod) (count map[string]int, fenced map[string]bool) {
+	count, fenced = map[string]int{}, map[string]bool{}
+	for i := range pods {
+		if node := pods[i].Spec.NodeName; node != "" && !finished(&pods[i]) {
+			count[node]++
+			fenced[node] = fenced[node] || pods[i].Annotations[wire.AnnotationFence] != ""
+		}
+	}
+	return count, fenced
 }
 
 func (r *run) chooseWorker(ctx context.Context) (string, error) {
@@ -52,15 +73,10 @@ func (r *run) chooseWorker(ctx context.Context) (string, error) {
 // chooseWorker takes the wanted node, or the busiest one without a fenced pod, which would end.
 func chooseWorker(wanted string, nodes []corev1.Node, pods []corev1.Pod) (chosen string, err error) {
 	if len(nodes) < 2 {
-		return "", fmt.Errorf("the fault worker needs two Ready nodes that are not cordoned, and the cluster has %d: see `sheepctl get nodes`", len(nodes))
+		return "", fmt.Errorf("this fault needs two Ready nodes that are not cordoned, and the cluster has %d: see `sheepctl get nodes`", len(nodes))
 	}
-	count, fenced := map[string]int{"": -1}, map[string]bool{}
-	for i := range pods {
-		if node := pods[i].Spec.NodeName; node != "" && !finished(&pods[i]) {
-			count[node]++
-			fenced[node] = fenced[node] || pods[i].Annotations[wire.AnnotationFence] != ""
-		}
-	}
+	count, fenced := podsByNode(pods)
+	count[""] = -1
 	for _, n := range nodes {
 		if n.Name == wanted || wanted == "" && !fenced[n.Name] && count[n.Name] > count[chosen] {
 			chosen = n.Name
@@ -113,6 +129,9 @@ func (r *run) workerHealthy(ctx context.Context) error {
 	node, err := r.api.Nodes().Get(ctx, r.Node, metav1.GetOptions{})
 	if err == nil && !ready(node) {
 		return fmt.Errorf("node %s is NotReady", r.Node)
+	}
+	if err == nil && wire.VerdictOf(node) != wire.Reachable {
+		return fmt.Errorf("node %s is still %s", r.Node, wire.VerdictOf(node))
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-// Package self kills or freezes the running process, for drills.
+// Package self kills or freezes the running process, or unplugs its machine, for drills.
 package self
 
 import (
@@ -29,6 +29,9 @@ type Process struct {
 
 // Check returns why the process must not suffer the named fault.
 func (p Process) Check(ctx context.Context, fault string) error {
+	if fault == wire.FaultUnplug {
+		return checkUnplug()
+	}
 	ends := fault == wire.FaultKill || fault == wire.FaultStallDisk
 	if p.FencedPods != nil && (ends || fault == wire.FaultHang) {
 		if pods := p.FencedPods(ctx); len(pods) > 0 {

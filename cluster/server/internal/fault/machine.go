@@ -1,0 +1,74 @@
+package fault
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// unplugger is a Process that can unplug its machine.
+type unplugger interface {
+	Machine() (wire.FaultMachine, error)
+	Unplug(time.Duration) error
+}
+
+// Machine serves wire.PathUnplug to the leader, which has authorized the fault. Without a duration
+// it only describes the machine. Its fields are as in Config.
+type Machine struct {
+	Disabled bool
+	Process  Process
+	Logger   hclog.Logger
+}
+
+// ServeHTTP must be reachable for servers only.
+func (m Machine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if err := json.NewEncoder(w).Encode(m.respond(r.Context(), r.URL.Query())); err != nil {
+		m.Logger.Debug("send the response", "error", err)
+	}
+}
+
+func (m Machine) respond(ctx context.Context, query url.Values) wire.FaultMachine {
+	machine, err := m.unplug(ctx, query)
+	if err != nil {
+		machine.Refusal = err.Error()
+	}
+	return machine
+}
+
+func (m Machine) unplug(ctx context.Context, query url.Values) (machine wire.FaultMachine, err error) {
+	process, ok := m.Process.(unplugger)
+	if !ok {
+		return machine, errors.New("it has no machine of its own")
+	}
+	switch machine, err = process.Machine(); {
+	case err != nil:
+		return machine, err
+	case m.Disabled:
+		return machine, errors.New("faults are disabled (--allow-faults=false)")
+	case !query.Has("duration"):
+		return machine, nil
+	}
+	duration, err := wire.ParseFaultDuration(query.Get("duration"))
+	switch {
+	case err != nil:
+		return machine, err
+	case query.Get("dryRun") != "false":
+		return machine, m.Process.Check(ctx, wire.FaultUnplug)
+	case ctx.Err() != nil: // a late start could outlast the leader's lock
+		return machine, ctx.Err()
+	}
+	m.Logger.Warn("a drill unplugs this machine", "duration", duration)
+	time.AfterFunc(wire.FaultDelay, func() {
+		if err := process.Unplug(duration); err != nil {
+			m.Logger.Error("the drill's fault failed", "error", err)
+		}
+	})
+	return machine, nil
+}

@@ -1,0 +1,266 @@
+package drill
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// Replicas is how many pods of a workload could serve over time: those that are Ready, and not on
+// the victim while it is unplugged or has a verdict.
+type Replicas struct {
+	Kind    string         `json:"kind"`
+	Name    string         `json:"name"` // NAMESPACE/NAME
+	Before  int            `json:"before"`
+	Changes []ReplicaCount `json:"changes"`
+	// RestoredMillis is when there were as many as before again. Replaced means: without the victim.
+	RestoredMillis *int64 `json:"restoredMillis,omitempty"`
+	Replaced       bool   `json:"replaced"`
+}
+
+// ReplicaCount is a number of serving pods from a time on.
+type ReplicaCount struct {
+	Ready  int   `json:"ready"`
+	Millis int64 `json:"millis"` // from the fault's start
+
+	time time.Time
+}
+
+// workload is a ReplicaSet, ReplicationController or StatefulSet with a Ready pod on the victim.
+type workload struct {
+	Replicas
+	ready    map[types.UID]string // the node of each Ready pod
+	count    int
+	restored time.Time
+}
+
+// workloads follows the victim's workloads, and notes which pods the cluster moves. It is safe for concurrent use.
+type workloads struct {
+	node     string
+	recorder *recorder
+
+	mu        sync.Mutex
+	byOwner   map[types.UID]*workload
+	moved     map[types.UID]bool // of all workloads
+	unplugged bool
+	avoided   bool // the node has a verdict
+	wasLost   bool
+	err       error // why the pods are not being watched
+}
+
+func serving(pod *corev1.Pod) bool {
+	return pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// isMoved reports whether a controller has marked the pod to stop after another has taken its place.
+func isMoved(pod *corev1.Pod) bool {
+	var move struct {
+		Pod     types.UID
+		Failure string
+	}
+	text := pod.Annotations[wire.AnnotationMove]
+	return text != "" && json.Unmarshal([]byte(text), &move) == nil && move.Pod == pod.UID && move.Failure == ""
+}
+
+func newWorkloads(node string, pods []corev1.Pod, recorder *recorder) *workloads {
+	ws := &workloads{node: node, recorder: recorder, byOwner: map[types.UID]*workload{}, moved: map[types.UID]bool{}}
+	for i := range pods {
+		pod := &pods[i]
+		if owner := metav1.GetControllerOf(pod); owner != nil && pod.Spec.NodeName == node && serving(pod) &&
+			slices.Contains([]string{"ReplicaSet", "ReplicationController", "StatefulSet"}, owner.Kind) {
+			ws.byOwner[owner.UID] = &workload{Replicas: Replicas{Kind: owner.Kind, Name: pod.Namespace + "/" + owner.Name}}
+		}
+	}
+	ws.resetLocked(pods)
+	for _, w := range ws.byOwner {
+		w.Before, w.count = len(w.ready), len(w.ready)
+	}
+	ws.change(func() {})
+	return ws
+}
+
+func (ws *workloads) resetLocked(pods []corev1.Pod) {
+	for _, w := range ws.byOwner {
+		w.ready = map[types.UID]string{}
+	}
+	for i := range pods {
+		ws.observeLocked(&pods[i], false)
+	}
+}
+
+func (ws *workloads) ownerLocked(pod *corev1.Pod) *workload {
+	if owner := metav1.GetControllerOf(pod); owner != nil {
+		return ws.byOwner[owner.UID]
+	}
+	return nil
+}
+
+func (ws *workloads) observeLocked(pod *corev1.Pod, deleted bool) {
+	if isMoved(pod) {
+		ws.moved[pod.UID] = true
+	}
+	switch w := ws.ownerLocked(pod); {
+	case w == nil:
+	case deleted || !serving(pod):
+		delete(w.ready, pod.UID)
+	default:
+		w.ready[pod.UID] = pod.Spec.NodeName
+	}
+}
+
+func (ws *workloads) setUnplugged(unplugged bool) { ws.change(func() { ws.unplugged = unplugged }) }
+
+func (ws *workloads) setVerdict(v wire.Verdict) {
+	ws.change(func() { ws.avoided, ws.wasLost = v != wire.Reachable, ws.wasLost || v == wire.Lost })
+}
+
+// change applies f, and records the counts that differ afterwards.
+func (ws *workloads) change(f func()) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	f()
+	now, away, total, restored := time.Now(), ws.unplugged || ws.avoided, 0, true
+	for _, w := range ws.byOwner {
+		count := 0
+		for _, node := range w.ready {
+			if !away || node != ws.node {
+				count++
+			}
+		}
+		if count != w.count {
+			w.Changes = append(w.Changes, ReplicaCount{Ready: count, time: now})
+		}
+		if count < w.Before {
+			w.restored, w.Replaced = time.Time{}, false
+		} else if w.count < w.Before {
+			w.restored, w.Replaced = now, away
+		}
+		w.count, total, restored = count, total+count, restored && !w.restored.IsZero()
+	}
+	if len(ws.byOwner) == 0 {
+		return
+	}
+	ws.recorder.change(func(t *Timeline) {
+		if n := len(t.replicas); n == 0 || t.replicas[n-1].Ready != total {
+			t.replicas = append(t.replicas, ReplicaCount{Ready: total, time: now})
+		}
+	})
+	if restored {
+		ws.recorder.mark(Event{Kind: eventReplicas, Time: now})
+	}
+}
+
+// complete returns nil if every workload is known to have as many replicas as before.
+func (ws *workloads) complete() error {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	for _, w := range ws.byOwner {
+		if w.count < w.Before {
+			return errors.Join(fmt.Errorf("%s %s has %d of %d Ready replicas", w.Kind, w.Name, w.count, w.Before), ws.err)
+		}
+	}
+	return ws.err
+}
+
+// surplus reports whether the pod's deletion is expected: it was moved, or its workload got
+// replacements and so had too many pods when the victim returned.
+func (ws *workloads) surplus(pod *corev1.Pod) bool {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	w := ws.ownerLocked(pod)
+	return ws.moved[pod.UID] || w != nil && ws.wasLost && w.Kind != "StatefulSet" && w.count >= w.Before
+}
+
+func (ws *workloads) report(fault time.Time) (all []Replicas) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	for _, w := range ws.byOwner {
+		r := w.Replicas
+		r.Changes = slices.Clone(r.Changes)
+		for i := range r.Changes {
+			r.Changes[i].Millis = r.Changes[i].time.Sub(fault).Milliseconds()
+		}
+		if !w.restored.IsZero() {
+			r.RestoredMillis = new(w.restored.Sub(fault).Milliseconds())
+		}
+		all = append(all, r)
+	}
+	slices.SortFunc(all, func(a, b Replicas) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Kind, b.Kind))
+	})
+	return all
+}
+
+// watchWorkloads follows the pods through a server that the fault spares, until ctx ends. Only an
+// unplug depends on that.
+func (r *run) watchWorkloads(ctx context.Context, observers *sync.WaitGroup) error {
+	node := ""
+	if r.unplugs() {
+		node = r.Node
+	}
+	api := r.witness(cmp.Or(r.server, r.leader)).api.Pods(metav1.NamespaceAll)
+	pods, stream, err := listAndWatch(ctx, api)
+	switch {
+	case err != nil && node == "":
+		fmt.Fprintf(r.Progress, "a pod that the cluster moves will count as deleted: %v\n", err)
+		r.workloads = newWorkloads("", nil, &r.recorder)
+		return nil
+	case apierrors.IsForbidden(err):
+		return fmt.Errorf("%w: ask an administrator for the ClusterRole shepherd:drill", err)
+	case err != nil:
+		return err
+	}
+	ws := newWorkloads(node, pods, &r.recorder)
+	r.workloads = ws
+	observers.Go(func() {
+		for ws.follow(stream); ctx.Err() == nil; pause(ctx, pollInterval) {
+			pods, stream, err := listAndWatch(ctx, api)
+			if err != nil {
+				ws.change(func() { ws.err = err })
+				continue
+			}
+			ws.change(func() { ws.err = nil; ws.resetLocked(pods) })
+			ws.follow(stream)
+		}
+	})
+	return nil
+}
+
+func listAndWatch(ctx context.Context, api corev1client.PodInterface) ([]corev1.Pod, watch.Interface, error) {
+	list, err := api.List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, nil, fmt.Errorf("list pods: %w", err)
+	}
+	stream, err := api.Watch(ctx, metav1.ListOptions{ResourceVersion: list.ResourceVersion})
+	if err != nil {
+		return nil, nil, fmt.Errorf("watch pods: %w", err)
+	}
+	return list.Items, stream, nil
+}
+
+// follow returns when the stream ends.
+func (ws *workloads) follow(stream watch.Interface) {
+	defer stream.Stop()
+	for event := range stream.ResultChan() {
+		if pod, ok := event.Object.(*corev1.Pod); ok {
+			ws.change(func() { ws.observeLocked(pod, event.Type == watch.Deleted) })
+		}
+	}
+}
