@@ -11,12 +11,14 @@ import (
 	"sync"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -25,8 +27,8 @@ import (
 // the victim while it is unplugged or has a verdict.
 type Replicas struct {
 	Kind    string         `json:"kind"`
-	Name    string         `json:"name"` // NAMESPACE/NAME
-	Before  int            `json:"before"`
+	Name    string         `json:"name"`   // NAMESPACE/NAME
+	Before  int            `json:"before"` // without a surplus
 	Changes []ReplicaCount `json:"changes"`
 	// RestoredMillis is when there were as many as before again. Replaced means: without the victim.
 	RestoredMillis *int64 `json:"restoredMillis,omitempty"`
@@ -149,7 +151,7 @@ func (ws *workloads) change(f func()) {
 		}
 		if count < w.Before {
 			w.restored, w.Replaced = time.Time{}, false
-		} else if w.count < w.Before {
+		} else if w.restored.IsZero() && (away || w.count < w.Before) {
 			w.restored, w.Replaced = now, away
 		}
 		w.count, total, restored = count, total+count, restored && !w.restored.IsZero()
@@ -228,6 +230,10 @@ func (r *run) watchWorkloads(ctx context.Context, observers *sync.WaitGroup) err
 		return err
 	}
 	ws := newWorkloads(node, pods, &r.recorder)
+	if err := ws.discountSurplus(ctx, r.batch.RESTClient()); err != nil {
+		stream.Stop()
+		return err
+	}
 	r.workloads = ws
 	observers.Go(func() {
 		for ws.follow(stream); ctx.Err() == nil; pause(ctx, pollInterval) {
@@ -240,6 +246,29 @@ func (r *run) watchWorkloads(ctx context.Context, observers *sync.WaitGroup) err
 			ws.follow(stream)
 		}
 	})
+	return nil
+}
+
+// discountSurplus expects no more pods than a ReplicaSet wants. After an earlier fault it has more for a while.
+// Nothing else may use ws yet.
+func (ws *workloads) discountSurplus(ctx context.Context, api rest.Interface) error {
+	for _, w := range ws.byOwner {
+		if w.Kind != "ReplicaSet" {
+			continue
+		}
+		var set appsv1.ReplicaSet
+		namespace, name, _ := strings.Cut(w.Name, "/")
+		switch err := retry(ctx, func(ctx context.Context) error {
+			return api.Get().AbsPath("/apis/apps/v1/namespaces", namespace, "replicasets", name).Do(ctx).Into(&set)
+		}); {
+		case apierrors.IsForbidden(err):
+			return fmt.Errorf("%w: ask an administrator for the ClusterRole shepherd:drill", err)
+		case err != nil:
+			return fmt.Errorf("read ReplicaSet %s: %w", w.Name, err)
+		case set.Spec.Replicas != nil:
+			w.Before = min(w.Before, int(*set.Spec.Replicas))
+		}
+	}
 	return nil
 }
 
