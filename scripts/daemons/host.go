@@ -27,10 +27,22 @@ func NewHost(lab *machines.Lab, program, dir, name string, number byte, args ...
 	if err := os.MkdirAll(h.Data(), 0o700); err != nil {
 		return nil, err
 	}
+	h.Daemon = h.newDaemon(program, "log", args)
+	return h, nil
+}
+
+// Beside returns the same machine with a second daemon, which is not started yet. The two share
+// their directories, as an installed server and agent do.
+func (h *Host) Beside(role string, args ...string) *Host {
+	second := *h
+	second.Daemon = h.newDaemon(h.Daemon.Path, role+"-log", args)
+	return &second
+}
+
+func (h *Host) newDaemon(program, log string, args []string) *Daemon {
 	own := []string{"--data-dir", h.Data(), "--run-dir", filepath.Join(h.Dir, "run"), "--cgroup-root", h.Cgroup,
 		"--pod-log-dir", filepath.Join(h.Dir, "pod-logs")}
-	h.Daemon = &Daemon{Path: program, Args: append(own, args...), Machine: m, Log: filepath.Join(h.Dir, "log")}
-	return h, nil
+	return &Daemon{Path: program, Args: append(own, args...), Machine: h.Machine, Log: filepath.Join(h.Dir, log)}
 }
 
 // Data is the daemon's data directory.
