@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,8 +28,8 @@ const port = "9876"
 
 // demo is the state of one run.
 type demo struct {
-	bin, image, manifest, kubectl, report string
-	kills                                 int
+	bin, image, manifest, kubectl, traefik, report string
+	kills, cuts                                    int
 
 	dir string
 
@@ -39,6 +40,8 @@ type demo struct {
 	client  kubernetes.Interface
 	front   front
 	results results
+
+	traefikAt map[string]string // its URL on each node
 }
 
 // addHost makes a machine whose daemon will get these arguments.
@@ -113,14 +116,16 @@ func (d *demo) kubeconfig() string { return filepath.Join(d.servers[0].Data(), "
 
 // connect makes a client that sits at the administrator's desk and reaches any
 // living server, as sheepctl does.
-func (d *demo) connect() error {
+func (d *demo) connect() error { return d.connectBy((&anyServer{d}).dial) }
+
+func (d *demo) connectBy(dial func(ctx context.Context, network, address string) (net.Conn, error)) error {
 	config, err := clientcmd.BuildConfigFromFlags("", d.kubeconfig())
 	if err != nil {
 		return err
 	}
 	config.QPS, config.Timeout = -1, 20*time.Second
 	config.TLSClientConfig.ServerName = "localhost"
-	config.Dial = (&anyServer{d}).dial
+	config.Dial = dial
 	d.client, err = kubernetes.NewForConfig(rest.CopyConfig(config))
 	return err
 }

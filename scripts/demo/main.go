@@ -1,6 +1,6 @@
 // Command demo shows a Shepherd cluster on five machines that are namespaces of
 // this one: it runs an application, loses its leader, loses all servers at
-// once, loses a worker machine with a database on it, and proves each time that nothing was lost.
+// once, has a worker unplugged, loses one with a database on it, and proves each time that nothing was lost.
 //
 // It needs root and what scripts/demo.sh has built. It leaves only the drill's report behind,
 // also when it is interrupted.
@@ -25,10 +25,16 @@ func main() {
 	kubectl := flag.String("kubectl", "", "a kubectl to use beside sheepctl, if there is one")
 	report := flag.String("report", "dist/drill.html", "where to leave the drill's report")
 	kills := flag.Int("kills", 0, "measure instead: kill the leader this often")
+	cuts := flag.Int("cuts", 0, "measure instead: pull the cable of a machine with both roles this often")
+	traefik := flag.String("traefik", "", "a static Traefik to measure with -cuts, if there is one")
 	flag.Parse()
+	if min(*kills, *cuts) < 0 || min(*kills, *cuts) > 0 {
+		fmt.Fprintln(os.Stderr, "give a positive number for either -kills or -cuts")
+		os.Exit(2)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := run(ctx, &demo{bin: *bin, image: *image, manifest: *manifest, kubectl: *kubectl, report: *report, kills: *kills})
+	err := run(ctx, &demo{bin: *bin, image: *image, manifest: *manifest, kubectl: *kubectl, report: *report, kills: *kills, cuts: *cuts, traefik: *traefik})
 	switch {
 	case ctx.Err() != nil:
 		fmt.Fprintln(os.Stderr, "\ninterrupted; everything was removed")
@@ -40,13 +46,13 @@ func main() {
 }
 
 func run(ctx context.Context, d *demo) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute+time.Duration(d.kills)*30*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute+time.Duration(d.kills)*30*time.Second+time.Duration(d.cuts)*3*time.Minute)
 	defer cancel()
 	if d.dir, err = os.MkdirTemp("", "shepherd-demo-"); err != nil {
 		return err
 	}
 	// On a machine, relative paths begin at its root.
-	for _, path := range []*string{&d.bin, &d.image, &d.manifest, &d.kubectl, &d.report} {
+	for _, path := range []*string{&d.bin, &d.image, &d.manifest, &d.kubectl, &d.traefik, &d.report} {
 		if *path == "" {
 			continue
 		}
@@ -63,6 +69,8 @@ func run(ctx context.Context, d *demo) (err error) {
 	steps := d.steps()
 	if d.kills > 0 {
 		steps = d.measurements()
+	} else if d.cuts > 0 {
+		steps = d.cutSteps()
 	}
 	for _, step := range steps {
 		fmt.Printf("\n== %s\n", step.title)
@@ -90,6 +98,7 @@ func (d *demo) steps() []step {
 		{"Use the cluster while the server that the kubeconfig names is dead", d.useWithoutServer},
 		{"Start it again", d.restartServer},
 		{"Kill all three servers at once", d.killAllServers},
+		{"Unplug the worker that has the load balancer VIP, and let it return", d.unplugWorker},
 		{"Partition the worker that has the load balancer VIP and a database", d.cutOffWorker},
 	}
 }
@@ -106,6 +115,6 @@ func (r *results) add(what, format string, args ...any) {
 func (r results) print() {
 	fmt.Println("\n== Measured")
 	for _, row := range r {
-		fmt.Printf("%-58s %s\n", row[0], row[1])
+		fmt.Printf("%-62s %s\n", row[0], row[1])
 	}
 }

@@ -29,7 +29,11 @@ const replicas = 6
 var serverSettings = []string{"--mode", "server", "--node-period", "500ms", "--node-monitor-grace", "4s", "--eviction-grace", "1s",
 	"--load-balancer-range", balancerRange}
 
-func (d *demo) startServers(ctx context.Context) (err error) {
+func (d *demo) startServers(ctx context.Context) error {
+	return d.startServersWith(ctx, serverSettings...)
+}
+
+func (d *demo) startServersWith(ctx context.Context, settings ...string) (err error) {
 	if d.lab, err = machines.New(); err != nil {
 		return err
 	}
@@ -38,7 +42,7 @@ func (d *demo) startServers(ctx context.Context) (err error) {
 	}
 	for i := range 3 {
 		name := fmt.Sprintf("s%d", i+1)
-		args := append(slices.Clone(serverSettings), "--name", name)
+		args := append(slices.Clone(settings), "--name", name)
 		if i == 0 {
 			args = append(args, "--bootstrap")
 		} else {
@@ -109,19 +113,28 @@ func (d *demo) status(ctx context.Context) (*wire.ClusterStatus, error) {
 	return s, json.Unmarshal(raw, s)
 }
 
-func (d *demo) startWorkers(ctx context.Context) error {
+func (d *demo) agentArgs(node string) []string {
 	var addresses []string
 	for _, s := range d.servers {
 		addresses = append(addresses, net.JoinHostPort(s.IP, port))
 	}
+	return []string{"--mode", "agent", "--node-name", node, "--join", strings.Join(addresses, ","), "--token-file", filepath.Join(d.servers[0].Data(), "token", "agent")}
+}
+
+func (d *demo) startWorkers(ctx context.Context) error {
 	for i := range 2 {
 		name := fmt.Sprintf("w%d", i+1)
-		h, err := d.addHost(name, byte(11+i), "--mode", "agent", "--node-name", name, "--heartbeat-interval", "1s",
-			"--join", strings.Join(addresses, ","), "--token-file", filepath.Join(d.servers[0].Data(), "token", "agent"))
+		h, err := d.addHost(name, byte(11+i), append(d.agentArgs(name), "--heartbeat-interval", "1s")...)
 		if err != nil {
 			return err
 		}
 		d.workers = append(d.workers, h)
+	}
+	return d.startAgents(ctx)
+}
+
+func (d *demo) startAgents(ctx context.Context) error {
+	for _, h := range d.workers {
 		if _, err := d.runAt(ctx, h.Machine, filepath.Join(d.bin, "sheepctl"), "image", "import", "--data-dir", h.Data(), d.image); err != nil {
 			return err
 		}
@@ -129,7 +142,7 @@ func (d *demo) startWorkers(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := until(ctx, 30*time.Second, "two ready nodes", func(ctx context.Context) (bool, error) {
+	if err := until(ctx, 30*time.Second, "ready nodes", func(ctx context.Context) (bool, error) {
 		nodes, err := d.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return false, err
@@ -142,7 +155,7 @@ func (d *demo) startWorkers(ctx context.Context) error {
 				}
 			}
 		}
-		return ready == 2, fmt.Errorf("%d of 2 nodes are ready", ready)
+		return ready == len(d.workers), fmt.Errorf("%d of %d nodes are ready", ready, len(d.workers))
 	}); err != nil {
 		return err
 	}
@@ -267,7 +280,7 @@ func (d *demo) drill(ctx context.Context, args ...string) (string, error) {
 func (d *demo) killLeader(ctx context.Context) error {
 	var out string
 	called, err := d.callWhile(ctx, func() (err error) {
-		out, err = d.drill(ctx, "--after", "3s", "--report", d.report, "--probe", d.front.balancer, "--pod-image", "demo/web:1")
+		out, err = d.drill(ctx, "--before", "1s", "--after", "2s", "--probe", d.front.balancer, "--pod-image", "demo/web:1")
 		return err
 	}, d.front.nodePort, d.front.balancer)
 	show(out)
@@ -286,7 +299,6 @@ func (d *demo) killLeader(ctx context.Context) error {
 		d.results.add(row[0], "%s", m[1])
 	}
 	d.results.add("acknowledged writes lost or doubled", "0")
-	d.results.add("the drill's report, with its timeline", "%s", d.report)
 	d.results.add("calls of the Service meanwhile, failed ones", "%d, 0", called.answered)
 	return nil
 }
