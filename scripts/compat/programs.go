@@ -60,6 +60,7 @@ func (p programs) command(line string, args ...string) *exec.Cmd {
 	}
 	cmd := exec.CommandContext(p.ctx, filepath.Join(p.bin, words[0]), append(words[1:], args...)...)
 	cmd.Env = []string{"HOME=" + p.dir, "KUBECONFIG=" + filepath.Join(p.dir, "data", "admin.kubeconfig")}
+	cmd.Env = append(cmd.Env, "GOGC=1000") // a third of a short command is garbage collection
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
 }

@@ -38,7 +38,7 @@ func (c *testCluster) kubectl(t testing.TB) *clientProgram {
 func (p *clientProgram) command(stdin string, args ...string) *exec.Cmd {
 	// Not bound to the test's context: clean-up runs commands too.
 	cmd := exec.Command(p.path, append([]string{"--kubeconfig", p.kubeconfig, "-n", p.namespace}, args...)...)
-	cmd.Env = []string{"HOME=" + p.home, "PATH=" + os.Getenv("PATH")}
+	cmd.Env = []string{"HOME=" + p.home, "PATH=" + os.Getenv("PATH"), "GOGC=1000"} // a third of a short command is garbage collection
 	cmd.Stdin = strings.NewReader(stdin)
 	return cmd
 }
