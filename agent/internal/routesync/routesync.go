@@ -24,9 +24,15 @@ type Proxy interface {
 	Ports() []proxysync.Port
 }
 
+// Client reads from the API.
+type Client interface {
+	RouteSources() apiclient.RouteSources
+	SecretSource(namespace, name string) apiclient.Source
+}
+
 // Config configures a Syncer.
 type Config struct {
-	Client *apiclient.Client
+	Client Client
 	Proxy  Proxy
 	// Node returns the agent's Node, or nil. NodeChanged is kicked when its mark may have changed.
 	Node         func() *corev1.Node
