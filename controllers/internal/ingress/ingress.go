@@ -175,12 +175,10 @@ func (p *pass) planIngresses() {
 		var addresses []string
 		if len(r.Ports) > 0 {
 			addresses = p.front.addresses(r.Ports...)
-			problem := p.front.portProblem(r.Ports...)
-			if len(addresses) == 0 && problem == nil && (len(p.front.nodes) == 0 && !p.front.starting || p.Elapsed(r.Object.CreationTimestamp.Time) >= addressTimeout) {
-				problem = p.front.waitProblem()
-			}
-			if problem != nil {
+			if problem := p.front.portProblem(r.Ports...); problem != nil {
 				p.warn(r.Object, problem)
+			} else if len(addresses) == 0 {
+				p.awaitAddress(r.Object)
 			}
 		}
 		p.plan.Add(setIngressAddresses(r.Object, addresses))
@@ -190,6 +188,15 @@ func (p *pass) planIngresses() {
 			}
 			p.warn(r.Object, &problem)
 		}
+	}
+}
+
+// awaitAddress warns about an Ingress that no node serves, unless the proxies may still be starting.
+func (p *pass) awaitAddress(in *networkingv1.Ingress) {
+	if left := addressTimeout - p.Elapsed(in.CreationTimestamp.Time); left > 0 && len(p.front.nodes) > 0 {
+		p.plan.RequeueAfter(left)
+	} else if !p.front.starting {
+		p.warn(in, p.front.waitProblem())
 	}
 }
 

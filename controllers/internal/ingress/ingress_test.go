@@ -68,6 +68,11 @@ func (f *fixture) elect() {
 	f.settle()
 }
 
+func (f *fixture) allowVIPs() {
+	f.Config.LoadBalancerRange = config.AddressRanges{{First: netip.MustParseAddr("192.0.2.100"), Last: netip.MustParseAddr("192.0.2.101")}}
+	f.elect()
+}
+
 // settle also checks that a new leader would find nothing to do.
 func (f *fixture) settle() {
 	f.T.Helper()
@@ -134,15 +139,16 @@ var serving = routes.Evidence{80: routes.PortServed}
 
 func TestAClusterThatDoesNotNameTheClassSeesNoChange(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, f *fixture) {
-		f.Config.LoadBalancerRange = config.AddressRanges{{First: netip.MustParseAddr("192.0.2.100"), Last: netip.MustParseAddr("192.0.2.101")}}
+		f.allowVIPs()
+		before := len(f.Proposed)
 		i := f.ingress("default", "nginx", "a.org")
 		plantest.Edit(f.Cluster, i, func(i *networkingv1.Ingress) {
 			i.Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}}
 		})
 		f.elect()
 		f.wantAddresses(i, "192.0.2.1")
-		if len(f.Proposed) != 1 || f.Proposed[0].Ops[0].Key.Resource != res.IngressClasses {
-			t.Errorf("the commands are %+v", f.Proposed)
+		if n := len(f.Proposed) - before; n != 2 {
+			t.Errorf("%d commands, want only the two of this test", n)
 		}
 		if class := plantest.All[*networkingv1.IngressClass](f.Cluster, res.IngressClasses, "")[0]; len(class.Annotations) > 0 || class.Name != wire.IngressClass {
 			t.Errorf("%+v", class)
@@ -187,7 +193,7 @@ func TestAddressesFollowTheEvidence(t *testing.T) {
 
 func TestTheVIPStaysOnANodeThatServes(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, f *fixture) {
-		f.Config.LoadBalancerRange = config.AddressRanges{{First: netip.MustParseAddr("192.0.2.100"), Last: netip.MustParseAddr("192.0.2.101")}}
+		f.allowVIPs()
 		i := f.ingress("default", wire.IngressClass, "a.org")
 		f.wantAddresses(i, "")
 		wantOwner := func(want string) {
