@@ -1,0 +1,109 @@
+package imagepull
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+)
+
+// otherNodes takes a second to deliver an image, if the function accepts the request.
+type otherNodes func(imagecopy.Request) bool
+
+var errNoNode = errors.New("no node has it")
+
+func (accept otherNodes) Copy(ctx context.Context, r imagecopy.Request) (*image.Image, string, error) {
+	if !accept(r) {
+		return nil, "", errNoNode
+	}
+	if !loop.Sleep(ctx, time.Second) {
+		return nil, "", ctx.Err()
+	}
+	return &image.Image{Ref: r.Ref}, "a node", nil
+}
+
+func TestFallback(t *testing.T) {
+	after := func(d time.Duration, err error) slowImages {
+		return func(ctx context.Context, _ image.Request) error {
+			if !loop.Sleep(ctx, d) {
+				return ctx.Err()
+			}
+			return err
+		}
+	}
+	down, hangs := errors.New("connection refused"), after(time.Minute, errors.New("timeout"))
+	all := func(imagecopy.Request) bool { return true }
+	none := func(imagecopy.Request) bool { return false }
+	pulled := func(r imagecopy.Request) bool { return !r.ImportedOnly }
+	strangers := func(r imagecopy.Request) bool { return !r.SiblingsOnly }
+	for _, c := range []struct {
+		name        string
+		policy      image.PullPolicy
+		registry    slowImages
+		nodes       otherNodes
+		origin      string
+		err         error
+		least, most time.Duration
+	}{
+		{"a registry that works", image.PullAlways, after(time.Second, nil), all, "", nil, time.Second, time.Second},
+		{"one that is down", image.PullAlways, after(0, down), strangers, "a node", nil, time.Second, time.Second},
+		{"one that hangs", image.PullIfNotPresent, hangs, strangers, "a node", nil, 3 * time.Second, 3 * time.Second},
+		{"a replacement with Always", image.PullAlways, hangs, all, "a node", nil, 3 * time.Second, 3 * time.Second},
+		{"a rollout with Always", image.PullAlways, hangs, strangers, "a node", nil, staleTimeout, 2*staleTimeout + 3*time.Second},
+		{"a rollout from a slow registry", image.PullAlways, after(6*time.Second, nil), strangers, "", nil, 6 * time.Second, 6 * time.Second},
+		{"a refusal", image.PullAlways, after(0, image.ErrRefused), pulled, "", errNoNode, 0, 0},
+		{"a refusal during the copy", image.PullAlways, after(2500*time.Millisecond, image.ErrRefused), pulled, "", image.ErrRefused, 0, time.Minute},
+		{"a refusal of an import", image.PullAlways, after(0, image.ErrRefused), all, "a node", nil, time.Second, time.Second},
+		{"Never takes no pulled image", image.PullNever, after(0, image.ErrNotPresent), pulled, "", image.ErrNotPresent, 0, 0},
+		{"a full disk", image.PullAlways, after(0, image.ErrNoSpace), all, "", image.ErrNoSpace, 0, 0},
+		{"nobody has it", image.PullAlways, hangs, none, "", errNoNode, time.Minute, time.Minute},
+		{"a long download", image.PullAlways, func(ctx context.Context, r image.Request) error {
+			for i := range int64(20) {
+				r.Progress(i+1, 20)
+				loop.Sleep(ctx, time.Second)
+			}
+			return after(10*time.Second, nil)(ctx, r)
+		}, all, "", nil, 30 * time.Second, 30 * time.Second},
+		{"a download that stalls", image.PullAlways, func(ctx context.Context, r image.Request) error {
+			r.Responded("sha256:new")
+			return hang(ctx)
+		}, func(r imagecopy.Request) bool { return r.Digest == "sha256:new" }, "a node", nil, 3 * time.Second, 3 * time.Second},
+	} {
+		pullTest(t, c.registry, func(ctx context.Context, p *Puller) {
+			p.cfg.Copier = c.nodes
+			got := p.Start(ctx, Request{Namespace: "a", Ref: "web", Policy: c.policy}, func() {})
+			<-got.Done
+			took := time.Since(got.Began) // in the bubble
+			if !errors.Is(got.Err, c.err) || got.Origin != c.origin || (got.Bypassed != nil) != (c.origin != "") || took < c.least || took > c.most {
+				t.Errorf("%s: from %q after %v: %v", c.name, got.Origin, took, got.Err)
+			}
+		})
+	}
+}
+
+// Pulls that hang hold all slots, and a pod's containers pull one after the other.
+func TestASilentRegistryIsWaitedForOnce(t *testing.T) {
+	pullTest(t, func(ctx context.Context, _ image.Request) error { return hang(ctx) }, func(ctx context.Context, p *Puller) {
+		p.cfg.Copier = otherNodes(func(r imagecopy.Request) bool { return r.Ref == "web" })
+		wait := func(want time.Duration) {
+			t.Helper()
+			got := begin(ctx, p, "a", "web")
+			if <-got.Done; got.Err != nil || time.Since(got.Began) > want {
+				t.Errorf("%v after %v, want an image within %v", got.Err, time.Since(got.Began), want)
+			}
+			loop.Sleep(ctx, time.Second)
+		}
+		wait(silenceTimeout + time.Second)
+		wait(retrialTimeout + time.Second)
+		for i := range 5 {
+			begin(ctx, p, "a", fmt.Sprint("nowhere-", i))
+		}
+		loop.Sleep(ctx, time.Second)
+		wait(silencePoll + time.Second)
+	})
+}
