@@ -40,8 +40,9 @@ func TestImageCopy(t *testing.T) {
 		f.put(&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
 			Spec:       corev1.PodSpec{NodeName: node, ImagePullSecrets: []corev1.LocalObjectReference{{Name: secret}}, Containers: []corev1.Container{{Name: "c", Image: "web:1"}}},
-			Status:     corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{Name: "c", Image: "web:1", ImageID: digest}}},
 		})
+		f.want(f.do("PATCH", "/api/v1/namespaces/default/pods/"+name+"/status", "application/merge-patch+json",
+			`{"status":{"containerStatuses":[{"name":"c","image":"web:1","imageID":"`+digest+`"}]}}`), 200, "")
 	}
 	offer := wire.ImageOffer{Digest: "sha256:1", Grants: wire.SecretCredentialIDs(secret("login", "right"))}
 	secret("copy", "right")

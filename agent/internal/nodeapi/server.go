@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/metrics"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
@@ -38,6 +39,8 @@ type Config struct {
 	Problems *problem.Set
 	Metrics  *metrics.Server
 	Importer http.Handler
+	// ImageSender serves this node's images to other nodes.
+	ImageSender *imagecopy.Sender
 	// FindPod returns a pod by its UID, or nil.
 	FindPod func(uid string) *corev1.Pod
 	// DNSServers is dnssync.Syncer.Servers.
@@ -69,6 +72,7 @@ func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/containerLogs/", logs.handler())
 	mux.Handle("POST "+wire.PathImages, s.cfg.Importer)
+	s.cfg.ImageSender.Register(mux)
 	mux.HandleFunc("GET /network", s.serveNetwork)
 	s.cfg.Metrics.Register(mux)
 	mux.HandleFunc("POST /hang", s.serveHang)
