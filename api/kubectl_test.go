@@ -89,8 +89,7 @@ func (k *kubectl) file(name, text string) string {
 func (k *kubectl) command(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(k.ctx, k.binary, args...)
 	cmd.Env = []string{"HOME=" + k.dir, "KUBECONFIG=" + filepath.Join(k.dir, "config"), "PATH=" + os.Getenv("PATH"), "KUBE_EDITOR=" + filepath.Join(k.dir, "editor")}
-	cmd.Env = append(cmd.Env, "GOGC=1000") // a third of a short command is garbage collection
-	cmd.Env = append(cmd.Env, "GOGC=off")  // a short run spends much of its CPU time on garbage collection
+	cmd.Env = append(cmd.Env, "GOGC=off") // a short run spends much of its CPU time on garbage collection
 	return cmd
 }
 
