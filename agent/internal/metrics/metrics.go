@@ -36,6 +36,9 @@ type Config struct {
 	// ServiceOwners returns the Service behind each address and port.
 	ServiceOwners func(*service.Node) map[service.Front]service.Owner
 
+	// IngressLog serves the end of the ingress proxy's access log. It may be nil.
+	IngressLog http.HandlerFunc
+
 	// Collectors are added to /metrics, and Probes is /metrics/probes.
 	Collectors []prometheus.Collector
 	Probes     prometheus.Collector
@@ -69,5 +72,8 @@ func (s *Server) Register(mux *http.ServeMux) {
 	mux.Handle("GET /metrics/cadvisor", containers)
 	mux.Handle("GET /metrics/resource", containers)
 	mux.Handle("GET /metrics/probes", metricsOf(cfg.Probes))
+	if cfg.IngressLog != nil {
+		mux.Handle("GET /ingress/log", cfg.IngressLog)
+	}
 	mux.Handle("GET /metrics/slis", metricsOf(newHealthCheck(cfg.Problems)))
 }

@@ -157,8 +157,9 @@ func TestProxyLifecycle(t *testing.T) {
 		n.want(string(status), line)
 	}
 	n.await("the request is logged", func() bool {
-		log, _ := os.ReadFile(filepath.Join(n.cfg.LogDir, proxy.LogFile))
-		return strings.Contains(string(log), `"status":200`)
+		log := httptest.NewRecorder()
+		s.ServeLog(log, nil)
+		return strings.Contains(log.Body.String(), `"status":200`)
 	})
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(s)
