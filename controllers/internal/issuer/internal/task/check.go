@@ -27,6 +27,8 @@ const (
 	probeInterval      = 100 * time.Millisecond
 	// maxProbed is how many addresses are probed for one name.
 	maxProbed = 16
+	// parallelChecks lets a certificate's 100 names time out within one task.
+	parallelChecks = 10
 )
 
 // errWrongResponse is from a program that is not the proxy, or from a proxy without the challenge.
@@ -38,16 +40,26 @@ var errWrongResponse = errors.New("not the challenge's response")
 // A tenant chooses the names and controls their DNS. So DNS only selects among Addresses.Own:
 // nothing else is dialled, no redirect is followed, and no response is shown.
 func (r Runner) check(ctx context.Context, t Task) error {
-	for _, host := range t.Hosts {
-		direct, err := r.resolve(ctx, host, t.Addresses)
-		for _, c := range t.Challenges {
-			if err == nil && c.Host == host {
-				err = r.awaitChallenge(ctx, c, direct, t.Addresses.Own)
+	deadline := time.Now().Add(cmp.Or(r.PropagationTimeout, propagationTimeout))
+	errs := make([]error, len(t.Hosts))
+	var checks errgroup.Group
+	checks.SetLimit(parallelChecks)
+	for i, host := range t.Hosts {
+		checks.Go(func() error {
+			direct, err := r.resolve(ctx, host, t.Addresses)
+			for _, c := range t.Challenges {
+				if err == nil && c.Host == host {
+					err = r.awaitChallenge(ctx, c, direct, t.Addresses.Own, deadline)
+				}
 			}
-		}
-		if err != nil {
-			return fmt.Errorf("%s %w: %w", host, ErrNotHere, err)
-		}
+			if err != nil {
+				errs[i] = fmt.Errorf("%s %w: %w", host, ErrNotHere, err)
+			}
+			return errs[i]
+		})
+	}
+	if checks.Wait() != nil {
+		return cmp.Or(errs...) // the first host's, so that the message stays the same
 	}
 	return nil
 }
@@ -88,14 +100,13 @@ func (r Runner) resolve(ctx context.Context, host string, a Addresses) (direct [
 // awaitChallenge waits until the addresses serve a challenge. One that does not respond is tolerated
 // if another serves it: a lost machine must not stop renewals. Without direct addresses it is
 // unknown which nodes get the requests, and whether the servers may reach them, so it only waits.
-func (r Runner) awaitChallenge(ctx context.Context, c Challenge, direct, own []netip.Addr) error {
+func (r Runner) awaitChallenge(ctx context.Context, c Challenge, direct, own []netip.Addr, deadline time.Time) error {
 	targets := direct
 	if len(direct) == 0 {
 		targets = own
 	}
 	targets = targets[:min(len(targets), maxProbed)]
 	errs := make([]error, len(targets))
-	deadline := time.Now().Add(cmp.Or(r.PropagationTimeout, propagationTimeout))
 	var probes errgroup.Group
 	for i, ip := range targets {
 		probes.Go(func() error {
