@@ -18,6 +18,9 @@ import (
 // and keeps serving the last table that it understood.
 const Version = 1
 
+// NoRoute is part of the proxy's own 404, by which a client tells it from a backend's.
+const NoRoute = "No route matches this host and path."
+
 // A Table is everything that the proxy of one node serves.
 type Table struct {
 	Version   int        `json:"version"`

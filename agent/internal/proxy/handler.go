@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
 const challengePath = "/.well-known/acme-challenge/"
@@ -46,7 +48,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch x.rule = l.match(x); {
 	case x.rule == nil:
-		x.fail(http.StatusNotFound, "No route matches this host and path.")
+		x.fail(http.StatusNotFound, routetable.NoRoute)
 	case x.rule.Response != nil:
 		x.respond(x.rule.Response.Status, x.rule.Response.Body)
 	case x.redirects():

@@ -18,6 +18,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/client-go/util/cert"
 
+	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -126,13 +127,14 @@ func TestURLNeedsEvidence(t *testing.T) {
 		want                        string
 	}{
 		"works":               {status: 401},
+		"no route":            {status: 404, want: "no route"},
 		"no backend":          {status: 502, want: "502 Bad Gateway"},
 		"another certificate": {status: 200, otherCert: true, want: "unknown authority"},
 		"no DNS record":       {status: 200, noDNS: true, want: "point example.com at proxy in DNS"},
 		"stale local DNS":     {status: 200, noDNS: true, validated: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(tc.status) }))
+			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, routetable.NoRoute, tc.status) }))
 			server.Config.ErrorLog = log.New(io.Discard, "", 0)
 			server.StartTLS()
 			defer server.Close()

@@ -1,11 +1,13 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"strings"
@@ -13,6 +15,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/util/cert"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
 const requestTimeout = 5 * time.Second
@@ -107,6 +111,11 @@ func (s site) get(ctx context.Context, machine string) (status string, err error
 	status = fmt.Sprint(resp.StatusCode, " ", http.StatusText(resp.StatusCode))
 	if resp.StatusCode >= http.StatusInternalServerError {
 		return "", statusError(status)
+	}
+	if resp.StatusCode == http.StatusNotFound {
+		if body, err := io.ReadAll(io.LimitReader(resp.Body, 256)); err != nil || strings.Contains(string(body), routetable.NoRoute) {
+			return "", cmp.Or(err, errors.New("the proxy has no route for it yet"))
+		}
 	}
 	return status, nil
 }
