@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/flowschema"
 	"github.com/shepherd-project/shepherd/controllers/internal/garbage"
 	"github.com/shepherd-project/shepherd/controllers/internal/ingress"
+	"github.com/shepherd-project/shepherd/controllers/internal/issuer"
 	"github.com/shepherd-project/shepherd/controllers/internal/job"
 	"github.com/shepherd-project/shepherd/controllers/internal/loadbalancer"
 	"github.com/shepherd-project/shepherd/controllers/internal/namespace"
@@ -65,6 +66,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		networkpolicy.Controller(c),
 		loadbalancer.Controller(c, t.Servers, t.gatherAges),
 		ingress.Controller(c),
+		issuer.Controller(c, t.clusterCAs),
 		verdict.Controller(c, t.Probes),
 		nodelifecycle.Controller(c, t.gatherAges),
 		garbage.Controller(c),
@@ -119,4 +121,12 @@ func (t *leaderTerm) gatherAges(ctx context.Context, w *plan.World) {
 	if w.Ages = ages; t.Probes != nil && !t.Config.DisableEarlyFailover {
 		w.Reports = t.Probes.ProbeReports()
 	}
+}
+
+// clusterCAs returns the certificates of the cluster's own CAs, in PEM.
+func (t *leaderTerm) clusterCAs() string {
+	if t.RootCA == nil {
+		return t.FrontProxyCA
+	}
+	return t.RootCA() + "\n" + t.FrontProxyCA
 }

@@ -82,6 +82,7 @@ func TestControllersAreIndependent(t *testing.T) {
 	shared := []string{"config", "endpointslice", "nodeutil", "plan", "podcontrol", "podutil", "res", "volumeutil"}
 	also := map[string][]string{
 		"bootstrap":        {"rbac", "service"},
+		"issuer":           {"issuer/internal/task"},
 		"persistentvolume": {"attachdetach"},
 		"plantest":         {"admit", "runner"},
 		"rebalance":        {"scheduling"},
