@@ -149,7 +149,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	})
 	c.metrics = metrics.New(metrics.Config{
 		NodeName: cfg.NodeName, TLS: cfg.TLS, Runtime: c.runtime, Network: c.network, Problems: c.problems,
-		FindPod: c.pods.Find, ClaimSpace: c.podSync.ClaimSpace, ServiceOwners: services.Owners,
+		FindPod: c.pods.Find, ClaimSpace: c.podSync.ClaimSpace, ServiceOwners: services.Owners, IngressLog: c.proxySync.ServeLog,
 		Collectors: []prometheus.Collector{c.podStarts, c.csi.Metrics(), c.proxySync}, Probes: c.probes, Logger: c.logger,
 	})
 	importer := imagepull.NewImporter(imagepull.ImporterConfig{Store: c.images, Puller: c.puller, OnImport: func() {
