@@ -32,7 +32,7 @@ var rest = []tier{
 	{"0 recipes", true, []string{"./scripts/recipes"}},
 	{"1 same answers as Kubernetes", true, []string{"./scripts/parity"}},
 	{"1 Helm", true, []string{"-run=^TestHelm", "./api"}},
-	{"1 controllers under the race detector", true, []string{"-race", skip(sequential), "./controllers", "./controllers/internal/autoscaler", "./controllers/internal/runner"}},
+	{"1 controllers under the race detector", true, []string{"-race", skip(sequential), "./controllers", "./controllers/internal/autoscaler", "./controllers/internal/issuer/...", "./controllers/internal/runner", "./controllers/internal/verdict"}},
 	{"2 state machine under the race detector", true, []string{"-race", skip(sequential), "./fsm/...", "./cluster/internal/...", "./cluster/port", "./cluster/storage", "./cluster/join", "./cluster/backup", "./cluster/pki/...", "./cluster/seal/..."}},
 	{"3 simulation under the race detector", true, []string{"-race", skip(longSimulations), "./cluster", "-sim.seeds=2"}},
 	{"3 drill and doctor", true, []string{"./cmd/sheepctl/internal/..."}},
