@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -252,37 +250,6 @@ func (d *demo) routes(ctx context.Context, victim *daemons.Host) ([]route, error
 		}
 	}
 	return routes, nil
-}
-
-// startTraefik runs it as its chart does: in pods, with a service account, and with its default timing.
-func (d *demo) startTraefik(ctx context.Context) error {
-	if d.traefik == "" {
-		fmt.Println("   no Traefik here: skipping it")
-		return nil
-	}
-	manifest := filepath.Join(d.dir, "traefik.yaml")
-	if err := os.WriteFile(manifest, fmt.Appendf(nil, traefikManifest, d.traefik), 0o600); err != nil {
-		return err
-	}
-	for _, args := range [][]string{{"apply", "-f", manifest}, {"rollout", "status", "daemonset/traefik", "--timeout=120s"}} {
-		if _, err := d.sheepctl(ctx, args...); err != nil {
-			return err
-		}
-	}
-	pods, err := d.client.CoreV1().Pods("default").List(ctx, metav1.ListOptions{LabelSelector: "app=traefik"})
-	if err != nil {
-		return err
-	}
-	d.traefikAt = map[string]string{}
-	for _, pod := range pods.Items {
-		url := "http://" + pod.Status.PodIP + ":8000/"
-		d.traefikAt[pod.Spec.NodeName] = url
-		if err := d.answers(ctx, d.workers[0].Machine, "through Traefik on "+pod.Spec.NodeName, url); err != nil {
-			logs, _ := d.sheepctl(ctx, "logs", "--tail=20", pod.Name) // only to explain err
-			return fmt.Errorf("%w\n%s", err, logs)
-		}
-	}
-	return nil
 }
 
 func wait(ctx context.Context, d time.Duration) error {

@@ -26,7 +26,7 @@ func main() {
 	report := flag.String("report", "dist/drill.html", "where to leave the drill's report")
 	kills := flag.Int("kills", 0, "measure instead: kill the leader this often")
 	cuts := flag.Int("cuts", 0, "measure instead: pull the cable of a machine with both roles this often")
-	traefik := flag.String("traefik", "", "a static Traefik to measure with -cuts, if there is one")
+	traefik := flag.String("traefik", "", "a Traefik program to measure with -cuts, if there is one")
 	flag.Parse()
 	if min(*kills, *cuts) < 0 || min(*kills, *cuts) > 0 {
 		fmt.Fprintln(os.Stderr, "give a positive number for either -kills or -cuts")
