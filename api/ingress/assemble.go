@@ -95,10 +95,13 @@ func (b *builder) assemble(owners ownership) {
 	b.addDefaultCertificates(listeners, owners)
 	for _, port := range slices.Sorted(maps.Keys(listeners)) {
 		l := listeners[port]
-		l.shield(owners)
+		wide := l.hasWideRules()
+		if wide {
+			l.shield(owners)
+		}
 		out := routetable.Listener{Port: port, TLS: b.tls[port], Hosts: make([]routetable.Host, 0, len(l))}
 		for name := range l {
-			out.Hosts = append(out.Hosts, l.host(name, owners, listeners[PortHTTPS][name].hasCertificate()))
+			out.Hosts = append(out.Hosts, l.host(name, owners, wide, listeners[PortHTTPS][name].hasCertificate()))
 		}
 		slices.SortFunc(out.Hosts, func(a, b routetable.Host) int {
 			if c := cmp.Compare(a.Name, b.Name); c != 0 || a.SingleLabel == b.SingleLabel {
@@ -128,6 +131,16 @@ func (h *virtualHost) hasCertificate() bool {
 	return h != nil && slices.ContainsFunc(h.sites, func(s *site) bool { return len(s.certificates) > 0 })
 }
 
+// hasWideRules reports whether a wildcard or the catch-all has any rule.
+func (l listener) hasWideRules() bool {
+	for name, h := range l {
+		if name.name[0] == '*' && len(h.authors) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // shield adds an empty host for each name that has no site on this port, if its requests would
 // otherwise reach the wildcard or the catch-all of another namespace.
 func (l listener) shield(owners ownership) {
@@ -152,8 +165,9 @@ func (l listener) reachesOthers(name hostName, trusted []string) bool {
 	return false
 }
 
-// host merges the sites of a name. secure says whether it has a certificate on the HTTPS port.
-func (l listener) host(name hostName, owners ownership, secure bool) routetable.Host {
+// host merges the sites of a name. wide is hasWideRules, and secure says whether the name has a
+// certificate on the HTTPS port.
+func (l listener) host(name hostName, owners ownership, wide, secure bool) routetable.Host {
 	out := routetable.Host{Name: strings.TrimSuffix(name.name, anyHost), SingleLabel: name.singleLabel}
 	trusted, isolated := []string{owners.byName[name.name]}, name.name == anyHost || len(l[name].sites) == 0
 	var rules []rule
@@ -177,7 +191,7 @@ func (l listener) host(name hostName, owners ownership, secure bool) routetable.
 	for i := range rules {
 		out.Rules = append(out.Rules, rules[i].Rule)
 	}
-	out.Fallthrough = !isolated && !l.reachesOthers(name, trusted)
+	out.Fallthrough = wide && !isolated && !l.reachesOthers(name, trusted)
 	return out
 }
 

@@ -94,14 +94,16 @@ type builder struct {
 	usage map[string]*usage // by namespace
 	// tls says for each port in use whether it has TLS.
 	tls map[uint16]bool
-	// referenceGrants are by the namespace that grants.
-	referenceGrants map[string][]*gatewayv1.ReferenceGrant
+	// services and permissions are filled on first use.
+	services    map[Name]service
+	permissions map[permission]bool
 }
 
 // Build computes the table and the reports. Equal inputs give equal results.
 func Build(in *Input) *Result {
-	b := &builder{Input: in, usage: map[string]*usage{}, tls: map[uint16]bool{}, out: &Result{
-		Backends: map[string]ServicePort{}, Services: map[Name]bool{}, Secrets: map[Name]bool{},
+	n := len(in.Ingresses) + len(in.HTTPRoutes)
+	b := &builder{Input: in, usage: map[string]*usage{}, tls: map[uint16]bool{}, services: make(map[Name]service, n), out: &Result{
+		Backends: make(map[string]ServicePort, n), Services: make(map[Name]bool, n), Secrets: map[Name]bool{},
 		Grants: map[string]Grants{}, Recorded: readGrants(in.Records), Settings: readSettings(in.IngressClasses),
 	}}
 	b.out.Table = b.out.Settings.table()

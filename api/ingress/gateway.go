@@ -19,8 +19,9 @@ const (
 	KindHTTPRoute = "HTTPRoute"
 )
 
-// maxPorts limits the ports of all Gateways together, beside 80 and 443.
-const maxPorts = 64
+// maxPorts limits the ports of all Gateways together, beside 80 and 443. Each may need an entry for
+// every host name; see listener.shield.
+const maxPorts = 16
 
 // GatewayClassReport says what became of a GatewayClass.
 type GatewayClassReport struct {

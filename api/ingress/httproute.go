@@ -30,7 +30,7 @@ type ParentReport struct {
 }
 
 func (r *RouteReport) finish() {
-	var attached []*ListenerReport
+	attached := map[*ListenerReport]bool{}
 	for _, p := range r.Parents {
 		if conflict, served := firstConflict(p.sites); served {
 			p.Conflict = conflict
@@ -38,8 +38,8 @@ func (r *RouteReport) finish() {
 			p.Rejected = cmp.Or(p.Rejected, conflict)
 		}
 		for _, l := range p.listeners {
-			if p.Rejected == nil && !slices.Contains(attached, l) {
-				attached = append(attached, l)
+			if p.Rejected == nil && !attached[l] {
+				attached[l] = true
 				l.AttachedRoutes++
 			}
 		}
@@ -95,7 +95,11 @@ func (a *attacher) addSites(r *RouteReport) {
 }
 
 func (a *attacher) attach(g *GatewayReport, ref gatewayv1.ParentReference) *ParentReport {
-	p := &ParentReport{Ref: ref}
+	// Comparing names is work too, also where it ends in no rule.
+	p := &ParentReport{Ref: ref, Rejected: a.charge(a.route.Namespace, len(g.Listeners)*(1+len(a.route.Spec.Hostnames))/16, nil)}
+	if p.Rejected != nil {
+		return p
+	}
 	var admitting, named []*ListenerReport
 	for _, l := range g.Listeners {
 		if a.admits(l, a.route.Namespace) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"golang.org/x/net/http/httpguts"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -162,9 +163,9 @@ func (t *ruleTranslator) resolve(ref *gatewayv1.BackendObjectReference) (key str
 	case !t.permits(KindHTTPRoute, namespace, "Service", service):
 		return "", problemf(gatewayv1.RouteReasonRefNotPermitted, "No ReferenceGrant in namespace %s lets this HTTPRoute use Service %s", service.Namespace, service.Name)
 	}
-	t.refusal = cmp.Or(t.refusal, t.serviceProtection(service))
+	t.refusal = cmp.Or(t.refusal, t.service(service).refusal)
 	known := len(t.out.Backends)
-	if key, problem = t.backend(service, "", ptr.Deref(ref.Port, 0)); !t.attached && len(t.out.Backends) > known {
+	if key, problem = t.backend(service, networkingv1.ServiceBackendPort{Number: ptr.Deref(ref.Port, 0)}); !t.attached && len(t.out.Backends) > known {
 		delete(t.out.Backends, key)
 	}
 	return key, problem

@@ -71,6 +71,8 @@ type ingressTranslator struct {
 
 	hosts []hostName // in the order of the spec
 	paths map[hostName][]networkingv1.HTTPIngressPath
+	// certificateOnly are the wildcards of spec.tls that have nothing to serve. They reserve no names.
+	certificateOnly map[hostName]bool
 }
 
 func (t *ingressTranslator) translate(class *networkingv1.IngressClass) {
@@ -93,7 +95,7 @@ func (t *ingressTranslator) translate(class *networkingv1.IngressClass) {
 	t.options = readOptions(i.Annotations, t.warn)
 	secrets := t.secretsByHost()
 	for _, host := range t.hosts {
-		t.addSites(host, secrets, false)
+		t.addSites(host, secrets, t.certificateOnly[host])
 	}
 	if catchAll := ingressHost(""); i.Spec.DefaultBackend != nil && !slices.Contains(t.hosts, catchAll) && t.refusal == nil {
 		t.addSites(catchAll, secrets, true)
@@ -103,7 +105,7 @@ func (t *ingressTranslator) translate(class *networkingv1.IngressClass) {
 // collectHosts finds the names that the Ingress claims, and the paths of each.
 func (t *ingressTranslator) collectHosts() {
 	spec := &t.Object.Spec
-	t.paths = map[hostName][]networkingv1.HTTPIngressPath{}
+	t.paths, t.certificateOnly = map[hostName][]networkingv1.HTTPIngressPath{}, map[hostName]bool{}
 	add := func(host hostName, paths []networkingv1.HTTPIngressPath) {
 		if _, known := t.paths[host]; !known {
 			t.hosts, t.paths[host] = append(t.hosts, host), slices.Clip(paths)
@@ -132,6 +134,7 @@ func (t *ingressTranslator) collectHosts() {
 				paths = t.paths[ingressHost("")]
 			}
 			add(host, paths)
+			t.certificateOnly[host] = isWildcard(name) && len(paths) == 0 && spec.DefaultBackend == nil
 		}
 	}
 }
@@ -161,7 +164,7 @@ func (t *ingressTranslator) findRefusal(class *networkingv1.IngressClass) *refus
 	found := findProtection("this Ingress", t.Object.Annotations, false)
 	check := func(backend *networkingv1.IngressBackend) {
 		if found == nil && backend != nil && backend.Service != nil {
-			found = t.serviceProtection(Name{Namespace: t.Object.Namespace, Name: backend.Service.Name})
+			found = t.service(Name{Namespace: t.Object.Namespace, Name: backend.Service.Name}).refusal
 		}
 	}
 	check(t.Object.Spec.DefaultBackend)
@@ -286,7 +289,7 @@ func (t *ingressTranslator) setBackend(r *rule, backend *networkingv1.IngressBac
 	var key string
 	var problem *Problem
 	if s := backend.Service; s != nil {
-		key, problem = t.backend(Name{Namespace: t.Object.Namespace, Name: s.Name}, s.Port.Name, s.Port.Number)
+		key, problem = t.backend(Name{Namespace: t.Object.Namespace, Name: s.Name}, s.Port)
 	} else {
 		problem = problemf("UnsupportedBackend", "A resource backend is not supported. Name a Service")
 	}

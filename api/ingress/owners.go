@@ -26,7 +26,8 @@ type site struct {
 	// it is served, and delegated says that a wildcard listener there admits the object.
 	owner, gateway string
 	delegated      bool
-	// weak marks a default backend's claim to the catch-all. It yields to all others without a report.
+	// weak marks a claim that an Ingress makes in passing, such as that of a default backend to the
+	// catch-all. It yields to all others without a report.
 	weak bool
 	// isolated marks a listener's own host name, whose requests go to no less specific one.
 	isolated bool
@@ -69,17 +70,9 @@ func (h hostName) wider() iter.Seq[hostName] {
 	}
 }
 
-// covers reports whether h matches all that other matches.
+// covers reports whether a name of the Gateway API matches all that other matches.
 func (h hostName) covers(other hostName) bool {
-	if h == other {
-		return true
-	}
-	for next := range other.wider() {
-		if next == h {
-			return true
-		}
-	}
-	return false
+	return h == other || h.name[0] == '*' && strings.HasSuffix(other.name, h.name[1:])
 }
 
 // ownership says which namespace has each host name.
@@ -110,13 +103,13 @@ func (b *builder) assignOwners() ownership {
 		}
 		return compareAge(x.object, y.object)
 	})
-	o := ownership{byName: map[string]string{}, hosts: map[hostName]bool{}}
+	o := ownership{byName: make(map[string]string, len(claims)/2), hosts: make(map[hostName]bool, len(claims)/2)}
 	for _, c := range claims {
 		if c.conflict = o.check(c.site, c.rank == 0); c.conflict != nil {
 			continue
 		}
-		o.byName[c.host.name], o.hosts[c.host] = c.owner, true
-		if !c.weak {
+		_, known := o.byName[c.host.name]
+		if o.byName[c.host.name], o.hosts[c.host] = c.owner, true; !known && !c.weak {
 			b.out.Grant(c.owner, wire.GrantedHosts, c.host.name)
 		}
 	}

@@ -43,6 +43,14 @@ func TestWildcardsAndCatchAllsGetNoRequestsOfAnOwnedHost(t *testing.T) {
 	c.expectProblem(second, "another namespace has the catch-all", false)
 }
 
+func TestAWildcardCertificateReservesNoNames(t *testing.T) {
+	c := newCluster(t)
+	c.ingress("a/apex", "example.com/=web").Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"example.com", "*.example.com"}, SecretName: "tls"}}
+	c.settle()
+	c.ingress("b/shop", "shop.example.com/=web")
+	c.expect("443 example.com/ -> a/web", "80 shop.example.com/ -> b/web")
+}
+
 // Whatever others add or change later, the requests for a namespace's host reach none of their Services.
 func TestNoChangeTakesOverAHost(t *testing.T) {
 	hosts := []string{"", "*.com", "*.example.com", "*.shop.example.com", "shop.example.com", "x.shop.example.com", "example.com"}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -76,25 +77,52 @@ type ServicePort struct {
 	Protocol routetable.Protocol
 }
 
-// backend returns the table's key for a port of a Service, given by name or number.
-func (b *builder) backend(name Name, portName string, number int32) (string, *Problem) {
-	b.out.Services[name] = true
-	service := b.Service(name)
-	if service == nil {
+// service is a Service with what routes ask about it, so that each question costs one lookup.
+type service struct {
+	*corev1.Service
+	// ports are the TCP ones, by name and by number.
+	ports map[networkingv1.ServiceBackendPort]*corev1.ServicePort
+	// refusal is set if its annotations ask for protection, as some controllers allow.
+	refusal *refusal
+}
+
+// service returns the zero value for one that does not exist.
+func (b *builder) service(name Name) service {
+	if b.out.Services[name] {
+		return b.services[name]
+	}
+	s := service{Service: b.Service(name)}
+	if s.Service != nil {
+		s.ports = map[networkingv1.ServiceBackendPort]*corev1.ServicePort{}
+		for i := range s.Spec.Ports {
+			if p := &s.Spec.Ports[i]; cmp.Or(p.Protocol, corev1.ProtocolTCP) == corev1.ProtocolTCP {
+				if s.ports[networkingv1.ServiceBackendPort{Number: p.Port}] = p; p.Name != "" {
+					s.ports[networkingv1.ServiceBackendPort{Name: p.Name}] = p
+				}
+			}
+		}
+		s.refusal = findProtection("Service "+name.Name, s.Annotations, true)
+	}
+	b.out.Services[name], b.services[name] = true, s
+	return s
+}
+
+// backend returns the table's key for a port of a Service.
+func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort) (string, *Problem) {
+	s := b.service(name)
+	p := s.ports[port]
+	switch {
+	case s.Service == nil:
 		return "", problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s does not exist", name)
-	} else if service.Spec.Type == corev1.ServiceTypeExternalName {
+	case s.Spec.Type == corev1.ServiceTypeExternalName:
 		return "", problemf("UnsupportedBackend", "Service %s has the type ExternalName, which could lead to any address. "+
 			"Use an EndpointSlice, and have an administrator allow its addresses with %s", name, wire.AnnotationExternalBackends)
+	case p == nil:
+		return "", problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s has no TCP port %s", name, cmp.Or(port.Name, strconv.Itoa(int(port.Number))))
 	}
-	for i := range service.Spec.Ports {
-		p := &service.Spec.Ports[i]
-		if cmp.Or(p.Protocol, corev1.ProtocolTCP) == corev1.ProtocolTCP && (portName != "" && p.Name == portName || portName == "" && p.Port == number) {
-			key := name.String() + ":" + strconv.Itoa(int(p.Port))
-			b.out.Backends[key] = ServicePort{Service: name, PortName: p.Name, Protocol: backendProtocol(ptr.Deref(p.AppProtocol, ""))}
-			return key, nil
-		}
-	}
-	return "", problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s has no TCP port %s", name, cmp.Or(portName, strconv.Itoa(int(number))))
+	key := name.String() + ":" + strconv.Itoa(int(p.Port))
+	b.out.Backends[key] = ServicePort{Service: name, PortName: p.Name, Protocol: backendProtocol(ptr.Deref(p.AppProtocol, ""))}
+	return key, nil
 }
 
 func backendProtocol(appProtocol string) routetable.Protocol {
@@ -107,13 +135,24 @@ func backendProtocol(appProtocol string) routetable.Protocol {
 	return routetable.HTTP1
 }
 
-// serviceProtection looks at a Service's annotations: some controllers take authentication from there.
-func (b *builder) serviceProtection(name Name) *refusal {
-	b.out.Services[name] = true
-	if service := b.Service(name); service != nil && len(service.Annotations) > 0 {
-		return findProtection("Service "+name.Name, service.Annotations, true)
+// permission is one pair of a ReferenceGrant. The name in to is "" for all objects of the kind.
+type permission struct {
+	fromKind, fromNamespace, toKind string
+	to                              Name
+}
+
+func readPermissions(grants []*gatewayv1.ReferenceGrant) map[permission]bool {
+	all := map[permission]bool{}
+	for _, g := range grants {
+		for _, from := range g.Spec.From {
+			for _, to := range g.Spec.To {
+				if from.Group == gatewayv1.GroupName && to.Group == "" {
+					all[permission{string(from.Kind), string(from.Namespace), string(to.Kind), Name{Namespace: g.Namespace, Name: string(ptr.Deref(to.Name, ""))}}] = true
+				}
+			}
+		}
 	}
-	return nil
+	return all
 }
 
 // permits reports whether a Gateway API object of a kind and namespace may refer to a core object.
@@ -121,18 +160,10 @@ func (b *builder) permits(fromKind, fromNamespace, toKind string, to Name) bool 
 	if fromNamespace == to.Namespace {
 		return true
 	}
-	if b.referenceGrants == nil {
-		b.referenceGrants = map[string][]*gatewayv1.ReferenceGrant{}
-		for _, g := range b.ReferenceGrants {
-			b.referenceGrants[g.Namespace] = append(b.referenceGrants[g.Namespace], g)
-		}
+	if b.permissions == nil {
+		b.permissions = readPermissions(b.ReferenceGrants)
 	}
-	from := gatewayv1.ReferenceGrantFrom{Group: gatewayv1.GroupName, Kind: gatewayv1.Kind(fromKind), Namespace: gatewayv1.Namespace(fromNamespace)}
-	return slices.ContainsFunc(b.referenceGrants[to.Namespace], func(g *gatewayv1.ReferenceGrant) bool {
-		return slices.Contains(g.Spec.From, from) && slices.ContainsFunc(g.Spec.To, func(t gatewayv1.ReferenceGrantTo) bool {
-			return t.Group == "" && string(t.Kind) == toKind && (t.Name == nil || string(*t.Name) == to.Name)
-		})
-	})
+	return b.permissions[permission{fromKind, fromNamespace, toKind, to}] || b.permissions[permission{fromKind, fromNamespace, toKind, Name{Namespace: to.Namespace}}]
 }
 
 // referenced returns the name that a reference in a namespace means.
