@@ -299,5 +299,5 @@ func (t *ingressTranslator) setBackend(r *rule, backend *networkingv1.IngressBac
 		return
 	}
 	r.Targets = []routetable.Target{{Backend: key, Weight: 1}}
-	r.BodyBytes, r.BackendTimeout = t.options.bodyBytes, t.options.responseTimeout
+	r.BodyBytes, r.ResponseTimeout = t.options.bodyBytes, t.options.responseTimeout
 }

@@ -136,7 +136,7 @@ func TestSettingsAndOptions(t *testing.T) {
 		!strings.Contains(c.result.Settings.Problem.Message, `"everybody" is neither`) {
 		t.Errorf("%+v, %+v", table, c.result.Settings.Problem)
 	}
-	if r, _ := c.lookup("80 a.org/"); r.BodyBytes != 0 || r.BackendTimeout != 90*time.Second {
+	if r, _ := c.lookup("80 a.org/"); r.BodyBytes != 0 || r.ResponseTimeout != 90*time.Second {
 		t.Errorf("%+v", r)
 	}
 	c.expectProblem(i, "a size such as 100Mi", true)

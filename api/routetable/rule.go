@@ -22,8 +22,9 @@ type Rule struct {
 	// Either one replaces Limits.ResponseTimeout. Zero: not set. Negative: no timeout at all.
 	Timeout        time.Duration `json:"timeout,omitempty"`
 	BackendTimeout time.Duration `json:"backendTimeout,omitempty"`
-	// BodyBytes replaces Limits.BodyBytes unless it is zero.
-	BodyBytes int64 `json:"bodyBytes,omitempty"`
+	// These replace those of Limits unless they are zero, and also apply to gRPC.
+	ResponseTimeout time.Duration `json:"responseTimeout,omitempty"`
+	BodyBytes       int64         `json:"bodyBytes,omitempty"`
 }
 
 // A Match selects the requests that meet all its conditions; the zero value selects all.

@@ -27,6 +27,7 @@ const (
 var (
 	errNoEndpoint = errors.New("no ready endpoint")
 	errTimeout    = errors.New("the backend's response timed out")
+	errReset      = errors.New("the backend reset the request's stream")
 	errLost       = errors.New("the endpoint was lost")
 )
 
@@ -74,6 +75,8 @@ type attempt struct {
 	connected atomic.Bool
 	// streamed: a body that is not in memory may have been read.
 	streamed atomic.Bool
+	// final: a request that is not idempotent was sent by HTTP/2.
+	final atomic.Bool
 }
 
 // retrier is the http.RoundTripper that tries one endpoint after another.
@@ -122,13 +125,9 @@ func (a *attempt) send(template *http.Request) (*http.Response, error) {
 		timer := time.AfterFunc(timeout, func() { cancel(errTimeout) })
 		context.AfterFunc(ctx, func() { timer.Stop() })
 	}
-	// The transport asks for a second connection only if it is safe to repeat what it sent on the first.
-	out := template.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { a.connected.Store(false) },
-		GotConn: func(httptrace.GotConnInfo) { a.connected.Store(true); a.streamed.Store(true) },
-	}))
+	transport, scheme := x.transport(template)
+	out := template.WithContext(httptrace.WithClientTrace(ctx, a.trace(transport)))
 	u := *template.URL
-	transport, scheme := x.transport(out)
 	u.Scheme, u.Host, out.URL = scheme, a.endpoint.address, &u
 	if x.body != nil {
 		out.Body, _ = x.body.open() // it never fails
@@ -150,6 +149,28 @@ func (a *attempt) send(template *http.Request) (*http.Response, error) {
 		cancel(err)
 	}
 	return response, err
+}
+
+// trace follows the transport, which asks for another connection when it repeats a request itself.
+// In HTTP/1 it does so only if that is safe. In HTTP/2 it also does after a PROTOCOL_ERROR.
+func (a *attempt) trace(transport *http.Transport) *httptrace.ClientTrace {
+	trace := &httptrace.ClientTrace{
+		GetConn: func(string) { a.connected.Store(a.final.Load()) },
+		GotConn: func(httptrace.GotConnInfo) {
+			a.connected.Store(true)
+			if a.streamed.Store(true); a.final.Load() {
+				a.cancel(errReset)
+			}
+		},
+	}
+	if transport != a.x.server.transports.http1 && !idempotent(a.x.request.Method) {
+		trace.WroteHeaderField = func(name string, _ []string) {
+			if name == ":method" {
+				a.final.Store(true)
+			}
+		}
+	}
+	return trace
 }
 
 // repeatable reports whether the request may go to another endpoint if this attempt fails.
@@ -180,9 +201,16 @@ func (a *attempt) watch(idle time.Duration, awaitsClient bool) {
 		a.cancel(errLost)
 		return
 	}
-	// A gRPC stream sends its header with its first message, and has a deadline of its own.
-	timeout := x.routes.limits.ResponseTimeout
-	if timeout > 0 && idle > timeout && !awaitsClient && x.rule.Timeout == 0 && x.rule.BackendTimeout == 0 && !isGRPC(x.request) {
+	if timeout := x.responseTimeout(); timeout > 0 && idle > timeout && !awaitsClient {
 		a.cancel(errTimeout)
 	}
+}
+
+// responseTimeout limits the wait for a response's header, if it is positive. A gRPC stream has no
+// default, because it may send its header with its first message.
+func (x *exchange) responseTimeout() time.Duration {
+	if u := x.rule; u.ResponseTimeout != 0 || u.Timeout != 0 || u.BackendTimeout != 0 || isGRPC(x.request) {
+		return u.ResponseTimeout
+	}
+	return x.routes.limits.ResponseTimeout
 }

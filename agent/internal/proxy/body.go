@@ -44,10 +44,10 @@ func (b *requestBody) Read(p []byte) (int, error) {
 }
 
 // prepare applies the size limit, and reads a small body into memory.
-func (b *requestBody) prepare(limit int64) (err error) {
+func (b *requestBody) prepare() (err error) {
 	r := b.x.request
-	if !isGRPC(r) {
-		b.limit = limit
+	if b.limit = b.x.rule.BodyBytes; b.limit == 0 && !isGRPC(r) { // a stream may be endless
+		b.limit = b.x.routes.limits.BodyBytes
 	}
 	if b.limit > 0 && r.ContentLength > b.limit {
 		b.tooLarge.Store(true)

@@ -36,7 +36,7 @@ func (x *exchange) forward() {
 		defer cancel()
 	}
 	if x.body != nil {
-		if err := x.body.prepare(cmp.Or(x.rule.BodyBytes, x.routes.limits.BodyBytes)); err != nil {
+		if err := x.body.prepare(); err != nil {
 			x.explain(err)
 			return
 		}

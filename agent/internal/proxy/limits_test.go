@@ -30,9 +30,9 @@ func TestSizeLimits(t *testing.T) {
 func TestTimeouts(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, serve(t, newHanging().ServeHTTP))
-	for _, timeouts := range [][3]time.Duration{{time.Millisecond, 0, 0}, {time.Hour, time.Millisecond, 0}, {time.Hour, 0, time.Millisecond}} {
+	for _, timeouts := range [][4]time.Duration{{0: time.Millisecond}, {time.Hour, time.Millisecond}, {0: time.Hour, 2: time.Millisecond}, {0: time.Hour, 3: time.Millisecond}} {
 		rule := toWeb
-		f.table.Limits.ResponseTimeout, rule.Timeout, rule.BackendTimeout = timeouts[0], timeouts[1], timeouts[2]
+		f.table.Limits.ResponseTimeout, rule.Timeout, rule.BackendTimeout, rule.ResponseTimeout = timeouts[0], timeouts[1], timeouts[2], timeouts[3]
 		f.setRules(rule)
 		want(t, f.send("GET", "/", nil), "504")
 	}

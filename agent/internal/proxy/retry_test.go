@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"golang.org/x/net/http2"
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/api/routetable"
@@ -57,6 +59,48 @@ func TestOnlyIdempotentRequestsAreRepeated(t *testing.T) {
 		if want(t, got, map[int32]string{1: "502", 2: "200"}[c.sends]); arrived.Load() != c.sends {
 			t.Errorf("%+v arrived %d times", c, arrived.Load())
 		}
+	}
+}
+
+func TestResetHTTP2StreamIsNotRepeated(t *testing.T) {
+	var arrived atomic.Int32
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer l.Close()
+	reset := func(c net.Conn) {
+		defer c.Close()
+		frames := http2.NewFramer(c, c)
+		_, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface)))
+		for err = errors.Join(err, frames.WriteSettings()); err == nil; {
+			var frame http2.Frame
+			if frame, err = frames.ReadFrame(); err == nil && frame.Header().Type == http2.FrameHeaders {
+				arrived.Add(1)
+				err = frames.WriteRSTStream(frame.Header().StreamID, http2.ErrCodeProtocol)
+			}
+		}
+	}
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			go reset(c)
+		}
+	}()
+	f := newFixture(t)
+	f.table.Backends["web"] = routetable.Backend{Protocol: routetable.H2C, Endpoints: ready(addressOf(l.Addr()))}
+	f.apply()
+	want(t, f.send("POST", "/", nil), "502")
+	want(t, f.send("POST", "/", strings.NewReader("!")), "502")
+	if arrived.Load() != 2 {
+		t.Errorf("two requests arrived %d times", arrived.Load())
+	}
+}
+
+func TestHTTPSBackend(t *testing.T) {
+	backend := httptest.NewTLSServer(says("secure"))
+	defer backend.Close()
+	f := newFixture(t)
+	f.table.Backends["web"] = routetable.Backend{Protocol: routetable.HTTPS, Endpoints: ready(refusing(t), addressOf(backend.Listener.Addr()))}
+	f.apply()
+	for range 2 {
+		want(t, f.send("POST", "/", strings.NewReader("!")), "200 secure!")
 	}
 }
 

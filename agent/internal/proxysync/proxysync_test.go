@@ -1,3 +1,7 @@
+// The test binary is also the proxy, whose seccomp filter is not made for the race detector.
+
+//go:build !race
+
 package proxysync
 
 import (
@@ -194,6 +198,7 @@ func TestProxyLifecycle(t *testing.T) {
 func TestUpgradeDropsNoRequest(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
+	n.cfg.LogDir = os.DevNull + "/log" // it cannot be created, which must not stop the proxy
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "web") }))
 	defer backend.Close()
 	table := n.table(routetable.Rule{Targets: []routetable.Target{{Backend: "web", Weight: 1}}})

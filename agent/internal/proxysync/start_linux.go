@@ -73,6 +73,21 @@ func (s *Syncer) createCgroup(memory int64) (cgroup.Group, error) {
 	return group, group.Create(cgroup.Resources{MemoryLimit: memory})
 }
 
+// createRoot returns the proxy's root directory. With a full or read-only disk it is one that the
+// proxy cannot write to: it serves, and counts its log lines as dropped.
+func (s *Syncer) createRoot() (string, error) {
+	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
+		return "", err
+	}
+	err := errors.Join(os.MkdirAll(s.cfg.LogDir, 0o700), os.Chown(s.cfg.LogDir, proxy.User, proxy.User))
+	if err == nil {
+		return s.cfg.LogDir, nil
+	}
+	s.cfg.Logger.Error("the ingress proxy writes no access log until its next start", "error", err)
+	empty := filepath.Join(s.cfg.Dir, "empty")
+	return empty, os.MkdirAll(empty, 0o755)
+}
+
 // start runs a proxy without a table, and connects to it.
 func (s *Syncer) start(ctx context.Context) (_ *process, err error) {
 	memory, err := memoryLimit()
@@ -83,7 +98,8 @@ func (s *Syncer) start(ctx context.Context) (_ *process, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(os.MkdirAll(s.cfg.Dir, 0o700), os.MkdirAll(s.cfg.LogDir, 0o700), os.Chown(s.cfg.LogDir, proxy.User, proxy.User)); err != nil {
+	root, err := s.createRoot()
+	if err != nil {
 		return nil, fmt.Errorf("directories of the proxy: %w", err)
 	}
 	output, err := s.openCrashLog()
@@ -97,7 +113,7 @@ func (s *Syncer) start(ctx context.Context) (_ *process, err error) {
 	}
 	defer ready.Close()
 	// The Go runtime opens /dev/null for a standard stream that is closed.
-	child, err := os.StartProcess(executable, []string{proxy.Name, s.program, s.cfg.LogDir, strconv.FormatInt(memory, 10)}, &os.ProcAttr{
+	child, err := os.StartProcess(executable, []string{proxy.Name, s.program, root, strconv.FormatInt(memory, 10)}, &os.ProcAttr{
 		Dir: s.cfg.Dir, Env: []string{"GOTRACEBACK=single"}, Files: []*os.File{nil, nil, output, theirs}, Sys: &syscall.SysProcAttr{Setsid: true},
 	})
 	if err := errors.Join(err, theirs.Close()); err != nil {
