@@ -88,6 +88,7 @@ func (c *certificate) failed(result task.Result, a *account) {
 	case errors.Is(err, task.ErrRejected):
 		abandon, wait = true, rejectionBackoff.Delay(c.Rejections)
 		c.Rejections++
+		err = fmt.Errorf("%w; to try again at once, an administrator deletes the Secret %s/%s", err, system, c.stored.Name)
 	}
 	c.Mark = "" // if newOrder was sent, the order may exist
 	if abandon {

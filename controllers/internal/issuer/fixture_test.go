@@ -85,6 +85,7 @@ func (c *cluster) lead(ctx context.Context) {
 	c.Mu.Lock()
 	env := c.Env()
 	c.Mu.Unlock()
+	env.Now = func() time.Time { return time.Now().Add(c.Store.View().Steps().Offset) }
 	env.Propose = func(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 		if c.proposing != nil {
 			c.proposing()

@@ -18,10 +18,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/keyutil"
+	"sigs.k8s.io/yaml"
 
+	apiresource "github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/issuer/internal/task"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
@@ -326,6 +329,49 @@ func TestInvalidRequestsAreReported(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestGatewayListeners(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster, _ *fakeCA) {
+		create := func(groupResource, kind string, scope apiextensionsv1.ResourceScope, namespace, content string) {
+			plural, group, _ := strings.Cut(groupResource, ".")
+			plantest.Create(c.Cluster, &plantest.CRD{ObjectMeta: metav1.ObjectMeta{Name: groupResource}, Spec: apiextensionsv1.CustomResourceDefinitionSpec{
+				Group: group, Scope: scope, Names: apiextensionsv1.CustomResourceDefinitionNames{Plural: plural, Kind: kind},
+				Versions: []apiextensionsv1.CustomResourceDefinitionVersion{{Name: "v1", Served: true, Storage: true}}}})
+			obj := c.Decoder.Kinds(c.Store.View()).Definition(groupResource).Storage.New().(*apiresource.Custom)
+			obj.ObjectMeta = metav1.ObjectMeta{Namespace: namespace, Name: "web", Annotations: map[string]string{wire.AnnotationIssuer: wire.IssuerACME}}
+			must(t, yaml.Unmarshal([]byte(content), &obj.Content))
+			plantest.Create(c.Cluster, obj)
+		}
+		c.grant("default", "a.example.com", "b.example.com", "c.example.com")
+		create(res.GatewayClasses, "GatewayClass", apiextensionsv1.ClusterScoped, "", "spec: {controllerName: "+wire.IngressController+"}")
+		create(res.Gateways, "Gateway", apiextensionsv1.NamespaceScoped, "default", `spec: {gatewayClassName: web, listeners: [
+  {protocol: HTTP, port: 80},
+  {protocol: HTTPS, hostname: a.example.com, tls: {certificateRefs: [{name: web}]}},
+  {protocol: HTTPS, hostname: b.example.com, tls: {certificateRefs: [{kind: Secret, name: web}]}},
+  {protocol: HTTPS, hostname: c.example.com, tls: {certificateRefs: [{namespace: other, name: web}]}}]}`)
+		c.pass(time.Second)
+		if leaf := c.leaf("web"); leaf == nil || !slices.Equal(leaf.DNSNames, []string{"a.example.com", "b.example.com"}) {
+			t.Errorf("status %+v", c.status("web"))
+		}
+		c.wantEvent(reasonInvalidUsage, "in the Gateway's namespace")
+	})
+}
+
+func TestClockStepsChangeNoWait(t *testing.T) {
+	plantest.ForEachStep(t, func(t *testing.T, by time.Duration) {
+		bubble(t, func(t *testing.T, c *cluster, f *fakeCA) {
+			f.fail(task.PlaceOrder, task.Result{Err: task.ErrRateLimited})
+			c.publishWeb()
+			f.heal()
+			c.StepTime(by)
+			c.pass(rateLimitWait - time.Minute)
+			f.want(t, task.PlaceOrder, 1)
+			// After a step ahead, the new certificate looks expired. That causes no order at once.
+			c.pass(minAge / 2)
+			f.want(t, task.PlaceOrder, 2)
+		})
+	})
 }
 
 func TestPrivateCA(t *testing.T) {
