@@ -9,6 +9,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -28,7 +29,9 @@ func (c *Chain) complete(r *Request) (err error) {
 		}
 	case *networkingv1.Ingress:
 		if err = resource.ChooseIngressClass(c.cfg.Decoder, r.View, o); err == nil {
-			r.Warnings = append(r.Warnings, resource.WarnOfIngress(r.View, o)...)
+			for _, warning := range resource.WarnOfIngress(r.View, o) {
+				r.Warnings = append(r.Warnings, warning+"; the class of the built-in proxy is "+wire.IngressClass)
+			}
 		}
 	case *corev1.PersistentVolumeClaim:
 		err = resource.UseClaimLimits(c.cfg.Decoder, r.View, o)

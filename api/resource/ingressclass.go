@@ -92,8 +92,8 @@ func validateIngressClass(c *networkingv1.IngressClass) field.ErrorList {
 	return errs
 }
 
-// WarnOfIngress returns a warning if the class of a new Ingress does not exist. The cluster has no
-// built-in ingress controller, so probably nothing serves it.
+// WarnOfIngress returns a warning if the class of a new Ingress does not exist. The built-in proxy
+// serves only those that name its class, so probably nothing serves it.
 func WarnOfIngress(v *fsm.View, i *networkingv1.Ingress) []string {
 	class := ptr.Deref(i.Spec.IngressClassName, i.Annotations[networkingv1beta1.AnnotationIngressClass])
 	if class != "" && v.Get(ingressClassKind.Key("", class)) != nil {
