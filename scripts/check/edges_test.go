@@ -56,7 +56,7 @@ var allowed = map[string][]string{
 	"api/internal/jsontext":              {},
 	"api/internal/memo":                  {},
 	"api/internal/tunnel":                {"fsm", "api/resource", "api/index", "api/wire"},
-	"api/admission/...":                  {"fsm", "api/resource", "api/index", "api/openapi"},
+	"api/admission/...":                  {"fsm", "api/resource", "api/index", "api/openapi", "api/wire"},
 	"api/dashboard":                      {},
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
 	"api/internal/apistatus":             {},
