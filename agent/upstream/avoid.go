@@ -8,11 +8,13 @@ import (
 	"time"
 )
 
-// avoidTime is how long no request goes to a server after Avoid. It is short, because the caller may
-// be wrong.
-const avoidTime = 5 * time.Second
+// avoidTime is how long no request goes to a server after Avoid, and avoidPause how long another Avoid
+// does nothing. The caller may be wrong, and then each call makes all agents reconnect in vain.
+const avoidTime, avoidPause = 2 * time.Second, 10 * time.Second
 
 var errAvoided = errors.New("its machine does not respond to pings")
+
+type avoidance struct{ since, until time.Time }
 
 // ServerIPs returns the IP addresses at which the servers were last reached.
 func (p *Pool) ServerIPs() []netip.Addr {
@@ -33,6 +35,10 @@ func (p *Pool) Avoid(ip netip.Addr) {
 	var servers []string
 	var conns []net.Conn
 	p.mu.Lock()
+	if time.Since(p.avoided[ip].since) < avoidPause {
+		p.mu.Unlock()
+		return
+	}
 	for addr, at := range p.ips {
 		if at == ip {
 			servers = append(servers, addr)
@@ -43,7 +49,7 @@ func (p *Pool) Avoid(ip netip.Addr) {
 			conns = append(conns, conn)
 		}
 	}
-	p.avoided[ip] = time.Now().Add(avoidTime)
+	p.avoided[ip] = avoidance{since: time.Now(), until: time.Now().Add(avoidTime)}
 	p.mu.Unlock()
 	for _, addr := range servers {
 		p.fail(addr, errAvoided)
@@ -57,13 +63,13 @@ func (p *Pool) Avoid(ip netip.Addr) {
 func (p *Pool) Readmit(ip netip.Addr) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.avoided, ip)
+	p.avoided[ip] = avoidance{since: p.avoided[ip].since}
 }
 
 func (p *Pool) isAvoided(addr string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return time.Now().Before(p.avoided[p.ips[addr]])
+	return time.Now().Before(p.avoided[p.ips[addr]].until)
 }
 
 // recordIP notes the address of the server behind a new connection.

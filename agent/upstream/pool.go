@@ -93,14 +93,14 @@ type Pool struct {
 
 	mu      sync.Mutex
 	learned []string
-	order   []string                 // learned servers shuffled, then the other seeds
-	current string                   // the server that requests go to
-	down    map[string]time.Time     // server -> not to be tried before
-	strikes map[string]int           // failures in a row
-	changed chan struct{}            // closed when the list changes
-	ips     map[string]netip.Addr    // by server
-	conns   map[net.Conn]netip.Addr  // of the Transports
-	avoided map[netip.Addr]time.Time // until then
+	order   []string                // learned servers shuffled, then the other seeds
+	current string                  // the server that requests go to
+	down    map[string]time.Time    // server -> not to be tried before
+	strikes map[string]int          // failures in a row
+	changed chan struct{}           // closed when the list changes
+	ips     map[string]netip.Addr   // by server
+	conns   map[net.Conn]netip.Addr // of the Transports
+	avoided map[netip.Addr]avoidance
 }
 
 // serverFile is what Path holds.
@@ -118,7 +118,7 @@ func New(cfg Config) (*Pool, error) {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	p := &Pool{cfg: cfg, logger: cfg.Logger, down: map[string]time.Time{}, strikes: map[string]int{}, changed: make(chan struct{}),
-		ips: map[string]netip.Addr{}, conns: map[net.Conn]netip.Addr{}, avoided: map[netip.Addr]time.Time{}}
+		ips: map[string]netip.Addr{}, conns: map[net.Conn]netip.Addr{}, avoided: map[netip.Addr]avoidance{}}
 	p.dialer = net.Dialer{
 		Timeout:         cfg.DialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: cfg.ProbeInterval, Interval: time.Second, Count: 3},

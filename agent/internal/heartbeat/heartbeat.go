@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/time/rate"
 
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
@@ -39,6 +40,8 @@ type Sender struct {
 	kick                 chan struct{}
 	ownsVIP, unreachable atomic.Bool
 	probes               atomic.Pointer[func() []wire.ProbeResult]
+	reports              *rate.Limiter
+	reportDue            atomic.Bool
 
 	sequence uint64 // belongs to Run
 
@@ -49,7 +52,8 @@ type Sender struct {
 
 // New returns a Sender.
 func New(cfg Config) *Sender {
-	return &Sender{cfg: cfg, logger: cfg.Logger.Named("heartbeat"), kick: make(chan struct{}, 1)}
+	return &Sender{cfg: cfg, logger: cfg.Logger.Named("heartbeat"), kick: make(chan struct{}, 1),
+		reports: rate.NewLimiter(rate.Every(reportInterval), reportBurst)}
 }
 
 // Kick sends the next heartbeat now, and does not wait for it.
@@ -76,10 +80,19 @@ func (h *Sender) SetUnreachable(unreachable bool) {
 	}
 }
 
-// SetProbes sets the source of the probe results that each heartbeat carries, and sends one now.
+// New probe results cause up to reportBurst heartbeats at once, then one each reportInterval. Packet
+// loss changes the results of all nodes all the time, and must not multiply the servers' load.
+const reportBurst, reportInterval = 6, 2 * time.Second
+
+// SetProbes sets the source of the probe results that each heartbeat carries, and sends one soon.
 func (h *Sender) SetProbes(results func() []wire.ProbeResult) {
 	h.probes.Store(&results)
-	loop.Kick(h.kick)
+	if !h.reportDue.Swap(true) {
+		time.AfterFunc(h.reports.Reserve().Delay(), func() {
+			h.reportDue.Store(false)
+			loop.Kick(h.kick)
+		})
+	}
 }
 
 // period is the time between two heartbeats now.

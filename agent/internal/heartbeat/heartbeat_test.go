@@ -83,6 +83,11 @@ func TestHoldersSpeakMoreOften(t *testing.T) {
 		expect(15*time.Second, 2)
 		lease.Store(int64(20 * time.Second)) // of a pod that has come
 		expect(18*time.Second, 3)
+		for range 100 { // a lossy network
+			h.SetProbes(func() []wire.ProbeResult { return nil })
+			time.Sleep(10 * time.Millisecond)
+		}
+		expect(2*time.Second, reportBurst+1)
 		cancel()
 		<-done
 	})

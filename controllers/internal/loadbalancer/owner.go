@@ -97,9 +97,16 @@ func observersHear(w *plan.World, nodes []*corev1.Node, name string) bool {
 	if w.Reports == nil {
 		return false
 	}
-	observers, hear := wire.NewObserverRing(nodes).Observers(name), 0
+	observers, silent, hear := wire.NewObserverRing(nodes).Observers(name), map[string]bool{}, 0
+	for _, report := range w.Reports { // an observer that is lost too cannot report the owner
+		for _, r := range report.Results {
+			if r.State != wire.ProbeUnknown {
+				silent[r.Node] = true
+			}
+		}
+	}
 	for _, node := range nodes {
-		if slices.Contains(observers, node.Name) && slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) && w.NodeAge(node) < idleGrace &&
+		if !silent[node.Name] && slices.Contains(observers, node.Name) && slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) && w.NodeAge(node) < idleGrace &&
 			!slices.ContainsFunc(w.Reports[node.Name].Results, func(r wire.ProbeResult) bool { return r.Node == name }) {
 			hear++
 		}

@@ -31,8 +31,8 @@ func dial(ctx context.Context, address string) bool {
 	if err == nil {
 		conn.Close()
 	}
-	// Without a descriptor the check has no result, which must not count against the node.
-	return err == nil || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+	// Any other error is a refusal, or this server's own fault, which must not count against the node.
+	return err == nil || ctx.Err() == nil && !errors.Is(err, syscall.EHOSTUNREACH) && !errors.Is(err, syscall.ENETUNREACH)
 }
 
 // checkResults says of each checked node whether it responded the last time.

@@ -16,6 +16,11 @@ const (
 	recentHeartbeat = 500 * time.Millisecond
 	// transitTime is how long a heartbeat that was sent before a failure may take to be recorded.
 	transitTime = time.Second
+	// maxAbstention is the silence after which an observer that abstains counts as a vote. Neighbours in
+	// the ring fail together when a zone does, and the leader sees more than their observers.
+	maxAbstention = 2 * time.Second
+	// Above largeCluster nodes, agents take seconds to leave a lost server, so many reports come late.
+	largeCluster = 500
 	// kubeletPort is checked if a node names no other.
 	kubeletPort = 10250
 )
@@ -29,7 +34,7 @@ type evidence struct {
 // weigh sums up the evidence on all nodes.
 func weigh(w *plan.World, nodes []*corev1.Node) *evidence {
 	e := &evidence{failed: map[string]bool{}, addresses: map[string]string{}}
-	if len(w.Reports) == 0 {
+	if !anySilence(w.Reports) {
 		return e
 	}
 	ring, byName := wire.NewObserverRing(nodes), map[string]*corev1.Node{}
@@ -51,10 +56,36 @@ func weigh(w *plan.World, nodes []*corev1.Node) *evidence {
 			e.failed[name] = true
 		}
 	}
-	if halfIsSilent(w, ring, silent) {
+	if halfIsSilent(w, ring, silent, timedOut(w, nodes)) {
 		clear(e.failed)
 	}
 	return e
+}
+
+func isSilence(r wire.ProbeResult) bool {
+	return r.State == wire.ProbeSuspect || r.State == wire.ProbeFailed
+}
+
+func anySilence(reports map[string]wire.ProbeReport) bool {
+	for _, report := range reports {
+		if slices.ContainsFunc(report.Results, isSilence) {
+			return true
+		}
+	}
+	return false
+}
+
+// timedOut counts the nodes that have just become NotReady without a verdict. Nodes that are lost
+// together leave the ring one by one, and the last ones must not look like a small loss.
+func timedOut(w *plan.World, nodes []*corev1.Node) (n int) {
+	for _, node := range nodes {
+		if wire.VerdictOf(node) == wire.Reachable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown && w.Elapsed(c.LastTransitionTime.Time).Abs() < w.Config.NodeMonitorGrace
+		}) {
+			n++
+		}
+	}
+	return n
 }
 
 // count returns how many observers report a node as silent, and how many of those vote against it. A
@@ -65,18 +96,18 @@ func count(w *plan.World, node string, observers []string) (suspects, votes int)
 	for _, observer := range observers {
 		report := w.Reports[observer]
 		i := slices.IndexFunc(report.Results, func(r wire.ProbeResult) bool { return r.Node == node })
-		if i < 0 || report.Results[i].State != wire.ProbeSuspect && report.Results[i].State != wire.ProbeFailed {
+		if i < 0 || !isSilence(report.Results[i]) {
 			continue
 		}
 		silence := report.Results[i].Silence + report.Age
 		// Both ends of a broken link report it.
 		reportsBack := reports && own.Age < silence && slices.ContainsFunc(own.Results, func(r wire.ProbeResult) bool {
-			return r.Node == observer && r.State != wire.ProbeUnknown
+			return r.Node == observer && isSilence(r)
 		})
 		if reportsBack || heard && age < silence-transitTime {
 			continue
 		}
-		if suspects++; report.Results[i].State == wire.ProbeFailed && (!heard || age >= recentHeartbeat) {
+		if suspects++; (report.Results[i].State == wire.ProbeFailed || silence > maxAbstention) && (!heard || age >= recentHeartbeat) {
 			votes++
 		}
 	}
@@ -85,8 +116,8 @@ func count(w *plan.World, node string, observers []string) (suspects, votes int)
 
 // halfIsSilent reports whether two or more nodes are silent, and they are at least half of all. Nobody
 // can report a node whose observers are all silent, so it counts too unless it sends reports itself.
-func halfIsSilent(w *plan.World, ring *wire.ObserverRing, silent map[string]bool) bool {
-	members, n := ring.Members(), 0
+func halfIsSilent(w *plan.World, ring *wire.ObserverRing, silent map[string]bool, timedOut int) bool {
+	members, n := ring.Members(), timedOut
 	for _, name := range slices.Concat(members, members) { // twice, because such a run may wrap around
 		_, reports := w.Reports[name]
 		if _, known := silent[name]; !known && !reports && !slices.ContainsFunc(ring.Observers(name), func(o string) bool { return !silent[o] }) {
@@ -98,7 +129,8 @@ func halfIsSilent(w *plan.World, ring *wire.ObserverRing, silent map[string]bool
 			n++
 		}
 	}
-	return n > 1 && 2*n >= len(members)
+	all := len(members) + timedOut
+	return n > 1 && 2*n >= all || all > largeCluster && 5*n >= 2*all
 }
 
 // addressOf returns the address of the agent's port, which host firewalls leave open.

@@ -24,7 +24,8 @@ import (
 )
 
 const (
-	// lostAfter is how long a node is Unreachable before it is Lost.
+	// lostAfter is how long a node must have failed without a break before it is Lost. A node that
+	// keeps flapping is Lost after flapWindow, because it serves nobody either.
 	lostAfter = 3 * time.Second
 	// An agent whose node has a verdict sends a heartbeat each second. It is back while the last one is
 	// younger than heartbeatGap.
@@ -54,6 +55,7 @@ type controller struct {
 // history is what this term has seen of a node with a verdict. Its times count from the term's start.
 type history struct {
 	judged, back, cleared time.Duration // back and cleared are 0 until then
+	notFailed             time.Duration // the last pass in which its failure was not established
 	flaps                 int
 }
 
@@ -100,7 +102,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		case !enabled:
 		case current != wire.Reachable:
 			if h == nil { // an earlier leader has judged it
-				h = &history{judged: now}
+				h = &history{judged: now, notFailed: now}
 			}
 			next = h.review(w, p, node, e.failed[node.Name])
 		case e.failed[node.Name]:
@@ -123,7 +125,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 
 // again returns the history of a node that is about to be judged. h may be nil.
 func (h *history) again(now time.Duration) *history {
-	next := &history{judged: now}
+	next := &history{judged: now, notFailed: now}
 	if h != nil {
 		if next.flaps = h.flaps; h.back > 0 && (h.cleared == 0 || now-h.cleared <= flapWindow) {
 			next.flaps = min(h.flaps+1, 3)
@@ -135,6 +137,9 @@ func (h *history) again(now time.Duration) *history {
 // review returns the next verdict on a node that has one.
 func (h *history) review(w *plan.World, p *plan.Plan, node *corev1.Node, failed bool) wire.Verdict {
 	now, verdict := w.Now.Sub(w.TermStart), wire.VerdictOf(node)
+	if !failed {
+		h.notFailed = now
+	}
 	gap := heartbeatGap
 	if !slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) {
 		gap = w.Config.NodeMonitorGrace // an earlier release keeps its usual interval
@@ -155,7 +160,7 @@ func (h *history) review(w *plan.World, p *plan.Plan, node *corev1.Node, failed 
 	}
 	h.back = 0
 	p.RequeueAfter(idlePoll)
-	if failed && now-h.judged >= lostAfter && replacesEarly(w.Config) {
+	if (now-h.notFailed >= lostAfter || failed && now-h.judged >= flapWindow) && replacesEarly(w.Config) {
 		return wire.Lost
 	}
 	return verdict

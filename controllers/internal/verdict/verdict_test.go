@@ -31,6 +31,7 @@ type machines struct {
 	noLeader   sync.Map        // the leader cannot connect to them
 	stopped    map[string]bool // agents
 	broken     func(observer, subject string) bool
+	abstain    bool // all observers do
 	lies       map[string][]wire.ProbeResult
 	silentFrom map[[2]string]time.Time
 	reports    map[string]wire.ProbeReport
@@ -95,7 +96,7 @@ func (m *machines) ProbeReports() map[string]wire.ProbeReport {
 	return current
 }
 
-// probe returns an agent's results. It never abstains, so the controller alone must be careful.
+// probe returns an agent's results.
 func (m *machines) probe(name string, ring *wire.ObserverRing) (results []wire.ProbeResult) {
 	for _, subject := range ring.Subjects(name) {
 		pair := [2]string{name, subject}
@@ -106,7 +107,7 @@ func (m *machines) probe(name string, ring *wire.ObserverRing) (results []wire.P
 		if m.silentFrom[pair].IsZero() {
 			m.silentFrom[pair] = time.Now()
 		}
-		if silence := time.Since(m.silentFrom[pair]); silence >= 600*time.Millisecond {
+		if silence := time.Since(m.silentFrom[pair]); silence >= 600*time.Millisecond && !m.abstain {
 			results = append(results, wire.ProbeResult{Node: subject, State: wire.ProbeFailed, Silence: silence})
 		} else if silence >= 350*time.Millisecond {
 			results = append(results, wire.ProbeResult{Node: subject, State: wire.ProbeSuspect, Silence: silence})
@@ -225,6 +226,27 @@ func TestTwoOfFiveAreJudged(t *testing.T) {
 	})
 }
 
+func TestAbstentionOnlyDelays(t *testing.T) {
+	simulate(t, 8, func(_ *testing.T, m *machines) {
+		m.abstain = true
+		m.off.Store("n1", true)
+		m.after(maxAbstention)
+		m.after(time.Second, "n1 Unreachable")
+	})
+}
+
+func TestHalfOfTheNodesTimeOutOneByOne(t *testing.T) {
+	simulate(t, 4, func(_ *testing.T, m *machines) {
+		m.off.Store("n0", true)
+		m.off.Store("n1", true)
+		m.after(5 * time.Second)
+		plantest.Edit(m.Cluster, plantest.Node("n0"), func(n *corev1.Node) {
+			n.Status.Conditions[0].Status, n.Status.Conditions[0].LastTransitionTime.Time = corev1.ConditionUnknown, time.Now()
+		})
+		m.after(10 * time.Second)
+	})
+}
+
 func TestAgentOfAnEarlierReleaseReturns(t *testing.T) {
 	simulate(t, 3, func(_ *testing.T, m *machines) {
 		plantest.Edit(m.Cluster, plantest.Node("n1"), func(n *corev1.Node) { n.Status.DeclaredFeatures = nil })
@@ -252,7 +274,7 @@ func TestFlappingNodeIsDamped(t *testing.T) {
 			m.off.Delete("n1")
 			m.run(7 * time.Second)
 		}
-		if len(m.changes) > 4 {
+		if !slices.Equal(m.changes, []string{"n1 Unreachable", "n1 Reachable", "n1 Unreachable", "n1 Lost"}) {
 			t.Errorf("20 outages changed the verdict %d times: %q", len(m.changes), m.changes)
 		}
 		if m.run(maxHold + 5*time.Second); m.changes[len(m.changes)-1] != "n1 Reachable" {
