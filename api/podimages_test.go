@@ -77,6 +77,8 @@ func TestImageCopy(t *testing.T) {
 	get("node:asker", "with/images?image=db:1"+blob, 403, "has no image")
 	get("node:asker", "without/images?image=web:1", 409, "credentials")
 	get("node:asker", "without/images?image=web:1"+blob, 409, "credentials")
+	pod("beside", "holder", "wrong", "")
+	get("node:holder", "beside/images?image=web:1"+blob, 409, "credentials")
 	get("node:liar", "with/images?image=web:1"+blob, 403, "")
 	get("admin", "with/images?image=web:1"+blob, 403, "only the pod's node")
 }

@@ -13,7 +13,14 @@ import (
 func TestImagesFromOtherNodes(t *testing.T) {
 	c := sharedCluster(t)
 	p, w1, w2 := c.sheepctl(t), c.workers[0], c.workers[1]
-	run := func(args string) string { t.Helper(); return p.run(t, strings.Fields("-n copies "+args)...) }
+	run := func(args string) { t.Helper(); p.run(t, strings.Fields("-n copies "+args)...) }
+	create := func(name, node, spec string) {
+		t.Helper()
+		manifest := fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s}\nspec: {nodeName: %s, terminationGracePeriodSeconds: 0, %s}", name, node, spec)
+		if out, code := p.try(t, manifest, "-n", "copies", "create", "-f", "-"); code != 0 {
+			t.Fatal(out)
+		}
+	}
 	await := func(args, want string) { t.Helper(); c.awaitOutput(t, p, "-n copies "+args, want) }
 	p.run(t, "create", "namespace", "copies")
 	p.afterwards(t, "delete", "namespace", "copies", "--timeout=300s")
@@ -31,8 +38,7 @@ func TestImagesFromOtherNodes(t *testing.T) {
 	}
 	pod := func(name, node, image, policy, more string) {
 		t.Helper()
-		p.apply(t, fmt.Sprintf("{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: copies}, spec: {nodeName: %s, terminationGracePeriodSeconds: 0, "+
-			"containers: [{name: c, image: %q, imagePullPolicy: %s}], %s}}", name, node, image, policy, more))
+		create(name, node, fmt.Sprintf("%scontainers: [{name: c, image: %q, imagePullPolicy: %s}]", more, image, policy))
 	}
 	ready := func(name, event string) {
 		t.Helper()
@@ -46,7 +52,7 @@ func TestImagesFromOtherNodes(t *testing.T) {
 	if err := importImage(w1, archive("local")); err != nil {
 		t.Fatal(err)
 	}
-	pod("early", "w2", "127.0.0.1:5001/local:1", "IfNotPresent", "hostPID: true")
+	pod("early", "w2", "127.0.0.1:5001/local:1", "IfNotPresent", "hostPID: true, ")
 	ready("recorded", "from node w1 (an administrator imported this digest)")
 	await("events --for pod/early", "not copied from another node: only one node has it")
 	pod("first", "w1", "127.0.0.1:5001/local:1", "IfNotPresent", "")
@@ -54,7 +60,6 @@ func TestImagesFromOtherNodes(t *testing.T) {
 	run("delete pod first")
 	pod("second", "w2", "127.0.0.1:5001/local:1", "Always", "")
 	ready("second", "from node w1 (a pod with the same access runs this digest)")
-	await("get pod early -o jsonpath={.status.phase}", "Pending")
 
 	// A private registry that works for w1, and hangs for w2.
 	digest := privateRegistry(t, w1)("weights=private")
@@ -67,9 +72,8 @@ func TestImagesFromOtherNodes(t *testing.T) {
 	run("create secret docker-registry login --docker-server=127.0.0.1:5000 --docker-username=u --docker-password=p")
 	private := func(name, node, secret string) {
 		t.Helper()
-		p.apply(t, fmt.Sprintf("{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: copies}, spec: {nodeName: %s, terminationGracePeriodSeconds: 0, "+
-			"imagePullSecrets: [{name: %s}], volumes: [{name: model, image: {reference: %q, pullPolicy: Always}}], "+
-			"containers: [{name: c, image: %q, volumeMounts: [{name: model, mountPath: /model}]}]}}", name, node, secret, modelRef, webRef))
+		create(name, node, fmt.Sprintf("imagePullSecrets: [{name: %s}], volumes: [{name: model, image: {reference: %q, pullPolicy: Always}}], "+
+			"containers: [{name: c, image: %q, volumeMounts: [{name: model, mountPath: /model}]}]", secret, modelRef, webRef))
 	}
 	private("pulled", "w1", "login")
 	ready("pulled", "Successfully pulled")
@@ -77,8 +81,9 @@ func TestImagesFromOtherNodes(t *testing.T) {
 	ready("with", digest+" from node w1")
 	await("events --for pod/with", "the registry does not respond")
 	silent.Close()
-	private("without", "w2", "none")
+	private("without", "w2", "none") // although w2 has the image now
 	await("events --for pod/without", "pulled it with credentials that neither")
+	await("get pod early -o jsonpath={.status.phase}", "Pending")
 }
 
 func TestAutomaticRollback(t *testing.T) {

@@ -33,7 +33,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Limits of one server. With the limits of a search they bound its memory for copies to about 30 MB.
+// Limits of one server. A search and a transfer each take a bounded amount of memory.
 const (
 	maxSearches, maxNodeSearches   = 16, 4
 	maxTransfers, maxNodeTransfers = 16, 3

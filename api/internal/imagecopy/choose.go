@@ -143,11 +143,12 @@ func sources(q *question, witnesses []witness, digest string) (nodes []wire.Imag
 	for _, w := range witnesses {
 		for _, offer := range w.offers {
 			grants := wire.MatchGrants(offer.Grants, q.credentials)
+			cached := w.self && offer.Unsendable // the node itself decides whether the pod may use it
 			failed := slices.Index([]bool{
 				digest != "" && !offer.HasDigest(digest),
 				q.importedOnly && !offer.Imported,
-				offer.Unsendable && !w.self,
-				len(grants) == 0 && !w.self,
+				offer.Unsendable && !cached,
+				len(grants) == 0 && !cached,
 			}, true)
 			if closest = max(closest, failed); failed < 0 {
 				nodes = append(nodes, wire.ImageSource{Node: w.node, Imported: offer.Imported, Grants: grants})

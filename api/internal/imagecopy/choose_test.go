@@ -60,6 +60,7 @@ func TestChoose(t *testing.T) {
 		{"imports only", question{importedOnly: true}, []witness{has("a", "X"), has("b", "X", imported)}, "X b"},
 		{"no import", question{importedOnly: true}, []witness{has("a", "X"), has("b", "X")}, "not from an import"},
 		{"no credentials", question{digest: "X"}, []witness{has("a", "X", private)}, "with credentials"},
+		{"none for the node's own copy", question{digest: "X"}, []witness{has("a", "X", private, func(w *witness) { w.self = true })}, "with credentials"},
 		{"half of a grant", question{digest: "X", credentials: []string{"secret:a"}}, []witness{has("a", "X", private)}, "with credentials"},
 		{"a whole grant", question{digest: "X", credentials: []string{"node:key", "secret:a"}}, []witness{has("a", "X", private)}, "X a"},
 		{"an earlier release", question{digest: "X"}, []witness{has("a", "X", func(w *witness) { w.offers[0].Unsendable = true })}, "earlier release"},

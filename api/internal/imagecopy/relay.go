@@ -69,7 +69,7 @@ func (b *Broker) open(ctx context.Context, q *question, r Request, node string) 
 	if err != nil {
 		return nil, err
 	}
-	if _, err := sources(q, []witness{{node: node, self: node == r.Pod.Spec.NodeName, offers: offers}}, q.digest); err != nil {
+	if _, err := sources(q, []witness{{node: node, offers: offers}}, q.digest); err != nil {
 		return nil, err
 	}
 	// The node sends nothing for an empty digest, which sources takes for any.

@@ -136,7 +136,7 @@ func (s *search) addListing() {
 		}
 	}
 	rand.Shuffle(len(listing), func(i, j int) { listing[i], listing[j] = listing[j], listing[i] })
-	for _, name := range listing {
+	for _, name := range listing[:min(len(listing), maxDecoded)] {
 		s.add(name)
 	}
 }
