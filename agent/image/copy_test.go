@@ -3,6 +3,7 @@ package image
 import (
 	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"errors"
 	"io"
 	"maps"
@@ -20,6 +21,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
+	"github.com/shepherd-project/shepherd/agent/image/internal/recipe"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -238,4 +240,31 @@ func TestPullsRecordWhoCouldPull(t *testing.T) {
 	if _, err := newStore(t).Copy(t.Context(), copyFrom(node, tag.Context().Digest(digest.String()).String(), digest.String(), nil)); err != nil {
 		t.Error(err)
 	}
+}
+
+// FuzzRecipe: every layer that unpacks is rebuilt byte for byte, and no recipe makes Replay panic.
+func FuzzRecipe(f *testing.F) {
+	if os.Geteuid() != 0 {
+		f.Skip("unpacking keeps owners and makes whiteouts: needs root")
+	}
+	addLayerSeeds(f)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		dir, path, b := t.TempDir(), filepath.Join(t.TempDir(), "recipe"), testBudget(t, fuzzBudget)
+		var damaged, rebuilt bytes.Buffer
+		z := gzip.NewWriter(&damaged)
+		_, writeErr := z.Write(data)
+		recorder, err := recipe.Record(path, dir, b.write)
+		if err := errors.Join(writeErr, z.Close(), err); err != nil {
+			t.Fatal(err)
+		}
+		_ = recipe.Replay(io.Discard, &damaged, dir)
+		diff, _, err := unpackLayer(bytes.NewReader(data), dir, b, recorder)
+		if errors.Join(err, recorder.Close()) != nil {
+			return
+		}
+		stored, err := os.ReadFile(path)
+		if err := errors.Join(err, recipe.Replay(&rebuilt, bytes.NewReader(stored), dir)); err != nil || digestBytes(rebuilt.Bytes()) != diff {
+			t.Errorf("the rebuilt layer differs: %v", err)
+		}
+	})
 }
