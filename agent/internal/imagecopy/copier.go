@@ -63,6 +63,12 @@ type Request struct {
 // Copy returns the image, and a phrase that says where it is from. It tries each node once.
 func (c *Copier) Copy(ctx context.Context, r Request) (img *image.Image, origin string, err error) {
 	const local = "from this node's cache"
+	if r.Policy != image.PullAlways {
+		// Only now, after the pull: the registry's image replaces a provisional one as soon as it can.
+		if img, err := c.cfg.Store.LookupWorkload(r.Namespace, r.Workload, r.Ref); err == nil {
+			return img, local, nil
+		}
+	}
 	f := &fetch{Copier: c, Request: r, credentials: c.nodeCredentials(ctx, r.Ref)}
 	own, imported := c.cfg.Store.Cached(r.Request, f.credentials, r.Digest)
 	switch {

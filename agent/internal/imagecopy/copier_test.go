@@ -100,6 +100,7 @@ func TestCopyTriesEachNode(t *testing.T) {
 		try("node lost, the last of 2 that have it", "corrupt", "lost")
 		try("it sent less than 256 KiB in 30s", "lost")
 		try("from node good (why)", "lost", "corrupt", "good", "lost")
+		try("from this node's cache")
 	})
 	_, own := to.LookupFor("a", "web:1")
 	if _, other := to.LookupFor("b", "web:1"); own != nil || !errors.Is(other, image.ErrNotYours) {

@@ -198,7 +198,7 @@ func (f *fakeNetwork) AddPodIn(ctx context.Context, uid, _ string, ports ...netw
 // fakeImages has every image but those named "absent".
 type fakeImages struct{}
 
-func (fakeImages) LookupWorkload(_, _, ref string) (*image.Image, error) {
+func (fakeImages) LookupFor(_, ref string) (*image.Image, error) {
 	if strings.HasPrefix(ref, "absent") {
 		return nil, fmt.Errorf("no image %s", ref)
 	}
@@ -206,7 +206,7 @@ func (fakeImages) LookupWorkload(_, _, ref string) (*image.Image, error) {
 }
 
 func (f fakeImages) Ensure(_ context.Context, r image.Request) (*image.Image, error) {
-	return f.LookupWorkload("", r.Namespace, r.Ref)
+	return f.LookupFor(r.Namespace, r.Ref)
 }
 
 func (fakeImages) ImportDir(context.Context) ([]*image.Image, error) { return nil, nil }

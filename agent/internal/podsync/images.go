@@ -68,7 +68,7 @@ func (c *containerState) pullWait() time.Duration {
 func (f imageFetcher) beginPull(pod *corev1.Pod, spec *corev1.Container, c *containerState) bool {
 	policy := pullPolicy(spec)
 	if policy != image.PullAlways {
-		img, err := f.cfg.Images.LookupWorkload(pod.Namespace, imagepull.Workload(pod), spec.Image)
+		img, err := f.cfg.Images.LookupFor(pod.Namespace, spec.Image)
 		if err == nil {
 			c.image = img
 			f.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeNormal, "Pulled", "Container image %q already present on machine", spec.Image)

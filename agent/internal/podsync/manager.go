@@ -88,7 +88,7 @@ type Source interface {
 
 // Images has the images that are present on this node; see image.Store.
 type Images interface {
-	LookupWorkload(namespace, workload, ref string) (*image.Image, error)
+	LookupFor(namespace, ref string) (*image.Image, error)
 }
 
 // DNS has the cluster DNS address; see dnssync.Syncer.
