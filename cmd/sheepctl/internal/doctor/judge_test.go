@@ -43,7 +43,7 @@ func healthy() *evidence {
 		e.nodes = append(e.nodes, &node{asked(n.Name), wire.NodeDiagnosis{Diagnosis: d, ClusterDNS: p, UpstreamDNS: p, Peers: []wire.Probe{p}}, n})
 		n.Status.Allocatable = corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
 	}
-	e.pods = nodeloss.New(e.nodesUp())
+	e.pods = nodeloss.New(e.splitNodes())
 	return e
 }
 
@@ -109,6 +109,15 @@ func TestFindings(t *testing.T) {
 		"failed node w0, failed node w1": func(e *evidence) {
 			wire.SetVerdict(e.nodes[0].object, wire.Unreachable, now)
 			wire.SetVerdict(e.nodes[1].object, wire.Lost, now)
+		},
+		"warning capacity node/w0": func(e *evidence) {
+			e.nodes[1].object.Spec = corev1.NodeSpec{Unschedulable: true, Taints: []corev1.Taint{{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}}}
+			addReplicas(t, e, "w0")
+		},
+		"failed node w1, warning capacity node/w0": func(e *evidence) {
+			wire.SetVerdict(e.nodes[1].object, wire.Lost, now)
+			e.pods = nodeloss.New(e.splitNodes())
+			addReplicas(t, e, "w0")
 		},
 		"failed clock cluster": func(e *evidence) {
 			for i := range e.status.Members {

@@ -21,18 +21,20 @@ const (
 	maxLosses = 10
 )
 
-// nodesUp returns the Nodes that run pods now.
-func (e *evidence) nodesUp() (up []*corev1.Node) {
+// splitNodes returns the Nodes that run pods now, and the others.
+func (e *evidence) splitNodes() (up, down []*corev1.Node) {
 	for _, n := range e.nodes {
 		if n.up() {
 			up = append(up, n.object)
+		} else {
+			down = append(down, n.object)
 		}
 	}
-	return up
+	return up, down
 }
 
 func (e *evidence) askPods(ctx context.Context, via *server, progress io.Writer) error {
-	e.pods = nodeloss.New(e.nodesUp())
+	e.pods = nodeloss.New(e.splitNodes())
 	for options, count := (metav1.ListOptions{Limit: podPage}), 0; ; count += podPage {
 		if count%(10*podPage) == 0 {
 			fmt.Fprintf(progress, "examining pods, from number %d\n", count+1)
@@ -105,8 +107,12 @@ func (v *verdict) spareCapacity() {
 		for _, name := range slices.Sorted(maps.Keys(s.Requests)) {
 			lacking = append(lacking, fmt.Sprintf("%s=%s", name, new(s.Requests[name])))
 		}
-		v.Check("capacity", "node/"+s.Node).Add(finding.Warning, fmt.Sprintf("if it is lost, %d pod(s) of %s would stay Pending: they request %s, which no other node has free",
-			s.Pods, some(s.Workloads), strings.Join(lacking, ", ")), remedy)
+		c, text := v.Check("capacity", "node/"+s.Node), fmt.Sprintf("if it is lost, %d pod(s) of %s would stay Pending: ", s.Pods, some(s.Workloads))
+		if len(lacking) == 0 {
+			c.Add(finding.Warning, text+"no other node is available to them", "repair or uncordon the other nodes, or add one")
+		} else {
+			c.Add(finding.Warning, text+"they request "+strings.Join(lacking, ", ")+", which no other node has free", remedy)
+		}
 	}
 	if len(shortages) > maxLosses {
 		v.Check("capacity", "cluster").Add(finding.Warning, "the pods of further nodes would not fit on the others either", remedy)

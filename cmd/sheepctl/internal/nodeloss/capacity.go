@@ -12,16 +12,17 @@ type Shortage struct {
 	Node      string
 	Pods      int      // that would stay Pending
 	Workloads []string // of those
-	// Requests are their sums, of the resources that other nodes lack.
+	// Requests are their sums, of the resources that other nodes lack. It is empty if no
+	// other node is available at all.
 	Requests corev1.ResourceList
 }
 
 // Capacity tries the loss of each node, until it has found limit shortages. It places the node's
-// pods by first-fit decreasing. pinned counts the pods that it leaves out, because no other node is
-// allowed to take them.
+// pods by first-fit decreasing. pinned counts the pods that it leaves out, because their own
+// constraints allow no other node.
 func (c *Cluster) Capacity(limit int) (shortages []Shortage, pinned int) {
 	for _, lost := range c.nodes {
-		pods := slices.DeleteFunc(slices.Clone(lost.pods), func(p *pod) bool { return !p.movable(lost) })
+		pods := slices.DeleteFunc(slices.Clone(lost.pods), func(p *pod) bool { return !p.movable(lost) && !p.absent })
 		pinned += len(lost.pods) - len(pods)
 		if len(shortages) < limit {
 			if s := replace(lost, pods); s.Pods > 0 {

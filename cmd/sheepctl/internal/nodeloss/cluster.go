@@ -57,7 +57,13 @@ type pod struct {
 	name     string
 	workload Workload
 	requests amounts
-	eligible []*node // that would take it, if they had the resources; shared with similar pods
+	*choice
+}
+
+// choice is where the pods with equal constraints can go.
+type choice struct {
+	eligible []*node // that would take them now, if they had the resources
+	absent   bool    // so would a node that is down or cordoned, once it is back
 }
 
 // Workload names the owner of replicas.
@@ -70,14 +76,15 @@ func (w Workload) String() string {
 // Cluster keeps a summary of each pod. It is not safe for concurrent use.
 type Cluster struct {
 	nodes    []*node
+	down     []*corev1.Node
 	byName   map[string]*node
-	eligible map[string][]*node // by a pod's constraints
+	choices  map[string]*choice // by a pod's constraints
 	replicas map[Workload]*replicas
 }
 
-// New takes the nodes that are up.
-func New(nodes []*corev1.Node) *Cluster {
-	c := &Cluster{byName: map[string]*node{}, eligible: map[string][]*node{}, replicas: map[Workload]*replicas{}}
+// New takes the nodes that are up, and the others.
+func New(nodes, down []*corev1.Node) *Cluster {
+	c := &Cluster{byName: map[string]*node{}, down: down, choices: map[string]*choice{}, replicas: map[Workload]*replicas{}}
 	for _, object := range nodes {
 		n := &node{Node: object, free: amountsOf(object.Status.Allocatable)}
 		c.nodes, c.byName[n.Name] = append(c.nodes, n), n
@@ -98,11 +105,11 @@ func (c *Cluster) Add(object *corev1.Pod) error {
 	if owner == nil || owner.Kind == "DaemonSet" || owner.Kind == "Node" {
 		return nil
 	}
-	eligible, err := c.eligibleFor(object)
+	choice, err := c.choiceOf(object)
 	if err != nil {
 		return fmt.Errorf("pod %s/%s: %w", object.Namespace, object.Name, err)
 	}
-	p := &pod{name: object.Name, workload: Workload{owner.Kind, object.Namespace, owner.Name}, requests: requests, eligible: eligible}
+	p := &pod{name: object.Name, workload: Workload{owner.Kind, object.Namespace, owner.Name}, requests: requests, choice: choice}
 	if name, ok := strings.CutSuffix(owner.Name, "-"+object.Labels[appsv1.DefaultDeploymentUniqueLabelKey]); ok && owner.Kind == "ReplicaSet" {
 		p.workload.Kind, p.workload.Name = "Deployment", name
 	}
@@ -112,27 +119,39 @@ func (c *Cluster) Add(object *corev1.Pod) error {
 	return nil
 }
 
-func (c *Cluster) eligibleFor(p *corev1.Pod) ([]*node, error) {
+func (c *Cluster) choiceOf(p *corev1.Pod) (*choice, error) {
 	constraints := corev1.PodSpec{NodeSelector: p.Spec.NodeSelector, Tolerations: p.Spec.Tolerations}
 	if a := p.Spec.Affinity; a != nil {
 		constraints.Affinity = &corev1.Affinity{NodeAffinity: a.NodeAffinity}
 	}
 	key, err := constraints.Marshal()
-	if list, known := c.eligible[string(key)]; known || err != nil {
-		return list, err
+	if known := c.choices[string(key)]; known != nil || err != nil {
+		return known, err
 	}
 	required := nodeaffinity.GetRequiredNodeAffinity(p)
-	repels := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
-	var list []*node
-	for _, n := range c.nodes {
-		matches, err := required.Match(n.Node) // the scheduler takes an invalid term as no match, too
+	accepts := func(n *corev1.Node, repels func(*corev1.Taint) bool) bool {
+		matches, err := required.Match(n) // the scheduler takes an invalid term as no match, too
 		_, tainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, p.Spec.Tolerations, repels, false)
-		if err == nil && matches && !tainted && !n.Spec.Unschedulable {
-			list = append(list, n)
+		return err == nil && matches && !tainted
+	}
+	ch := &choice{absent: slices.ContainsFunc(c.down, func(n *corev1.Node) bool { return accepts(n, repelsByDesign) })}
+	for _, n := range c.nodes {
+		if !n.Spec.Unschedulable && accepts(n.Node, repels) {
+			ch.eligible = append(ch.eligible, n)
+		} else if accepts(n.Node, repelsByDesign) {
+			ch.absent = true
 		}
 	}
-	c.eligible[string(key)] = list
-	return list, nil
+	c.choices[string(key)] = ch
+	return ch, nil
+}
+
+func repels(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
+
+// repelsByDesign leaves out the taints that only show a node's state.
+func repelsByDesign(t *corev1.Taint) bool {
+	domain, _, _ := strings.Cut(t.Key, "/")
+	return repels(t) && domain != "node.kubernetes.io" && domain != "shepherd.io"
 }
 
 // movable reports whether the pod is allowed on another node than its own.

@@ -21,7 +21,7 @@ func clusterOf(t *testing.T, changeC func(*corev1.Node), pods ...string) *Cluste
 	if changeC != nil {
 		changeC(nodes[2])
 	}
-	c := New(nodes)
+	c := New(nodes, nil)
 	for i, text := range pods {
 		f := append(strings.Fields(text), "")
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: fmt.Sprint("p", i)}, Spec: corev1.PodSpec{NodeName: f[1]}}
@@ -82,6 +82,7 @@ func TestCapacity(t *testing.T) {
 		{"Job/x a 600m tolerant, bare b 600m", taint, "0 pinned"},
 		{"Job/x a 600m, bare b 600m done", taint, "0 pinned"},
 		{"DaemonSet/x a 600m, DaemonSet/x b 600m, Job/y c 600m pinned", nil, "1 pinned"},
+		{"Job/x a 0 pinned", cordon, "1 pinned"},
 		{"Job/x a 0, bare b 0, bare b 0, bare b 0", cordon, "a:1:0 0 pinned"},
 	} {
 		shortages, pinned := clusterOf(t, c.changeC, strings.Split(c.pods, ", ")...).Capacity(10)
