@@ -177,7 +177,9 @@ func (a *Agent) newReserveKeeper() (*reserve.Keeper, error) {
 			members, _ := a.pool.Servers()
 			return members
 		},
-		Apply: func(ctx context.Context, r reserve.Reservation) error { return a.runtime.Reserve(ctx, r) },
+		Apply: func(ctx context.Context, r reserve.Reservation, granted int64) error {
+			return a.runtime.Reserve(ctx, r, granted)
+		},
 	}), nil
 }
 

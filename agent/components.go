@@ -176,7 +176,9 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 		g.Go("address", c.machine.Run)
 	}
 	g.Go("housekeeping", c.housekeeping.Run)
-	g.Go("reservation", c.reserve.Run)
+	g.Go("reservation", func(ctx context.Context) {
+		c.reserve.Run(ctx, func() int64 { return eviction.GrantedMemory(c.podStore.Snapshot()) })
+	})
 	g.Go("server list", func(ctx context.Context) { apiclient.PollServers(ctx, c.pool, c.transport, c.logger) })
 	g.Go("node watch", c.nodes.Run)
 	g.Go("network", c.netSync.Run)

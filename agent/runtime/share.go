@@ -59,7 +59,7 @@ func (r *Runtime) bound() (err error) {
 		}
 	}
 	r.reserved.Store(&r.cfg.Reserved)
-	if err := r.limitMemory(r.cfg.Reserved); err != nil { // the agent must adopt its pods; Reserve tries again
+	if err := r.limitMemory(r.cfg.Reserved, reserve.Unknown); err != nil { // the agent must adopt its pods; Reserve tries again
 		r.log.Warn("the memory limit of all pods is not set yet", "error", err)
 	}
 	return nil
@@ -69,10 +69,11 @@ func (r *Runtime) bound() (err error) {
 func (r *Runtime) Reserved() reserve.Reservation { return *r.reserved.Load() }
 
 // Reserve sets the memory limit and the weights of all pods together. It kills nothing: while pods
-// hold too much for a lower limit, it keeps the present one and returns an error.
-func (r *Runtime) Reserve(ctx context.Context, reserved reserve.Reservation) error {
+// hold too much for the limit, or were granted more, it keeps a higher one and returns an error.
+// granted is the sum of their memory requests in bytes, or reserve.Unknown, which lowers no limit.
+func (r *Runtime) Reserve(ctx context.Context, reserved reserve.Reservation, granted int64) error {
 	r.reserved.Store(&reserved)
-	errs := []error{r.limitMemory(reserved)}
+	errs := []error{r.limitMemory(reserved, granted)}
 	if r.cfg.Scope != nil {
 		errs = append(errs, r.cfg.Scope.Yield(ctx, reserved.Server))
 	}
@@ -83,12 +84,20 @@ func (r *Runtime) Reserve(ctx context.Context, reserved reserve.Reservation) err
 	return errors.Join(append(errs, err)...)
 }
 
-func (r *Runtime) limitMemory(reserved reserve.Reservation) error {
+func (r *Runtime) limitMemory(reserved reserve.Reservation, granted int64) error {
 	total, err := reserve.TotalMemory()
 	if err != nil {
 		return err
 	}
 	wanted := reserved.MemoryForPods(total, r.huge.total())
+	if granted > wanted { // they were admitted before the reservation
+		return errors.Join(fmt.Errorf("they request more memory than the %dMi that are allocatable now", wanted>>20),
+			r.setMemoryLimit(max(wanted, MemoryForPods(total-r.huge.total())), true))
+	}
+	return r.setMemoryLimit(wanted, granted != reserve.Unknown)
+}
+
+func (r *Runtime) setMemoryLimit(wanted int64, mayLower bool) error {
 	r.sharing.Lock()
 	defer r.sharing.Unlock()
 	if r.share.MemoryLimit == wanted {
@@ -99,6 +108,9 @@ func (r *Runtime) limitMemory(reserved reserve.Reservation) error {
 		return err
 	}
 	r.share.MemoryLimit = limit // new pods must not lower it either
+	if wanted < limit && !mayLower {
+		return nil
+	}
 	if (limit == 0 || wanted < limit) && held > wanted-wanted/memoryHeadroom {
 		return fmt.Errorf("their memory limit cannot be lowered to %dMi while they use nearly that much, or more", wanted>>20)
 	}

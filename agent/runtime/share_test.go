@@ -73,9 +73,10 @@ func TestReserveKillsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var granted int64
 	expect := func(reserved reserve.Reservation, wantLimit int64, refused bool) {
 		t.Helper()
-		err := r.Reserve(ctx, reserved)
+		err := r.Reserve(ctx, reserved, granted)
 		_, limit, statErr := r.Memory("")
 		if (err != nil) != refused || statErr != nil || limit>>20 != wantLimit>>20 {
 			t.Fatalf("the limit is %d, want %d: %v, %v", limit, wantLimit, err, statErr)
@@ -86,6 +87,13 @@ func TestReserveKillsNothing(t *testing.T) {
 	}
 	huge := r.huge.total()
 	server, tight := reserve.Reservation{Server: true}, reserve.Reservation{Server: true, Memory: new(total - huge - 64<<20)}
+	granted = reserve.Unknown
+	expect(server, MemoryForPods(total-huge), false)
+	granted = 0
+	expect(server, server.MemoryForPods(total, huge), false)
+	granted = server.MemoryForPods(total, huge) + 1 // as after a reboot with a pod of an earlier release
+	expect(server, MemoryForPods(total-huge), true)
+	granted = 0
 	expect(server, server.MemoryForPods(total, huge), false)
 	for _, name := range []string{"c", "d", "e"} {
 		output(t, r, guest(name+"-file", "write", "/dev/shm/"+name, "x"))

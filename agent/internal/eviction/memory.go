@@ -6,8 +6,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/internal/podsize"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 )
 
 const (
@@ -69,6 +72,20 @@ func (w *memoryMonitor) oomKilledSince(ctx context.Context, since time.Time) boo
 		}
 	}
 	return false
+}
+
+// GrantedMemory is the sum of the memory requests of the pods that the node has admitted and that
+// have not ended, in bytes. It is reserve.Unknown unless the pods are listed.
+func GrantedMemory(pods map[types.UID]*corev1.Pod, listed bool) (sum int64) {
+	if !listed {
+		return reserve.Unknown
+	}
+	for _, pod := range pods {
+		if pod.Status.StartTime != nil && !podspec.IsTerminal(&pod.Status) {
+			sum += MemoryRequest(pod)
+		}
+	}
+	return sum
 }
 
 // MemoryRequest is the pod's allocated memory request, in bytes.

@@ -15,11 +15,15 @@ import (
 
 const (
 	interval = 10 * time.Second
+	listPoll = 100 * time.Millisecond
 	// lookupInterval is how often an unchanged server list is compared with the machine's addresses.
 	lookupInterval = time.Minute
 	lookupTimeout  = 2 * time.Second
 	condition      = "ResourcesNotReserved"
 )
+
+// Unknown stands for the pods' requests until the pods are listed.
+const Unknown = -1
 
 // Config configures a Keeper.
 type Config struct {
@@ -28,7 +32,7 @@ type Config struct {
 	// Servers returns the HOST:PORT addresses of the cluster's servers.
 	Servers func() []string
 	// Apply makes the kernel enforce a reservation. It is repeated, so it must be cheap without a change.
-	Apply    func(context.Context, Reservation) error
+	Apply    func(ctx context.Context, r Reservation, granted int64) error
 	Problems *problem.Set
 	// NodeStatus is kicked when the reservation has changed.
 	NodeStatus chan<- struct{}
@@ -49,15 +53,20 @@ type Keeper struct {
 // New returns a Keeper.
 func New(cfg Config) *Keeper { return &Keeper{cfg: cfg} }
 
-// Run keeps the reservation applied until ctx ends.
-func (k *Keeper) Run(ctx context.Context) {
-	loop.Every(ctx, k.cfg.Logger, "reservation", interval, nil, k.sync)
+// Run keeps the reservation applied until ctx ends. granted returns the sum of the memory requests
+// of the node's pods, in bytes, or Unknown.
+func (k *Keeper) Run(ctx context.Context, granted func() int64) {
+	sync := func(ctx context.Context) { k.sync(ctx, granted()) }
+	sync(ctx)
+	for granted() == Unknown && loop.Sleep(ctx, listPoll) {
+	}
+	loop.Every(ctx, k.cfg.Logger, "reservation", interval, nil, sync)
 }
 
-func (k *Keeper) sync(ctx context.Context) {
+func (k *Keeper) sync(ctx context.Context, granted int64) {
 	was := k.local != ""
 	r := k.Current(ctx)
-	err := k.cfg.Apply(ctx, r)
+	err := k.cfg.Apply(ctx, r, granted)
 	if r.Server != was {
 		loop.Kick(k.cfg.NodeStatus)
 	}

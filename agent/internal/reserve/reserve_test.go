@@ -56,7 +56,7 @@ func TestReservationFollowsTheServerList(t *testing.T) {
 	var failure error
 	status, problems := make(chan struct{}, 1), problem.NewSet()
 	k := New(Config{Servers: func() []string { return servers }, Problems: problems, NodeStatus: status, Logger: hclog.NewNullLogger(),
-		Apply: func(_ context.Context, r Reservation) error { applied = r; return failure }})
+		Apply: func(_ context.Context, r Reservation, _ int64) error { applied = r; return failure }})
 	for i, step := range []struct {
 		servers        []string
 		failure        error
@@ -68,7 +68,7 @@ func TestReservationFollowsTheServerList(t *testing.T) {
 		{[]string{other}, nil, false, true},
 	} {
 		servers, failure = step.servers, step.failure
-		k.sync(t.Context())
+		k.sync(t.Context(), 0)
 		kicked := len(status) == 1
 		if kicked {
 			<-status
