@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -36,17 +37,19 @@ func (in *Injector) admitUnplug(ctx context.Context, req *request) error {
 		return err
 	}
 	req.Machine, req.Server = &machine, ""
-	// Names and addresses do not tell which server is there, so each one is asked.
+	// Names do not tell which server is there, so each one is asked. One in a container has another
+	// ID, and is recognized if the others reach it through an address of the machine.
 	for _, m := range members {
 		if m.Role == wire.RoleNonvoter && !m.Healthy {
 			continue
 		}
+		host, _, _ := net.SplitHostPort(m.Address) // an odd address matches nothing
 		switch other, err := in.askServer(ctx, m, nil); {
 		case err != nil:
 			return err
 		case other.ID == "":
 			return fmt.Errorf("server %s cannot tell whether it runs on the victim's machine: %s", m.Name, other.Refusal)
-		case other.ID != machine.ID:
+		case other.ID != machine.ID && !slices.Contains(machine.Addresses, host):
 		case other.Refusal != "":
 			return fmt.Errorf("server %s runs on the victim's machine: %s", m.Name, other.Refusal)
 		case req.Server != "":
