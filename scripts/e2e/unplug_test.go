@@ -40,11 +40,11 @@ func bothRoles(t *testing.T) *testCluster {
 
 // unplugReport is the part of the drill's JSON that the test reads.
 type unplugReport struct {
-	Fault       struct{ Node, Server string }
-	LeaderAfter struct{ Name string }
-	Probes      []struct{ Requests, Failed int }
-	Replicas    []struct{ Replaced bool }
-	Timeline    struct {
+	Fault        struct{ Node, Server string }
+	LeaderBefore struct{ Name string }
+	Probes       []struct{ Requests, Failed int }
+	Replicas     []struct{ Replaced bool }
+	Timeline     struct {
 		Events []struct{ Kind, Verdict string }
 	}
 }
@@ -76,20 +76,21 @@ func TestUnplug(t *testing.T) {
 			out, _ := admin.try(t, "", "cluster", "transfer", victim)
 			return fmt.Errorf("transfer: %s", out)
 		})
-		out, code := driller.try(t, "", strings.Fields("drill --fault unplug --before 1s --after 0s -o json --heal-timeout 5m --max-probe-gap 1m --fault-duration "+duration+" --probe http://"+vip)...)
+		out, code := driller.try(t, "", strings.Fields("drill --fault unplug --before 1s --after 0s -o json --heal-timeout 5m --max-probe-gap 1m --fault-duration "+duration+" --node "+victim+" --probe http://"+vip)...)
 		_, text, _ := strings.Cut(out, "\n{")
 		report = unplugReport{}
 		if err := json.NewDecoder(strings.NewReader("{" + text)).Decode(&report); code != 0 || err != nil || report.Fault.Node != victim || report.Fault.Server != victim {
 			t.Fatalf("exit code %d, %v:\n%s", code, err, out)
 		}
-		if t.Log(out); len(report.Replicas) != 1 || report.Replicas[0].Replaced {
+		if t.Log(out); report.LeaderBefore.Name == victim && len(report.Replicas) == 1 && report.Replicas[0].Replaced {
 			break
 		}
 	}
 
-	var order []string
+	var order []string // of the first occurrences from the fault on
 	for _, e := range report.Timeline.Events {
-		if name := e.Kind + e.Verdict; slices.Contains([]string{"fault", "elected", "verdict", "replicas", "healed"}, e.Kind) && !slices.Contains(order, name) {
+		name := e.Kind + e.Verdict
+		if e.Kind == "fault" || len(order) > 0 && slices.Contains([]string{"elected", "verdict", "replicas", "healed"}, e.Kind) && !slices.Contains(order, name) {
 			order = append(order, name)
 		}
 	}
@@ -99,9 +100,10 @@ func TestUnplug(t *testing.T) {
 	if len(report.Replicas) != 1 || !report.Replicas[0].Replaced {
 		t.Errorf("the replicas were not replaced: %+v", report.Replicas)
 	}
-	if _, owner := c.awaitHolder(t, victim); report.LeaderAfter.Name == victim {
-		t.Errorf("%s still leads; the VIP is on %s", victim, owner)
+	if len(report.Probes) != 1 || report.Probes[0].Requests <= report.Probes[0].Failed {
+		t.Errorf("the VIP did not respond: %+v", report.Probes)
 	}
+	c.awaitHolder(t, victim)
 	c.awaitAnswer(t, vip)
 	c.await(t, 10*time.Second, "the removal of the fault's rules", func(context.Context) error { return noNetdevTables(c.server(victim)) })
 }

@@ -39,7 +39,7 @@ type simulation struct {
 	// bug, if set, handles the next write of the drill at the leader.
 	bug atomic.Pointer[func(context.Context, *wire.Request, handler) *wire.Response]
 
-	machineIDs sync.Map    // by server; the default is its name
+	machines   sync.Map    // a wire.FaultMachine by server; the default has its name as ID
 	stuckCable atomic.Bool // an unplug has no effect
 }
 

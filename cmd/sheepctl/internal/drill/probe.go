@@ -16,6 +16,8 @@ const (
 	probeTimeout  = 5 * time.Second
 	maxProbeBody  = 1 << 20
 	maxRedirects  = 10
+	// stallTime is when TCP repeats a SYN.
+	stallTime = time.Second
 	// unplugProbeLimit is the default for how long probes may fail after an unplug.
 	unplugProbeLimit = 5 * time.Second
 )
@@ -34,6 +36,8 @@ type Probe struct {
 	LastFailedMillis *int64 `json:"lastFailedMillis,omitempty"`
 	// Excused is how many of the failed requests began within the limit after an unplug.
 	Excused int `json:"excused,omitempty"`
+	// Stalled is how many requests of that time succeeded, but only after stallTime.
+	Stalled int `json:"stalled,omitempty"`
 
 	target  string
 	lane    int
@@ -131,8 +135,10 @@ func (p *Probe) excuse(asked, fault time.Time, limit time.Duration) {
 	for _, a := range p.attempts {
 		hit := a.ended.After(asked) && a.sent.Sub(fault) <= limit
 		if a.err == nil {
-			if !hit {
-				p.SlowestMillis = max(p.SlowestMillis, a.ended.Sub(a.sent).Milliseconds())
+			if took := a.ended.Sub(a.sent); !hit {
+				p.SlowestMillis = max(p.SlowestMillis, took.Milliseconds())
+			} else if took >= stallTime {
+				p.Stalled++
 			}
 			continue
 		}

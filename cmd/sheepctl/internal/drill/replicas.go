@@ -169,10 +169,13 @@ func (ws *workloads) change(f func()) {
 	}
 }
 
-// complete returns nil if every workload is known to have as many replicas as before.
+// complete returns nil if the node is back, and every workload is known to have as many replicas as before.
 func (ws *workloads) complete() error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
+	if ws.avoided {
+		return fmt.Errorf("node %s is not Reachable yet", ws.node)
+	}
 	for _, w := range ws.byOwner {
 		if w.count < w.Before {
 			return errors.Join(fmt.Errorf("%s %s has %d of %d Ready replicas", w.Kind, w.Name, w.count, w.Before), ws.err)

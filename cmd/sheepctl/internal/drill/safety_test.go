@@ -143,7 +143,7 @@ func TestStalledProbe(t *testing.T) {
 			}
 			return http.StatusOK
 		})
-		s.cfg.MaxGap = 3 * time.Second
+		s.cfg.MaxGap, s.cfg.Interval = 3*time.Second, 500*time.Millisecond
 		s.wantVerdicts("probe-gap")
 		requests.Store(0)
 		s.cfg.MaxProbeGap = 5 * time.Second

@@ -97,6 +97,9 @@ func (r *Report) rows() (lines []line) {
 		if p.LastFailedMillis != nil {
 			row("  last failed", "request began at %s", humanMillis(*p.LastFailedMillis))
 		}
+		if p.Stalled > 0 {
+			row("  stalled", "%d more requests succeeded only after %v or longer", p.Stalled, stallTime)
+		}
 		if p.RedirectsTo != "" {
 			row("  redirects to", "%s", p.RedirectsTo)
 		}

@@ -27,8 +27,8 @@ type machine struct {
 }
 
 func (m machine) Machine() (wire.FaultMachine, error) {
-	if id, ok := m.s.machineIDs.Load(m.name); ok {
-		return wire.FaultMachine{ID: id.(string)}, nil
+	if described, ok := m.s.machines.Load(m.name); ok {
+		return described.(wire.FaultMachine), nil
 	}
 	return wire.FaultMachine{ID: m.name}, nil
 }
@@ -43,9 +43,15 @@ func (m machine) Unplug(d time.Duration) error {
 	return nil
 }
 
+// chooseUnplug also slows the writers down, because these faults are long.
+func (s *simulation) chooseUnplug() {
+	s.choose(wire.FaultUnplug)
+	s.cfg.Interval = time.Second
+}
+
 func TestUnplugServers(t *testing.T) {
 	simulate(t, 3, func(s *simulation) {
-		s.choose(wire.FaultUnplug)
+		s.chooseUnplug()
 		s.cfg.FaultDuration, s.cfg.Node = 4*time.Second, "s3"
 		if r := s.wantVerdicts(); r.Fault.Server != "s3" || r.After != r.Before || len(r.Servers) != 3 || r.HealedMillis == nil {
 			s.Errorf("a follower:%v", r)
@@ -70,17 +76,19 @@ func TestUnplugRefusals(t *testing.T) {
 			s.post("s1", "unplug"+query, want)
 		}
 		s.post("s2", "unplug?server=s2", "not the leader")
-		s.machineIDs.Store("s3", "s2")
+		s.machines.Store("s3", wire.FaultMachine{ID: "s2"})
 		s.post("s1", "unplug?server=s2", "run on the same machine")
-		s.machineIDs.Store("s3", "")
+		s.machines.Store("s3", wire.FaultMachine{ID: "s3", Addresses: []string{"s2"}}) // s2 is in a container there
+		s.post("s1", "unplug?server=s3", "run on the same machine")
+		s.machines.Store("s3", wire.FaultMachine{})
 		s.post("s1", "unplug?server=s2", "s3 cannot tell")
-		s.machineIDs.Clear()
+		s.machines.Clear()
 
-		s.choose(wire.FaultUnplug)
+		s.chooseUnplug()
 		s.cfg.Node = "w9"
 		s.wantError(s.Context(), `no node or server "w9"`)
 		if own, err := machineid.Get(); err == nil {
-			s.machineIDs.Store("s1", own)
+			s.machines.Store("s1", wire.FaultMachine{ID: own})
 			s.cfg.Node = "s1"
 			s.wantError(s.Context(), "s1 is the machine that runs this drill")
 			s.cfg.Node, s.cfg.FaultDuration = "", time.Second
@@ -107,7 +115,7 @@ func TestUnplugOnOlderMachines(t *testing.T) {
 				return &http.Response{StatusCode: http.StatusBadRequest, Body: io.NopCloser(strings.NewReader(`{"message":"unknown fault \"unplug\""}`)), Request: req}, nil
 			})
 		})
-		s.choose(wire.FaultUnplug)
+		s.chooseUnplug()
 		s.wantError(s.Context(), "s1 is too old for the fault unplug")
 	})
 }
@@ -123,7 +131,7 @@ func TestProbesMayFailOnlyJustAfterAnUnplug(t *testing.T) {
 			}
 			return http.StatusOK
 		})
-		s.choose(wire.FaultUnplug)
+		s.chooseUnplug()
 		s.cfg.Node, s.cfg.FaultDuration, s.cfg.MaxProbeGap = "s3", 3*time.Second, 1500*time.Millisecond
 		failUntil.Store(1000)
 		if r := s.wantVerdicts(); r.Probes[0].Failed < 10 || *r.lastFailedMillis() < 950 || *r.lastFailedMillis() > 1000 {
@@ -133,6 +141,14 @@ func TestProbesMayFailOnlyJustAfterAnUnplug(t *testing.T) {
 		failUntil.Store(3100)
 		s.wantVerdicts("probe")
 	})
+}
+
+func TestStallsAfterAnUnplug(t *testing.T) {
+	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
+	p := Probe{attempts: []attempt{{at(9), at(13), nil}, {at(11), at(11), nil}, {at(20), at(23), nil}}}
+	if p.excuse(at(10), at(10), 2*time.Second); p.Stalled != 1 || p.SlowestMillis != 3000 || p.LastFailedMillis != nil {
+		t.Errorf("%+v", &p)
+	}
 }
 
 func replicaOn(node, name, kind string) corev1.Pod {
