@@ -48,21 +48,23 @@ func (s *session) watchSecrets(ctx context.Context) {
 	}
 }
 
-// secretWait returns how much longer the built routes wait for Secrets.
-func (s *session) secretWait(now time.Time) time.Duration {
+// secretWait returns how much longer the built routes wait for Secrets. The first table waits without
+// a limit for those that are granted: the proxy may still serve them from the previous agent's table,
+// and must not lose them because the servers went down in between.
+func (s *session) secretWait(now time.Time) (left time.Duration) {
 	for name := range s.built.Secrets {
-		if !s.secrets[name].awaited {
+		one := s.secrets[name]
+		if !one.awaited {
 			continue
+		} else if s.served == nil && one.stop != nil {
+			return idleWait
 		}
 		if s.waitingSince.IsZero() {
 			s.waitingSince = now
 		}
-		if s.served == nil {
-			return firstSecretTimeout - now.Sub(s.waitingSince)
-		}
-		return secretTimeout - now.Sub(s.waitingSince)
+		left = secretTimeout - now.Sub(s.waitingSince)
 	}
-	return 0
+	return left
 }
 
 // dropSecrets forgets those that the served routes do not name, and waits for none of the others.

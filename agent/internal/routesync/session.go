@@ -21,8 +21,8 @@ const (
 	// secretTimeout is how long new routes wait for the Secrets that they name. Meanwhile the
 	// previous routes are served, so a host that moves to another Secret never lacks a certificate.
 	secretTimeout = time.Second
-	// firstSecretTimeout is the same for the first table, for which all Secrets must be read.
-	firstSecretTimeout = 30 * time.Second
+	// idleWait is how long the loop sleeps if only a change can give it work.
+	idleWait = time.Hour
 	// maxPause limits the pause after an update, in which further changes collect.
 	maxPause = 20 * time.Millisecond
 )
@@ -180,7 +180,7 @@ func (s *session) sliceChanged(_ ingress.Name, old, now *ingress.Slice) {
 func (s *session) run(ctx context.Context) {
 	defer s.secretWatches.Wait()
 	for ctx.Err() == nil {
-		began, wait := time.Now(), time.Hour
+		began, wait := time.Now(), idleWait
 		loop.Guard(s.cfg.Logger, "routes", func() { wait = s.sync(ctx, began) })
 		loop.Sleep(ctx, min(time.Since(began), maxPause))
 		loop.SleepOrKick(ctx, wait, s.kick)
@@ -191,7 +191,7 @@ func (s *session) run(ctx context.Context) {
 func (s *session) sync(ctx context.Context, now time.Time) (wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if wait = time.Hour; len(s.unlisted) > 0 {
+	if wait = idleWait; len(s.unlisted) > 0 {
 		return wait
 	}
 	if s.routesChanged {
