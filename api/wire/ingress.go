@@ -12,7 +12,7 @@ const (
 	// IngressClass is the name of the IngressClass and the GatewayClass that the leader creates.
 	IngressClass = "shepherd"
 	// IngressController is the controller of those, and of every other class that the proxy serves.
-	IngressController = "shepherd.io/ingress"
+	IngressController = LabelIngress
 	// IngressService is the Service in IngressNamespace that holds the proxy's VIP.
 	IngressService = "shepherd-ingress"
 	// IngressNamespace holds that Service and the ConfigMaps with LabelIngress.
