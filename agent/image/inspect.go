@@ -6,6 +6,8 @@ import (
 	"io"
 	"math"
 	"os"
+
+	"github.com/shepherd-project/shepherd/agent/tree"
 )
 
 // Inspect returns the manifest digest that Import would give each reference of an archive. It needs
@@ -15,7 +17,7 @@ func Inspect(ctx context.Context, r io.Reader) (digests map[string]string, err e
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(path)) }()
+	defer func() { err = errors.Join(err, tree.Remove(context.WithoutCancel(ctx), path)) }()
 	dir, err := os.Open(path)
 	if err != nil {
 		return nil, err

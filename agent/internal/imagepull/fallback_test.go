@@ -40,7 +40,7 @@ func TestFallback(t *testing.T) {
 	all := func(imagecopy.Request) bool { return true }
 	none := func(imagecopy.Request) bool { return false }
 	pulled := func(r imagecopy.Request) bool { return !r.ImportedOnly }
-	strangers := func(r imagecopy.Request) bool { return !r.SiblingsOnly }
+	notSiblings := func(r imagecopy.Request) bool { return !r.SiblingsOnly }
 	for _, c := range []struct {
 		name        string
 		policy      image.PullPolicy
@@ -51,11 +51,11 @@ func TestFallback(t *testing.T) {
 		least, most time.Duration
 	}{
 		{"a registry that works", image.PullAlways, after(time.Second, nil), all, "", nil, time.Second, time.Second},
-		{"one that is down", image.PullAlways, after(0, down), strangers, "a node", nil, time.Second, time.Second},
-		{"one that hangs", image.PullIfNotPresent, hangs, strangers, "a node", nil, 3 * time.Second, 3 * time.Second},
+		{"one that is down", image.PullAlways, after(0, down), notSiblings, "a node", nil, time.Second, time.Second},
+		{"one that hangs", image.PullIfNotPresent, hangs, notSiblings, "a node", nil, 3 * time.Second, 3 * time.Second},
 		{"a replacement with Always", image.PullAlways, hangs, all, "a node", nil, 3 * time.Second, 3 * time.Second},
-		{"a rollout with Always", image.PullAlways, hangs, strangers, "a node", nil, staleTimeout, 2*staleTimeout + 3*time.Second},
-		{"a rollout from a slow registry", image.PullAlways, after(6*time.Second, nil), strangers, "", nil, 6 * time.Second, 6 * time.Second},
+		{"a rollout with Always", image.PullAlways, hangs, notSiblings, "a node", nil, staleTimeout, 2*staleTimeout + 3*time.Second},
+		{"a rollout from a slow registry", image.PullAlways, after(6*time.Second, nil), notSiblings, "", nil, 6 * time.Second, 6 * time.Second},
 		{"a refusal", image.PullAlways, after(0, image.ErrRefused), pulled, "", errNoNode, 0, 0},
 		{"a refusal during the copy", image.PullAlways, after(2500*time.Millisecond, image.ErrRefused), pulled, "", image.ErrRefused, 0, time.Minute},
 		{"a refusal of an import", image.PullAlways, after(0, image.ErrRefused), all, "a node", nil, time.Second, time.Second},
