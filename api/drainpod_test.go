@@ -22,8 +22,8 @@ type drained struct {
 	old *corev1.Pod
 }
 
-func newDrained(t *testing.T, edit func(*appsv1.Deployment, *corev1.Node)) *drained {
-	f, sample := &drained{fixture: newFixture(t)}, testPod("default", "web", "")
+func newDrained(t *testing.T, edit func(*appsv1.Deployment, *corev1.Node), change ...func(*Config)) *drained {
+	f, sample := &drained{fixture: newFixture(t, change...)}, testPod("default", "web", "")
 	d := &appsv1.Deployment{ObjectMeta: sample.ObjectMeta}
 	d.Spec.Selector, d.Spec.Template.Labels, d.Spec.Template.Spec = &metav1.LabelSelector{MatchLabels: sample.Labels}, sample.Labels, sample.Spec
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w1"}, Spec: corev1.NodeSpec{Unschedulable: true}}
@@ -99,6 +99,10 @@ func TestDrainEvictsAtOnceWhatCannotMove(t *testing.T) {
 			f.want(f.evict("old"), 201, "Success")
 		})
 	}
+	t.Run("the state is full", func(t *testing.T) {
+		f := newDrained(t, nil, func(c *Config) { c.Write.MaxStateBytes = 1 })
+		f.want(f.evict("old"), 201, "Success")
+	})
 	t.Run("the move has failed", func(t *testing.T) {
 		f := newDrained(t, nil)
 		f.change(resource.WithMove(f.old, resource.Move{Reason: resource.MoveDrain, Time: metav1.NewTime(f.consensus.Now()), Failure: "no node fits"}))

@@ -65,7 +65,10 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 	case wait && w.options.DryRun:
 		return p, nil // it would succeed after the move
 	case wait:
-		return w.beginMove(v, p.live, pod, now)
+		// A full state takes no mark and no new pod, but it must not stop a drain.
+		if move, err := w.beginMove(v, p.live, pod, now); err != nil || w.checkStorageQuota(v, move) == nil {
+			return move, err
+		}
 	}
 	return p, w.spendBudgets(p, pod, now)
 }
