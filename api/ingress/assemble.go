@@ -33,6 +33,7 @@ type rule struct {
 	precedence precedence
 	pathLength int
 	refused    bool
+	bytes      int // what an HTTPRoute's rule costs; see usage
 }
 
 func newRule(object metav1.Object, route string, match routetable.Match) rule {
@@ -95,6 +96,9 @@ func (b *builder) assemble(owners ownership) {
 	b.addDefaultCertificates(listeners, owners)
 	for _, port := range slices.Sorted(maps.Keys(listeners)) {
 		l := listeners[port]
+		if b.tls[port] {
+			l.closeUnderForeignCertificates(owners)
+		}
 		wide := l.hasWideRules()
 		if wide {
 			l.shield(owners)
@@ -129,6 +133,39 @@ func (l listener) add(s *site) {
 
 func (h *virtualHost) hasCertificate() bool {
 	return h != nil && slices.ContainsFunc(h.sites, func(s *site) bool { return len(s.certificates) > 0 })
+}
+
+// closeUnderForeignCertificates empties each host that has no certificate, if the handshake would use
+// a less specific one of another namespace.
+func (l listener) closeUnderForeignCertificates(owners ownership) {
+	for name, h := range l {
+		if h.hasCertificate() {
+			continue
+		}
+		for next := range name.wider() {
+			if !l[next].hasCertificate() {
+				continue
+			}
+			trusted := h.trusted(owners.byName[name.name])
+			if slices.ContainsFunc(l[next].sites, func(s *site) bool {
+				return len(s.certificates) > 0 && !slices.Contains(trusted, cmp.Or(s.gateway, s.owner))
+			}) {
+				l[name] = &virtualHost{}
+			}
+			break
+		}
+	}
+}
+
+// trusted returns the host's owner, and the namespaces of the Gateways that serve it.
+func (h *virtualHost) trusted(owner string) []string {
+	all := []string{owner}
+	for _, s := range h.sites {
+		if s.gateway != "" && !slices.Contains(all, s.gateway) {
+			all = append(all, s.gateway)
+		}
+	}
+	return all
 }
 
 // hasWideRules reports whether a wildcard or the catch-all has any rule.
@@ -169,12 +206,10 @@ func (l listener) reachesOthers(name hostName, trusted []string) bool {
 // certificate on the HTTPS port.
 func (l listener) host(name hostName, owners ownership, wide, secure bool) routetable.Host {
 	out := routetable.Host{Name: strings.TrimSuffix(name.name, anyHost), SingleLabel: name.singleLabel}
-	trusted, isolated := []string{owners.byName[name.name]}, name.name == anyHost || len(l[name].sites) == 0
+	isolated := name.name == anyHost || len(l[name].sites) == 0
 	var rules []rule
 	for _, s := range l[name].sites {
-		if isolated = isolated || s.isolated; s.gateway != "" && !slices.Contains(trusted, s.gateway) {
-			trusted = append(trusted, s.gateway)
-		}
+		isolated = isolated || s.isolated
 		for _, key := range s.certificates {
 			if !slices.Contains(out.Certificates, key) {
 				out.Certificates = append(out.Certificates, key)
@@ -191,7 +226,7 @@ func (l listener) host(name hostName, owners ownership, wide, secure bool) route
 	for i := range rules {
 		out.Rules = append(out.Rules, rules[i].Rule)
 	}
-	out.Fallthrough = wide && !isolated && !l.reachesOthers(name, trusted)
+	out.Fallthrough = wide && !isolated && !l.reachesOthers(name, l[name].trusted(owners.byName[name.name]))
 	return out
 }
 
@@ -208,7 +243,7 @@ func (b *builder) addDefaultCertificates(listeners map[uint16]listener, owners o
 	for _, g := range b.out.Gateways {
 		for _, l := range g.Listeners {
 			if l.host.name == anyHost && l.Usable() && len(l.certificates) > 0 && (!owned || owner == g.Object.Namespace) {
-				listeners[l.Port].add(&site{object: g.Object, host: l.host, certificates: l.certificates})
+				listeners[l.Port].add(&site{object: g.Object, host: l.host, owner: g.Object.Namespace, certificates: l.certificates})
 			}
 		}
 	}

@@ -63,7 +63,7 @@ type Result struct {
 	Table *routetable.Table
 	// Backends are the Service ports that the table refers to, by its keys.
 	Backends map[string]ServicePort
-	// Services and Secrets are those that Build has asked for, whether they exist or not.
+	// Services are those that Build has asked for, and Secrets those in use, whether they exist or not.
 	Services, Secrets map[Name]bool
 	// Grants are what each namespace uses now, and Recorded what Input.Records had.
 	Grants, Recorded map[string]Grants
@@ -91,10 +91,12 @@ type builder struct {
 	*Input
 	out   *Result
 	sites []*site
-	usage map[string]*usage // by namespace
+	usage map[string]usage // by namespace
+	total usage
 	// tls says for each port in use whether it has TLS.
 	tls map[uint16]bool
-	// services and permissions are filled on first use.
+	// services, keyPairs and permissions are filled on first use.
+	keyPairs    map[Name]KeyPair
 	services    map[Name]service
 	permissions map[permission]bool
 }
@@ -102,7 +104,7 @@ type builder struct {
 // Build computes the table and the reports. Equal inputs give equal results.
 func Build(in *Input) *Result {
 	n := len(in.Ingresses) + len(in.HTTPRoutes)
-	b := &builder{Input: in, usage: map[string]*usage{}, tls: map[uint16]bool{}, services: make(map[Name]service, n), out: &Result{
+	b := &builder{Input: in, usage: map[string]usage{}, keyPairs: map[Name]KeyPair{}, tls: map[uint16]bool{}, services: make(map[Name]service, n), out: &Result{
 		Backends: make(map[string]ServicePort, n), Services: make(map[Name]bool, n), Secrets: map[Name]bool{},
 		Grants: map[string]Grants{}, Recorded: readGrants(in.Records), Settings: readSettings(in.IngressClasses),
 	}}
@@ -122,6 +124,7 @@ func Build(in *Input) *Result {
 	for _, r := range b.out.HTTPRoutes {
 		r.finish()
 	}
+	b.grantSecrets()
 	b.assemble(owners)
 	return b.out
 }
@@ -136,34 +139,4 @@ func compareAge(a, b metav1.Object) int {
 		return c
 	}
 	return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetName(), b.GetName()))
-}
-
-// Limits of one namespace. They keep its grants within a ConfigMap, and the cost of a table that
-// all namespaces share within bounds.
-const (
-	maxRules     = 50000
-	maxNameBytes = 512 << 10
-	nameOverhead = 32 // what a name costs beside its length
-)
-
-// usage is what one namespace adds to the table.
-type usage struct{ rules, nameBytes int }
-
-// charge counts an object's rules and names against its namespace, or returns why they do not fit.
-func (b *builder) charge(namespace string, rules int, names []string) *Problem {
-	u := b.usage[namespace]
-	if u == nil {
-		u = &usage{}
-		b.usage[namespace] = u
-	}
-	next := usage{rules: u.rules + rules, nameBytes: u.nameBytes}
-	for _, name := range names {
-		next.nameBytes += len(name) + nameOverhead
-	}
-	if next.rules > maxRules || next.nameBytes > maxNameBytes {
-		return problemf("TooManyRoutes", "Not served: namespace %s would exceed %d rules or %d KiB of host, Secret and Ingress names. Remove routes, or move some to another namespace",
-			namespace, maxRules, maxNameBytes>>10)
-	}
-	*u = next
-	return nil
 }

@@ -49,6 +49,7 @@ type ListenerReport struct {
 	gateway      *GatewayReport
 	host         hostName
 	certificates []string
+	secrets      []Name
 	selector     labels.Selector // of namespaces, if it admits routes by one
 	claim        *site           // of its host name, if it has one
 }
@@ -96,14 +97,14 @@ func (b *builder) addGateways() map[Name]*GatewayReport {
 
 func (b *builder) newGateway(g *gatewayv1.Gateway, class *GatewayClassReport) *GatewayReport {
 	r := &GatewayReport{Object: g, Rejected: rejectGateway(g, class)}
-	var names []string
+	cost := usage{rules: len(g.Spec.Listeners)}
 	for _, l := range g.Spec.Listeners {
-		names = append(names, string(ptr.Deref(l.Hostname, "")))
+		cost.nameBytes += nameBytes(string(ptr.Deref(l.Hostname, "")))
 		for _, ref := range ptr.Deref(l.TLS, gatewayv1.ListenerTLSConfig{}).CertificateRefs {
-			names = append(names, string(ref.Name))
+			cost.nameBytes += nameBytes(string(ref.Name))
 		}
 	}
-	tooMany := b.charge(g.Namespace, len(g.Spec.Listeners), names)
+	tooMany := b.charge(g.Namespace, cost)
 	r.Rejected = cmp.Or(r.Rejected, tooMany)
 	for i := range g.Spec.Listeners {
 		l := b.newListener(r, &g.Spec.Listeners[i])
@@ -206,6 +207,7 @@ func (b *builder) readListenerTLS(l *ListenerReport) {
 		case !b.permits(KindGateway, namespace, "Secret", secret):
 			l.BadReference = problemf(gatewayv1.ListenerReasonRefNotPermitted, "No ReferenceGrant in namespace %s lets this Gateway use Secret %s", secret.Namespace, secret.Name)
 		case l.gateway.Rejected == nil && l.Rejected == nil: // nodes get no Secret that they cannot use
+			l.secrets = append(l.secrets, secret)
 			if key, pair := b.certificate(secret); pair.Err != nil {
 				l.BadReference = problemf(gatewayv1.ListenerReasonInvalidCertificateRef, "Secret %s: %v", secret, pair.Err)
 			} else {

@@ -3,6 +3,7 @@ package ingress
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -80,11 +81,16 @@ type siteKey struct {
 // addSites gives the sites their rules. Those of a rejected route are errors.
 func (a *attacher) addSites(r *RouteReport) {
 	rules, rejected := a.translateRules(r, len(a.order) > 0)
-	names := make([]string, len(a.order))
-	for i, s := range a.order {
-		s.rules, names[i] = rules, s.host.name
+	var cost usage
+	size := 0
+	for i := range rules {
+		size += rules[i].bytes
 	}
-	if tooMany := a.charge(a.route.Namespace, len(rules)*len(a.order), names); tooMany != nil {
+	for _, s := range a.order {
+		s.rules = rules
+		cost = cost.plus(usage{rules: len(rules), ruleBytes: size + len(strings.Join(s.certificates, " ")), nameBytes: nameBytes(s.host.name)})
+	}
+	if tooMany := a.charge(a.route.Namespace, cost); tooMany != nil {
 		rejected = tooMany
 	} else {
 		a.builder.sites = append(a.builder.sites, a.order...)
@@ -96,7 +102,7 @@ func (a *attacher) addSites(r *RouteReport) {
 
 func (a *attacher) attach(g *GatewayReport, ref gatewayv1.ParentReference) *ParentReport {
 	// Comparing names is work too, also where it ends in no rule.
-	p := &ParentReport{Ref: ref, Rejected: a.charge(a.route.Namespace, len(g.Listeners)*(1+len(a.route.Spec.Hostnames))/16, nil)}
+	p := &ParentReport{Ref: ref, Rejected: a.charge(a.route.Namespace, usage{rules: len(g.Listeners) * (1 + len(a.route.Spec.Hostnames)) / 16})}
 	if p.Rejected != nil {
 		return p
 	}
@@ -159,7 +165,7 @@ func intersect(listener hostName, route []gatewayv1.Hostname) (hosts []hostName)
 // site returns the route's site for a host. A name that a listener states belongs to the Gateway's
 // namespace, and is shared by the routes that it admits. A more specific one belongs to the route's.
 func (a *attacher) site(l *ListenerReport, host hostName, admitting []*ListenerReport) *site {
-	s := &site{object: a.route, host: host, owner: a.route.Namespace, gateway: l.gateway.Object.Namespace, certificates: l.certificates}
+	s := &site{object: a.route, host: host, owner: a.route.Namespace, gateway: l.gateway.Object.Namespace, certificates: l.certificates, secrets: l.secrets}
 	for _, other := range admitting {
 		if other.host == host {
 			s.owner = s.gateway

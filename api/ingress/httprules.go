@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"regexp/syntax"
 	"slices"
 	"strings"
 	"time"
@@ -58,18 +57,19 @@ type ruleTranslator struct {
 func (t *ruleTranslator) rules(spec *gatewayv1.HTTPRouteRule) (rules []rule, err error) {
 	route := t.report.Object
 	action, err := t.action(spec)
-	matches := spec.Matches
+	matches, shared := spec.Matches, actionBytes(&action)
 	if len(matches) == 0 {
 		matches = []gatewayv1.HTTPRouteMatch{{}}
 	}
 	for i := range matches {
 		match, invalid := translateMatch(&matches[i])
-		if err = cmp.Or(err, invalid); invalid != nil {
+		size, badRegexp := matchBytes(&match)
+		if err = cmp.Or(err, invalid, badRegexp); invalid != nil || badRegexp != nil {
 			continue // it selects no request
 		}
 		r := newRule(route, "HTTPRoute/"+route.Namespace+"/"+route.Name, match)
 		action.Route, action.Match = r.Route, r.Match
-		r.Rule = action
+		r.Rule, r.bytes = action, shared+size+len(r.Route)
 		rules = append(rules, r)
 	}
 	for i := 0; err != nil && i < len(rules); i++ {
@@ -86,7 +86,7 @@ func translateMatch(m *gatewayv1.HTTPRouteMatch) (out routetable.Match, err erro
 	case gatewayv1.PathMatchExact:
 		out.PathType = routetable.PathExact
 	case gatewayv1.PathMatchRegularExpression:
-		out.PathType, err = routetable.PathRegexp, checkRegexp(out.Path)
+		out.PathType = routetable.PathRegexp
 	default:
 		err = fmt.Errorf("the path type %s is not supported", kind)
 	}
@@ -96,9 +96,7 @@ func translateMatch(m *gatewayv1.HTTPRouteMatch) (out routetable.Match, err erro
 			return
 		}
 		*to = append(*to, routetable.ValueMatch{Name: name, Value: value, Regexp: kind == "RegularExpression"})
-		if kind == "RegularExpression" {
-			err = cmp.Or(err, checkRegexp(value))
-		} else if kind != "Exact" {
+		if kind != "RegularExpression" && kind != "Exact" {
 			err = fmt.Errorf("the match type %s is not supported", kind)
 		}
 	}
@@ -109,11 +107,6 @@ func translateMatch(m *gatewayv1.HTTPRouteMatch) (out routetable.Match, err erro
 		add(&out.Query, string(q.Name), q.Value, string(ptr.Deref(q.Type, gatewayv1.QueryParamMatchExact)))
 	}
 	return out, err
-}
-
-func checkRegexp(pattern string) error {
-	_, err := syntax.Parse(pattern, syntax.Perl)
-	return err
 }
 
 // action returns what a rule does with its requests.

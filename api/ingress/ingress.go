@@ -146,14 +146,22 @@ func wildcardOf(name string) hostName {
 }
 
 func (t *ingressTranslator) chargeAll() *Problem {
-	rules, names := 0, []string{t.Object.Name}
+	spec, cost := &t.Object.Spec, usage{nameBytes: nameBytes(t.Object.Name)}
+	for _, tls := range spec.TLS {
+		cost.nameBytes += nameBytes(tls.SecretName)
+	}
+	perRule := ruleOverhead + partOverhead + len(t.route)
 	for _, host := range t.hosts {
-		rules, names = rules+len(t.paths[host])+1, append(names, host.name)
+		paths := t.paths[host]
+		cost = cost.plus(usage{rules: len(paths) + 1, ruleBytes: 2 * perRule * (len(paths) + 1), nameBytes: nameBytes(host.name)}) // on both ports
+		for i := 0; i < len(paths) && cost.ruleBytes <= namespaceLimit.ruleBytes; i++ {
+			cost.ruleBytes += 2 * textBytes(paths[i].Path)
+			if strings.ContainsAny(paths[i].Path, patternCharacters) { // a refusal makes it a regular expression
+				cost.ruleBytes += 2 * instructionBytes * len(paths[i].Path)
+			}
+		}
 	}
-	for _, tls := range t.Object.Spec.TLS {
-		names = append(names, tls.SecretName)
-	}
-	return t.charge(t.Object.Namespace, rules, names)
+	return t.charge(t.Object.Namespace, cost)
 }
 
 // findRefusal looks for protection that the proxy cannot give.
@@ -210,7 +218,8 @@ const ReasonCertificate = "CertificateUnavailable"
 func (t *ingressTranslator) addSites(host hostName, secrets map[hostName][]string, weak bool) {
 	plain := &site{object: t.Object, host: host, port: PortHTTP, owner: t.Object.Namespace, weak: weak, rules: t.rules(host)}
 	secure := *plain
-	secure.port, secure.certificates = PortHTTPS, t.certificates(host, secrets, weak)
+	secure.port = PortHTTPS
+	secure.certificates, secure.secrets = t.certificates(host, secrets, weak)
 	if plain.redirect = !t.options.noRedirect; t.options.httpsOnly {
 		plain.rules = slices.Clone(plain.rules)
 		for i := range plain.rules {
@@ -221,7 +230,7 @@ func (t *ingressTranslator) addSites(host hostName, secrets map[hostName][]strin
 	t.builder.sites = append(t.builder.sites, plain, &secure)
 }
 
-func (t *ingressTranslator) certificates(host hostName, secrets map[hostName][]string, quiet bool) (keys []string) {
+func (t *ingressTranslator) certificates(host hostName, secrets map[hostName][]string, quiet bool) (keys []string, named []Name) {
 	names := secrets[host]
 	for _, wider := range []hostName{wildcardOf(host.name), ingressHost("")} {
 		if len(names) == 0 {
@@ -229,7 +238,8 @@ func (t *ingressTranslator) certificates(host hostName, secrets map[hostName][]s
 		}
 	}
 	for _, name := range names {
-		key, pair := t.certificate(Name{Namespace: t.Object.Namespace, Name: name})
+		named = append(named, Name{Namespace: t.Object.Namespace, Name: name})
+		key, pair := t.certificate(named[len(named)-1])
 		if pair.Err != nil {
 			t.warn(problemf(ReasonCertificate, "Host %s has no HTTPS yet: Secret %s: %v", host.name, name, pair.Err))
 			continue
@@ -239,7 +249,7 @@ func (t *ingressTranslator) certificates(host hostName, secrets map[hostName][]s
 		}
 		keys = append(keys, key)
 	}
-	return keys
+	return keys, named
 }
 
 func (t *ingressTranslator) rules(host hostName) (rules []rule) {
@@ -261,6 +271,9 @@ func (t *ingressTranslator) rules(host hostName) (rules []rule) {
 	return rules
 }
 
+// patternCharacters show that a path was written as a regular expression.
+const patternCharacters = `*?+()[]{}|^$\`
+
 // pathRule treats ImplementationSpecific as Prefix.
 func (t *ingressTranslator) pathRule(p *networkingv1.HTTPIngressPath) rule {
 	match := routetable.Match{Path: cmp.Or(p.Path, "/")}
@@ -269,7 +282,7 @@ func (t *ingressTranslator) pathRule(p *networkingv1.HTTPIngressPath) rule {
 		match.PathType = routetable.PathExact
 	}
 	r := newRule(t.Object, t.route, match)
-	if at := strings.IndexAny(p.Path, `*?+()[]{}|^$\`); at >= 0 && pathType != networkingv1.PathTypeExact {
+	if at := strings.IndexAny(p.Path, patternCharacters); at >= 0 && pathType != networkingv1.PathTypeExact {
 		if t.refusal != nil { // refuse all that the pattern may have meant
 			literal := strings.TrimRight(p.Path[:at], "./")
 			r.Match, r.pathLength = routetable.Match{PathType: routetable.PathRegexp, Path: "(?is)" + regexp.QuoteMeta(literal) + ".*"}, len(literal)

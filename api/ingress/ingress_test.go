@@ -205,13 +205,35 @@ func TestChallenges(t *testing.T) {
 func TestOneNamespaceCannotFillTheTable(t *testing.T) {
 	c := newCluster(t)
 	var rules []string
-	for n := range maxNameBytes / 200 {
+	for n := range namespaceLimit.nameBytes / 200 {
 		rules = append(rules, fmt.Sprintf("%0200d.org/=web", n))
 	}
 	large := c.ingress("a/large", rules...)
 	c.ingress("a/small", "a.org/=web")
 	c.expect("80 a.org/ -> a/web")
 	c.expectProblem(large, "TooManyRoutes", false)
+}
+
+func TestSmallObjectsCannotMakeALargeTable(t *testing.T) {
+	c := newCluster(t)
+	repeated, tls := c.ingress("a/repeated", "/"+strings.Repeat("x", 100<<10)+"=web"), networkingv1.IngressTLS{SecretName: "tls"}
+	var hosts []string
+	for n := range 5000 {
+		hosts = append(hosts, fmt.Sprint("h", n, ".org"))
+	}
+	tls.Hosts = hosts
+	repeated.Spec.TLS = []networkingv1.IngressTLS{tls}
+	c.gateway("b/g", "[{name: http, port: 80, protocol: HTTP}]")
+	c.route("b/headers", "b/g", fmt.Sprintf("{hostnames: [%s], rules: [{matches: [%s], filters: [{type: RequestHeaderModifier, requestHeaderModifier: {add: [%s]}}]}]}",
+		strings.Join(hosts[:16], ","), strings.Repeat("{},", 64), strings.Repeat("{name: a, value: "+strings.Repeat("v", 4000)+"},", 16)))
+	for n, pattern := range []string{"(?:" + strings.Repeat("x", 1000) + "){1000}", "((a{10}b){10}c){10,}x{1000}", "/[a-z0-9-]{1,63}/[0-9a-f]{40}"} {
+		c.route(fmt.Sprint("b/pattern", n), "b/g", fmt.Sprintf("rules: [{matches: [{path: {type: RegularExpression, value: %q}}]}]", pattern))
+	}
+	c.settle()
+	c.expectProblem(repeated, "8 MiB of rules", false)
+	if got := c.parents(); !slices.Equal(got, []string{"TooManyRoutes", "UnsupportedValue", "UnsupportedValue", ""}) {
+		t.Errorf("the routes are rejected for %q", got)
+	}
 }
 
 // BenchmarkBuild is an agent's work for one change among 1,000 routes with TLS.

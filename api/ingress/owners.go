@@ -36,6 +36,7 @@ type site struct {
 
 	rules        []rule
 	certificates []string
+	secrets      []Name // those of the certificates, and those that are absent or invalid
 
 	// conflict is set by assignOwners if the site is dropped.
 	conflict *Problem

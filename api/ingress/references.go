@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"slices"
@@ -59,15 +60,43 @@ func (p KeyPair) covers(host string) bool {
 	})
 }
 
-// certificate puts a Secret into the table, if it is valid. An absent one is granted too, so that
-// nodes can wait for it.
-func (b *builder) certificate(secret Name) (key string, pair KeyPair) {
-	b.out.Secrets[secret] = true
-	b.out.Grant(secret.Namespace, wire.GrantedSecrets, secret.Name)
-	if key, pair = secret.String(), b.KeyPair(secret); pair.Err == nil {
-		b.out.Table.Certificates[key] = pair.Certificate
+// certificate returns a Secret's key in the table, and its content.
+func (b *builder) certificate(secret Name) (string, KeyPair) {
+	pair, known := b.keyPairs[secret]
+	if !known {
+		pair = b.KeyPair(secret)
+		if problem := b.charge(secret.Namespace, usage{certificateBytes: base64.StdEncoding.EncodedLen(len(pair.Chain) + len(pair.Key))}); problem != nil {
+			pair = KeyPair{Err: errors.New(problem.Message)}
+		}
+		b.keyPairs[secret] = pair
 	}
-	return key, pair
+	return secret.String(), pair
+}
+
+// grantSecrets puts the Secrets of the sites and listeners that are served into the table. An absent
+// one is granted too, so that nodes can wait for it.
+func (b *builder) grantSecrets() {
+	grant := func(secrets []Name) {
+		for _, secret := range secrets {
+			b.out.Secrets[secret] = true
+			b.out.Grant(secret.Namespace, wire.GrantedSecrets, secret.Name)
+			if key, pair := b.certificate(secret); pair.Err == nil {
+				b.out.Table.Certificates[key] = pair.Certificate
+			}
+		}
+	}
+	for _, s := range b.sites {
+		if s.conflict == nil && s.port != 0 {
+			grant(s.secrets)
+		}
+	}
+	for _, g := range b.out.Gateways {
+		for _, l := range g.Listeners {
+			if l.Rejected == nil && l.Conflict == nil {
+				grant(l.secrets)
+			}
+		}
+	}
 }
 
 // ServicePort is one port of a Service, as its EndpointSlices name it.
