@@ -81,6 +81,7 @@ func (c *certificate) failed(result task.Result, a *account) {
 		abandon = abandon || c.Failures >= maxFailedChecks
 	case errors.Is(err, task.ErrRateLimited):
 		reason, wait = reasonRateLimited, cmp.Or(result.RetryAfter, rateLimitWait)
+		c.Limit, c.LimitOrigin = c.delay(wait), c.Origin
 		abandon = c.Phase == placing && c.Mark == c.mark
 	case errors.Is(err, task.ErrNoAccount):
 		abandon = true

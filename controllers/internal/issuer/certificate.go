@@ -26,7 +26,7 @@ func (p *pass) planCertificate(r *request, old record) {
 	c.UnusedSince = time.Time{}
 	if origin := c.wantedOrigin(); c.stored == nil || c.Origin != origin || c.Issuer != r.issuer || !slices.Equal(c.Hosts, r.hosts) {
 		c.CertificateStatus = wire.CertificateStatus{Namespace: r.namespace, Secret: r.secret, Issuer: r.issuer, Hosts: r.hosts}
-		c.progress = progress{Origin: origin, Step: c.Step + 1}
+		c.progress = progress{Origin: origin, Step: c.Step + 1, history: c.history}
 	} else {
 		c.step()
 	}
@@ -130,7 +130,7 @@ func (c *certificate) store() {
 	}
 	c.writeSecret(ca)
 	c.announce("CertificateIssued", fmt.Sprintf("the Secret %s has a new certificate for %s", c.Secret, c.names()))
-	c.Issued = append(slices.Clone(c.Issued[max(len(c.Issued)-maxDuplicates+1, 0):]), c.w.Now.UTC())
+	c.Issued = append(slices.Clone(c.Issued[max(len(c.Issued)-maxHistory+1, 0):]), issuance{c.w.Now.UTC(), c.goal()})
 	c.attempt, c.Rejections = attempt{}, 0
 	c.enter(idle)
 }

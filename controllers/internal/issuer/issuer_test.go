@@ -189,6 +189,29 @@ func TestWaitsOutliveTheLeaderAndTheIngress(t *testing.T) {
 	})
 }
 
+func TestEditsResetNoLimit(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster, f *fakeCA) {
+		f.fail(task.PlaceOrder, task.Result{Err: task.ErrRateLimited})
+		in := c.publishWeb()
+		f.heal()
+		c.grant("default", "www.example.com")
+		toggle := func() {
+			for _, host := range []string{"www.example.com", "shop.example.com"} {
+				plantest.Edit(c.Cluster, in, func(in *networkingv1.Ingress) { in.Spec.TLS[0].Hosts = []string{host} })
+				c.pass(time.Second)
+			}
+		}
+		toggle()
+		f.want(t, task.PlaceOrder, 1)
+		c.pass(rateLimitWait)
+		f.want(t, task.PlaceOrder, 2)
+		for range maxDuplicates + 2 {
+			toggle()
+		}
+		f.want(t, task.PlaceOrder, 1+2*maxDuplicates)
+	})
+}
+
 func TestFailuresBackOffAndHeal(t *testing.T) {
 	for name, tc := range map[string]struct {
 		kind   task.Kind

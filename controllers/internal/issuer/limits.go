@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/issuer/internal/task"
 )
 
 // The cluster's own limits on orders. They are below those of Let's Encrypt (300 orders in 3 hours,
@@ -15,6 +17,8 @@ const (
 
 	maxDuplicates   = 5
 	duplicateWindow = 7 * 24 * time.Hour
+	// maxHistory is how many issuances a record keeps.
+	maxHistory = 4 * maxDuplicates
 
 	// maxChallenges keeps their ConfigMap below 1 MiB.
 	maxChallenges, maxNamespaceChallenges = 1000, 2 * maxHosts
@@ -22,6 +26,10 @@ const (
 
 // withinLimits reports whether an order may be placed now, or else reports the limit.
 func (c *certificate) withinLimits(a *account) bool {
+	if c.LimitOrigin == c.Origin && c.waits(c.Limit) {
+		c.block(problem{reasonRateLimited, fmt.Sprintf("%v; next order at %s", task.ErrRateLimited, c.w.AdjustTime(c.Limit.Since).Add(c.Limit.For).UTC().Format(time.RFC3339))})
+		return false
+	}
 	var all, own []time.Time
 	for _, o := range a.Orders {
 		if all = append(all, o.At); o.Namespace == c.Namespace {
@@ -34,7 +42,7 @@ func (c *certificate) withinLimits(a *account) bool {
 	}
 	return c.below(all, limit, orderWindow, "orders of this cluster") &&
 		c.below(own, maxNamespaceOrders, orderWindow, "orders of this namespace") &&
-		c.below(c.Issued, maxDuplicates, window, "certificates for "+c.names())
+		c.below(c.duplicates(), maxDuplicates, window, "certificates for "+c.names())
 }
 
 // below reports whether fewer than limit of the times, oldest first, are within the window.

@@ -226,18 +226,22 @@ func TestPebble(t *testing.T) {
 	run("contact", testContact)
 
 	// A step is the moment before or after a command or a request to the CA. The first run counts them.
-	var steps int32
-	t.Run("no kill", func(t *testing.T) { steps = killAtStep(p.newCluster(t), 0) })
+	var steps, newOrder int32
+	t.Run("no kill", func(t *testing.T) { steps, newOrder = killAtStep(p.newCluster(t), 0) })
 	if t.Logf("%d steps", steps); steps < 40 {
 		t.Fatal("too few steps were seen")
 	}
 	for step := range steps {
+		if testing.Short() && step%8 != 0 && (step < newOrder-6 || step > newOrder+3) {
+			continue // make soak runs all
+		}
 		run(fmt.Sprint("kill at step ", step+1), func(_ *testing.T, c *pebbleCluster) { killAtStep(c, step+1) })
 	}
 }
 
-func killAtStep(c *pebbleCluster, at int32) int32 {
-	var steps atomic.Int32
+// killAtStep returns the number of steps, and the one before newOrder.
+func killAtStep(c *pebbleCluster, at int32) (int32, int32) {
+	var steps, newOrder atomic.Int32
 	step := func() bool {
 		if steps.Add(1) != at {
 			return false
@@ -246,13 +250,18 @@ func killAtStep(c *pebbleCluster, at int32) int32 {
 		return true
 	}
 	c.proposing = func() { step() }
-	c.before = func(http.ResponseWriter, *http.Request) bool { return step() }
+	c.before = func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == "/order-plz" {
+			newOrder.Store(steps.Load() + 1)
+		}
+		return step()
+	}
 	c.after = func(*http.Response) { step() }
 	c.start()
 	c.awaitCertificate()
 	c.await("the end of the challenges", func() bool { return get[*corev1.ConfigMap](c.cluster, res.ConfigMaps, system, challengesName) == nil })
 	c.wantOrders(1)
-	return steps.Load()
+	return steps.Load(), newOrder.Load()
 }
 
 func replaceBody(resp *http.Response, body []byte) {

@@ -54,13 +54,39 @@ type progress struct {
 	Retry      delay `json:"retry,omitzero"`
 	Failures   int   `json:"failures,omitempty"`   // in a row
 	Rejections int   `json:"rejections,omitempty"` // orders that have failed since the last certificate
-	// Issued are the times of the latest certificates for these hosts.
-	Issued []time.Time `json:"issued,omitempty"`
+	history
 
 	// Digest is that of the certificate that RenewAt is for.
 	Digest string `json:"digest,omitempty"`
 	// NextInfo delays the next request for renewal information.
 	NextInfo delay `json:"nextInfo,omitzero"`
+}
+
+// history outlasts a change of the hosts or the issuer, so that changing them back resets no limit.
+type history struct {
+	Issued []issuance `json:"issuances,omitempty"` // the latest ones, oldest first
+	// Limit is the latest wait that a CA has imposed, and LimitOrigin is that CA.
+	Limit       delay  `json:"limit,omitzero"`
+	LimitOrigin string `json:"limitOrigin,omitempty"`
+}
+
+type issuance struct {
+	At   time.Time `json:"at"`
+	Goal string    `json:"goal"` // see record.goal
+}
+
+// goal is a digest of the CA and the hosts.
+func (r *record) goal() string { return digest(r.Origin, strings.Join(r.Hosts, " ")) }
+
+// duplicates returns when certificates for the present goal were issued, oldest first.
+func (r *record) duplicates() (times []time.Time) {
+	goal := r.goal()
+	for _, i := range r.Issued {
+		if i.Goal == goal {
+			times = append(times, i.At)
+		}
+	}
+	return times
 }
 
 // attempt is one issuance.
@@ -155,7 +181,7 @@ func (p *pass) putRecord(c *plan.Change, name string, r record) {
 // their longest window, so that recreating an Ingress does not reset them. The TLS Secret stays.
 func (p *pass) planUnused(r record) {
 	c := &plan.Change{}
-	atCA := len(r.Issued) > 0 || r.Rejections > 0 || r.Reason == reasonRateLimited || slices.Contains([]phase{placing, advancing, storing}, r.Phase)
+	atCA := len(r.Issued) > 0 || r.Rejections > 0 || r.LimitOrigin != "" || slices.Contains([]phase{placing, advancing, storing}, r.Phase)
 	switch {
 	case r.Issuer != wire.IssuerACME || !atCA || !r.UnusedSince.IsZero() && !p.waits(delay{r.UnusedSince, duplicateWindow}):
 		c.Delete(r.stored, p.w.Now)

@@ -50,7 +50,8 @@ func (c *certificate) due() bool {
 		c.RequeueAfter(left)
 		return false
 	}
-	return len(c.Issued) == 0 || !c.waits(delay{c.Issued[len(c.Issued)-1], min(minAge, c.lifetime()/3)})
+	issued := c.duplicates()
+	return len(issued) == 0 || !c.waits(delay{issued[len(issued)-1], min(minAge, c.lifetime()/3)})
 }
 
 // readRenewalInfo moves the renewal into the window that the CA suggests. If the request fails,
