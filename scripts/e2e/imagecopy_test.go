@@ -61,6 +61,14 @@ func TestImagesFromOtherNodes(t *testing.T) {
 	pod("second", "w2", "127.0.0.1:5001/local:1", "Always", "")
 	ready("second", "from node w1 (a pod with the same access runs this digest)")
 
+	// An import on a server's machine is recorded too.
+	both := t.TempDir()
+	if err := os.Symlink(c.kubeconfig(), filepath.Join(both, "admin.kubeconfig")); err != nil {
+		t.Fatal(err)
+	}
+	p.run(t, "image", "import", "--data-dir", both, archive("beside"))
+	c.awaitOutput(t, p, "get configmap -n kube-system shepherd-imported-images -o yaml", "127.0.0.1:5001/beside:1@sha256:")
+
 	// A private registry that works for w1, and hangs for w2.
 	digest := privateRegistry(t, w1)("weights=private")
 	var silent net.Listener
