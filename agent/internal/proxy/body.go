@@ -46,7 +46,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 // prepare applies the size limit, and reads a small body into memory.
 func (b *requestBody) prepare() (err error) {
 	r := b.x.request
-	if b.limit = b.x.rule.BodyBytes; b.limit == 0 && !isGRPC(r) { // a stream may be endless
+	if b.limit = b.x.rule.BodyBytes; b.limit == 0 && !isGRPCStream(r) {
 		b.limit = b.x.routes.limits.BodyBytes
 	}
 	if b.limit > 0 && r.ContentLength > b.limit {
@@ -66,6 +66,9 @@ func (b *requestBody) open() (io.ReadCloser, error) {
 	}
 	return io.NopCloser(b), nil
 }
+
+// isGRPCStream reports whether the body may be endless and quiet. One with a length is neither.
+func isGRPCStream(r *http.Request) bool { return r.ContentLength < 0 && isGRPC(r) }
 
 // isGRPC is false for gRPC-Web, which is ordinary HTTP.
 func isGRPC(r *http.Request) bool {

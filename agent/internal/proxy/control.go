@@ -49,11 +49,11 @@ func Send(c *net.UnixConn, message any, fds []int) error {
 	if err != nil {
 		return err
 	}
-	var rights []byte
+	var control []byte
 	if len(fds) > 0 {
-		rights = unix.UnixRights(fds...)
+		control = unix.UnixRights(fds...)
 	}
-	if _, _, err := c.WriteMsgUnix(binary.BigEndian.AppendUint32(nil, uint32(len(body))), rights, nil); err != nil {
+	if _, _, err := c.WriteMsgUnix(binary.BigEndian.AppendUint32(nil, uint32(len(body))), control, nil); err != nil {
 		return err
 	}
 	_, err = c.Write(body)
@@ -62,8 +62,8 @@ func Send(c *net.UnixConn, message any, fds []int) error {
 
 // Receive reads a message of at most limit bytes. The caller must close the descriptors.
 func Receive(c *net.UnixConn, message any, limit uint32) (fds []int, err error) {
-	head, rights := make([]byte, 4), make([]byte, unix.CmsgSpace(4*MaxSockets))
-	n, attached, _, _, err := c.ReadMsgUnix(head, rights)
+	head, control := make([]byte, 4), make([]byte, unix.CmsgSpace(4*MaxSockets))
+	n, attached, _, _, err := c.ReadMsgUnix(head, control)
 	if err != nil {
 		return nil, err
 	}
@@ -73,9 +73,9 @@ func Receive(c *net.UnixConn, message any, limit uint32) (fds []int, err error) 
 			fds = nil
 		}
 	}()
-	controls, err := unix.ParseSocketControlMessage(rights[:attached])
-	for i := range controls {
-		some, failed := unix.ParseUnixRights(&controls[i])
+	messages, err := unix.ParseSocketControlMessage(control[:attached])
+	for i := range messages {
+		some, failed := unix.ParseUnixRights(&messages[i])
 		fds, err = append(fds, some...), errors.Join(err, failed)
 	}
 	if err != nil {

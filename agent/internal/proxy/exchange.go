@@ -93,7 +93,7 @@ func (x *exchange) watch() {
 		_ = control.SetWriteDeadline(past)
 	}
 	since := x.reading.Load()
-	if since != 0 && now-since > stall && !isGRPC(x.request) { // a stream may be quiet
+	if since != 0 && now-since > stall && !isGRPCStream(x.request) {
 		x.body.stalled.Store(true)
 		_ = control.SetReadDeadline(past)
 	}

@@ -66,6 +66,7 @@ func run(program, logDir, memoryLimit string, ready *os.File) error {
 	if err != nil {
 		return err
 	}
+	unmapStartupPages()
 	time.Local = time.UTC // the zone files are outside the new root
 	// The additional system calls rotate the log.
 	if err := confine.Process(logDir, User, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2, unix.SYS_NEWFSTATAT); err != nil {

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"fmt"
 	"net/url"
 	"strings"
 
@@ -127,6 +128,23 @@ func slashLength(s string) int {
 func setPath(u *url.URL, escaped string) {
 	u.Path, u.RawPath = escaped, ""
 	if decoded, err := url.PathUnescape(escaped); err == nil {
-		u.Path, u.RawPath = decoded, escaped
+		u.Path, u.RawPath = decoded, escapeInvalid(escaped)
 	}
+}
+
+// escapeInvalid escapes the bytes that a URL must not have, such as |. With one of them net/url
+// would encode the decoded path anew, and turn %2F into a slash.
+func escapeInvalid(path string) string {
+	var b strings.Builder
+	copied := 0
+	for i := range len(path) {
+		if c := path[i]; c <= ' ' || c >= 0x7f || strings.IndexByte("\"#<>?\\^`{|}", c) >= 0 {
+			fmt.Fprintf(&b, "%s%%%02X", path[copied:i], c)
+			copied = i + 1
+		}
+	}
+	if copied == 0 {
+		return path
+	}
+	return b.String() + path[copied:]
 }

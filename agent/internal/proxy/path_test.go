@@ -39,6 +39,15 @@ func TestNormalize(t *testing.T) {
 	}
 }
 
+func TestEscapedSlashSurvivesInvalidBytes(t *testing.T) {
+	for c := range 256 {
+		var u url.URL
+		if setPath(&u, "/a%2Fb"+string([]byte{byte(c)})+"20"); !strings.HasPrefix(u.RequestURI(), "/a%2Fb") {
+			t.Errorf("with byte %#x the backend gets %s", c, u.RequestURI())
+		}
+	}
+}
+
 func TestPrefixRewrite(t *testing.T) {
 	for _, c := range [][4]string{ // path, prefix, replacement, result
 		{"/foo/bar", "/foo", "/xyz", "/xyz/bar"}, {"/foo/bar", "/foo", "/xyz/", "/xyz/bar"}, {"/foo", "/foo", "/xyz", "/xyz"},

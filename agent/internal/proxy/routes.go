@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,13 +15,14 @@ import (
 )
 
 // routes is a compiled routing table. It is immutable, and a new one replaces it atomically.
-// Backends and counters pass from one to the next.
+// Backends, counters and patterns pass from one to the next.
 type routes struct {
 	listeners    map[netip.AddrPort]*listener
 	certificates map[string]*tls.Certificate
 	backends     map[string]*backend
 	counters     map[string]*counters
 	challenges   map[challengeKey]string
+	patterns     map[string]pattern
 
 	trustedProxies, proxyProtocolFrom prefixes
 	limits                            routetable.Limits
@@ -54,7 +56,7 @@ type host struct {
 func compile(t *routetable.Table, previous *routes) *routes {
 	r := &routes{
 		listeners: map[netip.AddrPort]*listener{}, certificates: map[string]*tls.Certificate{}, backends: map[string]*backend{},
-		counters: map[string]*counters{}, challenges: map[challengeKey]string{},
+		counters: map[string]*counters{}, challenges: map[challengeKey]string{}, patterns: map[string]pattern{},
 		trustedProxies: t.TrustedProxies, proxyProtocolFrom: t.ProxyProtocolFrom, limits: withDefaults(t.Limits), accessLog: !t.NoAccessLog,
 	}
 	r.addCertificates(t.Certificates, previous.certificates)
@@ -115,8 +117,24 @@ func (r *routes) countersFor(route string, previous *routes) *counters {
 	return c
 }
 
+type pattern struct {
+	regexp *regexp.Regexp
+	err    error
+}
+
+// regexpFor compiles an expression for whole values, once for all hosts and tables that have it.
+func (r *routes) regexpFor(expression string, previous *routes) (*regexp.Regexp, error) {
+	p := cmp.Or(r.patterns[expression], previous.patterns[expression])
+	if p == (pattern{}) {
+		p.regexp, p.err = regexp.Compile(`^(?:` + expression + `)$`)
+	}
+	r.patterns[expression] = p
+	return p.regexp, p.err
+}
+
 func (r *routes) compileListener(from *routetable.Listener, previous *routes) *listener {
 	l := &listener{port: from.Port, tls: from.TLS, exact: map[string]*host{}, oneLabel: map[string]*host{}, anyLabels: map[string]*host{}}
+	compileRegexp := func(expression string) (*regexp.Regexp, error) { return r.regexpFor(expression, previous) }
 	for _, h := range from.Hosts {
 		name, wildcard := strings.CutPrefix(h.Name, "*")
 		hosts := l.exact
@@ -133,7 +151,7 @@ func (r *routes) compileListener(from *routetable.Listener, previous *routes) *l
 			}
 		}
 		for i := range h.Rules {
-			u, err := compileRule(&h.Rules[i], r.backends)
+			u, err := compileRule(&h.Rules[i], r.backends, compileRegexp)
 			if err != nil {
 				r.warnings = append(r.warnings, fmt.Sprintf("%s: %v", u.Route, err))
 			}

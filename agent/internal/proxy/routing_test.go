@@ -204,6 +204,7 @@ func TestGRPCStream(t *testing.T) {
 	transport := f.client.Transport.(*http.Transport)
 	transport.Protocols = &http.Protocols{}
 	transport.Protocols.SetUnencryptedHTTP2(true)
+	want(t, f.send("POST", "/", strings.NewReader("12"), "Content-Type", "application/grpc"), "413")
 	body, send := io.Pipe()
 	go fmt.Fprintln(send, "one")
 	response := must(f.do("POST", "/service/Method", body, "Content-Type", "application/grpc+proto", "Te", "trailers"))

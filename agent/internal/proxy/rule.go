@@ -35,7 +35,7 @@ type target struct {
 
 // compileRule returns a rule even with an error. It then responds with 500 to whatever its valid
 // conditions select: to skip it could send those requests to a route that is less protected.
-func compileRule(from *routetable.Rule, backends map[string]*backend) (*rule, error) {
+func compileRule(from *routetable.Rule, backends map[string]*backend, compileWhole regexpCompiler) (*rule, error) {
 	u := &rule{Rule: *from}
 	var err error
 	switch m := from.Match; m.PathType {
@@ -49,8 +49,8 @@ func compileRule(from *routetable.Rule, backends map[string]*backend) (*rule, er
 		err = fmt.Errorf("unknown path type %q", m.PathType)
 	}
 	var headerErr, queryErr error
-	u.headers, headerErr = compileValues(from.Match.Headers, http.CanonicalHeaderKey)
-	u.query, queryErr = compileValues(from.Match.Query, func(name string) string { return name })
+	u.headers, headerErr = compileValues(from.Match.Headers, compileWhole, http.CanonicalHeaderKey)
+	u.query, queryErr = compileValues(from.Match.Query, compileWhole, func(name string) string { return name })
 	for i := range from.Targets {
 		t := &from.Targets[i]
 		u.targets = append(u.targets, target{t, backends[t.Backend]})
@@ -66,11 +66,9 @@ func compileRule(from *routetable.Rule, backends map[string]*backend) (*rule, er
 	return u, err
 }
 
-func compileWhole(expression string) (*regexp.Regexp, error) {
-	return regexp.Compile(`^(?:` + expression + `)$`)
-}
+type regexpCompiler func(expression string) (*regexp.Regexp, error)
 
-func compileValues(from []routetable.ValueMatch, canonical func(string) string) (valid []valueMatch, failed error) {
+func compileValues(from []routetable.ValueMatch, compileWhole regexpCompiler, canonical func(string) string) (valid []valueMatch, failed error) {
 	for _, m := range from {
 		v := valueMatch{name: canonical(m.Name), value: m.Value}
 		if m.Regexp {

@@ -77,6 +77,7 @@ type Syncer struct {
 	// These belong to Run.
 	program  string
 	adopted  bool
+	admitted *routetable.Table
 	sockets  sockets
 	current  *process
 	draining []*process // the oldest first
@@ -130,6 +131,11 @@ func (s *Syncer) sync(ctx context.Context) {
 	if table == nil {
 		return
 	}
+	table, tooLarge := s.admit(table)
+	if table == nil { // a running proxy keeps what it has
+		s.publish(&routetable.Table{}, nil, tooLarge)
+		return
+	}
 	err := s.adopt(ctx)
 	var refused map[uint16]error
 	if err == nil {
@@ -140,7 +146,7 @@ func (s *Syncer) sync(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	s.publish(table, refused, err)
+	s.publish(table, refused, cmp.Or(err, tooLarge))
 	s.syncDraining(ctx, table)
 	if time.Since(s.savedAt) >= syncInterval/2 {
 		s.save(table)
@@ -289,11 +295,10 @@ func (s *Syncer) adopt(ctx context.Context) (err error) {
 // release lets go of the proxies, which keep serving.
 func (s *Syncer) release() {
 	s.mu.Lock()
-	table := s.table
 	s.serving = nil
 	s.mu.Unlock()
 	if s.adopted {
-		s.save(table)
+		s.save(s.admitted)
 	}
 	for _, p := range append(s.draining, s.current) {
 		if p != nil {

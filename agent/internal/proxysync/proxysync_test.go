@@ -170,6 +170,10 @@ func TestProxyLifecycle(t *testing.T) {
 	families, err := registry.Gather()
 	n.want(fmt.Sprint(families, err), "shepherd_ingress_requests_total")
 
+	s.Set(n.table(says(strings.Repeat("x", maxTableBytes))))
+	n.await("the table is refused", func() bool { return strings.Contains(fmt.Sprint(n.cfg.Problems.List()), "exceeds") })
+	n.awaitProxy(s, 0)
+
 	stop()
 	n.want(n.post(reconnecting), "one")
 	n.network.ports.Store(0)

@@ -21,6 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/proxy"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/runtime/shim"
+	"github.com/shepherd-project/shepherd/agent/tree"
 )
 
 const (
@@ -223,5 +224,5 @@ func Stop(ctx context.Context, cfg Config) error {
 	if group := h.Group(cfg.Cgroup); group.Exists() {
 		err = errors.Join(group.Kill(ctx), group.Remove())
 	}
-	return errors.Join(err, os.RemoveAll(cfg.Dir))
+	return errors.Join(err, tree.Remove(ctx, cfg.Dir))
 }

@@ -1,0 +1,60 @@
+package proxysync
+
+import (
+	"fmt"
+	"reflect"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+// maxTableBytes keeps a table within one control message, even if JSON escapes each byte as six.
+const maxTableBytes = 40 << 20
+
+// admit returns the table to serve. One that could exhaust the proxy's memory would end each
+// proxy that gets it, so the last admitted one stays, which may be nil.
+func (s *Syncer) admit(table *routetable.Table) (*routetable.Table, error) {
+	if table == s.admitted {
+		return table, nil
+	}
+	memory, err := memoryLimit()
+	if err != nil {
+		return s.admitted, err
+	}
+	if limit := min(memory/16, maxTableBytes); remaining(reflect.ValueOf(table), limit) < 0 {
+		return s.admitted, fmt.Errorf("the routing table exceeds %d MiB, so the previous one stays: remove very large Ingresses or routes", limit>>20)
+	}
+	s.admitted = table
+	return table, nil
+}
+
+// remaining subtracts the estimated size of v from budget, and stops once that is negative. Rules
+// share strings in the agent, so encoding the table to measure it could exhaust the agent's memory.
+func remaining(v reflect.Value, budget int64) int64 {
+	if budget < 0 || !v.CanInterface() {
+		return budget
+	}
+	switch v.Kind() {
+	case reflect.String:
+		budget -= int64(v.Len())
+	case reflect.Pointer:
+		if !v.IsNil() {
+			budget = remaining(v.Elem(), budget)
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			budget = remaining(v.Field(i), budget-4)
+		}
+	case reflect.Slice:
+		if v.Type().Elem().Kind() == reflect.Uint8 {
+			return budget - int64(v.Len())
+		}
+		for i := 0; i < v.Len() && budget >= 0; i++ {
+			budget = remaining(v.Index(i), budget-4)
+		}
+	case reflect.Map:
+		for entry := v.MapRange(); budget >= 0 && entry.Next(); {
+			budget = remaining(entry.Value(), remaining(entry.Key(), budget))
+		}
+	}
+	return budget
+}
