@@ -185,7 +185,7 @@ func (c *testCluster) traefik(b *testing.B, backend string) *contender {
 
 const nginxConfig = `daemon off; user root; worker_processes auto; pid nginx.pid; events { worker_connections 4096; }
 http {
-  access_log nginx.access buffer=64k; keepalive_requests 1000000; server_names_hash_max_size 8192;
+  access_log nginx.access combined buffer=64k; keepalive_requests 1000000; server_names_hash_max_size 8192;
   client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
   ssl_certificate tls.crt; ssl_certificate_key tls.key; ssl_protocols TLSv1.2 TLSv1.3;
   proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
@@ -233,7 +233,12 @@ func (k *contender) start(b *testing.B, c *testCluster, d *daemons.Daemon) {
 			}
 		})
 	}
-	c.await(b, time.Minute, k.name+" serves", func(ctx context.Context) error { return k.awaitHost(ctx, c, benchHost(benchRoutes-1)) })
+	c.await(b, time.Minute, k.name+" serves", func(ctx context.Context) error {
+		if d != nil && !d.Running() {
+			b.Fatalf("%s has exited", k.name)
+		}
+		return k.awaitHost(ctx, c, benchHost(benchRoutes-1))
+	})
 }
 
 // awaitHost returns nil with the first response for a host. Each request has a new connection,
