@@ -36,14 +36,15 @@ type apiServers struct {
 }
 
 // update returns the endpoints and the servers that still drain, in order. Without endpoints it
-// returns none, and nothing is reset: clients have nowhere better to go.
-func (a *apiServers) update(now time.Time, endpoints []service.Target) []service.Target {
+// returns none, and nothing is reset: clients have nowhere better to go. A silent machine finishes no
+// request, so it does not drain.
+func (a *apiServers) update(now time.Time, endpoints []service.Target, silent map[service.IP]bool) []service.Target {
 	if len(endpoints) == 0 {
 		return nil
 	}
 	next := map[service.Target]time.Time{}
 	for server, left := range a.left {
-		if left = cmp.Or(left, now); now.Sub(left) < apiDrain {
+		if left = cmp.Or(left, now); now.Sub(left) < apiDrain && !silent[server.IP] {
 			next[server] = left
 		}
 	}

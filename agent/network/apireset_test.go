@@ -25,9 +25,12 @@ func TestAPIServersDrain(t *testing.T) {
 		{0, nil, nil}, {0, both, both},
 	} {
 		now = now.Add(step.after)
-		if got := s.update(now, step.endpoints); !slices.Equal(got, step.want) {
+		if got := s.update(now, step.endpoints, nil); !slices.Equal(got, step.want) {
 			t.Errorf("step %d: %v, want %v", i, got, step.want)
 		}
+	}
+	if got := s.update(now, both[:1], map[service.IP]bool{both[1].IP: true}); !slices.Equal(got, both[:1]) {
+		t.Errorf("a silent machine drains: %v", got)
 	}
 }
 

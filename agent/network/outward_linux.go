@@ -113,7 +113,7 @@ func (m *Manager) syncLocked(ctx context.Context) (done bool, err error) {
 			m.plan, m.version = plan, version
 		}
 		r.services, r.plan = m.services.Range(), m.plan
-		r.servers = m.api.update(time.Now(), m.plan.Servers)
+		r.servers = m.api.update(time.Now(), m.plan.Servers, m.plan.Silent)
 	}
 	if m.policies != nil {
 		if r.policies = m.policies.Plan(m.ipam.pods()); r.policies == nil {

@@ -19,8 +19,10 @@ import (
 const (
 	// damping is how long after its return a node that is lost again counts as flapping.
 	damping = 31 * time.Second
-	// settle lets Traefik's throttle of 2 s pass, and shows that no request fails without a cut.
-	settle = 2200 * time.Millisecond
+	// throttle lets Traefik catch up with the preparations. It applies one change in 2 s, and one may be waiting.
+	throttle = 4200 * time.Millisecond
+	// settle shows that no request fails without a cut.
+	settle = time.Second
 	// calm is how long no request must have failed before the cable is plugged in again.
 	calm = 2 * time.Second
 )
@@ -132,7 +134,7 @@ func (d *demo) prepareCut(ctx context.Context, victim *daemons.Host, notBefore t
 	}); err != nil {
 		return err
 	}
-	return errors.Join(d.allServersHealthy(ctx), wait(ctx, time.Until(notBefore)))
+	return errors.Join(d.allServersHealthy(ctx), wait(ctx, max(throttle, time.Until(notBefore))))
 }
 
 // spread replaces the pods until the victim has its share, without waiting for the end of a surplus or for the rebalancer.

@@ -65,7 +65,7 @@ func New(cfg Config) *Syncer {
 	cfg.Network.UseServices(services)
 	cfg.Network.UsePolicies(policies)
 	nftables := &nftablesSyncer{network: cfg.Network, problems: cfg.Problems, logger: logger}
-	routes := &routeSyncer{cfg: &cfg, logger: cfg.Logger.Named("nodes"), nftables: nftables, observer: newObserver(&cfg, services.setUnreachable, cfg.VIPs.keeper.SetIsolated)}
+	routes := &routeSyncer{cfg: &cfg, logger: cfg.Logger.Named("nodes"), nftables: nftables, observer: newObserver(&cfg, services, cfg.VIPs.keeper.SetIsolated)}
 	return &Syncer{cfg: &cfg, services: services, policies: policies, nftables: nftables, routes: routes}
 }
 

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/network/pulse"
+	"github.com/shepherd-project/shepherd/agent/network/service"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -30,26 +31,33 @@ type Heartbeat interface {
 	SetProbes(func() []wire.ProbeResult)
 }
 
+// steering keeps the connections of this node's pods away from silent machines; see Services.
+type steering interface {
+	setUnreachable(nodes map[string]bool)
+	setSilentServers(map[service.IP]bool)
+}
+
 // observer probes other machines, and acts on their silence: it reports its subjects to the servers,
 // steers this node's own connections away, and leaves a server whose machine is gone.
 type observer struct {
 	node      string
 	servers   Servers
 	heartbeat Heartbeat
-	steer     func(failed map[string]bool)
+	steering  steering
 	isolate   func(bool) // is told whether this node seems to be cut off
 	watch     *pulse.Watch
 
-	mu        sync.Mutex
-	subjects  map[string]netip.Addr // the address is invalid if the node has none
-	serverIPs []netip.Addr
-	silent    map[netip.Addr]pulse.Silence
-	reported  map[string]pulse.Silence
-	failed    map[string]bool
+	mu            sync.Mutex
+	subjects      map[string]netip.Addr // the address is invalid if the node has none
+	serverIPs     []netip.Addr
+	silent        map[netip.Addr]pulse.Silence
+	reported      map[string]pulse.Silence
+	failed        map[string]bool
+	failedServers map[service.IP]bool
 }
 
-func newObserver(cfg *Config, steer func(map[string]bool), isolate func(bool)) *observer {
-	o := &observer{node: cfg.NodeName, servers: cfg.Servers, heartbeat: cfg.Heartbeat, steer: steer, isolate: isolate}
+func newObserver(cfg *Config, steering steering, isolate func(bool)) *observer {
+	o := &observer{node: cfg.NodeName, servers: cfg.Servers, heartbeat: cfg.Heartbeat, steering: steering, isolate: isolate}
 	o.watch = pulse.NewWatch(o.setSilent)
 	return o
 }
@@ -96,7 +104,17 @@ func (o *observer) setSilent(silent map[netip.Addr]pulse.Silence) {
 	o.reportLocked()
 	if failed := pulse.Failed(silent); !maps.Equal(failed, o.failed) {
 		o.failed = failed
-		o.steer(failed)
+		o.steering.setUnreachable(failed)
+	}
+	servers := map[service.IP]bool{}
+	for _, ip := range o.serverIPs {
+		if silent[ip].State == wire.ProbeFailed {
+			servers[ip.As4()] = true // only IPv4 addresses are probed
+		}
+	}
+	if !maps.Equal(servers, o.failedServers) {
+		o.failedServers = servers
+		o.steering.setSilentServers(servers)
 	}
 }
 

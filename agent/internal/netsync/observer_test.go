@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/network/pulse"
+	"github.com/shepherd-project/shepherd/agent/network/service"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -30,6 +31,14 @@ func (s *recordedServers) Readmit(ip netip.Addr) {
 	s.avoided = slices.DeleteFunc(s.avoided, func(a netip.Addr) bool { return a == ip })
 }
 
+type recordedSteering struct {
+	nodes   map[string]bool
+	servers map[service.IP]bool
+}
+
+func (s *recordedSteering) setUnreachable(nodes map[string]bool)         { s.nodes = nodes }
+func (s *recordedSteering) setSilentServers(servers map[service.IP]bool) { s.servers = servers }
+
 func TestObserver(t *testing.T) {
 	ip := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}) }
 	var nodes []*corev1.Node
@@ -42,9 +51,9 @@ func TestObserver(t *testing.T) {
 		}
 	}
 	beat, servers := &recordedHeartbeat{}, &recordedServers{ips: []netip.Addr{ip(1), ip(2)}}
-	var steered map[string]bool
+	steered := &recordedSteering{}
 	var isolated bool
-	o := newObserver(&Config{NodeName: "n0", Heartbeat: beat, Servers: servers}, func(failed map[string]bool) { steered = failed }, func(is bool) { isolated = is })
+	o := newObserver(&Config{NodeName: "n0", Heartbeat: beat, Servers: servers}, steered, func(is bool) { isolated = is })
 	o.setNodes(nodes, others)
 	for _, step := range []struct {
 		name   string
@@ -66,11 +75,14 @@ func TestObserver(t *testing.T) {
 			}
 		}
 		o.setSilent(silent)
+		if steered.servers[ip(1).As4()] != (step.states[0] == wire.ProbeFailed) || steered.servers[ip(3).As4()] {
+			t.Errorf("%s: pods avoid the servers at %v", step.name, steered.servers)
+		}
 		var report []string
 		for _, r := range beat.probes() {
 			report = append(report, r.Node, string(r.State))
 		}
-		if got := fmt.Sprint(report, servers.avoided, steered, isolated); got != step.want {
+		if got := fmt.Sprint(report, servers.avoided, steered.nodes, isolated); got != step.want {
 			t.Errorf("%s: %s, want %s", step.name, got, step.want)
 		}
 	}

@@ -50,6 +50,7 @@ type Services struct {
 	cidr                         netip.Prefix
 	unreachable                  map[string]bool         // nodes
 	dead                         map[service.Target]bool // API servers
+	silent                       map[service.IP]bool     // their machines
 }
 
 func newServices(cfg *Config, policies *Policies, changed chan struct{}) *Services {
@@ -70,7 +71,7 @@ func (w *Services) Plan(node *service.Node, since uint64) (*service.Plan, uint64
 	if since == w.version {
 		return nil, since
 	}
-	node.Lost, node.Dead = w.unreachable, w.dead
+	node.Lost, node.Dead, node.Silent = w.unreachable, w.dead, w.silent
 	return service.Make(w.state, node), w.version
 }
 
@@ -124,6 +125,10 @@ func (w *Services) setUnreachable(nodes map[string]bool) {
 	}
 	w.update(func() { w.unreachable = nodes })
 }
+
+// setSilentServers sets the servers' machines that do not respond. Pods that watch the API there, such
+// as ingress controllers, would not learn of the loss from it.
+func (w *Services) setSilentServers(ips map[service.IP]bool) { w.update(func() { w.silent = ips }) }
 
 // SetServerReachable sets whether an API server responds. It is an endpoint of Service
 // default/kubernetes, and agents detect its loss first.

@@ -21,6 +21,8 @@ type Node struct {
 	// used only where there is no other.
 	Lost map[string]bool
 	Dead map[Target]bool
+	// Silent are the servers' machines that do not respond. Endpoints at their addresses count as Dead.
+	Silent map[IP]bool
 }
 
 // HostPort is a port of the node that leads to one of its pods.
@@ -51,6 +53,8 @@ type Plan struct {
 	// API is the front of the Service default/kubernetes, Servers are its targets.
 	API     Front
 	Servers []Target
+	// Silent is Node.Silent.
+	Silent map[IP]bool
 
 	affinity    affinity
 	sessionSets []nft.Set
@@ -90,7 +94,7 @@ func (p *planner) plan() *Plan {
 	state, node := p.state, p.node
 	p.out.Fronts = make([]nft.Element, 0, len(state.services))
 	p.out.Endpoints = make([]nft.Element, 0, 4*len(state.services))
-	p.out.affinity = affinity{}
+	p.out.affinity, p.out.Silent = affinity{}, node.Silent
 	byAge, byAddress := state.addressed()
 	for _, s := range byAddress { // which spares most of the sorting below
 		for i := range s.Ports {
@@ -316,7 +320,7 @@ func (p *planner) rank(slice *Slice, port uint16, local bool) {
 		if e.Leaving {
 			rank = 1
 		}
-		if p.node.Lost[e.Node] && e.Node != p.node.Name || p.node.Dead[t] {
+		if p.node.Lost[e.Node] && e.Node != p.node.Name || p.node.Dead[t] || p.node.Silent[t.IP] {
 			rank += 2
 		}
 		p.ranked[rank] = append(p.ranked[rank], t)
