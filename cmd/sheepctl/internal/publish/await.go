@@ -81,7 +81,7 @@ func (w *waiter) check(ctx context.Context) (string, error) {
 	} else if err != nil {
 		return "", err
 	}
-	s := site{host: w.Host, validated: in.Annotations[wire.AnnotationIssuer] == wire.IssuerACME}
+	s := site{host: w.Host, validated: in.Annotations[wire.AnnotationIssuer] == wire.IssuerACME, issued: in.Annotations[wire.AnnotationIssuer] != ""}
 	for _, a := range in.Status.LoadBalancer.Ingress {
 		s.addresses = append(s.addresses, cmp.Or(a.IP, a.Hostname))
 	}

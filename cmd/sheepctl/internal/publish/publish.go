@@ -108,8 +108,10 @@ func (o *Options) normalize() error {
 
 // checkCluster returns the Service's port. What the user may not read is left to the controllers.
 func (p *Publisher) checkCluster(ctx context.Context) (port int32, err error) {
-	if _, err := p.Client.NetworkingV1().IngressClasses().Get(ctx, wire.IngressClass, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+	if class, err := p.Client.NetworkingV1().IngressClasses().Get(ctx, wire.IngressClass, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		return 0, fmt.Errorf("the cluster has no IngressClass %s: its servers need an upgrade", wire.IngressClass)
+	} else if err == nil && class.Spec.Controller != wire.IngressController {
+		return 0, fmt.Errorf("the IngressClass %s belongs to the controller %q, not to the built-in proxy: give that controller a class of another name, then run sheepctl delete ingressclass %[1]s", wire.IngressClass, class.Spec.Controller)
 	} else if err != nil && !apierrors.IsForbidden(err) {
 		return 0, err
 	}

@@ -16,6 +16,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/cert"
 
 	"github.com/shepherd-project/shepherd/api/routetable"
@@ -138,7 +140,7 @@ func TestURLNeedsEvidence(t *testing.T) {
 			server.Config.ErrorLog = log.New(io.Discard, "", 0)
 			server.StartTLS()
 			defer server.Close()
-			s := site{host: "example.com", addresses: []string{"proxy"}, tls: true, chain: []*x509.Certificate{server.Certificate()}, validated: tc.validated}
+			s := site{host: "example.com", addresses: []string{"proxy"}, tls: true, chain: []*x509.Certificate{server.Certificate()}, validated: tc.validated, issued: true}
 			s.dial = func(_ context.Context, network, address string) (net.Conn, error) {
 				if tc.noDNS && address != "proxy:443" {
 					return nil, errors.New("no such host")
@@ -154,4 +156,41 @@ func TestURLNeedsEvidence(t *testing.T) {
 			wantError(t, err, tc.want)
 		})
 	}
+}
+
+func TestAnotherServerIsNoEvidence(t *testing.T) {
+	for name, tc := range map[string]struct {
+		address string
+		nat     bool
+		want    string
+	}{
+		"the proxy's address": {address: "127.0.0.1"},
+		"a NAT":               {address: "proxy", nat: true},
+		"the old server":      {address: "proxy", want: "example.com leads to 127.0.0.1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if tc.nat && r.Host != "example.com" {
+					http.Error(w, routetable.NoRoute, http.StatusNotFound)
+				}
+			}))
+			defer server.Close()
+			s := site{host: "example.com", addresses: []string{tc.address}, dial: func(_ context.Context, network, _ string) (net.Conn, error) {
+				return net.Dial(network, server.Listener.Addr().String())
+			}}
+			_, err := s.verify(t.Context())
+			wantError(t, err, tc.want)
+		})
+	}
+}
+
+func TestTheClassMustBeOurs(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(w, `{"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "spec": {"controller": "k8s.io/ingress-nginx"}}`)
+	}))
+	defer server.Close()
+	p := &Publisher{Options: Options{Service: "web", Host: "example.com"}, Client: kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})}
+	_, err := p.Run(t.Context())
+	wantError(t, err, `belongs to the controller "k8s.io/ingress-nginx"`)
 }

@@ -10,6 +10,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,6 +31,8 @@ type site struct {
 	chain     []*x509.Certificate // from the Secret; nil if that cannot be read
 	// validated is set if a CA has reached the cluster under the name.
 	validated bool
+	// issued is set if the cluster has made the key of the certificate, so no other server has it.
+	issued bool
 	// dial replaces the network in tests.
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -58,7 +62,13 @@ func (s site) url() string {
 // verify requests the URL, and returns the evidence. If only the proxy's own address works, that
 // is enough for a name that a CA has validated: this machine's DNS may be stale, or another network's.
 func (s site) verify(ctx context.Context) (string, error) {
-	status, err := s.get(ctx, s.host)
+	var peer string
+	status, err := s.get(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		peer, _, _ = net.SplitHostPort(info.Conn.RemoteAddr().String()) // a TCP address has a port
+	}}), s.host)
+	if err == nil && !s.isProxy(ctx, peer) {
+		err = fmt.Errorf("%s leads to %s, which does not respond as the cluster's proxy", s.host, peer)
+	}
 	if err == nil {
 		return "GET / responds with " + status, nil
 	}
@@ -73,6 +83,18 @@ func (s site) verify(ctx context.Context) (string, error) {
 	}
 	return "", err
 }
+
+// isProxy reports whether the machine that has served the URL is the proxy, or forwards to it. Behind
+// a NAT, and without a certificate that proves it, the proxy is known by its response to an unknown host.
+func (s site) isProxy(ctx context.Context, machine string) bool {
+	if s.issued && s.chain != nil || slices.Contains(s.addresses, machine) {
+		return true
+	}
+	_, err := site{host: "unpublished.invalid", dial: s.dial}.get(ctx, machine)
+	return errors.Is(err, errNoRoute)
+}
+
+var errNoRoute = errors.New("the proxy has no route for it yet")
 
 // statusError is a response that shows no working site.
 type statusError string
@@ -91,7 +113,7 @@ func (s site) get(ctx context.Context, machine string) (status string, err error
 		if dial == nil {
 			dial = new(net.Dialer).DialContext
 		}
-		return dial(ctx, network, machine+strings.TrimPrefix(address, s.host))
+		return dial(ctx, network, net.JoinHostPort(machine, strings.TrimPrefix(address, s.host+":")))
 	}
 	if s.chain != nil {
 		transport.TLSClientConfig.RootCAs = x509.NewCertPool()
@@ -114,7 +136,7 @@ func (s site) get(ctx context.Context, machine string) (status string, err error
 	}
 	if resp.StatusCode == http.StatusNotFound {
 		if body, err := io.ReadAll(io.LimitReader(resp.Body, 256)); err != nil || strings.Contains(string(body), routetable.NoRoute) {
-			return "", cmp.Or(err, errors.New("the proxy has no route for it yet"))
+			return "", cmp.Or(err, errNoRoute)
 		}
 	}
 	return status, nil
