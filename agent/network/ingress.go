@@ -39,9 +39,11 @@ func (m *Manager) ProxyAddress() netip.Addr {
 }
 
 // IsHostPort reports whether a pod has a TCP port of the node. Its traffic is redirected before any
-// listener sees it.
+// listener sees it. A port on a loopback address does not count: no client of the proxy comes there.
 func (m *Manager) IsHostPort(port uint16) bool {
-	return slices.ContainsFunc(m.ipam.hostPorts(), func(h service.HostPort) bool { return h.Protocol == unix.IPPROTO_TCP && h.Port == port })
+	return slices.ContainsFunc(m.ipam.hostPorts(), func(h service.HostPort) bool {
+		return h.Protocol == unix.IPPROTO_TCP && h.Port == port && !netip.AddrFrom4(h.IP).IsLoopback()
+	})
 }
 
 var fromProxy = nft.Rule{&expr.Meta{Key: expr.MetaKeySKUID, Register: 8}, equals(nft.Native(policy.ProxyUser)...)}

@@ -43,6 +43,14 @@ func askAsProxy(ns netns.NsHandle, address string) (source string, err error) {
 	return source, err
 }
 
+func TestALoopbackHostPortLeavesTheProxyItsPort(t *testing.T) {
+	m := &Manager{ipam: &ipam{leases: map[string]*lease{"pod": {IP: netip.MustParseAddr("10.42.1.2"), Ports: []HostPort{
+		{IP: netip.MustParseAddr("127.0.0.1"), Protocol: unix.IPPROTO_TCP, Port: 80}, {Protocol: unix.IPPROTO_TCP, Port: 443}}}}}}
+	if m.IsHostPort(80) || !m.IsHostPort(443) {
+		t.Errorf("port 80 counts: %t, port 443: %t", m.IsHostPort(80), m.IsHostPort(443))
+	}
+}
+
 func TestIngressProxyTraffic(t *testing.T) {
 	p := newPair(t)
 	onA, onB := ruled{policy.NewState()}, ruled{policy.NewState()}

@@ -19,6 +19,8 @@ const (
 	PortServed PortState = "served"
 	PortInUse  PortState = "in use"
 	PortFailed PortState = "failed"
+	// PortFrozen is served with earlier routes, because the node does not admit the current table.
+	PortFrozen PortState = "frozen"
 )
 
 // Evidence is what a node reports about its proxy's ports, in the condition wire.NodeIngressReady.
@@ -49,7 +51,7 @@ func EvidenceOf(node *corev1.Node) Evidence {
 		for part := range strings.SplitSeq(c.Message, "; ") {
 			number, state, _ := strings.Cut(strings.TrimPrefix(part, "port "), ": ")
 			port, err := strconv.ParseUint(number, 10, 16)
-			if err == nil && slices.Contains([]PortState{PortServed, PortInUse, PortFailed}, PortState(state)) {
+			if err == nil && slices.Contains([]PortState{PortServed, PortInUse, PortFailed, PortFrozen}, PortState(state)) {
 				e[uint16(port)] = PortState(state)
 			}
 		}
@@ -57,7 +59,12 @@ func EvidenceOf(node *corev1.Node) Evidence {
 	return e
 }
 
-// Serves reports whether all the ports are served.
+// Serves reports whether all the ports are served with the current routes.
 func (e Evidence) Serves(ports ...uint16) bool {
 	return !slices.ContainsFunc(ports, func(port uint16) bool { return e[port] != PortServed })
+}
+
+// Accepts reports whether all the ports are served, with the current routes or earlier ones.
+func (e Evidence) Accepts(ports ...uint16) bool {
+	return !slices.ContainsFunc(ports, func(port uint16) bool { return e[port] != PortServed && e[port] != PortFrozen })
 }

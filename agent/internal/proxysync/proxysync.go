@@ -34,6 +34,8 @@ const (
 	upgradeDrain, stopDrain = 24 * time.Hour, 30 * time.Second
 	// maxDraining limits the earlier proxies that still have connections.
 	maxDraining = 4
+	// maxFailedStarts is how many starts in a row may fail while new connections wait for a proxy.
+	maxFailedStarts = 3
 )
 
 // Network is the part of network.Manager that concerns the proxy.
@@ -51,6 +53,9 @@ type Config struct {
 	// Cgroup is that of the proxy, relative to the mount point. Scope, if not nil, is used instead.
 	Cgroup string
 	Scope  *systemd.Scope
+	// PortWait is how long a port must have been free after another program had it, so that the proxy
+	// does not take it during that program's restart. The default is a minute.
+	PortWait time.Duration
 
 	Network  Network
 	Problems *problem.Set
@@ -67,6 +72,8 @@ type Port struct {
 	Err error
 	// InUse is whether Err is due to another program on the port.
 	InUse bool
+	// Frozen is whether the proxy has an earlier table, because the current one is too large.
+	Frozen bool
 }
 
 // Syncer keeps the proxy up to date. One goroutine calls Run, and any may call the other methods.
@@ -79,11 +86,14 @@ type Syncer struct {
 	adopted  bool
 	admitted *routetable.Table
 	sockets  sockets
+	others   otherPrograms
+	refused  map[uint16]error // why ports are not served
 	current  *process
 	draining []*process // the oldest first
 	restarts loop.Backoff
 	startAt  time.Time // of the next proxy, at the earliest
 	startErr error
+	failures int // of starts, in a row
 	saved    savedTable
 	savedAt  time.Time
 
@@ -96,6 +106,7 @@ type Syncer struct {
 // New returns a Syncer with the table of the previous agent, if there is one. It starts nothing.
 func New(cfg Config) *Syncer {
 	s := &Syncer{cfg: cfg, kick: make(chan struct{}, 1), sockets: sockets{}, restarts: loop.Backoff{Base: 100 * time.Millisecond, Limit: 10 * time.Second}}
+	s.others = otherPrograms{wait: cmp.Or(cfg.PortWait, time.Minute), seen: map[uint16]time.Time{}}
 	// Before the network's first sync, which would otherwise remove the rules of a running proxy.
 	s.cfg.Network.SetProxyPorts(s.load())
 	return s
@@ -126,38 +137,49 @@ func (s *Syncer) Run(ctx context.Context) {
 
 func (s *Syncer) sync(ctx context.Context) {
 	s.mu.Lock()
-	table := s.table
+	wanted := s.table
 	s.mu.Unlock()
-	if table == nil {
+	if wanted == nil {
 		return
 	}
-	table, tooLarge := s.admit(table)
+	table, tooLarge := s.admit(wanted)
 	if table == nil { // a running proxy keeps what it has
-		s.publish(&routetable.Table{}, nil, tooLarge)
+		s.publish(wanted, false, tooLarge)
 		return
 	}
 	err := s.adopt(ctx)
-	var refused map[uint16]error
 	if err == nil {
-		refused = s.sockets.open(table.Listeners, s.cfg.Network.IsHostPort)
-		s.cfg.Network.SetProxyPorts(s.sockets.addresses())
-		err = s.serve(ctx, table)
+		if !s.cannotStart() {
+			s.open(table.Listeners)
+		}
+		if err = s.serve(ctx, table); s.cannotStart() {
+			s.open(nil) // a client that is refused can try another node
+		}
 	}
 	if ctx.Err() != nil {
 		return
 	}
-	s.publish(table, refused, cmp.Or(err, tooLarge))
+	s.publish(table, tooLarge != nil, cmp.Or(err, tooLarge))
 	s.syncDraining(ctx, table)
 	if time.Since(s.savedAt) >= syncInterval/2 {
 		s.save(table)
 	}
 }
 
+func (s *Syncer) open(listeners []routetable.Listener) {
+	s.refused = s.sockets.open(listeners, s.cfg.Network.IsHostPort, &s.others)
+	s.cfg.Network.SetProxyPorts(s.sockets.addresses())
+}
+
+// cannotStart reports whether the sockets stay closed until a proxy has started.
+func (s *Syncer) cannotStart() bool { return s.current == nil && s.failures >= maxFailedStarts }
+
 // serve makes a proxy of this agent's version serve the table. After an error s.current is nil,
 // unless an earlier proxy still serves.
 func (s *Syncer) serve(ctx context.Context, table *routetable.Table) error {
-	if len(s.sockets) == 0 {
+	if len(table.Listeners) == 0 || len(s.sockets) == 0 && !s.cannotStart() {
 		s.retire(ctx, stopDrain)
+		s.failures = 0
 		return nil
 	}
 	var err error
@@ -183,6 +205,9 @@ func (s *Syncer) serve(ctx context.Context, table *routetable.Table) error {
 	s.startAt = time.Now().Add(s.restarts.Next())
 	next, err := s.start(ctx)
 	if err == nil {
+		if s.cannotStart() {
+			s.open(table.Listeners)
+		}
 		if err = next.apply(ctx, table, s.sockets); err != nil && ctx.Err() == nil {
 			next.kill()
 		} else if err != nil {
@@ -190,8 +215,10 @@ func (s *Syncer) serve(ctx context.Context, table *routetable.Table) error {
 		}
 	}
 	if s.startErr = err; err != nil {
+		s.failures++
 		return err
 	}
+	s.failures = 0
 	s.cfg.Logger.Info("the ingress proxy is ready", "pid", next.pid, "addresses", s.sockets.addresses())
 	s.retire(ctx, upgradeDrain)
 	s.current = next
@@ -219,12 +246,12 @@ func (s *Syncer) syncDraining(ctx context.Context, table *routetable.Table) {
 	}
 }
 
-// publish makes the result of a sync known. refused has the ports that could not be opened.
-func (s *Syncer) publish(table *routetable.Table, refused map[uint16]error, failure error) {
+// publish makes the result of a sync known.
+func (s *Syncer) publish(table *routetable.Table, frozen bool, failure error) {
 	var ports []Port
 	var causes []string
 	for _, l := range table.Listeners {
-		port := Port{Address: l.Address, Port: l.Port, Err: refused[l.Port]}
+		port := Port{Address: l.Address, Port: l.Port, Err: s.refused[l.Port], Frozen: frozen}
 		if port.InUse = errors.Is(port.Err, errInUse); port.Err != nil {
 			causes = append(causes, port.Err.Error())
 		} else if s.current == nil || s.current.table != table {
@@ -245,7 +272,7 @@ func (s *Syncer) publish(table *routetable.Table, refused map[uint16]error, fail
 	}
 	s.mu.Lock()
 	changed := !slices.EqualFunc(ports, s.ports, func(a, b Port) bool {
-		return a.Address == b.Address && a.Port == b.Port && fmt.Sprint(a.Err) == fmt.Sprint(b.Err)
+		return a.Address == b.Address && a.Port == b.Port && a.Frozen == b.Frozen && fmt.Sprint(a.Err) == fmt.Sprint(b.Err)
 	})
 	s.ports, s.serving = ports, s.current
 	s.mu.Unlock()
@@ -275,6 +302,7 @@ func (s *Syncer) adopt(ctx context.Context) (err error) {
 		_, fds, err := p.call(ctx, &proxy.Request{Sockets: true}, nil)
 		s.sockets.adopt(fds)
 		if err != nil {
+			s.others.released = time.Now()
 			s.cfg.Logger.Warn("cannot take over the sockets of an ingress proxy: connections may be refused while it is replaced", "pid", p.pid, "error", err)
 		}
 		if p.draining {
@@ -305,6 +333,6 @@ func (s *Syncer) release() {
 			p.close()
 		}
 	}
-	s.sockets.open(nil, nil)
+	s.sockets.open(nil, nil, &s.others)
 	s.adopted, s.current, s.draining = false, nil, nil
 }

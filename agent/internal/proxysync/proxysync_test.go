@@ -55,7 +55,7 @@ func newNode(t testing.TB) *node {
 	rand.Read(ip[2:])
 	n := &node{t: t, address: netip.AddrPortFrom(netip.AddrFrom4(ip), 18033)}
 	n.cfg = Config{Dir: filepath.Join(t.TempDir(), "proxy"), LogDir: filepath.Join(t.TempDir(), "log"), Cgroup: "shepherd-test-" + strings.ToLower(rand.Text()[:8]),
-		Network: &n.network, Problems: problem.NewSet(), Logger: hclog.New(&hclog.LoggerOptions{Output: t.Output(), Level: hclog.Warn})}
+		PortWait: time.Millisecond, Network: &n.network, Problems: problem.NewSet(), Logger: hclog.New(&hclog.LoggerOptions{Output: t.Output(), Level: hclog.Warn})}
 	t.Cleanup(func() {
 		if output, _ := os.ReadFile(filepath.Join(n.cfg.Dir, "crash.log")); len(output) > 0 {
 			t.Errorf("the proxy wrote: %s", output)
@@ -173,6 +173,7 @@ func TestProxyLifecycle(t *testing.T) {
 	s.Set(n.table(says(strings.Repeat("x", maxTableBytes))))
 	n.await("the table is refused", func() bool { return strings.Contains(fmt.Sprint(n.cfg.Problems.List()), "exceeds") })
 	n.awaitProxy(s, 0)
+	n.await("the port is reported as frozen", func() bool { return s.Ports()[0].Frozen })
 
 	stop()
 	n.want(n.post(reconnecting), "one")
@@ -197,6 +198,59 @@ func TestProxyLifecycle(t *testing.T) {
 	n.network.hostPort.Store(uint32(n.address.Port()))
 	s.Set(n.table(says("two")))
 	n.await("the hostPort is reported", func() bool { return strings.Contains(fmt.Sprint(s.Ports()), "hostPort") })
+}
+
+func TestAProxyThatCannotStartHasNoSockets(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	obstacle := filepath.Join(n.cfg.Dir, "crash.log")
+	if err := os.MkdirAll(obstacle, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	s, _ := n.run("v1")
+	s.Set(n.table(says("one")))
+	n.await("the sockets are closed", func() bool { return len(s.Ports()) == 1 && n.network.ports.Load() == 0 })
+	n.want(fmt.Sprint(s.Ports()), "is a directory")
+	if err := os.Remove(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	n.awaitProxy(s, 0)
+	n.want(n.post(reconnecting), "one")
+}
+
+func TestPortsOfOthers(t *testing.T) {
+	n := newNode(t)
+	n.cfg.PortWait = time.Hour
+	s, listeners, port := New(n.cfg), n.table(says("one")).Listeners, n.address.Port()
+	defer s.open(nil)
+	want := func(refusal string, sockets int) {
+		t.Helper()
+		s.open(listeners)
+		if n.want(fmt.Sprint(s.refused[port]), refusal); len(s.sockets) != sockets {
+			t.Fatalf("the sockets are %v", s.sockets)
+		}
+	}
+	for range 2 { // the program restarts
+		other, err := net.Listen("tcp", n.address.String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		want("is in use by another program", 0)
+		other.Close()
+		want("may be restarting", 0)
+	}
+	s.others.seen[port] = time.Now().Add(-time.Hour)
+	want("<nil>", 1)
+	n.network.hostPort.Store(uint32(port))
+	want("hostPort", 1)
+}
+
+func TestATableThatWasNeverAdmittedIsReported(t *testing.T) {
+	n := newNode(t)
+	s := New(n.cfg)
+	s.Set(n.table(says(strings.Repeat("x", maxTableBytes))))
+	s.sync(t.Context())
+	n.want(fmt.Sprint(s.Ports()), "exceeds")
 }
 
 func TestUpgradeDropsNoRequest(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -22,16 +23,57 @@ func (s sockets) addresses() []netip.AddrPort {
 	return slices.SortedFunc(maps.Keys(s), netip.AddrPort.Compare)
 }
 
-// open makes the sockets those of the listeners, and returns why ports could not be opened.
-func (s sockets) open(listeners []routetable.Listener, isHostPort func(uint16) bool) (refused map[uint16]error) {
+// closeDelay is how long a proxy may still have a socket that the agent has let go of.
+const closeDelay = 5 * time.Second
+
+// otherPrograms remembers which ports others have had.
+type otherPrograms struct {
+	wait     time.Duration
+	seen     map[uint16]time.Time // when each port was last in use
+	released time.Time            // when the agent last let go of a socket
+}
+
+// listen opens a socket, unless another program has had the port lately.
+func (o *otherPrograms) listen(address netip.AddrPort) (fd int, err error) {
+	port := address.Port()
+	last, had := o.seen[port]
+	// Until the wait is over the socket is only bound, so it gets none of the other program's clients.
+	waiting := had && time.Since(last) < o.wait
+	switch fd, err = bind(address); {
+	case err == nil && waiting:
+		proxy.CloseDescriptors([]int{fd})
+		return -1, fmt.Errorf("TCP port %d was %w by another program, which may be restarting: the proxy takes it once it has been free for %v", port, errInUse, o.wait)
+	case err == nil:
+		if err = unix.Listen(fd, 1<<16-1); err == nil { // net.core.somaxconn limits the backlog
+			delete(o.seen, port)
+			return fd, nil
+		}
+		proxy.CloseDescriptors([]int{fd})
+	}
+	if !errors.Is(err, unix.EADDRINUSE) {
+		return -1, fmt.Errorf("listen on TCP port %d: %w", port, err)
+	}
+	if had || time.Since(o.released) > closeDelay {
+		o.seen[port] = time.Now()
+	}
+	return -1, fmt.Errorf("TCP port %d is %w by another program, which `ss -ltnp sport = :%d` names", port, errInUse, port)
+}
+
+// open makes the sockets those of the listeners, and returns why ports cannot be served.
+func (s sockets) open(listeners []routetable.Listener, isHostPort func(uint16) bool, others *otherPrograms) (refused map[uint16]error) {
 	refused = map[uint16]error{}
 	wanted := map[netip.AddrPort]bool{}
 	for i := range listeners {
-		if port := listeners[i].Port; isHostPort(port) {
+		address := proxy.ListenAddress(&listeners[i])
+		if port := address.Port(); isHostPort(port) {
 			refused[port] = fmt.Errorf("TCP port %d is %w as the hostPort of a pod", port, errInUse)
-		} else {
-			wanted[proxy.ListenAddress(&listeners[i])] = true
+			// An open socket stays: it is what makes the node refuse a new pod's hostPort.
+			if _, have := s[address]; !have {
+				others.seen[port] = time.Now()
+				continue
+			}
 		}
+		wanted[address] = true
 	}
 	for address := range wanted { // a socket for all addresses serves the single ones too
 		if all := netip.AddrPortFrom(netip.IPv6Unspecified(), address.Port()); address != all && wanted[all] {
@@ -42,6 +84,7 @@ func (s sockets) open(listeners []routetable.Listener, isHostPort func(uint16) b
 		if !wanted[address] {
 			proxy.CloseDescriptors([]int{fd})
 			delete(s, address)
+			others.released = time.Now()
 		}
 	}
 	for _, address := range slices.SortedFunc(maps.Keys(wanted), netip.AddrPort.Compare) {
@@ -53,35 +96,32 @@ func (s sockets) open(listeners []routetable.Listener, isHostPort func(uint16) b
 			refused[port] = fmt.Errorf("TCP port %d is beyond the limit of %d ports", port, proxy.MaxSockets)
 			continue
 		}
-		switch fd, err := listen(address); {
-		case errors.Is(err, unix.EADDRINUSE):
-			refused[port] = fmt.Errorf("TCP port %d is %w by another program, which `ss -ltnp sport = :%d` names", port, errInUse, port)
-		case err != nil:
-			refused[port] = fmt.Errorf("listen on TCP port %d: %w", port, err)
-		default:
+		if fd, err := others.listen(address); err != nil {
+			refused[port] = err
+		} else {
 			s[address] = fd
 		}
 	}
 	return refused
 }
 
-// listen opens a socket, also at an address that the node does not have yet.
-func listen(address netip.AddrPort) (int, error) {
+// bind opens a socket, also at an address that the node does not have yet.
+func bind(address netip.AddrPort) (int, error) {
 	if address.Port() == 0 {
 		return -1, unix.EINVAL
 	}
 	ip, port := address.Addr(), int(address.Port())
 	if ip.Is4() {
-		return listenAt(unix.AF_INET, &unix.SockaddrInet4{Addr: ip.As4(), Port: port})
+		return bindAt(unix.AF_INET, &unix.SockaddrInet4{Addr: ip.As4(), Port: port})
 	}
-	fd, err := listenAt(unix.AF_INET6, &unix.SockaddrInet6{Addr: ip.As16(), Port: port})
+	fd, err := bindAt(unix.AF_INET6, &unix.SockaddrInet6{Addr: ip.As16(), Port: port})
 	if errors.Is(err, unix.EAFNOSUPPORT) && ip.IsUnspecified() {
-		return listenAt(unix.AF_INET, &unix.SockaddrInet4{Port: port})
+		return bindAt(unix.AF_INET, &unix.SockaddrInet4{Port: port})
 	}
 	return fd, err
 }
 
-func listenAt(family int, address unix.Sockaddr) (int, error) {
+func bindAt(family int, address unix.Sockaddr) (int, error) {
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return -1, err
@@ -92,9 +132,6 @@ func listenAt(family int, address unix.Sockaddr) (int, error) {
 	}
 	if err == nil {
 		err = unix.Bind(fd, address)
-	}
-	if err == nil {
-		err = unix.Listen(fd, 1<<16-1) // net.core.somaxconn limits the backlog
 	}
 	if err != nil {
 		return -1, errors.Join(err, unix.Close(fd))

@@ -114,6 +114,8 @@ func (s *Syncer) Condition() (c *corev1.NodeCondition, known bool) {
 	evidence := ingress.Evidence{}
 	for _, p := range s.cfg.Proxy.Ports() {
 		switch {
+		case p.Err == nil && p.Frozen:
+			evidence[p.Port] = ingress.PortFrozen
 		case p.Err == nil:
 			evidence[p.Port] = ingress.PortServed
 		case p.InUse:

@@ -212,10 +212,10 @@ func TestOnlyAnIngressNodeWatches(t *testing.T) {
 		}
 		w.want("with the mark", w.mark(wire.IngressOnly), "a/first 10.42.0.1:8080")
 		w.step(func() {
-			w.ports = []proxysync.Port{{Port: 80}, {Port: 443, Err: errors.New("in use"), InUse: true}}
+			w.ports = []proxysync.Port{{Port: 80}, {Port: 443, Err: errors.New("in use"), InUse: true}, {Port: 8000, Frozen: true}}
 			w.failing["grant"] = apierrors.NewNotFound(schema.GroupResource{}, "")
 		})
-		if c, _ := w.syncer.Condition(); c.Status != corev1.ConditionFalse || c.Message != "port 80: served; port 443: in use" || slices.Contains(w.watching(), "gateway") {
+		if c, _ := w.syncer.Condition(); c.Status != corev1.ConditionFalse || c.Message != "port 80: served; port 443: in use; port 8000: frozen" || slices.Contains(w.watching(), "gateway") {
 			t.Errorf("the condition is %v, and the watches are %v", c, w.watching())
 		}
 		w.want("with Gateway API but no ReferenceGrants", w.mark(wire.IngressWithGateways), "a/first 10.42.0.1:8080")
