@@ -23,10 +23,11 @@ type Slice struct {
 	Endpoints []routetable.Endpoint
 }
 
-// IsHandWritten reports what Slice.HandWritten does.
+// IsHandWritten reports what Slice.HandWritten does. The leader does not update a terminating slice,
+// which a finalizer can keep until other pods have its addresses.
 func IsHandWritten(s *discoveryv1.EndpointSlice) bool {
 	_, marked := s.Annotations[wire.AnnotationHandWritten]
-	return marked || s.Labels[discoveryv1.LabelManagedBy] != wire.EndpointsManager
+	return marked || s.DeletionTimestamp != nil || s.Labels[discoveryv1.LabelManagedBy] != wire.EndpointsManager
 }
 
 // ReduceSlice returns nil for a slice that belongs to no Service, or has no IP addresses.
@@ -59,10 +60,28 @@ func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 func (r *Result) Endpoints(slicesOf func(Name) []*Slice) *routetable.Table {
 	table := *r.Table
 	table.Backends = make(map[string]routetable.Backend, len(r.Backends))
+	backends, endpoints := map[string]int{}, map[string]int{} // by namespace
 	for key, port := range r.Backends {
-		table.Backends[key] = port.backend(slicesOf(port.Service), r.Recorded[port.Service.Namespace][wire.GrantedAddresses])
+		namespace := port.Service.Namespace
+		table.Backends[key] = port.backend(slicesOf(port.Service), r.Recorded[namespace][wire.GrantedAddresses])
+		backends[namespace]++
+		endpoints[namespace] += len(table.Backends[key].Endpoints)
+	}
+	for key, port := range r.Backends {
+		if namespace := port.Service.Namespace; endpoints[namespace] > namespaceEndpoints {
+			table.Backends[key] = healthiest(table.Backends[key], max(1, namespaceEndpoints/backends[namespace]))
+		}
 	}
 	return &table
+}
+
+// healthiest leaves a backend at most n endpoints.
+func healthiest(b routetable.Backend, n int) routetable.Backend {
+	if len(b.Endpoints) > n {
+		slices.SortStableFunc(b.Endpoints, func(x, y routetable.Endpoint) int { return health(y) - health(x) })
+		b.Endpoints = slices.Clone(b.Endpoints[:n])
+	}
+	return b
 }
 
 func (p ServicePort) backend(all []*Slice, granted map[string]bool) routetable.Backend {

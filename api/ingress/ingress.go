@@ -147,9 +147,12 @@ func wildcardOf(name string) hostName {
 
 func (t *ingressTranslator) chargeAll() *Problem {
 	spec, cost := &t.Object.Spec, usage{nameBytes: nameBytes(t.Object.Name)}
+	longestKey := 0
 	for _, tls := range spec.TLS {
 		cost.nameBytes += nameBytes(tls.SecretName)
+		longestKey = max(longestKey, len(t.Object.Namespace)+1+len(tls.SecretName))
 	}
+	cost.ruleBytes = len(t.hosts) * min(len(spec.TLS), maxCertificates) * longestKey // each host names its certificates
 	perRule := ruleOverhead + partOverhead + len(t.route)
 	for _, host := range t.hosts {
 		paths := t.paths[host]

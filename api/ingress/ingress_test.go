@@ -181,7 +181,9 @@ func TestBackends(t *testing.T) {
 	}
 	forged := slice(wire.EndpointsManager, true, "10.42.9.9")
 	forged.Annotations = map[string]string{wire.AnnotationHandWritten: "true"}
-	all := []*Slice{ReduceSlice(slice(wire.EndpointsManager, false, "10.42.0.1", "10.42.0.2")), ReduceSlice(slice(wire.EndpointsManager, true, "10.42.0.1", "127.0.0.1", "169.254.1.1")),
+	terminating := slice(wire.EndpointsManager, true, "10.42.9.8")
+	terminating.DeletionTimestamp = &metav1.Time{}
+	all := []*Slice{ReduceSlice(terminating), ReduceSlice(slice(wire.EndpointsManager, false, "10.42.0.1", "10.42.0.2")), ReduceSlice(slice(wire.EndpointsManager, true, "10.42.0.1", "127.0.0.1", "169.254.1.1")),
 		ReduceSlice(slice("me", true, "10.42.0.3", "10.42.0.4")), ReduceSlice(forged)}
 	c.result.Recorded["a"] = Grants{wire.GrantedAddresses: {"10.42.0.3": true}}
 	want := routetable.Backend{Protocol: routetable.H2C, Endpoints: []routetable.Endpoint{
@@ -230,7 +232,7 @@ func TestSmallObjectsCannotMakeALargeTable(t *testing.T) {
 		c.route(fmt.Sprint("b/pattern", n), "b/g", fmt.Sprintf("rules: [{matches: [{path: {type: RegularExpression, value: %q}}]}]", pattern))
 	}
 	c.settle()
-	c.expectProblem(repeated, "8 MiB of rules", false)
+	c.expectProblem(repeated, "4 MiB of rules", false)
 	if got := c.parents(); !slices.Equal(got, []string{"TooManyRoutes", "UnsupportedValue", "UnsupportedValue", ""}) {
 		t.Errorf("the routes are rejected for %q", got)
 	}

@@ -13,13 +13,16 @@ import (
 type usage struct{ rules, ruleBytes, nameBytes, certificateBytes int }
 
 var (
-	// namespaceLimit also keeps a namespace's grants within a ConfigMap.
-	namespaceLimit = usage{rules: 50000, ruleBytes: 8 << 20, nameBytes: 512 << 10, certificateBytes: 32 << 20}
+	// namespaceLimit keeps a namespace's grants within a ConfigMap. With namespaceEndpoints, it keeps
+	// its part of the table below the 16 MiB that the smallest node admits.
+	namespaceLimit = usage{rules: 50000, ruleBytes: 4 << 20, nameBytes: 512 << 10, certificateBytes: 6 << 20}
 	// tableLimit keeps the table within what the proxy accepts.
 	tableLimit = usage{rules: 500000, ruleBytes: 64 << 20, nameBytes: 16 << 20, certificateBytes: 96 << 20}
 )
 
 const (
+	// namespaceEndpoints limits the endpoints of a namespace, counted for each Service port.
+	namespaceEndpoints = 50000
 	// What a name, a rule, and a header or target within it cost beside their text.
 	nameOverhead, ruleOverhead, partOverhead = 32, 192, 48
 	// maxInstructions limits a compiled regular expression, and instructionBytes is what one costs.

@@ -10,6 +10,9 @@ import (
 // maxTableBytes keeps a table within one control message, even if JSON escapes each byte as six.
 const maxTableBytes = 40 << 20
 
+// tableBudget is the size of the largest table for a proxy with that much memory.
+func tableBudget(memory int64) int64 { return min(memory/16, maxTableBytes) }
+
 // admit returns the table to serve. One that could exhaust the proxy's memory would end each
 // proxy that gets it, so the last admitted one stays, which may be nil.
 func (s *Syncer) admit(table *routetable.Table) (*routetable.Table, error) {
@@ -20,7 +23,7 @@ func (s *Syncer) admit(table *routetable.Table) (*routetable.Table, error) {
 	if err != nil {
 		return s.admitted, err
 	}
-	if limit := min(memory/16, maxTableBytes); remaining(reflect.ValueOf(table), limit) < 0 {
+	if limit := tableBudget(memory); remaining(reflect.ValueOf(table), limit) < 0 {
 		return s.admitted, fmt.Errorf("the routing table exceeds %d MiB, so the previous one stays: remove very large Ingresses or routes", limit>>20)
 	}
 	s.admitted = table

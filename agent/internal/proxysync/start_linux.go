@@ -31,6 +31,7 @@ const (
 	// shutdownDrain is how long requests in flight may take when the host shuts down.
 	shutdownDrain = 2 * time.Second
 	maxCrashLog   = 1 << 20
+	minMemory     = 256 << 20
 )
 
 // ownProgram identifies the agent's program by its file: a hash would read 70 MB.
@@ -48,7 +49,7 @@ func memoryLimit() (int64, error) {
 	if err := unix.Sysinfo(&info); err != nil {
 		return 0, fmt.Errorf("read the machine's memory size: %w", err)
 	}
-	return min(max(int64(info.Totalram)*int64(info.Unit)/4, 256<<20), 4<<30), nil
+	return min(max(int64(info.Totalram)*int64(info.Unit)/4, minMemory), 4<<30), nil
 }
 
 // crashLog has the standard error of the proxies. It is outside their root, where root opens nothing.

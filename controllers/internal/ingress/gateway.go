@@ -142,7 +142,7 @@ func (p *pass) gatewayStatus(r *routes.GatewayReport) *gatewayv1.GatewayStatus {
 		}
 	}
 	if len(served) > 0 {
-		for _, address := range p.front.addresses(served...) {
+		for _, address := range p.front.addresses(publishedAddresses(r.Object), served...) {
 			status.Addresses, waiting = append(status.Addresses, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.IPAddressType), Value: address}), nil
 		}
 	}
@@ -163,22 +163,33 @@ func (p *pass) listenerStatus(r *routes.GatewayReport, l *routes.ListenerReport)
 	if l.TakesHTTPRoutes {
 		status.SupportedKinds = append(status.SupportedKinds, gatewayv1.RouteGroupKind{Group: new(gatewayv1.Group(gatewayv1.GroupName)), Kind: routes.KindHTTPRoute})
 	}
-	rejected := cmp.Or(l.Rejected, l.Conflict)
-	if !l.Usable() {
-		unusable = withReason(gatewayv1.ListenerReasonInvalid, cmp.Or(r.Rejected, rejected, l.BadReference))
-	} else if len(p.front.addresses(l.Port)) == 0 {
-		rejected = p.front.portProblem(l.Port)
-		unserved = withReason(gatewayv1.ListenerReasonPending, cmp.Or(rejected, p.front.waitProblem()))
-	}
 	var old []metav1.Condition
 	for _, before := range r.Object.Status.Listeners {
 		if before.Name == l.Spec.Name {
 			old = before.Conditions
 		}
 	}
+	var published []string
+	if meta.IsStatusConditionTrue(old, programmed) {
+		published = publishedAddresses(r.Object)
+	}
+	rejected := cmp.Or(l.Rejected, l.Conflict)
+	if !l.Usable() {
+		unusable = withReason(gatewayv1.ListenerReasonInvalid, cmp.Or(r.Rejected, rejected, l.BadReference))
+	} else if len(p.front.addresses(published, l.Port)) == 0 {
+		rejected = p.front.portProblem(l.Port)
+		unserved = withReason(gatewayv1.ListenerReasonPending, cmp.Or(rejected, p.front.waitProblem()))
+	}
 	status.Conditions = p.conditions(r.Object, old, condition(accepted, rejected), condition(resolvedRefs, l.BadReference),
 		condition(programmed, cmp.Or(unusable, unserved)), trouble(gatewayv1.ListenerConditionConflicted, l.Conflict))
 	return status, unusable, unserved
+}
+
+func publishedAddresses(g *gatewayv1.Gateway) (addresses []string) {
+	for _, a := range g.Status.Addresses {
+		addresses = append(addresses, a.Value)
+	}
+	return addresses
 }
 
 func isOurs(parent gatewayv1.RouteParentStatus) bool {

@@ -174,7 +174,11 @@ func (p *pass) planIngresses() {
 	for _, r := range p.result.Ingresses {
 		var addresses []string
 		if len(r.Ports) > 0 {
-			addresses = p.front.addresses(r.Ports...)
+			var published []string
+			for _, in := range r.Object.Status.LoadBalancer.Ingress {
+				published = append(published, in.IP)
+			}
+			addresses = p.front.addresses(published, r.Ports...)
 			if problem := p.front.portProblem(r.Ports...); problem != nil {
 				p.warn(r.Object, problem)
 			} else if len(addresses) == 0 {

@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	routes "github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
@@ -98,7 +99,7 @@ func (f *fixture) edit(node int, change func(*corev1.Node)) {
 
 func (f *fixture) report(node int, e routes.Evidence) {
 	f.edit(node, func(n *corev1.Node) {
-		n.Status.Conditions = nil
+		n.Status.Conditions, n.Status.DeclaredFeatures = nil, []string{nodefeature.Observer}
 		plantest.AsReady(n)
 		n.Status.Conditions = append(n.Status.Conditions, e.Condition())
 	})
@@ -212,6 +213,35 @@ func TestTheVIPStaysOnANodeThatServes(t *testing.T) {
 	})
 }
 
+func TestADowngradedAgentGivesNoEvidence(t *testing.T) {
+	inCluster(t, 2, func(t *testing.T, f *fixture) {
+		i := f.ingress("default", wire.IngressClass, "a.org")
+		f.report(0, serving)
+		f.report(1, serving)
+		f.edit(0, func(n *corev1.Node) { n.Status.DeclaredFeatures = nil })
+		f.wantAddresses(i, "192.0.2.2")
+	})
+}
+
+func TestAFrozenTableServesOnlyEarlierRoutes(t *testing.T) {
+	for _, address := range []string{"192.0.2.1", "192.0.2.100"} {
+		inCluster(t, 1, func(t *testing.T, f *fixture) {
+			if address == "192.0.2.100" {
+				f.allowVIPs()
+			}
+			earlier := f.ingress("default", wire.IngressClass, "a.org")
+			f.report(0, serving)
+			f.report(0, routes.Evidence{80: routes.PortFrozen})
+			f.WantEvents("PortUnavailable", 1, "too large for node n0")
+			later := f.ingress("other", wire.IngressClass, "b.org")
+			f.wantAddresses(earlier, address)
+			f.wantAddresses(later, "")
+			f.report(0, serving)
+			f.wantAddresses(later, address)
+		})
+	}
+}
+
 func TestGrantsOutlastTheLeader(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, f *fixture) {
 		older := f.ingress("other", wire.IngressClass, "b.org")
@@ -317,6 +347,8 @@ func TestGatewayAPIInstalledLater(t *testing.T) {
 		f.report(0, routes.Evidence{8080: routes.PortServed})
 		f.wantStatus(gateways, "default", "web", `"value":"192.0.2.1"`, "!False")
 		f.wantStatus(httpRoutes, "default", "web", "!False")
+		f.report(0, routes.Evidence{8080: routes.PortFrozen})
+		f.wantStatus(gateways, "default", "web", `"value":"192.0.2.1"`, "!False")
 
 		plantest.Remove(f.Cluster, gateway)
 		f.settle()

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	routes "github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -22,11 +23,14 @@ const automaticNodes = 3
 type nodeSummary struct {
 	mark, address                    string
 	labeled, excluded, tainted, live bool
+	// reports is false for an agent from before the proxy, which leaves the condition as it finds it.
+	reports bool
 }
 
 func summarize(node *corev1.Node) nodeSummary {
 	s := nodeSummary{mark: node.Annotations[wire.AnnotationIngressNode],
 		live: nodeutil.ReadyStatus(node) == corev1.ConditionTrue && wire.VerdictOf(node) == wire.Reachable && node.DeletionTimestamp == nil}
+	s.reports = slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) // it came with the proxy
 	_, s.labeled = node.Labels[wire.LabelIngressRole]
 	_, s.excluded = node.Labels[corev1.LabelNodeExcludeBalancers]
 	s.tainted = slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return !strings.HasPrefix(t.Key, "node.kubernetes.io/") })
@@ -42,7 +46,7 @@ func summarize(node *corev1.Node) nodeSummary {
 type ingressNode struct {
 	*corev1.Node
 	nodeSummary
-	evidence routes.Evidence // empty unless it is live and marked
+	evidence routes.Evidence // empty unless it is live, is marked and reports
 }
 
 // chooseNodes returns the labeled nodes. Without any, it keeps the marked ones, also lost ones,
@@ -93,7 +97,7 @@ func (p *pass) planNodes() (settled bool) {
 		mark = wire.IngressWithGateways
 	}
 	for _, n := range p.front.nodes {
-		if marks[n.Name] = mark; n.live && n.mark != "" && n.address != "" {
+		if marks[n.Name] = mark; n.live && n.reports && n.mark != "" && n.address != "" {
 			n.evidence = routes.EvidenceOf(n.Node)
 		}
 	}
@@ -129,14 +133,18 @@ type front struct {
 	vip, vipOwner string
 }
 
-// addresses returns where there is evidence that all the ports are served.
-func (f *front) addresses(ports ...uint16) (addresses []string) {
+// addresses returns where there is evidence that all the ports are served. A node with a frozen table
+// counts only for an object that has its address already, among published.
+func (f *front) addresses(published []string, ports ...uint16) (addresses []string) {
+	serves := func(n *ingressNode) bool {
+		return n.evidence.Serves(ports...) || n.evidence.Accepts(ports...) && slices.Contains(published, cmp.Or(f.vip, n.address))
+	}
 	candidates := f.nodes
 	if f.vip != "" {
 		candidates = f.vipCandidates()
 	}
 	for _, n := range candidates {
-		if n.evidence.Serves(ports...) {
+		if serves(n) {
 			addresses = append(addresses, n.address)
 		}
 	}
@@ -144,7 +152,7 @@ func (f *front) addresses(ports ...uint16) (addresses []string) {
 		return addresses
 	}
 	// An owner that is no candidate is about to be replaced, and the VIP stays published meanwhile.
-	if f.vipOwner == "" || slices.ContainsFunc(candidates, func(n *ingressNode) bool { return n.Name == f.vipOwner && !n.evidence.Serves(ports...) }) {
+	if f.vipOwner == "" || slices.ContainsFunc(candidates, func(n *ingressNode) bool { return n.Name == f.vipOwner && !serves(n) }) {
 		return nil
 	}
 	return []string{f.vip}
@@ -156,9 +164,9 @@ func (f *front) vipCandidates() (best []*ingressNode) {
 	fewest := -1
 	for _, n := range f.nodes {
 		failed, serving := 0, false
-		for port, state := range n.evidence {
+		for port := range n.evidence {
 			switch {
-			case state == routes.PortServed:
+			case n.evidence.Accepts(port):
 				serving = true
 			case port == routes.PortHTTP || port == routes.PortHTTPS:
 				failed += 1 << 16
@@ -185,6 +193,9 @@ func (f *front) portProblem(ports ...uint16) *routes.Problem {
 			case routes.PortInUse:
 				return &routes.Problem{Reason: "PortUnavailable", Message: fmt.Sprintf(
 					"Port %d is in use by another program on node %s. Stop that program, or choose other nodes with the label %s", port, n.Name, wire.LabelIngressRole)}
+			case routes.PortFrozen:
+				return &routes.Problem{Reason: "PortUnavailable", Message: fmt.Sprintf(
+					"The routing table is too large for node %s, which serves its earlier routes and no changes. See: sheepctl describe node %[1]s", n.Name)}
 			case routes.PortFailed:
 				return &routes.Problem{Reason: "PortUnavailable", Message: fmt.Sprintf("The proxy cannot serve port %d on node %s. See: sheepctl describe node %[2]s", port, n.Name)}
 			}
