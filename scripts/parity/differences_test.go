@@ -108,6 +108,9 @@ var differences = []difference{
 		what: "On a cordoned node, the eviction of a Deployment's last available pod gets 429 until [a replacement is available](rebalancing.md#drains).",
 		why:  "A drain should not take a single replica down.",
 	}, {
+		what: "If a pull fails, the node [copies the image](images.md#copies-from-other-nodes) from another node or uses its cache, also with `Always`. With `Never` it copies imported images.",
+		why:  "A replacement must start without the registry.",
+	}, {
 		what: "A Node is created without the `not-ready` taint.",
 		why:  "The scheduler reads the `Ready` condition itself.",
 	}, {
