@@ -67,7 +67,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		loadbalancer.Controller(c, t.Servers, t.gatherAges),
 		ingress.Controller(c),
 		issuer.Controller(c, t.clusterCAs),
-		verdict.Controller(c, t.Probes),
+		verdict.Controller(c, t.Probes, t.agentResponds),
 		nodelifecycle.Controller(c, t.gatherAges),
 		garbage.Controller(c),
 		garbage.CRDController(c),
@@ -103,6 +103,15 @@ func (t *leaderTerm) env() *runner.Env {
 		Propose: t.Propose, Now: t.Now, Rand: t.Rand, Config: &t.Config, Logger: t.Logger,
 		Conflicts: t.metrics.conflicts, PlannedKeys: t.metrics.keys,
 	}
+}
+
+// agentResponds makes a request to a node's agent.
+func (t *leaderTerm) agentResponds(ctx context.Context, node string) bool {
+	if t.Usage == nil {
+		return false
+	}
+	_, err := t.Usage(ctx, []string{node})
+	return err == nil
 }
 
 // gatherAges asks a quorum of the servers for each node's heartbeat age. Without a response, this

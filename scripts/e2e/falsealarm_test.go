@@ -87,17 +87,18 @@ func TestNoFalseAlarm(t *testing.T) {
 	c.awaitVerdict(t, w[0].Name, wire.Reachable)
 }
 
-// awaitPeers waits until each machine can connect to each worker's agent, so that two faults do not add up.
+// awaitPeers waits until each machine gets a response from each worker's kernel, so that two faults do not add up.
 func (c *testCluster) awaitPeers(t *testing.T) {
 	t.Helper()
 	c.await(t, 10*time.Second, "connections to all workers", func(ctx context.Context) error {
 		for _, from := range c.hosts() {
 			for _, to := range c.workers {
 				conn, err := from.Dial(ctx, "tcp", to.IP+":10250")
-				if err != nil {
+				if err == nil {
+					conn.Close()
+				} else if !errors.Is(err, syscall.ECONNREFUSED) {
 					return err
 				}
-				conn.Close()
 			}
 		}
 		return nil

@@ -35,13 +35,18 @@ func dial(ctx context.Context, address string) bool {
 	return err == nil || ctx.Err() == nil && !errors.Is(err, syscall.EHOSTUNREACH) && !errors.Is(err, syscall.ENETUNREACH)
 }
 
+// AskFunc reports whether a node's agent responds on its connection to this server before ctx ends.
+type AskFunc func(ctx context.Context, node string) bool
+
 // checkResults says of each checked node whether it responded the last time.
 type checkResults map[string]bool
 
 // checker makes the leader an observer of the nodes that others suspect. It uses TCP, so it also sees
-// a machine that has begun to drop ICMP. It is safe for concurrent use.
+// a machine that has begun to drop ICMP. A firewall or NAT may stop that, so it asks the agent too. It is
+// safe for concurrent use.
 type checker struct {
 	dial   dialFunc
+	ask    AskFunc
 	wanted chan struct{}
 
 	mu        sync.Mutex
@@ -50,8 +55,8 @@ type checker struct {
 	running   map[string]bool
 }
 
-func newChecker(dial dialFunc) *checker {
-	return &checker{dial: dial, wanted: make(chan struct{}, 1), results: checkResults{}, running: map[string]bool{}}
+func newChecker(dial dialFunc, ask AskFunc) *checker {
+	return &checker{dial: dial, ask: ask, wanted: make(chan struct{}, 1), results: checkResults{}, running: map[string]bool{}}
 }
 
 // exchange sets the nodes to check, and returns the results so far.
@@ -82,7 +87,7 @@ func (c *checker) run(ctx context.Context, reports <-chan struct{}, kick func())
 		case <-c.wanted:
 			for node, address := range c.start() {
 				checks.Go(func() {
-					if c.record(node, address, c.check(ctx, address)) {
+					if c.record(node, address, c.check(ctx, node, address)) {
 						kick()
 					}
 					pause(ctx, checkPause)
@@ -123,18 +128,22 @@ func (c *checker) finish(node string) {
 	delete(c.running, node)
 }
 
-func (c *checker) check(ctx context.Context, address string) bool {
+func (c *checker) check(ctx context.Context, node, address string) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	var dials sync.WaitGroup
 	defer dials.Wait()
 	defer cancel()
-	responded := make(chan struct{}, attempts)
-	for range attempts {
+	responded := make(chan struct{}, attempts+1)
+	try := func(probe func(context.Context, string) bool, target string) {
 		dials.Go(func() {
-			if c.dial(ctx, address) {
+			if probe(ctx, target) {
 				responded <- struct{}{}
 			}
 		})
+	}
+	try(c.ask, node)
+	for range attempts {
+		try(c.dial, address)
 		select {
 		case <-responded:
 			return true

@@ -133,7 +133,7 @@ func halfIsSilent(w *plan.World, ring *wire.ObserverRing, silent map[string]bool
 	return n > 1 && 2*n >= all || all > largeCluster && 5*n >= 2*all
 }
 
-// addressOf returns the address of the agent's port, which host firewalls leave open.
+// addressOf returns the address of the node's kubelet port. Nothing has to listen there.
 func addressOf(node *corev1.Node) (string, bool) {
 	port := uint16(node.Status.DaemonEndpoints.KubeletEndpoint.Port)
 	if port == 0 {

@@ -60,12 +60,12 @@ type history struct {
 }
 
 // Controller returns the verdict controller. Without a source it only ends verdicts.
-func Controller(c *config.Config, source Source) plan.Controller {
-	return newController(c, source, dial)
+func Controller(c *config.Config, source Source, ask AskFunc) plan.Controller {
+	return newController(c, source, newChecker(dial, ask))
 }
 
-func newController(c *config.Config, source Source, dial dialFunc) plan.Controller {
-	st := &controller{source: source, checker: newChecker(dial), history: map[string]*history{}}
+func newController(c *config.Config, source Source, checker *checker) plan.Controller {
+	st := &controller{source: source, checker: checker, history: map[string]*history{}}
 	out := plan.Controller{Name: "node verdict", Period: c.NodePeriod, Kinds: []string{}, SkipAdmission: true, Plan: st.plan}
 	if source != nil {
 		out.Gather = st.gather

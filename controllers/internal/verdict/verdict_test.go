@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,6 +30,7 @@ type machines struct {
 	off        sync.Map        // machines without power
 	noServers  map[string]bool // cut from the servers
 	noLeader   sync.Map        // the leader cannot connect to them
+	firewall   atomic.Bool     // the leader reaches only agents, and all of them
 	stopped    map[string]bool // agents
 	broken     func(observer, subject string) bool
 	abstain    bool // all observers do
@@ -60,14 +62,14 @@ func simulate(t *testing.T, n int, test func(*testing.T, *machines)) {
 func (m *machines) newLeader() {
 	m.stop()
 	m.Start = time.Now()
-	m.controller = newController(&m.Config, m, func(ctx context.Context, address string) bool {
+	m.controller = newController(&m.Config, m, newChecker(func(ctx context.Context, address string) bool {
 		name := "n" + strings.TrimSuffix(strings.TrimPrefix(address, "192.0.2."), ":10250")
-		if _, cut := m.noLeader.Load(name); cut || m.isOff(name) {
+		if _, cut := m.noLeader.Load(name); cut || m.isOff(name) || m.firewall.Load() {
 			<-ctx.Done()
 			return false
 		}
 		return true
-	})
+	}, func(_ context.Context, name string) bool { return m.firewall.Load() && !m.isOff(name) }))
 	ctx, cancel := context.WithCancel(context.Background())
 	var background sync.WaitGroup
 	run := m.controller.Background
@@ -193,6 +195,7 @@ func TestNoFalseVerdict(t *testing.T) {
 		"one broken link":                  {[]int{2, 3, 8}, func(m *machines) { m.broken = between("n0", "n1") }},
 		"a broken link to the leader too":  {[]int{2, 3, 8}, func(m *machines) { m.broken = between("n0", "n1"); m.noLeader.Store("n1", true) }},
 		"a lying agent":                    {[]int{2, 3, 8}, func(m *machines) { m.lies, m.stopped["n1"] = lie, true }},
+		"a lie behind firewalls":           {[]int{2}, func(m *machines) { m.lies = lie; m.firewall.Store(true) }},
 		"a lie about a cut worker":         {[]int{3, 8}, func(m *machines) { m.lies = lie; m.cutFromServers("n1") }},
 		"a node that begins to drop pings": {[]int{2, 3, 8}, func(m *machines) { m.broken = func(_, subject string) bool { return subject == "n1" } }},
 		"early failover is off":            {[]int{3}, func(m *machines) { m.Config.DisableEarlyFailover = true; m.off.Store("n1", true) }},
