@@ -449,6 +449,10 @@ func (d *demo) cutOffWorker(ctx context.Context) error {
 	if victim == left {
 		left = d.workers[1]
 	}
+	// The last step has left all pods on one worker, and the rebalancer would wait for a minute.
+	if err := d.spread(ctx, left); err != nil {
+		return err
+	}
 	if err := d.startDatabase(ctx, left); err != nil {
 		return err
 	}
