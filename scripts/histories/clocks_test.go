@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -23,7 +22,6 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server"
-	"github.com/shepherd-project/shepherd/cluster/simnet"
 )
 
 const day = 24 * time.Hour
@@ -107,19 +105,11 @@ func TestBootsWithWrongClocks(t *testing.T) {
 func TestFirstServerIsAhead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &simulation{t: t, net: simnet.New(1), seed: 1, tune: func(cfg *server.Config) {
+		s := startServers(t, 1, 3, func(cfg *server.Config) {
 			if cfg.Bootstrap {
 				cfg.Wall = func() time.Time { return time.Now().Add(200 * day) }
 			}
-		}}
-		t.Cleanup(s.stop)
-		for i := range 3 {
-			name := fmt.Sprintf("s%d", i+1)
-			s.hosts = append(s.hosts, &host{name: name, addr: name + ":9876", dir: t.TempDir()})
-			if s.start(s.hosts[i]); i == 0 {
-				s.meetAdministrator(s.hosts[0])
-			}
-		}
+		})
 		s.wantDates(0)
 		// With the certificate that was issued first, which begins in 198 days.
 		s.must(s.send(t.Context(), s.hosts[0], "GET", "/api/v1/namespaces/default", ""), http.StatusOK)

@@ -78,17 +78,7 @@ func logger() hclog.Logger {
 // changes what is configured.
 func simulate(t testing.TB, seed int64, size int, tune func(*server.Config)) *simulation {
 	t.Helper()
-	s := &simulation{t: t, net: simnet.New(seed), seed: seed, tune: tune}
-	t.Cleanup(s.stop)
-	for i := range size {
-		name := fmt.Sprintf("s%d", i+1)
-		h := &host{name: name, addr: name + ":9876", dir: t.TempDir()}
-		s.hosts = append(s.hosts, h)
-		s.start(h)
-		if i == 0 {
-			s.meetAdministrator(h)
-		}
-	}
+	s := startServers(t, seed, size, tune)
 	s.poll("all servers vote", func() error {
 		members := s.awaitLeader().up.Load().Node().Status(t.Context()).Members
 		for _, m := range members {
@@ -111,6 +101,24 @@ func simulate(t testing.TB, seed int64, size int, tune func(*server.Config)) *si
 		}
 		return s.send(t.Context(), s.hosts[0], "GET", "/api/v1/namespaces/default", "").want(http.StatusOK)
 	})
+	return s
+}
+
+// startServers starts the servers one after the other, and does not wait for a cluster.
+func startServers(t testing.TB, seed int64, size int, tune func(*server.Config)) *simulation {
+	t.Helper()
+	s := &simulation{t: t, net: simnet.New(seed), seed: seed, tune: tune}
+	dir := t.TempDir() // before the cleanup below, so that it is removed after the servers have stopped
+	t.Cleanup(s.stop)
+	for i := range size {
+		name := fmt.Sprintf("s%d", i+1)
+		h := &host{name: name, addr: name + ":9876", dir: filepath.Join(dir, name)}
+		s.hosts = append(s.hosts, h)
+		s.start(h)
+		if i == 0 {
+			s.meetAdministrator(h)
+		}
+	}
 	return s
 }
 
