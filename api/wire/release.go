@@ -8,9 +8,17 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"time"
 
+	semver "k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/apimachinery/pkg/version"
 )
+
+// nextRelease is the release that this tree leads up to. Raise it in the first commit after a release.
+const nextRelease = "v0.4.0"
+
+// archived becomes the commit's time and hash when `git archive` exports the tree: see .gitattributes.
+const archived = "$Format:%ct %H$"
 
 // Set by the Makefile: a version that overrides the tag, and the checkout's pseudo-version
 // for git worktrees, in which Go records none.
@@ -18,8 +26,8 @@ var linkedVersion, linkedCheckout string
 
 // Release identifies the source that a program was built from.
 type Release struct {
-	// Version is a tag such as v0.3.0. A commit after that tag has v0.3.1-0.TIME, which sorts
-	// between the releases.
+	// Version is a tag such as v0.4.0. An earlier commit without a tag has v0.4.0-0.TIME, which
+	// sorts below that release and above all earlier builds. Source without a commit has v0.4.0-0.
 	Version string
 	// Commit is empty if Go recorded none, as after `go install` of a tag.
 	Commit string
@@ -31,7 +39,7 @@ type Release struct {
 func ThisRelease() Release { return thisRelease() }
 
 var thisRelease = sync.OnceValue(func() Release {
-	module, commit := linkedCheckout, ""
+	module, commit := cmp.Or(linkedCheckout, archiveVersion(archived)), ""
 	if info, ok := debug.ReadBuildInfo(); ok {
 		if strings.HasPrefix(info.Main.Version, "v") {
 			module = info.Main.Version
@@ -47,14 +55,29 @@ var thisRelease = sync.OnceValue(func() Release {
 	return r
 })
 
-var pseudoVersion = regexp.MustCompile(`^(.*[-.]\d{14})-([0-9a-f]{12,})$`)
+// archiveVersion returns the pseudo-version of an exported tree, or "" for any other.
+func archiveVersion(exported string) string {
+	var seconds int64
+	var commit string
+	if _, err := fmt.Sscanf(exported, "%d %s", &seconds, &commit); err != nil {
+		return ""
+	}
+	return "v0.0.0-" + time.Unix(seconds, 0).UTC().Format("20060102150405") + "-" + commit
+}
+
+var pseudoVersion = regexp.MustCompile(`^(.*[-.](\d{14}))-([0-9a-f]{12,})$`)
 
 func releaseOf(module, commit string) Release {
 	r := Release{Commit: commit}
-	r.Version, r.Modified = strings.CutSuffix(cmp.Or(module, "v0.0.0-unknown"), "+dirty")
-	if m := pseudoVersion.FindStringSubmatch(r.Version); m != nil {
-		// Commits before the first tag lead up to v0.1.0.
-		r.Version, r.Commit = strings.Replace(m[1], "v0.0.0-", "v0.1.0-0.", 1), cmp.Or(commit, m[2])
+	r.Version, r.Modified = strings.CutSuffix(cmp.Or(module, nextRelease+"-0"), "+dirty")
+	m := pseudoVersion.FindStringSubmatch(r.Version)
+	if m == nil {
+		return r
+	}
+	r.Version, r.Commit = nextRelease+"-0."+m[2], cmp.Or(commit, m[3])
+	// Go derives its pseudo-version from the latest tag. That counts if it is higher, as after v0.4.0-rc.1.
+	if tagged, err := semver.ParseSemantic(m[1]); err == nil && tagged.GreaterThan(semver.MustParseSemantic(r.Version)) {
+		r.Version = m[1]
 	}
 	return r
 }

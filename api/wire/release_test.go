@@ -7,12 +7,15 @@ import (
 )
 
 func TestReleaseOfBuildInfo(t *testing.T) {
+	next := nextRelease[1:]
 	for _, c := range []struct{ module, commit, own, kubernetes string }{
 		{"v0.3.0", "", "v0.3.0", "0.3.0"},
 		{"v0.3.0-rc.1+dirty", "0123456789abcdef", "v0.3.0-rc.1+0123456.dirty", "0.3.0-rc.1.0123456.dirty"},
-		{"v0.3.1-0.20260102030405-abcdef012345", "", "v0.3.1-0.20260102030405+abcdef0", "0.3.1-0.20260102030405.abcdef0"},
-		{"v0.0.0-20260102030405-abcdef012345", "", "v0.1.0-0.20260102030405+abcdef0", "0.1.0-0.20260102030405.abcdef0"},
-		{"", "", "v0.0.0-unknown", "0.0.0-unknown"},
+		{"v8.3.1-0.20260102030405-abcdef012345", "", "v8.3.1-0.20260102030405+abcdef0", "8.3.1-0.20260102030405.abcdef0"},
+		{"v0.3.1-0.20260102030405-abcdef012345", "", nextRelease + "-0.20260102030405+abcdef0", next + "-0.20260102030405.abcdef0"},
+		{"v0.0.0-20260102030405-abcdef012345", "", nextRelease + "-0.20260102030405+abcdef0", next + "-0.20260102030405.abcdef0"},
+		{archiveVersion("1767323045 abcdef0123456789"), "", nextRelease + "-0.20260102030405+abcdef0", next + "-0.20260102030405.abcdef0"},
+		{archiveVersion("$Format:%ct %H$"), "", nextRelease + "-0", next + "-0"},
 	} {
 		r := releaseOf(c.module, c.commit)
 		got := r.Kubernetes().GitVersion
@@ -22,6 +25,25 @@ func TestReleaseOfBuildInfo(t *testing.T) {
 		// A pre-release would fail a chart's ">=1.25.0".
 		if v, err := version.ParseSemantic(got); err != nil || v.PreRelease() != "" {
 			t.Errorf("%s is no release version: %v", got, err)
+		}
+	}
+}
+
+// `sheepctl cluster upgrade` and the package managers refuse a version that sorts lower.
+func TestLaterBuildsSortHigher(t *testing.T) {
+	builds := []string{
+		"v0.1.0-0.20261225204751+0960cd4", // what the programs of v0.3.0 report
+		"v0.3.0",
+		releaseOf("", "").String(),
+		releaseOf("v0.0.0-20261226000000-abcdef012345", "").String(),
+		releaseOf("v0.3.1-0.20261227000000-abcdef012345+dirty", "").String(),
+		releaseOf(nextRelease+"-rc.1", "").String(),
+		releaseOf(nextRelease+"-rc.1.0.20261228000000-abcdef012345", "").String(),
+		releaseOf(nextRelease, "").String(),
+	}
+	for i, later := range builds[1:] {
+		if !version.MustParseSemantic(builds[i]).LessThan(version.MustParseSemantic(later)) {
+			t.Errorf("%s does not sort above %s", later, builds[i])
 		}
 	}
 }
