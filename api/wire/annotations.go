@@ -38,6 +38,10 @@ const (
 	// the accepted capacity. It has the same form.
 	AnnotationReportedCapacity = "shepherd.io/reported-capacity"
 
+	// AnnotationNodeIP on a Node is the IP at which other machines reach it. Its agent writes it.
+	// Unlike status.addresses, no cloud controller rewrites it. Read it with AddressesOf.
+	AnnotationNodeIP = "shepherd.io/node-ip"
+
 	// AnnotationTunnel on a Node says how its pods are reached from other networks, as
 	// "network=10.0.0.0/24,port=9877,key=..."; without a key they are not. Its agent writes it
 	// when the cluster has a node on another network.
