@@ -64,6 +64,8 @@ type ServerDiagnosis struct {
 type ServerReports struct {
 	Inputs  []InputDiagnosis `json:"inputs,omitempty"`
 	Repairs []Repair         `json:"repairs,omitempty"`
+	// Settings are the values in effect, by flag name, of the settings on which servers should agree.
+	Settings map[string]string `json:"settings,omitempty"`
 }
 
 // Inputs are the optional inputs that are configured.
