@@ -38,6 +38,8 @@ var recipes = map[string]string{
 	"base": `chmod 755 "$WORK"; scripts/setup hosts; ln -s "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/hosts/root" "$OUT"`,
 	"web.tar": `go build -ldflags='-s -w' -o "$WORK/web" ./scripts/webapp
 		go run ./scripts/mkimage -o "$OUT" -ref test/web:1 "$WORK/web"`,
+	// The image of the README's quick start. It needs web.tar.
+	"demo.tar":  `go run ./scripts/mkimage -o "$OUT" -ref demo/web:1 "$WORK/web"`,
 	"pebble":    `scripts/setup pebble; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/pebble" "$OUT"`,
 	"candidate": `make dist TARGETS=$TARGET VERSION=v9.0.0-rc.1 DIST="$OUT"`,
 	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,

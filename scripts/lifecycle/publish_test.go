@@ -34,8 +34,22 @@ type webSite struct {
 
 // newWebSite installs the release in a folder of /builds. Certificates are valid for lifetime.
 func newWebSite(t *testing.T, release string, lifetime time.Duration) *webSite {
-	s := &webSite{site: newSite(t, "a", "b", "c"), roots: x509.NewCertPool()}
-	need(t, "pebble", release)
+	s := withPebble(newSite(t, "a", "b", "c"), lifetime)
+	need(t, release)
+	laptop := s.laptop
+	laptop.ok("echo 'server-settings: {load-balancer-range: " + vip + "-" + vip + "}' >cluster.yaml; sheepctl cluster up a b c -f cluster.yaml --from /builds/" + release)
+	for _, h := range s.hosts {
+		h.ok("sheepctl image import /builds/web.tar")
+	}
+	laptop.ok("sheepctl create deployment web --image=test/web:1 --replicas=3")
+	laptop.ok("sheepctl expose deployment web --port=80 --target-port=8080")
+	return s
+}
+
+// withPebble starts the CA.
+func withPebble(base *site, lifetime time.Duration) *webSite {
+	s, t := &webSite{site: base, roots: x509.NewCertPool()}, base.t
+	need(t, "pebble")
 	laptop := s.laptop
 	chain, key, err := cert.GenerateSelfSignedCertKey(laptop.IP, nil, nil)
 	must(t, err)
@@ -45,10 +59,6 @@ func newWebSite(t *testing.T, release string, lifetime time.Duration) *webSite {
 		systemd-run --unit=pebble --same-dir --setenv=PEBBLE_VA_NOSLEEP=1 -p StandardOutput=file:/root/pebble.log /builds/pebble -config pebble.json`, chain, key, lifetime/time.Second))
 	s.acme = fmt.Sprintf(" --acme-directory https://%s:14000/dir --acme-ca pebble.crt", laptop.IP)
 
-	laptop.ok("echo 'server-settings: {load-balancer-range: " + vip + "-" + vip + "}' >cluster.yaml; sheepctl cluster up a b c -f cluster.yaml --from /builds/" + release)
-	for _, h := range s.hosts {
-		h.ok("sheepctl image import /builds/web.tar")
-	}
 	trusted := x509.NewCertPool()
 	trusted.AppendCertsFromPEM(chain)
 	await(t, func() error {
@@ -58,8 +68,6 @@ func newWebSite(t *testing.T, release string, lifetime time.Duration) *webSite {
 		}
 		return err
 	})
-	laptop.ok("sheepctl create deployment web --image=test/web:1 --replicas=3")
-	laptop.ok("sheepctl expose deployment web --port=80 --target-port=8080")
 	return s
 }
 

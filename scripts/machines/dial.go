@@ -19,32 +19,40 @@ func (m *Machine) Dial(ctx context.Context, network, address string) (net.Conn, 
 	if m == nil {
 		return (&net.Dialer{}).DialContext(ctx, network, address)
 	}
-	type result struct {
-		conn net.Conn
-		err  error
-	}
-	done := make(chan result, 1)
+	return openSocket(m, func() (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, network, address) })
+}
+
+// Listen opens a port in the machine's network. The address must be numeric.
+func (m *Machine) Listen(network, address string) (net.Listener, error) {
+	return openSocket(m, func() (net.Listener, error) { return net.Listen(network, address) })
+}
+
+// openSocket calls open in the machine's network namespace.
+func openSocket[S any](m *Machine, open func() (S, error)) (socket S, err error) {
+	done := make(chan struct{})
 	go func() {
+		defer close(done)
 		// A socket belongs to the network namespace of the thread that makes
 		// it. The thread ends with this goroutine, which never unlocks it.
 		runtime.LockOSThread()
-		conn, err := m.dialHere(ctx, network, address)
-		done <- result{conn, err}
+		if err = m.enterNetwork(); err == nil {
+			socket, err = open()
+		}
 	}()
-	r := <-done
-	return r.conn, r.err
+	<-done
+	return socket, err
 }
 
-func (m *Machine) dialHere(ctx context.Context, network, address string) (net.Conn, error) {
+func (m *Machine) enterNetwork() error {
 	fd, err := unix.PidfdOpen(m.ns.pid(), 0)
 	if err != nil {
-		return nil, fmt.Errorf("machine %s is off: %w", m.Name, err)
+		return fmt.Errorf("machine %s is off: %w", m.Name, err)
 	}
 	defer unix.Close(fd)
 	if err := unix.Setns(fd, unix.CLONE_NEWNET); err != nil {
-		return nil, fmt.Errorf("enter machine %s: %w", m.Name, err)
+		return fmt.Errorf("enter machine %s: %w", m.Name, err)
 	}
-	return (&net.Dialer{}).DialContext(ctx, network, address)
+	return nil
 }
 
 // Get reads a URL with a numeric host from the machine. An answer other than
