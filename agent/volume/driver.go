@@ -30,8 +30,10 @@ type request struct {
 	info       Info
 }
 
-func (r *request) block() bool {
-	return r.persistent != nil && ptr.Deref(r.persistent.Spec.VolumeMode, "") == corev1.PersistentVolumeBlock
+func (r *request) block() bool { return r.persistent != nil && isBlock(r.persistent) }
+
+func isBlock(v *corev1.PersistentVolume) bool {
+	return ptr.Deref(v.Spec.VolumeMode, "") == corev1.PersistentVolumeBlock
 }
 
 // mounted gives the pod its own mount of a volume at path. The mount stays while the agent is

@@ -68,7 +68,8 @@ type Config struct {
 	DataDir, RunDir string
 	// LocalDir holds the data of persistent volumes. It outlives pods.
 	LocalDir string
-	// KubeletDir holds the sockets and mounts of CSI drivers; "" for none.
+	// KubeletDir holds the sockets and mounts of CSI drivers, and shows volumes to backup tools;
+	// "" for none.
 	KubeletDir string
 	// CSI provides the volumes of CSI drivers. It may be nil.
 	CSI *csi.Manager
@@ -87,6 +88,7 @@ type Manager struct {
 	local   sync.Mutex // held while a volume in LocalDir is made
 	waiting sync.Map   // paths of mounts that the kernel waits for
 	held    sync.Map   // UIDs of pods, see exclusively
+	podDirs sync.Map   // *podDir by UID
 }
 
 // New returns a manager; nothing is made before Setup.
@@ -140,6 +142,7 @@ func (m *Manager) memoryDir(uid string) string { return filepath.Join(m.cfg.RunD
 // other from being brought up to date.
 func (m *Manager) Setup(ctx context.Context, pod *corev1.Pod, info Info) error {
 	if len(pod.Spec.Volumes) == 0 {
+		m.expose(ctx, pod, nil, info)
 		return nil
 	}
 	for _, dir := range []string{m.cfg.DataDir, m.cfg.RunDir} {
@@ -153,12 +156,16 @@ func (m *Manager) Setup(ctx context.Context, pod *corev1.Pod, info Info) error {
 		return err
 	}
 	var errs []error
+	var ready []*corev1.Volume
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
 		if err := m.setup(ctx, pod, v, info); err != nil {
 			errs = append(errs, fmt.Errorf("volume %q: %w", v.Name, err))
+		} else {
+			ready = append(ready, v)
 		}
 	}
+	m.expose(ctx, pod, ready, info)
 	return errors.Join(errs...)
 }
 
@@ -314,7 +321,7 @@ func (m *Manager) Remove(ctx context.Context, uid string) error {
 	if err := checkName(uid); err != nil {
 		return err
 	}
-	var errs []error
+	errs := []error{m.removePodDir(uid)}
 	for _, parent := range []string{m.cfg.RunDir, m.cfg.DataDir} {
 		dir := filepath.Join(parent, uid)
 		if err := unmountBelow(dir); err != nil {
@@ -340,7 +347,7 @@ func (m *Manager) Sweep(ctx context.Context) error {
 func (m *Manager) Pods() ([]string, error) {
 	seen := map[string]bool{}
 	var out []string
-	for _, dir := range []string{m.cfg.DataDir, m.cfg.RunDir} {
+	for _, dir := range []string{m.cfg.DataDir, m.cfg.RunDir, m.recordDir()} {
 		entries, err := os.ReadDir(dir)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("list volumes: %w", err)

@@ -118,7 +118,8 @@ func (d *demo) agentArgs(node string) []string {
 	for _, s := range d.servers {
 		addresses = append(addresses, net.JoinHostPort(s.IP, port))
 	}
-	return []string{"--mode", "agent", "--node-name", node, "--join", strings.Join(addresses, ","), "--token-file", filepath.Join(d.servers[0].Data(), "token", "agent")}
+	return []string{"--mode", "agent", "--node-name", node, "--join", strings.Join(addresses, ","), "--token-file", filepath.Join(d.servers[0].Data(), "token", "agent"),
+		"--kubelet-dir", filepath.Join(d.dir, node, "kubelet")}
 }
 
 func (d *demo) startWorkers(ctx context.Context) error {

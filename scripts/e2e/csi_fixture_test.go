@@ -138,7 +138,17 @@ func (c *csiCluster) volumesOn(ctx context.Context, w *daemons.Host) error {
 	if s := node.Status; len(s.VolumesInUse)+len(s.VolumesAttached) > 0 {
 		return fmt.Errorf("%s uses %v and has %v attached", w.Name, s.VolumesInUse, s.VolumesAttached)
 	}
-	for _, pattern := range []string{"pods/*", "plugins/kubernetes.io/csi/*.test/*", "plugins/kubernetes.io/csi/volumeDevices/*/*"} {
+	pods, err := c.client.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + w.Name})
+	if err != nil {
+		return err
+	}
+	dirs, _ := filepath.Glob(filepath.Join(w.Dir, "lib/kubelet/pods/*")) // the pattern is valid
+	for _, dir := range dirs {
+		if !slices.ContainsFunc(pods.Items, func(p corev1.Pod) bool { return string(p.UID) == filepath.Base(dir) }) {
+			return fmt.Errorf("%s keeps %s", w.Name, dir)
+		}
+	}
+	for _, pattern := range []string{"pods/*/*/kubernetes.io~csi", "plugins/kubernetes.io/csi/*.test/*", "plugins/kubernetes.io/csi/volumeDevices/*/*"} {
 		if left, _ := filepath.Glob(filepath.Join(w.Dir, "lib/kubelet", pattern)); len(left) > 0 { // the patterns are valid
 			return fmt.Errorf("%s keeps %v", w.Name, left)
 		}
@@ -149,7 +159,7 @@ func (c *csiCluster) volumesOn(ctx context.Context, w *daemons.Host) error {
 func volumeMountsOn(w *daemons.Host) error {
 	mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mounts", w.PID()))
 	for line := range strings.Lines(string(mounts)) {
-		if strings.Contains(line, " /var/lib/kubelet/") || strings.HasPrefix(line, "/host/dev/loop") {
+		if strings.Contains(line, " /var/lib/kubelet/") && !strings.Contains(line, "/kubernetes.io~empty-dir/") || strings.HasPrefix(line, "/host/dev/loop") {
 			err = errors.Join(err, fmt.Errorf("%s has the mount %s", w.Name, strings.TrimSpace(line)))
 		}
 	}

@@ -29,9 +29,14 @@ func (m *Manager) stagingPath(r *Request) string {
 	return filepath.Join(m.cfg.KubeletDir, pluginDir, s.Driver, digest(s.VolumeHandle), "globalmount")
 }
 
+// DevicePath is where a driver publishes a raw block volume for a pod.
+func DevicePath(kubeletDir, persistentVolume, podUID string) string {
+	return filepath.Join(kubeletDir, pluginDir, "volumeDevices/publish", persistentVolume, podUID)
+}
+
 func (m *Manager) targetPath(r *Request) string {
 	if r.block() {
-		return filepath.Join(m.cfg.KubeletDir, pluginDir, "volumeDevices/publish", r.specName(), string(r.Pod.UID))
+		return DevicePath(m.cfg.KubeletDir, r.specName(), string(r.Pod.UID))
 	}
 	return filepath.Join(m.cfg.KubeletDir, "pods", string(r.Pod.UID), "volumes/kubernetes.io~csi", r.specName(), "mount")
 }

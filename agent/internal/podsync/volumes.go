@@ -92,7 +92,7 @@ func (v *volumeSyncer) setup(ctx context.Context, pod *corev1.Pod, deleted bool)
 func (v *volumeSyncer) refresh(ctx context.Context, pod *corev1.Pod) {
 	same := v.rendered != nil && maps.Equal(v.rendered.Labels, pod.Labels) && maps.Equal(v.rendered.Annotations, pod.Annotations)
 	due := v.rounds.Due(v.refreshedAt) && (v.missing == "" || time.Since(v.refreshedAt) >= apiclient.RefreshInterval/2)
-	if len(pod.Spec.Volumes) == 0 || same && !due {
+	if same && !due { // a pod without volumes has a directory too
 		return
 	}
 	if due {
