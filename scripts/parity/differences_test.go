@@ -29,13 +29,13 @@ var differences = []difference{
 		why:   "Earlier releases accepted them and the objects worked. An upgrade must not break those manifests.",
 		cases: `: 4(00|22) \| 20`, text: isLenient,
 	}, {
-		what: "Accepted without a warning: a PUT of a PodDisruptionBudget or RuntimeClass without `resourceVersion`; `clusterIPs` without `clusterIP`; " +
+		what: "These are accepted without a warning: a PUT of a PodDisruptionBudget or RuntimeClass without `resourceVersion`; `clusterIPs` without `clusterIP`; " +
 			"`loadBalancerSourceRanges` left over after a change of type; any `generation` or namespace phase, which the server overwrites.",
 		why: "The intent is clear, and earlier releases accepted them.",
 		cases: `^((PodDisruptionBudget|RuntimeClass) full put manifest|Service headless spec.clusterIP|Service balanced spec.type|` +
 			`ConfigMap full metadata.generation|Namespace full status.phase) \w+: 422 \| 20`,
 	}, {
-		what: "Stricter validation of: `hostIP`, `emptyDir.medium`, `nfs.server`, `local.path`, `topologyKey`, operands of `Gt` and `Lt`, an init container's " +
+		what: "Validation is stricter for  `hostIP`, `emptyDir.medium`, `nfs.server`, `local.path`, `topologyKey`, operands of `Gt` and `Lt`, an init container's " +
 			"`restartPolicy`, a pod's phase, duplicate claim templates, a negative `revisionHistoryLimit`, an empty Job selector, EndpointSlice ports, " +
 			"a LimitRange's name and quantities, a Node's `podCIDRs` and conditions, resource names in a status, " +
 			"an APIService's Service name, an empty `reclaimPolicy`, `nodeStageSecretRef`, and a malformed `resourceVersion` on create, except in a dry run.",
@@ -66,12 +66,12 @@ var differences = []difference{
 		why:   "The policy matters only to a resize, and replacing the pod for it would defeat its purpose.",
 		cases: `^pod-resize policy is: 422 \| 200`,
 	}, {
-		what: "Rejected at once: an empty seccomp `localhostProfile`; a `HugePages` volume in a pod that requests no such pages; " +
+		what: "These are rejected at once: an empty seccomp `localhostProfile`; a `HugePages` volume in a pod that requests no such pages; " +
 			"IDs above 65535 and `Bidirectional` mounts with `hostUsers: false`.",
 		why:   "No node could start the pod.",
 		cases: `^Pod (confined \S+seccompProfile.localhostProfile empty|hugepages spec.containers\[0].resources (omit|empty)): 201 .*\| 422`,
 	}, {
-		what:  "An update of a pod that omits `spec.resources` keeps them.",
+		what:  "If an update of a pod omits `spec.resources`, the pod keeps them.",
 		why:   "They cannot be removed, and older clients drop the field.",
 		cases: `^Pod shared spec.resources remove: 422 \| 200`,
 	}, {
@@ -114,7 +114,7 @@ var differences = []difference{
 		what: "A Node is created without the `not-ready` taint.",
 		why:  "The scheduler reads the `Ready` condition itself.",
 	}, {
-		what: "An update that only omits the `hostPort`s of a `hostNetwork` template keeps them.",
+		what: "If an update only omits the `hostPort`s of a `hostNetwork` template, the template keeps them.",
 		why:  "Earlier releases defaulted them. The pods are the same, so no rollout starts.",
 	}, {
 		what:  "An image reference that is invalid and has no tag defaults to `imagePullPolicy: Always`.",
@@ -129,7 +129,7 @@ var differences = []difference{
 		why:   "The cluster network is IPv4 only.",
 		cases: `^Service (inner spec.ipFamilyPolicy remove|headless spec.selector\S* omit): 20.*DualStack" \| 20`,
 	}, {
-		what:  "`externalIPs` need the server flag `--external-ips`.",
+		what:  "`externalIPs` need `--external-ips` on servers and agents.",
 		why:   "They let anyone who can write a Service intercept traffic (CVE-2020-8554).",
 		cases: `^values external IP is: 201 .*\| 422`,
 	}, {
@@ -145,7 +145,7 @@ var differences = []difference{
 		why:   "No separate controller is needed for it.",
 		cases: `^ValidatingAdmissionPolicy .*: 20. (status={} )?\| 20. status.observedGeneration=.( status.typeChecking={})?$`,
 	}, {
-		what:  "Rejected at once: a quota on a resource that is not counted, a sysctl that is not namespaced, a StatefulSet name above 52 characters, a Binding to a missing Node.",
+		what:  "These are rejected at once: a quota on a resource that is not counted, a sysctl that is not namespaced, a StatefulSet name above 52 characters, a Binding to a missing Node.",
 		why:   "The quota would limit nothing, and the pods could not start.",
 		cases: `^rules (uncounted quota|node sysctl|long set name) is: 201 .*\| 422`,
 	}, {
@@ -164,18 +164,18 @@ var differences = []difference{
 			`(selfLink|deprecatedTopology|currentCPUUtilizationPercentage) \w+: 20. .*\| 20`,
 	}, {
 		what: "A HorizontalPodAutoscaler has a `generation`. A terminating Namespace or CustomResourceDefinition has `deletionGracePeriodSeconds: 0`. " +
-			"The latter's `generation` also counts its deletion, and an empty `conversion.webhook`.",
+			"The `generation` of a CustomResourceDefinition also rises when it is deleted or gets an empty `conversion.webhook`.",
 		why: "Clients can treat them like other kinds.",
 		cases: `^(HorizontalPodAutoscaler .*: 20. \| 20. metadata.generation=.|` +
 			`(Namespace|CustomResourceDefinition) \S+ (delete is|spec.conversion.webhook add): 200 \| 200( metadata.deletionGracePeriodSeconds=0)?( metadata.generation=2)?)$`,
 	}, {
-		what: "An update warns only about what it introduces. Endpoints get no deprecation warning. " +
+		what: "An update gets warnings only for what it changes. Endpoints get no deprecation warning. " +
 			"Orphaning the pods of a ReplicationController gets a warning, as do an Ingress without an IngressClass and an unknown `format` in a schema.",
 		why: "A warning should call for action on that request.",
 		cases: `^(Secret tls (label|annotate|put|put manifest) is: 200 warn\(tls\) \| 200|Endpoints .*: 20. warn\(v1 Endpoints.*\) \| 20.|` +
 			`(ReplicationController full delete is|.*openAPIV3Schema.format \w+): 20. \| 20. warn.*)$`,
 	}, {
-		what:  "Fields that the recorded version lacks, or drops behind a feature gate, are validated and stored.",
+		what:  "Fields that Kubernetes 1.34 lacks, or drops behind a feature gate, are validated and stored.",
 		why:   "Shepherd uses the API types of a later version.",
 		cases: `: 20. .*warn\(unknown field "@.*\||(allocatedResourcesStatus|extendedResourceClaimStatus|^Lease full spec.(strategy|preferredHolder)) \w+: 20`,
 	},
