@@ -1,0 +1,170 @@
+package workloads
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"path"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+)
+
+// The responses are dated at noon.
+const (
+	old     = "2030-01-01T11:00:00Z"
+	recent  = "2030-01-01T11:58:00Z"
+	justNow = "2030-01-01T11:59:50Z"
+)
+
+// objects has lists in YAML by resource. A number in place of a list is the status of an error.
+type objects map[string]string
+
+func (o objects) get(_ context.Context, uri string) (*http.Response, error) {
+	resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Date": {"Tue, 01 Jan 2030 12:00:00 GMT"}}}
+	uri, _, _ = strings.Cut(uri, "?")
+	items := o[path.Base(uri)]
+	if _, err := fmt.Sscanf(items, "%d", &resp.StatusCode); err == nil {
+		items = ""
+	}
+	body, err := yaml.YAMLToJSON([]byte("{kind: List, items: [" + items + "], metadata: {}}"))
+	resp.Body = io.NopCloser(strings.NewReader(string(body)))
+	return resp, err
+}
+
+// object has its name as its UID.
+func object(name, owner, created, rest string) string {
+	return fmt.Sprintf("{metadata: {name: %s, uid: %[1]s, namespace: ns, creationTimestamp: %q, ownerReferences: [{uid: %q, controller: true}]}, %s},", name, created, owner, rest)
+}
+
+func warningAbout(uid, reason, at, message string) string {
+	return fmt.Sprintf("{involvedObject: {uid: %s}, reason: %s, lastTimestamp: %q, message: %q},", uid, reason, at, message)
+}
+
+const (
+	isReady    = "spec: {nodeName: w1}, status: {phase: Running, conditions: [{type: Ready, status: 'True'}]}"
+	isCreating = "spec: {nodeName: w1}, status: {phase: Pending}"
+	isUnready  = "spec: {nodeName: w1}, status: {phase: Running}"
+	hasFailed  = "spec: {nodeName: w1}, status: {phase: Failed, containerStatuses: [{name: c, state: {terminated: {exitCode: 3}}}]}"
+	jobFailed  = "status: {conditions: [{type: Failed, status: 'True', message: backoff limit}]}"
+	jobDone    = "status: {conditions: [{type: Complete, status: 'True'}]}"
+)
+
+func container(status string) string {
+	return "spec: {nodeName: w1}, status: {phase: Running, containerStatuses: [{name: c, " + status + "}]}"
+}
+
+func unschedulable(message string) string {
+	return fmt.Sprintf("spec: {volumes: [{persistentVolumeClaim: {claimName: data}}]}, status: {conditions: [{type: PodScheduled, status: 'False', reason: Unschedulable, message: %q}]}", message)
+}
+
+// web is a Deployment of one replica, whose ReplicaSet is "rs".
+func web(status, pods, events string) objects {
+	return objects{
+		"deployments": object("web", "", old, "spec: {replicas: 1}, status: {"+status+"}"),
+		"replicasets": object("rs", "web", old, "spec: {replicas: 1}"), "pods": pods, "events": events,
+	}
+}
+
+func denied(message string) objects {
+	return web(fmt.Sprintf("conditions: [{type: ReplicaFailure, status: 'True', message: %q}]", `pods "web-" is forbidden: `+message), "", "")
+}
+
+func TestExamine(t *testing.T) {
+	p := func(created, rest string) string { return object("p", "rs", created, rest) }
+	pull := container("state: {waiting: {reason: ImagePullBackOff, message: no such image}}")
+	db := object("db", "", old, "spec: {replicas: 2}")
+	cron := object("nightly", "", old, "spec: {}")
+	lost := web("", p(old, isReady), "")
+	lost["nodes"] = "{metadata: {name: w1}, status: {conditions: [{type: Unreachable, status: 'True', reason: Unreachable}]}}"
+	for want, o := range map[string]objects{
+		"Healthy Deployment 1/1":  web("", p(old, isReady)+object("evicted", "rs", old, hasFailed), ""),
+		"Starting Deployment 0/1": web("", p(justNow, isUnready), warningAbout("p", "Unhealthy", justNow, "Readiness probe failed")),
+		"Idle Deployment 0/0":     {"deployments": object("web", "", old, "spec: {replicas: 0}")},
+		"Down Deployment 0/1 ServiceAccount is missing: error looking up service account ns/robot: it does not exist; create it with `sheepctl create serviceaccount robot -n ns`": denied("error looking up service account ns/robot: it does not exist"),
+		"Down Deployment 0/1 Quota exceeded: exceeded quota": denied("exceeded quota: q, requested: pods=1"),
+		"Down Deployment 0/1 Denied by a webhook":            denied(`admission webhook "no" denied the request`),
+		"Down Deployment 0/1 Webhook fails":                  denied(`Internal error occurred: failed calling webhook "no"`),
+		"Down Deployment 0/1 Creation is denied: no class":   denied("no class"),
+		"Down Deployment 0/1 Pods are missing":               web("", "", ""),
+		"Down Deployment 0/1 Image pull fails: no such":      web("", p(justNow, pull), ""),
+		"Degraded Deployment 1/1 Image pull fails":           web("", p(old, isReady)+object("next", "rs", justNow, pull), ""),
+		"Degraded Deployment 1/1 Rollout timed out: late":    web("conditions: [{type: Progressing, status: 'False', message: late}]", p(old, isReady), ""),
+		"Down Deployment 0/1 Cannot be scheduled: 0/3 nodes": web("", p(justNow, unschedulable("0/3 nodes are available: 3 Insufficient cpu")), ""),
+		"Down Deployment 0/1 Node is down":                   lost,
+		"Down Deployment 0/1 Slow start":                     web("", p(old, isCreating), ""),
+		"Down Deployment 0/1 Not ready: Readiness probe":     web("", p(old, isUnready), warningAbout("p", "Unhealthy", recent, "Readiness probe failed")),
+		"Down Deployment 0/1 Volume not available: no mount": web("", p(justNow, isCreating), warningAbout("p", "FailedMount", justNow, "no mount")),
+		"Down Deployment 0/1 Configuration error: configmap": web("", p(justNow, isCreating), warningAbout("p", "FailedMount", justNow, `configmap "x" not found`)),
+		"Down Deployment 0/1 Configuration error: no key":    web("", p(justNow, container("state: {waiting: {reason: CreateContainerConfigError, message: no key}}")), ""),
+		"Down Deployment 0/1 Out of memory":                  web("", p(old, container("state: {terminated: {exitCode: 137, reason: OOMKilled}}")), ""),
+		"Down Deployment 0/1 Volume not available: unbound PersistentVolumeClaims; claim ns/data: no class": web("", p(old, unschedulable("unbound PersistentVolumeClaims")),
+			"{involvedObject: {kind: PersistentVolumeClaim, namespace: ns, name: data}, reason: ProvisioningFailed, message: no class}"),
+		"Down Deployment 0/1 Container crashes: container c exited with code 3 after 4 restart(s); read the log with `sheepctl logs p -n ns -c c --previous`": web("",
+			p(old, container("restartCount: 4, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 3}}")), ""),
+		"Degraded Deployment 1/1 Container crashes": web("", p(old, strings.TrimSuffix(isReady, "}")+
+			", containerStatuses: [{name: c, restartCount: 4, state: {running: {startedAt: '"+justNow+"'}}, lastState: {terminated: {exitCode: 3}}}]}"), ""),
+
+		"Degraded StatefulSet 1/2 Quota exceeded": {"statefulsets": db, "pods": object("db-0", "db", justNow, isReady), "events": warningAbout("db", "FailedCreate", recent, "Error creating: exceeded quota")},
+		"Starting StatefulSet 0/2":                {"statefulsets": db, "pods": object("db-0", "db", justNow, isCreating), "events": warningAbout("db", "FailedCreate", recent, "mended since")},
+		"Down DaemonSet 0/3 Denied by Pod Security": {"daemonsets": object("d", "", justNow, "status: {desiredNumberScheduled: 3}"),
+			"events": warningAbout("d", "FailedCreate", justNow, "violates PodSecurity")},
+		"Down ReplicationController 0/1 Image": {"replicationcontrollers": object("rs", "", old, "spec: {replicas: 1}"), "pods": p(old, pull)},
+		"Down Pod 0/1 Image":                   {"pods": p(old, pull) + object("well", "", old, isReady) + object("new", "", justNow, isCreating)},
+		"Failed Pod 0/1 Pod failed":            {"pods": p(old, hasFailed)},
+		"Idle Job":                             {"jobs": object("rs", "", old, jobDone), "pods": p(old, hasFailed)},
+		"Degraded Job 0/1 Pod failed":          {"jobs": object("rs", "", old, "spec: {}"), "pods": p(old, hasFailed)},
+		"Failed CronJob 0/1 Pod failed: backoff limit; container c exited with code 3": {"cronjobs": cron, "pods": p(old, hasFailed),
+			"jobs": object("rs", "nightly", old, jobFailed) + object("next", "nightly", justNow, "spec: {}")},
+		"Idle CronJob":                      {"cronjobs": cron, "jobs": object("a", "nightly", old, jobFailed) + object("b", "nightly", recent, jobDone)},
+		"Down CronJob 0/0 Quota exceeded":   {"cronjobs": cron, "events": warningAbout("nightly", "FailedCreate", recent, "Error creating job: exceeded quota")},
+		"Down CronJob 0/1 Image pull fails": {"cronjobs": cron, "jobs": object("rs", "nightly", old, "spec: {}"), "pods": p(old, pull)},
+	} {
+		report, err := Examine(t.Context(), o.get, "")
+		if err != nil || len(report.Workloads) != 1 {
+			t.Errorf("%s: got %+v, %v", want, report, err)
+			continue
+		}
+		w := report.Workloads[0]
+		got := fmt.Sprintf("%s %s %d/%d", w.Health, w.Kind, w.Ready, w.Desired)
+		if w.Cause != nil {
+			got += fmt.Sprintf(" %s: %s; %s", w.Cause.Reason, w.Cause.Detail, w.Cause.Remedy)
+		}
+		if troubled := w.Health == Down || w.Health == Degraded || w.Health == Failed; !strings.HasPrefix(got, want) || troubled != (w.Cause != nil) {
+			t.Errorf("got  %s\nwant %s", got, want)
+		}
+	}
+}
+
+func TestMissingEvidence(t *testing.T) {
+	report, err := Examine(t.Context(), objects{"jobs": "403", "nodes": "403", "cronjobs": "404"}.get, "ns")
+	if err != nil || fmt.Sprint(report.Forbidden) != "[jobs]" {
+		t.Errorf("got %+v, %v", report, err)
+	}
+	for code, o := range map[int]objects{403: {"pods": "403"}, 503: {"jobs": "503"}} {
+		if _, err := Examine(t.Context(), o.get, ""); codeOf(err) != code {
+			t.Errorf("got %v, want status %d", err, code)
+		}
+	}
+	if _, err := Examine(t.Context(), objects{}.get, "../secrets"); codeOf(err) != http.StatusBadRequest {
+		t.Errorf("a bad namespace: %v", err)
+	}
+}
+
+// A list that breaks off must not look like a cluster without problems.
+func FuzzExamine(f *testing.F) {
+	const whole = `{"metadata":{},"items":[{"metadata":{"name":"a"},"status":{"phase":"Failed"}}]}`
+	for i := range len(whole) + 1 {
+		f.Add(whole[:i])
+	}
+	f.Fuzz(func(t *testing.T, body string) {
+		_, err := Examine(t.Context(), func(context.Context, string) (*http.Response, error) {
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(body))}, nil
+		}, "")
+		if strings.HasPrefix(whole, body) && (err == nil) != (body == whole) {
+			t.Errorf("%q: %v", body, err)
+		}
+	})
+}
