@@ -16,7 +16,8 @@ func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Short: "Examine a running cluster, with a remedy for each problem",
 		Long: "Examine a running cluster: leader and server links, Node conditions, pod traffic between nodes at\n" +
 			"full MTU, DNS, clocks, fsync latency, disk space, certificates, version skew, the age of the\n" +
-			"last backup, and what the loss of one node would cost. It creates no objects and needs no image.\n" +
+			"last backup, workloads that are down or degraded and why, and what the loss of one node would cost.\n" +
+			"It creates no objects and needs no image.\n" +
 			"The exit code is 1 if a check failed or could not be made; warnings leave it at 0.",
 		Example: "  sheepctl doctor\n  sheepctl doctor -o json",
 		Args:    cobra.NoArgs,

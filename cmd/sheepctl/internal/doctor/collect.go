@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/workloads"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nodeloss"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
@@ -51,6 +52,8 @@ type evidence struct {
 	attachments    storagev1.VolumeAttachmentList
 	attachmentsErr error
 	sites          sites
+	workloads      *workloads.Report
+	workloadsErr   error
 }
 
 // machine is one request for a diagnosis, timed by the client's clock.
@@ -79,6 +82,7 @@ func Examine(ctx context.Context, cluster survey.Cluster, progress io.Writer) *f
 	fmt.Fprintln(progress, "examining the servers")
 	if e.status, e.statusErr = cluster.Ask(ctx); e.statusErr == nil {
 		e.askServers(ctx, cluster)
+		e.askWorkloads(ctx, cluster, progress)
 	}
 	// Prefer a server with a diagnosis: older ones do not pass that request on to nodes.
 	for _, wanted := range []error{nil, errOlder} {

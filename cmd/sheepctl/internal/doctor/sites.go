@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -29,6 +31,7 @@ const (
 type sites struct {
 	ingresses    []*networkingv1.Ingress
 	certificates []*siteCertificate
+	known        map[[2]string]*siteCertificate // by namespace and Secret
 	err          error
 }
 
@@ -37,6 +40,7 @@ type siteCertificate struct {
 	wire.CertificateStatus
 	asked  bool // an Ingress names an issuer for it
 	secret *corev1.Secret
+	leaf   *x509.Certificate // set by judge, if the Secret has one
 	err    error
 }
 
@@ -68,41 +72,49 @@ func (s *sites) ask(ctx context.Context, via *server) {
 		return
 	}
 	s.findCertificates(records.Items)
+	s.err = s.askSecrets(ctx, via.api.RESTClient())
+}
+
+func (s *sites) askSecrets(ctx context.Context, api rest.Interface) error {
 	var requests errgroup.Group
 	requests.SetLimit(parallel)
 	for _, c := range s.certificates {
 		requests.Go(func() error {
 			// Unthrottled: the client would allow 5 requests a second.
 			c.secret = &corev1.Secret{}
-			c.err = via.api.RESTClient().Get().Throttle(nil).Namespace(c.Namespace).Resource("secrets").Name(c.Secret).Do(ctx).Into(c.secret)
+			c.err = api.Get().Throttle(nil).Namespace(c.Namespace).Resource("secrets").Name(c.Secret).Do(ctx).Into(c.secret)
 			return nil
 		})
 	}
-	s.err = requests.Wait()
+	return requests.Wait()
 }
 
 // findCertificates lists those that the issuer keeps, also for Gateways, and those of the Ingresses.
 func (s *sites) findCertificates(records []corev1.Secret) {
-	known := map[[2]string]*siteCertificate{}
+	s.known = map[[2]string]*siteCertificate{}
 	for _, r := range records {
 		if c := new(siteCertificate); json.Unmarshal(r.Data[wire.CertificateStatusKey], &c.CertificateStatus) == nil && c.UnusedSince.IsZero() { // the issuer rewrites a bad one
-			known[[2]string{c.Namespace, c.Secret}], s.certificates = c, append(s.certificates, c)
+			s.known[[2]string{c.Namespace, c.Secret}], s.certificates = c, append(s.certificates, c)
 		}
 	}
 	for _, in := range s.ingresses {
 		for _, entry := range in.Spec.TLS {
-			key := [2]string{in.Namespace, entry.SecretName}
-			if entry.SecretName == "" {
-				continue
+			if entry.SecretName != "" {
+				c := s.certificate(in.Namespace, entry.SecretName)
+				c.Hosts, c.asked = append(c.Hosts, entry.Hosts...), c.asked || in.Annotations[wire.AnnotationIssuer] != ""
 			}
-			if known[key] == nil {
-				known[key] = &siteCertificate{CertificateStatus: wire.CertificateStatus{Namespace: in.Namespace, Secret: entry.SecretName}}
-				s.certificates = append(s.certificates, known[key])
-			}
-			c := known[key]
-			c.Hosts, c.asked = append(c.Hosts, entry.Hosts...), c.asked || in.Annotations[wire.AnnotationIssuer] != ""
 		}
 	}
+}
+
+// certificate returns the entry of a Secret, and adds it if there is none.
+func (s *sites) certificate(namespace, secret string) *siteCertificate {
+	key := [2]string{namespace, secret}
+	if s.known[key] == nil {
+		s.known[key] = &siteCertificate{CertificateStatus: wire.CertificateStatus{Namespace: namespace, Secret: secret}}
+		s.certificates = append(s.certificates, s.known[key])
+	}
+	return s.known[key]
 }
 
 // judge adds nothing for a cluster that does not use the proxy.
@@ -146,6 +158,7 @@ func (c *siteCertificate) judge(check finding.Check, now time.Time) {
 		return
 	}
 	pair, err := tls.X509KeyPair(c.secret.Data[corev1.TLSCertKey], c.secret.Data[corev1.TLSPrivateKeyKey])
+	c.leaf = pair.Leaf
 	for _, host := range c.Hosts {
 		if err == nil && !slices.Contains(pair.Leaf.DNSNames, host) {
 			err = pair.Leaf.VerifyHostname(host)
