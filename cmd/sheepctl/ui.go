@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"os/signal"
@@ -38,6 +39,11 @@ func newUICommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 			if explicit || namespace != "default" {
 				cfg.Namespace = namespace
 			}
+			raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
+			if err != nil {
+				return err
+			}
+			cfg.Name, cfg.User = ui.Names(raw.Contexts[cmp.Or(*c.flags.Context, raw.CurrentContext)], cfg.Cluster)
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 			defer stop()
 			context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, stop) }) // a second Ctrl-C skips a drill's cleanup

@@ -46,11 +46,16 @@ func (c *testCluster) runAtDesk(t testing.TB, cmd *exec.Cmd, env ...string) {
 	}
 }
 
-// TestDashboard gives the browser tests a cluster, and a way to kill and start its servers.
+func TestDashboard(t *testing.T) { visitDashboard(t, "dashboard.js", 3) }
+
+// TestDashboardOutages breaks workloads in every way, and asks the page and doctor for the causes.
+func TestDashboardOutages(t *testing.T) { visitDashboard(t, "outages.js", 2) }
+
+// visitDashboard gives the browser tests a cluster, and a way to kill and start its servers.
 // They run "sheepctl ui --no-browser --port 0" themselves.
-func TestDashboard(t *testing.T) {
-	script := browserScript(t, "dashboard.js")
-	c := newCluster(t, 3, usualConfig)
+func visitDashboard(t *testing.T, name string, workers int) {
+	script := browserScript(t, name)
+	c := newCluster(t, workers, usualConfig)
 	serveRootZone(t, c.desk)
 	for _, w := range c.workers {
 		if err := w.Daemon.Kill(); err != nil {

@@ -5,12 +5,15 @@ import { discover } from "./data/kinds";
 import { usePoll } from "./data/poll";
 import { type Route, useRoute } from "./data/route";
 import type { Session } from "./data/session";
+import { Backups } from "./pages/backups";
 import { Detail } from "./pages/detail";
 import { Drill } from "./pages/drill";
 import { Kinds } from "./pages/kinds";
 import { List } from "./pages/list";
 import { Overview } from "./pages/overview";
 import { SignIn } from "./pages/signin";
+import { Sites } from "./pages/sites";
+import { Workloads } from "./pages/workloads";
 import { Badge, Notice } from "./parts/basics";
 import { Navigation } from "./parts/navigation";
 
@@ -19,7 +22,9 @@ export function Shell({ session }: { session: Session }) {
   const freshness = useFreshness();
   const [namespace, setNamespace] = useState(sessionStorage.getItem("namespace") ?? session.namespace);
   const main = useRef<HTMLElement>(null);
-  const place = [route.name, route.namespace, route.kind, route.page, "Shepherd"].filter(Boolean).join(" · ");
+  const place = [route.name, route.namespace, route.kind, route.page, session.cluster, "Shepherd"]
+    .filter(Boolean)
+    .join(" · ");
   useLayoutEffect(() => sessionStorage.setItem("namespace", namespace), [namespace]);
   useLayoutEffect(() => {
     document.title = place;
@@ -30,7 +35,7 @@ export function Shell({ session }: { session: Session }) {
   if (freshness.error && codeOf(freshness.error) === 401) return <SignIn error={freshness.error} />;
   return (
     <div class="shell">
-      <Navigation route={route} namespace={namespace} onNamespace={setNamespace}>
+      <Navigation session={session} route={route} namespace={namespace} onNamespace={setNamespace}>
         {freshness.error ? <Badge tone="warning">Stale</Badge> : freshness.confirmed && <Badge tone="ok">Live</Badge>}
       </Navigation>
       <main ref={main} tabIndex={-1} class={freshness.error && "stale"}>
@@ -57,9 +62,12 @@ function Page({ route, namespace, stale }: { route: Route; namespace: string; st
   const { value: kinds, error } = usePoll(route.kind || route.page === "kinds" ? "kinds" : "", 15_000, discover);
   if (crash) return <Notice error={asError(crash)} />;
   if (route.page === "drill") return <Drill namespace={namespace} />;
+  if (route.page === "workloads") return <Workloads namespace={namespace} />;
+  if (route.page === "sites" && proxied) return <Sites namespace={namespace} />;
+  if (route.page === "backups") return <Backups />;
   if (!route.kind && route.page !== "kinds") return <Overview namespace={namespace} stale={stale} />;
   if (!kinds) return <Notice error={error} loaded={false} />;
-  if (!route.kind) return <Kinds kinds={kinds} />;
+  if (!route.kind) return <Kinds kinds={kinds} namespace={namespace} />;
   const kind = kinds.find((k) => k.id === route.kind);
   if (!kind) return <p class="empty">This cluster has no kind “{route.kind}”.</p>;
   return route.name ? (

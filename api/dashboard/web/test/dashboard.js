@@ -2,7 +2,21 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { after, afterEach, test } from "node:test";
-import { act, apply, close, control, follow, go, incidents, look, open, see, sheepctl, startProxy } from "./fixture.js";
+import {
+  act,
+  apply,
+  close,
+  control,
+  createUser,
+  follow,
+  go,
+  incidents,
+  look,
+  open,
+  see,
+  sheepctl,
+  startProxy,
+} from "./fixture.js";
 
 const markup = "<img/src=x/onerror=alert(1)><b>bold</b>";
 const web = "kind=deployments.apps&namespace=default&name=web";
@@ -23,8 +37,7 @@ test("the overview is live, with doctor's findings", async () => {
   assert.equal(await page.locator(".squares .ok").count(), 12);
   await see(page, "s2 works");
   await see(page, /\d+ checks passed/);
-  for (const more of await page.getByRole("button", { name: "Show all" }).all()) await more.click();
-  await see(page, /Remedy: .*sheepctl backup save/);
+  await see(page, "1 of 1 healthy");
   await see(page, /^[\d.]+ [MG]iB \//, ".meters");
   await look(page, "overview");
 });
@@ -121,7 +134,7 @@ test("markup in logs, events and metadata stays text", async () => {
   for (const [route, within] of Object.entries({
     [pod]: ".rows",
     [`${pod}&tab=YAML`]: "pre",
-    "kind=events&search=bold": "table",
+    "kind=events&search=bold": ".rows",
     [`kind=${markup}`]: ".empty",
   })) {
     await go(page, route);
@@ -190,30 +203,29 @@ test("a custom kind, with markup in its labels", async () => {
 });
 
 test("a viewer can neither change anything nor cause a fault", async () => {
-  sheepctl("create serviceaccount viewer");
-  sheepctl("create clusterrolebinding viewer --clusterrole view --serviceaccount default:viewer");
-  const config = JSON.parse(sheepctl("config view --raw -o json"));
-  config.users[0].user = { token: sheepctl("create token viewer") };
-  const file = `${process.env.HOME}/viewer`;
-  writeFileSync(file, JSON.stringify(config));
-  const viewer = await open(await startProxy("--kubeconfig", file));
-  await see(viewer, "Not permitted", "[aria-label=Servers]");
+  const { file, token } = createUser("viewer", "view");
+  const proxy = await startProxy("--kubeconfig", file);
+  const viewer = await open(proxy);
   await see(viewer, "pods ready");
-  await go(viewer, web);
-  await act(viewer, "Delete");
-  await see(viewer, "Not permitted", "dialog");
+  await see(viewer, "Your role does not include the checks of servers");
+  // The page offers no change, and the servers refuse one that is sent all the same.
+  const key = { Authorization: `Bearer ${await viewer.evaluate(() => localStorage.getItem("credential"))}` };
+  const deployment = new URL("/apis/apps/v1/namespaces/default/deployments/web", proxy).href;
+  assert.equal((await viewer.request.delete(deployment, { headers: key })).status(), 403);
   assert.equal(replicas(), "2");
 
   sheepctl("create clusterrole status --verb get --non-resource-url /shepherd/v1/status,/shepherd/v1/diagnosis");
   sheepctl("create clusterrolebinding status --clusterrole status --serviceaccount default:viewer");
-  await go(viewer, "");
+  await viewer.reload();
   await see(viewer, "3 of 3 servers healthy");
-  await follow(viewer, "Drill");
-  await viewer.getByRole("radio", { name: /^hang/ }).check();
-  await act(viewer, "Start drill");
+  await see(viewer, "need more permissions");
+  assert.doesNotMatch(await viewer.innerText("body"), /forbidden/i);
+  await go(viewer, "page=drill");
+  await see(viewer, "Your role does not let you cause this fault");
+  await viewer.request.post(new URL("/local/drill", proxy).href, { headers: key, data: { fault: "hang", rounds: 1 } });
   await see(viewer, "Not completed");
   await see(viewer, /forbidden|permission/i);
-  const headers = { Authorization: `Bearer ${config.users[0].user.token}` };
+  const headers = { Authorization: `Bearer ${token}` };
   assert.equal((await viewer.request.post(`${process.env.SERVER}/shepherd/v1/faults/hang`, { headers })).status(), 403);
   await viewer.close();
 });

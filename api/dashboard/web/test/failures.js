@@ -8,9 +8,13 @@ import { act, close, go, open, see } from "./fixture.js";
 const empty = { metadata: { resourceVersion: "1" }, items: [] };
 /** @type {Record<string, object | number>} a body, or the status of an error */
 const responses = {
-  "GET /local/session": { namespace: "" },
+  "GET /local/session": { namespace: "", cluster: "farm", user: "admin" },
   "GET /local/status": { leader: "s1", term: 1, members: [] },
   "GET /local/doctor": [],
+  "GET /ui/workloads?namespace=": { workloads: [] },
+  "POST /apis/authorization.k8s.io/v1/selfsubjectrulesreviews": {
+    status: { resourceRules: [], nonResourceRules: [{ verbs: ["*"], nonResourceURLs: ["*"] }] },
+  },
   "GET /local/drill": { faults: [], running: false },
   "POST /local/drill": 502,
   "GET /api/v1/namespaces/default": 403,

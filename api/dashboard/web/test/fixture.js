@@ -1,6 +1,7 @@
 // scripts/e2e/dashboard_test.go starts the cluster and sets the environment.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
+import { writeFileSync } from "node:fs";
 import { chromium } from "playwright-core";
 
 /** @typedef {import("playwright-core").Page} Page */
@@ -40,6 +41,17 @@ export function startProxy(...flags) {
     proxy.stdout.on("data", (text) => resolve(/http\S+/.exec(text)?.[0] ?? ""));
     proxy.on("exit", (code) => reject(new Error(`sheepctl ui exited with ${code}`)));
   });
+}
+
+/** Returns a kubeconfig of a new service account with a ClusterRole, and its token. @param {string} name @param {string} role */
+export function createUser(name, role) {
+  sheepctl(`create serviceaccount ${name}`);
+  sheepctl(`create clusterrolebinding ${name} --clusterrole ${role} --serviceaccount default:${name}`);
+  const [config, token] = [JSON.parse(sheepctl("config view --raw -o json")), sheepctl(`create token ${name}`)];
+  config.users[0].user = { token };
+  const file = `${process.env.HOME}/${name}`;
+  writeFileSync(file, JSON.stringify(config));
+  return { file, token };
 }
 
 /** Opens a URL in a new browser profile. @param {string} url */

@@ -16,12 +16,17 @@ import (
 //	page:  {key, path, accept}
 //	proxy: {code, body}; after 200, the response in binary messages; a normal closure if it is complete
 func (u *upstream) stream(w http.ResponseWriter, r *http.Request, s *session) {
+	serveSocket(w, r, func(conn socket) error { return u.relay(r.Context(), conn, s) })
+}
+
+// serveSocket upgrades the request, and closes the socket normally if serve returns nil.
+func serveSocket(w http.ResponseWriter, r *http.Request, serve func(socket) error) {
 	conn, err := new(websocket.Upgrader).Upgrade(w, r, nil)
 	if err != nil {
 		return // Upgrade has responded
 	}
 	defer conn.Close()
-	if u.relay(r.Context(), socket{conn}, s) == nil {
+	if serve(socket{conn}) == nil {
 		// Without this message the page reports a broken stream, and reconnects.
 		_ = conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""))
 	}
@@ -31,11 +36,7 @@ func (u *upstream) relay(ctx context.Context, conn socket, s *session) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var req struct{ Key, Path, Accept string }
-	conn.SetReadLimit(maxBody)
-	timeout := time.AfterFunc(30*time.Second, func() { conn.Close() })
-	err := conn.ReadJSON(&req)
-	timeout.Stop()
-	switch {
+	switch err := conn.readRequest(&req); {
 	case err != nil:
 		return err
 	case !equal(req.Key, s.key):
@@ -53,7 +54,7 @@ func (u *upstream) relay(ctx context.Context, conn socket, s *session) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
+		body, err := io.ReadAll(io.LimitReader(resp.Body, maxMessage))
 		if err != nil {
 			return err
 		}
@@ -67,6 +68,13 @@ func (u *upstream) relay(ctx context.Context, conn socket, s *session) error {
 }
 
 type socket struct{ *websocket.Conn }
+
+// readRequest reads the first message, which has the session key: a browser cannot send it in a header.
+func (s socket) readRequest(into any) error {
+	s.SetReadLimit(maxMessage)
+	defer time.AfterFunc(30*time.Second, func() { s.Close() }).Stop()
+	return s.ReadJSON(into)
+}
 
 func (s socket) status(code int, body string) error {
 	return s.WriteJSON(map[string]any{"code": code, "body": body})

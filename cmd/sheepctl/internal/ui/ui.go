@@ -1,6 +1,6 @@
 // Package ui is the loopback proxy of `sheepctl ui`. It serves the dashboard's files, forwards
 // the page's API requests with the user's credentials, and offers below /local/ what needs a
-// client outside the cluster: the survey of all servers, doctor and drills.
+// client outside the cluster: the survey of all servers, doctor, drills and shells.
 package ui
 
 import (
@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/dashboard"
@@ -21,17 +22,24 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
-// maxBody limits what the page may send, in bytes.
-const maxBody = 64 << 10
+// Limits of what the page may send, in bytes.
+const (
+	maxBody    = 4 << 20 // more than a server takes, so that its message is the one shown
+	maxMessage = 64 << 10
+)
+
+const backupsPath = wire.PathPrefix + "backups"
 
 // Config describes a proxy.
 type Config struct {
 	Cluster   survey.Cluster
 	API       *rest.Config // fails over by itself
 	Namespace string       // that the page shows first; "" for all
-	Port      uint16
-	NoBrowser bool
-	Out       io.Writer
+	// Name and User are what the kubeconfig calls the cluster and the user.
+	Name, User string
+	Port       uint16
+	NoBrowser  bool
+	Out        io.Writer
 }
 
 // Run serves until ctx ends, and then waits for a running drill to clean up.
@@ -70,7 +78,18 @@ func routes(cfg Config, s *session, api *upstream, drills *drills) http.Handler 
 		private.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) { api.forward(w, r, r.URL.RequestURI()) })
 	}
 	private.HandleFunc("GET /local/session", func(w http.ResponseWriter, _ *http.Request) {
-		writeJSON(w, map[string]string{"namespace": cfg.Namespace})
+		writeJSON(w, map[string]string{"namespace": cfg.Namespace, "cluster": cfg.Name, "user": cfg.User})
+	})
+	private.HandleFunc("GET /local/backups", func(w http.ResponseWriter, r *http.Request) { api.forward(w, r, backupsPath) })
+	private.HandleFunc("GET /local/sites", func(w http.ResponseWriter, r *http.Request) {
+		sites, err := doctor.Sites(r.Context(), cfg.API, r.URL.Query().Get("namespace"))
+		if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
+			http.Error(w, err.Error(), int(status.Status().Code))
+		} else if err != nil {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		} else {
+			writeJSON(w, sites)
+		}
 	})
 	private.HandleFunc("GET /local/status", func(w http.ResponseWriter, r *http.Request) {
 		if result, err := cfg.Cluster.Ask(r.Context()); err == nil {
@@ -88,6 +107,7 @@ func routes(cfg Config, s *session, api *upstream, drills *drills) http.Handler 
 	public.Handle("GET /{$}", http.RedirectHandler(dashboard.Path, http.StatusFound))
 	public.HandleFunc("POST /local/login", s.login)
 	public.HandleFunc("GET /local/stream", func(w http.ResponseWriter, r *http.Request) { api.stream(w, r, s) })
+	public.HandleFunc("GET /local/shell", func(w http.ResponseWriter, r *http.Request) { serveShell(w, r, s, cfg.API) })
 	public.Handle("/", s.require(private))
 	return loopbackOnly(dashboard.Handler(sameOriginOnly(http.MaxBytesHandler(public, maxBody))))
 }

@@ -2,6 +2,7 @@ package ui
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -29,12 +30,13 @@ func newProxy(t *testing.T) (http.Handler, *session) {
 		}
 	}))
 	t.Cleanup(server.Close)
-	api, err := newUpstream(&rest.Config{Host: server.URL, BearerToken: "from-kubeconfig"})
+	config := &rest.Config{Host: server.URL, BearerToken: "from-kubeconfig"}
+	api, err := newUpstream(config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := newSession(func(string) {})
-	return routes(Config{}, s, api, &drills{}), s
+	return routes(Config{API: config}, s, api, &drills{}), s
 }
 
 // ask sends "METHOD PATH [BODY]" with headers of the form "Name: value".
@@ -71,6 +73,11 @@ func TestGuards(t *testing.T) {
 		{"GET /api", "Authorization: ", 401},
 		{"GET /api", "Authorization: Bearer " + s.token, 401},
 		{"GET /local/doctor", "Authorization: ", 401},
+		{"GET /local/sites", "Authorization: ", 401},
+		{"GET /local/backups", "Authorization: ", 401},
+		{"GET /ui/workloads", "Authorization: ", 401},
+		{"GET /ui/workloads", "Sec-Fetch-Site: cross-site", 403},
+		{"GET /local/shell", "Origin: http://other.test", 403},
 		{"POST /local/drill", "Authorization: Bearer ", 401},
 		{"GET /shepherd/v1/backup", "", 404},
 		{"GET /local/drill/report", "", 404},
@@ -134,6 +141,30 @@ func TestStream(t *testing.T) {
 		}
 		if _, data, err := conn.ReadMessage(); (len(data) > 0) != (code == 200) {
 			t.Errorf("after %d came %q, %v", code, data, err)
+		}
+		conn.Close()
+	}
+}
+
+func TestShellGuards(t *testing.T) {
+	h, s := newProxy(t)
+	proxy := httptest.NewServer(h)
+	defer proxy.Close()
+	for _, tt := range []struct {
+		req  shellRequest
+		code int
+	}{
+		{shellRequest{Key: s.token, Namespace: "a", Pod: "b", Command: []string{"sh"}}, 401},
+		{shellRequest{Key: s.key, Namespace: "a", Pod: "b"}, 400},
+		{shellRequest{Key: s.key, Namespace: "a", Pod: "../services/b", Command: []string{"sh"}}, 400},
+	} {
+		conn, _, err := websocket.DefaultDialer.Dial("ws://"+proxy.Listener.Addr().String()+"/local/shell", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got struct{ Code int }
+		if err := errors.Join(conn.WriteJSON(tt.req), conn.ReadJSON(&got)); err != nil || got.Code != tt.code {
+			t.Errorf("%+v: got %d, %v", tt, got.Code, err)
 		}
 		conn.Close()
 	}

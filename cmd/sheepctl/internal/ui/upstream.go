@@ -10,8 +10,8 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// upstream sends the page's requests to the cluster. Only content types cross it in either
-// direction: no session key, impersonation, upgrade, cookie or redirect.
+// upstream sends the page's requests to the cluster. Only content types and warnings cross
+// it: no session key, impersonation, upgrade, cookie or redirect.
 type upstream struct {
 	base      string
 	transport http.RoundTripper
@@ -52,6 +52,8 @@ func (u *upstream) forward(w http.ResponseWriter, r *http.Request, uri string) {
 	defer resp.Body.Close()
 	w.Header().Set("Content-Type", resp.Header.Get("Content-Type"))
 	w.Header().Set("Shepherd-Server", resp.Request.URL.Host) // the page moves its watches when this changes
+	w.Header()["Warning"] = resp.Header["Warning"]
+	w.Header()["Date"] = resp.Header["Date"] // the cluster time
 	w.WriteHeader(resp.StatusCode)
 	if _, err := io.Copy(w, resp.Body); err != nil {
 		panic(http.ErrAbortHandler) // a truncated response must not look complete

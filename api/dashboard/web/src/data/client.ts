@@ -40,20 +40,24 @@ interface Options {
   method?: string;
   accept?: string;
   body?: unknown;
-  signal?: AbortSignal /** In milliseconds; 0 for none. */;
+  /** A body that is sent as it is. */
+  yaml?: string;
+  signal?: AbortSignal;
+  /** In milliseconds; 0 for none. */
   timeout?: number;
 }
 
-export async function request(path: string, { method, accept, body, signal, timeout = 30_000 }: Options = {}) {
+export async function request(path: string, { method, accept, body, yaml, signal, timeout = 30_000 }: Options = {}) {
   const headers = new Headers({ Accept: accept ?? "application/json" });
   if (credential.get()) headers.set("Authorization", `Bearer ${credential.get()}`);
   if (body) headers.set("Content-Type", method === "PATCH" ? "application/merge-patch+json" : "application/json");
+  if (yaml) headers.set("Content-Type", "application/yaml");
   const signals = signal ? [signal] : [];
   if (timeout) signals.push(AbortSignal.timeout(timeout));
   const response = await fetch(path, {
     method,
     headers,
-    body: JSON.stringify(body),
+    body: yaml ?? JSON.stringify(body),
     cache: "no-store",
     redirect: "error",
     signal: AbortSignal.any(signals),

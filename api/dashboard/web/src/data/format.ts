@@ -11,12 +11,22 @@ export const some = (names: string[]) =>
 
 const timeUnits = { y: 365 * 86400, d: 86400, h: 3600, m: 60, s: 1 };
 
-export function age(timestamp?: string): string {
-  if (!timestamp) return "";
-  const seconds = Math.max(0, (Date.now() - Date.parse(timestamp)) / 1000);
+export function duration(seconds: number): string {
   const [unit, length] = Object.entries(timeUnits).find(([, length]) => seconds >= 2 * length) ?? ["s", 1];
   return Math.floor(seconds / length) + unit;
 }
+
+const since = (timestamp: string) => (Date.now() - Date.parse(timestamp)) / 1000;
+export const age = (timestamp?: string) => (timestamp ? duration(Math.max(0, since(timestamp))) : "");
+export const ago = (timestamp?: string) => (timestamp ? `${age(timestamp)} ago` : "");
+export const until = (timestamp: string) =>
+  since(timestamp) < 0 ? `in ${duration(-since(timestamp))}` : ago(timestamp);
+export const date = (timestamp: string) => new Date(timestamp).toLocaleDateString("en", { dateStyle: "medium" });
+
+export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+
+// biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colors begin with ESC
+export const withoutColors = (log: string) => log.replace(/\x1b\[[\d;]*m/g, "");
 
 /** Seconds of a duration in a Table, such as 3m20s. */
 export const seconds = (cell = "") =>
@@ -33,5 +43,7 @@ export function quantity(value = "0"): number {
 }
 
 export const cores = (n: number) => (n < 1 ? `${Math.round(n * 1000)}m` : count(Number(n.toFixed(1)), "core"));
-export const bytes = (n: number) =>
-  n < 2 ** 30 ? `${Math.round(n / 2 ** 20)} MiB` : `${(n / 2 ** 30).toFixed(1)} GiB`;
+export function bytes(n: number) {
+  if (n > 0 && n < 2 ** 20) return `${Math.ceil(n / 2 ** 10)} KiB`;
+  return n < 2 ** 30 ? `${Math.round(n / 2 ** 20)} MiB` : `${(n / 2 ** 30).toFixed(1)} GiB`;
+}

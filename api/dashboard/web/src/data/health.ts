@@ -1,20 +1,23 @@
 // What the live data alone shows to be wrong. It needs no doctor run and no more permissions.
 import type { Row } from "./collection";
-import { count, some } from "./format";
-import { href, objectHref } from "./route";
 import type { ClusterStatus, Finding, Tone } from "./types";
+import { healthTones } from "./workloads";
 
 export const severity: Record<Tone, number> = { failed: 0, warning: 1, unknown: 2, ok: 3 };
 
-export function toneOf({ cells: { Status = "", Ready = "" } }: Row): Tone {
-  if (Status === "Running") return /^(\d+)\/(?!\1$)/.test(Ready) ? "warning" : "ok";
-  if (/^(Ready|Active|Bound|Available|Complete)$/.test(Status)) return "ok";
-  if (Status.startsWith("Unreachable")) return "failed";
+export function toneOf({ cells: { Status = "", Ready = "", Health = "" } }: Row): Tone {
+  if (Object.hasOwn(healthTones, Health)) return healthTones[Health as keyof typeof healthTones];
+  return Status === "Running" && /^(\d+)\/(?!\1$)/.test(Ready) ? "warning" : toneOfStatus(Status);
+}
+
+export function toneOfStatus(status: string): Tone {
+  if (/^(Running|Ready|Active|Bound|Available|Complete)$/.test(status)) return "ok";
+  if (status.startsWith("Unreachable")) return "failed";
   if (
-    /Err|BackOff|Fail|Invalid|Killed|Evicted|Lost|NotReady|Unknown|Exceeded|Cannot|OutOf|ExitCode|Signal/.test(Status)
+    /Err|BackOff|Fail|Invalid|Killed|Evicted|Lost|NotReady|Unknown|Exceeded|Cannot|OutOf|ExitCode|Signal/.test(status)
   )
     return "failed";
-  return /Pending|Creating|Init|Scheduling/.test(Status) ? "warning" : "unknown";
+  return /Pending|Creating|Init|Scheduling/.test(status) ? "warning" : "unknown";
 }
 
 export function groupBy<T, K>(items: T[], key: (item: T) => K) {
@@ -54,30 +57,4 @@ export function machineFindings(status: ClusterStatus | undefined, nodes: Row[])
     }
   }
   return findings;
-}
-
-const startupGrace = 30_000;
-const remedies: [RegExp, string][] = [
-  [/Image/, "check the image name and pull secret, or import the image: sheepctl image import"],
-  [/OOM/, "raise the container's memory limit"],
-  [/Config/, "check the ConfigMaps and Secrets that the pod refers to"],
-  [/Crash|^Error/, "read the log of the container's previous run"],
-  [/Pending/, "the pod's events say what it waits for: a node with capacity, a volume or a toleration"],
-  [/Running/, "check the readiness probe and the container's log"],
-];
-
-export function podFindings(pods: Row[]): Finding[] {
-  const overdue = (pod: Row) => Date.now() - Date.parse(pod.object.metadata.creationTimestamp ?? "") > startupGrace;
-  const troubled = pods.filter((pod) => toneOf(pod) === "failed" || (toneOf(pod) === "warning" && overdue(pod)));
-  return [...groupBy(troubled, (pod) => pod.cells.Status ?? "")].map(([status, group]) => ({
-    check: "pods",
-    status: toneOf(group[0]),
-    subject: some(group.map((pod) => pod.key)),
-    message: `${count(group.length, "pod")}: ${status === "Running" ? "running, but not ready" : status}`,
-    remedy: remedies.find(([pattern]) => pattern.test(status))?.[1] ?? "read the pod's events",
-    href:
-      group.length === 1 || status === "Running"
-        ? objectHref("pods", group[0].object.metadata)
-        : href({ kind: "pods", search: status }),
-  }));
 }

@@ -10,6 +10,8 @@ export interface Kind {
   namespaced: boolean;
   verbs: string[];
   scalable?: boolean;
+  /** Its status is a subresource, which an update leaves alone. */
+  hasStatus?: boolean;
 }
 
 const core = (resource: string, name: string, namespaced: boolean): Kind => ({
@@ -57,6 +59,7 @@ export async function discover(signal: AbortSignal): Promise<Kind[]> {
           resource,
           verbs,
           scalable,
+          hasStatus: subresources?.some((s) => s.subresource === "status"),
           name: responseKind.kind,
           namespaced: scope === "Namespaced",
         });

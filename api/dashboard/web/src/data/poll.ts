@@ -12,7 +12,7 @@ export interface Polled<T> {
  */
 export function usePoll<T>(
   key: string,
-  period: number,
+  period: number | ((elapsed: number) => number),
   load = (signal: AbortSignal) => json<T>(key, { signal }),
 ): Polled<T> {
   const [state, setState] = useState<Polled<T> & { key: string }>({ key });
@@ -22,6 +22,7 @@ export function usePoll<T>(
       let value: T | undefined;
       while (key && !stop.signal.aborted) {
         let error: Error | undefined;
+        const start = performance.now();
         try {
           value = await load(stop.signal);
         } catch (caught) {
@@ -29,7 +30,8 @@ export function usePoll<T>(
         }
         if (stop.signal.aborted) return;
         setState({ key, value, error });
-        await sleep(error ? retryDelay(error) : period);
+        const pause = typeof period === "number" ? period : period(performance.now() - start);
+        await sleep(error ? retryDelay(error) : pause);
         while (document.hidden && !stop.signal.aborted) await sleep(500);
       }
     })();

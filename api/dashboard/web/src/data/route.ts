@@ -2,7 +2,9 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import type { Metadata } from "./types";
 
-export type Route = Partial<Record<"page" | "kind" | "namespace" | "name" | "tab" | "search" | "token", string>>;
+export type Route = Partial<
+  Record<"page" | "kind" | "namespace" | "name" | "tab" | "search" | "container" | "previous" | "token", string>
+>;
 
 export const currentRoute = (): Route => Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
 export const href = (route: Route) => `#${new URLSearchParams(Object.entries(route).filter(([, value]) => value))}`;

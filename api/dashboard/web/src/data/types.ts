@@ -31,6 +31,21 @@ export interface Container {
   resources?: { limits?: Quantities };
 }
 
+export interface Exit {
+  exitCode: number;
+  reason?: string;
+  message?: string;
+  finishedAt?: string;
+}
+
+export interface ContainerStatus {
+  name: string;
+  ready: boolean;
+  restartCount: number;
+  state?: { running?: { startedAt?: string }; terminated?: Exit; waiting?: { reason?: string; message?: string } };
+  lastState?: { terminated?: Exit };
+}
+
 export interface Selector {
   matchLabels?: Record<string, string>;
   matchExpressions?: { key: string; operator: string; values?: string[] }[];
@@ -51,6 +66,9 @@ export interface KubeObject {
   status?: {
     conditions?: { type: string; status: string; reason?: string; message?: string }[];
     allocatable?: Quantities;
+    containerStatuses?: ContainerStatus[];
+    initContainerStatuses?: ContainerStatus[];
+    ephemeralContainerStatuses?: ContainerStatus[];
   };
 }
 
@@ -93,6 +111,7 @@ export interface Finding {
   subject: string;
   status: Tone;
   message: string;
+  detail?: string;
   remedy?: string;
   href?: string;
 }

@@ -1,21 +1,30 @@
-import { useRef, useState } from "preact/hooks";
-import { request } from "../data/client";
+import { useAccess } from "../data/access";
 import { useCollection } from "../data/collection";
+import { drafts } from "../data/edit";
 import { apiPath, type Kind, plural } from "../data/kinds";
-import { usePoll } from "../data/poll";
 import { href, type Route } from "../data/route";
-import type { Metadata } from "../data/types";
 import { Actions } from "../parts/actions";
 import { Badge, Notice } from "../parts/basics";
 import { Logs } from "../parts/logs";
 import { Related } from "../parts/related";
 import { Summary } from "../parts/summary";
+import { PodShell } from "../parts/terminal";
+import { Yaml } from "../parts/yaml";
 
 export function Detail({ kind, kinds, route }: { kind: Kind; kinds: Kind[]; route: Route }) {
   const fieldSelector = `metadata.name=${route.name?.replace(/[\\,=]/g, "\\$&")}`;
   const collection = useCollection(kind, route.namespace, { fieldSelector, includeObject: "Object" });
   const row = collection.rows.find((r) => r.object.metadata.name === route.name);
-  const tabs = ["Summary", ...(kind.id === "pods" ? ["Logs"] : []), "Related", "YAML"];
+  const { can, known } = useAccess(route.namespace);
+  const ofPod = (tab: string, allowed: boolean) => (kind.id === "pods" && allowed ? [tab] : []);
+  const tabs = [
+    "Summary",
+    ...ofPod("Logs", !known || can("get", kind, route.name, "log")),
+    ...ofPod("Shell", can("create", kind, route.name, "exec")),
+    "Related",
+    "YAML",
+  ];
+  const hasDraft = drafts.has(apiPath(kind, route.namespace, route.name));
   const tab = tabs.find((t) => t === route.tab) ?? "Summary";
   return (
     <>
@@ -42,35 +51,14 @@ export function Detail({ kind, kinds, route }: { kind: Kind; kinds: Kind[]; rout
             ))}
           </nav>
           {tab === "Summary" && <Summary kind={kind} row={row} />}
-          {tab === "Logs" && <Logs key={row.object.metadata.uid} pod={row.object} />}
+          {tab === "Logs" && <Logs key={row.object.metadata.uid} pod={row.object} route={route} />}
+          {tab === "Shell" && <PodShell key={row.object.metadata.uid} pod={row.object} container={route.container} />}
           {tab === "Related" && <Related kinds={kinds} metadata={row.object.metadata} />}
-          {tab === "YAML" && <Yaml kind={kind} metadata={row.object.metadata} />}
         </>
       )}
-    </>
-  );
-}
-
-function Yaml({ kind, metadata: { namespace, name, resourceVersion = "" } }: { kind: Kind; metadata: Metadata }) {
-  const [hidden, setHidden] = useState(kind.id === "secrets");
-  const path = `${apiPath(kind, namespace, name)}?${new URLSearchParams({ resourceVersion })}`;
-  const { value, error } = usePoll(hidden ? "" : path, 60_000, async (signal) =>
-    (await request(path, { accept: "application/yaml,application/json", signal })).text(),
-  );
-  const shown = useRef(""); // keeps the scroll position while the next version loads
-  shown.current = value ?? shown.current;
-  if (hidden)
-    return (
-      <p class="card empty">
-        <button type="button" onClick={() => setHidden(false)}>
-          Show the Secret’s contents
-        </button>
-      </p>
-    );
-  return (
-    <>
-      <Notice error={error} loaded={!!shown.current} />
-      {shown.current && <pre class="card">{shown.current}</pre>}
+      {(row ? tab === "YAML" : hasDraft) && (
+        <Yaml kind={kind} metadata={row?.object.metadata ?? { name: route.name ?? "", namespace: route.namespace }} />
+      )}
     </>
   );
 }

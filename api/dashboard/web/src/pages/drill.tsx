@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import { useAccess } from "../data/access";
 import { asError, proxied, request } from "../data/client";
 import { usePoll } from "../data/poll";
 import { Badge, Notice, Section } from "../parts/basics";
@@ -20,6 +21,11 @@ const path = "/local/drill";
 export function Drill({ namespace }: { namespace: string }) {
   const { value: state, error } = usePoll<State>(proxied ? path : "", 400);
   const [fault, setFault] = useState("transfer");
+  const access = useAccess();
+  const allowed = access.canPath(
+    "post",
+    fault === "transfer" ? "/shepherd/v1/transfer" : `/shepherd/v1/faults/${fault}`,
+  );
   const start = (form: FormData) =>
     request(path, {
       method: "POST",
@@ -38,21 +44,24 @@ export function Drill({ namespace }: { namespace: string }) {
           <h1>Drill</h1>
           <p class="muted">Cause a fault under load, and see what applications would notice.</p>
         </div>
-        <Confirm verb="Start drill" subject={`“${fault}”`} danger disabled={!state || state.running} run={start}>
-          <p>
-            The fault hits this cluster, and requests may pause. The drill writes test objects to the namespace{" "}
-            {namespace || "default"} and removes them afterwards.
-          </p>
-          <label>
-            Rounds <input name="rounds" type="number" required min={1} defaultValue="1" />
-          </label>
-          <label>
-            URL of your Service to probe (optional) <input name="probe" type="url" />
-          </label>
-          <label>
-            Image for timing a new pod (optional) <input name="image" />
-          </label>
-        </Confirm>
+        {access.known && !allowed && <p class="muted">Your role does not let you cause this fault.</p>}
+        {allowed && proxied && (
+          <Confirm verb="Start drill" subject={`“${fault}”`} danger disabled={!state || state.running} run={start}>
+            <p>
+              The fault hits this cluster, and requests may pause. The drill writes test objects to the namespace{" "}
+              {namespace || "default"} and removes them afterwards.
+            </p>
+            <label>
+              Rounds <input name="rounds" type="number" required min={1} defaultValue="1" />
+            </label>
+            <label>
+              URL of your Service to probe (optional) <input name="probe" type="url" />
+            </label>
+            <label>
+              Image for timing a new pod (optional) <input name="image" />
+            </label>
+          </Confirm>
+        )}
       </header>
       {proxied ? (
         <Notice error={error} loaded={!!state} />

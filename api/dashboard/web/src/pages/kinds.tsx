@@ -1,12 +1,15 @@
 import { useState } from "preact/hooks";
+import { useAccess } from "../data/access";
 import { groupBy } from "../data/health";
 import { type Kind, plural } from "../data/kinds";
 import { href } from "../data/route";
 import { Search } from "../parts/basics";
 
-export function Kinds({ kinds }: { kinds: Kind[] }) {
+export function Kinds({ kinds, namespace }: { kinds: Kind[]; namespace: string }) {
   const [search, setSearch] = useState("");
-  const found = kinds.filter((k) => `${k.id} ${k.name}`.toLowerCase().includes(search.trim().toLowerCase()));
+  const [here, cluster] = [useAccess(namespace), useAccess()];
+  const readable = kinds.filter((k) => !here.known || !cluster.known || (k.namespaced ? here : cluster).can("list", k));
+  const found = readable.filter((k) => `${k.id} ${k.name}`.toLowerCase().includes(search.trim().toLowerCase()));
   return (
     <>
       <header>

@@ -1,10 +1,12 @@
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
-import { type Row, useCollection } from "../data/collection";
+import { type Collection, keyOf, type Row, useCollection } from "../data/collection";
 import { count } from "../data/format";
 import { type Kind, plural } from "../data/kinds";
 import { href, type Route } from "../data/route";
 import { useUsage } from "../data/usage";
+import { judgedKinds, useWorkloads } from "../data/workloads";
 import { Search } from "../parts/basics";
+import { EventList } from "../parts/events";
 import { Table } from "../parts/table";
 
 const searchTexts = new WeakMap<Row, string>();
@@ -19,8 +21,25 @@ function searchText(row: Row) {
   return text;
 }
 
+/** Adds the columns Health and Cause to a list of workloads. */
+function useHealth(kind: Kind, namespace: string, collection: Collection): Collection {
+  const { value, error } = useWorkloads(namespace, judgedKinds.includes(kind.id));
+  return useMemo(() => {
+    if (!value || error) return collection;
+    const byKey = new Map(value.workloads.filter((w) => w.resource === kind.id).map((w) => [keyOf(w), w]));
+    return {
+      ...collection,
+      columns: [...["Health", "Cause"].map((name) => ({ name, priority: 0 })), ...collection.columns],
+      rows: collection.rows.map((row) => {
+        const w = byKey.get(row.key);
+        return { ...row, cells: { ...row.cells, Health: w?.health ?? "", Cause: w?.cause?.reason ?? "" } };
+      }),
+    };
+  }, [kind.id, collection, value, error]);
+}
+
 export function List({ kind, namespace, route }: { kind: Kind; namespace: string; route: Route }) {
-  const all = useCollection(kind, namespace);
+  const all = useHealth(kind, namespace, useCollection(kind, namespace));
   const { usage } = useUsage(kind, namespace);
   const [search, setSearch] = useState("");
   useLayoutEffect(() => setSearch(route.search ?? ""), [route]);
@@ -47,7 +66,11 @@ export function List({ kind, namespace, route }: { kind: Kind; namespace: string
         </div>
         <Search value={search} onInput={onInput} />
       </header>
-      <Table kind={kind} collection={{ ...all, rows }} usage={usage} namespaces={kind.namespaced && !namespace} />
+      {kind.id === "events" ? (
+        <EventList events={{ ...all, rows }} subjects />
+      ) : (
+        <Table kind={kind} collection={{ ...all, rows }} usage={usage} namespaces={kind.namespaced && !namespace} />
+      )}
     </>
   );
 }

@@ -7,6 +7,7 @@ export function SignIn({ error }: { error: Error }) {
     <main class="card signin">
       <span class="logo" />
       <h1>Sign in to Shepherd</h1>
+      {!proxied && <p class="muted">The cluster at {location.host}</p>}
       {(proxied || credential.get() || codeOf(error) !== 401) && <Notice error={error} />}
       <p>
         Run <code>sheepctl ui</code> and open the last link that it printed. It uses your kubeconfig, and keeps working

@@ -1,3 +1,4 @@
+import { useAccess } from "../data/access";
 import { json } from "../data/client";
 import { apiPath, type Kind } from "../data/kinds";
 import type { KubeObject } from "../data/types";
@@ -12,6 +13,7 @@ const deletedWith: Record<string, string> = {
 /** Each change names the UID, so it cannot hit a new object of the same name. */
 export function Actions({ kind, object: { metadata, spec } }: { kind: Kind; object: KubeObject }) {
   const { uid, name, namespace } = metadata;
+  const { can } = useAccess(namespace);
   const path = apiPath(kind, namespace, name);
   const subject = `${kind.name} ${namespace ? `${namespace}/` : ""}${name}`;
   const patch = (spec: object, subresource = "") =>
@@ -30,7 +32,7 @@ export function Actions({ kind, object: { metadata, spec } }: { kind: Kind; obje
     });
   return (
     <div class="controls">
-      {kind.scalable && (
+      {kind.scalable && can("patch", kind, name, "scale") && (
         <Confirm
           verb="Scale"
           subject={subject}
@@ -49,7 +51,7 @@ export function Actions({ kind, object: { metadata, spec } }: { kind: Kind; obje
           </label>
         </Confirm>
       )}
-      {restartable.includes(kind.id) && (
+      {restartable.includes(kind.id) && can("patch", kind, name) && (
         <Confirm verb="Restart" subject={subject} run={restart}>
           <p>
             Its pods are replaced according to its update strategy
@@ -57,7 +59,7 @@ export function Actions({ kind, object: { metadata, spec } }: { kind: Kind; obje
           </p>
         </Confirm>
       )}
-      {kind.id === "nodes" && (
+      {kind.id === "nodes" && can("patch", kind, name) && (
         <Confirm
           verb={spec?.unschedulable ? "Uncordon" : "Cordon"}
           subject={subject}
@@ -70,7 +72,7 @@ export function Actions({ kind, object: { metadata, spec } }: { kind: Kind; obje
           </p>
         </Confirm>
       )}
-      {kind.verbs.includes("delete") && (
+      {kind.verbs.includes("delete") && can("delete", kind, name) && (
         <Confirm verb="Delete" subject={subject} danger run={remove}>
           <p>This also deletes {deletedWith[kind.id] ?? "the objects that it owns"}. It cannot be undone.</p>
         </Confirm>

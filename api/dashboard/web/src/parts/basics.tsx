@@ -1,6 +1,6 @@
 import type { ComponentChildren } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
-import { denied } from "../data/client";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { refusalOf } from "../data/access";
 import { bytes, cores } from "../data/format";
 import type { Tone } from "../data/types";
 import type { Usage } from "../data/usage";
@@ -32,14 +32,51 @@ export function Section({
 /** Says why data is missing or stale. */
 export function Notice({ error, loaded }: { error?: Error; loaded?: boolean }) {
   if (!error) return loaded === false ? <p class="empty">Loading…</p> : null;
+  const refusal = refusalOf(error.message);
+  if (refusal)
+    return (
+      <p role="status" class="empty">
+        {refusal}
+      </p>
+    );
   return (
-    <p role="status" class={`notice ${denied(error) ? "unknown" : "warning"} ${loaded ? "outdated" : ""}`}>
-      <strong>
-        {loaded && "Stale. "}
-        {denied(error) && "Not permitted. "}
-      </strong>
+    <p role="status" class={`notice message warning ${loaded ? "outdated" : ""}`}>
+      {loaded && <strong>Stale. </strong>}
       {error.message}
     </p>
+  );
+}
+
+/** A card of rows that shows the first few, and more on request. */
+export function Folded<T>({
+  items,
+  first,
+  children,
+}: {
+  items: T[];
+  first: number;
+  children: (item: T) => ComponentChildren;
+}) {
+  const step = 200;
+  const [more, setMore] = useState(0);
+  const hidden = items.length - first - more;
+  if (items.length === 0) return null;
+  return (
+    <ul class="card rows">
+      {items.slice(0, first + more).map(children)}
+      {items.length > first && (
+        <li>
+          <button
+            type="button"
+            class="plain"
+            aria-expanded={hidden <= 0}
+            onClick={() => setMore(hidden > 0 ? more + step : 0)}
+          >
+            {hidden <= 0 ? "Show fewer" : hidden > step ? `Show ${step} more` : `Show all ${items.length}`}
+          </button>
+        </li>
+      )}
+    </ul>
   );
 }
 

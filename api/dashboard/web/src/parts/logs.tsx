@@ -1,15 +1,16 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { asError, sleep, stream } from "../data/client";
+import { containersOf } from "../data/containers";
+import { withoutColors } from "../data/format";
 import { untilReconnect } from "../data/freshness";
 import { apiPath, podKind } from "../data/kinds";
 import { retryDelay } from "../data/poll";
+import type { Route } from "../data/route";
 import type { KubeObject } from "../data/types";
 import { Notice, Search } from "./basics";
 
 const tailLines = 1000;
 const maxLength = 256 * 1024;
-// biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colors begin with ESC
-const colors = /\x1b\[[\d;]*m/g;
 
 /** After a reconnect the tail is read again and replaces the text, so no line appears twice. */
 function useLog(path: string) {
@@ -43,12 +44,11 @@ function useLog(path: string) {
   return { text, error };
 }
 
-export function Logs({ pod: { metadata, spec } }: { pod: KubeObject }) {
-  const names = [spec?.containers, spec?.initContainers, spec?.ephemeralContainers].flatMap(
-    (list) => list?.map((c) => c.name) ?? [],
-  );
-  const [container, setContainer] = useState(names[0] ?? "");
-  const [previous, setPrevious] = useState(false);
+export function Logs({ pod, route }: { pod: KubeObject; route: Route }) {
+  const { metadata } = pod;
+  const names = containersOf(pod).map((c) => c.name);
+  const [container, setContainer] = useState(names.find((name) => name === route.container) ?? names[0] ?? "");
+  const [previous, setPrevious] = useState(!!route.previous);
   const [search, setSearch] = useState("");
   const query = new URLSearchParams({
     container,
@@ -56,8 +56,7 @@ export function Logs({ pod: { metadata, spec } }: { pod: KubeObject }) {
     [previous ? "previous" : "follow"]: "true",
   });
   const { text, error } = useLog(`${apiPath(podKind, metadata.namespace, metadata.name)}/log?${query}`);
-  const lines = text
-    .replace(colors, "")
+  const lines = withoutColors(text)
     .split("\n")
     .filter((line) => line.toLowerCase().includes(search.toLowerCase()));
   const view = useRef<HTMLPreElement>(null);

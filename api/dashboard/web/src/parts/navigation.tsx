@@ -1,28 +1,50 @@
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
+import { useAccess } from "../data/access";
 import { proxied } from "../data/client";
 import { useCollection } from "../data/collection";
-import { namespaceKind } from "../data/kinds";
+import { eventKind, namespaceKind, nodeKind, podKind } from "../data/kinds";
 import { href, type Route } from "../data/route";
-import { signIn } from "../data/session";
+import { type Session, signIn, useUser } from "../data/session";
+import { backupsPath } from "../pages/backups";
 
-const places: Record<string, Route> = {
-  Overview: {},
-  Drill: { page: "drill" },
-  Nodes: { kind: "nodes" },
-  Pods: { kind: "pods" },
-  Deployments: { kind: "deployments.apps" },
-  Services: { kind: "services" },
-  Events: { kind: "events" },
-  "All kinds": { page: "kinds" },
-};
+/** The places that the user may read; all of them while that is unknown. */
+function usePlaces(namespace: string) {
+  const [here, cluster] = [useAccess(namespace), useAccess()];
+  const lists = (resource: string, group = "") => !here.known || here.can("list", { resource, group });
+  const gets = (path: string) => !cluster.known || cluster.canPath("get", path);
+  const places: [string, Route, boolean][] = [
+    ["Overview", {}, true],
+    ["Workloads", { page: "workloads" }, lists(podKind.resource)],
+    ["Pods", { kind: "pods" }, lists(podKind.resource)],
+    ["Services", { kind: "services" }, lists("services")],
+    [
+      "Sites",
+      proxied ? { page: "sites" } : { kind: "ingresses.networking.k8s.io" },
+      lists("ingresses", "networking.k8s.io"),
+    ],
+    ["Events", { kind: "events" }, lists(eventKind.resource)],
+    ["Nodes", { kind: "nodes" }, !cluster.known || cluster.can("list", nodeKind)],
+    ["Backups", { page: "backups" }, gets(backupsPath)],
+    ["Drill", { page: "drill" }, gets("/shepherd/v1/faults")],
+    ["All kinds", { page: "kinds" }, true],
+  ];
+  return places.filter(([, , readable]) => readable);
+}
 
 interface Scope {
   namespace: string;
   onNamespace: (namespace: string) => void;
 }
 
-export function Navigation({ route, children, ...scope }: Scope & { route: Route; children: ComponentChildren }) {
+interface Props extends Scope {
+  session: Session;
+  route: Route;
+  children: ComponentChildren;
+}
+
+export function Navigation({ session, route, children, ...scope }: Props) {
+  const user = useUser(session);
   return (
     <header class="sidebar">
       <div class="brand">
@@ -30,9 +52,15 @@ export function Navigation({ route, children, ...scope }: Scope & { route: Route
         <strong>Shepherd</strong>
         {children}
       </div>
+      <dl class="identity">
+        <dt>Cluster</dt>
+        <dd>{session.cluster}</dd>
+        <dt>User</dt>
+        <dd title={user}>{user.replace(/^system:serviceaccount:(.*):/, "$1/")}</dd>
+      </dl>
       <NamespacePicker {...scope} />
       <nav aria-label="Main">
-        {Object.entries(places).map(([name, to]) => (
+        {usePlaces(scope.namespace).map(([name, to]) => (
           <a
             key={name}
             href={href(to)}

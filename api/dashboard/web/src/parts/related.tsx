@@ -1,4 +1,5 @@
-import { json, proxied } from "../data/client";
+import { useAccess } from "../data/access";
+import { denied, json, proxied } from "../data/client";
 import { useCollection } from "../data/collection";
 import { some } from "../data/format";
 import { apiPath, type Kind, plural } from "../data/kinds";
@@ -26,8 +27,8 @@ async function findChildKinds(kinds: Kind[], owner: Metadata, signal: AbortSigna
           signal,
         });
         if (items?.some((o) => owns(owner, o))) found.add(kind.id);
-      } catch {
-        unread.push(kind.resource);
+      } catch (error) {
+        if (!denied(error)) unread.push(kind.resource);
       }
     }
   };
@@ -36,8 +37,10 @@ async function findChildKinds(kinds: Kind[], owner: Metadata, signal: AbortSigna
 }
 
 export function Related({ kinds, metadata }: { kinds: Kind[]; metadata: Metadata }) {
+  const { can, known } = useAccess(metadata.namespace);
+  const readable = kinds.filter((k) => !known || can("list", k));
   const { value, error } = usePoll(`children/${metadata.uid}`, 60_000, (signal) =>
-    findChildKinds(kinds, metadata, signal),
+    findChildKinds(readable, metadata, signal),
   );
   const owners = metadata.ownerReferences ?? [];
   return (
@@ -64,7 +67,9 @@ export function Related({ kinds, metadata }: { kinds: Kind[]; metadata: Metadata
       </Section>
       <Section title="Children" aside={!!value?.unread.length && `Could not read ${some(value.unread)}`}>
         <Notice error={error} loaded={!!value} />
-        {value?.found.length === 0 && <p class="card padded muted">No children found.</p>}
+        {value?.found.length === 0 && (
+          <p class="card padded muted">No children found among the kinds that you may read.</p>
+        )}
         {value?.found.map((kind) => (
           <Children key={kind.id} kind={kind} owner={metadata} />
         ))}

@@ -1,26 +1,39 @@
+import { useAccess } from "../data/access";
+import { codeOf, denied } from "../data/client";
 import { type Row, useCollection } from "../data/collection";
-import { age, seconds, text } from "../data/format";
+import { containersOf } from "../data/containers";
+import { age, text } from "../data/format";
 import { toneOf } from "../data/health";
-import { eventKind, type Kind, podKind } from "../data/kinds";
+import { eventKind, type Kind, nodeKind, podKind } from "../data/kinds";
 import { href, objectHref } from "../data/route";
 import type { KubeObject, Metadata } from "../data/types";
 import { measured, total, useUsage } from "../data/usage";
-import { Badge, Facts, Meters, Notice, Section } from "./basics";
+import { judgedKinds, useWorkloads } from "../data/workloads";
+import { Badge, Facts, Meters, Section } from "./basics";
+import { Containers } from "./containers";
+import { EventList } from "./events";
 import { Table } from "./table";
+import { WorkloadHealth } from "./workloads";
 
 export function Summary({ kind, row }: { kind: Kind; row: Row }) {
   const { metadata, status } = row.object;
   const labels = Object.entries(metadata.labels ?? {}).map((pair) => pair.join("="));
   const conditions = Array.isArray(status?.conditions) ? status.conditions.filter((c) => c?.type) : [];
   const pods = podQuery(kind, row.object);
+  const judged = [...judgedKinds, "jobs.batch", "replicasets.apps"].includes(kind.id);
+  const health = useWorkloads(metadata.namespace, judged).value?.workloads.find(
+    (w) => w.resource === kind.id && w.name === metadata.name,
+  );
+  const readsNodes = useAccess().can("list", nodeKind);
   const fact = (name: string, value: string) => {
     if (name === "Name" || !value) return "";
     if (name === "Status") return <Badge tone={toneOf(row)}>{value}</Badge>;
-    if (name === "Node") return <a href={objectHref("nodes", { name: value })}>{value}</a>;
+    if (name === "Node" && readsNodes) return <a href={objectHref("nodes", { name: value })}>{value}</a>;
     return name === "Age" ? age(metadata.creationTimestamp) : value;
   };
   return (
     <>
+      {health && <WorkloadHealth workload={health} />}
       <div class="card padded">
         <Facts facts={Object.entries(row.cells).map(([name, value]) => [name, fact(name, value)])} />
         {labels.length > 0 && (
@@ -33,6 +46,7 @@ export function Summary({ kind, row }: { kind: Kind; row: Row }) {
           </p>
         )}
       </div>
+      {kind.id === "pods" && <Containers pod={row.object} />}
       {measured(kind) && <Resources kind={kind} row={row} />}
       {pods && <Pods namespace={metadata.namespace} query={pods} />}
       {kind.name !== "Event" && <Events kind={kind} metadata={metadata} />}
@@ -81,8 +95,12 @@ function Resources({ kind, row: { key, object } }: { kind: Kind; row: Row }) {
   for (const resource of ["cpu", "memory"] as const) {
     if (limits.some((l) => !l?.[resource])) limit[resource] = 0; // one unlimited container is enough
   }
+  if (denied(error) || (kind.id === "pods" && !containersOf(object).some((c) => c.status?.state?.running))) return null;
   return (
-    <Section title="Usage" aside={error && `Not measured: ${error.message}`}>
+    <Section
+      title="Usage"
+      aside={error && (codeOf(error) === 404 ? "Not measured yet" : `Not measured: ${error.message}`)}
+    >
       <div class="card padded">
         <Meters usage={usage?.get(key)} limit={limit} />
       </div>
@@ -97,21 +115,10 @@ function Events({ kind, metadata }: { kind: Kind; metadata: Metadata }) {
       ? `involvedObject.kind=Node,involvedObject.name=${metadata.name}`
       : `involvedObject.uid=${metadata.uid}`;
   const events = useCollection(eventKind, metadata.namespace, { fieldSelector });
-  const rows = events.rows.toSorted((a, b) => seconds(a.cells["Last Seen"]) - seconds(b.cells["Last Seen"]));
+  if (denied(events.error)) return null;
   return (
-    <Section title="Events" aside={events.loaded && rows.length === 0 && "None recently"}>
-      <Notice {...events} />
-      <ul class="card rows window" hidden={rows.length === 0}>
-        {rows.map(({ key, cells }) => (
-          <li key={key}>
-            <Badge tone={cells.Type === "Warning" ? "warning" : "unknown"}>{cells.Type}</Badge>
-            <p>
-              <strong>{cells.Reason}</strong> {cells.Message}
-            </p>
-            <small class="muted">{cells["Last Seen"]}</small>
-          </li>
-        ))}
-      </ul>
+    <Section title="Events" aside={events.loaded && events.rows.length === 0 && "None recently"}>
+      <EventList events={events} />
     </Section>
   );
 }

@@ -8,7 +8,9 @@ import { objectHref } from "../data/route";
 import type { Usage } from "../data/usage";
 import { Badge, Notice } from "./basics";
 
-const rowHeight = 40; // as in table.css
+const rowHeight = 44; // as in table.css
+/** These columns follow the name, so that a phone shows them without scrolling. */
+const leading = ["Health", "Status", "Ready", "Cause"];
 const overscan = 8;
 const collator = new Intl.Collator("en", { numeric: true });
 
@@ -44,8 +46,7 @@ function sorted(rows: Row[], column: string, direction: number, usage: Props["us
 }
 
 export function Table({ kind, collection, usage, namespaces }: Props) {
-  const isEvent = kind.id === "events";
-  const [{ by, direction }, setOrder] = useState({ by: isEvent ? "Last Seen" : "", direction: 1 });
+  const [{ by, direction }, setOrder] = useState({ by: "", direction: 1 });
   const [top, setTop] = useState(0);
   const rows = useMemo(
     () => (by ? sorted(collection.rows, by, direction, usage) : collection.rows),
@@ -54,7 +55,8 @@ export function Table({ kind, collection, usage, namespaces }: Props) {
   const printed = collection.columns.filter((c) => !c.priority || c.name === "Node").map((c) => c.name);
   const columns = [
     ...new Set([
-      isEvent ? "Reason" : "Name",
+      "Name",
+      ...leading.filter((name) => printed.includes(name)),
       ...(namespaces ? ["Namespace"] : []),
       ...printed,
       ...(usage ? ["CPU", "Memory"] : []),
@@ -73,8 +75,10 @@ export function Table({ kind, collection, usage, namespaces }: Props) {
   const content = (row: Row, column: string) => {
     const value = cell(row, column, usage);
     if (column === columns[0]) return <a href={objectHref(kind.id, row.object.metadata)}>{value}</a>;
-    if (column === "Status" && value) return <Badge tone={toneOf(row)}>{value}</Badge>;
-    return isEvent && value === "Warning" ? <Badge tone="warning">{value}</Badge> : value;
+    if ((column === "Status" || column === "Health") && value) return <Badge tone={toneOf(row)}>{value}</Badge>;
+    const [, ready, desired] = (column === "Ready" && /^(\d+)\/(\d+)$/.exec(value)) || [];
+    const short = Number(ready) < Number(desired) && row.cells.Status !== "Completed";
+    return short ? <strong class={`toned ${ready === "0" ? "failed" : "warning"}`}>{value}</strong> : value;
   };
   return (
     <>

@@ -1,0 +1,94 @@
+// Editing an object's YAML. Servers parse and print the text, so that it means what it means to
+// `sheepctl apply`. The page only cuts out blocks of the servers' own, regular output.
+import { applyPatch, structuredPatch } from "diff";
+import { codeOf, request } from "./client";
+import type { Kind } from "./kinds";
+
+export interface Draft {
+  /** The version that the edit began from. */
+  base: string;
+  text: string;
+}
+
+/** Unsaved edits by API path. They outlast a visit to another page, but stay out of storage: they may hold Secrets. */
+export const drafts = new Map<string, Draft>();
+addEventListener("beforeunload", (e) => [...drafts.values()].some((d) => d.text !== d.base) && e.preventDefault());
+
+const accept = "application/yaml,application/json";
+const metadataBlock = /^metadata:[ \t]*\n(?:(?:[ #].*)?\n)*/m;
+const inMetadata = (yaml: string, change: (block: string) => string) => yaml.replace(metadataBlock, change);
+const versionLine = /^ {2}resourceVersion: .*\n/m;
+
+export const withoutManagedFields = (yaml: string) =>
+  inMetadata(yaml, (block) => block.replace(/^ {2}managedFields:\n(?: {2}[- ].*\n)*/m, ""));
+
+const withoutVersion = (yaml: string) => inMetadata(yaml, (block) => block.replace(versionLine, ""));
+
+/** Leaves out what an update cannot change. */
+function editable(kind: Kind, yaml: string) {
+  const text = inMetadata(withoutManagedFields(withoutVersion(yaml)), (b) => b.replace(/^ {2}generation: .*\n/m, ""));
+  return kind.hasStatus ? text.replace(/^status:.*\n(?:(?: .*)?\n)*/m, "") : text;
+}
+
+/** Makes the write conditional, whatever version the text names. */
+function withVersion(yaml: string, version: string) {
+  const text = withoutVersion(yaml.endsWith("\n") ? yaml : `${yaml}\n`);
+  const indent = /^ +(?=[^ #\n])/m.exec(metadataBlock.exec(text)?.[0] ?? "")?.[0];
+  if (!indent) throw new Error("The text needs a line “metadata:” with the object’s name indented below it.");
+  return inMetadata(text, (block) => `${block}${indent}resourceVersion: "${version}"\n`);
+}
+
+export async function read(kind: Kind, path: string) {
+  const yaml = await (await request(path, { accept })).text();
+  const version = /\d+/.exec(versionLine.exec(metadataBlock.exec(yaml)?.[0] ?? "")?.[0] ?? "")?.[0] ?? "";
+  return { text: editable(kind, yaml), version };
+}
+
+/** Somebody else has changed the object since the draft's base. */
+export class Conflict extends Error {
+  constructor(readonly latest: string) {
+    super("Somebody else has changed this object meanwhile.");
+  }
+}
+
+/** Writes the draft if the object still equals its base. A change of the status alone is no conflict. */
+async function write(kind: Kind, path: string, draft: Draft, dryRun: boolean) {
+  const query = `fieldManager=shepherd-dashboard&fieldValidation=Strict${dryRun ? "&dryRun=All" : ""}`;
+  const put = (yaml: string) => request(`${path}?${query}`, { method: "PUT", accept, yaml });
+  for (let attempt = 1; ; attempt++) {
+    const latest = await read(kind, path);
+    if (latest.text !== draft.base) throw new Conflict(latest.text);
+    try {
+      return await put(withVersion(draft.text, latest.version));
+    } catch (error) {
+      if (codeOf(error) !== 409 || attempt === 5) throw error;
+    }
+  }
+}
+
+export const save = (kind: Kind, path: string, draft: Draft) => write(kind, path, draft, false);
+
+/** Returns what the servers would store, with their defaults and webhooks applied. */
+export async function preview(kind: Kind, path: string, draft: Draft) {
+  const response = await write(kind, path, draft, true);
+  const warnings = [...(response.headers.get("Warning") ?? "").matchAll(/299 - "((?:[^"\\]|\\.)*)"/g)];
+  return {
+    result: editable(kind, await response.text()),
+    warnings: warnings.map(([, text = ""]) => text.replace(/\\(.)/g, "$1")),
+  };
+}
+
+export const hunks = (before: string, after: string) =>
+  structuredPatch("", "", before, after, "", "", { context: 3 }).hunks;
+
+/** Repeats the draft's changes on a newer version. It returns undefined if both touch the same lines. */
+export function rebase({ base, text }: Draft, latest: string): Draft | undefined {
+  const mine = structuredPatch("", "", base, text, "", "", { context: 0 });
+  const theirs = structuredPatch("", "", base, latest, "", "", { context: 0 }).hunks;
+  const end = (h: (typeof theirs)[number]) => h.oldStart + h.oldLines;
+  if (mine.hunks.some((a) => theirs.some((b) => a.oldStart <= end(b) && b.oldStart <= end(a)))) return undefined;
+  // Both sets of changes refer to lines of the base, so each lands exactly where it was made.
+  const all = [...mine.hunks, ...theirs].sort((a, b) => a.oldStart - b.oldStart);
+  const merged = applyPatch(base, { ...mine, hunks: all });
+  return merged === false ? undefined : { base: latest, text: merged };
+}

@@ -1,0 +1,88 @@
+import { useAccess } from "../data/access";
+import { request } from "../data/client";
+import { containersOf } from "../data/containers";
+import { ago, withoutColors } from "../data/format";
+import { toneOfStatus } from "../data/health";
+import { apiPath, podKind } from "../data/kinds";
+import { usePoll } from "../data/poll";
+import { href } from "../data/route";
+import type { ContainerStatus, Exit, KubeObject, Metadata, Tone } from "../data/types";
+import { Badge, Facts, Section } from "./basics";
+
+const tailLines = 20;
+
+function stateOf(status?: ContainerStatus): [Tone, string] {
+  const { running, terminated, waiting } = status?.state ?? {};
+  if (running) return status?.ready ? ["ok", "Running"] : ["warning", "Running, not ready"];
+  if (terminated) return [terminated.exitCode ? "failed" : "unknown", terminated.reason ?? "Exited"];
+  return [toneOfStatus(waiting?.reason ?? ""), waiting?.reason ?? "Not started"];
+}
+
+const signals: Record<number, string> = { 134: "SIGABRT", 137: "SIGKILL", 139: "SIGSEGV", 143: "SIGTERM" };
+
+function describeExit({ exitCode, reason }: Exit) {
+  const meaning = reason === "OOMKilled" ? "out of memory" : (signals[exitCode] ?? reason);
+  return meaning ? `${exitCode} (${meaning})` : `${exitCode}`;
+}
+
+export function Containers({ pod }: { pod: KubeObject }) {
+  const { name, namespace } = pod.metadata;
+  const readsLogs = useAccess(namespace).can("get", podKind, name, "log");
+  return (
+    <Section title="Containers">
+      {containersOf(pod).map(({ name: container, image, role, status }) => {
+        const [tone, state] = stateOf(status);
+        const last = status?.lastState?.terminated;
+        const exit = status?.state?.terminated ?? last;
+        const logs = { kind: "pods", namespace, name, tab: "Logs", container };
+        return (
+          <article key={container} class={`card padded marked ${tone}`}>
+            <header>
+              <h3>
+                {container} {role && <span class="chip unknown">{role}</span>}
+              </h3>
+              <span class="grow">
+                <Badge tone={tone}>{state}</Badge>
+              </span>
+              {readsLogs && (status?.state?.running || exit) && <a href={href(logs)}>Log</a>}
+              {readsLogs && last && <a href={href({ ...logs, previous: "true" })}>Previous log</a>}
+            </header>
+            <Facts
+              facts={[
+                ["Image", image],
+                ["Restarts", status && `${status.restartCount}`],
+                ["Started", ago(status?.state?.running?.startedAt)],
+                [exit === last ? "Last exit code" : "Exit code", exit && describeExit(exit)],
+                ["Exited", ago(exit?.finishedAt)],
+              ]}
+            />
+            {[status?.state?.waiting?.message, exit?.message].filter(Boolean).map((message) => (
+              <p key={message} class="message">
+                {message}
+              </p>
+            ))}
+            {readsLogs && exit && (exit.exitCode !== 0 || exit === last) && (
+              <LastLines pod={pod.metadata} container={container} previous={exit === last} run={exit.finishedAt} />
+            )}
+          </article>
+        );
+      })}
+    </Section>
+  );
+}
+
+function LastLines(props: { pod: Metadata; container: string; previous: boolean; run?: string }) {
+  const { pod, container, previous, run } = props;
+  const query = new URLSearchParams({ container, previous: `${previous}`, tailLines: `${tailLines}` });
+  const url = `${apiPath(podKind, pod.namespace, pod.name)}/log?${query}`;
+  const { value, error } = usePoll(url + run, 60_000, async (signal) =>
+    withoutColors(await (await request(url, { accept: "*/*", signal })).text()).slice(-16_000),
+  );
+  const status = error ? `It cannot be read: ${error.message}` : value === undefined ? "Loading…" : "It wrote nothing.";
+  return (
+    <figure>
+      <figcaption class="muted">The end of the log of {previous ? "the previous" : "this"} run</figcaption>
+      <pre class="excerpt">{value?.trimEnd() || <span class="muted">{status}</span>}</pre>
+    </figure>
+  );
+}

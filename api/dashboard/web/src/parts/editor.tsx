@@ -1,0 +1,148 @@
+import { useState } from "preact/hooks";
+import { asError, codeOf } from "../data/client";
+import { Conflict, type Draft, drafts, hunks, preview, rebase, save } from "../data/edit";
+import type { Kind } from "../data/kinds";
+import { Notice } from "./basics";
+import { Confirm } from "./confirm";
+
+interface Review {
+  result: string;
+  warnings: string[];
+  /** How another change was dealt with. */
+  note?: string;
+}
+
+const merged = "Somebody else has changed this object meanwhile. Their change is kept, and yours is applied on top.";
+const replaced = "This replaces the other change. The lines that you would undo are marked as removed.";
+
+/** Edit, review a dry run, save. Whatever fails, the text stays. */
+export function Editor({ kind, path, onClose }: { kind: Kind; path: string; onClose: (saved: boolean) => void }) {
+  const [draft, setDraft] = useState(drafts.get(path) ?? { base: "", text: "" });
+  const [review, setReview] = useState<Review>();
+  const [error, setError] = useState<Error>();
+  const [busy, setBusy] = useState(false);
+  const keep = (next: Draft) => {
+    drafts.set(path, next);
+    setDraft(next);
+  };
+  const check = async (next: Draft, note?: string) => {
+    keep(next);
+    setReview({ ...(await preview(kind, path, next)), note });
+  };
+  const attempt = async (action: () => Promise<unknown>) => {
+    setBusy(true);
+    setError(undefined);
+    try {
+      await action().catch((caught) => {
+        const rebased = caught instanceof Conflict && rebase(drafts.get(path) ?? draft, caught.latest);
+        return rebased ? check(rebased, merged) : Promise.reject(caught);
+      });
+    } catch (caught) {
+      setReview(undefined);
+      setError(asError(caught));
+    }
+    setBusy(false);
+  };
+  const commit = () =>
+    save(kind, path, draft).then(
+      () => onClose(true),
+      (caught) => {
+        if (caught instanceof Conflict || (codeOf(caught) && codeOf(caught) < 500)) throw caught;
+        throw new Error(`${asError(caught).message}. The change may have been saved: review it again to see.`);
+      },
+    );
+
+  if (review) {
+    const changed = review.result !== draft.base;
+    return (
+      <section aria-label="Review">
+        <header>
+          <p class="muted">
+            {changed ? "The servers accept this change. Nothing is saved yet." : "Nothing would change."}
+          </p>
+          <div class="controls">
+            <button type="button" disabled={busy} onClick={() => setReview(undefined)}>
+              Back to the text
+            </button>
+            <button type="button" class="primary ok" disabled={busy || !changed} onClick={() => attempt(commit)}>
+              Save
+            </button>
+          </div>
+        </header>
+        {[review.note, ...review.warnings].filter(Boolean).map((text) => (
+          <p key={text} role="status" class="notice warning">
+            {text}
+          </p>
+        ))}
+        {changed && <Diff before={draft.base} after={review.result} />}
+      </section>
+    );
+  }
+  return (
+    <section aria-label="Editor">
+      <header>
+        <p class="muted">You see the difference before anything is saved.</p>
+        <div class="controls">
+          {draft.text === draft.base ? (
+            <button type="button" onClick={() => onClose(false)}>
+              Cancel
+            </button>
+          ) : (
+            <Confirm verb="Discard" subject="your changes" danger disabled={busy} run={async () => onClose(false)}>
+              <p>The text that you have written is lost.</p>
+            </Confirm>
+          )}
+          <button type="button" class="primary ok" disabled={busy} onClick={() => attempt(() => check(draft))}>
+            Review changes
+          </button>
+        </div>
+      </header>
+      {error instanceof Conflict ? (
+        <>
+          <div role="status" class="notice warning controls">
+            <p class="grow">
+              <strong>Conflict.</strong> Somebody else has changed the same lines, as shown here. Nothing was saved.
+              Take what you need into your text, then review it against their version.
+            </p>
+            <button
+              type="button"
+              disabled={busy}
+              onClick={() => attempt(() => check({ ...draft, base: error.latest }, replaced))}
+            >
+              Review against their version
+            </button>
+          </div>
+          <Diff before={draft.base} after={error.latest} />
+        </>
+      ) : (
+        <Notice error={error} />
+      )}
+      <textarea
+        class="card editor"
+        aria-label="YAML"
+        spellcheck={false}
+        autocapitalize="off"
+        wrap="off"
+        readOnly={busy}
+        value={draft.text}
+        onInput={(e) => keep({ ...draft, text: e.currentTarget.value })}
+      />
+    </section>
+  );
+}
+
+function Diff({ before, after }: { before: string; after: string }) {
+  return (
+    <pre class="card diff">
+      {hunks(before, after).map((hunk) => (
+        <div key={hunk.oldStart} class="hunk">
+          <span class="muted">Line {hunk.oldStart}</span>
+          {hunk.lines.map((line, i) => {
+            const Line = line[0] === "+" ? "ins" : line[0] === "-" ? "del" : "span";
+            return <Line key={i}>{line}</Line>;
+          })}
+        </div>
+      ))}
+    </pre>
+  );
+}

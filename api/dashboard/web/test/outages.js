@@ -1,0 +1,289 @@
+// A visit to a cluster whose workloads are broken. The tests run in order and build on each other.
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { after, afterEach, test } from "node:test";
+import {
+  act,
+  apply,
+  close,
+  control,
+  createUser,
+  follow,
+  go,
+  incidents,
+  look,
+  open,
+  see,
+  sheepctl,
+  startProxy,
+} from "./fixture.js";
+
+const namespace = "shop";
+/** @param {string} apiVersion @param {string} kind @param {string} name @param {object} rest */
+const object = (apiVersion, kind, name, rest) => ({ apiVersion, kind, metadata: { name, namespace }, ...rest });
+
+/** @param {string} app @param {object} spec @param {object} container */
+const template = (app, spec, container = {}) => ({
+  metadata: { labels: { app } },
+  spec: { terminationGracePeriodSeconds: 1, containers: [{ name: "main", image: "e2e/web:1", ...container }], ...spec },
+});
+
+/** @param {string} kind @param {string} app @param {number | undefined} replicas */
+const workload = (kind, app, replicas, spec = {}, container = {}) =>
+  object("apps/v1", kind, app, {
+    spec: { replicas, selector: { matchLabels: { app } }, template: template(app, spec, container) },
+  });
+
+/** @param {string[]} args */
+const tools = (...args) => ({ image: "e2e/tools:1", args });
+
+/** @param {string} host @param {string} name */
+const ingress = (host, name) => ({
+  ...object("networking.k8s.io/v1", "Ingress", name, {}),
+  metadata: { name, namespace, annotations: { "shepherd.io/issuer": "private" } },
+  spec: {
+    tls: [{ hosts: [host], secretName: `${name}-tls` }],
+    rules: [
+      {
+        host,
+        http: { paths: [{ path: "/", pathType: "Prefix", backend: { service: { name, port: { number: 80 } } } }] },
+      },
+    ],
+  },
+});
+
+const webhook = {
+  name: "policy.shop.test",
+  admissionReviewVersions: ["v1"],
+  sideEffects: "None",
+  clientConfig: { service: { namespace, name: "absent" } },
+  objectSelector: { matchLabels: { app: "logs" } },
+  rules: [{ apiGroups: [""], apiVersions: ["v1"], operations: ["CREATE"], resources: ["pods"] }],
+};
+
+sheepctl(`create namespace ${namespace}`);
+apply({
+  apiVersion: "v1",
+  kind: "List",
+  items: [
+    object("v1", "ResourceQuota", "memory", { spec: { hard: { "requests.ephemeral-storage": "1Mi" } } }),
+    object("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "policy", { webhooks: [webhook] }),
+    workload("Deployment", "web", 2),
+    workload("Deployment", "api", 2, { serviceAccountName: "api" }),
+    workload("Deployment", "cart", 1, {}, tools("exit", "3")),
+    workload("Deployment", "search", 3, {}, { image: "missing:1", imagePullPolicy: "Never" }),
+    workload("Deployment", "mail", 1, {}, { envFrom: [{ configMapRef: { name: "mail" } }] }),
+    workload("Deployment", "render", 1, { nodeSelector: { gpu: "yes" } }),
+    workload("Deployment", "files", 1, { volumes: [{ name: "v", persistentVolumeClaim: { claimName: "files" } }] }),
+    workload("StatefulSet", "db", 1, {}, { resources: { requests: { "ephemeral-storage": "1Gi" } } }),
+    workload("DaemonSet", "logs", undefined),
+    object("batch/v1", "Job", "migrate", {
+      spec: { backoffLimit: 0, template: template("migrate", { restartPolicy: "Never" }, tools("exit", "7")) },
+    }),
+    object("v1", "Pod", "tools", { spec: template("tools", {}, tools("sleep")).spec }),
+    object("v1", "ConfigMap", "settings", { data: { a: "one", b: "two", c: "three", d: "four" } }),
+    ...["web", "search"].flatMap((app) => [
+      object("v1", "Service", app, { spec: { selector: { app }, ports: [{ port: 80, targetPort: 8080 }] } }),
+      ingress(`${app}.shop.internal`, app),
+    ]),
+  ],
+});
+const causes = {
+  api: "ServiceAccount is missing",
+  cart: "Container crashes",
+  search: "Image pull fails",
+  mail: "Configuration error",
+  render: "Cannot be scheduled",
+  files: "Volume not available",
+  db: "Quota exceeded",
+  logs: "Webhook fails",
+  migrate: "Pod failed",
+};
+
+const page = await open(await startProxy());
+/** @param {string} kind @param {string} name */
+const route = (kind, name, tab = "") => `kind=${kind}&namespace=${namespace}&name=${name}&tab=${tab}`;
+/** @param {string} name */
+const press = (name) => page.getByRole("button", { name, exact: true }).click();
+const podOf = (/** @type {string} */ app) =>
+  sheepctl(`get pods -n shop -l app=${app} -o jsonpath={.items[0].metadata.name}`);
+
+after(close);
+afterEach(() => assert.deepEqual(incidents.splice(0), []));
+
+test("the page and doctor name each cause", async () => {
+  await follow(page, "Workloads");
+  for (const [name, cause] of Object.entries(causes)) await see(page, cause, `article:has(h3 a:text-is("${name}"))`);
+  await see(page, "2/2", "[aria-label=Healthy]");
+  await look(page, "workloads");
+  const doctor = spawnSync("sheepctl", ["doctor"], { encoding: "utf8" });
+  assert.equal(doctor.status, 1);
+  for (const [name, cause] of Object.entries(causes))
+    assert.match(doctor.stdout, new RegExp(`workload +\\w+/shop/${name} .*${cause}`));
+
+  await follow(page, "Overview");
+  await see(page, /workloads are down/, "h1");
+  await see(page, "shop/api is down: ServiceAccount is missing");
+  await see(page, /^shepherd-/, ".identity");
+  await see(page, /admin$/, ".identity");
+  await see(page, /checks passed/);
+  const color = (/** @type {string} */ selector) =>
+    page
+      .locator(selector)
+      .first()
+      .evaluate((e) => getComputedStyle(e).color);
+  assert.equal(await color(".finding.failed .title a"), await color(".badge.failed"));
+  await look(page, "broken");
+});
+
+test("a phone shows the status and whole events", async () => {
+  for (const [kind, status] of Object.entries({ "deployments.apps": "Down", pods: "CreateContainerConfigError" })) {
+    await go(page, `kind=${kind}`);
+    await see(page, status, "table");
+    await look(page, kind);
+    await page.setViewportSize({ width: 375, height: 800 });
+    const box = await page.locator("td .badge", { hasText: status }).first().boundingBox();
+    assert.ok(box && box.x + box.width <= 375 - 16, `the status of ${kind} is at ${JSON.stringify(box)}`);
+  }
+  await go(page, "kind=events&search=Warning");
+  await see(page, "exceeded quota");
+  assert.ok(await page.locator(".message").evaluateAll((all) => all.every((e) => e.scrollWidth <= e.clientWidth)));
+  await look(page, "events");
+});
+
+test("a crashing pod shows its exit code and its last words", async () => {
+  await go(page, route("deployments.apps", "cart"));
+  await follow(page, podOf("cart"));
+  await see(page, "3 (Error)", "[aria-label=Containers]");
+  await see(page, /^(out\s+err|err\s+out)$/, ".excerpt");
+  await look(page, "crash");
+  await follow(page, "Previous log");
+  await see(page, "err", "[role=log]");
+});
+
+test("a shell has a terminal, input and an exit code", async () => {
+  await go(page, route("pods", "tools", "Shell"));
+  await press("Connect");
+  await see(page, "This image has no shell");
+  await page.getByLabel("Command").fill("/tools exit '5'");
+  await press("Connect");
+  await see(page, "exited with code 5");
+  await page.getByLabel("Command").fill("/tools cat");
+  await press("Connect");
+  await page.locator(".xterm textarea:focus").waitFor({ state: "attached" });
+  await page.keyboard.insertText("<b>baa</b> \x1b[38;2;1;200;3mgreen\r");
+  await see(page, "<b>baa</b>", ".xterm-rows");
+  const green = page.locator(".xterm-rows span", { hasText: /^green$/ });
+  assert.equal(await green.evaluate((e) => getComputedStyle(e).color), "rgb(1, 200, 3)");
+  assert.match(await green.evaluate((e) => getComputedStyle(e).fontFamily), /monospace/);
+  await look(page, "shell");
+  await page.keyboard.press("Control+d");
+  await see(page, "exited with code 0");
+});
+
+test("an edit is previewed, and neither an error nor a conflict loses anything", async () => {
+  const text = page.getByRole("textbox", { name: "YAML" });
+  /** @param {string} old @param {string} replacement */
+  const change = async (old, replacement) => text.fill((await text.inputValue()).replace(old, replacement));
+  const stored = () => Object.values(JSON.parse(sheepctl("get configmap settings -n shop -o json")).data).join();
+  const meanwhile = (/** @type {object} */ data) =>
+    sheepctl(`patch configmap settings -n shop -p ${JSON.stringify({ data })}`);
+  await go(page, route("configmaps", "settings", "YAML"));
+  await press("Edit");
+  await change("a: one", "a: mine");
+  await change("kind:", "typo: 1\nkind:");
+  await press("Review changes");
+  await see(page, 'unknown field "typo"');
+  await follow(page, "Summary");
+  await follow(page, "YAML");
+  await change("typo: 1\n", "");
+  await press("Review changes");
+  await see(page, "a: mine", "ins");
+  assert.equal(stored(), "one,two,three,four");
+
+  meanwhile({ d: "theirs" });
+  await press("Save");
+  await see(page, "Their change is kept");
+  await look(page, "diff");
+  await press("Save");
+  await see(page, "Your change was saved");
+  assert.equal(stored(), "mine,two,three,theirs");
+
+  await press("Edit");
+  await change("b: two", "b: mine");
+  meanwhile({ b: "theirs" });
+  await press("Review changes");
+  await see(page, "b: theirs", "ins");
+  assert.match(await text.inputValue(), /b: mine/);
+  await look(page, "conflict");
+  await press("Review against their version");
+  await see(page, "b: theirs", "del");
+  sheepctl("delete configmap settings -n shop");
+  await press("Save");
+  await see(page, "not found", "[aria-label=Editor]");
+  assert.match(await text.inputValue(), /b: mine/);
+  await act(page, "Discard");
+});
+
+test("a workload heals through an edit", async () => {
+  await go(page, route("deployments.apps", "render", "YAML"));
+  await press("Edit");
+  const text = page.getByRole("textbox", { name: "YAML" });
+  await text.fill((await text.inputValue()).replace(/^ +nodeSelector:\n.*\n/m, ""));
+  await press("Review changes");
+  await press("Save");
+  await see(page, "Your change was saved");
+  await follow(page, "Summary");
+  await see(page, /^Healthy$/);
+  await go(page, route("deployments.apps", "api"));
+  await see(page, "sheepctl create serviceaccount api -n shop");
+  await look(page, "cause");
+  sheepctl("create serviceaccount api -n shop");
+  await see(page, /^Healthy$/);
+});
+
+test("sites have their certificates", async () => {
+  await follow(page, "Sites");
+  await see(page, "Shepherd private sites", 'article:has-text("https://web.shop.internal")');
+  await see(page, "the Service search has no ready endpoint");
+  await look(page, "sites");
+});
+
+test("a viewer sees the causes, but no refusal and no button that changes anything", async () => {
+  const { file, token } = createUser("viewer", "view");
+  const [proxied, direct] = [
+    await open(await startProxy("--kubeconfig", file)),
+    await open(`${process.env.SERVER}/ui/`),
+  ];
+  await direct.getByLabel("token").fill(token);
+  await direct.keyboard.press("Enter");
+  for (const viewer of [proxied, direct]) {
+    await see(viewer, "default/viewer", ".identity");
+    await viewer.getByRole("link", { name: "Drill" }).waitFor({ state: "detached" });
+    for (const [place, text] of Object.entries({
+      [route("deployments.apps", "web", "YAML")]: "kind: Deployment",
+      [route("deployments.apps", "web", "Related")]: "ReplicaSets",
+      [route("pods", "tools")]: "^Log$",
+      "kind=secrets": "Your role does not let you list secrets",
+      "page=sites": viewer === proxied ? "Not shown to your role" : "are down",
+      "": "shop/db is down: Quota exceeded",
+    })) {
+      await go(viewer, place);
+      await see(viewer, new RegExp(text), "main");
+      assert.doesNotMatch(await viewer.innerText("main"), /forbidden|\b(Delete|Scale|Restart|Edit|Shell)\b/);
+    }
+  }
+  await look(proxied, "viewer");
+  await Promise.all([proxied.close(), direct.close()]);
+});
+
+test("without a leader, that comes first", async () => {
+  await control("kill/s1");
+  await control("kill/s2");
+  await go(page, "");
+  await page.reload();
+  await see(page, "Image pull fails");
+  await see(page, "there is no leader", ".finding:first-child");
+  await see(page, /admin$/, ".identity");
+  await look(page, "leaderless");
+});
