@@ -27,6 +27,8 @@ type RestoreConfig struct {
 	// Epoch is the restore epoch to begin; zero means NextEpoch.
 	Epoch uint64
 	Now   time.Time
+	// ReleaseNodes are the nodes whose names another machine, or another key, may take.
+	ReleaseNodes []string
 }
 
 // Restored says what a restore has made.
@@ -70,6 +72,9 @@ func (b *Backup) Restore(cfg RestoreConfig) (_ *Restored, err error) {
 	v := b.Store.View()
 	index, term := v.Index()+1, max(v.Term(), 1)
 	if err := cluster.BeginEpoch(b.Store, cfg.Epoch, index, term, b.Servers, true); err != nil {
+		return nil, err
+	}
+	if index, err = b.releaseNodes(cfg.ReleaseNodes, index, term); err != nil {
 		return nil, err
 	}
 	keys := seal.Begin(cfg.Now) // the backup's own seal is another; nothing is left that the old keys open

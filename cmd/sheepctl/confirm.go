@@ -5,24 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/spf13/cobra"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
-
-func reportsRollback(node corev1.Node) bool {
-	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == "ClusterRolledBack" && c.Status == corev1.ConditionTrue
-	})
-}
 
 func newConfirmRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
@@ -48,12 +40,11 @@ func newConfirmRestoreCommand(c *clients, streams genericiooptions.IOStreams) *c
 			if err != nil {
 				return err
 			}
-			revision, err := strconv.ParseUint(list.ResourceVersion, 10, 64)
+			epoch, err := pending.Epoch(list)
 			if err != nil {
-				return fmt.Errorf("the cluster's revision: %w", err)
+				return err
 			}
-			epoch := revision >> fsm.EpochBits
-			rolledBack := slices.ContainsFunc(list.Items, reportsRollback)
+			rolledBack := slices.ContainsFunc(list.Items, pending.RolledBack)
 			if epoch == 0 && !rolledBack {
 				return errors.New("this cluster was never restored or recovered, and no node reports a rollback: there is nothing to confirm")
 			}

@@ -22,6 +22,7 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Short: "Show members, leader, health, and which server reaches which",
 		Long: "Show members, leader, term, indexes, health, nodes, and which server reaches which. All servers are\n" +
 			"queried. Leader and term are from the best-informed one, or from the one that --server names.\n" +
+			"It lists work that waits for you, such as a restore to confirm.\n" +
 			"Without a leader it says what to do. The exit code is 0 when there is a leader, else 1.\n" +
 			"LEVEL is the highest command level that a server's build can apply. The cluster's own is\n" +
 			"raised automatically once every server supports it; until then the output names those that do not.",
@@ -39,7 +40,12 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if err != nil {
 				return err
 			}
-			if status.Nodes = cluster.Nodes(cmd.Context(), status); output == "json" {
+			if status.Nodes = cluster.Nodes(cmd.Context(), status); status.Nodes != nil && status.Nodes.Error == "" {
+				if status.Pending, err = cluster.Pending(cmd.Context(), status); err != nil {
+					status.Warnings = append(status.Warnings, "pending work is unknown: "+err.Error())
+				}
+			}
+			if output == "json" {
 				err = printJSON(streams.Out, status)
 			} else {
 				err = printStatus(streams.Out, status)
@@ -81,6 +87,9 @@ func printStatus(w io.Writer, s *survey.Result) error {
 	}
 	if s.Message != "" {
 		fmt.Fprintln(w, s.Message)
+	}
+	for _, task := range s.Pending {
+		fmt.Fprintf(w, "Pending: %s. Next, %s\n", task.Message, task.Remedy)
 	}
 	for _, warning := range s.Warnings {
 		fmt.Fprintln(w, "Warning:", warning)

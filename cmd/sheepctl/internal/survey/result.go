@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
 // Result is the view of the best-informed server, corrected by those of the others.
@@ -18,6 +19,8 @@ type Result struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Nodes is left to callers that want it; see Cluster.Nodes.
 	Nodes *Nodes `json:"nodes,omitempty"`
+	// Pending is too; see Cluster.Pending.
+	Pending []pending.Task `json:"pending,omitempty"`
 }
 
 // Server is what one member told this client.
