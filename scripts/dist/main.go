@@ -24,6 +24,7 @@ import (
 type release struct {
 	version, os, arch string
 	bin, out          string
+	docs              []string  // by their path in the repository
 	time              time.Time // of all files, so that builds are reproducible
 }
 
@@ -34,6 +35,9 @@ func main() {
 		log.Fatal("usage: SOURCE_DATE_EPOCH=SECONDS dist VERSION OS/ARCH BIN OUT")
 	}
 	r := release{version: os.Args[1], bin: os.Args[3], out: os.Args[4], time: time.Unix(epoch, 0).UTC()}
+	if r.docs, err = stageDocs(r.staged("")); err != nil {
+		log.Fatal("dist: ", err)
+	}
 	switch r.os, r.arch, _ = strings.Cut(os.Args[2], "/"); r.os {
 	case "linux":
 		err = errors.Join(r.write("tar.gz", r.tar), r.packages())
@@ -55,6 +59,9 @@ func (r release) name() string {
 	return strings.Join([]string{product, r.version, r.os, r.arch}, "_")
 }
 
+// staged is the path of a document's shipped copy.
+func (r release) staged(doc string) string { return filepath.Join(r.bin, "docs", doc) }
+
 func (r release) write(format string, pack func(io.Writer) error) error {
 	f, err := os.Create(filepath.Join(r.out, r.name()+"."+format))
 	if err != nil {
@@ -65,7 +72,10 @@ func (r release) write(format string, pack func(io.Writer) error) error {
 
 // tree is an archive's content, laid out like a built checkout.
 func (r release) tree() (fs.FS, error) {
-	patterns := map[string]string{r.bin + "/she*": "bin", "README.md": ".", "cmd/docs/*.*": "cmd/docs"}
+	patterns := map[string]string{r.bin + "/she*": "bin"}
+	for _, doc := range r.docs {
+		patterns[r.staged(doc)] = filepath.Dir(doc)
+	}
 	if r.os == "linux" {
 		patterns["scripts/*install"] = "scripts"
 		patterns["cmd/systemd/*.service"], patterns["cmd/systemd/*.yaml"] = "cmd/systemd", "cmd/systemd"

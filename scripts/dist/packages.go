@@ -54,7 +54,7 @@ func (r release) packages() error {
 func (r release) describe(units string) *nfpm.Info {
 	info := &nfpm.Info{
 		Name: packageName, Version: r.version, Platform: r.os, Arch: r.arch, MTime: r.time, Section: "admin",
-		Maintainer: "The Shepherd project", Homepage: "https://github.com/shepherd-project/shepherd",
+		Maintainer: "The Shepherd project", Homepage: homepage,
 		Description: "Highly available container control plane with the Kubernetes API",
 	}
 	add := func(pattern, dir string, mode fs.FileMode) {
@@ -63,8 +63,9 @@ func (r release) describe(units string) *nfpm.Info {
 	add(r.bin+"/she*", "/usr/bin/", 0o755)
 	add(units+"/*", "/usr/lib/systemd/system/", 0o644)
 	add("cmd/systemd/*.yaml", "/usr/share/shepherd/", 0o644)
-	add("cmd/docs/*.*", "/usr/share/doc/shepherd/", 0o644)
-	for _, dir := range []string{"/usr/share/shepherd", "/usr/share/doc/shepherd"} {
+	add(r.staged(manual)+"/*.*", "/usr/share/doc/shepherd/", 0o644)
+	add(r.staged(manual)+"/how-to/*", "/usr/share/doc/shepherd/how-to/", 0o644)
+	for _, dir := range []string{"/usr/share/shepherd", "/usr/share/doc/shepherd", "/usr/share/doc/shepherd/how-to"} {
 		info.Contents = append(info.Contents, &files.Content{Destination: dir, Type: files.TypeDir})
 	}
 	info.Scripts = nfpm.Scripts{PostInstall: "scripts/dist/postinstall", PreRemove: "scripts/dist/preremove", PostRemove: "scripts/dist/postremove"}

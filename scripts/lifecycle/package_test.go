@@ -30,6 +30,14 @@ func (h *host) remove(command string) {
 	h.fails("find /usr /etc/systemd -name 'shepherd*' -o -name sheepctl | grep .")
 }
 
+// checkLinks expects the manual below dir, and a file for each of its relative links.
+func (h *host) checkLinks(dir string) {
+	h.t.Helper()
+	h.ok(`for page in $(find ` + dir + ` -name '*.md'); do
+		for link in $(grep -oP '\]\(\K[^):#\s]+(?=[)#])' $page); do ls "${page%/*}/$link"; done
+	done >links; grep -q how-to/upgrade.md links`)
+}
+
 func TestPackages(t *testing.T) {
 	t.Parallel()
 	for format, commands := range map[string][2]string{"deb": {"dpkg --refuse-downgrade -i", "dpkg -r"}, "rpm": {"rpm -U", "rpm -e"}} {
@@ -38,6 +46,8 @@ func TestPackages(t *testing.T) {
 			need(t, "candidate")
 			a, install, remove := s.hosts["a"], commands[0], commands[1]
 			a.ok(install+" /builds/candidate/*."+format+"; shepherd version", "shepherd v9.0.0-rc.1+")
+			a.checkLinks("/usr/share/doc/shepherd")
+			a.checkLinks("/builds/new")
 			pod := a.upgradeWithPod("shepherd", install+" /builds/dist/*."+format)
 
 			// Over SSH, the package manager stays in charge.
