@@ -1,6 +1,7 @@
 package check
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,18 +10,40 @@ import (
 	"testing"
 )
 
-// The README lists every page of the manual, and every link between documents leads to a
+// manualPages returns the paths of the manual's pages below cmd/docs.
+func manualPages(t *testing.T) (pages []string) {
+	t.Helper()
+	for _, pattern := range []string{"*.md", "how-to/*.md"} {
+		found, err := fs.Glob(os.DirFS("../../cmd/docs"), pattern)
+		if err != nil || len(found) == 0 {
+			t.Fatalf("the manual has no %s: %v", pattern, err)
+		}
+		pages = append(pages, found...)
+	}
+	return pages
+}
+
+// A test in scripts/lifecycle runs the commands of the tutorial and of each how-to page.
+func TestHowToPagesAreRun(t *testing.T) {
+	tests := whatTestsRun(t)
+	for _, page := range manualPages(t) {
+		call := `.follow("` + page + `"`
+		if (page == "tutorial.md" || strings.HasPrefix(page, "how-to/")) && !strings.Contains(tests, call) {
+			t.Errorf("no test runs %s: call s%s) in scripts/lifecycle", page, call)
+		}
+	}
+}
+
+// The manual's index lists every page, and every link between documents leads to a
 // file and a heading that exist.
 func TestDocumentsAreLinked(t *testing.T) {
 	root := filepath.Join("..", "..")
-	pages, err := filepath.Glob(filepath.Join(root, "cmd", "docs", "*.md"))
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("no manual: %v", err)
-	}
-	for _, page := range pages {
-		if link := "(cmd/docs/" + filepath.Base(page) + ")"; !strings.Contains(readme(t), link) {
-			t.Errorf("README.md has no link %s", link)
+	var pages []string
+	for _, page := range manualPages(t) {
+		if link := "(" + page + ")"; page != "README.md" && !strings.Contains(manualPage(t, "README.md"), link) {
+			t.Errorf("cmd/docs/README.md has no link %s", link)
 		}
+		pages = append(pages, filepath.Join(root, "cmd", "docs", page))
 	}
 	pages = append(pages, filepath.Join(root, "README.md"))
 	for folder := range folderReadmes(t) {

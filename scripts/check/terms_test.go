@@ -32,7 +32,7 @@ var standardTerms = map[string]string{
 // Docs, help and messages use standard terms. Comments and names are not checked.
 func TestStandardTerms(t *testing.T) {
 	texts := map[string]string{}
-	for _, pattern := range []string{"README.md", "*/README.md", "cmd/docs/*.md"} {
+	for _, pattern := range []string{"README.md", "*/README.md", "cmd/docs/*.md", "cmd/docs/how-to/*.md"} {
 		pages, err := filepath.Glob("../../" + pattern)
 		if err != nil || len(pages) == 0 {
 			t.Fatalf("no %s: %v", pattern, err)

@@ -1,0 +1,67 @@
+package lifecycle
+
+import (
+	"encoding/pem"
+	"testing"
+	"time"
+)
+
+// TestTutorialAndRoutineTasks takes the tutorial's cluster through the how-to pages, to its end.
+func TestTutorialAndRoutineTasks(t *testing.T) {
+	s := withPebble(newSite(t, "a", "b", "c", "d"), 90*24*time.Hour)
+	need(t, "demo.tar")
+	laptop, a, b, c, d := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"], s.hosts["d"]
+	password := s.startRegistry("registry.example.com")
+	laptop.ok("mkdir dist; ln -s /builds/new/bin .; ln -s /builds/demo.tar dist/web.tar; ln -s /builds/demo.tar web.tar")
+	laptop.trust(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.root}))
+
+	s.follow("tutorial.md")
+	s.follow("how-to/import-an-image.md")
+	s.follow("how-to/use-a-private-registry.md", replace("$PASSWORD", password))
+	s.follow("how-to/publish-a-site.md", replace("nginxinc/nginx-unprivileged", "demo/web:1"), replace(" --accept-terms", " --accept-terms"+s.acme),
+		before("get ingress", func() { s.resolve(shop, a.IP) }))
+	s.follow("how-to/maintain-a-machine.md")
+	// Without this, pods would move during the drill, as its page warns.
+	laptop.ok("sheepctl delete deployment web imported private --cascade=foreground; sheepctl annotate deployment shop shepherd.io/rebalance=false; sheepctl rollout status deployment shop")
+	s.follow("how-to/run-a-drill.md")
+
+	s.follow("how-to/add-a-machine.md")
+	laptop.runPod("stuck", d)
+	must(t, d.Unplug())
+	s.follow("how-to/release-a-dead-node.md")
+
+	c.addAddress("10.99.0.53")
+	s.follow("how-to/change-a-server-address.md")
+
+	must(t, b.Unplug())
+	must(t, c.Unplug())
+	s.follow("how-to/recover-from-lost-quorum.md")
+	a.ok("sheepctl get deployment shop; sheepctl create configmap written")
+	s.follow("how-to/uninstall.md")
+	b.await("! pgrep -a '^(web|shepherd)'")
+	b.fails(installedFiles + " | grep .")
+}
+
+func TestInstallAndUpgradeOverSSH(t *testing.T) {
+	s := newSite(t, "a", "b", "c")
+	need(t, "candidate")
+	s.laptop.ok("rm /usr/bin/sheepctl; cp /builds/candidate/*.tar.gz .")
+	s.follow("how-to/install-over-ssh.md")
+	s.laptop.ok("rm *.tar.gz; cp /builds/dist/*.tar.gz .; echo 'a long enough passphrase' >passphrase")
+	s.follow("how-to/upgrade.md")
+	s.laptop.ok("new/bin/sheepctl --server https://10.99.0.50:9876 cluster status", "v9.0.0+", "v9.0.0+", "v9.0.0+")
+}
+
+func TestInstallAndUpgradeWithoutSSH(t *testing.T) {
+	s := newSite(t, "a", "b")
+	need(t, "candidate")
+	a, b := s.hosts["a"], s.hosts["b"]
+	for _, h := range s.hosts {
+		h.ok("ln -s /builds/candidate/*.deb .")
+	}
+	s.follow("how-to/install-without-ssh.md", hook{"PASTED-COMMAND", func(string) string { return a.ok("sheepctl cluster join-command both") }})
+	a.ok("echo 'a long enough passphrase' >passphrase")
+	b.ok("rm *.deb; ln -s /builds/dist/*.deb .")
+	s.follow("how-to/upgrade-without-ssh.md")
+	a.await("sheepctl cluster status | grep '^b .*v9.0.0+' && sheepctl get node b -o wide | grep -F shepherd://9.0.0+")
+}
