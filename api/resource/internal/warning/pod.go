@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
@@ -23,6 +24,9 @@ import (
 func (w *warnings) pod(m *metav1.ObjectMeta, s *corev1.PodSpec, root *field.Path) {
 	path := root.Child("spec")
 	w.podAnnotations(m.Annotations, s, root.Child("metadata", "annotations"))
+	for _, unmet := range nodefeature.UnmetBy(m, s, root) {
+		w.add(unmet.Field, "%s; %s", unmet.Problem, unmet.Remedy)
+	}
 	w.scheduling(s, path)
 	w.ports(s, path)
 	for i := range s.InitContainers {

@@ -46,8 +46,9 @@ type evidence struct {
 	servers   []*server
 	nodes     []*node
 	nodesErr  error
-	pods      *nodeloss.Cluster // nil with fewer than two nodes
+	pods      *nodeloss.Cluster
 	podsErr   error
+	unmet     unmetNeeds
 
 	attachments    storagev1.VolumeAttachmentList
 	attachmentsErr error
@@ -148,7 +149,7 @@ func (e *evidence) askNodes(ctx context.Context, via *server, progress io.Writer
 			return nil
 		})
 	}
-	if err := requests.Wait(); err != nil || len(e.nodes) < 2 {
+	if err := requests.Wait(); err != nil {
 		return err
 	}
 	e.podsErr = e.askPods(ctx, via, progress)

@@ -46,6 +46,7 @@ func (e *evidence) askPods(ctx context.Context, via *server, progress io.Writer)
 			return err
 		}
 		for i := range page.Items {
+			e.addUnmet(&page.Items[i])
 			if err := e.pods.Add(&page.Items[i]); err != nil {
 				return err
 			}

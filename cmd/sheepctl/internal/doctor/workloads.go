@@ -49,6 +49,7 @@ func examineWorkloads(ctx context.Context, config *rest.Config) (*workloads.Repo
 
 // allWorkloads adds nothing for a cluster without workloads.
 func (v *verdict) allWorkloads() {
+	v.unmet.judge(v.Report)
 	if v.workloadsErr != nil {
 		v.unknown("cluster", v.workloadsErr, workloadCheck)
 		return
