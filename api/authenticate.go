@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,32 +12,39 @@ import (
 	"github.com/shepherd-project/shepherd/api/token"
 )
 
+var errNoCredentials = errors.New("the request has no credentials")
+
 // authenticate identifies the sender by its certificate, or else by its token. until is the token's
 // expiry, and zero for a certificate. A request without credentials is anonymous only on the issuer's
 // discovery paths, which external verifiers of tokens need; RBAC for system:unauthenticated then
 // decides.
-func (s *Server) authenticate(r *http.Request) (id Identity, until time.Time, known bool) {
-	if id, known = s.cfg.Authenticate(r); known {
-		return id, time.Time{}, true
+func (s *Server) authenticate(r *http.Request) (id Identity, until time.Time, refused error) {
+	if id, known := s.cfg.Authenticate(r); known {
+		return id, time.Time{}, nil
 	}
 	if r.Header.Get("Authorization") == "" && isIssuerPath(strings.TrimSuffix(r.URL.Path, "/")) {
-		return Identity{User: authn.UserAnonymous, Groups: []string{authn.GroupUnauthenticated}}, time.Time{}, true
+		return Identity{User: authn.UserAnonymous, Groups: []string{authn.GroupUnauthenticated}}, time.Time{}, nil
 	}
-	return s.ByToken(r)
+	return s.byToken(r)
 }
 
 // ByToken authenticates a request by its bearer token, and returns the token's expiry.
 func (s *Server) ByToken(r *http.Request) (id Identity, until time.Time, known bool) {
+	id, until, err := s.byToken(r)
+	return id, until, err == nil
+}
+
+func (s *Server) byToken(r *http.Request) (id Identity, until time.Time, refused error) {
 	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") || text == "" {
-		return Identity{}, time.Time{}, false
+		return Identity{}, time.Time{}, errNoCredentials
 	}
 	id, until, _, err := s.verifyToken(r.Context(), strings.TrimSpace(text), []string{token.Issuer})
 	if err != nil {
 		s.logger.Debug("token refused", "remote", r.RemoteAddr, "reason", err)
-		return Identity{}, time.Time{}, false
+		return Identity{}, time.Time{}, err
 	}
-	return authn.FromToken(id), until, true
+	return authn.FromToken(id), until, nil
 }
 
 // isStillAuthenticated verifies the token of a long-running request again, because its account or pod
@@ -65,7 +73,7 @@ func (s *Server) verifyToken(ctx context.Context, text string, audiences []strin
 	if err != nil {
 		return Identity{}, time.Time{}, nil, err
 	}
-	id = Identity{User: c.Subject.User(), UID: c.Subject.Account.UID, Groups: c.Subject.Groups(), Extra: c.Extra()}
+	id = Identity{User: c.Subject.User(), UID: c.Subject.UID(), Groups: c.Subject.Groups(), Extra: c.Extra()}
 	return id, c.Expires, c.Audiences, nil
 }
 

@@ -44,8 +44,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w = rec
 	w.Header().Set("Cache-Control", "no-cache, private")
 
-	id, until, known := s.authenticate(r)
-	if known {
+	id, until, refused := s.authenticate(r)
+	if refused == nil {
 		var end func()
 		r, end = s.withCaller(r, id, until)
 		defer end()
@@ -53,8 +53,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.servePublic(w, r) {
 		return
 	}
-	if !known {
-		s.writeError(w, r, apierrors.NewUnauthorized("Unauthorized"))
+	if refused != nil {
+		s.writeError(w, r, authenticationError(refused))
 		return
 	}
 	inFlight, err := s.memory.Requests.Charge(id.Payer(), inFlightBytes(r))
@@ -65,6 +65,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer inFlight.Release()
 	if err := new(http.CrossOriginProtection).Check(r); err != nil {
 		s.writeError(w, r, connect.CrossOriginError(r))
+		return
+	}
+	if err := s.confirmGrant(r); err != nil {
+		s.writeError(w, r, err)
 		return
 	}
 	as, err := s.impersonate(r)
@@ -93,6 +97,10 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info request.I
 		return
 	}
 	defer end()
+	if info.IsLongRunning() {
+		r, end = s.whileGranted(r)
+		defer end()
+	}
 	if info.IsTunneled() {
 		buffers, err := s.memory.Requests.Charge(authn.FromContext(r.Context()).Payer(), tunnelBytes)
 		if err != nil {

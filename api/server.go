@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"maps"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/shepherd-project/shepherd/api/access"
 	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/internal/aggregator"
@@ -100,6 +102,8 @@ func New(cfg Config) (*Server, error) {
 		closed: make(chan struct{}), random: lockedSource{r: cfg.Write.Rand},
 		authz: authz.New(cfg.Store, cfg.Decoder, cfg.Index, cfg.CheckNode),
 	}
+	s.cfg.Paths = Paths{access.PathTokens: s.serveGrantToken}
+	maps.Copy(s.cfg.Paths, cfg.Paths)
 	s.initLimits()
 	if cfg.OIDC.IssuerURL != "" {
 		if s.provider, err = token.NewProvider(cfg.OIDC, s.now); err != nil {

@@ -1,6 +1,6 @@
 // Package token makes and checks the tokens of service accounts: JSON Web Tokens with the
 // claims that Kubernetes gives them. Any server signs and any server checks, from its own
-// copy of the state.
+// copy of the state. The tokens of grants (package access) are made in the same way.
 //
 // The keys come from the caller, one for each period of time, and every server has the
 // same ones. So a key is replaced without anybody doing it: tokens are accepted as long as
@@ -35,8 +35,8 @@ const (
 
 	// keyPeriod is how long a key signs. It must be longer than MaxLife.
 	keyPeriod = 30 * 24 * time.Hour
-	// lasting stands for the period of tokens without an end: its key signs nothing else, and
-	// is always accepted.
+	// lasting stands for the period of tokens without an end: its key signs only them and those of
+	// grants, and is always accepted.
 	lasting = -1
 	// maxLength is that of a token, in bytes. Nothing longer is looked at.
 	maxLength = 8 << 10
@@ -137,12 +137,18 @@ func (a *Authority) Verify(ctx context.Context, token string, audiences ...strin
 	if err != nil {
 		return nil, err
 	}
-	expires := c.Expires
-	switch c = a.unexpired(c); {
-	case c == nil:
-		return nil, fmt.Errorf("%w: it expired at %s", ErrInvalid, expires.UTC().Format(time.RFC3339))
-	case !slices.ContainsFunc(c.Audiences, func(of string) bool { return slices.Contains(audiences, of) }):
+	if !slices.ContainsFunc(c.Audiences, func(of string) bool { return slices.Contains(audiences, of) }) {
 		return nil, fmt.Errorf("%w: its audience is %q", ErrInvalid, c.Audiences)
+	}
+	if c.Subject.Grant != nil {
+		if err := a.verifyGrant(ctx, c); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+		}
+		return c, nil
+	}
+	expires := c.Expires
+	if c = a.unexpired(c); c == nil {
+		return nil, fmt.Errorf("%w: it expired at %s", ErrInvalid, expires.UTC().Format(time.RFC3339))
 	}
 	missing := c.Subject.missing(a.cfg.Store.View())
 	if missing == "" {
@@ -194,7 +200,7 @@ func (a *Authority) open(token string) (*Claims, error) {
 	if err != nil {
 		return nil, err
 	}
-	lasts := keys[0].KeyID == endless.KeyID
+	lasts := keys[0].KeyID == endless.KeyID && own.Subject.Grant == nil
 	if standard.Issuer != Issuer || standard.Subject != own.Subject.User() || (standard.Expiry == nil) != lasts || lasts && own.Subject.Secret == nil {
 		return nil, fmt.Errorf("%w: not a service account token", ErrInvalid)
 	}

@@ -24,6 +24,9 @@ type Subject struct {
 	Pod       *Ref   `json:"pod,omitempty"`
 	Secret    *Ref   `json:"secret,omitempty"`
 	Node      *Ref   `json:"node,omitempty"`
+	// Grant is set, and nothing else, in the token of a grant. It is the ClusterRoleBinding, whose
+	// name is also the user's.
+	Grant *Ref `json:"grant,omitempty"`
 }
 
 // private is how the claims beside the standard ones are written.
@@ -45,11 +48,27 @@ type Claims struct {
 	Expires   time.Time // zero: when the Secret or the account goes
 }
 
-// User is the name that the API gives the service account.
-func (s *Subject) User() string { return userPrefix + s.Namespace + ":" + s.Account.Name }
+// User is the name that the API gives the subject.
+func (s *Subject) User() string {
+	if s.Grant != nil {
+		return s.Grant.Name
+	}
+	return userPrefix + s.Namespace + ":" + s.Account.Name
+}
 
-// Groups are those that the service account is in.
+// UID tells the subject from others of the same name.
+func (s *Subject) UID() string {
+	if s.Grant != nil {
+		return s.Grant.UID
+	}
+	return s.Account.UID
+}
+
+// Groups are those that the subject is in.
 func (s *Subject) Groups() []string {
+	if s.Grant != nil {
+		return []string{"system:authenticated"}
+	}
 	return []string{"system:serviceaccounts", "system:serviceaccounts:" + s.Namespace, "system:authenticated"}
 }
 

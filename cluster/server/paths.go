@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/access"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -27,13 +28,13 @@ func (srv *instance) rbacPaths() api.Paths {
 	}
 }
 
-// byRBAC sends requests for rbacPaths to the API. An administrator's request for the status or a
+// byRBAC sends requests for rbacPaths and for the tokens of grants to the API. An administrator's request for the status or a
 // diagnosis stays with own: it must work while the API is overloaded.
 func (srv *instance) byRBAC(own http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next := own
 		switch path := r.URL.Path; {
-		case strings.HasPrefix(path, wire.PathFaults):
+		case strings.HasPrefix(path, wire.PathFaults), strings.HasPrefix(path, access.PathTokens):
 			next = srv.api
 		case r.Method == http.MethodGet && (path == wire.PathStatus || path == wire.PathDiagnosis):
 			if id, known := srv.identify(r); known && id.Role == pki.RoleUser || !known && r.Header.Get("Authorization") != "" {

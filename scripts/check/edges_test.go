@@ -18,6 +18,7 @@ const module = "github.com/shepherd-project/shepherd/"
 // anything but cmd.
 var allowed = map[string][]string{
 	"fsm":                                {},
+	"api/access":                         {},
 	"api/nodefeature":                    {},
 	"api/ingress":                        {"api/wire", "api/routetable"},
 	"api/routetable":                     {},
@@ -47,7 +48,7 @@ var allowed = map[string][]string{
 	"cluster/pki":                        {},
 	"cluster/seal":                       {},
 	"api/resource":                       {"fsm", "api/nodefeature", "api/wire", "api/resource/internal/..."},
-	"api/resource/internal/...":          {"api/wire", "api/resource/internal/..."},
+	"api/resource/internal/...":          {"api/nodefeature", "api/wire", "api/resource/internal/..."},
 	"api/resource/internal/fieldsupport": {"api/resource"}, // in tests alone
 	"api/index":                          {"fsm", "api/resource", "api/wire"},
 	"api/internal/crd":                   {"fsm", "api/resource", "api/internal/memo"},
@@ -89,7 +90,7 @@ var allowed = map[string][]string{
 	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "api/ingress", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
 	"controllers/internal/workqueue":     {"fsm"},
 	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource", "api/wire"},
-	"api":                                {"fsm", "api/resource", "api/index", "api/admission", "api/rbac", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
+	"api":                                {"fsm", "api/resource", "api/index", "api/admission", "api/rbac", "api/access", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
 	"agent":                              {"agent/..."},
 	"agent/internal/loop":                {},
 	"agent/internal/machine":             {"api/wire", "api/nodefeature", "agent/..."},

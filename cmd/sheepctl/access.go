@@ -1,0 +1,166 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/grant"
+)
+
+func newAccessCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "access",
+		Short: "Give a colleague a kubeconfig with a role and an expiry, list and revoke them",
+		Args:  cobra.NoArgs,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	root.AddCommand(newGrantCommand(c, streams), newListGrantsCommand(c, streams), newRevokeCommand(c, streams))
+	return root
+}
+
+func (c *clients) grants(warnings io.Writer) (*grant.Manager, error) {
+	config, err := c.flags.ToRESTConfig()
+	if err != nil {
+		return nil, err
+	}
+	config.QPS = -1 // it sends few requests, one after the other
+	m := &grant.Manager{Warnings: warnings}
+	if m.Client, err = kubernetes.NewForConfig(config); err != nil {
+		return nil, err
+	}
+	m.Cluster, err = c.cluster()
+	return m, err
+}
+
+func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	var r grant.Request
+	cmd := &cobra.Command{
+		Use:   "grant NAME",
+		Short: "Write a kubeconfig with a role and an expiry",
+		Long: "Write a kubeconfig with a role and an expiry. It names all servers, and works with sheepctl and kubectl.\n" +
+			"The role holds in the namespace of --namespace, or in the whole cluster without that flag.\n\n" +
+			"The roles view (reads all but Secrets), edit (also changes workloads and Secrets), admin (also\n" +
+			"manages RBAC in a namespace) and cluster-admin (everything) are built in.",
+		Example: "  sheepctl access grant support\n  sheepctl access grant developer --role edit --namespace shop --expires 90d",
+		Args:    exactly(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r.Name, r.Namespace, r.File = args[0], *c.flags.Namespace, cmp.Or(r.File, args[0]+".kubeconfig")
+			if r.Namespace == "" && cmd.Flags().Changed("namespace") { // as from a variable that is not set
+				return errors.New("--namespace is empty: name one, or leave the flag out to grant the role in the whole cluster")
+			}
+			m, err := c.grants(streams.ErrOut)
+			if err != nil {
+				return err
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+			defer stop()
+			g, err := m.Grant(ctx, r)
+			if err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(streams.Out, "%s has the role %s until %s\nwrote %s; send it privately, because it works like a password\n",
+				g.Name, g.RoleText(), g.Expires.Format(time.RFC3339), r.File)
+			return err
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&r.Role, "role", "view", "ClusterRole to grant, or a Role of the namespace")
+	f.DurationVar(&r.Lifetime, "expires", 30*24*time.Hour, "How long the kubeconfig works, such as 8h or 90d; at most 365d")
+	f.StringVar(&r.File, "file", "", "Where to write the kubeconfig; it must not exist (default: NAME.kubeconfig)")
+	shareDurationParser(f.Lookup("expires"))
+	return cmd
+}
+
+func newListGrantsCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	var output string
+	cmd := &cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List who was granted access, with roles and expiry",
+		Long: "List who was granted access, with roles and expiry. With --namespace it lists those who have a role\n" +
+			"there. Users with a client certificate, OIDC users and service accounts are not listed.",
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			m, err := c.grants(streams.ErrOut)
+			if err != nil {
+				return err
+			}
+			grants, err := m.List(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if namespace := *c.flags.Namespace; namespace != "" {
+				grants = slices.DeleteFunc(grants, func(g grant.Grant) bool {
+					return !slices.ContainsFunc(g.Roles, func(r grant.Role) bool { return r.Namespace == "" || r.Namespace == namespace })
+				})
+			}
+			if len(grants) == 0 && (output == "" || output == "wide") {
+				fmt.Fprintln(streams.ErrOut, "Nobody was granted access. See `sheepctl access grant --help`.")
+				return nil
+			}
+			var names []string
+			for _, g := range grants {
+				names = append(names, g.Name)
+			}
+			return printList(streams.Out, output, grants, names, func(w io.Writer, wide bool) { printGrants(w, grants, wide) })
+		},
+	}
+	cmd.Flags().StringVarP(&output, "output", "o", "", "Output format: json, yaml, name or wide")
+	return cmd
+}
+
+func printGrants(w io.Writer, grants []grant.Grant, wide bool) {
+	row := func(name, status, expires, roles, granted, user string) {
+		if wide {
+			roles += "\t" + granted + "\t" + user
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", name, status, expires, roles)
+	}
+	row("NAME", "STATUS", "EXPIRES", "ROLES", "GRANTED", "USER")
+	for _, g := range grants {
+		expires := "<unknown>"
+		if !g.Expires.IsZero() {
+			expires = g.Expires.Format(time.RFC3339)
+		}
+		row(g.Name, g.Status, expires, g.RoleText(), g.Granted.Format(time.RFC3339), g.User)
+	}
+}
+
+func newRevokeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	return &cobra.Command{
+		Use:   "revoke NAME...",
+		Short: "Revoke a kubeconfig on all servers, and close its watches and sessions",
+		Long: "Revoke a kubeconfig on all servers, and close its watches and sessions. It stays revoked when the name\n" +
+			"is granted again. What its user has created stays, service accounts and their tokens included.\n" +
+			"Restoring an older backup brings the access back until it expires: revoke it again.",
+		Args: atLeastOne,
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if cmd.Flags().Changed("namespace") {
+				return errors.New("a revocation ends the access to all namespaces: leave --namespace out")
+			}
+			m, err := c.grants(streams.ErrOut)
+			if err != nil {
+				return err
+			}
+			var errs []error
+			for _, name := range names {
+				err := m.Revoke(cmd.Context(), name)
+				if errs = append(errs, err); err == nil {
+					fmt.Fprintf(streams.Out, "revoked the access of %s\n", name)
+				}
+			}
+			return errors.Join(errs...)
+		},
+	}
+}

@@ -1,0 +1,192 @@
+// Package grant gives people access to a cluster, lists them and revokes their access. Package
+// api/access defines what a grant is.
+package grant
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/shepherd-project/shepherd/api/access"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+)
+
+// baseRole is what the ClusterRoleBinding of a grant for one namespace binds. Every user has it
+// already. The grant is not the RoleBinding itself, which the namespace's admins can change.
+const baseRole = "system:basic-user"
+
+// Manager manages the grants of one cluster.
+type Manager struct {
+	Client  kubernetes.Interface
+	Cluster survey.Cluster
+	// Warnings gets one line for each.
+	Warnings io.Writer
+}
+
+// Request describes a new grant.
+type Request struct {
+	Name      string
+	Role      string
+	Namespace string // "" for the whole cluster
+	Lifetime  time.Duration
+	File      string // the kubeconfig; it must not exist
+}
+
+// Grant creates a grant, and writes its kubeconfig once a server has accepted the token. After an
+// error there is neither.
+func (m *Manager) Grant(ctx context.Context, r Request) (_ *Grant, err error) {
+	if err := access.CheckName(r.Name); err != nil {
+		return nil, err
+	}
+	if err := access.CheckLifetime(r.Lifetime); err != nil {
+		return nil, fmt.Errorf("--expires: %w", err)
+	}
+	if err := m.checkPermission(ctx, access.UserPrefix+r.Name); err != nil {
+		return nil, err
+	}
+	role, err := m.findRole(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	servers, err := m.Cluster.Ask(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := os.Lstat(r.File); err == nil {
+		return nil, fmt.Errorf("%s exists: remove it, or name another file with --file", r.File)
+	}
+	binding, err := m.create(ctx, r, role)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, m.undo(ctx, r.Name, binding))
+		}
+	}()
+	if err := m.bindInNamespace(ctx, binding, r.Namespace, role); err != nil {
+		return nil, err
+	}
+	kubeconfig, err := m.kubeconfig(ctx, r, binding, servers.Servers)
+	if err != nil {
+		return nil, err
+	}
+	grant, err := m.describe(ctx, binding)
+	if err != nil {
+		return nil, err
+	}
+	if len(grant.Roles) > 1 {
+		m.warn("other bindings also name the user %s, and give it more than the role %s", grant.User, r.Role)
+	}
+	return grant, writeNew(r.File, kubeconfig)
+}
+
+func (m *Manager) warn(format string, args ...any) {
+	fmt.Fprintf(m.Warnings, "Warning: "+format+"\n", args...)
+}
+
+// checkPermission only explains early what the servers enforce.
+func (m *Manager) checkPermission(ctx context.Context, user string) error {
+	review, err := m.Client.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
+		Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{Verb: "impersonate", Resource: "users", Name: user}},
+	}, metav1.CreateOptions{})
+	if err == nil && !review.Status.Allowed {
+		return errors.New("you may not grant access: ask an administrator, or somebody with the role cluster-admin in the whole cluster")
+	}
+	return err
+}
+
+// findRole takes a Role of the namespace only if no ClusterRole has the name. Otherwise a tenant
+// could choose what "view" means.
+func (m *Manager) findRole(ctx context.Context, r Request) (rbacv1.RoleRef, error) {
+	ref := rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: r.Role}
+	if r.Role == "" {
+		return ref, errors.New("--role is empty: use view, edit, admin or cluster-admin")
+	}
+	if r.Namespace != "" {
+		if _, err := m.Client.CoreV1().Namespaces().Get(ctx, r.Namespace, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+			return ref, fmt.Errorf("the namespace %q does not exist: create it first with `sheepctl create namespace`", r.Namespace)
+		} else if err != nil {
+			return ref, err
+		}
+	}
+	_, err := m.Client.RbacV1().ClusterRoles().Get(ctx, r.Role, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) && r.Namespace != "" {
+		ref.Kind = "Role"
+		_, err = m.Client.RbacV1().Roles(r.Namespace).Get(ctx, r.Role, metav1.GetOptions{})
+	}
+	if apierrors.IsNotFound(err) {
+		return ref, fmt.Errorf("the role %q does not exist: use view, edit, admin, cluster-admin, or another of `sheepctl get clusterroles,roles`", r.Role)
+	}
+	return ref, err
+}
+
+// create stores the grant, in place of an expired one.
+func (m *Manager) create(ctx context.Context, r Request, role rbacv1.RoleRef) (*rbacv1.ClusterRoleBinding, error) {
+	user, bindings := access.UserPrefix+r.Name, m.Client.RbacV1().ClusterRoleBindings()
+	if old, err := bindings.Get(ctx, user, metav1.GetOptions{}); err == nil {
+		if expires, err := access.Expiry(old); err != nil || time.Now().Before(expires) {
+			return nil, fmt.Errorf("%s has access already: to change or renew it, first run `sheepctl access revoke %[1]s`", r.Name)
+		}
+		if err := m.remove(ctx, old); err != nil {
+			return nil, err
+		}
+	} else if !apierrors.IsNotFound(err) {
+		return nil, err
+	}
+	if r.Namespace != "" {
+		role.Kind, role.Name = "ClusterRole", baseRole
+	}
+	return bindings.Create(ctx, &rbacv1.ClusterRoleBinding{
+		ObjectMeta: metav1.ObjectMeta{Name: user, Annotations: map[string]string{access.AnnotationLifetime: r.Lifetime.String()}},
+		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
+		RoleRef:    role,
+	}, metav1.CreateOptions{})
+}
+
+// bindInNamespace gives the grant its RoleBinding, if it has a namespace. Those of an earlier grant
+// may still wait for the garbage collector, and must not add to this one.
+func (m *Manager) bindInNamespace(ctx context.Context, grant *rbacv1.ClusterRoleBinding, namespace string, role rbacv1.RoleRef) error {
+	if err := m.removeRoleBindings(ctx, grant.Name); err != nil || namespace == "" {
+		return err
+	}
+	owner := metav1.OwnerReference{APIVersion: rbacv1.SchemeGroupVersion.String(), Kind: "ClusterRoleBinding", Name: grant.Name, UID: grant.UID}
+	_, err := m.Client.RbacV1().RoleBindings(namespace).Create(ctx, &rbacv1.RoleBinding{
+		ObjectMeta: metav1.ObjectMeta{Name: grant.Name, OwnerReferences: []metav1.OwnerReference{owner}},
+		Subjects:   grant.Subjects, RoleRef: role,
+	}, metav1.CreateOptions{})
+	return err
+}
+
+// undo also runs after an interrupt.
+func (m *Manager) undo(ctx context.Context, name string, grant *rbacv1.ClusterRoleBinding) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), serverTimeout)
+	defer cancel()
+	if err := m.remove(ctx, grant); err != nil {
+		return fmt.Errorf("the unused grant remains; run `sheepctl access revoke %s`: %w", name, err)
+	}
+	return nil
+}
+
+// writeNew writes a file that only its owner can read. It replaces nothing, and follows no link.
+func writeNew(path string, data []byte) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if failed, ok := errors.AsType[*fs.PathError](err); ok {
+		return fmt.Errorf("cannot create %s: %w; name another file with --file", path, failed.Err)
+	}
+	_, err = f.Write(data)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	return nil
+}
