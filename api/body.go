@@ -208,9 +208,15 @@ func (s *Server) convertYAML(info request.Info, body []byte, gvk schema.GroupVer
 		return nil, nil, err
 	}
 	converted, strict, err := codec.YAMLToJSON(body, s.bodyLimit(info))
+	if errors.Is(err, resource.ErrTooHeavy) {
+		return nil, nil, err
+	}
+	doubt, err := input.CheckYAML(body, err)
 	if err != nil {
 		return nil, nil, err
 	}
-	warnings, err = codec.StrictResult(gvk, strict, options.Validation)
+	if warnings, err = codec.StrictResult(gvk, strict, options.Validation); doubt != nil {
+		warnings = append(warnings, doubt.Error())
+	}
 	return converted, warnings, err
 }

@@ -13,6 +13,8 @@ import (
 	"k8s.io/component-base/version"
 	"k8s.io/kubectl/pkg/cmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/manifest"
 )
 
 func main() {
@@ -34,6 +36,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	// Without kubectl's plug-ins: they are looked for before our own commands
 	// are known.
 	root := cmd.NewKubectlCommand(cmd.KubectlOptions{ConfigFlags: flags, IOStreams: streams, Arguments: args})
+	manifest.CheckBefore(root, streams.ErrOut)
 	root.Use = "sheepctl"
 	root.Version = version.Get().GitVersion
 	root.Short = "sheepctl controls a Shepherd cluster"

@@ -3,6 +3,7 @@
 package configfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/shepherd-project/shepherd/api/input"
 )
 
 // Value is what a key is set to.
@@ -89,17 +92,23 @@ var mistakes = []struct {
 	line *regexp.Regexp
 	say  string
 }{
-	{regexp.MustCompile(`^[ -]*\t`), "it is indented with a tab; YAML needs spaces"},
-	{regexp.MustCompile(`^[ \w:-]*\x{a0}`), "it has a no-break space, as web pages do; replace it with a space"},
-	{regexp.MustCompile("^```"), "remove the Markdown code fence"},
 	{regexp.MustCompile(`^[\w-]+(:\S| *=)`), keyValue},
 	{regexp.MustCompile(`^[^#"']*[ \[,]\*\.`), "put a name that begins with * in quotes"},
 }
 
 const keyValue = "each line must be KEY: VALUE, with a colon and a space"
 
+// Mistake names a line whose no-break space may be why a file that parses makes no sense, or is nil.
+func Mistake(text string) error {
+	doubt, err := input.CheckYAML([]byte(strings.Join(tidy(strings.Split(text, "\n")), "\n")), nil)
+	return cmp.Or(err, doubt)
+}
+
 // explain names the usual cause of a syntax error, which the parser's message does not.
 func explain(lines []string, err error) error {
+	if _, cause := input.CheckYAML([]byte(strings.Join(lines, "\n")), err); !errors.Is(cause, err) {
+		return cause
+	}
 	for i, line := range lines {
 		if !utf8.ValidString(line) {
 			return fmt.Errorf("line %d: it is not UTF-8; save the file as UTF-8", i+1)

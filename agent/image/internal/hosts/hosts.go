@@ -75,6 +75,8 @@ func parse(data []byte, dir string) (*Config, error) {
 	decoder.SetStrict(true)
 	if err := decoder.Decode(&f); errors.Is(err, io.EOF) {
 		return &Config{}, nil
+	} else if _, cause := input.CheckYAML(data, err); err != nil && !errors.Is(cause, err) {
+		return nil, cause
 	} else if err != nil {
 		text := unknownField.ReplaceAllString(quotedValue.ReplaceAllString(err.Error(), ""), `unknown key "$1"`)
 		return nil, errors.New(strings.ReplaceAll(strings.TrimPrefix(text, "yaml: unmarshal errors:\n  "), "\n ", ";"))
