@@ -79,6 +79,9 @@ type Config struct {
 	Controllers controllers.Config
 	Audit       audit.Config
 
+	// Settings are reported in the diagnosis, so that servers can be compared. They configure nothing.
+	Settings map[string]string
+
 	// Handle and Propose are for simulations, which watch and delay requests and
 	// commands. If set, Handle is called for each request that the leader handles, and
 	// Propose for each command of the API and the controllers. Each must call next.

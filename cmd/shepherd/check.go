@@ -1,22 +1,25 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/shepherd-project/shepherd/cmd/internal/finding"
 	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/hostcheck"
 )
 
 // checkHost is `shepherd check`, and returns the exit code. Without a mode, the host is checked
 // for both roles.
 func checkHost(s *settings, args, environ []string, stdout, stderr io.Writer) int {
-	s.Mode = modeStandalone
+	s.Mode, s.installing = modeStandalone, true
 	asJSON := false
 	s.flags.FuncP("output", "o", "output format: json or text", func(format string) error {
 		if asJSON = format == "json"; !asJSON && format != "text" {
@@ -36,6 +39,11 @@ func checkHost(s *settings, args, environ []string, stdout, stderr io.Writer) in
 	}
 	host := s.hostCheck()
 	report := host.Examine(context.Background())
+	for _, warning := range s.warnings {
+		source, message, _ := strings.Cut(strings.TrimPrefix(warning, s.ConfigFile+": "), ": ")
+		message, remedy, _ := strings.Cut(message, "; ")
+		report.Check("setting", source).Add(finding.Warning, message, cmp.Or(remedy, "change or remove it"))
+	}
 	if err := errors.Join(report.Print(stdout, asJSON), report.Err()); err != nil {
 		fmt.Fprintln(stderr, "shepherd:", err)
 		return 1

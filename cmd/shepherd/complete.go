@@ -81,27 +81,22 @@ type complain func(name, format string, args ...any)
 func (s *settings) checkNumbers(bad complain) (good bool) {
 	good = true
 	isZero := func(text string) bool { return text == "0" || text == "0s" }
-	for _, group := range s.groups {
-		if agents := strings.HasPrefix(group.Name(), "Agents"); agents && !s.isAgent() || !agents && !s.isServer() {
-			continue
+	s.flags.VisitAll(func(f *pflag.Flag) {
+		numeric := slices.Contains([]string{"int", "int32", "int64", "uint64", "float64", "duration"}, f.Value.Type())
+		if !numeric || !s.applies(f.Name) || strings.HasPrefix(f.Name, "backup-") { // they matter only where there are to be backups
+			return
 		}
-		group.VisitAll(func(f *pflag.Flag) {
-			numeric := slices.Contains([]string{"int", "int32", "int64", "uint64", "float64", "duration"}, f.Value.Type())
-			if !numeric || strings.HasPrefix(f.Name, "backup-") { // they matter only where there are to be backups
-				return
-			}
-			text := f.Value.String()
-			switch {
-			case strings.HasPrefix(text, "-"):
-				bad(f.Name, "%s: must not be negative", text)
-			case isZero(text) && !isZero(f.DefValue) && !slices.Contains(s.mayBeZero, f.Name):
-				bad(f.Name, "%s: must be positive", text)
-			default:
-				return
-			}
-			good = false
-		})
-	}
+		text := f.Value.String()
+		switch {
+		case strings.HasPrefix(text, "-"):
+			bad(f.Name, "%s: must not be negative", text)
+		case isZero(text) && !isZero(f.DefValue) && !slices.Contains(s.mayBeZero, f.Name):
+			bad(f.Name, "%s: must be positive", text)
+		default:
+			return
+		}
+		good = false
+	})
 	if s.isServer() && s.api.WatchMin > s.api.WatchMax {
 		bad("watch-min", "%v is longer than --watch-max, which is %v", s.api.WatchMin, s.api.WatchMax)
 	}

@@ -87,7 +87,7 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 		Listen: s.listen, Wall: wallClock, Exit: exit, Process: s.ownProcess(), NoFaults: !s.AllowFaults,
 		CertificateTTL: s.CertificateTTL, TokenTTL: s.TokenTTL, StopTimeout: s.StopTimeout,
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
-		Logger: logger,
+		Settings: s.sharedValues(), Logger: logger,
 	}
 	if !s.isSet("max-clients") {
 		cfg.Port.MaxClients = min(cfg.Port.MaxClients, s.memory.connections())

@@ -72,16 +72,21 @@ func (s *settings) unknown(name, dashes string) error {
 	if name == "server" || name == "servers" {
 		return fmt.Errorf("there is no such setting; did you mean %[1]sjoin, or %[1]smode server?", dashes)
 	}
+	if nearest := s.nearest(name); nearest != "" {
+		return fmt.Errorf("there is no such setting; did you mean %s%s?", dashes, nearest)
+	}
+	return errors.New("there is no such setting; shepherd --help lists them")
+}
+
+// nearest returns the setting that differs from name by at most two typos, or "".
+func (s *settings) nearest(name string) string {
 	nearest, least := "", 3
 	s.flags.VisitAll(func(f *pflag.Flag) {
 		if n := typos(name, f.Name); n < least && !f.Hidden {
 			nearest, least = f.Name, n
 		}
 	})
-	if nearest != "" {
-		return fmt.Errorf("there is no such setting; did you mean %s%s?", dashes, nearest)
-	}
-	return errors.New("there is no such setting; shepherd --help lists them")
+	return nearest
 }
 
 // typos is how many letters have to be added, removed or replaced to make b of a.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 )
 
 func noError(t *testing.T, errs ...error) {
@@ -198,7 +201,7 @@ func TestEveryServerPathIsChecked(t *testing.T) {
 	s, unchecked := newSettings(), map[string]bool{}
 	for _, group := range s.groups {
 		group.VisitAll(func(f *pflag.Flag) {
-			if !strings.HasPrefix(group.Name(), "Agents") && pathSetting.MatchString(f.Name) && f.Value.Type() == "string" {
+			if slices.Contains(s.roles[f.Name], layout.Server) && setting.IsPath(f.Name) && f.Value.Type() == "string" {
 				unchecked["--"+f.Name] = true
 				noError(t, f.Value.Set("/a"))
 			}

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"regexp"
 	"syscall"
 	"time"
 
@@ -21,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/install"
 )
 
@@ -66,12 +66,10 @@ func installHost(args []string, stdout, stderr io.Writer) int {
 	return 0
 }
 
-var pathSetting = regexp.MustCompile(`-(dir|file|path|log)$`)
-
 // parse validates the settings as the daemon does, and keeps their text for its file.
 func (c *installation) parse(args []string) error {
 	s := newSettings()
-	c.settings, c.given = s, layout.Settings{}
+	c.settings, c.given, s.installing = s, layout.Settings{}, true
 	s.flags.BoolVar(&c.DryRun, "dry-run", false, "")
 	s.flags.DurationVar(&c.Timeout, "timeout", 5*time.Minute, "")
 	flags := layout.Settings{}
@@ -111,7 +109,7 @@ func (c *installation) parse(args []string) error {
 		if err := assign(f, texts...); err != nil {
 			return fmt.Errorf("%s: %w", s.source(key), err)
 		}
-		if path := c.given.Get(key); pathSetting.MatchString(key) && f.Value.Type() == "string" && path != "" && !filepath.IsAbs(path) {
+		if path := c.given.Get(key); setting.IsPath(key) && f.Value.Type() == "string" && path != "" && !filepath.IsAbs(path) {
 			return fmt.Errorf("%s: %q: a service needs an absolute path", s.source(key), path)
 		}
 	}

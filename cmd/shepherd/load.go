@@ -54,7 +54,11 @@ func (s *settings) load(args, environ []string) (err error) {
 	}
 	// Only pulls need these files. They must not stop a node that has pods, or the server beside it.
 	s.agent.Images.CheckRegistriesLater = join.PeekAgent(s.agentDir()) != ""
-	return s.complete()
+	if err := s.complete(); err != nil || s.cleanup {
+		return err
+	}
+	s.warnOfNoEffect()
+	return nil
 }
 
 // tellOld says which of the given settings are of an earlier version.
@@ -83,7 +87,7 @@ func envName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// loadEnvironment leaves unknown variables alone: others may use the prefix
+// loadEnvironment refuses no unknown variable: others may use the prefix
 // (a Service of that name makes SHEPHERD_SERVICE_HOST in every pod).
 func (s *settings) loadEnvironment(environ []string) error {
 	values := map[string]string{}
@@ -92,6 +96,7 @@ func (s *settings) loadEnvironment(environ []string) error {
 			values[name] = value
 		}
 	}
+	s.warnOfMistypedVariables(values)
 	var errs []error
 	s.flags.VisitAll(func(f *pflag.Flag) {
 		value, ok := values[envName(f.Name)]
@@ -128,7 +133,12 @@ func (s *settings) loadFile(path string) error {
 		s.warn("run-dir", "not applied until the next reboot: an earlier release ignored this key, and its pods use %s", runDir)
 		s.RunDir = runDir
 	}
-	return errors.Join(errs...)
+	if err = errors.Join(errs...); err != nil {
+		if cause := configfile.Mistake(string(text)); cause != nil {
+			return errors.Join(fmt.Errorf("%s: %w", path, cause), err)
+		}
+	}
+	return err
 }
 
 func hasPods(runDir string) bool {

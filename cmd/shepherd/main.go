@@ -44,7 +44,7 @@ Metrics for Prometheus: GET /metrics of every server, /api/v1/nodes/NAME/proxy/m
 worker and its volumes, and /api/v1/nodes/NAME/proxy/metrics/cadvisor for container CPU and memory.
 
 Each setting below can be given on the command line, in the environment (SHEPHERD_DATA_DIR for
---data-dir), or in the --config file (data-dir: /srv). Most clusters need only the first group.
+--data-dir), or in the --config file (data-dir: /srv). Most clusters need only the everyday settings.
 Write durations as 30s, 5m or 1d, and bytes as 512Mi or 2Gi. Commas separate the items of a list.
 `
 

@@ -17,7 +17,7 @@ func TestSettingsReferencePage(t *testing.T) {
 	var page strings.Builder
 	page.WriteString("<!-- Generated. To update: " + regenerate + " -->\n# Settings\n\n" +
 		"Every setting of `shepherd` is a flag, a `SHEPHERD_*` environment variable and a config file key.\n" +
-		"[Configuration](configuration.md) has the precedence and the value formats. Most clusters need only the first group.\n")
+		"[Configuration](configuration.md) has the precedence and the value formats. Most clusters need only the everyday settings.\n")
 	escape := strings.NewReplacer("|", `\|`, "*", `\*`, "<", `\<`)
 	for _, group := range newSettings().groups {
 		fmt.Fprintf(&page, "\n## %s\n\n| flag | default | description |\n|---|---|---|\n", group.Name())
@@ -25,9 +25,22 @@ func TestSettingsReferencePage(t *testing.T) {
 			fmt.Fprintf(&page, "| `--%s` | %s | %s |\n", f.Name, shownDefault(f), escape.Replace(f.Usage))
 		})
 	}
-	const path = "../docs/settings.md"
+	wantGenerated(t, "../docs/settings.md", page.String())
+}
+
+// So is the table from which sheepctl knows the settings.
+func TestSettingsTableBesideTheReferencePage(t *testing.T) {
+	table, s := "# Generated: name, roles, type and default. To update: "+regenerate+"\n", newSettings()
+	s.flags.VisitAll(func(f *pflag.Flag) {
+		table += fmt.Sprintf("%s\t%v\t%s\t%q\n", f.Name, s.roles[f.Name], f.Value.Type(), strings.Trim(f.DefValue, "[]"))
+	})
+	wantGenerated(t, "../internal/setting/table.tsv", table)
+}
+
+func wantGenerated(t *testing.T, path, text string) {
+	t.Helper()
 	if os.Getenv("UPDATE_GOLDEN") != "" {
-		if err := os.WriteFile(path, []byte(page.String()), 0o644); err != nil {
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -35,8 +48,8 @@ func TestSettingsReferencePage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if string(got) != page.String() {
-		t.Errorf("cmd/docs/settings.md is out of date; run: %s", regenerate)
+	if string(got) != text {
+		t.Errorf("%s is out of date; run: %s", path, regenerate)
 	}
 }
 

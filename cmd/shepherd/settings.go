@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -66,11 +67,13 @@ type settings struct {
 	agent       agent.Config
 
 	cleanup          bool // only the agent's directories matter
+	installing       bool // of the commands install and check
 	acceptDifference bool // of the command recover
 	flags            *pflag.FlagSet
-	groups           []*pflag.FlagSet  // the same flags, as --help shows them
-	set              map[string]string // setting -> where its value came from, unless default
-	misread          map[string]string // setting -> what earlier releases made of its YAML, such as 8 of 010
+	groups           []*pflag.FlagSet         // the same flags, as --help shows them
+	roles            map[string][]layout.Role // setting -> the roles on which it has an effect
+	set              map[string]string        // setting -> where its value came from, unless default
+	misread          map[string]string        // setting -> what earlier releases made of its YAML, such as 8 of 010
 	warnings         []string
 	mayBeZero        []string // settings for which 0 means something, though it is not their default
 }
@@ -85,30 +88,12 @@ func newSettings() *settings {
 		port: port.DefaultConfig(), store: fsm.DefaultConfig(), cluster: cluster.DefaultConfig(), backups: backup.DefaultSchedule(),
 		api: api.DefaultConfig(), controllers: controllers.DefaultConfig(), audit: audit.DefaultConfig(), agent: agent.DefaultConfig(),
 		flags: pflag.NewFlagSet("shepherd", pflag.ContinueOnError), set: map[string]string{}, misread: map[string]string{},
+		roles: map[string][]layout.Role{},
 	}
 	s.store.Level = commandLevel
 	s.flags.SortFlags = false
 	s.flags.Usage = func() {} // the error names the flag; the whole list would hide it
-	for _, group := range []struct {
-		title string
-		add   func(*pflag.FlagSet)
-	}{
-		{"Common settings", s.mainFlags},
-		{"Servers: Raft, failure detection and connections", s.clusterFlags},
-		{"Servers: scheduled backups", s.backupFlags},
-		{"Servers: API, audit log and OIDC", s.apiFlags},
-		{"Servers: controllers and CIDRs", s.controllerFlags},
-		{"Agents", s.agentFlags},
-		{"Agents: network and DNS", s.networkFlags},
-		{"Agents: images and registries", s.imageFlags},
-		{"Drills", s.drillFlags},
-	} {
-		flags := pflag.NewFlagSet(group.title, pflag.ContinueOnError)
-		flags.SortFlags = false
-		group.add(flags)
-		s.flags.AddFlagSet(flags)
-		s.groups = append(s.groups, flags)
-	}
+	s.addGroups()
 	return s
 }
 
@@ -146,7 +131,6 @@ func (s *settings) clusterFlags(f *pflag.FlagSet) {
 	f.DurationVar(&t.Promote, "promote-interval", t.Promote, "interval at which the leader checks whether a new server can be promoted to voter")
 	f.DurationVar(&t.Status, "status-timeout", t.Status, "timeout for collecting the status of the members")
 	f.DurationVar(&t.Majority, "majority-timeout", t.Majority, "timeout for reads and writes while too few servers are reachable for a quorum")
-	f.DurationVar(&t.Snapshot, "snapshot-interval", t.Snapshot, "interval between checks whether the Raft log needs a snapshot and compaction")
 	f.BoolVar(&s.cluster.FailureDetector, "failure-detector", s.cluster.FailureDetector, "elect a new leader as soon as a majority of the servers has lost the old one; false also stops the disk watchdog, relays and leadership transfers in a partial partition")
 	f.DurationVar(&t.Ping, "detector-ping", t.Ping, "interval between failure detector pings to the leader")
 	f.DurationVar(&t.Silence, "detector-silence", t.Silence, "failure detector timeout: a server that does not respond for this long is considered lost")
@@ -155,6 +139,11 @@ func (s *settings) clusterFlags(f *pflag.FlagSet) {
 	f.DurationVar(&t.DiskStall, "disk-stall", t.DiskStall, "disk stall timeout: a leader whose disk blocks for this long exits, if the other servers have a quorum with working disks")
 	f.DurationVar(&s.cluster.DeadServerGrace, "dead-server-grace", s.cluster.DeadServerGrace, "time after which a dead server is removed, if three voters remain; 0 disables removal")
 	f.DurationVar(&s.cluster.DeadJoinerGrace, "dead-joiner-grace", s.cluster.DeadJoinerGrace, "time after which a dead server that never became a voter is removed; 0 disables removal")
+	s.mayBeZero = append(s.mayBeZero, "dead-server-grace", "dead-joiner-grace")
+}
+
+func (s *settings) logFlags(f *pflag.FlagSet) {
+	f.DurationVar(&s.cluster.Timing.Snapshot, "snapshot-interval", s.cluster.Timing.Snapshot, "interval between checks whether the Raft log needs a snapshot and compaction")
 	f.Uint64Var(&s.cluster.SnapshotThreshold, "snapshot-threshold", s.cluster.SnapshotThreshold, "number of Raft log entries that triggers a snapshot")
 	f.Uint64Var(&s.cluster.TrailingLogs, "trailing-logs", s.cluster.TrailingLogs, "number of Raft log entries retained after a snapshot, for lagging followers")
 	f.IntVar(&s.cluster.SnapshotsKept, "snapshots-kept", s.cluster.SnapshotsKept, "number of snapshots retained on disk")
@@ -163,6 +152,9 @@ func (s *settings) clusterFlags(f *pflag.FlagSet) {
 	f.IntVar(&s.cluster.MaxPending, "max-pending", s.cluster.MaxPending, "maximum commands queued for the Raft log")
 	f.IntVar(&s.cluster.MaxForwards, "max-forwards", s.cluster.MaxForwards, "maximum forwarded requests in flight on the leader")
 	f.IntVar(&s.store.RingBytes, "event-ring-bytes", s.store.RingBytes, "size of the watch event buffer")
+}
+
+func (s *settings) connectionFlags(f *pflag.FlagSet) {
 	f.DurationVar(&s.CertificateTTL, "certificate-ttl", pki.DefaultTTL, "lifetime of certificates; they are renewed at half of it")
 	f.DurationVar(&s.TokenTTL, "token-ttl", join.DefaultTokenTTL, "lifetime of join tokens; the token files are renewed at half of it")
 	f.DurationVar(&s.StopTimeout, "stop-timeout", 15*time.Second, "timeout for a graceful shutdown")
@@ -174,7 +166,6 @@ func (s *settings) clusterFlags(f *pflag.FlagSet) {
 	}
 	f.IntVar(&s.port.MaxClients, "max-clients", s.port.MaxClients, "maximum client and agent connections; capped by the available file descriptors, and by default at 4096 per GB of memory")
 	f.IntVar(&s.port.MaxPerNode, "max-node-connections", s.port.MaxPerNode, "maximum connections from one node's agent")
-	s.mayBeZero = append(s.mayBeZero, "dead-server-grace", "dead-joiner-grace")
 }
 
 func (s *settings) backupFlags(f *pflag.FlagSet) {
@@ -204,9 +195,18 @@ func (s *settings) apiFlags(f *pflag.FlagSet) {
 	f.IntVar(&a.Write.MaxPlans, "max-plans", a.Write.MaxPlans, "maximum attempts for a write that conflicts with concurrent changes")
 	f.Int32Var(&a.Write.Services.NodePortFirst, "node-port-first", a.Write.Services.NodePortFirst, "first port of the NodePort range")
 	f.Int32Var(&a.Write.Services.NodePortLast, "node-port-last", a.Write.Services.NodePortLast, "last port of the NodePort range")
+	s.mayBeZero = append(s.mayBeZero, "object-cache-bytes", "json-cache-bytes")
+}
+
+func (s *settings) auditFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.audit.File, "audit-log", "", "audit log file: records writes, Secret reads, access to pods and denied requests on this server, as JSON lines without bodies (default: none)")
 	f.Int64Var(&s.audit.MaxBytes, "audit-log-bytes", s.audit.MaxBytes, "size at which the audit log is rotated")
 	f.IntVar(&s.audit.Keep, "audit-log-keep", s.audit.Keep, "number of rotated audit log files retained, as FILE.1, FILE.2 and so on")
+	s.mayBeZero = append(s.mayBeZero, "audit-log-keep")
+}
+
+func (s *settings) oidcFlags(f *pflag.FlagSet) {
+	a := &s.api
 	f.StringVar(&a.OIDC.IssuerURL, "oidc-issuer-url", "", "https:// URL of the OpenID Connect (OIDC) provider that authenticates users; all OIDC settings must be the same on all servers")
 	f.StringVar(&a.OIDC.ClientID, "oidc-client-id", "", "OIDC client ID that tokens must have as their audience")
 	f.StringVar(&a.OIDC.CAFile, "oidc-ca-file", "", "CA file for the OIDC provider's certificate (default: the system's CAs)")
@@ -214,7 +214,6 @@ func (s *settings) apiFlags(f *pflag.FlagSet) {
 	f.StringVar(&a.OIDC.UsernamePrefix, "oidc-username-prefix", "", "prefix for OIDC user names, \"-\" for none (default: the issuer URL and #; none for the claim email)")
 	f.StringVar(&a.OIDC.GroupsClaim, "oidc-groups-claim", "", "OIDC claim that lists the user's groups")
 	f.StringVar(&a.OIDC.GroupsPrefix, "oidc-groups-prefix", "", "prefix for OIDC group names")
-	s.mayBeZero = append(s.mayBeZero, "object-cache-bytes", "json-cache-bytes", "audit-log-keep")
 }
 
 func (s *settings) controllerFlags(f *pflag.FlagSet) {
@@ -233,9 +232,9 @@ func (s *settings) controllerFlags(f *pflag.FlagSet) {
 	f.DurationVar(&c.LeasePeriod, "lease-period", c.LeasePeriod, "interval between batched renewals of node Leases")
 	f.DurationVar(&c.EventTTL, "event-ttl", c.EventTTL, "how long events are kept")
 	f.IntVar(&c.FinishedPods, "finished-pods", c.FinishedPods, "maximum terminated pods without a controller that are retained")
-	f.TextVar(&c.ClusterCIDR, "cluster-cidr", c.ClusterCIDR, "CIDR for pod IPs")
+	f.TextVar(&c.ClusterCIDR, "cluster-cidr", c.ClusterCIDR, "CIDR for pod IPs; it cannot change after the cluster is created")
 	f.IntVar(&c.NodeMask, "node-mask", c.NodeMask, "prefix length of each node's pod CIDR")
-	f.TextVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR for the cluster IPs of Services")
+	f.TextVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR for the cluster IPs of Services; it cannot change after the cluster is created")
 	f.Var(&c.LoadBalancerRange, "load-balancer-range", "address pool in the local network for Services of type LoadBalancer: CIDRs and FIRST-LAST ranges")
 	f.DurationVar(&c.HolderGrace, "holder-grace", c.HolderGrace, "time without a heartbeat after which a node's load balancer VIPs fail over, if other nodes cannot probe it; above the default, it also delays the early failover of VIPs")
 	f.BoolVar(&c.DisableEarlyFailover, "disable-early-failover", false, "wait for --node-monitor-grace before endpoints avoid a machine that other nodes cannot reach, and create no early replacements")

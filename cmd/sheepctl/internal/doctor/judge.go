@@ -47,6 +47,7 @@ func (e *evidence) judge() *finding.Report {
 		v.server(s, e.status.Members[i])
 	}
 	v.datesFollowClocks()
+	v.settings()
 	v.backups()
 	v.allNodes()
 	v.nodeLoss()
