@@ -22,17 +22,19 @@ import (
 func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "up [MACHINES | FILE]",
-		Short: "Create a cluster over SSH, or add machines to one",
+		Short: "Create a cluster over SSH, add machines to it, or change its settings",
 		Long: "Create a cluster over SSH, or add machines to one. It checks all machines, installs Shepherd as\n" +
 			"systemd services, joins them, and adds the cluster to your kubeconfig (or to --kubeconfig).\n" +
 			"It uses your ssh and its configuration, and needs root or sudo without a password.\n\n" +
 			"MACHINES are [USER@]HOST[:SSH-PORT], separated by commas or spaces. All run pods, and the first\n" +
 			"three are servers too; of one or two, only the first. To choose the roles, use --servers and --workers.\n\n" +
-			"It can be repeated: machines that have joined are kept, and those of another cluster are refused.",
+			"It can be repeated: machines that have joined are kept, and those of another cluster are refused.\n\n" +
+			"With a cluster file, machines that have joined get its settings. The difference is shown and checked,\n" +
+			"and then one service at a time restarts. One that does not come back gets its earlier settings again.",
 		Example: "  sheepctl cluster up a,b,c                             # three servers that also run pods\n" +
 			"  sheepctl cluster up --servers a,b,c --workers d,e     # servers without pods\n" +
 			"  sheepctl cluster up --servers a --workers admin@f     # add a worker\n" +
-			"  sheepctl cluster up -f cluster.yaml --dry-run",
+			"  sheepctl cluster up -f cluster.yaml --dry-run         # show what would change",
 	}
 	o := overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
 		if err := refuseClusterFlags(cmd); err != nil {
@@ -44,7 +46,7 @@ func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 		}
 		return deploy.Up(ctx, o, cmp.Or(*c.flags.KubeConfig, path))
 	})
-	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for all new machines; can be repeated")
+	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for all new machines, and with a cluster file for all machines; can be repeated")
 	return cmd
 }
 

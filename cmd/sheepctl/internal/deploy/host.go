@@ -20,6 +20,7 @@ type host struct {
 	target
 	label   string                          // as the user wrote it
 	wanted  map[layout.Role]layout.Settings // the roles for which it is listed
+	own     layout.Settings                 // its host-settings
 	anyRole bool                            // it is listed as a machine, so its roles follow from the cluster
 	run     *run
 	said    map[string]bool
@@ -39,6 +40,9 @@ type service struct {
 	host     *host
 	role     layout.Role
 	settings layout.Settings
+	config   string // the text of its configuration file
+	onTrial  bool   // a change of that file is unconfirmed
+	record   string // for the file of a new service
 	running  string // SHA-256 of the running program, if it runs
 	// joined is the record in the data directory; zero before the join.
 	joined struct{ ClusterID, Name, Node, ID string }
@@ -68,6 +72,7 @@ if dpkg -S "$bin/shepherd" >/dev/null 2>&1; then echo packager=deb; fi
 if rpm -qf "$bin/shepherd" >/dev/null 2>&1; then echo packager=rpm; fi
 for role in server agent; do
 	if [ -e /etc/shepherd/$role.yaml ]; then echo "$role.yaml=$(base64 </etc/shepherd/$role.yaml | tr -d '\n')"; fi
+	if [ -e /etc/shepherd/$role.yaml.rollback ]; then echo "$role.trial=true"; fi
 	exe=/proc/$(systemctl show --value -p MainPID shepherd-$role)/exe
 	if [ -e "$exe" ]; then echo "$role.sum=$(sha256sum <"$exe" | cut -c-64)"; fi
 done`
@@ -90,6 +95,7 @@ func (h *host) inspect(ctx context.Context) error {
 		s := h.services[role]
 		s.running = facts[string(role)+".sum"]
 		text, err := base64.StdEncoding.DecodeString(facts[string(role)+".yaml"])
+		s.config, s.onTrial = string(text), facts[string(role)+".trial"] != ""
 		if err == nil {
 			s.settings, err = layout.ParseSettings(text)
 		}

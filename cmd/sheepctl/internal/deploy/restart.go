@@ -55,27 +55,41 @@ func (u *upgrade) restart(ctx context.Context, s *service) error {
 		}
 		u.replaced[h] = true
 	}
-	const mainPID = `systemctl show --value -p MainPID "$1"`
 	started, err := h.output(ctx, `systemctl daemon-reload; systemctl restart "$1"; `+mainPID, s.role.Unit())
-	if err == nil {
-		err = u.await(ctx, u.Timeout, stablePolls, func() error {
-			switch pid, err := h.output(ctx, mainPID, s.role.Unit()); {
-			case err != nil:
-				return err
-			case pid != started || pid == "0\n":
-				return permanent{errors.New("it exited")}
-			case s.role == layout.Server:
-				return u.checkServer(ctx, s)
-			}
-			return u.checkAgent(ctx, s)
-		})
-	}
 	if err != nil {
-		log, logErr := h.output(ctx, `journalctl --unit "$1" --lines=10 --output=cat --no-pager`, s.role.Unit())
-		return errors.Join(fmt.Errorf("%s: %s %s is not healthy after its restart: %w. Its log ends with:\n%s", h.label, s.role, s.name(), err, printable(log)), logErr)
+		return s.unhealthy(ctx, err)
+	}
+	check := map[layout.Role]func(context.Context, *service) error{layout.Server: u.checkServer, layout.Agent: u.checkAgent}[s.role]
+	if err := u.awaitRestarted(ctx, s, started, func() error { return check(ctx, s) }); err != nil {
+		return err
 	}
 	h.say("%s %s is healthy", s.role, s.name())
 	return nil
+}
+
+const mainPID = `systemctl show --value -p MainPID "$1"`
+
+// awaitRestarted waits until the process that was started passes check steadily.
+func (r *run) awaitRestarted(ctx context.Context, s *service, started string, check func() error) error {
+	err := r.await(ctx, r.Timeout, stablePolls, func() error {
+		switch pid, err := s.host.output(ctx, mainPID, s.role.Unit()); {
+		case err != nil:
+			return err
+		case pid != started || pid == "0\n":
+			return permanent{errors.New("it exited")}
+		}
+		return check()
+	})
+	if err != nil {
+		return s.unhealthy(ctx, err)
+	}
+	return nil
+}
+
+// unhealthy adds the end of the service's log to the cause.
+func (s *service) unhealthy(ctx context.Context, cause error) error {
+	log, err := s.host.output(ctx, `journalctl --unit "$1" --lines=10 --output=cat --no-pager`, s.role.Unit())
+	return errors.Join(fmt.Errorf("%s: %s %s is not healthy after its restart: %w. Its log ends with:\n%s", s.host.label, s.role, s.name(), cause, printable(log)), err)
 }
 
 // checkServer asks the server itself, because older ones do not pass its version on.

@@ -44,6 +44,7 @@ type run struct {
 	source  *source
 	sockets string // directory of ssh's shared connections
 	began   time.Time
+	warned  []string
 
 	output sync.Mutex
 }
@@ -66,6 +67,7 @@ func (o Options) with(ctx context.Context, work func(*run) error) (err error) {
 		}
 		err = errors.Join(err, r.close())
 	}()
+	r.warnOfPlacement()
 	r.say("connecting to %d machine(s)", len(r.hosts))
 	if r.Interactive { // one prompt at a time
 		for _, h := range r.hosts {
@@ -95,7 +97,7 @@ func unchanged(err error) error { return fmt.Errorf("%w\nNo machine was changed"
 
 func (r *run) validate() (err error) {
 	if r.hosts, err = r.Spec.hosts(); err != nil {
-		return err
+		return errors.Join(r.doubt, err)
 	}
 	for _, h := range r.hosts {
 		h.run, h.said, h.services = r, map[string]bool{}, map[layout.Role]*service{}

@@ -28,7 +28,11 @@ type Spec struct {
 
 	sections map[string]layout.Settings // settings, server-settings and worker-settings
 	byHost   map[string]layout.Settings
+	set      layout.Settings // Set, parsed
+	doubt    error           // a line of the file that may not say what was meant
 }
+
+func (s *Spec) hasFile() bool { return s.sections != nil }
 
 // Load takes from a YAML file what no flag has set.
 func (s *Spec) Load(path string) error {
@@ -47,10 +51,11 @@ func (s *Spec) parse(text, dir string) error {
 	if err != nil {
 		return err
 	}
+	s.doubt = configfile.Mistake(text)
 	s.sections, s.byHost = map[string]layout.Settings{}, map[string]layout.Settings{}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		if err := s.setKey(key, values[key], dir); err != nil {
-			return fmt.Errorf("%s: %w", key, err)
+			return errors.Join(s.doubt, fmt.Errorf("%s: %w", key, err))
 		}
 	}
 	if len(s.Servers)+len(s.Machines) == 0 {
@@ -178,6 +183,7 @@ func (s *Spec) hosts() (hosts []*host, err error) {
 		}
 		set[key] = append(set[key], value)
 	}
+	s.set = set
 	if hosts, err = s.addMachines(set); err != nil {
 		return nil, err
 	}
@@ -198,6 +204,12 @@ func (s *Spec) hosts() (hosts []*host, err error) {
 		}
 		for _, wanted := range hosts[i].wanted {
 			maps.Copy(wanted, settings)
+		}
+		hosts[i].own = settings
+	}
+	for _, h := range hosts {
+		for role, wanted := range h.wanted {
+			dropUnused(wanted, role)
 		}
 	}
 	return hosts, nil
@@ -223,8 +235,7 @@ func (s *Spec) addRole(hosts []*host, role layout.Role, noun string, lists []str
 		if hosts[i].wanted[role] != nil {
 			return nil, fmt.Errorf("%ss: %s is listed twice: list it once", noun, item)
 		}
-		own := map[layout.Role]string{layout.Server: "server-settings", layout.Agent: "worker-settings"}[role]
-		hosts[i].wanted[role] = merged(s.sections["settings"], s.sections[own], set)
+		hosts[i].wanted[role] = merged(s.sections["server-settings"].Inherited(layout.Agent), s.sections["settings"], s.sections[sectionOf[role]], set)
 	}
 	return hosts, nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
-// Up installs the services that are missing, and adds the cluster to a kubeconfig file.
+// Up installs the services that are missing, gives the others the settings of the cluster file, and adds the cluster to a kubeconfig file.
 func Up(ctx context.Context, o Options, kubeconfig string) error {
 	kubeconfig, err := resolve(".", kubeconfig)
 	if err != nil {
@@ -22,12 +22,18 @@ func Up(ctx context.Context, o Options, kubeconfig string) error {
 	}
 	return o.with(ctx, func(r *run) error {
 		u := &up{run: r, tokens: map[layout.Role]string{}}
+		if err := u.endTrials(ctx); err != nil {
+			return err
+		}
 		if err := u.prepare(ctx); err != nil {
-			return fmt.Errorf("%w\nNothing was installed", err)
+			return fmt.Errorf("%w\nNothing was installed or changed", err)
 		}
 		if r.DryRun {
-			r.say("dry run: all checks passed, nothing was installed. The kubeconfig would go to %s", kubeconfig)
+			r.say("dry run: all checks passed, nothing was installed or changed. The kubeconfig would go to %s", kubeconfig)
 			return nil
+		}
+		if err := u.applyChanges(ctx); err != nil {
+			return err
 		}
 		if err := u.apply(ctx); err != nil {
 			return fmt.Errorf("%w\nRepair this and run the same command again; finished machines are kept", err)
@@ -40,6 +46,7 @@ type up struct {
 	*run
 	cluster wire.ClusterStatus // zero until the cluster exists
 	tokens  map[layout.Role]string
+	changes []*change
 }
 
 func listed(s *service) bool  { return s.host.wanted[s.role] != nil }
@@ -52,7 +59,11 @@ func (u *up) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	if u.first().member() && (!u.DryRun || u.first().running != "") {
+	if err := u.planChanges(); err != nil {
+		return err
+	}
+	// A change may be what repairs the cluster, and only new machines need it before that.
+	if u.first().member() && (!u.DryRun || u.first().running != "") && (len(u.restarting()) == 0 || len(u.services(missing)) > 0) {
 		if err := u.readCluster(ctx); err != nil {
 			return err
 		}
@@ -60,10 +71,11 @@ func (u *up) prepare(ctx context.Context) error {
 	for _, h := range chooseServers(u.hosts, len(u.cluster.Members)) {
 		h.say("gets no server: a list of machines gives a cluster one or three. For another number, use --servers")
 	}
+	u.warnOfPlacement()
 	for _, s := range u.services(missing) {
 		u.planMissing(s)
 	}
-	return each(hostsOf(u.services(missing)), func(h *host) error {
+	err := each(hostsOf(u.services(missing)), func(h *host) error {
 		if err := h.upload(ctx); err != nil {
 			return err
 		}
@@ -80,15 +92,16 @@ func (u *up) prepare(ctx context.Context) error {
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+	return u.checkChanges(ctx)
 }
 
-// planJoined says what differs in a service that has joined, and starts it if it is stopped.
+// planJoined starts a service that has joined, if it is stopped.
 func (u *up) planJoined(ctx context.Context, s *service) error {
 	h := s.host
 	h.say("%s %s has joined already", s.role, s.name())
-	if keys := s.settings.Ignored(h.wanted[s.role]); len(keys) > 0 {
-		h.say("warning: not applied: %s; edit %s there and restart %s", strings.Join(keys, ", "), s.role.Config(), s.role.Unit())
-	}
 	if s.settings.Get("bootstrap") == "true" {
 		h.say("warning: remove bootstrap from %s: if the data directory is lost, it creates a second cluster", s.role.Config())
 	}
@@ -154,7 +167,10 @@ func (u *up) install(ctx context.Context, s *service, flag string) error {
 		return fmt.Errorf("%w\n%s must reach each server at its --advertise address: %s. To change one, set advertise in %s on that server and restart %s",
 			err, h.label, u.advertised(), layout.Server.Config(), layout.Server.Unit())
 	}
-	return err
+	if err != nil || flag == "--dry-run" || s.record == "" {
+		return err
+	}
+	return h.do(ctx, strings.NewReader(s.record), `cat >>"$1"`, s.role.Config())
 }
 
 // mentioned reports whether the machine's output has had the text.

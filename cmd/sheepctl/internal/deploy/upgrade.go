@@ -109,6 +109,8 @@ func (u *upgrade) findPending() error {
 		case s.running == "" && !listed(s): // a role that it had earlier
 			h.services[s.role] = &service{host: h, role: s.role}
 			continue
+		case s.onTrial:
+			return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", h.label)
 		case s.running == "":
 			return fmt.Errorf("%s: %s is not running: start it first; see `journalctl -u %[2]s` there", h.label, s.role.Unit())
 		}
@@ -124,7 +126,7 @@ func (u *upgrade) findPending() error {
 			u.pending = append(u.pending, s)
 		}
 		if keys := s.settings.Ignored(h.wanted[s.role]); len(keys) > 0 {
-			h.say("warning: an upgrade changes no settings; %s differs in %v", s.role.Config(), keys)
+			h.say("warning: an upgrade changes no settings; %s differs in %v, which `sheepctl cluster up -f` applies", s.role.Config(), keys)
 		}
 	}
 	return nil

@@ -1,0 +1,155 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+)
+
+// A change of settings takes this path:
+//
+//  1. planChanges   compare each machine's file with the cluster file (change_plan.go)
+//  2. checkChanges  let each machine judge its new file (change_check.go)
+//  3. applyChanges  restart one service at a time, and confirm it or go back (change_trial.go)
+
+// planChanges shows how the services that have joined differ from the cluster file.
+func (u *up) planChanges() error {
+	for _, s := range u.services(func(s *service) bool { return missing(s) && u.hasFile() }) {
+		s.record = record(s.host.wanted[s.role], s.role)
+	}
+	var all []*change
+	for _, s := range u.services(func(s *service) bool { return listed(s) && s.member() }) {
+		if !u.hasFile() {
+			if keys := slices.DeleteFunc(s.host.wanted[s.role].Keys(), func(key string) bool { return !differs(s.settings, s.host.wanted[s.role], key) }); len(keys) > 0 {
+				s.host.say("warning: not applied: %s; --set alone is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
+			}
+			continue
+		}
+		c, err := planChange(s)
+		if err != nil {
+			return fmt.Errorf("%s: %s: %w", s.host.label, s.role.Config(), err)
+		}
+		for _, line := range c.describe() {
+			s.host.say("%s", line)
+		}
+		all = append(all, c)
+	}
+	var errs []error
+	for _, c := range all {
+		if errs = append(errs, c.refusals(all)); c.restarts() || c.newText != c.oldText && c.oldText != "" {
+			u.changes = append(u.changes, c)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (u *up) restarting() []*change {
+	return slices.DeleteFunc(slices.Clone(u.changes), func(c *change) bool { return !c.restarts() })
+}
+
+// checkChanges finds every reason not to begin.
+func (u *up) checkChanges(ctx context.Context) error {
+	err := each(u.hosts, func(h *host) error {
+		for _, c := range u.changes {
+			if c.host == h {
+				if err := c.check(ctx); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+	pending := u.restarting()
+	if err != nil || len(pending) == 0 {
+		return err
+	}
+	if !slices.ContainsFunc(pending, func(c *change) bool { return c.broken }) && (!u.DryRun || u.first().running != "") {
+		if err := u.awaitTurn(ctx, min(u.Timeout, 30*time.Second), pending); err != nil {
+			return err
+		}
+		u.warnOfServers(pending)
+	}
+	u.say("%d service(s) will restart, one at a time; pods keep running", len(pending))
+	return nil
+}
+
+func (u *up) warnOfServers(pending []*change) {
+	shared := func(c *change) bool { return c.role == layout.Server && slices.ContainsFunc(c.keys, setting.Shared) }
+	for _, m := range u.cluster.Members {
+		if len(u.services(func(s *service) bool { return listed(s) && s.joined.ID == m.ID })) == 0 && slices.ContainsFunc(pending, shared) {
+			u.say("warning: server %s is not listed, so it keeps its settings and the servers will disagree; add it to the cluster file", m.Name)
+		}
+	}
+	if n := len(u.cluster.Members); n < 3 && pending[0].role == layout.Server {
+		u.say("warning: with %d server(s), the API is unavailable while one restarts", n)
+	}
+}
+
+// awaitTurn moves the change that is to come next to the front, and waits until it is safe. An
+// unhealthy server comes first, because the change may be its repair; the leader is the last server.
+func (u *up) awaitTurn(ctx context.Context, timeout time.Duration, pending []*change) error {
+	return u.await(ctx, timeout, 1, func() (err error) {
+		if u.cluster, err = u.first().status(ctx); err != nil {
+			return fmt.Errorf("the cluster must have a leader before a setting changes: %w", err)
+		}
+		rank := func(c *change) int {
+			m, _ := c.in(u.cluster) // an agent is no member
+			return slices.Index([]bool{c.role == layout.Server && !m.Healthy, c.role == layout.Server && m.Name != u.cluster.Leader, c.role == layout.Server, true}, true)
+		}
+		slices.SortStableFunc(pending, func(a, b *change) int { return rank(a) - rank(b) })
+		return pending[0].mayRestart(u.cluster)
+	})
+}
+
+// mayRestart fails if the restart of a server could cost the quorum.
+func (s *service) mayRestart(status wire.ClusterStatus) error {
+	if s.role != layout.Server {
+		return nil
+	}
+	m, err := s.in(status)
+	if err != nil || !m.Healthy {
+		return err
+	}
+	if err := healthyVoters(status.Members...); err != nil {
+		return fmt.Errorf("server %s restarts only while all others are healthy, but %w", s.name(), err)
+	}
+	return nil
+}
+
+// applyChanges stops at the first service that does not come back.
+func (u *up) applyChanges(ctx context.Context) error {
+	for _, c := range u.changes {
+		if !c.restarts() || c.broken {
+			if err := c.replaceFile(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	pending := slices.DeleteFunc(u.restarting(), func(c *change) bool { return c.broken })
+	var done []string
+	for total := len(pending); len(pending) > 0; pending = pending[1:] {
+		err := u.awaitTurn(ctx, u.Timeout, pending)
+		c := pending[0]
+		if err == nil {
+			c.host.say("restarting %s %s with the new settings (%d of %d)", c.role, c.name(), len(done)+1, total)
+			err = u.try(ctx, c)
+		}
+		if err != nil && len(done) == 0 {
+			return fmt.Errorf("%w\nNo other service was changed. Correct the cluster file or the machine, and run the command again", err)
+		} else if err != nil {
+			return fmt.Errorf("%w\nThese have the new settings: %s. The others were not changed. Run the command again with a corrected cluster file, or with the earlier one to go back everywhere", err, strings.Join(done, ", "))
+		}
+		done = append(done, string(c.role)+" "+c.name())
+	}
+	if len(u.restarting()) == 0 || len(u.services(missing)) == 0 {
+		return nil
+	}
+	return u.readCluster(ctx) // new machines join at the servers' present addresses
+}

@@ -1,0 +1,159 @@
+package deploy
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+)
+
+// change brings the configuration file of a service that has joined in line with the cluster file.
+type change struct {
+	*service
+	oldText, newText string
+	old, next        layout.Settings
+	keys             []string // whose value changes
+	kept             []string // which only the machine's file sets
+	// edited is set if the cluster file has changed and the machine's file has the new values
+	// already. Whoever wrote them there may not have restarted the service.
+	edited bool
+	// broken is set if the service is down and its old file is invalid: there is nothing to go back to.
+	broken bool
+}
+
+func (c *change) restarts() bool { return len(c.keys) > 0 || c.edited }
+
+// A record is a comment in a machine's file. It names the keys that the cluster file has set, so that
+// a key that leaves the cluster file is removed and one that was added by hand is not. As a part of
+// the file, it changes and goes back together with the settings.
+var recordLine = regexp.MustCompile(`(?m)^# Set by the cluster file \(([0-9a-f]+)\):(.*)\n?`)
+
+// record has a checksum of the values that differ from the defaults.
+func record(wanted layout.Settings, role layout.Role) string {
+	sum, keys := sha256.New(), ""
+	for _, key := range wanted.Keys() {
+		if !setting.AppliesTo(key, role) {
+			continue
+		}
+		if keys += " " + key; differs(wanted, nil, key) {
+			fmt.Fprintf(sum, "%s=%q", key, setting.Value(wanted, key))
+		}
+	}
+	return fmt.Sprintf("# Set by the cluster file (%.4x):%s\n", sum.Sum(nil), keys)
+}
+
+func differs(a, b layout.Settings, key string) bool {
+	return setting.Value(a, key) != setting.Value(b, key)
+}
+
+// planChange is a three-way merge of the machine's file, its record and the cluster file.
+func planChange(s *service) (c *change, err error) {
+	c = &change{service: s, oldText: s.config, old: s.settings}
+	decoded, err := input.Text([]byte(s.config))
+	if err != nil {
+		return nil, err
+	}
+	text := string(decoded)
+	wanted := s.host.wanted[s.role]
+	was, now := recordLine.FindStringSubmatch(text), recordLine.FindStringSubmatch(record(wanted, s.role))
+	c.next = merged(c.old)
+	if was != nil {
+		for key := range strings.FieldsSeq(was[2]) {
+			delete(c.next, key)
+		}
+	}
+	for key := range strings.FieldsSeq(now[2]) {
+		c.next[key] = wanted[key]
+	}
+	for _, key := range merged(c.old, c.next).Keys() {
+		_, declared := wanted[key]
+		switch isName := key == "name" || key == "node-name"; {
+		case isName && cmp.Or(c.next.Get(key), s.name()) == s.name(): // a service keeps the name with which it joined
+		case differs(c.old, c.next, key), !setting.Known(key) && declared != (c.old[key] != nil):
+			c.keys = append(c.keys, key)
+		case !declared && c.next[key] != nil && setting.AppliesTo(key, s.role) && !layout.ForJoining(key) && key != "advertise":
+			c.kept = append(c.kept, key)
+		}
+	}
+	c.edited = len(c.keys) == 0 && was != nil && was[1] != now[1]
+	c.newText, err = layout.Edit([]byte(recordLine.ReplaceAllString(text, "")), c.next)
+	if c.newText += now[0]; was != nil && was[0] == now[0] && !c.restarts() {
+		c.newText = c.oldText
+	}
+	return c, err
+}
+
+// describe returns a line for each difference.
+func (c *change) describe() (lines []string) {
+	for _, key := range c.keys {
+		lines = append(lines, fmt.Sprintf("%s setting %s: %s -> %s", c.role, key, shown(c.old, key), shown(c.next, key)))
+	}
+	if c.edited {
+		lines = append(lines, fmt.Sprintf("%s has the new settings already; the %s restarts so that they are in effect", c.role.Config(), c.role))
+	}
+	for _, key := range c.kept {
+		lines = append(lines, fmt.Sprintf("keeps %s: %s, which only %s sets; add it to the cluster file to change or remove it from there", key, shown(c.old, key), c.role.Config()))
+	}
+	return lines
+}
+
+func shown(s layout.Settings, key string) string {
+	if _, given := s[key]; given {
+		return cmp.Or(setting.Mask(key, strings.Join(strings.Fields(s.Get(key)), " ")), `""`)
+	}
+	if preset := setting.Value(nil, key); preset != "" {
+		return preset + " (default)"
+	}
+	return "(not set)"
+}
+
+// refusals are the changes that a machine would accept, but that would harm the cluster. all has a
+// change, perhaps an empty one, for each listed service that has joined.
+func (c *change) refusals(all []*change) error {
+	var errs []error
+	for _, key := range c.keys {
+		if why := c.refusal(key, all); why != "" {
+			errs = append(errs, fmt.Errorf("%s: %s: %s", c.host.label, key, why))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (c *change) refusal(key string, all []*change) string {
+	value, peers, agreeing := setting.Value(c.next, key), 0, 0
+	for _, other := range all {
+		if other.role == layout.Agent && c.role == layout.Server && key == "node-monitor-grace" {
+			if why := setting.HeartbeatsTooRare(c.next, other.next); why != "" {
+				return why
+			}
+		}
+		if other.role == layout.Server && c.role == layout.Agent && key == "heartbeat-interval" {
+			if why := setting.HeartbeatsTooRare(other.next, c.next); why != "" {
+				return why
+			}
+		}
+		if other.role != c.role {
+			continue
+		}
+		if peers++; !differs(other.old, c.next, key) {
+			agreeing++
+		}
+		if other != c && value != "" && slices.Contains([]string{"advertise", "node-ip"}, key) && !differs(other.next, c.next, key) {
+			return fmt.Sprintf("%s would have the same address; give each machine its own under host-settings", other.host.label)
+		}
+	}
+	switch remedy := setting.Fixed(key); {
+	case remedy != "" && (!setting.OfCluster(key) || agreeing <= peers/2): // one that has drifted may return to the majority
+		return fmt.Sprintf("it cannot change from %s to %s: %s. Put the old value into the cluster file", shown(c.old, key), shown(c.next, key), remedy)
+	case setting.IsPath(key) && value != "" && !strings.HasPrefix(value, "/"):
+		return fmt.Sprintf("%q: a service needs an absolute path", setting.Mask(key, value))
+	}
+	return setting.TooLow(c.next, key)
+}

@@ -1,0 +1,138 @@
+package deploy
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// planned runs the planning of `cluster up` for a cluster file. files has the configuration files of
+// the services that have joined, as in "a/server". It returns the output and the error as text.
+func planned(t *testing.T, clusterFile string, files map[string]string) (*up, string) {
+	t.Helper()
+	var out strings.Builder
+	u := &up{run: &run{Options: Options{Out: &out}}}
+	err := u.parse(clusterFile, "")
+	if err == nil {
+		u.hosts, err = u.Spec.hosts()
+	}
+	if err != nil {
+		return u, errors.Join(u.doubt, err).Error()
+	}
+	for _, h := range u.hosts {
+		h.run, h.services = u.run, map[layout.Role]*service{}
+		for _, role := range layout.Roles {
+			s := &service{host: h, role: role}
+			text, joined := files[h.label+"/"+string(role)]
+			if h.services[role] = s; joined {
+				s.config, s.joined.ClusterID, s.joined.Name = text, "id", h.label
+				if s.settings, err = layout.ParseSettings([]byte(text)); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+	}
+	u.warnOfPlacement()
+	if err := u.planChanges(); err != nil {
+		fmt.Fprintln(&out, "error:", err)
+	}
+	return u, out.String()
+}
+
+func TestSettingsInTheWrongPlace(t *testing.T) {
+	const machines = "servers: [a, b]\nworkers: [b, c]\n"
+	for file, want := range map[string]string{
+		machines + "server-settings: {max-pods: 5}":                     "server-settings: max-pods has no effect on servers; move it to worker-settings",
+		machines + "worker-settings: {load-balancer-range: 1.1.1.0/28}": "worker-settings: load-balancer-range has no effect on workers; move it to server-settings",
+		machines + "worker-settings: {service-cidr: 1.1.0.0/16}":        "move it to server-settings",
+		machines + "settings: {backup-dir: /b}":                         "settings: backup-dir has no effect without backup-interval",
+		machines + "host-settings: {a: {max-pods: 5}}":                  "host-settings: a: max-pods has no effect, because a is not a worker",
+		machines + "host-settings: {c: {tls-san: x}}":                   "because c is not a server",
+		machines + "host-settings: {a: {eviction-grace: 5m}}":           "eviction-grace would differ between servers",
+		"servers: a\nworker-settings: {log-level: warn}":                "because no worker is listed",
+		"servers: a\nsettings: {max-pods: 5}":                           "because no worker is listed",
+		"servers: a\nsettings:\n\u00a0\u00a0max-pods: 5":                "line 3: it has a no-break space",
+		"servers: a\nsettings:\n  max-pods:\u00a05":                     "line 3: it has a no-break space",
+		"servers:\n  -\u00a0a":                                          "line 2: it has a no-break space",
+
+		machines + "settings: {max-pods: 5, event-ttl: 2h, backup-dir: /b}\nserver-settings: {backup-interval: 1h, dns-domain: x}": "",
+		machines + "host-settings: {b: {max-pods: 5, advertise: x, audit-log: /a}}":                                                "",
+	} {
+		if _, got := planned(t, file, nil); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%q: got %q, want %q", file, got, want)
+		}
+	}
+}
+
+func TestPlannedChanges(t *testing.T) {
+	from := func(text string) string { // a file as the cluster file has left it
+		s, err := layout.ParseSettings([]byte(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return text + "\n" + record(s, layout.Server)
+	}
+	for name, c := range map[string]struct {
+		file, settings, want string
+		restarts             bool
+	}{
+		"same":               {from("event-ttl: 2h"), "event-ttl: 120 min", "", false},
+		"default spelled":    {from(""), "service-cidr: 10.43.0.0/16, name: a, max-pods: 3", "", false},
+		"added":              {from(""), "event-ttl: 2h", "server setting event-ttl: 1h0m0s (default) -> 2h", true},
+		"removed":            {from("api-address: 10.0.0.9"), "", "api-address: 10.0.0.9 -> (not set)", true},
+		"added by hand":      {from("") + "log-level: debug", "", "keeps log-level: debug, which only /etc/shepherd/server.yaml sets", false},
+		"changed by hand":    {strings.Replace(from("event-ttl: 2h"), "2h", "3h", 1), "event-ttl: 2h", "event-ttl: 3h -> 2h", true},
+		"edited in both":     {from("") + "event-ttl: 2h", "event-ttl: 2h", "has the new settings already", true},
+		"earlier release":    {"event-ttl: 2h\nmax-pods: 3\njoin: b", "event-ttl: 2h", "", false},
+		"secret":             {from(""), "backup-passphrase: horse", "backup-passphrase: (not set) -> (hidden)", true},
+		"fixed":              {from(""), "service-cidr: 10.9.0.0/16", "error: a: service-cidr: it cannot change from 10.43.0.0/16 (default) to 10.9.0.0/16", true},
+		"fixed and removed":  {from("data-dir: /srv"), "", "error: a: data-dir: it cannot change", true},
+		"renamed":            {from(""), "name: b", "error: a: name: it cannot change", true},
+		"relative path":      {from(""), "audit-log: audit", "needs an absolute path", true},
+		"locks clients out":  {from(""), "certificate-ttl: 5s", "it must be at least 1h", true},
+		"evicts healthy pod": {from(""), "node-monitor-grace: 5s", "healthy nodes would become NotReady", true},
+	} {
+		u, got := planned(t, "servers: a\nworkers: b\nsettings: {"+c.settings+"}", map[string]string{"a/server": c.file, "b/agent": "max-pods: 3\n"})
+		got = strings.Join(strings.FieldsFunc(got, func(r rune) bool { return r == '\n' }), "|")
+		restarts := len(u.restarting()) > 0 && u.restarting()[0].role == layout.Server
+		if !strings.Contains(got, c.want) || c.want == "" && strings.Contains(got, "] a: ") || restarts != c.restarts || strings.Contains(got, "horse") {
+			t.Errorf("%s: restarts %v, output %q", name, restarts, got)
+		}
+		for _, first := range u.changes {
+			files := map[string]string{first.host.label + "/" + string(first.role): first.newText}
+			if again, _ := planned(t, "servers: a\nworkers: b\nsettings: {"+c.settings+"}", files); len(again.changes) > 0 {
+				t.Errorf("%s: a second run changes %q again", name, first.newText)
+			}
+		}
+	}
+}
+
+func TestFixedSettingMayReturnToTheMajority(t *testing.T) {
+	files := map[string]string{"a/server": "node-mask: 25", "b/server": "#", "c/server": "#"}
+	for value, refused := range map[string]bool{"24": false, "25": true} {
+		if _, got := planned(t, "servers: [a, b, c]\nsettings: {node-mask: "+value+"}", files); strings.Contains(got, "error") != refused {
+			t.Errorf("%s: %s", value, got)
+		}
+	}
+}
+
+func TestNoRestartCostsTheQuorum(t *testing.T) {
+	status := wire.ClusterStatus{Members: []wire.Member{{ID: "a", Healthy: true}, {ID: "b", Healthy: true}, {ID: "c"}}}
+	for id, allowed := range map[string]bool{"a": false, "c": true} {
+		s := &service{host: &host{}, role: layout.Server}
+		if s.joined.ID = id; (s.mayRestart(status) == nil) != allowed {
+			t.Errorf("%s: %v", id, s.mayRestart(status))
+		}
+	}
+}
+
+func TestNodeEdits(t *testing.T) {
+	got := nodeEdits([]string{"a=1", "b=1", "c=1", "t=1:NoSchedule"}, []string{"a=1", "b = 2", "t:NoExecute"})
+	if want := "[b=2 t:NoExecute c- t:NoSchedule-]"; fmt.Sprint(got) != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
+}

@@ -1,0 +1,229 @@
+package deploy
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// A new file is on trial while ROLE.yaml.rollback holds the old one. A timer on the machine puts that
+// back unless the trial is confirmed, so a lost connection or a killed sheepctl leaves no bad setting.
+
+const (
+	// leaderTimeout is how long a server that leads with new settings may fail to write.
+	leaderTimeout = 15 * time.Second
+	// timerMargin covers the checks that are in flight when a timeout ends.
+	timerMargin = 2 * time.Minute
+)
+
+// trialFunctions precede each script. $1 is the role, and $2 this run's directory, which a later run removes.
+const trialFunctions = `
+unit=shepherd-$1.service file=/etc/shepherd/$1.yaml timer=shepherd-$1-rollback
+exec 9>/run/shepherd-install.lock; flock 9
+[ -z "$2" ] || [ -d "$2" ] || { echo "another sheepctl has begun to work on this machine" >&2; exit 1; }
+restore="mv $file.rollback $file && sync $file /etc/shepherd && systemctl restart $unit"
+disarm() { systemctl stop $timer.timer 2>/dev/null || true; }
+arm() { disarm; systemd-run --quiet --collect --unit=$timer --on-active="$1" --timer-property=AccuracySec=1s --timer-property=RemainAfterElapse=no sh -c "$restore"; }
+unedited() { [ "$(sha256sum <$file | cut -c-64)" = "$1" ] || { echo "$file was edited meanwhile; run the command again" >&2; exit 1; }; }
+keep() { cp -p $file $file.new; sync $file.new; mv $file.new $file.$1; }
+replace() { cp -p $file $file.new; cat "$1" >$file.new; sync $file.new; mv $file.new $file; sync /etc/shepherd; }
+`
+
+func (s *service) trialStep(ctx context.Context, script string, args ...string) (string, error) {
+	return s.host.output(ctx, trialFunctions+script, append([]string{string(s.role), s.host.stage}, args...)...)
+}
+
+func (c *change) oldSum() string { return fmt.Sprintf("%x", sha256.Sum256([]byte(c.oldText))) }
+
+func seconds(d time.Duration) string { return fmt.Sprintf("%.0f", d.Seconds()) }
+
+// replaceFile needs no trial: either no value changes, or the service cannot start with its old file.
+func (c *change) replaceFile(ctx context.Context) error {
+	script := `unedited "$3"; replace "$4"`
+	if c.broken {
+		c.host.say("replacing %s, with which %s %s does not start", c.role.Config(), c.role, c.name())
+		script = `unedited "$3"; keep previous; replace "$4"; systemctl restart $unit`
+	}
+	_, err := c.trialStep(ctx, script, c.oldSum(), c.staged())
+	c.settings = c.next
+	return err
+}
+
+// try restarts a service with its new file, and goes back unless it works.
+func (u *up) try(ctx context.Context, c *change) error {
+	h, writes := c.host, c.role == layout.Server && u.writesWork(ctx)
+	started, err := c.trialStep(ctx, `unedited "$3"; keep rollback; arm "$5"; replace "$4"; systemctl restart $unit; systemctl show --value -p MainPID $unit`,
+		c.oldSum(), c.staged(), seconds(u.Timeout+timerMargin))
+	if err == nil {
+		err = u.awaitRestarted(ctx, c.service, started, func() error { return u.checkService(ctx, c.service) })
+	}
+	if err == nil && c.role == layout.Server {
+		err = u.tryAsLeader(ctx, c, writes)
+	} else if err == nil {
+		err = u.updateNode(ctx, c)
+	}
+	if err == nil {
+		_, err = c.trialStep(ctx, `disarm; mv $file.rollback $file.previous || { echo "the machine has gone back by itself" >&2; exit 1; }; sync /etc/shepherd`)
+	}
+	if err != nil {
+		return errors.Join(err, u.goBack(ctx, c.service))
+	}
+	c.settings = c.next
+	h.say("%s %s is healthy with the new settings", c.role, c.name())
+	return nil
+}
+
+// checkService needs responses from the new process.
+func (u *up) checkService(ctx context.Context, s *service) (err error) {
+	if s.role == layout.Agent {
+		if _, err := u.nodes(ctx, []*service{s}); err != nil {
+			return err
+		}
+		return u.pingAgents(ctx, s)
+	}
+	if u.cluster, err = s.status(ctx); err != nil {
+		return err
+	}
+	m, err := s.in(u.cluster)
+	if err != nil {
+		return err
+	}
+	return errors.Join(healthyVoters(m), s.get(ctx, "/api/v1/namespaces/default", nil, "--server=https://"+m.Address))
+}
+
+// tryAsLeader finds the values that harm only the leader, while the other servers can still take over.
+func (u *up) tryAsLeader(ctx context.Context, c *change, writes bool) error {
+	if _, err := c.trialStep(ctx, `arm "$3"`, seconds(leaderTimeout+timerMargin)); err != nil {
+		return err
+	}
+	err := u.await(ctx, leaderTimeout, stablePolls, func() error {
+		if err := u.checkService(ctx, c.service); err != nil {
+			return err
+		}
+		if u.cluster.Leader != c.name() {
+			if err := c.sheepctl(ctx, `"$@"`, "cluster", "transfer", c.name()); err != nil {
+				return err
+			}
+		}
+		m, err := c.in(u.cluster)
+		if err != nil || !writes {
+			return err
+		}
+		return c.write(ctx, "--server=https://"+m.Address)
+	})
+	if err != nil {
+		return fmt.Errorf("%s: server %s does not work as the leader with the new settings: %w", c.host.label, c.name(), err)
+	}
+	return nil
+}
+
+// sheepctl runs a script on a server, in which "$@" is its own sheepctl with these arguments.
+func (s *service) sheepctl(ctx context.Context, script string, args ...string) error {
+	_, err := s.host.output(ctx, script, append([]string{s.host.bin + "/sheepctl", "--kubeconfig", s.kubeconfig(), "--request-timeout=10s"}, args...)...)
+	return err
+}
+
+// write creates and deletes an object of a usual size.
+func (s *service) write(ctx context.Context, flags ...string) error {
+	return s.sheepctl(ctx, `probe="configmap shepherd-write-probe --namespace=default"
+"$@" create $probe --from-literal=padding="$(printf %16384s)" || { "$@" delete $probe --ignore-not-found; exit 1; }
+"$@" delete $probe --wait=false`, flags...)
+}
+
+// writesWork is false if the change may be the remedy for refused writes, as for a full storage quota.
+func (u *up) writesWork(ctx context.Context) bool {
+	err := u.await(ctx, leaderTimeout, 1, func() error { return u.first().write(ctx) })
+	if err != nil && ctx.Err() == nil {
+		u.say("warning: writes fail before the change, so they are not tested after it: %v", err)
+	}
+	return err == nil
+}
+
+// updateNode applies labels and taints, which an agent may set only when it joins.
+func (u *up) updateNode(ctx context.Context, c *change) error {
+	for key, verb := range map[string]string{"node-labels": "label", "node-taints": "taint"} {
+		old, errOld := input.List(c.old.Get(key))
+		next, errNext := input.List(c.next.Get(key))
+		if err := errors.Join(errOld, errNext); err != nil {
+			return err
+		}
+		for _, edit := range nodeEdits(old, next) {
+			const script = `out=$("$@" 2>&1) || case $out in *"taint "*"not found"*) ;; *) echo "$out" >&2; exit 1;; esac`
+			if err := u.first().sheepctl(ctx, script, verb, "node", c.name(), "--overwrite", edit); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// nodeEdits are the arguments of kubectl that turn one list of KEY[=VALUE][:EFFECT] into the other.
+func nodeEdits(old, next []string) (edits []string) {
+	identity := func(item string) string {
+		pair, effect, _ := strings.Cut(item, ":")
+		key, _, _ := strings.Cut(pair, "=")
+		return strings.TrimSuffix(input.Trim(key)+":"+effect, ":")
+	}
+	for _, item := range next {
+		if !slices.Contains(old, item) {
+			edits = append(edits, strings.Join(strings.Fields(item), ""))
+		}
+	}
+	for _, item := range old {
+		if !slices.ContainsFunc(next, func(other string) bool { return identity(other) == identity(item) }) {
+			edits = append(edits, identity(item)+"-")
+		}
+	}
+	return edits
+}
+
+// goBack ends a trial with the old file, also after an interrupt. The new one is kept as ROLE.yaml.rejected.
+func (u *up) goBack(ctx context.Context, s *service) error {
+	h := s.host
+	h.say("going back to the earlier settings of %s %s", s.role, s.name())
+	step, cancel := context.WithTimeout(context.WithoutCancel(ctx), timerMargin)
+	defer cancel()
+	started, err := s.trialStep(step, `if [ -e $file.rollback ]; then keep rejected; sh -c "$restore"; fi; disarm; systemctl show --value -p MainPID $unit`)
+	if err != nil {
+		return fmt.Errorf("%w\n%s goes back by itself within %v, unless it reboots; the next `cluster up` checks that", err, h.label, u.Timeout+timerMargin)
+	}
+	if err := u.awaitRestarted(ctx, s, started, func() error { return u.checkService(ctx, s) }); err != nil {
+		return fmt.Errorf("with its earlier settings, too: %w", err)
+	}
+	h.say("%s %s is healthy with its earlier settings", s.role, s.name())
+	return nil
+}
+
+// endTrials takes back what an interrupted run has left unconfirmed.
+func (u *up) endTrials(ctx context.Context) error {
+	for _, s := range u.services(func(s *service) bool { return s.onTrial }) {
+		s.host.say("an interrupted run has left %s %s with unconfirmed settings", s.role, s.name())
+		if u.DryRun {
+			continue
+		}
+		err := u.await(ctx, u.Timeout, 1, func() error {
+			status, err := u.first().status(ctx)
+			if err != nil {
+				return nil // there is no quorum to lose, and going back may be the repair
+			}
+			return s.mayRestart(status)
+		})
+		if err != nil {
+			return err
+		}
+		if err := u.goBack(ctx, s); err != nil {
+			return err
+		}
+		if err := s.host.inspect(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
