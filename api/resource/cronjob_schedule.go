@@ -9,6 +9,8 @@ import (
 
 	"github.com/robfig/cron/v3"
 	batchv1 "k8s.io/api/batch/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 )
 
 // Schedule says when a CronJob starts its Jobs.
@@ -65,8 +67,38 @@ func parseCronSpec(text string) (cron.Schedule, error) {
 
 // Next is the first time of the schedule after t. It is zero if there is none, as for the
 // 30th of February.
+//
+// A schedule that names hours follows the wall clock when the zone's offset changes: a time that
+// occurs twice counts once, and one that is skipped is due at the change.
 func (s Schedule) Next(t time.Time) time.Time {
-	return s.spec.Next(t.In(s.Zone))
+	const everyHour = 1<<24 - 1
+	t = t.In(s.Zone)
+	if spec, ok := s.spec.(*cron.SpecSchedule); !ok || spec.Hour&everyHour == everyHour {
+		return s.spec.Next(t)
+	}
+	for wall := s.spec.Next(t.UTC().Add(s.offset(t))); !wall.IsZero(); wall = s.spec.Next(wall) {
+		if at := s.firstReaches(wall); at.After(t) {
+			return at
+		}
+	}
+	return time.Time{}
+}
+
+func (s Schedule) offset(t time.Time) time.Duration {
+	_, seconds := t.In(s.Zone).Zone()
+	return time.Duration(seconds) * time.Second
+}
+
+// firstReaches returns when the zone's clocks first show wall, which is given in UTC, or skip it.
+func (s Schedule) firstReaches(wall time.Time) time.Time {
+	before, after := s.offset(wall.AddDate(0, 0, -1)), s.offset(wall.AddDate(0, 0, 1))
+	for _, offset := range []time.Duration{before, after} {
+		if at := wall.Add(-offset); s.offset(at) == offset {
+			return at.In(s.Zone)
+		}
+	}
+	change, _ := wall.Add(-before).In(s.Zone).ZoneBounds()
+	return change
 }
 
 // Last is the latest time of the schedule after from, and not after to. It is zero if there
@@ -103,4 +135,25 @@ func (s Schedule) Missed(from, to time.Time, limit int) int {
 		n++
 	}
 	return n
+}
+
+// annotationScheduleChanged on a CronJob is when its schedule or time zone was last changed. Only the
+// server writes it.
+const annotationScheduleChanged = "shepherd.io/schedule-changed"
+
+// RecordScheduleChange notes in an updated CronJob since when its schedule applies.
+func RecordScheduleChange(c, old *batchv1.CronJob, now time.Time) {
+	changed := old.Annotations[annotationScheduleChanged]
+	if c.Spec.Schedule != old.Spec.Schedule || !ptr.Equal(c.Spec.TimeZone, old.Spec.TimeZone) {
+		changed = now.UTC().Format(time.RFC3339)
+	}
+	if delete(c.Annotations, annotationScheduleChanged); changed != "" {
+		metav1.SetMetaDataAnnotation(&c.ObjectMeta, annotationScheduleChanged, changed)
+	}
+}
+
+// ScheduleChanged returns when a CronJob's schedule or time zone was last changed, if ever.
+func ScheduleChanged(c *batchv1.CronJob) (time.Time, bool) {
+	at, err := time.Parse(time.RFC3339, c.Annotations[annotationScheduleChanged])
+	return at, err == nil
 }

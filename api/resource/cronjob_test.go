@@ -97,3 +97,32 @@ func TestScheduleFollowsItsZone(t *testing.T) {
 		}
 	}
 }
+
+func TestScheduleWhenTheOffsetChanges(t *testing.T) {
+	for _, c := range []struct{ spec, zone, from, want string }{ // times in UTC
+		{"0 2 * * *", "Europe/Berlin", "2026-10-24 12:00", "10-25 00:00, 10-26 01:00, 10-27 01:00"},
+		{"30 2 * * *", "Europe/Berlin", "2026-10-25 01:10", "10-26 01:30, 10-27 01:30, 10-28 01:30"},
+		{"0 3 * * *", "Europe/Berlin", "2026-10-24 12:00", "10-25 02:00, 10-26 02:00, 10-27 02:00"},
+		{"0 * * * *", "Europe/Berlin", "2026-10-24 23:30", "10-25 00:00, 10-25 01:00, 10-25 02:00"},
+		{"15,45 2 * * *", "Europe/Berlin", "2026-03-28 12:00", "03-29 01:00, 03-30 00:15, 03-30 00:45"},
+		{"30 1 * * *", "America/New_York", "2026-10-31 12:00", "11-01 05:30, 11-02 06:30, 11-03 06:30"},
+		{"@daily", "America/Santiago", "2026-09-05 12:00", "09-06 04:00, 09-07 03:00, 09-08 03:00"},
+		{"45 1 * * *", "Australia/Lord_Howe", "2026-04-04 00:00", "04-04 14:45, 04-05 15:15, 04-06 15:15"},
+	} {
+		at, err := time.Parse("2006-01-02 15:04", c.from)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var runs []string
+		for s := schedule(t, c.spec, c.zone); len(runs) < 3; runs = append(runs, at.UTC().Format("01-02 15:04")) {
+			next := s.Next(at)
+			if last := s.Last(at, s.Next(next).Add(-time.Second)); !last.Equal(next) {
+				t.Errorf("%q in %s: the last run is at %v, want %v", c.spec, c.zone, last, next)
+			}
+			at = next
+		}
+		if got := strings.Join(runs, ", "); got != c.want {
+			t.Errorf("%q in %s: %s, want %s", c.spec, c.zone, got, c.want)
+		}
+	}
+}

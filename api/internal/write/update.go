@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	batchv1 "k8s.io/api/batch/v1"
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -104,10 +105,13 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 		errs = resource.PrepareForDebug(obj.(*corev1.Pod), old.(*corev1.Pod))
 	default:
 		kind.PrepareForUpdate(obj, old)
-		if secret, ok := obj.(*corev1.Secret); ok {
-			if err := w.fillTokenSecret(v, secret, secret.UID); err != nil {
+		switch o := obj.(type) {
+		case *corev1.Secret:
+			if err := w.fillTokenSecret(v, o, o.UID); err != nil {
 				return nil, apierrors.NewInternalError(err)
 			}
+		case *batchv1.CronJob:
+			resource.RecordScheduleChange(o, old.(*batchv1.CronJob), w.h.now())
 		}
 		reservations, errs = w.allocate(v, obj, old)
 		errs = append(errs, w.validateUpdate(obj, old)...)

@@ -165,6 +165,12 @@ func (s *step) schedule() {
 		s.plan.RequeueAfter(next.Sub(s.Now))
 	}
 	since := s.since()
+	// The times of a new schedule that had passed when it was set were not missed.
+	if changed, ok := resource.ScheduleChanged(s.current); ok {
+		if changed = s.AdjustTime(changed); changed.After(since) && changed.Sub(s.Now) <= plan.MaxClockSkew {
+			since = changed
+		}
+	}
 	from := since
 	if limit := s.current.Spec.StartingDeadlineSeconds; limit != nil {
 		if earliest := s.Now.Add(-time.Duration(min(*limit, maxDeadline)) * time.Second); earliest.After(from) {

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/job"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
@@ -198,6 +199,27 @@ func TestJobNamesTellTheirTime(t *testing.T) {
 		at := time.Now().Truncate(time.Minute)
 		if j.Name != fmt.Sprintf("tick-%d", at.Unix()/60) || j.Labels["team"] != "blue" || !strings.HasSuffix(j.Annotations[batchv1.CronJobScheduledTimestampAnnotation], "+09:00") {
 			t.Errorf("name %s, labels %v, annotations %v", j.Name, j.Labels, j.Annotations)
+		}
+	})
+}
+
+func TestNewScheduleHasNoMissedRuns(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) { // it starts at midnight
+		cron := plantest.CronJob("")
+		cron.Spec.Schedule = "0 12 * * *"
+		plantest.Create(c, cron)
+		time.Sleep(9 * time.Hour)
+		plantest.Edit(c, cron, func(cron *batchv1.CronJob) {
+			old := cron.DeepCopy()
+			cron.Spec.Schedule = "0 3 * * *"
+			resource.RecordScheduleChange(cron, old, time.Now())
+		})
+		if c.Settle(Plan); len(c.Jobs()) != 0 || len(c.EventReasons()) != 0 {
+			t.Errorf("at 09:00: Jobs %v, events %v", c.Jobs(), c.EventReasons())
+		}
+		time.Sleep(19 * time.Hour)
+		if c.Settle(Plan); len(c.Jobs()) != 1 {
+			t.Errorf("at 04:00 on the next day: Jobs %v", c.Jobs())
 		}
 	})
 }
