@@ -51,7 +51,7 @@ func TestConformanceOfBudgets(t *testing.T) {
 		f.guarded(3, 3, atLeast(3))
 		f.unchanged(func() {
 			r := f.want(f.evict("db-0"), 429, `"reason":"DisruptionBudget"`)
-			if r.header.Get("Retry-After") == "" || !strings.Contains(string(r.body), "needs 3 healthy pods and has 3 currently") {
+			if r.header.Get("Retry-After") != "" || !strings.Contains(string(r.body), "needs 3 healthy pods and has 3 currently") {
 				t.Errorf("%v %s", r.header, r.body)
 			}
 		})

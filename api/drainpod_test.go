@@ -66,8 +66,8 @@ func TestDrainWaitsForAReplacementOfTheLastPod(t *testing.T) {
 		f.want(f.do("POST", pods+"/old/eviction", codec.TypeJSON,
 			`{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"old"},"deleteOptions":{"dryRun":["All"]}}`), 201, "Success")
 	})
-	if r := f.want(f.evict("old"), 429, awaitsReplacement); r.header.Get("Retry-After") == "" {
-		t.Errorf("no Retry-After in %v", r.header)
+	if r := f.want(f.evict("old"), 429, awaitsReplacement); r.header.Get("Retry-After") != "" {
+		t.Errorf("kubectl drain would retry in silence: %v", r.header)
 	}
 	if r := f.want(f.do("GET", pods+"/old", "", ""), 200, fmt.Sprintf(`\"reason\":\"%s\"`, resource.MoveDrain)); r.at("metadata.deletionTimestamp") != nil {
 		t.Errorf("a refused eviction deleted the pod: %s", r.body)

@@ -7,7 +7,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
@@ -102,6 +101,6 @@ func (w *write) beginMove(v *fsm.View, live *fsm.Object, pod *corev1.Pod, now me
 }
 
 func errAwaitingReplacement() error {
-	return apierrors.NewTooManyRequests("Cannot evict pod yet: its Deployment has no other available pod, so a replacement starts first. "+
-		"Retry, or delete the pod to stop it now.", evictionRetry)
+	return refuseEviction("Cannot evict pod yet: its Deployment has no other available pod, so a replacement starts first. " +
+		"Retry, or delete the pod to stop it now.")
 }

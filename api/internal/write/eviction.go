@@ -18,9 +18,11 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// evictionRetry is after how many seconds a client should ask again for an eviction that a
-// budget does not allow.
-const evictionRetry = 1
+// refuseEviction returns a 429 without Retry-After. With that header client-go would retry in
+// silence, and `kubectl drain` would not show the cause.
+func refuseEviction(message string) *apierrors.StatusError {
+	return apierrors.NewTooManyRequests(message, 0)
+}
 
 // evictionAction deletes a pod if its disruption budgets allow that. In a drain it may first have
 // the pod replaced: see drain.go.
@@ -122,7 +124,7 @@ func evictable(healthy bool, b *policyv1.PodDisruptionBudget) bool {
 }
 
 func overBudget(b *policyv1.PodDisruptionBudget) error {
-	err := apierrors.NewTooManyRequests("Cannot evict pod as it would violate the pod's disruption budget.", evictionRetry)
+	err := refuseEviction("Cannot evict pod as it would violate the pod's disruption budget.")
 	err.ErrStatus.Details.Causes = append(err.ErrStatus.Details.Causes, metav1.StatusCause{
 		Type: policyv1.DisruptionBudgetCause,
 		Message: fmt.Sprintf("The disruption budget %s needs %d healthy pods and has %d currently",
