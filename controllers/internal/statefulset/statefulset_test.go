@@ -371,3 +371,48 @@ func TestClaimsOfStatefulSets(t *testing.T) {
 		want("after that", "db-1", "StatefulSet")
 	})
 }
+
+func TestOrderedSetLeavesABrokenTemplate(t *testing.T) {
+	for _, test := range []struct {
+		name      string
+		created   bool // all pods were ready once
+		broken    []string
+		partition int32
+		stay      int // after the first step
+		want      string
+	}{
+		{name: "the first pod never starts", want: "db-0:v2 db-1:v2 db-2:v2"},
+		{name: "all crash later", created: true, broken: []string{"db-0", "db-1", "db-2"}, stay: 2, want: "db-0:v2 db-1:v2 db-2:v2"},
+		{name: "the pod that is next in turn works", created: true, broken: []string{"db-0"}, stay: 3},
+		{name: "below the partition", partition: 1, stay: 1},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+				c.ReadyNodes("w1")
+				set := plantest.StatefulSet("db", 3)
+				set.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{Partition: &test.partition}
+				set = plantest.Create(c, set)
+				if c.Settle(Plan); test.created {
+					c.Work(Plan, scheduling.NewPlanner)
+				}
+				for _, pod := range test.broken {
+					c.SetReady(pod, corev1.ConditionFalse)
+				}
+				plantest.Edit(c, set, plantest.WithSetImage("v2"))
+				c.Settle(Plan)
+				old := slices.DeleteFunc(c.ActivePods("default"), func(pod *corev1.Pod) bool { return pod.Spec.Containers[0].Image != "v1" })
+				if len(old) != test.stay {
+					t.Fatalf("%d old pods stay, want %d", len(old), test.stay)
+				}
+				if test.want != "" {
+					for range 3 {
+						c.StopTerminating()
+						c.Settle(Plan)
+					}
+					c.Work(Plan, scheduling.NewPlanner)
+					wantNames(c, "in the end", test.want)
+				}
+			})
+		})
+	}
+}

@@ -35,6 +35,7 @@ func (s *statefulSet) sync() {
 			created = true
 		}
 		if serves := s.pods[n] != nil && s.syncPod(s.pods[n]); !serves && ordered {
+			s.replaceBroken()
 			return
 		}
 	}
@@ -73,6 +74,25 @@ func (s *statefulSet) syncPod(pod *corev1.Pod) bool {
 func (s *statefulSet) abandoned(pod *corev1.Pod) bool {
 	revision := pod.Labels[podcontrol.RevisionLabel]
 	return s.rolls() && revision != s.update.Name && revision != s.current.Name
+}
+
+// replaceBroken lets a rollout go on while OrderedReady waits for a pod. If the pod that is next in
+// turn is not ready either, it is replaced: its template may be the cause, and nothing is lost.
+func (s *statefulSet) replaceBroken() {
+	if !s.rolls() {
+		return
+	}
+	for _, n := range slices.Backward(slices.Sorted(maps.Keys(s.pods))) {
+		pod := s.pods[n]
+		updated := pod.Labels[podcontrol.RevisionLabel] == s.update.Name
+		if n >= s.last || updated && s.available(pod) {
+			continue
+		}
+		if n >= s.partition() && !updated && podutil.Active(pod) && !podutil.Ready(pod) && !s.abandoned(pod) { // syncPod deletes those
+			s.delete(nil, pod)
+		}
+		return
+	}
 }
 
 // scaleDown deletes the condemned pods, the highest ordinal first. With OrderedReady, none is
