@@ -35,6 +35,11 @@ func assignAddresses(all []*balancer, ranges config.AddressRanges, taken map[net
 			a.assign(b, current)
 		}
 	}
+	for _, b := range ordered {
+		if b.offered.IsValid() && !taken[b.offered] {
+			a.assign(b, b.offered)
+		}
+	}
 	var free []*balancer // they get any free address, after all others have theirs
 	for _, b := range ordered {
 		if b.problem = a.assignRequested(b); b.problem == "" && !b.ip.IsValid() {

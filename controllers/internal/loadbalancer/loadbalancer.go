@@ -16,10 +16,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -28,6 +30,9 @@ import (
 
 // eventSource is the source of events about load balancers' addresses.
 const eventSource = "service-controller"
+
+// cloudFinalizer is on a Service for which a cloud controller creates a load balancer.
+const cloudFinalizer = "service.kubernetes.io/load-balancer-cleanup"
 
 // balancer is a service of type LoadBalancer, with what is decided about it.
 type balancer struct {
@@ -38,6 +43,7 @@ type balancer struct {
 	anywhere      bool
 	sliceVersions []string // of its EndpointSlices
 
+	offered netip.Addr // in an earlier pass, whose command may still be applied
 	ip      netip.Addr // invalid: none
 	owner   string
 	problem string // why it does not have the address that it should have
@@ -64,6 +70,29 @@ type controller struct {
 	// balancing is set while load balancers exist. Only then are heartbeat ages needed.
 	balancing bool
 	owners    map[string]ownership // by node; see recordOwners
+	// offers are the new VIPs of the last pass. A command can wait for a webhook during many passes,
+	// and no other Service may get its VIP meanwhile.
+	offers map[serviceVersion]netip.Addr
+}
+
+type serviceVersion struct {
+	uid             types.UID
+	resourceVersion string
+}
+
+// allocate assigns the VIPs, and repeats each offer until its Service changes.
+func (st *controller) allocate(all []*balancer, ranges config.AddressRanges, taken map[netip.Addr]bool) {
+	version := func(b *balancer) serviceVersion { return serviceVersion{b.service.UID, b.service.ResourceVersion} }
+	for _, b := range all {
+		b.offered = st.offers[version(b)]
+	}
+	assignAddresses(all, ranges, taken)
+	st.offers = map[serviceVersion]netip.Addr{}
+	for _, b := range all {
+		if b.ip != currentAddress(b.service) {
+			st.offers[version(b)] = b.ip
+		}
+	}
 }
 
 // serverAddresses are the HOST:PORT addresses of the API servers.
@@ -100,7 +129,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			taken[ip] = true
 		}
 	}
-	assignAddresses(all, w.Config.LoadBalancerRange, taken)
+	st.allocate(all, w.Config.LoadBalancerRange, taken)
 	warnExternalIPConflicts(w, p, external, all)
 	st.recordOwners(w, all)
 	assignOwners(all, st.eligibleOwners(w, p, nodes))
@@ -137,18 +166,46 @@ func balancers(w *plan.World, p *plan.Plan) (all []*balancer) {
 		if !concernsBalancers(s) || s.DeletionTimestamp != nil {
 			continue
 		}
-		current := currentAddress(s)
-		_, given := s.Annotations[resource.AnnotationHolder]
 		switch {
+		case hasForeignStatus(s, w.Config.LoadBalancerRange):
+			p.Add(release(s))
 		case s.Spec.Type != corev1.ServiceTypeLoadBalancer:
 			p.Add(updateBalancer(&balancer{service: s}))
-		case s.Spec.LoadBalancerClass != nil, current.IsValid() && !given && !poolContains(w.Config.LoadBalancerRange, current):
+		case s.Spec.LoadBalancerClass != nil:
 			// Another controller takes care of it.
 		default:
 			all = append(all, &balancer{service: s})
 		}
 	}
 	return all
+}
+
+// hasForeignStatus reports whether another controller has written the Service's load balancer status.
+// This one writes a single IPv4 address, and with it the annotation. A Service that has lost the
+// annotation keeps an address of the pool.
+func hasForeignStatus(s *corev1.Service, pool config.AddressRanges) bool {
+	ingress, current := s.Status.LoadBalancer.Ingress, currentAddress(s)
+	if slices.Contains(s.Finalizers, cloudFinalizer) && !poolContains(pool, current) {
+		return true
+	}
+	if len(ingress) == 0 {
+		return false
+	}
+	_, given := s.Annotations[resource.AnnotationHolder]
+	return len(ingress) > 1 || ingress[0].Hostname != "" || len(ingress[0].Ports) > 0 || !current.IsValid() ||
+		ptr.Deref(ingress[0].IPMode, corev1.LoadBalancerIPModeVIP) != corev1.LoadBalancerIPModeVIP || !given && !poolContains(pool, current)
+}
+
+// release removes the owner node from a Service that another controller has taken over, so that no
+// node announces that controller's address.
+func release(s *corev1.Service) *plan.Change {
+	c := &plan.Change{}
+	if _, given := s.Annotations[resource.AnnotationHolder]; given {
+		updated := s.DeepCopy()
+		delete(updated.Annotations, resource.AnnotationHolder)
+		c.Update(s, updated)
+	}
+	return c
 }
 
 // concernsBalancers reports whether this controller has to look at the service.
@@ -192,7 +249,7 @@ func takenAddresses(w *plan.World, nodes []*corev1.Node) map[netip.Addr]bool {
 		}
 	}
 	for _, node := range nodes {
-		for _, a := range node.Status.Addresses {
+		for _, a := range wire.AddressesOf(node) {
 			if ip, err := netip.ParseAddr(a.Address); err == nil {
 				taken[ip] = true
 			}

@@ -3,6 +3,7 @@ package loadbalancer
 import (
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -309,4 +311,49 @@ func TestContestedExternalIPs(t *testing.T) {
 			t.Errorf("events %q", events)
 		}
 	})
+}
+
+func TestForeignStatusStays(t *testing.T) {
+	for _, pool := range []string{"", "192.0.2.10-192.0.2.20"} {
+		for _, status := range [][]corev1.LoadBalancerIngress{
+			{{Hostname: "lb.example.com"}},
+			{{IP: "2001:db8::1"}},
+			{{IP: "203.0.113.1", Hostname: "lb.example.com"}},
+			{{IP: "192.0.2.10"}, {Hostname: "lb.example.com"}},
+			{{IP: "203.0.113.1", IPMode: new(corev1.LoadBalancerIPModeProxy)}},
+		} {
+			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+				if pool != "" {
+					c.Config.LoadBalancerRange = ranges(t, pool)
+				}
+				s := plantest.Service("web", intstr.FromInt32(80))
+				s.Spec.Type = corev1.ServiceTypeLoadBalancer
+				s = plantest.Create(c, s)
+				c.SettleNew(newBalancerPlanner)
+				plantest.Edit(c, s, func(s *corev1.Service) { s.Status.LoadBalancer.Ingress = status })
+				c.SettleNew(newBalancerPlanner)
+				s = plantest.Read(c, s)
+				if _, owned := s.Annotations[resource.AnnotationHolder]; owned || !reflect.DeepEqual(s.Status.LoadBalancer.Ingress, status) {
+					t.Errorf("pool %q: %v became %v, with annotations %v", pool, status, s.Status.LoadBalancer.Ingress, s.Annotations)
+				}
+			})
+		}
+	}
+}
+
+// The command with the offer may wait for a webhook, and be applied later.
+func TestOfferedAddressGoesToNoOtherService(t *testing.T) {
+	st, pool := &controller{}, ranges(t, "192.0.2.10-192.0.2.20")
+	allocate := func(texts ...string) []*balancer {
+		all := parseBalancers(texts)
+		for _, b := range all {
+			b.service.UID = types.UID(b.service.Name)
+		}
+		st.allocate(all, pool, nil)
+		return all
+	}
+	offer := allocate("gone 80 has=192.0.2.10", "slow 80")[1].ip
+	if all := allocate("slow 80", "fast 80"); all[0].ip != offer || all[1].ip == offer {
+		t.Errorf("after an offer of %v: %v and %v", offer, all[0].ip, all[1].ip)
+	}
 }
