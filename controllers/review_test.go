@@ -93,11 +93,7 @@ func hasEvent(c *plantest.Cluster, reason, text string) func() bool {
 func TestReviewOfASilentWebhookDelaysOnlyItsOwner(t *testing.T) {
 	reviewing(t, func(t *testing.T, c *plantest.Cluster, calls *atomic.Int32) {
 		plantest.Create(c, plantest.PodQuota(100))
-		hook := plantest.Create(c, &registration.ValidatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{Name: "silent"}, Webhooks: []registration.ValidatingWebhook{{
-			Name: "silent.example.com", AdmissionReviewVersions: []string{"v1"}, ClientConfig: registration.WebhookClientConfig{URL: ptr.To("https://127.0.0.1")},
-			ObjectSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "stuck"}},
-			Rules:          []registration.RuleWithOperations{matching("CREATE", "pods").ResourceRules[0].RuleWithOperations},
-		}}})
+		hook := silence(c, "CREATE", "pods")
 		stuck := plantest.Create(c, plantest.Deployment("stuck", 5))
 		until(c, time.Second, "the call", func() bool { return calls.Load() == 1 })
 		until(c, 2*time.Second, "another Deployment", available(c, plantest.Create(c, plantest.Deployment("web", 3)), 3))
@@ -277,5 +273,90 @@ func TestReviewLetsAWebhookRecover(t *testing.T) {
 		if pods := c.ActivePods("default"); len(pods) != 1 || pods[0].Labels["app"] != "hook" {
 			t.Errorf("%d pods, want only the webhook's", len(pods))
 		}
+	})
+}
+
+// silence adds a webhook that never responds, for the objects with the label app=stuck.
+func silence(c *plantest.Cluster, operation registration.OperationType, resource string) plan.Object {
+	return plantest.Create(c, &registration.ValidatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{Name: "silent"}, Webhooks: []registration.ValidatingWebhook{{
+		Name: "silent.example.com", AdmissionReviewVersions: []string{"v1"}, ClientConfig: registration.WebhookClientConfig{URL: ptr.To("https://127.0.0.1")},
+		ObjectSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "stuck"}},
+		Rules:          []registration.RuleWithOperations{matching(operation, resource).ResourceRules[0].RuleWithOperations},
+	}}})
+}
+
+func TestReviewOfOneLoadBalancerDelaysNoOther(t *testing.T) {
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, calls *atomic.Int32) {
+		silence(c, "UPDATE", "services/*")
+		require(c, "UPDATE", "services", "true")
+		create := func(name string) *corev1.Service {
+			s := plantest.Service(name, intstr.FromInt32(80))
+			s.Labels, s.Spec.Type = map[string]string{"app": name}, corev1.ServiceTypeLoadBalancer
+			return plantest.Create(c, s)
+		}
+		create("stuck")
+		until(c, time.Second, "the call", func() bool { return calls.Load() > 0 })
+		web := create("web")
+		until(c, time.Second, "another Service's VIP", func() bool { return len(plantest.Read(c, web).Status.LoadBalancer.Ingress) == 1 })
+	}, func(d *Deps) {
+		if err := d.Config.LoadBalancerRange.Set("192.0.2.10-192.0.2.20"); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+func TestReviewOfOneAutoscalerDelaysNoOther(t *testing.T) {
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, calls *atomic.Int32) {
+		silence(c, "UPDATE", "horizontalpodautoscalers/status")
+		var web *appsv1.Deployment
+		for _, name := range []string{"stuck", "web"} {
+			web = plantest.Create(c, plantest.Deployment(name, 1))
+			hpa := plantest.Autoscaler(name, 2, 3)
+			hpa.Labels = map[string]string{"app": name}
+			plantest.Create(c, hpa)
+		}
+		require(c, "UPDATE", "deployments/scale", "true")
+		until(c, 20*time.Second, "the call", func() bool { return calls.Load() > 0 })
+		until(c, 3*time.Second, "the other autoscaler's minimum", available(c, web, 2))
+	})
+}
+
+func TestReviewDenialOfADeploymentStillReplacesPods(t *testing.T) {
+	for _, resource := range []string{"deployments/status", "replicasets/*"} {
+		reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+			d := plantest.Create(c, plantest.Deployment("web", 2))
+			until(c, 3*time.Second, "the pods", available(c, d, 2))
+			require(c, "UPDATE", resource, "false")
+			plantest.Edit(c, d, plantest.WithReplicas(3))
+			for _, pause := range []time.Duration{0, time.Second, time.Minute} {
+				time.Sleep(pause)
+				plantest.Remove(c, c.ActivePods("default")[0])
+				until(c, 2*time.Second, "a replacement despite the denial of "+resource, func() bool { return len(c.ActivePods("default")) >= 2 })
+			}
+		})
+	}
+}
+
+func TestReviewFailureIsAConditionOfTheNamespace(t *testing.T) {
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
+		ns := plantest.Create(c, plantest.Namespace("old"))
+		plantest.Create(c, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "old", Name: "kept", Labels: map[string]string{"app": "stuck"}}})
+		hook := silence(c, "DELETE", "secrets")
+		plantest.Edit(c, ns, func(ns *corev1.Namespace) {
+			ns.DeletionTimestamp, ns.Status.Phase = ptr.To(metav1.Now()), corev1.NamespaceTerminating
+		})
+		reported := func() bool {
+			return slices.ContainsFunc(plantest.Read(c, ns).Status.Conditions, func(c corev1.NamespaceCondition) bool {
+				return c.Type == corev1.NamespaceDeletionContentFailure && c.Status == corev1.ConditionTrue && strings.Contains(c.Message, "silent.example.com")
+			})
+		}
+		until(c, 12*time.Second, "the condition", reported)
+		for range 60 {
+			if time.Sleep(time.Second); !reported() {
+				t.Fatal("the condition is gone, although the webhook still fails")
+			}
+		}
+		plantest.Remove(c, hook)
+		until(c, 3*time.Second, "the removal", func() bool { return !c.Exists(ns) })
 	})
 }

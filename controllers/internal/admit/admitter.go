@@ -106,7 +106,7 @@ func (a *Admitter) admitKey(drafts []plan.Draft) {
 	namespace := drafts[0].Keys[0].Namespace
 	chains, replans := len(a.out.Chains), len(a.replan)
 	batch := a.batches[namespace]
-	drafts, review := a.splitForReview(drafts)
+	drafts, reviews := a.splitForReview(drafts)
 	for _, d := range drafts {
 		a.out.Begin(d.Keys...)
 		a.admitDraft(d)
@@ -115,7 +115,9 @@ func (a *Admitter) admitKey(drafts []plan.Draft) {
 		if a.out.Chains = a.out.Chains[:chains]; a.batches != nil {
 			a.batches[namespace] = batch
 		}
-	} else if review != nil {
+		return
+	}
+	for _, review := range reviews {
 		a.reviews.start(a.ctx, a.chain, review)
 	}
 }

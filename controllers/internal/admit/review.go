@@ -26,7 +26,7 @@ const maxReviewWrites = 50
 // goroutine calls the methods.
 type Reviews struct {
 	controller string
-	running    map[fsm.Key]*review
+	running    map[fsm.Key]*review // by subject
 	// denials are cached for a period, so that a webhook is not called in every pass.
 	denials map[fsm.Key]cachedDenial
 	// Wake gets a signal when a review is done. Workers counts the goroutines of all reviews.
@@ -39,8 +39,9 @@ type cachedDenial struct {
 	until time.Duration
 }
 
-// review is the drafts of one key. Its workers own their operations until done is set.
+// review is the drafts of one subject. Its workers own their operations until done is set.
 type review struct {
+	subject    fsm.Key
 	drafts     []plan.Draft
 	writes     []*reviewedWrite
 	extensions *admission.Extensions
@@ -56,24 +57,42 @@ func NewReviews(controller string) *Reviews {
 	return &Reviews{controller: controller, running: map[fsm.Key]*review{}, denials: map[fsm.Key]cachedDenial{}, Wake: make(chan struct{}, 1)}
 }
 
-// splitForReview returns the drafts of a key that need no review, and the review of the others, or nil.
-func (a *Admitter) splitForReview(drafts []plan.Draft) (rest []plan.Draft, next *review) {
+// subjectOf returns what a draft shares its review with: the drafts of its key. If a controller plans
+// everything at once, it is the first object that the draft writes, so that others do not wait for that.
+func subjectOf(d plan.Draft) fsm.Key {
+	if d.Keys[0] == plan.Everything {
+		for _, c := range d.Changes {
+			for _, op := range c.Ops {
+				if op.Key.Resource != res.Events {
+					return op.Key
+				}
+			}
+		}
+	}
+	return d.Keys[0]
+}
+
+// splitForReview returns the drafts of a key that need no review, and the reviews of the others.
+func (a *Admitter) splitForReview(drafts []plan.Draft) (rest []plan.Draft, next map[fsm.Key]*review) {
 	extensions := a.chain.Extensions()
 	if extensions == nil && len(a.w.Denials) == 0 {
 		return drafts, nil
 	}
-	next = &review{extensions: extensions}
+	next = map[fsm.Key]*review{}
 	for _, d := range drafts {
 		if d = a.withoutDenied(d); d.Reviewed || !slices.ContainsFunc(d.Changes, func(c *plan.Change) bool { return a.matches(extensions, c) }) {
 			rest = append(rest, d)
-		} else if running := a.reviews.running[d.Keys[0]]; running != nil {
-			running.more = true
-		} else {
-			next.add(a, d)
+			continue
 		}
-	}
-	if len(next.drafts) == 0 {
-		return rest, nil
+		subject := subjectOf(d)
+		if running := a.reviews.running[subject]; running != nil {
+			running.more = true
+			continue
+		}
+		if next[subject] == nil {
+			next[subject] = &review{subject: subject, extensions: extensions}
+		}
+		next[subject].add(a, d)
 	}
 	return rest, next
 }
@@ -116,7 +135,7 @@ func (a *Admitter) withoutDenied(d plan.Draft) plan.Draft {
 // start asks about the first new object before the others: pods of the same owner share its denial.
 func (rs *Reviews) start(ctx context.Context, chain *admission.Chain, rv *review) {
 	ctx, rv.cancel = context.WithCancel(ctx)
-	rs.running[rv.drafts[0].Keys[0]] = rv
+	rs.running[rv.subject] = rv
 	rs.Workers.Go(func() {
 		var calls sync.WaitGroup
 		var first *reviewedWrite
@@ -174,25 +193,28 @@ func (rs *Reviews) ForgetDenials(matches func(fsm.Key) bool) {
 func (rs *Reviews) InFlight() bool { return len(rs.running) > 0 }
 
 // CollectReviews moves the drafts of finished reviews into a plan. It returns their keys, and
-// those of them that had more writes than one review takes. It cancels the reviews that a change of the
+// those of them that have more to do: writes that the review did not take, or a plan that does without
+// a denied write. It cancels the reviews that a change of the
 // configuration or of their inputs has outdated. ended is called for each review of either kind.
-func (a *Admitter) CollectReviews(p *plan.Plan, ended func(key fsm.Key, replan bool)) (keys, truncated []fsm.Key) {
-	for key, rv := range a.reviews.running {
+func (a *Admitter) CollectReviews(p *plan.Plan, ended func(key fsm.Key, replan bool)) (keys, unfinished []fsm.Key) {
+	for _, rv := range a.reviews.running {
+		key := rv.drafts[0].Keys[0]
 		outdated := rv.extensions != a.chain.Extensions() ||
 			!slices.ContainsFunc(rv.drafts, func(d plan.Draft) bool { return !conflicts(a.w.View, d.Changes[0].Pre, nil) })
 		if !outdated && !rv.done.Load() {
 			continue
 		}
 		rv.cancel()
-		delete(a.reviews.running, key)
+		delete(a.reviews.running, rv.subject)
 		if ended(key, outdated || rv.more); !outdated {
 			keys = append(keys, key)
-			if rv.deliver(a.w, p); rv.truncated {
-				truncated = append(truncated, key)
+			denied := slices.ContainsFunc(rv.writes, func(w *reviewedWrite) bool { return w.err != nil && w.creation == nil })
+			if rv.deliver(a.w, p); rv.truncated || denied && key != plan.Everything {
+				unfinished = append(unfinished, key)
 			}
 		}
 	}
-	return keys, truncated
+	return keys, unfinished
 }
 
 // deliver puts the drafts into a plan, and the verdicts where the admitter finds them.

@@ -46,20 +46,31 @@ func Controller(c *config.Config) plan.Controller {
 // Plan makes ReplicaSets for Deployments, and pods for ReplicaSets and
 // ReplicationControllers. A Deployment and its ReplicaSets are one chain. The first command
 // is the Deployment's whole step. Then come the pods of those ReplicaSets that this step has
-// not changed.
+// not changed. While admission denies a write of one of them, the others do not wait for it.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	r := &pass{World: w, plan: &plan.Plan{}, podsOf: plan.NewOwned[*corev1.Pod](w, res.Pods), setsOf: plan.NewOwned[*appsv1.ReplicaSet](w, res.ReplicaSets)}
 	done := map[types.UID]bool{}
 	for d := range plan.Each[*appsv1.Deployment](w, r.plan, res.Deployments) {
 		step, changed := r.deployment(d)
-		chain := []*plan.Change{step}
-		for _, set := range r.setsOf.By(d) {
-			if !changed[set.UID] {
-				chain = append(chain, r.replicaSet(set)...)
+		chains := [][]*plan.Change{{step}}
+		if slices.ContainsFunc(step.Ops, func(op fsm.Op) bool { return w.Denials[op.Key] != nil }) {
+			changed = nil // the ReplicaSets stay as they are
+		}
+		sets := r.setsOf.By(d)
+		apart := w.Denied(d) != nil || slices.ContainsFunc(sets, func(set *appsv1.ReplicaSet) bool { return w.Denied(set) != nil })
+		for _, set := range sets {
+			switch {
+			case changed[set.UID]:
+			case apart:
+				chains = append(chains, r.replicaSet(set))
+			default:
+				chains[0] = append(chains[0], r.replicaSet(set)...)
 			}
 		}
 		maps.Copy(done, changed)
-		r.plan.Add(chain...)
+		for _, chain := range chains {
+			r.plan.Add(chain...)
+		}
 	}
 	for set := range plan.Each[*appsv1.ReplicaSet](w, r.plan, res.ReplicaSets) {
 		if done[set.UID] {

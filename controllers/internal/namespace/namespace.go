@@ -25,6 +25,9 @@ import (
 // namespaceBatch is how many objects of a namespace one command deletes.
 const namespaceBatch = 20
 
+// maxMessage limits the bytes of a condition's message that webhooks supply.
+const maxMessage = 4096
+
 // Extensions reaches the extension API servers.
 type Extensions interface {
 	// EmptyNamespace starts to delete their objects in a namespace, and describes what remains.
@@ -80,7 +83,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 			return nil, err
 		case len(left.objects)+len(left.awaited) == 0:
 			p.Add(finalize(ns))
-		case !left.deleted:
+		case !left.deleted || len(left.denied) > 0:
 			p.Add(reportRemaining(w, ns, left))
 		}
 	}
@@ -106,6 +109,7 @@ type remaining struct {
 	objects, finalizers map[string]int
 	awaited             []string // in extension API servers
 	deleted             bool     // this pass has deleted some of them
+	denied              []string // why admission refuses deletions: one cause for each resource
 }
 
 // isWorkload reports whether objects of the kind are pods, or create or scale pods.
@@ -139,7 +143,7 @@ func emptyNamespace(w *plan.World, p *plan.Plan, ns *corev1.Namespace) (remainin
 }
 
 func emptyOfKind(w *plan.World, p *plan.Plan, ns *corev1.Namespace, kind *resource.Kind, left *remaining) error {
-	c := (&plan.Change{}).IfUnchanged(ns)
+	c, reported := (&plan.Change{}).IfUnchanged(ns), false
 	for stored := range w.View.List(kind.GroupResource(), ns.Name) {
 		left.objects[kind.GroupResource()]++
 		decoded, err := w.Decoder.Decode(stored)
@@ -155,6 +159,9 @@ func emptyOfKind(w *plan.World, p *plan.Plan, ns *corev1.Namespace, kind *resour
 				left.finalizers[finalizer]++
 			}
 			continue
+		}
+		if err := w.Denied(obj); err != nil && !reported {
+			left.denied, reported = append(left.denied, kind.GroupResource()+": "+err.Error()), true
 		}
 		left.deleted = true
 		c.Delete(obj, w.Now)
@@ -174,7 +181,12 @@ func reportRemaining(w *plan.World, ns *corev1.Namespace, left remaining) *plan.
 	set := func(kind corev1.NamespaceConditionType, status corev1.ConditionStatus, reason, message string) {
 		setNamespaceCondition(updated, corev1.NamespaceCondition{Type: kind, Status: status, Reason: reason, Message: message}, w.Timestamp())
 	}
-	set(corev1.NamespaceDeletionContentFailure, corev1.ConditionFalse, "ContentDeleted", "All content successfully deleted, may be waiting on finalization")
+	if len(left.denied) > 0 {
+		text := fmt.Sprintf("Failed to delete all resource types, %d remaining: %s", len(left.denied), strings.Join(left.denied, ", "))
+		set(corev1.NamespaceDeletionContentFailure, corev1.ConditionTrue, "ContentDeletionFailed", strings.ToValidUTF8(text[:min(len(text), maxMessage)], ""))
+	} else {
+		set(corev1.NamespaceDeletionContentFailure, corev1.ConditionFalse, "ContentDeleted", "All content successfully deleted, may be waiting on finalization")
+	}
 	set(corev1.NamespaceContentRemaining, corev1.ConditionTrue, "SomeResourcesRemain",
 		"Some resources are remaining: "+enumerate(left.objects, "%s has %d resource instances", left.awaited...))
 	if len(left.finalizers) > 0 {

@@ -22,7 +22,7 @@ func (w *World) Deny(key fsm.Key, err error) {
 	w.Denials[key] = denial{err}
 }
 
-// Denied returns why admission has rejected this new object in an earlier plan, or nil.
+// Denied returns why admission has rejected a write of this object in an earlier plan, or nil.
 func (w *World) Denied(obj Object) error {
 	if len(w.Denials) == 0 {
 		return nil

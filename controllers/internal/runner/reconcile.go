@@ -291,7 +291,7 @@ func (r *Runner) finishReviews(ctx context.Context, out *Result) error {
 	r.env.readTime(w)
 	a, p := r.admitter(ctx, w), &plan.Plan{}
 	changes, denials := out.Changes, len(w.Denials)
-	keys, truncated := a.CollectReviews(p, func(key fsm.Key, replan bool) {
+	keys, unfinished := a.CollectReviews(p, func(key fsm.Key, replan bool) {
 		r.Queue.AddAt(key, start+r.Period) // in case of an error
 		if replan {
 			r.Queue.Add(key)
@@ -303,7 +303,7 @@ func (r *Runner) finishReviews(ctx context.Context, out *Result) error {
 	r.Reviews.CacheDenials(w.Denials, start+r.Period)
 	err := r.commit(ctx, w, keys, p, a.Batches, start, out)
 	if out.Changes > changes || len(w.Denials) > denials { // else the next batch would be the same one
-		for _, key := range truncated {
+		for _, key := range unfinished {
 			r.Queue.Add(key)
 		}
 	}
