@@ -280,24 +280,6 @@ func layoutImage(a *archive, desc v1.Descriptor, depth int) (source, error) {
 	return src, nil
 }
 
-// choosePlatform picks this machine's entry of an index; one without a
-// platform is taken when nothing fits better.
-func choosePlatform(list []v1.Descriptor) (v1.Descriptor, bool) {
-	var any *v1.Descriptor
-	for i, d := range list {
-		switch {
-		case d.Platform == nil:
-			any = &list[i]
-		case d.Platform.OS == "linux" && d.Platform.Architecture == runtime.GOARCH:
-			return d, true
-		}
-	}
-	if any == nil {
-		return v1.Descriptor{}, false
-	}
-	return *any, true
-}
-
 func fileLayer(a *archive, name, digest string, size int64) layerSource {
 	return layerSource{digest: digest, size: size, open: func() (io.ReadCloser, error) {
 		f, err := a.Open(name)

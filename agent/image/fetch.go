@@ -76,7 +76,7 @@ func (src *source) resolve(data []byte, get func(digest string) ([]byte, error))
 		}
 		next, ok := choosePlatform(index.Manifests)
 		if !ok {
-			return fmt.Errorf("the image has no variant for linux/%s", runtime.GOARCH)
+			return fmt.Errorf("%w: it has no variant for linux/%s that this CPU runs", ErrArchive, runtime.GOARCH)
 		}
 		src.indexes = append(src.indexes, data)
 		if data, err = get(next.Digest.String()); err != nil {

@@ -143,6 +143,7 @@ type job struct {
 	at      time.Time // the earliest time of the next attempt
 	err     error     // of the last attempt
 	digest  string    // see Pull.resolved
+	hold    hold      // only the attempt in flight uses it
 
 	reported time.Time
 	interval time.Duration // until the next report of progress
@@ -258,7 +259,7 @@ func (p *Puller) attempt(ctx context.Context, r Request, j *job, result *Pull) {
 	if r.Policy != image.PullNever && len(r.Secrets) > 0 {
 		req.Keys, result.CredentialsErr = registryKeys(ctx, p.cfg.Objects, r.Namespace, r.Secrets)
 	}
-	queue, get := p.queue, func() { result.Image, result.Err = p.ensure(ctx, req, j) }
+	queue, get := p.queue, func() { result.Image, result.Err = p.ensureUnlessHeld(ctx, req, j) }
 	if mode := r.copy; mode.active {
 		queue, get = p.copyQueue, func() {
 			result.Image, result.Origin, result.Err = p.cfg.Copier.Copy(ctx, imagecopy.Request{

@@ -178,3 +178,41 @@ func TestPullProgressIsSpaced(t *testing.T) {
 		}
 	})
 }
+
+func TestLastingFailuresSpareTheRegistry(t *testing.T) {
+	for _, failure := range []error{image.ErrRefused, image.ErrArchive, image.ErrDigest} {
+		pulls, imported := 0, false
+		pullTest(t, func(_ context.Context, r image.Request) error {
+			switch {
+			case imported:
+				return nil
+			case r.Policy == image.PullNever:
+				return image.ErrNotPresent
+			}
+			pulls++
+			return failure
+		}, func(ctx context.Context, p *Puller) {
+			try := func() error {
+				pull := p.Start(ctx, Request{Namespace: "a", Ref: "web", Policy: image.PullIfNotPresent, Secrets: []string{"pull"}}, func() {})
+				<-pull.Done
+				return pull.Err
+			}
+			for began := time.Now(); time.Since(began) < 140*time.Second; {
+				if err := try(); !errors.Is(err, failure) {
+					t.Fatalf("%v, want %v", err, failure)
+				}
+			}
+			if pulls < 3 || pulls > 5 {
+				t.Errorf("%v: %d pulls in 150 s", failure, pulls)
+			}
+			before := pulls
+			p.cfg.Objects.(pullObjects)["pull"][corev1.DockerConfigKey] = []byte(`{"r.example.com":{"username":"u","password":"new"}}`)
+			if err := try(); pulls != before+1 {
+				t.Errorf("a new password was not tried at once: %v", err)
+			}
+			if imported = true; try() != nil {
+				t.Error("an imported image was not used")
+			}
+		})
+	}
+}

@@ -45,8 +45,8 @@ type Client struct {
 
 // Client returns a client for a tag or digest of repo.
 func (s *State) Client(repo Repository, reference string, credentials authn.AuthConfig, rt http.RoundTripper) *Client {
-	auth := &authorizer{inner: rt, host: repo.Base.Host, scope: "repository:" + repo.Name + ":pull", credentials: credentials, headers: map[string]string{}}
 	account := repo.Base.Host + " " + digestOf(fmt.Append(nil, credentials))
+	auth := &authorizer{inner: s.retrying(account, rt), host: repo.Base.Host, scope: "repository:" + repo.Name + ":pull", credentials: credentials, headers: map[string]string{}}
 	return &Client{repo: repo, reference: reference, account: account, state: s, http: http.Client{Transport: auth}}
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,8 +37,8 @@ func TestRetryAfter(t *testing.T) {
 		{429, "30", "[0 30 60 90]"},
 		{503, "40", "[0 40 80]"},
 		{429, "Mon, 01 Jan 2024 00:01:00 GMT", "[0 60]"},
-		{429, "", "[0 15 45]"},
-		{429, "-1", "[0 15 45]"},
+		{429, "", "[0 1 3 7 22 23 25 29 59 60 62 66]"},
+		{429, "-1", "[0 1 3 7 22 23 25 29 59 60 62 66]"},
 		{429, "99999999999999999999", "[0]"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -57,6 +58,47 @@ func TestRetryAfter(t *testing.T) {
 			}
 			if fmt.Sprint(at) != c.want {
 				t.Errorf("%+v: requests at %v", c, at)
+			}
+		})
+	}
+}
+
+func TestPullsFinishAtOneRequestASecond(t *testing.T) {
+	for _, header := range []string{"", "1"} {
+		synctest.Test(t, func(t *testing.T) {
+			var mu sync.Mutex
+			var last time.Time
+			registry := inMemory(func(w http.ResponseWriter, r *http.Request) {
+				mu.Lock()
+				defer mu.Unlock()
+				since := time.Since(last)
+				switch last = time.Now(); { // refused requests count too
+				case since < time.Second:
+					w.Header().Set("Retry-After", header)
+					w.WriteHeader(http.StatusTooManyRequests)
+				case r.URL.Path == "/token":
+					fmt.Fprint(w, `{"token":"t"}`)
+				case r.Header.Get("Authorization") != "Bearer t":
+					w.Header().Set("WWW-Authenticate", `Bearer realm="https://127.0.0.1/token"`)
+					w.WriteHeader(http.StatusUnauthorized)
+				}
+			})
+			began, s := time.Now(), NewState()
+			var pulls sync.WaitGroup
+			for i := range 5 {
+				pulls.Go(func() {
+					c := registry.client(s, fmt.Sprint("image", i), "")
+					_, err := c.Resolve(t.Context(), false)
+					if err == nil {
+						_, err = c.Manifest(t.Context(), "1", "")
+					}
+					if err != nil {
+						t.Errorf("Retry-After %q: %v", header, err)
+					}
+				})
+			}
+			if pulls.Wait(); time.Since(began) > 30*time.Second {
+				t.Errorf("Retry-After %q: 20 requests took %v", header, time.Since(began))
 			}
 		})
 	}

@@ -30,8 +30,9 @@ type State struct {
 	manifests *lru.Cache // []byte by account, repository and digest
 	plain     *lru.Cache // time.Time by host
 
-	mu        sync.Mutex // guards the values
-	cooldowns *lru.Cache // *cooldown by account
+	mu         sync.Mutex // guards the values
+	cooldowns  *lru.Cache // *cooldown by account
+	retryLocks *lru.Cache // retrier.lock by account
 }
 
 // cooldown is a registry's request to be left alone.
@@ -45,7 +46,7 @@ type cooldown struct {
 
 // NewState returns an empty State.
 func NewState() *State {
-	return &State{manifests: lru.New(64), plain: lru.New(256), cooldowns: lru.New(1024)}
+	return &State{manifests: lru.New(64), plain: lru.New(256), cooldowns: lru.New(1024), retryLocks: lru.New(1024)}
 }
 
 func lookup[T any](cache *lru.Cache, key string) T {
