@@ -10,17 +10,25 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/net/netutil"
 
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
+// maxHealthConnections limits the file descriptors that unauthenticated clients take at one port.
+const maxHealthConnections = 256
+
 // healthPorts serves the healthCheckNodePort of each Service that has one. External load balancers
-// use it to find the nodes with endpoints, because the other nodes reject the traffic.
+// use it to find the nodes with endpoints, because the other nodes reject the traffic. For other
+// Services they probe the node's own health port.
 type healthPorts struct {
 	checks func() map[uint16]service.Name          // the ports and their Services
 	count  func(service.Name) int                  // ready endpoints on this node
 	listen func(port uint16) (net.Listener, error) // on all addresses of the machine
 	logger hclog.Logger
+	// node serves nodePort, unless that is 0.
+	node     http.Handler
+	nodePort uint16
 
 	open   map[uint16]*http.Server
 	failed map[uint16]bool // the port is in use, and that was logged
@@ -37,7 +45,13 @@ func newHealthPorts(w *Services, logger hclog.Logger) *healthPorts {
 // sync opens the ports that are new, and closes those that are gone. When the context has
 // ended it closes all.
 func (h *healthPorts) sync(ctx context.Context) {
-	wanted := h.checks()
+	wanted := map[uint16]string{} // for what
+	for port, name := range h.checks() {
+		wanted[port] = "healthCheckNodePort of Service " + name.Namespace + "/" + name.Name
+	}
+	if h.nodePort != 0 {
+		wanted[h.nodePort] = "--health-port"
+	}
 	if ctx.Err() != nil {
 		wanted = nil
 	}
@@ -47,14 +61,14 @@ func (h *healthPorts) sync(ctx context.Context) {
 			delete(h.open, port)
 		}
 	}
-	for port, name := range wanted {
+	for port, purpose := range wanted {
 		if h.open[port] != nil {
 			continue
 		}
 		l, err := h.listen(port)
 		if err != nil {
 			if !h.failed[port] {
-				h.logger.Warn("cannot listen on a Service's healthCheckNodePort", "service", name.Namespace+"/"+name.Name, "port", port, "error", err)
+				h.logger.Warn("cannot listen on a health check port for load balancers", "for", purpose, "port", port, "error", err)
 			}
 			h.failed[port] = true
 			continue
@@ -64,7 +78,7 @@ func (h *healthPorts) sync(ctx context.Context) {
 			ErrorLog: h.logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}
 		h.open[port] = server
 		go func() {
-			if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			if err := server.Serve(netutil.LimitListener(l, maxHealthConnections)); !errors.Is(err, http.ErrServerClosed) {
 				h.logger.Warn("a health check port was closed", "port", port, "error", err)
 			}
 		}()
@@ -73,6 +87,9 @@ func (h *healthPorts) sync(ctx context.Context) {
 
 // handler responds as kube-proxy does: 200 with endpoints, 503 without.
 func (h *healthPorts) handler(port uint16) http.Handler {
+	if port == h.nodePort {
+		return h.node
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		name, ok := h.checks()[port]
 		n := 0

@@ -25,6 +25,8 @@ type Config struct {
 	NodeName string
 	// ExternalIPs enables spec.externalIPs of Services.
 	ExternalIPs bool
+	// HealthPort serves the node's health to load balancers; 0 turns it off.
+	HealthPort int
 	// SyncInterval is how often health check ports are opened and closed.
 	SyncInterval time.Duration
 
@@ -93,6 +95,7 @@ func (s *Syncer) Run(ctx context.Context) {
 	g.Go("service CIDR", s.services.pollCIDR)
 	g.Go("health ports", func(ctx context.Context) {
 		ports := newHealthPorts(s.services, s.services.logger)
+		ports.node, ports.nodePort = nodeHealth{forwards: s.forwards, node: s.cfg.Nodes.Own}, uint16(s.cfg.HealthPort)
 		loop.Every(ctx, s.cfg.Logger, "health ports", s.cfg.SyncInterval, nil, ports.sync)
 		ports.sync(ctx) // closes them
 	})

@@ -2,6 +2,7 @@ package netsync
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -43,6 +44,16 @@ func (f *nftablesSyncer) run(ctx context.Context, changed <-chan struct{}) {
 		f.report(ctx, f.network.SyncServices(ctx))
 		loop.Throttle(ctx, began)
 	}
+}
+
+// err returns why the last update failed, or nil.
+func (f *nftablesSyncer) err() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.lastError == "" {
+		return nil
+	}
+	return errors.New(f.lastError)
 }
 
 func (f *nftablesSyncer) report(ctx context.Context, err error) {
