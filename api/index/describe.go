@@ -134,7 +134,7 @@ func (e *entry) content(obj runtime.Object) {
 	case *corev1.Node:
 		e.terms = append(e.terms, TunnelKeys(o)...)
 		e.addIf(wire.VerdictOf(o) != wire.Reachable, Unreachable)
-		for _, a := range o.Status.Addresses {
+		for _, a := range wire.AddressesOf(o) {
 			e.add(Address(nodes, a.Address))
 		}
 	case *corev1.PersistentVolumeClaim:

@@ -15,6 +15,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 )
 
@@ -92,8 +93,9 @@ func (c *clients) machines(ctx context.Context, spec *deploy.Spec) (ids []string
 		return nil, err
 	}
 	for _, node := range nodes.Items { // the upgrade warns of those without an address
-		if i := slices.IndexFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP }); i >= 0 {
-			spec.Workers = append(spec.Workers, node.Status.Addresses[i].Address)
+		addresses := wire.AddressesOf(&node)
+		if i := slices.IndexFunc(addresses, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP }); i >= 0 {
+			spec.Workers = append(spec.Workers, addresses[i].Address)
 		}
 	}
 	return ids, nil

@@ -104,7 +104,7 @@ func RouteTo(node *corev1.Node) (network.NodeRoute, bool) {
 	if err != nil {
 		return network.NodeRoute{}, false
 	}
-	for _, a := range node.Status.Addresses {
+	for _, a := range wire.AddressesOf(node) {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is4() {
 			return network.NodeRoute{PodCIDR: prefix, NodeIP: ip, Name: node.Name, Tunnel: node.Annotations[wire.AnnotationTunnel],
 				Probes: slices.Contains(node.Status.DeclaredFeatures, machine.FeatureProbes), Down: !nodewatch.IsReady(node)}, true

@@ -35,6 +35,7 @@ type Config struct {
 	NodeName    string
 	Labels      map[string]string
 	Taints      []corev1.Taint
+	ProviderID  string
 	KubeletPort int
 	// Interval is about the time after which an unchanged status is written again.
 	Interval time.Duration
@@ -79,12 +80,14 @@ type Reporter struct {
 	registered bool
 	reported   time.Time // when the status was last written
 	// The warnings that were logged last, so that each is logged once.
-	loggedCapacity, loggedLabels, loggedTunnel string
+	loggedCapacity, loggedLabels string
+	loggedAnnotations            map[string]string
 }
 
 // New returns a Reporter.
 func New(cfg Config) *Reporter {
-	return &Reporter{cfg: cfg, logger: cfg.Logger.Named("node"), problems: problemPublisher{set: cfg.Problems, events: cfg.Events}}
+	return &Reporter{cfg: cfg, logger: cfg.Logger.Named("node"), problems: problemPublisher{set: cfg.Problems, events: cfg.Events},
+		loggedAnnotations: map[string]string{}}
 }
 
 // pollInterval is how often the status is checked for changes that trigger no sync, such as a new image.
@@ -153,9 +156,10 @@ func (n *Reporter) sync(ctx context.Context) error {
 	if apierrors.IsNotFound(err) {
 		fresh := &corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: n.cfg.NodeName, Labels: n.labels()},
-			Spec:       corev1.NodeSpec{Taints: n.cfg.Taints},
+			Spec:       corev1.NodeSpec{Taints: n.cfg.Taints, ProviderID: n.cfg.ProviderID},
 		}
 		n.status(&fresh.Status)
+		fresh.Status.Addresses = n.addresses(fresh)
 		n.cfg.CSI.MarkInUse(fresh)
 		node, err = n.cfg.Client.Create(ctx, fresh, metav1.CreateOptions{})
 	}
@@ -174,15 +178,25 @@ func (n *Reporter) sync(ctx context.Context) error {
 	if node, err = n.syncLabels(ctx, node); err != nil {
 		return err
 	}
-	if node, err = n.syncTunnel(ctx, node); err != nil {
+	if node, err = n.annotate(ctx, node, wire.AnnotationTunnel, n.cfg.Tunnel(), "WireGuard endpoint"); err != nil {
 		return err
 	}
 	n.problems.recordEvents(node)
+	if node, err = n.syncStatus(ctx, node); err != nil {
+		return err
+	}
+	// After the status, which needs the previous value to recognize its own addresses.
+	_, err = n.annotate(ctx, node, wire.AnnotationNodeIP, n.cfg.Machine.IP().String(), "IP")
+	return err
+}
+
+func (n *Reporter) syncStatus(ctx context.Context, node *corev1.Node) (*corev1.Node, error) {
 	updated := node.DeepCopy()
 	n.status(&updated.Status)
+	updated.Status.Addresses = n.addresses(node)
 	unchanged := apiequality.Semantic.DeepEqual(node.Status, updated.Status)
 	if unchanged && time.Since(n.reported) < n.cfg.Interval {
-		return nil
+		return node, nil
 	}
 	now := metav1.NewTime(time.Now().Truncate(time.Second))
 	for i := range updated.Status.Conditions {
@@ -191,16 +205,32 @@ func (n *Reporter) sync(ctx context.Context) error {
 		}
 	}
 	addresses := updated.Status.Addresses
-	if updated, err = n.cfg.Client.UpdateStatus(ctx, updated, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("report node status: %w", err)
+	updated, err := n.cfg.Client.UpdateStatus(ctx, updated, metav1.UpdateOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("report node status: %w", err)
 	}
 	n.cfg.Clones.markCorrected(node)
 	n.checkCapacity(updated)
 	if !slices.Equal(addresses, updated.Status.Addresses) {
-		return fmt.Errorf("report node status: another live node uses one of the addresses %v", addresses)
+		return nil, fmt.Errorf("report node status: another live node uses one of the addresses %v", addresses)
 	}
 	n.reported = time.Now()
-	return nil
+	return updated, nil
+}
+
+// addresses returns the node's IP and name. A list with other entries is a cloud controller's, and stays.
+func (n *Reporter) addresses(node *corev1.Node) []corev1.NodeAddress {
+	own := []corev1.NodeAddress{
+		{Type: corev1.NodeInternalIP, Address: n.cfg.Machine.IP().String()},
+		{Type: corev1.NodeHostName, Address: n.cfg.NodeName},
+	}
+	published, annotated := node.Annotations[wire.AnnotationNodeIP]
+	if slices.ContainsFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool {
+		return !slices.Contains(own, a) && (a.Type != corev1.NodeInternalIP || annotated && a.Address != published)
+	}) {
+		return node.Status.Addresses
+	}
+	return own
 }
 
 // checkCapacity logs once how to accept the machine's capacity, if the cluster counts less than it has.
@@ -239,24 +269,23 @@ func (n *Reporter) syncLabels(ctx context.Context, node *corev1.Node) (*corev1.N
 	return updated, nil
 }
 
-// syncTunnel publishes the node's WireGuard endpoint.
-func (n *Reporter) syncTunnel(ctx context.Context, node *corev1.Node) (*corev1.Node, error) {
-	offer := n.cfg.Tunnel()
-	if offer == "" || node.Annotations[wire.AnnotationTunnel] == offer {
-		return node, nil // the previous run's value stays until this one has its own
+// annotate publishes a property of the node. While value is empty, the previous run's stays.
+func (n *Reporter) annotate(ctx context.Context, node *corev1.Node, key, value, what string) (*corev1.Node, error) {
+	if value == "" || node.Annotations[key] == value {
+		return node, nil
 	}
 	updated := node.DeepCopy()
-	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationTunnel, offer)
+	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, key, value)
 	updated, err := n.cfg.Client.Update(ctx, updated, metav1.UpdateOptions{})
-	if apierrors.IsForbidden(err) { // by a server of an earlier version
-		if err.Error() != n.loggedTunnel {
-			n.loggedTunnel = err.Error()
-			n.logger.Warn("cannot publish this node's WireGuard endpoint to nodes in other subnets", "reason", err)
+	if apierrors.IsForbidden(err) { // by a server of an earlier version, or because another node has the value
+		if err.Error() != n.loggedAnnotations[key] {
+			n.loggedAnnotations[key] = err.Error()
+			n.logger.Warn("cannot publish this node's "+what, "reason", err)
 		}
 		return node, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("publish the WireGuard endpoint: %w", err)
+		return nil, fmt.Errorf("publish the node's %s: %w", what, err)
 	}
 	return updated, nil
 }
@@ -277,10 +306,6 @@ func (n *Reporter) status(st *corev1.NodeStatus) {
 	clearHugePages(st.Capacity, st.Allocatable)
 	maps.Copy(st.Capacity, n.cfg.Machine.Capacity)
 	maps.Copy(st.Allocatable, n.cfg.Machine.Allocatable())
-	st.Addresses = []corev1.NodeAddress{
-		{Type: corev1.NodeInternalIP, Address: n.cfg.Machine.IP().String()},
-		{Type: corev1.NodeHostName, Address: n.cfg.NodeName},
-	}
 	n.cfg.Clones.reportClone(st)
 	st.DaemonEndpoints.KubeletEndpoint.Port = int32(n.cfg.KubeletPort)
 	st.NodeInfo = n.cfg.Machine.Info

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // World holds the API objects that a trace is computed from.
@@ -139,7 +140,7 @@ func (t *tracer) index() {
 }
 
 func nodeIPs(node *corev1.Node) (list []netip.Addr) {
-	for _, a := range node.Status.Addresses {
+	for _, a := range wire.AddressesOf(node) {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && ip.Is4() && !slices.Contains(list, ip) {
 			list = append(list, ip)
 		}

@@ -3,6 +3,7 @@ package nodeauth
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
@@ -56,7 +57,10 @@ func (r Request) AuthorizeObject(old, obj runtime.Object, m metav1.Object) (reas
 		if reason := forbiddenInNode(before, obj, topology); reason != "" {
 			return reason, nil
 		}
-		return r.forbiddenKey(before, obj), nil
+		if reason := r.forbiddenKey(before, obj); reason != "" {
+			return reason, nil
+		}
+		return r.forbiddenIP(before, obj)
 	case *corev1.Event:
 		return r.forbiddenInEvent(obj)
 	}
@@ -94,7 +98,7 @@ const annotationCSINodeIDs = "csi.volume.kubernetes.io/nodeid"
 // equalExceptAgentKeys compares the annotations of a Node, except those that its agent writes.
 func equalExceptAgentKeys(a, b map[string]string) bool {
 	a, b = maps.Clone(a), maps.Clone(b)
-	for _, key := range []string{resource.AnnotationTunnel, resource.AnnotationFencedVolumes, annotationCSINodeIDs} {
+	for _, key := range []string{wire.AnnotationNodeIP, resource.AnnotationTunnel, resource.AnnotationFencedVolumes, annotationCSINodeIDs} {
 		delete(a, key)
 		delete(b, key)
 	}
@@ -115,6 +119,22 @@ func (r Request) forbiddenKey(before, node *corev1.Node) string {
 		}
 	}
 	return ""
+}
+
+// forbiddenIP returns why an agent must not publish this node IP, or "".
+func (r Request) forbiddenIP(before, node *corev1.Node) (string, error) {
+	text := node.Annotations[wire.AnnotationNodeIP]
+	if text == "" || before != nil && before.Annotations[wire.AnnotationNodeIP] == text {
+		return "", nil
+	}
+	if ip, err := netip.ParseAddr(text); err != nil || ip.WithZone("").Unmap().String() != text {
+		return fmt.Sprintf("the annotation %s must be an IP address in canonical form", wire.AnnotationNodeIP), nil
+	}
+	owner, err := r.addressOwner(node.Name, text)
+	if owner == "" {
+		return "", err
+	}
+	return fmt.Sprintf("its IP %s is in use by Ready node %s", text, owner), nil
 }
 
 // forbiddenMetadata returns why an agent must not write these finalizers and owner

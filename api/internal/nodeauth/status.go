@@ -14,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Size limits of an agent's report in one object, in stored bytes. Every client that lists the objects
@@ -104,7 +105,7 @@ func (r Request) limitPod(old runtime.Object, pod *corev1.Pod, warn func(...stri
 
 // hasAddress reports whether the address is the node's, or in its pod CIDRs.
 func hasAddress(node *corev1.Node, address string) bool {
-	if slices.ContainsFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Address == address }) {
+	if slices.ContainsFunc(wire.AddressesOf(node), func(a corev1.NodeAddress) bool { return a.Address == address }) {
 		return true
 	}
 	ip, err := netip.ParseAddr(address)
@@ -124,14 +125,21 @@ func (r Request) limitNode(old runtime.Object, node *corev1.Node, warn func(...s
 	if err := resource.LimitCapacity(before, node); err != nil {
 		return fmt.Errorf("node %s: %w", node.Name, err)
 	}
-	if more := len(node.Status.Addresses) - maxNodeAddresses; more > 0 {
-		warn(fmt.Sprintf("node %s: ignoring %d addresses, the limit is %d", node.Name, more, maxNodeAddresses))
-		node.Status.Addresses = node.Status.Addresses[:maxNodeAddresses]
-	}
 	var known []corev1.NodeAddress
 	node.Status.VolumesAttached = nil // only the controller writes it
 	if before != nil {
 		known, node.Status.VolumesAttached = before.Status.Addresses, slices.Clone(before.Status.VolumesAttached)
+	}
+	if slices.Equal(known, node.Status.Addresses) {
+		return nil // a cloud controller may have written more than an agent could
+	}
+	if more := len(node.Status.Addresses) - maxNodeAddresses; more > 0 {
+		warn(fmt.Sprintf("node %s: ignoring %d addresses, the limit is %d", node.Name, more, maxNodeAddresses))
+		node.Status.Addresses = node.Status.Addresses[:maxNodeAddresses]
+	}
+	// An agent that reports another IP may be of a release that does not update the annotation.
+	if !slices.Contains(node.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: node.Annotations[wire.AnnotationNodeIP]}) {
+		delete(node.Annotations, wire.AnnotationNodeIP)
 	}
 	var err error
 	node.Status.Addresses = slices.DeleteFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool {

@@ -34,7 +34,7 @@ func summarize(node *corev1.Node) nodeSummary {
 	_, s.labeled = node.Labels[wire.LabelIngressRole]
 	_, s.excluded = node.Labels[corev1.LabelNodeExcludeBalancers]
 	s.tainted = slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return !strings.HasPrefix(t.Key, "node.kubernetes.io/") })
-	for _, a := range node.Status.Addresses {
+	for _, a := range wire.AddressesOf(node) {
 		if a.Type == corev1.NodeExternalIP || a.Type == corev1.NodeInternalIP && s.address == "" {
 			s.address = a.Address
 		}

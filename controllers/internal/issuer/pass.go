@@ -146,7 +146,7 @@ func (p *pass) ownAddresses() (own []netip.Addr) {
 		if !ok || node.Annotations[wire.AnnotationIngressNode] == "" {
 			continue
 		}
-		for _, a := range node.Status.Addresses {
+		for _, a := range wire.AddressesOf(node) {
 			if a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP {
 				add(a.Address)
 			}

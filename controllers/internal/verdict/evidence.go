@@ -139,7 +139,7 @@ func addressOf(node *corev1.Node) (string, bool) {
 	if port == 0 {
 		port = kubeletPort
 	}
-	for _, a := range node.Status.Addresses {
+	for _, a := range wire.AddressesOf(node) {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
 			return netip.AddrPortFrom(ip, port).String(), true
 		}

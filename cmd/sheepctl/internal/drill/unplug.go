@@ -88,7 +88,7 @@ func unplugCandidates(members []wire.Member, nodes []corev1.Node, pods []corev1.
 // nodeAt names the node that has one of the addresses; "" if none does.
 func nodeAt(nodes []corev1.Node, addresses ...string) string {
 	for _, n := range nodes {
-		if slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
+		if slices.ContainsFunc(wire.AddressesOf(&n), func(a corev1.NodeAddress) bool {
 			return a.Type == corev1.NodeInternalIP && slices.Contains(addresses, a.Address)
 		}) {
 			return n.Name
