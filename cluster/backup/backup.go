@@ -1,4 +1,4 @@
-// Package backup saves the whole cluster into one file, restores it into an empty data
+// Package backup saves the whole cluster into one file, also on a schedule, restores it into an empty data
 // directory, and lets a server go on alone whose majority is lost for good.
 //
 // A restore and a recovery both begin a new restore epoch: every revision after it is
@@ -82,6 +82,15 @@ type Source struct {
 // Take reads the state, as new as everything acknowledged before, and returns
 // what writes it down as a backup, sealed unless the passphrase is empty.
 func (s *Source) Take(ctx context.Context) (Header, func(w io.Writer, passphrase []byte) error, error) {
+	h, body, err := s.take(ctx)
+	if err != nil {
+		return h, nil, err
+	}
+	return h, func(w io.Writer, passphrase []byte) error { return write(w, h, passphrase, body) }, nil
+}
+
+// take is Take with a function that writes the plain body, the same at each call.
+func (s *Source) take(ctx context.Context) (Header, func(io.Writer) error, error) {
 	if err := s.Cluster.ReadIndex(ctx); err != nil {
 		return Header{}, nil, fmt.Errorf("take a backup: the cluster is unavailable: %w", err)
 	}
@@ -91,26 +100,32 @@ func (s *Source) Take(ctx context.Context) (Header, func(w io.Writer, passphrase
 	if err != nil {
 		return h, nil, fmt.Errorf("take a backup: %w", err)
 	}
-	return h, func(w io.Writer, passphrase []byte) error {
-		return write(w, h, passphrase, func(w io.Writer) error {
-			if _, err := w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(keys))), keys...)); err != nil {
-				return err
-			}
-			return view.Export(w)
-		})
+	return h, func(w io.Writer) error {
+		if _, err := w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(keys))), keys...)); err != nil {
+			return err
+		}
+		return view.Export(w)
 	}, nil
+}
+
+// content takes a backup for a target.
+func (s *Source) content(ctx context.Context, passphrase []byte) (*content, error) {
+	h, body, err := s.take(ctx)
+	if err != nil {
+		return nil, err
+	}
+	head, key, err := newHead(h, passphrase)
+	if err != nil {
+		return nil, err
+	}
+	c := &content{name: nameOf(h), passphrase: passphrase, write: func(w io.Writer) error { return writeAfter(w, head, key, body) }}
+	return c, c.measure(ctx)
 }
 
 // ServeHTTP sends a plain backup over the administrator's TLS connection: who
 // asked seals it, so that the passphrase stays with them.
 func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	fail := func(code int, message string) {
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(code)
-		if err := json.NewEncoder(w).Encode(wire.Error{Message: message}); err != nil {
-			s.Logger.Debug("answer", "error", err)
-		}
-	}
+	fail := func(code int, message string) { respond(w, s.Logger, code, wire.Error{Message: message}) }
 	if !s.Admin(r) {
 		fail(http.StatusUnauthorized, "an administrator certificate is required")
 		return
@@ -144,32 +159,44 @@ func Copy(w io.Writer, r io.Reader, passphrase []byte) error {
 // back and only then gives it its name: the file is whole, or as it was. It also saves
 // the backup of a newer release: see Backup.Newer.
 func Save(path string, passphrase []byte, write func(io.Writer) error) (b *Backup, err error) {
+	err = saveFile(path, func(f *os.File) error { return write(f) }, func(temp string) (err error) {
+		b, err = open(temp, passphrase)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// saveFile gives a new file its name once verify has accepted it.
+func saveFile(path string, write func(*os.File) error, verify func(temp string) error) (err error) {
 	dir := filepath.Dir(path)
 	f, err := atomicfile.Create(path, 0o600)
 	if err != nil {
-		return nil, storage.Explain("write a backup into", dir, err)
+		return storage.Explain("write a backup into", dir, err)
 	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, f.Discard())
 		}
 	}()
-	if err := write(f); err != nil {
-		return nil, err
+	if err := write(f.File); err != nil {
+		return err
 	}
 	if err := f.Sync(); err != nil {
-		return nil, storage.Explain("write", f.Name(), err)
+		return storage.Explain("write", f.Name(), err)
 	}
-	if b, err = open(f.Name(), passphrase); err != nil {
-		return nil, fmt.Errorf("verify the backup: %w", err)
+	if err := verify(f.Name()); err != nil {
+		return fmt.Errorf("verify the backup: %w", err)
 	}
 	if err := f.Commit(); err != nil {
-		return nil, storage.Explain("write", path, err)
+		return storage.Explain("write", path, err)
 	}
 	if err := atomicfile.SyncDir(dir); err != nil {
-		return b, storage.Explain("sync", dir, err)
+		return storage.Explain("sync", dir, err)
 	}
-	return b, nil
+	return nil
 }
 
 // ReadHeader checks a file's checksum and returns its header, which
@@ -207,14 +234,19 @@ func open(path string, passphrase []byte) (*Backup, error) {
 		return nil, fmt.Errorf("read backup: %w", err)
 	}
 	defer f.Close()
-	cfg := fsm.DefaultConfig()
-	cfg.Level = math.MaxUint8 // reading a state applies no command
-	b := &Backup{Store: fsm.New(cfg)}
-	b.Header, err = read(f, passphrase, b.read)
+	b, err := load(f, passphrase)
 	if err != nil {
 		return nil, fmt.Errorf("read backup %s: %w", path, err)
 	}
 	return b, nil
+}
+
+func load(r io.Reader, passphrase []byte) (_ *Backup, err error) {
+	cfg := fsm.DefaultConfig()
+	cfg.Level = math.MaxUint8 // reading a state applies no command
+	b := &Backup{Store: fsm.New(cfg)}
+	b.Header, err = read(r, passphrase, b.read)
+	return b, err
 }
 
 func (b *Backup) read(h Header, _ json.RawMessage, r io.Reader) error {

@@ -59,23 +59,34 @@ type Header struct {
 // empty. body writes the plain body. header is a Header without Encryption, or its JSON as a
 // server sent it, which keeps the fields of a newer release.
 func write(w io.Writer, header any, passphrase []byte, body func(io.Writer) error) error {
-	var key []byte
+	head, key, err := newHead(header, passphrase)
+	if err != nil {
+		return err
+	}
+	return writeAfter(w, head, key, body)
+}
+
+// newHead returns a backup's bytes before its body, and the key for that body, or nil.
+func newHead(header any, passphrase []byte) (head, key []byte, err error) {
 	text, err := json.Marshal(header)
 	if err == nil && len(passphrase) > 0 {
-		e := newEncryption()
+		e := newEncryption(passphrase)
 		if key, err = e.key(passphrase); err == nil {
 			text, err = withEncryption(text, e)
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("write backup: %w", err)
+		return nil, nil, fmt.Errorf("write backup: %w", err)
 	}
+	head = binary.BigEndian.AppendUint32([]byte(magic), version)
+	head = binary.BigEndian.AppendUint32(head, uint32(len(text)))
+	return append(head, text...), key, nil
+}
+
+// writeAfter is write with the results of newHead. A key must never be used for another body.
+func writeAfter(w io.Writer, head, key []byte, body func(io.Writer) error) error {
 	sum := sha256.New()
 	out := io.MultiWriter(w, sum)
-	head := append([]byte(magic), 0, 0, 0, 0, 0, 0, 0, 0)
-	binary.BigEndian.PutUint32(head[8:], version)
-	binary.BigEndian.PutUint32(head[12:], uint32(len(text)))
-	head = append(head, text...)
 	if _, err := out.Write(head); err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}

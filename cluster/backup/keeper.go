@@ -2,23 +2,23 @@ package backup
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/shepherd-project/shepherd/cluster/storage"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/input"
 )
 
 const (
-	// retryAfter bounds the time until a backup that failed is tried again.
-	retryAfter = time.Minute
+	// A backup that failed is tried again after firstRetry, and then less often, up to retryAfter.
+	firstRetry, retryAfter = 5 * time.Second, time.Minute
+	// listTimeout limits a listing for a report.
+	listTimeout = 10 * time.Second
 	// lookAfter bounds the time between two looks at the directory: others may
 	// remove files from it.
 	lookAfter = 10 * time.Minute
@@ -42,48 +42,62 @@ type KeeperConfig struct {
 	Registerer prometheus.Registerer // nil if nobody wants metrics
 }
 
-// Keeper makes backups on a schedule, while this server leads, and removes
-// old ones. When the next one is due follows from the files in the directory:
-// where the servers share it, a change of leader neither doubles a backup nor
-// puts it off, and where they do not, a new leader begins with one.
+// Keeper makes backups on a schedule in one target, and removes old ones. Only the leader's keeper
+// works, except for the target KindLocal. When the next backup is due follows from those in the
+// target: where the servers share it, a change of leader neither doubles a backup nor puts it
+// off, and where they do not, a new leader begins with one.
 type Keeper struct {
-	cfg   KeeperConfig
-	whole sync.Map // file name -> whether it is intact; an attempt that hung may still use it
+	cfg KeeperConfig
+	metrics
+	kind   string
+	target target
+	secret func() ([]byte, error)
+	// revision is that of the cluster's schedule. A backup from before it makes a new one due.
+	revision uint64
+	// since is when the schedule began, for a target without a backup.
+	since time.Time
+	// free returns the free bytes of a target that must not be filled; nil for others.
+	free func() (uint64, error)
 
-	latest  prometheus.Gauge
-	results *prometheus.CounterVec
-	seconds prometheus.Histogram
+	whole   sync.Map // savedBackup -> whether it is intact; an attempt that hung may still use it
+	listing input.Guard
+
+	mu    sync.Mutex // guards state
+	state keeperState
+}
+
+// keeperState is what a keeper has found since it last began to work.
+type keeperState struct {
+	listed   bool
+	newest   savedBackup
+	failures int
+	failure  string // of the last attempt
+	warning  string // about retention
 }
 
 // NewKeeper returns a keeper that Run sets to work. The schedule must be
 // valid and not off.
 func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
-	k := &Keeper{
-		cfg: cfg,
-		latest: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "shepherd_backup_last_success_timestamp_seconds",
-			Help: "Unix time of the newest valid backup in --backup-dir that this server saw as leader; 0 if none. Alert on the maximum over all servers.",
-		}),
-		results: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "shepherd_backups_total",
-			Help: "Scheduled backups by result: saved, failed, or unpruned (saved too, but old ones could not be removed).",
-		}, []string{"result"}),
-		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "shepherd_backup_seconds", Help: "Time to write and verify a scheduled backup.", Buckets: prometheus.ExponentialBuckets(0.05, 2, 14),
-		}),
-	}
-	for _, r := range []string{"saved", "failed", "unpruned"} {
-		k.results.WithLabelValues(r)
-	}
-	if cfg.Registerer == nil {
-		return k, nil
-	}
-	for _, c := range []prometheus.Collector{k.latest, k.results, k.seconds} {
-		if err := cfg.Registerer.Register(c); err != nil {
-			return nil, fmt.Errorf("register metrics: %w", err)
-		}
-	}
-	return k, nil
+	k := newKeeper(cfg, KindFlags, nil, newMetrics())
+	k.target = dirTarget{dir: cfg.Dir, admit: k.admit, load: true}
+	return k, register(cfg.Registerer, k.collectors()...)
+}
+
+func newKeeper(cfg KeeperConfig, kind string, t target, m metrics) *Keeper {
+	return &Keeper{cfg: cfg, metrics: m, kind: kind, target: t, secret: cfg.passphrase, listing: input.Guard{Timeout: listTimeout}}
+}
+
+// active reports whether it is for this server to write to the target.
+func (k *Keeper) active() bool {
+	_, leading := k.cfg.Source.Cluster.Leadership()
+	return k.cfg.Interval > 0 && (leading || k.kind == KindLocal)
+}
+
+func (k *Keeper) update(change func(*keeperState)) keeperState {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	change(&k.state)
+	return k.state
 }
 
 // Run makes backups until stopCh is closed. One that is being made then, or when
@@ -92,8 +106,10 @@ func (k *Keeper) Run(stopCh <-chan struct{}) {
 	for {
 		changed := k.cfg.LeadershipChanged()
 		wait := lookAfter
-		if _, leading := k.cfg.Source.Cluster.Leadership(); leading {
+		if k.active() {
 			wait = k.keepUntil(stopCh, changed)
+		} else {
+			k.update(func(s *keeperState) { *s = keeperState{} })
 		}
 		select {
 		case <-stopCh:
@@ -132,15 +148,22 @@ func (k *Keeper) keepUntil(stopCh, changed <-chan struct{}) time.Duration {
 // keep makes a backup if one is due, and returns how long to wait then.
 func (k *Keeper) keep(ctx context.Context) time.Duration {
 	wait, err := k.attempt(ctx)
-	if err == nil || ctx.Err() != nil { // one that was given up is no failure
+	if ctx.Err() != nil { // one that was given up is no failure
 		return min(wait, lookAfter)
 	}
-	wait = min(retryAfter, k.cfg.Interval)
+	if err == nil {
+		k.update(func(s *keeperState) { s.failures, s.failure = 0, "" })
+		return min(wait, lookAfter)
+	}
+	state := k.update(func(s *keeperState) { s.failures, s.failure = s.failures+1, oneLine(err) })
+	wait = min(backoff.Exponential{Base: firstRetry, Limit: retryAfter}.Delay(state.failures-1), k.cfg.Interval)
 	k.results.WithLabelValues("failed").Inc()
 	k.cfg.Logger.Error("scheduled backup failed; fix the cause, or save one manually with sheepctl backup save",
-		"dir", k.cfg.Dir, "error", err, "again-in", wait)
+		"target", k.target.String(), "error", err, "again-in", wait)
 	return wait
 }
+
+func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
 // attempt is once, but does not wait for a file system that hangs.
 func (k *Keeper) attempt(ctx context.Context) (time.Duration, error) {
@@ -162,7 +185,7 @@ func (k *Keeper) attempt(ctx context.Context) (time.Duration, error) {
 	case err := <-done:
 		return wait, err
 	case <-time.After(cleanupTimeout):
-		return 0, fmt.Errorf("%s does not respond: %w", k.cfg.Subject(), ctx.Err())
+		return 0, fmt.Errorf("%s does not respond: %w", k.target, ctx.Err())
 	}
 }
 
@@ -173,24 +196,26 @@ func (k *Keeper) usable(ctx context.Context) error {
 	return k.cfg.Usable(ctx)
 }
 
+// admit checks a directory again: it may have been unmounted since the attempt began.
+func (k *Keeper) admit(ctx context.Context, _ int64) error { return k.usable(ctx) }
+
 func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
 	if err := k.usable(ctx); err != nil {
 		return 0, err
 	}
-	finished, begun, err := k.list()
+	finished, begun, err := k.list(ctx)
 	if err != nil {
 		return 0, err
 	}
-	now := k.cfg.Source.Cluster.Now()
-	for _, b := range latestFirst(now, finished) {
-		if !k.isWhole(b) {
-			continue
+	newest, found := k.newestWhole(ctx, finished)
+	k.setNewest(newest)
+	if found {
+		if k.kind != KindFlags { // a full target must shrink when fewer backups are to be kept
+			finished, begun = k.prune(ctx, newest, finished, begun), nil
 		}
-		k.latest.Set(float64(b.made.Unix()))
-		if wait := b.made.Add(k.cfg.Interval).Sub(now); wait > 0 {
+		if wait := k.untilNext(newest); wait > 0 && newest.revision >= k.revision {
 			return wait, nil
 		}
-		break
 	}
 	start := time.Now()
 	saved, err := k.save(ctx)
@@ -199,111 +224,42 @@ func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
 	}
 	k.seconds.Observe(time.Since(start).Seconds())
 	k.results.WithLabelValues("saved").Inc()
-	k.latest.Set(float64(saved.made.Unix()))
-	k.cfg.Logger.Info("scheduled backup saved", "file", filepath.Join(k.cfg.Dir, saved.name), "took", time.Since(start).Round(time.Millisecond))
-	if err := k.prune(saved, finished, begun); err != nil {
-		k.results.WithLabelValues("unpruned").Inc()
-		k.cfg.Logger.Error("old backups could not be removed and take up space; remove them manually or correct the directory's owner and mode", "dir", k.cfg.Dir, "error", err)
-	}
-	return max(0, saved.made.Add(k.cfg.Interval).Sub(k.cfg.Source.Cluster.Now())), nil
+	k.cfg.Logger.Info("scheduled backup saved", "file", k.target.String()+"/"+saved.name, "took", time.Since(start).Round(time.Millisecond))
+	k.update(func(s *keeperState) { s.warning = "" })
+	k.prune(ctx, saved, finished, begun)
+	k.setNewest(saved)
+	return max(0, k.untilNext(saved)), nil
 }
 
-// list returns this cluster's scheduled backups, and those that were begun.
-func (k *Keeper) list() (finished, begun []savedBackup, err error) {
-	entries, err := os.ReadDir(k.cfg.Dir)
-	if err != nil {
-		return nil, nil, storage.Explain("look for backups in", k.cfg.Dir, err)
-	}
-	id := k.cfg.Source.CA.ClusterID()
-	for _, e := range entries {
-		b, ok := parseName(e.Name())
-		switch {
-		case !ok || b.cluster != id || !e.Type().IsRegular():
-		case b.begun:
-			begun = append(begun, b)
-		default:
-			finished = append(finished, b)
-		}
-	}
-	return finished, begun, nil
+func (k *Keeper) untilNext(b savedBackup) time.Duration {
+	return b.made.Add(k.cfg.Interval).Sub(k.cfg.Source.Cluster.Now())
 }
 
-// isWhole reads a file's checksum, once in the keeper's life: it never changes.
-func (k *Keeper) isWhole(b savedBackup) bool {
-	if whole, known := k.whole.Load(b.name); known {
-		return whole.(bool)
+func (k *Keeper) setNewest(b savedBackup) {
+	k.update(func(s *keeperState) { s.listed, s.newest = true, b })
+	if b.name != "" {
+		k.latest.Set(float64(b.made.Unix()))
 	}
-	path := filepath.Join(k.cfg.Dir, b.name)
-	h, err := ReadHeader(path)
-	if err == nil && h.ClusterID != b.cluster {
-		err = fmt.Errorf("%w: it belongs to cluster %s", ErrDamaged, h.ClusterID)
-	}
-	if err != nil {
-		k.cfg.Logger.Warn("ignoring an invalid backup; check the disk and remove the file", "file", path, "error", err)
-	}
-	if unreadable := new(fs.PathError); !errors.As(err, &unreadable) { // that may pass
-		k.whole.Store(b.name, err == nil)
-	}
-	return err == nil
 }
 
 // save makes one backup.
 func (k *Keeper) save(ctx context.Context) (savedBackup, error) {
-	secret, err := k.cfg.passphrase()
+	secret, err := k.secret()
 	if err != nil {
 		return savedBackup{}, err
 	}
-	h, write, err := k.cfg.Source.Take(ctx)
+	c, err := k.cfg.Source.content(ctx, secret)
 	if err != nil {
 		return savedBackup{}, err
 	}
-	name := nameOf(h)
-	_, err = Save(filepath.Join(k.cfg.Dir, name), secret, func(w io.Writer) error {
-		// The open file pins the file system, which may have been unmounted since the first check.
-		if err := k.usable(ctx); err != nil {
-			return err
-		}
-		return write(&writerUntil{ctx, w}, secret)
-	})
-	if err != nil {
-		return savedBackup{}, err
-	}
-	k.whole.Store(name, true) // it was read back
-	saved, ok := parseName(name)
+	saved, ok := parseName(c.name)
 	if !ok {
-		return saved, fmt.Errorf("the name of backup %s does not match the pattern of scheduled backups", name)
+		return saved, fmt.Errorf("the name of backup %s does not match the pattern of scheduled backups", c.name)
 	}
+	if err := k.target.save(ctx, c); err != nil {
+		return saved, err
+	}
+	saved.size = c.size
+	k.whole.Store(saved, true) // it was read back
 	return saved, nil
-}
-
-// prune removes what the new backup makes superfluous, of this cluster alone.
-func (k *Keeper) prune(saved savedBackup, finished, begun []savedBackup) error {
-	var good []savedBackup
-	for _, b := range finished {
-		if k.isWhole(b) {
-			good = append(good, b)
-		}
-	}
-	var errs []error
-	for _, name := range toPrune(saved, k.cfg.Keep, good, begun) {
-		if err := os.Remove(filepath.Join(k.cfg.Dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			errs = append(errs, err)
-			continue
-		}
-		k.whole.Delete(name)
-	}
-	return errors.Join(errs...)
-}
-
-// writerUntil fails once its context has ended.
-type writerUntil struct {
-	ctx context.Context
-	w   io.Writer
-}
-
-func (w *writerUntil) Write(p []byte) (int, error) {
-	if err := w.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return w.w.Write(p)
 }

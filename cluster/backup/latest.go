@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -9,12 +10,8 @@ import (
 // LatestScheduled returns when the newest intact backup of this cluster in dir was made, or
 // the zero time. It verifies the file's checksum.
 func (s *Source) LatestScheduled(dir string) (time.Time, error) {
-	k := &Keeper{cfg: KeeperConfig{Schedule: Schedule{Dir: dir}, Source: s, Logger: hclog.NewNullLogger()}}
-	finished, _, err := k.list()
-	for _, b := range latestFirst(s.Cluster.Now(), finished) {
-		if k.isWhole(b) {
-			return b.made, nil
-		}
-	}
-	return time.Time{}, err
+	k := &Keeper{cfg: KeeperConfig{Source: s, Logger: hclog.NewNullLogger()}, kind: KindFlags, target: dirTarget{dir: dir}}
+	finished, _, err := k.list(context.Background())
+	newest, _ := k.newestWhole(context.Background(), finished)
+	return newest.made, err
 }

@@ -12,6 +12,9 @@ import (
 // stamp is how a scheduled backup's name tells its time, in UTC.
 const stamp = "20060102T150405Z"
 
+// namePrefix begins the name of each scheduled backup.
+const namePrefix = "shepherd-"
+
 // fileName matches the names that scheduled backups get, and those of files
 // that were begun: the cluster's ID, the time, the revision.
 var fileName = regexp.MustCompile(`^(\.?)shepherd-([a-z0-9-]+)-(\d{8}T\d{6}Z)-(\d{1,20})\.backup(\..+|\d+)?$`)
@@ -22,6 +25,7 @@ type savedBackup struct {
 	cluster  string
 	made     time.Time
 	revision uint64
+	size     int64
 	begun    bool // not finished: it is being written, or its writer has ended
 }
 
@@ -46,11 +50,17 @@ func parseName(name string) (savedBackup, bool) {
 	return savedBackup{name: name, cluster: m[2], made: made, revision: revision, begun: m[1] != ""}, true
 }
 
+// IsName reports whether text is the name of a scheduled backup, without a directory.
+func IsName(text string) bool {
+	b, ok := parseName(text)
+	return ok && !b.begun
+}
+
 // latestFirst returns the backups by time, the latest first. It leaves out those from the
 // future: a clock was wrong then, and they would keep new ones from being made.
 func latestFirst(now time.Time, saved []savedBackup) []savedBackup {
 	saved = slices.DeleteFunc(slices.Clone(saved), func(b savedBackup) bool { return b.made.After(now) })
-	slices.SortFunc(saved, func(a, b savedBackup) int { return b.made.Compare(a.made) })
+	slices.SortFunc(saved, func(a, b savedBackup) int { return cmp.Or(b.made.Compare(a.made), cmp.Compare(b.revision, a.revision)) })
 	return saved
 }
 
@@ -60,13 +70,9 @@ const abandonedAfter = 24 * time.Hour
 
 // toPrune names what may be removed once the backup latest is good: all
 // but it and the newest of the other good ones, keep in all, and what was begun
-// long before and never finished. The revision says which is newer, as no clock
-// moves it back.
+// long before and never finished.
 func toPrune(latest savedBackup, keep int, good, begun []savedBackup) (names []string) {
-	good = slices.DeleteFunc(slices.Clone(good), func(b savedBackup) bool { return b.name == latest.name })
-	slices.SortFunc(good, func(a, b savedBackup) int {
-		return cmp.Or(cmp.Compare(b.revision, a.revision), b.made.Compare(a.made))
-	})
+	good = newestOthers(latest, good)
 	for _, b := range good[min(keep-1, len(good)):] {
 		names = append(names, b.name)
 	}
@@ -76,4 +82,14 @@ func toPrune(latest savedBackup, keep int, good, begun []savedBackup) (names []s
 		}
 	}
 	return names
+}
+
+// newestOthers returns all but latest, the newest first. The revision says which is newer, as no
+// clock moves it back.
+func newestOthers(latest savedBackup, saved []savedBackup) []savedBackup {
+	saved = slices.DeleteFunc(slices.Clone(saved), func(b savedBackup) bool { return b.name == latest.name })
+	slices.SortFunc(saved, func(a, b savedBackup) int {
+		return cmp.Or(cmp.Compare(b.revision, a.revision), b.made.Compare(a.made))
+	})
+	return saved
 }

@@ -2,10 +2,12 @@ package backup
 
 import (
 	"bytes"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -27,7 +29,32 @@ type Passphrase struct {
 	Note string
 	// literal is the first line byte for byte, which earlier releases encrypted with.
 	literal []byte
+	// earlier are the passphrases that Secret has replaced.
+	earlier []string
+	text    []byte
 }
+
+// earlierMark begins a line with a replaced passphrase. To earlier releases it is a comment.
+const earlierMark = "# earlier passphrase: "
+
+// generated matches what newPassphrase returns.
+var generated = regexp.MustCompile(`^shepherd-[A-Z2-7]{26,}$`)
+
+func newPassphrase() string { return "shepherd-" + rand.Text() }
+
+// passphraseText is a passphrase file that opens backups with any of these passphrases.
+func passphraseText(current string, earlier ...[]string) []byte {
+	text, seen := current+"\n", []string{"", current}
+	for _, p := range slices.Concat(earlier...) {
+		if !slices.Contains(seen, p) && len(text+earlierMark+p) < maxPassphrase {
+			text, seen = text+earlierMark+p+"\n", append(seen, p)
+		}
+	}
+	return []byte(text)
+}
+
+// Text is the content of a passphrase file that opens the same backups as p.
+func (p Passphrase) Text() []byte { return p.text }
 
 // LoadPassphrase reads a file as ParsePassphrase does. The error never contains its content.
 func LoadPassphrase(path string) (Passphrase, error) {
@@ -51,12 +78,15 @@ func LoadPassphrase(path string) (Passphrase, error) {
 // Unicode NFC. Secret is empty if the text is blank. Of binary data it takes the first line as it is.
 func ParsePassphrase(data []byte) Passphrase {
 	first, _, _ := bytes.Cut(data, []byte("\n"))
-	p := Passphrase{literal: bytes.TrimSuffix(first, []byte("\r"))}
+	p := Passphrase{literal: bytes.TrimSuffix(first, []byte("\r")), text: data}
 	text, err := input.Text(data)
 	lines := strings.Split(string(text), "\n")
 	var filled []int
 	for i := range lines {
-		if lines[i] = input.Trim(lines[i]); lines[i] != "" {
+		lines[i] = input.Trim(lines[i])
+		if earlier, ok := strings.CutPrefix(lines[i], earlierMark); ok && len(filled) > 0 {
+			p.earlier = append(p.earlier, earlier)
+		} else if lines[i] != "" {
 			filled = append(filled, i)
 		}
 	}
@@ -96,6 +126,9 @@ func (p Passphrase) Validate() error {
 // first line. Unlike the function Open it accepts the backup of a newer release: see Backup.Newer.
 func (p Passphrase) Open(path string) (b *Backup, err error) {
 	readings := [][]byte{p.Secret, p.literal, norm.NFD.Bytes(p.Secret)}
+	for _, earlier := range p.earlier {
+		readings = append(readings, []byte(earlier))
+	}
 	for i, secret := range readings {
 		if i > 0 && (len(secret) == 0 || bytes.Equal(secret, p.Secret)) {
 			continue

@@ -15,7 +15,8 @@ import (
 // count in seconds.
 const minInterval = time.Second
 
-// Schedule says when and where backups are made by themselves.
+// Schedule is what one server's settings say about backups. They are made in addition to those
+// of the cluster's own schedule, which a Service follows.
 type Schedule struct {
 	// Dir is this server's own directory, or one that all servers share. It must
 	// exist: it may be a mount, and what is made in its place would be lost with
@@ -96,13 +97,14 @@ func (s *Schedule) Try() error {
 		return nil
 	}
 	_, err := s.passphrase()
-	if dirErr := s.tryDir(); dirErr != nil {
+	if dirErr := s.TryDir(); dirErr != nil {
 		err = errors.Join(err, fmt.Errorf("--backup-dir: %w; it must be an existing directory that is writable by this user", dirErr))
 	}
 	return err
 }
 
-func (s *Schedule) tryDir() error {
+// TryDir writes a small file into Dir, and removes it.
+func (s *Schedule) TryDir() error {
 	f, err := os.CreateTemp(s.Dir, ".shepherd-check-*")
 	if err != nil {
 		return storage.Explain("write a backup into", s.Dir, err)

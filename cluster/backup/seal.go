@@ -23,6 +23,9 @@ const (
 	scryptLogN    = 16
 	scryptMaxLogN = 20
 	scryptR       = 8
+	// generatedLogN is for generated passphrases. Their 130 random bits need no stretching, and
+	// 1 MiB keeps the default backups from raising the memory of all servers at once.
+	generatedLogN = 10
 )
 
 // Encryption says how the key of a sealed backup follows from its
@@ -35,8 +38,11 @@ type Encryption struct {
 	Salt []byte `json:"salt"`
 }
 
-func newEncryption() *Encryption {
+func newEncryption(passphrase []byte) *Encryption {
 	e := &Encryption{KDF: "scrypt", LogN: scryptLogN, R: scryptR, P: 1, Salt: make([]byte, 32)}
+	if generated.Match(passphrase) {
+		e.LogN = generatedLogN
+	}
 	_, _ = rand.Read(e.Salt) // never fails: crypto/rand ends the process instead
 	return e
 }

@@ -34,6 +34,8 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 		return &wire.Response{NotLeader: true} // still starting
 	case f.gate.Handles(req):
 		return f.gate.HandleForwarded(ctx, req)
+	case req.Path == backup.PathSchedule:
+		return srv.backupService.HandleForwarded(ctx, req)
 	default:
 		return f.api.HandleForwarded(ctx, req)
 	}
@@ -65,6 +67,9 @@ func (srv *instance) startAPI() (err error) {
 		return err
 	}
 	srv.startFaults(cfg.Streams)
+	if err := srv.newBackups(); err != nil {
+		return err
+	}
 	cfg.Paths = srv.rbacPaths()
 	if srv.frontProxy, err = srv.home.CA.FrontProxy(); err != nil {
 		return err
@@ -77,8 +82,8 @@ func (srv *instance) startAPI() (err error) {
 	own.Handle("/", srv.node.Handler())
 	srv.gate.Register(own)
 	own.Handle("GET "+repair.Path, srv.repairSource())
-	srv.backups = &backup.Source{CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Admin: srv.isAdmin, Logger: srv.logger.Named("backup")}
-	own.HandleFunc("GET "+backup.Path, srv.api.ExportHandler(srv.serveBackup))
+	srv.backupService.Register(own)
+	own.HandleFunc("GET "+backup.Path, srv.api.ExportHandler(srv.serveExport))
 	own.Handle("POST "+join.PathCredential, srv.gate.CredentialHandler())
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
 	srv.http = &http.Server{

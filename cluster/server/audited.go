@@ -16,7 +16,7 @@ import (
 )
 
 // audited has the audit log tell of the cluster's own paths, too: who changes its members
-// or keys, who takes a backup, which holds all Secrets, who joins, and who is refused.
+// or keys, who takes a backup, which holds all Secrets, or its passphrase, who joins, and who is refused.
 func (srv *instance) audited(own http.Handler) http.Handler {
 	if srv.audit == nil {
 		return own
@@ -28,7 +28,8 @@ func (srv *instance) audited(own http.Handler) http.Handler {
 		id, known := srv.identify(r)
 		refused := rec.status == http.StatusUnauthorized || rec.status == http.StatusForbidden
 		changes := known && id.Role == pki.RoleAdmin && r.Method != http.MethodGet
-		if !refused && !changes && r.URL.Path != backup.Path && r.URL.Path != wire.PathJoin {
+		reveals := r.URL.Path == backup.Path || r.URL.Path == backup.PathPassphrase || r.URL.Path == backup.PathFile
+		if !refused && !changes && !reveals && r.URL.Path != wire.PathJoin {
 			return
 		}
 		now := srv.now()

@@ -22,6 +22,8 @@ import (
 const (
 	// backupDirFile, in the data directory, holds a backupDirRecord.
 	backupDirFile = "backup-dir.json"
+	// scheduleDirFile is the same for the directory of the cluster's schedule.
+	scheduleDirFile = "backup-target.json"
 	// replacedWarning is how long the server warns of a backup directory that was replaced.
 	replacedWarning = 24 * time.Hour
 )
@@ -38,8 +40,10 @@ type backupDirRecord struct {
 // as the file system that belongs on it, so it also compares the mounts with those that the host
 // declares, and with those of earlier checks. It is safe for concurrent use.
 type backupDir struct {
+	setting  string // what messages call the directory
 	schedule backup.Schedule
-	file     string // of the record
+	write    func() error // tries whether a backup can be written
+	file     string       // of the record
 
 	mu       sync.Mutex // guards what follows, and the file
 	mount    string
@@ -47,37 +51,39 @@ type backupDir struct {
 }
 
 // CheckBackupMount fails if the host declares a file system for dir that is not mounted.
-func CheckBackupMount(dir string) error {
+func CheckBackupMount(dir string) error { return checkMount("--backup-dir", dir) }
+
+func checkMount(setting, dir string) error {
 	table, target, err := locate(dir)
 	if err == nil {
 		err = table.CheckDeclared("/etc", target)
 	}
 	if err != nil {
-		return fmt.Errorf("--backup-dir %s: %w", dir, err)
+		return fmt.Errorf("%s %s: %w", setting, dir, err)
 	}
 	return nil
 }
 
 func (b *backupDir) try(context.Context) (state optional.State, err error) {
 	s := &b.schedule
-	if err := errors.Join(sandboxed("--backup-dir", s.Dir, true), sandboxed("--backup-passphrase-file", s.PassphraseFile, false)); err != nil {
+	if err := errors.Join(sandboxed(b.setting, s.Dir, true), sandboxed("--backup-passphrase-file", s.PassphraseFile, false)); err != nil {
 		return state, err
 	}
 	entries, unreadable := os.ReadDir(s.Dir) // first, because it triggers an automount
 	table, target, err := locate(s.Dir)
-	if err = errors.Join(err, CheckBackupMount(s.Dir)); err != nil {
+	if err = errors.Join(err, checkMount(b.setting, s.Dir)); err != nil {
 		return state, err
 	}
 	before, damaged := b.recorded(target)
 	if before.Mount != "" && table.Missing(target, before.Mount) {
-		return state, fmt.Errorf("--backup-dir %s: nothing is mounted on %s, where the backups were: mount it, or remove %s to use the local disk", s.Dir, before.Mount, b.file)
+		return state, fmt.Errorf("%s %s: nothing is mounted on %s, where the backups were: mount it, or remove %s to use the local disk", b.setting, s.Dir, before.Mount, b.file)
 	}
-	if err := s.Try(); err != nil {
+	if err := b.write(); err != nil {
 		return state, err
 	}
 	var stat syscall.Stat_t
 	if err := errors.Join(unreadable, syscall.Stat(target, &stat)); err != nil {
-		return state, fmt.Errorf("--backup-dir %s: %w", s.Dir, err)
+		return state, fmt.Errorf("%s %s: %w", b.setting, s.Dir, err)
 	}
 	now := backupDirRecord{Dir: target, Mount: table.Point(target), Inode: stat.Ino}
 	now.HasBackups = slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".backup") })
@@ -137,5 +143,11 @@ func (b *backupDir) mountPoint() string {
 }
 
 func newBackupDir(cfg *Config) *backupDir {
-	return &backupDir{schedule: cfg.Backups, file: filepath.Join(cfg.DataDir, backupDirFile)}
+	return &backupDir{setting: "--backup-dir", schedule: cfg.Backups, write: cfg.Backups.Try, file: filepath.Join(cfg.DataDir, backupDirFile)}
+}
+
+// scheduleDir is for the directory of the cluster's schedule.
+func scheduleDir(dataDir, dir string) *backupDir {
+	s := backup.Schedule{Dir: dir}
+	return &backupDir{setting: "the directory", schedule: s, write: s.TryDir, file: filepath.Join(dataDir, scheduleDirFile)}
 }

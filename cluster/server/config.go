@@ -64,6 +64,8 @@ type Config struct {
 	Process fault.Process
 	// NoFaults refuses all faults of drills.
 	NoFaults bool
+	// DefaultBackups gives a cluster that this server bootstraps the default backup schedule.
+	DefaultBackups bool
 
 	CertificateTTL time.Duration // life of certificates; they are renewed at half of it
 	TokenTTL       time.Duration // of join tokens; their files are renewed at half of it

@@ -50,8 +50,8 @@ func (i *inputs) examine(ctx context.Context) []wire.InputDiagnosis {
 	return results
 }
 
-// startInputs watches the inputs of the API.
-func (srv *instance) startInputs() error {
+// registerInputs comes before any input is watched.
+func (srv *instance) registerInputs() error {
 	srv.inputs.usable = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "shepherd_optional_input_usable",
 		Help: "1 if an optional input of this server works, else 0, by its check in sheepctl doctor: backup, audit-log, oidc, api-address or data-dir.",
@@ -59,6 +59,11 @@ func (srv *instance) startInputs() error {
 	if err := srv.registry.Register(srv.inputs.usable); err != nil {
 		return fmt.Errorf("register metrics: %w", err)
 	}
+	return nil
+}
+
+// startInputs watches the inputs of the API.
+func (srv *instance) startInputs() error {
 	if err := sandboxed("--data-dir", srv.cfg.DataDir, true); errors.Is(err, errSandboxed) {
 		srv.watchInput(optional.Config{
 			Check: "data-dir", Subject: "--data-dir", Effect: "this server loses its data at its next restart",

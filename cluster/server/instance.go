@@ -27,7 +27,6 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
-	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -45,13 +44,16 @@ type instance struct {
 	index      *index.Index
 	node       *cluster.Node
 	gate       *join.Gate
-	backups    *backup.Source
-	backupDir  *backupDir
 	inputs     inputs
 	api        *api.Server
 	frontProxy *pki.FrontProxy
 	audit      *audit.Log // nil without one
 	http       *http.Server
+
+	backups       *backup.Source
+	backupService *backup.Service
+	backupKeeper  *backup.Keeper // nil without --backup-interval
+	backupDir     *backupDir
 
 	decoder *resource.Decoder // shared by the API and the controllers
 	address *apiAddress       // nil without --api-address
@@ -108,7 +110,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	if err := srv.openPort(listener); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
-	for _, start := range []func() error{srv.startNode, srv.startAPI, srv.startInputs, srv.startControllers, srv.startBackups, srv.startAPIAddress} {
+	for _, start := range []func() error{srv.registerInputs, srv.startNode, srv.startAPI, srv.startInputs, srv.startControllers, srv.startBackups, srv.startAPIAddress} {
 		if err := start(); err != nil {
 			return nil, err
 		}
@@ -187,6 +189,7 @@ func (srv *instance) startNode() error {
 	cfg.GiveUp = srv.giveUp
 	links := http.NewServeMux()
 	links.Handle("POST "+wire.PathUnplug, srv.faultMachine())
+	links.HandleFunc("GET "+backup.PathReport, srv.serveBackupLink)
 	cfg.LinkHandler = links
 	if srv.cfg.Holder != nil {
 		srv.address = &apiAddress{instance: srv, holder: srv.cfg.Holder, leaving: map[string]time.Time{}}
@@ -215,31 +218,6 @@ func (srv *instance) startControllers() error {
 		return err
 	}
 	srv.controllers.Go(func() { manager.Run(srv.stopCh) })
-	return nil
-}
-
-func (srv *instance) startBackups() error {
-	if srv.cfg.Backups.Interval == 0 {
-		return nil
-	}
-	dir := srv.watchInput(optional.Config{
-		Check: wire.InputBackup, Subject: srv.cfg.Backups.Subject(), Effect: "this server makes no scheduled backups", Try: srv.backupDir.try,
-		Remedy: "restore --backup-dir and --backup-passphrase-file, which needs no restart, or correct these settings; meanwhile run `sheepctl backup save FILE`",
-	})
-	usable := func(ctx context.Context) error {
-		if d := dir.Examine(ctx); d.Failed {
-			return errors.New(d.Message)
-		}
-		return nil
-	}
-	keeper, err := backup.NewKeeper(backup.KeeperConfig{
-		Schedule: srv.cfg.Backups, Source: srv.backups, LeadershipChanged: srv.node.LeadershipChanged, Usable: usable, Repaired: dir.Repaired(),
-		Logger: srv.logger.Named("backup"), Registerer: srv.registry,
-	})
-	if err != nil {
-		return err
-	}
-	srv.loops.Go(func() { keeper.Run(srv.stopCh) })
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/api/access"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
@@ -24,6 +25,7 @@ func (srv *instance) rbacPaths() api.Paths {
 	return api.Paths{
 		wire.PathFaults:    srv.faults.Serve,
 		wire.PathStatus:    get(func(r *http.Request) any { return srv.node.Status(r.Context()) }),
+		backup.PathReport:  func(w http.ResponseWriter, r *http.Request, _ string) { srv.backupService.ServeReport(w, r) },
 		wire.PathDiagnosis: get(func(*http.Request) any { return srv.diagnose() }),
 	}
 }
@@ -36,7 +38,7 @@ func (srv *instance) byRBAC(own http.Handler) http.Handler {
 		switch path := r.URL.Path; {
 		case strings.HasPrefix(path, wire.PathFaults), strings.HasPrefix(path, access.PathTokens):
 			next = srv.api
-		case r.Method == http.MethodGet && (path == wire.PathStatus || path == wire.PathDiagnosis):
+		case r.Method == http.MethodGet && (path == wire.PathStatus || path == wire.PathDiagnosis || path == backup.PathReport):
 			if id, known := srv.identify(r); known && id.Role == pki.RoleUser || !known && r.Header.Get("Authorization") != "" {
 				next = srv.api
 			}

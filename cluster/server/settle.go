@@ -22,6 +22,9 @@ func (srv *instance) settle(ctx context.Context) error {
 	switch {
 	case cfg.Bootstrap:
 		srv.logger.Info("bootstrapping a new cluster", "name", cfg.Name)
+		if err := srv.markNewCluster(); err != nil {
+			return err
+		}
 		return h.Begin(cfg.Name, cfg.Advertise, cfg.Wall())
 	case len(cfg.Join) == 1 && cfg.Join[0] == cfg.Advertise:
 		return fmt.Errorf("cannot join %s: this server itself has that address; name a server that is already in the cluster, or create "+

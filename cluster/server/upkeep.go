@@ -51,7 +51,9 @@ func (srv *instance) upkeep() {
 		err := srv.upkeepOnce(ctx, begun)
 		switch {
 		case err == nil:
-			srv.ready.Store(true)
+			if !srv.ready.Swap(true) {
+				srv.loops.Go(srv.followBackupSchedule)
+			}
 			wait, failing = upkeepInterval, trouble{}
 		case ctx.Err() != nil:
 			return
@@ -192,6 +194,11 @@ func (srv *instance) upkeepOnce(ctx context.Context, begun time.Time) error {
 	}
 	if !knowsTime {
 		return errNoTime
+	}
+	if !srv.ready.Load() {
+		if err := srv.beginBackupSchedule(ctx); err != nil {
+			return err
+		}
 	}
 	if srv.gate.TokensGood() {
 		return nil

@@ -24,9 +24,9 @@ func Measure(dir string) (m Measurement, err error) {
 		return m, err
 	}
 	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
-	var fs unix.Statfs_t
-	if err := unix.Fstatfs(int(f.Fd()), &fs); err != nil {
-		return m, &os.PathError{Op: "statfs", Path: dir, Err: err}
+	free, err := FreeBytes(dir)
+	if err != nil {
+		return m, err
 	}
 	page := make([]byte, 4096)
 	rand.Read(page) // some file systems do not store zeros
@@ -42,5 +42,14 @@ func Measure(dir string) (m Measurement, err error) {
 		times = append(times, time.Since(start))
 	}
 	slices.Sort(times)
-	return Measurement{times[len(times)/2], times[len(times)-1], fs.Bavail * uint64(fs.Bsize)}, nil
+	return Measurement{times[len(times)/2], times[len(times)-1], free}, nil
+}
+
+// FreeBytes returns the space that an unprivileged process may still use on the file system of dir.
+func FreeBytes(dir string) (uint64, error) {
+	var fs unix.Statfs_t
+	if err := unix.Statfs(dir, &fs); err != nil {
+		return 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	return fs.Bavail * uint64(fs.Bsize), nil
 }

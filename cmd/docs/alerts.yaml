@@ -72,17 +72,17 @@ groups:
     annotations:
       summary: Server {{ $labels.instance }} is near its connection limit. Raise the open file limit or --max-clients.
   - alert: ShepherdBackupFailed
-    expr: increase(shepherd_backups_total{result="failed"}[10m]) > 0
+    expr: max by (kind) (shepherd_backup_target_failing) == 1
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: Scheduled backups fail on {{ $labels.instance }}. Check its log and --backup-dir.
+      summary: Scheduled backups of the kind {{ $labels.kind }} fail. Run sheepctl backup schedule for the cause.
   - alert: ShepherdBackupTooOld
-    expr: time() - max(shepherd_backup_last_success_timestamp_seconds) > 12 * 3600
+    expr: max by (kind) (shepherd_backup_target_overdue) == 1
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: The last scheduled backup is too old. Check the backup settings on all servers.
+      summary: Two scheduled backups of the kind {{ $labels.kind }} were missed. Run sheepctl backup schedule for the cause.
   - alert: ShepherdOptionalInputUnusable
     expr: shepherd_optional_input_usable == 0
     for: 5m

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"sort"
+	"strings"
 	"syscall"
 	"text/tabwriter"
 	"time"
@@ -24,14 +25,15 @@ import (
 func newBackupCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "backup",
-		Short: "Save, inspect and restore backups of the whole cluster",
-		Long: "Save, inspect and restore backups of the whole cluster. A backup is one file with everything\n" +
+		Short: "Schedule, save, verify and restore backups of the whole cluster",
+		Long: "Schedule, save, verify and restore backups of the whole cluster. A backup is one file with everything\n" +
 			"that a blank machine needs: all objects, the cluster's CA with its key, and the join tokens' records.\n" +
 			"Anyone with the file, and its passphrase if it is encrypted, has administrator access to the cluster.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.AddCommand(newBackupSave(c, streams), newBackupInspect(streams), newBackupRestore(streams))
+	root.AddCommand(newBackupSchedule(c, streams), newBackupNow(c, streams), newBackupPassphrase(c, streams), newBackupList(c, streams),
+		newBackupSave(c, streams), newBackupVerify(c, streams), newBackupInspect(c, streams), newBackupRestore(c, streams))
 	return root
 }
 
@@ -77,35 +79,35 @@ func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 	return cmd
 }
 
-func newBackupInspect(streams genericiooptions.IOStreams) *cobra.Command {
-	var pass passphrase
+func newBackupInspect(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	var source backupSource
 	cmd := &cobra.Command{
-		Use:   "inspect FILE",
-		Short: "Verify a backup and show its contents",
+		Use:   "inspect BACKUP",
+		Short: "Check the checksums of a backup and show its contents",
 		Long: "Verify every checksum of a backup and summarize it. Without the passphrase of an encrypted one\n" +
-			"only its outer checksum and its header are checked. It needs no cluster.",
+			"only its outer checksum and its header are checked." + backupRefHelp,
 		Example: "  sheepctl backup inspect cluster.backup --passphrase-file pass",
 		Args:    exactly(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			h, err := backup.ReadHeader(args[0])
+		RunE: func(cmd *cobra.Command, args []string) error {
+			f, err := source.fetchFile(cmd.Context(), c, streams, args[0])
 			if err != nil {
 				return err
 			}
+			defer f.remove()
 			var b *backup.Backup
-			secret, err := pass.readFor(h, streams)
-			switch {
+			switch err := source.readPassphrase(cmd.Context(), c, streams, f); {
 			case errors.Is(err, errNoPassphrase): // the header is worth showing
 			case err != nil:
 				return err
 			default:
-				if b, err = secret.Open(args[0]); err != nil {
+				if b, err = f.open(); err != nil {
 					return err
 				}
 			}
-			return printBackup(streams.Out, h, b)
+			return printBackup(streams.Out, f.header, b)
 		},
 	}
-	pass.flags(cmd)
+	source.flags(cmd)
 	return cmd
 }
 
@@ -144,8 +146,8 @@ func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
 	return t.Flush()
 }
 
-func newBackupRestore(streams genericiooptions.IOStreams) *cobra.Command {
-	var pass passphrase
+func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	var source backupSource
 	cfg := backup.RestoreConfig{DataDir: os.Getenv("SHEPHERD_DATA_DIR"), Address: "127.0.0.1:9876"}
 	if cfg.DataDir == "" {
 		cfg.DataDir = "/var/lib/shepherd"
@@ -155,7 +157,7 @@ func newBackupRestore(streams genericiooptions.IOStreams) *cobra.Command {
 		cfg.Name = host
 	}
 	cmd := &cobra.Command{
-		Use:   "restore FILE",
+		Use:   "restore BACKUP",
 		Short: "Restore a backup into this machine's empty data directory",
 		Long: "Restore a backup into this machine's empty data directory. Run it on the machine that will be the\n" +
 			"first server; it needs no running cluster. Then:\n\n" +
@@ -164,19 +166,16 @@ func newBackupRestore(streams genericiooptions.IOStreams) *cobra.Command {
 			"  3. sheepctl cluster confirm-restore: until then, agents keep pods that are not in the backup\n\n" +
 			"The old servers must not come back with their data: stop them first. Existing agents, tokens and\n" +
 			"kubeconfigs stay valid. Each restore begins a new restore epoch, in which every resourceVersion\n" +
-			"exceeds all earlier ones. A corrupt backup or a wrong passphrase changes nothing.",
+			"exceeds all earlier ones. A corrupt backup or a wrong passphrase changes nothing." + backupRefHelp,
 		Example: "  sheepctl backup restore cluster.backup --passphrase-file pass --data-dir /var/lib/shepherd --name s1",
 		Args:    exactly(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			h, err := backup.ReadHeader(args[0])
+		RunE: func(cmd *cobra.Command, args []string) error {
+			f, err := source.fetch(cmd.Context(), c, streams, args[0])
 			if err != nil {
 				return err
 			}
-			secret, err := pass.readFor(h, streams)
-			if err != nil {
-				return err
-			}
-			b, err := secret.Open(args[0])
+			defer f.remove()
+			b, err := f.open()
 			if err != nil {
 				return err
 			}
@@ -192,15 +191,16 @@ func newBackupRestore(streams genericiooptions.IOStreams) *cobra.Command {
 			}
 			_, err = fmt.Fprintf(streams.Out, "Restored %d objects of cluster %s, saved %s, as server %s in restore epoch %d, revision %d.\n"+
 				"Next: start it with `shepherd --mode server --name %s --data-dir %s`, let the others join, then run `sheepctl cluster confirm-restore`.\n",
-				objects, h.ClusterID, h.Created.Format(time.RFC3339), done.ServerID, done.Epoch, done.Revision, cfg.Name, cfg.DataDir)
+				objects, b.Header.ClusterID, b.Header.Created.Format(time.RFC3339), done.ServerID, done.Epoch, done.Revision, cfg.Name, cfg.DataDir)
 			return err
 		},
 	}
-	pass.flags(cmd)
+	source.flags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&cfg.DataDir, "data-dir", cfg.DataDir, "The server's data directory, which must hold no server yet")
 	f.StringVar(&cfg.Name, "name", cfg.Name, "The server's name")
 	f.StringVar(&cfg.Address, "advertise", cfg.Address, "Advertised HOST:PORT of the server; it is updated when the server starts")
+	f.StringSliceVar(&cfg.ReleaseNodes, "release-nodes", nil, "Nodes whose names blank machines may take; the Nodes and their pods stay")
 	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The new restore epoch, above that of the backup (default: derived from the clock, so that no two restores share one)")
 	return cmd
 }
@@ -211,6 +211,11 @@ func (c *clients) stream(ctx context.Context, path string, read func(io.Reader) 
 	if err != nil {
 		return err
 	}
+	return streamFrom(ctx, config, path, read)
+}
+
+// streamFrom is stream for one configuration. The path may have a query.
+func streamFrom(ctx context.Context, config *rest.Config, path string, read func(io.Reader) error) error {
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return err
@@ -219,7 +224,10 @@ func (c *clients) stream(ctx context.Context, path string, read func(io.Reader) 
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, base.JoinPath(path).String(), nil)
+	path, query, _ := strings.Cut(path, "?")
+	target := base.JoinPath(path)
+	target.RawQuery = query
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
 	if err != nil {
 		return err
 	}

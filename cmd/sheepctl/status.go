@@ -20,7 +20,7 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show members, leader, health, and which server reaches which",
-		Long: "Show members, leader, term, indexes, health, nodes, and which server reaches which. All servers are\n" +
+		Long: "Show members, leader, term, indexes, health, nodes, backups, and which server reaches which. All servers are\n" +
 			"queried. Leader and term are from the best-informed one, or from the one that --server names.\n" +
 			"It lists work that waits for you, such as a restore to confirm.\n" +
 			"Without a leader it says what to do. The exit code is 0 when there is a leader, else 1.\n" +
@@ -44,6 +44,9 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 				if status.Pending, err = cluster.Pending(cmd.Context(), status); err != nil {
 					status.Warnings = append(status.Warnings, "pending work is unknown: "+err.Error())
 				}
+			}
+			if status.Backups, err = cluster.Backups(cmd.Context(), status); err != nil {
+				status.Warnings = append(status.Warnings, "the state of the backups is unknown: "+err.Error())
 			}
 			if output == "json" {
 				err = printJSON(streams.Out, status)
@@ -84,6 +87,10 @@ func printStatus(w io.Writer, s *survey.Result) error {
 	fmt.Fprintln(w)
 	if s.Nodes != nil {
 		fmt.Fprintln(w, "Nodes:", s.Nodes)
+	}
+	if s.Backups != nil {
+		fmt.Fprintln(w, "Backups:", s.Backups.Summary)
+		printBackupProblems(w, s.Backups.Problems)
 	}
 	if s.Message != "" {
 		fmt.Fprintln(w, s.Message)

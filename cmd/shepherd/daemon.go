@@ -89,6 +89,7 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
 		Settings: s.sharedValues(), Logger: logger,
 	}
+	cfg.DefaultBackups = !s.isSet("backup-interval") || s.backups.Interval > 0
 	if !s.isSet("max-clients") {
 		cfg.Port.MaxClients = min(cfg.Port.MaxClients, s.memory.connections())
 	}

@@ -38,7 +38,8 @@ var allowed = map[string][]string{
 	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                 // the last two in tests alone
 	"cluster/storage":                    {},
 	"cluster/join":                       {"fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
-	"cluster/backup":                     {"fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
+	"cluster/backup/internal/bucket":     {},
+	"cluster/backup":                     {"cluster/backup/internal/bucket", "cluster/port", "fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/pki/pkitest":                {"cluster/pki"},
 	"cluster/server":                     {"fsm", "cluster/...", "api/...", "controllers/..."},
 	"cluster/server/...":                 {"fsm", "api/wire", "cluster"},

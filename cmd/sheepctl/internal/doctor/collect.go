@@ -53,6 +53,7 @@ type evidence struct {
 	attachments    storagev1.VolumeAttachmentList
 	attachmentsErr error
 	sites          sites
+	schedule       schedule
 	workloads      *workloads.Report
 	workloadsErr   error
 }
@@ -83,6 +84,7 @@ func Examine(ctx context.Context, cluster survey.Cluster, progress io.Writer) *f
 	fmt.Fprintln(progress, "examining the servers")
 	if e.status, e.statusErr = cluster.Ask(ctx); e.statusErr == nil {
 		e.askServers(ctx, cluster)
+		e.schedule.ask(ctx, e.servers)
 		e.askWorkloads(ctx, cluster, progress)
 	}
 	// Prefer a server with a diagnosis: older ones do not pass that request on to nodes.

@@ -108,8 +108,11 @@ func (v *verdict) backups() {
 		}
 		interval, scheduled, downloaded = max(interval, b.Interval), later(scheduled, b.Scheduled), later(downloaded, b.Downloaded)
 	}
+	if v.backupSchedule(v.clusterTime().Sub(downloaded) <= manualBackupAge) && interval == 0 {
+		return
+	}
 	last, limit, kind, status := downloaded, manualBackupAge, "downloaded", finding.Warning
-	remedy := "run `sheepctl backup save FILE`, and set --backup-interval, --backup-dir and --backup-passphrase-file on all servers"
+	remedy := "turn scheduled backups on with `sheepctl backup schedule --interval 6h`, or run `sheepctl backup save FILE`"
 	if interval > 0 {
 		last, limit, kind, status = scheduled, 2*interval+time.Minute, "scheduled", finding.Failed
 		remedy = "the leader's log says why scheduled backups fail; meanwhile run `sheepctl backup save FILE`"
@@ -127,8 +130,12 @@ func (v *verdict) backups() {
 	default:
 		c.Add(status, text, remedy)
 	}
+	if interval == 0 && age <= limit && v.schedule.report != nil {
+		c.Add(finding.Warning, "the cluster makes no scheduled backups", "turn them on with `sheepctl backup schedule --interval 6h`")
+	}
 	if interval > 0 && len(unscheduled) > 0 {
-		c.Add(finding.Warning, "no backups are made while one of these leads: "+some(unscheduled), "set --backup-interval on all servers")
+		c.Add(finding.Warning, "no backups go to --backup-dir while one of these leads: "+some(unscheduled),
+			"replace the servers' backup settings by `sheepctl backup schedule --to DIR`, which all servers follow")
 	}
 	v.backupMounts()
 }

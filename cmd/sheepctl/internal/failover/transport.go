@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 )
 
 // localPaths are about the server that is asked, and work without a leader.
-var localPaths = []string{"/readyz", "/livez", "/healthz", "/metrics", "/version", wire.PathStatus, wire.PathMeet}
+var localPaths = []string{"/readyz", "/livez", "/healthz", "/metrics", "/version", wire.PathStatus, wire.PathMeet, backup.PathReport, backup.PathPassphrase}
 
 // Wrap is for rest.Config.Wrap. A write, or the start of a command in a pod, goes to a
 // second server only if the first one cannot have acted on it: there was no connection,

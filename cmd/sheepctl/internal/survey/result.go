@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
@@ -21,6 +22,8 @@ type Result struct {
 	Nodes *Nodes `json:"nodes,omitempty"`
 	// Pending is too; see Cluster.Pending.
 	Pending []pending.Task `json:"pending,omitempty"`
+	// So is Backups; see Cluster.Backups.
+	Backups *backup.Report `json:"backups,omitempty"`
 }
 
 // Server is what one member told this client.

@@ -1,0 +1,216 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+const (
+	// askTimeout limits the wait for another server's part, in addition to its listings.
+	askTimeout = 3 * time.Second
+	maxPart    = 8 << 20
+)
+
+var errEarlierRelease = errors.New("it runs an earlier release")
+
+// part is what one server contributes to a Report.
+type part struct {
+	Revision uint64    `json:"revision"` // of the schedule that it follows
+	Targets  []Target  `json:"targets"`
+	Backups  []Entry   `json:"backups"`
+	Problems []Problem `json:"problems"`
+}
+
+func (s *Service) keepers() []*Keeper { return s.keepersIn(s.current.Load()) }
+
+func (s *Service) keepersIn(set *keeperSet) []*Keeper {
+	if s.cfg.Flags == nil {
+		return set.keepers
+	}
+	return append(slices.Clone(set.keepers), s.cfg.Flags)
+}
+
+// summary is this server's part without any I/O.
+func (s *Service) summary() part {
+	set := s.current.Load()
+	p := part{Revision: set.revision}
+	if set.err != nil {
+		p.Problems = []Problem{{Failed: true, Subject: "server/" + s.cfg.Source.Name, Message: set.err.Error(), Remedy: "upgrade the server, or correct `sheepctl backup schedule`"}}
+	}
+	for _, k := range s.keepersIn(set) {
+		if k.active() {
+			p.Targets = append(p.Targets, k.describe())
+		}
+	}
+	return p
+}
+
+// part adds the backups in this server's directories, if they are wanted. The server that makes
+// the report lists S3.
+func (s *Service) part(ctx context.Context, backups bool) part {
+	p := s.summary()
+	if backups {
+		listed := s.list(ctx, func(k *Keeper) bool { return k.kind != KindS3 })
+		p.Backups, p.Problems = listed.Backups, append(p.Problems, listed.Problems...)
+	}
+	return p
+}
+
+func (s *Service) list(ctx context.Context, wanted func(*Keeper) bool) (p part) {
+	var mu sync.Mutex
+	var listings sync.WaitGroup
+	for _, k := range s.keepers() {
+		if !wanted(k) {
+			continue
+		}
+		listings.Go(func() {
+			entries, err := k.entries(ctx)
+			mu.Lock()
+			defer mu.Unlock()
+			if p.Backups = append(p.Backups, entries...); err != nil {
+				p.Problems = append(p.Problems, Problem{Subject: "server/" + s.cfg.Source.Name, Message: "the list lacks " + k.location() + ": " + oneLine(err), Remedy: remedies[k.kind]})
+			}
+		})
+	}
+	listings.Wait()
+	return p
+}
+
+// report asks all servers. It needs no leader.
+func (s *Service) report(ctx context.Context, backups bool) *Report {
+	p, _ := readPolicy(s.cfg.Source.Store.View()) // this server's part tells of an error
+	r := &Report{ClusterID: s.cfg.Source.CA.ClusterID(), Schedule: p.describe(), Targets: []Target{}, Backups: []Entry{}, Problems: []Problem{}}
+	servers := s.cfg.Node.Servers()
+	slices.SortFunc(servers, func(a, b wire.Server) int { return cmp.Compare(a.Name, b.Name) })
+	parts, errs := make([]part, len(servers)), make([]error, len(servers))
+	var inS3 part
+	var asking sync.WaitGroup
+	for i, server := range servers {
+		asking.Go(func() { parts[i], errs[i] = s.ask(ctx, server, backups) })
+	}
+	if backups {
+		inS3 = s.list(ctx, func(k *Keeper) bool { return k.kind == KindS3 })
+	}
+	asking.Wait()
+	for i, server := range servers {
+		switch {
+		case errs[i] == nil:
+			r.Pending = r.Pending || parts[i].Revision < p.revision
+			r.add(parts[i])
+		case !errors.Is(errs[i], errEarlierRelease):
+			r.Silent = append(r.Silent, server.Name)
+		case p.Interval > 0:
+			r.Problems = append(r.Problems, Problem{Subject: "server/" + server.Name, Message: "it runs an earlier release, which ignores the cluster's backup schedule", Remedy: "finish the upgrade"})
+		}
+	}
+	r.add(inS3)
+	sortEntries(r.Backups)
+	r.Pending = p.Interval > 0 && (r.Pending || r.awaitsBackup())
+	r.Now = s.cfg.Node.Now().UTC()
+	r.judge()
+	return r
+}
+
+func (r *Report) add(p part) {
+	r.Targets, r.Problems = append(r.Targets, p.Targets...), append(r.Problems, p.Problems...)
+	type file struct{ kind, name string }
+	shared := map[file]bool{} // each server lists a mount that they share
+	for _, e := range r.Backups {
+		shared[file{e.Kind, e.Name}] = e.Kind != KindLocal
+	}
+	for _, e := range p.Backups {
+		if !shared[file{e.Kind, e.Name}] {
+			r.Backups = append(r.Backups, e)
+		}
+	}
+}
+
+func (r *Report) awaitsBackup() bool {
+	remote := r.Schedule.Target == ""
+	for _, t := range r.Targets {
+		if t.Kind != KindFlags && t.Error == "" && t.Revision < r.Schedule.Revision {
+			return true
+		}
+		remote = remote || t.Kind == KindS3 || t.Kind == KindDirectory
+	}
+	return !remote
+}
+
+func (s *Service) ask(ctx context.Context, server wire.Server, backups bool) (p part, err error) {
+	if server.ID == s.cfg.Node.ID() {
+		return s.part(ctx, backups), nil
+	}
+	if slices.ContainsFunc(s.cfg.Node.Unheard(), func(lost wire.Server) bool { return lost.ID == server.ID }) {
+		return p, errors.New("it is unreachable")
+	}
+	timeout := askTimeout
+	if backups {
+		timeout += listTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%s%s?summary=%t", server.Address, PathReport, !backups), nil)
+	if err != nil {
+		return p, err
+	}
+	resp, err := s.cfg.Node.LinkTransport().RoundTrip(req)
+	if err != nil {
+		return p, err
+	}
+	defer resp.Body.Close()
+	switch resp.StatusCode {
+	case http.StatusOK:
+		err = json.NewDecoder(io.LimitReader(resp.Body, maxPart)).Decode(&p)
+	case http.StatusNotFound:
+		err = errEarlierRelease
+	default:
+		err = errors.New(resp.Status)
+	}
+	return p, err
+}
+
+func (k *Keeper) location() string {
+	if k.kind == KindS3 {
+		return k.target.String()
+	}
+	return k.cfg.Source.Name + ":" + k.target.String()
+}
+
+func (k *Keeper) describe() Target {
+	state := k.update(func(*keeperState) {})
+	last := state.newest.made
+	if last.IsZero() {
+		last = k.since
+	}
+	return Target{
+		Server: k.cfg.Source.Name, Kind: k.kind, Location: k.location(), Newest: state.newest.made, Revision: state.newest.revision,
+		Error: state.failure, Warning: state.warning,
+		Overdue: state.listed && !last.IsZero() && k.cfg.Source.Cluster.Now().Sub(last) > 2*k.cfg.Interval+time.Minute,
+	}
+}
+
+// entries lists this cluster's backups in the target, of all restore epochs.
+func (k *Keeper) entries(ctx context.Context) ([]Entry, error) {
+	saved, err := input.Guarded(ctx, &k.listing, k.target.String(), func() ([]savedBackup, error) { return k.target.list(ctx) })
+	if k.kind == KindLocal && errors.Is(err, fs.ErrNotExist) {
+		err = nil // the first backup makes the directory
+	}
+	saved = slices.DeleteFunc(saved, func(b savedBackup) bool { return b.cluster != k.cfg.Source.CA.ClusterID() })
+	server := k.cfg.Source.Name
+	if k.kind == KindS3 {
+		server = ""
+	}
+	return entriesOf(saved, k.kind, server, k.location()), err
+}

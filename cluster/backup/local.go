@@ -1,0 +1,106 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/cluster/storage"
+)
+
+// Names in a server's data directory.
+const (
+	// LocalDir holds the server's own scheduled backups.
+	LocalDir = "backups"
+	// PassphraseFile opens them when no server runs. It is outside LocalDir, so that a copy of
+	// that directory reveals nothing.
+	PassphraseFile = "backup-passphrase"
+)
+
+// Local backups share their disk with the Raft log, and all servers make them alike. These limits
+// keep them from filling it.
+const (
+	// localShare is the divisor for the space that backups may keep: a tenth of what would be free without them.
+	localShare = 10
+	// A new backup must leave minFree and the size of snapshotReserve more backups, for the log and its snapshots.
+	minFree         = 512 << 20
+	snapshotReserve = 3
+)
+
+// localDisk is the data directory as a place for backups.
+type localDisk struct {
+	dataDir string
+	free    func(dir string) (uint64, error)
+}
+
+func (l localDisk) target() dirTarget {
+	return dirTarget{dir: filepath.Join(l.dataDir, LocalDir), admit: l.admit}
+}
+
+func (l localDisk) admit(_ context.Context, size int64) error {
+	free, err := l.free(l.dataDir)
+	if need := uint64(minFree + (1+snapshotReserve)*size); err == nil && free < need {
+		err = fmt.Errorf("the disk of %s has %s free, and a backup of %s needs %s so that the Raft log keeps enough space",
+			l.dataDir, humanize.IBytes(free), humanize.IBytes(uint64(size)), humanize.IBytes(need))
+	}
+	return err
+}
+
+// prepare makes the directory, and stores the passphrases before anything is encrypted with them.
+// Those that the file already has stay: older backups on this disk may need them.
+func (l localDisk) prepare(p *policy) error {
+	dir, file := l.target().dir, filepath.Join(l.dataDir, PassphraseFile)
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return storage.Explain("create", dir, err)
+	}
+	if err := l.removeBegun(); err != nil {
+		return err
+	}
+	before, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return storage.Explain("read", file, err)
+	}
+	old := ParsePassphrase(before)
+	text := passphraseText(p.Passphrase, p.Earlier, []string{string(old.Secret)}, old.earlier)
+	if bytes.Equal(text, before) {
+		return nil
+	}
+	if err := atomicfile.Save(file, text, 0o600); err != nil {
+		return storage.Explain("write", file, err)
+	}
+	return nil
+}
+
+// removeBegun removes what a killed server left. No other process writes here.
+func (l localDisk) removeBegun() error {
+	t := l.target()
+	saved, err := t.list(context.Background())
+	for _, b := range saved {
+		if b.begun {
+			err = errors.Join(err, t.remove(context.Background(), b.name))
+		}
+	}
+	return err
+}
+
+// overShare names the oldest of the backups that must go for the rest to fit their share of the
+// disk. It never names latest.
+func overShare(latest savedBackup, kept []savedBackup, free uint64) (names []string) {
+	others := newestOthers(latest, kept)
+	used := latest.size
+	for _, b := range others {
+		used += b.size
+	}
+	share := (int64(free) + used) / localShare
+	for i := len(others) - 1; i >= 0 && used > share; i-- {
+		names, used = append(names, others[i].name), used-others[i].size
+	}
+	return names
+}

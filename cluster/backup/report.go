@@ -1,0 +1,164 @@
+package backup
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/duration"
+)
+
+// The kinds of targets.
+const (
+	KindLocal     = "local"      // a server's data directory
+	KindS3        = "s3"         // the S3 target of the cluster's schedule
+	KindDirectory = "directory"  // the directory of the cluster's schedule
+	KindFlags     = "backup-dir" // the directory of a server's own settings
+)
+
+// Report is the state of a cluster's scheduled backups.
+type Report struct {
+	ClusterID string       `json:"clusterID"`
+	Now       time.Time    `json:"now"` // the cluster time
+	Summary   string       `json:"summary"`
+	Schedule  ScheduleInfo `json:"schedule"`
+	Targets   []Target     `json:"targets"`
+	Backups   []Entry      `json:"backups"` // the newest first
+	Problems  []Problem    `json:"problems"`
+	// Silent names the servers that did not respond.
+	Silent []string `json:"silent,omitempty"`
+	// Pending says that the backups after the schedule's last change have neither been saved nor failed yet.
+	Pending bool `json:"pending,omitempty"`
+}
+
+// ScheduleInfo is the cluster's schedule without its secrets.
+type ScheduleInfo struct {
+	Interval time.Duration `json:"intervalNanos"` // 0: off
+	Keep     int           `json:"keep"`
+	Target   string        `json:"target,omitempty"` // an s3:// URL or a directory, in addition to the servers' disks
+	Endpoint string        `json:"endpoint,omitempty"`
+	Region   string        `json:"region,omitempty"`
+	Revision uint64        `json:"revision"` // of its last change; 0 if the cluster never had one
+}
+
+// String describes the interval and the retention.
+func (s ScheduleInfo) String() string {
+	if s.Interval == 0 {
+		return "off"
+	}
+	interval := s.Interval.String()
+	if strings.HasSuffix(interval, "m0s") {
+		interval = strings.Replace(strings.TrimSuffix(interval, "0s"), "h0m", "h", 1)
+	}
+	return fmt.Sprintf("every %s, keep %d", interval, s.Keep)
+}
+
+// Target is the state of a place for backups, from the server that writes to it.
+type Target struct {
+	Server   string    `json:"server"`
+	Kind     string    `json:"kind"`
+	Location string    `json:"location"`
+	Newest   time.Time `json:"newest,omitzero"` // of its intact backups
+	Revision uint64    `json:"revision,omitempty"`
+	Error    string    `json:"error,omitempty"` // of the last attempt
+	Warning  string    `json:"warning,omitempty"`
+	Overdue  bool      `json:"overdue"` // two backups were missed
+}
+
+// Entry is a scheduled backup, as its name describes it.
+type Entry struct {
+	Name     string    `json:"name"`
+	Cluster  string    `json:"cluster"`
+	Created  time.Time `json:"created"`
+	Revision uint64    `json:"revision"`
+	Bytes    int64     `json:"bytes"`
+	Kind     string    `json:"kind"`
+	Server   string    `json:"server,omitempty"` // that can read it; any, if empty
+	Location string    `json:"location"`
+}
+
+// Problem is a warning, or a failure.
+type Problem struct {
+	Failed  bool   `json:"failed"`
+	Subject string `json:"subject"`
+	Kind    string `json:"kind,omitempty"` // of the target, if it is about one
+	Message string `json:"message"`
+	Remedy  string `json:"remedy"`
+}
+
+func entriesOf(saved []savedBackup, kind, server, location string) []Entry {
+	entries := []Entry{}
+	for _, b := range saved {
+		if !b.begun {
+			entries = append(entries, Entry{Name: b.name, Cluster: b.cluster, Created: b.made, Revision: b.revision, Bytes: b.size, Kind: kind, Server: server, Location: location})
+		}
+	}
+	sortEntries(entries)
+	return entries
+}
+
+// sortEntries orders by revision within a cluster, because a clock may have been wrong.
+func sortEntries(entries []Entry) {
+	slices.SortStableFunc(entries, func(a, b Entry) int {
+		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(b.Revision, a.Revision), b.Created.Compare(a.Created), cmp.Compare(a.Location, b.Location))
+	})
+}
+
+// remedies are for a target that fails, by its kind.
+var remedies = map[string]string{
+	KindLocal:     "free some space on the disk of --data-dir, or correct the cause; the server retries every minute",
+	KindS3:        "repair the S3 server, or change the target, its keys or --keep with `sheepctl backup schedule`; the leader retries every minute",
+	KindDirectory: "make the directory writable on all servers, or change the target with `sheepctl backup schedule --to`; the leader retries every minute",
+	KindFlags:     "check --backup-dir and --backup-passphrase-file; meanwhile run `sheepctl backup save FILE`",
+}
+
+// judge fills in the summary, and the problems of the targets.
+func (r *Report) judge() {
+	var newest, newestRemote time.Time
+	for _, t := range r.Targets {
+		last := "it has none yet"
+		if !t.Newest.IsZero() {
+			last = "its newest is " + r.age(t.Newest) + " old"
+		}
+		p := Problem{Failed: true, Subject: "server/" + t.Server, Kind: t.Kind, Remedy: remedies[t.Kind]}
+		switch {
+		case t.Error != "":
+			p.Message = fmt.Sprintf("backups to %s fail: %s", t.Location, t.Error)
+		case t.Overdue:
+			p.Message = fmt.Sprintf("backups to %s are overdue, and %s", t.Location, last)
+			p.Remedy = "the target may be too slow for the interval: see the log of " + t.Server
+		case t.Warning != "":
+			p.Failed, p.Message = false, t.Location+": "+t.Warning
+			p.Remedy = "make space or correct the permissions there, or keep fewer with `sheepctl backup schedule --keep N`"
+		}
+		if p.Message != "" {
+			r.Problems = append(r.Problems, p)
+		}
+		if t.Newest.After(newest) {
+			newest = t.Newest
+		}
+		if t.Kind == KindS3 || t.Kind == KindDirectory {
+			newestRemote = t.Newest
+		}
+	}
+	switch {
+	case r.Schedule.Interval == 0 && len(r.Targets) == 0:
+		r.Summary = "off; turn them on with `sheepctl backup schedule --interval 6h`"
+		return
+	case r.Schedule.Interval == 0:
+		r.Summary = "only to --backup-dir"
+	case r.Schedule.Target != "":
+		r.Summary, newest = fmt.Sprintf("%s, on the servers and in %s", r.Schedule, r.Schedule.Target), newestRemote
+	default:
+		r.Summary = r.Schedule.String() + ", on the servers"
+	}
+	if newest.IsZero() {
+		r.Summary += "; none is known yet"
+	} else {
+		r.Summary += "; the newest is " + r.age(newest) + " old"
+	}
+}
+
+func (r *Report) age(t time.Time) string { return duration.HumanDuration(max(0, r.Now.Sub(t))) }

@@ -1,0 +1,150 @@
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
+)
+
+// S3 names a prefix in an S3-compatible store, or one backup there, and how to reach it.
+type S3 struct {
+	URL      string `json:"url"` // s3://BUCKET/PREFIX
+	Endpoint string `json:"endpoint"`
+	Region   string `json:"region,omitempty"`
+	CA       string `json:"ca,omitempty"` // PEM certificates
+
+	AccessKey string `json:"accessKey"`
+	SecretKey string `json:"secretKey"`
+	// SessionToken is for List and Fetch. A schedule takes none, because it would expire.
+	SessionToken string `json:"-"`
+}
+
+// IsS3 reports whether a user means an s3:// URL.
+func IsS3(ref string) bool { return strings.HasPrefix(ref, "s3://") }
+
+func (s S3) target() (s3Target, error) {
+	b, err := bucket.New(bucket.Config(s))
+	return s3Target{b}, err
+}
+
+// List returns the backups of all clusters below the prefix, the newest first. It needs no cluster.
+func (s S3) List(ctx context.Context) ([]Entry, error) {
+	t, err := s.target()
+	if err != nil {
+		return nil, err
+	}
+	saved, err := t.list(ctx)
+	return entriesOf(saved, KindS3, "", t.String()), err
+}
+
+// Fetch copies the backup that the URL names, or the newest one below its prefix, and returns
+// that backup's URL. It needs no cluster.
+func (s S3) Fetch(ctx context.Context, w io.Writer) (string, error) {
+	name := path.Base(s.URL)
+	if strings.HasSuffix(s.URL, ".backup") && strings.Count(s.URL, "/") > 2 {
+		s.URL = strings.TrimSuffix(s.URL, name)
+	} else {
+		var err error
+		if name, err = s.newest(ctx); err != nil {
+			return "", err
+		}
+	}
+	t, err := s.target()
+	if err != nil {
+		return "", err
+	}
+	return t.String() + "/" + name, copyFrom(ctx, t, name, w)
+}
+
+func (s S3) newest(ctx context.Context) (string, error) {
+	entries, err := s.List(ctx)
+	switch {
+	case err != nil:
+		return "", err
+	case len(entries) == 0:
+		return "", fmt.Errorf("there is no backup directly in %s: check the prefix", s.URL)
+	case slices.ContainsFunc(entries, func(e Entry) bool { return e.Cluster != entries[0].Cluster }):
+		return "", fmt.Errorf("%s holds the backups of several clusters: add the name of one from `sheepctl backup list %[1]s`", s.URL)
+	}
+	return entries[0].Name, nil
+}
+
+// s3Target keeps backups in a bucket. An upload needs no space on the server's disk.
+type s3Target struct{ *bucket.Bucket }
+
+func (t s3Target) list(ctx context.Context) (saved []savedBackup, err error) {
+	objects, err := t.List(ctx, namePrefix)
+	for _, o := range objects {
+		if b, ok := parseName(o.Name); ok {
+			b.size = o.Size
+			saved = append(saved, b)
+		}
+	}
+	return saved, err
+}
+
+func (t s3Target) open(ctx context.Context, name string) (io.ReadCloser, error) {
+	return t.Get(ctx, name)
+}
+
+func (t s3Target) remove(ctx context.Context, name string) error { return t.Delete(ctx, name) }
+
+func (t s3Target) save(ctx context.Context, c *content) error {
+	if len(c.passphrase) == 0 {
+		return errors.New("a backup is never sent to S3 unencrypted")
+	}
+	if err := t.put(ctx, c); err != nil {
+		return err
+	}
+	if err := t.check(ctx, c); err != nil {
+		return errors.Join(err, t.Delete(ctx, c.name))
+	}
+	return nil
+}
+
+func (t s3Target) put(ctx context.Context, c *content) error {
+	r, w := io.Pipe()
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		w.CloseWithError(c.write(w))
+	}()
+	err := t.Put(ctx, c.name, r, c.size, c.md5, c.sha256)
+	r.CloseWithError(io.ErrClosedPipe)
+	<-written
+	return err
+}
+
+func (t s3Target) check(ctx context.Context, c *content) error {
+	r, err := t.Get(ctx, c.name)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	return c.check(r, t)
+}
+
+// try makes each kind of request that a schedule needs, with a small object.
+func (t s3Target) try(ctx context.Context) error {
+	if _, err := t.list(ctx); err != nil {
+		return err
+	}
+	c := &content{name: ".shepherd-check-" + rand.Text(), write: func(w io.Writer) error {
+		_, err := io.WriteString(w, "check\n")
+		return err
+	}}
+	if err := c.measure(ctx); err != nil {
+		return err
+	}
+	if err := t.put(ctx, c); err != nil {
+		return err
+	}
+	return errors.Join(t.check(ctx, c), t.Delete(ctx, c.name))
+}

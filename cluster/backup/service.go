@@ -1,0 +1,239 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"k8s.io/apimachinery/pkg/util/uuid"
+
+	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// tryTimeout limits the test of a new target.
+const tryTimeout = 20 * time.Second
+
+// ServiceConfig is what a Service needs.
+type ServiceConfig struct {
+	Source  *Source
+	Node    *cluster.Node
+	DataDir string
+	// FreeBytes returns the free space on the file system of a directory.
+	FreeBytes func(dir string) (uint64, error)
+	// CheckDir fails if backups must not be written to a directory, such as a bare mount point. It may hang.
+	CheckDir func(dir string) error
+	// Flags is the keeper of this server's own settings, or nil. The caller runs it.
+	Flags      *Keeper
+	Registerer prometheus.Registerer
+}
+
+// Service is one server's part in the cluster's schedule: it runs a keeper for each target, and
+// serves the requests that show and change the schedule. It is safe for concurrent use, but
+// calls of Sync and Stop must not overlap.
+type Service struct {
+	cfg      ServiceConfig
+	metrics  metrics
+	dirGuard input.Guard
+
+	current atomic.Pointer[keeperSet]
+	stop    func() // ends the keepers of current
+}
+
+// keeperSet follows one revision of the schedule.
+type keeperSet struct {
+	revision uint64
+	keepers  []*Keeper
+	err      error // why the schedule is not followed
+}
+
+// NewService returns a service that makes no backups until Sync is called.
+func NewService(cfg ServiceConfig) (*Service, error) {
+	s := &Service{cfg: cfg, metrics: newMetrics(), dirGuard: input.Guard{Timeout: listTimeout}, stop: func() {}}
+	s.current.Store(&keeperSet{})
+	return s, register(cfg.Registerer, collector{s})
+}
+
+// Sync makes the keepers follow the schedule in the store. Call it after each change of Resource.
+func (s *Service) Sync() {
+	p, err := readPolicy(s.cfg.Source.Store.View())
+	if p.revision == s.current.Load().revision {
+		return
+	}
+	s.Stop()
+	set := &keeperSet{revision: p.revision, err: err}
+	if p.Version != 0 {
+		set.keepers, set.err = s.keepersOf(p)
+	}
+	if set.err != nil {
+		s.cfg.Source.Logger.Error("this server cannot follow the backup schedule", "error", set.err)
+	}
+	stopCh := make(chan struct{})
+	var running sync.WaitGroup
+	for _, k := range set.keepers {
+		running.Go(func() { k.Run(stopCh) })
+	}
+	s.stop = sync.OnceFunc(func() { close(stopCh); running.Wait() })
+	s.current.Store(set)
+}
+
+// Stop ends the keepers.
+func (s *Service) Stop() { s.stop() }
+
+func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
+	keeper := func(kind string, t target) *Keeper {
+		cfg := KeeperConfig{
+			Schedule: Schedule{Interval: p.Interval, Keep: p.Keep}, Source: s.cfg.Source, Logger: s.cfg.Source.Logger,
+			LeadershipChanged: func() <-chan struct{} { return nil },
+		}
+		m := s.metrics
+		if kind != KindLocal {
+			cfg.LeadershipChanged, m.latest = s.cfg.Node.LeadershipChanged, newMetrics().latest // the exported one is the local target's
+		}
+		k := newKeeper(cfg, kind, t, m)
+		k.revision, k.since, k.secret = p.revision, p.Changed, func() ([]byte, error) { return []byte(p.Passphrase), nil }
+		return k
+	}
+	disk := localDisk{dataDir: s.cfg.DataDir, free: s.cfg.FreeBytes}
+	local := keeper(KindLocal, disk.target())
+	local.cfg.Usable = func(context.Context) error { return disk.prepare(p) }
+	local.free = func() (uint64, error) { return disk.free(disk.dataDir) }
+	switch {
+	case p.S3 != nil:
+		t, err := p.S3.target()
+		if err != nil {
+			return []*Keeper{local}, err
+		}
+		return []*Keeper{local, keeper(KindS3, t)}, nil
+	case p.Dir != "":
+		k := keeper(KindDirectory, nil)
+		k.target = dirTarget{dir: p.Dir, admit: k.admit}
+		k.cfg.Usable = func(ctx context.Context) error { return s.checkDir(ctx, p.Dir) }
+		return []*Keeper{local, k}, nil
+	}
+	return []*Keeper{local}, nil
+}
+
+func (s *Service) checkDir(ctx context.Context, dir string) error {
+	_, err := input.Guarded(ctx, &s.dirGuard, dir, func() (struct{}, error) { return struct{}{}, s.cfg.CheckDir(dir) })
+	return err
+}
+
+// Begin gives a cluster without a schedule the default one.
+func (s *Service) Begin(ctx context.Context) error {
+	if s.cfg.Source.Store.View().Get(policyKey) != nil {
+		return nil
+	}
+	_, err := s.change(ctx, Change{Interval: new(DefaultInterval)})
+	return err
+}
+
+// errRefused marks a change that is wrong, or whose target does not work.
+var errRefused = errors.New("the backup schedule is unchanged")
+
+// change tests a new target from this server, and then asks the leader to store the change.
+func (s *Service) change(ctx context.Context, c Change) (ScheduleInfo, error) {
+	if err := s.cfg.Node.ReadIndex(ctx); err != nil {
+		return ScheduleInfo{}, fmt.Errorf("the cluster is unavailable: %w", err)
+	}
+	p, err := s.plan(s.cfg.Source.Store.View(), c)
+	if err == nil && (c.Target != nil || c.S3 != nil) {
+		err = s.try(ctx, p)
+	}
+	if err != nil {
+		return ScheduleInfo{}, fmt.Errorf("%w: %w", errRefused, err)
+	}
+	body, err := json.Marshal(c)
+	if err != nil {
+		return ScheduleInfo{}, err
+	}
+	res, err := s.cfg.Node.Forward(ctx, &wire.Request{Method: http.MethodPost, Path: PathSchedule, Body: body})
+	switch {
+	case err != nil:
+		return ScheduleInfo{}, fmt.Errorf("forward to the leader: %w", err)
+	case res.Status == http.StatusConflict:
+		var refusal wire.Error
+		err := json.Unmarshal(res.Body, &refusal)
+		return ScheduleInfo{}, errors.Join(fmt.Errorf("%w: %s", errRefused, refusal.Message), err)
+	case res.Status != http.StatusOK:
+		return ScheduleInfo{}, fmt.Errorf("%w: the leader responded with status %d; if it runs an earlier release, finish the upgrade", errRefused, res.Status)
+	}
+	var info ScheduleInfo
+	err = json.Unmarshal(res.Body, &info)
+	return info, err
+}
+
+func (s *Service) plan(view *fsm.View, c Change) (*policy, error) {
+	p, err := readPolicy(view)
+	if err != nil {
+		return nil, err
+	}
+	return p.with(c, s.cfg.Node.Now())
+}
+
+func (s *Service) try(ctx context.Context, p *policy) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
+	defer cancel()
+	if p.S3 != nil {
+		var t s3Target
+		if t, err = p.S3.target(); err == nil {
+			err = t.try(ctx)
+		}
+	} else if p.Dir != "" {
+		err = s.checkDir(ctx, p.Dir)
+	}
+	if err != nil {
+		return fmt.Errorf("server %s: %w", s.cfg.Source.Name, err)
+	}
+	return nil
+}
+
+// HandleForwarded is the leader's half of a request for PathSchedule. One that arrives twice only
+// causes another backup.
+func (s *Service) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Response {
+	var c Change
+	if err := json.Unmarshal(req.Body, &c); err != nil {
+		return wire.Refusal(http.StatusConflict, "malformed change: "+err.Error())
+	}
+	for {
+		term, leading := s.cfg.Node.Leadership()
+		if !leading {
+			return &wire.Response{NotLeader: true}
+		}
+		view := s.cfg.Source.Store.View()
+		p, err := s.plan(view, c)
+		if err != nil {
+			return wire.Refusal(http.StatusConflict, err.Error())
+		}
+		pre, op := fsm.Precondition{Key: policyKey, Absent: true}, fsm.Op{Verb: fsm.Create, Key: policyKey, UID: string(uuid.NewUUID())}
+		if o := view.Get(policyKey); o != nil {
+			pre, op.Verb, op.UID = fsm.Precondition{Key: policyKey, Revision: o.Modified}, fsm.Update, o.UID
+		}
+		if op.Data, err = json.Marshal(p); err != nil {
+			return wire.Refusal(http.StatusConflict, err.Error())
+		}
+		res, err := s.cfg.Node.Propose(ctx, fsm.Command{Term: term, Pre: []fsm.Precondition{pre}, Ops: []fsm.Op{op}})
+		switch {
+		case err != nil, res.Code == fsm.StaleTerm:
+			return &wire.Response{NotLeader: true} // the sender asks again
+		case res.Code == fsm.Conflict:
+			continue
+		case res.Code != fsm.OK:
+			return wire.Refusal(http.StatusConflict, fmt.Sprintf("the command was refused: %s %s", res.Code, res.Detail))
+		}
+		p.revision = res.Revision
+		body, err := json.Marshal(p.describe())
+		if err != nil {
+			return wire.Refusal(http.StatusInternalServerError, err.Error())
+		}
+		return &wire.Response{Status: http.StatusOK, Committed: true, Body: body}
+	}
+}

@@ -1,0 +1,118 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
+	"github.com/shepherd-project/shepherd/cluster/storage"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// newClusterFile, in the data directory, says that this server has bootstrapped a cluster that
+// still lacks its backup schedule. Without it, a restart would take that cluster for an upgraded one.
+const newClusterFile = "new-cluster"
+
+// newBackups makes the parts for backups. They start once the API has.
+func (srv *instance) newBackups() (err error) {
+	srv.backups = &backup.Source{CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Admin: srv.isAdmin, Logger: srv.logger.Named("backup")}
+	if srv.cfg.Backups.Interval > 0 {
+		if srv.backupKeeper, err = srv.newBackupKeeper(); err != nil {
+			return err
+		}
+	}
+	srv.backupService, err = backup.NewService(backup.ServiceConfig{
+		Source: srv.backups, Node: srv.node, DataDir: srv.cfg.DataDir, FreeBytes: storage.FreeBytes, Flags: srv.backupKeeper, Registerer: srv.registry,
+		CheckDir: func(dir string) error {
+			_, err := scheduleDir(srv.cfg.DataDir, dir).try(context.Background())
+			return err
+		},
+	})
+	return err
+}
+
+// newBackupKeeper is for the backup settings of this server.
+func (srv *instance) newBackupKeeper() (*backup.Keeper, error) {
+	dir := srv.watchInput(optional.Config{
+		Check: wire.InputBackup, Subject: srv.cfg.Backups.Subject(), Effect: "this server makes no scheduled backups in --backup-dir", Try: srv.backupDir.try,
+		Remedy: "restore --backup-dir and --backup-passphrase-file, which needs no restart, or correct these settings; meanwhile run `sheepctl backup save FILE`",
+	})
+	usable := func(ctx context.Context) error {
+		if d := dir.Examine(ctx); d.Failed {
+			return errors.New(d.Message)
+		}
+		return nil
+	}
+	return backup.NewKeeper(backup.KeeperConfig{
+		Schedule: srv.cfg.Backups, Source: srv.backups, LeadershipChanged: srv.node.LeadershipChanged, Usable: usable, Repaired: dir.Repaired(),
+		Logger: srv.logger.Named("backup"), Registerer: srv.registry,
+	})
+}
+
+func (srv *instance) startBackups() error {
+	if srv.backupKeeper != nil {
+		srv.loops.Go(func() { srv.backupKeeper.Run(srv.stopCh) })
+	}
+	return nil
+}
+
+// followBackupSchedule runs from when the server is ready, and so knows the current schedule, until it stops.
+func (srv *instance) followBackupSchedule() {
+	defer srv.backupService.Stop()
+	srv.followEvents(backup.Resource, srv.backupService.Sync, func(key fsm.Key) {
+		if key.Resource == backup.Resource {
+			srv.backupService.Sync()
+		}
+	})
+}
+
+// serveExport sends the state. One that is only compared does not count as a saved backup.
+func (srv *instance) serveExport(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Has(backup.QueryCompare) {
+		srv.backups.ServeHTTP(w, r)
+	} else {
+		srv.serveBackup(w, r)
+	}
+}
+
+// serveBackupLink is for other servers, which may ask before this one has all its parts.
+func (srv *instance) serveBackupLink(w http.ResponseWriter, r *http.Request) {
+	if srv.forwards.Load() == nil {
+		http.Error(w, errUpkeep.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	srv.backupService.ServeLink(w, r)
+}
+
+// markNewCluster is called before a cluster is bootstrapped.
+func (srv *instance) markNewCluster() error {
+	if !srv.cfg.DefaultBackups {
+		return nil
+	}
+	return pki.WriteFile(filepath.Join(srv.cfg.DataDir, newClusterFile), nil)
+}
+
+// beginBackupSchedule gives a cluster that this server has bootstrapped the default schedule, once.
+func (srv *instance) beginBackupSchedule(ctx context.Context) error {
+	file := filepath.Join(srv.cfg.DataDir, newClusterFile)
+	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if err := srv.backupService.Begin(ctx); err != nil {
+		return err
+	}
+	if err := os.Remove(file); err != nil {
+		srv.logger.Warn("a file that is no longer needed could not be removed", "error", err)
+	}
+	return nil
+}

@@ -1,0 +1,281 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+// backupWait is how long commands wait for the backups that they cause.
+const backupWait = 10 * time.Minute
+
+// scheduleFlags are the flags of `backup schedule` that change something.
+type scheduleFlags struct {
+	interval       time.Duration
+	keep           int
+	to             string
+	passphraseFile string
+	s3             s3Flags
+}
+
+func newBackupSchedule(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	var s scheduleFlags
+	var output string
+	cmd := &cobra.Command{
+		Use:   "schedule",
+		Short: "Show or change when and where the cluster backs itself up",
+		Long: "Show or change the cluster's backup schedule, which all servers follow, also new ones. Each server keeps\n" +
+			"encrypted backups in its data directory. With --to, the leader also writes them to S3 or to a directory.\n" +
+			"Flags that you leave out keep their values. A new target is tested before anything changes. After a\n" +
+			"change the command waits for the first backups, and its exit code is 1 if one of them fails.",
+		Example: "  sheepctl backup schedule\n  sheepctl backup schedule --interval 1h --keep 48\n" +
+			"  sheepctl backup schedule --to s3://backups/prod --s3-endpoint https://s3.example.com --s3-credentials-file keys --passphrase-file pass",
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := textOrJSON(output); err != nil {
+				return err
+			}
+			change, err := s.change(cmd, streams)
+			if err != nil {
+				return err
+			}
+			var report *backup.Report
+			var failure error
+			if change == (backup.Change{}) {
+				report, err = c.backupReport(cmd.Context(), false)
+			} else if report, err = c.changeSchedule(cmd.Context(), streams.ErrOut, change); err == nil {
+				if failure = backupFailure(report); failure != nil {
+					failure = fmt.Errorf("the schedule was changed, but %w", failure)
+				}
+			}
+			if err != nil {
+				return err
+			}
+			if output == "json" {
+				return errors.Join(printJSON(streams.Out, report), failure)
+			}
+			return errors.Join(printSchedule(streams.Out, report), failure)
+		},
+	}
+	f := cmd.Flags()
+	f.DurationVar(&s.interval, "interval", 0, "Time between two backups, such as 6h or 1d; 0 turns the schedule off and leaves the backups")
+	f.IntVar(&s.keep, "keep", 0, "Number of backups to keep on each server and in the target")
+	f.StringVar(&s.to, "to", "", "Target in addition to the servers' disks: s3://BUCKET/PREFIX, a directory that all servers have mounted, or none")
+	f.StringVar(&s.passphraseFile, "passphrase-file", "", "File with the passphrase for new backups: your own, or the one that \"sheepctl backup passphrase\" saved; --to needs it")
+	f.StringVarP(&output, "output", "o", "", "Output format: json, or empty for text")
+	s.s3.flags(cmd)
+	return cmd
+}
+
+func (s *scheduleFlags) change(cmd *cobra.Command, streams genericiooptions.IOStreams) (change backup.Change, err error) {
+	given := cmd.Flags().Changed
+	for _, name := range []string{"to", "passphrase-file", "s3-endpoint", "s3-region", "s3-credentials-file", "s3-ca-file"} {
+		if given(name) && cmd.Flags().Lookup(name).Value.String() == "" {
+			return change, fmt.Errorf("--%s is empty: give a value, or leave it out", name)
+		}
+	}
+	if given("interval") {
+		change.Interval = &s.interval
+	}
+	if given("keep") {
+		change.Keep = &s.keep
+	}
+	if s.to == "none" {
+		change.Target = new("")
+	} else if s.to != "" {
+		change.Target = &s.to
+	}
+	if s.passphraseFile != "" {
+		secret, err := (&passphrase{file: s.passphraseFile}).read(streams, false)
+		if err != nil {
+			return change, err
+		}
+		if change.Passphrase = string(secret); strings.ToValidUTF8(change.Passphrase, "") != change.Passphrase { // JSON would alter it
+			return change, errors.New("the passphrase of a schedule must be one line of text")
+		}
+	}
+	var access backup.S3
+	switch {
+	case backup.IsS3(s.to):
+		access, err = s.s3.access(s.to)
+	case s.s3.given():
+		access, err = s.s3.read()
+	default:
+		return change, nil
+	}
+	if change.S3 = &access; err == nil && access.SessionToken != "" {
+		err = errors.New("these S3 keys have a session token, so they expire: give permanent keys")
+	}
+	return change, err
+}
+
+// changeSchedule waits for the backups that a change causes.
+func (c *clients) changeSchedule(ctx context.Context, progress io.Writer, change backup.Change) (*backup.Report, error) {
+	if change.S3 != nil || change.Target != nil && *change.Target != "" {
+		fmt.Fprintln(progress, "testing the target")
+	}
+	var info backup.ScheduleInfo
+	if err := c.call(ctx, http.MethodPost, backup.PathSchedule, change, &info); err != nil {
+		return nil, explainEarlierRelease(err)
+	}
+	start := time.Now()
+	for said := start; ; {
+		report, err := c.backupReport(ctx, false)
+		if err == nil && report.Schedule.Revision >= info.Revision && !report.Pending {
+			return report, nil
+		}
+		if err == nil && time.Since(start) > backupWait {
+			err = fmt.Errorf("they are not complete after %v", backupWait)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("the servers are making the backups, and `sheepctl backup schedule` shows their state: %w", err)
+		}
+		if time.Since(said) >= progressEvery {
+			said = time.Now()
+			fmt.Fprintf(progress, "waiting for the backups (%v)\n", time.Since(start).Round(time.Second))
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+// backupFailure names the targets of the cluster's schedule that fail.
+func backupFailure(r *backup.Report) error {
+	var failed []string
+	for _, t := range r.Targets {
+		if t.Error != "" && t.Kind != backup.KindFlags {
+			failed = append(failed, t.Location)
+		}
+	}
+	if len(failed) == 0 {
+		return nil
+	}
+	return errors.New("no backup was saved on " + strings.Join(failed, ", "))
+}
+
+func printSchedule(w io.Writer, r *backup.Report) error {
+	s, t := r.Schedule, tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	if s.Interval == 0 {
+		fmt.Fprintln(t, "Schedule:\toff; turn it on with --interval 6h")
+	} else {
+		fmt.Fprintf(t, "Schedule:\t%s\n", s)
+	}
+	switch {
+	case s.Endpoint != "":
+		fmt.Fprintf(t, "Target:\t%s at %s\n", s.Target, s.Endpoint)
+	case s.Target != "":
+		fmt.Fprintf(t, "Target:\t%s\n", s.Target)
+	case s.Interval > 0:
+		fmt.Fprintln(t, "Target:\tnone, so the backups are only on the servers; add one with --to")
+	}
+	if len(r.Targets) > 0 {
+		fmt.Fprintln(t, "\nLOCATION\tNEWEST\tSTATE")
+	}
+	for _, target := range r.Targets {
+		newest, state := "none", "ok"
+		if !target.Newest.IsZero() {
+			newest = backupAge(r.Now, target.Newest)
+		}
+		switch {
+		case target.Error != "":
+			state = "failing"
+		case target.Overdue:
+			state = "overdue"
+		case target.Newest.IsZero():
+			state = "pending"
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\n", target.Location, newest, state)
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	printBackupProblems(w, backupProblems(r))
+	return nil
+}
+
+func backupAge(now, made time.Time) string { return duration.HumanDuration(max(0, now.Sub(made))) }
+
+// backupProblems counts a server that does not respond among them.
+func backupProblems(r *backup.Report) []backup.Problem {
+	problems := r.Problems
+	for _, name := range r.Silent {
+		problems = append(problems, backup.Problem{Message: "server " + name + " does not respond, so its backups are unknown", Remedy: "see `sheepctl cluster status`"})
+	}
+	return problems
+}
+
+func printBackupProblems(w io.Writer, problems []backup.Problem) {
+	for _, p := range problems {
+		fmt.Fprintf(w, "Warning: %s\n  Remedy: %s\n", p.Message, p.Remedy)
+	}
+}
+
+func newBackupNow(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	return &cobra.Command{
+		Use:   "now",
+		Short: "Make the scheduled backups now, on every server and in the target",
+		Long: "Make the scheduled backups now, on every server and in the target, and wait for them. They count towards\n" +
+			"the number that is kept. The exit code is 1 if one of them fails.",
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			report, err := c.changeSchedule(cmd.Context(), streams.ErrOut, backup.Change{})
+			if err != nil {
+				return err
+			}
+			for _, t := range report.Targets {
+				if t.Error == "" && t.Kind != backup.KindFlags {
+					fmt.Fprintln(streams.Out, "saved on", t.Location)
+				}
+			}
+			printBackupProblems(streams.ErrOut, backupProblems(report))
+			return backupFailure(report)
+		},
+	}
+}
+
+func newBackupPassphrase(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	return &cobra.Command{
+		Use:   "passphrase FILE",
+		Short: "Save the passphrase of the scheduled backups into a new file",
+		Long: "Save the passphrase of the scheduled backups into a new file, or print it if FILE is -. Keep it where it\n" +
+			"outlives the servers: nothing else opens the backups. The file also opens backups with earlier passphrases.",
+		Example: "  sheepctl backup passphrase backup.pass",
+		Args:    exactly(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := c.backupPassphrase(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if args[0] == "-" {
+				_, err := streams.Out.Write(p.Text())
+				return err
+			}
+			switch before, err := os.ReadFile(args[0]); {
+			case errors.Is(err, fs.ErrNotExist):
+				if err := atomicfile.SaveShared(args[0], p.Text(), 0o600); err != nil {
+					return err
+				}
+			case err != nil:
+				return err
+			case !bytes.Equal(before, p.Text()):
+				return fmt.Errorf("%s exists, and may be all that opens other backups: name another file", args[0])
+			}
+			_, err = fmt.Fprintf(streams.Out, "Saved the passphrase in %s. Keep a copy where it outlives the servers.\n", args[0])
+			return err
+		},
+	}
+}

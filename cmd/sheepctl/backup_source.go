@@ -1,0 +1,250 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+)
+
+// backupRefHelp ends the help of commands that take a backup.
+const backupRefHelp = "\n\nBACKUP is a file, a name from `sheepctl backup list`, s3://BUCKET/PREFIX/NAME, or s3://BUCKET/PREFIX for the\n" +
+	"newest one there. A file needs no cluster, nor does a URL with --s3-endpoint. Other backups come from the\n" +
+	"cluster, with its passphrase unless you give --passphrase-file."
+
+// newestBackup stands for the cluster's newest backup. It is no possible argument.
+const newestBackup = "\x00"
+
+// progressEvery is the time between two lines about work that takes long.
+const progressEvery = 5 * time.Second
+
+// backupSource finds the backup that a user names, and its passphrase.
+type backupSource struct {
+	pass passphrase
+	s3   s3Flags
+}
+
+func (s *backupSource) flags(cmd *cobra.Command) {
+	s.pass.flags(cmd)
+	s.s3.flags(cmd)
+}
+
+// fetchedBackup is a backup in a local file, whose checksum is right.
+type fetchedBackup struct {
+	path       string
+	origin     string // for people
+	header     backup.Header
+	passphrase backup.Passphrase
+	temporary  bool
+	// clusterKnows says that the cluster has the passphrase.
+	clusterKnows bool
+}
+
+// remove deletes the file if it was downloaded.
+func (f *fetchedBackup) remove() {
+	if f.temporary {
+		if err := os.Remove(f.path); err != nil {
+			fmt.Fprintln(os.Stderr, "Warning:", err)
+		}
+	}
+}
+
+// open checks the whole backup.
+func (f *fetchedBackup) open() (*backup.Backup, error) {
+	b, err := f.passphrase.Open(f.path)
+	return b, f.named(err)
+}
+
+// named replaces the temporary file in an error by what the user knows.
+func (f *fetchedBackup) named(err error) error {
+	if err == nil || !f.temporary {
+		return err
+	}
+	return errors.New(strings.ReplaceAll(err.Error(), f.path, f.origin))
+}
+
+// fetch returns the backup with its passphrase. c may be nil.
+func (s *backupSource) fetch(ctx context.Context, c *clients, streams genericiooptions.IOStreams, ref string) (*fetchedBackup, error) {
+	f, err := s.fetchFile(ctx, c, streams, ref)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.readPassphrase(ctx, c, streams, f); err != nil {
+		f.remove()
+		return nil, err
+	}
+	return f, nil
+}
+
+func (s *backupSource) readPassphrase(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup) (err error) {
+	if f.clusterKnows && s.pass.file == "" {
+		f.passphrase, err = c.backupPassphrase(ctx)
+	} else {
+		f.passphrase, err = s.pass.readFor(f.header, streams)
+	}
+	return err
+}
+
+// fetchFile is fetch without the passphrase.
+func (s *backupSource) fetchFile(ctx context.Context, c *clients, streams genericiooptions.IOStreams, ref string) (_ *fetchedBackup, err error) {
+	f := &fetchedBackup{path: ref, origin: ref}
+	_, statErr := os.Stat(ref)
+	switch {
+	case s.s3.given() && !backup.IsS3(ref):
+		err = errors.New("the --s3 flags need a backup of the form s3://BUCKET/PREFIX")
+	case backup.IsS3(ref) && (s.s3.given() || !c.configured()):
+		err = f.download(streams, func(w io.Writer) error {
+			access, err := s.s3.access(ref)
+			if err == nil {
+				f.origin, err = access.Fetch(ctx, w)
+			}
+			return err
+		})
+	case ref == newestBackup || backup.IsS3(ref) || statErr != nil && backup.IsName(ref):
+		err = f.download(streams, func(w io.Writer) error { return f.fromCluster(ctx, c, ref, w) })
+	}
+	if err == nil {
+		f.header, err = backup.ReadHeader(f.path)
+	}
+	if err != nil {
+		f.remove()
+		return nil, f.named(err)
+	}
+	return f, nil
+}
+
+func (f *fetchedBackup) download(streams genericiooptions.IOStreams, write func(io.Writer) error) error {
+	file, err := os.CreateTemp("", "shepherd-*.backup")
+	if err != nil {
+		return err
+	}
+	f.path, f.temporary = file.Name(), true
+	err = write(&downloadProgress{w: file, out: streams.ErrOut, said: time.Now()})
+	return errors.Join(err, file.Close())
+}
+
+type downloadProgress struct {
+	w, out io.Writer
+	bytes  uint64
+	said   time.Time
+}
+
+func (p *downloadProgress) Write(data []byte) (int, error) {
+	if p.bytes += uint64(len(data)); time.Since(p.said) >= progressEvery {
+		p.said = time.Now()
+		fmt.Fprintln(p.out, "downloaded", humanize.IBytes(p.bytes))
+	}
+	return p.w.Write(data)
+}
+
+func (f *fetchedBackup) fromCluster(ctx context.Context, c *clients, ref string, w io.Writer) error {
+	const without = "without a cluster, name a file, such as one in /var/lib/shepherd/" + backup.LocalDir + " on a server, or give an s3:// URL with --s3-endpoint"
+	if !c.configured() {
+		return errors.New("there is no kubeconfig; " + without)
+	}
+	report, err := c.backupReport(ctx, true)
+	if err != nil {
+		return fmt.Errorf("%w; %s", err, without)
+	}
+	e, err := chooseBackup(report, ref)
+	if err != nil {
+		return err
+	}
+	f.origin, f.clusterKnows = e.Location+"/"+e.Name, e.Kind != backup.KindFlags
+	cluster, err := c.cluster()
+	if err != nil {
+		return err
+	}
+	config := cluster.Config
+	if e.Server == "" {
+		config, err = c.flags.ToRESTConfig()
+	} else if status, askErr := cluster.Ask(ctx); askErr != nil {
+		err = askErr
+	} else if i := slices.IndexFunc(status.Servers, func(s survey.Server) bool { return s.Name == e.Server }); i >= 0 {
+		config = cluster.ConfigFor(status.Servers[i].URL)
+	}
+	if err != nil {
+		return err
+	}
+	return streamFrom(ctx, config, backup.PathFile+"?"+url.Values{"name": {e.Name}, "kind": {e.Kind}}.Encode(), func(r io.Reader) error {
+		_, err := io.Copy(w, r)
+		return err
+	})
+}
+
+// chooseBackup finds ref among the cluster's backups. It prefers the copy that would outlive the
+// servers. For newestBackup it must be that one: a good local backup says nothing about it.
+func chooseBackup(r *backup.Report, ref string) (backup.Entry, error) {
+	found := slices.DeleteFunc(slices.Clone(r.Backups), func(e backup.Entry) bool {
+		if ref == newestBackup {
+			return r.Schedule.Target != "" && e.Kind != backup.KindS3 && e.Kind != backup.KindDirectory
+		}
+		return ref != e.Name && ref != e.Location+"/"+e.Name && strings.TrimRight(ref, "/") != e.Location
+	})
+	if len(found) > 0 {
+		return found[max(0, slices.IndexFunc(found, func(e backup.Entry) bool { return e.Kind != backup.KindLocal }))], nil
+	}
+	text := "the cluster has no backup " + ref + ": see `sheepctl backup list`"
+	switch {
+	case ref == newestBackup && r.Schedule.Target != "":
+		text = "no backup was found in " + r.Schedule.Target + ": see `sheepctl backup list`"
+	case ref == newestBackup:
+		text = "the cluster has no scheduled backup: see `sheepctl backup schedule`, or name a file"
+	case backup.IsS3(ref):
+		text += ", or give --s3-endpoint to read it without the cluster"
+	}
+	for _, p := range backupProblems(r) {
+		text += "\n" + p.Message
+	}
+	return backup.Entry{}, errors.New(text)
+}
+
+// configured reports whether a kubeconfig or --server names a cluster.
+func (c *clients) configured() bool {
+	if c == nil {
+		return false
+	}
+	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
+	return c.pinned() || err != nil || len(raw.Clusters) > 0 // the first request reports an error
+}
+
+func (c *clients) backupReport(ctx context.Context, backups bool) (*backup.Report, error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	report := new(backup.Report)
+	err := c.stream(ctx, fmt.Sprintf("%s?summary=%t", backup.PathReport, !backups), func(r io.Reader) error { return json.NewDecoder(r).Decode(report) })
+	return report, explainEarlierRelease(err)
+}
+
+func (c *clients) backupPassphrase(ctx context.Context) (backup.Passphrase, error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	var text bytes.Buffer
+	err := c.stream(ctx, backup.PathPassphrase, func(r io.Reader) error {
+		_, err := text.ReadFrom(r)
+		return err
+	})
+	return backup.ParsePassphrase(text.Bytes()), explainEarlierRelease(err)
+}
+
+// explainEarlierRelease is for the paths of the backup schedule, which respond with 404 only where they are unknown.
+func explainEarlierRelease(err error) error {
+	if err != nil && strings.Contains(err.Error(), "404 Not Found") {
+		return errors.New("the server runs an earlier release, which has no backup schedule of the cluster: upgrade it, or run `sheepctl backup save FILE`")
+	}
+	return err
+}

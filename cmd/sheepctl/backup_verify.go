@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"syscall"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	var source backupSource
+	cmd := &cobra.Command{
+		Use:   "verify [BACKUP]",
+		Short: "Restore a backup into a scratch server, and compare it with the cluster",
+		Long: "Restore a backup into a temporary directory on this machine, start a scratch server on it, and compare every\n" +
+			"object. That server has no network and runs no controllers, so nothing else notices it. If the cluster\n" +
+			"responds, the command also shows what a restore would undo. The exit code is 1 if the backup cannot be\n" +
+			"restored, or lacks something that the cluster had at its time.\n" +
+			"Without BACKUP it takes the newest one in the schedule's target, or else on the servers." + backupRefHelp,
+		Example: "  sheepctl backup verify\n  sheepctl backup verify cluster.backup --passphrase-file pass",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			f, err := source.fetch(cmd.Context(), c, streams, append(args, newestBackup)[0])
+			if err != nil {
+				return err
+			}
+			defer f.remove()
+			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM) // the scratch directory holds keys
+			defer stop()
+			return verifyBackup(ctx, c, streams, f)
+		},
+	}
+	source.flags(cmd)
+	return cmd
+}
+
+func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup) error {
+	h := f.header
+	fmt.Fprintf(streams.Out, "Backup:    %s\nSaved:     %s, at revision %d of cluster %s\n", f.origin, h.Created.Format(time.RFC3339), h.Revision, h.ClusterID)
+	b, err := f.open()
+	if err != nil {
+		return err
+	}
+	differences, notCompared := c.compareBackup(ctx, streams.ErrOut, b)
+	if errors.Is(notCompared, backup.ErrIncomplete) {
+		return notCompared
+	}
+	fmt.Fprintln(streams.ErrOut, "restoring into a scratch server")
+	objects, err := b.Verify(ctx)
+	if err != nil {
+		return fmt.Errorf("the backup was not verified: %w", err)
+	}
+	fmt.Fprintf(streams.Out, "Restored:  a scratch server accepts writes and holds all %d objects\n", objects)
+	if notCompared != nil {
+		fmt.Fprintf(streams.Out, "Cluster:   not compared: %v\n", notCompared)
+	} else if err := printDifferences(streams.Out, differences); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(streams.Out, "The backup can be restored.")
+	return err
+}
+
+func (c *clients) compareBackup(ctx context.Context, progress io.Writer, b *backup.Backup) (differences []backup.Difference, err error) {
+	if !c.configured() {
+		return nil, errors.New("there is no kubeconfig")
+	}
+	fmt.Fprintln(progress, "comparing with the cluster")
+	// This small request fails soon if the cluster is lost. It also fails for an earlier release,
+	// which would take the comparison for a backup that was saved.
+	report, err := c.backupReport(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	if report.ClusterID != b.Header.ClusterID {
+		return nil, fmt.Errorf("the kubeconfig names another cluster, %s", report.ClusterID)
+	}
+	err = c.stream(ctx, backup.Path+"?"+backup.QueryCompare, func(r io.Reader) (err error) {
+		differences, err = b.Compare(r)
+		return err
+	})
+	return differences, err
+}
+
+func printDifferences(w io.Writer, differences []backup.Difference) error {
+	var sum backup.Difference
+	var rows string
+	for _, d := range differences {
+		sum.Unchanged, sum.Changed, sum.Created, sum.Deleted = sum.Unchanged+d.Unchanged, sum.Changed+d.Changed, sum.Created+d.Created, sum.Deleted+d.Deleted
+		if d.Changed+d.Created+d.Deleted > 0 {
+			rows += fmt.Sprintf("  %s\t%d\t%d\t%d\n", d.Resource, d.Changed, d.Created, d.Deleted)
+		}
+	}
+	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	fmt.Fprintf(t, "Cluster:   %d objects are identical; since the backup, %d were changed, %d created and %d deleted\n", sum.Unchanged, sum.Changed, sum.Created, sum.Deleted)
+	if rows != "" {
+		fmt.Fprint(t, "  RESOURCE\tCHANGED\tCREATED\tDELETED\n", rows)
+	}
+	return t.Flush()
+}
