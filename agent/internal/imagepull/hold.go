@@ -14,6 +14,9 @@ import (
 // may lock an account, and a broken layer is downloaded each time.
 var holdBackoff = backoff.Exponential{Base: 5 * time.Second, Limit: 5 * time.Minute}
 
+// maxRefusalHold is shorter, because a late push or the node's new credentials end a refusal unnoticed.
+const maxRefusalHold = 80 * time.Second
+
 // hold keeps a job away from its registry after such a failure.
 type hold struct {
 	err   error
@@ -41,6 +44,9 @@ func (p *Puller) ensureUnlessHeld(ctx context.Context, req image.Request, j *job
 	img, err := p.ensure(ctx, req, j)
 	if errors.Is(err, image.ErrRefused) || errors.Is(err, image.ErrArchive) || errors.Is(err, image.ErrDigest) {
 		h.err, h.delay = err, holdBackoff.Next(h.delay)
+		if errors.Is(err, image.ErrRefused) {
+			h.delay = min(h.delay, maxRefusalHold)
+		}
 		h.until = time.Now().Add(h.delay)
 	}
 	return img, err

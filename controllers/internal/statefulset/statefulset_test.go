@@ -377,13 +377,16 @@ func TestOrderedSetLeavesABrokenTemplate(t *testing.T) {
 		name      string
 		created   bool // all pods were ready once
 		broken    []string
+		restarts  int32
 		partition int32
 		stay      int // after the first step
 		want      string
 	}{
 		{name: "the first pod never starts", want: "db-0:v2 db-1:v2 db-2:v2"},
-		{name: "all crash later", created: true, broken: []string{"db-0", "db-1", "db-2"}, stay: 2, want: "db-0:v2 db-1:v2 db-2:v2"},
+		{name: "all crash later", created: true, broken: []string{"db-0", "db-1", "db-2"}, restarts: 3, stay: 2, want: "db-0:v2 db-1:v2 db-2:v2"},
 		{name: "the pod that is next in turn works", created: true, broken: []string{"db-0"}, stay: 3},
+		{name: "all wait for something else", created: true, broken: []string{"db-0", "db-1", "db-2"}, stay: 3},
+		{name: "a pod between them works", created: true, broken: []string{"db-0", "db-2"}, restarts: 3, stay: 3},
 		{name: "below the partition", partition: 1, stay: 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -397,6 +400,9 @@ func TestOrderedSetLeavesABrokenTemplate(t *testing.T) {
 				}
 				for _, pod := range test.broken {
 					c.SetReady(pod, corev1.ConditionFalse)
+					plantest.Edit(c, plantest.Pod(pod, nil), func(pod *corev1.Pod) {
+						pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: pod.Spec.Containers[0].Name, RestartCount: test.restarts}}
+					})
 				}
 				plantest.Edit(c, set, plantest.WithSetImage("v2"))
 				c.Settle(Plan)

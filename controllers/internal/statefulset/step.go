@@ -35,7 +35,7 @@ func (s *statefulSet) sync() {
 			created = true
 		}
 		if serves := s.pods[n] != nil && s.syncPod(s.pods[n]); !serves && ordered {
-			s.replaceBroken()
+			s.replaceBroken(n)
 			return
 		}
 	}
@@ -76,9 +76,10 @@ func (s *statefulSet) abandoned(pod *corev1.Pod) bool {
 	return s.rolls() && revision != s.update.Name && revision != s.current.Name
 }
 
-// replaceBroken lets a rollout go on while OrderedReady waits for a pod. If the pod that is next in
-// turn is not ready either, it is replaced: its template may be the cause, and nothing is lost.
-func (s *statefulSet) replaceBroken() {
+// replaceBroken lets a rollout go on while OrderedReady waits for the pod with the ordinal awaited. The
+// pod that is next in turn is replaced if it is that one: its template may be the cause. A higher pod
+// comes back only after that one, so it goes only if it has crashed and all between them have too.
+func (s *statefulSet) replaceBroken(awaited int) {
 	if !s.rolls() {
 		return
 	}
@@ -88,11 +89,23 @@ func (s *statefulSet) replaceBroken() {
 		if n >= s.last || updated && s.available(pod) {
 			continue
 		}
-		if n >= s.partition() && !updated && podutil.Active(pod) && !podutil.Ready(pod) && !s.abandoned(pod) { // syncPod deletes those
+		if n >= s.partition() && !updated && podutil.Active(pod) && !podutil.Ready(pod) && !s.abandoned(pod) && // syncPod deletes those
+			(n == awaited || s.allCrashed(awaited, n)) {
 			s.delete(nil, pod)
 		}
 		return
 	}
+}
+
+// allCrashed reports whether the pods from one ordinal to another are all unready after a restart.
+func (s *statefulSet) allCrashed(from, to int) bool {
+	restarted := func(c corev1.ContainerStatus) bool { return c.RestartCount > 0 && !c.Ready }
+	for n := from; n <= to; n++ {
+		if pod := s.pods[n]; pod == nil || podutil.Ready(pod) || !slices.ContainsFunc(pod.Status.ContainerStatuses, restarted) {
+			return false
+		}
+	}
+	return true
 }
 
 // scaleDown deletes the condemned pods, the highest ordinal first. With OrderedReady, none is
