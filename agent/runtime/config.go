@@ -42,7 +42,15 @@ type Config struct {
 	Reserved reserve.Reservation
 	// StartTimeout bounds the start of a shim and of a container.
 	StartTimeout time.Duration
-	Logger       hclog.Logger
+	// LogLinker, if not nil, gets each log before its container starts.
+	LogLinker LogLinker
+	Logger    hclog.Logger
+}
+
+// LogLinker shows logs to log collectors.
+type LogLinker interface {
+	// Link is called with the path of an existing log, from several goroutines.
+	Link(path string)
 }
 
 // DefaultConfig returns the settings of a machine with one agent.

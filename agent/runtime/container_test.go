@@ -75,8 +75,8 @@ func TestIsolation(t *testing.T) {
 	got := output(t, r, c)
 	for _, want := range []string{
 		"mount: operation not permitted", "unshare: operation not permitted", "reboot: operation not permitted",
-		"open-disk: open /disk: permission denied", "open-dev-disk: open /dev/disk: permission denied",
-		"chmod-null: chmod /dev/null: read-only file system", "chmod-stdin: read-only file system", "write-null: <nil>",
+		"open-disk: open /disk: operation not permitted", "open-dev-disk: open /dev/disk: operation not permitted",
+		"chmod-null: <nil>", "chmod-stdin: <nil>", "write-null: <nil>",
 		"sysctl: open /proc/sys/kernel/hostname: read-only file system",
 		"masked file: 0 <nil>", "masked directory: 0 <nil>", "shm: <nil>", "vsock: operation not permitted", "unknown: function not implemented",
 		"NoNewPrivs:\t1", "Seccomp:\t2", "CapEff:\t00000000a80425fb", "CapBnd:\t00000000a80425fb", "CapInh:\t0000000000000000",

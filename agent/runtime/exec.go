@@ -100,6 +100,9 @@ func (r *Runtime) Exec(ctx context.Context, podUID, container string, e ExecConf
 	}
 	if ctx.Err() != nil {
 		err = ctx.Err()
+		r.mu.Lock()
+		p.timedOut = p.timedOut || e.Reap
+		r.mu.Unlock()
 	}
 	if err != nil {
 		return 0, fmt.Errorf("exec in %s: %w", container, err)
@@ -126,10 +129,18 @@ const drainGeneration = 3
 // awaitGeneration is the first one of shims that know AwaitOutput.
 const awaitGeneration = 5
 
+// reapGeneration is the first one of shims that know Reap.
+const reapGeneration = 6
+
 // execShim returns the shim that brings processes into the pod's containers.
 func (p *pod) execShim(ctx context.Context, e *ExecConfig) (*link, error) {
 	needed := shim.EntryGeneration
-	if e.AwaitOutput {
+	p.r.mu.Lock()
+	timedOut := p.timedOut
+	p.r.mu.Unlock()
+	if e.Reap && timedOut {
+		needed = reapGeneration
+	} else if e.AwaitOutput {
 		needed = awaitGeneration
 	} else if e.Resize != nil { // a remote client; probes and hooks read at once, and are not worth a second shim
 		needed = drainGeneration
@@ -171,7 +182,7 @@ func (p *pod) execSpec(container string, attempt int, e *ExecConfig) (*shim.Exec
 	if err != nil {
 		return nil, err
 	}
-	return &shim.ExecSpec{Container: container, Process: process, Stdin: e.Stdin != nil, AwaitOutput: e.AwaitOutput}, nil
+	return &shim.ExecSpec{Container: container, Process: process, Stdin: e.Stdin != nil, AwaitOutput: e.AwaitOutput, Reap: e.Reap}, nil
 }
 
 // request asks a shim for a process's streams.

@@ -160,7 +160,7 @@ func TestLeaseEndsWithoutAnybodysHelp(t *testing.T) {
 // suspended machine does.
 func freeze(t *testing.T, r *Runtime, over time.Duration) (thaw func()) {
 	group := r.pods["uid-1"].group()
-	dir := "/sys/fs/cgroup/freezer/" + r.cfg.CgroupRoot
+	dir := "/sys/fs/cgroup/freezer/" + r.cfg.CgroupRoot + "-frozen"
 	state, frozen, thawed := dir+"/freezer.state", "FROZEN", "THAWED"
 	if group.Unified != "" {
 		state, frozen, thawed = group.Unified+"/cgroup.freeze", "1", "0"

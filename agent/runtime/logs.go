@@ -50,6 +50,20 @@ func (r *Runtime) Logs(ctx context.Context, podUID, container string, o LogOptio
 	return l, nil
 }
 
+// createLog creates an attempt's log before the shim writes to it, so that collectors find even a
+// container that exits at once.
+func (r *Runtime) createLog(path string) error {
+	if r.cfg.LogLinker == nil {
+		return nil
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, shim.LogMode)
+	if err != nil {
+		return fmt.Errorf("create log: %w", err)
+	}
+	r.cfg.LogLinker.Link(path)
+	return f.Close()
+}
+
 func (r *Runtime) findLogDir(podUID string) (string, error) {
 	p, err := r.get(podUID)
 	if err == nil {

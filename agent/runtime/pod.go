@@ -43,7 +43,8 @@ type pod struct {
 	shims      []*link // the newest last; none: dead
 	creating   bool
 	removing   bool
-	attached   int // sessions of Attach
+	timedOut   bool // a command with Reap was killed
+	attached   int  // sessions of Attach
 	containers map[string]*containerState
 }
 

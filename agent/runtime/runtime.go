@@ -32,6 +32,8 @@ type Runtime struct {
 	filters       filterCache
 	changed       chan struct{}
 	work          sync.WaitGroup // goroutines that tidy up
+	mknodErr      error          // see tryMknod
+	warned        sync.Map       // see warnOnce
 
 	sharing sync.Mutex // guards the memory limit in share, and in the cgroups
 	share   Resources  // the limits of all pods together
@@ -90,6 +92,7 @@ func (r *Runtime) open() error {
 	if err := os.MkdirAll(r.logsDir(), 0o755); err != nil {
 		return err
 	}
+	r.mknodErr = r.tryMknod()
 	if err := r.linkRunDir(); err != nil {
 		return err
 	}

@@ -121,6 +121,9 @@ func (r *Runtime) StartContainer(ctx context.Context, podUID string, c Container
 	if err = p.prepareAttempt(ctx, &c, spec); err == nil {
 		err = p.prepareStorage(&c, spec, l.generation)
 	}
+	if err == nil {
+		err = r.createLog(spec.LogPath)
+	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("start container %s: %w", c.Name, err), p.discardAttempt(&c))
 	}
@@ -178,7 +181,7 @@ func (p *pod) containerSpec(c *ContainerConfig) (*shim.ContainerSpec, error) {
 		Name: c.Name, Attempt: c.Attempt, Process: process, Stdin: c.Stdin, StdinOnce: c.StdinOnce,
 		Layers: c.RootLayers, Upper: filepath.Join(layer, "upper"), Work: filepath.Join(layer, "work"), Rootfs: filepath.Join(layer, "rootfs"),
 		Mounts: p.mounts(c), ImageVolumes: c.ImageVolumes, ReadOnlyRoot: c.ReadOnlyRoot, Privileged: c.Privileged, StopSignal: stop,
-		Cgroup:   p.attemptGroup(c.Name, c.Attempt),
+		Cgroup: p.attemptGroup(c.Name, c.Attempt), HostCgroupNS: p.usesHostCgroupNS(c),
 		StateDir: r.attemptDir(uid, c.Name, c.Attempt),
 		LogPath:  filepath.Join(r.logDir(&p.record.Config), c.Name, logName(c.Attempt)), LogMaxBytes: r.cfg.LogMaxBytes,
 		LogMaxFiles: r.cfg.LogMaxFiles, StartTimeout: r.cfg.StartTimeout,
@@ -245,8 +248,8 @@ func (p *pod) mounts(c *ContainerConfig) []Mount {
 	}
 	own := []Mount{
 		{Type: "bind", Source: p.file("hosts"), Target: "/etc/hosts"},
-		{Type: "bind", Source: p.file("hostname"), Target: "/etc/hostname"},
-		{Type: "bind", Source: p.file("resolv.conf"), Target: "/etc/resolv.conf"},
+		{Type: "bind", Source: p.file("hostname"), Target: "/etc/hostname", ReadOnly: c.ReadOnlyRoot},
+		{Type: "bind", Source: p.file("resolv.conf"), Target: "/etc/resolv.conf", ReadOnly: c.ReadOnlyRoot},
 		{Type: "bind", Source: shm, Target: "/dev/shm", NoExec: true},
 	}
 	if c.TerminationLog != "" {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"slices"
 
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
@@ -22,8 +21,8 @@ type Device struct {
 	ReadOnly bool
 }
 
-// prepareStorage checks the Bidirectional mounts and adds images and block devices to the spec. The
-// container's cgroup must exist. generation is that of the shim.
+// prepareStorage checks the Bidirectional mounts and adds images and block devices to the spec. It
+// completes the container's cgroup, which must exist. generation is that of the shim.
 func (p *pod) prepareStorage(c *ContainerConfig, s *shim.ContainerSpec, generation int) error {
 	bidirectional := false
 	for _, m := range c.Mounts {
@@ -59,18 +58,5 @@ func (p *pod) prepareStorage(c *ContainerConfig, s *shim.ContainerSpec, generati
 		allowed = append(allowed, cgroup.BlockDevice{Number: st.Rdev, ReadOnly: d.ReadOnly})
 		s.Mounts = append(s.Mounts, Mount{Type: "block", Target: path.Clean("/" + d.Target), Device: st.Rdev})
 	}
-	// Most containers need no device cgroup, since all their mounts are nodev. A mount that
-	// propagates into a container later keeps its own flags.
-	if len(allowed) == 0 && !slices.ContainsFunc(c.Mounts, func(m Mount) bool { return m.Follows }) {
-		return nil
-	}
-	err := s.Cgroup.LimitDevices(c.Privileged, allowed)
-	switch {
-	case err == nil:
-	case slices.ContainsFunc(c.Devices, func(d Device) bool { return d.ReadOnly }):
-		return fmt.Errorf("set up the device cgroup: %w", err)
-	default:
-		p.r.log.Warn("no device cgroup: only nodev mounts keep the container from the host's devices", "pod", p.uid(), "container", c.Name, "error", err)
-	}
-	return nil
+	return p.completeCgroup(c, s, allowed)
 }

@@ -183,7 +183,7 @@ func TestBlockDevices(t *testing.T) {
 	start(t, r, driver)
 	guestSays(t, r, "driver", "", "write", loopDevice(t), "new")
 
-	// A mount that propagates into a container is not nodev.
+	// The device cgroup also covers a mount that propagates into a container.
 	host := hostMount(t, t.TempDir(), unix.MS_SHARED, "late")
 	app := guest("app", "sleep")
 	app.Mounts = []Mount{{Type: "bind", Source: host, Target: "/host", Follows: true}}
@@ -273,6 +273,12 @@ func TestHostToContainerWithoutDeviceCgroup(t *testing.T) {
 	c := guest("app")
 	c.Mounts = []Mount{{Type: "bind", Source: t.TempDir(), Target: "/host", Follows: true}}
 	observe(t, r, c, map[string]string{"write /dev/urandom": succeeds})
+	if r.root.Devices != "" {
+		if got := output(t, r, guest("nodev", "try")); !strings.Contains(got, "open /disk: permission denied") || !strings.Contains(got, "open /dev/disk: permission denied") ||
+			!strings.Contains(got, "chmod /dev/null: read-only file system") {
+			t.Errorf("the host's devices are not closed:\n%s", got)
+		}
+	}
 }
 
 func TestUnlinkedFilesCountOnlyOnTheDataDisk(t *testing.T) {

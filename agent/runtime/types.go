@@ -184,6 +184,9 @@ type ExecConfig struct {
 	// AwaitOutput makes Exec wait until background processes have closed the output too, as containerd
 	// does. Without it, and with TTY, they get 2 s after the command's exit.
 	AwaitOutput bool
+	// Reap is for commands that may time out again and again. All descendants are then killed with
+	// the command, and none stays as a zombie. It costs one more process in the container.
+	Reap bool
 }
 
 // Winsize is the size of a terminal, in characters.

@@ -93,6 +93,7 @@ func runEarlier(t *testing.T, commit string, pods ...PodConfig) Config {
 func TestUpgrade(t *testing.T) {
 	t.Run("released shims", upgradeReleasedShims)
 	t.Run("late output", upgradeShimsThatDropLateOutput)
+	t.Run("zombies", upgradeShimsWithoutReaper)
 	for _, release := range []string{"7714094", "1904a6e"} {
 		t.Run("restart after "+release, func(t *testing.T) {
 			r := openRuntime(t, runEarlier(t, release, PodConfig{UID: "uid-1", Namespace: "default", Name: "web"}))

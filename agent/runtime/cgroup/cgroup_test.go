@@ -119,6 +119,9 @@ func TestDetect(t *testing.T) {
 	if h.V2() || len(g.V1) != 3 || g.V1["cpu,cpuacct"] != "/c/cpu,cpuacct/x/y" || g.V1["memory"] != "/c/with space/x/y" {
 		t.Errorf("%+v", g)
 	}
+	if len(g.Others) != 2 || g.Others["systemd"] != "/c/systemd/x/y" || g.Others[Hybrid] != v2+"/x/y" {
+		t.Errorf("%+v", g)
+	}
 	_, err = detect(strings.NewReader("4 1 0:4 / /c/pids rw - cgroup cgroup rw,pids\n"))
 	if !errors.Is(err, ErrNoControllers) {
 		t.Error(err)

@@ -34,11 +34,12 @@ const (
 	mayWrite  = unix.BPF_DEVCG_ACC_WRITE
 )
 
-// standardRules allow mknod, and null, zero, full, random, urandom, tty, ptmx and pts/*.
+// standardRules allow mknod, and null, zero, full, random, urandom, tty, ptmx, net/tun and pts/*, as
+// runc does. A tunnel also needs CAP_NET_ADMIN.
 func standardRules() []deviceRule {
 	rules := []deviceRule{{block, anyNumber, anyNumber, mayMknod}, {char, anyNumber, anyNumber, mayMknod}}
-	for _, d := range [][2]int32{{1, 3}, {1, 5}, {1, 7}, {1, 8}, {1, 9}, {5, 0}, {5, 2}, {136, anyNumber}} {
-		rules = append(rules, deviceRule{char, d[0], d[1], mayRead | mayWrite})
+	for _, d := range [][2]int32{{1, 3}, {1, 5}, {1, 7}, {1, 8}, {1, 9}, {5, 0}, {5, 2}, {10, 200}, {136, anyNumber}} {
+		rules = append(rules, deviceRule{char, d[0], d[1], mayRead | mayWrite | mayMknod})
 	}
 	return rules
 }
@@ -100,7 +101,7 @@ func writeDeviceRules(dir string, deny bool, rules []deviceRule) error {
 		return strconv.Itoa(int(n))
 	}
 	kinds := map[int32]string{block: "b", char: "c"}
-	accesses := map[int32]string{mayMknod: "m", mayRead: "r", mayWrite: "w", mayRead | mayWrite: "rw"}
+	accesses := map[int32]string{mayMknod: "m", mayRead: "r", mayWrite: "w", mayRead | mayWrite: "rw", mayRead | mayWrite | mayMknod: "rwm"}
 	for _, r := range rules {
 		if err := write(file, fmt.Sprintf("%s %s:%s %s", kinds[r.kind], number(r.major), number(r.minor), accesses[r.access])); err != nil {
 			return err

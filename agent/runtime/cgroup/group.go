@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,8 +23,10 @@ import (
 type Group struct {
 	Unified string            `json:"unified,omitempty"`
 	V1      map[string]string `json:"v1,omitempty"` // "cpu,cpuacct" -> directory
-	// Devices is its directory in the v1 hierarchy of devices. Only LimitDevices creates it.
+	// Devices is its directory in the v1 hierarchy of devices. LimitDevices and Complete create it.
 	Devices string `json:"devices,omitempty"`
+	// Others are its directories in the remaining hierarchies of a v1 host. Only Complete creates them.
+	Others map[string]string `json:"others,omitempty"`
 
 	depth int // of Unified below the mount point
 }
@@ -32,10 +36,14 @@ func (g Group) Child(name string) Group {
 	if g.Unified != "" {
 		return Group{Unified: filepath.Join(g.Unified, name), depth: g.depth + 1}
 	}
-	c := Group{V1: make(map[string]string, len(g.V1))}
-	for key, dir := range g.V1 {
-		c.V1[key] = filepath.Join(dir, name)
+	below := func(dirs map[string]string) map[string]string {
+		out := make(map[string]string, len(dirs))
+		for key, dir := range dirs {
+			out[key] = filepath.Join(dir, name)
+		}
+		return out
 	}
+	c := Group{V1: below(g.V1), Others: below(g.Others)}
 	if g.Devices != "" {
 		c.Devices = filepath.Join(g.Devices, name)
 	}
@@ -43,19 +51,7 @@ func (g Group) Child(name string) Group {
 }
 
 // dirs are all directories of the group.
-func (g Group) dirs() []string {
-	if g.Unified != "" {
-		return []string{g.Unified}
-	}
-	ds := make([]string, 0, len(g.V1))
-	for _, d := range g.V1 {
-		ds = append(ds, d)
-	}
-	if g.LimitsDevices() {
-		ds = append(ds, g.Devices)
-	}
-	return ds
-}
+func (g Group) dirs() []string { return slices.Compact(slices.Sorted(maps.Values(g.Dirs()))) }
 
 // procsDir is the directory whose cgroup.procs is asked for the members.
 func (g Group) procsDir() string {
@@ -68,9 +64,9 @@ func (g Group) procsDir() string {
 // Create makes the group (its parents too) with its limits. An existing group
 // gets the limits.
 func (g Group) Create(r Resources) error {
-	for _, d := range g.dirs() {
-		if err := os.MkdirAll(d, 0o755); err != nil {
-			return fmt.Errorf("create cgroup: %w", err)
+	for key, dir := range g.Dirs() {
+		if err := makeDir(key, dir); err != nil {
+			return err
 		}
 	}
 	if g.Unified != "" {

@@ -15,6 +15,15 @@ import (
 // needed are the controllers that a pod's limits and accounting use.
 var needed = []string{"cpu", "memory", "pids"}
 
+// Hybrid is the key in Group.Others of a cgroup v2 mount beside those of v1. systemd finds a unit's
+// processes there, and may move them to the unit's groups in v1. So containers must leave the agent's unit.
+const Hybrid = "unified"
+
+// hierarchyNames are the mount options that say what a v1 hierarchy is for.
+var hierarchyNames = []string{
+	"blkio", "cpu", "cpuacct", "cpuset", "devices", "freezer", HugeTLB, "memory", "misc", "net_cls", "net_prio", "perf_event", "pids", "rdma", "name=systemd",
+}
+
 // ErrNoControllers: neither a v2 mount with the cpu, memory and pids
 // controllers nor v1 mounts of all of them were found.
 var ErrNoControllers = errors.New("pods need cgroup controllers")
@@ -23,6 +32,7 @@ var ErrNoControllers = errors.New("pods need cgroup controllers")
 type Hierarchy struct {
 	unified string            // v2 mount point, "" when v1 is used
 	v1      map[string]string // "cpu,cpuacct" -> mount point
+	others  map[string]string // the same for hierarchies without a needed controller
 	hugetlb string            // v1 mount point of that controller, or ""
 	devices string            // v1 mount point of that controller, or ""
 }
@@ -42,7 +52,7 @@ func detect(table io.Reader) (*Hierarchy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read mounts: %w", err)
 	}
-	v1 := map[string]string{}
+	v1, others := map[string]string{}, map[string]string{}
 	var v2 []string
 	var devices, hugetlb string
 	mounted := false
@@ -55,6 +65,9 @@ func detect(table io.Reader) (*Hierarchy, error) {
 				return &Hierarchy{unified: point}, nil
 			}
 			v2, mounted = append(v2, has...), true
+			if others[Hybrid] == "" {
+				others[Hybrid] = point
+			}
 		case "cgroup":
 			mounted = true
 			var names []string
@@ -65,16 +78,20 @@ func detect(table io.Reader) (*Hierarchy, error) {
 				if o == "devices" && devices == "" {
 					devices = point
 				}
-				if o == "cpuacct" || slices.Contains(needed, o) {
-					names = append(names, o)
+				if slices.Contains(hierarchyNames, o) {
+					names = append(names, strings.TrimPrefix(o, "name="))
 				}
 			}
-			if key := strings.Join(names, ","); key != "" && v1[key] == "" {
-				v1[key] = point
+			into := others
+			if slices.ContainsFunc(names, func(c string) bool { return c == "cpuacct" || slices.Contains(needed, c) }) {
+				into = v1
+			}
+			if key := strings.Join(names, ","); key != "" && into[key] == "" {
+				into[key] = point
 			}
 		}
 	}
-	h := &Hierarchy{v1: v1, devices: devices, hugetlb: hugetlb}
+	h := &Hierarchy{v1: v1, others: others, devices: devices, hugetlb: hugetlb}
 	for _, c := range needed {
 		if controllerDir(v1, c) == "" {
 			return nil, explainMissing(v1, v2, mounted)
@@ -91,14 +108,7 @@ func (h *Hierarchy) Group(path string) Group {
 	if h.V2() {
 		return Group{Unified: filepath.Join(h.unified, path), depth: strings.Count(filepath.Clean(path), "/") + 1}
 	}
-	g := Group{V1: map[string]string{}}
-	for key, point := range h.v1 {
-		g.V1[key] = filepath.Join(point, path)
-	}
-	if h.devices != "" {
-		g.Devices = filepath.Join(h.devices, path)
-	}
-	return g
+	return Group{V1: h.v1, Others: h.others, Devices: h.devices}.Child(path)
 }
 
 // controllerDir finds the directory of the hierarchy that carries a controller.

@@ -61,23 +61,25 @@ func (g Group) Kill(ctx context.Context) error {
 		}
 	}
 	// Without cgroup.kill: nothing may fork any more, then kill until empty.
-	if err := g.stopForks(g.procsDir()); err != nil {
-		return err
+	if err := writeBelow(g.procsDir(), "pids.max", "0"); err != nil {
+		return fmt.Errorf("stop forks: %w", err)
+	}
+	if dir := controllerDir(g.Dirs(), "freezer"); dir != "" { // in cgroup v1 a frozen process does not die
+		if err := writeBelow(dir, "freezer.state", "THAWED"); err != nil {
+			return fmt.Errorf("thaw cgroup: %w", err)
+		}
 	}
 	return g.waitEmpty(ctx, g.signalMembers)
 }
 
-func (g Group) stopForks(dir string) error {
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+// writeBelow writes a file of the group at dir, and of all below it.
+func writeBelow(dir, file, value string) error {
+	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
 			return ignoreGone(err)
 		}
-		return ignoreGone(write(filepath.Join(path, "pids.max"), "0"))
+		return ignoreGone(write(filepath.Join(path, file), value))
 	})
-	if err != nil {
-		return fmt.Errorf("stop forks: %w", err)
-	}
-	return nil
 }
 
 func (g Group) waitEmpty(ctx context.Context, kill func([]int)) error {

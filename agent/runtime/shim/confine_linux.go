@@ -44,13 +44,14 @@ func appArmorOnExec(profile string) error {
 var setupCalls = []int{
 	unix.SYS_PRCTL, unix.SYS_SETGROUPS, unix.SYS_SETRESGID, unix.SYS_SETRESUID, unix.SYS_CAPSET, unix.SYS_CLOSE_RANGE, unix.SYS_SETSID,
 	unix.SYS_IOCTL, unix.SYS_UMASK, unix.SYS_RT_SIGACTION, unix.SYS_RT_SIGPROCMASK, unix.SYS_WRITE, unix.SYS_EXIT_GROUP,
+	unix.SYS_WAIT4, unix.SYS_RT_SIGPENDING, // of a reaper
 }
 
 // seccomp adds the call that attaches the program's filter.
 //
-// A Localhost profile lists what its program needs, and knows nothing of setupCalls and the relay's
-// clone. They pass if their unused sixth argument is a random cookie, which execve wipes with the
-// script. Only a neighbour with the host's CAP_SYS_PTRACE can read it before that.
+// A Localhost profile lists what its program needs, and knows nothing of setupCalls and the clone of
+// a relay or a reaper. They pass if their unused sixth argument is a random cookie, which execve wipes
+// with the script. Only a neighbour with the host's CAP_SYS_PTRACE can read it before that, or in a reaper.
 func (g *program) seccomp(s *script) {
 	p := g.spec.Profile
 	if p == nil {
@@ -73,7 +74,7 @@ func (g *program) seccomp(s *script) {
 	}
 	code = append(code, []unix.SockFilter{
 		{Code: equal, K: unix.SYS_CLONE, Jf: 7},
-		{Code: load, K: arg0}, {Code: equal, K: uint32(relayFlags), Jf: 5},
+		{Code: load, K: arg0}, {Code: unix.BPF_JMP | unix.BPF_JSET, K: ^uint32(relayFlags), Jt: 5},
 		{Code: load, K: arg5}, {Code: equal, K: uint32(cookie), Jf: 3},
 		{Code: load, K: arg5 + 4}, {Code: equal, K: uint32(cookie >> 32), Jf: 1},
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},

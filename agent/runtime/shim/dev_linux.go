@@ -13,11 +13,15 @@ import (
 
 const ttyGroup = 5
 
-// device is a node of the host that was taken before the pivot.
+// device is a node of the container's /dev.
 type device struct {
 	name string
-	fd   int
+	stat unix.Stat_t // its type, mode, owner and number
+	fd   int         // the host's node as a detached mount; -1: the container gets its own
 }
+
+// needsNodev reports whether only nodev mounts keep the container from the host's devices.
+func (s *ContainerSpec) needsNodev() bool { return !s.Privileged && !s.OwnDevices }
 
 // standardDevices are those of the OCI runtime specification.
 var standardDevices = []struct {
@@ -27,36 +31,43 @@ var standardDevices = []struct {
 	{"null", 1, 3}, {"zero", 1, 5}, {"full", 1, 7}, {"random", 1, 8}, {"urandom", 1, 9}, {"tty", 5, 0},
 }
 
-// openDevices takes the host's standard devices and checks that they are what
-// their names say. They come as read-only mounts: writing to a device is not
-// writing to its inode, but changing its mode or owner is, and that would
-// change the machine's. All else that the container sees is mounted nodev,
-// so a node that it makes, or that an image brings, opens nothing.
+// openDevices lists the container's devices. Without OwnDevices it takes the host's standard ones
+// as read-only mounts, so that their mode and owner cannot be changed.
 func openDevices(s *ContainerSpec) ([]device, error) {
 	var out []device
-	for _, d := range standardDevices {
-		fd, err := cloneTree(unix.AT_FDCWD, "/dev/"+d.name, 0, unix.MOUNT_ATTR_RDONLY|unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NOEXEC)
-		if err != nil {
-			return nil, fmt.Errorf("/dev/%s: %w", d.name, err)
+	for _, standard := range standardDevices {
+		number := unix.Mkdev(standard.major, standard.minor)
+		d := device{standard.name, unix.Stat_t{Mode: unix.S_IFCHR | 0o666, Uid: s.FirstID, Gid: s.FirstID, Rdev: number}, -1}
+		if !s.OwnDevices {
+			if err := d.take(unix.MOUNT_ATTR_RDONLY | unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_NOEXEC); err != nil {
+				return nil, err
+			}
+			if d.stat.Mode&unix.S_IFMT != unix.S_IFCHR || d.stat.Rdev != number {
+				return nil, fmt.Errorf("/dev/%s is not the character device %d:%d", d.name, standard.major, standard.minor)
+			}
 		}
-		var st unix.Stat_t
-		if err := unix.Fstat(fd, &st); err != nil {
-			return nil, fmt.Errorf("/dev/%s: %w", d.name, err)
-		}
-		if st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != unix.Mkdev(d.major, d.minor) {
-			return nil, fmt.Errorf("/dev/%s is not the character device %d:%d", d.name, d.major, d.minor)
-		}
-		out = append(out, device{d.name, fd})
+		out = append(out, d)
 	}
 	if !s.Privileged {
 		return out, nil
 	}
-	more, err := hostDevices()
+	more, err := hostDevices(s)
 	return append(out, more...), err
 }
 
-// hostDevices takes every other device of the host, for privileged containers.
-func hostDevices() ([]device, error) {
+// take clones the host's node.
+func (d *device) take(attrs uint64) (err error) {
+	if d.fd, err = cloneTree(unix.AT_FDCWD, "/dev/"+d.name, 0, attrs); err == nil {
+		err = unix.Fstat(d.fd, &d.stat)
+	}
+	if err != nil {
+		return fmt.Errorf("/dev/%s: %w", d.name, err)
+	}
+	return nil
+}
+
+// hostDevices lists every other device of the host, for privileged containers.
+func hostDevices(s *ContainerSpec) ([]device, error) {
 	var out []device
 	err := filepath.WalkDir("/dev", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -75,44 +86,52 @@ func hostDevices() ([]device, error) {
 		if d.Type()&fs.ModeDevice == 0 || name == "ptmx" || name == "console" {
 			return nil
 		}
-		for _, s := range standardDevices {
-			if s.name == name {
+		for _, standard := range standardDevices {
+			if standard.name == name {
 				return nil
 			}
 		}
-		fd, err := cloneTree(unix.AT_FDCWD, path, 0, 0)
+		node := device{name: name, fd: -1}
+		if s.OwnDevices {
+			err = os.NewSyscallError("stat "+path, unix.Lstat(path, &node.stat))
+		} else {
+			err = node.take(0)
+		}
 		if errors.Is(err, fs.ErrNotExist) { // detached meanwhile
 			return nil
 		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", path, err)
-		}
-		out = append(out, device{name, fd})
-		return nil
+		out = append(out, node)
+		return err
 	})
 	return out, err
 }
 
-// mount mounts a device on a new file of /dev, where nobody but this package has
-// made anything yet.
-func (d device) mount() error {
-	defer unix.Close(d.fd)
+// create puts the device into /dev, where nobody but this package has made anything yet.
+func (d device) create() error {
 	at := "/dev/" + d.name
 	if strings.Contains(d.name, "/") {
 		if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil {
 			return err
 		}
 	}
+	if d.fd < 0 {
+		if err := unix.Mknod(at, d.stat.Mode&unix.S_IFMT, int(d.stat.Rdev)); err != nil {
+			return err
+		}
+		return errors.Join(unix.Lchown(at, int(d.stat.Uid), int(d.stat.Gid)), unix.Chmod(at, d.stat.Mode&0o777))
+	}
+	defer unix.Close(d.fd)
 	if err := unix.Mknod(at, unix.S_IFREG|0o644, 0); err != nil {
 		return err
 	}
 	return unix.MoveMount(d.fd, "", unix.AT_FDCWD, at, unix.MOVE_MOUNT_F_EMPTY_PATH)
 }
 
-func mountDev(s *ContainerSpec, root rootDir, devices []device) error {
-	attrs := unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_NOEXEC | unix.MOUNT_ATTR_NODEV
-	if s.Privileged {
-		attrs = unix.MOUNT_ATTR_NOSUID
+func mountDev(s *ContainerSpec, root rootDir, machine machineProc, devices []device) error {
+	// Builders such as buildah remount /dev in a user namespace, where they cannot clear a flag.
+	attrs := unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_STRICTATIME
+	if s.needsNodev() {
+		attrs |= unix.MOUNT_ATTR_NODEV
 	}
 	dev, err := newFS("tmpfs", attrs, option{"mode", "755"}, option{"size", "65536k"})
 	if err != nil {
@@ -140,7 +159,7 @@ func mountDev(s *ContainerSpec, root rootDir, devices []device) error {
 		return err
 	}
 	for _, d := range devices {
-		if err := d.mount(); err != nil && err != unix.ENOENT { // ENOENT: detached meanwhile
+		if err := d.create(); err != nil && err != unix.ENOENT { // ENOENT: detached meanwhile
 			return fmt.Errorf("/dev/%s: %w", d.name, err)
 		}
 	}
@@ -152,5 +171,19 @@ func mountDev(s *ContainerSpec, root rootDir, devices []device) error {
 			return err
 		}
 	}
+	if unix.Fstatat(int(machine), "kcore", new(unix.Stat_t), 0) == nil {
+		if err := os.Symlink("/proc/kcore", "/dev/core"); err != nil {
+			return err
+		}
+	}
 	return root.mkdirAll("/dev/shm")
+}
+
+// mountConsole shows the container's terminal at /dev/console.
+func mountConsole(terminal string) error {
+	fd, err := cloneTree(unix.AT_FDCWD, terminal, unix.AT_SYMLINK_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	return device{name: "console", fd: fd}.create()
 }

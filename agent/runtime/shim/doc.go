@@ -70,4 +70,6 @@
 //
 // A Go thread can neither enter a user namespace nor run under a Localhost seccomp profile.
 // With either, a relay process outside of the PID namespace restricts itself and then forks.
+//
+// The restricted process of a probe forks once more, and stays as a reaper: see reaper_linux.go.
 package shim

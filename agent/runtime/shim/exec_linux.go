@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"golang.org/x/sys/unix"
 )
 
@@ -60,7 +61,8 @@ type execution struct {
 	agent *sock
 	spec  *ExecSpec
 	entry *entry
-	ended bool // and its end was taken
+	group cgroup.Group // the container's
+	ended bool         // and its end was taken
 
 	stdin    *os.File // nil: /dev/null or closed
 	terminal *os.File
@@ -74,8 +76,13 @@ func (x *execution) launch() error {
 		return err
 	}
 	defer unix.Close(pidfd)
+	x.group = target.Cgroup
+	beside, err := x.group.Beside(target.PID)
+	if err != nil {
+		return step("find the container's cgroup", err)
+	}
 	x.entry = &entry{
-		children: x.pod.children, stage: stageExec, target: pidfd, group: target.Cgroup, timeout: target.StartTimeout,
+		children: x.pod.children, stage: stageExec, target: pidfd, group: beside, timeout: target.StartTimeout,
 		terminal: x.useTerminal,
 	}
 	defer x.closeStreams()
@@ -142,6 +149,9 @@ func (x *execution) closeStreams() {
 // tells the agent, which else would start one after the other.
 func (x *execution) abort() {
 	if x.entry != nil && !x.ended {
+		if x.entry.guest != nil {
+			x.kill()
+		}
 		for _, c := range x.entry.abort() {
 			<-c.done
 		}
@@ -222,7 +232,11 @@ func (x *execution) copyOutput(t Type, o *output) {
 // and what outlives its time-out would take the container's processor time from
 // the program that was too slow to answer.
 func (x *execution) kill() {
-	_, _ = x.pod.children.killGroup(x.entry.guest.pid) // nobody is left to tell
+	if !x.spec.Reap {
+		_, _ = x.pod.children.killGroup(x.entry.guest.pid) // nobody is left to tell
+	} else if err := x.pod.children.killDescendants(x.entry.guest.pid, x.group); err != nil {
+		fmt.Fprintf(os.Stderr, "exec: %v\n", err)
+	}
 }
 
 func (x *execution) readAgent() {

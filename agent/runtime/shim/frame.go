@@ -14,7 +14,7 @@ const Version = 1
 
 // Generation counts what agents need of a shim. Shims that lack some of it
 // keep what they run; an agent starts another beside them for all that is new.
-const Generation = 5
+const Generation = 6
 
 // EntryGeneration is the first one that has the present way into a container: the
 // others after it are as good for running a command in one.

@@ -77,8 +77,11 @@ func RotatedLogs(path string) ([]int, error) {
 // RotatedLog names a rotated file of path.
 func RotatedLog(path string, n int) string { return path + "." + strconv.Itoa(n) }
 
+// LogMode is the mode of log files.
+const LogMode = 0o640
+
 func (l *logFile) open() error {
-	f, err := os.OpenFile(l.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
+	f, err := os.OpenFile(l.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, LogMode)
 	if err != nil {
 		return fmt.Errorf("open log: %w", err)
 	}

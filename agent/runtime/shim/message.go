@@ -91,6 +91,10 @@ type ContainerSpec struct {
 	Cgroup        cgroup.Group `json:"cgroup"`
 
 	VolumeLayers map[string][]string `json:"volumeLayers,omitempty"` // for mounts of type "image"
+	// OwnDevices gives the container device nodes of its own, and no nodev mounts. Its cgroup
+	// must then allow only the devices that it may open.
+	OwnDevices   bool `json:"ownDevices,omitempty"`
+	HostCgroupNS bool `json:"hostCgroupNS,omitempty"` // it gets no cgroup namespace
 
 	StateDir     string        `json:"stateDir"`
 	LogPath      string        `json:"logPath"`
@@ -189,6 +193,8 @@ type ExecSpec struct {
 	Target *ExecTarget `json:"target,omitempty"` // set if another shim of the pod runs the container
 	// AwaitOutput delays ExecExit until every process has closed the output pipes.
 	AwaitOutput bool `json:"awaitOutput,omitempty"`
+	// Reap runs the command below a reaper, so that killing it leaves no process and no zombie.
+	Reap bool `json:"reap,omitempty"`
 }
 
 // ExecTarget is a running container of another shim.

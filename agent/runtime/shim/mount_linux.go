@@ -3,8 +3,6 @@ package shim
 import (
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"path"
 	"strings"
 
@@ -35,7 +33,7 @@ func newFS(fstype string, attrs int, options ...option) (int, error) {
 		return -1, fmt.Errorf("fsopen %s: %w", fstype, err)
 	}
 	defer unix.Close(fs)
-	for _, o := range options {
+	for _, o := range append(options, option{"source", fstype}) { // mount tables would show "none"
 		if o.value == "" {
 			err = unix.FsconfigSetFlag(fs, o.key)
 		} else {
@@ -57,15 +55,9 @@ func newFS(fstype string, attrs int, options ...option) (int, error) {
 
 // newFS adds the calls that make a file system as the function newFS does, and
 // keeps its descriptor.
-func (s *script) newFS(what, fstype string, attrs int, options ...option) {
+func (s *script) newFS(what, fstype string, attrs int) {
 	s.add(what, unix.SYS_FSOPEN, s.text(fstype), unix.FSOPEN_CLOEXEC).keep = true
-	for _, o := range options {
-		if o.value == "" {
-			s.add(what, unix.SYS_FSCONFIG, 0, unix.FSCONFIG_SET_FLAG, s.text(o.key)).use = true
-		} else {
-			s.add(what, unix.SYS_FSCONFIG, 0, unix.FSCONFIG_SET_STRING, s.text(o.key), s.text(o.value)).use = true
-		}
-	}
+	s.add(what, unix.SYS_FSCONFIG, 0, unix.FSCONFIG_SET_STRING, s.text("source"), s.text(fstype)).use = true
 	s.add(what, unix.SYS_FSCONFIG, 0, unix.FSCONFIG_CMD_CREATE).use = true
 	c := s.add(what, unix.SYS_FSMOUNT, 0, unix.FSMOUNT_CLOEXEC, uintptr(attrs))
 	c.use, c.keep = true, true
@@ -252,26 +244,4 @@ func (r rootDir) inParent(parent string, f func(dir int) error) error {
 	}
 	defer unix.Close(fd)
 	return f(fd)
-}
-
-// readFile reads a file of the image, at most max bytes of it.
-func (r rootDir) readFile(p string, max int64) ([]byte, error) {
-	fd, err := r.open(p, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
-	if err != nil {
-		return nil, &os.PathError{Op: "open", Path: p, Err: err}
-	}
-	defer unix.Close(fd)
-	var st unix.Stat_t
-	if err := unix.Fstat(fd, &st); err != nil {
-		return nil, &os.PathError{Op: "stat", Path: p, Err: err}
-	}
-	if st.Mode&unix.S_IFMT != unix.S_IFREG {
-		return nil, &os.PathError{Op: "read", Path: p, Err: errors.New("not a regular file")}
-	}
-	b := make([]byte, min(st.Size, max))
-	n, err := io.ReadFull(line(fd), b)
-	if err == io.EOF || err == io.ErrUnexpectedEOF { // it became shorter
-		err = nil
-	}
-	return b[:n], err
 }

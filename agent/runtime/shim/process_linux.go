@@ -21,21 +21,22 @@ type program struct {
 	terminal string // its path, if it has one
 	// container is set if the process is its first.
 	container *ContainerSpec
+	reaped    bool // it runs below a reaper
 }
 
 // prepare does all that needs the file system: standard streams, user, working
 // directory, resource limits. It runs as root inside the container.
-func prepare(conn line, p *Process, root rootDir) (*program, error) {
+func prepare(conn line, p *Process, files containerFiles) (*program, error) {
 	g := &program{spec: p}
 	var err error
 	if p.TTY {
-		if g.terminal, err = openTerminal(conn, p.Size); err != nil {
+		if g.terminal, err = openTerminal(conn, files, p.Size); err != nil {
 			return nil, step("open terminal", err)
 		}
-	} else if err := replaceNull(root); err != nil {
+	} else if err := replaceNull(files); err != nil {
 		return nil, step("open /dev/null", err)
 	}
-	if g.id, err = p.identity(root.readFile); err == nil && p.FirstID != 0 {
+	if g.id, err = p.identity(files.read); err == nil && p.FirstID != 0 {
 		err = g.id.checkMapped()
 	}
 	if err != nil {
@@ -45,7 +46,7 @@ func prepare(conn line, p *Process, root rootDir) (*program, error) {
 	if _, ok := lookupEnv(g.env, "HOME"); !ok {
 		g.env = append(g.env, "HOME="+g.id.home)
 	}
-	if err := enterCwd(p.Cwd, root); err != nil {
+	if err := enterCwd(p.Cwd, files.root); err != nil {
 		return nil, step("enter working directory", err)
 	}
 	group := -1
@@ -67,7 +68,7 @@ func prepare(conn line, p *Process, root rootDir) (*program, error) {
 	if g.path, err = findProgram(p.Args[0], g.env); err != nil {
 		return nil, step("exec", err)
 	}
-	if err := g.brokerSockets(conn, root); err != nil {
+	if err := g.brokerSockets(conn, files); err != nil {
 		return nil, step("set seccomp filter", err)
 	}
 	return g, nil
@@ -75,36 +76,37 @@ func prepare(conn line, p *Process, root rootDir) (*program, error) {
 
 // replaceNull puts the container's own /dev/null in the place of the machine's,
 // whose mode and owner are not the container's to change.
-func replaceNull(root rootDir) error {
-	isNull := func(fd int) (bool, error) {
-		var st unix.Stat_t
-		err := unix.Fstat(fd, &st)
-		return st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev == unix.Mkdev(1, 3), err
-	}
+func replaceNull(files containerFiles) error {
 	for fd := range 3 {
-		if yes, err := isNull(fd); err != nil || !yes {
-			if err != nil {
-				return err
-			}
+		var st unix.Stat_t
+		if err := unix.Fstat(fd, &st); err != nil {
+			return err
+		}
+		if st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != unix.Mkdev(1, 3) {
 			continue
 		}
-		own, err := root.open("/dev/null", unix.O_RDWR|unix.O_NONBLOCK|unix.O_NOCTTY, unix.RESOLVE_NO_SYMLINKS)
+		own, err := openNull(files)
 		if err != nil {
 			return err
 		}
-		yes, err := isNull(own)
-		if err == nil && !yes {
-			err = errors.New("it is not the null device")
-		}
-		if err == nil {
-			err = unix.Dup3(own, fd, 0)
-		}
-		unix.Close(own)
-		if err != nil {
+		if err := errors.Join(unix.Dup3(own, fd, 0), unix.Close(own)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// openNull opens the container's /dev/null as an input. If the container has replaced that, by
+// `mv file /dev/null` for example, it returns an empty pipe: probes must still run.
+func openNull(files containerFiles) (int, error) {
+	if fd, err := files.openDevice("/dev/null", 1, 3); err == nil {
+		return fd, nil
+	}
+	var pipe [2]int
+	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
+		return -1, err
+	}
+	return pipe[0], unix.Close(pipe[1])
 }
 
 func enterCwd(cwd string, root rootDir) error {
@@ -225,6 +227,9 @@ func (g *program) restrict(s *script) {
 // the kernel resolves the program's path, its "#!" line and its ELF loader, and
 // /proc/self/fd would lead through what is only marked close-on-exec.
 func (g *program) execute(s *script) {
+	if g.reaped {
+		s.forkBelowReaper()
+	}
 	s.add("start session", unix.SYS_SETSID)
 	if g.spec.TTY {
 		s.add("set controlling terminal", unix.SYS_IOCTL, 0, unix.TIOCSCTTY, 0)

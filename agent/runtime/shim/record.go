@@ -48,15 +48,29 @@ func ReadRecord(path string, v any) error {
 // StartTime reads when a process started, in clock ticks since boot. With the
 // boot ID and the PID it names a process for good.
 func StartTime(pid int) (uint64, error) {
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	start, err := statField(pid, statStartTime)
 	if err != nil {
 		return 0, fmt.Errorf("start time: %w", err)
+	}
+	return start, nil
+}
+
+// Fields of /proc/PID/stat, as proc(5) numbers them.
+const (
+	statParent    = 4
+	statStartTime = 22
+)
+
+func statField(pid, field int) (uint64, error) {
+	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	if err != nil {
+		return 0, err
 	}
 	// The second field, the name in parentheses, may hold anything.
 	i := strings.LastIndexByte(string(b), ')')
 	fields := strings.Fields(string(b[i+1:]))
-	if i < 0 || len(fields) < 20 {
-		return 0, fmt.Errorf("start time of %d: unknown format", pid)
+	if i < 0 || len(fields) < field-2 {
+		return 0, fmt.Errorf("status of process %d: unknown format", pid)
 	}
-	return strconv.ParseUint(fields[19], 10, 64)
+	return strconv.ParseUint(fields[field-3], 10, 64)
 }

@@ -21,11 +21,11 @@ type source struct {
 
 // enterRoot builds the container's root in this thread's own mount namespace and
 // makes it the root of the thread. It returns a descriptor of it, and adds to
-// inside what only a process in the container's cgroup and PID namespace can do.
+// inside what only a process in the container's PID namespace can do.
 //
 // Order: take what comes from the host as detached trees; mount the overlay;
 // pivot; only then mount inside. After the pivot no path leads to the host.
-func enterRoot(s *ContainerSpec, inside *script) (rootDir, error) {
+func enterRoot(s *ContainerSpec, machine machineProc, inside *script) (rootDir, error) {
 	peers, err := openPeers(s)
 	if err != nil {
 		return -1, err
@@ -34,10 +34,6 @@ func enterRoot(s *ContainerSpec, inside *script) (rootDir, error) {
 	// machine unmounts would stay in use here.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return -1, step("make mounts private", err)
-	}
-	machine, err := openMachineProc()
-	if err != nil {
-		return -1, step("set up root", err)
 	}
 	inside.setOOMScore(machine, s.OOMScoreAdj)
 	procfs, err := takeProc(s)
@@ -51,6 +47,10 @@ func enterRoot(s *ContainerSpec, inside *script) (rootDir, error) {
 	devices, err := openDevices(s)
 	if err != nil {
 		return -1, step("open devices", err)
+	}
+	cgroups, err := openCgroups(s)
+	if err != nil {
+		return -1, step("mount "+cgroupDir, err)
 	}
 	if s.FirstID != 0 {
 		if err := idmapLayers(s.allLayers()); err != nil {
@@ -77,10 +77,10 @@ func enterRoot(s *ContainerSpec, inside *script) (rootDir, error) {
 	if err := mountImageVolumes(s, root); err != nil {
 		return -1, err
 	}
-	if err := mountSys(s, root, inside); err != nil {
+	if err := mountSys(s, root, cgroups); err != nil {
 		return -1, err
 	}
-	if err := mountDev(s, root, devices); err != nil {
+	if err := mountDev(s, root, machine, devices); err != nil {
 		return -1, step("mount /dev", err)
 	}
 	for _, src := range sources {
@@ -138,7 +138,7 @@ func borrowProc(flags uint) (procfs int, err error) {
 }
 
 func bindAttrs(s *ContainerSpec, m Mount) (attrs uint64) {
-	if !s.Privileged {
+	if s.needsNodev() {
 		attrs = unix.MOUNT_ATTR_NODEV
 	}
 	if m.ReadOnly {
@@ -216,9 +216,9 @@ func mountOverlay(s *ContainerSpec) error {
 	if err != nil {
 		return err
 	}
-	var flags uintptr = unix.MS_NODEV
-	if s.Privileged {
-		flags = 0
+	var flags uintptr
+	if s.needsNodev() {
+		flags = unix.MS_NODEV
 	}
 	// volatile: the layer dies with the container, nobody needs its fsync.
 	err = unix.Mount("overlay", s.Rootfs, "overlay", flags, options+",volatile")
@@ -246,19 +246,15 @@ func pivot(rootfs string) error {
 }
 
 // mountSys mounts /sys and /sys/fs/cgroup.
-func mountSys(s *ContainerSpec, root rootDir, inside *script) error {
-	attrs := hidden
-	if !s.Privileged {
-		attrs |= unix.MOUNT_ATTR_RDONLY
-	}
-	sys, err := newFS("sysfs", attrs)
+func mountSys(s *ContainerSpec, root rootDir, cgroups map[string]int) error {
+	sys, err := newFS("sysfs", s.kernelAttrs())
 	if err == nil {
 		err = attachAt(root, "/sys", sys)
 	}
 	if err != nil {
 		return step("mount /sys", err)
 	}
-	return step("mount /sys/fs/cgroup", mountCgroup(s, root, attrs, inside))
+	return step("mount "+cgroupDir, mountCgroups(s, root, cgroups))
 }
 
 // attachAt mounts on a directory of the image that must not be a link.
@@ -280,41 +276,6 @@ func (r rootDir) realDir(p string) (int, error) {
 		return -1, fmt.Errorf("open %s: %w", p, err)
 	}
 	return fd, nil
-}
-
-// mountCgroup adds the calls that mount the cgroup file systems, which show what
-// is below the cgroup namespace of whoever mounts them.
-func mountCgroup(s *ContainerSpec, root rootDir, attrs int, inside *script) error {
-	const what, at = "mount /sys/fs/cgroup", "/sys/fs/cgroup"
-	if s.Cgroup.Unified != "" {
-		target, err := root.realDir(at)
-		if err != nil {
-			return err
-		}
-		inside.newFS(what, "cgroup2", attrs)
-		inside.attachKept(what, target)
-		return nil
-	}
-	dir, err := newFS("tmpfs", hidden, option{"mode", "755"})
-	if err != nil {
-		return err
-	}
-	if err := attachAt(root, at, dir); err != nil {
-		return err
-	}
-	for key := range s.Cgroup.V1 {
-		var options []option
-		for c := range strings.SplitSeq(key, ",") {
-			options = append(options, option{c, ""})
-		}
-		target, err := root.realDir(at + "/" + key)
-		if err != nil {
-			return err
-		}
-		inside.newFS(what, "cgroup", attrs, options...)
-		inside.attachKept(what, target)
-	}
-	return unix.MountSetattr(-1, at, 0, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 }
 
 func mountSource(root rootDir, machine machineProc, src source, hasPeers bool) error {

@@ -3,10 +3,8 @@ package shim
 import (
 	"encoding/binary"
 	"errors"
-	"maps"
 	"os"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -29,6 +27,7 @@ type call struct {
 	skip int  // ENOENT is no failure: leave out that many of the next calls then
 	try  bool // it may fail
 	last bool // it makes another process, which makes the calls after it; this one ends
+	reap bool // the same, but this one becomes its reaper
 }
 
 // script is a list of system calls that a process makes without the Go runtime,
@@ -196,11 +195,7 @@ func (s *script) join(g cgroup.Group) error {
 		return nil
 	}
 	self := s.text("0")
-	dirs := slices.Collect(maps.Values(g.V1))
-	if g.LimitsDevices() {
-		dirs = append(dirs, g.Devices)
-	}
-	for _, dir := range dirs {
+	for _, dir := range g.Dirs() {
 		fd, err := unix.Open(dir+"/cgroup.procs", unix.O_WRONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return &os.PathError{Op: "open cgroup", Path: dir, Err: err}
@@ -248,6 +243,9 @@ func perform(calls []call) (failed int, errno syscall.Errno) {
 		case e == 0:
 			if c.keep {
 				kept = r
+			}
+			if c.reap && r != 0 {
+				reap(r, c.args[5])
 			}
 			for c.last && r != 0 {
 				syscall.RawSyscall6(unix.SYS_EXIT_GROUP, 0, 0, 0, 0, 0, c.args[5])

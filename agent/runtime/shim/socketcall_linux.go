@@ -50,14 +50,14 @@ func brokerFilter() []unix.SockFilter {
 
 // uses32Bit reports whether the program is a 32-bit one, or the image has a 32-bit loader. Other
 // containers keep the use of seccomp listeners for themselves. An image gains nothing by lying.
-func (g *program) uses32Bit(root rootDir) bool {
+func (g *program) uses32Bit(files containerFiles) bool {
 	const magic = "\x7fELF\x01"
 	own := g.path
 	if own[0] != '/' {
 		own = g.spec.Cwd + "/" + own
 	}
 	return slices.ContainsFunc([]string{own, "/bin/sh", "/lib/ld-linux.so.2", "/lib/ld-musl-i386.so.1"}, func(path string) bool {
-		head, err := root.readFile(path, int64(len(magic)))
+		head, err := files.read(path, int64(len(magic)))
 		return err == nil && string(head) == magic
 	})
 }
@@ -72,8 +72,8 @@ func (p *Process) mayUseBroker() bool {
 
 // brokerSockets attaches brokerFilter to this thread, from which the program inherits it, and sends
 // its listener to the shim. Only then does it lift the refusal in the program's own filter.
-func (g *program) brokerSockets(conn line, root rootDir) error {
-	if runtime.GOARCH != "amd64" || !g.spec.mayUseBroker() || !g.uses32Bit(root) {
+func (g *program) brokerSockets(conn line, files containerFiles) error {
+	if runtime.GOARCH != "amd64" || !g.spec.mayUseBroker() || !g.uses32Bit(files) {
 		return nil
 	}
 	filter := brokerFilter()

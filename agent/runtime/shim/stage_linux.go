@@ -99,8 +99,14 @@ func build(conn line, spec *ContainerSpec, within int) error {
 			return step("join cgroup", err)
 		}
 	}
-	here.add("make cgroup namespace", unix.SYS_UNSHARE, unix.CLONE_NEWCGROUP)
-	root, err := enterRoot(spec, here)
+	if !spec.HostCgroupNS {
+		here.add("make cgroup namespace", unix.SYS_UNSHARE, unix.CLONE_NEWCGROUP)
+	}
+	machine, err := openMachineProc()
+	if err != nil {
+		return step("set up root", err)
+	}
+	root, err := enterRoot(spec, machine, here)
 	if err != nil {
 		return err
 	}
@@ -109,14 +115,14 @@ func build(conn line, spec *ContainerSpec, within int) error {
 			return err
 		}
 	}
-	prog, err := prepare(conn, &spec.Process, root)
+	prog, err := prepare(conn, &spec.Process, containerFiles{root, machine})
 	if err != nil {
 		return err
 	}
 	prog.container = spec
 	if spec.TTY && !spec.covers("/dev/console") {
-		if err := unix.Symlink(prog.terminal, "/dev/console"); err != nil {
-			return step("link console", err)
+		if err := mountConsole(prog.terminal); err != nil {
+			return step("mount /dev/console", err)
 		}
 	}
 	if spec.ReadOnlyRoot {
@@ -174,10 +180,11 @@ func runExec(conn line) error {
 	if err != nil {
 		return step("open root", err)
 	}
-	prog, err := prepare(conn, &spec.Process, rootDir(fd))
+	prog, err := prepare(conn, &spec.Process, containerFiles{rootDir(fd), machine})
 	if err != nil {
 		return err
 	}
+	prog.reaped = spec.Reap
 	return prog.deliver(conn, s, false)
 }
 

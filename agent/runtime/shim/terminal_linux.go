@@ -9,10 +9,10 @@ import (
 
 // openTerminal makes a terminal of the container's own devpts the standard
 // streams, sends its other side to the shim, and returns its path.
-func openTerminal(conn line, size Winsize) (string, error) {
-	master, err := unix.Open("/dev/pts/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
+func openTerminal(conn line, files containerFiles, size Winsize) (string, error) {
+	master, err := files.openDevice("/dev/pts/ptmx", 5, 2)
 	if err != nil {
-		return "", fmt.Errorf("open ptmx: %w", err)
+		return "", err
 	}
 	defer unix.Close(master)
 	if err := unix.IoctlSetPointerInt(master, unix.TIOCSPTLCK, 0); err != nil {

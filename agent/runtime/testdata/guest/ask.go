@@ -23,6 +23,8 @@ func ask(q []string) any {
 			return err.(*os.PathError).Err
 		}
 		return nil
+	case "rename":
+		return os.Rename(q[1], q[2])
 	case "allocate": // PATH MIB
 		fd, err := syscall.Open(q[1], syscall.O_CREAT|syscall.O_RDWR, 0o644)
 		if err != nil {

@@ -172,6 +172,15 @@ func main() {
 		}
 		fmt.Println("ready")
 		time.Sleep(time.Hour)
+	case "nest": // DEPTH: waits for a child in a session of its own, and leaves another one unreaped
+		if depth, _ := strconv.Atoi(arg(2)); depth > 0 {
+			c := exec.Command("/guest", "nest", strconv.Itoa(depth-1))
+			c.Stdout, c.SysProcAttr = os.Stdout, &syscall.SysProcAttr{Setsid: true}
+			fmt.Println(exec.Command("/guest", "exit", "0").Start(), c.Run())
+			return
+		}
+		fmt.Println("ready")
+		time.Sleep(time.Hour)
 	case "serve": // writes for ever; a restart shows
 		f, err := os.OpenFile("/out/count", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 		if err != nil {
