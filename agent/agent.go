@@ -29,6 +29,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/heartbeat"
+	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/netsync"
@@ -72,6 +73,8 @@ type Agent struct {
 	runtime *runtime.Runtime
 	csi     *csi.Manager
 	volumes *volume.Manager
+
+	logLinks *loglinks.Linker // nil without PodLogDir
 
 	podManager       atomic.Pointer[podsync.Manager] // nil until pods are recovered
 	shutdownDeadline atomic.Pointer[time.Time]       // not nil while the host shuts down
@@ -159,6 +162,10 @@ func (a *Agent) openLocal() error {
 		return err
 	}
 	rc.Scope, rc.Reserved = a.scope, a.reserve.Current(context.Background())
+	if a.cfg.PodLogDir != "" {
+		a.logLinks = loglinks.New(a.cfg.logLinks(a.cfg.Logger))
+		rc.LogLinker = a.logLinks
+	}
 	if a.runtime, err = runtime.New(rc); err != nil {
 		return err
 	}

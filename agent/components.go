@@ -14,13 +14,13 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
 	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
-	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/metrics"
 	"github.com/shepherd-project/shepherd/agent/internal/netsync"
 	"github.com/shepherd-project/shepherd/agent/internal/nodeapi"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
+	"github.com/shepherd-project/shepherd/agent/internal/objectwatch"
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
@@ -53,6 +53,7 @@ type components struct {
 	selfTest     *selftest.Checker
 	recovery     *podsync.Recovery
 	podSync      *podsync.Manager
+	objectWatch  *objectwatch.Watcher
 	eviction     *eviction.Manager
 	reporter     *nodestatus.Reporter
 	housekeeping *housekeeping.Tasks
@@ -127,6 +128,10 @@ func (c *components) wirePods() {
 		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,
 		Volumes: c.volumes, CSI: c.csi, SelfTest: c.selfTest, Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Logger: c.logger,
 	})
+	c.objectWatch = objectwatch.New(objectwatch.Config{
+		Pods: c.pods.Running, Interval: cfg.SyncInterval, Source: c.client.ObjectSource, RunReflector: c.nodes.RunReflector,
+		Nodes: func() int { nodes, _ := c.nodes.List(); return len(nodes) }, OnChange: c.pods.ObjectChanged, Logger: c.logger,
+	})
 	c.eviction = eviction.New(eviction.Config{
 		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) { return eviction.SpaceAt(cfg.DataDir) },
 		Pods: c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes,
@@ -187,8 +192,8 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	g.Go("ingress routes", c.routeSync.Run)
 	g.Go("ingress proxy", c.proxySync.Run)
 	g.Go("pod source", c.podWatcher.Run)
-	if c.cfg.PodLogDir != "" {
-		g.Go("pod logs", loglinks.New(c.cfg.logLinks(c.cfg.Logger)).Run)
+	if c.logLinks != nil {
+		g.Go("pod logs", c.logLinks.Run)
 	}
 	g.Go("usage", c.metrics.Run)
 	g.Go("status", c.podStatus.Run)
@@ -209,5 +214,6 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	c.heartbeat.Kick() // the leases of adopted pods have run on meanwhile
 	g.Go("eviction", c.eviction.Run)
 	g.Go("self-test", c.selfTest.Run)
+	g.Go("object watches", c.objectWatch.Run)
 	g.Go("pods", c.podSync.Run)
 }

@@ -53,10 +53,16 @@ type Runner struct {
 // after every change of State and every failure, with the probe that caused it
 // and its error; it must not block.
 func Start(ctx context.Context, c *corev1.Container, t Target, startedAt time.Time, ready bool, notify func(Kind, error)) *Runner {
+	return Resume(ctx, c, t, startedAt, State{Started: ready, Ready: ready}, notify)
+}
+
+// Resume is Start for a container whose Started and Ready are known. A startup probe that has
+// passed never runs again.
+func Resume(ctx context.Context, c *corev1.Container, t Target, startedAt time.Time, last State, notify func(Kind, error)) *Runner {
 	ctx, cancel := context.WithCancel(ctx)
 	r := &Runner{cancel: cancel, notify: notify, target: t, readiness: c.ReadinessProbe != nil, started: make(chan struct{})}
-	r.state.Started = c.StartupProbe == nil || ready
-	r.state.Ready = c.ReadinessProbe == nil && r.state.Started || ready
+	r.state.Started = c.StartupProbe == nil || last.Started || last.Ready
+	r.state.Ready = c.ReadinessProbe == nil && r.state.Started || last.Ready
 	if r.state.Started {
 		close(r.started)
 	} else {

@@ -122,5 +122,14 @@ func withFallback(first, second Source) Source {
 
 // SecretSource reads one Secret, which need not exist.
 func (c *Client) SecretSource(namespace, name string) Source {
-	return source[corev1.SecretList](c, collection{resource: "secrets", namespace: namespace, fields: fields.OneTermEqualSelector("metadata.name", name).String()})
+	return c.ObjectSource("secrets", namespace, name)
+}
+
+// ObjectSource reads one object of "secrets" or "configmaps", which need not exist.
+func (c *Client) ObjectSource(resource, namespace, name string) Source {
+	one := collection{resource: resource, namespace: namespace, fields: fields.OneTermEqualSelector("metadata.name", name).String()}
+	if resource == "secrets" {
+		return source[corev1.SecretList](c, one)
+	}
+	return source[corev1.ConfigMapList](c, one)
 }

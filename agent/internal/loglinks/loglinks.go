@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -31,10 +32,12 @@ type Config struct {
 	Logger       hclog.Logger
 }
 
-// Linker keeps the mount and the symlinks up to date. It is for one goroutine.
+// Linker keeps the mount and the symlinks up to date. It is safe for concurrent use.
 type Linker struct {
-	cfg       Config
-	logger    hclog.Logger
+	cfg    Config
+	logger hclog.Logger
+
+	mu        sync.Mutex // held from the listing of the logs until the links match it
 	lastError string
 }
 
@@ -50,10 +53,25 @@ func (c *Linker) pods() string { return filepath.Join(c.cfg.Dir, "pods") }
 
 func (c *Linker) links() string { return filepath.Join(c.cfg.Dir, "containers") }
 
-// check syncs, and logs a failure once. Pods run without the links.
-func (c *Linker) check(context.Context) {
+func (c *Linker) check(context.Context) { c.try(c.sync) }
+
+// Link links a new log at once. It implements runtime.LogLinker.
+func (c *Linker) Link(path string) {
+	c.try(func() error {
+		log := strings.TrimPrefix(path, filepath.Clean(c.cfg.LogsDir)+"/")
+		if name, ok := linkName(log); ok && c.mounted() && os.Symlink(podsLink+log, filepath.Join(c.links(), name)) == nil {
+			return nil
+		}
+		return c.sync() // it repairs what is in the way, or explains it
+	})
+}
+
+// try makes a change, and logs a failure once. Pods run without the links.
+func (c *Linker) try(change func() error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	failed := ""
-	if err := c.sync(); err != nil {
+	if err := change(); err != nil {
 		failed = err.Error()
 	}
 	if failed != "" && failed != c.lastError {

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -105,5 +106,16 @@ func TestCollectedHidesNothing(t *testing.T) {
 	}
 	if data, err := os.ReadFile(filepath.Join(c.pods(), "kube-system_dns_u2/dns/0.log")); string(data) != "another's" {
 		t.Errorf("%q, %v", data, err)
+	}
+}
+
+func TestNewLogIsLinkedAtOnce(t *testing.T) {
+	c := newFixture(t)
+	for _, attempt := range []int{2, 3} { // before the first sync, and after it
+		path := filepath.Join(c.cfg.LogsDir, "shop_web-0_u1/server", strconv.Itoa(attempt)+".log")
+		writeAt(t, path, "new")
+		if c.Link(path); c.linked(t)[linkOf(attempt)] != "new" {
+			t.Errorf("attempt %d: %q", attempt, c.linked(t))
+		}
 	}
 }

@@ -45,7 +45,8 @@ type containerState struct {
 
 	probes       *probe.Runner
 	probeAttempt int
-	adoptReady   bool // the stored readiness of an adopted container
+	adopted      probe.State // what the pod's status says of an adopted attempt
+	draining     bool        // it stops with its pod, and only its readiness probe runs
 	postStart    *hookRun
 	preStop      *hookRun
 	killing      bool // being stopped
@@ -95,7 +96,7 @@ func (c *containerState) report() podstatus.Container {
 		View: c.view(), StartedAt: c.startedAt, Signal: c.signal, Reason: c.reason, Message: c.message,
 		Waiting: c.waiting, WaitMessage: c.waitMessage, Last: c.last, Image: c.imageRef, ImageID: c.imageID, User: c.user, ContainerID: c.id,
 	}
-	r.Ready = c.state == runtime.Running && c.probes != nil && c.probes.State().Ready && !c.killing
+	r.Ready = c.state == runtime.Running && c.probes != nil && c.probes.State().Ready && (!c.killing || c.draining)
 	return r
 }
 
@@ -120,6 +121,7 @@ func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) 
 	}
 	c.attempt, c.id, c.startedAt, c.oldSandbox = attempt, podspec.ContainerID(uid, c.name, attempt), began, false
 	c.postStart, c.preStop, c.killing, c.replace = nil, nil, false, false
+	c.adopted, c.draining = probe.State{}, false
 	c.exit, c.signal, c.reason, c.message, c.finishedAt = 0, 0, "", "", time.Time{}
 	c.waiting, c.waitMessage = "", ""
 }
@@ -172,6 +174,7 @@ func (w *worker) observeContainer(pod *corev1.Pod, rc *runtime.ContainerStatus) 
 		if c.state == runtime.Exited && c.finishedAt.Equal(rc.FinishedAt) {
 			return
 		}
+		w.hintAtSeccomp(pod, rc)
 		c.startedAt = rc.StartedAt
 		c.markExited(rc.ExitCode, rc.Signal, rc.Reason, w.terminationMessage(pod, rc), rc.FinishedAt)
 	}
@@ -193,7 +196,7 @@ func (w *worker) seed(pod *corev1.Pod, alive bool) {
 
 func (w *worker) seedContainer(s *corev1.ContainerStatus, alive bool) {
 	c := w.container(s.Name)
-	c.imageID, c.adoptReady, c.user = s.ImageID, s.Ready, s.User
+	c.imageID, c.user = s.ImageID, s.User
 	ran := s.State.Running != nil || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil || s.RestartCount > 0
 	if !ran {
 		return
@@ -216,6 +219,7 @@ func (w *worker) seedContainer(s *corev1.ContainerStatus, alive bool) {
 		c.markExited(137, 9, "ContainerStatusUnknown", "The machine was restarted or lost its pods", time.Now())
 	case s.State.Running != nil:
 		c.state, c.startedAt = runtime.Running, s.State.Running.StartedAt.Time
+		c.adopted = probe.State{Started: s.Started != nil && *s.Started, Ready: s.Ready}
 	}
 }
 

@@ -88,7 +88,11 @@ func (n *node) start(dir string) {
 			return n.space, nil
 		},
 	}
-	must(source.Replace("1", nil))
+	revision := "1"
+	if pod := n.cluster.Pod(); pod != nil {
+		revision = pod.ResourceVersion
+	}
+	must(source.Replace(revision, nil))
 	n.cluster.Watch(func(kind watch.EventType, pod *corev1.Pod) { must(source.Apply(kind, pod)) })
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup

@@ -3,6 +3,7 @@ package podsync
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -35,19 +36,42 @@ func (w *worker) syncProbes(pod *corev1.Pod) {
 				continue
 			}
 			if c.probes == nil || c.probeAttempt != c.attempt {
-				c.stopProbes()
-				c.probeAttempt = c.attempt
-				c.probes = probe.Start(w.life, spec, w.probeTarget(pod, spec), c.startedAt, c.adoptReady, func(kind probe.Kind, err error) {
-					if err != nil {
-						w.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "Unhealthy", "%s probe failed: %v", kind, err)
-					}
-					loop.Kick(w.wake)
-				})
+				w.startProbes(pod, spec, c.adopted)
 			}
-			c.adoptReady = false
 			if s := c.probes.State(); s.Failed && !c.killing {
 				w.killUnhealthy(pod, spec, s)
 			}
+		}
+	}
+}
+
+// startProbes replaces a container's probes. last is what is known of its attempt.
+func (w *worker) startProbes(pod *corev1.Pod, spec *corev1.Container, last probe.State) {
+	c := w.container(spec.Name)
+	c.stopProbes()
+	c.probeAttempt, c.adopted = c.attempt, probe.State{}
+	c.probes = probe.Resume(w.life, spec, w.probeTarget(pod, spec, true), c.startedAt, last, func(kind probe.Kind, err error) {
+		if err != nil {
+			w.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "Unhealthy", "%s probe failed: %v", kind, err)
+		}
+		loop.Kick(w.wake)
+	})
+}
+
+// keepReadinessProbes ends the startup and liveness probes of a pod that is about to stop.
+func (w *worker) keepReadinessProbes(pod *corev1.Pod) {
+	for _, spec := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		c := w.container(spec.Name)
+		if c.draining {
+			continue
+		}
+		last := c.adopted
+		if c.probes != nil && c.probeAttempt == c.attempt {
+			last = c.probes.State()
+		}
+		if c.stopProbes(); c.state == runtime.Running && !c.killing && !last.Failed && (last.Started || last.Ready) {
+			c.draining, spec.LivenessProbe = true, nil
+			w.startProbes(pod, &spec, last)
 		}
 	}
 }
@@ -65,10 +89,11 @@ func (w *worker) stopProbes() {
 	}
 }
 
-func (w *worker) probeTarget(pod *corev1.Pod, spec *corev1.Container) probe.Target {
+// probeTarget describes a container to probes and hooks. See runtime.ExecConfig for reap.
+func (w *worker) probeTarget(pod *corev1.Pod, spec *corev1.Container, reap bool) probe.Target {
 	exec := func(ctx context.Context, args []string) (int, string, error) {
 		out := &limitedBuffer{limit: 4096}
-		code, err := w.cfg.Runtime.Exec(ctx, w.uid, spec.Name, runtime.ExecConfig{Args: args, Stdout: out, Stderr: out})
+		code, err := w.cfg.Runtime.Exec(ctx, w.uid, spec.Name, runtime.ExecConfig{Args: args, Stdout: out, Stderr: out, Reap: reap})
 		return code, out.String(), err
 	}
 	warn := func(text string) {

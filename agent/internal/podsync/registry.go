@@ -2,6 +2,7 @@ package podsync
 
 import (
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -66,6 +67,17 @@ func (r *Registry) VolumeChanged(uid string) {
 	defer r.mu.Unlock()
 	if w := r.workers[uid]; w != nil {
 		w.volumes.changed.Store(true)
+		loop.Kick(w.wake)
+	}
+}
+
+// ObjectChanged tells a pod that a watch saw a change of one of its Secrets or ConfigMaps.
+func (r *Registry) ObjectChanged(uid string, seen time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w := r.workers[uid]; w != nil {
+		w.objects.changedAt.Store(&seen)
+		w.volumes.changed.Store(true) // it may be waiting for that object
 		loop.Kick(w.wake)
 	}
 }

@@ -30,6 +30,7 @@ func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) ti
 	}
 	if alive {
 		w.volumes.refresh(ctx, pod)
+		w.objects.follow(ctx, pod)
 		w.refreshResolvConf(ctx, pod)
 	}
 	var next time.Duration
@@ -87,7 +88,10 @@ func (w *worker) cancelPulls() {
 
 // startContainer starts one attempt. It returns when to sync again, zero if the container runs.
 func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.Start, c *containerState, img *image.Image) time.Duration {
-	name := s.Container.Name
+	name, restart := s.Container.Name, c.state == runtime.Exited
+	if restart && !c.oldSandbox {
+		w.objects.beforeRestart(ctx, pod)
+	}
 	cfg, err := w.containerConfig(ctx, pod, s, img)
 	if err != nil {
 		if ctx.Err() != nil {
@@ -104,7 +108,6 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.
 		return configRetry
 	}
 	began := time.Now()
-	restart := c.state == runtime.Exited
 	err = w.cfg.Runtime.StartContainer(ctx, w.uid, cfg)
 	switch {
 	case err == nil:

@@ -107,7 +107,41 @@ func (w *worker) stopContainers(ctx context.Context, pod *corev1.Pod, grace time
 			stop(c, slices.Clone(before))
 		}
 	}
-	wg.Wait()
+	stopped := make(chan struct{})
+	go func() { wg.Wait(); close(stopped) }()
+	w.reportReadinessUntil(ctx, pod, stopped)
+}
+
+// reportReadinessUntil reports changes of readiness while the pod's containers stop. Services send
+// connections to a terminating pod for as long as it is ready and they have no other.
+func (w *worker) reportReadinessUntil(ctx context.Context, pod *corev1.Pod, stopped <-chan struct{}) {
+	reported := map[string]bool{}
+	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+		if s.State.Running != nil {
+			reported[s.Name] = s.Ready
+		}
+	}
+	woken := false
+	for {
+		changed := false
+		for name, before := range reported {
+			reported[name] = w.container(name).report().Ready
+			changed = changed || reported[name] != before
+		}
+		if changed && w.anyRunning() && ctx.Err() == nil { // else the caller reports
+			w.cfg.Reporter.Set(w.report(ctx, pod))
+		}
+		select {
+		case <-stopped:
+			if woken { // perhaps for the next sync
+				loop.Kick(w.wake)
+			}
+			return
+		case <-w.wake:
+			woken = true
+			w.observe(ctx, pod)
+		}
+	}
 }
 
 // stopOne stops one container in the background. Its restart policy decides what happens next.

@@ -38,11 +38,12 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 		if !w.leaveServices(ctx, pod) {
 			return time.Millisecond, false
 		}
-		w.stopProbes()
+		w.keepReadinessProbes(pod)
 		w.stopContainers(ctx, pod, podspec.GracePeriod(pod))
 		if ctx.Err() != nil {
 			return time.Millisecond, false
 		}
+		w.stopProbes()
 		w.observe(ctx, pod)
 		last := w.report(ctx, pod)
 		last.Terminated = true

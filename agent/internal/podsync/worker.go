@@ -27,6 +27,7 @@ type worker struct {
 	images  imageFetcher
 	fence   fencer
 	volumes *volumeSyncer
+	objects *objectSyncer
 	resizer *resizer
 	ended   chan struct{}  // closed after the last sync
 	wg      sync.WaitGroup // hooks and container stops in the background
@@ -66,7 +67,7 @@ func newWorker(life context.Context, m *Manager, uid string) *worker {
 	h := &podHandle{uid: uid, cfg: &m.cfg, logger: m.logger, life: life, wake: make(chan struct{}, 1)}
 	volumes := newVolumeSyncer(h, &m.rounds)
 	return &worker{
-		podHandle: h, m: m, images: imageFetcher{h}, fence: fencer{h}, volumes: volumes, resizer: newResizer(h, volumes),
+		podHandle: h, m: m, images: imageFetcher{h}, fence: fencer{h}, volumes: volumes, objects: &objectSyncer{volumes: volumes}, resizer: newResizer(h, volumes),
 		ended: make(chan struct{}), containers: map[string]*containerState{},
 		sandboxRetry: loop.Backoff{Base: time.Second, Limit: 20 * time.Second},
 		removalRetry: loop.Backoff{Base: 500 * time.Millisecond, Limit: 5 * time.Second},
@@ -271,7 +272,7 @@ func (w *worker) isEvicted() bool {
 // Its volumes are removed at once: nobody can read them any more, and they fill the
 // disk.
 func (w *worker) finish(ctx context.Context, pod *corev1.Pod) {
-	w.stopProbes()
+	w.keepReadinessProbes(pod)
 	w.cancelPulls()
 	wait := podspec.GracePeriod(pod)
 	if w.failReason == eviction.Reason {
