@@ -40,7 +40,7 @@ var rest = []tier{
 	{"6 clients and real pods", false, []string{"./scripts/e2e/..."}},
 	{"4 processes", false, []string{"./cmd/shepherd/...", "./cmd/internal/...", "./scripts/agents/...", "./scripts/scale", "./scripts/daemons", "./scripts/internal/cloud"}},
 	{"6 agent under the race detector", false, []string{"-race", "./agent/...", "./scripts/machines/..."}},
-	{"6 another kernel", false, []string{"./scripts/vm/..."}},
+	{"6 another kernel", false, []string{"./scripts/vm/...", "./scripts/containers"}},
 	{"6 install and upgrade", false, []string{"./scripts/lifecycle"}},
 }
 

@@ -1,9 +1,7 @@
 package vm
 
 import (
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"testing"
 )
 
@@ -12,15 +10,7 @@ import (
 func TestConfinement(t *testing.T) {
 	m := newMachine(t, "testdata/security")
 	m.run(t, "scripts/setup", "apparmor_parser")
-	parser := filepath.Join(m.cache, "../apparmor_parser")
-	copyFile(t, parser, m.path("bin/apparmor_parser"))
-	libraries, err := exec.Command("ldd", parser).Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, path := range regexp.MustCompile(`/\S+`).FindAllString(string(libraries), -1) {
-		copyFile(t, path, m.path("lib/"+filepath.Base(path)))
-	}
+	m.copyProgram(t, filepath.Join(m.cache, "../apparmor_parser"), "bin")
 	m.build(t, "runtime.test", "./agent/runtime")
 	m.run(t, "go", "build", "-ldflags=-s -w", "-o", m.path("bin"), "./cmd/shepherd", "./cmd/sheepctl", "./cmd/shepherd-shim", "./cmd/shepherd-dns")
 	m.run(t, "env", "-C", "agent/runtime", "RUNTIME_TEST_BUILT="+m.path("built"), m.path("tests/runtime.test"), "-test.run=^$")
