@@ -21,7 +21,8 @@ func TestTutorialAndRoutineTasks(t *testing.T) {
 	s.follow("how-to/publish-a-site.md", replace("nginxinc/nginx-unprivileged", "demo/web:1"), replace(" --accept-terms", " --accept-terms"+s.acme),
 		before("get ingress", func() { s.resolve(shop, a.IP) }))
 	s.follow("how-to/maintain-a-machine.md")
-	// Without this, pods would move during the drill, as its page warns.
+	// The drill needs a cluster at rest, and reads evidence from the restarted agent.
+	laptop.await("sheepctl get --raw /api/v1/nodes/c/proxy/metrics")
 	laptop.ok("sheepctl delete deployment web imported private --cascade=foreground; sheepctl annotate deployment shop shepherd.io/rebalance=false; sheepctl rollout status deployment shop")
 	s.follow("how-to/run-a-drill.md")
 
