@@ -138,6 +138,9 @@ func (c *installation) run(ctx context.Context) error {
 	if s.isServer() {
 		service.Role = layout.Server
 	}
+	if s.Mode == modeStandalone {
+		service.Settings = setting.For(layout.Server, c.given)
+	}
 	if service.Token, err = c.token(); err != nil {
 		return err
 	}
@@ -145,6 +148,7 @@ func (c *installation) run(ctx context.Context) error {
 		return err
 	}
 	service.Role, service.Bootstrap, service.Host.Server, service.Host.Join = layout.Agent, false, false, []string{s.Advertise}
+	service.Settings = setting.For(layout.Agent, c.given)
 	if service.Token, err = pki.ReadToken(join.TokenPath(s.DataDir, pki.RoleAgent)); err != nil {
 		return err
 	}

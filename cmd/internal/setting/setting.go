@@ -42,6 +42,17 @@ func AppliesTo(name string, role layout.Role) bool {
 	return !Known(name) || strings.Contains(table()[name].roles, string(role))
 }
 
+// For returns the settings that a role uses, or passes on to new workers.
+func For(role layout.Role, all layout.Settings) layout.Settings {
+	own := all.Inherited(layout.Agent)
+	for name, value := range all {
+		if AppliesTo(name, role) {
+			own[name] = value
+		}
+	}
+	return own
+}
+
 // Value is a setting's value or its default, in one spelling: 5m and 300s give the same text.
 func Value(s layout.Settings, name string) string {
 	e, text := table()[name], s.Get(name)

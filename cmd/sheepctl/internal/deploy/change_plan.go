@@ -35,14 +35,14 @@ func (c *change) restarts() bool { return len(c.keys) > 0 || c.edited }
 // the file, it changes and goes back together with the settings.
 var recordLine = regexp.MustCompile(`(?m)^# Set by the cluster file \(([0-9a-f]+)\):(.*)\n?`)
 
-// record has a checksum of the values that differ from the defaults.
+// record has a checksum of the values that can change and differ from their defaults.
 func record(wanted layout.Settings, role layout.Role) string {
 	sum, keys := sha256.New(), ""
 	for _, key := range wanted.Keys() {
 		if !setting.AppliesTo(key, role) {
 			continue
 		}
-		if keys += " " + key; differs(wanted, nil, key) {
+		if keys += " " + key; differs(wanted, nil, key) && setting.Fixed(key) == "" {
 			fmt.Fprintf(sum, "%s=%q", key, setting.Value(wanted, key))
 		}
 	}

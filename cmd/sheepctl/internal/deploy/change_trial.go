@@ -26,7 +26,6 @@ const (
 // trialFunctions precede each script. $1 is the role, and $2 this run's directory, which a later run removes.
 const trialFunctions = `
 unit=shepherd-$1.service file=/etc/shepherd/$1.yaml timer=shepherd-$1-rollback
-exec 9>/run/shepherd-install.lock; flock 9
 [ -z "$2" ] || [ -d "$2" ] || { echo "another sheepctl has begun to work on this machine" >&2; exit 1; }
 restore="mv $file.rollback $file && sync $file /etc/shepherd && systemctl restart $unit"
 disarm() { systemctl stop $timer.timer 2>/dev/null || true; }
@@ -100,10 +99,10 @@ func (u *up) checkService(ctx context.Context, s *service) (err error) {
 
 // tryAsLeader finds the values that harm only the leader, while the other servers can still take over.
 func (u *up) tryAsLeader(ctx context.Context, c *change, writes bool) error {
-	if _, err := c.trialStep(ctx, `arm "$3"`, seconds(leaderTimeout+timerMargin)); err != nil {
-		return err
-	}
-	err := u.await(ctx, leaderTimeout, stablePolls, func() error {
+	err := u.awaitBriefly(ctx, stablePolls, func() error {
+		if _, err := c.trialStep(ctx, `arm "$3"`, seconds(timerMargin)); err != nil { // a bad leader must not stay for long
+			return err
+		}
 		if err := u.checkService(ctx, c.service); err != nil {
 			return err
 		}
@@ -124,6 +123,21 @@ func (u *up) tryAsLeader(ctx context.Context, c *change, writes bool) error {
 	return nil
 }
 
+// awaitBriefly gives up after leaderTimeout, but not for a failure or two on a slow machine.
+func (u *up) awaitBriefly(ctx context.Context, times int, check func() error) error {
+	began, failures := time.Now(), 0
+	return u.await(ctx, u.Timeout, times, func() error {
+		err := check()
+		if err == nil {
+			return nil
+		}
+		if failures++; failures > stablePolls && time.Since(began) > leaderTimeout {
+			return permanent{err}
+		}
+		return err
+	})
+}
+
 // sheepctl runs a script on a server, in which "$@" is its own sheepctl with these arguments.
 func (s *service) sheepctl(ctx context.Context, script string, args ...string) error {
 	_, err := s.host.output(ctx, script, append([]string{s.host.bin + "/sheepctl", "--kubeconfig", s.kubeconfig(), "--request-timeout=10s"}, args...)...)
@@ -139,7 +153,7 @@ func (s *service) write(ctx context.Context, flags ...string) error {
 
 // writesWork is false if the change may be the remedy for refused writes, as for a full storage quota.
 func (u *up) writesWork(ctx context.Context) bool {
-	err := u.await(ctx, leaderTimeout, 1, func() error { return u.first().write(ctx) })
+	err := u.awaitBriefly(ctx, 1, func() error { return u.first().write(ctx) })
 	if err != nil && ctx.Err() == nil {
 		u.say("warning: writes fail before the change, so they are not tested after it: %v", err)
 	}
@@ -192,7 +206,7 @@ func (u *up) goBack(ctx context.Context, s *service) error {
 	defer cancel()
 	started, err := s.trialStep(step, `if [ -e $file.rollback ]; then keep rejected; sh -c "$restore"; fi; disarm; systemctl show --value -p MainPID $unit`)
 	if err != nil {
-		return fmt.Errorf("%w\n%s goes back by itself within %v, unless it reboots; the next `cluster up` checks that", err, h.label, u.Timeout+timerMargin)
+		return fmt.Errorf("%w\nIf its file has changed, %s goes back by itself within %v, unless it reboots; the next `cluster up` checks that", err, h.label, u.Timeout+timerMargin)
 	}
 	if err := u.awaitRestarted(ctx, s, started, func() error { return u.checkService(ctx, s) }); err != nil {
 		return fmt.Errorf("with its earlier settings, too: %w", err)

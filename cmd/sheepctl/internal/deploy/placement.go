@@ -16,8 +16,9 @@ var (
 
 // dropUnused removes the settings that a role neither uses nor passes on to new workers.
 func dropUnused(wanted layout.Settings, role layout.Role) {
-	passedOn := wanted.Inherited(layout.Agent)
-	maps.DeleteFunc(wanted, func(key string, _ []string) bool { return !setting.AppliesTo(key, role) && passedOn[key] == nil })
+	used := setting.For(role, wanted)
+	clear(wanted)
+	maps.Copy(wanted, used)
 }
 
 // warnOfPlacement can be repeated once the roles of machines are known. It says nothing twice.
