@@ -36,14 +36,15 @@ func newUICommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 			if err != nil {
 				return err
 			}
-			if explicit || namespace != "default" {
-				cfg.Namespace = namespace
-			}
 			raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
 			if err != nil {
 				return err
 			}
-			cfg.Name, cfg.User = ui.Names(raw.Contexts[cmp.Or(*c.flags.Context, raw.CurrentContext)], cfg.Cluster)
+			current := raw.Contexts[cmp.Or(*c.flags.Context, raw.CurrentContext)]
+			if explicit || namespace != "default" || current != nil && current.Namespace != "" { // the user may have no other
+				cfg.Namespace = namespace
+			}
+			cfg.Name, cfg.User = ui.Names(current, cfg.Cluster)
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 			defer stop()
 			context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, stop) }) // a second Ctrl-C skips a drill's cleanup
