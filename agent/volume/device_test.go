@@ -15,8 +15,8 @@ import (
 )
 
 func TestLocalBlockVolume(t *testing.T) {
-	o := &objects{}
-	m, local := newManager(t, o), &corev1.LocalVolumeSource{Path: t.TempDir()}
+	o, kubelet := &objects{}, mountArea(t)
+	m, local := restart(t, newManager(t, o), kubelet), &corev1.LocalVolumeSource{Path: t.TempDir()}
 	pv, pod := o.bound("claim", "pv", corev1.PersistentVolumeSource{Local: local}), podWith(claimVolume("claim"))
 	raw := corev1.Container{Name: "c", VolumeDevices: []corev1.VolumeDevice{{Name: "v", DevicePath: "/dev/data"}}}
 	refused := func(c corev1.Container, want string) {
@@ -43,6 +43,12 @@ func TestLocalBlockVolume(t *testing.T) {
 	if st, err := os.Stat(devices[0].Source); err != nil || st.Mode().Type() != fs.ModeDevice {
 		t.Errorf("%v, %v", st, err)
 	}
+	if got, err := os.Readlink(kubelet + "/pods/uid-1/volumeDevices/kubernetes.io~local-volume/pv"); got != local.Path {
+		t.Errorf("the link for backup tools leads to %q (%v)", got, err)
+	}
+	allSucceed(t, m.Cleanup(t.Context()))
+	wantPaths(t, kubelet, "pods/*")
+	wantPaths(t, filepath.Dir(local.Path), "*", "disk")
 }
 
 func TestNoSandboxAfterRelease(t *testing.T) {

@@ -56,8 +56,8 @@ func TestNFS(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = unix.Unmount(exported, unix.MNT_DETACH) })
 	stop := startNFSServer(t, exported)
-	o := &objects{}
-	m := newManager(t, o)
+	o, kubelet := &objects{}, mountArea(t)
+	m := restart(t, newManager(t, o), kubelet)
 	o.bound("data", "pv", corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{Server: "127.0.0.1", Path: "/"}})
 	pod := podWith(
 		corev1.Volume{Name: "direct", VolumeSource: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "127.0.0.1", Path: "/"}}},
@@ -77,6 +77,7 @@ func TestNFS(t *testing.T) {
 			t.Errorf("the server has %q", stored)
 		}
 	}
+	wantPaths(t, kubelet+"/pods/uid-1/volumes/kubernetes.io~nfs", "*/claimed/file", "direct/claimed/file", "pv/claimed/file")
 	stop()
 	began := time.Now()
 	if err := m.Remove(t.Context(), "uid-1"); err != nil {

@@ -183,13 +183,14 @@ func (m *Manager) removeRecorded(uid string) error {
 }
 
 func (m *Manager) removePluginDir(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if isAbsent(err) {
+	if _, err := os.Lstat(dir); isAbsent(err) {
 		return nil
-	} else if err != nil {
-		return err
 	}
 	if err := unmountBelow(dir); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil && !isAbsent(err) {
 		return err
 	}
 	for _, e := range entries {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -151,6 +152,15 @@ func (c *csiCluster) testBlock(t *testing.T) {
 	c.user.apply(t, csiClaim("data", "volumeMode: Block")+blockPod("first", "w1"))
 	c.tool(t, "first", "write", "/dev/data", "kept")
 	c.wantInPod(t, "first", `16 MiB, device with "kept"`, "volume", "/dev/data")
+	links, _ := filepath.Glob(filepath.Join(c.workers[0].Dir, "lib/kubelet/pods/*/volumeDevices/kubernetes.io~csi/*")) // the pattern is valid
+	if len(links) != 1 {
+		t.Fatalf("the links for backup tools are %v", links)
+	}
+	target, err := os.Readlink(links[0])
+	noError(t, err)
+	if st, err := os.Stat(fmt.Sprintf("/proc/%d/root%s", c.workers[0].PID(), target)); err != nil || st.Mode().Type() != os.ModeDevice {
+		t.Errorf("%s is no device: %v", target, err)
+	}
 	c.user.run(t, "patch", "pvc", "data", "-p", growTo32Mi)
 	c.awaitExpanded(t)
 	c.wantInPod(t, "first", `32 MiB, device with "kept"`, "volume", "/dev/data")
