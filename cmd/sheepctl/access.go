@@ -51,7 +51,8 @@ func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 		Long: "Write a kubeconfig with a role and an expiry. It names all servers, and works with sheepctl and kubectl.\n" +
 			"The role holds in the namespace of --namespace, or in the whole cluster without that flag.\n\n" +
 			"The roles view (reads all but Secrets), edit (also changes workloads and Secrets), admin (also\n" +
-			"manages RBAC in a namespace) and cluster-admin (everything) are built in.",
+			"manages RBAC in a namespace) and cluster-admin (every object) are built in. Backups and changes to\n" +
+			"the servers still need admin.kubeconfig.",
 		Example: "  sheepctl access grant support\n  sheepctl access grant developer --role edit --namespace shop --expires 90d",
 		Args:    exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -143,6 +144,7 @@ func newRevokeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Short: "Revoke a kubeconfig on all servers, and close its watches and sessions",
 		Long: "Revoke a kubeconfig on all servers, and close its watches and sessions. It stays revoked when the name\n" +
 			"is granted again. What its user has created stays, service accounts and their tokens included.\n" +
+			"A server that is cut off from the others refuses it too, except for status, diagnosis and drills.\n" +
 			"Restoring an older backup brings the access back until it expires: revoke it again.",
 		Args: atLeastOne,
 		RunE: func(cmd *cobra.Command, names []string) error {
