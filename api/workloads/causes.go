@@ -17,6 +17,8 @@ const (
 	// A container that is ready still counts as crashing if it has restarted this often, and has run for less than stableAfter.
 	crashRestarts = 2
 	stableAfter   = time.Minute
+	// longRun is a run whose end, as by a reboot, does not make the next run suspect.
+	longRun = 10 * time.Minute
 	// maxDetail limits the text that is kept of a message, in bytes.
 	maxDetail = 1024
 )
@@ -67,7 +69,7 @@ type symptom struct {
 
 func (a *symptom) outranks(b *symptom) bool {
 	switch {
-	case a.overdue != b.overdue && max(a.stage, b.stage) <= creating:
+	case a.overdue != b.overdue && max(a.stage, b.stage) <= unscheduled:
 		return a.overdue
 	case a.stage != b.stage:
 		return a.stage > b.stage
@@ -83,15 +85,15 @@ func (s *survey) symptomOf(p *pod) *symptom {
 	switch {
 	case status.Phase == corev1.PodSucceeded:
 		return nil
+	case !m.DeletionTimestamp.IsZero():
+		y.stage, y.overdue = terminating, s.now.Sub(m.DeletionTimestamp) > startGrace
 	case status.Phase == corev1.PodFailed:
 		y.readContainers(status, s.now)
 		if y.stage, y.ended, y.overdue = ended, true, true; status.Reason != "" || y.detail == "" {
 			y.detail = join(status.Reason, status.Message, "the pod has failed")
 		}
-	case !m.DeletionTimestamp.IsZero():
-		y.stage, y.overdue = terminating, s.now.Sub(m.DeletionTimestamp) > startGrace
 	case s.unreachable[y.node] || ready.Reason == "NodeNotReady":
-		y.stage = onLostNode
+		y.stage, y.overdue = onLostNode, true
 	case y.node == "":
 		y.stage, y.detail = unscheduled, placed.Message
 		y.overdue = y.overdue || placed.Reason == corev1.PodReasonUnschedulable && s.now.Sub(m.CreationTimestamp) >= placementGrace
@@ -122,6 +124,17 @@ func (p *pod) condition(t corev1.PodConditionType) corev1.PodCondition {
 	return corev1.PodCondition{}
 }
 
+// lastChange is when the pod was created, ended or is to be deleted, whichever is last.
+func (p *pod) lastChange() time.Time {
+	last := later(p.Metadata.CreationTimestamp, p.Metadata.DeletionTimestamp)
+	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		if c.State.Terminated != nil && (p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed) {
+			last = later(last, c.State.Terminated.FinishedAt.Time)
+		}
+	}
+	return last
+}
+
 // grace is startGrace and the time that the pod's probes allow for its start.
 func (p *pod) grace() time.Duration {
 	var seconds int64
@@ -144,13 +157,14 @@ func (y *symptom) readContainers(status *corev1.PodStatus, now time.Time) {
 			exit, previous = c.LastTerminationState.Terminated, true
 		}
 		unstable := c.State.Running != nil && c.RestartCount >= crashRestarts && now.Sub(c.State.Running.StartedAt.Time) < stableAfter
+		recovering := previous && exit != nil && !exit.StartedAt.IsZero() && exit.FinishedAt.Sub(exit.StartedAt.Time) > longRun
 		found, detail := terminating, join(waiting.Message, "", waiting.Reason)
 		switch {
 		case strings.Contains(waiting.Reason, "Image"):
 			found = pulling
 		case strings.HasPrefix(waiting.Reason, "CreateContainer"):
 			found = misconfigured
-		case exit != nil && (waiting.Reason == "CrashLoopBackOff" || unstable || c.State.Running == nil && exit.ExitCode != 0):
+		case exit != nil && (waiting.Reason == "CrashLoopBackOff" || !recovering && (unstable || c.State.Running == nil && exit.ExitCode != 0)):
 			found, detail = crashing, describeExit(&c, exit)
 		}
 		if found > y.stage {
@@ -165,8 +179,8 @@ func describeExit(c *corev1.ContainerStatus, exit *corev1.ContainerStateTerminat
 	if exit.Reason != "" && exit.Reason != "Error" && exit.Reason != "Completed" {
 		text += " (" + exit.Reason + ")"
 	}
-	if c.RestartCount > 0 {
-		text += fmt.Sprintf(" after %d restart(s)", c.RestartCount)
+	if c.RestartCount > 1 {
+		text += fmt.Sprintf(" after %d restarts", c.RestartCount)
 	}
 	return join(text, strings.TrimSpace(exit.Message), "")
 }
@@ -222,7 +236,7 @@ func (s *survey) explain(namespace string, y *symptom) *Cause {
 	case y.stage == unscheduled:
 		return cause("Cannot be scheduled", "no scheduler has looked at the pod", "check the pod's schedulerName; "+events)
 	case y.stage == terminating:
-		return cause("Pod does not terminate", "pod "+y.pod+" is still being deleted, and its replacement waits for it", "check its node "+y.node+" and its finalizers; "+events)
+		return cause("Pod does not terminate", "pod "+y.pod+" is still being deleted, and has no replacement", "check its node "+y.node+" and its finalizers; "+events)
 	case y.stage == creating:
 		return cause("Slow start", join("the pod has not started after "+s.now.Sub(y.created).Round(time.Second).String(), y.detail, ""), events)
 	case probe.message != "":
@@ -242,7 +256,7 @@ func (s *survey) claimProblem(y *symptom) string {
 }
 
 // denialPrefix is what the API and the controllers put before the reason of a refusal.
-var denialPrefix = regexp.MustCompile(`^(Error creating( job)?: )?(\S+ "[^"]*" is forbidden: )?`)
+var denialPrefix = regexp.MustCompile(`^(Error creating( job)?: )?(\S+ "[^"]*" is forbidden: )?(Internal error occurred: )?`)
 
 // denialCause classifies the message with which admission refused a pod, claim or Job.
 func denialCause(t *tally, message string) *Cause {

@@ -20,8 +20,8 @@ const (
 
 // Two of the reasons why a workload needs no pods.
 const (
-	completed = "has completed"
-	scheduled = "waits for its next run"
+	completed = "it has completed"
+	scheduled = "it waits for its next run"
 )
 
 // survey accumulates the evidence. Controllers must be added before pods, and pods before events.
@@ -78,24 +78,24 @@ func (s *survey) addController(k kind, c *controller) {
 	s.byUID[t.uid], s.all = t, append(s.all, t)
 	switch t.Desired = c.Spec.Replicas; k.name {
 	case "Job":
-		t.Desired = 1 // one running pod is progress; judgeRun counts the others
+		t.Desired = 1 // one running pod is progress; judgeRun adds the others
 	case "CronJob":
 		t.idle = scheduled
 	case "DaemonSet":
 		if t.Desired = c.Status.DesiredNumberScheduled; t.Desired == 0 {
-			t.idle = "matches no node"
+			t.idle = "it matches no node"
 		}
 	default:
 		if t.Desired == 0 {
-			t.idle = "is scaled to zero"
+			t.idle = "it is scaled to zero"
 		}
 	}
 	if c.Spec.Suspend {
-		t.idle = "is suspended"
+		t.idle = "it is suspended"
 	}
 	t.readConditions(c.Status.Conditions)
 	if !c.Metadata.DeletionTimestamp.IsZero() {
-		t.idle = "is being deleted"
+		t.idle = "it is being deleted"
 	}
 	if owner != nil && owner.Kind == "CronJob" {
 		t.cron = owner
@@ -135,7 +135,7 @@ func (s *survey) addPod(p *pod) {
 			t.failure = found.detail
 		}
 	}
-	t.changed = later(t.changed, p.Metadata.CreationTimestamp)
+	t.changed = later(t.changed, p.lastChange())
 	if !deleted && phase != corev1.PodFailed && phase != corev1.PodSucceeded {
 		if t.pods++; found == nil || found.ready {
 			t.Ready++
@@ -143,8 +143,7 @@ func (s *survey) addPod(p *pod) {
 	}
 	switch {
 	case found == nil:
-	case phase == corev1.PodFailed && t.Kind != "Job" && t.Kind != "Pod" && s.now.Sub(found.created) > startGrace: // long since replaced
-	case deleted && t.Kind != "StatefulSet": // only a StatefulSet waits for the name
+	case found.ended && t.Kind != "Job" && t.Kind != "Pod" && s.now.Sub(p.lastChange()) > startGrace: // long since replaced
 	case t.symptom == nil || found.outranks(t.symptom):
 		t.symptom = found
 	}
@@ -218,8 +217,10 @@ func (s *survey) judge() []Workload {
 func (s *survey) judgeReplicas(t *tally) {
 	t.Cause, t.Missing = s.causeOf(t), max(t.Desired-t.pods, 0)
 	t.Summary = fmt.Sprintf("%d of %d pods are ready", t.Ready, t.Desired)
-	if t.Desired == 1 {
-		t.Summary = fmt.Sprintf("%d of 1 pod is ready", t.Ready)
+	if t.Desired == 1 && t.Ready == 0 {
+		t.Summary = "its pod is not ready"
+	} else if t.Desired == 1 {
+		t.Summary = "its pod is ready"
 	}
 	switch {
 	case t.Cause == nil && t.Ready >= t.Desired:
@@ -230,8 +231,8 @@ func (s *survey) judgeReplicas(t *tally) {
 		t.Health = Down
 	default:
 		t.Health = Degraded
-		if t.Ready >= t.Desired && (t.symptom == nil || !t.symptom.ready) {
-			t.Summary += ", but new ones fail"
+		if t.Ready >= t.Desired && t.Kind == "Deployment" && (t.symptom == nil || !t.symptom.ready) {
+			t.Summary += ", but its rollout is stuck"
 		}
 	}
 }
@@ -240,11 +241,11 @@ func (s *survey) judgeReplicas(t *tally) {
 func (s *survey) judgeRun(t *tally) {
 	t.Desired = max(t.Desired, t.pods)
 	if t.failure != "" {
-		t.Health, t.Summary, t.Cause = Failed, "has failed", s.causeOfFailure(t)
+		t.Health, t.Summary, t.Cause = Failed, "it has failed", s.causeOfFailure(t)
 		return
 	}
 	if s.judgeReplicas(t); t.Cause != nil && t.symptom != nil && t.symptom.ended {
-		t.Health, t.Summary = Degraded, "retries after a failed pod"
+		t.Health, t.Summary = Degraded, "it retries after a failed pod"
 	}
 }
 
@@ -253,14 +254,11 @@ func (s *survey) judgeCronJob(t *tally) {
 	_, denied := s.latest(string(t.uid), failedCreate)
 	adopt := func(job *tally) {
 		t.Health, t.Ready, t.Desired, t.Cause = job.Health, job.Ready, job.Desired, job.Cause
-		t.Summary = fmt.Sprintf("its Job %s %s", job.Name, job.Summary)
-		if job.Health != Failed {
-			t.Summary = fmt.Sprintf("runs the Job %s: %s", job.Name, job.Summary)
-		}
+		t.Summary = fmt.Sprintf("Job %s: %s", job.Name, job.Summary)
 	}
 	switch active := t.idle == scheduled; {
 	case active && s.now.Sub(denied.at) < eventLife && (t.newest == nil || denied.at.After(t.newest.created)):
-		t.Health, t.Summary, t.Cause = Down, "cannot create its Job", denialCause(t, denied.message)
+		t.Health, t.Summary, t.Cause = Down, "it cannot create its Job", denialCause(t, denied.message)
 	case t.newest != nil && t.newest.Cause != nil && (active || t.newest.Health != Failed):
 		adopt(t.newest)
 	case active && t.ended != nil && t.ended.Health == Failed:
@@ -278,7 +276,7 @@ func (s *survey) causeOf(t *tally) *Cause {
 	if t.symptom != nil {
 		ofPod = s.explain(t.Namespace, t.symptom)
 	}
-	if ofPod != nil && (!t.symptom.ended || t.Ready == 0) {
+	if ofPod != nil && t.symptom.stage > ended {
 		return ofPod
 	}
 	if t.denial != "" {
@@ -289,6 +287,9 @@ func (s *survey) causeOf(t *tally) *Cause {
 		return denialCause(t, denied.message)
 	}
 	switch {
+	case ofPod != nil && t.symptom.ended && t.Ready < t.Desired && (t.Ready == 0 || t.Kind != "Job"),
+		ofPod != nil && t.symptom.stage == terminating && t.pods < t.Desired:
+		return ofPod
 	case t.failure != "":
 		return &Cause{Reason: "Rollout timed out", Detail: t.failure, Remedy: t.describe() + "; to go back, run `" + command("rollout undo", t.Namespace, "deployment/"+t.Name) + "`"}
 	case t.Ready < t.Desired && t.Ready == t.pods && s.now.Sub(t.changed) > startGrace:

@@ -56,6 +56,10 @@ func container(status string) string {
 	return "spec: {nodeName: w1}, status: {phase: Running, containerStatuses: [{name: c, " + status + "}]}"
 }
 
+func endedJustNow(phase string) string {
+	return "spec: {nodeName: w1}, status: {phase: " + phase + ", containerStatuses: [{name: c, state: {terminated: {finishedAt: '" + justNow + "'}}}]}"
+}
+
 func unschedulable(message string) string {
 	return fmt.Sprintf("spec: {volumes: [{persistentVolumeClaim: {claimName: data}}]}, status: {conditions: [{type: PodScheduled, status: 'False', reason: Unschedulable, message: %q}]}", message)
 }
@@ -76,6 +80,9 @@ func TestExamine(t *testing.T) {
 	p := func(created, rest string) string { return object("p", "rs", created, rest) }
 	pull := container("state: {waiting: {reason: ImagePullBackOff, message: no such image}}")
 	db := object("db", "", old, "spec: {replicas: 2}")
+	deleted := func(at string) string {
+		return strings.Replace(object("db-1", "db", old, hasFailed), "namespace:", "deletionTimestamp: '"+at+"', namespace:", 1)
+	}
 	cron := object("nightly", "", old, "spec: {}")
 	lost := web("", p(old, isReady), "")
 	lost["nodes"] = "{metadata: {name: w1}, status: {conditions: [{type: Unreachable, status: 'True', reason: Unreachable}]}}"
@@ -102,13 +109,20 @@ func TestExamine(t *testing.T) {
 		"Down Deployment 0/1 Out of memory":                  web("", p(old, container("state: {terminated: {exitCode: 137, reason: OOMKilled}}")), ""),
 		"Down Deployment 0/1 Volume not available: unbound PersistentVolumeClaims; claim ns/data: no class": web("", p(old, unschedulable("unbound PersistentVolumeClaims")),
 			"{involvedObject: {kind: PersistentVolumeClaim, namespace: ns, name: data}, reason: ProvisioningFailed, message: no class}"),
-		"Down Deployment 0/1 Container crashes: container c exited with code 3 after 4 restart(s); read the log with `sheepctl logs p -n ns -c c --previous`": web("",
+		"Down Deployment 0/1 Container crashes: container c exited with code 3 after 4 restarts; read the log with `sheepctl logs p -n ns -c c --previous`": web("",
 			p(old, container("restartCount: 4, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 3}}")), ""),
 		"Degraded Deployment 1/1 Container crashes": web("", p(old, strings.TrimSuffix(isReady, "}")+
 			", containerStatuses: [{name: c, restartCount: 4, state: {running: {startedAt: '"+justNow+"'}}, lastState: {terminated: {exitCode: 3}}}]}"), ""),
 
-		"Degraded StatefulSet 1/2 Quota exceeded": {"statefulsets": db, "pods": object("db-0", "db", justNow, isReady), "events": warningAbout("db", "FailedCreate", recent, "Error creating: exceeded quota")},
-		"Starting StatefulSet 0/2":                {"statefulsets": db, "pods": object("db-0", "db", justNow, isCreating), "events": warningAbout("db", "FailedCreate", recent, "mended since")},
+		"Degraded StatefulSet 1/2 Quota exceeded":         {"statefulsets": db, "pods": object("db-0", "db", justNow, isReady), "events": warningAbout("db", "FailedCreate", recent, "Error creating: exceeded quota")},
+		"Starting StatefulSet 0/2":                        {"statefulsets": db, "pods": object("db-0", "db", justNow, isCreating), "events": warningAbout("db", "FailedCreate", recent, "mended since")},
+		"Starting StatefulSet 1/2":                        {"statefulsets": db, "pods": object("db-0", "db", old, isReady) + deleted(justNow)},
+		"Degraded StatefulSet 1/2 Pod does not terminate": {"statefulsets": db, "pods": object("db-0", "db", old, isReady) + deleted(recent)},
+		"Starting Job 0/1":                                {"jobs": object("rs", "", old, "spec: {}"), "pods": p(old, endedJustNow("Succeeded"))},
+		"Degraded StatefulSet 1/2 Pod failed: Evicted":    {"statefulsets": db, "pods": object("db-0", "db", old, isReady) + object("db-1", "db", old, endedJustNow("Failed, reason: Evicted"))},
+		"Down StatefulSet 0/2 Not ready":                  {"statefulsets": db, "pods": object("db-0", "db", old, isUnready) + object("db-1", "db", justNow, "spec: {}")},
+		"Healthy StatefulSet 2/2": {"statefulsets": db, "pods": object("db-0", "db", old, isReady) + object("rebooted", "db", old, strings.TrimSuffix(isReady, "}")+
+			", containerStatuses: [{name: c, restartCount: 4, state: {running: {startedAt: '"+justNow+"'}}, lastState: {terminated: {exitCode: 255, startedAt: '"+old+"', finishedAt: '"+recent+"'}}}]}")},
 		"Down DaemonSet 0/3 Denied by Pod Security": {"daemonsets": object("d", "", justNow, "status: {desiredNumberScheduled: 3}"),
 			"events": warningAbout("d", "FailedCreate", justNow, "violates PodSecurity")},
 		"Down ReplicationController 0/1 Image": {"replicationcontrollers": object("rs", "", old, "spec: {replicas: 1}"), "pods": p(old, pull)},
