@@ -40,7 +40,7 @@ export function Shell({ session }: { session: Session }) {
       </Navigation>
       <main ref={main} tabIndex={-1} class={freshness.error && "stale"}>
         {freshness.error && <StaleBanner {...freshness} />}
-        <Page key={place} route={route} namespace={namespace} stale={!!freshness.error} />
+        <Page key={place} route={route} namespace={namespace} stale={freshness.error} />
       </main>
     </div>
   );
@@ -57,7 +57,7 @@ function StaleBanner({ confirmed, error }: Freshness) {
   );
 }
 
-function Page({ route, namespace, stale }: { route: Route; namespace: string; stale: boolean }) {
+function Page({ route, namespace, stale }: { route: Route; namespace: string; stale?: Error }) {
   const [crash] = useErrorBoundary();
   const { value: kinds, error } = usePoll(route.kind || route.page === "kinds" ? "kinds" : "", 15_000, discover);
   if (crash) return <Notice error={asError(crash)} />;

@@ -42,6 +42,7 @@ const ingress = (host, name) => ({
   ...object("networking.k8s.io/v1", "Ingress", name, {}),
   metadata: { name, namespace, annotations: { "shepherd.io/issuer": "private" } },
   spec: {
+    ingressClassName: "shepherd",
     tls: [{ hosts: [host], secretName: `${name}-tls` }],
     rules: [
       {
@@ -101,6 +102,8 @@ const causes = {
 };
 
 const page = await open(await startProxy());
+/** The page as a server serves it, for a viewer. */
+const direct = await open(`${process.env.SERVER}/ui/`);
 /** @param {string} kind @param {string} name */
 const route = (kind, name, tab = "") => `kind=${kind}&namespace=${namespace}&name=${name}&tab=${tab}`;
 /** @param {string} name */
@@ -111,15 +114,12 @@ const podOf = (/** @type {string} */ app) =>
 after(close);
 afterEach(() => assert.deepEqual(incidents.splice(0), []));
 
-test("the page and doctor name each cause", async () => {
+test("the page names each cause", async () => {
   await follow(page, "Workloads");
   for (const [name, cause] of Object.entries(causes)) await see(page, cause, `article:has(h3 a:text-is("${name}"))`);
+  await see(page, /after \d+ restarts/); // from now on it counts as crashing also while it runs
   await see(page, "2/2", "[aria-label=Healthy]");
   await look(page, "workloads");
-  const doctor = spawnSync("sheepctl", ["doctor"], { encoding: "utf8" });
-  assert.equal(doctor.status, 1);
-  for (const [name, cause] of Object.entries(causes))
-    assert.match(doctor.stdout, new RegExp(`workload +\\w+/shop/${name} .*${cause}`));
 
   await follow(page, "Overview");
   await see(page, /workloads are down/, "h1");
@@ -134,6 +134,13 @@ test("the page and doctor name each cause", async () => {
       .evaluate((e) => getComputedStyle(e).color);
   assert.equal(await color(".finding.failed .title a"), await color(".badge.failed"));
   await look(page, "broken");
+});
+
+test("doctor names each cause", () => {
+  const doctor = spawnSync("sheepctl", ["doctor"], { encoding: "utf8" });
+  assert.equal(doctor.status, 1);
+  for (const [name, cause] of Object.entries(causes))
+    assert.match(doctor.stdout, new RegExp(`workload +\\w+/shop/${name} .*${cause}`));
 });
 
 test("a phone shows the status and whole events", async () => {
@@ -164,7 +171,7 @@ test("a crashing pod shows its exit code and its last words", async () => {
 test("a shell has a terminal, input and an exit code", async () => {
   await go(page, route("pods", "tools", "Shell"));
   await press("Connect");
-  await see(page, "This image has no shell");
+  await see(page, "this image has no shell");
   await page.getByLabel("Command").fill("/tools exit '5'");
   await press("Connect");
   await see(page, "exited with code 5");
@@ -249,12 +256,16 @@ test("sites have their certificates", async () => {
   await look(page, "sites");
 });
 
+test("backups are listed, with their schedule", async () => {
+  await follow(page, "Backups");
+  await see(page, /^Every \d+h$/, ".facts");
+  await see(page, /^shepherd-.*\.backup$/, "[aria-label='Stored backups']");
+  await look(page, "backups");
+});
+
 test("a viewer sees the causes, but no refusal and no button that changes anything", async () => {
   const { file, token } = createUser("viewer", "view");
-  const [proxied, direct] = [
-    await open(await startProxy("--kubeconfig", file)),
-    await open(`${process.env.SERVER}/ui/`),
-  ];
+  const proxied = await open(await startProxy("--kubeconfig", file));
   await direct.getByLabel("token").fill(token);
   await direct.keyboard.press("Enter");
   for (const viewer of [proxied, direct]) {
@@ -274,7 +285,7 @@ test("a viewer sees the causes, but no refusal and no button that changes anythi
     }
   }
   await look(proxied, "viewer");
-  await Promise.all([proxied.close(), direct.close()]);
+  await proxied.close();
 });
 
 test("without a leader, that comes first", async () => {
@@ -283,7 +294,7 @@ test("without a leader, that comes first", async () => {
   await go(page, "");
   await page.reload();
   await see(page, "Image pull fails");
-  await see(page, "there is no leader", ".finding:first-child");
+  for (const p of [page, direct]) await see(p, "there is no leader", ".finding:first-child");
   await see(page, /admin$/, ".identity");
   await look(page, "leaderless");
 });

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/dashboard"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/doctor"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -27,8 +28,6 @@ const (
 	maxBody    = 4 << 20 // more than a server takes, so that its message is the one shown
 	maxMessage = 64 << 10
 )
-
-const backupsPath = wire.PathPrefix + "backups"
 
 // Config describes a proxy.
 type Config struct {
@@ -80,7 +79,7 @@ func routes(cfg Config, s *session, api *upstream, drills *drills) http.Handler 
 	private.HandleFunc("GET /local/session", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, map[string]string{"namespace": cfg.Namespace, "cluster": cfg.Name, "user": cfg.User})
 	})
-	private.HandleFunc("GET /local/backups", func(w http.ResponseWriter, r *http.Request) { api.forward(w, r, backupsPath) })
+	private.HandleFunc("GET /local/backups", func(w http.ResponseWriter, r *http.Request) { api.forward(w, r, backup.PathReport) })
 	private.HandleFunc("GET /local/sites", func(w http.ResponseWriter, r *http.Request) {
 		sites, err := doctor.Sites(r.Context(), cfg.API, r.URL.Query().Get("namespace"))
 		if status, ok := errors.AsType[*apierrors.StatusError](err); ok {

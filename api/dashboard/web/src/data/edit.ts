@@ -15,19 +15,21 @@ export const drafts = new Map<string, Draft>();
 addEventListener("beforeunload", (e) => [...drafts.values()].some((d) => d.text !== d.base) && e.preventDefault());
 
 const accept = "application/yaml,application/json";
-const metadataBlock = /^metadata:[ \t]*\n(?:(?:[ #].*)?\n)*/m;
+const metadataBlock = /^metadata:[ \t]*\n(?:(?:[ #][^\n]*)?\n)*/m;
 const inMetadata = (yaml: string, change: (block: string) => string) => yaml.replace(metadataBlock, change);
-const versionLine = /^ {2}resourceVersion: .*\n/m;
+const versionLine = /^ {2}resourceVersion: [^\n]*\n/m;
 
 export const withoutManagedFields = (yaml: string) =>
-  inMetadata(yaml, (block) => block.replace(/^ {2}managedFields:\n(?: {2}[- ].*\n)*/m, ""));
+  inMetadata(yaml, (block) => block.replace(/^ {2}managedFields:\n(?: {2}[- ][^\n]*\n)*/m, ""));
 
 const withoutVersion = (yaml: string) => inMetadata(yaml, (block) => block.replace(versionLine, ""));
 
 /** Leaves out what an update cannot change. */
 function editable(kind: Kind, yaml: string) {
-  const text = inMetadata(withoutManagedFields(withoutVersion(yaml)), (b) => b.replace(/^ {2}generation: .*\n/m, ""));
-  return kind.hasStatus ? text.replace(/^status:.*\n(?:(?: .*)?\n)*/m, "") : text;
+  const text = inMetadata(withoutManagedFields(withoutVersion(yaml)), (b) =>
+    b.replace(/^ {2}generation: [^\n]*\n/m, ""),
+  );
+  return kind.hasStatus ? text.replace(/^status:[^\n]*\n(?:(?: [^\n]*)?\n)*/m, "") : text;
 }
 
 /** Makes the write conditional, whatever version the text names. */

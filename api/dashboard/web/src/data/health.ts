@@ -31,11 +31,13 @@ export function groupBy<T, K>(items: T[], key: (item: T) => K) {
   return groups;
 }
 
-export function machineFindings(status: ClusterStatus | undefined, nodes: Row[]): Finding[] {
+/** A user who may not read the status learns of a missing leader from the error of a failed read. */
+export function machineFindings(status: ClusterStatus | undefined, nodes: Row[], stale?: Error): Finding[] {
   const findings: Finding[] = [];
   const add = (check: string, subject: string, message: string, remedy?: string) =>
     findings.push({ status: "failed", check, subject, message, remedy });
   if (status && !status.leader) add("quorum", "cluster", "there is no leader", status.message);
+  if (!status && stale?.message.includes("no leader")) add("quorum", "cluster", "there is no leader", stale.message);
   for (const m of status?.members ?? []) {
     if (!m.healthy)
       add(

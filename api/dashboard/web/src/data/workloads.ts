@@ -53,7 +53,7 @@ const verbs: Partial<Record<Workload["health"], string>> = {
 export function findingOf(w: Workload): Finding {
   return {
     check: "workload",
-    subject: `${w.kind} · ${w.summary}`,
+    subject: w.desired && w.health !== "Failed" ? `${w.kind} · ${w.ready}/${w.desired} ready` : w.kind,
     status: healthTones[w.health],
     message: `${w.namespace}/${w.name} ${verbs[w.health]}: ${w.cause?.reason}`,
     detail: w.cause?.detail,

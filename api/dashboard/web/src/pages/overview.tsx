@@ -1,5 +1,5 @@
 import { useMemo, useState } from "preact/hooks";
-import { refusalOf } from "../data/access";
+import { refusalOf, useAccess } from "../data/access";
 import { denied, json, proxied, sleep } from "../data/client";
 import { useCollection } from "../data/collection";
 import { count } from "../data/format";
@@ -25,14 +25,16 @@ function useDoctor(situation: string) {
   });
 }
 
-export function Overview({ namespace, stale }: { namespace: string; stale: boolean }) {
+export function Overview({ namespace, stale }: { namespace: string; stale?: Error }) {
   const { value: status, error } = usePoll<ClusterStatus>(proxied ? "/local/status" : "/shepherd/v1/status", 2000);
   const nodes = useCollection(nodeKind, "", { includeObject: "Object" });
   const pods = useCollection(podKind, namespace);
-  const health = useWorkloads(namespace);
+  // The choice of a namespace must not hide an outage in another.
+  const health = useWorkloads(useAccess().can("list", podKind) ? "" : namespace);
   const workloads = health.value?.workloads ?? [];
+  const chosen = workloads.filter((w) => !namespace || w.namespace === namespace);
   const [run, setRun] = useState(0);
-  const machines = machineFindings(status, nodes.rows);
+  const machines = machineFindings(status, nodes.rows, stale);
   const examines = proxied && !denied(error);
   const situation = [
     run,
@@ -57,7 +59,7 @@ export function Overview({ namespace, stale }: { namespace: string; stale: boole
 
   const failures = problems.filter((f) => f.status === "failed").length;
   const headline = () => {
-    if (status && !error && !status.leader) return "The cluster has no leader";
+    if (status ? !error && !status.leader : machines[0]?.check === "quorum") return "The cluster has no leader";
     if (stale) return "The cluster’s state is unknown";
     const down = workloads.filter((w) => w.health === "Down").length;
     const others = failures > down ? `, and ${count(failures - down, "more problem")} to fix` : "";
@@ -71,8 +73,8 @@ export function Overview({ namespace, stale }: { namespace: string; stale: boole
     return complete ? "All checks passed" : "No problems in what you can see";
   };
   const completed = notReady.filter((pod) => pod.cells.Status === "Completed").length;
-  const missing = workloads.reduce((sum, w) => sum + (w.missing ?? 0), 0);
-  const active = workloads.filter((w) => w.health !== "Idle");
+  const missing = chosen.reduce((sum, w) => sum + (w.missing ?? 0), 0);
+  const active = chosen.filter((w) => w.health !== "Idle");
   const summary = [
     status && `${status.members.filter((m) => m.healthy).length} of ${count(status.members.length, "server")} healthy`,
     nodes.loaded &&

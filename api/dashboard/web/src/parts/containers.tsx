@@ -44,8 +44,10 @@ export function Containers({ pod }: { pod: KubeObject }) {
               <span class="grow">
                 <Badge tone={tone}>{state}</Badge>
               </span>
-              {readsLogs && (status?.state?.running || exit) && <a href={href(logs)}>Log</a>}
-              {readsLogs && last && <a href={href({ ...logs, previous: "true" })}>Previous log</a>}
+              <span class="links">
+                {readsLogs && (status?.state?.running || exit) && <a href={href(logs)}>Log</a>}
+                {readsLogs && last && <a href={href({ ...logs, previous: "true" })}>Previous log</a>}
+              </span>
             </header>
             <Facts
               facts={[

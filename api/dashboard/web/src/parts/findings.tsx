@@ -1,4 +1,4 @@
-import { some } from "../data/format";
+import { sentence, some } from "../data/format";
 import { groupBy, severity } from "../data/health";
 import type { Finding } from "../data/types";
 import { Badge, Folded } from "./basics";
@@ -46,6 +46,8 @@ export function Remedy({ text }: { text?: string }) {
   );
 }
 
+const titleOf = (f: Finding) => (f.subject === "cluster" ? sentence(f.message) : `${f.subject}: ${f.message}`);
+
 export function Findings({ problems }: { problems: Finding[] }) {
   const failures = problems.filter((f) => f.status === "failed").length;
   return (
@@ -54,11 +56,11 @@ export function Findings({ problems }: { problems: Finding[] }) {
         <li key={f.subject + f.message} class={`finding ${f.status}`}>
           <Badge tone={f.status}>{f.status}</Badge>
           <div>
-            <p class="title">{f.href ? <a href={f.href}>{f.message}</a> : f.message}</p>
+            <p class="title">{f.href ? <a href={f.href}>{f.message}</a> : titleOf(f)}</p>
             {f.detail && <p class="message">{f.detail}</p>}
             <Remedy text={f.remedy} />
           </div>
-          <small class="muted">{f.check === "workload" ? f.subject : `${f.check} · ${f.subject}`}</small>
+          <small class="muted">{f.check === "workload" ? f.subject : f.check}</small>
         </li>
       )}
     </Folded>

@@ -6,6 +6,7 @@ import { useCollection } from "../data/collection";
 import { eventKind, namespaceKind, nodeKind, podKind } from "../data/kinds";
 import { href, type Route } from "../data/route";
 import { type Session, signIn, useUser } from "../data/session";
+import { judgedKinds } from "../data/workloads";
 import { backupsPath } from "../pages/backups";
 
 /** The places that the user may read; all of them while that is unknown. */
@@ -45,6 +46,7 @@ interface Props extends Scope {
 
 export function Navigation({ session, route, children, ...scope }: Props) {
   const user = useUser(session);
+  const here: Route = judgedKinds.includes(route.kind ?? "") ? { page: "workloads" } : route;
   return (
     <header class="sidebar">
       <div class="brand">
@@ -64,7 +66,7 @@ export function Navigation({ session, route, children, ...scope }: Props) {
           <a
             key={name}
             href={href(to)}
-            aria-current={to.kind === route.kind && to.page === route.page ? "page" : undefined}
+            aria-current={to.kind === here.kind && to.page === here.page ? "page" : undefined}
           >
             {name}
           </a>

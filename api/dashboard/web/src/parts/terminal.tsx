@@ -44,8 +44,7 @@ export function PodShell({ pod, container }: { pod: KubeObject; container?: stri
       command: command.length ? command : shell,
     });
   };
-  const noShell =
-    target?.command === shell && result instanceof Error && /not found|no such file/i.test(result.message);
+  const noShell = target?.command === shell && result === 127; // "command not found"
   return (
     <section aria-label="Shell">
       <form
@@ -77,10 +76,10 @@ export function PodShell({ pod, container }: { pod: KubeObject; container?: stri
       {result instanceof Error && <Notice error={result} />}
       <p role="status" class="muted">
         {open && "Shift+Tab leaves the terminal. The session ends when you leave this view."}
-        {typeof result === "number" && `The command exited with code ${result}.`}
+        {typeof result === "number" && `The command exited with code ${result}. `}
         {noShell && (
           <>
-            This image has no shell. Name one of its programs, or bring a shell along:{" "}
+            If this image has no shell, name one of its programs, or bring a shell along:{" "}
             <code>
               sheepctl debug -it {name} -n {namespace} --image busybox --target {target.container}
             </code>

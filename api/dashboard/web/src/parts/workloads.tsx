@@ -30,7 +30,7 @@ export function WorkloadCard({ workload: w }: { workload: Workload }) {
       <Replicas {...w} />
       <p>
         {w.desired > 0 && <strong>{`${w.ready}/${w.desired} `}</strong>}
-        <span class="muted">{w.cause?.reason ?? (w.desired ? "ready" : w.summary)}</span>
+        <span class="muted">{w.cause?.reason ?? (w.desired ? "ready" : sentence(w.summary))}</span>
       </p>
     </a>
   );
@@ -50,23 +50,23 @@ export function WorkloadHealth({ workload: w, heading }: { workload: Workload; h
             </small>
           )}
         </h3>
-        <Badge tone={tone}>{w.health}</Badge>
+        <Badge tone={tone}>
+          {w.desired > 0 && w.health !== "Failed" ? `${w.health}, ${w.ready}/${w.desired}` : w.health}
+        </Badge>
       </header>
       {w.cause && (
         <>
           <p class="message">
             {heading && <strong>{w.cause.reason}: </strong>}
             {w.cause.detail}
-          </p>
-          <Remedy text={w.cause.remedy} />
-          <p class="muted">
-            {sentence(w.summary)}.{" "}
             {w.cause.pod && w.kind !== "Pod" && (
-              <>
-                See the pod <a href={objectHref("pods", { ...w, name: w.cause.pod })}>{w.cause.pod}</a>.
-              </>
+              <span class="muted">
+                {" "}
+                (pod <a href={objectHref("pods", { ...w, name: w.cause.pod })}>{w.cause.pod}</a>)
+              </span>
             )}
           </p>
+          <Remedy text={w.cause.remedy} />
         </>
       )}
     </article>
