@@ -19,14 +19,14 @@ import (
 func newClusterCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "cluster",
-		Short: "Create and upgrade a cluster, inspect and manage its servers, rotate keys and join tokens",
+		Short: "Create, upgrade and restore a cluster, inspect and manage its machines, rotate keys and join tokens",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.AddCommand(newStatusCommand(c, streams), newMembersCommand(c, streams), newTransferCommand(c, streams), newMeetCommand(c, streams),
 		newRemoveCommand(c, streams), newPromoteCommand(c, streams), newConfirmRestoreCommand(c, streams),
 		newRotateKeyCommand(c, streams), newRotateTokenCommand(c, streams))
-	root.AddCommand(newUpCommand(c, streams), newUpgradeCommand(c, streams), newJoinCommand(streams))
+	root.AddCommand(newUpCommand(c, streams), newUpgradeCommand(c, streams), newReplaceCommand(c, streams), newRestoreCommand(c, streams), newJoinCommand(streams))
 	return root
 }
 

@@ -102,20 +102,6 @@ func (m memberItem) peers() string {
 	return orDash(strings.Join(names, ","))
 }
 
-func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
-	return &cobra.Command{
-		Use:   "remove NAME",
-		Short: "Permanently remove a server from the cluster",
-		Long: "Permanently remove the server with this name or ID from the cluster. It is refused if the remaining\n" +
-			"voters would have no quorum, and for the leader: transfer leadership first. A removed server that\n" +
-			"is still running exits; to reuse its machine, empty its data directory and start it with --join.\n" +
-			"Removing a server that does not exist is not an error.",
-		Example: "  sheepctl cluster remove s3",
-		Args:    exactly(1),
-		RunE:    changeMember(c, streams, wire.PathRemove),
-	}
-}
-
 func newPromoteCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "promote NAME",

@@ -40,14 +40,22 @@ func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 		if err := refuseClusterFlags(cmd); err != nil {
 			return err
 		}
-		path := clientcmd.NewDefaultPathOptions().GetDefaultFilename()
-		if path == machineKubeconfig() { // which its server rewrites
-			path = clientcmd.RecommendedHomeFile
-		}
-		return deploy.Up(ctx, o, cmp.Or(*c.flags.KubeConfig, path))
+		return deploy.Up(ctx, o, c.ownKubeconfig())
 	})
 	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for all new machines, and with a cluster file for all machines; can be repeated")
+	cmd.Flags().BoolVar(&o.AddRemoved, "add-removed", false, addRemovedHelp)
 	return cmd
+}
+
+const addRemovedHelp = "Add the machines of the cluster file that were removed from the cluster; without it they are left out"
+
+// ownKubeconfig is the file that gets a cluster's entries.
+func (c *clients) ownKubeconfig() string {
+	path := clientcmd.NewDefaultPathOptions().GetDefaultFilename()
+	if path == machineKubeconfig() { // which its server rewrites
+		path = clientcmd.RecommendedHomeFile
+	}
+	return cmp.Or(*c.flags.KubeConfig, path)
 }
 
 // refuseClusterFlags catches kubectl's flags that look like ours and would be ignored.

@@ -19,6 +19,9 @@ import (
 // Programs are replaced in this order, so a new shepherd implies that the others are new too.
 var Programs = []string{"shepherd-shim", "shepherd-dns", "sheepctl", "shepherd"}
 
+// Header marks a configuration file that the next installation may replace, until the service has joined.
+const Header = "# Written by `shepherd install`. Restart the service after a change; `shepherd --help` lists all settings.\n"
+
 // Role is a service of a machine. One machine can have both.
 type Role string
 

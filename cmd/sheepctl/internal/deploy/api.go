@@ -15,9 +15,20 @@ import (
 
 func (s *service) kubeconfig() string { return s.settings.DataDir() + "/admin.kubeconfig" }
 
-// request is the command for a GET on a server, with its own credentials.
+// command is a command line of a server's sheepctl, with the server's own credentials.
+func (s *service) command(args ...string) []string {
+	return append([]string{path.Join(s.host.bin, "sheepctl"), "--kubeconfig", s.kubeconfig()}, args...)
+}
+
+// run runs such a command, and drops its output.
+func (s *service) run(ctx context.Context, args ...string) error {
+	_, err := s.host.output(ctx, `"$@"`, s.command(args...)...)
+	return err
+}
+
+// request is the command for a GET.
 func (s *service) request(urlPath string, flags ...string) []string {
-	return append([]string{path.Join(s.host.bin, "sheepctl"), "get", "--raw", urlPath, "--kubeconfig", s.kubeconfig()}, flags...)
+	return s.command(append([]string{"get", "--raw", urlPath}, flags...)...)
 }
 
 // get decodes the response into out, unless that is nil.
@@ -44,7 +55,8 @@ func (s *service) status(ctx context.Context, flags ...string) (status wire.Clus
 func (s *service) in(status wire.ClusterStatus) (wire.Member, error) {
 	i := slices.IndexFunc(status.Members, func(m wire.Member) bool { return m.ID == s.joined.ID })
 	if i < 0 {
-		return wire.Member{}, fmt.Errorf("server %s on %s is not a member; if it was removed, leave it out or empty its data directory", s.name(), s.host.label)
+		return wire.Member{}, fmt.Errorf("server %s on %s is not a member: it was removed, or the cluster was restored without it. "+
+			"Leave it out, or let it join anew with `sheepctl cluster replace %[2]s %[2]s`, which sets its data aside", s.name(), s.host.label)
 	}
 	return status.Members[i], nil
 }
@@ -63,15 +75,13 @@ func healthyVoters(members ...wire.Member) error {
 
 // nodes fails unless those of the agents are Ready. It returns all Nodes.
 func (r *run) nodes(ctx context.Context, agents []*service) ([]corev1.Node, error) {
-	var list corev1.NodeList
-	if err := r.first().get(ctx, "/api/v1/nodes", &list); err != nil {
+	list, err := r.nodeList(ctx)
+	if err != nil {
 		return nil, err
 	}
 	ready := map[string]bool{}
 	for _, node := range list.Items {
-		ready[node.Name] = wire.VerdictOf(&node) == wire.Reachable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-		})
+		ready[node.Name] = isReady(node)
 	}
 	for _, s := range agents {
 		if !ready[s.name()] {
@@ -79,6 +89,17 @@ func (r *run) nodes(ctx context.Context, agents []*service) ([]corev1.Node, erro
 		}
 	}
 	return list.Items, nil
+}
+
+func (r *run) nodeList(ctx context.Context) (*corev1.NodeList, error) {
+	var list corev1.NodeList
+	return &list, r.first().get(ctx, "/api/v1/nodes", &list)
+}
+
+func isReady(node corev1.Node) bool {
+	return wire.VerdictOf(&node) == wire.Reachable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	})
 }
 
 // pingAgents needs a response from each process: a Node stays Ready for a while without one.

@@ -21,9 +21,6 @@ import (
 
 // planChanges shows how the services that have joined differ from the cluster file.
 func (u *up) planChanges() error {
-	for _, s := range u.services(func(s *service) bool { return missing(s) && u.hasFile() }) {
-		s.record = record(s.host.wanted[s.role], s.role)
-	}
 	var all []*change
 	for _, s := range u.services(func(s *service) bool { return listed(s) && s.member() }) {
 		if !u.hasFile() {

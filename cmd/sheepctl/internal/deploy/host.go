@@ -25,6 +25,9 @@ type host struct {
 	run     *run
 	said    map[string]bool
 
+	err      error    // why it could not be inspected
+	resolved []string // its addresses according to ssh and DNS, in that case
+
 	hostname, arch string
 	address        string // its end of the SSH connection
 	bin            string // the directory of its programs, if it has units
@@ -32,7 +35,7 @@ type host struct {
 	services       map[layout.Role]*service
 
 	stage   string // the directory with the uploaded programs
-	version string // of those
+	version string // of those; empty before the upload
 }
 
 // service is the state of one role of a machine.
@@ -45,7 +48,17 @@ type service struct {
 	record   string // for the file of a new service
 	running  string // SHA-256 of the running program, if it runs
 	// joined is the record in the data directory; zero before the join.
-	joined struct{ ClusterID, Name, Node, ID string }
+	joined  membership
+	damaged error // why a server's record cannot be read
+
+	kept    layout.Settings // what a new service gets unless the user says otherwise, such as its predecessor's settings
+	renewed bool            // the machine still has its predecessor's files
+}
+
+// membership is a part of server.json or agent.json.
+type membership struct {
+	ClusterID, Name, Node, ID, Address string
+	LeftBehind                         []string // the IDs of the servers before a restore or recovery
 }
 
 func (s *service) member() bool { return s.joined.ClusterID != "" }
@@ -53,8 +66,10 @@ func (s *service) member() bool { return s.joined.ClusterID != "" }
 // name is the name that the service has or will get.
 func (s *service) name() string {
 	key := map[layout.Role]string{layout.Server: "name", layout.Agent: "node-name"}[s.role]
-	return cmp.Or(s.joined.Name, s.joined.Node, s.host.wanted[s.role].Get(key), strings.ToLower(s.host.hostname))
+	return cmp.Or(s.joined.Name, s.joined.Node, s.host.wanted[s.role].Get(key), s.kept.Get(key), s.host.defaultName())
 }
+
+func (h *host) defaultName() string { return strings.ToLower(h.hostname) }
 
 func (h *host) say(format string, args ...any) {
 	h.run.say("%s: %s", h.label, fmt.Sprintf(format, args...))
@@ -117,16 +132,23 @@ func (s *service) readRecord(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	s.joined, s.damaged = membership{}, nil
 	if err := json.Unmarshal([]byte(out), &s.joined); err != nil {
-		return fmt.Errorf("%s: %s in its data directory is damaged, so its cluster is unknown: %w", s.host.label, file[1:], err)
+		s.damaged = fmt.Errorf("%s: %s in its data directory is damaged, so its cluster is unknown: %w", s.host.label, file[1:], err)
 	}
-	return nil
+	if s.role == layout.Server { // a restore or a replacement can go on
+		return nil
+	}
+	return s.damaged
 }
 
 const uploadPrefix = "/var/lib/shepherd-upload."
 
 // upload copies the programs into a directory that only root can write. /tmp is often noexec.
 func (h *host) upload(ctx context.Context) error {
+	if h.version != "" {
+		return nil
+	}
 	dir, err := h.run.source.programs(h.arch)
 	if err != nil {
 		return fmt.Errorf("%s: %w", h.label, err)

@@ -23,6 +23,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
@@ -74,8 +75,9 @@ func checkKubeconfig(path string) error {
 	}
 }
 
-func (r *run) saveKubeconfig(ctx context.Context, path string) error {
-	admin, err := r.fetchKubeconfig(ctx)
+// saveKubeconfig adds the servers, and removes those that have left and those at the former endpoints.
+func (r *run) saveKubeconfig(ctx context.Context, path string, former ...string) error {
+	admin, members, err := r.fetchKubeconfig(ctx)
 	if err != nil {
 		return err
 	}
@@ -88,12 +90,15 @@ func (r *run) saveKubeconfig(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	prefix := fmt.Sprintf("shepherd-%.8s-", r.first().joined.ClusterID)
+	prefix := contextPrefix(r.first().joined.ClusterID)
 	mergeKubeconfig(config, admin, prefix)
+	current := config.CurrentContext
+	gone := forgetServers(config, r.first().joined.ClusterID, members, former...)
 	if err := writeKubeconfig(config, path); err != nil {
 		return fmt.Errorf("the cluster is up, but its kubeconfig was not saved: %w; run the command again with another --kubeconfig", err)
 	}
 	r.say("saved the kubeconfig in %s", path)
+	reportForgotten(r.say, path, gone, current, config.CurrentContext)
 	if !strings.HasPrefix(config.CurrentContext, prefix) {
 		r.say("its current context is still %s. To switch: %s", config.CurrentContext, Quote("sheepctl", "--kubeconfig", path, "config", "use-context", prefix+admin.CurrentContext))
 	}
@@ -101,18 +106,18 @@ func (r *run) saveKubeconfig(ctx context.Context, path string) error {
 }
 
 // fetchKubeconfig adds the newest members, which the server's file may not have yet.
-func (r *run) fetchKubeconfig(ctx context.Context) (*clientcmdapi.Config, error) {
+func (r *run) fetchKubeconfig(ctx context.Context) (*clientcmdapi.Config, []wire.Member, error) {
 	first := r.first()
 	text, err := first.host.output(ctx, `cat -- "$1"`, first.kubeconfig())
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	admin, err := clientcmd.Load([]byte(text))
 	if err == nil {
 		err = clientcmdapi.MinifyConfig(admin)
 	}
 	if err != nil || len(admin.Clusters) != 1 {
-		return nil, errors.Join(fmt.Errorf("%s: %s is damaged", first.host.label, first.kubeconfig()), err)
+		return nil, nil, errors.Join(fmt.Errorf("%s: %s is damaged", first.host.label, first.kubeconfig()), err)
 	}
 	status, err := first.status(ctx)
 	current := admin.Contexts[admin.CurrentContext]
@@ -121,7 +126,7 @@ func (r *run) fetchKubeconfig(ctx context.Context) (*clientcmdapi.Config, error)
 		admin.Clusters[m.Name] = &clientcmdapi.Cluster{Server: "https://" + m.Address, CertificateAuthorityData: ca}
 		admin.Contexts[m.Name] = &clientcmdapi.Context{Cluster: m.Name, AuthInfo: current.AuthInfo}
 	}
-	return admin, err
+	return admin, status.Members, err
 }
 
 // mergeKubeconfig touches only entries with the prefix. It copies only addresses and
@@ -178,9 +183,8 @@ func (r *run) chooseAddress(ctx context.Context, name string, cluster *clientcmd
 	}
 	addresses := []string{own.Host}
 	for _, s := range r.services(func(s *service) bool { return s.role == layout.Server && s.joined.Name == name }) {
-		config, err := s.host.ssh(ctx, []string{"-G"}).Output()
-		if m := sshHostname.FindSubmatch(config); err == nil && m != nil && string(m[1]) != own.Hostname() {
-			addresses = append(addresses, net.JoinHostPort(string(m[1]), own.Port()))
+		if host := s.host.sshHostname(ctx); host != own.Hostname() {
+			addresses = append(addresses, net.JoinHostPort(host, own.Port()))
 		}
 	}
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 5 * time.Second}, Config: &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}} // a name of every server

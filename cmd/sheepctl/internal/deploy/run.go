@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 	progressInterval = 10 * time.Second
 )
 
-// Options are what Up and Upgrade share.
+// Options are what all operations share.
 type Options struct {
 	Spec
 	DryRun            bool
@@ -31,26 +32,42 @@ type Options struct {
 	AcceptNewHostKeys bool
 	Timeout           time.Duration // for one machine to become healthy
 	Out               io.Writer
+	In                io.Reader // for the question before a loss
+	Yes               bool      // losses are accepted without that question
+	AddRemoved        bool      // removed machines that the cluster file lists join again
 
 	discovered bool // the machines were taken from a kubeconfig's cluster
 }
 
-// run is one Up or Upgrade.
+// run is one operation.
 type run struct {
 	Options
 	id      string
 	hosts   []*host
-	aliases []*host // further addresses of hosts
+	aliases []*host // further addresses of hosts, and machines that are left out
 	source  *source
 	sockets string // directory of ssh's shared connections
 	began   time.Time
 	warned  []string
 
+	scratch string // directory of a downloaded backup
+	costs   int    // warnings that need consent
+
+	removals     []pending.Removal
+	removalsRead bool
+	returning    []pending.Removal // of the machines that join again
+
 	output sync.Mutex
 }
 
 // with inspects the machines, calls work, and cleans up even after an interrupt.
-func (o Options) with(ctx context.Context, work func(*run) error) (err error) {
+func (o Options) with(ctx context.Context, work func(*run) error) error {
+	return o.withSelected(ctx, func(r *run) error { return r.selectListed(ctx) }, work)
+}
+
+// withSelected is with for operations that can do without some machines. choose judges the result
+// of the inspection, and changes nothing.
+func (o Options) withSelected(ctx context.Context, choose, work func(*run) error) (err error) {
 	r := &run{Options: o, id: rand.Text()[:8], began: time.Now()}
 	if err := r.validate(); err != nil {
 		return err
@@ -69,24 +86,17 @@ func (o Options) with(ctx context.Context, work func(*run) error) (err error) {
 	}()
 	r.warnOfPlacement()
 	r.say("connecting to %d machine(s)", len(r.hosts))
-	if r.Interactive { // one prompt at a time
-		for _, h := range r.hosts {
-			if err := h.do(ctx, nil, "true"); err != nil {
-				return unchanged(err)
-			}
-		}
-	}
-	if err := each(r.hosts, func(h *host) error { return h.inspect(ctx) }); err != nil {
+	if err := r.connect(ctx, r.hosts...); err != nil {
 		return unchanged(err)
 	}
 	if r.discovered {
 		r.hosts, r.aliases = mergeAliases(r.hosts)
 	}
-	if err := r.checkIdentities(); err != nil {
+	if err := choose(r); err != nil {
 		return unchanged(err)
 	}
 	if !r.DryRun { // removes what a killed run left, and makes a concurrent one stop
-		if err := each(r.hosts, func(h *host) error { return h.do(ctx, nil, "rm -rf "+uploadPrefix+"*") }); err != nil {
+		if err := each(r.reachable(), func(h *host) error { return h.do(ctx, nil, "rm -rf "+uploadPrefix+"*") }); err != nil {
 			return err
 		}
 	}
@@ -100,10 +110,7 @@ func (r *run) validate() (err error) {
 		return errors.Join(r.doubt, err)
 	}
 	for _, h := range r.hosts {
-		h.run, h.said, h.services = r, map[string]bool{}, map[layout.Role]*service{}
-		for _, role := range layout.Roles {
-			h.services[role] = &service{host: h, role: role}
-		}
+		r.adopt(h)
 	}
 	for name, path := range map[string]*string{"ssh-key": &r.SSHKey, "ssh-config": &r.SSHConfig, "from": &r.From} {
 		if *path, err = resolve(".", *path); err == nil && *path != "" {
@@ -122,6 +129,17 @@ func (r *run) validate() (err error) {
 	return nil
 }
 
+func (r *run) adopt(h *host) {
+	h.run, h.said, h.services = r, map[string]bool{}, map[layout.Role]*service{}
+	for _, role := range layout.Roles {
+		h.services[role] = &service{host: h, role: role}
+	}
+}
+
+func (r *run) reachable() []*host {
+	return slices.DeleteFunc(slices.Clone(r.hosts), func(h *host) bool { return h.err != nil })
+}
+
 func (r *run) close() error {
 	leftover := each(slices.Concat(r.hosts, r.aliases), func(h *host) (err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -137,7 +155,7 @@ func (r *run) close() error {
 	if leftover != nil {
 		r.say("warning: cannot remove %s: %v", uploadPrefix+r.id, leftover)
 	}
-	return errors.Join(os.RemoveAll(r.sockets), r.source.close())
+	return errors.Join(os.RemoveAll(r.sockets), os.RemoveAll(r.scratch), r.source.close())
 }
 
 // first is the server that creates the cluster, or says which cluster is meant.
@@ -147,25 +165,29 @@ func (r *run) first() *service { return r.hosts[0].services[layout.Server] }
 func (r *run) checkIdentities() error {
 	var errs []error
 	first := r.first()
-	for _, role := range layout.Roles {
-		names := map[string]*host{}
-		for _, h := range r.hosts {
-			s := h.services[role]
-			switch other := names[s.name()]; {
-			case !s.member() && h.wanted[role] == nil:
-				continue
-			case s.member() && !first.member():
-				errs = append(errs, fmt.Errorf("%s is %s %s of an existing cluster (%s), and %s is not a server of it. To use that cluster, list one of its servers first; otherwise leave %[1]s out",
-					h.label, role, s.name(), s.joined.ClusterID, first.host.label))
-			case s.member() && s.joined.ClusterID != first.joined.ClusterID:
-				errs = append(errs, fmt.Errorf("%s is %s %s of another cluster (%s) than %s (%s): leave it out, or remove Shepherd and its data from it",
-					h.label, role, s.name(), s.joined.ClusterID, first.host.label, first.joined.ClusterID))
-			case other != nil:
-				errs = append(errs, fmt.Errorf("%s and %s both have the %s name %q: list each machine once, and give it its own host name (hostnamectl set-hostname)",
-					other.label, h.label, role, s.name()))
-			}
-			names[s.name()] = h
+	for _, s := range r.services((*service).member) {
+		switch h := s.host; {
+		case !first.member():
+			errs = append(errs, fmt.Errorf("%s is %s %s of an existing cluster (%s), and %s is not a server of it. To use that cluster, list one of its servers first; otherwise leave %[1]s out",
+				h.label, s.role, s.name(), s.joined.ClusterID, first.host.label))
+		case s.joined.ClusterID != first.joined.ClusterID:
+			errs = append(errs, fmt.Errorf("%s is %s %s of another cluster (%s) than %s (%s): leave it out, or remove Shepherd and its data from it",
+				h.label, s.role, s.name(), s.joined.ClusterID, first.host.label, first.joined.ClusterID))
 		}
+	}
+	return errors.Join(append(errs, r.checkNames())...)
+}
+
+func (r *run) checkNames() error {
+	var errs []error
+	names := map[string]*host{}
+	for _, s := range r.services(func(s *service) bool { return s.member() || listed(s) }) {
+		key := string(s.role) + " " + s.name()
+		if other := names[key]; other != nil {
+			errs = append(errs, fmt.Errorf("%s and %s both have the %s name %q: list each machine once, and give it its own host name (hostnamectl set-hostname)",
+				other.label, s.host.label, s.role, s.name()))
+		}
+		names[key] = s.host
 	}
 	return errors.Join(errs...)
 }

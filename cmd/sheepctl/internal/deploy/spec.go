@@ -1,5 +1,5 @@
-// Package deploy creates, extends and upgrades a cluster over the user's ssh. It keeps no state:
-// each run inspects the machines and does what is missing. On a machine, `shepherd install` does
+// Package deploy creates, changes, upgrades and restores a cluster over the user's ssh. It keeps no
+// local state: each run inspects the machines and does what is missing. On a machine, `shepherd install` does
 // the work. API requests go through a server's own sheepctl, so only SSH must be reachable.
 package deploy
 
@@ -26,6 +26,7 @@ type Spec struct {
 	From                       string   // where the programs are; empty: beside this one
 	Set                        []string // KEY=VALUE for all machines
 
+	file     string                     // as the user named it
 	sections map[string]layout.Settings // settings, server-settings and worker-settings
 	byHost   map[string]layout.Settings
 	set      layout.Settings // Set, parsed
@@ -40,6 +41,7 @@ func (s *Spec) Load(path string) error {
 	if err != nil {
 		return err
 	}
+	s.file = path
 	if err := s.parse(string(text), filepath.Dir(path)); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -235,9 +237,25 @@ func (s *Spec) addRole(hosts []*host, role layout.Role, noun string, lists []str
 		if hosts[i].wanted[role] != nil {
 			return nil, fmt.Errorf("%ss: %s is listed twice: list it once", noun, item)
 		}
-		hosts[i].wanted[role] = merged(s.sections["server-settings"].Inherited(layout.Agent), s.sections["settings"], s.sections[sectionOf[role]], set)
+		hosts[i].wanted[role] = s.roleSettings(role, set)
 	}
 	return hosts, nil
+}
+
+func (s *Spec) roleSettings(role layout.Role, set layout.Settings) layout.Settings {
+	return merged(s.sections["server-settings"].Inherited(layout.Agent), s.sections["settings"], s.sections[sectionOf[role]], set)
+}
+
+// settingsFor are those that a machine would get if it were listed for the role.
+func (s *Spec) settingsFor(t target, role layout.Role) layout.Settings {
+	wanted := s.roleSettings(role, s.set)
+	for name, own := range s.byHost {
+		if other, err := parseTarget(name, ""); err == nil && t.same(other) { // hosts has refused invalid names
+			maps.Copy(wanted, own)
+		}
+	}
+	dropUnused(wanted, role)
+	return wanted
 }
 
 // merged lets later layers win.

@@ -38,7 +38,10 @@ func Up(ctx context.Context, o Options, kubeconfig string) error {
 		if err := u.apply(ctx); err != nil {
 			return fmt.Errorf("%w\nRepair this and run the same command again; finished machines are kept", err)
 		}
-		return r.saveKubeconfig(ctx, kubeconfig)
+		if err := r.saveKubeconfig(ctx, kubeconfig); err != nil {
+			return err
+		}
+		return u.finishUp(ctx)
 	})
 }
 
@@ -47,6 +50,9 @@ type up struct {
 	cluster wire.ClusterStatus // zero until the cluster exists
 	tokens  map[layout.Role]string
 	changes []*change
+	// rejoining are the services whose data or credentials the cluster no longer accepts.
+	rejoining []*service
+	interim   bool // a machine leaves afterwards, so the numbers of servers and nodes are not final
 }
 
 func listed(s *service) bool  { return s.host.wanted[s.role] != nil }
@@ -58,6 +64,9 @@ func (u *up) prepare(ctx context.Context) error {
 		if err := u.planJoined(ctx, s); err != nil {
 			return err
 		}
+	}
+	if err := steps(ctx, u.startRestored, u.planRejoins); err != nil {
+		return err
 	}
 	if err := u.planChanges(); err != nil {
 		return err
@@ -75,7 +84,15 @@ func (u *up) prepare(ctx context.Context) error {
 	for _, s := range u.services(missing) {
 		u.planMissing(s)
 	}
-	err := each(hostsOf(u.services(missing)), func(h *host) error {
+	if err := u.checkNew(ctx, u.services(missing)); err != nil {
+		return err
+	}
+	return u.checkChanges(ctx)
+}
+
+// checkNew uploads the programs, and lets each machine check the services that it is to get.
+func (u *up) checkNew(ctx context.Context, services []*service) error {
+	return each(hostsOf(services), func(h *host) error {
 		if err := h.upload(ctx); err != nil {
 			return err
 		}
@@ -85,17 +102,28 @@ func (u *up) prepare(ctx context.Context) error {
 					h.label, h.version, m.Name, orEarlier(m.Version))
 			}
 		}
-		for _, s := range u.services(func(s *service) bool { return s.host == h && missing(s) }) {
-			if err := u.install(ctx, s, "--dry-run"); err != nil {
+		for _, s := range services {
+			if s.host != h {
+				continue
+			}
+			if u.hasFile() {
+				s.record = record(h.wanted[s.role], s.role)
+			}
+			if err := u.checkInstall(ctx, s); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	if err != nil {
-		return err
+}
+
+// checkInstall checks only the settings of a service whose predecessor still holds its ports and files.
+func (u *up) checkInstall(ctx context.Context, s *service) error {
+	if !s.renewed {
+		return u.install(ctx, s, "--dry-run")
 	}
-	return u.checkChanges(ctx)
+	return s.host.do(ctx, strings.NewReader(merged(s.kept, s.host.wanted[s.role]).YAML()),
+		`cd "$1"; cat >settings; ./shepherd check --mode "$2" --config settings >/dev/null || [ $? = 1 ]`, s.host.stage, string(s.role))
 }
 
 // planJoined starts a service that has joined, if it is stopped.
@@ -105,8 +133,15 @@ func (u *up) planJoined(ctx context.Context, s *service) error {
 	if s.settings.Get("bootstrap") == "true" {
 		h.say("warning: remove bootstrap from %s: if the data directory is lost, it creates a second cluster", s.role.Config())
 	}
+	if u.leftBehind(s) { // planRejoins decides
+		return nil
+	}
+	return u.start(ctx, s)
+}
+
+func (u *up) start(ctx context.Context, s *service) error {
 	if s.running == "" && !u.DryRun {
-		return h.do(ctx, nil, `if systemctl is-enabled --quiet "$1"; then echo "starting $1"; systemctl start "$1"
+		return s.host.do(ctx, nil, `if systemctl is-enabled --quiet "$1"; then echo "starting $1"; systemctl start "$1"
 else echo "warning: $1 is stopped and disabled; to start it: systemctl enable --now $1"; fi`, s.role.Unit())
 	}
 	return nil
@@ -119,13 +154,20 @@ func (u *up) planMissing(s *service) {
 		h.say("will join as %s %s", s.role, s.name())
 		return
 	}
-	// On a machine with several networks, the user's choice for SSH is the best guess.
-	wanted := h.wanted[s.role]
-	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
-	if ip, err := netip.ParseAddr(h.address); err == nil && ip.Is4() && ip.IsGlobalUnicast() && listensOnAll && wanted.Get("advertise") == "" {
-		wanted["advertise"] = []string{h.address}
-	}
+	s.kept = merged(s.kept, s.sshAdvertise())
+	wanted := merged(s.kept, h.wanted[s.role])
 	h.say("will create a new cluster as server %s", strings.TrimSuffix(s.name()+" at "+wanted.Get("advertise"), " at "))
+}
+
+// sshAdvertise is the default address of a first server. On a machine with several networks, the
+// user's choice for SSH is the best guess.
+func (s *service) sshAdvertise() layout.Settings {
+	wanted := merged(s.kept, s.host.wanted[s.role])
+	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
+	if ip, err := netip.ParseAddr(s.host.address); err == nil && ip.Is4() && ip.IsGlobalUnicast() && listensOnAll && wanted.Get("advertise") == "" {
+		return layout.Settings{"advertise": {s.host.address}}
+	}
+	return nil
 }
 
 // readCluster gets the members and the join tokens from the first server.
@@ -147,8 +189,9 @@ func (u *up) readCluster(ctx context.Context) error {
 // install sends the settings as a file and the token on standard input.
 func (u *up) install(ctx context.Context, s *service, flag string) error {
 	h, first := s.host, u.first()
-	settings := merged(h.wanted[s.role])
-	switch advertise := first.host.wanted[layout.Server]["advertise"]; {
+	settings := merged(s.kept, h.wanted[s.role])
+	switch advertise := merged(first.kept, first.host.wanted[layout.Server])["advertise"]; {
+	case s == first && flag == "--dry-run" && h.services[layout.Agent].member(): // a restore, which will give the machine its server
 	case s == first:
 		settings["bootstrap"] = []string{"true"}
 	case first.member():
@@ -192,20 +235,25 @@ func (u *up) advertised() string {
 	return strings.Join(list, ", ")
 }
 
-// apply adds servers one at a time, then the agents in parallel.
-func (u *up) apply(ctx context.Context) error {
-	timeout := "--timeout=" + u.Timeout.String()
+// addServers adds them one at a time.
+func (u *up) addServers(ctx context.Context) error {
 	for _, s := range u.services(func(s *service) bool { return missing(s) && s.role == layout.Server }) {
-		if err := u.install(ctx, s, timeout); err != nil {
+		if err := u.install(ctx, s, "--timeout="+u.Timeout.String()); err != nil {
 			return err
 		}
-		if err := s.host.inspect(ctx); err != nil {
-			return err
-		}
-		if err := u.readCluster(ctx); err != nil {
+		if err := steps(ctx, s.host.inspect, u.readCluster); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// apply adds the servers, then the agents in parallel.
+func (u *up) apply(ctx context.Context) error {
+	if err := steps(ctx, u.prepareRejoins, u.addServers); err != nil {
+		return err
+	}
+	timeout := "--timeout=" + u.Timeout.String()
 	if err := each(u.services(missing), func(s *service) error { return u.install(ctx, s, timeout) }); err != nil {
 		return err
 	}
@@ -220,6 +268,9 @@ func (u *up) verify(ctx context.Context) error {
 	servers := u.services(func(s *service) bool { return listed(s) && s.role == layout.Server })
 	for _, s := range servers {
 		m, err := s.in(status)
+		if err != nil && s.readRecord(ctx) == nil { // after a restore, a server takes a new ID by itself
+			m, err = s.in(status)
+		}
 		if err == nil {
 			err = healthyVoters(m)
 		}
@@ -232,7 +283,7 @@ func (u *up) verify(ctx context.Context) error {
 	if err == nil {
 		err = u.pingAgents(ctx, agents...)
 	}
-	if err != nil {
+	if err != nil || u.interim {
 		return err
 	}
 	u.say("all listed machines are healthy; the cluster has %d server(s) and %d node(s), and its leader is %s", len(status.Members), len(nodes), status.Leader)

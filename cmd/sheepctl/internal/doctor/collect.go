@@ -27,6 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/workloads"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nodeloss"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
@@ -53,6 +54,8 @@ type evidence struct {
 	attachments    storagev1.VolumeAttachmentList
 	attachmentsErr error
 	sites          sites
+	pending        []pending.Task
+	pendingErr     error
 	schedule       schedule
 	workloads      *workloads.Report
 	workloadsErr   error
@@ -132,6 +135,7 @@ func (e *evidence) askNodes(ctx context.Context, via *server, progress io.Writer
 	if err != nil {
 		return err
 	}
+	e.pending, e.pendingErr = survey.PendingWith(listing, via.api, list)
 	e.askAttachments(listing, via)
 	e.sites.ask(listing, via)
 	var requests errgroup.Group

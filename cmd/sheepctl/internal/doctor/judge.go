@@ -38,7 +38,7 @@ func (e *evidence) judge() *finding.Report {
 	}
 	if e.statusErr != nil {
 		v.Check("quorum", "cluster").Add(finding.Failed, e.statusErr.Error(), "check that the servers run, that their port is reachable from here, and that the kubeconfig is an administrator's")
-		v.unknown("cluster", errors.New("no server responds"), "server-links", "fsync", "disk-space", "clock", "certificate", "version", "backup", "node", "pod-network", "dns", "dns-upstream", "spread", "capacity")
+		v.unknown("cluster", errors.New("no server responds"), "server-links", "fsync", "disk-space", "clock", "certificate", "version", "backup", "node", "pod-network", "dns", "dns-upstream", "spread", "capacity", workloadCheck)
 		return v.Report
 	}
 	v.quorum()
@@ -51,7 +51,9 @@ func (e *evidence) judge() *finding.Report {
 	v.backups()
 	v.allNodes()
 	v.nodeLoss()
+	v.allWorkloads()
 	v.allAttachments()
+	v.allPending()
 	v.sites.judge(v.Report, v.clusterTime())
 	v.versions()
 	return v.Report

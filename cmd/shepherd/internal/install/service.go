@@ -18,9 +18,6 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/hostcheck"
 )
 
-// header marks a configuration file that the next attempt may replace, until the service has joined.
-const header = "# Written by `shepherd install`. Restart the service after a change; `shepherd --help` lists all settings.\n"
-
 // Service is a server or agent to be added to the machine.
 type Service struct {
 	Role      layout.Role
@@ -82,7 +79,7 @@ func (m *Machine) Add(ctx context.Context, s Service) error {
 // generated reports whether the installer wrote the configuration file.
 func (s *Service) generated() bool {
 	text, err := os.ReadFile(s.Role.Config())
-	return err == nil && strings.HasPrefix(string(text), header)
+	return err == nil && strings.HasPrefix(string(text), layout.Header)
 }
 
 // configured is false for a daemon that has only been started by hand.
@@ -112,7 +109,7 @@ func (m *Machine) resume(ctx context.Context, s Service, current layout.Settings
 func dropBootstrap(path string) error {
 	text, err := os.ReadFile(path)
 	before, after, found := strings.Cut(string(text), "\n"+layout.Settings{"bootstrap": {"true"}}.YAML())
-	if !found || !strings.HasPrefix(string(text), header) {
+	if !found || !strings.HasPrefix(string(text), layout.Header) {
 		return err
 	}
 	return pki.WriteFile(path, []byte(before+"\n"+after))
@@ -219,5 +216,5 @@ func (s *Service) writeConfig() error {
 			return err
 		}
 	}
-	return pki.WriteFile(path, []byte(header+settings.YAML()))
+	return pki.WriteFile(path, []byte(layout.Header+settings.YAML()))
 }

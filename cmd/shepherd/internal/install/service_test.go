@@ -5,12 +5,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
 func TestDropBootstrap(t *testing.T) {
 	const line, own = "bootstrap: \"true\"\n", "name: a # mine\n"
 	path := filepath.Join(t.TempDir(), "server.yaml")
-	for text, want := range map[string]string{header + line + own: header + own, header + own: header + own, own + line: own + line} {
+	for text, want := range map[string]string{layout.Header + line + own: layout.Header + own, layout.Header + own: layout.Header + own, own + line: own + line} {
 		if err := errors.Join(os.WriteFile(path, []byte(text), 0o600), dropBootstrap(path)); err != nil {
 			t.Fatal(err)
 		}

@@ -1,0 +1,292 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+)
+
+// withRemoval finds the machine and a server that stays. Other machines need not respond.
+func (o Options) withRemoval(ctx context.Context, options RemoveOptions, work func(*removal) error) error {
+	named, err := parseTarget(options.Name, o.SSHUser)
+	if err != nil {
+		return fmt.Errorf("%q: %w", options.Name, err)
+	}
+	for _, path := range options.Kubeconfigs {
+		if _, err := loadKubeconfig(path); err != nil {
+			return err
+		}
+	}
+	for _, member := range options.Members {
+		o.Servers = append(o.Servers, (&run{Options: o}).preferName(ctx, member.Name, hostOf(member.Address)))
+	}
+	m := &removal{RemoveOptions: options}
+	return o.withSelected(ctx, func(r *run) error {
+		m.up = &up{run: r, tokens: map[layout.Role]string{}}
+		return m.find(ctx, named)
+	}, func(*run) error { return work(m) })
+}
+
+func hostOf(address string) string {
+	host, _, _ := net.SplitHostPort(address) // members have valid addresses
+	return host
+}
+
+func (m *removal) find(ctx context.Context, named target) error {
+	m.say("looking for %s in the cluster", m.RemoveOptions.Name)
+	if err := m.chooseFirst(ctx); err != nil {
+		return err
+	}
+	m.Members = nil // a successor will not be among them
+	if err := errors.Join(m.readState(ctx), m.readRemovals(ctx, m.first())); err != nil {
+		return err
+	}
+	h := m.listedAs(named)
+	if net.ParseIP(named.host) == nil || h == nil { // a name means the cluster's machine, wherever ssh leads
+		m.identify([]string{named.key()})
+	}
+	if h == nil && m.Removal.Name != "" {
+		h = m.listedAt(ctx, m.Addresses)
+	}
+	if h == nil {
+		label := m.RemoveOptions.Name
+		if i := slices.IndexFunc(m.Addresses, func(a string) bool { return net.ParseIP(a) != nil }); i >= 0 && label == m.Removal.Name {
+			label = m.preferName(ctx, label, m.Addresses[i])
+		}
+		var err error
+		if h, err = m.addHost(ctx, label); err != nil {
+			return err
+		}
+	}
+	if err := m.examine(ctx, h); err != nil {
+		return err
+	}
+	if m.match(); m.first().host != m.host {
+		return nil
+	}
+	return m.chooseFirst(ctx)
+}
+
+// chooseFirst puts a member with a leader first, if possible one that is not being removed.
+func (m *removal) chooseFirst(ctx context.Context) error {
+	servers := m.services((*service).serves)
+	if i := slices.IndexFunc(servers, func(s *service) bool { return s.host == m.host }); i >= 0 {
+		leaving := servers[i]
+		servers = append(slices.Delete(servers, i, i+1), leaving)
+	}
+	var errs []error
+	for _, h := range m.hosts {
+		errs = append(errs, h.err)
+	}
+	if len(servers) == 0 {
+		return errors.Join(append(errs, errors.New("none of the listed machines runs a server: name one that does with --servers"))...)
+	}
+	for _, s := range servers {
+		if s.joined.ClusterID != servers[0].joined.ClusterID {
+			return fmt.Errorf("%s and %s are servers of different clusters: list the machines of one", servers[0].host.label, s.host.label)
+		}
+		if len(m.Members) > 0 && !slices.ContainsFunc(m.Members, func(known wire.Member) bool { return known.ID == s.joined.ID }) && s == servers[0] {
+			return fmt.Errorf("ssh to %s does not lead to a server of the kubeconfig's cluster: give --servers or --file", s.host.label)
+		}
+	}
+	err := m.await(ctx, min(m.Timeout, 15*time.Second), 1, func() (err error) {
+		for _, s := range servers {
+			var status wire.ClusterStatus
+			if status, err = s.status(ctx); err != nil {
+				continue
+			}
+			if _, err = s.in(status); err == nil {
+				m.putFirst(s.host)
+				return nil
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("machines can be removed only while the cluster has a leader: %w\nRun `sheepctl cluster status` for advice, or use `sheepctl cluster restore`", err)
+	}
+	return nil
+}
+
+func (m *removal) readState(ctx context.Context) (err error) {
+	if m.cluster, err = m.first().status(ctx); err != nil {
+		return err
+	}
+	if m.allNodes, err = m.nodes(ctx, nil); err != nil {
+		return err
+	}
+	m.match()
+	return nil
+}
+
+// match finds what the cluster still has of the machine.
+func (m *removal) match() {
+	m.member, m.node = nil, nil
+	if i := slices.IndexFunc(m.cluster.Members, func(s wire.Member) bool { return s.ID == m.ServerID }); i >= 0 {
+		m.member = new(m.cluster.Members[i])
+	}
+	// Without a successor, a Node of that name is the same machine, which has joined again.
+	if i := slices.IndexFunc(m.allNodes, func(n corev1.Node) bool { return n.Name == m.Node && (string(n.UID) == m.NodeUID || m.Successor == "") }); i >= 0 {
+		m.node, m.NodeUID = &m.allNodes[i], string(m.allNodes[i].UID)
+	}
+}
+
+// listedAs finds the listed machine that has the SSH address, or a service of that name.
+func (m *removal) listedAs(named target) *host {
+	for _, h := range m.hosts {
+		if h.same(named) {
+			return h
+		}
+	}
+	if found := m.services(func(s *service) bool { return s.member() && s.name() == named.key() }); len(found) > 0 {
+		return found[0].host
+	}
+	return nil
+}
+
+func (m *removal) listedAt(ctx context.Context, addresses []string) *host {
+	if i := slices.IndexFunc(m.hosts, func(h *host) bool { return h.isAt(ctx, addresses...) }); i >= 0 {
+		return m.hosts[i]
+	}
+	return nil
+}
+
+// addHost connects to a machine that is not listed. It may turn out to be a listed one.
+func (r *run) addHost(ctx context.Context, label string) (*host, error) {
+	t, err := parseTarget(label, r.SSHUser)
+	if err != nil {
+		return nil, fmt.Errorf("%q: %w", label, err)
+	}
+	h := &host{target: t, label: label, wanted: map[layout.Role]layout.Settings{}}
+	r.adopt(h)
+	r.hosts = append(r.hosts, h)
+	if err := r.connect(ctx, h); err != nil {
+		return nil, err
+	}
+	for _, s := range r.services(func(s *service) bool { return s.host != h && s.member() }) {
+		if own := h.services[s.role]; own.joined.ClusterID == s.joined.ClusterID && own.joined.ID == s.joined.ID && own.name() == s.name() {
+			r.leaveOut(h)
+			return s.host, nil
+		}
+	}
+	return h, nil
+}
+
+// examine identifies the machine by what it holds, or else by its names and addresses.
+func (m *removal) examine(ctx context.Context, h *host) error {
+	var names []string
+	for _, s := range m.services(func(s *service) bool { return s.host == h && s.member() }) {
+		if s.joined.ClusterID != m.first().joined.ClusterID {
+			return fmt.Errorf("ssh to %s leads to %s %s of another cluster (%s): check its address", h.label, s.role, s.name(), s.joined.ClusterID)
+		}
+		names = append(names, s.name())
+	}
+	if known := m.Removal.Name; known != "" && len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return slices.Contains(m.Addresses, name) }) {
+		m.whyNot = fmt.Errorf("its address now belongs to %s", names[0])
+		return nil
+	}
+	if m.Removal.Name == "" && len(names) > 0 {
+		m.identify(names)
+	} else if m.Removal.Name == "" {
+		m.identify(h.addresses(ctx))
+	}
+	server := h.services[layout.Server]
+	switch {
+	case m.Removal.Name == "" && len(names) == 0:
+		return errors.Join(fmt.Errorf("the cluster has no server or node %s; see `sheepctl get nodes` and `sheepctl cluster members`", m.RemoveOptions.Name), h.err)
+	case m.Removal.Name == "": // it was taken out by hand, and still runs
+		m.Removal.Name = names[0]
+	}
+	if m.ServerID == "" && m.Successor == "" {
+		m.ServerID, m.Endpoint = server.joined.ID, server.joined.Address
+	}
+	if m.Node == "" && m.Successor == "" {
+		m.Node = h.services[layout.Agent].joined.Node
+	}
+	m.Addresses = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Addresses, names, h.addresses(ctx)))))
+	if m.whyNot = h.err; h.err == nil && len(names) == 0 && server.damaged == nil {
+		m.whyNot = fmt.Errorf("%s holds no server and no agent", h.label)
+	}
+	if m.whyNot == nil {
+		m.host = h
+	}
+	return nil
+}
+
+// identify finds the server and the node that have one of the names or addresses. An unfinished
+// replacement comes first, because its successor may have taken over the name.
+func (m *removal) identify(known []string) {
+	earlier := slices.IndexFunc(m.removals, func(gone pending.Removal) bool {
+		return slices.ContainsFunc(gone.Addresses, func(a string) bool { return slices.Contains(known, a) })
+	})
+	if earlier >= 0 && !m.removals[earlier].Finished && m.removals[earlier].Successor != "" && m.replacing {
+		m.Removal = m.removals[earlier]
+		return
+	}
+	found := findMachine(m.cluster.Members, m.allNodes, known)
+	if m.Removal = found; earlier < 0 {
+		return
+	}
+	if before := m.removals[earlier]; found.Name == "" {
+		m.Removal, m.ServerOnly = before, false
+	} else if found.ServerID == "" && (!before.Finished || before.ServerOnly) {
+		m.ServerID, m.Endpoint = before.ServerID, before.Endpoint
+	}
+}
+
+// findMachine goes by names before addresses, because the address of a lost machine may have gone
+// to another. For the same reason, a server and a node with different names are one machine only
+// if they share an address and are both up or both down.
+func findMachine(members []wire.Member, nodes []corev1.Node, known []string) (found pending.Removal) {
+	si := slices.IndexFunc(members, func(s wire.Member) bool {
+		return slices.Contains(known, s.Name) || slices.Contains(known, strings.ToLower(s.ID))
+	})
+	ni := slices.IndexFunc(nodes, func(n corev1.Node) bool { return slices.Contains(known, n.Name) })
+	if si < 0 && ni < 0 {
+		if si = slices.IndexFunc(members, func(s wire.Member) bool { return slices.Contains(known, hostOf(s.Address)) }); si < 0 {
+			ni = slices.IndexFunc(nodes, func(n corev1.Node) bool { return slices.Contains(known, internalIP(n)) })
+		}
+	}
+	for _, together := range []func(wire.Member, corev1.Node) bool{
+		func(s wire.Member, n corev1.Node) bool { return s.Name == n.Name },
+		func(s wire.Member, n corev1.Node) bool {
+			return hostOf(s.Address) == internalIP(n) && s.Healthy == isReady(n)
+		},
+	} {
+		if si >= 0 && ni < 0 {
+			ni = slices.IndexFunc(nodes, func(n corev1.Node) bool { return together(members[si], n) })
+		} else if ni >= 0 && si < 0 {
+			si = slices.IndexFunc(members, func(s wire.Member) bool { return together(s, nodes[ni]) })
+		}
+	}
+	if si >= 0 {
+		s := members[si]
+		found = pending.Removal{Name: s.Name, ServerID: s.ID, Endpoint: s.Address, Addresses: []string{s.Name, hostOf(s.Address)}}
+	}
+	if ni >= 0 {
+		n := nodes[ni]
+		found.Name, found.Node, found.NodeUID = cmp.Or(found.Name, n.Name), n.Name, string(n.UID)
+		found.Addresses = slices.DeleteFunc(append(found.Addresses, n.Name, internalIP(n)), func(a string) bool { return a == "" })
+	}
+	return found
+}
+
+func internalIP(n corev1.Node) string {
+	for _, a := range n.Status.Addresses {
+		if a.Type == corev1.NodeInternalIP {
+			return a.Address
+		}
+	}
+	return ""
+}

@@ -1,0 +1,173 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// replacement is a removal with a successor, which gets the roles of the old machine.
+type replacement struct {
+	*removal
+	next *host
+	// inPlace says that the successor needs the old machine's name or address, so it joins last.
+	inPlace bool
+}
+
+// Replace adds a machine with the roles of another, and removes that one.
+func Replace(ctx context.Context, o Options, options RemoveOptions, successor string) error {
+	named, err := parseTarget(successor, o.SSHUser)
+	if err != nil {
+		return fmt.Errorf("%q: %w", successor, err)
+	}
+	options.replacing = true
+	return o.withRemoval(ctx, options, func(m *removal) error {
+		p := &replacement{removal: m}
+		if err := steps(ctx, func(ctx context.Context) error { return p.findSuccessor(ctx, successor, named) }, p.prepare, p.confirm); err != nil {
+			return unchanged(err)
+		}
+		if p.DryRun {
+			p.say("dry run: all checks passed, nothing was changed")
+			return nil
+		}
+		if err := p.apply(ctx); err != nil {
+			return unfinished(err)
+		}
+		p.say("%s has replaced %s; the cluster has %d server(s) and %d node(s)", successor, m.Removal.Name, len(p.cluster.Members), len(p.allNodes))
+		if p.file != "" && !p.next.isAt(ctx, p.Addresses...) {
+			p.say("write %s in place of %s in %s; until then, `sheepctl cluster up` leaves both out", successor, m.Removal.Name, p.file)
+		}
+		return nil
+	})
+}
+
+// findSuccessor lists the new machine for the roles of the old one, and no other machine for any.
+func (p *replacement) findSuccessor(ctx context.Context, label string, named target) (err error) {
+	if p.next = p.listedAs(named); p.next == nil {
+		if p.next, err = p.addHost(ctx, label); err != nil {
+			return err
+		}
+	}
+	next := p.next
+	if next.err != nil {
+		return next.err
+	}
+	for _, h := range slices.Clone(p.hosts) {
+		if h.err != nil {
+			p.leaveOut(h)
+		}
+		clear(h.wanted)
+	}
+	continued := p.Successor != ""
+	p.Successor, p.Finished = label, false
+	for role, had := range map[layout.Role]bool{layout.Server: p.ServerID != "", layout.Agent: p.Node != ""} {
+		if had {
+			next.wanted[role] = p.settingsFor(next.target, role)
+		}
+	}
+	p.inPlace = next == p.host || next.isAt(ctx, p.Addresses...) ||
+		len(p.services(func(s *service) bool { return missing(s) && slices.Contains(p.Addresses, s.name()) })) > 0
+	if server := next.services[layout.Server]; p.member != nil && server.member() && next != p.host && !continued {
+		return fmt.Errorf("%s is a server already: name a machine that is not, or use `sheepctl cluster remove %s`", label, p.Removal.Name)
+	}
+	for _, s := range p.services(func(s *service) bool { return s.host == next && s.hasData() }) {
+		if s.member() && s.joined.ClusterID != p.first().joined.ClusterID {
+			return fmt.Errorf("%s is %s %s of another cluster (%s): name another machine", label, s.role, s.name(), s.joined.ClusterID)
+		} else if s.damaged != nil && next != p.host {
+			return s.damaged
+		}
+	}
+	return p.checkSuccessorName()
+}
+
+// checkSuccessorName refuses a successor with the name of a machine that stays.
+func (p *replacement) checkSuccessorName() error {
+	for _, s := range p.services(missing) {
+		taken := p.hasNode(s.name())
+		if s.role == layout.Server {
+			taken = slices.ContainsFunc(p.cluster.Members, func(m wire.Member) bool { return m.Name == s.name() })
+		}
+		if taken && !slices.Contains(p.Addresses, s.name()) {
+			return fmt.Errorf("%s would get the %s name %q, which another machine has: give it its own host name (hostnamectl set-hostname)", s.host.label, s.role, s.name())
+		}
+	}
+	return nil
+}
+
+// prepare checks the successor before the old machine is touched.
+func (p *replacement) prepare(ctx context.Context) error {
+	added := 1
+	if p.inPlace || p.next.services[layout.Server].member() {
+		added = 0
+	}
+	if err := steps(ctx, func(ctx context.Context) error { return p.plan(ctx, added) }, p.readCluster); err != nil {
+		return err
+	}
+	if p.first().host == p.host && (p.inPlace || p.member == nil || !p.member.Healthy) {
+		return fmt.Errorf("%s is the only server that responds to SSH, and another must stay: list one that does", p.host.label)
+	}
+	p.interim = true
+	fresh := p.services(func(s *service) bool { return missing(s) || listed(s) && slices.Contains(p.leaving(), s) })
+	for _, s := range fresh {
+		if p.inPlace { // the same machine keeps its settings
+			s.kept, s.renewed = withoutJoining(s.settings), s.hasData()
+		}
+		p.planMissing(s)
+	}
+	for _, old := range p.leaving() {
+		wanted := merged(p.first().settings.Inherited(old.role), p.next.wanted[old.role])
+		keys := slices.DeleteFunc(wanted.Ignored(old.settings), func(key string) bool { return key == "advertise" || wanted[key] != nil })
+		if old.host != p.next && len(keys) > 0 {
+			p.say("note: the %s of %s does not get these settings of %s: %s. Give them with --set or in a cluster file", old.role, p.next.label, old.host.label, some(keys))
+		}
+	}
+	return p.checkNew(ctx, fresh)
+}
+
+// apply keeps as many voters as it can: a healthy server leaves after its successor has joined. A
+// lost one leaves first, or the successor would raise the quorum without adding a spare vote.
+func (p *replacement) apply(ctx context.Context) error {
+	order := []func(context.Context) error{p.join, p.chooseFirst, p.readState, p.takeOut}
+	if p.inPlace {
+		order = []func(context.Context) error{p.takeOut, p.join}
+	} else if p.member != nil && !p.member.Healthy {
+		order = slices.Insert(order, 0, p.removeServer)
+	}
+	if err := steps(ctx, slices.Insert(order, 0, p.save)...); err != nil {
+		return err
+	}
+	if p.ServerID != "" {
+		if err := p.saveKubeconfig(ctx, p.Kubeconfigs[0], p.Endpoint); err != nil {
+			return err
+		}
+	}
+	if err := p.finish(ctx); err != nil {
+		return err
+	}
+	if p.next.isAt(ctx, p.Addresses...) { // a cluster file that lists it is still right
+		return p.dropRemoval(ctx, p.Removal)
+	}
+	return nil
+}
+
+func (p *replacement) join(ctx context.Context) error {
+	for _, gone := range p.removals {
+		if gone.Name != p.Removal.Name && p.next.isAt(ctx, gone.Addresses...) {
+			p.returning = append(p.returning, gone)
+		}
+	}
+	return steps(ctx, p.readCluster, p.up.apply)
+}
+
+func withoutJoining(settings layout.Settings) layout.Settings {
+	rest := layout.Settings{}
+	for key, value := range settings {
+		if !layout.ForJoining(key) {
+			rest[key] = value
+		}
+	}
+	return rest
+}

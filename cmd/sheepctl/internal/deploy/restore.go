@@ -1,0 +1,228 @@
+package deploy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+)
+
+// RestoreOptions add to Options.
+type RestoreOptions struct {
+	// File is the backup on this machine. If it is empty, Name is looked for on the listed machines.
+	File, Name string
+	Passphrase backup.Passphrase
+	Kubeconfig string
+}
+
+// restore is an Up whose first server begins with a backup.
+type restore struct {
+	*up
+	RestoreOptions
+	backup *backup.Backup
+
+	old      []*service // the servers whose data is set aside
+	address  string     // at which the first server was a member
+	former   []string   // the endpoints of all old servers
+	released []string   // the nodes whose machines have another key than in the backup
+	outdated []*host    // the machines whose programs are replaced
+}
+
+// restoreMarker, in the first server's data directory, names the backup until the restore is complete.
+const restoreMarker = "restore-in-progress"
+
+// Restore rebuilds a cluster from a backup, on its old machines or on blank ones.
+func Restore(ctx context.Context, o Options, options RestoreOptions) (err error) {
+	t := &restore{RestoreOptions: options}
+	if t.Kubeconfig, err = resolve(".", t.Kubeconfig); err != nil {
+		return err
+	}
+	if _, err := loadKubeconfig(t.Kubeconfig); err != nil {
+		return err
+	}
+	if t.File != "" {
+		if err := t.open(); err != nil {
+			return unchanged(err)
+		}
+	}
+	return o.withSelected(ctx, func(r *run) error {
+		t.up = &up{run: r, tokens: map[layout.Role]string{}}
+		return steps(ctx, t.fetch, t.selectHosts)
+	}, func(*run) error { return t.work(ctx) })
+}
+
+func (t *restore) open() (err error) {
+	if t.backup, err = t.Passphrase.Open(t.File); err == nil && t.backup.Newer != nil {
+		return t.backup.Newer
+	}
+	return err
+}
+
+func (t *restore) work(ctx context.Context) error {
+	h := t.backup.Header
+	t.say("the backup is sound: cluster %s, %d objects, saved %s", h.ClusterID, t.backup.Store.View().Len(), h.Created.Format(time.RFC3339))
+	begun, err := t.begun(ctx)
+	if err == nil && !begun {
+		err = steps(ctx, t.plan, t.confirm)
+	}
+	if err != nil {
+		return unchanged(err)
+	}
+	if t.DryRun {
+		t.say("dry run: all checks passed, nothing was changed")
+		return nil
+	}
+	if !begun {
+		err = steps(ctx, t.retire, t.awaitLeases, t.restoreFirst)
+	}
+	if err == nil {
+		err = steps(ctx, t.startFirst, t.addServers, t.reconnectAgents, t.apply)
+	}
+	if err == nil {
+		err = t.saveKubeconfig(ctx, t.Kubeconfig, t.former...)
+	}
+	if err != nil {
+		return unfinished(err)
+	}
+	if begun {
+		t.say("the interrupted restore is complete; changes since it began are kept")
+	} else {
+		t.say("the cluster is restored to %s", h.Created.Format(time.RFC3339))
+	}
+	return t.finishUp(ctx)
+}
+
+// identity tells this backup from others.
+func (t *restore) identity() string {
+	h := t.backup.Header
+	return fmt.Sprintf("%s %d %s", h.ClusterID, h.Revision, h.Created.Format(time.RFC3339Nano))
+}
+
+// begun reports whether an interrupted run has restored the first server already. It then plans
+// the other machines.
+func (t *restore) begun(ctx context.Context) (bool, error) {
+	for _, s := range t.services(func(s *service) bool { return s.role == layout.Server && s.member() }) {
+		marker, err := s.host.output(ctx, `if [ -e "$1" ]; then cat -- "$1"; fi`, s.dataDir()+"/"+restoreMarker)
+		if err != nil {
+			return false, err
+		}
+		if marker == t.identity() {
+			s.host.say("continuing the restore that was interrupted. The backup is not restored again; to start over, delete %s/%s there", s.dataDir(), restoreMarker)
+			t.putFirst(s.host)
+			t.chooseRoles()
+			if err := s.host.upload(ctx); err != nil {
+				return false, err
+			}
+			return true, t.checkNew(ctx, t.services(missing))
+		}
+	}
+	return false, nil
+}
+
+// retire stops all old servers before any data is moved, so that none goes on alone.
+func (t *restore) retire(ctx context.Context) error {
+	if err := each(t.old, func(s *service) error { return s.stop(ctx) }); err != nil {
+		return err
+	}
+	for _, h := range t.outdated {
+		if err := h.do(ctx, nil, replaceScripts[""], h.stage); err != nil {
+			return err
+		}
+	}
+	return each(t.old, func(s *service) error {
+		if !listed(s) {
+			return s.setAside(ctx, false)
+		}
+		return s.reset(ctx)
+	})
+}
+
+// awaitLeases lets fenced pods end: one may have moved to another node since the backup.
+func (t *restore) awaitLeases(ctx context.Context) error {
+	lease, err := t.longestLease()
+	if err != nil || lease == 0 {
+		return err
+	}
+	t.say("waiting %v, until the leases of fenced pods have ended", lease)
+	select {
+	case <-time.After(lease):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (t *restore) restoreFirst(ctx context.Context) error {
+	first := t.first()
+	h := first.host
+	h.say("restoring the backup as server %s", first.name())
+	args := []string{h.stage, first.dataDir() + "/" + restoreMarker, t.identity(), "--data-dir", first.dataDir(), "--name", first.name(),
+		"--advertise", cmp.Or(first.settings.Get("advertise"), t.address, net.JoinHostPort(h.address, "9876"))}
+	if len(t.released) > 0 {
+		args = append(args, "--release-nodes", strings.Join(t.released, ","))
+	}
+	return h.do(ctx, bytes.NewReader(t.Passphrase.Text()), `trap '' HUP PIPE; cd "$1"; marker=$2 identity=$3; shift 3
+./sheepctl backup restore backup --passphrase-file /dev/stdin "$@" >/dev/null
+printf %s "$identity" >"$marker"`, args...)
+}
+
+// reconnectAgents gives the agents that have joined a valid token, and the new servers' addresses
+// if they know none of them. Their pods keep running.
+func (t *restore) reconnectAgents(ctx context.Context) error {
+	var addresses []string
+	for _, m := range t.cluster.Members {
+		addresses = append(addresses, m.Address)
+	}
+	return each(t.services(func(s *service) bool { return s.role == layout.Agent && s.member() }), func(s *service) error {
+		if err := t.sendToken(ctx, s); err != nil {
+			return err
+		}
+		known := slices.ContainsFunc(s.settings["join"], func(a string) bool { return slices.Contains(addresses, a) })
+		if !known {
+			s.host.say("agent %s gets the servers' new addresses", s.name())
+			text, err := layout.Edit([]byte(s.config), merged(s.settings, layout.Settings{"join": addresses}))
+			if err == nil { // it stops first, so that a repeated run starts it
+				err = s.host.do(ctx, nil, `systemctl stop "$1"`, s.role.Unit())
+			}
+			if err == nil {
+				err = s.host.write(ctx, s.role.Config(), text)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		if !listed(s) && s.running == "" {
+			return nil
+		}
+		return s.host.do(ctx, nil, `systemctl --quiet enable --now "$1"`, s.role.Unit())
+	})
+}
+
+// finishUp ends an Up or a Restore whose machines are all healthy.
+func (u *up) finishUp(ctx context.Context) error {
+	first := u.first()
+	if err := first.host.do(ctx, nil, `rm -f -- "$1"`, first.dataDir()+"/"+restoreMarker); err != nil {
+		return err
+	}
+	nodes, err := u.nodeList(ctx)
+	if err != nil {
+		return err
+	}
+	epoch, err := pending.Epoch(nodes)
+	if err = errors.Join(err, u.readRemovals(ctx, first)); err != nil {
+		return err
+	}
+	for _, task := range pending.Find(epoch, nodes.Items, u.removals) {
+		u.say("pending: %s. Next, %s", task.Message, task.Remedy)
+	}
+	return nil
+}

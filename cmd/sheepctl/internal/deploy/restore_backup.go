@@ -1,0 +1,169 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/util/cert"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+)
+
+// The servers' defaults.
+const (
+	defaultClusterCIDR = "10.42.0.0/16"
+	defaultServiceCIDR = "10.43.0.0/16"
+)
+
+// fetch downloads a scheduled backup from the listed machine that has it. That needs no running server.
+func (t *restore) fetch(ctx context.Context) (err error) {
+	if t.File != "" {
+		return nil
+	}
+	var others []string
+	for _, s := range t.services(func(s *service) bool { return s.role == layout.Server && s.host.err == nil }) {
+		dir := merged(s.settings, s.host.wanted[s.role]).Get("backup-dir")
+		out, err := s.host.output(ctx, `for f in "$1"/shepherd-*.backup "$2"/shepherd-*.backup; do if [ -f "$f" ]; then echo "$f"; fi; done`, s.dataDir()+"/"+backup.LocalDir, dir)
+		if err != nil {
+			return err
+		}
+		for path := range strings.Lines(out) {
+			path = strings.TrimSuffix(path, "\n")
+			if name := path[strings.LastIndex(path, "/")+1:]; name != t.Name {
+				others = append(others, name)
+				continue
+			}
+			return t.download(ctx, s, path)
+		}
+	}
+	if len(others) == 0 {
+		return fmt.Errorf("%s is not a file here, and the listed machines have no scheduled backups", t.Name)
+	}
+	slices.Sort(others) // by cluster and time
+	slices.Reverse(others)
+	return fmt.Errorf("%s is not a file here, nor a backup on the listed machines. They have, newest first: %s", t.Name, some(slices.Compact(others)))
+}
+
+func (t *restore) download(ctx context.Context, s *service, path string) (err error) {
+	s.host.say("reading %s", path)
+	if t.scratch, err = os.MkdirTemp("", "sheepctl-"); err != nil {
+		return err
+	}
+	t.File = filepath.Join(t.scratch, t.Name)
+	f, err := os.Create(t.File)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := s.host.stream(ctx, nil, func(r io.Reader) error { _, err := io.Copy(f, r); return err }, `cat -- "$1"`, path); err != nil {
+		return err
+	}
+	if len(t.Passphrase.Secret) == 0 {
+		file := s.dataDir() + "/" + backup.PassphraseFile
+		if !strings.HasPrefix(path, s.dataDir()+"/"+backup.LocalDir+"/") {
+			file = cmp.Or(s.settings.Get("backup-passphrase-file"), file)
+		}
+		text, err := s.host.output(ctx, `if [ -f "$1" ]; then cat -- "$1"; fi`, file)
+		if err != nil {
+			return err
+		}
+		t.Passphrase = backup.ParsePassphrase([]byte(text))
+	}
+	return t.open()
+}
+
+// inBackup decodes the objects of one kind.
+func inBackup[T any](b *backup.Backup, kind, namespace string) (list []T, err error) {
+	for o := range b.Store.View().List(kind, namespace) {
+		decoded, err := resource.Decode(o)
+		if err != nil {
+			return nil, fmt.Errorf("read the backup: %w", err)
+		}
+		if typed, ok := any(decoded).(*T); ok {
+			list = append(list, *typed)
+		}
+	}
+	return list, nil
+}
+
+func (t *restore) removalsInBackup() ([]pending.Removal, error) {
+	maps, err := inBackup[corev1.ConfigMap](t.backup, "configmaps", metav1.NamespaceSystem)
+	if err != nil {
+		return nil, err
+	}
+	return pending.Removals(maps)
+}
+
+func (t *restore) nodesInBackup() (nodes []corev1.Node, volumes []corev1.PersistentVolume, err error) {
+	if nodes, err = inBackup[corev1.Node](t.backup, "nodes", ""); err == nil {
+		volumes, err = inBackup[corev1.PersistentVolume](t.backup, "persistentvolumes", "")
+	}
+	return nodes, volumes, err
+}
+
+// serviceCIDR is empty for the backup of a release that did not record it.
+func (t *restore) serviceCIDR() (string, error) {
+	list, err := inBackup[networkingv1.ServiceCIDR](t.backup, "servicecidrs.networking.k8s.io", "")
+	if err != nil || len(list) == 0 {
+		return "", err
+	}
+	return strings.Join(list[0].Spec.CIDRs, ","), nil
+}
+
+func (t *restore) checkPodCIDRs(setting string) error {
+	all, err := netip.ParsePrefix(setting)
+	if err != nil {
+		return nil // the machine's check explains it
+	}
+	nodes, err := inBackup[corev1.Node](t.backup, "nodes", "")
+	for _, node := range nodes {
+		if own, err := netip.ParsePrefix(node.Spec.PodCIDR); err == nil && !all.Contains(own.Addr()) {
+			return fmt.Errorf("node %s of the backup has the pod CIDR %s, which is outside %s: give the old cluster's cluster-cidr, with --set or in the cluster file", node.Name, own, all)
+		}
+	}
+	return err
+}
+
+// longestLease is that of the backup's fenced pods.
+func (t *restore) longestLease() (longest time.Duration, err error) {
+	pods, err := inBackup[corev1.Pod](t.backup, "pods", "")
+	for _, p := range pods {
+		if lease, err := time.ParseDuration(p.Annotations[wire.AnnotationFence]); err == nil {
+			longest = max(longest, lease)
+		}
+	}
+	return longest, err
+}
+
+// refuses reports whether the backup reserves an agent's name for another key than its own: the
+// machine is blank, or has joined again since.
+func (t *restore) refuses(ctx context.Context, s *service) (bool, error) {
+	hash := "none"
+	if s.member() {
+		text, err := s.host.output(ctx, `if [ -e "$1" ]; then cat -- "$1"; fi`, s.dataDir()+"/agent/agent.crt")
+		if err != nil {
+			return false, err
+		}
+		if certs, err := cert.ParseCertsPEM([]byte(text)); err == nil { // else it joins with its token
+			hash = pki.CertKeyHash(certs[0])
+		}
+	}
+	return join.CheckNodeKey(t.backup.Store.View(), s.name(), hash) != nil, nil
+}

@@ -1,0 +1,245 @@
+package deploy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// selectHosts needs the machines that become servers. Workers may be lost.
+func (t *restore) selectHosts(ctx context.Context) (err error) {
+	if t.removals, err = t.removalsInBackup(); err != nil {
+		return err
+	}
+	if err := t.leaveOutRemoved(ctx); err != nil {
+		return err
+	}
+	var errs []error
+	for i, h := range slices.Clone(t.hosts) {
+		switch {
+		case h.err == nil:
+		case h.wanted[layout.Server] != nil && (!h.anyRole || i < defaultServers):
+			errs = append(errs, fmt.Errorf("%w\n  If %s is lost, switch it off and list another machine in its place", h.err, h.label))
+		default:
+			t.say("warning: this worker is left out: %v", h.err)
+			t.leaveOut(h)
+		}
+	}
+	for _, s := range t.services((*service).member) {
+		if s.joined.ClusterID != t.backup.Header.ClusterID {
+			errs = append(errs, fmt.Errorf("%s is %s %s of cluster %s, but the backup is of cluster %s: check both. To give the machine to the restored cluster, first remove Shepherd and its data from it",
+				s.host.label, s.role, s.name(), s.joined.ClusterID, t.backup.Header.ClusterID))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	// An old server goes first: workers that are not listed know its address.
+	if old := t.services(func(s *service) bool { return s.role == layout.Server && listed(s) && s.existed() }); len(old) > 0 {
+		t.putFirst(old[0].host)
+	}
+	if t.first().host.wanted[layout.Server] == nil {
+		return errors.New("no listed machine can become a server: give --servers")
+	}
+	return t.checkNames()
+}
+
+// existed also holds for a service that has only its configuration left, as after an interrupted restore.
+func (s *service) existed() bool { return s.hasData() || len(s.settings) > 0 }
+
+// chooseRoles narrows a list of machines to three servers, of which the old ones stay. A service
+// without data keeps the settings that it finds.
+func (t *restore) chooseRoles() {
+	slices.SortStableFunc(t.hosts[1:], func(a, b *host) int { // chooseServers takes the first that it finds
+		rank := map[bool]int{true: 0, false: 1}
+		return rank[a.services[layout.Server].existed()] - rank[b.services[layout.Server].existed()]
+	})
+	chooseServers(t.hosts, 0)
+	for _, s := range t.services(missing) {
+		s.kept = withoutJoining(s.settings)
+	}
+}
+
+// plan checks every machine before any is changed.
+func (t *restore) plan(ctx context.Context) error {
+	t.chooseRoles()
+	first := t.first()
+	t.address = first.joined.Address
+	t.old = t.services(func(s *service) bool { return s.role == layout.Server && (s.hasData() || listed(s)) })
+	if err := steps(ctx, t.planSettings, t.sendBackup, t.checkUnlisted, t.planNodes); err != nil {
+		return err
+	}
+	var holding []string
+	for _, s := range t.old {
+		if s.hasData() {
+			holding = append(holding, s.host.label)
+		}
+		if listed(s) {
+			s.renew()
+		}
+	}
+	if len(holding) > 0 {
+		t.cost("the servers on %s will be stopped, and every change since %s will be undone. Their data is set aside, not deleted",
+			some(holding), t.backup.Header.Created.Format(time.RFC3339))
+	}
+	if t.address == "" {
+		first.kept = merged(first.kept, first.sshAdvertise())
+	}
+	first.host.say("will restore the backup as server %s", first.name())
+	for _, s := range t.services(func(s *service) bool { return missing(s) && s != first }) {
+		t.planMissing(s)
+	}
+	for _, h := range hostsOf(t.services(missing)) {
+		if err := t.planPrograms(ctx, h); err != nil {
+			return err
+		}
+	}
+	return t.checkNew(ctx, t.services(missing))
+}
+
+// sendBackup lets the release that will restore the backup read it first.
+func (t *restore) sendBackup(ctx context.Context) error {
+	h := t.first().host
+	if err := h.upload(ctx); err != nil {
+		return err
+	}
+	if err := h.send(ctx, t.File, "backup"); err != nil {
+		return err
+	}
+	return h.do(ctx, bytes.NewReader(t.Passphrase.Text()), `cd "$1"; ./sheepctl backup inspect backup --passphrase-file /dev/stdin >summary
+if grep -q '^Restore: *needs a newer' summary; then echo "the backup needs a newer release than $2: check --from" >&2; exit 1; fi`, h.stage, h.version)
+}
+
+// planPrograms gives a machine that has Shepherd already the release that is uploaded.
+func (t *restore) planPrograms(ctx context.Context, h *host) error {
+	if h.bin == "" {
+		return nil
+	}
+	if err := h.upload(ctx); err != nil {
+		return err
+	}
+	var installed string
+	out, err := h.output(ctx, `"$1/shepherd" version || echo shepherd unknown`, h.bin)
+	if err == nil {
+		_, err = fmt.Sscanf(out, "shepherd %s", &installed)
+	}
+	switch {
+	case err != nil || installed == h.version:
+		return err
+	case h.packager != "":
+		return fmt.Errorf("%s has the package of %s, not of %s: give --from with that release, or install the other package there", h.label, installed, h.version)
+	case older(h.version, installed):
+		t.cost("%s goes back from %s to the older %s", h.label, installed, h.version)
+	default:
+		h.say("will get %s in place of %s", h.version, installed)
+	}
+	t.outdated = append(t.outdated, h)
+	for _, s := range h.services {
+		s.renewed = true
+	}
+	return nil
+}
+
+// checkUnlisted refuses to create a second cluster beside old servers that still run.
+func (t *restore) checkUnlisted(ctx context.Context) error {
+	servers := slices.Clone(t.backup.Servers)
+	for _, s := range t.services((*service).serves) {
+		var status wire.ClusterStatus
+		if s.get(ctx, wire.PathStatus, &status) == nil { // a broken server knows no more than the backup
+			for _, m := range status.Members {
+				servers = append(servers, wire.Server{Name: m.Name, Address: m.Address})
+			}
+			break
+		}
+	}
+	h := t.first().host
+	if err := h.write(ctx, h.stage+"/ca.crt", string(t.backup.CA.CertPEM())); err != nil {
+		return err
+	}
+	asked := map[string]bool{}
+	for _, s := range t.old {
+		asked[s.joined.Address] = true
+		asked[s.host.address+":9876"] = true
+	}
+	for _, s := range servers {
+		if t.former = append(t.former, s.Address); asked[s.Address] {
+			continue
+		}
+		asked[s.Address] = true
+		out, err := h.output(ctx, `cd "$1"; ./sheepctl get --raw /livez --kubeconfig /dev/null --server "https://$2" --certificate-authority ca.crt \
+	--tls-server-name localhost --token none --request-timeout 5s 2>/dev/null || true`, h.stage, s.Address)
+		switch {
+		case err != nil:
+			return err
+		case strings.TrimSpace(out) == "ok":
+			return fmt.Errorf("the old server %s at %s still runs, and is not listed. It would form a second cluster: list it, or stop it with `systemctl disable --now shepherd-server`", s.Name, s.Address)
+		}
+		t.cost("the old server %s at %s is not listed and does not respond. Make sure that it is off and stays off, or there will be two clusters", s.Name, s.Address)
+	}
+	return nil
+}
+
+// planSettings gives a blank first server the cluster-wide settings that the old machines or the
+// backup still know. With other CIDRs, the restored Services and nodes would not work.
+func (t *restore) planSettings(context.Context) error {
+	first := t.first()
+	known := layout.Settings{}
+	cidr, err := t.serviceCIDR()
+	if err != nil {
+		return err
+	}
+	if cidr != "" && cidr != defaultServiceCIDR {
+		known["service-cidr"] = []string{cidr}
+	}
+	for _, s := range slices.Backward(t.services(func(s *service) bool { return s.member() || listed(s) })) { // servers come last, and win
+		known = merged(known, s.settings.Inherited(layout.Server))
+	}
+	if first.kept = merged(first.kept); !first.hasData() {
+		first.kept = merged(known, first.kept)
+	}
+	settings := merged(first.settings, first.kept, first.host.wanted[layout.Server])
+	if got := cmp.Or(settings.Get("service-cidr"), defaultServiceCIDR); cidr != "" && got != cidr {
+		return fmt.Errorf("the backup's Services are in %s, but service-cidr would be %s: give --set service-cidr=%[1]s", cidr, got)
+	}
+	return t.checkPodCIDRs(cmp.Or(settings.Get("cluster-cidr"), defaultClusterCIDR))
+}
+
+// planNodes compares the backup's nodes with the listed machines.
+func (t *restore) planNodes(ctx context.Context) error {
+	nodes, volumes, err := t.nodesInBackup()
+	if err != nil {
+		return err
+	}
+	var absent []string
+	for _, node := range nodes {
+		if len(t.services(func(s *service) bool {
+			return s.role == layout.Agent && (listed(s) || s.member()) && s.name() == node.Name
+		})) == 0 {
+			absent = append(absent, node.Name)
+		}
+	}
+	if len(absent) > 0 {
+		t.say("warning: these nodes of the backup are not listed: %s. One that runs returns if it knows a server's address; remove a lost one with `sheepctl cluster remove`", some(absent))
+	}
+	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) }) {
+		refused, err := t.refuses(ctx, s)
+		if err != nil {
+			return err
+		}
+		if refused {
+			t.released = append(t.released, s.name())
+		}
+		if local := claimsOn(s.name(), volumes); len(local) > 0 && !s.member() {
+			t.cost("%s takes the place of node %s. A backup holds no volume data, so these start empty unless %s/local-volumes has them: %s", s.host.label, s.name(), s.dataDir(), some(local))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"os"
+
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+)
+
+func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "restore BACKUP [MACHINES | FILE]",
+		Short: "Restore a cluster from a backup over SSH, onto its old machines or blank ones",
+		Long: "Restore a cluster from a backup over SSH. It checks the backup, its passphrase and all machines first.\n" +
+			"Then it stops the old servers, sets their data aside, restores one server, and lets the other servers\n" +
+			"and the workers join. Pods on old machines keep running. After an interruption, run it again.\n" +
+			"Afterwards, check the workloads and run `sheepctl cluster confirm-restore`.\n\n" +
+			"BACKUP is a file, s3://BUCKET/PREFIX[/NAME], or the name of a scheduled backup on one of the machines.\n" +
+			"MACHINES and their roles are as for `sheepctl cluster up`.",
+		Example: "  sheepctl cluster restore cluster.backup a,b,c --passphrase-file pass\n" +
+			"  sheepctl cluster restore cluster.backup -f cluster.yaml --passphrase-file pass --dry-run",
+		Args: atLeastOne,
+	}
+	var source backupSource
+	var names []string
+	var options deploy.RestoreOptions
+	o := overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
+		return deploy.Restore(ctx, o, options)
+	})
+	askFirst(cmd, o)
+	source.flags(cmd)
+	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for the servers and all blank machines; can be repeated")
+	cmd.Flags().BoolVar(&o.AddRemoved, "add-removed", false, addRemovedHelp)
+	restore := afterArguments(cmd, 1, &names)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { // while Ctrl-C still ends a prompt
+		if err := refuseClusterFlags(cmd); err != nil {
+			return err
+		}
+		options.Kubeconfig = c.ownKubeconfig()
+		if _, err := os.Lstat(args[0]); err != nil && backup.IsName(args[0]) {
+			if options.Name = args[0]; source.pass.file != "" {
+				if options.Passphrase, err = backup.LoadPassphrase(source.pass.file); err != nil {
+					return err
+				}
+			}
+			return restore(cmd, args)
+		}
+		got, err := source.fetch(cmd.Context(), nil, streams, args[0])
+		if err != nil {
+			return err
+		}
+		defer got.remove()
+		options.File, options.Passphrase = got.path, got.passphrase
+		return got.named(restore(cmd, args))
+	}
+	return cmd
+}
