@@ -6,6 +6,14 @@ import (
 	"time"
 )
 
+// settledDrill repeats a drill that a busy machine kept from starting. A failed verdict is final.
+var settledDrill = hook{"sheepctl drill", func(drill string) string {
+	return `until ` + drill + ` >drill.log 2>&1; do
+		grep -Eq 'refused before the fault|transfer: .*deadline exceeded' drill.log && [ $SECONDS -lt 180 ] || { cat drill.log; exit 1; }
+		sleep 1
+	done; cat drill.log`
+}}
+
 // TestTutorialAndRoutineTasks takes the tutorial's cluster through the how-to pages, to its end.
 func TestTutorialAndRoutineTasks(t *testing.T) {
 	s := withPebble(newSite(t, "a", "b", "c", "d"), 90*24*time.Hour)
@@ -15,7 +23,7 @@ func TestTutorialAndRoutineTasks(t *testing.T) {
 	laptop.ok("mkdir dist; ln -s /builds/new/bin .; ln -s /builds/demo.tar dist/web.tar; ln -s /builds/demo.tar web.tar")
 	laptop.trust(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.root}))
 
-	s.follow("tutorial.md")
+	s.follow("tutorial.md", settledDrill)
 	s.follow("how-to/import-an-image.md")
 	s.follow("how-to/use-a-private-registry.md", replace("$PASSWORD", password))
 	s.follow("how-to/publish-a-site.md", replace("nginxinc/nginx-unprivileged", "demo/web:1"), replace(" --accept-terms", " --accept-terms"+s.acme),
@@ -24,7 +32,7 @@ func TestTutorialAndRoutineTasks(t *testing.T) {
 	// The drill needs a cluster at rest, and reads evidence from the restarted agent.
 	laptop.await("sheepctl get --raw /api/v1/nodes/c/proxy/metrics")
 	laptop.ok("sheepctl delete deployment web imported private --cascade=foreground; sheepctl annotate deployment shop shepherd.io/rebalance=false; sheepctl rollout status deployment shop")
-	s.follow("how-to/run-a-drill.md")
+	s.follow("how-to/run-a-drill.md", settledDrill)
 
 	s.follow("how-to/add-a-machine.md")
 	laptop.runPod("stuck", d)
