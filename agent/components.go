@@ -88,7 +88,7 @@ func (c *components) wireNetwork() error {
 		return err
 	}
 	c.netSync = netsync.New(netsync.Config{
-		NodeName: c.cfg.NodeName, ExternalIPs: c.cfg.ExternalIPs, SyncInterval: c.cfg.SyncInterval,
+		NodeName: c.cfg.NodeName, ExternalIPs: c.cfg.ExternalIPs, HealthPort: c.cfg.HealthPort, SyncInterval: c.cfg.SyncInterval,
 		Client: c.client, Transport: c.transport, Network: c.network, VIPs: c.vips, Problems: c.problems, Nodes: c.nodes, Pods: c.podStore.Snapshot,
 		Routes: c.routes, NodeStatus: c.nodeStatus, OnPodCIDR: c.podStore.Kick, Heartbeat: c.heartbeat, Servers: c.pool, Logger: c.logger,
 	})
@@ -144,7 +144,8 @@ func (c *components) wirePods() {
 func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) {
 	cfg, services := &c.cfg, c.netSync.Services()
 	c.reporter = nodestatus.New(nodestatus.Config{
-		NodeName: cfg.NodeName, Labels: cfg.Labels, Taints: cfg.Taints, KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
+		NodeName: cfg.NodeName, Labels: cfg.Labels, Taints: cfg.taints(), ProviderID: cfg.ProviderID,
+		KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
 		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi,
 		NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, ImageDigests: c.images.Digests, Tunnel: c.network.TunnelOffer,
 		Ingress: c.routeSync.Condition, Clones: clones, Stop: stop, Logger: c.logger,

@@ -70,6 +70,11 @@ type Config struct {
 	Labels map[string]string
 	// Taints are given to the Node when it is created, and never afterwards.
 	Taints []corev1.Taint
+	// CloudProvider is "external" if a cloud controller initializes the Node. Until then a taint
+	// keeps pods away. ProviderID is the machine's ID at its cloud. Both apply when the Node is created.
+	CloudProvider, ProviderID string
+	// HealthPort serves the node's health to load balancers, as kube-proxy does. 0 turns it off.
+	HealthPort int
 	// MaxPods is the Node's capacity in pods.
 	MaxPods int
 	// ContainerPids is how many processes and threads a container may have; 0: an
@@ -135,6 +140,7 @@ func DefaultConfig() Config {
 		KubeletDir:         "/var/lib/kubelet",
 		LocalAddr:          "127.0.0.1:9875",
 		MaxPods:            110,
+		HealthPort:         10256,
 		Version:            "v1.37.0+shepherd",
 		HeartbeatInterval:  10 * time.Second,
 		HeartbeatTimeout:   4 * time.Second,
@@ -207,6 +213,12 @@ func (c *Config) ValidateSettings() error {
 	}
 	if c.KubeletPort < 0 || c.KubeletPort > 65535 {
 		bad("--kubelet-port %d: must be from 1 to 65535, or 0 to disable it", c.KubeletPort)
+	}
+	if c.HealthPort < 0 || c.HealthPort > 65535 {
+		bad("--health-port %d: must be from 1 to 65535, or 0 to disable it", c.HealthPort)
+	}
+	if c.CloudProvider != "" && c.CloudProvider != "external" {
+		bad("--cloud-provider %q: must be external or empty; run your cloud's controller in the cluster", c.CloudProvider)
 	}
 	if c.MaxPods <= 0 {
 		bad("max pods %d: must be positive", c.MaxPods)

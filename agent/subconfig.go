@@ -5,9 +5,11 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/dns"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
@@ -100,4 +102,13 @@ func (c *Config) scope() *systemd.Scope {
 		return nil
 	}
 	return systemd.NewScope(h)
+}
+
+// taints returns those that the Node is created with.
+func (c *Config) taints() []corev1.Taint {
+	uninitialized := corev1.Taint{Key: "node.cloudprovider.kubernetes.io/uninitialized", Value: "true", Effect: corev1.TaintEffectNoSchedule}
+	if c.CloudProvider == "" || slices.ContainsFunc(c.Taints, func(t corev1.Taint) bool { return t.MatchTaint(&uninitialized) }) {
+		return c.Taints
+	}
+	return append(slices.Clone(c.Taints), uninitialized)
 }

@@ -49,6 +49,7 @@ type Watcher struct {
 	synced   bool              // a list has arrived
 	accepted string            // the own Node's accepted capacity, as last seen
 	labels   map[string]string // of the own Node, as last seen
+	ip       string            // its wire.AnnotationNodeIP, as last seen
 	mark     *string           // its wire.AnnotationIngressNode; nil until it was seen
 }
 
@@ -160,6 +161,10 @@ func (w *Watcher) notify() {
 	if relabeled {
 		w.labels = own.Labels
 	}
+	readdressed := own != nil && own.Annotations[wire.AnnotationNodeIP] != w.ip
+	if readdressed {
+		w.ip = own.Annotations[wire.AnnotationNodeIP]
+	}
 	if resized {
 		w.accepted = own.Annotations[wire.AnnotationAcceptedCapacity]
 	}
@@ -169,8 +174,8 @@ func (w *Watcher) notify() {
 	}
 	w.mu.Unlock()
 	loop.Kick(w.cfg.Changed)
-	if own == nil || !IsReady(own) || resized || relabeled || own.Status.NodeInfo.BootID != w.cfg.BootID {
-		loop.Kick(w.cfg.NodeStatus) // it was deleted, marked NotReady, resized or labeled, or another boot claims it
+	if own == nil || !IsReady(own) || resized || relabeled || readdressed || own.Status.NodeInfo.BootID != w.cfg.BootID {
+		loop.Kick(w.cfg.NodeStatus) // it was deleted, marked NotReady or edited, or another boot claims it
 	}
 	if own != nil {
 		if epoch, err := strconv.ParseUint(own.Annotations[wire.AnnotationRestoreEpoch], 10, 64); err == nil {

@@ -96,6 +96,7 @@ const (
 var fixed = map[string]string{
 	"cluster-cidr": newCluster, "service-cidr": newCluster, "node-mask": newCluster, "dns-domain": newCluster,
 	"name": newMachine, "node-name": newMachine, "data-dir": newMachine, "run-dir": newMachine, "cgroup-root": newMachine, "kubelet-dir": newMachine,
+	"cloud-provider": newMachine, "provider-id": newMachine,
 }
 
 // Fixed returns what to do instead, if a setting cannot change once a machine has joined.
