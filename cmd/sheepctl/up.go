@@ -42,7 +42,7 @@ func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 		}
 		return deploy.Up(ctx, o, c.ownKubeconfig())
 	})
-	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for all new machines, and with a cluster file for all machines; can be repeated")
+	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for all new machines, or in place of the value in a cluster file; can be repeated")
 	cmd.Flags().BoolVar(&o.AddRemoved, "add-removed", false, addRemovedHelp)
 	return cmd
 }

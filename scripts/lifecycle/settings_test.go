@@ -40,7 +40,7 @@ func TestChangeSettings(t *testing.T) {
 		b.ok("grep -A1 'by hand' /etc/shepherd/server.yaml; sed -i /event-ttl/d /etc/shepherd/server.yaml; systemctl restart shepherd-server", "event-ttl: 2h")
 		laptop.await("sheepctl doctor | grep '^ok *settings.*,.*,'")
 	}))
-	laptop.ok("sheepctl get node c -o 'jsonpath={.status.capacity.pods} rack={.metadata.labels.rack}.'", "200 rack=.")
+	laptop.await("sheepctl get node c -o 'jsonpath={.status.capacity.pods} rack={.metadata.labels.rack}.' | grep -Fx '200 rack=.'")
 
 	same := s.unchangedOnAll(daemons + "; " + configFiles)
 	s.writeSettings("eviction-grace: soon", "max-pods: 200")

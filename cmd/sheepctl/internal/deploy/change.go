@@ -10,7 +10,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 )
 
 // A change of settings takes this path:
@@ -23,10 +22,14 @@ import (
 func (u *up) planChanges() error {
 	var all []*change
 	for _, s := range u.services(func(s *service) bool { return listed(s) && s.member() }) {
+		wanted, declared := s.host.wanted[s.role], s.declared()
+		if keys := slices.DeleteFunc(wanted.Keys(), func(key string) bool {
+			_, inFile := declared[key]
+			return inFile || !differs(s.settings, wanted, key)
+		}); len(keys) > 0 {
+			s.host.say("warning: not applied: %s; --set is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
+		}
 		if !u.hasFile() {
-			if keys := slices.DeleteFunc(s.host.wanted[s.role].Keys(), func(key string) bool { return !differs(s.settings, s.host.wanted[s.role], key) }); len(keys) > 0 {
-				s.host.say("warning: not applied: %s; --set alone is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
-			}
 			continue
 		}
 		c, err := planChange(s)
@@ -71,22 +74,29 @@ func (u *up) checkChanges(ctx context.Context) error {
 		if err := u.awaitTurn(ctx, min(u.Timeout, 30*time.Second), pending); err != nil {
 			return err
 		}
-		u.warnOfServers(pending)
+		if err := u.checkServersListed(pending); err != nil {
+			return err
+		}
 	}
 	u.say("%d service(s) will restart, one at a time; pods keep running", len(pending))
 	return nil
 }
 
-func (u *up) warnOfServers(pending []*change) {
-	shared := func(c *change) bool { return c.role == layout.Server && slices.ContainsFunc(c.keys, setting.Shared) }
+// checkServersListed refuses a file that describes a part of the cluster. It would take settings
+// from the servers that it lists, and make them disagree with the others.
+func (u *up) checkServersListed(pending []*change) error {
+	if pending[0].role != layout.Server {
+		return nil
+	}
 	for _, m := range u.cluster.Members {
-		if len(u.services(func(s *service) bool { return listed(s) && s.joined.ID == m.ID })) == 0 && slices.ContainsFunc(pending, shared) {
-			u.say("warning: server %s is not listed, so it keeps its settings and the servers will disagree; add it to the cluster file", m.Name)
+		if len(u.services(func(s *service) bool { return listed(s) && s.joined.ID == m.ID })) == 0 {
+			return fmt.Errorf("server %s is not listed: a file that changes the settings of servers must list them all. To only add machines, give --servers and --workers without a file", m.Name)
 		}
 	}
-	if n := len(u.cluster.Members); n < 3 && pending[0].role == layout.Server {
+	if n := len(u.cluster.Members); n < 3 {
 		u.say("warning: with %d server(s), the API is unavailable while one restarts", n)
 	}
+	return nil
 }
 
 // awaitTurn moves the change that is to come next to the front, and waits until it is safe. An
@@ -111,10 +121,13 @@ func (s *service) mayRestart(status wire.ClusterStatus) error {
 		return nil
 	}
 	m, err := s.in(status)
-	if err != nil || !m.Healthy {
+	if err != nil {
 		return err
 	}
-	if err := healthyVoters(status.Members...); err != nil {
+	// An unhealthy server may still vote. The change may be its repair, so a majority without it is enough.
+	others := slices.DeleteFunc(slices.Clone(status.Members), func(other wire.Member) bool { return other.ID == m.ID })
+	sound := slices.DeleteFunc(slices.Clone(others), func(other wire.Member) bool { return healthyVoters(other) != nil })
+	if err := healthyVoters(others...); err != nil && (m.Healthy || len(sound) <= len(status.Members)/2) {
 		return fmt.Errorf("server %s restarts only while all others are healthy, but %w", s.name(), err)
 	}
 	return nil

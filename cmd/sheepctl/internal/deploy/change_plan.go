@@ -53,6 +53,19 @@ func differs(a, b layout.Settings, key string) bool {
 	return setting.Value(a, key) != setting.Value(b, key)
 }
 
+// declared are the wanted settings without those that only --set gives. Those are for new machines,
+// and stay there like settings that were added by hand.
+func (s *service) declared() layout.Settings {
+	spec, declared := &s.host.run.Spec, merged(s.host.wanted[s.role])
+	inFile := merged(spec.sections["settings"], spec.sections[sectionOf[s.role]], s.host.own)
+	for key := range spec.set {
+		if _, overridden := inFile[key]; !overridden {
+			delete(declared, key)
+		}
+	}
+	return declared
+}
+
 // planChange is a three-way merge of the machine's file, its record and the cluster file.
 func planChange(s *service) (c *change, err error) {
 	c = &change{service: s, oldText: s.config, old: s.settings}
@@ -61,7 +74,7 @@ func planChange(s *service) (c *change, err error) {
 		return nil, err
 	}
 	text := string(decoded)
-	wanted := s.host.wanted[s.role]
+	wanted := s.declared()
 	was, now := recordLine.FindStringSubmatch(text), recordLine.FindStringSubmatch(record(wanted, s.role))
 	c.next = merged(c.old)
 	if was != nil {
@@ -94,6 +107,9 @@ func planChange(s *service) (c *change, err error) {
 func (c *change) describe() (lines []string) {
 	for _, key := range c.keys {
 		lines = append(lines, fmt.Sprintf("%s setting %s: %s -> %s", c.role, key, shown(c.old, key), shown(c.next, key)))
+	}
+	if slices.Contains(c.keys, "node-taints") && strings.Contains(c.next.Get("node-taints"), "NoExecute") {
+		lines = append(lines, "warning: a NoExecute taint evicts the pods that do not tolerate it")
 	}
 	if c.edited {
 		lines = append(lines, fmt.Sprintf("%s has the new settings already; the %s restarts so that they are in effect", c.role.Config(), c.role))

@@ -121,11 +121,15 @@ func TestFixedSettingMayReturnToTheMajority(t *testing.T) {
 }
 
 func TestNoRestartCostsTheQuorum(t *testing.T) {
-	status := wire.ClusterStatus{Members: []wire.Member{{ID: "a", Healthy: true}, {ID: "b", Healthy: true}, {ID: "c"}}}
-	for id, allowed := range map[string]bool{"a": false, "c": true} {
+	// The first server is to restart; + is healthy.
+	for servers, allowed := range map[string]bool{"+": true, "+++": true, "++-": false, "-++": true, "-+-": false, "-+++-": true, "++++-": false} {
+		var status wire.ClusterStatus
+		for i, state := range servers {
+			status.Members = append(status.Members, wire.Member{ID: fmt.Sprint(i), Healthy: state == '+'})
+		}
 		s := &service{host: &host{}, role: layout.Server}
-		if s.joined.ID = id; (s.mayRestart(status) == nil) != allowed {
-			t.Errorf("%s: %v", id, s.mayRestart(status))
+		if s.joined.ID = "0"; (s.mayRestart(status) == nil) != allowed {
+			t.Errorf("%s: %v", servers, s.mayRestart(status))
 		}
 	}
 }

@@ -5,11 +5,8 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
@@ -56,7 +53,7 @@ func (c *change) replaceFile(ctx context.Context) error {
 }
 
 // try restarts a service with its new file, and goes back unless it works.
-func (u *up) try(ctx context.Context, c *change) error {
+func (u *up) try(ctx context.Context, c *change) (failure error) {
 	h, writes := c.host, c.role == layout.Server && u.writesWork(ctx)
 	started, err := c.trialStep(ctx, `unedited "$3"; keep rollback; arm "$5"; replace "$4"; systemctl restart $unit; systemctl show --value -p MainPID $unit`,
 		c.oldSum(), c.staged(), seconds(u.Timeout+timerMargin))
@@ -66,7 +63,12 @@ func (u *up) try(ctx context.Context, c *change) error {
 	if err == nil && c.role == layout.Server {
 		err = u.tryAsLeader(ctx, c, writes)
 	} else if err == nil {
-		err = u.updateNode(ctx, c)
+		err = u.updateNode(ctx, c.name(), c.old, c.next)
+		defer func() {
+			if failure != nil && ctx.Err() == nil {
+				failure = errors.Join(failure, u.updateNode(ctx, c.name(), c.next, c.old))
+			}
+		}()
 	}
 	if err == nil {
 		_, err = c.trialStep(ctx, `disarm; mv $file.rollback $file.previous || { echo "the machine has gone back by itself" >&2; exit 1; }; sync /etc/shepherd`)
@@ -158,44 +160,6 @@ func (u *up) writesWork(ctx context.Context) bool {
 		u.say("warning: writes fail before the change, so they are not tested after it: %v", err)
 	}
 	return err == nil
-}
-
-// updateNode applies labels and taints, which an agent may set only when it joins.
-func (u *up) updateNode(ctx context.Context, c *change) error {
-	for key, verb := range map[string]string{"node-labels": "label", "node-taints": "taint"} {
-		old, errOld := input.List(c.old.Get(key))
-		next, errNext := input.List(c.next.Get(key))
-		if err := errors.Join(errOld, errNext); err != nil {
-			return err
-		}
-		for _, edit := range nodeEdits(old, next) {
-			const script = `out=$("$@" 2>&1) || case $out in *"taint "*"not found"*) ;; *) echo "$out" >&2; exit 1;; esac`
-			if err := u.first().sheepctl(ctx, script, verb, "node", c.name(), "--overwrite", edit); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// nodeEdits are the arguments of kubectl that turn one list of KEY[=VALUE][:EFFECT] into the other.
-func nodeEdits(old, next []string) (edits []string) {
-	identity := func(item string) string {
-		pair, effect, _ := strings.Cut(item, ":")
-		key, _, _ := strings.Cut(pair, "=")
-		return strings.TrimSuffix(input.Trim(key)+":"+effect, ":")
-	}
-	for _, item := range next {
-		if !slices.Contains(old, item) {
-			edits = append(edits, strings.Join(strings.Fields(item), ""))
-		}
-	}
-	for _, item := range old {
-		if !slices.ContainsFunc(next, func(other string) bool { return identity(other) == identity(item) }) {
-			edits = append(edits, identity(item)+"-")
-		}
-	}
-	return edits
 }
 
 // goBack ends a trial with the old file, also after an interrupt. The new one is kept as ROLE.yaml.rejected.

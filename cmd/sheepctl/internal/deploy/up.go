@@ -107,7 +107,7 @@ func (u *up) checkNew(ctx context.Context, services []*service) error {
 				continue
 			}
 			if u.hasFile() {
-				s.record = record(h.wanted[s.role], s.role)
+				s.record = record(s.declared(), s.role)
 			}
 			if err := u.checkInstall(ctx, s); err != nil {
 				return err
