@@ -130,7 +130,7 @@ func (c *components) wirePods() {
 	})
 	c.objectWatch = objectwatch.New(objectwatch.Config{
 		Pods: c.pods.Running, Interval: cfg.SyncInterval, Source: c.client.ObjectSource, RunReflector: c.nodes.RunReflector,
-		Nodes: func() int { nodes, _ := c.nodes.List(); return len(nodes) }, OnChange: c.pods.ObjectChanged, Logger: c.logger,
+		Nodes: c.nodes.List, OnChange: c.pods.ObjectChanged, Logger: c.logger,
 	})
 	c.eviction = eviction.New(eviction.Config{
 		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) { return eviction.SpaceAt(cfg.DataDir) },

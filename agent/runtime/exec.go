@@ -101,7 +101,7 @@ func (r *Runtime) Exec(ctx context.Context, podUID, container string, e ExecConf
 	if ctx.Err() != nil {
 		err = ctx.Err()
 		r.mu.Lock()
-		p.timedOut = p.timedOut || e.Reap
+		p.timedOut = p.timedOut || e.Reap && errors.Is(context.Cause(ctx), context.DeadlineExceeded)
 		r.mu.Unlock()
 	}
 	if err != nil {

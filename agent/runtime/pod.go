@@ -43,7 +43,7 @@ type pod struct {
 	shims      []*link // the newest last; none: dead
 	creating   bool
 	removing   bool
-	timedOut   bool // a command with Reap was killed
+	timedOut   bool // a command with Reap has timed out
 	attached   int  // sessions of Attach
 	containers map[string]*containerState
 }

@@ -12,17 +12,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cancelWriter ends a context when a command prints its first output.
-type cancelWriter context.CancelFunc
+// timeoutWriter ends a context as its deadline would, when a command prints its first output.
+type timeoutWriter context.CancelCauseFunc
 
-func (w cancelWriter) Write(p []byte) (int, error) { w(); return len(p), nil }
+func (w timeoutWriter) Write(p []byte) (int, error) { w(context.DeadlineExceeded); return len(p), nil }
 
 // timeOutProbe kills a probe that has started a tree of processes in container "a".
 func timeOutProbe(t *testing.T, r *Runtime) {
 	t.Helper()
-	ctx, cancel := context.WithCancel(testContext(t))
-	defer cancel()
-	if _, err := r.Exec(ctx, "uid-1", "a", ExecConfig{Args: []string{"/guest", "nest", "3"}, Stdout: cancelWriter(cancel), Reap: true}); !errors.Is(err, context.Canceled) {
+	ctx, cancel := context.WithCancelCause(testContext(t))
+	defer cancel(nil)
+	if _, err := r.Exec(ctx, "uid-1", "a", ExecConfig{Args: []string{"/guest", "nest", "3"}, Stdout: timeoutWriter(cancel), Reap: true}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 }

@@ -1,6 +1,13 @@
 package objectwatch
 
-import corev1 "k8s.io/api/core/v1"
+import (
+	"cmp"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/utils/ptr"
+)
 
 // rootCA is the ConfigMap that nearly every pod mounts. It changes too rarely to be worth a watch
 // per namespace and node.
@@ -49,4 +56,26 @@ func users(pods map[string]*corev1.Pod) map[ref][]string {
 		}
 	}
 	return out
+}
+
+// inTurns sorts objects round-robin by namespace, so that no namespace takes all watches.
+func inTurns(refs []ref) []ref {
+	slices.SortFunc(refs, func(a, b ref) int { return cmp.Compare(a.String(), b.String()) })
+	turn, taken := map[ref]int{}, map[string]int{}
+	for _, r := range refs {
+		turn[r] = taken[r.namespace]
+		taken[r.namespace]++
+	}
+	slices.SortStableFunc(refs, func(a, b ref) int { return turn[a] - turn[b] })
+	return refs
+}
+
+func isImmutable(obj runtime.Object) bool {
+	switch o := obj.(type) {
+	case *corev1.Secret:
+		return ptr.Deref(o.Immutable, false)
+	case *corev1.ConfigMap:
+		return ptr.Deref(o.Immutable, false)
+	}
+	return false
 }

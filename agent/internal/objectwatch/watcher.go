@@ -8,7 +8,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -38,8 +37,8 @@ type Config struct {
 	// Pods returns the pods whose volumes are kept up to date, by UID. It is polled every Interval.
 	Pods     func() map[string]*corev1.Pod
 	Interval time.Duration
-	// Nodes returns the number of nodes in the cluster.
-	Nodes func() int
+	// Nodes is nodewatch.Watcher.List.
+	Nodes func() (nodes []*corev1.Node, synced bool)
 	// Source is apiclient.Client.ObjectSource.
 	Source       func(resource, namespace, name string) apiclient.Source
 	RunReflector func(ctx context.Context, name string, r *listwatch.Reflector)
@@ -52,6 +51,7 @@ type Config struct {
 type Watcher struct {
 	cfg       Config
 	watches   map[ref]context.CancelFunc
+	immutable sync.Map // refs of objects that need no watch
 	wg        sync.WaitGroup
 	overLimit bool // that was logged
 }
@@ -66,19 +66,27 @@ func (w *Watcher) Run(ctx context.Context) {
 }
 
 func (w *Watcher) sync(ctx context.Context) {
-	wanted := users(w.cfg.Pods())
-	limit := min(maxPerNode, maxPerCluster/max(w.cfg.Nodes(), 1))
+	nodes, synced := w.cfg.Nodes()
+	if !synced { // the limit is not known
+		return
+	}
+	mounted := users(w.cfg.Pods())
+	for r := range w.immutable.Range {
+		if mounted[r.(ref)] == nil {
+			w.immutable.Delete(r)
+		}
+		delete(mounted, r.(ref))
+	}
+	wanted, limit := inTurns(slices.Collect(maps.Keys(mounted))), min(maxPerNode, maxPerCluster/max(len(nodes), 1))
+	chosen := wanted[:min(len(wanted), limit)]
 	for r, stop := range w.watches {
-		if wanted[r] == nil {
+		if !slices.Contains(chosen, r) {
 			stop()
 			delete(w.watches, r)
 		}
 	}
-	for _, r := range slices.SortedFunc(maps.Keys(wanted), func(a, b ref) int { return strings.Compare(a.String(), b.String()) }) {
-		if stop := w.watches[r]; stop != nil && len(w.watches) > limit { // the cluster has grown
-			stop()
-			delete(w.watches, r)
-		} else if stop == nil && len(w.watches) < limit {
+	for _, r := range chosen {
+		if w.watches[r] == nil {
 			watchCtx, stop := context.WithCancel(ctx)
 			w.watches[r] = stop
 			w.watch(watchCtx, r)
@@ -97,6 +105,9 @@ func (w *Watcher) watch(ctx context.Context, r ref) {
 	changed := make(chan struct{}, 1)
 	version := "unknown" // "" while the object does not exist
 	observe := func(obj runtime.Object) {
+		if isImmutable(obj) {
+			w.immutable.Store(r, true)
+		}
 		before := version
 		if version = ""; obj != nil {
 			version = obj.(metav1.Object).GetResourceVersion()

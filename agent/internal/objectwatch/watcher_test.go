@@ -34,13 +34,16 @@ func TestWatcher(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		locked := func(f func()) { mu.Lock(); defer mu.Unlock(); f() }
-		pods, nodes := map[string]*corev1.Pod{"u1": mounting("a"), "u2": mounting("a", "b"), "u3": mounting()}, 1
+		pods, nodes := map[string]*corev1.Pod{"u1": mounting("a"), "u2": mounting("a", "b"), "u3": mounting()}, 0
 		open := map[string]*listwatch.Reflector{}
 		var told []string
 		w := New(Config{
 			Interval: time.Second, Logger: hclog.NewNullLogger(),
-			Pods:     func() (out map[string]*corev1.Pod) { locked(func() { out = maps.Clone(pods) }); return out },
-			Nodes:    func() (n int) { locked(func() { n = nodes }); return n },
+			Pods: func() (out map[string]*corev1.Pod) { locked(func() { out = maps.Clone(pods) }); return out },
+			Nodes: func() (list []*corev1.Node, synced bool) {
+				locked(func() { list = make([]*corev1.Node, nodes) })
+				return list, len(list) > 0
+			},
 			Source:   func(string, string, string) apiclient.Source { return apiclient.Source{} },
 			OnChange: func(uid string, _ time.Time) { locked(func() { told = append(told, uid) }) },
 			RunReflector: func(ctx context.Context, name string, r *listwatch.Reflector) {
@@ -69,6 +72,8 @@ func TestWatcher(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		expect("before the nodes are listed", 2*time.Second, 0)
+		locked(func() { nodes = 1 })
 		expect("at first", 2*time.Second, 2)
 		var a *listwatch.Reflector
 		locked(func() { a = open["watch of secrets/shop/a"] })
@@ -87,13 +92,22 @@ func TestWatcher(t *testing.T) {
 
 		locked(func() { delete(pods, "u2") })
 		expect("a pod has gone", 2*time.Second, 1)
+		must(a.Apply(watch.Added, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{ResourceVersion: "300"}, Immutable: new(true)}))
+		expect("an immutable object", 2*time.Second, 0, "u1")
 		locked(func() {
 			for n := range 2 * maxPerNode {
 				pods[fmt.Sprint("pod", n)] = mounting(fmt.Sprint("secret", n))
 			}
 		})
 		expect("too many objects", 2*time.Second, maxPerNode)
-		locked(func() { nodes = maxPerCluster / 4 })
+		late := mounting("z")
+		late.Namespace = "warehouse"
+		locked(func() { nodes, pods["late"] = maxPerCluster/4, late })
 		expect("a large cluster", 2*time.Second, 4)
+		locked(func() {
+			if open["watch of secrets/warehouse/z"] == nil {
+				t.Error("one namespace has all watches")
+			}
+		})
 	})
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
-// restartReadTimeout is how long a restart waits for the current Secrets and ConfigMaps. Containers
-// must restart while no server responds.
-const restartReadTimeout = 3 * time.Second
+// objectReadTimeout is how long a sync waits for the current Secrets and ConfigMaps. Containers must
+// restart while no server responds.
+const objectReadTimeout = 3 * time.Second
 
 // objectSyncer updates a pod's Secret and ConfigMap volumes between the periodic refreshes. Except
 // for changedAt, it belongs to the worker's goroutine.
@@ -43,8 +43,6 @@ func (o *objectSyncer) follow(ctx context.Context, pod *corev1.Pod) {
 
 // beforeRestart reads the objects from a server: a watch may be behind, or missing.
 func (o *objectSyncer) beforeRestart(ctx context.Context, pod *corev1.Pod) {
-	ctx, cancel := context.WithTimeout(ctx, restartReadTimeout)
-	defer cancel()
 	if !o.read(ctx, pod) {
 		o.changedAt.CompareAndSwap(nil, new(time.Now()))
 	}
@@ -58,6 +56,8 @@ func (o *objectSyncer) read(ctx context.Context, pod *corev1.Pod) bool {
 	if len(part.Spec.Volumes) == 0 {
 		return true
 	}
+	ctx, cancel := context.WithTimeout(ctx, objectReadTimeout)
+	defer cancel()
 	v := o.volumes
 	defer func(rendered *corev1.Pod) { v.rendered = rendered }(v.rendered) // the other volumes have not changed
 	err := v.setup(ctx, &part, false)
