@@ -36,6 +36,8 @@ type KeeperConfig struct {
 	LeadershipChanged func() <-chan struct{}
 	// Usable, if set, must return nil for Dir to be read or written. It must not hang.
 	Usable func(context.Context) error
+	// Disk, if set, keeps backups in Dir from taking the space of the Raft log.
+	Disk *Disk
 	// Repaired, if set, receives when Usable has stopped failing.
 	Repaired   <-chan struct{}
 	Logger     hclog.Logger
@@ -59,7 +61,7 @@ type Keeper struct {
 	// free returns the free bytes of a target that must not be filled; nil for others.
 	free func() (uint64, error)
 
-	whole   sync.Map // savedBackup -> whether it is intact; an attempt that hung may still use it
+	whole   *sync.Map // savedBackup -> whether it is intact; it outlives the keeper, and an attempt that hung may still use it
 	listing input.Guard
 
 	mu    sync.Mutex // guards state
@@ -84,7 +86,7 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 }
 
 func newKeeper(cfg KeeperConfig, kind string, t target, m metrics) *Keeper {
-	return &Keeper{cfg: cfg, metrics: m, kind: kind, target: t, secret: cfg.passphrase, listing: input.Guard{Timeout: listTimeout}}
+	return &Keeper{cfg: cfg, metrics: m, kind: kind, target: t, secret: cfg.passphrase, whole: new(sync.Map), listing: input.Guard{Timeout: listTimeout}}
 }
 
 // active reports whether it is for this server to write to the target.
@@ -197,7 +199,12 @@ func (k *Keeper) usable(ctx context.Context) error {
 }
 
 // admit checks a directory again: it may have been unmounted since the attempt began.
-func (k *Keeper) admit(ctx context.Context, _ int64) error { return k.usable(ctx) }
+func (k *Keeper) admit(ctx context.Context, size int64) error {
+	if err := k.usable(ctx); err != nil {
+		return err
+	}
+	return k.cfg.Disk.admit(k.cfg.Dir, size)
+}
 
 func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
 	if err := k.usable(ctx); err != nil {

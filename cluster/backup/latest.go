@@ -10,7 +10,7 @@ import (
 // LatestScheduled returns when the newest intact backup of this cluster in dir was made, or
 // the zero time. It verifies the file's checksum.
 func (s *Source) LatestScheduled(dir string) (time.Time, error) {
-	k := &Keeper{cfg: KeeperConfig{Source: s, Logger: hclog.NewNullLogger()}, kind: KindFlags, target: dirTarget{dir: dir}}
+	k := newKeeper(KeeperConfig{Source: s, Logger: hclog.NewNullLogger()}, KindFlags, dirTarget{dir: dir}, metrics{})
 	finished, _, err := k.list(context.Background())
 	newest, _ := k.newestWhole(context.Background(), finished)
 	return newest.made, err

@@ -34,33 +34,45 @@ const (
 	snapshotReserve = 3
 )
 
-// localDisk is the data directory as a place for backups.
-type localDisk struct {
-	dataDir string
-	free    func(dir string) (uint64, error)
+// Disk is the file system of a server's data directory.
+type Disk struct {
+	DataDir string
+	// Free returns the free bytes on the file system of a directory.
+	Free func(dir string) (uint64, error)
+	// Holds reports whether a directory is on this file system.
+	Holds func(dir string) (bool, error)
 }
 
-func (l localDisk) target() dirTarget {
-	return dirTarget{dir: filepath.Join(l.dataDir, LocalDir), admit: l.admit}
-}
-
-func (l localDisk) admit(_ context.Context, size int64) error {
-	free, err := l.free(l.dataDir)
+// admit refuses a backup that would leave the Raft log too little space. A nil Disk refuses none.
+func (d *Disk) admit(dir string, size int64) error {
+	if d == nil {
+		return nil
+	}
+	if holds, err := d.Holds(dir); err != nil || !holds {
+		return err
+	}
+	free, err := d.Free(dir)
 	if need := uint64(minFree + (1+snapshotReserve)*size); err == nil && free < need {
 		err = fmt.Errorf("the disk of %s has %s free, and a backup of %s needs %s so that the Raft log keeps enough space",
-			l.dataDir, humanize.IBytes(free), humanize.IBytes(uint64(size)), humanize.IBytes(need))
+			d.DataDir, humanize.IBytes(free), humanize.IBytes(uint64(size)), humanize.IBytes(need))
 	}
 	return err
 }
 
+// target is for the server's own backups.
+func (d *Disk) target() dirTarget {
+	dir := filepath.Join(d.DataDir, LocalDir)
+	return dirTarget{dir: dir, admit: func(_ context.Context, size int64) error { return d.admit(dir, size) }}
+}
+
 // prepare makes the directory, and stores the passphrases before anything is encrypted with them.
 // Those that the file already has stay: older backups on this disk may need them.
-func (l localDisk) prepare(p *policy) error {
-	dir, file := l.target().dir, filepath.Join(l.dataDir, PassphraseFile)
+func (d *Disk) prepare(p *policy) error {
+	dir, file := d.target().dir, filepath.Join(d.DataDir, PassphraseFile)
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return storage.Explain("create", dir, err)
 	}
-	if err := l.removeBegun(); err != nil {
+	if err := d.removeBegun(); err != nil {
 		return err
 	}
 	before, err := os.ReadFile(file)
@@ -79,8 +91,8 @@ func (l localDisk) prepare(p *policy) error {
 }
 
 // removeBegun removes what a killed server left. No other process writes here.
-func (l localDisk) removeBegun() error {
-	t := l.target()
+func (d *Disk) removeBegun() error {
+	t := d.target()
 	saved, err := t.list(context.Background())
 	for _, b := range saved {
 		if b.begun {

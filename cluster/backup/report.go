@@ -2,12 +2,15 @@ package backup
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // The kinds of targets.
@@ -99,12 +102,38 @@ func entriesOf(saved []savedBackup, kind, server, location string) []Entry {
 	return entries
 }
 
-// sortEntries orders by revision within a cluster, because a clock may have been wrong.
 func sortEntries(entries []Entry) {
 	slices.SortStableFunc(entries, func(a, b Entry) int {
-		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(b.Revision, a.Revision), b.Created.Compare(a.Created), cmp.Compare(a.Location, b.Location))
+		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.Revision, a.Revision), cmp.Compare(a.Location, b.Location))
 	})
 }
+
+// newestOf goes by revision, because a clock may have been wrong. It fails if more than one cluster
+// has written the entries. A restored copy counts as another cluster if its original went on.
+func newestOf(entries []Entry) (Entry, error) {
+	if len(entries) == 0 {
+		return Entry{}, errors.New("it holds no backup")
+	}
+	newest := slices.MaxFunc(entries, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Revision, b.Revision), a.Created.Compare(b.Created)) })
+	restored := newest.Created
+	for _, e := range entries {
+		if e.Epoch() == newest.Epoch() && e.Created.Before(restored) {
+			restored = e.Created
+		}
+	}
+	for _, e := range entries {
+		if e.Cluster != newest.Cluster {
+			return Entry{}, errors.New("it holds the backups of several clusters")
+		}
+		if e.Epoch() < newest.Epoch() && e.Created.After(restored) {
+			return Entry{}, errors.New("it holds the backups of a restored cluster, and later ones of its original")
+		}
+	}
+	return newest, nil
+}
+
+// Epoch is the backup's restore epoch.
+func (e Entry) Epoch() uint64 { return e.Revision >> fsm.EpochBits }
 
 // remedies are for a target that fails, by its kind.
 var remedies = map[string]string{
@@ -155,7 +184,7 @@ func (r *Report) judge() {
 		r.Summary = r.Schedule.String() + ", on the servers"
 	}
 	if newest.IsZero() {
-		r.Summary += "; none is known yet"
+		r.Summary += "; the newest is unknown"
 	} else {
 		r.Summary += "; the newest is " + r.age(newest) + " old"
 	}

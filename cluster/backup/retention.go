@@ -37,7 +37,7 @@ func (k *Keeper) newestWhole(ctx context.Context, finished []savedBackup) (saved
 	return savedBackup{}, false
 }
 
-// isWhole reads a backup's checksum, once in the keeper's life unless its size changes.
+// isWhole reads a backup's checksum, once in the server's life unless its size changes.
 func (k *Keeper) isWhole(ctx context.Context, b savedBackup) bool {
 	if whole, known := k.whole.Load(b); known {
 		return whole.(bool)
@@ -78,6 +78,9 @@ func (e *errorRecorder) Read(p []byte) (int, error) {
 // that stay. A damaged backup neither counts nor goes, unless a local disk needs its space.
 func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun []savedBackup) []savedBackup {
 	good := newestOthers(latest, finished)
+	if k.kind == KindLocal { // those from before a restore let an administrator choose again
+		good = slices.DeleteFunc(good, func(b savedBackup) bool { return b.revision>>fsm.EpochBits != latest.revision>>fsm.EpochBits })
+	}
 	if len(good) >= k.cfg.Keep { // otherwise none goes, and none needs to be read
 		good = slices.DeleteFunc(good, func(b savedBackup) bool { return !k.isWhole(ctx, b) })
 	}
@@ -96,8 +99,8 @@ func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun 
 	if k.free != nil {
 		free, err := k.free()
 		if errs = append(errs, err); err == nil {
-			if over := overShare(latest, finished, free); len(over) > 0 {
-				remove(over)
+			over := overShare(latest, finished, free)
+			if remove(over); len(over) > 0 && len(newestOthers(latest, finished))+1 < k.cfg.Keep {
 				k.update(func(s *keeperState) {
 					s.warning = fmt.Sprintf("it keeps fewer than %d backups, because they may use only a tenth of the free disk space", k.cfg.Keep)
 				})

@@ -27,7 +27,7 @@ func TestLocalBackupsKeepToTheirShare(t *testing.T) {
 
 // A restore brings back an older passphrase, while the disk may hold backups with a newer one.
 func TestPassphraseFileForgetsNone(t *testing.T) {
-	disk := localDisk{dataDir: t.TempDir()}
+	disk := &Disk{DataDir: t.TempDir()}
 	first, second := newPassphrase(), newPassphrase()
 	path, _ := backupOf(t, 1, second)
 	for _, p := range []*policy{{Passphrase: first}, {Passphrase: second, Earlier: []string{first}}, {Passphrase: first}} {
@@ -35,7 +35,7 @@ func TestPassphraseFileForgetsNone(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p, err := LoadPassphrase(filepath.Join(disk.dataDir, PassphraseFile))
+	p, err := LoadPassphrase(filepath.Join(disk.DataDir, PassphraseFile))
 	if err != nil || string(p.Secret) != first || p.Note != "" {
 		t.Fatalf("%+v %v", p, err)
 	}
@@ -115,5 +115,33 @@ func TestCompare(t *testing.T) {
 	}
 	if _, err := compare(view(op(fsm.Create, "a", "other"), b, c), now); !errors.Is(err, ErrIncomplete) {
 		t.Errorf("a backup with a wrong object: %v", err)
+	}
+}
+
+func TestNewestOf(t *testing.T) {
+	at := func(name, cluster string, epoch, revision uint64, hour int) Entry {
+		return Entry{Name: name, Cluster: cluster, Revision: epoch<<fsm.EpochBits + revision, Created: time.Date(2031, 1, 1, hour, 0, 0, 0, time.UTC)}
+	}
+	for want, entries := range map[string][]Entry{
+		"no backup":                  nil,
+		"right clock":                {at("wrong clock", "c", 0, 1, 9000), at("right clock", "c", 0, 2, 2)},
+		"after the restore":          {at("before", "c", 0, 9, 1), at("after the restore", "c", 1, 2, 2)},
+		"later ones of its original": {at("original", "c", 0, 9, 3), at("trial", "c", 1, 2, 2), at("trial goes on", "c", 1, 3, 4)},
+		"several clusters":           {at("a", "c", 0, 1, 1), at("b", "d", 0, 2, 2)},
+	} {
+		if e, err := newestOf(entries); err == nil && e.Name != want || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%q, %v; want %s", e.Name, err, want)
+		}
+	}
+}
+
+func TestLocalBackupsFromBeforeARestoreGoOnlyForSpace(t *testing.T) {
+	for free, want := range map[uint64]int{1000: 2, 10: 0} {
+		k := newKeeper(KeeperConfig{Schedule: Schedule{Keep: 1}}, KindLocal, dirTarget{dir: t.TempDir()}, newMetrics())
+		k.free = func() (uint64, error) { return free, nil }
+		before := []savedBackup{{name: "a", revision: 1, size: 10}, {name: "b", revision: 2, size: 10}}
+		if left := k.prune(t.Context(), savedBackup{name: "latest", revision: 1 << fsm.EpochBits, size: 10}, before, nil); len(left) != want {
+			t.Errorf("with %d bytes free, %v stay", free, left)
+		}
 	}
 }

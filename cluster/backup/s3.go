@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"slices"
 	"strings"
 
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
@@ -65,15 +64,14 @@ func (s S3) Fetch(ctx context.Context, w io.Writer) (string, error) {
 
 func (s S3) newest(ctx context.Context) (string, error) {
 	entries, err := s.List(ctx)
-	switch {
-	case err != nil:
+	if err != nil {
 		return "", err
-	case len(entries) == 0:
-		return "", fmt.Errorf("there is no backup directly in %s: check the prefix", s.URL)
-	case slices.ContainsFunc(entries, func(e Entry) bool { return e.Cluster != entries[0].Cluster }):
-		return "", fmt.Errorf("%s holds the backups of several clusters: add the name of one from `sheepctl backup list %[1]s`", s.URL)
 	}
-	return entries[0].Name, nil
+	e, err := newestOf(entries)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w; check the prefix, or add a name from `sheepctl backup list %[1]s`", s.URL, err)
+	}
+	return e.Name, nil
 }
 
 // s3Target keeps backups in a bucket. An upload needs no space on the server's disk.

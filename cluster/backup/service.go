@@ -24,11 +24,9 @@ const tryTimeout = 20 * time.Second
 
 // ServiceConfig is what a Service needs.
 type ServiceConfig struct {
-	Source  *Source
-	Node    *cluster.Node
-	DataDir string
-	// FreeBytes returns the free space on the file system of a directory.
-	FreeBytes func(dir string) (uint64, error)
+	Source *Source
+	Node   *cluster.Node
+	Disk   *Disk
 	// CheckDir fails if backups must not be written to a directory, such as a bare mount point. It may hang.
 	CheckDir func(dir string) error
 	// Flags is the keeper of this server's own settings, or nil. The caller runs it.
@@ -79,6 +77,11 @@ func (s *Service) Sync() {
 	stopCh := make(chan struct{})
 	var running sync.WaitGroup
 	for _, k := range set.keepers {
+		for _, old := range s.current.Load().keepers {
+			if old.target.String() == k.target.String() {
+				k.whole = old.whole // or each change would read all backups again
+			}
+		}
 		running.Go(func() { k.Run(stopCh) })
 	}
 	s.stop = sync.OnceFunc(func() { close(stopCh); running.Wait() })
@@ -91,7 +94,7 @@ func (s *Service) Stop() { s.stop() }
 func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
 	keeper := func(kind string, t target) *Keeper {
 		cfg := KeeperConfig{
-			Schedule: Schedule{Interval: p.Interval, Keep: p.Keep}, Source: s.cfg.Source, Logger: s.cfg.Source.Logger,
+			Schedule: Schedule{Dir: p.Dir, Interval: p.Interval, Keep: p.Keep}, Disk: s.cfg.Disk, Source: s.cfg.Source, Logger: s.cfg.Source.Logger,
 			LeadershipChanged: func() <-chan struct{} { return nil },
 		}
 		m := s.metrics
@@ -102,10 +105,10 @@ func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
 		k.revision, k.since, k.secret = p.revision, p.Changed, func() ([]byte, error) { return []byte(p.Passphrase), nil }
 		return k
 	}
-	disk := localDisk{dataDir: s.cfg.DataDir, free: s.cfg.FreeBytes}
+	disk := s.cfg.Disk
 	local := keeper(KindLocal, disk.target())
 	local.cfg.Usable = func(context.Context) error { return disk.prepare(p) }
-	local.free = func() (uint64, error) { return disk.free(disk.dataDir) }
+	local.free = func() (uint64, error) { return disk.Free(disk.DataDir) }
 	switch {
 	case p.S3 != nil:
 		t, err := p.S3.target()

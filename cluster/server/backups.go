@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -30,13 +31,21 @@ func (srv *instance) newBackups() (err error) {
 		}
 	}
 	srv.backupService, err = backup.NewService(backup.ServiceConfig{
-		Source: srv.backups, Node: srv.node, DataDir: srv.cfg.DataDir, FreeBytes: storage.FreeBytes, Flags: srv.backupKeeper, Registerer: srv.registry,
+		Source: srv.backups, Node: srv.node, Disk: srv.dataDisk(), Flags: srv.backupKeeper, Registerer: srv.registry,
 		CheckDir: func(dir string) error {
 			_, err := scheduleDir(srv.cfg.DataDir, dir).try(context.Background())
 			return err
 		},
 	})
 	return err
+}
+
+func (srv *instance) dataDisk() *backup.Disk {
+	return &backup.Disk{DataDir: srv.cfg.DataDir, Free: storage.FreeBytes, Holds: func(dir string) (bool, error) {
+		var data, other syscall.Stat_t
+		err := errors.Join(syscall.Stat(srv.cfg.DataDir, &data), syscall.Stat(dir, &other))
+		return data.Dev == other.Dev, err
+	}}
 }
 
 // newBackupKeeper is for the backup settings of this server.
@@ -53,7 +62,7 @@ func (srv *instance) newBackupKeeper() (*backup.Keeper, error) {
 	}
 	return backup.NewKeeper(backup.KeeperConfig{
 		Schedule: srv.cfg.Backups, Source: srv.backups, LeadershipChanged: srv.node.LeadershipChanged, Usable: usable, Repaired: dir.Repaired(),
-		Logger: srv.logger.Named("backup"), Registerer: srv.registry,
+		Disk: srv.dataDisk(), Logger: srv.logger.Named("backup"), Registerer: srv.registry,
 	})
 }
 

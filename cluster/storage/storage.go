@@ -294,7 +294,7 @@ func Explain(what, path string, err error) error {
 		return fmt.Errorf("cannot %s %s: wrong owner or mode, %s and this process runs as user %d; use sudo (%w)", what, path, owner(path), os.Geteuid(), err)
 	case errors.Is(err, ErrDamaged):
 		return fmt.Errorf("cannot %s %s: %w; votes and entries may be missing, so this server must not use it: empty the data directory "+
-			"%s and start the server with the command that it joined with. If no other server is left, restore a backup", what, path, err, filepath.Dir(path))
+			"%s, except for backups and backup-passphrase, and start the server with the command that it joined with. If no other server is left, restore a backup", what, path, err, filepath.Dir(path))
 	}
 	return fmt.Errorf("cannot %s %s: %w", what, path, err)
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // backupRefHelp ends the help of commands that take a backup.
@@ -189,12 +190,16 @@ func (f *fetchedBackup) fromCluster(ctx context.Context, c *clients, ref string,
 // chooseBackup finds ref among the cluster's backups. It prefers the copy that would outlive the
 // servers. For newestBackup it must be that one: a good local backup says nothing about it.
 func chooseBackup(r *backup.Report, ref string) (backup.Entry, error) {
-	found := slices.DeleteFunc(slices.Clone(r.Backups), func(e backup.Entry) bool {
-		if ref == newestBackup {
-			return r.Schedule.Target != "" && e.Kind != backup.KindS3 && e.Kind != backup.KindDirectory
+	var found []backup.Entry
+	for _, e := range r.Backups {
+		remote := e.Kind == backup.KindS3 || e.Kind == backup.KindDirectory
+		// Neither a wrong clock nor a restored copy of the cluster decides which is the newest.
+		current := !e.Created.After(r.Now) && (r.Schedule.Revision == 0 || e.Epoch() == r.Schedule.Revision>>fsm.EpochBits)
+		if ref == e.Name || ref == e.Location+"/"+e.Name ||
+			current && (strings.TrimRight(ref, "/") == e.Location || ref == newestBackup && (remote || r.Schedule.Target == "")) {
+			found = append(found, e)
 		}
-		return ref != e.Name && ref != e.Location+"/"+e.Name && strings.TrimRight(ref, "/") != e.Location
-	})
+	}
 	if len(found) > 0 {
 		return found[max(0, slices.IndexFunc(found, func(e backup.Entry) bool { return e.Kind != backup.KindLocal }))], nil
 	}

@@ -103,7 +103,9 @@ func TestNewClusterBacksItselfUp(t *testing.T) {
 	a.awaitBackups("a backup of the new server")
 	old := slices.Max(b.localBackups())
 	last := a.writeSecrets(1, 3)
-	u.ok(b, "backup verify", "3 created", "The backup can be restored.")
+	if out := u.ok(b, "backup verify", "The backup can be restored."); !strings.Contains(strings.Join(strings.Fields(out), " "), " secrets 0 3 0") {
+		t.Errorf("want 3 Secrets that were created since the backup:\n%s", out)
+	}
 	u.wantFinding(b, "ok", "scheduled every 6h, keep 2")
 	u.ok(b, "cluster status", "Backups: every 6h, keep 2")
 

@@ -171,7 +171,7 @@ func (s *settings) connectionFlags(f *pflag.FlagSet) {
 func (s *settings) backupFlags(f *pflag.FlagSet) {
 	b := &s.backups
 	f.StringVar(&b.Dir, "backup-dir", "", "directory for scheduled backups, which the leader writes: each server's own, or a mount that all share; it must exist")
-	f.DurationVar(&b.Interval, "backup-interval", b.Interval, "interval between scheduled backups, counted from the newest valid one in --backup-dir, whichever server wrote it; 0 disables them")
+	f.DurationVar(&b.Interval, "backup-interval", b.Interval, "interval between backups to --backup-dir, in addition to those of sheepctl backup schedule; 0 disables them, and if given, bootstraps a cluster without that schedule")
 	f.IntVar(&b.Keep, "backup-keep", b.Keep, "number of this cluster's scheduled backups retained in --backup-dir; older ones are removed after a new one is verified")
 	f.StringVar(&b.PassphraseFile, "backup-passphrase-file", "", "file with the passphrase of scheduled backups: its first line that is not blank or a comment; read at each backup")
 	f.BoolVar(&b.Plain, "backup-no-encryption", false, "write scheduled backups unencrypted; anyone who can read them gets the cluster's CA key and all Secrets")

@@ -122,7 +122,9 @@ func TestDoctor(t *testing.T) {
 	for _, w := range c.workers {
 		must(w.Daemon.Kill(), w.Daemon.Start("--dns-servers", c.desk.IP))
 	}
-	want("warning dns-upstream node/w1", "ok dns node/w1", "warning backup cluster: no downloaded backup")
+	want("warning dns-upstream node/w1", "ok dns node/w1", "ok backup cluster: scheduled every 6h")
+	p.run(t, "backup", "schedule", "--interval=0")
+	want("warning backup cluster: no downloaded backup")
 	serveRootZone(t, c.desk)
 	p.run(t, "backup", "save", filepath.Join(t.TempDir(), "backup"), "--no-encryption")
 

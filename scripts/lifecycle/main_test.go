@@ -42,6 +42,7 @@ var recipes = map[string]string{
 	"demo.tar":  `go run ./scripts/mkimage -o "$OUT" -ref demo/web:1 "$WORK/web"`,
 	"pebble":    `scripts/setup pebble; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/pebble" "$OUT"`,
 	"restic":    `scripts/setup restic; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/restic" "$OUT"`,
+	"weed":      `scripts/setup s3; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/weed" "$OUT"`,
 	"kubectl":   `scripts/setup kubectl; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/kubectl" "$OUT"`,
 	"candidate": `make dist TARGETS=$TARGET VERSION=v9.0.0-rc.1 DIST="$OUT"`,
 	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,

@@ -1,0 +1,27 @@
+package lifecycle
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/s3server"
+)
+
+// TestBackupPages runs the servers in their systemd sandbox, with SeaweedFS on the laptop.
+func TestBackupPages(t *testing.T) {
+	s := newSite(t, "a")
+	need(t, "weed")
+	laptop, endpoint := s.laptop, fmt.Sprintf("http://%s:8333", s.laptop.IP)
+	laptop.ok(fmt.Sprintf("mkdir s3; cd s3; echo '%s' >s3.json; systemd-run --unit=s3 --same-dir /builds/weed %s -dir=. -s3.ip.bind=%s",
+		s3server.Config, strings.Join(s3server.Args, " "), laptop.IP))
+	laptop.ok("sheepctl cluster up a")
+	laptop.await("sheepctl backup list | grep a:/var/lib/shepherd/backups")
+	s.follow("how-to/verify-a-backup.md")
+
+	put := fmt.Sprintf("curl -sf -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u %s:%s -H x-amz-content-sha256:UNSIGNED-PAYLOAD %s/%s",
+		s3server.AccessKey, s3server.SecretKey, endpoint, s3server.Bucket)
+	laptop.await(put + " || true; " + put + "/ready -d yes")
+	s.follow("how-to/back-up-to-s3.md", replace("$KEY", s3server.AccessKey), replace("$SECRET", s3server.SecretKey), replace("https://s3.example.com", endpoint))
+	laptop.await("sheepctl doctor | grep '^ok *backup .*in s3://backups/prod'")
+}
