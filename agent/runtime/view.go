@@ -43,8 +43,11 @@ func (r *Runtime) tryMknod() error {
 	if err != nil {
 		return err
 	}
-	err = unix.Mknod(filepath.Join(dir, "null"), unix.S_IFCHR, int(unix.Mkdev(1, 3)))
-	return errors.Join(os.NewSyscallError("mknod", err), os.RemoveAll(dir))
+	node := filepath.Join(dir, "null")
+	if err = os.NewSyscallError("mknod", unix.Mknod(node, unix.S_IFCHR, int(unix.Mkdev(1, 3)))); err == nil {
+		err = os.Remove(node)
+	}
+	return errors.Join(err, os.Remove(dir))
 }
 
 // warnOnce logs a shortcoming of the host, which every container start meets again.
