@@ -6,7 +6,7 @@ import { Badge, Folded } from "./basics";
 /** Among findings of one severity, causes come before their effects. Other checks follow these. */
 const precedence = [
   "quorum",
-  "restore",
+  "pending",
   "server",
   "node",
   "server-links",
