@@ -68,13 +68,13 @@ func (r Request) AuthorizeObject(old, obj runtime.Object, m metav1.Object) (reas
 }
 
 // forbiddenInNode returns why an agent must not write its Node like this, or "". An agent writes the
-// status, and at creation also the taints and most labels. All else belongs to administrators and
-// controllers: labels that attract pods, a cordon, taints, the pod CIDR, the confirmation of a
+// status, and at creation also the taints, the provider ID and most labels. All else belongs to
+// administrators and controllers: labels that attract pods, a cordon, taints, the pod CIDR, the confirmation of a
 // restore. before is nil for a create.
 func forbiddenInNode(before, node *corev1.Node, topology []string) string {
 	created := before == nil
 	if created {
-		before = &corev1.Node{Spec: corev1.NodeSpec{Taints: node.Spec.Taints, Unschedulable: node.Spec.Unschedulable}}
+		before = &corev1.Node{Spec: corev1.NodeSpec{Taints: node.Spec.Taints, Unschedulable: node.Spec.Unschedulable, ProviderID: node.Spec.ProviderID}}
 	}
 	what := ""
 	switch {
