@@ -232,7 +232,8 @@ func TestTheProxyGetsNoIncompleteTable(t *testing.T) {
 		w.want("without endpoints", w.mark(wire.IngressOnly), "")
 		w.step(func() { delete(w.failing, "slice") })
 		time.Sleep(10 * time.Minute)
-		w.want("without the Secret", w.step(func() { delete(w.failing, "secret first") }), "")
+		w.want("without the Secret", w.step(func() {}), "")
+		w.locked(func() { delete(w.failing, "secret first") })
 		time.Sleep(5 * time.Second)
 		w.want("with both", w.step(func() {}), "a/first 10.42.0.1:8080")
 
