@@ -27,6 +27,8 @@ const recoverAtOnce = 8
 //
 // An error says what could not be cleaned up; the other pods are recovered.
 func (r *Runtime) Recover(ctx context.Context) error {
+	// A canceled call to a shim would look like its death. Each step has a timeout of its own.
+	ctx = context.WithoutCancel(ctx)
 	entries, err := os.ReadDir(r.podsDir())
 	if err != nil {
 		return fmt.Errorf("recover: %w", err)

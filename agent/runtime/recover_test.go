@@ -48,6 +48,17 @@ func TestAdoption(t *testing.T) {
 		t.Fatal("the agent was not killed")
 	}
 
+	// The next agent is told to stop while it starts.
+	stopped, cancel := context.WithCancel(t.Context())
+	cancel()
+	brief, err := New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(brief.Recover(stopped), brief.Close()); err != nil {
+		t.Error(err)
+	}
+
 	r := openRuntime(t, c)
 	pods := r.Pods(context.Background())
 	if len(pods) != 1 || !pods[0].Alive || len(pods[0].Containers) != 1 {
