@@ -225,24 +225,31 @@ const processLanes = 2
 // schedule calls run with the index of each tier, and returns when all calls have. Tiers
 // start in their order: those that compute one at a time, the others in processLanes.
 func schedule(tiers []tier, run func(i int)) {
-	var lanes sync.WaitGroup
-	for computes, width := range map[bool]int{true: 1, false: processLanes} {
-		queue := make(chan int, len(tiers))
+	var computing, processes sync.WaitGroup
+	computing.Go(func() {
 		for i, t := range tiers {
-			if t.computes == computes {
-				queue <- i
+			if t.computes {
+				run(i)
 			}
 		}
-		close(queue)
-		for range width {
-			lanes.Go(func() {
-				for i := range queue {
-					run(i)
-				}
+	})
+	lanes := make(chan struct{}, processLanes)
+	for i, t := range tiers {
+		switch {
+		case t.computes:
+		case t.exclusive():
+			processes.Wait()
+			run(i)
+		default:
+			lanes <- struct{}{}
+			processes.Go(func() {
+				run(i)
+				<-lanes
 			})
 		}
 	}
-	lanes.Wait()
+	processes.Wait()
+	computing.Wait()
 }
 
 // rareGC trades memory for CPU time. Servers that tests start run without it, as they are shipped.

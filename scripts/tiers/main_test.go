@@ -147,3 +147,15 @@ func TestScheduleFillsItsLanes(t *testing.T) {
 		}
 	})
 }
+
+func TestInstallationTestsRunAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began, takes := time.Now(), []time.Duration{time.Hour, time.Minute, time.Minute}
+		schedule([]tier{{}, {}, {args: []string{"./scripts/lifecycle"}}}, func(i int) {
+			if i == 2 && time.Since(began) != time.Hour {
+				t.Errorf("they began after %v, while another tier ran", time.Since(began))
+			}
+			time.Sleep(takes[i])
+		})
+	})
+}

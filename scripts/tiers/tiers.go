@@ -71,6 +71,10 @@ func skip(tests []string) string { return "-skip=^(" + strings.Join(tests, "|") 
 // script says whether the tier is a script, which tells of its tests in its own words.
 func (t tier) script() bool { return strings.HasPrefix(t.args[0], "scripts/") }
 
+// exclusive says whether no other tier may start processes meanwhile. The installation tests run dozens
+// of systemd services, each of which gets as large a CPU share as a whole other tier.
+func (t tier) exclusive() bool { return slices.Contains(t.args, "./scripts/lifecycle") }
+
 func (t tier) races() bool { return slices.Contains(t.args, "-race") }
 
 func (t tier) packages() []string {
