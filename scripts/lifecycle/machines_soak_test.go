@@ -83,3 +83,10 @@ func TestUpAfterRestoreByHand(t *testing.T) {
 	}
 	laptop.ok("sheepctl cluster restore "+name+" a,b,c --yes", "reading /var/lib/shepherd/backups/", "3 server(s) and 3 node(s)")
 }
+
+// killAt runs a command, and kills it when it prints the text.
+func (h *host) killAt(text, command string) {
+	h.t.Helper()
+	h.ok(": >log; "+command+` >log 2>&1 &
+		tail -n +1 -F -s 0.1 --pid=$! log | { sed '/`+text+`/q'; kill -9 $!; }`, text)
+}

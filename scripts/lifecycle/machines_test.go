@@ -33,13 +33,6 @@ sheepctl rollout status statefulset/db --timeout=3m`, node.Name))
 	return node.unchanged("cat /var/lib/shepherd/local-volumes/pvc-*/file")
 }
 
-// killAt runs a command, and kills it when it prints the text.
-func (h *host) killAt(text, command string) {
-	h.t.Helper()
-	h.ok(": >log; "+command+` >log 2>&1 &
-		tail -n +1 -F -s 0.1 --pid=$! log | { sed '/`+text+`/q'; kill -9 $!; }`, text)
-}
-
 func TestRemoveReplaceRestore(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d", "e")
 	laptop, a, c, d := s.laptop, s.hosts["a"], s.hosts["c"], s.hosts["d"]
