@@ -224,7 +224,7 @@ test("a viewer can neither change anything nor cause a fault", async () => {
   await see(viewer, "Your role does not let you cause this fault");
   await viewer.request.post(new URL("/local/drill", proxy).href, { headers: key, data: { fault: "hang", rounds: 1 } });
   await see(viewer, "Not completed");
-  await see(viewer, /forbidden|permission/i);
+  await see(viewer, "Your role does not let you post /shepherd/v1/faults/hang");
   const headers = { Authorization: `Bearer ${token}` };
   assert.equal((await viewer.request.post(`${process.env.SERVER}/shepherd/v1/faults/hang`, { headers })).status(), 403);
   await viewer.close();
