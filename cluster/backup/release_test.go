@@ -23,7 +23,7 @@ func TestRestoreReleasesNodeNames(t *testing.T) {
 			fsm.Op{Verb: fsm.Create, Key: fsm.Key{Resource: fsm.ReservationResource, Name: "nodename/" + node}, UID: "name-" + node, Data: []byte(`{"version":1,"keyHash":"then"}`)})
 	}
 	b.Store.Apply(&raft.Log{Index: 8, Term: 3, Data: fsm.EncodeEntry([]fsm.Command{cmd})})
-	if _, err := b.Restore(RestoreConfig{DataDir: t.TempDir(), Name: "s", Address: "127.0.0.1:9876", Now: time.Now(), ReleaseNodes: []string{"blank", "unknown"}}); err != nil {
+	if _, err := b.RestoreReleasing(RestoreConfig{DataDir: t.TempDir(), Name: "s", Address: "127.0.0.1:9876", Now: time.Now()}, []string{"blank", "unknown"}); err != nil {
 		t.Fatal(err)
 	}
 	view := b.Store.View()

@@ -27,8 +27,6 @@ type RestoreConfig struct {
 	// Epoch is the restore epoch to begin; zero means NextEpoch.
 	Epoch uint64
 	Now   time.Time
-	// ReleaseNodes are the nodes whose names another machine, or another key, may take.
-	ReleaseNodes []string
 }
 
 // Restored says what a restore has made.
@@ -43,7 +41,10 @@ type Restored struct {
 // the backup are left behind: they must join anew. The backup's store is used
 // up. What it had written is removed when it fails, or, where it was cut off, by
 // the next one.
-func (b *Backup) Restore(cfg RestoreConfig) (_ *Restored, err error) {
+func (b *Backup) Restore(cfg RestoreConfig) (*Restored, error) { return b.RestoreReleasing(cfg, nil) }
+
+// RestoreReleasing is Restore, and lets other machines or keys take the names of these nodes.
+func (b *Backup) RestoreReleasing(cfg RestoreConfig, nodes []string) (_ *Restored, err error) {
 	if b.Newer != nil {
 		return nil, b.Newer
 	}
@@ -74,7 +75,7 @@ func (b *Backup) Restore(cfg RestoreConfig) (_ *Restored, err error) {
 	if err := cluster.BeginEpoch(b.Store, cfg.Epoch, index, term, b.Servers, true); err != nil {
 		return nil, err
 	}
-	if index, err = b.releaseNodes(cfg.ReleaseNodes, index, term); err != nil {
+	if index, err = b.releaseNodes(nodes, index, term); err != nil {
 		return nil, err
 	}
 	keys := seal.Begin(cfg.Now) // the backup's own seal is another; nothing is left that the old keys open

@@ -148,6 +148,7 @@ func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
 
 func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	var source backupSource
+	var releaseNodes []string
 	cfg := backup.RestoreConfig{DataDir: os.Getenv("SHEPHERD_DATA_DIR"), Address: "127.0.0.1:9876"}
 	if cfg.DataDir == "" {
 		cfg.DataDir = "/var/lib/shepherd"
@@ -185,7 +186,7 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			}
 			objects := b.Store.View().Len()
 			cfg.Address, cfg.Now = address, time.Now()
-			done, err := b.Restore(cfg)
+			done, err := b.RestoreReleasing(cfg, releaseNodes)
 			if err != nil {
 				return fmt.Errorf("nothing was restored: %w", err)
 			}
@@ -200,7 +201,7 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	f.StringVar(&cfg.DataDir, "data-dir", cfg.DataDir, "The server's data directory, which must hold no server yet")
 	f.StringVar(&cfg.Name, "name", cfg.Name, "The server's name")
 	f.StringVar(&cfg.Address, "advertise", cfg.Address, "Advertised HOST:PORT of the server; it is updated when the server starts")
-	f.StringSliceVar(&cfg.ReleaseNodes, "release-nodes", nil, "Nodes whose names blank machines may take; the Nodes and their pods stay")
+	f.StringSliceVar(&releaseNodes, "release-nodes", nil, "Nodes whose names blank machines may take; the Nodes and their pods stay")
 	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The new restore epoch, above that of the backup (default: derived from the clock, so that no two restores share one)")
 	return cmd
 }
