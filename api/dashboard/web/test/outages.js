@@ -178,7 +178,8 @@ test("a shell has a terminal, input and an exit code", async () => {
   await page.getByLabel("Command").fill("/tools cat");
   await press("Connect");
   await page.locator(".xterm textarea:focus").waitFor({ state: "attached" });
-  await page.keyboard.insertText("<b>baa</b> \x1b[38;2;1;200;3mgreen\r");
+  await page.keyboard.insertText("<b>baa</b> \x1b[38;2;1;200;3mgreen");
+  await page.keyboard.press("Enter");
   await see(page, "<b>baa</b>", ".xterm-rows");
   const green = page.locator(".xterm-rows span", { hasText: /^green$/ });
   assert.equal(await green.evaluate((e) => getComputedStyle(e).color), "rgb(1, 200, 3)");
@@ -241,12 +242,12 @@ test("a workload heals through an edit", async () => {
   await press("Save");
   await see(page, "Your change was saved");
   await follow(page, "Summary");
-  await see(page, /^Healthy$/);
+  await see(page, "Healthy, 1/1");
   await go(page, route("deployments.apps", "api"));
   await see(page, "sheepctl create serviceaccount api -n shop");
   await look(page, "cause");
   sheepctl("create serviceaccount api -n shop");
-  await see(page, /^Healthy$/);
+  await see(page, "Healthy, 2/2");
 });
 
 test("sites have their certificates", async () => {
