@@ -16,7 +16,7 @@ const chunkBytes = 16 * 1024;
 const maxBacklog = 40e6;
 
 /**
- * xterm.js makes style elements and attributes, which the content security policy refuses. This
+ * xterm.js makes style elements, which the content security policy refuses. This
  * document gives it elements that set the same styles through the CSS object model, which is allowed.
  */
 function styleSafeDocument(sheets: CSSStyleSheet[]) {
@@ -27,11 +27,6 @@ function styleSafeDocument(sheets: CSSStyleSheet[]) {
       sheets.push(sheet);
       document.adoptedStyleSheets = [...document.adoptedStyleSheets, sheet];
       Object.defineProperty(element, "textContent", { set: (css) => sheet.replaceSync(css) });
-    } else if (tag === "span") {
-      element.setAttribute = (name, value) => {
-        if (name === "style") element.style.cssText = value;
-        else Element.prototype.setAttribute.call(element, name, value);
-      };
     }
     return element;
   };
@@ -42,6 +37,12 @@ function styleSafeDocument(sheets: CSSStyleSheet[]) {
     },
   });
 }
+
+// The cells are not made by that document. Their true colors are style attributes.
+HTMLSpanElement.prototype.setAttribute = function (name, value) {
+  if (name === "style") this.style.cssText = value;
+  else Element.prototype.setAttribute.call(this, name, value);
+};
 
 /** Calls onEnd once, with the exit code or an error. The screen stays until the returned function is called. */
 export function openTerminal(parent: HTMLElement, target: Target, onEnd: (result: number | Error) => void) {
