@@ -111,8 +111,9 @@ var differences = []difference{
 		what: "If a pull fails, the node [copies the image](images.md#copies-from-other-nodes) from another node or uses its cache, also with `Always`. With `Never` it copies imported images.",
 		why:  "A replacement must start without the registry.",
 	}, {
-		what: "A CronJob that names hours runs once when clocks change for summer time. A new schedule starts no Job for a time before the change.",
-		why:  "A nightly job should run neither twice nor by surprise.",
+		what:  "A CronJob that names hours runs once when clocks change for summer time. A new schedule starts no Job for a time before the change.",
+		why:   "A nightly job should run neither twice nor by surprise.",
+		cases: `^CronJob \S+ spec\.(schedule|timeZone) .*: 200 .*shepherd\.io/schedule-changed=`,
 	}, {
 		what: "With `OrderedReady`, a StatefulSet replaces the next pod of a rollout although it is not ready.",
 		why:  "A corrected template takes effect without a manual deletion.",
