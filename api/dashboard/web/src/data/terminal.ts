@@ -16,29 +16,27 @@ const chunkBytes = 16 * 1024;
 const maxBacklog = 40e6;
 
 /**
- * xterm.js makes style elements, which the content security policy refuses. This
- * document gives it elements that set the same styles through the CSS object model, which is allowed.
+ * xterm.js makes style elements when it opens, which the content security policy refuses. During open,
+ * it gets elements that set the same styles through the CSS object model, which is allowed.
  */
-function styleSafeDocument(sheets: CSSStyleSheet[]) {
+function withAdoptedStyles(sheets: CSSStyleSheet[], open: () => void) {
+  const original = document.createElement.bind(document);
   const createElement = (tag: string) => {
-    const element = document.createElement(tag === "style" ? "template" : tag);
-    if (tag === "style") {
-      const sheet = new CSSStyleSheet();
-      sheets.push(sheet);
-      document.adoptedStyleSheets = [...document.adoptedStyleSheets, sheet];
-      Object.defineProperty(element, "textContent", { set: (css) => sheet.replaceSync(css) });
-    }
-    return element;
+    if (tag !== "style") return original(tag);
+    const sheet = new CSSStyleSheet();
+    sheets.push(sheet);
+    document.adoptedStyleSheets = [...document.adoptedStyleSheets, sheet];
+    return Object.defineProperty(original("template"), "textContent", { set: (css) => sheet.replaceSync(css) });
   };
-  return new Proxy(document, {
-    get(target, name) {
-      const value = name === "createElement" ? createElement : Reflect.get(target, name);
-      return typeof value === "function" ? value.bind(target) : value;
-    },
-  });
+  Object.assign(document, { createElement });
+  try {
+    open();
+  } finally {
+    Reflect.deleteProperty(document, "createElement");
+  }
 }
 
-// The cells are not made by that document. Their true colors are style attributes.
+// The true colors of cells are style attributes, which the policy refuses too.
 HTMLSpanElement.prototype.setAttribute = function (name, value) {
   if (name === "style") this.style.cssText = value;
   else Element.prototype.setAttribute.call(this, name, value);
@@ -48,7 +46,6 @@ HTMLSpanElement.prototype.setAttribute = function (name, value) {
 export function openTerminal(parent: HTMLElement, target: Target, onEnd: (result: number | Error) => void) {
   const sheets: CSSStyleSheet[] = [];
   const terminal = new Terminal({
-    documentOverride: styleSafeDocument(sheets),
     fontFamily: "ui-monospace, Menlo, Consolas, monospace",
     fontSize: 13,
     scrollback: 5000,
@@ -58,7 +55,7 @@ export function openTerminal(parent: HTMLElement, target: Target, onEnd: (result
   const fit = new FitAddon();
   terminal.loadAddon(fit);
   terminal.attachCustomKeyEventHandler((e) => !(e.key === "Tab" && e.shiftKey)); // the keyboard's way out
-  terminal.open(parent);
+  withAdoptedStyles(sheets, () => terminal.open(parent));
   fit.fit();
   const resizes = new ResizeObserver(() => fit.fit());
   resizes.observe(parent);
