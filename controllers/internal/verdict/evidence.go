@@ -29,6 +29,7 @@ const (
 type evidence struct {
 	failed    map[string]bool   // the nodes that deserve a verdict
 	addresses map[string]string // of the nodes that the leader must check
+	outage    map[string]bool   // the nodes that are silent in a widespread failure, which the leader has confirmed
 }
 
 // weigh sums up the evidence on all nodes.
@@ -41,7 +42,7 @@ func weigh(w *plan.World, nodes []*corev1.Node) *evidence {
 	for _, node := range nodes {
 		byName[node.Name] = node
 	}
-	checks, silent := plan.GatheredAs[checkResults](w), map[string]bool{}
+	checks, silent, confirmed := plan.GatheredAs[checkResults](w), map[string]bool{}, 0
 	for _, name := range ring.Members() {
 		observers := slices.DeleteFunc(ring.Observers(name), func(o string) bool { return wire.VerdictOf(byName[o]) != wire.Reachable })
 		suspects, votes := count(w, name, observers)
@@ -52,12 +53,16 @@ func weigh(w *plan.World, nodes []*corev1.Node) *evidence {
 		e.addresses[name] = address
 		responds, checked := checks[name]
 		silent[name] = !responds
-		if 2*votes > len(observers) && checked && !responds {
-			e.failed[name] = true
+		if checked && !responds {
+			if confirmed++; 2*votes > len(observers) {
+				e.failed[name] = true
+			}
 		}
 	}
 	if halfIsSilent(w, ring, silent, timedOut(w, nodes)) {
-		clear(e.failed)
+		if clear(e.failed); confirmed > 1 {
+			e.outage = silent
+		}
 	}
 	return e
 }

@@ -33,6 +33,9 @@ const (
 	// hold is how long the agent must be back before the verdict ends. It grows fourfold each time that
 	// the node fails within flapWindow of its return, up to maxHold.
 	hold, maxHold, flapWindow = 2 * time.Second, 2 * time.Minute, 30 * time.Second
+	// returnTime is how long the nodes of a widespread failure may take to follow the first one back. Each
+	// has to be found by ARP again, which asks once a second.
+	returnTime = 3 * time.Second
 	// busyPoll and idlePoll are the times between passes while a verdict may change soon, or only exists.
 	busyPoll, idlePoll = 100 * time.Millisecond, time.Second
 )
@@ -49,7 +52,8 @@ type controller struct {
 	source  Source
 	checker *checker
 	history map[string]*history
-	suspect map[string]string // the addresses to check, by node
+	suspect map[string]string        // the addresses to check, by node
+	outage  map[string]time.Duration // when each node was last part of a widespread failure
 }
 
 // history is what this term has seen of a node with a verdict. Its times count from the term's start.
@@ -65,7 +69,7 @@ func Controller(c *config.Config, source Source, ask AskFunc) plan.Controller {
 }
 
 func newController(c *config.Config, source Source, checker *checker) plan.Controller {
-	st := &controller{source: source, checker: checker, history: map[string]*history{}}
+	st := &controller{source: source, checker: checker, history: map[string]*history{}, outage: map[string]time.Duration{}}
 	out := plan.Controller{Name: "node verdict", Period: c.NodePeriod, Kinds: []string{}, SkipAdmission: true, Plan: st.plan}
 	if source != nil {
 		out.Gather = st.gather
@@ -85,6 +89,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	e, before := &evidence{}, st.suspect
 	if enabled {
 		e = weigh(w, nodes)
+		st.awaitReturns(e, now)
 	}
 	if st.suspect = e.addresses; !maps.Equal(before, st.suspect) {
 		p.RequeueAfter(plan.MinWait) // the next pass starts the checks
@@ -121,6 +126,19 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		}
 	}
 	return p, w.Err
+}
+
+// awaitReturns keeps the last nodes to return from a widespread failure from looking like a small loss.
+func (st *controller) awaitReturns(e *evidence, now time.Duration) {
+	for name, silent := range e.outage {
+		if silent {
+			st.outage[name] = now
+		}
+	}
+	maps.DeleteFunc(st.outage, func(_ string, last time.Duration) bool { return now-last >= returnTime })
+	for name := range st.outage {
+		delete(e.failed, name)
+	}
 }
 
 // again returns the history of a node that is about to be judged. h may be nil.

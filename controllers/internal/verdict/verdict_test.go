@@ -229,6 +229,33 @@ func TestTwoOfFiveAreJudged(t *testing.T) {
 	})
 }
 
+func TestHalfOfTheNodesReturnOneByOne(t *testing.T) {
+	for _, n := range []int{4, 6, 20} {
+		simulate(t, n, func(_ *testing.T, m *machines) {
+			half := m.names[:n/2]
+			for _, name := range half {
+				m.off.Store(name, true)
+			}
+			m.after(5 * time.Second)
+			for _, name := range half {
+				m.off.Delete(name)
+				m.after(2 * time.Second / time.Duration(len(half)))
+			}
+			m.after(10 * time.Second)
+
+			// One that stays away is judged after all.
+			for _, name := range half {
+				m.off.Store(name, true)
+			}
+			m.after(5 * time.Second)
+			for _, name := range half[1:] {
+				m.off.Delete(name)
+			}
+			m.after(returnTime+time.Second, "n0 Unreachable")
+		})
+	}
+}
+
 func TestAbstentionOnlyDelays(t *testing.T) {
 	simulate(t, 8, func(_ *testing.T, m *machines) {
 		m.abstain = true
