@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unsafe"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -32,6 +33,22 @@ func (r runc) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(r.path, args...)
 	cmd.Env = append(os.Environ(), "LD_LIBRARY_PATH="+filepath.Join(filepath.Dir(r.path), "lib"))
 	return cmd
+}
+
+// stopIgnoringSignals gives runc the signal actions that it has under systemd. It passes ignored signals
+// on to its containers, and make, nohup and a shell's background jobs all start programs with some.
+func stopIgnoringSignals(t *testing.T) {
+	const ignore = 1
+	for sig := uintptr(1); sig <= 64; sig++ {
+		var action, standard [4]uint64 // struct sigaction, which begins with the handler
+		_, _, errno := unix.RawSyscall6(unix.SYS_RT_SIGACTION, sig, 0, uintptr(unsafe.Pointer(&action)), 8, 0, 0)
+		if errno == 0 && action[0] == ignore {
+			_, _, errno = unix.RawSyscall6(unix.SYS_RT_SIGACTION, sig, uintptr(unsafe.Pointer(&standard)), 0, 8, 0, 0)
+		}
+		if errno != 0 {
+			t.Fatalf("reset signal %d: %v", sig, errno)
+		}
+	}
 }
 
 // output runs a container to its end, and returns what it printed.

@@ -61,6 +61,7 @@ var required = map[string]string{
 }
 
 func TestView(t *testing.T) {
+	stopIgnoringSignals(t)
 	shepherd, peer, image := newNode(t), runc{fetch(t, "runc", "runc")}, busyboxImage(t)
 	for name, edit := range cases {
 		t.Run(name, func(t *testing.T) {
