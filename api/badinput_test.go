@@ -188,7 +188,7 @@ func TestWriteConfigValidation(t *testing.T) {
 		"MaxBufferedBytes": func(c *WriteConfig) { c.MaxBufferedBytes = 0 },
 		"DecisionTimeout":  func(c *WriteConfig) { c.DecisionTimeout = 0 },
 		"MaxPlans":         func(c *WriteConfig) { c.MaxPlans = 0 },
-		"service CIDR":     func(c *WriteConfig) { c.Services.CIDR = netip.MustParsePrefix("fd00::/64") },
+		"service CIDR":     func(c *WriteConfig) { c.Services.CIDR = netip.MustParsePrefix("fd00::/126") },
 		"node ports":       func(c *WriteConfig) { c.Services.NodePortFirst = 40000 },
 	} {
 		c := DefaultWriteConfig()

@@ -30,6 +30,9 @@ const (
 	LevelVolumes = 4
 	// LevelTime: a command can set the cluster time back (Command.Rewind).
 	LevelTime = 5
+	// LevelDualStack: no new command, but the cluster may gain a second IP family. An older leader
+	// would delete the EndpointSlices of that family.
+	LevelDualStack = 5
 )
 
 // Level is the highest command level that this build can apply.

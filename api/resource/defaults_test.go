@@ -151,8 +151,6 @@ spec: {ports: [{port: 80}, {port: 53, protocol: UDP, targetPort: dns}]}
 metadata: {}
 spec:
   internalTrafficPolicy: Cluster
-  ipFamilies: [IPv4]
-  ipFamilyPolicy: SingleStack
   ports: [{port: 80, protocol: TCP, targetPort: 80}, {port: 53, protocol: UDP, targetPort: dns}]
   sessionAffinity: None
   type: ClusterIP
@@ -165,8 +163,6 @@ metadata: {}
 spec:
   externalTrafficPolicy: Cluster
   internalTrafficPolicy: Cluster
-  ipFamilies: [IPv4]
-  ipFamilyPolicy: SingleStack
   ports: [{port: 80, protocol: TCP, targetPort: 80}]
   sessionAffinity: ClientIP
   sessionAffinityConfig: {clientIP: {timeoutSeconds: 10800}}

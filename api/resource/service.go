@@ -37,8 +37,8 @@ var serviceKind = define(
 			servicespec.NormalizeClusterIPs(s)
 		},
 		update: func(n, o *corev1.Service) {
-			servicespec.NormalizeClusterIPs(n)
 			servicespec.KeepAllocated(n, o)
+			servicespec.NormalizeClusterIPs(n)
 			servicespec.DropTypeDependentFields(n, o)
 		},
 		setStatus: func(dst, src *corev1.Service) { dst.Status = src.Status },

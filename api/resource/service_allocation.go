@@ -11,13 +11,14 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/servicespec"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // ServiceRanges are the service CIDR and the node port range.
 type ServiceRanges struct {
-	// CIDR is an IPv4 network. Its first address is that of Service
-	// default/kubernetes, its tenth that of the cluster's DNS.
+	// CIDR is of the primary IP family. Its first address is that of Service default/kubernetes, its
+	// tenth that of the cluster's DNS. Allocate takes the other family's from PublishedCIDRs.
 	CIDR netip.Prefix
 	// NodePortFirst and NodePortLast are the inclusive limits of the node port range.
 	NodePortFirst, NodePortLast int32
@@ -28,7 +29,9 @@ type ServiceRanges struct {
 // Validate returns an error for an invalid CIDR or port range.
 func (r *ServiceRanges) Validate() error {
 	switch {
-	case !r.CIDR.IsValid() || !r.CIDR.Addr().Is4() || r.CIDR.Bits() < 8 || r.CIDR.Bits() > 28:
+	case r.CIDR.Addr().Is6() && (r.CIDR.Bits() < 48 || r.CIDR.Bits() > 124):
+		return fmt.Errorf("service CIDR %s must be an IPv6 network between /48 and /124", r.CIDR)
+	case !r.CIDR.Addr().Is6() && (r.CIDR.Bits() < 8 || r.CIDR.Bits() > 28):
 		return fmt.Errorf("service CIDR %s must be an IPv4 network between /8 and /28", r.CIDR)
 	case r.NodePortFirst <= 0 || r.NodePortLast > 65535 || r.NodePortLast < r.NodePortFirst:
 		return fmt.Errorf("node ports %d-%d are not a valid port range", r.NodePortFirst, r.NodePortLast)
@@ -56,14 +59,17 @@ func (r *ServiceRanges) DNSAddress(v *fsm.View) string {
 	return ""
 }
 
-// size counts the IPs of the CIDR, including the network and broadcast addresses.
-func (r *ServiceRanges) size() uint32 { return 1 << (32 - r.CIDR.Bits()) }
+// size counts the IPs of the CIDR, including the network and broadcast addresses. Of a larger IPv6 CIDR
+// only the first 2^24 are allocated dynamically.
+func (r *ServiceRanges) size() uint32 { return 1 << min(r.CIDR.Addr().BitLen()-r.CIDR.Bits(), 24) }
 
 // at returns the IP at an offset in the CIDR.
 func (r *ServiceRanges) at(n uint32) netip.Addr {
-	b := r.CIDR.Masked().Addr().As4()
-	binary.BigEndian.PutUint32(b[:], binary.BigEndian.Uint32(b[:])+n)
-	return netip.AddrFrom4(b)
+	b := r.CIDR.Masked().Addr().AsSlice()
+	low := b[len(b)-4:]
+	binary.BigEndian.PutUint32(low, binary.BigEndian.Uint32(low)+n)
+	ip, _ := netip.AddrFromSlice(b)
+	return ip
 }
 
 // DrawClusterIP picks a random free IP, or returns "". It prefers the upper band, which leaves the low
@@ -87,7 +93,7 @@ func (r *ServiceRanges) DrawClusterIP(v *fsm.View, source Source) string {
 	return ""
 }
 
-// Allocate assigns the cluster IP and node ports that a Service still needs, and validates those that
+// Allocate assigns the IP families, cluster IPs and node ports that a Service still needs, and validates those that
 // the client chose. old is the stored version, or nil for a new Service.
 //
 // The values are reserved by the command that writes the Service. If another Service reserves one
@@ -95,8 +101,9 @@ func (r *ServiceRanges) DrawClusterIP(v *fsm.View, source Source) string {
 func (r *ServiceRanges) Allocate(v *fsm.View, source Source, s, old *corev1.Service) field.ErrorList {
 	a := allocation{ranges: r, view: v, source: source, service: s}
 	var claimed []string
+	var was *corev1.ServiceSpec
 	if old != nil {
-		a.held, claimed = Reservations(old), old.Spec.ExternalIPs
+		a.held, claimed, was = Reservations(old), old.Spec.ExternalIPs, &old.Spec
 	}
 	for i, ip := range s.Spec.ExternalIPs {
 		if !r.ExternalIPs && !slices.Contains(claimed, ip) {
@@ -105,7 +112,7 @@ func (r *ServiceRanges) Allocate(v *fsm.View, source Source, s, old *corev1.Serv
 		}
 	}
 	if s.Spec.Type != corev1.ServiceTypeExternalName {
-		a.clusterIP()
+		a.clusterIPs(was)
 	}
 	if servicespec.HasNodePorts(&s.Spec) {
 		a.nodePorts()
@@ -131,36 +138,61 @@ func (a *allocation) isAllocated(key fsm.Key) bool {
 	return owner != nil && owner.UID != string(a.service.UID)
 }
 
-// clusterIP allocates or checks clusterIP and clusterIPs.
-func (a *allocation) clusterIP() {
-	spec, path := &a.service.Spec, specPath.Child("clusterIPs").Index(0)
-	switch spec.ClusterIP {
-	case corev1.ClusterIPNone:
-	case "":
-		if spec.ClusterIP = a.ranges.DrawClusterIP(a.view, a.source); spec.ClusterIP == "" {
-			a.fail(field.InternalError(path, fmt.Errorf("failed to allocate a serviceIP: range is full")))
-		}
-	default:
-		a.checkClusterIP(spec.ClusterIP, path)
+// clusterIPs allocates or checks a cluster IP for each family of the Service. was may be nil.
+func (a *allocation) clusterIPs(was *corev1.ServiceSpec) {
+	spec := &a.service.Spec
+	published, err := PublishedCIDRs(a.view)
+	if err != nil {
+		a.fail(field.InternalError(specPath.Child("clusterIPs"), err))
+		return
 	}
-	if len(spec.ClusterIPs) == 0 && spec.ClusterIP != "" {
-		spec.ClusterIPs = []string{spec.ClusterIP}
+	cidrs := published.Services
+	if len(cidrs) == 0 || len(published.Pods) == 0 && a.ranges.CIDR.Addr().Is4() {
+		cidrs = []netip.Prefix{a.ranges.CIDR} // an IPv4 cluster follows the setting
+	}
+	var families []corev1.IPFamily
+	for _, cidr := range cidrs {
+		families = append(families, wire.FamilyOf(cidr.Addr()))
+	}
+	servicespec.NormalizeClusterIPs(a.service)
+	ok, errs := servicespec.DefaultFamilies(spec, was, families)
+	if a.errs = append(a.errs, errs...); !ok || servicespec.IsHeadless(spec) {
+		return
+	}
+	for i, family := range spec.IPFamilies {
+		at := slices.Index(families, family)
+		if at < 0 {
+			continue // only an unchanged Service gets here
+		}
+		r, path := &ServiceRanges{CIDR: cidrs[at]}, specPath.Child("clusterIPs").Index(i)
+		if i < len(spec.ClusterIPs) {
+			a.checkClusterIP(r, spec.ClusterIPs[i], path)
+			continue
+		}
+		ip := r.DrawClusterIP(a.view, a.source)
+		if ip == "" {
+			a.fail(field.InternalError(path, fmt.Errorf("failed to allocate a serviceIP: range is full")))
+			return
+		}
+		spec.ClusterIPs = append(spec.ClusterIPs, ip)
+		spec.ClusterIP = spec.ClusterIPs[0]
 	}
 }
 
 // checkClusterIP checks an address that the client has chosen.
-func (a *allocation) checkClusterIP(text string, path *field.Path) {
+func (a *allocation) checkClusterIP(r *ServiceRanges, text string, path *field.Path) {
 	ip, err := netip.ParseAddr(text)
-	if err != nil || ip.String() != text {
-		return // validation rejects it
-	}
-	r, key := a.ranges, ClusterIPKey(text)
+	key := ClusterIPKey(text)
 	refuse := func(why string) {
 		a.fail(field.Invalid(path, text, fmt.Sprintf("failed to allocate IP %s: %s", text, why)))
 	}
 	switch {
 	case slices.Contains(a.held, key):
-	case !r.CIDR.Contains(ip) || ip == r.at(0) || ip == r.at(r.size()-1):
+	case err != nil:
+		refuse("provided IP must not have leading zeros")
+	case ip.Unmap().String() != text: // another spelling would be another reservation
+		refuse(fmt.Sprintf("provided IP must be in canonical form, %s", ip.Unmap()))
+	case !r.CIDR.Contains(ip) || ip == r.at(0) || ip.Is4() && ip == r.at(r.size()-1):
 		refuse(fmt.Sprintf("the provided IP (%s) is not in the valid range. The range of valid IPs is %s", text, r.CIDR))
 	case a.isAllocated(key):
 		refuse("provided IP is already allocated")

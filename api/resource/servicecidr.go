@@ -1,6 +1,8 @@
 package resource
 
 import (
+	"fmt"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -9,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // The only ServiceCIDR mirrors the servers' --service-cidr. The leader maintains it.
@@ -32,3 +36,34 @@ var serviceCIDRKind = define(
 		},
 	},
 )
+
+// CIDRs are a cluster's ranges for pod IPs and cluster IPs: one of each IP family, the primary first.
+type CIDRs struct{ Pods, Services []netip.Prefix }
+
+// PublishedCIDRs returns the CIDRs in the ServiceCIDR. Services is empty until the leader has written
+// that, and Pods is empty unless the cluster has IPv6.
+func PublishedCIDRs(v *fsm.View) (CIDRs, error) {
+	stored := v.Get(serviceCIDRKind.Key("", "kubernetes"))
+	if stored == nil {
+		return CIDRs{}, nil
+	}
+	obj, err := Decode(stored)
+	if err != nil {
+		return CIDRs{}, err
+	}
+	c := obj.(*networkingv1.ServiceCIDR)
+	parse := func(texts []string) (list []netip.Prefix) {
+		for _, text := range texts {
+			cidr, bad := netip.ParsePrefix(text)
+			if list = append(list, cidr); bad != nil {
+				err = fmt.Errorf("%s: %w", stored.Key, bad)
+			}
+		}
+		return list
+	}
+	cidrs := CIDRs{Services: parse(c.Spec.CIDRs)}
+	if text := c.Annotations[wire.AnnotationClusterCIDR]; text != "" {
+		cidrs.Pods = parse(strings.Split(text, ","))
+	}
+	return cidrs, err
+}

@@ -199,7 +199,7 @@ func TestValidate(t *testing.T) {
 		{"pods", `spec: {hostNetwork: true, securityContext: {sysctls: [{name: net.core.somaxconn, value: "1"}]}}`, `may not be specified when 'hostNetwork' is true`},
 		{"pods", `spec: {hostIPC: true, securityContext: {sysctls: [{name: kernel.sem, value: "1"}]}}`, `may not be specified when 'hostIPC' is true`},
 		// Workloads.
-		{"replicasets", `spec: {template: {spec: {containers: [{name: a, image: x, ports: [{containerPort: 80, hostPort: 80, hostIP: "fd00::1"}]}]}}}`, `spec.template.spec.containers[0].ports[0].hostIP: Invalid value`},
+		{"replicasets", `spec: {template: {spec: {containers: [{name: a, image: x, ports: [{containerPort: 80, hostPort: 80, hostIP: "fd00::1"}]}]}}}`, ``},
 		{"deployments", `spec: {replicas: -1}`, `spec.replicas: Invalid value: -1: must be greater than or equal to 0`},
 		{"deployments", `spec: {selector: {matchLabels: {app: other}}}`, "spec.template.metadata.labels: Invalid value: {\"app\":\"web\"}: `selector` does not match template `labels`"},
 		{"deployments", `spec: {template: {spec: {restartPolicy: Never}}}`, `spec.template.spec.restartPolicy: Unsupported value: "Never": supported values: "Always"`},
@@ -234,10 +234,10 @@ func TestValidate(t *testing.T) {
 		{"services", `spec: {internalTrafficPolicy: Odd}`, `spec.internalTrafficPolicy: Unsupported value: "Odd"`},
 		{"services", `spec: {externalTrafficPolicy: Local}`, `may only be set for externally-accessible services`},
 		{"services", `spec: {sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 86401}}}`, `spec.sessionAffinityConfig.clientIP.timeoutSeconds: Invalid value: 86401`},
-		{"services", `spec: {ipFamilies: [IPv6]}`, `spec.ipFamilies[0]: Invalid value: "IPv6": not configured on this cluster`},
+		{"services", `spec: {ipFamilies: [IPv5]}`, `spec.ipFamilies[0]: Unsupported value: "IPv5"`},
+		{"services", `spec: {ipFamilies: [IPv6, IPv6]}`, `spec.ipFamilies[1]: Duplicate value`},
 		{"services", `spec: {ipFamilyPolicy: PreferDualStack}`, ``},
-		{"services", `spec: {ipFamilyPolicy: RequireDualStack}`, `this cluster is not configured for dual-stack services`},
-		{"services", `spec: {clusterIP: 10.43.0.7, clusterIPs: [10.43.0.7, "fd00::7"]}`, `spec.clusterIPs: Invalid value: ["10.43.0.7","fd00::7"]: may only hold one address`},
+		{"services", `spec: {clusterIP: 10.43.0.7, clusterIPs: [10.43.0.7, 10.43.0.8]}`, `may specify no more than one IP for each IP family`},
 		// Nodes, EndpointSlices.
 		{"nodes", `spec: {taints: [{key: a, effect: Odd}]}`, `spec.taints[0].effect: Unsupported value: "Odd"`},
 		{"nodes", `spec: {taints: [{key: a, effect: NoSchedule}, {key: a, value: b, effect: NoSchedule}]}`, `spec.taints[1]: Duplicate value`},

@@ -42,6 +42,13 @@ const (
 	// Unlike status.addresses, no cloud controller rewrites it. Read it with AddressesOf.
 	AnnotationNodeIP = "shepherd.io/node-ip"
 
+	// AnnotationSecondaryNodeIP is like AnnotationNodeIP, for the node's IP of the other family.
+	AnnotationSecondaryNodeIP = "shepherd.io/secondary-node-ip"
+
+	// AnnotationClusterCIDR on the ServiceCIDR of a cluster with IPv6 lists the CIDRs for pod IPs,
+	// separated by commas, in the order of spec.cidrs. The leader writes it.
+	AnnotationClusterCIDR = "shepherd.io/cluster-cidr"
+
 	// AnnotationTunnel on a Node says how its pods are reached from other networks, as
 	// "network=10.0.0.0/24,port=9877,key=..."; without a key they are not. Its agent writes it
 	// when the cluster has a node on another network.

@@ -132,9 +132,9 @@ var differences = []difference{
 		why:   "In Kubernetes 3607 marks a token that may be extended to a year. Shepherd extends none.",
 		cases: `automountServiceAccountToken wrong: 201 spec.volumes=\S*3607\S* \| 201 spec.volumes=\S*3600\S*$`,
 	}, {
-		what:  "`ipFamilyPolicy` always defaults to `SingleStack`, with IPv4.",
-		why:   "The cluster network is IPv4 only.",
-		cases: `^Service (inner spec.ipFamilyPolicy remove|headless spec.selector\S* omit): 20.*DualStack" \| 20`,
+		what:  "In an IPv4 cluster, a headless Service without a selector defaults to `SingleStack`.",
+		why:   "Earlier releases did so, and its endpoints of both families are served anyway.",
+		cases: `^Service headless spec.selector\S* omit: 20.*DualStack" \| 20`,
 	}, {
 		what:  "`externalIPs` need `--external-ips` on servers and agents.",
 		why:   "They let anyone who can write a Service intercept traffic (CVE-2020-8554).",

@@ -98,7 +98,7 @@ const annotationCSINodeIDs = "csi.volume.kubernetes.io/nodeid"
 // equalExceptAgentKeys compares the annotations of a Node, except those that its agent writes.
 func equalExceptAgentKeys(a, b map[string]string) bool {
 	a, b = maps.Clone(a), maps.Clone(b)
-	for _, key := range []string{wire.AnnotationNodeIP, resource.AnnotationTunnel, resource.AnnotationFencedVolumes, annotationCSINodeIDs} {
+	for _, key := range []string{wire.AnnotationNodeIP, wire.AnnotationSecondaryNodeIP, resource.AnnotationTunnel, resource.AnnotationFencedVolumes, annotationCSINodeIDs} {
 		delete(a, key)
 		delete(b, key)
 	}
@@ -121,20 +121,26 @@ func (r Request) forbiddenKey(before, node *corev1.Node) string {
 	return ""
 }
 
-// forbiddenIP returns why an agent must not publish this node IP, or "".
+// nodeIPKeys are the annotations with a node's IPs.
+var nodeIPKeys = []string{wire.AnnotationNodeIP, wire.AnnotationSecondaryNodeIP}
+
+// forbiddenIP returns why an agent must not publish these node IPs, or "".
 func (r Request) forbiddenIP(before, node *corev1.Node) (string, error) {
-	text := node.Annotations[wire.AnnotationNodeIP]
-	if text == "" || before != nil && before.Annotations[wire.AnnotationNodeIP] == text {
-		return "", nil
+	for _, key := range nodeIPKeys {
+		text := node.Annotations[key]
+		if text == "" || before != nil && before.Annotations[key] == text {
+			continue
+		}
+		if ip, err := netip.ParseAddr(text); err != nil || ip.WithZone("").Unmap().String() != text {
+			return fmt.Sprintf("the annotation %s must be an IP address in canonical form", key), nil
+		}
+		if owner, err := r.addressOwner(node.Name, text); err != nil {
+			return "", err
+		} else if owner != "" {
+			return fmt.Sprintf("its IP %s is in use by Ready node %s", text, owner), nil
+		}
 	}
-	if ip, err := netip.ParseAddr(text); err != nil || ip.WithZone("").Unmap().String() != text {
-		return fmt.Sprintf("the annotation %s must be an IP address in canonical form", wire.AnnotationNodeIP), nil
-	}
-	owner, err := r.addressOwner(node.Name, text)
-	if owner == "" {
-		return "", err
-	}
-	return fmt.Sprintf("its IP %s is in use by Ready node %s", text, owner), nil
+	return "", nil
 }
 
 // forbiddenMetadata returns why an agent must not write these finalizers and owner

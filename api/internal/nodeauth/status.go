@@ -138,8 +138,10 @@ func (r Request) limitNode(old runtime.Object, node *corev1.Node, warn func(...s
 		node.Status.Addresses = node.Status.Addresses[:maxNodeAddresses]
 	}
 	// An agent that reports another IP may be of a release that does not update the annotation.
-	if !slices.Contains(node.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: node.Annotations[wire.AnnotationNodeIP]}) {
-		delete(node.Annotations, wire.AnnotationNodeIP)
+	for _, key := range nodeIPKeys {
+		if !slices.Contains(node.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: node.Annotations[key]}) {
+			delete(node.Annotations, key)
+		}
 	}
 	var err error
 	node.Status.Addresses = slices.DeleteFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool {

@@ -60,19 +60,19 @@ func planServiceCIDR(w *plan.World, p *plan.Plan) error {
 }
 
 func createDNSService(w *plan.World, ip string) *plan.Change {
-	service := &corev1.Service{
+	s := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: resource.DNSService, Labels: map[string]string{
 			"k8s-app": resource.DNSService, "kubernetes.io/name": "CoreDNS", // other programs look for DNS by these labels
 			wire.LabelServedBy: servedByNode,
 		}},
 		Spec: corev1.ServiceSpec{
-			ClusterIP: ip, ClusterIPs: []string{ip},
 			Ports: []corev1.ServicePort{
 				{Name: "dns", Protocol: corev1.ProtocolUDP, Port: 53},
 				{Name: "dns-tcp", Protocol: corev1.ProtocolTCP, Port: 53},
 			},
 		},
 	}
-	w.PrepareForCreate(service)
-	return (&plan.Change{}).IfNamespaceActive(metav1.NamespaceSystem).Create(service).Reserve(resource.ClusterIPKey(ip), service)
+	service.SetClusterIP(s, ip)
+	w.PrepareForCreate(s)
+	return (&plan.Change{}).IfNamespaceActive(metav1.NamespaceSystem).Create(s).Reserve(resource.ClusterIPKey(ip), s)
 }

@@ -55,6 +55,7 @@ func (p *pass) createVIPService() {
 		ObjectMeta: metav1.ObjectMeta{Namespace: vipName.Namespace, Name: vipName.Name, Labels: map[string]string{labelServiceProxy: wire.IngressService}},
 		Spec: corev1.ServiceSpec{
 			Type: corev1.ServiceTypeLoadBalancer, ClusterIP: ip, ClusterIPs: []string{ip},
+			IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol}, IPFamilyPolicy: new(corev1.IPFamilyPolicySingleStack),
 			ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal, AllocateLoadBalancerNodePorts: new(false),
 			Ports: []corev1.ServicePort{{Name: "http", Port: routes.PortHTTP}, {Name: "https", Port: routes.PortHTTPS}},
 		},

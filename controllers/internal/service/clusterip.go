@@ -3,10 +3,12 @@ package service
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
@@ -33,7 +35,7 @@ func planClusterIP(w *plan.World, p *plan.Plan, service *corev1.Service) {
 		return
 	}
 	updated := service.DeepCopy()
-	updated.Spec.ClusterIP, updated.Spec.ClusterIPs = ip, []string{ip}
+	SetClusterIP(updated, ip)
 	plan.BumpGeneration(updated)
 	p.Add((&plan.Change{}).IfLive(service).Reserve(resource.ClusterIPKey(ip), service).Update(service, updated))
 }
@@ -41,4 +43,10 @@ func planClusterIP(w *plan.World, p *plan.Plan, service *corev1.Service) {
 // Ranges returns the allocator of cluster IPs. It has no node ports: only the API allocates those.
 func Ranges(w *plan.World) *resource.ServiceRanges {
 	return &resource.ServiceRanges{CIDR: w.Config.ServiceCIDR}
+}
+
+// SetClusterIP makes a Service single-stack, with an IP from Ranges.
+func SetClusterIP(s *corev1.Service, ip string) {
+	s.Spec.ClusterIP, s.Spec.ClusterIPs = ip, []string{ip}
+	s.Spec.IPFamilies, s.Spec.IPFamilyPolicy = []corev1.IPFamily{wire.FamilyOf(netip.MustParseAddr(ip))}, new(corev1.IPFamilyPolicySingleStack)
 }

@@ -95,8 +95,6 @@ var readElsewhere = map[string]string{
 	"PodSpec.Overhead":                                           "component-helpers add it to the requests",
 	"NodeSelectorRequirement.Operator":                           "component-helpers match it for the scheduler",
 	"PreferredSchedulingTerm.Weight":                             "component-helpers add it up for the scheduler",
-	"ServiceSpec.IPFamilies":                                     "validation refuses all but IPv4",
-	"ServiceSpec.IPFamilyPolicy":                                 "validation refuses what needs IPv6",
 	"ServiceSpec.AllocateLoadBalancerNodePorts":                  "the allocation of ports beside this table",
 	"ServicePort.NodePort":                                       "the allocation of ports beside this table",
 	"PodSpec.AutomountServiceAccountToken":                       "UseAccount, for new pods",

@@ -2,7 +2,6 @@ package podspec
 
 import (
 	"fmt"
-	"net/netip"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -119,9 +118,6 @@ func validatePorts(ports []corev1.ContainerPort, hostNetwork bool, path *field.P
 		errs = append(errs, validate.Protocol(p.Protocol, at.Child("protocol"))...)
 		if p.HostIP != "" {
 			errs = append(errs, validation.IsValidIPForLegacyField(at.Child("hostIP"), p.HostIP, false, nil)...)
-			if ip, err := netip.ParseAddr(p.HostIP); err == nil && !ip.Is4() && p.HostPort != 0 && !hostNetwork {
-				errs = append(errs, field.Invalid(at.Child("hostIP"), p.HostIP, "must be an IPv4 address: the pod network is IPv4 only"))
-			}
 		}
 	}
 	return errs

@@ -11,7 +11,7 @@ import (
 // defaultAffinitySeconds is the default timeout of ClientIP session affinity, three hours.
 const defaultAffinitySeconds = 10800
 
-// Default sets the defaults of a Service.
+// Default sets the defaults of a Service, except those of DefaultFamilies.
 func Default(s *corev1.Service) {
 	spec := &s.Spec
 	defaults.Value(&spec.SessionAffinity, corev1.ServiceAffinityNone)
@@ -43,12 +43,6 @@ func Default(s *corev1.Service) {
 	}
 	if spec.Type == corev1.ServiceTypeLoadBalancer && spec.AllocateLoadBalancerNodePorts == nil {
 		spec.AllocateLoadBalancerNodePorts = ptr.To(true)
-	}
-	if spec.IPFamilyPolicy == nil {
-		spec.IPFamilyPolicy = ptr.To(corev1.IPFamilyPolicySingleStack)
-	}
-	if len(spec.IPFamilies) == 0 {
-		spec.IPFamilies = []corev1.IPFamily{IPFamilyOf(spec.ClusterIP)}
 	}
 }
 

@@ -22,7 +22,7 @@ func KeepAllocated(n, o *corev1.Service) {
 		}
 		n.Annotations[wire.AnnotationVIPOwner] = owner
 	}
-	if n.Spec.ClusterIP == "" && len(n.Spec.ClusterIPs) == 0 {
+	if (n.Spec.ClusterIP == "" || n.Spec.ClusterIP == o.Spec.ClusterIP) && len(n.Spec.ClusterIPs) == 0 {
 		n.Spec.ClusterIP = o.Spec.ClusterIP
 		n.Spec.ClusterIPs = append([]string(nil), o.Spec.ClusterIPs...)
 	}

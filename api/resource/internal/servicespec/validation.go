@@ -70,41 +70,11 @@ func validateServiceAddresses(s *corev1.ServiceSpec) field.ErrorList {
 		}
 		return errs
 	}
-	if len(s.ClusterIPs) > 1 {
-		errs = append(errs, field.Invalid(ips, s.ClusterIPs, "may only hold one address: this cluster is not configured for dual-stack services"))
+	for i, text := range s.ClusterIPs {
+		errs = append(errs, validation.IsValidIPForLegacyField(ips.Index(i), text, false, nil)...)
 	}
-	return append(errs, validation.IsValidIPForLegacyField(ips.Index(0), s.ClusterIPs[0], false, nil)...)
-}
-
-// validateFamilies allows only IPv4, because the cluster has no IPv6 addresses.
-func validateFamilies(s *corev1.ServiceSpec) field.ErrorList {
-	policy, families := specPath.Child("ipFamilyPolicy"), specPath.Child("ipFamilies")
-	if s.Type == corev1.ServiceTypeExternalName {
-		var errs field.ErrorList
-		if s.IPFamilyPolicy != nil {
-			errs = append(errs, field.Forbidden(policy, "may not be set when `type` is 'ExternalName'"))
-		}
-		if len(s.IPFamilies) > 0 {
-			errs = append(errs, field.Forbidden(families, "may not be set when `type` is 'ExternalName'"))
-		}
-		return errs
-	}
-	var errs field.ErrorList
-	if p := s.IPFamilyPolicy; p != nil {
-		errs = validate.OneOf(*p, []corev1.IPFamilyPolicy{corev1.IPFamilyPolicyPreferDualStack, corev1.IPFamilyPolicyRequireDualStack, corev1.IPFamilyPolicySingleStack}, policy)
-		if *p == corev1.IPFamilyPolicyRequireDualStack {
-			errs = append(errs, field.Invalid(policy, *p, "this cluster is not configured for dual-stack services"))
-		}
-	}
-	for i, family := range s.IPFamilies {
-		switch {
-		case family == corev1.IPv6Protocol:
-			errs = append(errs, field.Invalid(families.Index(i), family, "not configured on this cluster"))
-		case family != corev1.IPv4Protocol:
-			errs = append(errs, field.NotSupported(families.Index(i), family, []corev1.IPFamily{corev1.IPv4Protocol}))
-		case i > 0:
-			errs = append(errs, field.Duplicate(families.Index(i), family))
-		}
+	if n := len(s.ClusterIPs); len(errs) == 0 && (n > 2 || n == 2 && IPFamilyOf(s.ClusterIPs[0]) == IPFamilyOf(s.ClusterIPs[1])) {
+		errs = append(errs, field.Invalid(ips, s.ClusterIPs, "may specify no more than one IP for each IP family"))
 	}
 	return errs
 }
@@ -225,13 +195,16 @@ func validateLoadBalancerFields(s *corev1.ServiceSpec) field.ErrorList {
 	return errs
 }
 
-// ValidateUpdate makes the cluster IP, the health check port and the load balancer class immutable
+// ValidateUpdate makes the cluster IPs, the health check port and the load balancer class immutable
 // while the Service has them.
 func ValidateUpdate(n, o *corev1.Service) field.ErrorList {
 	var errs field.ErrorList
 	now, was := &n.Spec, &o.Spec
 	if now.Type != corev1.ServiceTypeExternalName && was.Type != corev1.ServiceTypeExternalName && was.ClusterIP != "" && now.ClusterIP != was.ClusterIP {
 		errs = append(errs, field.Invalid(specPath.Child("clusterIPs").Index(0), now.ClusterIPs, apivalidation.FieldImmutableErrorMsg))
+	}
+	if len(now.ClusterIPs) > 1 && len(was.ClusterIPs) > 1 && now.ClusterIPs[1] != was.ClusterIPs[1] {
+		errs = append(errs, field.Invalid(specPath.Child("clusterIPs").Index(1), now.ClusterIPs, "may not change once set"))
 	}
 	if NeedsHealthCheckPort(now) && NeedsHealthCheckPort(was) && was.HealthCheckNodePort != 0 {
 		errs = append(errs, apivalidation.ValidateImmutableField(now.HealthCheckNodePort, was.HealthCheckNodePort, specPath.Child("healthCheckNodePort"))...)
