@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Filter makes the machine's nftables drop the packets from an address that are longer
+// Filter makes the machine's nftables drop the packets from an IPv4 address that are longer
 // than size bytes: all of them for 0. The sender is not told.
 func (m *Machine) Filter(from string, size uint16) error {
 	const totalLength, source = 2, 12 // offsets in the IPv4 header
@@ -22,13 +22,13 @@ func (m *Machine) Filter(from string, size uint16) error {
 		&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: binaryutil.BigEndian.PutUint16(size)})
 }
 
-// Lose makes the machine drop a random share of the packets that it receives.
+// Lose makes the machine drop a random share of the IPv4 packets that it receives.
 func (m *Machine) Lose(percent uint32) error {
 	return m.dropInput(&expr.Numgen{Register: 1, Type: unix.NFT_NG_RANDOM, Modulus: 100 / percent},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: make([]byte, 4)})
 }
 
-// DropICMP makes the machine drop the ICMP packets that it receives.
+// DropICMP makes the machine drop the ICMP packets of IPv4 that it receives.
 func (m *Machine) DropICMP() error {
 	return m.dropInput(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_ICMP}})
 }

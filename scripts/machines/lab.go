@@ -21,10 +21,27 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 )
 
-// gateway is the switch's own address in the machines' network.
-const gateway = "10.99.0.254"
+// Families says which addresses a lab's machines have.
+type Families int
+
+// A machine's addresses are 10.99.0.HOST and fd00:99::HOST, with HOST in decimal digits.
+const (
+	IPv4Only Families = iota
+	DualStack
+	IPv6Only
+)
+
+// gatewayHost is the switch's own number in the machines' network.
+const gatewayHost = 254
+
+// addresses returns those of a host, the primary one first.
+func (f Families) addresses(host byte) []string {
+	v4, v6 := fmt.Sprintf("10.99.0.%d", host), fmt.Sprintf("fd00:99::%d", host)
+	return [][]string{IPv4Only: {v4}, DualStack: {v4, v6}, IPv6Only: {v6}}[f]
+}
 
 // initScript is a machine's first process. It has its own mounts, shared as under systemd,
 // and its own /proc, says when it is ready, and waits for orphans as an init does.
@@ -32,33 +49,37 @@ const initScript = `mount --make-rprivate / && mount --make-rshared / && mount -
 
 // Lab is a switch and the machines on it. Its methods are safe for concurrent use.
 type Lab struct {
-	sw    *namespace
-	maker maker
+	sw       *namespace
+	maker    maker
+	families Families
 
 	mu       sync.Mutex
 	machines []*Machine
 	closed   bool
 }
 
-// New makes a switch without machines.
-func New() (*Lab, error) {
+// New makes a switch without machines, for IPv4.
+func New() (*Lab, error) { return NewWith(IPv4Only) }
+
+// NewWith is New for machines with addresses of these families.
+func NewWith(families Families) (*Lab, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("making machines out of namespaces needs root")
 	}
-	l := &Lab{maker: newMaker()}
+	l := &Lab{maker: newMaker(), families: families}
 	sw, err := l.start("switch")
 	if err != nil {
 		l.maker.stop()
 		return nil, err
 	}
 	l.sw = sw
-	if err := sw.makeSwitch(); err != nil {
+	if err := sw.makeSwitch(families.addresses(gatewayHost)); err != nil {
 		return nil, errors.Join(fmt.Errorf("make the switch: %w", err), l.Close())
 	}
 	return l, nil
 }
 
-// Add makes a machine with the address 10.99.0.HOST and plugs it in.
+// Add makes a machine and plugs it in. See Families for its addresses.
 func (l *Lab) Add(name string, host byte) (*Machine, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,7 +90,11 @@ func (l *Lab) Add(name string, host byte) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Machine{Name: name, IP: fmt.Sprintf("10.99.0.%d", host), lab: l, ns: ns, port: fmt.Sprintf("port%d", host)}
+	ips := l.families.addresses(host)
+	m := &Machine{Name: name, IP: ips[0], lab: l, ns: ns, host: host, port: fmt.Sprintf("port%d", host)}
+	if l.families != IPv4Only {
+		m.IP6 = ips[len(ips)-1]
+	}
 	if err := m.plugIn(); err != nil {
 		return nil, errors.Join(fmt.Errorf("plug in machine %s: %w", name, err), ns.kill())
 	}
@@ -156,21 +181,32 @@ func (n *namespace) links(fn func(*netlink.Handle) error) error {
 	return fn(h)
 }
 
-func (n *namespace) makeSwitch() error {
+func (n *namespace) makeSwitch(ips []string) error {
 	return n.links(func(h *netlink.Handle) error {
 		br := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "switch"}}
 		if err := h.LinkAdd(br); err != nil {
 			return err
 		}
-		if err := h.AddrAdd(br, &netlink.Addr{IPNet: ipNet(gateway)}); err != nil {
+		if err := addAddresses(h, br, ips); err != nil {
 			return err
 		}
 		return h.LinkSetUp(br)
 	})
 }
 
-func ipNet(ip string) *net.IPNet {
-	return &net.IPNet{IP: net.ParseIP(ip), Mask: net.CIDRMask(24, 32)}
+// addAddresses skips duplicate address detection, which would keep IPv6 unusable for a second.
+func addAddresses(h *netlink.Handle, link netlink.Link, ips []string) error {
+	for _, text := range ips {
+		ip := net.ParseIP(text)
+		addr := &netlink.Addr{IPNet: &net.IPNet{IP: ip, Mask: net.CIDRMask(24, 32)}}
+		if ip.To4() == nil {
+			addr.Mask, addr.Flags = net.CIDRMask(64, 128), unix.IFA_F_NODAD
+		}
+		if err := h.AddrAdd(link, addr); err != nil {
+			return fmt.Errorf("add address %s: %w", ip, err)
+		}
+	}
+	return nil
 }
 
 // maker runs functions on one thread that lives as long as the lab: a parent

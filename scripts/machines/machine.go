@@ -17,10 +17,12 @@ import (
 // on: it can be started on and dialled from.
 type Machine struct {
 	Name string
-	IP   string
+	IP   string // of IPv4, if it has one
+	IP6  string // empty without IPv6
 
 	lab  *Lab
 	ns   *namespace
+	host byte
 	port string // the switch's end of the cable
 }
 
@@ -52,6 +54,9 @@ func (m *Machine) plugIn() error {
 	if err != nil {
 		return err
 	}
+	if err := m.prepareIPv6(); err != nil {
+		return err
+	}
 	return m.ns.links(func(h *netlink.Handle) error {
 		lo, err := h.LinkByName("lo")
 		if err != nil {
@@ -64,14 +69,27 @@ func (m *Machine) plugIn() error {
 		if err != nil {
 			return err
 		}
-		if err := h.AddrAdd(eth, &netlink.Addr{IPNet: ipNet(m.IP)}); err != nil {
+		if err := addAddresses(h, eth, m.lab.families.addresses(m.host)); err != nil {
 			return err
 		}
 		if err := h.LinkSetUp(eth); err != nil {
 			return err
 		}
-		return h.RouteAdd(&netlink.Route{LinkIndex: eth.Attrs().Index, Gw: net.ParseIP(gateway)})
+		for _, gateway := range m.lab.families.addresses(gatewayHost) {
+			if err := h.RouteAdd(&netlink.Route{LinkIndex: eth.Attrs().Index, Gw: net.ParseIP(gateway)}); err != nil {
+				return fmt.Errorf("add the default route through %s: %w", gateway, err)
+			}
+		}
+		return nil
 	})
+}
+
+// prepareIPv6 makes the link-local address usable at once. Neighbour discovery for forwarded packets needs it.
+func (m *Machine) prepareIPv6() error {
+	if m.IP6 == "" {
+		return nil
+	}
+	return m.Run(exec.Command("sh", "-c", "echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_dad"))
 }
 
 // Unplug cuts the machine off the network; Plug connects it again. Packets are
@@ -105,7 +123,7 @@ func (m *Machine) Drop(ip string, drop bool) error {
 		if err != nil {
 			return fmt.Errorf("machine %s: %w", m.Name, err)
 		}
-		neighbour := &netlink.Neigh{LinkIndex: eth.Attrs().Index, Family: unix.AF_INET, IP: net.ParseIP(ip), HardwareAddr: nobody, State: netlink.NUD_PERMANENT}
+		neighbour := &netlink.Neigh{LinkIndex: eth.Attrs().Index, IP: net.ParseIP(ip), HardwareAddr: nobody, State: netlink.NUD_PERMANENT}
 		if drop {
 			return h.NeighSet(neighbour)
 		}

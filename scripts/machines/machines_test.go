@@ -228,3 +228,35 @@ func TestCloseEndsEverything(t *testing.T) {
 		t.Fatal("a closed lab still runs commands")
 	}
 }
+
+func TestIPv6(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	for families, primary := range map[Families]string{DualStack: "10.99.0.12", IPv6Only: "fd00:99::12"} {
+		lab, err := NewWith(families)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer lab.Close()
+		a, errA := lab.Add("a", 11)
+		b, errB := lab.Add("b", 12)
+		if errA != nil || errB != nil || b.IP != primary {
+			t.Fatalf("%v, %v, %+v", errA, errB, b)
+		}
+		l, err := b.Listen("tcp", ":80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		for to, reached := range map[string]bool{"[" + b.IP6 + "]:80": true, "10.99.0.12:80": families == DualStack} {
+			c, err := a.Dial(t.Context(), "tcp", to)
+			if (err == nil) != reached {
+				t.Fatalf("from %s to %s: %v", a.IP, to, err)
+			}
+			if err == nil {
+				c.Close()
+			}
+		}
+	}
+}

@@ -3,7 +3,6 @@ package machines
 import (
 	"errors"
 	"fmt"
-	"net"
 	"os/exec"
 
 	"github.com/vishvananda/netlink"
@@ -28,7 +27,7 @@ func (m *Machine) PowerOn() (*Machine, error) {
 	if err != nil && !errors.As(err, &netlink.LinkNotFoundError{}) && !errors.Is(err, unix.ENODEV) {
 		return nil, fmt.Errorf("remove the old link of machine %s: %w", m.Name, err)
 	}
-	next, err := m.lab.Add(m.Name, net.ParseIP(m.IP).To4()[3])
+	next, err := m.lab.Add(m.Name, m.host)
 	if err != nil {
 		return nil, err
 	}
