@@ -2,6 +2,7 @@ package responder
 
 import (
 	"container/list"
+	"sync/atomic"
 
 	"golang.org/x/net/dns/dnsmessage"
 )
@@ -34,6 +35,9 @@ type cache struct {
 	again   list.List
 	bytes   int
 	limit   int
+
+	counts    [2]int            // of entries, by answer.cacheKind
+	published *[2]atomic.Uint64 // gets the counts; may be nil
 }
 
 type entry struct {
@@ -71,13 +75,13 @@ func (c *cache) put(k key, a *answer) {
 	}
 	if el := c.entries[k]; el != nil {
 		e := el.Value.(*entry)
-		c.bytes -= e.size()
+		c.account(e, -1)
 		e.answer = a
-		c.bytes += e.size()
+		c.account(e, 1)
 	} else {
 		e := &entry{key: k, answer: a}
 		c.entries[k] = c.once.PushFront(e)
-		c.bytes += e.size()
+		c.account(e, 1)
 	}
 	for c.bytes > c.limit {
 		from := &c.once
@@ -96,5 +100,14 @@ func (c *cache) remove(k key) {
 	c.once.Remove(el) // it is in one of the two
 	c.again.Remove(el)
 	delete(c.entries, k)
-	c.bytes -= el.Value.(*entry).size()
+	c.account(el.Value.(*entry), -1)
+}
+
+// account adds an entry to the totals, or with sign -1 subtracts it.
+func (c *cache) account(e *entry, sign int) {
+	kind := e.answer.cacheKind()
+	c.bytes += sign * e.size()
+	if c.counts[kind] += sign; c.published != nil {
+		c.published[kind].Store(uint64(c.counts[kind]))
+	}
 }

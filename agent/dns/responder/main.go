@@ -62,15 +62,20 @@ func run(dir string, ready *os.File) error {
 	if err != nil {
 		return err
 	}
+	counters, mapErr := mapCounters(dir)
 	if err := confine.Process(dir, User); err != nil {
 		return err
+	}
+	if mapErr != nil {
+		say("DNS metrics are unavailable: %v", mapErr)
+		counters = &Counters{}
 	}
 	signal.Ignore(syscall.SIGPIPE)
 	reload := make(chan os.Signal, 1)
 	signal.Notify(reload, syscall.SIGHUP)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	r := New()
+	r := newResponder(counters)
 	if err := r.load(); err != nil {
 		return err
 	}

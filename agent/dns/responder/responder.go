@@ -14,9 +14,10 @@ const maxAliases = 8
 
 // Responder answers questions. It is safe for concurrent use.
 type Responder struct {
-	circled atomic.Int64 // when it was last told of a circle, in seconds
-	view    atomic.Pointer[view]
-	outside *forwarder
+	circled  atomic.Int64 // when it was last told of a circle, in seconds
+	view     atomic.Pointer[view]
+	outside  *forwarder
+	counters *Counters
 }
 
 // view is what is known at one time.
@@ -26,8 +27,11 @@ type view struct {
 }
 
 // New returns a responder that knows no name yet.
-func New() *Responder {
-	r := &Responder{outside: newForwarder()}
+func New() *Responder { return newResponder(&Counters{}) }
+
+func newResponder(counters *Counters) *Responder {
+	r := &Responder{outside: newForwarder(), counters: counters}
+	r.outside.cache.published = &counters.CacheEntries
 	r.Set(&Names{})
 	return r
 }
@@ -38,12 +42,27 @@ func (r *Responder) Set(n *Names) { r.view.Store(&view{n, newDirectory(n)}) }
 // answer returns the answer to a message, nil if there must be none, or a
 // function that waits for it.
 func (r *Responder) answer(msg []byte, client netip.Addr, tcp bool) (reply []byte, later func() []byte) {
+	received := time.Now()
 	q, err := readQuestion(msg, tcp)
 	if code := codeError(0); errors.As(err, &code) {
-		return q.refuse(dnsmessage.RCode(code)), nil
+		reply = q.refuse(dnsmessage.RCode(code))
 	} else if err != nil {
 		return nil, nil
+	} else {
+		reply, later = r.resolve(q, client)
 	}
+	if len(msg) == headerSize { // the agent's health check
+		return reply, nil
+	}
+	r.counters.countRequest(q, len(msg), client, tcp)
+	if wait := later; wait != nil {
+		return nil, func() []byte { return r.counters.countResponse(wait(), tcp, received) }
+	}
+	return r.counters.countResponse(reply, tcp, received), nil
+}
+
+// resolve is answer for a valid query.
+func (r *Responder) resolve(q *question, client netip.Addr) (reply []byte, later func() []byte) {
 	v := r.view.Load()
 	found, own := v.find(q.name, q.Type)
 	if own && found.alias == "" {
@@ -59,8 +78,10 @@ func (r *Responder) answer(msg []byte, client netip.Addr, tcp bool) (reply []byt
 	}
 	k := q.key(q.name)
 	if a := r.outside.known(k, time.Now()); a != nil {
+		r.counters.CacheHits[a.cacheKind()].Add(1)
 		return a.forQuestion(q, time.Now()), nil
 	}
+	r.counters.CacheMisses.Add(1)
 	return nil, func() []byte {
 		a, err := r.outside.find(client, v.serversFor(k.name), k)
 		if err != nil {
