@@ -44,7 +44,9 @@ type Config struct {
 	StartTimeout time.Duration
 	// LogLinker, if not nil, gets each log before its container starts.
 	LogLinker LogLinker
-	Logger    hclog.Logger
+	// CgroupObserver may be nil.
+	CgroupObserver CgroupObserver
+	Logger         hclog.Logger
 }
 
 // LogLinker shows logs to log collectors.

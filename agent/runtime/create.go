@@ -157,7 +157,7 @@ func (p *pod) create(ctx context.Context) error {
 		return err
 	}
 	for _, g := range p.limitsByGroup(p.record.Config.Resources) {
-		if err := g.group.Create(g.limits); err != nil {
+		if err := p.r.timeCgroup("create", func() error { return g.group.Create(g.limits) }); err != nil {
 			return err
 		}
 	}

@@ -214,7 +214,7 @@ func (p *pod) bury(ctx context.Context) error {
 	p.shims = nil
 	p.containers = ended
 	p.r.notify()
-	return errors.Join(err, p.group().Remove(), p.r.discard(ctx, p.r.layerDir(p.uid())))
+	return errors.Join(err, p.r.timeCgroup("destroy", p.group().Remove), p.r.discard(ctx, p.r.layerDir(p.uid())))
 }
 
 // readExits reads how the latest attempts ended, from the records on disk. Where

@@ -150,7 +150,7 @@ func (p *pod) destroy(ctx context.Context) error {
 				return ctx.Err()
 			}
 		}
-		if err := g.Remove(); err != nil {
+		if err := p.r.timeCgroup("destroy", g.Remove); err != nil {
 			return err
 		}
 	}

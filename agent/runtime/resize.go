@@ -29,7 +29,7 @@ func (r *Runtime) Resize(ctx context.Context, podUID string, controller cgroup.C
 	}
 	for _, s := range steps {
 		for _, g := range s.groups {
-			if err := g.group.Resize(controller, g.limits); err != nil {
+			if err := r.timeCgroup("update", func() error { return g.group.Resize(controller, g.limits) }); err != nil {
 				return done, fmt.Errorf("%s: %w", s.what, err)
 			}
 		}

@@ -78,7 +78,7 @@ func TestV2Files(t *testing.T) {
 func TestV2Stats(t *testing.T) {
 	g := fakeV2(t).Group("a")
 	for f, data := range map[string]string{
-		"cpu.stat": "usage_usec 1500\nuser_usec 1\nnr_periods 8\nnr_throttled 6\n", "memory.current": "5000\n", "memory.max": "max\n",
+		"cpu.stat": "usage_usec 1500\nuser_usec 1\nnr_periods 8\nnr_throttled 6\n", "memory.current": "5000\n", "memory.max": "max\n", "memory.swap.current": "7\n",
 		"memory.stat": "anon 1\nfile 3500\ninactive_file 2000\nactive_file 1000\n", "pids.current": "4\n", "memory.events": "low 0\noom 3\noom_kill 2\n",
 	} {
 		put(t, filepath.Join(g.Unified, f), data)
@@ -88,7 +88,7 @@ func TestV2Stats(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.CPUUsage != 1500*time.Microsecond || s.MemoryUsage != 5000 || s.MemoryWorkingSet != 3000 || s.MemoryHeld != 2000 || s.MemoryLimit != 0 || s.Pids != 4 || s.OOMKills != 2 ||
-		s.CPUPeriods != 8 || s.CPUThrottled != 6 || s.MemoryAnonymous != 1 || s.MemoryCache != 3500 {
+		s.CPUPeriods != 8 || s.CPUThrottled != 6 || s.MemoryAnonymous != 1 || s.MemoryCache != 3500 || s.MemorySwap != 7 {
 		t.Errorf("%+v", s)
 	}
 }

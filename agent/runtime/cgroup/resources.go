@@ -25,6 +25,7 @@ type Stats struct {
 	MemoryHeld       uint64        // bytes, without page cache: the kernel cannot take it back
 	MemoryAnonymous  uint64        // bytes that belong to no file
 	MemoryCache      uint64        // bytes, page cache
+	MemorySwap       uint64        // bytes; 0 if the kernel does not count them
 	MemoryLimit      uint64        // bytes; 0 = none
 	Pids             uint64
 	OOMKills         uint64 // processes killed for memory since the start

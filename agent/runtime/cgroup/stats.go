@@ -48,6 +48,9 @@ func (g Group) Stats() (Stats, error) {
 		s.MemoryLimit = get(number(filepath.Join(dir, "memory.max")))
 		s.Pids = get(number(filepath.Join(dir, "pids.current")))
 		s.MemoryAnonymous, s.MemoryCache = memory["anon"], memory["file"]
+		if swap, err := number(filepath.Join(dir, "memory.swap.current")); !errors.Is(err, fs.ErrNotExist) {
+			s.MemorySwap = get(swap, err)
+		}
 	} else {
 		mem := controllerDir(g.V1, "memory")
 		if acct := controllerDir(g.V1, "cpuacct"); acct != "" {
@@ -60,7 +63,7 @@ func (g Group) Stats() (Stats, error) {
 		s.MemoryUsage = get(number(filepath.Join(mem, "memory.usage_in_bytes")))
 		s.MemoryLimit = get(number(filepath.Join(mem, "memory.limit_in_bytes")))
 		s.Pids = get(number(filepath.Join(controllerDir(g.V1, "pids"), "pids.current")))
-		s.MemoryAnonymous, s.MemoryCache = memory["total_rss"], memory["total_cache"]
+		s.MemoryAnonymous, s.MemoryCache, s.MemorySwap = memory["total_rss"], memory["total_cache"], memory["total_swap"]
 	}
 	if s.MemoryLimit > math.MaxInt64/2 { // v1 says "none" with a huge number
 		s.MemoryLimit = 0

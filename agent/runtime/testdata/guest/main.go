@@ -49,6 +49,10 @@ func main() {
 			fmt.Println(err)
 			os.Exit(1)
 		}
+	case "direct":
+		if err := direct(arg(2)); err != nil {
+			fmt.Println(err)
+		}
 	case "mount":
 		for _, p := range os.Args[2:] {
 			if err := syscall.Mount("tmpfs", p, "tmpfs", 0, ""); err != nil {
