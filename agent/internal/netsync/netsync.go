@@ -66,7 +66,7 @@ func New(cfg Config) *Syncer {
 	services := newServices(&cfg, policies, changed)
 	cfg.Network.UseServices(services)
 	cfg.Network.UsePolicies(policies)
-	nftables := &nftablesSyncer{network: cfg.Network, problems: cfg.Problems, logger: logger}
+	nftables := &nftablesSyncer{network: cfg.Network, problems: cfg.Problems, metrics: services.metrics, logger: logger}
 	routes := &routeSyncer{cfg: &cfg, logger: cfg.Logger.Named("nodes"), nftables: nftables, observer: newObserver(&cfg, services, cfg.VIPs.keeper.SetIsolated)}
 	return &Syncer{cfg: &cfg, services: services, policies: policies, nftables: nftables, routes: routes}
 }

@@ -22,6 +22,7 @@ const nftablesInterval = time.Second
 type nftablesSyncer struct {
 	network  *network.Manager
 	problems *problem.Set
+	metrics  *ruleMetrics
 	logger   hclog.Logger
 
 	mu        sync.Mutex
@@ -29,7 +30,9 @@ type nftablesSyncer struct {
 }
 
 // resync rewrites the rules that differ, also after changes on the host.
-func (f *nftablesSyncer) resync(ctx context.Context) { f.report(ctx, f.network.SyncRules(ctx)) }
+func (f *nftablesSyncer) resync(ctx context.Context) {
+	f.report(ctx, f.metrics.program(func() error { return f.network.SyncRules(ctx) }))
+}
 
 // run applies changes of Services and pods until ctx ends.
 func (f *nftablesSyncer) run(ctx context.Context, changed <-chan struct{}) {
@@ -41,7 +44,8 @@ func (f *nftablesSyncer) run(ctx context.Context, changed <-chan struct{}) {
 			return
 		}
 		began := time.Now()
-		f.report(ctx, f.network.SyncServices(ctx))
+		f.report(ctx, f.metrics.program(func() error { return f.network.SyncServices(ctx) }))
+		f.metrics.observeSync(time.Since(began))
 		loop.Throttle(ctx, began)
 	}
 }

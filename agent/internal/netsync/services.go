@@ -38,6 +38,7 @@ type Services struct {
 	cfg          *Config
 	policies     *Policies // gets the slices that hold the peers of policies
 	logger       hclog.Logger
+	metrics      *ruleMetrics
 	changed      chan struct{}
 	namesChanged chan struct{}
 	listed       chan struct{} // closed after the first list of Services
@@ -55,7 +56,7 @@ type Services struct {
 
 func newServices(cfg *Config, policies *Policies, changed chan struct{}) *Services {
 	return &Services{cfg: cfg, policies: policies, logger: cfg.Logger.Named("services"), changed: changed, namesChanged: make(chan struct{}, 1),
-		listed: make(chan struct{}), state: service.NewState(), version: 1, dead: map[service.Target]bool{}}
+		metrics: newRuleMetrics(), listed: make(chan struct{}), state: service.NewState(), version: 1, dead: map[service.Target]bool{}}
 }
 
 // NamesChanged implements dnssync.Source.
@@ -280,6 +281,7 @@ func (w *Services) sliceReflector() *listwatch.Reflector {
 				for i := range page.Items {
 					s := &page.Items[i]
 					fresh.SetSlice(service.NameOf(s), service.ReduceSlice(s))
+					w.metrics.sawFamily(s.AddressType)
 					peers.SetPeers(service.NameOf(s), policy.ReducePeers(s))
 				}
 				if o.Continue = page.Continue; o.Continue == "" {
@@ -300,7 +302,10 @@ func (w *Services) sliceReflector() *listwatch.Reflector {
 					reduced = service.ReduceSlice(s)
 				}
 				if reduced != nil || w.hasSlice(service.NameOf(s)) {
-					w.update(func() { w.state.SetSlice(service.NameOf(s), reduced) })
+					w.update(func() {
+						w.state.SetSlice(service.NameOf(s), reduced)
+						w.metrics.sliceChanged(s.AddressType)
+					})
 				}
 				w.policies.setPeers(kind, s)
 			}
