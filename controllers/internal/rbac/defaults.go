@@ -106,7 +106,7 @@ func defaultRoles() []*rbacv1.ClusterRole {
 			Rule("create", authorization, "selfsubjectaccessreviews selfsubjectrulesreviews"),
 			Rule("create", authentication, "selfsubjectreviews")),
 		clusterRole("system:auth-delegator", Rule("create", authentication, "tokenreviews"), Rule("create", authorization, "subjectaccessreviews")),
-		clusterRole("system:monitoring", urlRule("/healthz /healthz/* /livez /livez/* /metrics /readyz /readyz/*")),
+		clusterRole("system:monitoring", urlRule("/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*")),
 		clusterRole("system:service-account-issuer-discovery",
 			urlRule("/.well-known/openid-configuration /.well-known/openid-configuration/ /openid/v1/jwks /openid/v1/jwks/")),
 		clusterRole("system:persistent-volume-provisioner",
