@@ -47,7 +47,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		apiservice.Controller(c, t.Aggregator),
 		flowschema.Controller(c),
 		certificate.Controller(c, certificate.Signer(t.IssueUser)),
-		scheduling.Controller(c),
+		scheduling.Controller(c, t.metrics.scheduler),
 		persistentvolume.Controller(c),
 		attachdetach.Controller(c, t.gatherAges),
 		disruption.Controller(c),
@@ -101,7 +101,7 @@ func (t *leaderTerm) env() *runner.Env {
 	return &runner.Env{
 		Term: t.term, Leading: t.leading, Store: t.Store, Index: t.Index, Decoder: t.Decoder, Admission: t.Admission,
 		Propose: t.Propose, Now: t.Now, Rand: t.Rand, Config: &t.Config, Logger: t.Logger,
-		Conflicts: t.metrics.conflicts, PlannedKeys: t.metrics.keys,
+		Conflicts: t.metrics.conflicts, PlannedKeys: t.metrics.keys, Queues: t.metrics.queues,
 	}
 }
 

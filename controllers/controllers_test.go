@@ -49,7 +49,7 @@ func currentTerm(c *plantest.Cluster, deps Deps) *leaderTerm {
 
 // allControllers returns the list with new state, for tests that call the planners directly.
 func allControllers(c *plantest.Cluster) []plan.Controller {
-	return controllers(&leaderTerm{Deps: Deps{Config: c.Config}})
+	return controllers(currentTerm(c, Deps{Config: c.Config}))
 }
 
 // live runs all controllers and two agents in a bubble.

@@ -133,5 +133,6 @@ func (m *Manager) awaitFirstSync(r *runningLoops, first <-chan struct{}, loops i
 func (m *Manager) stop(r *runningLoops) {
 	close(r.stopCh)
 	r.loops.Wait()
+	m.metrics.queues.DropQueues()
 	m.deps.Logger.Info("controllers stopped", "term", r.term)
 }

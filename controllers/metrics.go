@@ -2,8 +2,12 @@ package controllers
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
+	"github.com/shepherd-project/shepherd/controllers/internal/workqueue"
 )
 
 // metrics counts what the loops do, by the name of the controller.
@@ -15,6 +19,8 @@ type metrics struct {
 	keys       *prometheus.CounterVec
 	panics     *prometheus.CounterVec
 	first      prometheus.Gauge
+	scheduler  *scheduling.Metrics
+	queues     *workqueue.Metrics
 }
 
 // newMetrics registers the metrics unless registerer is nil.
@@ -25,6 +31,8 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 		}, append([]string{"controller"}, labels...))
 	}
 	m := &metrics{
+		scheduler:  scheduling.NewMetrics(),
+		queues:     workqueue.NewMetrics(),
 		reconciles: counter("reconciles_total", "Reconciles, by result: ok, error or panic.", "result"),
 		changes:    counter("changes_total", "Commands that were applied."),
 		conflicts:  counter("conflicts_total", "Commands rejected because of a conflict."),
@@ -42,7 +50,8 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	if registerer == nil {
 		return m, nil
 	}
-	for _, c := range []prometheus.Collector{m.reconciles, m.duration, m.changes, m.conflicts, m.keys, m.panics, m.first} {
+	for _, c := range slices.Concat(m.scheduler.Collectors(), m.queues.Collectors(),
+		[]prometheus.Collector{m.reconciles, m.duration, m.changes, m.conflicts, m.keys, m.panics, m.first}) {
 		if err := registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("register controller metrics: %w", err)
 		}

@@ -78,7 +78,7 @@ func newAttachPlanner() plan.Func {
 // controllers returns those that act on volumes, with new state.
 func (c *csiCluster) controllers() []plan.Controller {
 	cfg, gatherAges := &c.Config, func(ctx context.Context, w *plan.World) { c.askQuorum(ctx, w) }
-	return []plan.Controller{scheduling.Controller(cfg), persistentvolume.Controller(cfg), attachdetach.Controller(cfg, gatherAges), garbage.Controller(cfg)}
+	return []plan.Controller{scheduling.Controller(cfg, scheduling.NewMetrics()), persistentvolume.Controller(cfg), attachdetach.Controller(cfg, gatherAges), garbage.Controller(cfg)}
 }
 
 func (c *csiCluster) newLeader() {

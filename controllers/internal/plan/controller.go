@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -50,6 +51,16 @@ type Controller struct {
 	Background func(ctx context.Context, kick func())
 	Gather     GatherFunc // may be nil
 	Plan       Func
+	// Observe, if set, is called after each pass whose plan was proposed. It is for metrics only.
+	Observe func(Pass)
+}
+
+// Pass describes a finished pass.
+type Pass struct {
+	Start, End time.Duration   // monotonic times since the controller's start
+	Planning   time.Duration   // the part that the planner took
+	Partial    bool            // as in World
+	After      *index.Snapshot // has the commands that were applied
 }
 
 // Watches reports whether changes of a resource matter to the controller.

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -68,6 +69,7 @@ type backlog struct {
 // the sweep, and proposes the plans. The commands carry the runner's term. If another leader has
 // taken over, the state machine rejects them.
 func (r *Runner) Reconcile(ctx context.Context) (out Result, err error) {
+	r.Queue.Since = cmp.Or(time.Duration(r.kickedAt.Swap(0)), r.uptime())
 	reviewing := r.Reviews.InFlight()
 	if err := r.finishReviews(ctx, &out); err != nil {
 		return out, err
@@ -207,8 +209,12 @@ func (r *Runner) pass(ctx context.Context, w *plan.World, keys []fsm.Key, out *R
 	if err != nil {
 		return fmt.Errorf("plan: %w", err)
 	}
+	planning := r.uptime() - start
 	err = r.commit(ctx, w, keys, p, a.Batches, start, out)
 	planned = true
+	if r.Observe != nil {
+		r.Observe(plan.Pass{Start: start, End: r.uptime(), Planning: planning, Partial: w.Partial, After: r.env.Index.Current()})
+	}
 	return err
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -21,7 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Env is what the runners of one term of leadership share. All fields must be set;
+// Env is what the runners of one term of leadership share. All fields but Queues must be set;
 // controllers.Deps describes those that come from the server.
 type Env struct {
 	Term    uint64
@@ -38,6 +39,7 @@ type Env struct {
 	Logger    hclog.Logger
 
 	Conflicts, PlannedKeys *prometheus.CounterVec // by controller
+	Queues                 *workqueue.Metrics
 }
 
 // Runner runs one controller for one term. One goroutine calls Reconcile, and another IsKick.
@@ -51,11 +53,16 @@ type Runner struct {
 	backlog
 	Reviews  *admit.Reviews
 	lastKick uint64 // the revision of the last kick; only IsKick uses it
+	// kickedAt is the uptime of the first kick since the last reconcile began, or 0.
+	kickedAt atomic.Int64
 }
 
 // New returns the runner of a controller for one term.
 func New(env *Env, c plan.Controller) *Runner {
 	b := backlog{Queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.Sweeps, More: c.MoreSweeps}, blocked: map[fsm.Key][]error{}}
+	if env.Queues != nil {
+		b.Queue.Measure(env.Queues, c.Name)
+	}
 	return &Runner{Controller: c, env: env, backlog: b, Reviews: admit.NewReviews(c.Name), uptime: stopwatch(), world: plan.World{
 		Decoder: env.Decoder, Rand: deriveRand(env.Rand), Config: env.Config, Nodes: plan.NodeCache{},
 	}}
@@ -69,6 +76,7 @@ func (r *Runner) IsKick(e fsm.Event) bool {
 		r.Affects != nil && e.Revision-r.lastKick >= maxUnread
 	if kick {
 		r.lastKick = e.Revision
+		r.kickedAt.CompareAndSwap(0, int64(r.uptime()))
 	}
 	return kick
 }

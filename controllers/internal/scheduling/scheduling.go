@@ -20,20 +20,23 @@ import (
 const eventSource = corev1.DefaultSchedulerName
 
 // Controller returns the controller that binds pods to nodes.
-func Controller(c *config.Config) plan.Controller {
+func Controller(c *config.Config, m *Metrics) plan.Controller {
+	st := &controller{}
 	return plan.Controller{
 		Name:          "scheduler",
 		Period:        c.SchedulerPeriod,
 		Kinds:         []string{res.Pods, res.Nodes, res.Claims, res.Volumes, res.StorageClasses, res.Namespaces, res.CSIDrivers, res.CSINodes, res.Capacities, res.Attachments},
 		Affects:       affects,
 		SkipAdmission: true,
-		Plan:          NewPlanner(),
+		Plan:          st.plan,
+		Observe:       (&observer{metrics: m, planner: st, pods: map[fsm.Key]history{}}).observe,
 	}
 }
 
 // controller holds the state of one term.
 type controller struct {
-	waiting map[*fsm.Object]queuedPod // the pods of the last pass; see queue
+	waiting  map[*fsm.Object]queuedPod // the pods of the last pass; see queue
+	attempts []attempt                 // of the last pass, for the metrics
 }
 
 // NewPlanner returns the controller's planner, with new state.
@@ -49,11 +52,17 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		p.Begin(untriedPods)
 		which = index.Untried
 	}
+	st.attempts = nil
 	waiting := st.queue(w, which)
 	if len(waiting) == 0 {
 		return p, w.Err
 	}
 	if short := planProvisioned(w, waiting); short != nil {
+		for _, entry := range waiting {
+			if w.InScope(entry.stored.Key) {
+				st.attempts = append(st.attempts, attempt{entry.stored.Key, entry.stored.UID, resultScheduled})
+			}
+		}
 		return short, w.Err
 	}
 	volumes, nodes := newVolumeBinder(w), w.AllNodes()
@@ -66,10 +75,13 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		}
 		node, err := volumes.place(state, len(nodes), pod)
 		var unfit *scheduler.FitError
+		result := resultError
 		switch {
 		case err == nil:
+			result = resultScheduled
 			p.Add(volumes.assign(pod, node))
 		case errors.As(err, &unfit):
+			result = resultUnschedulable
 			candidate, err := volumes.findVictims(p, state, pod)
 			if err != nil {
 				return nil, err
@@ -84,6 +96,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			p.Add(unschedulable(w, pod, corev1.PodReasonSchedulerError, err.Error()))
 			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: err.Error()}))
 		}
+		st.attempts = append(st.attempts, attempt{plan.KeyOf(pod), string(pod.UID), result})
 	}
 	return p, w.Err
 }

@@ -13,8 +13,12 @@ import (
 // Queue is a set of keys with fair queuing: round-robin across namespaces, FIFO within one.
 // Times are durations since a moment of the caller's choice.
 type Queue struct {
-	queued     map[fsm.Key]bool
-	namespaces []string // those with queued keys, next one first
+	// Since is when the keys that Add queues began to wait. Only the metrics use it.
+	Since  time.Duration
+	series *series // may be nil
+
+	queued     map[fsm.Key]time.Duration // since when
+	namespaces []string                  // those with queued keys, next one first
 	keys       map[string][]fsm.Key
 
 	dueAt     map[fsm.Key]time.Duration
@@ -29,7 +33,7 @@ type deadline struct {
 // New returns an empty queue.
 func New() *Queue {
 	return &Queue{
-		queued: map[fsm.Key]bool{}, keys: map[string][]fsm.Key{}, dueAt: map[fsm.Key]time.Duration{},
+		queued: map[fsm.Key]time.Duration{}, keys: map[string][]fsm.Key{}, dueAt: map[fsm.Key]time.Duration{},
 		deadlines: btree.NewBTreeGOptions(func(a, b deadline) bool {
 			return a.at < b.at || a.at == b.at && a.key.Compare(b.key) < 0
 		}, btree.Options{NoLocks: true}),
@@ -37,20 +41,31 @@ func New() *Queue {
 }
 
 // Add queues a key, unless it is queued already. It cancels the key's deadline.
-func (q *Queue) Add(key fsm.Key) {
-	if q.queued[key] {
+func (q *Queue) Add(key fsm.Key) { q.add(key, q.Since) }
+
+func (q *Queue) isQueued(key fsm.Key) bool {
+	_, ok := q.queued[key]
+	return ok
+}
+
+func (q *Queue) add(key fsm.Key, since time.Duration) {
+	if q.isQueued(key) {
 		return
+	}
+	if q.series != nil {
+		q.series.adds.Inc()
+		q.series.depth.Inc()
 	}
 	q.cancel(key)
 	if len(q.keys[key.Namespace]) == 0 {
 		q.namespaces = append(q.namespaces, key.Namespace)
 	}
-	q.queued[key], q.keys[key.Namespace] = true, append(q.keys[key.Namespace], key)
+	q.queued[key], q.keys[key.Namespace] = since, append(q.keys[key.Namespace], key)
 }
 
 // AddAt queues a key at a later time, unless it is queued or due before that.
 func (q *Queue) AddAt(key fsm.Key, at time.Duration) {
-	if due, ok := q.dueAt[key]; q.queued[key] || ok && due <= at {
+	if due, ok := q.dueAt[key]; q.isQueued(key) || ok && due <= at {
 		return
 	}
 	q.cancel(key)
@@ -68,12 +83,16 @@ func (q *Queue) cancel(key fsm.Key) {
 // Take removes and returns up to limit keys that are queued or due.
 func (q *Queue) Take(now time.Duration, limit int) (taken []fsm.Key) {
 	for d, ok := q.deadlines.Min(); ok && d.at <= now; d, ok = q.deadlines.Min() {
-		q.Add(d.key)
+		q.add(d.key, d.at)
 	}
 	for len(taken) < limit && len(q.namespaces) > 0 {
 		namespace := q.namespaces[0]
 		keys := q.keys[namespace]
 		q.namespaces, taken = q.namespaces[1:], append(taken, keys[0])
+		if q.series != nil {
+			q.series.depth.Dec()
+			q.series.wait.Observe(max(now-q.queued[keys[0]], 0).Seconds())
+		}
 		delete(q.queued, keys[0])
 		if len(keys) == 1 {
 			delete(q.keys, namespace)
