@@ -20,6 +20,7 @@ var errNoCredentials = errors.New("the request has no credentials")
 // decides.
 func (s *Server) authenticate(r *http.Request) (id Identity, until time.Time, refused error) {
 	if id, known := s.cfg.Authenticate(r); known {
+		s.metrics.requests.ObserveCertificate(r, s.now)
 		return id, time.Time{}, nil
 	}
 	if r.Header.Get("Authorization") == "" && isIssuerPath(strings.TrimSuffix(r.URL.Path, "/")) {

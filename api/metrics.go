@@ -9,6 +9,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/api/internal/requestmetrics"
+	"github.com/shepherd-project/shepherd/api/kubemetrics"
 )
 
 // metrics are what the server counts.
@@ -21,6 +22,7 @@ type metrics struct {
 	expired  prometheus.Counter
 	flows    fairqueue.Metrics
 	memory   *budget.Metrics
+	webhooks *kubemetrics.Client
 }
 
 func newMetrics(registry *prometheus.Registry) (*metrics, error) {
@@ -43,9 +45,10 @@ func newMetrics(registry *prometheus.Registry) (*metrics, error) {
 		requests: requestmetrics.New(),
 		flows:    fairqueue.NewMetrics(),
 		memory:   budget.NewMetrics(),
+		webhooks: kubemetrics.NewClient(),
 	}
 	for _, c := range slices.Concat(m.requests.Collectors(), m.flows.Collectors(),
-		[]prometheus.Collector{m.panics, m.events, m.wakeups, m.slow, m.expired, m.memory}) {
+		[]prometheus.Collector{m.panics, m.events, m.wakeups, m.slow, m.expired, m.memory, m.webhooks, kubemetrics.BuildInfo(Version)}) {
 		if err := registry.Register(c); err != nil {
 			return nil, fmt.Errorf("api: register metrics: %w", err)
 		}

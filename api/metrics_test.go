@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -86,4 +87,35 @@ func mustParseMethod(t *testing.T, method, path, rawQuery string) request.Info {
 		t.Fatalf("%s %s: %v", method, path, refused)
 	}
 	return info
+}
+
+func TestMetricsOfAPIServices(t *testing.T) {
+	t.Parallel()
+	f := newExtensionFixture(t)
+	const name = "v1.notes.example.com"
+	want := func(unavailable, outages int) {
+		t.Helper()
+		r := f.want(f.do("GET", "/metrics", "", ""), 200, fmt.Sprintf("aggregator_unavailable_apiservice{name=%q} %d\n", name, unavailable))
+		f.want(r, 200, fmt.Sprintf(`aggregator_unavailable_apiservice_total{name=%q,reason="FailedDiscoveryCheck"} %d`, name, outages))
+	}
+	f.want(f.register("notes.example.com", "v1"), 201, "")
+	f.awaitProbe("Passed")
+	want(0, 0)
+	f.setDown(name, true)
+	want(1, 1)
+	f.setDown(name, false)
+	want(0, 1)
+	f.want(f.do("DELETE", apiServicesPath+"/"+name, "", ""), 200, "")
+	if _, body := f.get("admin", "/metrics", ""); strings.Contains(string(body), name) {
+		t.Error("a deleted APIService still has series")
+	}
+}
+
+func TestMetricsOfWebhookCalls(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	server := f.webhook("validating", "yes", "configmaps", func(*hookRequest, *hookResponse) {})
+	f.want(f.newIn("configmaps", "a"), 201, "")
+	r := f.want(f.do("GET", "/metrics", "", ""), 200, fmt.Sprintf(`rest_client_requests_total{code="200",host=%q,method="POST"} `, server.Listener.Addr()))
+	f.want(r, 200, fmt.Sprintf("git_version=%q", Version.GitVersion))
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"runtime"
 	"sync"
@@ -118,9 +119,12 @@ func New(cfg Config) (*Server, error) {
 	s.Aggregator = aggregator.New(aggregator.Config{
 		Store: cfg.Store, Decoder: cfg.Decoder, Tunnel: s.tunnel, ReadIndex: cfg.Consensus.ReadIndex, Certificate: cfg.FrontProxy, Logger: cfg.Logger,
 	})
+	if err := cfg.Registry.Register(s.Aggregator); err != nil {
+		return nil, fmt.Errorf("api: register metrics: %w", err)
+	}
 	s.discovery.Remote = s.Aggregator.Versions
 	s.router = router{&s.cfg, s.readView, s.Aggregator}
-	s.decoder.CompleteWith(crd.NewCompiler(s.tunnel.DialContext, s.tunnel).Complete)
+	s.decoder.CompleteWith(crd.NewCompiler(s.tunnel.DialContext, s.tunnel, m.webhooks).Complete)
 	s.initReads()
 	s.initWrites()
 	return s, nil

@@ -27,6 +27,7 @@ import (
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	webhookutil "k8s.io/apiserver/pkg/util/webhook"
 
+	"github.com/shepherd-project/shepherd/api/kubemetrics"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -58,6 +59,8 @@ type Config struct {
 	FieldTypes func() (managedfields.TypeConverter, error)
 	// MaxWaiting is how many requests of clients may wait for webhooks and policies; see slots.
 	MaxWaiting int
+	// Metrics counts the calls to webhooks. It may be nil.
+	Metrics *kubemetrics.Client
 }
 
 // Chain admits requests. It is safe for concurrent use.

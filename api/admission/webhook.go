@@ -76,7 +76,7 @@ func (w *webhooks) start(cfg *Config) error {
 	client := func() (*rest.Config, error) {
 		return &rest.Config{
 			Dial: cfg.Dial, UserAgent: "kube-apiserver-admission", Proxy: func(*http.Request) (*url.URL, error) { return nil, nil },
-			WrapTransport: func(next http.RoundTripper) http.RoundTripper { return boundedTransport{next} },
+			WrapTransport: func(next http.RoundTripper) http.RoundTripper { return boundedTransport{cfg.Metrics.Wrap(next)} },
 		}, nil
 	}
 	w.plugin.SetAuthenticationInfoResolverWrapper(func(webhookutil.AuthenticationInfoResolver) webhookutil.AuthenticationInfoResolver {

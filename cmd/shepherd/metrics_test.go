@@ -35,12 +35,16 @@ func TestMetrics(t *testing.T) {
 		`apiserver_request_duration_seconds_count{group="",resource="configmaps",scope="resource",subresource="",verb="GET",version="v1"} 1`,
 		`apiserver_current_inflight_requests{request_kind="readOnly"} 1`,
 		`shepherd_api_flow_requests_in_flight{flow="people"} 1`,
+		`apiserver_client_certificate_expiration_seconds_bucket{le="604800"} 0`, "kubernetes_build_info{", "workqueue_adds_total{",
 		"shepherd_api_watch_events_total", "shepherd_api_slow_watchers_total", "shepherd_api_expired_watches_total", "shepherd_api_panics_total",
 		"shepherd_controller_reconcile_seconds_count", "shepherd_controller_reconciles_total", "shepherd_controller_first_reconcile_seconds",
 	} {
 		if !strings.Contains(text, "\n"+want) {
 			t.Errorf("/metrics lacks %s", want)
 		}
+	}
+	if strings.Contains(text, "\napiserver_client_certificate_expiration_seconds_count 0") {
+		t.Error("the certificate of these requests was not counted")
 	}
 	problems, err := promlint.New(strings.NewReader(text)).Lint()
 	if err != nil {

@@ -83,6 +83,7 @@ var allowed = map[string][]string{
 	"api/audit":                          {},
 	"api/input":                          {"api/backoff"},
 	"api/atomicfile":                     {},
+	"api/kubemetrics":                    {},
 	"api/backoff":                        {},
 	"api/token":                          {"fsm", "api/resource"},
 	"api/rbac":                           {"fsm", "api/resource"},
@@ -107,7 +108,7 @@ var allowed = map[string][]string{
 }
 
 // common are the packages that every package may import.
-var common = []string{"api/input", "api/atomicfile", "api/backoff"}
+var common = []string{"api/input", "api/atomicfile", "api/backoff", "api/kubemetrics"}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {

@@ -50,6 +50,7 @@ type Backend struct {
 	mu       sync.Mutex
 	state    state
 	cleanups map[types.UID]*cleanup // by namespace
+	outages  map[string]int         // by reason
 }
 
 // state is what is known about an extension. What it points to is read-only.
@@ -68,7 +69,7 @@ func (s *state) available() bool { return s.condition.Status == apiregistrationv
 func newBackend(a *Aggregator, service *apiregistrationv1.APIService) *Backend {
 	b := &Backend{
 		aggregator: a, name: service.Name, gv: schema.GroupVersion{Group: service.Spec.Group, Version: service.Spec.Version},
-		changed: make(chan struct{}, 1), dirty: make(chan struct{}, 1), cleanups: map[types.UID]*cleanup{},
+		changed: make(chan struct{}, 1), dirty: make(chan struct{}, 1), cleanups: map[types.UID]*cleanup{}, outages: map[string]int{},
 	}
 	b.state = state{service: service, transport: b.newTransport(&service.Spec)}
 	return b

@@ -85,13 +85,13 @@ func (b *Backend) probe(ctx context.Context, service *apiregistrationv1.APIServi
 	name := "Service " + ref.Namespace + "/" + ref.Name
 	switch {
 	case apierrors.IsNotFound(err):
-		return failed("ServiceNotFound", name+" does not exist")
+		return failed(reasonNoService, name+" does not exist")
 	case errors.Is(err, tunnel.ErrNoPort):
-		return failed("ServicePortError", name+" has no TCP port "+servicePort(ref))
+		return failed(reasonNoPort, name+" has no TCP port "+servicePort(ref))
 	case apierrors.IsServiceUnavailable(err):
-		return failed("MissingEndpoints", name+" has no ready endpoints")
+		return failed(reasonNoEndpoints, name+" has no ready endpoints")
 	case err != nil:
-		return failed("ServiceAccessError", name+": "+err.Error())
+		return failed(reasonNoAccess, name+": "+err.Error())
 	}
 	for range min(endpoints, probeAttempts) {
 		var result state
@@ -100,7 +100,7 @@ func (b *Backend) probe(ctx context.Context, service *apiregistrationv1.APIServi
 		}
 		b.reconnect()
 	}
-	return failed("FailedDiscoveryCheck", fmt.Sprintf("GET %s from %s: %.500s", b.root(), name, err))
+	return failed(reasonNoDiscovery, fmt.Sprintf("GET %s from %s: %.500s", b.root(), name, err))
 }
 
 func (b *Backend) discover(ctx context.Context) (result state, err error) {
@@ -148,6 +148,9 @@ func (b *Backend) record(probed *apiregistrationv1.APIService, result state) {
 	}
 	if c := result.condition; c.Reason != s.condition.Reason {
 		b.aggregator.cfg.Logger.Info("APIService availability changed", "name", b.name, "available", c.Status, "message", c.Message)
+	}
+	if s.available() && !result.available() {
+		b.outages[result.condition.Reason]++
 	}
 	if s.probed, s.condition = true, result.condition; s.available() {
 		s.resources, s.openAPIURL = result.resources, result.openAPIURL

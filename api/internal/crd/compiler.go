@@ -22,6 +22,7 @@ import (
 	"k8s.io/kube-openapi/pkg/validation/spec"
 
 	"github.com/shepherd-project/shepherd/api/internal/memo"
+	"github.com/shepherd-project/shepherd/api/kubemetrics"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -35,6 +36,7 @@ const (
 type Compiler struct {
 	dial      func(ctx context.Context, network, address string) (net.Conn, error)
 	services  webhook.ServiceResolver
+	metrics   *kubemetrics.Client
 	compiled  *memo.Cache[part, any]
 	converted *memo.Cache[conversionKey, []byte]
 }
@@ -46,9 +48,10 @@ type part struct {
 	version, what string
 }
 
-// NewCompiler returns a Compiler that reaches conversion webhooks through dial.
-func NewCompiler(dial func(ctx context.Context, network, address string) (net.Conn, error), services webhook.ServiceResolver) *Compiler {
-	return &Compiler{dial: dial, services: services, compiled: memo.New[part, any](compiledBytes), converted: memo.New[conversionKey, []byte](convertedBytes)}
+// NewCompiler returns a Compiler that reaches conversion webhooks through dial. metrics counts the
+// calls, and may be nil.
+func NewCompiler(dial func(ctx context.Context, network, address string) (net.Conn, error), services webhook.ServiceResolver, metrics *kubemetrics.Client) *Compiler {
+	return &Compiler{dial: dial, services: services, metrics: metrics, compiled: memo.New[part, any](compiledBytes), converted: memo.New[conversionKey, []byte](convertedBytes)}
 }
 
 // version is the resource.Codec of one version of a CRD.

@@ -50,7 +50,7 @@ func (v *version) converter() (*converter, error) {
 func (c *Compiler) clientConfig() *rest.Config {
 	return &rest.Config{
 		Dial: c.dial, Timeout: webhookTimeout,
-		WrapTransport: func(next http.RoundTripper) http.RoundTripper { return guardedTransport{next} },
+		WrapTransport: func(next http.RoundTripper) http.RoundTripper { return guardedTransport{c.metrics.Wrap(next)} },
 		Proxy: func(r *http.Request) (*url.URL, error) {
 			if strings.HasSuffix(r.URL.Hostname(), ".svc") {
 				return nil, nil

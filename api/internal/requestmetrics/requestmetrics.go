@@ -25,6 +25,9 @@ type Metrics struct {
 	writing     prometheus.Gauge
 	legacy      legacyMetrics
 
+	terminations *prometheus.CounterVec
+	certificates prometheus.Histogram
+
 	mu    sync.RWMutex
 	cache map[seriesKey]series // Prometheus' own lookup by labels is much slower
 }
@@ -47,7 +50,11 @@ var requestBuckets = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1
 // New returns metrics that are not registered yet.
 func New() *Metrics {
 	m := &Metrics{
-		cache: map[seriesKey]series{}, legacy: newLegacyMetrics(),
+		cache: map[seriesKey]series{}, legacy: newLegacyMetrics(), certificates: newCertificateExpiry(),
+		terminations: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "apiserver_request_terminations_total", Help: "Requests that the server rejected at a limit (429) or ended at their timeout (504).",
+			ConstLabels: prometheus.Labels{"component": "apiserver"},
+		}, append(slices.Clone(requestLabelNames), "code")),
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "apiserver_request_total", Help: "Completed requests, by verb, resource and status code.",
 		}, append(slices.Clone(requestLabelNames), "code")),
@@ -68,7 +75,7 @@ func New() *Metrics {
 
 // Collectors returns the metrics to register.
 func (m *Metrics) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.total, m.duration, m.longRunning, m.inFlight, sliDuration{m.duration},
+	return []prometheus.Collector{m.total, m.duration, m.longRunning, m.inFlight, sliDuration{m.duration}, m.terminations, m.certificates,
 		m.legacy.total, m.legacy.duration, m.legacy.inFlight, m.legacy.watches}
 }
 
@@ -128,6 +135,16 @@ func (m *Metrics) Observe(info *request.Info, status int, took time.Duration) {
 		a.duration.Observe(took.Seconds())
 		a.legacyDuration.Observe(took.Seconds())
 	}
+	if isTermination(info, status) {
+		labels := labelsOf(info)
+		m.terminations.WithLabelValues(labels.values(strconv.Itoa(status))...).Inc()
+	}
+}
+
+// isTermination reports whether a status means that the server has protected itself. It does not
+// if it may come from a pod, an extension or a disruption budget.
+func isTermination(i *request.Info, status int) bool {
+	return (status == http.StatusGatewayTimeout || status == http.StatusTooManyRequests && i.Subresource != "eviction") && !i.Extension && !i.IsProxy()
 }
 
 func (m *Metrics) seriesOf(key seriesKey, longRunning bool) series {

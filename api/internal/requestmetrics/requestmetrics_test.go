@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/shepherd-project/shepherd/api/internal/request"
 )
 
@@ -30,5 +32,25 @@ func TestMetricsOfNonsense(t *testing.T) {
 	}
 	if n := len(m.cache); n > 90 {
 		t.Errorf("%d series", n)
+	}
+}
+
+func TestTerminationsAreTheServersOwn(t *testing.T) {
+	for _, c := range []struct {
+		method, path string
+		status, want int
+	}{
+		{"GET", "pods", 429, 1}, {"GET", "pods", 504, 1}, {"GET", "pods", 500, 0},
+		{"POST", "pods/a/eviction", 429, 0}, {"POST", "pods/a/eviction", 504, 1}, {"GET", "pods/a/proxy/", 504, 0},
+	} {
+		info, refused := request.ParsePath(c.method, "/api/v1/namespaces/default/"+c.path, nil)
+		if refused != nil {
+			t.Fatal(refused)
+		}
+		m, series := New(), make(chan prometheus.Metric, 1)
+		m.Observe(&info, c.status, 0)
+		if m.terminations.Collect(series); len(series) != c.want {
+			t.Errorf("%+v is counted wrongly", c)
+		}
 	}
 }
