@@ -24,6 +24,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/kubemetrics"
 )
 
 // ErrNoServer is returned when no server could be reached at all.
@@ -55,6 +56,8 @@ type Config struct {
 	Unauthorized func()
 	// OnServerIP, if set, is called when Pool.ServerIPs has changed. It must not block.
 	OnServerIP func()
+	// Metrics counts the requests to each server. It may be nil.
+	Metrics *kubemetrics.Client
 	// Logger may be nil.
 	Logger hclog.Logger
 }

@@ -188,7 +188,7 @@ func (t *Transport) attempt(req *http.Request, addr string, body func() (io.Read
 		}
 		timer = time.AfterFunc(patience, func() { cancel(fmt.Errorf("no response in %v", patience)) })
 	}
-	resp, err := t.http.RoundTrip(out)
+	resp, err := t.pool.cfg.Metrics.Wrap(t.http).RoundTrip(out)
 	if timer != nil && !timer.Stop() && err == nil {
 		// Too late by a hair: the context is gone, and the body with it.
 		resp.Body.Close()

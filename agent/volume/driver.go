@@ -40,7 +40,11 @@ func isBlock(v *corev1.PersistentVolume) bool {
 // down, and is removed with the pod.
 func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume, path string, info Info) error {
 	done, err := isMountPoint(path)
-	if _, isCSI := m.csiUse(pod, v.Name); done && isCSI && !info.Running {
+	_, isCSI := m.csiUse(pod, v.Name)
+	if isCSI {
+		m.metrics.resolved(pod, v, pluginCSI)
+	}
+	if done && isCSI && !info.Running {
 		// It may have been detached since: a new sandbox gets a verified mount.
 		done, err = false, m.unbind(string(pod.UID), v.Name)
 	}
@@ -54,6 +58,7 @@ func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 			return err
 		}
 		source = r.persistent.Spec.PersistentVolumeSource
+		m.metrics.resolved(pod, v, pluginOf(v, source))
 	}
 	if err := checkMode(r); err != nil {
 		return err

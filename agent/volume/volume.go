@@ -85,6 +85,7 @@ type Config struct {
 // use for different pods.
 type Manager struct {
 	cfg     Config
+	metrics *metrics
 	local   sync.Mutex // held while a volume in LocalDir is made
 	waiting sync.Map   // paths of mounts that the kernel waits for
 	held    sync.Map   // UIDs of pods, see exclusively
@@ -102,7 +103,7 @@ func New(cfg Config) (*Manager, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	return &Manager{cfg: cfg}, nil
+	return &Manager{cfg: cfg, metrics: newMetrics()}, nil
 }
 
 // Info is what a downward API volume may need besides the pod.
@@ -159,7 +160,9 @@ func (m *Manager) Setup(ctx context.Context, pod *corev1.Pod, info Info) error {
 	var ready []*corev1.Volume
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
-		if err := m.setup(ctx, pod, v, info); err != nil {
+		start := time.Now()
+		err := m.setup(ctx, pod, v, info)
+		if m.metrics.setUp(pod, v, start, err); err != nil {
 			errs = append(errs, fmt.Errorf("volume %q: %w", v.Name, err))
 		} else {
 			ready = append(ready, v)
@@ -318,6 +321,13 @@ func (m *Manager) MemoryUsage(pod *corev1.Pod) (bytes int64) {
 // Remove takes away all volumes of a pod, whatever its containers have put into
 // them. Host paths and persistent volumes are left alone. Nothing there is no error.
 func (m *Manager) Remove(ctx context.Context, uid string) error {
+	start := time.Now()
+	err := m.remove(ctx, uid)
+	m.metrics.removed(uid, start, err)
+	return err
+}
+
+func (m *Manager) remove(ctx context.Context, uid string) error {
 	if err := checkName(uid); err != nil {
 		return err
 	}

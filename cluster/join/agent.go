@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -34,6 +35,8 @@ type AgentHome struct {
 	record agentRecord
 	CA     *pki.CA // nil until joined; without its key
 	Source *pki.Source
+
+	renewalFailures atomic.Uint64
 }
 
 // OpenAgentHome makes the directory if needed, locks it and reads what it holds.

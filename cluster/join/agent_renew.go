@@ -96,10 +96,17 @@ func (l localTime) Servers() []string                { return l() }
 func (localTime) ClusterTime() time.Time             { return time.Now() }
 func (localTime) ClusterTimeJumped() <-chan struct{} { return nil }
 
+// RenewalFailures is how many renewals have failed since the home was opened. It is safe for
+// concurrent use.
+func (h *AgentHome) RenewalFailures() uint64 { return h.renewalFailures.Load() }
+
 func (h *AgentHome) renew(ctx context.Context, j *Client, verifier *pki.Verifier) error {
 	attempt, cancel := context.WithTimeout(ctx, renewAttempt)
 	defer cancel()
 	err := j.Renew(attempt, verifier, h.Source)
+	if err != nil && ctx.Err() == nil {
+		h.renewalFailures.Add(1)
+	}
 	switch {
 	case j.Logger == nil || ctx.Err() != nil:
 	case err != nil:

@@ -111,6 +111,20 @@ func TestRenewalNeedsANode(t *testing.T) {
 	}
 }
 
+func TestFailedRenewalsAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := pkitest.New(t)
+		h := &AgentHome{Source: a.Source(pki.RoleAgent, "w1", 100*day, time.Now().Add(-60*day))}
+		ctx, cancel := context.WithTimeout(t.Context(), maxRenewPause+renewAttempt*3/2) // it ends in the second attempt
+		defer cancel()
+		j := Client{DialContext: func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }}
+		err := h.KeepValid(ctx, j, a.Verifier(), localTime(func() []string { return []string{"down:1"} }))
+		if n := h.RenewalFailures(); err != nil || n != 1 {
+			t.Errorf("%d failures, want 1: %v", n, err)
+		}
+	})
+}
+
 // TestInvalidCertificateWaitsForNoSilentServer: the leases of fenced pods are running out.
 func TestInvalidCertificateWaitsForNoSilentServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -105,8 +105,8 @@ func (d *diskMonitor) check(ctx context.Context) {
 		if shortfall == (tree.Usage{}) && !limitsDisk(pod) {
 			continue
 		}
-		if excess := d.measure(ctx, pod).excess(pod); excess != "" {
-			d.cfg.Pods.Evict(pod, excess)
+		if cause, excess := d.measure(ctx, pod).excess(pod); excess != "" {
+			d.evict(cause, pod, excess)
 			delete(pods, uid)
 			evictedOne = true
 		}
@@ -186,7 +186,11 @@ func (d *diskMonitor) evictLargest(ctx context.Context, pods map[string]*corev1.
 	}
 	u := d.usage[most].all
 	d.cooldownUntil, d.lastShares = time.Now().Add(GracePeriod+time.Minute), parts
-	d.evictForPressure(corev1.NodeDiskPressure, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod uses the most ephemeral storage: %s in %d files", bytesText(u.Bytes), u.Files))
+	cause := signalDisk
+	if shortfall.Bytes == 0 {
+		cause = signalInodes
+	}
+	d.evictForPressure(corev1.NodeDiskPressure, cause, pods[most], fmt.Sprintf("the node's disk is nearly full, and this pod uses the most ephemeral storage: %s in %d files", bytesText(u.Bytes), u.Files))
 }
 
 // largest returns the one of uids with the largest part. It returns "" if even that pod uses little
@@ -225,7 +229,7 @@ func (d *diskMonitor) evictOversizeClaims(ctx context.Context, pods map[string]*
 		for i := range pod.Spec.Volumes {
 			claim := volume.ClaimName(pod, &pod.Spec.Volumes[i])
 			if bytes := over[types.NamespacedName{Namespace: pod.Namespace, Name: claim}]; bytes > 0 && !averted() {
-				d.cfg.Pods.Evict(pod, fmt.Sprintf("the node's disk is nearly full, and claim %s uses %s more than its size", claim, bytesText(bytes)))
+				d.evict(signalDisk, pod, fmt.Sprintf("the node's disk is nearly full, and claim %s uses %s more than its size", claim, bytesText(bytes)))
 				break
 			}
 		}
@@ -274,9 +278,9 @@ func (d *diskMonitor) measure(ctx context.Context, pod *corev1.Pod) *podDisk {
 }
 
 // excess says which limit of the pod is exceeded, "" for none.
-func (u *podDisk) excess(pod *corev1.Pod) string {
+func (u *podDisk) excess(pod *corev1.Pod) (cause signal, message string) {
 	if u.tooDeep {
-		return "cannot measure the pod's disk usage: " + tree.ErrTooDeep.Error()
+		return signalPodLimit, "cannot measure the pod's disk usage: " + tree.ErrTooDeep.Error()
 	}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
@@ -284,7 +288,7 @@ func (u *podDisk) excess(pod *corev1.Pod) string {
 			continue
 		}
 		if used := u.volumes[v.Name].Bytes; used > v.EmptyDir.SizeLimit.Value() {
-			return fmt.Sprintf("volume %s uses %s, its sizeLimit is %s", v.Name, bytesText(used), v.EmptyDir.SizeLimit)
+			return signalEmptyDirLimit, fmt.Sprintf("volume %s uses %s, its sizeLimit is %s", v.Name, bytesText(used), v.EmptyDir.SizeLimit)
 		}
 	}
 	var total resource.Quantity
@@ -296,13 +300,13 @@ func (u *podDisk) excess(pod *corev1.Pod) string {
 		}
 		total.Add(limit)
 		if used := u.containers[c.Name].Bytes; used > limit.Value() {
-			return fmt.Sprintf("container %s uses %s of disk, its ephemeral-storage limit is %s", c.Name, bytesText(used), &limit)
+			return signalContainerLimit, fmt.Sprintf("container %s uses %s of disk, its ephemeral-storage limit is %s", c.Name, bytesText(used), &limit)
 		}
 	}
 	if !total.IsZero() && u.all.Bytes > total.Value() {
-		return fmt.Sprintf("the pod uses %s of disk, the total ephemeral-storage limit of its containers is %s", bytesText(u.all.Bytes), &total)
+		return signalPodLimit, fmt.Sprintf("the pod uses %s of disk, the total ephemeral-storage limit of its containers is %s", bytesText(u.all.Bytes), &total)
 	}
-	return ""
+	return "", ""
 }
 
 func limitsDisk(pod *corev1.Pod) bool {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -73,12 +74,15 @@ type Config struct {
 
 // Manager runs a monitor for each resource.
 type Manager struct {
-	cfg    Config
-	logger hclog.Logger
+	cfg       Config
+	logger    hclog.Logger
+	evictions *prometheus.CounterVec
 }
 
 // New returns a Manager.
-func New(cfg Config) *Manager { return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods")} }
+func New(cfg Config) *Manager {
+	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter()}
+}
 
 // Run monitors the node until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
@@ -90,8 +94,8 @@ func (m *Manager) Run(ctx context.Context) {
 }
 
 // evictForPressure evicts a pod, and sets the Node's condition for the scarce resource.
-func (m *Manager) evictForPressure(kind corev1.NodeConditionType, pod *corev1.Pod, message string) {
+func (m *Manager) evictForPressure(kind corev1.NodeConditionType, cause signal, pod *corev1.Pod, message string) {
 	m.cfg.Pressure.RecordEviction(kind)
 	loop.Kick(m.cfg.NodeStatus)
-	m.cfg.Pods.Evict(pod, message)
+	m.evict(cause, pod, message)
 }

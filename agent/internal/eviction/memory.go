@@ -58,7 +58,7 @@ func (w *memoryMonitor) check(ctx context.Context) {
 	}
 	if worst != nil {
 		w.cooldownUntil = now.Add(GracePeriod + 10*time.Second)
-		w.evictForPressure(corev1.NodeMemoryPressure, worst, fmt.Sprintf("the node's memory is nearly full, and this pod exceeds its memory request the most: by %s", bytesText(most)))
+		w.evictForPressure(corev1.NodeMemoryPressure, signalMemory, worst, fmt.Sprintf("the node's memory is nearly full, and this pod exceeds its memory request the most: by %s", bytesText(most)))
 	}
 }
 

@@ -39,6 +39,6 @@ func (w pidMonitor) check(context.Context) {
 		}
 	}
 	if worst != nil && limit-rest < limit/pidReserve {
-		w.evictForPressure(corev1.NodePIDPressure, worst, fmt.Sprintf("the node is nearly out of PIDs, and this pod has the most processes and threads: %d", most))
+		w.evictForPressure(corev1.NodePIDPressure, signalPIDs, worst, fmt.Sprintf("the node is nearly out of PIDs, and this pod has the most processes and threads: %d", most))
 	}
 }
