@@ -115,11 +115,19 @@ func (r *Runtime) StartContainer(ctx context.Context, podUID string, c Container
 	if err := p.checkConfinement(&c, l.generation); err != nil {
 		return err
 	}
+	if err := checkNodes(&c, l.generation); err != nil {
+		return err
+	}
 	if err := p.unused(&c); err != nil {
 		return err
 	}
 	if err = p.prepareAttempt(ctx, &c, spec); err == nil {
 		err = p.prepareStorage(&c, spec, l.generation)
+	}
+	if err == nil {
+		var release func()
+		release, err = p.prepareHooks(&c, spec)
+		defer release()
 	}
 	if err == nil {
 		err = r.createLog(spec.LogPath)
@@ -181,7 +189,7 @@ func (p *pod) containerSpec(c *ContainerConfig) (*shim.ContainerSpec, error) {
 		Name: c.Name, Attempt: c.Attempt, Process: process, Stdin: c.Stdin, StdinOnce: c.StdinOnce,
 		Layers: c.RootLayers, Upper: filepath.Join(layer, "upper"), Work: filepath.Join(layer, "work"), Rootfs: filepath.Join(layer, "rootfs"),
 		Mounts: p.mounts(c), ImageVolumes: c.ImageVolumes, ReadOnlyRoot: c.ReadOnlyRoot, Privileged: c.Privileged, StopSignal: stop,
-		Cgroup: p.attemptGroup(c.Name, c.Attempt), HostCgroupNS: p.usesHostCgroupNS(c),
+		Cgroup: p.attemptGroup(c.Name, c.Attempt), HostCgroupNS: p.usesHostCgroupNS(c), Nodes: c.Nodes,
 		StateDir: r.attemptDir(uid, c.Name, c.Attempt),
 		LogPath:  filepath.Join(r.logDir(&p.record.Config), c.Name, logName(c.Attempt)), LogMaxBytes: r.cfg.LogMaxBytes,
 		LogMaxFiles: r.cfg.LogMaxFiles, StartTimeout: r.cfg.StartTimeout,

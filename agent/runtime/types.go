@@ -128,6 +128,9 @@ type ContainerConfig struct {
 	Labels                   map[string]string
 
 	HugePages map[int64]int64 `json:",omitempty"` // as in PodConfig
+
+	Nodes []DeviceNode `json:",omitempty"`
+	Hooks *Hooks       `json:",omitempty"`
 }
 
 // PodStatus is a copy of what is known about a pod.

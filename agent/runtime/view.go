@@ -24,12 +24,15 @@ func (p *pod) usesHostCgroupNS(c *ContainerConfig) bool {
 // completeCgroup limits the devices of the container's new cgroup, and adds the controllers that
 // only its programs read. Without a device cgroup, the container gets nodev mounts instead.
 func (p *pod) completeCgroup(c *ContainerConfig, s *shim.ContainerSpec, allowed []cgroup.BlockDevice) error {
-	err := s.Cgroup.LimitDevices(c.Privileged, allowed)
+	err := s.Cgroup.GrantDevices(c.Privileged, allowed, nodeGrants(c.Nodes))
 	if err != nil && slices.ContainsFunc(c.Devices, func(d Device) bool { return d.ReadOnly }) {
 		return fmt.Errorf("set up the device cgroup: %w", err)
 	}
 	if err == nil {
 		err = p.r.mknodErr
+	}
+	if err != nil && len(c.Nodes) > 0 {
+		return fmt.Errorf("device %s needs a device cgroup and permission to create device nodes: %w", c.Nodes[0].Path, err)
 	}
 	s.OwnDevices = err == nil
 	p.r.warnOnce("containers get nodev mounts and a read-only /dev/null, and cannot use /dev/net/tun", err)

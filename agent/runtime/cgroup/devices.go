@@ -18,6 +18,34 @@ type BlockDevice struct {
 	ReadOnly bool
 }
 
+// Grant is a device of any type that a group may open.
+type Grant struct {
+	Block       bool   // otherwise a character device
+	Number      uint64 // as st_rdev
+	Read, Write bool
+}
+
+// addTo merges the grant into an allowlist. The eBPF filter needs one rule that covers a whole access.
+func (g Grant) addTo(rules []deviceRule) []deviceRule {
+	rule := deviceRule{char, int32(unix.Major(g.Number)), int32(unix.Minor(g.Number)), mayMknod}
+	if g.Block {
+		rule.kind = block
+	}
+	if g.Read {
+		rule.access |= mayRead
+	}
+	if g.Write {
+		rule.access |= mayWrite
+	}
+	for i, r := range rules {
+		if r.kind == rule.kind && r.major == rule.major && r.minor == rule.minor {
+			rules[i].access |= rule.access
+			return rules
+		}
+	}
+	return append(rules, rule)
+}
+
 // deviceRule is an exception from a group's default.
 type deviceRule struct {
 	kind         int32 // BPF_DEVCG_DEV_*
@@ -47,6 +75,11 @@ func standardRules() []deviceRule {
 // LimitDevices lets a new group open only the standard devices of a container and the given ones.
 // A privileged group may open all devices, but not write to those that are given as read-only.
 func (g Group) LimitDevices(privileged bool, devices []BlockDevice) error {
+	return g.GrantDevices(privileged, devices, nil)
+}
+
+// GrantDevices is LimitDevices with further devices, which a privileged group may open anyway.
+func (g Group) GrantDevices(privileged bool, devices []BlockDevice, grants []Grant) error {
 	var rules []deviceRule
 	if !privileged {
 		rules = standardRules()
@@ -62,6 +95,11 @@ func (g Group) LimitDevices(privileged bool, devices []BlockDevice) error {
 			rule.access = mayRead
 		}
 		rules = append(rules, rule)
+	}
+	if !privileged {
+		for _, grant := range grants {
+			rules = grant.addTo(rules)
+		}
 	}
 	switch {
 	case len(rules) == 0:
@@ -101,9 +139,10 @@ func writeDeviceRules(dir string, deny bool, rules []deviceRule) error {
 		return strconv.Itoa(int(n))
 	}
 	kinds := map[int32]string{block: "b", char: "c"}
-	accesses := map[int32]string{mayMknod: "m", mayRead: "r", mayWrite: "w", mayRead | mayWrite: "rw", mayRead | mayWrite | mayMknod: "rwm"}
+	letters := map[int32]string{mayRead: "r", mayWrite: "w", mayMknod: "m"}
 	for _, r := range rules {
-		if err := write(file, fmt.Sprintf("%s %s:%s %s", kinds[r.kind], number(r.major), number(r.minor), accesses[r.access])); err != nil {
+		access := letters[r.access&mayRead] + letters[r.access&mayWrite] + letters[r.access&mayMknod]
+		if err := write(file, fmt.Sprintf("%s %s:%s %s", kinds[r.kind], number(r.major), number(r.minor), access)); err != nil {
 			return err
 		}
 	}

@@ -78,9 +78,14 @@ func (c *children) start(s stage) (*child, error) {
 	if s.cgroup >= 0 {
 		attr.Sys.UseCgroupFD, attr.Sys.CgroupFD = true, s.cgroup
 	}
+	return c.fork("/proc/self/exe", []string{s.name}, attr)
+}
+
+// fork runs a program in the namespaces of this thread.
+func (c *children) fork(path string, args []string, attr *syscall.ProcAttr) (*child, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	pid, err := syscall.ForkExec("/proc/self/exe", []string{s.name}, attr)
+	pid, err := syscall.ForkExec(path, args, attr)
 	if err != nil {
 		return nil, os.NewSyscallError("fork", err)
 	}

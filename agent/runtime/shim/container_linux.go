@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,6 +23,7 @@ type container struct {
 	spec  *ContainerSpec
 	child *child // its first process
 	entry *entry
+	hooks *hookRunner
 	log   *logFile
 	done  chan struct{} // closed when status is final
 
@@ -68,6 +70,9 @@ func (c *container) launch() (err error) {
 	if err := WriteRecord(filepath.Join(c.spec.StateDir, StateName), c.snapshot()); err != nil {
 		return err
 	}
+	if c.hooks, err = newHookRunner(c.spec, c.pod.children); err != nil {
+		return err
+	}
 	if c.entry, err = c.way(); err != nil {
 		return err
 	}
@@ -76,6 +81,9 @@ func (c *container) launch() (err error) {
 		return err
 	}
 	c.child = c.entry.guest
+	if err := c.hooks.afterStart(c.child.pid); err != nil {
+		return err
+	}
 	stopped := false
 	c.pod.update(c, func(s *Status) {
 		if stopped = c.stopped; !stopped {
@@ -93,7 +101,7 @@ func (c *container) launch() (err error) {
 func (c *container) way() (*entry, error) {
 	e := &entry{
 		children: c.pod.children, stage: stageInit, flags: unix.CLONE_NEWNS, target: -1,
-		group: c.spec.Cgroup, timeout: c.spec.StartTimeout,
+		group: c.spec.Cgroup, timeout: c.spec.StartTimeout, hooks: c.hooks,
 		terminal: func(fd int) { c.terminal = c.copyStream("stdout", fd) },
 	}
 	switch c.spec.PIDMode {
@@ -179,9 +187,20 @@ func (c *container) abort() {
 	if c.entry != nil {
 		c.entry.abort()
 	}
+	c.finishHooks()
 	c.drain()
 	if err := os.Remove(filepath.Join(c.spec.StateDir, StateName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		fmt.Fprintf(os.Stderr, "container %s: %v\n", c.spec.Name, err)
+	}
+}
+
+// finishHooks runs the poststop hooks. Nobody waits for their errors, so those go to the container's log.
+func (c *container) finishHooks() {
+	if c.hooks == nil {
+		return
+	}
+	if err := c.hooks.finish(); err != nil {
+		copyLines(c.log, "stderr", strings.NewReader("shepherd: "+err.Error()+"\n"))
 	}
 }
 
@@ -232,6 +251,7 @@ func (c *container) watch() {
 	if c.spec.PIDMode != PIDPrivate {
 		c.kill()
 	}
+	c.finishHooks()
 	c.drain()
 	final := c.snapshot()
 	final.State, final.PID, final.FinishedAt, final.OOMKills, final.LogDropped = Exited, 0, finished, oom, c.dropped

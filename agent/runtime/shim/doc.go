@@ -50,6 +50,7 @@
 //	shim                     what prepares                      process in the container
 //	Init{Spec} ------------>
 //	                         mounts or enters the root,
+//	           <-----------> Hooks (the shim runs those that precede the pivot, if any)
 //	                         finds user and program,
 //	                         writes a script of system calls
 //	           <------------ Terminal (a PTY's descriptor; with TTY only)

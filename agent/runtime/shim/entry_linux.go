@@ -23,6 +23,7 @@ type entry struct {
 	group    cgroup.Group
 	timeout  time.Duration
 	terminal func(fd int) // takes the other side of a terminal
+	hooks    *hookRunner  // nil for an exec
 
 	setupProcess *child // the stage
 	guest        *child // the process in the container, once it has executed
@@ -38,7 +39,8 @@ func (e *entry) enter(spec any) error {
 	}
 	defer conn.Close()
 	defer e.children.expect()()
-	if err := conn.f.SetDeadline(time.Now().Add(e.timeout)); err != nil {
+	deadline := time.Now().Add(e.timeout)
+	if err := conn.f.SetDeadline(deadline); err != nil {
 		return errors.Join(fmt.Errorf("set deadline: %w", err), unix.Close(theirs))
 	}
 	if e.build != nil {
@@ -51,7 +53,7 @@ func (e *entry) enter(spec any) error {
 	if err != nil {
 		return err
 	}
-	return e.await(conn)
+	return e.await(conn, deadline)
 }
 
 // startThread prepares the way on a thread with a file system, a mount namespace and
@@ -118,7 +120,7 @@ func (e *entry) start(conn int) error {
 	return nil
 }
 
-func (e *entry) await(conn *sock) error {
+func (e *entry) await(conn *sock, deadline time.Time) error {
 	for {
 		f, err := ReadFrame(conn)
 		if err != nil {
@@ -129,6 +131,17 @@ func (e *entry) await(conn *sock) error {
 			e.terminal(conn.takeFD())
 		case f.Type == typeListener:
 			go socketBroker(conn.takeFD()).serve()
+		case f.Type == typeHooks && e.hooks != nil:
+			var thread int
+			if err := f.Decode(&thread); err != nil {
+				return err
+			}
+			if err := e.hooks.beforeStart(thread, deadline); err != nil {
+				return err
+			}
+			if err := WriteFrame(conn, Frame{Type: typeHooks}); err != nil {
+				return e.died(err)
+			}
 		case f.Type == TypeBorn && len(f.Payload) >= 4:
 			e.user = decodeUser(f.Payload[4:])
 			e.guest = e.children.adopt(int(binary.BigEndian.Uint32(f.Payload)))

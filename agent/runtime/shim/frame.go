@@ -14,7 +14,7 @@ const Version = 1
 
 // Generation counts what agents need of a shim. Shims that lack some of it
 // keep what they run; an agent starts another beside them for all that is new.
-const Generation = 6
+const Generation = 7
 
 // EntryGeneration is the first one that has the present way into a container: the
 // others after it are as good for running a command in one.
@@ -48,6 +48,7 @@ const (
 	TypeFailed   Type = 36
 	TypeBorn     Type = 37
 	typeListener Type = 38
+	typeHooks    Type = 39
 )
 
 const (

@@ -96,6 +96,9 @@ type ContainerSpec struct {
 	OwnDevices   bool `json:"ownDevices,omitempty"`
 	HostCgroupNS bool `json:"hostCgroupNS,omitempty"` // it gets no cgroup namespace
 
+	Nodes []DeviceNode `json:"nodes,omitempty"` // they need OwnDevices
+	Hooks *Hooks       `json:"hooks,omitempty"` // StateDir is their bundle
+
 	StateDir     string        `json:"stateDir"`
 	LogPath      string        `json:"logPath"`
 	LogMaxBytes  int64         `json:"logMaxBytes"`

@@ -25,7 +25,8 @@ type source struct {
 //
 // Order: take what comes from the host as detached trees; mount the overlay;
 // pivot; only then mount inside. After the pivot no path leads to the host.
-func enterRoot(s *ContainerSpec, machine machineProc, inside *script) (rootDir, error) {
+// Hooks change that order: see hookroot_linux.go.
+func enterRoot(conn line, s *ContainerSpec, machine machineProc, inside *script) (rootDir, error) {
 	peers, err := openPeers(s)
 	if err != nil {
 		return -1, err
@@ -63,7 +64,13 @@ func enterRoot(s *ContainerSpec, machine machineProc, inside *script) (rootDir, 
 	if err := mountOverlay(s); err != nil {
 		return -1, step("mount root", err)
 	}
-	if err := pivot(s.Rootfs); err != nil {
+	host := -1
+	if s.Hooks.precedeStart() {
+		host, err = chrootForHooks(s.Rootfs)
+	} else {
+		err = pivot(s.Rootfs)
+	}
+	if err != nil {
 		return -1, step("pivot root", err)
 	}
 	fd, err := unix.Open("/", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -83,9 +90,17 @@ func enterRoot(s *ContainerSpec, machine machineProc, inside *script) (rootDir, 
 	if err := mountDev(s, root, machine, devices); err != nil {
 		return -1, step("mount /dev", err)
 	}
+	if err := createNodes(s, containerFiles{root, machine}); err != nil {
+		return -1, err
+	}
 	for _, src := range sources {
 		if err := mountSource(root, machine, src, len(peers) > 0); err != nil {
 			return -1, step("mount "+src.mount.Target, err)
+		}
+	}
+	if host >= 0 {
+		if err := pivotAfterHooks(conn, s.Rootfs, root, host); err != nil {
+			return -1, err
 		}
 	}
 	if err := maskPaths(s, root); err != nil {
@@ -138,8 +153,11 @@ func borrowProc(flags uint) (procfs int, err error) {
 }
 
 func bindAttrs(s *ContainerSpec, m Mount) (attrs uint64) {
-	if s.needsNodev() {
+	if s.needsNodev() || m.NoDev {
 		attrs = unix.MOUNT_ATTR_NODEV
+	}
+	if m.NoSuid {
+		attrs |= unix.MOUNT_ATTR_NOSUID
 	}
 	if m.ReadOnly {
 		attrs |= unix.MOUNT_ATTR_RDONLY

@@ -106,7 +106,7 @@ func build(conn line, spec *ContainerSpec, within int) error {
 	if err != nil {
 		return step("set up root", err)
 	}
-	root, err := enterRoot(spec, machine, here)
+	root, err := enterRoot(conn, spec, machine, here)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package shim
 import (
 	"fmt"
 	"syscall"
+	"time"
 )
 
 // State is where a container is in its life.
@@ -42,6 +43,50 @@ type Mount struct {
 	Volume        string `json:"volume,omitempty"` // its name, for errors
 	// PodOwned says that the files have the host IDs of the pod's user namespace, and need no idmap.
 	PodOwned bool `json:"podOwned,omitempty"`
+	NoSuid   bool `json:"noSuid,omitempty"` // bind
+	NoDev    bool `json:"noDev,omitempty"`  // bind
+}
+
+// DeviceNode is a character device, block device or named pipe of a container.
+type DeviceNode struct {
+	Path   string `json:"path"`
+	Mode   uint32 `json:"mode"`   // as st_mode: type and permissions
+	Number uint64 `json:"number"` // as st_rdev
+	// UID and GID are IDs in the container; nil means its user's.
+	UID *uint32 `json:"uid,omitempty"`
+	GID *uint32 `json:"gid,omitempty"`
+	// Read and Write are what its device cgroup allows.
+	Read  bool `json:"read,omitempty"`
+	Write bool `json:"write,omitempty"`
+}
+
+// OCIVersion is the version of the OCI runtime specification that hooks are told.
+const OCIVersion = "1.2.0"
+
+// Hook is a program of the host. It runs as root, and reads the container's state on its input.
+type Hook struct {
+	Path    string        `json:"path"`
+	Args    []string      `json:"args,omitempty"` // with the program's name
+	Env     []string      `json:"env,omitempty"`
+	Timeout time.Duration `json:"timeout,omitempty"`
+}
+
+// Hooks are those of the OCI runtime specification. The failure of any but Poststop fails the start.
+type Hooks struct {
+	CreateRuntime   []Hook `json:"createRuntime,omitempty"`   // in the host's namespaces, when the root is built
+	CreateContainer []Hook `json:"createContainer,omitempty"` // then in the container's, before the pivot
+	Poststart       []Hook `json:"poststart,omitempty"`
+	Poststop        []Hook `json:"poststop,omitempty"`
+
+	Annotations map[string]string `json:"annotations,omitempty"`
+	// ID and HostNamespaces are filled in by the runtime. The paths are valid during the start.
+	ID             string   `json:"id,omitempty"`
+	HostNamespaces []string `json:"hostNamespaces,omitempty"`
+}
+
+// precedeStart reports whether any hook runs before the pivot. h may be nil.
+func (h *Hooks) precedeStart() bool {
+	return h != nil && len(h.CreateRuntime)+len(h.CreateContainer) > 0
 }
 
 // Rlimit is one resource limit. Type is setrlimit(2)'s name. Values above what
