@@ -122,7 +122,7 @@ func (r Request) limitNode(old runtime.Object, node *corev1.Node, warn func(...s
 		return nil
 	}
 	before, _ := old.(*corev1.Node)
-	if err := resource.LimitCapacity(before, node); err != nil {
+	if err := r.limitCapacity(before, node); err != nil {
 		return fmt.Errorf("node %s: %w", node.Name, err)
 	}
 	var known []corev1.NodeAddress
