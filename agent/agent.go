@@ -27,6 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/heartbeat"
 	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
@@ -63,6 +64,7 @@ type Agent struct {
 	revisions          *podsource.Revisions
 	nodes              *nodewatch.Watcher
 	pods               *podsync.Registry
+	podStore           *podsource.Store
 
 	scope   *systemd.Scope // nil: pods run below CgroupRoot
 	reserve *reserve.Keeper
@@ -72,6 +74,7 @@ type Agent struct {
 	dns     *dns.Keeper
 	runtime *runtime.Runtime
 	csi     *csi.Manager
+	devices *devices.Manager
 	volumes *volume.Manager
 
 	logLinks *loglinks.Linker // nil without PodLogDir
@@ -119,6 +122,10 @@ func New(cfg Config) (*Agent, error) {
 	a.events = events.New(events.Config{NodeName: cfg.NodeName, Client: a.client, Logger: a.logger})
 	a.nodes = nodewatch.New(nodewatch.Config{NodeName: cfg.NodeName, BootID: boot, Client: a.client,
 		Changed: a.routes, NodeStatus: a.nodeStatus, ConfirmRestore: a.revisions.Confirm, Logger: a.logger})
+	a.podStore = podsource.NewStore(a.revisions)
+	if err := a.openDevices(); err != nil {
+		return nil, err
+	}
 	if err := a.openLocal(); err != nil {
 		return nil, err
 	}
@@ -190,6 +197,23 @@ func (a *Agent) newReserveKeeper() (*reserve.Keeper, error) {
 	}), nil
 }
 
+// openDevices reads which pod has which device.
+func (a *Agent) openDevices() (err error) {
+	a.devices, err = devices.New(devices.Config{
+		KubeletDir: a.cfg.KubeletDir, RecordDir: a.cfg.deviceRecordDir(), Pods: a.podStore.Snapshot, Logger: a.logger.Named("devices"),
+		OnChange: func() {
+			loop.Kick(a.nodeStatus)
+			a.pods.WakeAll()
+		},
+		Warn: func(reason, message string) {
+			if node := a.nodes.Own(); node != nil {
+				a.events.NodeWarning(node, reason, message)
+			}
+		},
+	})
+	return err
+}
+
 // openVolumes opens the volume manager, and the CSI records behind it.
 func (a *Agent) openVolumes() (err error) {
 	c := a.client
@@ -200,7 +224,8 @@ func (a *Agent) openVolumes() (err error) {
 			Secret: c.Objects().Secret, Token: apiclient.NewTokenCache(c).ForDriver,
 			Claims: func(namespace string) csi.Writer[*corev1.PersistentVolumeClaim] { return c.Claims(namespace) },
 		},
-		Hooks: csi.Hooks{Node: a.nodes.Own, Pod: a.pods.Find, Wake: a.pods.VolumeChanged, Event: a.events.Object},
+		Hooks:         csi.Hooks{Node: a.nodes.Own, Pod: a.pods.Find, Wake: a.pods.VolumeChanged, Event: a.events.Object},
+		DevicePlugins: a.devices.Register,
 		Chown: func(ctx context.Context, pod *corev1.Pod, path string) error {
 			return volume.ApplyFSGroup(ctx, pod, path, corev1.FSGroupChangeAlways)
 		},

@@ -11,7 +11,9 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/dns"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
+	"github.com/shepherd-project/shepherd/agent/internal/podresources"
 	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/address"
@@ -75,6 +77,10 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 	}
 	if err := errors.Join(v.Cleanup(ctx), csi.Cleanup(cfg.csiRecordDir(), cfg.Logger)); err != nil {
 		return fmt.Errorf("remove the pods' volumes: %w", err)
+	}
+	podresources.Cleanup(ctx, cfg.KubeletDir)
+	if err := devices.Cleanup(ctx, cfg.deviceRecordDir(), cfg.KubeletDir); err != nil {
+		return fmt.Errorf("release the pods' devices: %w", err)
 	}
 	if err := v.ReleaseKubeletDir(); err != nil {
 		return fmt.Errorf("unmount the kubelet directory: %w", err)

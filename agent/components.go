@@ -21,6 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/nodeapi"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
 	"github.com/shepherd-project/shepherd/agent/internal/objectwatch"
+	"github.com/shepherd-project/shepherd/agent/internal/podresources"
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
@@ -40,7 +41,6 @@ type components struct {
 	pressure     *nodestatus.Pressure
 	podStarts    prometheus.Histogram
 	probes       *prometheus.CounterVec
-	podStore     *podsource.Store
 	podWatcher   *podsource.Watcher
 	netSync      *netsync.Syncer
 	proxySync    *proxysync.Syncer
@@ -57,6 +57,7 @@ type components struct {
 	eviction     *eviction.Manager
 	reporter     *nodestatus.Reporter
 	housekeeping *housekeeping.Tasks
+	podResources *podresources.Server
 	metrics      *metrics.Server
 	api          *nodeapi.Server
 }
@@ -64,7 +65,7 @@ type components struct {
 // newComponents wires the components, and starts none. stop ends them all with a cause.
 func newComponents(a *Agent, m *machine.Machine, clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) (*components, error) {
 	c := &components{Agent: a, machine: m, pressure: &nodestatus.Pressure{}, podStarts: podstatus.NewStartHistogram(),
-		probes: podsync.NewProbeCounter(), podStore: podsource.NewStore(a.revisions)}
+		probes: podsync.NewProbeCounter()}
 	var err error
 	c.podWatcher, err = podsource.New(podsource.Config{
 		NodeName: a.cfg.NodeName, CheckpointPath: filepath.Join(a.cfg.DataDir, "agent", "checkpoint.json"), Client: a.client, Store: c.podStore,
@@ -126,7 +127,7 @@ func (c *components) wirePods() {
 		Registry: c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
 		Machine: c.machine, Features: c.features, Runtime: c.runtime, Images: c.images, Puller: c.puller,
 		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,
-		Volumes: c.volumes, CSI: c.csi, SelfTest: c.selfTest, Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Logger: c.logger,
+		Volumes: c.volumes, CSI: c.csi, Devices: c.devices, Node: c.nodes.Own, SelfTest: c.selfTest, Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Logger: c.logger,
 	})
 	c.objectWatch = objectwatch.New(objectwatch.Config{
 		Pods: c.pods.Running, Interval: cfg.SyncInterval, Source: c.client.ObjectSource, RunReflector: c.nodes.RunReflector,
@@ -146,17 +147,18 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.reporter = nodestatus.New(nodestatus.Config{
 		NodeName: cfg.NodeName, Labels: cfg.Labels, Taints: cfg.taints(), ProviderID: cfg.ProviderID,
 		KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
-		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi,
+		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi, Devices: c.devices,
 		NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, ImageDigests: c.images.Digests, Tunnel: c.network.TunnelOffer,
 		Ingress: c.routeSync.Condition, Clones: clones, Stop: stop, Logger: c.logger,
 	})
 	c.housekeeping = housekeeping.New(housekeeping.Config{
 		Scope: c.scope, ShuttingDown: c.shuttingDown, Images: cfg.imageStore(), Runtime: c.runtime, Volumes: c.volumes, Problems: c.problems, Logger: c.logger,
 	})
+	c.podResources = podresources.New(podresources.Config{KubeletDir: cfg.KubeletDir, Devices: c.devices, Pods: c.podStore.Snapshot})
 	c.metrics = metrics.New(metrics.Config{
 		NodeName: cfg.NodeName, TLS: cfg.TLS, Runtime: c.runtime, Network: c.network, Problems: c.problems,
 		FindPod: c.pods.Find, ClaimSpace: c.podSync.ClaimSpace, ServiceOwners: services.Owners, IngressLog: c.proxySync.ServeLog,
-		Collectors: []prometheus.Collector{c.podStarts, c.csi.Metrics(), c.proxySync}, Probes: c.probes, Logger: c.logger,
+		Collectors: append(c.podResources.Metrics(), c.podStarts, c.csi.Metrics(), c.devices, c.proxySync), Probes: c.probes, Logger: c.logger,
 	})
 	importer := imagepull.NewImporter(imagepull.ImporterConfig{Store: c.images, Puller: c.puller, OnImport: func() {
 		loop.Kick(c.nodeStatus)
@@ -178,6 +180,10 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	g.Go("heartbeat", c.heartbeat.Run)
 	g.Go("node", c.reporter.Run)
 	g.Go("CSI", c.csi.Run)
+	g.Go("devices", c.devices.Run)
+	if c.cfg.KubeletDir != "" {
+		g.Retry("pod-resources API", 10*time.Second, c.podResources.Run)
+	}
 	if !c.cfg.NodeIP.IsValid() {
 		g.Go("address", c.machine.Run)
 	}

@@ -36,8 +36,8 @@ type Config struct {
 	// PodLogDir is where log collectors find the pods' logs, below pods and
 	// containers. Empty turns it off.
 	PodLogDir string
-	// KubeletDir holds the sockets and mounts of CSI drivers, in the kubelet's layout.
-	// It is created only when a pod needs it. Empty turns CSI off.
+	// KubeletDir has the kubelet's layout. It holds what CSI drivers, device plugins and backup
+	// tools use, and Localhost seccomp profiles. Empty turns them off.
 	KubeletDir string
 	// ShimPath is the shepherd-shim binary; empty means beside this program's.
 	ShimPath string
@@ -209,7 +209,7 @@ func (c *Config) ValidateSettings() error {
 		bad("--host-firewall %q: must be auto or off", c.HostFirewall)
 	}
 	if c.KubeletDir != "" && (!filepath.IsAbs(c.KubeletDir) || filepath.Clean(c.KubeletDir) == "/") {
-		bad("--kubelet-dir %q: must be an absolute path other than /, or empty to disable CSI", c.KubeletDir)
+		bad("--kubelet-dir %q: must be an absolute path other than /, or empty to disable it", c.KubeletDir)
 	}
 	if c.KubeletPort < 0 || c.KubeletPort > 65535 {
 		bad("--kubelet-port %d: must be from 1 to 65535, or 0 to disable it", c.KubeletPort)

@@ -91,6 +91,8 @@ func (c *Config) dns() (dns.Config, error) {
 
 func (c *Config) csiRecordDir() string { return filepath.Join(c.DataDir, "csi") }
 
+func (c *Config) deviceRecordDir() string { return filepath.Join(c.DataDir, "devices") }
+
 func (c *Config) logLinks(logger hclog.Logger) loglinks.Config {
 	return loglinks.Config{LogsDir: runtime.LogsDir(c.DataDir), Dir: c.PodLogDir, Interval: c.SyncInterval, Logger: logger}
 }

@@ -49,7 +49,7 @@ func (m *Manager) prepareKubeletDir(hostPath string) error {
 	if m.cfg.KubeletDir == "" || !mounts.Within(hostPath, filepath.Clean(m.cfg.KubeletDir)) {
 		return nil
 	}
-	for _, name := range []string{"plugins_registry", "plugins", "pods"} {
+	for _, name := range []string{"plugins_registry", "plugins", "pods", "device-plugins", "pod-resources"} {
 		if err := os.MkdirAll(filepath.Join(m.cfg.KubeletDir, name), 0o750); err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ func (s *settings) agentFlags(f *pflag.FlagSet) {
 	f.Int64Var(&a.ContainerPids, "container-pids", 0, "PID limit of a container, counting processes and threads (default: 1/8 of the node's limit for all pods)")
 	f.StringToStringVar(&a.SystemReserved, "system-reserved", nil, "CPU and memory that pods must leave to the host and its server, as in cpu=500m,memory=2Gi (default: 100Mi, and about 1/8 of the machine if it has a server)")
 	f.StringVar(&a.PodLogDir, "pod-log-dir", a.PodLogDir, "directory whose subdirectories pods and containers expose pod logs to log collectors; empty disables it")
-	f.StringVar(&a.KubeletDir, "kubelet-dir", a.KubeletDir, "directory for the sockets and mounts of CSI drivers, with the kubelet's layout; drivers must be configured with the same path; empty disables CSI")
+	f.StringVar(&a.KubeletDir, "kubelet-dir", a.KubeletDir, "directory with the kubelet's layout for CSI drivers, device plugins, the pod-resources API, seccomp profiles, and the pod volumes that backup tools read; they must be configured with the same path; empty disables all of them")
 	f.StringVar(&a.ShimPath, "shim", "", "path of shepherd-shim (default: beside this binary)")
 	f.DurationVar(&a.HeartbeatInterval, "heartbeat-interval", a.HeartbeatInterval, "interval between agent heartbeats")
 	f.DurationVar(&a.HeartbeatTimeout, "heartbeat-timeout", a.HeartbeatTimeout, "timeout for one heartbeat to one server")

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"path"
 	"slices"
 	"strconv"
@@ -14,11 +13,11 @@ import (
 	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"github.com/shepherd-project/shepherd/agent/internal/unixsock"
 )
 
 // conn is a gRPC client that dials a Unix socket for each call. So a restarted driver is reached
@@ -33,7 +32,7 @@ type conn struct {
 func (c conn) Invoke(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
 	ctx, cancel := context.WithTimeout(ctx, c.m.timing.call)
 	defer cancel()
-	client, err := grpc.NewClient("passthrough:///localhost", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(c.dial))
+	client, err := unixsock.NewClient(c.socket)
 	if err != nil {
 		return err
 	}
@@ -54,20 +53,6 @@ func (c conn) Invoke(ctx context.Context, method string, request, reply any, opt
 // NewStream implements grpc.ClientConnInterface. The node service has no streams.
 func (conn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, errors.ErrUnsupported
-}
-
-// dial connects through a descriptor, because a socket address holds only 107 bytes.
-func (c conn) dial(ctx context.Context, _ string) (net.Conn, error) {
-	fd, err := unix.Open(c.socket, unix.O_PATH|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.socket, err)
-	}
-	defer unix.Close(fd)
-	nc, err := new(net.Dialer).DialContext(ctx, "unix", "/proc/self/fd/"+strconv.Itoa(fd))
-	if op, ok := errors.AsType[*net.OpError](err); ok {
-		err = fmt.Errorf("%s: %w", c.socket, op.Err)
-	}
-	return nc, err
 }
 
 // redact removes a request's secrets and tokens from a driver's error, which goes to events and logs.

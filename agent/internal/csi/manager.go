@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/api/backoff"
@@ -47,7 +48,7 @@ type API struct {
 	Token       func(ctx context.Context, pod *corev1.Pod, r storagev1.TokenRequest) (authenticationv1.TokenRequestStatus, error)
 }
 
-// Config configures a Manager. All fields are required.
+// Config configures a Manager. All fields but one are required.
 type Config struct {
 	NodeName   string
 	KubeletDir string // empty: no driver can register
@@ -57,6 +58,9 @@ type Config struct {
 	// Chown gives the files below path to the pod's fsGroup.
 	Chown func(ctx context.Context, pod *corev1.Pod, path string) error
 	Hooks Hooks
+	// DevicePlugins takes the device plugins that register in the same directory as drivers. It reports
+	// its own errors, and keeps a plugin until ctx ends. It may be nil.
+	DevicePlugins func(ctx context.Context, offer *registration.PluginInfo, socket string) error
 }
 
 // Hooks connect a Manager to the running agent. They must not block.

@@ -102,13 +102,13 @@ func (m *Manager) serve(ctx context.Context, path string, s *socket) {
 		p, err := m.register(ctx, registrar, path, s)
 		m.locked(func() { s.tried = true })
 		switch {
-		case ctx.Err() != nil:
+		case ctx.Err() != nil, err == nil && p == nil:
 			return
 		case err == nil:
 			m.cfg.Logger.Info("CSI driver registered", "driver", p.name, "nodeID", p.info.Load().NodeId)
 			m.keepDriver(ctx, p)
 			return
-		case errors.Is(err, errStaleSocket): // normal after a reboot
+		case errors.Is(err, errStaleSocket), errors.Is(err, errDevicePlugin): // normal after a reboot, and reported already
 			m.cfg.Logger.Debug("CSI registration deferred", "error", err)
 		case err.Error() != reported:
 			reported = err.Error()
@@ -121,18 +121,23 @@ func (m *Manager) serve(ctx context.Context, path string, s *socket) {
 }
 
 var (
-	errStaleSocket = errors.New("the registration socket does not respond")
+	errStaleSocket  = errors.New("the registration socket does not respond")
+	errDevicePlugin = errors.New("device plugin")
 	// errRejected marks failures that the registrar is told of. It exits then, so a server that
 	// is only unreachable must not be among them.
 	errRejected = errors.New("driver rejected")
 )
 
+// register returns no driver and no error for a device plugin.
 func (m *Manager) register(ctx context.Context, registrar registration.RegistrationClient, path string, s *socket) (*plugin, error) {
 	short, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	offer, err := registrar.GetInfo(short, &registration.InfoRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errStaleSocket, err)
+	}
+	if offer.Type == registration.DevicePlugin && m.cfg.DevicePlugins != nil {
+		return nil, m.registerDevicePlugin(ctx, registrar, offer, path)
 	}
 	p, err := m.connect(short, offer, path)
 	if err == nil {
@@ -158,12 +163,22 @@ func (m *Manager) register(ctx context.Context, registrar registration.Registrat
 	return p, cmp.Or(err, notifyErr)
 }
 
+func (m *Manager) registerDevicePlugin(ctx context.Context, registrar registration.RegistrationClient, offer *registration.PluginInfo, path string) error {
+	result := &registration.RegistrationStatus{PluginRegistered: true}
+	err := m.cfg.DevicePlugins(ctx, offer, path)
+	if err != nil {
+		result, err = &registration.RegistrationStatus{Error: err.Error()}, fmt.Errorf("%w: %w", errDevicePlugin, err)
+	}
+	_, notifyErr := registrar.NotifyRegistrationStatus(ctx, result)
+	return cmp.Or(err, notifyErr)
+}
+
 func (m *Manager) connect(ctx context.Context, offer *registration.PluginInfo, path string) (*plugin, error) {
 	endpoint := strings.TrimPrefix(cmp.Or(offer.Endpoint, path), "unix://")
 	isV1 := func(v string) bool { return strings.HasPrefix(strings.TrimPrefix(v, "v")+".", "1.") }
 	switch {
 	case offer.Type != registration.CSIPlugin:
-		return nil, fmt.Errorf("%w: plugin type %q is not supported, only %s", errRejected, offer.Type, registration.CSIPlugin)
+		return nil, fmt.Errorf("%w: plugin type %q is not supported, only %s and %s", errRejected, offer.Type, registration.CSIPlugin, registration.DevicePlugin)
 	case len(offer.Name) > 63 || len(validation.IsDNS1123Subdomain(strings.ToLower(offer.Name))) > 0:
 		return nil, fmt.Errorf("%w: name %q must be a DNS name of at most 63 characters", errRejected, offer.Name)
 	case !slices.ContainsFunc(offer.SupportedVersions, isV1):

@@ -78,6 +78,11 @@ func (r *Recorder) Pod(pod *corev1.Pod, container, kind, reason, format string, 
 		ResourceVersion: pod.ResourceVersion, FieldPath: fieldPath(pod, container)}, kind, reason, fmt.Sprintf(format, args...))
 }
 
+// NodeWarning records a warning about a Node.
+func (r *Recorder) NodeWarning(node *corev1.Node, reason, message string) {
+	r.Object(corev1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: node.Name, UID: node.UID}, corev1.EventTypeWarning, reason, message)
+}
+
 // Object records an event about any object.
 func (r *Recorder) Object(ref corev1.ObjectReference, kind, reason, message string) {
 	message = strings.ToValidUTF8(message, "?")

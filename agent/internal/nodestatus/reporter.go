@@ -21,6 +21,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
@@ -48,7 +49,8 @@ type Config struct {
 	Features machine.Features
 	Pressure *Pressure
 	Problems *problem.Set
-	CSI      *csi.Manager // may be nil
+	CSI      *csi.Manager     // may be nil
+	Devices  *devices.Manager // may be nil
 	// NotReady returns why no pod can run here, or nil.
 	NotReady func() error
 	// DNSChecked is closed once a failure of the node-local DNS server would be in Problems. Until
@@ -193,6 +195,7 @@ func (n *Reporter) sync(ctx context.Context) error {
 func (n *Reporter) syncStatus(ctx context.Context, node *corev1.Node) (*corev1.Node, error) {
 	updated := node.DeepCopy()
 	n.status(&updated.Status)
+	n.cfg.Devices.Report(&updated.Status) // not into a new Node, whose first capacity becomes its limit
 	updated.Status.Addresses = n.addresses(node)
 	unchanged := apiequality.Semantic.DeepEqual(node.Status, updated.Status)
 	if unchanged && time.Since(n.reported) < n.cfg.Interval {
@@ -241,6 +244,7 @@ func (n *Reporter) checkCapacity(node *corev1.Node) {
 	}
 	if accept != n.loggedCapacity && accept != "" {
 		n.logger.Warn("this machine has more capacity than the cluster has accepted; an administrator can accept it", "command", accept)
+		n.cfg.Events.NodeWarning(node, "CapacityNotAccepted", "This machine has more capacity than the cluster has accepted. An administrator can accept it: "+accept)
 	}
 	n.loggedCapacity = accept
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
@@ -80,6 +81,7 @@ func TestNodeIsReportedWhateverIsRefusedOfIt(t *testing.T) {
 	var log bytes.Buffer
 	m := machine.New(machine.Config{Host: machine.Host{Hostname: "rack7", InitialIP: netip.MustParseAddr("192.0.2.7"), Capacity: corev1.ResourceList{"cpu": resource.MustParse("64")}}})
 	n := New(Config{NodeName: "w1", Interval: time.Hour, Client: client.Nodes(), Machine: m, Pressure: &Pressure{}, Clones: &CloneDetector{},
+		Events:   events.New(events.Config{NodeName: "w1", Client: client, Logger: hclog.NewNullLogger()}),
 		NotReady: func() error { return nil }, Images: func() (map[string]int64, error) { return sizes, nil }, Tunnel: func() string { return "an offer" },
 		Logger: hclog.New(&hclog.LoggerOptions{Output: &log})})
 	for range 2 {

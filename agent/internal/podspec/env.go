@@ -40,6 +40,19 @@ func (e *Env) set(name, value string) error {
 	return nil
 }
 
+// AddDefaults adds the variables that are not set yet.
+func (e *Env) AddDefaults(defaults map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(defaults)) {
+		if _, ok := e.values[name]; ok {
+			continue
+		}
+		if err := e.set(name, defaults[name]); err != nil {
+			return fmt.Errorf("%w: variable %s: %w", errConfig, name, err)
+		}
+	}
+	return nil
+}
+
 func (e *Env) lookup(name string) (string, bool) {
 	v, ok := e.values[name]
 	return v, ok

@@ -29,6 +29,7 @@ type Container struct {
 	ContainerID string
 	User        *corev1.ContainerUser
 	Ready       bool
+	Devices     []corev1.ResourceStatus // their health
 }
 
 // Report is what is known of a pod for its status. Once made it is not changed.
@@ -151,7 +152,7 @@ func (r *Report) containerStatus(c *corev1.Container, before *corev1.ContainerSt
 		// An ordinary init container is ready when it has completed.
 		Ready: rep.Ready && started && (!init || podspec.IsSidecar(c)),
 	}
-	s.VolumeMounts = r.mountStatuses(c, before)
+	s.VolumeMounts, s.AllocatedResourcesStatus = r.mountStatuses(c, before), rep.Devices
 	if rep.Image != "" {
 		s.Image = rep.Image
 	}

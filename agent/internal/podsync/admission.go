@@ -86,6 +86,7 @@ func (m *Manager) checkFitLocked(w *worker, pod *corev1.Pod, wanted corev1.Resou
 		contested = contested || held != nil && slices.ContainsFunc(podspec.HostPorts(p), ports.Has)
 	}
 	allocatable := m.cfg.Machine.Allocatable()
+	maps.Copy(allocatable, m.advertised())
 	for name, asked := range wanted {
 		available, known := allocatable[name]
 		sum := taken[name]

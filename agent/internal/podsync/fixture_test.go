@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
@@ -69,11 +70,13 @@ func (n *node) start(dir string) {
 	source := podsource.NewStore(revisions)
 	n.problems, n.pressure, n.starts = problem.NewSet(), &nodestatus.Pressure{}, podstatus.NewStartHistogram()
 	n.local = localvolume.New(localvolume.Config{Client: client, Volumes: volumes, Logger: log})
+	plugged, err := devices.New(devices.Config{RecordDir: filepath.Join(dir, "devices"), Pods: source.Snapshot, OnChange: registry.WakeAll, Logger: log})
+	must(err)
 	n.Manager = New(Config{
 		NodeName: "n1", ClusterDomain: "cluster.local", RunDir: dir, KubeletDir: filepath.Join(dir, "kubelet"), SyncInterval: 3 * time.Second,
 		Registry: registry, Source: source, Revisions: revisions, Client: client, Machine: newMachine(1 << 40),
 		Runtime: n.runtime, Images: fakeImages{}, Network: &fakeNetwork{}, Policies: fakePolicies(0), Services: noServices{}, DNS: fakeDNS(n.servers),
-		Volumes: volumes, Logger: log,
+		Volumes: volumes, Devices: plugged, Logger: log,
 		Reporter: podstatus.New(podstatus.Config{Client: client, Latest: registry.Find, OnUpdate: registry.Updated, Starts: n.starts, Logger: log}),
 		Events:   events.New(events.Config{NodeName: "n1", Client: client, Logger: log}),
 		Puller:   imagepull.New(imagepull.Config{Store: fakeImages{}, Objects: client.Objects(), Parallel: 1, Logger: log}),

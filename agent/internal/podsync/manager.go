@@ -24,6 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
@@ -125,9 +126,12 @@ type Config struct {
 	Services Services
 	DNS      DNS
 	Volumes  *volume.Manager
-	CSI      *csi.Manager // may be nil
+	CSI      *csi.Manager     // may be nil
+	Devices  *devices.Manager // may be nil
 	SelfTest *selftest.Checker
 
+	// Node returns this Node as last seen, or nil. It may be nil.
+	Node func() *corev1.Node
 	// Heartbeat is heartbeat.Sender.SendNow.
 	Heartbeat func(ctx context.Context) (sent time.Duration, err error)
 	// Probes counts probe results; see NewProbeCounter. It may be nil.
@@ -234,7 +238,7 @@ func (m *Manager) eachLocal(local map[string]runtime.PodStatus, fn func(uid stri
 	for uid := range local {
 		add(uid)
 	}
-	for _, uid := range m.cfg.Network.Pods() {
+	for _, uid := range slices.Concat(m.cfg.Network.Pods(), m.cfg.Devices.Pods()) {
 		add(uid)
 	}
 	for _, list := range []func() ([]string, error){m.cfg.Volumes.Pods, m.cfg.Runtime.LoggedPods} {

@@ -33,6 +33,11 @@ func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) ti
 		w.objects.follow(ctx, pod)
 		w.refreshResolvConf(ctx, pod)
 	}
+	if !alive && len(p.Starts) > 0 {
+		if wait := w.allocateDevices(ctx, pod); wait > 0 {
+			return wait
+		}
+	}
 	var next time.Duration
 	soonest := func(d time.Duration) {
 		if d > 0 && (next == 0 || d < next) {
@@ -62,6 +67,8 @@ func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) ti
 			if wait := w.createSandbox(ctx, pod); wait > 0 {
 				return wait
 			}
+			w.allocation = deviceAllocation{}
+			w.warnOfMissingResources(pod)
 			return time.Millisecond // everything is planned again for the new sandbox
 		}
 		soonest(w.startContainer(ctx, pod, s, c, img))
@@ -163,11 +170,24 @@ func (w *worker) containerConfig(ctx context.Context, pod *corev1.Pod, s podplan
 	if err != nil {
 		return runtime.ContainerConfig{}, err
 	}
+	plugged, err := w.cfg.Devices.Prepare(ctx, pod, s.Container)
+	if err == nil {
+		err = env.AddDefaults(plugged.Env)
+	}
+	if err != nil {
+		return runtime.ContainerConfig{}, err
+	}
+	for _, warning := range plugged.Warnings {
+		w.cfg.Events.Pod(pod, s.Container.Name, corev1.EventTypeWarning, "DevicePluginResponse", "%s", warning)
+	}
 	spec := podspec.Container{
 		Pod: pod, Spec: s.Container, Image: img, Attempt: s.Attempt, Env: env, Mounts: mounts, Devices: devices,
 		NodeMemory: w.cfg.Machine.Memory,
 	}
 	cfg, err := spec.Config()
+	if err == nil {
+		err = plugged.Apply(&cfg)
+	}
 	if err == nil {
 		err = w.loadProfiles(ctx, pod, s.Container, &cfg)
 	}

@@ -136,6 +136,9 @@ func (w *worker) removeAll(ctx context.Context, grace time.Duration, stopped fun
 	if err := w.cfg.Runtime.RemovePod(ctx, w.uid, grace); err != nil {
 		return fmt.Errorf("remove from the runtime: %w", err)
 	}
+	if err := w.cfg.Devices.Release(w.uid); err != nil {
+		return fmt.Errorf("release the devices: %w", err)
+	}
 	if err := w.cfg.Network.RemovePod(ctx, w.uid); err != nil {
 		return fmt.Errorf("remove the network: %w", err)
 	}

@@ -54,6 +54,7 @@ type worker struct {
 	lastResolvConf string // the resolv.conf that the pod was given last
 	sandboxRetry   loop.Backoff
 	sandboxAt      time.Time // of the next attempt at a sandbox
+	allocation     deviceAllocation
 	removalRetry   loop.Backoff
 	deleteAt       time.Time           // of the next deletion from the API
 	stoppingSince  time.Time           // when its grace period began
@@ -285,6 +286,9 @@ func (w *worker) finish(ctx context.Context, pod *corev1.Pod) {
 			return
 		}
 	}
+	if err := w.cfg.Devices.Release(w.uid); err != nil { // before the scheduler learns that they are free
+		w.logger.Warn("cannot release the devices of a finished pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+	}
 	if podspec.IsTerminal(&pod.Status) && !w.released {
 		w.release(ctx, pod)
 	}
@@ -315,7 +319,9 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 		FailReason: w.failReason, FailMessage: w.failMessage, Rejected: w.rejection.Reason != "", HasSandbox: st != nil && st.Alive,
 	}
 	for name, c := range w.containers {
-		r.Containers[name] = c.report()
+		report := c.report()
+		report.Devices = w.cfg.Devices.Health(w.uid, name)
+		r.Containers[name] = report
 	}
 	w.volumes.reportImages(r, st, func(name string) podstatus.Container { return w.container(name).report() })
 	return r
