@@ -10,21 +10,20 @@ import (
 
 // pruneSessions ends the affinity sessions whose endpoint has left the plan. The kernel's dump
 // can miss elements of a map that changes, so the next sync prunes again until it finds none.
-func (m *Manager) pruneSessions() error {
-	if !m.plan.HasSessions() || !m.pruneAgain && (m.plan == m.followed || m.plan.KeepsSessions(m.followed)) {
+func (s *stack) pruneSessions() error {
+	if !s.plan.HasSessions() || !s.pruneAgain && (s.plan == s.followed || s.plan.KeepsSessions(s.followed)) {
 		return nil
 	}
-	pods := m.ipam.network()
-	inside := func(client service.IP) bool {
-		ip := netip.AddrFrom4(client)
-		return pods.Contains(ip) || ip.IsLoopback() || slices.Contains(m.addresses, client)
+	pods := s.ipam.network()
+	inside := func(ip netip.Addr) bool {
+		return pods.Contains(ip) || ip.IsLoopback() || slices.Contains(s.addresses, ip)
 	}
-	m.pruneAgain = m.plan != m.followed
-	err := m.writer().Prune(service.SetSessions, func(session nft.Element) bool {
-		allowed := m.plan.Allows(session, inside)
-		m.pruneAgain = m.pruneAgain || !allowed
+	s.pruneAgain = s.plan != s.followed
+	err := s.writer().Prune(service.SetSessions, func(session nft.Element) bool {
+		allowed := s.plan.AllowsSession(session, inside)
+		s.pruneAgain = s.pruneAgain || !allowed
 		return allowed
 	})
-	m.pruneAgain = m.pruneAgain || err != nil
+	s.pruneAgain = s.pruneAgain || err != nil
 	return err
 }

@@ -49,7 +49,7 @@ func TestSessionAffinity(t *testing.T) {
 	first := connect()
 	endpoints(200, "")
 	stays("after a scale-up", first)
-	if err := p.a.writer().Close(); err != nil {
+	if err := p.a.v4.writer().Close(); err != nil {
 		t.Fatal(err)
 	}
 	p.sync(t)
@@ -72,7 +72,7 @@ func TestSessionAffinity(t *testing.T) {
 	}
 	stale := nftables.SetElement{Key: list[0].Key, Val: append(netip.MustParseAddr(first).AsSlice(), list[0].Val[4:]...)}
 	conn.FlushSet(sessions)
-	if err := errors.Join(p.a.writer().Close(), conn.SetAddElements(sessions, []nftables.SetElement{stale}), conn.Flush()); err != nil {
+	if err := errors.Join(p.a.v4.writer().Close(), conn.SetAddElements(sessions, []nftables.SetElement{stale}), conn.Flush()); err != nil {
 		t.Fatal(err)
 	}
 	if second = connect(); second == first {
@@ -135,7 +135,7 @@ func TestSessionAffinityAtUDPNodePort(t *testing.T) {
 
 	// With a full map, sessions go on, and a new client stays where the hash sends it.
 	conn, sessions := sessionMap(p.a)
-	err := p.a.writer().Close()
+	err := p.a.v4.writer().Close()
 	for n, count := uint32(0), 512; count > 0; {
 		if err != nil {
 			t.Fatal(err)

@@ -1,12 +1,12 @@
 package network
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -38,13 +38,13 @@ type apiServers struct {
 // update returns the endpoints and the servers that still drain, in order. Without endpoints it
 // returns none, and nothing is reset: clients have nowhere better to go. A silent machine finishes no
 // request, so it does not drain.
-func (a *apiServers) update(now time.Time, endpoints []service.Target, silent map[service.IP]bool) []service.Target {
+func (a *apiServers) update(now time.Time, endpoints []service.Target, silent map[netip.Addr]bool) []service.Target {
 	if len(endpoints) == 0 {
 		return nil
 	}
 	next := map[service.Target]time.Time{}
 	for server, left := range a.left {
-		if left = cmp.Or(left, now); now.Sub(left) < apiDrain && !silent[server.IP] {
+		if left = cmp.Or(left, now); now.Sub(left) < apiDrain && !silent[server.Addr()] {
 			next[server] = left
 		}
 	}
@@ -52,9 +52,7 @@ func (a *apiServers) update(now time.Time, endpoints []service.Target, silent ma
 		next[server] = time.Time{}
 	}
 	a.left = next
-	return slices.SortedFunc(maps.Keys(next), func(a, b service.Target) int {
-		return cmp.Or(bytes.Compare(a.IP[:], b.IP[:]), cmp.Compare(a.Port, b.Port))
-	})
+	return slices.SortedFunc(maps.Keys(next), service.Target.Compare)
 }
 
 // addAPIReset rejects what clients of the API send to any other server than r.servers.
@@ -65,12 +63,12 @@ func (r *rules) addAPIReset(t *nft.Table) {
 	// No set: while a table is replaced, packets in flight find its sets empty.
 	var rules []nft.Rule
 	for _, s := range r.servers {
-		rules = append(rules, append(addressTo(8, destinationAt), equals(s.IP[:]...),
-			portTo(8, destinationPortAt), equalsPort(s.Port), &expr.Verdict{Kind: expr.VerdictAccept}))
+		rules = append(rules, nft.Rule{r.family.Load(destinationAt, 8), equals(s.Addr().AsSlice()...),
+			portTo(8, destinationPortAt), equalsPort(s.Port), &expr.Verdict{Kind: expr.VerdictAccept}})
 	}
 	rules = append(rules, append(protocolIs(unix.IPPROTO_TCP), &expr.Reject{Type: unix.NFT_REJECT_TCP_RST}))
 	toAPI := []nft.Rule{{
-		nft.OriginalDestination{Register: 8}, equals(r.plan.API.IP[:]...),
+		nft.OriginalDestination{Register: 8}, equals(r.plan.API.Addr().AsSlice()...),
 		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 8}, equals(0), // from the client
 		&expr.Verdict{Kind: expr.VerdictGoto, Chain: "api"},
 	}}
@@ -80,58 +78,65 @@ func (r *rules) addAPIReset(t *nft.Table) {
 }
 
 // wakeAPIClients makes the clients of all other servers send a packet.
-func (m *Manager) wakeAPIClients(api service.Front, servers []service.Target) error {
-	if len(servers) == 0 || slices.Equal(servers, m.api.woken) {
+func (s *stack) wakeAPIClients(api service.Front, servers []service.Target) error {
+	if len(servers) == 0 || slices.Equal(servers, s.api.woken) {
 		return nil
 	}
-	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: m.nodeFD()})
+	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: s.nodeFD()})
 	if err != nil {
 		return fmt.Errorf("open conntrack: %w", err)
 	}
 	defer c.Close()
 	var clients []service.Target
-	err = listFlows(c, filterFor(api), func(data []byte) {
+	err = listFlows(c, s.family.Number(), filterFor(api), func(data []byte) {
 		if f, ok := parseFlow(data); ok && f.front == api && f.answered && !slices.Contains(servers, f.target) {
 			clients = append(clients, f.client)
 		}
 	})
 	if err == nil && len(clients) > 0 {
-		m.logger.Info("resetting connections to API servers that left the Service kubernetes", "connections", len(clients))
-		err = m.inNode(func() error { return m.sendSYNACKs(api, clients) })
+		s.logger.Info("resetting connections to API servers that left the Service kubernetes", "connections", len(clients))
+		err = s.inNode(func() error { return s.sendSYNACKs(api, clients) })
 	}
 	if err != nil {
 		return fmt.Errorf("reset connections to lost API servers: %w", err)
 	}
-	m.api.woken = servers
+	s.api.woken = servers
 	return nil
 }
 
-func (m *Manager) sendSYNACKs(from service.Front, clients []service.Target) error {
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
+func (s *stack) sendSYNACKs(from service.Front, clients []service.Target) error {
+	fd, err := unix.Socket(int(s.family.Number()), unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_RAW)
 	if err != nil {
 		return err
 	}
 	for _, to := range clients {
-		err := unix.Sendto(fd, synACK(from, to), 0, &unix.SockaddrInet4{Addr: to.IP})
+		var address unix.Sockaddr = &unix.SockaddrInet4{Addr: to.IP}
+		if s.family == nft.IPv6 {
+			address = &unix.SockaddrInet6{Addr: to.IP6.As16()}
+		}
+		err := unix.Sendto(fd, synACK(from, to), 0, address)
 		if err != nil && !errors.Is(err, unix.EHOSTUNREACH) { // EHOSTUNREACH: the pod is gone
-			m.logger.Warn("a connection is reset only when its client next sends", "client", to.IP, "error", err)
+			s.logger.Warn("a connection is reset only when its client next sends", "client", to.Addr(), "error", err)
 		}
 	}
 	return unix.Close(fd)
 }
 
-// synACK builds an IPv4 packet. The kernel fills in the IP header's length and checksum.
+// synACK builds an IP packet. For IPv4, the kernel fills in the header's length and checksum.
 func synACK(from service.Front, to service.Target) []byte {
-	p := make([]byte, 40)
-	p[0], p[8], p[9] = 0x45, 1, unix.IPPROTO_TCP // version and header length, TTL, protocol
-	copy(p[sourceAt:], from.IP[:])
-	copy(p[destinationAt:], to.IP[:])
-	tcp := p[20:]
+	const tcpSize, hops = 20, 1
+	f := nft.FamilyOf(from.Addr())
+	header := []byte{0: 0x45, 8: hops, 9: unix.IPPROTO_TCP, 11: 0}
+	if f == nft.IPv6 {
+		header = []byte{0: 0x60, 5: tcpSize, 6: unix.IPPROTO_TCP, 7: hops}
+	}
+	p := slices.Concat(header, from.Addr().AsSlice(), to.Addr().AsSlice(), make([]byte, tcpSize))
+	tcp := p[len(p)-tcpSize:]
 	binary.BigEndian.PutUint16(tcp[sourcePortAt:], from.Port)
 	binary.BigEndian.PutUint16(tcp[destinationPortAt:], to.Port)
 	tcp[12], tcp[13] = 5<<4, 0x12 // header length, SYN and ACK
 	sum := uint32(unix.IPPROTO_TCP + len(tcp))
-	for word := range slices.Chunk(p[sourceAt:], 2) {
+	for word := range slices.Chunk(p[len(header):], 2) {
 		sum += uint32(binary.BigEndian.Uint16(word))
 	}
 	for sum > 0xffff {

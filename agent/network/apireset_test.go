@@ -3,6 +3,7 @@ package network
 import (
 	"errors"
 	"net"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -29,7 +30,7 @@ func TestAPIServersDrain(t *testing.T) {
 			t.Errorf("step %d: %v, want %v", i, got, step.want)
 		}
 	}
-	if got := s.update(now, both[:1], map[service.IP]bool{both[1].IP: true}); !slices.Equal(got, both[:1]) {
+	if got := s.update(now, both[:1], map[netip.Addr]bool{both[1].Addr(): true}); !slices.Equal(got, both[:1]) {
 		t.Errorf("a silent machine drains: %v", got)
 	}
 }
@@ -61,7 +62,7 @@ func TestConnectionsToLostAPIServerAreReset(t *testing.T) {
 			if name == "while the agent was away" {
 				p.restart(t, p.known)
 			}
-			clear(p.a.api.left) // the time to drain is over
+			clear(p.a.v4.api.left) // the time to drain is over
 			p.sync(t)
 			for who, c := range conns {
 				// Before the first keepalive, which would cause a reset too.

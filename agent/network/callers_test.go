@@ -102,7 +102,7 @@ func TestQuestionsInPairs(t *testing.T) {
 	}
 	defer c.Close()
 	tracked := 0
-	if err := listFlows(c, filterFor(service.Front{IP: service.IP{10, 43, 0, 10}, Protocol: unix.IPPROTO_UDP, Port: 53}), func([]byte) { tracked++ }); err != nil || tracked > 0 {
+	if err := listFlows(c, unix.AF_INET, filterFor(service.Front{IP: service.IP{10, 43, 0, 10}, Protocol: unix.IPPROTO_UDP, Port: 53}), func([]byte) { tracked++ }); err != nil || tracked > 0 {
 		t.Errorf("the kernel tracks %d questions: %v", tracked, err)
 	}
 }

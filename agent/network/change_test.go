@@ -47,7 +47,7 @@ func TestNoConnectionFailsWhileServicesChange(t *testing.T) {
 			p.set(web, both)
 		}
 		if i%3 == 2 {
-			if err := p.a.table.Close(); err != nil {
+			if err := p.a.v4.table.Close(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -80,7 +80,7 @@ func connect(to string, times int) error {
 // to nobody, is taken over, and from then on a flush of all rules breaks nothing.
 func TestFlushedRulesOfOthers(t *testing.T) {
 	p := newPair(t)
-	if err := p.a.table.Remove(); err != nil {
+	if err := p.a.v4.table.Remove(); err != nil {
 		t.Fatal(err)
 	}
 	old := nft.NewPlainWriter(tableName, int(p.nsA))
@@ -97,7 +97,7 @@ func TestFlushedRulesOfOthers(t *testing.T) {
 	open := dial(t, p.podA, "10.43.0.7:80")
 	p.set(web, map[string]string{p.atB: "b"})
 	p.sync(t)
-	if !p.a.table.Owned() {
+	if !p.a.v4.table.Owned() {
 		t.Skip("before Linux 6.9 a table cannot outlive its owner")
 	}
 	flushRules(t, p.nsA)
@@ -108,7 +108,7 @@ func TestFlushedRulesOfOthers(t *testing.T) {
 	if _, err := nft.NewWriter(tableName, int(p.nsA)).Sync(&nft.Table{}); !errors.Is(err, nft.ErrOwned) || !errors.Is(err, unix.EPERM) {
 		t.Errorf("a second agent: %v, want ErrOwned", err)
 	}
-	if err := p.a.table.Close(); err != nil {
+	if err := p.a.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := ask(t, p.podA, "10.43.0.7:80"); err != nil {
@@ -120,10 +120,10 @@ func TestFlushedRulesOfOthers(t *testing.T) {
 // next look writes it again.
 func TestFlushedRulesComeBack(t *testing.T) {
 	p := newPair(t)
-	if err := p.a.table.Remove(); err != nil {
+	if err := p.a.v4.table.Remove(); err != nil {
 		t.Fatal(err)
 	}
-	p.a.table = nft.NewPlainWriter(tableName, int(p.nsA))
+	p.a.v4.table = nft.NewPlainWriter(tableName, int(p.nsA))
 	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}, map[string]string{p.atB: "b"})
 	p.sync(t)
 	flushRules(t, p.nsA)
@@ -131,7 +131,7 @@ func TestFlushedRulesComeBack(t *testing.T) {
 	if _, err := ask(t, p.podA, "10.43.0.7:80"); err != nil {
 		t.Errorf("after a flush and a look: %v", err)
 	}
-	if err := p.a.table.Close(); err != nil {
+	if err := p.a.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := ask(t, p.podA, "10.43.0.7:80"); err != nil {

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/nft"
-	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
 const (
@@ -63,7 +62,7 @@ func (m *Manager) checkConntrackCapacity(ctx context.Context) error {
 		var greedy []netip.Addr
 		var busiest netip.Addr
 		for ip, its := range all {
-			if its.lasting > most/greedyShare && m.ipam.network().Contains(ip) {
+			if its.lasting > most/greedyShare && m.stackOf(ip).ipam.network().Contains(ip) {
 				greedy = append(greedy, ip)
 			}
 			if its.begun > all[busiest].begun {
@@ -109,18 +108,18 @@ func (m *Manager) restrained() []netip.Addr {
 // addGreedy drops the first packets of pods that have filled the conntrack table. No other
 // packet is asked for that, and none at all while there are no such pods.
 func (r *rules) addGreedy(t *nft.Table) {
-	if len(r.greedy) == 0 {
-		return
-	}
-	set := nft.Set{Name: "greedy", Key: []nft.Type{nft.Address}}
+	set := nft.Set{Name: "greedy", Key: []nft.Type{r.family.Address()}}
 	for _, ip := range r.greedy {
-		var e nft.Element
-		copy(e.Key[:], ip.AsSlice())
-		set.Elements = append(set.Elements, e)
+		if r.family.Has(ip) {
+			set.Elements = append(set.Elements, nft.At(ip).Element())
+		}
+	}
+	if len(set.Elements) == 0 {
+		return
 	}
 	t.Sets = append(t.Sets, set)
 	t.Chains = append(t.Chains, nft.Chain{Name: "restrain", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeRouting - 1},
-		Rules: []nft.Rule{append(addressTo(8, sourceAt), &expr.Lookup{SourceRegister: 8, SetName: set.Name}, &expr.Verdict{Kind: expr.VerdictDrop})}})
+		Rules: []nft.Rule{append(r.in(sourceAt, set.Name), &expr.Verdict{Kind: expr.VerdictDrop})}})
 }
 
 // calls are how many connections an address has begun. Lasting are those that the kernel
@@ -135,18 +134,18 @@ func (m *Manager) callers() (map[netip.Addr]calls, error) {
 	}
 	defer c.Close()
 	all := map[netip.Addr]calls{}
-	err = listFlows(c, nil, func(data []byte) {
-		var from service.Front
+	err = listFlows(c, unix.AF_UNSPEC, nil, func(data []byte) {
+		var from tuple
 		lasting := false
 		attributes(data, func(kind uint16, value, _ []byte) {
 			switch kind {
 			case flowOriginal:
-				parseTuple(value, ipSource, portSource, &from.IP, &from.Port, &from.Protocol)
+				from = parseTuple(value)
 			case flowStatus:
 				lasting = len(value) == 4 && binary.BigEndian.Uint32(value)&assured != 0
 			}
 		})
-		ip := netip.AddrFrom4(from.IP)
+		ip := from.source.Addr()
 		its := all[ip]
 		its.begun++
 		if lasting && !closing(data) {

@@ -2,9 +2,11 @@ package network
 
 import (
 	"fmt"
+	"net/netip"
 
 	"github.com/google/nftables"
 
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
@@ -27,61 +29,60 @@ func (m *Manager) Counts() (*Counts, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open nf_tables: %w", err)
 	}
-	c, sets, err := m.countDenied(conn)
-	if err != nil {
-		return nil, err
+	c := &Counts{Fronts: map[service.Front]uint64{}, DeniedOut: map[service.Name]uint64{}, DeniedIn: map[service.Name]uint64{}}
+	stacks := m.configured()
+	if len(stacks) == 0 {
+		stacks = append(stacks, m.v4) // the table of an earlier agent
 	}
-	for _, name := range []string{service.SetFronts, service.SetInside} {
-		err := read(conn, sets[name], func(key []byte, n uint64) {
-			if len(key) >= 10 {
-				c.Fronts[service.Front{IP: service.IP(key[:4]), Protocol: key[4], Port: uint16(key[8])<<8 | uint16(key[9])}] += n
+	for _, s := range stacks {
+		sets, err := s.countDenied(conn, c)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range []string{service.SetFronts, service.SetInside} {
+			if err := read(conn, sets[name], s.family.Size()+6, func(key []byte, n uint64) { c.Fronts[service.DecodeFront(s.family, key)] += n }); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return c, nil
+}
+
+// countDenied reads the small sets first, and returns all by name. No address gets another owner meanwhile.
+func (s *stack) countDenied(conn *nftables.Conn, c *Counts) (map[string]*nftables.Set, error) {
+	s.tableMu.Lock()
+	defer s.tableMu.Unlock()
+	list, err := conn.GetSets(&nftables.Table{Name: tableName, Family: nftables.TableFamily(s.family.Number())})
+	if err != nil {
+		return nil, fmt.Errorf("list the sets of table %s %s: %w", s.family.Keyword(), tableName, err)
+	}
+	sets := map[string]*nftables.Set{}
+	for _, set := range list {
+		sets[set.Name] = set
+	}
+	c.Node = s.serviceNode(nft.IPv4)
+	owners := map[netip.Addr]service.Name{}
+	if s.policed != nil {
+		for _, pod := range s.policed.Pods {
+			owners[pod.Addr()] = service.Name{Namespace: pod.Namespace, Name: pod.Name}
+		}
+	}
+	for name, pods := range map[string]map[service.Name]uint64{policy.SetDeniedOut: c.DeniedOut, policy.SetDeniedIn: c.DeniedIn} {
+		err := read(conn, sets[name], s.family.Size(), func(key []byte, n uint64) {
+			if owner, known := owners[s.family.Decode(key)]; known {
+				pods[owner] += n // a pod that was removed by force may still run beside its successor
 			}
 		})
 		if err != nil {
 			return nil, err
 		}
 	}
-	return c, nil
+	return sets, nil
 }
 
-// countDenied reads the small sets first. No address gets another owner meanwhile.
-func (m *Manager) countDenied(conn *nftables.Conn) (*Counts, map[string]*nftables.Set, error) {
-	m.tableMu.Lock()
-	defer m.tableMu.Unlock()
-	list, err := conn.GetSets(&nftables.Table{Name: tableName, Family: nftables.TableFamilyIPv4})
-	if err != nil {
-		return nil, nil, fmt.Errorf("list the sets of table %s: %w", tableName, err)
-	}
-	sets := map[string]*nftables.Set{}
-	for _, s := range list {
-		sets[s.Name] = s
-	}
-	c := &Counts{
-		Node:   &service.Node{Name: m.cfg.NodeName, Addresses: m.addresses, HostPorts: m.ports, Loopback: true},
-		Fronts: map[service.Front]uint64{}, DeniedOut: map[service.Name]uint64{}, DeniedIn: map[service.Name]uint64{},
-	}
-	owners := map[service.IP]service.Name{}
-	if m.policed != nil {
-		for _, pod := range m.policed.Pods {
-			owners[pod.IP] = service.Name{Namespace: pod.Namespace, Name: pod.Name}
-		}
-	}
-	for name, pods := range map[string]map[service.Name]uint64{policy.SetDeniedOut: c.DeniedOut, policy.SetDeniedIn: c.DeniedIn} {
-		err := read(conn, sets[name], func(key []byte, n uint64) {
-			if owner, known := owners[service.IP(key[:4])]; known {
-				pods[owner] += n // a pod that was removed by force may still run beside its successor
-			}
-		})
-		if err != nil {
-			return nil, nil, err
-		}
-	}
-	return c, sets, nil
-}
-
-// read tells the counts of a set's elements by their keys, of which each has an address first.
+// read tells the counts of a set's elements by their keys, which have at least size bytes.
 // The set may not be there.
-func read(conn *nftables.Conn, s *nftables.Set, tell func(key []byte, packets uint64)) error {
+func read(conn *nftables.Conn, s *nftables.Set, size uint32, tell func(key []byte, packets uint64)) error {
 	if s == nil {
 		return nil
 	}
@@ -90,7 +91,7 @@ func read(conn *nftables.Conn, s *nftables.Set, tell func(key []byte, packets ui
 		return fmt.Errorf("read set %s: %w", s.Name, err)
 	}
 	for _, e := range elements {
-		if e.Counter != nil && len(e.Key) >= 4 {
+		if e.Counter != nil && len(e.Key) >= int(size) {
 			tell(e.Key, e.Counter.Packets)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
@@ -23,6 +24,7 @@ const (
 
 	tupleIP, tupleProtocol                = 1, 2
 	ipSource, ipDestination               = 1, 2
+	ip6Source, ip6Destination             = 3, 4
 	protocolNumber, portSource, portDest  = 1, 2, 3
 	filterOriginal, filterReply           = 1, 2
 	bySource                              = 1 << 0
@@ -39,8 +41,8 @@ const frontsEach = 16
 // moveFlows forgets connections that the plan leads elsewhere now: those of UDP,
 // and others that nobody has answered yet. Their next packet begins anew. Without
 // fronts all are looked at. old is the plan before, if there was one.
-func (m *Manager) moveFlows(old, plan *service.Plan, fronts []service.Front) error {
-	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: m.nodeFD()})
+func (s *stack) moveFlows(old, plan *service.Plan, fronts []service.Front) error {
+	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: s.nodeFD()})
 	if err != nil {
 		return fmt.Errorf("open conntrack: %w", err)
 	}
@@ -50,7 +52,7 @@ func (m *Manager) moveFlows(old, plan *service.Plan, fronts []service.Front) err
 		if plan.Has(f.front) {
 			return plan.Strays(f.front, f.target)
 		}
-		return old.Has(f.front) || m.routed.Contains(netip.AddrFrom4(f.front.IP)) // it was a front
+		return old.Has(f.front) || s.routed.Contains(f.front.Addr()) // it was a front
 	}
 	look := func(data []byte) {
 		if f, ok := parseFlow(data); ok && (f.front.Protocol == unix.IPPROTO_UDP || !f.answered) && strays(&f) {
@@ -58,11 +60,11 @@ func (m *Manager) moveFlows(old, plan *service.Plan, fronts []service.Front) err
 		}
 	}
 	if len(fronts) == 0 || len(fronts) > frontsEach {
-		err = listFlows(c, nil, look)
+		err = listFlows(c, s.family.Number(), nil, look)
 	}
 	for i := range fronts {
 		if err == nil && len(fronts) <= frontsEach {
-			err = listFlows(c, filterFor(fronts[i]), look)
+			err = listFlows(c, s.family.Number(), filterFor(fronts[i]), look)
 		}
 	}
 	if err != nil {
@@ -140,22 +142,29 @@ func (m *Manager) forgetFlows(ip netip.Addr) error {
 	defer c.Close()
 	var old []netlink.Message
 	for _, side := range []struct{ tuple, flags uint16 }{{flowOriginal, filterOriginal}, {flowReply, filterReply}} {
-		err := listFlows(c, filterFrom(ip, side.tuple, side.flags), func(data []byte) {
-			if f, ok := parseFlow(data); ok {
+		err := listFlows(c, nft.FamilyOf(ip).Number(), filterFrom(ip, side.tuple, side.flags), func(data []byte) {
+			if f, ok := parseFlow(data); ok && (f.client.Addr() == ip || f.target.Addr() == ip) {
 				old = append(old, f.deletion())
 			}
 		})
 		if err != nil {
 			return fmt.Errorf("list conntrack entries: %w", err)
 		}
+		if ip.Is6() {
+			break // all were listed
+		}
 	}
 	return forget(c, old)
 }
 
-// filterFrom has the kernel list the connections in which one side is this address.
-func filterFrom(ip netip.Addr, tuple, flags uint16) []byte {
+// filterFrom has the kernel list the connections in which one side is this address. Its
+// filter inverts the comparison of IPv6 addresses, so callers have to compare those themselves.
+func filterFrom(ip netip.Addr, side, flags uint16) []byte {
+	if ip.Is6() {
+		return nil
+	}
 	e := netlink.NewAttributeEncoder()
-	e.Nested(tuple, func(e *netlink.AttributeEncoder) error {
+	e.Nested(side, func(e *netlink.AttributeEncoder) error {
 		e.Nested(tupleIP, func(e *netlink.AttributeEncoder) error {
 			e.Bytes(ipSource, ip.AsSlice())
 			return nil
@@ -170,14 +179,19 @@ func filterFrom(ip netip.Addr, tuple, flags uint16) []byte {
 	return data
 }
 
-// filterFor has the kernel list the connections to one front.
+// filterFor has the kernel list the connections to one front. For IPv6 they are all those to its
+// port; see filterFrom.
 func filterFor(f service.Front) []byte {
+	by := uint32(byProtocol | byDestPort)
 	e := netlink.NewAttributeEncoder()
 	e.Nested(flowOriginal, func(e *netlink.AttributeEncoder) error {
-		e.Nested(tupleIP, func(e *netlink.AttributeEncoder) error {
-			e.Bytes(ipDestination, f.IP[:])
-			return nil
-		})
+		if f.Addr().Is4() {
+			by |= byDestination
+			e.Nested(tupleIP, func(e *netlink.AttributeEncoder) error {
+				e.Bytes(ipDestination, f.IP[:])
+				return nil
+			})
+		}
 		e.Nested(tupleProtocol, func(e *netlink.AttributeEncoder) error {
 			e.Uint8(protocolNumber, f.Protocol)
 			e.Bytes(portDest, binary.BigEndian.AppendUint16(nil, f.Port))
@@ -186,7 +200,7 @@ func filterFor(f service.Front) []byte {
 		return nil
 	})
 	e.Nested(flowFilter, func(e *netlink.AttributeEncoder) error {
-		e.Uint32(filterOriginal, byDestination|byProtocol|byDestPort)
+		e.Uint32(filterOriginal, by)
 		return nil
 	})
 	data, _ := e.Encode() // it only fails by what the functions above return
@@ -195,10 +209,10 @@ func filterFor(f service.Front) []byte {
 
 // listFlows shows each connection to look. There can be hundreds of thousands:
 // they are read in pieces.
-func listFlows(c *netlink.Conn, filter []byte, look func([]byte)) error {
+func listFlows(c *netlink.Conn, family uint8, filter []byte, look func([]byte)) error {
 	_, err := c.Send(netlink.Message{
 		Header: netlink.Header{Type: flowGet, Flags: netlink.Request | netlink.Dump},
-		Data:   append([]byte{unix.AF_INET, 0, 0, 0}, filter...),
+		Data:   append([]byte{family, 0, 0, 0}, filter...),
 	})
 	if err != nil {
 		return err
@@ -269,19 +283,19 @@ type flow struct {
 }
 
 func parseFlow(data []byte) (f flow, ok bool) {
-	f.name = []byte{unix.AF_INET, 0, 0, 0}
+	f.name = make([]byte, 4) // struct nfgenmsg
 	attributes(data, func(kind uint16, value, whole []byte) {
 		switch kind {
 		case flowOriginal:
-			parseTuple(value, ipDestination, portDest, &f.front.IP, &f.front.Port, &f.front.Protocol)
-			parseTuple(value, ipSource, portSource, &f.client.IP, &f.client.Port, &f.front.Protocol)
+			t := parseTuple(value)
+			f.client, f.front = t.source, service.FrontAt(t.destination.Addr(), t.protocol, t.destination.Port)
+			f.name[0] = nft.FamilyOf(t.source.Addr()).Number()
 			f.name = append(f.name, whole...)
 			ok = true
 		case flowID:
 			f.name = append(f.name, whole...)
 		case flowReply:
-			var protocol uint8
-			parseTuple(value, ipSource, portSource, &f.target.IP, &f.target.Port, &protocol)
+			f.target = parseTuple(value).source
 		case flowStatus:
 			f.answered = len(value) == 4 && binary.BigEndian.Uint32(value)&seenReply != 0
 		}
@@ -289,19 +303,31 @@ func parseFlow(data []byte) (f flow, ok bool) {
 	return f, ok
 }
 
-func parseTuple(data []byte, address, port uint16, ip *service.IP, number *uint16, protocol *uint8) {
+// tuple is one direction of a connection.
+type tuple struct {
+	source, destination service.Target
+	protocol            uint8
+}
+
+func parseTuple(data []byte) (t tuple) {
 	attributes(data, func(kind uint16, value, _ []byte) {
 		attributes(value, func(inner uint16, value, _ []byte) {
+			ip, _ := netip.AddrFromSlice(value)
 			switch {
-			case kind == tupleIP && inner == address && len(value) == 4:
-				*ip = service.IP(value)
-			case kind == tupleProtocol && inner == port && len(value) == 2:
-				*number = binary.BigEndian.Uint16(value)
+			case kind == tupleIP && (inner == ipSource || inner == ip6Source):
+				t.source.IP, t.source.IP6 = service.Split(ip)
+			case kind == tupleIP && (inner == ipDestination || inner == ip6Destination):
+				t.destination.IP, t.destination.IP6 = service.Split(ip)
+			case kind == tupleProtocol && inner == portSource && len(value) == 2:
+				t.source.Port = binary.BigEndian.Uint16(value)
+			case kind == tupleProtocol && inner == portDest && len(value) == 2:
+				t.destination.Port = binary.BigEndian.Uint16(value)
 			case kind == tupleProtocol && inner == protocolNumber && len(value) == 1:
-				*protocol = value[0]
+				t.protocol = value[0]
 			}
 		})
 	})
+	return t
 }
 
 // attributes walks through what a message holds. whole has the header, too.

@@ -20,7 +20,7 @@ func echo(t *testing.T, ns netns.NsHandle, at string) {
 	t.Helper()
 	var c net.PacketConn
 	err := inNetNS(ns, func() (err error) {
-		c, err = net.ListenPacket("udp4", at)
+		c, err = net.ListenPacket("udp", at)
 		return err
 	})
 	if err != nil {
@@ -47,7 +47,7 @@ type talker struct{ net.Conn }
 func talk(t *testing.T, ns netns.NsHandle, to string) talker {
 	t.Helper()
 	var c net.Conn
-	if err := inNetNS(ns, func() (err error) { c, err = net.Dial("udp4", to); return err }); err != nil {
+	if err := inNetNS(ns, func() (err error) { c, err = net.Dial("udp", to); return err }); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
@@ -150,7 +150,7 @@ func TestUDPClientKeepsItsSocket(t *testing.T) {
 	client.hears(t, atA)
 
 	// The endpoint goes while there is no agent.
-	if err := p.b.table.Close(); err != nil {
+	if err := p.b.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 	next := reopen(t, p.b.cfg.RunDir, "b", p.nsB)
@@ -162,7 +162,7 @@ func TestUDPClientKeepsItsSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	client.hears(t, atB)
-	if err := next.table.Close(); err != nil {
+	if err := next.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -204,7 +204,7 @@ func TestConnectingToADeadEndpoint(t *testing.T) {
 	defer c.Close()
 	for tries := false; !tries; {
 		front := service.Front{IP: service.IP{10, 43, 0, 7}, Protocol: unix.IPPROTO_TCP, Port: 80}
-		if err := listFlows(c, filterFor(front), func([]byte) { tries = true }); err != nil {
+		if err := listFlows(c, unix.AF_INET, filterFor(front), func([]byte) { tries = true }); err != nil {
 			t.Fatal(err)
 		}
 		select {

@@ -30,7 +30,7 @@ func (m *Manager) SyncFirewall(ctx context.Context) ([]FirewallChain, error) {
 func (m *Manager) syncFirewall(ctx context.Context, manage bool) (chains []FirewallChain, err error) {
 	m.firewallMu.Lock()
 	defer m.firewallMu.Unlock()
-	m.firewall.Own = tableName
+	m.firewall.Own, m.firewall.IPv6 = tableName, m.HasIPv6()
 	err = m.inNode(func() (err error) {
 		chains, err = m.firewall.Sync(ctx, manage)
 		return err
@@ -50,16 +50,14 @@ func (r *rules) addMarks(t *nft.Table) {
 		return
 	}
 	const setNodes = "nodes"
-	t.Sets = append(t.Sets, nft.Set{Name: setNodes, Key: []nft.Type{nft.Address}, Interval: true, Elements: ranges(r.nodes)})
-	in := func(at uint32, set string) nft.Rule {
-		return append(addressTo(8, at), &expr.Lookup{SourceRegister: 8, SetName: set})
-	}
+	t.Sets = append(t.Sets, nft.Set{Name: setNodes, Key: []nft.Type{r.family.Address()}, Interval: true, Elements: service.Intervals(r.family, r.nodes)})
 	var (
+		in             = r.in
 		and            = slices.Concat[nft.Rule]
 		fromPod, toPod = linkIs(expr.MetaKeyIIFNAME, linkPrefix), linkIs(expr.MetaKeyOIFNAME, linkPrefix)
 		fromAnyPod     = in(sourceAt, policy.SetPods)
 		fromHost       = linkIs(expr.MetaKeyIIFNAME, "lo\x00")
-		icmp           = protocolIs(unix.IPPROTO_ICMP)
+		icmp           = protocolIs(r.family.ICMP())
 		reply          = nft.Rule{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 8}, equals(1)}
 		established    = nft.Rule{&expr.Ct{Key: expr.CtKeySTATE, Register: 8},
 			&expr.Bitwise{SourceRegister: 8, DestRegister: 8, Len: 4, Mask: nft.Native(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED), Xor: make([]byte, 4)},
@@ -70,14 +68,14 @@ func (r *rules) addMarks(t *nft.Table) {
 	input := []nft.Rule{and(reply, fromAnyPod), and(icmp, in(sourceAt, setNodes)), and(icmp, fromAnyPod, addressIn(destinationAt, r.own))}
 	output := []nft.Rule{in(destinationAt, policy.SetPods), and(icmp, in(destinationAt, setNodes))}
 	for _, inside := range []bool{false, true} {
-		viaService := service.Translated(inside)
+		viaService := r.fronts().Translated(inside)
 		forward, output = append(forward, viaService), append(output, viaService)
 		// No Service opens a port of the host itself to the outside.
 		input = append(input, and(fromPod, viaService), and(fromHost, viaService), and(reply, viaService))
 	}
 	if len(r.plan.Left()) > 0 { // DNS; chain asked has dropped the queries of other machines
-		input = append(input, service.To(setUntracked), and(fromHost, service.From(setUntracked)))
-		output = append(output, service.To(setUntracked), service.From(setUntracked))
+		input = append(input, r.fronts().To(setUntracked), and(fromHost, r.fronts().From(setUntracked)))
+		output = append(output, r.fronts().To(setUntracked), r.fronts().From(setUntracked))
 	}
 	if r.tunnelPort != 0 { // from anywhere: a node may be behind NAT
 		input = append(input, append(protocolIs(unix.IPPROTO_UDP), portTo(8, destinationPortAt), equalsPort(r.tunnelPort)))
@@ -114,10 +112,10 @@ func linkIs(key expr.MetaKey, prefix string) nft.Rule {
 	return nft.Rule{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte(prefix)}}
 }
 
-func nodeSpans(nodes []NodeRoute) []span {
+func nodeSpans(nodes []NodeRoute) []service.Span {
 	hosts := make([]netip.Prefix, len(nodes))
 	for i, n := range nodes {
-		hosts[i] = netip.PrefixFrom(n.NodeIP, 32)
+		hosts[i] = netip.PrefixFrom(n.NodeIP, n.NodeIP.BitLen())
 	}
 	return merge(hosts)
 }

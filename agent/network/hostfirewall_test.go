@@ -160,7 +160,7 @@ func (p *pair) nothingElsePasses(t *testing.T) {
 		"a node to the host": connects(p.nsB, "192.0.2.1:22"), "outside to the host by a node port": connects(p.street, "203.0.113.1:30080"),
 		"outside to a pod": connects(p.street, p.atA), "transit": connects(p.street, "192.0.2.2:22"),
 		"what the administrator denies": connects(p.podA, "203.0.113.9:25"),
-		"a host at its probe address":   connects(p.podA, netip.AddrPortFrom(routedAddress(p.b.ipam.network()), 22).String()),
+		"a host at its probe address":   connects(p.podA, netip.AddrPortFrom(routedAddress(p.b.v4.ipam.network()), 22).String()),
 	} {
 		if passes {
 			t.Errorf("%s passes", what)

@@ -5,15 +5,17 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
 // HostPort is a port of the node that leads to a pod.
 type HostPort struct {
-	// IP is the node's address; the zero value and 0.0.0.0 mean each of them.
+	// IP is the node's address; the zero value, 0.0.0.0 and :: mean each of them, in both families.
 	IP       netip.Addr `json:"ip"`
 	Protocol uint8      `json:"protocol"` // of IP
 	Port     uint16     `json:"port"`
@@ -24,16 +26,22 @@ type HostPort struct {
 // a pod must not take over.
 var ErrPortTaken = errors.New("the port is in use on the node, or the node does not have this IP")
 
-func (h HostPort) address() (ip service.IP) {
-	if h.IP.Is4() {
-		ip = h.IP.As4()
-	}
-	return ip
+// To returns the port as it leads to one of the pod's addresses.
+func (h HostPort) To(pod netip.Addr) service.HostPort {
+	port := service.HostPort{Protocol: h.Protocol, Port: h.Port, Pod: service.TargetAt(pod, h.PodPort)}
+	port.IP, port.IP6 = service.Split(h.IP)
+	return port
 }
 
 // checkPorts is for the node's namespace. A port on all addresses is tried on
 // those that others reach: a resolver on the loopback address is in nobody's way.
-func checkPorts(ports []HostPort) error {
+func checkPorts(stacks []*stack, ports []HostPort) error {
+	if len(stacks) == 0 {
+		return nil // the pod gets no address either
+	}
+	served := func(ip netip.Addr) bool {
+		return slices.ContainsFunc(stacks, func(s *stack) bool { return s.family.Has(ip) })
+	}
 	for _, p := range ports {
 		addresses := []netip.Addr{p.IP}
 		if !p.IP.IsValid() || p.IP.IsUnspecified() {
@@ -43,13 +51,19 @@ func checkPorts(ports []HostPort) error {
 				return fmt.Errorf("list addresses: %w", err)
 			}
 			for _, a := range list {
-				if n, err := netip.ParsePrefix(a.String()); err == nil && n.Addr().Is4() && n.Addr().IsGlobalUnicast() {
+				if n, err := netip.ParsePrefix(a.String()); err == nil && served(n.Addr()) && n.Addr().IsGlobalUnicast() {
 					addresses = append(addresses, n.Addr())
 				}
 			}
+		} else if !served(p.IP) {
+			return fmt.Errorf("host port %s: the node has no %s pod CIDR; remove hostIP or change it", netip.AddrPortFrom(p.IP, p.Port), nft.FamilyOf(p.IP))
+		} else if p.IP == netip.IPv6Loopback() {
+			return fmt.Errorf("host port %s: the kernel cannot forward from ::1; use another hostIP", netip.AddrPortFrom(p.IP, p.Port))
 		}
 		for _, ip := range addresses {
-			if err := tryPort(p.Protocol, netip.AddrPortFrom(ip, p.Port).String()); err != nil {
+			// An IPv6 address cannot be bound while it is tentative, and then nothing listens there.
+			err := tryPort(p.Protocol, netip.AddrPortFrom(ip, p.Port).String())
+			if tentative := ip != p.IP && errors.Is(err, unix.EADDRNOTAVAIL); err != nil && !tentative {
 				return fmt.Errorf("host port %s: %w: %w", netip.AddrPortFrom(ip, p.Port), ErrPortTaken, err)
 			}
 		}
@@ -60,13 +74,13 @@ func checkPorts(ports []HostPort) error {
 func tryPort(protocol uint8, address string) error {
 	switch protocol {
 	case unix.IPPROTO_TCP:
-		l, err := net.Listen("tcp4", address)
+		l, err := net.Listen("tcp", address)
 		if err != nil {
 			return err
 		}
 		return l.Close()
 	case unix.IPPROTO_UDP:
-		c, err := net.ListenPacket("udp4", address)
+		c, err := net.ListenPacket("udp", address)
 		if err != nil {
 			return err
 		}

@@ -85,7 +85,7 @@ func TestHostPorts(t *testing.T) {
 	}
 
 	// They outlive the agent, and end with the pod.
-	if err := p.a.table.Close(); err != nil {
+	if err := p.a.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 	again := reopen(t, p.a.cfg.RunDir, "a", p.nsA)
@@ -102,7 +102,7 @@ func TestHostPorts(t *testing.T) {
 	if got, err := ask(t, p.street, "192.0.2.1:9090"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("after its pod is gone: %q, %v", got, err)
 	}
-	if err := again.table.Close(); err != nil {
+	if err := again.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -117,7 +117,7 @@ func serveAt(t *testing.T, ns netns.NsHandle, at, text string) {
 func answerAt(t *testing.T, ns netns.NsHandle, at string, text func(net.Conn) string) {
 	t.Helper()
 	var l net.Listener
-	if err := inNetNS(ns, func() (err error) { l, err = net.Listen("tcp4", at); return err }); err != nil {
+	if err := inNetNS(ns, func() (err error) { l, err = net.Listen("tcp", at); return err }); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
@@ -184,7 +184,7 @@ func TestLoopbackHostPort(t *testing.T) {
 func parrot(t *testing.T, ns netns.NsHandle, at string) {
 	t.Helper()
 	var l net.Listener
-	if err := inNetNS(ns, func() (err error) { l, err = net.Listen("tcp4", at); return err }); err != nil {
+	if err := inNetNS(ns, func() (err error) { l, err = net.Listen("tcp", at); return err }); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
@@ -222,7 +222,7 @@ func goesOn(t *testing.T, c net.Conn) {
 func dial(t *testing.T, ns netns.NsHandle, to string) net.Conn {
 	t.Helper()
 	var c net.Conn
-	if err := inNetNS(ns, func() (err error) { c, err = net.DialTimeout("tcp4", to, patience); return err }); err != nil {
+	if err := inNetNS(ns, func() (err error) { c, err = net.DialTimeout("tcp", to, patience); return err }); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })

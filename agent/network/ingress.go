@@ -29,9 +29,9 @@ func (m *Manager) listProxyPorts() []netip.AddrPort {
 }
 
 // ProxyAddress is the source of the ingress proxy's connections to pods. It is invalid while the
-// proxy has no port, or the node no pod CIDR.
-func (m *Manager) ProxyAddress() netip.Addr {
-	own := m.ipam.network()
+// proxy has no port, or the node no pod CIDR of that family.
+func (m *Manager) ProxyAddress(f nft.Family) netip.Addr {
+	own := m.stacks()[f].ipam.network()
 	if !own.IsValid() || len(m.listProxyPorts()) == 0 {
 		return netip.Addr{}
 	}
@@ -41,7 +41,7 @@ func (m *Manager) ProxyAddress() netip.Addr {
 // IsHostPort reports whether a pod has a TCP port of the node. Its traffic is redirected before any
 // listener sees it. A port on a loopback address does not count: no client of the proxy comes there.
 func (m *Manager) IsHostPort(port uint16) bool {
-	return slices.ContainsFunc(m.ipam.hostPorts(), func(h service.HostPort) bool {
+	return slices.ContainsFunc(append(m.v4.ipam.hostPorts(), m.v6.ipam.hostPorts()...), func(h service.HostPort) bool {
 		return h.Protocol == unix.IPPROTO_TCP && h.Port == port && !netip.AddrFrom4(h.IP).IsLoopback()
 	})
 }
@@ -51,9 +51,7 @@ var fromProxy = nft.Rule{&expr.Meta{Key: expr.MetaKeySKUID, Register: 8}, equals
 // proxyAddresses are those that the proxies of all nodes would have. IPAM gives them to no pod.
 func proxyAddresses(podCIDRs []netip.Prefix) (addresses []netip.Addr) {
 	for _, cidr := range podCIDRs {
-		if cidr.Addr().Is4() {
-			addresses = append(addresses, lastAddr(cidr))
-		}
+		addresses = append(addresses, lastAddr(cidr))
 	}
 	return addresses
 }
@@ -63,11 +61,7 @@ func (r *rules) proxySource() []nft.Rule {
 	if len(r.proxyPorts) == 0 {
 		return nil
 	}
-	return []nft.Rule{slices.Concat(fromProxy, addressTo(8, destinationAt), nft.Rule{
-		&expr.Lookup{SourceRegister: 8, SetName: policy.SetPods},
-		&expr.Immediate{Register: 8, Data: lastAddr(r.own).AsSlice()},
-		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 8},
-	})}
+	return []nft.Rule{slices.Concat(fromProxy, r.in(destinationAt, policy.SetPods), sourceNAT(lastAddr(r.own)))}
 }
 
 // addProxyPolicies adds what NetworkPolicies need to tell the proxies from other clients.
@@ -76,9 +70,9 @@ func (r *rules) addProxyPolicies(t *nft.Table) {
 		addresses := proxyAddresses(r.podCIDRs)
 		elements := make([]nft.Element, len(addresses))
 		for i, ip := range addresses {
-			copy(elements[i].Key[:], ip.AsSlice())
+			elements[i] = nft.At(ip).Element()
 		}
-		t.Sets = append(t.Sets, nft.Set{Name: policy.SetProxies, Key: []nft.Type{nft.Address}, Elements: nft.Sort(elements)})
+		t.Sets = append(t.Sets, nft.Set{Name: policy.SetProxies, Key: []nft.Type{r.family.Address()}, Elements: nft.Sort(elements)})
 	}
 	var own []nft.Rule
 	for _, rule := range r.policies.ProxyRules {
@@ -96,8 +90,8 @@ func (r *rules) proxyMarks() (input, output []nft.Rule) {
 		switch ip := p.Addr(); {
 		case ip.IsUnspecified():
 			input = append(input, to)
-		case ip.Is4():
-			input = append(input, append(to, addressIn(destinationAt, netip.PrefixFrom(ip, 32))...))
+		case r.family.Has(ip):
+			input = append(input, append(to, addressIn(destinationAt, netip.PrefixFrom(ip, ip.BitLen()))...))
 		}
 	}
 	if len(r.proxyPorts) > 0 {

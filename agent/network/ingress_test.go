@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
@@ -44,8 +45,8 @@ func askAsProxy(ns netns.NsHandle, address string) (source string, err error) {
 }
 
 func TestALoopbackHostPortLeavesTheProxyItsPort(t *testing.T) {
-	m := &Manager{ipam: &ipam{leases: map[string]*lease{"pod": {IP: netip.MustParseAddr("10.42.1.2"), Ports: []HostPort{
-		{IP: netip.MustParseAddr("127.0.0.1"), Protocol: unix.IPPROTO_TCP, Port: 80}, {Protocol: unix.IPPROTO_TCP, Port: 443}}}}}}
+	m := &Manager{v6: &stack{ipam: &ipam{}}, v4: &stack{ipam: &ipam{leases: map[string]*lease{"pod": {IP: netip.MustParseAddr("10.42.1.2"), Ports: []HostPort{
+		{IP: netip.MustParseAddr("127.0.0.1"), Protocol: unix.IPPROTO_TCP, Port: 80}, {Protocol: unix.IPPROTO_TCP, Port: 443}}}}}}}
 	if m.IsHostPort(80) || !m.IsHostPort(443) {
 		t.Errorf("port 80 counts: %t, port 443: %t", m.IsHostPort(80), m.IsHostPort(443))
 	}
@@ -57,7 +58,7 @@ func TestIngressProxyTraffic(t *testing.T) {
 	p.a.UsePolicies(onA)
 	p.b.UsePolicies(onB)
 	p.a.SetProxyPorts([]netip.AddrPort{netip.MustParseAddrPort("[::]:443")})
-	onA.SetProxy(p.a.ProxyAddress())
+	onA.SetProxy(nft.IPv4, p.a.ProxyAddress(nft.IPv4))
 	allow := func(rules ...policy.Rule) {
 		name := service.Name{Namespace: "default", Name: "all"}
 		for _, node := range []ruled{onA, onB} {

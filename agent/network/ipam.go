@@ -27,9 +27,11 @@ type lease struct {
 	Ports   []HostPort `json:"ports,omitempty"`
 	// Pod is what policies went by last. Records of earlier versions have none.
 	Pod *policy.Pod `json:"pod,omitempty"`
+	// Secondary says that the pod's primary address is of the other family.
+	Secondary bool `json:"secondary,omitempty"`
 }
 
-// ipam hands out the node's pod addresses. One that was just released is among the last
+// ipam hands out the node's pod addresses of one family. One that was just released is among the last
 // to be used again, see resting.
 type ipam struct {
 	dir string
@@ -83,23 +85,37 @@ func openIPAM(dir string) (*ipam, error) {
 	return p, nil
 }
 
-func (p *ipam) configure(cidr netip.Prefix) error {
-	if !cidr.IsValid() || !cidr.Addr().Is4() || cidr.Bits() > 30 || cidr != cidr.Masked() {
-		return fmt.Errorf("pod CIDR %v: must be IPv4 with a prefix length of at most 30", cidr)
+// check says why the range cannot be the node's. The zero value means none.
+func (p *ipam) check(cidr netip.Prefix) error {
+	if ip := cidr.Addr(); cidr.IsValid() && (ip.Is4In6() || cidr.Bits() > ip.BitLen()-2 || cidr != cidr.Masked()) {
+		return fmt.Errorf("pod CIDR %v: must be a network with a prefix length of at most %d", cidr, ip.BitLen()-2)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for uid, l := range p.leases {
+		if !cidr.IsValid() {
+			return fmt.Errorf("%w: pod %s has %s, and there is no pod CIDR of that family", ErrRangeChanged, uid, l.IP)
+		}
 		if !cidr.Contains(l.IP) {
 			return fmt.Errorf("%w: pod %s has %s, the pod CIDR is %s", ErrRangeChanged, uid, l.IP, cidr)
 		}
 	}
+	return nil
+}
+
+// configure must not run during allocate.
+func (p *ipam) configure(cidr netip.Prefix) error {
+	if err := p.check(cidr); err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.cidr = cidr
 	return nil
 }
 
 // allocate returns the pod's address, a new one if it has none.
-func (p *ipam) allocate(uid string, ports []HostPort) (netip.Addr, error) {
+func (p *ipam) allocate(uid string, ports []HostPort, secondary bool) (netip.Addr, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if l := p.leases[uid]; l != nil {
@@ -112,7 +128,7 @@ func (p *ipam) allocate(uid string, ports []HostPort) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	l := &lease{Version: 1, UID: uid, IP: ip, Ports: ports}
+	l := &lease{Version: 1, UID: uid, IP: ip, Ports: ports, Secondary: secondary}
 	if err := p.write(l); err != nil {
 		return netip.Addr{}, fmt.Errorf("record pod address: %w", err)
 	}
@@ -128,7 +144,7 @@ func (p *ipam) nextLocked() (netip.Addr, error) {
 	if p.last.IsValid() && p.cidr.Contains(p.last) {
 		ip = p.last.Next()
 	}
-	for range 1 << (32 - p.cidr.Bits()) {
+	for range len(p.byAddr) + len(p.resting) + 1 {
 		if !p.cidr.Contains(ip) || !p.cidr.Contains(ip.Next()) { // past the end, or the broadcast address
 			ip = first
 		}
@@ -187,13 +203,13 @@ func (p *ipam) network() netip.Prefix {
 	return p.cidr
 }
 
-func (p *ipam) lookup(uid string) (netip.Addr, bool) {
+func (p *ipam) lookup(uid string) (lease, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if l := p.leases[uid]; l != nil {
-		return l.IP, true
+		return *l, true
 	}
-	return netip.Addr{}, false
+	return lease{}, false
 }
 
 // pods returns the addresses of all pods by their UIDs.
@@ -222,8 +238,7 @@ func (p *ipam) hostPorts() []service.HostPort {
 	for _, uid := range slices.Sorted(maps.Keys(p.leases)) {
 		l := p.leases[uid]
 		for _, h := range l.Ports {
-			out = append(out, service.HostPort{IP: h.address(), Protocol: h.Protocol, Port: h.Port,
-				Pod: service.Target{IP: l.IP.As4(), Port: h.PodPort}})
+			out = append(out, h.To(l.IP))
 		}
 	}
 	return out

@@ -32,7 +32,7 @@ func pool(t *testing.T, dir string) *ipam {
 
 func give(t *testing.T, p *ipam, uid string) netip.Addr {
 	t.Helper()
-	ip, err := p.allocate(uid, nil)
+	ip, err := p.allocate(uid, nil, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func TestReleasedAddressRests(t *testing.T) {
 			t.Errorf("pod %d has %v, want %v, which was released first", i, got, given[want])
 		}
 	}
-	if _, err := p.allocate("more", nil); err == nil {
+	if _, err := p.allocate("more", nil, false); err == nil {
 		t.Error("an address was given twice")
 	}
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
 // handle opens a netlink handle to the node's namespace.
@@ -27,7 +29,7 @@ func (m *Manager) handle() (*netlink.Handle, error) {
 
 // connect joins the pod's namespace to the node. Every step may have been
 // done before.
-func (m *Manager) connect(uid, path string, ip netip.Addr) error {
+func (m *Manager) connect(uid, path string, ips []netip.Addr) error {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
 		return err
@@ -46,13 +48,13 @@ func (m *Manager) connect(uid, path string, ip netip.Addr) error {
 	if err := m.ensurePair(node, pod, ns, uid); err != nil {
 		return err
 	}
-	if err := podSide(pod, uid, ip); err != nil {
+	if err := podSide(pod, uid, ips); err != nil {
 		return fmt.Errorf("pod's side: %w", err)
 	}
-	if err := m.nodeSide(node, uid, ip); err != nil {
+	if err := m.nodeSide(node, uid, ips); err != nil {
 		return fmt.Errorf("node's side: %w", err)
 	}
-	return awaitLink(pod)
+	return awaitLink(pod, ips)
 }
 
 // linkPatience is how long a new link is waited for. One that takes longer works all the
@@ -61,14 +63,18 @@ const linkPatience = time.Second
 
 // awaitLink waits until the pod's link passes packets on: the kernel turns it on a moment
 // after both ends are up, and drops what is sent before. A lost question for a name costs
-// a program five seconds.
-func awaitLink(pod *netlink.Handle) error {
+// a program five seconds. The kernel also adds the local route of an IPv6 address a moment later.
+func awaitLink(pod *netlink.Handle, ips []netip.Addr) error {
+	pending := func(ip netip.Addr) bool {
+		routes, err := pod.RouteGet(ip.AsSlice())
+		return err != nil || len(routes) == 0 || routes[0].Type != unix.RTN_LOCAL
+	}
 	for end := time.Now().Add(linkPatience); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		link, err := pod.LinkByName(podLink)
 		if err != nil {
 			return fmt.Errorf("state of the pod's link: %w", err)
 		}
-		if link.Attrs().OperState == netlink.OperUp {
+		if link.Attrs().OperState == netlink.OperUp && !slices.ContainsFunc(ips, pending) {
 			return nil
 		}
 	}
@@ -102,7 +108,7 @@ func (m *Manager) ensurePair(node, pod *netlink.Handle, ns netns.NsHandle, uid s
 	return nil
 }
 
-func podSide(pod *netlink.Handle, uid string, ip netip.Addr) error {
+func podSide(pod *netlink.Handle, uid string, ips []netip.Addr) error {
 	lo, err := pod.LinkByName("lo")
 	if err != nil {
 		return err
@@ -114,32 +120,45 @@ func podSide(pod *netlink.Handle, uid string, ip netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	if err := pod.AddrReplace(eth, &netlink.Addr{IPNet: hostNet(ip)}); err != nil {
-		return fmt.Errorf("set address: %w", err)
-	}
 	if err := pod.LinkSetUp(eth); err != nil {
 		return err
 	}
-	if err := pod.NeighSet(neighbour(eth, gateway, hardwareAddr(uid, 0))); err != nil {
+	for _, ip := range ips {
+		if err := podAddress(pod, eth, uid, ip); err != nil {
+			return fmt.Errorf("%s: %w", ip, err)
+		}
+	}
+	return nil
+}
+
+// podAddress gives the pod an address, and the default route of its family.
+func podAddress(pod *netlink.Handle, eth netlink.Link, uid string, ip netip.Addr) error {
+	if err := pod.AddrReplace(eth, hostAddress(ip)); err != nil {
+		return fmt.Errorf("set address: %w", err)
+	}
+	next := [...]netip.Addr{gateway, gateway6}[nft.FamilyOf(ip)]
+	if err := pod.NeighSet(neighbour(eth, next, hardwareAddr(uid, 0))); err != nil {
 		return fmt.Errorf("set neighbour: %w", err)
 	}
-	onLink := &netlink.Route{LinkIndex: eth.Attrs().Index, Dst: hostNet(gateway), Scope: netlink.SCOPE_LINK}
-	if err := pod.RouteReplace(onLink); err != nil {
-		return fmt.Errorf("set route to the gateway: %w", err)
+	def := &netlink.Route{LinkIndex: eth.Attrs().Index, Gw: next.AsSlice()}
+	if ip.Is4() { // gateway6 is link-local
+		def.Src = ip.AsSlice()
+		if err := pod.RouteReplace(&netlink.Route{LinkIndex: eth.Attrs().Index, Dst: hostNet(gateway), Scope: netlink.SCOPE_LINK}); err != nil {
+			return fmt.Errorf("set route to the gateway: %w", err)
+		}
 	}
-	def := &netlink.Route{LinkIndex: eth.Attrs().Index, Gw: gateway.AsSlice(), Src: ip.AsSlice()}
 	if err := pod.RouteReplace(def); err != nil {
 		return fmt.Errorf("set default route: %w", err)
 	}
 	return nil
 }
 
-func (m *Manager) nodeSide(node *netlink.Handle, uid string, ip netip.Addr) error {
+func (m *Manager) nodeSide(node *netlink.Handle, uid string, ips []netip.Addr) error {
 	link, err := node.LinkByName(linkName(uid))
 	if err != nil {
 		return err
 	}
-	if err := m.inNode(func() error { return setInterface(link.Attrs().Name) }); err != nil {
+	if err := m.inNode(func() error { return setInterface(link.Attrs().Name, ips) }); err != nil {
 		return err
 	}
 	// Both ends know each other already. Who asks all the same could have the node remember
@@ -150,12 +169,14 @@ func (m *Manager) nodeSide(node *netlink.Handle, uid string, ip netip.Addr) erro
 	if err := node.LinkSetUp(link); err != nil {
 		return err
 	}
-	if err := node.NeighSet(neighbour(link, ip, hardwareAddr(uid, 1))); err != nil {
-		return fmt.Errorf("set neighbour: %w", err)
-	}
-	route := &netlink.Route{LinkIndex: link.Attrs().Index, Dst: hostNet(ip), Scope: netlink.SCOPE_LINK, Protocol: routeProtocol}
-	if err := node.RouteReplace(route); err != nil {
-		return fmt.Errorf("set route to the pod: %w", err)
+	for _, ip := range ips {
+		if err := node.NeighSet(neighbour(link, ip, hardwareAddr(uid, 1))); err != nil {
+			return fmt.Errorf("set neighbour: %w", err)
+		}
+		route := &netlink.Route{LinkIndex: link.Attrs().Index, Dst: hostNet(ip), Scope: netlink.SCOPE_LINK, Protocol: routeProtocol}
+		if err := node.RouteReplace(route); err != nil {
+			return fmt.Errorf("set route to the pod: %w", err)
+		}
 	}
 	return nil
 }
@@ -169,13 +190,19 @@ func hostNet(ip netip.Addr) *net.IPNet {
 	return &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(ip.BitLen(), ip.BitLen())}
 }
 
-// setInterface turns forwarding on for one interface, never for the host, and
-// IPv6 off where no pod uses it. The caller is in the node's namespace.
-func setInterface(name string) error {
-	if err := setForwarding(name, true); err != nil {
-		return err
+// setInterface opens an interface for the families of these addresses, and closes it for the other:
+// that one may have no rules. IPv4 forwarding is turned on for the interface, never for the host. The
+// caller is in the node's namespace.
+func setInterface(name string, ips []netip.Addr) error {
+	has4 := slices.ContainsFunc(ips, netip.Addr.Is4)
+	err := setForwarding(name, has4)
+	if !has4 { // IPv4 cannot be disabled, but no IPv4 route leads back here
+		err = errors.Join(err, writeSysctl("/proc/sys/net/ipv4/conf/"+name+"/rp_filter", "1"))
 	}
-	return writeSysctl("/proc/sys/net/ipv6/conf/"+name+"/disable_ipv6", "1")
+	if slices.ContainsFunc(ips, netip.Addr.Is6) {
+		return errors.Join(err, enableIPv6(name))
+	}
+	return errors.Join(err, writeSysctl(conf6+name+"/disable_ipv6", "1"))
 }
 
 func setForwarding(name string, on bool) error {
@@ -246,7 +273,7 @@ func (m *Manager) Traffic() (map[string]Traffic, error) {
 		byName[l.Attrs().Name] = l.Attrs().Statistics
 	}
 	out := map[string]Traffic{}
-	for _, uid := range m.ipam.owners() {
+	for _, uid := range m.Pods() {
 		if s := byName[linkName(uid)]; s != nil { // what the node receives there the pod has sent
 			out[uid] = Traffic{Received: Packets{s.TxBytes, s.TxPackets, s.TxDropped}, Sent: Packets{s.RxBytes, s.RxPackets, s.RxDropped}}
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// A node port or host port on loopback is for the node's own programs. These send from a
+// A node port or host port on IPv4 loopback is for the node's own programs. These send from a
 // loopback address, too, and the kernel neither lets such a packet leave for a pod nor takes
 // the answer, unless route_localnet is set: then pods reach what listens there. So the
 // packets come from the pods' gateway while they are on their way:
@@ -55,8 +55,8 @@ var localhost = netip.MustParseAddr("127.0.0.1")
 func (r *rules) loopbackPorts() []nft.Element {
 	var out []nft.Element
 	for _, e := range r.plan.Fronts {
-		if loopback.Contains(netip.AddrFrom4([4]byte(e.Key[:4]))) {
-			out = append(out, nft.Element{Key: e.Key})
+		if loopback.Contains(r.family.Decode(e.Key[:])) {
+			out = append(out, e.WithoutData())
 		}
 	}
 	return out
@@ -81,11 +81,11 @@ func (r *rules) addLoopback(t *nft.Table) {
 	)
 }
 
-// writeAddress replaces an address in the packet, and its checksums.
-func writeAddress(at uint32, ip netip.Addr) nft.Rule {
+// writeAddress replaces an IPv4 address in the packet, and its checksums.
+func writeAddress(at nft.Side, ip netip.Addr) nft.Rule {
 	return nft.Rule{
 		&expr.Immediate{Register: 8, Data: ip.AsSlice()},
-		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 8, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: 4,
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 8, Base: expr.PayloadBaseNetworkHeader, Offset: nft.IPv4.Offset(at), Len: 4,
 			CsumType: expr.CsumTypeInet, CsumOffset: 10, CsumFlags: unix.NFT_PAYLOAD_L4CSUM_PSEUDOHDR},
 	}
 }

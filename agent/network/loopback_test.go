@@ -73,7 +73,7 @@ func TestLoopbackStaysPrivate(t *testing.T) {
 		}
 	}
 	check("with rules")
-	if err := p.a.table.Close(); err != nil {
+	if err := p.a.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 	flushRules(t, p.nsA)

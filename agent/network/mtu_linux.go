@@ -15,7 +15,13 @@ import (
 
 const minMTU, defaultMTU, maxMTU = 576, 1500, 65535
 
-func (m *Manager) podMTU() int { return cmp.Or(m.cfg.MTU, int(m.foundMTU.Load()), defaultMTU) }
+func (m *Manager) podMTU() int {
+	mtu := cmp.Or(m.cfg.MTU, int(m.foundMTU.Load()), defaultMTU)
+	if m.HasIPv6() {
+		return max(mtu, minMTU6)
+	}
+	return mtu
+}
 
 // findMTU takes the smallest MTU of the uplink and of the paths to other nodes.
 func (m *Manager) findMTU(node *netlink.Handle, paths []*path) error {
@@ -27,7 +33,11 @@ func (m *Manager) findMTU(node *netlink.Handle, paths []*path) error {
 	}
 	// A lookup for any public address follows routing rules, as those of a VPN. Nothing is sent.
 	// It fails on a machine without a default route.
-	if routes, err := node.RouteGet(net.IPv4(1, 0, 0, 0)); err == nil && len(routes) > 0 {
+	for _, s := range m.stacks() {
+		routes, err := node.RouteGet([...]net.IP{net.IPv4(1, 0, 0, 0), net.ParseIP("2000::")}[s.family])
+		if err != nil || len(routes) == 0 || s == m.v6 && !m.HasIPv6() {
+			continue
+		}
 		link, err := node.LinkByIndex(routes[0].LinkIndex)
 		if err != nil {
 			return fmt.Errorf("MTU of the uplink: %w", err)

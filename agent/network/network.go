@@ -10,11 +10,15 @@
 // anywhere else leaves with the node's address, for nobody out there knows the
 // way to a pod: table "ip shepherd" of nf_tables says so.
 //
+// IPv6 works the same way, with a /128, fe80::1 and table "ip6 shepherd". Type stack
+// holds what exists once for each family.
+//
 // Everything is named after the pod's UID and written down before it is made,
 // so a restarted agent finds what it had, and cleaning up is list and diff.
 package network
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -24,6 +28,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,7 +41,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/internal/firewall"
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
-	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
 const (
@@ -73,7 +77,7 @@ type Config struct {
 	AlwaysTunnel bool
 	// LeaveFirewall keeps the Manager out of other programs' firewalls.
 	LeaveFirewall bool
-	// MasqueradeExempt are IPv4 networks outside of the cluster that know the way
+	// MasqueradeExempt are networks outside of the cluster that know the way
 	// to its pods: they see the pods' own addresses, all others the node's.
 	MasqueradeExempt []netip.Prefix
 	// TunnelKeyFile is where the node's key for WireGuard is kept; it should outlive a
@@ -92,8 +96,8 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("MTU %d: must be at least %d and at most %d", c.MTU, minMTU, maxMTU)
 	}
 	for _, p := range c.MasqueradeExempt {
-		if !p.IsValid() || !p.Addr().Is4() {
-			return fmt.Errorf("masquerade exemption %v: must be an IPv4 CIDR", p)
+		if !p.IsValid() || p.Addr().Is4In6() {
+			return fmt.Errorf("masquerade exemption %v: must be an IPv4 or IPv6 CIDR", p)
 		}
 	}
 	return nil
@@ -107,8 +111,12 @@ type Manager struct {
 	// the process.
 	node *netns.NsHandle
 
-	ipam    *ipam
+	v4, v6  *stack
 	changed chan struct{}
+
+	// cidrMu makes a pod get all of its addresses from one configuration.
+	cidrMu sync.Mutex
+	cidrs  []netip.Prefix // the primary one first
 
 	mu   sync.Mutex
 	busy map[string]chan struct{} // pods being added or removed
@@ -125,29 +133,16 @@ type Manager struct {
 	firewall   firewall.Keeper
 	noFirewall atomic.Bool // none was found, so packets need no mark
 
-	tableMu    sync.Mutex
-	table      *nft.Writer
-	nodes      []NodeRoute // as last given to SyncRoutes
-	known      bool        // SyncRoutes was called
-	services   Services
-	policies   Policies
-	policed    *policy.Plan // the one in force
-	plan       *service.Plan
-	followed   *service.Plan            // the one that connections follow
-	pruneAgain bool                     // see pruneSessions
-	version    uint64                   // of the plan
-	router     bool                     // the machine is one
-	bridges    []int                    // of the machine
-	local      bool                     // the node takes answers to the gateway's address
-	full       bool                     // the nearly full conntrack table was logged
-	lookAt     time.Time                // not before that who has taken it
-	greedy     map[netip.Addr]time.Time // pods that begin no connections until then
-	lenient    bool                     // the kernel cannot tell whether a pod sends from its own address
-	addresses  []service.IP             // of the machine
-	ports      []service.HostPort
-	routed     netip.Prefix // the Services that there is a route to
-	tunnel     tunnel
-	api        apiServers
+	tableMu  sync.Mutex
+	nodes    []NodeRoute // as last given to SyncRoutes
+	known    bool        // SyncRoutes was called
+	services Services
+	policies Policies
+	bridges  []int                    // of the machine
+	full     bool                     // the nearly full conntrack table was logged
+	lookAt   time.Time                // not before that who has taken it
+	greedy   map[netip.Addr]time.Time // pods that begin no connections until then
+	tunnel   tunnel
 }
 
 // New opens the records in the run directory.
@@ -158,29 +153,55 @@ func New(cfg Config) (*Manager, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	for _, d := range []string{"netns", "network"} {
-		if err := os.MkdirAll(filepath.Join(cfg.RunDir, d), 0o700); err != nil {
-			return nil, fmt.Errorf("create network directory: %w", err)
-		}
+	if err := os.MkdirAll(filepath.Join(cfg.RunDir, "netns"), 0o700); err != nil {
+		return nil, fmt.Errorf("create network directory: %w", err)
 	}
-	pool, err := openIPAM(filepath.Join(cfg.RunDir, "network"))
-	if err != nil {
+	m := &Manager{cfg: cfg, logger: cfg.Logger, changed: make(chan struct{}, 1), busy: map[string]chan struct{}{}, greedy: map[netip.Addr]time.Time{}}
+	var err4, err6 error
+	m.v4, err4 = m.openStack(nft.IPv4)
+	m.v6, err6 = m.openStack(nft.IPv6)
+	if err := errors.Join(err4, err6); err != nil {
 		return nil, err
 	}
-	return &Manager{cfg: cfg, logger: cfg.Logger, ipam: pool, changed: make(chan struct{}, 1), busy: map[string]chan struct{}{}, greedy: map[netip.Addr]time.Time{}}, nil
+	return m, nil
 }
 
-// Configure gives the node its range of pod addresses. It may be called
-// again with the same range.
-func (m *Manager) Configure(podCIDR netip.Prefix) error {
-	if err := m.ipam.configure(podCIDR); err != nil {
+// Configure is ConfigureAll with one range.
+func (m *Manager) Configure(podCIDR netip.Prefix) error { return m.ConfigureAll(podCIDR) }
+
+// ConfigureAll gives the node its ranges of pod addresses: at most one of each family, the primary
+// one first. It may be called again with the same ones or one more. Existing pods get no further address.
+func (m *Manager) ConfigureAll(podCIDRs ...netip.Prefix) error {
+	var byFamily [2]netip.Prefix
+	for _, cidr := range podCIDRs {
+		f := nft.FamilyOf(cidr.Addr())
+		if !cidr.IsValid() || byFamily[f].IsValid() {
+			return fmt.Errorf("pod CIDRs %v: must be valid, and at most one of each IP family", podCIDRs)
+		}
+		byFamily[f] = cidr
+	}
+	m.cidrMu.Lock()
+	defer m.cidrMu.Unlock()
+	if err := errors.Join(m.v4.ipam.check(byFamily[nft.IPv4]), m.v6.ipam.check(byFamily[nft.IPv6])); err != nil {
 		return err
 	}
-	return m.rejectUnused(podCIDR)
+	if byFamily[nft.IPv6].IsValid() {
+		if err := m.inNode(m.checkIPv6); err != nil {
+			return err
+		}
+	}
+	m.cidrs = slices.Clone(podCIDRs)
+	var errs []error
+	for f, s := range m.stacks() {
+		if errs = append(errs, s.ipam.configure(byFamily[f])); byFamily[f].IsValid() {
+			errs = append(errs, m.rejectUnused(byFamily[f]))
+		}
+	}
+	return errors.Join(errs...)
 }
 
-// AddPod gives the pod a network namespace with an address and returns the
-// namespace's path. Called again it repairs what is missing and returns the
+// AddPod gives the pod a network namespace with an address from each range, and returns the
+// namespace's path and the primary address. Called again it repairs what is missing and returns the
 // same address. The ports of the node that lead to the pod must be free at first.
 func (m *Manager) AddPod(ctx context.Context, uid string, ports ...HostPort) (netnsPath string, ip netip.Addr, err error) {
 	return m.addPod(ctx, uid, ports, ensureNetNS)
@@ -192,48 +213,105 @@ func (m *Manager) addPod(ctx context.Context, uid string, ports []HostPort, ensu
 		return "", netip.Addr{}, err
 	}
 	defer unlock()
-	_, known := m.ipam.lookup(uid)
-	if !known {
-		if err := m.inNode(func() error { return checkPorts(ports) }); err != nil {
+	path, old := m.netnsPath(uid), m.PodIPs(uid)
+	if len(old) == 0 {
+		if err := m.inNode(func() error { return checkPorts(m.configured(), ports) }); err != nil {
 			return "", netip.Addr{}, err
 		}
 	}
-	ip, err = m.ipam.allocate(uid, ports)
-	if err != nil {
-		return "", netip.Addr{}, fmt.Errorf("allocate an IP for pod %s: %w", uid, err)
-	}
-	if !known {
-		if err := m.forgetFlows(ip); err != nil {
-			return "", netip.Addr{}, fmt.Errorf("flush conntrack entries of the IP's previous pod: %w", err)
+	if len(old) == 0 || !isNetNS(path) { // a running pod would not learn of another address
+		if err := m.allocate(uid, ports); err != nil {
+			return "", netip.Addr{}, fmt.Errorf("allocate an IP for pod %s: %w", uid, err)
 		}
 	}
-	path := m.netnsPath(uid)
+	ips := m.PodIPs(uid)
 	if err := ensure(path); err != nil {
 		return "", netip.Addr{}, fmt.Errorf("network namespace of pod %s: %w", uid, err)
 	}
-	if err := m.connect(uid, path, ip); err != nil {
+	if err := m.connect(uid, path, ips); err != nil {
 		return "", netip.Addr{}, fmt.Errorf("connect pod %s: %w", uid, err)
 	}
 	m.notify()
-	return path, ip, nil
+	return path, ips[0], nil
+}
+
+// allocate gives the pod the addresses that it lacks.
+func (m *Manager) allocate(uid string, ports []HostPort) error {
+	fresh, err := m.lease(uid, ports)
+	for _, ip := range fresh {
+		if failed := m.forgetFlows(ip); failed != nil {
+			err = errors.Join(err, fmt.Errorf("flush conntrack entries of the IP's previous pod: %w", failed))
+		}
+	}
+	return err
+}
+
+func (m *Manager) lease(uid string, ports []HostPort) (fresh []netip.Addr, err error) {
+	m.cidrMu.Lock()
+	defer m.cidrMu.Unlock()
+	if len(m.cidrs) == 0 && len(m.PodIPs(uid)) == 0 {
+		return nil, ErrNotConfigured
+	}
+	for i, cidr := range m.cidrs {
+		pool := m.stackOf(cidr.Addr()).ipam
+		if _, has := pool.lookup(uid); has {
+			continue
+		}
+		ip, err := pool.allocate(uid, ports, i > 0)
+		if err != nil {
+			return fresh, err
+		}
+		fresh = append(fresh, ip)
+	}
+	return fresh, nil
 }
 
 // Rest takes the addresses by which the cluster knows the node's pods. After a restart of the
 // machine nothing else tells which they had: no pod gets another one's while there are free ones.
-func (m *Manager) Rest(known []netip.Addr) error { return m.ipam.rest(known) }
+func (m *Manager) Rest(known []netip.Addr) (err error) {
+	for _, s := range m.stacks() {
+		err = errors.Join(err, s.ipam.rest(slices.DeleteFunc(slices.Clone(known), func(ip netip.Addr) bool { return !s.family.Has(ip) })))
+	}
+	return err
+}
 
-// PodIP returns the address of a pod that has one.
-func (m *Manager) PodIP(uid string) (netip.Addr, bool) { return m.ipam.lookup(uid) }
+// PodIP returns the primary address of a pod that has one.
+func (m *Manager) PodIP(uid string) (netip.Addr, bool) {
+	if ips := m.PodIPs(uid); len(ips) > 0 {
+		return ips[0], true
+	}
+	return netip.Addr{}, false
+}
+
+// PodIPs returns all addresses of a pod, the primary one first.
+func (m *Manager) PodIPs(uid string) (ips []netip.Addr) {
+	for _, s := range m.stacks() {
+		if l, ok := s.ipam.lookup(uid); ok && l.Secondary {
+			ips = append(ips, l.IP)
+		} else if ok {
+			ips = slices.Insert(ips, 0, l.IP)
+		}
+	}
+	return ips
+}
 
 // Remember keeps what policies go by for as long as the pod has something here: it may be
 // gone from the API while its processes still run, and the agent may be another one.
-func (m *Manager) Remember(uid string, pod *policy.Pod) error { return m.ipam.remember(uid, pod) }
+func (m *Manager) Remember(uid string, pod *policy.Pod) error {
+	return errors.Join(m.v4.ipam.remember(uid, pod), m.v6.ipam.remember(uid, pod))
+}
 
 // Recall returns what was remembered of a pod, nil if nothing was.
-func (m *Manager) Recall(uid string) *policy.Pod { return m.ipam.recall(uid) }
+func (m *Manager) Recall(uid string) *policy.Pod {
+	return cmp.Or(m.v4.ipam.recall(uid), m.v6.ipam.recall(uid))
+}
 
 // Pods returns the UIDs of all pods that have something here.
-func (m *Manager) Pods() []string { return m.ipam.owners() }
+func (m *Manager) Pods() []string {
+	uids := append(m.v4.ipam.owners(), m.v6.ipam.owners()...)
+	slices.Sort(uids)
+	return slices.Compact(uids)
+}
 
 // RemovePod takes away what AddPod made. Nothing there is no error.
 func (m *Manager) RemovePod(ctx context.Context, uid string) error {
@@ -249,7 +327,7 @@ func (m *Manager) RemovePod(ctx context.Context, uid string) error {
 		return fmt.Errorf("remove network namespace of pod %s: %w", uid, err)
 	}
 	defer m.notify()
-	return m.ipam.release(uid)
+	return errors.Join(m.v4.ipam.release(uid), m.v6.ipam.release(uid))
 }
 
 // Changed has a token when pods have come or gone, which the next sync of the
@@ -267,7 +345,7 @@ func (m *Manager) notify() {
 // and the node's routes and rules.
 func (m *Manager) Cleanup(ctx context.Context) error {
 	var errs []error
-	for _, uid := range m.ipam.owners() {
+	for _, uid := range m.Pods() {
 		errs = append(errs, m.RemovePod(ctx, uid))
 	}
 	entries, err := os.ReadDir(filepath.Join(m.cfg.RunDir, "netns"))
@@ -278,7 +356,10 @@ func (m *Manager) Cleanup(ctx context.Context) error {
 		errs = append(errs, removeNetNS(filepath.Join(m.cfg.RunDir, "netns", e.Name())))
 	}
 	_, err = m.syncFirewall(ctx, false)
-	errs = append(errs, err, m.removeStrayLinks(), m.deleteLink(tunnelLink), m.removeRoutes(), m.removeRules(), m.keepGateway(false), m.SetLocal(netip.Addr{}), m.ipam.forget())
+	errs = append(errs, err, m.removeStrayLinks(), m.deleteLink(tunnelLink), m.keepGateway(false), m.SetLocal(netip.Addr{}))
+	for _, s := range m.stacks() {
+		errs = append(errs, s.removeRules(), s.removeRoutes(), s.ipam.forget())
+	}
 	return errors.Join(errs...)
 }
 

@@ -19,6 +19,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
 const isolated = "SHEPHERD_NETWORK_TEST_ISOLATED"
@@ -337,7 +339,7 @@ func TestRecoverAndRemove(t *testing.T) {
 	}
 	defer h.Close()
 	links, _ := h.LinkList()
-	routes, _ := ownRoutes(h)
+	routes, _ := ownRoutes(h, nft.IPv4, nft.IPv6)
 	entries, _ := os.ReadDir(filepath.Join(m.cfg.RunDir, "netns"))
 	records, _ := os.ReadDir(filepath.Join(m.cfg.RunDir, "network"))
 	for _, l := range links { // the kernel brings fallback tunnel devices along
@@ -396,7 +398,7 @@ func TestBadInput(t *testing.T) {
 			t.Errorf("UID %q was taken", uid)
 		}
 	}
-	for _, cidr := range []string{"10.42.1.1/24", "10.42.1.0/31", "fd00::/64"} {
+	for _, cidr := range []string{"10.42.1.1/24", "10.42.1.0/31", "fd00::1/64", "fd00::/127", "::ffff:10.42.1.0/120"} {
 		if err := m.Configure(netip.MustParsePrefix(cidr)); err == nil {
 			t.Errorf("range %s was taken", cidr)
 		}

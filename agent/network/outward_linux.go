@@ -1,12 +1,10 @@
 package network
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -15,7 +13,6 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/agent/network/listing"
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
@@ -31,9 +28,16 @@ type Services interface {
 	Range() netip.Prefix
 }
 
+// DualStackServices is Services with a range for each family.
+type DualStackServices interface {
+	Services
+	// Ranges lists those that are known.
+	Ranges() []netip.Prefix
+}
+
 // Policies knows the cluster's NetworkPolicies.
 type Policies interface {
-	// Plan says what they let the node's pods do, whose addresses are given by UID. It is
+	// Plan says what they let the node's pods do, whose addresses are given by UID and are of one family. It is
 	// nil while nothing is known, and the same for as long as nothing changes.
 	Plan(pods map[string]netip.Addr) *policy.Plan
 }
@@ -58,19 +62,14 @@ func (m *Manager) UseServices(s Services) {
 func (m *Manager) SyncRules(ctx context.Context) error {
 	m.tableMu.Lock()
 	defer m.tableMu.Unlock()
-	router, err := m.isRouter()
-	if err != nil {
-		return err
+	for _, s := range m.configured() {
+		if err := s.inspect(); err != nil {
+			return err
+		}
 	}
-	addresses, err := m.nodeAddresses()
-	if err != nil {
-		return err
-	}
+	var err error
 	if m.bridges, err = m.listBridges(); err != nil {
 		return err
-	}
-	if router != m.router || !slices.Equal(addresses, m.addresses) {
-		m.router, m.addresses, m.version = router, addresses, 0
 	}
 	_, err = m.syncLocked(ctx)
 	return errors.Join(err, m.checkConntrackCapacity(ctx))
@@ -93,100 +92,121 @@ func (m *Manager) Enforce(ctx context.Context) (done bool, err error) {
 }
 
 func (m *Manager) syncLocked(ctx context.Context) (done bool, err error) {
-	own := m.ipam.network()
-	if !own.IsValid() || !m.known || ctx.Err() != nil {
+	stacks := m.configured()
+	if len(stacks) == 0 || !m.known || ctx.Err() != nil {
 		return false, ctx.Err()
 	}
-	r := planRules(own, m.nodes, m.cfg.MasqueradeExempt, m.router)
-	r.here, r.bridges, r.lenient, r.greedy = m.ipam.addresses(), m.bridges, m.lenient, m.restrained()
-	r.tunnelPort, r.noFirewall, r.proxyPorts = m.tunnel.port, m.noFirewall.Load(), m.listProxyPorts()
-	if m.services != nil {
-		ports := m.ipam.hostPorts()
-		if !slices.Equal(ports, m.ports) {
-			m.ports, m.version = ports, 0
+	done = true
+	for _, s := range stacks {
+		synced, failed := s.syncTable()
+		done, err = done && synced, errors.Join(err, failed)
+	}
+	return done, err
+}
+
+func (s *stack) syncTable() (done bool, err error) {
+	own := s.ipam.network()
+	if !own.IsValid() { // since configured was called
+		return false, nil
+	}
+	r := planRules(own, s.nodes, s.cfg.MasqueradeExempt, s.router)
+	r.sends = s.tunnel.port != 0 || slices.Contains(s.addresses, routedAddress(own))
+	r.here, r.bridges, r.lenient, r.greedy = s.ipam.addresses(), s.bridges, s.lenient, s.restrained()
+	r.tunnelPort, r.noFirewall, r.proxyPorts = s.tunnel.port, s.noFirewall.Load(), s.listProxyPorts()
+	if s.services != nil {
+		ports := s.ipam.hostPorts()
+		if !slices.Equal(ports, s.ports) {
+			s.ports, s.version = ports, 0
 		}
-		plan, version := m.services.Plan(&service.Node{Name: m.cfg.NodeName, Addresses: m.addresses, HostPorts: ports, Loopback: true}, m.version)
+		plan, version := s.services.Plan(s.serviceNode(s.family), s.version)
 		if version == 0 {
 			return false, nil
 		}
 		if plan != nil {
-			m.plan, m.version = plan, version
+			s.plan, s.version = plan, version
 		}
-		r.services, r.plan = m.services.Range(), m.plan
-		r.servers = m.api.update(time.Now(), m.plan.Servers, m.plan.Silent)
+		r.services, r.plan = s.serviceRange(), s.plan
+		r.servers = s.api.update(time.Now(), s.plan.Servers, s.plan.Silent)
 	}
-	if m.policies != nil {
-		if r.policies = m.policies.Plan(m.ipam.pods()); r.policies == nil {
+	if s.policies != nil {
+		if r.policies = s.policies.Plan(s.ipam.pods()); r.policies == nil {
 			return false, nil
 		}
 	}
-	_, err = m.writer().Sync(r.table())
-	if errors.Is(err, unix.ENOENT) && !m.lenient {
+	_, err = s.writer().Sync(r.table())
+	if errors.Is(err, unix.ENOENT) && !s.lenient {
 		r.lenient = true
-		if _, err = m.writer().Sync(r.table()); err == nil {
-			m.lenient = true
-			m.logger.Warn("pods can spoof source IPs: the kernel lacks nft_fib_ipv4 (CONFIG_NFT_FIB_IPV4)")
+		if _, err = s.writer().Sync(r.table()); err == nil {
+			s.lenient = true
+			s.logger.Warn("pods can spoof source IPs: the kernel lacks nft_fib_ipv4 or nft_fib_ipv6 (CONFIG_NFT_FIB_IPV4, CONFIG_NFT_FIB_IPV6)", "family", s.family)
 		}
 	}
 	if err != nil {
 		return false, fmt.Errorf("pods cannot reach Services or external addresses: %w", err)
 	}
-	m.policed = r.policies
-	if !m.local && len(r.loopbackPorts()) > 0 {
-		if err := m.keepGateway(true); err != nil {
+	s.policed = r.policies
+	if !s.local && len(r.loopbackPorts()) > 0 {
+		if err := s.keepGateway(true); err != nil {
 			return true, err
 		}
-		m.local = true
+		s.local = true
 	}
-	return true, errors.Join(m.routeServices(r.services), m.pruneSessions(), m.follow(), m.wakeAPIClients(r.plan.API, r.servers))
+	return true, errors.Join(s.routeServices(r.services), s.pruneSessions(), s.follow(), s.wakeAPIClients(r.plan.API, r.servers))
 }
 
 // follow has connections go where the plan leads now. At first all of them are
 // looked at: endpoints may have gone while there was no agent.
-func (m *Manager) follow() error {
-	if m.plan == m.followed {
+func (s *stack) follow() error {
+	if s.plan == s.followed {
 		return nil
 	}
 	var moved []service.Front
-	if m.followed != nil {
-		moved = service.Moved(m.followed, m.plan)
+	if s.followed != nil {
+		moved = service.Moved(s.followed, s.plan)
 	}
-	if m.followed == nil || len(moved) > 0 {
-		if err := m.moveFlows(m.followed, m.plan, moved); err != nil {
+	if s.followed == nil || len(moved) > 0 {
+		if err := s.moveFlows(s.followed, s.plan, moved); err != nil {
 			return err
 		}
 	}
-	m.followed = m.plan
+	s.followed = s.plan
 	return nil
 }
 
 // writer is made late: tests say first which namespace is the node's.
-func (m *Manager) writer() *nft.Writer {
-	if m.table == nil {
-		m.table = nft.NewWriter(tableName, m.nodeFD())
+func (s *stack) writer() *nft.Writer {
+	if s.table == nil && s.family == nft.IPv4 {
+		s.table = nft.NewWriter(tableName, s.nodeFD())
+	} else if s.table == nil {
+		s.table = s.v4.writer().Sibling(s.family)
 	}
-	return m.table
+	return s.table
 }
 
-// nodeAddresses lists the addresses at which others reach this machine.
-func (m *Manager) nodeAddresses() ([]service.IP, error) {
-	node, err := m.handle()
+// inspect reads the machine's addresses and its role.
+func (s *stack) inspect() error {
+	router, err := s.isRouter()
 	if err != nil {
-		return nil, fmt.Errorf("netlink: %w", err)
+		return err
+	}
+	node, err := s.handle()
+	if err != nil {
+		return fmt.Errorf("netlink: %w", err)
 	}
 	defer node.Close()
-	list, err := listing.Addresses(node, nil)
+	list, err := globalAddresses(node, int(s.family.Number()))
 	if err != nil {
-		return nil, fmt.Errorf("list addresses: %w", err)
+		return err
 	}
-	var out []service.IP
+	var addresses []netip.Addr
 	for _, a := range list {
-		if ip, ok := netip.AddrFromSlice(a.IP.To4()); ok && a.Scope == unix.RT_SCOPE_UNIVERSE {
-			out = append(out, ip.As4())
-		}
+		addresses = append(addresses, addrOf(a.IP))
 	}
-	slices.SortFunc(out, func(a, b service.IP) int { return bytes.Compare(a[:], b[:]) })
-	return slices.Compact(out), nil
+	slices.SortFunc(addresses, netip.Addr.Compare)
+	if addresses = slices.Compact(addresses); router != s.router || !slices.Equal(addresses, s.addresses) {
+		s.router, s.addresses, s.version = router, addresses, 0
+	}
+	return nil
 }
 
 // listBridges asks the kernel for links of that kind alone: a node has many others.
@@ -212,55 +232,85 @@ func (m *Manager) listBridges() (indexes []int, err error) {
 
 // routeServices gives the node's own processes a way to Services: what they send
 // is translated only once there is a route for it, whichever.
-func (m *Manager) routeServices(services netip.Prefix) error {
-	if !services.IsValid() || services == m.routed {
+func (s *stack) routeServices(services netip.Prefix) error {
+	if !services.IsValid() || services == s.routed {
 		return nil
 	}
-	node, err := m.handle()
+	node, err := s.handle()
 	if err != nil {
 		return fmt.Errorf("netlink: %w", err)
 	}
 	defer node.Close()
-	lo, err := node.LinkByName("lo")
+	link, err := s.serviceLink(node)
 	if err != nil {
-		return err
+		return fmt.Errorf("route to the Services in %s: %w", services, err)
 	}
-	route := &netlink.Route{LinkIndex: lo.Attrs().Index, Dst: prefixNet(services), Scope: netlink.SCOPE_LINK, Protocol: routeProtocol}
+	route := &netlink.Route{LinkIndex: link, Dst: prefixNet(services), Scope: netlink.SCOPE_LINK, Protocol: routeProtocol}
 	if err := node.RouteReplace(route); err != nil {
 		return fmt.Errorf("route to the Services in %s: %w", services, err)
 	}
-	m.routed = services
+	s.routed = services
 	return nil
 }
 
+// serviceLink returns the interface of that route. It is the loopback interface for IPv4. For IPv6
+// the kernel would make such a route a rejecting one, so it is that of one of the node's addresses.
+func (s *stack) serviceLink(node *netlink.Handle) (int, error) {
+	lo, err := node.LinkByName("lo")
+	if err != nil {
+		return 0, err
+	}
+	if s.family == nft.IPv4 {
+		return lo.Attrs().Index, nil
+	}
+	for _, family := range []int{netlink.FAMILY_V6, netlink.FAMILY_V4} {
+		list, err := globalAddresses(node, family)
+		if err != nil {
+			return 0, err
+		}
+		for _, a := range list {
+			if link, err := node.LinkByIndex(a.LinkIndex); err == nil && link.Attrs().RawFlags&(unix.IFF_UP|unix.IFF_LOOPBACK) == unix.IFF_UP {
+				return a.LinkIndex, nil
+			}
+		}
+	}
+	return 0, errors.New("no interface with an address is up")
+}
+
 // isRouter says whether the machine's owner has turned forwarding on for all of
-// it. The agent does so for single interfaces only.
-func (m *Manager) isRouter() (router bool, err error) {
-	err = m.inNode(func() error {
-		v, err := os.ReadFile("/proc/sys/net/ipv4/conf/all/forwarding")
-		router = strings.TrimSpace(string(v)) == "1"
+// it. The agent does so for single interfaces only, or as forwardIPv6 does.
+func (s *stack) isRouter() (router bool, err error) {
+	err = s.inNode(func() error {
+		on, err := readNumber([...]string{"/proc/sys/net/ipv4/conf/all/forwarding", conf6 + "default/forwarding"}[s.family])
+		router = on == 1
 		return err
 	})
 	return router, err
 }
 
 // removeRules also ends the forwarding that was there for pods alone.
-func (m *Manager) removeRules() error {
-	m.tableMu.Lock()
-	defer m.tableMu.Unlock()
-	if err := m.writer().Remove(); err != nil {
-		return fmt.Errorf("remove table ip %s: %w", tableName, err)
-	}
-	router, err := m.isRouter()
-	if err != nil || router {
-		return err
-	}
-	node, err := m.handle()
+func (s *stack) removeRules() error {
+	s.tableMu.Lock()
+	defer s.tableMu.Unlock()
+	node, err := s.handle()
 	if err != nil {
 		return fmt.Errorf("netlink: %w", err)
 	}
 	defer node.Close()
-	return m.forwardAnswers(node, false)
+	routes, err := ownRoutes(node, s.family)
+	if err != nil || s.family == nft.IPv6 && len(routes) == 0 && s.table == nil {
+		return err // the node has never had IPv6
+	}
+	if err := s.writer().Remove(); err != nil {
+		return fmt.Errorf("remove table %s %s: %w", s.family.Keyword(), tableName, err)
+	}
+	if s.family == nft.IPv6 {
+		return s.inNode(stopForwardingIPv6)
+	}
+	if router, err := s.isRouter(); err != nil || router {
+		return err
+	}
+	return s.forwardAnswers(node, false)
 }
 
 // nodeFD is the node's network namespace; 0 means that of the process.
@@ -271,14 +321,12 @@ func (m *Manager) nodeFD() int {
 	return int(*m.node)
 }
 
-// forwardAnswers turns forwarding on, or off, for every interface that leads
+// forwardAnswers turns IPv4 forwarding on, or off, for every interface that leads
 // somewhere: answers to pods come in there.
 func (m *Manager) forwardAnswers(node *netlink.Handle, on bool) error {
-	routes, err := listing.Whole(func() ([]netlink.Route, error) {
-		return node.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
-	})
+	routes, err := listRoutes(node, nft.IPv4, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	if err != nil {
-		return fmt.Errorf("list routes: %w", err)
+		return err
 	}
 	links := map[int]bool{}
 	for _, r := range routes {

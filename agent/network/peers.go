@@ -34,6 +34,8 @@ type PeerProbe struct {
 	Full  bool `json:"full"`
 	// Error is why the route or tunnel could not be set up.
 	Error string `json:"error,omitempty"`
+	// IPv6 says that it is the path to the pods' IPv6 addresses. A dual-stack node has two paths.
+	IPv6 bool `json:"ipv6,omitempty"`
 
 	direct bool // pod addresses pass without a tunnel
 }
@@ -52,6 +54,9 @@ func (p PeerProbe) Problem() (cause, remedy string) {
 		cause = fmt.Sprintf("node %s responds at its node IP, but packets with pod IPs are lost", p.Node)
 	default:
 		cause = fmt.Sprintf("node %s does not respond to pings at its node IP or a pod IP: it is down, partitioned, or ICMP is filtered", p.Node)
+	}
+	if p.IPv6 {
+		cause = "IPv6: " + cause
 	}
 	if p.Error != "" {
 		cause += " (" + p.Error + ")"
@@ -124,7 +129,7 @@ func (s *peers) paths(choose func(*peer) bool) (out []path) {
 			out = append(out, p.path)
 		}
 	}
-	slices.SortFunc(out, func(a, b path) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b path) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.PodCIDR.Compare(b.PodCIDR)) })
 	return out
 }
 
@@ -164,6 +169,10 @@ func (m *Manager) PeerProblems() (out []PeerProbe) {
 			out = append(out, p.last)
 		}
 	}
-	slices.SortFunc(out, func(a, b PeerProbe) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(out, func(a, b PeerProbe) int {
+		causeA, _ := a.Problem()
+		causeB, _ := b.Problem()
+		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(causeA, causeB))
+	})
 	return out
 }

@@ -23,7 +23,9 @@ type ruled struct{ *policy.State }
 func (r ruled) Plan(pods map[string]netip.Addr) *policy.Plan {
 	var own []policy.Pod
 	for uid, ip := range pods {
-		own = append(own, policy.Pod{UID: uid, Namespace: "default", Name: uid, Labels: labels.Set{"pod": uid}, IP: ip.As4()})
+		pod := policy.Pod{UID: uid, Namespace: "default", Name: uid, Labels: labels.Set{"pod": uid}}
+		pod.IP, pod.IP6 = service.Split(ip)
+		own = append(own, pod)
 	}
 	return policy.Make(r.State, own)
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/google/nftables/expr"
@@ -13,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/internal/ping"
-	"github.com/shepherd-project/shepherd/agent/network/listing"
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
@@ -47,10 +45,6 @@ func (m *Manager) probe(ctx context.Context, paths []path) ([]PeerProbe, error) 
 	if len(paths) == 0 {
 		return nil, nil
 	}
-	own := m.ipam.network()
-	if !own.IsValid() {
-		return nil, ErrNotConfigured
-	}
 	var requests []ping.Request
 	var outcomes []*bool
 	add := func(outcome *bool, r ping.Request) {
@@ -58,8 +52,11 @@ func (m *Manager) probe(ctx context.Context, paths []path) ([]PeerProbe, error) 
 	}
 	results := make([]PeerProbe, len(paths))
 	for i, p := range paths {
-		r := &results[i]
-		*r = PeerProbe{Node: p.Name, Tunnel: p.tunnel, MTU: min(m.podMTU(), p.mtu), Supported: p.Probes, Error: p.err}
+		r, own := &results[i], m.stackOf(p.PodCIDR.Addr()).ipam.network()
+		if !own.IsValid() {
+			return nil, ErrNotConfigured
+		}
+		*r = PeerProbe{Node: p.Name, Tunnel: p.tunnel, MTU: min(m.podMTU(), p.mtu), Supported: p.Probes, Error: p.err, IPv6: own.Addr().Is6()}
 		add(&r.Host, ping.Request{To: p.NodeIP}) // first, so that ARP asks with the node's address
 		if p.Probes {
 			add(&r.Small, ping.Request{From: routedAddress(own), To: routedAddress(p.PodCIDR)})
@@ -84,11 +81,10 @@ func (m *Manager) probe(ctx context.Context, paths []path) ([]PeerProbe, error) 
 
 // answerProbes makes the probe addresses of a CIDR local, and no others. A node that insists on
 // tunnels leaves out the direct one: that makes its peers fall back.
-func (m *Manager) answerProbes(node *netlink.Handle, own netip.Prefix) error {
-	const metric = 4096 // apart from the kernel's route for the tunnel's address
+func (s *stack) answerProbes(node *netlink.Handle, own netip.Prefix) error {
 	var want []netip.Addr
 	if own.IsValid() {
-		if want = append(want, routedAddress(own)); !m.cfg.AlwaysTunnel {
+		if want = append(want, routedAddress(own)); !s.cfg.AlwaysTunnel {
 			want = append(want, directAddress(own))
 		}
 	}
@@ -96,33 +92,23 @@ func (m *Manager) answerProbes(node *netlink.Handle, own netip.Prefix) error {
 	if err != nil {
 		return err
 	}
-	route := netlink.Route{LinkIndex: lo.Attrs().Index, Type: unix.RTN_LOCAL, Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST, Protocol: routeProtocol, Priority: metric}
-	have, err := listing.Whole(func() ([]netlink.Route, error) {
-		return node.RouteListFiltered(netlink.FAMILY_V4, &route, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
-	})
-	for _, r := range have {
-		if r.Priority == metric && !slices.ContainsFunc(want, func(ip netip.Addr) bool { return r.Dst.IP.Equal(ip.AsSlice()) }) {
-			err = errors.Join(err, node.RouteDel(&r))
+	removed, err := setLocalRoutes(node, s.family, metricProbes, want)
+	for _, ip := range removed { // ensureSource may have added it
+		if failed := node.AddrDel(lo, hostAddress(ip)); !errors.Is(failed, unix.EADDRNOTAVAIL) {
+			err = errors.Join(err, failed)
 		}
 	}
-	for _, ip := range want {
-		route.Dst = hostNet(ip)
-		err = errors.Join(err, node.RouteReplace(&route))
-	}
-	if err != nil {
-		return fmt.Errorf("local routes for probes: %w", err)
-	}
-	return nil
+	return err
 }
 
 // onlyProbes keeps the host's listeners from being reached at the probe addresses, but for the
-// one that the host itself uses in a tunnel.
+// one that the host itself uses.
 func (r *rules) onlyProbes() nft.Rule {
-	bits := 31
-	if r.tunnelPort != 0 {
-		bits = 32
+	bits := r.own.Addr().BitLen() - 1
+	if r.sends {
+		bits++
 	}
 	return append(addressIn(destinationAt, netip.PrefixFrom(directAddress(r.own), bits)),
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 8}, &expr.Cmp{Op: expr.CmpOpNeq, Register: 8, Data: []byte{unix.IPPROTO_ICMP}},
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 8}, &expr.Cmp{Op: expr.CmpOpNeq, Register: 8, Data: []byte{r.family.ICMP()}},
 		&expr.Verdict{Kind: expr.VerdictDrop})
 }

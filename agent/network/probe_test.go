@@ -16,7 +16,7 @@ import (
 
 // routeTo is a node of a pair as the other one sees it in the API.
 func routeTo(m *Manager) []NodeRoute {
-	cidr := m.ipam.network()
+	cidr := m.v4.ipam.network()
 	return []NodeRoute{{Name: m.cfg.NodeName, PodCIDR: cidr, NodeIP: netip.AddrFrom4([4]byte{192, 0, 2, cidr.Addr().As4()[2]}),
 		Tunnel: m.TunnelOffer(), Probes: true}}
 }

@@ -16,8 +16,8 @@ import (
 // WatchHost calls changed whenever routes, links, addresses or forwarding may need SyncRoutes,
 // until ctx ends. Network managers remove what they do not know, and sysctl resets forwarding.
 func (m *Manager) WatchHost(ctx context.Context, changed func()) error {
-	c, err := rtnl.Dial(unix.NETLINK_ROUTE, &rtnl.Config{NetNS: m.nodeFD(),
-		Groups: unix.RTMGRP_LINK | unix.RTMGRP_IPV4_ROUTE | 1<<(unix.RTNLGRP_IPV4_NETCONF-1)})
+	const groups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE | 1<<(unix.RTNLGRP_IPV4_NETCONF-1) | 1<<(unix.RTNLGRP_IPV6_NETCONF-1)
+	c, err := rtnl.Dial(unix.NETLINK_ROUTE, &rtnl.Config{NetNS: m.nodeFD(), Groups: groups})
 	if err != nil {
 		return fmt.Errorf("watch routes and links: %w", err)
 	}
@@ -26,8 +26,9 @@ func (m *Manager) WatchHost(ctx context.Context, changed func()) error {
 	for {
 		changed() // before the subscription, or while its buffer was full
 		err := receive(c, func(kind uint16, _ uint32, data []byte) (bool, error) {
-			const protocolAt = 5 // in struct rtmsg
-			if ours := kind == unix.RTM_NEWROUTE && len(data) > protocolAt && data[protocolAt] == routeProtocol; !ours {
+			const protocolAt = 5                                                // in struct rtmsg
+			unused := len(data) > 0 && data[0] == unix.AF_INET6 && !m.HasIPv6() // each message begins with its family
+			if ours := kind == unix.RTM_NEWROUTE && len(data) > protocolAt && data[protocolAt] == routeProtocol; !ours && !unused {
 				changed()
 			}
 			return false, nil
@@ -43,12 +44,16 @@ func (m *Manager) WatchHost(ctx context.Context, changed func()) error {
 
 // repair restores everything but the routes to other nodes.
 func (m *Manager) repair(ctx context.Context, node *netlink.Handle, have []netlink.Route) error {
-	own := m.ipam.network()
-	if !own.IsValid() {
-		return nil
+	var errs []error
+	for _, s := range m.configured() {
+		own := s.ipam.network()
+		errs = append(errs, m.rejectUnused(own), s.answerProbes(node, own), s.ensureSource(node, own), s.repairServices())
 	}
-	errs := []error{m.rejectUnused(own), m.answerProbes(node, own), m.repairServices(), m.restoreLocal()}
-	for _, uid := range m.ipam.owners() {
+	if errs == nil {
+		return nil // the node has no pod CIDR yet
+	}
+	errs = append(errs, m.restoreLocal())
+	for _, uid := range m.Pods() {
 		if err := m.repairPod(ctx, node, uid, have); err != nil && !isNotExist(err) {
 			errs = append(errs, fmt.Errorf("repair the link of pod %s: %w", uid, err))
 		}
@@ -56,14 +61,14 @@ func (m *Manager) repair(ctx context.Context, node *netlink.Handle, have []netli
 	return errors.Join(errs...)
 }
 
-func (m *Manager) repairServices() error {
-	m.tableMu.Lock()
-	defer m.tableMu.Unlock()
-	services := m.routed
-	m.routed = netip.Prefix{}
-	err := m.routeServices(services)
-	if m.local {
-		err = errors.Join(err, m.keepGateway(true))
+func (s *stack) repairServices() error {
+	s.tableMu.Lock()
+	defer s.tableMu.Unlock()
+	services := s.routed
+	s.routed = netip.Prefix{}
+	err := s.routeServices(services)
+	if s.local {
+		err = errors.Join(err, s.keepGateway(true))
 	}
 	return err
 }
@@ -75,9 +80,9 @@ func (m *Manager) repairPod(ctx context.Context, node *netlink.Handle, uid strin
 		return err
 	}
 	defer unlock()
-	ip, known := m.ipam.lookup(uid)
+	ips := m.PodIPs(uid)
 	link, err := node.LinkByName(linkName(uid))
-	if err != nil || !known {
+	if err != nil || len(ips) == 0 {
 		return err
 	}
 	if mtu := m.podMTU(); link.Attrs().MTU != mtu {
@@ -88,10 +93,12 @@ func (m *Manager) repairPod(ctx context.Context, node *netlink.Handle, uid strin
 			return err
 		}
 	}
-	if !slices.ContainsFunc(have, func(r netlink.Route) bool { return r.LinkIndex == link.Attrs().Index }) {
-		return m.nodeSide(node, uid, ip)
+	for _, ip := range ips {
+		if !slices.ContainsFunc(have, func(r netlink.Route) bool { return r.LinkIndex == link.Attrs().Index && addrOf(r.Dst.IP) == ip }) {
+			return m.nodeSide(node, uid, ips)
+		}
 	}
-	return m.inNode(func() error { return setForwarding(link.Attrs().Name, true) })
+	return m.inNode(func() error { return setInterface(link.Attrs().Name, ips) })
 }
 
 func setPodMTU(path string, mtu int) error {

@@ -19,15 +19,15 @@ import (
 // restart gives node a another agent.
 func (p *pair) restart(t *testing.T, s Services) {
 	t.Helper()
-	if p.a.table != nil {
-		if err := p.a.table.Close(); err != nil {
+	if p.a.v4.table != nil {
+		if err := p.a.v4.table.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	next := reopen(t, p.a.cfg.RunDir, "a", p.nsA)
 	t.Cleanup(func() {
-		if next.table != nil {
-			if err := next.table.Close(); err != nil {
+		if next.v4.table != nil {
+			if err := next.v4.table.Close(); err != nil {
 				t.Error(err)
 			}
 		}
@@ -64,7 +64,7 @@ func TestAgentReturnsToAnotherWorld(t *testing.T) {
 		Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}
 	p.set(old, map[string]string{atB: "b"})
 	p.sync(t)
-	if err := p.a.table.Close(); err != nil {
+	if err := p.a.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 	says("without an agent", "b")
@@ -121,7 +121,7 @@ func TestIdleConnectionLasts(t *testing.T) {
 		}
 		defer c.Close()
 		var left []uint32 // seconds
-		if err := listFlows(c, filterFor(f), func(data []byte) {
+		if err := listFlows(c, unix.AF_INET, filterFor(f), func(data []byte) {
 			attributes(data, func(kind uint16, value, _ []byte) {
 				if kind == flowTimeout {
 					left = append(left, binary.BigEndian.Uint32(value))
@@ -141,12 +141,12 @@ func earlierTable(own netip.Prefix) *nft.Table {
 	r := planRules(own, nil, nil, false)
 	address := []nft.Type{nft.Address}
 	return &nft.Table{
-		Sets: []nft.Set{{Name: "pods", Key: address, Interval: true, Elements: ranges(r.pods)}, {Name: "exempt", Key: address, Interval: true, Elements: ranges(r.exempt)}},
+		Sets: []nft.Set{{Name: "pods", Key: address, Interval: true, Elements: service.Intervals(nft.IPv4, r.pods)}, {Name: "exempt", Key: address, Interval: true, Elements: service.Intervals(nft.IPv4, r.exempt)}},
 		Chains: []nft.Chain{
 			{Name: "postrouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_POST_ROUTING, Priority: afterRouting}, Rules: []nft.Rule{
-				append(append(addressIn(sourceAt, own), addressNotIn(destinationAt, "exempt")...), &expr.Masq{FullyRandom: true})}},
+				append(append(addressIn(sourceAt, own), r.notIn(destinationAt, "exempt")...), &expr.Masq{FullyRandom: true})}},
 			{Name: "forward", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_FORWARD}, Rules: []nft.Rule{
-				append(append(addressNotIn(sourceAt, "pods"), addressNotIn(destinationAt, "pods")...), &expr.Verdict{Kind: expr.VerdictDrop})}},
+				append(append(r.notIn(sourceAt, "pods"), r.notIn(destinationAt, "pods")...), &expr.Verdict{Kind: expr.VerdictDrop})}},
 		},
 	}
 }
@@ -156,7 +156,7 @@ func earlierTable(own netip.Prefix) *nft.Table {
 func TestUpgradeFromBeforeServices(t *testing.T) {
 	p := newPair(t)
 	own := netip.MustParsePrefix("10.42.1.0/24")
-	if err := p.a.table.Remove(); err != nil {
+	if err := p.a.v4.table.Remove(); err != nil {
 		t.Fatal(err)
 	}
 	earlier := nft.NewPlainWriter(tableName, int(p.nsA))

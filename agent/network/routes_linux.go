@@ -12,9 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// NodeRoute says by which address another node's pods are reached.
+// NodeRoute says by which address another node's pods are reached. A dual-stack node has one for
+// each pod CIDR. NodeIP may be of the other family.
 type NodeRoute struct {
 	PodCIDR netip.Prefix
 	NodeIP  netip.Addr
@@ -37,11 +39,20 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 		return fmt.Errorf("netlink: %w", err)
 	}
 	defer node.Close()
-	have, err := ownRoutes(node)
+	have, err := ownRoutes(node, nft.Families[:]...)
 	if err != nil {
 		return err
 	}
-	errs := []error{m.forwardAnswers(node, true)}
+	// A family that only other nodes have is not routed: this node has no rules for it.
+	has4, has6 := m.v4.ipam.network().IsValid(), m.HasIPv6()
+	want = slices.DeleteFunc(slices.Clone(want), func(r NodeRoute) bool { return has4 != has6 && r.PodCIDR.Addr().Is6() != has6 })
+	var errs []error
+	if has4 {
+		errs = append(errs, m.forwardAnswers(node, true))
+	}
+	if has6 {
+		errs = append(errs, m.inNode(forwardIPv6))
+	}
 	tunnelled := tunnelledCIDRs(node, have)
 	paths, hops := make([]*path, len(want)), make([]hop, len(want))
 	fail := func(p *path, err error) {
@@ -61,7 +72,9 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 			fail(p, err)
 			continue
 		}
-		p.near, p.mtu = !hops[i].router && !m.cfg.AlwaysTunnel, hops[i].link.MTU
+		// The kernel has IPv4 routes with an IPv6 next hop, but not the reverse.
+		plain := !hops[i].router && (r.NodeIP.Is6() || r.PodCIDR.Addr().Is4())
+		p.near, p.mtu = plain && !m.cfg.AlwaysTunnel, hops[i].link.MTU
 		if !p.near || m.peers.blocked(r, p.tunnel) {
 			far = append(far, farNode{path: p, source: hops[i].source, routed: p.tunnel})
 		}
@@ -82,13 +95,13 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 		}
 	}
 	m.tableMu.Lock()
-	m.nodes, m.known = slices.Clone(want), true
+	m.nodes, m.known = want, true
 	m.tableMu.Unlock()
 	errs = append(errs, m.findMTU(node, paths), m.repair(ctx, node, have))
 	m.peers.set(paths)
 	m.sayWays(paths)
 	for _, r := range have {
-		if r.Gw == nil || wanted[r.Dst.String()] {
+		if !nextHop(&r).IsValid() || wanted[r.Dst.String()] {
 			continue
 		}
 		if err := node.RouteDel(&r); err != nil && !isNotExist(err) {
@@ -106,8 +119,8 @@ type hop struct {
 }
 
 func firstHop(node *netlink.Handle, r NodeRoute) (hop, error) {
-	if !r.PodCIDR.IsValid() || !r.NodeIP.Is4() {
-		return hop{}, errors.New("not an IPv4 route")
+	if !r.PodCIDR.IsValid() || !r.NodeIP.IsValid() {
+		return hop{}, errors.New("the pod CIDR or the node IP is missing")
 	}
 	routes, err := node.RouteGet(r.NodeIP.AsSlice())
 	if err != nil {
@@ -120,23 +133,35 @@ func firstHop(node *netlink.Handle, r NodeRoute) (hop, error) {
 	if err != nil {
 		return hop{}, err
 	}
-	source, _ := netip.AddrFromSlice(routes[0].Src.To4())
-	return hop{link: link.Attrs(), source: source, router: routes[0].Gw != nil}, nil
+	return hop{link: link.Attrs(), source: addrOf(routes[0].Src), router: nextHop(&routes[0]).IsValid()}, nil
 }
 
 // setRoute sets a plain route.
 func (m *Manager) setRoute(node *netlink.Handle, dst *net.IPNet, via netip.Addr, link *netlink.LinkAttrs, have []netlink.Route) error {
-	// Packets for this node's pods come in here.
-	if err := m.inNode(func() error { return setForwarding(link.Name, true) }); err != nil {
-		return err
+	route := &netlink.Route{LinkIndex: link.Index, Dst: dst, Gw: via.AsSlice(), Protocol: routeProtocol}
+	if addrOf(dst.IP).Is4() {
+		// Packets for this node's pods come in here.
+		if err := m.inNode(func() error { return setForwarding(link.Name, true) }); err != nil {
+			return err
+		}
+		if via.Is6() {
+			route.Gw, route.Via = nil, &netlink.Via{AddrFamily: netlink.FAMILY_V6, Addr: via.AsSlice()}
+		}
 	}
-	gw := via.AsSlice()
 	for i := range have {
-		if h := &have[i]; h.Gw.Equal(gw) && h.LinkIndex == link.Index && h.Dst.String() == dst.String() {
+		if h := &have[i]; nextHop(h) == via && h.LinkIndex == link.Index && h.Dst.String() == dst.String() {
 			return nil
 		}
 	}
-	return node.RouteReplace(&netlink.Route{LinkIndex: link.Index, Dst: dst, Gw: gw, Protocol: routeProtocol})
+	return node.RouteReplace(route)
+}
+
+// nextHop is invalid for a route without one.
+func nextHop(r *netlink.Route) netip.Addr {
+	if via, ok := r.Via.(*netlink.Via); ok {
+		return addrOf(via.Addr)
+	}
+	return addrOf(r.Gw)
 }
 
 // rejectUnused answers for addresses of the node's range that no pod has, so
@@ -154,33 +179,37 @@ func (m *Manager) rejectUnused(cidr netip.Prefix) error {
 	return nil
 }
 
-func ownRoutes(node *netlink.Handle) ([]netlink.Route, error) {
-	list, err := listing.Whole(func() ([]netlink.Route, error) {
-		return node.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL)
-	})
-	if err != nil {
-		return nil, fmt.Errorf("list routes: %w", err)
-	}
-	own := list[:0]
-	for _, r := range list {
-		if r.Dst != nil {
-			own = append(own, r)
+func ownRoutes(node *netlink.Handle, families ...nft.Family) (own []netlink.Route, err error) {
+	for _, f := range families {
+		list, err := listRoutes(node, f, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL)
+		if err != nil {
+			return nil, err
 		}
+		own = append(own, list...)
 	}
-	return own, nil
+	return slices.DeleteFunc(own, func(r netlink.Route) bool { return r.Dst == nil }), nil
 }
 
-func (m *Manager) removeRoutes() error {
-	node, err := m.handle()
+func listRoutes(node *netlink.Handle, f nft.Family, like *netlink.Route, by uint64) ([]netlink.Route, error) {
+	list, err := listing.Whole(func() ([]netlink.Route, error) { return node.RouteListFiltered(int(f.Number()), like, by) })
+	if err != nil {
+		return nil, fmt.Errorf("list %s routes: %w", f, err)
+	}
+	// A kernel without IPv6 responds with the routes of all families.
+	return slices.DeleteFunc(list, func(r netlink.Route) bool { return r.Family != int(f.Number()) }), nil
+}
+
+func (s *stack) removeRoutes() error {
+	node, err := s.handle()
 	if err != nil {
 		return fmt.Errorf("netlink: %w", err)
 	}
 	defer node.Close()
-	routes, err := ownRoutes(node)
+	routes, err := ownRoutes(node, s.family)
 	if err != nil {
 		return err
 	}
-	errs := []error{m.answerProbes(node, netip.Prefix{})}
+	errs := []error{s.answerProbes(node, netip.Prefix{})}
 	for _, r := range routes {
 		if err := node.RouteDel(&r); err != nil && !isNotExist(err) {
 			errs = append(errs, fmt.Errorf("remove route to %s: %w", r.Dst, err))

@@ -21,11 +21,12 @@ import (
 
 func TestMerge(t *testing.T) {
 	for want, in := range map[string][]string{
-		"":                                     nil,
-		"10.0.0.0-10.255.255.255 ":             {"10.42.1.0/24", "10.0.0.0/8", "10.42.0.0/16"},
-		"10.42.0.0-10.42.2.255 ":               {"10.42.2.0/24", "10.42.0.0/24", "10.42.1.0/24"},
-		"0.0.0.0-255.255.255.255 ":             {"0.0.0.0/0", "192.0.2.0/24", "255.255.255.255/32"},
-		"10.0.0.1-10.0.0.1 10.0.0.3-10.0.0.3 ": {"10.0.0.3/32", "10.0.0.1/32", "fd00::/8"},
+		"":                                        nil,
+		"10.0.0.0-10.255.255.255 ":                {"10.42.1.0/24", "10.0.0.0/8", "10.42.0.0/16"},
+		"10.42.0.0-10.42.2.255 ":                  {"10.42.2.0/24", "10.42.0.0/24", "10.42.1.0/24"},
+		"0.0.0.0-255.255.255.255 ":                {"0.0.0.0/0", "192.0.2.0/24", "255.255.255.255/32"},
+		"10.0.0.1-10.0.0.1 10.0.0.3-10.0.0.3 ":    {"10.0.0.3/32", "10.0.0.1/32"},
+		"255.255.255.255-255.255.255.255 ::-::3 ": {"::2/127", "255.255.255.255/32", "::/127"},
 	} {
 		var networks []netip.Prefix
 		for _, s := range in {
@@ -33,7 +34,8 @@ func TestMerge(t *testing.T) {
 		}
 		got := ""
 		for _, s := range merge(networks) {
-			got += s.first.String() + "-" + s.last.String() + " "
+			first, last := s.Ends()
+			got += first.String() + "-" + last.String() + " "
 		}
 		if got != want {
 			t.Errorf("%v: %q, want %q", in, got, want)
@@ -118,8 +120,8 @@ func TestPodsReachOutside(t *testing.T) {
 	// What others have flushed comes back, also where a table cannot be kept from
 	// them, and a restarted agent takes it over.
 	again := reopen(t, a.cfg.RunDir, "a", node)
-	again.table = nft.NewPlainWriter(tableName, int(node))
-	if err := a.table.Close(); err != nil {
+	again.v4.table = nft.NewPlainWriter(tableName, int(node))
+	if err := a.v4.table.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if err := again.Configure(netip.MustParsePrefix("10.42.1.0/24")); err != nil {
@@ -144,12 +146,12 @@ func TestPodsReachOutside(t *testing.T) {
 		many = append(many, NodeRoute{PodCIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{11, byte(i >> 7), byte(i << 1), 0}), 24)})
 	}
 	crowd := planRules(netip.MustParsePrefix("10.42.1.0/24"), many, nil, false)
-	if _, err := again.table.Sync(crowd.table()); err != nil {
+	if _, err := again.v4.table.Sync(crowd.table()); err != nil {
 		t.Errorf("3000 nodes: %v", err)
 	}
 
 	for range 2 {
-		if err := a.removeRules(); err != nil {
+		if err := a.v4.removeRules(); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -46,10 +46,11 @@ func (k *known) set(s service.Service, endpoints map[string]string) {
 	k.TakeSlices(withoutSlices(k.State, s.Name))
 	for at, node := range endpoints {
 		a := netip.MustParseAddrPort(at)
+		ip, ip6 := service.Split(a.Addr())
 		k.SetSlice(service.Name{Namespace: "default", Name: s.Name.Name + at}, &service.Slice{
 			Name: service.Name{Namespace: "default", Name: s.Name.Name + at}, Service: s.Name.Name,
 			Ports:     []service.Port{{Name: s.Ports[0].Name, Protocol: s.Ports[0].Protocol, Port: a.Port()}},
-			Endpoints: []service.Endpoint{{IP: a.Addr().As4(), Node: node, Ready: true}},
+			Endpoints: []service.Endpoint{{IP: ip, IP6: ip6, Node: node, Ready: true}},
 		})
 	}
 }

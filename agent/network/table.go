@@ -13,7 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// tableName is that of the one table in the kernel.
+// tableName is that of the table that each family has in the kernel.
 const tableName = "shepherd"
 
 // Priorities of the kernel's hooks, where other programs expect translations and
@@ -39,18 +39,18 @@ var loopback = netip.MustParsePrefix("127.0.0.0/8")
 // The middle three are asked for the first packet of each connection only. For what
 // the add methods add see there.
 func (r *rules) table() *nft.Table {
-	address := []nft.Type{nft.Address}
+	address := []nft.Type{r.family.Address()}
 	t := &nft.Table{Sets: append(append(r.plan.Sets(), r.policies.Sets...),
-		nft.Set{Name: policy.SetPods, Key: address, Interval: true, Elements: ranges(r.pods)},
-		nft.Set{Name: "exempt", Key: address, Interval: true, Elements: ranges(r.exempt)},
+		nft.Set{Name: policy.SetPods, Key: address, Interval: true, Elements: service.Intervals(r.family, r.pods)},
+		nft.Set{Name: "exempt", Key: address, Interval: true, Elements: service.Intervals(r.family, r.exempt)},
 		nft.Set{Name: "bridges", Key: []nft.Type{nft.Link, nft.Link}, Elements: crossings(r.bridges)},
-		nft.Set{Name: "self", Key: []nft.Type{nft.Address, nft.Address}, Elements: pairs(r.here)},
+		nft.Set{Name: "self", Key: slices.Concat(address, address), Elements: pairs(r.here)},
 	)}
 	t.Chains = append(slices.Concat(r.plan.Chains, r.policies.Chains),
 		nft.Chain{Name: "prerouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeRouting}, Rules: r.incoming()},
 		nft.Chain{Name: "output", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_LOCAL_OUT, Priority: beforeRouting}, Rules: r.outgoing()},
 		nft.Chain{Name: "postrouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_POST_ROUTING, Priority: afterRouting}, Rules: append(r.proxySource(), r.senders()...)},
-		nft.Chain{Name: "origin", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: append(r.origin(), r.onlyProbes())},
+		nft.Chain{Name: "origin", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: append(slices.Concat(r.noDiscovery(), r.origin()), r.onlyProbes())},
 		nft.Chain{Name: "forward", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_FORWARD}, Rules: slices.Concat([]nft.Rule{clampMSS()}, r.circling(), r.through(), r.allowed())},
 	)
 	r.addLoopback(t)
@@ -64,14 +64,16 @@ func (r *rules) table() *nft.Table {
 
 // incoming refuses what nobody answers among the addresses of Services.
 func (r *rules) incoming() []nft.Rule {
-	// What leads to a pod at a loopback address is for the node's own processes.
-	local := slices.Concat(addressIn(destinationAt, loopback), nft.Rule{&expr.Verdict{Kind: expr.VerdictAccept}})
-	lead := []nft.Rule{slices.Concat(addressIn(sourceAt, r.own), service.Lead(service.SetInside)), service.Lead(service.SetFronts)}
-	return slices.Concat([]nft.Rule{local}, r.guarded(), lead, r.unknown())
+	var local []nft.Rule
+	if r.family == nft.IPv4 { // what leads to a pod at a loopback address is for the node's own processes
+		local = append(local, append(addressIn(destinationAt, loopback), &expr.Verdict{Kind: expr.VerdictAccept}))
+	}
+	lead := []nft.Rule{slices.Concat(addressIn(sourceAt, r.own), r.fronts().Lead(service.SetInside)), r.fronts().Lead(service.SetFronts)}
+	return slices.Concat(local, r.guarded(), lead, r.unknown())
 }
 
 func (r *rules) outgoing() []nft.Rule {
-	return slices.Concat(r.guarded(), []nft.Rule{service.Lead(service.SetInside), service.Lead(service.SetFronts)}, r.unknown())
+	return slices.Concat(r.guarded(), []nft.Rule{r.fronts().Lead(service.SetInside), r.fronts().Lead(service.SetFronts)}, r.unknown())
 }
 
 // guarded keeps callers from the load balancers that do not take them.
@@ -79,7 +81,7 @@ func (r *rules) guarded() []nft.Rule {
 	if len(r.plan.Strangers) == 0 {
 		return nil
 	}
-	return []nft.Rule{service.Guard()}
+	return []nft.Rule{r.fronts().Guard()}
 }
 
 func (r *rules) unknown() []nft.Rule {
@@ -95,13 +97,8 @@ func (r *rules) senders() []nft.Rule {
 	masquerade := nft.Rule{&expr.Masq{FullyRandom: true}} // two flows that begin at once do not take the same port
 	list := []nft.Rule{
 		// A pod that reached itself does not answer to its own address.
-		slices.Concat(
-			addressTo(8, sourceAt), addressTo(9, destinationAt), nft.Rule{
-				&expr.Lookup{SourceRegister: 8, SetName: "self"},
-				&expr.Immediate{Register: 8, Data: gateway.AsSlice()},
-				&expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 8},
-			}),
-		slices.Concat(addressIn(sourceAt, r.own), addressNotIn(destinationAt, "exempt"), masquerade),
+		slices.Concat(r.toItself(), sourceNAT([...]netip.Addr{gateway, hairpin6}[r.family])),
+		slices.Concat(addressIn(sourceAt, r.own), r.notIn(destinationAt, "exempt"), masquerade),
 	}
 	// A client outside has asked this node, and its request goes to an endpoint on
 	// another node. That endpoint would answer the client directly, and the client
@@ -110,7 +107,7 @@ func (r *rules) senders() []nft.Rule {
 	// nothing: their answers come by here anyway.
 	for _, inside := range []bool{false, true} {
 		list = append(list, slices.Concat(
-			addressOutside(sourceAt, r.own), addressOutside(destinationAt, r.own), service.Translated(inside), masquerade))
+			addressOutside(sourceAt, r.own), addressOutside(destinationAt, r.own), r.fronts().Translated(inside), masquerade))
 	}
 	return list
 }
@@ -122,7 +119,7 @@ func (r *rules) through() []nft.Rule {
 		return nil
 	}
 	return []nft.Rule{slices.Concat(
-		addressNotIn(sourceAt, policy.SetPods), addressNotIn(destinationAt, policy.SetPods), notTranslated(), notBridged,
+		r.notIn(sourceAt, policy.SetPods), r.notIn(destinationAt, policy.SetPods), notTranslated(), notBridged,
 		nft.Rule{&expr.Verdict{Kind: expr.VerdictDrop}},
 	)}
 }
@@ -133,8 +130,7 @@ func (r *rules) allowed() []nft.Rule {
 	if len(r.policies.Rules) == 0 {
 		return nil
 	}
-	itself := slices.Concat(addressTo(8, sourceAt), addressTo(9, destinationAt), nft.Rule{
-		&expr.Lookup{SourceRegister: 8, SetName: "self"}, &expr.Verdict{Kind: expr.VerdictAccept}})
+	itself := append(r.toItself(), &expr.Verdict{Kind: expr.VerdictAccept})
 	return append([]nft.Rule{itself}, r.policies.Rules...)
 }
 
@@ -163,33 +159,43 @@ func notTranslated() nft.Rule {
 	}
 }
 
-// Where the addresses are in an IPv4 header.
-const sourceAt, destinationAt = 12, 16
+const sourceAt, destinationAt = nft.Source, nft.Destination
 
-func addressTo(register, at uint32) nft.Rule {
-	return nft.Rule{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: 4}}
-}
+func addressIn(at nft.Side, n netip.Prefix) nft.Rule      { return addressBy(expr.CmpOpEq, at, n) }
+func addressOutside(at nft.Side, n netip.Prefix) nft.Rule { return addressBy(expr.CmpOpNeq, at, n) }
 
-func addressIn(at uint32, n netip.Prefix) nft.Rule      { return addressBy(expr.CmpOpEq, at, n) }
-func addressOutside(at uint32, n netip.Prefix) nft.Rule { return addressBy(expr.CmpOpNeq, at, n) }
-
-func addressBy(op expr.CmpOp, at uint32, n netip.Prefix) nft.Rule {
-	return append(addressTo(8, at),
-		&expr.Bitwise{SourceRegister: 8, DestRegister: 8, Len: 4, Mask: net.CIDRMask(n.Bits(), 32), Xor: make([]byte, 4)},
+func addressBy(op expr.CmpOp, at nft.Side, n netip.Prefix) nft.Rule {
+	f := nft.FamilyOf(n.Addr())
+	return nft.Rule{f.Load(at, 8),
+		&expr.Bitwise{SourceRegister: 8, DestRegister: 8, Len: f.Size(), Mask: net.CIDRMask(n.Bits(), n.Addr().BitLen()), Xor: make([]byte, f.Size())},
 		&expr.Cmp{Op: op, Register: 8, Data: n.Masked().Addr().AsSlice()},
-	)
+	}
 }
 
-func addressNotIn(at uint32, set string) nft.Rule {
-	return append(addressTo(8, at), &expr.Lookup{SourceRegister: 8, SetName: set, Invert: true})
+func (r *rules) in(at nft.Side, set string) nft.Rule {
+	return nft.Rule{r.family.Load(at, 8), &expr.Lookup{SourceRegister: 8, SetName: set}}
+}
+
+func (r *rules) notIn(at nft.Side, set string) nft.Rule {
+	return nft.Rule{r.family.Load(at, 8), &expr.Lookup{SourceRegister: 8, SetName: set, Invert: true}}
+}
+
+func (r *rules) toItself() nft.Rule {
+	return append(r.family.LoadPair(8), &expr.Lookup{SourceRegister: 8, SetName: "self"})
+}
+
+func sourceNAT(ip netip.Addr) nft.Rule {
+	return nft.Rule{
+		&expr.Immediate{Register: 8, Data: ip.AsSlice()},
+		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(nft.FamilyOf(ip).Number()), RegAddrMin: 8},
+	}
 }
 
 // pairs are the connections of each pod to itself.
 func pairs(pods []netip.Addr) []nft.Element {
 	out := make([]nft.Element, len(pods))
 	for i, ip := range pods {
-		copy(out[i].Key[:], ip.AsSlice())
-		copy(out[i].Key[4:], ip.AsSlice())
+		out[i] = nft.At(ip).Address(ip).Element()
 	}
 	return nft.Sort(out)
 }

@@ -86,8 +86,15 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 	for _, peer := range have {
 		existing[peer.PublicKey] = peer
 	}
+	allowed := map[string][]net.IPNet{} // a dual-stack node is in the list twice, and is one peer
+	for _, n := range nodes {
+		allowed[n.Name] = append(allowed[n.Name], *prefixNet(n.PodCIDR))
+	}
 	owner := map[wgtypes.Key]string{}
 	for _, n := range nodes {
+		if _, done := p.reached[n.Name]; done {
+			continue
+		}
 		o, err := parseOffer(n.Tunnel)
 		late := now.Sub(since[n.Name]) > tunnelPatience
 		switch {
@@ -114,7 +121,7 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 		if known && !alive && late {
 			p.problems[n.Name] = fmt.Sprintf("no response from %s (UDP): a firewall blocks it, or both nodes are behind NAT", endpoint)
 		}
-		if c := peerConfig(o.key, n.PodCIDR, endpoint, peer, known, alive); c != nil {
+		if c := peerConfig(o.key, allowed[n.Name], endpoint, peer, known, alive); c != nil {
 			p.peers = append(p.peers, *c)
 		}
 	}
@@ -129,9 +136,11 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 // peerConfig returns nil for a peer that is as it should be. The kernel learns where
 // a peer is from its packets: a node behind NAT has no other address. So one that is
 // heard keeps its endpoint.
-func peerConfig(key wgtypes.Key, pods netip.Prefix, endpoint *net.UDPAddr, peer wgtypes.Peer, known, alive bool) *wgtypes.PeerConfig {
-	allowed := []net.IPNet{*prefixNet(pods)}
-	same := known && slices.EqualFunc(peer.AllowedIPs, allowed, func(a, b net.IPNet) bool { return a.String() == b.String() })
+func peerConfig(key wgtypes.Key, allowed []net.IPNet, endpoint *net.UDPAddr, peer wgtypes.Peer, known, alive bool) *wgtypes.PeerConfig {
+	same := known && len(peer.AllowedIPs) == len(allowed)
+	for _, a := range allowed {
+		same = same && slices.ContainsFunc(peer.AllowedIPs, func(b net.IPNet) bool { return a.String() == b.String() })
+	}
 	at := known && peer.Endpoint != nil && peer.Endpoint.String() == endpoint.String()
 	if same && (alive || at) {
 		return nil
@@ -155,13 +164,13 @@ func Way(from, to NodeRoute, nodes []NodeRoute) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the WireGuard annotation of node %s is invalid: %w", from.Name, err)
 	}
-	if o.network.Contains(to.NodeIP) {
+	if o.network.Contains(to.NodeIP) && (to.NodeIP.Is6() || to.PodCIDR.Addr().Is4()) {
 		return "direct route", nil
 	}
 	if o.key == (wgtypes.Key{}) {
 		return "", fmt.Errorf("node %s: %w", from.Name, errNoWireGuard)
 	}
-	far := slices.DeleteFunc(slices.Clone(nodes), func(n NodeRoute) bool { return o.network.Contains(n.NodeIP) })
+	far := slices.DeleteFunc(slices.Clone(nodes), func(n NodeRoute) bool { return o.network.Contains(n.NodeIP) && n.Name != to.Name })
 	if problem := planTunnel(time.Unix(0, 0), far, nil, nil).problems[to.Name]; problem != "" { // they have known each other for long
 		return "", fmt.Errorf("node %s is behind a router: %s", to.Name, problem)
 	}

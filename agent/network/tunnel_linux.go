@@ -21,8 +21,8 @@ import (
 const (
 	tunnelLink = "shepherd-wg"
 	tunnelPort = 9877
-	// tunnelOverhead is what IPv4, UDP and WireGuard add to a packet, in bytes.
-	tunnelOverhead = 60
+	// tunnelOverhead is what IPv4, UDP and WireGuard add to a packet, in bytes. IPv6 adds more.
+	tunnelOverhead, tunnelOverhead6 = 60, 80
 )
 
 // errNoWireGuard is returned where the kernel has none.
@@ -72,7 +72,7 @@ func (m *Manager) syncTunnel(node *netlink.Handle, far []farNode, have []netlink
 		m.tableMu.Unlock()
 		return deleteLinkBy(node, tunnelLink) // with its routes
 	}
-	if !m.ipam.network().IsValid() {
+	if len(m.configured()) == 0 {
 		return nil // this node has no pods yet
 	}
 	link, plan, err := m.openTunnel(node, far)
@@ -83,18 +83,18 @@ func (m *Manager) syncTunnel(node *netlink.Handle, far []farNode, have []netlink
 		return fmt.Errorf("no tunnel to the pods of %s: %w", someNames(nodeNames(far)), err)
 	}
 	var errs []error
+	var reached []NodeRoute
 	for _, f := range far {
-		if f.near && !f.routed && !plan.alive[f.Name] {
-			delete(plan.reached, f.Name) // it keeps its plain route until the handshake
-		}
-		if _, f.tunnel = plan.reached[f.Name]; f.tunnel {
-			f.mtu = link.Attrs().MTU
+		_, peer := plan.reached[f.Name]
+		// A near one keeps its plain route until the handshake.
+		if f.tunnel = peer && (!f.near || f.routed || plan.alive[f.Name]); f.tunnel {
+			f.mtu, reached = link.Attrs().MTU, append(reached, f.NodeRoute)
 		}
 		if f.err = plan.problems[f.Name]; f.err != "" {
 			errs = append(errs, fmt.Errorf("no tunnel to the pods of node %s: %s", f.Name, f.err))
 		}
 	}
-	return errors.Join(append(errs, m.tunnelRoutes(node, link, plan.reached, have))...)
+	return errors.Join(append(errs, m.tunnelRoutes(node, link, reached, have))...)
 }
 
 func (m *Manager) openTunnel(node *netlink.Handle, far []farNode) (netlink.Link, *tunnelPlan, error) {
@@ -150,11 +150,15 @@ func (m *Manager) syncPeers(network netip.Prefix, far []farNode) (plan *tunnelPl
 // which no pod gets: what the node itself sends must come from where answers go
 // through the tunnel too.
 func (m *Manager) ensureTunnel(node *netlink.Handle, far []farNode) (netlink.Link, error) {
-	mtu := far[0].mtu
+	mtu, overhead := far[0].mtu, tunnelOverhead
 	for _, f := range far {
-		mtu = min(mtu, f.mtu)
+		if mtu = min(mtu, f.mtu); f.NodeIP.Is6() || m.HasIPv6() { // a dual-stack peer may choose either family
+			overhead = tunnelOverhead6
+		}
 	}
-	mtu -= tunnelOverhead
+	if mtu -= overhead; m.HasIPv6() {
+		mtu = max(mtu, minMTU6) // the outer packets are fragmented
+	}
 	link, err := node.LinkByName(tunnelLink)
 	if isNotExist(err) {
 		err = node.LinkAdd(&netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: tunnelLink, MTU: mtu}})
@@ -174,11 +178,17 @@ func (m *Manager) ensureTunnel(node *netlink.Handle, far []farNode) (netlink.Lin
 		}
 		link.Attrs().MTU = mtu
 	}
-	if err := node.AddrReplace(link, &netlink.Addr{IPNet: hostNet(m.ipam.network().Addr().Next())}); err != nil {
-		return nil, fmt.Errorf("address of interface %s: %w", tunnelLink, err)
+	var ips []netip.Addr
+	for _, s := range m.configured() {
+		ips = append(ips, routedAddress(s.ipam.network()))
 	}
-	if err := m.inNode(func() error { return setInterface(tunnelLink) }); err != nil {
+	if err := m.inNode(func() error { return setInterface(tunnelLink, ips) }); err != nil {
 		return nil, err
+	}
+	for _, ip := range ips {
+		if err := node.AddrReplace(link, hostAddress(ip)); err != nil {
+			return nil, fmt.Errorf("address of interface %s: %w", tunnelLink, err)
+		}
 	}
 	return link, m.raiseTunnel(node, link)
 }
@@ -202,9 +212,9 @@ func (m *Manager) raiseTunnel(node *netlink.Handle, link netlink.Link) error {
 	return err
 }
 
-func (m *Manager) tunnelRoutes(node *netlink.Handle, link netlink.Link, reached map[string]NodeRoute, have []netlink.Route) error {
+func (m *Manager) tunnelRoutes(node *netlink.Handle, link netlink.Link, reached []NodeRoute, have []netlink.Route) error {
 	var errs []error
-	index, source := link.Attrs().Index, m.ipam.network().Addr().Next()
+	index := link.Attrs().Index
 	wanted := map[string]bool{}
 	for _, r := range reached {
 		dst := prefixNet(r.PodCIDR)
@@ -213,6 +223,7 @@ func (m *Manager) tunnelRoutes(node *netlink.Handle, link netlink.Link, reached 
 		if slices.ContainsFunc(have, there) {
 			continue
 		}
+		source := routedAddress(m.stackOf(r.PodCIDR.Addr()).ipam.network())
 		route := &netlink.Route{LinkIndex: index, Dst: dst, Src: source.AsSlice(), Scope: netlink.SCOPE_LINK, Protocol: routeProtocol}
 		if err := node.RouteReplace(route); err != nil {
 			errs = append(errs, fmt.Errorf("route to %s through %s: %w", r.PodCIDR, tunnelLink, err))
@@ -272,7 +283,7 @@ func (m *Manager) offerTunnel(o offer) {
 
 // networkOf is the network on which the machine has the address.
 func networkOf(node *netlink.Handle, addr netip.Addr) (netip.Prefix, error) {
-	list, err := listing.Addresses(node, nil)
+	list, err := listing.AddressesOf(netlink.FAMILY_ALL, node, nil)
 	if err != nil {
 		return netip.Prefix{}, fmt.Errorf("list addresses: %w", err)
 	}
@@ -289,7 +300,7 @@ func nodeNames(far []farNode) (names []string) {
 	for _, f := range far {
 		names = append(names, f.Name)
 	}
-	return names
+	return slices.Compact(names)
 }
 
 // someNames lists names for a message.
@@ -313,7 +324,7 @@ func (m *Manager) sayWays(paths []*path) {
 	}
 	slices.Sort(near)
 	slices.Sort(far)
-	ways := []any{"plain", someNames(near), "wireguard", someNames(far)}
+	ways := []any{"plain", someNames(slices.Compact(near)), "wireguard", someNames(slices.Compact(far))}
 	if said := fmt.Sprint(ways...); said != m.tunnel.said {
 		m.tunnel.said = said
 		m.logger.Info("routes to the pods of other nodes", ways...)

@@ -7,7 +7,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/nft"
-	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
 const setUntracked = "untracked"
@@ -21,8 +20,8 @@ func (r *rules) addUntracked(t *nft.Table) {
 	if len(left) == 0 {
 		return
 	}
-	to, from := append(service.To(setUntracked), &expr.Notrack{}), append(service.From(setUntracked), &expr.Notrack{})
-	t.Sets = append(t.Sets, nft.Set{Name: setUntracked, Key: []nft.Type{nft.Address, nft.Protocol, nft.Port}, Elements: left})
+	to, from := append(r.fronts().To(setUntracked), &expr.Notrack{}), append(r.fronts().From(setUntracked), &expr.Notrack{})
+	t.Sets = append(t.Sets, nft.Set{Name: setUntracked, Key: r.fronts().FrontKey(), Elements: left})
 	// It is for the node's pods and its own processes. The kernel would take it from every
 	// machine that sends here: such a one could have others flooded with answers, and take the
 	// place of the pods.
@@ -30,7 +29,7 @@ func (r *rules) addUntracked(t *nft.Table) {
 		&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte(linkPrefix)},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte("lo\x00")},
-	}, service.To(setUntracked), nft.Rule{&expr.Verdict{Kind: expr.VerdictDrop}})
+	}, r.fronts().To(setUntracked), nft.Rule{&expr.Verdict{Kind: expr.VerdictDrop}})
 	t.Chains = append(t.Chains,
 		nft.Chain{Name: "asked", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: []nft.Rule{strangers, to, from}},
 		nft.Chain{Name: "answered", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_LOCAL_OUT, Priority: beforeTracking}, Rules: []nft.Rule{to, from}},

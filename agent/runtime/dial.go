@@ -39,7 +39,7 @@ func (r *Runtime) Dial(ctx context.Context, podUID string, port uint16) (conn ne
 	return conn, nil
 }
 
-// localAddresses yields the loopback addresses, then the other IPv4 addresses of the calling
+// localAddresses yields the loopback addresses, then the other addresses of the calling
 // thread's network namespace: a webhook may listen on its pod IP only.
 func localAddresses(yield func(string) bool) {
 	if !yield("127.0.0.1") || !yield("::1") {
@@ -47,7 +47,7 @@ func localAddresses(yield func(string) bool) {
 	}
 	all, _ := net.InterfaceAddrs() // without them, Dial reports why loopback failed
 	for _, addr := range all {
-		if n, ok := addr.(*net.IPNet); ok && n.IP.To4() != nil && !n.IP.IsLoopback() && !yield(n.IP.String()) {
+		if n, ok := addr.(*net.IPNet); ok && (n.IP.To4() != nil || n.IP.IsGlobalUnicast()) && !n.IP.IsLoopback() && !yield(n.IP.String()) {
 			return
 		}
 	}

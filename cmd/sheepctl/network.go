@@ -146,6 +146,8 @@ func readWorld(ctx context.Context, client kubernetes.Interface) (*agent.World, 
 	for _, text := range cidr.Spec.CIDRs {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
 			w.Range = p
+		} else if err == nil {
+			w.Range6 = p
 		}
 	}
 	return w, nil

@@ -131,6 +131,7 @@ var allowedSkips = []string{
 	"agent/network.TestNftPrintsTheTable",  // where nft is not installed, which nothing else needs
 	"agent/network.TestNodesBehindRouters", // where the kernel has no WireGuard; scripts/vm runs it in one that has
 	"agent/network.TestTunnelInOneSubnet",  // likewise
+	"agent/network.TestIPv6Tunnel",         // likewise
 	"agent/volume.TestSizeIsEnforced",      // where the kernel has no project quotas
 	"agent/volume.TestNFS",                 // where it has no NFS server; scripts/vm runs both in one that has
 }

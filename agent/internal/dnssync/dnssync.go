@@ -26,8 +26,8 @@ type Source interface {
 	// Names returns the records, or nil if nothing has changed since that version. Version 0 means that
 	// Services have not synced yet.
 	Names(since uint64) (*service.Names, uint64)
-	// Range returns the service CIDR, if it is known.
-	Range() netip.Prefix
+	// Ranges returns the service CIDRs that are known.
+	Ranges() []netip.Prefix
 	// NamesChanged wakes its one receiver when Names has a new version.
 	NamesChanged() <-chan struct{}
 }
@@ -144,9 +144,7 @@ func (n *Syncer) serve(ctx context.Context) error {
 		}
 	}
 	all := &responder.Names{Domain: n.cfg.Domain, Servers: servers, Zones: n.cfg.Zones, Services: n.last.Services, Networks: n.cfg.PodCIDRs()}
-	if cidr := n.cfg.Source.Range(); cidr.IsValid() {
-		all.Networks = append(all.Networks, cidr)
-	}
+	all.Networks = append(all.Networks, n.cfg.Source.Ranges()...)
 	return errors.Join(n.cfg.Keeper.Sync(ctx, self, all), n.cfg.Network.SetLocal(self))
 }
 

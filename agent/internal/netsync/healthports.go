@@ -29,17 +29,26 @@ type healthPorts struct {
 	// node serves nodePort, unless that is 0.
 	node     http.Handler
 	nodePort uint16
+	// ipv6 says whether the ports serve IPv6 too; it may be nil. dual is its last result.
+	ipv6 func() bool
+	dual bool
 
 	open   map[uint16]*http.Server
 	failed map[uint16]bool // the port is in use, and that was logged
 }
 
 func newHealthPorts(w *Services, logger hclog.Logger) *healthPorts {
-	return &healthPorts{
+	h := &healthPorts{
 		checks: w.healthCheckPorts, count: w.localEndpoints, logger: logger,
-		listen: func(port uint16) (net.Listener, error) { return net.Listen("tcp4", ":"+strconv.Itoa(int(port))) },
-		open:   map[uint16]*http.Server{}, failed: map[uint16]bool{},
+		open: map[uint16]*http.Server{}, failed: map[uint16]bool{},
 	}
+	h.listen = func(port uint16) (net.Listener, error) {
+		if h.dual {
+			return net.Listen("tcp", ":"+strconv.Itoa(int(port)))
+		}
+		return net.Listen("tcp4", ":"+strconv.Itoa(int(port)))
+	}
+	return h
 }
 
 // sync opens the ports that are new, and closes those that are gone. When the context has
@@ -55,8 +64,10 @@ func (h *healthPorts) sync(ctx context.Context) {
 	if ctx.Err() != nil {
 		wanted = nil
 	}
+	was := h.dual
+	h.dual = h.ipv6 != nil && h.ipv6()
 	for port, server := range h.open {
-		if _, ok := wanted[port]; !ok {
+		if _, ok := wanted[port]; !ok || h.dual != was {
 			_ = server.Close() // open requests need no response
 			delete(h.open, port)
 		}

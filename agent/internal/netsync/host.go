@@ -16,6 +16,7 @@ const (
 	problemFirewall   = "HostFirewallBlocksPods"
 	problemUnreadable = "HostFirewallUnreadable"
 	problemPeers      = "PodNetworkUnreachable"
+	problemPodCIDR    = "PodCIDRUnusable"
 	problemNftables   = "PacketFilterFailed"
 )
 

@@ -6,6 +6,8 @@ package netsync
 import (
 	"context"
 	"net/http"
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -18,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/listwatch"
 	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Config configures a Syncer.
@@ -67,7 +70,7 @@ func New(cfg Config) *Syncer {
 	cfg.Network.UseServices(services)
 	cfg.Network.UsePolicies(policies)
 	nftables := &nftablesSyncer{network: cfg.Network, problems: cfg.Problems, metrics: services.metrics, logger: logger}
-	routes := &routeSyncer{cfg: &cfg, logger: cfg.Logger.Named("nodes"), nftables: nftables, observer: newObserver(&cfg, services, cfg.VIPs.keeper.SetIsolated)}
+	routes := &routeSyncer{cfg: &cfg, services: services, logger: cfg.Logger.Named("nodes"), nftables: nftables, observer: newObserver(&cfg, services, cfg.VIPs.keeper.SetIsolated)}
 	return &Syncer{cfg: &cfg, services: services, policies: policies, nftables: nftables, routes: routes}
 }
 
@@ -95,6 +98,10 @@ func (s *Syncer) Run(ctx context.Context) {
 	g.Go("service CIDR", s.services.pollCIDR)
 	g.Go("health ports", func(ctx context.Context) {
 		ports := newHealthPorts(s.services, s.services.logger)
+		ports.ipv6 = func() bool {
+			own := s.cfg.Nodes.Own()
+			return s.cfg.Network.HasIPv6() || own != nil && slices.ContainsFunc(wire.NodeIPs(own), netip.Addr.Is6)
+		}
 		ports.node, ports.nodePort = nodeHealth{forwards: s.forwards, node: s.cfg.Nodes.Own}, uint16(s.cfg.HealthPort)
 		loop.Every(ctx, s.cfg.Logger, "health ports", s.cfg.SyncInterval, nil, ports.sync)
 		ports.sync(ctx) // closes them

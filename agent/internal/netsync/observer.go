@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/network/pulse"
-	"github.com/shepherd-project/shepherd/agent/network/service"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -34,7 +33,7 @@ type Heartbeat interface {
 // steering keeps the connections of this node's pods away from silent machines; see Services.
 type steering interface {
 	setUnreachable(nodes map[string]bool)
-	setSilentServers(map[service.IP]bool)
+	setSilentServers(map[netip.Addr]bool)
 }
 
 // observer probes other machines, and acts on their silence: it reports its subjects to the servers,
@@ -53,7 +52,7 @@ type observer struct {
 	silent        map[netip.Addr]pulse.Silence
 	reported      map[string]pulse.Silence
 	failed        map[string]bool
-	failedServers map[service.IP]bool
+	failedServers map[netip.Addr]bool
 }
 
 func newObserver(cfg *Config, steering steering, isolate func(bool)) *observer {
@@ -106,10 +105,10 @@ func (o *observer) setSilent(silent map[netip.Addr]pulse.Silence) {
 		o.failed = failed
 		o.steering.setUnreachable(failed)
 	}
-	servers := map[service.IP]bool{}
+	servers := map[netip.Addr]bool{}
 	for _, ip := range o.serverIPs {
 		if silent[ip].State == wire.ProbeFailed {
-			servers[ip.As4()] = true // only IPv4 addresses are probed
+			servers[ip] = true
 		}
 	}
 	if !maps.Equal(servers, o.failedServers) {

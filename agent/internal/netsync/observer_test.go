@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/network/pulse"
-	"github.com/shepherd-project/shepherd/agent/network/service"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -33,11 +32,11 @@ func (s *recordedServers) Readmit(ip netip.Addr) {
 
 type recordedSteering struct {
 	nodes   map[string]bool
-	servers map[service.IP]bool
+	servers map[netip.Addr]bool
 }
 
 func (s *recordedSteering) setUnreachable(nodes map[string]bool)         { s.nodes = nodes }
-func (s *recordedSteering) setSilentServers(servers map[service.IP]bool) { s.servers = servers }
+func (s *recordedSteering) setSilentServers(servers map[netip.Addr]bool) { s.servers = servers }
 
 func TestObserver(t *testing.T) {
 	ip := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}) }
@@ -75,7 +74,7 @@ func TestObserver(t *testing.T) {
 			}
 		}
 		o.setSilent(silent)
-		if steered.servers[ip(1).As4()] != (step.states[0] == wire.ProbeFailed) || steered.servers[ip(3).As4()] {
+		if steered.servers[ip(1)] != (step.states[0] == wire.ProbeFailed) || steered.servers[ip(3)] {
 			t.Errorf("%s: pods avoid the servers at %v", step.name, steered.servers)
 		}
 		var report []string

@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/listwatch"
 	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
@@ -39,20 +40,25 @@ type Policies struct {
 	pods    func() (map[types.UID]*corev1.Pod, bool) // bound to this node
 	enforce func(context.Context) (bool, error)      // writes the cached policies to nftables
 	store   podStore
-	proxy   func() netip.Addr // the address of the node's ingress proxy, if it has one; may be nil
+	proxy   func(nft.Family) netip.Addr // the address of the node's ingress proxy, if it has one; may be nil
 	logger  hclog.Logger
 	changed chan struct{}
 
 	mu             sync.Mutex
 	state          *policy.State
-	policiesSynced bool   // listed
-	peersSynced    bool   // listed
-	revision       uint64 // up to which the policies are known
-	fetched        uint64 // of the newest list that a pod was admitted by
-	version        uint64 // of state
-	plan           *policy.Plan
-	planned        uint64 // the version that plan is for
-	own            []policy.Pod
+	policiesSynced bool          // listed
+	peersSynced    bool          // listed
+	revision       uint64        // up to which the policies are known
+	fetched        uint64        // of the newest list that a pod was admitted by
+	version        uint64        // of state
+	plans          [2]policyPlan // by family
+}
+
+// policyPlan is a plan with its inputs.
+type policyPlan struct {
+	plan    *policy.Plan
+	version uint64
+	pods    []policy.Pod
 }
 
 // podStore persists what policies select on for as long as a pod has an IP, across agent restarts.
@@ -65,6 +71,9 @@ func newPolicies(c *apiclient.Client, pods func() (map[types.UID]*corev1.Pod, bo
 	return &Policies{client: c.NetworkPolicies(), pods: pods, enforce: n.Enforce, store: n, proxy: n.ProxyAddress, logger: logger, changed: changed, state: policy.NewState(), version: 1}
 }
 
+// noPolicies is the plan for a family without pods.
+var noPolicies = &policy.Plan{}
+
 // Plan implements network.Policies.
 func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 	bound, listed := w.pods()
@@ -73,8 +82,10 @@ func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 	if !w.policiesSynced || !w.peersSynced || !listed {
 		return nil // an empty list is not the same as no list
 	}
-	if w.proxy != nil && w.state.SetProxy(w.proxy()) {
-		w.version++
+	for _, f := range nft.Families {
+		if w.proxy != nil && w.state.SetProxy(f, w.proxy(f)) {
+			w.version++
+		}
 	}
 	var own []policy.Pod
 	for _, uid := range slices.Sorted(maps.Keys(addresses)) {
@@ -88,13 +99,18 @@ func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 			continue
 		} // else it was force-deleted, and still runs
 		one := *pod
-		one.UID, one.IP = uid, addresses[uid].As4()
+		one.UID = uid
+		one.IP, one.IP6 = service.Split(addresses[uid])
 		own = append(own, one)
 	}
-	if w.plan == nil || w.planned != w.version || !reflect.DeepEqual(own, w.own) {
-		w.plan, w.planned, w.own = policy.Make(w.state, own), w.version, own
+	if len(own) == 0 {
+		return noPolicies
 	}
-	return w.plan
+	last := &w.plans[nft.FamilyOf(own[0].Addr())]
+	if last.version != w.version || !reflect.DeepEqual(own, last.pods) {
+		*last = policyPlan{policy.Make(w.state, own), w.version, own}
+	}
+	return last.plan
 }
 
 // Admit returns once the pod's policies are enforced. It is called before the pod runs anything, so

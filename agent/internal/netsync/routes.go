@@ -3,6 +3,7 @@ package netsync
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -26,8 +28,9 @@ type routeSyncer struct {
 	logger   hclog.Logger
 	nftables *nftablesSyncer
 	observer *observer
+	services *Services
 
-	configured string // the pod CIDR
+	configured []netip.Prefix // the pod CIDRs
 	lastError  string
 }
 
@@ -39,19 +42,18 @@ func (w *routeSyncer) sync(ctx context.Context) {
 	slices.SortFunc(nodes, CompareAge)
 	var routes []network.NodeRoute
 	others := map[netip.Addr]string{}
-	var own string
+	own := &corev1.Node{}
+	if i := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Name == w.cfg.NodeName }); i >= 0 {
+		own = nodes[i]
+	}
 	for _, node := range nodes {
-		if node.Name == w.cfg.NodeName {
-			own = node.Spec.PodCIDR
-			continue
-		}
-		if r, ok := RouteTo(node); ok {
-			routes = append(routes, r)
-			others[r.NodeIP] = node.Name
+		if to := RoutesTo(own, node); node != own && len(to) > 0 {
+			routes = append(routes, to...)
+			others[to[0].NodeIP] = node.Name
 		}
 	}
 	w.observer.setNodes(nodes, others)
-	fresh := w.configure(own)
+	fresh := w.configure(podCIDRs(own))
 	offered := w.cfg.Network.TunnelOffer()
 	w.logError(ctx, w.cfg.Network.SyncRoutes(ctx, routes))
 	if w.cfg.Network.TunnelOffer() != offered {
@@ -70,45 +72,63 @@ func CompareAge(a, b *corev1.Node) int {
 
 // logError logs the same error once.
 func (w *routeSyncer) logError(ctx context.Context, err error) {
-	problem := ""
+	text := ""
 	if err != nil {
-		problem = err.Error()
+		text = err.Error()
 	}
-	if err != nil && problem != w.lastError && ctx.Err() == nil {
+	if err != nil && text != w.lastError && ctx.Err() == nil {
 		w.logger.Warn("pods of other nodes cannot be reached", "error", err)
 	}
-	w.lastError = problem
+	w.lastError = text
 }
 
-// configure sets the node's pod CIDR, and reports whether it is new.
-func (w *routeSyncer) configure(cidr string) bool {
-	if cidr == "" || cidr == w.configured {
+// configure sets the node's pod CIDRs, and reports whether they are new. If the machine cannot use the
+// second one, its pods go on with the first.
+func (w *routeSyncer) configure(cidrs []netip.Prefix) bool {
+	if len(cidrs) == 0 || slices.Equal(cidrs, w.configured) {
 		return false
 	}
-	prefix, err := netip.ParsePrefix(cidr)
-	if err == nil {
-		err = w.cfg.Network.Configure(prefix)
+	if err := w.cfg.Network.ConfigureAll(cidrs...); err == nil {
+		w.cfg.Problems.Clear(problemPodCIDR)
+	} else {
+		w.cfg.Problems.Report(problem.Problem{Type: problemPodCIDR, Cause: fmt.Sprintf("pods get no addresses from %v: %v", cidrs[len(cidrs)-1], err),
+			Remedy: "correct that; the agent retries, and pods that start afterwards get their addresses"})
+		if cidrs = cidrs[:len(cidrs)-1]; len(cidrs) == 0 || slices.Equal(cidrs, w.configured) || w.cfg.Network.ConfigureAll(cidrs...) != nil {
+			return false
+		}
 	}
-	if err != nil {
-		w.logger.Error("pod addresses", "range", cidr, "error", err)
-		return false
+	w.logger.Info("pod CIDR configured", "range", cidrs)
+	if len(w.configured) > 0 {
+		loop.Kick(w.services.refetch) // the cluster has gained a family
 	}
-	w.logger.Info("pod CIDR configured", "range", cidr)
-	w.configured = cidr
+	w.configured = cidrs
 	return true
 }
 
-// RouteTo returns the route to another node's pods, if it has a pod CIDR and an IP.
-func RouteTo(node *corev1.Node) (network.NodeRoute, bool) {
-	prefix, err := netip.ParsePrefix(node.Spec.PodCIDR)
-	if err != nil {
-		return network.NodeRoute{}, false
-	}
-	for _, a := range wire.AddressesOf(node) {
-		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is4() {
-			return network.NodeRoute{PodCIDR: prefix, NodeIP: ip, Name: node.Name, Tunnel: node.Annotations[wire.AnnotationTunnel],
-				Probes: slices.Contains(node.Status.DeclaredFeatures, machine.FeatureProbes), Down: !nodewatch.IsReady(node)}, true
+// podCIDRs returns those of a node, the primary one first.
+func podCIDRs(node *corev1.Node) (cidrs []netip.Prefix) {
+	for _, text := range append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...) {
+		if cidr, err := netip.ParsePrefix(text); err == nil && !slices.Contains(cidrs, cidr) {
+			cidrs = append(cidrs, cidr)
 		}
 	}
-	return network.NodeRoute{}, false
+	return cidrs
+}
+
+// RoutesTo returns a route for each pod CIDR of another node, if that has an IP. The next hop is of the
+// CIDR's family if both nodes have such an IP, and else of a family that they share.
+func RoutesTo(from, to *corev1.Node) (routes []network.NodeRoute) {
+	own, ips := wire.NodeIPs(from), wire.NodeIPs(to)
+	if len(ips) == 2 && len(own) == 1 {
+		ips = slices.DeleteFunc(ips, func(ip netip.Addr) bool { return ip.Is4() != own[0].Is4() })
+	}
+	if len(ips) == 0 {
+		return nil
+	}
+	for _, cidr := range podCIDRs(to) {
+		ip := ips[max(0, slices.IndexFunc(ips, func(ip netip.Addr) bool { return ip.Is4() == cidr.Addr().Is4() }))]
+		routes = append(routes, network.NodeRoute{PodCIDR: cidr, NodeIP: ip, Name: to.Name, Tunnel: to.Annotations[wire.AnnotationTunnel],
+			Probes: slices.Contains(to.Status.DeclaredFeatures, machine.FeatureProbes), Down: !nodewatch.IsReady(to)})
+	}
+	return routes
 }

@@ -41,6 +41,7 @@ type Services struct {
 	metrics      *ruleMetrics
 	changed      chan struct{}
 	namesChanged chan struct{}
+	refetch      chan struct{} // makes pollCIDR fetch now
 	listed       chan struct{} // closed after the first list of Services
 
 	mu                           sync.Mutex
@@ -48,14 +49,14 @@ type Services struct {
 	version                      uint64 // of state
 	servicesSynced, slicesSynced bool
 	cidrFetched                  bool
-	cidr                         netip.Prefix
+	cidrs                        []netip.Prefix          // the primary one first
 	unreachable                  map[string]bool         // nodes
 	dead                         map[service.Target]bool // API servers
-	silent                       map[service.IP]bool     // their machines
+	silent                       map[netip.Addr]bool     // their machines
 }
 
 func newServices(cfg *Config, policies *Policies, changed chan struct{}) *Services {
-	return &Services{cfg: cfg, policies: policies, logger: cfg.Logger.Named("services"), changed: changed, namesChanged: make(chan struct{}, 1),
+	return &Services{cfg: cfg, policies: policies, logger: cfg.Logger.Named("services"), changed: changed, refetch: make(chan struct{}, 1), namesChanged: make(chan struct{}, 1),
 		metrics: newRuleMetrics(), listed: make(chan struct{}), state: service.NewState(), version: 1, dead: map[service.Target]bool{}}
 }
 
@@ -98,9 +99,17 @@ func (w *Services) Names(since uint64) (*service.Names, uint64) {
 
 // Range implements network.Services.
 func (w *Services) Range() netip.Prefix {
+	if all := w.Ranges(); len(all) > 0 {
+		return all[0]
+	}
+	return netip.Prefix{}
+}
+
+// Ranges implements network.DualStackServices and dnssync.Source. The caller must not change the list.
+func (w *Services) Ranges() []netip.Prefix {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.cidr
+	return w.cidrs
 }
 
 // Variables returns the Service environment variables for a namespace. It waits for the first list
@@ -129,16 +138,16 @@ func (w *Services) setUnreachable(nodes map[string]bool) {
 
 // setSilentServers sets the servers' machines that do not respond. Pods that watch the API there, such
 // as ingress controllers, would not learn of the loss from it.
-func (w *Services) setSilentServers(ips map[service.IP]bool) { w.update(func() { w.silent = ips }) }
+func (w *Services) setSilentServers(ips map[netip.Addr]bool) { w.update(func() { w.silent = ips }) }
 
 // SetServerReachable sets whether an API server responds. It is an endpoint of Service
 // default/kubernetes, and agents detect its loss first.
 func (w *Services) SetServerReachable(address string, reachable bool) {
 	a, err := netip.ParseAddrPort(address)
-	if err != nil || !a.Addr().Is4() {
-		return // endpoints are IPv4 addresses
+	if err != nil {
+		return // endpoints are IP addresses
 	}
-	t := service.Target{IP: a.Addr().As4(), Port: a.Port()}
+	t := service.TargetAt(a.Addr().Unmap(), a.Port())
 	w.mu.Lock()
 	same := w.dead[t] == !reachable
 	w.mu.Unlock()
@@ -178,7 +187,11 @@ func (w *Services) pollCIDR(ctx context.Context) {
 		} else {
 			wait = retry.Next()
 		}
-		loop.Sleep(ctx, wait)
+		select {
+		case <-time.After(wait):
+		case <-w.refetch:
+		case <-ctx.Done():
+		}
 	}
 }
 
@@ -191,21 +204,19 @@ func (w *Services) fetchCIDR(ctx context.Context) bool {
 			CIDRs []netip.Prefix `json:"cidrs"`
 		} `json:"spec"`
 	}
-	var cidr netip.Prefix
+	var cidrs []netip.Prefix
 	if err := apiclient.Call(ctx, w.cfg.Transport, http.MethodGet, pathServiceCIDR, nil, &object); err == nil {
 		for _, p := range object.Spec.CIDRs {
-			if p.Addr().Is4() {
-				cidr = p.Masked()
-			}
+			cidrs = append(cidrs, p.Masked())
 		}
 	}
 	w.mu.Lock()
-	same := w.cidrFetched && (cidr == w.cidr || !cidr.IsValid())
+	same := w.cidrFetched && (slices.Equal(cidrs, w.cidrs) || len(cidrs) == 0)
 	w.mu.Unlock()
 	if !same {
-		w.update(func() { w.cidr, w.cidrFetched = cidr, true })
+		w.update(func() { w.cidrs, w.cidrFetched = cidrs, true })
 	}
-	return cidr.IsValid()
+	return len(cidrs) > 0
 }
 
 func (w *Services) serviceReflector() *listwatch.Reflector {

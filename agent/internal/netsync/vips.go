@@ -75,7 +75,7 @@ func (h *vipTable) set(s *corev1.Service, deleted bool) (changed bool) {
 	claims := map[netip.Addr]address.Claim{}
 	if owner := s.Annotations[wire.AnnotationVIPOwner]; owner != "" && !deleted {
 		for _, ingress := range s.Status.LoadBalancer.Ingress {
-			if ip, err := netip.ParseAddr(ingress.IP); err == nil && ip.Is4() { // VIPs are IPv4 only
+			if ip, err := netip.ParseAddr(ingress.IP); err == nil && !ip.Is4In6() && ip.Zone() == "" {
 				claims[ip] = address.Claim{Mine: owner == h.node}
 			}
 		}

@@ -77,13 +77,13 @@ func TestAddressesThatThisNodeHolds(t *testing.T) {
 		h.set(s, false)
 	}
 	got, _ = h.merged()
-	expect("the list", "map[192.0.2.1:true 192.0.2.2:false]")
+	expect("the list", "map[192.0.2.1:true 192.0.2.2:false 2001:db8::1:true]")
 	for _, step := range []struct {
 		deleted bool
 		s       *corev1.Service
 		want    string
 	}{
-		{false, service("other", "one", "192.0.2.2"), "map[192.0.2.1:true 192.0.2.2:true]"},
+		{false, service("other", "one", "192.0.2.2"), "map[192.0.2.1:true 192.0.2.2:true 2001:db8::1:true]"},
 		{true, service("mine", "one", "192.0.2.1"), "map[192.0.2.1:false 192.0.2.2:true]"},
 		{false, service("other", "", "192.0.2.2"), "map[192.0.2.1:false]"},
 	} {

@@ -16,10 +16,7 @@ import (
 func (t *tracer) resolve() ([]netip.Addr, error) {
 	host := t.call.Host
 	if ip, err := netip.ParseAddr(host); err == nil {
-		if ip = ip.Unmap(); !ip.Is4() {
-			return nil, fmt.Errorf("%s is an IPv6 address, and the pod network is IPv4 only", host)
-		}
-		return []netip.Addr{ip}, nil
+		return []netip.Addr{ip.Unmap()}, nil
 	}
 	names := t.services.Names()
 	if !names.Server.IsValid() {

@@ -3,6 +3,7 @@ package trace
 import (
 	"errors"
 	"net/netip"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -45,7 +46,7 @@ func (t *tracer) firewall(node *corev1.Node, hook string, marked bool, to netip.
 	}
 	for _, c := range state.Firewalls {
 		switch {
-		case c.Hook != hook:
+		case c.Hook != hook || !concerns(c, to.Addr()):
 		case !marked && c.DefaultDeny:
 			t.addUnverified("firewall", "node %s: chain %s denies by default, and the agent opens no ports of the host: one of your rules must accept %d/%s",
 				node.Name, c.Name, to.Port(), t.call.Protocol)
@@ -65,7 +66,7 @@ func (t *tracer) firewall(node *corev1.Node, hook string, marked bool, to netip.
 // podPath returns how a node reaches another one's pods: as probed, or else by what the Nodes advertise.
 func (t *tracer) podPath(node *corev1.Node, from, to network.NodeRoute, others []network.NodeRoute) (string, error) {
 	for _, p := range t.host(node).Peers {
-		if p.Node != to.Name || !p.Supported {
+		if p.Node != to.Name || p.IPv6 != to.PodCIDR.Addr().Is6() || !p.Supported {
 			continue
 		}
 		if cause, remedy := p.Problem(); !p.Small && (p.Host || p.Error != "") {
@@ -79,4 +80,9 @@ func (t *tracer) podPath(node *corev1.Node, from, to network.NodeRoute, others [
 		return "direct route", nil
 	}
 	return network.Way(from, to, others)
+}
+
+// concerns reports whether packets of the address's family pass a chain, whose name begins with its table's family.
+func concerns(c network.FirewallChain, ip netip.Addr) bool {
+	return strings.HasPrefix(c.Name, "inet ") || strings.HasPrefix(c.Name, "ip6") == ip.Is6()
 }

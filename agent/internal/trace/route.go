@@ -7,9 +7,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/netsync"
 	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
@@ -47,7 +49,7 @@ func (t *tracer) forward(node *corev1.Node, from netip.Addr, to netip.AddrPort, 
 		}
 		if receiver == nil || sender == nil || sender.Spec.NodeName != node.Name {
 			from = netip.Addr{}
-			if r := t.routes[node.Name]; r != nil {
+			if r := routeTo(node, node, to.Addr()); r != nil && r.NodeIP.Is4() == to.Addr().Is4() {
 				from = r.NodeIP // masquerade
 			}
 		}
@@ -83,8 +85,8 @@ func (t *tracer) enter(there *corev1.Node, from netip.Addr, to netip.AddrPort, h
 
 // outside follows a connection to an address that no pod or node has.
 func (t *tracer) outside(node *corev1.Node, to netip.AddrPort) error {
-	for _, r := range t.routes {
-		if r.PodCIDR.Contains(to.Addr()) {
+	for i := range t.Nodes {
+		if r := routeTo(node, &t.Nodes[i], to.Addr()); r != nil && r.PodCIDR.Contains(to.Addr()) {
 			return t.end(false, "no pod has the address %s, which is in the pod CIDR of node %s", to.Addr(), r.Name)
 		}
 	}
@@ -92,9 +94,19 @@ func (t *tracer) outside(node *corev1.Node, to netip.AddrPort) error {
 	return t.end(true, "%s, if the external network routes there", to)
 }
 
+// routeTo returns the route to another node for the family of an address, or nil.
+func routeTo(node, there *corev1.Node, ip netip.Addr) *network.NodeRoute {
+	for _, r := range netsync.RoutesTo(node, there) {
+		if nft.FamilyOf(ip).Has(r.PodCIDR.Addr()) {
+			return &r
+		}
+	}
+	return nil
+}
+
 // route adds the step from one node to another, and reports whether it succeeds.
 func (t *tracer) route(node, there *corev1.Node, to netip.AddrPort) bool {
-	from, target := t.routes[node.Name], t.routes[there.Name]
+	from, target := routeTo(there, node, to.Addr()), routeTo(node, there, to.Addr())
 	if from == nil || target == nil {
 		_ = t.end(false, "%s is not reached: node %s or %s has no pod CIDR yet", to, node.Name, there.Name)
 		return false
@@ -103,7 +115,7 @@ func (t *tracer) route(node, there *corev1.Node, to netip.AddrPort) bool {
 	if t.pods[to.Addr()] != nil {
 		var others []network.NodeRoute
 		for i := range t.Nodes {
-			if r := t.routes[t.Nodes[i].Name]; r != nil && r != from {
+			if r := routeTo(node, &t.Nodes[i], to.Addr()); r != nil && r.Name != node.Name {
 				others = append(others, *r)
 			}
 		}
@@ -127,15 +139,17 @@ func (t *tracer) checkPolicies(does string, pod *corev1.Pod, from netip.Addr, to
 	if does == "receives" {
 		ip = to.Addr()
 	}
-	if !from.Is4() {
+	if !from.IsValid() {
 		return true, nil
 	}
-	j := t.judges[pod]
+	j := t.judges[ip]
 	if j == nil {
-		j = policy.NewJudge(t.policies, policy.Pod{Namespace: pod.Namespace, Labels: pod.Labels, IP: ip.As4(), Ports: podspec.NamedPorts(pod)})
-		t.judges[pod] = j
+		own := policy.Pod{Namespace: pod.Namespace, Labels: pod.Labels, Ports: podspec.NamedPorts(pod)}
+		own.IP, own.IP6 = service.Split(ip)
+		j = policy.NewJudge(t.policies, own)
+		t.judges[ip] = j
 	}
-	v, err := j.Verdict(policy.Connection{From: from.As4(), To: to.Addr().As4(), Protocol: t.protocol, Port: to.Port()})
+	v, err := j.Verdict(policy.Between(from, to, t.protocol))
 	if err != nil {
 		return false, err
 	}

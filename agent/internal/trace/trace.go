@@ -14,7 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/netsync"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
-	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -23,7 +23,8 @@ import (
 // World holds the API objects that a trace is computed from.
 type World struct {
 	Domain   string       // the cluster's
-	Range    netip.Prefix // the service CIDR; invalid if unknown
+	Range    netip.Prefix // the IPv4 service CIDR; invalid if unknown
+	Range6   netip.Prefix // the IPv6 one
 	Pods     []corev1.Pod
 	Nodes    []corev1.Node
 	Services []corev1.Service
@@ -68,12 +69,11 @@ type tracer struct {
 	protocol     uint8
 	services     *service.State
 	policies     *policy.State
-	policyErrors map[service.Name]error        // the unsupported parts of policies
-	pods         map[netip.Addr]*corev1.Pod    // those with an address of their own
-	nodes        map[netip.Addr]*corev1.Node   // by each of their addresses
-	routes       map[string]*network.NodeRoute // by name
-	guides       map[string]*service.Guide     // of nodes, by name
-	judges       map[*corev1.Pod]*policy.Judge
+	policyErrors map[service.Name]error      // the unsupported parts of policies
+	pods         map[netip.Addr]*corev1.Pod  // those with an address of their own
+	nodes        map[netip.Addr]*corev1.Node // by each of their addresses
+	guides       map[string]*service.Guide   // of nodes, by name
+	judges       map[netip.Addr]*policy.Judge
 	hosts        map[string]hostState
 	unverified   bool // a step since the last end is unverified
 }
@@ -81,14 +81,14 @@ type tracer struct {
 // New explains step by step what happens to a connection. It fails if there is no such pod, name or port.
 func New(w *World, c Call) (*Trace, error) {
 	t := &tracer{World: w, call: c, services: service.NewState(), policies: policy.NewState(), policyErrors: map[service.Name]error{},
-		pods: map[netip.Addr]*corev1.Pod{}, nodes: map[netip.Addr]*corev1.Node{}, routes: map[string]*network.NodeRoute{},
-		guides: map[string]*service.Guide{}, judges: map[*corev1.Pod]*policy.Judge{}, hosts: map[string]hostState{}}
+		pods: map[netip.Addr]*corev1.Pod{}, nodes: map[netip.Addr]*corev1.Node{},
+		guides: map[string]*service.Guide{}, judges: map[netip.Addr]*policy.Judge{}, hosts: map[string]hostState{}}
 	var known bool
 	if t.protocol, known = service.ProtocolOf(&c.Protocol); !known {
 		return nil, fmt.Errorf("protocol %q: use TCP, UDP or SCTP", c.Protocol)
 	}
 	t.index()
-	from, err := t.sourceIP()
+	sources, err := t.sourceIPs()
 	if err != nil {
 		return nil, err
 	}
@@ -96,10 +96,19 @@ func New(w *World, c Call) (*Trace, error) {
 	if err != nil {
 		return nil, err
 	}
+	traced := false
 	for _, a := range addresses {
-		if err := t.dispatch(t.node(t.pod.Spec.NodeName), from, netip.AddrPortFrom(a, c.Port), true, 0); err != nil {
+		i := slices.IndexFunc(sources, nft.FamilyOf(a).Has)
+		if i < 0 {
+			continue // a client tries the next one
+		}
+		traced = true
+		if err := t.dispatch(t.node(t.pod.Spec.NodeName), sources[i], netip.AddrPortFrom(a, c.Port), true, 0); err != nil {
 			return nil, err
 		}
+	}
+	if len(addresses) > 0 && !traced {
+		return nil, fmt.Errorf("%s is an %s address, and pod %s/%s has none of that family", addresses[0], nft.FamilyOf(addresses[0]), c.Namespace, c.Pod)
 	}
 	return &t.Trace, nil
 }
@@ -122,9 +131,10 @@ func (t *tracer) index() {
 	}
 	for i := range t.Pods {
 		pod := &t.Pods[i]
-		ip, err := netip.ParseAddr(pod.Status.PodIP)
-		if err == nil && !pod.Spec.HostNetwork && !podspec.IsTerminal(&pod.Status) {
-			t.pods[ip] = pod
+		for _, ip := range podspec.StatusIPs(pod) {
+			if !pod.Spec.HostNetwork && !podspec.IsTerminal(&pod.Status) {
+				t.pods[ip] = pod
+			}
 		}
 	}
 	slices.SortFunc(t.Nodes, func(a, b corev1.Node) int { return netsync.CompareAge(&a, &b) })
@@ -133,15 +143,12 @@ func (t *tracer) index() {
 		for _, ip := range nodeIPs(node) {
 			t.nodes[ip] = node
 		}
-		if r, ok := netsync.RouteTo(node); ok {
-			t.routes[node.Name] = &r
-		}
 	}
 }
 
 func nodeIPs(node *corev1.Node) (list []netip.Addr) {
 	for _, a := range wire.AddressesOf(node) {
-		if ip, err := netip.ParseAddr(a.Address); err == nil && ip.Is4() && !slices.Contains(list, ip) {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && !slices.Contains(list, ip) {
 			list = append(list, ip)
 		}
 	}
@@ -156,26 +163,26 @@ func (t *tracer) node(name string) *corev1.Node {
 	return &t.Nodes[i]
 }
 
-// sourceIP finds the pod, and returns its IP.
-func (t *tracer) sourceIP() (netip.Addr, error) {
+// sourceIPs finds the pod, and returns its IPs.
+func (t *tracer) sourceIPs() ([]netip.Addr, error) {
 	name := t.call.Namespace + "/" + t.call.Pod
 	i := slices.IndexFunc(t.Pods, func(p corev1.Pod) bool { return p.Namespace == t.call.Namespace && p.Name == t.call.Pod })
 	if i < 0 {
-		return netip.Addr{}, fmt.Errorf("there is no pod %s", name)
+		return nil, fmt.Errorf("there is no pod %s", name)
 	}
 	t.pod = &t.Pods[i]
-	ip, err := netip.ParseAddr(t.pod.Status.PodIP)
+	ips := podspec.StatusIPs(t.pod)
 	switch {
 	case podspec.IsTerminal(&t.pod.Status):
-		return ip, fmt.Errorf("pod %s has terminated and makes no connections", name)
+		return nil, fmt.Errorf("pod %s has terminated and makes no connections", name)
 	case t.pod.Spec.NodeName == "":
-		return ip, fmt.Errorf("pod %s has no IP because it is not scheduled yet: see `sheepctl describe pod`", name)
-	case err != nil || !ip.Is4():
-		return ip, fmt.Errorf("pod %s has no IP yet: see `sheepctl describe pod`", name)
+		return nil, fmt.Errorf("pod %s has no IP because it is not scheduled yet: see `sheepctl describe pod`", name)
+	case len(ips) == 0:
+		return nil, fmt.Errorf("pod %s has no IP yet: see `sheepctl describe pod`", name)
 	case t.node(t.pod.Spec.NodeName).Name == "":
-		return ip, fmt.Errorf("pod %s is on node %s, which does not exist any more", name, t.pod.Spec.NodeName)
+		return nil, fmt.Errorf("pod %s is on node %s, which does not exist any more", name, t.pod.Spec.NodeName)
 	}
-	return ip, nil
+	return ips, nil
 }
 
 func (t *tracer) addStep(at, format string, args ...any) {
@@ -217,7 +224,7 @@ func (t *tracer) dispatch(node *corev1.Node, from netip.Addr, to netip.AddrPort,
 	} else {
 		t.addStep("service", "%s is the %s of Service %s/%s, port %s", to, way.Kind(), way.Service.Namespace, way.Service.Name.Name, portText(way.Port))
 	}
-	if from.Is4() && way.Refuses(from.As4()) {
+	if from.IsValid() && way.RefusesAddr(from) {
 		return t.end(false, "refused by node %s: spec.loadBalancerSourceRanges of the Service has no CIDR that contains %s", node.Name, from)
 	}
 	if way.Left {
@@ -231,13 +238,13 @@ func (t *tracer) dispatch(node *corev1.Node, from netip.Addr, to netip.AddrPort,
 		if u.Unused != "" {
 			use = "not used: " + u.Unused
 		}
-		t.addStep("endpoint", "%s%s: %s", u.Address, t.ownerText(netip.AddrFrom4(u.Target.IP)), use)
+		t.addStep("endpoint", "%s%s: %s", u.Address, t.ownerText(u.Target.Addr()), use)
 	}
 	if len(way.Targets) == 0 {
 		return t.end(false, "refused by node %s: the Service has no usable endpoint", node.Name)
 	}
 	for _, target := range way.Targets {
-		if err := t.forward(node, from, netip.AddrPortFrom(netip.AddrFrom4(target.IP), target.Port), true, hops); err != nil {
+		if err := t.forward(node, from, netip.AddrPortFrom(target.Addr(), target.Port), true, hops); err != nil {
 			return err
 		}
 	}
@@ -248,7 +255,7 @@ func (t *tracer) dispatch(node *corev1.Node, from netip.Addr, to netip.AddrPort,
 func (t *tracer) dispatchNonService(node *corev1.Node, from netip.Addr, to netip.AddrPort, hops int) error {
 	for i := range t.Services {
 		s := &t.Services[i]
-		if s.Spec.ClusterIP == to.Addr().String() {
+		if slices.Contains(service.Reduce(s, false).ClusterIPs(), to.Addr()) {
 			var ports []string
 			for _, p := range service.Reduce(s, false).Ports {
 				ports = append(ports, portText(&p))
@@ -259,7 +266,7 @@ func (t *tracer) dispatchNonService(node *corev1.Node, from netip.Addr, to netip
 			t.addStep("service", "Service %s/%s has the external IP %s: only nodes that allow external IPs forward it, which is not traced here", s.Namespace, s.Name, to.Addr())
 		}
 	}
-	if t.Range.IsValid() && t.Range.Contains(to.Addr()) {
+	if t.Range.Contains(to.Addr()) || t.Range6.Contains(to.Addr()) {
 		return t.end(false, "refused by node %s: no Service has the address %s", node.Name, to.Addr())
 	}
 	return t.forward(node, from, to, false, hops)
@@ -272,25 +279,21 @@ func (t *tracer) lookup(node *corev1.Node, to netip.AddrPort, inside bool) *serv
 		g = service.NewGuide(t.services, t.serviceNode(node))
 		t.guides[node.Name] = g
 	}
-	return g.Way(service.Front{IP: to.Addr().As4(), Protocol: t.protocol, Port: to.Port()}, inside)
+	return g.Way(service.FrontAt(to.Addr(), t.protocol, to.Port()), inside)
 }
 
 // serviceNode returns the input of the node's Service rules, as far as the API knows it.
 func (t *tracer) serviceNode(node *corev1.Node) *service.Node {
 	out := &service.Node{Name: node.Name, Loopback: true}
 	for _, ip := range nodeIPs(node) {
-		out.Addresses = append(out.Addresses, ip.As4())
+		out.Addresses, out.Addresses6 = service.Append(out.Addresses, out.Addresses6, ip)
 	}
 	for ip, pod := range t.pods {
-		if pod.Spec.NodeName != node.Name || !ip.Is4() {
+		if pod.Spec.NodeName != node.Name {
 			continue
 		}
 		for _, h := range podspec.HostPorts(pod) {
-			port := service.HostPort{Protocol: h.Protocol, Port: h.Port, Pod: service.Target{IP: ip.As4(), Port: h.PodPort}}
-			if h.IP.Is4() {
-				port.IP = h.IP.As4()
-			}
-			out.HostPorts = append(out.HostPorts, port)
+			out.HostPorts = append(out.HostPorts, h.To(ip))
 		}
 	}
 	return out

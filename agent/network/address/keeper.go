@@ -1,8 +1,9 @@
 // Package address holds addresses that belong to no machine: of all that may have
 // one, one has it, and another takes it over.
 //
-// The holder has the address on its interface and says so by ARP, at once and each
-// minute. A successor asks first (RFC 5227), and takes only what nobody answers for:
+// The holder has the address on its interface and says so by ARP, or for IPv6 by neighbour
+// discovery, at once and each minute.
+// A successor asks first (RFC 5227), and takes only what nobody answers for:
 // an address that another machine was given by hand stays there, and the log says
 // whose it is. A holder that hears another's announcement lets go.
 //
@@ -185,7 +186,7 @@ func (k *Keeper) recorded() (list []netip.Addr, err error) {
 	}
 	for _, e := range entries {
 		addr, err := netip.ParseAddr(e.Name())
-		if err != nil || !addr.Is4() {
+		if err != nil {
 			return nil, fmt.Errorf("%s is not a valid VIP record: remove it", filepath.Join(k.cfg.Dir, e.Name()))
 		}
 		list = append(list, addr)
@@ -203,7 +204,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		return err
 	}
 	defer node.Close()
-	w := &watch{Keeper: k, node: node, claims: map[netip.Addr]*holding{}, lines: map[int]*line{}, heard: make(chan heard, 64)}
+	w := &watch{Keeper: k, node: node, claims: map[netip.Addr]*holding{}, lines: map[segment]*line{}, heard: make(chan heard, 64)}
 	defer w.close()
 	return w.run(ctx)
 }

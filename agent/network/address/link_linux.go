@@ -3,6 +3,7 @@ package address
 import (
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -14,14 +15,19 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
+
+// protocols are named in messages, by family.
+var protocols = [...]string{nft.IPv4: "ARP", nft.IPv6: "neighbour discovery"}
 
 // errNoLink is returned for an address of a network that this machine is not on.
 var errNoLink = errors.New("no interface of this machine is in the VIP's subnet")
 
 // place is the interface for an address.
 type place struct {
-	link  netlink.Link
+	link netlink.Link
+	segment
 	own   hardware
 	ip    netip.Addr // the machine's own one there
 	up    bool
@@ -40,7 +46,7 @@ func (k *Keeper) handle() (*netlink.Handle, error) {
 	return h, nil
 }
 
-// links are the machine's interfaces with their IPv4 addresses, at one moment.
+// links are the machine's interfaces with their addresses, at one moment.
 type links struct {
 	node      *netlink.Handle
 	addresses []netlink.Addr
@@ -48,7 +54,7 @@ type links struct {
 }
 
 func readLinks(node *netlink.Handle) (*links, error) {
-	list, err := listing.Addresses(node, nil)
+	list, err := listing.AddressesOf(netlink.FAMILY_ALL, node, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -60,16 +66,17 @@ func readLinks(node *netlink.Handle) (*links, error) {
 func (l *links) find(addr netip.Addr) (*place, error) {
 	p, index, bits := &place{}, 0, 0
 	for _, a := range l.addresses {
-		ones, _ := a.Mask.Size()
+		ones, size := a.Mask.Size()
 		switch {
 		case a.IP.Equal(addr.AsSlice()):
 			p.there = true
-			if ones < 32 {
+			if ones < size {
 				return nil, errors.New("the address is already configured on this machine: remove it there, or choose another VIP")
 			}
-		case ones < 32 && ones > bits && a.Contains(addr.AsSlice()):
+		case ones < size && ones > bits && a.Contains(addr.AsSlice()):
 			index, bits = a.LinkIndex, ones
-			p.ip, _ = netip.AddrFromSlice(a.IP.To4())
+			ip, _ := netip.AddrFromSlice(a.IP)
+			p.ip = ip.Unmap()
 		}
 	}
 	if index == 0 {
@@ -82,21 +89,32 @@ func (l *links) find(addr netip.Addr) (*place, error) {
 		}
 		l.byIndex[index] = link
 	}
-	p.link = l.byIndex[index]
+	p.link, p.segment = l.byIndex[index], segment{index, nft.FamilyOf(addr)}
 	attrs := p.link.Attrs()
 	if len(attrs.HardwareAddr) != len(p.own) || attrs.Flags&net.FlagLoopback != 0 {
-		return nil, fmt.Errorf("interface %s is not Ethernet: the VIP cannot be announced with ARP", attrs.Name)
+		return nil, fmt.Errorf("interface %s is not Ethernet: the VIP cannot be announced", attrs.Name)
 	}
 	p.own = hardware(attrs.HardwareAddr)
 	p.up = attrs.Flags&net.FlagUp != 0 && attrs.RawFlags&unix.IFF_LOWER_UP != 0
 	return p, nil
 }
 
+// forever is the lifetime without an end: all bits are set.
+const forever = min(math.MaxUint32, math.MaxInt)
+
 // put gives the interface the address, or renews its lifetime.
 func put(node *netlink.Handle, link netlink.Link, addr netip.Addr, life time.Duration) error {
 	seconds := int(life / time.Second)
-	err := node.AddrReplace(link, &netlink.Addr{IPNet: one(addr), ValidLft: seconds, PreferedLft: seconds})
-	if err != nil {
+	a := &netlink.Addr{IPNet: one(addr), ValidLft: seconds, PreferedLft: seconds}
+	if addr.Is6() {
+		// The claim has looked for duplicates already. The address is deprecated, so that the
+		// machine's own connections do not use it and break when it moves.
+		a.Flags, a.PreferedLft = unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE, 0
+		if seconds == 0 {
+			a.ValidLft = forever
+		}
+	}
+	if err := node.AddrReplace(link, a); err != nil {
 		return fmt.Errorf("add the VIP to interface %s: %w", link.Attrs().Name, err)
 	}
 	return nil
@@ -104,12 +122,12 @@ func put(node *netlink.Handle, link netlink.Link, addr netip.Addr, life time.Dur
 
 // remove takes the address off every interface.
 func remove(node *netlink.Handle, addr netip.Addr) error {
-	list, err := listing.Addresses(node, nil)
+	list, err := listing.AddressesOf(netlink.FAMILY_ALL, node, nil)
 	if err != nil {
 		return fmt.Errorf("list addresses: %w", err)
 	}
 	for _, a := range list {
-		if ones, _ := a.Mask.Size(); ones < 32 || !a.IP.Equal(addr.AsSlice()) {
+		if ones, size := a.Mask.Size(); ones < size || !a.IP.Equal(addr.AsSlice()) {
 			continue
 		}
 		link, err := node.LinkByIndex(a.LinkIndex)
@@ -124,10 +142,16 @@ func remove(node *netlink.Handle, addr netip.Addr) error {
 }
 
 func one(addr netip.Addr) *net.IPNet {
-	return &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(32, 32)}
+	return &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(addr.BitLen(), addr.BitLen())}
 }
 
-// line is a socket for the ARP packets of one interface.
+// segment is one family on one interface.
+type segment struct {
+	index  int
+	family nft.Family
+}
+
+// line is a socket for the ARP or neighbour discovery packets of a segment.
 type line struct {
 	*os.File
 	own hardware
@@ -139,15 +163,22 @@ func (k *Keeper) openLine(p *place) (l *line, err error) {
 		if err != nil {
 			return err
 		}
-		const protocol = unix.ETH_P_ARP>>8 | unix.ETH_P_ARP&0xff<<8 // in network order
+		var protocol uint16 = unix.ETH_P_ARP
+		if p.family == nft.IPv6 {
+			protocol = unix.ETH_P_IPV6
+			if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(onlyDiscovery)), Filter: &onlyDiscovery[0]}); err != nil {
+				return errors.Join(err, unix.Close(fd))
+			}
+		}
+		protocol = protocol>>8 | protocol<<8 // in network order
 		if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: protocol, Ifindex: p.link.Attrs().Index}); err != nil {
 			return errors.Join(err, unix.Close(fd))
 		}
-		l = &line{os.NewFile(uintptr(fd), "arp"), p.own}
+		l = &line{os.NewFile(uintptr(fd), "neighbours"), p.own}
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("listen to ARP on interface %s: %w", p.link.Attrs().Name, err)
+		return nil, fmt.Errorf("listen to %s on interface %s: %w", protocols[p.family], p.link.Attrs().Name, err)
 	}
 	return l, nil
 }

@@ -11,7 +11,7 @@ type hardware [6]byte
 
 func (h hardware) String() string { return net.HardwareAddr(h[:]).String() }
 
-// packet is an ARP packet for IPv4 on Ethernet (RFC 826).
+// packet is an ARP packet for IPv4 on Ethernet (RFC 826), or its equivalent for IPv6.
 type packet struct {
 	from           hardware // as the packet has it, which is what neighbours believe
 	sender, target netip.Addr

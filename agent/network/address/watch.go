@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
 // watch is one run of a Keeper: one goroutine does everything but listen.
@@ -19,7 +21,7 @@ type watch struct {
 	*Keeper
 	node   *netlink.Handle
 	claims map[netip.Addr]*holding
-	lines  map[int]*line // by interface
+	lines  map[segment]*line
 	heard  chan heard
 	ears   sync.WaitGroup
 	looked time.Time
@@ -34,8 +36,8 @@ type holding struct {
 }
 
 type heard struct {
-	link int
-	down bool // the interface went down, and may be up again by now
+	segment segment
+	down    bool // the interface went down, and may be up again by now
 	packet
 }
 
@@ -134,14 +136,14 @@ func (w *watch) settle(now time.Time, h *holding, machine *links, asleep bool) e
 	if err != nil {
 		return err // at stays: an interface may lose its addresses for a moment
 	}
-	index := at.link.Attrs().Index
+	index := at.segment
 	if w.lines[index] == nil || w.lines[index].own != at.own {
-		if err := w.listen(index, at); err != nil {
+		if err := w.listen(at); err != nil {
 			return err
 		}
 	}
 	h.at, h.own = at, at.own
-	if before != nil && before.link.Attrs().Index != index && h.held {
+	if before != nil && before.segment != index && h.held {
 		if err := remove(w.node, h.addr); err != nil {
 			return err
 		}
@@ -159,7 +161,7 @@ func (w *watch) settle(now time.Time, h *holding, machine *links, asleep bool) e
 func (w *watch) hear(now time.Time, p heard) {
 	for _, h := range w.claims {
 		switch {
-		case h.at == nil || h.at.link.Attrs().Index != p.link:
+		case h.at == nil || h.at.segment != p.segment:
 		case p.down:
 			// The next look finds it up, if it is, and asks who has the address now.
 			at := *h.at
@@ -192,14 +194,16 @@ func (w *watch) do(now time.Time, h *holding, d deed) {
 		errs = append(errs, w.send(h, h.addr, h.addr))
 	}
 	if d&ask != 0 {
-		errs = append(errs, w.send(h, netip.IPv4Unspecified(), h.addr))
+		errs = append(errs, w.send(h, h.at.family.Unspecified(), h.addr))
 	}
 	if d&check != 0 {
 		errs = append(errs, w.send(h, h.at.ip, h.addr))
 	}
 	if d&identify != 0 {
 		for _, addr := range h.From {
-			errs = append(errs, w.send(h, netip.IPv4Unspecified(), addr))
+			if h.at.family.Has(addr) {
+				errs = append(errs, w.send(h, h.at.family.Unspecified(), addr))
+			}
 		}
 	}
 	if d&(take|drop) != 0 {
@@ -207,7 +211,7 @@ func (w *watch) do(now time.Time, h *holding, d deed) {
 	}
 	err := errors.Join(errs...)
 	if err == nil && h.Mine && !h.held && h.refused > 2*questions {
-		err = fmt.Errorf("address conflict: another machine (%s) replies to ARP for it", h.rival)
+		err = fmt.Errorf("address conflict: another machine (%s) replies to %s for it", h.rival, protocols[h.at.family])
 	}
 	w.say(h, &h.trouble, err)
 }
@@ -220,12 +224,19 @@ func (w *watch) take(h *holding) error {
 }
 
 func (w *watch) send(h *holding, sender, target netip.Addr) error {
-	l := w.lines[h.at.link.Attrs().Index]
+	l := w.lines[h.at.segment]
 	if l == nil {
 		return errors.New("its interface is gone")
 	}
-	if _, err := l.Write(packet{from: h.own, sender: sender, target: target}.frame()); err != nil && !isGone(err) {
-		return fmt.Errorf("send ARP on interface %s: %w", h.at.link.Attrs().Name, err)
+	p := packet{from: h.own, sender: sender, target: target}
+	var frame []byte
+	if h.at.family == nft.IPv6 {
+		frame = p.frame6(h.at.ip)
+	} else {
+		frame = p.frame()
+	}
+	if _, err := l.Write(frame); err != nil && !isGone(err) {
+		return fmt.Errorf("send %s on interface %s: %w", protocols[h.at.family], h.at.link.Attrs().Name, err)
 	}
 	return nil // an interface that is down speaks when it is up again
 }
@@ -259,7 +270,11 @@ func (w *watch) publish() {
 }
 
 // listen passes on what is said on an interface.
-func (w *watch) listen(index int, at *place) error {
+func (w *watch) listen(at *place) error {
+	index, decode := at.segment, parse
+	if at.family == nft.IPv6 {
+		decode = parse6
+	}
 	if old := w.lines[index]; old != nil {
 		_ = old.Close() // nothing is written that could be lost
 	}
@@ -269,14 +284,14 @@ func (w *watch) listen(index int, at *place) error {
 	}
 	w.lines[index] = l
 	w.ears.Go(func() {
-		frame := make([]byte, frameLen)
+		frame := make([]byte, maxFrameLen6)
 		for {
 			n, err := l.Read(frame)
 			down := isGone(err) // once, when the interface goes down
 			if err != nil && !down {
 				return // it was closed
 			}
-			if p, ok := parse(frame[:n]); down || ok && p.from != l.own {
+			if p, ok := decode(frame[:n]); down || ok && p.from != l.own {
 				select {
 				case w.heard <- heard{index, down, p}:
 				default: // more than can be followed; what matters is said again
@@ -292,7 +307,7 @@ func (w *watch) closeUnused() {
 	for index, l := range w.lines {
 		used := false
 		for _, h := range w.claims {
-			used = used || h.at != nil && !h.idle() && h.at.link.Attrs().Index == index
+			used = used || h.at != nil && !h.idle() && h.at.segment == index
 		}
 		if !used {
 			_ = l.Close()

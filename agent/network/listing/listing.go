@@ -24,5 +24,10 @@ func Whole[T any](list func() ([]T, error)) (all []T, err error) {
 
 // Addresses are the IPv4 addresses of a link, or of all links if it is nil.
 func Addresses(node *netlink.Handle, link netlink.Link) ([]netlink.Addr, error) {
-	return Whole(func() ([]netlink.Addr, error) { return node.AddrList(link, netlink.FAMILY_V4) })
+	return AddressesOf(netlink.FAMILY_V4, node, link)
+}
+
+// AddressesOf is Addresses for a family of package netlink.
+func AddressesOf(family int, node *netlink.Handle, link netlink.Link) ([]netlink.Addr, error) {
+	return Whole(func() ([]netlink.Addr, error) { return node.AddrList(link, family) })
 }

@@ -16,13 +16,14 @@ const listLimit = 60 << 10
 // batch is the messages of one transaction, as the kernel reads them.
 type batch struct {
 	table  string
+	family Family
 	data   []byte
 	header int // where the last message begins
 	err    error
 }
 
-func newBatch(table string) *batch {
-	b := &batch{table: table}
+func newBatch(f Family, table string) *batch {
+	b := &batch{table: table, family: f}
 	b.bare(unix.NFNL_MSG_BATCH_BEGIN, 0)
 	return b
 }
@@ -35,7 +36,7 @@ func (b *batch) bare(kind, flags uint16) {
 	b.data = binary.NativeEndian.AppendUint16(b.data, kind)
 	b.data = binary.NativeEndian.AppendUint16(b.data, unix.NLM_F_REQUEST|flags)
 	b.data = append(b.data, 0, 0, 0, 0, 0, 0, 0, 0) // sequence and port, which the kernel does not need
-	family, resource := byte(unix.NFPROTO_IPV4), uint16(0)
+	family, resource := b.family.Number(), uint16(0)
 	if kind == unix.NFNL_MSG_BATCH_BEGIN || kind == unix.NFNL_MSG_BATCH_END {
 		family, resource = 0, unix.NFNL_SUBSYS_NFTABLES
 	}
@@ -150,7 +151,7 @@ func (b *batch) addRule(c *Chain, r Rule) {
 				b.nest(unix.NFTA_LIST_ELEM, func() { b.original(o) })
 				continue
 			}
-			data, err := expr.Marshal(unix.NFPROTO_IPV4, e)
+			data, err := expr.Marshal(b.family.Number(), e)
 			if err != nil {
 				b.err = errors.Join(b.err, fmt.Errorf("rule of chain %s: %w", c.Name, err))
 			}
@@ -162,7 +163,7 @@ func (b *batch) addRule(c *Chain, r Rule) {
 func (b *batch) original(o OriginalDestination) {
 	b.text(unix.NFTA_EXPR_NAME, "ct")
 	b.nest(unix.NFTA_EXPR_DATA, func() {
-		b.number(unix.NFTA_CT_KEY, unix.NFT_CT_DST_IP)
+		b.number(unix.NFTA_CT_KEY, [...]uint32{unix.NFT_CT_DST_IP, unix.NFT_CT_DST_IP6}[b.family])
 		b.number(unix.NFTA_CT_DREG, o.Register)
 		b.bytes(unix.NFTA_CT_DIRECTION, []byte{0}) // IP_CT_DIR_ORIGINAL
 	})

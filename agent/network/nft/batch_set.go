@@ -74,11 +74,14 @@ func typeOf(fields []Type) (t uint32) {
 }
 
 // length is that of a key or of data. A single field has its own.
-func length(fields []Type) uint32 {
+func length(fields []Type) (n uint32) {
 	if len(fields) == 1 {
 		return fields[0].size()
 	}
-	return uint32(4 * len(fields))
+	for _, f := range fields {
+		n += max(f.size(), registerSize)
+	}
+	return n
 }
 
 // elements adds or deletes them, in as many messages as it takes.
@@ -97,10 +100,11 @@ func (b *batch) elements(kind, flags uint16, s *Set, list []Element) {
 
 func (b *batch) element(kind uint16, s *Set, e *Element) {
 	item := b.open(unix.NFTA_LIST_ELEM)
-	b.value(unix.NFTA_SET_ELEM_KEY, e.Key[:length(s.Key)])
+	key, value := e.WholeKey(), e.WholeData()
+	b.value(unix.NFTA_SET_ELEM_KEY, key[:length(s.Key)])
 	if s.ranged() {
-		others := length(s.Key) - 4
-		b.value(elementKeyEnd, append(e.Key[:others:others], e.Data[:4]...))
+		copy(key[length(s.Key)-b.family.Size():], value[:])
+		b.value(elementKeyEnd, key[:length(s.Key)])
 	}
 	switch {
 	case kind == unix.NFT_MSG_DELSETELEM:
@@ -113,7 +117,7 @@ func (b *batch) element(kind uint16, s *Set, e *Element) {
 		b.close(verdict)
 		b.close(data)
 	case len(s.Data) > 0:
-		b.value(unix.NFTA_SET_ELEM_DATA, e.Data[:length(s.Data)])
+		b.value(unix.NFTA_SET_ELEM_DATA, value[:length(s.Data)])
 	}
 	if s.Counted && kind == unix.NFT_MSG_NEWSETELEM {
 		counter := b.open(unix.NFTA_SET_ELEM_EXPR)
@@ -122,10 +126,10 @@ func (b *batch) element(kind uint16, s *Set, e *Element) {
 		b.close(counter)
 	}
 	b.close(item)
-	if after, ok := next(e.Data); s.Interval && !s.ranged() && ok {
+	if after := b.family.Decode(value[:]).Next(); s.Interval && !s.ranged() && after.IsValid() { // none follows the last of all
 		item = b.open(unix.NFTA_LIST_ELEM)
 		b.number(unix.NFTA_SET_ELEM_FLAGS, elementIntervalEnd)
-		b.value(unix.NFTA_SET_ELEM_KEY, after)
+		b.value(unix.NFTA_SET_ELEM_KEY, after.AsSlice())
 		b.close(item)
 	}
 }
@@ -134,10 +138,4 @@ func (b *batch) value(kind uint16, value []byte) {
 	at := b.open(kind)
 	b.bytes(unix.NFTA_DATA_VALUE, value)
 	b.close(at)
-}
-
-// next returns the address after that one, false after the last of all.
-func next(data [16]byte) ([]byte, bool) {
-	after := binary.BigEndian.Uint32(data[:4]) + 1
-	return binary.BigEndian.AppendUint32(nil, after), after != 0
 }

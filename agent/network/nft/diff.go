@@ -97,7 +97,7 @@ func leftovers(old *Table, sets map[string]*Set, chains map[string]*Chain) (list
 // taken away and added: the kernel refuses a second one with the same key.
 func compareElements(old, want []Element) (gone, fresh []Element) {
 	for len(old) > 0 && len(want) > 0 {
-		switch order := compare(old[0], want[0]); {
+		switch order := Compare(old[0], want[0]); {
 		case order < 0:
 			gone, old = append(gone, old[0]), old[1:]
 		case order > 0:

@@ -37,7 +37,7 @@ func (w *Writer) Prune(name string, keep func(Element) bool) error {
 	if len(stale) == 0 {
 		return nil
 	}
-	b := newBatch(w.name)
+	b := newBatch(w.family, w.name)
 	b.add([]change{{do: deleteElements, set: s, elements: stale}})
 	return w.commit(b, w.held)
 }
@@ -56,9 +56,10 @@ func (b *batch) addKept(s *Set, list []keptElement) {
 		b.text(unix.NFTA_SET_ELEM_LIST_SET, s.Name)
 		at := b.open(unix.NFTA_SET_ELEM_LIST_ELEMENTS)
 		for _, e := range chunk {
+			key, data := e.WholeKey(), e.WholeData()
 			b.nest(unix.NFTA_LIST_ELEM, func() {
-				b.value(unix.NFTA_SET_ELEM_KEY, e.Key[:length(s.Key)])
-				b.value(unix.NFTA_SET_ELEM_DATA, e.Data[:length(s.Data)])
+				b.value(unix.NFTA_SET_ELEM_KEY, key[:length(s.Key)])
+				b.value(unix.NFTA_SET_ELEM_DATA, data[:length(s.Data)])
 				b.bytes(unix.NFTA_SET_ELEM_TIMEOUT, binary.BigEndian.AppendUint64(nil, max(e.milliseconds, 10))) // less than a jiffy means never
 			})
 		}
@@ -68,7 +69,7 @@ func (b *batch) addKept(s *Set, list []keptElement) {
 
 // read lists a map's elements in the kernel. A missing map has none.
 func (w *Writer) read(s *Set) ([]keptElement, error) {
-	query := &batch{table: w.name}
+	query := &batch{table: w.name, family: w.family}
 	query.message(unix.NFT_MSG_GETSETELEM, 0)
 	query.text(unix.NFTA_SET_ELEM_LIST_SET, s.Name)
 	parts, err := w.dump(netlink.Message{
@@ -78,11 +79,11 @@ func (w *Writer) read(s *Set) ([]keptElement, error) {
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
 	}
-	found := map[[16]byte]keptElement{} // a dump of a changing map repeats keys
+	found := map[Element]keptElement{} // a dump of a changing map repeats keys
 	for _, part := range parts {
 		err = errors.Join(err, decodeElements(part.Data[min(4, len(part.Data)):], func(e keptElement) {
 			if e.milliseconds > 0 && len(found) < int(s.Size) {
-				found[e.Key] = e
+				found[e.WithoutData()] = e
 			}
 		}))
 	}
@@ -132,9 +133,9 @@ func decodeElement(d *netlink.AttributeDecoder) (e keptElement) {
 	eachNested(d, func(d *netlink.AttributeDecoder) {
 		switch d.Type() {
 		case unix.NFTA_SET_ELEM_KEY:
-			eachNested(d, func(d *netlink.AttributeDecoder) { copy(e.Key[:], d.Bytes()) })
+			eachNested(d, func(d *netlink.AttributeDecoder) { e.setKey(d.Bytes()) })
 		case unix.NFTA_SET_ELEM_DATA:
-			eachNested(d, func(d *netlink.AttributeDecoder) { copy(e.Data[:], d.Bytes()) })
+			eachNested(d, func(d *netlink.AttributeDecoder) { e.setData(d.Bytes()) })
 		case unix.NFTA_SET_ELEM_EXPIRATION:
 			e.milliseconds = d.Uint64()
 		}

@@ -21,7 +21,7 @@ func TestPruneWhileElementsExpire(t *testing.T) {
 			list[i].milliseconds, list[i].Data[0] = 3600_000, byte(1+i%2)
 		}
 	}
-	b := newBatch(w.name)
+	b := newBatch(IPv4, w.name)
 	b.addKept(&table.Sets[0], list)
 	if err := w.commit(b, table); err != nil {
 		t.Fatal(err)

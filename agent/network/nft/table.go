@@ -33,7 +33,7 @@ type Table struct {
 type Set struct {
 	Name string
 	// Key are the fields of an element's key, Data those of a map's data. Each
-	// fills up to four bytes.
+	// is padded to a multiple of four bytes.
 	Key, Data []Type
 	// Verdicts makes a map whose data are the names of chains, where packets go.
 	Verdicts bool
@@ -52,24 +52,24 @@ type Set struct {
 	Elements []Element
 }
 
-// Element is a key with its data. What the fields do not use is zero.
-type Element struct{ Key, Data [16]byte }
-
 // Type is a kind of field, by the number that the nft program knows it by.
 type Type uint32
 
 // The types of fields.
 const (
 	Address  Type = 7  // of IPv4
+	Address6 Type = 8  // of IPv6
 	Protocol Type = 12 // of the transport, in the first byte
 	Port     Type = 13 // in the first two bytes
 	Number   Type = 19 // in the machine's byte order
 	Link     Type = 20 // the index of an interface, in the machine's byte order
 )
 
-// size is how many bytes of its four a field uses.
+// size is how many bytes a field uses.
 func (t Type) size() uint32 {
 	switch t {
+	case Address6:
+		return 16
 	case Protocol:
 		return 1
 	case Port:
@@ -128,17 +128,6 @@ func chainOf(data [16]byte) string {
 // Native returns a number as the machine's registers hold it.
 func Native(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
 
-// Sort puts elements in the order that sets need. Of those with the same key it
-// keeps the first.
-func Sort(list []Element) []Element {
-	if !slices.IsSortedFunc(list, compare) {
-		slices.SortStableFunc(list, compare)
-	}
-	return slices.CompactFunc(list, func(a, b Element) bool { return a.Key == b.Key })
-}
-
-func compare(a, b Element) int { return bytes.Compare(a.Key[:], b.Key[:]) }
-
 func byName[T any](list []T, name func(*T) string) map[string]*T {
 	m := make(map[string]*T, len(list))
 	for i := range list {
@@ -149,6 +138,9 @@ func byName[T any](list []T, name func(*T) string) map[string]*T {
 
 func setName(s *Set) string     { return s.Name }
 func chainName(c *Chain) string { return c.Name }
+
+// KeySize is the length of its keys, in bytes.
+func (s *Set) KeySize() uint32 { return length(s.Key) }
 
 // ranged says that a set has ranges beside fields with single values.
 func (s *Set) ranged() bool { return s.Interval && len(s.Key) > 1 }

@@ -11,7 +11,7 @@ import (
 
 var (
 	// ErrMissing is returned where the kernel has no nf_tables.
-	ErrMissing = errors.New("the kernel has no nf_tables: load the module nf_tables, or use a kernel with CONFIG_NF_TABLES, CONFIG_NF_TABLES_IPV4, CONFIG_NFT_NAT, CONFIG_NFT_MASQ and CONFIG_NFT_REJECT")
+	ErrMissing = errors.New("the kernel has no nf_tables: load the module nf_tables, or use a kernel with CONFIG_NF_TABLES, CONFIG_NF_TABLES_IPV4, CONFIG_NF_TABLES_IPV6, CONFIG_NFT_NAT, CONFIG_NFT_MASQ and CONFIG_NFT_REJECT")
 	// ErrOwned is returned while another process owns the table.
 	ErrOwned = errors.New("the table belongs to another process: is a second agent running on this machine?")
 )
@@ -20,31 +20,42 @@ var (
 // process that made it changes it, and it stays when that process ends.
 const ownerFlag, persistFlag = 0x2, 0x4
 
-// Writer keeps the table of one name, of family ip, in one network namespace.
+// Writer keeps the table of one name and family in one network namespace.
 // Its methods are for one caller at a time.
 //
 // Where the kernel can (Linux 6.9), the table belongs to the Writer: others
 // neither change nor flush it, and it outlives the process. Elsewhere the Writer
 // notices by the kernel's count of changes that somebody was there.
 type Writer struct {
-	name string
-	ns   int
+	name   string
+	family Family
+	ns     int
 	// plain makes a table that belongs to nobody, as older kernels do.
 	plain bool
 
-	conn       *netlink.Conn
-	room       int    // of its buffer, in bytes
-	held       *Table // as written last; nil: not known
-	owned      bool
-	generation uint32 // of the kernel's rules since then
+	conn    *netlink.Conn
+	room    int    // of its buffer, in bytes
+	held    *Table // as written last; nil: not known
+	owned   bool
+	foreign uint32  // how often others had changed the kernel's rules by then
+	commits *uint32 // the changes by this Writer and its siblings
 }
 
-// NewWriter returns a Writer for a network namespace; 0 means that of the
+// NewWriter returns a Writer of IPv4 for a network namespace; 0 means that of the
 // process. It does nothing yet.
-func NewWriter(name string, ns int) *Writer { return &Writer{name: name, ns: ns} }
+func NewWriter(name string, ns int) *Writer { return &Writer{name: name, ns: ns, commits: new(uint32)} }
 
 // NewPlainWriter returns a Writer that treats the kernel as an older one.
-func NewPlainWriter(name string, ns int) *Writer { return &Writer{name: name, ns: ns, plain: true} }
+func NewPlainWriter(name string, ns int) *Writer {
+	return &Writer{name: name, ns: ns, plain: true, commits: new(uint32)}
+}
+
+// Sibling returns a Writer for the table of another family. Siblings are for one caller at a time
+// together. They do not take each other's changes for those of another program: on an older kernel,
+// each would replace its table whenever the other has.
+func (w *Writer) Sibling(f Family) *Writer {
+	return &Writer{name: w.name, family: f, ns: w.ns, plain: w.plain, commits: w.commits}
+}
 
 // Close gives the table up, which stays as it is.
 func (w *Writer) Close() error {
@@ -71,7 +82,7 @@ func (w *Writer) Sync(want *Table) (anew bool, err error) {
 		if err != nil {
 			return false, errors.Join(err, w.Close())
 		}
-		if now != w.generation {
+		if now-*w.commits != w.foreign {
 			w.held = nil
 		}
 	}
@@ -81,7 +92,7 @@ func (w *Writer) Sync(want *Table) (anew bool, err error) {
 			return false, nil
 		}
 		if ok {
-			b := newBatch(w.name)
+			b := newBatch(w.family, w.name)
 			b.add(steps)
 			if err := w.commit(b, want); err == nil {
 				return false, nil
@@ -101,7 +112,7 @@ func (w *Writer) Remove() error {
 	} else if err != nil {
 		return err
 	}
-	b := newBatch(w.name)
+	b := newBatch(w.family, w.name)
 	b.message(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE) // what is missing cannot be deleted
 	b.message(unix.NFT_MSG_DELTABLE, 0)
 	return errors.Join(w.commit(b, nil), w.Close())
@@ -127,7 +138,7 @@ func (w *Writer) replace(want *Table) error {
 }
 
 func (w *Writer) fill(want *Table, flags uint32) error {
-	b := newBatch(w.name)
+	b := newBatch(w.family, w.name)
 	b.message(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE)
 	b.message(unix.NFT_MSG_DELTABLE, 0)
 	b.message(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE)
@@ -158,9 +169,10 @@ func (w *Writer) commit(b *batch, want *Table) error {
 		if errors.Is(err, unix.EPERM) {
 			err = errors.Join(ErrOwned, err)
 		}
-		return errors.Join(fmt.Errorf("write table ip %s: %w", w.name, err), w.Close())
+		return errors.Join(fmt.Errorf("write table %s %s: %w", w.family.Keyword(), w.name, err), w.Close())
 	}
-	w.held, w.generation = want, before+1 // another's change meanwhile makes it more
+	w.held, w.foreign = want, before-*w.commits // another's change meanwhile makes it more
+	*w.commits++
 	return nil
 }
 

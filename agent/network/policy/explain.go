@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -15,10 +16,22 @@ import (
 
 // Connection is one that begins.
 type Connection struct {
-	From, To service.IP
-	Protocol uint8 // of IP
-	Port     uint16
+	From, To   service.IP
+	Protocol   uint8 // of IP
+	Port       uint16
+	From6, To6 netip.Addr
 }
+
+// Between returns a connection of either family.
+func Between(from netip.Addr, to netip.AddrPort, protocol uint8) Connection {
+	c := Connection{Protocol: protocol, Port: to.Port()}
+	c.From, c.From6 = service.Split(from)
+	c.To, c.To6 = service.Split(to.Addr())
+	return c
+}
+
+func (c *Connection) from() netip.Addr { return service.Join(c.From, c.From6) }
+func (c *Connection) to() netip.Addr   { return service.Join(c.To, c.To6) }
 
 // Verdict is what the policies for one pod say of a connection.
 type Verdict struct {
@@ -31,7 +44,7 @@ type Verdict struct {
 // Judge knows what the policies say of one pod's connections. It carries out the very
 // rules that the pod's node has: those of all policies, and then those of each one.
 type Judge struct {
-	pod  service.IP
+	pod  netip.Addr
 	all  *Plan
 	each []judged
 }
@@ -43,7 +56,7 @@ type judged struct {
 
 // NewJudge makes the plans for a pod.
 func NewJudge(state *State, pod Pod) *Judge {
-	j := &Judge{pod: pod.IP, all: Make(state, []Pod{pod})}
+	j := &Judge{pod: pod.Addr(), all: Make(state, []Pod{pod})}
 	for _, p := range state.inOrder() {
 		if p.Namespace == pod.Namespace {
 			one := &State{policies: map[service.Name]*Policy{p.Name: p}, slices: state.slices}
@@ -60,7 +73,7 @@ func (j *Judge) Verdict(c Connection) (v Verdict, err error) {
 		return v, err
 	}
 	set := setReceiving
-	if c.From == j.pod {
+	if c.from() == j.pod {
 		set = setSending
 	}
 	for _, o := range j.each {
@@ -115,28 +128,29 @@ func (p *Plan) run(rules []nft.Rule, c Connection) (expr.VerdictKind, error) {
 
 // evaluate returns what one rule does with the connection, and the chain that it names.
 func (p *Plan) evaluate(r nft.Rule, c Connection) (expr.VerdictKind, string, error) {
-	var reg [32][4]byte
+	var registers [32 * 4]byte
+	reg := func(n uint32) []byte { return registers[4*n:] }
 	for _, e := range r {
 		switch e := e.(type) {
 		case *expr.Ct:
 			if e.Key == expr.CtKeySTATE { // the direction of a first packet is 0, as the register is
-				reg[e.Register] = [4]byte(nft.Native(expr.CtStateBitNEW))
+				copy(reg(e.Register), nft.Native(expr.CtStateBitNEW))
 			}
 		case *expr.Meta:
-			reg[e.Register] = [4]byte{c.Protocol}
+			copy(reg(e.Register), []byte{c.Protocol, 0, 0, 0})
 		case *expr.Payload:
-			reg[e.DestRegister] = c.load(e)
+			copy(reg(e.DestRegister), c.load(e))
 		case *expr.Bitwise:
 			for i := range 4 {
-				reg[e.DestRegister][i] = reg[e.SourceRegister][i] & e.Mask[i]
+				reg(e.DestRegister)[i] = reg(e.SourceRegister)[i] & e.Mask[i]
 			}
 		case *expr.Cmp:
-			order := bytes.Compare(reg[e.Register][:len(e.Data)], e.Data)
+			order := bytes.Compare(reg(e.Register)[:len(e.Data)], e.Data)
 			if met := map[expr.CmpOp]bool{expr.CmpOpEq: order == 0, expr.CmpOpNeq: order != 0, expr.CmpOpGte: order >= 0, expr.CmpOpLte: order <= 0}; !met[e.Op] {
 				return goOn, "", nil
 			}
 		case *expr.Lookup:
-			found := p.lookup(e.SetName, slices.Concat(reg[e.SourceRegister][:], reg[e.SourceRegister+1][:], reg[e.SourceRegister+2][:]))
+			found := p.lookup(e.SetName, reg(e.SourceRegister))
 			if found == nil {
 				return goOn, "", nil
 			}
@@ -156,16 +170,14 @@ func (p *Plan) evaluate(r nft.Rule, c Connection) (expr.VerdictKind, string, err
 }
 
 // load returns what a rule reads of the first packet.
-func (c *Connection) load(e *expr.Payload) (v [4]byte) {
+func (c *Connection) load(e *expr.Payload) []byte {
 	switch {
 	case e.Base == expr.PayloadBaseTransportHeader:
-		binary.BigEndian.PutUint16(v[:], c.Port)
-	case e.Offset == sourceAt:
-		v = c.From
-	default:
-		v = c.To
+		return append(binary.BigEndian.AppendUint16(nil, c.Port), 0, 0)
+	case e.Offset == nft.FamilyOf(c.from()).Offset(nft.Source):
+		return c.from().AsSlice()
 	}
-	return v
+	return c.to().AsSlice()
 }
 
 // lookup returns the element of a set that has the key, nil if none has.
@@ -175,10 +187,11 @@ func (p *Plan) lookup(name string, key []byte) *nft.Element {
 		return nil
 	}
 	s := &p.Sets[i]
+	key = key[:s.KeySize()]
 	for i := range s.Elements {
 		e := &s.Elements[i]
-		if s.Interval && bytes.Compare(e.Key[:4], key[:4]) <= 0 && bytes.Compare(key[:4], e.Data[:4]) <= 0 ||
-			!s.Interval && bytes.Equal(e.Key[:4*len(s.Key)], key[:4*len(s.Key)]) {
+		first := e.WholeKey()
+		if order := bytes.Compare(first[:len(key)], key); order == 0 || s.Interval && order < 0 && bytes.Compare(key, e.Data[:len(key)]) <= 0 {
 			return e
 		}
 	}

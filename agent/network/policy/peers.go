@@ -12,26 +12,21 @@ func (p *planner) peers(namespace string, peer Peer) string {
 	if peer.Selected == "" {
 		name := "block-" + hash(fmt.Sprint(peer.Block))
 		p.set(name, func() nft.Set {
-			s := nft.Set{Key: []nft.Type{nft.Address}, Interval: true, Elements: make([]nft.Element, len(peer.Block))}
-			for i, b := range peer.Block {
-				copy(s.Elements[i].Key[:], b.First[:])
-				copy(s.Elements[i].Data[:], b.Last[:])
-			}
-			return s
+			return nft.Set{Key: []nft.Type{p.family.Address()}, Interval: true, Elements: service.Intervals(p.family, peer.Block)}
 		})
 		return name
 	}
 	name := "peers-" + hash(namespace+"/"+peer.Selected)
 	p.set(name, func() nft.Set {
-		s := nft.Set{Key: []nft.Type{nft.Address}}
+		s := nft.Set{Key: []nft.Type{p.family.Address()}}
 		for _, slice := range p.selected(namespace, peer.Selected) {
-			for _, ip := range slice.Addresses {
-				s.Elements = append(s.Elements, nft.Element{Key: key(ip)})
+			for _, ip := range service.Of(p.family, slice.Addresses, slice.Addresses6) {
+				s.Elements = append(s.Elements, nft.At(ip).Element())
 			}
 		}
 		for _, pod := range p.pods {
 			if peer.Own != nil && pod.Namespace == namespace && peer.Own.Matches(pod.Labels) {
-				s.Elements = append(s.Elements, nft.Element{Key: key(pod.IP)})
+				s.Elements = append(s.Elements, nft.At(pod.Addr()).Element())
 			}
 		}
 		return s
@@ -44,27 +39,20 @@ func (p *planner) peers(namespace string, peer Peer) string {
 func (p *planner) portsOf(namespace, selected string, o *Ports) string {
 	name := "ports-" + hash(fmt.Sprint(namespace, "/", selected, "/", o.Protocol, "/", o.Name))
 	p.set(name, func() nft.Set {
-		s := nft.Set{Key: []nft.Type{nft.Address, nft.Protocol, nft.Port}}
+		s := nft.Set{Key: []nft.Type{p.family.Address(), nft.Protocol, nft.Port}}
 		for _, slice := range p.selected(namespace, selected) {
 			for _, port := range slice.Ports {
 				if port.Name != o.Name || port.Protocol != o.Protocol {
 					continue
 				}
-				for _, ip := range slice.Addresses {
-					e := nft.Element{Key: key(ip)}
-					e.Key[4], e.Key[8], e.Key[9] = port.Protocol, byte(port.Port>>8), byte(port.Port)
-					s.Elements = append(s.Elements, e)
+				for _, ip := range service.Of(p.family, slice.Addresses, slice.Addresses6) {
+					s.Elements = append(s.Elements, nft.At(ip).Protocol(port.Protocol).Port(port.Port).Element())
 				}
 			}
 		}
 		return s
 	})
 	return name
-}
-
-func key(ip service.IP) (k [16]byte) {
-	copy(k[:], ip[:])
-	return k
 }
 
 // set adds what fill returns, unless it is there already.

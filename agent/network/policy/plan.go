@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/nft"
+	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
 // Plan is what NetworkPolicies add to the node's packet filter.
@@ -32,13 +33,12 @@ type Plan struct {
 // direction is one half of the question. A connection that a pod sends is asked of it
 // first, then the receiver, if that is one of the node's pods too.
 type direction struct {
-	name   string
-	pods   string // the set of those that policies are for
-	denied string // the set that counts what they were not allowed
-	at     uint32 // where the pod's address is in the IPv4 header
-	peer   uint32 // and the other side's
-	pass   expr.Any
-	side   func(*Policy) *Side
+	name     string
+	pods     string   // the set of those that policies are for
+	denied   string   // the set that counts what they were not allowed
+	at, peer nft.Side // of the pod and of the other one
+	pass     expr.Any
+	side     func(*Policy) *Side
 }
 
 // The sets of pods that policies are for, by address, and the chains in between.
@@ -50,15 +50,13 @@ const (
 	chainDeny    = "deny"
 )
 
-const sourceAt, destinationAt = 12, 16
-
 var (
 	out = direction{
-		name: "out", pods: setSending, denied: SetDeniedOut, at: sourceAt, peer: destinationAt, side: func(p *Policy) *Side { return p.Out },
+		name: "out", pods: setSending, denied: SetDeniedOut, at: nft.Source, peer: nft.Destination, side: func(p *Policy) *Side { return p.Out },
 		pass: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chainReceive},
 	}
 	in = direction{
-		name: "in", pods: setReceiving, denied: SetDeniedIn, at: destinationAt, peer: sourceAt, side: func(p *Policy) *Side { return p.In },
+		name: "in", pods: setReceiving, denied: SetDeniedIn, at: nft.Destination, peer: nft.Source, side: func(p *Policy) *Side { return p.In },
 		pass: &expr.Verdict{Kind: expr.VerdictAccept},
 	}
 )
@@ -66,6 +64,7 @@ var (
 // planner works on one plan.
 type planner struct {
 	state  *State
+	family nft.Family
 	pods   []Pod
 	plan   Plan
 	named  map[string]string // the chain of each content
@@ -77,9 +76,12 @@ type planner struct {
 // selector is one of pods in the policies of a namespace.
 type selector struct{ namespace, selected string }
 
-// Make plans for the node's pods. Equal states and pods make equal plans.
+// Make plans for the node's pods, whose addresses are of one family. Equal states and pods make equal plans.
 func Make(state *State, pods []Pod) *Plan {
 	p := &planner{state: state, pods: pods, plan: Plan{Pods: pods}, named: map[string]string{}, chains: map[string]bool{}, sets: map[string]bool{}, known: map[selector]bool{}}
+	if len(pods) > 0 {
+		p.family = nft.FamilyOf(pods[0].Addr())
+	}
 	for _, s := range state.slices {
 		p.known[selector{s.Namespace, s.Selected}] = true
 	}
@@ -89,13 +91,13 @@ func Make(state *State, pods []Pod) *Plan {
 		var leads, counts []nft.Element
 		for i := range pods {
 			if chain := p.judge(d, &pods[i], policies); chain != "" {
-				at := key(pods[i].IP)
-				leads = append(leads, nft.Element{Key: at, Data: nft.Chained(chain)})
-				counts = append(counts, nft.Element{Key: at, Data: nft.ChainedFor(pods[i].UID, chainDeny)})
+				at := nft.At(pods[i].Addr())
+				leads = append(leads, at.To(nft.Chained(chain)))
+				counts = append(counts, at.To(nft.ChainedFor(pods[i].UID, chainDeny)))
 			}
 		}
 		restricted = restricted || len(leads) > 0
-		address := []nft.Type{nft.Address}
+		address := []nft.Type{p.family.Address()}
 		p.plan.Sets = append(p.plan.Sets,
 			nft.Set{Name: d.pods, Key: address, Verdicts: true, Elements: nft.Sort(leads)},
 			nft.Set{Name: d.denied, Key: address, Verdicts: true, Counted: true, Elements: nft.Sort(counts)})
@@ -104,13 +106,13 @@ func Make(state *State, pods []Pod) *Plan {
 		return &Plan{}
 	}
 	p.restrictOwnProxy(policies)
-	p.plan.Sets = append(p.plan.Sets, waiting, told)
-	p.plan.Chains = append(p.plan.Chains, wait, deny, nft.Chain{Name: chainReceive, Rules: []nft.Rule{
-		lead(destinationAt, setReceiving), {&expr.Verdict{Kind: expr.VerdictAccept}},
+	p.addWait()
+	p.plan.Chains = append(p.plan.Chains, deny(p.family), nft.Chain{Name: chainReceive, Rules: []nft.Rule{
+		p.lead(nft.Destination, setReceiving), {&expr.Verdict{Kind: expr.VerdictAccept}},
 	}})
 	p.plan.Rules = []nft.Rule{
 		answers, inState(expr.CtStateBitRELATED, &expr.Verdict{Kind: expr.VerdictAccept}),
-		lead(sourceAt, setSending), {&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainReceive}},
+		p.lead(nft.Source, setSending), {&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainReceive}},
 	}
 	return &p.plan
 }
@@ -146,7 +148,7 @@ func (p *planner) judge(d *direction, pod *Pod, policies []*Policy) string {
 		c.add("", nft.Rule{&expr.Verdict{Kind: expr.VerdictJump, Chain: chainWait}})
 	}
 	// Whom no rule lets pass is counted, and refused in any case.
-	c.add("", lead(d.at, d.denied))
+	c.add("", p.lead(d.at, d.denied))
 	c.add("", nft.Rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainDeny}})
 	return p.chain(d, &c)
 }
@@ -185,10 +187,10 @@ func (p *planner) allow(c *content, d *direction, pod *Pod, namespace string, r 
 		if peer.Selected != "" {
 			p.means(c, namespace, peer.Selected)
 		}
-		c.add(set, nft.Rule{load(d.peer, 8), &expr.Lookup{SourceRegister: 8, SetName: set}, then})
+		c.add(set, nft.Rule{p.family.Load(d.peer, 8), &expr.Lookup{SourceRegister: 8, SetName: set}, then})
 		if peer.Proxy && d == &in {
 			p.plan.NamesProxy = true
-			c.add(SetProxies, nft.Rule{load(d.peer, 8), &expr.Lookup{SourceRegister: 8, SetName: SetProxies}, then})
+			c.add(SetProxies, nft.Rule{p.family.Load(d.peer, 8), &expr.Lookup{SourceRegister: 8, SetName: SetProxies}, then})
 		}
 	}
 }
@@ -216,10 +218,7 @@ func (p *planner) namedPorts(c *content, namespace string, r *Rule) {
 			}
 			set := p.portsOf(namespace, selected, &o)
 			p.means(c, namespace, selected)
-			c.add(set, nft.Rule{
-				load(destinationAt, 8), &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 9}, loadPort(10),
-				&expr.Lookup{SourceRegister: 8, SetName: set}, out.pass,
-			})
+			c.add(set, append(service.Rules{Family: p.family}.To(set), out.pass))
 		}
 	}
 }
@@ -270,33 +269,29 @@ func hash(text string) string {
 // SetPods is a set that the plan's table has besides: the addresses of all pods.
 const SetPods = "pods"
 
+// addWait adds the chain that delays a refusal between pods.
+//
 // A pod may begin to talk before other nodes have heard of its address. They do not refuse
 // what they would let pass a moment later: when one pod calls another and must not, the
 // packets are dropped at first. Programs repeat those by themselves. Only who still may not
 // call after that is told so, and then at once each time.
-var (
-	waiting = nft.Set{Name: "waiting", Key: pair, Timeout: 2500 * time.Millisecond, Size: pairsMost}
-	told    = nft.Set{Name: "told", Key: pair, Timeout: time.Minute, Size: pairsMost}
-	pair    = []nft.Type{nft.Address, nft.Address}
-
-	betweenPods = nft.Rule{
-		load(sourceAt, 8), load(destinationAt, 9),
-		&expr.Lookup{SourceRegister: 8, SetName: SetPods}, &expr.Lookup{SourceRegister: 9, SetName: SetPods},
-	}
-	remember = &expr.Dynset{SrcRegKey: 8, SetName: told.Name, Operation: unix.NFT_DYNSET_OP_UPDATE}
-
-	wait = nft.Chain{Name: chainWait, Rules: []nft.Rule{
+func (p *planner) addWait() {
+	pair := []nft.Type{p.family.Address(), p.family.Address()}
+	waiting := nft.Set{Name: "waiting", Key: pair, Timeout: 2500 * time.Millisecond, Size: pairsMost}
+	told := nft.Set{Name: "told", Key: pair, Timeout: time.Minute, Size: pairsMost}
+	betweenPods := append(p.family.LoadPair(8),
+		&expr.Lookup{SourceRegister: 8, SetName: SetPods}, &expr.Lookup{SourceRegister: 8 + p.family.Registers(), SetName: SetPods})
+	remember := &expr.Dynset{SrcRegKey: 8, SetName: told.Name, Operation: unix.NFT_DYNSET_OP_UPDATE}
+	p.plan.Sets = append(p.plan.Sets, waiting, told)
+	p.plan.Chains = append(p.plan.Chains, nft.Chain{Name: chainWait, Rules: []nft.Rule{
 		slices.Concat(betweenPods, nft.Rule{
 			&expr.Lookup{SourceRegister: 8, SetName: told.Name, Invert: true}, remember,
 			&expr.Dynset{SrcRegKey: 8, SetName: waiting.Name, Operation: unix.NFT_DYNSET_OP_ADD},
 		}),
 		slices.Concat(betweenPods, nft.Rule{remember}), // for as long as it goes on trying
-		{
-			load(sourceAt, 8), load(destinationAt, 9), &expr.Lookup{SourceRegister: 8, SetName: waiting.Name},
-			&expr.Verdict{Kind: expr.VerdictDrop},
-		},
-	}}
-)
+		append(p.family.LoadPair(8), &expr.Lookup{SourceRegister: 8, SetName: waiting.Name}, &expr.Verdict{Kind: expr.VerdictDrop}),
+	}})
+}
 
 // pairsMost bounds how many pairs of pods are remembered. The others are refused at once.
 const pairsMost = 1 << 14
@@ -321,22 +316,20 @@ func inState(state uint32, then expr.Any) nft.Rule {
 
 // deny answers at once: a program that is told waits for no time-out. An open connection is
 // not reset: it goes on if it was forbidden for a moment only, while policies were replaced.
-var deny = nft.Chain{Name: chainDeny, Rules: []nft.Rule{
-	inState(expr.CtStateBitESTABLISHED, &expr.Verdict{Kind: expr.VerdictDrop}),
-	{
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 8},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 8, Data: []byte{unix.IPPROTO_TCP}},
-		&expr.Reject{Type: unix.NFT_REJECT_TCP_RST},
-	},
-	{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: 13}}, // administratively prohibited
-}}
-
-func lead(at uint32, set string) nft.Rule {
-	return nft.Rule{load(at, 8), &expr.Lookup{SourceRegister: 8, IsDestRegSet: true, DestRegister: unix.NFT_REG_VERDICT, SetName: set}}
+func deny(f nft.Family) nft.Chain {
+	return nft.Chain{Name: chainDeny, Rules: []nft.Rule{
+		inState(expr.CtStateBitESTABLISHED, &expr.Verdict{Kind: expr.VerdictDrop}),
+		{
+			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 8},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 8, Data: []byte{unix.IPPROTO_TCP}},
+			&expr.Reject{Type: unix.NFT_REJECT_TCP_RST},
+		},
+		{f.Prohibited()},
+	}}
 }
 
-func load(at, register uint32) expr.Any {
-	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: 4}
+func (p *planner) lead(at nft.Side, set string) nft.Rule {
+	return nft.Rule{p.family.Load(at, 8), &expr.Lookup{SourceRegister: 8, IsDestRegSet: true, DestRegister: unix.NFT_REG_VERDICT, SetName: set}}
 }
 
 func loadPort(register uint32) expr.Any {

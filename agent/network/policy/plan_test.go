@@ -88,48 +88,48 @@ func TestPolicies(t *testing.T) {
 		pass, deny     []packet
 	}{
 		{"nobody may come", "podSelector: {matchLabels: {app: web}}\npolicyTypes: [Ingress]", nil,
-			[]packet{{ip("10.42.1.2"), ip("10.42.1.3"), tcp, 80}, {ip("10.42.2.2"), ip("10.42.1.4"), tcp, 80}},
-			[]packet{{ip("10.42.1.3"), ip("10.42.1.2"), tcp, 80}, {ip("192.0.2.1"), ip("10.42.1.2"), udp, 80}}},
+			[]packet{{From: ip("10.42.1.2"), To: ip("10.42.1.3"), Protocol: tcp, Port: 80}, {From: ip("10.42.2.2"), To: ip("10.42.1.4"), Protocol: tcp, Port: 80}},
+			[]packet{{From: ip("10.42.1.3"), To: ip("10.42.1.2"), Protocol: tcp, Port: 80}, {From: ip("192.0.2.1"), To: ip("10.42.1.2"), Protocol: udp, Port: 80}}},
 		{"nobody may go", "podSelector: {}\npolicyTypes: [Egress]", nil,
-			[]packet{{ip("10.42.1.4"), ip("10.42.1.2"), tcp, 80}},
-			[]packet{{ip("10.42.1.3"), ip("10.42.1.2"), tcp, 80}, {ip("10.42.1.3"), ip("192.0.2.1"), tcp, 80}}},
+			[]packet{{From: ip("10.42.1.4"), To: ip("10.42.1.2"), Protocol: tcp, Port: 80}},
+			[]packet{{From: ip("10.42.1.3"), To: ip("10.42.1.2"), Protocol: tcp, Port: 80}, {From: ip("10.42.1.3"), To: ip("192.0.2.1"), Protocol: tcp, Port: 80}}},
 		{"an empty rule is everybody", "podSelector: {}\npolicyTypes: [Ingress]\ningress: [{}]", nil,
-			[]packet{{ip("192.0.2.1"), ip("10.42.1.2"), tcp, 80}}, nil},
+			[]packet{{From: ip("192.0.2.1"), To: ip("10.42.1.2"), Protocol: tcp, Port: 80}}, nil},
 		{"selected peers, at one port", `
 podSelector: {matchLabels: {app: web}}
 policyTypes: [Ingress]
 ingress: [{from: [{podSelector: {matchLabels: {app: db}}}], ports: [{port: 8080, protocol: TCP}]}]`, db,
-			[]packet{{ip("10.42.1.3"), ip("10.42.1.2"), tcp, 8080}, {ip("10.42.2.3"), ip("10.42.1.2"), tcp, 8080}},
-			[]packet{{ip("10.42.1.3"), ip("10.42.1.2"), tcp, 8081}, {ip("10.42.1.3"), ip("10.42.1.2"), udp, 8080}, {ip("10.42.1.4"), ip("10.42.1.2"), tcp, 8080}}},
+			[]packet{{From: ip("10.42.1.3"), To: ip("10.42.1.2"), Protocol: tcp, Port: 8080}, {From: ip("10.42.2.3"), To: ip("10.42.1.2"), Protocol: tcp, Port: 8080}},
+			[]packet{{From: ip("10.42.1.3"), To: ip("10.42.1.2"), Protocol: tcp, Port: 8081}, {From: ip("10.42.1.3"), To: ip("10.42.1.2"), Protocol: udp, Port: 8080}, {From: ip("10.42.1.4"), To: ip("10.42.1.2"), Protocol: tcp, Port: 8080}}},
 		{"peers on other nodes that are not known yet", `
 podSelector: {}
 policyTypes: [Ingress]
 ingress: [{from: [{podSelector: {matchLabels: {app: db}}}]}]`, nil,
-			nil, []packet{{ip("10.42.2.3"), ip("10.42.1.2"), tcp, 8080}}},
+			nil, []packet{{From: ip("10.42.2.3"), To: ip("10.42.1.2"), Protocol: tcp, Port: 8080}}},
 		{"a port by its name is each pod's own", `
 podSelector: {}
 policyTypes: [Ingress]
 ingress: [{ports: [{port: http}]}]`, nil,
-			[]packet{{ip("192.0.2.1"), ip("10.42.1.2"), tcp, 8080}, {ip("192.0.2.1"), ip("10.42.1.3"), tcp, 9090}},
-			[]packet{{ip("192.0.2.1"), ip("10.42.1.2"), tcp, 9090}, {ip("192.0.2.1"), ip("10.42.1.3"), tcp, 8080}}},
+			[]packet{{From: ip("192.0.2.1"), To: ip("10.42.1.2"), Protocol: tcp, Port: 8080}, {From: ip("192.0.2.1"), To: ip("10.42.1.3"), Protocol: tcp, Port: 9090}},
+			[]packet{{From: ip("192.0.2.1"), To: ip("10.42.1.2"), Protocol: tcp, Port: 9090}, {From: ip("192.0.2.1"), To: ip("10.42.1.3"), Protocol: tcp, Port: 8080}}},
 		{"to a port that has a name there", `
 podSelector: {matchLabels: {app: web}}
 policyTypes: [Egress]
 egress: [{to: [{podSelector: {matchLabels: {app: db}}}], ports: [{port: metrics}]}]`, db,
-			[]packet{{ip("10.42.1.2"), ip("10.42.2.3"), tcp, 9100}},
-			[]packet{{ip("10.42.1.2"), ip("10.42.2.3"), tcp, 80}, {ip("10.42.1.2"), ip("10.42.2.4"), tcp, 9100}}},
+			[]packet{{From: ip("10.42.1.2"), To: ip("10.42.2.3"), Protocol: tcp, Port: 9100}},
+			[]packet{{From: ip("10.42.1.2"), To: ip("10.42.2.3"), Protocol: tcp, Port: 80}, {From: ip("10.42.1.2"), To: ip("10.42.2.4"), Protocol: tcp, Port: 9100}}},
 		{"to a port with a name, wherever", `
 podSelector: {matchLabels: {app: web}}
 policyTypes: [Egress]
 egress: [{ports: [{port: metrics}]}]`, map[string][]string{"{podSelector: {}, namespaceSelector: {}}": {"10.42.2.9"}},
-			[]packet{{ip("10.42.1.2"), ip("10.42.2.9"), tcp, 9100}}, []packet{{ip("10.42.1.2"), ip("10.42.2.8"), tcp, 9100}}},
+			[]packet{{From: ip("10.42.1.2"), To: ip("10.42.2.9"), Protocol: tcp, Port: 9100}}, []packet{{From: ip("10.42.1.2"), To: ip("10.42.2.8"), Protocol: tcp, Port: 9100}}},
 		{"a block with a hole, and a range of ports", `
 podSelector: {matchLabels: {app: web}}
 policyTypes: [Egress]
 egress: [{to: [{ipBlock: {cidr: 192.0.2.0/24, except: [192.0.2.0/30, 192.0.2.128/25]}}], ports: [{port: 100, endPort: 200}]}]`, nil,
-			[]packet{{ip("10.42.1.2"), ip("192.0.2.4"), tcp, 100}, {ip("10.42.1.2"), ip("192.0.2.127"), tcp, 200}},
-			[]packet{{ip("10.42.1.2"), ip("192.0.2.3"), tcp, 150}, {ip("10.42.1.2"), ip("192.0.2.128"), tcp, 150},
-				{ip("10.42.1.2"), ip("192.0.2.4"), tcp, 99}, {ip("10.42.1.2"), ip("192.0.2.4"), tcp, 201}, {ip("10.42.1.2"), ip("192.0.3.4"), tcp, 150}}},
+			[]packet{{From: ip("10.42.1.2"), To: ip("192.0.2.4"), Protocol: tcp, Port: 100}, {From: ip("10.42.1.2"), To: ip("192.0.2.127"), Protocol: tcp, Port: 200}},
+			[]packet{{From: ip("10.42.1.2"), To: ip("192.0.2.3"), Protocol: tcp, Port: 150}, {From: ip("10.42.1.2"), To: ip("192.0.2.128"), Protocol: tcp, Port: 150},
+				{From: ip("10.42.1.2"), To: ip("192.0.2.4"), Protocol: tcp, Port: 99}, {From: ip("10.42.1.2"), To: ip("192.0.2.4"), Protocol: tcp, Port: 201}, {From: ip("10.42.1.2"), To: ip("192.0.3.4"), Protocol: tcp, Port: 150}}},
 		{"both sides have to agree", `
 podSelector: {matchLabels: {app: web}}
 policyTypes: [Egress]
@@ -137,7 +137,7 @@ egress: [{}]
 ---
 podSelector: {matchLabels: {app: db}}
 policyTypes: [Ingress]`, nil,
-			[]packet{{ip("10.42.1.2"), ip("10.42.1.4"), tcp, 80}}, []packet{{ip("10.42.1.2"), ip("10.42.1.3"), tcp, 80}}},
+			[]packet{{From: ip("10.42.1.2"), To: ip("10.42.1.4"), Protocol: tcp, Port: 80}}, []packet{{From: ip("10.42.1.2"), To: ip("10.42.1.3"), Protocol: tcp, Port: 80}}},
 		{"one of several policies is enough", `
 podSelector: {}
 policyTypes: [Ingress]
@@ -145,7 +145,7 @@ policyTypes: [Ingress]
 podSelector: {matchLabels: {app: db}}
 policyTypes: [Ingress]
 ingress: [{ports: [{port: 5432}]}]`, nil,
-			[]packet{{ip("10.42.1.2"), ip("10.42.1.3"), tcp, 5432}}, []packet{{ip("10.42.1.2"), ip("10.42.1.3"), tcp, 5433}, {ip("10.42.1.3"), ip("10.42.1.2"), tcp, 5432}}},
+			[]packet{{From: ip("10.42.1.2"), To: ip("10.42.1.3"), Protocol: tcp, Port: 5432}}, []packet{{From: ip("10.42.1.2"), To: ip("10.42.1.3"), Protocol: tcp, Port: 5433}, {From: ip("10.42.1.3"), To: ip("10.42.1.2"), Protocol: tcp, Port: 5432}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			plan := Make(world(t, c.policies, c.peers), pods)
@@ -177,7 +177,7 @@ func TestManyBlocksAreOneQuestion(t *testing.T) {
 		"198.51.100.0": true, "198.51.100.9": true, "198.51.100.255": true, "198.51.101.0": false, "255.255.255.255": true,
 		"203.0.0.127": true, "203.0.0.128": false, "203.0.249.0": true, "203.0.250.0": false,
 	} {
-		if got := plan.passes(t, packet{ip(from), ip("10.42.1.2"), unix.IPPROTO_TCP, 80}); got != want {
+		if got := plan.passes(t, packet{From: ip(from), To: ip("10.42.1.2"), Protocol: unix.IPPROTO_TCP, Port: 80}); got != want {
 			t.Errorf("from %s passes: %v", from, got)
 		}
 	}

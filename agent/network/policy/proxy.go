@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"bytes"
 	"net/netip"
 	"slices"
 
@@ -47,20 +46,18 @@ func selectsProxy(namespace string, peer *networkingv1.NetworkPolicyPeer) bool {
 	return inNamespace && (peer.PodSelector == nil || matches(peer.PodSelector, proxyLabels))
 }
 
-// SetProxy takes the address of the node's own ingress proxy, or the zero value if it has none.
-// It reports whether that changes anything.
-func (st *State) SetProxy(address netip.Addr) bool {
-	was := st.proxy
-	if st.proxy = (service.IP{}); address.Is4() {
-		st.proxy = address.As4()
-	}
-	return st.proxy != was
+// SetProxy takes the address of the node's own ingress proxy in one family, or the zero value if it
+// has none. It reports whether that changes anything.
+func (st *State) SetProxy(f nft.Family, address netip.Addr) bool {
+	was := st.proxy[f]
+	st.proxy[f] = address
+	return address != was
 }
 
 // restrictOwnProxy applies the policies to the node's own proxy. Its packets are not forwarded, and
 // get their source address only after the filter. So it is decided here which rules name it.
 func (p *planner) restrictOwnProxy(policies []*Policy) {
-	if p.state.proxy == (service.IP{}) {
+	if !p.state.proxy[p.family].IsValid() {
 		return
 	}
 	var leads []nft.Element
@@ -80,17 +77,15 @@ func (p *planner) restrictOwnProxy(policies []*Policy) {
 			}
 		}
 		if restricted {
-			c.add("", lead(in.at, in.denied))
+			c.add("", p.lead(in.at, in.denied))
 			c.add("", nft.Rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainDeny}})
-			leads = append(leads, nft.Element{Key: key(pod.IP), Data: nft.Chained(p.chain(&in, &c))})
+			leads = append(leads, nft.At(pod.Addr()).To(nft.Chained(p.chain(&in, &c))))
 		}
 	}
-	p.plan.Sets = append(p.plan.Sets, nft.Set{Name: setOwnProxy, Key: []nft.Type{nft.Address}, Verdicts: true, Elements: nft.Sort(leads)})
-	p.plan.ProxyRules = []nft.Rule{answers, lead(destinationAt, setOwnProxy)}
+	p.plan.Sets = append(p.plan.Sets, nft.Set{Name: setOwnProxy, Key: []nft.Type{p.family.Address()}, Verdicts: true, Elements: nft.Sort(leads)})
+	p.plan.ProxyRules = []nft.Rule{answers, p.lead(nft.Destination, setOwnProxy)}
 }
 
 func (p *planner) isOwnProxy(peer Peer) bool {
-	return peer.Proxy || slices.ContainsFunc(peer.Block, func(s service.Span) bool {
-		return bytes.Compare(s.First[:], p.state.proxy[:]) <= 0 && bytes.Compare(p.state.proxy[:], s.Last[:]) <= 0
-	})
+	return peer.Proxy || slices.ContainsFunc(peer.Block, func(s service.Span) bool { return s.Contains(p.state.proxy[p.family]) })
 }

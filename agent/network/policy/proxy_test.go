@@ -37,9 +37,9 @@ func TestPoliciesNameTheProxy(t *testing.T) {
 		}
 		state := NewState()
 		state.SetPolicy(p.Name, p)
-		state.SetProxy(netip.AddrFrom4(own))
+		state.SetProxy(nft.IPv4, netip.AddrFrom4(own))
 		plan := Make(state, []Pod{{UID: "a", Namespace: "shop", IP: pod}})
-		plan.Sets = append(plan.Sets, nft.Set{Name: SetProxies, Key: []nft.Type{nft.Address}, Elements: []nft.Element{{Key: key(remote)}}})
+		plan.Sets = append(plan.Sets, nft.Set{Name: SetProxies, Key: []nft.Type{nft.Address}, Elements: []nft.Element{nft.At(netip.AddrFrom4(remote)).Element()}})
 		passes := func(rules []nft.Rule, from service.IP) bool {
 			ok, err := (&Plan{Sets: plan.Sets, Chains: plan.Chains, Rules: rules}).Passes(Connection{From: from, To: pod, Protocol: unix.IPPROTO_TCP, Port: 80})
 			if err != nil {

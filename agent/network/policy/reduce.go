@@ -105,10 +105,10 @@ func reducePorts(o *networkingv1.NetworkPolicyPort) (Ports, bool) {
 	return p, known
 }
 
-// reduceBlock cuts the exceptions out of a block. One of IPv6 has no addresses here.
+// reduceBlock cuts the exceptions out of a block.
 func reduceBlock(b *networkingv1.IPBlock) ([]service.Span, error) {
 	all, err := netip.ParsePrefix(b.CIDR)
-	if err != nil || !all.Addr().Is4() {
+	if err != nil {
 		return nil, err
 	}
 	var except []netip.Prefix
@@ -125,14 +125,15 @@ func reduceBlock(b *networkingv1.IPBlock) ([]service.Span, error) {
 // ReducePeers returns what is needed of an EndpointSlice, nil if it is not for policies.
 func ReducePeers(o *discoveryv1.EndpointSlice) *Peers {
 	selected := o.Labels[wire.LabelPolicyPeers]
-	if selected == "" || o.AddressType != discoveryv1.AddressTypeIPv4 {
+	family, ok := service.FamilyOfSlice(o)
+	if selected == "" || !ok {
 		return nil
 	}
 	p := &Peers{Name: service.NameOf(o), Selected: selected}
 	for i := range o.Endpoints {
 		for _, text := range o.Endpoints[i].Addresses {
-			if a, err := netip.ParseAddr(text); err == nil && a.Is4() {
-				p.Addresses = append(p.Addresses, a.As4())
+			if a, err := netip.ParseAddr(text); err == nil && family.Has(a) {
+				p.Addresses, p.Addresses6 = service.Append(p.Addresses, p.Addresses6, a)
 			}
 		}
 	}

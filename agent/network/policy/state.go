@@ -18,6 +18,7 @@ package policy
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -63,7 +64,7 @@ type Peer struct {
 	// Own selects from the node's own pods, too, in the policy's namespace: they are known
 	// before they run. It is nil if the peer may be of other namespaces.
 	Own   labels.Selector
-	Block []service.Span
+	Block []service.Span // of both families
 	// Proxy says that the selectors also select the ingress proxy.
 	Proxy bool
 }
@@ -71,9 +72,10 @@ type Peer struct {
 // Peers is what is needed of a slice with the addresses of peers.
 type Peers struct {
 	service.Name
-	Selected  string
-	Addresses []service.IP
-	Ports     []service.Port // named ports that policies ask for
+	Selected   string
+	Addresses  []service.IP
+	Addresses6 []netip.Addr
+	Ports      []service.Port // named ports that policies ask for
 }
 
 // Pod is one of the node's own. All but its UID and address is kept on disk, too.
@@ -84,13 +86,17 @@ type Pod struct {
 	Labels    labels.Set     `json:"labels,omitempty"`
 	IP        service.IP     `json:"-"`
 	Ports     []service.Port `json:"ports,omitempty"` // those with a name
+	IP6       netip.Addr     `json:"-"`
 }
+
+// Addr returns its address. A pod with two addresses is in two plans, one for each family.
+func (p *Pod) Addr() netip.Addr { return service.Join(p.IP, p.IP6) }
 
 // State is all policies and peers. It is for one caller at a time.
 type State struct {
 	policies map[service.Name]*Policy
 	slices   map[service.Name]*Peers
-	proxy    service.IP // of this node's ingress proxy; zero if it has none
+	proxy    [2]netip.Addr // of this node's ingress proxy, by family; invalid if it has none
 }
 
 // NewState returns an empty one.

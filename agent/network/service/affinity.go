@@ -3,6 +3,7 @@ package service
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -60,50 +61,53 @@ func (p *Plan) KeepsSessions(old *Plan) bool {
 	return true
 }
 
-// Allows reports whether an element of SetSessions still leads to an endpoint of its front.
-// inside says whether a client is the node itself or one of its pods.
+// Allows is AllowsSession for a plan of IPv4.
 func (p *Plan) Allows(session nft.Element, inside func(IP) bool) bool {
-	f := frontOf(&session)
+	return p.AllowsSession(session, func(ip netip.Addr) bool { return ip.Is4() && inside(ip.As4()) })
+}
+
+// AllowsSession reports whether an element of SetSessions still leads to an endpoint of its front.
+// inside says whether a client is the node itself or one of its pods.
+func (p *Plan) AllowsSession(session nft.Element, inside func(netip.Addr) bool) bool {
+	f := p.frontOf(&session)
 	_, differs := find(p.Inside, f)
-	to := Target{IP(session.Data[:4]), uint16(session.Data[4])<<8 | uint16(session.Data[5])}
-	return p.affinity[sessionTarget{f, to, differs && inside(IP(session.Key[frontBytes:]))}] > 0
+	return p.affinity[sessionTarget{f, p.targetOf(&session), differs && inside(p.Family.Decode(p.afterFront(&session)))}] > 0
 }
 
 // followSession is what a chain does before it picks an endpoint by hash.
-func followSession(random []expr.Any) []nft.Rule {
-	client := append(loadFront(), loadClient())
+func (r Rules) followSession(random []expr.Any) []nft.Rule {
+	client := append(r.Load(nft.Destination), r.loadClient())
 	return []nft.Rule{
-		slices.Concat(client, translateBy(SetSessions)),
-		slices.Concat(client, nft.Rule{&expr.Lookup{SourceRegister: regKey, SetName: setClients}}, translate(random)),
+		slices.Concat(client, r.translateBy(SetSessions)),
+		slices.Concat(client, nft.Rule{&expr.Lookup{SourceRegister: regKey, SetName: setClients}}, r.translate(random)),
 	}
 }
 
 // recording returns the sets and chains that record sessions, if any Service has them.
-func (a affinity) recording() ([]nft.Set, []nft.Chain) {
+func (a affinity) recording(r Rules) ([]nft.Set, []nft.Chain) {
 	if len(a) == 0 {
 		return nil, nil
 	}
 	var chains []nft.Chain
 	names := map[uint32][16]byte{}
 	for _, seconds := range slices.Compact(slices.Sorted(maps.Values(a))) {
-		c := renewSession(seconds)
+		c := r.renewSession(seconds)
 		chains, names[seconds] = append(chains, c), nft.Chained(c.Name)
 	}
-	timeouts := map[[16]byte]uint32{} // a key has no room for the protocol
+	timeouts := map[nft.Fields]uint32{} // whatever the protocol
 	for t, seconds := range a {
-		key, to := Target{t.front.IP, t.front.Port}.data(), t.target.data()
-		copy(key[8:], to[:])
+		key := nft.At(t.front.Addr()).Port(t.front.Port).Address(t.target.Addr()).Port(t.target.Port)
 		timeouts[key] = max(timeouts[key], seconds)
 	}
 	var endpoints []nft.Element
 	for key, seconds := range timeouts {
-		endpoints = append(endpoints, nft.Element{Key: key, Data: names[seconds]})
+		endpoints = append(endpoints, key.To(names[seconds]))
 	}
-	record := recordSession()
+	record := r.recordSession()
 	chains = append(chains,
 		nft.Chain{Name: "sessions-in", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: afterDNAT}, Rules: record},
 		nft.Chain{Name: "sessions-out", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_LOCAL_OUT, Priority: afterDNAT}, Rules: record})
-	key, target := []nft.Type{nft.Address, nft.Protocol, nft.Port, nft.Address}, []nft.Type{nft.Address, nft.Port}
+	key, target := append(r.FrontKey(), r.Family.Address()), []nft.Type{r.Family.Address(), nft.Port}
 	return []nft.Set{ // the rules override these timeouts
 		{Name: SetSessions, Key: key, Data: target, Timeout: time.Hour, Size: maxSessions, Kept: true},
 		{Name: setClients, Key: key, Timeout: time.Hour, Size: maxSessions},
@@ -113,7 +117,7 @@ func (a affinity) recording() ([]nft.Set, []nft.Chain) {
 
 // recordSession handles the first packet of a translated connection. If its destination is no
 // endpoint of the front, the session is stale, and the retransmission gets another endpoint.
-func recordSession() []nft.Rule {
+func (r Rules) recordSession() []nft.Rule {
 	const confirmed, translated = 1 << 3, 1 << 5 // IPS_CONFIRMED, IPS_DST_NAT
 	return []nft.Rule{
 		{
@@ -124,14 +128,14 @@ func recordSession() []nft.Rule {
 		},
 		slices.Concat(nft.Rule{
 			nft.OriginalDestination{Register: regKey},
-			&expr.Ct{Key: expr.CtKeyPROTODST, Register: regKey + 1},
-		}, loadDestination(regKey+2), nft.Rule{
+			&expr.Ct{Key: expr.CtKeyPROTODST, Register: regKey + r.Family.Registers()},
+		}, r.loadDestination(regKey+r.Family.Registers()+1), nft.Rule{
 			&expr.Lookup{SourceRegister: regKey, IsDestRegSet: true, DestRegister: unix.NFT_REG_VERDICT, SetName: setSticky},
 		}),
-		slices.Concat(loadSession(), nft.Rule{
-			&expr.Lookup{SourceRegister: regKey, IsDestRegSet: true, DestRegister: regTarget, SetName: SetSessions}, // old kernels require a destination
-		}, loadSession(), loadDestination(regTarget), nft.Rule{
-			&expr.Dynset{Operation: dynsetDelete, SetName: SetSessions, SrcRegKey: regKey, SrcRegData: regTarget},
+		slices.Concat(r.loadSession(), nft.Rule{
+			&expr.Lookup{SourceRegister: regKey, IsDestRegSet: true, DestRegister: r.regTarget(), SetName: SetSessions}, // old kernels require a destination
+		}, r.loadSession(), r.loadDestination(r.regTarget()), nft.Rule{
+			&expr.Dynset{Operation: dynsetDelete, SetName: SetSessions, SrcRegKey: regKey, SrcRegData: r.regTarget()},
 			&expr.Verdict{Kind: expr.VerdictDrop},
 		}),
 	}
@@ -139,12 +143,12 @@ func recordSession() []nft.Rule {
 
 // renewSession starts or renews the session of a translated connection. If there is no room for
 // it, the client is treated as new: it would otherwise get another random endpoint each time.
-func renewSession(seconds uint32) nft.Chain {
+func (r Rules) renewSession(seconds uint32) nft.Chain {
 	timeout := time.Duration(seconds) * time.Second
-	client := loadSession()
+	client := r.loadSession()
 	return nft.Chain{Name: fmt.Sprint("renew-", seconds), Rules: []nft.Rule{
-		slices.Concat(client, loadDestination(regTarget), nft.Rule{
-			&expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, SetName: SetSessions, SrcRegKey: regKey, SrcRegData: regTarget, Timeout: timeout},
+		slices.Concat(client, r.loadDestination(r.regTarget()), nft.Rule{
+			&expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, SetName: SetSessions, SrcRegKey: regKey, SrcRegData: r.regTarget(), Timeout: timeout},
 			&expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, SetName: setClients, SrcRegKey: regKey, Timeout: timeout + expiredFor},
 			&expr.Verdict{Kind: expr.VerdictAccept},
 		}),
@@ -153,23 +157,8 @@ func renewSession(seconds uint32) nft.Chain {
 }
 
 // loadSession loads the key of a translated connection's session.
-func loadSession() nft.Rule {
-	return nft.Rule{
-		nft.OriginalDestination{Register: regKey},
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regKey + 1},
-		&expr.Ct{Key: expr.CtKeyPROTODST, Register: regKey + 2},
-		loadClient(),
-	}
-}
+func (r Rules) loadSession() nft.Rule { return append(r.loadOriginal(), r.loadClient()) }
 
-// loadClient completes the key of a session.
-func loadClient() expr.Any {
-	return &expr.Payload{DestRegister: regKey + 3, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4}
-}
-
-func loadDestination(register uint32) nft.Rule {
-	return nft.Rule{
-		&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
-		&expr.Payload{DestRegister: register + 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-	}
+func (r Rules) loadDestination(register uint32) nft.Rule {
+	return nft.Rule{r.Family.Load(nft.Destination, register), loadPort(nft.Destination, register+r.Family.Registers())}
 }

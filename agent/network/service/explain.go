@@ -1,11 +1,12 @@
 package service
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
-	"fmt"
+	"net"
+	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -30,46 +31,46 @@ type Way struct {
 
 // Guide knows where one node leads connections, and why.
 type Guide struct {
-	node *Node
-	plan *Plan
+	node  *Node
+	plans [2]*Plan // by family
 	// Owners says whose each front is.
 	Owners map[Front]Owner
 }
 
-// NewGuide makes the node's plan, to read answers off it.
+// NewGuide makes the node's plans of both families, to read answers off them.
 func NewGuide(state *State, node *Node) *Guide {
-	p := newPlanner(state, node)
-	p.owners = map[Front]Owner{}
-	return &Guide{node: node, plan: p.plan(), Owners: p.owners}
+	g := &Guide{node: node, Owners: map[Front]Owner{}}
+	for _, f := range nft.Families {
+		p := newPlanner(state, node, f)
+		p.owners = g.Owners
+		g.plans[f] = p.plan()
+	}
+	return g
 }
 
 // Way says where connections to f go. inside says that they come from the node itself or
 // its own pods. It returns nil for what is no front: nobody translates that.
 func (g *Guide) Way(f Front, inside bool) *Way {
-	w := &Way{Service: g.Owners[f].Service, Port: g.Owners[f].Port, front: f, node: g.node, plan: g.plan, inside: inside}
-	fronts := g.plan.Inside
+	plan := g.plans[nft.FamilyOf(f.Addr())]
+	w := &Way{Service: g.Owners[f].Service, Port: g.Owners[f].Port, front: f, node: g.node, plan: plan, inside: inside}
+	fronts := plan.Inside
 	at, ours := find(fronts, f)
 	if ours = ours && inside; !ours { // it has no endpoints of their own
-		fronts = g.plan.Fronts
+		fronts = plan.Fronts
 		known := false
 		if at, known = find(fronts, f); !known {
 			return nil
 		}
 	}
 	w.Left = fronts[at].Data == nft.Chained(chainLeave)
-	for i := range g.plan.Endpoints {
-		e := &g.plan.Endpoints[i]
-		if frontOf(e) == f && (binary.NativeEndian.Uint32(e.Key[frontBytes:]) >= insideSlots) == ours {
-			w.Targets = append(w.Targets, Target{IP(e.Data[:4]), uint16(e.Data[4])<<8 | uint16(e.Data[5])})
+	for _, e := range plan.endpoints(f) {
+		if (binary.NativeEndian.Uint32(plan.afterFront(&e)) >= insideSlots) == ours {
+			w.Targets = append(w.Targets, plan.targetOf(&e))
 		}
 	}
-	slices.SortFunc(w.Targets, Target.compare)
+	slices.SortFunc(w.Targets, Target.Compare)
 	w.Targets = slices.Compact(w.Targets)
 	return w
-}
-
-func find(list []nft.Element, f Front) (int, bool) {
-	return slices.BinarySearchFunc(list, f.key(), func(e nft.Element, k [16]byte) int { return bytes.Compare(e.Key[:], k[:]) })
 }
 
 // Kind says what the front is to its Service.
@@ -77,11 +78,11 @@ func (w *Way) Kind() string {
 	switch {
 	case w.Service == nil:
 		return "host port"
-	case w.front.IP == w.Service.ClusterIP:
+	case w.front.Addr() == w.Service.clusterIP(w.plan.Family):
 		return "cluster IP"
-	case slices.Contains(w.Service.Balancers, w.front.IP):
+	case slices.Contains(w.Service.balancers(w.plan.Family), w.front.Addr()):
 		return "load balancer IP"
-	case slices.Contains(w.Service.External, w.front.IP):
+	case slices.Contains(w.Service.external(w.plan.Family), w.front.Addr()):
 		return "external IP"
 	}
 	return "node port"
@@ -89,16 +90,20 @@ func (w *Way) Kind() string {
 
 // local says that a traffic policy keeps to endpoints of the node.
 func (w *Way) local() bool {
-	if w.front.IP == w.Service.ClusterIP {
+	if w.front.Addr() == w.Service.clusterIP(w.plan.Family) {
 		return w.Service.InternalLocal
 	}
 	return w.Service.ExternalLocal && !w.inside
 }
 
-// Refuses says whether the front does not take this caller.
-func (w *Way) Refuses(caller IP) bool {
-	return slices.ContainsFunc(w.plan.Strangers, func(e nft.Element) bool {
-		return frontOf(&e) == w.front && bytes.Compare(e.Key[frontBytes:], caller[:]) <= 0 && bytes.Compare(caller[:], e.Data[:4]) <= 0
+// Refuses is RefusesAddr for IPv4.
+func (w *Way) Refuses(caller IP) bool { return w.RefusesAddr(netip.AddrFrom4(caller)) }
+
+// RefusesAddr says whether the front does not take this caller.
+func (w *Way) RefusesAddr(caller netip.Addr) bool {
+	p := w.plan
+	return slices.ContainsFunc(p.Strangers, func(e nft.Element) bool {
+		return p.frontOf(&e) == w.front && span(p.Family.Decode(p.afterFront(&e)), p.Family.Decode(e.Data[:])).Contains(caller)
 	})
 }
 
@@ -119,6 +124,9 @@ func (w *Way) Uses(all []discoveryv1.EndpointSlice) []Use {
 		if w.Service == nil || s.Namespace != w.Service.Namespace || s.Labels[discoveryv1.LabelServiceName] != w.Service.Name.Name {
 			continue
 		}
+		if f, ok := FamilyOfSlice(s); ok && f != w.plan.Family {
+			continue
+		}
 		ports := slices.Clone(s.Ports)
 		ports = slices.DeleteFunc(ports, func(p discoveryv1.EndpointPort) bool {
 			protocol, known := ProtocolOf(p.Protocol)
@@ -131,14 +139,14 @@ func (w *Way) Uses(all []discoveryv1.EndpointSlice) []Use {
 		}
 	}
 	slices.SortFunc(out, func(a, b Use) int {
-		return cmp.Or(strings.Compare(a.Unused, b.Unused), a.Target.compare(b.Target))
+		return cmp.Or(strings.Compare(a.Unused, b.Unused), a.Target.Compare(b.Target))
 	})
 	return slices.Compact(out)
 }
 
 func (w *Way) use(o *discoveryv1.Endpoint, port uint16) Use {
-	e, unfit := reduceEndpoint(o)
-	u := Use{Address: fmt.Sprintf("%s:%d", strings.Join(o.Addresses, ","), port), Target: Target{e.IP, port}, Node: e.Node, Unused: unfit}
+	e, unfit := reduceEndpoint(w.plan.Family, o)
+	u := Use{Address: net.JoinHostPort(strings.Join(o.Addresses, ","), strconv.Itoa(int(port))), Target: TargetAt(e.Addr(), port), Node: e.Node, Unused: unfit}
 	switch {
 	case unfit != "" || slices.Contains(w.Targets, u.Target):
 	case w.local() && e.Node != w.node.Name:

@@ -2,7 +2,7 @@ package service
 
 import (
 	"cmp"
-	"net/netip"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,10 +35,11 @@ func (st *State) Variables(namespace string, links bool) []Variable {
 }
 
 func (s *Service) variables() []Variable {
-	if len(s.Ports) == 0 {
+	ips := s.ClusterIPs()
+	if len(s.Ports) == 0 || len(ips) == 0 {
 		return nil
 	}
-	ip := netip.AddrFrom4(s.ClusterIP).String()
+	ip := ips[0].String()
 	prefix := upper(s.Name.Name)
 	out := []Variable{{prefix + "_SERVICE_HOST", ip}, {prefix + "_SERVICE_PORT", strconv.Itoa(int(s.Ports[0].Port))}}
 	for _, p := range s.Ports {
@@ -48,7 +49,7 @@ func (s *Service) variables() []Variable {
 	}
 	for i, p := range s.Ports {
 		number, protocol := strconv.Itoa(int(p.Port)), map[uint8]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp", unix.IPPROTO_SCTP: "sctp"}[p.Protocol]
-		address := protocol + "://" + ip + ":" + number
+		address := protocol + "://" + net.JoinHostPort(ip, number)
 		if i == 0 {
 			out = append(out, Variable{prefix + "_PORT", address})
 		}

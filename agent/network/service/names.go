@@ -27,15 +27,15 @@ func (st *State) Named() uint64 { return st.named }
 // Names returns what Services are called.
 func (st *State) Names() *Names {
 	names := &Names{Services: make([]responder.Service, 0, len(st.services))}
-	if s := st.services[nameServer]; s != nil && s.ClusterIP != (IP{}) {
-		names.Server, names.Served = netip.AddrFrom4(s.ClusterIP), s.Served
+	if s := st.services[nameServer]; s != nil && len(s.ClusterIPs()) > 0 {
+		names.Server, names.Served = s.ClusterIPs()[0], s.Served
 	}
 	for _, s := range st.inOrder() {
 		out := responder.Service{Namespace: s.Namespace, Name: s.Name.Name, External: s.Alias}
 		switch {
 		case s.Alias != "":
-		case s.ClusterIP != IP{}:
-			out.Address, out.Ports = netip.AddrFrom4(s.ClusterIP), portNames(s.Ports)
+		case len(s.ClusterIPs()) > 0:
+			out.Address, out.Ports = s.ClusterIPs()[0], portNames(s.Ports)
 		default:
 			out.Endpoints = st.endpointNames(s)
 		}
@@ -49,7 +49,7 @@ func (st *State) Names() *Names {
 func (st *State) endpointNames(s *Service) []responder.Endpoint {
 	var list []responder.Endpoint
 	type named struct {
-		IP
+		ip   netip.Addr
 		host string
 	}
 	places := map[named]int{}
@@ -60,13 +60,13 @@ func (st *State) endpointNames(s *Service) []responder.Endpoint {
 			if !e.Ready {
 				continue
 			}
-			key := named{e.IP, e.Hostname}
+			key := named{e.Addr(), e.Hostname}
 			if at, seen := places[key]; seen {
 				list[at].Ports = union(list[at].Ports, ports)
 				continue
 			}
 			places[key] = len(list)
-			list = append(list, responder.Endpoint{Address: netip.AddrFrom4(e.IP), Hostname: e.Hostname, Ports: ports})
+			list = append(list, responder.Endpoint{Address: e.Addr(), Hostname: e.Hostname, Ports: ports})
 		}
 	}
 	return list

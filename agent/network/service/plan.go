@@ -1,8 +1,6 @@
 package service
 
 import (
-	"cmp"
-	"encoding/binary"
 	"net/netip"
 	"slices"
 
@@ -12,17 +10,20 @@ import (
 // Node is what a plan must know of the node that it is for.
 type Node struct {
 	Name string
+	// Family is that of the plan. Addresses and host ports of the other one are ignored.
+	Family nft.Family
 	// Addresses are the node's own, where node ports and host ports answer.
-	Addresses []IP
-	HostPorts []HostPort
-	// Loopback has node ports answer at 127.0.0.1, too.
+	Addresses  []IP
+	Addresses6 []netip.Addr
+	HostPorts  []HostPort
+	// Loopback has node ports answer at 127.0.0.1, too. They never do at ::1.
 	Loopback bool
 	// Lost are other nodes that do not answer, and Dead single endpoints. They are
 	// used only where there is no other.
 	Lost map[string]bool
 	Dead map[Target]bool
 	// Silent are the servers' machines that do not respond. Endpoints at their addresses count as Dead.
-	Silent map[IP]bool
+	Silent map[netip.Addr]bool
 }
 
 // HostPort is a port of the node that leads to one of its pods.
@@ -30,18 +31,14 @@ type HostPort struct {
 	IP       // of the node; zero: each of them
 	Protocol uint8
 	Port     uint16
-	Pod      Target
-}
-
-// Target is where a connection goes.
-type Target struct {
-	IP
-	Port uint16
+	Pod      Target // its family is that of the port
+	IP6      netip.Addr
 }
 
 // Plan is what leads to Services: elements of the sets that Sets describes, and
 // the chains that they name.
 type Plan struct {
+	Family nft.Family
 	// Fronts says for each front how one of its endpoints is picked, Inside for
 	// those where the node and its own pods have more endpoints than others.
 	Fronts, Inside []nft.Element
@@ -54,7 +51,7 @@ type Plan struct {
 	API     Front
 	Servers []Target
 	// Silent is Node.Silent.
-	Silent map[IP]bool
+	Silent map[netip.Addr]bool
 
 	affinity    affinity
 	sessionSets []nft.Set
@@ -65,11 +62,13 @@ const insideSlots = 1 << 16
 
 // planner works on one plan.
 type planner struct {
-	state *State
-	node  *Node
-	out   Plan
+	state     *State
+	node      *Node
+	family    nft.Family
+	addresses []netip.Addr // of the node
+	out       Plan
 
-	taken   map[uint64]bool      // the fronts that are there
+	taken   map[Front]bool       // the fronts that are there
 	chains  map[picking][16]byte // what the elements say of them
 	ranked  [4][]Target
 	spreads spreads
@@ -84,18 +83,19 @@ type Owner struct {
 }
 
 // Make plans for the node. Equal states make equal plans.
-func Make(state *State, node *Node) *Plan { return newPlanner(state, node).plan() }
+func Make(state *State, node *Node) *Plan { return newPlanner(state, node, node.Family).plan() }
 
-func newPlanner(state *State, node *Node) *planner {
-	return &planner{state: state, node: node, taken: make(map[uint64]bool, len(state.services)), chains: map[picking][16]byte{}, spreads: spreads{}}
+func newPlanner(state *State, node *Node, f nft.Family) *planner {
+	return &planner{state: state, node: node, family: f, addresses: Of(f, node.Addresses, node.Addresses6), out: Plan{Family: f},
+		taken: make(map[Front]bool, len(state.services)), chains: map[picking][16]byte{}, spreads: spreads{}}
 }
 
 func (p *planner) plan() *Plan {
 	state, node := p.state, p.node
-	p.out.Fronts = make([]nft.Element, 0, len(state.services))
-	p.out.Endpoints = make([]nft.Element, 0, 4*len(state.services))
+	byAge, byAddress := state.addressed(p.family)
+	p.out.Fronts = make([]nft.Element, 0, len(byAge))
+	p.out.Endpoints = make([]nft.Element, 0, 4*len(byAge))
 	p.out.affinity, p.out.Silent = affinity{}, node.Silent
-	byAge, byAddress := state.addressed()
 	for _, s := range byAddress { // which spares most of the sorting below
 		for i := range s.Ports {
 			p.internal(s, &s.Ports[i])
@@ -103,7 +103,7 @@ func (p *planner) plan() *Plan {
 	}
 	// What is asked for comes after what was given, so that nobody takes away a
 	// cluster IP.
-	for _, way := range []func(*Service, *Port) []Front{balancers, external, p.nodePorts} {
+	for _, way := range []func(*Service, *Port) []Front{p.balancers, p.externalIPs, p.nodePorts} {
 		for _, s := range byAge {
 			for i := range s.Ports {
 				if fronts := way(s, &s.Ports[i]); len(fronts) > 0 {
@@ -117,51 +117,35 @@ func (p *planner) plan() *Plan {
 	}
 	p.out.Fronts, p.out.Inside, p.out.Endpoints = nft.Sort(p.out.Fronts), nft.Sort(p.out.Inside), nft.Sort(p.out.Endpoints)
 	p.out.Strangers = nft.Sort(p.out.Strangers)
-	sets, recording := p.out.affinity.recording()
-	p.out.sessionSets, p.out.Chains = sets, append(chainsFor(p.chains), recording...)
-	state.spreads = p.spreads
+	sets, recording := p.out.affinity.recording(Rules{p.family})
+	p.out.sessionSets, p.out.Chains = sets, append(chainsFor(p.family, p.chains), recording...)
+	state.spreads[p.family] = p.spreads
 	return &p.out
 }
 
-// Front is an address, a protocol and a port that clients use.
-type Front struct {
-	IP
-	Protocol uint8
-	Port     uint16
+func (p *planner) balancers(s *Service, port *Port) []Front {
+	return frontsAt(s.balancers(p.family), port.Protocol, port.Port)
 }
 
-func (f Front) number() uint64 {
-	return uint64(binary.BigEndian.Uint32(f.IP[:]))<<32 | uint64(f.Protocol)<<16 | uint64(f.Port)
+func (p *planner) externalIPs(s *Service, port *Port) []Front {
+	return frontsAt(s.external(p.family), port.Protocol, port.Port)
 }
-
-// key is that of an element.
-func (f Front) key() (k [16]byte) {
-	copy(k[:], f.IP[:])
-	k[4] = f.Protocol
-	binary.BigEndian.PutUint16(k[8:], f.Port)
-	return k
-}
-
-func balancers(s *Service, port *Port) []Front {
-	return frontsAt(s.Balancers, port.Protocol, port.Port)
-}
-func external(s *Service, port *Port) []Front { return frontsAt(s.External, port.Protocol, port.Port) }
 
 func (p *planner) nodePorts(_ *Service, port *Port) []Front {
 	if port.NodePort == 0 {
 		return nil
 	}
-	fronts := frontsAt(p.node.Addresses, port.Protocol, port.NodePort)
-	if p.node.Loopback {
-		fronts = append(fronts, Front{IP{127, 0, 0, 1}, port.Protocol, port.NodePort})
+	fronts := frontsAt(p.addresses, port.Protocol, port.NodePort)
+	if p.node.Loopback && p.family == nft.IPv4 {
+		fronts = append(fronts, Front{IP: IP{127, 0, 0, 1}, Protocol: port.Protocol, Port: port.NodePort})
 	}
 	return fronts
 }
 
-func frontsAt(addresses []IP, protocol uint8, port uint16) []Front {
+func frontsAt(addresses []netip.Addr, protocol uint8, port uint16) []Front {
 	var list []Front
 	for _, ip := range addresses {
-		list = append(list, Front{ip, protocol, port})
+		list = append(list, FrontAt(ip, protocol, port))
 	}
 	return list
 }
@@ -169,11 +153,10 @@ func frontsAt(addresses []IP, protocol uint8, port uint16) []Front {
 // claim reports whether the front is free, and takes it for a Service, or for a host
 // port: s is nil.
 func (p *planner) claim(f Front, s *Service, port *Port) bool {
-	n := f.number()
-	if p.taken[n] {
+	if p.taken[f] {
 		return false
 	}
-	p.taken[n] = true
+	p.taken[f] = true
 	if p.owners != nil {
 		p.owners[f] = Owner{s, port}
 	}
@@ -181,12 +164,12 @@ func (p *planner) claim(f Front, s *Service, port *Port) bool {
 }
 
 func (p *planner) internal(s *Service, port *Port) {
-	f := Front{s.ClusterIP, port.Protocol, port.Port}
+	f := FrontAt(s.clusterIP(p.family), port.Protocol, port.Port)
 	if !p.claim(f, s, port) {
 		return
 	}
 	if s.Served {
-		p.out.Fronts = append(p.out.Fronts, nft.Element{Key: f.key(), Data: nft.Chained(chainLeave)})
+		p.out.Fronts = append(p.out.Fronts, f.key().To(nft.Chained(chainLeave)))
 		return
 	}
 	targets := p.targets(s, port, s.InternalLocal)
@@ -206,7 +189,7 @@ func (p *planner) external(s *Service, port *Port, fronts []Front) {
 	targets := p.targets(s, port, s.ExternalLocal)
 	for _, f := range fronts {
 		p.add(&p.out.Fronts, f, targets, s, 0)
-		if s.Callers != nil && slices.Contains(s.Balancers, f.IP) {
+		if s.Callers != nil && slices.Contains(s.balancers(p.family), f.Addr()) {
 			p.refuse(f, s.Callers)
 		}
 	}
@@ -222,27 +205,27 @@ func (p *planner) external(s *Service, port *Port, fronts []Front) {
 // refuse keeps all but some callers from a front. The node that holds the address calls
 // from that address itself, and may do so if another of its own is allowed.
 func (p *planner) refuse(f Front, callers []netip.Prefix) {
-	for _, own := range p.node.Addresses {
-		if slices.ContainsFunc(callers, func(n netip.Prefix) bool { return n.Contains(netip.AddrFrom4(own)) }) {
-			callers = append(slices.Clone(callers), netip.PrefixFrom(netip.AddrFrom4(f.IP), 32))
+	for _, own := range p.addresses {
+		if slices.ContainsFunc(callers, func(n netip.Prefix) bool { return n.Contains(own) }) {
+			callers = append(slices.Clone(callers), netip.PrefixFrom(f.Addr(), own.BitLen()))
 			break
 		}
 	}
-	for _, s := range Except(everybody, callers) {
-		e := nft.Element{Key: f.key()}
-		copy(e.Key[frontBytes:], s.First[:])
-		copy(e.Data[:], s.Last[:])
-		p.out.Strangers = append(p.out.Strangers, e)
+	for _, s := range Except(netip.PrefixFrom(p.family.Unspecified(), 0), callers) {
+		first, last := s.Ends()
+		p.out.Strangers = append(p.out.Strangers, f.key().Address(first).With(nft.At(last)))
 	}
 }
 
-var everybody = netip.MustParsePrefix("0.0.0.0/0")
-
 func (p *planner) hostPort(h *HostPort) {
-	addresses := []IP{h.IP}
-	if h.IP == (IP{}) {
-		addresses = p.node.Addresses
-	} else if h.IP[0] != 127 && !slices.Contains(p.node.Addresses, h.IP) {
+	if !p.family.Has(h.Pod.Addr()) {
+		return
+	}
+	ip := Join(h.IP, h.IP6)
+	addresses := []netip.Addr{ip}
+	if ip.IsUnspecified() {
+		addresses = p.addresses
+	} else if loopback := h.IP[0] == 127 && p.family == nft.IPv4; !loopback && !slices.Contains(p.addresses, ip) {
 		return // a pod must not take over the address of another machine
 	}
 	for _, f := range frontsAt(addresses, h.Protocol, h.Port) {
@@ -254,7 +237,7 @@ func (p *planner) hostPort(h *HostPort) {
 
 // add leads a front to its targets. s is nil for a host port.
 func (p *planner) add(to *[]nft.Element, f Front, targets []Target, s *Service, first uint32) {
-	how := picking{count: uint32(len(targets)), first: first}
+	how := picking{family: p.family, count: uint32(len(targets)), first: first}
 	sticky := s != nil && s.Sticky
 	if sticky && s.StickySeconds > 0 {
 		how.sessions = len(targets) > 1
@@ -263,7 +246,7 @@ func (p *planner) add(to *[]nft.Element, f Front, targets []Target, s *Service, 
 		}
 	}
 	if sticky && len(targets) > 1 {
-		targets = p.spreads.of(targets, p.state.spreads)
+		targets = p.spreads.of(targets, p.state.spreads[p.family])
 		how.count, how.sticky = uint32(len(targets)), true
 	}
 	chain, known := p.chains[how]
@@ -275,11 +258,9 @@ func (p *planner) add(to *[]nft.Element, f Front, targets []Target, s *Service, 
 		p.chains[how] = chain
 	}
 	key := f.key()
-	*to = append(*to, nft.Element{Key: key, Data: chain})
+	*to = append(*to, key.To(chain))
 	for i, t := range targets {
-		e := nft.Element{Key: key, Data: t.data()}
-		binary.NativeEndian.PutUint32(e.Key[frontBytes:], first+uint32(i))
-		p.out.Endpoints = append(p.out.Endpoints, e)
+		p.out.Endpoints = append(p.out.Endpoints, key.Number(first+uint32(i)).With(t.data()))
 	}
 }
 
@@ -303,7 +284,7 @@ func (p *planner) targets(s *Service, port *Port, local bool) []Target {
 	}
 	for _, list := range p.ranked {
 		if len(list) > 0 {
-			slices.SortFunc(list, Target.compare)
+			slices.SortFunc(list, Target.Compare)
 			return slices.Clone(slices.Compact(list))
 		}
 	}
@@ -313,24 +294,16 @@ func (p *planner) targets(s *Service, port *Port, local bool) []Target {
 func (p *planner) rank(slice *Slice, port uint16, local bool) {
 	for i := range slice.Endpoints {
 		e := &slice.Endpoints[i]
-		if local && e.Node != p.node.Name {
+		if local && e.Node != p.node.Name || !p.family.Has(e.Addr()) {
 			continue
 		}
-		t, rank := Target{e.IP, port}, 0
+		t, rank := TargetAt(e.Addr(), port), 0
 		if e.Leaving {
 			rank = 1
 		}
-		if p.node.Lost[e.Node] && e.Node != p.node.Name || p.node.Dead[t] || p.node.Silent[t.IP] {
+		if p.node.Lost[e.Node] && e.Node != p.node.Name || p.node.Dead[t] || p.node.Silent[t.Addr()] {
 			rank += 2
 		}
 		p.ranked[rank] = append(p.ranked[rank], t)
 	}
-}
-
-func (t Target) compare(o Target) int {
-	return cmp.Compare(t.number(), o.number())
-}
-
-func (t Target) number() uint64 {
-	return uint64(binary.BigEndian.Uint32(t.IP[:]))<<16 | uint64(t.Port)
 }

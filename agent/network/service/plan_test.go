@@ -38,6 +38,7 @@ func text(p *Plan) string {
 			fmt.Fprintln(&out)
 		}
 	}
+	const frontBytes = 12
 	var front [frontBytes]byte
 	for _, e := range p.Strangers {
 		if [frontBytes]byte(e.Key[:]) != front {
@@ -129,9 +130,9 @@ inside 192.0.2.1:30080/6 in-any-1 10.42.2.2:8080`},
 		{"host ports, on one address and on all", func(s *Service, n *Node) {
 			s.Ports[0].NodePort = 0
 			n.HostPorts = []HostPort{
-				{Protocol: unix.IPPROTO_UDP, Port: 53, Pod: Target{ip("10.42.1.3"), 5353}},
-				{IP: ip("192.0.2.1"), Protocol: unix.IPPROTO_TCP, Port: 53, Pod: Target{ip("10.42.1.4"), 53}},
-				{IP: ip("198.51.100.1"), Protocol: unix.IPPROTO_TCP, Port: 53, Pod: Target{ip("10.42.1.4"), 53}}, // of somebody else
+				{Protocol: unix.IPPROTO_UDP, Port: 53, Pod: Target{IP: ip("10.42.1.3"), Port: 5353}},
+				{IP: ip("192.0.2.1"), Protocol: unix.IPPROTO_TCP, Port: 53, Pod: Target{IP: ip("10.42.1.4"), Port: 53}},
+				{IP: ip("198.51.100.1"), Protocol: unix.IPPROTO_TCP, Port: 53, Pod: Target{IP: ip("10.42.1.4"), Port: 53}}, // of somebody else
 			}
 		}, nil, `
 10.43.0.7:80/6 refuse
@@ -221,7 +222,7 @@ func TestClientsStay(t *testing.T) {
 	for _, n := range []int{2, 10, 300} {
 		var targets []Target
 		for i := range n {
-			targets = append(targets, Target{IP{10, 42, byte(i >> 8), byte(i)}, 80})
+			targets = append(targets, Target{IP: IP{10, 42, byte(i >> 8), byte(i)}, Port: 80})
 		}
 		before, after := spread(targets), spread(targets[1:])
 		if len(before) != len(after) {
@@ -277,7 +278,7 @@ func TestConditions(t *testing.T) {
 		"ending, serves not":  {discoveryv1.EndpointConditions{Ready: &no, Serving: &no, Terminating: &yes}, false, false},
 		"ready for all cases": {discoveryv1.EndpointConditions{Ready: &yes, Serving: &no, Terminating: &yes}, true, false},
 	} {
-		e, _ := reduceEndpoint(&discoveryv1.Endpoint{Addresses: []string{"10.42.0.2"}, Conditions: c.conditions})
+		e, _ := reduceEndpoint(nft.IPv4, &discoveryv1.Endpoint{Addresses: []string{"10.42.0.2"}, Conditions: c.conditions})
 		if e.Ready != c.ready || e.Leaving != c.leaving {
 			t.Errorf("%s: ready %v, leaving %v", name, e.Ready, e.Leaving)
 		}

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"net"
 	"net/netip"
 	"strings"
 	"unique"
@@ -11,6 +10,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	netutils "k8s.io/utils/net"
 
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -39,12 +39,20 @@ func Reduce(s *corev1.Service, external bool) *Service {
 		return &Service{Name: NameOf(s), Created: s.CreationTimestamp.Unix()}
 	}
 	out := &Service{
-		Name: NameOf(s), Created: s.CreationTimestamp.Unix(), ClusterIP: ip,
+		Name: NameOf(s), Created: s.CreationTimestamp.Unix(), Primary: nft.FamilyOf(ip),
 		Sticky:        s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP,
 		InternalLocal: s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
 		ExternalLocal: s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 		Served:        s.Labels[LabelServedBy] == "node",
 		Check:         uint16(s.Spec.HealthCheckNodePort),
+	}
+	out.ClusterIP, out.ClusterIP6 = Split(ip)
+	for _, text := range s.Spec.ClusterIPs {
+		if other, ok := parse(text); ok && other.Is4() && ip.Is6() {
+			out.ClusterIP = other.As4()
+		} else if ok && other.Is6() && ip.Is4() {
+			out.ClusterIP6 = other
+		}
 	}
 	if c := s.Spec.SessionAffinityConfig; out.Sticky && c != nil && c.ClientIP != nil && c.ClientIP.TimeoutSeconds != nil {
 		const day = 86400 // the API's limit
@@ -53,7 +61,7 @@ func Reduce(s *corev1.Service, external bool) *Service {
 	if external {
 		for _, text := range s.Spec.ExternalIPs {
 			if ip, ok := parse(text); ok {
-				out.External = append(out.External, ip)
+				out.External, out.External6 = Append(out.External, out.External6, ip)
 			}
 		}
 	}
@@ -62,7 +70,7 @@ func Reduce(s *corev1.Service, external bool) *Service {
 			continue // what is sent there does not come here
 		}
 		if ip, ok := parse(in.IP); ok && s.Spec.Type == corev1.ServiceTypeLoadBalancer {
-			out.Balancers = append(out.Balancers, ip)
+			out.Balancers, out.Balancers6 = Append(out.Balancers, out.Balancers6, ip)
 		}
 	}
 	if ranges := s.Spec.LoadBalancerSourceRanges; len(ranges) > 0 {
@@ -76,6 +84,7 @@ func Reduce(s *corev1.Service, external bool) *Service {
 	}
 	if _, other := s.Labels[labelProxy]; other {
 		out.Served, out.External, out.Balancers, out.Check = true, nil, nil, 0
+		out.External6, out.Balancers6 = nil, nil
 		for i := range out.Ports {
 			out.Ports[i].NodePort = 0
 		}
@@ -83,7 +92,7 @@ func Reduce(s *corev1.Service, external bool) *Service {
 	return out
 }
 
-// callers reads networks as leniently as the API does. What is not one of IPv4 lets
+// callers reads networks as leniently as the API does. A family without any lets
 // nobody in.
 func callers(ranges []string) []netip.Prefix {
 	out := make([]netip.Prefix, 0, len(ranges))
@@ -92,7 +101,7 @@ func callers(ranges []string) []netip.Prefix {
 		if err != nil {
 			continue
 		}
-		if ip, ok := netip.AddrFromSlice(n.IP.To4()); ok && len(n.Mask) == net.IPv4len {
+		if ip, ok := netip.AddrFromSlice(n.IP); ok && len(n.Mask) == len(n.IP) {
 			bits, _ := n.Mask.Size()
 			out = append(out, netip.PrefixFrom(ip, bits))
 		}
@@ -104,7 +113,8 @@ func callers(ranges []string) []netip.Prefix {
 // no Service.
 func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 	owner := s.Labels[discoveryv1.LabelServiceName]
-	if owner == "" || s.AddressType != discoveryv1.AddressTypeIPv4 {
+	family, ok := FamilyOfSlice(s)
+	if owner == "" || !ok {
 		return nil
 	}
 	out := &Slice{Name: NameOf(s), Service: owner, Endpoints: make([]Endpoint, 0, len(s.Endpoints))}
@@ -122,26 +132,35 @@ func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 		out.Ports = append(out.Ports, Port{Name: name, Protocol: protocol, Port: uint16(*p.Port)})
 	}
 	for i := range s.Endpoints {
-		if e, unfit := reduceEndpoint(&s.Endpoints[i]); unfit == "" {
+		if e, unfit := reduceEndpoint(family, &s.Endpoints[i]); unfit == "" {
 			out.Endpoints = append(out.Endpoints, e)
 		}
 	}
 	return out
 }
 
+// FamilyOfSlice returns the family of a slice's addresses. It reports false if they are DNS names.
+func FamilyOfSlice(s *discoveryv1.EndpointSlice) (nft.Family, bool) {
+	if s.AddressType == discoveryv1.AddressTypeIPv6 {
+		return nft.IPv6, true
+	}
+	return nft.IPv4, s.AddressType == discoveryv1.AddressTypeIPv4
+}
+
 // reduceEndpoint returns what is needed of an endpoint, or why it gets no connections.
-func reduceEndpoint(e *discoveryv1.Endpoint) (end Endpoint, unfit string) {
+func reduceEndpoint(f nft.Family, e *discoveryv1.Endpoint) (end Endpoint, unfit string) {
 	if len(e.Addresses) == 0 {
 		return end, "it has no address"
 	}
-	ip, ok := parse(e.Addresses[0]) // they are the same endpoint's
-	if !ok || !reachable(ip) {
+	ip, ok := parse(e.Addresses[0])                 // they are the same endpoint's
+	if !ok || !f.Has(ip) || !ip.IsGlobalUnicast() { // it would lead to the node's own services, or nowhere
 		return end, "its IP is not allowed as a Service endpoint"
 	}
 	c := &e.Conditions
 	ready := c.Ready == nil || *c.Ready
 	serving := c.Serving == nil || *c.Serving
-	end = Endpoint{IP: ip, Ready: ready, Leaving: !ready && serving && c.Terminating != nil && *c.Terminating}
+	end = Endpoint{Ready: ready, Leaving: !ready && serving && c.Terminating != nil && *c.Terminating}
+	end.IP, end.IP6 = Split(ip)
 	if e.NodeName != nil {
 		end.Node = intern(*e.NodeName)
 	}
@@ -152,20 +171,6 @@ func reduceEndpoint(e *discoveryv1.Endpoint) (end Endpoint, unfit string) {
 		return end, "it is not ready"
 	}
 	return end, ""
-}
-
-// reachable refuses what would lead to the node's own innards, or nowhere.
-func reachable(ip IP) bool {
-	a := netip.AddrFrom4(ip)
-	return !a.IsLoopback() && !a.IsUnspecified() && !a.IsMulticast() && !a.IsLinkLocalUnicast() && ip != IP{255, 255, 255, 255}
-}
-
-func parse(text string) (IP, bool) {
-	a, err := netip.ParseAddr(text)
-	if err != nil || !a.Is4() {
-		return IP{}, false
-	}
-	return a.As4(), true
 }
 
 // intern keeps one copy of a text that many objects have.

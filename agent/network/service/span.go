@@ -1,63 +1,89 @@
 package service
 
 import (
-	"bytes"
-	"encoding/binary"
 	"net/netip"
 	"slices"
+
+	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// Span is a range of addresses, both ends included.
-type Span struct{ First, Last IP }
+// Span is a range of addresses of one family, both ends included.
+type Span struct {
+	First, Last   IP
+	First6, Last6 netip.Addr
+}
 
-// Except returns what is left of an IPv4 network without others, in order.
-func Except(all netip.Prefix, without []netip.Prefix) []Span {
-	without = slices.DeleteFunc(slices.Clone(without), func(n netip.Prefix) bool { return !all.Overlaps(n) })
-	slices.SortFunc(without, func(a, b netip.Prefix) int { return a.Masked().Addr().Compare(b.Masked().Addr()) })
-	next, end := ends(all)
-	var left []Span
-	for _, n := range without {
-		first, last := ends(n)
-		if first > next {
-			left = append(left, span(next, first-1))
+func span(first, last netip.Addr) (s Span) {
+	s.First, s.First6 = Split(first)
+	s.Last, s.Last6 = Split(last)
+	return s
+}
+
+// SpanOf returns the addresses of a network.
+func SpanOf(n netip.Prefix) Span {
+	b := n.Masked().Addr().AsSlice()
+	for bit := n.Bits(); bit < 8*len(b); bit++ {
+		b[bit/8] |= 0x80 >> (bit % 8)
+	}
+	last, _ := netip.AddrFromSlice(b)
+	return span(n.Masked().Addr(), last)
+}
+
+// Ends returns the first and the last address.
+func (s Span) Ends() (first, last netip.Addr) { return Join(s.First, s.First6), Join(s.Last, s.Last6) }
+
+// Contains reports whether the address is in the span.
+func (s Span) Contains(ip netip.Addr) bool {
+	first, last := s.Ends()
+	return !ip.Less(first) && !last.Less(ip)
+}
+
+// Intervals returns the spans of one family as the elements of a set.
+func Intervals(f nft.Family, spans []Span) []nft.Element {
+	out := make([]nft.Element, 0, len(spans))
+	for _, s := range spans {
+		if first, last := s.Ends(); f.Has(first) {
+			out = append(out, nft.At(first).With(nft.At(last)))
 		}
-		next = max(next, last+1)
 	}
-	if next <= end {
-		left = append(left, span(next, end))
+	return out
+}
+
+// Except returns what is left of a network without others, in order.
+func Except(all netip.Prefix, without []netip.Prefix) (left []Span) {
+	var holes []Span
+	for _, n := range without {
+		if all.Overlaps(n) {
+			holes = append(holes, SpanOf(n))
+		}
 	}
-	return left
+	next, end := SpanOf(all).Ends()
+	for _, hole := range Union(holes) {
+		first, last := hole.Ends()
+		if next.Less(first) {
+			left = append(left, span(next, first.Prev()))
+		}
+		if !last.Less(end) {
+			return left
+		}
+		next = last.Next()
+	}
+	return append(left, span(next, end))
 }
 
 // Union returns the same addresses as spans that are in order and apart from each other.
-func Union(spans []Span) []Span {
+func Union(spans []Span) (out []Span) {
 	spans = slices.Clone(spans)
-	slices.SortFunc(spans, func(a, b Span) int { return bytes.Compare(a.First[:], b.First[:]) })
-	var out []Span
+	slices.SortFunc(spans, func(a, b Span) int { return Join(a.First, a.First6).Compare(Join(b.First, b.First6)) })
 	for _, s := range spans {
-		if n := len(out) - 1; n >= 0 && uint64(number(s.First)) <= uint64(number(out[n].Last))+1 {
-			if bytes.Compare(s.Last[:], out[n].Last[:]) > 0 {
-				out[n].Last = s.Last
+		first, last := s.Ends()
+		if n := len(out) - 1; n >= 0 && (out[n].Contains(first) || out[n].Contains(first.Prev())) {
+			if !out[n].Contains(last) {
+				out[n].Last, out[n].Last6 = s.Last, s.Last6
 			}
 			continue
 		}
 		out = append(out, s)
 	}
 	return out
-}
-
-func number(ip IP) uint32 { return binary.BigEndian.Uint32(ip[:]) }
-
-// ends are a network's first and last address as numbers, with room for the one after
-// the last of all.
-func ends(n netip.Prefix) (first, last uint64) {
-	a := n.Masked().Addr().As4()
-	first = uint64(binary.BigEndian.Uint32(a[:]))
-	return first, first + 1<<(32-n.Bits()) - 1
-}
-
-func span(first, last uint64) (s Span) {
-	binary.BigEndian.PutUint32(s.First[:], uint32(first))
-	binary.BigEndian.PutUint32(s.Last[:], uint32(last))
-	return s
 }

@@ -1,5 +1,7 @@
 package service
 
+import "encoding/binary"
+
 // A client of a sticky front is sent to a slot by its address, and each slot
 // belongs to one target. That needs no state, so all nodes agree, also after a
 // restart. When an endpoint goes only its own clients move, and a new one takes over
@@ -18,8 +20,7 @@ type spreads map[string][]Target
 func (s spreads) of(targets []Target, before spreads) []Target {
 	name := make([]byte, 0, 6*len(targets))
 	for _, t := range targets {
-		d := t.data()
-		name = append(name, d[:6]...)
+		name = binary.BigEndian.AppendUint16(append(name, t.Addr().AsSlice()...), t.Port)
 	}
 	slots := s[string(name)]
 	if slots == nil {

@@ -12,18 +12,18 @@
 // rule belongs to a Service, so that ten thousand of them are as quick as one,
 // for packets and for changes. TCP, UDP and SCTP are alike; for SCTP the kernel needs
 // CONFIG_NF_CT_PROTO_SCTP.
+//
+// A State holds both IP families, and a Plan is for one of them.
 package service
 
 import (
-	"bytes"
 	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
-)
 
-// IP is an IPv4 address.
-type IP [4]byte
+	"github.com/shepherd-project/shepherd/agent/network/nft"
+)
 
 // Name is that of an object in its namespace.
 type Name struct{ Namespace, Name string }
@@ -34,7 +34,7 @@ type Service struct {
 	// Created is when, in seconds: of two that ask for the same external address
 	// and port the older one has it.
 	Created   int64
-	ClusterIP IP     // zero: it has no addresses
+	ClusterIP IP     // zero: it has none of IPv4
 	Alias     string // another name, which it stands for
 	Balancers []IP   // addresses of the load balancer
 	// Callers are the networks that may call there; nil: everybody may.
@@ -53,7 +53,36 @@ type Service struct {
 	// Served says that the cluster IP is left to another program: a process of each node
 	// that answers there itself, or another proxy.
 	Served bool
+
+	ClusterIP6            netip.Addr
+	Balancers6, External6 []netip.Addr
+	// Primary is the family of spec.clusterIP.
+	Primary nft.Family
 }
+
+// ClusterIPs returns its cluster IPs, the primary one first. A headless Service has none.
+func (s *Service) ClusterIPs() (list []netip.Addr) {
+	for _, f := range []nft.Family{s.Primary, nft.IPv6 - s.Primary} {
+		if ip := s.clusterIP(f); ip.IsValid() {
+			list = append(list, ip)
+		}
+	}
+	return list
+}
+
+// clusterIP is invalid if the Service has none of that family.
+func (s *Service) clusterIP(f nft.Family) netip.Addr {
+	switch {
+	case f == nft.IPv6:
+		return s.ClusterIP6
+	case s.ClusterIP == IP{}:
+		return netip.Addr{}
+	}
+	return netip.AddrFrom4(s.ClusterIP)
+}
+
+func (s *Service) balancers(f nft.Family) []netip.Addr { return Of(f, s.Balancers, s.Balancers6) }
+func (s *Service) external(f nft.Family) []netip.Addr  { return Of(f, s.External, s.External6) }
 
 // Port is one of a Service. Those of pods are kept on disk, too.
 type Port struct {
@@ -82,7 +111,11 @@ type Endpoint struct {
 	// Leaving is an endpoint that still serves while it ends. It is for when there
 	// is no other.
 	Leaving bool
+	IP6     netip.Addr
 }
+
+// Addr returns its address.
+func (e *Endpoint) Addr() netip.Addr { return Join(e.IP, e.IP6) }
 
 // State is all Services and slices. It is for one caller at a time.
 type State struct {
@@ -90,11 +123,11 @@ type State struct {
 	slices   map[Name]*Slice
 	of       map[Name][]*Slice // by their Service
 	named    uint64            // counts changes of names
-	spreads  spreads           // of the last plan
+	spreads  [2]spreads        // of the last plan of each family
 
 	// Lists of the Services, nil after a change of one.
-	ordered   []*Service // the older ones first
-	byAddress []*Service // those with a cluster IP, by that
+	ordered   []*Service    // the older ones first
+	byAddress [2][]*Service // those with a cluster IP of each family, by that
 }
 
 // NewState returns an empty one.
@@ -104,7 +137,7 @@ func NewState() *State {
 
 // SetService takes a Service, or forgets it: s is nil.
 func (st *State) SetService(name Name, s *Service) {
-	st.ordered, st.byAddress = nil, nil
+	st.ordered, st.byAddress = nil, [2][]*Service{}
 	st.named++
 	if s == nil {
 		delete(st.services, name)
@@ -139,7 +172,7 @@ func (st *State) HasSlice(name Name) bool { return st.slices[name] != nil }
 
 // renamed counts a change of a Service's endpoints, where they have names.
 func (st *State) renamed(owner Name) {
-	if s := st.services[owner]; s != nil && s.ClusterIP == (IP{}) {
+	if s := st.services[owner]; s != nil && len(s.ClusterIPs()) == 0 {
 		st.named++
 	}
 }
@@ -158,18 +191,18 @@ func (st *State) inOrder() []*Service {
 	return st.ordered
 }
 
-// addressed are those of inOrder that have addresses, and the same by their addresses.
-func (st *State) addressed() (byAge, byAddress []*Service) {
+// addressed are those of inOrder that have a cluster IP of the family, and the same by that address.
+func (st *State) addressed(f nft.Family) (byAge, byAddress []*Service) {
 	for _, s := range st.inOrder() {
-		if s.ClusterIP != (IP{}) {
+		if s.clusterIP(f).IsValid() {
 			byAge = append(byAge, s)
 		}
 	}
-	if st.byAddress == nil {
-		st.byAddress = slices.Clone(byAge)
-		slices.SortStableFunc(st.byAddress, func(a, b *Service) int { return bytes.Compare(a.ClusterIP[:], b.ClusterIP[:]) })
+	if st.byAddress[f] == nil {
+		st.byAddress[f] = slices.Clone(byAge)
+		slices.SortStableFunc(st.byAddress[f], func(a, b *Service) int { return a.clusterIP(f).Compare(b.clusterIP(f)) })
 	}
-	return byAge, st.byAddress
+	return byAge, st.byAddress[f]
 }
 
 // Checks are the ports of all Services' Check.
@@ -183,22 +216,22 @@ func (st *State) Checks() map[uint16]Name {
 	return ports
 }
 
-// ReadyOn is how many ready endpoints a Service has on a node.
+// ReadyOn is how many ready endpoints a Service has on a node. A pod with two addresses counts once.
 func (st *State) ReadyOn(node string, service Name) int {
-	found := map[IP]bool{}
+	found := [2]map[netip.Addr]bool{{}, {}}
 	for _, slice := range st.of[service] {
 		for i := range slice.Endpoints {
 			if e := &slice.Endpoints[i]; e.Ready && e.Node == node {
-				found[e.IP] = true
+				found[nft.FamilyOf(e.Addr())][e.Addr()] = true
 			}
 		}
 	}
-	return len(found)
+	return max(len(found[nft.IPv4]), len(found[nft.IPv6]))
 }
 
 // TakeServices replaces all Services by those of another State.
 func (st *State) TakeServices(from *State) {
-	st.services, st.ordered, st.byAddress = from.services, nil, nil
+	st.services, st.ordered, st.byAddress = from.services, nil, [2][]*Service{}
 	st.named++
 }
 

@@ -48,6 +48,8 @@ type Chain struct {
 type Keeper struct {
 	// Own is the name of the agent's table.
 	Own string
+	// IPv6 includes the firewalls that are only for IPv6.
+	IPv6 bool
 
 	generation uint32 // of the kernel's nftables, when cached was read
 	cached     []*table
@@ -60,7 +62,7 @@ func (k *Keeper) Sync(ctx context.Context, manage bool) ([]Chain, error) {
 		return nil, err
 	}
 	failed := map[string]error{}
-	for i := 0; i < maxEdits && editOne(ctx, tables, manage, failed); i++ {
+	for i := 0; i < maxEdits && k.editOne(ctx, tables, manage, failed); i++ {
 		if tables, err = k.read(); err != nil {
 			return nil, err
 		}
@@ -73,15 +75,15 @@ func (k *Keeper) Sync(ctx context.Context, manage bool) ([]Chain, error) {
 	if !manage {
 		why = "the agent runs with --host-firewall=off"
 	}
-	return report(tables, why), errors.Join(errs...)
+	return k.report(tables, why), errors.Join(errs...)
 }
 
 // editOne tries the first change that is due, and reports whether there was one.
-func editOne(ctx context.Context, tables []*table, manage bool, failed map[string]error) bool {
+func (k *Keeper) editOne(ctx context.Context, tables []*table, manage bool, failed map[string]error) bool {
 	for _, t := range tables {
 		for _, b := range t.bases {
 			name := t.name + " " + b.name
-			if at, change := t.plan(b, manage); change && t.locked == "" && failed[name] == nil {
+			if at, change := t.plan(b, manage && k.concerns(t)); change && t.locked == "" && failed[name] == nil {
 				if err := t.place(ctx, b.name, t.chains[b.name], at); err != nil && !errors.Is(err, unix.ERESTART) {
 					failed[name] = err
 				}
@@ -95,13 +97,17 @@ func editOne(ctx context.Context, tables []*table, manage bool, failed map[strin
 // Inspect changes nothing. Only chains that Sync could not open have a Cause.
 func (k *Keeper) Inspect() ([]Chain, error) {
 	tables, err := k.read()
-	return report(tables, ""), err
+	return k.report(tables, ""), err
 }
 
 func (k *Keeper) read() ([]*table, error) {
-	tables, err := readLegacy()
-	if err != nil {
-		return nil, fmt.Errorf("read iptables-legacy: %w", err)
+	var tables []*table
+	for _, l := range []*legacy{legacy4, legacy6} {
+		found, err := l.read()
+		if err != nil {
+			return nil, fmt.Errorf("read %s-legacy: %w", l.program, err)
+		}
+		tables = append(tables, found...)
 	}
 	if err := k.readNFT(); err != nil {
 		return nil, fmt.Errorf("read nftables: %w", err)
@@ -110,8 +116,11 @@ func (k *Keeper) read() ([]*table, error) {
 }
 
 // report describes the chains. missing says why an editable one lacks the rule.
-func report(tables []*table, missing string) (chains []Chain) {
+func (k *Keeper) report(tables []*table, missing string) (chains []Chain) {
 	for _, t := range tables {
+		if !k.concerns(t) {
+			continue
+		}
 		for _, b := range t.bases {
 			c := t.describe(b)
 			why, remedy := missing, "add this rule to the firewall's configuration: "+t.command(b.name)
@@ -130,3 +139,6 @@ func report(tables []*table, missing string) (chains []Chain) {
 	}
 	return chains
 }
+
+// concerns reports whether the cluster's traffic passes the table.
+func (k *Keeper) concerns(t *table) bool { return k.IPv6 || !t.ipv6 }

@@ -20,15 +20,29 @@ import (
 )
 
 // iptables-legacy announces no changes, so it is polled. Reading takes two system calls and no
-// lock; only changes run the program. The layouts are those of linux/netfilter_ipv4/ip_tables.h.
+// lock; only changes run the program. The layouts are those of linux/netfilter_ipv4/ip_tables.h
+// and linux/netfilter_ipv6/ip6_tables.h.
 
 const (
 	getInfo, getEntries = 64, 65
 
-	entriesHeader = 40  // struct ipt_get_entries
-	entrySize     = 112 // struct ipt_entry
-	selectorSize  = 82  // its addresses, interfaces and protocol
-	extensionSize = 32  // the header of a match or target
+	entriesHeader = 40 // struct ipt_get_entries
+	extensionSize = 32 // the header of a match or target
+)
+
+// legacy is what differs between the two families.
+type legacy struct {
+	program, names string
+	family, level  int
+	entrySize      int  // struct ipt_entry
+	selectorSize   int  // its addresses, interfaces and protocol, after which its flags follow
+	fragments      byte // the flag that matches fragments
+	offsetsAt      int  // of the target and of the next entry
+}
+
+var (
+	legacy4 = &legacy{program: "iptables", names: "ip_tables_names", family: unix.AF_INET, level: unix.IPPROTO_IP, entrySize: 112, selectorSize: 82, fragments: 1, offsetsAt: 88}
+	legacy6 = &legacy{program: "ip6tables", names: "ip6_tables_names", family: unix.AF_INET6, level: unix.IPPROTO_IPV6, entrySize: 168, selectorSize: 131, offsetsAt: 140}
 )
 
 // legacyInfo is struct ipt_getinfo.
@@ -39,47 +53,47 @@ type legacyInfo struct {
 	Entries, Size uint32
 }
 
-func getsockopt(fd, option int, value unsafe.Pointer, size uint32) error {
-	if _, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.IPPROTO_IP, uintptr(option), uintptr(value), uintptr(unsafe.Pointer(&size)), 0); errno != 0 {
+func (l *legacy) getsockopt(fd, option int, value unsafe.Pointer, size uint32) error {
+	if _, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(l.level), uintptr(option), uintptr(value), uintptr(unsafe.Pointer(&size)), 0); errno != 0 {
 		return errno
 	}
 	return nil
 }
 
-func readLegacy() ([]*table, error) {
+func (l *legacy) read() ([]*table, error) {
 	// Asking for a table that is not loaded would load it.
-	names, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
+	names, err := os.ReadFile("/proc/thread-self/net/" + l.names)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	if !slices.Contains(strings.Fields(string(names)), "filter") {
 		return nil, nil
 	}
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	fd, err := unix.Socket(l.family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer unix.Close(fd)
 	var info legacyInfo
 	copy(info.Name[:], "filter")
-	if err := getsockopt(fd, getInfo, unsafe.Pointer(&info), uint32(unsafe.Sizeof(info))); err != nil {
+	if err := l.getsockopt(fd, getInfo, unsafe.Pointer(&info), uint32(unsafe.Sizeof(info))); err != nil {
 		return nil, err
 	}
 	data := make([]byte, entriesHeader+info.Size)
 	binary.NativeEndian.PutUint32(data[copy(data, info.Name[:]):], info.Size)
-	if err := getsockopt(fd, getEntries, unsafe.Pointer(&data[0]), uint32(len(data))); err != nil {
+	if err := l.getsockopt(fd, getEntries, unsafe.Pointer(&data[0]), uint32(len(data))); err != nil {
 		return nil, err
 	}
-	t, err := parseLegacy(&info, data[entriesHeader:])
+	t, err := l.parse(&info, data[entriesHeader:])
 	if err != nil {
 		return nil, err
 	}
-	t.editor, t.locked = iptables("iptables-legacy"), "the program iptables-legacy is not in the agent's PATH"
-	if _, err := exec.LookPath("iptables-legacy"); err == nil {
+	t.editor, t.locked = iptables(l.program+"-legacy"), "the program "+l.program+"-legacy is not in the agent's PATH"
+	if _, err := exec.LookPath(l.program + "-legacy"); err == nil {
 		t.locked = ""
-	} else if path, err := exec.LookPath("iptables"); err == nil {
+	} else if path, err := exec.LookPath(l.program); err == nil {
 		if path, err = filepath.EvalSymlinks(path); err == nil && !strings.Contains(filepath.Base(path), "nft") {
-			t.editor, t.locked = iptables("iptables"), "" // before version 1.8
+			t.editor, t.locked = iptables(l.program), "" // before version 1.8
 		}
 	}
 	return []*table{t}, nil
@@ -87,12 +101,12 @@ func readLegacy() ([]*table, error) {
 
 var errEntry = errors.New("malformed entry")
 
-// parseLegacy names user-defined chains by their offsets, as jumps do.
-func parseLegacy(info *legacyInfo, data []byte) (*table, error) {
-	t := &table{name: "iptables-legacy filter", chains: map[string][]rule{}}
+// parse names user-defined chains by their offsets, as jumps do.
+func (l *legacy) parse(info *legacyInfo, data []byte) (*table, error) {
+	t := &table{name: l.program + "-legacy filter", ipv6: l == legacy6, chains: map[string][]rule{}}
 	chain, policyAt := "", -1
 	for at := 0; at < len(data); {
-		r, target, size, err := parseEntry(data[at:])
+		r, target, size, err := l.parseEntry(data[at:])
 		if err != nil {
 			return nil, err
 		}
@@ -116,18 +130,17 @@ func parseLegacy(info *legacyInfo, data []byte) (*table, error) {
 	return t, nil
 }
 
-func parseEntry(e []byte) (r rule, target string, size int, err error) {
-	if len(e) < entrySize {
+func (l *legacy) parseEntry(e []byte) (r rule, target string, size int, err error) {
+	if len(e) < l.entrySize {
 		return r, "", 0, errEntry
 	}
-	targetAt, size := int(binary.NativeEndian.Uint16(e[88:])), int(binary.NativeEndian.Uint16(e[90:]))
-	if targetAt < entrySize || targetAt+extensionSize > size || size > len(e) {
+	targetAt, size := int(binary.NativeEndian.Uint16(e[l.offsetsAt:])), int(binary.NativeEndian.Uint16(e[l.offsetsAt+2:]))
+	if targetAt < l.entrySize || targetAt+extensionSize > size || size > len(e) {
 		return r, "", 0, errEntry
 	}
-	const fragments = 1 // IPT_F_FRAG
-	r.conditional = [selectorSize]byte(e) != [selectorSize]byte{} || e[selectorSize]&fragments != 0
+	r.conditional = len(bytes.Trim(e[:l.selectorSize], "\x00")) > 0 || e[l.selectorSize]&l.fragments != 0
 	name := func(extension []byte) string { return unix.ByteSliceToString(extension[2 : extensionSize-1]) }
-	for m := e[entrySize:targetAt]; len(m) >= extensionSize; {
+	for m := e[l.entrySize:targetAt]; len(m) >= extensionSize; {
 		n := int(binary.NativeEndian.Uint16(m))
 		if n < extensionSize || n > len(m) {
 			return r, "", 0, errEntry

@@ -27,7 +27,7 @@ const (
 
 var (
 	hooks     = map[uint32]string{unix.NF_INET_LOCAL_IN: "input", unix.NF_INET_FORWARD: "forward", unix.NF_INET_LOCAL_OUT: "output"}
-	families  = map[byte]string{unix.NFPROTO_IPV4: "ip", unix.NFPROTO_INET: "inet"}
+	families  = map[byte]string{unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_INET: "inet"}
 	markBytes = binary.NativeEndian.AppendUint32(nil, Mark)
 )
 
@@ -99,7 +99,7 @@ func (k *Keeper) readNFT() error {
 		return nil
 	}
 	var all []*table
-	for _, family := range []byte{unix.NFPROTO_IPV4, unix.NFPROTO_INET} {
+	for _, family := range []byte{unix.NFPROTO_IPV4, unix.NFPROTO_IPV6, unix.NFPROTO_INET} {
 		tables, err := k.readFamily(c, family, generation)
 		if err != nil {
 			return err
@@ -122,9 +122,9 @@ func (k *Keeper) readFamily(c *netlink.Conn, family byte, generation uint32) (ou
 	for _, a := range tables {
 		name, flags := a.get(unix.NFTA_TABLE_NAME).text(), a.get(unix.NFTA_TABLE_FLAGS).number()
 		t := &table{name: families[family] + " " + name, chains: map[string][]rule{}, bases: filterChains(chains, name),
-			zoned: name == "firewalld", editor: nftEditor{family, name, generation}}
+			ipv6: family == unix.NFPROTO_IPV6, zoned: name == "firewalld", editor: nftEditor{family, name, generation}}
 		// firewalld drops everything with a table of its own during a reload, and in panic mode.
-		if t.name == "ip "+k.Own || name == "firewalld_policy_drop" || flags&unix.NFT_TABLE_F_DORMANT != 0 || len(t.bases) == 0 {
+		if name == k.Own && family != unix.NFPROTO_INET || name == "firewalld_policy_drop" || flags&unix.NFT_TABLE_F_DORMANT != 0 || len(t.bases) == 0 {
 			continue
 		}
 		if flags&tableOwned != 0 {
@@ -274,8 +274,8 @@ func (e nftEditor) encodeAccept(a *netlink.AttributeEncoder) {
 }
 
 func (e nftEditor) command(chain string) string {
-	if e.family == unix.NFPROTO_IPV4 && e.table == "filter" && chain == strings.ToUpper(chain) {
-		return iptables("iptables").command(chain)
+	if e.family != unix.NFPROTO_INET && e.table == "filter" && chain == strings.ToUpper(chain) {
+		return iptables(families[e.family] + "tables").command(chain)
 	}
 	return fmt.Sprintf("nft insert rule %s %s %s meta mark and %#x == %#[4]x accept", families[e.family], e.table, chain, Mark)
 }

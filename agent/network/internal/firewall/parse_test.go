@@ -9,6 +9,7 @@ import (
 // FuzzParse: a table that changes between two system calls can be anything. Package network tests
 // this one against the kernel and the real programs.
 func FuzzParse(f *testing.F) {
+	const entrySize = 112
 	entry := func(verdict int32) []byte {
 		e := make([]byte, entrySize+extensionSize+8)
 		binary.NativeEndian.PutUint16(e[88:], entrySize)
@@ -19,7 +20,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(slices.Concat(entry(0), entry(-1), entry(-2)), uint32(len(entry(0))))
 	f.Fuzz(func(t *testing.T, data []byte, policy uint32) {
 		parseRule(data)
-		table, err := parseLegacy(&legacyInfo{First: [5]uint32{0, 1, 0, 1}, Policy: [5]uint32{2: policy}}, data)
+		table, err := []*legacy{legacy4, legacy6}[policy%2].parse(&legacyInfo{First: [5]uint32{0, 1, 0, 1}, Policy: [5]uint32{2: policy}}, data)
 		if err != nil {
 			return
 		}

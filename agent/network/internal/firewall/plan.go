@@ -10,6 +10,7 @@ type table struct {
 	name   string
 	chains map[string][]rule
 	bases  []base
+	ipv6   bool // it is for IPv6 alone
 	// zoned says that it dispatches by interface to chains with their own default, as firewalld does.
 	zoned bool
 	// locked says why it cannot be edited, unlock what helps.

@@ -14,13 +14,13 @@ import (
 
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 )
 
 const (
 	attempts = 3
 	timeout  = 400 * time.Millisecond // of one attempt
-	headers  = 20 + 8                 // IPv4 and ICMP
 	buffers  = 16 << 20               // all requests are sent at once
 )
 
@@ -30,24 +30,71 @@ type Request struct {
 	Size     int        // of the IP packet; 0: small
 }
 
+// family is what differs between ICMP and ICMPv6.
+type family struct {
+	has     func(netip.Addr) bool
+	network string
+	headers int // of IP and ICMP
+	echo    icmp.Type
+	reply   byte
+	level   int
+	options map[int]int
+	source  func(net.IP) []byte
+}
+
+var families = []family{{
+	has: netip.Addr.Is4, network: "ip4:icmp", headers: 20 + 8, echo: ipv4.ICMPTypeEcho, reply: byte(ipv4.ICMPTypeEchoReply),
+	level: unix.IPPROTO_IP, options: map[int]int{unix.IP_MTU_DISCOVER: unix.IP_PMTUDISC_DO},
+	source: func(ip net.IP) []byte { return (&ipv4.ControlMessage{Src: ip}).Marshal() },
+}, {
+	has: netip.Addr.Is6, network: "ip6:ipv6-icmp", headers: 40 + 8, echo: ipv6.ICMPTypeEchoRequest, reply: byte(ipv6.ICMPTypeEchoReply),
+	// A source that is only a local route needs IPV6_FREEBIND.
+	level: unix.IPPROTO_IPV6, options: map[int]int{unix.IPV6_DONTFRAG: 1, unix.IPV6_FREEBIND: 1},
+	source: func(ip net.IP) []byte { return (&ipv6.ControlMessage{Src: ip}).Marshal() },
+}}
+
 // All reports which requests were answered. It sends in the calling thread's network namespace.
 func All(ctx context.Context, requests []Request) ([]bool, error) {
-	c, err := listen()
+	answered := make([]bool, len(requests))
+	for _, f := range families {
+		var own []Request
+		var places []int
+		for i, r := range requests {
+			if f.has(r.To) {
+				own, places = append(own, r), append(places, i)
+			}
+		}
+		results, err := f.all(ctx, own)
+		if err != nil {
+			return nil, err
+		}
+		for i, ok := range results {
+			answered[places[i]] = ok
+		}
+	}
+	return answered, ctx.Err()
+}
+
+func (f *family) all(ctx context.Context, requests []Request) ([]bool, error) {
+	if len(requests) == 0 {
+		return nil, nil
+	}
+	c, err := f.listen()
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
 	id, answered := uint16(rand.Uint32()), make([]bool, len(requests))
 	for try := 0; try < attempts && ctx.Err() == nil && slices.Contains(answered, false); try++ {
-		if err := errors.Join(send(c, id, requests, answered), receive(c, id, requests, answered)); err != nil {
+		if err := errors.Join(f.send(c, id, requests, answered), f.receive(c, id, requests, answered)); err != nil {
 			return nil, err
 		}
 	}
-	return answered, ctx.Err()
+	return answered, nil
 }
 
-func listen() (*net.IPConn, error) {
-	c, err := net.ListenIP("ip4:icmp", nil)
+func (f *family) listen() (*net.IPConn, error) {
+	c, err := net.ListenIP(f.network, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +102,9 @@ func listen() (*net.IPConn, error) {
 	raw, err := c.SyscallConn()
 	if err == nil {
 		err = raw.Control(func(fd uintptr) {
-			failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO)
+			for option, value := range f.options {
+				failed = errors.Join(failed, unix.SetsockoptInt(int(fd), f.level, option, value))
+			}
 			// Refused in a user namespace, where the default sizes have to do.
 			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, buffers)
 			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, buffers)
@@ -67,7 +116,7 @@ func listen() (*net.IPConn, error) {
 	return c, nil
 }
 
-func send(c *net.IPConn, id uint16, requests []Request, answered []bool) error {
+func (f *family) send(c *net.IPConn, id uint16, requests []Request, answered []bool) error {
 	if err := c.SetWriteDeadline(time.Now().Add(attempts * timeout)); err != nil {
 		return err
 	}
@@ -75,19 +124,19 @@ func send(c *net.IPConn, id uint16, requests []Request, answered []bool) error {
 		if answered[i] {
 			continue
 		}
-		data := make([]byte, max(r.Size-headers, 4))
+		data := make([]byte, max(r.Size-f.headers, 4))
 		binary.BigEndian.PutUint32(data, uint32(i))
-		packet, err := (&icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: int(id), Data: data}}).Marshal(nil)
+		packet, err := (&icmp.Message{Type: f.echo, Body: &icmp.Echo{ID: int(id), Data: data}}).Marshal(nil)
 		if err != nil {
 			return err
 		}
-		source := (&ipv4.ControlMessage{Src: r.From.AsSlice()}).Marshal()
+		source := f.source(r.From.AsSlice())
 		_, _, _ = c.WriteMsgIP(packet, source, &net.IPAddr{IP: r.To.AsSlice()}) // what cannot be sent stays unanswered
 	}
 	return nil
 }
 
-func receive(c *net.IPConn, id uint16, requests []Request, answered []bool) error {
+func (f *family) receive(c *net.IPConn, id uint16, requests []Request, answered []bool) error {
 	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}
@@ -99,7 +148,7 @@ func receive(c *net.IPConn, id uint16, requests []Request, answered []bool) erro
 		if err != nil {
 			return err
 		}
-		if n < 12 || reply[0] != byte(ipv4.ICMPTypeEchoReply) || binary.BigEndian.Uint16(reply[4:]) != id {
+		if n < 12 || reply[0] != f.reply || binary.BigEndian.Uint16(reply[4:]) != id {
 			continue
 		}
 		if i := binary.BigEndian.Uint32(reply[8:]); i < uint32(len(requests)) && from.IP.Equal(requests[i].To.AsSlice()) {

@@ -1,0 +1,91 @@
+package service
+
+import (
+	"cmp"
+	"encoding/binary"
+	"net/netip"
+
+	"github.com/shepherd-project/shepherd/agent/network/nft"
+)
+
+// Front is an address, a protocol and a port that clients use.
+type Front struct {
+	IP
+	Protocol uint8
+	Port     uint16
+	IP6      netip.Addr
+}
+
+// FrontAt returns a front at an address of either family.
+func FrontAt(ip netip.Addr, protocol uint8, port uint16) Front {
+	f := Front{Protocol: protocol, Port: port}
+	f.IP, f.IP6 = Split(ip)
+	return f
+}
+
+// DecodeFront returns the front with which the key of an element begins.
+func DecodeFront(f nft.Family, key []byte) Front {
+	return FrontAt(f.Decode(key), key[f.Size()], binary.BigEndian.Uint16(key[f.Size()+4:]))
+}
+
+// Addr returns its address.
+func (f Front) Addr() netip.Addr { return Join(f.IP, f.IP6) }
+
+func (f Front) key() nft.Fields { return nft.At(f.Addr()).Protocol(f.Protocol).Port(f.Port) }
+
+// compare has the order of keys.
+func (f Front) compare(o Front) int {
+	return cmp.Or(f.Addr().Compare(o.Addr()), cmp.Compare(f.Protocol, o.Protocol), cmp.Compare(f.Port, o.Port))
+}
+
+// Target is where a connection goes.
+type Target struct {
+	IP
+	Port uint16
+	IP6  netip.Addr
+}
+
+// TargetAt returns a target at an address of either family.
+func TargetAt(ip netip.Addr, port uint16) Target {
+	t := Target{Port: port}
+	t.IP, t.IP6 = Split(ip)
+	return t
+}
+
+// Addr returns its address.
+func (t Target) Addr() netip.Addr { return Join(t.IP, t.IP6) }
+
+// Compare orders targets by address and port.
+func (t Target) Compare(o Target) int {
+	return cmp.Or(t.Addr().Compare(o.Addr()), cmp.Compare(t.Port, o.Port))
+}
+
+// data is a target as an element has it.
+func (t Target) data() nft.Fields { return nft.At(t.Addr()).Port(t.Port) }
+
+// number identifies a target for hashing. It must not change: all nodes agree by it, also during an upgrade.
+func (t Target) number() uint64 {
+	address := uint64(binary.BigEndian.Uint32(t.IP[:]))
+	if b := t.IP6.As16(); t.IP6.IsValid() {
+		address = mix(mix(binary.BigEndian.Uint64(b[:])) ^ binary.BigEndian.Uint64(b[8:]))
+	}
+	return address<<16 | uint64(t.Port)
+}
+
+// frontOf returns the front of one of the plan's elements.
+func (p *Plan) frontOf(e *nft.Element) Front {
+	key := e.WholeKey()
+	return DecodeFront(p.Family, key[:])
+}
+
+// afterFront returns the rest of an element's key: the number of an endpoint, or a client.
+func (p *Plan) afterFront(e *nft.Element) []byte {
+	key := e.WholeKey()
+	return key[p.Family.Size()+8:]
+}
+
+// targetOf returns the target of an endpoint or a session.
+func (p *Plan) targetOf(e *nft.Element) Target {
+	data := e.WholeData()
+	return TargetAt(p.Family.Decode(data[:]), binary.BigEndian.Uint16(data[p.Family.Size():]))
+}

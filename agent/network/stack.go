@@ -1,0 +1,91 @@
+package network
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+
+	"github.com/shepherd-project/shepherd/agent/network/nft"
+	"github.com/shepherd-project/shepherd/agent/network/policy"
+	"github.com/shepherd-project/shepherd/agent/network/service"
+)
+
+// stack is the part of a Manager that exists once for each IP family. Without a pod CIDR it does
+// nothing to the machine.
+type stack struct {
+	*Manager
+	family nft.Family
+	ipam   *ipam
+
+	// tableMu guards these.
+	table      *nft.Writer
+	policed    *policy.Plan // the one in force
+	plan       *service.Plan
+	followed   *service.Plan // the one that connections follow
+	pruneAgain bool          // see pruneSessions
+	version    uint64        // of the plan
+	router     bool          // the machine is one
+	local      bool          // the node takes answers to the gateway's address
+	lenient    bool          // the kernel cannot tell whether a pod sends from its own address
+	addresses  []netip.Addr  // of the machine
+	ports      []service.HostPort
+	routed     netip.Prefix // the Services that there is a route to
+	api        apiServers
+}
+
+// recordDirs hold the pods' address records, by family. Agents without IPv6 read only the first.
+var recordDirs = [...]string{nft.IPv4: "network", nft.IPv6: "network6"}
+
+func (m *Manager) openStack(f nft.Family) (*stack, error) {
+	dir := filepath.Join(m.cfg.RunDir, recordDirs[f])
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("create network directory: %w", err)
+	}
+	pool, err := openIPAM(dir)
+	return &stack{Manager: m, family: f, ipam: pool}, err
+}
+
+// stacks returns both, by family.
+func (m *Manager) stacks() [2]*stack { return [2]*stack{nft.IPv4: m.v4, nft.IPv6: m.v6} }
+
+func (m *Manager) stackOf(ip netip.Addr) *stack { return m.stacks()[nft.FamilyOf(ip)] }
+
+// configured returns the stacks that have a pod CIDR.
+func (m *Manager) configured() (list []*stack) {
+	for _, s := range m.stacks() {
+		if s.ipam.network().IsValid() {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// HasIPv6 reports whether the node has an IPv6 pod CIDR.
+func (m *Manager) HasIPv6() bool { return m.v6.ipam.network().IsValid() }
+
+// serviceRange returns the family's service CIDR, the zero value if it is not known.
+func (s *stack) serviceRange() netip.Prefix {
+	ranges := []netip.Prefix{s.services.Range()}
+	if dual, ok := s.services.(DualStackServices); ok {
+		ranges = dual.Ranges()
+	}
+	for _, r := range ranges {
+		if s.family.Has(r.Addr()) {
+			return r
+		}
+	}
+	return netip.Prefix{}
+}
+
+// serviceNode returns what the Service rules need to know of the node.
+func (m *Manager) serviceNode(f nft.Family) *service.Node {
+	node := &service.Node{Name: m.cfg.NodeName, Family: f, Loopback: true}
+	for _, s := range m.stacks() {
+		node.HostPorts = append(node.HostPorts, s.ports...)
+		for _, ip := range s.addresses {
+			node.Addresses, node.Addresses6 = service.Append(node.Addresses, node.Addresses6, ip)
+		}
+	}
+	return node
+}
