@@ -45,6 +45,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/kubemetrics"
 )
 
 // Agent is one machine's agent. Make it with New, then call Run once.
@@ -64,6 +65,8 @@ type Agent struct {
 	revisions          *podsource.Revisions
 	nodes              *nodewatch.Watcher
 	pods               *podsync.Registry
+	podMetrics         *podsync.Metrics
+	requests           *kubemetrics.Client
 	podStore           *podsource.Store
 
 	scope   *systemd.Scope // nil: pods run below CgroupRoot
@@ -98,11 +101,12 @@ func New(cfg Config) (*Agent, error) {
 	}
 	resetUmask()
 	a := &Agent{cfg: cfg, logger: cfg.Logger.Named("agent"), problems: problem.NewSet(),
-		nodeStatus: make(chan struct{}, 1), routes: make(chan struct{}, 1), pods: podsync.NewRegistry()}
+		nodeStatus: make(chan struct{}, 1), routes: make(chan struct{}, 1), pods: podsync.NewRegistry(),
+		podMetrics: podsync.NewMetrics(), requests: kubemetrics.NewClient()}
 	up := upstream.DefaultConfig()
 	up.Seeds, up.TLS, up.Logger = cfg.Servers, cfg.TLS, a.logger.Named("upstream")
 	up.Path = filepath.Join(cfg.DataDir, "agent", "upstream.json")
-	up.HeaderTimeout, up.Unauthorized = cfg.HeartbeatTimeout, cfg.Unauthorized
+	up.HeaderTimeout, up.Unauthorized, up.Metrics = cfg.HeartbeatTimeout, cfg.Unauthorized, a.requests
 	up.OnServerIP = func() { loop.Kick(a.routes) }
 	var err error
 	if a.pool, err = upstream.New(up); err != nil {
@@ -168,7 +172,7 @@ func (a *Agent) openLocal() error {
 	if a.reserve, err = a.newReserveKeeper(); err != nil {
 		return err
 	}
-	rc.Scope, rc.Reserved = a.scope, a.reserve.Current(context.Background())
+	rc.Scope, rc.Reserved, rc.CgroupObserver = a.scope, a.reserve.Current(context.Background()), a.podMetrics
 	if a.cfg.PodLogDir != "" {
 		a.logLinks = loglinks.New(a.cfg.logLinks(a.cfg.Logger))
 		rc.LogLinker = a.logLinks

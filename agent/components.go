@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -127,7 +128,8 @@ func (c *components) wirePods() {
 		Registry: c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
 		Machine: c.machine, Features: c.features, Runtime: c.runtime, Images: c.images, Puller: c.puller,
 		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,
-		Volumes: c.volumes, CSI: c.csi, Devices: c.devices, Node: c.nodes.Own, SelfTest: c.selfTest, Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Logger: c.logger,
+		Volumes: c.volumes, CSI: c.csi, Devices: c.devices, Node: c.nodes.Own, SelfTest: c.selfTest,
+		Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Metrics: c.podMetrics, Logger: c.logger,
 	})
 	c.objectWatch = objectwatch.New(objectwatch.Config{
 		Pods: c.pods.Running, Interval: cfg.SyncInterval, Source: c.client.ObjectSource, RunReflector: c.nodes.RunReflector,
@@ -156,9 +158,9 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	})
 	c.podResources = podresources.New(podresources.Config{KubeletDir: cfg.KubeletDir, Devices: c.devices, Pods: c.podStore.Snapshot})
 	c.metrics = metrics.New(metrics.Config{
-		NodeName: cfg.NodeName, TLS: cfg.TLS, Runtime: c.runtime, Network: c.network, Problems: c.problems,
+		NodeName: cfg.NodeName, TLS: cfg.TLS, RenewalFailures: cfg.RenewalFailures, Runtime: c.runtime, Network: c.network, Problems: c.problems,
 		FindPod: c.pods.Find, ClaimSpace: c.podSync.ClaimSpace, ServiceOwners: services.Owners, IngressLog: c.proxySync.ServeLog,
-		Collectors: append(c.podResources.Metrics(), c.podStarts, c.csi.Metrics(), c.devices, c.proxySync), Probes: c.probes, Logger: c.logger,
+		DNSCounters: c.dns.Counters, Collectors: c.collectors(), Probes: c.probes, Logger: c.logger,
 	})
 	importer := imagepull.NewImporter(imagepull.ImporterConfig{Store: c.images, Puller: c.puller, OnImport: func() {
 		loop.Kick(c.nodeStatus)
@@ -169,6 +171,12 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 		Pool: c.pool, Runtime: c.runtime, Network: c.network, Problems: c.problems, Metrics: c.metrics, Importer: importer, ImageSender: imagecopy.NewSender(c.images, c.logger),
 		FindPod: c.pods.Find, DNSServers: c.dnsSync.Servers, OnReachable: services.SetServerReachable, Logger: c.logger,
 	})
+}
+
+// collectors returns the components' metrics for /metrics.
+func (c *components) collectors() []prometheus.Collector {
+	return slices.Concat(c.podMetrics.Collectors(), c.volumes.Metrics(), c.netSync.Metrics(), c.podResources.Metrics(),
+		[]prometheus.Collector{c.requests, c.podStarts, c.eviction.Metrics(), c.csi.Metrics(), c.devices, c.proxySync})
 }
 
 // run runs every component until ctx ends. proxy may be nil.

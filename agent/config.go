@@ -56,6 +56,9 @@ type Config struct {
 	// Unauthorized is called whenever a server responds with 401: the certificate may be
 	// revoked. It may be nil, must not block, and must be safe for concurrent use.
 	Unauthorized func()
+	// RenewalFailures counts the failed renewals of the node's certificate, for the metrics. It may
+	// be nil, and must be safe for concurrent use.
+	RenewalFailures func() uint64
 	// LocalAddr is where raw TCP is passed through to any live server, for
 	// the kubeconfigs of this machine. Empty turns it off.
 	LocalAddr string

@@ -61,6 +61,7 @@ func agentConfig(s *settings, home *join.AgentHome, logger hclog.Logger) agent.C
 	cfg.Servers = agentServers(s, home)
 	verifier, source := pki.NewVerifier(home.CA, nil), home.Source // no dates: a wrong clock must not cut the node off
 	cfg.TLS = func() (*tls.Config, error) { return verifier.ClientConfig(source), nil }
+	cfg.RenewalFailures = home.RenewalFailures
 	cfg.Version, cfg.Logger = api.Version.GitVersion, logger
 	if s.AllowFaults {
 		cfg.Process = s.ownProcess()

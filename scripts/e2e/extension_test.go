@@ -187,6 +187,18 @@ func testKubeletPort(t *testing.T, c *testCluster, p *clientProgram) {
 	} {
 		scrape(token, "/metrics"+path, 200, want)
 	}
+	// The agent has restarted, so these count what it does with a new pod.
+	p.run(t, "rollout", "restart", "deployment/extension")
+	p.run(t, "rollout", "status", "deployment/extension", "--timeout=100s")
+	for _, want := range []string{
+		`kubelet_pod_worker_duration_seconds_count{operation_type="create"}`, `kubelet_runtime_operations_total{operation_type="start_container"}`,
+		`kubelet_cgroup_manager_duration_seconds_count{operation_type="create"}`, `kubelet_evictions{eviction_signal="pid.available"} 0`,
+		`volume_manager_total_volumes{plugin_name="kubernetes.io/projected",state="actual_state_of_world"}`, `rest_client_requests_total{code="200"`,
+		`kubeproxy_sync_proxy_rules_duration_seconds_count{ip_family="IPv4"}`, `kubeproxy_network_programming_duration_seconds_count{ip_family="IPv4"}`,
+		"coredns_dns_requests_total{", "kubernetes_build_info{", "kubelet_certificate_manager_server_ttl_seconds 3.15", "kubelet_certificate_manager_client_expiration_renew_errors 0",
+	} {
+		scrape(token, "/metrics", 200, "\n"+want)
+	}
 	for _, path := range []string{"/diagnosis", "/metrics/../usage", "/exec/extension/a/main", "/containerLogs/extension/a/main"} {
 		scrape(token, path, 404, "serves only")
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/net/netutil"
-	"k8s.io/client-go/util/cert"
 )
 
 // maxConnections keeps clients from using up the agent's file descriptors.
@@ -23,7 +22,8 @@ var paths = []string{"/metrics", "/metrics/cadvisor", "/metrics/resource", "/met
 
 // Config is what Serve needs. All fields are required.
 type Config struct {
-	Node string
+	Node        string
+	Certificate *Certificate
 	// Metrics gets the authorized requests, without their headers.
 	Metrics http.Handler
 	// DialAPI opens a TLS connection to a server, without a client certificate.
@@ -32,17 +32,9 @@ type Config struct {
 }
 
 // Serve serves until ctx ends, and closes l.
-//
-// The certificate is self-signed. Nodes report their own addresses, so with one from the cluster
-// CA a node could pose as a server.
 func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 	defer l.Close()
-	certPEM, keyPEM, err := cert.GenerateSelfSignedCertKey(cfg.Node, nil, nil)
-	if err != nil {
-		return err
-	}
-	pair, err := tls.X509KeyPair(certPEM, keyPEM)
-	if err != nil {
+	if _, err := cfg.Certificate.get(nil); err != nil {
 		return err
 	}
 	server := &http.Server{
@@ -50,7 +42,7 @@ func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 		ErrorLog: cfg.Logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}), DisableGeneralOptionsHandler: true,
 	}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
-	return server.Serve(tls.NewListener(netutil.LimitListener(l, maxConnections), &tls.Config{Certificates: []tls.Certificate{pair}}))
+	return server.Serve(tls.NewListener(netutil.LimitListener(l, maxConnections), &tls.Config{GetCertificate: cfg.Certificate.get}))
 }
 
 func handler(cfg Config) http.HandlerFunc {

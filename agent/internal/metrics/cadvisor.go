@@ -24,13 +24,15 @@ type containerMetrics struct {
 	pods  func(context.Context) []runtime.PodStatus
 	stats func(ctx context.Context, podUID, container string) (runtime.Stats, error)
 	// traffic is that of all pods by their UIDs.
-	traffic func() (map[string]network.Traffic, error)
-	find    func(uid string) *corev1.Pod
-	procfs  string
+	traffic       func() (map[string]network.Traffic, error)
+	find          func(uid string) *corev1.Pod
+	disks         diskReader
+	procfs, sysfs string
 }
 
 // sample is a running container and its counters.
 type sample struct {
+	podUID string
 	labels string // of all its series
 	status runtime.ContainerStatus
 	stats  runtime.Stats
@@ -55,6 +57,7 @@ var cadvisorSeries = append(slices.Clip(commonSeries),
 	series{"container_memory_usage_bytes", "gauge", "Memory usage, including page cache.", func(m *sample) float64 { return float64(m.stats.MemoryUsage) }},
 	series{"container_memory_rss", "gauge", "Anonymous memory (RSS).", func(m *sample) float64 { return float64(m.stats.MemoryAnonymous) }},
 	series{"container_memory_cache", "gauge", "Page cache memory.", func(m *sample) float64 { return float64(m.stats.MemoryCache) }},
+	series{"container_memory_swap", "gauge", "Memory in swap space.", func(m *sample) float64 { return float64(m.stats.MemorySwap) }},
 	series{"container_cpu_cfs_periods_total", "counter", "Elapsed CPU quota (CFS) periods.", func(m *sample) float64 { return float64(m.stats.CPUPeriods) }},
 	series{"container_cpu_cfs_throttled_periods_total", "counter", "Throttled CPU quota (CFS) periods.", func(m *sample) float64 { return float64(m.stats.CPUThrottled) }},
 	series{"container_spec_memory_limit_bytes", "gauge", "Memory limit; 0 is unlimited.", func(m *sample) float64 { return float64(m.stats.MemoryLimit) }},
@@ -67,6 +70,7 @@ func (c *containerMetrics) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var err error
 	if all := c.measure(r.Context()); strings.HasSuffix(r.URL.Path, "/cadvisor") {
 		writeSeries(&out, cadvisorSeries, all)
+		c.writeDisks(&out, all)
 		err = errors.Join(c.writeTraffic(r.Context(), &out), c.writeMachine(&out))
 	} else {
 		writeSeries(&out, commonSeries, all)
@@ -92,7 +96,7 @@ func (c *containerMetrics) measure(ctx context.Context) (all []sample) {
 				continue // it has just exited
 			}
 			_, id, _ := strings.Cut(podspec.ContainerID(pod.UID, status.Name, status.Attempt), "://")
-			all = append(all, sample{status: status, stats: counted, labels: fmt.Sprintf("namespace=%q,pod=%q,container=%q,id=%q,name=%q,image=%q",
+			all = append(all, sample{podUID: pod.UID, status: status, stats: counted, labels: fmt.Sprintf("namespace=%q,pod=%q,container=%q,id=%q,name=%q,image=%q",
 				pod.Namespace, pod.Name, status.Name, "/"+pod.UID+"/"+status.Name, id, imageIn(c.find(pod.UID), status.Name))})
 		}
 	}

@@ -134,6 +134,12 @@ func (k *kubeletMetrics) certificateTTL() float64 {
 	return math.Inf(1) // as the kubelet reports it
 }
 
+func newRenewalErrors(count func() uint64) prometheus.Collector {
+	return prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "kubelet_certificate_manager_client_expiration_renew_errors", Help: "Failed renewals of the node's certificate.",
+	}, func() float64 { return float64(count()) })
+}
+
 // claims returns the usage of claims, cached for cacheTTL.
 func (k *kubeletMetrics) claims() map[types.NamespacedName]*volume.Space {
 	k.mu.Lock()

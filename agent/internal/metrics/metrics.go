@@ -13,12 +13,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/agent/dns/responder"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/kubemetrics"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Config configures a Server.
@@ -26,9 +29,14 @@ type Config struct {
 	NodeName string
 	TLS      func() (*tls.Config, error) // has the node's certificate
 
+	// RenewalFailures counts the failed renewals of that certificate. It may be nil.
+	RenewalFailures func() uint64
+
 	Runtime  *runtime.Runtime
 	Network  *network.Manager
 	Problems *problem.Set
+	// DNSCounters is dns.Keeper.Counters.
+	DNSCounters func() (*responder.Counters, error)
 	// FindPod returns a pod by its UID, or nil.
 	FindPod func(uid string) *corev1.Pod
 	// ClaimSpace returns the usage of mounted claims; see volume.Manager.ClaimSpace.
@@ -61,14 +69,21 @@ func (s *Server) Run(ctx context.Context) {
 	loop.Every(ctx, s.cfg.Logger, "usage", usageInterval, nil, s.usage.sample)
 }
 
-// Register adds the handlers to mux.
-func (s *Server) Register(mux *http.ServeMux) {
+// Register adds the handlers to mux. /metrics also gets the collectors in more.
+func (s *Server) Register(mux *http.ServeMux, more ...prometheus.Collector) {
 	cfg := &s.cfg
 	kubelet := &kubeletMetrics{node: cfg.NodeName, pods: cfg.Runtime.Pods, space: cfg.ClaimSpace, tls: cfg.TLS, logger: cfg.Logger.Named("volume")}
-	containers := &containerMetrics{pods: cfg.Runtime.Pods, stats: cfg.Runtime.Stats, traffic: cfg.Network.Traffic, find: cfg.FindPod, procfs: "/proc"}
+	containers := &containerMetrics{pods: cfg.Runtime.Pods, stats: cfg.Runtime.Stats, traffic: cfg.Network.Traffic, find: cfg.FindPod, procfs: "/proc",
+		disks: cfg.Runtime, sysfs: "/sys"}
+	own := slices.Concat(cfg.Collectors, more, []prometheus.Collector{
+		kubelet, dnsMetrics{read: cfg.DNSCounters, logger: cfg.Logger.Named("dns")}, kubemetrics.BuildInfo(wire.ThisRelease().Kubernetes()),
+	})
+	if cfg.RenewalFailures != nil {
+		own = append(own, newRenewalErrors(cfg.RenewalFailures))
+	}
 	mux.Handle("GET /usage", s.usage)
 	mux.Handle("GET /stats/summary", &summary{node: cfg.NodeName, usage: s.usage, find: cfg.FindPod, claims: kubelet.claims})
-	mux.Handle("GET /metrics", newNodeMetrics(&networkMetrics{count: cfg.Network.Counts, owners: cfg.ServiceOwners}, append(slices.Clip(cfg.Collectors), kubelet)...))
+	mux.Handle("GET /metrics", newNodeMetrics(&networkMetrics{count: cfg.Network.Counts, owners: cfg.ServiceOwners}, own...))
 	mux.Handle("GET /metrics/cadvisor", containers)
 	mux.Handle("GET /metrics/resource", containers)
 	mux.Handle("GET /metrics/probes", metricsOf(cfg.Probes))

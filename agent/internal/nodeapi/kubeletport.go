@@ -22,7 +22,7 @@ func (s *Server) serveKubeletPort(ctx context.Context, metrics http.Handler) err
 		return err
 	}
 	s.cfg.Problems.Clear(kubeletPortProblem)
-	return kubeletport.Serve(ctx, l, kubeletport.Config{Node: s.cfg.NodeName, Metrics: metrics, DialAPI: s.dialWithoutCertificate, Logger: s.cfg.Logger.Named("metrics")})
+	return kubeletport.Serve(ctx, l, kubeletport.Config{Node: s.cfg.NodeName, Certificate: s.certificate, Metrics: metrics, DialAPI: s.dialWithoutCertificate, Logger: s.cfg.Logger.Named("metrics")})
 }
 
 // dialWithoutCertificate connects to a server, which then identifies requests by their token.

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
+	"github.com/shepherd-project/shepherd/agent/internal/kubeletport"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/metrics"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
@@ -51,10 +52,15 @@ type Config struct {
 }
 
 // Server serves the node's API.
-type Server struct{ cfg Config }
+type Server struct {
+	cfg         Config
+	certificate *kubeletport.Certificate // of the kubelet port
+}
 
 // New returns a Server.
-func New(cfg Config) *Server { return &Server{cfg: cfg} }
+func New(cfg Config) *Server {
+	return &Server{cfg: cfg, certificate: kubeletport.NewCertificate(cfg.NodeName)}
+}
 
 // Run serves until ctx ends.
 func (s *Server) Run(ctx context.Context) {
@@ -74,7 +80,11 @@ func (s *Server) handler() http.Handler {
 	mux.Handle("POST "+wire.PathImages, s.cfg.Importer)
 	s.cfg.ImageSender.Register(mux)
 	mux.HandleFunc("GET /network", s.serveNetwork)
-	s.cfg.Metrics.Register(mux)
+	if s.cfg.KubeletPort != 0 {
+		s.cfg.Metrics.Register(mux, s.certificate)
+	} else {
+		s.cfg.Metrics.Register(mux)
+	}
 	mux.HandleFunc("POST /hang", s.serveHang)
 	mux.HandleFunc("POST "+wire.PathUnplug, s.serveUnplug)
 	mux.HandleFunc("GET /diagnosis", s.serveDiagnosis)

@@ -56,15 +56,16 @@ func TestDiskLimits(t *testing.T) {
 		disk   map[string]tree.Usage // that the container takes
 		deep   int
 		want   string // "" lets it live
+		signal string
 	}{
-		{"no limit", volume, false, plenty, mega(40), 0, ""},
-		{"volume", limited, false, plenty, nil, 0, "volume scratch uses 2Mi, its sizeLimit is 1Mi"},
-		{"container", volume, true, plenty, mega(3), 0, "container a uses 3Mi of disk, its ephemeral-storage limit is 1Mi"},
-		{"both", volume, true, plenty, nil, 0, "the pod uses 2Mi of disk, the total ephemeral-storage limit of its containers is 1Mi"},
-		{"hidden", limited, false, plenty, nil, 300, "cannot measure"},
-		{"full disk", volume, false, full, mega(40), 0, "nearly full"},
-		{"many files", volume, false, crowded, mega(40), 0, "nearly full"},
-		{"not its fault", volume, false, full, mega(-2), 0, ""}, // takes next to nothing
+		{"no limit", volume, false, plenty, mega(40), 0, "", ""},
+		{"volume", limited, false, plenty, nil, 0, "volume scratch uses 2Mi, its sizeLimit is 1Mi", "emptydirfs.limit"},
+		{"container", volume, true, plenty, mega(3), 0, "container a uses 3Mi of disk, its ephemeral-storage limit is 1Mi", "ephemeralcontainerfs.limit"},
+		{"both", volume, true, plenty, nil, 0, "the pod uses 2Mi of disk, the total ephemeral-storage limit of its containers is 1Mi", "ephemeralpodfs.limit"},
+		{"hidden", limited, false, plenty, nil, 300, "cannot measure", "ephemeralpodfs.limit"},
+		{"full disk", volume, false, full, mega(40), 0, "nearly full", "nodefs.available"},
+		{"many files", volume, false, crowded, mega(40), 0, "nearly full", "nodefs.inodesFree"},
+		{"not its fault", volume, false, full, mega(-2), 0, "", ""}, // takes next to nothing
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			onNode(t, func(n *node) {
@@ -100,6 +101,7 @@ func TestDiskLimits(t *testing.T) {
 				} else if got.Status.Phase != corev1.PodFailed || got.Status.Reason != "Evicted" || !strings.Contains(got.Status.Message, c.want) || !os.IsNotExist(left) {
 					t.Errorf("phase %s, reason %s, message %q, volume %v", got.Status.Phase, got.Status.Reason, got.Status.Message, left)
 				}
+				n.wantEvictions(c.signal)
 				pressed := n.pressure.Condition(corev1.NodeDiskPressure).Status == corev1.ConditionTrue
 				if pressed != (c.space != plenty) {
 					t.Errorf("the node says that its disk is full: %t", pressed)
@@ -214,6 +216,9 @@ func TestPIDExhaustionEvictsItsCause(t *testing.T) {
 				if strings.Contains(status.Message, "out of PIDs") != c.want {
 					t.Errorf("phase %s, message %q", status.Phase, status.Message)
 				}
+				if c.want {
+					n.wantEvictions("pid.available")
+				}
 			})
 		})
 	}
@@ -265,6 +270,9 @@ func TestMemoryIsSharedOut(t *testing.T) {
 				got := n.after(time.Minute).Status
 				if evicted := got.Phase == corev1.PodFailed && got.Reason == "Evicted" && strings.Contains(got.Message, "memory is nearly full"); evicted != c.want {
 					t.Errorf("phase %s, reason %s, message %q", got.Phase, got.Reason, got.Message)
+				}
+				if c.want {
+					n.wantEvictions("allocatableMemory.available")
 				}
 				n.cluster.Delete(0)
 				n.after(time.Minute)

@@ -40,17 +40,18 @@ import (
 // syncs, hooks, probes, evictions, status reports and events are real.
 type node struct {
 	*Manager
-	t        *testing.T
-	cluster  *agenttest.Cluster
-	runtime  *fakeRuntime
-	space    eviction.DiskSpace // guarded by the runtime's mutex
-	servers  []string           // cluster DNS
-	problems *problem.Set
-	pressure *nodestatus.Pressure
-	local    *localvolume.Manager
-	starts   prometheus.Histogram
-	eviction eviction.Config
-	stop     func()
+	t         *testing.T
+	cluster   *agenttest.Cluster
+	runtime   *fakeRuntime
+	space     eviction.DiskSpace // guarded by the runtime's mutex
+	servers   []string           // cluster DNS
+	problems  *problem.Set
+	pressure  *nodestatus.Pressure
+	local     *localvolume.Manager
+	starts    prometheus.Histogram
+	eviction  eviction.Config
+	evictions prometheus.Collector
+	stop      func()
 }
 
 // start wires and runs the components for pods, as the agent does. Another start is a new agent's.
@@ -76,7 +77,7 @@ func (n *node) start(dir string) {
 		NodeName: "n1", ClusterDomain: "cluster.local", RunDir: dir, KubeletDir: filepath.Join(dir, "kubelet"), SyncInterval: 3 * time.Second,
 		Registry: registry, Source: source, Revisions: revisions, Client: client, Machine: newMachine(1 << 40),
 		Runtime: n.runtime, Images: fakeImages{}, Network: &fakeNetwork{}, Policies: fakePolicies(0), Services: noServices{}, DNS: fakeDNS(n.servers),
-		Volumes: volumes, Devices: plugged, Logger: log,
+		Volumes: volumes, Devices: plugged, Metrics: NewMetrics(), Logger: log,
 		Reporter: podstatus.New(podstatus.Config{Client: client, Latest: registry.Find, OnUpdate: registry.Updated, Starts: n.starts, Logger: log}),
 		Events:   events.New(events.Config{NodeName: "n1", Client: client, Logger: log}),
 		Puller:   imagepull.New(imagepull.Config{Store: fakeImages{}, Objects: client.Objects(), Parallel: 1, Logger: log}),
@@ -98,8 +99,10 @@ func (n *node) start(dir string) {
 	must(source.Replace(revision, nil))
 	n.cluster.Watch(func(kind watch.EventType, pod *corev1.Pod) { must(source.Apply(kind, pod)) })
 	ctx, cancel := context.WithCancel(context.Background())
+	evictor := eviction.New(n.eviction)
+	n.evictions = evictor.Metrics()
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){n.cfg.Reporter.Run, n.cfg.Events.Run, eviction.New(n.eviction).Run, n.Manager.Run} {
+	for _, run := range []func(context.Context){n.cfg.Reporter.Run, n.cfg.Events.Run, evictor.Run, n.Manager.Run} {
 		wg.Go(func() { run(ctx) })
 	}
 	n.stop = func() {

@@ -135,8 +135,9 @@ type Config struct {
 	// Heartbeat is heartbeat.Sender.SendNow.
 	Heartbeat func(ctx context.Context) (sent time.Duration, err error)
 	// Probes counts probe results; see NewProbeCounter. It may be nil.
-	Probes *prometheus.CounterVec
-	Logger hclog.Logger
+	Probes  *prometheus.CounterVec
+	Metrics *Metrics
+	Logger  hclog.Logger
 }
 
 // Manager starts and stops the pod workers. It is safe for concurrent use, but only one goroutine
@@ -155,6 +156,7 @@ type Manager struct {
 
 // New returns a Manager.
 func New(cfg Config) *Manager {
+	cfg.Runtime = measuredRuntime{cfg.Runtime, cfg.Metrics}
 	return &Manager{Registry: cfg.Registry, cfg: cfg, logger: cfg.Logger.Named("pods")}
 }
 
@@ -299,13 +301,14 @@ func (m *Manager) ClaimSpace() (map[types.NamespacedName]*volume.Space, error) {
 // watchRuntime wakes the workers of pods in which something has changed.
 func (m *Manager) watchRuntime(ctx context.Context) {
 	last := map[string]runtime.PodStatus{}
+	var listedAt time.Time
 	for {
 		select {
 		case <-m.cfg.Runtime.Changed():
 		case <-ctx.Done():
 			return
 		}
-		now := map[string]runtime.PodStatus{}
+		start, now := time.Now(), map[string]runtime.PodStatus{}
 		for _, st := range m.cfg.Runtime.Pods(ctx) {
 			now[st.UID] = st
 			if !reflect.DeepEqual(last[st.UID], st) {
@@ -317,7 +320,8 @@ func (m *Manager) watchRuntime(ctx context.Context) {
 				m.wake(uid)
 			}
 		}
-		last = now
+		m.cfg.Metrics.observeRelist(listedAt, start)
+		last, listedAt = now, start
 	}
 }
 

@@ -136,6 +136,7 @@ func (w *worker) run() {
 	for ctx.Err() == nil {
 		syncCtx, cancel := context.WithCancel(ctx)
 		w.mu.Lock()
+		cause, start := w.syncCauseLocked(), time.Now()
 		w.interrupt, w.dirty = cancel, false
 		w.mu.Unlock()
 		if s := w.m.shutdown.Load(); s != nil {
@@ -145,6 +146,7 @@ func (w *worker) run() {
 		}
 		next, done := time.Second, false
 		loop.Guard(w.logger, "pod sync", func() { next, done = w.sync(syncCtx) })
+		w.cfg.Metrics.worker.WithLabelValues(cause).Observe(time.Since(start).Seconds())
 		cancel()
 		if done && w.m.forget(w) {
 			return
