@@ -34,7 +34,7 @@ func definedMetrics(t *testing.T, sources map[string]string) map[string]metric {
 	all := map[string]metric{}
 	for _, file := range slices.Sorted(maps.Keys(sources)) {
 		text := sources[file]
-		if !strings.Contains(text, "prometheus.") && !strings.Contains(text, "# HELP") {
+		if !strings.Contains(text, "prometheus.") && !strings.Contains(text, "# HELP") && !strings.Contains(text, "writeHead(") {
 			continue
 		}
 		prefix := metricPrefix.FindStringSubmatch(text)
@@ -47,7 +47,7 @@ func definedMetrics(t *testing.T, sources map[string]string) map[string]metric {
 			case kind != "":
 			case strings.HasSuffix(name, "_total"):
 				kind = "counter"
-			case strings.HasSuffix(name, "_duration_seconds"):
+			case strings.HasSuffix(name, "_duration_seconds"), strings.HasPrefix(name, "coredns_") && strings.HasSuffix(name, "_size_bytes"):
 				kind = "histogram"
 			default:
 				kind = "gauge"
@@ -85,10 +85,10 @@ func TestMetricsReferencePage(t *testing.T) {
 	page.WriteString("<!-- Generated. To update: " + regenerate + " -->\n# Metrics\n\n" +
 		"[Monitoring](monitoring.md) has the endpoints, a scrape configuration and alert rules. A metric with labels may be absent\n" +
 		"until its first event. Servers and nodes also export the standard `go_*` and `process_*` metrics.\n")
-	for _, section := range [][2]string{{"cluster/", "Servers: Raft, connections and backups"}, {"api/", "Servers: API"}, {"controllers/", "Servers: controllers"}, {"agent/", "Nodes"}} {
+	for _, section := range [][2]string{{"cluster/", "Servers: Raft, connections and backups"}, {"api/", "Servers: API"}, {"controllers/", "Servers: controllers"}, {"agent/", "Nodes"}, {"", "Servers and nodes"}} {
 		fmt.Fprintf(&page, "\n## %s\n\n| metric | type | description |\n|---|---|---|\n", section[1])
 		for _, name := range slices.Sorted(maps.Keys(all)) {
-			if m := all[name]; strings.HasPrefix(m.file, section[0]) {
+			if m := all[name]; strings.HasPrefix(m.file, section[0]) && (section[0] == "") == strings.HasPrefix(m.file, "api/kubemetrics/") {
 				fmt.Fprintf(&page, "| `%s` | %s | %s |\n", name, m.kind, m.help)
 				delete(all, name)
 			}
@@ -97,6 +97,7 @@ func TestMetricsReferencePage(t *testing.T) {
 	if len(all) > 0 {
 		t.Errorf("the page has no section for %v", all)
 	}
+	page.WriteString(unservedSection())
 	if os.Getenv("UPDATE_GOLDEN") != "" {
 		if err := os.WriteFile("../../cmd/docs/metrics.md", []byte(page.String()), 0o644); err != nil {
 			t.Fatal(err)
