@@ -255,6 +255,7 @@ func (s *stack) routeServices(services netip.Prefix) error {
 
 // serviceLink returns the interface of that route. It is the loopback interface for IPv4. For IPv6
 // the kernel would make such a route a rejecting one, so it is that of one of the node's addresses.
+// The tunnel will not do: tunnelRoutes removes all other routes from it.
 func (s *stack) serviceLink(node *netlink.Handle) (int, error) {
 	lo, err := node.LinkByName("lo")
 	if err != nil {
@@ -269,7 +270,7 @@ func (s *stack) serviceLink(node *netlink.Handle) (int, error) {
 			return 0, err
 		}
 		for _, a := range list {
-			if link, err := node.LinkByIndex(a.LinkIndex); err == nil && link.Attrs().RawFlags&(unix.IFF_UP|unix.IFF_LOOPBACK) == unix.IFF_UP {
+			if link, err := node.LinkByIndex(a.LinkIndex); err == nil && link.Attrs().Name != tunnelLink && link.Attrs().RawFlags&(unix.IFF_UP|unix.IFF_LOOPBACK) == unix.IFF_UP {
 				return a.LinkIndex, nil
 			}
 		}

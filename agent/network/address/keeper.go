@@ -2,10 +2,9 @@
 // one, one has it, and another takes it over.
 //
 // The holder has the address on its interface and says so by ARP, or for IPv6 by neighbour
-// discovery, at once and each minute.
-// A successor asks first (RFC 5227), and takes only what nobody answers for:
-// an address that another machine was given by hand stays there, and the log says
-// whose it is. A holder that hears another's announcement lets go.
+// discovery, at once and each minute. A successor asks first (RFC 5227), and takes only what
+// nobody answers for: an address that another machine was given by hand stays there, and the
+// log says whose it is. A holder that hears another's announcement lets go.
 //
 // An address that is to move is never without a holder. The old one goes on and lets
 // the new one know that it may begin: it asks for the address itself, which only a
