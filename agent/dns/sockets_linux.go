@@ -46,7 +46,7 @@ func openQueues(address netip.Addr) (s sockets, err error) {
 		}
 	}
 	if err == nil {
-		err = s.spread()
+		err = s.spread(address)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.close())
@@ -66,7 +66,11 @@ func openListener(address netip.Addr) (*os.File, error) {
 }
 
 func openSocket(kind int, address netip.Addr) (*os.File, error) {
-	fd, err := unix.Socket(unix.AF_INET, kind|unix.SOCK_CLOEXEC, 0)
+	family, local := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: port, Addr: address.As16()})
+	if address.Is4() {
+		family, local = unix.AF_INET, &unix.SockaddrInet4{Port: port, Addr: address.As4()}
+	}
+	fd, err := unix.Socket(family, kind|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open socket: %w", err)
 	}
@@ -80,7 +84,7 @@ func openSocket(kind int, address netip.Addr) (*os.File, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("set socket options: %w", err), f.Close())
 	}
-	if err := unix.Bind(fd, &unix.SockaddrInet4{Port: port, Addr: address.As4()}); err != nil {
+	if err := unix.Bind(fd, local); err != nil {
 		return nil, errors.Join(taken(kind, address, err), f.Close())
 	}
 	return f, nil
@@ -97,24 +101,31 @@ func taken(kind int, address netip.Addr, err error) error {
 	return fmt.Errorf("%s port %d of %v: %w", map[int]string{unix.SOCK_STREAM: "TCP", unix.SOCK_DGRAM: "UDP"}[kind], port, address, err)
 }
 
-// Where a packet's addresses are, for a filter that sees what follows them.
-const (
-	networkHeader = 0xfff00000 // SKF_NET_OFF
-	sourceOffset  = networkHeader + 12
-	targetOffset  = networkHeader + 16
-)
+// networkHeader is SKF_NET_OFF: where the IP header is, for a filter that sees what follows it.
+const networkHeader = 0xfff00000
 
 // spread tells the kernel which packet belongs to which queue.
-func (s sockets) spread() error {
-	raw, err := bpf.Assemble([]bpf.Instruction{
-		bpf.LoadAbsolute{Off: targetOffset, Size: 4},
-		bpf.TAX{},
-		bpf.LoadAbsolute{Off: sourceOffset, Size: 4},
-		bpf.JumpIfX{Cond: bpf.JumpNotEqual, SkipTrue: 1}, // the node itself asks from the same address
+func (s sockets) spread(address netip.Addr) error {
+	// Only the last word of the source picks the queue. The node itself asks from the target address.
+	source, size := uint32(networkHeader+12), uint32(4)
+	if address.Is6() {
+		source, size = networkHeader+8, 16
+	}
+	var program []bpf.Instruction
+	for word := uint32(0); word < size; word += 4 {
+		program = append(program,
+			bpf.LoadAbsolute{Off: source + size + word, Size: 4},
+			bpf.TAX{},
+			bpf.LoadAbsolute{Off: source + word, Size: 4},
+			bpf.JumpIfX{Cond: bpf.JumpNotEqual, SkipTrue: uint8(size - word - 4 + 1)}, // four instructions for each word
+		)
+	}
+	raw, err := bpf.Assemble(append(program,
 		bpf.RetConstant{Val: 0},
+		bpf.LoadAbsolute{Off: source + size - 4, Size: 4},
 		bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: queues - 1},
 		bpf.RetA{},
-	})
+	))
 	if err != nil {
 		return fmt.Errorf("assemble the SO_REUSEPORT filter: %w", err)
 	}
@@ -149,6 +160,9 @@ func (s sockets) address() netip.Addr {
 	a, err := unix.Getsockname(int(s[0].Fd()))
 	if in, ok := a.(*unix.SockaddrInet4); ok && err == nil {
 		return netip.AddrFrom4(in.Addr)
+	}
+	if in, ok := a.(*unix.SockaddrInet6); ok && err == nil {
+		return netip.AddrFrom16(in.Addr)
 	}
 	return netip.Addr{}
 }

@@ -50,6 +50,9 @@ func newDirectory(n *Names) *directory {
 		if s.Address.IsValid() {
 			d.addresses[s.Address] = s
 		}
+		if s.Secondary.IsValid() {
+			d.addresses[s.Secondary] = s
+		}
 		for j, e := range s.Endpoints {
 			others := d.endpoints[e.Address]
 			if n := len(others); n > 0 && others[n-1].service == s {
@@ -80,8 +83,8 @@ var (
 // find looks up a name in lower case, with a dot at its end. It is false for
 // names that are not the cluster's.
 func (d *directory) find(name string, t dnsmessage.Type) (r result, ok bool) {
-	if reverse, ok := strings.CutSuffix(name, ".in-addr.arpa."); ok {
-		r, ok = d.findAddress(reverse, t)
+	if a, ok := parseReverse(name); ok {
+		r, ok = d.findAddress(a, t)
 		r.own = ok
 		return r, ok
 	}
@@ -177,7 +180,7 @@ func (d *directory) findService(name string, t dnsmessage.Type) result {
 		if rest != "" {
 			return noName
 		}
-		return addressesOf(t, s.Address)
+		return addressesOf(t, s.Address, s.Secondary)
 	}
 	var found []netip.Addr
 	for i := range s.Endpoints {
@@ -200,7 +203,11 @@ func (e *Endpoint) hostname() string {
 	if e.Hostname != "" {
 		return e.Hostname
 	}
-	return strings.NewReplacer(".", "-", ":", "-").Replace(e.Address.String())
+	name := strings.NewReplacer(".", "-", ":", "-").Replace(e.Address.String())
+	if strings.HasSuffix(name, "-") { // a label must not end with a hyphen
+		name += "0"
+	}
+	return name
 }
 
 func addressesOf(t dnsmessage.Type, list ...netip.Addr) result {
@@ -220,14 +227,19 @@ func addressesOf(t dnsmessage.Type, list ...netip.Addr) result {
 func (d *directory) findPort(s *Service, name string, t dnsmessage.Type) result {
 	port, protocol, _ := strings.Cut(name, ".")
 	var r result
-	found := false
+	type record struct {
+		target string
+		port   uint16
+	}
+	found, listed := false, map[record]bool{} // a dual-stack pod is two endpoints with one hostname
 	add := func(ports []Port, target string) {
 		for _, p := range ports {
 			if name != "" && (p.Name == "" || port != "_"+p.Name || protocol != "_"+p.Protocol) {
 				continue
 			}
 			found = true
-			if t == dnsmessage.TypeSRV {
+			if t == dnsmessage.TypeSRV && !listed[record{target, p.Number}] {
+				listed[record{target, p.Number}] = true
 				r.answers = append(r.answers, dnsmessage.Resource{Body: &dnsmessage.SRVResource{Weight: 100, Port: p.Number, Target: toName(target)}})
 			}
 		}
@@ -247,34 +259,47 @@ func (d *directory) findPort(s *Service, name string, t dnsmessage.Type) result 
 
 func (d *directory) name(s *Service) string { return s.Name + "." + s.Namespace + ".svc." + d.domain }
 
-// findPod looks up A-B-C-D.NAMESPACE, which says its own answer.
+// findPod looks up ADDRESS.NAMESPACE, with hyphens for dots or colons, which says its own answer.
 func findPod(name string, t dnsmessage.Type) result {
 	rest, namespace := lastLabel(name)
 	if namespace == "" || rest == "" {
 		return noData
 	}
 	a, err := netip.ParseAddr(strings.ReplaceAll(rest, "-", "."))
-	if err != nil || !a.Is4() {
+	if err != nil {
+		a, err = netip.ParseAddr(strings.ReplaceAll(rest, "-", ":"))
+	}
+	if err != nil || strings.ContainsAny(rest, ":%") {
 		return noName
 	}
 	return addressesOf(t, a)
 }
 
-// findAddress looks up D.C.B.A, an address that is read from its end.
-func (d *directory) findAddress(reverse string, t dnsmessage.Type) (result, bool) {
-	var b [4]byte
-	labels := strings.Split(reverse, ".")
-	if len(labels) != len(b) {
-		return result{}, false
+// parseReverse returns the address of a name in in-addr.arpa, which has a label for each byte, or in
+// ip6.arpa, which has one for each half byte. The last comes first.
+func parseReverse(name string) (netip.Addr, bool) {
+	size, bits, base := 4, 8, 10
+	reverse, ok := strings.CutSuffix(name, ".in-addr.arpa.")
+	if !ok {
+		size, bits, base = 16, 4, 16
+		reverse, ok = strings.CutSuffix(name, ".ip6.arpa.")
 	}
-	for i, l := range labels {
-		n, err := strconv.ParseUint(l, 10, 8)
+	if !ok || strings.Count(reverse, ".")+1 != size*8/bits {
+		return netip.Addr{}, false
+	}
+	b := make([]byte, size)
+	for i, label := range strings.Split(reverse, ".") {
+		n, err := strconv.ParseUint(label, base, bits)
 		if err != nil {
-			return result{}, false
+			return netip.Addr{}, false
 		}
-		b[3-i] = byte(n)
+		b[size-1-i*bits/8] |= byte(n) << (i * bits % 8)
 	}
-	a := netip.AddrFrom4(b)
+	return netip.AddrFromSlice(b)
+}
+
+// findAddress looks up the names of an address.
+func (d *directory) findAddress(a netip.Addr, t dnsmessage.Type) (result, bool) {
 	var names []dnsmessage.ResourceBody
 	if s := d.addresses[a]; s != nil {
 		names = append(names, &dnsmessage.PTRResource{PTR: toName(d.name(s))})

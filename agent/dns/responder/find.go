@@ -14,7 +14,7 @@ type Found struct {
 	// of the cluster know the last one.
 	Aliases   []string
 	Outside   bool
-	Addresses []netip.Addr // of IPv4
+	Addresses []netip.Addr // IPv4 first
 }
 
 // Find looks names up as a responder does that knows no others than n. They are tried
@@ -42,9 +42,13 @@ func (d *directory) chase(name string) *Found {
 			f.Aliases = append(f.Aliases, name)
 			continue
 		}
-		for _, a := range r.answers {
-			if a, ok := a.Body.(*dnsmessage.AResource); ok {
+		ipv6, _ := d.find(name, dnsmessage.TypeAAAA)
+		for _, a := range append(r.answers, ipv6.answers...) {
+			switch a := a.Body.(type) {
+			case *dnsmessage.AResource:
 				f.Addresses = append(f.Addresses, netip.AddrFrom4(a.A))
+			case *dnsmessage.AAAAResource:
+				f.Addresses = append(f.Addresses, netip.AddrFrom16(a.AAAA))
 			}
 		}
 		return f.orNil(len(f.Addresses) > 0)

@@ -39,6 +39,7 @@ type Zone struct {
 type Service struct {
 	Namespace, Name string
 	Address         netip.Addr
+	Secondary       netip.Addr // of the other IP family, if it is dual-stack
 	External        string
 	Ports           []Port // of the address
 	Endpoints       []Endpoint
@@ -66,6 +67,7 @@ const (
 	wordZone     = "zone"
 	wordNetwork  = "network"
 	wordAddress  = "address"
+	wordSecond   = "secondary" // only dual-stack clusters have it, so earlier versions read the others' files
 	wordExternal = "external"
 	wordHeadless = "headless"
 	wordEndpoint = "endpoint"
@@ -105,6 +107,9 @@ func (w *lineWriter) service(s *Service) {
 		w.line(wordExternal, s.Namespace, s.Name, s.External)
 	case s.Address.IsValid():
 		w.line(append([]string{wordAddress, s.Namespace, s.Name, s.Address.String()}, portTexts(s.Ports)...)...)
+		if s.Secondary.IsValid() {
+			w.line(wordSecond, s.Secondary.String())
+		}
 	default:
 		w.line(wordHeadless, s.Namespace, s.Name)
 		for _, e := range s.Endpoints {
@@ -186,6 +191,11 @@ func (n *Names) read(word, rest string) (err error) {
 		n.Networks = append(n.Networks, p)
 	case wordAddress, wordExternal, wordHeadless:
 		return n.readService(word, rest)
+	case wordSecond:
+		if len(n.Services) == 0 || !n.Services[len(n.Services)-1].Address.IsValid() {
+			return errors.New("a secondary address without a primary one")
+		}
+		n.Services[len(n.Services)-1].Secondary, err = netip.ParseAddr(rest)
 	case wordEndpoint:
 		if len(n.Services) == 0 {
 			return errors.New("an endpoint without a service")

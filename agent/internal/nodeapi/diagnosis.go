@@ -75,7 +75,7 @@ func probeDNS(ctx context.Context, dnsServers func() ([]string, bool), domain st
 	}}
 	ctx, cancel := context.WithTimeout(ctx, dnsProbeTimeout)
 	defer cancel()
-	_, err := resolver.LookupNetIP(ctx, "ip4", cluster.Target+".")
+	_, err := resolver.LookupNetIP(ctx, "ip", cluster.Target+".")
 	if cluster = dnsProbe(cluster.Target, servers[0], err); cluster.Failed {
 		return cluster, upstream
 	}

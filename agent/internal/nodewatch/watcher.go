@@ -109,12 +109,14 @@ func (w *Watcher) PodCIDRs() []netip.Prefix {
 	defer w.mu.Unlock()
 	var list []netip.Prefix
 	for _, node := range w.nodes {
-		if p, err := netip.ParsePrefix(node.Spec.PodCIDR); err == nil {
-			list = append(list, p.Masked())
+		for _, cidr := range append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...) {
+			if p, err := netip.ParsePrefix(cidr); err == nil {
+				list = append(list, p.Masked())
+			}
 		}
 	}
 	slices.SortFunc(list, netip.Prefix.Compare)
-	return list
+	return slices.Compact(list)
 }
 
 func (w *Watcher) reflector(client apiclient.NodeClient) *listwatch.Reflector {
