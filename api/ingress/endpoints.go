@@ -92,7 +92,7 @@ func (p ServicePort) backend(all []*Slice, granted map[string]bool) routetable.B
 			continue
 		}
 		for _, e := range s.Endpoints {
-			if ip := e.Address.Addr(); !s.HandWritten || granted[ip.String()] {
+			if ip := e.Address.Addr(); s.HandWritten && granted[ip.String()] || !s.HandWritten && (p.Family == "" || p.Family == wire.FamilyOf(ip)) {
 				e.Address = netip.AddrPortFrom(ip, number)
 				endpoints = append(endpoints, e)
 			}

@@ -104,6 +104,8 @@ type ServicePort struct {
 	Service  Name
 	PortName string
 	Protocol routetable.Protocol
+	// Family is the primary one of a dual-stack Service, whose pods would otherwise count twice.
+	Family corev1.IPFamily
 }
 
 // service is a Service with what routes ask about it, so that each question costs one lookup.
@@ -150,7 +152,11 @@ func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort) (stri
 		return "", problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s has no TCP port %s", name, cmp.Or(port.Name, strconv.Itoa(int(port.Number))))
 	}
 	key := name.String() + ":" + strconv.Itoa(int(p.Port))
-	b.out.Backends[key] = ServicePort{Service: name, PortName: p.Name, Protocol: backendProtocol(ptr.Deref(p.AppProtocol, ""))}
+	backend := ServicePort{Service: name, PortName: p.Name, Protocol: backendProtocol(ptr.Deref(p.AppProtocol, ""))}
+	if len(s.Spec.IPFamilies) > 1 {
+		backend.Family = s.Spec.IPFamilies[0]
+	}
+	b.out.Backends[key] = backend
 	return key, nil
 }
 

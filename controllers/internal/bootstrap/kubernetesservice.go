@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"net"
 	"net/netip"
 	"slices"
 	"sort"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
@@ -27,23 +27,22 @@ const kubernetesService = "kubernetes"
 func createKubernetesService(w *plan.World, servers []string) *plan.Change {
 	ip := service.Ranges(w).APIAddress()
 	port := int32(9876)
-	if groups := serversByPort(servers); len(groups) > 0 {
+	if groups := serversByPort(servers, endpointslice.TypeOf(ip)); len(groups) > 0 {
 		port = groups[0].port
 	}
-	single := corev1.IPFamilyPolicySingleStack
-	service := &corev1.Service{
+	s := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: kubernetesService,
 			Labels: map[string]string{"component": "apiserver", "provider": kubernetesService}},
 		Spec: corev1.ServiceSpec{
-			Type: corev1.ServiceTypeClusterIP, ClusterIP: ip, ClusterIPs: []string{ip},
-			IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol}, IPFamilyPolicy: &single,
+			Type:  corev1.ServiceTypeClusterIP,
 			Ports: []corev1.ServicePort{{Name: "https", Protocol: corev1.ProtocolTCP, Port: 443, TargetPort: intstr.FromInt32(port)}},
 		},
 	}
-	w.PrepareForCreate(service)
-	c := (&plan.Change{}).IfNamespaceActive(metav1.NamespaceDefault).Create(service)
+	service.SetClusterIP(s, ip)
+	w.PrepareForCreate(s)
+	c := (&plan.Change{}).IfNamespaceActive(metav1.NamespaceDefault).Create(s)
 	if w.View.Get(resource.ClusterIPKey(ip)) == nil {
-		c.Reserve(resource.ClusterIPKey(ip), service)
+		c.Reserve(resource.ClusterIPKey(ip), s)
 	}
 	return c
 }
@@ -55,12 +54,12 @@ type serverGroup struct {
 }
 
 // serversByPort groups HOST:PORT addresses, the largest group first. Names that
-// are no IP addresses cannot be endpoints and are left out.
-func serversByPort(servers []string) []serverGroup {
+// are no IP addresses of the Service's family cannot be endpoints and are left out.
+func serversByPort(servers []string, family discoveryv1.AddressType) []serverGroup {
 	var groups []serverGroup
 	for _, server := range servers {
 		address, err := netip.ParseAddrPort(server)
-		if err != nil || address.Port() == 0 || !address.Addr().Unmap().Is4() {
+		if err != nil || address.Port() == 0 || endpointslice.TypeOf(address.Addr().Unmap().String()) != family {
 			continue
 		}
 		i := slices.IndexFunc(groups, func(g serverGroup) bool { return g.port == int32(address.Port()) })
@@ -89,7 +88,7 @@ func serversByPort(servers []string) []serverGroup {
 // usable address known, nothing is changed. Servers that cannot serve clients are not
 // ready, as long as there is another one.
 func planServerEndpoints(w *plan.World, p *plan.Plan, service *corev1.Service, info serverInfo) error {
-	groups, unfit := serversByPort(info.servers), info.unfit
+	groups, unfit := serversByPort(info.servers, endpointslice.Types(service)[0]), info.unfit
 	if len(groups) == 0 {
 		return nil
 	}
@@ -144,11 +143,14 @@ func serverSlice(name string, group serverGroup, unfit []string) *discoveryv1.En
 			discoveryv1.LabelServiceName: kubernetesService,
 			discoveryv1.LabelManagedBy:   bootstrapManager,
 		}},
-		AddressType: discoveryv1.AddressTypeIPv4,
+		AddressType: endpointslice.TypeOf(group.addresses[0]),
 		Ports:       []discoveryv1.EndpointPort{{Name: &portName, Protocol: &protocol, Port: &group.port}},
 	}
 	for _, address := range group.addresses {
-		ready := !slices.Contains(unfit, net.JoinHostPort(address, strconv.Itoa(int(group.port))))
+		ready := !slices.ContainsFunc(unfit, func(server string) bool {
+			a, err := netip.ParseAddrPort(server) // an IPv6 address has many spellings
+			return err == nil && a.Addr().Unmap().String() == address && int32(a.Port()) == group.port
+		})
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
 			Addresses:  []string{address},
 			Conditions: discoveryv1.EndpointConditions{Ready: &ready},

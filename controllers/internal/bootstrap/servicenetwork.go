@@ -1,8 +1,10 @@
 package bootstrap
 
 import (
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -10,10 +12,12 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // servedByNode is the value of wire.LabelServedBy.
@@ -31,16 +35,43 @@ func planServiceNetwork(w *plan.World, p *plan.Plan, systemLive bool) error {
 	}
 	ip := service.Ranges(w).DNSAddress(w.View)
 	if ip == "" {
-		p.AddProblem(fmt.Errorf("%s: %w in %s", dns, service.ErrNoClusterIP, w.Config.ServiceCIDR))
+		p.AddProblem(fmt.Errorf("%s: %w in %s", dns, service.ErrNoClusterIP, service.Ranges(w).CIDR))
 		return nil
 	}
 	p.Add(createDNSService(w, ip))
 	return nil
 }
 
-// planServiceCIDR keeps the ServiceCIDR object equal to this server's setting.
+// wantedCIDRs returns the cluster's CIDRs, with the second family if this server's settings add one.
+func wantedCIDRs(w *plan.World, p *plan.Plan) resource.CIDRs {
+	current := w.CIDRs()
+	pods, services := config.CIDRs(w.Config)
+	published, _ := resource.PublishedCIDRs(w.View) // CIDRs has recorded the error
+	if len(services) > 1 && len(published.Services) == 1 {
+		current.Services = published.Services // the primary CIDR cannot change at the same time
+	}
+	switch {
+	case slices.Equal(pods, current.Pods) && slices.Equal(services, current.Services):
+	case !slices.Equal(pods[:1], current.Pods) || !slices.Equal(services[:1], current.Services):
+		p.AddProblem(fmt.Errorf("the cluster keeps its CIDRs, which can only gain a second IP family: this server has %s and %s; restart it with --cluster-cidr %s --service-cidr %s",
+			config.JoinCIDRs(pods), config.JoinCIDRs(services), config.JoinCIDRs(current.Pods), config.JoinCIDRs(current.Services)))
+	case w.View.Level() < fsm.LevelDualStack:
+		p.AddProblem(errors.New("the cluster becomes dual-stack once every server is upgraded; `sheepctl cluster status` shows which are behind"))
+	default:
+		return resource.CIDRs{Pods: pods, Services: services}
+	}
+	return current
+}
+
+// planServiceCIDR publishes the cluster's CIDRs in the ServiceCIDR object.
 func planServiceCIDR(w *plan.World, p *plan.Plan) error {
-	cidrs := []string{w.Config.ServiceCIDR.String()}
+	wanted := wantedCIDRs(w, p)
+	cidrs := strings.Split(config.JoinCIDRs(wanted.Services), ",")
+	annotate := func(c *networkingv1.ServiceCIDR) {
+		if len(wanted.Pods) > 1 || wanted.Pods[0].Addr().Is6() {
+			metav1.SetMetaDataAnnotation(&c.ObjectMeta, wire.AnnotationClusterCIDR, config.JoinCIDRs(wanted.Pods))
+		}
+	}
 	current, found, err := plan.Get[*networkingv1.ServiceCIDR](w, res.ServiceCIDRs, "", kubernetesService)
 	switch {
 	case err != nil:
@@ -49,11 +80,13 @@ func planServiceCIDR(w *plan.World, p *plan.Plan) error {
 		c := &networkingv1.ServiceCIDR{ObjectMeta: metav1.ObjectMeta{Name: kubernetesService}, Spec: networkingv1.ServiceCIDRSpec{CIDRs: cidrs}}
 		c.Status.Conditions = []metav1.Condition{{Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionTrue,
 			Reason: "InUse", Message: "Services get their addresses from this range", LastTransitionTime: w.Timestamp()}}
+		annotate(c)
 		w.PrepareForCreate(c)
 		p.Add((&plan.Change{}).Create(c))
 	case !slices.Equal(current.Spec.CIDRs, cidrs):
 		updated := current.DeepCopy()
 		updated.Spec.CIDRs = cidrs
+		annotate(updated)
 		p.Add((&plan.Change{}).Update(current, updated))
 	}
 	return nil

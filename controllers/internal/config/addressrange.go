@@ -1,24 +1,23 @@
 package config
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
 )
 
-// AddressRange is a range of IPv4 addresses, both ends included.
+// AddressRange is a range of addresses of one IP family, both ends included.
 type AddressRange struct{ First, Last netip.Addr }
 
 // AddressRanges is a flag value with CIDRs and ranges: "10.0.0.50-10.0.0.99,10.0.1.0/24". The flag
 // may be repeated.
 type AddressRanges []AddressRange
 
-var errNoRange = errors.New("must be an IPv4 CIDR, an address, or a range FIRST-LAST")
+var errNoRange = errors.New("must be a CIDR, an address, or a range FIRST-LAST of one IP family")
 
-// parseAddressRange parses a CIDR, a range or one address. Of a CIDR it omits the network and
-// broadcast addresses.
+// parseAddressRange parses a CIDR, a range or one address. Of a CIDR it omits the first and the
+// last address.
 func parseAddressRange(text string) (AddressRange, error) {
 	first, last, isRun := strings.Cut(text, "-")
 	r := AddressRange{}
@@ -31,10 +30,10 @@ func parseAddressRange(text string) (AddressRange, error) {
 		err = errors.Join(err, err2)
 	case strings.Contains(text, "/"):
 		var p netip.Prefix
-		if p, err = netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
+		if p, err = netip.ParsePrefix(text); err == nil {
 			p = p.Masked()
-			r.First, r.Last = p.Addr(), lastOf(p)
-			if p.Bits() < 31 {
+			r.First, r.Last = p.Addr(), LastAddress(p)
+			if p.Bits() < p.Addr().BitLen()-1 {
 				r.First, r.Last = r.First.Next(), r.Last.Prev()
 			}
 		}
@@ -42,20 +41,29 @@ func parseAddressRange(text string) (AddressRange, error) {
 		r.First, err = netip.ParseAddr(text)
 		r.Last = r.First
 	}
-	if err != nil || !r.First.Is4() || !r.Last.Is4() || r.Last.Less(r.First) {
+	if err != nil || r.First.Is4() != r.Last.Is4() || r.Last.Less(r.First) {
 		return AddressRange{}, fmt.Errorf("%q: %w", text, errNoRange)
+	}
+	for _, ip := range []netip.Addr{r.First, r.Last} {
+		if ip.Is6() && (ip.Is4In6() || ip.Zone() != "" || !ip.IsGlobalUnicast()) {
+			return AddressRange{}, fmt.Errorf("%q: IPv6 addresses must be unique local or global", text)
+		}
 	}
 	return r, nil
 }
 
-func lastOf(p netip.Prefix) netip.Addr {
-	b := p.Masked().Addr().As4()
-	binary.BigEndian.PutUint32(b[:], binary.BigEndian.Uint32(b[:])|(1<<(32-p.Bits())-1))
-	return netip.AddrFrom4(b)
+// LastAddress returns the highest address of a CIDR.
+func LastAddress(p netip.Prefix) netip.Addr {
+	b := p.Addr().AsSlice()
+	for bit := p.Bits(); bit < 8*len(b); bit++ {
+		b[bit/8] |= 0x80 >> (bit % 8)
+	}
+	last, _ := netip.AddrFromSlice(b)
+	return last
 }
 
 func (r AddressRange) overlaps(p netip.Prefix) bool {
-	return !r.Last.Less(p.Masked().Addr()) && !lastOf(p).Less(r.First)
+	return !r.Last.Less(p.Masked().Addr()) && !LastAddress(p).Less(r.First)
 }
 
 // Set implements pflag.Value: it adds to the list.

@@ -40,12 +40,16 @@ type Config struct {
 	// StorageQuota replaces MaxStateBytes with a value that may change. It may be nil.
 	StorageQuota *atomic.Int64
 
-	// ClusterCIDR is divided into one pod CIDR for each node, with a prefix of NodeMask bits.
-	// ServiceCIDR holds the cluster IPs. Its first address belongs to the Service
-	// default/kubernetes.
-	ClusterCIDR netip.Prefix
-	NodeMask    int
-	ServiceCIDR netip.Prefix
+	// ClusterCIDR is divided into one pod CIDR for each node, with a prefix of NodeMask or
+	// NodeMaskIPv6 bits. ServiceCIDR holds the cluster IPs. Its first address belongs to the Service
+	// default/kubernetes. Both are of the primary IP family.
+	ClusterCIDR  netip.Prefix
+	NodeMask     int
+	NodeMaskIPv6 int
+	ServiceCIDR  netip.Prefix
+	// SecondaryClusterCIDR and SecondaryServiceCIDR are of the other family. They are zero unless the
+	// cluster is dual-stack.
+	SecondaryClusterCIDR, SecondaryServiceCIDR netip.Prefix
 
 	// LoadBalancerRange is the pool of VIPs for Services of type LoadBalancer, in the local
 	// network.
@@ -83,6 +87,7 @@ func Default() Config {
 		LeasePeriod:       time.Minute,
 		ClusterCIDR:       netip.MustParsePrefix("10.42.0.0/16"),
 		NodeMask:          24,
+		NodeMaskIPv6:      64,
 		ServiceCIDR:       netip.MustParsePrefix("10.43.0.0/16"),
 		HolderGrace:       4 * time.Second,
 		EventTTL:          time.Hour,
@@ -123,29 +128,7 @@ func (c *Config) Validate() error {
 	if c.FinishedPods < 0 {
 		return fmt.Errorf("controllers: number of finished pods must not be negative, not %d", c.FinishedPods)
 	}
-	for _, p := range []struct {
-		name  string
-		value netip.Prefix
-	}{{"cluster CIDR", c.ClusterCIDR}, {"service CIDR", c.ServiceCIDR}} {
-		if !p.value.IsValid() || !p.value.Addr().Is4() || p.value != p.value.Masked() {
-			return fmt.Errorf("controllers: %s must be an IPv4 CIDR, not %s", p.name, p.value)
-		}
-	}
-	if c.ClusterCIDR.Overlaps(c.ServiceCIDR) {
-		return fmt.Errorf("controllers: cluster CIDR %s and service CIDR %s overlap", c.ClusterCIDR, c.ServiceCIDR)
-	}
-	if c.ServiceCIDR.Bits() > 30 {
-		return fmt.Errorf("controllers: service CIDR %s is too small", c.ServiceCIDR)
-	}
-	for _, r := range c.LoadBalancerRange {
-		if r.overlaps(c.ClusterCIDR) || r.overlaps(c.ServiceCIDR) {
-			return fmt.Errorf("controllers: load balancer range %s-%s must be in the local network, outside the pod CIDR (%s) and the service CIDR (%s)", r.First, r.Last, c.ClusterCIDR, c.ServiceCIDR)
-		}
-	}
-	if c.NodeMask < c.ClusterCIDR.Bits() || c.NodeMask > 30 {
-		return fmt.Errorf("controllers: node mask must be between %d and 30, not %d", c.ClusterCIDR.Bits(), c.NodeMask)
-	}
-	return nil
+	return validateCIDRs(c)
 }
 
 // MaxStateBytes returns the current storage quota for controllers; 0 means unlimited.

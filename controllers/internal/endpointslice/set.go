@@ -7,12 +7,10 @@ import (
 	"fmt"
 	"hash/fnv"
 	"maps"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/rand"
@@ -24,8 +22,9 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// PortGroup holds the endpoints that have the same port numbers.
+// PortGroup holds the endpoints that have the same IP family and port numbers.
 type PortGroup struct {
+	Type      discoveryv1.AddressType
 	Ports     []discoveryv1.EndpointPort
 	Endpoints []discoveryv1.Endpoint
 }
@@ -46,14 +45,14 @@ type Set struct {
 // Reconcile plans the writes that give the slices the endpoints of the groups. An endpoint stays in
 // its slice, so that only one slice changes when a pod comes or goes. If live is false, it creates
 // no slice.
-func (f *Set) Reconcile(w *plan.World, groups map[string]*PortGroup, current []*discoveryv1.EndpointSlice, live bool) []*plan.Change {
+func (f *Set) Reconcile(w *plan.World, groups Groups, current []*discoveryv1.EndpointSlice, live bool) []*plan.Change {
 	used := map[string]bool{}
 	var chain []*plan.Change
 	for _, signature := range slices.Sorted(maps.Keys(groups)) {
 		group := groups[signature]
 		var matching []*discoveryv1.EndpointSlice
 		for _, slice := range current {
-			if slice.DeletionTimestamp == nil && PortSignature(slice.Ports) == signature {
+			if slice.DeletionTimestamp == nil && Signature(slice.AddressType, slice.Ports) == signature {
 				matching = append(matching, slice)
 			}
 		}
@@ -68,7 +67,7 @@ func (f *Set) Reconcile(w *plan.World, groups map[string]*PortGroup, current []*
 			if live {
 				name := f.sliceName(w, signature, used)
 				used[name] = true
-				chain = append(chain, f.create(w, name, group.Ports, endpoints))
+				chain = append(chain, f.create(w, name, group, endpoints))
 			}
 		}
 	}
@@ -80,23 +79,24 @@ func (f *Set) Reconcile(w *plan.World, groups map[string]*PortGroup, current []*
 	return chain
 }
 
-// PodAddress returns the pod's IPv4 address, if it has one.
-func PodAddress(pod *corev1.Pod) (string, bool) {
-	if ip, ok := IPv4(pod.Status.PodIP); ok {
-		return ip, true
+// Groups are PortGroups by their Signature.
+type Groups map[string]*PortGroup
+
+// Of returns the group for a family and ports. It adds an empty one if there is none.
+func (g Groups) Of(family discoveryv1.AddressType, ports []discoveryv1.EndpointPort) *PortGroup {
+	signature := Signature(family, ports)
+	if g[signature] == nil {
+		g[signature] = &PortGroup{Type: family, Ports: ports}
 	}
-	for _, ip := range pod.Status.PodIPs {
-		if address, ok := IPv4(ip.IP); ok {
-			return address, true
-		}
-	}
-	return "", false
+	return g[signature]
 }
 
-// IPv4 returns the text, and whether it is an IPv4 address.
-func IPv4(text string) (string, bool) {
-	ip, err := netip.ParseAddr(text)
-	return text, err == nil && ip.Is4()
+// Signature returns the same text for slices that can hold the same endpoints.
+func Signature(family discoveryv1.AddressType, ports []discoveryv1.EndpointPort) string {
+	if family == discoveryv1.AddressTypeIPv4 {
+		return PortSignature(ports) // the names of existing slices derive from it
+	}
+	return string(family) + " " + PortSignature(ports)
 }
 
 // PortSignature returns the same text for the same list of ports.
@@ -154,12 +154,12 @@ func (f *Set) sliceName(w *plan.World, signature string, used map[string]bool) s
 	}
 }
 
-func (f *Set) create(w *plan.World, name string, ports []discoveryv1.EndpointPort, endpoints []discoveryv1.Endpoint) *plan.Change {
+func (f *Set) create(w *plan.World, name string, group *PortGroup, endpoints []discoveryv1.Endpoint) *plan.Change {
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Namespace: f.Namespace, Name: name, GenerateName: f.Name + "-", Labels: f.Labels, OwnerReferences: f.Owners},
-		AddressType: discoveryv1.AddressTypeIPv4,
+		AddressType: group.Type,
 		Endpoints:   endpoints,
-		Ports:       ports,
+		Ports:       group.Ports,
 	}
 	w.PrepareForCreate(slice)
 	return f.Preconditions((&plan.Change{}).IfNamespaceActive(f.Namespace)).Create(slice)

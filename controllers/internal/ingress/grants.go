@@ -131,11 +131,11 @@ func (p *pass) verify(namespace string, ip netip.Addr) string {
 	pods := slices.DeleteFunc(plan.Find[*corev1.Pod](p.World, index.Address(res.Pods, ip.String())), func(pod *corev1.Pod) bool {
 		return pod.Spec.HostNetwork || podutil.Finished(pod)
 	})
-	c := p.Config
+	c, cidrs := p.Config, p.CIDRs()
 	switch {
 	case len(pods) > 0 && !slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return pod.Namespace != namespace }):
 		return ""
-	case len(pods) > 0 || c.ClusterCIDR.Contains(ip) || c.ServiceCIDR.Contains(ip):
+	case len(pods) > 0 || slices.ContainsFunc(slices.Concat(cidrs.Pods, cidrs.Services), func(n netip.Prefix) bool { return n.Contains(ip) }):
 		return "it is in the cluster's network, and no pod of this namespace has it"
 	case p.Index().Count(index.Address(res.Nodes, ip.String()), 1) > 0 || slices.Contains(c.Reserved, ip) || slices.Contains(metadataAddresses, ip) ||
 		slices.ContainsFunc(c.LoadBalancerRange, func(r config.AddressRange) bool { return !ip.Less(r.First) && !r.Last.Less(ip) }):

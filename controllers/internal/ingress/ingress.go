@@ -23,6 +23,7 @@ import (
 	routes "github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -138,7 +139,9 @@ func (st *controller) matters(i *plan.Impact) bool {
 			return routes.IsHandWritten(s) && st.last.Services[routes.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}]
 		})
 	case res.Pods:
-		return slices.ContainsFunc(plan.Versions[*corev1.Pod](i), func(pod *corev1.Pod) bool { return st.addresses[pod.Status.PodIP] })
+		return slices.ContainsFunc(plan.Versions[*corev1.Pod](i), func(pod *corev1.Pod) bool {
+			return slices.ContainsFunc(endpointslice.PodAddresses(pod), func(ip string) bool { return st.addresses[ip] })
+		})
 	case res.Namespaces:
 		return len(st.last.Gateways) > 0 || name.Name == wire.IngressNamespace
 	case res.Nodes:

@@ -12,6 +12,7 @@ import (
 	routes "github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
@@ -22,6 +23,7 @@ const automaticNodes = 3
 // nodeSummary is all of a Node that this controller reads, but for its evidence.
 type nodeSummary struct {
 	mark, address                    string
+	secondary                        string // its address of the other IP family, in a dual-stack cluster
 	labeled, excluded, tainted, live bool
 	// reports is false for an agent from before the proxy, which leaves the condition as it finds it.
 	reports bool
@@ -37,6 +39,12 @@ func summarize(node *corev1.Node) nodeSummary {
 	for _, a := range wire.AddressesOf(node) {
 		if a.Type == corev1.NodeExternalIP || a.Type == corev1.NodeInternalIP && s.address == "" {
 			s.address = a.Address
+		}
+	}
+	for _, a := range wire.AddressesOf(node) {
+		if len(node.Spec.PodCIDRs) > 1 && endpointslice.TypeOf(a.Address) != endpointslice.TypeOf(s.address) &&
+			(a.Type == corev1.NodeExternalIP || a.Type == corev1.NodeInternalIP && s.secondary == "") {
+			s.secondary = a.Address
 		}
 	}
 	return s
@@ -129,33 +137,36 @@ type front struct {
 	// starting says that the nodes are chosen in the next pass.
 	starting bool
 	nodes    []*ingressNode
-	// vip is "" if there is none; vipOwner is the node that announces it.
-	vip, vipOwner string
+	// vips has at most one VIP of each IP family; vipOwner is the node that announces them.
+	vips     []string
+	vipOwner string
 }
 
 // addresses returns where there is evidence that all the ports are served. A node with a frozen table
 // counts only for an object that has its address already, among published.
 func (f *front) addresses(published []string, ports ...uint16) (addresses []string) {
 	serves := func(n *ingressNode) bool {
-		return n.evidence.Serves(ports...) || n.evidence.Accepts(ports...) && slices.Contains(published, cmp.Or(f.vip, n.address))
+		return n.evidence.Serves(ports...) || n.evidence.Accepts(ports...) && slices.Contains(published, cmp.Or(cmp.Or(f.vips...), n.address))
 	}
 	candidates := f.nodes
-	if f.vip != "" {
+	if len(f.vips) > 0 {
 		candidates = f.vipCandidates()
 	}
 	for _, n := range candidates {
 		if serves(n) {
-			addresses = append(addresses, n.address)
+			if addresses = append(addresses, n.address); n.secondary != "" {
+				addresses = append(addresses, n.secondary)
+			}
 		}
 	}
-	if f.vip == "" || len(addresses) == 0 {
+	if len(f.vips) == 0 || len(addresses) == 0 {
 		return addresses
 	}
 	// An owner that is no candidate is about to be replaced, and the VIP stays published meanwhile.
 	if f.vipOwner == "" || slices.ContainsFunc(candidates, func(n *ingressNode) bool { return n.Name == f.vipOwner && !serves(n) }) {
 		return nil
 	}
-	return []string{f.vip}
+	return f.vips
 }
 
 // vipCandidates are the serving nodes with the fewest ports that have failed. Ports 80 and 443 count

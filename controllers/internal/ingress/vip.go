@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -10,6 +11,8 @@ import (
 	routes "github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
@@ -40,34 +43,69 @@ func (p *pass) planVIP() {
 	candidates := p.front.vipCandidates()
 	// If no serving node may own a VIP, the nodes' own addresses are published.
 	if in := service.Status.LoadBalancer.Ingress; len(in) > 0 && len(candidates) > 0 {
-		p.front.vip, p.front.vipOwner = in[0].IP, service.Annotations[wire.AnnotationVIPOwner]
+		for i := range in {
+			if in[i].IP != "" {
+				p.front.vips = append(p.front.vips, in[i].IP)
+			}
+		}
+		p.front.vipOwner = service.Annotations[wire.AnnotationVIPOwner]
+	}
+	if updated := service.DeepCopy(); len(service.Spec.ClusterIPs) == 1 {
+		if c := p.addClusterIPs(updated); len(c.Ops) > 0 {
+			plan.BumpGeneration(updated)
+			p.plan.Add(c.Update(service, updated))
+		}
 	}
 	p.planVIPSlice(service, candidates)
 }
 
-func (p *pass) createVIPService() {
-	ip := (&resource.ServiceRanges{CIDR: p.Config.ServiceCIDR}).DrawClusterIP(p.View, p.Rand)
-	if ip == "" {
-		p.plan.AddProblem(fmt.Errorf("create Service %s: no cluster IP is free in %s", vipName, p.Config.ServiceCIDR))
-		return
+// addClusterIPs gives the Service each family of the cluster that it lacks and that the VIP pool has.
+// The result reserves the new IPs.
+func (p *pass) addClusterIPs(service *corev1.Service) *plan.Change {
+	c, spec := &plan.Change{}, &service.Spec
+	for _, cidr := range p.CIDRs().Services {
+		family := wire.FamilyOf(cidr.Addr())
+		if slices.Contains(spec.IPFamilies, family) || !slices.ContainsFunc(p.Config.LoadBalancerRange, func(r config.AddressRange) bool { return wire.FamilyOf(r.First) == family }) {
+			continue
+		}
+		ip := (&resource.ServiceRanges{CIDR: cidr}).DrawClusterIP(p.View, p.Rand)
+		if ip == "" {
+			p.plan.AddProblem(fmt.Errorf("allocate an IP for Service %s: no cluster IP is free in %s", vipName, cidr))
+			continue
+		}
+		spec.ClusterIPs, spec.IPFamilies = append(spec.ClusterIPs, ip), append(spec.IPFamilies, family)
+		if spec.ClusterIP = spec.ClusterIPs[0]; len(spec.ClusterIPs) > 1 {
+			spec.IPFamilyPolicy = new(corev1.IPFamilyPolicyPreferDualStack)
+		}
+		c.Reserve(resource.ClusterIPKey(ip), service)
 	}
+	return c
+}
+
+func (p *pass) createVIPService() {
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: vipName.Namespace, Name: vipName.Name, Labels: map[string]string{labelServiceProxy: wire.IngressService}},
 		Spec: corev1.ServiceSpec{
-			Type: corev1.ServiceTypeLoadBalancer, ClusterIP: ip, ClusterIPs: []string{ip},
-			IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol}, IPFamilyPolicy: new(corev1.IPFamilyPolicySingleStack),
+			Type: corev1.ServiceTypeLoadBalancer, IPFamilyPolicy: new(corev1.IPFamilyPolicySingleStack),
 			ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal, AllocateLoadBalancerNodePorts: new(false),
 			Ports: []corev1.ServicePort{{Name: "http", Port: routes.PortHTTP}, {Name: "https", Port: routes.PortHTTPS}},
 		},
 	}
 	p.PrepareForCreate(service)
-	p.plan.Add((&plan.Change{}).IfNamespaceActive(service.Namespace).Create(service).Reserve(resource.ClusterIPKey(ip), service))
+	if c := p.addClusterIPs(service); len(c.Ops) > 0 {
+		p.plan.Add(c.IfNamespaceActive(service.Namespace).Create(service))
+	}
 }
 
 func (p *pass) planVIPSlice(service *corev1.Service, nodes []*ingressNode) {
 	var endpoints []discoveryv1.Endpoint
+	family := endpointslice.Types(service)[0]
 	for _, n := range nodes {
-		endpoints = append(endpoints, discoveryv1.Endpoint{Addresses: []string{n.address}, NodeName: new(n.Name), Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
+		address := n.address // only the node's name is read
+		if endpointslice.TypeOf(n.secondary) == family {
+			address = n.secondary
+		}
+		endpoints = append(endpoints, discoveryv1.Endpoint{Addresses: []string{address}, NodeName: new(n.Name), Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
 	}
 	if current := plan.Lookup[*discoveryv1.EndpointSlice](p.World, res.EndpointSlices, vipName.Namespace, vipName.Name); current != nil {
 		updated := current.DeepCopy()
@@ -77,7 +115,7 @@ func (p *pass) planVIPSlice(service *corev1.Service, nodes []*ingressNode) {
 		}
 		return
 	}
-	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Endpoints: endpoints, ObjectMeta: metav1.ObjectMeta{
+	slice := &discoveryv1.EndpointSlice{AddressType: family, Endpoints: endpoints, ObjectMeta: metav1.ObjectMeta{
 		Namespace: vipName.Namespace, Name: vipName.Name,
 		Labels: map[string]string{discoveryv1.LabelServiceName: service.Name, discoveryv1.LabelManagedBy: "ingress-controller.shepherd"},
 	}}

@@ -8,7 +8,9 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 )
 
@@ -27,11 +29,14 @@ func assignAddresses(all []*balancer, ranges config.AddressRanges, taken map[net
 	slices.SortStableFunc(ordered, func(a, b *balancer) int {
 		return a.service.CreationTimestamp.Compare(b.service.CreationTimestamp.Time)
 	})
-	next, stop := iter.Pull(poolAddresses(ranges))
-	defer stop()
+	nextIPv4, stopIPv4 := iter.Pull(poolAddresses(poolOf(ranges, corev1.IPv4Protocol)))
+	defer stopIPv4()
+	nextIPv6, stopIPv6 := iter.Pull(poolAddresses(poolOf(ranges, corev1.IPv6Protocol)))
+	defer stopIPv6()
+	next := map[corev1.IPFamily]func() (netip.Addr, bool){corev1.IPv4Protocol: nextIPv4, corev1.IPv6Protocol: nextIPv6}
 	a := &allocator{ranges: ranges, next: next, taken: taken, owner: map[ipPort]*corev1.Service{}, namespace: map[netip.Addr]string{}}
 	for _, b := range ordered {
-		if current := currentAddress(b.service); current.IsValid() {
+		if current := b.current(); current.IsValid() {
 			a.assign(b, current)
 		}
 	}
@@ -54,8 +59,8 @@ func assignAddresses(all []*balancer, ranges config.AddressRanges, taken map[net
 // allocator is the state of one call of assignAddresses.
 type allocator struct {
 	ranges    config.AddressRanges
-	next      func() (netip.Addr, bool) // the next address of the ranges
-	taken     map[netip.Addr]bool       // addresses of machines and of the API, and external addresses of services
+	next      map[corev1.IPFamily]func() (netip.Addr, bool) // the next address of the ranges
+	taken     map[netip.Addr]bool                           // addresses of machines and of the API, and external addresses of services
 	owner     map[ipPort]*corev1.Service
 	namespace map[netip.Addr]string // of the services that have the address
 }
@@ -65,7 +70,7 @@ type allocator struct {
 // assignment by an earlier version is kept.
 func (a *allocator) assign(b *balancer, ip netip.Addr) (problem string) {
 	s := b.service
-	if owner, used := a.namespace[ip]; used && owner != s.Namespace && ip != currentAddress(s) {
+	if owner, used := a.namespace[ip]; used && owner != s.Namespace && ip != b.current() {
 		return fmt.Sprintf("The address %s is in use by a service of another namespace", ip)
 	}
 	for _, p := range s.Spec.Ports {
@@ -91,11 +96,13 @@ func (a *allocator) assignRequested(b *balancer) (problem string) {
 	}
 	ip, err := netip.ParseAddr(text)
 	switch {
-	case err != nil || !ip.Is4():
-		return fmt.Sprintf("The requested address %q is not an IPv4 address", text)
-	case ip != currentAddress(b.service) && !poolContains(a.ranges, ip):
+	case err == nil && wire.FamilyOf(ip) != b.family && slices.Contains(b.service.Spec.IPFamilies, wire.FamilyOf(ip)):
+		return "" // it is for the Service's other VIP
+	case err != nil || wire.FamilyOf(ip) != b.family || ip.Zone() != "":
+		return fmt.Sprintf("The requested address %q is not an %s address", text, b.family)
+	case ip != b.current() && !poolContains(a.ranges, ip):
 		return fmt.Sprintf("The requested address %s is outside the servers' --load-balancer-range (%s)", ip, cmp.Or(a.ranges.String(), "none is set"))
-	case ip != currentAddress(b.service) && a.taken[ip]:
+	case ip != b.current() && a.taken[ip]:
 		return fmt.Sprintf("The requested address %s is in use as a node IP, the API VIP or a Service's external IP", ip)
 	}
 	return a.assign(b, ip)
@@ -103,7 +110,8 @@ func (a *allocator) assignRequested(b *balancer) (problem string) {
 
 // assignFree gives the service the first free address.
 func (a *allocator) assignFree(b *balancer) (problem string) {
-	for ip, ok := a.next(); ok; ip, ok = a.next() {
+	next := a.next[b.family]
+	for ip, ok := next(); ok; ip, ok = next() {
 		if _, used := a.namespace[ip]; !used && !a.taken[ip] {
 			return a.assign(b, ip)
 		}
@@ -111,17 +119,28 @@ func (a *allocator) assignFree(b *balancer) (problem string) {
 	if len(a.ranges) == 0 {
 		return "No load balancer address pool is configured: set --load-balancer-range on the servers to a range in the local network"
 	}
+	if len(poolOf(a.ranges, b.family)) == 0 {
+		if spec := &b.service.Spec; len(spec.IPFamilies) > 1 && ptr.Deref(spec.IPFamilyPolicy, "") == corev1.IPFamilyPolicyPreferDualStack {
+			return "" // a VIP of the other family is enough
+		}
+		return fmt.Sprintf("The servers' --load-balancer-range (%s) has no %s addresses", a.ranges.String(), b.family)
+	}
 	return fmt.Sprintf("No address is free in the servers' --load-balancer-range (%s)", a.ranges.String())
 }
 
-// currentAddress is the address that the service was given.
-func currentAddress(s *corev1.Service) netip.Addr {
-	for _, in := range s.Status.LoadBalancer.Ingress {
-		if ip, err := netip.ParseAddr(in.IP); err == nil && ip.Is4() {
+// current is the VIP of its family that the Service was given.
+func (b *balancer) current() netip.Addr {
+	for _, in := range b.service.Status.LoadBalancer.Ingress {
+		if ip, err := netip.ParseAddr(in.IP); err == nil && wire.FamilyOf(ip) == b.family {
 			return ip
 		}
 	}
 	return netip.Addr{}
+}
+
+// poolOf returns the ranges of one family.
+func poolOf(r config.AddressRanges, family corev1.IPFamily) config.AddressRanges {
+	return slices.DeleteFunc(slices.Clone(r), func(one config.AddressRange) bool { return wire.FamilyOf(one.First) != family })
 }
 
 func rangeContains(r config.AddressRange, ip netip.Addr) bool {

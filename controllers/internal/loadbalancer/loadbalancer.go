@@ -1,5 +1,5 @@
-// Package loadbalancer allocates a VIP to each Service of type LoadBalancer, and assigns each VIP an
-// owner node. It plans all of them together, and also warns about conflicts of external IPs.
+// Package loadbalancer allocates a VIP of each of its IP families to each Service of type LoadBalancer,
+// and assigns them an owner node. It plans all of them together, and also warns about conflicts of external IPs.
 //
 // An allocated VIP stays when the pool changes, because clients depend on it. If its owner is lost,
 // the same VIP fails over. Only Services of one namespace can share a VIP: serving port 80 of an
@@ -7,15 +7,18 @@
 package loadbalancer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
@@ -34,9 +37,12 @@ const eventSource = "service-controller"
 // cloudFinalizer is on a Service for which a cloud controller creates a load balancer.
 const cloudFinalizer = "service.kubernetes.io/load-balancer-cleanup"
 
-// balancer is a service of type LoadBalancer, with what is decided about it.
+// balancer is one IP family of a service of type LoadBalancer, with what is decided about it.
 type balancer struct {
 	service *corev1.Service
+	family  corev1.IPFamily
+	// able, if not nil, are those of the eligible nodes that can own a VIP of this family.
+	able map[string]bool
 	// ready are the nodes with a ready endpoint. anywhere: there is an endpoint that
 	// belongs to no node, so every node reaches it equally well.
 	ready         map[string]bool
@@ -78,18 +84,21 @@ type controller struct {
 type serviceVersion struct {
 	uid             types.UID
 	resourceVersion string
+	family          corev1.IPFamily
 }
 
 // allocate assigns the VIPs, and repeats each offer until its Service changes.
 func (st *controller) allocate(all []*balancer, ranges config.AddressRanges, taken map[netip.Addr]bool) {
-	version := func(b *balancer) serviceVersion { return serviceVersion{b.service.UID, b.service.ResourceVersion} }
+	version := func(b *balancer) serviceVersion {
+		return serviceVersion{b.service.UID, b.service.ResourceVersion, b.family}
+	}
 	for _, b := range all {
 		b.offered = st.offers[version(b)]
 	}
 	assignAddresses(all, ranges, taken)
 	st.offers = map[serviceVersion]netip.Addr{}
 	for _, b := range all {
-		if b.ip != currentAddress(b.service) {
+		if b.ip != b.current() {
 			st.offers[version(b)] = b.ip
 		}
 	}
@@ -132,11 +141,16 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	st.allocate(all, w.Config.LoadBalancerRange, taken)
 	warnExternalIPConflicts(w, p, external, all)
 	st.recordOwners(w, all)
-	assignOwners(all, st.eligibleOwners(w, p, nodes))
-	for _, b := range all {
-		p.Add(syncBalancer(w, b))
-		if b.problem != "" {
-			p.Add(w.WarnBlocked(b.service, plan.Event{Source: eventSource, Reason: "SyncLoadBalancerFailed", Message: b.problem}))
+	fit := st.eligibleOwners(w, p, nodes)
+	requireIPv6(all, nodes, fit)
+	assignOwners(all, fit)
+	for len(all) > 0 {
+		service := all[0].service
+		vips := all[:len(endpointslice.Types(service))]
+		all = all[len(vips):]
+		p.Add(syncService(w, vips))
+		if problem := cmp.Or(vips[0].problem, vips[len(vips)-1].problem); problem != "" {
+			p.Add(w.WarnBlocked(service, plan.Event{Source: eventSource, Reason: "SyncLoadBalancerFailed", Message: problem}))
 			p.RequeueAfter(plan.EventRepeatInterval)
 		}
 	}
@@ -159,8 +173,8 @@ func (st *controller) affects(i *plan.Impact) {
 	}
 }
 
-// balancers are the services that get their addresses from this controller. Services
-// that had another type before lose what it gave them.
+// balancers are the services that get their addresses from this controller, one after another for
+// the families of each. Services that had another type before lose what it gave them.
 func balancers(w *plan.World, p *plan.Plan) (all []*balancer) {
 	for _, s := range plan.Find[*corev1.Service](w, index.External) {
 		if !concernsBalancers(s) || s.DeletionTimestamp != nil {
@@ -170,30 +184,38 @@ func balancers(w *plan.World, p *plan.Plan) (all []*balancer) {
 		case hasForeignStatus(s, w.Config.LoadBalancerRange):
 			p.Add(release(s))
 		case s.Spec.Type != corev1.ServiceTypeLoadBalancer:
-			p.Add(updateBalancer(&balancer{service: s}))
+			p.Add(updateService(s, nil))
 		case s.Spec.LoadBalancerClass != nil:
 			// Another controller takes care of it.
 		default:
-			all = append(all, &balancer{service: s})
+			for _, family := range endpointslice.Types(s) {
+				all = append(all, &balancer{service: s, family: corev1.IPFamily(family)})
+			}
 		}
 	}
 	return all
 }
 
 // hasForeignStatus reports whether another controller has written the Service's load balancer status.
-// This one writes a single IPv4 address, and with it the annotation. A Service that has lost the
-// annotation keeps an address of the pool.
+// This one writes an IP for each of the Service's families, and with them the annotation. A Service that
+// has lost the annotation keeps an address of the pool.
 func hasForeignStatus(s *corev1.Service, pool config.AddressRanges) bool {
-	ingress, current := s.Status.LoadBalancer.Ingress, currentAddress(s)
-	if slices.Contains(s.Finalizers, cloudFinalizer) && !poolContains(pool, current) {
-		return true
-	}
-	if len(ingress) == 0 {
-		return false
-	}
+	ingress := s.Status.LoadBalancer.Ingress
 	_, given := s.Annotations[resource.AnnotationHolder]
-	return len(ingress) > 1 || ingress[0].Hostname != "" || len(ingress[0].Ports) > 0 || !current.IsValid() ||
-		ptr.Deref(ingress[0].IPMode, corev1.LoadBalancerIPModeVIP) != corev1.LoadBalancerIPModeVIP || !given && !poolContains(pool, current)
+	cloud := slices.Contains(s.Finalizers, cloudFinalizer)
+	var families []corev1.IPFamily
+	for _, in := range ingress {
+		ip, err := netip.ParseAddr(in.IP)
+		if err != nil || in.Hostname != "" || len(in.Ports) > 0 || ptr.Deref(in.IPMode, corev1.LoadBalancerIPModeVIP) != corev1.LoadBalancerIPModeVIP {
+			return true
+		}
+		ownFamily := slices.Contains(endpointslice.Types(s), endpointslice.TypeOf(in.IP))
+		if slices.Contains(families, wire.FamilyOf(ip)) || (cloud || !given || !ownFamily) && !poolContains(pool, ip) {
+			return true
+		}
+		families = append(families, wire.FamilyOf(ip))
+	}
+	return cloud && len(ingress) == 0
 }
 
 // release removes the owner node from a Service that another controller has taken over, so that no
@@ -258,40 +280,45 @@ func takenAddresses(w *plan.World, nodes []*corev1.Node) map[netip.Addr]bool {
 	return taken
 }
 
-// syncBalancer writes the decision into the service, with an event if the address or
-// its node has changed.
-func syncBalancer(w *plan.World, b *balancer) *plan.Change {
-	c := updateBalancer(b)
+// syncService writes the decisions about its VIPs into a service, with events if an address or
+// their node has changed.
+func syncService(w *plan.World, vips []*balancer) *plan.Change {
+	service, owner := vips[0].service, ""
+	c := updateService(service, vips)
 	if len(c.Ops) == 0 {
 		return c
 	}
-	if b.ip.IsValid() && b.ip != currentAddress(b.service) {
-		w.RecordEvent(c, b.service, plan.Event{Source: eventSource, Reason: "IPAllocated", Message: fmt.Sprintf("Assigned IP %s", b.ip)})
+	var assigned []string
+	for _, b := range vips {
+		if owner = cmp.Or(owner, b.owner); b.ip.IsValid() && b.ip != b.current() {
+			assigned = append(assigned, b.ip.String())
+		}
 	}
-	if b.owner != "" && b.owner != b.service.Annotations[resource.AnnotationHolder] {
-		w.RecordEvent(c, b.service, plan.Event{Source: eventSource, Reason: "nodeAssigned", Message: fmt.Sprintf("announcing from node %q", b.owner)})
+	if len(assigned) > 0 {
+		w.RecordEvent(c, service, plan.Event{Source: eventSource, Reason: "IPAllocated", Message: "Assigned IP " + strings.Join(assigned, ", ")})
+	}
+	if owner != "" && owner != service.Annotations[resource.AnnotationHolder] {
+		w.RecordEvent(c, service, plan.Event{Source: eventSource, Reason: "nodeAssigned", Message: fmt.Sprintf("announcing from node %q", owner)})
 	}
 	return c
 }
 
-// updateBalancer plans the service with its address and node. The change is empty if
+// updateService plans the service with its addresses and node. The change is empty if
 // the service has them already.
-func updateBalancer(b *balancer) *plan.Change {
-	updated := b.service.DeepCopy()
-	updated.Status.LoadBalancer.Ingress = nil
-	if b.ip.IsValid() {
-		updated.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: b.ip.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)}}
-	}
+func updateService(service *corev1.Service, vips []*balancer) *plan.Change {
+	updated := service.DeepCopy()
+	status := &updated.Status.LoadBalancer
+	status.Ingress = nil
 	delete(updated.Annotations, resource.AnnotationHolder)
-	if b.ip.IsValid() {
-		if updated.Annotations == nil {
-			updated.Annotations = map[string]string{}
+	for _, b := range vips {
+		if b.ip.IsValid() {
+			status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: b.ip.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})
+			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, resource.AnnotationHolder, b.owner) // empty: no node can have it yet
 		}
-		updated.Annotations[resource.AnnotationHolder] = b.owner // empty: no node can have it yet
 	}
 	c := &plan.Change{}
-	if !apiequality.Semantic.DeepEqual(b.service, updated) {
-		c.Update(b.service, updated)
+	if !apiequality.Semantic.DeepEqual(service, updated) {
+		c.Update(service, updated)
 	}
 	return c
 }

@@ -75,7 +75,7 @@ func parseBalancer(text string, age int) *balancer {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: parts[0], CreationTimestamp: metav1.Unix(int64(age), 0), Annotations: map[string]string{}},
 		Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Ports: []corev1.ServicePort{{Protocol: corev1.ProtocolTCP, Port: port.IntVal}}},
 	}
-	b := &balancer{service: s, ready: map[string]bool{}}
+	b := &balancer{service: s, family: corev1.IPv4Protocol, ready: map[string]bool{}}
 	for _, part := range parts[2:] {
 		switch key, value, _ := strings.Cut(part, "="); key {
 		case "has":
@@ -97,6 +97,11 @@ func parseBalancer(text string, age int) *balancer {
 		}
 	}
 	return b
+}
+
+// currentAddress is the IPv4 VIP of a Service.
+func currentAddress(s *corev1.Service) netip.Addr {
+	return (&balancer{service: s, family: corev1.IPv4Protocol}).current()
 }
 
 func parseBalancers(texts []string) []*balancer {

@@ -114,41 +114,86 @@ func observersHear(w *plan.World, nodes []*corev1.Node, name string) bool {
 	return 2*hear > len(observers)
 }
 
-// assignOwners chooses a node for each VIP. The current owner stays if it can. Otherwise it is a
-// node with ready endpoints and few other VIPs. Services that share a VIP get the same node.
-func assignOwners(all []*balancer, fit map[string]bool) {
-	shared := map[netip.Addr][]*balancer{}
-	var order []netip.Addr
+// requireIPv6 keeps IPv6 VIPs on eligible nodes that have an IPv6 address, if there are any.
+func requireIPv6(all []*balancer, nodes []*corev1.Node, fit map[string]bool) {
+	able := map[string]bool{}
+	for _, node := range nodes {
+		if fit[node.Name] && slices.ContainsFunc(wire.NodeIPs(node), netip.Addr.Is6) {
+			able[node.Name] = true
+		}
+	}
 	for _, b := range all {
-		if !b.ip.IsValid() {
+		if b.family == corev1.IPv6Protocol && len(able) > 0 {
+			b.able = able
+		}
+	}
+}
+
+// ownerGroups returns the balancers that must have the same owner: those of one Service, and those
+// that share a VIP.
+func ownerGroups(all []*balancer) (groups [][]*balancer) {
+	linked := map[any][]*balancer{}
+	for _, b := range all {
+		if b.ip.IsValid() {
+			linked[b.ip], linked[b.service] = append(linked[b.ip], b), append(linked[b.service], b)
+		}
+	}
+	seen := map[*balancer]bool{}
+	for _, first := range all {
+		if seen[first] || !first.ip.IsValid() {
 			continue
 		}
-		if shared[b.ip] == nil {
-			order = append(order, b.ip)
+		seen[first] = true
+		group := []*balancer{first}
+		for i := 0; i < len(group); i++ {
+			for _, key := range []any{group[i].ip, group[i].service} {
+				for _, b := range linked[key] {
+					if !seen[b] {
+						seen[b], group = true, append(group, b)
+					}
+				}
+				delete(linked, key)
+			}
 		}
-		shared[b.ip] = append(shared[b.ip], b)
+		groups = append(groups, group)
+	}
+	return groups
+}
+
+// assignOwners chooses a node for each of the ownerGroups. The current owner stays if it can.
+// Otherwise it is a node with ready endpoints and few other VIPs.
+func assignOwners(all []*balancer, eligible map[string]bool) {
+	fitFor := func(group []*balancer) map[string]bool {
+		if i := slices.IndexFunc(group, func(b *balancer) bool { return b.able != nil }); i >= 0 {
+			return group[i].able
+		}
+		return eligible
 	}
 	owned := map[string]int{}
-	var unowned []netip.Addr
-	for _, ip := range order {
-		owner := currentOwner(shared[ip])
-		if owner == "" || !canKeep(shared[ip], owner, fit) {
-			unowned = append(unowned, ip)
+	var unowned [][]*balancer
+	for _, group := range ownerGroups(all) {
+		owner := currentOwner(group)
+		if owner == "" || !canKeep(group, owner, fitFor(group)) {
+			unowned = append(unowned, group)
 			continue
 		}
 		owned[owner]++
-		setOwner(shared[ip], owner)
+		setOwner(group, owner)
 	}
-	for _, ip := range unowned {
-		best := currentOwner(shared[ip]) // no other node can have it, and this one may come back
-		if able := candidates(shared[ip], fit); len(able) > 0 {
+	for _, group := range unowned {
+		best := currentOwner(group) // no other node can have it, and this one may come back
+		able := candidates(group, fitFor(group))
+		if len(able) == 0 && !eligible[best] {
+			able = candidates(group, eligible) // at least the IPv4 VIP works there
+		}
+		if len(able) > 0 {
 			best = slices.MinFunc(able, func(a, b string) int {
-				return cmp.Or(endpointsAt(shared[ip], b, true)-endpointsAt(shared[ip], a, true),
-					endpointsAt(shared[ip], b, false)-endpointsAt(shared[ip], a, false), owned[a]-owned[b], cmp.Compare(a, b))
+				return cmp.Or(endpointsAt(group, b, true)-endpointsAt(group, a, true),
+					endpointsAt(group, b, false)-endpointsAt(group, a, false), owned[a]-owned[b], cmp.Compare(a, b))
 			})
 		}
 		owned[best]++
-		setOwner(shared[ip], best)
+		setOwner(group, best)
 	}
 }
 
@@ -160,7 +205,7 @@ func setOwner(sharing []*balancer, owner string) {
 
 func currentOwner(sharing []*balancer) string {
 	for _, b := range sharing {
-		if owner := b.service.Annotations[resource.AnnotationHolder]; owner != "" && currentAddress(b.service) == b.ip {
+		if owner := b.service.Annotations[resource.AnnotationHolder]; owner != "" && b.current() == b.ip {
 			return owner
 		}
 	}

@@ -65,12 +65,12 @@ func selectsObject(s *metav1.LabelSelector, obj metav1.Object) bool {
 
 func addPeersOfPod(i *plan.Impact) {
 	pods := plan.Versions[*corev1.Pod](i)
-	if len(pods) == 2 && peerAddress(pods[0]) == peerAddress(pods[1]) && maps.Equal(pods[0].Labels, pods[1].Labels) {
+	if len(pods) == 2 && slices.Equal(peerAddresses(pods[0]), peerAddresses(pods[1])) && maps.Equal(pods[0].Labels, pods[1].Labels) {
 		return // the ports of a pod never change
 	}
 	for _, pod := range pods {
-		address := peerAddress(pod)
-		if address == "" {
+		addresses := peerAddresses(pod)
+		if len(addresses) == 0 {
 			continue
 		}
 		for _, peer := range i.Index().PeersSelecting(pod.Namespace, pod.Labels) {
@@ -81,7 +81,9 @@ func addPeersOfPod(i *plan.Impact) {
 					continue
 				}
 			}
-			i.Add(peerAddressKey(peer.Namespace, peer.Hash, address))
+			for _, address := range addresses {
+				i.Add(peerAddressKey(peer.Namespace, peer.Hash, address))
+			}
 		}
 	}
 }
@@ -170,7 +172,7 @@ func (n *pass) patch(selector fsm.Key, set *peers, keys []fsm.Key) {
 		changed[address] = true
 		stored = slices.AppendSeq(stored, n.Index().Find(index.Address(res.EndpointSlices, address), peerSlicesOf(selector)))
 		for _, pod := range plan.Find[*corev1.Pod](n.World, index.Address(res.Pods, address)) {
-			if peerAddress(pod) == address && n.covers(set, pod.Namespace) && set.pods.Matches(labels.Set(pod.Labels)) {
+			if slices.Contains(peerAddresses(pod), address) && n.covers(set, pod.Namespace) && set.pods.Matches(labels.Set(pod.Labels)) {
 				groups.add(set.portsOf(pod), address)
 			}
 		}

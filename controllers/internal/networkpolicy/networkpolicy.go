@@ -133,7 +133,9 @@ func (n *pass) planSelector(selector fsm.Key) {
 	for _, namespace := range n.namespacesOf(set) {
 		for stored := range n.Index().Select(res.Pods, namespace, set.pods) { // one at a time: these may be all pods
 			if pod, ok := plan.Decode[*corev1.Pod](n.World, stored); ok && set.pods.Matches(labels.Set(pod.Labels)) {
-				groups.add(set.portsOf(pod), peerAddress(pod))
+				for _, address := range peerAddresses(pod) {
+					groups.add(set.portsOf(pod), address)
+				}
 			}
 		}
 	}
@@ -251,39 +253,37 @@ func peerSlices(w *plan.World, stored iter.Seq[*fsm.Object]) (ours []*discoveryv
 
 // peerGroups collects addresses. Pods with the same numbers for the named ports are in one group.
 type peerGroups struct {
-	byPorts map[string]*endpointslice.PortGroup
+	byPorts endpointslice.Groups
 	seen    map[[2]string]bool // ports and address
 }
 
 func newPeerGroups() peerGroups {
-	return peerGroups{map[string]*endpointslice.PortGroup{}, map[[2]string]bool{}}
+	return peerGroups{endpointslice.Groups{}, map[[2]string]bool{}}
 }
 
 func (g peerGroups) add(ports []discoveryv1.EndpointPort, address string) {
 	signature := endpointslice.PortSignature(ports)
-	if address == "" || g.seen[[2]string{signature, address}] {
+	if g.seen[[2]string{signature, address}] {
 		return
 	}
 	g.seen[[2]string{signature, address}] = true
-	if g.byPorts[signature] == nil {
-		g.byPorts[signature] = &endpointslice.PortGroup{Ports: ports}
-	}
-	g.byPorts[signature].Endpoints = append(g.byPorts[signature].Endpoints, discoveryv1.Endpoint{Addresses: []string{address}})
+	group := g.byPorts.Of(endpointslice.TypeOf(address), ports)
+	group.Endpoints = append(group.Endpoints, discoveryv1.Endpoint{Addresses: []string{address}})
 }
 
 // keepOne gives a selector without pods its empty slice.
 func (g peerGroups) keepOne() {
 	if len(g.byPorts) == 0 {
-		g.byPorts[""] = &endpointslice.PortGroup{}
+		g.byPorts.Of(discoveryv1.AddressTypeIPv4, nil)
 	}
 }
 
-// peerAddress is the pod's address for policies, or "" if they ignore the pod.
-func peerAddress(pod *corev1.Pod) string {
-	if address, ok := endpointslice.PodAddress(pod); ok && !pod.Spec.HostNetwork && !podutil.Finished(pod) {
-		return address
+// peerAddresses are the pod's addresses for policies; none if they ignore the pod.
+func peerAddresses(pod *corev1.Pod) []string {
+	if pod.Spec.HostNetwork || podutil.Finished(pod) {
+		return nil
 	}
-	return ""
+	return endpointslice.PodAddresses(pod)
 }
 
 // portsOf returns the numbers of those named ports that the pod has.

@@ -37,11 +37,19 @@ func Controller(c *config.Config, gatherAges plan.GatherFunc) plan.Controller {
 		Name:          "node",
 		Period:        c.NodePeriod,
 		FixedPeriod:   true,
-		Kinds:         []string{res.Nodes},
-		Affects:       plan.AffectsItself,
+		Kinds:         []string{res.Nodes, res.ServiceCIDRs},
+		Affects:       affects,
 		SkipAdmission: true,
 		Gather:        gatherAges,
 		Plan:          Plan,
+	}
+}
+
+func affects(i *plan.Impact) {
+	if i.Key.Resource == res.Nodes {
+		i.Add(i.Key)
+	} else {
+		i.Add(plan.Everything) // the cluster may have gained an IP family
 	}
 }
 

@@ -4,80 +4,95 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
 // errNoPodCIDR is reported for a node when the cluster CIDR is exhausted.
 var errNoPodCIDR = errors.New("no pod CIDR is free")
 
-// cidrAllocator allocates pod CIDRs from the cluster CIDR.
+// cidrAllocator allocates pod CIDRs from the cluster CIDRs.
 type cidrAllocator struct {
 	*plan.World
-	used map[netip.Prefix]string
-	next netip.Prefix
+	cluster []netip.Prefix
+	used    map[netip.Prefix]bool
+	next    map[netip.Prefix]netip.Addr // by cluster CIDR; all below it is used
 }
 
 func newCIDRAllocator(w *plan.World, nodes []*corev1.Node) *cidrAllocator {
-	r := &cidrAllocator{World: w, used: map[netip.Prefix]string{},
-		next: netip.PrefixFrom(w.Config.ClusterCIDR.Addr(), w.Config.NodeMask)}
+	r := &cidrAllocator{World: w, cluster: w.CIDRs().Pods, used: map[netip.Prefix]bool{}, next: map[netip.Prefix]netip.Addr{}}
+	for _, cluster := range r.cluster {
+		r.next[cluster] = cluster.Addr()
+	}
 	for _, node := range nodes {
-		if prefix, err := netip.ParsePrefix(node.Spec.PodCIDR); err == nil {
-			r.used[prefix] = node.Name
+		for _, text := range podCIDRs(node) {
+			if prefix, err := netip.ParsePrefix(text); err == nil {
+				r.used[prefix] = true
+			}
 		}
 	}
 	return r
 }
 
-// plan gives the node a pod CIDR and reserves it in the same command. If the node has one already,
-// it makes sure that this is reserved.
-func (r *cidrAllocator) plan(p *plan.Plan, node *corev1.Node) *plan.Change {
-	if node.Spec.PodCIDR != "" {
-		key := resource.PodCIDRKey(node.Spec.PodCIDR)
-		if r.View.Get(key) != nil {
-			return &plan.Change{}
-		}
-		return (&plan.Change{}).IfExists(node).Reserve(key, node)
+func podCIDRs(node *corev1.Node) []string {
+	if len(node.Spec.PodCIDRs) == 0 && node.Spec.PodCIDR != "" {
+		return []string{node.Spec.PodCIDR}
 	}
-	prefix, err := r.free()
-	if err != nil {
-		p.AddProblem(plan.ObjectError(node, err))
-		return &plan.Change{}
-	}
-	r.used[prefix] = node.Name
-	updated := node.DeepCopy()
-	updated.Spec.PodCIDR, updated.Spec.PodCIDRs = prefix.String(), []string{prefix.String()}
-	plan.BumpGeneration(updated)
-	return (&plan.Change{}).IfLive(node).Reserve(resource.PodCIDRKey(prefix.String()), node).Update(node, updated)
+	return node.Spec.PodCIDRs
 }
 
-// free returns the lowest pod CIDR that is not reserved.
-func (r *cidrAllocator) free() (netip.Prefix, error) {
-	for prefix := r.next; r.Config.ClusterCIDR.Contains(prefix.Addr()); {
-		following, err := nextPrefix(prefix)
-		if r.used[prefix] == "" && r.View.Get(resource.PodCIDRKey(prefix.String())) == nil {
+// plan gives the node a pod CIDR of each family and reserves it in the same command. It also makes
+// sure that those which the node has already are reserved.
+func (r *cidrAllocator) plan(p *plan.Plan, node *corev1.Node) *plan.Change {
+	had := podCIDRs(node)
+	cidrs := slices.Clone(had)
+	for _, cluster := range r.cluster {
+		if len(cidrs) >= len(r.cluster) || slices.ContainsFunc(had, func(cidr string) bool { return strings.Contains(cidr, ":") == cluster.Addr().Is6() }) {
+			continue
+		}
+		prefix, err := r.allocate(cluster)
+		if err != nil {
+			p.AddProblem(plan.ObjectError(node, err))
+			break // the primary family must come first
+		}
+		cidrs = append(cidrs, prefix.String())
+	}
+	c := &plan.Change{}
+	for i, cidr := range cidrs {
+		if key := resource.PodCIDRKey(cidr); r.View.Get(key) == nil && !slices.Contains(cidrs[:i], cidr) {
+			c.Reserve(key, node)
+		}
+	}
+	switch {
+	case len(cidrs) > len(had):
+		updated := node.DeepCopy()
+		updated.Spec.PodCIDR, updated.Spec.PodCIDRs = cidrs[0], cidrs
+		plan.BumpGeneration(updated)
+		c.IfLive(node).Update(node, updated)
+	case len(c.Ops) > 0:
+		c.IfExists(node)
+	}
+	return c
+}
+
+// allocate takes the lowest pod CIDR that is not reserved.
+func (r *cidrAllocator) allocate(cluster netip.Prefix) (netip.Prefix, error) {
+	if own, _ := config.CIDRs(r.Config); cluster.Addr().Is6() && !slices.Contains(own, cluster) {
+		// Its node mask may be wrong too, and CIDRs of two sizes would overlap.
+		return netip.Prefix{}, fmt.Errorf("the leader allocates no pod CIDR in %s, which its --cluster-cidr lacks", cluster)
+	}
+	for cluster.Contains(r.next[cluster]) {
+		prefix := netip.PrefixFrom(r.next[cluster], config.NodeMask(r.Config, cluster))
+		r.next[cluster] = config.LastAddress(prefix).Next()
+		if !r.used[prefix] && r.View.Get(resource.PodCIDRKey(prefix.String())) == nil {
 			return prefix, nil
 		}
-		if err != nil {
-			break
-		}
-		prefix = following
-		r.next = following
 	}
-	return netip.Prefix{}, fmt.Errorf("%w in %s", errNoPodCIDR, r.Config.ClusterCIDR)
-}
-
-// nextPrefix returns the CIDR of the same size that follows p.
-func nextPrefix(p netip.Prefix) (netip.Prefix, error) {
-	bytes := p.Addr().As4()
-	carry := uint32(1) << (32 - p.Bits())
-	value := uint32(bytes[0])<<24 | uint32(bytes[1])<<16 | uint32(bytes[2])<<8 | uint32(bytes[3])
-	next := value + carry
-	if next < value {
-		return netip.Prefix{}, fmt.Errorf("no CIDR follows %s", p)
-	}
-	return netip.PrefixFrom(netip.AddrFrom4([4]byte{byte(next >> 24), byte(next >> 16), byte(next >> 8), byte(next)}), p.Bits()), nil
+	return netip.Prefix{}, fmt.Errorf("%w in %s", errNoPodCIDR, cluster)
 }

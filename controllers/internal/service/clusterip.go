@@ -31,7 +31,7 @@ func planClusterIP(w *plan.World, p *plan.Plan, service *corev1.Service) {
 	}
 	ip := Ranges(w).DrawClusterIP(w.View, w.Rand)
 	if ip == "" {
-		p.AddProblem(plan.ObjectError(service, fmt.Errorf("%w in %s", ErrNoClusterIP, w.Config.ServiceCIDR)))
+		p.AddProblem(plan.ObjectError(service, fmt.Errorf("%w in %s", ErrNoClusterIP, Ranges(w).CIDR)))
 		return
 	}
 	updated := service.DeepCopy()
@@ -40,9 +40,9 @@ func planClusterIP(w *plan.World, p *plan.Plan, service *corev1.Service) {
 	p.Add((&plan.Change{}).IfLive(service).Reserve(resource.ClusterIPKey(ip), service).Update(service, updated))
 }
 
-// Ranges returns the allocator of cluster IPs. It has no node ports: only the API allocates those.
+// Ranges returns the allocator of the primary family's cluster IPs. Only the API allocates node ports.
 func Ranges(w *plan.World) *resource.ServiceRanges {
-	return &resource.ServiceRanges{CIDR: w.Config.ServiceCIDR}
+	return &resource.ServiceRanges{CIDR: w.CIDRs().Services[0]}
 }
 
 // SetClusterIP makes a Service single-stack, with an IP from Ranges.

@@ -82,7 +82,7 @@ func planEndpointsOf(w *plan.World, p *plan.Plan, service *corev1.Service) {
 	named := service.Spec.Type == corev1.ServiceTypeExternalName
 	written := found && e.Labels[endpointsLabel] != endpointsManager
 	if written && !named && !selects(service) && e.Labels[discoveryv1.LabelSkipMirror] != "true" {
-		p.Add(mirrorSlices(service, e).Reconcile(w, groupSubsets(e.Subsets), mirrored, live)...)
+		p.Add(mirrorSlices(service, e).Reconcile(w, groupSubsets(e.Subsets, endpointslice.Types(service)[0]), mirrored, live)...)
 		return
 	}
 	dropSlices(w, p, key, mirrored...)
@@ -122,7 +122,7 @@ func writeEndpoints(w *plan.World, service *corev1.Service, current *corev1.Endp
 	if service.Spec.ClusterIP == corev1.ClusterIPNone {
 		wanted.Labels[corev1.IsHeadlessService] = ""
 	}
-	subsets, truncated := subsetsOf(sources)
+	subsets, truncated := subsetsOf(sources, endpointslice.Types(service)[0])
 	wanted.Subsets = subsets
 	delete(wanted.Annotations, corev1.EndpointsOverCapacity)
 	if truncated {
@@ -142,13 +142,13 @@ func writeEndpoints(w *plan.World, service *corev1.Service, current *corev1.Endp
 	return c
 }
 
-// subsetsOf converts slices to the subsets of Endpoints. Each address is either ready or not ready;
-// those of terminating pods are omitted. truncated is set if there were too many.
-func subsetsOf(sources []*discoveryv1.EndpointSlice) (subsets []corev1.EndpointSubset, truncated bool) {
+// subsetsOf converts the slices of one family to the subsets of Endpoints. Each address is either ready
+// or not ready; those of terminating pods are omitted. truncated is set if there were too many.
+func subsetsOf(sources []*discoveryv1.EndpointSlice, family discoveryv1.AddressType) (subsets []corev1.EndpointSubset, truncated bool) {
 	byPorts := map[string]*corev1.EndpointSubset{}
 	n := 0
 	for _, slice := range sources {
-		if slice.AddressType != discoveryv1.AddressTypeIPv4 || slice.DeletionTimestamp != nil {
+		if slice.AddressType != family || slice.DeletionTimestamp != nil {
 			continue
 		}
 		signature := endpointslice.PortSignature(slice.Ports)
@@ -209,9 +209,9 @@ func mirrorSlices(service *corev1.Service, e *corev1.Endpoints) *endpointslice.S
 }
 
 // groupSubsets turns Endpoints into the form of slices. An address that occurs twice
-// with the same ports counts once.
-func groupSubsets(subsets []corev1.EndpointSubset) map[string]*endpointslice.PortGroup {
-	groups := map[string]*endpointslice.PortGroup{}
+// with the same ports counts once. An empty slice is of the primary family.
+func groupSubsets(subsets []corev1.EndpointSubset, primary discoveryv1.AddressType) endpointslice.Groups {
+	groups := endpointslice.Groups{}
 	known := map[[2]string]bool{} // ports and address
 	for i := range subsets {
 		var ports []discoveryv1.EndpointPort
@@ -220,22 +220,24 @@ func groupSubsets(subsets []corev1.EndpointSubset) map[string]*endpointslice.Por
 			ports = append(ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &p.Protocol, Port: &p.Port, AppProtocol: p.AppProtocol})
 		}
 		signature := endpointslice.PortSignature(ports)
-		if groups[signature] == nil {
-			groups[signature] = &endpointslice.PortGroup{Ports: ports}
-		}
 		add := func(addresses []corev1.EndpointAddress, isReady bool) {
 			for j := range addresses {
-				if ip, ok := endpointslice.IPv4(addresses[j].IP); ok && !known[[2]string{signature, ip}] {
+				ip := addresses[j].IP
+				if family := endpointslice.TypeOf(ip); family != "" && !known[[2]string{signature, ip}] {
 					known[[2]string{signature, ip}] = true
-					groups[signature].Endpoints = append(groups[signature].Endpoints, mirrored(&addresses[j], isReady))
+					group := groups.Of(family, ports)
+					group.Endpoints = append(group.Endpoints, mirrored(&addresses[j], isReady))
 				}
 			}
 		}
 		add(subsets[i].Addresses, true)
 		add(subsets[i].NotReadyAddresses, false)
+		if len(subsets[i].Addresses)+len(subsets[i].NotReadyAddresses) == 0 {
+			groups.Of(primary, ports)
+		}
 	}
 	if len(groups) == 0 {
-		groups[""] = &endpointslice.PortGroup{}
+		groups.Of(primary, nil)
 	}
 	return groups
 }

@@ -166,7 +166,7 @@ func TestEndpointsHaveABound(t *testing.T) {
 	for i := range maxEndpointsAddresses + 1 {
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{fmt.Sprintf("10.42.%d.%d", i/250, i%250)}})
 	}
-	subsets, truncated := subsetsOf([]*discoveryv1.EndpointSlice{slice})
+	subsets, truncated := subsetsOf([]*discoveryv1.EndpointSlice{slice}, discoveryv1.AddressTypeIPv4)
 	if !truncated || len(subsets) != 1 || len(subsets[0].Addresses) != maxEndpointsAddresses {
 		t.Errorf("%d subsets, cut %v", len(subsets), truncated)
 	}

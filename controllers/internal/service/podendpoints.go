@@ -36,28 +36,23 @@ func podSlices(service *corev1.Service) *endpointslice.Set {
 	}
 }
 
-// groupEndpoints finds out, for each pod of the service, which port numbers it uses.
-// There is at least one group, so that a service without pods gets an empty slice.
-func groupEndpoints(service *corev1.Service, pods []*corev1.Pod, zone func(node string) string) map[string]*endpointslice.PortGroup {
-	groups := map[string]*endpointslice.PortGroup{}
+// groupEndpoints finds out, for each pod of the service with an IP of the family, which port numbers
+// it uses. There is at least one group, so that a service without pods gets an empty slice.
+func groupEndpoints(service *corev1.Service, family discoveryv1.AddressType, pods []*corev1.Pod, zone func(node string) string) endpointslice.Groups {
+	groups := endpointslice.Groups{}
 	for _, pod := range pods {
 		if podutil.Finished(pod) {
 			continue
 		}
-		address, ok := endpointslice.PodAddress(pod)
-		if !ok {
-			continue
+		for _, address := range endpointslice.PodAddresses(pod) {
+			if endpointslice.TypeOf(address) == family {
+				group := groups.Of(family, resolvePorts(service, pod))
+				group.Endpoints = append(group.Endpoints, endpoint(service, pod, address, zone(pod.Spec.NodeName)))
+			}
 		}
-		ports := resolvePorts(service, pod)
-		signature := endpointslice.PortSignature(ports)
-		if groups[signature] == nil {
-			groups[signature] = &endpointslice.PortGroup{Ports: ports}
-		}
-		groups[signature].Endpoints = append(groups[signature].Endpoints, endpoint(service, pod, address, zone(pod.Spec.NodeName)))
 	}
 	if len(groups) == 0 {
-		ports := resolvePorts(service, nil)
-		groups[endpointslice.PortSignature(ports)] = &endpointslice.PortGroup{Ports: ports}
+		groups.Of(family, resolvePorts(service, nil))
 	}
 	return groups
 }

@@ -3,6 +3,8 @@
 package service
 
 import (
+	"maps"
+
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -62,8 +64,12 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 			continue
 		}
 		pods := plan.Selected[*corev1.Pod](w, res.Pods, service.Namespace, labels.SelectorFromValidatedSet(service.Spec.Selector))
-		groups := groupEndpoints(service, pods, zone)
-		avoidUnreachable(service, groups, unreachable)
+		groups := endpointslice.Groups{}
+		for _, family := range endpointslice.Types(service) {
+			ofFamily := groupEndpoints(service, family, pods, zone)
+			avoidUnreachable(service, ofFamily, unreachable)
+			maps.Copy(groups, ofFamily)
+		}
 		p.Add(podSlices(service).Reconcile(w, groups, ours, w.NamespaceActive(service.Namespace))...)
 	}
 	dropStraySlices(w, p, sliceManager)
@@ -73,7 +79,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 func affects(i *plan.Impact) {
 	addServices := func(pods []*corev1.Pod) {
 		for _, pod := range pods {
-			if _, ok := endpointslice.PodAddress(pod); ok {
+			if len(endpointslice.PodAddresses(pod)) > 0 {
 				i.AddSelecting(res.Services, pod)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 
 // avoidUnreachable marks the endpoints on nodes with an early verdict as not ready. The verdict may be
 // wrong, so an endpoint stays if no reachable one serves one of its ports.
-func avoidUnreachable(service *corev1.Service, groups map[string]*endpointslice.PortGroup, unreachable func(node string) bool) {
+func avoidUnreachable(service *corev1.Service, groups endpointslice.Groups, unreachable func(node string) bool) {
 	if service.Spec.PublishNotReadyAddresses || ptr.Deref(service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal {
 		return // readiness does not matter, or each node's endpoints are the last ones of its own clients
 	}
