@@ -134,6 +134,9 @@ func (c *Config) Validate() error {
 func (c *Config) hosts() []string {
 	const name = "kubernetes"
 	hosts := []string{name, name + ".default", name + ".default.svc", name + ".default.svc.cluster.local", c.Controllers.ServiceCIDR.Addr().Next().String()}
+	if second := c.Controllers.SecondaryServiceCIDR; second.IsValid() { // the cluster keeps its order if the setting has another
+		hosts = append(hosts, second.Addr().Next().String())
+	}
 	for _, address := range []string{c.Advertise, c.APIAddress} {
 		if host, _, err := net.SplitHostPort(address); err == nil { // Validate has checked the first one
 			hosts = append(hosts, host)

@@ -36,7 +36,7 @@ func (s *settings) completeAddresses(bad complain) {
 	case given != "":
 		if s.Advertise, err = input.Address(given, port); err != nil {
 			bad("advertise", "%q: %w", given, err)
-		} else if unspecified(hostOf(s.Advertise)) {
+		} else if unspecified(hostOf(s.Advertise)) || strings.Contains(s.Advertise, "%") {
 			bad("advertise", "%q: others cannot reach this host", given)
 		}
 	case !s.isServer():
@@ -59,13 +59,13 @@ func (s *settings) completeAPIAddress(bad complain, listenHost, listenPort strin
 	host, port, err := input.HostPort(s.APIAddress)
 	ip, notIP := netip.ParseAddr(host)
 	switch {
-	case err != nil || notIP != nil || !ip.Is4() || !ip.IsGlobalUnicast():
-		bad("api-address", "%q is not a unicast IPv4 address, such as 10.0.0.50", s.APIAddress)
+	case err != nil || notIP != nil || ip.Is4In6() || ip.Zone() != "" || !ip.IsGlobalUnicast():
+		bad("api-address", "%q is not a unicast IPv4 address, such as 10.0.0.50, or IPv6 address", s.APIAddress)
 	case port != "" && port != listenPort:
 		bad("api-address", "%q: the port must match that of --addr, %s", s.APIAddress, listenPort)
 	case !unspecified(listenHost):
 		bad("api-address", "--addr must not name a host: this server listens only on %s", listenHost)
-	case hostOf(s.Advertise) == host:
+	case net.ParseIP(hostOf(s.Advertise)).Equal(ip.AsSlice()):
 		bad("api-address", "%s is this server's advertise address: the API VIP must differ from --advertise", host)
 	}
 	s.APIAddress = host

@@ -27,12 +27,13 @@ func (s *settings) advertisedHost(memberAt string) (string, error) {
 	if ip := net.ParseIP(memberAt); ip.IsGlobalUnicast() && slices.ContainsFunc(own, func(a netlink.Addr) bool { return a.IP.Equal(ip) }) {
 		return memberAt, nil
 	}
-	fallback, err := defaultSource()
+	fallback, err := defaultSource(s.prefersIPv6())
 	towards := ""
 	for _, server := range s.Join {
 		switch source, err := sourceTowards(server); {
 		case err != nil:
 			s.warn("advertise", "its default does not consider --join %s: %w", server, err)
+		case s.prefersIPv6() && source.To4() != nil:
 		case source.IsGlobalUnicast() && (towards == "" || towards == fallback): // a specific route says more
 			towards = source.String()
 		}
@@ -67,8 +68,12 @@ func sourceTowards(address string) (net.IP, error) {
 // defaultSource is the address that this machine uses towards its default
 // route. Two equally good routes are an error: taking one of them would be a
 // guess that shows only when the other network fails.
-func defaultSource() (string, error) {
-	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+func defaultSource(ipv6First bool) (string, error) {
+	families := []int{netlink.FAMILY_V4, netlink.FAMILY_V6}
+	if ipv6First {
+		slices.Reverse(families)
+	}
+	for _, family := range families {
 		routes, err := listing.Whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, family) })
 		if err != nil {
 			return "", fmt.Errorf("list routes: %w", err)
@@ -96,8 +101,8 @@ func (s *settings) reserved(routes []netlink.Route) (list []netip.Addr) {
 			gateways = append(gateways, hop.Gw)
 		}
 		for _, gateway := range gateways {
-			if ip, ok := netip.AddrFromSlice(gateway.To4()); ok {
-				list = append(list, ip)
+			if ip, ok := netip.AddrFromSlice(gateway); ok {
+				list = append(list, ip.Unmap())
 			}
 		}
 	}

@@ -63,12 +63,17 @@ func (s *settings) complete() error {
 		bad("join", "standalone is a cluster of its own; use --mode server to join one")
 	}
 	s.completeMemory(bad)
+	s.completeCIDRs(bad)
 	s.api.Write.Services.CIDR, s.api.Write.Services.ExternalIPs = s.controllers.ServiceCIDR, s.agent.ExternalIPs
 	if !s.cleanup && !s.checkNumbers(bad) {
 		return errors.Join(errs...)
 	}
 	if s.isAgent() && !s.cleanup {
 		errs = append(errs, s.agent.ValidateSettings())
+	}
+	if second := s.api.Write.Services; s.controllers.SecondaryServiceCIDR.IsValid() {
+		second.CIDR = s.controllers.SecondaryServiceCIDR
+		errs = append(errs, second.Validate())
 	}
 	return errors.Join(append(errs, s.cluster.Timing.Validate(), s.backups.Validate(), s.controllers.Validate(), s.store.Validate(), s.api.Write.Validate(), s.api.OIDC.Validate(), s.audit.Validate())...)
 }

@@ -96,7 +96,7 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 	if !s.isSet("max-connecting") {
 		cfg.Port.MaxStrangers = min(cfg.Port.MaxStrangers, s.memory.connections())
 	}
-	routes, err := listing.Whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
+	routes, err := listing.Whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return cfg, fmt.Errorf("list routes: %w", err)
 	}

@@ -53,7 +53,7 @@ func TestInputIsReadAlikeEverywhere(t *testing.T) {
 
 // A setting of a new type needs a decision in assign.
 func TestInputHasAParserForEveryType(t *testing.T) {
-	known := strings.Fields("bool duration int int32 int64 uint64 float64 string stringSlice stringToString ipNetSlice taints dnsZones ranges")
+	known := strings.Fields("bool duration int int32 int64 uint64 float64 string stringSlice stringToString ipNetSlice taints dnsZones ranges ipPair")
 	newSettings().flags.VisitAll(func(f *pflag.Flag) {
 		if kind := f.Value.Type(); !slices.Contains(known, kind) && kind != "" { // TextVar has no name
 			t.Errorf("--%s has the type %q", f.Name, kind)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -102,7 +104,7 @@ func (s *settings) mainFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Name, "name", "", "name of this server (default: the host name)")
 	f.StringVar(&s.Addr, "addr", ":"+defaultPort, "HOST:PORT to listen on; one TLS port carries the API, Raft and agent traffic")
 	f.StringVar(&s.Advertise, "advertise", "", "HOST[:PORT] at which others reach this server (default: --addr's host, else its address in the Raft configuration, else its source address towards --join, else that of the default route)")
-	f.StringVar(&s.APIAddress, "api-address", "", "virtual IP (VIP) for API clients, owned by one healthy server: an unused IPv4 address in the servers' subnet, the same on all servers")
+	f.StringVar(&s.APIAddress, "api-address", "", "virtual IP (VIP) for API clients, owned by one healthy server: an unused IP address in the servers' subnet, the same on all servers")
 	f.StringSliceVar(&s.TLSSAN, "tls-san", nil, "additional host names and IPs (subject alternative names) for the server's certificate")
 	f.StringVar(&s.DataDir, "data-dir", "/var/lib/shepherd", "directory for persistent data")
 	f.BoolVar(&s.Bootstrap, "bootstrap", false, "create a new cluster if the data directory is empty")
@@ -232,9 +234,12 @@ func (s *settings) controllerFlags(f *pflag.FlagSet) {
 	f.DurationVar(&c.LeasePeriod, "lease-period", c.LeasePeriod, "interval between batched renewals of node Leases")
 	f.DurationVar(&c.EventTTL, "event-ttl", c.EventTTL, "how long events are kept")
 	f.IntVar(&c.FinishedPods, "finished-pods", c.FinishedPods, "maximum terminated pods without a controller that are retained")
-	f.TextVar(&c.ClusterCIDR, "cluster-cidr", c.ClusterCIDR, "CIDR for pod IPs; it cannot change after the cluster is created")
-	f.IntVar(&c.NodeMask, "node-mask", c.NodeMask, "prefix length of each node's pod CIDR")
-	f.TextVar(&c.ServiceCIDR, "service-cidr", c.ServiceCIDR, "CIDR for the cluster IPs of Services; it cannot change after the cluster is created")
+	f.Var(&ipPair[netip.Prefix]{&c.ClusterCIDR, &c.SecondaryClusterCIDR, netip.ParsePrefix}, "cluster-cidr",
+		"CIDR for pod IPs, or one of each IP family for dual-stack; a cluster can gain the second, but not change the first. With an IPv6 --advertise, the default is "+setting.DefaultCIDR("cluster-cidr", true))
+	f.IntVar(&c.NodeMask, "node-mask", c.NodeMask, "prefix length of each node's IPv4 pod CIDR")
+	f.IntVar(&c.NodeMaskIPv6, "node-mask-ipv6", c.NodeMaskIPv6, "prefix length of each node's IPv6 pod CIDR")
+	f.Var(&ipPair[netip.Prefix]{&c.ServiceCIDR, &c.SecondaryServiceCIDR, netip.ParsePrefix}, "service-cidr",
+		"CIDR for the cluster IPs of Services, for each IP family of --cluster-cidr; it cannot change. For IPv6, the default is "+setting.DefaultCIDR("service-cidr", true))
 	f.Var(&c.LoadBalancerRange, "load-balancer-range", "address pool in the local network for Services of type LoadBalancer: CIDRs and FIRST-LAST ranges")
 	f.DurationVar(&c.HolderGrace, "holder-grace", c.HolderGrace, "time without a heartbeat after which a node's load balancer VIPs fail over, if other nodes cannot probe it; above the default, it also delays the early failover of VIPs")
 	f.BoolVar(&c.DisableEarlyFailover, "disable-early-failover", false, "wait for --node-monitor-grace before endpoints avoid a machine that other nodes cannot reach, and create no early replacements")

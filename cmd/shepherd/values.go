@@ -23,6 +23,11 @@ func assign(f *pflag.Flag, texts ...string) (err error) {
 		err = assignList(f, texts)
 	case len(texts) == 0:
 		return errors.New("a value is missing")
+	case f.Value.Type() == ipPairType:
+		var items []string
+		if items, err = input.List(strings.Join(texts, ",")); err == nil {
+			err = f.Value.Set(strings.Join(items, ","))
+		}
 	case len(texts) > 1:
 		err = fmt.Errorf("it takes one value, not a list of %d", len(texts))
 	default:

@@ -95,17 +95,25 @@ func inspect(o *InspectOptions) (h Host, err error) {
 	return h, nil
 }
 
-// sourceAddress returns the source address of the route to the first reachable peer. Connecting a
-// UDP socket sends nothing.
+// sourceAddress returns the source address of the route to the first reachable peer, in IPv4 if any
+// has such a route.
 func sourceAddress(peers []string) (netip.Addr, error) {
+	if addr, err := sourceAddressIn("udp4", peers); err == nil {
+		return addr, nil
+	}
+	return sourceAddressIn("udp", peers)
+}
+
+// sourceAddressIn connects a UDP socket, which sends nothing.
+func sourceAddressIn(network string, peers []string) (netip.Addr, error) {
 	var errs []error
 	for _, peer := range peers {
-		c, err := net.Dial("udp4", peer)
+		c, err := net.Dial(network, peer)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		addr := c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+		addr := c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
 		if err := c.Close(); err != nil {
 			return netip.Addr{}, err
 		}

@@ -24,6 +24,8 @@ const ipInterval = 2 * time.Second
 // Config configures a Machine.
 type Config struct {
 	Host Host
+	// SecondaryIP is the configured node IP of the other family. It may be zero.
+	SecondaryIP netip.Addr
 	// Servers returns the HOST:PORT addresses whose routes decide a new node IP.
 	Servers func() []string
 	// Reserved returns what pods must leave of the host. Nil stands for the default without a server.
@@ -38,12 +40,15 @@ type Machine struct {
 	Host
 	cfg Config
 
-	mu sync.Mutex
-	ip netip.Addr
+	mu        sync.Mutex
+	ip        netip.Addr
+	secondary netip.Addr
 }
 
 // New returns a Machine.
-func New(cfg Config) *Machine { return &Machine{Host: cfg.Host, cfg: cfg, ip: cfg.Host.InitialIP} }
+func New(cfg Config) *Machine {
+	return &Machine{Host: cfg.Host, cfg: cfg, ip: cfg.Host.InitialIP, secondary: cfg.SecondaryIP}
+}
 
 // Run follows changes of the node IP until ctx ends. A configured node IP needs no Run.
 func (m *Machine) Run(ctx context.Context) {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/nodefeature"
@@ -35,5 +37,28 @@ func TestMissingFeatureIsNamed(t *testing.T) {
 	const want = "this node lacks the feature UserNamespaces (for hostUsers: false): they are turned off"
 	if err := f.Check(pod); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
+func TestSecondaryIPIsStableAndNoVIP(t *testing.T) {
+	address := func(cidr string, link, flags int) netlink.Addr {
+		a, err := netlink.ParseAddr(cidr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.LinkIndex, a.Flags = link, flags
+		return *a
+	}
+	all := []netlink.Addr{address("192.0.2.7/24", 2, 0), address("fe80::1/64", 2, 0), address("2001:db8::1/64", 3, 0),
+		address("2001:db8::2/128", 2, 0), address("2001:db8::3/64", 2, unix.IFA_F_TEMPORARY), address("2001:db8::5/64", 2, 0), address("2001:db8::4/64", 2, 0)}
+	primary, kept := netip.MustParseAddr("192.0.2.7"), netip.MustParseAddr("2001:db8::5")
+	if got := pickSecondary(all, primary, netip.Addr{}); got.String() != "2001:db8::4" {
+		t.Errorf("picked %v", got)
+	}
+	if got := pickSecondary(all, primary, kept); got != kept {
+		t.Errorf("moved to %v", got)
+	}
+	if got := pickSecondary(all[:5], primary, kept); got.IsValid() {
+		t.Errorf("without a suitable address: %v", got)
 	}
 }

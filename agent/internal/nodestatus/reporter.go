@@ -184,12 +184,20 @@ func (n *Reporter) sync(ctx context.Context) error {
 		return err
 	}
 	n.problems.recordEvents(node)
+	if err := n.cfg.Machine.RefreshSecondaryIP(node.Spec.PodCIDRs); err != nil {
+		n.logger.Warn("cannot find this node's IP of the other family", "error", err)
+	}
 	if node, err = n.syncStatus(ctx, node); err != nil {
 		return err
 	}
 	// After the status, which needs the previous value to recognize its own addresses.
-	_, err = n.annotate(ctx, node, wire.AnnotationNodeIP, n.cfg.Machine.IP().String(), "IP")
-	return err
+	keys := []string{wire.AnnotationNodeIP, wire.AnnotationSecondaryNodeIP}
+	for i, ip := range n.cfg.Machine.IPs() {
+		if node, err = n.annotate(ctx, node, keys[i], ip.String(), "IP"); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (n *Reporter) syncStatus(ctx context.Context, node *corev1.Node) (*corev1.Node, error) {
@@ -221,15 +229,17 @@ func (n *Reporter) syncStatus(ctx context.Context, node *corev1.Node) (*corev1.N
 	return updated, nil
 }
 
-// addresses returns the node's IP and name. A list with other entries is a cloud controller's, and stays.
+// addresses returns the node's IPs and name. A list with other entries is a cloud controller's, and stays.
 func (n *Reporter) addresses(node *corev1.Node) []corev1.NodeAddress {
-	own := []corev1.NodeAddress{
-		{Type: corev1.NodeInternalIP, Address: n.cfg.Machine.IP().String()},
-		{Type: corev1.NodeHostName, Address: n.cfg.NodeName},
+	var own []corev1.NodeAddress
+	for _, ip := range n.cfg.Machine.IPs() {
+		own = append(own, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: ip.String()})
 	}
+	own = append(own, corev1.NodeAddress{Type: corev1.NodeHostName, Address: n.cfg.NodeName})
+	secondary := node.Annotations[wire.AnnotationSecondaryNodeIP]
 	published, annotated := node.Annotations[wire.AnnotationNodeIP]
 	if slices.ContainsFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool {
-		return !slices.Contains(own, a) && (a.Type != corev1.NodeInternalIP || annotated && a.Address != published)
+		return !slices.Contains(own, a) && (a.Type != corev1.NodeInternalIP || annotated && a.Address != published && a.Address != secondary)
 	}) {
 		return node.Status.Addresses
 	}

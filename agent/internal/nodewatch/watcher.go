@@ -50,6 +50,7 @@ type Watcher struct {
 	accepted string            // the own Node's accepted capacity, as last seen
 	labels   map[string]string // of the own Node, as last seen
 	ip       string            // its wire.AnnotationNodeIP, as last seen
+	families int               // the number of its pod CIDRs, as last seen
 	mark     *string           // its wire.AnnotationIngressNode; nil until it was seen
 }
 
@@ -163,9 +164,9 @@ func (w *Watcher) notify() {
 	if relabeled {
 		w.labels = own.Labels
 	}
-	readdressed := own != nil && own.Annotations[wire.AnnotationNodeIP] != w.ip
+	readdressed := own != nil && (own.Annotations[wire.AnnotationNodeIP] != w.ip || len(own.Spec.PodCIDRs) != w.families)
 	if readdressed {
-		w.ip = own.Annotations[wire.AnnotationNodeIP]
+		w.ip, w.families = own.Annotations[wire.AnnotationNodeIP], len(own.Spec.PodCIDRs)
 	}
 	if resized {
 		w.accepted = own.Annotations[wire.AnnotationAcceptedCapacity]

@@ -69,10 +69,15 @@ func Value(s layout.Settings, name string) string {
 	case strings.Contains(e.kind, "int") && e.kind != "taints":
 		return canonical(text, input.Int)
 	case strings.HasSuffix(name, "-cidr"):
-		return canonical(text, netip.ParsePrefix)
+		if items, err := input.List(text); err == nil {
+			for i := range items {
+				items[i] = canonical(items[i], netip.ParsePrefix)
+			}
+			return strings.Join(items, ",")
+		}
 	case strings.HasSuffix(name, "-dir") && text != "":
 		return path.Clean(text)
-	case slices.Contains([]string{"stringSlice", "stringToString", "ipNetSlice", "taints", "ranges"}, e.kind):
+	case slices.Contains([]string{"stringSlice", "stringToString", "ipNetSlice", "taints", "ranges", "ipPair"}, e.kind):
 		if items, err := input.List(text); err == nil {
 			return strings.Join(items, ",")
 		}
@@ -94,13 +99,31 @@ const (
 )
 
 var fixed = map[string]string{
-	"cluster-cidr": newCluster, "service-cidr": newCluster, "node-mask": newCluster, "dns-domain": newCluster,
+	"cluster-cidr": newCluster, "service-cidr": newCluster, "node-mask": newCluster, "node-mask-ipv6": newCluster, "dns-domain": newCluster,
 	"name": newMachine, "node-name": newMachine, "data-dir": newMachine, "run-dir": newMachine, "cgroup-root": newMachine, "kubelet-dir": newMachine,
 	"cloud-provider": newMachine, "provider-id": newMachine,
 }
 
 // Fixed returns what to do instead, if a setting cannot change once a machine has joined.
 func Fixed(name string) (remedy string) { return fixed[name] }
+
+// DefaultCIDR returns the default of cluster-cidr or service-cidr in an IP family.
+func DefaultCIDR(name string, ipv6 bool) string {
+	if ipv6 {
+		return map[string]string{"cluster-cidr": "fd00:10:42::/48", "service-cidr": "fd00:10:43::/112"}[name]
+	}
+	return table()[name].preset
+}
+
+// AddsFamily reports whether the change of a fixed setting is part of making a cluster dual-stack.
+func AddsFamily(old, next layout.Settings, name string) bool {
+	if name == "node-mask" || name == "node-mask-ipv6" {
+		was := Value(old, "cluster-cidr") + "," + Value(old, "service-cidr")
+		ipv6 := strings.Contains(was, ":")
+		return strings.Count(was, ",") == 1 && ipv6 == (name == "node-mask") // it was of no use so far
+	}
+	return strings.HasSuffix(name, "-cidr") && strings.HasPrefix(Value(next, name), Value(old, name)+",")
+}
 
 // OfCluster reports whether a fixed setting was chosen for the cluster, not for one machine.
 func OfCluster(name string) bool { return fixed[name] == newCluster }

@@ -166,6 +166,7 @@ func (c *change) refusal(key string, all []*change) string {
 		}
 	}
 	switch remedy := setting.Fixed(key); {
+	case setting.AddsFamily(c.old, c.next, key):
 	case remedy != "" && (!setting.OfCluster(key) || agreeing <= peers/2): // one that has drifted may return to the majority
 		return fmt.Sprintf("it cannot change from %s to %s: %s. Put the old value into the cluster file", shown(c.old, key), shown(c.next, key), remedy)
 	case setting.IsPath(key) && value != "" && !strings.HasPrefix(value, "/"):

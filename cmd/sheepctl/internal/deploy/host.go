@@ -30,6 +30,7 @@ type host struct {
 
 	hostname, arch string
 	address        string // its end of the SSH connection
+	onlyIPv6       bool   // it has no IPv4 route
 	bin            string // the directory of its programs, if it has units
 	packager       string // deb or rpm, if they belong to a package
 	services       map[layout.Role]*service
@@ -81,6 +82,7 @@ const inspectScript = `
 echo "hostname=$(uname -n)"
 echo "arch=$(uname -m)"
 echo "address=$(echo "$SSH_CONNECTION" | cut -d' ' -f3)"
+[ "$(wc -l </proc/net/route)" -gt 1 ] || echo onlyIPv6=true
 bin=$(systemctl show -p ExecStart shepherd-server shepherd-agent | sed -n 's|.*{ path=\([^;]*\)/shepherd ;.*|\1|p' | head -n 1)
 echo "bin=$bin"
 if dpkg -S "$bin/shepherd" >/dev/null 2>&1; then echo packager=deb; fi
@@ -103,6 +105,7 @@ func (h *host) inspect(ctx context.Context) error {
 		facts[key] = value
 	}
 	h.hostname, h.address, h.bin, h.packager = facts["hostname"], facts["address"], facts["bin"], facts["packager"]
+	h.onlyIPv6 = facts["onlyIPv6"] != ""
 	if h.arch = map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[facts["arch"]]; h.arch == "" {
 		return fmt.Errorf("%s: its CPU is %s; Shepherd needs x86-64 or arm64", h.label, facts["arch"])
 	}

@@ -26,12 +26,6 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
-// The servers' defaults.
-const (
-	defaultClusterCIDR = "10.42.0.0/16"
-	defaultServiceCIDR = "10.43.0.0/16"
-)
-
 // fetch downloads a scheduled backup from the listed machine that has it. That needs no running server.
 func (t *restore) fetch(ctx context.Context) (err error) {
 	if t.File != "" {
@@ -118,24 +112,31 @@ func (t *restore) nodesInBackup() (nodes []corev1.Node, volumes []corev1.Persist
 	return nodes, volumes, err
 }
 
-// serviceCIDR is empty for the backup of a release that did not record it.
-func (t *restore) serviceCIDR() (string, error) {
+// publishedCIDRs returns what the backup's ServiceCIDR says. services is empty for a release that did
+// not record it, and pods for an IPv4 cluster.
+func (t *restore) publishedCIDRs() (services, pods string, err error) {
 	list, err := inBackup[networkingv1.ServiceCIDR](t.backup, "servicecidrs.networking.k8s.io", "")
 	if err != nil || len(list) == 0 {
-		return "", err
+		return "", "", err
 	}
-	return strings.Join(list[0].Spec.CIDRs, ","), nil
+	return strings.Join(list[0].Spec.CIDRs, ","), list[0].Annotations[wire.AnnotationClusterCIDR], nil
 }
 
 func (t *restore) checkPodCIDRs(setting string) error {
-	all, err := netip.ParsePrefix(setting)
-	if err != nil {
-		return nil // the machine's check explains it
+	var all []netip.Prefix
+	for text := range strings.SplitSeq(setting, ",") {
+		cidr, err := netip.ParsePrefix(text)
+		if err != nil {
+			return nil // the machine's check explains it
+		}
+		all = append(all, cidr)
 	}
 	nodes, err := inBackup[corev1.Node](t.backup, "nodes", "")
 	for _, node := range nodes {
-		if own, err := netip.ParsePrefix(node.Spec.PodCIDR); err == nil && !all.Contains(own.Addr()) {
-			return fmt.Errorf("node %s of the backup has the pod CIDR %s, which is outside %s: give the old cluster's cluster-cidr, with --set or in the cluster file", node.Name, own, all)
+		for _, text := range append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...) {
+			if own, err := netip.ParsePrefix(text); err == nil && !slices.ContainsFunc(all, own.Overlaps) {
+				return fmt.Errorf("node %s of the backup has the pod CIDR %s, which is outside %s: give the old cluster's cluster-cidr, with --set or in the cluster file", node.Name, own, setting)
+			}
 		}
 	}
 	return err

@@ -2,16 +2,17 @@ package deploy
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 )
 
 // selectHosts needs the machines that become servers. Workers may be lost.
@@ -91,7 +92,9 @@ func (t *restore) plan(ctx context.Context) error {
 			some(holding), t.backup.Header.Created.Format(time.RFC3339))
 	}
 	if t.address == "" {
-		first.kept = merged(first.kept, first.sshAdvertise())
+		if address := first.sshAdvertise()["advertise"]; address != nil { // the CIDRs are the backup's
+			first.kept = merged(first.kept, layout.Settings{"advertise": address})
+		}
 	}
 	first.host.say("will restore the backup as server %s", first.name())
 	for _, s := range t.services(func(s *service) bool { return missing(s) && s != first }) {
@@ -167,7 +170,7 @@ func (t *restore) checkUnlisted(ctx context.Context) error {
 	asked := map[string]bool{}
 	for _, s := range t.old {
 		asked[s.joined.Address] = true
-		asked[s.host.address+":9876"] = true
+		asked[net.JoinHostPort(s.host.address, "9876")] = true
 	}
 	for _, s := range servers {
 		if t.former = append(t.former, s.Address); asked[s.Address] {
@@ -192,12 +195,15 @@ func (t *restore) checkUnlisted(ctx context.Context) error {
 func (t *restore) planSettings(context.Context) error {
 	first := t.first()
 	known := layout.Settings{}
-	cidr, err := t.serviceCIDR()
+	cidr, pods, err := t.publishedCIDRs()
 	if err != nil {
 		return err
 	}
-	if cidr != "" && cidr != defaultServiceCIDR {
+	if cidr != "" && cidr != setting.DefaultCIDR("service-cidr", false) {
 		known["service-cidr"] = []string{cidr}
+	}
+	if pods != "" {
+		known["cluster-cidr"] = []string{pods}
 	}
 	for _, s := range slices.Backward(t.services(func(s *service) bool { return s.member() || listed(s) })) { // servers come last, and win
 		known = merged(known, s.settings.Inherited(layout.Server))
@@ -206,10 +212,10 @@ func (t *restore) planSettings(context.Context) error {
 		first.kept = merged(known, first.kept)
 	}
 	settings := merged(first.settings, first.kept, first.host.wanted[layout.Server])
-	if got := cmp.Or(settings.Get("service-cidr"), defaultServiceCIDR); cidr != "" && got != cidr {
+	if got := setting.Value(settings, "service-cidr"); cidr != "" && got != cidr && !strings.HasPrefix(got, cidr+",") {
 		return fmt.Errorf("the backup's Services are in %s, but service-cidr would be %s: give --set service-cidr=%[1]s", cidr, got)
 	}
-	return t.checkPodCIDRs(cmp.Or(settings.Get("cluster-cidr"), defaultClusterCIDR))
+	return t.checkPodCIDRs(setting.Value(settings, "cluster-cidr"))
 }
 
 // planNodes compares the backup's nodes with the listed machines.

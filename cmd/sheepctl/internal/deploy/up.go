@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 )
 
 // Up installs the services that are missing, gives the others the settings of the cluster file, and adds the cluster to a kubeconfig file.
@@ -164,10 +166,18 @@ func (u *up) planMissing(s *service) {
 func (s *service) sshAdvertise() layout.Settings {
 	wanted := merged(s.kept, s.host.wanted[s.role])
 	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
-	if ip, err := netip.ParseAddr(s.host.address); err == nil && ip.Is4() && ip.IsGlobalUnicast() && listensOnAll && wanted.Get("advertise") == "" {
-		return layout.Settings{"advertise": {s.host.address}}
+	given := cmp.Or(wanted.Get("cluster-cidr"), wanted.Get("service-cidr"))
+	primary, _, _ := strings.Cut(given, ",")
+	ipv6 := strings.Contains(primary, ":") || given == "" && s.host.onlyIPv6
+	ip, err := netip.ParseAddr(s.host.address)
+	if err != nil || ip.Is6() != ipv6 || !ip.IsGlobalUnicast() || !listensOnAll || wanted.Get("advertise") != "" {
+		return nil
 	}
-	return nil
+	chosen := layout.Settings{"advertise": {s.host.address}}
+	if ipv6 && given == "" { // written down, so that other machines inherit them and a change is seen as one
+		chosen["cluster-cidr"], chosen["service-cidr"] = []string{setting.DefaultCIDR("cluster-cidr", true)}, []string{setting.DefaultCIDR("service-cidr", true)}
+	}
+	return chosen
 }
 
 // readCluster gets the members and the join tokens from the first server.

@@ -154,12 +154,12 @@ func (h *Host) firewalls(ctx context.Context, r *finding.Report) {
 }
 
 func (h *Host) routes(r *finding.Report) {
-	routes, err := listing.Whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
+	routes, err := listing.Whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	for _, cidr := range h.CIDRs {
 		var overlaps []string
 		for _, route := range routes {
-			// VPNs split the default route into two halves.
-			if dst, err := netip.ParsePrefix(route.Dst.String()); err == nil && dst.Bits() > 1 && dst.Overlaps(cidr) {
+			// VPNs split the default route into two halves, or into 2000::/3 and fc00::/7.
+			if dst, err := netip.ParsePrefix(route.Dst.String()); err == nil && dst.Bits() > 1 && (dst.Addr().Is4() || dst.Bits() > 8) && dst.Overlaps(cidr) {
 				overlaps = append(overlaps, dst.String())
 			}
 		}

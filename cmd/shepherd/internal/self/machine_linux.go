@@ -22,7 +22,7 @@ func (Process) Machine() (machine wire.FaultMachine, err error) {
 	if machine.ID, err = machineid.Get(); err != nil {
 		return machine, err
 	}
-	addresses, err := listing.Whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
+	addresses, err := listing.Whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return machine, fmt.Errorf("list addresses: %w", err)
 	}
