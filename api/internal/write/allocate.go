@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -58,4 +59,12 @@ func releaseOps(v *fsm.View, keys []fsm.Key, uid string) []fsm.Op {
 func addressTaken(v *fsm.View, obj runtime.Object) bool {
 	a, ok := obj.(*networkingv1.IPAddress)
 	return ok && !resource.IsServiceAddress(a) && v.Get(resource.ClusterIPKey(a.Name)) != nil
+}
+
+// releaseVIP removes the owner node from a Service whose load balancer status a client has changed.
+// That node would announce any IP in the status, also another controller's.
+func releaseVIP(obj, old runtime.Object) {
+	if s, ok := obj.(*corev1.Service); ok && !apiequality.Semantic.DeepEqual(s.Status.LoadBalancer, old.(*corev1.Service).Status.LoadBalancer) {
+		delete(s.Annotations, resource.AnnotationHolder)
+	}
 }

@@ -91,6 +91,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 	case "status":
 		kind.PrepareForStatusUpdate(obj, old)
 		resource.StampStatus(obj, old, w.h.now())
+		releaseVIP(obj, old)
 		errs = kind.ValidateStatusUpdate(obj, old)
 		if w.caller.Node == "" {
 			w.warn(resource.StatusWarnings(obj)...)
