@@ -326,7 +326,7 @@ func (a *Agent) awaitMachine(ctx context.Context) (*machine.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return machine.New(machine.Config{Host: host, Servers: servers, Reserved: a.runtime.Reserved, NodeStatus: a.nodeStatus, Logger: a.logger}), nil
+	return machine.New(machine.Config{Host: host, SecondaryIP: a.cfg.SecondaryNodeIP, Servers: servers, Reserved: a.runtime.Reserved, NodeStatus: a.nodeStatus, Logger: a.logger}), nil
 }
 
 // ClusterTime is the time against which the servers validate this node's certificate.

@@ -68,6 +68,9 @@ type Config struct {
 	// NodeIP is the address other nodes reach this one at. The zero value
 	// means the source address of the route to the first server.
 	NodeIP netip.Addr
+	// SecondaryNodeIP is of the other IP family. The zero value means an address of NodeIP's
+	// interface, if the cluster has that family.
+	SecondaryNodeIP netip.Addr
 	// Labels are what the Node joins with. Later only an administrator changes
 	// them.
 	Labels map[string]string

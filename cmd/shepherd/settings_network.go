@@ -1,11 +1,15 @@
 package main
 
-import "github.com/spf13/pflag"
+import (
+	"net/netip"
+
+	"github.com/spf13/pflag"
+)
 
 func (s *settings) networkFlags(f *pflag.FlagSet) {
 	a := &s.agent
-	f.TextVar(&a.NodeIP, "node-ip", a.NodeIP, "IP that this node advertises (default: the source address of the route to the first server)")
-	f.IPNetSliceVar(&a.MasqueradeExempt, "masquerade-exempt", nil, "IPv4 CIDRs that pods reach without masquerading (SNAT); they need a route to the pod CIDR")
+	f.Var(&ipPair[netip.Addr]{&a.NodeIP, &a.SecondaryNodeIP, parseNodeIP}, "node-ip", "IP that this node advertises, or one of each family (default: the source address of the route to the first server)")
+	f.IPNetSliceVar(&a.MasqueradeExempt, "masquerade-exempt", nil, "CIDRs that pods reach without masquerading (SNAT); they need a route to the pod CIDR")
 	f.IntVar(&a.PodMTU, "pod-mtu", 0, "MTU of the pods' interfaces (default: the smallest of the uplink and the paths to other nodes)")
 	f.StringVar(&a.PodTunnel, "pod-tunnel", "auto", "when pod traffic between nodes uses WireGuard: auto (where pod IPs are not routable) or always")
 	f.StringVar(&a.HostFirewall, "host-firewall", "auto", "auto: keep a rule that accepts the cluster's traffic in each default-deny chain of the host's firewall; off: leave it alone")

@@ -16,7 +16,7 @@ const kubeletPortProblem = "KubeletPortUnavailable"
 
 // serveKubeletPort serves metrics on Config.KubeletPort until ctx ends.
 func (s *Server) serveKubeletPort(ctx context.Context, metrics http.Handler) error {
-	l, err := net.Listen("tcp4", ":"+strconv.Itoa(s.cfg.KubeletPort))
+	l, err := net.Listen("tcp", ":"+strconv.Itoa(s.cfg.KubeletPort))
 	if err != nil {
 		s.cfg.Problems.Report(problem.Problem{Type: kubeletPortProblem, Cause: err.Error(), Remedy: "stop the program that `ss -ltnp` shows, or change --kubelet-port"})
 		return err
