@@ -54,7 +54,7 @@ func TestAddressRanges(t *testing.T) {
 			t.Errorf("%s: %d addresses", text, n)
 		}
 	}
-	for _, text := range []string{"x", "10.0.0.9-10.0.0.8", "10.0.0.1-", "fd00::/64", "fd00::1", "10.0.0.0/33", "10.0.0.1-fd00::1"} {
+	for _, text := range []string{"x", "10.0.0.9-10.0.0.8", "10.0.0.1-", "fe80::/64", "fd00::1%eth0", "::ffff:10.0.0.1", "10.0.0.0/33", "10.0.0.1-fd00::1"} {
 		var r config.AddressRanges
 		if err := r.Set(text); err == nil || len(r) > 0 {
 			t.Errorf("%q was accepted: %s, %v", text, r.String(), err)

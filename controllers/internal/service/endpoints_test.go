@@ -124,7 +124,7 @@ func TestEndpointsByHandAreMirrored(t *testing.T) {
 		}
 		e = plantest.Create(c, e)
 		c.Settle(planEndpointsAndSlices)
-		if got := shownSlices(c.EndpointSlices("db")); got != "!192.0.2.6:5432 192.0.2.5:5432" {
+		if got := shownSlices(c.EndpointSlices("db")); got != "!192.0.2.6:5432 192.0.2.5:5432 fd00::5:5432" {
 			t.Errorf("mirrored %s", got)
 		}
 		plantest.Edit(c, e, func(e *corev1.Endpoints) {
