@@ -16,8 +16,7 @@ import (
 )
 
 // PodField returns the value of a pod's field as the downward API shows it.
-// The addresses come from the node, which knows them before the server does.
-func PodField(pod *corev1.Pod, path, podIP, hostIP string) (string, error) {
+func PodField(pod *corev1.Pod, path string, ips IPs) (string, error) {
 	if key, ok := subscript(path, "metadata.labels"); ok {
 		return pod.Labels[key], nil
 	}
@@ -39,10 +38,14 @@ func PodField(pod *corev1.Pod, path, podIP, hostIP string) (string, error) {
 		return pod.Spec.NodeName, nil
 	case "spec.serviceAccountName":
 		return cmp.Or(pod.Spec.ServiceAccountName, "default"), nil
-	case "status.podIP", "status.podIPs":
-		return podIP, nil
-	case "status.hostIP", "status.hostIPs":
-		return hostIP, nil
+	case "status.podIP":
+		return Primary(ips.Pod), nil
+	case "status.podIPs":
+		return joinIPs(ips.Pod), nil
+	case "status.hostIP":
+		return Primary(ips.Host), nil
+	case "status.hostIPs":
+		return joinIPs(ips.Host), nil
 	}
 	return "", fmt.Errorf("unsupported fieldRef %q", path)
 }

@@ -69,10 +69,10 @@ func (e *Env) list() []string {
 
 // EnvSource holds what environment variables can refer to.
 type EnvSource struct {
-	Objects       volume.Objects
-	Services      []service.Variable
-	PodIP, HostIP string
-	Allocatable   corev1.ResourceList
+	Objects     volume.Objects
+	Services    []service.Variable
+	IPs         IPs
+	Allocatable corev1.ResourceList
 }
 
 // Build returns a container's environment: the Service variables, then envFrom and env. Each may
@@ -150,7 +150,7 @@ func (s *EnvSource) envFrom(ctx context.Context, pod *corev1.Pod, from *corev1.E
 func (s *EnvSource) valueFrom(ctx context.Context, pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource) (value string, ok bool, err error) {
 	switch {
 	case from.FieldRef != nil:
-		value, err = PodField(pod, from.FieldRef.FieldPath, s.PodIP, s.HostIP)
+		value, err = PodField(pod, from.FieldRef.FieldPath, s.IPs)
 		return value, true, err
 	case from.ResourceFieldRef != nil:
 		value, err = ResourceField(pod, c.Name, from.ResourceFieldRef, s.Allocatable)

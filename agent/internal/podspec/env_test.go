@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -53,7 +54,7 @@ func TestEnvironment(t *testing.T) {
 			{Name: "CPU", ValueFrom: &corev1.EnvVarSource{ResourceFieldRef: &corev1.ResourceFieldSelector{Resource: "limits.cpu"}}},
 		}}
 	pod.Spec.Containers = []corev1.Container{c}
-	source := EnvSource{Objects: knownObjects{}, PodIP: "10.0.0.2"}
+	source := EnvSource{Objects: knownObjects{}, IPs: IPs{Pod: []netip.Addr{netip.MustParseAddr("10.0.0.2")}}}
 	env, err := source.Build(t.Context(), pod, &c)
 	if err != nil {
 		t.Fatal(err)
@@ -163,7 +164,7 @@ func TestExpand(t *testing.T) {
 
 func TestPodFieldOfAServiceAccount(t *testing.T) {
 	for name, want := range map[string]string{"": "default", "builder": "builder"} {
-		got, err := PodField(&corev1.Pod{Spec: corev1.PodSpec{ServiceAccountName: name}}, "spec.serviceAccountName", "", "")
+		got, err := PodField(&corev1.Pod{Spec: corev1.PodSpec{ServiceAccountName: name}}, "spec.serviceAccountName", IPs{})
 		if err != nil || got != want {
 			t.Errorf("account %q is shown as %q, %v; want %q", name, got, err, want)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -52,7 +53,7 @@ func fqdn(pod *corev1.Pod, hostname, domain string) string {
 
 // HostsFile returns the pod's /etc/hosts: the node's entries for a pod on the host network, else
 // the pod's own. The first line is the kubelet's, by which programs tell the file from the image's.
-func HostsFile(pod *corev1.Pod, domain, hostname, ip, machineFile string) (string, error) {
+func HostsFile(pod *corev1.Pod, domain, hostname string, ips []netip.Addr, machineFile string) (string, error) {
 	var b strings.Builder
 	if pod.Spec.HostNetwork {
 		own, err := os.ReadFile(machineFile)
@@ -65,12 +66,14 @@ func HostsFile(pod *corev1.Pod, domain, hostname, ip, machineFile string) (strin
 		b.WriteString("# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n")
 		b.WriteString("fe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n")
 	}
-	if ip != "" && !pod.Spec.HostNetwork {
+	if !pod.Spec.HostNetwork {
 		names := []string{hostname}
 		if pod.Spec.Subdomain != "" && pod.Spec.HostnameOverride == nil { // which is the whole name
 			names = slices.Insert(names, 0, fqdn(pod, hostname, domain))
 		}
-		fmt.Fprintf(&b, "%s\t%s\n", ip, strings.Join(names, "\t"))
+		for _, ip := range ips {
+			fmt.Fprintf(&b, "%s\t%s\n", ip, strings.Join(names, "\t"))
+		}
 	}
 	for _, a := range pod.Spec.HostAliases {
 		fmt.Fprintf(&b, "%s\t%s\n", a.IP, strings.Join(a.Hostnames, "\t"))

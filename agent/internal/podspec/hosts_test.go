@@ -1,6 +1,7 @@
 package podspec
 
 import (
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -23,7 +24,7 @@ func TestHostname(t *testing.T) {
 			pod.Spec.HostnameOverride = &c.override
 		}
 		got := Hostname(pod)
-		file, err := HostsFile(pod, "cluster.local", got, "10.42.0.2", "")
+		file, err := HostsFile(pod, "cluster.local", got, []netip.Addr{netip.MustParseAddr("10.42.0.2")}, "")
 		if got != c.want || err != nil || !strings.HasSuffix(file, "\n10.42.0.2\t"+c.names+"\n") {
 			t.Errorf("%+v: %s, %v\n%s", c, got, err, file)
 		}
@@ -58,7 +59,7 @@ func TestHostsFile(t *testing.T) {
 	pod.Spec.HostAliases = []corev1.HostAlias{{IP: "192.0.2.8", Hostnames: []string{"mail"}}}
 	for onHost, head := range map[bool]string{false: "# Kubernetes-managed hosts file.\n", true: "# Kubernetes-managed hosts file (host network).\n"} {
 		pod.Spec.HostNetwork = onHost
-		got, err := HostsFile(pod, "cluster.local", "web", "10.42.0.2", host)
+		got, err := HostsFile(pod, "cluster.local", "web", []netip.Addr{netip.MustParseAddr("10.42.0.2")}, host)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +68,20 @@ func TestHostsFile(t *testing.T) {
 			t.Errorf("host network %v:\n%s", onHost, got)
 		}
 	}
-	if _, err := HostsFile(pod, "cluster.local", "web", "", filepath.Join(t.TempDir(), "none")); err != nil {
+	if _, err := HostsFile(pod, "cluster.local", "web", nil, filepath.Join(t.TempDir(), "none")); err != nil {
 		t.Errorf("a machine without the file: %v", err)
+	}
+}
+
+func TestBothAddressesOfAPod(t *testing.T) {
+	ips := IPs{Pod: []netip.Addr{netip.MustParseAddr("fd42::2"), netip.MustParseAddr("10.42.0.2")}, Host: []netip.Addr{netip.MustParseAddr("fd00::1")}}
+	file, err := HostsFile(&corev1.Pod{}, "cluster.local", "web", ips.Pod, "")
+	if err != nil || !strings.HasSuffix(file, "fd42::2\tweb\n10.42.0.2\tweb\n") {
+		t.Errorf("%v\n%s", err, file)
+	}
+	for path, want := range map[string]string{"status.podIP": "fd42::2", "status.podIPs": "fd42::2,10.42.0.2", "status.hostIP": "fd00::1", "status.hostIPs": "fd00::1"} {
+		if got, err := PodField(&corev1.Pod{}, path, ips); got != want || err != nil {
+			t.Errorf("%s is %q: %v", path, got, err)
+		}
 	}
 }

@@ -38,8 +38,7 @@ type Report struct {
 	Containers  map[string]Container
 	Plan        podplan.Plan
 	Size        Size
-	PodIP       string
-	HostIP      string
+	IPs         podspec.IPs
 	StartTime   time.Time
 	Now         time.Time
 	FailReason  string // set when the pod failed as a whole
@@ -63,15 +62,16 @@ func (r *Report) status(old *corev1.PodStatus) corev1.PodStatus {
 		out.EphemeralContainerStatuses = r.containerStatuses(debuggers, old.EphemeralContainerStatuses, false, true)
 	}
 	out.Phase, out.Reason, out.Message = r.phase(old)
-	out.HostIP, out.HostIPs = r.HostIP, nil
-	if r.HostIP != "" {
-		out.HostIPs = []corev1.HostIP{{IP: r.HostIP}}
+	out.HostIP, out.HostIPs = podspec.Primary(r.IPs.Host), nil
+	for _, ip := range r.IPs.Host {
+		out.HostIPs = append(out.HostIPs, corev1.HostIP{IP: ip.String()})
 	}
-	switch {
-	case r.PodIP != "":
-		out.PodIP, out.PodIPs = r.PodIP, []corev1.PodIP{{IP: r.PodIP}}
-	case !podspec.IsTerminal(&out): // the machine was restarted: another pod may have its address by now
-		out.PodIP, out.PodIPs = "", nil
+	// After a restart of the machine it has none: another pod may have its address by now.
+	if len(r.IPs.Pod) > 0 || !podspec.IsTerminal(&out) {
+		out.PodIP, out.PodIPs = podspec.Primary(r.IPs.Pod), nil
+	}
+	for _, ip := range r.IPs.Pod {
+		out.PodIPs = append(out.PodIPs, corev1.PodIP{IP: ip.String()})
 	}
 	if out.QOSClass == "" {
 		out.QOSClass = podspec.QOSClass(r.Pod)

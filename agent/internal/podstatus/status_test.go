@@ -2,6 +2,7 @@ package podstatus
 
 import (
 	"encoding/json"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -33,7 +34,7 @@ func reportOf(pod *corev1.Pod, containers map[string]Container) corev1.PodStatus
 	for name, c := range containers {
 		views[name] = c.View
 	}
-	r := Report{Pod: pod, Containers: containers, Plan: podplan.Make(pod, views), PodIP: "10.0.0.2", HostIP: "10.9.0.1",
+	r := Report{Pod: pod, Containers: containers, Plan: podplan.Make(pod, views), IPs: podspec.IPs{Pod: []netip.Addr{netip.MustParseAddr("10.0.0.2")}, Host: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 		StartTime: statusNow, Now: statusNow, HasSandbox: true}
 	return r.status(&pod.Status)
 }

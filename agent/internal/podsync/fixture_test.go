@@ -197,7 +197,7 @@ func (f *fakeNetwork) RemovePod(_ context.Context, uid string) error {
 	return nil
 }
 
-func (*fakeNetwork) PodIP(string) (netip.Addr, bool) { return netip.MustParseAddr("10.0.0.2"), true }
+func (*fakeNetwork) PodIPs(string) []netip.Addr { return []netip.Addr{netip.MustParseAddr("10.0.0.2")} }
 
 func (*fakeNetwork) Pods() []string { return nil }
 

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
@@ -34,14 +35,12 @@ func (h *podHandle) sandboxStatus(ctx context.Context) *runtime.PodStatus {
 	return nil
 }
 
-func (h *podHandle) podIP(pod *corev1.Pod) string {
+func (h *podHandle) ips(pod *corev1.Pod) podspec.IPs {
+	host := h.cfg.Machine.IPs()
 	if pod.Spec.HostNetwork {
-		return h.cfg.Machine.IP().String()
+		return podspec.IPs{Pod: host, Host: host}
 	}
-	if ip, ok := h.cfg.Network.PodIP(h.uid); ok {
-		return ip.String()
-	}
-	return ""
+	return podspec.IPs{Pod: h.cfg.Network.PodIPs(h.uid), Host: host}
 }
 
 // fetch returns the pod from the server, or nil if it is gone or bound to another node. It lists

@@ -31,6 +31,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/network"
@@ -67,7 +68,7 @@ type Network interface {
 	AddPod(ctx context.Context, uid string, ports ...network.HostPort) (netns string, ip netip.Addr, err error)
 	AddPodIn(ctx context.Context, uid, source string, ports ...network.HostPort) (netns string, ip netip.Addr, err error)
 	Rest(known []netip.Addr) error
-	PodIP(uid string) (netip.Addr, bool)
+	PodIPs(uid string) []netip.Addr
 	RemovePod(ctx context.Context, uid string) error
 	Pods() []string
 }
@@ -216,8 +217,8 @@ func (m *Manager) coolDownIPs(pods map[types.UID]*corev1.Pod) {
 	}
 	var known []netip.Addr
 	for _, pod := range pods {
-		if ip, err := netip.ParseAddr(pod.Status.PodIP); err == nil && !pod.Spec.HostNetwork {
-			known = append(known, ip)
+		if !pod.Spec.HostNetwork {
+			known = append(known, podspec.StatusIPs(pod)...)
 		}
 	}
 	if len(known) == 0 {

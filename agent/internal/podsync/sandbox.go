@@ -101,7 +101,7 @@ func (w *worker) tryCreateSandbox(ctx context.Context, pod *corev1.Pod) error {
 	if err := w.volumes.create(ctx, pod); err != nil {
 		return err
 	}
-	if cfg.Hosts, err = podspec.HostsFile(pod, w.cfg.ClusterDomain, podspec.Hostname(pod), w.podIP(pod), podspec.NodeHostsPath); err != nil {
+	if cfg.Hosts, err = podspec.HostsFile(pod, w.cfg.ClusterDomain, podspec.Hostname(pod), w.ips(pod).Pod, podspec.NodeHostsPath); err != nil {
 		return err
 	}
 	if cfg.ResolvConf, err = w.resolvConf(pod); err != nil {

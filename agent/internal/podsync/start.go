@@ -157,7 +157,7 @@ func (w *worker) containerConfig(ctx context.Context, pod *corev1.Pod, s podplan
 	if err != nil {
 		return runtime.ContainerConfig{}, err
 	}
-	source := podspec.EnvSource{Objects: w.cfg.Client.Objects(), Services: services, PodIP: w.podIP(pod), HostIP: w.cfg.Machine.IP().String(), Allocatable: w.cfg.Machine.Allocatable()}
+	source := podspec.EnvSource{Objects: w.cfg.Client.Objects(), Services: services, IPs: w.ips(pod), Allocatable: w.cfg.Machine.Allocatable()}
 	env, err := source.Build(ctx, pod, s.Container)
 	if err != nil {
 		return runtime.ContainerConfig{}, err

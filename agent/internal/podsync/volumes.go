@@ -68,12 +68,12 @@ func (v *volumeSyncer) setup(ctx context.Context, pod *corev1.Pod, deleted bool)
 	st := v.sandboxStatus(ctx)
 	info := volume.Info{
 		Deleted: deleted, Running: st != nil && st.Alive, Lease: fenceLease(pod),
-		PodIP: v.podIP(pod), HostIP: v.cfg.Machine.IP().String(),
+		PodIP: podspec.Primary(v.ips(pod).Pod), HostIP: v.cfg.Machine.IP().String(),
 		Resource: func(pod *corev1.Pod, container string, ref *corev1.ResourceFieldSelector) (string, error) {
 			return podspec.ResourceField(pod, container, ref, v.cfg.Machine.Allocatable())
 		},
 		Field: func(pod *corev1.Pod, path string) (string, error) {
-			return podspec.PodField(pod, path, v.podIP(pod), v.cfg.Machine.IP().String())
+			return podspec.PodField(pod, path, v.ips(pod))
 		},
 		Notice: func(reason, message string) {
 			v.cfg.Events.Pod(pod, "", corev1.EventTypeNormal, reason, "%s", message)
