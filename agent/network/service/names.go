@@ -32,10 +32,13 @@ func (st *State) Names() *Names {
 	}
 	for _, s := range st.inOrder() {
 		out := responder.Service{Namespace: s.Namespace, Name: s.Name.Name, External: s.Alias}
-		switch {
+		switch ips := s.ClusterIPs(); {
 		case s.Alias != "":
-		case len(s.ClusterIPs()) > 0:
-			out.Address, out.Ports = s.ClusterIPs()[0], portNames(s.Ports)
+		case len(ips) > 0:
+			out.Address, out.Ports = ips[0], portNames(s.Ports)
+			if len(ips) > 1 {
+				out.Secondary = ips[1]
+			}
 		default:
 			out.Endpoints = st.endpointNames(s)
 		}

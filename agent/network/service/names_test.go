@@ -3,6 +3,7 @@ package service
 import (
 	"net/netip"
 	"reflect"
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -69,5 +70,19 @@ func TestNames(t *testing.T) {
 	slice("db-2", "db")
 	if st.Named() == before {
 		t.Error("endpoints without an address change no names")
+	}
+}
+
+func TestNamesOfBothFamilies(t *testing.T) {
+	st := NewState()
+	s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kube-dns"},
+		Spec: corev1.ServiceSpec{ClusterIP: "fd43::a", ClusterIPs: []string{"fd43::a", "10.43.0.10"}, Ports: []corev1.ServicePort{{Port: 53}}}}
+	st.SetService(NameOf(s), Reduce(s, false))
+	got := st.Names()
+	if one := got.Services[0]; got.Server.String() != "fd43::a" || one.Address != got.Server || one.Secondary.String() != "10.43.0.10" {
+		t.Errorf("%+v", got)
+	}
+	if env := st.Variables("kube-system", true); !slices.Contains(env, Variable{"KUBE_DNS_PORT", "tcp://[fd43::a]:53"}) {
+		t.Errorf("%v", env)
 	}
 }
