@@ -59,7 +59,7 @@ var (
 // sharedCluster is for tests that leave it as it was: all machines up.
 func sharedCluster(t testing.TB) *testCluster {
 	t.Helper()
-	sharedOnce.Do(func() { shared, sharedErr = startCluster(2, quickConfig) })
+	sharedOnce.Do(func() { shared, sharedErr = startCluster(machines.IPv4Only, 2, quickConfig) })
 	if sharedErr != nil {
 		t.Fatal(sharedErr)
 	}
@@ -75,7 +75,12 @@ func ownCluster(t *testing.T, workers int) *testCluster {
 
 func newCluster(t testing.TB, workers int, config string) *testCluster {
 	t.Helper()
-	c, err := startCluster(workers, config)
+	return newClusterOn(t, machines.IPv4Only, workers, config)
+}
+
+func newClusterOn(t testing.TB, families machines.Families, workers int, config string) *testCluster {
+	t.Helper()
+	c, err := startCluster(families, workers, config)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,10 +106,10 @@ func showLogsOnFailure(t testing.TB, c *testCluster) {
 
 func (c *testCluster) hosts() []*daemons.Host { return slices.Concat(c.servers, c.workers) }
 
-func startCluster(workers int, serverConfig string) (_ *testCluster, err error) {
+func startCluster(families machines.Families, workers int, serverConfig string) (_ *testCluster, err error) {
 	c := &testCluster{name: fmt.Sprintf("%s%d-%06x", prefix, os.Getpid(), rand.Uint32N(1<<24))}
 	c.dir = filepath.Join(workDir, c.name)
-	if c.lab, err = machines.New(); err != nil {
+	if c.lab, err = machines.NewWith(families); err != nil {
 		return nil, err
 	}
 	clustersMu.Lock()
