@@ -161,6 +161,7 @@ func (c *deviceCluster) testAgentRestart() {
 	c.awaitOutput("0 g Healthy a Unhealthy", "get", "pod", "first",
 		"-o=jsonpath={.status.containerStatuses[0].restartCount} {range .status.containerStatuses[0].allocatedResourcesStatus[*].resources[*]}{.resourceID} {.health} {end}")
 	noError(t, os.Remove(broken))
+	c.awaitWidgets("2/2")
 	c.user.apply(t, devicePod("second", "example.com/widget: 1", ""))
 	c.awaitInPod("second", "WIDGETS=b\x00", "show", "/proc/1/environ")
 	c.checkPodResources()

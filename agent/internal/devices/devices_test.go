@@ -84,7 +84,7 @@ func TestRegistration(t *testing.T) {
 	removed()
 	f.awaitCounts(0, 9)
 
-	f.must(os.RemoveAll(filepath.Dir(socketPath(f.dir))))
+	f.must(os.Rename(filepath.Dir(socketPath(f.dir)), filepath.Join(f.dir, "moved")))
 	f.must(f.register(nil))
 	f.plugin(nil, "a")
 	f.awaitCounts(1, 1)

@@ -133,7 +133,6 @@ func cdiHooks(h *oci.Hooks, annotations map[string]string) (*runtime.Hooks, erro
 		return out
 	}
 	out := &runtime.Hooks{
-		//lint:ignore SA1019 CDI specs may still have prestart hooks.
 		CreateRuntime:   convert(h.Prestart, h.CreateRuntime),
 		CreateContainer: convert(h.CreateContainer), Poststart: convert(h.Poststart), Poststop: convert(h.Poststop), Annotations: annotations,
 	}
