@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
@@ -46,12 +47,13 @@ type Watcher struct {
 
 	mu       sync.Mutex
 	nodes    map[string]*corev1.Node
-	synced   bool              // a list has arrived
-	accepted string            // the own Node's accepted capacity, as last seen
-	labels   map[string]string // of the own Node, as last seen
-	ip       string            // its wire.AnnotationNodeIP, as last seen
-	families int               // the number of its pod CIDRs, as last seen
-	mark     *string           // its wire.AnnotationIngressNode; nil until it was seen
+	synced   bool                // a list has arrived
+	accepted string              // the own Node's accepted capacity, as last seen
+	capacity corev1.ResourceList // its status.capacity, to which an administrator may add
+	labels   map[string]string   // of the own Node, as last seen
+	ip       string              // its wire.AnnotationNodeIP, as last seen
+	families int                 // the number of its pod CIDRs, as last seen
+	mark     *string             // its wire.AnnotationIngressNode; nil until it was seen
 }
 
 // New returns an empty Watcher.
@@ -159,7 +161,7 @@ func (w *Watcher) reflector(client apiclient.NodeClient) *listwatch.Reflector {
 func (w *Watcher) notify() {
 	w.mu.Lock()
 	own := w.nodes[w.cfg.NodeName]
-	resized := own != nil && own.Annotations[wire.AnnotationAcceptedCapacity] != w.accepted
+	resized := own != nil && (own.Annotations[wire.AnnotationAcceptedCapacity] != w.accepted || !maps.EqualFunc(own.Status.Capacity, w.capacity, resource.Quantity.Equal))
 	relabeled := own != nil && !maps.Equal(own.Labels, w.labels)
 	if relabeled {
 		w.labels = own.Labels
@@ -169,7 +171,7 @@ func (w *Watcher) notify() {
 		w.ip, w.families = own.Annotations[wire.AnnotationNodeIP], len(own.Spec.PodCIDRs)
 	}
 	if resized {
-		w.accepted = own.Annotations[wire.AnnotationAcceptedCapacity]
+		w.accepted, w.capacity = own.Annotations[wire.AnnotationAcceptedCapacity], own.Status.Capacity
 	}
 	if own != nil && (w.mark == nil || *w.mark != own.Annotations[wire.AnnotationIngressNode]) {
 		w.mark = new(own.Annotations[wire.AnnotationIngressNode])
