@@ -109,8 +109,9 @@ func (t *leaderTransfer) fromHere(ctx context.Context, name string) error {
 	// it loses, and this server may win again. So each target gets a second chance.
 	for _, c := range slices.Repeat(candidates, 2) {
 		term := t.raft.CurrentTerm()
-		if err = t.handTo(ctx, c); err == nil {
-			l, waitErr := t.awaitLeader(ctx, func(now *leadership) bool { return string(now.leader) != t.cfg.ID || now.term > term })
+		// A new term means that the election has begun. It may take longer than writes were held for it.
+		if err = t.handTo(ctx, c); err == nil || t.raft.CurrentTerm() > term {
+			l, waitErr := t.awaitSuccessor(ctx, term)
 			if waitErr != nil || string(l.leader) != t.cfg.ID {
 				return waitErr
 			}
@@ -144,12 +145,19 @@ func (t *leaderTransfer) handTo(ctx context.Context, s raft.Server) error {
 		err = t.sendTimeoutNow(ctx, s, term)
 	}
 	if err == nil {
-		_, err = t.awaitLeader(ctx, func(now *leadership) bool { return string(now.leader) != t.cfg.ID || now.term > term })
+		_, err = t.awaitSuccessor(ctx, term)
 	}
 	if err != nil {
 		return fmt.Errorf("to %s: %w", s.ID, err)
 	}
 	return nil
+}
+
+// awaitSuccessor waits for the leader that follows this server's term.
+func (t *leaderTransfer) awaitSuccessor(ctx context.Context, term uint64) (*leadership, error) {
+	ctx, cancel := context.WithTimeout(ctx, t.timing.Propose)
+	defer cancel()
+	return t.awaitLeader(ctx, func(now *leadership) bool { return string(now.leader) != t.cfg.ID || now.term > term })
 }
 
 // awaitLog waits until the server has all entries of this one.

@@ -53,3 +53,33 @@ func TestTransferUnderPartition(t *testing.T) {
 		c.converge()
 	})
 }
+
+// TestSlowElectionIsNoFailedTransfer: the target gets its votes in time, but the old leader hears of the
+// result only after the time that it holds writes for.
+func TestSlowElectionIsNoFailedTransfer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(t, 1, 3, nil)
+		defer c.stop()
+		c.converge()
+		leader := c.leader()
+		n, _ := leader.current()
+		target, term := c.followersOf(leader)[0], n.raft.CurrentTerm()
+		c.net.slow(target.addr, leader.addr, 5*time.Millisecond)
+		done := make(chan error, 1)
+		go func() { done <- n.Transfer(t.Context(), target.name) }()
+		for n.raft.CurrentTerm() == term {
+			select {
+			case err := <-done:
+				t.Fatalf("no election: %v", err)
+			case <-time.After(100 * time.Microsecond):
+			}
+		}
+		c.net.isolate(leader.addr, c.addrs(), true)
+		time.Sleep(2 * n.transfer.timing.Election)
+		c.net.heal()
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+	})
+}
