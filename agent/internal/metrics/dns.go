@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"strconv"
 
@@ -46,7 +47,7 @@ func (dnsMetrics) Describe(ch chan<- *prometheus.Desc) {
 func (d dnsMetrics) Collect(ch chan<- prometheus.Metric) {
 	c, err := d.read()
 	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) {
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, io.EOF) { // the server has logged why its file is empty
 			d.logger.Warn("cannot read the DNS metrics", "error", err)
 		}
 		return

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"io"
 	"io/fs"
 	"net/http/httptest"
 	"strings"
@@ -37,7 +38,9 @@ func TestDNSMetrics(t *testing.T) {
 			t.Errorf("no %s in:\n%s", want, text)
 		}
 	}
-	if missing = fs.ErrNotExist; scrape() != "" {
-		t.Errorf("without a DNS server:\n%s", scrape())
+	for _, missing = range []error{fs.ErrNotExist, io.EOF} {
+		if text := scrape(); text != "" {
+			t.Errorf("after %v:\n%s", missing, text)
+		}
 	}
 }
