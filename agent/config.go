@@ -110,7 +110,7 @@ type Config struct {
 	InsecureRegistries []string
 	// Images configures registries and image garbage collection.
 	Images ImageConfig
-	// MasqueradeExempt are IPv4 networks outside the cluster that have routes to its pods, and so see
+	// MasqueradeExempt are networks outside the cluster that have routes to its pods, and so see
 	// pod IPs. All others see the node IP.
 	MasqueradeExempt []net.IPNet
 	// ExternalIPs makes the node forward spec.externalIPs of Services to their pods. Whoever may create

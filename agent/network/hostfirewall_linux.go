@@ -30,7 +30,7 @@ func (m *Manager) SyncFirewall(ctx context.Context) ([]FirewallChain, error) {
 func (m *Manager) syncFirewall(ctx context.Context, manage bool) (chains []FirewallChain, err error) {
 	m.firewallMu.Lock()
 	defer m.firewallMu.Unlock()
-	m.firewall.Own, m.firewall.IPv6 = tableName, m.HasIPv6()
+	m.firewall.Own, m.firewall.IPv6 = tableName, m.HasIPv6() || len(m.v6.ipam.owners()) > 0 // a restarted agent has no CIDR yet
 	err = m.inNode(func() (err error) {
 		chains, err = m.firewall.Sync(ctx, manage)
 		return err

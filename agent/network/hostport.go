@@ -15,7 +15,7 @@ import (
 
 // HostPort is a port of the node that leads to a pod.
 type HostPort struct {
-	// IP is the node's address; the zero value, 0.0.0.0 and :: mean each of them, in both families.
+	// IP is the node's address; 0.0.0.0 and :: mean each of their family, the zero value each of both.
 	IP       netip.Addr `json:"ip"`
 	Protocol uint8      `json:"protocol"` // of IP
 	Port     uint16     `json:"port"`
@@ -25,6 +25,9 @@ type HostPort struct {
 // ErrPortTaken is returned for a host port that a program of the node uses, which
 // a pod must not take over.
 var ErrPortTaken = errors.New("the port is in use on the node, or the node does not have this IP")
+
+// Serves reports whether the port is open in the family of an address.
+func (h HostPort) Serves(ip netip.Addr) bool { return !h.IP.IsValid() || h.IP.Is4() == ip.Is4() }
 
 // To returns the port as it leads to one of the pod's addresses.
 func (h HostPort) To(pod netip.Addr) service.HostPort {
@@ -43,6 +46,9 @@ func checkPorts(stacks []*stack, ports []HostPort) error {
 		return slices.ContainsFunc(stacks, func(s *stack) bool { return s.family.Has(ip) })
 	}
 	for _, p := range ports {
+		if p.IP.IsValid() && !served(p.IP) {
+			return fmt.Errorf("host port %s: the node has no %s pod CIDR; remove hostIP or change it", netip.AddrPortFrom(p.IP, p.Port), nft.FamilyOf(p.IP))
+		}
 		addresses := []netip.Addr{p.IP}
 		if !p.IP.IsValid() || p.IP.IsUnspecified() {
 			addresses = nil
@@ -51,12 +57,10 @@ func checkPorts(stacks []*stack, ports []HostPort) error {
 				return fmt.Errorf("list addresses: %w", err)
 			}
 			for _, a := range list {
-				if n, err := netip.ParsePrefix(a.String()); err == nil && served(n.Addr()) && n.Addr().IsGlobalUnicast() {
+				if n, err := netip.ParsePrefix(a.String()); err == nil && served(n.Addr()) && p.Serves(n.Addr()) && n.Addr().IsGlobalUnicast() {
 					addresses = append(addresses, n.Addr())
 				}
 			}
-		} else if !served(p.IP) {
-			return fmt.Errorf("host port %s: the node has no %s pod CIDR; remove hostIP or change it", netip.AddrPortFrom(p.IP, p.Port), nft.FamilyOf(p.IP))
 		} else if p.IP == netip.IPv6Loopback() {
 			return fmt.Errorf("host port %s: the kernel cannot forward from ::1; use another hostIP", netip.AddrPortFrom(p.IP, p.Port))
 		}

@@ -238,7 +238,9 @@ func (p *ipam) hostPorts() []service.HostPort {
 	for _, uid := range slices.Sorted(maps.Keys(p.leases)) {
 		l := p.leases[uid]
 		for _, h := range l.Ports {
-			out = append(out, h.To(l.IP))
+			if h.Serves(l.IP) {
+				out = append(out, h.To(l.IP))
+			}
 		}
 	}
 	return out

@@ -306,13 +306,16 @@ func TestIPv6Services(t *testing.T) {
 	answerAt(t, p.street, ":80", func(c net.Conn) string { return c.RemoteAddr().(*net.TCPAddr).IP.String() })
 	sees(t, "a pod, outside", p.podA, "[2001:db8:1::2]:80", "2001:db8:1::1")
 
-	_, _, err := p.a.AddPod(t.Context(), "ports", HostPort{Protocol: unix.IPPROTO_TCP, Port: 8080, PodPort: 80})
+	_, _, err := p.a.AddPod(t.Context(), "ports", HostPort{Protocol: unix.IPPROTO_TCP, Port: 8080, PodPort: 80},
+		HostPort{IP: netip.IPv4Unspecified(), Protocol: unix.IPPROTO_TCP, Port: 8081, PodPort: 80})
 	check(t, err)
 	pod, _ := addPod(t, p.a, "ports")
 	serveAt(t, pod, ":80", "ports")
 	p.sync(t)
 	sees(t, "a host port", p.street, "[2001:db8:1::1]:8080", "ports")
 	sees(t, "a host port", p.nsB, "192.0.2.1:8080", "ports")
+	sees(t, "a host port at 0.0.0.0", p.nsB, "192.0.2.1:8081", "ports")
+	refused(t, "a host port at 0.0.0.0", p.nsB, "[2001:db8::1]:8081")
 
 	// The node's own DNS server is for its pods alone.
 	check(t, p.a.SetLocal(ipOf("fd43::a")))
@@ -482,6 +485,9 @@ func TestIPv6HostFirewalls(t *testing.T) {
 			t.Fatalf("%s: %+v", program, chains)
 		}
 		p.sync(t)
+		if chains := openFirewall(t, reopen(t, p.b.cfg.RunDir, "b", p.nsB)); len(chains) != 1 || !chains[0].Admits {
+			t.Errorf("%s, after a restart without servers: %+v", program, chains)
+		}
 		sees(t, program, p.podA, p.atB, p.ipA)
 	}
 }

@@ -221,7 +221,10 @@ func send(t *testing.T, from netns.NsHandle, path string, ip netip.Addr, size in
 		n, err := io.Copy(io.Discard, r.Body)
 		fmt.Fprint(w, n, " ", err)
 	})}}
-	if err := inNetNS(ns, func() (err error) { server.Listener, err = net.Listen("tcp", ip.String()+":0"); return err }); err != nil {
+	if err := inNetNS(ns, func() (err error) {
+		server.Listener, err = net.Listen("tcp", netip.AddrPortFrom(ip, 0).String())
+		return err
+	}); err != nil {
 		return err
 	}
 	server.StartTLS()

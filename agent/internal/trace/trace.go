@@ -293,7 +293,9 @@ func (t *tracer) serviceNode(node *corev1.Node) *service.Node {
 			continue
 		}
 		for _, h := range podspec.HostPorts(pod) {
-			out.HostPorts = append(out.HostPorts, h.To(ip))
+			if h.Serves(ip) {
+				out.HostPorts = append(out.HostPorts, h.To(ip))
+			}
 		}
 	}
 	return out

@@ -83,7 +83,7 @@ func (k *Keeper) editOne(ctx context.Context, tables []*table, manage bool, fail
 	for _, t := range tables {
 		for _, b := range t.bases {
 			name := t.name + " " + b.name
-			if at, change := t.plan(b, manage && k.concerns(t)); change && t.locked == "" && failed[name] == nil {
+			if at, change := t.plan(b, manage); change && (k.concerns(t) || !manage) && t.locked == "" && failed[name] == nil {
 				if err := t.place(ctx, b.name, t.chains[b.name], at); err != nil && !errors.Is(err, unix.ERESTART) {
 					failed[name] = err
 				}

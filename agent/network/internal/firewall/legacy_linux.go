@@ -70,6 +70,9 @@ func (l *legacy) read() ([]*table, error) {
 		return nil, nil
 	}
 	fd, err := unix.Socket(l.family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if errors.Is(err, unix.EAFNOSUPPORT) {
+		return nil, nil // the kernel was booted without IPv6
+	}
 	if err != nil {
 		return nil, err
 	}
