@@ -18,7 +18,7 @@ import (
 )
 
 // inside are the tests of the runtime that depend on control groups most.
-const inside = "^(TestLimits|TestResize|TestLeaseEscapesTheCPULimit|TestForkBomb|TestIsolation|TestExec|TestBidirectionalMounts|TestBlockDevices|TestPodsDoNotPinHostMounts|TestContainerWithNestedCgroups)$" +
+const inside = "^(TestLimits|TestResize|TestLeaseEscapesTheCPULimit|TestForkBomb|TestIsolation|TestExec|TestBidirectionalMounts|TestBlockDevices|TestDeviceNodes|TestPodsDoNotPinHostMounts|TestContainerWithNestedCgroups)$" +
 	"|^TestImageMounts$/userNS=false" // this kernel cannot idmap a tmpfs
 
 // TestControlGroupsOfVersion2 boots a machine that has no others, runs tests of the
@@ -37,7 +37,7 @@ func TestControlGroupsOfVersion2(t *testing.T) {
 	if err := os.WriteFile(m.path("tests/run"), []byte(inside), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	m.boot(t, `up after .* with cpuset cpu io memory`, `runtime 0, 11 passed`, `pods cpu=2\S+ memory=OOMKilled processes=Completed`,
+	m.boot(t, `up after .* with cpuset cpu io memory`, `runtime 0, 12 passed`, `pods cpu=2\S+ memory=OOMKilled processes=Completed`,
 		`sized sized.all.default.svc.cluster.local 67108864 100000 100000 <nil> no space left on device $`,
 		`forks started \d\d?$`, `shepherd ended with 0`, `down after`)
 }
@@ -46,7 +46,7 @@ func TestControlGroupsOfVersion2(t *testing.T) {
 func TestNodesBehindRouters(t *testing.T) {
 	m := newMachine(t, "testdata/wireguard")
 	m.build(t, "network.test", "./agent/network")
-	m.boot(t, `network 0, 3 passed`, `down after`)
+	m.boot(t, `network 0, 4 passed`, `down after`)
 }
 
 // TestVolumes boots a machine whose kernel has project quotas, and both sides of NFS.
@@ -220,6 +220,7 @@ func (m *machine) writeInitrd(t *testing.T) {
 // wanted are the parts of the kernel that nodes and pods need, as modules.
 var wanted = []string{
 	"overlay", "veth", "wireguard", "nf_tables", "nft_chain_nat", "nft_nat", "nft_masq", "nft_ct", "nft_numgen", "nft_hash", "nft_reject_ipv4", "nft_fib_ipv4", "nf_conntrack_netlink",
+	"nft_reject_ipv6", "nft_fib_ipv6",
 	"loop", "tun", "quota_v2", "nfsv4", "nfsd",
 }
 
