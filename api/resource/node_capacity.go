@@ -122,6 +122,11 @@ func acceptCapacity(n, o *corev1.Node) {
 		}
 	}
 	n.Annotations[AnnotationAccepted] = FormatCapacity(accepted)
+	for name, quantity := range o.Status.Capacity { // an administrator or a device plugin has added these
+		if _, named := accepted[name]; !named && !resourcelist.IsNative(name) {
+			accepted[name] = quantity
+		}
+	}
 	clampNode(n, accepted)
 }
 
