@@ -44,7 +44,7 @@ func TestCopiedWorker(t *testing.T) {
 		cmd.Args = append([]string{"sh", "-c", `mount --make-rprivate / && mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"`, boot, cmd.Path}, cmd.Args[1:]...)
 		cmd.Path = "/bin/sh"
 	}
-	if err := clone.Daemon.Start(); err != nil {
+	if err := clone.Daemon.Start("--kubelet-dir", filepath.Join(clone.Dir, "kubelet")); err != nil {
 		t.Fatal(err)
 	}
 	c.await(t, 20*time.Second, "what the copy says", func(context.Context) error {

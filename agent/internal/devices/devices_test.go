@@ -183,6 +183,11 @@ func TestUnreadableRecord(t *testing.T) {
 	}
 	f.must(f.Release("p"))
 	f.want("<a>", f.run(f.pod("other", 1)))
+
+	pods := filepath.Dir(f.recordPath("p"))
+	f.must(errors.Join(os.Rename(pods, pods+".old"), os.WriteFile(pods, nil, 0o600)))
+	_, err := New(f.cfg)
+	f.want("list the device records", err)
 }
 
 func TestFaultyPlugin(t *testing.T) {

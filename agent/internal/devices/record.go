@@ -54,20 +54,30 @@ func (m *Manager) recordPath(uid string) string {
 	return filepath.Join(m.cfg.RecordDir, "pods", uid+".json")
 }
 
+// load fails if it cannot list a directory: the devices of running pods would look free.
 func (m *Manager) load() error {
-	dir := os.DirFS(m.cfg.RecordDir)
-	names, err := fs.Glob(dir, "resources/*/*")
+	resources := filepath.Join(m.cfg.RecordDir, "resources")
+	domains, err := readDir(resources)
 	if err != nil {
 		return err
 	}
-	for _, name := range names {
-		if name = strings.TrimPrefix(name, "resources/"); IsExtended(name) {
-			m.resources[name] = newResource()
+	for _, domain := range domains {
+		files, err := readDir(filepath.Join(resources, domain.Name()))
+		if err != nil {
+			return err
+		}
+		for _, file := range files {
+			if name := domain.Name() + "/" + file.Name(); IsExtended(name) {
+				m.resources[name] = newResource()
+			}
 		}
 	}
-	files, err := fs.Glob(dir, "pods/*.json")
+	files, err := readDir(filepath.Join(m.cfg.RecordDir, "pods"))
 	for _, file := range files {
-		uid := strings.TrimSuffix(filepath.Base(file), ".json")
+		uid, isRecord := strings.CutSuffix(file.Name(), ".json")
+		if !isRecord {
+			continue
+		}
 		r, err := readRecord(m.recordPath(uid))
 		if err != nil {
 			r = &record{damage: fmt.Errorf("%s is unreadable: %w", m.recordPath(uid), err)}
@@ -79,6 +89,14 @@ func (m *Manager) load() error {
 		}
 	}
 	return err
+}
+
+func readDir(dir string) ([]fs.DirEntry, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("list the device records: %w", err)
+	}
+	return entries, nil
 }
 
 func readRecord(path string) (*record, error) {

@@ -324,6 +324,7 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 		report := c.report()
 		report.Devices = w.cfg.Devices.Health(w.uid, name)
 		r.Containers[name] = report
+		r.Rejected = r.Rejected && c.attempt < 0 // a pod that has run keeps its containers' statuses
 	}
 	w.volumes.reportImages(r, st, func(name string) podstatus.Container { return w.container(name).report() })
 	return r
