@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -95,11 +96,15 @@ func inspect(o *InspectOptions) (h Host, err error) {
 	return h, nil
 }
 
-// sourceAddress returns the source address of the route to the first reachable peer, in IPv4 if any
-// has such a route.
+// sourceAddress returns the source address of the route to the first reachable peer. It takes IPv6
+// only if no peer is known by an IPv4 address: at boot, a host often has IPv6 before it has IPv4.
 func sourceAddress(peers []string) (netip.Addr, error) {
-	if addr, err := sourceAddressIn("udp4", peers); err == nil {
-		return addr, nil
+	addr, err := sourceAddressIn("udp4", peers)
+	if err == nil || slices.ContainsFunc(peers, func(peer string) bool {
+		a, _ := netip.ParseAddrPort(peer) // zero for a name
+		return a.Addr().Is4()
+	}) {
+		return addr, err
 	}
 	return sourceAddressIn("udp", peers)
 }

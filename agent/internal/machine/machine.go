@@ -85,7 +85,11 @@ func (m *Machine) refreshIP(peers []string) (changed bool, err error) {
 			return false, nil
 		}
 	}
-	now, err := sourceAddress(peers)
+	network := "udp4" // other nodes may have no route in the other family
+	if was.Is6() {
+		network = "udp6"
+	}
+	now, err := sourceAddressIn(network, peers)
 	if err != nil {
 		return false, fmt.Errorf("the machine has lost its address %s: %w", was, err)
 	}

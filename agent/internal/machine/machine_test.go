@@ -19,6 +19,9 @@ func TestMachineGetsAnotherAddress(t *testing.T) {
 	if changed, err := m.refreshIP(nil); changed || err == nil || m.IP().String() != "192.0.2.7" {
 		t.Errorf("without a network: %v, %v, %v", m.IP(), changed, err)
 	}
+	if changed, err := m.refreshIP([]string{"[::1]:9"}); changed || err == nil {
+		t.Errorf("with only IPv6: %v, %v, %v", m.IP(), changed, err)
+	}
 	if changed, err := m.refreshIP([]string{"127.0.0.1:9"}); !changed || err != nil || m.IP().String() != "127.0.0.1" {
 		t.Errorf("the old address is gone: %v, %v, %v", m.IP(), changed, err)
 	}
@@ -50,7 +53,7 @@ func TestSecondaryIPIsStableAndNoVIP(t *testing.T) {
 		return *a
 	}
 	all := []netlink.Addr{address("192.0.2.7/24", 2, 0), address("fe80::1/64", 2, 0), address("2001:db8::1/64", 3, 0),
-		address("2001:db8::2/128", 2, 0), address("2001:db8::3/64", 2, unix.IFA_F_TEMPORARY), address("2001:db8::5/64", 2, 0), address("2001:db8::4/64", 2, 0)}
+		address("2001:db8::2/128", 2, unix.IFA_F_DEPRECATED), address("2001:db8::3/64", 2, unix.IFA_F_TEMPORARY), address("2001:db8::5/64", 2, 0), address("2001:db8::4/128", 2, 0)}
 	primary, kept := netip.MustParseAddr("192.0.2.7"), netip.MustParseAddr("2001:db8::5")
 	if got := pickSecondary(all, primary, netip.Addr{}); got.String() != "2001:db8::4" {
 		t.Errorf("picked %v", got)

@@ -40,7 +40,7 @@ func (m *Machine) RefreshSecondaryIP(podCIDRs []string) error {
 }
 
 // pickSecondary keeps the current IP while the host has it. A new one is a stable address on the
-// interface of the primary IP, and has a subnet, which VIPs do not.
+// interface of the primary IP, and no VIP: those are deprecated in IPv6, and a /32 in IPv4.
 func pickSecondary(all []netlink.Addr, primary, current netip.Addr) (picked netip.Addr) {
 	ipOf := func(a netlink.Addr) netip.Addr {
 		ip, _ := netip.AddrFromSlice(a.IP)
@@ -54,7 +54,7 @@ func pickSecondary(all []netlink.Addr, primary, current netip.Addr) (picked neti
 		case ip.Is4() == primary.Is4():
 		case ip == current:
 			return current
-		case own >= 0 && a.LinkIndex == all[own].LinkIndex && ip.IsGlobalUnicast() && a.Flags&unstable == 0 && ones < bits:
+		case own >= 0 && a.LinkIndex == all[own].LinkIndex && ip.IsGlobalUnicast() && a.Flags&unstable == 0 && (ip.Is6() || ones < bits):
 			if !picked.IsValid() || ip.Less(picked) { // the same after a restart
 				picked = ip
 			}

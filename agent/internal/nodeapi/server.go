@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -37,6 +38,7 @@ type Config struct {
 	Pool     *upstream.Pool
 	Runtime  *runtime.Runtime
 	Network  *network.Manager
+	NodeIPs  func() []netip.Addr // may be nil
 	Problems *problem.Set
 	Metrics  *metrics.Server
 	Importer http.Handler

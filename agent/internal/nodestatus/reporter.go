@@ -172,6 +172,9 @@ func (n *Reporter) sync(ctx context.Context) error {
 		n.cfg.Stop(err)
 		return err
 	}
+	if err := n.cfg.Machine.RefreshSecondaryIP(node.Spec.PodCIDRs); err != nil {
+		n.logger.Warn("cannot find this node's IP of the other family", "error", err)
+	}
 	if !n.registered {
 		n.registered = true
 		n.logger.Info("node registered", "node", node.Name, "address", n.cfg.Machine.IP())
@@ -184,9 +187,6 @@ func (n *Reporter) sync(ctx context.Context) error {
 		return err
 	}
 	n.problems.recordEvents(node)
-	if err := n.cfg.Machine.RefreshSecondaryIP(node.Spec.PodCIDRs); err != nil {
-		n.logger.Warn("cannot find this node's IP of the other family", "error", err)
-	}
 	if node, err = n.syncStatus(ctx, node); err != nil {
 		return err
 	}
