@@ -1,0 +1,182 @@
+// Package simnode is a node for scripts/sim: the agent's own components over a Host that only
+// pretends to run containers. It has no place in a program, and its names are no promise.
+//
+// Registration, clone detection, heartbeats, probes of other nodes, failover between servers, pod
+// workers, fencing, volumes, status and events are the real code. The Host replaces the runtime, the
+// pod network, images and DNS.
+package simnode
+
+import (
+	"context"
+	"crypto/tls"
+	"net/netip"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/events"
+	"github.com/shepherd-project/shepherd/agent/internal/heartbeat"
+	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
+	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/machine"
+	"github.com/shepherd-project/shepherd/agent/internal/netsync"
+	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
+	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
+	"github.com/shepherd-project/shepherd/agent/internal/podsource"
+	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+	"github.com/shepherd-project/shepherd/agent/internal/podsync"
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/internal/selftest"
+	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/agent/volume"
+)
+
+const syncInterval, memory = 3 * time.Second, 16 << 30
+
+// Config is what an agent needs. All fields are required.
+type Config struct {
+	NodeName          string
+	NodeIP            netip.Addr
+	DataDir, RunDir   string
+	Servers           []string
+	TLS               func() (*tls.Config, error)
+	HeartbeatInterval time.Duration
+	Host              *Host
+	// Ping returns the round-trip time to another machine, or false if the probe is lost.
+	Ping   func(netip.Addr) (time.Duration, bool)
+	Logger hclog.Logger
+}
+
+// agent follows agent.Agent and its components.
+type agent struct {
+	Config
+	nodeStatus, nodesChanged chan struct{}
+
+	problems  *problem.Set
+	pool      *upstream.Pool
+	transport *upstream.Transport
+	client    *apiclient.Client
+	heartbeat *heartbeat.Sender
+	events    *events.Recorder
+	revisions *podsource.Revisions
+	nodes     *nodewatch.Watcher
+	machine   *machine.Machine
+}
+
+// Run runs an agent until ctx ends. The Host keeps its pods for the next one.
+func Run(ctx context.Context, cfg Config) error {
+	a := &agent{Config: cfg, problems: problem.NewSet(), nodeStatus: make(chan struct{}, 1), nodesChanged: make(chan struct{}, 1)}
+	if err := a.connect(); err != nil {
+		return err
+	}
+	clones := nodestatus.NewCloneDetector(nodestatus.CloneConfig{
+		NodeName: a.NodeName, DataDir: a.DataDir, RunDir: a.RunDir, Client: a.client.Nodes(), Machine: a.machine, Logger: a.Logger,
+	})
+	if err := clones.Claim(ctx); err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	g := loop.NewGroup(ctx, a.Logger)
+	defer g.Wait()
+	defer stop(nil)
+	pods := podsource.NewStore(a.revisions)
+	if err := a.startPods(g, pods); err != nil {
+		return err
+	}
+	a.startNode(g, clones, stop)
+	a.startNetwork(g, pods)
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
+
+func (a *agent) connect() (err error) {
+	up := upstream.DefaultConfig()
+	up.Seeds, up.TLS, up.Logger, up.Path = a.Servers, a.TLS, a.Logger.Named("upstream"), filepath.Join(a.DataDir, "agent", "upstream.json")
+	up.OnServerIP = func() { loop.Kick(a.nodesChanged) }
+	if a.pool, err = upstream.New(up); err != nil {
+		return err
+	}
+	a.transport = a.pool.NewTransport()
+	if a.client, err = apiclient.New(a.transport); err != nil {
+		return err
+	}
+	if a.revisions, err = podsource.OpenRevisions(filepath.Join(a.DataDir, "agent", "revision")); err != nil {
+		return err
+	}
+	a.events = events.New(events.Config{NodeName: a.NodeName, Client: a.client, Logger: a.Logger})
+	a.nodes = nodewatch.New(nodewatch.Config{NodeName: a.NodeName, BootID: a.Host.bootID, Client: a.client,
+		Changed: a.nodesChanged, NodeStatus: a.nodeStatus, ConfirmRestore: a.revisions.Confirm, Logger: a.Logger})
+	a.heartbeat = heartbeat.New(heartbeat.Config{Transport: a.client.Clock().Observe(a.pool.NewQuietTransport()), Interval: a.HeartbeatInterval,
+		BootID: a.Host.bootID, OnAck: a.Host.renew, Lease: a.Host.lease, Logger: a.Logger})
+	a.machine = machine.New(machine.Config{Logger: a.Logger, Host: machine.Host{
+		Hostname: a.NodeName, InitialIP: a.NodeIP, Memory: memory,
+		Info: corev1.NodeSystemInfo{BootID: a.Host.bootID, OperatingSystem: "linux", Architecture: "amd64"},
+		Capacity: corev1.ResourceList{
+			corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourcePods: resource.MustParse("110"),
+			corev1.ResourceMemory: *resource.NewQuantity(memory, resource.BinarySI),
+		},
+	}})
+	return nil
+}
+
+func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
+	c, registry := a.client, podsync.NewRegistry()
+	watcher, err := podsource.New(podsource.Config{
+		NodeName: a.NodeName, CheckpointPath: filepath.Join(a.DataDir, "agent", "checkpoint.json"), Client: c, Store: store,
+		Problems: a.problems, Confirmation: a.nodes.RollbackConfirmation, RunReflector: a.nodes.RunReflector, Logger: a.Logger,
+	})
+	if err != nil {
+		return err
+	}
+	volumes, err := volume.New(volume.Config{
+		DataDir: filepath.Join(a.DataDir, "volumes"), RunDir: filepath.Join(a.RunDir, "volumes"), LocalDir: filepath.Join(a.DataDir, "local-volumes"),
+		Objects: c.Objects(), Claims: c.Objects(), Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
+	})
+	if err != nil {
+		return err
+	}
+	status := podstatus.New(podstatus.Config{Client: c, Latest: registry.Find, OnUpdate: registry.Updated, Starts: podstatus.NewStartHistogram(), Logger: a.Logger})
+	manager := podsync.New(podsync.Config{
+		NodeName: a.NodeName, ClusterDomain: "cluster.local", RunDir: a.RunDir, SyncInterval: syncInterval,
+		Registry: registry, Source: store, Revisions: a.revisions, Client: c, Reporter: status, Events: a.events, Machine: a.machine,
+		Runtime: a.Host, Network: &a.Host.network, Images: images{}, Policies: noServices{}, Services: noServices{}, DNS: noServices{},
+		Puller:   imagepull.New(imagepull.Config{Store: images{}, Objects: c.Objects(), Parallel: 1, Logger: a.Logger}),
+		SelfTest: selftest.New(selftest.Config{Problems: a.problems, OnRecovery: registry.WakeAll, Logger: a.Logger}),
+		Volumes:  volumes, Node: a.nodes.Own, Heartbeat: a.heartbeat.SendNow, Metrics: podsync.NewMetrics(), Logger: a.Logger,
+	})
+	g.Go("pod source", watcher.Run)
+	g.Go("status", status.Run)
+	g.Go("local volumes", localvolume.New(localvolume.Config{NodeName: a.NodeName, Client: c, Volumes: volumes, RunReflector: a.nodes.RunReflector, Logger: a.Logger}).Run)
+	g.Go("pods", manager.Run)
+	return nil
+}
+
+func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) {
+	g.Go("heartbeat", a.heartbeat.Run)
+	g.Go("node", nodestatus.New(nodestatus.Config{
+		NodeName: a.NodeName, Interval: 30 * time.Minute, Changed: a.nodeStatus, Client: a.client.Nodes(), Events: a.events, Machine: a.machine,
+		Pressure: &nodestatus.Pressure{}, Problems: a.problems, Clones: clones, Stop: stop, Logger: a.Logger,
+		NotReady: func() error { return nil }, Tunnel: func() string { return "" }, Images: func() (map[string]int64, error) { return nil, nil },
+	}).Run)
+	g.Go("server list", func(ctx context.Context) { apiclient.PollServers(ctx, a.pool, a.transport, a.Logger) })
+	g.Go("node watch", a.nodes.Run)
+	g.Go("events", a.events.Run)
+}
+
+func (a *agent) startNetwork(g *loop.Group, pods *podsource.Store) {
+	observer := netsync.NewDetachedObserver(netsync.Config{NodeName: a.NodeName, Servers: a.pool, Heartbeat: a.heartbeat, Logger: a.Logger})
+	g.Every("routes", 30*time.Second, a.nodesChanged, func(context.Context) {
+		if nodes, synced := a.nodes.List(); synced {
+			observer.SetNodes(nodes, othersThan(a.NodeName, nodes))
+		}
+		if own := a.nodes.Own(); own != nil && a.Host.network.configure(own.Spec.PodCIDR) {
+			pods.Kick()
+		}
+	})
+	g.Go("peer liveness", func(ctx context.Context) { probe(ctx, observer.Watch(), a.Ping) })
+}
