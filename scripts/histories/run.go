@@ -78,9 +78,6 @@ func (r *Report) String() string {
 func (r *Run) Do(ctx context.Context, faults func()) error {
 	r.rec, r.whole = newRecorder(), make(chan struct{})
 	r.served, r.looking = make(chan struct{}, r.Clients), make(chan struct{}, r.Watchers)
-	if _, err := r.snapshot(ctx, "the first list"); err != nil {
-		return err
-	}
 	working, stop := context.WithCancel(ctx)
 	defer stop()
 	watching, giveUp := context.WithCancel(ctx)
@@ -92,7 +89,11 @@ func (r *Run) Do(ctx context.Context, faults func()) error {
 	}
 	// Whatever comes now is seen by all of them: none may begin when the
 	// faults are over.
-	if err := r.await(ctx, r.looking, r.Watchers); err != nil {
+	err := r.await(ctx, r.looking, r.Watchers)
+	if err == nil {
+		_, err = r.snapshot(ctx, "the first list")
+	}
+	if err != nil {
 		giveUp()
 		watchers.Wait()
 		return fmt.Errorf("watch a cluster that is whole: %w", err)
