@@ -169,7 +169,7 @@ func TestProgramsLinkNoSimulation(t *testing.T) {
 		t.Error("a program links cluster/simnet, cluster/pki/pkitest or controllers/internal/plantest, or the list of its packages is wrong")
 	}
 	for _, dep := range strings.Fields(string(out)) {
-		if strings.HasPrefix(dep, module+"scripts/") || dep == module+"agent/internal/agenttest" {
+		if strings.HasPrefix(dep, module+"scripts/") || dep == module+"agent/internal/agenttest" || dep == module+"agent/simnode" {
 			t.Errorf("a program links %s, which only tests may import", dep)
 		}
 	}

@@ -39,6 +39,7 @@ var rest = []tier{
 	{"5 histories of the simulated API", true, []string{"./scripts/histories"}},
 	{"6 clients and real pods", false, []string{"./scripts/e2e/..."}},
 	{"4 processes", false, []string{"./cmd/shepherd/...", "./cmd/internal/...", "./scripts/agents/...", "./scripts/scale", "./scripts/daemons", "./scripts/internal/cloud"}},
+	{"5 deterministic simulation", false, []string{"./scripts/sim/..."}}, // it builds what it tests, so no result may be cached
 	{"6 agent under the race detector", false, []string{"-race", "./agent/...", "./scripts/machines/..."}},
 	{"6 another kernel", false, []string{"./scripts/vm/...", "./scripts/containers"}},
 	{"6 install and upgrade", false, []string{"./scripts/lifecycle"}},

@@ -1,0 +1,48 @@
+package overlay
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestSeedDecidesEverything runs a program that races goroutines, timers and maps with pointer keys,
+// at addresses that differ from run to run.
+func TestSeedDecidesEverything(t *testing.T) {
+	dir := t.TempDir()
+	probe, err := Build(t.Context(), "./testdata/probe", dir, t.Output())
+	if err != nil {
+		t.Fatal(err)
+	}
+	seeds := map[string]string{} // by digest
+	for range 10 {
+		for _, seed := range []string{"1", "2", "3"} {
+			cmd := exec.Command(probe, seed, dir)
+			cmd.Env = Env
+			out, err := cmd.CombinedOutput()
+			if err != nil {
+				t.Fatalf("seed %s: %v\n%s", seed, err, out)
+			}
+			seeds[string(out)] = seed
+		}
+	}
+	if len(seeds) != 3 {
+		t.Errorf("three seeds gave these digests: %v", seeds)
+	}
+}
+
+func TestEditThatDoesNotApply(t *testing.T) {
+	src := t.TempDir()
+	path := filepath.Join(src, edits[0].file)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte("package runtime\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := patch(src); err == nil || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "edits.go") {
+		t.Errorf("got %v, want an error that names the file and the remedy", err)
+	}
+}

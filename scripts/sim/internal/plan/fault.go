@@ -1,0 +1,146 @@
+package plan
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Kind is what a fault does. The README describes each.
+type Kind string
+
+// The kinds of faults.
+const (
+	Isolate  Kind = "isolate"
+	Unplug   Kind = "unplug"
+	Cut      Kind = "cut"
+	Delay    Kind = "delay"
+	Refuse   Kind = "refuse"
+	Kill     Kind = "kill"
+	Power    Kind = "power"
+	Stop     Kind = "stop"
+	Freeze   Kind = "freeze"
+	Stall    Kind = "stall"
+	SlowDisk Kind = "slow-disk"
+	FullDisk Kind = "full-disk"
+	Rot      Kind = "rot"
+	Clock    Kind = "clock"
+	Transfer Kind = "transfer"
+	Replace  Kind = "replace"
+	OldLevel Kind = "old-level"
+)
+
+// Kinds lists all kinds.
+var Kinds = []Kind{Isolate, Unplug, Cut, Delay, Refuse, Kill, Power, Stop, Freeze, Stall, SlowDisk, FullDisk, Rot, Clock, Transfer, Replace, OldLevel}
+
+// The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
+const (
+	// Leader is the server that leads when the fault begins, or s1.
+	Leader = "leader"
+	// AllServers gives the fault to each server.
+	AllServers = "servers"
+	// Webhook is the machine of the admission webhook.
+	Webhook = "webhook"
+	// Desk is where the clients run. It can only be a peer.
+	Desk = "desk"
+)
+
+// Fault is one disturbance. Its text is KIND:TARGET[/PEER]@AT+FOR[=AMOUNT].
+type Fault struct {
+	Kind         Kind
+	Target, Peer string
+	// At counts from when the cluster is up.
+	At, For time.Duration
+	// Amount is a delay, or the offset of a clock.
+	Amount time.Duration
+}
+
+func (f Fault) String() string {
+	text := string(f.Kind) + ":" + f.Target
+	if f.Peer != "" {
+		text += "/" + f.Peer
+	}
+	text += fmt.Sprintf("@%v+%v", f.At, f.For)
+	if f.Amount != 0 {
+		text += "=" + f.Amount.String()
+	}
+	return text
+}
+
+func (k Kind) hasPeer() bool { return k == Cut || k == Delay || k == Refuse }
+
+func (k Kind) hasAmount() bool { return k == Delay || k == Stall || k == SlowDisk || k == Clock }
+
+func (k Kind) needsServer() bool {
+	return k == Stop || k == Rot || k == Transfer || k == Replace || k == OldLevel
+}
+
+// Format returns the text of a list of faults, which a shell takes as one word.
+func Format(faults []Fault) string {
+	if len(faults) == 0 {
+		return "none"
+	}
+	var words []string
+	for _, f := range faults {
+		words = append(words, f.String())
+	}
+	return strings.Join(words, ",")
+}
+
+var faultText = regexp.MustCompile(`^([a-z-]+):(\w+)(?:/(\w+))?@([^+]+)\+([^=]+)(?:=(.+))?$`)
+
+// SetFaults replaces the plan's faults with those of a text from Format.
+func (p *Plan) SetFaults(text string) error {
+	var faults []Fault
+	for word := range strings.SplitSeq(text, ",") {
+		if text == "none" {
+			break
+		}
+		f, err := p.parse(word)
+		if err != nil {
+			return fmt.Errorf("fault %q: %w", word, err)
+		}
+		faults = append(faults, f)
+	}
+	p.Faults = faults
+	return nil
+}
+
+func (p *Plan) parse(word string) (f Fault, err error) {
+	m := faultText.FindStringSubmatch(word)
+	if m == nil {
+		return f, fmt.Errorf("write KIND:TARGET[/PEER]@AT+FOR[=AMOUNT], such as %s", Fault{Kind: Power, Target: Leader, At: time.Second, For: 2 * time.Second})
+	}
+	f = Fault{Kind: Kind(m[1]), Target: m[2], Peer: m[3]}
+	for i, d := range []*time.Duration{&f.At, &f.For, &f.Amount} {
+		if m[4+i] != "" {
+			if *d, err = time.ParseDuration(m[4+i]); err != nil {
+				return f, err
+			}
+		}
+	}
+	targets := append(p.ServerNames(), Leader, AllServers)
+	if !f.Kind.needsServer() {
+		targets = append(targets, p.workers()...)
+	}
+	peers := slices.Concat(p.ServerNames(), p.workers(), []string{Leader, Desk})
+	switch {
+	case !slices.Contains(Kinds, f.Kind):
+		return f, fmt.Errorf("the kind must be one of %v", Kinds)
+	case !slices.Contains(targets, f.Target):
+		return f, fmt.Errorf("with seed %d, the target of %s must be one of %v", p.Seed, f.Kind, targets)
+	case f.Kind == OldLevel && !slices.Contains(p.ServerNames(), f.Target):
+		return f, fmt.Errorf("%s must name a server, which then starts with that level", OldLevel)
+	case f.Kind.hasPeer() && !slices.Contains(peers, f.Peer):
+		return f, fmt.Errorf("with seed %d, the peer must be one of %v", p.Seed, peers)
+	case !f.Kind.hasPeer() && f.Peer != "":
+		return f, fmt.Errorf("%s takes no peer", f.Kind)
+	case f.Kind.hasAmount() != (f.Amount != 0):
+		return f, fmt.Errorf("%s, %s, %s and %s need an amount, and no other kind takes one", Delay, Stall, SlowDisk, Clock)
+	case f.At < 0 || f.For < 0 || f.Amount < 0 && f.Kind != Clock:
+		return f, fmt.Errorf("only the amount of %s can be negative", Clock)
+	}
+	return f, nil
+}

@@ -1,0 +1,201 @@
+// Package workload gives the controllers work in a simulated cluster, changes its specs at random, and
+// says whether the cluster has converged to them.
+package workload
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/trace"
+)
+
+// Namespace holds the workloads, except those that are deleted with a namespace of their own.
+const Namespace = "apps"
+
+const (
+	core  = "/api/v1/namespaces/" + Namespace
+	apps  = "/apis/apps/v1/namespaces/" + Namespace
+	batch = "/apis/batch/v1/namespaces/" + Namespace
+)
+
+// StatusError is a response that is no success.
+type StatusError struct {
+	Code int
+	Text string
+}
+
+func (e *StatusError) Error() string { return fmt.Sprintf("status %d: %s", e.Code, e.Text) }
+
+func hasCode(err error, code int) bool {
+	status, ok := errors.AsType[*StatusError](err)
+	return ok && status.Code == code
+}
+
+// Webhook is where the servers must have each new pod reviewed.
+type Webhook struct {
+	URL string
+	CA  []byte
+}
+
+// Config is what a Workload needs. All fields are required.
+type Config struct {
+	Seed uint64
+	// Send makes a request at any server. A PATCH is a merge patch.
+	Send func(method, path, body string) error
+	// Pods returns the names of the pods with a value of the label app.
+	Pods    func(app string) []string
+	Nodes   []string
+	Webhook Webhook
+	Trace   *trace.Trace
+}
+
+// Workload is for the inside of rt.Run.
+type Workload struct {
+	Config
+	rand    *rand.Rand // its own, so that fewer faults leave the changes as they are
+	decoder *resource.Decoder
+	created int
+	serial  int
+}
+
+// New returns a Workload.
+func New(cfg Config) *Workload {
+	return &Workload{Config: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 1)), decoder: resource.NewDecoder(1 << 20)}
+}
+
+// IsSingleWriter reports whether two pods of this name must never run at once.
+func IsSingleWriter(pod string) bool {
+	return strings.HasPrefix(pod, "fenced-") || strings.HasPrefix(pod, "db-")
+}
+
+// template returns a pod template. extra continues its spec.
+func template(app, annotations, command, extra string) string {
+	return fmt.Sprintf(`"template":{"metadata":{"labels":{"app":%q},"annotations":{%s}},"spec":{"terminationGracePeriodSeconds":2,
+		"containers":[{"name":"main","image":"app:1","command":[%s]}]%s}}`, app, annotations, command, extra)
+}
+
+// set returns a Deployment, StatefulSet or DaemonSet. spec ends with a comma.
+func set(name, spec, annotations string) string {
+	return fmt.Sprintf(`{"metadata":{"name":%q},"spec":{%s"selector":{"matchLabels":{"app":%[1]q}},%[3]s}}`, name, spec, template(name, annotations, `"serve"`, ""))
+}
+
+func job(completions int) string {
+	return fmt.Sprintf(`{"completions":%d,"parallelism":2,"backoffLimit":100,%s}`, completions, template("job", "", `"sleep","2s"`, `,"restartPolicy":"Never"`))
+}
+
+func rolling(replicas, surge, unavailable int) string {
+	return fmt.Sprintf(`"replicas":%d,"minReadySeconds":1,"revisionHistoryLimit":2,"strategy":{"rollingUpdate":{"maxSurge":%d,"maxUnavailable":%d}},`, replicas, surge, unavailable)
+}
+
+func (w *Workload) objects() [][2]string {
+	surge := int(w.Seed / 4 % 3)
+	return [][2]string{
+		{"/api/v1/namespaces", `{"metadata":{"name":"` + Namespace + `"}}`},
+		{"/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations", fmt.Sprintf(`{"metadata":{"name":"pods"},"webhooks":[{"name":"pods.example.com",
+			"admissionReviewVersions":["v1"],"sideEffects":"None","timeoutSeconds":5,"clientConfig":{"url":%q,"caBundle":%q},
+			"rules":[{"apiGroups":[""],"apiVersions":["v1"],"operations":["CREATE"],"resources":["pods"]}]}]}`, w.Webhook.URL, base64.StdEncoding.EncodeToString(w.Webhook.CA))},
+		{core + "/resourcequotas", `{"metadata":{"name":"pods"},"spec":{"hard":{"pods":"100"}}}`},
+		{core + "/services", `{"metadata":{"name":"web"},"spec":{"selector":{"app":"web"},"ports":[{"port":80}]}}`},
+		{"/apis/networking.k8s.io/v1/namespaces/" + Namespace + "/networkpolicies", `{"metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"app":"web"}},
+			"ingress":[{"from":[{"podSelector":{"matchLabels":{"app":"guarded"}}}]}]}}`},
+		{"/apis/policy/v1/namespaces/" + Namespace + "/poddisruptionbudgets", `{"metadata":{"name":"guarded"},"spec":{"minAvailable":2,"selector":{"matchLabels":{"app":"guarded"}}}}`},
+		{apps + "/deployments", set("web", rolling(3, surge, 1-min(surge, 1)), "")},
+		{apps + "/deployments", set("guarded", rolling(3, 1, 0), "")},
+		{apps + "/statefulsets", set("fenced", `"replicas":2,`, `"shepherd.io/fence-after":"10s"`)},
+		{apps + "/statefulsets", set("db", `"replicas":2,"podManagementPolicy":"Parallel",`, "")},
+		{apps + "/daemonsets", set("everywhere", "", "")},
+		{batch + "/jobs", `{"metadata":{"name":"once"},"spec":` + job(6) + `}`},
+		{batch + "/cronjobs", `{"metadata":{"name":"minutely"},"spec":{"schedule":"* * * * *","concurrencyPolicy":"Forbid","jobTemplate":{"spec":` + job(1) + `}}}`},
+	}
+}
+
+// Create creates the workloads. After an error it can be called again.
+func (w *Workload) Create() error {
+	for _, o := range w.objects()[w.created:] {
+		if err := w.Send(http.MethodPost, o[0], o[1]); err != nil && !hasCode(err, http.StatusConflict) {
+			return fmt.Errorf("%s: %w", o[0], err)
+		}
+		w.created++
+	}
+	return nil
+}
+
+// Change changes specs for the given time, mostly in the middle of a rollout. A request may fail.
+func (w *Workload) Change(d time.Duration) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	for start := time.Now(); time.Since(start) < d; time.Sleep(time.Duration(w.rand.Int64N(int64(4 * time.Second)))) {
+		requests.Go(w.change())
+	}
+}
+
+func (w *Workload) change() func() {
+	w.serial++
+	serial, kind, number := w.serial, w.rand.IntN(11), w.rand.IntN(60)
+	restart := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"version":"%d"}}}}}`, serial)
+	replicas := func(limit int) string { return fmt.Sprintf(`{"spec":{"replicas":%d}}`, number%(limit+1)) }
+	stateful := apps + "/statefulsets/" + []string{"fenced", "db"}[number/30]
+	return func() {
+		switch kind {
+		case 0, 1:
+			w.try(http.MethodPatch, apps+"/deployments/web", restart)
+		case 2, 3:
+			w.try(http.MethodPatch, apps+"/deployments/web", replicas(5))
+		case 4:
+			w.try(http.MethodPatch, stateful, restart)
+		case 5:
+			w.try(http.MethodPatch, stateful, replicas(3))
+		case 6:
+			w.try(http.MethodPatch, apps+"/daemonsets/everywhere", restart)
+		case 7:
+			w.try(http.MethodDelete, core+"/pods?labelSelector=app="+[]string{"web", "fenced", "db", "job"}[number%4], "")
+		case 8:
+			w.evictAll("guarded")
+		case 9:
+			name := fmt.Sprint(shortLived, serial)
+			w.try(http.MethodPost, apps+"/deployments", set(name, rolling(2, 1, 0), ""))
+			time.Sleep(time.Duration(number) * 20 * time.Millisecond)
+			w.try(http.MethodDelete, apps+"/deployments/"+name+"?propagationPolicy="+[]string{"Foreground", "Background"}[number%2], "")
+		default:
+			name := fmt.Sprint(shortLived, serial)
+			w.try(http.MethodPost, "/api/v1/namespaces", `{"metadata":{"name":"`+name+`"}}`)
+			w.try(http.MethodPost, "/apis/apps/v1/namespaces/"+name+"/deployments", set(name, rolling(2, 1, 0), ""))
+			time.Sleep(time.Duration(number) * 20 * time.Millisecond)
+			w.try(http.MethodDelete, "/api/v1/namespaces/"+name, "")
+		}
+	}
+}
+
+// shortLived begins the names of Deployments and namespaces that are deleted soon after their creation.
+const shortLived = "short-"
+
+// evictAll races for the disruptions that a budget allows.
+func (w *Workload) evictAll(app string) {
+	var evictions sync.WaitGroup
+	defer evictions.Wait()
+	for _, name := range w.Pods(app) {
+		evictions.Go(func() {
+			w.try(http.MethodPost, core+"/pods/"+name+"/eviction", `{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"`+name+`"}}`)
+		})
+	}
+}
+
+func (w *Workload) try(method, path, body string) {
+	err := w.Send(method, path, body)
+	w.Trace.Logf("load", "%s %s %.100s: %v", method, path, body, err)
+	if hasCode(err, http.StatusBadRequest) || hasCode(err, http.StatusUnprocessableEntity) {
+		w.Trace.Failf("workload", "%s %s: %v", method, path, err)
+	}
+}
+
+// Finish suspends the CronJob, so that the cluster can come to rest.
+func (w *Workload) Finish() error {
+	return w.Send(http.MethodPatch, batch+"/cronjobs/minutely", `{"spec":{"suspend":true}}`)
+}

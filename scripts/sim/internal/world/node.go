@@ -1,0 +1,93 @@
+package world
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"net/netip"
+	"time"
+
+	"github.com/shepherd-project/shepherd/agent/simnode"
+	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/workload"
+)
+
+const heartbeatInterval = 3 * time.Second
+
+// nodeDaemon runs an agent. Its containers outlive the agent, but not a power cut.
+type nodeDaemon struct {
+	*daemon
+	host *simnode.Host
+}
+
+func (w *world) newNode(name string, ip netip.Addr) *nodeDaemon {
+	n := &nodeDaemon{daemon: w.newDaemon(name, ip)}
+	n.main, n.onBoot = n.run, n.boot
+	n.boot()
+	n.start()
+	return n
+}
+
+func (n *nodeDaemon) boot() {
+	var host *simnode.Host
+	host = simnode.NewHost(rand.Text(), func(pod simnode.Pod) {
+		if n.On() && n.host == host {
+			n.started(pod)
+		}
+	})
+	n.host = host
+	n.Start(func() { must(host.Run(context.Background())) })
+}
+
+// started checks that a pod of a StatefulSet is the only one of its name, on all machines.
+func (n *nodeDaemon) started(pod simnode.Pod) {
+	n.w.trace.Logf(n.Name, "a container of %s runs", pod.Name)
+	n.w.trace.Count("container starts")
+	for node, pods := range n.w.running() {
+		for _, other := range pods {
+			if other.Namespace == pod.Namespace && other.Name == pod.Name && other.UID != pod.UID && workload.IsSingleWriter(pod.Name) {
+				n.w.trace.Failf("single writer", "%s starts on %s while it runs on %s", pod.Name, n.Name, node)
+			}
+		}
+	}
+}
+
+// running returns the pods that really run, by node.
+func (w *world) running() map[string][]simnode.Pod {
+	pods := map[string][]simnode.Pod{}
+	for _, n := range w.nodes {
+		if n.On() {
+			pods[n.Name] = n.host.Running()
+		}
+	}
+	return pods
+}
+
+func (n *nodeDaemon) run() error {
+	ctx, logger := context.Background(), n.w.logger(n.Name)
+	home, err := join.OpenAgentHome(dataDir + "/agent")
+	if err != nil {
+		return err
+	}
+	if home.Node() == "" || home.Source.Leaf() == nil {
+		if err := n.w.copyToken(pki.RoleAgent); err != nil {
+			return err
+		}
+		token, err := pki.ReadToken(tokenFile)
+		if err != nil {
+			return err
+		}
+		if err := home.Join(ctx, &join.Client{Servers: n.w.addresses(), Logger: logger}, token, n.Name, api.Version.GitVersion); err != nil {
+			return err
+		}
+	}
+	verifier := pki.NewVerifier(home.CA, nil)
+	return simnode.Run(ctx, simnode.Config{
+		NodeName: n.Name, NodeIP: n.IP, DataDir: dataDir, RunDir: runDir, Servers: n.w.addresses(), Host: n.host,
+		HeartbeatInterval: heartbeatInterval, Logger: logger,
+		TLS:  func() (*tls.Config, error) { return verifier.ClientConfig(home.Source), nil },
+		Ping: func(to netip.Addr) (time.Duration, bool) { return n.w.net.Ping(n.IP, to) },
+	})
+}

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"io"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/runner"
+)
+
+var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed")
+
+// kept are the shrunk plans of failures that were fixed.
+var kept = []struct {
+	name   string
+	seed   uint64
+	faults string
+}{}
+
+func TestSimulation(t *testing.T) {
+	r, err := runner.Build(t.Context(), t.TempDir(), t.Output())
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := func(t *testing.T, seed uint64, faults string, text io.Writer) runner.Result {
+		t.Helper()
+		p := plan.New(seed)
+		if err := p.SetFaults(faults); err != nil {
+			t.Fatal(err)
+		}
+		result, err := r.Run(t.Context(), p, text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return result
+	}
+	pass := func(t *testing.T, seed uint64, faults string, result runner.Result) {
+		t.Helper()
+		if len(result.Problems) > 0 {
+			t.Errorf("%q\nagain: go run ./scripts/sim replay -v %d %s", result.Problems, seed, faults)
+		}
+	}
+	for _, c := range []struct {
+		seed    uint64
+		replays int
+		faults  string
+		reaches []string
+	}{
+		{1, 2, "power:leader@1s+1s,power:servers@3s+500ms,stall:servers@0s+5s=20ms,freeze:leader@5s+1s", []string{"lost writes"}},
+		{4, 0, "power:n1@5s+30s,kill:leader@6s+2s,clock:n2@1s+20s=-48h,freeze:webhook@20s+5s", []string{"early verdicts", "webhook reviews", "container starts"}},
+	} {
+		t.Run(fmt.Sprint("seed ", c.seed), func(t *testing.T) {
+			first := run(t, c.seed, c.faults, nil)
+			pass(t, c.seed, c.faults, first)
+			for range c.replays + *repeats {
+				var text bytes.Buffer // printing the trace must not change it
+				if again := run(t, c.seed, c.faults, &text); !reflect.DeepEqual(first.Result, again.Result) || text.Len() == 0 {
+					t.Fatalf("two runs differ:\n%+v\n%+v", first.Result, again.Result)
+				}
+			}
+			for _, what := range c.reaches {
+				if first.Counts[what] == 0 {
+					t.Errorf("the run had no %s: %v", what, first.Counts)
+				}
+			}
+		})
+	}
+	for _, c := range kept {
+		t.Run(c.name, func(t *testing.T) { pass(t, c.seed, c.faults, run(t, c.seed, c.faults, nil)) })
+	}
+}
+
+func TestBadArgumentsAreRefusedBeforeTheBuild(t *testing.T) {
+	for line, want := range map[string]string{
+		"": "missing", "walk": "unknown command", "run -seeds 0": "positive", "run 7": "no arguments", "run -x": "not defined",
+		"replay": "takes a seed", "replay x": "takes a seed", "replay 1 none more": "at most one", "shrink 1 kill:n1@1s+1s": "target of kill",
+	} {
+		var out bytes.Buffer
+		if err := execute(t.Context(), strings.Fields(line), &out); err == nil || !strings.Contains(err.Error(), want) || out.Len() > 0 {
+			t.Errorf("%q: got %v and the output %q, want %q", line, err, &out, want)
+		}
+	}
+}
