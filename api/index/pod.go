@@ -27,11 +27,6 @@ func (e *entry) pod(pod *corev1.Pod) {
 	e.addIf(slices.Contains(pod.Finalizers, batchv1.JobTrackingFinalizer), Uncounted)
 	e.addIf(pod.Status.PodIP != "", Address(pods, pod.Status.PodIP))
 	for _, ip := range pod.Status.PodIPs {
-		if ip.IP != pod.Status.PodIP {
-			e.addIf(ip.IP != "", Address(pods, ip.IP))
-		}
-	}
-	for _, ip := range pod.Status.PodIPs {
 		e.add(Address(pods, ip.IP))
 	}
 	e.uses("serviceaccounts", pod.Namespace, cmp.Or(pod.Spec.ServiceAccountName, resource.DefaultAccount))
