@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -39,6 +40,8 @@ type Config struct {
 type Machine struct {
 	Host
 	cfg Config
+
+	secondarySought atomic.Bool
 
 	mu        sync.Mutex
 	ip        netip.Addr

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
 )
@@ -22,9 +23,23 @@ func (m *Machine) IPs() []netip.Addr {
 	return []netip.Addr{m.ip}
 }
 
+// HostIPs is IPs for a pod's status. A new agent learns from its Node whether it needs a second IP. Until
+// then, the pod keeps the one that it has.
+func (m *Machine) HostIPs(reported []corev1.HostIP) []netip.Addr {
+	sought := m.secondarySought.Load() // before the IPs, which are set first
+	ips := m.IPs()
+	if !sought && len(ips) == 1 && len(reported) == 2 && reported[0].IP == ips[0].String() {
+		if ip, err := netip.ParseAddr(reported[1].IP); err == nil {
+			return append(ips, ip)
+		}
+	}
+	return ips
+}
+
 // RefreshSecondaryIP looks for a node IP of the other family, if one of the node's pod CIDRs has that
 // family and no such IP is configured.
 func (m *Machine) RefreshSecondaryIP(podCIDRs []string) error {
+	defer m.secondarySought.Store(true)
 	primary := m.IP()
 	if m.cfg.SecondaryIP.IsValid() || !slices.ContainsFunc(podCIDRs, func(cidr string) bool { return strings.Contains(cidr, ":") == primary.Is4() }) {
 		return nil

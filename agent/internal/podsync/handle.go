@@ -36,7 +36,7 @@ func (h *podHandle) sandboxStatus(ctx context.Context) *runtime.PodStatus {
 }
 
 func (h *podHandle) ips(pod *corev1.Pod) podspec.IPs {
-	host := h.cfg.Machine.IPs()
+	host := h.cfg.Machine.HostIPs(pod.Status.HostIPs)
 	if pod.Spec.HostNetwork {
 		return podspec.IPs{Pod: host, Host: host}
 	}
