@@ -169,7 +169,7 @@ func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop 
 }
 
 func (a *agent) startNetwork(g *loop.Group, pods *podsource.Store) {
-	observer := netsync.NewDetachedObserver(netsync.Config{NodeName: a.NodeName, Servers: a.pool, Heartbeat: a.heartbeat, Logger: a.Logger})
+	observer := netsync.NewDetachedObserver(netsync.Config{NodeName: a.NodeName, Servers: a.pool, Heartbeat: a.heartbeat})
 	g.Every("routes", 30*time.Second, a.nodesChanged, func(context.Context) {
 		if nodes, synced := a.nodes.List(); synced {
 			observer.SetNodes(nodes, othersThan(a.NodeName, nodes))

@@ -12,9 +12,9 @@ import (
 // machines and avoids silent servers, but has no connections to steer.
 type DetachedObserver struct{ observer *observer }
 
-// NewDetachedObserver uses only NodeName, Servers, Heartbeat and Logger of cfg.
+// NewDetachedObserver uses only NodeName, Servers and Heartbeat of cfg.
 func NewDetachedObserver(cfg Config) DetachedObserver {
-	return DetachedObserver{newObserver(&cfg, &Services{logger: cfg.Logger}, func(bool) {})}
+	return DetachedObserver{newObserver(&cfg, noSteering{}, func(bool) {})}
 }
 
 // Watch returns what decides the probes. The caller sends them.
@@ -24,3 +24,8 @@ func (d DetachedObserver) Watch() *pulse.Watch { return d.observer.watch }
 func (d DetachedObserver) SetNodes(nodes []*corev1.Node, others map[netip.Addr]string) {
 	d.observer.setNodes(nodes, others)
 }
+
+type noSteering struct{}
+
+func (noSteering) setUnreachable(map[string]bool)       {}
+func (noSteering) setSilentServers(map[netip.Addr]bool) {}

@@ -74,7 +74,7 @@ func (t *Trace) Result() Result {
 	return Result{Hash: fmt.Sprintf("%016x", t.hash.Sum64()), Simulated: t.Elapsed(), Problems: t.problems, Counts: t.counts}
 }
 
-// Writer returns a writer that adds each write as a line.
+// Writer returns a writer that adds each write as a line. A line that reports a recovered panic is a failure.
 func (t *Trace) Writer(source string) io.Writer { return writer{t, source} }
 
 type writer struct {
@@ -84,5 +84,8 @@ type writer struct {
 
 func (w writer) Write(p []byte) (int, error) {
 	w.trace.Logf(w.source, "%s", p)
+	if line, _, _ := strings.Cut(string(p), "\n"); strings.Contains(line, "panic") {
+		w.trace.Failf("crash", "%s: %s", w.source, line)
+	}
 	return len(p), nil
 }
