@@ -36,12 +36,17 @@ type host struct {
 
 func newSite(t *testing.T, names ...string) *site {
 	t.Helper()
+	return newSiteOn(t, machines.IPv4Only, names...)
+}
+
+func newSiteOn(t *testing.T, families machines.Families, names ...string) *site {
+	t.Helper()
 	if _, err := exec.LookPath("apt-get"); err != nil || os.Geteuid() != 0 {
 		t.Skip("test machines need root, and apt-get to fetch their files")
 	}
 	t.Parallel()
 	need(t, "base", "web.tar", "dist", "new")
-	lab, err := machines.New()
+	lab, err := machines.NewWith(families)
 	must(t, err)
 	t.Cleanup(func() { must(t, lab.Close()) })
 	s := &site{t: t, lab: lab, hosts: map[string]*host{}}
@@ -196,7 +201,7 @@ func (h *host) runPod(name string, node *host) func() {
 	return func() {
 		h.t.Helper()
 		await(h.t, func() error {
-			_, err := node.Get(h.t.Context(), "http://"+ip+":8080/lookup/host/kubernetes.default")
+			_, err := node.Get(h.t.Context(), "http://"+net.JoinHostPort(ip, "8080")+"/lookup/host/kubernetes.default")
 			return err
 		})
 		process()
