@@ -116,7 +116,7 @@ func serveDNS(t *testing.T) string {
 				m.Answers = []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: [4]byte{127, 0, 0, 1}}}}
 			}
 			if out, err := m.Pack(); err == nil {
-				_, _ = conn.WriteTo(out, from) // the client retries
+				_, _ = conn.WriteTo(out, from) // a lost response fails the validation
 			}
 		}
 	})
@@ -214,10 +214,17 @@ func (c *pebbleCluster) wantOrders(n int32) {
 
 func TestPebble(t *testing.T) {
 	p := startPebble(t)
-	var tests sync.WaitGroup // they mostly wait, so all run at once
+	// They mostly wait, so several run at once. With all at once, a busy machine does not let this process
+	// respond to pebble's DNS queries in time, and pebble asks only once.
+	running := make(chan struct{}, 8)
+	var tests sync.WaitGroup
 	defer tests.Wait()
 	run := func(name string, test func(*testing.T, *pebbleCluster)) {
-		tests.Go(func() { t.Run(name, func(t *testing.T) { test(t, p.newCluster(t)) }) })
+		running <- struct{}{}
+		tests.Go(func() {
+			defer func() { <-running }()
+			t.Run(name, func(t *testing.T) { test(t, p.newCluster(t)) })
+		})
 	}
 	run("lost response", testLostResponse)
 	run("Retry-After", testRetryAfter)
