@@ -27,6 +27,11 @@ type requestBody struct {
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
+	// The transport reads once more after the last byte. If the response has begun by then, net/http has
+	// closed the body, and that error would make the transport cut the response off.
+	if b.ended.Load() {
+		return 0, io.EOF
+	}
 	b.x.reading.Store(b.x.now())
 	n, err := b.from.Read(p)
 	b.x.progress.Store(b.x.now())

@@ -120,7 +120,7 @@ func (f *fixture) dial(text string) net.Conn {
 func want(t *testing.T, got, prefix string) {
 	t.Helper()
 	if !strings.HasPrefix(got, prefix) {
-		t.Errorf("got %.300q, want %q", got, prefix)
+		t.Errorf("got %.300q, want %.300q", got, prefix)
 	}
 }
 

@@ -32,6 +32,23 @@ func TestRefusedConnectionIsRetriedForAnyRequest(t *testing.T) {
 	want(t, newFixture(t, refusing(t)).send("GET", "/", nil), "502")
 }
 
+func TestBodyStaysEndedWhenTheResponseBegins(t *testing.T) {
+	late := make(chan error, 1)
+	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		body := &requestBody{x: &exchange{}, from: r.Body}
+		_, err := io.Copy(io.Discard, body)
+		err = errors.Join(err, http.NewResponseController(w).Flush())
+		if err == nil {
+			_, err = body.Read(make([]byte, 1))
+		}
+		late <- err
+	})
+	want(t, summary(clientFrom(t, "127.0.0.1").Post("http://"+address.String(), "", strings.NewReader("x"))), "200")
+	if err := <-late; !errors.Is(err, io.EOF) {
+		t.Errorf("a read after the end returned %v", err)
+	}
+}
+
 func TestEndpointReturnsAfterAProbe(t *testing.T) {
 	f := newFixture(t, serve(t, says("a")), serve(t, says("b")))
 	f.server.routes.Load().backends["web"].set.Load().usable[0].failing.Store(true)
