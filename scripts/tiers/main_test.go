@@ -159,3 +159,13 @@ func TestInstallationTestsRunAlone(t *testing.T) {
 		})
 	})
 }
+
+func TestFailureIsPrintedAtOnceAndClipped(t *testing.T) {
+	var printed strings.Builder
+	results := newTestResults()
+	r := reader{testResults: &results, w: &printed}
+	r.fail("fsm.TestLong", []byte("got "+strings.Repeat("x", 10*maxLine)+", want y\nnext\n"), "")
+	if got := printed.String(); len(got) > 2*maxLine || !strings.Contains(got, "got x") || !strings.HasSuffix(got, "x, want y\nnext\n") {
+		t.Errorf("printed %d bytes: %.100q", len(got), got)
+	}
+}

@@ -138,9 +138,26 @@ func (r *reader) take(e event) {
 	}
 }
 
+// fail prints a failure at once, since the summary may be an hour away.
 func (r *reader) fail(name string, output []byte, again string) {
-	fmt.Fprintln(r.w, "FAIL", name)
-	r.failed = append(r.failed, failure{name, readable(string(output)), again})
+	f := failure{name, clipLines(readable(string(output))), again}
+	fmt.Fprint(r.w, f)
+	r.failed = append(r.failed, f)
+}
+
+// maxLine keeps one printed value from pushing the rest of a failure out of a log's tail.
+const maxLine = 2000
+
+// clipLines cuts the middle out of each line that is longer than maxLine bytes.
+func clipLines(text string) string {
+	var clipped strings.Builder
+	for line := range strings.Lines(text) {
+		if n := len(line) - maxLine; n > 0 {
+			line = fmt.Sprintf("%s[%d bytes omitted]%s", line[:maxLine/2], n, line[n+maxLine/2:])
+		}
+		clipped.WriteString(line)
+	}
+	return clipped.String()
 }
 
 // broken is the end of a package that failed: by tests that have said so, by what
