@@ -143,7 +143,7 @@ func (s *session) advance(ctx context.Context) (Result, error) {
 			}
 			return Result{}, fmt.Errorf("%w: the order is %.20s: %s", ErrRejected, order.Status, describe(order.Error))
 		}
-		if err := sleep(ctx, max(s.transport.retryAfter(), pollBackoff.Delay(polls))); err != nil {
+		if err := sleep(ctx, max(s.transport.retryAfter, pollBackoff.Delay(polls))); err != nil {
 			return Result{}, fmt.Errorf("the order is still %s: %w", order.Status, err)
 		}
 	}

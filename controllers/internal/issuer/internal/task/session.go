@@ -47,7 +47,7 @@ func (r Runner) askCA(ctx context.Context, t Task) (out Result) {
 	default:
 		err = errors.New("unknown task")
 	}
-	out.Err, out.RetryAfter = s.classify(err), s.transport.retryAfter()
+	out.Err, out.RetryAfter = s.classify(err), s.transport.retryAfter
 	return out
 }
 

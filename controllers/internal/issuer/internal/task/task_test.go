@@ -76,7 +76,7 @@ func FuzzRetryAfter(f *testing.F) {
 		f.Add(header)
 	}
 	f.Fuzz(func(t *testing.T, header string) {
-		got := parseRetryAfter(http.Header{"Retry-After": {header}, "Date": {"Mon, 01 Jan 2001 00:00:00 GMT"}}, now).Sub(now)
+		got := parseRetryAfter(http.Header{"Retry-After": {header}, "Date": {"Mon, 01 Jan 2001 00:00:00 GMT"}}, now)
 		if want, ok := known[header]; got < 0 || got > maxRetryAfter || ok && got != want {
 			t.Errorf("%q: %v", header, got)
 		}

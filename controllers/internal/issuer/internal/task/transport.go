@@ -26,10 +26,12 @@ type transport struct {
 	base    *http.Transport
 	failure error
 
-	status  int
-	header  http.Header
-	body    []byte
-	retryAt time.Time
+	status int
+	header http.Header
+	body   []byte
+	// retryAfter is the whole wait that the response has asked for. The remainder could be zero after a
+	// pause, and the planner waits an hour after a rate limit without one.
+	retryAfter time.Duration
 }
 
 func newTransport(trust []byte) (*transport, error) {
@@ -51,7 +53,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		t.failure = fmt.Errorf("request to %s: %w", req.URL.Host, err)
 		return nil, t.failure
 	}
-	t.status, t.header, t.retryAt = resp.StatusCode, resp.Header, parseRetryAfter(resp.Header, time.Now())
+	t.status, t.header, t.retryAfter = resp.StatusCode, resp.Header, parseRetryAfter(resp.Header, time.Now())
 	if resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode >= 500 {
 		t.failure = fmt.Errorf("%s responds with %s: %.300q", req.URL.Host, resp.Status, t.body)
 	}
@@ -74,11 +76,8 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// retryAfter is what remains of the wait that the last response has asked for.
-func (t *transport) retryAfter() time.Duration { return max(time.Until(t.retryAt), 0) }
-
-// parseRetryAfter returns now if there is no valid header. A date counts from the response's own.
-func parseRetryAfter(h http.Header, now time.Time) time.Time {
+// parseRetryAfter returns 0 if there is no valid header. A date counts from the response's own.
+func parseRetryAfter(h http.Header, now time.Time) time.Duration {
 	var wait time.Duration
 	if seconds, err := strconv.ParseUint(h.Get("Retry-After"), 10, 64); err == nil {
 		wait = time.Duration(min(seconds, uint64(maxRetryAfter/time.Second))) * time.Second
@@ -89,5 +88,5 @@ func parseRetryAfter(h http.Header, now time.Time) time.Time {
 		}
 		wait = date.Sub(sent)
 	}
-	return now.Add(min(max(wait, 0), maxRetryAfter))
+	return min(max(wait, 0), maxRetryAfter)
 }
