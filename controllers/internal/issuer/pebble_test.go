@@ -27,7 +27,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/net/dns/dnsmessage"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/util/cert"
 
@@ -36,7 +35,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
-// pebble is Let's Encrypt's test CA on loopback, with a DNS server that resolves every name to
+// pebble is Let's Encrypt's test CA on loopback, with a hosts file that resolves the names to
 // loopback, and a stand-in for the proxy that serves the challenges of several clusters.
 type pebble struct {
 	url       *url.URL
@@ -68,16 +67,16 @@ func startPebble(t *testing.T) *pebble {
 	dir := t.TempDir()
 	chain, key, err := cert.GenerateSelfSignedCertKey("127.0.0.1", nil, nil)
 	must(t, err)
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	p.url = &url.URL{Scheme: "https", Host: free.Addr().String()}
+	p.url = &url.URL{Scheme: "https", Host: reservePort(t)}
 	config := fmt.Sprintf(`{"pebble": {"listenAddress": %q, "certificate": "cert", "privateKey": "key", "httpPort": %d}}`, p.url.Host, p.httpPort)
-	for name, data := range map[string][]byte{"cert": chain, "key": key, "config": []byte(config)} {
+	for name, data := range map[string][]byte{"cert": chain, "key": key, "config": []byte(config), "hosts": hostsFile()} {
 		must(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
 	}
-	cmd := exec.Command(program, "-strict", "-config", "config", "-dnsserver", serveDNS(t))
-	cmd.Dir, cmd.Env = dir, []string{"PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0", "PEBBLE_AUTHZREUSE=0", "PEBBLE_WFE_ORDERS_PER_PAGE=1"}
-	must(t, free.Close())
+	if out, err := withHosts(dir, "true").CombinedOutput(); err != nil {
+		t.Skipf("needs root or user namespaces: %v: %s", err, out)
+	}
+	cmd := withHosts(dir, program, "-strict", "-config", "config")
+	cmd.Env = append(cmd.Env, "PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0", "PEBBLE_AUTHZREUSE=0", "PEBBLE_WFE_ORDERS_PER_PAGE=1")
 	must(t, cmd.Start())
 	t.Cleanup(func() {
 		must(t, cmd.Process.Signal(syscall.SIGKILL))
@@ -86,7 +85,7 @@ func startPebble(t *testing.T) *pebble {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(chain)
 	p.transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, MaxIdleConnsPerHost: 64}
-	for deadline, poll := time.Now().Add(time.Minute), time.Tick(20*time.Millisecond); ; <-poll {
+	for deadline, poll := time.Now().Add(5*time.Minute), time.Tick(20*time.Millisecond); ; <-poll {
 		conn, err := net.Dial("tcp", p.url.Host)
 		if err == nil || time.Now().After(deadline) {
 			must(t, err)
@@ -96,31 +95,42 @@ func startPebble(t *testing.T) *pebble {
 	}
 }
 
-func serveDNS(t *testing.T) string {
-	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+// maxSites is the number of clusters whose names pebble can resolve.
+const maxSites = 500
+
+func siteHost(n int32) string { return fmt.Sprintf("site%d.example.test", n) }
+
+func hostsFile() (text []byte) {
+	for n := range int32(maxSites) {
+		text = fmt.Appendf(text, "127.0.0.1 %s www.%[1]s\n", siteHost(n+1))
+	}
+	return text
+}
+
+// withHosts returns a command for which the file hosts in dir is /etc/hosts. A DNS server would not do:
+// pebble sends each query once, and fails the validation after 2 s.
+func withHosts(dir string, args ...string) *exec.Cmd {
+	args = append([]string{"--mount", "sh", "-c", `mount -n --bind hosts /etc/hosts && exec "$@"`, "sh"}, args...)
+	if os.Geteuid() != 0 {
+		args = append([]string{"--map-root-user"}, args...)
+	}
+	cmd := exec.Command("unshare", args...)
+	cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH"), "GODEBUG=netdns=go"}
+	return cmd
+}
+
+// reservePort returns a loopback address on which only a program that is given it can listen.
+// The socket is bound but does not listen, so the kernel picks the port for nobody else.
+func reservePort(t *testing.T) string {
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
 	must(t, err)
-	var server sync.WaitGroup
-	t.Cleanup(func() { must(t, conn.Close()); server.Wait() })
-	server.Go(func() {
-		for buf := make([]byte, 1500); ; {
-			n, from, err := conn.ReadFrom(buf)
-			if err != nil {
-				return // closed
-			}
-			var m dnsmessage.Message
-			if m.Unpack(buf[:n]) != nil || len(m.Questions) != 1 {
-				continue
-			}
-			m.Response, m.Authoritative, m.Additionals = true, true, nil
-			if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
-				m.Answers = []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: [4]byte{127, 0, 0, 1}}}}
-			}
-			if out, err := m.Pack(); err == nil {
-				_, _ = conn.WriteTo(out, from) // a lost response fails the validation
-			}
-		}
-	})
-	return conn.LocalAddr().String()
+	syscall.CloseOnExec(fd)
+	t.Cleanup(func() { must(t, syscall.Close(fd)) })
+	must(t, syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1))
+	must(t, syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}))
+	bound, err := syscall.Getsockname(fd)
+	must(t, err)
+	return fmt.Sprint("127.0.0.1:", bound.(*syscall.SockaddrInet4).Port)
 }
 
 func (p *pebble) serveChallenge(w http.ResponseWriter, r *http.Request) {
@@ -153,7 +163,11 @@ func (p *pebble) newCluster(t *testing.T) *pebbleCluster {
 	lookup := func(context.Context, string) ([]netip.Addr, error) {
 		return []netip.Addr{netip.MustParseAddr("127.0.0.1")}, nil
 	}
-	c := &pebbleCluster{cluster: newCluster(t, task.Runner{Lookup: lookup, HTTPPort: p.httpPort}.Run), host: fmt.Sprintf("site%d.example.test", p.sites.Add(1))}
+	n := p.sites.Add(1)
+	if n > maxSites {
+		t.Fatal("too many clusters: raise maxSites")
+	}
+	c := &pebbleCluster{cluster: newCluster(t, task.Runner{Lookup: lookup, HTTPPort: p.httpPort}.Run), host: siteHost(n)}
 	p.clusters.Store(c.host, c)
 	p.clusters.Store("www."+c.host, c)
 	proxy := &httputil.ReverseProxy{
@@ -177,7 +191,12 @@ func (p *pebble) newCluster(t *testing.T) *pebbleCluster {
 			return nil
 		},
 	}
+	// A dead leader's last request is done before the next leader's first one. Otherwise a pause could
+	// make it take longer than settleTime, and pebble lets two concurrent requests finalize one order.
+	var oneAtATime sync.Mutex
 	front := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		oneAtATime.Lock()
+		defer oneAtATime.Unlock()
 		body, err := io.ReadAll(r.Body)
 		if err == nil && (c.before == nil || !c.before(w, r)) {
 			// A request that has left its sender arrives, even if the sender dies.
@@ -214,8 +233,8 @@ func (c *pebbleCluster) wantOrders(n int32) {
 
 func TestPebble(t *testing.T) {
 	p := startPebble(t)
-	// They mostly wait, so several run at once. With all at once, a busy machine does not let this process
-	// respond to pebble's DNS queries in time, and pebble asks only once.
+	// They mostly wait, so several run at once. With all at once, a busy machine may not let this process
+	// respond to a validation within pebble's timeout.
 	running := make(chan struct{}, 8)
 	var tests sync.WaitGroup
 	defer tests.Wait()
