@@ -30,7 +30,8 @@ import (
 // ErrNoServer is returned when no server could be reached at all.
 var ErrNoServer = errors.New("no server can be reached")
 
-// Config says which servers to begin with and how patient to be.
+// Config says which servers to begin with and how patient to be. While most servers are
+// slow, the timeouts of handshakes, pings and headers are up to four times as long.
 type Config struct {
 	// Seeds are HOST:PORT addresses to begin with and to fall back on.
 	Seeds []string
@@ -94,6 +95,9 @@ type Pool struct {
 	logger hclog.Logger
 	dialer net.Dialer
 
+	sessions tls.ClientSessionCache // see sessionSlot
+	slowness slowness
+
 	mu      sync.Mutex
 	learned []string
 	order   []string                // learned servers shuffled, then the other seeds
@@ -121,7 +125,8 @@ func New(cfg Config) (*Pool, error) {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	p := &Pool{cfg: cfg, logger: cfg.Logger, down: map[string]time.Time{}, strikes: map[string]int{}, changed: make(chan struct{}),
-		ips: map[string]netip.Addr{}, conns: map[net.Conn]netip.Addr{}, avoided: map[netip.Addr]avoidance{}}
+		ips: map[string]netip.Addr{}, conns: map[net.Conn]netip.Addr{}, avoided: map[netip.Addr]avoidance{},
+		sessions: tls.NewLRUClientSessionCache(maxSessions)}
 	p.dialer = net.Dialer{
 		Timeout:         cfg.DialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: cfg.ProbeInterval, Interval: time.Second, Count: 3},
@@ -308,40 +313,4 @@ func (p *Pool) DialAny(ctx context.Context) (net.Conn, error) {
 		errs = append(errs, err)
 	}
 	return nil, errors.Join(errs...)
-}
-
-// DialTLS opens a TLS connection to one server that speaks one of protos.
-func (p *Pool) DialTLS(ctx context.Context, addr string, protos ...string) (*tls.Conn, error) {
-	return p.dialTLS(ctx, addr, false, protos)
-}
-
-// dialTLS is DialTLS. Avoid closes a tracked connection.
-func (p *Pool) dialTLS(ctx context.Context, addr string, tracked bool, protos []string) (*tls.Conn, error) {
-	cfg, err := p.cfg.TLS()
-	if err != nil {
-		return nil, fmt.Errorf("TLS configuration: %w", err)
-	}
-	cfg = cfg.Clone()
-	cfg.NextProtos = protos
-	if cfg.ServerName == "" {
-		host, _, err := net.SplitHostPort(addr)
-		if err != nil {
-			return nil, fmt.Errorf("server address: %w", err)
-		}
-		cfg.ServerName = host
-	}
-	raw, err := p.cfg.Dial(ctx, "tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	if p.recordIP(addr, raw); tracked {
-		raw = p.track(addr, raw)
-	}
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
-	defer cancel()
-	conn := tls.Client(raw, cfg)
-	if err := conn.HandshakeContext(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("TLS with %s: %w", addr, err), raw.Close())
-	}
-	return conn, nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -50,7 +49,7 @@ type Transport struct {
 func (p *Pool) NewTransport() *Transport {
 	return p.newTransport(&http.HTTP2Config{
 		SendPingTimeout:  p.cfg.PingInterval,
-		PingTimeout:      p.cfg.PingTimeout,
+		PingTimeout:      p.cfg.PingTimeout << (maxDoublings + 1), // pingedConn applies the real one
 		WriteByteTimeout: p.cfg.PingInterval + p.cfg.PingTimeout,
 	})
 }
@@ -62,18 +61,10 @@ func (p *Pool) NewQuietTransport() *Transport {
 }
 
 func (p *Pool) newTransport(cfg *http.HTTP2Config) *Transport {
+	dialer := &sharedDialer{pool: p, pinged: cfg.SendPingTimeout > 0, running: map[string]*dialCall{}}
 	t := &http.Transport{
-		ForceAttemptHTTP2: true,
-		DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			if p.isAvoided(addr) {
-				return nil, &dialError{errAvoided}
-			}
-			conn, err := p.dialTLS(ctx, addr, true, []string{"h2", "http/1.1"})
-			if err != nil {
-				return nil, &dialError{err}
-			}
-			return conn, nil
-		},
+		ForceAttemptHTTP2:   true,
+		DialTLSContext:      dialer.dial,
 		MaxIdleConnsPerHost: 4,
 		IdleConnTimeout:     30 * time.Second,
 		DisableCompression:  true,
@@ -171,7 +162,7 @@ func bodySource(req *http.Request) (func() (io.ReadCloser, error), error) {
 // bounded by its own context, since giving it up says nothing about it.
 func (t *Transport) attempt(req *http.Request, addr string, body func() (io.ReadCloser, error), timed bool) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	out := req.Clone(ctx)
+	out := req.Clone(withDemand(ctx))
 	out.URL.Scheme, out.URL.Host = "https", addr
 	out.Host = addr
 	b, err := body()
@@ -182,11 +173,17 @@ func (t *Transport) attempt(req *http.Request, addr string, body func() (io.Read
 	out.Body = b
 	var timer *time.Timer
 	if timed {
-		patience := t.pool.cfg.HeaderTimeout
-		if d, ok := req.Context().Value(patienceKey{}).(time.Duration); ok {
-			patience = min(patience, d)
+		began, patience := time.Now(), t.pool.widen(t.pool.cfg.HeaderTimeout)
+		d, hurried := req.Context().Value(patienceKey{}).(time.Duration)
+		if hurried {
+			patience = min(patience, t.pool.cfg.HeaderTimeout, d)
 		}
-		timer = time.AfterFunc(patience, func() { cancel(fmt.Errorf("no response in %v", patience)) })
+		timer = time.AfterFunc(patience, func() {
+			if !hurried && ctx.Err() == nil {
+				t.pool.timedOut(addr, began)
+			}
+			cancel(fmt.Errorf("no response in %v", patience))
+		})
 	}
 	resp, err := t.pool.cfg.Metrics.Wrap(t.http).RoundTrip(out)
 	if timer != nil && !timer.Stop() && err == nil {
