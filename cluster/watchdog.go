@@ -20,8 +20,9 @@ import (
 //
 //   - A server says that its disk stalls when a call has not returned for half of
 //     Timing.DiskStall.
-//   - Each server that hears this makes a probe write to its own log. When that has
-//     succeeded it says so, and where its log ends.
+//   - Each server that hears this makes probe writes to its own log. It says that its disk
+//     works, and where its log ends, once it has heard of the leader's stall for
+//     Timing.DiskStall, and for several times as long as its own disk has stalled lately.
 //   - A leader whose call has not returned for all of Timing.DiskStall gives up if enough
 //     others for a majority have said so, and have all that it has committed.
 //
@@ -32,6 +33,15 @@ import (
 // ErrDiskHangs is the reason when a leader gives up.
 var ErrDiskHangs = disk.ErrStalled
 
+const (
+	// stallMargin is how many times longer than a follower's own stalls the leader's must last.
+	stallMargin = 3
+	// maxStallProof limits that time, as a multiple of Timing.DiskStall.
+	maxStallProof = 15
+	// stallMemory is how long a server's own stall counts.
+	stallMemory = 10 * time.Minute
+)
+
 type diskWatchdog struct {
 	*replica
 	detector *detector.Detector
@@ -40,6 +50,9 @@ type diskWatchdog struct {
 	mu       sync.Mutex
 	probing  bool      // a probe write is in flight
 	probedAt time.Time // when the last one ended
+
+	worstStall   time.Duration // the longest that a call to this server's log has taken lately
+	worstStallAt time.Time
 }
 
 // run watches the calls to the log until the node stops.
@@ -58,6 +71,9 @@ func (w *diskWatchdog) run() {
 		age := time.Since(call.Begun)
 		stalled := ok && age >= w.timing.DiskStall/2
 		w.detector.SetDiskStalled(stalled)
+		if ok {
+			w.recordStall(age)
+		}
 		if !stalled {
 			if noticed != 0 {
 				w.logger.Info("the disk has recovered")
@@ -140,7 +156,29 @@ func (w *diskWatchdog) probe() {
 	switch {
 	case err != nil:
 		w.logger.Error("a peer's disk is stalled, and the local disk is not writable", "error", err)
-	case end.Sub(start) < w.timing.DiskStall/4:
+	case end.Sub(start) < w.timing.DiskStall/4 && w.betterThanLeader(end):
 		w.detector.SetDiskGood(end.Add(w.timing.DiskStall / 2))
 	}
+}
+
+// recordStall notes for how long a call to the log has been blocked.
+func (w *diskWatchdog) recordStall(age time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if age >= w.worstStall || time.Since(w.worstStallAt) >= stallMemory {
+		w.worstStall, w.worstStallAt = age, time.Now()
+	}
+}
+
+// betterThanLeader reports whether the leader's disk has been stalled for much longer than this
+// server's ever was lately. One fast probe proves little: SD cards are fast between their stalls.
+func (w *diskWatchdog) betterThanLeader(now time.Time) bool {
+	since := w.detector.View().Peer(w.leadership.Load().leader).DiskStalledAt
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	proof := w.timing.DiskStall
+	if now.Sub(w.worstStallAt) < stallMemory {
+		proof = min(max(proof, stallMargin*w.worstStall), maxStallProof*proof)
+	}
+	return !since.IsZero() && now.Sub(since) >= proof
 }

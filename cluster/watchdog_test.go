@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -266,5 +267,47 @@ func TestFailedTrialIsNotRepeatedAtOnce(t *testing.T) {
 		if got := store.count.Load(); got < 2 || got > 5 {
 			t.Errorf("%d trials in a second", got)
 		}
+	})
+}
+
+// TestStallsOnAllDisksAreNoReasonToGiveUp: each disk stalls for 1 to 3 s now and then, as SD cards
+// do, and the leader's is the first. A leader whose disk then hangs for good still gives up.
+func TestStallsOnAllDisksAreNoReasonToGiveUp(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 3, func(t *testing.T, seed int64) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newStallingCluster(t, 3)
+			defer w.stop()
+			leader, others := w.split()
+			term, end := w.term(), time.Now().Add(90*time.Second)
+			var faults sync.WaitGroup
+			for i, h := range append([]*simHost{leader}, others...) {
+				d, random := w.disks[h.name], rand.New(rand.NewPCG(uint64(seed), uint64(i)))
+				faults.Go(func() {
+					time.Sleep(time.Duration(i) * 4 * time.Second)
+					for stall := 3 * time.Second; time.Now().Before(end); stall = time.Duration(1000+random.IntN(2000)) * time.Millisecond {
+						d.stall()
+						time.Sleep(stall)
+						d.resume()
+						time.Sleep(time.Duration(500+random.IntN(6000)) * time.Millisecond)
+					}
+				})
+			}
+			for ; time.Now().Before(end) && len(w.gaveUp()) == 0; time.Sleep(200 * time.Millisecond) {
+				w.mustWrite(others[:1])
+			}
+			faults.Wait()
+			if names := w.gaveUp(); len(names) != 0 || w.term() != term {
+				t.Fatalf("term %d, was %d; gave up: %v", w.term(), term, names)
+			}
+
+			w.disks[leader.name].stall()
+			if took := w.mustWrite(others); took > 15*time.Second {
+				t.Errorf("a write took %v after the leader's disk began to hang", took)
+			}
+			w.gone.Wait()
+			w.restart(leader)
+			w.converge()
+		})
 	})
 }

@@ -138,7 +138,7 @@ func (s *settings) clusterFlags(f *pflag.FlagSet) {
 	f.DurationVar(&t.Silence, "detector-silence", t.Silence, "failure detector timeout: a server that does not respond for this long is considered lost")
 	f.DurationVar(&t.Standby, "detector-standby", t.Standby, "how long the next candidate waits for the preferred one to start an election")
 	f.DurationVar(&t.Patience, "detector-patience", t.Patience, "how long the next candidate waits for an election in progress")
-	f.DurationVar(&t.DiskStall, "disk-stall", t.DiskStall, "disk stall timeout: a leader whose disk blocks for this long exits, if the other servers have a quorum with working disks")
+	f.DurationVar(&t.DiskStall, "disk-stall", t.DiskStall, "disk stall timeout: a leader exits if its disk blocks, and a quorum of the other servers shows working disks for this long")
 	f.DurationVar(&s.cluster.DeadServerGrace, "dead-server-grace", s.cluster.DeadServerGrace, "time after which a dead server is removed, if three voters remain; 0 disables removal")
 	f.DurationVar(&s.cluster.DeadJoinerGrace, "dead-joiner-grace", s.cluster.DeadJoinerGrace, "time after which a dead server that never became a voter is removed; 0 disables removal")
 	s.mayBeZero = append(s.mayBeZero, "dead-server-grace", "dead-joiner-grace")

@@ -226,6 +226,11 @@ func (d *Detector) onReport(r *wire.WatchReport) {
 	}
 	old := p.Report
 	p.Report, p.ReportedAt = r, time.Now()
+	if !r.DiskHangs {
+		p.DiskStalledAt = time.Time{}
+	} else if p.DiskStalledAt.IsZero() {
+		p.DiskStalledAt = p.ReportedAt
+	}
 	d.publishLocked(old != nil && old.DiskHangs != r.DiskHangs)
 	d.mu.Unlock()
 	if old == nil || affectsElection(old, r) {

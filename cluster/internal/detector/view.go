@@ -38,6 +38,8 @@ type Peer struct {
 
 	Report     *wire.WatchReport // its newest ping or response; nil if there was none. Read only.
 	ReportedAt time.Time
+
+	DiskStalledAt time.Time // of the first report of its current disk stall; zero if there is none
 }
 
 // raftGrace is for how many times Config.Timeout Raft's heartbeats keep a leader alive whose
