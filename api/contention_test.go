@@ -19,6 +19,7 @@ func TestUnconditionalWritesTakeTurns(t *testing.T) {
 	t.Parallel()
 	for _, webhook := range []bool{false, true} {
 		f := newFixture(t, func(c *Config) { c.Write.MaxPlans = 1 })
+		f.server.writes.MaxHold = testTimeout // a pause must not look like a dead webhook
 		f.want(f.newIn("configmaps", "hot"), 201, "")
 		f.want(f.do("PATCH", configMaps+"/hot", "application/merge-patch+json", `{"metadata":{"finalizers":["example.com/hold"]}}`), 200, "")
 		if webhook {

@@ -31,6 +31,7 @@ func offering(name string, offer wire.ImageOffer) http.Handler {
 func TestImageCopy(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
+	f.server.imageCopies.AskTimeout, f.server.imageCopies.AskGrace = testTimeout, testTimeout // all agents respond
 	secret := func(name, content string) *corev1.Secret {
 		s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte(content)}}
 		f.put(s)

@@ -156,6 +156,7 @@ func TestCreatesUnderOneQuotaDoNotConflict(t *testing.T) {
 	t.Parallel()
 	const creates = 100
 	f := newFixture(t)
+	f.server.writes.MaxHold = testTimeout // a pause must not look like a dead webhook
 	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"1000"}}}`), 201, "")
 	var proposals, created atomic.Int64
 	f.consensus.setHooks(func(fsm.Command) error {

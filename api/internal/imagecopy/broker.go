@@ -19,6 +19,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/time/rate"
@@ -57,6 +58,10 @@ type Config struct {
 // Broker is safe for concurrent use. Its errors are never 502, 503 or 504: an agent would take
 // those for a failure of this server.
 type Broker struct {
+	// A node has AskTimeout to respond. In a search it has only AskGrace after another has made an offer.
+	// Tests change them before the first request.
+	AskTimeout, AskGrace time.Duration
+
 	cfg                  Config
 	searches, transfers  *fairqueue.Limiter
 	searchRate, byteRate *rate.Limiter
@@ -65,6 +70,7 @@ type Broker struct {
 // New returns a Broker. It starts no goroutine.
 func New(cfg Config) *Broker {
 	return &Broker{
+		AskTimeout: 2 * time.Second, AskGrace: 500 * time.Millisecond,
 		cfg: cfg, searches: fairqueue.NewLimiter(maxSearches), transfers: fairqueue.NewLimiter(maxTransfers),
 		searchRate: rate.NewLimiter(searchesPerSecond, searchesPerSecond), byteRate: rate.NewLimiter(bytesPerSecond, paceBytes),
 	}

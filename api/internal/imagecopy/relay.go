@@ -37,7 +37,7 @@ func (b *Broker) Relay(ctx context.Context, w http.ResponseWriter, r Request) er
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stall := time.AfterFunc(askTimeout, cancel)
+	stall := time.AfterFunc(b.AskTimeout, cancel)
 	defer stall.Stop()
 	node := r.Query.Get(wire.ImageParamNode)
 	body, err := b.open(ctx, q, r, node)

@@ -28,9 +28,6 @@ const (
 	maxDecoded   = 128  // objects of each kind of evidence
 	maxHistory   = 8192 // revisions that are searched for deleted pods
 	maxOffers    = 64 << 10
-
-	// A node has askTimeout to respond, but only askGrace after another has made an offer.
-	askTimeout, askGrace = 2 * time.Second, 500 * time.Millisecond
 )
 
 // search collects the witnesses for one image of a pod.
@@ -192,11 +189,11 @@ func (s *search) addRuns(w *witness, other *corev1.Pod) {
 // askAll asks the reachable witnesses what they have now. One that does not respond keeps what its
 // Node says, and is no source.
 func (s *search) askAll(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.AskTimeout)
 	defer cancel()
-	grace := time.AfterFunc(askTimeout, cancel)
+	grace := time.AfterFunc(s.AskTimeout, cancel)
 	defer grace.Stop()
-	hurry := sync.OnceFunc(func() { grace.Reset(askGrace) })
+	hurry := sync.OnceFunc(func() { grace.Reset(s.AskGrace) })
 	var wg sync.WaitGroup
 	asked := 0
 	for i := range s.witnesses {

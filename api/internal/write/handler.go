@@ -76,6 +76,10 @@ type Leader interface {
 
 // Handler plans and proposes forwarded writes. It is safe for concurrent use.
 type Handler struct {
+	// MaxHold is how long a write keeps the head of its queues while it is planned again. Tests change
+	// it while no write is in flight.
+	MaxHold time.Duration
+
 	cfg         Config
 	keyQueues   keyqueue.Set
 	nodeLimiter *nodeauth.RateLimiter
@@ -83,7 +87,7 @@ type Handler struct {
 
 // New returns a handler. It starts no goroutine.
 func New(cfg Config) *Handler {
-	return &Handler{cfg: cfg, nodeLimiter: nodeauth.NewRateLimiter()}
+	return &Handler{MaxHold: 2 * time.Second, cfg: cfg, nodeLimiter: nodeauth.NewRateLimiter()}
 }
 
 func (h *Handler) now() time.Time { return h.cfg.Leader.Now() }

@@ -13,8 +13,6 @@ import (
 const (
 	// StarvedAfter is after how many conflicts a write has controllers wait for it.
 	StarvedAfter = 2
-	// maxHold is how long a write keeps the head of its queues while it is planned again.
-	maxHold = 2 * time.Second
 	// MaxYield is how long other writers wait for one plan of a starved write.
 	MaxYield = 5 * time.Second
 )
@@ -69,7 +67,7 @@ func (w *write) conflict(p *plan, key fsm.Key) {
 // noteOvertaken counts a slow plan that was in vain. A starved write has controllers wait from now
 // on, which is before the view of its next plan is taken.
 func (w *write) noteOvertaken() {
-	if w.planTime < maxHold {
+	if w.planTime < w.h.MaxHold {
 		return
 	}
 	if w.overtaken++; w.slowAndStarved() {
@@ -83,14 +81,14 @@ func (w *write) slowAndStarved() bool {
 	return w.objectLock != nil && w.overtaken >= StarvedAfter && w.planTime < MaxYield
 }
 
-// limitHold lets the next writes go on if a plan takes longer than maxHold, as it does with a dead
+// limitHold lets the next writes go on if a plan takes longer than MaxHold, as it does with a dead
 // webhook. They may not need that webhook. The write then queues again with its plan, and holds no
 // lock while its webhook stays that slow, until it is starved. The caller runs done after the plan.
 func (w *write) limitHold() (done func()) {
-	limit := maxHold
+	limit := w.h.MaxHold
 	if w.slowAndStarved() {
 		limit = MaxYield
-	} else if w.planTime >= maxHold {
+	} else if w.planTime >= w.h.MaxHold {
 		w.unlockKeys()
 	}
 	start := time.Now()

@@ -74,7 +74,7 @@ type write struct {
 	// slot is its slot for decoding a large body, and counterLock its lock on a quota or budget.
 	slot, counterLock held
 	// objectLock is its lock on its own object, which it keeps while it waits for webhooks, up to
-	// maxHold.
+	// MaxHold.
 	objectLock held
 	// planTime is how long its last plan took, if it has waited for a webhook.
 	planTime time.Duration
