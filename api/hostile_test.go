@@ -82,11 +82,11 @@ func TestUnsentBodyIsNotWaitedForLong(t *testing.T) {
 }
 
 func TestUnreadAnswerIsCutOff(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second }) // the response has to begin
+	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second })
 	big := testConfigMap("default", "big", nil)
 	big.Data = map[string]string{"a": strings.Repeat("\x01", 1<<20-1)} // six times that in JSON
 	f.put(big)
-	resp := f.open(testContext(t), "admin", configMaps+"/big", codec.TypeJSON)
+	resp := f.openUnread(configMaps+"/big", codec.TypeJSON)
 	defer resp.Body.Close()
 	f.awaitNothingCharged() // the server gives up
 	if n, err := io.Copy(io.Discard, resp.Body); err == nil {

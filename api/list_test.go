@@ -356,7 +356,7 @@ func TestPanicIsAnsweredAndCounted(t *testing.T) {
 // TestUnreadAnswersEnd: a client that asks for much and takes nothing does not keep it
 // in the server's memory.
 func TestUnreadAnswersEnd(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second }) // the response has to begin
+	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second })
 	for i := range 6 {
 		big := testConfigMap("default", fmt.Sprint("big-", i), nil)
 		big.BinaryData = map[string][]byte{"x": make([]byte, 1<<20)}
@@ -368,7 +368,7 @@ func TestUnreadAnswersEnd(t *testing.T) {
 		defer close(ended)
 		serve.ServeHTTP(w, r)
 	})
-	resp := f.open(t.Context(), "admin", "/api/v1/configmaps", "")
+	resp := f.openUnread("/api/v1/configmaps", "")
 	defer resp.Body.Close()
 	select {
 	case <-ended:

@@ -54,7 +54,7 @@ func TestImageImport(t *testing.T) {
 }
 
 func TestImageImportIsBounded(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.RequestTimeout = time.Second })
+	f := newFixture(t)
 	f.startAgent("n1", countingImporter)
 	stalled := func(size int64, want int) {
 		t.Helper()
@@ -79,6 +79,7 @@ func TestImageImportIsBounded(t *testing.T) {
 	f.server.imports.Add(maxImageImports)
 	stalled(100, 429)
 	f.server.imports.Add(-1)
+	f.server.cfg.RequestTimeout = time.Second
 	stalled(100, 504)
 	if n := f.server.imports.Load(); n != maxImageImports-1 {
 		t.Errorf("%d imports in flight", n)

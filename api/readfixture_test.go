@@ -62,6 +62,29 @@ func (f *fixture) open(ctx context.Context, token, path, accept string) *http.Re
 	return resp
 }
 
+// openUnread is open for a response that the server will cut off. That is delayed until the header
+// has arrived, so that a short write timeout cannot pass before it.
+func (f *fixture) openUnread(path, accept string) *http.Response {
+	f.t.Helper()
+	begun, serve := make(chan struct{}), f.http.Config.Handler
+	defer close(begun)
+	f.http.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { serve.ServeHTTP(lateDeadline{w, begun}, r) })
+	return f.open(testContext(f.t), "admin", path, accept)
+}
+
+// lateDeadline sets no write deadline before begun is closed.
+type lateDeadline struct {
+	http.ResponseWriter
+	begun <-chan struct{}
+}
+
+func (w lateDeadline) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w lateDeadline) SetWriteDeadline(at time.Time) error {
+	<-w.begun
+	return http.NewResponseController(w.ResponseWriter).SetWriteDeadline(at)
+}
+
 // change replaces a stored object past the API and returns the new version.
 func (f *fixture) change(obj runtime.Object) *fsm.Object {
 	f.t.Helper()

@@ -325,9 +325,9 @@ func TestWatchFromTheFuture(t *testing.T) {
 }
 
 func TestWatchSlowClientIsClosed(t *testing.T) {
-	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second }) // the watch has to begin
+	f := newFixture(t, func(c *Config) { c.WatchWriteTimeout = time.Second })
 	// The client never reads: flow control stops the stream.
-	resp := f.open(testContext(t), "admin", "/api/v1/configmaps?watch=1&resourceVersion="+f.revision(), "")
+	resp := f.openUnread("/api/v1/configmaps?watch=1&resourceVersion="+f.revision(), "")
 	defer resp.Body.Close()
 	big := testConfigMap("default", "big", nil)
 	big.BinaryData = map[string][]byte{"x": make([]byte, 1<<20)}
