@@ -1,6 +1,10 @@
 package api
 
 import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -19,14 +23,40 @@ func TestKubectlDrain(t *testing.T) {
 		r := f.want(f.do("GET", pods+"?labelSelector=app=db", "", ""), 200, "")
 		return len(r.at("items").([]any))
 	}
-	drain := []string{"drain", "w1", "--force", "--grace-period=0"}
-	k.refused("db-", append(drain, "--timeout=2s")...)
+	log, err := os.Create(filepath.Join(t.TempDir(), "drain"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	output := func() string {
+		text, err := os.ReadFile(log.Name())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	drain, done := k.command("drain", "w1", "--force", "--grace-period=0"), make(chan error, 1)
+	drain.Stdout, drain.Stderr = log, log
+	go func() { done <- drain.Run() }()
+	refusal := regexp.MustCompile(`"(db-\w+)".*disruption budget`)
+	until(t, "each pod is gone or refused", func() bool {
+		if len(done) > 0 {
+			t.Fatalf("the drain has ended: %v\n%s", <-done, output())
+		}
+		refused := map[string]bool{}
+		for _, match := range refusal.FindAllStringSubmatch(output(), -1) {
+			refused[match[1]] = true
+		}
+		return len(refused) == f.store.View().Count("pods", "default")
+	})
 	if n := left(); n != 2 {
 		t.Errorf("%d pods are left of 3, with a budget that wants 2", n)
 	}
 	k.run("true", "get", "node", "w1", "-o", "jsonpath={.spec.unschedulable}")
 	k.run("patched", "patch", "pdb", "db", "--type=merge", "-p", `{"spec":{"minAvailable":0}}`)
-	k.run("node/w1 ", drain...)
+	if err := <-done; err != nil || strings.Count(output(), "node/w1 ") < 2 { // cordoned, and drained
+		t.Fatalf("drain: %v\n%s", err, output())
+	}
 	if n := left(); n != 0 {
 		t.Errorf("%d pods are left on a drained node", n)
 	}

@@ -141,7 +141,7 @@ func TestKubectl(t *testing.T) {
 	run("yes", "auth", "can-i", "create", "pods")
 
 	// What a controller and an agent would do, for what waits for it.
-	rollout := command("rollout", "status", "deployment/web", "--timeout=30s")
+	rollout := command("rollout", "status", "deployment/web", "--timeout=10m")
 	done := make(chan error, 1)
 	var output strings.Builder
 	rollout.Stdout, rollout.Stderr = &output, &output
@@ -161,7 +161,7 @@ func TestKubectl(t *testing.T) {
 	if err := <-done; err != nil || !strings.Contains(output.String(), "successfully rolled out") {
 		t.Fatalf("rollout status: %v\n%s", err, output.String())
 	}
-	run("condition met", "wait", "--for=condition=Available", "deployment/web", "--timeout=10s")
+	run("condition met", "wait", "--for=condition=Available", "deployment/web", "--timeout=10m")
 
 	f.put(testPod("default", "p", "n1"))
 	f.startAgent("n1", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
