@@ -88,10 +88,13 @@ func live(t *testing.T, test func(t *testing.T, c *plantest.Cluster, agents map[
 	})
 }
 
-// until looks at every tenth of a second of the bubble's time.
+// until looks at every tenth of a second of the bubble's time, after all that is due then has run.
 func until(c *plantest.Cluster, limit time.Duration, what string, reached func() bool) {
 	c.T.Helper()
-	for start := time.Now(); !reached(); {
+	for start := time.Now(); ; {
+		if synctest.Wait(); reached() {
+			return
+		}
 		if time.Since(start) > limit {
 			for _, pod := range c.Pods("") {
 				c.T.Logf("pod %s on %q: %s, ready %v, deleted %v", pod.Name, pod.Spec.NodeName, pod.Status.Phase, podutil.Ready(pod), pod.DeletionTimestamp)

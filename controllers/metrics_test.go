@@ -44,6 +44,7 @@ func TestKubernetesMetricsFollowAPod(t *testing.T) {
 
 		pod := plantest.Create(c, plantest.Pod("web", nil))
 		time.Sleep(7 * time.Second)
+		synctest.Wait() // an attempt at this instant could come between the two counts
 		if n := count("scheduler_scheduling_attempt_duration_seconds", "unschedulable"); n == 0 || count("scheduler_schedule_attempts_total", "") != n {
 			t.Errorf("without a node, all attempts must be unschedulable; %v are", n)
 		}
