@@ -3,11 +3,12 @@ package parity
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
+	crand "crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -110,7 +111,7 @@ const featureGates = "MaxUnavailableStatefulSet=true,HostnameOverride=true,Conta
 	"RelaxedServiceNameValidation=true,DeploymentReplicaSetTerminatingReplicas=true,MutatingAdmissionPolicy=true,MutableCSINodeAllocatableCount=true,ImageVolume=true"
 
 func startKubernetes(t *testing.T, bin string) *server {
-	dir, token := t.TempDir(), rand.Text()
+	dir, token := t.TempDir(), crand.Text()
 	file := func(name string) string { return filepath.Join(dir, name) }
 	if err := errors.Join(os.WriteFile(file("key"), must(keyutil.MakeEllipticPrivateKeyPEM()), 0o600),
 		os.WriteFile(file("tokens"), []byte(token+",admin,admin,system:masters\n"), 0o600)); err != nil {
@@ -161,6 +162,7 @@ func startShepherd(t *testing.T) *server {
 	c := &single{store: fsm.New(fsm.DefaultConfig())}
 	cfg := api.DefaultConfig()
 	cfg.Store, cfg.Consensus, cfg.Logger = c.store, c, hclog.NewNullLogger()
+	cfg.Write.Rand = rand.New(rand.NewPCG(1, 2)) // a random port or address could be one that a later case asks for
 	cfg.Authenticate = func(*http.Request) (api.Identity, bool) {
 		return api.Identity{User: "admin", UID: "admin", Groups: []string{"system:masters", "system:authenticated"}}, true
 	}
