@@ -38,16 +38,17 @@ func TestRecoverTakesNobodyForLostWhoAnswers(t *testing.T) {
 		t.Cleanup(srv.Close)
 		return srv.Listener.Addr().String()
 	}
-	listen := func() net.Listener {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { l.Close() })
-		return l
+	mute, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
 	}
-	gone, mute := listen(), listen()
-	gone.Close()
+	defer mute.Close()
+	// The port of a client refuses connections. Unlike a closed listener's, it is given to no other listener.
+	gone, err := net.Dial("tcp", mute.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer gone.Close()
 	go func() {
 		for {
 			conn, err := mute.Accept()
@@ -58,7 +59,7 @@ func TestRecoverTakesNobodyForLostWhoAnswers(t *testing.T) {
 		}
 	}()
 	for _, tc := range []struct{ name, address, want string }{
-		{"gone", gone.Addr().String(), ""},
+		{"gone", gone.LocalAddr().String(), ""},
 		{"leads", says(http.StatusOK, `{"leader":"b","term":7}`), "b is the leader in term 7"},
 		{"follows nobody", says(http.StatusOK, `{}`), "2 of 2 votes"},
 		{"refuses", says(http.StatusUnauthorized, `{"message":"the certificate has expired"}`), "the certificate has expired"},
