@@ -201,6 +201,16 @@ func TestBlockDevices(t *testing.T) {
 // A volume that the host unmounts is released, although pods have started meanwhile.
 func TestPodsDoNotPinHostMounts(t *testing.T) {
 	needRoot(t)
+	// Other tests on this machine make private copies of its mounts, and those would pin the volume.
+	if os.Getenv("RUNTIME_TEST_ISOLATED") == "" {
+		cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
+		cmd.Env = append(os.Environ(), "RUNTIME_TEST_ISOLATED=1", "RUNTIME_TEST_BUILT="+built.dir)
+		cmd.SysProcAttr = &unix.SysProcAttr{Unshareflags: unix.CLONE_NEWNS}
+		if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("--- PASS")) {
+			t.Errorf("%v\n%s", err, out)
+		}
+		return
+	}
 	host := hostMount(t, t.TempDir(), unix.MS_SHARED, "volume", "pod")
 	volume := hostMount(t, host+"/volume", unix.MS_SHARED)
 	pod := hostMount(t, host+"/pod", unix.MS_SHARED, "bind") // as the agent binds a volume for its pod
