@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -123,9 +124,12 @@ func TestAttachedUntilTheInputEnds(t *testing.T) {
 }
 
 // slow reads nothing until it is told to.
-type slow struct{ awake chan struct{} }
+type slow struct {
+	awake    chan struct{}
+	attached atomic.Bool
+}
 
-func (s slow) Write(p []byte) (int, error) { <-s.awake; return len(p), nil }
+func (s *slow) Write(p []byte) (int, error) { s.attached.Store(true); <-s.awake; return len(p), nil }
 
 // A viewer that does not read holds up nobody, and is told that it has missed something.
 func TestAttachedTooSlow(t *testing.T) {
@@ -133,9 +137,17 @@ func TestAttachedTooSlow(t *testing.T) {
 	c := guest("a", "copy")
 	c.Stdin = true
 	start(t, r, c)
-	viewer := slow{make(chan struct{})}
+	viewer := &slow{awake: make(chan struct{})}
 	done := make(chan error, 1)
 	go func() { done <- r.Attach(testContext(t), "uid-1", "a", ExecConfig{Stdout: viewer}) }()
+	if !eventually(func() bool { // it must be there before the flood
+		if err := r.Attach(t.Context(), "uid-1", "a", ExecConfig{Stdin: strings.NewReader("hello\n")}); err != nil {
+			t.Fatal(err)
+		}
+		return viewer.attached.Load()
+	}) {
+		t.Fatal("the viewer gets no output")
+	}
 	ctx, cancel := context.WithCancel(testContext(t))
 	defer cancel()
 	last := newArrival("the end")

@@ -10,6 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// shortLease is one that tests wait out. A pod must be created within it, also on a busy machine.
+const shortLease = 12 * time.Second
+
 // leased gives a pod a lease that begins now.
 func leased(t *testing.T, lease time.Duration) func(*PodConfig) {
 	from := now(t)
@@ -63,12 +66,12 @@ func ending(t *testing.T, r *Runtime, name string) (wait func()) {
 		t.Helper()
 		defer unix.Close(fd)
 		for {
-			n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 30_000)
+			n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 60_000)
 			if err == unix.EINTR {
 				continue
 			}
 			if n != 1 || err != nil {
-				t.Errorf("container %s has not ended in 30 s: %v", name, err)
+				t.Errorf("container %s has not ended in a minute: %v", name, err)
 			}
 			return
 		}
@@ -78,7 +81,7 @@ func ending(t *testing.T, r *Runtime, name string) (wait func()) {
 // TestLeaseIsRenewed: a pod that is renewed outlives its first lease.
 func TestLeaseIsRenewed(t *testing.T) {
 	t.Parallel()
-	const lease = 5 * time.Second // to make a pod on a busy machine
+	const lease = shortLease
 	r := openRuntime(t, testConfig(t))
 	first := now(t)
 	createPod(t, r, leased(t, lease))
@@ -100,7 +103,7 @@ func TestLeaseIsRenewed(t *testing.T) {
 // TestLeaseEndsWithoutAnybodysHelp: no program has to run for a pod to end. There is no agent,
 // and the shim is stopped, or all of the pod sleeps until its time is over.
 func TestLeaseEndsWithoutAnybodysHelp(t *testing.T) {
-	const lease = 5 * time.Second // to make a pod on a busy machine
+	const lease = shortLease
 	for name, disturb := range map[string]func(t *testing.T, r *Runtime, over time.Duration) (wake func()){
 		"no agent": func(*testing.T, *Runtime, time.Duration) func() { return func() {} },
 		"stopped shim": func(t *testing.T, r *Runtime, _ time.Duration) func() {
@@ -169,7 +172,8 @@ func freeze(t *testing.T, r *Runtime, over time.Duration) (thaw func()) {
 			t.Skip("needs a freezer: ", err)
 		}
 		t.Cleanup(func() {
-			if err := os.Remove(dir); err != nil {
+			var err error // a process that exits leaves cgroup.procs before it leaves the group
+			if eventually(func() bool { err = unix.Rmdir(dir); return err != unix.EBUSY }); err != nil {
 				t.Error(err)
 			}
 		})

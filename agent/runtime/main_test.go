@@ -266,9 +266,13 @@ func census(t testing.TB, r *Runtime) string {
 	}
 	pods, _ := os.ReadDir(r.podsDir())
 	layers, _ := os.ReadDir(r.layersDir())
-	fds, _ := os.ReadDir("/proc/self/fd")
 	return fmt.Sprintf("mounts %d groups %d processes %d pods %d layers %d descriptors %d",
-		inRun, len(groups), len(pids), len(pods), len(layers), len(fds))
+		inRun, len(groups), len(pids), len(pods), len(layers), descriptors())
+}
+
+func descriptors() int {
+	fds, _ := os.ReadDir("/proc/self/fd")
+	return len(fds)
 }
 
 // processes is how many there are in the first run of a container of pod uid-1.
@@ -284,9 +288,17 @@ func processes(t testing.TB, r *Runtime, container string) int {
 // awaitProcesses waits until that many are left or have come. The kernel tells nobody.
 func awaitProcesses(t testing.TB, r *Runtime, container string, n int) {
 	t.Helper()
-	for late := time.Now().Add(30 * time.Second); processes(t, r, container) != n; time.Sleep(10 * time.Millisecond) {
+	if !eventually(func() bool { return processes(t, r, container) == n }) {
+		t.Fatalf("%d processes, want %d", processes(t, r, container), n)
+	}
+}
+
+// eventually polls for a state that no event announces, and reports whether it came.
+func eventually(ok func() bool) bool {
+	for late := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(late) {
-			t.Fatalf("%d processes, want %d", processes(t, r, container), n)
+			return false
 		}
 	}
+	return true
 }

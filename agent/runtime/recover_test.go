@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -179,14 +180,16 @@ func TestShimKilled(t *testing.T) {
 	}
 }
 
-// alive tells whether a process runs; one that its parent has not reaped does not.
+// alive tells whether a process runs; one that is exiting, or is not reaped yet, does not.
 func alive(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return false
 	}
 	_, rest, _ := strings.Cut(string(b), ") ")
-	return !strings.HasPrefix(rest, "Z") && !strings.HasPrefix(rest, "X")
+	const flagsField, exiting = 6, 0x4 // PF_EXITING, from which on cgroups do not list it
+	flags, err := strconv.ParseUint(strings.Fields(rest)[flagsField], 10, 64)
+	return err != nil || flags&exiting == 0
 }
 
 func TestReboot(t *testing.T) {
@@ -293,13 +296,17 @@ func TestCycles(t *testing.T) {
 	}
 	cycle()
 	r.work.Wait()
-	before, namespaces := census(t, r), countNamespaces(t)
+	before, namespaces, open := census(t, r), countNamespaces(t), descriptors()
 	for range 30 {
 		cycle()
 	}
 	r.work.Wait()
-	if after := census(t, r); after != before {
+	if after := census(t, r); !sameButDescriptors(after, before) {
 		t.Errorf("leak: %s, was %s", after, before)
+	}
+	// Goroutines may still be closing some, and the garbage collector may close those of earlier tests.
+	if !eventually(func() bool { return descriptors() <= open }) {
+		t.Errorf("leak: %d descriptors, were %d", descriptors(), open)
 	}
 	if after := countNamespaces(t); after > namespaces {
 		t.Errorf("leak: %d network namespaces, were %d", after, namespaces)

@@ -109,6 +109,9 @@ func TestReserveKillsNothing(t *testing.T) {
 	if err := r.RemovePod(ctx, "uid-1", 0); err != nil {
 		t.Fatal(err)
 	}
+	if !eventually(func() bool { held, _, err := r.Memory(""); return err != nil || held < 16<<20 }) {
+		t.Fatal("the kernel does not free the files of the removed pod")
+	}
 	expect(tight, 64<<20, false)
 	expect(reserve.Reservation{}, MemoryForPods(total-huge), false)
 }

@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -116,6 +117,7 @@ func main() {
 		}
 		fmt.Println(len(hold))
 	case "forks":
+		spareThreads(4)
 		n := 0
 		for range 200 {
 			if exec.Command("/guest", "sleep").Start() != nil {
@@ -199,6 +201,21 @@ func main() {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}
+}
+
+// spareThreads leaves idle threads. Go ends a program that needs one more at its limit of PIDs.
+func spareThreads(n int) {
+	var locked, done sync.WaitGroup
+	locked.Add(n)
+	for range n {
+		done.Go(func() {
+			runtime.LockOSThread()
+			defer runtime.UnlockOSThread()
+			locked.Done()
+			locked.Wait()
+		})
+	}
+	done.Wait()
 }
 
 // try does what a container must not manage to do and prints how it went.
