@@ -57,6 +57,7 @@ func TestLostHolder(t *testing.T) {
 		for _, move := range [][2]*machine{{a, b}, {b, a}} {
 			from, to := move[0], move[1]
 			from.power(t, false)
+			from.look() // or it may miss so short an outage, and win the address back
 			to.claim(true)
 			eventually(t, "the other one answers", v.servedBy(to))
 			all.add(v.gap())

@@ -149,6 +149,17 @@ func (l *lan) plug(t *testing.T, name string) *machine {
 		return errors.Join(h.LinkAdd(port), h.LinkSetUp(port))
 	})
 	m.link(t, true)
+	// The kernel turns both ends on a moment later. Until then, another machine's address would seem free.
+	for ns, name := range map[netns.NsHandle]string{l.ns: m.port, m.ns: "eth0"} {
+		eventually(t, name+" is up", func() (up bool) {
+			with(t, ns, func(h *netlink.Handle) error {
+				link, err := h.LinkByName(name)
+				up = err == nil && link.Attrs().OperState == netlink.OperUp
+				return err
+			})
+			return up
+		})
+	}
 	err := (&Keeper{node: &m.ns}).inNode(func() error {
 		return os.WriteFile("/proc/sys/net/ipv4/ip_default_ttl", fmt.Append(nil, firstTTL+m.number), 0)
 	})
@@ -223,6 +234,14 @@ func (m *machine) start(t *testing.T, life time.Duration) *machine {
 
 func (m *machine) claim(mine bool, from ...netip.Addr) {
 	m.Set(map[netip.Addr]Claim{shared: {Mine: mine, From: from}})
+}
+
+// look returns when the Keeper has read the state of its interfaces again. The channel holds one
+// kick, so it takes the third only when the first is done.
+func (m *machine) look() {
+	for range 3 {
+		m.kick <- struct{}{}
+	}
 }
 
 func (m *machine) holds() bool { return len(m.Held()) == 1 }
