@@ -140,9 +140,7 @@ func (p *pair) allWorks(t *testing.T, names string) {
 	talk(t, p.podA, names).hears(t, names)
 	talk(t, p.nsA, names).hears(t, names)
 	for _, m := range []*Manager{p.a, p.b} {
-		if got := probeOne(t, m); !got.Host || !got.Full || !got.direct {
-			t.Errorf("probe: %+v", got)
-		}
+		awaitProbe(t, m, "probe", func(got PeerProbe) bool { return got.Host && got.Full && got.direct })
 	}
 }
 

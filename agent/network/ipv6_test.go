@@ -150,6 +150,7 @@ func newPair6(t *testing.T) *pair {
 	defaultRoute(t, p.street, "2001:db8:1::1")
 	check(t, p.configure(t, cidr6, "2001:db8::%d", cidr4, "192.0.2.%d"))
 	p.startPods(t)
+	sees(t, "a new pod", p.podA, p.atB, p.ipA) // from now on the path loses no packet
 	return p
 }
 

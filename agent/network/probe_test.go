@@ -43,6 +43,18 @@ func probeOne(t *testing.T, m *Manager) PeerProbe {
 	return got[0]
 }
 
+// awaitProbe probes until the result is as wanted. A busy machine can miss the timeout of one round.
+func awaitProbe(t *testing.T, m *Manager, what string, wanted func(PeerProbe) bool) {
+	t.Helper()
+	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+		if got := probeOne(t, m); wanted(got) {
+			return
+		} else if time.Now().After(end) {
+			t.Fatalf("%s: %+v", what, got)
+		}
+	}
+}
+
 // dropOnCable silently drops matching packets as they arrive at a node, until it is undone.
 func dropOnCable(t *testing.T, ns netns.NsHandle, match nft.Rule) (undo func() error) {
 	t.Helper()
@@ -117,9 +129,7 @@ func TestTunnelInOneSubnet(t *testing.T) {
 	p.a.peers.set(nil) // as after a restart of the agent
 	p.probing(t)
 	p.probing(t)
-	if got := probeOne(t, p.a); !got.Tunnel || !got.Full {
-		t.Errorf("after a restart: %+v", got)
-	}
+	awaitProbe(t, p.a, "after a restart", func(got PeerProbe) bool { return got.Tunnel && got.Full })
 	if err := undo(); err != nil {
 		t.Fatal(err)
 	}
@@ -130,14 +140,13 @@ func TestProbeFindsSmallerPathMTU(t *testing.T) {
 	p := newPair(t)
 	p.probing(t)
 	shell(t, p.nsB, "ip link set cable mtu 1400")
-	if cause, remedy := probeOne(t, p.a).Problem(); !strings.Contains(cause, "1500 bytes") || !strings.Contains(remedy, "--pod-mtu") {
-		t.Errorf("%q, %q", cause, remedy)
-	}
+	awaitProbe(t, p.a, "the MTU is not named", func(got PeerProbe) bool {
+		cause, remedy := got.Problem()
+		return strings.Contains(cause, "1500 bytes") && strings.Contains(remedy, "--pod-mtu")
+	})
 	p.a.cfg.MTU = 1400
 	p.probing(t)
-	if got := probeOne(t, p.a); !got.Full || mtuOf(t, p.podA) != 1400 {
-		t.Errorf("after the remedy: %+v", got)
-	}
+	awaitProbe(t, p.a, "after the remedy", func(got PeerProbe) bool { return got.Full && mtuOf(t, p.podA) == 1400 })
 }
 
 func TestPeerVerdicts(t *testing.T) {

@@ -18,6 +18,9 @@ type keptElement struct {
 	milliseconds uint64 // until it expires
 }
 
+// pruneMargin is the least time that Prune allows for its transaction.
+const pruneMargin = 500 * time.Millisecond
+
 // Prune removes the elements of a Kept map that keep rejects. It follows a successful Sync.
 // It leaves those that are about to expire, and may miss some while the map changes.
 func (w *Writer) Prune(name string, keep func(Element) bool) error {
@@ -27,7 +30,7 @@ func (w *Writer) Prune(name string, keep func(Element) bool) error {
 		return errors.Join(err, w.Close())
 	}
 	// An element that expires before its deletion fails the transaction. Deleting is faster than reading.
-	soon := uint64((2*time.Since(began) + 500*time.Millisecond).Milliseconds())
+	soon := uint64((2*time.Since(began) + pruneMargin).Milliseconds())
 	var stale []Element
 	for _, e := range list {
 		if !keep(e.Element) && e.milliseconds > soon {

@@ -2,8 +2,11 @@ package nft
 
 import (
 	"encoding/binary"
+	"errors"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // TestPruneWhileElementsExpire prunes a large map in which an element expires every millisecond.
@@ -31,9 +34,19 @@ func TestPruneWhileElementsExpire(t *testing.T) {
 			t.Fatalf("expiring, kept and stale elements: %v", seen)
 		}
 		seen = [3]int{}
-		began := time.Now()
-		err := w.Prune("map", func(e Element) bool { seen[e.Data[0]]++; return e.Data[0] == 1 })
-		t.Log(seen, time.Since(began))
+		began, reading := time.Now(), time.Duration(0)
+		err := w.Prune("map", func(e Element) bool {
+			if reading == 0 {
+				reading = time.Since(began)
+			}
+			seen[e.Data[0]]++
+			return e.Data[0] == 1
+		})
+		t.Log(seen, time.Since(began), err)
+		// A pause of the process can outlast Prune's margin. Then the agent syncs, and prunes again.
+		if errors.Is(err, unix.ENOENT) && time.Since(began) > reading+pruneMargin {
+			_, err = w.Sync(table)
+		}
 		if err != nil {
 			t.Fatal(err)
 		}
