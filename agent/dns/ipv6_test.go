@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -24,6 +25,13 @@ func TestDualStackNamesAtIPv6Address(t *testing.T) {
 	for _, own := range []netip.Addr{server, pod} {
 		if err := netlink.AddrReplace(lo, &netlink.Addr{IPNet: &net.IPNet{IP: own.AsSlice(), Mask: net.CIDRMask(128, 128)}, Flags: unix.IFA_F_NODAD}); err != nil {
 			t.Fatal(err)
+		}
+		for ctx := testContext(t); ; time.Sleep(time.Millisecond) { // the kernel adds the local route a moment later
+			if routes, err := netlink.RouteGet(own.AsSlice()); err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
+				break
+			} else if ctx.Err() != nil {
+				t.Fatalf("%s is not local: %v, %v", own, routes, err)
+			}
 		}
 	}
 	ports := []responder.Port{{Name: "pg", Protocol: "tcp", Number: 5432}}

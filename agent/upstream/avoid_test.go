@@ -31,6 +31,11 @@ func TestAvoidEndsWatchesAndDials(t *testing.T) {
 		t.Fatalf("the servers are at %v", ips)
 	}
 	p.Avoid(ips[0])
+	p.mu.Lock()
+	avoided := p.avoided[ips[0]]
+	avoided.until = avoided.until.Add(avoided.until.Sub(avoided.since) * 100) // longer than any pause of this test
+	p.avoided[ips[0]] = avoided
+	p.mu.Unlock()
 	if _, err := io.ReadAll(resp.Body); err == nil {
 		t.Error("the watch ended without an error")
 	}

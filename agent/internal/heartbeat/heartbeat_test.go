@@ -126,7 +126,8 @@ func TestHeartbeatFailsOver(t *testing.T) {
 	}
 	defer close(stop)
 	cfg := upstream.DefaultConfig()
-	cfg.Seeds, cfg.HeaderTimeout = addrs, 3*time.Second // long enough for the good one on a busy machine
+	cfg.Seeds, cfg.HeaderTimeout = addrs, 8*time.Second // long enough for the good one on a busy machine
+	cfg.DialTimeout, cfg.PingInterval = time.Minute, time.Minute
 	cfg.TLS = func() (*tls.Config, error) { return &tls.Config{RootCAs: roots}, nil }
 	pool, err := upstream.New(cfg)
 	if err != nil {

@@ -192,7 +192,8 @@ func TestProxyLifecycle(t *testing.T) {
 
 	s.Set(&routetable.Table{Version: routetable.Version})
 	n.awaitExit(second)
-	n.want(n.post(reconnecting), "connection refused")
+	// A child that another test has forked holds a copy of the socket until its execve.
+	n.await("connections are refused", func() bool { return strings.Contains(n.post(reconnecting), "connection refused") })
 	n.await("the keys are gone", func() bool { _, err := os.Stat(s.savedPath()); return err != nil })
 
 	n.network.hostPort.Store(uint32(n.address.Port()))
