@@ -9,6 +9,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/daemons"
 )
 
 // Bounds of the herd after the leader was killed.
@@ -34,7 +36,7 @@ func (b *bench) measure(ctx context.Context) error {
 	if !pause(ctx, b.settle) {
 		return ctx.Err()
 	}
-	st, err := b.statusOf(ctx)
+	st, err := b.awaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -81,8 +83,8 @@ func (b *bench) record(ctx context.Context, leader *server) (seconds []second, k
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	last := b.fleet.total()
-	for begun := time.Now(); time.Since(begun) < b.length; { // a tick can be missed where all processors are busy
-		if b.kill && killed < 0 && time.Since(begun) >= b.length/3 {
+	for begun := time.Now(); time.Since(begun) < b.length || b.kill && killed < 0; { // a tick can be missed where all processors are busy
+		if b.kill && killed < 0 && len(seconds) > 0 && time.Since(begun) >= b.length/3 {
 			killed = len(seconds)
 			fmt.Println("the leader is killed")
 			if err := leader.Kill(); err != nil {
@@ -106,7 +108,7 @@ func (b *bench) record(ctx context.Context, leader *server) (seconds []second, k
 // judge fails if an election was held that nobody caused, or a node was
 // declared dead.
 func (b *bench) judge(ctx context.Context, leader *server, term uint64, killed bool) error {
-	st, err := b.statusOf(ctx)
+	st, err := b.awaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -119,8 +121,8 @@ func (b *bench) judge(ctx context.Context, leader *server, term uint64, killed b
 	if st.Term > most || !killed && st.Leader != leader.Name {
 		errs = append(errs, fmt.Errorf("term %d at the end, at most %d was expected: there was an unplanned election", st.Term, most))
 	}
-	dead, err := b.dead(ctx)
-	if err != nil {
+	var dead []string
+	if err := daemons.Poll(ctx, func() (err error) { dead, err = b.dead(ctx); return err }); err != nil {
 		return errors.Join(append(errs, err)...)
 	}
 	fmt.Printf("  nodes declared dead             %d\n", len(dead))

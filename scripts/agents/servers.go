@@ -101,6 +101,12 @@ func (s *server) status(ctx context.Context) (*wire.ClusterStatus, error) {
 	return daemons.Status(ctx, s.client)
 }
 
+// awaitLeader returns the cluster's status once no election is in progress.
+func (b *bench) awaitLeader(ctx context.Context) (st *wire.ClusterStatus, err error) {
+	err = daemons.Poll(ctx, func() (err error) { st, err = b.statusOf(ctx); return err })
+	return st, err
+}
+
 // statusOf asks any server that runs.
 func (b *bench) statusOf(ctx context.Context) (st *wire.ClusterStatus, err error) {
 	var errs []error

@@ -2,6 +2,7 @@ package daemons
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -59,7 +60,7 @@ func TestStartedAgain(t *testing.T) {
 }
 
 func TestKilled(t *testing.T) {
-	d := shell(t, "trap '' TERM INT; echo up; sleep 1000 & wait")
+	d := shell(t, "trap '' TERM INT; echo up; exec sleep 1000")
 	if err := d.Kill(); err != nil || d.Running() {
 		t.Errorf("before its start: %v", err)
 	}
@@ -72,8 +73,13 @@ func TestKilled(t *testing.T) {
 	if _, err := d.CPU(); err != nil {
 		t.Error(err)
 	}
-	if size, err := d.Memory(); size < 1000 || err != nil {
-		t.Errorf("%d bytes of memory, %v", size, err)
+	if err := Poll(t.Context(), func() error { // during execve it has no memory yet
+		if size, err := d.Memory(); size < 1000 || err != nil || d.Output() != "up\n" {
+			return fmt.Errorf("%d bytes of memory, output %q, %v", size, d.Output(), err)
+		}
+		return nil
+	}); err != nil {
+		t.Error(err)
 	}
 	if err := d.Kill(); err != nil || d.Running() {
 		t.Errorf("it runs: %t, %v", d.Running(), err)

@@ -17,7 +17,7 @@ import (
 )
 
 // patience bounds what a server takes to begin, to join, or to be well again.
-const patience = 40 * time.Second
+const patience = 2 * time.Minute
 
 // Server is a daemon in server mode.
 type Server struct {

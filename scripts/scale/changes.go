@@ -65,7 +65,10 @@ func (r *run) endpoint(ctx context.Context, app string) (time.Duration, error) {
 		case ready && start.IsZero():
 			start = time.Now()
 			patch := []byte(`{"status":{"conditions":[{"type":"Ready","status":"False"}]}}`)
-			if _, err := c.CoreV1().Pods(namespace).Patch(ctx, slice.Endpoints[0].TargetRef.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status"); err != nil {
+			if err := r.retry(ctx, func(ctx context.Context) error {
+				_, err := c.CoreV1().Pods(namespace).Patch(ctx, slice.Endpoints[0].TargetRef.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+				return err
+			}); err != nil {
 				return 0, err
 			}
 		case !ready && !start.IsZero():
@@ -86,7 +89,9 @@ func (r *run) measureChanges(ctx context.Context) error {
 	if err := errors.Join(
 		r.sample(ctx, mEndpoint, "web", r.endpoint),
 		r.sample(ctx, mDeletion, "web", r.until(podGone, func(ctx context.Context, app string) error {
-			return r.plane.admin().AppsV1().Deployments(namespace).Delete(ctx, app, metav1.DeleteOptions{})
+			return r.retry(ctx, func(ctx context.Context) error {
+				return ignoreNotFound(r.plane.admin().AppsV1().Deployments(namespace).Delete(ctx, app, metav1.DeleteOptions{}))
+			})
 		})),
 		r.sample(ctx, mJob, "job", r.until(podRuns, r.createJob)),
 		r.sample(ctx, mStatefulSet, "set", r.until(podRuns, r.createStatefulSet)),
@@ -96,7 +101,7 @@ func (r *run) measureChanges(ctx context.Context) error {
 		return err
 	}
 	r.settle(ctx)
-	return errors.Join(r.sample(ctx, mGuarded, "guarded", r.deployment), r.removeGuards(ctx))
+	return errors.Join(r.sample(ctx, mGuarded, "guarded", r.deployment), r.retry(ctx, r.removeGuards))
 }
 
 func (r *run) probeName(prefix string, i int) string {
