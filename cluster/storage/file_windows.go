@@ -11,4 +11,6 @@ func tryLock(*os.File) error {
 	return errors.New("data directories are not supported on Windows: run this on the server")
 }
 
+func unlock(*os.File) error { return nil }
+
 func ownerID(os.FileInfo) (uint32, bool) { return 0, false }

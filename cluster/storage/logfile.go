@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"runtime/debug"
 	"sync"
@@ -20,6 +21,7 @@ import (
 type boltStore struct {
 	db   *raftboltdb.BoltStore
 	file *os.File // that db has open
+	lock *os.File // the same file, not mapped
 	info os.FileInfo
 	// broken is set after a panic. bbolt may still hold its locks then, so it is not called again.
 	broken atomic.Bool
@@ -48,7 +50,28 @@ func openBolt(path string) (_ *boltStore, values map[string][]byte, err error) {
 		BoltOptions:             &bbolt.Options{Timeout: openTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, OpenFile: open},
 		MsgpackUseNewTimeFormat: true,
 	})
-	return b, values, err
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := b.moveLock(path); err != nil {
+		return nil, nil, errors.Join(fmt.Errorf("lock: %w", err), b.db.Close())
+	}
+	return b, values, nil
+}
+
+// moveLock moves bbolt's lock to a descriptor that is not mapped. A mapping keeps its file's lock,
+// and the memory of a killed server is freed after its exit. Its successor must not wait for that.
+func (b *boltStore) moveLock(path string) (err error) {
+	if b.lock, err = os.OpenFile(path, os.O_RDWR, 0); err != nil {
+		return err
+	}
+	if err = unlock(b.file); err == nil {
+		err = tryLock(b.lock)
+	}
+	if err != nil {
+		return errors.Join(err, b.lock.Close())
+	}
+	return nil
 }
 
 func (b *boltStore) call(f func(*raftboltdb.BoltStore) error) (err error) {
@@ -70,7 +93,11 @@ func (b *boltStore) close() error {
 	if b.broken.Load() {
 		return nil
 	}
-	return b.call((*raftboltdb.BoltStore).Close)
+	err := b.call((*raftboltdb.BoltStore).Close)
+	if lockErr := b.lock.Close(); !errors.Is(lockErr, os.ErrClosed) { // as in bbolt, a second close does nothing
+		err = errors.Join(err, lockErr)
+	}
+	return err
 }
 
 // logFile is the log and the stable store in LogFile, with checksums. It keeps the votes and
