@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/server"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/logspace"
+	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/memhold"
 )
 
 // runDaemon runs what the mode says until ctx ends or a part of it fails, then
@@ -40,6 +41,7 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 	var running sync.WaitGroup
 	var serverErr, agentErr error
 	if s.isServer() {
+		defer holdMemory(logger)()
 		running.Go(func() { server.PaceGCWithin(uint64(s.api.Write.MaxStateBytes), ctx.Done()) })
 		running.Go(func() { s.memory.follow(ctx, logger) })
 		cfg, err := s.serverConfig(logger)
@@ -66,6 +68,20 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 	}
 	running.Wait()
 	return errors.Join(serverErr, agentErr)
+}
+
+// holdMemory starts the process that lets peers see this one's death at once. A server can run without it.
+func holdMemory(logger hclog.Logger) (release func()) {
+	stop, err := memhold.Start()
+	if err != nil {
+		logger.Warn("cannot start the memory holder: if this server is killed, failover waits until its memory is freed", "error", err)
+		return func() {}
+	}
+	return func() {
+		if err := stop(); err != nil {
+			logger.Warn("cannot stop the memory holder: it exits after this process", "error", err)
+		}
+	}
 }
 
 // unlessStopped turns an error that comes from being told to stop into none.

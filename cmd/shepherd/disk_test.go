@@ -26,11 +26,13 @@ func smallDisk(t *testing.T, s *testServer, size string) {
 	if err := syscall.Mount("shepherd-test", s.dir, "tmpfs", 0, "mode=0700,size="+size); err != nil {
 		t.Fatalf("mount a small disk (needs root): %v", err)
 	}
-	t.Cleanup(func() {
-		if err := syscall.Unmount(s.dir, 0); err != nil {
-			t.Errorf("unmount %s: %v", s.dir, err)
-		}
-	})
+	t.Cleanup(func() { unmount(t, s.dir) })
+}
+
+// unmount waits for the memory holder of a killed server, which has the log mapped.
+func unmount(t *testing.T, dir string) {
+	t.Helper()
+	eventually(t, 10*time.Second, "unmount "+dir, func() error { return syscall.Unmount(dir, 0) })
 }
 
 // fill leaves no byte on the server's disk; removing the file frees it.

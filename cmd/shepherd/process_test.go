@@ -164,7 +164,7 @@ func (p *process) signal(sig os.Signal) {
 // eventually polls what cannot be waited for across processes.
 func eventually(t *testing.T, within time.Duration, what string, f func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience*within)
+	ctx, cancel := context.WithTimeout(context.Background(), patience*within) // t.Context has ended in a cleanup
 	defer cancel()
 	for start := time.Now(); ; {
 		tried := time.Now()

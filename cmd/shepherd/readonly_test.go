@@ -25,7 +25,7 @@ func newFailingDisk(t *testing.T, s *testServer) *failingDisk {
 	}
 	d.command(t, "mkfs.ext4", "-q", "-F", d.image)
 	d.mount(t)
-	t.Cleanup(func() { d.command(t, "umount", d.dir) })
+	t.Cleanup(func() { unmount(t, d.dir) })
 	return d
 }
 
@@ -45,7 +45,7 @@ func (d *failingDisk) mount(t *testing.T) {
 // namespace has it, and any program that began one since has.
 func (d *failingDisk) remount(t *testing.T) {
 	t.Helper()
-	d.command(t, "umount", d.dir)
+	unmount(t, d.dir)
 	again := d.image + "-again"
 	d.command(t, "cp", "--sparse=always", d.image, again)
 	d.image = again
