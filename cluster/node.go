@@ -95,6 +95,7 @@ func (n *Node) start() (err error) {
 	n.transport = transport.ControlOf(n.cfg.Transport)
 	n.disk = disk.New(disk.Config{
 		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable,
+		Self:          n.cfg.Transport.EncodePeer(raft.ServerID(n.cfg.ID), n.cfg.Transport.LocalAddr()),
 		RetryInterval: n.timing.Round, ElectionTimeout: n.timing.Election, StallTimeout: n.timing.DiskStall, Logger: n.logger,
 	})
 	n.wire()

@@ -42,6 +42,7 @@ type Config struct {
 	Context context.Context // ends when the server stops
 	Files   *storage.Files
 	Raft    func() *raft.Raft // returns nil until Raft has started
+	Self    []byte            // this server's name in its own vote
 	// Unreadable decides what Raft gets for a damaged entry.
 	Unreadable func(r *raft.Raft, index uint64, entry *raft.Log, damage error) error
 
@@ -62,6 +63,8 @@ type Store struct {
 
 	fenced    atomic.Bool // no vote or entry may be written any more
 	truncated atomic.Bool // the end of the log was deleted, and nothing was appended since
+
+	vote voteState
 
 	termMu sync.RWMutex // held while another term is written, and by InTerm
 	term   uint64       // on the disk; 0: Raft has not started
@@ -191,36 +194,39 @@ func (s *Store) Set(key, value []byte) error {
 	if s.fenced.Load() {
 		return task.ErrStopped
 	}
+	if s.combines(key, keyCandidate) {
+		return s.writeVote(value)
+	}
 	return s.record("write "+string(key), len(value), func() error { return s.StableStore.Set(key, value) })
 }
 
 // SetUint64 writes the term, or a part of the vote.
 func (s *Store) SetUint64(key []byte, value uint64) error {
-	write := func() error {
-		return s.record("write "+string(key), 8, func() error { return s.StableStore.SetUint64(key, value) })
-	}
 	switch {
 	case string(key) == storage.KeyTerm:
-		s.setTerm(value, write)
+		s.setTerm(value)
 		return nil
 	case s.fenced.Load():
 		return task.ErrStopped
+	case s.combines(key, keyVoteTerm):
+		s.vote.term = value
+		return nil
 	}
-	return write()
+	return s.record("write "+string(key), 8, func() error { return s.StableStore.SetUint64(key, value) })
 }
 
 // setTerm writes another term. It tries again for as long as that takes.
 //
 // If the node stops meanwhile it gives up, so that Raft can end. The term is then not
 // on the disk, so nothing may be promised in it: all later votes and entries are refused.
-func (s *Store) setTerm(term uint64, write func() error) {
+func (s *Store) setTerm(term uint64) {
 	if term == s.term { // nobody but Raft's main loop changes it
 		return
 	}
 	s.termMu.Lock()
 	defer s.termMu.Unlock()
 	for !s.fenced.Load() {
-		if write() == nil {
+		if s.writeTerm(term) == nil {
 			s.term = term
 			return
 		}

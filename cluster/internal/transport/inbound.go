@@ -35,6 +35,9 @@ func (t *Transport) deliver(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.RequestVoteRequest:
 		req.Addr = []byte(memberAt(raft.ServerID(req.ID), raft.ServerAddress(req.Addr)))
+		if d := t.layer.host.Load().Disk; d != nil {
+			d.ExpectVote(*req)
+		}
 	case *raft.AppendEntriesRequest:
 		t.correctAppend(req)
 	}
