@@ -129,7 +129,7 @@ func (c *components) wirePods() {
 		Machine: c.machine, Features: c.features, Runtime: c.runtime, Images: c.images, Puller: c.puller,
 		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,
 		Volumes: c.volumes, CSI: c.csi, Devices: c.devices, Node: c.nodes.Own, SelfTest: c.selfTest,
-		Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Metrics: c.podMetrics, Logger: c.logger,
+		IsReadyEndpoint: c.netSync.Services().IsReadyEndpoint, Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Metrics: c.podMetrics, Logger: c.logger,
 	})
 	c.objectWatch = objectwatch.New(objectwatch.Config{
 		Pods: c.pods.Running, Interval: cfg.SyncInterval, Source: c.client.ObjectSource, RunReflector: c.nodes.RunReflector,

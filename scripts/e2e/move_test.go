@@ -18,7 +18,8 @@ func TestMovesFailNoRequest(t *testing.T) {
 	c := newCluster(t, 2, usualConfig+"rebalance-delay: 1s\nreplication-period: 500ms\n")
 	p := c.sheepctl(t)
 	p.run(t, "cordon", "w2")
-	p.apply(t, manifest("web", 2)+"---\n"+manifest("single", 1))
+	// The grace period limits how long a moved pod waits to leave its Service.
+	p.apply(t, strings.ReplaceAll(manifest("web", 2)+"---\n"+manifest("single", 1), "GracePeriodSeconds: 5", "GracePeriodSeconds: 30"))
 	p.run(t, "create", "poddisruptionbudget", "single", "--selector=app=single", "--min-available=1")
 	c.awaitPlacement(t, "web", "w1:2")
 	c.awaitPlacement(t, "single", "w1:1")

@@ -84,6 +84,13 @@ func (w *Services) Owners(node *service.Node) map[service.Front]service.Owner {
 	return service.NewGuide(w.state, node).Owners
 }
 
+// IsReadyEndpoint reports whether a Service sends new connections to the address, as far as this node knows.
+func (w *Services) IsReadyEndpoint(ip netip.Addr) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.state.IsReadyEndpoint(ip)
+}
+
 // Names implements dnssync.Source.
 func (w *Services) Names(since uint64) (*service.Names, uint64) {
 	w.mu.Lock()

@@ -133,6 +133,8 @@ type Config struct {
 
 	// Node returns this Node as last seen, or nil. It may be nil.
 	Node func() *corev1.Node
+	// IsReadyEndpoint is that of netsync.Services. It may be nil.
+	IsReadyEndpoint func(netip.Addr) bool
 	// Heartbeat is heartbeat.Sender.SendNow.
 	Heartbeat func(ctx context.Context) (sent time.Duration, err error)
 	// Probes counts probe results; see NewProbeCounter. It may be nil.

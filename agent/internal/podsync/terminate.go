@@ -3,6 +3,7 @@ package podsync
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,8 +24,13 @@ const orphanGrace = 10 * time.Second
 // deleteRetry is when a pod that a finalizer keeps is deleted again.
 const deleteRetry = 10 * time.Second
 
-// movedPodDelay is how long a pod that has been replaced keeps running after its deletion.
-const movedPodDelay = 2 * endpointsDelay
+const (
+	// movedPodDelay is how long a pod that has been replaced keeps running after it has left its Services.
+	movedPodDelay = 2 * endpointsDelay
+	// maxMovedPodDelay includes the wait for that. A Service with publishNotReadyAddresses keeps the pod.
+	maxMovedPodDelay = 10 * time.Second
+	endpointsPoll    = 100 * time.Millisecond
+)
 
 // finalStatusTimeout is how long a deletion waits for the final status update.
 const finalStatusTimeout = 2 * time.Second
@@ -87,7 +93,20 @@ func (w *worker) leaveServices(ctx context.Context, pod *corev1.Pod) bool {
 	if pod.Annotations[wire.AnnotationMove] == "" || !w.stoppingSince.IsZero() || !w.anyRunning() {
 		return true
 	}
-	return loop.Sleep(ctx, min(movedPodDelay, podspec.GracePeriod(pod)))
+	// The EndpointSlices follow the deletion late if a disk stalls, or a new leader must be elected.
+	limit := time.Now().Add(min(maxMovedPodDelay, podspec.GracePeriod(pod)))
+	for time.Until(limit) > movedPodDelay && w.isReadyEndpoint(pod) {
+		if !loop.Sleep(ctx, endpointsPoll) {
+			return false
+		}
+	}
+	return loop.Sleep(ctx, min(movedPodDelay, time.Until(limit)))
+}
+
+// isReadyEndpoint is false on the host's network, where the IP may stand for other pods.
+func (w *worker) isReadyEndpoint(pod *corev1.Pod) bool {
+	ip, err := netip.ParseAddr(pod.Status.PodIP)
+	return err == nil && !pod.Spec.HostNetwork && w.cfg.IsReadyEndpoint != nil && w.cfg.IsReadyEndpoint(ip)
 }
 
 // afterDeletion ends the worker once the source no longer has the pod. Before that, the Manager

@@ -1,6 +1,7 @@
 package podsync
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -24,4 +25,25 @@ func TestMovedPodLeavesItsServicesBeforeItStops(t *testing.T) {
 			t.Errorf("it did not get its whole grace period after the delay: %q", n.runtime.requests())
 		}
 	})
+}
+
+func TestMovedPodWaitsForLateEndpointSlices(t *testing.T) {
+	for late, want := range map[time.Duration]time.Duration{5 * time.Second: 5*time.Second + movedPodDelay, time.Hour: maxMovedPodDelay} {
+		onNode(t, func(n *node) {
+			pod := agenttest.Pod("a")
+			pod.Annotations = map[string]string{wire.AnnotationMove: "{}"}
+			updated := time.Now().Add(time.Minute + late)
+			n.cfg.IsReadyEndpoint = func(netip.Addr) bool { return time.Now().Before(updated) }
+			n.run(pod)
+			n.after(time.Until(updated) - late)
+			stopped := func() bool { return slices.Contains(n.runtime.requests(), "stop a 30s") }
+			n.cluster.Delete(30)
+			if n.after(want - time.Millisecond); stopped() {
+				t.Errorf("slices that are %v late: it was stopped before %v", late, want)
+			}
+			if n.after(time.Millisecond); !stopped() {
+				t.Errorf("slices that are %v late: it still runs after %v", late, want)
+			}
+		})
+	}
 }

@@ -170,6 +170,16 @@ func (st *State) SetSlice(name Name, s *Slice) {
 // HasSlice says whether a slice is known.
 func (st *State) HasSlice(name Name) bool { return st.slices[name] != nil }
 
+// IsReadyEndpoint reports whether a Service with a cluster IP sends new connections to the address.
+func (st *State) IsReadyEndpoint(ip netip.Addr) bool {
+	for _, s := range st.slices {
+		if !s.Headless && slices.ContainsFunc(s.Endpoints, func(e Endpoint) bool { return e.Ready && e.Addr() == ip }) {
+			return true
+		}
+	}
+	return false
+}
+
 // renamed counts a change of a Service's endpoints, where they have names.
 func (st *State) renamed(owner Name) {
 	if s := st.services[owner]; s != nil && len(s.ClusterIPs()) == 0 {
