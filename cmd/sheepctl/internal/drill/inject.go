@@ -156,6 +156,7 @@ func (r *run) inject(ctx context.Context, status *survey.Result, leader wire.Mem
 func (r *run) awaitHealing(ctx context.Context, report *Report) {
 	pause(ctx, time.Until(r.faultEnd))
 	r.enter("waiting until " + report.Fault.Victim + " is healthy")
+	var healed time.Time // exact, so that it follows the events that it has waited for
 	err := retryFor(ctx, r.HealTimeout, func(ctx context.Context) error {
 		status, err := r.Cluster.Ask(ctx)
 		if err == nil {
@@ -171,7 +172,10 @@ func (r *run) awaitHealing(ctx context.Context, report *Report) {
 			report.HealedMillis = nil
 			return err
 		}
-		report.HealedMillis = cmp.Or(report.HealedMillis, new(time.Since(report.FaultTime).Milliseconds()))
+		if report.HealedMillis == nil {
+			healed = time.Now()
+			report.HealedMillis = new(healed.Sub(report.FaultTime).Milliseconds())
+		}
 		// A victim that dies late can pass the check above. Its last state may predate the lock.
 		asked := time.Now()
 		r.readJournals(ctx)
@@ -188,7 +192,7 @@ func (r *run) awaitHealing(ctx context.Context, report *Report) {
 		report.Unhealed = err.Error()
 		return
 	}
-	r.recorder.mark(Event{Kind: eventHealed, Subject: report.Fault.Victim, Time: report.FaultTime.Add(time.Duration(*report.HealedMillis) * time.Millisecond)})
+	r.recorder.mark(Event{Kind: eventHealed, Subject: report.Fault.Victim, Time: healed})
 }
 
 // missed reports whether the evidence for the fault is lacking. For the faults that are not
