@@ -57,9 +57,7 @@ func buildSheepctl(t *testing.T) string {
 // joins again under its name with an empty directory.
 func TestRemoveAndReplace(t *testing.T) {
 	program := buildSheepctl(t)
-	a := bootstrap(t, "a")
-	b := newServer(t, "b").joinVia(t, a)
-	c := newServer(t, "c").joinVia(t, a)
+	a, b, c := calmServers(t)
 	a.awaitVoters(3)
 	sheepctl := func(args ...string) (string, int) {
 		cmd := exec.Command(program, append([]string{"--kubeconfig", filepath.Join(a.dir, join.KubeconfigFile), "cluster"}, args...)...)
@@ -115,7 +113,7 @@ func TestRemoveAndReplace(t *testing.T) {
 	}
 
 	// The machine comes back under its name with an empty directory.
-	again := newServer(t, "c")
+	again := newServer(t, "c").calm()
 	again.address = c.address
 	again.joinVia(t, b)
 	st := a.awaitVoters(3)

@@ -1,9 +1,12 @@
 package main
 
 import (
+	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 )
@@ -19,11 +22,7 @@ func TestMetrics(t *testing.T) {
 	if code, body, err := s.get("/api/v1/namespaces/default/configmaps/one"); err != nil || code != http.StatusOK {
 		t.Fatalf("get: %d %s %v", code, body, err)
 	}
-	code, text, err := s.get("/metrics")
-	if err != nil || code != http.StatusOK {
-		t.Fatalf("metrics: %d %v", code, err)
-	}
-	for _, want := range []string{
+	wanted := []string{
 		`shepherd_propose_seconds_count{outcome="ok"}`, "shepherd_batch_commands_count", "shepherd_batch_bytes_count",
 		"shepherd_waiting_proposals", "shepherd_handled_requests", "shepherd_apply_lag_entries", "shepherd_last_index", "shepherd_applied_index",
 		"shepherd_raft_log_bytes", "shepherd_raft_snapshot_last_index", "shepherd_raft_snapshot_size_bytes",
@@ -38,11 +37,21 @@ func TestMetrics(t *testing.T) {
 		`apiserver_client_certificate_expiration_seconds_bucket{le="604800"} 0`, "kubernetes_build_info{", "workqueue_adds_total{",
 		"shepherd_api_watch_events_total", "shepherd_api_slow_watchers_total", "shepherd_api_expired_watches_total", "shepherd_api_panics_total",
 		"shepherd_controller_reconcile_seconds_count", "shepherd_controller_reconciles_total", "shepherd_controller_first_reconcile_seconds",
-	} {
-		if !strings.Contains(text, "\n"+want) {
-			t.Errorf("/metrics lacks %s", want)
-		}
 	}
+	var text string
+	// Requests are counted after their response, and controllers after their first pass.
+	eventually(t, 10*time.Second, "/metrics", func() (err error) {
+		var code int
+		if code, text, err = s.get("/metrics"); err != nil || code != http.StatusOK {
+			return &unexpected{fmt.Sprint(code, err)}
+		}
+		for _, want := range wanted {
+			if !strings.Contains(text, "\n"+want) {
+				err = errors.Join(err, fmt.Errorf("it lacks %s", want))
+			}
+		}
+		return err
+	})
 	if strings.Contains(text, "\napiserver_client_certificate_expiration_seconds_count 0") {
 		t.Error("the certificate of these requests was not counted")
 	}

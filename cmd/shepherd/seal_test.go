@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"encoding/base64"
+	"errors"
 	"io/fs"
 	"net/http"
 	"os"
@@ -36,6 +37,9 @@ func checkAbsent(t *testing.T, dir string, canary string) (bytesRead int) {
 			return err
 		}
 		text, err := os.ReadFile(path)
+		if errors.Is(err, fs.ErrNotExist) { // a temporary file of a running server
+			return nil
+		}
 		if err != nil {
 			return err
 		}
