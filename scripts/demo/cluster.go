@@ -91,7 +91,7 @@ func removeCgroups(name string) error {
 }
 
 func removeCgroup(dir string) error {
-	deadline := time.Now().Add(5 * time.Second)
+	deadline := time.Now().Add(time.Minute)
 	for {
 		err := syscall.Rmdir(dir)
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
@@ -153,9 +153,13 @@ func show(out string) {
 	}
 }
 
+// patience is how many times longer than on a quiet machine a step may take.
+const patience = 5
+
 // until polls fn until it is satisfied. An error of fn is only the reason that
 // is shown when the time is up: the cluster is being broken on purpose.
 func until(ctx context.Context, bound time.Duration, what string, fn func(context.Context) (bool, error)) error {
+	bound *= patience
 	ctx, cancel := context.WithTimeoutCause(ctx, bound, fmt.Errorf("timeout after %v: %s", bound, what))
 	defer cancel()
 	for {

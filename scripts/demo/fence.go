@@ -43,7 +43,7 @@ func (d *demo) startDatabase(ctx context.Context, not *daemons.Host) error {
 		return err
 	}
 	for _, args := range [][]string{
-		{"cordon", not.Name}, {"apply", "-f", manifest}, {"rollout", "status", "statefulset/db", "--timeout=30s"}, {"uncordon", not.Name},
+		{"cordon", not.Name}, {"apply", "-f", manifest}, {"rollout", "status", "statefulset/db", "--timeout=5m"}, {"uncordon", not.Name},
 	} {
 		out, err := d.sheepctl(ctx, args...)
 		if err != nil {

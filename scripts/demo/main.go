@@ -46,7 +46,7 @@ func main() {
 }
 
 func run(ctx context.Context, d *demo) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute+time.Duration(d.kills)*30*time.Second+time.Duration(d.cuts)*3*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute+time.Duration(d.kills)*30*time.Second+time.Duration(d.cuts)*3*time.Minute)
 	defer cancel()
 	if d.dir, err = os.MkdirTemp("", "shepherd-demo-"); err != nil {
 		return err

@@ -88,14 +88,15 @@ func (d *demo) answers(ctx context.Context, from *machines.Machine, who, url str
 }
 
 // callWhile calls URLs from the desk, one after another without a pause, while fn runs.
-func (d *demo) callWhile(ctx context.Context, fn func() error, urls ...string) (calls, error) {
+// A call fails after the timeout.
+func (d *demo) callWhile(ctx context.Context, timeout time.Duration, fn func() error, urls ...string) (calls, error) {
 	ctx, stop := context.WithCancel(ctx)
 	var all calls
 	var mu sync.Mutex
 	var callers sync.WaitGroup
 	for _, url := range urls {
 		callers.Go(func() {
-			c := d.call(ctx, url)
+			c := d.call(ctx, timeout, url)
 			mu.Lock()
 			defer mu.Unlock()
 			all.answered += c.answered
@@ -116,10 +117,10 @@ type calls struct {
 	silence  time.Duration
 }
 
-func (d *demo) call(ctx context.Context, url string) (c calls) {
+func (d *demo) call(ctx context.Context, timeout time.Duration, url string) (c calls) {
 	last := time.Now()
 	for ctx.Err() == nil {
-		try, cancel := context.WithTimeout(ctx, time.Second)
+		try, cancel := context.WithTimeout(ctx, timeout)
 		_, err := d.desk.Get(try, url)
 		cancel()
 		if err != nil && ctx.Err() != nil {

@@ -20,7 +20,7 @@ func TestSilenceWithoutEnd(t *testing.T) {
 		panic(http.ErrAbortHandler)
 	}))
 	defer mute.Close()
-	got, err := (&demo{}).callWhile(t.Context(), func() error { <-asked; <-asked; return nil }, mute.URL)
+	got, err := (&demo{}).callWhile(t.Context(), time.Minute, func() error { <-asked; <-asked; return nil }, mute.URL)
 	if err != nil || got.answered > 0 || got.silence == 0 {
 		t.Errorf("%+v, %v", got, err)
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -176,7 +177,7 @@ func (d *demo) apply(ctx context.Context) error {
 		return err
 	}
 	d.results.add("apply to 6 pods Running (image present)", "%d ms", time.Since(began).Milliseconds())
-	if out, err = d.sheepctl(ctx, "rollout", "status", "deployment/web", "--timeout=60s"); err != nil {
+	if out, err = d.sheepctl(ctx, "rollout", "status", "deployment/web", "--timeout=5m"); err != nil {
 		return err
 	}
 	show(out)
@@ -213,8 +214,11 @@ func (d *demo) podsRunning(ctx context.Context, bound time.Duration) error {
 }
 
 func (d *demo) callEveryPod(ctx context.Context) error {
-	slicesOf, err := d.client.DiscoveryV1().EndpointSlices("default").List(ctx, metav1.ListOptions{LabelSelector: "kubernetes.io/service-name=web"})
-	if err != nil {
+	var slicesOf *discoveryv1.EndpointSliceList
+	if err := until(ctx, 20*time.Second, "6 ready endpoints", func(ctx context.Context) (_ bool, err error) {
+		slicesOf, err = d.client.DiscoveryV1().EndpointSlices("default").List(ctx, metav1.ListOptions{LabelSelector: "kubernetes.io/service-name=web"})
+		return err == nil && readyEndpoints(slicesOf.Items) == replicas, err
+	}); err != nil {
 		return err
 	}
 	called := 0
@@ -242,12 +246,34 @@ func (d *demo) callEveryPod(ctx context.Context) error {
 	return nil
 }
 
+func readyEndpoints(all []discoveryv1.EndpointSlice) (n int) {
+	for _, s := range all {
+		for _, e := range s.Endpoints {
+			if e.Conditions.Ready != nil && *e.Conditions.Ready {
+				n++
+			}
+		}
+	}
+	return n
+}
+
 func (d *demo) server(name string) *daemons.Host {
 	i := slices.IndexFunc(d.servers, func(h *daemons.Host) bool { return h.Name == name })
 	if i < 0 {
 		return nil
 	}
 	return d.servers[i]
+}
+
+// settledDrill runs sheepctl drill. It waits while the drill refuses to start, as it does until
+// servers and agents have found each other after the last step.
+func (d *demo) settledDrill(ctx context.Context, args ...string) (out string, err error) {
+	for start := time.Now(); ; {
+		out, err = d.sheepctl(ctx, append([]string{"drill"}, args...)...)
+		if err == nil || !strings.Contains(err.Error(), "refused before the fault") || time.Since(start) > time.Minute || wait(ctx, time.Second) != nil {
+			return out, err
+		}
+	}
 }
 
 // drill runs sheepctl drill with a kill. Its kill command cannot see the
@@ -271,7 +297,7 @@ func (d *demo) drill(ctx context.Context, args ...string) (string, error) {
 		killed <- errors.Join(err, os.WriteFile(answer, []byte("done\n"), 0o600))
 	}()
 	kill := fmt.Sprintf("echo $LEADER > %s; cat %s > /dev/null", ask, answer)
-	out, err := d.sheepctl(ctx, append([]string{"drill", "--kill-command", kill}, args...)...)
+	out, err := d.settledDrill(ctx, append([]string{"--kill-command", kill}, args...)...)
 	if err != nil {
 		return out, err
 	}
@@ -280,7 +306,7 @@ func (d *demo) drill(ctx context.Context, args ...string) (string, error) {
 
 func (d *demo) killLeader(ctx context.Context) error {
 	var out string
-	called, err := d.callWhile(ctx, func() (err error) {
+	called, err := d.callWhile(ctx, patience*time.Second, func() (err error) {
 		out, err = d.drill(ctx, "--before", "1s", "--after", "2s", "--probe", d.front.balancer, "--pod-image", "demo/web:1")
 		return err
 	}, d.front.nodePort, d.front.balancer)
@@ -459,7 +485,7 @@ func (d *demo) cutOffWorker(ctx context.Context) error {
 	}
 	fmt.Printf("   %s: link down; its processes run on\n", victim.Name)
 	began := time.Now()
-	called, err := d.callWhile(ctx, func() error {
+	called, err := d.callWhile(ctx, time.Second, func() error {
 		if err := victim.Unplug(); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ func (d *demo) unplugWorker(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	out, err := d.sheepctl(ctx, "drill", "--fault", "unplug", "--node", victim.Name, "--fault-duration", "7s", "--before", "500ms",
+	out, err := d.settledDrill(ctx, "--fault", "unplug", "--node", victim.Name, "--fault-duration", "7s", "--before", "500ms",
 		"--probe", d.front.balancer, "--report", d.report)
 	if err != nil {
 		return err
