@@ -42,17 +42,19 @@ func (c *testCluster) status(ctx context.Context) (*wire.ClusterStatus, error) {
 	return s, json.Unmarshal(raw, s)
 }
 
-// leader is the server that leads now.
-func (c *testCluster) leader(t *testing.T) *daemons.Host {
+// leader is the server that leads now. On a busy machine, it may have to wait for an election.
+func (c *testCluster) leader(t *testing.T) (h *daemons.Host) {
 	t.Helper()
-	s, err := c.status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	h := c.server(s.Leader)
-	if h == nil {
-		t.Fatalf("no leader: %s", s.Message)
-	}
+	c.await(t, 20*time.Second, "a leader", func(ctx context.Context) error {
+		s, err := c.status(ctx)
+		if err != nil {
+			return err
+		}
+		if h = c.server(s.Leader); h == nil {
+			return errors.New(s.Message)
+		}
+		return nil
+	})
 	return h
 }
 
@@ -117,6 +119,20 @@ func (c *testCluster) nodesReady(ctx context.Context, want int) error {
 	}
 	if ready != want {
 		return fmt.Errorf("%d of %d are ready", ready, want)
+	}
+	return nil
+}
+
+// nodesInService fails while a node is not Ready, or still has a verdict or a taint from an earlier fault.
+func (c *testCluster) nodesInService(ctx context.Context) error {
+	nodes, err := c.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, n := range nodes.Items {
+		if !nodeReady(&n) || wire.VerdictOf(&n) != wire.Reachable || len(n.Spec.Taints) > 0 {
+			return fmt.Errorf("%s is %s, with the taints %v and the conditions %v", n.Name, wire.VerdictOf(&n), n.Spec.Taints, n.Status.Conditions)
+		}
 	}
 	return nil
 }

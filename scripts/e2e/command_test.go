@@ -144,19 +144,25 @@ func (b *background) forget() {
 // await waits until the output holds the text.
 func (b *background) await(t *testing.T, text string) {
 	t.Helper()
+	if out := b.awaitOrEnd(t, text); !strings.Contains(out, text) {
+		t.Fatalf("%s ended without %q:\n%s", b.name, text, out)
+	}
+}
+
+// awaitOrEnd returns the output once it holds the text, or the client has ended.
+func (b *background) awaitOrEnd(t *testing.T, text string) string {
+	t.Helper()
 	deadline := time.After(2 * time.Minute)
 	for {
 		out, change := b.output()
 		if strings.Contains(out, text) {
-			return
+			return out
 		}
 		select {
 		case <-change:
 		case <-b.done:
-			if out, _ := b.output(); !strings.Contains(out, text) {
-				t.Fatalf("%s ended without %q:\n%s", b.name, text, out)
-			}
-			return
+			out, _ = b.output()
+			return out
 		case <-deadline:
 			t.Fatalf("%s did not say %q:\n%s", b.name, text, out)
 		}

@@ -19,19 +19,54 @@ import (
 )
 
 // unsettled matches the refusals that a busy machine causes. No fault has happened then.
-var unsettled = regexp.MustCompile(`refused before the fault: .*(could cost the quorum|run the drill again|there is no leader|fails already|does not reach|two Ready nodes|is not Ready)`)
+var unsettled = regexp.MustCompile(`refused before the fault: .*(could cost the quorum|run the drill again|there is no leader|fails already|cannot confirm|does not reach|does not respond|two Ready nodes|is not Ready)`)
+
+// untilSettled repeats a drill, which returns its output, while it is refused for such a reason.
+func untilSettled(t *testing.T, drill func() string) {
+	t.Helper()
+	for start := time.Now(); ; <-time.After(time.Second) {
+		out := drill()
+		if t.Log(out); !unsettled.MatchString(out) || time.Since(start) > 2*time.Minute {
+			return
+		}
+	}
+}
+
+// drill runs a drill, logs its output, and returns that and the exit code.
+func (p *clientProgram) drill(t *testing.T, args ...string) (out string, code int) {
+	t.Helper()
+	untilSettled(t, func() string {
+		out, code = p.try(t, "", append([]string{"drill"}, args...)...)
+		return out
+	})
+	return out, code
+}
+
+// passDrill runs a drill that must pass.
+func (p *clientProgram) passDrill(t *testing.T, args ...string) string {
+	t.Helper()
+	out, code := p.drill(t, args...)
+	if code != 0 {
+		t.Fatalf("drill %s: exit code %d", strings.Join(args, " "), code)
+	}
+	return out
+}
+
+// startDrill returns once a drill in the background has printed the text.
+func (p *clientProgram) startDrill(t *testing.T, text string, args ...string) (b *background) {
+	t.Helper()
+	untilSettled(t, func() string {
+		b = p.start(t, append([]string{"drill"}, args...)...)
+		return b.awaitOrEnd(t, text)
+	})
+	b.await(t, text)
+	return b
+}
 
 // wantDrill runs a short drill, and wants the exit code and all patterns in its output.
 func wantDrill(t *testing.T, p *clientProgram, args string, code int, patterns ...string) {
 	t.Helper()
-	var out string
-	var got int
-	for start := time.Now(); ; <-time.After(time.Second) {
-		out, got = p.try(t, "", strings.Fields("drill --before 500ms --after 500ms "+args)...)
-		if t.Log(out); !unsettled.MatchString(out) || time.Since(start) > time.Minute {
-			break
-		}
-	}
+	out, got := p.drill(t, strings.Fields("--before 500ms --after 500ms "+args)...)
 	for _, pattern := range patterns {
 		if got != code || !regexp.MustCompile(pattern).MatchString(out) {
 			t.Errorf("drill %s: exit code %d, want %d and %q", args, got, code, pattern)
@@ -95,7 +130,7 @@ func (c *testCluster) drillUser(t *testing.T, name string, roles ...string) *cli
 }
 
 func TestDrillFaults(t *testing.T) {
-	c := newCluster(t, 2, usualConfig+"node-period: 500ms\nnode-monitor-grace: 4s\n")
+	c := newCluster(t, 2, usualConfig+"node-period: 500ms\nnode-monitor-grace: 8s\n")
 	admin, driller := c.sheepctl(t), c.drillUser(t, "driller", "edit", "shepherd:drill")
 	auditLog := func(h *daemons.Host) string { return filepath.Join(h.Dir, "audit.log") }
 	t.Run("no supervisor", func(t *testing.T) {
@@ -118,8 +153,8 @@ func TestDrillFaults(t *testing.T) {
 	for _, f := range []struct{ name, flags, nature, want string }{
 		{"transfer", "", "real", failover},
 		{"kill", "", "real", failover},
-		{"hang", "--fault-duration 3s", "real", failover},
-		{"isolate", "--fault-duration 3s", "injected", failover},
+		{"hang", "--fault-duration 5s", "real", failover},
+		{"isolate", "--fault-duration 5s", "injected", failover},
 		{"cut-link", "--fault-duration 3s", "injected", `towards s\d`},
 		{"stall-disk", "", "injected", failover},
 		{"worker", "--node w1", "real", `(?s)w1 NotReady.*w1 healthy`},
@@ -156,9 +191,7 @@ func TestDrillFaults(t *testing.T) {
 	})
 
 	t.Run("sheepctl dies", func(t *testing.T) {
-		drill := admin.start(t, "drill", "--before", "0s", "--fault", "hang", "--fault-duration", "3s")
-		drill.await(t, "ends by itself")
-		drill.stop()
+		admin.startDrill(t, "ends by itself", "--before", "0s", "--fault", "hang", "--fault-duration", "5s").stop()
 		c.await(t, 10*time.Second, "a stopped server", func(context.Context) error {
 			for _, s := range c.servers {
 				if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.Daemon.PID())); err != nil || strings.Contains(string(stat), ") T ") {

@@ -18,7 +18,7 @@ func TestDrillDoubtsPodsOfALostNode(t *testing.T) {
 	p.apply(t, fmt.Sprintf(pinnedPod, c.workers[0].Name))
 	p.run(t, "wait", "--for=condition=Ready", "pod/pinned", "--timeout=300s")
 	victim := filepath.Join(c.dir, "victim")
-	drill := p.start(t, "drill", "--before=200ms", "--after=1s", "--kill-command",
+	drill := p.startDrill(t, "killing", "--before=200ms", "--after=1s", "--kill-command",
 		fmt.Sprintf(`printf %%s "$LEADER" >'%[1]s'; while [ -e '%[1]s' ]; do sleep 0.1; done`, victim))
 	c.await(t, 30*time.Second, "the kill command", func(context.Context) error {
 		name, err := os.ReadFile(victim)

@@ -126,7 +126,7 @@ func TestStatusWithoutLeader(t *testing.T) {
 
 func TestDrillTransfer(t *testing.T) {
 	c := sharedCluster(t)
-	checkDrill(t, c.sheepctl(t).run(t, "drill", "--before", "1s", "--after", "2s"), 3)
+	checkDrill(t, c.sheepctl(t).passDrill(t, "--before", "1s", "--after", "2s"), 3)
 }
 
 // The drill's command kills the leader: it names its victim to this test
@@ -151,7 +151,7 @@ func TestDrillKill(t *testing.T) {
 		}
 		killed <- errors.Join(err, os.WriteFile(answer, nil, 0o600))
 	}()
-	out := c.sheepctl(t).run(t, "drill", "--before", "1s", "--after", "3s", "--kill-command", fmt.Sprintf("echo $LEADER > %s; cat %s", ask, answer))
+	out := c.sheepctl(t).passDrill(t, "--before", "1s", "--after", "3s", "--kill-command", fmt.Sprintf("echo $LEADER > %s; cat %s", ask, answer))
 	if err := <-killed; err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +164,6 @@ var clean = regexp.MustCompile(`(?m)^s\d +0 lost, 0 doubled$`)
 // checkDrill wants so many servers read back, and nothing wrong.
 func checkDrill(t *testing.T, out string, read int) {
 	t.Helper()
-	t.Log(out)
 	if got := len(clean.FindAllString(out, -1)); got != read {
 		t.Errorf("%d servers were read back without a loss, want %d", got, read)
 	}

@@ -68,6 +68,8 @@ func TestUnplug(t *testing.T) {
 	// on the next VIP owner.
 	var report unplugReport
 	for _, duration := range []string{"9s", "45s"} {
+		c.await(t, time.Minute, "nodes without a verdict", c.nodesInService)
+		c.awaitOutput(t, admin, "get deployment web -o jsonpath={.status.readyReplicas}/{.status.replicas}.", "6/6.") // without a surplus
 		_, victim = c.awaitHolder(t, "")
 		c.await(t, time.Minute, victim+" leads", func(context.Context) error {
 			if c.leader(t).Name == victim {
@@ -76,13 +78,13 @@ func TestUnplug(t *testing.T) {
 			out, _ := admin.try(t, "", "cluster", "transfer", victim)
 			return fmt.Errorf("transfer: %s", out)
 		})
-		out, code := driller.try(t, "", strings.Fields("drill --fault unplug --before 1s --after 0s -o json --heal-timeout 5m --max-probe-gap 1m --fault-duration "+duration+" --node "+victim+" --probe http://"+vip)...)
+		out, code := driller.drill(t, strings.Fields("--fault unplug --before 1s --after 0s -o json --heal-timeout 5m --max-probe-gap 1m --fault-duration "+duration+" --node "+victim+" --probe http://"+vip)...)
 		_, text, _ := strings.Cut(out, "\n{")
 		report = unplugReport{}
 		if err := json.NewDecoder(strings.NewReader("{" + text)).Decode(&report); code != 0 || err != nil || report.Fault.Node != victim || report.Fault.Server != victim {
-			t.Fatalf("exit code %d, %v:\n%s", code, err, out)
+			t.Fatalf("exit code %d, %v", code, err)
 		}
-		if t.Log(out); report.LeaderBefore.Name == victim && len(report.Replicas) == 1 && report.Replicas[0].Replaced {
+		if report.LeaderBefore.Name == victim && len(report.Replicas) == 1 && report.Replicas[0].Replaced {
 			break
 		}
 	}
