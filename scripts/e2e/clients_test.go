@@ -3,8 +3,10 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -180,11 +182,11 @@ func (p *clientProgram) steps(t *testing.T, steps []step) {
 // followLogs reads a pod's logs until the pod is gone.
 func followLogs(t *testing.T, c *testCluster, p *clientProgram) {
 	t.Helper()
-	pods, err := c.client.CoreV1().Pods(p.namespace).List(t.Context(), metav1.ListOptions{LabelSelector: "app=web"})
-	if err != nil || len(pods.Items) == 0 {
-		t.Fatalf("%d pods, %v", len(pods.Items), err)
+	pods := slices.Sorted(maps.Keys(mustRunningPods(t, c, p.namespace))) // not those that the rollout is still ending
+	if len(pods) == 0 {
+		t.Fatal("no pod runs")
 	}
-	pod := pods.Items[0].Name
+	pod := pods[0]
 	follow := p.start(t, "logs", "-f", pod)
 	follow.await(t, pod+" serves on")
 	p.run(t, "delete", "pod", pod)

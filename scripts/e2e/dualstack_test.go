@@ -75,13 +75,14 @@ func TestDualStack(t *testing.T) {
 	client.reaches(t, tcp, "both:80", "server")
 	c.caller(t, p.namespace, "old").reaches(t, tcp, "both:80", "server")
 	desk.reaches(t, tcp, net.JoinHostPort(c.workers[1].IP6, "8081"), "server")
-	p.run(t, "wait", "service", "both", "--for=jsonpath={.status.loadBalancer.ingress[1].ip}", "--timeout=300s")
+	// Not with the command wait, which fails on a list that is still too short.
+	c.awaitOutput(t, p, "get service both -o jsonpath={.status.loadBalancer.ingress[1].ip}", "fd00:99::")
 	both := c.service(t, p.namespace, "both")
 	desk.reaches(t, tcp, fmt.Sprintf("[%s]:%d", c.workers[0].IP6, both.Spec.Ports[0].NodePort), "server")
 	for _, vip := range both.Status.LoadBalancer.Ingress {
 		desk.reaches(t, tcp, net.JoinHostPort(vip.IP, "80"), "server")
 	}
-	p.run(t, "wait", "ingress", "six", "--for=jsonpath={.status.loadBalancer.ingress[1].ip}", "--timeout=300s")
+	c.awaitOutput(t, p, "get ingress six -o jsonpath={.status.loadBalancer.ingress[1].ip}", "fd00:99::")
 	ingress, err := c.client.NetworkingV1().Ingresses(p.namespace).Get(t.Context(), "six", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ func oldWidget(metadata, spec string) string {
 func TestOperator(t *testing.T) {
 	c := newCluster(t, 1, usualConfig)
 	p := c.installExtension(t, "testdata/manager/operator")
-	p.run(t, "wait", "--for=jsonpath={.subsets[0].addresses[1]}", "endpoints/operator", "--timeout=100s")
+	c.awaitOutput(t, p, "get endpoints operator -o jsonpath={.subsets[0].addresses[1].ip}", "10.42.")
 	denied := step{args: "create -f -", stdin: oldWidget("name: large", "size: 10"), refused: true,
 		want: []string{`admission webhook "validate.operator.example.com" denied the request: at most 9 replicas`}}
 	p.steps(t, []step{
