@@ -11,7 +11,7 @@ import (
 
 // TestStuckAttachment follows the manual for a driver that has been uninstalled after a failed detach.
 func TestStuckAttachment(t *testing.T) {
-	c := newCluster(t, 2, quickConfig)
+	c := ownCluster(t, 2)
 	user := c.sheepctl(t)
 	shows := func(want string, args ...string) (out string) {
 		t.Helper()

@@ -16,7 +16,7 @@ import (
 // TestLoadBalancer asks a Service at an address of the local network, from a machine
 // that knows nothing of the cluster, also after the node that held it was lost.
 func TestLoadBalancer(t *testing.T) {
-	c := ownCluster(t, 2)
+	c := newCluster(t, 2, quickConfig)
 	p := c.sheepctl(t)
 	if out, code := p.try(t, manifest("web", 2), "apply", "-f", "-"); code != 0 {
 		t.Fatal(out)

@@ -32,11 +32,17 @@ const (
 )
 
 // usualConfig is a servers' configuration file: addresses of the lab's network that no
-// machine has. quickConfig has grace times for tests, too.
+// machine has.
 const usualConfig = "load-balancer-range: [10.99.0.200-10.99.0.220]\n"
 
-var quickConfig = fmt.Sprintf(usualConfig+"external-ips: true\nnode-period: 500ms\nautoscaler-period: 500ms\nnode-monitor-grace: %v\neviction-grace: %v\n",
-	monitorGrace, evictionGrace)
+// quickConfig is for tests that wait for the loss of a node. With steadyConfig, an agent that a busy
+// machine restarts slowly keeps its pods.
+var quickConfig, steadyConfig = configWithGrace(monitorGrace), configWithGrace(15 * time.Second)
+
+func configWithGrace(monitor time.Duration) string {
+	return fmt.Sprintf(usualConfig+"external-ips: true\nnode-period: 500ms\nautoscaler-period: 500ms\nnode-monitor-grace: %v\neviction-grace: %v\n",
+		monitor, evictionGrace)
+}
 
 // testCluster is three servers, some workers, and a desk for the administrator.
 type testCluster struct {
@@ -59,18 +65,19 @@ var (
 // sharedCluster is for tests that leave it as it was: all machines up.
 func sharedCluster(t testing.TB) *testCluster {
 	t.Helper()
-	sharedOnce.Do(func() { shared, sharedErr = startCluster(machines.IPv4Only, 2, quickConfig) })
+	sharedOnce.Do(func() { shared, sharedErr = startCluster(machines.IPv4Only, 2, steadyConfig) })
 	if sharedErr != nil {
 		t.Fatal(sharedErr)
 	}
 	showLogsOnFailure(t, shared)
+	shared.await(t, time.Minute, "the end of the last test's faults", shared.nodesInService)
 	return shared
 }
 
 // ownCluster is for a test that breaks machines for good.
 func ownCluster(t *testing.T, workers int) *testCluster {
 	t.Helper()
-	return newCluster(t, workers, quickConfig)
+	return newCluster(t, workers, steadyConfig)
 }
 
 func newCluster(t testing.TB, workers int, config string) *testCluster {

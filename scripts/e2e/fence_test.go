@@ -34,7 +34,7 @@ spec:
   - metadata: {name: data}
     spec: {accessModes: [ReadWriteOnce], storageClassName: everywhere, resources: {requests: {storage: 1Mi}}}
   template:
-    metadata: {labels: {app: db}, annotations: {shepherd.io/fence-after: 4s}}
+    metadata: {labels: {app: db}, annotations: {shepherd.io/fence-after: 15s}}
     spec:
       terminationGracePeriodSeconds: 1
       containers: [{name: web, image: %s, args: [-write, /data/log], volumeMounts: [{name: data, mountPath: /data}]}]

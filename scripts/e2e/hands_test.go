@@ -291,7 +291,7 @@ func TestStreamSurvives(t *testing.T) {
 
 // TestHandsOnALostNode: who asks for a pod of a dead node hears so soon.
 func TestHandsOnALostNode(t *testing.T) {
-	c := ownCluster(t, 1)
+	c := newCluster(t, 1, quickConfig)
 	c.sheepctl(t).runTools(t)
 	if err := c.workers[0].Daemon.Kill(); err != nil {
 		t.Fatal(err)

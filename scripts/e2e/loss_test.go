@@ -14,7 +14,7 @@ import (
 // TestWorkerLoss powers a worker off alone, and another one together with the leader. Its
 // pods run elsewhere, but not before its grace times are over.
 func TestWorkerLoss(t *testing.T) {
-	c := ownCluster(t, 3)
+	c := newCluster(t, 3, quickConfig)
 	p := c.sheepctl(t)
 	if out, code := p.try(t, manifest("web", 6), "apply", "-f", "-"); code != 0 {
 		t.Fatal(out)

@@ -132,7 +132,7 @@ func TestWorkersReturnOneByOne(t *testing.T) {
 	if !*returnOneByOne {
 		t.Skip("part of make soak: -recovery.staggered")
 	}
-	c := ownCluster(t, 2)
+	c := newCluster(t, 2, quickConfig)
 	p := c.sheepctl(t)
 	p.apply(t, webPod("one", "w1", "web", "")+webPod("two", "w2", "web", ""))
 	p.run(t, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=300s")
