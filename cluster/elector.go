@@ -69,6 +69,9 @@ func (e *elector) updateLoss(l *leadership) {
 		}
 		e.log.Info("the loss of the leader is over", "leader", e.loss.ID, "term", e.loss.Term, "reason", reason,
 			"after", time.Since(e.loss.Since).Round(time.Millisecond))
+		if l.term > e.loss.Term && e.loss.Incarnation != "" && e.detector.View().Incarnation(raft.ServerID(e.loss.ID)) == e.loss.Incarnation {
+			e.timeouts.ObserveNeedlessElection()
+		}
 		e.loss = nil
 		e.detector.SetElection(false, "")
 	}
@@ -110,7 +113,7 @@ func (e *elector) whyLost(l election.Leader, now time.Time) string {
 func (e *elector) decide() (next time.Time) {
 	s := &election.State{
 		Self: e.cfg.ID, Term: e.raft.CurrentTerm(), Role: e.raft.State(), Now: time.Now(),
-		Standby: e.timing.Standby, Timeout: e.electionTimeout(), Behind: !e.health.current().preferredLeader(),
+		Standby: e.timeouts.Widen(e.timing.Standby), Timeout: e.electionTimeout(), Behind: !e.health.current().preferredLeader(),
 	}
 	s.Log.Term, s.Log.Index = e.lastEntry()
 	s.Voters = e.voterIDs()
@@ -153,4 +156,4 @@ func (e *elector) campaign(term uint64) error {
 }
 
 // electionTimeout is how long to wait for the result of an election that has begun.
-func (e *elector) electionTimeout() time.Duration { return e.disk.ScaleTimeout(e.timing.Patience) }
+func (e *elector) electionTimeout() time.Duration { return e.timeouts.WidenElection(e.timing.Patience) }

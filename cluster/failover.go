@@ -27,6 +27,7 @@ func (n *Node) newDetector() *detector.Detector {
 			LastIndex: func() uint64 { return n.raft.LastIndex() },
 			LastEntry: n.lastEntry,
 		},
+		Tuner:           n.timeouts,
 		OnPeerDiskStall: func() { n.watchdog.probeDisk() },
 		Logger:          n.logger, Transitions: n.metrics.peerChanges, Stalls: n.metrics.stalls,
 	})

@@ -113,8 +113,7 @@ func (m *healthMonitor) servingTimeout() time.Duration {
 	if !m.cfg.FailureDetector {
 		election *= 2 // Raft's timers alone are slower, and can split the vote
 	}
-	slowDisks := m.disk.ScaleTimeout(m.timing.Election)
-	return m.timing.Round + max(m.timing.Majority, election, slowDisks)
+	return m.roundTimeout() + max(m.timing.Majority, election, m.timeouts.WidenElection(m.timing.Election))
 }
 
 // recordProbe records the result of a read index. A success begins a new serving period.

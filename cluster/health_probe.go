@@ -46,7 +46,7 @@ func (p *healthProbe) run() {
 // because it will have no part in the result.
 func (p *healthProbe) validity() time.Duration {
 	if t := p.peers.topology(); p.cfg.FailureDetector && !t.HasQuorum(t.Self) && len(t.Reports) == 1 {
-		return 2 * p.timing.Round
+		return 2 * p.roundTimeout()
 	}
 	return p.health.servingTimeout()
 }

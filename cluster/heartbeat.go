@@ -130,7 +130,7 @@ func (l *liveness) replicate() (uint64, error) {
 		got = 1
 	}
 	var failed []error
-	wait, cancel := context.WithTimeout(l.ctx, l.timing.Round)
+	wait, cancel := context.WithTimeout(l.ctx, l.roundTimeout())
 	defer cancel()
 	err := quorum.AskAll(wait, &l.tasks, l.others(servers), func(_ context.Context, s raft.Server) (struct{}, error) {
 		return struct{}{}, l.send(s, nodes)
@@ -153,7 +153,7 @@ func (l *liveness) replicate() (uint64, error) {
 // send brings one replica the ages of the nodes. It goes on after a majority knows
 // them: the more replicas know, the better.
 func (l *liveness) send(s raft.Server, nodes []string) error {
-	ctx, cancel := context.WithTimeout(l.ctx, l.timing.Round)
+	ctx, cancel := context.WithTimeout(l.ctx, l.roundTimeout())
 	defer cancel()
 	for first := true; first || len(nodes) > 0; first = false {
 		some := nodes[:min(len(nodes), maxAges)]

@@ -77,6 +77,7 @@ func (w *leaderWatcher) run() {
 	completed := uint64(0)
 	for {
 		l := w.observe(completed)
+		w.timeouts.Tick(l.elected)
 		if l.elected && completed != l.term && pending == 0 {
 			pending = l.term
 			term := l.term

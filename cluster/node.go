@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/inflight"
 	"github.com/shepherd-project/shepherd/cluster/internal/link"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
+	"github.com/shepherd-project/shepherd/cluster/internal/timeouts"
 	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
@@ -93,8 +94,13 @@ func (n *Node) start() (err error) {
 	n.clock = clock.New(n.store)
 	n.metrics = newMetrics(n.files)
 	n.transport = transport.ControlOf(n.cfg.Transport)
+	configured := n.cfg.raftConfig(n.timing)
+	n.timeouts = timeouts.New(timeouts.Config{
+		Heartbeat: configured.HeartbeatTimeout, Election: configured.ElectionTimeout, LeaderLease: configured.LeaderLeaseTimeout,
+		Silence: n.timing.Silence, Logger: n.logger.Named("pace"),
+	})
 	n.disk = disk.New(disk.Config{
-		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable,
+		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable, OnWrite: n.timeouts.ObserveWrite,
 		Self:          n.cfg.Transport.EncodePeer(raft.ServerID(n.cfg.ID), n.cfg.Transport.LocalAddr()),
 		RetryInterval: n.timing.Round, ElectionTimeout: n.timing.Election, StallTimeout: n.timing.DiskStall, Logger: n.logger,
 	})
@@ -171,6 +177,9 @@ func (n *Node) startRaft() (err error) {
 			err = storage.Explain("use", filepath.Join(n.cfg.DataDir, storage.SnapshotDir), n.files.Snapshots.Damage())
 		}
 		return fmt.Errorf("start raft: %w", err)
+	}
+	if err := n.timeouts.Attach(n.raft); err != nil {
+		return errors.Join(err, n.raft.Shutdown().Error())
 	}
 	n.started.Store(n.raft)
 	return nil

@@ -114,7 +114,7 @@ func (r *reader) waitApplied(ctx context.Context, index uint64) error {
 // majority, else it asks the leader. It is given up as soon as the leader changes.
 func (r *reader) ownRound() (uint64, error) {
 	l := r.peers.destination()
-	ctx, cancel := context.WithTimeout(r.ctx, 2*r.timing.Round)
+	ctx, cancel := context.WithTimeout(r.ctx, 2*r.roundTimeout())
 	defer cancel()
 	defer cancelOn(l.changed, cancel)()
 	switch {
@@ -152,7 +152,7 @@ func (r *reader) leaderRound() (uint64, error) {
 	if !l.ready {
 		return 0, ErrNotLeader
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, r.timing.Round)
+	ctx, cancel := context.WithTimeout(r.ctx, r.roundTimeout())
 	defer cancel()
 	defer cancelOn(l.changed, cancel)()
 	commit := r.raft.CommitIndex()

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -11,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/clock"
 	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/timeouts"
 	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -20,10 +22,11 @@ import (
 // it knows. Every component of a Node embeds it, and it refers to none of them. A component
 // names the others that it needs in its own fields; Node.wire connects them.
 type replica struct {
-	cfg     Config
-	timing  Timing // scaled
-	logger  hclog.Logger
-	metrics *metrics
+	cfg      Config
+	timing   Timing          // scaled
+	timeouts *timeouts.Tuner // widens some of timing while servers are busy
+	logger   hclog.Logger
+	metrics  *metrics
 	lifecycle
 
 	files *storage.Files
@@ -36,6 +39,9 @@ type replica struct {
 	started    atomic.Pointer[raft.Raft] // the same, for code that Raft calls while it starts
 	leadership atomic.Pointer[leadership]
 }
+
+// roundTimeout is the timeout for asking a majority once.
+func (r *replica) roundTimeout() time.Duration { return r.timeouts.Widen(r.timing.Round) }
 
 // servers is the latest configuration, committed or not, as Raft itself uses it.
 func (r *replica) servers() []raft.Server {

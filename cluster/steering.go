@@ -68,7 +68,7 @@ func (s *steering) steer(t election.Topology, now time.Time) {
 	// Servers notice a peer's return up to one connection timeout apart.
 	settled := stable >= s.timing.Transport/2+4*s.timing.Ping
 	switch {
-	case stuck >= s.disk.ScaleTimeout(s.timing.Election):
+	case stuck >= s.timeouts.WidenElection(s.timing.Election):
 		s.resign()
 	case target == "":
 	case !hasQuorum: // nobody can serve: there is nothing to damp
@@ -85,7 +85,7 @@ func (s *steering) steer(t election.Topology, now time.Time) {
 func (s *steering) moveTo(t election.Topology, target string) {
 	s.logger.Warn("partial partition: transferring leadership to a server that reaches more voters",
 		"to", target, "reaches", t.Reach(target), "this_server_reaches", t.Reach(t.Self))
-	ctx, cancel := context.WithTimeout(s.ctx, 4*s.disk.ScaleTimeout(s.timing.Election))
+	ctx, cancel := context.WithTimeout(s.ctx, 4*s.timeouts.WidenElection(s.timing.Election))
 	defer cancel()
 	if err := s.transfer.fromHere(ctx, target); err != nil {
 		s.logger.Warn("leadership transfer failed", "to", target, "error", err)

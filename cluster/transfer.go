@@ -133,7 +133,7 @@ func (t *leaderTransfer) fromHere(ctx context.Context, name string) error {
 // can wait forever for a replication that has ended. That leader then refuses every
 // write, in all its later terms, too (https://github.com/hashicorp/raft/issues/696).
 func (t *leaderTransfer) handTo(ctx context.Context, s raft.Server) error {
-	ctx, cancel := context.WithTimeout(ctx, t.disk.ScaleTimeout(t.timing.Election))
+	ctx, cancel := context.WithTimeout(ctx, t.timeouts.WidenElection(t.timing.Election))
 	defer cancel()
 	term := t.raft.CurrentTerm()
 	resume, err := t.batch.suspend(ctx)
@@ -238,7 +238,7 @@ func (t *leaderTransfer) successors(ctx context.Context) []raft.Server {
 
 // toAnyVoter moves leadership to any other voter, within the time of a few elections.
 func (t *leaderTransfer) toAnyVoter(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*t.disk.ScaleTimeout(t.timing.Election))
+	ctx, cancel := context.WithTimeout(ctx, 4*t.timeouts.WidenElection(t.timing.Election))
 	defer cancel()
 	return t.fromHere(ctx, "")
 }

@@ -45,6 +45,7 @@ func (n *Node) attachTransport() raft.LogStore {
 		},
 		CannotLead: func() error { return n.health.current().cannotLead },
 		Probe:      n.peers.probe,
+		OnVote:     n.timeouts.ObserveVote,
 	})
 	return n.transport.Log()
 }

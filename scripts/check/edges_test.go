@@ -34,6 +34,7 @@ var allowed = map[string][]string{
 	"cluster/internal/link":              {"api/wire", "cluster/internal/connset", "cluster/internal/task"},
 	"cluster/internal/quorum":            {"cluster/internal/task"},
 	"cluster/internal/task":              {},
+	"cluster/internal/timeouts":          {},
 	"cluster/internal/transport":         {"cluster/storage", "cluster/internal/bulk", "cluster/internal/connset", "cluster/internal/detector", "cluster/internal/disk", "cluster/internal/quorum", "cluster/internal/task", "cluster/simnet"}, // the last one in tests alone
 	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                 // the last two in tests alone
 	"cluster/storage":                    {},

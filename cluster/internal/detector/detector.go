@@ -4,7 +4,8 @@
 //
 // A peer is dead if its connection was lost and a new one is refused. It has restarted if it
 // responds with another incarnation. It is silent if it has responded to no ping for
-// Config.Timeout. Connections go to the server's own address: a proxy in between that refuses
+// Config.Timeout, as the Tuner widens it; the time in which this process did not run is not
+// counted. Connections go to the server's own address: a proxy in between that refuses
 // them would look like a dead server.
 //
 // Each peer is pinged over a connection of its own, so that a ping never waits behind a large
@@ -45,12 +46,19 @@ type Config struct {
 	PaddingInterval time.Duration // between two pings that test the MTU
 
 	Local Local
+	Tuner Tuner
 	// OnPeerDiskStall is called for each report that says that a peer's disk is stalled. It must not block.
 	OnPeerDiskStall func()
 
 	Logger      hclog.Logger
 	Transitions *prometheus.CounterVec // of peers, by their new state
 	Stalls      prometheus.Counter     // of this process
+}
+
+// Tuner widens timeouts according to the delays that the detector reports.
+type Tuner interface {
+	Widen(time.Duration) time.Duration
+	ObserveDelay(time.Duration)
 }
 
 // Local is the source of what this server reports about itself.
@@ -85,13 +93,19 @@ type Detector struct {
 	diskGoodUntil time.Time
 }
 
-// monitor is the state of one peer's pings. Its Peer is guarded by Detector.mu.
+// monitor is the state of one peer's pings. Its Peer, askedAt and excused are guarded by Detector.mu.
 type monitor struct {
 	Peer
 	address raft.ServerAddress
 	cancel  context.CancelFunc
 	pingNow chan struct{}
+
+	askedAt time.Time     // of the session's first ping since the last response; zero if there was none
+	excused time.Duration // how long this process has been late since HeardAt
 }
+
+// quiet is for how long the peer has not responded while this process was running.
+func (p *monitor) quiet(now time.Time) time.Duration { return now.Sub(p.HeardAt) - p.excused }
 
 // New returns a detector without peers; see Watch.
 func New(cfg Config) *Detector {
@@ -99,6 +113,9 @@ func New(cfg Config) *Detector {
 	d.publishLocked(false)
 	return d
 }
+
+// timeout is how long a peer may be quiet now.
+func (d *Detector) timeout() time.Duration { return d.cfg.Tuner.Widen(d.cfg.Timeout) }
 
 // View returns the latest view. It takes no lock.
 func (d *Detector) View() *View { return d.view.Load() }
@@ -110,7 +127,7 @@ func (d *Detector) publishLocked(changed bool) {
 	if changed {
 		d.changed = make(chan struct{})
 	}
-	v := &View{StalledAt: d.stalledAt, Changed: d.changed, timeout: d.cfg.Timeout, peers: make([]Peer, len(d.peers))}
+	v := &View{StalledAt: d.stalledAt, Changed: d.changed, timeout: d.timeout(), peers: make([]Peer, len(d.peers))}
 	for i, p := range d.peers {
 		v.peers[i] = p.Peer
 	}
@@ -198,7 +215,10 @@ func (d *Detector) setState(p *monitor, s State, reason string) {
 // onResponse records a peer's response to a ping.
 func (d *Detector) onResponse(p *monitor, r *wire.WatchReport) {
 	d.mu.Lock()
-	p.HeardAt, p.Refused = time.Now(), false
+	if !p.askedAt.IsZero() {
+		d.cfg.Tuner.ObserveDelay(time.Since(p.askedAt))
+	}
+	p.HeardAt, p.Refused, p.askedAt, p.excused = time.Now(), false, time.Time{}, 0
 	restarted := p.Incarnation != "" && p.Incarnation != r.Incarnation
 	p.Incarnation = r.Incarnation
 	if restarted {
@@ -251,7 +271,8 @@ func affectsElection(a, b *wire.WatchReport) bool {
 func (d *Detector) onDisconnect(p *monitor, err error) {
 	refused := errors.Is(err, syscall.ECONNREFUSED)
 	d.mu.Lock()
-	was, quiet := p.State, time.Since(p.HeardAt)
+	was, quiet := p.State, p.quiet(time.Now())
+	p.askedAt = time.Time{}
 	if p.Refused != refused {
 		p.Refused = refused
 		d.publishLocked(true)
@@ -262,11 +283,28 @@ func (d *Detector) onDisconnect(p *monitor, err error) {
 	case refused:
 		d.setState(p, Dead, err.Error())
 	case was == Dead:
-	case was != Up && quiet >= d.cfg.Timeout, errors.Is(err, errSilent):
+	case was != Up && quiet >= d.timeout(), errors.Is(err, errSilent):
 		d.setState(p, Silent, err.Error())
 	case was == Up:
 		d.setState(p, Suspect, err.Error())
 	}
+}
+
+// onLate records that the goroutine of a peer ran later than it should have. A starved process
+// must not blame its peers for its own delays.
+func (d *Detector) onLate(p *monitor, late time.Duration) {
+	if late < d.cfg.PingInterval/4 {
+		return
+	}
+	stalled := late > d.timeout()/2
+	d.cfg.Tuner.ObserveDelay(late)
+	if stalled {
+		d.onLocalStall(late)
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	p.excused += min(late, p.quiet(time.Now()))
 }
 
 // onLocalStall restarts the timeouts of all peers, because this process itself was stalled:
@@ -277,7 +315,7 @@ func (d *Detector) onLocalStall(duration time.Duration) {
 	known := now.Sub(d.stalledAt) < duration/2 // the goroutine of each peer notices it
 	d.stalledAt = now
 	for _, p := range d.peers {
-		p.HeardAt = now
+		p.HeardAt, p.excused = now, 0
 	}
 	d.publishLocked(false)
 	d.mu.Unlock()

@@ -12,10 +12,15 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
+type fixedTimeouts struct{}
+
+func (fixedTimeouts) Widen(d time.Duration) time.Duration { return d }
+func (fixedTimeouts) ObserveDelay(time.Duration)          {}
+
 // withPeers returns a detector whose peers are up, and are not pinged.
 func withPeers(ids ...raft.ServerID) *Detector {
 	d := New(Config{
-		Timeout: time.Hour, Logger: hclog.NewNullLogger(), OnPeerDiskStall: func() {},
+		Timeout: time.Hour, Tuner: fixedTimeouts{}, Logger: hclog.NewNullLogger(), OnPeerDiskStall: func() {},
 		Transitions: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "transitions"}, []string{"state"}),
 		Stalls:      prometheus.NewCounter(prometheus.CounterOpts{Name: "stalls"}),
 	})

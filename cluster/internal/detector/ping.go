@@ -42,12 +42,13 @@ func (d *Detector) keepConnected(ctx context.Context, p *monitor) {
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			wait = redial.Limit
 		}
-		timer := time.NewTimer(wait)
+		due, timer := time.Now().Add(wait), time.NewTimer(wait)
 		select {
 		case <-timer.C:
 		case <-ctx.Done():
 		}
 		timer.Stop()
+		d.onLate(p, time.Since(due))
 	}
 }
 
@@ -100,9 +101,9 @@ func (d *Detector) connectTimeout(p *monitor) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if p.State == Up || p.State == Suspect {
-		return max(d.cfg.Timeout-time.Since(p.HeardAt), d.cfg.PingInterval)
+		return max(d.timeout()-p.quiet(time.Now()), d.cfg.PingInterval)
 	}
-	return max(d.cfg.ConnectTimeout/2, d.cfg.Timeout)
+	return max(d.cfg.ConnectTimeout/2, d.timeout())
 }
 
 // ping sends pings until the connection is broken or silent.
@@ -114,11 +115,16 @@ func (d *Detector) ping(ctx context.Context, p *monitor, conn net.Conn, broken <
 		if d.muted.Load() {
 			return errMuted
 		}
-		if err := conn.SetWriteDeadline(time.Now().Add(d.cfg.Timeout)); err != nil {
+		if err := conn.SetWriteDeadline(time.Now().Add(d.timeout())); err != nil {
 			return err
 		}
 		report := d.report()
 		report.Padding = padding.next(time.Now(), d.cfg.Local.LastIndex())
+		d.mu.Lock()
+		if p.askedAt.IsZero() {
+			p.askedAt = time.Now()
+		}
+		d.mu.Unlock()
 		if err := writeReport(conn, report); err != nil {
 			return fmt.Errorf("send ping: %w", err)
 		}
@@ -132,14 +138,12 @@ func (d *Detector) ping(ctx context.Context, p *monitor, conn net.Conn, broken <
 			return ctx.Err()
 		}
 		now := time.Now()
-		if late := now.Sub(last) - wait; late > d.cfg.Timeout/2 {
-			d.onLocalStall(late)
-		}
+		d.onLate(p, now.Sub(last)-wait)
 		last = now
 		d.mu.Lock()
-		quiet := now.Sub(p.HeardAt)
+		quiet := p.quiet(now)
 		d.mu.Unlock()
-		if quiet = min(quiet, now.Sub(start)); quiet >= d.cfg.Timeout {
+		if quiet = min(quiet, now.Sub(start)); quiet >= d.timeout() {
 			return fmt.Errorf("%w for %v", errSilent, quiet.Round(time.Millisecond))
 		}
 	}
@@ -154,7 +158,7 @@ func (d *Detector) nextPing(p *monitor) time.Duration {
 	defer d.mu.Unlock()
 	every := 2 * d.cfg.PingInterval
 	switch {
-	case leader == "" || d.leaderLost || p.State != Up || time.Since(p.HeardAt) >= d.cfg.Timeout/2:
+	case leader == "" || d.leaderLost || p.State != Up || time.Since(p.HeardAt) >= d.timeout()/2:
 		every = d.cfg.PingInterval / 2
 	case leader == p.ID:
 		every = d.cfg.PingInterval
@@ -197,7 +201,7 @@ func (d *Detector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (d *Detector) respond(conn net.Conn, in io.Reader) error {
-	if err := conn.SetDeadline(time.Now().Add(d.cfg.ConnectTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(max(d.cfg.ConnectTimeout, d.timeout()))); err != nil {
 		return err
 	}
 	if err := link.AcceptUpgrade(conn, wire.WatchProtocol); err != nil {
@@ -205,7 +209,7 @@ func (d *Detector) respond(conn net.Conn, in io.Reader) error {
 	}
 	for d.cfg.Context.Err() == nil {
 		// The other side gives up long before that.
-		if err := conn.SetDeadline(time.Now().Add(max(d.cfg.ConnectTimeout, 4*d.cfg.Timeout))); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(max(d.cfg.ConnectTimeout, 4*d.timeout()))); err != nil {
 			return err
 		}
 		report, err := readReport(in)

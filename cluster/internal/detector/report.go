@@ -69,7 +69,7 @@ func (d *Detector) report() *wire.WatchReport {
 		if p.State == Unknown {
 			continue
 		}
-		heard := p.alive(now, d.cfg.Timeout, p.ID == leader, contact)
+		heard := p.alive(now, d.timeout(), p.ID == leader, contact)
 		r.Peers = append(r.Peers, wire.PeerView{ID: string(p.ID), Incarnation: p.Incarnation, Heard: heard, RaftOnly: heard && p.State == Silent})
 		needsLog = needsLog || !heard
 	}

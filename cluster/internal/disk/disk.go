@@ -45,6 +45,8 @@ type Config struct {
 	Self    []byte            // this server's name in its own vote
 	// Unreadable decides what Raft gets for a damaged entry.
 	Unreadable func(r *raft.Raft, index uint64, entry *raft.Log, damage error) error
+	// OnWrite, if it is set, is told how long each successful write took.
+	OnWrite func(time.Duration)
 
 	RetryInterval   time.Duration // between two attempts to write the term
 	ElectionTimeout time.Duration // while disks are fast
@@ -59,7 +61,6 @@ type Store struct {
 	cfg      Config
 	logger   hclog.Logger
 	cooldown time.Duration // for how long a failure keeps this server from campaigning
-	tuner    *timeoutTuner
 
 	fenced    atomic.Bool // no vote or entry may be written any more
 	truncated atomic.Bool // the end of the log was deleted, and nothing was appended since
@@ -83,7 +84,6 @@ func New(cfg Config) *Store {
 	return &Store{
 		LogStore: cfg.Files.Log, StableStore: cfg.Files.Stable, cfg: cfg, logger: cfg.Logger.Named("disk"),
 		cooldown: 4 * cfg.ElectionTimeout,
-		tuner:    &timeoutTuner{base: cfg.ElectionTimeout, current: cfg.ElectionTimeout, raft: cfg.Raft, logger: cfg.Logger.Named("pace")},
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 func (s *Store) record(what string, size int, write func() error) error {
 	begun := time.Now()
 	err := write()
-	if err == nil {
-		s.tuner.observe(&s.tuner.writes, time.Since(begun))
+	if err == nil && s.cfg.OnWrite != nil {
+		s.cfg.OnWrite(time.Since(begun))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

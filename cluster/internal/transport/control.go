@@ -23,6 +23,7 @@ type Host struct {
 	Leads      func(term uint64) bool
 	CannotLead func() error                               // while it fails, this server asks for no votes
 	Probe      func(ctx context.Context, id string) error // one round trip to a member, beside Raft's connections
+	OnVote     func(took time.Duration)                   // for each response to a vote request
 }
 
 // noHost is the host of a transport without a server.
@@ -34,6 +35,7 @@ func noHost(timeout time.Duration) *Host {
 		Leads:      func(uint64) bool { return true },
 		CannotLead: func() error { return nil },
 		Probe:      func(context.Context, string) error { return nil },
+		OnVote:     func(time.Duration) {},
 	}
 }
 

@@ -74,8 +74,8 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 	return t.retryVote(func() error {
 		begun := time.Now()
 		err := t.NetworkTransport.RequestVote(id, t.route(id, target), req, resp)
-		if d := t.layer.host.Load().Disk; d != nil && err == nil {
-			d.ObserveVote(time.Since(begun))
+		if err == nil {
+			t.layer.host.Load().OnVote(time.Since(begun))
 		}
 		return err
 	})

@@ -1,0 +1,180 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// starvedCluster is a cluster whose servers can be paused. A paused server sends and receives
+// nothing, and the goroutines that ping its peers are blocked. Its other timers run on, as if
+// each of them fired first when a real process resumes.
+type starvedCluster struct {
+	*meteredCluster
+
+	mu     sync.Mutex
+	paused map[string]chan struct{} // by address; closed when the server resumes
+}
+
+// starvedConn blocks pings. HTTP/2 writes under a mutex, on which simulated time would stand still.
+type starvedConn struct {
+	net.Conn
+	wait  func()
+	pings bool
+}
+
+func (c *starvedConn) Write(p []byte) (int, error) {
+	c.pings = c.pings || bytes.Contains(p, []byte(wire.WatchProtocol))
+	if c.pings {
+		c.wait()
+	}
+	return c.Conn.Write(p)
+}
+
+func newStarvedCluster(t *testing.T, seed int64) *starvedCluster {
+	w := &starvedCluster{paused: make(map[string]chan struct{})}
+	w.meteredCluster = newMeteredCluster(t, seed, 3, func(cfg *Config) {
+		dial, self := cfg.DialLink, cfg.Address
+		cfg.DialLink = func(ctx context.Context, address string) (net.Conn, error) {
+			conn, err := dial(ctx, address)
+			if err != nil {
+				return nil, err
+			}
+			return &starvedConn{Conn: conn, wait: func() { w.awaitResume(self) }}, nil
+		}
+	})
+	return w
+}
+
+func (w *starvedCluster) awaitResume(address string) {
+	w.mu.Lock()
+	resumed := w.paused[address]
+	w.mu.Unlock()
+	if resumed != nil {
+		<-resumed
+	}
+}
+
+// pause stops a server until the returned function is called.
+func (w *starvedCluster) pause(h *simHost) (resume func()) {
+	set := func(resumed chan struct{}) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.paused[h.addr] = resumed
+		for _, o := range w.hosts {
+			blocked := o != h && (resumed != nil || w.paused[o.addr] != nil)
+			w.net.set(h.addr, o.addr, blocked)
+			w.net.set(o.addr, h.addr, blocked)
+		}
+	}
+	resumed := make(chan struct{})
+	set(resumed)
+	return func() { set(nil); close(resumed) }
+}
+
+// starve pauses each server for 400 to 800 ms at a time, which is longer than every default
+// timeout, until the returned function is called.
+func (w *starvedCluster) starve(seed int64, hosts []*simHost) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var all sync.WaitGroup
+	for i, h := range hosts {
+		random := rand.New(rand.NewPCG(uint64(seed), uint64(i)))
+		all.Go(func() {
+			for ctx.Err() == nil {
+				time.Sleep(time.Duration(800+random.IntN(800)) * time.Millisecond)
+				resume := w.pause(h)
+				time.Sleep(time.Duration(400+random.IntN(400)) * time.Millisecond)
+				resume()
+			}
+		})
+	}
+	return func() { cancel(); all.Wait() }
+}
+
+// scales returns the lowest and the highest scale of the servers' timeouts.
+func (w *starvedCluster) scales() (lowest, highest int) {
+	lowest = 1 << 30
+	for _, h := range w.hosts {
+		n, _ := h.current()
+		lowest, highest = min(lowest, n.timeouts.Scale()), max(highest, n.timeouts.Scale())
+	}
+	return lowest, highest
+}
+
+// replaceHungLeader returns how long writes took while the leader hung.
+func (w *starvedCluster) replaceHungLeader() time.Duration {
+	w.converge()
+	old, others := w.split()
+	defer w.pause(old)()
+	return w.mustWrite(others)
+}
+
+// TestStarvedServersKeepTheirLeader: the timeouts widen, and then there is no election, and every
+// server can serve. A dead or hung leader is still replaced, and as fast as ever after the load.
+func TestStarvedServersKeepTheirLeader(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 2, func(t *testing.T, seed int64) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newStarvedCluster(t, seed)
+			defer w.stop()
+			stop := w.starve(seed, w.hosts)
+			time.Sleep(15 * time.Second)
+			w.mustWrite(w.hosts)
+			term := w.term()
+			for end := time.Now().Add(40 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
+				w.mustWrite(w.hosts)
+				for _, h := range w.hosts {
+					if n, _ := h.current(); n.CanServe() != nil {
+						t.Error(n.CanServe())
+					}
+				}
+			}
+			if lowest, _ := w.scales(); w.term() != term || lowest < 2 {
+				t.Errorf("term %d, was %d; the lowest scale is %d", w.term(), term, lowest)
+			}
+			stop()
+
+			if took := w.replaceHungLeader(); took > 5*time.Second {
+				t.Errorf("with wide timeouts, a write took %v while the leader hung", took)
+			}
+			w.converge()
+			time.Sleep(2 * time.Second)
+			old, others := w.split()
+			w.crash(old)
+			if took := w.mustWrite(others); took > time.Second {
+				t.Errorf("with wide timeouts, a write took %v after the leader's death", took)
+			}
+			w.converge()
+
+			time.Sleep(35 * time.Second)
+			if _, highest := w.scales(); highest != 1 {
+				t.Errorf("scale %d after the load", highest)
+			}
+			if took := w.replaceHungLeader(); took > 600*time.Millisecond {
+				t.Errorf("after the load, a write took %v while the leader hung", took)
+			}
+		})
+	})
+}
+
+// TestElectionsThatHelpWidenNothing: one leader after another hangs, and each is replaced in time.
+func TestElectionsThatHelpWidenNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStarvedCluster(t, 1)
+		defer w.stop()
+		for round := range 6 {
+			if took := w.replaceHungLeader(); took > 600*time.Millisecond {
+				t.Errorf("round %d: a write took %v", round, took)
+			}
+			time.Sleep(2 * time.Second)
+		}
+	})
+}
