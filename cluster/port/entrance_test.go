@@ -454,7 +454,7 @@ func TestLineIsFair(t *testing.T) {
 		l := newLine(1)
 		served := make(chan string, 2000)
 		join := func(g *guest) {
-			if err := l.begin(g); err != nil {
+			if err := l.begin(g, false); err != nil {
 				served <- "left"
 				return
 			}
@@ -462,7 +462,7 @@ func TestLineIsFair(t *testing.T) {
 			l.end()
 		}
 		holder := &guest{gone: make(chan struct{})}
-		if err := l.begin(holder); err != nil {
+		if err := l.begin(holder, false); err != nil {
 			t.Fatal(err)
 		}
 		for range 1000 {

@@ -1,9 +1,11 @@
 package port
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"sync"
 )
 
@@ -16,10 +18,12 @@ import (
 // Nobody gets more turns by connecting more often: first an origin is drawn at random, then
 // its newest handshake goes on: that client is the least likely to have given up. Every
 // second turn is for origins from which members have come before, if any of them waits.
+// A handshake that has begun goes before all of them: if it timed out, its work would be wasted.
 // Safe for concurrent use.
 type line struct {
 	mu      sync.Mutex
 	free    int
+	begun   []*turn  // of handshakes that have computed before, the oldest first
 	waiting [2]crowd // handshakes of unknown origins, and of known ones
 	next    int      // which of the two has the next turn
 }
@@ -46,7 +50,7 @@ func newLine(processors int) *line {
 }
 
 // begin waits for a turn, or until the guest has gone.
-func (l *line) begin(g *guest) error {
+func (l *line) begin(g *guest, begun bool) error {
 	l.mu.Lock()
 	if l.free > 0 {
 		l.free--
@@ -54,14 +58,18 @@ func (l *line) begin(g *guest) error {
 		return nil
 	}
 	mine := &turn{given: make(chan struct{})}
-	from := &l.waiting[0]
-	if g.known {
-		from = &l.waiting[1]
+	switch {
+	case begun:
+		l.begun = append(l.begun, mine)
+	case g.known:
+		l.waiting[1].add(g.origin, mine)
+	default:
+		l.waiting[0].add(g.origin, mine)
 	}
-	from.add(g.origin, mine)
 	l.mu.Unlock()
 	select {
 	case <-mine.given:
+		runtime.Gosched() // or a series of handshakes would inherit one time slice, ahead of all others
 		return nil
 	case <-g.gone:
 	}
@@ -84,6 +92,13 @@ func (l *line) end() {
 }
 
 func (l *line) passLocked() {
+	for len(l.begun) > 0 {
+		next := l.begun[0]
+		if l.begun = l.begun[1:]; !next.left {
+			close(next.given)
+			return
+		}
+	}
 	for range l.waiting {
 		l.next = 1 - l.next
 		for from := &l.waiting[l.next]; len(from.queues) > 0; {
@@ -129,22 +144,31 @@ func (c *crowd) draw() *turn {
 // it is nothing but the connection.
 type turnConn struct {
 	*guest
-	line *line
-	on   bool // begin was called, end was not
-	said int  // bytes that came, until over
-	over bool // the handshake is over
+	line  *line
+	on    bool // begin was called, end was not
+	turns int  // that it has had
+	said  int  // bytes that came, until over
+	over  bool // the handshake is over
 }
 
 // maxSaid is how many bytes a client may send in a handshake. With certificates of this
 // cluster it sends about three thousand.
 const maxSaid = 32 << 10
 
-// begin waits for a turn.
+// maxTurns is how many turns an honest handshake needs. Further ones get no precedence.
+const maxTurns = 8
+
+var errHungUp = errors.New("the client closed the connection before its handshake began")
+
+// begin waits for a turn. The first one fails if the client has given up meanwhile.
 func (c *turnConn) begin() error {
-	if err := c.line.begin(c.guest); err != nil {
+	if err := c.line.begin(c.guest, c.turns > 0 && c.turns < maxTurns); err != nil {
 		return err
 	}
 	c.on = true
+	if c.turns++; c.turns == 1 && hasHungUp(c.guest.Conn) {
+		return errHungUp
+	}
 	return nil
 }
 
