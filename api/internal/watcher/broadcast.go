@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -36,6 +37,18 @@ func batchDelay(watchers int, quiet time.Duration) time.Duration {
 	}
 	window := min(time.Duration(watchers)*batchPerWatcher, maxBatchDelay)
 	return max(rand.N(window), window-quiet)
+}
+
+// minCrowd is the number of watches of one topic on one server from which ordinary watches are
+// batched, and send their events through the fair queue.
+const minCrowd = 64
+
+// crowdDelay is batchDelay for the ordinary watches of a crowded topic. A change after a quiet time
+// goes out at once. But a hot loop costs about a thousand writes a second, not one for each change
+// and watch.
+func crowdDelay(watchers int, quiet time.Duration) time.Duration {
+	window := min(time.Duration(watchers)*time.Millisecond, maxBatchDelay)
+	return backoff.Jitter(window, rand.N) - quiet
 }
 
 // coalesce drops the updates that a later event of the batch supersedes. It reuses the slice.

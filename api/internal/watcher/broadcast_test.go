@@ -29,6 +29,24 @@ func TestBatchDelay(t *testing.T) {
 	}
 }
 
+func TestCrowdDelay(t *testing.T) {
+	for _, c := range []struct {
+		watchers           int
+		quiet, least, most time.Duration
+	}{
+		{100, 0, 50 * time.Millisecond, 100 * time.Millisecond},
+		{100, 100 * time.Millisecond, 0, 0},
+		{5000, 0, time.Second / 2, time.Second},
+		{5000, time.Second, 0, 0},
+	} {
+		for range 100 {
+			if got := max(crowdDelay(c.watchers, c.quiet), 0); got < c.least || got > c.most {
+				t.Fatalf("%+v: got %v", c, got)
+			}
+		}
+	}
+}
+
 // An agent ends with the same objects, and sees every creation and deletion.
 func TestCoalescedEventsGiveTheSameState(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))

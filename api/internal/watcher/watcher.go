@@ -56,7 +56,7 @@ type Options struct {
 	Broadcast bool // see IsBroadcast
 	// MarkInitialEnd asks for a bookmark after the initial state.
 	MarkInitialEnd bool
-	// Authorize is called before each event and bookmark. It is nil if permissions cannot change.
+	// Authorize is called before events and bookmarks. It is nil if permissions cannot change.
 	Authorize func() error
 }
 
@@ -71,6 +71,8 @@ type Watcher struct {
 
 	resource string
 	changes  *fsm.Subscription
+	crowded  bool // see minCrowd
+	inBatch  bool // see prepareEvent
 	reader   *read.Reader
 	events   eventEncoder
 	conn     http.ResponseWriter
@@ -135,9 +137,7 @@ func (w *Watcher) loop(ctx context.Context) error {
 		select {
 		case <-w.changes.Ready():
 			w.cfg.Wakeups.Inc()
-			if w.opts.Broadcast {
-				w.awaitBatch(ctx, time.Since(sent))
-			}
+			w.awaitBatch(ctx, time.Since(sent))
 			w.cfg.Turnstile.Pass()
 		case <-bookmark.C:
 			if err := w.authorize(); err != nil { // an idle watch must end too
@@ -160,9 +160,16 @@ func (w *Watcher) loop(ctx context.Context) error {
 	}
 }
 
-// awaitBatch lets more changes arrive before the next write.
+// awaitBatch lets more changes arrive before the next write, if many watch the same topic.
 func (w *Watcher) awaitBatch(ctx context.Context, quiet time.Duration) {
-	if delay := batchDelay(w.changes.Subscribers(), quiet); delay > 0 {
+	var delay time.Duration
+	watchers := w.changes.Subscribers()
+	if w.crowded = !w.opts.Broadcast && watchers >= minCrowd; w.crowded {
+		delay = crowdDelay(watchers, quiet)
+	} else if w.opts.Broadcast {
+		delay = batchDelay(watchers, quiet)
+	}
+	if delay > 0 {
 		select {
 		case <-time.After(delay):
 		case <-w.cfg.Closed:
@@ -243,6 +250,7 @@ func (w *Watcher) sendBatch(events []fsm.Event) error {
 		}
 	}
 	defer w.reader.Pin(w.conn, events[len(events)-1].Revision, large)()
+	defer w.endBatch()
 	for _, e := range events {
 		if err := w.sendEvent(e); err != nil {
 			return err
@@ -294,8 +302,26 @@ func (w *Watcher) authorize() error {
 	return nil
 }
 
+// prepareEvent authorizes an event. A crowded watch does that once for a batch, whose events are all
+// older than the check, and then waits for a slot, which it keeps until its next write.
+func (w *Watcher) prepareEvent() error {
+	if w.inBatch {
+		return nil
+	}
+	err := w.authorize()
+	if w.inBatch = err == nil && w.crowded; w.inBatch {
+		w.reader.Slot.Reacquire()
+	}
+	return err
+}
+
+func (w *Watcher) endBatch() {
+	w.inBatch = false
+	w.reader.Slot.Release()
+}
+
 func (w *Watcher) send(event watch.EventType, v read.ObjectVersion) error {
-	if err := w.authorize(); err != nil {
+	if err := w.prepareEvent(); err != nil {
 		return err
 	}
 	body, g, err := w.events.object(v)
