@@ -31,6 +31,8 @@ func (s *Server) readIndex(ctx context.Context) error {
 	s.turnstile.Pass()
 	var status apierrors.APIStatus
 	switch {
+	case errors.Is(ctx.Err(), context.Canceled): // the client has left, so the read is not worth doing
+		return ctx.Err()
 	case err == nil || errors.As(err, &status) || ctx.Err() != nil:
 		return err
 	default:

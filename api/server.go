@@ -60,6 +60,9 @@ type Server struct {
 	classifier flowcontrol.Classifier
 	memory     *budget.Budget
 	turnstile  fairqueue.Turnstile
+	// writeThrottle limits the writes in flight while this server or the leader is short of CPU time.
+	writeThrottle *fairqueue.Throttle
+	leaderStarved fairqueue.Starvation
 	// Fair queues for decoding large bodies, for encoding responses, and for forwarding writes.
 	bodyQueue, readQueue, forwardQueue *fairqueue.Queue
 	// Per-client limits on requests and watches in flight.
@@ -135,6 +138,7 @@ func (s *Server) initLimits() {
 	s.classifier = flowcontrol.Classifier{Store: cfg.Store, Decoder: cfg.Decoder, Logger: cfg.Logger}
 	s.memory = budget.New(cfg.MemoryLimit, cfg.Write.MaxBufferedBytes, cfg.MaxUnreadBytes, s.metrics.memory)
 	s.turnstile = fairqueue.NewTurnstile()
+	s.writeThrottle = fairqueue.NewThrottle(func() bool { return s.turnstile.Starved() || s.leaderStarved.Recent() }, flows)
 	s.bodyQueue, s.readQueue = fairqueue.New(halfOfCores, flows), fairqueue.New(halfOfCores, flows)
 	s.forwardQueue = fairqueue.New(cfg.Write.MaxAtOnce, flows)
 	s.requests, s.watches = fairqueue.NewLimiter(cfg.MaxRequests), fairqueue.NewLimiter(cfg.MaxWatches)
@@ -181,7 +185,11 @@ func (s *Server) OIDC() *token.Provider { return s.provider }
 //
 // Cancelling ctx does not withdraw a proposal.
 func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Response {
-	return s.writes.Handle(ctx, req)
+	resp := s.writes.Handle(ctx, req)
+	if resp.Header != nil && s.turnstile.Starved() {
+		resp.Header[headerStarved] = []string{"true"}
+	}
+	return resp
 }
 
 // Yield is for controllers, before they propose. It waits while a client's write to one of the

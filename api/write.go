@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -22,6 +23,9 @@ import (
 // forwardedHeaders are what the leader needs of a request's header. Nothing
 // that could pass for an identity is among them.
 var forwardedHeaders = []string{"Accept", "Content-Type", "User-Agent"}
+
+// headerStarved is in the responses of a leader that is short of CPU time. Clients do not get it.
+const headerStarved = "Shepherd-Starved"
 
 // serveWrite is the receiving half of a write, on any replica: it buffers the body and forwards the
 // request to the leader. After a failover it is resent under the same ID, so a client sees one effect
@@ -43,6 +47,12 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 			return
 		}
 	}
+	done, err := s.admitWrite(r.Context())
+	if err != nil {
+		s.writeError(w, r, err)
+		return
+	}
+	defer done()
 	received := len(body)
 	obj, gvk := codec.NewBody(info)
 	contentType, body, warnings, err := s.checkedBody(r, info, body, obj, gvk)
@@ -86,6 +96,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		req.Header["Content-Type"] = []string{contentType}
 	}
 	resp, err := s.forwardQueued(r.Context(), req)
+	done()
 	switch {
 	case errors.Is(err, errWriteQueueTimeout):
 	case err != nil && errors.Is(r.Context().Err(), context.Canceled):
@@ -106,6 +117,10 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		if _, err := s.cfg.Consensus.Heartbeat(r.Context(), info.Name); err != nil {
 			s.logger.Warn("cannot record a Lease renewal as a heartbeat", "node", info.Name, "error", err)
 		}
+	}
+	if resp.Header[headerStarved] != nil {
+		delete(resp.Header, headerStarved)
+		s.leaderStarved.Record()
 	}
 	takeAuditHeaders(w, resp.Header)
 	takeAnnotations(w, resp.Header)
@@ -129,6 +144,20 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 
 // errWriteQueueTimeout is the response to a write that was never forwarded.
 var errWriteQueueTimeout = apierrors.NewTooManyRequests("the change was not made: timed out in the write queue", 1)
+
+// admitWrite waits for the throttle, before any work on the body. It drops a write whose client has
+// left or whose deadline has passed. The caller must call done, and may do so again.
+func (s *Server) admitWrite(ctx context.Context) (done func(), err error) {
+	end, err := s.writeThrottle.Acquire(ctx, fairqueue.FromContext(ctx))
+	if err != nil {
+		return nil, errWriteQueueTimeout
+	}
+	if s.turnstile.Pass(); ctx.Err() != nil {
+		end()
+		return nil, apierrors.NewTimeoutError("the change was not made: the request timed out before it was forwarded", 0)
+	}
+	return sync.OnceFunc(end), nil
+}
 
 // forwardQueued forwards a write through the fair queue, so that one client's many writes cannot build
 // a long backlog on the leader.

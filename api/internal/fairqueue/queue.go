@@ -1,12 +1,12 @@
 // Package fairqueue limits the concurrency of API requests, and shares it fairly among clients. Queue
-// makes requests wait, Limiter rejects them, and Turnstile protects Raft from bursts of runnable
-// goroutines.
+// makes requests wait, Limiter rejects them, Throttle adapts a Queue to a shortage of CPU time, and
+// Turnstile protects Raft from bursts of runnable goroutines.
 package fairqueue
 
 import (
 	"context"
-	"slices"
 	"sync"
+	"time"
 )
 
 // Queue is a concurrency limiter with weighted fair queuing across flows (stride scheduling), and
@@ -17,23 +17,25 @@ type Queue struct {
 	metrics *Metrics
 
 	mu          sync.Mutex
-	free        int // guarded by mu, like the fields below
+	slots, used int // guarded by mu, like the fields below
 	flows       [NumFlows]flowQueue
 	virtualTime uint64 // the pass of the flow that got the latest slot
 }
 
-// flowQueue holds the waiters of one flow.
+// flowQueue holds the waiters of one flow. A client whose waiters have all given up keeps its place
+// for its retry. Otherwise every client would get its turn just before its timeout.
 type flowQueue struct {
-	pass       uint64                     // grows by the stride with each slot; the lowest is served next
-	waiting    map[string][]chan struct{} // FIFO queues by client
-	roundRobin []string                   // the waiting clients, in the order of service
+	pass       uint64              // grows by the stride with each slot; the lowest is served next
+	waiters    int                 // of all clients
+	backlogs   map[string]*backlog // by client
+	roundRobin []string            // the clients that have a backlog, in the order of service
 }
 
 // New returns a queue with that many slots.
 func New(most int, m *Metrics) *Queue {
-	t := &Queue{metrics: m, free: most}
+	t := &Queue{metrics: m, slots: most}
 	for f := range t.flows {
-		t.flows[f].waiting = map[string][]chan struct{}{}
+		t.flows[f].backlogs = map[string]*backlog{}
 	}
 	return t
 }
@@ -41,20 +43,20 @@ func New(most int, m *Metrics) *Queue {
 // Acquire waits for a slot, or returns the context's error. The caller must call end once.
 func (t *Queue) Acquire(ctx context.Context, c Client) (end func(), err error) {
 	t.mu.Lock()
-	if t.free > 0 {
-		t.free--
+	if t.used < t.slots {
+		t.used++
 		t.mu.Unlock()
 		return t.release, nil
 	}
-	ready := make(chan struct{})
-	t.flows[c.Flow].push(c.Payer, ready, t.virtualTime)
+	w := waiter{make(chan struct{}), time.Now()}
+	t.flows[c.Flow].push(c.Payer, w, t.virtualTime)
 	t.mu.Unlock()
 	defer t.metrics.observeWait(c.Flow)()
 	select {
-	case <-ready:
+	case <-w.ready:
 		return t.release, nil
 	case <-ctx.Done():
-		t.cancel(c, ready)
+		t.cancel(c, w)
 		return nil, ctx.Err()
 	}
 }
@@ -63,25 +65,41 @@ func (t *Queue) Acquire(ctx context.Context, c Client) (end func(), err error) {
 func (t *Queue) release() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	first := -1
-	for f := range t.flows {
-		if len(t.flows[f].roundRobin) > 0 && (first < 0 || t.flows[f].pass < t.flows[first].pass) {
-			first = f
+	t.used--
+	t.admitLocked()
+}
+
+// resize changes the number of slots. Those in use stay with their holders.
+func (t *Queue) resize(slots int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.slots = slots
+	t.admitLocked()
+}
+
+// admitLocked gives the free slots to waiters.
+func (t *Queue) admitLocked() {
+	for t.used < t.slots {
+		first := -1
+		for f := range t.flows {
+			if t.flows[f].waiters > 0 && (first < 0 || t.flows[f].pass < t.flows[first].pass) {
+				first = f
+			}
 		}
+		if first < 0 {
+			return
+		}
+		t.used++
+		t.virtualTime = t.flows[first].pass
+		t.flows[first].pass += strides[first]
+		close(t.flows[first].pop().ready)
 	}
-	if first < 0 {
-		t.free++
-		return
-	}
-	t.virtualTime = t.flows[first].pass
-	t.flows[first].pass += strides[first]
-	close(t.flows[first].pop())
 }
 
 // cancel removes a waiter. If it has got a slot meanwhile, that goes to the next.
-func (t *Queue) cancel(c Client, ready chan struct{}) {
+func (t *Queue) cancel(c Client, w waiter) {
 	t.mu.Lock()
-	left := t.flows[c.Flow].remove(c.Payer, ready)
+	left := t.flows[c.Flow].remove(c.Payer, w)
 	t.mu.Unlock()
 	if !left {
 		t.release()
@@ -92,7 +110,13 @@ func (t *Queue) cancel(c Client, ready chan struct{}) {
 func (t *Queue) Idle() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.free
+	return max(t.slots-t.used, 0)
+}
+
+func (t *Queue) inUse() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.used
 }
 
 // Waiting returns the number of a client's queued requests.
@@ -100,49 +124,60 @@ func (t *Queue) Waiting(payer string) (n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range t.flows {
-		n += len(l.waiting[payer])
+		if b := l.backlogs[payer]; b != nil {
+			n += len(b.waiters)
+		}
 	}
 	return n
 }
 
-// push appends a waiter to its client's queue. An idle flow saves no credit: it starts at the current
+// push appends a waiter to its client's backlog. An idle flow saves no credit: it starts at the current
 // virtual time.
-func (l *flowQueue) push(payer string, ready chan struct{}, latest uint64) {
-	if len(l.roundRobin) == 0 {
+func (l *flowQueue) push(payer string, w waiter, latest uint64) {
+	if l.waiters == 0 {
 		l.pass = max(l.pass, latest)
 	}
-	if len(l.waiting[payer]) == 0 {
-		l.roundRobin = append(l.roundRobin, payer)
+	b := l.backlogs[payer]
+	if b == nil {
+		b = &backlog{}
+		l.backlogs[payer], l.roundRobin = b, append(l.roundRobin, payer)
 	}
-	l.waiting[payer] = append(l.waiting[payer], ready)
+	b.waiters = append(b.waiters, w)
+	l.waiters++
 }
 
-// pop removes the first waiter of the next client, and moves that client to the back.
-func (l *flowQueue) pop() chan struct{} {
-	payer := l.roundRobin[0]
-	l.roundRobin = l.roundRobin[1:]
-	queue := l.waiting[payer]
-	if len(queue) == 1 {
-		delete(l.waiting, payer)
-	} else {
-		l.waiting[payer] = queue[1:]
-		l.roundRobin = append(l.roundRobin, payer)
+// pop removes a waiter of the next client that has one, and moves that client to the back.
+func (l *flowQueue) pop() waiter {
+	for {
+		payer := l.roundRobin[0]
+		b := l.backlogs[payer]
+		if l.roundRobin = l.roundRobin[1:]; len(b.waiters) > 1 {
+			l.roundRobin = append(l.roundRobin, payer)
+		} else {
+			delete(l.backlogs, payer)
+		}
+		if len(b.waiters) > 0 {
+			l.left()
+			return b.pop()
+		}
 	}
-	return queue[0]
 }
 
 // remove removes a waiter, and reports false if it has already got a slot.
-func (l *flowQueue) remove(payer string, ready chan struct{}) bool {
-	i := slices.Index(l.waiting[payer], ready)
-	if i < 0 {
+func (l *flowQueue) remove(payer string, w waiter) bool {
+	if b := l.backlogs[payer]; b == nil || !b.abandon(w) {
 		return false
 	}
-	l.waiting[payer] = slices.Delete(l.waiting[payer], i, i+1)
-	if len(l.waiting[payer]) == 0 {
-		delete(l.waiting, payer)
-		l.roundRobin = slices.DeleteFunc(l.roundRobin, func(other string) bool { return other == payer })
-	}
+	l.left()
 	return true
+}
+
+// left counts a waiter that has left. After the last one, no place is worth keeping.
+func (l *flowQueue) left() {
+	if l.waiters--; l.waiters == 0 {
+		clear(l.backlogs)
+		l.roundRobin = nil
+	}
 }
 
 // LargeBodyBytes is the size from which a request body waits for memory, and for a slot to be decoded.
