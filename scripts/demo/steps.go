@@ -120,7 +120,7 @@ func (d *demo) agentArgs(node string) []string {
 		addresses = append(addresses, net.JoinHostPort(s.IP, port))
 	}
 	return []string{"--mode", "agent", "--node-name", node, "--join", strings.Join(addresses, ","), "--token-file", filepath.Join(d.servers[0].Data(), "token", "agent"),
-		"--kubelet-dir", filepath.Join(d.dir, node, "kubelet")}
+		"--kubelet-dir", filepath.Join(d.dir, node, "kubelet"), "--image-gc-high-threshold=100"} // the disk is the host's, and may be nearly full
 }
 
 func (d *demo) startWorkers(ctx context.Context) error {

@@ -12,7 +12,7 @@ import (
 // initializes a new one, and probes the health port.
 func TestCloudController(t *testing.T) {
 	c := ownCluster(t, 1)
-	w2, err := c.addHost("w2", 12, "--mode", "agent", "--node-name", "w2", "--heartbeat-interval", "1s", "--node-status-interval", "1s",
+	w2, err := c.addHost("w2", 12, "--mode", "agent", "--node-name", "w2", "--heartbeat-interval", "1s", "--node-status-interval", "1s", keepImages,
 		"--cloud-provider", "external", "--provider-id", "test://2", "--join", c.servers[0].IP+":"+port, "--token-file", c.token("agent"))
 	if err != nil {
 		t.Fatal(err)

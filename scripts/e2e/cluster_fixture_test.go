@@ -27,6 +27,9 @@ const (
 	port      = "9876"
 	localPass = "https://127.0.0.1:9875" // an agent's pass-through
 
+	// keepImages is for agents. Their disk is the host's, which others may have filled.
+	keepImages = "--image-gc-high-threshold=100"
+
 	monitorGrace  = 4 * time.Second
 	evictionGrace = time.Second
 )
@@ -203,7 +206,7 @@ func (c *testCluster) addWorker(n int) error {
 		servers = append(servers, s.IP+":"+port)
 	}
 	name := fmt.Sprintf("w%d", n)
-	h, err := c.addHost(name, byte(10+n), "--mode", "agent", "--node-name", name, "--heartbeat-interval", "1s", "--external-ips",
+	h, err := c.addHost(name, byte(10+n), "--mode", "agent", "--node-name", name, "--heartbeat-interval", "1s", "--external-ips", keepImages,
 		"--join", strings.Join(servers, ","), "--token-file", c.token("agent"))
 	if err != nil {
 		return err

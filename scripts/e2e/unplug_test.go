@@ -23,7 +23,7 @@ func bothRoles(t *testing.T) *testCluster {
 		servers = append(servers, s.IP+":"+port)
 	}
 	for _, s := range c.servers {
-		h := s.Beside("agent", "--mode", "agent", "--node-name", s.Name, "--join", strings.Join(servers, ","), "--token-file", c.token("agent"))
+		h := s.Beside("agent", "--mode", "agent", "--node-name", s.Name, keepImages, "--join", strings.Join(servers, ","), "--token-file", c.token("agent"))
 		c.workers = append(c.workers, h)
 		for _, image := range images {
 			if err := importImage(h, image); err != nil {
