@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"sync"
@@ -125,10 +126,18 @@ func TestStarvedServersKeepTheirLeader(t *testing.T) {
 			w := newStarvedCluster(t, seed)
 			defer w.stop()
 			stop := w.starve(seed, w.hosts)
-			time.Sleep(15 * time.Second)
+			begun := time.Now()
+			poll(t, "timeouts outlast two pauses in a row", func() error {
+				if lowest, _ := w.scales(); lowest < 6 {
+					return fmt.Errorf("the lowest scale is %d", lowest)
+				}
+				return nil
+			})
+			t.Logf("widened after %v, in term %d", time.Since(begun), w.term())
+			time.Sleep(5 * time.Second) // timers that were set before
 			w.mustWrite(w.hosts)
 			term := w.term()
-			for end := time.Now().Add(40 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
+			for end := time.Now().Add(35 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
 				w.mustWrite(w.hosts)
 				for _, h := range w.hosts {
 					if n, _ := h.current(); n.CanServe() != nil {
