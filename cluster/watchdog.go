@@ -11,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 	"github.com/shepherd-project/shepherd/cluster/internal/link"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 )
 
 // The disk watchdog. A leader whose disk stalls still sends heartbeats but commits nothing,
@@ -57,17 +58,18 @@ type diskWatchdog struct {
 
 // run watches the calls to the log until the node stops.
 func (w *diskWatchdog) run() {
-	tick := time.NewTicker(w.timing.DiskStall / 16)
-	defer tick.Stop()
 	var noticed uint64 // the call that was last reported as stalled
 	var last string    // what was last decided about it
-	for {
-		select {
-		case <-tick.C:
-		case <-w.ctx.Done():
+	for writing := false; ; {
+		wait := w.timing.DiskStall / 16
+		if !writing { // a call that begins now is seen before it counts as stalled
+			wait = task.UntilTick(time.Now(), w.timing.DiskStall/4)
+		}
+		if w.pause(nil, wait); w.ctx.Err() != nil {
 			return
 		}
 		call, id, ok := w.files.Calls.Oldest()
+		writing = ok
 		age := time.Since(call.Begun)
 		stalled := ok && age >= w.timing.DiskStall/2
 		w.detector.SetDiskStalled(stalled)
