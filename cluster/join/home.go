@@ -63,6 +63,8 @@ type Home struct {
 	dir    string
 	lock   *os.File
 	record serverRecord
+	// kubeconfig caches the latest encoding, which would cost an idle server a millisecond in each check.
+	kubeconfig struct{ inputs, text string }
 
 	// CA, Server and Admin are nil until there is a server.
 	CA            *pki.CA
@@ -438,17 +440,20 @@ func (h *Home) WriteKubeconfig(address, shared string, servers []wire.Server) er
 		current = wire.Server{Name: shared, Address: shared}
 		servers = append([]wire.Server{self}, slices.DeleteFunc(slices.Clone(servers), func(s wire.Server) bool { return s.Name == self.Name })...)
 	}
-	text, err := Kubeconfig(h.CA, current, servers, cert, key)
-	if err != nil {
-		return err
+	if inputs := fmt.Sprintf("%s%s%s%v%v", h.CA.CertPEM(), cert, key, current, servers); inputs != h.kubeconfig.inputs {
+		text, err := Kubeconfig(h.CA, current, servers, cert, key)
+		if err != nil {
+			return err
+		}
+		h.kubeconfig.inputs, h.kubeconfig.text = inputs, string(text)
 	}
 	path := filepath.Join(h.dir, KubeconfigFile)
 	have, err := os.ReadFile(path)
-	if err == nil && string(have) == string(text) {
+	if err == nil && string(have) == h.kubeconfig.text {
 		return nil
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the kubeconfig: %w", err)
 	}
-	return pki.WriteFile(path, text)
+	return pki.WriteFile(path, []byte(h.kubeconfig.text))
 }
