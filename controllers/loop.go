@@ -230,9 +230,10 @@ func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error,
 	}
 }
 
-// poll sends a kick whenever the external input changes, until the context ends.
+// poll sends a kick whenever the external input changes, until the context ends. It checks at
+// multiples of the interval, when the server's pings wake it anyway.
 func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
-	for sleep(ctx, pollInterval) {
+	for sleep(ctx, pollInterval-time.Duration(time.Now().UnixNano())%pollInterval) {
 		if now := l.external(); now != seen {
 			seen = now
 			notify(kick)
