@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,14 +16,11 @@ import (
 type client struct {
 	address, token string
 	transport      *http.Transport
+	busy           atomic.Bool // with a write of a load
 }
 
 func newClient(address string, config *tls.Config, http1 bool) *client {
-	t := &http.Transport{TLSClientConfig: config.Clone(), ForceAttemptHTTP2: !http1, DisableCompression: true}
-	if http1 {
-		t.MaxConnsPerHost = 1
-	}
-	return &client{address: address, transport: t}
+	return &client{address: address, transport: &http.Transport{TLSClientConfig: config.Clone(), ForceAttemptHTTP2: !http1, DisableCompression: true}}
 }
 
 // open returns the body of a successful response.

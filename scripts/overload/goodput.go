@@ -117,10 +117,15 @@ func (b *bench) offer(ctx context.Context, clients []*client, rate float64) *out
 	for due := time.Duration(0); due < b.length+2*b.timeout && ctx.Err() == nil; due += time.Duration(rand.ExpFloat64() / rate * float64(time.Second)) {
 		start, counted := began.Add(due), due >= b.timeout && due < b.timeout+b.length
 		time.Sleep(time.Until(start))
+		c := clients[rand.N(len(clients))]
+		if b.http1 && c.busy.Swap(true) {
+			continue
+		}
 		writes.Go(func() {
+			defer c.busy.Store(false)
 			ctx, cancel := context.WithDeadline(ctx, start.Add(b.timeout))
 			defer cancel()
-			if err := clients[rand.N(len(clients))].write(ctx, "default"); counted {
+			if err := c.write(ctx, "default"); counted {
 				o.record(time.Since(start), err)
 			}
 		})

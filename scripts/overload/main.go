@@ -32,7 +32,7 @@ func main() {
 	flag.StringVar(&b.dir, "dir", "", "where the servers keep their data and logs (default: a temporary directory)")
 	flag.IntVar(&b.percent, "cpu", 10, "CPU quota of each server, in percent of a core; 0 is none, and needs no root")
 	flag.IntVar(&b.clients, "clients", 300, "number of clients, each with its own connection")
-	flag.BoolVar(&b.http1, "http1", false, "use HTTP/1.1: a client sends one request at a time, and reconnects after each timeout")
+	flag.BoolVar(&b.http1, "http1", false, "use HTTP/1.1: a client skips the writes that are due while it waits, and reconnects after each timeout")
 	multiples := flag.String("load", "1,2,5,10", "offered loads, as multiples of the capacity")
 	flag.DurationVar(&b.length, "for", 15*time.Second, "duration of each load")
 	flag.DurationVar(&b.timeout, "timeout", 3*time.Second, "time after which a client gives up a write")
