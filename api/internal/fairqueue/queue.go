@@ -106,6 +106,16 @@ func (t *Queue) cancel(c Client, w waiter) {
 	}
 }
 
+// gaveUp records that a client has given up a request after it got its slot. Without this, a queue
+// that is just shorter than the timeout would stay FIFO, and every request would fail.
+func (t *Queue) gaveUp(c Client, after time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if b := t.flows[c.Flow].backlogs[c.Payer]; b != nil {
+		b.timeout = after
+	}
+}
+
 // Idle returns the number of free slots.
 func (t *Queue) Idle() int {
 	t.mu.Lock()

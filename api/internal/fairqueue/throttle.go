@@ -11,7 +11,7 @@ const (
 	// targetLatency is how long admitted work should take. It is well below the timeouts of clients.
 	targetLatency = 500 * time.Millisecond
 	// The limit starts at initialLimit. It stays above minLimit, so that commits are still batched.
-	initialLimit, minLimit = 32, 8
+	initialLimit, minLimit = 32, 12
 	// maxHold is how long work counts against the limit. Longer work waits for something else than
 	// the CPU, such as a webhook.
 	maxHold = 2 * time.Second
@@ -39,6 +39,7 @@ func NewThrottle(starved func() bool, m *Metrics) *Throttle {
 // once, when the work is done.
 func (t *Throttle) Acquire(ctx context.Context, c Client) (end func(), err error) {
 	t.applyLimit()
+	arrived := time.Now()
 	release, err := t.queue.Acquire(ctx, c)
 	if err != nil {
 		return nil, err
@@ -51,6 +52,9 @@ func (t *Throttle) Acquire(ctx context.Context, c Client) (end func(), err error
 	expiry := time.AfterFunc(maxHold, free)
 	return func() {
 		expiry.Stop()
+		if ctx.Err() != nil {
+			t.queue.gaveUp(c, time.Since(arrived))
+		}
 		t.observe(began, inFlight, ctx.Err() == nil)
 		free()
 	}, nil

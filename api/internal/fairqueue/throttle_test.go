@@ -76,6 +76,39 @@ func TestGoodputUnderOverload(t *testing.T) {
 	}
 }
 
+// The newest waiter goes first also if the client gives up a request that is no longer queued.
+func TestTimeoutAfterAdmissionTurnsTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		throttle, client := newSlowServer(true).throttle, Client{"a", FlowPeople}
+		ctx, cancel := context.WithCancel(t.Context())
+		var ends []func()
+		for range initialLimit {
+			end, err := throttle.Acquire(ctx, client)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer end()
+			ends = append(ends, end)
+		}
+		served := make(chan string, 2)
+		for _, name := range []string{"old", "new"} {
+			go func() {
+				if end, err := throttle.Acquire(t.Context(), client); err == nil {
+					served <- name
+					end()
+				}
+			}()
+			time.Sleep(workTime)
+		}
+		cancel()
+		ends[0]()
+		if got := <-served; got != "new" {
+			t.Errorf("the %s request went first", got)
+		}
+		<-served
+	})
+}
+
 // Work that waits for something else than the CPU is not limited, and on a starved server it blocks
 // others only for maxHold.
 func TestThrottleAndWorkThatWaits(t *testing.T) {
