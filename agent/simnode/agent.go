@@ -115,7 +115,7 @@ func (a *agent) connect() (err error) {
 		BootID: a.Host.bootID, OnAck: a.Host.renew, Lease: a.Host.lease, Logger: a.Logger})
 	a.machine = machine.New(machine.Config{Logger: a.Logger, Host: machine.Host{
 		Hostname: a.NodeName, InitialIP: a.NodeIP, Memory: memory,
-		Info: corev1.NodeSystemInfo{BootID: a.Host.bootID, OperatingSystem: "linux", Architecture: "amd64"},
+		Info: corev1.NodeSystemInfo{BootID: a.Host.bootID, OperatingSystem: "linux", Architecture: "amd64", ContainerRuntimeVersion: "shepherd://simulated"},
 		Capacity: corev1.ResourceList{
 			corev1.ResourceCPU: resource.MustParse("8"), corev1.ResourcePods: resource.MustParse("110"),
 			corev1.ResourceMemory: *resource.NewQuantity(memory, resource.BinarySI),

@@ -27,8 +27,10 @@ func (d *Disk) Handle(c *rt.Call) (uintptr, syscall.Errno) {
 	switch c.Trap {
 	case unix.SYS_READ, unix.SYS_PREAD64, unix.SYS_LSEEK, unix.SYS_GETDENTS64, unix.SYS_FCNTL, unix.SYS_MMAP, unix.SYS_MUNMAP, unix.SYS_MADVISE:
 		return c.Execute()
-	case unix.SYS_FADVISE64, unix.SYS_SYNC_FILE_RANGE, unix.SYS_FCHOWN, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_MOUNT, unix.SYS_UMOUNT2:
+	case unix.SYS_FADVISE64, unix.SYS_SYNC_FILE_RANGE, unix.SYS_FCHOWN, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT:
 		return 0, 0
+	case unix.SYS_MOUNT, unix.SYS_UMOUNT2:
+		return 0, d.handleMount(c)
 	case unix.SYS_OPENAT2: // its limits on the path would refuse the real one
 		how := (*unix.OpenHow)(c.Pointer(2))
 		c.Trap, c.Args[2], c.Args[3] = unix.SYS_OPENAT, uintptr(how.Flags|unix.O_NOFOLLOW), uintptr(how.Mode)

@@ -35,6 +35,7 @@ type Disk struct {
 	committed     int      // how many changes have left the journal
 	files         map[uintptr]*openFile
 	syncing       chan struct{}
+	binds         []string // mount points
 }
 
 type change struct {
@@ -113,13 +114,13 @@ func (d *Disk) PowerCut() (loss Loss, err error) {
 // Wipe replaces the disk with an empty one. No process may use it.
 func (d *Disk) Wipe() error {
 	dir := func() *inode { return &inode{mode: fs.ModeDir | 0o755} }
-	d.durable = tree{"/": dir(), "/proc": dir(), "/proc/thread-self": dir(), "/proc/thread-self/mountinfo": {mode: 0o444}} // mount does nothing
+	d.durable = tree{"/": dir(), "/proc": dir(), "/proc/thread-self": dir(), mountTable: {mode: 0o644}}
 	return d.mount()
 }
 
 // mount fills the page cache from the durable state.
 func (d *Disk) mount() error {
-	d.live, d.journal, d.files = maps.Clone(d.durable), nil, map[uintptr]*openFile{}
+	d.live, d.journal, d.binds, d.files = maps.Clone(d.durable), nil, nil, map[uintptr]*openFile{}
 	if err := os.RemoveAll(d.root); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"context"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -29,6 +30,7 @@ type Network struct {
 	dir      string
 	machines []*Machine
 	faults   []*Link
+	dialed   []*conn // those that are open
 	lastPort uint16
 }
 
@@ -106,6 +108,7 @@ func (n *Network) configure() {
 
 // attach gives a machine a network stack without connections.
 func (n *Network) attach(m *Machine) {
+	n.dialed = slices.DeleteFunc(n.dialed, func(c *conn) bool { return c.local.Addr() == m.IP })
 	n.sim.Crash(m.IP.String())
 	n.sim.Listen("kernel", m.IP.String()) // simnet lets only a host that listens dial
 	n.configure()
@@ -147,7 +150,22 @@ func (n *Network) dial(ctx context.Context, network, address string) (net.Conn, 
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Addr: net.TCPAddrFromAddrPort(to), Err: err}
 	}
-	return &conn{Conn: c, trace: n.trace, local: n.ephemeral(from), remote: to}, nil
+	dialed := &conn{Conn: c, network: n, local: n.ephemeral(from), remote: to}
+	n.dialed = append(n.dialed, dialed)
+	return dialed, nil
+}
+
+// Reset resets one connection between a machine and another one, as a firewall that loses its state
+// does. What the dialer has sent still arrives, perhaps after what it sends on its next connection.
+func (n *Network) Reset(ip netip.Addr) {
+	open := slices.DeleteFunc(slices.Clone(n.dialed), func(c *conn) bool {
+		return c.local.Addr() == Desk || c.local.Addr() != ip && c.remote.Addr() != ip
+	})
+	if len(open) > 0 {
+		c := open[rand.N(len(open))]
+		c.reset = true
+		_ = c.Close() // it never fails
+	}
 }
 
 func (n *Network) ephemeral(ip netip.Addr) netip.AddrPort {
@@ -177,19 +195,34 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &conn{Conn: c, trace: l.network.trace, local: l.at, remote: l.network.ephemeral(netip.MustParseAddr(c.RemoteAddr().String()))}, nil
+	return &conn{Conn: c, network: l.network, local: l.at, remote: l.network.ephemeral(netip.MustParseAddr(c.RemoteAddr().String()))}, nil
 }
 
 type conn struct {
 	net.Conn
-	trace         *trace.Trace
+	network       *Network
 	local, remote netip.AddrPort
+	reset         bool
 }
 
 func (c *conn) LocalAddr() net.Addr  { return net.TCPAddrFromAddrPort(c.local) }
 func (c *conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
 
+func (c *conn) Read(p []byte) (int, error) { return c.result(c.Conn.Read(p)) }
+
 func (c *conn) Write(p []byte) (int, error) {
-	c.trace.Data(p)
-	return c.Conn.Write(p)
+	c.network.trace.Data(p)
+	return c.result(c.Conn.Write(p))
+}
+
+func (c *conn) result(n int, err error) (int, error) {
+	if err != nil && c.reset {
+		err = syscall.ECONNRESET
+	}
+	return n, err
+}
+
+func (c *conn) Close() error {
+	c.network.dialed = slices.DeleteFunc(c.network.dialed, func(other *conn) bool { return other == c })
+	return c.Conn.Close()
 }

@@ -30,10 +30,20 @@ const (
 	Transfer Kind = "transfer"
 	Replace  Kind = "replace"
 	OldLevel Kind = "old-level"
+
+	Reset      Kind = "reset"
+	SlowWrites Kind = "slow-writes"
+	Flap       Kind = "flap"
+	Leave      Kind = "leave"
+	Grow       Kind = "grow"
+	Restore    Kind = "restore"
 )
 
 // Kinds lists all kinds.
-var Kinds = []Kind{Isolate, Unplug, Cut, Delay, Refuse, Kill, Power, Stop, Freeze, Stall, SlowDisk, FullDisk, Rot, Clock, Transfer, Replace, OldLevel}
+var Kinds = []Kind{
+	Isolate, Unplug, Cut, Delay, Refuse, Reset, Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Rot, Clock,
+	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore,
+}
 
 // The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
 const (
@@ -43,6 +53,8 @@ const (
 	AllServers = "servers"
 	// Webhook is the machine of the admission webhook.
 	Webhook = "webhook"
+	// Spare is the server that Grow adds. It is the target of nothing else.
+	Spare = "spare"
 	// Desk is where the clients run. It can only be a peer.
 	Desk = "desk"
 )
@@ -53,7 +65,7 @@ type Fault struct {
 	Target, Peer string
 	// At counts from when the cluster is up.
 	At, For time.Duration
-	// Amount is a delay, or the offset of a clock.
+	// Amount is a delay, a period, or the offset of a clock.
 	Amount time.Duration
 }
 
@@ -71,10 +83,18 @@ func (f Fault) String() string {
 
 func (k Kind) hasPeer() bool { return k == Cut || k == Delay || k == Refuse }
 
-func (k Kind) hasAmount() bool { return k == Delay || k == Stall || k == SlowDisk || k == Clock }
+var withAmount = []Kind{Delay, Reset, Stall, SlowWrites, SlowDisk, Clock, Flap}
+
+func (k Kind) hasAmount() bool { return slices.Contains(withAmount, k) }
 
 func (k Kind) needsServer() bool {
-	return k == Stop || k == Rot || k == Transfer || k == Replace || k == OldLevel
+	return slices.Contains([]Kind{Stop, SlowWrites, Rot, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
+}
+
+// excludes reports whether a plan can have only one of two faults of these kinds.
+func (k Kind) excludes(other Kind) bool {
+	removes := func(k Kind) bool { return k == Replace || k == Leave }
+	return removes(k) && removes(other) || k == other && (k == Grow || k == OldLevel || k == Restore)
 }
 
 // Format returns the text of a list of faults, which a shell takes as one word.
@@ -99,6 +119,9 @@ func (p *Plan) SetFaults(text string) error {
 			break
 		}
 		f, err := p.parse(word)
+		if i := slices.IndexFunc(faults, func(o Fault) bool { return o.Kind.excludes(f.Kind) }); err == nil && i >= 0 {
+			err = fmt.Errorf("a list cannot have both it and %v", faults[i])
+		}
 		if err != nil {
 			return fmt.Errorf("fault %q: %w", word, err)
 		}
@@ -125,6 +148,9 @@ func (p *Plan) parse(word string) (f Fault, err error) {
 	if !f.Kind.needsServer() {
 		targets = append(targets, p.workers()...)
 	}
+	if f.Kind == Grow {
+		targets = []string{Spare}
+	}
 	peers := slices.Concat(p.ServerNames(), p.workers(), []string{Leader, Desk})
 	switch {
 	case !slices.Contains(Kinds, f.Kind):
@@ -138,7 +164,7 @@ func (p *Plan) parse(word string) (f Fault, err error) {
 	case !f.Kind.hasPeer() && f.Peer != "":
 		return f, fmt.Errorf("%s takes no peer", f.Kind)
 	case f.Kind.hasAmount() != (f.Amount != 0):
-		return f, fmt.Errorf("%s, %s, %s and %s need an amount, and no other kind takes one", Delay, Stall, SlowDisk, Clock)
+		return f, fmt.Errorf("%v need an amount, and no other kind takes one", withAmount)
 	case f.At < 0 || f.For < 0 || f.Amount < 0 && f.Kind != Clock:
 		return f, fmt.Errorf("only the amount of %s can be negative", Clock)
 	}

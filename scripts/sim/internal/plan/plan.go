@@ -22,30 +22,49 @@ type Plan struct {
 	// SnapshotEvery is the number of log entries between snapshots, and Outcomes the size of the
 	// table of applied requests. Small values make rare paths common. Zero is the default.
 	SnapshotEvery, Outcomes int
-	Faults                  []Fault
+	// CustomLedger puts the ledger into a custom resource.
+	CustomLedger bool
+	Faults       []Fault
 }
 
 // New returns the plan of a seed. One seed in four has nodes and pods, and runs long enough for
 // evictions. The others are short, with busy clients, and test consensus and storage.
 func New(seed uint64) Plan {
 	r := rand.New(rand.NewPCG(seed, 0))
-	p := Plan{Seed: seed, Servers: 3, Duration: 6 * time.Second, Think: 100 * time.Millisecond}
+	p := Plan{Seed: seed, Servers: 3, Duration: 4 * time.Second, Think: 150 * time.Millisecond}
 	if seed%4 == 0 {
-		p.Nodes, p.Duration, p.Think = 3+r.IntN(2), 40*time.Second, 2*time.Second
+		p.Nodes, p.Duration, p.Think = 3+r.IntN(2), 30*time.Second, 2*time.Second
 	} else if r.IntN(8) == 0 {
 		p.Servers = 5
 	}
-	p.SnapshotEvery, p.Outcomes = pick(r, 0, 16, 64), pick(r, 0, 0, 16)
+	p.SnapshotEvery, p.Outcomes = pick(r, 0, 16, 64), pick(r, 0, 0, 4, 16)
+	p.CustomLedger = p.Nodes > 0 || r.IntN(4) == 0
 	g := generator{Plan: &p, r: r, weakDisk: pick(r, p.ServerNames()...), weakClock: pick(r, p.ServerNames()...)}
 	// Each seed uses only some kinds, so that they are dense enough to interact (swarm testing).
 	kinds := slices.Clone(Kinds)
 	r.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	kinds = kinds[:2+r.IntN(6)]
-	for range 4 + r.IntN(12) {
+	if r.IntN(2) == 0 { // resent and outdated writes need a slow write and a second fault at once
+		p.Faults = []Fault{{Kind: SlowWrites, Target: AllServers, For: p.Duration, Amount: g.between(20*time.Millisecond, 500*time.Millisecond)}}
+		g.add(Flap)
+		g.add(Reset)
+	}
+	for range 4 + r.IntN(10) {
 		g.add(pick(r, kinds...))
 	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return p
+}
+
+// Undisturbed returns a plan without faults that must end in the same state. It is the same for all
+// plans with as many nodes.
+func (p *Plan) Undisturbed() Plan {
+	for seed := uint64(0); ; seed++ {
+		if other := New(seed); other.Nodes == p.Nodes {
+			other.Faults = nil
+			return other
+		}
+	}
 }
 
 // ServerNames returns s1, s2 and so on.
@@ -94,7 +113,7 @@ func (g *generator) add(kind Kind) {
 	f.Target = pick(r, Leader, pick(r, g.ServerNames()...))
 	if g.Nodes > 0 && !kind.needsServer() && r.IntN(2) == 0 {
 		f.Target, f.For = pick(r, g.workers()...), g.between(time.Second, g.Duration)
-	} else if (kind == Power || kind == Kill || kind == SlowDisk || kind == Stall) && r.IntN(6) == 0 {
+	} else if kind == Power && r.IntN(3) == 0 || (kind == Kill || kind == SlowDisk || kind == Stall) && r.IntN(6) == 0 {
 		f.Target = AllServers
 	}
 	if kind.hasPeer() {
@@ -103,20 +122,30 @@ func (g *generator) add(kind Kind) {
 	switch kind {
 	case Delay:
 		f.Amount = g.between(10*time.Millisecond, 2*time.Second)
-	case Stall:
+	case Reset:
+		f.Amount, f.For = g.between(5*time.Millisecond, 50*time.Millisecond), g.between(time.Second, 3*time.Second)
+	case Flap:
+		f.Amount, f.For = g.between(10*time.Millisecond, 200*time.Millisecond), g.between(500*time.Millisecond, 2*time.Second)
+	case Stall, SlowWrites:
 		f.Amount = g.between(time.Millisecond, 300*time.Millisecond)
 	case SlowDisk:
 		f.Amount = g.between(5*time.Millisecond, 5*time.Second)
 	case Clock:
 		g.stepClock(&f)
-	case Rot, Replace:
+	case Rot, Replace, Leave:
 		f.Target = g.weakDisk
+	case Grow:
+		f.Target = Spare
+	case Restore:
+		f.For = 0
 	case OldLevel:
 		f.Target, f.At, f.For = pick(r, g.ServerNames()...), 0, f.At
 	}
-	once := kind == Replace || kind == OldLevel
-	if !once || !slices.ContainsFunc(g.Faults, func(o Fault) bool { return o.Kind == kind }) {
+	if !slices.ContainsFunc(g.Faults, func(o Fault) bool { return o.Kind.excludes(kind) }) {
 		g.Faults = append(g.Faults, f)
+	}
+	if kind == Rot && r.IntN(2) == 0 { // a server reads little of its disk while it runs
+		g.Faults = append(g.Faults, Fault{Kind: Kill, Target: f.Target, At: f.At + time.Millisecond, For: f.For})
 	}
 }
 

@@ -16,7 +16,7 @@ func TestEveryPlanSurvivesItsText(t *testing.T) {
 		}
 		losesData := map[string]bool{}
 		for _, f := range p.Faults {
-			if seen[f.Kind] = true; f.Kind == Rot || f.Kind == Replace {
+			if seen[f.Kind] = true; f.Kind == Rot || f.Kind == Replace || f.Kind == Leave {
 				losesData[f.Target] = true
 			}
 		}
@@ -31,19 +31,21 @@ func TestEveryPlanSurvivesItsText(t *testing.T) {
 
 func TestBadFaults(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                      "write KIND",
-		"kill:s1":               "write KIND",
-		"melt:s1@1s+1s":         "the kind must be",
-		"kill:s9@1s+1s":         "the target of kill",
-		"rot:n1@1s+1s":          "the target of rot",
-		"cut:s1@1s+1s":          "the peer must be",
-		"kill:s1/s2@1s+1s":      "takes no peer",
-		"clock:s1@1s+1s":        "need an amount",
-		"kill:s1@1s+1s=1s":      "need an amount",
-		"kill:s1@1+1s":          "missing unit",
-		"stall:s1@1s+1s=-1s":    "negative",
-		"kill:s1@1s+1s,,":       "write KIND",
-		"old-level:leader@0+1s": "must name a server",
+		"":                                "write KIND",
+		"kill:s1":                         "write KIND",
+		"melt:s1@1s+1s":                   "the kind must be",
+		"kill:s9@1s+1s":                   "the target of kill",
+		"rot:n1@1s+1s":                    "the target of rot",
+		"cut:s1@1s+1s":                    "the peer must be",
+		"kill:s1/s2@1s+1s":                "takes no peer",
+		"clock:s1@1s+1s":                  "need an amount",
+		"kill:s1@1s+1s=1s":                "need an amount",
+		"kill:s1@1+1s":                    "missing unit",
+		"stall:s1@1s+1s=-1s":              "negative",
+		"kill:s1@1s+1s,,":                 "write KIND",
+		"grow:s1@1s+1s":                   "the target of grow",
+		"leave:s1@1s+1s,replace:s2@1s+1s": "cannot have both",
+		"old-level:leader@0+1s":           "must name a server",
 	} {
 		if p := New(4); !strings.Contains(errText(p.SetFaults(text)), want) || !reflect.DeepEqual(p, New(4)) {
 			t.Errorf("%q: got %v, want %q and an unchanged plan", text, p.SetFaults(text), want)

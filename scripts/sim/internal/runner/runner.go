@@ -11,7 +11,9 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/overlay"
@@ -22,7 +24,12 @@ import (
 const simulator = "github.com/shepherd-project/shepherd/scripts/sim/internal/simulator"
 
 // Runner is safe for concurrent use.
-type Runner struct{ dir, program string }
+type Runner struct {
+	dir, program string
+
+	mu          sync.Mutex
+	undisturbed map[uint64]Result // by seed
+}
 
 // Result is the outcome of one plan.
 type Result struct {
@@ -45,12 +52,57 @@ func Build(ctx context.Context, dir string, progress io.Writer) (*Runner, error)
 	if err != nil {
 		return nil, err
 	}
-	return &Runner{dir, program}, nil
+	return &Runner{dir: dir, program: program, undisturbed: map[uint64]Result{}}, nil
 }
 
-// Run runs a plan, and writes its trace to text unless that is nil. A crash of the simulator is a
-// failed check, because a panic of a server ends it.
-func (r *Runner) Run(ctx context.Context, p plan.Plan, text io.Writer) (result Result, err error) {
+// Run runs a plan, and writes its trace to text unless that is nil. It compares the states in which the
+// cluster came to rest with that of an undisturbed run.
+func (r *Runner) Run(ctx context.Context, p plan.Plan, text io.Writer) (Result, error) {
+	result, err := r.simulate(ctx, p, text)
+	if err != nil || result.Check() != "" || len(result.Censuses) == 0 {
+		return result, err
+	}
+	want, err := r.undisturbedCensus(ctx, p.Undisturbed())
+	if err != nil {
+		return result, err
+	}
+	for _, got := range result.Censuses {
+		if !slices.Equal(got, want) {
+			result.Problems = append(result.Problems, fmt.Sprintf("end state: it has %q, and lacks %q", without(got, want), without(want, got)))
+		}
+	}
+	return result, nil
+}
+
+func (r *Runner) undisturbedCensus(ctx context.Context, p plan.Plan) (_ []string, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	result, ok := r.undisturbed[p.Seed]
+	if !ok {
+		if result, err = r.simulate(ctx, p, nil); err != nil {
+			return nil, err
+		}
+		r.undisturbed[p.Seed] = result
+	}
+	if result.Check() != "" {
+		return nil, fmt.Errorf("seed %d fails without faults: %s", p.Seed, result.Problems[0])
+	}
+	return result.Censuses[0], nil
+}
+
+// without returns the lines less one occurrence of each of the others.
+func without(lines, others []string) []string {
+	lines = slices.Clone(lines)
+	for _, other := range others {
+		if i := slices.Index(lines, other); i >= 0 {
+			lines = slices.Delete(lines, i, i+1)
+		}
+	}
+	return lines
+}
+
+// simulate runs one process. Its crash is a failed check, because a panic of a server ends it.
+func (r *Runner) simulate(ctx context.Context, p plan.Plan, text io.Writer) (result Result, err error) {
 	disks, err := os.MkdirTemp(r.dir, "disks-")
 	if err != nil {
 		return result, err

@@ -5,7 +5,10 @@ package safety
 import (
 	"bytes"
 	"context"
+	"errors"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -52,6 +55,23 @@ func (c *Checker) Proposed(server string, cmd fsm.Command) {
 	c.planners[cmd.Term] = server
 }
 
+// Decided checks the result of a command that was proposed when the term had begun.
+func (c *Checker) Decided(cmd fsm.Command, term uint64, result fsm.Result) {
+	switch {
+	case result.Code != fsm.OK:
+		c.trace.Count("commands refused as " + result.Code.String())
+	case cmd.Term < term:
+		c.trace.Failf("one leader", "a command that was planned in term %d is applied in term %d or later", cmd.Term, term)
+	}
+}
+
+// Restored forgets the history, because a backup has replaced it.
+func (c *Checker) Restored() {
+	outages := c.rules.outages
+	*c = *New(c.trace)
+	c.rules.outages = outages
+}
+
 // Compare checks that servers have equal states at equal log indexes.
 func (c *Checker) Compare(server string, store *fsm.Store) {
 	index, sum := store.Hash()
@@ -74,7 +94,9 @@ func (c *Checker) Follow(server string, current func() *fsm.Store) {
 			var events []fsm.Event
 			if events, err = cursor.Next(100); len(events) == 0 {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-				_ = cursor.Wait(ctx) // Next returns the error too
+				if ended := cursor.Wait(ctx); err == nil && ctx.Err() == nil {
+					err = ended
+				}
 				cancel()
 				continue
 			}
@@ -83,6 +105,10 @@ func (c *Checker) Follow(server string, current func() *fsm.Store) {
 			}
 			c.Compare(server, store)
 			c.advance(store)
+		}
+		if errors.Is(err, fsm.ErrHalted) {
+			c.trace.Failf("halt", "%s: %v", server, err)
+			return
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -131,6 +157,10 @@ func (c *Checker) apply(o *fsm.Object, deleted, check bool) {
 	obj, err := c.decoder.Decode(o)
 	if err != nil {
 		c.trace.Failf("decoding", "%s: %v", o.Key, err)
+		return
+	}
+	if e, ok := obj.(*corev1.Event); ok {
+		c.trace.Logf("event", "%s %s: %s", e.InvolvedObject.Name, e.Reason, e.Message)
 		return
 	}
 	if check && !deleted {

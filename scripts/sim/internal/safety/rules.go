@@ -21,7 +21,9 @@ import (
 // precondition can have changed in that time.
 const lag = 30 * time.Second
 
-var watched = map[string]bool{"pods": true, "nodes": true, "replicasets.apps": true, "deployments.apps": true, "poddisruptionbudgets.policy": true}
+var watched = map[string]bool{
+	"pods": true, "nodes": true, "services": true, "events": true, "replicasets.apps": true, "deployments.apps": true, "poddisruptionbudgets.policy": true,
+}
 
 // rules judge each change by the state before it.
 type rules struct {
@@ -102,6 +104,8 @@ func (r *rules) check(obj runtime.Object) {
 		r.checkVerdict(obj)
 	case *appsv1.ReplicaSet:
 		r.checkSurge(obj)
+	case *corev1.Service:
+		r.checkAddresses(obj)
 	case *corev1.Pod:
 		switch old := get[*corev1.Pod](r, obj.UID); {
 		case old == nil:
@@ -124,6 +128,25 @@ func (r *rules) checkVerdict(node *corev1.Node) {
 	if o := r.outage(node.Name); o.active == 0 && time.Since(o.ended) > lag {
 		r.trace.Failf("verdict", "node %s is reachable, but its verdict is %s", node.Name, wire.VerdictOf(node))
 	}
+}
+
+// checkAddresses: no two Services have the same cluster IP or VIP.
+func (r *rules) checkAddresses(service *corev1.Service) {
+	for _, other := range all[*corev1.Service](r) {
+		for _, ip := range addressesOf(other) {
+			if other.UID != service.UID && slices.Contains(addressesOf(service), ip) {
+				r.trace.Failf("one address", "the Services %s and %s both have %s", service.Name, other.Name, ip)
+			}
+		}
+	}
+}
+
+func addressesOf(service *corev1.Service) []string {
+	ips := slices.Clone(service.Spec.ClusterIPs) // the workloads have no headless Service
+	for _, ingress := range service.Status.LoadBalancer.Ingress {
+		ips = append(ips, ingress.IP)
+	}
+	return ips
 }
 
 // checkSurge: a ReplicaSet grows only within its Deployment's replicas and maxSurge.

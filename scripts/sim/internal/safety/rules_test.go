@@ -36,6 +36,11 @@ func evicted(name string) *corev1.Pod {
 	return p
 }
 
+func service(name, clusterIP, vip string) *corev1.Service {
+	return &corev1.Service{ObjectMeta: meta(name, ""), Spec: corev1.ServiceSpec{ClusterIPs: []string{clusterIP}},
+		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: vip}}}}}
+}
+
 func set(name string, replicas int32) *appsv1.ReplicaSet {
 	return &appsv1.ReplicaSet{ObjectMeta: meta(name, "web"), Spec: appsv1.ReplicaSetSpec{Replicas: &replicas}}
 }
@@ -57,6 +62,7 @@ func TestPlantedAnomalies(t *testing.T) {
 		"replicas":    {set("set", 2), pod("a", ""), pod("b", ""), pod("c", "")},
 		"surge":       {web, set("old", 2), set("new", 1), set("old", 1), set("new", 2), set("new", 3)},
 		"budget":      {budget, pod("a", "n1"), pod("b", "n1"), evicted("a"), evicted("b")},
+		"one address": {service("a", "10.43.0.2", "10.0.3.1"), service("b", "10.43.0.3", "10.0.3.2"), service("b", "10.43.0.3", "10.0.3.1")},
 		"verdict":     {node(wire.Reachable), node(wire.Unreachable)},
 	} {
 		found := trace.New(io.Discard)

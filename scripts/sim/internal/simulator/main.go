@@ -13,6 +13,7 @@ import (
 	"os"
 	"runtime"
 	"syscall"
+	"time"
 
 	"k8s.io/klog/v2"
 
@@ -41,6 +42,7 @@ func main() {
 	}
 	runtime.UnlockOSThread() // a package has locked it, and each step of the clock would then switch threads
 	rt.Run(*seed, func() {
+		time.Sleep(45 * time.Second) // so that a CronJob is due during the faults
 		t := trace.New(text)
 		log.SetOutput(t.Writer("log"))
 		klog.SetSlogLogger(slog.Default()) // its own lines have the real process ID

@@ -21,6 +21,7 @@ type Trace struct {
 	text     io.Writer
 	problems []string
 	counts   map[string]int
+	censuses [][]string
 }
 
 // New returns a Trace that starts now. Writing text must not affect the run.
@@ -58,6 +59,9 @@ func (t *Trace) Failf(check, format string, args ...any) {
 // Count notes that a case was reached. A case that no seed reaches is not tested.
 func (t *Trace) Count(what string) { t.counts[what]++ }
 
+// AddCensus records a state in which the cluster has come to rest.
+func (t *Trace) AddCensus(lines []string) { t.censuses = append(t.censuses, lines) }
+
 // Failed reports whether a check has failed.
 func (t *Trace) Failed() bool { return len(t.problems) > 0 }
 
@@ -67,11 +71,12 @@ type Result struct {
 	Simulated time.Duration
 	Problems  []string
 	Counts    map[string]int
+	Censuses  [][]string
 }
 
 // Result returns the outcome so far.
 func (t *Trace) Result() Result {
-	return Result{Hash: fmt.Sprintf("%016x", t.hash.Sum64()), Simulated: t.Elapsed(), Problems: t.problems, Counts: t.counts}
+	return Result{Hash: fmt.Sprintf("%016x", t.hash.Sum64()), Simulated: t.Elapsed(), Problems: t.problems, Counts: t.counts, Censuses: t.censuses}
 }
 
 // Writer returns a writer that adds each write as a line. A line that reports a recovered panic is a failure.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -23,7 +24,7 @@ import (
 
 var checked = []string{
 	"namespaces", "nodes", "pods", "deployments.apps", "replicasets.apps", "statefulsets.apps", "daemonsets.apps", "jobs.batch",
-	"endpointslices.discovery.k8s.io", "poddisruptionbudgets.policy", "resourcequotas",
+	"endpointslices.discovery.k8s.io", "poddisruptionbudgets.policy", "resourcequotas", "services", "horizontalpodautoscalers.autoscaling",
 }
 
 // state is one view, and what is wrong with it.
@@ -97,6 +98,10 @@ func (s *state) check(obj runtime.Object, nodes int) {
 	case *corev1.ResourceQuota:
 		pods := slices.DeleteFunc(slices.Clone(s.pods), func(p *corev1.Pod) bool { return p.Namespace != o.Namespace })
 		s.need(o.Status.Used.Pods().Value() == int64(len(pods)), o, "it counts %v of %d pods", o.Status.Used.Pods(), len(pods))
+	case *corev1.Service:
+		s.need(o.Spec.Type != corev1.ServiceTypeLoadBalancer || len(o.Status.LoadBalancer.Ingress) == 1, o, "its status is %+v", o.Status)
+	case *autoscalingv2.HorizontalPodAutoscaler:
+		s.need(len(s.podsOf(o.Name)) == int(o.Spec.MaxReplicas), o, "its target has %d pods", len(s.podsOf(o.Name)))
 	case *corev1.Namespace:
 		if o.Name == Namespace {
 			s.checkEndpoints(o, "web")

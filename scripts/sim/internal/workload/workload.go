@@ -4,7 +4,6 @@ package workload
 
 import (
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -23,20 +22,18 @@ const (
 	core  = "/api/v1/namespaces/" + Namespace
 	apps  = "/apis/apps/v1/namespaces/" + Namespace
 	batch = "/apis/batch/v1/namespaces/" + Namespace
+
+	autoscalers = "/apis/autoscaling/v2/namespaces/" + Namespace + "/horizontalpodautoscalers"
 )
 
-// StatusError is a response that is no success.
-type StatusError struct {
-	Code int
-	Text string
-}
+// VIPs is the pool for load balancers. It is small, so that its addresses are used again.
+const VIPs = "10.0.3.1-10.0.3.3"
 
-func (e *StatusError) Error() string { return fmt.Sprintf("status %d: %s", e.Code, e.Text) }
-
-func hasCode(err error, code int) bool {
-	status, ok := errors.AsType[*StatusError](err)
-	return ok && status.Code == code
-}
+// WidgetDefinition is the path and the body that define a custom resource with a CEL rule.
+var WidgetDefinition = [2]string{"/apis/apiextensions.k8s.io/v1/customresourcedefinitions", `{"metadata":{"name":"widgets.example.com"},"spec":{
+	"group":"example.com","scope":"Namespaced","names":{"plural":"widgets","kind":"Widget"},"versions":[{"name":"v1","served":true,"storage":true,
+	"schema":{"openAPIV3Schema":{"type":"object","properties":{"spec":{"type":"object","x-kubernetes-preserve-unknown-fields":true,
+	"properties":{"size":{"type":"integer","default":1}},"x-kubernetes-validations":[{"rule":"self.size > 0"}]}}}}}]}}`}
 
 // Webhook is where the servers must have each new pod reviewed.
 type Webhook struct {
@@ -63,6 +60,8 @@ type Workload struct {
 	decoder *resource.Decoder
 	created int
 	serial  int
+	// doomed are the paths of short-lived objects. Their deletion may have failed.
+	doomed []string
 }
 
 // New returns a Workload.
@@ -94,6 +93,17 @@ func rolling(replicas, surge, unavailable int) string {
 	return fmt.Sprintf(`"replicas":%d,"minReadySeconds":1,"revisionHistoryLimit":2,"strategy":{"rollingUpdate":{"maxSurge":%d,"maxUnavailable":%d}},`, replicas, surge, unavailable)
 }
 
+func loadBalancer(name string) string {
+	return fmt.Sprintf(`{"metadata":{"name":%q},"spec":{"type":"LoadBalancer","selector":{"app":"web"},"ports":[{"port":80}]}}`, name)
+}
+
+// claims gives each pod of a StatefulSet a local volume, which is deleted when the set shrinks.
+const (
+	claims = `"persistentVolumeClaimRetentionPolicy":{"whenScaled":"Delete"},
+		"volumeClaimTemplates":[{"metadata":{"name":"data"},"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Mi"}}}}],`
+	mount = `"volumeMounts":[{"name":"data","mountPath":"/data"}],`
+)
+
 func (w *Workload) objects() [][2]string {
 	surge := int(w.Seed / 4 % 3)
 	return [][2]string{
@@ -102,14 +112,19 @@ func (w *Workload) objects() [][2]string {
 			"admissionReviewVersions":["v1"],"sideEffects":"None","timeoutSeconds":5,"clientConfig":{"url":%q,"caBundle":%q},
 			"rules":[{"apiGroups":[""],"apiVersions":["v1"],"operations":["CREATE"],"resources":["pods"]}]}]}`, w.Webhook.URL, base64.StdEncoding.EncodeToString(w.Webhook.CA))},
 		{core + "/resourcequotas", `{"metadata":{"name":"pods"},"spec":{"hard":{"pods":"100"}}}`},
-		{core + "/services", `{"metadata":{"name":"web"},"spec":{"selector":{"app":"web"},"ports":[{"port":80}]}}`},
+		{core + "/services", loadBalancer("web")},
+		{"/apis/networking.k8s.io/v1/namespaces/" + Namespace + "/ingresses", `{"metadata":{"name":"web","annotations":{"shepherd.io/issuer":"private"}},"spec":{"ingressClassName":"shepherd",
+			"tls":[{"hosts":["web.test"],"secretName":"web"}],"rules":[{"host":"web.test","http":{"paths":[{"path":"/","pathType":"Prefix",
+			"backend":{"service":{"name":"web","port":{"number":80}}}}]}}]}}`},
 		{"/apis/networking.k8s.io/v1/namespaces/" + Namespace + "/networkpolicies", `{"metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"app":"web"}},
 			"ingress":[{"from":[{"podSelector":{"matchLabels":{"app":"guarded"}}}]}]}}`},
 		{"/apis/policy/v1/namespaces/" + Namespace + "/poddisruptionbudgets", `{"metadata":{"name":"guarded"},"spec":{"minAvailable":2,"selector":{"matchLabels":{"app":"guarded"}}}}`},
 		{apps + "/deployments", set("web", rolling(3, surge, 1-min(surge, 1)), "")},
 		{apps + "/deployments", set("guarded", rolling(3, 1, 0), "")},
 		{apps + "/statefulsets", set("fenced", `"replicas":2,`, `"shepherd.io/fence-after":"10s"`)},
-		{apps + "/statefulsets", set("db", `"replicas":2,"podManagementPolicy":"Parallel",`, "")},
+		{apps + "/statefulsets", strings.Replace(set("db", `"replicas":2,"podManagementPolicy":"Parallel",`+claims, ""), `"image"`, mount+`"image"`, 1)},
+		{apps + "/deployments", set("scaled", rolling(1, 1, 0), "")},
+		{autoscalers, `{"metadata":{"name":"scaled"},"spec":{"minReplicas":1,"maxReplicas":1,"scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"scaled"}}}`},
 		{apps + "/daemonsets", set("everywhere", "", "")},
 		{batch + "/jobs", `{"metadata":{"name":"once"},"spec":` + job(6) + `}`},
 		{batch + "/cronjobs", `{"metadata":{"name":"minutely"},"spec":{"schedule":"* * * * *","concurrencyPolicy":"Forbid","jobTemplate":{"spec":` + job(1) + `}}}`},
@@ -119,7 +134,7 @@ func (w *Workload) objects() [][2]string {
 // Create creates the workloads. After an error it can be called again.
 func (w *Workload) Create() error {
 	for _, o := range w.objects()[w.created:] {
-		if err := w.Send(http.MethodPost, o[0], o[1]); err != nil && !hasCode(err, http.StatusConflict) {
+		if err := w.Send(http.MethodPost, o[0], o[1]); err != nil && !HasCode(err, http.StatusConflict) {
 			return fmt.Errorf("%s: %w", o[0], err)
 		}
 		w.created++
@@ -138,10 +153,11 @@ func (w *Workload) Change(d time.Duration) {
 
 func (w *Workload) change() func() {
 	w.serial++
-	serial, kind, number := w.serial, w.rand.IntN(11), w.rand.IntN(60)
+	serial, kind, number := w.serial, w.rand.IntN(13), w.rand.IntN(60)
 	restart := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"version":"%d"}}}}}`, serial)
 	replicas := func(limit int) string { return fmt.Sprintf(`{"spec":{"replicas":%d}}`, number%(limit+1)) }
 	stateful := apps + "/statefulsets/" + []string{"fenced", "db"}[number/30]
+	name, life := fmt.Sprint("short-", serial), time.Duration(number)*20*time.Millisecond
 	return func() {
 		switch kind {
 		case 0, 1:
@@ -159,22 +175,27 @@ func (w *Workload) change() func() {
 		case 8:
 			w.evictAll("guarded")
 		case 9:
-			name := fmt.Sprint(shortLived, serial)
+			w.try(http.MethodPatch, autoscalers+"/scaled", fmt.Sprintf(`{"spec":{"minReplicas":%d,"maxReplicas":%[1]d}}`, 1+number%3))
+		case 10:
+			w.try(http.MethodPost, core+"/services", loadBalancer(name))
+			w.deleteAfter(2*life, core+"/services/"+name)
+		case 11:
 			w.try(http.MethodPost, apps+"/deployments", set(name, rolling(2, 1, 0), ""))
-			time.Sleep(time.Duration(number) * 20 * time.Millisecond)
-			w.try(http.MethodDelete, apps+"/deployments/"+name+"?propagationPolicy="+[]string{"Foreground", "Background"}[number%2], "")
+			w.deleteAfter(life, apps+"/deployments/"+name+"?propagationPolicy="+[]string{"Foreground", "Background"}[number%2])
 		default:
-			name := fmt.Sprint(shortLived, serial)
 			w.try(http.MethodPost, "/api/v1/namespaces", `{"metadata":{"name":"`+name+`"}}`)
 			w.try(http.MethodPost, "/apis/apps/v1/namespaces/"+name+"/deployments", set(name, rolling(2, 1, 0), ""))
-			time.Sleep(time.Duration(number) * 20 * time.Millisecond)
-			w.try(http.MethodDelete, "/api/v1/namespaces/"+name, "")
+			w.try(http.MethodPost, "/apis/example.com/v1/namespaces/"+name+"/widgets", `{"apiVersion":"example.com/v1","kind":"Widget","metadata":{"name":"one"},"spec":{}}`)
+			w.deleteAfter(life, "/api/v1/namespaces/"+name)
 		}
 	}
 }
 
-// shortLived begins the names of Deployments and namespaces that are deleted soon after their creation.
-const shortLived = "short-"
+func (w *Workload) deleteAfter(life time.Duration, path string) {
+	w.doomed = append(w.doomed, path)
+	time.Sleep(life)
+	w.try(http.MethodDelete, path, "")
+}
 
 // evictAll races for the disruptions that a budget allows.
 func (w *Workload) evictAll(app string) {
@@ -190,12 +211,26 @@ func (w *Workload) evictAll(app string) {
 func (w *Workload) try(method, path, body string) {
 	err := w.Send(method, path, body)
 	w.Trace.Logf("load", "%s %s %.100s: %v", method, path, body, err)
-	if hasCode(err, http.StatusBadRequest) || hasCode(err, http.StatusUnprocessableEntity) {
+	if HasCode(err, http.StatusBadRequest) || HasCode(err, http.StatusUnprocessableEntity) {
 		w.Trace.Failf("workload", "%s %s: %v", method, path, err)
 	}
 }
 
-// Finish suspends the CronJob, so that the cluster can come to rest.
+// Finish gives all runs the same specs, and suspends the CronJob, so that the cluster can come to rest.
+// After an error it can be called again.
 func (w *Workload) Finish() error {
-	return w.Send(http.MethodPatch, batch+"/cronjobs/minutely", `{"spec":{"suspend":true}}`)
+	for _, path := range w.doomed {
+		if err := w.Send(http.MethodDelete, path, ""); err != nil && !HasCode(err, http.StatusNotFound) && !HasCode(err, http.StatusConflict) {
+			return err
+		}
+	}
+	for _, patch := range [][2]string{
+		{batch + "/cronjobs/minutely", `"suspend":true`}, {autoscalers + "/scaled", `"minReplicas":2,"maxReplicas":2`},
+		{apps + "/deployments/web", `"replicas":3`}, {apps + "/statefulsets/fenced", `"replicas":2`}, {apps + "/statefulsets/db", `"replicas":2`},
+	} {
+		if err := w.Send(http.MethodPatch, patch[0], `{"spec":{`+patch[1]+`}}`); err != nil {
+			return err
+		}
+	}
+	return nil
 }

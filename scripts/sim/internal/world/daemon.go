@@ -30,6 +30,7 @@ type daemon struct {
 	process           *machine.Process // nil while it is down
 	held, off, frozen int              // the faults that keep it down, without power, and frozen
 	impaired          []*plan.Fault
+	slowWrites        time.Duration // the longest pause in a write
 }
 
 func (w *world) newDaemon(name string, ip netip.Addr) *daemon {

@@ -1,7 +1,6 @@
 package world
 
 import (
-	"fmt"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -34,7 +33,7 @@ func (w *world) inject(f plan.Fault) {
 	var faults sync.WaitGroup
 	for _, name := range targets {
 		faults.Go(func() {
-			end := w.begin(f, w.daemons[name])
+			end := w.begin(f, name)
 			time.Sleep(f.For)
 			end()
 		})
@@ -53,8 +52,13 @@ func (w *world) resolve(name string) string {
 	return w.servers[0].Name
 }
 
-func (w *world) begin(f plan.Fault, d *daemon) (end func()) {
+func (w *world) begin(f plan.Fault, name string) (end func()) {
+	d := w.daemons[name]
 	switch f.Kind {
+	case plan.Grow:
+		return w.grow()
+	case plan.Reset:
+		return repeat(f.Amount, func() { w.net.Reset(d.IP) })
 	case plan.Isolate, plan.Unplug, plan.Cut, plan.Delay, plan.Refuse:
 		return w.breakLinks(f, d)
 	case plan.Kill:
@@ -65,10 +69,10 @@ func (w *world) begin(f plan.Fault, d *daemon) (end func()) {
 	case plan.Freeze:
 		d.freeze(1)
 		return func() { d.freeze(-1) }
-	case plan.Stall, plan.SlowDisk, plan.FullDisk, plan.Clock:
+	case plan.Stall, plan.SlowWrites, plan.SlowDisk, plan.FullDisk, plan.Clock:
 		return d.impair(f)
 	}
-	return w.servers[slices.Index(w.plan.ServerNames(), d.Name)].begin(f)
+	return w.serversByName[name].begin(f)
 }
 
 func (w *world) breakLinks(f plan.Fault, d *daemon) (heal func()) {
@@ -118,6 +122,7 @@ func (d *daemon) impair(f plan.Fault) (end func()) {
 			return latest[kind].Amount
 		}
 		d.Stall, d.Disk.Delay, d.Disk.Full = amount(plan.Stall), amount(plan.SlowDisk), latest[plan.FullDisk] != nil
+		d.slowWrites = amount(plan.SlowWrites)
 		d.SetClock(amount(plan.Clock))
 	}
 	d.impaired = append(d.impaired, &f)
@@ -142,8 +147,14 @@ func (s *serverDaemon) begin(f plan.Fault) (end func()) {
 		w.trace.Logf(s.Name, "a bit flips in %q", where)
 	case plan.Transfer:
 		w.trace.Logf("sim", "transfer: %v", w.sendTo(s, http.MethodPost, wire.PathTransfer, "{}"))
+	case plan.Flap:
+		return repeat(f.Amount, s.flap)
 	case plan.Replace:
 		return s.replace()
+	case plan.Leave:
+		return s.leave()
+	case plan.Restore:
+		s.takeBackup()
 	case plan.OldLevel:
 		if first := w.servers[0]; first != s {
 			first.upgrade()
@@ -171,17 +182,5 @@ func (s *serverDaemon) terminate() {
 	process.Go(func() { s.exit(process, running.Stop()) })
 	for start := time.Now(); s.process == process && time.Since(start) < 30*time.Second; {
 		time.Sleep(10 * time.Millisecond)
-	}
-}
-
-// replace loses the server's disk. An operator then removes the member, and starts a new server of the same name.
-func (s *serverDaemon) replace() (end func()) {
-	restore := s.cutPower()
-	must(s.Disk.Wipe())
-	return func() {
-		s.w.await(s.Name+" is removed", func() error {
-			return s.w.send(http.MethodPost, wire.PathRemove, fmt.Sprintf(`{"name":%q}`, s.Name))
-		})
-		restore()
 	}
 }

@@ -47,7 +47,7 @@ func (n *nodeDaemon) started(pod simnode.Pod) {
 	n.w.trace.Count("container starts")
 	for node, pods := range n.w.running() {
 		for _, other := range pods {
-			if other.Namespace == pod.Namespace && other.Name == pod.Name && other.UID != pod.UID && workload.IsSingleWriter(pod.Name) {
+			if other.Namespace == pod.Namespace && other.Name == pod.Name && other.UID != pod.UID && workload.IsSingleWriter(pod.Name) && !n.w.restoring {
 				n.w.trace.Failf("single writer", "%s starts on %s while it runs on %s", pod.Name, n.Name, node)
 			}
 		}

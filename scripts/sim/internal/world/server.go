@@ -29,8 +29,9 @@ type serverDaemon struct {
 	*daemon
 	running   *server.Server // nil while it is down or starts
 	bootstrap bool
-	oldLevel  bool // it runs a build with the command level before this one
-	rotten    bool // its disk has flipped a bit
+	oldLevel  bool   // it runs a build with the command level before this one
+	rotten    bool   // its disk has flipped a bit
+	backup    []byte // to be restored before the next start
 }
 
 func (w *world) newServer(name string, ip netip.Addr) *serverDaemon {
@@ -39,22 +40,25 @@ func (w *world) newServer(name string, ip netip.Addr) *serverDaemon {
 		return f.Kind == plan.OldLevel && (f.Target == name || len(w.servers) == 0)
 	})
 	s.main, s.onExit = s.run, func() { s.running = nil }
+	w.serversByName[name] = s
 	return s
 }
 
 func (s *serverDaemon) address() string { return netip.AddrPortFrom(s.IP, serverPort).String() }
 
 func (s *serverDaemon) run() error {
+	if s.backup != nil {
+		if err := s.restoreBackup(); err != nil {
+			return err
+		}
+	}
 	if err := s.w.copyToken(pki.RoleServer); err != nil {
 		s.w.trace.Logf(s.Name, "the join token was not copied: %v", err)
 	}
 	process := s.process
 	cfg := s.config()
 	cfg.Exit = func(reason error) { s.exit(process, reason) }
-	cfg.Propose = func(ctx context.Context, cmd fsm.Command, next func(context.Context, fsm.Command) (fsm.Result, error)) (fsm.Result, error) {
-		s.w.safety.Proposed(s.Name, cmd)
-		return next(ctx, cmd)
-	}
+	cfg.Handle, cfg.Propose = s.handle, s.propose
 	running, err := server.Start(context.Background(), cfg)
 	if err != nil {
 		return err
@@ -64,6 +68,37 @@ func (s *serverDaemon) run() error {
 	}
 	go s.w.safety.Follow(s.Name, running.Store)
 	return running.Wait()
+}
+
+// pause is the fault slow-writes. It delays one call in every few.
+func (s *serverDaemon) pause(every int) {
+	if s.slowWrites > 0 && rand.N(every) == 0 {
+		time.Sleep(rand.N(s.slowWrites))
+	}
+}
+
+func (s *serverDaemon) handle(ctx context.Context, req *wire.Request, next func(context.Context, *wire.Request) *wire.Response) *wire.Response {
+	if req.Attempt > 1 {
+		s.w.trace.Count("resent requests")
+		s.pause(3) // so that the outcome of the first copy may be forgotten
+	}
+	s.pause(8)
+	defer s.pause(8)
+	return next(ctx, req)
+}
+
+func (s *serverDaemon) propose(ctx context.Context, cmd fsm.Command, next func(context.Context, fsm.Command) (fsm.Result, error)) (fsm.Result, error) {
+	s.w.safety.Proposed(s.Name, cmd)
+	s.pause(8)
+	var term uint64
+	if running := s.running; running != nil {
+		term, _ = running.Node().Leadership()
+	}
+	result, err := next(ctx, cmd)
+	if err == nil {
+		s.w.safety.Decided(cmd, term, result)
+	}
+	return result, err
 }
 
 func (s *serverDaemon) config() server.Config {
@@ -83,7 +118,8 @@ func (s *serverDaemon) config() server.Config {
 	cfg.API.BookmarkInterval = p.Think
 	// Shorter than the defaults, so that a fault can outlast them.
 	cfg.Controllers.NodeMonitorGrace, cfg.Controllers.EvictionGrace, cfg.Controllers.NodePeriod = 4*heartbeatInterval, 5*time.Second, 2*time.Second
-	cfg.Controllers.RebalanceDelay = 5 * time.Second
+	cfg.Controllers.RebalanceDelay, cfg.Controllers.AutoscalerPeriod = 5*time.Second, 5*time.Second
+	must(cfg.Controllers.LoadBalancerRange.Set(workload.VIPs))
 	return cfg
 }
 
@@ -134,27 +170,40 @@ func (w *world) whole() error {
 	return nil
 }
 
+func (w *world) anyServer() *serverDaemon { return w.servers[rand.N(len(w.servers))] }
+
 // send makes a request of the administrator at any server.
 func (w *world) send(method, path, body string) error {
-	return w.sendTo(w.servers[rand.N(len(w.servers))], method, path, body)
+	return w.sendTo(w.anyServer(), method, path, body)
 }
 
 func (w *world) sendTo(s *serverDaemon, method, path, body string) error {
+	_, err := w.request(s, method, path, body)
+	return err
+}
+
+// request returns the body of a successful response. A PATCH is a JSON patch if it is a list, and otherwise a merge patch.
+func (w *world) request(s *serverDaemon, method, path, body string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, "https://"+s.address()+path, strings.NewReader(body))
 	must(err)
-	if req.Header.Set("Content-Type", "application/json"); method == http.MethodPatch {
+	switch {
+	case method != http.MethodPatch:
+		req.Header.Set("Content-Type", "application/json")
+	case strings.HasPrefix(body, "["):
+		req.Header.Set("Content-Type", "application/json-patch+json")
+	default:
 		req.Header.Set("Content-Type", "application/merge-patch+json")
 	}
 	resp, err := w.admin.Do(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode >= http.StatusMultipleChoices {
-		return &workload.StatusError{Code: resp.StatusCode, Text: string(text)}
+		return nil, &workload.StatusError{Code: resp.StatusCode, Text: string(text), Retry: resp.Header.Get("Retry-After") != ""}
 	}
-	return err
+	return text, err
 }

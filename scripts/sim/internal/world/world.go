@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/scripts/histories"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/ledger"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/machine"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/rt"
@@ -43,19 +44,55 @@ type world struct {
 	servers []*serverDaemon
 	nodes   []*nodeDaemon
 	admin   *http.Client
+	ledger  *ledger.Ledger
+	load    *workload.Workload // nil without nodes
+
+	serversByName map[string]*serverDaemon // with the spare one, also after it has left
+	backup        *savedBackup
+	restoring     bool
+	epoch         uint64 // of the restored cluster
 }
 
 // Run runs the plan inside rt.Run, with the disks below dir. Failed checks are in the trace.
 func Run(p plan.Plan, dir string, t *trace.Trace) {
-	w := &world{plan: p, trace: t, net: machine.NewNetwork(int64(p.Seed), dir, t), safety: safety.New(t), daemons: map[string]*daemon{}}
+	w := &world{
+		plan: p, trace: t, net: machine.NewNetwork(int64(p.Seed), dir, t), safety: safety.New(t),
+		daemons: map[string]*daemon{}, serversByName: map[string]*serverDaemon{},
+	}
 	go func() {
 		for range time.Tick(collectEvery) {
 			rt.Collect()
 		}
 	}()
-	if !w.boot() {
+	if !w.boot() || !w.createWorkloads() || !w.runHistory() || !w.awaitRest() {
 		return
 	}
+	if w.backup != nil && w.restore(w.backup) {
+		w.awaitRest()
+	}
+}
+
+func (w *world) createWorkloads() bool {
+	p, book := &w.plan, ledger.ReplicaSet
+	if p.CustomLedger {
+		book = ledger.Widget
+	}
+	w.ledger = ledger.New(ledger.Config{Book: book, Forgetful: p.Outcomes > 0, Trace: w.trace, Send: func(method, path, body string) ([]byte, error) {
+		return w.request(w.anyServer(), method, path, body)
+	}})
+	if !w.await("the ledger is created", w.ledger.Create) {
+		return false
+	}
+	if p.Nodes == 0 {
+		return true
+	}
+	w.load = workload.New(workload.Config{Seed: p.Seed, Send: w.send, Pods: w.safety.PodNames, Trace: w.trace, Nodes: p.NodeNames(), Webhook: w.startWebhook()})
+	return w.await("the workloads are created", w.load.Create)
+}
+
+// runHistory lets clients work during the faults, and checks what they saw.
+func (w *world) runHistory() bool {
+	p, t := &w.plan, w.trace
 	clients := &histories.Run{
 		Namespace: "default", Seed: int64(p.Seed), Clients: 4, Watchers: 2, Keys: 3,
 		Think: p.Think, Patience: 3 * time.Second, Settle: healTime,
@@ -63,15 +100,8 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 	for _, s := range w.servers {
 		clients.Replicas = append(clients.Replicas, histories.Replica{Name: s.Name, URL: "https://" + s.address(), Client: w.admin})
 	}
-	var load *workload.Workload
-	if p.Nodes > 0 {
-		load = workload.New(workload.Config{Seed: p.Seed, Send: w.send, Pods: w.safety.PodNames, Trace: t, Nodes: p.NodeNames(), Webhook: w.startWebhook()})
-		if !w.await("the workloads are created", load.Create) {
-			return
-		}
-	}
 	err := clients.Do(context.Background(), func() {
-		w.disturb(load)
+		w.disturb()
 		ctx, cancel := context.WithTimeout(context.Background(), healTime)
 		defer cancel()
 		if err := clients.AwaitService(ctx); err != nil {
@@ -80,7 +110,9 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 	})
 	if err != nil {
 		t.Failf("liveness", "%v", err)
-		return
+	}
+	if t.Failed() { // the search for an order takes very long if there is none
+		return false
 	}
 	for _, problem := range clients.Check().Problems {
 		if strings.HasPrefix(problem, "no watch looked at") { // all servers had compacted it: the other checks still apply
@@ -89,9 +121,12 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 			t.Failf("history", "%s", problem)
 		}
 	}
-	if w.await("all servers vote and agree", w.whole) && load != nil {
-		w.awaitConvergence(load)
-	}
+	return true
+}
+
+// awaitRest checks liveness.
+func (w *world) awaitRest() bool {
+	return w.await("all servers vote and agree", w.whole) && w.await("the ledger is read", w.ledger.Read) && (w.load == nil || w.awaitConvergence())
 }
 
 // must ends the run for an error of the simulation itself, such as a full real disk.
@@ -117,7 +152,7 @@ func (w *world) await(what string, check func() error) bool {
 		if time.Since(start) > healTime {
 			w.trace.Failf("liveness", "%s: not after %v: %v", what, healTime, err)
 		}
-		time.Sleep(20*time.Millisecond + time.Since(start)/20)
+		time.Sleep(20*time.Millisecond + time.Since(start)/10)
 	}
 	return false
 }
@@ -163,11 +198,11 @@ func (w *world) meetAdministrator() error {
 }
 
 // disturb runs the faults and the changes of the workloads, and returns when all have ended.
-func (w *world) disturb(load *workload.Workload) {
+func (w *world) disturb() {
 	var tasks sync.WaitGroup
-	tasks.Go(func() { time.Sleep(w.plan.Duration) })
-	if load != nil {
-		tasks.Go(func() { load.Change(w.plan.Duration) })
+	tasks.Go(func() { w.ledger.Work(w.plan.Duration, w.plan.Think) })
+	if w.load != nil {
+		tasks.Go(func() { w.load.Change(w.plan.Duration) })
 	}
 	for _, f := range w.plan.Faults {
 		tasks.Go(func() {
@@ -180,24 +215,27 @@ func (w *world) disturb(load *workload.Workload) {
 }
 
 // awaitConvergence waits until the workloads are as their specs say, and nothing has written them for quietTime.
-func (w *world) awaitConvergence(load *workload.Workload) {
-	if !w.await("the workloads are finished", load.Finish) {
-		return
+func (w *world) awaitConvergence() bool {
+	if !w.await("the workloads are finished", w.load.Finish) {
+		return false
 	}
 	since := time.Now()
-	w.await("the workloads converge and stay", func() error {
+	return w.await("the workloads converge and stay", func() error {
 		leader := w.leader()
 		if leader == nil {
 			since = time.Now()
 			return errors.New("no server leads")
 		}
-		if err := load.Converged(leader.running.Store().View(), w.running()); err != nil {
+		view := leader.running.Store().View()
+		if err := w.load.Converged(view, w.running()); err != nil {
 			since = time.Now()
 			return err
 		}
 		if key, at := w.safety.LastWrite(workload.Namespace); min(time.Since(at), time.Since(since)) < quietTime {
 			return fmt.Errorf("%s still changes", key)
 		}
-		return nil
+		census, err := w.load.Census(view)
+		w.trace.AddCensus(census)
+		return err
 	})
 }

@@ -1,0 +1,73 @@
+package world
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+const backupFile = "/backup"
+
+// savedBackup is what the fault restore has downloaded.
+type savedBackup struct {
+	target *serverDaemon
+	data   []byte
+	rewind func() // of the ledger
+}
+
+func (s *serverDaemon) takeBackup() {
+	w := s.w
+	w.await("a backup is taken", func() (err error) {
+		b := &savedBackup{target: s, rewind: w.ledger.Mark()}
+		if b.data, err = w.request(w.anyServer(), http.MethodGet, backup.Path, ""); err == nil {
+			w.backup = b
+		}
+		return err
+	})
+}
+
+// restore destroys all servers, and follows the manual: it restores the backup on one, lets the others
+// join, and confirms the restore to the nodes.
+func (w *world) restore(b *savedBackup) bool {
+	var powerOn []func()
+	for _, s := range w.servers {
+		powerOn, s.oldLevel = append(powerOn, s.wipe()), false
+	}
+	b.rewind()
+	w.safety.Restored()
+	w.restoring = true
+	b.target.backup = b.data
+	for _, on := range powerOn {
+		on()
+	}
+	if !w.await("the restored cluster is up", w.whole) {
+		return false
+	}
+	for _, n := range w.nodes {
+		patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:"%d"}}}`, wire.AnnotationRestoreEpoch, w.epoch)
+		w.await(n.Name+" has the confirmation", func() error { return w.send(http.MethodPatch, "/api/v1/nodes/"+n.Name, patch) })
+	}
+	w.trace.Count("restores")
+	return true
+}
+
+// restoreBackup runs in the server's process, and does what sheepctl does.
+func (s *serverDaemon) restoreBackup() error {
+	if err := os.WriteFile(backupFile, s.backup, 0o600); err != nil {
+		return err
+	}
+	b, err := backup.Open(backupFile, nil)
+	if err != nil {
+		return err
+	}
+	restored, err := b.Restore(backup.RestoreConfig{DataDir: dataDir, Name: s.Name, Address: s.address(), Now: time.Now()})
+	if err != nil {
+		return fmt.Errorf("restore the backup: %w", err)
+	}
+	s.backup, s.w.epoch = nil, restored.Epoch
+	return nil
+}
