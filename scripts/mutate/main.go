@@ -1,11 +1,13 @@
 // Command mutate takes the guarantees out of the code, one by one, in a copy of
 // the tree, and demands that the test which is to guard each of them fails.
-// Words select mutations by name. It is run from the top of a clone.
+// With -sim, the simulation must fail instead. Words select mutations by name.
+// It is run from the top of a clone.
 package main
 
 import (
 	"bytes"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -68,13 +70,26 @@ var (
 )
 
 func main() {
-	if err := run(os.Args[1:]); err != nil {
+	seeds := flag.Int("sim", 0, "run up to this many seeds of scripts/sim for each mutation, in place of its test")
+	flag.Parse()
+	list, try := mutations, mutation.runTest
+	if *seeds != 0 {
+		list, try = simulated(), func(m mutation, dir string) (string, error) { return m.simulate(dir, *seeds) }
+	}
+	if err := run(list, flag.Args(), try); err != nil {
 		fmt.Fprintln(os.Stderr, "mutate:", err)
 		os.Exit(1)
 	}
 }
 
-func run(words []string) (err error) {
+// run tries the mutations that the words select. try returns what has noticed one, or "".
+func run(list []mutation, words []string, try func(m mutation, dir string) (string, error)) (err error) {
+	list = slices.DeleteFunc(slices.Clone(list), func(m mutation) bool {
+		return len(words) > 0 && !slices.ContainsFunc(words, func(w string) bool { return strings.Contains(m.name, w) })
+	})
+	if len(list) == 0 {
+		return fmt.Errorf("no mutation has any of %q in its name", words)
+	}
 	dir, err := os.MkdirTemp("", "mutate-")
 	if err != nil {
 		return err
@@ -84,48 +99,50 @@ func run(words []string) (err error) {
 	if out, err := archive.CombinedOutput(); err != nil {
 		return fmt.Errorf("copy the tree: %w: %s", err, out)
 	}
-	for _, m := range mutations {
-		if len(words) > 0 && !slices.ContainsFunc(words, func(w string) bool { return strings.Contains(m.name, w) }) {
-			continue
+	for _, m := range list {
+		switch witness, terr := try(m, dir); {
+		case terr != nil:
+			return fmt.Errorf("%s: %w", m.name, terr)
+		case witness == "":
+			fmt.Printf("%-46s NOT NOTICED\n", m.name)
+			err = errSurvived
+		default:
+			fmt.Printf("%-46s noticed by %s\n", m.name, witness)
 		}
-		result := "noticed by"
-		killed, kerr := m.try(dir)
-		switch {
-		case kerr != nil:
-			return fmt.Errorf("%s: %w", m.name, kerr)
-		case !killed:
-			result, err = "NOT NOTICED by", errSurvived
-		}
-		fmt.Printf("%-46s %s %s\n", m.name, result, m.test)
 	}
 	return err
 }
 
-// try applies the mutation, runs its test and takes the mutation back.
-func (m mutation) try(dir string) (killed bool, err error) {
+// runTest returns the name of the mutation's test if that fails.
+func (m mutation) runTest(dir string) (witness string, err error) {
+	out, failure, err := m.run(dir, append([]string{"test", "-count=1", "-timeout=5m", "-run", "^" + m.test + "$", m.pkg}, m.args...)...)
+	switch {
+	case err != nil || failure == nil:
+		return "", err
+	case !bytes.Contains(out, []byte("--- FAIL: "+m.test)) && !bytes.Contains(out, []byte("panic: ")):
+		return "", fmt.Errorf("the test did not get to run: %w: %s", failure, out)
+	}
+	return m.test, nil
+}
+
+// run applies the mutation, runs the go command and takes the mutation back. failure is the command's error.
+func (m mutation) run(dir string, args ...string) (out []byte, failure, err error) {
 	path := filepath.Join(dir, m.file)
 	was, err := os.ReadFile(path)
 	if err != nil {
-		return false, err
+		return nil, nil, err
 	}
 	mutant, err := m.apply(was)
 	if err != nil {
-		return false, err
+		return nil, nil, err
 	}
 	if err := os.WriteFile(path, mutant, 0o600); err != nil {
-		return false, err
+		return nil, nil, err
 	}
-	defer func() { err = errors.Join(err, os.WriteFile(path, was, 0o600)) }()
-	cmd := exec.Command("go", append([]string{"test", "-count=1", "-timeout=5m", "-run", "^" + m.test + "$", m.pkg}, m.args...)...)
+	cmd := exec.Command("go", args...)
 	cmd.Dir = dir
-	out, err := cmd.CombinedOutput()
-	switch {
-	case err == nil:
-		return false, nil
-	case !bytes.Contains(out, []byte("--- FAIL: "+m.test)) && !bytes.Contains(out, []byte("panic: ")):
-		return false, fmt.Errorf("the test did not get to run: %w: %s", err, out)
-	}
-	return true, nil
+	out, failure = cmd.CombinedOutput()
+	return out, failure, os.WriteFile(path, was, 0o600)
 }
 
 // apply returns the source with the mutation.
