@@ -94,7 +94,7 @@ type clockPoll struct {
 
 // pollVoters waits for all voters, but with early only until a majority agrees.
 func (k *timekeeper) pollVoters(early bool) (p clockPoll, err error) {
-	ctx, cancel := context.WithTimeout(k.ctx, k.timing.Round)
+	ctx, cancel := context.WithTimeout(k.ctx, k.roundTimeout())
 	defer cancel()
 	all := quorum.Voters(k.servers())
 	need, rest := quorum.Size(len(all)), k.others(all)
@@ -184,7 +184,7 @@ func (k *timekeeper) step(term uint64, by, offset time.Duration) error {
 
 // follow takes the leader's cluster time, if both have applied the same steps.
 func (k *timekeeper) follow(leader raft.Server) {
-	ctx, cancel := context.WithTimeout(k.ctx, k.timing.Round)
+	ctx, cancel := context.WithTimeout(k.ctx, k.roundTimeout())
 	defer cancel()
 	m := k.clock.Mark()
 	r, err := k.readClocks(ctx, m, leader)
