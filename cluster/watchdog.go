@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -52,8 +53,12 @@ type diskWatchdog struct {
 	probing  bool      // a probe write is in flight
 	probedAt time.Time // when the last one ended
 
-	worstStall   time.Duration // the longest that a call to this server's log has taken lately
-	worstStallAt time.Time
+	stalls []stall // of this server's log; each is longer than all later ones
+}
+
+type stall struct {
+	length time.Duration
+	at     time.Time
 }
 
 // run watches the calls to the log until the node stops.
@@ -167,9 +172,8 @@ func (w *diskWatchdog) probe() {
 func (w *diskWatchdog) recordStall(age time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if age >= w.worstStall || time.Since(w.worstStallAt) >= stallMemory {
-		w.worstStall, w.worstStallAt = age, time.Now()
-	}
+	w.stalls = slices.DeleteFunc(w.stalls, func(s stall) bool { return s.length <= age || time.Since(s.at) >= stallMemory })
+	w.stalls = append(w.stalls, stall{age, time.Now()})
 }
 
 // betterThanLeader reports whether the leader's disk has been stalled for much longer than this
@@ -179,8 +183,11 @@ func (w *diskWatchdog) betterThanLeader(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	proof := w.timing.DiskStall
-	if now.Sub(w.worstStallAt) < stallMemory {
-		proof = min(max(proof, stallMargin*w.worstStall), maxStallProof*proof)
+	for _, s := range w.stalls {
+		if now.Sub(s.at) < stallMemory {
+			proof = max(proof, stallMargin*s.length)
+		}
 	}
+	proof = min(proof, maxStallProof*w.timing.DiskStall)
 	return !since.IsZero() && now.Sub(since) >= proof
 }
