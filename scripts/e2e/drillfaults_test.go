@@ -156,7 +156,7 @@ func TestDrillFaults(t *testing.T) {
 		{"hang", "--fault-duration 5s", "real", failover},
 		{"isolate", "--fault-duration 5s", "injected", failover},
 		{"cut-link", "--fault-duration 3s", "injected", `towards s\d`},
-		{"stall-disk", "", "injected", failover},
+		{"stall-disk", "--fault-duration 15s", "injected", failover},
 		{"worker", "--node w1", "real", `(?s)w1 NotReady.*w1 healthy`},
 	} {
 		t.Run(f.name, func(t *testing.T) {
