@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -61,8 +62,9 @@ func (p *Pool) widen(d time.Duration) time.Duration { return p.slowness.widen(d,
 
 // timedOut records that a server accepted a connection, and then missed a timeout.
 func (p *Pool) timedOut(addr string, began time.Time) {
-	servers, _ := p.Servers()
-	p.slowness.miss(addr, len(servers), began, time.Now())
+	if servers, _ := p.Servers(); slices.Contains(servers, addr) { // a seed may be another name of one
+		p.slowness.miss(addr, len(servers), began, time.Now())
+	}
 }
 
 // errNoPong begins with the words by which client-go knows an error after which it may repeat a read.
