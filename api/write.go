@@ -24,7 +24,8 @@ import (
 // that could pass for an identity is among them.
 var forwardedHeaders = []string{"Accept", "Content-Type", "User-Agent"}
 
-// headerStarved is in the responses of a leader that is short of CPU time. Clients do not get it.
+// headerStarved is in the responses of a leader that is short of CPU time. The receiving
+// server removes it; one of an earlier release passes it on, which does no harm.
 const headerStarved = "Shepherd-Starved"
 
 // serveWrite is the receiving half of a write, on any replica: it buffers the body and forwards the

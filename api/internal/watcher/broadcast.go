@@ -43,9 +43,9 @@ func batchDelay(watchers int, quiet time.Duration) time.Duration {
 // batched, and send their events through the fair queue.
 const minCrowd = 64
 
-// crowdDelay is batchDelay for the ordinary watches of a crowded topic. A change after a quiet time
-// goes out at once. But a hot loop costs about a thousand writes a second, not one for each change
-// and watch.
+// crowdDelay is batchDelay for the ordinary watches of a crowded topic. A change goes out at once if
+// the whole topic was quiet. But a hot loop costs about a thousand writes a second, not one for each
+// change and watch.
 func crowdDelay(watchers int, quiet time.Duration) time.Duration {
 	window := min(time.Duration(watchers)*time.Millisecond, maxBatchDelay)
 	return backoff.Jitter(window, rand.N) - quiet
