@@ -91,8 +91,11 @@ func (r *run) canary(name string) *batchv1.Job {
 func (r *run) startCanary(ctx context.Context, at replica, name string) (took time.Duration, node string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, canaryTimeout)
 	defer cancel()
-	start, job := time.Now(), r.canary(name)
-	if err := retry(ctx, func(ctx context.Context) error {
+	start, job, limit := time.Now(), r.canary(name), retryTime
+	if !r.asked.IsZero() { // the Job has to wait for the failover
+		limit = canaryTimeout
+	}
+	if err := retryFor(ctx, limit, func(ctx context.Context) error {
 		_, err := at.batch.Jobs(r.Namespace).Create(ctx, job, metav1.CreateOptions{})
 		if r.hasJobs = r.hasJobs || !apierrors.IsForbidden(err); !apierrors.IsAlreadyExists(err) {
 			return err

@@ -33,6 +33,8 @@ const (
 	requestTimeout = 30 * time.Second
 	// retryTime is how long a failing step is repeated.
 	retryTime = 10 * time.Second
+	// electionTime is how long busy servers, which widen their timeouts, may need to replace a silent leader.
+	electionTime = 30 * time.Second
 )
 
 // run is the state of one round.
@@ -181,7 +183,7 @@ func (r *run) connect(ctx context.Context) error {
 }
 
 func (r *run) awaitLeader(ctx context.Context) (status *survey.Result, err error) {
-	err = retry(ctx, func(ctx context.Context) error {
+	err = retryFor(ctx, electionTime, func(ctx context.Context) error {
 		if status, err = r.Cluster.Ask(ctx); err == nil && status.Leader == "" {
 			return errors.New("there is no leader: see `sheepctl cluster status`")
 		}
