@@ -153,10 +153,12 @@ func TestDrillFaults(t *testing.T) {
 	for _, f := range []struct{ name, flags, nature, want string }{
 		{"transfer", "", "real", failover},
 		{"kill", "", "real", failover},
-		{"hang", "--fault-duration 5s", "real", failover},
-		{"isolate", "--fault-duration 5s", "injected", failover},
+		// The durations outlast the widest timeouts. The disk stalls before the hang, which its
+		// victim may remember as a stall of its own disk.
+		{"stall-disk", "--fault-duration 40s", "injected", failover},
+		{"hang", "--fault-duration 20s", "real", failover},
+		{"isolate", "--fault-duration 20s", "injected", failover},
 		{"cut-link", "--fault-duration 3s", "injected", `towards s\d`},
-		{"stall-disk", "--fault-duration 15s", "injected", failover},
 		{"worker", "--node w1", "real", `(?s)w1 NotReady.*w1 healthy`},
 	} {
 		t.Run(f.name, func(t *testing.T) {

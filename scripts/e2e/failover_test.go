@@ -25,6 +25,7 @@ func TestClientFailover(t *testing.T) {
 	c := newCluster(t, 1, usualConfig)
 	p, first := c.sheepctl(t), c.servers[0]
 	p.runTools(t)
+	const firstIsLost = `s1 .* false +false`
 	for i, fault := range []struct {
 		name   string
 		inject func() error
@@ -44,10 +45,16 @@ func TestClientFailover(t *testing.T) {
 				}
 				return nil
 			})
+			c.await(t, 20*time.Second, "s2 reports s1 as lost", func(context.Context) error {
+				if out, _ := p.try(t, "", "--server", "https://"+c.servers[1].IP+":"+port, "cluster", "members"); !regexp.MustCompile(firstIsLost).MatchString(out) {
+					return errors.New(out)
+				}
+				return nil
+			})
 			commands := map[string]string{
 				fmt.Sprint("create configmap once-", i): "created",
 				"logs tools -c web":                     "",
-				"cluster members":                       `s1 .* false +false`,
+				"cluster members":                       firstIsLost,
 				"cluster status":                        `(?s)Leader: s[23].*from s2 +NO +- +yes`,
 				"cluster status -o json":                `"reaches": {\s+"s1": false,\s+"s3": true`,
 				"cluster promote s2":                    "s2",
@@ -65,9 +72,17 @@ func TestClientFailover(t *testing.T) {
 			}
 			useStreams(t, c, p, true)
 			useStreams(t, c, p, false)
-			if out, code := p.try(t, "", "cluster", "status", "--request-timeout=5s", "--server", "https://"+first.IP+":"+port); code != 1 || strings.Contains(out, "recover") {
-				t.Errorf("the view of %s: exit code %d\n%s", first.Name, code, out)
-			}
+			// A busy leader has a longer lease, so it may step down long after it was replaced.
+			c.await(t, 20*time.Second, "no leader in the view of "+first.Name, func(context.Context) error {
+				out, code := p.try(t, "", "cluster", "status", "--request-timeout=5s", "--server", "https://"+first.IP+":"+port)
+				if strings.Contains(out, "recover") {
+					t.Errorf("the view of %s advises a recovery:\n%s", first.Name, out)
+				}
+				if code != 1 {
+					return fmt.Errorf("exit code %d\n%s", code, out)
+				}
+				return nil
+			})
 		})
 	}
 	if err := c.cutFromPeers(false); err != nil {

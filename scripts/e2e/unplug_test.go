@@ -65,9 +65,9 @@ func TestUnplug(t *testing.T) {
 
 	// The probe limit is generous, because the test asserts no times. On a busy machine the replacements
 	// may not be Ready before the victim returns, so the fault is then repeated for longer,
-	// on the next VIP owner.
+	// on the next VIP owner. Both durations outlast an election with the widest timeouts.
 	var report unplugReport
-	for _, duration := range []string{"9s", "45s"} {
+	for _, duration := range []string{"20s", "45s"} {
 		c.await(t, time.Minute, "nodes without a verdict", c.nodesInService)
 		c.awaitOutput(t, admin, "get deployment web -o jsonpath={.status.readyReplicas}/{.status.replicas}.", "6/6.") // without a surplus
 		_, victim = c.awaitHolder(t, "")
