@@ -53,7 +53,8 @@ type diskWatchdog struct {
 	probing  bool      // a probe write is in flight
 	probedAt time.Time // when the last one ended
 
-	stalls []stall // of this server's log; each is longer than all later ones
+	stalls    []stall   // of this server's log; each is longer than all later ones
+	resumedAt time.Time // when the last pause of this process ended
 }
 
 type stall struct {
@@ -70,9 +71,11 @@ func (w *diskWatchdog) run() {
 		if !writing { // a call that begins now is seen before it counts as stalled
 			wait = task.UntilTick(time.Now(), w.timing.DiskStall/4)
 		}
+		due := time.Now().Add(wait)
 		if w.pause(nil, wait); w.ctx.Err() != nil {
 			return
 		}
+		w.recordWakeup(time.Since(due))
 		call, id, ok := w.files.Calls.Oldest()
 		writing = ok
 		age := time.Since(call.Begun)
@@ -168,10 +171,21 @@ func (w *diskWatchdog) probe() {
 	}
 }
 
-// recordStall notes for how long a call to the log has been blocked.
+// recordWakeup notes how late the watchdog ran.
+func (w *diskWatchdog) recordWakeup(late time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if late >= w.timing.DiskStall/4 {
+		w.resumedAt = time.Now()
+	}
+}
+
+// recordStall notes for how long a call to the log has been blocked. A pause of the whole process
+// says nothing about its disk, so only the time after it counts.
 func (w *diskWatchdog) recordStall(age time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	age = min(age, time.Since(w.resumedAt))
 	w.stalls = slices.DeleteFunc(w.stalls, func(s stall) bool { return s.length <= age || time.Since(s.at) >= stallMemory })
 	w.stalls = append(w.stalls, stall{age, time.Now()})
 }

@@ -311,3 +311,21 @@ func TestStallsOnAllDisksAreNoReasonToGiveUp(t *testing.T) {
 		})
 	})
 }
+
+func TestPauseOfTheProcessIsNoDiskStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &diskWatchdog{replica: &replica{timing: Timing{DiskStall: 2 * time.Second}}}
+		w.recordWakeup(10 * time.Millisecond)
+		w.recordStall(time.Second)
+		w.recordWakeup(5 * time.Second)
+		w.recordStall(5 * time.Second)
+		if longest := w.stalls[0].length; longest != time.Second {
+			t.Errorf("after a pause of 5s, the longest stall is %v, want 1s", longest)
+		}
+		time.Sleep(3 * time.Second)
+		w.recordStall(8 * time.Second)
+		if longest := w.stalls[0].length; longest != 3*time.Second {
+			t.Errorf("3s later in the same call, the longest stall is %v, want 3s", longest)
+		}
+	})
+}
