@@ -291,7 +291,8 @@ func (d *Detector) onDisconnect(p *monitor, err error) {
 }
 
 // onLate records that the goroutine of a peer ran later than it should have. A starved process
-// must not blame its peers for its own delays.
+// must not blame its peers for its own delays. They at most double the timeout, so that it still
+// finds a hung leader.
 func (d *Detector) onLate(p *monitor, late time.Duration) {
 	if late < d.cfg.PingInterval/4 {
 		return
@@ -304,7 +305,7 @@ func (d *Detector) onLate(p *monitor, late time.Duration) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p.excused += min(late, p.quiet(time.Now()))
+	p.excused = min(p.excused+min(late, p.quiet(time.Now())), d.timeout())
 }
 
 // onLocalStall restarts the timeouts of all peers, because this process itself was stalled:

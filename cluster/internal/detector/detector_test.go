@@ -70,3 +70,20 @@ func TestViewsAreImmutable(t *testing.T) {
 		}
 	}
 }
+
+func TestOwnDelaysAtMostDoubleTheTimeout(t *testing.T) {
+	t.Parallel()
+	d, now := withPeers("a"), time.Now()
+	p := d.peers[0]
+	p.HeardAt = now.Add(-2 * d.timeout())
+	d.onLate(p, d.timeout()/4)
+	if quiet, want := p.quiet(now), 7*d.timeout()/4; quiet != want {
+		t.Errorf("after one delay the peer is quiet for %v, want %v", quiet, want)
+	}
+	for range 10 {
+		d.onLate(p, d.timeout()/4)
+	}
+	if quiet := p.quiet(now); quiet != d.timeout() {
+		t.Errorf("after many delays the peer is quiet for %v, want %v", quiet, d.timeout())
+	}
+}
