@@ -82,7 +82,7 @@ func slowDisks(t *testing.T, seed int64) {
 	for round := range 3 {
 		old, others := w.split()
 		w.crash(old)
-		if took := w.mustWrite(others); took > 10*time.Second {
+		if took := w.mustWrite(others); took > 4*time.Second { // a split vote takes longer
 			t.Errorf("round %d: a write took %v after the leader's death", round, took)
 		}
 		w.restart(old)

@@ -43,6 +43,10 @@ func (n *Node) attachTransport() raft.LogStore {
 			r := n.started.Load()
 			return r == nil || n.ctx.Err() == nil && r.State() == raft.Leader && r.CurrentTerm() == term
 		},
+		Campaigns: func(term uint64) bool {
+			r := n.started.Load()
+			return r != nil && r.State() == raft.Candidate && r.CurrentTerm() == term
+		},
 		CannotLead: func() error { return n.health.current().cannotLead },
 		Probe:      n.peers.probe,
 		OnVote:     n.timeouts.ObserveVote,

@@ -48,8 +48,9 @@ type State struct {
 	Term       uint64
 	Role       raft.RaftState
 	Log        LogPosition
-	Behind     bool // this server should not lead if another one can
-	Campaigned bool // this server has started an election since it lost this leader
+	Behind     bool   // this server should not lead if another one can
+	Campaigned bool   // this server has started an election since it lost this leader
+	Nominated  string // the server that it has asked to campaign
 
 	Peers map[string]PeerReport // by ID; those that do not respond are missing
 
@@ -166,13 +167,16 @@ func (s *State) arbitrate(observers []string) Decision {
 			first = id
 		}
 	}
-	begun := s.Term > s.Leader.Term
+	begun, newest := s.Term > s.Leader.Term, first
+	if slices.Contains(observers, s.Nominated) {
+		first = s.Nominated // although logs may have grown since: it may be about to campaign
+	}
 	for _, id := range observers[1:] {
 		t := s.Peers[id]
 		campaigns := t.Role == raft.Candidate || t.Nominee == id
 		begun = begun || t.Term > s.Leader.Term || campaigns
-		if campaigns && t.Log.compare(s.Log) < 0 && first == s.Self {
-			return Decision{Action: Campaign, Reason: "candidate " + id + " has a shorter log"}
+		if campaigns && t.Log.compare(s.Log) < 0 && newest == s.Self {
+			return s.overtake(id)
 		}
 		if !begun && t.Nominee == s.Self && id == arbiter {
 			return Decision{Action: Campaign, Reason: id + " asks for it"}
@@ -190,6 +194,22 @@ func (s *State) arbitrate(observers []string) Decision {
 	default:
 		return s.wait(observers, first, 0, first+" goes first")
 	}
+}
+
+// overtake replaces a candidate that cannot win. This server must first get the candidate's term from
+// its vote request. Otherwise both campaign in that term, and neither gets the other's vote.
+func (s *State) overtake(candidate string) Decision {
+	reason, until := "candidate "+candidate+" has a shorter log", s.Now
+	switch {
+	case s.Term < s.Peers[candidate].Term:
+		until = s.since().Add(s.Timeout)
+	case s.Term == s.Leader.Term:
+		until = s.since().Add(s.Standby) // not longer: a pre-vote raises no term
+	}
+	if s.Now.Before(until) {
+		return Decision{Action: Wait, Reason: reason, Until: until}
+	}
+	return Decision{Action: Campaign, Reason: reason}
 }
 
 // since is when a majority had lost the leader.

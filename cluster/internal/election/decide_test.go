@@ -98,9 +98,22 @@ func TestJudge(t *testing.T) {
 		{"it is one with a shorter log", func(s *State) {
 			s.Role, s.Term, s.Log.Index = raft.Candidate, 8, 99
 			s.asB()
+		}, Wait, "", 500 * ms},
+		{"whose vote request has come", func(s *State) {
+			s.Role, s.Term, s.Log.Index = raft.Candidate, 8, 99
+			s.asB()
+			s.Term = 8
 		}, Campaign, "", 0},
+		{"whose vote request does not come", func(s *State) {
+			s.Role, s.Term, s.Log.Index = raft.Candidate, 8, 99
+			s.asB()
+			s.later(500 * ms)
+		}, Campaign, "", 0},
+		{"the log has grown since the other one was asked", func(s *State) { s.Nominated = "b"; s.Log.Index++ }, Nominate, "b", 500 * ms},
+		{"which does not stand", func(s *State) { s.Nominated = "b"; s.later(560 * ms) }, Campaign, "", 0},
 		{"the first is about to stand", func(s *State) { s.asB(); s.says("a", "a"); s.later(60 * ms) }, Wait, "", 500 * ms},
-		{"it is about to stand with a shorter log", func(s *State) { s.Log.Index = 99; s.asB(); s.says("a", "a") }, Campaign, "", 0},
+		{"it is about to stand with a shorter log", func(s *State) { s.Log.Index = 99; s.asB(); s.says("a", "a") }, Wait, "", 60 * ms},
+		{"and raises no term", func(s *State) { s.Log.Index = 99; s.asB(); s.says("a", "a"); s.later(60 * ms) }, Campaign, "", 0},
 		{"the next is about to stand", func(s *State) { s.says("b", "b") }, Wait, "", 560 * ms},
 		{"the term has moved here", func(s *State) { s.Term = 8 }, Wait, "", 560 * ms},
 		{"the term has moved there", func(s *State) { s.b(func(t *PeerReport) { t.Term = 8 }) }, Wait, "", 560 * ms},

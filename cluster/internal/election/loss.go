@@ -10,14 +10,18 @@ type Loss struct {
 
 	agreedAt    time.Time // when a quorum had lost the leader, or the latest election since then began
 	highestTerm uint64    // that any server has reported
+	nominated   string    // the server that this one has asked to campaign
 }
 
 // Decide completes the state from the loss, and decides. stalledAt is when this process last
 // resumed after a stall.
 func (l *Loss) Decide(s *State, stalledAt time.Time) Decision {
 	l.restartWait(s, stalledAt)
-	s.Leader, s.Campaigned, s.AgreedAt = l.Leader, l.Campaigned, l.agreedAt
+	s.Leader, s.Campaigned, s.AgreedAt, s.Nominated = l.Leader, l.Campaigned, l.agreedAt, l.nominated
 	d := Decide(s)
+	if d.Action == Nominate {
+		l.nominated = d.Nominee
+	}
 	l.noteAgreement(d, s.Now)
 	return d
 }

@@ -21,6 +21,7 @@ type Host struct {
 	Address    func(raft.Server) raft.ServerAddress // where a member is reached
 	Applied    func() uint64                        // the last applied entry; 0 if it is not known
 	Leads      func(term uint64) bool
+	Campaigns  func(term uint64) bool
 	CannotLead func() error                               // while it fails, this server asks for no votes
 	Probe      func(ctx context.Context, id string) error // one round trip to a member, beside Raft's connections
 	OnVote     func(took time.Duration)                   // for each response to a vote request
@@ -33,6 +34,7 @@ func noHost(timeout time.Duration) *Host {
 		Address:    func(s raft.Server) raft.ServerAddress { return s.Address },
 		Applied:    func() uint64 { return 0 },
 		Leads:      func(uint64) bool { return true },
+		Campaigns:  func(uint64) bool { return false },
 		CannotLead: func() error { return nil },
 		Probe:      func(context.Context, string) error { return nil },
 		OnVote:     func(time.Duration) {},

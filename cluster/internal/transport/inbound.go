@@ -38,6 +38,9 @@ func (t *Transport) deliver(rpc raft.RPC) {
 		if d := t.layer.host.Load().Disk; d != nil {
 			d.ExpectVote(*req)
 		}
+	case *raft.RequestPreVoteRequest:
+		t.deliverPreVote(rpc, req)
+		return
 	case *raft.AppendEntriesRequest:
 		t.correctAppend(req)
 	}

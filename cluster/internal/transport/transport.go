@@ -1,6 +1,6 @@
 // Package transport is what happens between Raft and the network. It holds back entries for a
 // peer that is down, splits and paces large transfers, announces commits early, retries vote
-// requests, refuses stale snapshots, and can make the local Raft start an election.
+// requests, refuses competing pre-votes and stale snapshots, and can make the local Raft start an election.
 package transport
 
 import (
@@ -43,6 +43,8 @@ func New(layer raft.StreamLayer, timeout time.Duration, logger hclog.Logger) *Tr
 		inbound:  make(chan raft.RPC),
 		closed:   make(chan struct{}),
 		failures: make(map[raft.ServerID]*failedPeer),
+
+		refusedPreVotes: make(map[raft.ServerID]uint64),
 	}
 	t.wg.Go(t.forward)
 	return t
@@ -68,8 +70,9 @@ type Transport struct {
 
 	voteRetries, holds, installs, staleSnapshots atomic.Uint64 // see Stats
 
-	mu       sync.Mutex
-	failures map[raft.ServerID]*failedPeer // peers that entries did not reach
+	mu              sync.Mutex
+	failures        map[raft.ServerID]*failedPeer // peers that entries did not reach
+	refusedPreVotes map[raft.ServerID]uint64      // the term in which each peer was last refused
 }
 
 var (

@@ -1,0 +1,34 @@
+package transport
+
+import (
+	"github.com/hashicorp/raft"
+)
+
+// deliverPreVote gives a pre-vote request to Raft, and withholds its consent while this server campaigns in
+// the requested term. Raft would consent, and the sender would then vote for itself in that term too. On slow
+// disks this split the vote many times in a row, because the sender's timer ends while this server writes its vote.
+func (t *Transport) deliverPreVote(rpc raft.RPC, req *raft.RequestPreVoteRequest) {
+	responses := make(chan raft.RPCResponse, 1)
+	if err := t.enqueue(raft.RPC{Command: req, RespChan: responses}); err != nil {
+		reject(rpc, err)
+		return
+	}
+	select {
+	case r := <-responses:
+		if resp, ok := r.Response.(*raft.RequestPreVoteResponse); ok && resp.Granted && t.layer.host.Load().Campaigns(req.Term) {
+			resp.Granted = !t.firstPreVote(raft.ServerID(req.ID), req.Term)
+		}
+		rpc.Respond(r.Response, r.Error)
+	case <-t.closed:
+	}
+}
+
+// firstPreVote reports whether a peer asks for the first time in a term. Only that request is refused,
+// because this server's own vote request may never reach the peer.
+func (t *Transport) firstPreVote(from raft.ServerID, term uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	first := t.refusedPreVotes[from] != term
+	t.refusedPreVotes[from] = term
+	return first
+}
