@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 	"sync"
@@ -49,12 +50,14 @@ type simCluster struct {
 	tune  func(*Config)
 }
 
+// testLogger prints at the level in SHEPHERD_TEST_LOG. Without one it logs at the level info and discards
+// the lines, so that a seed takes the same course when they are printed.
 func testLogger() hclog.Logger {
-	level := hclog.LevelFromString(os.Getenv("SHEPHERD_TEST_LOG"))
+	level, output := hclog.LevelFromString(os.Getenv("SHEPHERD_TEST_LOG")), io.Writer(os.Stderr)
 	if level == hclog.NoLevel {
-		return hclog.NewNullLogger()
+		level, output = hclog.Info, io.Discard
 	}
-	return hclog.New(&hclog.LoggerOptions{Level: level, Output: os.Stderr, TimeFormat: "05.000000"})
+	return hclog.New(&hclog.LoggerOptions{Level: level, Output: output, TimeFormat: "04:05.000000"})
 }
 
 // newSimCluster starts the given number of servers: the first bootstraps, the

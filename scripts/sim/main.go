@@ -23,6 +23,7 @@ const usage = `usage: go run ./scripts/sim COMMAND
   run [-first N] [-seeds N] [-parallel N] [-keep-going]   run seeds, and shrink the first failure
   replay [-v] SEED [FAULTS]                               run one seed, and print its trace hash
   shrink SEED [FAULTS]                                    find a short list of faults that fails alike
+  test [-first N] [-seeds N] DIR [FLAGS OF GO TEST]       run a package's tests, those in simulated time with seeds
 
 FAULTS replaces the seed's own list: "none", or for example power:leader@1s+2s,cut:s1/s2@1.5s+1s`
 
@@ -37,8 +38,8 @@ func main() {
 	}
 }
 
-// command runs after its arguments were checked and the simulator was built.
-type command func(context.Context, *runner.Runner) error
+// command runs after its arguments were checked. It keeps its files in dir.
+type command func(ctx context.Context, dir string) error
 
 func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	run, err := parse(args, out)
@@ -50,12 +51,19 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	fmt.Fprintln(out, "building the simulator; the first build takes 10 to 20 minutes of CPU time")
-	r, err := runner.Build(ctx, dir, os.Stderr)
-	if err != nil {
-		return err
+	return run(ctx, dir)
+}
+
+// withSimulator builds the simulator, and then calls run.
+func withSimulator(out io.Writer, run func(context.Context, *runner.Runner) error) command {
+	return func(ctx context.Context, dir string) error {
+		fmt.Fprintln(out, "building the simulator; the first build takes 10 to 20 minutes of CPU time")
+		r, err := runner.Build(ctx, dir, os.Stderr)
+		if err != nil {
+			return err
+		}
+		return run(ctx, r)
 	}
-	return run(ctx, r)
 }
 
 func parse(args []string, out io.Writer) (command, error) {
@@ -77,14 +85,14 @@ func parse(args []string, out io.Writer) (command, error) {
 		if flags.NArg() > 0 || b.seeds < 1 || b.parallel < 1 {
 			return nil, errors.New("run takes no arguments, and -seeds and -parallel must be positive")
 		}
-		return b.run, nil
+		return withSimulator(out, b.run), nil
 	case "replay":
 		verbose := flags.Bool("v", false, "")
 		p, err := parsePlan(flags, args[1:])
-		return func(ctx context.Context, r *runner.Runner) error { return replay(ctx, r, p, *verbose, out) }, err
+		return withSimulator(out, func(ctx context.Context, r *runner.Runner) error { return replay(ctx, r, p, *verbose, out) }), err
 	case "shrink":
 		p, err := parsePlan(flags, args[1:])
-		return func(ctx context.Context, r *runner.Runner) error {
+		return withSimulator(out, func(ctx context.Context, r *runner.Runner) error {
 			result, err := r.Run(ctx, p, nil)
 			if err != nil {
 				return err
@@ -93,7 +101,9 @@ func parse(args []string, out io.Writer) (command, error) {
 				return fmt.Errorf("seed %d passes, so there is nothing to shrink", p.Seed)
 			}
 			return shrink(ctx, r, p, result, out)
-		}, err
+		}), err
+	case "test", eachCommand:
+		return parseTest(flags, args[1:], out)
 	}
 	return nil, fmt.Errorf("unknown command %q", args[0])
 }

@@ -80,6 +80,7 @@ func TestBadArgumentsAreRefusedBeforeTheBuild(t *testing.T) {
 	for line, want := range map[string]string{
 		"": "missing", "walk": "unknown command", "run -seeds 0": "positive", "run 7": "no arguments", "run -x": "not defined",
 		"replay": "takes a seed", "replay x": "takes a seed", "replay 1 none more": "at most one", "shrink 1 kill:n1@1s+1s": "target of kill",
+		"test": "directory", "test ./...": "one package", "test -seeds 0 .": "positive",
 	} {
 		var out bytes.Buffer
 		if err := execute(t.Context(), strings.Fields(line), &out); err == nil || !strings.Contains(err.Error(), want) || out.Len() > 0 {

@@ -336,14 +336,7 @@ func (t tier) checkSkips(o testResults) error {
 }
 
 func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
-	o, command := newTestResults(), t.args
-	if !t.script() { // without vet, which scripts/lint has for all packages at once
-		command = []string{"go", "test", "-json", "-vet=off", "-timeout=0"}
-		if !t.computes {
-			command = append(command, "-count=1")
-		}
-		command = append(command, t.args...)
-	}
+	o, command := newTestResults(), t.command()
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stderr = w
 	cmd.Env = os.Environ()

@@ -17,7 +17,9 @@ type tier struct {
 // first is what `make test` runs before each commit: every package that takes
 // little, compiled once, and one cluster with real pods.
 var first = []tier{
-	{"1 API, planners, state machine, simulation", true, []string{"-short", "./api/...", "./cmd/sheepctl", "./cmd/sheepctl/internal/failover", "./cmd/sheepctl/internal/survey", "./controllers/...", "./fsm/...", "./cluster/..."}},
+	{"1 API, planners, state machine", true, []string{"-short", "./api/...", "./cmd/sheepctl", "./cmd/sheepctl/internal/failover", "./cmd/sheepctl/internal/survey", "./controllers/...", "./fsm/...",
+		"./cluster/backup/...", "./cluster/internal/...", "./cluster/join", "./cluster/pki/...", "./cluster/port", "./cluster/seal/...", "./cluster/server/...", "./cluster/simnet", "./cluster/storage"}},
+	{"3 simulation", true, []string{"-short", "./cluster"}},
 	{"6 agent and containers", false, []string{"-skip=^(TestUpgrade|TestCycles|TestManyAtOnce|TestHostFirewalls|TestAgentCrashLoop|TestImageReachesNoProgramOfTheMachine|TestNothingOfTheMachineAtExecve)$", "./agent/..."}},
 	{"0 rules", false, []string{"-skip=^TestReadmeCommands$", "./scripts/check"}},
 	{"0 tests of tests", false, []string{"./scripts/tiers", "./scripts/mutate", "./scripts/failover", "./scripts/demo"}},
@@ -72,6 +74,28 @@ func skip(tests []string) string { return "-skip=^(" + strings.Join(tests, "|") 
 // script says whether the tier is a script, which tells of its tests in its own words.
 func (t tier) script() bool { return strings.HasPrefix(t.args[0], "scripts/") }
 
+// seeded says whether the tier tests a package of simulations. `sim test` runs those on the deterministic
+// runtime: the same code then always gives the same result, and a failure replays.
+func (t tier) seeded() bool {
+	packages := t.packages()
+	return len(packages) == 1 && slices.Contains([]string{"./cluster", "./scripts/histories"}, packages[0])
+}
+
+// command returns the words that run the tier.
+func (t tier) command() []string {
+	flags := []string{"-json", "-vet=off", "-timeout=0"} // scripts/lint vets all packages at once
+	switch {
+	case t.script():
+		return t.args
+	case t.seeded():
+		others := slices.DeleteFunc(slices.Clone(t.args), func(arg string) bool { return arg == t.packages()[0] })
+		return slices.Concat([]string{"go", "run", "./scripts/sim", "test"}, t.packages(), flags, others)
+	case !t.computes:
+		flags = append(flags, "-count=1")
+	}
+	return slices.Concat([]string{"go", "test"}, flags, t.args)
+}
+
 // exclusive says whether no other tier may start processes meanwhile. The installation tests run dozens
 // of systemd services, each of which gets as large a CPU share as a whole other tier.
 func (t tier) exclusive() bool { return slices.Contains(t.args, "./scripts/lifecycle") }
@@ -104,6 +128,10 @@ func (t tier) again(pkg, test string) string {
 		cgo = "CGO_ENABLED=1"
 	}
 	words := []string{cgo, "go test -trimpath ./" + pkg}
+	if t.seeded() {
+		words[1] = "go run ./scripts/sim test ./" + pkg + " -trimpath"
+		test, _, _ = strings.Cut(test, "/") // a subtest replays only after those before it
+	}
 	if test != "" {
 		words = append(words, "-run '^"+strings.ReplaceAll(test, "/", "$/^")+"$'")
 	}

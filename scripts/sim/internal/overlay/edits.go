@@ -19,6 +19,7 @@ func hashes(file string, count int) edit {
 // additions are the files in the folder "added", by the package that gets them.
 var additions = map[string]string{
 	"runtime": "runtime.go.txt", "internal/runtime/maps": "maps.go.txt", "sync": "sync.go.txt", "syscall": "syscall.go.txt", "net": "net.go.txt",
+	"testing/synctest": "synctest.go.txt",
 }
 
 // edits connect the standard library to the additions.
@@ -70,6 +71,9 @@ var edits = []edit{
 	before("net/dial.go", "\t// Shadow the nettrace (if any) during resolve", "if simDial != nil { return simDial(ctx, network, address) }"),
 	after("net/dial.go", "func (lc *ListenConfig) Listen(ctx context.Context, network, address string) (Listener, error) {",
 		"if simListen != nil { return simListen(network, address) }"),
+
+	// The bubbles of ordinary tests get a seed too.
+	{"testing/synctest/synctest.go", "synctest.Run(func() {", "simBubble(t, func() {", 1},
 }
 
 func intercept(args string) string {

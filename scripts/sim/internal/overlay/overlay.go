@@ -22,11 +22,7 @@ var added embed.FS
 // the program's path, which is in dir. The first build compiles every dependency again, so it writes
 // the name of each compiled package to progress.
 func Build(ctx context.Context, pkg, dir string, progress io.Writer) (string, error) {
-	goroot, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
-	if err != nil {
-		return "", fmt.Errorf("go env GOROOT: %w", err)
-	}
-	overlay, err := write(strings.TrimSpace(string(goroot)), dir)
+	overlay, err := Write(ctx, dir)
 	if err != nil {
 		return "", err
 	}
@@ -42,10 +38,14 @@ func Build(ctx context.Context, pkg, dir string, progress io.Writer) (string, er
 // Env is the whole environment of such a program. Post-quantum key exchange would only cost CPU time.
 var Env = []string{"GOMAXPROCS=1", "GOGC=off", "GODEBUG=tlsmlkem=0", "TZ=UTC"}
 
-// write puts the edited files into dir, and returns the path of the overlay. The build cache goes by
+// Write puts the edited files into dir, and returns the value for -overlay. The build cache goes by
 // content, so dir may be temporary.
-func write(goroot, dir string) (string, error) {
-	files, err := patch(filepath.Join(goroot, "src"))
+func Write(ctx context.Context, dir string) (string, error) {
+	goroot, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
+	if err != nil {
+		return "", fmt.Errorf("go env GOROOT: %w", err)
+	}
+	files, err := patch(filepath.Join(strings.TrimSpace(string(goroot)), "src"))
 	if err != nil {
 		return "", err
 	}

@@ -1,0 +1,109 @@
+// Package seeded is go test for a package whose tests use testing/synctest. Those tests run on the
+// deterministic runtime, each in a process of its own, so that a seed decides their result. The
+// package's other tests run on the ordinary runtime, which has threads and preemption.
+package seeded
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/overlay"
+)
+
+// Job is one call of go test.
+type Job struct {
+	Dir    string   // of the package, such as ./cluster
+	Args   []string // of go test
+	Seeds  Seeds
+	Exec   string // a command that passes its arguments to Each
+	Output io.Writer
+}
+
+// Seeds is a range of seeds. Each test runs once with each of them.
+type Seeds struct {
+	First uint64
+	Count int
+}
+
+// Run runs the tests, and keeps its files in tmp.
+func (j Job) Run(ctx context.Context, tmp string) error {
+	bubbles, others, err := findTests(j.Dir)
+	if err != nil {
+		return err
+	}
+	top, subtests := splitRun(flagValue(j.Args, "-run"))
+	wanted, err := regexp.Compile(top)
+	if err != nil {
+		return fmt.Errorf("-run: %w", err)
+	}
+	unwanted := func(name string) bool { return !wanted.MatchString(name) }
+	bubbles, others = slices.DeleteFunc(bubbles, unwanted), slices.DeleteFunc(others, unwanted)
+	if len(bubbles)+len(others) == 0 {
+		return fmt.Errorf("%s has no test that matches %q", j.Dir, top)
+	}
+	edited, err := overlay.Write(ctx, tmp)
+	if err != nil {
+		return err
+	}
+	if err := j.compile(ctx, edited); err != nil {
+		return err
+	}
+	each := fmt.Sprintf("%s -first=%d -seeds=%d", j.Exec, j.Seeds.First, j.Seeds.Count)
+	return errors.Join(j.goTest(ctx, bubbles, subtests, "-overlay="+edited, "-exec="+each), j.goTest(ctx, others, subtests))
+}
+
+// compile prints each package that it compiles for the edited runtime. The first time, that takes minutes.
+func (j Job) compile(ctx context.Context, edited string) error {
+	race := fmt.Sprint("-race=", slices.Contains(j.Args, "-race"))
+	cmd := exec.CommandContext(ctx, "go", "list", "-export", "-test", "-v", "-overlay="+edited, race, j.Dir)
+	cmd.Stderr = j.Output
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("compile the tests of %s: %w", j.Dir, err)
+	}
+	return nil
+}
+
+func (j Job) goTest(ctx context.Context, tests []string, subtests string, flags ...string) error {
+	if len(tests) == 0 {
+		return nil
+	}
+	// Of two -run flags the last one counts. Vet would analyze every dependency again for the edited runtime.
+	args := slices.Concat([]string{"test", "-vet=off"}, flags, []string{j.Dir}, j.Args, []string{"-run=" + joinRun(tests, subtests)})
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Stdout, cmd.Stderr = j.Output, os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("go test %s: %w", j.Dir, err)
+	}
+	return nil
+}
+
+// flagValue returns the last value of a flag, given as -name=value or as -name value.
+func flagValue(args []string, name string) (value string) {
+	for i, arg := range args {
+		if v, ok := strings.CutPrefix(arg, name+"="); ok {
+			value = v
+		} else if arg == name && i+1 < len(args) {
+			value = args[i+1]
+		}
+	}
+	return value
+}
+
+// splitRun divides a value of -run into the pattern for tests and the rest, which starts with its slash.
+func splitRun(run string) (top, subtests string) {
+	if i := strings.Index(run, "/"); i >= 0 {
+		return run[:i], run[i:]
+	}
+	return run, ""
+}
+
+func joinRun(tests []string, subtests string) string {
+	return "^(" + strings.Join(tests, "|") + ")$" + subtests
+}
