@@ -40,7 +40,7 @@ image: ## Pack a small web server into dist/web.tar, without a registry
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w' -o dist/web ./scripts/webapp
 	CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) run ./scripts/mkimage -o dist/web.tar -ref demo/web:1 dist/web
 
-test: ## Run the pre-commit tests (those of unchanged packages are cached)
+test: ## Run the pre-commit tests (most results of unchanged packages are cached)
 	@GO=$(GO) scripts/test
 
 test-all: ## Run the remaining tests: race detector, analyzers, many seeds, all processes and clients

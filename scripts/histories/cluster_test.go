@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -66,12 +67,13 @@ type simulation struct {
 	with func(*running)
 }
 
+// logger logs also when nothing is printed, so that a seed takes the same course with SHEPHERD_TEST_LOG=info.
 func logger() hclog.Logger {
-	level := hclog.LevelFromString(os.Getenv("SHEPHERD_TEST_LOG"))
+	level, output := hclog.LevelFromString(os.Getenv("SHEPHERD_TEST_LOG")), io.Writer(os.Stderr)
 	if level == hclog.NoLevel {
-		return hclog.NewNullLogger()
+		level, output = hclog.Info, io.Discard
 	}
-	return hclog.New(&hclog.LoggerOptions{Level: level, Output: os.Stderr, TimeFormat: "05.000000"})
+	return hclog.New(&hclog.LoggerOptions{Level: level, Output: output, TimeFormat: "05.000000"})
 }
 
 // simulate starts a cluster of that many voters. tune, which may be nil,

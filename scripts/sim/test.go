@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/seeded"
 )
@@ -19,6 +20,10 @@ func parseTest(flags *flag.FlagSet, args []string, out io.Writer) (command, erro
 	var seeds seeded.Seeds
 	flags.Uint64Var(&seeds.First, "first", 1, "")
 	flags.IntVar(&seeds.Count, "seeds", 1, "")
+	var timeout time.Duration
+	if flags.Name() == eachCommand {
+		flags.DurationVar(&timeout, "timeout", 0, "")
+	}
 	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}
@@ -26,7 +31,8 @@ func parseTest(flags *flag.FlagSet, args []string, out io.Writer) (command, erro
 		return nil, errors.New("test takes a package's directory, and -seeds must be positive")
 	}
 	if flags.Name() == eachCommand {
-		return func(ctx context.Context, _ string) error { return seeded.Each(ctx, seeds, flags.Args(), out) }, nil
+		binary := append(flags.Args(), fmt.Sprint("-test.timeout=", timeout))
+		return func(ctx context.Context, _ string) error { return seeded.Each(ctx, seeds, binary, out) }, nil
 	}
 	if info, err := os.Stat(flags.Arg(0)); err != nil || !info.IsDir() {
 		return nil, fmt.Errorf("test takes one package's directory, such as ./cluster; got %q", flags.Arg(0))

@@ -59,6 +59,9 @@ func TestExitOfATestIsItsFailureAndOthersStillRun(t *testing.T) {
 			t.Errorf("got %v and no %s of %s:\n%s", err, action, test, out)
 		}
 	}
+	if out, err := simTest(t, bubbles, "-run=Race/nothing", "-skip=Race"); err != nil || !strings.Contains(out, "no tests to run") {
+		t.Errorf("a test that is skipped: %v\n%s", err, out)
+	}
 	if _, err := simTest(t, bubbles, "-run=Nothing"); err == nil || !strings.Contains(err.Error(), "no test that matches") {
 		t.Errorf("a pattern without a match: %v", err)
 	}

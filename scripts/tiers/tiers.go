@@ -9,7 +9,7 @@ import (
 type tier struct {
 	name string
 	// computes: nothing in it waits for another process or for a clock. It leaves
-	// the processor to the others, and is not run again while its code is the same.
+	// the processor to the others, and unless it is seeded it is not run again while its code is the same.
 	computes bool
 	args     []string // of go test, or a script
 }
@@ -129,7 +129,7 @@ func (t tier) again(pkg, test string) string {
 	}
 	words := []string{cgo, "go test -trimpath ./" + pkg}
 	if t.seeded() {
-		words[1] = "go run ./scripts/sim test ./" + pkg + " -trimpath"
+		words[1] = "go run ./scripts/sim test ./" + pkg
 		test, _, _ = strings.Cut(test, "/") // a subtest replays only after those before it
 	}
 	if test != "" {

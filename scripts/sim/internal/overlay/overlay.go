@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 )
@@ -22,13 +21,13 @@ var added embed.FS
 // the program's path, which is in dir. The first build compiles every dependency again, so it writes
 // the name of each compiled package to progress.
 func Build(ctx context.Context, pkg, dir string, progress io.Writer) (string, error) {
-	overlay, err := Write(ctx, dir)
+	tool, err := NewTool(ctx, dir)
 	if err != nil {
 		return "", err
 	}
 	program := filepath.Join(dir, filepath.Base(pkg))
-	cmd := exec.CommandContext(ctx, "go", "build", "-v", "-overlay", overlay, "-trimpath", "-buildvcs=false", "-tags=grpcnotrace,simulation", "-o", program, pkg)
-	cmd.Env, cmd.Stderr = append(os.Environ(), "CGO_ENABLED=0"), progress
+	cmd := tool.Command(ctx, "build", "-v", "-buildvcs=false", "-tags=grpcnotrace,simulation", "-o", program, pkg)
+	cmd.Env, cmd.Stderr = append(cmd.Env, "CGO_ENABLED=0"), progress
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("build %s: %w", pkg, err)
 	}
@@ -38,14 +37,10 @@ func Build(ctx context.Context, pkg, dir string, progress io.Writer) (string, er
 // Env is the whole environment of such a program. Post-quantum key exchange would only cost CPU time.
 var Env = []string{"GOMAXPROCS=1", "GOGC=off", "GODEBUG=tlsmlkem=0", "TZ=UTC"}
 
-// Write puts the edited files into dir, and returns the value for -overlay. The build cache goes by
+// write puts the edited files into dir, and returns the path of the overlay. The build cache goes by
 // content, so dir may be temporary.
-func Write(ctx context.Context, dir string) (string, error) {
-	goroot, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
-	if err != nil {
-		return "", fmt.Errorf("go env GOROOT: %w", err)
-	}
-	files, err := patch(filepath.Join(strings.TrimSpace(string(goroot)), "src"))
+func write(goroot, dir string) (string, error) {
+	files, err := patch(filepath.Join(goroot, "src"))
 	if err != nil {
 		return "", err
 	}

@@ -23,10 +23,13 @@ import (
 // marker starts each line of the testing package that go test -json interprets.
 const marker = "\x16"
 
-const progressEvery = time.Minute
+const (
+	noTests       = "testing: warning: no tests to run"
+	progressEvery = time.Minute
+)
 
 // summary matches what a test binary says about all its tests.
-var summary = regexp.MustCompile(`(?m)^\x16?(PASS|FAIL|testing: warning: no tests to run)\n`)
+var summary = regexp.MustCompile(`(?m)^\x16?(PASS|FAIL|` + noTests + `)\n`)
 
 // Each stands in for a test binary that Job.Run has built: command is the binary with its arguments. A test
 // gets a process of its own, because caches that an earlier test has filled would change its course.
@@ -43,6 +46,7 @@ func Each(ctx context.Context, seeds Seeds, command []string, out io.Writer) err
 		processes errgroup.Group
 		mu        sync.Mutex
 		failures  []string
+		ran       bool
 	)
 	processes.SetLimit(runtime.GOMAXPROCS(0))
 	for seed := seeds.First; seed < seeds.First+uint64(seeds.Count); seed++ {
@@ -58,6 +62,7 @@ func Each(ctx context.Context, seeds Seeds, command []string, out io.Writer) err
 				mu.Lock()
 				defer mu.Unlock()
 				output := held.text
+				ran = ran || !bytes.Contains(output, []byte(noTests))
 				if passed && quiet {
 					output = nil
 				}
@@ -78,6 +83,9 @@ func Each(ctx context.Context, seeds Seeds, command []string, out io.Writer) err
 	if len(failures) > 0 {
 		fmt.Fprintf(out, "%sFAIL\n", prefix)
 		return fmt.Errorf("failed: %s", strings.Join(failures, ", "))
+	}
+	if !ran {
+		fmt.Fprintln(out, noTests)
 	}
 	_, err := fmt.Fprintf(out, "%sPASS\n", prefix)
 	return err

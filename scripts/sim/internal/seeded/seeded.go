@@ -4,12 +4,12 @@
 package seeded
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -48,35 +48,34 @@ func (j Job) Run(ctx context.Context, tmp string) error {
 	if len(bubbles)+len(others) == 0 {
 		return fmt.Errorf("%s has no test that matches %q", j.Dir, top)
 	}
-	edited, err := overlay.Write(ctx, tmp)
-	if err != nil {
-		return err
-	}
-	if err := j.compile(ctx, edited); err != nil {
-		return err
-	}
-	each := fmt.Sprintf("%s -first=%d -seeds=%d", j.Exec, j.Seeds.First, j.Seeds.Count)
-	return errors.Join(j.goTest(ctx, bubbles, subtests, "-overlay="+edited, "-exec="+each), j.goTest(ctx, others, subtests))
+	return errors.Join(j.runBubbles(ctx, tmp, bubbles, subtests), j.goTest(ctx, overlay.Tool{}, others, subtests))
 }
 
-// compile prints each package that it compiles for the edited runtime. The first time, that takes minutes.
-func (j Job) compile(ctx context.Context, edited string) error {
-	race := fmt.Sprint("-race=", slices.Contains(j.Args, "-race"))
-	cmd := exec.CommandContext(ctx, "go", "list", "-export", "-test", "-v", "-overlay="+edited, race, j.Dir)
-	cmd.Stderr = j.Output
-	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("compile the tests of %s: %w", j.Dir, err)
-	}
-	return nil
-}
-
-func (j Job) goTest(ctx context.Context, tests []string, subtests string, flags ...string) error {
+func (j Job) runBubbles(ctx context.Context, tmp string, tests []string, subtests string) error {
 	if len(tests) == 0 {
 		return nil
 	}
-	// Of two -run flags the last one counts. Vet would analyze every dependency again for the edited runtime.
-	args := slices.Concat([]string{"test", "-vet=off"}, flags, []string{j.Dir}, j.Args, []string{"-run=" + joinRun(tests, subtests)})
-	cmd := exec.CommandContext(ctx, "go", args...)
+	tool, err := overlay.NewTool(ctx, tmp)
+	if err != nil {
+		return err
+	}
+	// This prints each package that it compiles, which takes minutes the first time.
+	compile := tool.Command(ctx, "list", "-export", "-test", "-v", fmt.Sprint("-race=", slices.Contains(j.Args, "-race")), j.Dir)
+	compile.Stderr = j.Output
+	if err := compile.Run(); err != nil {
+		return fmt.Errorf("compile the tests of %s: %w", j.Dir, err)
+	}
+	// The timeout is for each process, not for all of them.
+	each := fmt.Sprintf("%s -first=%d -seeds=%d -timeout=%s", j.Exec, j.Seeds.First, j.Seeds.Count, cmp.Or(flagValue(j.Args, "-timeout"), "10m"))
+	return j.goTest(ctx, tool, tests, subtests, "-exec="+each, "-timeout=0")
+}
+
+func (j Job) goTest(ctx context.Context, tool overlay.Tool, tests []string, subtests string, flags ...string) error {
+	if len(tests) == 0 {
+		return nil
+	}
+	// The last value of a flag counts. Vet would analyze every dependency again for the edited runtime.
+	cmd := tool.Command(ctx, "test", slices.Concat([]string{"-vet=off", j.Dir}, j.Args, flags, []string{"-run=" + joinRun(tests, subtests)})...)
 	cmd.Stdout, cmd.Stderr = j.Output, os.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("go test %s: %w", j.Dir, err)
