@@ -102,7 +102,7 @@ func (l *liveness) quorumAges(ctx context.Context) (map[string]time.Duration, er
 	if !lead.ready {
 		return nil, ErrNotLeader
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.timing.Round)
+	ctx, cancel := context.WithTimeout(ctx, l.roundTimeout())
 	defer cancel()
 	defer cancelOn(lead.changed, cancel)()
 	all := quorum.Voters(l.servers())

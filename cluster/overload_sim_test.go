@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
 // starvedCluster is a cluster whose servers can be paused. A paused server sends and receives
@@ -185,5 +186,44 @@ func TestElectionsThatHelpWidenNothing(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 		}
+	})
+}
+
+// TestSlowServersStillAnswerQueries: every response takes longer than Timing.Round. All servers
+// still serve. The cluster judges nodes, moves its leadership and shrinks, and takes no server for dead.
+func TestSlowServersStillAnswerQueries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newMeteredCluster(t, 1, 4, func(cfg *Config) { cfg.DeadServerGrace = 40 * time.Second })
+		defer w.stop()
+		for delay := 50 * time.Millisecond; delay <= 300*time.Millisecond; delay += 50 * time.Millisecond {
+			for _, from := range w.hosts {
+				for _, to := range w.hosts {
+					w.net.slow(from.addr, to.addr, delay)
+				}
+			}
+			time.Sleep(3 * time.Second)
+		}
+		time.Sleep(time.Minute)
+		for _, h := range w.hosts {
+			if n, _ := h.current(); n.CanServe() != nil {
+				t.Error(n.CanServe())
+			}
+		}
+		if _, err := w.waitLeader().Ages(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if err := w.waitLeader().Transfer(t.Context(), ""); err != nil {
+			t.Error(err)
+		}
+		leader := w.waitLeader()
+		if voters := len(quorum.Voters(leader.servers())); voters != 4 {
+			t.Errorf("%d voters are left", voters)
+		}
+		time.Sleep(5 * time.Second) // until the followers have the new leader's entries
+		if removed, err := leader.RemoveServer(t.Context(), w.followersOf(w.leader())[0].name); err != nil || !removed {
+			t.Errorf("removed: %v, %v", removed, err)
+		}
+		w.net.heal()
 	})
 }

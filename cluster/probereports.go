@@ -172,7 +172,7 @@ func (p *probeReports) run() {
 }
 
 func (p *probeReports) send(s raft.Server, reports []wire.ProbeReport) error {
-	ctx, cancel := context.WithTimeout(p.ctx, p.timing.Round)
+	ctx, cancel := context.WithTimeout(p.ctx, p.roundTimeout())
 	defer cancel()
 	for some := range slices.Chunk(reports, maxReports) {
 		body, err := json.Marshal(some)

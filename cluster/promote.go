@@ -105,7 +105,7 @@ func (m *members) promote(ctx context.Context, name string) (promoted bool, err 
 // eligible returns nil if the server can get a vote, and otherwise mostly ErrNotCaughtUp or
 // ErrUnreachable.
 func (m *members) eligible(ctx context.Context, s raft.Server) error {
-	query, cancel := context.WithTimeout(ctx, m.timing.Round)
+	query, cancel := context.WithTimeout(ctx, m.roundTimeout())
 	defer cancel()
 	last := m.raft.LastIndex()
 	st, err := m.peers.askStatus(query, s)

@@ -106,7 +106,7 @@ func (m *members) checkRemoval(ctx context.Context, c configuration, s raft.Serv
 // healthyVoters asks the servers for their state. It returns the names of those that follow this
 // leader closely, and the others with the reason why they do not.
 func (m *members) healthyVoters(ctx context.Context, servers []raft.Server) (healthy, missing []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, m.timing.Round)
+	ctx, cancel := context.WithTimeout(ctx, m.roundTimeout())
 	defer cancel()
 	reasons := make(map[raft.ServerID]error)
 	for _, s := range servers {

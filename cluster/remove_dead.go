@@ -37,7 +37,7 @@ func (m *members) removeDeadLoop() {
 	a := &downtimes{since: make(map[raft.ServerID]time.Time), last: time.Now()}
 	for m.ctx.Err() == nil {
 		m.pause(nil, every)
-		if time.Since(a.last) > 2*every+m.timing.Round {
+		if time.Since(a.last) > 2*every+m.roundTimeout() {
 			clear(a.since) // this process was stalled, and may have missed responses
 		}
 		a.last = time.Now()
@@ -50,7 +50,7 @@ func (m *members) removeDeadLoop() {
 
 // pollMembers asks all other members for their status.
 func (m *members) pollMembers(a *downtimes) {
-	ctx, cancel := context.WithTimeout(m.ctx, m.timing.Round)
+	ctx, cancel := context.WithTimeout(m.ctx, m.roundTimeout())
 	defer cancel()
 	others := m.others(m.servers())
 	missing := make(map[raft.ServerID]bool, len(others))

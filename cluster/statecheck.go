@@ -122,7 +122,7 @@ func (c *stateChecker) compare() {
 	if mine.Index == 0 || len(c.others(servers)) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.timing.Round)
+	ctx, cancel := context.WithTimeout(c.ctx, c.roundTimeout())
 	defer cancel()
 	query := wire.EncodeDigestQuery(&wire.DigestQuery{Index: mine.Index})
 	digests := make(map[string]fsm.Digest)

@@ -109,8 +109,10 @@ func (t *leaderTransfer) fromHere(ctx context.Context, name string) error {
 	// it loses, and this server may win again. So each target gets a second chance.
 	for _, c := range slices.Repeat(candidates, 2) {
 		term := t.raft.CurrentTerm()
-		// A new term means that the election has begun. It may take longer than writes were held for it.
-		if err = t.handTo(ctx, c); err == nil || t.raft.CurrentTerm() > term {
+		// The election may take longer than writes were held for it. It has begun if there is a new term, or if
+		// this server has stepped down: Raft keeps the old term when it hears of the new one in a response.
+		err = t.handTo(ctx, c)
+		if err == nil || t.raft.CurrentTerm() > term || errors.Is(err, ErrNoLeader) && t.raft.State() != raft.Leader {
 			l, waitErr := t.awaitSuccessor(ctx, term)
 			if waitErr != nil || string(l.leader) != t.cfg.ID {
 				return waitErr
@@ -208,7 +210,7 @@ func (t *leaderTransfer) sendTimeoutNow(ctx context.Context, s raft.Server, term
 // successors lists the other voters that respond, first the one that reaches most voters
 // and, among equals, is furthest ahead.
 func (t *leaderTransfer) successors(ctx context.Context) []raft.Server {
-	ctx, cancel := context.WithTimeout(ctx, t.timing.Round)
+	ctx, cancel := context.WithTimeout(ctx, t.roundTimeout())
 	defer cancel()
 	type successor struct {
 		server raft.Server

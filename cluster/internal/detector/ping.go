@@ -76,15 +76,15 @@ func (d *Detector) session(ctx context.Context, p *monitor) (responded bool, err
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return false, err
 	}
-	broken := make(chan error, 1)
+	broken, sent := make(chan error, 1), make(chan time.Time, maxUnanswered)
 	first, ended := make(chan struct{}), make(chan struct{})
 	if !d.cfg.Tasks.Go(func() {
 		defer close(ended)
-		broken <- d.readResponses(p, in, first)
+		broken <- d.readResponses(p, in, sent, first)
 	}) {
 		return false, task.ErrStopped
 	}
-	err = d.ping(ctx, p, conn, broken)
+	err = d.ping(ctx, p, conn, sent, broken)
 	_ = conn.Close() // ends the reader: no response may be recorded after the disconnect
 	<-ended
 	select {
@@ -106,8 +106,11 @@ func (d *Detector) connectTimeout(p *monitor) time.Duration {
 	return max(d.cfg.ConnectTimeout/2, d.timeout())
 }
 
-// ping sends pings until the connection is broken or silent.
-func (d *Detector) ping(ctx context.Context, p *monitor, conn net.Conn, broken <-chan error) error {
+// maxUnanswered is how many pings may be under way on a connection.
+const maxUnanswered = 512
+
+// ping sends pings until the connection is broken or silent. It queues the time of each in sent.
+func (d *Detector) ping(ctx context.Context, p *monitor, conn net.Conn, sent chan<- time.Time, broken <-chan error) error {
 	last := time.Now()
 	start := last
 	padding := padder{interval: d.cfg.PaddingInterval}
@@ -125,6 +128,11 @@ func (d *Detector) ping(ctx context.Context, p *monitor, conn net.Conn, broken <
 			p.askedAt = time.Now()
 		}
 		d.mu.Unlock()
+		select {
+		case sent <- time.Now():
+		default:
+			return fmt.Errorf("%d pings have no response", maxUnanswered)
+		}
 		if err := writeReport(conn, report); err != nil {
 			return fmt.Errorf("send ping: %w", err)
 		}
@@ -167,7 +175,7 @@ func (d *Detector) nextPing(p *monitor) time.Duration {
 }
 
 // readResponses reads until the connection ends. first is closed by the first response.
-func (d *Detector) readResponses(p *monitor, in io.Reader, first chan struct{}) error {
+func (d *Detector) readResponses(p *monitor, in io.Reader, sent <-chan time.Time, first chan struct{}) error {
 	for once := true; ; once = false {
 		r, err := readReport(in)
 		if err != nil {
@@ -177,6 +185,14 @@ func (d *Detector) readResponses(p *monitor, in io.Reader, first chan struct{}) 
 			return fmt.Errorf("%w: %s", link.ErrWrongServer, r.ID)
 		}
 		d.onResponse(p, r)
+		select {
+		case at := <-sent:
+			// A steady delay, as behind a full queue, leaves no gaps between responses. Half of
+			// the round trip widens the timeouts enough for a query, and not at all for a usual WAN.
+			d.cfg.Tuner.ObserveDelay(time.Since(at) / 2)
+		default:
+			return errors.New("it has responded without a ping")
+		}
 		if once {
 			close(first)
 		}
