@@ -227,3 +227,34 @@ func TestSlowServersStillAnswerQueries(t *testing.T) {
 		w.net.heal()
 	})
 }
+
+// TestSuddenSteadyDelay: the round trip jumps above the detector's timeout, and stays there. That
+// breaks the connections for pings, which must still be able to widen the timeouts.
+func TestSuddenSteadyDelay(t *testing.T) {
+	for _, roundTrip := range []time.Duration{400 * time.Millisecond, 800 * time.Millisecond} {
+		t.Run(roundTrip.String(), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newMeteredCluster(t, 1, 3, nil)
+				defer w.stop()
+				defer w.net.heal()
+				for _, from := range w.hosts {
+					for _, to := range w.hosts {
+						w.net.slow(from.addr, to.addr, roundTrip/2)
+					}
+				}
+				time.Sleep(40 * time.Second)
+				w.mustWrite(w.hosts)
+				term := w.term()
+				for range 10 {
+					time.Sleep(time.Second)
+					for _, h := range w.hosts {
+						if n, _ := h.current(); n.CanServe() != nil || w.term() != term {
+							t.Fatalf("term %d, was %d, at scale %d: %v", w.term(), term, n.timeouts.Scale(), n.CanServe())
+						}
+					}
+				}
+			})
+		})
+	}
+}

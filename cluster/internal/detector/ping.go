@@ -64,15 +64,15 @@ func (d *Detector) session(ctx context.Context, p *monitor) (responded bool, err
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends what waits on it
 	defer stop()
 	defer conn.Close() //nolint:errcheck // it is being thrown away
-	if deadline, ok := opening.Deadline(); ok {
-		if err := conn.SetDeadline(deadline); err != nil {
-			return false, err
-		}
+	connected := time.Now()
+	if err := conn.SetDeadline(connected.Add(d.connectTimeout(p))); err != nil {
+		return false, err
 	}
 	in, err := link.Upgrade(conn, string(p.address)+wire.LinkWatch, wire.WatchProtocol)
 	if err != nil {
 		return false, err
 	}
+	d.observeRoundTrip(connected) // if it is longer than the timeout, no ping will measure it
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return false, err
 	}
@@ -95,7 +95,7 @@ func (d *Detector) session(ctx context.Context, p *monitor) (responded bool, err
 	}
 }
 
-// connectTimeout is how long opening a connection may take. For a peer that still counts as
+// connectTimeout is how long each step of opening a connection may take. For a peer that still counts as
 // alive, it ends when the peer would count as silent.
 func (d *Detector) connectTimeout(p *monitor) time.Duration {
 	d.mu.Lock()
@@ -187,9 +187,7 @@ func (d *Detector) readResponses(p *monitor, in io.Reader, sent <-chan time.Time
 		d.onResponse(p, r)
 		select {
 		case at := <-sent:
-			// A steady delay, as behind a full queue, leaves no gaps between responses. Half of
-			// the round trip widens the timeouts enough for a query, and not at all for a usual WAN.
-			d.cfg.Tuner.ObserveDelay(time.Since(at) / 2)
+			d.observeRoundTrip(at)
 		default:
 			return errors.New("it has responded without a ping")
 		}
@@ -198,6 +196,10 @@ func (d *Detector) readResponses(p *monitor, in io.Reader, sent <-chan time.Time
 		}
 	}
 }
+
+// observeRoundTrip reports a steady delay, as behind a full queue, which leaves no gaps between responses.
+// Half of the round trip widens the timeouts enough for a query, and not at all for a usual WAN.
+func (d *Detector) observeRoundTrip(sent time.Time) { d.cfg.Tuner.ObserveDelay(time.Since(sent) / 2) }
 
 // ServeHTTP responds to each of a peer's reports with one of this server's.
 func (d *Detector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
