@@ -122,7 +122,7 @@ func (n *inode) describe(st *unix.Stat_t) {
 var pathArguments = map[uintptr][]int{
 	unix.SYS_OPENAT: {1}, unix.SYS_MKDIRAT: {1}, unix.SYS_UNLINKAT: {1}, unix.SYS_NEWFSTATAT: {1}, unix.SYS_READLINKAT: {1},
 	unix.SYS_FCHMODAT: {1}, unix.SYS_FACCESSAT: {1}, unix.SYS_FACCESSAT2: {1}, unix.SYS_STATX: {1}, unix.SYS_SYMLINKAT: {2},
-	unix.SYS_RENAMEAT: {1, 3}, unix.SYS_LINKAT: {1, 3},
+	unix.SYS_MKNODAT: {1}, unix.SYS_RENAMEAT: {1, 3}, unix.SYS_LINKAT: {1, 3},
 }
 
 func (d *Disk) handlePath(c *rt.Call) (uintptr, syscall.Errno) {
@@ -144,9 +144,13 @@ func (d *Disk) handlePath(c *rt.Call) (uintptr, syscall.Errno) {
 	name, n := names[0], d.live[names[0]]
 	var target string
 	if c.Trap == unix.SYS_SYMLINKAT {
-		if target = unix.BytePtrToString((*byte)(c.Pointer(0))); path.IsAbs(target) {
-			return 0, unix.EPERM // it would lead out of the root
-		}
+		target = unix.BytePtrToString((*byte)(c.Pointer(0)))
+		actual := []byte(d.linkTarget(target) + "\x00")
+		c.Args[0] = uintptr(unsafe.Pointer(&actual[0]))
+		defer runtime.KeepAlive(actual)
+	}
+	if c.Trap == unix.SYS_MKNODAT && c.Args[2]&unix.S_IFMT != unix.S_IFSOCK {
+		return 0, unix.EPERM
 	}
 	creates := n == nil && (c.Trap == unix.SYS_MKDIRAT || c.Trap == unix.SYS_OPENAT && c.Args[2]&unix.O_CREAT != 0)
 	if creates && d.lacksSpace(name) {
@@ -170,6 +174,14 @@ func (d *Disk) handlePath(c *rt.Call) (uintptr, syscall.Errno) {
 		add(name, &inode{mode: fs.ModeDir | fs.FileMode(c.Args[2]).Perm(), modified: time.Now()})
 	case unix.SYS_SYMLINKAT:
 		add(name, &inode{mode: fs.ModeSymlink, data: []byte(target), modified: time.Now()})
+	case unix.SYS_READLINKAT:
+		if n != nil {
+			r = uintptr(copy(unsafe.Slice((*byte)(c.Pointer(2)), c.Args[3]), n.data))
+		}
+	case unix.SYS_MKNODAT:
+		add(name, &inode{mode: fs.ModeSocket | fs.FileMode(c.Args[2]).Perm(), modified: time.Now()})
+	case unix.SYS_STATX:
+		(*unix.Statx_t)(c.Pointer(4)).Mnt_id = rootID
 	case unix.SYS_LINKAT:
 		add(names[1], n)
 	case unix.SYS_UNLINKAT:

@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -23,7 +24,7 @@ import (
 // commitInterval is the age at which a change of names is durable without an fsync.
 const commitInterval = 5 * time.Second
 
-// Disk is for the inside of rt.Run. Its methods, except Handle, must be called outside any process.
+// Disk is for the inside of rt.Run. Its methods, except Handle and Resolve, must be called outside any process.
 type Disk struct {
 	// Full makes writes fail with ENOSPC. Delay is added to each fsync.
 	Full  bool
@@ -57,6 +58,23 @@ func New(root string) (*Disk, error) {
 
 // Path returns the real path of a file, for reading.
 func (d *Disk) Path(path string) string { return filepath.Join(d.root, path) }
+
+// linkTarget returns what a symbolic link holds in the real directory, so that it stays below the root.
+func (d *Disk) linkTarget(target string) string {
+	if filepath.IsAbs(target) {
+		return d.Path(filepath.Clean(target))
+	}
+	return target
+}
+
+// Resolve returns the path of the open file that /proc/self/fd/N names, and any other path as it is.
+func (d *Disk) Resolve(path string) string {
+	number, ok := strings.CutPrefix(path, "/proc/self/fd/")
+	if fd, err := strconv.Atoi(number); ok && err == nil && d.files[uintptr(fd)] != nil {
+		return d.files[uintptr(fd)].path
+	}
+	return path
+}
 
 // Syncing returns a channel that is closed when the next fsync begins.
 func (d *Disk) Syncing() <-chan struct{} { return d.syncing }
@@ -114,7 +132,7 @@ func (d *Disk) PowerCut() (loss Loss, err error) {
 // Wipe replaces the disk with an empty one. No process may use it.
 func (d *Disk) Wipe() error {
 	dir := func() *inode { return &inode{mode: fs.ModeDir | 0o755} }
-	d.durable = tree{"/": dir(), "/proc": dir(), "/proc/thread-self": dir(), mountTable: {mode: 0o644}}
+	d.durable = tree{"/": dir(), "/proc": dir(), "/proc/thread-self": dir(), mountTable: {mode: 0o644, data: []byte(rootMount)}}
 	return d.mount()
 }
 
@@ -130,7 +148,9 @@ func (d *Disk) mount() error {
 		case fs.ModeDir:
 			err = os.Mkdir(d.Path(path), n.mode.Perm())
 		case fs.ModeSymlink:
-			err = os.Symlink(string(n.data), d.Path(path))
+			err = os.Symlink(d.linkTarget(string(n.data)), d.Path(path))
+		case fs.ModeSocket:
+			err = syscall.Mknod(d.Path(path), syscall.S_IFSOCK|uint32(n.mode.Perm()), 0)
 		default:
 			err = os.WriteFile(d.Path(path), n.data, n.mode.Perm())
 		}

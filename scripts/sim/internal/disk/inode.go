@@ -16,7 +16,7 @@ const (
 	writeback = 35 * time.Second
 )
 
-// inode is a file, a directory or a symbolic link, as far as it has reached the disk.
+// inode is a file, a directory, a socket or a symbolic link, as far as it has reached the disk.
 type inode struct {
 	mode     fs.FileMode
 	modified time.Time

@@ -12,7 +12,11 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/rt"
 )
 
-const mountTable = "/proc/thread-self/mountinfo"
+const (
+	mountTable = "/proc/thread-self/mountinfo"
+	// rootMount is the table's first line, and rootID its ID. It holds every file.
+	rootMount, rootID = "1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw\n", 1
+)
 
 // handleMount lists bind mounts in the mount table, where an agent looks for its volumes. No mount
 // changes what a path shows.
@@ -26,9 +30,9 @@ func (d *Disk) handleMount(c *rt.Call) syscall.Errno {
 	default:
 		return 0
 	}
-	var table []byte
+	table := []byte(rootMount)
 	for i, point := range d.binds {
-		table = fmt.Appendf(table, "%d 1 8:1 / %s rw - ext4 /dev/sda1 rw\n", i+2, point)
+		table = fmt.Appendf(table, "%d %d 8:1 / %s rw - ext4 /dev/sda1 rw\n", rootID+1+i, rootID, point)
 	}
 	defer rt.Process{}.Enter().Enter()
 	if os.WriteFile(d.Path(mountTable), table, 0o600) != nil {

@@ -117,6 +117,7 @@ func (n *Network) attach(m *Machine) {
 func (n *Network) detach(m *Machine) {
 	n.configure()
 	n.sim.Crash(m.IP.String())
+	n.sim.Crash(m.unixHost())
 }
 
 // Ping returns the round-trip time to a machine's kernel, or false if there is no reply.
@@ -141,6 +142,9 @@ func localIP() netip.Addr {
 }
 
 func (n *Network) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if p := current(); p != nil && network == "unix" {
+		return p.machine.dialUnix(ctx, address)
+	}
 	to, err := netip.ParseAddrPort(address)
 	if err != nil || network != "tcp" {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ENETUNREACH}
@@ -174,6 +178,9 @@ func (n *Network) ephemeral(ip netip.Addr) netip.AddrPort {
 }
 
 func (n *Network) listen(network, address string) (net.Listener, error) {
+	if p := current(); p != nil && network == "unix" {
+		return p.machine.listenUnix(address)
+	}
 	at, err := netip.ParseAddrPort(address)
 	if err != nil || network != "tcp" || at.Addr() != localIP() {
 		return nil, &net.OpError{Op: "listen", Net: network, Err: syscall.EADDRNOTAVAIL}
