@@ -2,8 +2,8 @@
 // pretends to run containers. It has no place in a program, and its names are no promise.
 //
 // Registration, clone detection, heartbeats, probes of other nodes, failover between servers, pod
-// workers, fencing, volumes, status and events are the real code. The Host replaces the runtime, the
-// pod network, images and DNS.
+// workers, fencing, volumes, CSI, status and events are the real code. The Host replaces the runtime,
+// the pod network, images and DNS.
 package simnode
 
 import (
@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/csi"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/heartbeat"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
@@ -34,6 +35,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 )
 
 const syncInterval, memory = 3 * time.Second, 16 << 30
@@ -43,6 +45,7 @@ type Config struct {
 	NodeName          string
 	NodeIP            netip.Addr
 	DataDir, RunDir   string
+	KubeletDir        string
 	Servers           []string
 	TLS               func() (*tls.Config, error)
 	HeartbeatInterval time.Duration
@@ -66,6 +69,7 @@ type agent struct {
 	revisions *podsource.Revisions
 	nodes     *nodewatch.Watcher
 	machine   *machine.Machine
+	csi       *csi.Manager
 }
 
 // Run runs an agent until ctx ends. The Host keeps its pods for the next one.
@@ -133,34 +137,54 @@ func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
 	if err != nil {
 		return err
 	}
+	if a.csi, err = a.openCSI(registry); err != nil {
+		return err
+	}
 	volumes, err := volume.New(volume.Config{
 		DataDir: filepath.Join(a.DataDir, "volumes"), RunDir: filepath.Join(a.RunDir, "volumes"), LocalDir: filepath.Join(a.DataDir, "local-volumes"),
-		Objects: c.Objects(), Claims: c.Objects(), Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
+		KubeletDir: a.KubeletDir, CSI: a.csi, Objects: c.Objects(), Claims: c.Objects(), Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
 	})
 	if err != nil {
 		return err
 	}
 	status := podstatus.New(podstatus.Config{Client: c, Latest: registry.Find, OnUpdate: registry.Updated, Starts: podstatus.NewStartHistogram(), Logger: a.Logger})
 	manager := podsync.New(podsync.Config{
-		NodeName: a.NodeName, ClusterDomain: "cluster.local", RunDir: a.RunDir, SyncInterval: syncInterval,
+		NodeName: a.NodeName, ClusterDomain: "cluster.local", RunDir: a.RunDir, KubeletDir: a.KubeletDir, SyncInterval: syncInterval,
 		Registry: registry, Source: store, Revisions: a.revisions, Client: c, Reporter: status, Events: a.events, Machine: a.machine,
 		Runtime: a.Host, Network: &a.Host.network, Images: images{}, Policies: noServices{}, Services: noServices{}, DNS: noServices{},
 		Puller:   imagepull.New(imagepull.Config{Store: images{}, Objects: c.Objects(), Parallel: 1, Logger: a.Logger}),
 		SelfTest: selftest.New(selftest.Config{Problems: a.problems, OnRecovery: registry.WakeAll, Logger: a.Logger}),
-		Volumes:  volumes, Node: a.nodes.Own, Heartbeat: a.heartbeat.SendNow, Metrics: podsync.NewMetrics(), Logger: a.Logger,
+		Volumes:  volumes, CSI: a.csi, Node: a.nodes.Own, Heartbeat: a.heartbeat.SendNow, Metrics: podsync.NewMetrics(), Logger: a.Logger,
 	})
 	g.Go("pod source", watcher.Run)
 	g.Go("status", status.Run)
+	g.Go("CSI", a.csi.Run)
 	g.Go("local volumes", localvolume.New(localvolume.Config{NodeName: a.NodeName, Client: c, Volumes: volumes, RunReflector: a.nodes.RunReflector, Logger: a.Logger}).Run)
 	g.Go("pods", manager.Run)
 	return nil
+}
+
+func (a *agent) openCSI(pods *podsync.Registry) (*csi.Manager, error) {
+	c := a.client
+	return csi.New(csi.Config{
+		NodeName: a.NodeName, KubeletDir: a.KubeletDir, RecordDir: filepath.Join(a.DataDir, "csi"), Logger: a.Logger.Named("csi"),
+		API: csi.API{
+			Nodes: c.Nodes(), Volumes: c.Volumes(), CSINodes: c.CSINodes(), Drivers: c.CSIDrivers(), Attachments: c.VolumeAttachments(),
+			Secret: c.Objects().Secret, Token: apiclient.NewTokenCache(c).ForDriver,
+			Claims: func(namespace string) csi.Writer[*corev1.PersistentVolumeClaim] { return c.Claims(namespace) },
+		},
+		Hooks: csi.Hooks{Node: a.nodes.Own, Pod: pods.Find, Wake: pods.VolumeChanged, Event: a.events.Object},
+		Chown: func(ctx context.Context, pod *corev1.Pod, path string) error {
+			return volume.ApplyFSGroup(ctx, pod, path, corev1.FSGroupChangeAlways)
+		},
+	})
 }
 
 func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) {
 	g.Go("heartbeat", a.heartbeat.Run)
 	g.Go("node", nodestatus.New(nodestatus.Config{
 		NodeName: a.NodeName, Interval: 30 * time.Minute, Changed: a.nodeStatus, Client: a.client.Nodes(), Events: a.events, Machine: a.machine,
-		Pressure: &nodestatus.Pressure{}, Problems: a.problems, Clones: clones, Stop: stop, Logger: a.Logger,
+		Pressure: &nodestatus.Pressure{}, Problems: a.problems, CSI: a.csi, Features: machine.Features{nodefeature.CSI: nil}, Clones: clones, Stop: stop, Logger: a.Logger,
 		NotReady: func() error { return nil }, Tunnel: func() string { return "" }, Images: func() (map[string]int64, error) { return nil, nil },
 	}).Run)
 	g.Go("server list", func(ctx context.Context) { apiclient.PollServers(ctx, a.pool, a.transport, a.Logger) })

@@ -97,6 +97,7 @@ var allowed = map[string][]string{
 	"agent":                              {"agent/..."},
 	"agent/internal/loop":                {},
 	"agent/internal/machine":             {"api/wire", "api/nodefeature", "agent/..."},
+	"agent/simnode":                      {"api/nodefeature", "api/routetable", "agent/..."},
 	"agent/internal/podplan":             {"agent/runtime", "agent/internal/podspec"},
 	"agent/runtime/shim":                 {"agent/runtime/cgroup", "agent/internal/mounts"},
 	"agent/runtime/cgroup":               {},

@@ -37,12 +37,14 @@ const (
 	Leave      Kind = "leave"
 	Grow       Kind = "grow"
 	Restore    Kind = "restore"
+	Hang       Kind = "hang"
+	Fail       Kind = "fail"
 )
 
 // Kinds lists all kinds.
 var Kinds = []Kind{
 	Isolate, Unplug, Cut, Delay, Refuse, Reset, Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Rot, Clock,
-	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore,
+	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail,
 }
 
 // The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
@@ -53,6 +55,8 @@ const (
 	AllServers = "servers"
 	// Webhook is the machine of the admission webhook.
 	Webhook = "webhook"
+	// CSI is the machine of the CSI drivers' controller.
+	CSI = "csi"
 	// Spare is the server that Grow adds. It is the target of nothing else.
 	Spare = "spare"
 	// Desk is where the clients run. It can only be a peer.
@@ -90,6 +94,9 @@ func (k Kind) hasAmount() bool { return slices.Contains(withAmount, k) }
 func (k Kind) needsServer() bool {
 	return slices.Contains([]Kind{Stop, SlowWrites, Rot, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
 }
+
+// needsService reports whether the kind affects the calls of a simulated service.
+func (k Kind) needsService() bool { return k == Hang || k == Fail }
 
 // excludes reports whether a plan can have only one of two faults of these kinds.
 func (k Kind) excludes(other Kind) bool {
@@ -150,6 +157,8 @@ func (p *Plan) parse(word string) (f Fault, err error) {
 	}
 	if f.Kind == Grow {
 		targets = []string{Spare}
+	} else if f.Kind.needsService() {
+		targets = p.services()
 	}
 	peers := slices.Concat(p.ServerNames(), p.workers(), []string{Leader, Desk})
 	switch {

@@ -41,7 +41,7 @@ func New(seed uint64) Plan {
 	p.CustomLedger = p.Nodes > 0 || r.IntN(4) == 0
 	g := generator{Plan: &p, r: r, weakDisk: pick(r, p.ServerNames()...), weakClock: pick(r, p.ServerNames()...)}
 	// Each seed uses only some kinds, so that they are dense enough to interact (swarm testing).
-	kinds := slices.Clone(Kinds)
+	kinds := slices.DeleteFunc(slices.Clone(Kinds), func(k Kind) bool { return k.needsService() && p.Nodes == 0 })
 	r.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	kinds = kinds[:2+r.IntN(6)]
 	if r.IntN(2) == 0 { // resent and outdated writes need a slow write and a second fault at once
@@ -78,7 +78,15 @@ func (p *Plan) workers() []string {
 	if p.Nodes == 0 {
 		return nil
 	}
-	return append(p.NodeNames(), Webhook)
+	return append(p.services(), Webhook)
+}
+
+// services returns the machines whose calls can hang and fail. On a node, they are those of the CSI plugins.
+func (p *Plan) services() []string {
+	if p.Nodes == 0 {
+		return nil
+	}
+	return append(p.NodeNames(), CSI)
 }
 
 func names(prefix string, count int) (list []string) {
@@ -112,7 +120,7 @@ func (g *generator) add(kind Kind) {
 	}
 	f.Target = pick(r, Leader, pick(r, g.ServerNames()...))
 	if g.Nodes > 0 && !kind.needsServer() && r.IntN(2) == 0 {
-		f.Target, f.For = pick(r, g.workers()...), g.between(time.Second, g.Duration)
+		f.Target, f.For = pick(r, append(g.workers(), g.NodeNames()...)...), g.between(time.Second, g.Duration)
 	} else if kind == Power && r.IntN(3) == 0 || (kind == Kill || kind == SlowDisk || kind == Stall) && r.IntN(6) == 0 {
 		f.Target = AllServers
 	}
@@ -134,6 +142,8 @@ func (g *generator) add(kind Kind) {
 		g.stepClock(&f)
 	case Rot, Replace, Leave:
 		f.Target = g.weakDisk
+	case Hang, Fail:
+		f.Target, f.For = pick(r, pick(r, g.NodeNames()...), CSI), g.between(time.Second, g.Duration)
 	case Grow:
 		f.Target = Spare
 	case Restore:

@@ -36,6 +36,7 @@ func TestBadFaults(t *testing.T) {
 		"melt:s1@1s+1s":                   "the kind must be",
 		"kill:s9@1s+1s":                   "the target of kill",
 		"rot:n1@1s+1s":                    "the target of rot",
+		"hang:s1@1s+1s":                   "the target of hang",
 		"cut:s1@1s+1s":                    "the peer must be",
 		"kill:s1/s2@1s+1s":                "takes no peer",
 		"clock:s1@1s+1s":                  "need an amount",

@@ -26,7 +26,8 @@ type Checker struct {
 	revision uint64              // up to which the rules have seen the events
 	checking bool
 	rules    *rules
-	writes   map[string]write // the last one in each namespace
+	writes   map[string]write  // the last one in each namespace
+	changed  map[string]uint64 // the last revision of each resource
 }
 
 type write struct {
@@ -39,6 +40,7 @@ func New(t *trace.Trace) *Checker {
 	return &Checker{
 		trace: t, decoder: resource.NewDecoder(1 << 20), rules: newRules(t),
 		events: map[uint64]fsm.Event{}, hashes: map[uint64][16]byte{}, planners: map[uint64]string{}, writes: map[string]write{},
+		changed: map[string]uint64{},
 	}
 }
 
@@ -134,6 +136,7 @@ func (c *Checker) advance(store *fsm.Store) {
 	defer func() { c.checking = false }()
 	for e, ok := c.events[c.revision+1]; ok; e, ok = c.events[c.revision+1] {
 		c.revision++
+		c.changed[e.Object.Key.Resource] = c.revision
 		if e.Object.Key.Resource != "events" {
 			c.writes[e.Object.Key.Namespace] = write{e.Object.Key, time.Now()}
 		}
@@ -172,6 +175,14 @@ func (c *Checker) apply(o *fsm.Object, deleted, check bool) {
 // LastWrite returns the last change in a namespace, except of Events.
 func (c *Checker) LastWrite(namespace string) (fsm.Key, time.Time) {
 	return c.writes[namespace].key, c.writes[namespace].at
+}
+
+// LastRevision returns that of the last change of one of the resources.
+func (c *Checker) LastRevision(resources ...string) (revision uint64) {
+	for _, name := range resources {
+		revision = max(revision, c.changed[name])
+	}
+	return revision
 }
 
 // MayBeUnreachable says that a machine has lost its power or a link, until end is called.

@@ -44,15 +44,18 @@ func (w *Workload) Census(view *fsm.View) (lines []string, err error) {
 
 type censusEntry struct {
 	Metadata metav1.ObjectMeta
-	Spec     struct{ ClaimRef, ParentRef struct{ Name string } }
-	Status   struct {
+	Spec     struct {
+		ClaimRef, ParentRef struct{ Name string }
+		Attacher            string
+	}
+	Status struct {
 		Phase      string
 		Conditions []struct{ Type, Status string }
 	}
 }
 
 func (c *censusEntry) line(key fsm.Key) string {
-	name := cmp.Or(c.Spec.ClaimRef.Name, key.Name)
+	name := cmp.Or(c.Spec.ClaimRef.Name, c.Spec.Attacher, key.Name)
 	if c.Metadata.GenerateName != "" {
 		name = cmp.Or(c.Metadata.Labels["app"], c.Metadata.GenerateName)
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -71,7 +72,7 @@ func New(cfg Config) *Workload {
 
 // IsSingleWriter reports whether two pods of this name must never run at once.
 func IsSingleWriter(pod string) bool {
-	return strings.HasPrefix(pod, "fenced-") || strings.HasPrefix(pod, "db-")
+	return strings.HasPrefix(pod, "fenced-") || strings.HasPrefix(pod, "db-") || strings.HasPrefix(pod, "disk-")
 }
 
 // template returns a pod template. extra continues its spec.
@@ -97,12 +98,8 @@ func loadBalancer(name string) string {
 	return fmt.Sprintf(`{"metadata":{"name":%q},"spec":{"type":"LoadBalancer","selector":{"app":"web"},"ports":[{"port":80}]}}`, name)
 }
 
-// claims gives each pod of a StatefulSet a local volume, which is deleted when the set shrinks.
-const (
-	claims = `"persistentVolumeClaimRetentionPolicy":{"whenScaled":"Delete"},
-		"volumeClaimTemplates":[{"metadata":{"name":"data"},"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Mi"}}}}],`
-	mount = `"volumeMounts":[{"name":"data","mountPath":"/data"}],`
-)
+// fence is the annotation of a fenced pod.
+const fence = `"shepherd.io/fence-after":"10s"`
 
 func (w *Workload) objects() [][2]string {
 	surge := int(w.Seed / 4 % 3)
@@ -121,8 +118,8 @@ func (w *Workload) objects() [][2]string {
 		{"/apis/policy/v1/namespaces/" + Namespace + "/poddisruptionbudgets", `{"metadata":{"name":"guarded"},"spec":{"minAvailable":2,"selector":{"matchLabels":{"app":"guarded"}}}}`},
 		{apps + "/deployments", set("web", rolling(3, surge, 1-min(surge, 1)), "")},
 		{apps + "/deployments", set("guarded", rolling(3, 1, 0), "")},
-		{apps + "/statefulsets", set("fenced", `"replicas":2,`, `"shepherd.io/fence-after":"10s"`)},
-		{apps + "/statefulsets", strings.Replace(set("db", `"replicas":2,"podManagementPolicy":"Parallel",`+claims, ""), `"image"`, mount+`"image"`, 1)},
+		{apps + "/statefulsets", set("fenced", `"replicas":2,`, fence)},
+		{apps + "/statefulsets", mounting(set("db", `"replicas":2,"podManagementPolicy":"Parallel",`+claims(""), ""))},
 		{apps + "/deployments", set("scaled", rolling(1, 1, 0), "")},
 		{autoscalers, `{"metadata":{"name":"scaled"},"spec":{"minReplicas":1,"maxReplicas":1,"scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"scaled"}}}`},
 		{apps + "/daemonsets", set("everywhere", "", "")},
@@ -133,7 +130,7 @@ func (w *Workload) objects() [][2]string {
 
 // Create creates the workloads. After an error it can be called again.
 func (w *Workload) Create() error {
-	for _, o := range w.objects()[w.created:] {
+	for _, o := range slices.Concat(w.objects(), csiObjects())[w.created:] {
 		if err := w.Send(http.MethodPost, o[0], o[1]); err != nil && !HasCode(err, http.StatusConflict) {
 			return fmt.Errorf("%s: %w", o[0], err)
 		}
@@ -146,14 +143,14 @@ func (w *Workload) Create() error {
 func (w *Workload) Change(d time.Duration) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
-	for start := time.Now(); time.Since(start) < d; time.Sleep(time.Duration(w.rand.Int64N(int64(4 * time.Second)))) {
+	for start := time.Now(); time.Since(start) < d; time.Sleep(time.Duration(w.rand.Int64N(int64(3 * time.Second)))) {
 		requests.Go(w.change())
 	}
 }
 
 func (w *Workload) change() func() {
 	w.serial++
-	serial, kind, number := w.serial, w.rand.IntN(13), w.rand.IntN(60)
+	serial, kind, number := w.serial, w.rand.IntN(18), w.rand.IntN(60)
 	restart := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"version":"%d"}}}}}`, serial)
 	replicas := func(limit int) string { return fmt.Sprintf(`{"spec":{"replicas":%d}}`, number%(limit+1)) }
 	stateful := apps + "/statefulsets/" + []string{"fenced", "db"}[number/30]
@@ -171,7 +168,7 @@ func (w *Workload) change() func() {
 		case 6:
 			w.try(http.MethodPatch, apps+"/daemonsets/everywhere", restart)
 		case 7:
-			w.try(http.MethodDelete, core+"/pods?labelSelector=app="+[]string{"web", "fenced", "db", "job"}[number%4], "")
+			w.try(http.MethodDelete, core+"/pods?labelSelector=app="+[]string{"web", "fenced", "db", "job", "disk", "mover"}[number%6], "")
 		case 8:
 			w.evictAll("guarded")
 		case 9:
@@ -182,6 +179,15 @@ func (w *Workload) change() func() {
 		case 11:
 			w.try(http.MethodPost, apps+"/deployments", set(name, rolling(2, 1, 0), ""))
 			w.deleteAfter(life, apps+"/deployments/"+name+"?propagationPolicy="+[]string{"Foreground", "Background"}[number%2])
+		case 12:
+			w.try(http.MethodPatch, apps+"/statefulsets/disk", replicas(3))
+		case 13:
+			w.try(http.MethodPatch, apps+"/statefulsets/disk", moveTo(w.Nodes[number%len(w.Nodes)]))
+		case 14:
+			w.try(http.MethodPatch, apps+"/deployments/mover", moveTo(w.Nodes[number%len(w.Nodes)]))
+		case 15, 16:
+			w.try(http.MethodPost, apps+"/daemonsets", refusedSet(name))
+			w.deleteAfter(3*life, apps+"/daemonsets/"+name)
 		default:
 			w.try(http.MethodPost, "/api/v1/namespaces", `{"metadata":{"name":"`+name+`"}}`)
 			w.try(http.MethodPost, "/apis/apps/v1/namespaces/"+name+"/deployments", set(name, rolling(2, 1, 0), ""))
@@ -227,6 +233,7 @@ func (w *Workload) Finish() error {
 	for _, patch := range [][2]string{
 		{batch + "/cronjobs/minutely", `"suspend":true`}, {autoscalers + "/scaled", `"minReplicas":2,"maxReplicas":2`},
 		{apps + "/deployments/web", `"replicas":3`}, {apps + "/statefulsets/fenced", `"replicas":2`}, {apps + "/statefulsets/db", `"replicas":2`},
+		{apps + "/statefulsets/disk", `"replicas":2`},
 	} {
 		if err := w.Send(http.MethodPatch, patch[0], `{"spec":{`+patch[1]+`}}`); err != nil {
 			return err

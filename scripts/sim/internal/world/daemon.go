@@ -8,6 +8,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/flaky"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/machine"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
 )
@@ -26,11 +27,13 @@ type daemon struct {
 	main func() error // runs in the process
 	// onBoot runs after each PowerOn, and onExit after the end of each process. They may be nil.
 	onBoot, onExit func()
+	gate           flaky.Gate // of the simulated service that it runs
 
 	process           *machine.Process // nil while it is down
 	held, off, frozen int              // the faults that keep it down, without power, and frozen
 	impaired          []*plan.Fault
 	slowWrites        time.Duration // the longest pause in a write
+	interrupted       bool          // a process has ended, or the disk has been full
 }
 
 func (w *world) newDaemon(name string, ip netip.Addr) *daemon {
@@ -67,6 +70,7 @@ func (d *daemon) exit(p *machine.Process, reason error) {
 
 // forget notes that the process has ended, and returns it.
 func (d *daemon) forget() (p *machine.Process) {
+	d.interrupted = true
 	if p, d.process = d.process, nil; d.onExit != nil {
 		d.onExit()
 	}
@@ -101,6 +105,7 @@ func (d *daemon) cutPower() (restore func()) {
 		d.forget()
 		loss, err := d.PowerCut()
 		must(err)
+		d.w.storage.PowerCut(d.Name)
 		d.w.trace.Logf(d.Name, "power cut: %+v", loss)
 		for what, happened := range map[string]bool{"lost writes": len(loss.Lost) > 0, "torn writes": len(loss.Torn) > 0, "lost names": loss.Changes > 0} {
 			if happened {

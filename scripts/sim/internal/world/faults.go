@@ -69,6 +69,10 @@ func (w *world) begin(f plan.Fault, name string) (end func()) {
 	case plan.Freeze:
 		d.freeze(1)
 		return func() { d.freeze(-1) }
+	case plan.Hang:
+		return d.gate.Hang()
+	case plan.Fail:
+		return d.gate.Fail()
 	case plan.Stall, plan.SlowWrites, plan.SlowDisk, plan.FullDisk, plan.Clock:
 		return d.impair(f)
 	}
@@ -122,7 +126,7 @@ func (d *daemon) impair(f plan.Fault) (end func()) {
 			return latest[kind].Amount
 		}
 		d.Stall, d.Disk.Delay, d.Disk.Full = amount(plan.Stall), amount(plan.SlowDisk), latest[plan.FullDisk] != nil
-		d.slowWrites = amount(plan.SlowWrites)
+		d.slowWrites, d.interrupted = amount(plan.SlowWrites), d.interrupted || d.Disk.Full
 		d.SetClock(amount(plan.Clock))
 	}
 	d.impaired = append(d.impaired, &f)

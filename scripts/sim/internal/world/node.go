@@ -11,19 +11,22 @@ import (
 	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/csidriver"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/workload"
 )
 
 const heartbeatInterval = 3 * time.Second
 
-// nodeDaemon runs an agent. Its containers outlive the agent, but not a power cut.
+// nodeDaemon runs an agent. Its containers and CSI plugins outlive the agent, but not a power cut.
 type nodeDaemon struct {
 	*daemon
 	host *simnode.Host
+	csi  *csidriver.Node
 }
 
 func (w *world) newNode(name string, ip netip.Addr) *nodeDaemon {
 	n := &nodeDaemon{daemon: w.newDaemon(name, ip)}
+	n.csi = &csidriver.Node{Name: name, Storage: w.storage, Gate: &n.gate, Interrupted: func() bool { return n.interrupted }}
 	n.main, n.onBoot = n.run, n.boot
 	n.boot()
 	n.start()
@@ -39,12 +42,17 @@ func (n *nodeDaemon) boot() {
 	})
 	n.host = host
 	n.Start(func() { must(host.Run(context.Background())) })
+	n.startPlugins()
 }
 
-// started checks that a pod of a StatefulSet is the only one of its name, on all machines.
+// started checks that a pod of a StatefulSet is the only one of its name, on all machines, and that
+// a pod has its CSI volume.
 func (n *nodeDaemon) started(pod simnode.Pod) {
 	n.w.trace.Logf(n.Name, "a container of %s runs", pod.Name)
 	n.w.trace.Count("container starts")
+	if workload.HasCSIVolume(pod.Name) {
+		n.w.storage.Started(csidriver.Pod{Node: n.Name, UID: pod.UID})
+	}
 	for node, pods := range n.w.running() {
 		for _, other := range pods {
 			if other.Namespace == pod.Namespace && other.Name == pod.Name && other.UID != pod.UID && workload.IsSingleWriter(pod.Name) && !n.w.restoring {
@@ -85,7 +93,7 @@ func (n *nodeDaemon) run() error {
 	}
 	verifier := pki.NewVerifier(home.CA, nil)
 	return simnode.Run(ctx, simnode.Config{
-		NodeName: n.Name, NodeIP: n.IP, DataDir: dataDir, RunDir: runDir, Servers: n.w.addresses(), Host: n.host,
+		NodeName: n.Name, NodeIP: n.IP, DataDir: dataDir, RunDir: runDir, KubeletDir: kubeletDir, Servers: n.w.addresses(), Host: n.host,
 		HeartbeatInterval: heartbeatInterval, Logger: logger,
 		TLS:  func() (*tls.Config, error) { return verifier.ClientConfig(home.Source), nil },
 		Ping: func(to netip.Addr) (time.Duration, bool) { return n.w.net.Ping(n.IP, to) },

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
 )
 
 const backupFile = "/backup"
@@ -40,6 +41,10 @@ func (w *world) restore(b *savedBackup) bool {
 	b.rewind()
 	w.safety.Restored()
 	w.restoring = true
+	if controller := w.daemons[plan.CSI]; controller != nil {
+		w.storage.Restored()
+		controller.hold()()
+	}
 	b.target.backup = b.data
 	for _, on := range powerOn {
 		on()

@@ -182,8 +182,12 @@ func (w *world) sendTo(s *serverDaemon, method, path, body string) error {
 	return err
 }
 
-// request returns the body of a successful response. A PATCH is a JSON patch if it is a list, and otherwise a merge patch.
 func (w *world) request(s *serverDaemon, method, path, body string) ([]byte, error) {
+	return request(w.admin, s, method, path, body)
+}
+
+// request returns the body of a successful response. A PATCH is a JSON patch if it is a list, and otherwise a merge patch.
+func request(client *http.Client, s *serverDaemon, method, path, body string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, "https://"+s.address()+path, strings.NewReader(body))
@@ -196,7 +200,7 @@ func (w *world) request(s *serverDaemon, method, path, body string) ([]byte, err
 	default:
 		req.Header.Set("Content-Type", "application/merge-patch+json")
 	}
-	resp, err := w.admin.Do(req)
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/scripts/histories"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/csidriver"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/ledger"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/machine"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
@@ -45,6 +46,7 @@ type world struct {
 	nodes   []*nodeDaemon
 	admin   *http.Client
 	ledger  *ledger.Ledger
+	storage *csidriver.Storage
 	load    *workload.Workload // nil without nodes
 
 	serversByName map[string]*serverDaemon // with the spare one, also after it has left
@@ -59,6 +61,7 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 		plan: p, trace: t, net: machine.NewNetwork(int64(p.Seed), dir, t), safety: safety.New(t),
 		daemons: map[string]*daemon{}, serversByName: map[string]*serverDaemon{},
 	}
+	w.storage = csidriver.NewStorage(t, w.volumeUsers)
 	go func() {
 		for range time.Tick(collectEvery) {
 			rt.Collect()
@@ -86,6 +89,7 @@ func (w *world) createWorkloads() bool {
 	if p.Nodes == 0 {
 		return true
 	}
+	w.startCSIController()
 	w.load = workload.New(workload.Config{Seed: p.Seed, Send: w.send, Pods: w.safety.PodNames, Trace: w.trace, Nodes: p.NodeNames(), Webhook: w.startWebhook()})
 	return w.await("the workloads are created", w.load.Create)
 }
@@ -227,7 +231,7 @@ func (w *world) awaitConvergence() bool {
 			return errors.New("no server leads")
 		}
 		view := leader.running.Store().View()
-		if err := w.load.Converged(view, w.running()); err != nil {
+		if err := errors.Join(w.load.Converged(view, w.running()), w.leakedVolumes(view)); err != nil {
 			since = time.Now()
 			return err
 		}

@@ -1,0 +1,60 @@
+package workload
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/csidriver"
+)
+
+const storage = "/apis/storage.k8s.io/v1"
+
+// HasCSIVolume reports whether a pod of this name needs a volume of package csidriver to start.
+func HasCSIVolume(pod string) bool {
+	return strings.HasPrefix(pod, "disk-") || strings.HasPrefix(pod, "mover-")
+}
+
+// claim is the spec of a single-node claim. class is empty for the default, or ends with a comma.
+func claim(class string) string {
+	return `{` + class + `"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Mi"}}}`
+}
+
+// claims gives each pod of a StatefulSet a volume, which is deleted when the set shrinks.
+func claims(class string) string {
+	return `"persistentVolumeClaimRetentionPolicy":{"whenScaled":"Delete"},"volumeClaimTemplates":[{"metadata":{"name":"data"},"spec":` + claim(class) + `}],`
+}
+
+// mounting makes the container of a set mount the volume "data".
+func mounting(set string) string {
+	return strings.Replace(set, `"image"`, `"volumeMounts":[{"name":"data","mountPath":"/data"}],"image"`, 1)
+}
+
+// withVolume also gives that volume a source.
+func withVolume(set, source string) string {
+	return strings.Replace(mounting(set), `"containers"`, `"volumes":[{"name":"data",`+source+`}],"containers"`, 1)
+}
+
+// csiObjects are a fenced StatefulSet, whose volumes can be taken from a lost node, and a Deployment whose
+// new pod wants the volume while the old one has it.
+func csiObjects() [][2]string {
+	return [][2]string{
+		{storage + "/csidrivers", fmt.Sprintf(`{"metadata":{"name":%q},"spec":{"podInfoOnMount":true}}`, csidriver.Attaching)},
+		{storage + "/csidrivers", fmt.Sprintf(`{"metadata":{"name":%q},"spec":{"podInfoOnMount":true,"attachRequired":false,"volumeLifecycleModes":["Persistent","Ephemeral"]}}`, csidriver.Direct)},
+		{storage + "/storageclasses", fmt.Sprintf(`{"metadata":{"name":"attaching"},"provisioner":%q,"volumeBindingMode":"WaitForFirstConsumer"}`, csidriver.Attaching)},
+		{storage + "/storageclasses", fmt.Sprintf(`{"metadata":{"name":"direct"},"provisioner":%q}`, csidriver.Direct)},
+		{apps + "/statefulsets", mounting(set("disk", `"replicas":2,"podManagementPolicy":"Parallel",`+claims(`"storageClassName":"attaching",`), fence))},
+		{core + "/persistentvolumeclaims", `{"metadata":{"name":"mover"},"spec":` + claim(`"storageClassName":"direct",`) + `}`},
+		{apps + "/deployments", withVolume(set("mover", rolling(1, 0, 1), ""), `"persistentVolumeClaim":{"claimName":"mover"}`)},
+	}
+}
+
+// refusedSet returns a DaemonSet with a volume that the driver refuses.
+func refusedSet(name string) string {
+	return withVolume(set(name, "", ""), fmt.Sprintf(`"csi":{"driver":%q}`, csidriver.Direct))
+}
+
+// moveTo returns the patch that starts a rollout of a set, and makes its pods prefer one node.
+func moveTo(node string) string {
+	return fmt.Sprintf(`{"spec":{"template":{"spec":{"affinity":{"nodeAffinity":{"preferredDuringSchedulingIgnoredDuringExecution":[{"weight":100,
+		"preference":{"matchExpressions":[{"key":"kubernetes.io/hostname","operator":"In","values":[%q]}]}}]}}}}}}`, node)
+}
