@@ -2,13 +2,15 @@
 // pretends to run containers. It has no place in a program, and its names are no promise.
 //
 // Registration, clone detection, heartbeats, probes of other nodes, failover between servers, pod
-// workers, fencing, volumes, CSI, status and events are the real code. The Host replaces the runtime,
-// the pod network, images and DNS.
+// workers, fencing, volumes, CSI, the routing table, status and events are the real code. The Host
+// replaces the runtime, the pod network, images and DNS.
 package simnode
 
 import (
 	"context"
 	"crypto/tls"
+	"net"
+	"net/http"
 	"net/netip"
 	"path/filepath"
 	"time"
@@ -32,10 +34,12 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/internal/routesync"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/agent/volume"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
 const syncInterval, memory = 3 * time.Second, 16 << 30
@@ -70,6 +74,7 @@ type agent struct {
 	nodes     *nodewatch.Watcher
 	machine   *machine.Machine
 	csi       *csi.Manager
+	routes    *routesync.Syncer
 }
 
 // Run runs an agent until ctx ends. The Host keeps its pods for the next one.
@@ -92,8 +97,11 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := a.startPods(g, pods); err != nil {
 		return err
 	}
-	a.startNode(g, clones, stop)
 	a.startNetwork(g, pods)
+	if err := a.startIngress(g); err != nil {
+		return err
+	}
+	a.startNode(g, clones, stop)
 	<-ctx.Done()
 	return context.Cause(ctx)
 }
@@ -180,11 +188,31 @@ func (a *agent) openCSI(pods *podsync.Registry) (*csi.Manager, error) {
 	})
 }
 
+func (a *agent) startIngress(g *loop.Group) error {
+	listener, err := net.Listen("tcp", netip.AddrPortFrom(a.NodeIP, 80).String())
+	if err != nil {
+		return err
+	}
+	p := &proxy{nodeStatus: a.nodeStatus}
+	p.table.Store(&routetable.Table{})
+	a.routes = routesync.New(routesync.Config{
+		Client: a.client, Proxy: p, Node: a.nodes.Own, NodeChanged: a.nodes.IngressMarkChanged(), RunReflector: a.nodes.RunReflector,
+		NodeStatus: a.nodeStatus, Logger: a.Logger,
+	})
+	g.Go("ingress routes", a.routes.Run)
+	g.Go("ingress proxy", func(ctx context.Context) {
+		context.AfterFunc(ctx, func() { listener.Close() })
+		a.Logger.Info("the ingress proxy has stopped", "reason", http.Serve(listener, p))
+	})
+	return nil
+}
+
 func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) {
 	g.Go("heartbeat", a.heartbeat.Run)
 	g.Go("node", nodestatus.New(nodestatus.Config{
 		NodeName: a.NodeName, Interval: 30 * time.Minute, Changed: a.nodeStatus, Client: a.client.Nodes(), Events: a.events, Machine: a.machine,
-		Pressure: &nodestatus.Pressure{}, Problems: a.problems, CSI: a.csi, Features: machine.Features{nodefeature.CSI: nil}, Clones: clones, Stop: stop, Logger: a.Logger,
+		Pressure: &nodestatus.Pressure{}, Problems: a.problems, CSI: a.csi, Features: machine.Features{nodefeature.CSI: nil}, Ingress: a.routes.Condition,
+		Clones: clones, Stop: stop, Logger: a.Logger,
 		NotReady: func() error { return nil }, Tunnel: func() string { return "" }, Images: func() (map[string]int64, error) { return nil, nil },
 	}).Run)
 	g.Go("server list", func(ctx context.Context) { apiclient.PollServers(ctx, a.pool, a.transport, a.Logger) })

@@ -30,7 +30,7 @@ type Disk struct {
 	Full  bool
 	Delay time.Duration
 
-	root          string
+	root, hosts   string
 	live, durable tree
 	journal       []change // what live has and durable lacks
 	committed     int      // how many changes have left the journal
@@ -50,9 +50,9 @@ type openFile struct {
 	locked bool
 }
 
-// New returns an empty disk whose page cache is the directory root.
-func New(root string) (*Disk, error) {
-	d := &Disk{root: root, syncing: make(chan struct{})}
+// New returns a disk that has only /etc/hosts. Its page cache is the directory root.
+func New(root, hosts string) (*Disk, error) {
+	d := &Disk{root: root, hosts: hosts, syncing: make(chan struct{})}
 	return d, d.Wipe()
 }
 
@@ -129,10 +129,11 @@ func (d *Disk) PowerCut() (loss Loss, err error) {
 	return loss, d.mount()
 }
 
-// Wipe replaces the disk with an empty one. No process may use it.
+// Wipe replaces the disk with a new one. No process may use it.
 func (d *Disk) Wipe() error {
 	dir := func() *inode { return &inode{mode: fs.ModeDir | 0o755} }
-	d.durable = tree{"/": dir(), "/proc": dir(), "/proc/thread-self": dir(), mountTable: {mode: 0o644, data: []byte(rootMount)}}
+	d.durable = tree{"/": dir(), "/proc": dir(), "/proc/thread-self": dir(), mountTable: {mode: 0o644, data: []byte(rootMount)},
+		"/etc": dir(), "/etc/hosts": {mode: 0o644, data: []byte(d.hosts)}}
 	return d.mount()
 }
 

@@ -25,13 +25,13 @@ var Desk = netip.MustParseAddr("10.0.9.1")
 
 // Network connects machines. There is one in a program: it replaces dialing and listening in package net.
 type Network struct {
-	sim      *simnet.Net
-	trace    *trace.Trace
-	dir      string
-	machines []*Machine
-	faults   []*Link
-	dialed   []*conn // those that are open
-	lastPort uint16
+	sim        *simnet.Net
+	trace      *trace.Trace
+	dir, hosts string
+	machines   []*Machine
+	faults     []*Link
+	dialed     []*conn // those that are open
+	lastPort   uint16
 }
 
 // Link is a fault of one direction between two addresses.
@@ -43,8 +43,9 @@ type Link struct {
 }
 
 // NewNetwork takes over the system calls and connections of the program. The disks are below dir.
-func NewNetwork(seed int64, dir string, t *trace.Trace) *Network {
-	n := &Network{sim: simnet.New(seed), trace: t, dir: dir}
+// There is no DNS: hosts is each machine's /etc/hosts.
+func NewNetwork(seed int64, dir, hosts string, t *trace.Trace) *Network {
+	n := &Network{sim: simnet.New(seed), trace: t, dir: dir, hosts: hosts}
 	rt.SetNetwork(n.dial, n.listen)
 	rt.SetHandler(handle)
 	rt.SetPreempt(preemptEvery, preempt)
@@ -53,7 +54,7 @@ func NewNetwork(seed int64, dir string, t *trace.Trace) *Network {
 
 // Add returns a new machine that is on.
 func (n *Network) Add(name string, ip netip.Addr) (*Machine, error) {
-	d, err := disk.New(filepath.Join(n.dir, name))
+	d, err := disk.New(filepath.Join(n.dir, name), n.hosts)
 	if err != nil {
 		return nil, err
 	}

@@ -57,6 +57,8 @@ const (
 	Webhook = "webhook"
 	// CSI is the machine of the CSI drivers' controller.
 	CSI = "csi"
+	// ACME is the machine of the ACME CA.
+	ACME = "acme"
 	// Spare is the server that Grow adds. It is the target of nothing else.
 	Spare = "spare"
 	// Desk is where the clients run. It can only be a peer.

@@ -86,7 +86,7 @@ func (p *Plan) services() []string {
 	if p.Nodes == 0 {
 		return nil
 	}
-	return append(p.NodeNames(), CSI)
+	return append(p.NodeNames(), CSI, ACME)
 }
 
 func names(prefix string, count int) (list []string) {
@@ -143,7 +143,7 @@ func (g *generator) add(kind Kind) {
 	case Rot, Replace, Leave:
 		f.Target = g.weakDisk
 	case Hang, Fail:
-		f.Target, f.For = pick(r, pick(r, g.NodeNames()...), CSI), g.between(time.Second, g.Duration)
+		f.Target, f.For = pick(r, pick(r, g.NodeNames()...), CSI, ACME), g.between(time.Second, g.Duration)
 	case Grow:
 		f.Target = Spare
 	case Restore:

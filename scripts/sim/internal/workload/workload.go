@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/trace"
 )
 
@@ -36,8 +37,8 @@ var WidgetDefinition = [2]string{"/apis/apiextensions.k8s.io/v1/customresourcede
 	"schema":{"openAPIV3Schema":{"type":"object","properties":{"spec":{"type":"object","x-kubernetes-preserve-unknown-fields":true,
 	"properties":{"size":{"type":"integer","default":1}},"x-kubernetes-validations":[{"rule":"self.size > 0"}]}}}}}]}}`}
 
-// Webhook is where the servers must have each new pod reviewed.
-type Webhook struct {
+// Service is an HTTPS server outside the cluster.
+type Service struct {
 	URL string
 	CA  []byte
 }
@@ -48,10 +49,11 @@ type Config struct {
 	// Send makes a request at any server. A PATCH is a merge patch.
 	Send func(method, path, body string) error
 	// Pods returns the names of the pods with a value of the label app.
-	Pods    func(app string) []string
-	Nodes   []string
-	Webhook Webhook
-	Trace   *trace.Trace
+	Pods  func(app string) []string
+	Nodes []string
+	// Webhook reviews each new pod. ACME is the directory of the CA for the Sites.
+	Webhook, ACME Service
+	Trace         *trace.Trace
 }
 
 // Workload is for the inside of rt.Run.
@@ -110,9 +112,8 @@ func (w *Workload) objects() [][2]string {
 			"rules":[{"apiGroups":[""],"apiVersions":["v1"],"operations":["CREATE"],"resources":["pods"]}]}]}`, w.Webhook.URL, base64.StdEncoding.EncodeToString(w.Webhook.CA))},
 		{core + "/resourcequotas", `{"metadata":{"name":"pods"},"spec":{"hard":{"pods":"100"}}}`},
 		{core + "/services", loadBalancer("web")},
-		{"/apis/networking.k8s.io/v1/namespaces/" + Namespace + "/ingresses", `{"metadata":{"name":"web","annotations":{"shepherd.io/issuer":"private"}},"spec":{"ingressClassName":"shepherd",
-			"tls":[{"hosts":["web.test"],"secretName":"web"}],"rules":[{"host":"web.test","http":{"paths":[{"path":"/","pathType":"Prefix",
-			"backend":{"service":{"name":"web","port":{"number":80}}}}]}}]}}`},
+		{ingresses, ingress("web.test", wire.IssuerPrivate)},
+		{"/api/v1/namespaces/kube-system/configmaps", w.acmeSettings()},
 		{"/apis/networking.k8s.io/v1/namespaces/" + Namespace + "/networkpolicies", `{"metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"app":"web"}},
 			"ingress":[{"from":[{"podSelector":{"matchLabels":{"app":"guarded"}}}]}]}}`},
 		{"/apis/policy/v1/namespaces/" + Namespace + "/poddisruptionbudgets", `{"metadata":{"name":"guarded"},"spec":{"minAvailable":2,"selector":{"matchLabels":{"app":"guarded"}}}}`},
@@ -130,6 +131,9 @@ func (w *Workload) objects() [][2]string {
 
 // Create creates the workloads. After an error it can be called again.
 func (w *Workload) Create() error {
+	if err := w.labelIngressNodes(); err != nil {
+		return err
+	}
 	for _, o := range slices.Concat(w.objects(), csiObjects())[w.created:] {
 		if err := w.Send(http.MethodPost, o[0], o[1]); err != nil && !HasCode(err, http.StatusConflict) {
 			return fmt.Errorf("%s: %w", o[0], err)
@@ -143,6 +147,7 @@ func (w *Workload) Create() error {
 func (w *Workload) Change(d time.Duration) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
+	w.publishSites(&requests, d)
 	for start := time.Now(); time.Since(start) < d; time.Sleep(time.Duration(w.rand.Int64N(int64(3 * time.Second)))) {
 		requests.Go(w.change())
 	}
@@ -239,5 +244,5 @@ func (w *Workload) Finish() error {
 			return err
 		}
 	}
-	return nil
+	return w.finishSites()
 }

@@ -54,6 +54,7 @@ func (w *world) resolve(name string) string {
 
 func (w *world) begin(f plan.Fault, name string) (end func()) {
 	d := w.daemons[name]
+	w.mayDelayOrders(f, name)
 	switch f.Kind {
 	case plan.Grow:
 		return w.grow()

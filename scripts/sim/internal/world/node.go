@@ -24,6 +24,8 @@ type nodeDaemon struct {
 	csi  *csidriver.Node
 }
 
+func nodeAddress(index int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 1, byte(index + 1)}) }
+
 func (w *world) newNode(name string, ip netip.Addr) *nodeDaemon {
 	n := &nodeDaemon{daemon: w.newDaemon(name, ip)}
 	n.csi = &csidriver.Node{Name: name, Storage: w.storage, Gate: &n.gate, Interrupted: func() bool { return n.interrupted }}

@@ -41,9 +41,10 @@ func (w *world) restore(b *savedBackup) bool {
 	b.rewind()
 	w.safety.Restored()
 	w.restoring = true
-	if controller := w.daemons[plan.CSI]; controller != nil {
+	if w.load != nil {
+		w.acme.Restored()
 		w.storage.Restored()
-		controller.hold()()
+		w.daemons[plan.CSI].hold()()
 	}
 	b.target.backup = b.data
 	for _, on := range powerOn {

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/scripts/histories"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/acmeserver"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/csidriver"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/ledger"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/machine"
@@ -47,6 +48,7 @@ type world struct {
 	admin   *http.Client
 	ledger  *ledger.Ledger
 	storage *csidriver.Storage
+	acme    *acmeserver.Server // nil without nodes
 	load    *workload.Workload // nil without nodes
 
 	serversByName map[string]*serverDaemon // with the spare one, also after it has left
@@ -58,7 +60,7 @@ type world struct {
 // Run runs the plan inside rt.Run, with the disks below dir. Failed checks are in the trace.
 func Run(p plan.Plan, dir string, t *trace.Trace) {
 	w := &world{
-		plan: p, trace: t, net: machine.NewNetwork(int64(p.Seed), dir, t), safety: safety.New(t),
+		plan: p, trace: t, net: machine.NewNetwork(int64(p.Seed), dir, hostsFile(), t), safety: safety.New(t),
 		daemons: map[string]*daemon{}, serversByName: map[string]*serverDaemon{},
 	}
 	w.storage = csidriver.NewStorage(t, w.volumeUsers)
@@ -90,7 +92,9 @@ func (w *world) createWorkloads() bool {
 		return true
 	}
 	w.startCSIController()
-	w.load = workload.New(workload.Config{Seed: p.Seed, Send: w.send, Pods: w.safety.PodNames, Trace: w.trace, Nodes: p.NodeNames(), Webhook: w.startWebhook()})
+	w.load = workload.New(workload.Config{
+		Seed: p.Seed, Send: w.send, Pods: w.safety.PodNames, Trace: w.trace, Nodes: p.NodeNames(), Webhook: w.startWebhook(), ACME: w.startACME(),
+	})
 	return w.await("the workloads are created", w.load.Create)
 }
 
@@ -176,7 +180,7 @@ func (w *world) boot() bool {
 		s.start()
 	}
 	for i, name := range w.plan.NodeNames() {
-		w.nodes = append(w.nodes, w.newNode(name, netip.AddrFrom4([4]byte{10, 0, 1, byte(i + 1)})))
+		w.nodes = append(w.nodes, w.newNode(name, nodeAddress(i)))
 	}
 	return w.await("the cluster is up", func() error {
 		if err := w.whole(); err != nil {
@@ -220,7 +224,7 @@ func (w *world) disturb() {
 
 // awaitConvergence waits until the workloads are as their specs say, and nothing has written them for quietTime.
 func (w *world) awaitConvergence() bool {
-	if !w.await("the workloads are finished", w.load.Finish) {
+	if !w.await("the workloads are finished", w.load.Finish) || !w.await("the certificates are issued", w.certified) {
 		return false
 	}
 	since := time.Now()
