@@ -55,6 +55,7 @@ func (w *world) resolve(name string) string {
 func (w *world) begin(f plan.Fault, name string) (end func()) {
 	d := w.daemons[name]
 	w.mayDelayOrders(f, name)
+	w.noteWrongClock(f, name)
 	switch f.Kind {
 	case plan.Grow:
 		return w.grow()

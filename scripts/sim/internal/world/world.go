@@ -52,6 +52,7 @@ type world struct {
 	load    *workload.Workload // nil without nodes
 
 	serversByName map[string]*serverDaemon // with the spare one, also after it has left
+	wrongClocks   map[string]bool          // the servers that have had one
 	backup        *savedBackup
 	restoring     bool
 	epoch         uint64 // of the restored cluster
@@ -61,7 +62,7 @@ type world struct {
 func Run(p plan.Plan, dir string, t *trace.Trace) {
 	w := &world{
 		plan: p, trace: t, net: machine.NewNetwork(int64(p.Seed), dir, hostsFile(), t), safety: safety.New(t),
-		daemons: map[string]*daemon{}, serversByName: map[string]*serverDaemon{},
+		daemons: map[string]*daemon{}, serversByName: map[string]*serverDaemon{}, wrongClocks: map[string]bool{},
 	}
 	w.storage = csidriver.NewStorage(t, w.volumeUsers)
 	go func() {
@@ -69,6 +70,7 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 			rt.Collect()
 		}
 	}()
+	go w.checkClusterTime()
 	if !w.boot() || !w.createWorkloads() || !w.runHistory() || !w.awaitRest() {
 		return
 	}
@@ -134,7 +136,8 @@ func (w *world) runHistory() bool {
 
 // awaitRest checks liveness.
 func (w *world) awaitRest() bool {
-	return w.await("all servers vote and agree", w.whole) && w.await("the ledger is read", w.ledger.Read) && (w.load == nil || w.awaitConvergence())
+	return w.await("all servers vote and agree", w.whole) && w.await("the cluster time is right", w.onTime) &&
+		w.await("the ledger is read", w.ledger.Read) && (w.load == nil || w.awaitConvergence())
 }
 
 // must ends the run for an error of the simulation itself, such as a full real disk.
