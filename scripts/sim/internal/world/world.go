@@ -33,6 +33,8 @@ const (
 	healTime = 4 * time.Minute
 	// quietTime is how long the workloads must stay converged.
 	quietTime = 15 * time.Second
+	// finalThink is the clients' longest pause after the faults, while the run only waits for them.
+	finalThink = 150 * time.Millisecond
 	// collectEvery is the simulated time between two garbage collections.
 	collectEvery = 30 * time.Second
 )
@@ -112,6 +114,7 @@ func (w *world) runHistory() bool {
 	}
 	err := clients.Do(context.Background(), func() {
 		w.disturb()
+		clients.Think = min(p.Think, finalThink)
 		ctx, cancel := context.WithTimeout(context.Background(), healTime)
 		defer cancel()
 		if err := clients.AwaitService(ctx); err != nil {
