@@ -20,13 +20,14 @@ type Trace struct {
 	hash     *xxhash.Digest
 	text     io.Writer
 	problems []string
+	failure  chan struct{}
 	counts   map[string]int
 	censuses [][]string
 }
 
 // New returns a Trace that starts now. Writing text must not affect the run.
 func New(text io.Writer) *Trace {
-	return &Trace{start: time.Now(), hash: xxhash.New(), text: text, counts: map[string]int{}}
+	return &Trace{start: time.Now(), hash: xxhash.New(), text: text, failure: make(chan struct{}), counts: map[string]int{}}
 }
 
 // Elapsed is the simulated time since the start.
@@ -51,6 +52,9 @@ func (t *Trace) Data(p []byte) {
 func (t *Trace) Failf(check, format string, args ...any) {
 	problem := check + ": " + fmt.Sprintf(format, args...)
 	t.Logf("FAIL", "%s", problem)
+	if !t.Failed() {
+		close(t.failure)
+	}
 	if len(t.problems) < maxProblems {
 		t.problems = append(t.problems, problem)
 	}
@@ -64,6 +68,9 @@ func (t *Trace) AddCensus(lines []string) { t.censuses = append(t.censuses, line
 
 // Failed reports whether a check has failed.
 func (t *Trace) Failed() bool { return len(t.problems) > 0 }
+
+// Failure returns a channel that is closed when the first check fails.
+func (t *Trace) Failure() <-chan struct{} { return t.failure }
 
 // Result is the outcome of a run.
 type Result struct {

@@ -35,6 +35,8 @@ const (
 	quietTime = 15 * time.Second
 	// finalThink is the clients' longest pause after the faults, while the run only waits for them.
 	finalThink = 150 * time.Millisecond
+	// aftermath is how long a run goes on after a check has failed.
+	aftermath = time.Second
 	// collectEvery is the simulated time between two garbage collections.
 	collectEvery = 30 * time.Second
 )
@@ -61,6 +63,7 @@ type world struct {
 }
 
 // Run runs the plan inside rt.Run, with the disks below dir. Failed checks are in the trace.
+// Goroutines are left behind, so the program must end.
 func Run(p plan.Plan, dir string, t *trace.Trace) {
 	w := &world{
 		plan: p, trace: t, net: machine.NewNetwork(int64(p.Seed), dir, hostsFile(), t), safety: safety.New(t),
@@ -73,6 +76,19 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 		}
 	}()
 	go w.checkClusterTime()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		w.run()
+	}()
+	select {
+	case <-done:
+	case <-t.Failure():
+		time.Sleep(aftermath)
+	}
+}
+
+func (w *world) run() {
 	if !w.boot() || !w.createWorkloads() || !w.runHistory() || !w.awaitRest() {
 		return
 	}
