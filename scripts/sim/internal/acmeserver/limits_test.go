@@ -8,7 +8,7 @@ import (
 )
 
 func TestOneOrder(t *testing.T) {
-	issued, open := &order{host: "a", chain: []byte{1}}, &order{host: "a"}
+	issued, open := &order{host: "a", chain: []byte{1}, missedBy: 1}, &order{host: "a", missedBy: 1}
 	for name, c := range map[string]struct {
 		second *order
 		excuse func(*Server)
@@ -17,6 +17,7 @@ func TestOneOrder(t *testing.T) {
 		"another host":            {&order{host: "b"}, func(*Server) {}, false},
 		"a second order":          {open, func(*Server) {}, true},
 		"a late order":            {open, (*Server).MayDelay, false},
+		"no search":               {&order{host: "a"}, (*Server).MayDelay, true},
 		"a second certificate":    {issued, (*Server).MayDelay, true},
 		"another after a restore": {issued, (*Server).Restored, false},
 	} {

@@ -22,6 +22,7 @@ type order struct {
 	account   *account
 	challenge string // its status
 	chain     []byte
+	missedBy  int // how many searches came before it
 }
 
 func (o *order) status() string {
@@ -41,7 +42,7 @@ func (s *Server) newOrder(r request) response {
 	if err := json.Unmarshal(r.payload, &want); err != nil || len(want.Identifiers) != 1 {
 		return problem(http.StatusBadRequest, acme.ProblemTypeMalformed, errors.Join(errors.New("an order needs one host"), err))
 	}
-	o := &order{id: rand.Text(), host: want.Identifiers[0].Value, account: r.account, challenge: acme.StatusPending}
+	o := &order{id: rand.Text(), host: want.Identifiers[0].Value, account: r.account, challenge: acme.StatusPending, missedBy: s.limits.searches}
 	s.orders[o.id], r.account.orders = o, append(r.account.orders, s.urlOf("order", o))
 	s.checkLimits(o.host)
 	return s.describe(http.StatusCreated, o)

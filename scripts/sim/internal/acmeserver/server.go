@@ -141,6 +141,7 @@ func (s *Server) handle(path string, body []byte) response {
 	case "new-account":
 		return s.register(r.account)
 	case "orders":
+		s.limits.searches++
 		return response{code: http.StatusOK, body: map[string][]string{"orders": r.account.orders}}
 	case "new-order":
 		return s.newOrder(r)
