@@ -53,7 +53,9 @@ func TestSimulation(t *testing.T) {
 	}{
 		{1, 2, "power:leader@1s+1s,power:servers@3s+500ms,stall:servers@0s+5s=20ms,freeze:leader@5s+1s", []string{"fault power", "appends"}},
 		{2, 0, "slow-writes:servers@0s+2s=50ms,flap:s1@0s+1s=200ms,reset:s2@1s+1s=100ms,grow:spare@1s+1s,restore:s2@3s+0s", []string{"appends", "restores"}},
-		{4, 0, "power:n1@5s+30s,kill:leader@6s+2s,clock:n2@1s+20s=-48h,freeze:webhook@20s+5s", []string{"early verdicts", "webhook reviews", "container starts"}},
+		{4, 0, "power:n1@5s+30s,kill:leader@6s+2s,clock:n2@1s+20s=-48h,freeze:webhook@20s+5s,fail:csi@0s+5s,hang:n3@0s+5s,fail:acme@18s+3s", []string{
+			"early verdicts", "webhook reviews", "container starts", "ACME certificates", "mounts of volumes of attaching.csi.test", "mounts of volumes of direct.csi.test",
+		}},
 	} {
 		t.Run(fmt.Sprint("seed ", c.seed), func(t *testing.T) {
 			first := run(t, c.seed, c.faults, nil)

@@ -134,6 +134,7 @@ func (s *Storage) mount(m *mount) error {
 	if v.lastNode != "" && v.lastNode != m.Node {
 		s.trace.Count("moves of volumes of " + v.driver)
 	}
+	s.trace.Count("mounts of volumes of " + v.driver)
 	v.lastNode, s.mounts = m.Node, append(s.mounts, m)
 	return nil
 }
