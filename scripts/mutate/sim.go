@@ -10,10 +10,16 @@ import (
 )
 
 var (
-	// diskMutations have no test here: they are for the simulation's disk faults.
-	diskMutations = []mutation{
+	// faultMutations have no test here: they are for the simulation's faults of disks, clocks, drivers and CAs.
+	faultMutations = []mutation{
 		{name: "the log is not synced", file: "cluster/storage/logfile.go", old: "MsgpackUseNewTimeFormat: true,", new: "MsgpackUseNewTimeFormat: true, NoSync: true,"},
 		{name: "entry checksums are not verified", file: "cluster/storage/checksum.go", old: "if !bytes.Equal(stored, entryTrailer(e)) {", new: "if !bytes.Equal(stored, entryTrailer(e)) && false {"},
+		{name: "the cluster time never goes back", file: "cluster/timekeeper.go", old: "cmd.Level, cmd.Rewind = fsm.LevelTime, true", new: "return nil"},
+		{name: "the fastest clock sets the cluster time", file: "cluster/internal/clock/median.go",
+			old: "return min(max(0, sorted[(len(sorted)-1)/2]), sorted[len(sorted)/2])", new: "return sorted[len(sorted)-1]"},
+		{name: "a recorded CSI target may get no call", file: "agent/internal/csi/mount.go", old: "if err != nil || released {", new: "if err != nil || released || ctx.Err() != nil {"},
+		{name: "a volume is detached before its unmount", file: "controllers/internal/attachdetach/detach.go", old: "v.Node(name), v.writersOn(a)", new: "v.Node(name), writers{}"},
+		{name: "a new leader repeats an ACME order", file: "controllers/internal/issuer/acme.go", old: "if c.Mark != c.mark {", new: "if false {"},
 	}
 	// tooRare are the mutations of the control plane for which no failing seed is known.
 	tooRare = []string{
@@ -27,7 +33,7 @@ var (
 
 // simulated returns the mutations that scripts/sim must notice.
 func simulated() []mutation {
-	return slices.DeleteFunc(slices.Concat(diskMutations, mutations), func(m mutation) bool {
+	return slices.DeleteFunc(slices.Concat(faultMutations, mutations), func(m mutation) bool {
 		return strings.HasPrefix(m.file, "cmd/") || slices.Contains(tooRare, m.name)
 	})
 }
