@@ -20,7 +20,9 @@ var kept = []struct {
 	name   string
 	seed   uint64
 	faults string
-}{}
+}{
+	{"the leader leaves", 1, "leave:leader@1s+1s"},
+}
 
 func TestSimulation(t *testing.T) {
 	r, err := runner.Build(t.Context(), t.TempDir(), t.Output())

@@ -20,9 +20,12 @@ func (s *serverDaemon) flap() {
 	s.w.trace.Logf("sim", "transfer %s: %v", body, s.w.sendTo(s, http.MethodPost, wire.PathTransfer, body))
 }
 
-// remove is an operator who repeats the removal of a member until it succeeds.
+// remove is an operator who repeats the removal of a member until it succeeds. A leader is asked to step down first.
 func (s *serverDaemon) remove() {
 	s.w.await(s.Name+" is removed", func() error {
+		if s.w.leader() == s {
+			s.flap()
+		}
 		return s.w.send(http.MethodPost, wire.PathRemove, fmt.Sprintf(`{"name":%q}`, s.Name))
 	})
 }
