@@ -258,3 +258,42 @@ func TestSuddenSteadyDelay(t *testing.T) {
 		})
 	}
 }
+
+// TestSlowStartsWidenNothing: a starting server accepts connections some time before it responds.
+func TestSlowStartsWidenNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := &starvedCluster{meteredCluster: newMeteredCluster(t, 1, 3, func(*Config) { time.Sleep(800 * time.Millisecond) })}
+		defer w.stop()
+		_, followers := w.split()
+		for range 4 {
+			w.crash(followers[0])
+			w.restart(followers[0])
+			time.Sleep(2 * time.Second)
+		}
+		if _, highest := w.scales(); highest != 1 {
+			t.Errorf("scale %d", highest)
+		}
+	})
+}
+
+// TestSilentVoterLeavesTimeForATransfer: a server that stops has little time to hand over, however wide its timeouts are.
+func TestSilentVoterLeavesTimeForATransfer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newMeteredCluster(t, 1, 3, nil)
+		defer w.stop()
+		defer w.net.heal()
+		leader, followers := w.split()
+		n, _ := leader.current()
+		for range 4 {
+			n.timeouts.ObserveNeedlessElection()
+		}
+		w.net.isolate(followers[0].addr, w.addrs(), true)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := n.Transfer(ctx, ""); err != nil || n.timeouts.Scale() != 10 {
+			t.Errorf("at scale %d: %v", n.timeouts.Scale(), err)
+		}
+	})
+}

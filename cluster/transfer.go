@@ -210,7 +210,11 @@ func (t *leaderTransfer) sendTimeoutNow(ctx context.Context, s raft.Server, term
 // successors lists the other voters that respond, first the one that reaches most voters
 // and, among equals, is furthest ahead.
 func (t *leaderTransfer) successors(ctx context.Context) []raft.Server {
-	ctx, cancel := context.WithTimeout(ctx, t.roundTimeout())
+	timeout := t.roundTimeout()
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/2) // a silent voter must leave time for the election
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	type successor struct {
 		server raft.Server

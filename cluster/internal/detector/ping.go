@@ -72,7 +72,7 @@ func (d *Detector) session(ctx context.Context, p *monitor) (responded bool, err
 	if err != nil {
 		return false, err
 	}
-	d.observeRoundTrip(connected) // if it is longer than the timeout, no ping will measure it
+	upgradeTook := time.Since(connected)
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return false, err
 	}
@@ -91,6 +91,11 @@ func (d *Detector) session(ctx context.Context, p *monitor) (responded bool, err
 	case <-first:
 		return true, err
 	default:
+		// No ping measures a round trip above the timeout. Otherwise the upgrade does not count,
+		// because it also waits for a peer that is starting.
+		if errors.Is(err, errSilent) {
+			d.observeRoundTrip(upgradeTook)
+		}
 		return false, fmt.Errorf("before the first response: %w", err)
 	}
 }
@@ -106,7 +111,7 @@ func (d *Detector) connectTimeout(p *monitor) time.Duration {
 	return max(d.cfg.ConnectTimeout/2, d.timeout())
 }
 
-// maxUnanswered is how many pings may be under way on a connection.
+// maxUnanswered is how many pings may be in flight on a connection.
 const maxUnanswered = 512
 
 // ping sends pings until the connection is broken or silent. It queues the time of each in sent.
@@ -187,7 +192,7 @@ func (d *Detector) readResponses(p *monitor, in io.Reader, sent <-chan time.Time
 		d.onResponse(p, r)
 		select {
 		case at := <-sent:
-			d.observeRoundTrip(at)
+			d.observeRoundTrip(time.Since(at))
 		default:
 			return errors.New("it has responded without a ping")
 		}
@@ -199,7 +204,7 @@ func (d *Detector) readResponses(p *monitor, in io.Reader, sent <-chan time.Time
 
 // observeRoundTrip reports a steady delay, as behind a full queue, which leaves no gaps between responses.
 // Half of the round trip widens the timeouts enough for a query, and not at all for a usual WAN.
-func (d *Detector) observeRoundTrip(sent time.Time) { d.cfg.Tuner.ObserveDelay(time.Since(sent) / 2) }
+func (d *Detector) observeRoundTrip(took time.Duration) { d.cfg.Tuner.ObserveDelay(took / 2) }
 
 // ServeHTTP responds to each of a peer's reports with one of this server's.
 func (d *Detector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
