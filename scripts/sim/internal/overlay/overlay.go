@@ -26,7 +26,7 @@ func Build(ctx context.Context, pkg, dir string, progress io.Writer) (string, er
 		return "", err
 	}
 	program := filepath.Join(dir, filepath.Base(pkg))
-	cmd := tool.Command(ctx, "build", "-v", "-buildvcs=false", "-tags=grpcnotrace,simulation", "-o", program, pkg)
+	cmd := tool.Command(ctx, "build", "-v", "-buildvcs=false", "-tags=grpcnotrace,simulation", "-ldflags=-w -checklinkname=0", "-o", program, pkg)
 	cmd.Env, cmd.Stderr = append(cmd.Env, "CGO_ENABLED=0"), progress
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("build %s: %w", pkg, err)
@@ -34,8 +34,8 @@ func Build(ctx context.Context, pkg, dir string, progress io.Writer) (string, er
 	return program, nil
 }
 
-// Env is the whole environment of such a program. Post-quantum key exchange would only cost CPU time.
-var Env = []string{"GOMAXPROCS=1", "GOGC=off", "GODEBUG=tlsmlkem=0", "TZ=UTC"}
+// Env is the whole environment of such a program. Post-quantum key exchange and resizing stacks would only cost CPU time.
+var Env = []string{"GOMAXPROCS=1", "GOGC=off", "GODEBUG=tlsmlkem=0,adaptivestackstart=0,gcshrinkstackoff=1", "TZ=UTC"}
 
 // write puts the edited files into dir, and returns the path of the overlay. The build cache goes by
 // content, so dir may be temporary.

@@ -40,6 +40,7 @@ func main() {
 	if *verbose {
 		text = rawWriter{}
 	}
+	prepareMemory()
 	runtime.UnlockOSThread() // a package has locked it, and each step of the clock would then switch threads
 	rt.Run(*seed, func() {
 		time.Sleep(45 * time.Second) // so that a CronJob is due during the faults
