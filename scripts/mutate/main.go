@@ -95,8 +95,8 @@ func run(list []mutation, words []string, try func(m mutation, dir string) (stri
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	archive := exec.Command("sh", "-c", `git archive HEAD | tar x -C "$0"`, dir)
-	if out, err := archive.CombinedOutput(); err != nil {
+	// git archive would write the commit into api/wire, and everything would be compiled again.
+	if out, err := exec.Command("git", "checkout-index", "--all", "--prefix="+dir+"/").CombinedOutput(); err != nil {
 		return fmt.Errorf("copy the tree: %w: %s", err, out)
 	}
 	for _, m := range list {

@@ -40,7 +40,8 @@ func simulated() []mutation {
 
 // simulate runs seeds until one fails. It returns that seed and its shrunk faults, or "".
 func (m mutation) simulate(dir string, seeds int) (witness string, err error) {
-	out, failure, err := m.run(dir, "run", "./scripts/sim", "run", fmt.Sprint("-seeds=", seeds))
+	needsNodes := strings.HasPrefix(m.file, "agent/") || strings.HasPrefix(m.file, "controllers/")
+	out, failure, err := m.run(dir, "run", "./scripts/sim", "run", fmt.Sprint("-seeds=", seeds), fmt.Sprint("-nodes=", needsNodes))
 	if err != nil || failure == nil {
 		return "", err
 	}

@@ -23,6 +23,7 @@ type batch struct {
 	first           uint64
 	seeds, parallel int
 	keepGoing       bool
+	nodes           *bool // if set, only seeds with nodes run, or only those without
 	out             io.Writer
 
 	mu             sync.Mutex
@@ -37,9 +38,13 @@ func (b *batch) run(ctx context.Context, r *runner.Runner) error {
 	b.reached, b.failures, b.reported = map[string]int{}, map[uint64]runner.Result{}, time.Now()
 	runs, running := errgroup.WithContext(ctx)
 	runs.SetLimit(b.parallel)
-	for i := 0; i < b.seeds && running.Err() == nil && !b.stopped(); i++ {
+	for seed, started := b.first, 0; started < b.seeds && running.Err() == nil && !b.stopped(); seed++ {
+		p := plan.New(seed)
+		if b.nodes != nil && *b.nodes != (p.Nodes > 0) {
+			continue
+		}
+		started++
 		runs.Go(func() error {
-			p := plan.New(b.first + uint64(i))
 			result, err := r.Run(running, p, nil)
 			if err == nil {
 				b.add(p, result)

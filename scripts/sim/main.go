@@ -20,7 +20,8 @@ import (
 
 const usage = `usage: go run ./scripts/sim COMMAND
 
-  run [-first N] [-seeds N] [-parallel N] [-keep-going]   run seeds, and shrink the first failure
+  run [-first N] [-seeds N] [-parallel N] [-keep-going]   run seeds, and shrink the first failure;
+      [-nodes=true|false]                                 -nodes takes only the seeds with nodes, or without
   replay [-v] SEED [FAULTS]                               run one seed, and print its trace hash
   shrink SEED [FAULTS]                                    find a short list of faults that fails alike
   test [-first N] [-seeds N] DIR [FLAGS OF GO TEST]       run a package's tests, those in simulated time with seeds
@@ -79,6 +80,11 @@ func parse(args []string, out io.Writer) (command, error) {
 		flags.IntVar(&b.seeds, "seeds", 100, "")
 		flags.IntVar(&b.parallel, "parallel", runtime.GOMAXPROCS(0), "")
 		flags.BoolVar(&b.keepGoing, "keep-going", false, "")
+		flags.BoolFunc("nodes", "", func(text string) error {
+			nodes, err := strconv.ParseBool(text)
+			b.nodes = &nodes
+			return err
+		})
 		if err := flags.Parse(args[1:]); err != nil {
 			return nil, err
 		}

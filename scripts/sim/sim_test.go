@@ -82,7 +82,7 @@ func TestSimulation(t *testing.T) {
 
 func TestBadArgumentsAreRefusedBeforeTheBuild(t *testing.T) {
 	for line, want := range map[string]string{
-		"": "missing", "walk": "unknown command", "run -seeds 0": "positive", "run 7": "no arguments", "run -x": "not defined",
+		"": "missing", "walk": "unknown command", "run -seeds 0": "positive", "run 7": "no arguments", "run -x": "not defined", "run -nodes=3": "invalid",
 		"replay": "takes a seed", "replay x": "takes a seed", "replay 1 none more": "at most one", "shrink 1 kill:n1@1s+1s": "target of kill",
 		"test": "directory", "test ./...": "one package", "test -seeds 0 .": "positive",
 	} {
