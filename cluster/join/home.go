@@ -239,7 +239,7 @@ func (h *Home) Join(ctx context.Context, j *Client, token pki.Token, name, addre
 	if token.Role != pki.RoleServer {
 		return fmt.Errorf("%w: a server joins with a server token, this one is for the role %q", pki.ErrTokenRole, token.Role)
 	}
-	server, err := pki.OpenSource(h.pki(), "server")
+	server, err := h.openUnusedSource("server")
 	if err != nil {
 		return err
 	}
@@ -279,6 +279,11 @@ func (h *Home) settle(ca *pki.CA, record serverRecord, keys seal.Keys, cert []by
 		return err
 	}
 	h.CA = ca
+	for _, name := range []string{"server", "admin"} {
+		if _, err := h.openUnusedSource(name); err != nil {
+			return err
+		}
+	}
 	if err := h.openSources(); err != nil {
 		return err
 	}
@@ -293,6 +298,19 @@ func (h *Home) settle(ca *pki.CA, record serverRecord, keys seal.Keys, cert []by
 	record.Version, record.ClusterID = 1, ca.ClusterID()
 	h.record = record
 	return h.save()
+}
+
+// openUnusedSource opens a key that an interrupted attempt may have left. A damaged one is replaced,
+// because nothing depends on it yet.
+func (h *Home) openUnusedSource(name string) (*pki.Source, error) {
+	if s, err := pki.OpenSource(h.pki(), name); err == nil {
+		return s, nil
+	}
+	base := filepath.Join(h.pki(), name)
+	if err := errors.Join(remove(base+".crt"), remove(base+".key")); err != nil {
+		return nil, err
+	}
+	return pki.OpenSource(h.pki(), name)
 }
 
 // clear makes the directory an empty one. The record is removed last.

@@ -559,12 +559,36 @@ func TestGatePathsAreNotServed(t *testing.T) {
 	}
 }
 
+// TestJoinReplacesADamagedKey: an attempt that failed has left the key behind.
+func TestJoinReplacesADamagedKey(t *testing.T) {
+	d, dir := newDoor(t), t.TempDir()
+	if err := pki.WriteFile(filepath.Join(dir, pkiDir, "server.key"), []byte("damaged")); err != nil {
+		t.Fatal(err)
+	}
+	h, err := OpenHome(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer h.Close()
+	if err := h.Join(t.Context(), &Client{Servers: []string{d.address}}, d.token(pki.RoleServer), "b", "127.0.0.1:7", ""); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.Verifier().Verify([]*x509.Certificate{h.Server.Leaf()}, pki.RoleServer); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestBeginAgainAfterACut: a directory without a record holds nothing, whatever
-// else a first start had written when the power or the space ran out.
+// else a first start had written when the power or the space ran out, and whatever has damaged it since.
 func TestBeginAgainAfterACut(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	for range 2 {
+	for _, damaged := range []string{"", "", "server.key", "server.crt", "admin.key", "ca.key"} {
+		if damaged != "" {
+			if err := os.WriteFile(filepath.Join(dir, pkiDir, damaged), []byte("damaged"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
 		h, err := OpenHome(dir)
 		if err != nil {
 			t.Fatal(err)
