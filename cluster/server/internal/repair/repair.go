@@ -118,8 +118,13 @@ func (r *repairer) record(action string, damage ...*storage.Damage) {
 // unrepairable is for damaged identity files that no peer can be asked for. The start decides
 // whether it can do without them.
 func (r *repairer) unrepairable(cause error) error {
-	for _, d := range r.home.Identity {
-		r.Logger.Error("a file is corrupt, and no other server can be asked for it; restore it from a copy, or restore a backup", "file", d.Path, "cause", d.Cause())
+	message := "a file is corrupt, and no other server can be asked for it; restore it from a copy, or restore a backup"
+	if len(r.peers) > 0 {
+		message = "a file is corrupt, and so is the certificate with which this server would ask another one for it; " +
+			"remove this server with `sheepctl cluster remove`, and join it again with an empty data directory"
+	}
+	for _, d := range slices.Concat(r.home.Identity, r.home.Certificates) {
+		r.Logger.Error(message, "file", d.Path, "cause", d.Cause())
 	}
 	return cause
 }

@@ -8,7 +8,6 @@ package disk
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
@@ -162,18 +161,18 @@ func (d *Disk) mount() error {
 	return nil
 }
 
-// Rot flips one bit in a file below dir, on the disk and in the page cache. Half of the time it
-// takes the file whose name is prefer. It returns where, or "" if there is no data.
-func (d *Disk) Rot(dir, prefer string) (string, error) {
+// Rot flips one bit in a file that may accepts, on the disk and in the page cache. Half of the time it
+// takes the preferred file. It returns where, or "" if there is no data.
+func (d *Disk) Rot(may func(path string) bool, preferred string) (path string, at int, err error) {
 	paths := slices.DeleteFunc(d.live.paths(), func(path string) bool {
 		n := d.live[path]
-		return !strings.HasPrefix(path, dir+"/") || !n.mode.IsRegular() || !slices.ContainsFunc(n.data, func(b byte) bool { return b != 0 })
+		return !may(path) || !n.mode.IsRegular() || !slices.ContainsFunc(n.data, func(b byte) bool { return b != 0 })
 	})
 	if len(paths) == 0 {
-		return "", nil
+		return "", 0, nil
 	}
-	path := paths[rand.N(len(paths))]
-	if preferred := filepath.Join(dir, prefer); slices.Contains(paths, preferred) && rand.N(2) == 0 {
+	path = paths[rand.N(len(paths))]
+	if slices.Contains(paths, preferred) && rand.N(2) == 0 {
 		path = preferred
 	}
 	n := d.live[path]
@@ -185,14 +184,14 @@ func (d *Disk) Rot(dir, prefer string) (string, error) {
 		}
 	}
 	if len(used) == 0 {
-		return "", nil
+		return "", 0, nil
 	}
-	at := used[rand.N(len(used))]
+	at = used[rand.N(len(used))]
 	n.data[at] ^= 1 << rand.N(8)
 	f, err := os.OpenFile(d.Path(path), os.O_WRONLY, 0)
 	if err != nil {
-		return "", err
+		return "", 0, err
 	}
 	_, err = f.WriteAt(n.data[at:at+1], int64(at))
-	return fmt.Sprintf("%s at %d", path, at), errors.Join(err, f.Close())
+	return path, at, errors.Join(err, f.Close())
 }

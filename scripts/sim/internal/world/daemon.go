@@ -131,7 +131,7 @@ func (w *world) copyToken(role pki.Role) error {
 		defer close(token)
 		for _, s := range w.servers {
 			path := s.Disk.Path(join.TokenPath(dataDir, role))
-			if _, err := pki.ReadToken(path); err == nil && !s.rotten {
+			if _, err := pki.ReadToken(path); err == nil && len(s.rotten) == 0 {
 				text, err := os.ReadFile(path)
 				must(err)
 				token <- text

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/machine"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
 )
@@ -147,10 +146,7 @@ func (s *serverDaemon) begin(f plan.Fault) (end func()) {
 		s.terminate()
 		return s.hold()
 	case plan.Rot:
-		s.rotten = true
-		where, err := s.Disk.Rot(dataDir, storage.LogFile)
-		must(err)
-		w.trace.Logf(s.Name, "a bit flips in %q", where)
+		s.rot()
 	case plan.Transfer:
 		w.trace.Logf("sim", "transfer: %v", w.sendTo(s, http.MethodPost, wire.PathTransfer, "{}"))
 	case plan.Flap:

@@ -34,7 +34,7 @@ func (s *serverDaemon) remove() {
 func (s *serverDaemon) wipe() (powerOn func()) {
 	powerOn = s.cutPower()
 	must(s.Disk.Wipe())
-	s.rotten = false
+	s.rotten = nil
 	return powerOn
 }
 

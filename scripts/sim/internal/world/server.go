@@ -29,9 +29,9 @@ type serverDaemon struct {
 	*daemon
 	running   *server.Server // nil while it is down or starts
 	bootstrap bool
-	oldLevel  bool   // it runs a build with the command level before this one
-	rotten    bool   // its disk has flipped a bit
-	backup    []byte // to be restored before the next start
+	oldLevel  bool     // it runs a build with the command level before this one
+	rotten    []string // the files in which its disk has flipped a bit
+	backup    []byte   // to be restored before the next start
 }
 
 func (w *world) newServer(name string, ip netip.Addr) *serverDaemon {

@@ -1,0 +1,28 @@
+package world
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/cluster/storage"
+)
+
+// A server repairs its identity with a peer's help, and needs its credentials to ask for that.
+var (
+	identityFiles   = []string{"server.json", "data.keys", "pki/ca.crt", "pki/ca.key"}
+	credentialFiles = []string{"pki/server.crt", "pki/server.key"}
+)
+
+// rot flips a bit in the data directory. It spares the credentials once the identity is damaged, and the reverse.
+func (s *serverDaemon) rot() {
+	damaged := func(names []string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(s.rotten, dataDir+"/"+name) })
+	}
+	path, at, err := s.Disk.Rot(func(path string) bool {
+		name, below := strings.CutPrefix(path, dataDir+"/")
+		return below && !(slices.Contains(identityFiles, name) && damaged(credentialFiles) || slices.Contains(credentialFiles, name) && damaged(identityFiles))
+	}, dataDir+"/"+storage.LogFile)
+	must(err)
+	s.rotten = append(s.rotten, path)
+	s.w.trace.Logf(s.Name, "a bit flips in %q at %d", path, at)
+}
