@@ -187,6 +187,21 @@ func (t Timing) scaled() Timing {
 	return t
 }
 
+// idleInterval is the time between the pings and heartbeats of an idle cluster. It is never longer
+// than servers with the default timing tolerate.
+func (t *Timing) idleInterval() time.Duration {
+	return min(5*t.Ping, t.Heartbeat/2, t.LeaderLease/2, DefaultTiming().Heartbeat/2)
+}
+
+// overdue is the least time after which a silent leader is lost. Whoever has raised Silence expects long
+// pauses, and gets all of it.
+func (t *Timing) overdue() time.Duration {
+	if t.Silence > DefaultTiming().Silence {
+		return t.Silence
+	}
+	return t.Silence / 4
+}
+
 // namedDuration has the name by which users set it; some have none.
 type namedDuration struct {
 	name  string

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/internal/detector"
 	"github.com/shepherd-project/shepherd/cluster/internal/election"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 )
 
@@ -33,11 +34,12 @@ func (e *elector) run() {
 	for e.ctx.Err() == nil {
 		e.detector.Watch(e.peers.addresses())
 		l := e.leadership.Load()
+		e.detector.UpdateIdle()
 		if l.leader != "" && (e.followed.ID != string(l.leader) || e.followed.Term != l.term || e.followed.Incarnation == "") {
 			e.followed = election.Leader{ID: string(l.leader), Term: l.term, Incarnation: e.detector.View().Incarnation(l.leader)}
 		}
 		e.updateLoss(l)
-		wait := e.timing.Heartbeat
+		wait := task.UntilTick(time.Now(), e.timing.Heartbeat)
 		if e.loss != nil {
 			if until := e.decide(); !until.IsZero() {
 				wait = min(wait, max(time.Until(until), time.Millisecond))
@@ -45,7 +47,7 @@ func (e *elector) run() {
 			if time.Since(e.loss.Since) < 4*e.electionTimeout() {
 				wait = min(wait, e.timing.Ping/2) // no event tells when this server's own log has grown
 			}
-		} else if state := e.detector.View().Peer(l.leader).State; state == detector.Suspect || state == detector.Silent {
+		} else if p := e.detector.View().Peer(l.leader); p.State == detector.Suspect || p.State == detector.Silent || !p.OverdueAt.IsZero() {
 			wait = min(wait, e.timing.Ping/2) // Raft still has contact with it, and no event tells when that ends
 		}
 		timer := time.NewTimer(wait)

@@ -14,7 +14,8 @@ import (
 func (n *Node) newDetector() *detector.Detector {
 	return detector.New(detector.Config{
 		ID: n.cfg.ID, Context: n.ctx, Tasks: &n.tasks, Dial: n.cfg.DialLink,
-		PingInterval: n.timing.Ping, Timeout: n.timing.Silence, ConnectTimeout: n.timing.Transport, PaddingInterval: n.timing.Round,
+		PingInterval: n.timing.Ping, IdleInterval: n.timing.idleInterval(), Timeout: n.timing.Silence, Overdue: n.timing.overdue(),
+		ConnectTimeout: n.timing.Transport, PaddingInterval: n.timing.Round,
 		Local: detector.Local{
 			Report: func() *wire.WatchReport {
 				h := n.health.current()
@@ -51,7 +52,7 @@ func (n *Node) startFailover() {
 
 func (n *Node) routing() transport.Routing {
 	return transport.Routing{
-		Peers: n.detector.View, PingInterval: min(n.timing.Ping, n.timing.Heartbeat/10), PollInterval: n.timing.Heartbeat,
+		Peers: n.detector.View, PingInterval: min(n.timing.Ping, n.timing.Heartbeat/10), IdleInterval: n.timing.idleInterval(), PollInterval: n.timing.Heartbeat,
 		Relay: n.relay.choose, DialRelay: n.relay.dial,
 	}
 }

@@ -153,6 +153,7 @@ func (f *forwarder) send(ctx context.Context, l *leadership, req *wire.Request) 
 		// lead returns by itself when this server stops leading
 		return f.lead(ctx, req), nil
 	}
+	defer f.peers.awaitResponse()()
 	encoded := wire.EncodeRequest(req)
 	if len(encoded) <= link.MaxStreamed {
 		return f.peers.links.Forward(ctx, l.changed, func() time.Duration { return f.gracePeriod(l.leader) }, string(l.address), encoded)

@@ -18,11 +18,19 @@ type healthProbe struct {
 	reads  *reader
 }
 
+// idleRounds is how many times Timing.Round pass between two probes while the detector is idle.
+// Its pings then show that the links work.
+const idleRounds = 4
+
 // run takes a read index every Timing.Round, until the node stops.
 func (p *healthProbe) run() {
-	expiry := time.AfterFunc(p.health.servingTimeout(), p.health.expire)
-	defer expiry.Stop()
 	deadline := time.Now().Add(p.health.servingTimeout())
+	expiry := time.AfterFunc(time.Until(deadline), p.health.expire)
+	defer expiry.Stop()
+	expireIn := func(left time.Duration) {
+		deadline = time.Now().Add(left)
+		expiry.Reset(left)
+	}
 	for p.ctx.Err() == nil {
 		changed := p.leadership.Load().changed
 		err := p.reads.readIndex(p.ctx)
@@ -31,13 +39,20 @@ func (p *healthProbe) run() {
 			p.pause(changed, 2*p.timing.Commit)
 			continue
 		}
-		left := max(p.validity(), time.Until(deadline))
-		deadline = time.Now().Add(left)
-		expiry.Reset(left)
 		if !p.health.caughtUp.Swap(true) {
 			p.logger.Info("state has caught up", "index", p.store.Applied(), "revision", p.store.View().Revision())
 		}
-		p.pause(p.health.serving().Done(), task.UntilTick(time.Now(), p.timing.Round)) // with the pings and the other servers' probes: one wakeup
+		// The pauses end with the pings and the other servers' probes: one wakeup.
+		if view := p.peers.view(); view.Idle {
+			pause, afterPause := task.UntilTick(time.Now(), idleRounds*p.timing.Round), p.health.servingTimeout()-p.roundTimeout()
+			expireIn(pause + afterPause)
+			if p.pause(view.Changed, pause); time.Until(deadline) > afterPause {
+				expireIn(afterPause)
+			}
+		} else {
+			expireIn(max(p.validity(), time.Until(deadline)))
+			p.pause(p.health.serving().Done(), task.UntilTick(time.Now(), p.timing.Round))
+		}
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 )
 
 // leadership is who leads, as this server knows it now. It is immutable: a change makes
@@ -72,7 +74,7 @@ func (w *leaderWatcher) run() {
 
 	ready := make(chan uint64, 1) // the term whose barrier was applied
 	pending := uint64(0)          // the term a barrier runs for, 0 for none
-	tick := time.NewTicker(w.timing.Heartbeat)
+	tick := time.NewTimer(0)
 	defer tick.Stop()
 	completed := uint64(0)
 	for {
@@ -85,6 +87,7 @@ func (w *leaderWatcher) run() {
 				pending = 0
 			}
 		}
+		tick.Reset(task.UntilTick(time.Now(), w.timing.Heartbeat))
 		select {
 		case <-observations:
 		case <-tick.C:

@@ -97,7 +97,7 @@ func (n *Node) start() (err error) {
 	configured := n.cfg.raftConfig(n.timing)
 	n.timeouts = timeouts.New(timeouts.Config{
 		Heartbeat: configured.HeartbeatTimeout, Election: configured.ElectionTimeout, LeaderLease: configured.LeaderLeaseTimeout,
-		Silence: n.timing.Silence, Logger: n.logger.Named("pace"),
+		Commit: configured.CommitTimeout, Idle: n.timing.idleInterval(), Silence: n.timing.Silence, Logger: n.logger.Named("pace"),
 	})
 	n.disk = disk.New(disk.Config{
 		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable, OnWrite: n.timeouts.ObserveWrite,
@@ -126,7 +126,7 @@ func (n *Node) wire() {
 	r := &n.replica
 	n.health = newHealthMonitor(r)
 	n.detector = n.newDetector()
-	n.peers = &peers{replica: r, links: link.NewClient(n.cfg.DialLink, n.timing.Transport), view: n.detector.View}
+	n.peers = &peers{replica: r, links: link.NewClient(n.cfg.DialLink, n.timing.Transport), view: n.detector.View, awaitResponse: n.detector.AwaitLeader}
 	n.watchdog = &diskWatchdog{replica: r, detector: n.detector, links: n.peers.links}
 	n.relay = &relay{replica: r, peers: n.peers}
 	n.discovery = &discovery{replica: r, peers: n.peers, notify: n.detector.Notify}

@@ -25,6 +25,8 @@ type peers struct {
 	links     *link.Client
 	view      func() *detector.View
 	overrides addressOverrides
+
+	awaitResponse func() (done func()) // encloses each request to the leader
 }
 
 // address is where a member is reached.

@@ -123,6 +123,7 @@ func (r *reader) ownRound() (uint64, error) {
 	case l.leader == "" || l.elected:
 		return 0, ErrNoLeader
 	}
+	defer r.peers.awaitResponse()()
 	reply, err := call(ctx, r.peers, l.address, wire.LinkReadIndex, nil, wire.DecodeReadIndexReply)
 	if err != nil {
 		return 0, err

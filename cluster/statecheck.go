@@ -7,13 +7,13 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/link"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -87,11 +87,9 @@ func compareDigests(self string, mine fsm.Digest, others map[string]fsm.Digest, 
 
 // run compares until the node stops, or has found itself wrong.
 func (c *stateChecker) run() {
-	tick := time.NewTicker(c.timing.Compare)
-	defer tick.Stop()
 	for c.health.distrusted() == nil {
 		select {
-		case <-tick.C:
+		case <-task.NextTick(c.timing.Compare):
 			c.compare()
 		case <-c.ctx.Done():
 			return

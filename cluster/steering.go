@@ -53,8 +53,13 @@ func (s *steering) run() {
 			s.await(s.ctx, l.changed)
 			continue
 		}
+		view := s.peers.view()
 		s.steer(s.peers.topology(), time.Now())
-		s.pause(l.changed, task.UntilTick(time.Now(), 2*s.timing.Ping))
+		if view.Idle { // all links work; a change of the leader ends that state too
+			s.await(s.ctx, view.Changed)
+		} else {
+			s.pause(l.changed, task.UntilTick(time.Now(), 2*s.timing.Ping))
+		}
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/clock"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -57,11 +58,11 @@ func (k *timekeeper) run() {
 			}
 		}
 		k.checkWallClock()
-		if time.Since(pruned) >= time.Second {
+		if time.Since(pruned) >= samplePeriod/2 {
 			k.prune()
 			pruned = time.Now()
 		}
-		k.pause(l.changed, wait)
+		k.pause(l.changed, task.UntilTick(time.Now(), wait))
 	}
 }
 

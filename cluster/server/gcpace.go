@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 )
 
 // gcPace sets GOGC from the allocation rate: memory for CPU time under load, and the reverse when
@@ -62,13 +64,11 @@ func PaceGCWithin(headroom uint64, stopCh <-chan struct{}) {
 	pace, percent, samples := gcPace{headroom: headroom}, gcIdle, gcSamples()
 	metrics.Read(samples)
 	pace.allocated = samples[0].Value.Uint64()
-	tick := time.NewTicker(gcStep)
-	defer tick.Stop()
 	for {
 		select {
 		case <-stopCh:
 			return
-		case <-tick.C:
+		case <-task.NextTick(gcStep):
 		}
 		metrics.Read(samples)
 		next, release := pace.next(samples[0].Value.Uint64(), samples[1].Value.Uint64())

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/join"
 )
 
@@ -20,8 +21,6 @@ const supersessionInterval = 2 * time.Second
 // cluster by itself, because the writes that it has acknowledged would be lost. It
 // stops serving, and an administrator decides.
 func (srv *instance) watchSupersession() {
-	tick := time.NewTicker(supersessionInterval)
-	defer tick.Stop()
 	said := ""
 	for {
 		err := join.CheckStanding(srv.asking, srv.cfg.Dial, srv.verifier, srv.home.Server, srv.store.View(), srv.node.Unheard())
@@ -39,7 +38,7 @@ func (srv *instance) watchSupersession() {
 		}
 		srv.notSuperseded.Store(true)
 		select {
-		case <-tick.C:
+		case <-task.NextTick(supersessionInterval):
 		case <-srv.asking.Done():
 			return
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/join"
 )
 
@@ -66,7 +67,7 @@ func (srv *instance) upkeep() {
 			}
 		}
 		select {
-		case <-time.After(wait):
+		case <-task.NextTick(wait):
 		case <-changed:
 		case <-ctx.Done():
 		}

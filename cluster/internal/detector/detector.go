@@ -5,7 +5,7 @@
 // A peer is dead if its connection was lost and a new one is refused. It has restarted if it
 // responds with another incarnation. It is silent if it has responded to no ping for
 // Config.Timeout, as the Tuner widens it; the time in which this process did not run is not
-// counted. Connections go to the server's own address: a proxy in between that refuses
+// counted. A leader that has always been prompt is lost sooner; see overdue.go. Connections go to the server's own address: a proxy in between that refuses
 // them would look like a dead server.
 //
 // Each peer is pinged over a connection of its own, so that a ping never waits behind a large
@@ -40,8 +40,10 @@ type Config struct {
 	Tasks   *task.Group
 	Dial    func(ctx context.Context, address string) (net.Conn, error)
 
-	PingInterval    time.Duration // to the leader, while all is well
+	PingInterval    time.Duration // to the leader, while it responds
+	IdleInterval    time.Duration // the same while the detector is idle; it never is unless this is twice as long
 	Timeout         time.Duration // a peer that has not responded for that long is silent
+	Overdue         time.Duration // the least time after which a leader that has always been prompt is lost
 	ConnectTimeout  time.Duration
 	PaddingInterval time.Duration // between two pings that test the MTU
 
@@ -59,6 +61,7 @@ type Config struct {
 type Tuner interface {
 	Widen(time.Duration) time.Duration
 	ObserveDelay(time.Duration)
+	SetIdle(bool)
 }
 
 // Local is the source of what this server reports about itself.
@@ -79,11 +82,18 @@ type Detector struct {
 	events      chan struct{}
 	view        atomic.Pointer[View]
 	muted       atomic.Bool
+	waiting     atomic.Int64 // requests that have waited for the leader for more than a moment
 
 	mu        sync.Mutex
 	peers     []*monitor    // sorted by ID
 	stalledAt time.Time     // see View
 	changed   chan struct{} // see View
+	stalls    peak          // of all servers
+
+	// The idle state, also under mu.
+	idle       bool
+	alertedAt  time.Time  // when something was wrong last
+	leadership leadership // at the last UpdateIdle
 
 	// What this server's reports say, also under mu.
 	sequence      uint64
@@ -93,19 +103,29 @@ type Detector struct {
 	diskGoodUntil time.Time
 }
 
-// monitor is the state of one peer's pings. Its Peer, askedAt and excused are guarded by Detector.mu.
+// monitor is the state of one peer's pings. Its Peer and the last group of fields are guarded by Detector.mu.
 type monitor struct {
 	Peer
-	address raft.ServerAddress
-	cancel  context.CancelFunc
-	pingNow chan struct{}
+	address    raft.ServerAddress
+	cancel     context.CancelFunc
+	pingNow    chan struct{}
+	reschedule chan struct{} // the next ping may be due sooner
 
-	askedAt time.Time     // of the session's first ping since the last response; zero if there was none
-	excused time.Duration // how long this process has been late since HeardAt
+	connectedAt time.Time     // of the latest session's first ping
+	pingedAt    time.Time     // of the last ping
+	askedAt     time.Time     // of the session's first ping since the last response; zero if there was none
+	late        bool          // that ping has taken longer than usual
+	excused     time.Duration // how long this process has been late since QuietSince
+	jitter      peak          // of round trips, and of this process's delays
 }
 
 // quiet is for how long the peer has not responded while this process was running.
-func (p *monitor) quiet(now time.Time) time.Duration { return now.Sub(p.HeardAt) - p.excused }
+func (p *monitor) quiet(now time.Time) time.Duration {
+	if p.QuietSince.IsZero() {
+		return 0
+	}
+	return now.Sub(p.QuietSince) - p.excused
+}
 
 // New returns a detector without peers; see Watch.
 func New(cfg Config) *Detector {
@@ -127,7 +147,7 @@ func (d *Detector) publishLocked(changed bool) {
 	if changed {
 		d.changed = make(chan struct{})
 	}
-	v := &View{StalledAt: d.stalledAt, Changed: d.changed, timeout: d.timeout(), peers: make([]Peer, len(d.peers))}
+	v := &View{StalledAt: d.stalledAt, Idle: d.idle, Changed: d.changed, timeout: d.timeout(), peers: make([]Peer, len(d.peers))}
 	for i, p := range d.peers {
 		v.peers[i] = p.Peer
 	}
@@ -142,12 +162,7 @@ func (d *Detector) publishLocked(changed bool) {
 func (d *Detector) Events() <-chan struct{} { return d.events }
 
 // Notify sends an event, unless one is pending.
-func (d *Detector) Notify() {
-	select {
-	case d.events <- struct{}{}:
-	default:
-	}
-}
+func (d *Detector) Notify() { signal(d.events) }
 
 // Watch pings the servers at these addresses, and no others.
 func (d *Detector) Watch(addresses map[raft.ServerID]raft.ServerAddress) {
@@ -167,7 +182,7 @@ func (d *Detector) Watch(addresses map[raft.ServerID]raft.ServerAddress) {
 			continue
 		}
 		ctx, cancel := context.WithCancel(d.cfg.Context)
-		p := &monitor{Peer: Peer{ID: id, LostAt: time.Now()}, address: address, cancel: cancel, pingNow: make(chan struct{}, 1)}
+		p := &monitor{Peer: Peer{ID: id, LostAt: time.Now()}, address: address, cancel: cancel, pingNow: make(chan struct{}, 1), reschedule: make(chan struct{}, 1)}
 		if !d.cfg.Tasks.Go(func() { d.keepConnected(ctx, p) }) {
 			cancel()
 			break
@@ -218,18 +233,27 @@ func (d *Detector) onResponse(p *monitor, r *wire.WatchReport) {
 	if !p.askedAt.IsZero() {
 		d.cfg.Tuner.ObserveDelay(time.Since(p.askedAt))
 	}
-	p.HeardAt, p.Refused, p.askedAt, p.excused = time.Now(), false, time.Time{}, 0
+	p.HeardAt, p.Refused, p.QuietSince, p.askedAt, p.late, p.excused = time.Now(), false, time.Time{}, time.Time{}, false, 0
+	if d.idle {
+		signal(p.reschedule) // saves the wakeup that would look for this response
+	}
+	overdue := !p.OverdueAt.IsZero()
+	p.OverdueAt = time.Time{}
 	restarted := p.Incarnation != "" && p.Incarnation != r.Incarnation
 	p.Incarnation = r.Incarnation
 	if restarted {
 		p.Failures++
+	}
+	if restarted || overdue {
 		d.broadcastLocked()
 	}
-	d.publishLocked(restarted)
+	d.publishLocked(restarted || overdue)
 	d.mu.Unlock()
 	if restarted {
 		d.cfg.Transitions.WithLabelValues("restarted").Inc()
 		d.logger.Info("peer has restarted", "peer", string(p.ID))
+	}
+	if restarted || overdue {
 		d.Notify()
 	}
 	d.setState(p, Up, "it responds")
@@ -251,6 +275,9 @@ func (d *Detector) onReport(r *wire.WatchReport) {
 	} else if p.DiskStalledAt.IsZero() {
 		p.DiskStalledAt = p.ReportedAt
 	}
+	if troubled(r) {
+		d.alertLocked()
+	}
 	d.publishLocked(old != nil && old.DiskHangs != r.DiskHangs)
 	d.mu.Unlock()
 	if old == nil || affectsElection(old, r) {
@@ -270,9 +297,11 @@ func affectsElection(a, b *wire.WatchReport) bool {
 // onDisconnect sets the peer's state after a connection has ended or could not be opened.
 func (d *Detector) onDisconnect(p *monitor, err error) {
 	refused := errors.Is(err, syscall.ECONNREFUSED)
+	leader, _ := d.cfg.Local.Leader()
 	d.mu.Lock()
+	d.expectResponseLocked(p, leader, time.Now())
 	was, quiet := p.State, p.quiet(time.Now())
-	p.askedAt = time.Time{}
+	p.askedAt, p.late = time.Time{}, false
 	if p.Refused != refused {
 		p.Refused = refused
 		d.publishLocked(true)
@@ -299,13 +328,13 @@ func (d *Detector) onLate(p *monitor, late time.Duration) {
 	}
 	stalled := late > d.timeout()/2
 	d.cfg.Tuner.ObserveDelay(late)
+	d.mu.Lock()
+	d.recordDelayLocked(p, late, time.Now())
+	p.excused = min(p.excused+min(late, p.quiet(time.Now())), d.timeout())
+	d.mu.Unlock()
 	if stalled {
 		d.onLocalStall(late)
-		return
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	p.excused = min(p.excused+min(late, p.quiet(time.Now())), d.timeout())
 }
 
 // onLocalStall restarts the timeouts of all peers, because this process itself was stalled:
@@ -316,8 +345,11 @@ func (d *Detector) onLocalStall(duration time.Duration) {
 	known := now.Sub(d.stalledAt) < duration/2 // the goroutine of each peer notices it
 	d.stalledAt = now
 	for _, p := range d.peers {
-		p.HeardAt, p.excused = now, 0
+		if p.HeardAt, p.excused = now, 0; !p.QuietSince.IsZero() {
+			p.QuietSince = now
+		}
 	}
+	d.alertLocked()
 	d.publishLocked(false)
 	d.mu.Unlock()
 	if !known {

@@ -16,10 +16,12 @@ type fixedTimeouts struct{}
 
 func (fixedTimeouts) Widen(d time.Duration) time.Duration { return d }
 func (fixedTimeouts) ObserveDelay(time.Duration)          {}
+func (fixedTimeouts) SetIdle(bool)                        {}
 
 // withPeers returns a detector whose peers are up, and are not pinged.
 func withPeers(ids ...raft.ServerID) *Detector {
 	d := New(Config{
+		Local:   Local{Leader: func() (raft.ServerID, time.Time) { return "", time.Time{} }},
 		Timeout: time.Hour, Tuner: fixedTimeouts{}, Logger: hclog.NewNullLogger(), OnPeerDiskStall: func() {},
 		Transitions: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "transitions"}, []string{"state"}),
 		Stalls:      prometheus.NewCounter(prometheus.CounterOpts{Name: "stalls"}),
@@ -75,7 +77,7 @@ func TestOwnDelaysAtMostDoubleTheTimeout(t *testing.T) {
 	t.Parallel()
 	d, now := withPeers("a"), time.Now()
 	p := d.peers[0]
-	p.HeardAt = now.Add(-2 * d.timeout())
+	p.QuietSince = now.Add(-2 * d.timeout())
 	d.onLate(p, d.timeout()/4)
 	if quiet, want := p.quiet(now), 7*d.timeout()/4; quiet != want {
 		t.Errorf("after one delay the peer is quiet for %v, want %v", quiet, want)

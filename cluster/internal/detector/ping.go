@@ -116,67 +116,45 @@ const maxUnanswered = 512
 
 // ping sends pings until the connection is broken or silent. It queues the time of each in sent.
 func (d *Detector) ping(ctx context.Context, p *monitor, conn net.Conn, sent chan<- time.Time, broken <-chan error) error {
-	last := time.Now()
-	start := last
+	d.mu.Lock()
+	p.connectedAt = time.Now()
+	d.mu.Unlock()
 	padding := padder{interval: d.cfg.PaddingInterval}
 	for {
 		if d.muted.Load() {
 			return errMuted
 		}
-		if err := conn.SetWriteDeadline(time.Now().Add(d.timeout())); err != nil {
+		start := time.Now()
+		if err := conn.SetWriteDeadline(start.Add(d.timeout())); err != nil {
 			return err
 		}
 		report := d.report()
-		report.Padding = padding.next(time.Now(), d.cfg.Local.LastIndex())
-		d.mu.Lock()
-		if p.askedAt.IsZero() {
-			p.askedAt = time.Now()
-		}
-		d.mu.Unlock()
+		report.Padding = padding.next(start, d.cfg.Local.LastIndex())
 		select {
-		case sent <- time.Now():
+		case sent <- d.recordPing(p):
 		default:
 			return fmt.Errorf("%d pings have no response", maxUnanswered)
 		}
 		if err := writeReport(conn, report); err != nil {
 			return fmt.Errorf("send ping: %w", err)
 		}
-		wait := d.nextPing(p)
-		select {
-		case <-time.After(wait):
-		case <-p.pingNow:
-		case err := <-broken:
+		d.onLate(p, time.Since(start))
+		if err := d.awaitNextPing(ctx, p, broken); err != nil {
 			return err
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		now := time.Now()
-		d.onLate(p, now.Sub(last)-wait)
-		last = now
-		d.mu.Lock()
-		quiet := p.quiet(now)
-		d.mu.Unlock()
-		if quiet = min(quiet, now.Sub(start)); quiet >= d.timeout() {
-			return fmt.Errorf("%w for %v", errSilent, quiet.Round(time.Millisecond))
 		}
 	}
 }
 
-// nextPing is how long to wait before the next ping. Nothing is as urgent as the silence of
-// the leader, so the other servers are pinged half as often while all is well, and everybody
-// more often while it is not.
-func (d *Detector) nextPing(p *monitor) time.Duration {
+// recordPing notes that a ping is being sent, and returns the time.
+func (d *Detector) recordPing(p *monitor) time.Time {
 	leader, _ := d.cfg.Local.Leader()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	every := 2 * d.cfg.PingInterval
-	switch {
-	case leader == "" || d.leaderLost || p.State != Up || time.Since(p.HeardAt) >= d.timeout()/2:
-		every = d.cfg.PingInterval / 2
-	case leader == p.ID:
-		every = d.cfg.PingInterval
+	if p.pingedAt = time.Now(); p.askedAt.IsZero() {
+		p.askedAt = p.pingedAt
 	}
-	return task.UntilTick(time.Now(), every)
+	d.expectResponseLocked(p, leader, p.pingedAt)
+	return p.pingedAt
 }
 
 // readResponses reads until the connection ends. first is closed by the first response.
@@ -193,6 +171,9 @@ func (d *Detector) readResponses(p *monitor, in io.Reader, sent <-chan time.Time
 		select {
 		case at := <-sent:
 			d.observeRoundTrip(time.Since(at))
+			d.mu.Lock()
+			d.recordDelayLocked(p, time.Since(at), time.Now())
+			d.mu.Unlock()
 		default:
 			return errors.New("it has responded without a ping")
 		}
@@ -243,6 +224,7 @@ func (d *Detector) respond(conn net.Conn, in io.Reader) error {
 			return errMuted
 		}
 		d.onReport(report)
+		d.onPing(report)
 		response := d.report()
 		response.Padding = min(report.Padding, jumboPacket)
 		if err := writeReport(conn, response); err != nil {

@@ -44,13 +44,11 @@ func (d *Detector) Mute() {
 	d.broadcastLocked() // wakes the goroutines that send pings, so that they end
 }
 
-// broadcastLocked sends every peer a report at once.
+// broadcastLocked sends every peer a report at once, and ends the idle state.
 func (d *Detector) broadcastLocked() {
+	d.alertLocked()
 	for _, p := range d.peers {
-		select {
-		case p.pingNow <- struct{}{}:
-		default: // one is about to be sent
-		}
+		signal(p.pingNow)
 	}
 }
 

@@ -33,6 +33,8 @@ type Peer struct {
 	LostAt      time.Time // when it ceased to be up, or its pings began
 	Refused     bool      // the last attempt to connect was refused
 	HeardAt     time.Time // of the last response, or of the last stall of this process
+	QuietSince  time.Time // the start of its timeout; zero if no response is expected
+	OverdueAt   time.Time // when it was found overdue as the leader; zero after a response
 	Incarnation string    // of the last response
 	Failures    uint64    // grows when it ceases to be up, is found dead, or has restarted
 
@@ -50,18 +52,17 @@ const raftGrace = 4
 // pings counts for a while if Raft has contact with it. One that refuses connections does not,
 // even if Raft had contact a moment ago.
 func (p *Peer) alive(now time.Time, timeout time.Duration, leads bool, raftContact time.Time) bool {
-	switch p.State {
-	case Up:
-		return true
-	case Dead, Unknown:
+	switch {
+	case p.State == Dead || p.State == Unknown:
 		return false
-	case Suspect:
-		if now.Sub(p.HeardAt) < timeout {
-			return true
-		}
+	case p.responds(), p.State == Suspect && p.OverdueAt.IsZero() && now.Sub(p.QuietSince) < timeout:
+		return true
 	}
-	return leads && now.Sub(p.HeardAt) < (1+raftGrace)*timeout && now.Sub(raftContact) < timeout/2 // Raft's leader sends three heartbeats in that time
+	return leads && now.Sub(p.QuietSince) < (1+raftGrace)*timeout && raftContact.After(p.OverdueAt) &&
+		now.Sub(raftContact) < timeout/2 // Raft's leader sends three heartbeats in that time
 }
+
+func (p *Peer) responds() bool { return p.State == Up && p.OverdueAt.IsZero() }
 
 // DiskStalled reports whether the peer says that a write to its log is blocked.
 func (p Peer) DiskStalled() bool { return p.Report != nil && p.Report.DiskHangs }
@@ -82,8 +83,10 @@ func (p Peer) DownFor(now time.Time) time.Duration {
 type View struct {
 	// StalledAt is when this process last resumed after a stall.
 	StalledAt time.Time
-	// Changed is closed after a later view in which a peer was removed, has restarted, or has
-	// another State, Refused or DiskStalled.
+	// Idle says that all servers are well, so that pings and heartbeats are rare.
+	Idle bool
+	// Changed is closed after a later view with another Idle, or in which a peer was removed, has
+	// restarted, or has another State, Refused, OverdueAt or DiskStalled.
 	Changed <-chan struct{}
 
 	timeout time.Duration
@@ -100,9 +103,9 @@ func (v *View) Peer(id raft.ServerID) Peer {
 	return Peer{}
 }
 
-// Incarnation is the peer's incarnation if it is up, else "".
+// Incarnation is the peer's incarnation if it responds, else "".
 func (v *View) Incarnation(id raft.ServerID) string {
-	if p := v.Peer(id); p.State == Up {
+	if p := v.Peer(id); p.responds() {
 		return p.Incarnation
 	}
 	return ""
@@ -128,8 +131,8 @@ func (v *View) CurrentReport(id raft.ServerID, now time.Time) *wire.WatchReport 
 // not wait for a stopped one. If fewer than enough would be left, it returns all.
 func (v *View) WithoutDown(servers []raft.Server, enough int) []raft.Server {
 	rest := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool {
-		state := v.Peer(s.ID).State
-		return state == Dead || state == Silent
+		p := v.Peer(s.ID)
+		return p.State == Dead || p.State == Silent || !p.OverdueAt.IsZero()
 	})
 	if len(rest) < enough {
 		return servers

@@ -8,3 +8,8 @@ import "time"
 func UntilTick(now time.Time, period time.Duration) time.Duration {
 	return period - time.Duration(now.UnixNano())%period
 }
+
+// NextTick receives once, at the next multiple of a period.
+func NextTick(period time.Duration) <-chan time.Time {
+	return time.After(UntilTick(time.Now(), period))
+}

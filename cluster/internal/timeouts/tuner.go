@@ -27,9 +27,10 @@ const (
 
 // Config has the configured timeouts.
 type Config struct {
-	Heartbeat, Election, LeaderLease time.Duration // Raft's
-	Silence                          time.Duration // the failure detector's
-	Logger                           hclog.Logger
+	Heartbeat, Election, LeaderLease, Commit time.Duration // Raft's
+	Silence                                  time.Duration // the failure detector's
+	Idle                                     time.Duration // between two heartbeats of an idle leader
+	Logger                                   hclog.Logger
 }
 
 // Tuner holds the timeouts in use, and sets Raft's. It is safe for concurrent use.
@@ -37,12 +38,14 @@ type Tuner struct {
 	cfg   Config
 	scale atomic.Int64 // written under mu
 
-	mu      sync.Mutex
-	raft    *atomic.Value // its raft.Config; nil before Attach
-	leading bool
-	delays  delays
-	disks   disks
-	logged  int64 // the scale that was last logged
+	mu        sync.Mutex
+	raft      *atomic.Value // its raft.Config; nil before Attach
+	leading   bool
+	idle      bool
+	idleEnded time.Time
+	delays    delays
+	disks     disks
+	logged    int64 // the scale that was last logged
 }
 
 // New returns a tuner with the configured timeouts.
@@ -103,6 +106,11 @@ func (t *Tuner) ObserveVote(took time.Duration) {
 	t.update(func(time.Time) { t.disks.observe(&t.disks.votes, took) })
 }
 
+// SetIdle says whether the failure detector is idle.
+func (t *Tuner) SetIdle(idle bool) {
+	t.update(func(now time.Time) { t.idle, t.idleEnded = idle, now })
+}
+
 // Tick says whether this server leads. It must be called when that changes, and regularly, so
 // that the timeouts narrow again.
 func (t *Tuner) Tick(leading bool) {
@@ -123,7 +131,7 @@ func (t *Tuner) update(change func(now time.Time)) {
 	change(now)
 	scale := t.delays.scale(now)
 	t.scale.Store(scale)
-	t.applyLocked()
+	t.applyLocked(now)
 	switch {
 	case scale >= 2*t.logged:
 		t.logged = scale
@@ -135,16 +143,25 @@ func (t *Tuner) update(change func(now time.Time)) {
 	}
 }
 
-func (t *Tuner) applyLocked() {
+func (t *Tuner) applyLocked(now time.Time) {
 	if t.raft == nil {
 		return
 	}
 	heartbeat, lease, election := t.Widen(t.cfg.Heartbeat), t.Widen(t.cfg.LeaderLease), t.widenElectionLocked(t.cfg.Election)
+	if t.idle || now.Sub(t.idleEnded) < t.cfg.Heartbeat {
+		// With rare heartbeats, a pause of all servers may be as long as with Raft's own interval.
+		slack := max(t.cfg.Idle-t.cfg.Heartbeat/5, 0)
+		heartbeat, lease = heartbeat+slack, lease+slack
+	}
+	commit := t.cfg.Commit
+	if t.idle { // the transport announces commits at once, so this timer only wakes the leader
+		commit = max(commit, t.cfg.Idle)
+	}
 	if t.leading {
 		heartbeat = t.cfg.Heartbeat // a leader derives only its interval from it, and a follower may not have widened
 	}
-	if c := t.raft.Load().(raft.Config); c.HeartbeatTimeout != heartbeat || c.LeaderLeaseTimeout != lease || c.ElectionTimeout != election {
-		c.HeartbeatTimeout, c.LeaderLeaseTimeout, c.ElectionTimeout = heartbeat, lease, election
+	if c := t.raft.Load().(raft.Config); c.HeartbeatTimeout != heartbeat || c.LeaderLeaseTimeout != lease || c.ElectionTimeout != election || c.CommitTimeout != commit {
+		c.HeartbeatTimeout, c.LeaderLeaseTimeout, c.ElectionTimeout, c.CommitTimeout = heartbeat, lease, election, commit
 		t.raft.Store(c)
 	}
 }

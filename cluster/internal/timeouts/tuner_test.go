@@ -14,7 +14,7 @@ import (
 const ms = time.Millisecond
 
 func defaults() Config {
-	return Config{Heartbeat: 500 * ms, Election: 500 * ms, LeaderLease: 500 * ms, Silence: 300 * ms, Logger: hclog.NewNullLogger()}
+	return Config{Heartbeat: 500 * ms, Election: 500 * ms, LeaderLease: 500 * ms, Commit: 50 * ms, Idle: 250 * ms, Silence: 300 * ms, Logger: hclog.NewNullLogger()}
 }
 
 // pause lets the time pass, and reports it as the goroutines of two peers would.
@@ -130,6 +130,21 @@ func TestRaftFollowsTheTuner(t *testing.T) {
 		tuner.Tick(false)
 		if c := leader.ReloadableConfig(); c.HeartbeatTimeout != 4*cfg.Heartbeat {
 			t.Errorf("the follower has %+v", c)
+		}
+
+		time.Sleep(window)
+		for _, step := range []struct {
+			name      string
+			event     func()
+			heartbeat time.Duration
+		}{
+			{"idle", func() { tuner.SetIdle(true) }, 650 * ms},
+			{"just after a pause", func() { tuner.SetIdle(false) }, 650 * ms},
+			{"later", func() { time.Sleep(cfg.Heartbeat); tuner.Tick(false) }, cfg.Heartbeat},
+		} {
+			if step.event(); leader.ReloadableConfig().HeartbeatTimeout != step.heartbeat {
+				t.Errorf("%s: the follower has %+v", step.name, leader.ReloadableConfig())
+			}
 		}
 	})
 }

@@ -45,6 +45,7 @@ func noHost(timeout time.Duration) *Host {
 type Routing struct {
 	Peers        func() *detector.View
 	PingInterval time.Duration // heartbeats wait for the next ping
+	IdleInterval time.Duration // the same while the detector is idle
 	PollInterval time.Duration // how often the append gate checks Host.Leads
 
 	Relay     func(to raft.ServerID) (via string) // "" for a direct connection

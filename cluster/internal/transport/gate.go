@@ -51,10 +51,15 @@ func (t *Transport) awaitPings() {
 	if r == nil {
 		return
 	}
-	timer := time.NewTimer(heartbeatDelay(time.Now(), r.PingInterval))
+	delay, alerted := heartbeatDelay(time.Now(), r.PingInterval), (<-chan struct{})(nil)
+	if peers := r.Peers(); peers.Idle {
+		delay, alerted = task.UntilTick(time.Now(), r.IdleInterval), peers.Changed
+	}
+	timer := time.NewTimer(delay)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
+	case <-alerted:
 	case <-t.closed:
 	}
 }

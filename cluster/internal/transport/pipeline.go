@@ -20,12 +20,13 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 		return nil, fmt.Errorf("pipeline to %s: %w", id, err)
 	}
 	p := newPipeline(batchingPipeline{inner, t.layer.host.Load()})
+	p.idle = t.idle
 	go p.announceCommits(&t.commits)
 	return p, nil
 }
 
 func newPipeline(inner raft.AppendPipeline) *pipeline {
-	p := &pipeline{AppendPipeline: inner, sending: make(chan struct{}, 1), responses: make(chan raft.AppendFuture), closed: make(chan struct{})}
+	p := &pipeline{AppendPipeline: inner, idle: func() bool { return false }, sending: make(chan struct{}, 1), responses: make(chan raft.AppendFuture), closed: make(chan struct{})}
 	go p.forward()
 	return p
 }
@@ -33,11 +34,19 @@ func newPipeline(inner raft.AppendPipeline) *pipeline {
 // repeatCommit is how long an idle leader waits before it says again how far the log is
 // committed. A follower that was started anew may wait for that, and a connection that
 // broke while nothing was sent is noticed by it.
-const repeatCommit = 250 * time.Millisecond
+// The restart of a follower ends the detector's idle state, so that can have a longer pause.
+const repeatCommit, repeatCommitIdle = 250 * time.Millisecond, 5 * time.Second
+
+// idle reports whether the failure detector is idle.
+func (t *Transport) idle() bool {
+	r := t.layer.routing.Load()
+	return r != nil && r.Peers().Idle
+}
 
 // pipeline passes on the responses of a pipeline until the first failure.
 type pipeline struct {
 	raft.AppendPipeline
+	idle func() bool
 
 	sending   chan struct{}             // a lock that is held during a send; it guards empty and announced
 	empty     raft.AppendEntriesRequest // without entries, to follow the last request
@@ -57,8 +66,10 @@ type pipeline struct {
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	p.sending <- struct{}{}
 	defer func() { <-p.sending }()
-	if len(req.Entries) == 0 && p.announced.committed == req.LeaderCommitIndex && time.Since(p.announced.at) < repeatCommit {
-		return nil, nil // Raft reads the responses of Consumer, not this one
+	if len(req.Entries) == 0 && p.announced.committed == req.LeaderCommitIndex {
+		if age := time.Since(p.announced.at); age < repeatCommit || age < repeatCommitIdle && p.idle() && !p.isClosed() {
+			return nil, nil // Raft reads the responses of Consumer, not this one
+		}
 	}
 	return p.sendLocked(req, resp)
 }
@@ -70,6 +81,15 @@ func (p *pipeline) sendLocked(req *raft.AppendEntriesRequest, resp *raft.AppendE
 	}
 	p.announced.committed, p.announced.at = req.LeaderCommitIndex, time.Now()
 	return p.AppendPipeline.AppendEntries(req, resp)
+}
+
+func (p *pipeline) isClosed() bool {
+	select {
+	case <-p.closed:
+		return true
+	default:
+		return false
+	}
 }
 
 // Consumer returns the responses.

@@ -1,0 +1,70 @@
+package detector
+
+import (
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// While all servers are well and respond promptly, the detector is idle: it pings rarely, and the
+// leader sends few heartbeats. That does not delay a failover, because a request that waits for the
+// leader causes pings of its own; see AwaitLeader.
+
+// leadership is a term and its leader.
+type leadership struct {
+	term   uint64
+	leader raft.ServerID
+}
+
+// UpdateIdle begins or ends the idle state. It must be called regularly, and after each change of
+// the leader. All other trouble also ends the idle state by itself.
+func (d *Detector) UpdateIdle() {
+	own := d.cfg.Local.Report()
+	leader, _ := d.cfg.Local.Leader()
+	now := time.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	unwell := func(p *monitor) bool {
+		return p.State != Up || p.late || !d.promptLocked(p, now) || p.Report == nil || troubled(p.Report) || p.Report.Term != own.Term
+	}
+	current := leadership{own.Term, leader}
+	switch {
+	case current != d.leadership || leader == "" || d.leaderLost || d.diskStalled || troubled(own) || slices.ContainsFunc(d.peers, unwell):
+		d.leadership = current
+		d.alertLocked()
+	case !d.idle && now.Sub(d.alertedAt) >= d.cfg.Timeout && d.cfg.IdleInterval >= 2*d.cfg.PingInterval:
+		d.setIdleLocked(true)
+	}
+}
+
+// troubled reports whether a server says that something is wrong with it or its links.
+func troubled(r *wire.WatchReport) bool {
+	return r.Unfit || r.Behind || r.DiskHangs || r.DiskFails != "" || r.Elect != "" ||
+		slices.ContainsFunc(r.Peers, func(p wire.PeerView) bool { return !p.Heard || p.RaftOnly })
+}
+
+// alertLocked ends the idle state, for at least one timeout.
+func (d *Detector) alertLocked() {
+	if d.alertedAt = time.Now(); d.idle {
+		d.setIdleLocked(false)
+		for _, p := range d.peers {
+			signal(p.pingNow)
+		}
+	}
+}
+
+func (d *Detector) setIdleLocked(idle bool) {
+	d.idle = idle
+	d.cfg.Tuner.SetIdle(idle)
+	d.publishLocked(true)
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default: // one is pending
+	}
+}

@@ -1,0 +1,129 @@
+package detector
+
+import (
+	"math"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// A leader that has always responded promptly is given less time than Config.Timeout. It is overdue
+// if a ping has had no response for Config.Overdue, and nothing else has come from it
+// either. Each observed delay lengthens that limit, up to the whole timeout.
+
+const (
+	// jitterMargin is how many times longer than a peer's recent round trips the limit is.
+	jitterMargin, jitterHalfLife = 4, 5 * time.Second
+	// A stall is a delay that would have made a leader overdue. Stalls may be minutes apart, and each
+	// would cost an election. So they are remembered for long, whichever server had them.
+	stallMargin, stallHalfLife = 2, 30 * time.Minute
+	// warmup is the age of a connection from which its stalls count. A server that starts is busy.
+	warmup = 5 * time.Second
+)
+
+// peak is the longest of some delays, which fades with time.
+type peak struct {
+	length time.Duration
+	at     time.Time
+}
+
+func (p peak) faded(now time.Time, halfLife time.Duration) time.Duration {
+	return time.Duration(float64(p.length) * math.Exp2(-float64(now.Sub(p.at))/float64(halfLife)))
+}
+
+func (p *peak) add(length time.Duration, now time.Time, halfLife time.Duration) {
+	if length > p.faded(now, halfLife) {
+		*p = peak{length, now}
+	}
+}
+
+// recordDelayLocked records a round trip, or that this process ran late. A delay beyond the timeout
+// is a failure, and predicts no other.
+func (d *Detector) recordDelayLocked(p *monitor, delay time.Duration, now time.Time) {
+	if delay >= d.cfg.Timeout {
+		return
+	}
+	p.jitter.add(delay, now, jitterHalfLife)
+	if delay >= d.cfg.Overdue && now.Sub(p.connectedAt) >= warmup {
+		d.stalls.add(delay, now, stallHalfLife)
+	}
+}
+
+// promptLocked reports whether the peer's delays are far below the timeout.
+func (d *Detector) promptLocked(p *monitor, now time.Time) bool {
+	return d.timeout() == d.cfg.Timeout && jitterMargin*p.jitter.faded(now, jitterHalfLife) < d.cfg.Timeout
+}
+
+// lateAtLocked is when the unanswered ping will have taken longer than usual.
+func (d *Detector) lateAtLocked(p *monitor, now time.Time) time.Time {
+	return p.askedAt.Add(max(d.cfg.PingInterval/5, p.jitter.faded(now, jitterHalfLife)*3/2))
+}
+
+// overdueAtLocked is when the leader will be overdue, unless something comes from it.
+func (d *Detector) overdueAtLocked(p *monitor, raftContact, now time.Time) time.Time {
+	since := p.askedAt
+	for _, t := range []time.Time{raftContact, p.ReportedAt, d.stalledAt} {
+		if t.After(since) {
+			since = t
+		}
+	}
+	return since.Add(max(d.cfg.Overdue, jitterMargin*p.jitter.faded(now, jitterHalfLife), stallMargin*d.stalls.faded(now, stallHalfLife)))
+}
+
+// checkResponse marks a peer whose response is late, and a leader that is overdue.
+func (d *Detector) checkResponse(p *monitor, now time.Time) {
+	leader, contact := d.cfg.Local.Leader()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p.askedAt.IsZero() || p.State != Up || !d.promptLocked(p, now) {
+		return
+	}
+	if !p.late && !now.Before(d.lateAtLocked(p, now)) {
+		if p.late = true; p.ID == leader {
+			d.broadcastLocked() // the other followers then ping it too
+		} else {
+			d.alertLocked()
+		}
+	}
+	if p.ID == leader && p.OverdueAt.IsZero() && !now.Before(d.overdueAtLocked(p, contact, now)) {
+		p.OverdueAt = now
+		d.publishLocked(true)
+		d.broadcastLocked()
+		d.Notify()
+	}
+}
+
+// AwaitLeader says that a request waits for the leader until done is called. If that takes more
+// than a moment, the leader is pinged often.
+func (d *Detector) AwaitLeader() (done func()) {
+	timer := time.AfterFunc(d.cfg.PingInterval/5, func() {
+		if d.waiting.Add(1) != 1 {
+			return
+		}
+		leader, _ := d.cfg.Local.Leader()
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if p := d.monitorLocked(leader); p != nil {
+			signal(p.reschedule)
+		}
+	})
+	return func() {
+		if !timer.Stop() {
+			d.waiting.Add(-1)
+		}
+	}
+}
+
+// onPing pings the leader because another follower has pinged this server. That follower may miss a
+// response of the leader, and cannot replace it alone.
+func (d *Detector) onPing(r *wire.WatchReport) {
+	leader, _ := d.cfg.Local.Leader()
+	now := time.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p := d.monitorLocked(leader); p != nil && leader != raft.ServerID(r.ID) && now.Sub(p.pingedAt) >= d.cfg.PingInterval/2 && d.promptLocked(p, now) {
+		signal(p.pingNow)
+	}
+}
