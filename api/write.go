@@ -48,6 +48,9 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 			return
 		}
 	}
+	if s.cfg.PauseReads != nil {
+		s.backpressure.Apply(fairqueue.FromContext(r.Context()), func() func() { return s.cfg.PauseReads(r) })
+	}
 	done, err := s.admitWrite(r.Context())
 	if err != nil {
 		s.writeError(w, r, err)

@@ -27,7 +27,7 @@ func ServeHTTP2(srv *http.Server, cfg *http2.Server) error {
 		}
 	}
 	srv.TLSNextProto[http2.NextProtoTLS] = func(hs *http.Server, conn *tls.Conn, h http.Handler) {
-		var ctx context.Context
+		ctx := context.Background()
 		if base, ok := h.(interface{ BaseContext() context.Context }); ok { // net/http's own way to pass it on
 			ctx = base.BaseContext()
 		}
@@ -35,7 +35,8 @@ func ServeHTTP2(srv *http.Server, cfg *http2.Server) error {
 		if g := guestOf(conn); g != nil && g.identity == nil {
 			serve = strangers
 		}
-		serve.ServeConn(NewCoalescingConn(conn), &http2.ServeConnOpts{Context: ctx, BaseConfig: hs, Handler: h})
+		pausable := &pausableConn{secureConn: conn}
+		serve.ServeConn(NewCoalescingConn(pausable), &http2.ServeConnOpts{Context: context.WithValue(ctx, pausableKey{}, pausable), BaseConfig: hs, Handler: h})
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func (srv *instance) startAPI() (err error) {
 	if err := srv.newBackups(); err != nil {
 		return err
 	}
-	cfg.Paths = srv.rbacPaths()
+	cfg.Paths, cfg.PauseReads = srv.rbacPaths(), port.PauseReads
 	if srv.frontProxy, err = srv.home.CA.FrontProxy(); err != nil {
 		return err
 	}

@@ -40,13 +40,15 @@ func NewClient(payer string, inFlight int64) Client {
 	switch {
 	case inFlight >= BulkThreshold:
 		return Client{payer, FlowBulk}
-	case strings.HasPrefix(payer, "system:node:"):
+	case isAgent(payer):
 		return Client{payer, FlowNodes}
 	case strings.HasPrefix(payer, "system:"):
 		return Client{payer, FlowControllers}
 	}
 	return Client{payer, FlowPeople}
 }
+
+func isAgent(payer string) bool { return strings.HasPrefix(payer, "system:node:") }
 
 type clientKey struct{}
 
