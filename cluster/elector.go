@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/internal/detector"
 	"github.com/shepherd-project/shepherd/cluster/internal/election"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 )
@@ -88,6 +89,16 @@ func (e *elector) updateLoss(l *leadership) {
 	e.metrics.leaderLosses.WithLabelValues(reason).Inc()
 	e.log.Warn("the leader is lost", "leader", e.followed.ID, "term", e.followed.Term, "reason", reason)
 	e.detector.SetElection(true, "")
+	e.connectToCandidates()
+}
+
+// connectToCandidates opens the streams for forwarded requests while the election waits for disks.
+func (e *elector) connectToCandidates() {
+	for _, s := range e.others(quorum.Voters(e.servers())) {
+		if e.detector.View().Responds(s.ID) {
+			_, _ = e.peers.links.Stream(string(e.peers.address(s))) // it fails only while this server stops
+		}
+	}
 }
 
 // lossOver says why the current loss is over, or "" if it is not. It lasts while Raft keeps the

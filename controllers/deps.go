@@ -56,6 +56,9 @@ type Deps struct {
 	FrontProxyCA string
 	// IssueUser may be nil.
 	IssueUser IssueUser
+	// StartDelay is the time from the start of a leadership to that of the controllers. The requests that
+	// have waited for a leader get the CPU first, because each controller begins by reading all its objects.
+	StartDelay time.Duration
 	// Now is the cluster time.
 	Now func() time.Time
 	// Rand seeds the random source of each loop. Only the Manager draws from

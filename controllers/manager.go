@@ -71,6 +71,15 @@ func (m *Manager) Run(stopCh <-chan struct{}) {
 			continue // leadership may have changed while the loops were stopping
 		}
 		if current == nil && leading && !stopped(stopCh) {
+			if m.deps.StartDelay > 0 {
+				select {
+				case <-time.After(m.deps.StartDelay):
+				case <-changed:
+					continue
+				case <-stopCh:
+					return
+				}
+			}
 			current = m.start(term)
 		}
 		select {

@@ -204,11 +204,15 @@ func (srv *instance) startNode() error {
 	return srv.home.Opened()
 }
 
+// controllersDelay is about the time that a new leader needs for the writes that have waited for it.
+const controllersDelay = 15 * time.Millisecond
+
 func (srv *instance) startControllers() error {
 	var seed [32]byte
 	_, _ = rand.Read(seed[:]) // never fails: crypto/rand ends the process instead
 	manager, err := controllers.NewManager(srv.node, controllers.Deps{
 		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Admission: srv.api.Admission, Propose: srv.propose, Ages: srv.node.Ages, Probes: srv.node, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
+		StartDelay: controllersDelay,
 		Started:    func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
 		Aggregator: srv.api.Aggregator, FrontProxyCA: string(srv.frontProxy.CertPEM()),
 		RootCA: func() string { return string(srv.home.CA.CertPEM()) },
