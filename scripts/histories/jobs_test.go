@@ -1,6 +1,7 @@
 package histories
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"math/rand"
@@ -16,7 +17,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-const webJobs = "/apis/batch/v1/namespaces/default/jobs"
+const (
+	webJobs = "/apis/batch/v1/namespaces/default/jobs"
+	webPods = "/api/v1/namespaces/default/pods"
+)
 
 // TestJobsOutliveTheirLeaders: leaders are killed while a thousand Jobs are created and
 // complete. Each of them has one pod, ever.
@@ -137,4 +141,44 @@ func (o *overseer) onePodEach(jobs int) {
 		o.t.Errorf("%d Jobs had pods, want %d", len(had), jobs)
 	}
 	o.t.Logf("%d revisions, %d terms with controllers", len(o.events), len(o.working))
+}
+
+var nodes = []string{"n1", "n2"}
+
+// addNodes makes nodes that have room for that many pods.
+func (s *simulation) addNodes(pods int) {
+	s.t.Helper()
+	for _, name := range nodes {
+		s.must(s.send(s.t.Context(), s.hosts[0], "POST", "/api/v1/nodes", fmt.Sprintf(`{"metadata":{"name":%q},
+			"status":{"capacity":{"cpu":"8","memory":"16Gi","pods":"%d"},"conditions":[{"type":"Ready","status":"True"}]}}`, name, pods)), http.StatusCreated)
+	}
+}
+
+// heartbeats has each node tell a random server that it lives.
+func (s *simulation) heartbeats(rng *rand.Rand) {
+	for _, name := range nodes {
+		if up := s.hosts[rng.Intn(len(s.hosts))].up.Load(); up != nil {
+			bound, cancel := context.WithTimeout(s.t.Context(), 200*time.Millisecond)
+			if _, err := up.Node().Heartbeat(bound, name); err != nil {
+				logger().Debug("heartbeat", "node", name, "error", err)
+			}
+			cancel()
+		}
+	}
+}
+
+// ask sends a request to a random server and waits for a second.
+func (s *simulation) ask(ctx context.Context, rng *rand.Rand, method, path, body string) reply {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return s.send(ctx, s.hosts[rng.Intn(len(s.hosts))], method, path, body)
+}
+
+// pods are those of an answer; none of one that is no list.
+func pods(r reply) []corev1.Pod {
+	var list corev1.PodList
+	if r.err != nil || r.code != http.StatusOK || json.Unmarshal([]byte(r.text), &list) != nil {
+		return nil
+	}
+	return list.Items
 }

@@ -79,16 +79,19 @@ func TestPartialConnectivity(t *testing.T) {
 
 // TestElectionsTripNoServer: the survivors of an ordinary failover keep their watches.
 func TestElectionsTripNoServer(t *testing.T) {
-	for name, fault := range map[string]func(*simulation, *host){
-		"kill":     (*simulation).crash,
-		"cable":    func(s *simulation, h *host) { s.net.Isolate(h.addr, s.addrs(), true) },
-		"transfer": func(s *simulation, h *host) { s.check(h.up.Load().Node().Transfer(s.t.Context(), "")) },
+	for _, c := range []struct {
+		name  string
+		fault func(*simulation, *host)
+	}{
+		{"kill", (*simulation).crash},
+		{"cable", func(s *simulation, h *host) { s.net.Isolate(h.addr, s.addrs(), true) }},
+		{"transfer", func(s *simulation, h *host) { s.check(h.up.Load().Node().Transfer(s.t.Context(), "")) }},
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(c.name, func(t *testing.T) {
 			ghosts(t, nil, func(t *testing.T, s *simulation) {
 				time.Sleep(time.Second)
 				leader, watches := s.awaitLeader(), s.watchPodsEverywhere()
-				fault(s, leader)
+				c.fault(s, leader)
 				time.Sleep(2 * unreadyWithin)
 				for _, h := range s.others(leader) {
 					if watches[h].ended.Load() {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
 	"io"
@@ -15,13 +16,16 @@ import (
 
 var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed")
 
-// kept are the shrunk plans of failures that were fixed.
+// kept are the plans of failures that were fixed. Without faults, a seed has its own.
 var kept = []struct {
 	name   string
 	seed   uint64
 	faults string
 }{
 	{"the leader leaves", 1, "leave:leader@1s+1s"},
+	{"the key of a server that has not joined is damaged", 1203, ""},
+	{"a server halts for its own repair", 89, ""},
+	{"bits flip in several identity files", 1277, ""},
 }
 
 func TestSimulation(t *testing.T) {
@@ -76,7 +80,8 @@ func TestSimulation(t *testing.T) {
 		})
 	}
 	for _, c := range kept {
-		t.Run(c.name, func(t *testing.T) { pass(t, c.seed, c.faults, run(t, c.seed, c.faults, nil)) })
+		faults := cmp.Or(c.faults, plan.Format(plan.New(c.seed).Faults))
+		t.Run(c.name, func(t *testing.T) { pass(t, c.seed, faults, run(t, c.seed, faults, nil)) })
 	}
 }
 

@@ -29,7 +29,7 @@ var criteria = []criterion{
 	{number: 3, tests: []string{
 		"cluster.TestFlappingLeadershipAppliesNothingOfAnOldTerm",
 		"controllers.TestStaleTermIsRefused",
-		"scripts/histories.TestControllersUnderFaults",
+		"scripts/sim.TestSimulation",
 	}},
 	// A server of another cluster is refused, whichever side calls. One server of three never
 	// makes itself the leader.
