@@ -61,9 +61,9 @@ type Config struct {
 	Tokens *token.Authority
 	// FrontProxy returns the client certificate for extension API servers. It may be nil.
 	FrontProxy func() (*tls.Certificate, error)
-	// PauseReads stops reading from a request's connection until resume is called. It returns nil if it
-	// cannot, and may be nil itself. A server that is short of CPU time does that to a client that floods it with writes.
-	PauseReads func(*http.Request) (resume func())
+	// PauseReads stops reading from a request's connection until that is resumed, or dropped. It returns nil if
+	// it cannot, and may be nil itself. A server that is short of CPU time does that to a user who floods it with writes.
+	PauseReads func(*http.Request) (resume, drop func())
 	// OIDC is the provider of OpenID Connect that knows the users, if there is one.
 	OIDC token.ProviderConfig
 	// Ready is nil while this replica may serve; its error is shown by /readyz.

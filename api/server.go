@@ -61,8 +61,7 @@ type Server struct {
 	memory     *budget.Budget
 	turnstile  fairqueue.Turnstile
 	// writeThrottle limits the writes in flight while this server or the leader is short of CPU time.
-	writeThrottle *fairqueue.Throttle
-	backpressure  *fairqueue.Backpressure
+	writeThrottle *fairqueue.Backpressure
 	leaderStarved fairqueue.Starvation
 	// Fair queues for decoding large bodies, for encoding responses, and for forwarding writes.
 	bodyQueue, readQueue, forwardQueue *fairqueue.Queue
@@ -139,8 +138,7 @@ func (s *Server) initLimits() {
 	s.classifier = flowcontrol.Classifier{Store: cfg.Store, Decoder: cfg.Decoder, Logger: cfg.Logger}
 	s.memory = budget.New(cfg.MemoryLimit, cfg.Write.MaxBufferedBytes, cfg.MaxUnreadBytes, s.metrics.memory)
 	s.turnstile = fairqueue.NewTurnstile()
-	s.writeThrottle = fairqueue.NewThrottle(func() bool { return s.turnstile.Starved() || s.leaderStarved.Recent() }, flows)
-	s.backpressure = fairqueue.NewBackpressure(s.writeThrottle)
+	s.writeThrottle = fairqueue.NewBackpressure(fairqueue.NewThrottle(func() bool { return s.turnstile.Starved() || s.leaderStarved.Recent() }, flows))
 	s.bodyQueue, s.readQueue = fairqueue.New(halfOfCores, flows), fairqueue.New(halfOfCores, flows)
 	s.forwardQueue = fairqueue.New(cfg.Write.MaxAtOnce, flows)
 	s.requests, s.watches = fairqueue.NewLimiter(cfg.MaxRequests), fairqueue.NewLimiter(cfg.MaxWatches)

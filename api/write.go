@@ -48,10 +48,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 			return
 		}
 	}
-	if s.cfg.PauseReads != nil {
-		s.backpressure.Apply(fairqueue.FromContext(r.Context()), func() func() { return s.cfg.PauseReads(r) })
-	}
-	done, err := s.admitWrite(r.Context())
+	done, err := s.admitWrite(r)
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -151,8 +148,17 @@ var errWriteQueueTimeout = apierrors.NewTooManyRequests("the change was not made
 
 // admitWrite waits for the throttle, before any work on the body. It drops a write whose client has
 // left or whose deadline has passed. The caller must call done, and may do so again.
-func (s *Server) admitWrite(ctx context.Context) (done func(), err error) {
-	end, err := s.writeThrottle.Acquire(ctx, fairqueue.FromContext(ctx))
+func (s *Server) admitWrite(r *http.Request) (done func(), err error) {
+	ctx := r.Context()
+	end, err := s.writeThrottle.Acquire(ctx, fairqueue.FromContext(ctx), fairqueue.Source{
+		User: authn.FromContext(ctx).SenderName(), Conn: r.RemoteAddr,
+		Pause: func() (resume, drop func()) {
+			if s.cfg.PauseReads == nil {
+				return nil, nil
+			}
+			return s.cfg.PauseReads(r)
+		},
+	})
 	if err != nil {
 		return nil, errWriteQueueTimeout
 	}

@@ -3,7 +3,12 @@ package port
 import (
 	"net/http"
 	"sync"
+	"time"
 )
+
+// catchUpTime is how long a resumed connection cannot be paused. The server reads all that has piled up
+// in that time, and so learns which of those requests were canceled.
+const catchUpTime = 250 * time.Millisecond
 
 type pausableKey struct{}
 
@@ -12,26 +17,27 @@ type pausableKey struct{}
 type pausableConn struct {
 	secureConn
 
-	mu      sync.Mutex
-	resumed chan struct{} // nil unless it is paused
-	closed  bool
+	mu        sync.Mutex
+	resumed   chan struct{} // nil unless it is paused
+	resumedAt time.Time
+	closed    bool
 }
 
-// PauseReads stops reading from the request's connection until resume is called. Responses are still sent.
-// It returns nil if the connection is paused already or closed, or if it was not served by ServeHTTP2.
+// PauseReads stops reading from the request's connection until it is resumed, or dropped. Responses are still
+// sent, within their flow control windows. It returns nil if the connection is paused, catching up or closed, or was not served by ServeHTTP2.
 // HTTP/1.1 needs no pause, because its client has to wait for each response.
-func PauseReads(r *http.Request) (resume func()) {
+func PauseReads(r *http.Request) (resume, drop func()) {
 	c, ok := r.Context().Value(pausableKey{}).(*pausableConn)
 	if !ok {
-		return nil
+		return nil, nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.resumed != nil || c.closed {
-		return nil
+	if c.resumed != nil || c.closed || time.Since(c.resumedAt) < catchUpTime {
+		return nil, nil
 	}
 	c.resumed = make(chan struct{})
-	return c.resume
+	return c.resume, func() { _ = c.Close() } // it is being thrown away
 }
 
 func (c *pausableConn) resume() {
@@ -39,7 +45,7 @@ func (c *pausableConn) resume() {
 	defer c.mu.Unlock()
 	if c.resumed != nil {
 		close(c.resumed)
-		c.resumed = nil
+		c.resumed, c.resumedAt = nil, time.Now()
 	}
 }
 

@@ -1,12 +1,14 @@
 package port
 
 import (
+	"context"
 	"errors"
 	"net"
 	"net/http"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"golang.org/x/net/http2"
 
@@ -20,8 +22,10 @@ func TestPauseReads(t *testing.T) {
 	port := creds.port(nil)
 	resumes := make(chan func(), 2)
 	srv := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		resumes <- PauseReads(r)
-		resumes <- PauseReads(r)
+		for i := 0; i < 2 && r.URL.Path == "/pause"; i++ {
+			resume, _ := PauseReads(r)
+			resumes <- resume
+		}
 	})}
 	if err := ServeHTTP2(srv, &http2.Server{}); err != nil {
 		t.Fatal(err)
@@ -35,20 +39,23 @@ func TestPauseReads(t *testing.T) {
 		}
 		transport := &http.Transport{TLSClientConfig: cfg, ForceAttemptHTTP2: h2}
 		defer transport.CloseIdleConnections()
-		for range 3 {
-			resp, err := (&http.Client{Transport: transport}).Get("https://" + port.Addr().String())
+		get := func(path string) {
+			resp, err := (&http.Client{Transport: transport}).Get("https://" + port.Addr().String() + path)
 			if err != nil {
 				t.Fatal(err)
 			}
 			resp.Body.Close()
-			first, second := <-resumes, <-resumes
-			if (first != nil) != h2 || second != nil {
-				t.Fatalf("%s: the first call paused: %v, the second: %v", resp.Proto, first != nil, second != nil)
-			}
-			if h2 {
-				first()
-			}
 		}
+		get("/pause")
+		first, second := <-resumes, <-resumes
+		if (first != nil) != h2 || second != nil {
+			t.Fatalf("with HTTP/2 %v, the first call paused: %v, the second: %v", h2, first != nil, second != nil)
+		}
+		if h2 {
+			first()
+		}
+		get("/")
+		get("/")
 	}
 }
 
@@ -70,14 +77,16 @@ func (c *endlessConn) Close() error {
 	return nil
 }
 
-func TestPausedReadEndsWithResumeOrClose(t *testing.T) {
+func TestPausedReadEndsWithResumeOrDrop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &pausableConn{secureConn: &endlessConn{}}
-		for _, step := range []struct {
-			end  func() error
-			want error
-		}{{func() error { c.resume(); return nil }, nil}, {c.Close, net.ErrClosed}} {
-			c.resumed = make(chan struct{})
+		r := new(http.Request).WithContext(context.WithValue(t.Context(), pausableKey{}, c))
+		for _, want := range []error{nil, net.ErrClosed} {
+			time.Sleep(catchUpTime)
+			end, drop := PauseReads(r)
+			if want != nil {
+				end = drop
+			}
 			read := make(chan error, 1)
 			go func() {
 				_, err := c.Read(make([]byte, 1))
@@ -86,8 +95,12 @@ func TestPausedReadEndsWithResumeOrClose(t *testing.T) {
 			if synctest.Wait(); len(read) > 0 {
 				t.Fatal("a paused connection was read")
 			}
-			if err := errors.Join(step.end(), <-read); !errors.Is(err, step.want) {
-				t.Errorf("got %v, want %v", err, step.want)
+			end()
+			if err := <-read; !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+			if again, _ := PauseReads(r); again != nil {
+				t.Error("it was paused again at once")
 			}
 		}
 	})

@@ -58,6 +58,9 @@ func (i Identity) Payer() string {
 	return user
 }
 
+// SenderName returns the user who has sent the request, also if it impersonates another.
+func (i Identity) SenderName() string { return i.sender().User }
+
 // RBACUser returns the identity as an RBAC subject.
 func RBACUser(i Identity) rbac.User { return rbac.User{Name: i.User, Groups: i.Groups} }
 

@@ -1,6 +1,8 @@
 package fairqueue
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -8,60 +10,101 @@ import (
 	"time"
 )
 
-// connections records which connections are paused. It is safe for concurrent use.
-type connections struct {
-	mu              sync.Mutex
-	paused, resumed []int
+// floodedServer records what happens to its connections. All users share one queue. It is safe for concurrent use.
+type floodedServer struct {
+	*slowServer
+	backpressure *Backpressure
+	requests     sync.WaitGroup
+
+	mu                       sync.Mutex
+	paused, resumed, dropped []string
 }
 
-func (c *connections) pause(conn int) func() func() {
-	return func() func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.paused = append(c.paused, conn)
-		return func() {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.resumed = append(c.resumed, conn)
-		}
+func newFloodedServer(starved bool) *floodedServer {
+	s := &floodedServer{slowServer: newSlowServer(starved)}
+	s.backpressure = NewBackpressure(s.throttle)
+	return s
+}
+
+// record adds a connection to a list, and reports false if it is there already.
+func (s *floodedServer) record(list *[]string, conn string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.Contains(*list, conn) {
+		return false
 	}
+	*list = append(*list, conn)
+	return true
 }
 
-func (c *connections) lists() (paused, resumed []int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.Clone(c.paused), slices.Clone(c.resumed)
+func (s *floodedServer) list(list *[]string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(*list)
 }
 
-// flood sends requests of one client at once.
-func (s *slowServer) flood(all *sync.WaitGroup, payer string, requests int) {
+// send sends requests at once, and returns when they wait.
+func (s *floodedServer) send(payer, user, conn string, requests int, timeout time.Duration) {
+	from := Source{user, conn, func() (resume, drop func()) {
+		if !s.record(&s.paused, conn) {
+			return nil, nil
+		}
+		return func() { s.record(&s.resumed, conn) }, func() { s.record(&s.dropped, conn) }
+	}}
 	for range requests {
-		all.Go(func() { s.request(payer, time.Hour) })
+		s.requests.Go(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), timeout)
+			defer cancel()
+			if end, err := s.backpressure.Acquire(ctx, Client{payer, FlowPeople}, from); err == nil {
+				defer end()
+				s.cpu <- struct{}{}
+				time.Sleep(workTime)
+				<-s.cpu
+			}
+		})
 	}
 	synctest.Wait()
 }
 
-func TestOnlyAFloodingClientIsPaused(t *testing.T) {
+// flood gives user "a" a backlog, with a connection for each request.
+func (s *floodedServer) flood(payer string, backlog int) {
+	for i := range backlog {
+		s.send(payer, "a", fmt.Sprint("single ", i), 1, time.Hour)
+	}
+}
+
+// rest waits until all requests and pauses have ended.
+func (s *floodedServer) rest(t *testing.T) {
+	s.requests.Wait()
+	time.Sleep(3 * time.Second)
+	s.backpressure.mu.Lock()
+	defer s.backpressure.mu.Unlock()
+	if len(s.backpressure.users) > 0 {
+		t.Errorf("%d users are left", len(s.backpressure.users))
+	}
+}
+
+func TestOnlyAFloodingUserIsPaused(t *testing.T) {
 	for _, c := range []struct {
-		name, flooder, asker string
-		starved              bool
-		requests             int
-		paused               bool
+		name, payer, user string
+		starved           bool
+		backlog, requests int
+		paused            bool
 	}{
-		{"a long backlog", "a", "a", true, 200, true},
-		{"a short backlog", "a", "a", true, 50, false},
-		{"another client's backlog", "a", "b", true, 200, false},
-		{"enough CPU time", "a", "a", false, 200, false},
-		{"an agent", "system:node:w1", "system:node:w1", true, 200, false},
+		{"a flood", "p", "a", true, 200, 2, true},
+		{"a short backlog", "p", "a", true, 50, 2, false},
+		{"a single request", "p", "a", true, 200, 1, false},
+		{"another user of the same queue", "p", "b", true, 200, 20, false},
+		{"enough CPU time", "p", "a", false, 200, 2, false},
+		{"an agent", "system:node:w1", "a", true, 200, 2, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, conns, all := newSlowServer(c.starved), &connections{}, &sync.WaitGroup{}
-				s.flood(all, c.flooder, c.requests)
-				NewBackpressure(s.throttle).Apply(Client{c.asker, FlowPeople}, conns.pause(1))
-				all.Wait()
-				time.Sleep(time.Second)
-				if paused, resumed := conns.lists(); len(paused) > 0 != c.paused || !slices.Equal(paused, resumed) {
+				s := newFloodedServer(c.starved)
+				s.flood(c.payer, c.backlog)
+				s.send(c.payer, c.user, "second", c.requests, time.Hour)
+				s.rest(t)
+				if paused, resumed := s.list(&s.paused), s.list(&s.resumed); len(paused) > 0 != c.paused || !slices.Equal(paused, resumed) {
 					t.Errorf("paused %v, resumed %v", paused, resumed)
 				}
 			})
@@ -71,33 +114,38 @@ func TestOnlyAFloodingClientIsPaused(t *testing.T) {
 
 func TestConnectionsResumeNewestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, conns, all := newSlowServer(true), &connections{}, &sync.WaitGroup{}
-		b := NewBackpressure(s.throttle)
-		s.flood(all, "a", 200)
-		for conn := range 1000 {
-			b.Apply(Client{"a", FlowPeople}, conns.pause(conn))
+		s := newFloodedServer(true)
+		s.flood("p", 200)
+		for conn := range 200 {
+			s.send("p", "a", fmt.Sprint(conn), 2, time.Second)
 		}
 		time.Sleep(100 * workTime)
-		if _, resumed := conns.lists(); len(resumed) > 0 {
+		if resumed := s.list(&s.resumed); len(resumed) > 0 {
 			t.Errorf("%v were resumed while the backlog was long", resumed)
 		}
-		all.Wait()
-		time.Sleep(3 * time.Second)
-		if _, resumed := conns.lists(); len(resumed) != 1000 || resumed[0] != 999 || len(b.paused) > 0 {
-			t.Errorf("%d connections were resumed, first %v", len(resumed), resumed[:min(len(resumed), 5)])
+		s.rest(t)
+		if resumed := s.list(&s.resumed); len(resumed) != 200 || resumed[0] != "199" {
+			t.Errorf("resumed %v", resumed)
 		}
 	})
 }
 
+// Only a user that gives up requests loses its connection.
 func TestNoPauseLastsForever(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, conns, all := newSlowServer(true), &connections{}, &sync.WaitGroup{}
-		defer all.Wait()
-		s.flood(all, "a", int(2*maxPause/workTime))
-		NewBackpressure(s.throttle).Apply(Client{"a", FlowPeople}, conns.pause(1))
-		time.Sleep(maxPause + time.Second)
-		if _, resumed := conns.lists(); len(resumed) != 1 {
-			t.Errorf("resumed %v", resumed)
-		}
-	})
+	for _, timeout := range []time.Duration{time.Second, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFloodedServer(true)
+			defer s.rest(t)
+			s.flood("p", int(2*maxPause/workTime))
+			s.send("p", "a", "second", 2, timeout)
+			time.Sleep(maxPause + time.Second)
+			ended, other := s.list(&s.resumed), s.list(&s.dropped)
+			if timeout < maxPause {
+				ended, other = other, ended
+			}
+			if len(ended) != 1 || len(other) > 0 {
+				t.Errorf("timeout %v: resumed %v, dropped %v", timeout, s.list(&s.resumed), s.list(&s.dropped))
+			}
+		})
+	}
 }

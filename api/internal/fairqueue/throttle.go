@@ -75,11 +75,11 @@ func (t *Throttle) observe(began time.Time, inFlight int, completed bool) {
 	}
 }
 
-// backlog returns how many requests of a client wait, and from how many on that is long: about targetLatency of work.
-func (t *Throttle) backlog(payer string) (waiting, long int) {
+// longBacklog is the number of requests that take about targetLatency.
+func (t *Throttle) longBacklog() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.queue.Waiting(payer), max(int(t.limit), BulkThreshold)
+	return max(int(t.limit), BulkThreshold)
 }
 
 func (t *Throttle) applyLimit() {
