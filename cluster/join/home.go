@@ -268,7 +268,7 @@ func (h *Home) Join(ctx context.Context, j *Client, token pki.Token, name, addre
 // settle writes everything that belongs to a server's directory. The record comes last:
 // without it the directory counts as empty. Files that are there already come from an
 // attempt that was interrupted, perhaps with another cluster, and are replaced. Only
-// the server's key stays, because its new certificate is for that key.
+// sound keys stay: the server's new certificate is for its key.
 func (h *Home) settle(ca *pki.CA, record serverRecord, keys seal.Keys, cert []byte) error {
 	for _, path := range []string{filepath.Join(h.dir, seal.FileName), filepath.Join(h.pki(), "server.crt"), filepath.Join(h.pki(), "admin.crt")} {
 		if err := remove(path); err != nil {
@@ -303,8 +303,9 @@ func (h *Home) settle(ca *pki.CA, record serverRecord, keys seal.Keys, cert []by
 // openUnusedSource opens a key that an interrupted attempt may have left. A damaged one is replaced,
 // because nothing depends on it yet.
 func (h *Home) openUnusedSource(name string) (*pki.Source, error) {
-	if s, err := pki.OpenSource(h.pki(), name); err == nil {
-		return s, nil
+	s, err := pki.OpenSource(h.pki(), name)
+	if _, unreadable := errors.AsType[*fs.PathError](err); err == nil || unreadable {
+		return s, err
 	}
 	base := filepath.Join(h.pki(), name)
 	if err := errors.Join(remove(base+".crt"), remove(base+".key")); err != nil {
