@@ -105,6 +105,9 @@ type Config struct {
 	// leader, instead of waiting for Timing.Heartbeat. It needs a Transport
 	// made by NewTransport.
 	FailureDetector bool
+	// HasCPUQuota reports whether the kernel stops this process when it has used its CPU time. A sudden load then
+	// causes long pauses without warning, so this server gives a silent leader all of Timing.Silence. It may be nil.
+	HasCPUQuota func() bool
 	// GiveUp is called, at most once, when this server leads, its disk stalls and
 	// the others can go on without it: it must close the server's listener and
 	// connections at once and then end the process, which may not succeed while
@@ -187,19 +190,13 @@ func (t Timing) scaled() Timing {
 	return t
 }
 
-// idleInterval is the time between the pings and heartbeats of an idle cluster. It is never longer
-// than servers with the default timing tolerate.
+// idleInterval is the time between the pings and heartbeats of an idle cluster. It is 0 if the other
+// settings leave no room for that, and with longer ones than the defaults, which send little anyway.
 func (t *Timing) idleInterval() time.Duration {
-	return min(5*t.Ping, t.Heartbeat/2, t.LeaderLease/2, DefaultTiming().Heartbeat/2)
-}
-
-// overdue is the least time after which a silent leader is lost. Whoever has raised Silence expects long
-// pauses, and gets all of it.
-func (t *Timing) overdue() time.Duration {
-	if t.Silence > DefaultTiming().Silence {
-		return t.Silence
+	if t.Heartbeat > DefaultTiming().Heartbeat || t.Heartbeat > min(t.LeaderLease, 10*t.Ping) {
+		return 0
 	}
-	return t.Silence / 4
+	return t.Heartbeat / 2
 }
 
 // namedDuration has the name by which users set it; some have none.

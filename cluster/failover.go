@@ -14,7 +14,7 @@ import (
 func (n *Node) newDetector() *detector.Detector {
 	return detector.New(detector.Config{
 		ID: n.cfg.ID, Context: n.ctx, Tasks: &n.tasks, Dial: n.cfg.DialLink,
-		PingInterval: n.timing.Ping, IdleInterval: n.timing.idleInterval(), Timeout: n.timing.Silence, Overdue: n.timing.overdue(),
+		PingInterval: n.timing.Ping, IdleInterval: n.timing.idleInterval(), Timeout: n.timing.Silence, Overdue: n.overdue,
 		ConnectTimeout: n.timing.Transport, PaddingInterval: n.timing.Round,
 		Local: detector.Local{
 			Report: func() *wire.WatchReport {
@@ -32,6 +32,15 @@ func (n *Node) newDetector() *detector.Detector {
 		OnPeerDiskStall: func() { n.watchdog.probeDisk() },
 		Logger:          n.logger, Transitions: n.metrics.peerChanges, Stalls: n.metrics.stalls,
 	})
+}
+
+// overdue is the least time after which a silent leader is lost. Whoever has raised Timing.Silence expects
+// long pauses, and gets all of it.
+func (n *Node) overdue() time.Duration {
+	if n.timing.Silence > DefaultTiming().Silence || n.cfg.HasCPUQuota != nil && n.cfg.HasCPUQuota() {
+		return n.timing.Silence
+	}
+	return n.timing.Silence / 4
 }
 
 // startFailover starts the failure detector and all that acts on its view: elections, the disk

@@ -22,7 +22,7 @@ type healthProbe struct {
 // Its pings then show that the links work.
 const idleRounds = 4
 
-// run takes a read index every Timing.Round, until the node stops.
+// run takes a read index every Timing.Round, or less often while the detector is idle, until the node stops.
 func (p *healthProbe) run() {
 	deadline := time.Now().Add(p.health.servingTimeout())
 	expiry := time.AfterFunc(time.Until(deadline), p.health.expire)
@@ -34,11 +34,13 @@ func (p *healthProbe) run() {
 	for p.ctx.Err() == nil {
 		changed := p.leadership.Load().changed
 		err := p.reads.readIndex(p.ctx)
-		p.health.recordProbe(err)
 		if err != nil {
+			p.health.recordProbe(err)
 			p.pause(changed, 2*p.timing.Commit)
 			continue
 		}
+		expireIn(max(p.validity(), time.Until(deadline))) // first, or the old deadline could end the new period
+		p.health.recordProbe(nil)
 		if !p.health.caughtUp.Swap(true) {
 			p.logger.Info("state has caught up", "index", p.store.Applied(), "revision", p.store.View().Revision())
 		}
@@ -50,7 +52,6 @@ func (p *healthProbe) run() {
 				expireIn(afterPause)
 			}
 		} else {
-			expireIn(max(p.validity(), time.Until(deadline)))
 			p.pause(p.health.serving().Done(), task.UntilTick(time.Now(), p.timing.Round))
 		}
 	}

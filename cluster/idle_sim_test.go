@@ -133,7 +133,7 @@ func TestShortStallsAreLearned(t *testing.T) {
 				w := newStarvedCluster(t, 1)
 				defer w.stop()
 				allowed := w.term() + 1
-				if stall < w.waitLeader().timing.overdue() {
+				if stall < w.waitLeader().overdue() {
 					allowed--
 				}
 				for range 5 {
@@ -154,19 +154,59 @@ func TestShortStallsAreLearned(t *testing.T) {
 	}
 }
 
-// TestRaisedTimeoutHoldsInFull: the leader's first pause is almost as long as the configured timeout.
-func TestRaisedTimeoutHoldsInFull(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newMeteredCluster(t, 1, 3, func(cfg *Config) { cfg.Timing.Scale = 3 })
-		defer w.stop()
-		time.Sleep(10 * time.Second)
-		leader, followers := w.split()
-		term := w.term()
-		w.net.isolate(leader.addr, w.addrs(), true)
-		time.AfterFunc(700*time.Millisecond, w.net.heal)
-		if w.mustWrite(followers); w.term() != term {
-			t.Errorf("term %d, was %d", w.term(), term)
-		}
-	})
+// TestTimeoutHoldsInFullWherePausesAreExpected: the leader's first pause is almost as long as the configured timeout.
+func TestTimeoutHoldsInFullWherePausesAreExpected(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		tune  func(*Config)
+		pause time.Duration
+	}{
+		{"a raised timeout", func(cfg *Config) { cfg.Timing.Scale = 3 }, 700 * time.Millisecond},
+		{"a CPU quota", func(cfg *Config) { cfg.HasCPUQuota = func() bool { return true } }, 230 * time.Millisecond},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newMeteredCluster(t, 1, 3, c.tune)
+				defer w.stop()
+				time.Sleep(10 * time.Second)
+				leader, followers := w.split()
+				term := w.term()
+				w.net.isolate(leader.addr, w.addrs(), true)
+				time.AfterFunc(c.pause, w.net.heal)
+				if w.mustWrite(followers); w.term() != term {
+					t.Errorf("term %d, was %d", w.term(), term)
+				}
+			})
+		})
+	}
+}
+
+// TestIdleClusterKeepsItsLeaderWithAnyTiming: the settings may also differ among the servers, as during a rolling change.
+func TestIdleClusterKeepsItsLeaderWithAnyTiming(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		name string
+		tune func(t *Timing, first bool)
+	}{
+		{"a long heartbeat timeout", func(t *Timing, _ bool) { t.Heartbeat, t.Election = 3*time.Second, 3*time.Second }},
+		{"a short lease", func(t *Timing, _ bool) { t.LeaderLease = 200 * ms }},
+		{"a short heartbeat timeout", func(t *Timing, _ bool) { t.Heartbeat = 250 * ms }},
+		{"followers with a short heartbeat timeout", func(t *Timing, first bool) {
+			if !first {
+				t.Heartbeat = 180 * ms
+			}
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newMeteredCluster(t, 1, 3, func(cfg *Config) { c.tune(&cfg.Timing, cfg.Name == "s1") })
+				defer w.stop()
+				if time.Sleep(20 * time.Second); w.term() != 2 || w.leader().name != "s1" {
+					t.Errorf("%s leads in term %d", w.leader().name, w.term())
+				}
+			})
+		})
+	}
 }

@@ -252,6 +252,7 @@ func (m *members) change(ctx context.Context, begin func(timeout time.Duration) 
 	select {
 	case err := <-done:
 		if err == nil {
+			m.batch.announceCommit()
 			return nil
 		}
 		if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) || errors.Is(err, raft.ErrLeadershipTransferInProgress) {

@@ -121,7 +121,7 @@ func (s *settings) completeMemory(bad complain) {
 		s.warn("max-state-bytes", "cannot read the cgroup's memory limit, so all of this machine's memory is assumed: %v", err)
 	}
 	m.set(limit)
-	s.memory = m
+	s.memory, s.cluster.HasCPUQuota = m, m.cpuQuota.Load
 	s.api.MemoryLimit, s.api.StorageQuota, s.api.Write.MaxStateBytes = &m.limit, &m.quota, m.quota.Load()
 	s.controllers.StorageQuota, s.controllers.MaxStateBytes = &m.reserve, m.reserve.Load()
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/shepherd-project/shepherd/api"
-	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/memlimit"
+	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/cgrouplimit"
 )
 
 // serverMemory is the memory that a server may use, and the limits that follow from it, in bytes.
@@ -22,6 +22,7 @@ type serverMemory struct {
 
 	limit          atomic.Int64 // the machine's memory, or the cgroup's limit if that is lower
 	quota, reserve atomic.Int64 // of the state, for users and for controllers
+	cpuQuota       atomic.Bool  // the cgroup has one; it is read together with the limit
 }
 
 // memoryInterval is how often the cgroup's limit is read. It can change while the server runs.
@@ -29,8 +30,11 @@ const memoryInterval = 2 * time.Second
 
 // read returns the machine's memory with an error.
 func (m *serverMemory) read() (int64, error) {
-	limit, err := memlimit.Read(os.DirFS("/"))
-	return min(limit, m.machine), err
+	limits, err := cgrouplimit.Read(os.DirFS("/"))
+	if err == nil {
+		m.cpuQuota.Store(limits.CPUQuota)
+	}
+	return min(limits.Memory, m.machine), err
 }
 
 func (m *serverMemory) set(limit int64) {

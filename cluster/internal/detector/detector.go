@@ -40,10 +40,10 @@ type Config struct {
 	Tasks   *task.Group
 	Dial    func(ctx context.Context, address string) (net.Conn, error)
 
-	PingInterval    time.Duration // to the leader, while it responds
-	IdleInterval    time.Duration // the same while the detector is idle; it never is unless this is twice as long
-	Timeout         time.Duration // a peer that has not responded for that long is silent
-	Overdue         time.Duration // the least time after which a leader that has always been prompt is lost
+	PingInterval    time.Duration        // to the leader, while it responds
+	IdleInterval    time.Duration        // the same while the detector is idle; it never is unless this is twice as long
+	Timeout         time.Duration        // a peer that has not responded for that long is silent
+	Overdue         func() time.Duration // the least time after which a leader that has always been prompt is lost
 	ConnectTimeout  time.Duration
 	PaddingInterval time.Duration // between two pings that test the MTU
 
@@ -103,7 +103,7 @@ type Detector struct {
 	diskGoodUntil time.Time
 }
 
-// monitor is the state of one peer's pings. Its Peer and the last group of fields are guarded by Detector.mu.
+// monitor is the state of one peer's pings. Its Peer and the fields from connectedAt on are guarded by Detector.mu.
 type monitor struct {
 	Peer
 	address    raft.ServerAddress
@@ -117,6 +117,9 @@ type monitor struct {
 	late        bool          // that ping has taken longer than usual
 	excused     time.Duration // how long this process has been late since QuietSince
 	jitter      peak          // of round trips, and of this process's delays
+
+	pingArrivedAt time.Time // of the peer's last ping
+	quickPings    int       // how many of those in a row have come at short intervals
 }
 
 // quiet is for how long the peer has not responded while this process was running.

@@ -22,7 +22,7 @@ func (fixedTimeouts) SetIdle(bool)                        {}
 func withPeers(ids ...raft.ServerID) *Detector {
 	d := New(Config{
 		Local:   Local{Leader: func() (raft.ServerID, time.Time) { return "", time.Time{} }},
-		Timeout: time.Hour, Tuner: fixedTimeouts{}, Logger: hclog.NewNullLogger(), OnPeerDiskStall: func() {},
+		Timeout: time.Hour, Overdue: func() time.Duration { return time.Minute }, Tuner: fixedTimeouts{}, Logger: hclog.NewNullLogger(), OnPeerDiskStall: func() {},
 		Transitions: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "transitions"}, []string{"state"}),
 		Stalls:      prometheus.NewCounter(prometheus.CounterOpts{Name: "stalls"}),
 	})

@@ -40,9 +40,20 @@ func (d *Detector) UpdateIdle() {
 	}
 }
 
+// followFollowerLocked keeps a leader from idling while a follower pings at the regular rate. That one expects
+// the regular heartbeats: it may have other settings, or be of an earlier release.
+func (d *Detector) followFollowerLocked(p *monitor, now time.Time) {
+	if p.quickPings++; now.Sub(p.pingArrivedAt) > d.cfg.IdleInterval/3 {
+		p.quickPings = 0
+	}
+	if p.pingArrivedAt = now; p.quickPings >= 3 {
+		d.alertLocked()
+	}
+}
+
 // troubled reports whether a server says that something is wrong with it or its links.
 func troubled(r *wire.WatchReport) bool {
-	return r.Unfit || r.Behind || r.DiskHangs || r.DiskFails != "" || r.Elect != "" ||
+	return raft.RaftState(r.State) == raft.Candidate || r.Unfit || r.Behind || r.DiskHangs || r.DiskFails != "" || r.Elect != "" ||
 		slices.ContainsFunc(r.Peers, func(p wire.PeerView) bool { return !p.Heard || p.RaftOnly })
 }
 

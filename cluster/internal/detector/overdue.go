@@ -10,8 +10,8 @@ import (
 )
 
 // A leader that has always responded promptly is given less time than Config.Timeout. It is overdue
-// if a ping has had no response for Config.Overdue, and nothing else has come from it
-// either. Each observed delay lengthens that limit, up to the whole timeout.
+// if a ping has had no response for Config.Overdue, and neither Raft nor the detector has heard
+// from it meanwhile. Each observed delay lengthens that limit, up to the whole timeout.
 
 const (
 	// jitterMargin is how many times longer than a peer's recent round trips the limit is.
@@ -46,7 +46,7 @@ func (d *Detector) recordDelayLocked(p *monitor, delay time.Duration, now time.T
 		return
 	}
 	p.jitter.add(delay, now, jitterHalfLife)
-	if delay >= d.cfg.Overdue && now.Sub(p.connectedAt) >= warmup {
+	if delay >= d.cfg.Overdue() && now.Sub(p.connectedAt) >= warmup {
 		d.stalls.add(delay, now, stallHalfLife)
 	}
 }
@@ -69,7 +69,7 @@ func (d *Detector) overdueAtLocked(p *monitor, raftContact, now time.Time) time.
 			since = t
 		}
 	}
-	return since.Add(max(d.cfg.Overdue, jitterMargin*p.jitter.faded(now, jitterHalfLife), stallMargin*d.stalls.faded(now, stallHalfLife)))
+	return since.Add(max(d.cfg.Overdue(), jitterMargin*p.jitter.faded(now, jitterHalfLife), stallMargin*d.stalls.faded(now, stallHalfLife)))
 }
 
 // checkResponse marks a peer whose response is late, and a leader that is overdue.
@@ -116,13 +116,16 @@ func (d *Detector) AwaitLeader() (done func()) {
 	}
 }
 
-// onPing pings the leader because another follower has pinged this server. That follower may miss a
-// response of the leader, and cannot replace it alone.
+// onPing reacts to a peer's ping. A follower pings the leader if another follower has pinged it. That one
+// may miss a response of the leader, and cannot replace it alone.
 func (d *Detector) onPing(r *wire.WatchReport) {
 	leader, _ := d.cfg.Local.Leader()
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if p := d.monitorLocked(raft.ServerID(r.ID)); p != nil && leader == raft.ServerID(d.cfg.ID) {
+		d.followFollowerLocked(p, now)
+	}
 	if p := d.monitorLocked(leader); p != nil && leader != raft.ServerID(r.ID) && now.Sub(p.pingedAt) >= d.cfg.PingInterval/2 && d.promptLocked(p, now) {
 		signal(p.pingNow)
 	}

@@ -138,8 +138,7 @@ func (d *Detector) ping(ctx context.Context, p *monitor, conn net.Conn, sent cha
 		if err := writeReport(conn, report); err != nil {
 			return fmt.Errorf("send ping: %w", err)
 		}
-		d.onLate(p, time.Since(start))
-		if err := d.awaitNextPing(ctx, p, broken); err != nil {
+		if err := d.awaitNextPing(ctx, p, start, broken); err != nil {
 			return err
 		}
 	}

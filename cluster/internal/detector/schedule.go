@@ -11,7 +11,8 @@ import (
 )
 
 // awaitNextPing returns when the next ping is due. It fails if the connection is broken or silent.
-func (d *Detector) awaitNextPing(ctx context.Context, p *monitor, broken <-chan error) error {
+// ran is when the caller was last known to run.
+func (d *Detector) awaitNextPing(ctx context.Context, p *monitor, ran time.Time, broken <-chan error) error {
 	for {
 		due, wake := d.schedule(p)
 		timer := time.NewTimer(time.Until(wake))
@@ -29,7 +30,8 @@ func (d *Detector) awaitNextPing(ctx context.Context, p *monitor, broken <-chan 
 		}
 		timer.Stop()
 		now := time.Now()
-		d.onLate(p, now.Sub(wake))
+		d.onLate(p, min(now.Sub(wake), now.Sub(ran)))
+		ran = now
 		d.checkResponse(p, now)
 		d.mu.Lock()
 		quiet := min(p.quiet(now), now.Sub(p.connectedAt))
@@ -57,9 +59,6 @@ func (d *Detector) schedule(p *monitor) (due, wake time.Time) {
 				wake = t
 			}
 		}
-	}
-	if wake.Before(now) {
-		wake = now
 	}
 	return due, wake
 }

@@ -55,11 +55,11 @@ func (p *Peer) alive(now time.Time, timeout time.Duration, leads bool, raftConta
 	switch {
 	case p.State == Dead || p.State == Unknown:
 		return false
-	case p.responds(), p.State == Suspect && p.OverdueAt.IsZero() && now.Sub(p.QuietSince) < timeout:
+	case p.responds(), p.State == Suspect && p.OverdueAt.IsZero() && (p.QuietSince.IsZero() || now.Sub(p.QuietSince) < timeout):
 		return true
 	}
 	return leads && now.Sub(p.QuietSince) < (1+raftGrace)*timeout && raftContact.After(p.OverdueAt) &&
-		now.Sub(raftContact) < timeout/2 // Raft's leader sends three heartbeats in that time
+		now.Sub(raftContact) < timeout/2 // a leader sends a heartbeat in that time, unless it is idle
 }
 
 func (p *Peer) responds() bool { return p.State == Up && p.OverdueAt.IsZero() }

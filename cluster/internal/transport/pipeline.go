@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/detector"
 )
 
 // AppendEntriesPipeline opens a pipeline that closes itself after its first failure.
@@ -20,13 +22,13 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 		return nil, fmt.Errorf("pipeline to %s: %w", id, err)
 	}
 	p := newPipeline(batchingPipeline{inner, t.layer.host.Load()})
-	p.idle = t.idle
+	p.rarely = func() bool { return t.repeatsRarely(id) }
 	go p.announceCommits(&t.commits)
 	return p, nil
 }
 
 func newPipeline(inner raft.AppendPipeline) *pipeline {
-	p := &pipeline{AppendPipeline: inner, idle: func() bool { return false }, sending: make(chan struct{}, 1), responses: make(chan raft.AppendFuture), closed: make(chan struct{})}
+	p := &pipeline{AppendPipeline: inner, rarely: func() bool { return false }, sending: make(chan struct{}, 1), responses: make(chan raft.AppendFuture), closed: make(chan struct{})}
 	go p.forward()
 	return p
 }
@@ -34,19 +36,19 @@ func newPipeline(inner raft.AppendPipeline) *pipeline {
 // repeatCommit is how long an idle leader waits before it says again how far the log is
 // committed. A follower that was started anew may wait for that, and a connection that
 // broke while nothing was sent is noticed by it.
-// The restart of a follower ends the detector's idle state, so that can have a longer pause.
-const repeatCommit, repeatCommitIdle = 250 * time.Millisecond, 5 * time.Second
+const repeatCommit, repeatCommitRarely = 250 * time.Millisecond, 5 * time.Second
 
-// idle reports whether the failure detector is idle.
-func (t *Transport) idle() bool {
+// repeatsRarely is true while the detector is idle, which the restart of a follower would end. It is also
+// true for a silent peer: a leader that receives nothing must not keep that one from electing another.
+func (t *Transport) repeatsRarely(id raft.ServerID) bool {
 	r := t.layer.routing.Load()
-	return r != nil && r.Peers().Idle
+	return r != nil && (r.Peers().Idle || r.Peers().Peer(id).State == detector.Silent)
 }
 
 // pipeline passes on the responses of a pipeline until the first failure.
 type pipeline struct {
 	raft.AppendPipeline
-	idle func() bool
+	rarely func() bool // see repeatsRarely
 
 	sending   chan struct{}             // a lock that is held during a send; it guards empty and announced
 	empty     raft.AppendEntriesRequest // without entries, to follow the last request
@@ -67,7 +69,7 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	p.sending <- struct{}{}
 	defer func() { <-p.sending }()
 	if len(req.Entries) == 0 && p.announced.committed == req.LeaderCommitIndex {
-		if age := time.Since(p.announced.at); age < repeatCommit || age < repeatCommitIdle && p.idle() && !p.isClosed() {
+		if age := time.Since(p.announced.at); age < repeatCommit || age < repeatCommitRarely && p.rarely() && !p.isClosed() {
 			return nil, nil // Raft reads the responses of Consumer, not this one
 		}
 	}

@@ -1,4 +1,4 @@
-package memlimit
+package cgrouplimit
 
 import (
 	"testing"
@@ -33,8 +33,25 @@ func TestRead(t *testing.T) {
 		for file, text := range c.files {
 			root["sys/fs/cgroup/"+file] = &fstest.MapFile{Data: []byte(text)}
 		}
-		if got, err := Read(root); got != c.want || (err != nil) != c.fails {
-			t.Errorf("%s: got %d, %v; want %d", name, got, err, c.want)
+		if got, err := Read(root); got != (Limits{Memory: c.want}) || (err != nil) != c.fails {
+			t.Errorf("%s: got %+v, %v; want %d", name, got, err, c.want)
+		}
+	}
+}
+
+func TestCPUQuota(t *testing.T) {
+	for _, c := range []struct {
+		groups, mounts, file, text string
+		want                       bool
+	}{
+		{"0::/a/b\n", v2Mount, "a/cpu.max", "50000 100000\n", true},
+		{"0::/a/b\n", v2Mount, "a/b/cpu.max", "max 100000\n", false},
+		{"4:memory:/a\n1:cpu,cpuacct:/b/c\n0::/c\n", hybrid, "cpu/b/cpu.cfs_quota_us", "10000\n", true},
+		{"4:memory:/a\n1:cpu:/b\n0::/c\n", hybrid, "cpu/b/cpu.cfs_quota_us", "-1\n", false},
+	} {
+		root := fstest.MapFS{"proc/self/cgroup": {Data: []byte(c.groups)}, "proc/self/mountinfo": {Data: []byte(c.mounts)}, "sys/fs/cgroup/" + c.file: {Data: []byte(c.text)}}
+		if got, err := Read(root); got.CPUQuota != c.want || err != nil {
+			t.Errorf("%s with %q: got %+v, %v", c.file, c.text, got, err)
 		}
 	}
 }
@@ -44,8 +61,8 @@ func FuzzRead(f *testing.F) {
 	f.Add("0::/\n", v2Mount, "max\n")
 	f.Fuzz(func(t *testing.T, groups, mounts, limit string) {
 		root := fstest.MapFS{"proc/self/cgroup": {Data: []byte(groups)}, "proc/self/mountinfo": {Data: []byte(mounts)}, "sys/fs/cgroup/memory.max": {Data: []byte(limit)}}
-		if got, err := Read(root); got < 0 || err != nil && got != None {
-			t.Errorf("got %d, %v", got, err)
+		if got, err := Read(root); got.Memory < 0 || err != nil && got.Memory != None {
+			t.Errorf("got %+v, %v", got, err)
 		}
 	})
 }
