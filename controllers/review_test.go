@@ -308,6 +308,8 @@ func TestReviewOfOneLoadBalancerDelaysNoOther(t *testing.T) {
 func TestReviewOfOneAutoscalerDelaysNoOther(t *testing.T) {
 	reviewing(t, func(t *testing.T, c *plantest.Cluster, calls *atomic.Int32) {
 		silence(c, "UPDATE", "horizontalpodautoscalers/status")
+		require(c, "UPDATE", "deployments/scale", "true")
+		time.Sleep(time.Second) // the rules kick the controller; both autoscalers must wait for the same tick
 		var web *appsv1.Deployment
 		for _, name := range []string{"stuck", "web"} {
 			web = plantest.Create(c, plantest.Deployment(name, 1))
@@ -315,9 +317,8 @@ func TestReviewOfOneAutoscalerDelaysNoOther(t *testing.T) {
 			hpa.Labels = map[string]string{"app": name}
 			plantest.Create(c, hpa)
 		}
-		require(c, "UPDATE", "deployments/scale", "true")
 		until(c, 20*time.Second, "the call", func() bool { return calls.Load() > 0 })
-		until(c, 3*time.Second, "the other autoscaler's minimum", available(c, web, 2))
+		until(c, 2*time.Second, "the other autoscaler's minimum", available(c, web, 2))
 	})
 }
 
