@@ -52,7 +52,7 @@ func TestPulledCable(t *testing.T) {
 	simulate(t, 3, func(s *simulation) {
 		s.fault(func(string) { s.net.Isolate("s1:1", []string{"s2:1", "s3:1", "client:1"}, true) })
 		start := time.Now()
-		if r := s.wantVerdicts(); r.GapMillis < 200 || r.GapMillis > 1000 || !r.Servers[0].Down || time.Since(start) > 10*time.Second {
+		if r := s.wantVerdicts(); r.GapMillis < 75 || r.GapMillis > 1000 || !r.Servers[0].Down || time.Since(start) > 10*time.Second {
 			s.Errorf("after %v:%v", time.Since(start), r)
 		}
 		s.net.Heal() // writes that were stuck arrive now

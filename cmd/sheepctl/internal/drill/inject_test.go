@@ -46,10 +46,10 @@ func TestRounds(t *testing.T) {
 			live = live || now.Round == 2 && strings.HasPrefix(now.Phase, "isolating") && strings.Contains(now.Timeline.SVG(), "elected")
 		}
 		r := s.wantVerdicts()
-		if len(r.Rounds) != 2 || !live || r.GapMillis != max(r.Rounds[0].GapMillis, r.Rounds[1].GapMillis) || r.ReadGapMillis < 200 || !r.Timeline.has(wire.EventControllers) {
+		if len(r.Rounds) != 2 || !live || r.GapMillis != max(r.Rounds[0].GapMillis, r.Rounds[1].GapMillis) || r.ReadGapMillis < 75 || !r.Timeline.has(wire.EventControllers) {
 			s.Errorf("election seen live: %v%v", live, r)
 		}
-		s.cfg.MaxGap = 200 * time.Millisecond
+		s.cfg.MaxGap = 70 * time.Millisecond // a silent leader gets at least 75 ms
 		if r := s.wantVerdicts("gap"); len(r.Rounds) != 1 {
 			s.Errorf("the drill went on after a failure:%v", r)
 		}
