@@ -97,6 +97,10 @@ func (n *Node) Ages(ctx context.Context) (map[string]time.Duration, error) {
 	return n.live.quorumAges(ctx)
 }
 
+// TimeoutScale is the multiplier of this server's timeouts. It is above 1 while servers respond late,
+// and heartbeats may then be late too.
+func (n *Node) TimeoutScale() int { return n.timeouts.Scale() }
+
 func (l *liveness) quorumAges(ctx context.Context) (map[string]time.Duration, error) {
 	lead := l.leadership.Load()
 	if !lead.ready {

@@ -118,7 +118,7 @@ func (n *Node) registerMetrics() error {
 	gauge("shepherd_raft_snapshot_last_index", "Index of the last Raft log entry in the latest snapshot.", func() float64 { index, _ := n.files.Snapshots.Latest(); return float64(index) })
 	gauge("shepherd_raft_snapshot_size_bytes", "Size of the last snapshot.", func() float64 { _, size := n.files.Snapshots.Latest(); return float64(size) })
 	gauge("shepherd_term", "Current Raft term.", func() float64 { return float64(n.raft.CurrentTerm()) })
-	gauge("shepherd_timeout_scale", "Multiplier of the failure detector's and Raft's timeouts; above 1 while servers respond late.", func() float64 { return float64(n.timeouts.Scale()) })
+	gauge("shepherd_timeout_scale", "Multiplier of the failure detector's and Raft's timeouts; above 1 while servers respond late.", func() float64 { return float64(n.TimeoutScale()) })
 	gauge("shepherd_state_bytes", "Estimated memory used by stored objects, as counted against the storage quota (--max-state-bytes).", func() float64 { return float64(n.store.View().Size()) })
 	gauge("shepherd_revision", "Revision of the state.", func() float64 { return float64(n.store.View().Revision()) })
 	gauge("shepherd_command_level", "Newest command format that the cluster may use: what its oldest server can apply.", func() float64 { return float64(n.store.View().Level()) })

@@ -127,6 +127,9 @@ func (t *leaderTerm) gatherAges(ctx context.Context, w *plan.World) {
 	if ages == nil {
 		ages = map[string]time.Duration{}
 	}
+	if t.TimeoutScale != nil {
+		w.TimeoutScale = t.TimeoutScale()
+	}
 	if w.Ages = ages; t.Probes != nil && !t.Config.DisableEarlyFailover {
 		w.Reports = t.Probes.ProbeReports()
 	}

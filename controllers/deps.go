@@ -38,6 +38,9 @@ type Deps struct {
 	// Ages returns the time since each node's last heartbeat, according to a quorum of the servers.
 	// If it fails, no node is marked as lost.
 	Ages func(context.Context) (map[string]time.Duration, error)
+	// TimeoutScale returns by how much the servers have widened their timeouts, because they respond
+	// late. It may be nil.
+	TimeoutScale func() int
 	// Probes is what the agents report about silent nodes. If it is nil, no node gets an early verdict.
 	Probes ProbeSource
 	// Usage asks the agents of some nodes for the resource usage of their pods. It omits those that

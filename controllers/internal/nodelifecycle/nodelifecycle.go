@@ -29,6 +29,8 @@ type pass struct {
 	*plan.World
 	plan   *plan.Plan
 	podsOn func(node string) []*corev1.Pod
+	// overloaded is set while the servers probably miss heartbeats; see overload.go.
+	overloaded bool
 }
 
 // Controller returns the node lifecycle controller.
@@ -58,6 +60,7 @@ func affects(i *plan.Impact) {
 func Plan(w *plan.World) (*plan.Plan, error) {
 	n := &pass{World: w, plan: &plan.Plan{}, podsOn: plan.Memoize(func(node string) []*corev1.Pod { return plan.Find[*corev1.Pod](w, index.OnNode(node)) })}
 	nodes := w.AllNodes()
+	n.overloaded = n.missesHeartbeats(nodes)
 	cidrs, graces := newCIDRAllocator(w, nodes), n.graces(nodes)
 	// The grace of a lost node depends on all others, so it is in every pass.
 	nodes = slices.DeleteFunc(nodes, func(node *corev1.Node) bool {
@@ -88,22 +91,22 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 	return n.plan, w.Err
 }
 
-// alive reports whether the node's last heartbeat is within NodeMonitorGrace.
-func (n *pass) alive(node *corev1.Node) bool { return n.NodeAge(node) < n.Config.NodeMonitorGrace }
+// alive reports whether the node's last heartbeat is within its timeout.
+func (n *pass) alive(node *corev1.Node) bool { return n.NodeAge(node) < n.heartbeatTimeout(node) }
 
 // updateHealth updates the node by its last heartbeat. If that is too old, the node's
 // conditions become Unknown; only its agent can change them back. The taints follow
 // from the Ready condition.
 func (n *pass) updateHealth(node *corev1.Node) *plan.Change {
 	if n.healthyAndUntainted(node) {
-		n.plan.RequeueAfter(n.Config.NodeMonitorGrace - n.NodeAge(node))
+		n.plan.RequeueAfter(n.heartbeatTimeout(node) - n.NodeAge(node))
 		return &plan.Change{}
 	}
 	updated := node.DeepCopy()
 	if n.Ages != nil {
 		if n.alive(node) {
 			if nodeutil.ReadyStatus(node) != corev1.ConditionUnknown {
-				n.plan.RequeueAfter(n.Config.NodeMonitorGrace - n.NodeAge(node)) // the node is lost then, unless it sends a heartbeat
+				n.plan.RequeueAfter(n.heartbeatTimeout(node) - n.NodeAge(node)) // the node is lost then, unless it sends a heartbeat
 			}
 		} else {
 			n.markUnknown(updated)

@@ -27,6 +27,8 @@ type World struct {
 	// nil, no node may be marked as lost. A node without an entry has sent none since the
 	// controllers started.
 	Ages map[string]time.Duration
+	// TimeoutScale is above 1 while the servers respond late. It is gathered with Ages.
+	TimeoutScale int
 	// Reports are the agents' reports of silent nodes, by observer. They are gathered with Ages. If
 	// they are nil, nothing is known of the probes.
 	Reports   map[string]wire.ProbeReport
