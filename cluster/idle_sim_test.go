@@ -154,6 +154,33 @@ func TestShortStallsAreLearned(t *testing.T) {
 	}
 }
 
+// TestShortDelaysWarnOfALongerPause: on a busy machine, a leader's first long pause costs no election.
+func TestShortDelaysWarnOfALongerPause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStarvedCluster(t, 1)
+		defer w.stop()
+		time.Sleep(40 * time.Second)
+		leader, followers := w.split()
+		term := w.term()
+		stall := func(d time.Duration) {
+			var write sync.WaitGroup
+			resume := w.pause(leader)
+			write.Go(func() { w.mustWrite(followers) })
+			time.Sleep(d)
+			resume()
+			write.Wait()
+		}
+		for range 20 { // some of these delay a ping
+			stall(25 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
+		}
+		if stall(170 * time.Millisecond); w.term() != term {
+			t.Errorf("term %d, was %d", w.term(), term)
+		}
+	})
+}
+
 // TestTimeoutHoldsInFullWherePausesAreExpected: the leader's first pause is almost as long as the configured timeout.
 func TestTimeoutHoldsInFullWherePausesAreExpected(t *testing.T) {
 	for _, c := range []struct {

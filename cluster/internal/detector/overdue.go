@@ -14,8 +14,11 @@ import (
 // from it meanwhile. Each observed delay lengthens that limit, up to the whole timeout.
 
 const (
-	// jitterMargin is how many times longer than a peer's recent round trips the limit is.
-	jitterMargin, jitterHalfLife = 4, 5 * time.Second
+	// jitterMargin is how many times longer than a peer's recent round trips the limit is. On a busy
+	// machine, delays of 20 ms are often the only warning of a pause of more than 100 ms.
+	jitterMargin, jitterHalfLife = 12, 10 * time.Second
+	// promptMargin is how many times shorter than the timeout the round trips of a prompt peer are.
+	promptMargin = 4
 	// A stall is a delay that would have made a leader overdue. Stalls may be minutes apart, and each
 	// would cost an election. So they are remembered for long, whichever server had them.
 	stallMargin, stallHalfLife = 2, 30 * time.Minute
@@ -53,7 +56,7 @@ func (d *Detector) recordDelayLocked(p *monitor, delay time.Duration, now time.T
 
 // promptLocked reports whether the peer's delays are far below the timeout.
 func (d *Detector) promptLocked(p *monitor, now time.Time) bool {
-	return d.timeout() == d.cfg.Timeout && jitterMargin*p.jitter.faded(now, jitterHalfLife) < d.cfg.Timeout
+	return d.timeout() == d.cfg.Timeout && promptMargin*p.jitter.faded(now, jitterHalfLife) < d.cfg.Timeout
 }
 
 // lateAtLocked is when the unanswered ping will have taken longer than usual.
