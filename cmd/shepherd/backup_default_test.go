@@ -84,7 +84,7 @@ func (s *testServer) localBackups() []string {
 
 func TestNewClusterBacksItselfUp(t *testing.T) {
 	u, dir := newBackupUser(t), t.TempDir()
-	a := newServer(t, "a").calm().run(t, "--bootstrap")
+	a := newServer(t, "a").run(t, "--bootstrap")
 	a.awaitReady()
 	a.awaitBackups("the first backup")
 	u.ok(a, "backup schedule", "every 6h, keep 28", "only on the servers")
@@ -98,7 +98,7 @@ func TestNewClusterBacksItselfUp(t *testing.T) {
 	u.ok(a, "backup schedule --keep 2", "every 6h, keep 2")
 	u.ok(a, "backup passphrase "+dir+"/generated")
 
-	b := newServer(t, "b").calm().joinVia(t, a)
+	b := newServer(t, "b").joinVia(t, a)
 	a.awaitVoters(2)
 	a.awaitBackups("a backup of the new server")
 	old := slices.Max(b.localBackups())
@@ -146,7 +146,7 @@ func TestNewClusterBacksItselfUp(t *testing.T) {
 // A cluster without a schedule is like one that an earlier release has bootstrapped.
 func TestClusterWithoutBackupSchedule(t *testing.T) {
 	u := newBackupUser(t)
-	s := newServer(t, "a").calm().run(t, "--bootstrap", "--backup-interval=0")
+	s := newServer(t, "a").run(t, "--bootstrap", "--backup-interval=0")
 	s.awaitReady()
 	s.stopCleanly()
 	s.run(t, "--bootstrap").awaitReady()
@@ -163,7 +163,7 @@ func TestBackupsLeaveSpaceForTheLog(t *testing.T) {
 	needMounts(t)
 	u, disk := newBackupUser(t), t.TempDir()
 	mountFor(t, "tmpfs", disk, "tmpfs", 0, "size=1g")
-	s := newServer(t, "a").calm()
+	s := newServer(t, "a")
 	s.dir = filepath.Join(disk, "a")
 	s.run(t, "--bootstrap").awaitReady()
 	s.awaitBackups("the first backup")

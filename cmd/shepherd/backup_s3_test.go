@@ -19,7 +19,7 @@ func TestBackupsToS3(t *testing.T) {
 	u, dir, volumes := newBackupUser(t), t.TempDir(), t.TempDir()
 	mountFor(t, "tmpfs", volumes, "tmpfs", 0, "size=256m")
 	s3 := s3server.Start(t, volumes)
-	a := newServer(t, "a").calm().run(t, "--bootstrap")
+	a := newServer(t, "a").run(t, "--bootstrap")
 	a.awaitReady()
 	id := a.awaitBackups("the first backup").ClusterID
 	last := a.writeSecrets(1, 5)
@@ -53,7 +53,7 @@ func TestBackupsToS3(t *testing.T) {
 	}
 
 	// A new server needs no settings to go on as leader.
-	b := newServer(t, "b").calm().joinVia(t, a)
+	b := newServer(t, "b").joinVia(t, a)
 	a.awaitVoters(2)
 	u.ok(a, "cluster transfer b")
 	s3.Pause.Store(int64(30 * time.Millisecond))

@@ -33,7 +33,7 @@ type clockCluster struct {
 
 func newClockCluster(t *testing.T) *clockCluster {
 	l, c := newLab(t), &clockCluster{t: t}
-	c.servers = []*testServer{l.server("a").calm(), l.server("b").calm(), l.server("c").calm()}
+	c.servers = []*testServer{l.server("a"), l.server("b"), l.server("c")}
 	a := c.servers[0]
 	c.set(0, c.servers...)
 	c.start(a, "--bootstrap").awaitReady()

@@ -47,9 +47,9 @@ func (s *testServer) expect(method, path, body string, code int, text string) (o
 
 func TestCustomResources(t *testing.T) {
 	ctl := sheepctl(t)
-	a := newServer(t, "a").calm().runBuild(t, fsm.LevelTokens, "--bootstrap")
+	a := newServer(t, "a").runBuild(t, fsm.LevelTokens, "--bootstrap")
 	a.awaitReady()
-	b, c := newServer(t, "b").calm().joinVia(t, a), newServer(t, "c").calm().joinVia(t, a)
+	b, c := newServer(t, "b").joinVia(t, a), newServer(t, "c").joinVia(t, a)
 	a.awaitVoters(3)
 
 	// Mixed versions wait for the command level.
@@ -110,7 +110,7 @@ func TestCustomResources(t *testing.T) {
 	takesAlong(crdsPath+"/widgets.example.com", widgets, configMaps+"/leaf")
 
 	// A backup keeps objects and schemas.
-	file, restored := filepath.Join(t.TempDir(), "backup"), newServer(t, "n").calm()
+	file, restored := filepath.Join(t.TempDir(), "backup"), newServer(t, "n")
 	if out, ok := ctl(b, "backup", "save", file, "--no-encryption"); !ok {
 		t.Fatal(out)
 	}

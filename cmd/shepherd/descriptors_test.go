@@ -36,7 +36,7 @@ func limitDescriptors(t *testing.T, s *testServer, limit uint64) (was uint64) {
 func TestDescriptorsExhausted(t *testing.T) {
 	a, b, c := calmServers(t)
 	term := a.awaitVoters(3).Term
-	if err := created(b.post("before")); err != nil {
+	if err := errors.Join(created(b.post("before-b")), created(c.post("before-c"))); err != nil {
 		t.Fatal(err)
 	}
 	was := limitDescriptors(t, a, 3)
@@ -113,9 +113,9 @@ func idleClient(t *testing.T, address string, cfg *tls.Config) error {
 // server that was killed meanwhile finds its way back to it.
 func TestClientsLeaveDescriptors(t *testing.T) {
 	const limit = 256
-	a := newServer(t, "a").calm().runAs(t, fewDescriptors(limit), "--bootstrap")
+	a := newServer(t, "a").runAs(t, fewDescriptors(limit), "--bootstrap")
 	a.awaitReady()
-	b, c := newServer(t, "b").calm().joinVia(t, a), newServer(t, "c").calm().joinVia(t, a)
+	b, c := newServer(t, "b").joinVia(t, a), newServer(t, "c").joinVia(t, a)
 	term := a.awaitVoters(3).Term
 	before := a.client()
 	before.Transport.(*http.Transport).DisableKeepAlives = false

@@ -81,7 +81,7 @@ func wantEmpty(t *testing.T, dir string) {
 
 func TestServerRunsWithoutOptionalInputs(t *testing.T) {
 	ctl, dir := sheepctl(t), t.TempDir()
-	s := newServer(t, "a").calm().run(t, "--bootstrap", "--backup-interval=1h", "--backup-dir", dir+"/backups", "--backup-passphrase-file", dir+"/pass",
+	s := newServer(t, "a").run(t, "--bootstrap", "--backup-interval=1h", "--backup-dir", dir+"/backups", "--backup-passphrase-file", dir+"/pass",
 		"--audit-log", dir+"/log/audit", "--oidc-issuer-url=https://"+freeAddress(t), "--oidc-client-id=a", "--oidc-ca-file", dir+"/ca")
 	s.awaitReady()
 	s.writeSecrets(1, 1)
@@ -124,7 +124,7 @@ func mountFor(t *testing.T, source, dir, kind string, flags uintptr, options str
 func TestBackupsAvoidABareMountPoint(t *testing.T) {
 	needMounts(t)
 	share, point := t.TempDir(), t.TempDir()
-	s := newServer(t, "a").calm()
+	s := newServer(t, "a")
 	s.extra = append(s.extra, "--backup-interval=1h", "--backup-dir", point, "--backup-no-encryption")
 	mountFor(t, share, point, "", syscall.MS_BIND, "")
 	noError(t, syscall.Mount("", point, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
@@ -161,7 +161,7 @@ func TestServerRunsWithInputsThatHang(t *testing.T) {
 		t.Skip("needs FUSE: ", err)
 	}
 	defer fuse.Close()
-	s, dir := newServer(t, "a").calm().run(t, "--bootstrap"), t.TempDir()
+	s, dir := newServer(t, "a").run(t, "--bootstrap"), t.TempDir()
 	s.awaitReady()
 	s.stopCleanly()
 	noError(t, os.WriteFile(dir+"/pass", []byte("correct horse\n"), 0o600))

@@ -61,7 +61,7 @@ func TestIPv6OnlyHosts(t *testing.T) {
 	l := &testLab{Lab: lab, t: t}
 	l.desk = l.machine("desk")
 	server := func(name string) *testServer {
-		s := l.server(name).calm()
+		s := l.server(name)
 		s.address, s.extra = net.JoinHostPort(s.machine.IP, "9876"), append(s.extra, "--addr", ":9876")
 		return s
 	}

@@ -12,7 +12,7 @@ import (
 // all the time: it is sent one snapshot, catches up, and nobody else is elected.
 func TestLaggingFollowerTakesOneSnapshot(t *testing.T) {
 	const trailing = 128 // more than between two snapshots, as by default
-	often := []string{"--snapshot-threshold", "64", "--trailing-logs", fmt.Sprint(trailing), "--snapshot-interval", "100ms", "--timing-scale=4"}
+	often := []string{"--snapshot-threshold", "64", "--trailing-logs", fmt.Sprint(trailing), "--snapshot-interval", "100ms"}
 	servers := threeServers(t, often...)
 	a, b, lagging := servers[0], servers[1], servers[2]
 	for i := range 8 { // while they are sent, more is written

@@ -113,7 +113,7 @@ func TestRemoveAndReplace(t *testing.T) {
 	}
 
 	// The machine comes back under its name with an empty directory.
-	again := newServer(t, "c").calm()
+	again := newServer(t, "c")
 	again.address = c.address
 	again.joinVia(t, b)
 	st := a.awaitVoters(3)

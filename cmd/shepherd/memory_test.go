@@ -71,7 +71,7 @@ func newLimitedServer(t *testing.T) *limitedServer {
 // limited starts a server in a cgroup of its own.
 func limited(t *testing.T, server *testServer, args ...string) *limitedServer {
 	s := &limitedServer{testServer: server, group: newMemoryGroup(t, 1<<30)}
-	s.calm().runAs(t, s.group.enter, append(args,
+	s.runAs(t, s.group.enter, append(args,
 		"--request-timeout=10m", "--decision-timeout=10m", "--watch-write-timeout=10m")...) // a flood on a busy machine is slow
 	s.awaitReady()
 	s.http = s.client()

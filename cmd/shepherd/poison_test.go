@@ -75,11 +75,11 @@ func poisons() []poison {
 // writes through it, to each server of one cluster. Nobody falls, and others write.
 func TestPoisonedRequests(t *testing.T) {
 	const memory = 1 << 20 // KB
-	a := newServer(t, "a").calm().runAs(t, boundedMemory(memory), "--bootstrap")
+	a := newServer(t, "a").runAs(t, boundedMemory(memory), "--bootstrap")
 	a.awaitReady()
 	servers := []*testServer{a}
 	for _, name := range []string{"b", "c"} {
-		s := newServer(t, name).calm().runAs(t, boundedMemory(memory), "--join", a.address, "--token-file", a.token(pki.RoleServer))
+		s := newServer(t, name).runAs(t, boundedMemory(memory), "--join", a.address, "--token-file", a.token(pki.RoleServer))
 		s.awaitReady()
 		servers = append(servers, s)
 	}

@@ -209,13 +209,6 @@ func newServer(t *testing.T, name string) *testServer {
 	return &testServer{name: name, dir: filepath.Join(t.TempDir(), name), address: freeAddress(t)}
 }
 
-// calm is for tests that want no other leader: one that a busy machine stops for a second
-// goes on.
-func (s *testServer) calm() *testServer {
-	s.extra = append(s.extra, "--timing-scale=4")
-	return s
-}
-
 // run starts the daemon on its directory.
 func (s *testServer) run(t *testing.T, args ...string) *testServer {
 	t.Helper()
@@ -252,9 +245,18 @@ func (s *testServer) joinVia(t *testing.T, via *testServer) *testServer {
 // calmServers starts three servers, which a leads as long as nothing happens to it.
 func calmServers(t *testing.T) (a, b, c *testServer) {
 	t.Helper()
-	a = newServer(t, "a").calm().run(t, "--bootstrap")
+	a = newServer(t, "a").run(t, "--bootstrap")
 	a.awaitReady()
-	return a, newServer(t, "b").calm().joinVia(t, a), newServer(t, "c").calm().joinVia(t, a)
+	b, c = newServer(t, "b").joinVia(t, a), newServer(t, "c").joinVia(t, a)
+	for _, s := range []*testServer{a, b, c} {
+		eventually(t, 30*time.Second, "the failure detector of "+s.name, func() error {
+			if n := strings.Count(s.out.String(), "state=up"); n < 2 {
+				return fmt.Errorf("it is connected to %d of 2 peers", n)
+			}
+			return nil
+		})
+	}
+	return a, b, c
 }
 
 func (s *testServer) token(role pki.Role) string { return join.TokenPath(s.dir, role) }

@@ -82,7 +82,7 @@ func TestRecover(t *testing.T) {
 	c.run(t)
 	b.awaitReady()
 	c.awaitReady()
-	a.calm().run(t)
+	a.run(t)
 	for _, s := range []*testServer{b, c} {
 		eventually(t, 20*time.Second, s.name+" has noticed the other cluster", func() error {
 			if _, out, err := s.get("/readyz?verbose"); err != nil || !strings.Contains(out, "there are two clusters") {
@@ -105,8 +105,8 @@ func TestRecover(t *testing.T) {
 	a.writeSecrets(21, 25)
 
 	begun = time.Now()
-	b.calm().run(t)
-	c.calm().run(t)
+	b.run(t)
+	c.run(t)
 	st := a.awaitVoters(3)
 	t.Logf("the old majority was back after %v", time.Since(begun).Round(time.Millisecond))
 	if st.Leader != "a" {

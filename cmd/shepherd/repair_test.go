@@ -21,7 +21,7 @@ import (
 )
 
 // snapshotOften makes servers take snapshots, and keep few entries behind them.
-var snapshotOften = []string{"--snapshot-threshold", "16", "--trailing-logs", "8", "--snapshot-interval", "100ms", "--timing-scale=2"}
+var snapshotOften = []string{"--snapshot-threshold", "16", "--trailing-logs", "8", "--snapshot-interval", "100ms"}
 
 func (s *testServer) mustCreate(names ...string) {
 	s.t.Helper()

@@ -91,7 +91,7 @@ func TestStandaloneRevokesDeletedNodes(t *testing.T) {
 	l, ctl := newLab(t), sheepctl(t)
 	solo := l.agent("solo")
 	s := &testServer{name: "solo", dir: solo.dir, address: solo.machine.IP + ":9876", desk: l.desk}
-	s.process = solo.run(t, "--mode=standalone", "--name=solo", "--timing-scale=4", "--advertise", s.address).process
+	s.process = solo.run(t, "--mode=standalone", "--name=solo", "--advertise", s.address).process
 	s.awaitReady()
 	token := filepath.Join(t.TempDir(), "token")
 	text, err := os.ReadFile(s.token(pki.RoleAgent))

@@ -19,7 +19,7 @@ import (
 
 // The leader dies while a client's request and a Deployment's pod both wait for a webhook.
 func TestLeaderKilledDuringWebhookCalls(t *testing.T) {
-	servers := threeServers(t, "--timing-scale=4") // the calls must wait at the server that is killed
+	servers := threeServers(t)
 	var killed atomic.Bool
 	var waiting atomic.Int32
 	hook := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
