@@ -34,7 +34,8 @@ func TestReportJudgesWhatWasMeasured(t *testing.T) {
 
 met    Deployment to pod Running, ms, 10000 pods: 0.20 times Kubernetes (target 0.5)
 MISSED Deployment to pod Running, ms, 10000 pods: 2.00 times that at 1000 pods (target 1.5)
-MISSED bulk rollout, pods/s, 10000 pods: 10.00 times Kubernetes (target 20)
+met    Deployment to pod Running, ms, 10000 pods: 0.20 times Kubernetes (target 0.25)
+MISSED bulk rollout, pods/s, 10000 pods: 10.00 times Kubernetes (target 30)
 `
 	if !strings.HasSuffix(text, want) || !strings.Contains(text, "| - | 10 | 20 / 100 |") {
 		t.Error(text)

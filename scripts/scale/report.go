@@ -98,11 +98,13 @@ func targets(sizes []int) (all []target) {
 		all = append(all, target{m, 10000, 1000, 1.5}, target{m, 50000, 1000, 2})
 	}
 	return append(all, []target{
-		{mRate, 10000, ofKubernetes, 20}, {mPodCPU, 50000, 1000, 1.5},
-		{mIdle, 10000, 1000, 1.5}, {mMemory, 10000, ofKubernetes, 0.2},
-		{mGap, 0, absolute, 20}, {mGap, 10000, 0, 2}, {mGap, 50000, 0, 2},
+		{mDeployment, 1000, ofKubernetes, 0.4}, {mDeployment, 10000, ofKubernetes, 0.25},
+		{mRate, 1000, ofKubernetes, 15}, {mRate, 10000, ofKubernetes, 30}, {mPodCPU, 50000, 1000, 1.5},
+		{mIdle, 0, ofKubernetes, 0.33}, {mIdle, 1000, ofKubernetes, 0.33}, {mIdle, 10000, 1000, 1.5}, {mMemory, 10000, ofKubernetes, 0.2},
+		{mGap, 0, absolute, 20}, {mGap, 10000, 0, 2}, {mGap, 50000, absolute, 30},
 		{mNextPod, 10000, absolute, 300}, {mNextPod, 50000, absolute, 300},
 		{mElections, 50000, absolute, 0}, {mFullElections, 50000, absolute, 0}, {mNotReady, 50000, absolute, 0},
+		{mElections, limitPods, absolute, 0}, {mNotReady, limitPods, absolute, 0},
 	}...)
 }
 

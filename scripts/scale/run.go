@@ -101,8 +101,11 @@ func (r *run) stage(size int, kill bool) error {
 		r.settle(ctx)
 		err = r.profiled(ctx, "rollout", func(ctx context.Context) error { return r.rollOut(ctx, from) })
 	}
+	if err == nil {
+		err = r.profiled(ctx, "idle", r.measureIdle)
+	}
 	if err == nil && size > 0 {
-		err = errors.Join(r.profiled(ctx, "idle", r.measureIdle), r.profiled(ctx, "changes", r.measureChanges))
+		err = r.profiled(ctx, "changes", r.measureChanges)
 	}
 	r.record(mFailures, float64(r.failures.Load()-failures))
 	if s, ok := r.plane.(*shepherd); ok {
@@ -146,7 +149,11 @@ func (r *run) measureIdleAs(ctx context.Context, idle, memory metric) error {
 	if !pause(ctx, r.idle) {
 		return context.Cause(ctx)
 	}
-	r.record(idle, 100*float64(r.cpu()-cpu)/float64(time.Since(start)))
+	used := r.cpu() - cpu
+	if r.ctx.Err() != nil { // a process has ended, and its CPU time is missing
+		return context.Cause(r.ctx)
+	}
+	r.record(idle, 100*float64(used)/float64(time.Since(start)))
 	r.record(memory, float64(r.memory())/1e6)
 	return nil
 }
