@@ -89,7 +89,7 @@ func (n *pass) graces(nodes []*corev1.Node) map[string]*grace {
 			if tainted {
 				lost = append(lost, node)
 			}
-		case n.Ages != nil && n.alive(node):
+		case n.Ages != nil && n.NodeAge(node) < n.Config.NodeMonitorGrace: // a wider timeout does not prove that it is ready
 			o := n.lastOutage(node)
 			ready.outages, ready.age = append(ready.outages, o), min(ready.age, n.NodeAge(node))
 			if since := cmp.Or(o.to, n.AdjustTime(node.CreationTimestamp.Time)); since.Before(ready.since) {

@@ -11,8 +11,12 @@ import (
 // Overloaded servers miss the heartbeats of healthy nodes. Marking those NotReady would take their pods
 // out of Services, and add writes to the load. So the heartbeat timeout widens with the servers' own.
 
-// minOverdue is how many nodes must be overdue at once. Overload hits many; a machine fails alone.
-const minOverdue = 3
+const (
+	// minOverdue is how many nodes must be overdue at once. Overload hits many; a machine fails alone.
+	minOverdue = 3
+	// maxScale limits the wider timeout. Each restart of a server resets the ages, and a dead node must still reach it.
+	maxScale = 4
+)
 
 // missesHeartbeats reports whether the servers respond late, and several nodes are overdue.
 func (n *pass) missesHeartbeats(nodes []*corev1.Node) bool {
@@ -21,7 +25,7 @@ func (n *pass) missesHeartbeats(nodes []*corev1.Node) bool {
 	}
 	overdue := 0
 	for _, node := range nodes {
-		if n.NodeAge(node) >= n.Config.NodeMonitorGrace/2 && !n.knownLost(node) {
+		if node.DeletionTimestamp == nil && n.NodeAge(node) >= n.Config.NodeMonitorGrace/2 && !n.knownLost(node) {
 			overdue++
 		}
 	}
@@ -36,7 +40,7 @@ func (n *pass) knownLost(node *corev1.Node) bool {
 // heartbeatTimeout is the heartbeat age at which a node becomes NotReady.
 func (n *pass) heartbeatTimeout(node *corev1.Node) time.Duration {
 	if n.overloaded && !n.knownLost(node) {
-		return n.Config.NodeMonitorGrace * time.Duration(n.TimeoutScale)
+		return n.Config.NodeMonitorGrace * time.Duration(min(n.TimeoutScale, maxScale))
 	}
 	return n.Config.NodeMonitorGrace
 }

@@ -15,6 +15,29 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
+func planAtScale(scale int) plan.Func {
+	return func(w *plan.World) (*plan.Plan, error) {
+		w.TimeoutScale = scale
+		return Plan(w)
+	}
+}
+
+func TestOverloadedServersThatHearNoNodeEvictNothing(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		c.ReadyNodes("a", "b", "c", "d")
+		pod := c.PodOn("web", "a")
+		c.Settle(Plan)
+		c.Judge("a", wire.Unreachable)
+		for range 15 {
+			time.Sleep(10 * time.Second)
+			c.Settle(planAtScale(maxScale))
+		}
+		if !c.Exists(pod) || plantest.Read(c, pod).DeletionTimestamp != nil {
+			t.Error("the pod was evicted")
+		}
+	})
+}
+
 func TestOverloadedServersWaitForHeartbeats(t *testing.T) {
 	for _, tc := range []struct {
 		name                string
@@ -25,6 +48,7 @@ func TestOverloadedServersWaitForHeartbeats(t *testing.T) {
 		{"prompt servers", []int{1}, "a b c", "", "a b c"},
 		{"late servers", []int{3, 3}, "a b c", "", ""},
 		{"the wider timeout ends", []int{3, 3, 3}, "a b c", "", "a b c"},
+		{"the wider timeout has a limit", []int{10, 10, 10, 10}, "a b c", "", "a b c"},
 		{"the servers recover", []int{3, 1}, "a b c", "", "a b c"},
 		{"two nodes are no sign of overload", []int{3}, "a b", "", "a b"},
 		{"a verdict does not wait", []int{3}, "a b c d", "a", "a"},
@@ -42,10 +66,7 @@ func TestOverloadedServersWaitForHeartbeats(t *testing.T) {
 				for _, scale := range tc.scales {
 					time.Sleep(c.Config.NodeMonitorGrace)
 					c.Heartbeat(healthy...)
-					c.Settle(func(w *plan.World) (*plan.Plan, error) {
-						w.TimeoutScale = scale
-						return Plan(w)
-					})
+					c.Settle(planAtScale(scale))
 				}
 				var lost []string
 				for _, node := range plantest.All[*corev1.Node](c, res.Nodes, "") {
