@@ -31,7 +31,7 @@ type Backpressure struct {
 type user struct {
 	waiting int
 	byConn  map[string]int // without zeros
-	gaveUp  bool           // one of its requests has ended in the queue
+	gaveUp  time.Time      // when one of its requests last ended in the queue
 	paused  []pause        // the oldest first; while there are any, resumeAll runs
 }
 
@@ -61,7 +61,9 @@ func (b *Backpressure) Acquire(ctx context.Context, c Client, from Source) (end 
 	end, err = b.throttle.Acquire(ctx, c)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	u.waiting, u.gaveUp = u.waiting-1, u.gaveUp || err != nil
+	if u.waiting--; err != nil {
+		u.gaveUp = time.Now()
+	}
 	if u.byConn[from.Conn]--; u.byConn[from.Conn] == 0 {
 		delete(u.byConn, from.Conn)
 	}
@@ -111,7 +113,7 @@ func (b *Backpressure) resumeAll(name string, u *user) {
 			count = 0
 		}
 		if oldest := u.paused[0]; time.Since(oldest.since) >= maxPause && time.Since(expired) >= expiryInterval {
-			if expired, u.paused = time.Now(), u.paused[1:]; u.gaveUp {
+			if expired, u.paused = time.Now(), u.paused[1:]; !u.gaveUp.Before(oldest.since) {
 				go oldest.drop() // closing may wait for the network
 			} else {
 				oldest.resume()
