@@ -7,6 +7,7 @@
 package listwatch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,9 @@ const (
 	watchLimit = 5 * time.Minute
 	// syncTimeout limits a list, and a resumed watch until it has caught up.
 	syncTimeout = 15 * time.Second
+	// A list that has timed out gets listTimeoutFactor times as long the next time, up to maxListTimeout.
+	// When many agents list at once, a fixed timeout would let none of them finish.
+	listTimeoutFactor, maxListTimeout = 4, 4 * time.Minute
 	// proofTimeout limits the wait for the first bookmark, which comes with the response header.
 	proofTimeout = time.Second
 )
@@ -50,7 +54,8 @@ type Reflector struct {
 	// AlwaysList turns resuming off.
 	AlwaysList bool
 
-	at position // zero unless the copy is exactly that state
+	at          position      // zero unless the copy is exactly that state
+	listTimeout time.Duration // of the next list; 0 is syncTimeout
 }
 
 type position struct{ revision, history string }
@@ -87,13 +92,18 @@ func (r *Reflector) Run(ctx context.Context) error {
 }
 
 func (r *Reflector) list(ctx context.Context) (revision string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	timeout := cmp.Or(r.listTimeout, syncTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	// No resource version: the read index, not whatever the server has.
 	list, err := r.List(ctx, metav1.ListOptions{})
 	if err != nil {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			r.listTimeout = min(listTimeoutFactor*timeout, maxListTimeout)
+		}
 		return "", fmt.Errorf("list: %w", err)
 	}
+	r.listTimeout = 0
 	m, err := meta.ListAccessor(list)
 	if err != nil {
 		return "", fmt.Errorf("list: %w", err)

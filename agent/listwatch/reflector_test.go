@@ -3,9 +3,11 @@ package listwatch
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -84,4 +86,35 @@ func TestReflectorResumesOnlyWithProof(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSlowListsGetMoreTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var needs time.Duration
+		r := Reflector{
+			List: func(ctx context.Context, _ metav1.ListOptions) (runtime.Object, error) {
+				if needs == 0 {
+					return nil, errors.New("connection refused")
+				}
+				select {
+				case <-time.After(needs):
+					return &corev1.NodeList{}, nil
+				case <-ctx.Done():
+					return nil, ctx.Err()
+				}
+			},
+			Watch:   func(context.Context, metav1.ListOptions) (watch.Interface, error) { return scripted("") },
+			Replace: func(string, []runtime.Object) error { return nil },
+		}
+		var got []string
+		for _, needs = range []time.Duration{0, time.Hour, 0, time.Hour, time.Hour, time.Hour, 3 * time.Minute, time.Hour} {
+			begun := time.Now()
+			listed := errors.Is(r.Run(t.Context()), ErrEnded)
+			got = append(got, fmt.Sprint(time.Since(begun), listed))
+		}
+		const want = "0s false, 15s false, 0s false, 1m0s false, 4m0s false, 4m0s false, 3m0s true, 15s false"
+		if got := strings.Join(got, ", "); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	})
 }
