@@ -27,12 +27,12 @@ type options struct {
 }
 
 func main() {
-	o := options{sizes: []int{1000, 3000, 10000, 50000}}
+	o := options{sizes: []int{1000, 10000, 50000}}
 	flag.StringVar(&o.bin, "bin", "bin/shepherd", "Shepherd's daemon; empty leaves Shepherd out")
 	flag.StringVar(&o.kubernetes, "kubernetes", "", "`directory` with etcd, kube-apiserver, kube-controller-manager and kube-scheduler; empty leaves Kubernetes out")
 	flag.StringVar(&o.picture, "picture", "", "write the plot of latency against size to this SVG `file`")
 	flag.StringVar(&o.profiles, "profiles", "", "write the leader's CPU and heap profiles to this `directory`")
-	flag.Func("pods", "cluster `sizes` in ascending order (default 1000,3000,10000,50000)", func(text string) (err error) {
+	flag.Func("pods", "cluster `sizes` in ascending order (default 1000,10000,50000)", func(text string) (err error) {
 		o.sizes, err = parseSizes(text)
 		return err
 	})
@@ -86,7 +86,7 @@ func compare(o options) error {
 		err = errors.Join(err, measure(ctx, o, &shepherd{bin: o.bin}, o.sizes[len(o.sizes)-1], ours))
 	}
 	fmt.Print(report(ours, theirs))
-	if o.picture != "" && ours[o.sizes[len(o.sizes)-1]][mDeployment] > 0 {
+	if o.picture != "" && ours[o.sizes[len(o.sizes)-1]][mGuarded] > 0 {
 		err = errors.Join(err, os.WriteFile(o.picture, []byte(picture(ours, theirs)), 0o644))
 	}
 	return err

@@ -40,6 +40,7 @@ MISSED bulk rollout, pods/s, 10000 pods: 10.00 times Kubernetes (target 30)
 	if !strings.HasSuffix(text, want) || !strings.Contains(text, "| - | 10 | 20 / 100 |") {
 		t.Error(text)
 	}
+	ours[1000][mGuarded], ours[10000][mGuarded], theirs[10000][mGuarded] = 10, 20, 100
 	var svg struct {
 		Points []struct{} `xml:"circle"`
 	}

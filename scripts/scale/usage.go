@@ -34,14 +34,14 @@ func (r *run) memory() (sum int) {
 }
 
 // settle waits until the control plane has worked off its backlog: until it uses less than
-// half a core for a second, for half a minute at most.
+// half a core for a second, for three minutes at most.
 func (r *run) settle(ctx context.Context) {
-	for range 30 {
+	for range 180 {
 		if before := r.cpu(); !pause(ctx, time.Second) || r.cpu()-before < time.Second/2 {
 			return
 		}
 	}
-	log.Printf("%s is still busy after 30 s", r.plane)
+	log.Printf("%s is still busy after 3 minutes, so its next figures are too high", r.plane)
 }
 
 // supervise shows progress and enforces the memory limit.
