@@ -57,6 +57,9 @@ func measure(ctx context.Context, o options, p plane, largest int, into results)
 			for _, d := range p.processes() {
 				fmt.Fprintf(os.Stderr, "--- %s\n%s\n", d.Log, d.Tail(10))
 			}
+			if s, ok := p.(*shepherd); ok {
+				s.showLeaderLosses()
+			}
 		}
 		r.abort(nil)
 		err = errors.Join(err, daemons.KillAll(p.processes()), os.RemoveAll(dir))
