@@ -123,6 +123,17 @@ func TestHungLeaderIsReplacedWithoutARequest(t *testing.T) {
 	})
 }
 
+// stallLeader pauses the leader while a write at a follower waits for it.
+func (w *starvedCluster) stallLeader(d time.Duration) {
+	leader, followers := w.split()
+	var write sync.WaitGroup
+	resume := w.pause(leader)
+	write.Go(func() { w.mustWrite(followers) })
+	time.Sleep(d)
+	resume()
+	write.Wait()
+}
+
 // TestShortStallsAreLearned: whoever leads stalls now and then, for less than the detector's timeout.
 // Only the first stall may cost an election.
 func TestShortStallsAreLearned(t *testing.T) {
@@ -138,13 +149,7 @@ func TestShortStallsAreLearned(t *testing.T) {
 				}
 				for range 5 {
 					time.Sleep(40 * time.Second)
-					leader, followers := w.split()
-					var write sync.WaitGroup
-					resume := w.pause(leader)
-					write.Go(func() { w.mustWrite(followers) })
-					time.Sleep(stall)
-					resume()
-					write.Wait()
+					w.stallLeader(stall)
 				}
 				if w.term() > allowed {
 					t.Errorf("term %d, want at most %d", w.term(), allowed)
@@ -161,21 +166,12 @@ func TestShortDelaysWarnOfALongerPause(t *testing.T) {
 		w := newStarvedCluster(t, 1)
 		defer w.stop()
 		time.Sleep(40 * time.Second)
-		leader, followers := w.split()
 		term := w.term()
-		stall := func(d time.Duration) {
-			var write sync.WaitGroup
-			resume := w.pause(leader)
-			write.Go(func() { w.mustWrite(followers) })
-			time.Sleep(d)
-			resume()
-			write.Wait()
-		}
 		for range 20 { // some of these delay a ping
-			stall(25 * time.Millisecond)
+			w.stallLeader(25 * time.Millisecond)
 			time.Sleep(10 * time.Millisecond)
 		}
-		if stall(170 * time.Millisecond); w.term() != term {
+		if w.stallLeader(170 * time.Millisecond); w.term() != term {
 			t.Errorf("term %d, was %d", w.term(), term)
 		}
 	})
