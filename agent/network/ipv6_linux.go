@@ -71,7 +71,9 @@ func forwardIPv6() error {
 	}
 	set := func(names []string, key, value string) (err error) {
 		for _, name := range names {
-			err = errors.Join(err, writeSysctl(conf6+name+"/"+key, value))
+			if failed := writeSysctl(conf6+name+"/"+key, value); !isNotExist(failed) {
+				err = errors.Join(err, failed)
+			}
 		}
 		return err
 	}

@@ -342,16 +342,12 @@ func (m *Manager) forwardAnswers(node *netlink.Handle, on bool) error {
 			continue
 		}
 		link, err := node.LinkByIndex(index)
-		if isNotExist(err) {
-			continue
-		}
-		if err != nil {
-			errs = append(errs, err)
-			continue
-		}
 		// What comes in by the loopback interface is from here, and for here.
-		if name := link.Attrs().Name; name != "lo" && !strings.HasPrefix(name, linkPrefix) {
-			errs = append(errs, m.inNode(func() error { return setForwarding(name, on) }))
+		if err == nil && link.Attrs().Name != "lo" && !strings.HasPrefix(link.Attrs().Name, linkPrefix) {
+			err = m.inNode(func() error { return setForwarding(link.Attrs().Name, on) })
+		}
+		if !isNotExist(err) { // other programs delete their interfaces at any time
+			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)

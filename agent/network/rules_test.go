@@ -235,3 +235,23 @@ func TestLoopbackForwardsNothing(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestForwardingSkipsDeletedInterfaces(t *testing.T) {
+	m, ns := newNode(t, "a")
+	node, err := m.handle()
+	check(t, err)
+	defer node.Close()
+	other, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
+	check(t, err)
+	defer other.Close()
+	for range 20 {
+		link := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "cable"}, PeerName: "peer"}
+		check(t, other.LinkAdd(link), other.AddrAdd(link, &netlink.Addr{IPNet: prefixNet(prefix("192.0.2.1/24"))}), other.LinkSetUp(link))
+		deleted := make(chan error, 1)
+		go func() { deleted <- other.LinkDel(link) }()
+		for on := true; len(deleted) == 0 && err == nil; on = !on {
+			err = m.forwardAnswers(node, on)
+		}
+		check(t, <-deleted, err)
+	}
+}
