@@ -20,7 +20,8 @@ var first = []tier{
 	{"1 API, planners, state machine", true, []string{"-short", "./api/...", "./cmd/sheepctl", "./cmd/sheepctl/internal/failover", "./cmd/sheepctl/internal/survey", "./controllers/...", "./fsm/...",
 		"./cluster/backup/...", "./cluster/internal/...", "./cluster/join", "./cluster/pki/...", "./cluster/port", "./cluster/seal/...", "./cluster/server/...", "./cluster/simnet", "./cluster/storage"}},
 	{"3 simulation", true, []string{"-short", "./cluster"}},
-	{"6 agent and containers", false, []string{"-skip=^(TestUpgrade|TestCycles|TestManyAtOnce|TestHostFirewalls|TestAgentCrashLoop|TestImageReachesNoProgramOfTheMachine|TestNothingOfTheMachineAtExecve)$", "./agent/..."}},
+	{"6 agent and containers", false, []string{"-skip=^(TestUpgrade|TestCycles|TestManyAtOnce|TestHostFirewalls|TestAgentCrashLoop|TestImageReachesNoProgramOfTheMachine|TestNothingOfTheMachineAtExecve)$",
+		"-p=3", "./agent/runtime", "./agent/network/...", "./agent/..."}}, // these wait longest, so they start first
 	{"0 rules", false, []string{"-skip=^TestReadmeCommands$", "./scripts/check"}},
 	{"0 tests of tests", false, []string{"./scripts/tiers", "./scripts/mutate", "./scripts/failover", "./scripts/demo"}},
 	{"4 a cluster and its pods", false, []string{"-run=^TestPodsServe$", "./scripts/e2e"}},
