@@ -6,8 +6,9 @@ import (
 )
 
 const (
-	// window is how long a delay counts.
-	window = 30 * time.Second
+	// window is how long a delay counts. Under a lasting load it grows to half of the load's duration, and at most
+	// to maxWindow. The longest delays come from garbage collections, which are rare in a large heap.
+	window, maxWindow = 30 * time.Second, 5 * time.Minute
 	// margin is how many times longer than the delays a timeout must be.
 	margin = 3
 )
@@ -22,6 +23,10 @@ type delays struct {
 	notBefore time.Time // delays that began earlier are ignored
 	floor     int64     // of the scale, for one window
 	floorAt   time.Time
+
+	// The load: a run of delays that widen the timeouts, with no calm window between them.
+	loadBegan, lastDelay time.Time
+	wideAt               time.Time // when the delays last gave a scale above 1
 }
 
 type delay struct {
@@ -56,14 +61,28 @@ func (d *delays) raise(scale int64, now time.Time) { d.floor, d.floorAt = scale,
 
 // scale drops the delays that have left the window, and returns the scale for the others.
 func (d *delays) scale(now time.Time) int64 {
-	d.recent = slices.DeleteFunc(d.recent, func(x delay) bool { return now.Sub(x.end) >= window })
+	d.recent = slices.DeleteFunc(d.recent, func(x delay) bool { return now.Sub(x.end) >= d.window() })
 	var longest, second time.Duration
 	for _, x := range d.recent {
 		longest, second = max(longest, x.length), max(second, min(longest, x.length))
 	}
 	scale := max(1, int64((margin*second+d.timeout-1)/d.timeout))
+	d.trackLoad(scale > 1, now)
 	if now.Sub(d.floorAt) < window {
 		scale = max(scale, d.floor)
 	}
 	return min(scale, d.limit)
+}
+
+func (d *delays) window() time.Duration {
+	return min(max(d.lastDelay.Sub(d.loadBegan)/2, window), maxWindow)
+}
+
+func (d *delays) trackLoad(wide bool, now time.Time) {
+	if now.Sub(d.wideAt) >= window {
+		d.loadBegan, d.lastDelay = now, now
+	}
+	if wide {
+		d.wideAt, d.lastDelay = now, d.recent[len(d.recent)-1].end
+	}
 }

@@ -70,6 +70,46 @@ func TestScale(t *testing.T) {
 	}
 }
 
+func TestLongLoadIsRememberedLonger(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tuner := New(defaults())
+		// The last, short load shows that the long ones are forgotten.
+		for _, c := range []struct{ load, want time.Duration }{{4 * time.Minute, 2 * time.Minute}, {time.Hour, maxWindow}, {time.Minute, window}} {
+			for range c.load / (2 * time.Second) {
+				pause(tuner, time.Second)
+			}
+			ended := time.Now()
+			for tuner.Scale() > 1 {
+				time.Sleep(time.Second)
+				tuner.Tick(false)
+			}
+			if took := time.Since(ended); took > c.want || took < c.want-5*time.Second {
+				t.Errorf("timeouts narrowed %v after a load of %v, want %v", took, c.load, c.want)
+			}
+			time.Sleep(window)
+		}
+	})
+}
+
+// TestRareCollectionsKeepTimeoutsWide: each garbage collection delays a few pings, and the next one
+// comes after more than a window.
+func TestRareCollectionsKeepTimeoutsWide(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tuner := New(defaults())
+		for collection := range 10 {
+			if collection > 2 && tuner.Scale() != 5 {
+				t.Errorf("scale %d before collection %d", tuner.Scale(), collection)
+			}
+			pause(tuner, 500*ms)
+			pause(tuner, 500*ms)
+			for range 40 {
+				time.Sleep(time.Second)
+				tuner.Tick(false)
+			}
+		}
+	})
+}
+
 func TestLongTimeoutsWidenLess(t *testing.T) {
 	for heartbeat, want := range map[time.Duration]int{2 * time.Second: 2, time.Minute: 1} {
 		cfg := defaults()
