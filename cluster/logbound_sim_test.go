@@ -73,3 +73,48 @@ func TestLogOfLargeEntriesStaysSmall(t *testing.T) {
 		}
 	})
 }
+
+// slowSnapshots takes a second for each snapshot, and reports its beginning and its end.
+type slowSnapshots struct {
+	raft.SnapshotStore
+	begin func(index uint64) (end func())
+}
+
+func (s *slowSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	defer s.begin(index)()
+	time.Sleep(time.Second)
+	return s.SnapshotStore.Create(v, index, term, c, at, t)
+}
+
+func TestServersTakeEachSnapshotOnceAndInTurn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const entry, entriesBetween = 4 << 10, 100
+		var running, taken atomic.Int64
+		c := newSimCluster(t, 6, 3, func(cfg *Config) {
+			var last uint64
+			cfg.SnapshotBytes = entry * entriesBetween
+			cfg.Snapshots = &slowSnapshots{cfg.Snapshots, func(index uint64) func() {
+				if index-last < entriesBetween/2 {
+					t.Errorf("%s took snapshots of entries %d and %d", cfg.Name, last, index)
+				}
+				if running.Add(1) > 1 && last > 0 { // nobody knows yet how long the first one takes
+					t.Errorf("%s took the snapshot of entry %d beside that of another server", cfg.Name, index)
+				}
+				last = index
+				taken.Add(1)
+				return func() { running.Add(-1) }
+			}}
+		})
+		defer c.stop()
+		for i := range 5 * entriesBetween {
+			if code, body, err := c.write(t.Context(), c.hosts[0], "PUT", "key", strings.Repeat("x", entry-1)+fmt.Sprint(i%10)); err != nil || code != 200 {
+				t.Fatalf("write %d: %d %.100s %v", i, code, body, err)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if got := taken.Load(); got < 6 {
+			t.Errorf("%d snapshots, want at least two for each server", got)
+		}
+	})
+}

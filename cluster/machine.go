@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"io"
 	"sync/atomic"
 
@@ -42,21 +41,4 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 		}
 	}
 	return out
-}
-
-// compactLoop takes a snapshot as soon as the log has grown by Config.SnapshotBytes.
-// Raft itself counts only entries, and checks only every Timing.Snapshot.
-func (r *replica) compactLoop() {
-	for r.ctx.Err() == nil {
-		select {
-		case <-r.files.SnapshotDue():
-		case <-r.ctx.Done():
-			return
-		}
-		err := r.raft.Snapshot().Error()
-		if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !errors.Is(err, raft.ErrRaftShutdown) {
-			r.logger.Warn("snapshot for log compaction failed; retrying after the next entries", "error", err)
-		}
-		r.pause(nil, r.timing.Round)
-	}
 }

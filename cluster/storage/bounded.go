@@ -146,16 +146,21 @@ func (l *boundedLog) StoreLogs(entries []*raft.Log) error {
 		l.cutLocked(e.Index)
 		l.ends = append(l.ends, l.totalLocked()+entrySize(e))
 	}
-	snapshot, size := l.snapshots.Latest()
-	due := l.totalLocked()-l.beforeLocked(snapshot) > max(l.snapshotBytes, 2*size)
 	l.mu.Unlock()
-	if due {
+	if l.needsSnapshot() {
 		select {
 		case l.due <- struct{}{}:
 		default:
 		}
 	}
 	return nil
+}
+
+func (l *boundedLog) needsSnapshot() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	snapshot, size := l.snapshots.Latest()
+	return l.totalLocked()-l.beforeLocked(snapshot) > max(l.snapshotBytes, 2*size)
 }
 
 // cutLocked forgets the entries from index on.

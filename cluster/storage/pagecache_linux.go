@@ -20,3 +20,12 @@ func dropCache(path string) {
 func startWriteback(f *os.File, offset, size int64) {
 	_ = unix.SyncFileRange(int(f.Fd()), offset, size, unix.SYNC_FILE_RANGE_WRITE)
 }
+
+// writeBack waits for the previous writeback of a file, and starts that of the rest. It is only
+// advice: the writer's own descriptor still gets every error at its fsync.
+func writeBack(path string) {
+	if f, err := os.Open(path); err == nil {
+		_ = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE)
+		_ = f.Close()
+	}
+}

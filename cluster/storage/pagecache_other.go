@@ -7,3 +7,5 @@ import "os"
 func dropCache(string) {}
 
 func startWriteback(*os.File, int64, int64) {}
+
+func writeBack(string) {}

@@ -218,7 +218,22 @@ func writeSynced(path string, data []byte) error {
 // sweptSink removes its directory when it ends unfinished. Raft's own sink leaves it on a full disk.
 type sweptSink struct {
 	raft.SnapshotSink
-	dir string
+	dir   string
+	dirty int // bytes written since the last writeback
+}
+
+// writebackBytes is how much of a snapshot collects in the page cache. If its final fsync had to
+// write all of it, the log's writes would wait for seconds.
+const writebackBytes = 8 << 20
+
+// Write appends to the snapshot.
+func (s *sweptSink) Write(p []byte) (int, error) {
+	n, err := s.SnapshotSink.Write(p)
+	if s.dirty += n; s.dirty >= writebackBytes {
+		s.dirty = 0
+		writeBack(filepath.Join(s.dir, stateFile))
+	}
+	return n, err
 }
 
 // Close finishes the snapshot.

@@ -161,6 +161,9 @@ func (s *Files) LogBytes() uint64 { return s.bounded.size() }
 // SnapshotDue holds one value when the log after the last snapshot has become long.
 func (s *Files) SnapshotDue() <-chan struct{} { return s.bounded.due }
 
+// NeedsSnapshot reports whether that is still so.
+func (s *Files) NeedsSnapshot() bool { return s.bounded.needsSnapshot() }
+
 // openSnapshots opens the directory of the snapshots. The log's lock must be held.
 func (s *Files) openSnapshots(cfg *Config, logger hclog.Logger) (err error) {
 	if s.dir, err = openSnapshotDir(cfg.DataDir, cfg.SnapshotsKept, logger); err != nil {
