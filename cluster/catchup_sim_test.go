@@ -98,8 +98,10 @@ func TestCatchUpOnSlowLink(t *testing.T) {
 					c.restart(behind)
 					begun = time.Now()
 					poll(t, "the follower responds", func() error {
-						if len(ln.Unheard()) > 0 {
-							return errors.New("it does not")
+						for _, h := range c.hosts {
+							if n, _ := h.current(); h != behind && len(n.Unheard()) > 0 {
+								return errors.New("not to " + h.name)
+							}
 						}
 						return nil
 					})

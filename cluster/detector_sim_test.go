@@ -320,3 +320,19 @@ func TestReturningPeerIsServedAtOnce(t *testing.T) {
 		w.converge()
 	})
 }
+
+func TestKillRightAfterJoin(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 4, func(t *testing.T, seed int64) {
+		synctest.Test(t, func(t *testing.T) {
+			w := &meteredCluster{simCluster: newSimCluster(t, seed, 3, nil)}
+			defer w.stop()
+			time.Sleep(DefaultTiming().Ping)
+			old, others := w.split()
+			w.crash(old)
+			if took := w.mustWrite(others); took >= DefaultTiming().Election/2 {
+				t.Errorf("a write took %v", took)
+			}
+		})
+	})
+}

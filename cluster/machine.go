@@ -18,6 +18,8 @@ type machine struct {
 	*fsm.Store
 	steps *storage.Snapshots // gets the times that snapshots take; may be nil
 	index atomic.Uint64      // of the last configuration that was applied; 0: only a snapshot has it
+
+	onConfiguration func() // called after a configuration was applied; may be nil
 }
 
 // Snapshot is the store's. No entry is applied until it returns.
@@ -36,8 +38,12 @@ func (m *machine) Restore(r io.ReadCloser) error {
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 	out := m.Store.ApplyBatch(logs)
 	for _, l := range logs {
-		if l.Type == raft.LogConfiguration {
-			m.index.Store(l.Index)
+		if l.Type != raft.LogConfiguration {
+			continue
+		}
+		m.index.Store(l.Index)
+		if m.onConfiguration != nil {
+			m.onConfiguration()
 		}
 	}
 	return out

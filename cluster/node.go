@@ -126,6 +126,7 @@ func (n *Node) wire() {
 	r := &n.replica
 	n.health = newHealthMonitor(r)
 	n.detector = n.newDetector()
+	n.machine.onConfiguration = n.detector.Notify // the elector then watches a new member at once
 	n.peers = &peers{replica: r, links: link.NewClient(n.cfg.DialLink, n.timing.Transport), view: n.detector.View, awaitResponse: n.detector.AwaitLeader}
 	n.watchdog = &diskWatchdog{replica: r, detector: n.detector, links: n.peers.links}
 	n.relay = &relay{replica: r, peers: n.peers}
