@@ -24,9 +24,7 @@ type delays struct {
 	floor     int64     // of the scale, for one window
 	floorAt   time.Time
 
-	// The load: a run of delays that widen the timeouts, with no calm window between them.
-	loadBegan, lastDelay time.Time
-	wideAt               time.Time // when the delays last gave a scale above 1
+	loadBegan, loadSeen time.Time // the first and the last sign of the latest load; see trackLoad
 }
 
 type delay struct {
@@ -46,6 +44,9 @@ func (d *delays) add(length time.Duration, now time.Time) {
 	case last >= 0 && begun.Before(d.recent[last].end):
 		d.recent[last].length = max(d.recent[last].length, length)
 	default:
+		if last >= 0 && now.Sub(d.recent[last].end) < window {
+			d.trackLoad(now)
+		}
 		d.recent = append(d.recent, delay{length, now})
 	}
 }
@@ -61,28 +62,30 @@ func (d *delays) raise(scale int64, now time.Time) { d.floor, d.floorAt = scale,
 
 // scale drops the delays that have left the window, and returns the scale for the others.
 func (d *delays) scale(now time.Time) int64 {
-	d.recent = slices.DeleteFunc(d.recent, func(x delay) bool { return now.Sub(x.end) >= d.window() })
+	keep := d.loadWindow()
+	if now.Sub(d.loadSeen) >= keep {
+		keep = window
+	}
+	d.recent = slices.DeleteFunc(d.recent, func(x delay) bool { return now.Sub(x.end) >= keep })
 	var longest, second time.Duration
 	for _, x := range d.recent {
 		longest, second = max(longest, x.length), max(second, min(longest, x.length))
 	}
 	scale := max(1, int64((margin*second+d.timeout-1)/d.timeout))
-	d.trackLoad(scale > 1, now)
 	if now.Sub(d.floorAt) < window {
 		scale = max(scale, d.floor)
 	}
 	return min(scale, d.limit)
 }
 
-func (d *delays) window() time.Duration {
-	return min(max(d.lastDelay.Sub(d.loadBegan)/2, window), maxWindow)
+// trackLoad notes a delay that has followed another one within a window. Single delays prolong no load.
+func (d *delays) trackLoad(now time.Time) {
+	if now.Sub(d.loadSeen) >= d.loadWindow()+window {
+		d.loadBegan = now
+	}
+	d.loadSeen = now
 }
 
-func (d *delays) trackLoad(wide bool, now time.Time) {
-	if now.Sub(d.wideAt) >= window {
-		d.loadBegan, d.lastDelay = now, now
-	}
-	if wide {
-		d.wideAt, d.lastDelay = now, d.recent[len(d.recent)-1].end
-	}
+func (d *delays) loadWindow() time.Duration {
+	return min(max(d.loadSeen.Sub(d.loadBegan)/2, window), maxWindow)
 }

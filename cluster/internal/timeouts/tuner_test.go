@@ -86,7 +86,23 @@ func TestLongLoadIsRememberedLonger(t *testing.T) {
 			if took := time.Since(ended); took > c.want || took < c.want-5*time.Second {
 				t.Errorf("timeouts narrowed %v after a load of %v, want %v", took, c.load, c.want)
 			}
-			time.Sleep(window)
+			time.Sleep(2 * window)
+		}
+	})
+}
+
+func TestSingleDelaysProlongNoLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tuner := New(defaults())
+		for range time.Hour / (2 * time.Second) {
+			pause(tuner, time.Second)
+		}
+		for range maxWindow / time.Minute {
+			time.Sleep(time.Minute)
+			pause(tuner, time.Second)
+		}
+		if got := tuner.Scale(); got != 1 {
+			t.Errorf("scale %d", got)
 		}
 	})
 }
