@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -74,36 +75,37 @@ func TestLogOfLargeEntriesStaysSmall(t *testing.T) {
 	})
 }
 
-// slowSnapshots takes a second for each snapshot, and reports its beginning and its end.
+// slowSnapshots reports each snapshot, and takes a second for it.
 type slowSnapshots struct {
 	raft.SnapshotStore
-	begin func(index uint64) (end func())
+	created func(index uint64)
 }
 
 func (s *slowSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
-	defer s.begin(index)()
+	s.created(index)
 	time.Sleep(time.Second)
 	return s.SnapshotStore.Create(v, index, term, c, at, t)
 }
 
-func TestServersTakeEachSnapshotOnceAndInTurn(t *testing.T) {
+func TestSnapshotsAreNotRepeatedOrInLockstep(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const entry, entriesBetween = 4 << 10, 100
-		var running, taken atomic.Int64
+		var mu sync.Mutex
+		taken := map[uint64]int{} // by index
 		c := newSimCluster(t, 6, 3, func(cfg *Config) {
 			var last uint64
 			cfg.SnapshotBytes = entry * entriesBetween
-			cfg.Snapshots = &slowSnapshots{cfg.Snapshots, func(index uint64) func() {
+			cfg.Snapshots = &slowSnapshots{cfg.Snapshots, func(index uint64) {
+				mu.Lock()
+				defer mu.Unlock()
 				if index-last < entriesBetween/2 {
 					t.Errorf("%s took snapshots of entries %d and %d", cfg.Name, last, index)
 				}
-				if running.Add(1) > 1 && last > 0 { // nobody knows yet how long the first one takes
-					t.Errorf("%s took the snapshot of entry %d beside that of another server", cfg.Name, index)
+				if taken[index]++; taken[index] == 3 {
+					t.Errorf("all servers took a snapshot of entry %d", index)
 				}
 				last = index
-				taken.Add(1)
-				return func() { running.Add(-1) }
 			}}
 		})
 		defer c.stop()
@@ -113,8 +115,10 @@ func TestServersTakeEachSnapshotOnceAndInTurn(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		if got := taken.Load(); got < 6 {
-			t.Errorf("%d snapshots, want at least two for each server", got)
+		mu.Lock()
+		defer mu.Unlock()
+		if len(taken) < 4 {
+			t.Errorf("too few snapshots: %v", taken)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sort"
 	"sync"
 
@@ -39,6 +40,9 @@ type boundedLog struct {
 	snapshotBytes          uint64 // after a snapshot, before the next one is due, unless the snapshots are large
 	snapshots              *Snapshots
 	due                    chan struct{} // capacity one: full when a snapshot is due
+	// jitterSeed, unless it is 0, makes each snapshot due up to a quarter earlier. All servers have
+	// the same log, and would otherwise keep all disks busy at once.
+	jitterSeed uint64
 
 	mu    sync.Mutex
 	first uint64   // entry that ends[0] is about
@@ -160,7 +164,11 @@ func (l *boundedLog) needsSnapshot() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	snapshot, size := l.snapshots.Latest()
-	return l.totalLocked()-l.beforeLocked(snapshot) > max(l.snapshotBytes, 2*size)
+	limit := max(l.snapshotBytes, 2*size)
+	if l.jitterSeed != 0 {
+		limit -= rand.NewPCG(l.jitterSeed, snapshot).Uint64() % (limit/4 + 1)
+	}
+	return l.totalLocked()-l.beforeLocked(snapshot) > limit
 }
 
 // cutLocked forgets the entries from index on.

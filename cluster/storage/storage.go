@@ -16,6 +16,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
@@ -58,7 +59,7 @@ type Config struct {
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
 	// SnapshotBytes of entries (twice the size of the last snapshot, if that is
-	// more) after a snapshot the next one is due.
+	// more) after a snapshot the next one is due, or up to a quarter earlier.
 	SnapshotBytes uint64
 	// TrailingLogs entries are kept before a snapshot for followers that lag, or
 	// as many as TrailingBytes hold.
@@ -129,7 +130,7 @@ func Open(cfg *Config, id string, logger hclog.Logger) (_ *Files, err error) {
 		kept = s.dir
 	}
 	if err = s.claim(id); err == nil {
-		err = s.bound(cfg, kept)
+		err = s.bound(cfg, id, kept)
 	}
 	if err == nil && s.OnDisk() {
 		s.file.damage = nil // only a gap before the snapshot gets here, and it was removed
@@ -142,13 +143,14 @@ func Open(cfg *Config, id string, logger hclog.Logger) (_ *Files, err error) {
 }
 
 // bound makes the log one of bounded size, and with no gap.
-func (s *Files) bound(cfg *Config, kept raft.SnapshotStore) (err error) {
+func (s *Files) bound(cfg *Config, id string, kept raft.SnapshotStore) (err error) {
 	if s.Snapshots, err = newSnapshots(kept); err != nil {
 		return err
 	}
 	if s.bounded, err = newBoundedLog(&timedLog{s.Log, s.Calls}, cfg, s.Snapshots); err != nil {
 		return err
 	}
+	s.bounded.jitterSeed = uint64(crc32.ChecksumIEEE([]byte(id)))
 	s.Snapshots.log, s.Snapshots.suspect = s.bounded, s.raiseSuspicion
 	s.cache = newLogCache(s.bounded, cachedEntries, cachedBytes)
 	s.Log, s.Stable = &replacedLog{LogStore: s.cache, snapshots: s.Snapshots}, &timedStable{s.Stable, s.Calls}
