@@ -249,3 +249,18 @@ func TestDefaultLeaseFollowsAShorterHeartbeat(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestNewServerBlamesNoDisk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(t, 1, 1, nil)
+		defer c.stop()
+		h := &simHost{id: "s2-00000002", name: "s2", addr: "s2:9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}
+		c.hosts = append(c.hosts, h)
+		c.start(h, false)
+		n, _ := h.current()
+		if err := n.ReadIndex(t.Context()); !errors.Is(err, ErrNoLeader) || strings.Contains(err.Error(), "cannot be written") {
+			t.Errorf("a read before it is a member: %v", err)
+		}
+	})
+}

@@ -98,7 +98,7 @@ func (p *peers) unwritable() error {
 			failures = append(failures, ServerName(string(s.ID))+": "+why)
 		}
 	}
-	if len(all)-len(failures) >= quorum.Size(len(all)) {
+	if len(failures) == 0 || len(all)-len(failures) >= quorum.Size(len(all)) { // a new server knows no voters yet
 		return nil
 	}
 	return fmt.Errorf("the Raft logs of %d of %d voters cannot be written: %s", len(failures), len(all), strings.Join(failures, "; "))
