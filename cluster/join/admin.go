@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,9 +15,8 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
-// administer passes an administrator's question about a member on to the
-// leader's gate.
-func (g *Gate) administer(path string) func(*http.Request, []byte) (any, error) {
+// administer serves an administrator's request about a member.
+func (g *Gate) administer(do func(context.Context, wire.MemberRequest) (any, error)) func(*http.Request, []byte) (any, error) {
 	return func(r *http.Request, body []byte) (any, error) {
 		if _, err := g.caller(r, pki.RoleAdmin); err != nil {
 			return nil, err
@@ -25,9 +25,35 @@ func (g *Gate) administer(path string) func(*http.Request, []byte) (any, error) 
 		if err := json.Unmarshal(body, &req); err != nil || req.Name == "" {
 			return nil, refuse(http.StatusBadRequest, "malformed request: the name of a server is needed")
 		}
-		answer, err := g.askFor(r.Context(), path, req)
-		return json.RawMessage(answer), err
+		return do(r.Context(), req)
 	}
+}
+
+// memberChange is a MemberRequest between servers. Earlier releases neither send nor read the ID.
+type memberChange struct {
+	wire.MemberRequest
+	ID string `json:"id,omitempty"`
+}
+
+// remove asks the leader to remove the member that has the name now. A late copy of the request
+// must not remove a new server of the same name.
+func (g *Gate) remove(ctx context.Context, req wire.MemberRequest) (any, error) {
+	if err := g.cfg.Cluster.ReadIndex(ctx); err != nil {
+		return nil, fmt.Errorf("look up server %s: %w", req.Name, err)
+	}
+	for _, s := range g.cfg.Cluster.Servers() {
+		if s.ID == req.Name || cluster.ServerName(s.ID) == req.Name {
+			answer, err := g.askFor(ctx, pathRemove, memberChange{req, s.ID})
+			return json.RawMessage(answer), err
+		}
+	}
+	message, err := g.describeAbsent(req.Name)
+	return wire.MemberResponse{Message: message}, err
+}
+
+func (g *Gate) promote(ctx context.Context, req wire.MemberRequest) (any, error) {
+	answer, err := g.askFor(ctx, pathPromote, req)
+	return json.RawMessage(answer), err
 }
 
 func (g *Gate) isMember(id string) bool {
@@ -36,36 +62,41 @@ func (g *Gate) isMember(id string) bool {
 
 // removeMember takes a server out of the cluster for good.
 func (g *Gate) removeMember(ctx context.Context, body []byte) *wire.Response {
-	return g.changeMember(body, func(name string) (bool, string, error) {
-		removed, err := g.cfg.Cluster.RemoveServer(ctx, name)
+	return g.changeMember(body, func(req memberChange) (bool, string, error) {
+		removed, err := g.cfg.Cluster.RemoveServer(ctx, cmp.Or(req.ID, req.Name))
 		if err != nil || removed {
-			return removed, fmt.Sprintf("server %s was removed; its data directory cannot be reused", name), err
+			return removed, fmt.Sprintf("server %s was removed; its data directory cannot be reused", req.Name), err
 		}
-		r, found, err := cluster.LastRetired(g.cfg.Store.View(), name)
-		if !found {
-			return false, fmt.Sprintf("there is no server %s; nothing was changed", name), err
-		}
-		return false, fmt.Sprintf("server %s is no longer a member: %s was removed at %s; nothing was changed", name, r.ID, r.Time.Format(time.RFC3339)), err
+		message, err := g.describeAbsent(req.Name)
+		return false, message, err
 	})
+}
+
+func (g *Gate) describeAbsent(name string) (string, error) {
+	r, found, err := cluster.LastRetired(g.cfg.Store.View(), name)
+	if !found {
+		return fmt.Sprintf("there is no server %s; nothing was changed", name), err
+	}
+	return fmt.Sprintf("server %s is no longer a member: %s was removed at %s; nothing was changed", name, r.ID, r.Time.Format(time.RFC3339)), err
 }
 
 // promoteMember gives a server a vote.
 func (g *Gate) promoteMember(ctx context.Context, body []byte) *wire.Response {
-	return g.changeMember(body, func(name string) (bool, string, error) {
-		promoted, err := g.cfg.Cluster.PromoteServer(ctx, name)
+	return g.changeMember(body, func(req memberChange) (bool, string, error) {
+		promoted, err := g.cfg.Cluster.PromoteServer(ctx, req.Name)
 		if err != nil || promoted {
-			return promoted, fmt.Sprintf("server %s is now a voter", name), err
+			return promoted, fmt.Sprintf("server %s is now a voter", req.Name), err
 		}
-		return false, fmt.Sprintf("server %s is already a voter; nothing was changed", name), nil
+		return false, fmt.Sprintf("server %s is already a voter; nothing was changed", req.Name), nil
 	})
 }
 
-func (g *Gate) changeMember(body []byte, change func(name string) (bool, string, error)) *wire.Response {
-	var req wire.MemberRequest
+func (g *Gate) changeMember(body []byte, change func(memberChange) (bool, string, error)) *wire.Response {
+	var req memberChange
 	if err := json.Unmarshal(body, &req); err != nil || req.Name == "" {
 		return wire.Refusal(http.StatusBadRequest, "malformed request: the name of a server is needed")
 	}
-	changed, message, err := change(req.Name)
+	changed, message, err := change(req)
 	if err != nil {
 		status := http.StatusServiceUnavailable
 		switch {

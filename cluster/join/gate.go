@@ -123,8 +123,8 @@ func (g *Gate) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathJoin, g.serve(g.checkBearer, g.join))
 	mux.HandleFunc("POST "+wire.PathRenew, g.serve(g.mayRenew, g.renew))
 	mux.HandleFunc("POST "+pathMembers, g.serve(g.only(pki.RoleServer), g.member))
-	mux.HandleFunc("POST "+wire.PathRemove, g.serve(g.only(pki.RoleAdmin), g.administer(pathRemove)))
-	mux.HandleFunc("POST "+wire.PathPromote, g.serve(g.only(pki.RoleAdmin), g.administer(pathPromote)))
+	mux.HandleFunc("POST "+wire.PathRemove, g.serve(g.only(pki.RoleAdmin), g.administer(g.remove)))
+	mux.HandleFunc("POST "+wire.PathPromote, g.serve(g.only(pki.RoleAdmin), g.administer(g.promote)))
 	mux.HandleFunc("POST "+wire.PathRotateToken, g.serve(g.only(pki.RoleAdmin), g.rotateToken))
 	mux.HandleFunc("POST "+pathSupersession, g.serve(g.only(pki.RoleServer), g.supersession))
 }

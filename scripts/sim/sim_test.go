@@ -26,6 +26,7 @@ var kept = []struct {
 	{"the key of a server that has not joined is damaged", 1203, ""},
 	{"a server halts for its own repair", 89, ""},
 	{"bits flip in several identity files", 1277, ""},
+	{"a removal is resent after a new server has got the name", 2258, ""},
 }
 
 func TestSimulation(t *testing.T) {
