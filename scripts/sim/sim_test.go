@@ -27,6 +27,7 @@ var kept = []struct {
 	{"a server halts for its own repair", 89, ""},
 	{"bits flip in several identity files", 1277, ""},
 	{"a removal is resent after a new server has got the name", 2258, ""},
+	{"a StatefulSet shrinks while its last pod is gone", 200384, ""},
 }
 
 func TestSimulation(t *testing.T) {

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/csidriver"
@@ -22,6 +23,21 @@ func claim(class string) string {
 // claims gives each pod of a StatefulSet a volume, which is deleted when the set shrinks.
 func claims(class string) string {
 	return `"persistentVolumeClaimRetentionPolicy":{"whenScaled":"Delete"},"volumeClaimTemplates":[{"metadata":{"name":"data"},"spec":` + claim(class) + `}],`
+}
+
+// deleteRetainedClaims deletes the claims of the third pods, if those are gone. As in Kubernetes, a
+// set that shrinks retains the claims of a pod that does not exist at that moment.
+func (w *Workload) deleteRetainedClaims() error {
+	for _, pod := range []string{"db-2", "disk-2"} {
+		err := w.Send(http.MethodGet, core+"/pods/"+pod, "")
+		if HasCode(err, http.StatusNotFound) {
+			err = w.Send(http.MethodDelete, core+"/persistentvolumeclaims/data-"+pod, "")
+		}
+		if err != nil && !HasCode(err, http.StatusNotFound) {
+			return err
+		}
+	}
+	return nil
 }
 
 // mounting makes the container of a set mount the volume "data".

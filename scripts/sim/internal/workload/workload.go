@@ -244,5 +244,8 @@ func (w *Workload) Finish() error {
 			return err
 		}
 	}
+	if err := w.deleteRetainedClaims(); err != nil {
+		return err
+	}
 	return w.finishSites()
 }
