@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/clock"
 	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/internal/timeouts"
 	"github.com/shepherd-project/shepherd/cluster/internal/transport"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -33,6 +34,8 @@ type replica struct {
 	disk  *disk.Store // files, as Raft sees them
 	store *fsm.Store
 	clock *clock.Clock
+
+	repairs repairlog.Writer
 
 	transport  *transport.Control        // nil if NewTransport did not make Config.Transport
 	raft       *raft.Raft                // set before the first task starts

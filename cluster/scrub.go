@@ -93,8 +93,14 @@ func (s *scrubber) repair(found []*storage.Damage) {
 			s.pause(nil, scrubInterval)
 			return
 		}
-		repairlog.Add(s.cfg.DataDir, s.cfg.Wall(), s.logger, action, d)
+		s.repairs.Add(s.cfg.DataDir, s.cfg.Wall(), s.logger, action, d)
 	}
+}
+
+// RecordRepair logs that the action has repaired other files of the data directory, and records
+// that for `sheepctl doctor`.
+func (n *Node) RecordRepair(action string, damage ...*storage.Damage) {
+	n.repairs.Add(n.cfg.DataDir, n.cfg.Wall(), n.logger, action, damage...)
 }
 
 // withSnapshot runs fix, and again after a new snapshot if it needs one. It returns

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/repair"
 )
@@ -54,7 +53,7 @@ func (s *homeScrubber) run(srv *instance) {
 	s.last = time.Now()
 	repaired, err := srv.home.Scrub()
 	if len(repaired) > 0 {
-		repairlog.Add(srv.cfg.DataDir, srv.cfg.Wall(), srv.logger, "written anew from memory", repaired...)
+		srv.node.RecordRepair("written anew from memory", repaired...)
 	}
 	if err != nil && s.failing.worthALine(time.Now()) {
 		srv.logger.Warn("cannot verify or rewrite this server's identity files; retrying", "error", err)

@@ -28,6 +28,7 @@ var kept = []struct {
 	{"bits flip in several identity files", 1277, ""},
 	{"a removal is resent after a new server has got the name", 2258, ""},
 	{"a StatefulSet shrinks while its last pod is gone", 200384, ""},
+	{"a server is killed while it records a repair", 300154, ""},
 }
 
 func TestSimulation(t *testing.T) {

@@ -29,8 +29,8 @@ const (
 	maxDelay = 5 * time.Minute
 )
 
-// writing keeps two goroutines from losing each other's record.
-var writing sync.Mutex
+// Writer adds the records of one server. Its zero value is ready for concurrent use.
+type Writer struct{ mu sync.Mutex }
 
 // Read returns the recorded repairs, oldest first.
 func Read(dataDir string) ([]wire.Repair, error) {
@@ -51,9 +51,9 @@ func Read(dataDir string) ([]wire.Repair, error) {
 
 // Add logs and records that the damaged files were repaired by the action. The repair does not
 // depend on its record, so a failure is only logged.
-func Add(dataDir string, now time.Time, logger hclog.Logger, action string, damage ...*storage.Damage) {
-	writing.Lock()
-	defer writing.Unlock()
+func (w *Writer) Add(dataDir string, now time.Time, logger hclog.Logger, action string, damage ...*storage.Damage) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	repairs, err := Read(dataDir)
 	if err != nil {
 		logger.Warn("the record of earlier repairs is unreadable and starts anew", "error", err)

@@ -100,6 +100,7 @@ type repairer struct {
 	home     *join.Inspection
 	peers    []string // addresses
 	repaired bool     // something was
+	records  repairlog.Writer
 }
 
 func (r *repairer) learn(addresses ...string) {
@@ -112,7 +113,7 @@ func (r *repairer) learn(addresses ...string) {
 
 func (r *repairer) record(action string, damage ...*storage.Damage) {
 	r.repaired = true
-	repairlog.Add(r.DataDir, r.Wall(), r.Logger, action, damage...)
+	r.records.Add(r.DataDir, r.Wall(), r.Logger, action, damage...)
 }
 
 // unrepairable is for damaged identity files that no peer can be asked for. The start decides
