@@ -122,3 +122,25 @@ func TestSnapshotsAreNotRepeatedOrInLockstep(t *testing.T) {
 		}
 	})
 }
+
+// TestReadAfterBarriersAreCompacted: the last command is no longer in the log, and the store never sees what follows it.
+func TestReadAfterBarriersAreCompacted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(t, 1, 3, func(cfg *Config) { cfg.TrailingLogs = 1 })
+		defer c.stop()
+		c.converge()
+		n := c.waitLeader()
+		for range 10 {
+			if err := n.raft.Barrier(0).Error(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := n.raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+		if err := n.ReadIndex(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}

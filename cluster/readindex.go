@@ -184,6 +184,10 @@ func (r *reader) visibleIndex(index uint64) (uint64, error) {
 	for ; index > applied; index-- {
 		var entry raft.Log
 		if err := r.files.Log.GetLog(index, &entry); err != nil {
+			// A leader's store holds all that its snapshot does. A follower may still be restoring it.
+			if snapshot, _ := r.files.Snapshots.Latest(); index <= snapshot && errors.Is(err, raft.ErrLogNotFound) && r.raft.State() == raft.Leader {
+				return r.store.Applied(), nil
+			}
 			return 0, fmt.Errorf("read entry %d: %w", index, err)
 		}
 		if entry.Type == raft.LogCommand || entry.Type == raft.LogConfiguration {

@@ -29,6 +29,7 @@ var kept = []struct {
 	{"a removal is resent after a new server has got the name", 2258, ""},
 	{"a StatefulSet shrinks while its last pod is gone", 200384, ""},
 	{"a server is killed while it records a repair", 300154, ""},
+	{"a snapshot ends with the barriers of many terms", 400523, ""},
 }
 
 func TestSimulation(t *testing.T) {
