@@ -9,7 +9,7 @@ import (
 
 // The code moves on, and mutations that fit no more would guard nothing.
 func TestMutationsFitTheCode(t *testing.T) {
-	for _, m := range slices.Concat(mutations, faultMutations) {
+	for _, m := range slices.Concat(mutations, faultMutations, scheduleMutations) {
 		src, err := os.ReadFile(filepath.Join("..", "..", m.file))
 		if err != nil {
 			t.Fatal(err)
@@ -20,9 +20,9 @@ func TestMutationsFitTheCode(t *testing.T) {
 	}
 }
 
-func TestRareMutationsExist(t *testing.T) {
-	for _, name := range tooRare {
-		if !slices.ContainsFunc(mutations, func(m mutation) bool { return m.name == name }) {
+func TestNeededFaultsNameMutations(t *testing.T) {
+	for name := range neededFaults {
+		if !slices.ContainsFunc(simulated(), func(m mutation) bool { return m.name == name }) {
 			t.Errorf("no mutation is called %q", name)
 		}
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -21,38 +20,76 @@ var (
 		{name: "a volume is detached before its unmount", file: "controllers/internal/attachdetach/detach.go", old: "v.Node(name), v.writersOn(a)", new: "v.Node(name), writers{}"},
 		{name: "a new leader repeats an ACME order", file: "controllers/internal/issuer/acme.go", old: "if c.Mark != c.mark {", new: "if false {"},
 	}
-	// tooRare are the mutations of the control plane for which no failing seed is known.
-	tooRare = []string{
-		"a copy that was given up is handled in its term",
-		"a copy is handled in a later term",
-		"a request that may have been applied has another ID",
-		"Apply takes requests from before the horizon",
+	// scheduleMutations undo the fixes of failures that a test shows only in a few schedules of a hundred.
+	scheduleMutations = []mutation{
+		{name: "a leader that was silent before counts as failed", file: "cluster/forward.go", old: "leaders.Add(l.term, before)",
+			new: "if !f.peers.view().Responds(l.leader) {\nbefore = detector.Uptime{}\n}\nleaders.Add(l.term, before)", pkg: "./cluster", test: "TestTransferUnderPartition"},
+		{name: "the standby wait goes on through a veto", file: "cluster/internal/election/loss.go", old: "case d.Action == Veto, d.Action == Minority:", new: "case false:",
+			pkg: "./cluster", test: "TestMutePeersAreReplaced/in_of_3"},
 	}
-	replayLine = regexp.MustCompile(`(?m)^go run \./scripts/sim replay -v (\d+) (\S+)$`)
+	// neededFaults saves time: seeds without that kind of fault would hardly notice the mutation.
+	neededFaults = map[string]string{
+		"the log is not synced":                               "power",
+		"entry checksums are not verified":                    "rot",
+		"the cluster time never goes back":                    "clock",
+		"the fastest clock sets the cluster time":             "clock",
+		"a new leader repeats an ACME order":                  "flap",
+		"the outcome of a resend is not looked up":            "straggle",
+		"each copy of a request has a handler":                "straggle",
+		"a copy that was given up is handled in its term":     "straggle",
+		"a request that may have been applied has another ID": "straggle",
+		"a copy that was given up is planned in a later term": "flap",
+		"a copy is handled in a later term":                   "flap",
+		"the planning term is not checked":                    "flap",
+		"Apply takes requests from before the horizon":        "slow-writes",
+	}
+	failedCheck = regexp.MustCompile(`(?m)^seed (\d+): trace .*\n  ([^:]+):`)
+	failedSeed  = regexp.MustCompile(`failed: \w+ with seed (\d+)`)
 )
 
 // simulated returns the mutations that scripts/sim must notice.
 func simulated() []mutation {
-	return slices.DeleteFunc(slices.Concat(faultMutations, mutations), func(m mutation) bool {
-		return strings.HasPrefix(m.file, "cmd/") || slices.Contains(tooRare, m.name)
+	return slices.DeleteFunc(slices.Concat(faultMutations, mutations, scheduleMutations), func(m mutation) bool {
+		return strings.HasPrefix(m.file, "cmd/")
 	})
 }
 
-// simulate runs seeds until one fails. It returns that seed and its shrunk faults, or "".
+// simulate runs seeds until one fails. It returns that seed and the failed check, or "".
 func (m mutation) simulate(dir string, seeds int) (witness string, err error) {
+	if slices.ContainsFunc(scheduleMutations, func(other mutation) bool { return other.name == m.name }) {
+		return m.trySchedules(dir, seeds)
+	}
 	needsNodes := strings.HasPrefix(m.file, "agent/") || strings.HasPrefix(m.file, "controllers/")
-	out, failure, err := m.run(dir, "run", "./scripts/sim", "run", fmt.Sprint("-seeds=", seeds), fmt.Sprint("-nodes=", needsNodes))
+	out, failure, err := m.run(dir, "run", "./scripts/sim", "run", fmt.Sprint("-seeds=", seeds), fmt.Sprint("-nodes=", needsNodes), "-with="+neededFaults[m.name], "-shrink=false")
 	if err != nil || failure == nil {
 		return "", err
 	}
-	plan := replayLine.FindSubmatch(out)
-	if plan == nil {
+	failed := failedCheck.FindSubmatch(out)
+	if failed == nil {
 		return "", fmt.Errorf("the simulation did not get to run: %w: %s", failure, out)
 	}
-	control := exec.Command("go", "run", "./scripts/sim", "replay", string(plan[1]), string(plan[2]))
+	return fmt.Sprintf("seed %s (%s)", failed[1], failed[2]), passesUnmutated(dir, "replay", string(failed[1]))
+}
+
+// trySchedules runs the mutation's test with one seed after the other. It returns a seed that fails, or "".
+func (m mutation) trySchedules(dir string, seeds int) (witness string, err error) {
+	out, failure, err := m.run(dir, "run", "./scripts/sim", "test", fmt.Sprint("-seeds=", seeds), m.pkg, "-failfast", "-run", m.test)
+	if err != nil || failure == nil {
+		return "", err
+	}
+	seed := failedSeed.FindSubmatch(out)
+	if seed == nil {
+		return "", fmt.Errorf("the test did not get to run: %w: %s", failure, out)
+	}
+	return fmt.Sprintf("seed %s of %s", seed[1], m.test), passesUnmutated(dir, "test", "-first="+string(seed[1]), m.pkg, "-run", m.test)
+}
+
+// passesUnmutated runs a command of scripts/sim, to show that the mutation was what made it fail.
+func passesUnmutated(dir string, args ...string) error {
+	control := exec.Command("go", append([]string{"run", "./scripts/sim"}, args...)...)
 	control.Dir = dir
 	if out, err := control.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("seed %s also fails without the mutation: %w: %s", plan[1], err, out)
+		return fmt.Errorf("sim %s also fails without the mutation: %w: %s", strings.Join(args, " "), err, out)
 	}
-	return "seed " + string(bytes.Join(plan[1:], []byte(" with "))), nil
+	return nil
 }

@@ -20,11 +20,12 @@ const progressEvery = 30 * time.Second
 
 // batch runs a range of seeds.
 type batch struct {
-	first           uint64
-	seeds, parallel int
-	keepGoing       bool
-	nodes           *bool // if set, only seeds with nodes run, or only those without
-	out             io.Writer
+	first             uint64
+	seeds, parallel   int
+	keepGoing, shrink bool
+	with              plan.Kind // if set, only seeds with such a fault run
+	nodes             *bool     // if set, only seeds with nodes run, or only those without
+	out               io.Writer
 
 	mu             sync.Mutex
 	done           int
@@ -40,7 +41,7 @@ func (b *batch) run(ctx context.Context, r *runner.Runner) error {
 	runs.SetLimit(b.parallel)
 	for seed, started := b.first, 0; started < b.seeds && running.Err() == nil && !b.stopped(); seed++ {
 		p := plan.New(seed)
-		if b.nodes != nil && *b.nodes != (p.Nodes > 0) {
+		if !b.selects(p) {
 			continue
 		}
 		started++
@@ -60,7 +61,24 @@ func (b *batch) run(ctx context.Context, r *runner.Runner) error {
 		return err
 	}
 	failed := slices.Sorted(maps.Keys(b.failures))
-	return errors.Join(shrink(ctx, r, plan.New(failed[0]), b.failures[failed[0]], b.out), fmt.Errorf("%w with the seeds %v", errFailed, failed))
+	if b.shrink {
+		err = shrink(ctx, r, plan.New(failed[0]), b.failures[failed[0]], b.out)
+	}
+	return errors.Join(err, fmt.Errorf("%w with the seeds %v", errFailed, failed))
+}
+
+func (b *batch) selects(p plan.Plan) bool {
+	return (b.nodes == nil || *b.nodes == (p.Nodes > 0)) && (b.with == "" || p.Has(b.with))
+}
+
+// selectsAny is false if a search for seeds would never end. Every kind is in more than one seed of a hundred.
+func (b *batch) selectsAny() bool {
+	for seed := range uint64(2000) {
+		if b.selects(plan.New(seed)) {
+			return true
+		}
+	}
+	return false
 }
 
 func (b *batch) stopped() bool {

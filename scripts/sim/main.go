@@ -21,7 +21,7 @@ import (
 const usage = `usage: go run ./scripts/sim COMMAND
 
   run [-first N] [-seeds N] [-parallel N] [-keep-going]   run seeds, and shrink the first failure;
-      [-nodes=true|false]                                 -nodes takes only the seeds with nodes, or without
+      [-nodes=true|false] [-with KIND] [-shrink=false]    -nodes and -with select seeds by their nodes and faults
   replay [-v] SEED [FAULTS]                               run one seed, and print its trace hash
   shrink SEED [FAULTS]                                    find a short list of faults that fails alike
   test [-first N] [-seeds N] DIR [FLAGS OF GO TEST]       run a package's tests, those in simulated time with seeds
@@ -80,6 +80,8 @@ func parse(args []string, out io.Writer) (command, error) {
 		flags.IntVar(&b.seeds, "seeds", 100, "")
 		flags.IntVar(&b.parallel, "parallel", runtime.GOMAXPROCS(0), "")
 		flags.BoolVar(&b.keepGoing, "keep-going", false, "")
+		flags.BoolVar(&b.shrink, "shrink", true, "")
+		flags.StringVar((*string)(&b.with), "with", "", "")
 		flags.BoolFunc("nodes", "", func(text string) error {
 			nodes, err := strconv.ParseBool(text)
 			b.nodes = &nodes
@@ -90,6 +92,9 @@ func parse(args []string, out io.Writer) (command, error) {
 		}
 		if flags.NArg() > 0 || b.seeds < 1 || b.parallel < 1 {
 			return nil, errors.New("run takes no arguments, and -seeds and -parallel must be positive")
+		}
+		if !b.selectsAny() {
+			return nil, fmt.Errorf("no such seed has the fault %q; the kinds are %v, and %s and %s need nodes", b.with, plan.Kinds, plan.Hang, plan.Fail)
 		}
 		return withSimulator(out, b.run), nil
 	case "replay":

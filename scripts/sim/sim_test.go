@@ -62,7 +62,7 @@ func TestSimulation(t *testing.T) {
 		reaches []string
 	}{
 		{1, 2, "power:leader@1s+1s,power:servers@3s+500ms,stall:servers@0s+5s=20ms,freeze:leader@5s+1s", []string{"fault power", "appends"}},
-		{2, 0, "slow-writes:servers@0s+2s=50ms,flap:s1@0s+1s=200ms,reset:s2@1s+1s=100ms,grow:spare@1s+1s,restore:s2@3s+0s", []string{"appends", "restores"}},
+		{2, 0, "slow-writes:servers@0s+2s=50ms,flap:s1@0s+1s=200ms,reset:s2@1s+1s=100ms,straggle:servers@0s+1s=500ms,grow:spare@1s+1s,restore:s2@3s+0s", []string{"appends", "straggling messages", "restores"}},
 		{4, 0, "power:n1@5s+30s,kill:leader@6s+2s,clock:n2@1s+20s=-48h,freeze:webhook@20s+5s,fail:csi@0s+5s,hang:n3@0s+5s,fail:acme@18s+3s", []string{
 			"early verdicts", "webhook reviews", "container starts", "ACME certificates", "mounts of volumes of attaching.csi.test", "mounts of volumes of direct.csi.test",
 		}},
@@ -92,6 +92,7 @@ func TestSimulation(t *testing.T) {
 func TestBadArgumentsAreRefusedBeforeTheBuild(t *testing.T) {
 	for line, want := range map[string]string{
 		"": "missing", "walk": "unknown command", "run -seeds 0": "positive", "run 7": "no arguments", "run -x": "not defined", "run -nodes=3": "invalid",
+		"run -with melt": "no such seed", "run -with hang -nodes=false": "need nodes",
 		"replay": "takes a seed", "replay x": "takes a seed", "replay 1 none more": "at most one", "shrink 1 kill:n1@1s+1s": "target of kill",
 		"test": "directory", "test ./...": "one package", "test -seeds 0 .": "positive",
 	} {

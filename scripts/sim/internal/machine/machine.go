@@ -24,6 +24,8 @@ type Machine struct {
 	Disk *disk.Disk
 	// Stall, if not zero, is the longest pause of the daemon's goroutines at a lock.
 	Stall time.Duration
+	// Straggle, if not zero, is the longest delay of a message whose connection is reset as it is sent.
+	Straggle time.Duration
 
 	net       *Network
 	on        bool

@@ -155,7 +155,7 @@ func (n *Network) dial(ctx context.Context, network, address string) (net.Conn, 
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Addr: net.TCPAddrFromAddrPort(to), Err: err}
 	}
-	dialed := &conn{Conn: c, network: n, local: n.ephemeral(from), remote: to}
+	dialed := &conn{Conn: c, network: n, local: n.ephemeral(from), remote: to, dialer: current()}
 	n.dialed = append(n.dialed, dialed)
 	return dialed, nil
 }
@@ -187,50 +187,4 @@ func (n *Network) listen(network, address string) (net.Listener, error) {
 		return nil, &net.OpError{Op: "listen", Net: network, Err: syscall.EADDRNOTAVAIL}
 	}
 	return &listener{n.sim.Listen(strconv.Itoa(int(at.Port())), at.Addr().String()), n, at}, nil
-}
-
-// listener and conn give simnet's connections TCP addresses, and add their bytes to the trace.
-type listener struct {
-	net.Listener
-	network *Network
-	at      netip.AddrPort
-}
-
-func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.at) }
-
-func (l *listener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return &conn{Conn: c, network: l.network, local: l.at, remote: l.network.ephemeral(netip.MustParseAddr(c.RemoteAddr().String()))}, nil
-}
-
-type conn struct {
-	net.Conn
-	network       *Network
-	local, remote netip.AddrPort
-	reset         bool
-}
-
-func (c *conn) LocalAddr() net.Addr  { return net.TCPAddrFromAddrPort(c.local) }
-func (c *conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
-
-func (c *conn) Read(p []byte) (int, error) { return c.result(c.Conn.Read(p)) }
-
-func (c *conn) Write(p []byte) (int, error) {
-	c.network.trace.Data(p)
-	return c.result(c.Conn.Write(p))
-}
-
-func (c *conn) result(n int, err error) (int, error) {
-	if err != nil && c.reset {
-		err = syscall.ECONNRESET
-	}
-	return n, err
-}
-
-func (c *conn) Close() error {
-	c.network.dialed = slices.DeleteFunc(c.network.dialed, func(other *conn) bool { return other == c })
-	return c.Conn.Close()
 }

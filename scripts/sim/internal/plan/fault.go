@@ -39,12 +39,13 @@ const (
 	Restore    Kind = "restore"
 	Hang       Kind = "hang"
 	Fail       Kind = "fail"
+	Straggle   Kind = "straggle"
 )
 
 // Kinds lists all kinds.
 var Kinds = []Kind{
 	Isolate, Unplug, Cut, Delay, Refuse, Reset, Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Rot, Clock,
-	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail,
+	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail, Straggle,
 }
 
 // The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
@@ -89,7 +90,7 @@ func (f Fault) String() string {
 
 func (k Kind) hasPeer() bool { return k == Cut || k == Delay || k == Refuse }
 
-var withAmount = []Kind{Delay, Reset, Stall, SlowWrites, SlowDisk, Clock, Flap}
+var withAmount = []Kind{Delay, Reset, Stall, SlowWrites, SlowDisk, Clock, Flap, Straggle}
 
 func (k Kind) hasAmount() bool { return slices.Contains(withAmount, k) }
 

@@ -41,7 +41,7 @@ func New(seed uint64) Plan {
 	p.CustomLedger = p.Nodes > 0 || r.IntN(4) == 0
 	g := generator{Plan: &p, r: r, weakDisk: pick(r, p.ServerNames()...), weakClock: pick(r, p.ServerNames()...)}
 	// Each seed uses only some kinds, so that they are dense enough to interact (swarm testing).
-	kinds := slices.DeleteFunc(slices.Clone(Kinds), func(k Kind) bool { return k.needsService() && p.Nodes == 0 })
+	kinds := slices.DeleteFunc(slices.Clone(Kinds), func(k Kind) bool { return k == Straggle || k.needsService() && p.Nodes == 0 })
 	r.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	kinds = kinds[:2+r.IntN(6)]
 	if r.IntN(2) == 0 { // resent and outdated writes need a slow write and a second fault at once
@@ -51,6 +51,9 @@ func New(seed uint64) Plan {
 	}
 	for range 4 + r.IntN(10) {
 		g.add(pick(r, kinds...))
+	}
+	if r.IntN(4) == 0 {
+		g.add(Straggle)
 	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return p
@@ -65,6 +68,11 @@ func (p *Plan) Undisturbed() Plan {
 			return other
 		}
 	}
+}
+
+// Has reports whether the plan has a fault of the kind.
+func (p *Plan) Has(k Kind) bool {
+	return slices.ContainsFunc(p.Faults, func(f Fault) bool { return f.Kind == k })
 }
 
 // ServerNames returns s1, s2 and so on.
@@ -132,6 +140,11 @@ func (g *generator) add(kind Kind) {
 		f.Amount = g.between(10*time.Millisecond, 2*time.Second)
 	case Reset:
 		f.Amount, f.For = g.between(5*time.Millisecond, 50*time.Millisecond), g.between(time.Second, 3*time.Second)
+	case Straggle:
+		f.Amount, f.At, f.For = g.between(100*time.Millisecond, 2*time.Second), (f.At / 4).Round(time.Millisecond), g.between(2*time.Second, 4*time.Second)
+		if !slices.Contains(g.workers(), f.Target) {
+			f.Target = pick(r, AllServers, pick(r, g.ServerNames()...))
+		}
 	case Flap:
 		f.Amount, f.For = g.between(10*time.Millisecond, 200*time.Millisecond), g.between(500*time.Millisecond, 2*time.Second)
 	case Stall, SlowWrites:
@@ -168,5 +181,6 @@ func (g *generator) stepClock(f *Fault) {
 		f.Target, f.Amount, f.For = AllServers, g.between(time.Minute, 20*day).Round(time.Second), f.For+g.between(time.Second, 15*time.Second)
 	default:
 		f.Target = g.weakClock
+		f.For += pick(g.r, 0, 5*time.Second) // the cluster time follows no clock in less than 3 s
 	}
 }

@@ -58,13 +58,22 @@ func (c *Checker) Proposed(server string, cmd fsm.Command) {
 	c.planners[cmd.Term] = server
 }
 
-// Decided checks the result of a command that was proposed when the term had begun.
-func (c *Checker) Decided(cmd fsm.Command, term uint64, result fsm.Result) {
+// Before is what a server knew when it proposed a command.
+type Before struct {
+	Term uint64
+	// Expired says that the outcome of an earlier copy of the request may have been forgotten.
+	Expired bool
+}
+
+// Decided checks the result of a command.
+func (c *Checker) Decided(cmd fsm.Command, before Before, result fsm.Result) {
 	switch {
 	case result.Code != fsm.OK:
 		c.trace.Count("commands refused as " + result.Code.String())
-	case cmd.Term < term:
-		c.trace.Failf("one leader", "a command that was planned in term %d is applied in term %d or later", cmd.Term, term)
+	case cmd.Term < before.Term:
+		c.trace.Failf("one leader", "a command that was planned in term %d is applied in term %d or later", cmd.Term, before.Term)
+	case before.Expired && !result.Duplicate:
+		c.trace.Failf("resend", "a request from revision %d is applied at revision %d, when an earlier copy may have been forgotten", cmd.ID.Birth, result.Revision)
 	}
 }
 

@@ -49,7 +49,12 @@ func Each(ctx context.Context, seeds Seeds, command []string, out io.Writer) err
 		ran       bool
 	)
 	processes.SetLimit(runtime.GOMAXPROCS(0))
-	for seed := seeds.First; seed < seeds.First+uint64(seeds.Count); seed++ {
+	stopped := func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(failures) > 0 && flagValue(command, "-test.failfast") == "true"
+	}
+	for seed := seeds.First; seed < seeds.First+uint64(seeds.Count) && !stopped(); seed++ {
 		for test := range strings.SplitSeq(strings.Trim(top, "^()$"), "|") {
 			processes.Go(func() error {
 				held := &heldOutput{reported: time.Now(), progress: func() error {

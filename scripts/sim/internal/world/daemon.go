@@ -34,6 +34,7 @@ type daemon struct {
 	impaired          []*plan.Fault
 	slowWrites        time.Duration // the longest pause in a write
 	interrupted       bool          // a process has ended, or the disk has been full
+	stalled           bool          // single goroutines have been paused
 }
 
 func (w *world) newDaemon(name string, ip netip.Addr) *daemon {

@@ -74,7 +74,7 @@ func (w *world) begin(f plan.Fault, name string) (end func()) {
 		return d.gate.Hang()
 	case plan.Fail:
 		return d.gate.Fail()
-	case plan.Stall, plan.SlowWrites, plan.SlowDisk, plan.FullDisk, plan.Clock:
+	case plan.Stall, plan.Straggle, plan.SlowWrites, plan.SlowDisk, plan.FullDisk, plan.Clock:
 		return d.impair(f)
 	}
 	return w.serversByName[name].begin(f)
@@ -128,6 +128,7 @@ func (d *daemon) impair(f plan.Fault) (end func()) {
 		}
 		d.Stall, d.Disk.Delay, d.Disk.Full = amount(plan.Stall), amount(plan.SlowDisk), latest[plan.FullDisk] != nil
 		d.slowWrites, d.interrupted = amount(plan.SlowWrites), d.interrupted || d.Disk.Full
+		d.Straggle, d.stalled = amount(plan.Straggle), d.stalled || d.Stall > 0
 		d.SetClock(amount(plan.Clock))
 	}
 	d.impaired = append(d.impaired, &f)

@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/server"
 	"github.com/shepherd-project/shepherd/fsm"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/safety"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/workload"
 )
 
@@ -78,6 +79,11 @@ func (s *serverDaemon) pause(every int) {
 }
 
 func (s *serverDaemon) handle(ctx context.Context, req *wire.Request, next func(context.Context, *wire.Request) *wire.Response) *wire.Response {
+	if running := s.running; running != nil && !s.stalled { // a stall can outlast a term, right after the server's own check
+		if term, leading := running.Node().Leadership(); leading && term > req.Term {
+			s.w.trace.Failf("resend", "%s handles a request for term %d in term %d", s.Name, req.Term, term)
+		}
+	}
 	if req.Attempt > 1 {
 		s.w.trace.Count("resent requests")
 		s.pause(3) // so that the outcome of the first copy may be forgotten
@@ -90,13 +96,14 @@ func (s *serverDaemon) handle(ctx context.Context, req *wire.Request, next func(
 func (s *serverDaemon) propose(ctx context.Context, cmd fsm.Command, next func(context.Context, fsm.Command) (fsm.Result, error)) (fsm.Result, error) {
 	s.w.safety.Proposed(s.Name, cmd)
 	s.pause(8)
-	var term uint64
+	var before safety.Before
 	if running := s.running; running != nil {
-		term, _ = running.Node().Leadership()
+		before.Term, _ = running.Node().Leadership()
+		before.Expired = running.Store().View().Expired(cmd.ID)
 	}
 	result, err := next(ctx, cmd)
 	if err == nil {
-		s.w.safety.Decided(cmd, term, result)
+		s.w.safety.Decided(cmd, before, result)
 	}
 	return result, err
 }
