@@ -10,6 +10,8 @@ import (
 const (
 	// resumeInterval is how often paused connections are resumed.
 	resumeInterval = 50 * time.Millisecond
+	// maxPausedWait is how long a request of a paused connection may wait.
+	maxPausedWait = 3 * targetLatency
 	// maxPause is the pause after which a connection is resumed in any case. It is closed instead if its user gives
 	// up requests, because most of what it holds is then outdated. Both cost CPU time, so only one pause ends in each expiryInterval.
 	maxPause, expiryInterval = 15 * time.Second, 250 * time.Millisecond
@@ -29,13 +31,15 @@ type Backpressure struct {
 }
 
 type user struct {
-	waiting int
-	byConn  map[string]int // without zeros
-	gaveUp  time.Time      // when one of its requests last ended in the queue
-	paused  []pause        // the oldest first; while there are any, resumeAll runs
+	waiting   int
+	byConn    map[string]int // without zeros
+	gaveUp    time.Time      // when one of its requests was last given up before its turn
+	abandoned int            // how many were since the last resumeInterval
+	paused    []pause        // the oldest first; while there are any, resumeAll runs
 }
 
 type pause struct {
+	conn         string
 	resume, drop func()
 	since        time.Time
 }
@@ -52,23 +56,47 @@ func NewBackpressure(t *Throttle) *Backpressure {
 	return &Backpressure{throttle: t, users: map[string]*user{}}
 }
 
-// Acquire is Throttle.Acquire. Agents are never paused, because their heartbeats share the connection.
+// Acquire is Throttle.Acquire, but can also fail for a request of a flood. Agents are never paused, because their heartbeats share the connection.
 func (b *Backpressure) Acquire(ctx context.Context, c Client, from Source) (end func(), err error) {
 	if isAgent(c.Payer) {
 		return b.throttle.Acquire(ctx, c)
 	}
 	u := b.enter(from)
-	end, err = b.throttle.Acquire(ctx, c)
+	end, err = b.acquireOrShed(ctx, c, u, from.Conn)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if u.waiting--; err != nil {
+	if u.waiting--; ctx.Err() != nil {
 		u.gaveUp = time.Now()
+		u.abandoned++
 	}
 	if u.byConn[from.Conn]--; u.byConn[from.Conn] == 0 {
 		delete(u.byConn, from.Conn)
 	}
 	b.forgetLocked(from.User, u)
 	return end, err
+}
+
+// acquireOrShed fails after maxPausedWait if the connection is one of several that are paused. A pause hides
+// cancellations, so the queue would be served long after its clients have left. A single connection is spared, because its pause has stopped the backlog's growth.
+func (b *Backpressure) acquireOrShed(ctx context.Context, c Client, u *user, conn string) (func(), error) {
+	if b.throttle.queue.Idle() > 0 {
+		return b.throttle.Acquire(ctx, c)
+	}
+	ctx, shed := context.WithCancel(ctx)
+	timer := time.AfterFunc(maxPausedWait, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if len(u.paused) > 1 && slices.ContainsFunc(u.paused, func(p pause) bool { return p.conn == conn }) {
+			shed()
+		}
+	})
+	defer timer.Stop()
+	end, err := b.throttle.Acquire(ctx, c)
+	if err != nil {
+		shed()
+		return nil, err
+	}
+	return func() { end(); shed() }, nil
 }
 
 // enter counts a request, and pauses its connection if that is part of a flood.
@@ -85,7 +113,7 @@ func (b *Backpressure) enter(from Source) *user {
 		return u
 	}
 	if resume, drop := from.Pause(); resume != nil {
-		if u.paused = append(u.paused, pause{resume, drop, time.Now()}); len(u.paused) == 1 {
+		if u.paused = append(u.paused, pause{from.Conn, resume, drop, time.Now()}); len(u.paused) == 1 {
 			go b.resumeAll(from.User, u)
 		}
 	}
@@ -99,19 +127,23 @@ func (b *Backpressure) forgetLocked(name string, u *user) {
 }
 
 // resumeAll resumes a user's connections while its backlog is short, and ever faster while it has none.
+//
+// Abandoned requests count as backlog. They leave the queue at once, so a server that reads nothing else would
+// look idle, and would resume ever more connections that are full of them.
 func (b *Backpressure) resumeAll(name string, u *user) {
 	var expired time.Time
 	for count, left := 0, 1; left > 0; {
 		time.Sleep(resumeInterval)
 		b.mu.Lock()
-		switch {
-		case u.waiting == 0:
+		switch backlog := u.waiting + u.abandoned; {
+		case backlog == 0:
 			count++
-		case u.waiting < b.throttle.longBacklog()/2:
+		case backlog < b.throttle.longBacklog()/2:
 			count = 1
 		default:
 			count = 0
 		}
+		u.abandoned = 0
 		if oldest := u.paused[0]; time.Since(oldest.since) >= maxPause && time.Since(expired) >= expiryInterval {
 			if expired, u.paused = time.Now(), u.paused[1:]; !u.gaveUp.Before(oldest.since) {
 				go oldest.drop() // closing may wait for the network

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ type floodedServer struct {
 	*slowServer
 	backpressure *Backpressure
 	requests     sync.WaitGroup
+	failed       atomic.Int64
 
 	mu                       sync.Mutex
 	paused, resumed, dropped []string
@@ -60,6 +62,8 @@ func (s *floodedServer) send(payer, user, conn string, requests int, timeout tim
 				s.cpu <- struct{}{}
 				time.Sleep(workTime)
 				<-s.cpu
+			} else {
+				s.failed.Add(1)
 			}
 		})
 	}
@@ -145,6 +149,54 @@ func TestNoPauseLastsForever(t *testing.T) {
 			}
 			if len(ended) != 1 || len(other) > 0 {
 				t.Errorf("timeout %v: resumed %v, dropped %v", timeout, s.list(&s.resumed), s.list(&s.dropped))
+			}
+		})
+	}
+}
+
+// A server that is busy with abandoned requests has an empty queue, but no time for more of them.
+func TestAbandonedRequestsResumeNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const conns = 20
+		s := newFloodedServer(true)
+		var ends []func()
+		for range initialLimit {
+			end, err := s.throttle.Acquire(t.Context(), Client{"other", FlowPeople})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ends = append(ends, end)
+		}
+		for conn := range conns {
+			s.send("p", "a", fmt.Sprint(conn), BulkThreshold, time.Millisecond)
+		}
+		for range 40 {
+			s.send("p", "a", "0", BulkThreshold, 0)
+			time.Sleep(resumeInterval / 2)
+		}
+		if resumed := s.list(&s.resumed); len(resumed) > 0 {
+			t.Errorf("%v were resumed", resumed)
+		}
+		for _, end := range ends {
+			end()
+		}
+		if s.rest(t); len(s.list(&s.resumed)) != conns {
+			t.Errorf("afterwards %v were resumed", s.list(&s.resumed))
+		}
+	})
+}
+
+// The queued requests of a flood on several connections fail early. That is no sign that their user gives up.
+func TestRequestsOfPausedConnectionsAreShed(t *testing.T) {
+	for conns, shed := range map[int]int{1: 0, 3: 6} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFloodedServer(true)
+			s.flood("p", int(maxPause/workTime))
+			for conn := range conns {
+				s.send("p", "a", fmt.Sprint(conn), 2, time.Hour)
+			}
+			if s.rest(t); int(s.failed.Load()) != shed || len(s.list(&s.resumed)) != conns {
+				t.Errorf("%d connections: %d requests failed, want %d; resumed %v", conns, s.failed.Load(), shed, s.list(&s.resumed))
 			}
 		})
 	}
