@@ -2,6 +2,7 @@ package fairqueue
 
 import (
 	"slices"
+	"sort"
 	"time"
 )
 
@@ -11,9 +12,10 @@ type waiter struct {
 	since time.Time
 }
 
-// backlog holds the waiters of one client. It is a FIFO queue until one of them gives up, and then
-// LIFO: the oldest requests are about to time out, and work on them would be wasted. A request that
-// has outlasted that timeout by far has a longer one and goes first, so none starves.
+// backlog holds the waiters of one client. It is a FIFO queue. Once a waiter has given up, it skips those
+// that have used half of that timeout, because work on them would be wasted. Plain LIFO would itself cause
+// timeouts in a queue that is short enough, and over HTTP/1.1 each one costs a TLS handshake. A request that
+// has outlasted the timeout by far has a longer one and goes first, so none starves.
 type backlog struct {
 	waiters []waiter      // the oldest first
 	timeout time.Duration // after which a waiter last gave up; 0 if none has
@@ -21,9 +23,9 @@ type backlog struct {
 
 // pop removes the next waiter. There must be one.
 func (b *backlog) pop() waiter {
-	i := len(b.waiters) - 1
-	if time.Since(b.waiters[0].since) >= 2*b.timeout {
-		i = 0
+	i, now := 0, time.Now()
+	if now.Sub(b.waiters[0].since) < 2*b.timeout {
+		i = sort.Search(len(b.waiters)-1, func(i int) bool { return now.Sub(b.waiters[i].since) < b.timeout/2 })
 	}
 	next := b.waiters[i]
 	b.removeAt(i)

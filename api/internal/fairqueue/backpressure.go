@@ -77,7 +77,8 @@ func (b *Backpressure) Acquire(ctx context.Context, c Client, from Source) (end 
 }
 
 // acquireOrShed fails after maxPausedWait if the connection is one of several that are paused. A pause hides
-// cancellations, so the queue would be served long after its clients have left. A single connection is spared, because its pause has stopped the backlog's growth.
+// cancellations, so the queue would be served long after its clients have left. A single connection is spared,
+// because its pause has stopped the backlog's growth.
 func (b *Backpressure) acquireOrShed(ctx context.Context, c Client, u *user, conn string) (func(), error) {
 	if b.throttle.queue.Idle() > 0 {
 		return b.throttle.Acquire(ctx, c)

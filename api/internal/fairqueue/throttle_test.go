@@ -154,3 +154,26 @@ func TestThrottleOpensForQuickWork(t *testing.T) {
 		}
 	})
 }
+
+// Clients that wait for each response form a queue that is shorter than their timeout. One timeout causes no others.
+func TestOneTimeoutStarvesNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSlowServer(true)
+		var failed atomic.Int64
+		var all sync.WaitGroup
+		for range 60 {
+			all.Go(func() {
+				for range 20 {
+					if !s.request("a", clientTimeout) {
+						failed.Add(1)
+					}
+				}
+			})
+		}
+		time.Sleep(clientTimeout)
+		s.throttle.queue.gaveUp(Client{"a", FlowPeople}, clientTimeout)
+		if all.Wait(); failed.Load() > 0 {
+			t.Errorf("%d requests timed out", failed.Load())
+		}
+	})
+}
