@@ -29,7 +29,12 @@ func (r *recorder) check(alone bool, drawing string) []string {
 	found = append(found, r.replay(events, alone)...)
 	ops, more := resolve(r.ops, events)
 	found = append(found, more...)
-	if result := porcupine.CheckOperationsTimeout(model, ops, checkTime); result != porcupine.Ok {
+	result := porcupine.CheckOperationsTimeout(model, ops, checkTime)
+	if result == porcupine.Illegal && r.hasUnwatched() { // resolve may have dropped a write that happened there
+		ops = r.ops
+		result = porcupine.CheckOperationsTimeout(model, ops, checkTime)
+	}
+	if result != porcupine.Ok {
 		found = append(found, fmt.Sprintf("the %d operations are not linearizable: %s", len(ops), result))
 		if drawing != "" {
 			_, info := porcupine.CheckOperationsVerbose(model, ops, checkTime)
@@ -150,6 +155,12 @@ func (r *recorder) replay(events map[uint64]event, alone bool) (found []string) 
 		}
 	}
 	return found
+}
+
+// hasUnwatched reports whether no watch covers some revision between two lists.
+func (r *recorder) hasUnwatched() bool {
+	byRevision := func(a, b list) int { return cmp.Compare(a.revision, b.revision) }
+	return len(r.lists) > 0 && r.unwatched(slices.MinFunc(r.lists, byRevision).revision, slices.MaxFunc(r.lists, byRevision).revision) != 0
 }
 
 // unwatched is the first revision after first, up to last, that no watch covers.

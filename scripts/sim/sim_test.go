@@ -30,6 +30,7 @@ var kept = []struct {
 	{"a StatefulSet shrinks while its last pod is gone", 200384, ""},
 	{"a server is killed while it records a repair", 300154, ""},
 	{"a snapshot ends with the barriers of many terms", 400523, ""},
+	{"a write without a response happens while no watch is open", 600045, ""},
 }
 
 func TestSimulation(t *testing.T) {
