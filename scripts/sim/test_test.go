@@ -46,6 +46,10 @@ func TestRareFailureOfATestReplays(t *testing.T) {
 	if !slices.Equal(find(traces, again), find(traces, all)) || !slices.Equal(find(failures, again), failed) {
 		t.Errorf("two runs differ:\n%s\n%s", all, again)
 	}
+	const many = 2000
+	if out, err := simTest(t, fmt.Sprint("-seeds=", many), bubbles, "-v", "-failfast", "-run=Race"); err == nil || len(find(traces, out)) == many {
+		t.Errorf("with -failfast: got %v after %d seeds", err, len(find(traces, out)))
+	}
 	alone, err := simTest(t, "-first="+failed[0], bubbles, "-run=Race")
 	if trace := find(traces, alone); err == nil || len(trace) != 1 || !strings.Contains(all, trace[0]) {
 		t.Errorf("seed %s alone: %v\n%s", failed[0], err, alone)
