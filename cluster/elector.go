@@ -28,6 +28,7 @@ type elector struct {
 	followed election.Leader   // the leader that this server followed last
 	loss     *election.Loss    // nil while no leader is lost
 	last     election.Decision // about that loss
+	ledTerm  uint64            // in which this server led; 0 once another one has, or it has tried to reclaim that
 }
 
 // run decides whenever something has changed, until the node stops.
@@ -41,6 +42,9 @@ func (e *elector) run() {
 		}
 		e.updateLoss(l)
 		wait := task.UntilTick(time.Now(), e.timing.Heartbeat)
+		if until := e.reclaim(l); !until.IsZero() {
+			wait = min(wait, time.Until(until))
+		}
 		if e.loss != nil {
 			if until := e.decide(); !until.IsZero() {
 				wait = min(wait, max(time.Until(until), time.Millisecond))

@@ -17,9 +17,11 @@ var transferCycles = flag.Int("sim.transfers", 50, "cycles of transfer and parti
 func TestTransferUnderPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newSimCluster(t, 1, 3, nil)
+		seed := rand.Int63() // on the deterministic runtime, it follows from the test's seed
+		t.Logf("scenario %d", seed)
+		c := newSimCluster(t, seed, 3, nil)
 		defer c.stop()
-		rng := rand.New(rand.NewSource(1))
+		rng := rand.New(rand.NewSource(seed))
 		var slowest time.Duration
 		for i := range *transferCycles {
 			leader := c.leader()
@@ -81,5 +83,26 @@ func TestSlowElectionIsNoFailedTransfer(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
+	})
+}
+
+// TestStaleCandidateDeposesOnlyBriefly: the order of a transfer reaches its target after further writes.
+// The target cannot win, and the cluster does not wait for Raft's timers.
+func TestStaleCandidateDeposesOnlyBriefly(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newMeteredCluster(t, 1, 3, func(cfg *Config) { cfg.Timing.Heartbeat, cfg.Timing.Election = 3*time.Second, 3*time.Second })
+		defer w.stop()
+		leader, others := w.split()
+		term := w.term()
+		w.net.set(leader.addr, others[0].addr, true)
+		w.mustWrite(others[1:])
+		w.forceElection(others[0])
+		w.net.heal()
+		time.Sleep(20 * time.Millisecond)
+		if took := w.mustWrite(others[1:]); took > time.Second || w.term() != term+2 {
+			t.Errorf("a write took %v, and the term went from %d to %d", took, term, w.term())
+		}
+		w.converge()
 	})
 }

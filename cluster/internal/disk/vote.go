@@ -45,6 +45,9 @@ type voteState struct {
 // ExpectVote announces a request before Raft gets it. That only saves a write.
 func (s *Store) ExpectVote(req raft.RequestVoteRequest) { s.vote.request.Store(&req) }
 
+// LastVoteRequest returns the request that was announced last, or nil. It is read only.
+func (s *Store) LastVoteRequest() *raft.RequestVoteRequest { return s.vote.request.Load() }
+
 // GetUint64 reads a number. An early vote reads as no vote: Raft has cast none in its current term.
 func (s *Store) GetUint64(key []byte) (uint64, error) {
 	if string(key) == keyVoteTerm && s.vote.hidden {
