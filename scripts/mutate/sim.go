@@ -25,7 +25,7 @@ var (
 		{name: "a leader that was silent before counts as failed", file: "cluster/forward.go", old: "leaders.Add(l.term, before)",
 			new: "if !f.peers.view().Responds(l.leader) {\nbefore = detector.Uptime{}\n}\nleaders.Add(l.term, before)", pkg: "./cluster", test: "TestTransferUnderPartition"},
 		{name: "the standby wait goes on through a veto", file: "cluster/internal/election/loss.go", old: "case d.Action == Veto, d.Action == Minority:", new: "case false:",
-			pkg: "./cluster", test: "TestMutePeersAreReplaced/in_of_3"},
+			pkg: "./cluster", test: "TestMutePeersAreReplaced/in_of"},
 	}
 	// neededFaults saves time: seeds without that kind of fault would hardly notice the mutation.
 	neededFaults = map[string]string{
