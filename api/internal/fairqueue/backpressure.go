@@ -34,7 +34,7 @@ type user struct {
 	waiting   int
 	byConn    map[string]int // without zeros
 	gaveUp    time.Time      // when one of its requests was last given up before its turn
-	abandoned int            // how many were since the last resumeInterval
+	abandoned int            // how many were since resumeAll last looked
 	paused    []pause        // the oldest first; while there are any, resumeAll runs
 }
 
@@ -78,26 +78,43 @@ func (b *Backpressure) Acquire(ctx context.Context, c Client, from Source) (end 
 
 // acquireOrShed fails after maxPausedWait if the connection is one of several that are paused. A pause hides
 // cancellations, so the queue would be served long after its clients have left. A single connection is spared,
-// because its pause has stopped the backlog's growth.
+// because its pause has stopped the backlog's growth. To the queue, a shed request is one that has timed out.
 func (b *Backpressure) acquireOrShed(ctx context.Context, c Client, u *user, conn string) (func(), error) {
 	if b.throttle.queue.Idle() > 0 {
 		return b.throttle.Acquire(ctx, c)
 	}
 	ctx, shed := context.WithCancel(ctx)
-	timer := time.AfterFunc(maxPausedWait, func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if len(u.paused) > 1 && slices.ContainsFunc(u.paused, func(p pause) bool { return p.conn == conn }) {
-			shed()
-		}
-	})
-	defer timer.Stop()
+	defer b.shedWhenPaused(u, conn, shed)()
 	end, err := b.throttle.Acquire(ctx, c)
 	if err != nil {
 		shed()
 		return nil, err
 	}
 	return func() { end(); shed() }, nil
+}
+
+// shedWhenPaused calls shed after maxPausedWait, or when the connection is paused later, unless stop comes first.
+func (b *Backpressure) shedWhenPaused(u *user, conn string, shed func()) (stop func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var timer *time.Timer // guarded by mu; nil after stop
+	timer = time.AfterFunc(maxPausedWait, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		switch {
+		case timer == nil:
+		case len(u.paused) > 1 && slices.ContainsFunc(u.paused, func(p pause) bool { return p.conn == conn }):
+			shed()
+		default:
+			timer.Reset(targetLatency)
+		}
+	})
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		timer.Stop()
+		timer = nil
+	}
 }
 
 // enter counts a request, and pauses its connection if that is part of a flood.

@@ -201,3 +201,18 @@ func TestRequestsOfPausedConnectionsAreShed(t *testing.T) {
 		})
 	}
 }
+
+// A request that was spared at maxPausedWait is shed when a second connection is paused.
+func TestSparedRequestsAreShedLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFloodedServer(true)
+		defer s.rest(t)
+		s.flood("p", int(maxPause/workTime))
+		s.send("p", "a", "first", 2, time.Hour)
+		time.Sleep(maxPausedWait + targetLatency/2)
+		s.send("p", "a", "second", 2, time.Hour)
+		if time.Sleep(targetLatency); s.failed.Load() != 2 {
+			t.Errorf("%d requests failed, want 2", s.failed.Load())
+		}
+	})
+}
