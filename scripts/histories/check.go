@@ -27,11 +27,11 @@ func (r *recorder) check(alone bool, drawing string) []string {
 	found = append(found, checkStamps(r.stamps)...)
 	found = append(found, r.gaps(events)...)
 	found = append(found, r.replay(events, alone)...)
-	ops, more := resolve(r.ops, events)
+	ops, more := resolve(r.ops, events, true)
 	found = append(found, more...)
 	result := porcupine.CheckOperationsTimeout(model, ops, checkTime)
 	if result == porcupine.Illegal && r.hasUnwatched() { // resolve may have dropped a write that happened there
-		ops = r.ops
+		ops, _ = resolve(r.ops, events, false)
 		result = porcupine.CheckOperationsTimeout(model, ops, checkTime)
 	}
 	if result != porcupine.Ok {

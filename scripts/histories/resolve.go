@@ -14,8 +14,9 @@ import (
 // a write whose value never came to be is dropped, one that did is given its
 // revision. Without that every such write doubles the orders to be tried. A
 // watch that lies does not make a wrong history right: reads, or other watches,
-// contradict it. The watches must have covered the whole history.
-func resolve(ops []porcupine.Operation, events map[uint64]event) (resolved []porcupine.Operation, found []string) {
+// contradict it. Unless the watches are complete, deletions and the writes
+// that they have not shown stay unknown.
+func resolve(ops []porcupine.Operation, events map[uint64]event, complete bool) (resolved []porcupine.Operation, found []string) {
 	brought := make(map[string]event) // tag -> where it came up
 	removed := make(map[string]event) // UID -> its deletion
 	for _, revision := range slices.Sorted(maps.Keys(events)) {
@@ -35,7 +36,7 @@ func resolve(ops []porcupine.Operation, events map[uint64]event) (resolved []por
 		switch {
 		case in.Verb == verbDelete && out.Is == isOK:
 			delete(removed, out.UID)
-		case out.Is != isUnknown:
+		case out.Is != isUnknown, in.Verb == verbDelete && !complete:
 		case in.Verb == verbDelete:
 			if call, ok := asked[in.Key]; !ok || op.Call < call {
 				asked[in.Key] = op.Call
@@ -43,12 +44,19 @@ func resolve(ops []porcupine.Operation, events map[uint64]event) (resolved []por
 			continue
 		default:
 			e, ok := brought[in.tag()]
+			carried := e.Type == "DELETED" || in.Verb != verbPatch && e.Data.P != "" // by the event of a later write
+			if !complete && (!ok || carried) {
+				break
+			}
 			if !ok {
 				continue
 			}
 			op.Output = answer{Is: isOK, UID: e.UID, Version: e.Revision, Data: e.Data}
 		}
 		resolved = append(resolved, op)
+	}
+	if !complete {
+		return resolved, nil
 	}
 	// Deletions bear no value: each that nobody was told of was one of those
 	// that were asked for.
