@@ -2,7 +2,7 @@ package main
 
 import (
 	"bytes"
-	"cmp"
+	_ "embed"
 	"flag"
 	"fmt"
 	"io"
@@ -16,22 +16,11 @@ import (
 
 var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed")
 
-// kept are the plans of failures that were fixed. Without faults, a seed has its own.
-var kept = []struct {
-	name   string
-	seed   uint64
-	faults string
-}{
-	{"the leader leaves", 1, "leave:leader@1s+1s"},
-	{"the key of a server that has not joined is damaged", 1203, ""},
-	{"a server halts for its own repair", 89, ""},
-	{"bits flip in several identity files", 1277, ""},
-	{"a removal is resent after a new server has got the name", 2258, ""},
-	{"a StatefulSet shrinks while its last pod is gone", 200384, ""},
-	{"a server is killed while it records a repair", 300154, ""},
-	{"a snapshot ends with the barriers of many terms", 400523, ""},
-	{"a write without a response happens while no watch is open", 600045, ""},
-}
+// kept has a line for each failure that was fixed: its name, seed and faults. The faults are written out,
+// because a change of the generator would give the seed others.
+//
+//go:embed testdata/kept.tsv
+var kept string
 
 func TestSimulation(t *testing.T) {
 	r, err := runner.Build(t.Context(), t.TempDir(), t.Output())
@@ -84,9 +73,16 @@ func TestSimulation(t *testing.T) {
 			}
 		})
 	}
-	for _, c := range kept {
-		faults := cmp.Or(c.faults, plan.Format(plan.New(c.seed).Faults))
-		t.Run(c.name, func(t *testing.T) { pass(t, c.seed, faults, run(t, c.seed, faults, nil)) })
+	for line := range strings.Lines(kept) {
+		name, rest, _ := strings.Cut(line, "\t")
+		t.Run(name, func(t *testing.T) {
+			var seed uint64
+			var faults string
+			if _, err := fmt.Sscan(rest, &seed, &faults); err != nil {
+				t.Fatal(err)
+			}
+			pass(t, seed, faults, run(t, seed, faults, nil))
+		})
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 )
 
 // delaying are the faults that can keep a server's request from the CA for seconds, and deliver it then.
-var delaying = []plan.Kind{plan.Unplug, plan.Cut, plan.Delay, plan.Freeze, plan.Stall, plan.SlowDisk, plan.Hang, plan.Straggle}
+var delaying = []plan.Kind{plan.Unplug, plan.Cut, plan.Delay, plan.Freeze, plan.Stall, plan.SlowDisk, plan.Hang}
 
 func ingressAddresses() (list []netip.Addr) {
 	for i := range workload.IngressNodes {
