@@ -2,6 +2,8 @@ package fairqueue
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -12,10 +14,14 @@ const (
 	resumeInterval = 50 * time.Millisecond
 	// maxPausedWait is how long a request of a paused connection may wait.
 	maxPausedWait = 3 * targetLatency
+	// drainTime is about how long it takes to read what has piled up in a pause.
+	drainTime = 250 * time.Millisecond
 	// maxPause is the pause after which a connection is resumed in any case. It is closed instead if its user gives
 	// up requests, because most of what it holds is then outdated. Both cost CPU time, so only one pause ends in each expiryInterval.
 	maxPause, expiryInterval = 15 * time.Second, 250 * time.Millisecond
 )
+
+var errStale = errors.New("the request waited too long in a paused connection")
 
 // Backpressure stops reading from the connections of a user who floods a Throttle. Receiving a request costs
 // a good part of serving it, so such a user could otherwise take all CPU time with requests that are never served.
@@ -34,8 +40,10 @@ type user struct {
 	waiting   int
 	byConn    map[string]int // without zeros
 	gaveUp    time.Time      // when one of its requests was last given up before its turn
-	abandoned int            // how many were since resumeAll last looked
+	abandoned int            // how many were given up or stale since resumeAll last looked
 	paused    []pause        // the oldest first; while there are any, resumeAll runs
+
+	staleUntil map[string]time.Time // by connection: until when it delivers what piled up in a long pause
 }
 
 type pause struct {
@@ -61,6 +69,9 @@ func (b *Backpressure) Acquire(ctx context.Context, c Client, from Source) (end 
 	if isAgent(c.Payer) {
 		return b.throttle.Acquire(ctx, c)
 	}
+	if b.shedStale(ctx, from) {
+		return nil, errStale
+	}
 	u := b.enter(from)
 	end, err = b.acquireOrShed(ctx, c, u, from.Conn)
 	b.mu.Lock()
@@ -74,6 +85,21 @@ func (b *Backpressure) Acquire(ctx context.Context, c Client, from Source) (end 
 	}
 	b.forgetLocked(from.User, u)
 	return end, err
+}
+
+// shedStale reports whether a request has piled up in a long pause, and counts it if so. Its age is not
+// known, so its client could give it up just before it is committed.
+func (b *Backpressure) shedStale(ctx context.Context, from Source) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	u := b.users[from.User]
+	if u == nil || !time.Now().Before(u.staleUntil[from.Conn]) {
+		return false
+	}
+	if u.abandoned++; ctx.Err() != nil {
+		u.gaveUp = time.Now()
+	}
+	return true
 }
 
 // acquireOrShed fails after maxPausedWait if the connection is one of several that are paused. A pause hides
@@ -123,7 +149,7 @@ func (b *Backpressure) enter(from Source) *user {
 	defer b.mu.Unlock()
 	u := b.users[from.User]
 	if u == nil {
-		u = &user{byConn: map[string]int{}}
+		u = &user{byConn: map[string]int{}, staleUntil: map[string]time.Time{}}
 		b.users[from.User] = u
 	}
 	u.waiting++
@@ -162,6 +188,7 @@ func (b *Backpressure) resumeAll(name string, u *user) {
 			count = 0
 		}
 		u.abandoned = 0
+		maps.DeleteFunc(u.staleUntil, func(_ string, until time.Time) bool { return time.Now().After(until) })
 		if oldest := u.paused[0]; time.Since(oldest.since) >= maxPause && time.Since(expired) >= expiryInterval {
 			if expired, u.paused = time.Now(), u.paused[1:]; !u.gaveUp.Before(oldest.since) {
 				go oldest.drop() // closing may wait for the network
@@ -171,10 +198,18 @@ func (b *Backpressure) resumeAll(name string, u *user) {
 		}
 		left = max(len(u.paused)-count, 0)
 		for _, p := range u.paused[left:] {
-			p.resume()
+			u.resume(p)
 		}
 		u.paused = slices.Delete(u.paused, left, len(u.paused))
 		b.forgetLocked(name, u)
 		b.mu.Unlock()
 	}
+}
+
+// resume ends one of the pauses. As in acquireOrShed, a single one is spared. So is a user that waits for all its requests.
+func (u *user) resume(p pause) {
+	if time.Since(p.since) > maxPausedWait && len(u.paused) > 1 && !u.gaveUp.IsZero() {
+		u.staleUntil[p.conn] = time.Now().Add(drainTime)
+	}
+	p.resume()
 }

@@ -2,6 +2,7 @@ package fairqueue
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -215,4 +216,42 @@ func TestSparedRequestsAreShedLater(t *testing.T) {
 			t.Errorf("%d requests failed, want 2", s.failed.Load())
 		}
 	})
+}
+
+// What has piled up in a long pause is not served, but later requests and those of other connections are.
+func TestStaleRequestsAreShed(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		pause, timeout time.Duration
+		want           error
+	}{
+		{"a long pause", 2 * maxPausedWait, time.Millisecond, errStale},
+		{"a short pause", maxPausedWait * 2 / 3, time.Millisecond, nil},
+		{"a user that gives nothing up", 2 * maxPausedWait, time.Hour, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFloodedServer(true)
+			defer s.rest(t)
+			s.flood("p", int(c.pause/workTime))
+			for conn := range 100 {
+				s.send("p", "a", fmt.Sprint(conn), 2, c.timeout)
+			}
+			for len(s.list(&s.resumed)) == 0 {
+				time.Sleep(time.Millisecond)
+			}
+			expect := func(conn string, want error) {
+				end, err := s.backpressure.Acquire(t.Context(), Client{"p", FlowPeople}, Source{User: "a", Conn: conn})
+				if err == nil {
+					end()
+				}
+				if !errors.Is(err, want) {
+					t.Errorf("%s, connection %s: got %v, want %v", c.name, conn, err, want)
+				}
+			}
+			expect("99", c.want)
+			expect("new", nil)
+			time.Sleep(drainTime)
+			expect("99", nil)
+		})
+	}
 }
