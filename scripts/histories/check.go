@@ -121,7 +121,7 @@ func (r *recorder) replay(events map[uint64]event, alone bool) (found []string) 
 	}
 	first, last := lists[0].revision, lists[len(lists)-1].revision
 	if hole := r.unwatched(first, last); hole != 0 {
-		return []string{fmt.Sprintf("no watch looked at revision %d, so what happened then cannot be checked", hole)}
+		return append(r.rejectedWrites(events), fmt.Sprintf("no watch looked at revision %d, so what happened then cannot be checked", hole))
 	}
 	state, brought := maps.Clone(lists[0].objects), make(map[string]int)
 	at := first
@@ -152,6 +152,18 @@ func (r *recorder) replay(events map[uint64]event, alone bool) (found []string) 
 	for tag, outcome := range r.tags {
 		if outcome == isOK && brought[tag] == 0 {
 			found = append(found, fmt.Sprintf("%s was acknowledged but never existed", tag))
+		}
+	}
+	return found
+}
+
+// rejectedWrites finds events with the value of a rejected write. That needs no complete history.
+func (r *recorder) rejectedWrites(events map[uint64]event) (found []string) {
+	for _, e := range events {
+		for _, tag := range []string{e.Data.V, e.Data.P} {
+			if outcome, sent := r.tags[tag]; sent && tag != "" && outcome != isOK && outcome != isUnknown {
+				found = append(found, fmt.Sprintf("%s was rejected with %q but exists at revision %d", tag, outcome, e.Revision))
+			}
 		}
 	}
 	return found

@@ -22,3 +22,28 @@ func TestUnknownWriteBetweenWatches(t *testing.T) {
 		}
 	}
 }
+
+// A resend that deletes the next object of the same name has been applied twice.
+func TestUnknownDeleteExplainsOneDeletion(t *testing.T) {
+	events := map[uint64]event{
+		2: {Type: "DELETED", Key: "k", UID: "first", Revision: 2},
+		4: {Type: "DELETED", Key: "k", UID: "second", Revision: 4},
+	}
+	r := newRecorder()
+	for requests := range 3 {
+		if _, found := resolve(r.ops, events, true); len(found) != len(events)-requests {
+			t.Errorf("%d requests: found %q", requests, found)
+		}
+		r.add(0, operation{Verb: verbDelete, Key: "k"}, answer{Is: isUnknown}, r.now())
+	}
+}
+
+func TestRejectedWriteIsFoundDespiteAGap(t *testing.T) {
+	r := newRecorder()
+	r.lists = []list{{revision: 1}, {revision: 3}}
+	r.segments = []*segment{{from: 1, to: 2, events: []event{{Type: "ADDED", Key: "k", UID: "u", Revision: 2, Data: data{V: "v"}}}}}
+	r.add(0, operation{Verb: verbCreate, Key: "k", Data: data{V: "v"}}, answer{Is: isConflict}, r.now())
+	if found := strings.Join(r.check(false, ""), "\n"); !strings.Contains(found, "v was rejected") {
+		t.Errorf("found %q", found)
+	}
+}

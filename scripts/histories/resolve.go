@@ -30,7 +30,7 @@ func resolve(ops []porcupine.Operation, events map[uint64]event, complete bool) 
 			removed[e.UID] = e
 		}
 	}
-	asked := make(map[string]moment) // key -> when the first unknown deletion was asked for
+	asked := make(map[string][]moment) // key -> when its unknown deletions were asked for
 	for _, op := range ops {
 		in, out := op.Input.(operation), op.Output.(answer)
 		switch {
@@ -38,9 +38,7 @@ func resolve(ops []porcupine.Operation, events map[uint64]event, complete bool) 
 			delete(removed, out.UID)
 		case out.Is != isUnknown, in.Verb == verbDelete && !complete:
 		case in.Verb == verbDelete:
-			if call, ok := asked[in.Key]; !ok || op.Call < call {
-				asked[in.Key] = op.Call
-			}
+			asked[in.Key] = append(asked[in.Key], op.Call)
 			continue
 		default:
 			e, ok := brought[in.tag()]
@@ -59,16 +57,18 @@ func resolve(ops []porcupine.Operation, events map[uint64]event, complete bool) 
 		return resolved, nil
 	}
 	// Deletions bear no value: each that nobody was told of was one of those
-	// that were asked for.
+	// that were asked for, and each request explains only one.
 	rest := slices.SortedFunc(maps.Values(removed), func(a, b event) int { return cmp.Compare(a.Revision, b.Revision) })
 	for _, e := range rest {
-		call, ok := asked[e.Key]
-		if !ok {
+		calls := asked[e.Key]
+		if len(calls) == 0 {
 			found = append(found, fmt.Sprintf("%s was deleted at revision %d and nobody had asked for it", e.Key, e.Revision))
 			continue
 		}
+		slices.Sort(calls)
+		asked[e.Key] = calls[1:]
 		resolved = append(resolved, porcupine.Operation{ClientId: math.MaxInt32, Input: operation{Verb: verbDelete, Key: e.Key},
-			Output: answer{Is: isOK, UID: e.UID, Version: e.Revision, Data: e.Data}, Call: call, Return: math.MaxInt64})
+			Output: answer{Is: isOK, UID: e.UID, Version: e.Revision, Data: e.Data}, Call: calls[0], Return: math.MaxInt64})
 	}
 	return resolved, found
 }
