@@ -29,6 +29,8 @@ type elector struct {
 	loss     *election.Loss    // nil while no leader is lost
 	last     election.Decision // about that loss
 	ledTerm  uint64            // in which this server led; 0 once another one has, or it has tried to reclaim that
+	term     uint64            // the latest that it has seen
+	termAt   time.Time         // when it first saw that
 }
 
 // run decides whenever something has changed, until the node stops.

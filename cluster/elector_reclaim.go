@@ -16,11 +16,18 @@ func (e *elector) reclaim(l *leadership) (next time.Time) {
 	} else if l.leader != "" {
 		e.ledTerm = 0
 	}
+	if term := e.raft.CurrentTerm(); term != e.term {
+		e.term, e.termAt = term, time.Now()
+	}
 	if l.leader != "" || e.ledTerm == 0 {
 		return time.Time{}
 	}
-	// The vote request may still be on its way, and another candidate may win this term.
-	if until := l.leaderless.Add(e.electionTimeout() / 2); time.Now().Before(until) {
+	since := e.termAt
+	if l.leaderless.After(since) { // Raft steps down before it has written the new term
+		since = l.leaderless
+	}
+	// The vote request may still be on its way, and another candidate may win this term, or have won it during a partition.
+	if until := since.Add(e.electionTimeout() / 2); time.Now().Before(until) {
 		return until
 	}
 	if !e.deposedByStaleCandidate() {

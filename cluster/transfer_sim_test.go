@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 var transferCycles = flag.Int("sim.transfers", 50, "cycles of transfer and partition")
@@ -103,6 +105,40 @@ func TestStaleCandidateDeposesOnlyBriefly(t *testing.T) {
 		if took := w.mustWrite(others[1:]); took > time.Second || w.term() != term+2 {
 			t.Errorf("a write took %v, and the term went from %d to %d", took, term, w.term())
 		}
+		w.converge()
+	})
+}
+
+// TestOldLeaderWaitsForTheWinner: after a partition, the vote request of a candidate that has lost is the
+// first news of a term for the old leader. It must not depose the winner.
+func TestOldLeaderWaitsForTheWinner(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newMeteredCluster(t, 1, 3, func(cfg *Config) { cfg.Timing.Heartbeat, cfg.Timing.Election = 3*time.Second, 3*time.Second })
+		defer w.stop()
+		leader, others := w.split()
+		old, _ := leader.current()
+		w.net.isolate(leader.addr, w.addrs(), true)
+		w.mustWrite(others)
+		time.Sleep(time.Second)
+		loser, term := others[0], w.term()
+		if loser == w.leader() {
+			loser = others[1]
+		}
+		n, _ := loser.current()
+		w.net.set(loser.addr, leader.addr, false)
+		w.net.set(leader.addr, loser.addr, false)
+		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.cfg.ID), Addr: []byte(n.cfg.Address)}
+		err := n.cfg.Transport.RequestVote(raft.ServerID(old.cfg.ID), raft.ServerAddress(old.cfg.Address),
+			&raft.RequestVoteRequest{RPCHeader: header, Term: term}, &raft.RequestVoteResponse{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+		if got := old.raft.CurrentTerm(); got != term {
+			t.Errorf("the old leader is in term %d, want %d", got, term)
+		}
+		w.net.heal()
 		w.converge()
 	})
 }
