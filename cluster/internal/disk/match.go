@@ -6,10 +6,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// BeginsAfter reports whether the entry is the last one of the latest snapshot, and the log has
-// neither it nor any before it. That is so after a leader's snapshot was installed.
+// BeginsAfter reports whether the latest snapshot covers the entry, and the log has neither it nor any
+// before it. Only the term of the snapshot's last entry is known; those before it cannot have a later one.
 func (s *Store) BeginsAfter(index, term uint64) bool {
-	if last, lastTerm := s.cfg.Files.Snapshots.LatestEntry(); index == 0 || index != last || term != lastTerm {
+	last, lastTerm := s.cfg.Files.Snapshots.LatestEntry()
+	if index == 0 || index > last || term > lastTerm || index == last && term != lastTerm {
 		return false
 	}
 	first, err := s.FirstIndex()

@@ -15,16 +15,21 @@ import (
 var errRedundantSnapshot = errors.New("redundant snapshot: this server already has its last entry")
 
 // correctAppend lets a request commit only what it has shown to match: Raft would commit up to the
-// end of this log. It also matches the previous entry against an installed snapshot, which Raft
-// does only until the log has another last entry.
+// end of this log. It also leaves out what this server has compacted. Raft would reject that, and the
+// leader would go further back, to what is compacted too.
 func (t *Transport) correctAppend(req *raft.AppendEntriesRequest) {
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
-	if t.hasInstalled(req.PrevLogEntry, req.PrevLogTerm) {
+	for len(req.Entries) > 0 && t.hasCompacted(req.Entries[0].Index, req.Entries[0].Term) {
+		req.PrevLogEntry, req.PrevLogTerm, req.Entries = req.Entries[0].Index, req.Entries[0].Term, req.Entries[1:]
+	}
+	if t.hasCompacted(req.PrevLogEntry, req.PrevLogTerm) {
 		req.PrevLogEntry, req.PrevLogTerm = 0, 0 // Raft compares nothing then
 	}
 }
 
-func (t *Transport) hasInstalled(index, term uint64) bool {
+// hasCompacted reports whether only the snapshot has an entry. It is committed then, so every leader
+// whose term Raft accepts has the same one.
+func (t *Transport) hasCompacted(index, term uint64) bool {
 	host := t.layer.host.Load()
 	return host.Disk != nil && host.Disk.BeginsAfter(index, term) && host.Applied() >= index
 }
@@ -41,7 +46,7 @@ func (t *Transport) checkRedundant(req *raft.InstallSnapshotRequest) error {
 	if err != nil {
 		return fmt.Errorf("compare the snapshot with the log: %w", err)
 	}
-	if found || t.hasInstalled(req.LastLogIndex, req.LastLogTerm) {
+	if found || t.hasCompacted(req.LastLogIndex, req.LastLogTerm) {
 		return errRedundantSnapshot
 	}
 	return nil
