@@ -33,7 +33,7 @@ type Backpressure struct {
 	throttle *Throttle
 
 	mu    sync.Mutex
-	users map[string]*user // those with waiting requests or paused connections
+	users map[string]*user // those with waiting requests or held connections
 }
 
 type user struct {
@@ -41,7 +41,7 @@ type user struct {
 	byConn    map[string]int // without zeros
 	gaveUp    time.Time      // when one of its requests was last given up before its turn
 	abandoned int            // how many were given up or stale since resumeAll last looked
-	paused    []pause        // the oldest first; while there are any, resumeAll runs
+	paused    []pause        // the oldest first
 
 	staleUntil map[string]time.Time // by connection: until when it delivers what piled up in a long pause
 }
@@ -157,15 +157,16 @@ func (b *Backpressure) enter(from Source) *user {
 		return u
 	}
 	if resume, drop := from.Pause(); resume != nil {
-		if u.paused = append(u.paused, pause{from.Conn, resume, drop, time.Now()}); len(u.paused) == 1 {
+		if !u.held() {
 			go b.resumeAll(from.User, u)
 		}
+		u.paused = append(u.paused, pause{from.Conn, resume, drop, time.Now()})
 	}
 	return u
 }
 
 func (b *Backpressure) forgetLocked(name string, u *user) {
-	if u.waiting == 0 && len(u.paused) == 0 {
+	if u.waiting == 0 && !u.held() {
 		delete(b.users, name)
 	}
 }
@@ -176,7 +177,7 @@ func (b *Backpressure) forgetLocked(name string, u *user) {
 // look idle, and would resume ever more connections that are full of them.
 func (b *Backpressure) resumeAll(name string, u *user) {
 	var expired time.Time
-	for count, left := 0, 1; left > 0; {
+	for count, held := 0, true; held; {
 		time.Sleep(resumeInterval)
 		b.mu.Lock()
 		switch backlog := u.waiting + u.abandoned; {
@@ -188,28 +189,47 @@ func (b *Backpressure) resumeAll(name string, u *user) {
 			count = 0
 		}
 		u.abandoned = 0
-		maps.DeleteFunc(u.staleUntil, func(_ string, until time.Time) bool { return time.Now().After(until) })
-		if oldest := u.paused[0]; time.Since(oldest.since) >= maxPause && time.Since(expired) >= expiryInterval {
-			if expired, u.paused = time.Now(), u.paused[1:]; !u.gaveUp.Before(oldest.since) {
-				go oldest.drop() // closing may wait for the network
-			} else {
-				oldest.resume()
-			}
+		if time.Since(expired) >= expiryInterval && u.endOldest() {
+			expired = time.Now()
 		}
-		left = max(len(u.paused)-count, 0)
-		for _, p := range u.paused[left:] {
-			u.resume(p)
-		}
-		u.paused = slices.Delete(u.paused, left, len(u.paused))
+		u.resumeNewest(count)
+		held = u.held()
 		b.forgetLocked(name, u)
 		b.mu.Unlock()
 	}
 }
 
-// resume ends one of the pauses. As in acquireOrShed, a single one is spared. So is a user that waits for all its requests.
+// endOldest ends the oldest pause, and reports false if it has not expired.
+func (u *user) endOldest() bool {
+	if len(u.paused) == 0 || time.Since(u.paused[0].since) < maxPause {
+		return false
+	}
+	oldest := u.paused[0]
+	if u.paused = u.paused[1:]; u.gaveUp.Before(oldest.since) {
+		u.resume(oldest)
+	} else {
+		go oldest.drop() // closing may wait for the network
+	}
+	return true
+}
+
+// resumeNewest ends so many pauses.
+func (u *user) resumeNewest(count int) {
+	now, left := time.Now(), max(len(u.paused)-count, 0)
+	maps.DeleteFunc(u.staleUntil, func(_ string, until time.Time) bool { return now.After(until) })
+	for _, p := range u.paused[left:] {
+		u.resume(p)
+	}
+	u.paused = slices.Delete(u.paused, left, len(u.paused))
+}
+
+// resume ends a pause. After a long one, a user that gives up requests loses those that have piled up.
 func (u *user) resume(p pause) {
-	if time.Since(p.since) > maxPausedWait && len(u.paused) > 1 && !u.gaveUp.IsZero() {
+	if time.Since(p.since) > maxPausedWait && u.gaveUp.After(p.since.Add(-maxPause)) {
 		u.staleUntil[p.conn] = time.Now().Add(drainTime)
 	}
 	p.resume()
 }
+
+// held reports whether one of its connections is paused or stale. For that long, resumeAll runs.
+func (u *user) held() bool { return len(u.paused)+len(u.staleUntil) > 0 }

@@ -233,13 +233,17 @@ func TestStaleRequestsAreShed(t *testing.T) {
 			s := newFloodedServer(true)
 			defer s.rest(t)
 			s.flood("p", int(c.pause/workTime))
-			for conn := range 100 {
+			s.send("p", "a", "0", BulkThreshold, c.timeout)
+			for conn := range 10 {
 				s.send("p", "a", fmt.Sprint(conn), 2, c.timeout)
 			}
-			for len(s.list(&s.resumed)) == 0 {
-				time.Sleep(time.Millisecond)
+			if paused := s.list(&s.paused); len(paused) != 10 {
+				t.Fatalf("%s: paused %v", c.name, paused)
 			}
 			expect := func(conn string, want error) {
+				for slices.Contains(s.list(&s.paused), conn) && !slices.Contains(s.list(&s.resumed), conn) {
+					time.Sleep(time.Millisecond)
+				}
 				end, err := s.backpressure.Acquire(t.Context(), Client{"p", FlowPeople}, Source{User: "a", Conn: conn})
 				if err == nil {
 					end()
@@ -248,10 +252,11 @@ func TestStaleRequestsAreShed(t *testing.T) {
 					t.Errorf("%s, connection %s: got %v, want %v", c.name, conn, err, want)
 				}
 			}
-			expect("99", c.want)
+			expect("9", c.want)
+			expect("0", c.want) // the last one
 			expect("new", nil)
 			time.Sleep(drainTime)
-			expect("99", nil)
+			expect("0", nil)
 		})
 	}
 }
