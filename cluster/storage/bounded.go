@@ -65,12 +65,13 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 	if last == 0 {
 		return l, nil
 	}
-	snapshot, _ := s.Latest()
+	snapshot, snapshotTerm := s.LatestEntry()
 	if last < snapshot { // the end came between installing it and removing the log that it replaced
 		return l, l.delete(first, last)
 	}
 	var sizes []uint64 // the last one first
 	var next raft.Log
+	diverged := false
 	for index := last; index >= max(first, 1); index-- {
 		var entry raft.Log
 		err := log.GetLog(index, &entry)
@@ -90,6 +91,10 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 			return nil, damaged("entry %d: %w", next.Index, errTermOrder(next.Term, entry.Term))
 		}
 		sizes, next = append(sizes, entrySize(&entry)), entry
+		diverged = diverged || index == snapshot && entry.Term != snapshotTerm
+	}
+	if diverged { // the same, with the longer log of a former leader
+		return l, l.deleteAll(first, last)
 	}
 	l.first = first
 	for i := len(sizes) - 1; i >= 0; i-- {
@@ -201,18 +206,36 @@ func (l *boundedLog) joins(from, to *raft.SnapshotMeta) bool {
 func (l *boundedLog) DeleteRange(from, to uint64) error {
 	first, last, ok := l.bounds()
 	switch {
-	case !ok || from > first: // the end, in one transaction: there would be a gap
-		if err := l.LogStore.DeleteRange(from, to); err != nil {
-			return err
-		}
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.cutLocked(from)
-		return nil
+	case !ok || from > first:
+		return l.truncate(from, to)
 	case to < last:
-		to = l.compactTo(to)
+		return l.delete(first, l.compactTo(to))
 	}
-	return l.delete(first, to)
+	return l.deleteAll(first, last)
+}
+
+// deleteAll deletes the end first, so that what a crash leaves ends before the snapshot. Otherwise the
+// tail of a former leader could remain, and would look like the snapshot's continuation.
+func (l *boundedLog) deleteAll(first, last uint64) error {
+	snapshot, _ := l.snapshots.Latest()
+	if from := max(first, snapshot); from <= last {
+		if err := l.truncate(from, last); err != nil {
+			return fmt.Errorf("delete log entries %d to %d: %w", from, last, err)
+		}
+		last = from - 1
+	}
+	return l.delete(first, last)
+}
+
+// truncate deletes the end in one transaction: there would be a gap.
+func (l *boundedLog) truncate(from, to uint64) error {
+	if err := l.LogStore.DeleteRange(from, to); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cutLocked(from)
+	return nil
 }
 
 // compactTo returns the last entry to delete, where Raft would delete all up to the entry

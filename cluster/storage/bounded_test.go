@@ -227,10 +227,12 @@ func TestStorageRemovesWhatASnapshotReplaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		log      [][2]uint64
 		snapshot uint64
+		later    uint64 // by how much its term is later than the log's
 		want     []uint64
 		fails    bool
 	}{
 		"before the old log was removed": {log: [][2]uint64{{1, 20}}, snapshot: 30},
+		"a former leader's longer log":   {log: [][2]uint64{{1, 35}}, snapshot: 30, later: 1},
 		"entries after the gap":          {log: [][2]uint64{{1, 20}, {31, 33}}, snapshot: 30, want: []uint64{31, 32, 33}},
 		"a gap before the snapshot":      {log: [][2]uint64{{1, 20}, {28, 31}}, snapshot: 30, want: []uint64{28, 29, 30, 31}},
 		"a log as it should be":          {log: [][2]uint64{{28, 31}}, snapshot: 30, want: []uint64{28, 29, 30, 31}},
@@ -247,13 +249,13 @@ func TestStorageRemovesWhatASnapshotReplaced(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = errors.Join(files.claim("s1-00000001"), files.Stable.SetUint64([]byte("CurrentTerm"), 1))
+		err = errors.Join(files.claim("s1-00000001"), files.Stable.SetUint64([]byte("CurrentTerm"), 1+c.later))
 		for _, part := range c.log {
 			err = errors.Join(err, files.Log.StoreLogs(logOf(part[0], part[1], 10)))
 		}
 		address, transport := raft.NewInmemTransport("s1:1")
 		one := raft.Configuration{Servers: []raft.Server{{ID: "s1-00000001", Address: address}}}
-		sink, createErr := kept.Create(raft.SnapshotVersionMax, c.snapshot, 1, one, 1, transport)
+		sink, createErr := kept.Create(raft.SnapshotVersionMax, c.snapshot, 1+c.later, one, 1, transport)
 		if createErr != nil {
 			t.Fatal(createErr)
 		}
@@ -277,6 +279,36 @@ func TestStorageRemovesWhatASnapshotReplaced(t *testing.T) {
 		}
 		if err := opened.Close(); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+// crashingLog fails after so many deletions.
+type crashingLog struct {
+	raft.LogStore
+	left int
+}
+
+func (l *crashingLog) DeleteRange(from, to uint64) error {
+	if l.left--; l.left < 0 {
+		return errors.New("crashed")
+	}
+	return l.LogStore.DeleteRange(from, to)
+}
+
+func TestNoCrashLeavesPartOfAReplacedLog(t *testing.T) {
+	const snapshot, last = 2 * deletePiece, 4 * deletePiece
+	for deletions := range 5 {
+		store := raft.NewInmemStore()
+		if err := store.StoreLogs(logOf(1, last, 1)); err != nil {
+			t.Fatal(err)
+		}
+		l := mustBound(t, &crashingLog{store, deletions}, 1, 1)
+		l.snapshots.index, l.snapshots.term = snapshot, 2
+		crash := l.DeleteRange(1, last)
+		_, err := newBoundedLog(store, &Config{}, l.snapshots)
+		if have, _ := indexes(t, store, last); err != nil || len(have) > 0 {
+			t.Errorf("after %d deletions (%v), %d entries are left: %v", deletions, crash, len(have), err)
 		}
 	}
 }
