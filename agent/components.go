@@ -160,7 +160,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.metrics = metrics.New(metrics.Config{
 		NodeName: cfg.NodeName, TLS: cfg.TLS, RenewalFailures: cfg.RenewalFailures, Runtime: c.runtime, Network: c.network, Problems: c.problems,
 		FindPod: c.pods.Find, ClaimSpace: c.podSync.ClaimSpace, ServiceOwners: services.Owners, IngressLog: c.proxySync.ServeLog,
-		DNSCounters: c.dns.Counters, Collectors: c.collectors(), Probes: c.probes, Logger: c.logger,
+		DNSCounters: c.dns.Counters, Collectors: c.collectors(), Probes: c.probes, Timestamp: c.client.Clock().Timestamp, Logger: c.logger,
 	})
 	importer := imagepull.NewImporter(imagepull.ImporterConfig{Store: c.images, Puller: c.puller, OnImport: func() {
 		loop.Kick(c.nodeStatus)

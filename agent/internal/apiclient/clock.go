@@ -34,6 +34,16 @@ func (c *Clock) Now() time.Time {
 	return c.date.Add(time.Since(c.at))
 }
 
+// Timestamp returns the time for reports from which controllers count a wait. It is this machine's,
+// which is more precise, unless that is wrong by more than a slow response can explain.
+func (c *Clock) Timestamp() time.Time {
+	own, cluster := time.Now(), c.Now()
+	if own.Sub(cluster).Abs() > jumpThreshold {
+		return cluster
+	}
+	return own
+}
+
 // Jumped receives when the cluster time has changed by more than jumpThreshold at once.
 func (c *Clock) Jumped() <-chan struct{} { return c.jumped }
 

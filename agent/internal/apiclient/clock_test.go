@@ -51,3 +51,15 @@ func TestTokensFollowTheClusterTime(t *testing.T) {
 		}
 	})
 }
+
+func TestTimestampReplacesOnlyAWrongClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for offset, want := range map[time.Duration]time.Duration{-30 * time.Second: 0, -6 * time.Minute: -6 * time.Minute, time.Hour: time.Hour} {
+			clock := newClock()
+			clock.set(time.Now().Add(offset))
+			if got := time.Until(clock.Timestamp()); got != want {
+				t.Errorf("with the cluster %v ahead, the timestamp is %v ahead, want %v", offset, got, want)
+			}
+		}
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
@@ -37,6 +38,8 @@ type Config struct {
 	Problems *problem.Set
 	// DNSCounters is dns.Keeper.Counters.
 	DNSCounters func() (*responder.Counters, error)
+	// Timestamp dates the usage, which autoscalers compare with the conditions of pods.
+	Timestamp func() time.Time
 	// FindPod returns a pod by its UID, or nil.
 	FindPod func(uid string) *corev1.Pod
 	// ClaimSpace returns the usage of mounted claims; see volume.Manager.ClaimSpace.
@@ -61,7 +64,7 @@ type Server struct {
 
 // New returns a Server.
 func New(cfg Config) *Server {
-	return &Server{cfg: cfg, usage: newUsageSampler(cfg.Runtime, cfg.Logger.Named("usage"))}
+	return &Server{cfg: cfg, usage: newUsageSampler(cfg.Runtime, cfg.Timestamp, cfg.Logger.Named("usage"))}
 }
 
 // Run samples resource usage until ctx ends.

@@ -35,6 +35,8 @@ type usageSampler struct {
 	procfs string
 	logger hclog.Logger
 
+	timestamp func() time.Time
+
 	mu sync.Mutex // held while sampling
 	// The counters of the last sample.
 	containers map[string]runtime.Stats // by the pod's UID, the container's name and its attempt
@@ -43,8 +45,8 @@ type usageSampler struct {
 	response   []byte // a wire.Usage as JSON
 }
 
-func newUsageSampler(r *runtime.Runtime, logger hclog.Logger) *usageSampler {
-	return &usageSampler{pods: r.Pods, stats: r.Stats, procfs: "/proc", logger: logger}
+func newUsageSampler(r *runtime.Runtime, timestamp func() time.Time, logger hclog.Logger) *usageSampler {
+	return &usageSampler{pods: r.Pods, stats: r.Stats, procfs: "/proc", logger: logger, timestamp: timestamp}
 }
 
 func (w *usageSampler) sample(ctx context.Context) {
@@ -55,7 +57,7 @@ func (w *usageSampler) sample(ctx context.Context) {
 
 func (w *usageSampler) sampleLocked(ctx context.Context) {
 	now := time.Now()
-	u := wire.Usage{Time: now, Window: usageInterval, Pods: map[string]map[string]wire.Used{}}
+	u := wire.Usage{Time: w.timestamp(), Window: usageInterval, Pods: map[string]map[string]wire.Used{}}
 	if !w.sampledAt.IsZero() {
 		u.Window = now.Sub(w.sampledAt)
 	}

@@ -28,7 +28,8 @@ func TestUsage(t *testing.T) {
 	began := time.Now()
 	stats := map[string]runtime.Stats{"old": {Time: began, CPUUsage: time.Hour}}
 	w := &usageSampler{
-		procfs: proc, logger: hclog.NewNullLogger(),
+		timestamp: time.Now,
+		procfs:    proc, logger: hclog.NewNullLogger(),
 		pods: func(context.Context) []runtime.PodStatus {
 			return []runtime.PodStatus{{UID: "u", Containers: []runtime.ContainerStatus{
 				{Name: "old", State: runtime.Running, StartedAt: began.Add(-2 * time.Hour)},

@@ -317,7 +317,7 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 	st := w.sandboxStatus(ctx)
 	r := &podstatus.Report{
 		Pod: pod, Containers: map[string]podstatus.Container{}, Plan: podplan.Make(pod, w.views()),
-		IPs: w.ips(pod), StartTime: w.startTime, Now: time.Now(), Size: w.resizer.size,
+		IPs: w.ips(pod), StartTime: w.startTime, Now: w.cfg.Client.Clock().Timestamp(), Size: w.resizer.size,
 		FailReason: w.failReason, FailMessage: w.failMessage, Rejected: w.rejection.Reason != "", HasSandbox: st != nil && st.Alive,
 	}
 	for name, c := range w.containers {
