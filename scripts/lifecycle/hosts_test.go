@@ -1,15 +1,11 @@
 package lifecycle
 
 import (
-	"crypto/rand"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -21,10 +17,11 @@ import (
 
 // site is a network with the operator's laptop, whose ssh knows the other hosts and their keys.
 type site struct {
-	t      *testing.T
-	lab    *machines.Lab
-	laptop *host
-	hosts  map[string]*host
+	t       *testing.T
+	lab     *machines.Lab
+	laptop  *host
+	hosts   map[string]*host
+	cgroups []string // the parents of its hosts' cgroups
 }
 
 // host is a booted machine. Its methods run shell commands as root, without SSH.
@@ -49,7 +46,7 @@ func newSiteOn(t *testing.T, families machines.Families, names ...string) *site 
 	lab, err := machines.NewWith(families)
 	must(t, err)
 	t.Cleanup(func() { must(t, lab.Close()) })
-	s := &site{t: t, lab: lab, hosts: map[string]*host{}}
+	s := &site{t: t, lab: lab, hosts: map[string]*host{}, cgroups: siteCgroups(t)}
 	s.laptop = s.boot("laptop", 100)
 	key := s.laptop.ok(`ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; ln -s /builds/new/bin/sheepctl /usr/bin/; cat ~/.ssh/id_ed25519.pub`)
 	for i, name := range names {
@@ -67,7 +64,7 @@ func (s *site) boot(name string, number byte) *host {
 	must(t, err)
 	script, err := filepath.Abs("testdata/boot")
 	must(t, err)
-	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "--ipc", script, name, work + "/base", t.TempDir(), work}, cgroups(t)...)...)
+	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "--ipc", script, name, work + "/base", t.TempDir(), work}, hostCgroups(t, s.cgroups)...)...)
 	cmd.Stderr = os.Stderr
 	must(t, m.Start(cmd))
 	h := &host{m, t, cmd.Process.Pid}
@@ -88,38 +85,6 @@ func (s *site) boot(name string, number byte) *host {
 		}
 	})
 	return h
-}
-
-// cgroups makes a cgroup in the v2 hierarchy, and in each v1 hierarchy that pods need.
-func cgroups(t *testing.T) (dirs []string) {
-	name := "shepherd-lifecycle-" + rand.Text()[:8]
-	for _, hierarchy := range []string{"", "unified", "cpu", "cpuacct", "memory", "pids"} {
-		procs, err := filepath.EvalSymlinks(filepath.Join("/sys/fs/cgroup", hierarchy, "cgroup.procs"))
-		if dir := filepath.Join(filepath.Dir(procs), name); err == nil && !slices.Contains(dirs, dir) {
-			must(t, os.Mkdir(dir, 0o755))
-			t.Cleanup(func() { await(t, func() error { return removeCgroup(dir) }) })
-			dirs = append(dirs, dir)
-		}
-	}
-	if len(dirs) == 0 || !exists(dirs[0]+"/cgroup.controllers") {
-		t.Skip("the test machines' systemd needs a cgroup2 mount, which may be without controllers")
-	}
-	return dirs
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return !errors.Is(err, fs.ErrNotExist)
-}
-
-func removeCgroup(dir string) error {
-	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		if e.IsDir() {
-			err = errors.Join(err, removeCgroup(filepath.Join(dir, e.Name())))
-		}
-	}
-	return errors.Join(err, os.Remove(dir))
 }
 
 func (h *host) addAddress(ip string) {
