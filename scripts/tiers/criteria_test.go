@@ -106,8 +106,12 @@ func TestEveryPackageIsInATier(t *testing.T) {
 	}
 	for _, path := range strings.Fields(string(out)) {
 		// scripts/lint runs the rules.
-		if pkg := strings.TrimPrefix(path, module); pkg != "scripts/check" && !whole(everything, pkg) {
+		pkg := strings.TrimPrefix(path, module)
+		if pkg != "scripts/check" && !whole(everything, pkg) {
 			t.Errorf("no tier runs all tests of %s", pkg)
+		}
+		if strings.HasPrefix(pkg, "agent") && !slices.ContainsFunc(first, func(t tier) bool { return t.has(pkg) }) {
+			t.Errorf("make test leaves out %s", pkg)
 		}
 	}
 }
@@ -117,7 +121,7 @@ func TestControllersWithGoroutinesRunUnderTheRaceDetector(t *testing.T) {
 	goroutine := regexp.MustCompile(`(?m)^\s*go \S+\(|\.Go\(|\.AfterFunc\(`)
 	err := fs.WalkDir(os.DirFS(root), "controllers", func(path string, _ fs.DirEntry, err error) error {
 		pkg := filepath.Dir(path)
-		raced := slices.ContainsFunc(rest, func(t tier) bool { some, _ := t.has(pkg); return some && t.races() })
+		raced := slices.ContainsFunc(rest, func(t tier) bool { return t.has(pkg) && t.races() })
 		if err != nil || filepath.Ext(path) != ".go" || raced || len(testsOf(t, pkg)) == 0 {
 			return err
 		}

@@ -2,9 +2,7 @@
 // fails or when one that must run did not: `tiers` what `make test` runs, `tiers -all`
 // what `make test-all` adds. Words select tiers by name.
 //
-// Tiers that start processes wait much of the time, so two of them run at once. Beside
-// them, with a lower priority, run those that only compute. No test is ended for being
-// slow, only for silence.
+// Tiers run in a few lanes side by side. No test is ended for being slow, only for silence.
 //
 // With CI set in the environment a skipped test is a failure, but for the
 // names in allowedSkips, and so is a tier in which no test passed.
@@ -219,40 +217,6 @@ func run(ctx context.Context, tiers []tier) error {
 	return nil
 }
 
-// processLanes is how many tiers that start processes run at once. Each can have a core
-// of the smallest machine that CI runs on.
-const processLanes = 2
-
-// schedule calls run with the index of each tier, and returns when all calls have. Tiers
-// start in their order: those that compute one at a time, the others in processLanes.
-func schedule(tiers []tier, run func(i int)) {
-	var computing, processes sync.WaitGroup
-	computing.Go(func() {
-		for i, t := range tiers {
-			if t.computes {
-				run(i)
-			}
-		}
-	})
-	lanes := make(chan struct{}, processLanes)
-	for i, t := range tiers {
-		switch {
-		case t.computes:
-		case t.exclusive():
-			processes.Wait()
-			run(i)
-		default:
-			lanes <- struct{}{}
-			processes.Go(func() {
-				run(i)
-				<-lanes
-			})
-		}
-	}
-	processes.Wait()
-	computing.Wait()
-}
-
 // rareGC trades memory for CPU time. Servers that tests start run without it, as they are shipped.
 const rareGC = "GOGC=400"
 
@@ -340,7 +304,7 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stderr = w
 	cmd.Env = os.Environ()
-	if t.computes {
+	if t.lane == computing {
 		cmd.Env = append(cmd.Env, rareGC)
 	}
 	if t.races() {
@@ -350,7 +314,7 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 	if err != nil {
 		return o, err
 	}
-	if err := startSession(cmd, t.computes, w); err != nil {
+	if err := startSession(cmd, t.lane == computing, w); err != nil {
 		return o, err
 	}
 	patience := silence

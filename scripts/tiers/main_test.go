@@ -135,7 +135,7 @@ func TestRequiredTestsMustPass(t *testing.T) {
 
 func TestScheduleFillsItsLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tiers := []tier{{}, {computes: true}, {}, {}, {computes: true}, {}}
+		tiers := []tier{{lane: waitingB}, {lane: computing}, {lane: busy}, {lane: busy}, {lane: computing}, {lane: busy}}
 		takes := []time.Duration{10, 3, 4, 4, 3, 4}
 		start, began := time.Now(), make([]time.Duration, len(tiers))
 		schedule(tiers, func(i int) {
@@ -148,16 +148,19 @@ func TestScheduleFillsItsLanes(t *testing.T) {
 	})
 }
 
-func TestInstallationTestsRunAlone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		began, takes := time.Now(), []time.Duration{time.Hour, time.Minute, time.Minute}
-		schedule([]tier{{}, {}, {args: []string{"./scripts/lifecycle"}}}, func(i int) {
-			if i == 2 && time.Since(began) != time.Hour {
-				t.Errorf("they began after %v, while another tier ran", time.Since(began))
-			}
-			time.Sleep(takes[i])
-		})
-	})
+func TestPackageInTwoTiersIsWholeOnlyWithoutAGap(t *testing.T) {
+	for args, want := range map[[2]string]bool{
+		{"./a", "./b"}:                        true,
+		{"-skip=X ./a", "-run=X ./a/..."}:     true,
+		{"-skip=X|Y ./a", "-run=X ./a"}:       false,
+		{"-skip=X ./a", "-run=X ./b"}:         false,
+		{"-skip=X ./a", "-run=X -skip=Y ./a"}: false,
+		{"-skip=X -run=Y ./a", "-run=X ./a"}:  false,
+	} {
+		if got := whole([]tier{{args: strings.Fields(args[0])}, {args: strings.Fields(args[1])}}, "a"); got != want {
+			t.Errorf("%q: got %v", args, got)
+		}
+	}
 }
 
 func TestFailureIsPrintedAtOnceAndClipped(t *testing.T) {

@@ -8,44 +8,64 @@ import (
 // tier is a set of packages that is tested in one go.
 type tier struct {
 	name string
-	// computes: nothing in it waits for another process or for a clock. It leaves
-	// the processor to the others, and unless it is seeded it is not run again while its code is the same.
-	computes bool
-	args     []string // of go test, or a script
+	lane lane
+	args []string // of go test, or a script
 }
+
+// uncached is for tests whose result depends on more than Go's test cache sees: on programs that they build, or on the kernel.
+const uncached = "-count=1"
 
 // first is what `make test` runs before each commit: every package that takes
 // little, compiled once, and one cluster with real pods.
 var first = []tier{
-	{"1 API, planners, state machine", true, []string{"-short", "./api/...", "./cmd/sheepctl", "./cmd/sheepctl/internal/failover", "./cmd/sheepctl/internal/survey", "./controllers/...", "./fsm/...",
+	{"1 API, planners, state machine", computing, []string{"-short", "./api/...", "./cmd/sheepctl", "./cmd/sheepctl/internal/failover", "./cmd/sheepctl/internal/survey", "./controllers/...", "./fsm/...",
 		"./cluster/backup/...", "./cluster/internal/...", "./cluster/join", "./cluster/pki/...", "./cluster/port", "./cluster/seal/...", "./cluster/server/...", "./cluster/simnet", "./cluster/storage"}},
-	{"3 simulation", true, []string{"-short", "./cluster"}},
-	{"6 agent and containers", false, []string{"-skip=^(TestUpgrade|TestCycles|TestManyAtOnce|TestHostFirewalls|TestAgentCrashLoop|TestImageReachesNoProgramOfTheMachine|TestNothingOfTheMachineAtExecve)$",
-		"-p=3", "./agent/runtime", "./agent/network/...", "./agent/..."}}, // these wait longest, so they start first
-	{"0 rules", false, []string{"-skip=^TestReadmeCommands$", "./scripts/check"}},
-	{"0 tests of tests", false, []string{"./scripts/tiers", "./scripts/mutate", "./scripts/failover", "./scripts/demo"}},
-	{"4 a cluster and its pods", false, []string{"-run=^TestPodsServe$", "./scripts/e2e"}},
+
+	{"6 containers", waitingA, []string{uncached, skip(longContainerTests), "./agent/runtime/...", "./agent/network/...", "./agent/dns/...", "./agent/volume"}},
+
+	// `make test-all` runs these again, uncached.
+	{"6 agent", waitingB, []string{"./agent/probe", "./agent/upstream", "./agent/internal/...", "./agent",
+		"./agent/image/...", "./agent/listwatch", "./agent/remote", "./agent/tree"}},
+
+	{"4 a cluster and its pods", busy, []string{uncached, "-run=^TestPodsServe$", "./scripts/e2e"}},
+	{"0 rules", busy, []string{uncached, "-skip=^TestReadmeCommands$", "./scripts/check"}},
+	{"0 tests of tests", busy, []string{uncached, "./scripts/tiers", "./scripts/mutate", "./scripts/failover", "./scripts/demo"}},
+	{"3 simulation", busy, []string{"-short", "./cluster"}},
 }
 
-// rest is what `make test-all` adds. The tiers that wait most come first, so that those that
-// compute fill their pauses. The installation tests are last, because they take every core.
+// rest is what `make test-all` adds.
 var rest = []tier{
-	{"0 rules and analyzers", true, []string{"scripts/lint"}},
-	{"0 released names", true, []string{"scripts/compat/run"}},
-	{"0 recipes", true, []string{"./scripts/recipes"}},
-	{"1 same answers as Kubernetes", true, []string{"./scripts/parity"}},
-	{"1 Helm", true, []string{"-run=^TestHelm", "./api"}},
-	{"1 controllers under the race detector", true, []string{"-race", skip(sequential), "./controllers", "./controllers/internal/autoscaler", "./controllers/internal/issuer/...", "./controllers/internal/runner", "./controllers/internal/verdict"}},
-	{"2 state machine under the race detector", true, []string{"-race", skip(sequential), "./fsm/...", "./cluster/internal/...", "./cluster/port", "./cluster/storage", "./cluster/join", "./cluster/backup", "./cluster/pki/...", "./cluster/seal/..."}},
-	{"3 simulation under the race detector", true, []string{"-race", skip(longSimulations), "./cluster", "-sim.seeds=2"}},
-	{"3 drill and doctor", true, []string{"./cmd/sheepctl/internal/..."}},
-	{"5 histories of the simulated API", true, []string{"./scripts/histories"}},
-	{"6 clients and real pods", false, []string{"./scripts/e2e/..."}},
-	{"4 processes", false, []string{"./cmd/shepherd/...", "./cmd/internal/...", "./scripts/agents/...", "./scripts/scale", "./scripts/daemons", "./scripts/internal/cloud"}},
-	{"5 deterministic simulation", false, []string{"./scripts/sim/..."}}, // it builds what it tests, so no result may be cached
-	{"6 agent under the race detector", false, []string{"-race", "./agent/...", "./scripts/machines/..."}},
-	{"6 another kernel", false, []string{"./scripts/vm/...", "./scripts/containers"}},
-	{"6 install and upgrade", false, []string{"./scripts/lifecycle"}},
+	{"0 rules and analyzers", computing, []string{"scripts/lint"}},
+	{"0 released names", computing, []string{"scripts/compat/run"}},
+	{"0 recipes", computing, []string{"./scripts/recipes"}},
+	{"1 same answers as Kubernetes", computing, []string{"./scripts/parity"}},
+	{"1 Helm", computing, []string{"-run=^TestHelm", "./api"}},
+	{"1 controllers under the race detector", computing, []string{"-race", skip(sequential), "./controllers", "./controllers/internal/autoscaler", "./controllers/internal/issuer/...", "./controllers/internal/runner", "./controllers/internal/verdict"}},
+	{"2 state machine under the race detector", computing, []string{"-race", skip(sequential), "./fsm/...", "./cluster/internal/...", "./cluster/port", "./cluster/storage", "./cluster/join", "./cluster/backup", "./cluster/pki/...", "./cluster/seal/..."}},
+	{"3 drill and doctor", computing, []string{"./cmd/sheepctl/internal/..."}},
+	{"5 deterministic simulation", computing, []string{uncached, "./scripts/sim/..."}},
+	{"5 histories of the simulated API", computing, []string{"./scripts/histories"}},
+	{"3 simulation under the race detector", computing, []string{"-race", skip(longSimulations), "./cluster", "-sim.seeds=2"}},
+
+	{"6 clients and real pods", waitingA, []string{uncached, skip(longEndToEndTests), "./scripts/e2e/..."}},
+
+	{"6 long tests with real pods", waitingB, []string{uncached, only(longEndToEndTests), "./scripts/e2e/..."}},
+	{"4 processes", waitingB, []string{uncached, "./cmd/shepherd/...", "./cmd/internal/...", "./scripts/agents/...", "./scripts/scale", "./scripts/daemons", "./scripts/internal/cloud"}},
+
+	{"6 install and upgrade", busy, []string{uncached, "./scripts/lifecycle"}},
+	{"6 another kernel", busy, []string{uncached, "./scripts/vm/...", "./scripts/containers"}},
+	{"6 agent under the race detector", busy, []string{uncached, "-race", "./agent/...", "./scripts/machines/..."}},
+}
+
+// longContainerTests run only in `make test-all`.
+var longContainerTests = []string{
+	"TestUpgrade", "TestCycles", "TestManyAtOnce", "TestHostFirewalls", "TestAgentCrashLoop",
+	"TestImageReachesNoProgramOfTheMachine", "TestNothingOfTheMachineAtExecve",
+}
+
+// longEndToEndTests have clusters of their own, and mostly wait. They are chosen so that both waiting lanes end together.
+var longEndToEndTests = []string{
+	"TestCSI", "TestCSIWithoutControllerPublish", "TestDrillFaults", "TestExpelledWorker", "TestNodeThatCannotStartPods",
 }
 
 // The race detector makes a test five to ten times slower. The tests of the next two lists run
@@ -72,6 +92,8 @@ var longSimulations = []string{
 
 func skip(tests []string) string { return "-skip=^(" + strings.Join(tests, "|") + ")$" }
 
+func only(tests []string) string { return "-run=^(" + strings.Join(tests, "|") + ")$" }
+
 // script says whether the tier is a script, which tells of its tests in its own words.
 func (t tier) script() bool { return strings.HasPrefix(t.args[0], "scripts/") }
 
@@ -91,15 +113,9 @@ func (t tier) command() []string {
 	case t.seeded():
 		others := slices.DeleteFunc(slices.Clone(t.args), func(arg string) bool { return arg == t.packages()[0] })
 		return slices.Concat([]string{"go", "run", "./scripts/sim", "test"}, t.packages(), flags, others)
-	case !t.computes:
-		flags = append(flags, "-count=1")
 	}
 	return slices.Concat([]string{"go", "test"}, flags, t.args)
 }
-
-// exclusive says whether no other tier may start processes meanwhile. The installation tests run dozens
-// of systemd services, each of which gets as large a CPU share as a whole other tier.
-func (t tier) exclusive() bool { return slices.Contains(t.args, "./scripts/lifecycle") }
 
 func (t tier) races() bool { return slices.Contains(t.args, "-race") }
 
@@ -107,19 +123,30 @@ func (t tier) packages() []string {
 	return slices.DeleteFunc(slices.Clone(t.args), func(arg string) bool { return !strings.HasPrefix(arg, "./") })
 }
 
-// has says whether the tier tests a package, and whether with all its tests.
-func (t tier) has(pkg string) (some, all bool) {
-	for _, pattern := range t.packages() {
+// has says whether the tier runs any tests of a package.
+func (t tier) has(pkg string) bool {
+	return slices.ContainsFunc(t.packages(), func(pattern string) bool {
 		below, deep := strings.CutSuffix(strings.TrimPrefix(pattern, "./"), "/...")
-		some = some || pkg == below || deep && strings.HasPrefix(pkg, below+"/")
-	}
-	partly := func(arg string) bool { return strings.HasPrefix(arg, "-run=") || strings.HasPrefix(arg, "-skip=") }
-	return some, some && !slices.ContainsFunc(t.args, partly)
+		return pkg == below || deep && strings.HasPrefix(pkg, below+"/")
+	})
 }
 
-// whole says whether one of the tiers runs all tests of a package.
+// flag returns the value of a flag of go test, or "".
+func (t tier) flag(name string) string {
+	for _, arg := range t.args {
+		if value, ok := strings.CutPrefix(arg, name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// whole says whether the tiers run all tests of a package: one of them does, or another runs just what it skips.
 func whole(tiers []tier, pkg string) bool {
-	return slices.ContainsFunc(tiers, func(t tier) bool { _, all := t.has(pkg); return all })
+	runs := func(pattern string) bool {
+		return slices.ContainsFunc(tiers, func(t tier) bool { return t.has(pkg) && t.flag("-run") == pattern && t.flag("-skip") == "" })
+	}
+	return slices.ContainsFunc(tiers, func(t tier) bool { return t.has(pkg) && t.flag("-run") == "" && runs(t.flag("-skip")) })
 }
 
 // again is the command that runs one test, or all of a package, as the tier did.
