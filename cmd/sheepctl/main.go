@@ -15,6 +15,7 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/manifest"
+	_ "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/startheap" // starts faster
 )
 
 func main() {
