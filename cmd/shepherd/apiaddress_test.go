@@ -308,7 +308,7 @@ func visitAPI(t *testing.T, s *testServer) *apiVisitor {
 	t.Cleanup(func() { cancel(); done.Wait() })
 	for range 3 {
 		done.Go(func() {
-			for ctx.Err() == nil {
+			for pace := time.Tick(10 * time.Millisecond); ctx.Err() == nil; <-pace {
 				req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+apiAddress+":9876/version", nil)
 				if err != nil {
 					t.Error(err)

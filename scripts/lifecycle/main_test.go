@@ -87,7 +87,7 @@ func must(t *testing.T, err error) {
 
 func await(t *testing.T, state func() error) {
 	t.Helper()
-	for deadline, poll := time.Now().Add(3*time.Minute), time.Tick(200*time.Millisecond); ; <-poll {
+	for deadline := time.Now().Add(3 * time.Minute); ; <-time.After(200 * time.Millisecond) {
 		if err := state(); err == nil || time.Now().After(deadline) {
 			must(t, err)
 			return
