@@ -11,9 +11,10 @@ import (
 // agents, often heard, lose their leader, and nobody is thought dead.
 func TestAgentsThroughTheLossOfALeader(t *testing.T) {
 	dir := t.TempDir()
-	for _, pkg := range []string{"./cmd/shepherd", "./scripts/agents"} {
-		build := exec.CommandContext(t.Context(), "go", "build", "-o", dir+"/", pkg)
-		build.Dir = filepath.Join("..", "..")
+	for _, build := range []*exec.Cmd{
+		exec.CommandContext(t.Context(), "../programs", dir, "shepherd"),
+		exec.CommandContext(t.Context(), "go", "build", "-o", dir+"/", "."),
+	} {
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

@@ -64,7 +64,7 @@ func TestReadmeCommands(t *testing.T) {
 		t.Fatalf("found %v: the test looks at too little", list)
 	}
 	bin := t.TempDir()
-	if out, err := exec.Command("go", "build", "-o", bin+"/", "../../cmd/shepherd", "../../cmd/sheepctl").CombinedOutput(); err != nil {
+	if out, err := exec.Command("../programs", bin, "shepherd", "sheepctl").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
 	help := func(program string, args ...string) string {

@@ -74,11 +74,14 @@ func setUp() error {
 		return err
 	}
 	binDir = filepath.Join(workDir, "bin")
+	if err := os.Mkdir(binDir, 0o755); err != nil {
+		return err
+	}
 	for _, build := range []*exec.Cmd{
-		exec.Command("make", "build", "BIN="+binDir),
+		exec.Command("scripts/programs", binDir),
 		exec.Command("go", "build", "-o", binDir+"/", "./scripts/webapp", "./scripts/mkimage", "./scripts/e2e/testdata/tools"),
 	} {
-		build.Dir, build.Env = "../..", append(os.Environ(), "CGO_ENABLED=0", "MAKEFLAGS=")
+		build.Dir, build.Env = "../..", append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w\n%s", build, err, out)
 		}

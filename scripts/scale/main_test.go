@@ -12,7 +12,7 @@ import (
 // The whole benchmark at its smallest, on real servers. No time is judged.
 func TestSmallClusterIsMeasured(t *testing.T) {
 	bin := filepath.Join(t.TempDir(), "shepherd")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", bin, "../../cmd/shepherd").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "../programs", filepath.Dir(bin), "shepherd").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	o, got := options{sizes: []int{100}, samples: 1, kills: 1, memoryGiB: 4, idle: time.Millisecond, limit: 5 * time.Minute, full: true}, results{}
