@@ -12,7 +12,7 @@ func TestConfinement(t *testing.T) {
 	m.run(t, "scripts/setup", "apparmor_parser")
 	m.copyProgram(t, filepath.Join(m.cache, "../apparmor_parser"), "bin")
 	m.build(t, "runtime.test", "./agent/runtime")
-	m.run(t, "go", "build", "-ldflags=-s -w", "-o", m.path("bin"), "./cmd/shepherd", "./cmd/sheepctl", "./cmd/shepherd-shim", "./cmd/shepherd-dns")
+	m.run(t, "scripts/programs", m.path("bin"))
 	m.run(t, "env", "-C", "agent/runtime", "RUNTIME_TEST_BUILT="+m.path("built"), m.path("tests/runtime.test"), "-test.run=^$")
 	m.run(t, "go", "run", "./scripts/mkimage", "-o", m.path("tests/guest.tar"), "-ref", "vm/guest:1", m.path("built/layer/guest"))
 	m.run(t, "mkfs.ext4", "-q", "-d", m.path("built"), m.path("tests/disk"), "32M")

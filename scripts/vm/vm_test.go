@@ -26,7 +26,7 @@ const inside = "^(TestLimits|TestResize|TestLeaseEscapesTheCPULimit|TestForkBomb
 func TestControlGroupsOfVersion2(t *testing.T) {
 	m := newMachine(t, "testdata/pods")
 	m.build(t, "runtime.test", "./agent/runtime")
-	m.run(t, "go", "build", "-ldflags=-s -w", "-o", m.path("bin"), "./cmd/shepherd", "./cmd/sheepctl", "./cmd/shepherd-shim", "./cmd/shepherd-dns")
+	m.run(t, "scripts/programs", m.path("bin"))
 	build := exec.Command(m.path("tests/runtime.test"), "-test.run=^$")
 	build.Dir, build.Env = "../../agent/runtime", append(os.Environ(), "RUNTIME_TEST_BUILT="+m.path("built"))
 	if out, err := build.CombinedOutput(); err != nil {
@@ -109,21 +109,24 @@ func (m *machine) run(t *testing.T, name string, args ...string) {
 // build puts the tests of a package into the machine.
 func (m *machine) build(t *testing.T, name, pkg string) {
 	t.Helper()
-	m.run(t, "go", "test", "-c", "-ldflags=-s -w", "-o", m.path("tests/"+name), pkg)
+	m.run(t, "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", m.path("tests/"+name), pkg)
 }
 
 // qemu is the emulator with the machine's kernel and no network. It exits instead of rebooting.
 // One thread runs all CPUs: with one each, QEMU 7.2 can hang when the kernel patches its own code,
-// as it does for the first and the last CPU limit.
+// as it does for the first and the last CPU limit. The CPU is a plain one, because vector instructions are slow to emulate.
 func (m *machine) qemu(ctx context.Context, args ...string) *exec.Cmd {
 	qemu := exec.CommandContext(ctx, filepath.Join(m.cache, "usr/bin/qemu-system-x86_64"),
 		"-L", filepath.Join(m.cache, "usr/share/qemu"), "-L", filepath.Join(m.cache, "usr/share/seabios"),
-		"-accel", "tcg,thread=single", "-cpu", "max", "-display", "none", "-monitor", "none", "-serial", "stdio",
+		"-accel", "tcg,thread=single", "-cpu", "qemu64,+rdrand", "-display", "none", "-monitor", "none", "-serial", "stdio",
 		"-no-reboot", "-net", "none", "-kernel", m.kernel)
 	qemu.Args = append(qemu.Args, args...)
 	qemu.Env = append(os.Environ(), "LD_LIBRARY_PATH="+filepath.Join(m.cache, "usr/lib/x86_64-linux-gnu")+":"+filepath.Join(m.cache, "lib/x86_64-linux-gnu"))
 	return qemu
 }
+
+// kernelArgs turn off what only costs time under emulation.
+const kernelArgs = "console=ttyS0 quiet panic=-1 mitigations=off cryptomgr.notests init_on_alloc=0"
 
 // boot runs the machine until it switches itself off, and looks for what it must say.
 func (m *machine) boot(t *testing.T, must ...string) {
@@ -131,7 +134,7 @@ func (m *machine) boot(t *testing.T, must ...string) {
 	m.writeInitrd(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
-	qemu := m.qemu(ctx, "-smp", "2", "-m", "4000", "-initrd", m.path("initrd"), "-append", "console=ttyS0 quiet panic=-1")
+	qemu := m.qemu(ctx, "-smp", "2", "-m", "4000", "-initrd", m.path("initrd"), "-append", kernelArgs)
 	console, err := qemu.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
