@@ -60,7 +60,7 @@ func main() {
 	flag.BoolVar(&b.reconnect, "reconnect", false, "once all have connected, send every third heartbeat over a new connection")
 	flag.BoolVar(&b.watch, "watch", true, "list and watch the pods of each agent's node")
 	flag.BoolVar(&b.kill, "kill", false, "kill the leader after a third of the time")
-	flag.BoolVar(&b.precede, "precedence", os.Geteuid() == 0, "start the servers with the scheduling priority that their systemd unit gives them")
+	flag.BoolVar(&b.precede, "precedence", os.Geteuid() == 0, "start the servers with the scheduling priority that their systemd unit gives them; with -burn, the agents get it too")
 	flag.IntVar(&b.burners, "burn", 0, "number of busy-loop processes that compete for CPU")
 	flag.Usage = func() {
 		fmt.Fprint(flag.CommandLine.Output(), usage)
@@ -104,6 +104,11 @@ func (b *bench) run(ctx context.Context) (err error) {
 	b.fleet.reconnect.Store(b.reconnect)
 	if b.burning, err = daemons.Burn(b.burners); err != nil {
 		return err
+	}
+	if b.precede && b.burners > 0 {
+		if err := precedeBurners(); err != nil {
+			return fmt.Errorf("raise the priority of the agents: %w", err)
+		}
 	}
 	return b.measure(ctx)
 }

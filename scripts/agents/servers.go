@@ -73,6 +73,23 @@ func (s *server) weigh() error {
 	return err
 }
 
+// precedeBurners puts this process before the busy loops that it has started. Real agents have cores of
+// their own. Here they would starve, and miss heartbeats through no fault of the servers.
+func precedeBurners() error {
+	threads, err := os.ReadDir("/proc/self/task") // each has its own priority, which new ones inherit
+	if err != nil {
+		return err
+	}
+	renice := exec.Command("renice", precedence, "-p")
+	for _, thread := range threads {
+		renice.Args = append(renice.Args, thread.Name())
+	}
+	if out, err := renice.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	return nil
+}
+
 // connect waits until the server is one of that many voters.
 func (s *server) connect(ctx context.Context, voters int) error {
 	err := daemons.Poll(ctx, func() error {
