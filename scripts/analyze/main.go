@@ -63,7 +63,8 @@ func analyzers() (list []*analysis.Analyzer, always map[string]bool) {
 }
 
 func analyze(dir string) (found []string, err error) {
-	pkgs, err := packages.Load(&packages.Config{Mode: packages.LoadSyntax | packages.NeedModule, Dir: dir, Tests: true}, "./...")
+	tags := []string{"-tags=grpcnotrace,soak"} // nothing else in CI compiles the soak tests
+	pkgs, err := packages.Load(&packages.Config{Mode: packages.LoadSyntax | packages.NeedModule, Dir: dir, Tests: true, BuildFlags: tags}, "./...")
 	if err != nil {
 		return nil, err
 	}
