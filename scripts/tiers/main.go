@@ -318,8 +318,8 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 		return o, err
 	}
 	patience := silence
-	if t.script() { // which may have to compile a lot before it says anything
-		patience *= 2
+	if t.lane == computing { // it may compile a lot before it says anything, on a small part of a core
+		patience *= 3
 	}
 	heard := &listener{Reader: out, patience: patience, quiet: func(times int) {
 		fmt.Fprintf(w, "tier %s: no progress for %v: stopping its tests\n", t.name, patience)

@@ -21,11 +21,12 @@ var first = []tier{
 	{"1 API, planners, state machine", computing, []string{"-short", "./api/...", "./cmd/sheepctl", "./cmd/sheepctl/internal/failover", "./cmd/sheepctl/internal/survey", "./controllers/...", "./fsm/...",
 		"./cluster/backup/...", "./cluster/internal/...", "./cluster/join", "./cluster/pki/...", "./cluster/port", "./cluster/seal/...", "./cluster/server/...", "./cluster/simnet", "./cluster/storage"}},
 
-	{"6 containers", waitingA, []string{uncached, skip(longContainerTests), "./agent/runtime/...", "./agent/network/...", "./agent/dns/...", "./agent/volume"}},
+	{"6 containers", waitingA, []string{uncached, skip(longContainerTests), "./agent/runtime/...", "./agent/network/...", "./agent/dns/...",
+		"./agent/volume", "./agent/tree", "./agent/internal/confine"}},
 
-	// `make test-all` runs these again, uncached.
+	// A few of these mount file systems. `make test-all` runs them all again, uncached.
 	{"6 agent", waitingB, []string{"./agent/probe", "./agent/upstream", "./agent/internal/...", "./agent",
-		"./agent/image/...", "./agent/listwatch", "./agent/remote", "./agent/tree"}},
+		"./agent/image/...", "./agent/listwatch", "./agent/remote"}},
 
 	{"4 a cluster and its pods", busy, []string{uncached, "-run=^TestPodsServe$", "./scripts/e2e"}},
 	{"0 rules", busy, []string{uncached, "-skip=^TestReadmeCommands$", "./scripts/check"}},
