@@ -115,10 +115,20 @@ func TestServerBesideGreedyPods(t *testing.T) {
 	before, err := c.status(t.Context())
 	noError(t, err)
 	t.Log("without load:", c.writeFor(t, 2*time.Second))
-	for _, resource := range []string{"memory", "cpu", "disk"} {
+	hog := func(resource string) {
 		p.apply(t, fmt.Sprintf(hogPod, resource, disk, "hog, "+resource+", /disk/filler"))
 		p.run(t, "wait", "pod/"+resource, "--for=jsonpath={.status.containerStatuses[0].containerID}", "--timeout=3m")
 	}
+	hog("memory")
+	hog("cpu")
+	// Once the disk is full, failed restarts replace this reason in the pod's status.
+	c.await(t, 12*time.Second, "the end of the pod that fills the memory", func(context.Context) error {
+		if out := p.run(t, "get", "pod", "memory", "-o", "jsonpath={.status}"); !strings.Contains(out, "OOMKilled") && !strings.Contains(out, "Evicted") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	hog("disk")
 	c.await(t, 30*time.Second, "a full disk", func(context.Context) error {
 		var st unix.Statfs_t
 		if err := unix.Statfs(disk, &st); err != nil || int64(st.Bavail)*st.Bsize > 2<<20 {
@@ -132,9 +142,6 @@ func TestServerBesideGreedyPods(t *testing.T) {
 	noError(t, errors.Join(err, c.serversHealthy()))
 	if after.Leader != leader.Name || after.Term != before.Term {
 		t.Errorf("%s led in term %d, and now %s leads in term %d", leader.Name, before.Term, after.Leader, after.Term)
-	}
-	if out := p.run(t, "get", "pod", "memory", "-o", "jsonpath={.status}"); !strings.Contains(out, "OOMKilled") && !strings.Contains(out, "Evicted") {
-		t.Errorf("the pod that fills the memory: %s", out)
 	}
 	if out := p.run(t, "get", "pod", "quiet", "cpu", "-o", "jsonpath={range .items[*]}{.status.phase} {..restartCount} {end}"); strings.TrimSpace(out) != "Running 0 Running 0" {
 		t.Errorf("the other pods: %s", out)
