@@ -118,3 +118,14 @@ func (s *Snapshot) CountQuota(q *corev1.ResourceQuota, now time.Time) *corev1.Re
 		}
 	})
 }
+
+// NextQuotaDeadline returns the earliest resource.QuotaDeadline in a namespace that is not before now.
+func (s *Snapshot) NextQuotaDeadline(namespace string, now time.Time) (next time.Time, found bool) {
+	for c := range s.group(term("shapes", pods, namespace)) {
+		deadline, terminating := resource.QuotaDeadline(c.sample.(*corev1.Pod))
+		if terminating && !deadline.Before(now) && (!found || deadline.Before(next)) {
+			next, found = deadline, true
+		}
+	}
+	return next, found
+}

@@ -88,11 +88,18 @@ func claimLimit(name corev1.ResourceName) (what corev1.ResourceName, class strin
 	return what, class, classed == (class != "") && (what == corev1.ResourcePersistentVolumeClaims || what == corev1.ResourceRequestsStorage)
 }
 
-// isPastGracePeriod reports whether a deleted pod has outlived its grace period. Its node may be lost,
-// and its replacement must not wait for quota.
+// QuotaDeadline returns the last instant at which a terminating pod uses quota, and false for other
+// pods. Its node may be lost, and its replacement must not wait for quota.
+func QuotaDeadline(pod *corev1.Pod) (time.Time, bool) {
+	if pod.DeletionTimestamp == nil || pod.DeletionGracePeriodSeconds == nil {
+		return time.Time{}, false
+	}
+	return pod.DeletionTimestamp.Add(time.Duration(*pod.DeletionGracePeriodSeconds) * time.Second), true
+}
+
 func isPastGracePeriod(pod *corev1.Pod, now time.Time) bool {
-	return pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil &&
-		now.After(pod.DeletionTimestamp.Add(time.Duration(*pod.DeletionGracePeriodSeconds)*time.Second))
+	deadline, terminating := QuotaDeadline(pod)
+	return terminating && now.After(deadline)
 }
 
 // isIntegerQuota reports whether a quota name limits a count of objects or an extended resource.

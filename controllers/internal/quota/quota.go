@@ -2,6 +2,8 @@
 package quota
 
 import (
+	"time"
+
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 
@@ -32,8 +34,8 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 			p.Add((&plan.Change{}).Update(q, counted))
 		}
 		// A terminating pod stops counting when it is overdue, and no event says so.
-		if later := w.Index().CountQuota(q, w.Now.AddDate(1, 0, 0)); !apiequality.Semantic.DeepEqual(counted.Status, later.Status) {
-			p.RequeueAfter(w.Config.ReplicationPeriod)
+		if deadline, found := w.Index().NextQuotaDeadline(q.Namespace, w.Now); found {
+			p.RequeueAfter(deadline.Add(time.Nanosecond).Sub(w.Now)) // Sub saturates, so it comes last
 		}
 	}
 	return p, w.Err

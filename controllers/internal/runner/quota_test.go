@@ -14,6 +14,7 @@ import (
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/cronjob"
 	"github.com/shepherd-project/shepherd/controllers/internal/deployment"
 	"github.com/shepherd-project/shepherd/controllers/internal/job"
@@ -205,5 +206,40 @@ func TestQuotasHoldForWhatControllersMake(t *testing.T) {
 				t.Errorf("%d Jobs, want 1; events %v", len(c.Jobs()), c.EventReasons())
 			}
 		})
+	})
+}
+
+func TestOverduePodsLeaveTheQuotaAtTheirDeadlines(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		q := plantest.Create(c, plantest.PodQuota(5))
+		for _, grace := range []int64{20, 3} {
+			plantest.Edit(c, c.PodOn(fmt.Sprint("p", grace), "lost"), func(p *corev1.Pod) { resource.SetDeleted(p, time.Now(), grace) })
+		}
+		// As in Kubernetes, a pod counts for one more grace period after its deletion timestamp.
+		for _, want := range []struct {
+			used  int64
+			after time.Duration
+		}{{2, 6*time.Second + 1}, {1, 34 * time.Second}, {0, 0}} {
+			c.Settle(quota.Plan)
+			p, err := quota.Plan(c.World())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if used := plantest.Read(c, q).Status.Used.Pods().Value(); used != want.used || p.After != want.after {
+				t.Fatalf("%d pods are used and the next pass is in %v, want %d and %v", used, p.After, want.used, want.after)
+			}
+			time.Sleep(p.After)
+		}
+	})
+}
+
+func TestQuotaDeadlineBeyondTheLongestDuration(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		const year = 365 * 24 * time.Hour
+		plantest.Create(c, plantest.PodQuota(5))
+		plantest.Edit(c, c.PodOn("slow", "lost"), func(p *corev1.Pod) { resource.SetDeleted(p, time.Now(), int64(200*year/time.Second)) })
+		if p, err := quota.Plan(c.World()); err != nil || p.After < 200*year {
+			t.Errorf("the next pass is in %v, want centuries; error %v", p.After, err)
+		}
 	})
 }
