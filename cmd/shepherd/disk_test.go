@@ -119,6 +119,34 @@ func mustNameDisk(t *testing.T, what, why string, res *http.Response, body strin
 	}
 }
 
+// fillAndRead fills the disk of a server, which must still serve reads while it has every entry.
+// If a controller has just written one that did not fit, the server must refuse and name its
+// disk. The step then starts again.
+func fillAndRead(t *testing.T, s *testServer, path string) (filler string) {
+	t.Helper()
+	for range 5 {
+		eventually(t, 20*time.Second, "a read before the disk is full", func() error {
+			code, body, err := s.get(path)
+			if err == nil && code != http.StatusOK {
+				err = fmt.Errorf("%d %s", code, body)
+			}
+			return err
+		})
+		filler = fill(t, s)
+		res, body, err := s.request("GET", path, "")
+		if err == nil && res.StatusCode == http.StatusOK {
+			return filler
+		}
+		mustNameDisk(t, "a read after a missed entry", "has not caught up with the leader: the Raft log cannot be written", res, body, err)
+		t.Logf("%s has missed an entry: %s", s.name, body)
+		if err := os.Remove(filler); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Fatalf("%s serves no read with a full disk", s.name)
+	return ""
+}
+
 // TestFullDisk fills the disk of a follower, of the leader, and of all three:
 // writes go on while two can be written, and are refused with the reason after
 // that; nothing old is read; no server ends, each comes back by itself when there
@@ -137,10 +165,7 @@ func TestFullDisk(t *testing.T) {
 	if err := created(a.post("early")); err != nil {
 		t.Fatal(err)
 	}
-	filler := fill(t, c)
-	if code, body, err := c.get(configMaps + "/early"); err != nil || code != http.StatusOK {
-		t.Errorf("a read through the full disk's server: %d %s %v", code, body, err)
-	}
+	filler := fillAndRead(t, c, configMaps+"/early")
 	fillUntilFelt(t, a, c, "follower")
 	if res, body, err := a.postLarge("beyond"); err != nil || res.StatusCode != http.StatusCreated {
 		t.Fatalf("a large write beside the full disk: %v %.1000s %v", res, body, err)
