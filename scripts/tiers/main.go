@@ -204,7 +204,7 @@ func run(ctx context.Context, tiers []tier) error {
 	fmt.Printf("\n%-44s %8s %9s\n%s", "tier", "time", "CPU", strings.Join(times, ""))
 	fmt.Printf("%-44s %6.1f s %7.1f s\n", "all, side by side", time.Since(start).Seconds(), all.cpu.Seconds())
 	for _, f := range all.failed {
-		fmt.Println("FAIL", f.name)
+		fmt.Print(f.summary())
 	}
 	for _, p := range absent {
 		fmt.Println("FAIL", p)

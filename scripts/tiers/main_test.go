@@ -172,3 +172,11 @@ func TestFailureIsPrintedAtOnceAndClipped(t *testing.T) {
 		t.Errorf("printed %d bytes: %.100q", len(got), got)
 	}
 }
+
+func TestSummaryRepeatsTheReason(t *testing.T) {
+	log := "    process_test.go:130: server a:\n" + strings.Repeat("        [INFO] a log line\n", 1000)
+	f := failure{name: "cmd/shepherd.TestX", output: "    disk_test.go:142: a read: 503\n" + log + "--- FAIL: TestX (1s)\n"}
+	if got, want := f.summary(), "FAIL cmd/shepherd.TestX\n    disk_test.go:142: a read: 503\n    process_test.go:130: server a:\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

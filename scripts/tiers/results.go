@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -36,6 +37,22 @@ func (f failure) String() string {
 		text += "    alone: " + f.again + "\n"
 	}
 	return text
+}
+
+// summaryLines is how many of a failed test's messages the last lines of a run repeat.
+const summaryLines = 5
+
+// testMessage is the first line of what a test has logged, or of a panic.
+var testMessage = regexp.MustCompile(`(?m)^(?:\s+\w+_test\.go:\d+|panic): .*`)
+
+// summary has the test's first messages, because logs of servers can push them out of a log's tail.
+func (f failure) summary() string {
+	var text strings.Builder
+	fmt.Fprintln(&text, "FAIL", f.name)
+	for _, line := range testMessage.FindAllString(f.output, summaryLines) {
+		fmt.Fprintf(&text, "    %.400s\n", strings.TrimSpace(line))
+	}
+	return text.String()
 }
 
 // testResults is what became of each test, by package and name.
