@@ -11,6 +11,9 @@ import (
 
 const top = "../.."
 
+// environment makes a recipe's commands use the build cache of `make test`.
+const environment = ". scripts/tiers/goenv\nGOFLAGS+=' -buildvcs=false -vet=off'\n"
+
 // Each recipe is followed to its last line, in a copy of the repository. Copies are not shared:
 // after a new kind, the other recipes would compile nearly everything again.
 func TestRecipesWork(t *testing.T) {
@@ -34,10 +37,8 @@ func TestRecipesWork(t *testing.T) {
 					continue
 				}
 				commands++
-				run := exec.Command("bash", "-euo", "pipefail", "-c", s.Text)
+				run := exec.Command("bash", "-euo", "pipefail", "-c", environment+s.Text)
 				run.Dir = root
-				// As `make test` has it: what is compiled once is used by all.
-				run.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath -tags=grpcnotrace -buildvcs=false -vet=off -ldflags=-s")
 				if out, err := run.CombinedOutput(); err != nil {
 					t.Fatalf("%s: %v\n%s\n%s", r.Readme, err, s.Text, out)
 				}
@@ -67,11 +68,15 @@ func copySources(t *testing.T, to string) {
 		case !e.Type().IsRegular() || name == ".git":
 			return nil
 		}
+		info, err := e.Info()
+		if err != nil {
+			return err
+		}
 		data, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
-		return os.WriteFile(filepath.Join(to, name), data, 0o644)
+		return os.WriteFile(filepath.Join(to, name), data, info.Mode().Perm())
 	})
 	if err != nil {
 		t.Fatal(err)
