@@ -46,7 +46,7 @@ func TestDocumentsAreLinked(t *testing.T) {
 		pages = append(pages, filepath.Join(root, "cmd", "docs", page))
 	}
 	pages = append(pages, filepath.Join(root, "README.md"))
-	for folder := range folderReadmes(t) {
+	for folder := range designPages(t) {
 		pages = append(pages, filepath.Join(root, folder, "README.md"))
 	}
 	link := regexp.MustCompile(`\]\(([^):#\s]*)(?:#([^)]+))?\)`)

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"errors"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -154,13 +155,32 @@ func folderReadmes(t *testing.T) map[string]string {
 	return found
 }
 
+// designPages are the folders' READMEs and those beside single packages, by their directory.
+// The pages of tools below cmd and scripts quote commands, and are left out.
+func designPages(t *testing.T) map[string]string {
+	t.Helper()
+	found := folderReadmes(t)
+	for pkg := range packages(t) {
+		if strings.HasPrefix(pkg, "cmd/") || strings.HasPrefix(pkg, "scripts/") {
+			continue
+		}
+		switch text, err := os.ReadFile(filepath.Join("..", "..", pkg, "README.md")); {
+		case err == nil:
+			found[pkg] = string(text)
+		case !errors.Is(err, fs.ErrNotExist):
+			t.Fatal(err)
+		}
+	}
+	return found
+}
+
 // What a folder's README sets in `code` is there: a file, something declared in
 // Go, a flag, a test, or a text that the programs use. In a drawn path each
 // function is in the file beside it.
 func TestFolderReadmesNameWhatExists(t *testing.T) {
 	root := filepath.Join("..", "..")
 	s := readSource(t, root)
-	for folder, text := range folderReadmes(t) {
+	for folder, text := range designPages(t) {
 		places := 0
 		for _, b := range block.FindAllString(text, -1) {
 			for _, line := range strings.Split(b, "\n") {
@@ -180,7 +200,7 @@ func TestFolderReadmesNameWhatExists(t *testing.T) {
 			}
 		}
 		words := inline.FindAllStringSubmatch(block.ReplaceAllString(text, ""), -1)
-		if places+len(words) < 10 {
+		if places+len(words) < 10 && !strings.Contains(folder, "/") {
 			t.Errorf("%s/README.md: found %d names: the test looks at too little", folder, places+len(words))
 		}
 		for _, m := range words {

@@ -54,7 +54,7 @@ func split(words []string) (path, flags []string) {
 // and one that a test or the demo runs.
 func TestReadmeCommands(t *testing.T) {
 	list := commands(readme(t))
-	for _, text := range folderReadmes(t) {
+	for _, text := range designPages(t) {
 		list = append(list, commands(text)...)
 	}
 	for _, page := range []string{"servers.md", "security.md", "storage.md", "monitoring.md"} {

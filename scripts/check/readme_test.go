@@ -41,23 +41,23 @@ func TestManualStatesTheDefaults(t *testing.T) {
 	}
 }
 
-// So are those that the folders' READMEs state.
-func TestFolderReadmesStateTheDefaults(t *testing.T) {
-	texts := folderReadmes(t)
+// So are the timeouts and limits of servers, and those of a node's failure.
+func TestTimeoutsAreTheDefaults(t *testing.T) {
+	texts := map[string]string{"servers.md": manualPage(t, "servers.md"), "controllers/README.md": folderReadmes(t)["controllers"]}
 	ms := func(d time.Duration) string { return fmt.Sprintf("%d ms", d.Milliseconds()) }
 	n, p, c := cluster.DefaultConfig(), port.DefaultConfig(), controllers.DefaultConfig()
-	for want, folder := range map[string]string{
-		"| " + ms(n.Timing.Heartbeat) + ", " + ms(n.Timing.Election) + ", " + ms(n.Timing.LeaderLease) + " |": "cluster",
-		"| " + ms(n.Timing.Ping) + ", " + ms(n.Timing.Silence) + ";":                                          "cluster",
-		fmt.Sprintf("disk stall timeout | %.0f s |", n.Timing.DiskStall.Seconds()):                            "cluster",
-		fmt.Sprintf("| %.0f h as long as three", n.DeadServerGrace.Hours()):                                   "cluster",
-		fmt.Sprintf("| %d (`--max-clients`)", p.MaxClients):                                                   "cluster",
-		fmt.Sprintf("| %d (`--max-node-connections`)", p.MaxPerNode):                                          "cluster",
-		fmt.Sprintf("| %.0f s (`--node-monitor-grace`)", c.NodeMonitorGrace.Seconds()):                        "controllers",
-		fmt.Sprintf("| %.0f s more (`--eviction-grace`)", c.EvictionGrace.Seconds()):                          "controllers",
+	for want, page := range map[string]string{
+		"| " + ms(n.Timing.Heartbeat) + ", " + ms(n.Timing.Election) + ", " + ms(n.Timing.LeaderLease) + " |": "servers.md",
+		"| " + ms(n.Timing.Ping) + ", " + ms(n.Timing.Silence) + ";":                                          "servers.md",
+		fmt.Sprintf("disk stall timeout | %.0f s |", n.Timing.DiskStall.Seconds()):                            "servers.md",
+		fmt.Sprintf("| %.0f h as long as three", n.DeadServerGrace.Hours()):                                   "servers.md",
+		fmt.Sprintf("| %d (`--max-clients`)", p.MaxClients):                                                   "servers.md",
+		fmt.Sprintf("| %d (`--max-node-connections`)", p.MaxPerNode):                                          "servers.md",
+		fmt.Sprintf("| %.0f s (`--node-monitor-grace`)", c.NodeMonitorGrace.Seconds()):                        "controllers/README.md",
+		fmt.Sprintf("| %.0f s more (`--eviction-grace`)", c.EvictionGrace.Seconds()):                          "controllers/README.md",
 	} {
-		if !strings.Contains(texts[folder], want) {
-			t.Errorf("%s/README.md does not say %q", folder, want)
+		if !strings.Contains(texts[page], want) {
+			t.Errorf("%s does not say %q", page, want)
 		}
 	}
 }

@@ -32,7 +32,7 @@ var standardTerms = map[string]string{
 // Docs, help and messages use standard terms. Comments and names are not checked.
 func TestStandardTerms(t *testing.T) {
 	texts := map[string]string{}
-	for _, pattern := range []string{"README.md", "*/README.md", "cmd/docs/*.md", "cmd/docs/how-to/*.md"} {
+	for _, pattern := range []string{"README.md", "cmd/docs/*.md", "cmd/docs/how-to/*.md"} {
 		pages, err := filepath.Glob("../../" + pattern)
 		if err != nil || len(pages) == 0 {
 			t.Fatalf("no %s: %v", pattern, err)
@@ -40,6 +40,10 @@ func TestStandardTerms(t *testing.T) {
 		for _, page := range pages {
 			texts[page] = strings.Join(strings.Fields(prose(t, page)), " ")
 		}
+	}
+	for dir := range designPages(t) {
+		page := "../../" + dir + "/README.md"
+		texts[page] = strings.Join(strings.Fields(prose(t, page)), " ")
 	}
 	for file, text := range productSources(t) {
 		texts[file] = messages(text)

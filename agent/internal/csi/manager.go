@@ -3,7 +3,7 @@
 //
 // Each volume has one goroutine, which makes all driver calls for it. Pod workers only say what
 // they want, and are woken when it is done. So calls for a volume never overlap, and a hanging
-// driver blocks only its own volumes. agent/README.md has the design and the record format.
+// driver blocks only its own volumes. README.md has the design and the record format.
 package csi
 
 import (

@@ -2,7 +2,7 @@
 // devices, and allocates them to containers.
 //
 // Pod workers call the plugins themselves, each call with a timeout. Allocations of one resource are
-// serialized, so a hanging plugin delays only the pods that need it. agent/README.md has the design
+// serialized, so a hanging plugin delays only the pods that need it. README.md has the design
 // and the record format.
 package devices
 
