@@ -35,6 +35,7 @@ const Config = `{"identities": [{"name": "test", "credentials": [{"accessKey": "
 
 // Args are the arguments of SeaweedFS apart from its ports and directories.
 var Args = []string{
+	"-logtostderr", // or it leaves log files in /tmp
 	"server", "-filer", "-s3", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-s3.port.iceberg=0",
 	"-master.raftHashicorp", "-master.electionTimeout=1s", "-master.volumeSizeLimitMB=64", "-volume.max=100", "-volume.minFreeSpace=0",
 	"-s3.config=s3.json", "-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock",
