@@ -381,3 +381,43 @@ func TestTermsPassWhileDiskIsFull(t *testing.T) {
 		c.converge()
 	})
 }
+
+// TestFollowersWithFullDisks: the leader can write, but commits nothing. Only the write that
+// finds this out waits and has an unknown outcome. Later ones are refused at once, with the reason.
+func TestFollowersWithFullDisks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		full, tune := fullDisks(syscall.ENOSPC)
+		c := newSimCluster(t, 1, 3, tune)
+		defer c.stop()
+		leader := c.leader()
+		setFull := func(is bool) {
+			for _, h := range c.followersOf(leader) {
+				full[h.name].Store(is)
+			}
+		}
+		setFull(true)
+		if code, body, err := c.write(t.Context(), leader, "PUT", "first", "v"); err == nil && code < 400 {
+			t.Errorf("a write without a majority of disks: %d %s", code, body)
+		}
+		for range 20 { // longer than Raft's backoff takes to reach its limit
+			for _, h := range c.hosts {
+				begun := time.Now()
+				code, body, err := c.write(t.Context(), h, "PUT", "refused", "v")
+				if took := time.Since(begun); err == nil || errors.Is(err, ErrAmbiguous) || !strings.Contains(err.Error(), "no space") || took > time.Second {
+					t.Fatalf("a write through %s, after %v: %d %s %v", h.name, took, code, body, err)
+				}
+			}
+			time.Sleep(3 * time.Second)
+		}
+		setFull(false)
+		time.Sleep(11 * time.Second) // Raft's longest backoff
+		for _, h := range c.hosts {
+			mustWrite(t, c, h, "free-"+h.name)
+		}
+		c.converge()
+		if got, err := c.read(t.Context(), leader, "refused"); got != "" || err != nil {
+			t.Errorf("a refused write is read as %q, %v", got, err)
+		}
+	})
+}

@@ -25,6 +25,7 @@ type forwarder struct {
 	peers   *peers
 	quorum  *quorumCheck
 	reads   *reader
+	batch   *batcher
 	rotator *keyRotator // nil if nothing is sealed
 
 	slots   chan struct{}   // concurrency slots of the handler
@@ -189,7 +190,8 @@ func (f *forwarder) lead(ctx context.Context, req *wire.Request) *wire.Response 
 		case l.term > req.Term || l.term == req.Term && !l.elected && f.raft.State() != raft.Leader,
 			f.health.distrusted() != nil, ctx.Err() != nil, f.ctx.Err() != nil:
 			return &wire.Response{NotLeader: true, Untouched: true}
-		case !l.ready && f.peers.unwritable() != nil: // it was elected, but cannot write and so may never be ready
+		case !l.ready && f.peers.unwritable() != nil, // it was elected, but cannot write and so may never be ready
+			f.cannotCommit():
 			return &wire.Response{NotLeader: true, Untouched: true}
 		case !l.ready || l.term < req.Term: // the sender may know of the new leader before this server does
 			f.pauseContext(ctx, l.changed, f.timing.Round)
@@ -198,6 +200,10 @@ func (f *forwarder) lead(ctx context.Context, req *wire.Request) *wire.Response 
 		return f.leadIn(ctx, l.term, req)
 	}
 }
+
+// cannotCommit reports whether this leader's entries wait for disks that cannot store them. The
+// disks' reports alone do not show that, because they outlast a failure.
+func (f *forwarder) cannotCommit() bool { return f.batch.stalled() && f.peers.unwritable() != nil }
 
 // leadIn waits for the request's call, and starts it if there is none.
 func (f *forwarder) leadIn(ctx context.Context, term uint64, req *wire.Request) *wire.Response {

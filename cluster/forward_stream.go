@@ -68,7 +68,7 @@ func (f *forwarder) receive(ctx context.Context, in io.Reader, running *sync.Wai
 		if err := responder.Acquire(ctx); err != nil {
 			return err
 		}
-		if f.leadsIn(req.Term) {
+		if f.leadsIn(req.Term) && !f.cannotCommit() {
 			f.respondAsync(call.Number, req, responder)
 			continue
 		}

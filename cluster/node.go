@@ -144,7 +144,7 @@ func (n *Node) wire() {
 		n.rotator = &keyRotator{keychain: n.keys, batch: n.batch, rotating: make(chan struct{}, 1)}
 	}
 	n.forwarder = &forwarder{
-		replica: r, health: n.health, peers: n.peers, quorum: n.quorum, reads: n.reads, rotator: n.rotator,
+		replica: r, batch: n.batch, health: n.health, peers: n.peers, quorum: n.quorum, reads: n.reads, rotator: n.rotator,
 		slots: make(chan struct{}, n.cfg.MaxForwards), calls: inflight.New(n.store.View), workers: task.NewPool(&n.tasks, n.ctx.Done()),
 	}
 	n.transfer = &leaderTransfer{replica: r, peers: n.peers, batch: n.batch, quorum: n.quorum}

@@ -63,6 +63,7 @@ type batcher struct {
 	mu        sync.Mutex
 	waiting   []*proposal
 	inFlight  int
+	progress  time.Time     // when an entry last finished, or was sent while none was in flight
 	sending   bool          // a goroutine is in send
 	suspended int           // while above zero nothing is sent
 	drained   chan struct{} // closed when nothing is in flight any more; nil if nobody waits for that
@@ -115,6 +116,13 @@ func (b *batcher) waitingCount() int {
 	return len(b.waiting)
 }
 
+// stalled reports whether entries are in flight, and none has finished for a heartbeat timeout.
+func (b *batcher) stalled() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.inFlight > 0 && time.Since(b.progress) >= b.timing.Heartbeat
+}
+
 // withdraw removes a proposal that is not part of an entry yet.
 func (b *batcher) withdraw(p *proposal) bool {
 	b.mu.Lock()
@@ -148,7 +156,9 @@ func (b *batcher) send() {
 	defer func() { b.sending = false }()
 	for b.suspended == 0 && b.inFlight < maxInFlight && len(b.waiting) > 0 {
 		group := b.takeLocked()
-		b.inFlight++
+		if b.inFlight++; b.inFlight == 1 {
+			b.progress = time.Now()
+		}
 		b.mu.Unlock()
 		cmds := make([]fsm.Command, len(group))
 		for i, p := range group {
@@ -205,6 +215,7 @@ func (b *batcher) finish(group []*proposal, future raft.ApplyFuture) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.inFlight--
+	b.progress = time.Now()
 	b.startSenderLocked()
 	b.settleLocked()
 }

@@ -101,13 +101,20 @@ func (s *Store) SetDamage(err error) (first bool) {
 // maxReason limits what is told to others about a failure, in bytes.
 const maxReason = 200
 
+// maxRaftBackoff is the longest time that a leader's Raft waits before it sends rejected entries again.
+const maxRaftBackoff = 10240 * time.Millisecond
+
 // RecentFailure is why a write has failed a moment ago, "" if none has. A later success does
 // not count at once: on a full disk small writes may succeed between large ones that
-// fail.
+// fail. While no entry has been written, the failure lasts until the leader's next attempt.
 func (s *Store) RecentFailure() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lastErr == nil || time.Since(s.failedAt) >= 2*s.cooldown {
+	lasts := 2 * s.cooldown
+	if !s.failingSince.IsZero() {
+		lasts += maxRaftBackoff
+	}
+	if s.lastErr == nil || time.Since(s.failedAt) >= lasts {
 		return ""
 	}
 	text := s.lastErr.Error()
