@@ -71,6 +71,9 @@ type boltFile struct {
 
 	// visit, if set, is called for each value, in order. It must not keep the bytes.
 	visit func(bucket string, key, value []byte)
+	// padding is the rest of the page while its last value is visited, and otherwise empty. bbolt
+	// writes zeros there. If that value's size is wrong, no other element shows it, and its end is here.
+	padding []byte
 	// skip, if set, is told of damaged pages before the end of the log, and the walk goes on.
 	skip func(error)
 }
@@ -297,7 +300,7 @@ func (b *boltFile) elements(p []byte, bucket string, low, high []byte, depth int
 		if order.Uint16(p[8:]) == branchPage {
 			err = b.walk(order.Uint64(e[8:]), bucket, key, bounds[i+1], depth+1)
 		} else {
-			err = b.leaf(e, bucket, key, depth)
+			err = b.leaf(e, bucket, key, i == len(keys)-1, depth)
 		}
 		if err != nil {
 			return err
@@ -308,12 +311,15 @@ func (b *boltFile) elements(p []byte, bucket string, low, high []byte, depth int
 
 // leaf looks over a value. The root's values are buckets: a tree of their own, or what
 // would be the only page of one.
-func (b *boltFile) leaf(e []byte, bucket string, key []byte, depth int) error {
+func (b *boltFile) leaf(e []byte, bucket string, key []byte, lastInPage bool, depth int) error {
 	flags, from := order.Uint32(e), uint64(order.Uint32(e[4:]))+uint64(len(key))
 	value := e[from : from+uint64(order.Uint32(e[12:]))]
 	if bucket != "" && flags == 0 {
 		if bucket == logsBucket {
 			b.last = binary.BigEndian.Uint64(key)
+		}
+		if b.padding = nil; lastInPage {
+			b.padding = e[from+uint64(len(value)):]
 		}
 		if b.visit != nil {
 			b.visit(bucket, key, value)

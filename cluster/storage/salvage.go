@@ -95,7 +95,8 @@ func (s *Salvage) lose(err error) {
 func (s *Salvage) readLog(v Verifier) error {
 	var previous raft.Log // the last sound entry
 	var before uint64     // the key before the last one
-	b := &boltFile{visit: func(bucket string, key, value []byte) {
+	b := &boltFile{skip: s.found}
+	b.visit = func(bucket string, key, value []byte) {
 		if bucket == confBucket {
 			s.values[string(key)] = bytes.Clone(value)
 			return
@@ -110,11 +111,11 @@ func (s *Salvage) readLog(v Verifier) error {
 		}
 		if err != nil {
 			s.found(fmt.Errorf("entry %d: %w", index, err))
-			s.raw[index] = bytes.Clone(value)
+			s.raw[index] = slices.Concat(value, b.padding)
 			return
 		}
 		s.entries[index], previous = e, *e
-	}, skip: s.found}
+	}
 	f, err := os.Open(s.path)
 	if err == nil {
 		err = errors.Join(b.check(f), f.Close())

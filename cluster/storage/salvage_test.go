@@ -182,6 +182,23 @@ func TestPeerWithAnotherEntryRepairsNothing(t *testing.T) {
 	}
 }
 
+// TestLastEntryWithAWrongSizeIsRepaired: no later entry shows what it was, and no later element shows where it ends.
+func TestLastEntryWithAWrongSizeIsRepaired(t *testing.T) {
+	peer, _ := testServer(t)
+	s, dir := testServer(t)
+	must(t, s.Close())
+	path := filepath.Join(dir, LogFile)
+	content, err := os.ReadFile(path)
+	must(t, err)
+	page := content[bytes.Index(content, testEntry(testLast).Data)/os.Getpagesize()*os.Getpagesize():]
+	last := page[pageHeader+(int(order.Uint16(page[10:]))-1)*pageElement:]
+	order.PutUint32(last[12:], 8)
+	must(t, os.WriteFile(path, content, 0o600))
+	if outcome := repairFrom(t, "a wrong size", dir, peer); outcome != "repaired" {
+		t.Errorf("the outcome is %q", outcome)
+	}
+}
+
 // refusing decrypts all but one entry.
 type refusing struct {
 	trusting
