@@ -127,6 +127,9 @@ func (p partition) during(s *simulation) {
 	}
 	pods.Wait()
 	time.Sleep(time.Until(begun.Add(podWithin + time.Second)))
+	if p.mtu > 0 && !majority {
+		s.awaitLateFault()
+	}
 	ready := s.readyMeansServing(watches)
 	if !majority {
 		if len(ready) > 0 && p.mtu == 0 {
@@ -146,6 +149,17 @@ func (p partition) during(s *simulation) {
 	time.Sleep(2 * time.Second)
 	if s.term() != term {
 		t.Errorf("leadership does not rest: term %d after %d", s.term(), term)
+	}
+}
+
+// awaitLateFault is for a fault that begins with the first large packet, which may be due at any
+// time. If a read fails now, the servers get the time that they have to become unready.
+func (s *simulation) awaitLateFault() {
+	deadline := time.Now().Add(unreadyWithin)
+	for _, h := range s.hosts {
+		if s.send(s.t.Context(), h, "GET", "/api/v1/namespaces/default", "").code != http.StatusOK {
+			time.Sleep(time.Until(deadline))
+		}
 	}
 }
 
