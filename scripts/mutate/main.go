@@ -42,7 +42,7 @@ var (
 		{"a request that may have been applied has another ID", "cluster/forward.go", "resp.NewBirth > 0 && generated && !ambiguous:", "resp.NewBirth > 0 && generated:",
 			"./scripts/histories", "TestGhostUnderAnotherID", nil},
 		{"preconditions are not checked", "fsm/apply.go", "if detail := c.Pre[i].check(s.get(c.Pre[i].Key)); detail != \"\" {",
-			"if detail := c.Pre[i].check(s.get(c.Pre[i].Key)); detail == \"never\" {", "./scripts/histories", "TestSimulatedHistories", nil},
+			"if detail := c.Pre[i].check(s.get(c.Pre[i].Key)); detail == \"never\" {", "./fsm", "TestPreconditionsAreChecked", nil},
 		{"reads do without a read index", "api/readview.go", "if err := s.readIndex(ctx); err != nil {", "if err := ctx.Err(); err != nil {",
 			"./scripts/histories", "TestSimulatedHistories", nil},
 		{"a leader reads without asking a majority", "cluster/readindex.go", "if err := r.confirmTerm(ctx, l.term); err != nil {", "if err := ctx.Err(); err != nil {",
