@@ -10,8 +10,8 @@ import (
 )
 
 // While all servers are well and respond promptly, the detector is idle: it pings rarely, and the
-// leader sends few heartbeats. That does not delay a failover, because a request that waits for the
-// leader causes pings of its own; see AwaitLeader.
+// leader sends few heartbeats, because each wakeup costs an idle server more than the ping. That does
+// not delay a failover: a request that waits for the leader causes pings of its own; see AwaitLeader.
 
 // leadership is a term and its leader.
 type leadership struct {

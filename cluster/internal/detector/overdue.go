@@ -11,7 +11,8 @@ import (
 
 // A leader that has always responded promptly is given less time than Config.Timeout. It is overdue
 // if a ping has had no response for Config.Overdue, and neither Raft nor the detector has heard
-// from it meanwhile. Each observed delay lengthens that limit, up to the whole timeout.
+// from it meanwhile. Each observed delay lengthens that limit, up to the whole timeout: a quiet
+// LAN needs 75 ms, and a busy machine 300 ms.
 
 const (
 	// jitterMargin is how many times longer than a peer's recent round trips the limit is. On a busy
@@ -120,7 +121,8 @@ func (d *Detector) AwaitLeader() (done func()) {
 }
 
 // onPing reacts to a peer's ping. A follower pings the leader if another follower has pinged it. That one
-// may miss a response of the leader, and cannot replace it alone.
+// may miss a response of the leader, and cannot replace it alone. This needs no message of its own, so it
+// works beside earlier releases.
 func (d *Detector) onPing(r *wire.WatchReport) {
 	leader, _ := d.cfg.Local.Leader()
 	now := time.Now()

@@ -15,7 +15,8 @@ var errHeld = errors.New("replication to an unreachable server is paused")
 
 // The append gate holds back entries for a peer that is down. Without it, Raft backs off
 // after each failure, up to 10 s, and goes on waiting after the peer has come back.
-// Entries that are held back are sent as soon as the peer is back.
+// A second failure in that time would block writes for seconds. Entries that are held back
+// are sent as soon as the peer is back.
 
 // failedPeer is a peer whose last entries did not arrive.
 type failedPeer struct{ reached chan struct{} } // closed when something did
