@@ -16,7 +16,7 @@ import (
 const checkTime = 3 * time.Minute
 
 // check returns everything that is wrong. alone says that nothing but the
-// clients has written: then every revision must have been seen by a watch.
+// clients has written: then every revision but the internal ones must have been seen by a watch.
 // drawing, if not empty, is a file that shows a history without an order.
 func (r *recorder) check(alone bool, drawing string) []string {
 	r.mu.Lock()
@@ -133,7 +133,7 @@ func (r *recorder) replay(events map[uint64]event, alone bool) (found []string) 
 				if tag := e.applyTo(state); tag != "" {
 					brought[tag]++
 				}
-			case alone:
+			case alone && !r.internal[at+1]:
 				found = append(found, fmt.Sprintf("nobody was shown revision %d", at+1))
 			}
 		}

@@ -24,10 +24,13 @@ type recorder struct {
 	tags     map[string]is // what became of the write that brought a value
 	segments []*segment
 	lists    []list
+	internal map[uint64]bool // revisions; see Run.Internal
 	problems []string
 }
 
-func newRecorder() *recorder { return &recorder{tags: make(map[string]is)} }
+func newRecorder() *recorder {
+	return &recorder{tags: make(map[string]is), internal: make(map[uint64]bool)}
+}
 
 // stamp is a revision that somebody was told between two moments. Revisions are
 // one order for all objects, so they say by themselves what came first.

@@ -32,7 +32,7 @@ type Run struct {
 	// Namespace holds the ConfigMaps. Nobody else may write them; the cluster's own one
 	// there is left out.
 	Namespace string
-	// Alone says that nothing else at all is written in the cluster.
+	// Alone says that nothing else is written in the cluster, except what is reported to Internal.
 	Alone bool
 	// Seed decides what clients ask, though not when answers come.
 	Seed int64
@@ -144,6 +144,14 @@ func (r *Run) AwaitService(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// Internal reports a revision in which the servers changed an object of their own, which no watch
+// shows. It may be called from the start of the faults until Check, also concurrently.
+func (r *Run) Internal(revision uint64) {
+	r.rec.mu.Lock()
+	defer r.rec.mu.Unlock()
+	r.rec.internal[revision] = true
 }
 
 // Check looks for what is wrong in what they were told. It measures its own

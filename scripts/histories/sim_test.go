@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/cluster/server"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 var (
@@ -32,7 +33,7 @@ func TestSimulatedHistories(t *testing.T) {
 			t.Parallel()
 			drawing := filepath.Join(t.ArtifactDir(), "history.html")
 			var run *Run
-			synctest.Test(t, func(t *testing.T) { run = simulateHistory(t, seed, drawing) })
+			synctest.Test(t, func(t *testing.T) { run = simulateHistory(t, seed, drawing, (*simulation).randomFaults) })
 			if !t.Failed() {
 				report := run.Check()
 				t.Log(report)
@@ -47,7 +48,36 @@ func TestSimulatedHistories(t *testing.T) {
 	}
 }
 
-func simulateHistory(t *testing.T, seed int64, drawing string) *Run {
+// TestHistoryAcrossClockSteps: each step of the cluster time takes a revision, which is no lost event.
+func TestHistoryAcrossClockSteps(t *testing.T) {
+	t.Parallel()
+	offsets := []time.Duration{time.Hour, -time.Hour}
+	var run *Run
+	synctest.Test(t, func(t *testing.T) {
+		run = simulateHistory(t, 1, "", func(s *simulation) {
+			for i, offset := range offsets {
+				for _, h := range s.hosts {
+					h.off.Store(int64(offset))
+				}
+				s.poll("the cluster time follows the clocks", func() error {
+					if steps := s.awaitLeader().up.Load().Store().View().Steps().Recent; len(steps) != i+1 {
+						return fmt.Errorf("the steps are %v", steps)
+					}
+					return nil
+				})
+			}
+		})
+	})
+	if problems := run.Check().Problems; len(problems) > 0 {
+		t.Error(problems)
+	}
+	clear(run.rec.internal)
+	if problems := run.Check().Problems; len(problems) != len(offsets) {
+		t.Errorf("if the steps are not reported, want one problem for each, got %q", problems)
+	}
+}
+
+func simulateHistory(t *testing.T, seed int64, drawing string, faults func(*simulation)) *Run {
 	size := 3
 	if seed%4 == 0 {
 		size = 5
@@ -60,11 +90,9 @@ func simulateHistory(t *testing.T, seed int64, drawing string) *Run {
 	for _, h := range s.hosts {
 		run.Replicas = append(run.Replicas, Replica{Name: h.name, URL: "https://" + h.addr, Client: s.client("client:1")})
 	}
-	rng := rand.New(rand.NewSource(seed))
 	err := run.Do(t.Context(), func() {
-		for end := time.Now().Add(*duration); time.Now().Before(end); {
-			s.fault(rng)
-		}
+		s.reportClockSteps(run)
+		faults(s)
 		s.heal()
 		s.awaitService(run)
 	})
@@ -73,6 +101,26 @@ func simulateHistory(t *testing.T, seed int64, drawing string) *Run {
 	}
 	s.converge()
 	return run
+}
+
+// reportClockSteps tells the run the revision of each step of the cluster time, which comes
+// when the clocks of a majority are wrong. Steps are seconds apart, so polling sees each.
+func (s *simulation) reportClockSteps(run *Run) {
+	s.with = func(up *running) {
+		for stopped := false; !stopped; {
+			select {
+			case <-up.stopCh:
+				stopped = true
+			case <-time.After(100 * time.Millisecond):
+			}
+			if steps := up.Store().View().Get(fsm.StepsKey); steps != nil {
+				run.Internal(steps.Modified)
+			}
+		}
+	}
+	for _, h := range s.hosts {
+		s.accompany(h.up.Load())
+	}
 }
 
 // snapshotOften: restarts read snapshots, laggards get them.
@@ -90,6 +138,14 @@ func (s *simulation) awaitService(run *Run) {
 	defer cancel()
 	if err := run.AwaitService(ctx); err != nil {
 		s.t.Error(err)
+	}
+}
+
+// randomFaults injects the faults of the simulation's seed, for the time of the -time flag.
+func (s *simulation) randomFaults() {
+	rng := rand.New(rand.NewSource(s.seed))
+	for end := time.Now().Add(*duration); time.Now().Before(end); {
+		s.fault(rng)
 	}
 }
 
