@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/controllers/internal/apiservice"
 	"github.com/shepherd-project/shepherd/controllers/internal/attachdetach"
@@ -95,11 +94,8 @@ func (t *leaderTerm) env() *runner.Env {
 	if t.Index == nil {
 		t.Index = index.New(t.Store)
 	}
-	if t.Admission == nil {
-		t.Admission = admission.New(admission.Config{Decoder: t.Decoder, EvictionGrace: t.Config.EvictionGrace})
-	}
 	return &runner.Env{
-		Term: t.term, Leading: t.leading, Store: t.Store, Index: t.Index, Decoder: t.Decoder, Admission: t.Admission,
+		Term: t.term, Leading: t.leading, Store: t.Store, Index: t.Index, Decoder: t.Decoder, Admission: t.admissionChain(),
 		Propose: t.Propose, Now: t.Now, Rand: t.Rand, Config: &t.Config, Logger: t.Logger,
 		Conflicts: t.metrics.conflicts, PlannedKeys: t.metrics.keys, Queues: t.metrics.queues,
 	}

@@ -26,10 +26,6 @@ import (
 // What the extensions of one phase may add to a response and to the audit log.
 const maxWarnings, maxWarningBytes, maxAnnotationBytes = 64, 1 << 10, 32 << 10
 
-// Memo keeps what the extensions have said about a request. If it is planned again because of a
-// conflict on a quota or an address, they are not asked again. The zero value is empty.
-type Memo struct{ mutating, validating *call }
-
 // inputs are what a repeated request must have in common with the remembered one.
 type inputs struct {
 	extensions    *Extensions
@@ -56,7 +52,7 @@ func (c *Chain) extend(ctx context.Context, r *Request, mutating bool) error {
 		return nil
 	}
 	e := c.Extensions()
-	if e == nil || r.detectsClone() {
+	if e == nil || detectsClone(r) {
 		return nil
 	}
 	if e.err != nil && r.Kind.GVK.Group != registration.GroupName {
@@ -66,9 +62,9 @@ func (c *Chain) extend(ctx context.Context, r *Request, mutating bool) error {
 	if memo == nil {
 		memo = &Memo{}
 	}
-	p, last, run := &e.validating, &memo.validating, (*call).validate
+	p, last, run := &e.validating, &memo.Validating, (*call).validate
 	if mutating {
-		p, last, run = &e.mutating, &memo.mutating, (*call).mutate
+		p, last, run = &e.mutating, &memo.Mutating, (*call).mutate
 	}
 	selected := p.covering(r)
 	if selected.empty() {
@@ -78,11 +74,11 @@ func (c *Chain) extend(ctx context.Context, r *Request, mutating bool) error {
 	if old, ok := r.Old.(metav1.Object); ok {
 		in.version = old.GetResourceVersion()
 	}
-	if *last != nil && (*last).inputs == in {
-		(*last).deliver(r)
+	if known, ok := (*last).(*call); ok && known.inputs == in {
+		known.deliver(r)
 		return nil
 	}
-	*last, memo.validating = nil, nil
+	*last, memo.Validating = nil, nil
 	k := &call{chain: c, inputs: in, selection: selected, request: *r, objects: objects{r.Kind.Scheme(), r.Kind, c.cfg.FieldTypes}}
 	k.request.Warnings, k.request.Annotations, k.request.Mutated = nil, nil, false
 	err := k.describe()
@@ -118,11 +114,11 @@ func (k *call) describe() error {
 	if r.Kind.GroupResource() == "namespaces" {
 		namespace = r.Name
 	}
-	k.Attributes = kube.NewAttributesRecord(obj, old, gvk, namespace, r.Name, r.Kind.GVR(), r.Subresource, r.Operation, r.options(), r.DryRun, &r.User)
+	k.Attributes = kube.NewAttributesRecord(obj, old, gvk, namespace, r.Name, r.Kind.GVR(), r.Subresource, r.Operation, optionsOf(r), r.DryRun, &r.User)
 	return errors.Join(errNew, errOld)
 }
 
-func (r *Request) options() runtime.Object {
+func optionsOf(r *Request) runtime.Object {
 	var dryRun []string
 	if r.DryRun {
 		dryRun = []string{metav1.DryRunAll}
@@ -154,7 +150,7 @@ func (k *call) deliver(r *Request) {
 		}
 	}
 	for key, value := range k.request.Annotations {
-		r.annotate(key, value)
+		r.Annotate(key, value)
 	}
 	if k.request.Mutated {
 		r.Mutated = true
@@ -175,7 +171,7 @@ func (k *call) mutate(ctx context.Context) error {
 	if m, ok := r.Object.(metav1.Object); ok && r.Kind.Namespaced && m.GetNamespace() != r.Namespace {
 		return apierrors.NewBadRequest("a mutating webhook or policy changed metadata.namespace, which is not allowed")
 	}
-	err := k.chain.complete(r)
+	err := k.chain.steps.Complete(r)
 	if err == nil {
 		err = k.mutateOnce(ctx)
 	}
@@ -233,9 +229,9 @@ func (k *call) AddAnnotationWithLevel(key, value string, level audit.Level) erro
 	defer k.mu.Unlock()
 	if size := k.annotated + len(key) + len(value); size <= maxAnnotationBytes {
 		k.annotated = size
-		k.request.annotate(key, value)
+		k.request.Annotate(key, value)
 	} else {
-		k.request.annotate("shepherd.io/annotations-truncated", "true")
+		k.request.Annotate("shepherd.io/annotations-truncated", "true")
 	}
 	return nil
 }

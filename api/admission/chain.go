@@ -6,27 +6,23 @@
 //  3. Chain.Validate: Pod Security; node features; validating policies; validating webhooks
 //  4. Quota.Charge, whose updates join the object's command
 //
-// Matching, CEL and the webhook protocol are those of k8s.io/apiserver.
+// The built-in steps are in package builtin. Matching, CEL and the webhook protocol are those of
+// k8s.io/apiserver.
 package admission
 
 import (
-	"cmp"
 	"context"
 	"net"
-	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/managedfields"
-	kube "k8s.io/apiserver/pkg/admission"
-	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	webhookutil "k8s.io/apiserver/pkg/util/webhook"
 
+	"github.com/shepherd-project/shepherd/api/admission/builtin"
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/kubemetrics"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -34,10 +30,22 @@ import (
 
 // The operations that admission tells apart.
 const (
-	Create  = kube.Create
-	Update  = kube.Update
-	Delete  = kube.Delete
-	Connect = kube.Connect
+	Create  = builtin.Create
+	Update  = builtin.Update
+	Delete  = builtin.Delete
+	Connect = builtin.Connect
+)
+
+// AnnotationViolations is the audit annotation of Pod Security.
+const AnnotationViolations = builtin.AnnotationViolations
+
+type (
+	// Request is one operation on one object.
+	Request = builtin.Request
+	// Memo keeps what webhooks and policies have said about a request.
+	Memo = builtin.Memo
+	// Quota is the last step of the chain.
+	Quota = builtin.Quota
 )
 
 // Config is what a Chain depends on.
@@ -66,6 +74,7 @@ type Config struct {
 // Chain admits requests. It is safe for concurrent use.
 type Chain struct {
 	cfg   Config
+	steps builtin.Steps
 	slots slots
 
 	mu    sync.Mutex // held to renew cache
@@ -74,67 +83,30 @@ type Chain struct {
 
 // New makes a Chain. It starts no goroutine.
 func New(cfg Config) *Chain {
-	return &Chain{cfg: cfg, slots: slots{free: max(cfg.MaxWaiting, 2), sets: map[string]*slotSet{}}}
+	return &Chain{
+		cfg:   cfg,
+		steps: builtin.Steps{Decoder: cfg.Decoder, EvictionGrace: cfg.EvictionGrace},
+		slots: slots{free: max(cfg.MaxWaiting, 2), sets: map[string]*slotSet{}},
+	}
 }
 
-// Request is one operation on one object. It is used by one goroutine.
-type Request struct {
-	View      *fsm.View
-	User      user.DefaultInfo
-	Operation kube.Operation
-	// Kind and Subresource are those of the URL.
-	Kind        *resource.Kind
-	Subresource string
-	// Name is empty until a generated name has been drawn.
-	Namespace, Name string
-	// Object is defaulted, and is changed in place; nil for a delete. Old is only read.
-	Object, Old runtime.Object
-	// Controller: a built-in controller makes the request. It reads no warnings, and its pod
-	// templates may be older than today's rules.
-	Controller bool
-	Rand       resource.Source
-
-	// BuiltinOnly skips webhooks and policies, and with them the following fields.
-	BuiltinOnly   bool
-	DryRun        bool
-	Query         url.Values
-	DeleteOptions *metav1.DeleteOptions
-	// Memo, if set, belongs to all attempts of this request.
-	Memo *Memo
-	// Waiter, if set, is told before the request waits, to release what others need.
-	Waiter interface{ BeforeWait() }
-
-	// Mutated is a result: a webhook or policy has changed Object.
-	Mutated bool
-	// Warnings for the client and Annotations for the audit log are results, also after a denial.
-	Warnings    []string
-	Annotations map[string]string
-}
+// Builtin returns the chain's built-in steps.
+func (c *Chain) Builtin() *builtin.Steps { return &c.steps }
 
 // Mutate runs the mutating steps. Its error is an API status.
 func (c *Chain) Mutate(ctx context.Context, r *Request) error {
-	if err := c.complete(r); err != nil {
+	if err := c.steps.Complete(r); err != nil {
 		return err
 	}
 	if err := c.extend(ctx, r, true); err != nil {
 		return err
 	}
-	markHandWritten(r)
-	return completePodResources(r)
+	return c.steps.Finish(r)
 }
 
 // Validate runs the validating steps on an object whose schema is valid. Its error is an API status.
 func (c *Chain) Validate(ctx context.Context, r *Request) error {
-	if err := c.checkPodSecurity(r); err != nil {
-		return err
-	}
-	if err := c.checkResize(r); err != nil {
-		return err
-	}
-	if err := c.checkFeatures(r); err != nil {
-		return err
-	}
-	if err := c.checkStorage(r); err != nil {
+	if err := c.steps.Validate(r); err != nil {
 		return err
 	}
 	if err := c.register(ctx, r); err != nil {
@@ -143,14 +115,7 @@ func (c *Chain) Validate(ctx context.Context, r *Request) error {
 	return c.extend(ctx, r, false)
 }
 
-func (r *Request) annotate(key, value string) {
-	if r.Annotations == nil {
-		r.Annotations = map[string]string{}
-	}
-	r.Annotations[key] = value
-}
-
-func forbidden(kind *resource.Kind, obj runtime.Object, why error) error {
-	m := obj.(metav1.Object)
-	return apierrors.NewForbidden(kind.GVR().GroupResource(), cmp.Or(m.GetName(), m.GetGenerateName()), why)
+// Quota starts with nothing charged. newest returns an index that is at least as new as the view.
+func (c *Chain) Quota(v *fsm.View, newest func() *index.Snapshot, namespace string, now time.Time) (Quota, error) {
+	return c.steps.Quota(v, newest, namespace, now)
 }

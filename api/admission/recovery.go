@@ -33,17 +33,17 @@ const (
 )
 
 // fromNode reports whether an agent makes the request.
-func (r *Request) fromNode() bool {
+func fromNode(r *Request) bool {
 	return strings.HasPrefix(r.User.Name, "system:node:") && slices.Contains(r.User.Groups, user.NodesGroup)
 }
 
 // detectsClone reports whether an agent changes its Node's boot ID and the condition Copied, and
 // nothing else. Like a heartbeat, that skips admission: if the write that objects to a clone were
 // late, denied or mutated, two machines would run the same pods.
-func (r *Request) detectsClone() bool {
+func detectsClone(r *Request) bool {
 	node, _ := r.Object.(*corev1.Node)
 	old, _ := r.Old.(*corev1.Node)
-	if node == nil || old == nil || r.Subresource != "status" || !r.fromNode() || node.Status.NodeInfo.BootID == old.Status.NodeInfo.BootID {
+	if node == nil || old == nil || r.Subresource != "status" || !fromNode(r) || node.Status.NodeInfo.BootID == old.Status.NodeInfo.BootID {
 		return false
 	}
 	rest := func(n *corev1.Node) *corev1.Node {
@@ -69,7 +69,7 @@ func (k *call) failOpenScope() (string, error) {
 	kind := r.Kind.GroupResource()
 	pod, _ := target.(*corev1.Pod)
 	switch {
-	case r.fromNode():
+	case fromNode(r):
 		// Joining is a decision, and so is deleting a pod that nobody else has deleted.
 		if kind == "nodes" && r.Operation == Create || pod != nil && r.Operation == Delete && pod.DeletionTimestamp == nil {
 			return "", nil

@@ -29,7 +29,7 @@ type slotSet struct {
 
 // forCalls admits a request to webhooks. Only controllers queue.
 func (s *slots) forCalls(ctx context.Context, r *Request, name string) (leave func(), err error) {
-	r.beforeWait()
+	beforeWait(r)
 	return s.enter(ctx, r, name, controllerCalls, r.Controller)
 }
 
@@ -38,7 +38,7 @@ func (s *slots) forCEL(ctx context.Context, r *Request, name string) (leave func
 	return s.enter(ctx, r, name, runtime.GOMAXPROCS(0), true)
 }
 
-func (r *Request) beforeWait() {
+func beforeWait(r *Request) {
 	if r.Waiter != nil {
 		r.Waiter.BeforeWait()
 	}
@@ -52,7 +52,7 @@ func (s *slots) enter(ctx context.Context, r *Request, name string, width int, q
 	}
 	if ok {
 		if len(set.running) == cap(set.running) {
-			r.beforeWait()
+			beforeWait(r)
 		}
 		select {
 		case set.running <- struct{}{}:

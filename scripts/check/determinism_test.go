@@ -20,6 +20,7 @@ func TestNoClockAndNoChance(t *testing.T) {
 	}
 	for dir, exempt := range map[string]map[string]bool{
 		"fsm":                       {"crypto/rand": true}, // NewRequestID, which no Apply calls
+		"api/admission/builtin":     {},
 		"cluster/internal/election": {},
 		"controllers/scheduler":     {},
 	} {

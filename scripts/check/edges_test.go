@@ -59,7 +59,8 @@ var allowed = map[string][]string{
 	"api/internal/jsontext":              {},
 	"api/internal/memo":                  {},
 	"api/internal/tunnel":                {"fsm", "api/resource", "api/index", "api/wire"},
-	"api/admission/...":                  {"fsm", "api/resource", "api/index", "api/openapi", "api/wire"},
+	"api/admission":                      {"fsm", "api/resource", "api/index", "api/openapi", "api/wire", "api/admission/builtin"},
+	"api/admission/builtin":              {"fsm", "api/resource", "api/index", "api/wire"},
 	"api/dashboard":                      {"api/workloads"},
 	"api/workloads":                      {"api/wire"},
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
@@ -89,8 +90,8 @@ var allowed = map[string][]string{
 	"api/token":                          {"fsm", "api/resource"},
 	"api/rbac":                           {"fsm", "api/resource"},
 	"api/openapi/...":                    {"api/openapi/...", "api/resource"},
-	"controllers":                        {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "controllers/..."},
-	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission", "api/wire", "api/nodefeature", "api/ingress", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
+	"controllers":                        {"fsm", "api/resource", "api/index", "api/admission/...", "api/wire", "api/nodefeature", "controllers/..."},
+	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission/builtin", "api/wire", "api/nodefeature", "api/ingress", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
 	"controllers/internal/workqueue":     {"fsm"},
 	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource", "api/wire"},
 	"api":                                {"fsm", "api/resource", "api/index", "api/admission", "api/rbac", "api/access", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
@@ -157,6 +158,17 @@ func TestSmallProgramsAreLean(t *testing.T) {
 				t.Errorf("%s links %s", program, dep)
 			}
 		}
+	}
+}
+
+// The clients and informers of client-go would double the time to link each controller's tests.
+func TestControllersLinkNoClientset(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "-test", module+"controllers/internal/...").Output()
+	if err != nil {
+		t.Fatal(explain(err))
+	}
+	if deps := strings.Fields(string(out)); slices.Contains(deps, "k8s.io/client-go/kubernetes") || !slices.Contains(deps, module+"api/admission/builtin") {
+		t.Error("a package in controllers/internal links k8s.io/client-go/kubernetes, or the list of its packages is wrong")
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/admission/builtin"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -31,7 +31,7 @@ var replannedKinds = []string{res.Pods, res.Claims, res.Jobs, res.ReplicaSets}
 // object: so a Job still counts its finished pods.
 type Admitter struct {
 	ctx     context.Context
-	chain   *admission.Chain
+	chain   Chain
 	w       *plan.World
 	exempt  bool
 	reviews *Reviews
@@ -46,7 +46,7 @@ type Admitter struct {
 }
 
 // New returns the admitter of one pass. With exempt, Admitter.Plan admits everything.
-func New(ctx context.Context, chain *admission.Chain, w *plan.World, reviews *Reviews, exempt bool) *Admitter {
+func New(ctx context.Context, chain Chain, w *plan.World, reviews *Reviews, exempt bool) *Admitter {
 	return &Admitter{ctx: ctx, chain: chain, w: w, exempt: exempt, reviews: reviews}
 }
 
@@ -118,7 +118,7 @@ func (a *Admitter) admitKey(drafts []plan.Draft) {
 		return
 	}
 	for _, review := range reviews {
-		a.reviews.start(a.ctx, a.chain, review)
+		a.reviews.start(a.ctx, a.chain.Reviewer, review)
 	}
 }
 
@@ -197,7 +197,7 @@ func (a *Admitter) fork(batch *QuotaBatch, namespace string) error {
 		*batch = a.batches[namespace]
 	}
 	if batch.namespace == "" {
-		quota, err := a.chain.Quota(a.w.View, a.w.Index, namespace, a.w.Now)
+		quota, err := a.chain.Steps.Quota(a.w.View, a.w.Index, namespace, a.w.Now)
 		if err != nil {
 			return err
 		}
@@ -212,12 +212,9 @@ func (a *Admitter) fork(batch *QuotaBatch, namespace string) error {
 
 // admitObject runs the built-in steps, and encodes the kinds that they change.
 func (a *Admitter) admitObject(c *plan.Change, made plan.Creation, kind *resource.Kind) error {
-	r := admission.Request{View: a.w.View, Operation: admission.Create, Kind: kind, Namespace: made.Object.GetNamespace(), Name: made.Object.GetName(),
-		Object: made.Object, Controller: true, BuiltinOnly: true, Rand: a.w.Rand}
-	err := a.chain.Mutate(a.ctx, &r)
-	if err == nil {
-		err = a.chain.Validate(a.ctx, &r)
-	}
+	r := builtin.Request{View: a.w.View, Operation: builtin.Create, Kind: kind, Namespace: made.Object.GetNamespace(), Name: made.Object.GetName(),
+		Object: made.Object, Controller: true, Rand: a.w.Rand}
+	err := a.chain.Steps.Admit(&r)
 	if err != nil || made.Op < 0 {
 		return err
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/admission/builtin"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -18,7 +18,7 @@ const quotaBatchOps, quotaBatchBytes = 1000, 1 << 20
 // the quotas' versions, so a second one would be refused. Other owners join this one instead.
 type QuotaBatch struct {
 	namespace string
-	quota     admission.Quota
+	quota     builtin.Quota
 	members   []batchMember
 }
 
@@ -89,8 +89,8 @@ func (b *QuotaBatch) Empty() bool { return len(b.members) == 0 }
 
 // Recharge charges the members to the quotas in a newer view, drops those that conflict or no
 // longer fit, and returns the command of the rest.
-func (b *QuotaBatch) Recharge(chain *admission.Chain, view *fsm.View, snapshot func() *index.Snapshot, now time.Time) (_ []fsm.Command, err error) {
-	if b.quota, err = chain.Quota(view, snapshot, b.namespace, now); err != nil {
+func (b *QuotaBatch) Recharge(steps *builtin.Steps, view *fsm.View, snapshot func() *index.Snapshot, now time.Time) (_ []fsm.Command, err error) {
+	if b.quota, err = steps.Quota(view, snapshot, b.namespace, now); err != nil {
 		return nil, err
 	}
 	b.members = slices.DeleteFunc(b.members, func(m batchMember) bool { return !b.readmit(view, m) })

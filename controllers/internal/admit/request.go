@@ -19,7 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/apiserver/pkg/authentication/user"
 
-	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/admission/builtin"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -31,7 +31,7 @@ const maxMutatedBytes = 3 << 20
 
 // reviewedWrite is an operation of a controller as the request that Kubernetes' would send.
 type reviewedWrite struct {
-	request  admission.Request
+	request  builtin.Request
 	op       *fsm.Op
 	creation *plan.Creation // for a create
 	// obj and old are the whole objects, also where the request is about a Scale.
@@ -41,7 +41,7 @@ type reviewedWrite struct {
 }
 
 // matches reports whether a webhook or policy may apply to an operation of the change.
-func (a *Admitter) matches(e *admission.Extensions, c *plan.Change) bool {
+func (a *Admitter) matches(e Extensions, c *plan.Change) bool {
 	for w := range a.writes(e, c) {
 		if w.creation == nil || e.Cover(&w.request) {
 			return true
@@ -51,17 +51,17 @@ func (a *Admitter) matches(e *admission.Extensions, c *plan.Change) bool {
 }
 
 // writes yields all creations of a change, and the updates and deletions that are covered.
-func (a *Admitter) writes(e *admission.Extensions, c *plan.Change) iter.Seq[*reviewedWrite] {
+func (a *Admitter) writes(e Extensions, c *plan.Change) iter.Seq[*reviewedWrite] {
 	return func(yield func(*reviewedWrite) bool) {
 		for i := 0; e != nil && i < len(c.Ops); i++ {
 			op := &c.Ops[i]
 			if op.Key.Resource == res.Events || op.Key.Resource == fsm.ReservationResource {
 				continue
 			}
-			w := &reviewedWrite{op: op, request: admission.Request{View: a.w.View, Namespace: op.Key.Namespace, Name: op.Key.Name, Controller: true}}
+			w := &reviewedWrite{op: op, request: builtin.Request{View: a.w.View, Namespace: op.Key.Namespace, Name: op.Key.Name, Controller: true}}
 			if at := slices.IndexFunc(c.Created, func(made plan.Creation) bool { return made.Op == i }); at >= 0 {
 				w.creation, w.obj = &c.Created[at], c.Created[at].Object
-				w.request.Operation, w.request.Kind = admission.Create, resource.ForObject(w.obj)
+				w.request.Operation, w.request.Kind = builtin.Create, resource.ForObject(w.obj)
 				w.request.Rand = rand.NewPCG(a.w.Rand.Uint64(), a.w.Rand.Uint64())
 			} else if !a.classify(e, w) {
 				continue
@@ -81,7 +81,7 @@ func (a *Admitter) deletes(op fsm.Op) bool {
 
 // classify finds the operation and subresource of a write to a stored object, and reports whether
 // they are covered.
-func (a *Admitter) classify(e *admission.Extensions, w *reviewedWrite) bool {
+func (a *Admitter) classify(e Extensions, w *reviewedWrite) bool {
 	r, stored := &w.request, a.w.View.Get(w.op.Key)
 	if stored == nil || stored.Deleting && w.op.Verb == fsm.Delete { // its deletion was admitted when it began
 		return false
@@ -95,10 +95,10 @@ func (a *Admitter) classify(e *admission.Extensions, w *reviewedWrite) bool {
 		r.Kind = cmp.Or(d.Version(r.Kind.GVK.Version), r.Kind)
 	}
 	covered := func(subresource string) bool { r.Subresource = subresource; return e.Cover(r) }
-	if r.Operation = admission.Delete; a.deletes(*w.op) {
+	if r.Operation = builtin.Delete; a.deletes(*w.op) {
 		return covered("")
 	}
-	if r.Operation = admission.Update; !slices.ContainsFunc([]string{"", "status", "scale", "finalize"}, covered) {
+	if r.Operation = builtin.Update; !slices.ContainsFunc([]string{"", "status", "scale", "finalize"}, covered) {
 		return false
 	}
 	obj, err := resource.Decode(&fsm.Object{Key: stored.Key, Modified: stored.Modified, Data: w.op.Data})
@@ -150,7 +150,7 @@ func (a *Admitter) userOf(w *reviewedWrite) user.DefaultInfo {
 }
 
 // review takes the write through the chain, and sets its error or its final operation.
-func (w *reviewedWrite) review(ctx context.Context, chain *admission.Chain) {
+func (w *reviewedWrite) review(ctx context.Context, chain Reviewer) {
 	defer func() {
 		if p := recover(); p != nil { // no loop guards this goroutine
 			w.err = fmt.Errorf("%w: admission: %v", plan.ErrPanic, p)
@@ -164,7 +164,7 @@ func (w *reviewedWrite) review(ctx context.Context, chain *admission.Chain) {
 	}
 }
 
-func (w *reviewedWrite) mutate(ctx context.Context, chain *admission.Chain) (err error) {
+func (w *reviewedWrite) mutate(ctx context.Context, chain Reviewer) (err error) {
 	r, planned := &w.request, w.obj
 	if planned == nil {
 		return chain.Mutate(ctx, r)

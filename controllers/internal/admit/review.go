@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -44,7 +43,7 @@ type review struct {
 	subject    fsm.Key
 	drafts     []plan.Draft
 	writes     []*reviewedWrite
-	extensions *admission.Extensions
+	extensions Extensions
 	cancel     context.CancelFunc
 	done       atomic.Bool
 	// more: the key was planned again meanwhile. truncated: it had more writes than one review takes.
@@ -74,7 +73,7 @@ func subjectOf(d plan.Draft) fsm.Key {
 
 // splitForReview returns the drafts of a key that need no review, and the reviews of the others.
 func (a *Admitter) splitForReview(drafts []plan.Draft) (rest []plan.Draft, next map[fsm.Key]*review) {
-	extensions := a.chain.Extensions()
+	extensions := a.chain.extensions()
 	if extensions == nil && len(a.w.Denials) == 0 {
 		return drafts, nil
 	}
@@ -133,7 +132,7 @@ func (a *Admitter) withoutDenied(d plan.Draft) plan.Draft {
 }
 
 // start asks about the first new object before the others: pods of the same owner share its denial.
-func (rs *Reviews) start(ctx context.Context, chain *admission.Chain, rv *review) {
+func (rs *Reviews) start(ctx context.Context, chain Reviewer, rv *review) {
 	ctx, rv.cancel = context.WithCancel(ctx)
 	rs.running[rv.subject] = rv
 	rs.Workers.Go(func() {
@@ -199,7 +198,7 @@ func (rs *Reviews) InFlight() bool { return len(rs.running) > 0 }
 func (a *Admitter) CollectReviews(p *plan.Plan, ended func(key fsm.Key, replan bool)) (keys, unfinished []fsm.Key) {
 	for _, rv := range a.reviews.running {
 		key := rv.drafts[0].Keys[0]
-		outdated := rv.extensions != a.chain.Extensions() ||
+		outdated := rv.extensions != a.chain.extensions() ||
 			!slices.ContainsFunc(rv.drafts, func(d plan.Draft) bool { return !conflicts(a.w.View, d.Changes[0].Pre, nil) })
 		if !outdated && !rv.done.Load() {
 			continue

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/admission/builtin"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/controllers/internal/admit"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -134,7 +134,7 @@ func Gathering(input any, planner plan.Func) plan.Func {
 
 // Admitted calls a planner as the runner does.
 func Admitted(planner plan.Func, w *plan.World) (*plan.Plan, error) {
-	return admit.New(context.Background(), admission.New(admission.Config{Decoder: w.Decoder}), w, nil, false).Plan(planner)
+	return admit.New(context.Background(), admit.Chain{Steps: &builtin.Steps{Decoder: w.Decoder}}, w, nil, false).Plan(planner)
 }
 
 // Commands lists what is planned, chain by chain.

@@ -8,7 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/shepherd-project/shepherd/api/admission"
+	"github.com/shepherd-project/shepherd/api/admission/builtin"
+	"github.com/shepherd-project/shepherd/controllers/internal/admit"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 )
@@ -20,7 +21,7 @@ func (c *Cluster) Env() *runner.Env {
 	}
 	return &runner.Env{
 		Term: c.Term, Leading: func() bool { return true }, Store: c.Store, Index: c.Index, Decoder: c.Decoder,
-		Admission: admission.New(admission.Config{Decoder: c.Decoder, EvictionGrace: c.Config.EvictionGrace}),
+		Admission: admit.Chain{Steps: &builtin.Steps{Decoder: c.Decoder, EvictionGrace: c.Config.EvictionGrace}},
 		Propose:   c.Propose, Now: time.Now, Rand: rand.New(rand.NewPCG(c.Random.Uint64(), 1)), Config: new(c.Config), Logger: QuietLogger(),
 		Conflicts: counter(), PlannedKeys: counter(),
 	}

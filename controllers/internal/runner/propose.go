@@ -97,7 +97,7 @@ func (r *Runner) propose(ctx context.Context, p *plan.Plan, batches admit.QuotaB
 func (r *Runner) proposeBatch(ctx context.Context, chain []fsm.Command, b admit.QuotaBatch) (applied int, complete bool, err error) {
 	applied, complete, err = r.proposeChain(ctx, chain)
 	for try := 0; !complete && applied == 0 && err == nil && !b.Empty() && try < quotaBatchRetries; try++ {
-		if chain, err = b.Recharge(r.env.Admission, r.env.Store.View(), r.env.Index.Current, r.env.Now()); err == nil && !b.Empty() {
+		if chain, err = b.Recharge(r.env.Admission.Steps, r.env.Store.View(), r.env.Index.Current, r.env.Now()); err == nil && !b.Empty() {
 			applied, _, err = r.proposeChain(ctx, chain)
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/admit"
@@ -31,7 +30,7 @@ type Env struct {
 	Store     *fsm.Store
 	Index     *index.Index
 	Decoder   *resource.Decoder
-	Admission *admission.Chain
+	Admission admit.Chain
 	Propose   func(context.Context, fsm.Command) (fsm.Result, error)
 	Now       func() time.Time
 	Rand      *rand.Rand // only New draws from it

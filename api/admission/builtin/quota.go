@@ -1,4 +1,4 @@
-package admission
+package builtin
 
 import (
 	"errors"
@@ -21,8 +21,8 @@ type Quota struct {
 }
 
 // Quota starts with nothing charged. newest returns an index that is at least as new as the view.
-func (c *Chain) Quota(v *fsm.View, newest func() *index.Snapshot, namespace string, now time.Time) (Quota, error) {
-	charges, err := resource.NewCharges(c.cfg.Decoder, v, namespace, now)
+func (s *Steps) Quota(v *fsm.View, newest func() *index.Snapshot, namespace string, now time.Time) (Quota, error) {
+	charges, err := resource.NewCharges(s.Decoder, v, namespace, now)
 	if err != nil {
 		return Quota{}, apierrors.NewInternalError(err)
 	}

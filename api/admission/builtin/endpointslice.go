@@ -1,4 +1,4 @@
-package admission
+package builtin
 
 import (
 	discoveryv1 "k8s.io/api/discovery/v1"

@@ -1,4 +1,4 @@
-package admission
+package builtin
 
 import (
 	corev1 "k8s.io/api/core/v1"
@@ -18,12 +18,12 @@ func completePodResources(r *Request) error {
 	return nil
 }
 
-func (c *Chain) checkResize(r *Request) error {
+func (s *Steps) checkResize(r *Request) error {
 	pod, ok := r.Object.(*corev1.Pod)
 	if !ok || r.Subresource != "resize" {
 		return nil
 	}
-	switch err := resource.CheckResize(c.cfg.Decoder, r.View, pod); {
+	switch err := resource.CheckResize(s.Decoder, r.View, pod); {
 	case resource.Refused(err):
 		return forbidden(r.Kind, pod, err)
 	case err != nil:

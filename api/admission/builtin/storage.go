@@ -1,4 +1,4 @@
-package admission
+package builtin
 
 import (
 	"errors"
@@ -15,7 +15,7 @@ import (
 
 // checkStorage refuses storage fields during an upgrade, and a claim that asks for what its class
 // or volume cannot do.
-func (c *Chain) checkStorage(r *Request) error {
+func (s *Steps) checkStorage(r *Request) error {
 	if r.Subresource == "status" {
 		return nil
 	}
@@ -27,13 +27,13 @@ func (c *Chain) checkStorage(r *Request) error {
 		return nil
 	}
 	if old, ok := r.Old.(*corev1.PersistentVolumeClaim); ok {
-		return c.checkClaimUpdate(r, claim, old)
+		return s.checkClaimUpdate(r, claim, old)
 	}
 	name := resource.CSIFieldOfClaim(&claim.Spec)
 	if name == "" || claim.Spec.VolumeName != "" {
 		return nil
 	}
-	class, err := c.classOf(r.View, claim)
+	class, err := s.classOf(r.View, claim)
 	if class != nil && class.Provisioner == resource.LocalProvisioner {
 		return forbidden(r.Kind, claim, fmt.Errorf("StorageClass %q does not support %s: its volumes are new directories on a node; "+
 			"set storageClassName to the class of a CSI driver", class.Name, name))
@@ -42,12 +42,12 @@ func (c *Chain) checkStorage(r *Request) error {
 }
 
 // checkClaimUpdate admits a new size or VolumeAttributesClass. Validation has seen that the claim is bound.
-func (c *Chain) checkClaimUpdate(r *Request, claim, old *corev1.PersistentVolumeClaim) error {
+func (s *Steps) checkClaimUpdate(r *Request, claim, old *corev1.PersistentVolumeClaim) error {
 	growth := claim.Spec.Resources.Requests.Storage().Cmp(*old.Spec.Resources.Requests.Storage())
 	if growth == 0 && ptr.Deref(claim.Spec.VolumeAttributesClassName, "") == ptr.Deref(old.Spec.VolumeAttributesClassName, "") {
 		return nil
 	}
-	volume, found, err := resource.Get[*corev1.PersistentVolume](c.cfg.Decoder, r.View, "persistentvolumes", "", old.Spec.VolumeName)
+	volume, found, err := resource.Get[*corev1.PersistentVolume](s.Decoder, r.View, "persistentvolumes", "", old.Spec.VolumeName)
 	switch {
 	case err != nil:
 		return apierrors.NewInternalError(err)
@@ -56,7 +56,7 @@ func (c *Chain) checkClaimUpdate(r *Request, claim, old *corev1.PersistentVolume
 	case growth == 0:
 		return nil
 	}
-	class, err := c.classOf(r.View, old)
+	class, err := s.classOf(r.View, old)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (c *Chain) checkClaimUpdate(r *Request, claim, old *corev1.PersistentVolume
 		return forbidden(r.Kind, claim, errors.New("only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize: "+
 			"set allowVolumeExpansion in the StorageClass"))
 	}
-	switch err := resource.UseClaimLimits(c.cfg.Decoder, r.View, claim.DeepCopy()); {
+	switch err := resource.UseClaimLimits(s.Decoder, r.View, claim.DeepCopy()); {
 	case resource.Refused(err):
 		return forbidden(r.Kind, claim, err)
 	case err != nil:
@@ -74,8 +74,8 @@ func (c *Chain) checkClaimUpdate(r *Request, claim, old *corev1.PersistentVolume
 }
 
 // classOf returns the StorageClass of a claim, or nil.
-func (c *Chain) classOf(v *fsm.View, claim *corev1.PersistentVolumeClaim) (*storagev1.StorageClass, error) {
-	class, _, err := resource.Get[*storagev1.StorageClass](c.cfg.Decoder, v, "storageclasses.storage.k8s.io", "", resource.ClassOfClaim(claim))
+func (s *Steps) classOf(v *fsm.View, claim *corev1.PersistentVolumeClaim) (*storagev1.StorageClass, error) {
+	class, _, err := resource.Get[*storagev1.StorageClass](s.Decoder, v, "storageclasses.storage.k8s.io", "", resource.ClassOfClaim(claim))
 	if err != nil {
 		return nil, apierrors.NewInternalError(err)
 	}

@@ -1,4 +1,4 @@
-package admission
+package builtin
 
 import (
 	"errors"
@@ -10,11 +10,11 @@ import (
 )
 
 // checkFeatures refuses a pod with a field that its node, or an older server, would ignore.
-func (c *Chain) checkFeatures(r *Request) error {
+func (s *Steps) checkFeatures(r *Request) error {
 	if r.Controller && r.View.Level() < fsm.LevelVolumes {
 		return nil // an early release stored the template, and it keeps making pods
 	}
-	switch why, err := resource.CheckFeatures(c.cfg.Decoder, r.View, r.Object, r.Old); {
+	switch why, err := resource.CheckFeatures(s.Decoder, r.View, r.Object, r.Old); {
 	case err != nil:
 		return apierrors.NewInternalError(err)
 	case why != "":

@@ -1,0 +1,48 @@
+package builtin
+
+import (
+	"errors"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// AnnotationViolations is the audit annotation of Pod Security.
+const AnnotationViolations = "pod-security.kubernetes.io/audit-violations"
+
+// checkPodSecurity refuses a pod that violates the level of its namespace. It warns of workloads
+// that make such pods, and of a new level that existing pods violate.
+func (s *Steps) checkPodSecurity(r *Request) error {
+	pod, isPod := r.Object.(*corev1.Pod)
+	if r.Object == nil || r.Controller && !isPod {
+		return nil
+	}
+	if before, ok := r.Old.(*corev1.Namespace); ok {
+		warnings, err := resource.WarnOfPods(s.Decoder, r.View, r.Object.(*corev1.Namespace), before)
+		r.Warnings = append(r.Warnings, warnings...)
+		return err
+	}
+	if !resource.MakesPods(r.Object) || r.Subresource == "status" || r.Subresource == "resize" || r.Old != nil && resource.SameForPodSecurity(r.Old, r.Object) {
+		return nil
+	}
+	security, err := resource.PodSecurityIn(s.Decoder, r.View, r.Namespace)
+	if err != nil {
+		return err
+	}
+	if isPod {
+		if why := security.Refuses(pod); why != "" {
+			return forbidden(r.Kind, pod, errors.New(why))
+		}
+	}
+	if r.Controller {
+		return nil
+	}
+	if text := security.Warns(r.Object); text != "" {
+		r.Warnings = append(r.Warnings, text)
+	}
+	if text := security.Notes(r.Object); text != "" {
+		r.Annotate(AnnotationViolations, text)
+	}
+	return nil
+}
