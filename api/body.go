@@ -49,10 +49,7 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info reques
 	if r.ContentLength >= 0 {
 		limit = r.ContentLength
 	}
-	late := time.AfterFunc(s.cfg.Write.BodyTimeout, func() {
-		// This ends the Read. It fails only where there is no connection, as in tests.
-		_ = http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0))
-	})
+	late := time.AfterFunc(s.cfg.Write.BodyTimeout, func() { stopReading(w, r) })
 	defer late.Stop()
 	for int64(len(body)) < limit {
 		if len(body) == cap(body) {
@@ -84,6 +81,15 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info reques
 		}
 	}
 	return body, release, nil
+}
+
+// stopReading ends a Read of the body that waits for the client. Over HTTP/1.1, net/http then cancels
+// the context of the connection, although the client still waits for the response.
+func stopReading(w http.ResponseWriter, r *http.Request) {
+	if rec, ok := w.(*recorder); ok && !errors.Is(r.Context().Err(), context.Canceled) {
+		rec.readStopped.Store(true)
+	}
+	_ = http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) // fails only where there is no connection
 }
 
 // bodyLimit is the size limit of a body. Every account may ask about itself, so those reviews must

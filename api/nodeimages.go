@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -90,33 +91,41 @@ func (s *Server) importImages(w http.ResponseWriter, r *http.Request, info reque
 	}
 	open, closeOpen := s.whileOpen(r)
 	defer closeOpen()
-	limited, stop := context.WithTimeout(open, imageImportTimeout)
+	limited, stop := context.WithTimeoutCause(open, imageImportTimeout,
+		apierrors.NewTimeoutError(fmt.Sprintf("the import took more than %v: import the archive on the node itself", imageImportTimeout), 0))
 	defer stop()
 	ctx, abort := context.WithCancelCause(limited)
 	defer abort(nil)
-	body := &upload{body: r.Body, timeout: s.cfg.RequestTimeout, abort: abort, conn: http.NewResponseController(w)}
+	body := &upload{body: r.Body, timeout: s.cfg.RequestTimeout, abort: abort, stopReading: func() { stopReading(w, r) }}
 	body.stall = time.AfterFunc(body.timeout, func() {
 		abort(apierrors.NewTimeoutError(fmt.Sprintf("less than %d KiB of the archive reached node %s in %v", response.ChunkBytes>>10, info.Name, body.timeout), 0))
 	})
 	defer body.interrupt()
 	defer context.AfterFunc(ctx, body.interrupt)()
-	target := url.URL{Scheme: "http", Host: info.Name, Path: wire.PathImages}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), body)
+	result, err = s.sendArchive(ctx, info.Name, body)
+	if err == nil || ctx.Err() == nil {
+		return result, err
+	}
+	// The first reason counts. Whatever has failed since is its effect.
+	if reason, ok := errors.AsType[*apierrors.StatusError](context.Cause(ctx)); ok {
+		return result, reason
+	}
+	return result, apierrors.NewServiceUnavailable("the import was interrupted: the server is shutting down, or the credentials have expired")
+}
+
+func (s *Server) sendArchive(ctx context.Context, node string, archive io.Reader) (result wire.ImageImport, err error) {
+	target := url.URL{Scheme: "http", Host: node, Path: wire.PathImages}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), archive)
 	if err != nil {
 		return result, err
 	}
 	resp, err := s.tunnel.Send(req)
-	switch {
-	case err != nil && open.Err() != nil:
-		return result, apierrors.NewServiceUnavailable("the import was interrupted: the server is shutting down, or the credentials have expired")
-	case err != nil && ctx.Err() != nil:
-		return result, context.Cause(ctx)
-	case err != nil:
+	if err != nil {
 		return result, err
 	}
 	defer resp.Body.Close()
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxImportResponse)).Decode(&result); err != nil {
-		return result, tunnel.Unreachable(info.Name, err)
+		return result, tunnel.Unreachable(node, err)
 	}
 	return result, nil
 }
@@ -126,7 +135,7 @@ type upload struct {
 	body        io.Reader
 	timeout     time.Duration
 	abort       context.CancelCauseFunc
-	conn        *http.ResponseController
+	stopReading func()
 	stall       *time.Timer
 	read, timed int64 // bytes now, and when stall was last reset
 	ended       sync.Once
@@ -151,6 +160,6 @@ func (u *upload) Read(p []byte) (int, error) {
 func (u *upload) interrupt() {
 	u.ended.Do(func() {
 		u.stall.Stop()
-		_ = u.conn.SetReadDeadline(time.Unix(1, 0)) // fails only where there is no connection
+		u.stopReading()
 	})
 }

@@ -1,9 +1,12 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -84,4 +87,30 @@ func TestImageImportIsBounded(t *testing.T) {
 	if n := f.server.imports.Load(); n != maxImageImports-1 {
 		t.Errorf("%d imports in flight", n)
 	}
+}
+
+// The expiry of a token is the deadline of its request, see withCaller.
+func TestImageImportEndsWithItsCredentials(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.startAgent("n1", countingImporter)
+	body, sender := io.Pipe()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	r, w := httptest.NewRequestWithContext(ctx, http.MethodPost, "/api/v1/nodes/n1/images", body), httptest.NewRecorder()
+	r.Header.Set("Authorization", "Bearer admin")
+	f.server.ServeHTTP(pipeDeadline{w, sender}, r)
+	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "credentials have expired") {
+		t.Errorf("%d %s", w.Code, w.Body)
+	}
+}
+
+// pipeDeadline ends the read of a request's body as a connection does.
+type pipeDeadline struct {
+	http.ResponseWriter
+	sender *io.PipeWriter
+}
+
+func (p pipeDeadline) SetReadDeadline(time.Time) error {
+	return p.sender.CloseWithError(os.ErrDeadlineExceeded)
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"maps"
 	"net/http"
+	"sync/atomic"
 )
 
 // recorder remembers the status that was sent.
@@ -11,6 +12,8 @@ type recorder struct {
 	status int
 	// onStatus, if set, is called once, when the status is known and before it is sent.
 	onStatus func()
+	// readStopped: the server has given up on the body of a client that was still there.
+	readStopped atomic.Bool
 
 	// For the audit log: the name of what was created, and annotations.
 	created     string

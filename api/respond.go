@@ -111,7 +111,9 @@ const statusClientGone = 499
 // called before anything was written. A client that has gone away is told nothing: only the metrics
 // show it, as code 499.
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
-	if errors.Is(r.Context().Err(), context.Canceled) {
+	if rec, ok := w.(*recorder); ok && r.ProtoMajor == 1 && rec.readStopped.Load() {
+		w.Header().Set("Connection", "close") // its next request would start with a canceled context
+	} else if errors.Is(r.Context().Err(), context.Canceled) {
 		s.logger.Debug("client disconnected", "method", r.Method, "path", r.URL.Path, "error", err)
 		w.WriteHeader(statusClientGone)
 		return
