@@ -6,8 +6,8 @@
 //  3. Chain.Validate: Pod Security; node features; validating policies; validating webhooks
 //  4. Quota.Charge, whose updates join the object's command
 //
-// The built-in steps are in package builtin. Matching, CEL and the webhook protocol are those of
-// k8s.io/apiserver.
+// A new built-in step belongs in package builtin: the runner calls only that for a write that no
+// webhook or policy matches. Matching, CEL and the webhook protocol are those of k8s.io/apiserver.
 package admission
 
 import (
@@ -42,7 +42,7 @@ const AnnotationViolations = builtin.AnnotationViolations
 type (
 	// Request is one operation on one object.
 	Request = builtin.Request
-	// Memo keeps what webhooks and policies have said about a request.
+	// Memo caches the results of webhooks and policies across the attempts of a request.
 	Memo = builtin.Memo
 	// Quota is the last step of the chain.
 	Quota = builtin.Quota

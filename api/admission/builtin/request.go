@@ -37,7 +37,8 @@ type Request struct {
 	Controller bool
 	Rand       resource.Source
 
-	// BuiltinOnly skips webhooks and policies, and with them the following fields.
+	// BuiltinOnly makes admission.Chain skip webhooks and policies, and with them the following
+	// fields. Steps.Admit does the same without a chain.
 	BuiltinOnly   bool
 	DryRun        bool
 	Query         url.Values
@@ -62,7 +63,6 @@ func (r *Request) Annotate(key, value string) {
 	r.Annotations[key] = value
 }
 
-// Memo keeps what webhooks and policies have said about a request. If it is planned again because of
-// a conflict on a quota or an address, they are not asked again. The zero value is empty. Only
-// admission.Chain uses the fields.
+// Memo caches the results of webhooks and policies, for a request that is planned again after a
+// conflict on a quota or an address. The zero value is empty. Only admission.Chain uses the fields.
 type Memo struct{ Mutating, Validating any }
