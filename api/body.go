@@ -76,8 +76,10 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info reques
 		}
 	}
 	if r.ContentLength < 0 { // it is as large as it may be: is there more?
-		if n, err := io.ReadFull(r.Body, make([]byte, 1)); n > 0 || err != io.EOF {
+		if n, err := io.ReadFull(r.Body, make([]byte, 1)); n > 0 {
 			return nil, release, apistatus.BodyTooLarge(limit)
+		} else if err != io.EOF {
+			return nil, release, s.bodyError(err)
 		}
 	}
 	return body, release, nil
@@ -86,7 +88,7 @@ func (s *Server) receiveBody(w http.ResponseWriter, r *http.Request, info reques
 // stopReading ends a Read of the body that waits for the client. Over HTTP/1.1, net/http then cancels
 // the context of the connection, although the client still waits for the response.
 func stopReading(w http.ResponseWriter, r *http.Request) {
-	if rec, ok := w.(*recorder); ok && !errors.Is(r.Context().Err(), context.Canceled) {
+	if rec, ok := w.(*recorder); ok && !clientGone(r) {
 		rec.readStopped.Store(true)
 	}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) // fails only where there is no connection

@@ -106,14 +106,17 @@ func (s *Server) whileGranted(r *http.Request) (_ *http.Request, end func()) {
 	if !ok {
 		return r, func() {}
 	}
-	ctx, cancel := context.WithCancel(r.Context())
-	stop := context.AfterFunc(s.cfg.Serving(), cancel)
+	ctx, cancel := context.WithCancelCause(r.Context())
+	interrupt := func() {
+		cancel(apierrors.NewServiceUnavailable("the request was interrupted: its access was revoked, or this server has lost its quorum; try again"))
+	}
+	stop := context.AfterFunc(s.cfg.Serving(), interrupt)
 	go func() {
-		defer cancel()
+		defer interrupt()
 		defer stop()
 		s.cfg.Tokens.AwaitRevocation(ctx, grant)
 	}()
-	return r.WithContext(ctx), cancel
+	return r.WithContext(ctx), func() { cancel(nil) }
 }
 
 // authenticationError is the response to a refused credential. Only a grant's holder learns why.

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -106,8 +105,7 @@ func (s *Server) importImages(w http.ResponseWriter, r *http.Request, info reque
 	if err == nil || ctx.Err() == nil {
 		return result, err
 	}
-	// The first reason counts. Whatever has failed since is its effect.
-	if reason, ok := errors.AsType[*apierrors.StatusError](context.Cause(ctx)); ok {
+	if reason := interruption(ctx); reason != nil { // err only results from it
 		return result, reason
 	}
 	return result, apierrors.NewServiceUnavailable("the import was interrupted: the server is shutting down, or the credentials have expired")

@@ -12,7 +12,7 @@ type recorder struct {
 	status int
 	// onStatus, if set, is called once, when the status is known and before it is sent.
 	onStatus func()
-	// readStopped: the server has given up on the body of a client that was still there.
+	// readStopped is set if stopReading was called while the client was connected.
 	readStopped atomic.Bool
 
 	// For the audit log: the name of what was created, and annotations.

@@ -107,13 +107,27 @@ func (s *Server) withWriteTimeout(w http.ResponseWriter) http.ResponseWriter {
 // statusClientGone counts requests whose client did not wait for the response.
 const statusClientGone = 499
 
+// interruption returns the status with which this server has canceled ctx, or nil.
+func interruption(ctx context.Context) *apierrors.StatusError {
+	status, _ := errors.AsType[*apierrors.StatusError](context.Cause(ctx))
+	return status
+}
+
+func clientGone(r *http.Request) bool {
+	return errors.Is(r.Context().Err(), context.Canceled) && interruption(r.Context()) == nil
+}
+
 // writeError responds with err as a metav1.Status in the form that the request accepts. It must be
 // called before anything was written. A client that has gone away is told nothing: only the metrics
-// show it, as code 499.
+// show it, as code 499. A context that this server has canceled, with a status as its cause or by
+// stopReading, does not mean that the client has gone.
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
+	if reason := interruption(r.Context()); reason != nil {
+		err = reason
+	}
 	if rec, ok := w.(*recorder); ok && r.ProtoMajor == 1 && rec.readStopped.Load() {
 		w.Header().Set("Connection", "close") // its next request would start with a canceled context
-	} else if errors.Is(r.Context().Err(), context.Canceled) {
+	} else if clientGone(r) {
 		s.logger.Debug("client disconnected", "method", r.Method, "path", r.URL.Path, "error", err)
 		w.WriteHeader(statusClientGone)
 		return
