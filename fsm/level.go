@@ -33,10 +33,13 @@ const (
 	// LevelDualStack: no new command, but the cluster may gain a second IP family. An older leader
 	// would delete the EndpointSlices of that family.
 	LevelDualStack = 5
+	// LevelAccess: no new command, but administrator credentials may be rotated, and a namespace's
+	// Pod Security level may be locked. An older server would enforce neither.
+	LevelAccess = 6
 )
 
 // Level is the highest command level that this build can apply.
-const Level = LevelTime
+const Level = LevelAccess
 
 // LevelKey holds the level of the state, as a decimal number.
 var LevelKey = Key{Resource: ReservationResource, Name: "commandlevel/current"}
