@@ -110,8 +110,8 @@ var allowed = map[string][]string{
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},
 }
 
-// common are the packages that every package may import.
-var common = []string{"api/input", "api/atomicfile", "api/backoff", "api/kubemetrics"}
+// common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last one to tests.
+var common = []string{"api/input", "api/atomicfile", "api/backoff", "api/kubemetrics", "scripts/testenv"}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {
