@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestKubectlDrain: a drain takes no more pods than their budget has to spare, says why it
@@ -39,7 +41,7 @@ func TestKubectlDrain(t *testing.T) {
 	drain.Stdout, drain.Stderr = log, log
 	go func() { done <- drain.Run() }()
 	refusal := regexp.MustCompile(`"(db-\w+)".*disruption budget`)
-	until(t, "each pod is gone or refused", func() bool {
+	testenv.Until(t, "each pod is gone or refused", func() bool {
 		if len(done) > 0 {
 			t.Fatalf("the drain has ended: %v\n%s", <-done, output())
 		}

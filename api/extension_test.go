@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -23,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const (
@@ -82,13 +82,12 @@ func (f *extensionFixture) register(group, version string) reply {
 // await waits until get returns a text that contains want.
 func (f *extensionFixture) await(want string, get func() any) {
 	f.t.Helper()
-	for deadline := time.After(testTimeout); !strings.Contains(fmt.Sprint(get()), want); {
-		select {
-		case <-deadline:
-			f.t.Fatalf("got %v, want %s", get(), want)
-		case <-time.After(5 * time.Millisecond):
+	testenv.Eventually(f.t, want, func() error {
+		if got := fmt.Sprint(get()); !strings.Contains(got, want) {
+			return fmt.Errorf("got %s", got)
 		}
-	}
+		return nil
+	})
 }
 
 func (f *extensionFixture) awaitProbe(want string) {

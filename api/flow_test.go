@@ -11,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestGreedyClientDelaysNobody has one client make many writes and ask for many long lists,
@@ -43,10 +44,10 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 		send("admin", "GET", configMaps, "", "")
 		send("admin", "POST", configMaps, codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":"greedy-%d"}}`, i))
 	}
-	until(t, "the writes wait", func() bool { return writes.Waiting("admin") == many-1 })
+	testenv.Until(t, "the writes wait", func() bool { return writes.Waiting("admin") == many-1 })
 	send("user:ann/system:masters", "POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"ann"}}`)
 	send("node:w1", "PATCH", "/api/v1/nodes/w1/status", mergePatch, `{"status":{"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]}}`)
-	until(t, "all wait", func() bool { return writes.Waiting("ann") == 1 && writes.Waiting("system:node:w1") == 1 })
+	testenv.Until(t, "all wait", func() bool { return writes.Waiting("ann") == 1 && writes.Waiting("system:node:w1") == 1 })
 	close(gate)
 	first := ""
 	for range 6 {

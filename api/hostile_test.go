@@ -18,22 +18,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/nodeauth"
 	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
-
-// until polls for what another goroutine brings about.
-func until(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	ctx := testContext(t)
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !done() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatal("never: " + what)
-		}
-	}
-}
 
 // unsent begins a request of an agent that declares a large body and sends none of it. The channel
 // gives the status of the response, 0 if there is none.
@@ -67,10 +53,10 @@ func TestUnsentBodiesStopNobody(t *testing.T) {
 	for range many {
 		f.unsent(ctx)
 	}
-	until(t, "the server waits for all bodies", func() bool { return f.server.requests.HeldBy("system:node:w1") == many })
+	testenv.Until(t, "the server waits for all bodies", func() bool { return f.server.requests.HeldBy("system:node:w1") == many })
 	f.want(f.do("POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"a"},"data":{"a":"`+strings.Repeat("x", 1<<20-1)+`"}}`), 201, "")
 	cancel()
-	until(t, "their slots are free again", func() bool { return f.server.requests.HeldBy("system:node:w1") == 0 })
+	testenv.Until(t, "their slots are free again", func() bool { return f.server.requests.HeldBy("system:node:w1") == 0 })
 	f.awaitNothingCharged()
 }
 

@@ -16,6 +16,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const kubectlManifest = `apiVersion: apps/v1
@@ -58,10 +60,7 @@ func (f *fixture) kubectl() *kubectl { return f.kubectlAs("admin") }
 
 func (f *fixture) kubectlAs(token string) *kubectl {
 	f.t.Helper()
-	binary, err := exec.LookPath("kubectl")
-	if err != nil {
-		f.t.Skip("no kubectl on this machine (Debian: kubernetes-client)")
-	}
+	binary := testenv.Program(f.t, "kubectl")
 	ctx, cancel := context.WithTimeout(f.t.Context(), testTimeout)
 	f.t.Cleanup(cancel)
 	k := &kubectl{t: f.t, ctx: ctx, binary: binary, dir: f.t.TempDir()}

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // exhaust takes all that a client can get of a pool.
@@ -92,7 +93,7 @@ func TestLargeRequestsWaitForMemory(t *testing.T) {
 			}
 			done := make(chan reply, 1)
 			go func() { done <- f.do(c.method, c.path, c.contentType, c.body) }()
-			until(t, "it is queued", func() bool { _, _, waiting := pool.Usage(); return waiting == 1 })
+			testenv.Until(t, "it is queued", func() bool { _, _, waiting := pool.Usage(); return waiting == 1 })
 			f.want(f.do("GET", configMaps+"/small", "", ""), 200, "")
 			f.want(f.as("node:w1", "GET", "/openapi/v3/api/v1", "", ""), 200, "")
 			release()
@@ -267,7 +268,7 @@ func TestDefaultsAreCharged(t *testing.T) {
 		release := f.exhaust(c.pool, "admin")
 		done := make(chan reply, 1)
 		go func() { done <- f.do(c.method, widgetsPath+c.path, c.contentType, c.body) }()
-		until(t, "it is queued or done", func() bool { _, _, waiting := c.pool.Usage(); return waiting+len(done) > 0 })
+		testenv.Until(t, "it is queued or done", func() bool { _, _, waiting := c.pool.Usage(); return waiting+len(done) > 0 })
 		if len(done) > 0 {
 			t.Errorf("%s %s was not charged to %s", c.method, c.path, c.pool.Name)
 		}
@@ -318,7 +319,7 @@ func TestMoveIsCharged(t *testing.T) {
 	go func() {
 		done <- f.do("PATCH", widgetsPath+"/a", "application/json-patch+json", `[{"op":"move","from":"/spec/free/x","path":"/spec/free/y"}]`)
 	}()
-	until(t, "it is queued or done", func() bool { _, _, waiting := pool.Usage(); return waiting+len(done) > 0 })
+	testenv.Until(t, "it is queued or done", func() bool { _, _, waiting := pool.Usage(); return waiting+len(done) > 0 })
 	if len(done) > 0 {
 		t.Error("the patch was not charged")
 	}

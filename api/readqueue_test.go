@@ -11,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // leaveOneSlot takes all other slots of a queue for the rest of the test.
@@ -46,7 +47,7 @@ func TestLongAnswersAreMadeInTurn(t *testing.T) {
 			codes <- resp.StatusCode
 		}()
 	}
-	until(t, "all wait", func() bool { return f.server.readQueue.Waiting("system:node:w1") == len(forms) })
+	testenv.Until(t, "all wait", func() bool { return f.server.readQueue.Waiting("system:node:w1") == len(forms) })
 	for _, end := range ends {
 		end()
 	}

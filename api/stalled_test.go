@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/audit"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // stalledPost sends the start of a body of unknown length, and then nothing.
@@ -112,7 +113,7 @@ func TestAbandonedImageImportCountsAsDisconnect(t *testing.T) {
 		resp.Body.Close()
 		t.Fatal(resp.Status)
 	}
-	until(t, "the audit log has the import with code 499", func() bool {
+	testenv.Until(t, "the audit log has the import with code 499", func() bool {
 		log.mu.Lock()
 		defer log.mu.Unlock()
 		return slices.ContainsFunc(log.events, func(e *audit.Event) bool { return e.ResponseStatus.Code == statusClientGone })

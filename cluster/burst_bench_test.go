@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
 	"github.com/shepherd-project/shepherd/cluster/storage"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // BenchmarkBurst writes 1 KB to each of a thousand objects again and again, by 64
@@ -32,13 +33,13 @@ func BenchmarkBurst(b *testing.B) {
 		defer servers[i].stop(b)
 	}
 	first := servers[0].node
-	eventually(b, "nobody leads", first, func() bool { _, leading := first.Leadership(); return leading })
+	testenv.Until(b, "a leader", func() bool { _, leading := first.Leadership(); return leading })
 	for _, s := range servers[1:] {
 		if err := first.AddServer(ctx, s.id, s.addr); err != nil {
 			b.Fatal(err)
 		}
 	}
-	eventually(b, "not all are voters", first, func() bool { return len(quorum.Voters(first.servers())) == 3 })
+	testenv.Until(b, "three voters", func() bool { return len(quorum.Voters(first.servers())) == 3 })
 
 	sizes := watchSizes(servers)
 	took := make([]time.Duration, b.N)

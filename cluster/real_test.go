@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // realServer is a server on the loopback interface, with everything real.
@@ -79,22 +80,6 @@ func (s *realServer) put(ctx context.Context, key, value string) error {
 	return nil
 }
 
-// eventually polls whenever leadership may have changed; it never sleeps for long.
-func eventually(t testing.TB, what string, n *Node, f func() bool) {
-	t.Helper()
-	deadline := time.After(2 * time.Minute)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !f() {
-		select {
-		case <-n.LeadershipChanged():
-		case <-tick.C:
-		case <-deadline:
-			t.Fatal(what)
-		}
-	}
-}
-
 // TestRealServers runs three servers with TLS, sockets and files: the leader
 // stops and writes go on; all stop and everything is there after their restart.
 func TestRealServers(t *testing.T) {
@@ -108,15 +93,15 @@ func TestRealServers(t *testing.T) {
 		servers[i].start(t, i == 0)
 	}
 	first := servers[0].node
-	eventually(t, "nobody leads", first, func() bool { _, leading := first.Leadership(); return leading })
+	testenv.Until(t, "a leader", func() bool { _, leading := first.Leadership(); return leading })
 	for _, s := range servers[1:] {
 		if err := first.AddServer(ctx, s.id, s.addr); err != nil {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "not all are voters", first, func() bool { return len(quorum.Voters(first.servers())) == 3 })
+	testenv.Until(t, "three voters", func() bool { return len(quorum.Voters(first.servers())) == 3 })
 	for _, s := range servers {
-		eventually(t, "not ready", s.node, func() bool { return s.node.Ready() == nil })
+		testenv.Until(t, "a ready server", func() bool { return s.node.Ready() == nil })
 		if err := s.put(ctx, "/"+s.id, "1"); err != nil {
 			t.Fatal(err)
 		}
@@ -132,7 +117,7 @@ func TestRealServers(t *testing.T) {
 	}
 	t.Logf("stop of the leader and two writes took %v", time.Since(gap).Round(time.Millisecond))
 	servers[0].start(t, false)
-	eventually(t, "not ready", servers[0].node, func() bool { return servers[0].node.Ready() == nil })
+	testenv.Until(t, "a ready server", func() bool { return servers[0].node.Ready() == nil })
 	if o := servers[0].store.View().Get(registerKey("s3-00000003")); o == nil || string(o.Data) != "2" {
 		t.Fatalf("ready without what was written meanwhile: %+v", o)
 	}

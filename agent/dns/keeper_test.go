@@ -23,15 +23,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/dns/responder"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var dnsAddress = netip.MustParseAddr("10.43.0.10")
 
 func testConfig(t testing.TB) Config {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root: it makes namespaces and cgroups")
-	}
+	testenv.Root(t)
 	c := Config{Dir: filepath.Join(t.TempDir(), "dns"), Program: program, CgroupRoot: "shepherd-test-" + strings.ToLower(rand.Text()[:8])}
 	if testing.Verbose() {
 		c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Debug, Output: os.Stderr})

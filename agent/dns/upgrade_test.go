@@ -2,7 +2,6 @@ package dns
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -10,32 +9,30 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// buildAskers compiles testdata/asker.c with the machine's C library and with musl,
-// whose resolvers are unlike. It says what is missing.
-func buildAskers(dir string) error {
-	build := func(name string, args ...string) error {
-		if out, err := exec.Command("gcc", append([]string{"-O1", "-o", filepath.Join(dir, name)}, args...)...).CombinedOutput(); err != nil {
-			return fmt.Errorf("compile with %s: %w\n%s", name, err, out)
-		}
-		return nil
-	}
-	if err := build("glibc", "testdata/asker.c"); err != nil {
-		return err
-	}
-	out, err := exec.Command("../../scripts/setup", "musl").Output()
-	if err != nil {
-		return err
-	}
-	musl := strings.TrimSpace(string(out))
+// buildAskers compiles testdata/asker.c with the machine's C library and with musl, whose
+// resolvers differ. It returns the programs by the library's name.
+func buildAskers(t *testing.T) map[string]string {
+	gcc, musl := testenv.Program(t, "gcc"), testenv.Fetched(t, "musl")
 	libs, err := filepath.Glob(musl + "/usr/lib/*-linux-musl")
 	if err != nil || len(libs) != 1 {
-		return errors.New("Debian's musl-dev is not to be had")
+		t.Fatalf("libraries in %s: %v, %v; want one directory", musl, libs, err)
 	}
-	lib := libs[0] + "/"
-	return build("musl", "-static", "-nostdlib", "-nostdinc", "-isystem", filepath.Join(musl, "usr/include", filepath.Base(libs[0])),
-		lib+"crt1.o", lib+"crti.o", "testdata/asker.c", lib+"libc.a", "-lgcc", "-lgcc_eh", lib+"libc.a", lib+"crtn.o")
+	lib, programs := libs[0]+"/", map[string]string{}
+	for name, args := range map[string][]string{
+		"glibc": {"testdata/asker.c"},
+		"musl": {"-static", "-nostdlib", "-nostdinc", "-isystem", filepath.Join(musl, "usr/include", filepath.Base(lib)),
+			lib + "crt1.o", lib + "crti.o", "testdata/asker.c", lib + "libc.a", "-lgcc", "-lgcc_eh", lib + "libc.a", lib + "crtn.o"},
+	} {
+		programs[name] = filepath.Join(t.TempDir(), name)
+		if out, err := exec.Command(gcc, append([]string{"-O1", "-o", programs[name]}, args...)...).CombinedOutput(); err != nil {
+			t.Fatalf("compile with %s: %v\n%s", name, err, out)
+		}
+	}
+	return programs
 }
 
 // anotherVersion is the same program with another content.
@@ -66,12 +63,7 @@ func TestUpgrade(t *testing.T) {
 		out   bytes.Buffer
 	}
 	askers := map[string]*asker{}
-	for _, name := range []string{"glibc", "musl"} {
-		path := filepath.Join(filepath.Dir(program), name)
-		if _, err := os.Stat(path); err != nil {
-			t.Logf("%s is not tried: TestMain says why", name)
-			continue
-		}
+	for name, path := range buildAskers(t) {
 		a := &asker{cmd: exec.Command(path, "100", "web", "web.default", "web.default.svc.cluster.local")}
 		a.cmd.Stdout, a.cmd.Stderr = &a.out, &a.out
 		input, err := a.cmd.StdinPipe()
@@ -82,9 +74,6 @@ func TestUpgrade(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.input, askers[name] = input, a
-	}
-	if len(askers) == 0 {
-		t.Skip("needs gcc")
 	}
 	seen := map[int]bool{k.process.PID: true}
 	for i := range 5 {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/image/internal/recipe"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // copyFrom is a request for an image of another store. change may alter each blob on its way.
@@ -244,9 +245,7 @@ func TestPullsRecordWhoCouldPull(t *testing.T) {
 
 // FuzzRecipe: every layer that unpacks is rebuilt byte for byte, and no recipe makes Replay panic.
 func FuzzRecipe(f *testing.F) {
-	if os.Geteuid() != 0 {
-		f.Skip("unpacking keeps owners and makes whiteouts: needs root")
-	}
+	testenv.Root(f)
 	addLayerSeeds(f)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		dir, path, b := t.TempDir(), filepath.Join(t.TempDir(), "recipe"), testBudget(t, fuzzBudget)

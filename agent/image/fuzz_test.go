@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const (
@@ -73,9 +75,7 @@ func addLayerSeeds(f *testing.F) {
 // FuzzUnpackLayer: no layer costs more than it may, and none writes outside of
 // its directory.
 func FuzzUnpackLayer(f *testing.F) {
-	if os.Geteuid() != 0 {
-		f.Skip("unpacking keeps owners and makes whiteouts: needs root")
-	}
+	testenv.Root(f)
 	addLayerSeeds(f)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		top := t.TempDir()

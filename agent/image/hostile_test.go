@@ -15,6 +15,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // unused says that no container runs.
@@ -146,9 +148,7 @@ func TestZstdWindowIsBounded(t *testing.T) {
 }
 
 func TestFullDiskIsNotTheArchivesFault(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.Root(t)
 	s := newStore(t)
 	tmp := filepath.Join(s.cfg.Dir, "tmp")
 	if err := unix.Mount("tmpfs", tmp, "tmpfs", 0, "size=4m"); err != nil {

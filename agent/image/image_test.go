@@ -25,6 +25,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var stamp = time.Unix(1_600_000_000, 0)
@@ -150,9 +152,7 @@ func contents(t *testing.T, s *Store) string {
 
 func requireRoot(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("unpacking keeps owners and makes whiteouts: needs root")
-	}
+	testenv.Root(t)
 }
 
 func TestImportBothFormats(t *testing.T) {

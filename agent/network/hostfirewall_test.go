@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // Each firewall denies by default, and has one rule of the administrator against port 25.
@@ -72,6 +73,7 @@ func blocking(chains []FirewallChain) []FirewallChain {
 }
 
 func TestHostFirewalls(t *testing.T) {
+	testenv.Long(t)
 	for name, f := range map[string]struct{ load, save, restore string }{
 		"iptables-nft, policies":    {"iptables-nft" + dropPolicies, "iptables-nft-save", "iptables-nft-restore"},
 		"iptables-nft, rejects":     {"iptables-nft" + finalRejects, "iptables-nft-save", "iptables-nft-restore"},

@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var ipOf, prefix = netip.MustParseAddr, netip.MustParsePrefix
@@ -50,7 +51,7 @@ func wire(t *testing.T, name string, a, b netns.NsHandle, addresses ...string) {
 		}))
 	}
 	for _, ns := range []netns.NsHandle{a, b} { // neighbour discovery for forwarded packets needs the link-local address
-		await(t, "a link-local address", func() bool {
+		testenv.Until(t, "a link-local address", func() bool {
 			return inNetNS(ns, func() error {
 				link, _ := netlink.LinkByName(name)
 				list, err := netlink.AddrList(link, netlink.FAMILY_V6)
@@ -67,15 +68,6 @@ func check(t *testing.T, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
-	}
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting for " + what)
-		}
 	}
 }
 
@@ -158,7 +150,7 @@ func (p *pair) probesPass(t *testing.T, paths int) {
 	t.Helper()
 	var got []PeerProbe
 	defer func() { t.Logf("probes: %+v", got) }()
-	await(t, "replies to all probes", func() bool {
+	testenv.Until(t, "replies to all probes", func() bool {
 		var err error
 		got, err = p.a.ProbePeers(t.Context())
 		check(t, err)
@@ -236,7 +228,7 @@ func TestIPv6IsSwitchedOn(t *testing.T) {
 	open := dial(t, p.podA, netip.AddrPortFrom(p.ipB, 7000).String())
 	advertise(t, p.nsB, "cable")
 	learned := func() bool { return strings.Contains(shell(t, p.nsA, "ip -6 route show default"), "proto ra") }
-	await(t, "the advertised route", learned)
+	testenv.Until(t, "the advertised route", learned)
 
 	check(t, p.configure(t, cidr4, "192.0.2.%d", cidr6, "2001:db8::%d"))
 	mustAdd(t, p.a, "pod-a")
@@ -249,7 +241,7 @@ func TestIPv6IsSwitchedOn(t *testing.T) {
 		t.Error("forwarding has taken the host's default route")
 	}
 	shell(t, p.nsA, "ip -6 route del default")
-	await(t, "the route after another advertisement", func() bool { advertise(t, p.nsB, "cable"); return learned() })
+	testenv.Until(t, "the route after another advertisement", func() bool { advertise(t, p.nsB, "cable"); return learned() })
 	if err := reopen(t, p.a.cfg.RunDir, "a", p.nsA).Configure(prefix("10.42.1.0/24")); !errors.Is(err, ErrRangeChanged) {
 		t.Errorf("IPv6 was given up under a pod that has it: %v", err)
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/nft"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // unfiltered marks the process whose kernel seems to have no netfilter.
@@ -25,7 +26,7 @@ const unfiltered = "SHEPHERD_TEST_UNFILTERED"
 // TestKernelWithoutPacketFilter: pods reach each other all the same, and the error says what
 // to do.
 func TestKernelWithoutPacketFilter(t *testing.T) {
-	requireNetNS(t)
+	testenv.Root(t)
 	if os.Getenv(unfiltered) == "" { // the whole process loses it, for good
 		cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}

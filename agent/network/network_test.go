@@ -7,9 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,44 +19,20 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/nft"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
-
-const isolated = "SHEPHERD_NETWORK_TEST_ISOLATED"
 
 // TestMain runs the tests in mount and network namespaces of their own, so
 // that even a killed run leaves nothing behind.
 func TestMain(m *testing.M) {
-	if os.Geteuid() != 0 || os.Getenv(isolated) != "" {
-		if os.Getenv(isolated) != "" {
-			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
-				fmt.Fprintln(os.Stderr, "make mounts private:", err)
-				os.Exit(1)
-			}
-		}
-		os.Exit(m.Run())
-	}
-	runtime.LockOSThread() // the death signal follows the thread
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), isolated+"=1")
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Run(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-}
-
-func requireNetNS(t testing.TB) {
-	t.Helper()
-	if os.Getenv(isolated) == "" {
-		t.Skip("makes network namespaces: needs root")
-	}
+	testenv.Isolated(syscall.CLONE_NEWNS | syscall.CLONE_NEWNET)
+	m.Run()
 }
 
 // newNode makes a node: a namespace with a link up.
 func newNode(t testing.TB, name string) (*Manager, netns.NsHandle) {
 	t.Helper()
-	requireNetNS(t)
+	testenv.Root(t)
 	run := t.TempDir()
 	path := filepath.Join(run, "node")
 	if err := ensureNetNS(path); err != nil {
@@ -353,6 +327,7 @@ func TestRecoverAndRemove(t *testing.T) {
 }
 
 func TestManyAtOnce(t *testing.T) {
+	testenv.Long(t)
 	m, _ := newNode(t, "a")
 	if err := m.Configure(netip.MustParsePrefix("10.42.1.0/28")); err != nil {
 		t.Fatal(err)

@@ -2,6 +2,7 @@ package network
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network/nft"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // routeTo is a node of a pair as the other one sees it in the API.
@@ -46,13 +48,12 @@ func probeOne(t *testing.T, m *Manager) PeerProbe {
 // awaitProbe probes until the result is as wanted. A busy machine can miss the timeout of one round.
 func awaitProbe(t *testing.T, m *Manager, what string, wanted func(PeerProbe) bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		if got := probeOne(t, m); wanted(got) {
-			return
-		} else if time.Now().After(end) {
-			t.Fatalf("%s: %+v", what, got)
+	testenv.Eventually(t, what, func() error {
+		if got := probeOne(t, m); !wanted(got) {
+			return fmt.Errorf("got %+v", got)
 		}
-	}
+		return nil
+	})
 }
 
 // dropOnCable silently drops matching packets as they arrive at a node, until it is undone.

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netns"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // needProgram finds a program among those of `scripts/setup network` or of the machine.
@@ -20,9 +22,7 @@ func needProgram(t *testing.T, name string) {
 			t.Setenv("PATH", dir+":"+path)
 		}
 	}
-	if _, err := exec.LookPath(name); err != nil {
-		t.Skipf("run scripts/setup network: %v", err)
-	}
+	testenv.Program(t, name)
 }
 
 // shell runs an administrator's commands in a network namespace.

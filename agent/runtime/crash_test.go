@@ -9,11 +9,14 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestAgentCrashLoop kills agents in the middle of making a pod, at ever later
 // moments, and each time lets the next one recover, go on and remove it all.
 func TestAgentCrashLoop(t *testing.T) {
+	testenv.Long(t)
 	c := testConfig(t)
 	c.Logger = nil
 	conf, err := json.Marshal(c)
@@ -72,6 +75,7 @@ func TestAgentCrashLoop(t *testing.T) {
 
 // TestManyAtOnce starts and removes pods side by side.
 func TestManyAtOnce(t *testing.T) {
+	testenv.Long(t)
 	r := openRuntime(t, testConfig(t))
 	before := census(t, r)
 	var wg sync.WaitGroup

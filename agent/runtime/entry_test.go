@@ -12,11 +12,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestNothingOfTheMachineAtExecve looks at each process of a container in the
 // moment when it calls execve: the kernel then follows paths of the image.
 func TestNothingOfTheMachineAtExecve(t *testing.T) {
+	testenv.Long(t)
 	for _, name := range []string{"own PID namespace", "shared PID namespace", "own PID namespace, users", "shared PID namespace, users"} {
 		shared, users := strings.HasPrefix(name, "shared"), strings.HasSuffix(name, "users")
 		t.Run(name, func(t *testing.T) {
@@ -105,6 +108,7 @@ func traceProcess(t *testing.T, pid int) <-chan execution {
 // TestImageReachesNoProgramOfTheMachine has images name their program, or its
 // interpreter, by a way through the process that is about to execute it.
 func TestImageReachesNoProgramOfTheMachine(t *testing.T) {
+	testenv.Long(t)
 	r := newRuntime(t)
 	machine := t.TempDir()
 	program, err := os.ReadFile(filepath.Join(built.layer, "guest"))

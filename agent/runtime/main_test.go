@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // built holds what TestMain builds: the shim and a root file system with the guest.
@@ -79,16 +81,9 @@ func build() error {
 	return nil
 }
 
-func needRoot(t testing.TB) {
-	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root: it makes namespaces, mounts and cgroups")
-	}
-}
-
 // testConfig is the configuration of a machine of its own.
 func testConfig(t testing.TB) Config {
-	needRoot(t)
+	testenv.Root(t)
 	dir := t.TempDir()
 	c := DefaultConfig()
 	c.RunDir, c.DataDir = filepath.Join(dir, "run"), filepath.Join(dir, "data")
@@ -295,10 +290,10 @@ func awaitProcesses(t testing.TB, r *Runtime, container string, n int) {
 
 // eventually polls for a state that no event announces, and reports whether it came.
 func eventually(ok func() bool) bool {
-	for late := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(late) {
-			return false
+	return testenv.Poll(2*time.Minute, func(context.Context) error {
+		if !ok() {
+			return errors.New("not yet")
 		}
-	}
-	return true
+		return nil
+	}) == nil
 }

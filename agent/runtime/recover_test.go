@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestAdoption kills an agent, a real process, and lets another adopt its pod.
@@ -285,6 +287,7 @@ func TestRecoverRubbish(t *testing.T) {
 
 // TestCycles: whatever a pod takes comes back.
 func TestCycles(t *testing.T) {
+	testenv.Long(t)
 	r := openRuntime(t, testConfig(t))
 	cycle := func() {
 		createPod(t, r)

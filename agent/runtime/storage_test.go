@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -200,7 +201,7 @@ func TestBlockDevices(t *testing.T) {
 
 // A volume that the host unmounts is released, although pods have started meanwhile.
 func TestPodsDoNotPinHostMounts(t *testing.T) {
-	needRoot(t)
+	testenv.Root(t)
 	// Other tests on this machine make private copies of its mounts, and those would pin the volume.
 	if os.Getenv("RUNTIME_TEST_ISOLATED") == "" {
 		cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
@@ -295,7 +296,7 @@ func TestUnlinkedFilesCountOnlyOnTheDataDisk(t *testing.T) {
 	r := newRuntime(t)
 	other := hostMount(t, t.TempDir(), unix.MS_PRIVATE)
 	disk := loopDeviceOf(t, 8<<20)
-	if out, err := exec.Command("mkfs.ext4", "-q", disk).CombinedOutput(); err != nil {
+	if out, err := exec.Command(testenv.Program(t, "mkfs.ext4"), "-q", disk).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	if err := unix.Mount(disk, other, "ext4", 0, ""); err != nil {

@@ -11,23 +11,23 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // buildEarlier builds the agent of testdata/earlier and the shim from a commit; "" is the last
 // one before shims had a generation.
 func buildEarlier(t *testing.T, commit string) (agent, shim string) {
 	t.Helper()
+	testenv.History(t, "b802f45^")
 	git := func(args ...string) []byte {
 		out, err := exec.Command("git", args...).Output()
 		if err != nil {
-			t.Skip("needs the project's history: git ", args, err)
+			t.Fatalf("git %v: %v", args, err)
 		}
 		return out
 	}
 	commits := strings.Fields(string(git("log", "--format=%H", "-S", "const Generation", "--", "shim/frame.go")))
-	if len(commits) == 0 {
-		t.Skip("needs the project's history, and this copy is shallow")
-	}
 	if commit == "" {
 		commit = commits[len(commits)-1] + "^"
 	}

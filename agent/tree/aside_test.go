@@ -7,13 +7,13 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // What cannot be removed is out of the way at once, and goes when it can.
 func TestDiscard(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.Root(t)
 	dir := t.TempDir()
 	top := filepath.Join(dir, "top")
 	inner := filepath.Join(top, "mount")

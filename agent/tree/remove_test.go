@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // limitFiles leaves this process no more than a few descriptors.
@@ -87,6 +89,7 @@ func TestRemoveWideTree(t *testing.T) {
 }
 
 func TestRemoveOddEntries(t *testing.T) {
+	testenv.Root(t) // to enter a directory without permissions
 	outside := filepath.Join(t.TempDir(), "outside")
 	if err := os.WriteFile(outside, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -103,9 +106,6 @@ func TestRemoveOddEntries(t *testing.T) {
 		os.Chmod(locked, 0),
 	); err != nil {
 		t.Fatal(err)
-	}
-	if os.Geteuid() != 0 {
-		t.Skip("entering directories without permissions needs root")
 	}
 	mustGo(t, top)
 	if _, err := os.Stat(outside); err != nil {
@@ -153,9 +153,7 @@ func TestRemovePinnedEntries(t *testing.T) {
 
 // What is mounted inside belongs to somebody else: it stays, all else goes.
 func TestRemoveKeepsMounts(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.Root(t)
 	foreign := t.TempDir()
 	if err := os.WriteFile(filepath.Join(foreign, "precious"), nil, 0o600); err != nil {
 		t.Fatal(err)

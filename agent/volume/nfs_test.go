@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // startNFSServer exports a directory to this machine, by the kernel's own server. What the
@@ -50,6 +52,7 @@ func startNFSServer(t *testing.T, dir string) (stop func()) {
 // TestNFS writes through the kernel's client to a server, and removes a pod whose server has
 // died.
 func TestNFS(t *testing.T) {
+	testenv.Root(t)
 	exported := t.TempDir()
 	if err := errors.Join(unix.Mount("tmpfs", exported, "tmpfs", 0, ""), os.Chmod(exported, 0o777)); err != nil {
 		t.Fatal(err)

@@ -1,9 +1,11 @@
 package volume
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -43,13 +45,27 @@ func TestSizeIsEnforced(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		write := exec.Command("head", "-c", "2097152", "/dev/zero")
-		write.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1000, Gid: 1000}}
-		if write.Stdout, err = os.OpenFile(filepath.Join(path, "file"), os.O_CREATE|os.O_WRONLY, 0o666); err != nil {
-			t.Fatal(err)
+		if out, err := writeAsUser(t, filepath.Join(path, "small"), 512<<10); err != nil {
+			t.Fatalf("%s: write within the quota: %v: %s", name, err, out)
 		}
-		if err := write.Run(); err == nil {
-			t.Errorf("%s of 1Mi takes 2M", name)
+		if out, err := writeAsUser(t, filepath.Join(path, "large"), 2<<20); err == nil || !strings.Contains(out, "quota exceeded") {
+			t.Errorf("%s: write beyond the quota: %v: %q, want a quota error", name, err, out)
 		}
 	}
+}
+
+// writeAsUser writes a file without root, who may exceed quotas. It returns the writer's messages.
+func writeAsUser(t *testing.T, path string, size int) (string, error) {
+	t.Helper()
+	file, err := os.Create(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	var stderr strings.Builder
+	write := exec.Command("dd", "if=/dev/zero", "bs=4096", fmt.Sprint("count=", size/4096))
+	write.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1000, Gid: 1000}}
+	write.Env, write.Stdout, write.Stderr = []string{"LC_ALL=C"}, file, &stderr
+	err = write.Run()
+	return stderr.String(), err
 }

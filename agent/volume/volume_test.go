@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,30 +16,14 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-)
 
-const isolated = "SHEPHERD_VOLUME_TEST_ISOLATED"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
 
 // TestMain runs the tests in a mount namespace of their own.
 func TestMain(m *testing.M) {
-	if os.Geteuid() != 0 || os.Getenv(isolated) != "" {
-		if os.Getenv(isolated) != "" {
-			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
-				fmt.Fprintln(os.Stderr, "make mounts private:", err)
-				os.Exit(1)
-			}
-		}
-		os.Exit(m.Run())
-	}
-	runtime.LockOSThread() // the death signal follows the thread
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), isolated+"=1")
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Run(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
+	testenv.Isolated(syscall.CLONE_NEWNS)
+	m.Run()
 }
 
 type objects struct {
@@ -87,9 +69,7 @@ func (o *objects) Token(_ context.Context, pod *corev1.Pod, p *corev1.ServiceAcc
 
 func newManager(t *testing.T, o *objects) *Manager {
 	t.Helper()
-	if os.Getenv(isolated) == "" {
-		t.Skip("mounts file systems: needs root")
-	}
+	testenv.Root(t)
 	dir := t.TempDir()
 	m, err := New(Config{DataDir: filepath.Join(dir, "data"), RunDir: filepath.Join(dir, "run"), LocalDir: filepath.Join(dir, "local"), Objects: o, Claims: o, Tokens: o})
 	if err != nil {

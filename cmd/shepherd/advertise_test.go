@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // addPublicInterface gives a machine an interface with the default route, which leads nowhere.
@@ -35,9 +36,7 @@ func addPublicInterface(m *machines.Machine, ip net.IP) error {
 }
 
 func TestAdvertiseWithPublicAndPrivateInterface(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("makes machines out of namespaces: needs root")
-	}
+	testenv.Root(t)
 	dir := t.TempDir()
 	lab, err := machines.New()
 	if err != nil {

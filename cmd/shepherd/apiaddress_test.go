@@ -21,6 +21,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var addressRounds = flag.Int("address.rounds", 1, "how often servers are lost under clients of the API address; the gaps are logged")
@@ -31,9 +32,7 @@ const apiAddress = "10.99.0.50"
 // leader's loss does not even cut their connections, because it never has the address for
 // long.
 func TestAPIAddress(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("makes machines out of namespaces: needs root")
-	}
+	testenv.Root(t)
 	d := &disturber{t: t, disk: "32m", done: map[string]int{}}
 	d.startServersWith(func(s *testServer) {
 		s.extra = []string{"--addr", ":9876", "--advertise", s.address, "--api-address", apiAddress, "--run-dir", s.dir + "-run"}
@@ -144,14 +143,7 @@ func TestAPIAddress(t *testing.T) {
 	}
 	followerHolds(t, d.servers)
 	// The file of every server names the address.
-	home, err := os.UserHomeDir()
-	if err != nil {
-		t.Fatal(err)
-	}
-	kubectl := exec.Command(filepath.Join(home, ".cache/shepherd/kubectl"), "--kubeconfig", filepath.Join(d.servers[1].dir, "admin.kubeconfig"), "get", "namespaces", "-v=6")
-	if _, err := os.Stat(kubectl.Path); err != nil {
-		t.Skip("there is no kubectl: scripts/setup fetches it")
-	}
+	kubectl := exec.Command(testenv.Program(t, "kubectl"), "--kubeconfig", filepath.Join(d.servers[1].dir, "admin.kubeconfig"), "get", "namespaces", "-v=6")
 	said := &bytes.Buffer{}
 	kubectl.Stdout, kubectl.Stderr = said, said
 	if err := d.servers[0].desk.Run(kubectl); err != nil || !strings.Contains(said.String(), "https://"+apiAddress+":9876/") {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // clockFile names a file that says by how much the daemon's wall clock is wrong.
@@ -36,9 +37,7 @@ func clockFrom(path string) func() time.Time {
 // TestStandaloneFollowsItsClock: the cluster is created 400 days in the past and stopped, so all
 // its certificates have expired at the next start. Then its clock runs ahead and is corrected.
 func TestStandaloneFollowsItsClock(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root: the agent makes namespaces and cgroups")
-	}
+	testenv.Root(t)
 	dir := t.TempDir()
 	data, clock := filepath.Join(dir, "data"), filepath.Join(dir, "clock")
 	args := []string{

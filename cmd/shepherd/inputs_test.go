@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func noError(t *testing.T, errs ...error) {
@@ -110,9 +111,7 @@ func TestServerRunsWithoutOptionalInputs(t *testing.T) {
 
 func needMounts(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("mounts file systems: needs root")
-	}
+	testenv.Root(t)
 }
 
 func mountFor(t *testing.T, source, dir, kind string, flags uintptr, options string) {

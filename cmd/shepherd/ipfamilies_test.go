@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestCIDRSettings(t *testing.T) {
@@ -52,9 +52,7 @@ func TestCIDRSettings(t *testing.T) {
 
 // TestIPv6OnlyHosts gives no machine an IPv4 address, and no server an address or a CIDR to use.
 func TestIPv6OnlyHosts(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("makes machines out of namespaces: needs root")
-	}
+	testenv.Root(t)
 	lab, err := machines.NewWith(machines.IPv6Only)
 	check(t, err)
 	t.Cleanup(func() { check(t, lab.Close()) })

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // testLab is a network of machines, with a desk from which the test sends its requests.
@@ -24,9 +25,7 @@ type testLab struct {
 
 func newLab(t *testing.T) *testLab {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("makes machines out of namespaces: needs root")
-	}
+	testenv.Root(t)
 	lab, err := machines.New()
 	check(t, err)
 	t.Cleanup(func() { check(t, lab.Close()) })

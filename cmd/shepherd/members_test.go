@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // programs are those that tests have asked for, by package. TestMain removes their directory.
@@ -27,6 +28,7 @@ var programs struct {
 // buildProgram builds a package once for all tests, and returns the program's path.
 func buildProgram(t *testing.T, pkg string) string {
 	t.Helper()
+	testenv.Long(t)
 	programs.Lock()
 	defer programs.Unlock()
 	if programs.dir == "" {

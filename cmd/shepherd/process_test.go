@@ -27,6 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // asDaemon makes this test's program be the daemon.
@@ -110,6 +111,7 @@ func start(t *testing.T, change func(*exec.Cmd), args ...string) *process {
 // startOn is start on a machine of a lab; nil is this one.
 func startOn(t *testing.T, machine *machines.Machine, change func(*exec.Cmd), args ...string) *process {
 	t.Helper()
+	testenv.Long(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -164,19 +166,8 @@ func (p *process) signal(sig os.Signal) {
 // eventually polls what cannot be waited for across processes.
 func eventually(t *testing.T, within time.Duration, what string, f func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience*within) // t.Context has ended in a cleanup
-	defer cancel()
-	for start := time.Now(); ; {
-		tried := time.Now()
-		err := f()
-		if err == nil {
-			return
-		}
-		select {
-		case <-time.After(daemons.PollPause(time.Since(start), time.Since(tried))):
-		case <-ctx.Done():
-			t.Fatalf("%s: %v", what, err)
-		}
+	if err := testenv.Poll(patience*within, func(context.Context) error { return f() }); err != nil {
+		t.Fatalf("%s: %v", what, err)
 	}
 }
 

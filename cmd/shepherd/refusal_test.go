@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestRefusals starts daemons that must not run: each ends with code 1, or 2
@@ -175,9 +176,7 @@ func TestDamagedDirectories(t *testing.T) {
 // TestStoreCannotBeOpened has the store refused by the kernel: wrong owner,
 // and no space.
 func TestStoreCannotBeOpened(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root, to become another user and to mount a full disk")
-	}
+	testenv.Root(t)
 	for mode, want := range map[string]string{modeServer: "wrong owner or mode", modeStandalone: "only root can run and stop pods"} {
 		t.Run("not root, "+mode, func(t *testing.T) {
 			dir := t.TempDir() // ours, mode 0755 at most

@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestStandalone runs a whole cluster in one process, on a machine without a
 // route to anywhere, and cleans up after it.
 func TestStandalone(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root: the agent makes namespaces and cgroups")
-	}
+	testenv.Root(t)
 	dir := t.TempDir()
 	args := []string{
 		"--data-dir", filepath.Join(dir, "data"), "--run-dir", filepath.Join(dir, "run"), "--shim", buildProgram(t, "../shepherd-shim"),

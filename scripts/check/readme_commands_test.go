@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // commands returns the README's commands of shepherd and sheepctl, by word:
@@ -53,6 +55,7 @@ func split(words []string) (path, flags []string) {
 // Every command in a README.md is one that the programs have, by their own help,
 // and one that a test or the demo runs.
 func TestReadmeCommands(t *testing.T) {
+	testenv.Long(t)
 	list := commands(readme(t))
 	for _, text := range designPages(t) {
 		list = append(list, commands(text)...)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var built = flag.String("built", "", "a directory with shepherd-shim, runc and busybox, for a machine without Go and apt")
@@ -32,22 +33,13 @@ func readFile(t *testing.T, path string) []byte {
 	return data
 }
 
-// fetch runs scripts/setup, and returns a path in its cache.
-func fetch(t *testing.T, what, path string) string {
+// fetched returns a file of scripts/setup, or its copy in a virtual machine.
+func fetched(t *testing.T, path string) string {
 	t.Helper()
 	if *built != "" {
 		return filepath.Join(*built, filepath.Base(path))
 	}
-	if out, err := exec.Command("../setup", what).CombinedOutput(); err != nil {
-		t.Fatalf("scripts/setup %s: %v\n%s", what, err, out)
-	}
-	cache, err := os.UserCacheDir()
-	check(t, err)
-	path = filepath.Join(cache, "shepherd", path)
-	if _, err := os.Stat(path); err != nil {
-		t.Skip("needs Debian's packages: ", err)
-	}
-	return path
+	return testenv.Fetched(t, path)
 }
 
 func uniqueName() string { return "shepherd-containers-" + strings.ToLower(rand.Text()[:8]) }
@@ -57,9 +49,8 @@ type node struct{ *runtime.Runtime }
 
 func newNode(t *testing.T) node {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root: it makes namespaces, mounts and cgroups")
-	}
+	testenv.Root(t)
+	testenv.Long(t)
 	dir, c := t.TempDir(), runtime.DefaultConfig()
 	c.RunDir, c.DataDir, c.CgroupRoot, c.ShimPath = dir+"/run", dir+"/data", uniqueName(), filepath.Join(*built, "shepherd-shim")
 	if *built == "" {

@@ -23,7 +23,7 @@ buildah --storage-driver vfs build --isolation chroot -t built . && buildah --st
 
 // TestPrograms runs Debian's programs that depend on a container's view.
 func TestPrograms(t *testing.T) {
-	n, root := newNode(t), fetch(t, "programs", "programs/root")
+	n, root := newNode(t), fetched(t, "programs/root")
 	container := func(name, script string) runtime.ContainerConfig {
 		return runtime.ContainerConfig{Name: name, RootLayers: []string{root}, Args: []string{"sh", "-c", script}, AllowPrivilegeEscalation: true}
 	}

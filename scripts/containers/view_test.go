@@ -62,7 +62,7 @@ var required = map[string]string{
 
 func TestView(t *testing.T) {
 	stopIgnoringSignals(t)
-	shepherd, peer, image := newNode(t), runc{fetch(t, "runc", "runc")}, busyboxImage(t)
+	shepherd, peer, image := newNode(t), runc{fetched(t, "runc")}, busyboxImage(t)
 	for name, edit := range cases {
 		t.Run(name, func(t *testing.T) {
 			container := func() runtime.ContainerConfig {
@@ -97,7 +97,7 @@ func TestView(t *testing.T) {
 }
 
 func busyboxImage(t *testing.T) string {
-	busybox, image := fetch(t, "machine", "machine/bin/busybox"), t.TempDir()
+	busybox, image := fetched(t, "machine/bin/busybox"), t.TempDir()
 	check(t, os.Chmod(image, 0o755), os.Mkdir(image+"/bin", 0o755),
 		os.WriteFile(image+"/bin/busybox", readFile(t, busybox), 0o755), os.WriteFile(image+"/view", viewScript, 0o644))
 	applets, err := exec.Command(busybox, "--list").Output()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"net"
 	"slices"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // dialAny connects from the desk to the first server that runs.
@@ -150,29 +150,10 @@ const patience = 5
 // until polls check, whose error is the reason shown when the time is up. usual is how long it
 // may take on a quiet machine.
 func (c *testCluster) until(usual time.Duration, what string, check func(context.Context) error) error {
-	bound := patience * usual
-	ctx, cancel := context.WithTimeout(context.Background(), bound)
-	defer cancel()
-	var reason error
-	for start := time.Now(); ; {
-		tried := time.Now()
-		err := check(ctx)
-		if err == nil {
-			return nil
-		}
-		if reason == nil || ctx.Err() == nil { // not that the time was up
-			reason = err
-		}
-		pause := daemons.PollPause(time.Since(start), time.Since(tried))
-		if flag.Lookup("test.bench").Value.String() != "" { // benchmarks measure the wait
-			pause = 20*time.Millisecond - time.Since(tried)
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("not within %v: %s: %w", bound, what, reason)
-		case <-time.After(pause):
-		}
+	if err := testenv.Poll(patience*usual, check); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
+	return nil
 }
 
 func (c *testCluster) await(t testing.TB, bound time.Duration, what string, check func(context.Context) error) {

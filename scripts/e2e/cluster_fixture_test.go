@@ -68,6 +68,7 @@ var (
 // sharedCluster is for tests that leave it as it was: all machines up.
 func sharedCluster(t testing.TB) *testCluster {
 	t.Helper()
+	needLab(t)
 	sharedOnce.Do(func() { shared, sharedErr = startCluster(machines.IPv4Only, 2, steadyConfig) })
 	if sharedErr != nil {
 		t.Fatal(sharedErr)
@@ -90,6 +91,7 @@ func newCluster(t testing.TB, workers int, config string) *testCluster {
 
 func newClusterOn(t testing.TB, families machines.Families, workers int, config string) *testCluster {
 	t.Helper()
+	needLab(t)
 	c, err := startCluster(families, workers, config)
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // clientProgram is a client at a machine, with a namespace of its own.
@@ -31,7 +32,7 @@ func (c *testCluster) sheepctl(t testing.TB) *clientProgram {
 func (c *testCluster) kubectl(t testing.TB) *clientProgram {
 	t.Helper()
 	p := c.sheepctl(t)
-	p.path = fetched(t, "kubectl")
+	p.path = testenv.Fetched(t, "kubectl")
 	return p
 }
 

@@ -31,6 +31,7 @@ type csiCluster struct {
 
 func newCSICluster(t testing.TB, config string, edits ...string) *csiCluster {
 	t.Helper()
+	needLab(t)
 	program := filepath.Join(binDir, "loopcsi")
 	build := exec.Command("go", "build", "-trimpath", "-tags=grpcnotrace", "-ldflags=-s -w", "-o", program, "../loopcsi")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -61,6 +61,7 @@ type deviceCluster struct {
 
 // TestDevicePlugin follows devices from the plugin's registration to a reboot.
 func TestDevicePlugin(t *testing.T) {
+	needLab(t)
 	program := filepath.Join(binDir, "deviceplugin")
 	build := exec.Command("go", "build", "-trimpath", "-tags=grpcnotrace", "-ldflags=-s -w", "-o", program, "./testdata/deviceplugin")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -11,13 +11,15 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestPodNetworkOnRealHosts: agents repair what administrators and clouds do to their network, or
 // the Node and `network trace` say what is wrong.
 func TestPodNetworkOnRealHosts(t *testing.T) {
 	t.Parallel()
-	programs := fetched(t, "network/run")
+	programs := testenv.Fetched(t, "network/run")
 	c := newCluster(t, 2, usualConfig)
 	p, w1 := c.sheepctl(t), c.workers[0]
 	ips := map[string]string{}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestClientsWhileLeadersDie works on while one leader after the other is killed. Each
@@ -15,7 +16,7 @@ func TestClientsWhileLeadersDie(t *testing.T) {
 	c := sharedCluster(t)
 	t.Cleanup(func() { c.restore(t) })
 	helm := c.sheepctl(t)
-	helm.path = fetched(t, "helm4")
+	helm.path = testenv.Fetched(t, "helm4")
 	chart := writeFiles(t, map[string]string{
 		"Chart.yaml":         "apiVersion: v2\nname: store\nversion: 0.1.0\n",
 		"templates/all.yaml": strings.Replace(manifest("store", 1), "replicas: 1", "replicas: {{ .Values.replicas }}", 1),

@@ -5,6 +5,7 @@ package e2e
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"io/fs"
 	"os"
@@ -20,6 +21,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/internal/cloud"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // prefix begins the names of this package's cgroups and directories; the
@@ -39,9 +41,9 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	if os.Geteuid() != 0 {
-		fmt.Println("skipping all of e2e: making machines and pods needs root")
-		os.Exit(0)
+	flag.Parse()
+	if os.Geteuid() != 0 || testing.Short() {
+		os.Exit(m.Run()) // needLab skips each test
 	}
 	interrupted := make(chan os.Signal, 1)
 	signal.Notify(interrupted, os.Interrupt, syscall.SIGTERM)
@@ -50,7 +52,6 @@ func TestMain(m *testing.M) {
 		os.Exit(errorCode(errors.New("interrupted"), cleanUp()))
 	}()
 	if err := setUp(); err != nil {
-		fmt.Fprintln(os.Stderr, "e2e:", err)
 		os.Exit(errorCode(err, cleanUp()))
 	}
 	code := m.Run()
@@ -63,6 +64,13 @@ func TestMain(m *testing.M) {
 func errorCode(errs ...error) int {
 	fmt.Fprintln(os.Stderr, "e2e:", errors.Join(errs...))
 	return 1
+}
+
+// needLab skips a test if TestMain has built no programs for it.
+func needLab(t testing.TB) {
+	t.Helper()
+	testenv.Root(t)
+	testenv.Long(t)
 }
 
 func setUp() error {

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const shellPod = `apiVersion: v1
@@ -24,23 +26,9 @@ spec:
     stdin: true
 `
 
-// fetched is the path of what scripts/setup fetches where it can.
-func fetched(t testing.TB, name string) string {
-	t.Helper()
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(cache, "shepherd", name)
-	if _, err := os.Stat(path); err != nil {
-		t.Skipf("not to be had here (scripts/setup, scripts/setup clients, scripts/setup machine): %v", err)
-	}
-	return path
-}
-
 // TestJavaScript uses the API with Kubernetes' own library for that language.
 func TestJavaScript(t *testing.T) {
-	modules := fetched(t, "javascript/node_modules")
+	modules := testenv.Fetched(t, "javascript/node_modules")
 	c := sharedCluster(t)
 	p := startTools(t, c)
 	program, err := filepath.Abs("testdata/javascript/main.cjs")
@@ -61,7 +49,7 @@ func TestJavaScript(t *testing.T) {
 
 // TestK9s looks at a pod as people do in a terminal: in the list, with a shell in it, its log.
 func TestK9s(t *testing.T) {
-	k9s, busybox := fetched(t, "k9s"), fetched(t, "machine/bin/busybox")
+	k9s, busybox := testenv.Fetched(t, "k9s"), testenv.Fetched(t, "machine/bin/busybox")
 	c := sharedCluster(t)
 	p := c.kubectl(t)
 	shell := filepath.Join(t.TempDir(), "sh")

@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const (
@@ -172,7 +173,7 @@ func (c *testCluster) traefik(b *testing.B, backend string) *contender {
 		}
 		return atomicfile.Replace(filepath.Join(routes, "routes.yaml"), text, 0o600)
 	}}
-	d := &daemons.Daemon{Path: fetched(b, "traefik"), Args: []string{
+	d := &daemons.Daemon{Path: testenv.Fetched(b, "traefik"), Args: []string{
 		"--global.checkNewVersion=false", "--global.sendAnonymousUsage=false",
 		"--entryPoints.web.address=:8001", "--entryPoints.secure.address=:8002", "--entryPoints.secure.http.tls=true",
 		"--providers.file.directory=" + routes, "--providers.providersThrottleDuration=0s",
@@ -195,7 +196,7 @@ http {
 
 func (c *testCluster) nginx(b *testing.B, backend string) *contender {
 	w := c.workers[0]
-	d := &daemons.Daemon{Path: fetched(b, "nginx"), Args: []string{"-p", w.Dir, "-c", "nginx.conf", "-e", "stderr"}}
+	d := &daemons.Daemon{Path: testenv.Fetched(b, "nginx"), Args: []string{"-p", w.Dir, "-c", "nginx.conf", "-e", "stderr"}}
 	k := &contender{name: "nginx", http: w.IP + ":8003", https: w.IP + ":8004", setRoutes: func(n int) error {
 		text := fmt.Appendf(nil, nginxConfig, backend)
 		for i := range n {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // freshMachine gives a machine its own system directories, and a checkout whose changes stay
@@ -30,9 +31,7 @@ mount -t tmpfs tmpfs /var/log
 
 // TestQuickStart runs the commands of the README's quick start as they stand there.
 func TestQuickStart(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Program(t, "curl")
 	source, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +52,8 @@ func TestQuickStart(t *testing.T) {
 		// The test is root already. The cgroup tree is shared with the host, so it gets its own root.
 		cmd := exec.Command("bash", "-ec", `sudo() { "$@"; }; unset KUBECONFIG MAKEFLAGS; `+script)
 		cmd.Dir, cmd.SysProcAttr = filepath.Join(c.dir, dir), &syscall.SysProcAttr{Setpgid: true}
-		cmd.Env = append(cmd.Environ(), "SOURCE="+source, "BUILT="+binDir, "SHEPHERD_CGROUP_ROOT=/"+c.name, "KUBECACHEDIR="+c.dir, "no_proxy=*", "NO_PROXY=*")
+		cmd.Env = append(cmd.Environ(), "SOURCE="+source, "BUILT="+binDir, "SHEPHERD_CGROUP_ROOT=/"+c.name, "KUBECACHEDIR="+c.dir,
+			"SHEPHERD_IMAGE_GC_HIGH_THRESHOLD=100", "no_proxy=*", "NO_PROXY=*")
 		cmd.WaitDelay = time.Second // a killed shell leaves its children to the machine's end
 		return (&clientProgram{machine: c.desk}).background(t, cmd, script)
 	}
@@ -86,6 +86,7 @@ func TestQuickStart(t *testing.T) {
 // loneMachine is a cluster of which only the desk exists.
 func loneMachine(t *testing.T) *testCluster {
 	t.Helper()
+	needLab(t)
 	c := &testCluster{name: fmt.Sprintf("%s%d-%s", prefix, os.Getpid(), t.Name())}
 	c.dir = filepath.Join(workDir, c.name)
 	err := os.Mkdir(c.dir, 0o700)

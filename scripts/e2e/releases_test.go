@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // writeFiles makes a directory with these files, such as a chart.
@@ -50,7 +52,7 @@ func TestHelmHooks(t *testing.T) {
 	for _, name := range []string{"helm3", "helm4"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			path := fetched(t, name)
+			path := testenv.Fetched(t, name)
 			space := emptySpace(t, c, "hooks-"+name)
 			helm := *space
 			helm.path = path

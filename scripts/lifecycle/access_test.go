@@ -3,16 +3,15 @@ package lifecycle
 import (
 	"errors"
 	"fmt"
-	"os/exec"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestAccessAndVolumeData starts with the last release, which has neither grants nor the kubelet's
 // pod directories, and upgrades it under running pods.
 func TestAccessAndVolumeData(t *testing.T) {
-	if err := exec.Command("git", "cat-file", "-e", "0960cd4").Run(); err != nil {
-		t.Skip("needs the project's history; run git fetch --unshallow: ", err)
-	}
+	testenv.History(t, "0960cd4")
 	s := newSite(t, "a", "b", "c")
 	need(t, "former", "kubectl", "restic")
 	laptop, b := s.laptop, s.hosts["b"]

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // site is a network with the operator's laptop, whose ssh knows the other hosts and their keys.
@@ -38,9 +39,7 @@ func newSite(t *testing.T, names ...string) *site {
 
 func newSiteOn(t *testing.T, families machines.Families, names ...string) *site {
 	t.Helper()
-	if _, err := exec.LookPath("apt-get"); err != nil || os.Geteuid() != 0 {
-		t.Skip("test machines need root, and apt-get to fetch their files")
-	}
+	testenv.Root(t)
 	t.Parallel()
 	need(t, "base", "web.tar", "dist", "new")
 	lab, err := machines.NewWith(families)

@@ -13,7 +13,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var keep = flag.String("lifecycle.work", "", "keep the builds in this directory, and reuse those that it has")
@@ -35,15 +36,11 @@ func TestMain(m *testing.M) {
 
 // recipes make a file or directory $OUT, from the top of the repository.
 var recipes = map[string]string{
-	"base": `chmod 755 "$WORK"; scripts/setup hosts; ln -s "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/hosts/root" "$OUT"`,
+	"base": `chmod 755 "$WORK"; ln -s "$FETCHED" "$OUT"`,
 	"web.tar": `go build -ldflags='-s -w' -o "$WORK/web" ./scripts/webapp
 		go run ./scripts/mkimage -o "$OUT" -ref test/web:1 "$WORK/web"`,
 	// The image of the README's quick start. It needs web.tar.
 	"demo.tar":  `go run ./scripts/mkimage -o "$OUT" -ref demo/web:1 "$WORK/web"`,
-	"pebble":    `scripts/setup pebble; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/pebble" "$OUT"`,
-	"restic":    `scripts/setup restic; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/restic" "$OUT"`,
-	"weed":      `scripts/setup s3; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/weed" "$OUT"`,
-	"kubectl":   `scripts/setup kubectl; cp "${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/kubectl" "$OUT"`,
 	"candidate": `make dist TARGETS=$TARGET VERSION=v9.0.0-rc.1 DIST="$OUT"`,
 	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
@@ -57,9 +54,10 @@ var recipes = map[string]string{
 
 var building sync.Mutex
 
-// need runs recipes, each at most once.
+// need runs recipes, each at most once. A name without a recipe is a program of scripts/setup.
 func need(t *testing.T, names ...string) {
 	t.Helper()
+	testenv.Long(t)
 	building.Lock()
 	defer building.Unlock()
 	for _, name := range names {
@@ -67,8 +65,15 @@ func need(t *testing.T, names ...string) {
 		if _, err := os.Stat(path); err == nil {
 			continue
 		}
-		cmd := exec.Command("sh", "-ec", "umask 022; "+recipes[name])
-		cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0", "GOGC=400", "MAKEFLAGS=", "WORK="+work, "OUT="+path, "TARGET=linux/"+runtime.GOARCH)
+		recipe, fetched := recipes[name], ""
+		switch {
+		case name == "base":
+			fetched = testenv.Fetched(t, "hosts/root")
+		case recipe == "":
+			recipe, fetched = `cp "$FETCHED" "$OUT"`, testenv.Fetched(t, name)
+		}
+		cmd := exec.Command("sh", "-ec", "umask 022; "+recipe)
+		cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0", "GOGC=400", "MAKEFLAGS=", "WORK="+work, "OUT="+path, "FETCHED="+fetched, "TARGET=linux/"+runtime.GOARCH)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("build %s: %v\n%s", name, err, out)
 			must(t, os.RemoveAll(path))
@@ -87,12 +92,7 @@ func must(t *testing.T, err error) {
 
 func await(t *testing.T, state func() error) {
 	t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); ; <-time.After(200 * time.Millisecond) {
-		if err := state(); err == nil || time.Now().After(deadline) {
-			must(t, err)
-			return
-		}
-	}
+	testenv.Eventually(t, "the machines", state)
 }
 
 // inOrder fails unless the text has all parts, in this order.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/scripts/machines"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // upgradeWithPod starts a cluster with the given shepherd and runs a pod, which must survive
@@ -82,9 +83,7 @@ func goInstall(t *testing.T, m *machines.Machine, flags ...string) (commit, log 
 // TestGoInstallFindsEverything downloads the module and plans its build. That fails on a replace
 // directive, on a file that a module may not have, and on an embedded file that git ignores.
 func TestGoInstallFindsEverything(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("test machines need root")
-	}
+	testenv.Root(t)
 	t.Parallel()
 	lab, err := machines.New()
 	must(t, err)

@@ -15,6 +15,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // load is constant traffic to the site: kept connections and new ones.
@@ -163,9 +165,7 @@ func TestPublishedSiteUnderLoad(t *testing.T) {
 
 // openInChromium trusts pebble's root through a policy, which only the browser's mount namespace has.
 func (s *webSite) openInChromium(t *testing.T) {
-	if _, err := exec.LookPath("chromium"); err != nil {
-		t.Skip("run scripts/setup chromium: ", err)
-	}
+	testenv.Program(t, "chromium")
 	home := t.TempDir()
 	policies := filepath.Join(home, "etc", "policies", "managed")
 	must(t, os.MkdirAll(policies, 0o755))

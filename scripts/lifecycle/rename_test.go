@@ -1,8 +1,9 @@
 package lifecycle
 
 import (
-	"os/exec"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // gnuRepository gives apt a repository with a stand-in for Debian 13's GNU Shepherd.
@@ -14,9 +15,7 @@ const gnuRepository = `mkdir -p /srv/apt gnu/DEBIAN gnu/usr/bin /etc/apt; printf
 
 // formerSite has a standalone machine with 0960cd4's package and a pod, whose check it returns.
 func formerSite(t *testing.T, install string) (*site, *host, func()) {
-	if err := exec.Command("git", "cat-file", "-e", "0960cd4").Run(); err != nil {
-		t.Skip("needs the project's history; run git fetch --unshallow: ", err)
-	}
+	testenv.History(t, "0960cd4")
 	s := newSite(t, "a")
 	need(t, "former")
 	a := s.hosts["a"]

@@ -3,7 +3,6 @@ package lifecycle
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -13,13 +12,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestUpgrade starts with a released version that was installed by hand.
 func TestUpgrade(t *testing.T) {
-	if err := exec.Command("git", "cat-file", "-e", "1904a6e").Run(); err != nil {
-		t.Skip("needs the project's history; run git fetch --unshallow: ", err)
-	}
+	testenv.History(t, "1904a6e")
 	s := newSite(t, "a", "b", "c", "d", "e")
 	need(t, "released")
 	laptop, a, b, c, d := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"], s.hosts["d"]

@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func newLab(t *testing.T) *Lab {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root to make namespaces")
-	}
+	testenv.Root(t)
 	l, err := New()
 	if err != nil {
 		t.Fatal(err)
@@ -63,9 +63,7 @@ func TestMachinesTalkUntilUnplugged(t *testing.T) {
 		"s=socket.socket(); s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)\n"+
 		"s.bind(('"+b.IP+"',7000)); s.listen()\nprint('up', flush=True)\n"+
 		"while True:\n c,_=s.accept(); c.sendall(b'hello\\n'); c.close()\n")
-	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skip("needs python3 for a server")
-	}
+	testenv.Program(t, "python3")
 	out, err := server.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -230,9 +228,7 @@ func TestCloseEndsEverything(t *testing.T) {
 }
 
 func TestIPv6(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.Root(t)
 	for families, primary := range map[Families]string{DualStack: "10.99.0.12", IPv6Only: "fd00:99::12"} {
 		lab, err := NewWith(families)
 		if err != nil {

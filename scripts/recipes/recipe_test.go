@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const top = "../.."
@@ -17,9 +19,7 @@ const environment = ". scripts/tiers/goenv\nGOFLAGS+=' -buildvcs=false -vet=off'
 // Each recipe is followed to its last line, in a copy of the repository. Copies are not shared:
 // after a new kind, the other recipes would compile nearly everything again.
 func TestRecipesWork(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it compiles what the recipes change; TestRecipesFit looks at the changes alone")
-	}
+	testenv.Long(t)
 	all, err := Read(top)
 	if err != nil || len(all) < 3 {
 		t.Fatalf("found %d recipes: %v", len(all), err)

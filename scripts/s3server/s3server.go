@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // The server's only keys, and its bucket.
@@ -56,15 +57,16 @@ type Server struct {
 }
 
 // Start returns when the server accepts objects, which it stores in volumes. It skips the test
-// if scripts/setup cannot install SeaweedFS.
+// under -short, or if scripts/setup has not fetched SeaweedFS.
 func Start(t *testing.T, volumes string) *Server {
 	t.Helper()
+	testenv.Long(t)
 	dir := t.TempDir()
 	s := &Server{t: t, CAFile: filepath.Join(dir, "ca.pem"), CredentialsFile: filepath.Join(dir, "keys")}
 	s.must(os.WriteFile(filepath.Join(dir, "s3.json"), []byte(Config), 0o600))
 	s.must(os.WriteFile(s.CredentialsFile, []byte("aws_access_key_id="+AccessKey+"\naws_secret_access_key="+SecretKey+"\n"), 0o600))
 	s.Daemon = &daemons.Daemon{
-		Path: program(t), Args: append(append([]string{}, Args...), "-dir="+volumes, "-master.dir="+dir), Log: filepath.Join(dir, "log"),
+		Path: testenv.Fetched(t, "weed"), Args: append(append([]string{}, Args...), "-dir="+volumes, "-master.dir="+dir), Log: filepath.Join(dir, "log"),
 		Change: func(cmd *exec.Cmd) { cmd.Dir = dir },
 	}
 	for _, part := range []string{"master", "volume", "filer", "s3"} {
@@ -87,23 +89,6 @@ func Start(t *testing.T, volumes string) *Server {
 	s.Resume()
 	s.startFront()
 	return s
-}
-
-func program(t *testing.T) string {
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := exec.Command(filepath.Join(strings.TrimSpace(string(root)), "scripts/setup"), "s3").CombinedOutput()
-	if err != nil {
-		t.Fatalf("scripts/setup s3: %v\n%s", err, out)
-	}
-	cache, err := os.UserCacheDir()
-	path := filepath.Join(cache, "shepherd/weed")
-	if _, statErr := os.Stat(path); err != nil || statErr != nil {
-		t.Skipf("SeaweedFS is not installed: %s", out)
-	}
-	return path
 }
 
 // listenFlag adds a flag with a free port, and returns the address.

@@ -3,6 +3,7 @@ package testenv
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"testing"
 	"time"
@@ -33,7 +34,7 @@ func Until(t testing.TB, what string, done func() bool) {
 
 // Poll calls check until it returns nil or the timeout has passed, which also ends its context.
 // The pause grows with the time waited and the cost of a check, which leaves the CPU to the process
-// that the test waits for.
+// that the test waits for. Benchmarks measure the wait, so they poll every 20 ms.
 func Poll(timeout time.Duration, check func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout) // a test's context has ended in its cleanups
 	defer cancel()
@@ -48,6 +49,9 @@ func Poll(timeout time.Duration, check func(context.Context) error) error {
 			reason = err
 		}
 		pause := min(max(5*time.Millisecond, time.Since(start)/20, time.Since(tried)), 250*time.Millisecond)
+		if flag.Lookup("test.bench").Value.String() != "" {
+			pause = 20*time.Millisecond - time.Since(tried)
+		}
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("timed out after %v: %w", timeout, reason)

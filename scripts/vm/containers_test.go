@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestViewWithVersion2 compares a container's view with that under runc, on cgroup v2.
@@ -18,10 +20,9 @@ func TestViewWithVersion2(t *testing.T) {
 // newContainersMachine has all that the tests of scripts/containers need, except their own program.
 func newContainersMachine(t *testing.T, arguments string) *machine {
 	m := newMachine(t, "testdata/containers")
-	m.run(t, "scripts/setup", "runc")
 	m.run(t, "go", "build", "-ldflags=-s -w", "-o", m.path("built"), "./cmd/shepherd-shim")
 	copyFile(t, m.path("bin/busybox"), m.path("built/busybox"))
-	m.copyProgram(t, filepath.Join(m.cache, "../runc"), "built")
+	m.copyProgram(t, testenv.Fetched(t, "runc"), "built")
 	if err := os.WriteFile(m.path("tests/arguments"), []byte(arguments), 0o644); err != nil {
 		t.Fatal(err)
 	}

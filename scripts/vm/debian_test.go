@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // released is the version that the machine is upgraded from.
@@ -19,11 +21,9 @@ const released = "1904a6e"
 // TestDebian boots a Debian with systemd three times from one disk. The checks are the scripts
 // boot1 to boot3 in testdata/debian. The machine has no network device.
 func TestDebian(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root for debootstrap")
-	}
+	testenv.Root(t)
 	m := newMachine(t, "testdata/debian/run")
-	m.run(t, "scripts/setup", "debian")
+	testenv.Fetched(t, "debian/complete")
 	m.run(t, "scripts/vm/testdata/debian/mkdisk", m.dir, filepath.Dir(m.cache), released)
 	for i, options := range []string{"", "", "cgroup_disable=memory"} {
 		m.bootDebian(t, fmt.Sprint("boot", i+1), options)

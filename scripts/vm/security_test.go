@@ -1,16 +1,16 @@
 package vm
 
 import (
-	"path/filepath"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestConfinement boots a machine with AppArmor and cgroup v2. It runs the runtime's tests of user
 // namespaces, seccomp and groups, and pods with AppArmor profiles through the API.
 func TestConfinement(t *testing.T) {
 	m := newMachine(t, "testdata/security")
-	m.run(t, "scripts/setup", "apparmor_parser")
-	m.copyProgram(t, filepath.Join(m.cache, "../apparmor_parser"), "bin")
+	m.copyProgram(t, testenv.Fetched(t, "apparmor_parser"), "bin")
 	m.build(t, "runtime.test", "./agent/runtime")
 	m.run(t, "scripts/programs", m.path("bin"))
 	m.run(t, "env", "-C", "agent/runtime", "RUNTIME_TEST_BUILT="+m.path("built"), m.path("tests/runtime.test"), "-test.run=^$")

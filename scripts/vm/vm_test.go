@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // inside are the tests of the runtime that depend on control groups most.
@@ -64,13 +66,11 @@ type machine struct{ dir, cache, kernel string }
 // newMachine has a kernel and a shell. Once it has booted it reads the script.
 func newMachine(t *testing.T, script string) *machine {
 	t.Helper()
-	if _, err := exec.LookPath("apt-get"); err != nil {
-		t.Skip("needs Debian's packages: an emulator and a kernel")
-	}
-	m := &machine{dir: t.TempDir(), cache: fetch(t)}
+	testenv.Long(t)
+	m := &machine{dir: t.TempDir(), cache: filepath.Dir(testenv.Fetched(t, "machine/complete"))}
 	kernels, err := filepath.Glob(filepath.Join(m.cache, "boot", "vmlinuz-*"))
 	if err != nil || len(kernels) == 0 {
-		t.Skip("Debian's kernel is not to be had here")
+		t.Fatalf("no kernel in %s: %v", m.cache, err)
 	}
 	m.kernel = kernels[len(kernels)-1]
 	for _, d := range []string{"bin", "tests", "lib", "built"} {
@@ -179,15 +179,6 @@ func read(console io.Reader) (said, all string) {
 		}
 	}
 	return said, all
-}
-
-func fetch(t *testing.T) (dir string) {
-	t.Helper()
-	out, err := exec.Command("../setup", "machine").Output()
-	if err != nil {
-		t.Fatalf("scripts/setup machine: %v", err)
-	}
-	return strings.TrimSpace(string(out))
 }
 
 func (m *machine) writeInitrd(t *testing.T) {

@@ -9,12 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestCleanupUnmountsOnlyRecordedVolumes(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.Root(t)
 	check := func(errs ...error) {
 		t.Helper()
 		if err := errors.Join(errs...); err != nil {

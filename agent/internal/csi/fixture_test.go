@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,32 +26,14 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
-
-const isolated = "SHEPHERD_CSI_TEST_ISOLATED"
 
 // TestMain runs the tests in a mount namespace of their own.
 func TestMain(m *testing.M) {
-	if os.Geteuid() != 0 || os.Getenv(isolated) != "" {
-		if os.Getenv(isolated) != "" {
-			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
-				fmt.Fprintln(os.Stderr, "make mounts private:", err)
-				os.Exit(1)
-			}
-		}
-		os.Exit(m.Run())
-	}
-	runtime.LockOSThread() // the death signal follows the thread
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), isolated+"=1")
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Run(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
+	testenv.Isolated(syscall.CLONE_NEWNS)
+	m.Run()
 }
 
 type object[T any] interface {
@@ -151,9 +131,7 @@ func named(name string) metav1.ObjectMeta {
 }
 
 func newFixture(t *testing.T) *fixture {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.Root(t)
 	t.Parallel()
 	f := &fixture{T: t, dir: t.TempDir(), callTimeout: time.Minute}
 	f.must(unix.Mount("tmpfs", f.dir, "tmpfs", 0, ""))
@@ -230,17 +208,15 @@ func (f *fixture) equal(want string, got ...any) {
 // await waits until the printed value contains want.
 func (f *fixture) await(want string, value func() any) string {
 	f.Helper()
-	ctx, cancel := context.WithTimeout(f.Context(), 30*time.Second)
-	defer cancel()
-	for {
-		got := fmt.Sprint(value())
-		if strings.Contains(got, want) {
-			return got
+	var got string
+	testenv.Eventually(f.T, want, func() error {
+		got = fmt.Sprint(value())
+		if !strings.Contains(got, want) {
+			return fmt.Errorf("got %s", got)
 		}
-		if !loop.SleepOrKick(ctx, 3*time.Millisecond, nil) {
-			f.Fatalf("got %s, want %s", got, want)
-		}
-	}
+		return nil
+	})
+	return got
 }
 
 func (f *fixture) awaitEvent(reason, want string) {

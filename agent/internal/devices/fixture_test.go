@@ -22,6 +22,7 @@ import (
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/unixsock"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const widget = "example.com/widget"
@@ -102,13 +103,12 @@ func (f *fixture) want(want string, got any) {
 
 func (f *fixture) await(want string, get func() any) {
 	f.t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for late := time.Now().Add(2 * time.Minute); !strings.Contains(fmt.Sprint(get()), want); <-tick.C {
-		if time.Now().After(late) {
-			f.t.Fatalf("got %v, want %s", get(), want)
+	testenv.Eventually(f.t, want, func() error {
+		if got := fmt.Sprint(get()); !strings.Contains(got, want) {
+			return fmt.Errorf("got %s", got)
 		}
-	}
+		return nil
+	})
 }
 
 func (f *fixture) warned() any {

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // server stands for a server that names these sources. All of them send from one store, with the
@@ -59,9 +59,7 @@ func (s silent) Read([]byte) (int, error) {
 }
 
 func TestCopyTriesEachNode(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("unpacking keeps owners: needs root")
-	}
+	testenv.Root(t)
 	check := func(err error) {
 		t.Helper()
 		if err != nil {

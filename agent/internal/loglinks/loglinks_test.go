@@ -12,15 +12,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // newFixture is a machine's directory for logs and that of an agent's runtime, with two
 // attempts of a container.
 func newFixture(t *testing.T) *Linker {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("mounts: needs root")
-	}
+	testenv.Root(t)
 	c := New(Config{Dir: filepath.Join(t.TempDir(), "log"), LogsDir: t.TempDir(), Logger: hclog.NewNullLogger()})
 	t.Cleanup(func() {
 		if err := c.Remove(); err != nil {

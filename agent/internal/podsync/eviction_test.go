@@ -23,6 +23,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // ignoreStopSignal makes the pod's container go on until it is killed, and its grace period long.
@@ -37,9 +38,7 @@ func ignoreStopSignal(n *node, pod *corev1.Pod) *corev1.Pod {
 
 // A pod that exceeds its disk limits, or fills the disk, is evicted.
 func TestDiskLimits(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("volumes are mounted: needs root")
-	}
+	testenv.Root(t)
 	mega := func(n int64) map[string]tree.Usage { return map[string]tree.Usage{"a": {Bytes: n << 20, Files: n}} }
 	limit := resource.MustParse("1Mi")
 	volume := corev1.Volume{Name: "scratch", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}
@@ -226,9 +225,7 @@ func TestPIDExhaustionEvictsItsCause(t *testing.T) {
 
 // The pod that fills the memory with unreclaimable pages is evicted, not those that need a little.
 func TestMemoryIsSharedOut(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("volumes are mounted: needs root")
-	}
+	testenv.Root(t)
 	const gi = 1 << 30
 	files := corev1.Volume{Name: "files", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}}
 	for _, c := range []struct {
@@ -283,9 +280,7 @@ func TestMemoryIsSharedOut(t *testing.T) {
 
 // The disk has 100 units. The pod's image and an unused one, both imported, take 4 each.
 func TestImagesGoBeforePods(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("unpacking needs root")
-	}
+	testenv.Root(t)
 	const unit, minAge = 16 << 10, 2 * time.Minute
 	for title, c := range map[string]struct {
 		used, written          int64

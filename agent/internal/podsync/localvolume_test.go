@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // onDisk is a volume of this node with data of its own.
@@ -77,9 +78,7 @@ func TestDataThatStays(t *testing.T) {
 
 // A volume that fills the disk beyond its size gets only its own pod evicted.
 func TestVolumeFillsTheDisk(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("volumes are mounted: needs root")
-	}
+	testenv.Root(t)
 	for claim, want := range map[string]corev1.PodPhase{"data": corev1.PodFailed, "other": corev1.PodPending} {
 		onNode(t, func(n *node) {
 			n.onDisk("pvc-1", 9<<20)

@@ -2,7 +2,6 @@ package podsync
 
 import (
 	"net/http"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,12 +11,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestVolumesAreCurrentBetweenRefreshes(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("volumes are mounted: needs root")
-	}
+	testenv.Root(t)
 	onNode(t, func(n *node) {
 		var hangs atomic.Bool
 		n.cluster.Before = func(r *http.Request) *metav1.Status {

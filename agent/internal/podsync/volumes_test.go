@@ -11,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // files are the names and contents in a volume.
@@ -60,9 +61,7 @@ func asVolume(name string, p corev1.VolumeProjection, projected bool) corev1.Vol
 // The volumes of a running pod follow their sources. Each subtest is named by the ID of its
 // conformance case.
 func TestConformanceOfUpdates(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("volumes are mounted: needs root")
-	}
+	testenv.Root(t)
 	for id, kind := range map[string]string{
 		"cm-vol-update": "configMap", "proj-cm-update": "configMap",
 		"cm-vol-optional-updates": "configMap", "proj-cm-optional-updates": "configMap", "proj-secret-optional-updates": "secret",
@@ -106,9 +105,7 @@ func TestConformanceOfUpdates(t *testing.T) {
 // What was deleted does not stay readable in running pods, but an object that is
 // only replaced is never missed.
 func TestVolumesFollowWhatTheyShow(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("volumes are mounted: needs root")
-	}
+	testenv.Root(t)
 	onNode(t, func(n *node) {
 		configMap := func(name string, optional bool) corev1.Volume {
 			return corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{

@@ -162,15 +162,4 @@ func selfSigned(name string) routetable.Certificate {
 	}
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for timeout := time.After(2 * time.Minute); !holds(); {
-		select {
-		case <-timeout:
-			t.Fatal("never: " + what)
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
-}
-
 func tcpAddr(text string) net.Addr { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(text)) }

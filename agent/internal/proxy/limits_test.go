@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestSizeLimits(t *testing.T) {
@@ -56,7 +57,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	f.table.Limits.HeaderTimeout = time.Millisecond
 	f.apply()
 	_, _ = io.ReadAll(f.dial("GET / HT")) // it returns with the end of the connection, which may be a reset
-	eventually(t, "all connections are closed", func() bool { return f.server.connections.inUse()+f.server.requests.inUse() == 0 })
+	testenv.Until(t, "all connections are closed", func() bool { return f.server.connections.inUse()+f.server.requests.inUse() == 0 })
 }
 
 func TestOneClientLeavesTheOthersServed(t *testing.T) {
@@ -74,12 +75,12 @@ func TestOneClientLeavesTheOthersServed(t *testing.T) {
 	want(t, other(), "200")
 	close(h.release)
 	want(t, <-first+<-second, "200 slow!200 slow!")
-	eventually(t, "the client is served again", func() bool { return f.send("GET", "/", nil) == "200 " })
+	testenv.Until(t, "the client is served again", func() bool { return f.send("GET", "/", nil) == "200 " })
 
 	for range 4 + 2*excessConnections {
 		f.dial("GET / HT")
 	}
-	eventually(t, "connections are refused", func() bool { return f.server.refused.Load() >= excessConnections })
+	testenv.Until(t, "connections are refused", func() bool { return f.server.refused.Load() >= excessConnections })
 	want(t, other(), "200")
 }
 

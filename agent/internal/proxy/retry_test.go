@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestRefusedConnectionIsRetriedForAnyRequest(t *testing.T) {
@@ -52,7 +53,7 @@ func TestBodyStaysEndedWhenTheResponseBegins(t *testing.T) {
 func TestEndpointReturnsAfterAProbe(t *testing.T) {
 	f := newFixture(t, serve(t, says("a")), serve(t, says("b")))
 	f.server.routes.Load().backends["web"].set.Load().usable[0].failing.Store(true)
-	eventually(t, "a request to the endpoint", func() bool { return f.send("GET", "/", nil) == "200 a" })
+	testenv.Until(t, "a request to the endpoint", func() bool { return f.send("GET", "/", nil) == "200 a" })
 }
 
 func TestOnlyIdempotentRequestsAreRepeated(t *testing.T) {
@@ -164,6 +165,7 @@ func TestRequestsInFlightWhenEndpointsChange(t *testing.T) {
 
 // Without a new table, as while the servers are down.
 func TestRequestLeavesASilentEndpoint(t *testing.T) {
+	testenv.Root(t) // for a filter on a TCP socket
 	t.Parallel()
 	h := newHanging()
 	var plainTCP net.ListenConfig

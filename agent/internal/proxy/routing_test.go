@@ -16,6 +16,7 @@ import (
 	"github.com/pires/go-proxyproto"
 
 	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func fixed(body string, m routetable.Match) routetable.Rule {
@@ -237,7 +238,7 @@ func TestAccessLogAndCounters(t *testing.T) {
 	f := newFixture(t, serve(t, says("web")))
 	want(t, f.send("GET", "/a?password=b", nil, "User-Agent", `"quoted"`), "200 web")
 	var text []byte
-	eventually(t, "a line in the log", func() bool { text, _ = os.ReadFile(f.server.log.path); return len(text) > 0 })
+	testenv.Until(t, "a line in the log", func() bool { text, _ = os.ReadFile(f.server.log.path); return len(text) > 0 })
 	var line struct {
 		Client, Path, UserAgent, Route string
 		Status, Bytes, Attempts        int

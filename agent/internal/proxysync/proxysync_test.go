@@ -28,6 +28,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/internal/proxy"
 	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 type testNetwork struct {
@@ -48,9 +49,7 @@ type node struct {
 }
 
 func newNode(t testing.TB) *node {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.Root(t)
 	ip := [4]byte{127, 33}
 	rand.Read(ip[2:])
 	n := &node{t: t, address: netip.AddrPortFrom(netip.AddrFrom4(ip), 18033)}
@@ -108,13 +107,12 @@ var reconnecting = &http.Client{Transport: &http.Transport{DisableKeepAlives: tr
 
 func (n *node) await(what string, holds func() bool) {
 	n.t.Helper()
-	for timeout := time.After(2 * time.Minute); !holds(); {
-		select {
-		case <-timeout:
-			n.t.Fatalf("never: %s; problems: %v", what, n.cfg.Problems.List())
-		case <-time.After(5 * time.Millisecond):
+	testenv.Eventually(n.t, what, func() error {
+		if !holds() {
+			return fmt.Errorf("problems: %v", n.cfg.Problems.List())
 		}
-	}
+		return nil
+	})
 }
 
 // awaitProxy waits for a serving proxy other than the one with that PID.

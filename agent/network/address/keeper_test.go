@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var rounds = flag.Int("rounds", 2, "how often addresses are moved; the gaps are logged")
@@ -20,9 +22,9 @@ func TestMove(t *testing.T) {
 	l := newLAN(t)
 	a, b, client := l.plug(t, "a").start(t, 0), l.plug(t, "b").start(t, 0), l.plug(t, "client")
 	a.claim(true)
-	eventually(t, "a has the address", a.holds)
+	testenv.Until(t, "a has the address", a.holds)
 	v := client.visit(t)
-	eventually(t, "a answers", v.servedBy(a))
+	testenv.Until(t, "a answers", v.servedBy(a))
 	v.gap()
 	var all gaps
 	for range *rounds {
@@ -30,8 +32,8 @@ func TestMove(t *testing.T) {
 			from, to := move[0], move[1]
 			to.claim(true)
 			from.claim(false)
-			eventually(t, "the other one has it", func() bool { return to.holds() && !from.holds() })
-			eventually(t, "the other one answers", v.servedBy(to))
+			testenv.Until(t, "the other one has it", func() bool { return to.holds() && !from.holds() })
+			testenv.Until(t, "the other one answers", v.servedBy(to))
 			all.add(v.gap())
 		}
 	}
@@ -41,7 +43,7 @@ func TestMove(t *testing.T) {
 	}
 	// Nobody needs it any more.
 	a.Set(nil)
-	eventually(t, "a lets it go", func() bool { return !a.has(t) && !record(t, a) })
+	testenv.Until(t, "a lets it go", func() bool { return !a.has(t) && !record(t, a) })
 }
 
 // TestLostHolder: a machine without power is followed by another one.
@@ -50,7 +52,7 @@ func TestLostHolder(t *testing.T) {
 	a, b, client := l.plug(t, "a").start(t, 0), l.plug(t, "b").start(t, 0), l.plug(t, "client")
 	a.claim(true)
 	v := client.visit(t)
-	eventually(t, "a answers", v.servedBy(a))
+	testenv.Until(t, "a answers", v.servedBy(a))
 	v.gap()
 	var all gaps
 	for range *rounds {
@@ -59,11 +61,11 @@ func TestLostHolder(t *testing.T) {
 			from.power(t, false)
 			from.look() // or it may miss so short an outage, and win the address back
 			to.claim(true)
-			eventually(t, "the other one answers", v.servedBy(to))
+			testenv.Until(t, "the other one answers", v.servedBy(to))
 			all.add(v.gap())
 			// It comes back, and believes that it has the address still: it asks first.
 			from.power(t, true)
-			eventually(t, "the old one lets go", func() bool { return !from.holds() && !from.has(t) })
+			testenv.Until(t, "the old one lets go", func() bool { return !from.holds() && !from.has(t) })
 			from.claim(false)
 			if !to.holds() {
 				t.Fatal("the new one has let go too")
@@ -80,11 +82,11 @@ func TestHolderWithoutServers(t *testing.T) {
 	a, b, client := l.plug(t, "a").start(t, 0), l.plug(t, "b").start(t, 0), l.plug(t, "client")
 	a.claim(true)
 	v := client.visit(t)
-	eventually(t, "a answers", v.servedBy(a))
+	testenv.Until(t, "a answers", v.servedBy(a))
 	v.gap()
 	b.claim(true)
-	eventually(t, "b says why it does not take it", func() bool { return b.log.has("another machine") })
-	eventually(t, "a answers still", v.servedBy(a))
+	testenv.Until(t, "b says why it does not take it", func() bool { return b.log.has("another machine") })
+	testenv.Until(t, "a answers still", v.servedBy(a))
 	if !a.holds() || b.holds() || b.has(t) {
 		t.Error("the address was taken from a living holder")
 	}
@@ -94,10 +96,10 @@ func TestHolderWithoutServers(t *testing.T) {
 		t.Error("the address went with the agent")
 	}
 	a.start(t, 0)
-	eventually(t, "the new agent has the address of the old one", a.holds)
+	testenv.Until(t, "the new agent has the address of the old one", a.holds)
 	a.claim(false)
-	eventually(t, "b answers", v.servedBy(b))
-	eventually(t, "a lets it go", func() bool { return !a.has(t) })
+	testenv.Until(t, "b answers", v.servedBy(b))
+	testenv.Until(t, "a lets it go", func() bool { return !a.has(t) })
 	t.Logf("longest time without an answer: %v", v.gap())
 }
 
@@ -115,7 +117,7 @@ func TestStranger(t *testing.T) {
 	a.start(t, 0)
 	stranger.put(t)
 	a.claim(true)
-	eventually(t, "a says why it does not take it", func() bool {
+	testenv.Until(t, "a says why it does not take it", func() bool {
 		select {
 		case got := <-told:
 			if !strings.HasPrefix(got, shared.String()+": address conflict: another machine (") {
@@ -130,7 +132,7 @@ func TestStranger(t *testing.T) {
 		t.Error("the address was taken")
 	}
 	stranger.power(t, false)
-	eventually(t, "a takes it when it is free", a.holds)
+	testenv.Until(t, "a takes it when it is free", a.holds)
 	// It comes with the address, and says so: a holder lets go.
 	stranger.power(t, true)
 	k := Keeper{node: &stranger.ns}
@@ -149,7 +151,7 @@ func TestStranger(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer line.Close()
-	eventually(t, "a lets go", func() bool {
+	testenv.Until(t, "a lets go", func() bool {
 		if _, err := line.Write(packet{from: at.own, sender: shared, target: shared}.frame()); err != nil {
 			t.Fatal(err)
 		}
@@ -164,12 +166,12 @@ func TestLinkDownAndUp(t *testing.T) {
 	a, client := l.plug(t, "a").start(t, 0), l.plug(t, "client")
 	a.claim(true)
 	v := client.visit(t)
-	eventually(t, "a answers", v.servedBy(a))
+	testenv.Until(t, "a answers", v.servedBy(a))
 	for range *rounds {
 		a.link(t, false)
 		a.link(t, true)
 		up := time.Now()
-		eventually(t, "a answers again", v.servedAfter(up))
+		testenv.Until(t, "a answers again", v.servedAfter(up))
 		t.Logf("answered %v after the link was up", time.Since(up))
 	}
 	if !a.holds() {
@@ -185,18 +187,18 @@ func TestLifetime(t *testing.T) {
 	a, b, c := l.plug(t, "a").start(t, life), l.plug(t, "b").start(t, life), l.plug(t, "c").start(t, life)
 	servers := []netip.Addr{a.ip, b.ip}
 	a.claim(true, servers...)
-	eventually(t, "a has the address", a.holds)
+	testenv.Until(t, "a has the address", a.holds)
 	a.stop() // as if it was killed: nothing is taken off
 	if !record(t, a) {
 		t.Fatal("a stopped process has tidied up; this test is of one that could not")
 	}
 	c.claim(true) // it may take it from nobody
 	b.claim(true, servers...)
-	eventually(t, "b has the address", b.holds)
+	testenv.Until(t, "b has the address", b.holds)
 	if c.holds() {
 		t.Error("c has taken the address too")
 	}
-	eventually(t, "the kernel takes it from a", func() bool { return !a.has(t) })
+	testenv.Until(t, "the kernel takes it from a", func() bool { return !a.has(t) })
 	if !b.has(t) {
 		t.Error("b does not renew it")
 	}

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"sync"
@@ -20,25 +19,15 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
-)
 
-const isolated = "SHEPHERD_ADDRESS_TEST_ISOLATED"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
 
 // TestMain runs the tests in a network namespace of their own, so that even a
 // killed run leaves nothing behind.
 func TestMain(m *testing.M) {
-	if os.Geteuid() != 0 || os.Getenv(isolated) != "" {
-		os.Exit(m.Run())
-	}
-	runtime.LockOSThread() // the death signal follows the thread
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), isolated+"=1")
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Run(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
+	testenv.Isolated(syscall.CLONE_NEWNET)
+	m.Run()
 }
 
 var shared = netip.MustParseAddr("192.0.2.100")
@@ -51,9 +40,7 @@ type lan struct {
 
 func newLAN(t *testing.T) *lan {
 	t.Helper()
-	if os.Getenv(isolated) == "" {
-		t.Skip("makes network namespaces: needs root")
-	}
+	testenv.Root(t)
 	l := &lan{ns: newNS(t)}
 	l.do(t, func(h *netlink.Handle) error {
 		bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "switch"}}
@@ -151,7 +138,7 @@ func (l *lan) plug(t *testing.T, name string) *machine {
 	m.link(t, true)
 	// The kernel turns both ends on a moment later. Until then, another machine's address would seem free.
 	for ns, name := range map[netns.NsHandle]string{l.ns: m.port, m.ns: "eth0"} {
-		eventually(t, name+" is up", func() (up bool) {
+		testenv.Until(t, name+" is up", func() (up bool) {
 			with(t, ns, func(h *netlink.Handle) error {
 				link, err := h.LinkByName(name)
 				up = err == nil && link.Attrs().OperState == netlink.OperUp
@@ -346,18 +333,6 @@ func (v *visitor) servedAfter(at time.Time) func() bool {
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		return v.last.After(at)
-	}
-}
-
-// eventually polls a state; the bound is for hangs.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("not in a minute: %s", what)
-		}
-		<-time.After(5 * time.Millisecond)
 	}
 }
 

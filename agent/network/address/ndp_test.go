@@ -10,6 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var shared6 = netip.MustParseAddr("2001:db8::100")
@@ -27,7 +29,7 @@ func (m *machine) add6(t *testing.T, ip netip.Addr) {
 	m.eth(t, func(h *netlink.Handle, eth netlink.Link) error {
 		return h.AddrAdd(eth, &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(64, 128)}, Flags: unix.IFA_F_NODAD})
 	})
-	waitFor(t, "a usable address", func() (local bool) {
+	testenv.Until(t, "a usable address", func() (local bool) {
 		with(t, m.ns, func(h *netlink.Handle) error {
 			routes, _ := h.RouteGet(ip.AsSlice()) // it fails until the link is up
 			local = len(routes) == 1 && routes[0].Type == unix.RTN_LOCAL
@@ -46,15 +48,6 @@ func (m *machine) eth(t *testing.T, fn func(*netlink.Handle, netlink.Link) error
 		}
 		return fn(h, eth)
 	})
-}
-
-func waitFor(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting for " + what)
-		}
-	}
 }
 
 // knows reports whether the machine's neighbour cache has the owner for the VIP.
@@ -83,7 +76,7 @@ func TestIPv6MovesAndFailsOver(t *testing.T) {
 		}
 	}
 	give(a)
-	waitFor(t, "the first owner", func() bool {
+	testenv.Until(t, "the first owner", func() bool {
 		err := (&Keeper{node: &client.ns}).inNode(func() error {
 			c, err := net.DialTimeout("tcp", netip.AddrPortFrom(shared6, 80).String(), time.Second)
 			if err == nil {
@@ -101,12 +94,12 @@ func TestIPv6MovesAndFailsOver(t *testing.T) {
 		return err
 	})
 	give(b)
-	waitFor(t, "the move", func() bool { return b.holds() && !a.holds() && client.knows(t, b) })
+	testenv.Until(t, "the move", func() bool { return b.holds() && !a.holds() && client.knows(t, b) })
 	b.power(t, false)
 	give(a)
-	waitFor(t, "the failover", func() bool { return a.holds() && client.knows(t, a) })
+	testenv.Until(t, "the failover", func() bool { return a.holds() && client.knows(t, a) })
 	b.power(t, true)
-	waitFor(t, "the old owner to let go", func() bool { return !b.holds() && a.holds() })
+	testenv.Until(t, "the old owner to let go", func() bool { return !b.holds() && a.holds() })
 }
 
 func TestIPv6ConflictAndTakeover(t *testing.T) {
@@ -114,12 +107,12 @@ func TestIPv6ConflictAndTakeover(t *testing.T) {
 	a, b := l.plug6(t, "a").start(t, MinLifetime), l.plug6(t, "b")
 	b.add6(t, shared6)
 	a.Set(map[netip.Addr]Claim{shared6: {Mine: true}})
-	waitFor(t, "the conflict", func() bool { return a.log.has("address conflict") || a.holds() })
+	testenv.Until(t, "the conflict", func() bool { return a.log.has("address conflict") || a.holds() })
 	if a.holds() {
 		t.Fatal("it took another machine's address")
 	}
 	a.Set(map[netip.Addr]Claim{shared6: {Mine: true, From: []netip.Addr{netip.MustParseAddr("192.0.2.2"), b.ip}}})
-	waitFor(t, "the takeover from a named machine", a.holds)
+	testenv.Until(t, "the takeover from a named machine", a.holds)
 }
 
 func FuzzParse6(f *testing.F) {

@@ -1,18 +1,17 @@
 package nft
 
 import (
-	"os"
 	"runtime"
 	"testing"
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func newTestWriter(t *testing.T) *Writer {
-	if os.Geteuid() != 0 {
-		t.Skip("makes a network namespace: needs root")
-	}
+	testenv.Root(t)
 	runtime.LockOSThread() // the thread ends with the test, and its namespace too
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatal(err)

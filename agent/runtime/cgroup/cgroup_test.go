@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // fakeV2 is a directory that looks like a unified hierarchy. The kernel makes
@@ -141,9 +143,7 @@ func TestWeights(t *testing.T) {
 
 // TestReal uses the machine's own hierarchy.
 func TestReal(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root: it makes cgroups")
-	}
+	testenv.Root(t)
 	h, err := Detect()
 	if err != nil {
 		t.Fatal(err)

@@ -33,6 +33,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/issuer/internal/task"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // pebble is Let's Encrypt's test CA on loopback, with a hosts file that resolves the names to
@@ -53,12 +54,7 @@ func must(t testing.TB, err error) {
 }
 
 func startPebble(t *testing.T) *pebble {
-	cache, err := os.UserCacheDir()
-	must(t, err)
-	program := filepath.Join(cache, "shepherd", "pebble")
-	if _, err := os.Stat(program); err != nil {
-		t.Skip("needs pebble: run scripts/setup pebble")
-	}
+	program := testenv.Fetched(t, "pebble")
 	p := &pebble{}
 	proxy := httptest.NewServer(http.HandlerFunc(p.serveChallenge))
 	t.Cleanup(proxy.Close)

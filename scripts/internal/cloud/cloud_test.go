@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // startWithDisk returns a cloud, and a function that makes a call for its one disk.
 func startWithDisk(t *testing.T) (*Cloud, func(Method, string) (Attachment, error)) {
-	if os.Geteuid() != 0 {
-		t.Skip("loop devices need root")
-	}
+	testenv.Root(t)
 	c, err := Start(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

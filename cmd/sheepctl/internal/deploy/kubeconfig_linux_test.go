@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestOnlyAKubeconfigIsReplaced(t *testing.T) {
@@ -36,9 +38,7 @@ func TestOnlyAKubeconfigIsReplaced(t *testing.T) {
 }
 
 func TestKubeconfigKeepsItsOwner(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.Root(t)
 	path, config := filepath.Join(t.TempDir(), "config"), clientcmdapi.NewConfig()
 	var file syscall.Stat_t
 	err := errors.Join(writeKubeconfig(config, path), os.Chown(path, 1000, 100), writeKubeconfig(config, path), syscall.Stat(path, &file))

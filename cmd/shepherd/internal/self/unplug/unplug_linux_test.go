@@ -2,7 +2,6 @@ package unplug
 
 import (
 	"errors"
-	"os"
 	"runtime"
 	"testing"
 	"time"
@@ -10,6 +9,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func must(t *testing.T, err error) {
@@ -57,9 +58,7 @@ func firstArrival(t *testing.T, from, to end) byte {
 }
 
 func TestDropsBothWaysUntilTheKernelEndsIt(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("a network namespace needs root")
-	}
+	testenv.Root(t)
 	runtime.LockOSThread() // the thread ends with the test
 	must(t, unix.Unshare(unix.CLONE_NEWNET))
 	must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "machine"}, PeerName: "switch"}))
