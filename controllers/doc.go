@@ -1,6 +1,6 @@
 // Package controllers runs the reconcile loops of the leader. It has three parts: the Manager
 // (manager.go) starts new loops for each term of leadership, after all old ones have ended; a Loop
-// (loop.go) reconciles on a timer and after each watched change, until its stop channel is closed;
+// (loop.go) reconciles at each tick and after each watched change, until its stop channel is closed;
 // and controllers.go lists the controllers. Each of them is a package under internal.
 //
 // A controller's planner is a pure function: it gets a world (the cluster time, an immutable view,

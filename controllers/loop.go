@@ -17,16 +17,6 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-const (
-	// maxIdlePeriods is how many periods an idle loop waits at most.
-	maxIdlePeriods = 4
-	// minThrottle is the shortest delay that a busy loop observes. Shorter ones are skipped, so
-	// that the steps of one change do not wait.
-	minThrottle = 4 * time.Millisecond
-	// pollInterval is how often an input from outside the store is checked.
-	pollInterval = 250 * time.Millisecond
-)
-
 // errNotStopped is the reason when the process ends because a loop did not stop.
 var errNotStopped = errors.New("controller did not stop in time")
 
@@ -83,7 +73,7 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 		helpers.Go(func() { l.beside(ctx, func() { notify(kick) }) })
 	}
 
-	l.cycle(ctx, kick)
+	l.cycle(ctx, stopCh, kick)
 
 	helpers.Wait()
 	if l.background != nil {
@@ -94,60 +84,26 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 	l.logger.Info("controller stopped", "name", l.name)
 }
 
-// cycle is the ticker loop. It reconciles until the context ends, which closing stopCh
-// causes. The period doubles while there is nothing to do.
-func (l *Loop) cycle(ctx context.Context, kick <-chan struct{}) {
-	periods := 1
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	first := l.onFirstSync
-	var throttledUntil time.Time // when the loop will have slept for as long as it has computed
-	for ctx.Err() == nil {
-		start := time.Now()
-		out, err := l.reconcileOnce(ctx)
-		throttledUntil = time.Now().Add(min(max(throttledUntil.Sub(start), 0)+time.Since(start)-out.Waited, l.period))
-		if ctx.Err() != nil {
-			return
-		}
-		if out.Changes > 0 || err != nil {
-			periods = 1
-		}
-		if err == nil && !out.Incomplete && first != nil {
-			first()
-			first = nil
-		}
-		wait := l.period * time.Duration(periods)
-		if out.After > 0 {
-			wait = min(wait, max(out.After, plan.MinWait))
-		}
-		timer.Reset(wait)
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-			periods = min(periods*2, maxIdlePeriods)
-		case <-kick:
-			periods = 1
-			// If changes never stop, the loop computes at most half of the time.
-			if throttle := time.Until(throttledUntil); throttle >= minThrottle && !sleep(ctx, throttle) {
-				return
-			}
-		}
-	}
-}
+// cycle is the ticker loop. Closing stopCh also ends ctx, which interrupts a reconcile.
+func (l *Loop) cycle(ctx context.Context, stopCh <-chan struct{}, kick chan struct{}) {
+	ticker := time.NewTicker(l.period)
+	defer ticker.Stop()
+	pace := newPacer(l.period, ticker, kick)
+	defer pace.cancelRequeue()
 
-// sleep waits, and reports false if the context ended meanwhile.
-func sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
+	pace.run(ctx, l.reconcileOnce)
+	for {
+		select {
+		case <-stopCh:
+			return
+		case <-ticker.C:
+			if pace.skipIdleTick() {
+				continue
+			}
+		case <-kick:
+			pace.throttleKick(ctx)
+		}
+		pace.run(ctx, l.reconcileOnce)
 	}
 }
 
@@ -167,6 +123,10 @@ func (l *Loop) reconcileOnce(ctx context.Context) (runner.Result, error) {
 		}
 		l.lastOK = true
 		l.logger.Log(level, "reconciled", "name", l.name, "changes", out.Changes, "duration", took)
+		if l.onFirstSync != nil && !out.Incomplete && ctx.Err() == nil {
+			l.onFirstSync()
+			l.onFirstSync = nil
+		}
 	case errors.Is(err, plan.ErrPanic):
 		l.lastOK = false
 		l.metrics.reconciles.WithLabelValues(l.name, "panic").Inc()
@@ -207,63 +167,6 @@ func (l *Loop) watchdog(stopCh, done <-chan struct{}, cancel context.CancelFunc)
 	case <-timer.C:
 		l.logger.Error("controller did not stop, exiting", "name", l.name, "timeout", l.stopTimeout)
 		l.fatal(fmt.Errorf("%w: %s after %s", errNotStopped, l.name, l.stopTimeout))
-	}
-}
-
-// kickOnChanges sends a kick whenever a watched object changes, until the context ends. err is the
-// error of opening the cursor.
-func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error, kick chan<- struct{}) {
-	for {
-		if err == nil {
-			err = l.follow(ctx, cursor, kick)
-		}
-		if ctx.Err() != nil {
-			return
-		}
-		if !errors.Is(err, fsm.ErrCompacted) {
-			// The store has halted. The loop goes on with its period alone.
-			l.logger.Warn("cannot watch for changes", "name", l.name, "error", err)
-			return
-		}
-		cursor, err = l.store.Cursor(l.store.View().Revision())
-		notify(kick) // some changes were missed: the next reconcile sees them
-	}
-}
-
-// poll sends a kick whenever the external input changes, until the context ends. It checks at
-// multiples of the interval, when the server's pings wake it anyway.
-func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
-	for sleep(ctx, pollInterval-time.Duration(time.Now().UnixNano())%pollInterval) {
-		if now := l.external(); now != seen {
-			seen = now
-			notify(kick)
-		}
-	}
-}
-
-func notify(kick chan<- struct{}) {
-	select {
-	case kick <- struct{}{}:
-	default: // a kick is waiting already, and its reconcile will see this change, too
-	}
-}
-
-// follow sends a kick for watched events, and returns the error that ended it.
-func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, kick chan<- struct{}) error {
-	for {
-		if err := cursor.Wait(ctx); err != nil {
-			return err
-		}
-		events, err := cursor.Next(256)
-		if err != nil {
-			return err
-		}
-		for i := range events {
-			if l.isKick(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
-				notify(kick)
-				break
-			}
-		}
 	}
 }
 

@@ -1,0 +1,69 @@
+package controllers
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// pollInterval is how often an input from outside the store is checked.
+const pollInterval = 250 * time.Millisecond
+
+// kickOnChanges sends a kick whenever a watched object changes, until the context ends. err is the
+// error of opening the cursor.
+func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error, kick chan<- struct{}) {
+	for {
+		if err == nil {
+			err = l.follow(ctx, cursor, kick)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		if !errors.Is(err, fsm.ErrCompacted) {
+			// The store has halted. The loop goes on with its period alone.
+			l.logger.Warn("cannot watch for changes", "name", l.name, "error", err)
+			return
+		}
+		cursor, err = l.store.Cursor(l.store.View().Revision())
+		notify(kick) // some changes were missed: the next reconcile sees them
+	}
+}
+
+// poll sends a kick whenever the external input changes, until the context ends. It checks at
+// multiples of the interval, when the server's pings wake it anyway.
+func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
+	for sleep(ctx, pollInterval-time.Duration(time.Now().UnixNano())%pollInterval) {
+		if now := l.external(); now != seen {
+			seen = now
+			notify(kick)
+		}
+	}
+}
+
+func notify(kick chan<- struct{}) {
+	select {
+	case kick <- struct{}{}:
+	default: // a kick is waiting already, and its reconcile will see this change, too
+	}
+}
+
+// follow sends a kick for watched events, and returns the error that ended it.
+func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, kick chan<- struct{}) error {
+	for {
+		if err := cursor.Wait(ctx); err != nil {
+			return err
+		}
+		events, err := cursor.Next(256)
+		if err != nil {
+			return err
+		}
+		for i := range events {
+			if l.isKick(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
+				notify(kick)
+				break
+			}
+		}
+	}
+}
