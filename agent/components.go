@@ -223,7 +223,8 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	if !c.recovery.Run(ctx) {
 		return
 	}
-	if c.podManager.Store(c.podSync); c.shuttingDown() {
+	c.podManager.Store(c.podSync)
+	if c.shuttingDown() {
 		return
 	}
 	c.heartbeat.Kick() // the leases of adopted pods have run on meanwhile

@@ -162,7 +162,8 @@ func (s *Server) admitWrite(r *http.Request) (done func(), err error) {
 	if err != nil {
 		return nil, errWriteQueueTimeout
 	}
-	if s.turnstile.Pass(); ctx.Err() != nil {
+	s.turnstile.Pass()
+	if ctx.Err() != nil {
 		end()
 		return nil, apierrors.NewTimeoutError("the change was not made: the request timed out before it was forwarded", 0)
 	}

@@ -10,7 +10,8 @@ import (
 // Raft itself counts only entries, and checks only every Timing.Snapshot.
 func (r *replica) compactLoop() {
 	for {
-		if r.await(r.ctx, r.files.SnapshotDue()); r.ctx.Err() != nil {
+		r.await(r.ctx, r.files.SnapshotDue())
+		if r.ctx.Err() != nil {
 			return
 		}
 		if !r.files.NeedsSnapshot() { // the signal is from before the last snapshot ended

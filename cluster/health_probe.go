@@ -48,7 +48,8 @@ func (p *healthProbe) run() {
 		if view := p.peers.view(); view.Idle {
 			pause, afterPause := task.UntilTick(time.Now(), idleRounds*p.timing.Round), p.health.servingTimeout()-p.roundTimeout()
 			expireIn(pause + afterPause)
-			if p.pause(view.Changed, pause); time.Until(deadline) > afterPause {
+			p.pause(view.Changed, pause)
+			if time.Until(deadline) > afterPause {
 				expireIn(afterPause)
 			}
 		} else {

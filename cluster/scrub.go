@@ -39,7 +39,8 @@ type scrubber struct {
 // run scrubs and repairs until the node stops.
 func (s *scrubber) run() {
 	for wait := scrubInterval; ; {
-		if s.pause(s.files.Suspect(), wait); s.ctx.Err() != nil {
+		s.pause(s.files.Suspect(), wait)
+		if s.ctx.Err() != nil {
 			return
 		}
 		begun := time.Now()

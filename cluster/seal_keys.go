@@ -122,7 +122,8 @@ func (k *keychain) await(id uint32) error {
 			k.log.Info("the data key was received", "key", id)
 			return nil
 		}
-		if k.pauseContext(ctx, nil, k.timing.Round); ctx.Err() != nil {
+		k.pauseContext(ctx, nil, k.timing.Round)
+		if ctx.Err() != nil {
 			return err
 		}
 	}

@@ -72,7 +72,8 @@ func (w *diskWatchdog) run() {
 			wait = task.UntilTick(time.Now(), w.timing.DiskStall/4)
 		}
 		due := time.Now().Add(wait)
-		if w.pause(nil, wait); w.ctx.Err() != nil {
+		w.pause(nil, wait)
+		if w.ctx.Err() != nil {
 			return
 		}
 		w.recordWakeup(time.Since(due))

@@ -98,7 +98,8 @@ func (s *Store) SendBlob(w io.Writer, ref, digest, blob string) error {
 			return err
 		}
 		defer f.Close()
-		if s.touch(rec.Manifest); isLayer {
+		s.touch(rec.Manifest)
+		if isLayer {
 			return recipe.Replay(w, f, filepath.Join(s.cfg.Dir, "layers", hexOf(blob)))
 		}
 		_, err = io.Copy(w, f)

@@ -169,7 +169,8 @@ func (h *Host) start(uid string, c runtime.ContainerConfig) (Pod, error) {
 	if old := p.container(c.Name); old != nil && (old.State == runtime.Running || old.Attempt >= c.Attempt) {
 		return Pod{}, runtime.ErrExists
 	}
-	if delete(p.exits, c.Name); len(c.Args) == 2 && c.Args[0] == "sleep" {
+	delete(p.exits, c.Name)
+	if len(c.Args) == 2 && c.Args[0] == "sleep" {
 		d, err := time.ParseDuration(c.Args[1])
 		if err != nil {
 			return Pod{}, err

@@ -162,7 +162,8 @@ func (m *Manager) Setup(ctx context.Context, pod *corev1.Pod, info Info) error {
 		v := &pod.Spec.Volumes[i]
 		start := time.Now()
 		err := m.setup(ctx, pod, v, info)
-		if m.metrics.setUp(pod, v, start, err); err != nil {
+		m.metrics.setUp(pod, v, start, err)
+		if err != nil {
 			errs = append(errs, fmt.Errorf("volume %q: %w", v.Name, err))
 		} else {
 			ready = append(ready, v)

@@ -85,7 +85,8 @@ func (c *Chain) extend(ctx context.Context, r *Request, mutating bool) error {
 	if err == nil {
 		err = run(k, warning.WithWarningRecorder(ctx, k))
 	}
-	if k.deliver(r); err != nil {
+	k.deliver(r)
+	if err != nil {
 		return asStatus(err)
 	}
 	*last = k

@@ -41,7 +41,8 @@ func (r *IngressReport) warn(p *Problem) {
 
 func (r *IngressReport) finish() {
 	conflict, served := firstConflict(r.sites)
-	if r.warn(conflict); !served {
+	r.warn(conflict)
+	if !served {
 		r.Ports = nil
 	}
 }

@@ -147,7 +147,8 @@ func RecordScheduleChange(c, old *batchv1.CronJob, now time.Time) {
 	if c.Spec.Schedule != old.Spec.Schedule || !ptr.Equal(c.Spec.TimeZone, old.Spec.TimeZone) {
 		changed = now.UTC().Format(time.RFC3339)
 	}
-	if delete(c.Annotations, annotationScheduleChanged); changed != "" {
+	delete(c.Annotations, annotationScheduleChanged)
+	if changed != "" {
 		metav1.SetMetaDataAnnotation(&c.ObjectMeta, annotationScheduleChanged, changed)
 	}
 }

@@ -102,7 +102,8 @@ func (s *survey) symptomOf(p *pod) *symptom {
 		if status.Phase != corev1.PodRunning {
 			y.stage = creating
 		}
-		if y.readContainers(status, s.now); y.ready && y.stage == probing {
+		y.readContainers(status, s.now)
+		if y.ready && y.stage == probing {
 			return nil
 		}
 	}

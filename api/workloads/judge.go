@@ -244,7 +244,8 @@ func (s *survey) judgeRun(t *tally) {
 		t.Health, t.Summary, t.Cause = Failed, "it has failed", s.causeOfFailure(t)
 		return
 	}
-	if s.judgeReplicas(t); t.Cause != nil && t.symptom != nil && t.symptom.ended {
+	s.judgeReplicas(t)
+	if t.Cause != nil && t.symptom != nil && t.symptom.ended {
 		t.Health, t.Summary = Degraded, "it retries after a failed pod"
 	}
 }

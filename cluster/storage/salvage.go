@@ -87,7 +87,8 @@ func (s *Salvage) found(err error) {
 }
 
 func (s *Salvage) lose(err error) {
-	if s.found(err); s.Lost == nil {
+	s.found(err)
+	if s.Lost == nil {
 		s.Lost = &Damage{Path: s.path, Err: err}
 	}
 }

@@ -79,7 +79,8 @@ func Start(t *testing.T, volumes string) *Server {
 		})
 	}
 	t.Cleanup(func() {
-		if s.must(s.Daemon.Kill()); t.Failed() {
+		s.must(s.Daemon.Kill())
+		if t.Failed() {
 			t.Logf("SeaweedFS:\n%s", s.Daemon.Tail(30))
 		}
 	})

@@ -57,7 +57,8 @@ func (b *batch) run(ctx context.Context, r *runner.Runner) error {
 	for _, what := range slices.Sorted(maps.Keys(b.reached)) {
 		fmt.Fprintf(b.out, "%7d seeds with %s\n", b.reached[what], what)
 	}
-	if b.progress(); err != nil || len(b.failures) == 0 {
+	b.progress()
+	if err != nil || len(b.failures) == 0 {
 		return err
 	}
 	failed := slices.Sorted(maps.Keys(b.failures))

@@ -33,7 +33,8 @@ var errFailed = errors.New("a check has failed")
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := execute(ctx, os.Args[1:], os.Stdout)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "sim:", err)
 		os.Exit(1)
 	}
@@ -143,7 +144,8 @@ func replay(ctx context.Context, r *runner.Runner, p plan.Plan, verbose bool, ou
 	if err != nil {
 		return err
 	}
-	if report(out, p, result); result.Check() != "" {
+	report(out, p, result)
+	if result.Check() != "" {
 		return errFailed
 	}
 	return nil

@@ -106,7 +106,8 @@ func withFallback(first, second Source) Source {
 	return Source{
 		List: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			list, err := first.List(ctx, o)
-			if fellBack.Store(apierrors.IsNotFound(err)); fellBack.Load() {
+			fellBack.Store(apierrors.IsNotFound(err))
+			if fellBack.Load() {
 				return second.List(ctx, o)
 			}
 			return list, err

@@ -57,7 +57,8 @@ func (v *volume) grow(ctx context.Context, o *operation, claim *corev1.Persisten
 	// After a conflict the next upkeep starts over, so a newer resize is never marked as done.
 	update := func(change func(*corev1.PersistentVolumeClaimStatus)) (err error) {
 		next := claim.DeepCopy()
-		if change(&next.Status); !pending || equality.Semantic.DeepEqual(next.Status, claim.Status) {
+		change(&next.Status)
+		if !pending || equality.Semantic.DeepEqual(next.Status, claim.Status) {
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(ctx, apiTimeout)

@@ -38,7 +38,8 @@ type plugin struct {
 }
 
 func (m *Manager) plugin(name string) (p *plugin, err error) {
-	if m.locked(func() { p = m.pluginLocked(name) }); p == nil {
+	m.locked(func() { p = m.pluginLocked(name) })
+	if p == nil {
 		err = waiting{fmt.Errorf("CSI driver %s is not registered on node %s: check that its node plugin runs there, and uses the kubelet directory %q",
 			name, m.cfg.NodeName, m.cfg.KubeletDir)}
 	}

@@ -105,7 +105,8 @@ func (f *fallback) run(ctx context.Context, t *Pull) {
 			return
 		case <-pulled:
 			pulled, f.failure = nil, f.pull.Err
-			if t.take(f.pull); f.failure == nil || !mayCopy(f.failure) {
+			t.take(f.pull)
+			if f.failure == nil || !mayCopy(f.failure) {
 				return
 			}
 			if errors.Is(f.failure, image.ErrRefused) {

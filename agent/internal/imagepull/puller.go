@@ -273,7 +273,8 @@ func (p *Puller) attempt(ctx context.Context, r Request, j *job, result *Pull) {
 		return
 	}
 	defer release()
-	if get(); errors.Is(result.Err, image.ErrNoSpace) && p.reclaim() {
+	get()
+	if errors.Is(result.Err, image.ErrNoSpace) && p.reclaim() {
 		get()
 	}
 	if result.Err != nil {
@@ -290,14 +291,16 @@ func (p *Puller) ensure(ctx context.Context, req image.Request, j *job) (*image.
 	defer end()
 	report := req.Progress
 	req.Progress = func(received, total int64) {
-		if report(received, total); received < total {
+		report(received, total)
+		if received < total {
 			heard(0)
 		} else {
 			heard(flushTime)
 		}
 	}
 	req.Responded = func(digest string) {
-		if heard(0); digest != "" {
+		heard(0)
+		if digest != "" {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			j.digest = digest

@@ -72,7 +72,8 @@ func (a *authorizer) check(ctx context.Context, header string) (status int, why 
 		a.allowed.Add(key, time.Now())
 		return status, ""
 	}
-	if a.allowed.Remove(key); status == http.StatusUnauthorized {
+	a.allowed.Remove(key)
+	if status == http.StatusUnauthorized {
 		return status, "the token is invalid or has expired"
 	}
 	return status, "the token lacks the RBAC permission to get nodes/metrics"

@@ -45,7 +45,10 @@ func (c *Certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	pair, err := selfSigned(c.node)
 	if err == nil {
 		c.current = &pair
-	} else if c.failures.Inc(); c.current == nil {
+		return c.current, nil
+	}
+	c.failures.Inc()
+	if c.current == nil {
 		return nil, fmt.Errorf("create the certificate of the kubelet port: %w", err)
 	}
 	return c.current, nil

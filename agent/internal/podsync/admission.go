@@ -141,7 +141,8 @@ func (w *worker) reserve(held, wanted corev1.ResourceList) {
 func (r reservation) exceeds(free corev1.ResourceList) corev1.ResourceName {
 	for _, name := range resizable {
 		more := r.wanted[name].DeepCopy()
-		if more.Sub(r.held[name]); more.Sign() > 0 && more.Cmp(free[name]) > 0 {
+		more.Sub(r.held[name])
+		if more.Sign() > 0 && more.Cmp(free[name]) > 0 {
 			return name
 		}
 	}

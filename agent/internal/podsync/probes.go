@@ -69,7 +69,8 @@ func (w *worker) keepReadinessProbes(pod *corev1.Pod) {
 		if c.probes != nil && c.probeAttempt == c.attempt {
 			last = c.probes.State()
 		}
-		if c.stopProbes(); c.state == runtime.Running && !c.killing && !last.Failed && (last.Started || last.Ready) {
+		c.stopProbes()
+		if c.state == runtime.Running && !c.killing && !last.Failed && (last.Started || last.Ready) {
 			c.draining, spec.LivenessProbe = true, nil
 			w.startProbes(pod, &spec, last)
 		}

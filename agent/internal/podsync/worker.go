@@ -231,7 +231,8 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 	var next time.Duration
 	switch {
 	case p.Done || finished:
-		if w.finish(ctx, pod); finished && !w.released {
+		w.finish(ctx, pod)
+		if finished && !w.released {
 			next = releaseRetry
 		}
 	default:

@@ -158,7 +158,8 @@ func (a *attempt) trace(transport *http.Transport) *httptrace.ClientTrace {
 		GetConn: func(string) { a.connected.Store(a.final.Load()) },
 		GotConn: func(httptrace.GotConnInfo) {
 			a.connected.Store(true)
-			if a.streamed.Store(true); a.final.Load() {
+			a.streamed.Store(true)
+			if a.final.Load() {
 				a.cancel(errReset)
 			}
 		},

@@ -94,7 +94,8 @@ func (b *backend) pick(tried []*endpoint) (picked *endpoint) {
 			}
 			return e
 		}
-		if e.probe(); picked == nil {
+		e.probe()
+		if picked == nil {
 			picked = e
 		}
 	}

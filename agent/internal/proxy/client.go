@@ -73,7 +73,8 @@ func (x *exchange) setForwardingHeaders(out http.Header) {
 		if !isForwarding(name) {
 			continue
 		}
-		if delete(out, name); x.client.viaProxy && !strings.Contains(name, "_") {
+		delete(out, name)
+		if x.client.viaProxy && !strings.Contains(name, "_") {
 			out[name] = slices.Clone(in[name])
 		}
 	}

@@ -69,7 +69,8 @@ func (s *Syncer) Run(ctx context.Context) {
 			newSession(s.cfg, g).start(mark == wire.IngressWithGateways)
 		} else {
 			s.cfg.Proxy.Set(&routetable.Table{Version: routetable.Version})
-			if s.idle.Store(true); s.hasCondition() {
+			s.idle.Store(true)
+			if s.hasCondition() {
 				loop.Kick(s.cfg.NodeStatus)
 			}
 		}

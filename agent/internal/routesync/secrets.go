@@ -73,7 +73,8 @@ func (s *session) dropSecrets() {
 		if one.awaited = false; s.served.Secrets[name] {
 			continue
 		}
-		if delete(s.secrets, name); one.stop != nil {
+		delete(s.secrets, name)
+		if one.stop != nil {
 			one.stop()
 		}
 	}

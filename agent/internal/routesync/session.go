@@ -67,7 +67,8 @@ func newSession(cfg Config, g *loop.Group) *session {
 func (s *session) update(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if change(); s.routesChanged || s.endpointsChanged {
+	change()
+	if s.routesChanged || s.endpointsChanged {
 		loop.Kick(s.kick)
 	}
 }

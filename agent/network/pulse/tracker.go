@@ -82,7 +82,8 @@ func (t *tracker) step(now time.Time, replies []netip.Addr) (probes []netip.Addr
 	}
 	for _, p := range slices.Concat(t.frequent, t.pending) {
 		if p.awaiting && (newRound || p.retrying()) {
-			if p.miss(); p.state == wire.ProbeFailed {
+			p.miss()
+			if p.state == wire.ProbeFailed {
 				t.failed[p.ip] = p
 			}
 		}

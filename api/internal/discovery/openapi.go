@@ -67,7 +67,8 @@ func V3Index(kinds *resource.Registry, remote []Remote) ([]byte, error) {
 	}
 	for _, r := range remote {
 		path := "apis/" + r.Group + "/" + r.Version.Version
-		if delete(paths, path); r.OpenAPIURL != "" {
+		delete(paths, path)
+		if r.OpenAPIURL != "" {
 			paths[path] = entry{r.OpenAPIURL}
 		}
 	}

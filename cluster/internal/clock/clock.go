@@ -110,7 +110,8 @@ func (c *Clock) Stamp(cmds []fsm.Command) {
 func (c *Clock) BeginStep(step time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.readLocked(); c.pending != 0 {
+	c.readLocked()
+	if c.pending != 0 {
 		return false
 	}
 	c.pending = step

@@ -140,7 +140,8 @@ func (a *Admitter) admitDraft(d plan.Draft) {
 			m, batch = grown, next
 			continue
 		}
-		if a.out.RequeueAfter(plan.MinWait); len(m.charged) == 0 && len(next.members) == 0 { // no batch would take it
+		a.out.RequeueAfter(plan.MinWait)
+		if len(m.charged) == 0 && len(next.members) == 0 { // no batch would take it
 			var err error
 			last := &grown.commands[len(m.commands)]
 			if last.Pre, last.Ops, err = next.quota.Append(last.Pre, last.Ops); err != nil {

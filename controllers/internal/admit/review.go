@@ -117,7 +117,8 @@ func (a *Admitter) withoutDenied(d plan.Draft) plan.Draft {
 			continue
 		}
 		op := c.Ops[at]
-		if a.out.Begin(d.Keys...); a.deletes(op) {
+		a.out.Begin(d.Keys...)
+		if a.deletes(op) {
 			a.reportDenial(d, "FailedDelete", "Error deleting "+op.Key.String()+": "+a.w.Denials[op.Key].Error())
 		} else {
 			a.reportDenial(d, "FailedUpdate", "Error updating "+op.Key.String()+": "+a.w.Denials[op.Key].Error())
@@ -205,10 +206,12 @@ func (a *Admitter) CollectReviews(p *plan.Plan, ended func(key fsm.Key, replan b
 		}
 		rv.cancel()
 		delete(a.reviews.running, rv.subject)
-		if ended(key, outdated || rv.more); !outdated {
+		ended(key, outdated || rv.more)
+		if !outdated {
 			keys = append(keys, key)
 			denied := slices.ContainsFunc(rv.writes, func(w *reviewedWrite) bool { return w.err != nil && w.creation == nil })
-			if rv.deliver(a.w, p); rv.truncated || denied && key != plan.Everything {
+			rv.deliver(a.w, p)
+			if rv.truncated || denied && key != plan.Everything {
 				unfinished = append(unfinished, key)
 			}
 		}

@@ -146,7 +146,8 @@ func (v *csiVolume) detach(a nodeAccess) string {
 	} else {
 		c.IfAbsent(fsm.Key{Resource: res.Nodes, Name: name})
 	}
-	if a.end(c); node == nil || !idle {
+	a.end(c)
+	if node == nil || !idle {
 		v.reportForcedDetach(c, a, off)
 	}
 	v.plan.Add(c)

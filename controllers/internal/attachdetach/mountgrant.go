@@ -40,7 +40,8 @@ func (v *csiVolume) replaceGrant(c *plan.Change, from, to volumeutil.MountGrant)
 		}
 		updated := source.DeepCopy()
 		delete(updated.Annotations, annotationOutOfService)
-		if delete(updated.Annotations, wire.AnnotationMountGrant); to != "" {
+		delete(updated.Annotations, wire.AnnotationMountGrant)
+		if to != "" {
 			metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationMountGrant, string(to))
 		}
 		c.Update(source, updated)

@@ -121,7 +121,8 @@ func (p *pass) planNodes() (settled bool) {
 
 func (p *pass) markNode(node *corev1.Node, mark string) *plan.Change {
 	updated := node.DeepCopy()
-	if metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationIngressNode, mark); mark == "" {
+	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationIngressNode, mark)
+	if mark == "" {
 		delete(updated.Annotations, wire.AnnotationIngressNode)
 	}
 	c := (&plan.Change{}).Update(node, updated)

@@ -27,7 +27,8 @@ func (p *pass) planPrivateCA() *privateCA {
 	}
 	result, done := p.run(wire.PrivateCA, "generate", system, func() task.Task { return task.Task{Kind: task.NewCA} })
 	c := &plan.Change{}
-	if c.Fail(result.Err); done && result.Err == nil {
+	c.Fail(result.Err)
+	if done && result.Err == nil {
 		p.putSecret(c, nil, wire.PrivateCA, corev1.SecretTypeTLS, map[string]any{corev1.TLSCertKey: result.Chain, corev1.TLSPrivateKeyKey: result.Key})
 	}
 	p.Add(c)

@@ -68,7 +68,8 @@ func (c *certificate) writeSecret(ca []byte) {
 		s = c.secret.stored.DeepCopy()
 	}
 	s.Data[corev1.TLSCertKey], s.Data[corev1.TLSPrivateKeyKey] = c.Chain, c.Key
-	if delete(s.Data, caKey); len(ca) > 0 {
+	delete(s.Data, caKey)
+	if len(ca) > 0 {
 		s.Data[caKey] = ca
 	}
 	metav1.SetMetaDataAnnotation(&s.ObjectMeta, wire.AnnotationIssued, c.Origin+"."+contentDigest(s))

@@ -74,11 +74,13 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 func affects(i *plan.Impact) {
 	switch i.Key.Resource {
 	case res.Jobs:
-		if i.Add(i.Key); i.Deleted {
+		i.Add(i.Key)
+		if i.Deleted {
 			i.AddDependents()
 		}
 	case res.Pods:
-		if i.AddAll(i.Owners(res.Jobs)); i.Index().Has(i.Key, index.Uncounted) {
+		i.AddAll(i.Owners(res.Jobs))
+		if i.Index().Has(i.Key, index.Uncounted) {
 			i.Add(i.Key)
 		}
 	case res.Nodes:

@@ -45,7 +45,8 @@ type pass struct{ *volumeutil.Cache }
 // whose claims are gone.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	p, s := &plan.Plan{}, &pass{volumeutil.NewCache(w)}
-	if p.Begin(fsm.Key{Resource: res.StorageClasses, Name: volumeutil.LocalClass}); s.Class(volumeutil.LocalClass) == nil {
+	p.Begin(fsm.Key{Resource: res.StorageClasses, Name: volumeutil.LocalClass})
+	if s.Class(volumeutil.LocalClass) == nil {
 		p.Add(createLocalClass(w))
 	}
 	for key := range w.Keys(p, res.Pods) {

@@ -42,7 +42,8 @@ func updateManagedFields(old, obj Object) error {
 		return err
 	}
 	set, removed := &fieldpath.Set{}, &fieldpath.Set{}
-	if diffFields(nil, before, after, set, removed); set.Empty() && removed.Empty() {
+	diffFields(nil, before, after, set, removed)
+	if set.Empty() && removed.Empty() {
 		return nil
 	}
 

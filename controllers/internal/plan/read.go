@@ -28,7 +28,8 @@ func (w *World) Keys(p *Plan, groupResource string) iter.Seq[fsm.Key] {
 	return func(yield func(fsm.Key) bool) {
 		if !w.Partial {
 			for o := range w.View.List(groupResource, "") {
-				if p.Begin(o.Key); !yield(o.Key) {
+				p.Begin(o.Key)
+				if !yield(o.Key) {
 					return
 				}
 			}
@@ -38,7 +39,8 @@ func (w *World) Keys(p *Plan, groupResource string) iter.Seq[fsm.Key] {
 			if key.Resource != groupResource {
 				continue
 			}
-			if p.Begin(key); !yield(key) {
+			p.Begin(key)
+			if !yield(key) {
 				return
 			}
 		}

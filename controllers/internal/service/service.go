@@ -101,7 +101,8 @@ func affects(i *plan.Impact) {
 
 // addServiceAndSlices is for the change of a Service or of an EndpointSlice.
 func addServiceAndSlices(i *plan.Impact) {
-	if i.Add(i.Key); i.Key.Resource == res.EndpointSlices {
+	i.Add(i.Key)
+	if i.Key.Resource == res.EndpointSlices {
 		for _, slice := range plan.Versions[*discoveryv1.EndpointSlice](i) {
 			i.Add(endpointslice.ServiceOf(slice))
 		}

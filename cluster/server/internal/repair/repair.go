@@ -168,7 +168,8 @@ func (r *repairer) eachPeer(ctx context.Context, try func(*peer) error) error {
 	for i := 0; i < len(r.peers); i++ { // peers name further ones
 		p := newPeer(ctx, r.home.Home, r.Dial, r.peers[i])
 		err := try(p)
-		if p.close(); err == nil || errors.Is(err, errFinal) {
+		p.close()
+		if err == nil || errors.Is(err, errFinal) {
 			return err
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", r.peers[i], err))

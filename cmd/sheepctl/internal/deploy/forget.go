@@ -91,7 +91,8 @@ func moveContexts(config *clientcmdapi.Config, from, to string) {
 		}
 		c.Cluster = to
 		if twin := config.Contexts[to]; name == from && twin != nil && twin.Cluster == to && twin.AuthInfo == c.AuthInfo {
-			if delete(config.Contexts, name); config.CurrentContext == name {
+			delete(config.Contexts, name)
+			if config.CurrentContext == name {
 				config.CurrentContext, twin.Namespace = to, c.Namespace
 			}
 		}

@@ -72,7 +72,8 @@ func (m *removal) find(ctx context.Context, named target) error {
 	if err := m.examine(ctx, h); err != nil {
 		return err
 	}
-	if m.match(); m.first().host != m.host {
+	m.match()
+	if m.first().host != m.host {
 		return nil
 	}
 	return m.chooseFirst(ctx)

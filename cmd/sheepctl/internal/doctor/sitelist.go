@@ -203,7 +203,8 @@ func (site *Site) judge(serving map[string]bool, now time.Time) {
 		}
 	}
 	if c := site.tls; c != nil && !apierrors.IsForbidden(c.err) {
-		if c.judge(r.Check(siteCheck, site.Host), now); c.leaf != nil {
+		c.judge(r.Check(siteCheck, site.Host), now)
+		if c.leaf != nil {
 			site.Certificate = &Certificate{Secret: c.Secret, Issuer: cmp.Or(c.leaf.Issuer.CommonName, c.leaf.Issuer.String()), Hosts: c.leaf.DNSNames, NotAfter: c.leaf.NotAfter, RenewAt: c.RenewAt}
 		}
 	}

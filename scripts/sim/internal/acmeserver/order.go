@@ -94,7 +94,8 @@ func (s *Server) validate(o *order) {
 			return
 		}
 		got, err := fetchChallenge(ip, o)
-		if s.Trace.Logf("acme", "%s at %s responds with %q: %v", o.host, ip, got, err); got == o.id+"."+o.account.thumbprint {
+		s.Trace.Logf("acme", "%s at %s responds with %q: %v", o.host, ip, got, err)
+		if got == o.id+"."+o.account.thumbprint {
 			o.challenge = acme.StatusValid
 		}
 	}

@@ -117,7 +117,8 @@ func (s *Server) write(w http.ResponseWriter, resp response) error {
 	if resp.location != "" {
 		w.Header().Set("Location", resp.location)
 	}
-	if w.WriteHeader(resp.code); isChain {
+	w.WriteHeader(resp.code)
+	if isChain {
 		_, err := w.Write(chain)
 		return err
 	}

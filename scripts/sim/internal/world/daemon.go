@@ -116,7 +116,8 @@ func (d *daemon) cutPower() (restore func()) {
 	}
 	return func() {
 		if d.off--; d.off == 0 {
-			if d.PowerOn(); d.onBoot != nil {
+			d.PowerOn()
+			if d.onBoot != nil {
 				d.onBoot()
 			}
 			d.start()

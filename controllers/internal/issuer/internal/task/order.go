@@ -79,7 +79,8 @@ func (s *session) find(ctx context.Context) (string, error) {
 		for _, id := range order.Identifiers {
 			hosts = append(hosts, id.Value)
 		}
-		if slices.Sort(hosts); slices.Equal(hosts, s.Hosts) && (order.Status == acme.StatusPending || order.Status == acme.StatusReady) {
+		slices.Sort(hosts)
+		if slices.Equal(hosts, s.Hosts) && (order.Status == acme.StatusPending || order.Status == acme.StatusReady) {
 			return url, nil
 		}
 	}

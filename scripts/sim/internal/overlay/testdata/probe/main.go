@@ -127,7 +127,8 @@ func grow(n int) byte {
 
 func calls(dir string) {
 	rt.SetHandler(func(c rt.Call) (uintptr, syscall.Errno) {
-		if grow(200); c.Trap == syscall.SYS_FSYNC {
+		grow(200)
+		if c.Trap == syscall.SYS_FSYNC {
 			time.Sleep(time.Second)
 			return 0, syscall.EIO
 		}
