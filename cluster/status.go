@@ -37,13 +37,14 @@ func (r *statusReporter) local() *wire.ServerStatus {
 		Name:         r.cfg.Name,
 		Term:         r.raft.CurrentTerm(),
 		Leader:       string(l.leader),
-		LastIndex:    r.raft.LastIndex(),
+		Epoch:        r.store.View().Epoch(),
 		AppliedIndex: r.raft.AppliedIndex(),
 		MaxLevel:     uint64(r.store.MaxLevel()),
 		Version:      wire.ThisRelease().String(),
 		KnowsTime:    r.clock.IsKnown(),
 		ClockOffset:  int64(r.wallOffset()),
 	}
+	st.LastTerm, st.LastIndex = r.lastEntry()
 	switch err := r.store.Err(); {
 	case err != nil:
 		st.Problem = err.Error()
@@ -149,7 +150,7 @@ func describeMember(m *wire.Member, st *wire.ServerStatus, problem string, leade
 		return
 	}
 	m.LastIndex, m.AppliedIndex, m.MaxLevel = st.LastIndex, st.AppliedIndex, max(st.MaxLevel, 1)
-	m.Version = st.Version
+	m.Version, m.LastTerm, m.Epoch = st.Version, st.LastTerm, st.Epoch
 	switch {
 	case st.Problem != "":
 		m.Detail = st.Problem

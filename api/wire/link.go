@@ -22,6 +22,8 @@ func EncodeServerStatus(s *ServerStatus) []byte {
 	e.string(10, s.Version)
 	e.bool(11, s.KnowsTime)
 	e.uint(12, uint64(s.ClockOffset))
+	e.uint(13, s.LastTerm)
+	e.uint(14, s.Epoch)
 	return e.b
 }
 
@@ -30,7 +32,7 @@ func DecodeServerStatus(b []byte) (*ServerStatus, error) {
 	s := &ServerStatus{}
 	return s, decode(b, MaxSmall, into(map[protowire.Number]any{
 		1: &s.ID, 2: &s.Name, 3: &s.Term, 4: &s.Leader, 5: &s.LastIndex, 6: &s.AppliedIndex, 7: &s.Problem, 8: &s.Notice,
-		9: &s.MaxLevel, 10: &s.Version, 11: &s.KnowsTime, 12: &s.ClockOffset,
+		9: &s.MaxLevel, 10: &s.Version, 11: &s.KnowsTime, 12: &s.ClockOffset, 13: &s.LastTerm, 14: &s.Epoch,
 	}))
 }
 

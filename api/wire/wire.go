@@ -259,6 +259,9 @@ type Member struct {
 	// ClockOffset is how many milliseconds its wall clock is ahead of the cluster time; nil if
 	// that is not known.
 	ClockOffset *int64 `json:"clockOffsetMillis,omitempty"`
+	// LastTerm and Epoch are as in ServerStatus.
+	LastTerm uint64 `json:"lastTerm,omitempty"`
+	Epoch    uint64 `json:"epoch,omitempty"`
 }
 
 // ClusterStatus is what `sheepctl cluster status` shows. Leader is empty when
@@ -274,6 +277,9 @@ type ClusterStatus struct {
 	LevelNote string `json:"levelNote,omitempty"`
 	Message   string `json:"message,omitempty"`
 	DataDir   string `json:"dataDir,omitempty"` // of Server
+	// Candidates have asked Server for its vote since it lost its leader, with newer logs than its own,
+	// and are not among Members: it has missed their joins.
+	Candidates []Server `json:"candidates,omitempty"`
 }
 
 // MeetRequest names addresses, HOST:PORT, at which members are to be looked for.
@@ -317,6 +323,8 @@ type ServerStatus struct {
 	Version      string // its Release as text; empty for older builds
 	KnowsTime    bool   // it has learned the cluster time
 	ClockOffset  int64  // how far its wall clock is ahead of that, in nanoseconds
+	LastTerm     uint64 // of its last entry; 0 for older builds, which report no Epoch either
+	Epoch        uint64 // the restore epoch of its state
 }
 
 // LevelPromise asks a server to write down, before it answers, that no build that
