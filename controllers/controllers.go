@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/loadbalancer"
 	"github.com/shepherd-project/shepherd/controllers/internal/namespace"
 	"github.com/shepherd-project/shepherd/controllers/internal/networkpolicy"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodefailure"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodelifecycle"
 	"github.com/shepherd-project/shepherd/controllers/internal/persistentvolume"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -33,7 +34,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
 	"github.com/shepherd-project/shepherd/controllers/internal/statefulset"
-	"github.com/shepherd-project/shepherd/controllers/internal/verdict"
 )
 
 // controllers is the one list of everything that runs on the leader. Each call returns
@@ -66,7 +66,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		loadbalancer.Controller(c, t.Servers, t.gatherAges),
 		ingress.Controller(c),
 		issuer.Controller(c, t.clusterCAs),
-		verdict.Controller(c, t.Probes, t.agentResponds),
+		nodefailure.Controller(c, t.Probes, t.agentResponds),
 		nodelifecycle.Controller(c, t.gatherAges),
 		garbage.Controller(c),
 		garbage.CRDController(c),

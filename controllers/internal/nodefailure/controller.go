@@ -1,11 +1,11 @@
-// Package verdict decides within a second that a node's machine is unreachable, and writes that into
+// Package nodefailure decides within a second that a node's machine is unreachable, and writes that into
 // the Node. Endpoints, VIPs, the scheduler and ReplicaSets act on it; eviction and fencing do not.
 //
 // A verdict needs three things (evidence.go): a majority of the node's observers reports it, its agent
 // has not been heard since, and the leader cannot connect to it either (check.go). If half of the nodes
 // are silent, the fault is likely elsewhere, and nothing changes. Only the node's agent ends a verdict:
 // a kernel that responds again may have rebooted, and then its pods do not run.
-package verdict
+package nodefailure
 
 import (
 	"context"
