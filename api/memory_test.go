@@ -39,7 +39,7 @@ func (f *fixture) exhaust(p budget.MeteredPool, payer string) (release func()) {
 func (f *fixture) awaitNothingCharged() {
 	f.t.Helper()
 	for _, p := range f.server.memory.Pools() {
-		until(f.t.(*testing.T), "all of "+p.Name+" is returned", func() bool { used, _, _ := p.Usage(); return used == 0 })
+		testenv.Until(f.t, "all of "+p.Name+" is returned", func() bool { used, _, _ := p.Usage(); return used == 0 })
 	}
 }
 
