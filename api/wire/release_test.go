@@ -34,6 +34,8 @@ func TestLaterBuildsSortHigher(t *testing.T) {
 	builds := []string{
 		"v0.1.0-0.20261225204751+0960cd4", // what the programs of v0.3.0 report
 		"v0.3.0",
+		"v0.4.0-0.20261229010127+dff4bdf", // and those of v0.4.0
+		"v0.4.0",
 		releaseOf("", "").String(),
 		releaseOf("v0.0.0-20261226000000-abcdef012345", "").String(),
 		releaseOf("v0.3.1-0.20261227000000-abcdef012345+dirty", "").String(),

@@ -37,9 +37,10 @@ type build struct {
 
 func eachBuild(t *testing.T, test func(*testing.T, build)) {
 	for commit, b := range map[string]build{
-		"e52953c": {"testdata", time.Date(2026, 12, 17, 20, 10, 0, 0, time.UTC)},
-		"1904a6e": {"testdata/1904a6e", time.Date(2026, 12, 25, 5, 5, 0, 0, time.UTC)},
-		"0960cd4": {"testdata/0960cd4", time.Date(2026, 12, 25, 23, 55, 0, 0, time.UTC)},
+		"e52953c":  {"testdata", time.Date(2026, 12, 17, 20, 10, 0, 0, time.UTC)},
+		"1904a6e":  {"testdata/1904a6e", time.Date(2026, 12, 25, 5, 5, 0, 0, time.UTC)},
+		"0960cd4":  {"testdata/0960cd4", time.Date(2026, 12, 25, 23, 55, 0, 0, time.UTC)},
+		"dff4bdf3": {"testdata/dff4bdf3", time.Date(2026, 12, 29, 10, 40, 0, 0, time.UTC)},
 	} {
 		t.Run(commit, func(t *testing.T) { test(t, b) })
 	}
