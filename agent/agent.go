@@ -14,7 +14,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -45,12 +44,14 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/kubemetrics"
 )
 
 // Agent is one machine's agent. Make it with New, then call Run once.
 type Agent struct {
 	cfg      Config
+	dir      *datadir.Dir // held until Run returns
 	logger   hclog.Logger
 	problems *problem.Set
 	// nodeStatus triggers a sync of the Node's status, and routes one of the routes.
@@ -88,7 +89,7 @@ type Agent struct {
 
 // New checks the configuration and opens what the agent keeps on disk. It
 // starts nothing. It sets the process's umask to 022.
-func New(cfg Config) (*Agent, error) {
+func New(cfg Config) (_ *Agent, err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("agent configuration: %w", err)
 	}
@@ -100,15 +101,24 @@ func New(cfg Config) (*Agent, error) {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	resetUmask()
-	a := &Agent{cfg: cfg, logger: cfg.Logger.Named("agent"), problems: problem.NewSet(),
+	dir, err := datadir.Hold(cfg.DataDir)
+	if err != nil {
+		return nil, fmt.Errorf("open the data directory: %w", err)
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(datadir.DisplayError(err), dir.Close())
+		}
+	}()
+	cfg.Logger = datadir.DisplayLogger(cfg.Logger)
+	a := &Agent{cfg: cfg, dir: dir, logger: cfg.Logger.Named("agent"), problems: problem.NewSet(),
 		nodeStatus: make(chan struct{}, 1), routes: make(chan struct{}, 1), pods: podsync.NewRegistry(),
 		podMetrics: podsync.NewMetrics(), requests: kubemetrics.NewClient()}
 	up := upstream.DefaultConfig()
 	up.Seeds, up.TLS, up.Logger = cfg.Servers, cfg.TLS, a.logger.Named("upstream")
-	up.Path = filepath.Join(cfg.DataDir, "agent", "upstream.json")
+	up.Path = a.statePath("upstream.json")
 	up.HeaderTimeout, up.Unauthorized, up.Metrics = cfg.HeartbeatTimeout, cfg.Unauthorized, a.requests
 	up.OnServerIP = func() { loop.Kick(a.routes) }
-	var err error
 	if a.pool, err = upstream.New(up); err != nil {
 		return nil, err
 	}
@@ -116,7 +126,7 @@ func New(cfg Config) (*Agent, error) {
 	if a.client, err = apiclient.New(a.transport); err != nil {
 		return nil, err
 	}
-	if a.revisions, err = podsource.OpenRevisions(filepath.Join(cfg.DataDir, "agent", "revision")); err != nil {
+	if a.revisions, err = podsource.OpenRevisions(a.statePath("revision")); err != nil {
 		return nil, err
 	}
 	boot, err := machine.BootID()
@@ -241,7 +251,7 @@ func (a *Agent) openVolumes() (err error) {
 		a.problems.Report(problem.Problem{Type: "CSIRecordUnreadable", Cause: strings.Join(damaged, "; "), Remedy: csi.DamageRemedy})
 	}
 	vc := a.cfg.volumes(c)
-	vc.CSI = a.csi
+	vc.CSI, vc.Held = a.csi, a.dir
 	a.volumes, err = volume.New(vc)
 	return err
 }
@@ -261,10 +271,13 @@ func (a *Agent) Servers() []string {
 }
 
 // Run runs the agent until stopCh is closed and returns when all its loops
-// have returned. Pods go on running, unless StopPods was called. An error means that it could not start.
+// have returned. Pods go on running, unless StopPods was called. An error means that it could not start,
+// or that it has lost its data directory: see datadir.ErrDisplaced.
 func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	release := a.watchDataDir(ctx, cancel)
+	defer func() { err = release(err) }()
 	stopped := make(chan struct{})
 	defer close(stopped)
 	go func() {
@@ -282,7 +295,7 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 	if err != nil || ctx.Err() != nil {
 		return nil
 	}
-	clones := nodestatus.NewCloneDetector(nodestatus.CloneConfig{NodeName: a.cfg.NodeName, DataDir: a.cfg.DataDir, RunDir: a.cfg.RunDir,
+	clones := nodestatus.NewCloneDetector(nodestatus.CloneConfig{NodeName: a.cfg.NodeName, DataDir: a.dir.Path(), RunDir: a.cfg.RunDir,
 		Client: a.client.Nodes(), Machine: m, Logger: a.logger})
 	switch err := clones.Claim(ctx); {
 	case errors.Is(err, nodestatus.ErrClone):

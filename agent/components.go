@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -29,7 +28,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
 	"github.com/shepherd-project/shepherd/agent/internal/routesync"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
-	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 )
 
@@ -69,7 +67,7 @@ func newComponents(a *Agent, m *machine.Machine, clones *nodestatus.CloneDetecto
 		probes: podsync.NewProbeCounter()}
 	var err error
 	c.podWatcher, err = podsource.New(podsource.Config{
-		NodeName: a.cfg.NodeName, CheckpointPath: filepath.Join(a.cfg.DataDir, "agent", "checkpoint.json"), Client: a.client, Store: c.podStore,
+		NodeName: a.cfg.NodeName, CheckpointPath: a.statePath("checkpoint.json"), Client: a.client, Store: c.podStore,
 		Problems: a.problems, Confirmation: a.nodes.RollbackConfirmation, RunReflector: a.nodes.RunReflector, Logger: a.logger,
 	})
 	if err != nil {
@@ -109,9 +107,8 @@ func (c *components) wireNetwork() error {
 func (c *components) wirePods() {
 	cfg := &c.cfg
 	c.bulk = c.pool.NewBulkTransport()
-	layersInUse := func() ([]string, error) { return runtime.LayersInUse(cfg.DataDir) }
 	c.puller = imagepull.New(imagepull.Config{
-		Store: c.images, Objects: c.client.Objects(), Parallel: cfg.MaxParallelPulls, LayersInUse: layersInUse, Logger: c.logger,
+		Store: c.images, Objects: c.client.Objects(), Parallel: cfg.MaxParallelPulls, LayersInUse: c.layersInUse, Logger: c.logger,
 		Copier: imagecopy.New(imagecopy.Config{Store: c.images, Transport: c.bulk, Logger: c.logger}),
 	})
 	c.podStatus = podstatus.New(podstatus.Config{Client: c.client, Latest: c.pods.Find, OnUpdate: c.pods.Updated, Starts: c.podStarts, Logger: c.logger})
@@ -139,7 +136,7 @@ func (c *components) wirePods() {
 		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) { return eviction.SpaceAt(cfg.DataDir) },
 		Pods: c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes,
 		Images: c.images, GCHighThreshold: cfg.Images.GCHighThreshold, GCLowThreshold: cfg.Images.GCLowThreshold, GCMinAge: cfg.Images.GCMinAge,
-		BoundPods: c.podStore.Snapshot, LayersInUse: layersInUse,
+		BoundPods: c.podStore.Snapshot, LayersInUse: c.layersInUse,
 		Pressure: c.pressure, SelfTest: c.selfTest, Events: c.events, NodeStatus: c.nodeStatus, Logger: c.logger,
 	})
 }

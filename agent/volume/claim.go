@@ -98,6 +98,9 @@ func (m *Manager) makeLocal(volume *corev1.PersistentVolume, info Info) (string,
 	}
 	m.local.Lock() // numbers of projects are unique
 	defer m.local.Unlock()
+	if err := m.checkLocalDirLocked(); err != nil {
+		return "", err
+	}
 	if err := os.MkdirAll(m.cfg.LocalDir, 0o700); err != nil {
 		return "", err
 	}
@@ -115,7 +118,7 @@ func (m *Manager) makeLocal(volume *corev1.PersistentVolume, info Info) (string,
 	} else {
 		err = nil
 	}
-	return path, err
+	return path, errors.Join(err, m.checkLocalDirLocked())
 }
 
 // RemoveLocal removes the data of such a volume, whatever it is. The caller knows that no
@@ -125,10 +128,14 @@ func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolu
 	if err != nil {
 		return err
 	}
+	if err := m.checkLocalDir(); err != nil {
+		return err
+	}
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil // no pod has used it
 	}
-	return tree.Discard(ctx, m.cfg.Logger, path, m.cfg.LocalDir)
+	err = tree.Discard(ctx, m.cfg.Logger, path, m.cfg.LocalDir)
+	return errors.Join(err, m.checkLocalDir())
 }
 
 // LocalUsage is what the data of such a volume takes of the disk.

@@ -23,6 +23,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 var (
@@ -68,6 +69,9 @@ type Config struct {
 	DataDir, RunDir string
 	// LocalDir holds the data of persistent volumes. It outlives pods.
 	LocalDir string
+	// Held is the directory that has DataDir and LocalDir. No volume is made or removed while it is
+	// displaced. It may be nil.
+	Held *datadir.Dir
 	// KubeletDir holds the sockets and mounts of CSI drivers, and shows volumes to backup tools;
 	// "" for none.
 	KubeletDir string
@@ -92,7 +96,7 @@ type Manager struct {
 	podDirs sync.Map   // *podDir by UID
 }
 
-// New returns a manager; nothing is made before Setup.
+// New returns a manager; no volume is made before Setup.
 func New(cfg Config) (*Manager, error) {
 	if !filepath.IsAbs(cfg.DataDir) || !filepath.IsAbs(cfg.RunDir) || !filepath.IsAbs(cfg.LocalDir) {
 		return nil, fmt.Errorf("volume directories %q, %q and %q: must be absolute paths", cfg.DataDir, cfg.RunDir, cfg.LocalDir)
@@ -103,7 +107,11 @@ func New(cfg Config) (*Manager, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	return &Manager{cfg: cfg, metrics: newMetrics()}, nil
+	m := &Manager{cfg: cfg, metrics: newMetrics()}
+	if err := m.checkLocalDir(); err != nil {
+		cfg.Logger.Error("pods with local volumes cannot start", "error", err)
+	}
+	return m, nil
 }
 
 // Info is what a downward API volume may need besides the pod.
@@ -146,6 +154,9 @@ func (m *Manager) Setup(ctx context.Context, pod *corev1.Pod, info Info) error {
 		m.expose(ctx, pod, nil, info)
 		return nil
 	}
+	if err := m.cfg.Held.Check(); err != nil {
+		return err
+	}
 	for _, dir := range []string{m.cfg.DataDir, m.cfg.RunDir} {
 		// Secrets are in there, and what containers have made, programs of root included:
 		// nothing for other users of the machine. Containers get each volume by itself.
@@ -170,7 +181,7 @@ func (m *Manager) Setup(ctx context.Context, pod *corev1.Pod, info Info) error {
 		}
 	}
 	m.expose(ctx, pod, ready, info)
-	return errors.Join(errs...)
+	return errors.Join(append(errs, m.cfg.Held.Check())...)
 }
 
 // makeMemoryDir gives the pod a file system of its own: a thousand volumes of
@@ -329,7 +340,7 @@ func (m *Manager) Remove(ctx context.Context, uid string) error {
 }
 
 func (m *Manager) remove(ctx context.Context, uid string) error {
-	if err := checkName(uid); err != nil {
+	if err := errors.Join(checkName(uid), m.cfg.Held.Check()); err != nil {
 		return err
 	}
 	errs := []error{m.removePodDir(uid)}

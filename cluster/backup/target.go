@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -95,7 +96,7 @@ type dirTarget struct {
 	load bool
 }
 
-func (t dirTarget) String() string { return t.dir }
+func (t dirTarget) String() string { return datadir.Display(t.dir) }
 
 func (t dirTarget) list(context.Context) (saved []savedBackup, err error) {
 	entries, err := os.ReadDir(t.dir)

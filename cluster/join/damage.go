@@ -25,6 +25,8 @@ import (
 // Earlier builds ignore it, and write none.
 const checksumField = "checksum"
 
+const caCertFile, caKeyFile = "ca.crt", "ca.key"
+
 // plainRecord is a serverRecord without its methods.
 type plainRecord serverRecord
 
@@ -63,7 +65,7 @@ func (r *serverRecord) UnmarshalJSON(text []byte) error {
 // can be used once Identity is empty. Not for concurrent use.
 type Inspection struct {
 	*Home
-	// Identity is the damage that needs a peer: in the record, the CA or the data keys.
+	// Identity is the damage in the record, the CA or the data keys. See RepairAlone and RestoreIdentity.
 	Identity []*storage.Damage
 	// Certificates is the damage that this server can repair alone, with ReplaceCertificates.
 	Certificates []*storage.Damage
@@ -118,15 +120,20 @@ func (in *Inspection) read() (settled bool, err error) {
 	if recordErr == nil && !cluster.IsServerID(r.ID, r.Name) {
 		recordErr = fmt.Errorf("it names server %q with ID %q", r.Name, r.ID)
 	}
+	checksummed := recordErr == nil && bytes.Contains(text, []byte(checksumField))
 	if err := in.readPKI(); err != nil {
 		return false, err
 	}
-	if id, ok := in.certified(); ok && recordErr == nil && (id.Name != r.ID || id.ClusterID != r.ClusterID) && !bytes.Contains(text, []byte(checksumField)) {
+	id, certified := in.certified()
+	switch {
+	case recordErr != nil:
+	case in.CA != nil && in.CA.ClusterID() != r.ClusterID && (checksummed || !certified):
+		return false, nil // files of two clusters: the certificates only look damaged
+	case certified && (id.Name != r.ID || id.ClusterID != r.ClusterID) && (!checksummed || recordOfLog(in.dir, "").ID == id.Name):
 		recordErr = fmt.Errorf("it names server %s of cluster %s, and the certificate names %s of %s", r.ID, r.ClusterID, id.Name, id.ClusterID)
 	}
 	if recordErr != nil {
-		id, _ := in.certified()
-		*r = serverRecord{Version: 1, ClusterID: id.ClusterID, Name: cluster.ServerName(id.Name), ID: id.Name, Opened: true, Entered: true}
+		*r = in.deriveRecord(text)
 	}
 	in.LogMissing = r.Opened && !hasLog
 	keys := filepath.Join(in.dir, seal.FileName)
@@ -145,7 +152,7 @@ func (in *Inspection) certified() (pki.Identity, bool) {
 
 // readPKI sets CA, Server and Admin as far as they are sound.
 func (in *Inspection) readPKI() (err error) {
-	certPath, keyPath := filepath.Join(in.pki(), "ca.crt"), filepath.Join(in.pki(), "ca.key")
+	certPath, keyPath := filepath.Join(in.pki(), caCertFile), filepath.Join(in.pki(), caKeyFile)
 	var certErr error
 	if in.CA, certErr = findCA(certPath); certErr != nil { // each certificate is followed by the CA's
 		for _, name := range []string{"server.crt", "admin.crt"} {
@@ -185,11 +192,18 @@ func findCA(path string) (*pki.CA, error) {
 	if i := bytes.LastIndex(rest, []byte("-----BEGIN ")); i > 0 {
 		rest = rest[i:]
 	}
-	ca, err := pki.ParseCA(rest, nil)
+	return parseSignedCA(rest)
+}
+
+func parseSignedCA(text []byte) (*pki.CA, error) {
+	ca, err := pki.ParseCA(text, nil)
 	if err != nil {
 		return nil, err
 	}
-	return ca, ca.Certificate().CheckSignatureFrom(ca.Certificate())
+	if err := ca.Certificate().CheckSignatureFrom(ca.Certificate()); err != nil {
+		return nil, err
+	}
+	return ca, nil
 }
 
 // readSource returns nil for a source that is damaged. A missing certificate is no damage.
@@ -211,7 +225,7 @@ func (in *Inspection) readSource(name string) (*pki.Source, error) {
 }
 
 // ReplaceCertificates removes the damaged certificates with their keys; Renew issues new ones.
-// Identity must be empty.
+// The CA's key must be sound.
 func (in *Inspection) ReplaceCertificates() error {
 	for _, d := range in.Certificates {
 		base := strings.TrimSuffix(d.Path, filepath.Ext(d.Path))
@@ -220,37 +234,7 @@ func (in *Inspection) ReplaceCertificates() error {
 		}
 	}
 	in.Certificates = nil
-	return in.openSources()
-}
-
-// RestoreIdentity writes the files of Identity anew, from what is sound here and from a peer.
-func (in *Inspection) RestoreIdentity(caKey []byte, keys seal.Keys) error {
-	ca, err := pki.ParseCA(in.CA.CertPEM(), caKey)
-	if err != nil {
-		return err
-	}
-	if err := pki.SaveCA(in.pki(), ca); err != nil {
-		return err
-	}
-	if in.CA = ca; in.Keys == nil {
-		if err := in.ReplaceKeys(keys); err != nil {
-			return err
-		}
-	}
-	in.Identity = nil
-	return in.save()
-}
-
-// ReplaceKeys makes these the data keys, in place of a damaged file.
-func (in *Inspection) ReplaceKeys(keys seal.Keys) (err error) {
-	path := filepath.Join(in.dir, seal.FileName)
-	if err := remove(path); err != nil {
-		return err
-	}
-	if in.Keys, err = seal.OpenRing(path, pki.WriteFile); err != nil {
-		return err
-	}
-	return in.Keys.Add(keys)
+	return in.openCertificates()
 }
 
 // Peers are the addresses of other servers that the directory knows of without its log.
@@ -270,7 +254,7 @@ func (in *Inspection) Peers() (addresses []string) {
 // Scrub compares the identity files with what this process holds, and writes those anew that
 // differ. It returns what it has repaired.
 func (h *Home) Scrub() (repaired []*storage.Damage, err error) {
-	files := map[string][]byte{"ca.crt": h.CA.CertPEM(), "ca.key": h.CA.KeyPEM()}
+	files := map[string][]byte{caCertFile: h.CA.CertPEM(), caKeyFile: h.CA.KeyPEM()}
 	for name, s := range map[string]*pki.Source{"server": h.Server, "admin": h.Admin} {
 		cert, err := s.GetCertificate(nil)
 		if err != nil {

@@ -125,8 +125,10 @@ func (h *Home) read() error {
 		if err != nil {
 			return err
 		}
-		if has {
-			return fmt.Errorf("data directory %s is corrupt: it has a Raft log, but its identity file %s is missing; restore that file, or move the directory away and join as a new server", h.dir, serverFile)
+		// A new server would replace the keys of these snapshots. If they are unreadable, its start fails.
+		snapshots, _ := os.ReadDir(filepath.Join(h.dir, storage.SnapshotDir))
+		if has || slices.ContainsFunc(snapshots, func(e fs.DirEntry) bool { return e.Name() != "lost+found" }) {
+			return fmt.Errorf("data directory %s is corrupt: it has a Raft log or snapshots, but its identity file %s is missing; restore that file, or move the directory away and join as a new server", h.dir, serverFile)
 		}
 		return nil
 	}
@@ -167,11 +169,16 @@ func (h *Home) read() error {
 	return h.openSources()
 }
 
-func (h *Home) openSources() (err error) {
+func (h *Home) openCertificates() (err error) {
 	if h.Server, err = pki.OpenSource(h.pki(), "server"); err != nil {
 		return err
 	}
-	if h.Admin, err = pki.OpenSource(h.pki(), "admin"); err != nil {
+	h.Admin, err = pki.OpenSource(h.pki(), "admin")
+	return err
+}
+
+func (h *Home) openSources() (err error) {
+	if err := h.openCertificates(); err != nil {
 		return err
 	}
 	h.Keys, err = seal.OpenRing(filepath.Join(h.dir, seal.FileName), pki.WriteFile)

@@ -10,7 +10,10 @@ import (
 // member. It creates and locks nothing. What it cannot read is empty: OpenHome reports why.
 func PeekServer(dir string) (name, address string) {
 	var r serverRecord
-	if !peek(filepath.Join(dir, serverFile), &r) || !r.Entered {
+	if !peek(filepath.Join(dir, serverFile), &r) {
+		r = recordOfLog(dir, "") // as the start will repair it
+	}
+	if !r.Entered {
 		return r.Name, ""
 	}
 	return r.Name, r.Address

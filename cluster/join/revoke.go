@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -48,7 +49,7 @@ func (g *Gate) rotateToken(r *http.Request, body []byte) (any, error) {
 	}
 	res := wire.RotateTokenResponse{Server: g.cfg.Name}
 	for _, role := range roles {
-		res.Files = append(res.Files, TokenPath(g.cfg.DataDir, role))
+		res.Files = append(res.Files, TokenPath(datadir.Display(g.cfg.DataDir), role))
 	}
 	g.logger.Info("join tokens were revoked", "roles", roles)
 	return res, nil

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 // WriteFile replaces a file atomically and durably: after it returns, a crash
@@ -14,7 +15,7 @@ import (
 // directory is made with mode 0700 if it is missing.
 func WriteFile(path string, data []byte) error {
 	if err := atomicfile.SaveShared(path, data, 0o600); err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
+		return datadir.DisplayError(fmt.Errorf("write %s: %w", path, err))
 	}
 	return nil
 }

@@ -37,6 +37,12 @@ func decodeFile(text []byte) (Keys, error) {
 	return keys, nil
 }
 
+// IsIntactFile reports whether text is exactly what a Ring writes to its file, with the checksum.
+func IsIntactFile(text []byte) bool {
+	keys, err := Decode(text)
+	return err == nil && bytes.Equal(text, keys.encodeFile())
+}
+
 // Scrub writes the file at path anew if it does not hold the ring's keys. damage is what was
 // wrong with it; it is nil for a file that only lacked its checksum.
 func (r *Ring) Scrub(path string) (damage, err error) {

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
@@ -76,7 +77,7 @@ func (b *backupDir) try(context.Context) (state optional.State, err error) {
 	}
 	before, damaged := b.recorded(target)
 	if before.Mount != "" && table.Missing(target, before.Mount) {
-		return state, fmt.Errorf("%s %s: nothing is mounted on %s, where the backups were: mount it, or remove %s to use the local disk", b.setting, s.Dir, before.Mount, b.file)
+		return state, fmt.Errorf("%s %s: nothing is mounted on %s, where the backups were: mount it, or remove %s to use the local disk", b.setting, s.Dir, before.Mount, datadir.Display(b.file))
 	}
 	if err := b.write(); err != nil {
 		return state, err
@@ -129,7 +130,7 @@ func (b *backupDir) accept(before, now backupDirRecord, trouble error) optional.
 		state.Warning = fmt.Sprintf("--backup-dir %s was replaced by a directory without the earlier backups: it may be a bare mount point", b.schedule.Dir)
 		state.Remedy = "mount its file system; if the change was intended, this warning ends after a day or a restart"
 	case trouble != nil:
-		state.Warning = fmt.Sprintf("an unmounted --backup-dir may go unnoticed: %s: %v", b.file, trouble)
+		state.Warning = fmt.Sprintf("an unmounted --backup-dir may go unnoticed: %s: %v", datadir.Display(b.file), datadir.DisplayError(trouble))
 		state.Remedy = "check the disk of --data-dir"
 	}
 	return state

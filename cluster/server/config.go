@@ -11,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/api/audit"
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/backup"
@@ -91,6 +92,8 @@ type Config struct {
 	Propose func(ctx context.Context, cmd fsm.Command, next func(context.Context, fsm.Command) (fsm.Result, error)) (fsm.Result, error)
 
 	Logger hclog.Logger // nil: silent
+
+	dir *datadir.Dir // set by holdDataDir
 }
 
 // DefaultConfig returns a Config with all defaults. The fields without one must still

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
@@ -57,7 +58,7 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 		d.Reports.Repairs, err = onDisk(srv.cfg.DataDir, repairlog.Read)
 	}
 	if err != nil {
-		d.Disk.Error = err.Error()
+		d.Disk.Error = datadir.Display(err.Error())
 	}
 
 	var downloadErr, scheduleErr error
@@ -70,7 +71,7 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 		d.Backup.Scheduled, scheduleErr = onDisk(srv.cfg.Backups.Dir, srv.backups.LatestScheduled)
 	}
 	if err := errors.Join(downloadErr, scheduleErr); err != nil {
-		d.Backup.Error = err.Error()
+		d.Backup.Error = datadir.Display(err.Error())
 	}
 	d.Sent = srv.cfg.Wall()
 	return d

@@ -64,7 +64,8 @@ func (srv *instance) registerInputs() error {
 
 // startInputs watches the inputs of the API.
 func (srv *instance) startInputs() error {
-	if err := sandboxed("--data-dir", srv.cfg.DataDir, true); errors.Is(err, errSandboxed) {
+	srv.loops.Go(srv.watchDataDir)
+	if err := sandboxed("--data-dir", srv.cfg.dir.Name(), true); errors.Is(err, errSandboxed) {
 		srv.watchInput(optional.Config{
 			Check: "data-dir", Subject: "--data-dir", Effect: "this server loses its data at its next restart",
 			Remedy: "save a backup now, then set --data-dir to a path under /var/lib and join this server again",

@@ -98,7 +98,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	}()
 	srv.backupDir = newBackupDir(&cfg)
 	if srv.home, err = join.OpenHome(cfg.DataDir); err != nil {
-		return nil, errors.Join(err, sandboxed("--data-dir", cfg.DataDir, true))
+		return nil, errors.Join(err, sandboxed("--data-dir", cfg.dir.Name(), true))
 	}
 	listener, err := cfg.Listen(ctx)
 	if err != nil {

@@ -36,9 +36,12 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	if err := cfg.holdDataDir(); err != nil {
+		return nil, err
+	}
 	first, err := beginSound(ctx, cfg, nil)
 	if err != nil {
-		return nil, err
+		return nil, cfg.releaseDataDir(err)
 	}
 	s := &Server{cfg: cfg, done: make(chan struct{})}
 	s.current.Store(first)
@@ -47,7 +50,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	go func() {
 		defer close(s.done)
 		defer stop()
-		s.err = s.keep(running, first)
+		s.err = cfg.releaseDataDir(s.keep(running, first))
 	}()
 	return s, nil
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 // giveUp ends the process without waiting for any part of it, because some wait for a
@@ -29,7 +31,7 @@ func (srv *instance) giveUp(reason error) {
 	case <-closed:
 	case <-time.After(500 * time.Millisecond): // some other process may have to end this one
 	}
-	srv.cfg.Exit(reason)
+	srv.cfg.Exit(datadir.DisplayError(reason))
 }
 
 // stop ends all parts, in an order in which clients notice little. First leadership is

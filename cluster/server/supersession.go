@@ -51,5 +51,5 @@ func (srv *instance) twoClusters(other *join.SupersededError) error {
 	return fmt.Errorf("split brain: there are two clusters. The one at %s continued without this server in restore epoch %d, and this "+
 		"one has served since. To keep that one, restart this server: it archives its Raft log under superseded in %s and joins. To "+
 		"keep this one, stop that one, move its data directory away, then restart this server",
-		strings.Join(other.Via, ", "), other.Epoch, srv.cfg.DataDir)
+		strings.Join(other.Via, ", "), other.Epoch, srv.cfg.dir.Name())
 }

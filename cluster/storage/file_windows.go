@@ -13,4 +13,6 @@ func tryLock(*os.File) error {
 
 func unlock(*os.File) error { return nil }
 
+func sameDevice(_, _ os.FileInfo) bool { return true }
+
 func ownerID(os.FileInfo) (uint32, bool) { return 0, false }

@@ -14,6 +14,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 // boltStore is one open bbolt file. Where a page was damaged after the file was opened,
@@ -85,7 +87,7 @@ func (b *boltStore) call(f func(*raftboltdb.BoltStore) error) (err error) {
 			err = damaged("a page is unreadable: %v", p)
 		}
 	}()
-	return f(b.db)
+	return datadir.DisplayError(f(b.db))
 }
 
 // close leaves a broken file open.

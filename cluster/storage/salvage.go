@@ -15,6 +15,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/bitflip"
 )
 
 // Salvage is what is sound in the files of a stopped server. Peers fill the gaps, and Rebuild
@@ -164,6 +166,12 @@ func (s *Salvage) readSnapshots() error {
 	}
 	if len(names) > 0 {
 		s.newest = *names[0]
+		_, err := s.dir.meta(s.newest.ID)
+		if e := s.entries[s.newest.Index]; err != nil && e != nil && e.Term != s.newest.Term {
+			// Only a name says that the log was replaced. If it is wrong, acknowledged entries would be cut off.
+			s.lose(fmt.Errorf("the unreadable snapshot %s contradicts it", s.newest.ID))
+			return nil
+		}
 		s.continueFrom(&s.newest)
 	}
 	return nil
@@ -201,6 +209,10 @@ func (s *Salvage) checkVotes(id string) {
 			delete(s.values, key)
 			bad++
 		}
+	}
+	if bitflip.Correct(s.values[string(keyServerID)], func(text []byte) bool { return string(text) == id }) != nil {
+		s.found(errors.New("a bit of its server ID has flipped")) // IDs are random, so it is no other server's
+		s.values[string(keyServerID)] = []byte(id)
 	}
 	term, owner := s.number(KeyTerm), string(s.values[string(keyServerID)])
 	switch {
@@ -339,6 +351,9 @@ func (s *Salvage) Members() []raft.Server {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c, at := s.snapshot.Configuration, s.snapshot.Index
+	if m, err := s.dir.meta(s.newest.ID); err == nil && m.Index > at { // its state may only lack a data key
+		c, at = m.Configuration, m.Index
+	}
 	for _, e := range s.entries {
 		if e.Type == raft.LogConfiguration && e.Index > at {
 			if decoded, err := decodeConfiguration(e.Data); err == nil {

@@ -14,6 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 const (
@@ -32,10 +34,10 @@ type Damage struct {
 
 // Cause is what is wrong with the file.
 func (d *Damage) Cause() string {
-	return strings.ReplaceAll(d.Err.Error(), ErrDamaged.Error()+": ", "")
+	return strings.ReplaceAll(datadir.Display(d.Err.Error()), ErrDamaged.Error()+": ", "")
 }
 
-func (d *Damage) Error() string { return d.Path + " is corrupt: " + d.Cause() }
+func (d *Damage) Error() string { return datadir.Display(d.Path) + " is corrupt: " + d.Cause() }
 
 // Unwrap returns ErrDamaged and the cause.
 func (d *Damage) Unwrap() []error { return []error{ErrDamaged, d.Err} }

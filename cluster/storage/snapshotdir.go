@@ -31,8 +31,9 @@ const (
 // snapshotDir is a raft.FileSnapshotStore that verifies metadata too, and leaves no
 // half-written snapshot behind. Safe for concurrent use.
 type snapshotDir struct {
-	store *raft.FileSnapshotStore
-	path  string
+	store  *raft.FileSnapshotStore
+	path   string
+	opened fs.FileInfo // nil if it is only read
 }
 
 func openSnapshotDir(dataDir string, kept int, logger hclog.Logger) (*snapshotDir, error) {
@@ -40,7 +41,21 @@ func openSnapshotDir(dataDir string, kept int, logger hclog.Logger) (*snapshotDi
 	if err != nil {
 		return nil, Explain("open snapshots in", dataDir, err)
 	}
-	return &snapshotDir{store: store, path: filepath.Join(dataDir, SnapshotDir)}, nil
+	d := &snapshotDir{store: store, path: filepath.Join(dataDir, SnapshotDir)}
+	d.opened, err = os.Stat(d.path)
+	return d, err
+}
+
+var errOtherDisk = errors.New("it is no longer on the same file system: mount that again")
+
+// checkDisk fails if a mount has changed on the directory itself. Its snapshots are then not
+// lost, and a new one would be: after it has allowed the log to be truncated.
+func (d *snapshotDir) checkDisk() error {
+	now, err := os.Stat(d.path)
+	if err == nil && d.opened != nil && !sameDevice(d.opened, now) {
+		return Explain("use", d.path, errOtherDisk)
+	}
+	return nil // the caller's own access reports err
 }
 
 // sweep removes the half-written snapshots whose names begin with the prefix.
@@ -56,6 +71,9 @@ func (d *snapshotDir) sweep(prefix string) error {
 
 // names lists the finished snapshots, newest first, with what their names say: ID, term and index.
 func (d *snapshotDir) names() ([]*raft.SnapshotMeta, error) {
+	if err := d.checkDisk(); err != nil {
+		return nil, err
+	}
 	entries, err := os.ReadDir(d.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -167,7 +185,7 @@ func (d *snapshotDir) scrub(verify func(io.Reader) error) (sound []*raft.Snapsho
 		}
 		if err == nil {
 			sound = append(sound, m)
-		} else if now, _ := d.names(); !d.reaped(now, name, err) { // without names, it counts as there
+		} else if now, _ := d.names(); !d.reaped(now, name, err, len(sound) > 0) { // without names, it counts as there
 			if err := collect(&bad, err); err != nil {
 				return nil, nil, err
 			}
@@ -177,10 +195,10 @@ func (d *snapshotDir) scrub(verify func(io.Reader) error) (sound []*raft.Snapsho
 }
 
 // reaped reports whether err comes from the store's removal of an old snapshot. What a crash
-// has left of one is taken for that too, and is removed.
-func (d *snapshotDir) reaped(names []*raft.SnapshotMeta, m *raft.SnapshotMeta, err error) bool {
+// has left of one is taken for that too, and is removed once it is surplus: a newer one has been verified.
+func (d *snapshotDir) reaped(names []*raft.SnapshotMeta, m *raft.SnapshotMeta, err error, surplus bool) bool {
 	return errors.Is(err, fs.ErrNotExist) && len(names) > 0 && names[0].ID != m.ID && names[0].Index >= m.Index &&
-		os.RemoveAll(filepath.Join(d.path, m.ID)) == nil
+		(!surplus || os.RemoveAll(filepath.Join(d.path, m.ID)) == nil)
 }
 
 // remove removes the snapshots that the damaged files belong to.
@@ -195,6 +213,9 @@ func (d *snapshotDir) remove(bad []*Damage) (err error) {
 
 // Create begins a snapshot.
 func (d *snapshotDir) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	if err := d.checkDisk(); err != nil {
+		return nil, err
+	}
 	sink, err := d.store.Create(v, index, term, c, at, t)
 	if err != nil {
 		return nil, errors.Join(err, d.sweep(fmt.Sprintf("%d-%d-", term, index)))

@@ -27,6 +27,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 const (
@@ -288,6 +290,10 @@ func (s *Files) Close() error {
 // Explain turns the usual reasons why files cannot be opened into a sentence
 // that says what to do.
 func Explain(what, path string, err error) error {
+	return datadir.DisplayError(explain(what, path, err))
+}
+
+func explain(what, path string, err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return fmt.Errorf("cannot %s %s: the file is locked by another process; is a server running with this data directory? (%w)", what, path, err)

@@ -14,8 +14,10 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent"
 	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
 // agentDir is where the agent's certificate is, below DATA.
@@ -23,7 +25,13 @@ const agentDir = "agent"
 
 // runAgent joins if needed and runs the agent until ctx ends.
 func runAgent(ctx context.Context, s *settings, logger hclog.Logger) (err error) {
-	home, err := join.OpenAgentHome(filepath.Join(s.DataDir, agentDir))
+	dir, err := datadir.Hold(s.DataDir)
+	if err != nil {
+		return storage.Explain("open", s.DataDir, err)
+	}
+	defer func() { err = errors.Join(datadir.DisplayError(err), dir.Close()) }()
+	logger = datadir.DisplayLogger(logger)
+	home, err := join.OpenAgentHome(filepath.Join(dir.Path(), agentDir))
 	if err != nil {
 		return err
 	}
@@ -37,9 +45,13 @@ func runAgent(ctx context.Context, s *settings, logger hclog.Logger) (err error)
 		return err
 	}
 	for {
+		if err := awaitDataDir(ctx, dir, logger); err != nil {
+			return err
+		}
 		cfg := agentConfig(s, home, logger)
 		servers, err := runJoined(ctx, s, home, cfg)
 		switch refused := errors.Is(err, join.ErrRefused); {
+		case lostDataDir(err): // the next round waits for it
 		case errors.Is(err, join.ErrRevoked), refused && errors.Is(checkKey(ctx, home, servers), join.ErrRevoked):
 			if err := rejoin(ctx, s, home, cfg, servers); err != nil {
 				return err

@@ -6,10 +6,13 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cluster/server"
 )
 
 // startTimeout is how long the start waits for a file that it can do without.
@@ -19,13 +22,16 @@ func (s *settings) agentDir() string { return filepath.Join(s.DataDir, agentDir)
 
 // hasJoined reports whether a data directory holds a server or a node.
 func hasJoined(dir string) bool {
-	server, _ := join.PeekServer(dir)
-	return server != "" || join.PeekAgent(filepath.Join(dir, agentDir)) != ""
+	name, _ := join.PeekServer(dir)
+	return name != "" || join.PeekAgent(filepath.Join(dir, agentDir)) != ""
 }
 
 // checkFiles reads the token, so that a bad file is reported before anything is created. A
 // machine that has joined needs no token.
-func (s *settings) checkFiles() error {
+func (s *settings) checkFiles(logger hclog.Logger) error {
+	if err := server.GuardDataMount(s.DataDir, logger); err != nil { // without its disk, it would seem to need one
+		return err
+	}
 	member, _ := join.PeekServer(s.DataDir)
 	if !s.isServer() {
 		member = join.PeekAgent(s.agentDir())

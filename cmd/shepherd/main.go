@@ -97,13 +97,13 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, "shepherd:", strings.ReplaceAll(err.Error(), "\n", "\nshepherd: "))
 		return 2
 	}
+	logger := hclog.New(&hclog.LoggerOptions{Name: "shepherd", Level: hclog.LevelFromString(s.LogLevel), Output: stderr, JSONFormat: s.LogJSON})
 	if command == "run" {
-		if err := s.checkFiles(); err != nil {
+		if err := s.checkFiles(logger); err != nil {
 			fmt.Fprintln(stderr, "shepherd:", err)
 			return 1
 		}
 	}
-	logger := hclog.New(&hclog.LoggerOptions{Name: "shepherd", Level: hclog.LevelFromString(s.LogLevel), Output: stderr, JSONFormat: s.LogJSON})
 	if err := logLibraries(logger.Named("libraries")); err != nil {
 		fmt.Fprintln(stderr, "shepherd:", err)
 		return 1

@@ -126,8 +126,7 @@ func TestDamagedDirectories(t *testing.T) {
 		args  []string
 		want  string
 	}{
-		{"truncated record", truncate("server.json", 20), nil, "is corrupt"},
-		{"no record", remove("server.json"), nil, "its identity file"},
+		{"truncated data keys", truncate("data.keys", 20), nil, "data.keys is corrupt"},
 		{"no log", remove("raft.db"), nil, "its votes"},
 		{"empty log", truncate("raft.db", 0), nil, "its votes"},
 		{"truncated log", truncate("raft.db", 5000), nil, "raft.db"},
@@ -139,7 +138,6 @@ func TestDamagedDirectories(t *testing.T) {
 		{"second meta page torn", garble("raft.db", 4096, 8192), nil, "empty the data directory"},
 		{"all other pages torn", garble("raft.db", 8192, 1<<30), nil, "start the server with the command that it joined with"},
 		{"no CA key", remove("pki/ca.key"), nil, "CA's key is missing"},
-		{"truncated CA", truncate("pki/ca.crt", 100), nil, "is corrupt"},
 		{"CA of another cluster", func(dir string) error {
 			ca, err := pki.LoadCA(filepath.Join(other.dir, "pki"))
 			if err != nil {

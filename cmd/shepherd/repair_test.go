@@ -188,6 +188,51 @@ func TestTwoDamagedServersRepairEachOther(t *testing.T) {
 	c.mustCreate("four")
 }
 
+// TestSmallFilesAreRepairedWithoutLeader damages two servers while the third is lost.
+func TestSmallFilesAreRepairedWithoutLeader(t *testing.T) {
+	servers := threeServers(t, snapshotOften...)
+	a, b := servers[0], servers[1]
+	a.mustCreate("kept")
+	b.awaitSnapshots()
+	servers[2].kill()
+	type damage map[string]func(string) error
+	flip := flipAfter("", 60)
+	flipAll := damage{"server.json": flip, "data.keys": flip, "pki/*.crt": flip, "pki/*.key": flip, "snapshots/*[0-9]/meta.json": flip}
+	for i, pair := range [][2]damage{
+		{{"server.json": flip}, {"data.keys": flip}},
+		{flipAll, flipAll},
+		{{"pki/ca.key": cutShort, "server.json": os.Remove, "admin.kubeconfig": cutShort}, {"data.keys": cutShort, "pki/server.key": cutShort, "admin.kubeconfig": os.Remove}},
+		{{"data.keys": os.Remove, "token/*": cutShort}, {"pki/ca.*[yt]": cutShort}},
+	} {
+		a.kill()
+		b.kill()
+		for n, s := range servers[:2] {
+			s.forgetRepairs()
+			for pattern, how := range pair[n] {
+				s.spoil(pattern, how)
+			}
+			s.run(t, snapshotOften...)
+		}
+		for _, s := range servers[:2] {
+			s.awaitReady()
+			s.mustHave("kept")
+			s.mustCreate(fmt.Sprint(s.name, i))
+		}
+	}
+}
+
+func TestOnlyServerRepairsItsIdentity(t *testing.T) {
+	a := bootstrap(t, "a")
+	a.mustCreate("kept")
+	for _, how := range []func(string) error{flipAfter("", 60), cutShort, os.Remove} {
+		a.kill()
+		a.spoil("server.json", how)
+		a.spoil("pki/ca.crt", how)
+		a.run(t, "--bootstrap").awaitReady()
+		a.mustHave("kept")
+	}
+}
+
 // TestStoppedServerIsRepaired damages each file of one server, which returns as a voter.
 func TestStoppedServerIsRepaired(t *testing.T) {
 	servers := threeServers(t, snapshotOften...)
@@ -200,12 +245,12 @@ func TestStoppedServerIsRepaired(t *testing.T) {
 		action  string
 	}{
 		{"snapshots/*[0-9]/state.bin", cutShort, "restored from"},
-		{"snapshots/*[0-9]/meta.json", flipAfter(`"Address":"`, 0), "restored from"},
+		{"snapshots/*[0-9]/meta.json", flipAfter(`"Address":"`, 0), "flipped bit"},
 		{"data.keys", cutShort, "restored with"},
-		{"data.keys", flipAfter(`"secret": "`, 5), "restored with"},
-		{"server.json", flipAfter(`"version": `, 0), "restored with"},
+		{"data.keys", flipAfter(`"secret": "`, 5), "flipped bit"},
+		{"server.json", flipAfter(`"version": `, 0), "flipped bit"},
 		{"pki/ca.key", cutShort, "restored with"},
-		{"pki/ca.crt", flipAfter("-----\n", 200), "restored with"},
+		{"pki/ca.crt", flipAfter("-----\n", 200), "flipped bit"},
 		{"pki/server.key", cutShort, "issued anew"},
 		{"pki/admin.crt", flipAfter("-----\n", 200), "issued anew"},
 		{"raft.db", cutShort, "rejoined"},

@@ -37,8 +37,9 @@ var allowed = map[string][]string{
 	"cluster/internal/timeouts":          {},
 	"cluster/internal/transport":         {"cluster/storage", "cluster/internal/bulk", "cluster/internal/connset", "cluster/internal/detector", "cluster/internal/disk", "cluster/internal/quorum", "cluster/internal/task", "cluster/simnet"}, // the last one in tests alone
 	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                 // the last two in tests alone
-	"cluster/storage":                    {},
-	"cluster/join":                       {"fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
+	"cluster/internal/bitflip":           {},
+	"cluster/storage":                    {"cluster/internal/bitflip"},
+	"cluster/join":                       {"cluster/internal/bitflip", "fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/backup/internal/bucket":     {},
 	"cluster/backup":                     {"cluster/backup/internal/bucket", "cluster/port", "fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/pki/pkitest":                {"cluster/pki"},
@@ -86,6 +87,7 @@ var allowed = map[string][]string{
 	"api/input":                          {"api/backoff"},
 	"api/atomicfile":                     {},
 	"api/kubemetrics":                    {},
+	"api/datadir":                        {},
 	"api/backoff":                        {},
 	"api/token":                          {"fsm", "api/resource"},
 	"api/rbac":                           {"fsm", "api/resource"},
@@ -111,7 +113,7 @@ var allowed = map[string][]string{
 }
 
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last one to tests.
-var common = []string{"api/input", "api/atomicfile", "api/backoff", "api/kubemetrics", "scripts/testenv"}
+var common = []string{"api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "scripts/testenv"}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {

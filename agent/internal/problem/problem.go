@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 // Reason marks the Node conditions that are problems.
@@ -48,6 +50,7 @@ func (s *Set) put(problemType string, p Problem) {
 	if s == nil {
 		return
 	}
+	p.Cause, p.Remedy = datadir.Display(p.Cause), datadir.Display(p.Remedy)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch p {

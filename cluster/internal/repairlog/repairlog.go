@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -60,7 +61,7 @@ func (w *Writer) Add(dataDir string, now time.Time, logger hclog.Logger, action 
 	}
 	for _, d := range damage {
 		logger.Warn("a corrupt file was repaired; check this server's disk", "file", d.Path, "cause", d.Cause(), "repair", action)
-		repairs = append(repairs, wire.Repair{Time: now.UTC(), File: d.Path, Cause: d.Cause(), Action: action})
+		repairs = append(repairs, wire.Repair{Time: now.UTC(), File: datadir.Display(d.Path), Cause: d.Cause(), Action: action})
 	}
 	text, err := json.MarshalIndent(repairs[max(len(repairs)-kept, 0):], "", "  ")
 	if err == nil {

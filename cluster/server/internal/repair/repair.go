@@ -1,7 +1,9 @@
 // Package repair makes the damaged data directory of a stopped server usable again.
 //
 //	certificates                 issued anew from the CA
-//	record, CA, data keys        fetched from a peer
+//	one bit of a small file      corrected by its checksum or signature
+//	record, CA certificate       derived from the other files
+//	CA key, data keys            fetched from a peer, which may be waiting for a repair itself
 //	log and snapshots, in place  the missing parts are fetched from peers; needs no quorum
 //	log and snapshots, by rejoin if the votes or the end of the log are lost: the files are set
 //	                             aside, and the server joins under a new ID; needs a quorum of the others
@@ -23,8 +25,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -67,26 +71,25 @@ func IsDamage(err error) bool {
 // has failed. It is nil before a start: then only the identity files are read, because the start
 // verifies the others. Run returns nil if a start is worth trying.
 func Run(ctx context.Context, cfg Config, cause error) (err error) {
-	home, err := join.InspectHome(cfg.DataDir)
+	r := &repairer{Config: cfg}
+	home, err := r.inspectHome()
 	if home == nil {
 		return errors.Join(cause, err)
 	}
-	r := &repairer{Config: cfg, home: home}
+	r.home = home
 	defer func() { err = errors.Join(err, home.Close()) }()
 	r.learn(slices.Concat(home.Peers(), cfg.Join)...)
 	if len(home.Identity) > 0 {
-		if len(r.peers) == 0 || home.CA == nil || home.Server == nil {
+		err := r.repairIdentity(ctx)
+		if errors.Is(err, errNoHelp) {
 			return r.unrepairable(cause)
 		}
-		if err := r.until(ctx, home.Identity, r.fetchIdentity); err != nil {
+		if err != nil {
 			return err
 		}
 	}
-	if damage := home.Certificates; len(damage) > 0 {
-		if err := home.ReplaceCertificates(); err != nil {
-			return err
-		}
-		r.record("issued anew", damage...)
+	if err := r.replaceCertificates(); err != nil {
+		return err
 	}
 	if cause == nil && !home.LogMissing {
 		return nil
@@ -111,24 +114,21 @@ func (r *repairer) learn(addresses ...string) {
 	}
 }
 
+func (r *repairer) learnMembers(members []raft.Server) {
+	for _, m := range members {
+		if string(m.ID) != r.home.ID() {
+			r.learn(string(m.Address))
+		}
+	}
+}
+
 func (r *repairer) record(action string, damage ...*storage.Damage) {
 	r.repaired = true
 	r.records.Add(r.DataDir, r.Wall(), r.Logger, action, damage...)
 }
 
-// unrepairable is for damaged identity files that no peer can be asked for. The start decides
-// whether it can do without them.
-func (r *repairer) unrepairable(cause error) error {
-	message := "a file is corrupt, and no other server can be asked for it; restore it from a copy, or restore a backup"
-	if len(r.peers) > 0 {
-		message = "a file is corrupt, and so is the certificate with which this server would ask another one for it; " +
-			"remove this server with `sheepctl cluster remove`, and join it again with an empty data directory"
-	}
-	for _, d := range slices.Concat(r.home.Identity, r.home.Certificates) {
-		r.Logger.Error(message, "file", d.Path, "cause", d.Cause())
-	}
-	return cause
-}
+// errNoKeys comes with an offer that may still have the CA's key.
+var errNoKeys = errors.New("it has no sound data keys for this server")
 
 // errFinal marks an error that another attempt cannot mend.
 var errFinal = errors.New("this server cannot be repaired")
@@ -190,31 +190,19 @@ func (r *repairer) offerOf(p *peer) (*offer, seal.Keys, error) {
 		r.learn(m.Address)
 	}
 	if o.Keys == nil {
-		return o, seal.Keys{}, errors.New("it has no sound data keys for this server")
+		return o, seal.Keys{}, errNoKeys
 	}
 	keys, err := seal.Decode(o.Keys)
 	return o, keys, err
-}
-
-func (r *repairer) fetchIdentity(ctx context.Context) error {
-	return r.eachPeer(ctx, func(p *peer) error {
-		o, keys, err := r.offerOf(p)
-		if err != nil {
-			return err
-		}
-		damage := r.home.Identity
-		if err := r.home.RestoreIdentity(o.CAKey, keys); err != nil {
-			return err
-		}
-		r.record("restored with the help of "+cluster.ServerName(o.ID), damage...)
-		return nil
-	})
 }
 
 // repairStorage repairs the log, the snapshots, and data keys that do not decrypt them.
 func (r *repairer) repairStorage(ctx context.Context, cause error) (err error) {
 	s := &storageRepair{repairer: r}
 	if err := s.inspect(); err != nil {
+		return errors.Join(cause, err)
+	}
+	if err := s.correctBits(); err != nil {
 		return errors.Join(cause, err)
 	}
 	damage := s.damage()
@@ -242,8 +230,9 @@ func (r *repairer) repairStorage(ctx context.Context, cause error) (err error) {
 // storageRepair is the state of repairStorage between attempts.
 type storageRepair struct {
 	*repairer
-	salvage   *storage.Salvage
-	wrongKeys *storage.Damage // set while the data keys may be what is damaged
+	salvage    *storage.Salvage
+	wrongKeys  *storage.Damage // set while the data keys may be what is damaged
+	superseded bool            // the cluster was recovered or restored without this server
 }
 
 func (s *storageRepair) inspect() (err error) {
@@ -255,12 +244,17 @@ func (s *storageRepair) inspect() (err error) {
 	if err := keys.verdict(); err != nil {
 		s.wrongKeys = &storage.Damage{Path: filepath.Join(s.DataDir, seal.FileName), Err: err}
 	}
-	for _, m := range s.salvage.Members() {
-		if string(m.ID) != s.home.ID() {
-			s.learn(string(m.Address))
-		}
-	}
+	s.learnMembers(s.salvage.Members())
 	return nil
+}
+
+func (s *storageRepair) correctBits() error {
+	corrected, err := s.salvage.CorrectBits()
+	if err != nil || len(corrected) == 0 {
+		return err
+	}
+	s.record("a flipped bit was corrected", corrected...)
+	return s.inspect()
 }
 
 func (s *storageRepair) damage() []*storage.Damage {
@@ -274,10 +268,11 @@ func (s *storageRepair) damage() []*storage.Damage {
 func (s *storageRepair) attempt(ctx context.Context, w *waitingPort) error {
 	var errs []error
 	if s.wrongKeys != nil {
+		w.serve(s.home.CA, nil, nil, s.salvage.Members)
 		errs = append(errs, s.eachPeer(ctx, s.fetchKeys))
 	}
 	if s.wrongKeys == nil {
-		w.serve(s.salvage, s.home.Keys)
+		w.serve(s.home.CA, s.home.Keys, s.salvage, s.salvage.Members)
 		if len(s.salvage.Damage) == 0 {
 			return nil
 		}
@@ -369,26 +364,30 @@ func (s *storageRepair) mayRejoin(p *peer) error {
 		if o, _, err := s.offerOf(p); o == nil || !o.Superseded {
 			return errors.Join(errors.New("it does not count this server as a member"), err)
 		}
+		s.superseded = true
 	}
 	return p.hasQuorum()
 }
 
-// setAside gives the server a new ID, and keeps its files for inspection.
+// setAside gives the server a new ID, and keeps its files for inspection. A superseded log may
+// have writes that the cluster lacks, so it stays where no later rejoin removes it.
 func (s *storageRepair) setAside() error {
 	aside := filepath.Join(s.DataDir, asideDir)
-	if err := os.RemoveAll(aside); err != nil {
-		return storage.Explain("remove", aside, err)
+	if !s.superseded {
+		if err := os.RemoveAll(aside); err != nil {
+			return storage.Explain("remove", aside, err)
+		}
 	}
 	kept, err := s.home.SetAside(s.peers)
 	if kept == "" {
 		return err
 	}
-	if err == nil {
-		err = os.Rename(kept, aside)
+	if err == nil && !s.superseded {
+		kept, err = aside, os.Rename(kept, aside)
 	}
 	if err != nil {
 		return fmt.Errorf("%w in this run: %w", errFinal, err) // it has its new ID, and the next start goes on
 	}
-	s.record("rejoined as "+s.home.ID()+"; the old files are in "+aside, s.damage()...)
+	s.record("rejoined as "+s.home.ID()+"; the old files are in "+datadir.Display(kept), s.damage()...)
 	return nil
 }

@@ -47,8 +47,8 @@ type Source struct {
 	ID       string
 	CA       *pki.CA
 	Verifier *pki.Verifier
-	Keys     *seal.Ring
-	Files    storage.Copy
+	Keys     *seal.Ring   // nil while they are damaged
+	Files    storage.Copy // nil until they are verified
 	Members  func() []wire.Server
 	// Store is nil on a server that is being repaired itself.
 	Store  *fsm.Store
@@ -76,6 +76,8 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusServiceUnavailable, s.Store.Err().Error())
 	case r.URL.Path == pathOffer:
 		err = json.NewEncoder(w).Encode(o)
+	case s.Files == nil:
+		refuse(w, http.StatusServiceUnavailable, "it waits for a repair of its own keys")
 	case o.Keys == nil:
 		refuse(w, http.StatusForbidden, "server "+caller.Name+" is not a member")
 	case r.URL.Path == pathEntries:
@@ -96,7 +98,10 @@ func (s *Source) offerTo(id string) offer {
 		o.Retired, o.Superseded = cluster.IsRetired(s.Store.View(), id), cluster.Superseded(s.Store.View(), id)
 	}
 	if !o.Retired && slices.ContainsFunc(o.Members, func(m wire.Server) bool { return m.ID == id }) {
-		o.Keys, o.CAKey = s.Keys.Keys().Encode(), s.CA.KeyPEM()
+		o.CAKey = s.CA.KeyPEM()
+		if s.Keys != nil {
+			o.Keys = s.Keys.Keys().Encode()
+		}
 	}
 	return o
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
@@ -33,7 +34,7 @@ type waitingPort struct {
 }
 
 func openWaitingPort(ctx context.Context, cfg Config, home *join.Home, damage *storage.Damage) (_ *waitingPort, err error) {
-	w := &waitingPort{template: Source{ID: home.ID(), CA: home.CA, Verifier: pki.NewVerifier(home.CA, nil), Logger: cfg.Logger}}
+	w := &waitingPort{template: Source{ID: home.ID(), Verifier: pki.NewVerifier(home.CA, nil), Logger: cfg.Logger}}
 	pc := cfg.Port
 	if pc.Listener, err = cfg.Listen(ctx); err != nil {
 		return nil, err
@@ -84,12 +85,12 @@ func (w *waitingPort) start(l net.Listener, logger hclog.Logger, handler http.Ha
 	return s
 }
 
-// serve offers the salvage to peers.
-func (w *waitingPort) serve(salvage *storage.Salvage, keys *seal.Ring) {
+// serve offers what is sound to the members. keys and files may be nil.
+func (w *waitingPort) serve(ca *pki.CA, keys *seal.Ring, files storage.Copy, members func() []raft.Server) {
 	s := w.template
-	s.Files, s.Keys = salvage, keys
+	s.CA, s.Keys, s.Files = ca, keys, files
 	s.Members = func() (list []wire.Server) {
-		for _, m := range salvage.Members() {
+		for _, m := range members() {
 			list = append(list, wire.Server{ID: string(m.ID), Name: cluster.ServerName(string(m.ID)), Address: string(m.Address)})
 		}
 		return list

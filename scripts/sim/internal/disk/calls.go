@@ -132,7 +132,7 @@ func (d *Disk) handlePath(c *rt.Call) (uintptr, syscall.Errno) {
 		if dir := d.files[c.Args[i-1]]; dir != nil && !path.IsAbs(name) {
 			name = dir.path + "/" + name
 		}
-		name = path.Clean("/" + name)
+		name = d.Resolve(path.Clean("/" + name))
 		actual := []byte(d.root + name + "\x00")
 		c.Args[i] = uintptr(unsafe.Pointer(&actual[0]))
 		defer runtime.KeepAlive(actual)
@@ -187,7 +187,7 @@ func (d *Disk) handlePath(c *rt.Call) (uintptr, syscall.Errno) {
 	case unix.SYS_UNLINKAT:
 		d.change(func(t tree) { delete(t, name) })
 	case unix.SYS_RENAMEAT:
-		d.change(func(t tree) { t.rename(name, names[1]) })
+		d.rename(name, names[1])
 	case unix.SYS_NEWFSTATAT:
 		n.describe((*unix.Stat_t)(c.Pointer(2)))
 	case unix.SYS_FCHMODAT:

@@ -66,11 +66,12 @@ func (d *Disk) linkTarget(target string) string {
 	return target
 }
 
-// Resolve returns the path of the open file that /proc/self/fd/N names, and any other path as it is.
+// Resolve replaces /proc/self/fd/N at the start of a path by the path of that open file.
 func (d *Disk) Resolve(path string) string {
-	number, ok := strings.CutPrefix(path, "/proc/self/fd/")
+	rest, ok := strings.CutPrefix(path, "/proc/self/fd/")
+	number, below, _ := strings.Cut(rest, "/")
 	if fd, err := strconv.Atoi(number); ok && err == nil && d.files[uintptr(fd)] != nil {
-		return d.files[uintptr(fd)].path
+		return filepath.Join(d.files[uintptr(fd)].path, below)
 	}
 	return path
 }
@@ -132,6 +133,7 @@ func (d *Disk) PowerCut() (loss Loss, err error) {
 func (d *Disk) Wipe() error {
 	dir := func() *inode { return &inode{mode: fs.ModeDir | 0o755} }
 	d.durable = tree{"/": dir(), "/proc": dir(), "/proc/thread-self": dir(), mountTable: {mode: 0o644, data: []byte(rootMount)},
+		"/proc/self": dir(), "/proc/self/mountinfo": {mode: 0o644, data: []byte(rootMount)},
 		"/etc": dir(), "/etc/hosts": {mode: 0o644, data: []byte(d.hosts)}}
 	return d.mount()
 }

@@ -1,0 +1,44 @@
+package volume
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
+)
+
+func TestMissingVolumeMayBeUnmounted(t *testing.T) {
+	o := &objects{}
+	held, err := datadir.Hold(filepath.Join(t.TempDir(), "data"))
+	allSucceed(t, err)
+	defer held.Close()
+	data, local := held.Name(), filepath.Join(held.Name(), "local")
+	allSucceed(t, os.MkdirAll(local+"/pvc-1", 0o700), os.WriteFile(local+"/pvc-1/file", []byte("precious"), 0o600)) // of an earlier release
+	m, err := New(Config{DataDir: data + "/volumes", RunDir: t.TempDir(), LocalDir: local, Held: held, Objects: o, Claims: o, Tokens: o})
+	allSucceed(t, err)
+	v := o.bound("data", "pvc-1", corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: "pvc-1"}})
+
+	for dir, want := range map[string]error{data: datadir.ErrDisplaced, local: errOtherLocalDir} {
+		allSucceed(t, os.Rename(dir, dir+"-disk"), os.Mkdir(dir, 0o700))
+		if _, err := m.makeLocal(v, Info{}); !errors.Is(err, want) {
+			t.Errorf("makeLocal without %s = %v, want %v", dir, err, want)
+		}
+		if err := m.RemoveLocal(t.Context(), v); !errors.Is(err, want) {
+			t.Errorf("RemoveLocal without %s = %v, want %v", dir, err, want)
+		}
+		allSucceed(t, os.Remove(dir), os.Rename(dir+"-disk", dir)) // it is still empty
+	}
+
+	// A new disk that has the volumes is accepted, and so is a removal by hand there.
+	allSucceed(t, os.Rename(local, local+"-old"), os.CopyFS(local, os.DirFS(local+"-old")))
+	path, err := m.makeLocal(v, Info{})
+	allSucceed(t, err)
+	if got := read(t, path, "file"); got != "precious" {
+		t.Errorf("the volume has %q, want precious", got)
+	}
+	allSucceed(t, os.RemoveAll(path), m.RemoveLocal(t.Context(), v))
+}

@@ -1,0 +1,109 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/mounts"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
+	"github.com/shepherd-project/shepherd/cluster/storage"
+)
+
+// holdDataDir opens the data directory for the server's whole life, repairs included. DataDir is
+// the held path from then on, so no part of the server can reach another directory by it.
+func (c *Config) holdDataDir() (err error) {
+	if err := GuardDataMount(c.DataDir, c.Logger); err != nil {
+		return err
+	}
+	c.dir, err = datadir.Hold(c.DataDir)
+	if err != nil {
+		return errors.Join(storage.Explain("open", c.DataDir, err), sandboxed("--data-dir", c.DataDir, true))
+	}
+	c.DataDir, c.Logger = c.dir.Path(), datadir.DisplayLogger(c.Logger)
+	return nil
+}
+
+// releaseDataDir undoes holdDataDir, and returns the error with which the server has ended.
+func (c *Config) releaseDataDir(ended error) error {
+	c.markCopy()
+	ended = datadir.DisplayError(ended)
+	if err := c.dir.Close(); err != nil {
+		return errors.Join(ended, err)
+	}
+	return ended
+}
+
+// markCopy keeps the next start from using a copy that has taken the data directory's place.
+func (c *Config) markCopy() {
+	if !errors.Is(c.dir.Check(), datadir.ErrDisplaced) {
+		return
+	}
+	other, err := os.Open(c.dir.Name()) // the original may return between the comparison and the mark
+	if err != nil {
+		return // nothing is there
+	}
+	defer other.Close() // read-only
+	path := fmt.Sprint("/proc/self/fd/", other.Fd())
+	if !isCopy(path, c.dir.Path()) {
+		return
+	}
+	if err := mounts.Mark(path); err != nil {
+		c.Logger.Debug("cannot mark a copy of the data directory as outdated", "error", err) // the check data-dir has warned of a restart
+	}
+}
+
+// watchDataDir reports a displaced directory. The server goes on: its data is intact.
+func (srv *instance) watchDataDir() {
+	dir, reported := srv.cfg.dir, false
+	for {
+		select {
+		case <-task.NextTick(upkeepInterval):
+		case <-srv.asking.Done():
+			return
+		}
+		switch err := dir.Check(); {
+		case errors.Is(err, datadir.ErrDeleted):
+			if cause := srv.recreateDataDir(); cause != nil {
+				srv.fail(fmt.Errorf("%w, so this server can store nothing: %w", err, cause))
+				return
+			}
+			srv.logger.Error("the data directory was deleted; writing it anew from memory", "dir", dir.Name())
+		case err != nil:
+			srv.cfg.markCopy()
+			if !reported {
+				srv.reportDisplacement()
+			}
+			reported = true
+		}
+	}
+}
+
+func (srv *instance) reportDisplacement() {
+	dir := srv.cfg.dir
+	srv.watchInput(optional.Config{
+		Check: "data-dir", Subject: "--data-dir", Effect: "this server goes on in its original data directory, but would not find it after a restart",
+		Remedy: "mount or move the original back to " + dir.Name() + " before this server restarts; a copy lacks the latest writes",
+		Try: func(context.Context) (optional.State, error) {
+			return optional.State{Evidence: dir.Name() + " is the directory in use"}, dir.Check()
+		},
+	})
+}
+
+// recreateDataDir gives the scrubbers a directory to write to, unless they would overwrite another server's.
+func (srv *instance) recreateDataDir() error {
+	dir := srv.cfg.dir
+	key, err := pki.EncodeKey(srv.home.Server.Key())
+	if err != nil {
+		return err
+	}
+	if hasData(dir.Name()) && !hasContent(filepath.Join(dir.Name(), serverKeyFile), key) {
+		return errors.New("another server's data has taken its place; restart to use that")
+	}
+	return dir.Recreate()
+}

@@ -1,0 +1,131 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/cluster/server/internal/mounts"
+	"github.com/shepherd-project/shepherd/cluster/storage"
+)
+
+// A process that starts before its disk is mounted finds an empty directory, or an old copy that
+// was left beneath the mount. With the first it would begin a second cluster, or replace a sound
+// member. With the second it would vote without entries that it has acknowledged. Nothing on the
+// missing disk can prevent that, so each start marks the directory beneath the mount.
+
+// Files in a data directory.
+const (
+	// overrideFile is how an operator accepts a directory that was refused.
+	overrideFile = "use-this-directory"
+	// The keys tell one machine's directory from another's.
+	serverKeyFile, agentKeyFile = "pki/server.key", "agent/agent.key"
+)
+
+// systemMounts are never data disks, and get no mark.
+var systemMounts = []string{"/", "/tmp", "/var/tmp", "/run", "/dev/shm"}
+
+var errCovered = errors.New("a mount without data covers the directory that has it: unmount that")
+
+// GuardDataMount fails if the data of a server or an agent is not at dir because of a missing or
+// wrong mount. Otherwise it marks the bare mount point for later starts. Start calls it.
+func GuardDataMount(dir string, logger hclog.Logger) error {
+	used := hasData(dir) // first, because it triggers an automount
+	table, target, err := locate(dir)
+	if err != nil {
+		logger.Warn("cannot check whether the data directory's disk is mounted", "error", err)
+		return nil
+	}
+	override := filepath.Join(dir, overrideFile)
+	accepted := exists(override)
+	refuse := func(cause error) error {
+		return fmt.Errorf("data directory %s: %w. To start with this directory as it is, create the file %s", dir, cause, override)
+	}
+	for path := target; path != "/"; path = filepath.Dir(path) {
+		switch {
+		case !mounts.Marked(path):
+		case accepted:
+			if err := mounts.Unmark(path); err != nil {
+				return storage.Explain("accept", path, err)
+			}
+		case used:
+			return refuse(errors.New("it is an outdated copy, which may lack acknowledged writes: mount or move the original back"))
+		default:
+			return refuse(fmt.Errorf("its disk is not mounted: mount the file system that had %s", path))
+		}
+	}
+	if !used && !accepted {
+		if err := table.CheckDeclared("/etc", target); err != nil {
+			return refuse(err)
+		}
+	}
+	err = markBareMountPoint(table.Point(target), target)
+	if errors.Is(err, errCovered) && !accepted {
+		return refuse(err)
+	}
+	if err != nil {
+		logger.Info("the bare mount point was not marked, so only fstab or a mount unit prevents a start without the data disk", "reason", err)
+	}
+	if accepted && used {
+		return os.RemoveAll(override) // a later copy must not inherit it
+	}
+	return nil
+}
+
+// markBareMountPoint marks what a start would find without the mount on point. It leaves alone
+// whatever may be somebody else's.
+func markBareMountPoint(point, dir string) error {
+	if slices.Contains(systemMounts, point) {
+		return nil
+	}
+	return mounts.Beneath(point, func(bare string) error {
+		hidden := filepath.Join(bare, strings.TrimPrefix(dir, point))
+		entries, err := os.ReadDir(bare)
+		switch {
+		case err != nil, mounts.Marked(hidden), sameFile(hidden, dir):
+			return err
+		case len(entries) == 0:
+			return mounts.Mark(bare)
+		case isCopy(hidden, dir), exists(hidden) && !hasData(hidden) && (point == dir || len(entries) == 1):
+			return mounts.Mark(hidden)
+		case point == dir && !hasData(dir):
+			return errCovered
+		}
+		return fmt.Errorf("the mount on %s hides other files", point)
+	})
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+func sameFile(a, b string) bool {
+	first, firstErr := os.Stat(a)
+	second, secondErr := os.Stat(b)
+	return firstErr == nil && secondErr == nil && os.SameFile(first, second)
+}
+
+// hasData reports whether a server or an agent has used the directory.
+func hasData(dir string) bool {
+	return slices.ContainsFunc([]string{storage.LogFile, serverKeyFile, agentKeyFile}, func(name string) bool { return exists(filepath.Join(dir, name)) })
+}
+
+// isCopy reports whether dir is a second directory of the machine that has the original.
+func isCopy(dir, original string) bool {
+	return slices.ContainsFunc([]string{serverKeyFile, agentKeyFile}, func(name string) bool {
+		key, err := os.ReadFile(filepath.Join(original, name))
+		return err == nil && hasContent(filepath.Join(dir, name), key)
+	}) && !sameFile(dir, original)
+}
+
+func hasContent(path string, want []byte) bool {
+	have, err := os.ReadFile(path)
+	return err == nil && bytes.Equal(have, want)
+}
