@@ -13,6 +13,8 @@ var (
 	faultMutations = []mutation{
 		{name: "the log is not synced", file: "cluster/storage/logfile.go", old: "MsgpackUseNewTimeFormat: true,", new: "MsgpackUseNewTimeFormat: true, NoSync: true,"},
 		{name: "entry checksums are not verified", file: "cluster/storage/checksum.go", old: "if !bytes.Equal(stored, entryTrailer(e)) {", new: "if !bytes.Equal(stored, entryTrailer(e)) && false {"},
+		{name: "the data directory is used by its path", file: "cluster/server/datadir.go", old: "c.Logger = c.dir.Path(),", new: "c.Logger = c.dir.Name(),"},
+		{name: "every identity file needs a peer", file: "cluster/join/identityrepair.go", old: "range in.Identity {", new: "range in.Identity[:0] {"},
 		{name: "the cluster time never goes back", file: "cluster/timekeeper.go", old: "cmd.Level, cmd.Rewind = fsm.LevelTime, true", new: "return nil"},
 		{name: "the fastest clock sets the cluster time", file: "cluster/internal/clock/median.go",
 			old: "return min(max(0, sorted[(len(sorted)-1)/2]), sorted[len(sorted)/2])", new: "return sorted[len(sorted)-1]"},
@@ -29,6 +31,8 @@ var (
 	}
 	// neededFaults saves time: seeds without that kind of fault would hardly notice the mutation.
 	neededFaults = map[string]string{
+		"the data directory is used by its path":              "unmount",
+		"every identity file needs a peer":                    "rot-others",
 		"the log is not synced":                               "power",
 		"entry checksums are not verified":                    "rot",
 		"the cluster time never goes back":                    "clock",

@@ -40,12 +40,15 @@ const (
 	Hang       Kind = "hang"
 	Fail       Kind = "fail"
 	Straggle   Kind = "straggle"
+
+	Unmount   Kind = "unmount"
+	RotOthers Kind = "rot-others"
 )
 
 // Kinds lists all kinds.
 var Kinds = []Kind{
 	Isolate, Unplug, Cut, Delay, Refuse, Reset, Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Rot, Clock,
-	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail, Straggle,
+	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail, Straggle, Unmount, RotOthers,
 }
 
 // The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
@@ -95,7 +98,7 @@ var withAmount = []Kind{Delay, Reset, Stall, SlowWrites, SlowDisk, Clock, Flap, 
 func (k Kind) hasAmount() bool { return slices.Contains(withAmount, k) }
 
 func (k Kind) needsServer() bool {
-	return slices.Contains([]Kind{Stop, SlowWrites, Rot, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
+	return slices.Contains([]Kind{Stop, SlowWrites, Rot, RotOthers, Unmount, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
 }
 
 // needsService reports whether the kind affects the calls of a simulated service.
@@ -103,6 +106,10 @@ func (k Kind) needsService() bool { return k == Hang || k == Fail }
 
 // excludes reports whether a plan can have only one of two faults of these kinds.
 func (k Kind) excludes(other Kind) bool {
+	spoilsQuorum := []Kind{Rot, RotOthers, Replace, Leave, Grow} // of the servers that must repair each other
+	if k == RotOthers && slices.Contains(spoilsQuorum, other) || other == RotOthers && slices.Contains(spoilsQuorum, k) {
+		return true
+	}
 	removes := func(k Kind) bool { return k == Replace || k == Leave }
 	return removes(k) && removes(other) || k == other && (k == Grow || k == OldLevel || k == Restore)
 }
@@ -157,6 +164,9 @@ func (p *Plan) parse(word string) (f Fault, err error) {
 	targets := append(p.ServerNames(), Leader, AllServers)
 	if !f.Kind.needsServer() {
 		targets = append(targets, p.workers()...)
+	}
+	if f.Kind == RotOthers {
+		targets = append(p.ServerNames(), Leader)
 	}
 	if f.Kind == Grow {
 		targets = []string{Spare}

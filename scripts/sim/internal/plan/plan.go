@@ -41,7 +41,9 @@ func New(seed uint64) Plan {
 	p.CustomLedger = p.Nodes > 0 || r.IntN(4) == 0
 	g := generator{Plan: &p, r: r, weakDisk: pick(r, p.ServerNames()...), weakClock: pick(r, p.ServerNames()...)}
 	// Each seed uses only some kinds, so that they are dense enough to interact (swarm testing).
-	kinds := slices.DeleteFunc(slices.Clone(Kinds), func(k Kind) bool { return k == Straggle || k.needsService() && p.Nodes == 0 })
+	kinds := slices.DeleteFunc(slices.Clone(Kinds), func(k Kind) bool {
+		return k == Straggle || k == Unmount || k == RotOthers || k.needsService() && p.Nodes == 0
+	})
 	r.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	kinds = kinds[:2+r.IntN(6)]
 	if r.IntN(2) == 0 { // resent and outdated writes need a slow write and a second fault at once
@@ -54,6 +56,11 @@ func New(seed uint64) Plan {
 	}
 	if r.IntN(4) == 0 {
 		g.add(Straggle)
+	}
+	for _, kind := range []Kind{Unmount, RotOthers} {
+		if r.IntN(6) == 0 {
+			g.add(kind)
+		}
 	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return p
@@ -155,6 +162,8 @@ func (g *generator) add(kind Kind) {
 		g.stepClock(&f)
 	case Rot, Replace, Leave:
 		f.Target = g.weakDisk
+	case Unmount:
+		f.For = g.between(time.Second, g.Duration) // a server checks its files every few seconds
 	case Hang, Fail:
 		f.Target, f.For = pick(r, pick(r, g.NodeNames()...), CSI, ACME), g.between(time.Second, g.Duration)
 	case Grow:

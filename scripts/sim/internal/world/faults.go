@@ -148,6 +148,10 @@ func (s *serverDaemon) begin(f plan.Fault) (end func()) {
 		return s.hold()
 	case plan.Rot:
 		s.rot()
+	case plan.RotOthers:
+		return s.rotOthers()
+	case plan.Unmount:
+		return s.unmount()
 	case plan.Transfer:
 		w.trace.Logf("sim", "transfer: %v", w.sendTo(s, http.MethodPost, wire.PathTransfer, "{}"))
 	case plan.Flap:

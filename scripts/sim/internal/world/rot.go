@@ -18,10 +18,14 @@ func (s *serverDaemon) rot() {
 	damaged := func(names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(s.rotten, dataDir+"/"+name) })
 	}
-	path, at, err := s.Disk.Rot(func(path string) bool {
+	s.flipBit(func(path string) bool {
 		name, below := strings.CutPrefix(path, dataDir+"/")
 		return below && !(slices.Contains(identityFiles, name) && damaged(credentialFiles) || slices.Contains(credentialFiles, name) && damaged(identityFiles))
-	}, dataDir+"/"+storage.LogFile)
+	})
+}
+
+func (s *serverDaemon) flipBit(may func(path string) bool) {
+	path, at, err := s.Disk.Rot(may, dataDir+"/"+storage.LogFile)
 	must(err)
 	s.rotten = append(s.rotten, path)
 	s.w.trace.Logf(s.Name, "a bit flips in %q at %d", path, at)
