@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/clock"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
@@ -109,7 +110,7 @@ func (n *Node) Status(ctx context.Context) wire.ClusterStatus {
 func (r *statusReporter) cluster(ctx context.Context) wire.ClusterStatus {
 	seen := r.survey(ctx)
 	responses, leader := seen.responses, seen.leader
-	status := wire.ClusterStatus{Server: r.cfg.Name, DataDir: r.cfg.DataDir, Term: seen.term, Members: []wire.Member{}}
+	status := wire.ClusterStatus{Server: r.cfg.Name, DataDir: datadir.Display(r.cfg.DataDir), Term: seen.term, Members: []wire.Member{}}
 	for _, s := range seen.servers {
 		m := wire.Member{ID: string(s.ID), Name: ServerName(string(s.ID)), Address: string(s.Address), Role: wire.RoleNonvoter}
 		if s.Suffrage == raft.Voter {

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/input"
 )
 
@@ -165,7 +166,7 @@ func (k *Keeper) keep(ctx context.Context) time.Duration {
 	return wait
 }
 
-func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
+func oneLine(err error) string { return strings.ReplaceAll(datadir.Display(err.Error()), "\n", "; ") }
 
 // attempt is once, but does not wait for a file system that hangs.
 func (k *Keeper) attempt(ctx context.Context) (time.Duration, error) {
