@@ -299,6 +299,18 @@ func TestForeignSecretsAreNeverChanged(t *testing.T) {
 	}
 }
 
+func TestRenewalKeepsTheUsersCA(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster, f *fakeCA) {
+		c.publishWeb()
+		plantest.Edit(c.Cluster, c.secret("web"), func(s *corev1.Secret) { s.Data[caKey] = []byte("of clients") })
+		c.pass(7 * day)
+		f.want(t, task.PlaceOrder, 2)
+		if got := string(c.secret("web").Data[caKey]); got != "of clients" {
+			t.Errorf("ca.crt is %q", got)
+		}
+	})
+}
+
 func TestDeniedSecretIsNotOrderedAgain(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster, f *fakeCA) {
 		none := corev1.ResourceList{corev1.ResourceSecrets: resource.MustParse("0")}
@@ -414,12 +426,19 @@ func TestPrivateCA(t *testing.T) {
 		f.want(t, task.Sign, 2)
 		f.want(t, task.Register, 0)
 
-		c.publish(site("default", "public", wire.IssuerPrivate, "bank.example.com"))
+		public := c.publish(site("default", "public", wire.IssuerPrivate, "bank.example.com"))
 		c.pass(time.Second)
 		c.wantEvent(reasonFailed, "valid only for names under internal")
 
 		old := c.secret("web").Data[caKey]
+		plantest.Remove(c.Cluster, public)
 		plantest.Remove(c.Cluster, get[*corev1.Secret](c, res.Secrets, system, wire.PrivateCA))
+		c.pass(day)
+		if !bytes.Equal(c.secret("web").Data[caKey], old) || get[*corev1.Secret](c, res.Secrets, system, wire.PrivateCA) != nil {
+			t.Error("a CA that no client trusts has replaced the missing one")
+		}
+		c.wantEvent("PrivateCAMissing", "delete the Secret web")
+		c.deleteSecret()
 		if c.pass(time.Second); bytes.Equal(c.secret("web").Data[caKey], old) {
 			t.Error("the deleted CA is still in use")
 		}

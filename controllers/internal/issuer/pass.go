@@ -30,10 +30,11 @@ type pass struct {
 	subjects map[string]bool // those that have asked for a task
 
 	// These are evaluated on first use, so that a cluster gets only the objects that it needs.
-	settings  func() settings
-	account   func() *account
-	privateCA func() *privateCA
-	own       func() []netip.Addr
+	settings   func() settings
+	account    func() *account
+	privateCA  func() *privateCA
+	generateCA func()
+	own        func() []netip.Addr
 
 	published map[string]string // the challenges that the ingress nodes have
 	// ordering are the hosts with an unfinished order. CAs merge equal orders, so a host has one at a time.
@@ -54,7 +55,8 @@ func (t *term) plan(w *plan.World, states map[string]task.State) *pass {
 	p := &pass{term: t, Plan: &plan.Plan{}, w: w, states: states,
 		subjects: map[string]bool{}, ordering: map[string]bool{}, challenging: map[string]int{}, reported: map[report]bool{}}
 	p.settings, p.own = sync.OnceValue(func() settings { return readSettings(w) }), sync.OnceValue(p.ownAddresses)
-	p.account, p.privateCA = sync.OnceValue(p.planAccount), sync.OnceValue(p.planPrivateCA)
+	p.account, p.privateCA = sync.OnceValue(p.planAccount), sync.OnceValue(p.readPrivateCA)
+	p.generateCA = sync.OnceFunc(p.planPrivateCA)
 
 	records, requests := p.readRecords(), p.readRequests()
 	challenges := map[string]string{}

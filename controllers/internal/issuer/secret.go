@@ -1,6 +1,7 @@
 package issuer
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"slices"
@@ -68,9 +69,10 @@ func (c *certificate) writeSecret(ca []byte) {
 		s = c.secret.stored.DeepCopy()
 	}
 	s.Data[corev1.TLSCertKey], s.Data[corev1.TLSPrivateKeyKey] = c.Chain, c.Key
-	delete(s.Data, caKey)
 	if len(ca) > 0 {
 		s.Data[caKey] = ca
+	} else if bytes.Equal(s.Data[caKey], c.privateCA().root) { // any other is the user's
+		delete(s.Data, caKey)
 	}
 	metav1.SetMetaDataAnnotation(&s.ObjectMeta, wire.AnnotationIssued, c.Origin+"."+contentDigest(s))
 	if c.secret.stored != nil {
