@@ -159,11 +159,11 @@ func (s *Syncer) sync(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	s.publish(table, tooLarge != nil, cmp.Or(err, tooLarge))
-	s.syncDraining(ctx, table)
-	if time.Since(s.savedAt) >= syncInterval/2 {
+	if s.saveIsDue(table) {
 		s.save(table)
 	}
+	s.publish(table, tooLarge != nil, cmp.Or(err, tooLarge))
+	s.syncDraining(ctx, table)
 }
 
 func (s *Syncer) open(listeners []routetable.Listener) {

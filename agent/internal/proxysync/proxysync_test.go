@@ -313,3 +313,17 @@ func TestSavedTableIsNotUsedAfterAReboot(t *testing.T) {
 		t.Error("the table of another boot was loaded")
 	}
 }
+
+func TestTheNextAgentUndoesNoRouteChange(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	s := New(n.cfg)
+	defer s.release()
+	for _, body := range []string{"open", "refused"} {
+		s.Set(n.table(says(body)))
+		s.sync(t.Context())
+	}
+	if got := New(n.cfg).table.Listeners[0].Hosts[0].Rules[0].Response.Body; got != "refused" {
+		t.Errorf("after a crash, the next agent serves %q", got)
+	}
+}

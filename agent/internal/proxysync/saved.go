@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"time"
 
@@ -47,6 +48,12 @@ func (s *Syncer) load() []netip.AddrPort {
 		s.table = saved.Table
 	}
 	return saved.Ports
+}
+
+// saveIsDue lets changes of endpoints collect, but not those of routes: the next agent gives the saved
+// table to the proxy, and an outdated one would undo a refusal or a redirect.
+func (s *Syncer) saveIsDue(table *routetable.Table) bool {
+	return time.Since(s.savedAt) >= syncInterval/2 || s.saved.Table == nil || !reflect.DeepEqual(table.Listeners, s.saved.Table.Listeners)
 }
 
 func (s *Syncer) save(table *routetable.Table) {
