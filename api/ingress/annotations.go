@@ -12,13 +12,6 @@ import (
 // ReasonUnsupportedAnnotation is the Problem of a route that asks another controller for protection.
 const ReasonUnsupportedAnnotation = "UnsupportedAnnotation"
 
-// A refusal is why no request may reach a route's backends.
-type refusal struct {
-	Problem
-	// wholeHost says that the protection was meant for all paths of the host.
-	wholeHost bool
-}
-
 // Annotations are classified by the words in their keys. A list of exact keys would miss the next
 // release of any controller, and a miss publishes a protected site.
 var (
@@ -115,7 +108,9 @@ func findProtection(object string, annotations map[string]string, controllersOnl
 	return &refusal{
 		Problem: *problemf(ReasonUnsupportedAnnotation, "Not served: %s has the annotation %s, which may protect the site, and which this proxy does not implement. "+
 			"Move the protection into the application and remove the annotation, or use the class of the controller that implements it", object, listed(keys)),
-		wholeHost: slices.ContainsFunc(keys, func(key string) bool { return hasPhrase(key, hostWidePhrases) }),
+		wholeHost:   slices.ContainsFunc(keys, func(key string) bool { return hasPhrase(key, hostWidePhrases) }),
+		bySegments:  !slices.ContainsFunc(keys, func(key string) bool { return !strings.HasPrefix(key, nginxPrefix) }),
+		acrossHosts: slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, traefikPrefix) }),
 	}
 }
 
@@ -130,9 +125,8 @@ func listed(items []string) string {
 
 // options are what the annotations of an Ingress set.
 type options struct {
-	noRedirect bool
-	// httpsOnly redirects even while there is no certificate.
-	httpsOnly       bool
+	noRedirect      bool
+	tls             tlsRequest
 	bodyBytes       int64
 	responseTimeout time.Duration
 }
@@ -142,6 +136,8 @@ func readOptions(annotations map[string]string, warn func(*Problem)) (o options)
 	var ignored []string
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
 		value := annotations[key]
+		tls := requestedTLS(key, value)
+		o.tls = max(o.tls, tls)
 		var err error
 		switch name, ofController := splitKey(key); {
 		case key == wire.AnnotationHTTPSRedirect:
@@ -152,8 +148,7 @@ func readOptions(annotations map[string]string, warn func(*Problem)) (o options)
 			o.bodyBytes, err = parseBodySize(value)
 		case key == wire.AnnotationResponseTimeout:
 			o.responseTimeout, err = parseTimeout(value)
-		case name == "ingress.allow-http" && value == "false", ofController && name == "force-ssl-redirect" && value == "true":
-			o.httpsOnly = true
+		case tls != noTLS:
 		case ofController && !protects(key, value, false), settings[key] != nil:
 			if !isHarmless(name, value) {
 				ignored = append(ignored, key)

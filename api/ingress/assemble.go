@@ -3,7 +3,6 @@ package ingress
 import (
 	"cmp"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -12,14 +11,12 @@ import (
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
-// challengePath is where other ACME clients, such as cert-manager, respond by plain HTTP.
-const challengePath = "/.well-known/acme-challenge/"
-
 // precedence orders the kinds of rules.
 type precedence int
 
 const (
-	wholeHost precedence = iota // a refusal that concerns every path
+	challenge precedence = iota // the path of an ACME solver
+	wholeHost                   // a refusal that yields to no longer path
 	exactPath
 	regexpPath
 	prefixPath
@@ -46,15 +43,10 @@ func newRule(object metav1.Object, route string, match routetable.Match) rule {
 	default:
 		r.pathLength = len(strings.TrimRight(match.Path, "/"))
 	}
+	if r.isChallenge() && len(match.Path) > len(challengePath) {
+		r.precedence = challenge
+	}
 	return r
-}
-
-// refuse makes the rule respond with an error. The cause is in the object's status or events: it
-// is not for the site's visitors.
-func (r *rule) refuse(status int) {
-	r.Rule = routetable.Rule{Route: r.Route, Match: r.Match, Response: &routetable.Response{
-		Status: status, Body: "This route is refused. Its owner finds the reason with sheepctl describe.\n"}}
-	r.refused = true
 }
 
 // compareRules is the order of the Gateway API, which includes that of Ingresses. Of equal matches a
@@ -77,6 +69,8 @@ type virtualHost struct {
 	sites []*site
 	// authors are the namespaces of its rules.
 	authors []string
+	// closed is set once it refuses all requests for an object that exceeds a limit.
+	closed bool
 }
 
 // listener is the hosts of one port.
@@ -93,11 +87,12 @@ func (b *builder) assemble(owners ownership) {
 			l.add(s)
 		}
 	}
+	b.addGuards(listeners)
 	b.addDefaultCertificates(listeners, owners)
 	for _, port := range slices.Sorted(maps.Keys(listeners)) {
 		l := listeners[port]
 		if b.tls[port] {
-			l.closeUnderForeignCertificates(owners)
+			l.planHandshakes(owners)
 		}
 		wide := l.hasWideRules()
 		if wide {
@@ -105,7 +100,7 @@ func (b *builder) assemble(owners ownership) {
 		}
 		out := routetable.Listener{Port: port, TLS: b.tls[port], Hosts: make([]routetable.Host, 0, len(l))}
 		for name := range l {
-			out.Hosts = append(out.Hosts, l.host(name, owners, wide, listeners[PortHTTPS][name].hasCertificate()))
+			out.Hosts = append(out.Hosts, l.host(name, owners, wide, listeners[PortHTTPS][name].wantsTLS()))
 		}
 		slices.SortFunc(out.Hosts, func(a, b routetable.Host) int {
 			if c := cmp.Compare(a.Name, b.Name); c != 0 || a.SingleLabel == b.SingleLabel {
@@ -128,32 +123,6 @@ func (l listener) add(s *site) {
 	h.sites = append(h.sites, s)
 	if author := s.object.GetNamespace(); len(s.rules) > 0 && !slices.Contains(h.authors, author) {
 		h.authors = append(h.authors, author)
-	}
-}
-
-func (h *virtualHost) hasCertificate() bool {
-	return h != nil && slices.ContainsFunc(h.sites, func(s *site) bool { return len(s.certificates) > 0 })
-}
-
-// closeUnderForeignCertificates empties each host that has no certificate, if the handshake would use
-// a less specific one of another namespace.
-func (l listener) closeUnderForeignCertificates(owners ownership) {
-	for name, h := range l {
-		if h.hasCertificate() {
-			continue
-		}
-		for next := range name.wider() {
-			if !l[next].hasCertificate() {
-				continue
-			}
-			trusted := h.trusted(owners.byName[name.name])
-			if slices.ContainsFunc(l[next].sites, func(s *site) bool {
-				return len(s.certificates) > 0 && !slices.Contains(trusted, cmp.Or(s.gateway, s.owner))
-			}) {
-				l[name] = &virtualHost{}
-			}
-			break
-		}
 	}
 }
 
@@ -182,8 +151,8 @@ func (l listener) hasWideRules() bool {
 // otherwise reach the wildcard or the catch-all of another namespace.
 func (l listener) shield(owners ownership) {
 	var exposed []hostName
-	for name := range owners.hosts {
-		if l[name] == nil && l.reachesOthers(name, []string{owners.byName[name.name]}) {
+	for name, trusted := range owners.entitled {
+		if l[name] == nil && l.reachesOthers(name, trusted) {
 			exposed = append(exposed, name)
 		}
 	}
@@ -202,15 +171,18 @@ func (l listener) reachesOthers(name hostName, trusted []string) bool {
 	return false
 }
 
-// host merges the sites of a name. wide is hasWideRules, and secure says whether the name has a
-// certificate on the HTTPS port.
+// host merges the sites of a name. wide is hasWideRules, and secure says whether the name asks for TLS
+// on the HTTPS port.
 func (l listener) host(name hostName, owners ownership, wide, secure bool) routetable.Host {
 	out := routetable.Host{Name: strings.TrimSuffix(name.name, anyHost), SingleLabel: name.singleLabel}
 	isolated := name.name == anyHost || len(l[name].sites) == 0
 	var rules []rule
+	redirect := false
 	for _, s := range l[name].sites {
 		isolated = isolated || s.isolated
-		for _, key := range s.certificates {
+		out.Placeholder = out.Placeholder || s.placeholder
+		redirect = redirect || s.redirect && secure
+		for _, key := range tableKeys(s.certificates) {
 			if !slices.Contains(out.Certificates, key) {
 				out.Certificates = append(out.Certificates, key)
 			}
@@ -227,24 +199,6 @@ func (l listener) host(name hostName, owners ownership, wide, secure bool) route
 		out.Rules = append(out.Rules, rules[i].Rule)
 	}
 	out.Fallthrough = wide && !isolated && !l.reachesOthers(name, l[name].trusted(owners.byName[name.name]))
+	out.RedirectFallthrough = out.Fallthrough && redirect
 	return out
-}
-
-func (r *rule) redirectToHTTPS() {
-	if !strings.HasPrefix(r.Match.Path, challengePath) {
-		r.Redirect = &routetable.Redirect{Scheme: "https", Status: http.StatusPermanentRedirect}
-	}
-}
-
-// addDefaultCertificates offers the certificates of listeners without a host name to clients that
-// ask for no known name. If the catch-all has an owner, only its listeners count.
-func (b *builder) addDefaultCertificates(listeners map[uint16]listener, owners ownership) {
-	owner, owned := owners.byName[anyHost]
-	for _, g := range b.out.Gateways {
-		for _, l := range g.Listeners {
-			if l.host.name == anyHost && l.Usable() && len(l.certificates) > 0 && (!owned || owner == g.Object.Namespace) {
-				listeners[l.Port].add(&site{object: g.Object, host: l.host, owner: g.Object.Namespace, certificates: l.certificates})
-			}
-		}
-	}
 }

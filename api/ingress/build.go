@@ -12,13 +12,15 @@
 // Endpoints change far more often than routes, so they are added separately (endpoints.go).
 //
 // A refused route stays in the table as an error response. If it were left out, a shorter path of
-// another object could serve the same requests without the protection that it asked for.
+// another object could serve the same requests without the protection that it asked for (refusal.go).
+// A host that asks for TLS keeps it whatever happens to its Secret (tls.go, certificates.go).
 package ingress
 
 import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -53,6 +55,12 @@ type Input struct {
 	Service func(Name) *corev1.Service
 	// KeyPair returns ParseSecret of a Secret.
 	KeyPair func(Name) KeyPair
+	// LastGood returns the last good certificate of a Secret; see LastGoodName. It may be nil.
+	LastGood func(Name) KeyPair
+	// Now is compared with the dates of certificates, unless it is zero.
+	Now time.Time
+	// NamespaceGone reports whether a namespace no longer exists. If it is nil, all exist.
+	NamespaceGone func(string) bool
 	// NamespaceLabels returns the labels of a namespace.
 	NamespaceLabels func(string) map[string]string
 }
@@ -91,8 +99,10 @@ type builder struct {
 	*Input
 	out   *Result
 	sites []*site
-	usage map[string]usage // by namespace
-	total usage
+	// guards protect the hosts that other objects of their namespace serve; see addGuards.
+	guards []*site
+	usage  map[string]usage // by namespace
+	total  usage
 	// tls says for each port in use whether it has TLS.
 	tls map[uint16]bool
 	// services, keyPairs and permissions are filled on first use.
@@ -115,9 +125,6 @@ func Build(in *Input) *Result {
 	b.addIngresses()
 	b.addHTTPRoutes(b.addGateways())
 	owners := b.assignOwners()
-	for _, r := range b.out.Ingresses {
-		r.finish()
-	}
 	for _, r := range b.out.Gateways {
 		r.finish()
 	}
@@ -126,6 +133,9 @@ func Build(in *Input) *Result {
 	}
 	b.grantSecrets()
 	b.assemble(owners)
+	for _, r := range b.out.Ingresses {
+		r.finish()
+	}
 	return b.out
 }
 

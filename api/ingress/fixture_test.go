@@ -152,6 +152,8 @@ func (c *cluster) lookup(request string) (rule *routetable.Rule, certificates []
 	for _, h := range slices.Backward(hosts) {
 		if len(h.Certificates) > 0 {
 			certificates = h.Certificates
+		} else if h.Placeholder {
+			certificates = []string{"placeholder"}
 		}
 	}
 	for _, h := range hosts {
@@ -225,4 +227,29 @@ func reason(p *Problem) string {
 		return ""
 	}
 	return p.Reason
+}
+
+func (c *cluster) expectCertificate(host, want string) {
+	c.t.Helper()
+	c.settle()
+	if _, got := c.lookup("443 " + host + "/"); strings.Join(got, " ") != want {
+		c.t.Errorf("%s has the certificates %q, want %q", host, got, want)
+	}
+}
+
+func (c *cluster) bind(namespace, domains string) {
+	c.IngressClasses[0].Annotations[bindingPrefix+namespace] = domains
+}
+
+func (c *cluster) remove(i *networkingv1.Ingress) {
+	c.Ingresses = slices.DeleteFunc(c.Ingresses, func(o *networkingv1.Ingress) bool { return o == i })
+}
+
+// annotate adds annotations such as "key=value".
+func annotate(i *networkingv1.Ingress, annotations ...string) *networkingv1.Ingress {
+	for _, text := range annotations {
+		key, value, _ := strings.Cut(text, "=")
+		i.Annotations[key] = value
+	}
+	return i
 }

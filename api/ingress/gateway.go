@@ -3,6 +3,7 @@ package ingress
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -48,17 +49,24 @@ type ListenerReport struct {
 
 	gateway      *GatewayReport
 	host         hostName
-	certificates []string
-	secrets      []Name
+	certificates []certificate
 	selector     labels.Selector // of namespaces, if it admits routes by one
 	claim        *site           // of its host name, if it has one
+	// refused is set if it is rejected for what may be protection. Then no other listener gets its requests.
+	refused bool
 }
 
-// Usable reports whether the listener is in the table.
+// Usable reports whether the listener is served, and with more than a placeholder certificate.
 func (l *ListenerReport) Usable() bool {
-	return l.gateway.Rejected == nil && l.Rejected == nil && l.Conflict == nil &&
-		(l.Spec.Protocol == gatewayv1.HTTPProtocolType || len(l.certificates) > 0)
+	return l.accepted() && (!l.wantsTLS() || slices.ContainsFunc(l.certificates, certificate.usable))
 }
+
+// accepted reports whether the listener is in the table.
+func (l *ListenerReport) accepted() bool {
+	return l.gateway.Rejected == nil && l.Rejected == nil && l.Conflict == nil
+}
+
+func (l *ListenerReport) wantsTLS() bool { return l.Spec.Protocol == gatewayv1.HTTPSProtocolType }
 
 func (g *GatewayReport) finish() {
 	for _, l := range g.Listeners {
@@ -106,14 +114,28 @@ func (b *builder) newGateway(g *gatewayv1.Gateway, class *GatewayClassReport) *G
 	}
 	tooMany := b.charge(g.Namespace, cost)
 	r.Rejected = cmp.Or(r.Rejected, tooMany)
+	protected := class.Rejected != nil || findProtection("this Gateway", g.Annotations, false) != nil ||
+		g.Spec.Infrastructure != nil && g.Spec.Infrastructure.ParametersRef != nil
+	verifiesClients := g.Spec.TLS != nil && g.Spec.TLS.Frontend != nil
 	for i := range g.Spec.Listeners {
 		l := b.newListener(r, &g.Spec.Listeners[i])
-		if r.Listeners = append(r.Listeners, l); l.host.name != anyHost && l.TakesHTTPRoutes && tooMany == nil {
-			l.claim = &site{object: g, host: l.host, owner: g.Namespace, isolated: true, certificates: l.certificates}
-			b.sites = append(b.sites, l.claim)
+		l.refused = l.refused || protected || verifiesClients && l.wantsTLS()
+		r.Listeners = append(r.Listeners, l)
+		if l.host.name != anyHost && l.TakesHTTPRoutes && tooMany == nil {
+			b.claimHost(l)
 		}
 	}
 	return r
+}
+
+// claimHost adds the site of a listener's own host name. An accepted one gets its port later.
+func (b *builder) claimHost(l *ListenerReport) {
+	g := l.gateway.Object
+	l.claim = &site{object: g, host: l.host, owner: g.Namespace, isolated: true, wantsTLS: l.wantsTLS(), certificates: l.certificates}
+	if l.refused {
+		l.claim.port, l.claim.rules = l.Port, refuseHost(g, "Gateway/"+g.Namespace+"/"+g.Name, http.StatusInternalServerError)
+	}
+	b.sites = append(b.sites, l.claim)
 }
 
 func rejectGateway(g *gatewayv1.Gateway, class *GatewayClassReport) *Problem {
@@ -153,7 +175,7 @@ func (b *builder) newListener(g *GatewayReport, spec *gatewayv1.Listener) *Liste
 		l.Rejected = problemf(gatewayv1.ListenerReasonPortUnavailable, "Port %d is not open to Gateways. An administrator can add it to the annotation %s of the IngressClass %s",
 			spec.Port, wire.AnnotationGatewayPorts, wire.IngressClass)
 	}
-	if spec.Protocol == gatewayv1.HTTPSProtocolType {
+	if l.wantsTLS() {
 		b.readListenerTLS(l)
 	}
 	return l
@@ -195,6 +217,7 @@ func (b *builder) readListenerTLS(l *ListenerReport) {
 	config, namespace := ptr.Deref(l.Spec.TLS, gatewayv1.ListenerTLSConfig{}), l.gateway.Object.Namespace
 	if len(config.Options) > 0 || ptr.Deref(config.Mode, gatewayv1.TLSModeTerminate) != gatewayv1.TLSModeTerminate {
 		l.Rejected = problemf(gatewayv1.ListenerReasonUnsupportedValue, "tls.options and the mode Passthrough are not supported. Remove them")
+		l.refused = true
 	}
 	if len(config.CertificateRefs) == 0 {
 		l.BadReference = problemf(gatewayv1.ListenerReasonInvalidCertificateRef, "An HTTPS listener needs tls.certificateRefs")
@@ -207,12 +230,9 @@ func (b *builder) readListenerTLS(l *ListenerReport) {
 		case !b.permits(KindGateway, namespace, "Secret", secret):
 			l.BadReference = problemf(gatewayv1.ListenerReasonRefNotPermitted, "No ReferenceGrant in namespace %s lets this Gateway use Secret %s", secret.Namespace, secret.Name)
 		case l.gateway.Rejected == nil && l.Rejected == nil: // nodes get no Secret that they cannot use
-			l.secrets = append(l.secrets, secret)
-			if key, pair := b.certificate(secret); pair.Err != nil {
-				l.BadReference = problemf(gatewayv1.ListenerReasonInvalidCertificateRef, "Secret %s: %v", secret, pair.Err)
-			} else {
-				l.certificates = append(l.certificates, key)
-			}
+			c := b.certificate(secret, l.host.name)
+			l.certificates = append(l.certificates, c)
+			l.BadReference = cmp.Or(c.problem(string(gatewayv1.ListenerReasonInvalidCertificateRef)), l.BadReference)
 		}
 	}
 }
@@ -233,7 +253,7 @@ func (b *builder) assignPorts(listeners []*ListenerReport) {
 	}
 	secure := map[uint16]bool{PortHTTP: false, PortHTTPS: true}
 	for _, l := range slices.Concat(recorded, others) {
-		wantsTLS := l.Spec.Protocol == gatewayv1.HTTPSProtocolType
+		wantsTLS := l.wantsTLS()
 		switch hasTLS, taken := secure[l.Port]; {
 		case taken && hasTLS != wantsTLS:
 			l.Conflict = problemf(gatewayv1.ListenerReasonProtocolConflict, "Port %d does not serve %s, and all Gateways and Ingresses share it. Choose another port", l.Port, l.Spec.Protocol)

@@ -74,7 +74,8 @@ func TestOtherNamespacesNeedAReferenceGrant(t *testing.T) {
 	grant("b", "kind: HTTPRoute, namespace: c", "kind: Service")
 	grant("b", "kind: HTTPRoute, namespace: a", "kind: Service, name: other")
 	grant("b", "kind: HTTPRoute, namespace: a", "kind: Secret")
-	c.expect("80 a.org/ -> 500", "443 a.org/ -> 404")
+	c.expect("80 a.org/ -> 500", "443 a.org/ -> 500")
+	c.expectCertificate("a.org", "placeholder")
 	if r := c.result; reason(r.HTTPRoutes[0].BadReference) != "RefNotPermitted" || reason(r.Gateways[0].Listeners[1].BadReference) != "RefNotPermitted" || r.Grants["b"] != nil {
 		t.Errorf("%+v", r)
 	}

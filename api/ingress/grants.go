@@ -15,6 +15,10 @@ import (
 const (
 	// grantedPorts are the ports of a namespace's listeners, as "8443/HTTPS".
 	grantedPorts = "ports"
+	// releasedHosts are the host names that stay with a namespace although it no longer uses them.
+	releasedHosts = "released-hosts"
+	// sharedHosts are the names of other namespaces' listeners under which its routes are served.
+	sharedHosts = "shared-hosts"
 	// GrantedIngresses are the Ingresses whose status belongs to the proxy.
 	GrantedIngresses = "ingresses"
 )

@@ -2,8 +2,10 @@ package ingress
 
 import (
 	"cmp"
+	"net/http"
 	"slices"
 	"strings"
+	"sync"
 
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -73,9 +75,10 @@ type attacher struct {
 }
 
 type siteKey struct {
-	host  hostName
-	port  uint16
-	owner string
+	host    hostName
+	port    uint16
+	owner   string
+	refused bool
 }
 
 // addSites gives the sites their rules. Those of a rejected route are errors.
@@ -86,12 +89,17 @@ func (a *attacher) addSites(r *RouteReport) {
 	for i := range rules {
 		size += rules[i].bytes
 	}
-	for _, s := range a.order {
+	refusals := sync.OnceValue(func() []rule { return refuseAll(rules) })
+	for key, s := range a.sites {
 		s.rules = rules
-		cost = cost.plus(usage{rules: len(rules), ruleBytes: size + len(strings.Join(s.certificates, " ")), nameBytes: nameBytes(s.host.name)})
+		if key.refused {
+			s.rules = refusals()
+		}
+		cost = cost.plus(usage{rules: len(rules), ruleBytes: size + len(strings.Join(tableKeys(s.certificates), " ")), nameBytes: nameBytes(s.host.name)})
 	}
 	if tooMany := a.charge(a.route.Namespace, cost); tooMany != nil {
 		rejected = tooMany
+		a.guardOverLimit()
 	} else {
 		a.builder.sites = append(a.builder.sites, a.order...)
 	}
@@ -99,6 +107,18 @@ func (a *attacher) addSites(r *RouteReport) {
 		p.Rejected = cmp.Or(p.Rejected, rejected)
 	}
 }
+
+// guardOverLimit keeps the refusals of a route that exceeds a limit.
+func (a *attacher) guardOverLimit() {
+	rules := refuseHost(a.route, routeName(a.route), http.StatusInternalServerError)
+	for _, s := range a.order {
+		if slices.ContainsFunc(s.rules, func(r rule) bool { return r.refused }) {
+			a.guards = append(a.guards, &site{object: a.route, host: s.host, port: s.port, rules: rules, overLimit: true})
+		}
+	}
+}
+
+func routeName(r *gatewayv1.HTTPRoute) string { return "HTTPRoute/" + r.Namespace + "/" + r.Name }
 
 func (a *attacher) attach(g *GatewayReport, ref gatewayv1.ParentReference) *ParentReport {
 	// Comparing names is work too, also where it ends in no rule.
@@ -165,7 +185,7 @@ func intersect(listener hostName, route []gatewayv1.Hostname) (hosts []hostName)
 // site returns the route's site for a host. A name that a listener states belongs to the Gateway's
 // namespace, and is shared by the routes that it admits. A more specific one belongs to the route's.
 func (a *attacher) site(l *ListenerReport, host hostName, admitting []*ListenerReport) *site {
-	s := &site{object: a.route, host: host, owner: a.route.Namespace, gateway: l.gateway.Object.Namespace, certificates: l.certificates, secrets: l.secrets}
+	s := &site{object: a.route, host: host, owner: a.route.Namespace, gateway: l.gateway.Object.Namespace, wantsTLS: l.wantsTLS(), certificates: l.certificates}
 	for _, other := range admitting {
 		if other.host == host {
 			s.owner = s.gateway
@@ -173,12 +193,14 @@ func (a *attacher) site(l *ListenerReport, host hostName, admitting []*ListenerR
 			s.delegated = true
 		}
 	}
-	if l.Usable() {
+	if l.accepted() || l.refused {
 		s.port = l.Port
 	}
-	key := siteKey{host, s.port, s.owner}
+	key := siteKey{host, s.port, s.owner, l.refused}
 	if a.sites[key] == nil {
 		a.sites[key], a.order = s, append(a.order, s)
+	} else if first := a.sites[key]; !first.hasCertificate() && s.hasCertificate() {
+		first.certificates, first.gateway = s.certificates, s.gateway // rather than the placeholder
 	}
 	return a.sites[key]
 }

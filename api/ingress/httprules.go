@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp/syntax"
 	"slices"
 	"strings"
 	"time"
@@ -34,12 +35,12 @@ func (b *builder) translateRules(r *RouteReport, attached bool) (rules []rule, r
 			r.Invalid = problemf(gatewayv1.RouteReasonUnsupportedValue, "Dropped Rule spec.rules[%d], whose requests get status 500: %v", i, err)
 		}
 	}
-	if t.refusal != nil {
-		for i := range rules {
-			rules[i].refuse(http.StatusInternalServerError)
-		}
-		return rules, &t.refusal.Problem
-	} else if valid == 0 {
+	switch {
+	case t.refusal != nil && t.refusal.wholeHost:
+		return refuseHost(route, routeName(route), http.StatusInternalServerError), &t.refusal.Problem
+	case t.refusal != nil:
+		return refuseAll(rules), &t.refusal.Problem
+	case valid == 0:
 		return rules, r.Invalid
 	}
 	return rules, nil
@@ -61,23 +62,79 @@ func (t *ruleTranslator) rules(spec *gatewayv1.HTTPRouteRule) (rules []rule, err
 	if len(matches) == 0 {
 		matches = []gatewayv1.HTTPRouteMatch{{}}
 	}
+	protected := err != nil || t.refusal != nil
 	for i := range matches {
 		match, invalid := translateMatch(&matches[i])
 		size, badRegexp := matchBytes(&match)
-		if err = cmp.Or(err, invalid, badRegexp); invalid != nil || badRegexp != nil {
-			continue // it selects no request
+		err = cmp.Or(err, invalid, badRegexp)
+		r := newRule(route, routeName(route), match)
+		if badRegexp != nil {
+			if !protected && isTypo(match) {
+				continue
+			}
+			r.Match, size = widen(match)
 		}
-		r := newRule(route, "HTTPRoute/"+route.Namespace+"/"+route.Name, match)
 		action.Route, action.Match = r.Route, r.Match
 		r.Rule, r.bytes = action, shared+size+len(r.Route)
 		rules = append(rules, r)
 	}
-	for i := 0; err != nil && i < len(rules); i++ {
-		rules[i].refuse(http.StatusInternalServerError)
+	if err != nil {
+		rules = refuseAll(rules)
 	}
 	return rules, err
 }
 
+// refuseAll returns the refusals of an HTTPRoute's rules. Implementations differ in whether an
+// expression must match to the end of the path, and in its case.
+func refuseAll(rules []rule) []rule {
+	rules = slices.Clone(rules)
+	for i := range rules {
+		r := &rules[i]
+		if !r.refused && r.Match.PathType == routetable.PathRegexp {
+			r.Match.Path = "(?is:" + r.Match.Path + ")(?s:.*)"
+		}
+		r.refuse(http.StatusInternalServerError)
+	}
+	return rules
+}
+
+// anyValue is the expression that stands in for a condition that the proxy cannot evaluate.
+const anyValue = "(?s).*"
+
+// widen replaces the expressions that the proxy cannot compile, such as those of PCRE, by ones that
+// match at least as much. It also returns the size of the result.
+func widen(m routetable.Match) (routetable.Match, int) {
+	compiles := func(expression string) bool {
+		_, err := matchBytes(&routetable.Match{PathType: routetable.PathRegexp, Path: expression})
+		return err == nil
+	}
+	if m.PathType == routetable.PathRegexp && !compiles(m.Path) {
+		m.Path = patternPrefix(m.Path) + ".*"
+	}
+	for _, values := range [][]routetable.ValueMatch{m.Headers, m.Query} {
+		for i, v := range values {
+			if v.Regexp && !compiles(v.Value) {
+				values[i].Value = anyValue
+			}
+		}
+	}
+	size, err := matchBytes(&m)
+	if err != nil { // even the prefix is too large
+		return routetable.Match{}, partOverhead
+	}
+	return m, size
+}
+
+// isTypo reports whether a path is no expression in any dialect, and shows no prefix that was meant.
+// It would have matched nothing, so it must not close the whole host.
+func isTypo(m routetable.Match) bool {
+	_, err := syntax.Parse(m.Path, syntax.Perl)
+	failure, ok := errors.AsType[*syntax.Error](err)
+	return ok && m.PathType == routetable.PathRegexp && patternPrefix(m.Path) == "" &&
+		slices.Contains([]syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket, syntax.ErrMissingRepeatArgument}, failure.Code)
+}
+
+// translateMatch returns, even with an error, a match for all that m may have meant.
 func translateMatch(m *gatewayv1.HTTPRouteMatch) (out routetable.Match, err error) {
 	path := ptr.Deref(m.Path, gatewayv1.HTTPPathMatch{})
 	out.Path, out.Method = ptr.Deref(path.Value, "/"), string(ptr.Deref(m.Method, ""))
@@ -88,6 +145,7 @@ func translateMatch(m *gatewayv1.HTTPRouteMatch) (out routetable.Match, err erro
 	case gatewayv1.PathMatchRegularExpression:
 		out.PathType = routetable.PathRegexp
 	default:
+		out.PathType, out.Path = routetable.PathRegexp, patternPrefix(out.Path)+".*"
 		err = fmt.Errorf("the path type %s is not supported", kind)
 	}
 	// Of several conditions on one name only the first counts.
@@ -95,10 +153,10 @@ func translateMatch(m *gatewayv1.HTTPRouteMatch) (out routetable.Match, err erro
 		if slices.ContainsFunc(*to, func(o routetable.ValueMatch) bool { return o.Name == name }) {
 			return
 		}
-		*to = append(*to, routetable.ValueMatch{Name: name, Value: value, Regexp: kind == "RegularExpression"})
 		if kind != "RegularExpression" && kind != "Exact" {
-			err = fmt.Errorf("the match type %s is not supported", kind)
+			value, err = anyValue, fmt.Errorf("the match type %s is not supported", kind)
 		}
+		*to = append(*to, routetable.ValueMatch{Name: name, Value: value, Regexp: kind != "Exact"})
 	}
 	for _, h := range m.Headers {
 		add(&out.Headers, http.CanonicalHeaderKey(string(h.Name)), h.Value, string(ptr.Deref(h.Type, gatewayv1.HeaderMatchExact)))
@@ -156,7 +214,7 @@ func (t *ruleTranslator) resolve(ref *gatewayv1.BackendObjectReference) (key str
 	case !t.permits(KindHTTPRoute, namespace, "Service", service):
 		return "", problemf(gatewayv1.RouteReasonRefNotPermitted, "No ReferenceGrant in namespace %s lets this HTTPRoute use Service %s", service.Namespace, service.Name)
 	}
-	t.refusal = cmp.Or(t.refusal, t.service(service).refusal)
+	t.refusal = t.refusal.and(t.service(service).refusal)
 	known := len(t.out.Backends)
 	if key, problem = t.backend(service, networkingv1.ServiceBackendPort{Number: ptr.Deref(ref.Port, 0)}); !t.attached && len(t.out.Backends) > known {
 		delete(t.out.Backends, key)

@@ -3,7 +3,6 @@ package ingress
 import (
 	"cmp"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -30,7 +29,7 @@ type IngressReport struct {
 	// Problems has at most one for each reason.
 	Problems []Problem
 
-	sites []*site
+	sites []*site // on the HTTPS port
 }
 
 func (r *IngressReport) warn(p *Problem) {
@@ -45,6 +44,12 @@ func (r *IngressReport) finish() {
 	if !served {
 		r.Ports = nil
 	}
+	for _, s := range r.sites {
+		if s.placeholder && s.wantsTLS && !s.weak {
+			r.warn(problemf(ReasonCertificate, "Host %s asks for TLS and names no Secret, so it gets a placeholder certificate, which clients reject. "+
+				"Add the host and a secretName to spec.tls", s.host.name))
+		}
+	}
 }
 
 func (b *builder) addIngresses() {
@@ -55,8 +60,10 @@ func (b *builder) addIngresses() {
 		}
 	}
 	ours := slices.DeleteFunc(slices.Clone(b.Ingresses), func(i *networkingv1.Ingress) bool { return classes[ClassName(i)] == nil })
-	for _, i := range oldestFirst(ours) {
-		t := &ingressTranslator{builder: b, IngressReport: &IngressReport{Object: i}, route: "Ingress/" + i.Namespace + "/" + i.Name}
+	ours = oldestFirst(ours)
+	others := readSiblings(ours)
+	for _, i := range ours {
+		t := &ingressTranslator{builder: b, siblings: others, IngressReport: &IngressReport{Object: i}, route: "Ingress/" + i.Namespace + "/" + i.Name}
 		t.translate(classes[ClassName(i)])
 		b.out.Ingresses = append(b.out.Ingresses, t.IngressReport)
 	}
@@ -66,12 +73,15 @@ func (b *builder) addIngresses() {
 type ingressTranslator struct {
 	*builder
 	*IngressReport
-	route   string
-	options options
-	refusal *refusal
+	route    string
+	options  options
+	refusal  *refusal
+	siblings siblings
 
 	hosts []hostName // in the order of the spec
 	paths map[hostName][]networkingv1.HTTPIngressPath
+	// secrets are those of spec.tls. An entry without hosts is under the catch-all.
+	secrets map[hostName][]string
 	// certificateOnly are the wildcards of spec.tls that have nothing to serve. They reserve no names.
 	certificateOnly map[hostName]bool
 }
@@ -79,27 +89,29 @@ type ingressTranslator struct {
 func (t *ingressTranslator) translate(class *networkingv1.IngressClass) {
 	i := t.Object
 	t.collectHosts()
+	t.collectSecrets()
+	t.options, t.refusal = readOptions(i.Annotations, t.warn), t.findRefusal(class)
 	if problem := t.chargeAll(); problem != nil {
 		t.warn(problem)
+		t.guardOverLimit()
 		return
 	}
 	t.out.Grant(i.Namespace, GrantedIngresses, i.Name)
 	t.tls[PortHTTP] = false
-	if t.refusal = t.findRefusal(class); t.refusal != nil {
+	if t.refusal != nil {
 		t.warn(&t.refusal.Problem)
+		t.guardSiblings()
 	} else if t.Ports = []uint16{PortHTTP}; len(i.Spec.TLS) > 0 {
 		t.Ports = append(t.Ports, PortHTTPS)
 	}
-	if len(i.Spec.TLS) > 0 {
+	if len(i.Spec.TLS) > 0 || t.options.tls != noTLS {
 		t.tls[PortHTTPS] = true
 	}
-	t.options = readOptions(i.Annotations, t.warn)
-	secrets := t.secretsByHost()
 	for _, host := range t.hosts {
-		t.addSites(host, secrets, t.certificateOnly[host])
+		t.addSites(host, t.certificateOnly[host])
 	}
 	if catchAll := ingressHost(""); i.Spec.DefaultBackend != nil && !slices.Contains(t.hosts, catchAll) && t.refusal == nil {
-		t.addSites(catchAll, secrets, true)
+		t.addSites(catchAll, true)
 	}
 }
 
@@ -156,12 +168,13 @@ func (t *ingressTranslator) chargeAll() *Problem {
 	cost.ruleBytes = len(t.hosts) * min(len(spec.TLS), maxCertificates) * longestKey // each host names its certificates
 	perRule := ruleOverhead + partOverhead + len(t.route)
 	for _, host := range t.hosts {
-		paths := t.paths[host]
-		cost = cost.plus(usage{rules: len(paths) + 1, ruleBytes: 2 * perRule * (len(paths) + 1), nameBytes: nameBytes(host.name)}) // on both ports
+		paths, copies := t.paths[host], 1+len(t.guardedHosts(host))
+		rules := copies * (len(paths) + 1)
+		cost = cost.plus(usage{rules: rules, ruleBytes: 2 * perRule * rules, nameBytes: nameBytes(host.name)}) // on both ports
 		for i := 0; i < len(paths) && cost.ruleBytes <= namespaceLimit.ruleBytes; i++ {
-			cost.ruleBytes += 2 * textBytes(paths[i].Path)
-			if strings.ContainsAny(paths[i].Path, patternCharacters) { // a refusal makes it a regular expression
-				cost.ruleBytes += 2 * instructionBytes * len(paths[i].Path)
+			cost.ruleBytes += 2 * copies * textBytes(paths[i].Path)
+			if t.refusal != nil { // which makes it a regular expression
+				cost.ruleBytes += 2 * copies * instructionBytes * len(paths[i].Path)
 			}
 		}
 	}
@@ -170,19 +183,20 @@ func (t *ingressTranslator) chargeAll() *Problem {
 
 // findRefusal looks for protection that the proxy cannot give.
 func (t *ingressTranslator) findRefusal(class *networkingv1.IngressClass) *refusal {
+	var found *refusal
 	if class.Spec.Parameters != nil {
-		return &refusal{Problem: *problemf("InvalidParameters", "Not served: IngressClass %s has spec.parameters, which the proxy does not support. Remove that field", class.Name)}
+		found = &refusal{Problem: *problemf("InvalidParameters", "Not served: IngressClass %s has spec.parameters, which the proxy does not support. Remove that field", class.Name)}
 	}
-	found := findProtection("this Ingress", t.Object.Annotations, false)
+	found = found.and(findProtection("this Ingress", t.Object.Annotations, false))
 	check := func(backend *networkingv1.IngressBackend) {
-		if found == nil && backend != nil && backend.Service != nil {
-			found = t.service(Name{Namespace: t.Object.Namespace, Name: backend.Service.Name}).refusal
+		if backend != nil && backend.Service != nil {
+			found = found.and(t.service(Name{Namespace: t.Object.Namespace, Name: backend.Service.Name}).refusal)
 		}
 	}
 	check(t.Object.Spec.DefaultBackend)
-	for _, host := range t.hosts {
-		for i := range t.paths[host] {
-			check(&t.paths[host][i].Backend)
+	for _, r := range t.Object.Spec.Rules {
+		for _, p := range ptr.Deref(r.HTTP, networkingv1.HTTPIngressRuleValue{}).Paths {
+			check(&p.Backend)
 		}
 	}
 	return found
@@ -191,27 +205,41 @@ func (t *ingressTranslator) findRefusal(class *networkingv1.IngressClass) *refus
 // maxCertificates limits those of one host in one Ingress.
 const maxCertificates = 4
 
-// secretsByHost returns the Secrets of spec.tls. An entry without hosts is under the catch-all.
-func (t *ingressTranslator) secretsByHost() map[hostName][]string {
-	secrets := map[hostName][]string{}
-	for n, tls := range t.Object.Spec.TLS {
-		if tls.SecretName == "" {
-			t.warn(problemf(ReasonCertificate, "spec.tls[%d] has no secretName, and the proxy has no default certificate. Name a Secret", n))
-			continue
-		}
+func (t *ingressTranslator) collectSecrets() {
+	t.secrets = map[hostName][]string{}
+	for _, tls := range t.Object.Spec.TLS {
 		names := tls.Hosts
 		if len(names) == 0 {
 			names = []string{""}
 		}
 		for _, name := range names {
-			if host := ingressHost(name); len(secrets[host]) < maxCertificates {
-				secrets[host] = append(secrets[host], tls.SecretName)
-			} else {
+			host := ingressHost(name)
+			secrets := t.secrets[host]
+			switch {
+			case tls.SecretName == "": // it asks for TLS all the same
+			case len(secrets) < maxCertificates:
+				secrets = append(secrets, tls.SecretName)
+			default:
 				t.warn(problemf(ReasonCertificate, "Secret %s is not used for %s: a host has at most %d certificates", tls.SecretName, host.name, maxCertificates))
 			}
+			t.secrets[host] = secrets
 		}
 	}
-	return secrets
+}
+
+// secretsOf returns the most specific Secrets for a host, and whether spec.tls matches it at all.
+func (t *ingressTranslator) secretsOf(host hostName) (names []string, listed bool) {
+	for _, entry := range []hostName{host, wildcardOf(host.name), ingressHost("")} {
+		if some, ok := t.secrets[entry]; ok && len(names) == 0 {
+			names, listed = some, true
+		}
+	}
+	return names, listed
+}
+
+func (t *ingressTranslator) wantsTLS(host hostName) bool {
+	_, listed := t.secretsOf(host)
+	return listed || t.options.tls >= tlsForAllHosts || t.options.tls == tlsForListedHosts && len(t.secrets) == 0
 }
 
 // ReasonCertificate is the Problem of an Ingress whose Secret is absent or invalid.
@@ -219,64 +247,56 @@ const ReasonCertificate = "CertificateUnavailable"
 
 // addSites adds a host on both ports. Without a certificate of its own it is on the HTTPS port all
 // the same, since another Ingress of the namespace may bring one for that host.
-func (t *ingressTranslator) addSites(host hostName, secrets map[hostName][]string, weak bool) {
+func (t *ingressTranslator) addSites(host hostName, weak bool) {
 	plain := &site{object: t.Object, host: host, port: PortHTTP, owner: t.Object.Namespace, weak: weak, rules: t.rules(host)}
 	secure := *plain
-	secure.port = PortHTTPS
-	secure.certificates, secure.secrets = t.certificates(host, secrets, weak)
-	if plain.redirect = !t.options.noRedirect; t.options.httpsOnly {
-		plain.rules = slices.Clone(plain.rules)
-		for i := range plain.rules {
-			plain.rules[i].redirectToHTTPS()
-		}
-	}
-	t.IngressReport.sites = append(t.IngressReport.sites, plain)
+	secure.port, secure.wantsTLS, secure.certificates = PortHTTPS, t.wantsTLS(host), t.certificates(host, weak)
+	plain.redirect = !t.options.noRedirect || t.options.tls == tlsOnly
+	t.IngressReport.sites = append(t.IngressReport.sites, &secure)
 	t.builder.sites = append(t.builder.sites, plain, &secure)
 }
 
-func (t *ingressTranslator) certificates(host hostName, secrets map[hostName][]string, quiet bool) (keys []string, named []Name) {
-	names := secrets[host]
-	for _, wider := range []hostName{wildcardOf(host.name), ingressHost("")} {
-		if len(names) == 0 {
-			names = secrets[wider]
-		}
-	}
+func (t *ingressTranslator) certificates(host hostName, quiet bool) (all []certificate) {
+	names, _ := t.secretsOf(host)
 	for _, name := range names {
-		named = append(named, Name{Namespace: t.Object.Namespace, Name: name})
-		key, pair := t.certificate(named[len(named)-1])
-		if pair.Err != nil {
-			t.warn(problemf(ReasonCertificate, "Host %s has no HTTPS yet: Secret %s: %v", host.name, name, pair.Err))
-			continue
+		c := t.certificate(Name{Namespace: t.Object.Namespace, Name: name}, host.name)
+		t.warn(c.problem(ReasonCertificate))
+		if !quiet && c.source == c.secret && c.fault != nil {
+			t.warn(problemf("CertificateMismatch", "Secret %s: %v, so clients reject it", name, c.fault))
 		}
-		if !quiet && !pair.covers(host.name) {
-			t.warn(problemf("CertificateMismatch", "The certificate in Secret %s is not valid for %s, so clients reject it", name, host.name))
-		}
-		keys = append(keys, key)
+		all = append(all, c)
 	}
-	return keys, named
+	return all
 }
 
-func (t *ingressTranslator) rules(host hostName) (rules []rule) {
-	for i := range t.paths[host] {
-		rules = append(rules, t.pathRule(&t.paths[host][i]))
-	}
-	if backend := t.Object.Spec.DefaultBackend; backend != nil {
-		r := newRule(t.Object, t.route, routetable.Match{})
-		r.precedence = defaultBackend
-		t.setBackend(&r, backend)
-		rules = append(rules, r)
-	}
+func (t *ingressTranslator) rules(host hostName) []rule {
 	if t.refusal != nil && t.refusal.wholeHost {
-		r := newRule(t.Object, t.route, routetable.Match{})
-		r.precedence = wholeHost
-		r.refuse(http.StatusServiceUnavailable)
-		return []rule{r}
+		return refuseHost(t.Object, t.route, http.StatusServiceUnavailable)
+	}
+	rules := t.pathRules(host)
+	if t.Object.Spec.DefaultBackend != nil {
+		rules = append(rules, t.defaultRule())
 	}
 	return rules
 }
 
-// patternCharacters show that a path was written as a regular expression.
-const patternCharacters = `*?+()[]{}|^$\`
+func (t *ingressTranslator) defaultRule() rule {
+	r := newRule(t.Object, t.route, routetable.Match{})
+	r.precedence = defaultBackend
+	t.setBackend(&r, t.Object.Spec.DefaultBackend)
+	return r
+}
+
+func (t *ingressTranslator) pathRules(host hostName) (rules []rule) {
+	for i := range t.paths[host] {
+		if p := &t.paths[host][i]; t.refusal != nil {
+			rules = append(rules, t.refusedPath(host, p))
+		} else {
+			rules = append(rules, t.pathRule(p))
+		}
+	}
+	return rules
+}
 
 // pathRule treats ImplementationSpecific as Prefix.
 func (t *ingressTranslator) pathRule(p *networkingv1.HTTPIngressPath) rule {
@@ -285,15 +305,10 @@ func (t *ingressTranslator) pathRule(p *networkingv1.HTTPIngressPath) rule {
 	if pathType == networkingv1.PathTypeExact {
 		match.PathType = routetable.PathExact
 	}
-	r := newRule(t.Object, t.route, match)
-	if at := strings.IndexAny(p.Path, patternCharacters); at >= 0 && pathType != networkingv1.PathTypeExact {
-		if t.refusal != nil { // refuse all that the pattern may have meant
-			literal := strings.TrimRight(p.Path[:at], "./")
-			r.Match, r.pathLength = routetable.Match{PathType: routetable.PathRegexp, Path: "(?is)" + regexp.QuoteMeta(literal) + ".*"}, len(literal)
-		} else if pathType == networkingv1.PathTypeImplementationSpecific {
-			t.warn(problemf("LiteralPath", "Path %q is matched as a literal prefix. For a regular expression use an HTTPRoute", p.Path))
-		}
+	if pathType == networkingv1.PathTypeImplementationSpecific && strings.ContainsAny(p.Path, patternCharacters) {
+		t.warn(problemf("LiteralPath", "Path %q is matched as a literal prefix. For a regular expression use an HTTPRoute", p.Path))
 	}
+	r := newRule(t.Object, t.route, match)
 	t.setBackend(&r, &p.Backend)
 	return r
 }

@@ -55,7 +55,7 @@ func TestTLS(t *testing.T) {
 	wrong.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"b.org"}, SecretName: "tls-b"}}
 	c.expect("80 shop.example.com/ -> 308", "443 shop.example.com/ -> a/web", "80 shop.example.com/more -> 308", "443 shop.example.com/more -> a/more",
 		"80 shop.example.com/.well-known/acme-challenge/t -> a/solver", "80 shop.example.com/both -> a/both", "80 plain.org/ -> a/web",
-		"80 new.example.com/ -> a/web", "443 b.org/ -> b/web")
+		"80 new.example.com/ -> 308", "443 b.org/ -> b/web")
 	c.expectProblem(pending, "Secret absent: it does not exist", true)
 	c.expectProblem(wrong, "not valid for b.org", true)
 	if got := c.result.Grants["a"].Data(); got[wire.GrantedSecrets] != "absent\ntls" || strings.Contains(got[wire.GrantedHosts], "*") {
@@ -64,6 +64,8 @@ func TestTLS(t *testing.T) {
 	if got := slices.Sorted(maps.Keys(c.result.Table.Certificates)); !slices.Equal(got, []string{"a/tls", "b/tls-b"}) {
 		t.Errorf("the table has the certificates %v", got)
 	}
+	pending.Annotations[wire.AnnotationHTTPSRedirect] = "false"
+	c.expect("80 new.example.com/ -> a/web")
 	pending.Annotations["kubernetes.io/ingress.allow-http"] = "false"
 	c.expect("80 new.example.com/ -> 308")
 }

@@ -2,152 +2,208 @@ package ingress
 
 import (
 	"cmp"
-	"iter"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// anyHost is the host name of the catch-all.
-const anyHost = "*"
-
 // ReasonHostConflict is the Problem of an object that names another namespace's host.
 const ReasonHostConflict = "HostConflict"
 
-// A site is what one object adds to one host name on one port.
-type site struct {
-	object metav1.Object
-	host   hostName
-	port   uint16 // zero: it only claims the name
-	// owner is the namespace that the name is claimed for. gateway is that of the Gateway through which
-	// it is served, and delegated says that a wildcard listener there admits the object.
-	owner, gateway string
-	delegated      bool
-	// weak marks a claim that an Ingress makes in passing, such as that of a default backend to the
-	// catch-all. It yields to all others without a report.
-	weak bool
-	// isolated marks a listener's own host name, whose requests go to no less specific one.
-	isolated bool
-	// redirect sends the requests to HTTPS if the host has a certificate there.
-	redirect bool
+// ownership says which namespace has each host name.
+//
+// A name never passes by itself to an object that waits for it: a deleted route may be one that is
+// being replaced. The name stays with its namespace until an administrator binds it to another, or
+// until the namespace is gone and nobody waits. No clock is involved, so nodes reach the leader's
+// decision before they see its record.
+type ownership struct {
+	bindings bindings
+	recorded map[string]Grants
+	// previous are the recorded owners. released are those of them that have no site for the name now.
+	previous, released map[string]string
+	// contested are the released names for which a site was refused.
+	contested map[string]bool
 
-	rules        []rule
-	certificates []string
-	secrets      []Name // those of the certificates, and those that are absent or invalid
-
-	// conflict is set by assignOwners if the site is dropped.
-	conflict *Problem
+	byName map[string]string // of the names in use
+	// entitled are the namespaces whose less specific hosts may get the requests for a name.
+	entitled map[hostName][]string
 }
 
-// hostName is an exact name, a wildcard such as "*.example.com", or anyHost.
-type hostName struct {
-	name        string
-	singleLabel bool // an Ingress's wildcard matches one label, a Gateway's any number
+// assignOwners gives each host name to one namespace, and marks the sites of others as conflicts. Names
+// without a recorded owner go to the oldest object.
+func (b *builder) assignOwners() ownership {
+	n := len(b.sites) / 2
+	o := ownership{bindings: b.out.Settings.bindings, recorded: b.out.Recorded, previous: previousOwners(b.out.Recorded),
+		contested: map[string]bool{}, byName: make(map[string]string, n), entitled: make(map[hostName][]string, n)}
+	o.released = maps.Clone(o.previous)
+
+	var owners, heirs, others, weak []*site
+	for _, s := range slices.SortedStableFunc(slices.Values(b.sites), func(x, y *site) int { return compareAge(x.object, y.object) }) {
+		switch {
+		case s.weak:
+			weak = append(weak, s)
+		case o.previous[s.host.name] == s.owner || o.recorded[s.owner][wire.GrantedHosts][s.host.name]:
+			owners = append(owners, s)
+		case o.inherits(s):
+			heirs = append(heirs, s)
+		default:
+			others = append(others, s)
+		}
+	}
+	for i, s := range slices.Concat(owners, heirs, others, weak) {
+		s.conflict = o.check(s, i < len(owners)+len(heirs))
+		if s.conflict == nil {
+			b.assign(o, s)
+		}
+	}
+	for name, namespaces := range o.bindings {
+		if host := (hostName{name: name}); o.entitled[host] == nil {
+			o.entitled[host] = namespaces
+		}
+	}
+	b.keepReleased(o)
+	return o
 }
 
-func isWildcard(name string) bool { return strings.HasPrefix(name, "*.") }
-
-func ingressHost(name string) hostName { return hostName{cmp.Or(name, anyHost), isWildcard(name)} }
-
-// wider yields the less specific names that match all that h matches, in the proxy's order.
-func (h hostName) wider() iter.Seq[hostName] {
-	return func(yield func(hostName) bool) {
-		if h.name == anyHost {
-			return
-		}
-		_, parent, ok := strings.Cut(h.name, ".")
-		if ok && !isWildcard(h.name) && !yield(hostName{"*." + parent, true}) {
-			return
-		}
-		for ; ok; _, parent, ok = strings.Cut(parent, ".") {
-			if next := (hostName{name: "*." + parent}); next != h && !yield(next) {
-				return
+func previousOwners(recorded map[string]Grants) map[string]string {
+	owners := map[string]string{}
+	namespaces := slices.Sorted(maps.Keys(recorded))
+	for _, key := range []string{releasedHosts, wire.GrantedHosts} { // a name that is handed over is in both
+		for _, namespace := range namespaces {
+			for name := range recorded[namespace][key] {
+				owners[name] = namespace
 			}
 		}
-		yield(hostName{name: anyHost})
 	}
+	return owners
 }
 
-// covers reports whether a name of the Gateway API matches all that other matches.
-func (h hostName) covers(other hostName) bool {
-	return h == other || h.name[0] == '*' && strings.HasSuffix(other.name, h.name[1:])
+// inherits reports whether a route that was served under a name only changes the namespace for which
+// it claims it, because its Gateway has gained or lost a listener with that name.
+func (o ownership) inherits(s *site) bool {
+	previous, known := o.previous[s.host.name]
+	namespace := s.object.GetNamespace()
+	return known && (previous == namespace || previous == s.gateway && o.recorded[namespace][sharedHosts][s.host.name])
 }
 
-// ownership says which namespace has each host name.
-type ownership struct {
-	byName map[string]string
-	hosts  map[hostName]bool // the forms in which they are claimed
-}
-
-// assignOwners gives each host name to one namespace, and marks the sites of others as conflicts. A
-// recorded owner keeps a name for as long as it claims it. Other names go to the oldest object.
-func (b *builder) assignOwners() ownership {
-	type claim struct {
-		*site
-		rank int
+func (b *builder) assign(o ownership, s *site) {
+	name := s.host.name
+	o.byName[name], o.entitled[s.host] = s.owner, []string{s.owner}
+	if s.weak {
+		return
 	}
-	claims := make([]claim, len(b.sites))
-	for i, s := range b.sites {
-		claims[i] = claim{s, 1}
-		if s.weak {
-			claims[i].rank = 2
-		} else if b.out.Recorded[s.owner][wire.GrantedHosts][s.host.name] {
-			claims[i].rank = 0
-		}
+	delete(o.released, name)
+	b.out.Grant(s.owner, wire.GrantedHosts, name)
+	if namespace := s.object.GetNamespace(); namespace != s.owner {
+		b.out.Grant(namespace, sharedHosts, name)
 	}
-	slices.SortStableFunc(claims, func(x, y claim) int {
-		if x.rank != y.rank {
-			return x.rank - y.rank
-		}
-		return compareAge(x.object, y.object)
-	})
-	o := ownership{byName: make(map[string]string, len(claims)/2), hosts: make(map[hostName]bool, len(claims)/2)}
-	for _, c := range claims {
-		if c.conflict = o.check(c.site, c.rank == 0); c.conflict != nil {
-			continue
-		}
-		_, known := o.byName[c.host.name]
-		if o.byName[c.host.name], o.hosts[c.host] = c.owner, true; !known && !c.weak {
-			b.out.Grant(c.owner, wire.GrantedHosts, c.host.name)
-		}
-	}
-	return o
 }
 
 // check returns why a site cannot have its name. The message does not name the other tenant.
 func (o ownership) check(s *site, recorded bool) *Problem {
-	const remedy = "An administrator finds it with: sheepctl get ingress,gateway,httproute --all-namespaces"
-	owner, taken := o.byName[s.host.name]
+	name := s.host.name
+	bound := o.bindings.of(s.host)
+	owner, taken := o.byName[name]
 	switch {
-	case taken && owner != s.owner && s.host.name == anyHost:
-		return problemf(ReasonHostConflict, "Rules without a host name are not served: another namespace has the catch-all. Name a host")
+	case !bound.admits(s):
+		return o.conflict(s, bound.domain, "is bound to")
 	case taken && owner != s.owner:
-		return problemf(ReasonHostConflict, "Host %s is not served: it belongs to another namespace. %s", s.host.name, remedy)
+		return o.conflict(s, name, "belongs to")
 	case taken || recorded:
 		return nil // a wildcard that came later takes nothing away
 	}
+	if previous, released := o.released[name]; released && previous != s.owner && !bound.prefers(s.owner, previous) {
+		return o.contest(s, name)
+	}
+	return o.checkWildcards(s, bound)
+}
+
+// checkWildcards returns a conflict if the nearest wildcard reserves a new name.
+func (o ownership) checkWildcards(s *site, bound binding) *Problem {
 	for wildcard := range s.host.wider() {
-		// Neither the catch-all nor a whole top-level domain reserves names.
-		if !o.hosts[wildcard] || strings.Count(wildcard.name, ".") < 2 {
+		previous, released := o.released[wildcard.name]
+		if isTooWide(wildcard.name) || !released && o.entitled[wildcard] == nil {
 			continue
 		}
-		if owner := o.byName[wildcard.name]; owner != s.owner && (!s.delegated || owner != s.gateway) {
-			return problemf(ReasonHostConflict, "Host %s is not served: %s belongs to another namespace. %s", s.host.name, wildcard.name, remedy)
+		owner := cmp.Or(o.byName[wildcard.name], previous)
+		switch {
+		case owner == s.owner, s.delegated && owner == s.gateway, bound.domain == s.host.name, bound.prefers(s.owner, owner):
+			return nil
+		case released:
+			return o.contest(s, wildcard.name)
 		}
-		break
+		return o.conflict(s, wildcard.name, "belongs to")
 	}
 	return nil
 }
 
-// firstConflict returns the first conflict among sites, and whether any of them is free of one.
-func firstConflict(sites []*site) (conflict *Problem, anyServed bool) {
-	for _, s := range sites {
-		if !s.weak {
-			conflict, anyServed = cmp.Or(conflict, s.conflict), anyServed || s.conflict == nil
+// isTooWide reports whether a name is the catch-all or a whole top-level domain. Those reserve no names.
+func isTooWide(name string) bool { return name[0] == '*' && strings.Count(name, ".") < 2 }
+
+// contest refuses a site because of a released name.
+func (o ownership) contest(s *site, name string) *Problem {
+	if !s.weak {
+		o.contested[name] = true
+	}
+	return o.conflict(s, name, "is kept for its last owner,")
+}
+
+func (o ownership) conflict(s *site, name, relation string) *Problem {
+	remedy := fmt.Sprintf("An administrator can hand it over: sheepctl annotate ingressclass %s '%s%s=%s'", wire.IngressClass, bindingPrefix, s.owner, s.host.name)
+	if len(o.bindings) > 0 { // that command could replace a binding, or only share one
+		remedy = fmt.Sprintf("An administrator can hand it over, by listing %s in the annotation %s%s and in no other: sheepctl edit ingressclass %s", s.host.name, bindingPrefix, s.owner, wire.IngressClass)
+	}
+	if name == anyHost {
+		return problemf(ReasonHostConflict, "Rules without a host name are not served: another namespace has the catch-all. Name a host. %s", remedy)
+	} else if name == s.host.name {
+		name = "it"
+	}
+	return problemf(ReasonHostConflict, "Host %s is not served: %s %s another namespace. %s", s.host.name, name, relation, remedy)
+}
+
+// maxReleasedBytes limits the released names of one namespace, which must fit its record.
+const maxReleasedBytes = 256 << 10
+
+// keepReleased records the names that stay with a namespace that does not use them.
+func (b *builder) keepReleased(o ownership) {
+	var contested, recent, earlier []string // in the order in which they get the record's space
+	for name, previous := range o.previous {
+		_, released := o.released[name]
+		switch owner := o.byName[name]; {
+		case !released:
+			// Records are written one by one. The name must be in one of them at all times.
+			if owner != previous && !o.recorded[owner][wire.GrantedHosts][name] {
+				b.out.Grant(previous, releasedHosts, name)
+			}
+		case o.contested[name]:
+			contested = append(contested, name)
+		case isTooWide(name), b.NamespaceGone != nil && b.NamespaceGone(previous):
+		case o.recorded[previous][wire.GrantedHosts][name]:
+			recent = append(recent, name)
+		default:
+			earlier = append(earlier, name)
 		}
 	}
-	return conflict, anyServed
+	used := map[string]int{}
+	for _, names := range [][]string{contested, recent, earlier} {
+		slices.Sort(names)
+		for _, name := range names {
+			owner := o.released[name]
+			used[owner] += nameBytes(name)
+			if used[owner] <= maxReleasedBytes {
+				b.out.Grant(owner, releasedHosts, name)
+				o.entitle(hostName{name: name}, owner)
+			}
+		}
+	}
+}
+
+// entitle keeps the requests for a released name from other namespaces' wildcards, unless it is bound to those.
+func (o ownership) entitle(host hostName, owner string) {
+	if bound := o.bindings.of(host); bound.domain == "" || bound.has(owner) {
+		o.entitled[host] = []string{owner}
+	}
 }

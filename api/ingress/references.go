@@ -2,12 +2,6 @@ package ingress
 
 import (
 	"cmp"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/base64"
-	"errors"
-	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -19,85 +13,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
-
-// KeyPair is the checked content of a TLS Secret.
-type KeyPair struct {
-	routetable.Certificate
-	// Err says why it cannot be used.
-	Err error
-
-	names []string
-}
-
-// maxKeyPairBytes limits what one Secret adds to every table.
-const maxKeyPairBytes = 64 << 10
-
-// ParseSecret checks a Secret, which may be nil. That is expensive, so callers keep the result.
-func ParseSecret(s *corev1.Secret) KeyPair {
-	if s == nil {
-		return KeyPair{Err: errors.New("it does not exist")}
-	}
-	chain, key := s.Data[corev1.TLSCertKey], s.Data[corev1.TLSPrivateKeyKey]
-	if len(chain) == 0 || len(key) == 0 {
-		return KeyPair{Err: errors.New("it needs both tls.crt and tls.key")}
-	} else if len(chain)+len(key) > maxKeyPairBytes {
-		return KeyPair{Err: fmt.Errorf("tls.crt and tls.key exceed %d KiB", maxKeyPairBytes>>10)}
-	}
-	pair, err := tls.X509KeyPair(chain, key)
-	if err != nil {
-		return KeyPair{Err: err}
-	}
-	leaf, err := x509.ParseCertificate(pair.Certificate[0])
-	if err != nil {
-		return KeyPair{Err: err}
-	}
-	return KeyPair{Certificate: routetable.Certificate{Chain: chain, Key: key}, names: leaf.DNSNames}
-}
-
-func (p KeyPair) covers(host string) bool {
-	return host == anyHost || slices.ContainsFunc(p.names, func(name string) bool {
-		return strings.EqualFold(name, host) || strings.EqualFold(name, wildcardOf(host).name)
-	})
-}
-
-// certificate returns a Secret's key in the table, and its content.
-func (b *builder) certificate(secret Name) (string, KeyPair) {
-	pair, known := b.keyPairs[secret]
-	if !known {
-		pair = b.KeyPair(secret)
-		if problem := b.charge(secret.Namespace, usage{certificateBytes: base64.StdEncoding.EncodedLen(len(pair.Chain) + len(pair.Key))}); problem != nil {
-			pair = KeyPair{Err: errors.New(problem.Message)}
-		}
-		b.keyPairs[secret] = pair
-	}
-	return secret.String(), pair
-}
-
-// grantSecrets puts the Secrets of the sites and listeners that are served into the table. An absent
-// one is granted too, so that nodes can wait for it.
-func (b *builder) grantSecrets() {
-	grant := func(secrets []Name) {
-		for _, secret := range secrets {
-			b.out.Secrets[secret] = true
-			b.out.Grant(secret.Namespace, wire.GrantedSecrets, secret.Name)
-			if key, pair := b.certificate(secret); pair.Err == nil {
-				b.out.Table.Certificates[key] = pair.Certificate
-			}
-		}
-	}
-	for _, s := range b.sites {
-		if s.conflict == nil && s.port != 0 {
-			grant(s.secrets)
-		}
-	}
-	for _, g := range b.out.Gateways {
-		for _, l := range g.Listeners {
-			if l.Rejected == nil && l.Conflict == nil {
-				grant(l.secrets)
-			}
-		}
-	}
-}
 
 // ServicePort is one port of a Service, as its EndpointSlices name it.
 type ServicePort struct {

@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -24,6 +25,7 @@ type Settings struct {
 	// Problem is the first bad value, or nil.
 	Problem *Problem
 
+	bindings                          bindings
 	gatewayPorts                      []portRange
 	trustedProxies, proxyProtocolFrom []netip.Prefix
 	limits                            routetable.Limits
@@ -60,6 +62,7 @@ var settings = map[string]func(*Settings, string) error{
 }
 
 func readSettings(classes []*networkingv1.IngressClass) (s Settings) {
+	s.bindings = bindings{}
 	for _, class := range classes {
 		if class.Name != wire.IngressClass || class.Spec.Controller != wire.IngressController {
 			continue
@@ -68,8 +71,10 @@ func readSettings(classes []*networkingv1.IngressClass) (s Settings) {
 			var err error
 			if parse := settings[key]; parse != nil {
 				err = parse(&s, class.Annotations[key])
-			} else if strings.HasPrefix(key, "shepherd.io/") && s.Problem == nil {
-				s.Problem = problemf("InvalidAnnotation", "Annotation %s is no setting of the proxy. It has: %s", key, strings.Join(slices.Sorted(maps.Keys(settings)), ", "))
+			} else if namespace, ok := strings.CutPrefix(key, bindingPrefix); ok {
+				s.Problem = cmp.Or(s.Problem, s.bindings.add(namespace, class.Annotations[key]))
+			} else if strings.Contains(key, "shepherd.io/") && s.Problem == nil {
+				s.Problem = problemf("InvalidAnnotation", "Annotation %s is no setting of the proxy. It has: %sNAMESPACE, %s", key, bindingPrefix, strings.Join(slices.Sorted(maps.Keys(settings)), ", "))
 			}
 			if err != nil && s.Problem == nil {
 				s.Problem = invalidAnnotation(key, class.Annotations[key], err)

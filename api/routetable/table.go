@@ -67,6 +67,10 @@ type Host struct {
 	SingleLabel bool `json:"singleLabel,omitempty"`
 	// Fallthrough passes a request that no rule matches to the next less specific Host.
 	Fallthrough bool `json:"fallthrough,omitempty"`
+	// RedirectFallthrough redirects such a request to HTTPS, if it would reach a backend by plain HTTP.
+	RedirectFallthrough bool `json:"redirectFallthrough,omitempty"`
+	// Placeholder gives a Host without Certificates a self-signed one that is valid for no name.
+	Placeholder bool `json:"placeholder,omitempty"`
 	// Certificates are keys of Table.Certificates, for a TLS listener. The
 	// handshake uses the most specific Host for the server name that has any,
 	// and of those the first that the client supports. Without one it fails.

@@ -46,13 +46,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	switch x.rule = l.match(x); {
+	var httpsOnly bool
+	x.rule, httpsOnly = l.match(x)
+	switch {
 	case x.rule == nil:
 		x.fail(http.StatusNotFound, routetable.NoRoute)
 	case x.rule.Response != nil:
 		x.respond(x.rule.Response.Status, x.rule.Response.Body)
 	case x.redirects():
-		x.redirect(l)
+		x.redirect(l, x.rule.Redirect)
+	case httpsOnly && !x.client.https && !strings.HasPrefix(x.rule.path+"/", challengePath):
+		x.redirect(l, &routetable.Redirect{Scheme: "https", Status: http.StatusPermanentRedirect})
 	default:
 		x.forward()
 	}
@@ -72,8 +76,7 @@ func (x *exchange) redirects() bool {
 	return to != nil && !(x.client.https && len(x.rule.Targets) > 0 && to.Scheme == "https" && to.Host == "" && to.Path == nil)
 }
 
-func (x *exchange) redirect(l *listener) {
-	to := x.rule.Redirect
+func (x *exchange) redirect(l *listener, to *routetable.Redirect) {
 	u := url.URL{Scheme: cmp.Or(to.Scheme, x.client.scheme()), Host: cmp.Or(to.Host, x.host), RawQuery: x.request.URL.RawQuery}
 	if u.Host == "" {
 		x.fail(http.StatusBadRequest, "The request has no Host header.")

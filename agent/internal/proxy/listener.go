@@ -139,7 +139,7 @@ func connOf(c net.Conn) *conn {
 
 func (s *Server) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if l := s.routes.Load().listenerAt(connOf(hello.Conn).local); l != nil {
-		return l.certificate(hello), nil // for nil, crypto/tls sends the alert unrecognized_name
+		return l.certificate(hello) // for nil, crypto/tls sends the alert unrecognized_name
 	}
 	return nil, nil
 }

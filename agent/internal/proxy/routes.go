@@ -47,9 +47,9 @@ type listener struct {
 }
 
 type host struct {
-	certificates []*tls.Certificate
-	rules        []*rule
-	fallThrough  bool
+	certificates                                  []*tls.Certificate
+	rules                                         []*rule
+	fallThrough, redirectFallthrough, placeholder bool
 }
 
 // compile builds the routes of a table. A certificate without content is the one of previous.
@@ -143,7 +143,7 @@ func (r *routes) compileListener(from *routetable.Listener, previous *routes) *l
 		} else if wildcard {
 			hosts = l.anyLabels
 		}
-		compiled := &host{fallThrough: h.Fallthrough}
+		compiled := &host{fallThrough: h.Fallthrough, redirectFallthrough: h.RedirectFallthrough, placeholder: h.Placeholder}
 		hosts[name] = compiled
 		for _, key := range h.Certificates {
 			if c := r.certificates[key]; c != nil {
@@ -194,32 +194,36 @@ func (l *listener) hosts(name string) iter.Seq[*host] {
 // maxHostLength is that of a DNS name. Longer ones match no wildcard, which would cost a lookup per dot.
 const maxHostLength = 253
 
-// match returns the rule for a request, or nil.
-func (l *listener) match(x *exchange) *rule {
+// match returns the rule for a request, or nil, and whether a more specific host requires HTTPS.
+func (l *listener) match(x *exchange) (_ *rule, httpsOnly bool) {
 	for h := range l.hosts(x.host) {
 		for _, u := range h.rules {
 			if u.matches(x) {
-				return u
+				return u, httpsOnly
 			}
 		}
 		if !h.fallThrough {
 			break
 		}
+		httpsOnly = httpsOnly || h.redirectFallthrough
 	}
-	return nil
+	return nil, false
 }
 
 // certificate returns the one for a handshake, or nil.
-func (l *listener) certificate(hello *tls.ClientHelloInfo) *tls.Certificate {
+func (l *listener) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	for h := range l.hosts(strings.ToLower(hello.ServerName)) {
 		for _, c := range h.certificates {
 			if len(h.certificates) == 1 || hello.SupportsCertificate(c) == nil {
-				return c
+				return c, nil
 			}
 		}
 		if len(h.certificates) > 0 {
-			return h.certificates[0] // the client then says what is wrong with it
+			return h.certificates[0], nil // the client then says what is wrong with it
+		}
+		if h.placeholder {
+			return placeholder()
 		}
 	}
-	return nil
+	return nil, nil
 }

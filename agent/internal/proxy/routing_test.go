@@ -164,6 +164,22 @@ func TestTLS(t *testing.T) {
 		want(t, fetch("shop.test"), "["+step.name+"] HTTP/2.0 200 web")
 	}
 	want(t, fetch("shop.example"), "remote error: tls: unrecognized name")
+	f.table.Listeners[0].Hosts[1].Placeholder = true
+	f.apply()
+	want(t, fetch("shop.test"), "[placeholder.invalid] HTTP/2.0 200 web")
+}
+
+func TestFallthroughKeepsTheRedirectToHTTPS(t *testing.T) {
+	f := newFixture(t, serve(t, says("web")))
+	solver := toWeb
+	solver.Match.Path = challengePath + "token"
+	f.table.Listeners[0].Hosts = []routetable.Host{{Name: "shop.test", Fallthrough: true, RedirectFallthrough: true}, {Rules: []routetable.Rule{solver, toWeb}}}
+	f.table.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
+	f.apply()
+	want(t, f.send("GET", "/", nil, "Host", "shop.test"), "308")
+	want(t, f.send("GET", "/", nil, "Host", "shop.test", "X-Forwarded-Proto", "https"), "200 web")
+	want(t, f.send("GET", solver.Match.Path, nil, "Host", "shop.test"), "200 web")
+	want(t, f.send("GET", "/", nil, "Host", "other.test"), "200 web")
 }
 
 func TestWebSocket(t *testing.T) {

@@ -29,6 +29,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
 	"github.com/shepherd-project/shepherd/agent/listwatch"
+	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -165,7 +166,7 @@ func slice(service, ip string) *discoveryv1.EndpointSlice {
 
 func keyPair(t *testing.T) *corev1.Secret {
 	public, private, errKey := ed25519.GenerateKey(rand.Reader)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().AddDate(1, 0, 0)}
 	der, errCertificate := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	key, errEncode := x509.MarshalPKCS8PrivateKey(private)
 	if err := errors.Join(errKey, errCertificate, errEncode); err != nil {
@@ -260,6 +261,34 @@ func TestOnlyChangesThatMatterMakeATable(t *testing.T) {
 		renewed := keyPair(t)
 		if tables := w.put("secret first", renewed); len(tables) != 1 || !slices.Equal(tables[0].Certificates["a/first"].Key, renewed.Data[corev1.TLSPrivateKeyKey]) {
 			t.Errorf("after a renewal the tables are %v", tables)
+		}
+	})
+}
+
+func TestABrokenSecretNeverLeavesATableWithoutCertificate(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		name := ingress.LastGoodName(ingress.Name{Namespace: "a", Name: "first"})
+		wantKey := func(when string, tables []*routetable.Table, key []byte) {
+			t.Helper()
+			w.want(when, tables, name.String()+" 10.42.0.1:8080")
+			if !slices.Equal(tables[len(tables)-1].Certificates[name.String()].Key, key) {
+				t.Errorf("%s: the table has another key", when)
+			}
+		}
+		first := w.mark(wire.IngressOnly)[0].Certificates["a/first"]
+		w.want("while the leader may still react", w.put("secret first", &corev1.Secret{}), "")
+		time.Sleep(secretTimeout)
+		wantKey("without the leader", w.step(func() {}), first.Key)
+
+		copied, record := keyPair(t), grants(name.Name)
+		record.Namespace, record.Name = wire.IngressNamespace, wire.IngressGrantsName(name.Namespace)
+		w.put("secret "+name.Name, copied)
+		wantKey("with the leader's copy", w.put("record", record), copied.Data[corev1.TLSPrivateKeyKey])
+		record.Data = nil
+		wantKey("if the grant ends before the correction arrives", w.put("record", record), copied.Data[corev1.TLSPrivateKeyKey])
+		w.want("after the correction", w.put("secret first", keyPair(t)), "a/first 10.42.0.1:8080")
+		if slices.Contains(w.watching(), "secret "+name.Name) {
+			t.Error("the copy is still watched")
 		}
 	})
 }

@@ -19,6 +19,8 @@ import (
 // secret is a TLS Secret that routes name. The session's lock guards it.
 type secret struct {
 	pair ingress.KeyPair
+	// previous is the last usable pair before that one, or nil.
+	previous *ingress.KeyPair
 	// awaited is set until it has been read, or routes have stopped waiting for it.
 	awaited bool
 	// stop ends its watch. It is nil until the leader has granted it.
@@ -34,6 +36,29 @@ func (s *session) keyPair(name ingress.Name) ingress.KeyPair {
 	return s.secrets[name].pair
 }
 
+// lastGood returns the leader's copy of a Secret's last good certificate. The leader grants it once it
+// has seen the fault too, and a change waits for that as for any new Secret. If the leader is late, or
+// of a release without copies, what this session has read before replaces a Secret that cannot be parsed.
+func (s *session) lastGood(name ingress.Name) ingress.KeyPair {
+	one, copyName := s.secrets[name], ingress.LastGoodName(name)
+	record := s.records.items[ingress.Name{Namespace: wire.IngressNamespace, Name: wire.IngressGrantsName(copyName.Namespace)}]
+	copied := s.secrets[copyName]
+	if copied != nil && copied.stop != nil && !wire.IsGranted(record, wire.GrantedSecrets, copyName.Name) {
+		copied.stop()
+		copied = nil
+	}
+	if copied == nil {
+		copied = &secret{pair: ingress.KeyPair{Err: errUnread}, awaited: one.previous != nil}
+		s.secrets[copyName] = copied
+	}
+	if copied.pair.Err == nil {
+		one.previous = new(copied.pair)
+	} else if one.pair.Err != nil && one.previous != nil {
+		return *one.previous
+	}
+	return copied.pair
+}
+
 // watchSecrets opens one watch for each Secret, since a node may read only those in use.
 func (s *session) watchSecrets(ctx context.Context) {
 	for name := range s.built.Secrets {
@@ -42,7 +67,7 @@ func (s *session) watchSecrets(ctx context.Context) {
 			continue
 		}
 		watchCtx, stop := context.WithCancel(ctx)
-		one.stop = stop
+		one.stop, one.awaited = stop, true
 		r := s.secretReflector(name, one)
 		s.secretWatches.Go(func() { s.cfg.RunReflector(watchCtx, "watch of Secret "+name.String(), r) })
 	}
@@ -85,7 +110,12 @@ func (s *session) secretReflector(name ingress.Name, one *secret) *listwatch.Ref
 	set := func(obj runtime.Object) {
 		found, _ := obj.(*corev1.Secret)
 		pair := ingress.ParseSecret(found)
-		s.update(func() { one.pair, one.awaited, s.routesChanged = pair, false, true })
+		s.update(func() {
+			if one.pair.Err == nil {
+				one.previous = new(one.pair)
+			}
+			one.pair, one.awaited, s.routesChanged = pair, false, true
+		})
 	}
 	return &listwatch.Reflector{
 		List: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {

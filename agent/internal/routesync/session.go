@@ -197,7 +197,7 @@ func (s *session) sync(ctx context.Context, now time.Time) (wait time.Duration) 
 	}
 	if s.routesChanged {
 		s.routesChanged = false
-		s.built = ingress.Build(s.input())
+		s.built = ingress.Build(s.input(now))
 		s.watchSecrets(ctx)
 	}
 	if s.built != s.served {
@@ -215,12 +215,12 @@ func (s *session) sync(ctx context.Context, now time.Time) (wait time.Duration) 
 	return wait
 }
 
-func (s *session) input() *ingress.Input {
+func (s *session) input(now time.Time) *ingress.Input {
 	return &ingress.Input{
 		IngressClasses: s.classes.values(), Ingresses: s.ingresses.values(), Records: s.records.values(),
 		GatewayClasses: s.gatewayClasses.values(), Gateways: s.gateways.values(), HTTPRoutes: s.httpRoutes.values(), ReferenceGrants: s.referenceGrants.values(),
 		Service: func(name ingress.Name) *corev1.Service { return s.services.items[name] },
-		KeyPair: s.keyPair,
+		KeyPair: s.keyPair, LastGood: s.lastGood, Now: now,
 		NamespaceLabels: func(name string) map[string]string {
 			if labels := s.namespaces.items[ingress.Name{Name: name}]; labels != nil {
 				return *labels

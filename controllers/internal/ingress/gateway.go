@@ -157,7 +157,7 @@ func (p *pass) gatewayStatus(r *routes.GatewayReport) *gatewayv1.GatewayStatus {
 	return status
 }
 
-// listenerStatus also returns why the listener is not in the table, or else why no proxy serves it.
+// listenerStatus also returns why the listener is not usable, or else why no proxy serves it.
 func (p *pass) listenerStatus(r *routes.GatewayReport, l *routes.ListenerReport) (status gatewayv1.ListenerStatus, unusable, unserved *routes.Problem) {
 	status = gatewayv1.ListenerStatus{Name: l.Spec.Name, AttachedRoutes: l.AttachedRoutes, SupportedKinds: []gatewayv1.RouteGroupKind{}}
 	if l.TakesHTTPRoutes {

@@ -59,9 +59,9 @@ type controller struct {
 	// active is set while the proxy is in use, and verifying while hand-written endpoints are.
 	active, verifying atomic.Bool
 
-	last      *routes.Result
-	addresses map[string]bool // of hand-written endpoints
-	parsed    cache
+	last           *routes.Result
+	addresses      map[string]bool // of hand-written endpoints
+	parsed, copies cache
 }
 
 // pass is one run of the planner.
@@ -71,16 +71,18 @@ type pass struct {
 	input  *routes.Input
 	result *routes.Result
 	front  front
+	copies map[string]*corev1.Secret // of last good certificates, by name
 }
 
 func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	p := &pass{World: w, plan: &plan.Plan{}}
+	p.copies = p.readCopies(&st.copies)
 	p.input = p.readInput(&st.parsed)
 	p.result = routes.Build(p.input)
 	st.parsed.sweep()
 	st.last, st.addresses = p.result, p.grantAddresses()
 
-	active := p.result.InUse() || len(p.result.Recorded) > 0
+	active := p.result.InUse() || len(p.result.Recorded) > 0 || len(p.copies) > 0
 	wasActive, wasVerifying := st.active.Swap(active), st.verifying.Swap(len(st.addresses) > 0)
 	if active && !wasActive || len(st.addresses) > 0 && !wasVerifying {
 		p.plan.RequeueAfter(time.Millisecond) // changes during this pass were no kicks
@@ -92,6 +94,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			p.planGrants()
 		}
 		p.planVIP()
+		p.planCopies()
 	}
 	p.planIngresses()
 	p.planGatewayAPI()
@@ -133,7 +136,7 @@ func (st *controller) matters(i *plan.Impact) bool {
 	case res.Services:
 		return st.last.Services[name] || name == vipName
 	case res.Secrets:
-		return st.last.Secrets[name]
+		return st.last.Secrets[name] || isCopy(i.Key)
 	case res.EndpointSlices:
 		return name == vipName || slices.ContainsFunc(plan.Versions[*discoveryv1.EndpointSlice](i), func(s *discoveryv1.EndpointSlice) bool {
 			return routes.IsHandWritten(s) && st.last.Services[routes.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}]
@@ -143,7 +146,7 @@ func (st *controller) matters(i *plan.Impact) bool {
 			return slices.ContainsFunc(endpointslice.PodAddresses(pod), func(ip string) bool { return st.addresses[ip] })
 		})
 	case res.Namespaces:
-		return len(st.last.Gateways) > 0 || name.Name == wire.IngressNamespace
+		return len(st.last.Gateways) > 0 || name.Name == wire.IngressNamespace || i.World.View.Get(i.Key) == nil
 	case res.Nodes:
 		n := plan.Versions[*corev1.Node](i)
 		return len(n) < 2 || summarize(n[0]) != summarize(n[1]) || !maps.Equal(routes.EvidenceOf(n[0]), routes.EvidenceOf(n[1]))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/netip"
 	"strings"
 	"testing"
@@ -186,9 +187,21 @@ func TestAddressesFollowTheEvidence(t *testing.T) {
 		plantest.Edit(f.Cluster, i, func(i *networkingv1.Ingress) { i.Spec.IngressClassName = new("nginx") })
 		f.elect()
 		f.wantMarked("")
-		if f.wantAddresses(i, ""); f.grants("default") != nil {
-			t.Errorf("the grants stay: %v", f.grants("default"))
+		if f.wantAddresses(i, ""); !maps.Equal(f.grants("default"), map[string]string{"released-hosts": "a.org"}) {
+			t.Errorf("the grants are %v, want only the released name", f.grants("default"))
 		}
+	})
+}
+
+func TestReplacingTheOnlyIngressKeepsItsNodes(t *testing.T) {
+	inCluster(t, 4, func(t *testing.T, f *fixture) {
+		i := f.ingress("default", wire.IngressClass, "a.org")
+		f.edit(0, func(n *corev1.Node) { wire.SetVerdict(n, wire.Unreachable, time.Now()) })
+		plantest.Remove(f.Cluster, i)
+		f.elect()
+		f.wantMarked("")
+		f.ingress("default", wire.IngressClass, "a.org")
+		f.wantMarked("n0 n1 n2")
 	})
 }
 
@@ -255,6 +268,15 @@ func TestGrantsOutlastTheLeader(t *testing.T) {
 		f.WantEvents(routes.ReasonHostConflict, 1, "a.org")
 		plantest.Remove(f.Cluster, i)
 		f.settle()
+		f.elect()
+		f.wantAddresses(older, "")
+		plantest.Edit(f.Cluster, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: wire.IngressClass}}, func(c *networkingv1.IngressClass) {
+			c.Annotations = map[string]string{"domains.shepherd.io/other": "a.org"}
+		})
+		f.settle()
+		if got := f.grants("default"); got != nil {
+			t.Errorf("the last owner keeps %v", got)
+		}
 		f.wantAddresses(older, "192.0.2.1")
 	})
 }

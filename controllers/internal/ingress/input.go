@@ -39,6 +39,13 @@ func cached[T any](c *cache, stored *fsm.Object, derive func() T) T {
 func (c *cache) sweep() { c.previous, c.current = c.current, nil }
 
 func (p *pass) readInput(c *cache) *routes.Input {
+	keyPair := func(n routes.Name) routes.KeyPair {
+		stored := p.View.Get(fsm.Key{Resource: res.Secrets, Namespace: n.Namespace, Name: n.Name})
+		return cached(c, stored, func() routes.KeyPair {
+			secret, _ := plan.Decode[*corev1.Secret](p.World, stored)
+			return routes.ParseSecret(secret)
+		})
+	}
 	in := &routes.Input{
 		IngressClasses:  plan.DecodeAll[*networkingv1.IngressClass](p.World, p.View.List(res.IngressClasses, "")),
 		GatewayClasses:  readCustom[gatewayv1.GatewayClass](p, c, gatewayClasses),
@@ -48,13 +55,16 @@ func (p *pass) readInput(c *cache) *routes.Input {
 		Service: func(n routes.Name) *corev1.Service {
 			return plan.Lookup[*corev1.Service](p.World, res.Services, n.Namespace, n.Name)
 		},
-		KeyPair: func(n routes.Name) routes.KeyPair {
-			stored := p.View.Get(fsm.Key{Resource: res.Secrets, Namespace: n.Namespace, Name: n.Name})
-			return cached(c, stored, func() routes.KeyPair {
-				secret, _ := plan.Decode[*corev1.Secret](p.World, stored)
-				return routes.ParseSecret(secret)
-			})
+		KeyPair: keyPair,
+		LastGood: func(n routes.Name) routes.KeyPair {
+			name := routes.LastGoodName(n)
+			if copied := p.copies[name.Name]; copied == nil || p.isOrphan(copied) {
+				return routes.ParseSecret(nil)
+			}
+			return keyPair(name)
 		},
+		Now:           p.Now,
+		NamespaceGone: func(name string) bool { return p.namespaceUID(name) == "" },
 		NamespaceLabels: func(name string) map[string]string {
 			if ns := plan.Lookup[*corev1.Namespace](p.World, res.Namespaces, "", name); ns != nil {
 				return ns.Labels

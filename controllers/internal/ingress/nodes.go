@@ -25,6 +25,9 @@ type nodeSummary struct {
 	mark, address                    string
 	secondary                        string // its address of the other IP family, in a dual-stack cluster
 	labeled, excluded, tainted, live bool
+	// chosen is set if it has the mark. That is empty while no route exists, so that the same nodes
+	// serve after the cluster's only route was deleted and created again.
+	chosen bool
 	// reports is false for an agent from before the proxy, which leaves the condition as it finds it.
 	reports bool
 }
@@ -33,6 +36,7 @@ func summarize(node *corev1.Node) nodeSummary {
 	s := nodeSummary{mark: node.Annotations[wire.AnnotationIngressNode],
 		live: nodeutil.ReadyStatus(node) == corev1.ConditionTrue && wire.VerdictOf(node) == wire.Reachable && node.DeletionTimestamp == nil}
 	s.reports = slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) // it came with the proxy
+	_, s.chosen = node.Annotations[wire.AnnotationIngressNode]
 	_, s.labeled = node.Labels[wire.LabelIngressRole]
 	_, s.excluded = node.Labels[corev1.LabelNodeExcludeBalancers]
 	s.tainted = slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return !strings.HasPrefix(t.Key, "node.kubernetes.io/") })
@@ -67,7 +71,7 @@ func chooseNodes(all []*corev1.Node) (chosen []*ingressNode) {
 		case n.labeled:
 			labeled = append(labeled, new(n))
 		case n.excluded:
-		case n.mark != "":
+		case n.chosen:
 			chosen = append(chosen, new(n))
 		case n.live:
 			free = append(free, new(n))
@@ -111,7 +115,9 @@ func (p *pass) planNodes() (settled bool) {
 	}
 	settled = true
 	for _, node := range all {
-		if mark := marks[node.Name]; node.Annotations[wire.AnnotationIngressNode] != mark {
+		mark := marks[node.Name]
+		old, chosen := node.Annotations[wire.AnnotationIngressNode]
+		if old != mark || chosen && mark == "" && len(marks) > 0 {
 			settled = false
 			p.plan.Add(p.markNode(node, mark))
 		}
@@ -122,11 +128,11 @@ func (p *pass) planNodes() (settled bool) {
 func (p *pass) markNode(node *corev1.Node, mark string) *plan.Change {
 	updated := node.DeepCopy()
 	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationIngressNode, mark)
-	if mark == "" {
+	if mark == "" && len(p.result.Table.Listeners) > 0 {
 		delete(updated.Annotations, wire.AnnotationIngressNode)
 	}
 	c := (&plan.Change{}).Update(node, updated)
-	if node.Annotations[wire.AnnotationIngressNode] == "" {
+	if mark != "" && node.Annotations[wire.AnnotationIngressNode] == "" {
 		p.RecordEvent(c, node, plan.Event{Source: eventSource, Reason: "IngressNodeChosen",
 			Message: "This node runs the ingress proxy. The label " + wire.LabelIngressRole + " chooses others"})
 	}

@@ -1,0 +1,147 @@
+package ingress
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// Whether a host is served by plain HTTP depends only on what its objects ask for, never on the state
+// of a Secret. A host that asks for TLS and has no certificate gets the proxy's placeholder.
+
+// tlsRequest is how much an annotation asks for TLS.
+type tlsRequest int
+
+const (
+	noTLS             tlsRequest = iota
+	tlsForListedHosts            // those of spec.tls, or all if that is empty
+	tlsForAllHosts
+	tlsOnly // for all hosts, whatever wire.AnnotationHTTPSRedirect says
+)
+
+var (
+	// certificatePhrases are parts of names that select a certificate outside spec.tls.
+	certificatePhrases = []string{"router.tls", "certificate-arn", "pre-shared-cert", "managed-certificates", "ssl-certificate", "certmap"}
+	// redirectPhrases are parts of names that keep clients from plain HTTP.
+	redirectPhrases = []string{"ssl-redirect", "ssl-temporary-redirect", "https-redirect", "to-https", "force-https", "hsts"}
+)
+
+// requestedTLS recognizes the ways in which other controllers and issuers are asked for TLS.
+func requestedTLS(key, value string) tlsRequest {
+	name, ofController := splitKey(key)
+	value = strings.ToLower(strings.TrimSpace(value))
+	off := slices.Contains([]string{"false", "f", "0", "off", "no", "disabled"}, value)
+	switch {
+	case name == "ingress.allow-http" && off:
+		return tlsOnly
+	case off || value == "":
+		return noTLS
+	case key == wire.AnnotationIssuer, name == "tls-acme", key == "cert.gardener.cloud/purpose",
+		strings.HasSuffix(name, "issuer") && hasPhrase(key, []string{"cert-manager.io/", "certmanager.k8s.io/"}):
+		return tlsForListedHosts
+	case key == "route.openshift.io/termination":
+		return tlsForAllHosts
+	case !ofController:
+		return noTLS
+	case name == "force-ssl-redirect":
+		return tlsOnly
+	case hasPhrase(name, certificatePhrases), namesOnlyTLS(name, value):
+		return tlsForAllHosts
+	case key == "nginx.ingress.kubernetes.io/ssl-redirect", key == "ingress.kubernetes.io/ssl-redirect", strings.HasPrefix(name, "hsts"):
+		return tlsForListedHosts
+	case hasPhrase(name, redirectPhrases):
+		return tlsForAllHosts
+	}
+	return noTLS
+}
+
+var (
+	protocolLists                   = wordSet("router.entrypoints frontend-entry-points redirect-entry-point protocols listen-ports")
+	plainProtocols, secureProtocols = wordSet("web http grpc ws"), wordSet("websecure https grpcs wss")
+)
+
+// namesOnlyTLS reports whether an annotation lists the protocols of a site, and all have TLS.
+func namesOnlyTLS(name, value string) (secure bool) {
+	if !protocolLists[name] {
+		return false
+	}
+	for word := range strings.FieldsFuncSeq(value, func(r rune) bool { return r < 'a' || r > 'z' }) {
+		if plainProtocols[word] {
+			return false
+		}
+		secure = secure || secureProtocols[word]
+	}
+	return secure
+}
+
+// challengePath is where other ACME clients, such as cert-manager, respond by plain HTTP.
+const challengePath = "/.well-known/acme-challenge/"
+
+func (r *rule) isChallenge() bool {
+	return r.Match.PathType != routetable.PathRegexp && strings.HasPrefix(r.Match.Path+"/", challengePath)
+}
+
+func (r *rule) redirectToHTTPS() {
+	if !r.isChallenge() {
+		r.Redirect = &routetable.Redirect{Scheme: "https", Status: http.StatusPermanentRedirect}
+	}
+}
+
+func (s *site) hasCertificate() bool { return slices.ContainsFunc(s.certificates, certificate.usable) }
+
+func (h *virtualHost) hasCertificate() bool {
+	return h != nil && slices.ContainsFunc(h.sites, (*site).hasCertificate)
+}
+
+func (h *virtualHost) wantsTLS() bool {
+	return h != nil && slices.ContainsFunc(h.sites, func(s *site) bool { return s.wantsTLS })
+}
+
+// planHandshakes handles the hosts without a certificate. They may use a less specific host's, unless
+// that is another namespace's. Otherwise those that ask for TLS get the placeholder. The others are
+// emptied, so that they are not served under a foreign key.
+func (l listener) planHandshakes(owners ownership) {
+	for name, h := range l {
+		if h.hasCertificate() {
+			continue
+		}
+		found, foreign := l.widerCertificate(name, h.trusted(owners.byName[name.name]))
+		switch {
+		case h.wantsTLS():
+			for _, s := range h.sites {
+				s.placeholder = !found || foreign
+			}
+		case foreign:
+			l[name] = &virtualHost{}
+		}
+	}
+}
+
+// widerCertificate looks for the next less specific host that has one.
+func (l listener) widerCertificate(name hostName, trusted []string) (found, foreign bool) {
+	for next := range name.wider() {
+		if l[next].hasCertificate() {
+			return true, slices.ContainsFunc(l[next].sites, func(s *site) bool {
+				return s.hasCertificate() && !slices.Contains(trusted, cmp.Or(s.gateway, s.owner))
+			})
+		}
+	}
+	return false, false
+}
+
+// addDefaultCertificates offers the certificates of listeners without a host name to clients that
+// ask for no known name. If the catch-all has an owner, only its listeners count.
+func (b *builder) addDefaultCertificates(listeners map[uint16]listener, owners ownership) {
+	owner, owned := owners.byName[anyHost]
+	for _, g := range b.out.Gateways {
+		for _, l := range g.Listeners {
+			if l.host.name == anyHost && l.accepted() && l.wantsTLS() && (!owned || owner == g.Object.Namespace) {
+				listeners[l.Port].add(&site{object: g.Object, host: l.host, owner: g.Object.Namespace, wantsTLS: true, certificates: l.certificates})
+			}
+		}
+	}
+}
