@@ -101,8 +101,18 @@ func Sites(ctx context.Context, config *rest.Config, namespace string) ([]*Site,
 	if endpointsErr == nil {
 		serving = servingServices(endpoints.Items)
 	}
+	// The user may not be allowed to read the classes.
+	s.classes = []*networkingv1.IngressClass{{ObjectMeta: metav1.ObjectMeta{Name: wire.IngressClass}, Spec: networkingv1.IngressClassSpec{Controller: wire.IngressController}}}
+	s.gateways = gateways.Items
+	routes := s.routes()
+	placeholders := placeholderHosts(routes)
 	for _, site := range all {
 		site.judge(serving, time.Now())
+		if site.Kind == "Ingress" && slices.Contains(placeholders, site.Host) {
+			var r finding.Report
+			judgePlaceholder(r.Check(siteCheck, site.Host), routes)
+			site.HTTPS, site.Findings = true, append(site.Findings, r.Findings...)
+		}
 	}
 	slices.SortStableFunc(all, func(a, b *Site) int { return cmp.Compare(a.Host, b.Host) })
 	return append([]*Site{}, all...), nil

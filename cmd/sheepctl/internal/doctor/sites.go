@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -15,6 +16,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -29,6 +31,8 @@ const (
 
 // sites is the evidence about the built-in proxy's Ingresses and certificates.
 type sites struct {
+	classes      []*networkingv1.IngressClass
+	gateways     []gatewayv1.Gateway
 	ingresses    []*networkingv1.Ingress
 	certificates []*siteCertificate
 	known        map[[2]string]*siteCertificate // by namespace and Secret
@@ -63,6 +67,12 @@ func (s *sites) ask(ctx context.Context, via *server) {
 		if in := &ingresses.Items[i]; slices.ContainsFunc(classes.Items, func(c networkingv1.IngressClass) bool { return c.Name == ingress.ClassName(in) }) {
 			s.ingresses = append(s.ingresses, in)
 		}
+	}
+	for i := range classes.Items {
+		s.classes = append(s.classes, &classes.Items[i])
+	}
+	if s.gateways, s.err = askGateways(ctx, via.api.RESTClient()); s.err != nil {
+		return
 	}
 	records, err := via.api.Secrets(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{FieldSelector: "type=" + wire.CertificateSecretType})
 	if err != nil {
@@ -123,7 +133,10 @@ func (s *sites) judge(r *finding.Report, now time.Time) {
 		r.Check(siteCheck, "cluster").Add(finding.Unknown, "not checked: "+s.err.Error(), "run doctor again, as an administrator")
 		return
 	}
-	before := len(r.Findings)
+	before, routes := len(r.Findings), s.routes()
+	if problem := routes.Settings.Problem; problem != nil {
+		r.Check("ingress", "ingressclass/"+wire.IngressClass).Add(finding.Warning, problem.Message, "correct it: sheepctl edit ingressclass "+wire.IngressClass)
+	}
 	for _, in := range s.ingresses {
 		if len(in.Status.LoadBalancer.Ingress) == 0 {
 			r.Check("ingress", "ingress/"+in.Namespace+"/"+in.Name).Add(finding.Failed, "no proxy serves it",
@@ -134,6 +147,10 @@ func (s *sites) judge(r *finding.Report, now time.Time) {
 		r.Check("ingress", "cluster").OK(fmt.Sprintf("%d Ingress(es) have an address", len(s.ingresses)))
 	}
 	before = len(r.Findings)
+	for _, host := range placeholderHosts(routes) {
+		judgePlaceholder(r.Check(siteCheck, "host/"+cmp.Or(host, "*")), routes)
+	}
+	s.judgeListeners(r)
 	for _, c := range s.certificates {
 		c.judge(r.Check(siteCheck, "secret/"+c.Namespace+"/"+c.Secret), now)
 	}
@@ -151,7 +168,7 @@ func (c *siteCertificate) judge(check finding.Check, now time.Time) {
 		remedy = fmt.Sprintf("wait for the order, and read the events: sheepctl get events -n %s --field-selector source=%s", c.Namespace, wire.CertificateEventSource)
 	}
 	if apierrors.IsNotFound(c.err) {
-		check.Add(finding.Failed, "there is no certificate, so its hosts have no HTTPS", remedy)
+		check.Add(finding.Failed, "there is no such Secret, so its hosts have their last good certificate or a placeholder", remedy)
 		return
 	} else if c.err != nil {
 		check.Add(finding.Unknown, "not checked: "+c.err.Error(), "run doctor again, as an administrator")

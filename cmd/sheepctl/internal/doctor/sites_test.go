@@ -26,14 +26,14 @@ func TestSites(t *testing.T) {
 		after        time.Duration
 		err          error
 	}{
-		"ok 1 certificate(s) are valid":   {},
-		"warning valid until":             {after: 360 * day},
-		"failed not valid now":            {after: 400 * day},
-		"not www.example.com":             {host: "www.example.com"},
-		"unknown not checked":             {err: errors.New("timeout")},
-		"its renewal is late":             {status: `"renewAt": "2001-01-01T00:00:00Z"`},
-		"renewed now RateLimited: wait":   {status: `"reason": "RateLimited", "problem": "wait"`},
-		"no HTTPS HostNotReachable: DNS.": {status: `"reason": "HostNotReachable", "problem": "DNS."`, err: apierrors.NewNotFound(corev1.Resource("secrets"), "web")},
+		"ok 1 certificate(s) are valid":        {},
+		"warning valid until":                  {after: 360 * day},
+		"failed not valid now":                 {after: 400 * day},
+		"not www.example.com":                  {host: "www.example.com"},
+		"unknown not checked":                  {err: errors.New("timeout")},
+		"its renewal is late":                  {status: `"renewAt": "2001-01-01T00:00:00Z"`},
+		"renewed now RateLimited: wait":        {status: `"reason": "RateLimited", "problem": "wait"`},
+		"a placeholder HostNotReachable: DNS.": {status: `"reason": "HostNotReachable", "problem": "DNS."`, err: apierrors.NewNotFound(corev1.Resource("secrets"), "web")},
 	} {
 		s := sites{ingresses: []*networkingv1.Ingress{{Spec: networkingv1.IngressSpec{TLS: []networkingv1.IngressTLS{{SecretName: "web", Hosts: strings.Fields(tc.host)}}}}}}
 		var records []corev1.Secret

@@ -194,3 +194,18 @@ func TestTheClassMustBeOurs(t *testing.T) {
 	_, err := p.Run(t.Context())
 	wantError(t, err, `belongs to the controller "k8s.io/ingress-nginx"`)
 }
+
+func TestARedirectToAPlaceholderIsNoSuccess(t *testing.T) {
+	plain, secure := httptest.NewServer(http.RedirectHandler("https://shop.test/", http.StatusPermanentRedirect)), httptest.NewTLSServer(nil)
+	defer plain.Close()
+	defer secure.Close()
+	s := site{host: "shop.test", dial: func(_ context.Context, network, address string) (net.Conn, error) {
+		if address == "proxy:443" {
+			return net.Dial(network, secure.Listener.Addr().String())
+		}
+		return net.Dial(network, plain.Listener.Addr().String())
+	}}
+	if status, err := s.get(t.Context(), "proxy"); err == nil || !strings.Contains(err.Error(), "no certificate of its own") {
+		t.Errorf("got %q, %v", status, err)
+	}
+}

@@ -134,6 +134,12 @@ func (s site) get(ctx context.Context, machine string) (status string, err error
 	if resp.StatusCode >= http.StatusInternalServerError {
 		return "", statusError(status)
 	}
+	if !s.tls && resp.Header.Get("Location") == "https://"+s.host+"/" { // which may have the proxy's placeholder
+		_, err := site{host: s.host, tls: true, dial: s.dial}.get(ctx, machine)
+		if errors.As(err, new(x509.HostnameError)) {
+			return "", fmt.Errorf("it redirects to HTTPS, where it has no certificate of its own: %w", err)
+		}
+	}
 	if resp.StatusCode == http.StatusNotFound {
 		if body, err := io.ReadAll(io.LimitReader(resp.Body, 256)); err != nil || strings.Contains(string(body), routetable.NoRoute) {
 			return "", cmp.Or(err, errNoRoute)
