@@ -144,19 +144,15 @@ func TestApplyKinds(t *testing.T) {
 	}
 }
 
-// TestNothingIsRecordedBeforeTheFirstApply and then every write is.
-func TestNothingIsRecordedBeforeTheFirstApply(t *testing.T) {
+func TestWritesAreRecordedFromCreation(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	path := deployments + "/web"
-	f.want(f.do("POST", deployments, codec.TypeJSON, deploymentBody), 201, "")
-	if r := f.want(f.do("PATCH", path, mergePatch, `{"spec":{"replicas":2}}`), 200, ""); len(owners(t, r)) != 0 {
-		t.Errorf("recorded before the first apply: %v", owners(t, r))
-	}
+	f.want(f.do("POST", deployments+"?fieldManager=creator", codec.TypeJSON, deploymentBody), 201, "")
 	applied := `{"apiVersion":"apps/v1","kind":"Deployment","spec":{"replicas":3}}`
-	f.want(f.applies(path, "m", applied), 409, `conflict with \"before-first-apply\" using apps/v1`)
+	f.want(f.applies(path, "m", applied), 409, `conflict with \"creator\" using apps/v1`)
 	r := f.want(f.applies(path, "m", applied, "force=true"), 200, `"replicas":3`)
-	if got := owners(t, r); len(got) != 2 || got["m Apply"] != "map[f:spec:map[f:replicas:map[]]]" || strings.Contains(got["before-first-apply Update"], "replicas") {
+	if got := owners(t, r); len(got) != 2 || got["m Apply"] != "map[f:spec:map[f:replicas:map[]]]" || strings.Contains(got["creator Update"], "replicas") {
 		t.Errorf("after the first apply: %v", got)
 	}
 	f.want(f.do("PATCH", path+"?fieldManager=labeller", mergePatch, `{"metadata":{"labels":{"l":"1"}}}`), 200, "")
@@ -210,13 +206,13 @@ func TestApplyAfterClientSideApply(t *testing.T) {
 	f := newFixture(t)
 	noted := `{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\",\"metadata\":{\"name\":\"a\"},\"data\":{\"x\":\"1\"}}`
 	body := `{"metadata":{"name":"a","annotations":{"` + corev1.LastAppliedConfigAnnotation + `":"` + noted + `"}},"data":{"x":"1","other":"1"}}`
-	f.want(f.do("POST", configMaps, codec.TypeJSON, body), 201, "")
+	f.putJSON("configmaps", body)
 	r := f.want(f.applies(configMaps+"/a", "kubectl", configMapOf(`{"x":"2"}`)), 200, `"x":"2"`)
 	got := owners(t, r)
-	if !strings.Contains(got["kubectl-client-side-apply Update"], "last-applied") || got["before-first-apply Update"] != "map[f:data:map[f:other:map[]]]" {
+	if !strings.Contains(got["kubectl-client-side-apply Update"], "last-applied") || got["unrecorded-changes Update"] != "map[f:data:map[f:other:map[]]]" {
 		t.Errorf("owners: %v", got)
 	}
-	f.want(f.applies(configMaps+"/a", "kubectl", configMapOf(`{"other":"2"}`)), 409, "before-first-apply")
+	f.want(f.applies(configMaps+"/a", "kubectl", configMapOf(`{"other":"2"}`)), 409, "unrecorded-changes")
 }
 
 // TestApplyToOnesOwn: a tool that begins to apply takes over what it has made before, if
@@ -227,8 +223,8 @@ func TestApplyToOnesOwn(t *testing.T) {
 	body := func(data string) string {
 		return strings.Replace(configMapOf(data), `"name":"a"`, `"name":"a","labels":{"app.kubernetes.io/managed-by":"Helm"}`, 1)
 	}
-	f.want(f.do("POST", configMaps, codec.TypeJSON, body(`{"x":"1","z":"1","other":"1"}`)), 201, "")
-	f.want(f.applies(configMaps+"/a", "else", body(`{"x":"2"}`)), 409, "before-first-apply")
+	f.putJSON("configmaps", body(`{"x":"1","z":"1","other":"1"}`))
+	f.want(f.applies(configMaps+"/a", "else", body(`{"x":"2"}`)), 409, "unrecorded-changes")
 	f.want(f.applies(configMaps+"/a", "helm", body(`{"x":"2","z":"1"}`)), 200, `"x":"2"`)
 	f.want(f.applies(configMaps+"/a", "helm", body(`{"x":"2"}`)), 200, `"data":{"other":"1","x":"2"}`)
 }

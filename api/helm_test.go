@@ -80,3 +80,34 @@ func TestHelm4(t *testing.T) {
 		t.Errorf("the port that the chart leaves out is still there: %s", got)
 	}
 }
+
+// TestHelmAdoption has Helm 4 go on with server-side apply where Helm 3 has patched.
+func TestHelmAdoption(t *testing.T) {
+	t.Parallel()
+	for _, untracked := range []bool{false, true} {
+		k := newFixture(t).kubectl()
+		helm3, chart := helmOf(k, "helm3")
+		helm4, _ := helmOf(k, "helm4")
+		helm3.run("STATUS: deployed", "install", "web", chart)
+		if untracked { // as earlier releases stored it
+			k.run("patched", "patch", "deployment/web", "--type=merge", "-p", `{"metadata":{"managedFields":[{}]}}`)
+		}
+		k.run("annotated", "annotate", "deployment/web", "note=kept")
+		helm4.run("STATUS: deployed", "upgrade", "web", chart, "--server-side=true", "--set", "image=web:2")
+		helm4.run("STATUS: deployed", "upgrade", "web", chart, "--set", "port=null")
+		if got := k.run("", "get", "deploy", "web", "-o", "jsonpath={..containerPort}{..note}"); got != "kept" {
+			t.Errorf("untracked %v: ports and note = %q, want only the note", untracked, got)
+		}
+	}
+}
+
+func TestHelmTakesOwnershipFromKubectl(t *testing.T) {
+	t.Parallel()
+	for _, version := range []string{"helm3", "helm4"} {
+		k := newFixture(t).kubectl()
+		helm, chart := helmOf(k, version)
+		k.run("created", "apply", "-f", k.file("web.yaml", kubectlManifest))
+		helm.run("STATUS: deployed", "install", "web", chart, "--take-ownership")
+		k.run("Helm", "get", "deploy", "web", "-o", "jsonpath={.metadata.labels}")
+	}
+}

@@ -26,7 +26,7 @@ func TestMigrationToServerSideApply(t *testing.T) {
 	ctx := testContext(t)
 	manifest := strings.Replace(configMapOf(`{"x":"1","z":"1"}`), `"`, `\"`, -1)
 	body := `{"metadata":{"name":"a","annotations":{"` + corev1.LastAppliedConfigAnnotation + `":"` + manifest + `"}},"data":{"x":"1","z":"1"}}`
-	f.want(f.do("POST", configMaps, codec.TypeJSON, body), 201, "")
+	f.want(f.do("POST", configMaps+"?fieldManager=kubectl-client-side-apply", codec.TypeJSON, body), 201, "")
 
 	client := f.typed().CoreV1().ConfigMaps("default")
 	patch := func(kind types.PatchType, manager string, data []byte) *corev1.ConfigMap {

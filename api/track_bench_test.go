@@ -1,8 +1,9 @@
 package api
 
 import (
-	"net/http"
+	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/api/internal/authn"
@@ -10,38 +11,48 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// BenchmarkPlan plans a change of a small Deployment: what it costs to record who owns
-// which field.
+// BenchmarkPlan plans writes, and reports the size of the stored object.
 func BenchmarkPlan(b *testing.B) {
 	f := newFixture(b)
-	body := `{"apiVersion":"apps/v1","kind":"Deployment",` + deploymentBody[1:]
-	for _, name := range []string{"untracked", "tracked"} {
-		if r := f.do("POST", deployments, codec.TypeJSON, strings.Replace(body, `"web"`, `"`+name+`"`, 1)); r.code != http.StatusCreated {
-			b.Fatalf("%s", r.body)
-		}
+	f.want(f.do("POST", deployments+"?fieldManager=m", codec.TypeJSON, deploymentBody), 201, "")
+	f.want(f.do("POST", configMaps+"?fieldManager=m", codec.TypeJSON, configMapOf(`{"k":"v"}`)), 201, "")
+	var keys []string
+	for i := range 9000 {
+		keys = append(keys, fmt.Sprintf(`"k%d":""`, i))
 	}
-	applied := `{"apiVersion":"apps/v1","kind":"Deployment","spec":{"minReadySeconds":5}}`
-	if r := f.applies(deployments+"/tracked", "m", applied, "force=true"); r.code != http.StatusOK {
-		b.Fatalf("%s", r.body)
-	}
-	change := strings.Replace(body, `"spec":{`, `"spec":{"minReadySeconds":7,`, 1)
-	for _, c := range []struct{ name, object, method, contentType, body string }{
-		{"update", "untracked", "PUT", codec.TypeJSON, change},
-		{"update with owners", "tracked", "PUT", codec.TypeJSON, change},
-		{"apply", "tracked", "PATCH", applyPatch, strings.Replace(applied, "5", "7", 1)},
-		{"merge patch", "untracked", "PATCH", mergePatch, `{"spec":{"minReadySeconds":7}}`},
+	for _, c := range []struct{ name, method, path, contentType, body string }{
+		{"create", "POST", deployments, codec.TypeJSON, strings.Replace(deploymentBody, `"web"`, `"new"`, 1)},
+		{"update", "PUT", deployments + "/web", codec.TypeJSON, strings.Replace(deploymentBody, `"spec":{`, `"spec":{"minReadySeconds":7,`, 1)},
+		{"merge patch", "PATCH", deployments + "/web", mergePatch, `{"spec":{"minReadySeconds":7}}`},
+		{"apply", "PATCH", deployments + "/web", applyPatch, `{"apiVersion":"apps/v1","kind":"Deployment","spec":{"minReadySeconds":7}}`},
+		{"ConfigMap create", "POST", configMaps, codec.TypeJSON, `{"metadata":{"name":"b"},"data":{"k":"w"}}`},
+		{"ConfigMap update", "PUT", configMaps + "/a", codec.TypeJSON, configMapOf(`{"k":"w"}`)},
+		{"9000 keys", "PUT", configMaps + "/a", codec.TypeJSON, configMapOf("{" + strings.Join(keys, ",") + "}")},
+		{"large Secret", "POST", "/api/v1/namespaces/default/secrets", codec.TypeJSON, `{"metadata":{"name":"a"},"data":{"k":"` + strings.Repeat("x", 1<<20) + `"}}`},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			req := &wire.Request{
-				Method: c.method, Path: deployments + "/" + c.object, RawQuery: "fieldManager=m", User: "admin", Groups: []string{authn.GroupMasters},
-				Header: map[string][]string{"Content-Type": {c.contentType}}, Body: []byte(strings.Replace(c.body, `"web"`, `"`+c.object+`"`, 1)),
+				Method: c.method, Path: c.path, RawQuery: "fieldManager=m", User: "admin", Groups: []string{authn.GroupMasters},
+				Header: map[string][]string{"Content-Type": {c.contentType}}, Body: []byte(c.body),
 			}
-			v := f.store.View()
+			v, size, began := f.store.View(), 0, processCPU(b)
 			for b.Loop() {
-				if ops, err := f.server.writes.PlanOnly(req, v); err != nil || len(ops) != 1 {
+				ops, err := f.server.writes.PlanOnly(req, v)
+				if err != nil || len(ops) != 1 {
 					b.Fatal(ops, err)
 				}
+				size = len(ops[0].Data)
 			}
+			b.ReportMetric(float64(processCPU(b)-began)/float64(b.N), "cpu-ns/op")
+			b.ReportMetric(float64(size), "stored-B")
 		})
 	}
+}
+
+func processCPU(b *testing.B) int64 {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return usage.Utime.Nano() + usage.Stime.Nano()
 }

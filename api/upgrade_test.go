@@ -81,6 +81,6 @@ func TestFirstApplyAfterAnAutoscaler(t *testing.T) {
 	}
 	f.unchanged(func() { f.want(f.do("PATCH", deployments+"/web", mergePatch, `{}`), 200, "") })
 	f.want(apply("helm", `{"replicas":1}`), 409, resource.ControllerManager)
-	f.want(apply("other", `{"revisionHistoryLimit":1}`), 409, fieldmanager.BeforeFirstApply)
+	f.want(apply("other", `{"revisionHistoryLimit":1}`), 409, fieldmanager.Unrecorded)
 	f.want(apply("helm", `{"revisionHistoryLimit":1}`), 200, `"replicas":3`)
 }

@@ -91,9 +91,9 @@ var differences = []difference{
 		why:   "Permission to report a status should not move a pod into a Service or attract pods to a node.",
 		cases: `label by status is: 200 metadata.labels.new="a" \| 200$`,
 	}, {
-		what: "`managedFields` begin with an object's first server-side apply; older fields belong to `before-first-apply`. " +
-			"The tool named by the label `app.kubernetes.io/managed-by` may take those over, but not what others have edited.",
-		why:   "Tracking takes most of the CPU time of a write, and only server-side apply needs it.",
+		what: "Fields whose writer is unknown, as in objects from v0.4.0, belong to `unrecorded-changes` instead of `before-first-apply`. An apply does not remove them, nor metadata that nobody owns; a patch does. " +
+			"The tool named by the label `app.kubernetes.io/managed-by` may take over those fields and its own patches without a conflict.",
+		why:   "Flux prunes all that `before-first-apply` owns, and Helm 4 continues the releases of Helm 3.",
 		cases: `^first-apply labelled, over its own is: 409 \| 200`,
 	}, {
 		what: "Controllers own the spec fields, labels and annotations that they change, as `kube-controller-manager`. They and the agents own nothing in a pod or a status.",

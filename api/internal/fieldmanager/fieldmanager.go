@@ -1,12 +1,15 @@
 // Package fieldmanager tracks field ownership (metadata.managedFields) for server-side apply, with
-// Kubernetes' field manager. Tracking starts at an object's first apply, so it also assigns the
-// initial owners.
+// Kubernetes' field manager. It also protects the fields whose writer was not recorded.
 package fieldmanager
 
 import (
+	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"sync"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -19,8 +22,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// New returns the field manager for writes to a kind through a subresource; "" is the object itself.
-func New(kind *resource.Kind, subresource string) (*managedfields.FieldManager, error) {
+// newManager returns the field manager for writes to a kind through a subresource; "" is the object itself.
+func newManager(kind *resource.Kind, subresource string) (*managedfields.FieldManager, error) {
 	types, err := typesOf(kind)
 	if err != nil {
 		return nil, fmt.Errorf("schemas of the kinds: %w", err)
@@ -28,9 +31,21 @@ func New(kind *resource.Kind, subresource string) (*managedfields.FieldManager, 
 	gv := kind.GVK.GroupVersion()
 	written := map[fieldpath.APIVersion]fieldpath.Filter{fieldpath.APIVersion(gv.String()): writableFields(kind, subresource)}
 	if kind.Definition != nil {
-		return managedfields.NewDefaultCRDFieldManager(types, kind.Scheme(), kind.Scheme(), kind.Scheme(), kind.GVK, gv, subresource, written)
+		return managedfields.NewDefaultCRDFieldManager(types, convertor{kind.Scheme()}, kind.Scheme(), kind.Scheme(), kind.GVK, gv, subresource, written)
 	}
-	return managedfields.NewDefaultFieldManager(types, resource.Scheme, resource.Scheme, resource.Scheme, kind.GVK, gv, subresource, written)
+	return managedfields.NewDefaultFieldManager(types, convertor{resource.Scheme}, resource.Scheme, resource.Scheme, kind.GVK, gv, subresource, written)
+}
+
+// convertor saves work on an object that has the wanted version already. The library only reads
+// it, so it needs no deep copy. It has decoded managedFields before, and need not compare them as content.
+type convertor struct{ runtime.ObjectConvertor }
+
+func (c convertor) ConvertToVersion(in runtime.Object, target runtime.GroupVersioner) (runtime.Object, error) {
+	_, untyped := in.(*unstructured.Unstructured)
+	if untyped || target != in.GetObjectKind().GroupVersionKind().GroupVersion() {
+		return c.ObjectConvertor.ConvertToVersion(in, target)
+	}
+	return withEntries(in, nil), nil
 }
 
 // writableFields selects the fields that a write through the subresource can change. Sending other
@@ -148,22 +163,16 @@ const (
 // CheckSize returns an error if an object has too many fields or owners to be tracked.
 func CheckSize(objs ...runtime.Object) error {
 	for _, obj := range objs {
-		owners := 0
-		for _, entry := range obj.(metav1.Object).GetManagedFields() {
-			owners += entry.Size()
-		}
-		if owners > maxOwnerBytes {
-			return fmt.Errorf("its metadata.managedFields have %d bytes, limit is %d", owners, maxOwnerBytes)
+		if err := checkOwnerBytes(obj.(metav1.Object)); err != nil {
+			return err
 		}
 		if obj.GetObjectKind().GroupVersionKind() == resource.CustomResourceDefinitions.GVK {
 			continue // its schemas have one owner as a whole
 		}
-		if sized, ok := obj.(interface{ Size() int }); ok && sized.Size() < 2*MaxOwnedFields {
+		if structureBytes(obj) < 2*MaxOwnedFields {
 			continue // each value takes two bytes at least
 		}
-		obj = obj.DeepCopyObject()
-		obj.(metav1.Object).SetManagedFields(nil)
-		data, err := codec.EncodeJSON(obj.GetObjectKind().GroupVersionKind(), obj)
+		data, err := codec.EncodeJSON(obj.GetObjectKind().GroupVersionKind(), withEntries(obj, nil))
 		if err != nil {
 			return err
 		}
@@ -172,4 +181,48 @@ func CheckSize(objs ...runtime.Object) error {
 		}
 	}
 	return nil
+}
+
+// structureBytes is the size of an object as protobuf, without the content of the files in it.
+func structureBytes(obj runtime.Object) int {
+	sized, ok := obj.(interface{ Size() int })
+	if !ok {
+		return math.MaxInt
+	}
+	size := sized.Size()
+	switch o := obj.(type) {
+	case *corev1.Secret:
+		for _, file := range o.Data {
+			size -= len(file)
+		}
+	case *corev1.ConfigMap:
+		for _, file := range o.Data {
+			size -= len(file)
+		}
+	}
+	return size
+}
+
+func checkOwnerBytes(m metav1.Object) error {
+	owners := 0
+	for _, entry := range m.GetManagedFields() {
+		owners += entry.Size()
+	}
+	if owners > maxOwnerBytes {
+		return fmt.Errorf("its metadata.managedFields have %d bytes, limit is %d", owners, maxOwnerBytes)
+	}
+	return nil
+}
+
+// CheckEntries returns an error if the API would refuse to read an object back because of its managedFields.
+func CheckEntries(m metav1.Object) error {
+	if _, custom := m.(*resource.Custom); custom {
+		for _, e := range m.GetManagedFields() {
+			nested := slices.Concat([]byte("[[[["), e.FieldsV1.GetRawBytes(), []byte("]]]]")) // as deep as in the object
+			if resource.CountJSON(nested) > maxOwnerBytes {
+				return errors.New("its metadata.managedFields are nested too deeply")
+			}
+		}
+	}
+	return checkOwnerBytes(m)
 }

@@ -101,18 +101,7 @@ func (w *write) merge(old runtime.Object, wanted *unstructured.Unstructured) (ru
 	if err := w.checkManagedSize(old); err != nil {
 		return nil, err
 	}
-	manager, err := fieldmanager.New(w.info.Kind, w.info.Subresource)
-	if err != nil {
-		return nil, apierrors.NewInternalError(err)
-	}
-	known := old.(metav1.Object).GetManagedFields()
-	if old, err = fieldmanager.WithInitialOwners(w.info.Kind, old); err == nil && fieldmanager.InstalledBy(old.(metav1.Object), w.options.Manager) {
-		old, err = fieldmanager.Disown(w.info.Kind, old, wanted)
-	}
-	if err != nil {
-		return nil, apierrors.NewInternalError(err)
-	}
-	obj, err := manager.Apply(old, wanted, w.options.Manager, request.QueryBool(w.info.Query, "force"))
+	obj, err := fieldmanager.Apply(w.info.Kind, w.info.Subresource, old, wanted, w.options.Manager, request.QueryBool(w.info.Query, "force"))
 	var status apierrors.APIStatus
 	switch {
 	case errors.As(err, &status):
@@ -120,8 +109,7 @@ func (w *write) merge(old runtime.Object, wanted *unstructured.Unstructured) (ru
 	case err != nil:
 		return nil, cannotApply(err)
 	}
-	m := obj.(metav1.Object)
-	m.SetManagedFields(fieldmanager.WithClusterTime(m.GetManagedFields(), known, w.h.now()))
+	w.stampEntries(obj.(metav1.Object), old.(metav1.Object).GetManagedFields())
 	w.applied = true
 	return obj, nil
 }

@@ -68,6 +68,9 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	kind := w.info.Kind
 	kind.Default(obj)
 	w.dropDuplicateOwners(m)
+	if err := w.track(obj, kind.New()); err != nil {
+		return nil, err
+	}
 	if err := w.mutate(v, nil, obj); err != nil {
 		return nil, err
 	}
@@ -86,9 +89,6 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	}
 	resource.SetCreated(m, w.uid, w.h.now())
 	kind.PrepareForCreate(obj)
-	if err := w.trackCreate(obj); err != nil {
-		return nil, err
-	}
 	if err := w.h.cfg.Authorizer.AuthorizeObject(v, w.caller, w.info, nil, obj); err != nil {
 		return nil, err
 	}
@@ -108,11 +108,8 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	if v.Get(key) != nil || addressTaken(v, obj) {
 		return nil, apierrors.NewAlreadyExists(w.info.GroupResource(), m.GetName())
 	}
-	op, err := resource.CreateOp(obj)
+	op, err := w.storeOp(obj, resource.CreateOp)
 	if err != nil {
-		return nil, apierrors.NewInternalError(err)
-	}
-	if err := w.checkSize(op); err != nil {
 		return nil, err
 	}
 	p.ops = append([]fsm.Op{op}, reservations...)

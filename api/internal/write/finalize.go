@@ -47,7 +47,7 @@ func (a *finalizeAction) decide(w *write, v *fsm.View) (*plan, error) {
 	}
 	ns := old.DeepCopyObject().(*corev1.Namespace)
 	ns.Spec.Finalizers = wanted.Spec.Finalizers
-	if err := w.trackUpdate(ns, old); err != nil {
+	if err := w.track(ns, old); err != nil {
 		return nil, err
 	}
 	if err := w.validate(v, old, ns); err != nil {

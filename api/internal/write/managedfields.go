@@ -3,10 +3,11 @@ package write
 import (
 	"bytes"
 	"fmt"
+	"reflect"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/managedfields"
@@ -16,103 +17,108 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Who owns which field is in metadata.managedFields. Recording it takes most of a write's CPU time, so
-// nothing is recorded until the first server-side apply on an object, until a client sends entries of
-// its own, or until a client edits what a tool has installed. From then on each write through the API
-// is recorded, except those of agents. Controllers record their own changes.
+// track records in metadata.managedFields that the client has changed old into obj. For a create,
+// old is an empty object. A client that sends no managedFields keeps those of old. An explicit list
+// replaces them, and one without content clears them.
 //
-// Writes are recorded between defaulting and allocation: what the server allocates
-// must not become the client's.
-
-// trackCreate records that the client has made obj, if it says who owns its fields.
-func (w *write) trackCreate(obj runtime.Object) error {
-	if m, err := meta.Accessor(obj); err != nil || m.GetManagedFields() == nil {
-		return err
+// Call it after defaulting, and before admission and allocation. What the server adds must not
+// become the client's, or a tool that takes over from that client would prune it.
+func (w *write) track(obj, old runtime.Object) error {
+	if w.applied {
+		return nil // an apply has recorded itself
 	}
-	return w.trackUpdate(obj, w.info.Kind.New())
-}
-
-// trackUpdate records that the client has changed old into obj. A client that sends
-// no managedFields keeps those of the live object. An explicit list replaces them;
-// one without content ends the recording.
-func (w *write) trackUpdate(obj, old runtime.Object) error {
-	m, before, err := fieldmanager.MetadataOf(obj, old)
-	if err != nil || w.applied {
-		return err // an apply has recorded itself
-	}
-	given := m.GetManagedFields()
-	switch {
-	case w.caller.Node != "":
-		m.SetManagedFields(before.GetManagedFields())
+	m, before := obj.(metav1.Object), old.(metav1.Object)
+	sent, stored := m.GetManagedFields(), before.GetManagedFields()
+	if w.isExempt(m, before) {
+		m.SetManagedFields(stored)
 		return nil
-	case given != nil && !slices.ContainsFunc(given, fieldmanager.HasContent):
+	}
+	if sent != nil && !slices.ContainsFunc(sent, fieldmanager.HasContent) {
+		sent = nil
 		m.SetManagedFields(nil)
-		return nil
-	case given == nil && len(before.GetManagedFields()) == 0 && !w.editsInstalled(before):
-		return nil
-	}
-	if err := managedfields.ValidateManagedFields(given); err != nil {
-		return apierrors.NewBadRequest("metadata.managedFields cannot be read: " + err.Error())
-	}
-	err = fieldmanager.CheckSize(old, obj)
-	if err == nil {
-		if err = w.recordUpdate(obj, old); err != nil && w.info.Kind.Definition != nil { // its conversion webhook may be down
-			w.warn(fmt.Sprintf("this change of %s %s is not recorded in managedFields: %v", w.info.GVR.Resource, m.GetName(), err))
-			m.SetManagedFields(before.GetManagedFields())
+		if before.GetUID() != "" && w.info.Subresource == "" {
 			return nil
 		}
 	}
-	if err != nil {
-		w.warn(fmt.Sprintf("field ownership (managedFields) of %s %s is no longer tracked: %v", w.info.GVR.Resource, m.GetName(), err))
-		m.SetManagedFields(nil)
+	if err := managedfields.ValidateManagedFields(sent); err != nil {
+		return apierrors.NewBadRequest("metadata.managedFields cannot be read: " + err.Error())
 	}
+	w.beginsTracking = fieldmanager.Untracked(before) && fieldmanager.Untracked(m)
+	err := fieldmanager.CheckSize(old, obj)
+	if err == nil {
+		err = fieldmanager.Update(w.info.Kind, w.info.Subresource, old, obj, w.options.Manager)
+		if err != nil && w.info.Kind.Definition != nil { // its conversion webhook may be down
+			w.warn(fmt.Sprintf("this change of %s %s is not recorded in managedFields: %v", w.info.GVR.Resource, m.GetName(), err))
+			m.SetManagedFields(stored)
+			return nil
+		}
+	}
+	if err == nil {
+		err = fieldmanager.CheckEntries(m)
+	}
+	if err != nil {
+		w.stopTracking(m, err)
+		return nil
+	}
+	w.stampEntries(m, slices.Concat(sent, stored))
 	return nil
 }
 
-func (w *write) recordUpdate(obj, old runtime.Object) error {
-	manager, err := fieldmanager.New(w.info.Kind, w.info.Subresource)
-	if err != nil {
-		return err
+// isExempt reports whether a write is one of the frequent ones that no manifest competes with: an
+// agent's, or one that would begin the tracking for a status or a controller's pod.
+func (w *write) isExempt(obj, old metav1.Object) bool {
+	if w.caller.Node != "" {
+		return true
 	}
-	m, before, err := fieldmanager.MetadataOf(obj, old)
-	if err != nil {
-		return err
-	}
-	known := append(slices.Clone(m.GetManagedFields()), before.GetManagedFields()...)
-	if fieldmanager.Untracked(m) { // the client has sent no owners of its own
-		if old, err = fieldmanager.WithInitialOwners(w.info.Kind, old); err != nil {
-			return err
-		}
-		m.SetManagedFields(old.(metav1.Object).GetManagedFields())
-	}
-	if _, err = manager.Update(old, obj, w.options.Manager); err == nil { // it changes obj itself
-		m.SetManagedFields(fieldmanager.WithClusterTime(m.GetManagedFields(), known, w.h.now()))
-	}
-	return err
+	_, pod := old.(*corev1.Pod)
+	frequent := w.info.Subresource == "status" || pod && metav1.GetControllerOfNoCopy(old) != nil
+	return frequent && len(old.GetManagedFields()) == 0 && len(obj.GetManagedFields()) == 0
 }
 
-// editsInstalled reports whether the write changes what another tool has installed. It must be
-// recorded, or that tool's first apply would undo it without a conflict.
-func (w *write) editsInstalled(m metav1.Object) bool {
-	return m.GetLabels()[resource.LabelManagedBy] != "" && !fieldmanager.InstalledBy(m, w.options.Manager) &&
-		w.info.Subresource != "status" && metav1.GetControllerOfNoCopy(m) == nil
+// stopTracking lets a write succeed without managedFields. No later apply prunes what it has written.
+func (w *write) stopTracking(m metav1.Object, cause error) {
+	if !w.beginsTracking {
+		w.warn(fmt.Sprintf("field ownership (managedFields) of %s %s is no longer tracked: %v", w.info.GVR.Resource, m.GetName(), cause))
+	}
+	m.SetManagedFields(nil)
 }
 
-// keepManagedFields restores the stored managedFields if only their times would change, so that the
-// write is a no-op.
+// stampEntries dates the entries that are not among the known ones. All plans of a write use one
+// time, so that admission sees the same object and calls no webhook again.
+func (w *write) stampEntries(m metav1.Object, known []metav1.ManagedFieldsEntry) {
+	if w.trackedAt.IsZero() {
+		w.trackedAt = w.h.now()
+	}
+	m.SetManagedFields(fieldmanager.WithClusterTime(m.GetManagedFields(), known, w.trackedAt))
+}
+
+// storeOp encodes obj. As in Kubernetes, an object that fits only without its managedFields loses them.
+func (w *write) storeOp(obj runtime.Object, encode func(runtime.Object) (fsm.Op, error)) (fsm.Op, error) {
+	op, err := encode(obj)
+	if err != nil {
+		return op, apierrors.NewInternalError(err)
+	}
+	err = w.checkSize(op)
+	if m := obj.(metav1.Object); err != nil && !w.applied && w.caller.Node == "" && len(m.GetManagedFields()) > 0 {
+		w.stopTracking(m, err)
+		return w.storeOp(obj, encode)
+	}
+	return op, err
+}
+
+// keepManagedFields restores the stored managedFields if the write would only change their times, or
+// only begin the tracking. It is then a no-op.
 func (w *write) keepManagedFields(live *fsm.Object, obj runtime.Object) error {
-	m, err := meta.Accessor(obj)
-	if err != nil || len(m.GetManagedFields()) == 0 {
-		return err
+	m := obj.(metav1.Object)
+	if len(m.GetManagedFields()) == 0 {
+		return nil
 	}
 	old, err := w.h.cfg.Decoder.Decode(live)
 	if err != nil {
 		return err
 	}
 	entries, before := m.GetManagedFields(), old.(metav1.Object).GetManagedFields()
-	begun := !w.applied && fieldmanager.Untracked(old.(metav1.Object)) && w.editsInstalled(m) &&
-		slices.ContainsFunc(entries, func(e metav1.ManagedFieldsEntry) bool { return e.Manager == fieldmanager.BeforeFirstApply })
-	if !begun && !fieldmanager.SameOwners(entries, before) { // an edit that changes nothing does not begin the tracking
+	if reflect.DeepEqual(entries, before) || !w.beginsTracking && !fieldmanager.SameOwners(entries, before) {
 		return nil
 	}
 	m.SetManagedFields(before)

@@ -60,7 +60,7 @@ func (a *scaleAction) decide(w *write, v *fsm.View) (*plan, error) {
 	}
 	w.info.Kind.Scale.Set(obj, scale.Spec.Replicas)
 	w.info.Kind.PrepareForUpdate(obj, old)
-	if err := w.trackUpdate(obj, old); err != nil {
+	if err := w.track(obj, old); err != nil {
 		return nil, err
 	}
 	if err := w.invalid(w.info.Name, w.validateUpdate(obj, old)); err != nil {

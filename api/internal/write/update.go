@@ -79,7 +79,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 	kind := w.info.Kind
 	kind.Default(obj)
 	w.dropDuplicateOwners(m)
-	if err := w.trackUpdate(obj, old); err != nil {
+	if err := w.track(obj, old); err != nil {
 		return nil, err
 	}
 	if err := w.mutate(v, old, obj); err != nil {
@@ -170,11 +170,8 @@ func (w *write) commit(v *fsm.View, live *fsm.Object, obj runtime.Object, more [
 	if err := w.keepManagedFields(live, obj); err != nil {
 		return nil, apierrors.NewInternalError(err)
 	}
-	op, err := resource.UpdateOp(obj)
+	op, err := w.storeOp(obj, resource.UpdateOp)
 	if err != nil {
-		return nil, apierrors.NewInternalError(err)
-	}
-	if err := w.checkSize(op); err != nil {
 		return nil, err
 	}
 	if bytes.Equal(op.Data, live.Data) && op.Deleting == live.Deleting {

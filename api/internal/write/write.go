@@ -91,6 +91,10 @@ type write struct {
 	// applied: the object of this plan comes from a server-side apply, which has
 	// recorded who owns its fields.
 	applied bool
+	// beginsTracking: no client's write to the object of this plan was recorded before.
+	beginsTracking bool
+	// trackedAt is the time of its entry in managedFields.
+	trackedAt time.Time
 }
 
 // newWrite parses a forwarded request. Its error is the client's.
@@ -168,7 +172,8 @@ func (w *write) plan(v *fsm.View) (*plan, error) {
 	if err := w.info.Kind.CheckLevel(v); err != nil {
 		return nil, apistatus.Unavailable("", err)
 	}
-	w.warnings, w.admissionWarnings, w.annotations, w.applied = nil, nil, nil, false
+	w.warnings, w.admissionWarnings, w.annotations = nil, nil, nil
+	w.applied, w.beginsTracking = false, false
 	defer w.limitHold()()
 	p, err := w.action.decide(w, v)
 	if err == nil {
