@@ -13,7 +13,7 @@ func requirements(t *testing.T, dir string) map[string]string {
 		t.Fatal(err)
 	}
 	versions := map[string]string{}
-	for _, m := range regexp.MustCompile(`(?m)^(?:require |\t)(\S+) (v\S+)`).FindAllStringSubmatch(string(text), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^(?:require |replace \S+ => |\t)(\S+) (v\S+)`).FindAllStringSubmatch(string(text), -1) {
 		versions[m[1]] = m[2]
 	}
 	if len(versions) == 0 {
@@ -25,7 +25,7 @@ func requirements(t *testing.T, dir string) map[string]string {
 // One other version of a basic library makes Go compile Kubernetes or gRPC a second time.
 func TestLargeModulesShareTheirDependencies(t *testing.T) {
 	ours := requirements(t, "../..")
-	for _, dir := range []string{"throughput/machinery", "throughput/etcdload", "e2e/testdata/manager", "e2e/testdata/gateway"} {
+	for _, dir := range []string{"throughput/machinery", "throughput/etcdload", "e2e/testdata/manager", "e2e/testdata/gateway", "flux"} {
 		for path, version := range requirements(t, "../"+dir) {
 			if want := ours[path]; want != "" && version != want {
 				t.Errorf("scripts/%s requires %s %s: run go get -C scripts/%[1]s %[2]s@%[4]s", dir, path, version, want)
