@@ -70,7 +70,7 @@ func need(t *testing.T, names ...string) {
 		case name == "base":
 			fetched = testenv.Fetched(t, "hosts/root")
 		case recipe == "":
-			recipe, fetched = `cp "$FETCHED" "$OUT"`, testenv.Fetched(t, name)
+			recipe, fetched = `cp -rH "$FETCHED" "$OUT"`, testenv.Fetched(t, name)
 		}
 		cmd := exec.Command("sh", "-ec", "umask 022; "+recipe)
 		cmd.Dir, cmd.Env = "../..", append(os.Environ(), "CGO_ENABLED=0", "GOGC=400", "MAKEFLAGS=", "WORK="+work, "OUT="+path, "FETCHED="+fetched, "TARGET=linux/"+runtime.GOARCH)
