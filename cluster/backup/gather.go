@@ -190,6 +190,9 @@ func (k *Keeper) location() string {
 
 func (k *Keeper) describe() Target {
 	state := k.update(func(*keeperState) {})
+	if k.held() {
+		state.failure = heldReason
+	}
 	last := state.newest.made
 	if last.IsZero() {
 		last = k.since

@@ -25,6 +25,8 @@ const (
 	lookAfter = 10 * time.Minute
 	// attemptTimeout ends an attempt that hangs, unless the interval is longer.
 	attemptTimeout = time.Hour
+	// heldPoll is how often a keeper looks whether a restore has been confirmed.
+	heldPoll = time.Second
 	// cleanupTimeout is how long an attempt that was given up gets to remove its file.
 	cleanupTimeout = 3 * time.Second
 )
@@ -94,6 +96,11 @@ func newKeeper(cfg KeeperConfig, kind string, t target, m metrics) *Keeper {
 func (k *Keeper) active() bool {
 	_, leading := k.cfg.Source.Cluster.Leadership()
 	return k.cfg.Interval > 0 && (leading || k.kind == KindLocal)
+}
+
+// held reports whether the target may be in use by the original of this cluster; see fsm.RestoreKey.
+func (k *Keeper) held() bool {
+	return k.kind != KindLocal && k.cfg.Source.Store.View().RestoreUnconfirmed()
 }
 
 func (k *Keeper) update(change func(*keeperState)) keeperState {
@@ -208,11 +215,17 @@ func (k *Keeper) admit(ctx context.Context, size int64) error {
 }
 
 func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
+	if k.held() {
+		return heldPoll, nil
+	}
 	if err := k.usable(ctx); err != nil {
 		return 0, err
 	}
 	finished, begun, err := k.list(ctx)
 	if err != nil {
+		return 0, err
+	}
+	if err := k.retryReadBack(ctx, finished); err != nil {
 		return 0, err
 	}
 	newest, found := k.newestWhole(ctx, finished)
@@ -221,8 +234,8 @@ func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
 		if k.kind != KindFlags { // a full target must shrink when fewer backups are to be kept
 			finished, begun = k.prune(ctx, newest, finished, begun), nil
 		}
-		if wait := k.untilNext(newest); wait > 0 && newest.revision >= k.revision {
-			return wait, nil
+		if k.isCurrent(newest) {
+			return k.untilNext(newest), nil
 		}
 	}
 	start := time.Now()
@@ -237,6 +250,20 @@ func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
 	k.prune(ctx, saved, finished, begun)
 	k.setNewest(saved)
 	return max(0, k.untilNext(saved)), nil
+}
+
+// isCurrent reports whether no backup is due after b.
+func (k *Keeper) isCurrent(b savedBackup) bool { return k.untilNext(b) > 0 && b.revision >= k.revision }
+
+// retryReadBack fails while the current upload cannot be read. It is probably intact, and another
+// one with each retry would fill the bucket.
+func (k *Keeper) retryReadBack(ctx context.Context, finished []savedBackup) error {
+	latest := latestFirst(k.cfg.Source.Cluster.Now(), finished)
+	if k.kind != KindS3 || len(latest) == 0 || !k.isCurrent(latest[0]) {
+		return nil
+	}
+	_, err := k.verify(ctx, latest[0])
+	return err
 }
 
 func (k *Keeper) untilNext(b savedBackup) time.Duration {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // stamp is how a scheduled backup's name tells its time, in UTC.
@@ -28,6 +30,8 @@ type savedBackup struct {
 	size     int64
 	begun    bool // not finished: it is being written, or its writer has ended
 }
+
+func (b savedBackup) epoch() uint64 { return b.revision >> fsm.EpochBits }
 
 func nameOf(h Header) string {
 	return fmt.Sprintf("shepherd-%s-%s-%d.backup", h.ClusterID, h.Created.UTC().Format(stamp), h.Revision)
@@ -84,10 +88,13 @@ func toPrune(latest savedBackup, keep int, good, begun []savedBackup) (names []s
 	return names
 }
 
-// newestOthers returns all but latest, the newest first. The revision says which is newer, as no
-// clock moves it back.
+// newestOthers returns the backups that latest supersedes, the newest first.
+//
+// Invariant: no backup is removed in favour of an older state. The revision says which is newer, as no
+// clock moves it back. latest may be older than others: after a clock was set back, a read has
+// failed, or the servers were rolled back.
 func newestOthers(latest savedBackup, saved []savedBackup) []savedBackup {
-	saved = slices.DeleteFunc(slices.Clone(saved), func(b savedBackup) bool { return b.name == latest.name })
+	saved = slices.DeleteFunc(slices.Clone(saved), func(b savedBackup) bool { return b.name == latest.name || b.revision > latest.revision })
 	slices.SortFunc(saved, func(a, b savedBackup) int {
 		return cmp.Or(cmp.Compare(b.revision, a.revision), b.made.Compare(a.made))
 	})

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -15,22 +13,18 @@ import (
 // index of the state.
 func (b *Backup) releaseNodes(names []string, index, term uint64) (uint64, error) {
 	view := b.Store.View()
-	cmd := fsm.Command{Term: term}
-	if !view.Time().IsZero() {
-		cmd.Time = view.Time().UnixNano()
-	}
+	var ops []fsm.Op
 	for o := range view.List(fsm.ReservationResource, "") {
 		if node, ok := join.ReservedNode(o.Key); ok && slices.Contains(names, node) {
-			cmd.Ops = append(cmd.Ops, fsm.Op{Verb: fsm.Delete, Key: o.Key, UID: o.UID})
+			ops = append(ops, fsm.Op{Verb: fsm.Delete, Key: o.Key, UID: o.UID})
 		}
 	}
-	if len(cmd.Ops) == 0 {
+	if len(ops) == 0 {
 		return index, nil
 	}
 	index++
-	applied := b.Store.Apply(&raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: fsm.EncodeEntry([]fsm.Command{cmd})})
-	if results, ok := applied.([]fsm.Result); !ok || len(results) != 1 || results[0].Code != fsm.OK {
-		return 0, fmt.Errorf("release the names of nodes: %+v", applied)
+	if err := b.apply(index, term, ops...); err != nil {
+		return 0, fmt.Errorf("release the names of nodes: %w", err)
 	}
 	return index, nil
 }

@@ -135,6 +135,9 @@ func newestOf(entries []Entry) (Entry, error) {
 // Epoch is the backup's restore epoch.
 func (e Entry) Epoch() uint64 { return e.Revision >> fsm.EpochBits }
 
+// heldReason is the Error of a target that waits for the confirmation of a restore.
+const heldReason = "the cluster was restored from a backup, and that is not confirmed"
+
 // remedies are for a target that fails, by its kind.
 var remedies = map[string]string{
 	KindLocal:     "free some space on the disk of --data-dir, or correct the cause; the server retries every minute",
@@ -153,6 +156,9 @@ func (r *Report) judge() {
 		}
 		p := Problem{Failed: true, Subject: "server/" + t.Server, Kind: t.Kind, Remedy: remedies[t.Kind]}
 		switch {
+		case t.Error == heldReason:
+			p.Kind, p.Message = "", fmt.Sprintf("backups to %s are paused: %s", t.Location, t.Error) // the target is not at fault
+			p.Remedy = "if the original cluster is gone, run `sheepctl cluster confirm-restore`; a test copy needs no action"
 		case t.Error != "":
 			p.Message = fmt.Sprintf("backups to %s fail: %s", t.Location, t.Error)
 		case t.Overdue:

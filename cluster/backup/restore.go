@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
@@ -15,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/seal"
 	"github.com/shepherd-project/shepherd/cluster/storage"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // RestoreConfig says where and as what a backup is restored.
@@ -78,10 +80,36 @@ func (b *Backup) RestoreReleasing(cfg RestoreConfig, nodes []string) (_ *Restore
 	if index, err = b.releaseNodes(nodes, index, term); err != nil {
 		return nil, err
 	}
+	index++
+	if err := b.markUnconfirmed(index, term); err != nil {
+		return nil, fmt.Errorf("mark the restore as unconfirmed: %w", err)
+	}
 	keys := seal.Begin(cfg.Now) // the backup's own seal is another; nothing is left that the old keys open
 	out.Revision = b.Store.View().Revision()
 	self := wire.Server{ID: out.ServerID, Name: cfg.Name, Address: cfg.Address}
 	return out, h.Restore(b.CA, keys, self, old, func() error { return b.writeRaft(cfg, keys, self.ID, index, term) })
+}
+
+// markUnconfirmed writes fsm.RestoreKey. The backup of an unconfirmed cluster has one already.
+func (b *Backup) markUnconfirmed(index, term uint64) error {
+	op := fsm.Op{Verb: fsm.Create, Key: fsm.RestoreKey, UID: string(uuid.NewUUID()), Data: fmt.Appendf(nil, `{"version":1,"epoch":%d}`, b.Store.View().Epoch())}
+	if o := b.Store.View().Get(op.Key); o != nil {
+		op.Verb, op.UID = fsm.Update, o.UID
+	}
+	return b.apply(index, term, op)
+}
+
+// apply changes the backup's state as a log entry would.
+func (b *Backup) apply(index, term uint64, ops ...fsm.Op) error {
+	cmd := fsm.Command{Term: term, Ops: ops}
+	if now := b.Store.View().Time(); !now.IsZero() {
+		cmd.Time = now.UnixNano()
+	}
+	applied := b.Store.Apply(&raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: fsm.EncodeEntry([]fsm.Command{cmd})})
+	if results, ok := applied.([]fsm.Result); !ok || len(results) != 1 || results[0].Code != fsm.OK {
+		return fmt.Errorf("the command was refused: %+v", applied)
+	}
+	return nil
 }
 
 // writeRaft writes a log without entries and a snapshot of the state, in which

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // list returns the scheduled backups that are this keeper's to count and to remove, and those that were begun.
@@ -17,7 +15,7 @@ func (k *Keeper) list(ctx context.Context) (finished, begun []savedBackup, err e
 	for _, b := range all {
 		switch {
 		case b.cluster != id:
-		case (k.kind == KindS3 || k.kind == KindDirectory) && b.revision>>fsm.EpochBits != epoch:
+		case k.kind != KindLocal && b.epoch() != epoch:
 			// A restored cluster has the ID and the target of its original, which may still run.
 		case b.begun:
 			begun = append(begun, b)
@@ -30,34 +28,46 @@ func (k *Keeper) list(ctx context.Context) (finished, begun []savedBackup, err e
 
 func (k *Keeper) newestWhole(ctx context.Context, finished []savedBackup) (savedBackup, bool) {
 	for _, b := range latestFirst(k.cfg.Source.Cluster.Now(), finished) {
-		if k.isWhole(ctx, b) {
+		if b.epoch() == k.cfg.Source.Store.View().Epoch() && k.isWhole(ctx, b) {
 			return b, true
 		}
 	}
 	return savedBackup{}, false
 }
 
-// isWhole reads a backup's checksum, once in the server's life unless its size changes.
+// isWhole reports whether a backup is known to be intact.
 func (k *Keeper) isWhole(ctx context.Context, b savedBackup) bool {
+	whole, err := k.verify(ctx, b)
+	if err != nil && ctx.Err() == nil {
+		k.cfg.Logger.Warn("a backup cannot be read now; it stays, and does not count", "file", k.target.String()+"/"+b.name, "error", err)
+	}
+	return whole
+}
+
+// verify reads a backup's checksum, once in the server's life unless its size changes. An error
+// says nothing about the backup, and may pass.
+func (k *Keeper) verify(ctx context.Context, b savedBackup) (bool, error) {
 	if whole, known := k.whole.Load(b); known {
-		return whole.(bool)
+		return whole.(bool), nil
 	}
 	r, err := k.target.open(ctx, b.name)
-	if err == nil {
-		defer r.Close()
-		var h Header
-		source := &errorRecorder{r: r}
-		if h, err = read(source, nil, nil); err == nil && h.ClusterID != b.cluster {
-			err = fmt.Errorf("%w: it belongs to cluster %s", ErrDamaged, h.ClusterID)
-		}
-		if source.err == nil { // a read error may pass
-			k.whole.Store(b, err == nil)
-		}
+	if err != nil {
+		return false, err
 	}
-	if err != nil && ctx.Err() == nil {
+	defer r.Close()
+	source := &errorRecorder{r: r}
+	h, err := read(source, nil, nil)
+	if source.err != nil {
+		return false, fmt.Errorf("read %s from %s: %w", b.name, k.target, source.err)
+	}
+	if err == nil && h.ClusterID != b.cluster {
+		err = fmt.Errorf("%w: it belongs to cluster %s", ErrDamaged, h.ClusterID)
+	}
+	if err != nil {
 		k.cfg.Logger.Warn("ignoring an invalid backup; check the disk and remove the file", "file", k.target.String()+"/"+b.name, "error", err)
 	}
-	return err == nil
+	k.whole.Store(b, err == nil)
+	return err == nil, nil
 }
 
 // errorRecorder tells a transfer that broke from a backup that is damaged.
@@ -77,10 +87,9 @@ func (e *errorRecorder) Read(p []byte) (int, error) {
 // prune removes what the intact backup latest makes superfluous, and returns the finished ones
 // that stay. A damaged backup neither counts nor goes, unless a local disk needs its space.
 func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun []savedBackup) []savedBackup {
-	good := newestOthers(latest, finished)
-	if k.kind == KindLocal { // those from before a restore let an administrator choose again
-		good = slices.DeleteFunc(good, func(b savedBackup) bool { return b.revision>>fsm.EpochBits != latest.revision>>fsm.EpochBits })
-	}
+	// Those from before a restore let an administrator choose again.
+	otherEpoch := func(b savedBackup) bool { return b.epoch() != latest.epoch() }
+	good := slices.DeleteFunc(newestOthers(latest, finished), otherEpoch)
 	if len(good) >= k.cfg.Keep { // otherwise none goes, and none needs to be read
 		good = slices.DeleteFunc(good, func(b savedBackup) bool { return !k.isWhole(ctx, b) })
 	}
@@ -99,7 +108,11 @@ func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun 
 	if k.free != nil {
 		free, err := k.free()
 		if errs = append(errs, err); err == nil {
-			over := overShare(latest, finished, free)
+			candidates := finished
+			if k.cfg.Source.Store.View().RestoreUnconfirmed() {
+				candidates = slices.DeleteFunc(slices.Clone(finished), otherEpoch)
+			}
+			over := overShare(latest, candidates, free)
 			if remove(over); len(over) > 0 && len(newestOthers(latest, finished))+1 < k.cfg.Keep {
 				k.update(func(s *keeperState) {
 					s.warning = fmt.Sprintf("it keeps fewer than %d backups, because they may use only a tenth of the free disk space", k.cfg.Keep)

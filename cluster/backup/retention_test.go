@@ -137,7 +137,7 @@ func TestNewestOf(t *testing.T) {
 
 func TestLocalBackupsFromBeforeARestoreGoOnlyForSpace(t *testing.T) {
 	for free, want := range map[uint64]int{1000: 2, 10: 0} {
-		k := newKeeper(KeeperConfig{Schedule: Schedule{Keep: 1}}, KindLocal, dirTarget{dir: t.TempDir()}, newMetrics())
+		k := newKeeper(KeeperConfig{Schedule: Schedule{Keep: 1}, Source: &Source{Store: fsm.New(fsm.DefaultConfig())}}, KindLocal, dirTarget{dir: t.TempDir()}, newMetrics())
 		k.free = func() (uint64, error) { return free, nil }
 		before := []savedBackup{{name: "a", revision: 1, size: 10}, {name: "b", revision: 2, size: 10}}
 		if left := k.prune(t.Context(), savedBackup{name: "latest", revision: 1 << fsm.EpochBits, size: 10}, before, nil); len(left) != want {

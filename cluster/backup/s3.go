@@ -101,10 +101,11 @@ func (t s3Target) save(ctx context.Context, c *content) error {
 	if err := t.put(ctx, c); err != nil {
 		return err
 	}
-	if err := t.check(ctx, c); err != nil {
+	err := t.check(ctx, c)
+	if errors.Is(err, ErrDamaged) { // a failed read proves nothing
 		return errors.Join(err, t.Delete(ctx, c.name))
 	}
-	return nil
+	return err
 }
 
 func (t s3Target) put(ctx context.Context, c *content) error {

@@ -164,7 +164,8 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"first server; it needs no running cluster. Then:\n\n" +
 			"  1. start the server without --bootstrap and --join; the other servers join it\n" +
 			"  2. check the restored objects\n" +
-			"  3. sheepctl cluster confirm-restore: until then, agents keep pods that are not in the backup\n\n" +
+			"  3. sheepctl cluster confirm-restore: until then, agents keep pods that are not in the backup,\n" +
+			"     and no backup is uploaded. Never confirm a test copy while the original runs\n\n" +
 			"The old servers must not come back with their data: stop them first. Existing agents, tokens and\n" +
 			"kubeconfigs stay valid. Each restore begins a new restore epoch, in which every resourceVersion\n" +
 			"exceeds all earlier ones. A corrupt backup or a wrong passphrase changes nothing." + backupRefHelp,
@@ -191,7 +192,8 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 				return fmt.Errorf("nothing was restored: %w", err)
 			}
 			_, err = fmt.Fprintf(streams.Out, "Restored %d objects of cluster %s, saved %s, as server %s in restore epoch %d, revision %d.\n"+
-				"Next: start it with `shepherd --mode server --name %s --data-dir %s`, let the others join, then run `sheepctl cluster confirm-restore`.\n",
+				"Next: start it with `shepherd --mode server --name %s --data-dir %s`, let the others join, then run `sheepctl cluster confirm-restore`.\n"+
+				"If this is a test and the original cluster still runs, do not confirm it.\n",
 				objects, b.Header.ClusterID, b.Header.Created.Format(time.RFC3339), done.ServerID, done.Epoch, done.Revision, cfg.Name, cfg.DataDir)
 			return err
 		},

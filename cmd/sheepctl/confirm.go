@@ -23,6 +23,8 @@ func newConfirmRestoreCommand(c *clients, streams genericiooptions.IOStreams) *c
 		Long: "After a restore or a recovery, agents keep every pod that the cluster does not know: it may have been\n" +
 			"created after the backup was made. Once you have checked the restored state, this command lets the named\n" +
 			"nodes, or all of them, kill such pods. It is idempotent.\n\n" +
+			"It also lets a restored cluster use what it shares with its original: backup targets, the ACME account,\n" +
+			"CSI volumes and VIPs. Never confirm a test copy while the original runs.\n\n" +
 			"After the servers' data was rolled back to an older copy, nodes report the condition ClusterRolledBack\n" +
 			"and also start no new pods. This command makes them follow the older state.",
 		Example: "  sheepctl cluster confirm-restore\n  sheepctl cluster confirm-restore worker-1 worker-2",
@@ -69,6 +71,14 @@ func newConfirmRestoreCommand(c *clients, streams genericiooptions.IOStreams) *c
 			}
 			if len(names) == 0 {
 				fmt.Fprintln(streams.Out, "there are no nodes")
+			}
+			nodeConfirmed := len(failed) < len(names)
+			if epoch > 0 && (nodeConfirmed || len(names) == 0) {
+				_, err := client.CoreV1().Namespaces().Patch(cmd.Context(), metav1.NamespaceSystem, types.MergePatchType, patch, metav1.PatchOptions{})
+				if err != nil && !nodeConfirmed { // a Node confirms the cluster too, a few seconds later
+					return fmt.Errorf("confirm the cluster: %w", err)
+				}
+				fmt.Fprintln(streams.Out, "the cluster is confirmed")
 			}
 			return errors.Join(failed...)
 		},

@@ -59,6 +59,15 @@ func (u backupUser) wantFinding(s *testServer, status, part string) {
 	u.t.Fatalf("doctor has no %s backup finding with %q:\n%s", status, part, out)
 }
 
+// wantPaused expects a restored cluster to say that it does not write to a target.
+func (u backupUser) wantPaused(s *testServer, target string) {
+	u.t.Helper()
+	paused := "backups to " + target + " are paused"
+	u.fails(s, "backup now", "saved on "+s.name+":", paused)
+	u.ok(s, "cluster status", paused, "confirm-restore")
+	u.wantFinding(s, "failed", paused)
+}
+
 // awaitBackups waits until the report has no problem, and is not pending.
 func (s *testServer) awaitBackups(what string) (r backup.Report) {
 	s.t.Helper()
@@ -137,6 +146,11 @@ func TestNewClusterBacksItselfUp(t *testing.T) {
 	u.ok(n, "backup restore "+from+" --name n --data-dir "+n.dir)
 	n.run(t).awaitReady()
 	n.checkEpoch(3, last)
+	u.wantPaused(n, "n:"+dir+"/shared")
+	if shared, err := filepath.Glob(dir + "/shared/*"); err != nil || len(shared) != 2 {
+		t.Errorf("the unconfirmed cluster must leave the two backups of its original: %v %v", shared, err)
+	}
+	u.ok(n, "cluster confirm-restore", "the cluster is confirmed")
 	n.awaitBackups("backups of the restored cluster")
 	if shared, err := filepath.Glob(dir + "/shared/*"); err != nil || len(shared) != 3 {
 		t.Errorf("the restored cluster must add one backup, and leave those of its original: %v %v", shared, err)

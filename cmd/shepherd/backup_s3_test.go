@@ -100,11 +100,16 @@ func TestBackupsToS3(t *testing.T) {
 
 	a.kill()
 	b.kill()
-	n := newServer(t, "n")
+	n, original := newServer(t, "n"), ours()
 	u.ok(n, "backup list "+url+endpoint+ca+keys, "shepherd-"+id)
 	u.ok(n, "backup restore "+url+endpoint+ca+keys+pass+" --name n --data-dir "+n.dir)
 	n.run(t).awaitReady()
 	n.checkEpoch(secrets, last)
+	u.wantPaused(n, url)
+	if got := ours(); !slices.Equal(got, original) {
+		t.Errorf("the unconfirmed cluster has changed %v to %v", original, got)
+	}
+	u.ok(n, "cluster confirm-restore", "the cluster is confirmed")
 	n.awaitBackups("backups of the restored cluster")
 	if got := ours(); len(got) != 3 {
 		t.Errorf("the restored cluster must add one backup, and leave those of its original: %v", got)

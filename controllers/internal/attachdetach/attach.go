@@ -153,7 +153,7 @@ func (v *csiVolume) reconcile() {
 	if !v.attachRequired() && !v.singleNode() {
 		return
 	}
-	waiting := v.waitingNodes()
+	waiting := v.holdForRestore(v.waitingNodes())
 	if len(waiting) == 0 || !v.singleNode() {
 		for _, u := range waiting {
 			v.plan.Add(v.attach(u))

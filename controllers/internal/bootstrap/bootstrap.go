@@ -1,6 +1,6 @@
 // Package bootstrap creates the objects that every cluster has: the system namespaces and
 // PriorityClasses, the Services kubernetes and kube-dns, the ServiceCIDR, and each namespace's default
-// service account and CA certificate.
+// service account and CA certificate. It also records the confirmation of a restore.
 package bootstrap
 
 import (
@@ -89,6 +89,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 			p.Add((&plan.Change{}).Create(class))
 		}
 	}
+	planRestoreConfirmation(w, p)
 	planExtensionAuth(w, p, info)
 	if err := planPodTokens(w, p); err != nil {
 		return nil, err

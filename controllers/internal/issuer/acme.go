@@ -36,6 +36,13 @@ var (
 // stepACME takes the next step of an order, or watches the certificate.
 func (c *certificate) stepACME() {
 	due := c.Phase != idle || c.due()
+	if c.w.View.RestoreUnconfirmed() { // the original has the same account, orders and rate limits
+		if due {
+			c.block(problem{"RestoreNotConfirmed", "the cluster was restored from a backup, so it orders no certificates: if its original is gone, run `sheepctl cluster confirm-restore`"})
+			c.RequeueAfter(c.w.Config.NamespacePeriod)
+		}
+		return
+	}
 	a := c.account()
 	switch {
 	case a.problem != problem{}:

@@ -65,6 +65,10 @@ func (st *controller) recordOwners(w *plan.World, all []*balancer) {
 func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev1.Node) map[string]bool {
 	fit := map[string]bool{}
 	for _, node := range nodes {
+		if w.View.RestoreUnconfirmed() && !w.View.FromUnconfirmedRestore(plan.KeyOf(node)) {
+			p.RequeueAfter(w.Config.ServicePeriod)
+			continue // the node of a test copy would take the VIP from the original cluster
+		}
 		_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
 		o, owns := st.owners[node.Name]
 		waits := owns && w.Config.HolderGrace > config.Default().HolderGrace

@@ -46,7 +46,7 @@ func (v *verdict) backupSchedule(saved bool) bool {
 	case err != nil:
 		c.Add(finding.Unknown, "the schedule was not checked: "+err.Error(), "run `sheepctl backup schedule`")
 		return true
-	case r == nil || r.Schedule.Interval == 0:
+	case r == nil:
 		return false
 	}
 	for _, p := range r.Problems {
@@ -58,6 +58,9 @@ func (v *verdict) backupSchedule(saved bool) bool {
 		if p.Kind != backup.KindFlags {
 			v.Check("backup", p.Subject).Add(status, p.Message, p.Remedy)
 		}
+	}
+	if r.Schedule.Interval == 0 {
+		return false
 	}
 	elsewhere := saved || r.Schedule.Target != "" || len(v.servers) > 1 || slices.ContainsFunc(r.Targets, func(t backup.Target) bool { return t.Kind == backup.KindFlags })
 	good := func(t backup.Target) bool {

@@ -1,0 +1,44 @@
+package loadbalancer
+
+import (
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+)
+
+func TestUnconfirmedRestoreGivesNewNodesNoVIP(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		c.Config.LoadBalancerRange = ranges(t, "192.0.2.10")
+		nodes := c.ReadyNodes("w1", "w2")
+		web := plantest.Service("web", intstr.FromInt32(80))
+		web.Spec.Type = corev1.ServiceTypeLoadBalancer
+		plantest.Create(c, web)
+		plantest.Create(c, &discoveryv1.EndpointSlice{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web-1", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}},
+			Endpoints:  []discoveryv1.Endpoint{{Addresses: []string{"10.42.0.2"}}},
+		})
+		planner := newBalancerPlanner()
+		wantOwner := func(want string) {
+			t.Helper()
+			c.Settle(planner)
+			if got := plantest.Read(c, web).Annotations[resource.AnnotationHolder]; got != want {
+				t.Fatalf("owner = %q, want %q", got, want)
+			}
+		}
+		wantOwner("w1")
+		confirm := c.MarkRestored()
+		c.ReadyNodes("spare")
+		for _, lost := range nodes {
+			plantest.Edit(c, lost, func(n *corev1.Node) { n.Status.Conditions = nil })
+			wantOwner("w2")
+		}
+		confirm()
+		wantOwner("spare")
+	})
+}
