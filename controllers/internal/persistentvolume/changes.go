@@ -23,7 +23,11 @@ func affects(i *plan.Impact) {
 		}
 		for _, pod := range plan.Versions[*corev1.Pod](i) {
 			for _, name := range volumeutil.ClaimsOf(pod) {
-				i.Add(volumeutil.ClaimKey(name))
+				claim := volumeutil.ClaimKey(name)
+				i.Add(claim)
+				if i.View.Get(claim) == nil { // see reasonToKeep
+					i.AddAll(i.Index().Find(index.Uses(res.Volumes, claim)))
+				}
 			}
 		}
 	case res.AttributesClasses:

@@ -3,14 +3,18 @@ package statefulset
 import (
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func claimName(template *corev1.PersistentVolumeClaim, pod string) string {
@@ -46,6 +50,46 @@ func (s *statefulSet) claimOwner(condemned *corev1.Pod) *metav1.OwnerReference {
 func (s *statefulSet) deletesScaled() bool {
 	policy := s.set.Spec.PersistentVolumeClaimRetentionPolicy
 	return policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+}
+
+// retainClaims removes the owners that would delete a claim against the present spec: the policy has
+// become Retain, or a scale-down was undone while its pod was stopping. Unlike syncClaims, it waits
+// for no pod to be available, and covers the claims of ordinals that have no pod.
+func (s *statefulSet) retainClaims() (changes []*plan.Change) {
+	if len(s.set.Spec.VolumeClaimTemplates) == 0 {
+		return nil
+	}
+	release := func(owner plan.Object) {
+		for stored := range s.Index().Find(index.OwnedBy(string(owner.GetUID()))) {
+			if stored.Deleting || !s.isOwnClaim(stored.Key) {
+				continue
+			}
+			if claim, ok := plan.Decode[*corev1.PersistentVolumeClaim](s.World, stored); ok && s.Denied(claim) == nil {
+				updated := claim.DeepCopy()
+				plan.RemoveOwner(updated, owner.GetUID())
+				changes = append(changes, (&plan.Change{}).IfLive(s.set).Update(claim, updated))
+			}
+		}
+	}
+	if s.claimOwner(nil) == nil {
+		release(s.set)
+	}
+	for _, n := range slices.Sorted(maps.Keys(s.pods)) {
+		if n >= s.first && n < s.last || !s.deletesScaled() {
+			release(s.pods[n])
+		}
+	}
+	return changes
+}
+
+// isOwnClaim reports whether the key is that of a claim from one of the set's templates.
+func (s *statefulSet) isOwnClaim(key fsm.Key) bool {
+	return key.Resource == res.Claims && key.Namespace == s.set.Namespace &&
+		slices.ContainsFunc(s.set.Spec.VolumeClaimTemplates, func(template corev1.PersistentVolumeClaim) bool {
+			ordinal, found := strings.CutPrefix(key.Name, claimName(&template, s.set.Name+"-"))
+			_, err := strconv.Atoi(ordinal)
+			return found && err == nil
+		})
 }
 
 // stale reports whether the claim is owned by a former pod of that name.

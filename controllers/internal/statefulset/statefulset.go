@@ -120,6 +120,9 @@ func (all *pass) statefulSet(set *appsv1.StatefulSet) []*plan.Change {
 		}
 	}
 	s.groupByOrdinal()
+	if retained := s.retainClaims(); len(retained) > 0 {
+		return retained // the next pass sees their new versions
+	}
 	s.sync()
 	s.changes = append(s.changes, all.revisions.Truncate(set, ptr.Deref(set.Spec.RevisionHistoryLimit, 10), s.uses))
 	return append(s.changes, s.status())
