@@ -45,7 +45,7 @@ func NewPlanner() plan.Func { return (&controller{}).plan }
 // plan binds pending pods to nodes. The command requires that the pod is unchanged, that the node
 // still exists, and that no pod on it was resized. So a pod is bound at most once. If a pod fits
 // nowhere, its PodScheduled condition and an event say why; they are written only if something has
-// changed. Then it may preempt pods of lower priority.
+// changed. Then it may preempt pods of lower priority, unless it is speculative.
 func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	p, which := &plan.Plan{}, index.Unscheduled
 	if w.Partial {
@@ -67,6 +67,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	}
 	volumes, nodes := newVolumeBinder(w), w.AllNodes()
 	state := scheduler.NewFromSource(nodes, volumes.filter, schedulerSource(w))
+	replicas := newReplicaCounts(w)
 	for pod := range fairShare(w, p, waiting) {
 		if key := plan.KeyOf(pod); w.Partial && w.InScope(key) {
 			p.Begin(untriedPods, key) // so it is retried after a conflict
@@ -79,12 +80,21 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		switch {
 		case err == nil:
 			result = resultScheduled
+			replicas.addPlaced(pod)
 			p.Add(volumes.assign(pod, node))
+		case errors.As(err, &unfit) && replicas.speculative(pod):
+			result = resultUnschedulable
+			why := unfit.Error() + " It preempts no pod, because it is a copy of one that still exists."
+			p.Add(unschedulable(w, pod, corev1.PodReasonUnschedulable, why))
+			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: why}))
 		case errors.As(err, &unfit):
 			result = resultUnschedulable
 			candidate, err := volumes.findVictims(p, state, pod)
 			if err != nil {
 				return nil, err
+			}
+			if candidate != nil {
+				replicas.addPlaced(pod)
 			}
 			if candidate != nil && len(candidate.Victims) > 0 {
 				p.Add(preempt(w, pod, candidate, unfit.Error()))
