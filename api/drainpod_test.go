@@ -42,7 +42,7 @@ func newDrained(t *testing.T, edit func(*appsv1.Deployment, *corev1.Node), chang
 
 func (f *drained) runPod(name, node string) *corev1.Pod {
 	pod := testPod("default", name, node)
-	pod.Annotations = f.set.Spec.Template.Annotations
+	pod.Annotations, pod.Spec.Volumes = f.set.Spec.Template.Annotations, f.set.Spec.Template.Spec.Volumes
 	pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(f.set, appsv1.SchemeGroupVersion.WithKind("ReplicaSet"))}
 	f.put(pod)
 	pod.Status.Phase = corev1.PodRunning
@@ -89,6 +89,9 @@ func TestDrainEvictsAtOnceWhatCannotMove(t *testing.T) {
 		},
 		"no surge": func(d *appsv1.Deployment, _ *corev1.Node) {
 			d.Spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{MaxSurge: new(intstr.FromInt32(0))}
+		},
+		"hostPath": func(d *appsv1.Deployment, _ *corev1.Node) {
+			d.Spec.Template.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv"}}}}
 		},
 		"fenced": func(d *appsv1.Deployment, _ *corev1.Node) {
 			d.Spec.Template.Annotations = map[string]string{wire.AnnotationFence: "20s"}

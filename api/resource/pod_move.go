@@ -2,14 +2,11 @@ package resource
 
 import (
 	"encoding/json"
-	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -68,72 +65,17 @@ func WithMove(pod *corev1.Pod, m Move) *corev1.Pod {
 	return marked
 }
 
-// Duplicable reports whether a replacement may run while the pod still does. That is false for a
-// fenced pod, and for one with a volume that allows a single writer.
+// Duplicable reports whether a copy may run while the pod still does: its [Ties] have no NoCopy.
 func Duplicable(d *Decoder, v *fsm.View, pod *corev1.Pod) (bool, error) {
-	if FenceAfter(pod) > 0 {
-		return false, nil
-	}
-	for i := range pod.Spec.Volumes {
-		switch s := &pod.Spec.Volumes[i]; {
-		case s.PersistentVolumeClaim != nil:
-			claim, found, err := Get[*corev1.PersistentVolumeClaim](d, v, persistentVolumeClaimKind.GroupResource(), pod.Namespace, s.PersistentVolumeClaim.ClaimName)
-			if err != nil || !found || singleWriter(claim.Spec.AccessModes) {
-				return false, err
-			}
-		case s.Ephemeral != nil && s.Ephemeral.VolumeClaimTemplate != nil && singleWriter(s.Ephemeral.VolumeClaimTemplate.Spec.AccessModes),
-			s.CSI != nil && !ptr.Deref(s.CSI.ReadOnly, false):
-			return false, nil
-		}
-	}
-	return true, nil
+	ties, err := TiesOf(d, v, pod)
+	return ties.NoCopy == "", err
 }
 
-func singleWriter(modes []corev1.PersistentVolumeAccessMode) bool {
-	return !slices.Contains(modes, corev1.ReadWriteMany) &&
-		(slices.Contains(modes, corev1.ReadWriteOnce) || slices.Contains(modes, corev1.ReadWriteOncePod))
-}
-
-// MovableIn returns the pod's Deployment if the pod may be moved, and otherwise nil. The pod must be
-// Duplicable and free to run on another node, and the strategy must allow a surge.
+// MovableIn returns the pod's Deployment if the pod is Duplicable, and otherwise nil.
 func MovableIn(d *Decoder, v *fsm.View, pod *corev1.Pod) (*appsv1.Deployment, error) {
-	set, found, err := liveController[*appsv1.ReplicaSet](d, v, replicaSetKind, pod)
-	if !found || set.Spec.Template.Spec.NodeName != "" {
-		return nil, err
-	}
-	deployment, found, err := liveController[*appsv1.Deployment](d, v, deploymentKind, set)
-	if !found || !allowsSurge(deployment) {
-		return nil, err
-	}
 	if ok, err := Duplicable(d, v, pod); !ok {
 		return nil, err
 	}
-	return deployment, nil
-}
-
-// liveController returns the controller of an object, if it is of that kind and not being deleted.
-func liveController[T *appsv1.ReplicaSet | *appsv1.Deployment](d *Decoder, v *fsm.View, k *Kind, obj metav1.Object) (owner T, found bool, err error) {
-	ref := metav1.GetControllerOfNoCopy(obj)
-	if ref == nil {
-		return nil, false, nil
-	}
-	stored := v.Get(k.Key(obj.GetNamespace(), ref.Name))
-	if stored == nil || stored.UID != string(ref.UID) || stored.Deleting {
-		return nil, false, nil
-	}
-	decoded, err := d.Decode(stored)
-	owner, found = any(decoded).(T)
-	return owner, found, err
-}
-
-func allowsSurge(d *appsv1.Deployment) bool {
-	replicas, rolling := int(ptr.Deref(d.Spec.Replicas, 1)), d.Spec.Strategy.RollingUpdate
-	if replicas == 0 || d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
-		return false
-	}
-	if rolling == nil || rolling.MaxSurge == nil {
-		return true // the default is 25%, rounded up
-	}
-	surge, err := intstr.GetScaledValueFromIntOrPercent(rolling.MaxSurge, replicas, true)
-	return err == nil && surge > 0
+	deployment, _, err := ownerTie(d, v, pod)
+	return deployment, err
 }

@@ -93,17 +93,3 @@ func TestImagesFromOtherNodes(t *testing.T) {
 	await("events --for pod/without", "pulled it with credentials that neither")
 	await("get pod early -o jsonpath={.status.phase}", "Pending")
 }
-
-func TestAutomaticRollback(t *testing.T) {
-	c := sharedCluster(t)
-	p := c.sheepctl(t)
-	p.afterwards(t, "delete", "deployment", "guarded", "--cascade=foreground", "--timeout=300s")
-	p.run(t, "create", "deployment", "guarded", "--image="+webRef)
-	p.wantFailure(t, "", "annotate deployment guarded shepherd.io/auto-rollback=yes", `supported values: "true", "false"`)
-	p.run(t, "annotate", "deployment", "guarded", "shepherd.io/auto-rollback=true")
-	p.run(t, "rollout", "status", "deployment/guarded", "--timeout=300s")
-	p.run(t, "patch", "deployment", "guarded", "--type=json", "-p", `[{"op":"replace","path":"/spec/progressDeadlineSeconds","value":1},
-		{"op":"replace","path":"/spec/template/spec/containers/0/image","value":"127.0.0.1:5001/absent:1"}]`)
-	c.awaitOutput(t, p, "events --for deployment/guarded", "rolled back to revision 1")
-	c.awaitOutput(t, p, "get deployment guarded -o jsonpath={.spec.template.spec.containers[0].image}/{.status.updatedReplicas}/{.status.replicas}", webRef+"/1/1")
-}

@@ -188,7 +188,7 @@ func (ro *rollout) countSet(set *appsv1.ReplicaSet) counts {
 			pods = append(pods, pod)
 		}
 	}
-	pods, _ = ro.splitLost(set, &set.Spec.Template, int(replicas(set)), pods)
+	pods, _ = ro.splitLost(int(replicas(set)), pods)
 	return ro.count(pods, minReady)
 }
 

@@ -13,29 +13,19 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
-const (
-	// returnDelay is how long the surplus stays after a node's return. Its pods still have the status
-	// from before the loss, and a machine that has rebooted needs a moment to correct that.
-	returnDelay = 10 * time.Second
-	// maxLostPerReplica limits the pods that do not count. Another scheduler or a webhook may put
-	// each replacement on the lost node too.
-	maxLostPerReplica = 2
-)
+// maxLostPerReplica limits the pods that do not count. Another scheduler or a webhook may put each
+// replacement on the lost node too.
+const maxLostPerReplica = 2
 
 // splitLost separates the active pods of an owner into those that count as replicas, and those on
 // lost nodes that get a replacement. These are not deleted here: the node controller evicts them at
 // the usual time, or they count again when their node returns.
-func (r *pass) splitLost(owner plan.Object, template *corev1.PodTemplateSpec, replicas int, pods []*corev1.Pod) (counted, lost []*corev1.Pod) {
-	if r.Index().Count(index.Unreachable, 1) == 0 || template.Spec.NodeName != "" {
-		return pods, nil
-	}
-	if d := r.deploymentOf(owner); d != nil && d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
+func (r *pass) splitLost(replicas int, pods []*corev1.Pod) (counted, lost []*corev1.Pod) {
+	if r.Index().Count(index.Unreachable, 1) == 0 {
 		return pods, nil
 	}
 	for _, pod := range pods {
@@ -61,17 +51,15 @@ func (r *pass) nodeOf(pod *corev1.Pod) *corev1.Node {
 
 // replacedEarly reports whether the pod is on a lost node, and may run twice.
 func (r *pass) replacedEarly(pod *corev1.Pod) bool {
-	if !r.Index().IsUnreachable(pod.Spec.NodeName) || toleratesLonger(pod, r.Config.EvictionGrace) {
+	return r.onLostNode(pod) && !toleratesLonger(pod, r.Config.EvictionGrace) && r.tiesOf(pod).NoCopy == ""
+}
+
+func (r *pass) onLostNode(pod *corev1.Pod) bool {
+	if !r.Index().IsUnreachable(pod.Spec.NodeName) {
 		return false
 	}
-	if node := r.nodeOf(pod); node == nil || wire.VerdictOf(node) != wire.Lost {
-		return false
-	}
-	duplicable, err := resource.Duplicable(r.Decoder, r.View, pod)
-	if err != nil {
-		r.plan.AddProblem(plan.ObjectError(pod, err))
-	}
-	return duplicable
+	node := r.nodeOf(pod)
+	return node != nil && wire.VerdictOf(node) == wire.Lost
 }
 
 // toleratesLonger reports whether the pod has asked to stay on a failed node for longer than the grace.
@@ -99,26 +87,19 @@ func (r *pass) explainReplacements(set *replicator, lost []*corev1.Pod, changes 
 	return changes
 }
 
-// awaitReturned reports whether it is too early to choose the surplus, because the node of one of
-// the pods has just returned. It asks for a pass when that time is over.
-func (r *pass) awaitReturned(set *replicator, pods []*corev1.Pod) bool {
-	if set.replicas == 0 {
-		return false
+// explainWaiting records why one of the counted pods gets no replacement, although its node is lost.
+func (r *pass) explainWaiting(set *replicator, counted []*corev1.Pod) {
+	if r.Index().Count(index.Unreachable, 1) == 0 {
+		return
 	}
-	for _, pod := range pods {
-		node := r.nodeOf(pod)
-		if node == nil || nodeutil.ReturnedAt(node).IsZero() {
+	for _, pod := range counted {
+		if !r.onLostNode(pod) {
 			continue
 		}
-		if left := returnDelay - r.Elapsed(nodeutil.ReturnedAt(node)); left > 0 && left < plan.MaxClockSkew {
-			r.plan.RequeueAfter(left)
-			return true
+		if why := r.tiesOf(pod).NoCopy; why != "" {
+			r.plan.Add(r.WarnBlocked(set.owner, plan.Event{Source: set.source, Reason: "WaitingForLostNode",
+				Message: fmt.Sprintf("Pod %s gets no replacement until it is evicted from node %s, because %s", pod.Name, pod.Spec.NodeName, why)}))
+			return
 		}
 	}
-	return false
-}
-
-// doubtful reports whether a pod's status cannot be trusted, because its node is unreachable or removed.
-func (r *pass) doubtful(pod *corev1.Pod) bool {
-	return r.Index().IsUnreachable(pod.Spec.NodeName) || r.View.Get(fsm.Key{Resource: res.Nodes, Name: pod.Spec.NodeName}) == nil
 }

@@ -122,10 +122,19 @@ func TestWhichPodsAreReplacedEarly(t *testing.T) {
 			d.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: seconds}}
 		}
 	}
-	claim := func(modes ...corev1.PersistentVolumeAccessMode) func(*plantest.Cluster, *appsv1.Deployment) {
+	hostPath := func(path string, readOnly bool) func(*plantest.Cluster, *appsv1.Deployment) {
+		return func(_ *plantest.Cluster, d *appsv1.Deployment) {
+			mount(d, corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: path, Type: new(corev1.HostPathDirectoryOrCreate)}})
+			d.Spec.Template.Spec.Containers[0].VolumeMounts[0].ReadOnly = readOnly
+		}
+	}
+	nfs := corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{Server: "files.test", Path: "/"}}
+	claim := func(source corev1.PersistentVolumeSource, modes ...corev1.PersistentVolumeAccessMode) func(*plantest.Cluster, *appsv1.Deployment) {
 		return func(c *plantest.Cluster, d *appsv1.Deployment) {
 			claim := plantest.Claim("data", "", "1Gi")
-			claim.Spec.AccessModes, claim.Spec.VolumeName = modes, plantest.Create(c, plantest.Volume("data", "", "1Gi")).Name
+			volume := plantest.Volume("data", "", "1Gi")
+			volume.Spec.PersistentVolumeSource = source
+			claim.Spec.AccessModes, claim.Spec.VolumeName = modes, plantest.Create(c, volume).Name
 			plantest.Edit(c, plantest.Create(c, claim), func(claim *corev1.PersistentVolumeClaim) { claim.Status.Phase = corev1.ClaimBound })
 			d.Spec.Template.Spec.Volumes = plantest.PodWithClaim("", "data").Spec.Volumes
 		}
@@ -140,10 +149,28 @@ func TestWhichPodsAreReplacedEarly(t *testing.T) {
 		{"a longer toleration", tolerate(corev1.TaintNodeUnreachable, new(int64(61))), false},
 		{"a longer toleration of not-ready", tolerate(corev1.TaintNodeNotReady, new(int64(300))), false},
 		{"a toleration of everything", tolerate("", nil), false},
-		{"ReadWriteMany", claim(corev1.ReadWriteMany), true},
-		{"ReadOnlyMany", claim(corev1.ReadOnlyMany), true},
-		{"ReadWriteOnce", claim(corev1.ReadWriteOnce, corev1.ReadOnlyMany), false},
-		{"ReadWriteOncePod", claim(corev1.ReadWriteOncePod), false},
+		{"ReadWriteMany", claim(nfs, corev1.ReadWriteMany), true},
+		{"ReadOnlyMany", claim(nfs, corev1.ReadOnlyMany), true},
+		{"ReadWriteOnce", claim(nfs, corev1.ReadWriteOnce, corev1.ReadOnlyMany), false},
+		{"ReadWriteOncePod", claim(nfs, corev1.ReadWriteOncePod), false},
+		{"ReadWriteMany on a hostPath", claim(corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv"}}, corev1.ReadWriteMany), false},
+		{"ReadWriteMany on a local disk", claim(corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: "/srv"}}, corev1.ReadWriteMany), false},
+		{"hostPath", hostPath("/srv", false), false},
+		{"a read-only hostPath", hostPath("/system", true), false},
+		{"a read-only system path", hostPath("/etc/ssl/certs/", true), true},
+		{"a writable system path", hostPath("/etc/ssl/certs", false), false},
+		{"a disposable hostPath", func(c *plantest.Cluster, d *appsv1.Deployment) {
+			hostPath("/var/log", false)(c, d)
+			d.Annotations = map[string]string{wire.AnnotationRebalance: "true"}
+		}, true},
+		{"emptyDir", func(_ *plantest.Cluster, d *appsv1.Deployment) { mount(d, emptyDir) }, true},
+		{"maxSurge 0", func(_ *plantest.Cluster, d *appsv1.Deployment) {
+			d.Spec.Strategy.RollingUpdate.MaxSurge = new(intstr.FromInt32(0))
+		}, false},
+		{"maxSurge 0%, and disposable data", func(_ *plantest.Cluster, d *appsv1.Deployment) {
+			d.Spec.Strategy.RollingUpdate.MaxSurge = new(intstr.FromString("0%"))
+			d.Annotations = map[string]string{wire.AnnotationRebalance: "true"}
+		}, false},
 		{"Recreate", func(_ *plantest.Cluster, d *appsv1.Deployment) {
 			d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 		}, false},
@@ -167,6 +194,20 @@ func TestWhichPodsAreReplacedEarly(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestReplicaSetOfAnotherControllerIsNotReplacedEarly(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		c.ReadyNodes("a")
+		set := plantest.ReplicaSet("web", 1)
+		set.OwnerReferences = []metav1.OwnerReference{{APIVersion: "example.com/v1", Kind: "Rollout", Name: "web", UID: "web", Controller: new(true)}}
+		plantest.Create(c, set)
+		work(c)
+		c.Judge("a", wire.Lost)
+		work(c)
+		c.WantPlacement("a:1")
+		c.WantEvents("WaitingForLostNode", 1, "its Rollout may allow no surge")
+	})
 }
 
 func TestEarlyReplacementRespectsQuotasAndBudgets(t *testing.T) {

@@ -75,6 +75,8 @@ func (r *pass) obsolete(set *replicator, d *appsv1.Deployment, pod *corev1.Pod, 
 		return "its node is no longer cordoned"
 	case move.Reason == resource.MoveRebalance && r.rollingOut(set, d):
 		return "a rollout has begun"
+	case move.Reason == resource.MoveRebalance:
+		return r.tiesOf(pod).Keep
 	}
 	return ""
 }
@@ -87,7 +89,7 @@ func uncordoned(versions []*corev1.Node) bool {
 // rollingOut reports whether the Deployment needs its surge for a rollout.
 func (r *pass) rollingOut(set *replicator, d *appsv1.Deployment) bool {
 	others := slices.ContainsFunc(r.setsOf.By(d), func(s *appsv1.ReplicaSet) bool { return s.UID != set.owner.GetUID() && replicas(s) > 0 })
-	return others || !d.Spec.Paused && !podcontrol.SameTemplate(set.template, &d.Spec.Template)
+	return others || !d.Spec.Paused && heldTemplate(set.owner) == "" && !podcontrol.SameTemplate(set.template, &d.Spec.Template)
 }
 
 // finishMove deletes a pod that has moved for the spread, once all others are available and its

@@ -31,8 +31,12 @@ func markedOnA(c *plantest.Cluster, replicas int32, reason resource.MoveReason) 
 	c.ReadyNodes("b")
 	cordon(c, reason == resource.MoveDrain, "a")
 	pod := podOn(c, "a")
-	c.MustApply((&plan.Change{}).Update(pod, resource.WithMove(pod, resource.Move{Reason: reason, Time: metav1.Now()})))
+	beginMove(c, pod, reason)
 	return d, pod
+}
+
+func beginMove(c *plantest.Cluster, pod *corev1.Pod, reason resource.MoveReason) {
+	c.MustApply((&plan.Change{}).Update(pod, resource.WithMove(pod, resource.Move{Reason: reason, Time: metav1.Now()})))
 }
 
 func TestDrainedPodGetsAReplacementAndStaysUntilItIsEvicted(t *testing.T) {
@@ -81,6 +85,12 @@ func TestMoveEndsWithoutTheLossOfAPod(t *testing.T) {
 			c.WantPlacement("a:2 b:1")
 			time.Sleep(moveTimeout)
 		}, "MoveFailed", "within 3m0s"},
+		{"asked to stay", resource.MoveRebalance, func(c *plantest.Cluster, d *appsv1.Deployment) {
+			c.Settle(Plan)
+			c.SettleNew(scheduling.NewPlanner)
+			c.RunAll(plantest.AnyPod)
+			plantest.Edit(c, d, func(d *appsv1.Deployment) { d.Annotations[wire.AnnotationRebalance] = "false" })
+		}, "MoveCanceled", "asked it to stay"},
 		{"no surge any more", resource.MoveRebalance, func(c *plantest.Cluster, d *appsv1.Deployment) {
 			plantest.Edit(c, d, func(d *appsv1.Deployment) { d.Spec.Strategy.RollingUpdate.MaxSurge = new(intstr.FromInt32(0)) })
 		}, "MoveCanceled", "has changed"},

@@ -34,6 +34,11 @@ type replicator struct {
 	withStatus func(*appsv1.ReplicaSetStatus) plan.Object
 }
 
+// scaled reports whether the spec has a change that the status does not reflect yet.
+func (set *replicator) scaled() bool {
+	return set.status.ObservedGeneration != set.owner.GetGeneration()
+}
+
 func (r *pass) replicaSet(set *appsv1.ReplicaSet) []*plan.Change {
 	return r.replicate(&replicator{
 		owner: set, source: "replicaset-controller", selector: set.Spec.Selector, template: &set.Spec.Template,
@@ -61,7 +66,8 @@ func (r *pass) replicate(set *replicator) []*plan.Change {
 	if claims := podcontrol.ClaimPods(set.owner, selector, r.podsOf.By(set.owner), r.podsOf.Orphans(set.owner, selector)); len(claims) > 0 {
 		return claims // the next pass counts the pods that are owned then
 	}
-	pods, lost := r.splitLost(set.owner, set.template, set.replicas, claimed(r.podsOf.By(set.owner), selector))
+	pods, lost := r.splitLost(set.replicas, claimed(r.podsOf.By(set.owner), selector))
+	r.explainWaiting(set, pods)
 	moving, ended := r.stepMoves(set, pods)
 	if ended != nil {
 		return []*plan.Change{ended}
@@ -87,8 +93,10 @@ func (r *pass) replicate(set *replicator) []*plan.Change {
 			missing = min(missing, podcontrol.Batch)
 		}
 		return r.explainReplacements(set, lost, r.createPods(set, missing))
-	case missing < 0 && !r.awaitReturned(set, pods):
-		return r.deletePods(set, pods, min(-missing, podcontrol.Burst))
+	case missing < 0:
+		if surplus := r.surplus(set, pods, -missing); len(surplus) > 0 {
+			return r.deletePods(set, surplus[:min(len(surplus), podcontrol.Burst)])
+		}
 	}
 	return []*plan.Change{r.setStatus(set, pods, nil)}
 }
@@ -188,16 +196,15 @@ func priorityWarning(w *plan.World, namespace string, template *corev1.PodTempla
 	return ""
 }
 
-// deletePods plans the deletion of n pods, in the order of podcontrol.RankForSpread. If one of
-// them has changed since it was chosen, its deletion is rejected.
-func (r *pass) deletePods(set *replicator, pods []*corev1.Pod, n int) []*plan.Change {
+// deletePods plans the deletion of pods. If one of them has changed since it was chosen, its deletion
+// is rejected.
+func (r *pass) deletePods(set *replicator, pods []*corev1.Pod) []*plan.Change {
 	var changes []*plan.Change
-	scaled := set.status.ObservedGeneration != set.owner.GetGeneration()
-	for batch := range slices.Chunk(podcontrol.RankForSpread(pods, r.doubtful)[:n], podcontrol.Batch) {
+	for batch := range slices.Chunk(pods, podcontrol.Batch) {
 		c := (&plan.Change{}).IfUnchanged(set.owner)
 		var deleted []string
 		for _, pod := range batch {
-			if !scaled { // nobody has asked for this deletion, so it must not cost a request
+			if !set.scaled() { // nobody has asked for this deletion, so it must not cost a request
 				pod = resource.WithMove(pod, resource.Move{Reason: resource.MoveSurplus, Time: r.Timestamp()})
 			}
 			c.Delete(pod, r.Now)

@@ -3,31 +3,36 @@ package deployment
 import (
 	"fmt"
 	"maps"
-	"strconv"
+	"slices"
 	"strings"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 )
 
 // Automatic rollback keeps its state in two annotations of the last good ReplicaSet, which change in
 // the same command as the Deployment. So any leader continues, and no client's apply removes them.
 //
-// The first time that a template misses its deadline, the good template replaces it in the spec. If
-// a client writes it again, it gets another rollout, because the cause may be gone. After a second
-// miss it is held: the spec keeps it, so a GitOps tool has nothing to correct, but the pods are
-// those of the good revision.
+// A rollback never writes the spec. Helm, kstatus and rollout status compare the status with the live
+// spec, and not with what they applied, so with the old template back they would report success.
+// Instead the failed template is held: the pods are those of the good revision, and the Deployment
+// says ProgressDeadlineExceeded until a client changes the template. A GitOps tool has nothing to correct.
 const (
 	heldSuffix            = ",held"
 	changeCauseAnnotation = "kubernetes.io/change-cause"
+	// maxRecoveryTime limits how long a rollback waits after an outage of the servers or of a node.
+	maxRecoveryTime = time.Minute
 )
 
 // syncWithRollback is sync with automatic rollback. It returns the event of a rollback, or nil.
-func (ro *rollout) syncWithRollback() (event *plan.Event) {
+func (ro *rollout) syncWithRollback() *plan.Event {
 	clearMarks(ro.updated.Annotations) // rollout undo copies them from a ReplicaSet
 	if ro.updated.Annotations[wire.AnnotationAutoRollback] != "true" {
 		ro.markGood(nil)
@@ -42,31 +47,39 @@ func (ro *rollout) syncWithRollback() (event *plan.Event) {
 	ro.restartDeadline()
 	good := ro.lastGood()
 	ro.markGood(good)
-	failed, held := "", false
 	if good != nil {
-		if failed, held = strings.CutSuffix(good.Annotations[wire.AnnotationFailedTemplate], heldSuffix); held && failed != hash {
-			good.Annotations[wire.AnnotationFailedTemplate], held = failed, false
+		if heldTemplate(good) == hash {
+			ro.hold(good)
+			return nil
 		}
+		delete(good.Annotations, wire.AnnotationFailedTemplate)
 	}
 	switch {
-	case !held && !ro.missedDeadline():
+	case !ro.missedDeadline():
 	case good == nil || good == ro.newSet:
 		ro.warn("RollbackImpossible", "The rollout missed its progress deadline, and there is no earlier good revision to return to")
-	case !held && ro.updated.Spec.Paused:
+	case ro.updated.Spec.Paused:
 		ro.warn("RollbackPaused", "The rollout missed its progress deadline; it is rolled back when the Deployment is resumed")
-	case failed == hash:
-		good.Annotations[wire.AnnotationFailedTemplate] = hash + heldSuffix
-		ro.hold(good)
-		return nil
 	default:
-		good.Annotations[wire.AnnotationFailedTemplate] = hash
-		event = ro.rollBack(good)
+		why := ro.reasonToWait()
+		if why == "" {
+			return ro.rollBack(good, hash)
+		}
+		ro.warn("RollbackDelayed", "The rollout missed its progress deadline, but is not rolled back, because "+why)
 	}
 	ro.sync()
 	if ro.newSet != nil && ro.desired() > 0 && ro.complete(&ro.updated.Status) {
 		ro.markGood(ro.newSet)
 	}
-	return event
+	return nil
+}
+
+// heldTemplate returns the hash of the template in whose place a ReplicaSet runs, or "".
+func heldTemplate(set plan.Object) string {
+	if hash, held := strings.CutSuffix(set.GetAnnotations()[wire.AnnotationFailedTemplate], heldSuffix); held {
+		return hash
+	}
+	return ""
 }
 
 func (ro *rollout) warn(reason, message string) {
@@ -121,8 +134,7 @@ func (ro *rollout) restartDeadline() {
 	}
 }
 
-// missedDeadline reports whether the rollout has failed. It goes by the stored condition, so clients
-// that wait for the rollout see the failure before the rollback.
+// missedDeadline reports whether the rollout has failed. It goes by the stored condition.
 func (ro *rollout) missedDeadline() bool {
 	if set := ro.newSet; set != nil && replicas(set) > 0 && ro.available(set) == replicas(set) {
 		return false // it has recovered, for example during a pause
@@ -132,22 +144,69 @@ func (ro *rollout) missedDeadline() bool {
 	return c != nil && (c.Reason == reasonTimedOut || c.Reason == reasonNoSet && ro.timedOut(c))
 }
 
-// adopt makes a ReplicaSet's template that of the working copy.
-func (ro *rollout) adopt(set *appsv1.ReplicaSet) {
-	ro.updated.Spec.Template, ro.newSet = *set.Spec.Template.DeepCopy(), set
-	delete(ro.updated.Spec.Template.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
+// reasonToWait says why the missed deadline is no evidence against the template, or is "".
+func (ro *rollout) reasonToWait() string {
+	if ro.recovering(ro.Now.Sub(ro.TermStart)) {
+		return "the servers have just elected a leader"
+	}
+	if ro.newSet == nil {
+		return ""
+	}
+	// Helm 3 reports success from here on, so going back would make its report false.
+	_, unavailable := rolloutLimits(ro.updated)
+	if ro.available(ro.newSet) >= max(ro.desired()-unavailable, 1) {
+		return "the new pods have minimum availability; check why the others are not ready"
+	}
+	var onFailedNodes, others []*corev1.Pod
+	for _, pod := range ro.podsOf.By(ro.newSet) {
+		switch {
+		case !podutil.Active(pod):
+		case ro.nodeFailed(pod):
+			onFailedNodes = append(onFailedNodes, pod)
+		default:
+			others = append(others, pod)
+		}
+	}
+	if n := int32(len(onFailedNodes)); n > 0 && n+ro.count(others, ro.updated.Spec.MinReadySeconds).available >= replicas(ro.newSet) {
+		return "node " + onFailedNodes[0].Spec.NodeName + " is down, or has just returned"
+	}
+	return ""
 }
 
-// rollBack writes the good template into the spec, like rollout undo.
-func (ro *rollout) rollBack(good *appsv1.ReplicaSet) *plan.Event {
+// nodeFailed reports whether the pod's node is down, or has just returned.
+func (ro *rollout) nodeFailed(pod *corev1.Pod) bool {
+	node := ro.nodeOf(pod)
+	if node == nil {
+		return false
+	}
+	if wire.VerdictOf(node) != wire.Reachable || nodeutil.ReadyStatus(node) != corev1.ConditionTrue {
+		return true
+	}
+	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return (c.Type == corev1.NodeReady || c.Type == wire.ConditionUnreachable) && ro.recovering(ro.Elapsed(c.LastTransitionTime.Time))
+	})
+}
+
+// recovering reports whether pods still get time to start, so long after the end of an outage. It
+// asks for a pass when that time is over.
+func (ro *rollout) recovering(elapsed time.Duration) bool {
+	deadline, _ := progressDeadline(ro.updated)
+	left := min(plan.Seconds(deadline), maxRecoveryTime) - elapsed
+	if left <= 0 || left > plan.MaxClockSkew {
+		return false
+	}
+	ro.plan.RequeueAfter(left)
+	return true
+}
+
+// rollBack begins to hold the template with this hash.
+func (ro *rollout) rollBack(good *appsv1.ReplicaSet, hash string) *plan.Event {
 	failed := "The rollout"
 	if ro.newSet != nil {
 		failed = fmt.Sprintf("Revision %d (replica set %s)", revisionOf(ro.newSet), ro.newSet.Name)
 	}
-	ro.adopt(good)
-	copyKeys(ro.updated.Annotations, good.Annotations, changeCauseAnnotation)
-	plan.BumpGeneration(ro.updated)
-	ro.recordProgress("Rolling back to replica set " + strconv.Quote(good.Name))
+	good.Annotations[wire.AnnotationFailedTemplate] = hash + heldSuffix
+	ro.hold(good)
 	return &plan.Event{Source: "deployment-controller", Reason: "RolledBack", Warning: true,
 		Message: fmt.Sprintf("%s missed its progress deadline: rolled back to revision %d (replica set %s)", failed, revisionOf(good), good.Name)}
 }
@@ -155,20 +214,22 @@ func (ro *rollout) rollBack(good *appsv1.ReplicaSet) *plan.Event {
 // hold takes a step towards the good revision. The spec, the revision numbers and the failed
 // condition stay those of the held template.
 func (ro *rollout) hold(good *appsv1.ReplicaSet) {
-	message := fmt.Sprintf("This template missed its progress deadline again after a rollback, so the pods stay at revision %d (replica set %s): "+
-		"correct the template, or try it again with rollout restart", revisionOf(good), good.Name)
+	message := fmt.Sprintf("This template missed its progress deadline, so the pods stay at revision %[1]d (replica set %[2]s): "+
+		"correct the template, try it again with rollout restart, or drop it with rollout undo --to-revision=%[1]d", revisionOf(good), good.Name)
 	ro.warn("RolloutHeld", message)
 	ro.setCondition(appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonTimedOut, message)
 	condition := *deploymentCondition(&ro.updated.Status, appsv1.DeploymentProgressing)
 	condition.Message = message
 	template, bad, annotations := ro.updated.Spec.Template, ro.newSet, maps.Clone(good.Annotations)
 
-	ro.adopt(good)
+	ro.updated.Spec.Template, ro.newSet = *good.Spec.Template.DeepCopy(), good
+	delete(ro.updated.Spec.Template.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
 	ro.sync()
 
 	ro.updated.Spec.Template, ro.updated.Status.UpdatedReplicas = template, 0
 	if bad != nil {
 		ro.updated.Status.UpdatedReplicas = ro.counted[bad.UID].active
+		delete(ro.removed, bad.UID) // it is not history yet
 	}
 	copyKeys(good.Annotations, annotations, revisionAnnotation, revisionHistoryAnnotation, changeCauseAnnotation)
 	copyKeys(ro.updated.Annotations, ro.current.Annotations, revisionAnnotation)

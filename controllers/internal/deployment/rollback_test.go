@@ -2,6 +2,7 @@ package deployment
 
 import (
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -9,10 +10,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 )
 
 // rollbackTest has a Deployment of four replicas with a deadline of a minute.
@@ -122,20 +125,16 @@ func TestRollbackReturnsToTheLastGoodRevision(t *testing.T) {
 		r.apply(plantest.WithImage("worse")) // it gets the whole deadline, and "bad" is not good
 		r.run(50)
 		r.want("worse", "", reasonSetUpdated, 0)
-		for progressReason(plantest.Read(r.c, r.d)) != reasonTimedOut { // rollout status must see it
-			if !r.step() {
-				time.Sleep(time.Second)
-			}
-			if len(r.c.Events("RolledBack")) > 0 {
-				r.Fatal("the rollback hid the failure")
-			}
-		}
+		applied := plantest.Read(r.c, r.d)
 		r.run(200)
-		r.want("v2", "v2", reasonSetAvailable, 1)
+		r.want("worse", "v2", reasonTimedOut, 1)
 		r.c.WantEvents("RolledBack", 1, "rolled back to revision 2")
-		if d := plantest.Read(r.c, r.d); d.Annotations[changeCauseAnnotation] != "good" || len(d.Spec.Template.Labels) != len(r.d.Spec.Template.Labels) {
-			r.Errorf("annotations %v, labels %v", d.Annotations, d.Spec.Template.Labels)
+		if d := plantest.Read(r.c, r.d); !plan.SameBytes(&d.Spec, &applied.Spec) || !maps.Equal(d.Annotations, applied.Annotations) || d.Generation != applied.Generation {
+			r.Errorf("the rollback has changed what the client applied: %v", d)
 		}
+		r.apply(plantest.WithImage("v2")) // rollout undo
+		r.run(10)
+		r.want("v2", "v2", reasonSetAvailable, 1)
 	})
 }
 
@@ -155,8 +154,8 @@ func TestRollbackDoesNotFightGitOps(t *testing.T) {
 		r.want("bad", "v1", reasonTimedOut, 1)
 		r.apply(plantest.WithImage("worse"))
 		r.run(120)
-		r.want("v1", "v1", reasonSetAvailable, 2)
-		r.apply(plantest.WithImage("worse")) // a second try, after its cause was removed
+		r.want("worse", "v1", reasonTimedOut, 2)
+		r.apply(func(d *appsv1.Deployment) { d.Spec.Template.Annotations = map[string]string{"restartedAt": "now"} }) // after its cause was removed
 		clear(r.broken)
 		r.run(60)
 		r.want("worse", "worse", reasonSetAvailable, 2)
@@ -171,8 +170,10 @@ func TestRollbackHappensOnce(t *testing.T) {
 		r.apply(plantest.WithImage("bad"))
 		r.broken["v1"] = true
 		r.run(400)
-		r.want("v1", "", reasonTimedOut, 1)
-		r.c.WantEvents("RollbackImpossible", 1, "no earlier good revision")
+		r.want("bad", "", reasonTimedOut, 1)
+		delete(r.broken, "v1")
+		r.run(30)
+		r.want("bad", "v1", reasonTimedOut, 1)
 	})
 }
 
@@ -205,7 +206,7 @@ func TestRollbackWaitsWhilePaused(t *testing.T) {
 		r.c.WantEvents("RollbackPaused", 1, "resumed")
 		r.apply(pause(false))
 		r.run(40)
-		r.want("v1", "v1", reasonSetAvailable, 1)
+		r.want("bad", "v1", reasonTimedOut, 1)
 	})
 }
 
@@ -213,7 +214,7 @@ func TestRollbackIsOptIn(t *testing.T) {
 	forEachStrategy(t, func(*appsv1.Deployment) {}, func(r *rollbackTest) {
 		r.apply(plantest.WithImage("bad"), withRollback) // in one apply
 		r.run(120)
-		r.want("v1", "v1", reasonSetAvailable, 1)
+		r.want("bad", "v1", reasonTimedOut, 1)
 		r.apply(plantest.WithImage("worse"), func(d *appsv1.Deployment) { d.Annotations[wire.AnnotationAutoRollback] = "false" })
 		r.run(120)
 		r.want("worse", "", reasonTimedOut, 1)
@@ -222,5 +223,80 @@ func TestRollbackIsOptIn(t *testing.T) {
 				r.Errorf("%s keeps a mark that would go stale", set.Name)
 			}
 		}
+	})
+}
+
+// guarded runs a Deployment with automatic rollback on three nodes, and gives it the image v2.
+func guarded(c *plantest.Cluster, d *appsv1.Deployment) {
+	withRollback(d)
+	d.Spec.ProgressDeadlineSeconds = ptr.To[int32](60)
+	plantest.Edit(c, spreadOut(c, d), plantest.WithImage("v2"))
+	c.Settle(Plan)
+	c.SettleNew(scheduling.NewPlanner)
+	c.Settle(Plan)
+}
+
+func TestRollbackDoesNotBlameTheTemplateForAnOutage(t *testing.T) {
+	for cause, outage := range map[string]func(c *plantest.Cluster, node string){
+		"has just returned": func(c *plantest.Cluster, node string) {
+			c.Judge(node, wire.Unreachable)
+			time.Sleep(90 * time.Second)
+			c.Settle(Plan)
+			c.Judge(node, wire.Reachable)
+		},
+		"just elected a leader": func(c *plantest.Cluster, _ string) {
+			time.Sleep(time.Hour)
+			c.Start = time.Now()
+		},
+	} {
+		for _, want := range []string{"v1", "v2"} {
+			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+				guarded(c, plantest.Deployment("web", 1))
+				pods := c.Pods("")
+				outage(c, pods[slices.IndexFunc(pods, ofImage("v2"))].Spec.NodeName)
+				c.Settle(Plan)
+				c.WantEvents("RollbackDelayed", 1, cause)
+				if want == "v1" { // the template is bad after all
+					time.Sleep(maxRecoveryTime)
+					c.Settle(Plan)
+				}
+				work(c)
+				if pods := c.Pods(""); len(pods) != 1 || !ofImage(want)(pods[0]) {
+					t.Errorf("%s: the sizes are %v, want one pod of %s", cause, c.ReplicaSetSizes(), want)
+				}
+			})
+		}
+	}
+}
+
+func TestRollbackSparesARevisionWithMinimumAvailability(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		guarded(c, plantest.Deployment("web", 4))
+		left := 3
+		for range 5 {
+			c.RunAll(func(*corev1.Pod) bool { left--; return left >= 0 })
+			c.Settle(Plan)
+			time.Sleep(50 * time.Second)
+		}
+		c.WantEvents("RollbackDelayed", 1, "minimum availability")
+		if sizes := c.ReplicaSetSizes(); !maps.Equal(sizes, map[string]int32{"v1": 0, "v2": 4}) {
+			t.Errorf("the sizes are %v, want 4 of v2", sizes)
+		}
+	})
+}
+
+func TestDrainSurgesAfterARollback(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		d := plantest.Deployment("web", 1)
+		guarded(c, d)
+		time.Sleep(90 * time.Second)
+		c.Settle(Plan)
+		work(c)
+		c.WantEvents("RolledBack", 1, "revision 1")
+		pod := c.Pods("")[0]
+		cordon(c, true, pod.Spec.NodeName)
+		beginMove(c, pod, resource.MoveDrain)
+		work(c)
+		wantCounts(c, d, 2, 2)
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -23,8 +24,8 @@ import (
 const stuckPodMinAge = 15 * time.Second
 
 // moveStuckPods deletes the pods that wait on a node that can start none, so that their owners
-// replace them on other nodes. Pods that run stay. So do those that no other node would take:
-// they would only lose their emptyDir volumes.
+// replace them on other nodes. Pods that run stay. So do those that no other node would take, and
+// those that have data here: the node may recover in a moment.
 func (n *pass) moveStuckPods(node *corev1.Node) {
 	at := slices.IndexFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == taintCannotStart })
 	if at < 0 || nodeutil.ReadyStatus(node) != corev1.ConditionTrue {
@@ -38,6 +39,9 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 			pinnedByOwner(n.World, pod, owner) || !hasAlternative(volumes, pod, others) {
 			continue
 		}
+		if n.staysWithData(pod) {
+			continue
+		}
 		if age := n.Elapsed(pod.CreationTimestamp.Time); age >= 0 && age < stuckPodMinAge {
 			n.plan.RequeueAfter(stuckPodMinAge - age)
 			continue
@@ -49,6 +53,27 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 		n.RecordEvent(c, pod, plan.Event{Source: evictionEventSource, Reason: "TaintManagerEviction", Message: "Deleting the pod: " + why})
 		n.plan.Add(c)
 	}
+}
+
+// staysWithData reports whether a stuck pod has run here and is to be kept, and says so in an event.
+func (n *pass) staysWithData(pod *corev1.Pod) bool {
+	ties, err := resource.TiesOf(n.Decoder, n.View, pod)
+	if err != nil {
+		n.plan.AddProblem(plan.ObjectError(pod, err))
+	}
+	if ties.Keep == "" || !hasRun(pod) {
+		return false
+	}
+	n.plan.Add(n.WarnBlocked(pod, plan.Event{Source: evictionEventSource, Reason: "WaitingForNode",
+		Message: "Node " + pod.Spec.NodeName + " cannot start pods, but this pod is not moved, because " + ties.Keep + ". Repair the node, or delete the pod"}))
+	return true
+}
+
+func hasRun(pod *corev1.Pod) bool {
+	ran := func(s corev1.ContainerStatus) bool {
+		return s.RestartCount > 0 || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil
+	}
+	return pod.Status.Phase == corev1.PodRunning || slices.ContainsFunc(pod.Status.InitContainerStatuses, ran) || slices.ContainsFunc(pod.Status.ContainerStatuses, ran)
 }
 
 func takesPods(node *corev1.Node) bool {

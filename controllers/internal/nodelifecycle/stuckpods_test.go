@@ -36,6 +36,13 @@ func TestStuckPodsLeaveANodeThatCannotStartThem(t *testing.T) {
 			p.Status.ContainerStatuses = []corev1.ContainerStatus{{State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}},
 				{State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}}}
 		})
+		scratch := []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}}
+		plantest.Edit(c, stuck, func(p *corev1.Pod) { p.Spec.Volumes = scratch }) // it has written nothing yet
+		stays("crashed", func(p *corev1.Pod) { p.Spec.Volumes, p.Status.Phase = scratch, corev1.PodRunning })
+		stays("rebooted", func(p *corev1.Pod) {
+			p.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv"}}}}
+			p.Status.ContainerStatuses = []corev1.ContainerStatus{{RestartCount: 1}}
+		})
 		stays("repelled", func(p *corev1.Pod) { p.Spec.Tolerations = nil })
 		stays("selector", func(p *corev1.Pod) { p.Spec.NodeSelector = map[string]string{"only": "w1"} })
 		set := plantest.ReplicaSet("named", 1)

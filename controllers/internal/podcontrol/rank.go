@@ -53,6 +53,18 @@ func RankForSpread(pods []*corev1.Pod, doubtful func(*corev1.Pod) bool) []*corev
 	return slices.Concat(unscheduled, doubted, others)
 }
 
+// RankForData sorts pods so that deleting the first ones loses the least data: those without data,
+// then a lower pod-deletion-cost, then the newest.
+func RankForData(w *plan.World, pods []*corev1.Pod, hasData func(*corev1.Pod) bool) []*corev1.Pod {
+	hasData = plan.Memoize(hasData)
+	created := plan.Memoize(func(pod *corev1.Pod) uint64 { return w.View.Get(plan.KeyOf(pod)).Created }) // timestamps have only seconds
+	ranked := RankForDeletion(pods)
+	slices.SortStableFunc(ranked, func(a, b *corev1.Pod) int {
+		return cmp.Or(plan.FalseFirst(hasData(a), hasData(b)), cmp.Compare(deletionCost(a), deletionCost(b)), cmp.Compare(created(b), created(a)))
+	})
+	return ranked
+}
+
 func rank(pods []*corev1.Pod, together func(*corev1.Pod) int) []*corev1.Pod {
 	ranked := slices.Clone(pods)
 	slices.SortFunc(ranked, func(a, b *corev1.Pod) int {

@@ -30,8 +30,6 @@ const (
 	maxSources = 3
 	// nodesPerRead is how many nodes are scored in the time of one read.
 	nodesPerRead = 16
-	// annotationSafeToEvict "false" on a pod is how charts keep it from the cluster autoscaler.
-	annotationSafeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 )
 
 // pass is one search for pods to move.
@@ -114,13 +112,17 @@ func (r *pass) begin(d *appsv1.Deployment, pods []*corev1.Pod) (bool, error) {
 		if len(tried) == maxSources || spread.Crowding(from) < 2 {
 			break
 		}
-		if tried[from] || !r.stable.has(r.World, from) || r.Elapsed(pod.CreationTimestamp.Time) < r.Config.RebalanceDelay || pinned(d, pod) {
+		if tried[from] || !r.stable.has(r.World, from) || r.Elapsed(pod.CreationTimestamp.Time) < r.Config.RebalanceDelay {
+			continue
+		}
+		ties, err := resource.TiesOf(r.Decoder, r.View, pod)
+		if err != nil {
+			return false, err
+		}
+		if ties != (resource.Ties{}) {
 			continue
 		}
 		tried[from] = true
-		if owner, err := resource.MovableIn(r.Decoder, r.View, pod); owner == nil {
-			return false, err // the others have the same template
-		}
 		r.Reads += r.nodes / nodesPerRead
 		to, err := r.relocator().Relocate(pod, func(to *corev1.Node) bool {
 			return r.stable.has(r.World, to.Name) && spread.Improves(from, to.Name) && r.nextAttempt(failed, to) > 0
@@ -150,15 +152,6 @@ func (r *pass) mark(d *appsv1.Deployment, pod *corev1.Pod, to *corev1.Node, atte
 		Message: fmt.Sprintf("Moving pod %s off %s: %s has fewer pods of this Deployment near it", pod.Name, pod.Spec.NodeName, to.Name)})
 	r.plan.Add(c)
 	return true, nil
-}
-
-// pinned reports whether a pod has asked to stay, or has data that would not move with it.
-func pinned(d *appsv1.Deployment, pod *corev1.Pod) bool {
-	disposable := d.Annotations[wire.AnnotationRebalance] == "true"
-	return pod.Annotations[annotationSafeToEvict] == "false" || pod.Annotations[wire.AnnotationRebalance] == "false" ||
-		!disposable && slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.EmptyDir != nil || v.HostPath != nil || v.Ephemeral != nil
-		})
 }
 
 // lastFailure returns the latest move of these pods that has failed, or the zero value.

@@ -141,7 +141,7 @@ func TestWhichPodsMove(t *testing.T) {
 		{name: "off for the cluster", edit: func(c *plantest.Cluster, _ *appsv1.Deployment) { c.Config.Rebalance = false }},
 		{name: "off for the Deployment", edit: annotate("false")},
 		{name: "bad annotation", edit: annotate("no"), event: "InvalidAnnotation", text: `not "no"`},
-		{name: "not safe to evict", edit: annotatePods(annotationSafeToEvict, "false")},
+		{name: "not safe to evict", edit: annotatePods("cluster-autoscaler.kubernetes.io/safe-to-evict", "false")},
 		{name: "fenced", edit: annotatePods(wire.AnnotationFence, "20s")},
 		{name: "emptyDir", edit: emptyDir},
 		{name: "hostPath", edit: mount(corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv"}})},

@@ -170,16 +170,18 @@ func (r *rules) checkSurge(set *appsv1.ReplicaSet) {
 }
 
 // checkReplicas: a ReplicaSet creates no pod beyond its replicas. Pods that move, or whose node has
-// a verdict, do not count.
+// a verdict, do not count, unless the Deployment allows no surge.
 func (r *rules) checkReplicas(created *corev1.Pod) {
 	set := get[*appsv1.ReplicaSet](r, ownerOf(created))
 	if set == nil {
 		return
 	}
+	d := get[*appsv1.Deployment](r, ownerOf(set))
+	surges := d == nil || d.Spec.Strategy.RollingUpdate != nil && d.Spec.Strategy.RollingUpdate.MaxSurge.String() != "0"
 	count := int32(1)
 	for _, pod := range all[*corev1.Pod](r) {
 		active := pod.DeletionTimestamp == nil && pod.Status.Phase != corev1.PodFailed && pod.Status.Phase != corev1.PodSucceeded
-		if ownerOf(pod) == set.UID && active && !resource.MoveOf(pod).InFlight() && !r.hadVerdict(pod.Spec.NodeName) {
+		if ownerOf(pod) == set.UID && active && (!surges || !resource.MoveOf(pod).InFlight() && !r.hadVerdict(pod.Spec.NodeName)) {
 			count++
 		}
 	}

@@ -79,3 +79,19 @@ func TestPlantedAnomalies(t *testing.T) {
 		}
 	}
 }
+
+func TestEarlyReplacementNeedsASurge(t *testing.T) {
+	for surge, want := range map[int32]int{0: 1, 1: 0} {
+		web := &appsv1.Deployment{ObjectMeta: meta("web", "")}
+		web.Spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{MaxSurge: new(intstr.FromInt32(surge))}
+		found := trace.New(io.Discard)
+		r := newRules(found)
+		for _, obj := range []runtime.Object{web, set("set", 1), pod("original", "n1"), node(wire.Lost)} {
+			r.store(obj, false)
+		}
+		r.check(pod("copy", ""))
+		if problems := found.Result().Problems; len(problems) != want {
+			t.Errorf("maxSurge %d: got %q, want %d problems", surge, problems, want)
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+)
+
+// TestShortOutageCostsNothing switches a worker off until its pods have got their early replacements,
+// with default settings. Afterwards the cluster has the same pods as before, and their data.
+func TestShortOutageCostsNothing(t *testing.T) {
+	c := newCluster(t, 3, usualConfig)
+	p, victim := c.sheepctl(t), c.workers[0]
+	podSpec := func(container, rest string) string {
+		return fmt.Sprintf("{terminationGracePeriodSeconds: 1, containers: [{name: tools, image: %s, args: [sleep], %s}], %s}", toolsRef, container, rest)
+	}
+	deploy := func(name, strategy, spec string) {
+		p.apply(t, fmt.Sprintf("apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: %s}\n"+
+			"spec: {strategy: {%s}, selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, spec: %[3]s}}", name, strategy, spec))
+		c.awaitPlacement(t, name, "w1:1")
+	}
+	const (
+		mount = "volumeMounts: [{name: data, mountPath: /data}]"
+		port  = "ports: [{containerPort: 80, hostPort: 8099}]" // a node is full with one such pod
+	)
+	p.run(t, "cordon", "w2", "w3")
+	p.run(t, "create", "priorityclass", "high", "--value=1000")
+	deploy("hostpath", "", podSpec(mount, "volumes: [{name: data, hostPath: {type: DirectoryOrCreate, path: "+filepath.Join(victim.Dir, "wiki")+"}}]"))
+	deploy("emptydir", "", podSpec(mount, "volumes: [{name: data, emptyDir: {}}]"))
+	deploy("singleton", "rollingUpdate: {maxSurge: 0, maxUnavailable: 1}", podSpec("", ""))
+	deploy("important", "", podSpec(port, "priorityClassName: high"))
+	p.run(t, "uncordon", "w2")
+	p.apply(t, "apiVersion: batch/v1\nkind: Job\nmetadata: {name: batch}\nspec: {template: {spec: "+podSpec(port, "restartPolicy: Never")+"}}")
+	c.awaitOutput(t, p, "get job batch -o jsonpath={.status.ready}", "1")
+	for _, name := range []string{"hostpath", "emptydir"} {
+		p.run(t, "exec", "deployment/"+name, "--", "/tools", "look", "put /data/file")
+	}
+	before := p.run(t, "get", "pods", "-o", "name")
+
+	noError(t, victim.PowerOff())
+	c.awaitPlacement(t, "emptydir", "w1:1 w2:1")
+	for _, event := range []string{"It preempts no pod", "stays on its node", "allows no surge"} {
+		c.awaitOutput(t, p, "events", event)
+	}
+	noError(t, powerOn(victim))
+	for _, name := range []string{"emptydir", "hostpath", "singleton", "important"} {
+		c.awaitPlacement(t, name, "w1:1")
+	}
+
+	if after := p.run(t, "get", "pods", "-o", "name"); after != before {
+		t.Errorf("the pods are\n%s\nand were\n%s", after, before)
+	}
+	for _, name := range []string{"hostpath", "emptydir"} {
+		if got := p.run(t, "exec", "deployment/"+name, "--", "/tools", "look", "file /data/file"); got != "600 new\n" {
+			t.Errorf("the file of %s is %q", name, got)
+		}
+	}
+}
