@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
@@ -95,7 +96,7 @@ func (m *removal) planNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var bare, moving, scratch []string
+	var bare, moving, scratch, hostPaths []string
 	for _, p := range pods {
 		name := p.Namespace + "/" + p.Name
 		switch owner := metav1.GetControllerOf(&p); {
@@ -109,12 +110,18 @@ func (m *removal) planNode(ctx context.Context) error {
 		if slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil }) {
 			scratch = append(scratch, name)
 		}
+		if path := resource.OwnTies(&p).HostPath; path != "" {
+			hostPaths = append(hostPaths, name+" ("+path+")")
+		}
 	}
 	if len(bare) > 0 {
 		m.cost("these pods have no controller, so nothing will replace them: %s", some(bare))
 	}
 	if len(scratch) > 0 && m.host != nil {
 		m.cost("these pods lose the data in their emptyDir volumes: %s", some(scratch))
+	}
+	if len(hostPaths) > 0 && m.host != nil {
+		m.cost("the data in the hostPath volumes of these pods stays on %s: %s", m.Node, some(hostPaths))
 	}
 	if len(moving) > 0 && m.host != nil && !m.drains {
 		m.cost("the agent of %s does not respond, so these pods will be stopped without an eviction: %s", m.Node, some(moving))

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nodeloss"
 )
@@ -67,6 +68,7 @@ func (v *verdict) nodeLoss() {
 	case len(v.nodes) > 1:
 		v.spreadOfReplicas()
 		v.spareCapacity()
+		v.hostPaths()
 	}
 }
 
@@ -81,7 +83,10 @@ func (v *verdict) spreadOfReplicas() {
 	}
 	for _, c := range concentrated[:min(len(concentrated), maxLosses)] {
 		remedy := "no other node can take its pods: check its node selector, affinity and tolerations, and nodes that are down or cordoned"
-		if c.Movable {
+		switch {
+		case c.Movable && c.Keep != "":
+			remedy = fmt.Sprintf("add a replica, which another node can take. Pod %s is not moved, because %s", c.Pod, c.Keep)
+		case c.Movable:
 			remedy = fmt.Sprintf("move one: sheepctl delete pod -n %s %s. If it returns, check its volumes and affinity, or add topologySpreadConstraints for %s",
 				c.Workload.Namespace, c.Pod, corev1.LabelHostname)
 		}
@@ -117,5 +122,19 @@ func (v *verdict) spareCapacity() {
 	}
 	if len(shortages) > maxLosses {
 		v.Check("capacity", "cluster").Add(finding.Warning, "the pods of further nodes would not fit on the others either", remedy)
+	}
+}
+
+func (v *verdict) hostPaths() {
+	paths := v.pods.HostPaths()
+	for _, p := range paths[:min(len(paths), maxLosses)] {
+		v.Check("hostpath", p.Workload.String()).Add(finding.Warning,
+			fmt.Sprintf("its hostPath %s stays on node %s, but after an eviction or a rollout its pod may start on another node", p.Path, p.Node),
+			fmt.Sprintf(`use a claim, or a nodeSelector for %s. If the pod needs nothing that is in that path, give its template the annotation %s: "true"`,
+				corev1.LabelHostname, wire.AnnotationRebalance))
+	}
+	if len(paths) > maxLosses {
+		v.Check("hostpath", "cluster").Add(finding.Warning, fmt.Sprintf("%d more workloads may leave a hostPath behind", len(paths)-maxLosses),
+			"correct the workloads that are listed, then run doctor again")
 	}
 }

@@ -10,12 +10,14 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
+	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	podresource "k8s.io/component-helpers/resource"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
+
+	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // amounts are in millicores, and in whole units of the other resources.
@@ -34,8 +36,8 @@ func amountsOf(list corev1.ResourceList) amounts {
 func (a amounts) list() corev1.ResourceList {
 	list := corev1.ResourceList{}
 	for name, amount := range a {
-		if list[name] = *resource.NewQuantity(amount, resource.BinarySI); name == corev1.ResourceCPU {
-			list[name] = *resource.NewMilliQuantity(amount, resource.DecimalSI)
+		if list[name] = *apiresource.NewQuantity(amount, apiresource.BinarySI); name == corev1.ResourceCPU {
+			list[name] = *apiresource.NewMilliQuantity(amount, apiresource.DecimalSI)
 		}
 	}
 	return list
@@ -57,6 +59,7 @@ type pod struct {
 	name     string
 	workload Workload
 	requests amounts
+	ties     resource.Ties
 	*choice
 }
 
@@ -109,7 +112,7 @@ func (c *Cluster) Add(object *corev1.Pod) error {
 	if err != nil {
 		return fmt.Errorf("pod %s/%s: %w", object.Namespace, object.Name, err)
 	}
-	p := &pod{name: object.Name, workload: Workload{owner.Kind, object.Namespace, owner.Name}, requests: requests, choice: choice}
+	p := &pod{name: object.Name, workload: Workload{owner.Kind, object.Namespace, owner.Name}, requests: requests, ties: resource.OwnTies(object), choice: choice}
 	if name, ok := strings.CutSuffix(owner.Name, "-"+object.Labels[appsv1.DefaultDeploymentUniqueLabelKey]); ok && owner.Kind == "ReplicaSet" {
 		p.workload.Kind, p.workload.Name = "Deployment", name
 	}

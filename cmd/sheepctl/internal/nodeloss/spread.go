@@ -10,8 +10,9 @@ type replicas struct {
 	node   *node // of the first one
 	spread bool  // another node has one too
 	// byOwner counts the pods of each ReplicaSet: the two pods of a rollout are not two replicas.
-	byOwner map[string]int
-	last    *pod
+	byOwner  map[string]int
+	last     *pod
+	lastNode *node
 }
 
 func (c *Cluster) countReplica(p *pod, n *node, owner string) {
@@ -21,7 +22,7 @@ func (c *Cluster) countReplica(p *pod, n *node, owner string) {
 		c.replicas[p.workload] = r
 	}
 	r.byOwner[owner]++
-	r.spread, r.last = r.spread || n != r.node, p
+	r.spread, r.last, r.lastNode = r.spread || n != r.node, p, n
 }
 
 // Concentration is a workload whose replicas are all on one node.
@@ -32,6 +33,8 @@ type Concentration struct {
 	// Pod is one of them, and Movable says whether another node would take it.
 	Pod     string
 	Movable bool
+	// Keep says what the deletion of that pod would cost, or is "".
+	Keep string
 }
 
 // Spread returns the workloads that have several replicas on one node and none elsewhere, and
@@ -48,9 +51,26 @@ func (c *Cluster) Spread() (concentrated []Concentration, spread, single int) {
 		case r.spread:
 			spread++
 		default:
-			concentrated = append(concentrated, Concentration{workload, r.node.Name, count, r.last.name, r.last.movable(r.node)})
+			concentrated = append(concentrated, Concentration{workload, r.node.Name, count, r.last.name, r.last.movable(r.node), r.last.ties.Keep})
 		}
 	}
 	slices.SortFunc(concentrated, func(a, b Concentration) int { return strings.Compare(a.Workload.String(), b.Workload.String()) })
 	return concentrated, spread, single
+}
+
+// HostPath is a directory that a workload would leave behind on a lost node.
+type HostPath struct {
+	Workload   Workload
+	Node, Path string
+}
+
+// HostPaths returns one HostPath for each workload that has one, and is allowed on another node.
+func (c *Cluster) HostPaths() (paths []HostPath) {
+	for workload, r := range c.replicas {
+		if p := r.last; p.ties.HostPath != "" && p.movable(r.lastNode) {
+			paths = append(paths, HostPath{workload, r.lastNode.Name, p.ties.HostPath})
+		}
+	}
+	slices.SortFunc(paths, func(a, b HostPath) int { return strings.Compare(a.Workload.String(), b.Workload.String()) })
+	return paths
 }
