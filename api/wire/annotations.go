@@ -70,8 +70,8 @@ const (
 	// When such a pod is deleted, its agent lets it leave its Services before it stops it.
 	AnnotationMove = "shepherd.io/move"
 
-	// AnnotationRebalance on a Deployment is "false" to keep its pods where they are, or "true" to
-	// move them although they have emptyDir or hostPath volumes.
+	// AnnotationRebalance on a Deployment or pod is "false" to keep pods where they are, or "true" to
+	// copy and move them although they have emptyDir or hostPath volumes. See resource.Ties.
 	AnnotationRebalance = "shepherd.io/rebalance"
 
 	// AnnotationAutoRollback "true" on a Deployment returns it to its last good revision when a
