@@ -68,6 +68,7 @@ func (a *Admitter) Admit(p *plan.Plan, planner plan.Func) error {
 	for round := 0; len(a.replan) > 0; round++ {
 		slices.SortFunc(a.replan, fsm.Key.Compare)
 		again := *a.w
+		again.ReadBytes = 0 // the first plan has let go of what it read
 		again.Scope, again.Partial, a.replan = slices.Compact(a.replan), true, nil
 		if round == maxReplans {
 			p.Begin(again.Scope...)
@@ -118,6 +119,11 @@ func (a *Admitter) admitKey(drafts []plan.Draft) {
 		return
 	}
 	for _, review := range reviews {
+		if !a.reviews.fits(review) {
+			a.out.Begin(review.drafts[0].Keys...)
+			a.out.RequeueAfter(reviewRetry)
+			continue
+		}
 		a.reviews.start(a.ctx, a.chain.Reviewer, review)
 	}
 }

@@ -19,6 +19,13 @@ import (
 // command's worth of pods.
 const maxReviewWrites = 50
 
+// Reviews outlive their passes, so their memory has a limit of its own. Beyond maxReviewBytes only
+// small ones start: a slow webhook for large pods must not hold up all other writes.
+const (
+	maxReviewBytes, smallReviewBytes = 24 << 20, 32 << 10
+	reviewRetry                      = time.Second
+)
+
 // Reviews runs webhooks and policies for a controller, beside its loop: a slow one delays only the
 // keys whose writes it matches. A draft leaves the pass that planned it, and comes back with
 // verdicts to be charged and proposed. Its preconditions cover the time in between. Only the loop's
@@ -26,6 +33,7 @@ const maxReviewWrites = 50
 type Reviews struct {
 	controller string
 	running    map[fsm.Key]*review // by subject
+	bytes      int                 // of the running ones
 	// denials are cached for a period, so that a webhook is not called in every pass.
 	denials map[fsm.Key]cachedDenial
 	// Wake gets a signal when a review is done. Workers counts the goroutines of all reviews.
@@ -43,6 +51,7 @@ type review struct {
 	subject    fsm.Key
 	drafts     []plan.Draft
 	writes     []*reviewedWrite
+	bytes      int
 	extensions Extensions
 	cancel     context.CancelFunc
 	done       atomic.Bool
@@ -101,9 +110,10 @@ func (rv *review) add(a *Admitter, d plan.Draft) {
 	n := 0
 	for ; n < len(d.Changes) && len(rv.writes) < maxReviewWrites; n++ {
 		rv.writes = slices.AppendSeq(rv.writes, a.writes(rv.extensions, d.Changes[n]))
+		rv.bytes += d.Changes[n].Bytes()
 	}
 	if rv.truncated = rv.truncated || n < len(d.Changes); n > 0 {
-		rv.drafts = append(rv.drafts, plan.Draft{Keys: d.Keys, Changes: d.Changes[:n], Reviewed: true})
+		rv.drafts = append(rv.drafts, plan.Draft{Keys: d.Keys, Changes: slices.Clone(d.Changes[:n]), Reviewed: true})
 	}
 }
 
@@ -132,10 +142,16 @@ func (a *Admitter) withoutDenied(d plan.Draft) plan.Draft {
 	return d
 }
 
+// fits reports whether a review may start now.
+func (rs *Reviews) fits(rv *review) bool {
+	return rs.bytes < maxReviewBytes || rv.bytes <= smallReviewBytes
+}
+
 // start asks about the first new object before the others: pods of the same owner share its denial.
 func (rs *Reviews) start(ctx context.Context, chain Reviewer, rv *review) {
 	ctx, rv.cancel = context.WithCancel(ctx)
 	rs.running[rv.subject] = rv
+	rs.bytes += rv.bytes
 	rs.Workers.Go(func() {
 		var calls sync.WaitGroup
 		var first *reviewedWrite
@@ -206,6 +222,7 @@ func (a *Admitter) CollectReviews(p *plan.Plan, ended func(key fsm.Key, replan b
 		}
 		rv.cancel()
 		delete(a.reviews.running, rv.subject)
+		a.reviews.bytes -= rv.bytes
 		ended(key, outdated || rv.more)
 		if !outdated {
 			keys = append(keys, key)

@@ -145,7 +145,7 @@ func (s *daemonSet) deletion(pods []*corev1.Pod) *plan.Change {
 func (s *daemonSet) creations() []*plan.Change {
 	var changes []*plan.Change
 	taken := map[string]bool{}
-	for batch := range slices.Chunk(s.toCreate[:min(len(s.toCreate), podcontrol.Burst)], podcontrol.Batch) {
+	for batch := range slices.Chunk(s.toCreate[:min(len(s.toCreate), podcontrol.Burst, plan.Copies(&s.set.Spec.Template))], podcontrol.Batch) {
 		c := (&plan.Change{}).IfNamespaceActive(s.set.Namespace).IfLive(s.set)
 		var created []string
 		for _, p := range batch {

@@ -29,7 +29,11 @@ func (g *pass) expirePods() {
 	}
 	g.plan.Begin(finishedPods)
 	done := slices.SortedFunc(g.Index().Find(index.Finished), func(a, b *fsm.Object) int { return cmp.Compare(a.Created, b.Created) })
-	for _, pod := range plan.DecodeAll[*corev1.Pod](g.World, slices.Values(done[:len(done)-limit])) {
+	for _, stored := range done[:len(done)-limit] {
+		pod, ok := plan.Decode[*corev1.Pod](g.World, stored)
+		if !ok || g.plan.Truncated {
+			return
+		}
 		g.plan.Add((&plan.Change{}).Delete(pod, g.Now))
 	}
 }

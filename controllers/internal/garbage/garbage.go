@@ -280,20 +280,24 @@ func (g *pass) finishForeground(obj plan.Object) {
 // orphanDependents removes the references of an object's dependents to it. When there are none
 // left, it finishes the deletion of the object.
 func (g *pass) orphanDependents(obj plan.Object) {
-	dependents := slices.Collect(g.dependents(obj))
-	if len(dependents) == 0 {
+	if g.Index().Count(index.OwnedBy(string(obj.GetUID())), 1) == 0 {
 		g.plan.Add((&plan.Change{}).RemoveFinalizer(obj, metav1.FinalizerOrphanDependents))
 		return
 	}
-	for batch := range slices.Chunk(dependents, plan.DeleteBatch) {
-		c := &plan.Change{}
-		for _, dependent := range batch {
-			released := dependent.DeepCopyObject().(plan.Object)
-			plan.RemoveOwner(released, obj.GetUID())
-			c.Update(dependent, released)
+	c := &plan.Change{}
+	for dependent := range g.dependents(obj) {
+		released := dependent.DeepCopyObject().(plan.Object)
+		plan.RemoveOwner(released, obj.GetUID())
+		c.Update(dependent, released)
+		if len(c.Ops) == plan.DeleteBatch || c.IsLarge() {
+			g.plan.Add(c)
+			c = &plan.Change{}
+			if g.plan.Truncated {
+				return
+			}
 		}
-		g.plan.Add(c)
 	}
+	g.plan.Add(c)
 }
 
 // releaseReservation deletes a reservation that no object holds. That is always safe: one command

@@ -165,7 +165,7 @@ func emptyOfKind(w *plan.World, p *plan.Plan, ns *corev1.Namespace, kind *resour
 		}
 		left.deleted = true
 		c.Delete(obj, w.Now)
-		if len(c.Ops) >= namespaceBatch {
+		if len(c.Ops) >= namespaceBatch || c.IsLarge() {
 			p.Add(c)
 			c = (&plan.Change{}).IfUnchanged(ns)
 		}

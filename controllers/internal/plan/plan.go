@@ -33,6 +33,12 @@ type Plan struct {
 
 	// Drafts are the changes behind the chains. The admitter makes the final chains from them.
 	Drafts []Draft
+
+	// Deferred are the keys in scope that were not planned, and Truncated says that changes were
+	// dropped, because the pass had used its budget of bytes.
+	Deferred  []fsm.Key
+	Truncated bool
+	bytes     int
 }
 
 // Draft is a chain before admission, and the keys that it is for.
@@ -71,7 +77,7 @@ func (p *Plan) Record(change func(*Outcome)) {
 }
 
 // Add appends a chain of the changes that are not empty. If a change has an error, that
-// becomes a problem, and the chain ends before this change.
+// becomes a problem, and the chain ends before this change. It also ends where the plan is full.
 func (p *Plan) Add(changes ...*Change) {
 	var chain []fsm.Command
 	var d Draft
@@ -85,10 +91,15 @@ func (p *Plan) Add(changes ...*Change) {
 		}
 		if len(c.Ops) > 0 {
 			p.Record(func(o *Outcome) { o.HasCommands = true })
+			if p.bytes >= maxPlanBytes {
+				p.Truncated = true
+				break
+			}
 			chain = append(chain, fsm.Command{Pre: c.Pre, Ops: c.Ops}) // the runner sets the term
 		}
 		if len(c.Ops) > 0 || len(c.Created) > 0 {
 			d.Changes = append(d.Changes, c)
+			p.bytes += c.Bytes()
 		}
 	}
 	if len(chain) > 0 {
@@ -110,6 +121,7 @@ func (p *Plan) Replace(keys []fsm.Key, later *Plan) {
 		p.Record(func(own *Outcome) { *own = *o })
 	}
 	p.After, p.Problems = Sooner(p.After, later.After), append(p.Problems, later.Problems...)
+	p.Deferred, p.Truncated = append(p.Deferred, later.Deferred...), p.Truncated || later.Truncated
 }
 
 // AddProblem notes an error about one object, to be logged.

@@ -23,7 +23,7 @@ import (
 var Everything = fsm.Key{}
 
 // Keys yields the keys of a resource that this pass has to plan. Their objects may be gone. What
-// is added to the plan meanwhile is recorded for that key.
+// is added to the plan meanwhile is recorded for that key. Keys beyond the budget of the pass are deferred.
 func (w *World) Keys(p *Plan, groupResource string) iter.Seq[fsm.Key] {
 	return func(yield func(fsm.Key) bool) {
 		if !w.Partial {
@@ -39,8 +39,7 @@ func (w *World) Keys(p *Plan, groupResource string) iter.Seq[fsm.Key] {
 			if key.Resource != groupResource {
 				continue
 			}
-			p.Begin(key)
-			if !yield(key) {
+			if w.begin(p, key) && !yield(key) {
 				return
 			}
 		}
@@ -70,6 +69,7 @@ func Decode[T Object](w *World, stored *fsm.Object) (obj T, ok bool) {
 		return obj, false
 	}
 	w.Reads++
+	w.ReadBytes += decodedFactor * len(stored.Data)
 	decoded, err := w.Decoder.Decode(stored)
 	if obj, ok = decoded.(T); !ok {
 		w.Err = cmp.Or(w.Err, err, fmt.Errorf("decode %s: it is a %T, not a %T", stored.Key, decoded, obj))

@@ -41,10 +41,11 @@ type World struct {
 	Denials map[fsm.Key]error
 
 	// Partial is set if this pass plans only the keys in Scope, which are sorted. See Keys.
-	Partial bool
-	Scope   []fsm.Key
-	Reads   int   // how many objects this pass has read
-	Err     error // the first error of decoding
+	Partial   bool
+	Scope     []fsm.Key
+	Reads     int   // how many objects this pass has read
+	ReadBytes int   // their estimated memory
+	Err       error // the first error of decoding
 }
 
 // At returns a copy of the world that reads another snapshot.

@@ -69,7 +69,7 @@ func NewPod(w *plan.World, owner plan.Object, selector labels.Selector, template
 const MaxUnscheduledBytes = 16 << 20
 
 // CreateLimit returns how many more pods of the template the owner of these may create now, within
-// Burst and MaxUnscheduledBytes for unscheduled pods.
+// Burst and MaxUnscheduledBytes for unscheduled pods, and within the budget of a pass.
 func CreateLimit(template *corev1.PodTemplateSpec, pods iter.Seq[*corev1.Pod]) int {
 	left := min(Burst, max(MaxUnscheduledBytes/(template.Size()+1), 1))
 	for pod := range pods {
@@ -77,7 +77,7 @@ func CreateLimit(template *corev1.PodTemplateSpec, pods iter.Seq[*corev1.Pod]) i
 			left--
 		}
 	}
-	return max(left, 0)
+	return min(max(left, 0), plan.Copies(template))
 }
 
 // NameGenerator returns a function that draws names for new pods of an owner. They follow from

@@ -15,6 +15,8 @@
 // Queued keys go before the sweep, round-robin by namespace. A sweep uses at most 10% of its
 // controller's time. It covers a small cluster at every tick, and a large one within a few hundred.
 //
+// A pass is limited by bytes (plan/budget.go). The keys that do not fit go back to the queue.
+//
 // The cost of a key is proportional to its dependents: a Deployment or Service reads all of its pods.
 // A controller whose cost grows with the cluster says so in its package comment.
 package runner

@@ -24,5 +24,5 @@ var (
 func (r *Runner) Sweeping() bool { return r.sweep.Active() }
 
 func (r *Runner) Pass(ctx context.Context, keys ...fsm.Key) error {
-	return r.pass(ctx, r.current(), keys, &Result{})
+	return r.passQueued(ctx, r.current(), keys, &Result{})
 }

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// passKeys is how many queued keys one pass plans, sliceKeys how many of the sweep.
+	// passKeys is how many queued keys one pass plans at most, sliceKeys how many of the sweep.
 	passKeys, sliceKeys = 256, 32
 	// sliceReads is how many objects the sweep reads before it lets queued keys go first.
 	sliceReads = 256
@@ -63,6 +63,7 @@ type backlog struct {
 	// blocked are the keys that are blocked or have problems.
 	blocked     map[fsm.Key][]error
 	allRejected bool // the last pass had commands, and none was applied
+	batchKeys   int  // how many queued keys the next pass takes
 }
 
 // Reconcile plans the keys whose inputs have changed or whose deadline has come, then a slice of
@@ -86,9 +87,9 @@ func (r *Runner) Reconcile(ctx context.Context) (out Result, err error) {
 	if first && w.View.Len() > tickReads {
 		r.nextSlice = now + firstSweepDelay
 	}
-	keys := r.Queue.Take(now, passKeys)
+	keys := r.Queue.Take(now, r.batchKeys)
 	if len(keys) > 0 || r.PassWithoutKeys {
-		err = r.pass(ctx, w, keys, &out)
+		err = r.passQueued(ctx, w, keys, &out)
 	}
 	if late := now - r.nextSlice; err == nil && r.sweep.Active() && late >= 0 && (first || late >= sweepDelay || len(keys) == 0) {
 		err = r.sweepSlice(ctx, &out)
@@ -174,7 +175,7 @@ func (r *Runner) sweepSlice(ctx context.Context, out *Result) (err error) {
 	for reads := 0; reads < sliceReads && r.sweep.Active() && r.uptime()-start < sweepDelay; {
 		w, changes, free := r.current(), out.Changes, r.sweep.Full()
 		keys := r.sweep.Next(w.View, sliceKeys)
-		if err := r.pass(ctx, w, keys, out); err != nil {
+		if _, err := r.pass(ctx, w, keys, out); err != nil {
 			return err
 		}
 		work := max(w.Reads, len(keys))
@@ -187,8 +188,22 @@ func (r *Runner) sweepSlice(ctx context.Context, out *Result) (err error) {
 	return nil
 }
 
-// pass plans some keys, proposes the plan, and queues those that need another pass.
-func (r *Runner) pass(ctx context.Context, w *plan.World, keys []fsm.Key, out *Result) error {
+// passQueued is pass for keys from the queue. Deferred keys keep their place, and the next pass takes
+// fewer. So no key starves, in whatever order the planner goes: at last it is alone in its pass.
+func (r *Runner) passQueued(ctx context.Context, w *plan.World, keys []fsm.Key, out *Result) error {
+	deferred, err := r.pass(ctx, w, slices.Clone(keys), out)
+	if len(deferred) == 0 {
+		r.batchKeys = min(2*r.batchKeys, passKeys)
+		return err
+	}
+	r.batchKeys = max(len(keys)-len(deferred), 1)
+	r.Queue.PutBack(slices.DeleteFunc(keys, func(key fsm.Key) bool { return !slices.Contains(deferred, key) }))
+	return err
+}
+
+// pass plans some keys, proposes the plan, and queues those that need another pass. It returns the
+// keys that did not fit into its budget of bytes.
+func (r *Runner) pass(ctx context.Context, w *plan.World, keys []fsm.Key, out *Result) (deferred []fsm.Key, _ error) {
 	planned := false
 	defer func() {
 		for i := 0; !planned && i < len(keys); i++ { // an error or a panic
@@ -207,7 +222,7 @@ func (r *Runner) pass(ctx context.Context, w *plan.World, keys []fsm.Key, out *R
 	p, err := a.Plan(r.Plan)
 	r.env.PlannedKeys.WithLabelValues(r.Name).Add(float64(len(keys)))
 	if err != nil {
-		return fmt.Errorf("plan: %w", err)
+		return nil, fmt.Errorf("plan: %w", err)
 	}
 	planning := r.uptime() - start
 	err = r.commit(ctx, w, keys, p, a.Batches, start, out)
@@ -215,7 +230,7 @@ func (r *Runner) pass(ctx context.Context, w *plan.World, keys []fsm.Key, out *R
 	if r.Observe != nil {
 		r.Observe(plan.Pass{Start: start, End: r.uptime(), Planning: planning, Partial: w.Partial, After: r.env.Index.Current()})
 	}
-	return err
+	return p.Deferred, err
 }
 
 // commit proposes an admitted plan that was made at start, and queues the keys that need more.
@@ -235,10 +250,13 @@ func (r *Runner) commit(ctx context.Context, w *plan.World, keys []fsm.Key, p *p
 func (r *Runner) requeue(p *plan.Plan, start time.Duration, proposed Result) {
 	now, retry := r.uptime(), plan.Sooner(proposed.After, r.Period)
 	if len(p.Chains) > 0 {
-		if proposed.After > 0 && !r.allRejected {
+		if proposed.After > 0 && !r.allRejected || p.Truncated && proposed.Changes > 0 {
 			retry = plan.MinWait
 		}
 		r.allRejected = proposed.Changes == 0
+	}
+	for _, key := range p.Deferred {
+		r.Queue.Add(key)
 	}
 	for key, o := range p.Outcomes {
 		if o.After > 0 {
@@ -256,6 +274,9 @@ func (r *Runner) requeue(p *plan.Plan, start time.Duration, proposed Result) {
 func (r *Runner) recordBlocked(keys []fsm.Key, p *plan.Plan) {
 	changed := len(p.Problems) > 0
 	for _, key := range keys {
+		if slices.Contains(p.Deferred, key) {
+			continue
+		}
 		changed = changed || len(r.blocked[key]) > 0
 		delete(r.blocked, key)
 	}

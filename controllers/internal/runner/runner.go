@@ -58,7 +58,7 @@ type Runner struct {
 
 // New returns the runner of a controller for one term.
 func New(env *Env, c plan.Controller) *Runner {
-	b := backlog{Queue: workqueue.New(), sweep: workqueue.Sweep{Resources: c.Sweeps, More: c.MoreSweeps}, blocked: map[fsm.Key][]error{}}
+	b := backlog{Queue: workqueue.New(), batchKeys: passKeys, sweep: workqueue.Sweep{Resources: c.Sweeps, More: c.MoreSweeps}, blocked: map[fsm.Key][]error{}}
 	if env.Queues != nil {
 		b.Queue.Measure(env.Queues, c.Name)
 	}

@@ -19,6 +19,9 @@ import (
 // runner.passTimeout, and would be planned again and again.
 const passPlacements = 1024
 
+// placementBytes is the size for which a large pod counts as one more placement.
+const placementBytes = 8 << 10
+
 // queuedPod is the sort key of an unscheduled pod.
 type queuedPod struct {
 	stored          *fsm.Object
@@ -70,7 +73,7 @@ func fairShare(w *plan.World, p *plan.Plan, queue []queuedPod) iter.Seq[*corev1.
 		share, postponed := max(passPlacements/len(decided), 1), int32(math.MinInt32)
 		for _, entry := range queue {
 			namespace, before := entry.stored.Key.Namespace, len(p.Chains)
-			if entry.priority < postponed {
+			if entry.priority < postponed || p.Truncated {
 				return
 			}
 			if decided[namespace] >= share && !entry.nominated { // its capacity must stay reserved
@@ -83,7 +86,7 @@ func fairShare(w *plan.World, p *plan.Plan, queue []queuedPod) iter.Seq[*corev1.
 			}
 			// An event alone does not count: a full state drops it, and it comes again in each pass.
 			if len(p.Chains) > before && p.Chains[before][0].Ops[0].Key.Resource == res.Pods {
-				decided[namespace]++
+				decided[namespace] += 1 + len(entry.stored.Data)/placementBytes
 			}
 		}
 	}

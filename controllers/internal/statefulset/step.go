@@ -24,6 +24,7 @@ import (
 func (s *statefulSet) sync() {
 	ordered := s.set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
 	limit, created := podcontrol.CreateLimit(&s.set.Spec.Template, maps.Values(s.pods)), false
+	limit = min(limit, plan.Copies(&s.set.Spec)) // with the templates of claims
 	for n := s.first; n < s.last; n++ {
 		if s.pods[n] == nil { // one on a lost node is still there: it may run, so nothing replaces it
 			if limit--; limit < 0 {

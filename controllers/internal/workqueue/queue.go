@@ -3,6 +3,7 @@
 package workqueue
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tidwall/btree"
@@ -101,6 +102,20 @@ func (q *Queue) Take(now time.Duration, limit int) (taken []fsm.Key) {
 		}
 	}
 	return taken
+}
+
+// PutBack returns keys that Take has returned to the head of the queue.
+func (q *Queue) PutBack(keys []fsm.Key) {
+	for _, key := range slices.Backward(keys) {
+		q.Add(key)
+		moveToFront(q.keys[key.Namespace], key)
+		moveToFront(q.namespaces, key.Namespace)
+	}
+}
+
+func moveToFront[T comparable](list []T, element T) {
+	copy(list[1:], list[:slices.Index(list, element)])
+	list[0] = element
 }
 
 // Next returns from when Take has something to return, and false for an empty queue.
