@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
+	"github.com/shepherd-project/shepherd/agent/internal/poduid"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/runtime/shim"
 	"github.com/shepherd-project/shepherd/agent/tree"
@@ -25,7 +26,7 @@ const recoverAtOnce = 8
 // killed and listed with Alive false, its containers Exited, until RemovePod or
 // CreatePod. After a reboot nothing is listed. Logs are always kept.
 //
-// An error says what could not be cleaned up; the other pods are recovered.
+// An error says what could not be adopted or cleaned up, and is left as it is; the other pods are recovered.
 func (r *Runtime) Recover(ctx context.Context) error {
 	// A canceled call to a shim would look like its death. Each step has a timeout of its own.
 	ctx = context.WithoutCancel(ctx)
@@ -45,7 +46,15 @@ func (r *Runtime) Recover(ctx context.Context) error {
 		})
 	}
 	_ = g.Wait() // the errors are in errs
-	return errors.Join(append(errs, r.removeStrays(ctx))...)
+	if err := errors.Join(errs...); err != nil {
+		return err // a pod that was not adopted would look like a stray
+	}
+	return r.removeStrays(ctx)
+}
+
+// isShortage reports whether the agent or the machine lacks a resource. That says nothing about a pod.
+func isShortage(err error) bool {
+	return errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) || errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.ENOBUFS)
 }
 
 func (r *Runtime) recoverPod(ctx context.Context, uid string) error {
@@ -60,6 +69,9 @@ func (r *Runtime) recoverPod(ctx context.Context, uid string) error {
 	}
 	var rec podRecord
 	err := shim.ReadRecord(filepath.Join(r.podDir(uid), podFile), &rec)
+	if isShortage(err) {
+		return err
+	}
 	if err == nil && rec.Version != recordVersion {
 		return fmt.Errorf("record of version %d: this agent supports %d", rec.Version, recordVersion)
 	}
@@ -73,7 +85,11 @@ func (r *Runtime) recoverPod(ctx context.Context, uid string) error {
 		r.log.Warn("removing a partially created pod", "pod", uid, "error", err)
 		return p.destroy(ctx)
 	}
-	if err := p.adopt(ctx); err != nil {
+	err = p.adopt(ctx)
+	if isShortage(err) {
+		return errors.Join(err, p.dropLinks())
+	}
+	if err != nil {
 		r.log.Error("the shim of a pod is dead: killing its containers", "pod", uid, "error", err)
 		if err := p.bury(ctx); err != nil {
 			return err
@@ -105,7 +121,21 @@ func (p *pod) adopt(ctx context.Context) error {
 		}
 	}
 	p.r.log.Debug("adopted a pod", "pod", p.uid())
-	return p.writeFiles() // an earlier version had them elsewhere
+	if err := p.writeFiles(); err != nil { // an earlier version had them elsewhere
+		p.r.log.Warn("cannot update the hosts and resolv.conf files of an adopted pod", "pod", p.uid(), "error", err)
+	}
+	return nil
+}
+
+// dropLinks disconnects from the pod's shims, which keep running.
+func (p *pod) dropLinks() (err error) {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+	for _, l := range p.shims {
+		err = errors.Join(err, ignoreClosed(l.client.Close()))
+	}
+	p.shims = nil
+	return err
 }
 
 // adoptShim connects to the shim that the record names.
@@ -145,7 +175,7 @@ func (r *Runtime) removeStrays(ctx context.Context) error {
 	layers, err := os.ReadDir(r.layersDir())
 	errs = append(errs, ignoreMissing(err))
 	for _, e := range layers {
-		if _, err := r.get(e.Name()); err != nil && !tree.IsAside(e.Name()) {
+		if _, err := r.get(e.Name()); err != nil && poduid.Valid(e.Name()) {
 			// To remove it may take long, and the agent's start does not wait for that.
 			errs = append(errs, tree.SetAside(filepath.Join(r.layersDir(), e.Name()), r.layersDir()))
 		}

@@ -413,10 +413,10 @@ func TestLogsOfReplacedPodsGo(t *testing.T) {
 		n.run(pod)
 		mine := string(n.after(time.Second).UID)
 		n.runtime.mu.Lock()
-		n.runtime.logged = map[string]bool{mine: true, "replaced": true}
+		n.runtime.logged = map[string]bool{mine: true, "0b0e7a52-6f0c-4d0e-9d5a-3c1f6f1f2a10": true, "foreign": true}
 		n.runtime.mu.Unlock()
 		n.after(time.Minute)
-		if left, _ := n.runtime.LoggedPods(); !slices.Equal(left, []string{mine}) {
+		if left, _ := n.runtime.LoggedPods(); !slices.Equal(slices.Sorted(slices.Values(left)), []string{"foreign", mine}) {
 			t.Errorf("logs are left of %q, the pod here is %s", left, mine)
 		}
 	})

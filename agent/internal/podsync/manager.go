@@ -33,6 +33,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+	"github.com/shepherd-project/shepherd/agent/internal/poduid"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/service"
@@ -252,7 +253,9 @@ func (m *Manager) eachLocal(local map[string]runtime.PodStatus, fn func(uid stri
 			m.logger.Error("cannot list all orphaned pod resources", "error", err)
 		}
 		for _, uid := range uids {
-			add(uid)
+			if poduid.Valid(uid) {
+				add(uid)
+			}
 		}
 	}
 	m.mu.Lock()
