@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"os"
 	"slices"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/dnssync"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
+	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/internal/housekeeping"
 	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
@@ -134,7 +136,9 @@ func (c *components) wirePods() {
 	})
 	c.eviction = eviction.New(eviction.Config{
 		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) { return eviction.SpaceAt(cfg.DataDir) },
-		Pods: c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes,
+		ImageDir: cfg.imageStore().Dir, LocalVolumeDir: cfg.volumes(c.client).LocalDir,
+		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Read(os.DirFS("/"), c.runtime.MemoryCgroups()) },
+		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes,
 		Images: c.images, GCHighThreshold: cfg.Images.GCHighThreshold, GCLowThreshold: cfg.Images.GCLowThreshold, GCMinAge: cfg.Images.GCMinAge,
 		BoundPods: c.podStore.Snapshot, LayersInUse: c.layersInUse,
 		Pressure: c.pressure, SelfTest: c.selfTest, Events: c.events, NodeStatus: c.nodeStatus, Logger: c.logger,

@@ -1,6 +1,11 @@
 package runtime
 
-import "github.com/shepherd-project/shepherd/agent/runtime/cgroup"
+import (
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
+)
 
 // roots are the cgroups that pods may be in, the preferred one first. A running pod is never moved:
 // its shim knows the paths, and its memory would stay charged to the old cgroup.
@@ -9,6 +14,21 @@ func (r *Runtime) roots() []cgroup.Group {
 		return []cgroup.Group{r.root}
 	}
 	return []cgroup.Group{r.cfg.Scope.Group("pods"), r.root}
+}
+
+// MemoryCgroups returns the directories of the memory cgroups that pods may be in.
+func (r *Runtime) MemoryCgroups() (dirs []string) {
+	for _, root := range r.roots() {
+		if root.Unified != "" {
+			dirs = append(dirs, root.Unified)
+		}
+		for controllers, dir := range root.V1 {
+			if slices.Contains(strings.Split(controllers, ","), "memory") {
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+	return dirs
 }
 
 // rootOf returns the root that has a cgroup of the pod, or else the fallback.

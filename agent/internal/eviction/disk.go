@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
+	podresource "k8s.io/component-helpers/resource"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/tree"
@@ -91,7 +93,7 @@ func (d *diskMonitor) check(ctx context.Context) {
 	}
 	space = d.images.byThresholds(ctx, space)
 	shortfall := space.shortfall()
-	pods := d.cfg.Pods.Running()
+	pods := d.candidates()
 	for uid := range d.usage {
 		if pods[uid] == nil {
 			delete(d.usage, uid)
@@ -105,10 +107,13 @@ func (d *diskMonitor) check(ctx context.Context) {
 		if shortfall == (tree.Usage{}) && !limitsDisk(pod) {
 			continue
 		}
-		if cause, excess := d.measure(ctx, pod).excess(pod); excess != "" {
+		if cause, excess := d.measure(ctx, pod).excess(pod); excess != "" && pod.DeletionTimestamp == nil {
 			d.evict(cause, pod, excess)
 			delete(pods, uid)
 			evictedOne = true
+			// Its files are being removed, so no other pod must go for them.
+			freed := d.usage[uid].all
+			shortfall = tree.Usage{Bytes: max(shortfall.Bytes-freed.Bytes, 0), Files: max(shortfall.Files-freed.Files, 0)}
 		}
 	}
 	volumes := shortfall != (tree.Usage{}) && d.evictOversizeClaims(ctx, pods, space, shortfall)
@@ -141,7 +146,7 @@ func (d *diskMonitor) report(space DiskSpace, podsAtFault bool) {
 	if low := below(reserve); low != "" {
 		cause = fmt.Sprintf("the disk of %s has less than %d%% of its %s free", d.cfg.DataDir, 100/diskReserve, low)
 	}
-	if d.cfg.Pressure.SetLowDisk(cause) {
+	if d.cfg.Pressure.SetLow(corev1.NodeDiskPressure, cause) {
 		loop.Kick(d.cfg.NodeStatus)
 	}
 }
@@ -157,9 +162,11 @@ func (d *diskMonitor) floor(space DiskSpace) tree.Usage {
 
 // evictLargest evicts the pod that exceeds its request for the scarce resource the most. If there
 // is none and the disk is below its floor, requests protect no pod. Soon after an eviction, it
-// evicts only a pod that has grown much since.
+// evicts only a pod that has grown much since. Above the floor, it evicts none if other files alone
+// would fill the disk.
 func (d *diskMonitor) evictLargest(ctx context.Context, pods map[string]*corev1.Pod, space DiskSpace, shortfall tree.Usage) {
 	var uids []string
+	var all tree.Usage
 	parts, beyond := map[string]int64{}, map[string]int64{} // in thousandths of the disk
 	for uid, pod := range pods {
 		seen := d.usage[uid]
@@ -173,12 +180,18 @@ func (d *diskMonitor) evictLargest(ctx context.Context, pods map[string]*corev1.
 			parts[uid] = seen.all.Files * 1000 / space.Total.Files
 			beyond[uid] = parts[uid]
 		}
+		all = all.Add(seen.all)
 		if time.Now().After(d.cooldownUntil) || parts[uid]-d.lastShares[uid] >= reservePerMille {
 			uids = append(uids, uid)
 		}
 	}
+	floor := d.floor(space)
+	futile := all.Bytes < shortfall.Bytes || all.Files < shortfall.Files
+	if futile && space.Free.Bytes >= floor.Bytes && space.Free.Files >= floor.Files {
+		return
+	}
 	most := d.largest(uids, beyond)
-	if most == "" && space.Free.Bytes < d.floor(space).Bytes {
+	if most == "" && space.Free.Bytes < floor.Bytes {
 		most = d.largest(uids, parts)
 	}
 	if most == "" || d.images.avertsEviction(ctx, space) {
@@ -213,13 +226,18 @@ func (d *diskMonitor) largest(uids []string, parts map[string]int64) string {
 }
 
 // evictOversizeClaims reports whether persistent volumes beyond their size have filled the disk,
-// and evicts only the pods that use them. The data stays, so those pods are evicted again whenever
+// and evicts only the pods that use the largest. The data stays, so those pods are evicted again whenever
 // they return, until space is freed.
 func (d *diskMonitor) evictOversizeClaims(ctx context.Context, pods map[string]*corev1.Pod, space DiskSpace, shortfall tree.Usage) bool {
-	over := d.oversizeClaims(ctx)
+	if _, elsewhere := d.otherDisk(d.cfg.LocalVolumeDir); elsewhere {
+		return false
+	}
+	all, over := d.oversizeClaims(ctx), map[types.NamespacedName]int64{}
 	var sum int64
-	for _, bytes := range over {
-		sum += bytes
+	for _, claim := range slices.SortedFunc(maps.Keys(all), func(a, b types.NamespacedName) int { return cmp.Compare(all[b], all[a]) }) {
+		if sum < shortfall.Bytes || all[claim] >= space.Total.Bytes/diskReserve {
+			over[claim], sum = all[claim], sum+all[claim]
+		}
 	}
 	if shortfall.Bytes == 0 || sum < shortfall.Bytes {
 		return false
@@ -284,26 +302,27 @@ func (u *podDisk) excess(pod *corev1.Pod) (cause signal, message string) {
 	}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
-		if v.EmptyDir == nil || v.EmptyDir.SizeLimit == nil {
+		if v.EmptyDir == nil || v.EmptyDir.SizeLimit == nil || v.EmptyDir.SizeLimit.IsZero() {
 			continue
 		}
 		if used := u.volumes[v.Name].Bytes; used > v.EmptyDir.SizeLimit.Value() {
 			return signalEmptyDirLimit, fmt.Sprintf("volume %s uses %s, its sizeLimit is %s", v.Name, bytesText(used), v.EmptyDir.SizeLimit)
 		}
 	}
-	var total resource.Quantity
+	limited := false
 	for i := range pod.Spec.Containers {
 		c := &pod.Spec.Containers[i]
-		limit, ok := c.Resources.Limits[corev1.ResourceEphemeralStorage]
-		if !ok {
+		limit := c.Resources.Limits[corev1.ResourceEphemeralStorage]
+		if limit.IsZero() {
 			continue
 		}
-		total.Add(limit)
+		limited = true
 		if used := u.containers[c.Name].Bytes; used > limit.Value() {
 			return signalContainerLimit, fmt.Sprintf("container %s uses %s of disk, its ephemeral-storage limit is %s", c.Name, bytesText(used), &limit)
 		}
 	}
-	if !total.IsZero() && u.all.Bytes > total.Value() {
+	total := podresource.PodLimits(pod, podresource.PodResourcesOptions{})[corev1.ResourceEphemeralStorage] // with init containers and sidecars
+	if limited && u.all.Bytes > total.Value() {
 		return signalPodLimit, fmt.Sprintf("the pod uses %s of disk, the total ephemeral-storage limit of its containers is %s", bytesText(u.all.Bytes), &total)
 	}
 	return "", ""
@@ -320,11 +339,8 @@ func limitsDisk(pod *corev1.Pod) bool {
 
 // diskRequest is the pod's ephemeral storage request, in bytes.
 func diskRequest(pod *corev1.Pod) int64 {
-	var sum int64
-	for i := range pod.Spec.Containers {
-		sum += pod.Spec.Containers[i].Resources.Requests.StorageEphemeral().Value()
-	}
-	return sum
+	requests := podresource.PodRequests(pod, podresource.PodResourcesOptions{})
+	return requests.StorageEphemeral().Value()
 }
 
 func bytesText(n int64) string { return resource.NewQuantity(n>>20<<20, resource.BinarySI).String() }

@@ -13,13 +13,13 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
-	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
+	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/tree"
-	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
 const (
@@ -44,17 +44,32 @@ type Runtime interface {
 	PIDs(podUID string) (used, limit int64, err error)
 }
 
+// Volumes measures the emptyDir volumes of pods; see volume.Manager.
+type Volumes interface {
+	DiskUsage(ctx context.Context, pod *corev1.Pod) (map[string]tree.Usage, error)
+	MemoryUsage(pod *corev1.Pod) int64
+}
+
+// LocalVolumes measures persistent volumes; see localvolume.Manager.
+type LocalVolumes interface {
+	Oversize(ctx context.Context) map[types.NamespacedName]int64
+}
+
 // Config configures a Manager.
 type Config struct {
 	NodeName string
 	DataDir  string
 	// DiskSpace measures the file system of DataDir; see SpaceAt.
 	DiskSpace func() (DiskSpace, error)
+	// ImageDir and LocalVolumeDir may be on other file systems than DataDir.
+	ImageDir, LocalVolumeDir string
+	// HostMemory is hostmemory.Read for the cgroups of pods.
+	HostMemory func() (hostmemory.Space, error)
 
 	Pods         Pods
 	Runtime      Runtime
-	Volumes      *volume.Manager
-	LocalVolumes *localvolume.Manager
+	Volumes      Volumes
+	LocalVolumes LocalVolumes
 
 	// Images may be nil, which turns image garbage collection off. The thresholds are those of agent.ImageConfig.
 	Images                          *image.Store
@@ -91,6 +106,19 @@ func (m *Manager) Run(ctx context.Context) {
 	g.Every("disk", DiskInterval, nil, newDiskMonitor(m).check)
 	g.Every("memory", memoryInterval, nil, (&memoryMonitor{Manager: m}).check)
 	g.Every("pids", pidInterval, nil, pidMonitor{m}.check)
+}
+
+// candidates returns the pods that may be evicted for pressure. Terminating ones are among them: a
+// long grace period would otherwise get the pod's neighbours evicted in its place.
+func (m *Manager) candidates() map[string]*corev1.Pod {
+	pods := m.cfg.Pods.Running()
+	bound, _ := m.cfg.BoundPods()
+	for uid, pod := range bound {
+		if pod.DeletionTimestamp != nil && !podspec.IsTerminal(&pod.Status) {
+			pods[string(uid)] = pod
+		}
+	}
+	return pods
 }
 
 // evictForPressure evicts a pod, and sets the Node's condition for the scarce resource.

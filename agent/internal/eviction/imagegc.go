@@ -53,6 +53,15 @@ func (g *imageGC) byThresholds(ctx context.Context, space DiskSpace) DiskSpace {
 		refs, _ := g.needed()
 		g.failed(ctx, g.cfg.Images.MarkUsed(refs...))
 	}
+	if own, elsewhere := g.otherDisk(g.cfg.ImageDir); elsewhere {
+		g.collectAbove(ctx, own)
+		return space
+	}
+	return g.collectAbove(ctx, space)
+}
+
+// collectAbove is byThresholds for the disk that has the images.
+func (g *imageGC) collectAbove(ctx context.Context, space DiskSpace) DiskSpace {
 	cfg := &g.cfg
 	if cfg.GCHighThreshold == 0 {
 		return space
@@ -67,13 +76,17 @@ func (g *imageGC) byThresholds(ctx context.Context, space DiskSpace) DiskSpace {
 	return g.collect(ctx, space, image.GCRequest{Need: space.above(cfg.GCLowThreshold), MustFree: over, MinAge: cfg.GCMinAge})
 }
 
-// avertsEviction removes images of any age and origin, and says whether the disk has enough then.
+// avertsEviction removes images of any age, and says whether the disk has enough then. Imported
+// images may be the only copies, so they stay if the pod must go anyway.
 func (g *imageGC) avertsEviction(ctx context.Context, space DiskSpace) bool {
 	if g == nil {
 		return false
 	}
+	if _, elsewhere := g.otherDisk(g.cfg.ImageDir); elsewhere {
+		return false
+	}
 	need := space.above(min(g.cfg.GCLowThreshold, safeUsage))
-	return g.collect(ctx, space, image.GCRequest{Need: need, MustFree: space.above(safeUsage), Force: true}).shortfall() == (tree.Usage{})
+	return g.collect(ctx, space, image.GCRequest{Need: need, MustFree: space.shortfall()}).shortfall() == (tree.Usage{})
 }
 
 // needed returns the images of this node's pods, started or not, and whether the pods are known.

@@ -10,6 +10,7 @@ type signal string
 
 const (
 	signalMemory         signal = "allocatableMemory.available" // the limit of all pods together
+	signalHostMemory     signal = "memory.available"
 	signalDisk           signal = "nodefs.available"
 	signalInodes         signal = "nodefs.inodesFree"
 	signalPIDs           signal = "pid.available"
@@ -23,7 +24,7 @@ func newCounter() *prometheus.CounterVec {
 	c := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "kubelet_evictions", Help: "Pods that the node has evicted, by the scarce resource or the exceeded limit.",
 	}, []string{"eviction_signal"})
-	for _, s := range []signal{signalMemory, signalDisk, signalInodes, signalPIDs, signalEmptyDirLimit, signalContainerLimit, signalPodLimit} {
+	for _, s := range []signal{signalMemory, signalHostMemory, signalDisk, signalInodes, signalPIDs, signalEmptyDirLimit, signalContainerLimit, signalPodLimit} {
 		c.WithLabelValues(string(s))
 	}
 	return c

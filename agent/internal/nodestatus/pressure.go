@@ -18,15 +18,18 @@ const reclaimTime = 20 * time.Second
 type Pressure struct {
 	mu      sync.Mutex
 	evicted map[corev1.NodeConditionType]time.Time
-	lowDisk string // the message of DiskPressure; "" while the disk has its reserve
+	low     map[corev1.NodeConditionType]string // the messages; "" while a resource has its reserve
 }
 
-// SetLowDisk reports whether the message has changed.
-func (p *Pressure) SetLowDisk(message string) bool {
+// SetLow sets the message of a condition, and reports whether it has changed.
+func (p *Pressure) SetLow(kind corev1.NodeConditionType, message string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	changed := p.lowDisk != message
-	p.lowDisk = message
+	if p.low == nil {
+		p.low = map[corev1.NodeConditionType]string{}
+	}
+	changed := p.low[kind] != message
+	p.low[kind] = message
 	return changed
 }
 
@@ -56,8 +59,8 @@ func (p *Pressure) Condition(kind corev1.NodeConditionType) corev1.NodeCondition
 	if at, ok := p.evicted[kind]; ok && time.Since(at) < pressureDuration {
 		c.Status, c.Message = corev1.ConditionTrue, "a pod was evicted because the node was low on this resource"
 	}
-	if kind == corev1.NodeDiskPressure && p.lowDisk != "" {
-		c.Status, c.Message = corev1.ConditionTrue, p.lowDisk
+	if p.low[kind] != "" {
+		c.Status, c.Message = corev1.ConditionTrue, p.low[kind]
 	}
 	return c
 }

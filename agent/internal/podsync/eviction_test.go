@@ -116,6 +116,19 @@ func TestDiskLimits(t *testing.T) {
 	}
 }
 
+func TestEvictionShortensTheGracePeriodOfADeletion(t *testing.T) {
+	onNode(t, func(n *node) {
+		n.run(ignoreStopSignal(n, agenttest.Pod("a")))
+		n.after(time.Second)
+		n.cluster.Delete(3600)
+		n.Evict(n.after(time.Minute), "it fills the memory")
+		n.after(time.Minute)
+		if left := n.runtime.Pods(t.Context()); len(left) != 0 {
+			t.Errorf("the pod still runs: %+v", left)
+		}
+	})
+}
+
 func TestRequestProtectsAPodOnlyAboveTheFloor(t *testing.T) {
 	const gi = 1 << 30
 	for name, c := range map[string]struct {
@@ -290,7 +303,7 @@ func TestImagesGoBeforePods(t *testing.T) {
 		"above the threshold":       {used: 87, idle: true, removed: true},
 		"just imported":             {used: 87},
 		"instead of an eviction":    {used: 96, written: 14, removed: true},
-		"not enough":                {used: 100, written: 14, removed: true, evicted: true},
+		"not enough":                {used: 100, written: 14, evicted: true},
 		"disk filled by other data": {used: 99, idle: true},
 	} {
 		t.Run(title, func(t *testing.T) {

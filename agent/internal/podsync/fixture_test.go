@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
+	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
 	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
@@ -86,6 +87,7 @@ func (n *node) start(dir string) {
 	n.eviction = eviction.Config{
 		NodeName: "n1", Pods: n.Manager, Runtime: n.runtime, Volumes: volumes, LocalVolumes: n.local, BoundPods: source.Snapshot,
 		Pressure: n.pressure, SelfTest: n.cfg.SelfTest, Events: n.cfg.Events, Logger: log,
+		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Space{Total: 64 << 30, Available: 32 << 30}, nil },
 		DiskSpace: func() (eviction.DiskSpace, error) {
 			n.runtime.mu.Lock()
 			defer n.runtime.mu.Unlock()

@@ -353,6 +353,9 @@ func (m *Manager) Evict(pod *corev1.Pod, message string) {
 	}
 	w.mu.Lock()
 	w.evicted = message
+	if pod.DeletionTimestamp != nil && w.interrupt != nil {
+		w.interrupt() // its grace period is shorter now
+	}
 	w.mu.Unlock()
 	m.logger.Warn("pod evicted", "pod", pod.Namespace+"/"+pod.Name, "reason", message)
 	m.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, eviction.Reason, "Evicted: %s", message)

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
@@ -45,7 +46,11 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 			return time.Millisecond, false
 		}
 		w.keepReadinessProbes(pod)
-		w.stopContainers(ctx, pod, podspec.GracePeriod(pod))
+		grace := podspec.GracePeriod(pod)
+		if w.isEvicted() {
+			grace = min(grace, eviction.GracePeriod)
+		}
+		w.stopContainers(ctx, pod, grace)
 		if ctx.Err() != nil {
 			return time.Millisecond, false
 		}

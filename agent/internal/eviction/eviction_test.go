@@ -1,0 +1,92 @@
+package eviction
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
+)
+
+func (p *testPod) oomKill() {
+	killed := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Reason: "OOMKilled", ContainerID: p.Name}}
+	p.heap, p.Status.ContainerStatuses = 0, []corev1.ContainerStatus{{Name: "main", LastTerminationState: killed}}
+}
+
+// At first, other programs hold 200 MiB, and pod b holds 60.
+func TestWhoIsEvictedForMemory(t *testing.T) {
+	for name, c := range map[string]struct {
+		change   func(*testNode)
+		evicted  string
+		pressure bool
+	}{
+		"enough left":            {func(n *testNode) { n.a.tmpfs = 200 }, "", false},
+		"a fills an emptyDir":    {func(n *testNode) { n.a.tmpfs = 230 }, "a", true},
+		"a leaks":                {func(n *testNode) { n.a.heap = 230 }, "a", true},
+		"b is larger than files": {func(n *testNode) { n.a.tmpfs, n.b.heap = 130, 160 }, "a", true},
+		"a is terminating":       {func(n *testNode) { n.a.tmpfs, n.a.DeletionTimestamp = 230, &metav1.Time{} }, "a", true},
+		"another program grows":  {func(n *testNode) { n.others = 430 }, "", true},
+		"the kernel was faster":  {func(n *testNode) { n.a.tmpfs = 240; n.b.oomKill() }, "a", true},
+		"the kernel was right":   {func(n *testNode) { n.a.tmpfs = 80; n.b.oomKill() }, "", false},
+		"b has hit its own limit": {func(n *testNode) {
+			n.a.heap, n.b.Spec.Containers[0].Resources.Limits = 260, amount(corev1.ResourceMemory, "10Mi")
+			n.b.oomKill()
+		}, "", false},
+		"a is within its request": {func(n *testNode) {
+			n.a.tmpfs, n.b.heap, n.a.Spec.Containers[0].Resources.Requests = 280, 10, amount(corev1.ResourceMemory, "300Mi")
+		}, "", true},
+		"the host cannot be read": {func(n *testNode) {
+			n.a.tmpfs, n.cfg.HostMemory = 100, func() (hostmemory.Space, error) { return hostmemory.Space{}, errors.New("unreadable") }
+		}, "", false},
+	} {
+		n := newTestNode()
+		n.others, n.b.heap = 200, 60
+		w := &memoryMonitor{Manager: n.Manager}
+		w.check(t.Context())
+		c.change(n)
+		w.check(t.Context())
+		pressure := n.cfg.Pressure.Condition(corev1.NodeMemoryPressure).Status == corev1.ConditionTrue
+		if got := strings.Join(n.evicted, ","); got != c.evicted || pressure != c.pressure {
+			t.Errorf("%s: evicted %q with pressure %t, want %q and %t", name, got, pressure, c.evicted, c.pressure)
+		}
+	}
+}
+
+// Pod b has 2% of the disk. The reserve is 5%.
+func TestWhoIsEvictedForDisk(t *testing.T) {
+	const storage = corev1.ResourceEphemeralStorage
+	for name, c := range map[string]struct {
+		change  func(*testNode)
+		evicted string
+	}{
+		"a fills it":            {func(n *testNode) { n.diskFree, n.a.disk = 4000, 50_000 }, "a"},
+		"a is terminating":      {func(n *testNode) { n.diskFree, n.a.disk, n.a.DeletionTimestamp = 4000, 50_000, &metav1.Time{} }, "a"},
+		"other files fill it":   {func(n *testNode) { n.diskFree = 2000 }, ""},
+		"one claim is at fault": {func(n *testNode) { n.diskFree, n.a.oversize, n.b.oversize = 4000, 50_000, 1 }, "a"},
+		"claims on another disk": {func(n *testNode) {
+			n.diskFree, n.a.oversize, n.cfg.DataDir, n.cfg.LocalVolumeDir = 2000, 50_000, "/proc", t.TempDir()
+		}, ""},
+		"a also exceeds its limit": {func(n *testNode) {
+			n.diskFree, n.a.disk, n.a.Spec.Containers[0].Resources.Limits = 4000, 50_000, amount(storage, "1Gi")
+		}, "a"},
+		"limits of 0 are none": {func(n *testNode) {
+			n.b.Spec.Volumes[0].EmptyDir.SizeLimit, n.b.Spec.Containers[0].Resources.Limits = &resource.Quantity{}, amount(storage, "0")
+		}, ""},
+		"within an init container's limit": {func(n *testNode) {
+			n.b.Spec.Containers[0].Resources.Limits = amount(storage, "1Mi")
+			n.b.Spec.InitContainers = []corev1.Container{{Resources: corev1.ResourceRequirements{Limits: amount(storage, "3Gi")}}}
+		}, ""},
+	} {
+		n := newTestNode()
+		n.b.disk = 2000
+		c.change(n)
+		newDiskMonitor(n.Manager).check(t.Context())
+		if got := strings.Join(n.evicted, ","); got != c.evicted {
+			t.Errorf("%s: evicted %q, want %q", name, got, c.evicted)
+		}
+	}
+}
