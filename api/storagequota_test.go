@@ -18,7 +18,7 @@ func TestStateHasABound(t *testing.T) {
 	fill := func(name string, size int) reply {
 		return f.do("POST", configMaps, codec.TypeJSON, fmt.Sprintf(`{"metadata":{"name":%q},"data":{"a":%q}}`, name, strings.Repeat("x", size)))
 	}
-	const full = "delete unneeded objects, or start the servers with a higher --max-state-bytes"
+	const full = "delete unneeded objects, add memory to the smallest server, or raise --max-state-bytes if it is set"
 	const growing = 32 // small objects, because a patch decodes and returns the whole object
 	for i := range growing {
 		f.want(fill(fmt.Sprint("small-", i), 1), 201, "")

@@ -66,6 +66,16 @@ type ServerReports struct {
 	Repairs []Repair         `json:"repairs,omitempty"`
 	// Settings are the values in effect, by flag name, of the settings on which servers should agree.
 	Settings map[string]string `json:"settings,omitempty"`
+	Storage  *StorageDiagnosis `json:"storage,omitempty"`
+}
+
+// StorageDiagnosis compares the stored objects with the storage quota and the servers' memory.
+type StorageDiagnosis struct {
+	StateBytes int64 `json:"stateBytes"`
+	QuotaBytes int64 `json:"quotaBytes"`
+	QuotaIsSet bool  `json:"quotaIsSet,omitempty"` // by --max-state-bytes
+	// VoterMemory is in bytes, by name; 0 for a voter that has not reported it.
+	VoterMemory map[string]int64 `json:"voterMemory"`
 }
 
 // Inputs are the optional inputs that are configured.

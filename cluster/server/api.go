@@ -37,6 +37,9 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 	case req.Path == backup.PathSchedule:
 		return srv.backupService.HandleForwarded(ctx, req)
 	default:
+		if srv.quota != nil {
+			srv.quota.BeforeWrite()
+		}
 		return f.api.HandleForwarded(ctx, req)
 	}
 }

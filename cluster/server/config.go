@@ -67,6 +67,9 @@ type Config struct {
 	NoFaults bool
 	// DefaultBackups gives a cluster that this server bootstraps the default backup schedule.
 	DefaultBackups bool
+	// DefaultStorageQuota replaces the storage quotas in API and Controllers by one that follows the
+	// smallest API.MemoryLimit among the voters.
+	DefaultStorageQuota bool
 
 	CertificateTTL time.Duration // life of certificates; they are renewed at half of it
 	TokenTTL       time.Duration // of join tokens; their files are renewed at half of it
@@ -121,6 +124,7 @@ func (c *Config) Validate() error {
 		errs = append(errs, fmt.Errorf("advertised address: %w", err))
 	}
 	need((c.APIAddress == "") == (c.Holder == nil), "an API address needs a VIP manager")
+	need(!c.DefaultStorageQuota || c.API.MemoryLimit != nil, "the default storage quota needs a memory limit")
 	need(c.Listen != nil, "listener is missing")
 	need(c.Exit != nil, "exit function is missing")
 	need(c.CertificateTTL > 0 && c.TokenTTL > 0 && c.StopTimeout > 0, "certificateTTL, tokenTTL and stopTimeout must be positive")

@@ -49,7 +49,7 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 	ca := srv.home.CA.Certificate()
 	d.CA = wire.Validity{NotBefore: ca.NotBefore, NotAfter: ca.NotAfter}
 
-	d.Reports = &wire.ServerReports{Settings: srv.cfg.Settings}
+	d.Reports = &wire.ServerReports{Settings: srv.cfg.Settings, Storage: srv.diagnoseStorage()}
 	inputs := make(chan []wire.InputDiagnosis, 1)
 	go func() { inputs <- srv.inputs.examine(context.Background()) }()
 	disk, err := onDisk(srv.cfg.DataDir, storage.Measure)

@@ -27,6 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/storagequota"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -43,6 +44,7 @@ type instance struct {
 	store      *fsm.Store
 	index      *index.Index
 	node       *cluster.Node
+	quota      *storagequota.Keeper // nil without a memory limit
 	gate       *join.Gate
 	inputs     inputs
 	api        *api.Server
@@ -110,7 +112,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	if err := srv.openPort(listener); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
-	for _, start := range []func() error{srv.registerInputs, srv.startNode, srv.startAPI, srv.startInputs, srv.startControllers, srv.startBackups, srv.startAPIAddress} {
+	for _, start := range []func() error{srv.registerInputs, srv.startNode, srv.startStorageQuota, srv.startAPI, srv.startInputs, srv.startControllers, srv.startBackups, srv.startAPIAddress} {
 		if err := start(); err != nil {
 			return nil, err
 		}
@@ -190,6 +192,9 @@ func (srv *instance) startNode() error {
 	links := http.NewServeMux()
 	links.Handle("POST "+wire.PathUnplug, srv.faultMachine())
 	links.HandleFunc("GET "+backup.PathReport, srv.serveBackupLink)
+	if memory := srv.cfg.API.MemoryLimit; memory != nil {
+		links.Handle("GET "+storagequota.Path, storagequota.Handler(cfg.ID, memory))
+	}
 	cfg.LinkHandler = links
 	if srv.cfg.Holder != nil {
 		srv.address = &apiAddress{instance: srv, holder: srv.cfg.Holder, leaving: map[string]time.Time{}}

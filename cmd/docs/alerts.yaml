@@ -17,7 +17,7 @@ groups:
     expr: sum(increase(apiserver_request_total{code="507"}[10m])) > 0
     labels: {severity: critical}
     annotations:
-      summary: Writes are rejected. Delete objects or raise --max-state-bytes.
+      summary: Writes are rejected. Delete objects, add memory to the smallest server, or raise --max-state-bytes if it is set.
   - alert: ShepherdServerDown
     expr: (count(up{job="apiserver"} == 1) or vector(0)) < 3
     for: 5m

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -120,10 +121,9 @@ func (s *settings) completeMemory(bad complain) {
 	if err != nil && s.isServer() {
 		s.warn("max-state-bytes", "cannot read the cgroup's memory limit, so all of this machine's memory is assumed: %v", err)
 	}
-	m.set(limit)
+	m.limit.Store(limit)
 	s.memory, s.cluster.HasCPUQuota = m, m.cpuQuota.Load
-	s.api.MemoryLimit, s.api.StorageQuota, s.api.Write.MaxStateBytes = &m.limit, &m.quota, m.quota.Load()
-	s.controllers.StorageQuota, s.controllers.MaxStateBytes = &m.reserve, m.reserve.Load()
+	s.api.MemoryLimit, s.controllers.MaxStateBytes = &m.limit, api.StateReserve(m.givenQuota)
 }
 
 func (s *settings) completeNames(bad complain) {

@@ -42,7 +42,7 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 	var serverErr, agentErr error
 	if s.isServer() {
 		defer holdMemory(logger)()
-		running.Go(func() { server.PaceGCWithin(uint64(s.api.Write.MaxStateBytes), ctx.Done()) })
+		running.Go(func() { server.PaceGCWithin(s.memory.gcHeadroom(), ctx.Done()) })
 		running.Go(func() { s.memory.follow(ctx, logger) })
 		cfg, err := s.serverConfig(logger)
 		if err != nil {
@@ -105,6 +105,7 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
 		Settings: s.sharedValues(), Logger: logger,
 	}
+	cfg.DefaultStorageQuota = s.memory.givenQuota == 0
 	cfg.DefaultBackups = !s.isSet("backup-interval") || s.backups.Interval > 0
 	if !s.isSet("max-clients") {
 		cfg.Port.MaxClients = min(cfg.Port.MaxClients, s.memory.connections())

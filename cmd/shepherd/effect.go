@@ -3,7 +3,6 @@ package main
 import (
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -76,6 +75,5 @@ func (s *settings) sharedValues() map[string]string {
 			values[f.Name] = "(a path)"
 		}
 	})
-	values["max-state-bytes"] = strconv.FormatInt(s.memory.givenQuota, 10) // its default follows each machine's memory
 	return values
 }

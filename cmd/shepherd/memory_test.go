@@ -55,7 +55,7 @@ func (g *memoryGroup) enter(cmd *exec.Cmd) {
 	cmd.Path = "/bin/sh"
 }
 
-// limitedServer is a server of 1 GB, and a client that keeps its HTTP/2 connections.
+// limitedServer is a server with a memory limit, and a client that keeps its HTTP/2 connections.
 type limitedServer struct {
 	*testServer
 	group *memoryGroup
@@ -68,9 +68,13 @@ func newLimitedServer(t *testing.T) *limitedServer {
 	return limited(t, newServer(t, "a"), "--bootstrap")
 }
 
-// limited starts a server in a cgroup of its own.
 func limited(t *testing.T, server *testServer, args ...string) *limitedServer {
-	s := &limitedServer{testServer: server, group: newMemoryGroup(t, 1<<30)}
+	return limitedTo(t, 1<<30, server, args...)
+}
+
+// limitedTo starts a server in a cgroup of its own.
+func limitedTo(t *testing.T, bytes int, server *testServer, args ...string) *limitedServer {
+	s := &limitedServer{testServer: server, group: newMemoryGroup(t, bytes)}
 	s.runAs(t, s.group.enter, append(args,
 		"--request-timeout=10m", "--decision-timeout=10m", "--watch-write-timeout=10m")...) // a flood on a busy machine is slow
 	s.awaitReady()
@@ -270,7 +274,7 @@ func TestMemoryLimitOfWatchesAndBodies(t *testing.T) {
 
 	s.group.setLimit(1536 << 20)
 	eventually(t, 10*time.Second, "the server does not follow its cgroup's limit", func() error {
-		if out := s.out.String(); !strings.Contains(out, "MB=1024 storage_quota_MB=102") || !strings.Contains(out, "MB=1536 storage_quota_MB=153") {
+		if out := s.out.String(); !strings.Contains(out, "MB=102 smallest_voter=a its_memory_MB=1024") || !strings.Contains(out, "MB=153 smallest_voter=a its_memory_MB=1536") {
 			return errors.New("its log has not both limits")
 		}
 		return nil

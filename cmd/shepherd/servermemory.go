@@ -10,7 +10,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/cgrouplimit"
 )
 
@@ -20,9 +19,8 @@ type serverMemory struct {
 	machine    int64
 	givenQuota int64 // by --max-state-bytes; 0 if none was
 
-	limit          atomic.Int64 // the machine's memory, or the cgroup's limit if that is lower
-	quota, reserve atomic.Int64 // of the state, for users and for controllers
-	cpuQuota       atomic.Bool  // the cgroup has one; it is read together with the limit
+	limit    atomic.Int64 // the machine's memory, or the cgroup's limit if that is lower
+	cpuQuota atomic.Bool  // the cgroup has one; it is read together with the limit
 }
 
 // memoryInterval is how often the cgroup's limit is read. It can change while the server runs.
@@ -37,12 +35,8 @@ func (m *serverMemory) read() (int64, error) {
 	return min(limits.Memory, m.machine), err
 }
 
-func (m *serverMemory) set(limit int64) {
-	quota := cmp.Or(m.givenQuota, max(1, limit/10))
-	m.limit.Store(limit)
-	m.quota.Store(quota)
-	m.reserve.Store(api.StateReserve(quota))
-}
+// gcHeadroom is how much garbage the server may carry under load.
+func (m *serverMemory) gcHeadroom() uint64 { return uint64(cmp.Or(m.givenQuota, m.limit.Load()/10)) }
 
 // connections is how many of one sort fit: each takes up to 64 KB outside the budget of requests.
 func (m *serverMemory) connections() int { return int(max(1, m.limit.Load()/4/(64<<10))) }
@@ -70,11 +64,11 @@ func (m *serverMemory) follow(ctx context.Context, logger hclog.Logger) {
 }
 
 func (m *serverMemory) apply(limit int64, logger hclog.Logger) {
-	m.set(limit)
+	m.limit.Store(limit)
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(limit / 4 * 3) // the rest is for the program, sockets and the page cache
 	}
-	logger.Info("memory limit", "MB", limit>>20, "storage_quota_MB", m.quota.Load()>>20)
+	logger.Info("memory limit", "MB", limit>>20)
 	if m.givenQuota > limit/3 {
 		logger.Warn("--max-state-bytes is above a third of the memory limit, so a full state can exhaust this server's memory: lower it, or omit it",
 			"max_state_MB", m.givenQuota>>20, "limit_MB", limit>>20)

@@ -192,7 +192,7 @@ func (s *settings) apiFlags(f *pflag.FlagSet) {
 	f.DurationVar(&a.WatchWriteTimeout, "watch-write-timeout", a.WatchWriteTimeout, "write timeout for watch events; a slower client is disconnected")
 	f.DurationVar(&a.StreamDialTimeout, "stream-timeout", a.StreamDialTimeout, "timeout for opening a stream to a node's agent, as for logs")
 	f.Int64Var(&a.Write.MaxBufferedBytes, "max-buffered-bytes", a.Write.MaxBufferedBytes, "memory limit for the bodies above 64 KB of all writes in flight; the memory budget may allow less")
-	f.Int64Var(&a.Write.MaxStateBytes, "max-state-bytes", 0, "storage quota: maximum memory for all objects of the cluster; writes that exceed it are rejected. A server needs about three times as much (default: 10% of the cgroup's memory limit, or of this machine's memory)")
+	f.Int64Var(&a.Write.MaxStateBytes, "max-state-bytes", 0, "storage quota: maximum memory for all objects of the cluster; writes that exceed it are rejected. A server needs about three times as much (default: 10% of the smallest voter's memory or cgroup limit)")
 	f.DurationVar(&a.Write.DecisionTimeout, "decision-timeout", a.Write.DecisionTimeout, "timeout for processing one write on the leader")
 	f.IntVar(&a.Write.MaxPlans, "max-plans", a.Write.MaxPlans, "maximum attempts for a write that conflicts with concurrent changes")
 	f.Int32Var(&a.Write.Services.NodePortFirst, "node-port-first", a.Write.Services.NodePortFirst, "first port of the NodePort range")

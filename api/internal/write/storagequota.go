@@ -54,6 +54,6 @@ func errStorageQuota(limit int64) error {
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusInsufficientStorage, Reason: "InsufficientStorage",
 		Message: fmt.Sprintf("storage quota exceeded, nothing was changed: the cluster's objects use all %d MB; delete unneeded "+
-			"objects, or start the servers with a higher --max-state-bytes", limit>>20),
+			"objects, add memory to the smallest server, or raise --max-state-bytes if it is set", limit>>20),
 	}}
 }

@@ -48,6 +48,7 @@ func (e *evidence) judge() *finding.Report {
 	}
 	v.datesFollowClocks()
 	v.settings()
+	v.storageQuota()
 	v.backups()
 	v.allNodes()
 	v.nodeLoss()

@@ -1,0 +1,233 @@
+package storagequota
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"k8s.io/apimachinery/pkg/util/uuid"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// Path is where a server tells its peers its memory, on the link.
+const Path = "/memory"
+
+const (
+	// pollInterval is also the timeout of a poll.
+	pollInterval = 2 * time.Second
+	// memberInterval is how often the leader looks for a new voter while it takes writes.
+	memberInterval = 50 * time.Millisecond
+)
+
+type report struct {
+	ID     string `json:"id"`
+	Memory int64  `json:"memory"`
+}
+
+// Handler serves Path for the server with that ID and memory, in bytes.
+func Handler(id string, memory *atomic.Int64) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(report{id, memory.Load()}) // the peer sees the failure, and asks again
+	}
+}
+
+// Config configures a Keeper. All fields must be set.
+type Config struct {
+	Node   *cluster.Node
+	Store  *fsm.Store
+	Memory *atomic.Int64 // of this server, in bytes
+	// Apply gets each new quota, in bytes. Calls do not overlap.
+	Apply  func(quota int64)
+	Logger hclog.Logger
+}
+
+// Keeper keeps the record and the quota current while its server leads. It is safe for concurrent use.
+type Keeper struct {
+	cfg  Config
+	wake chan struct{}
+
+	mu      sync.Mutex
+	term    uint64    // in which current was read from the state
+	current record    // in force; it may not be stored yet
+	looked  time.Time // when BeforeWrite last looked at the voters
+}
+
+// New returns a Keeper, and applies the quota of this server alone.
+func New(cfg Config) *Keeper {
+	cfg.Apply(quotaFor(cfg.Memory.Load()))
+	return &Keeper{cfg: cfg, wake: make(chan struct{}, 1)}
+}
+
+// Run polls the voters until ctx ends.
+func (k *Keeper) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed := k.cfg.Node.LeadershipChanged()
+		var again <-chan time.Time
+		if term, leading := k.cfg.Node.Leadership(); leading {
+			k.BeforeWrite() // those of the controllers
+			if err := k.store(ctx, term, k.poll(ctx)); err != nil && ctx.Err() == nil {
+				k.cfg.Logger.Warn("cannot record the voters' memory, retrying", "error", err)
+			}
+			again = time.After(pollInterval)
+		}
+		select {
+		case <-changed:
+		case <-again:
+		case <-k.wake:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// BeforeWrite makes sure that a new leader's first write meets the recorded quota, and that a new
+// voter is polled before the state can outgrow it. It does no I/O.
+func (k *Keeper) BeforeWrite() {
+	term, leading := k.cfg.Node.Leadership()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if leading && term > k.term {
+		k.term = term
+		k.applyLocked(k.recorded(k.cfg.Store.View()))
+	}
+	if !leading || time.Since(k.looked) < memberInterval {
+		return
+	}
+	k.looked = time.Now()
+	for _, id := range k.voters() {
+		if _, known := k.current.Memory[id]; !known {
+			select {
+			case k.wake <- struct{}{}:
+			default: // a wakeup is pending
+			}
+		}
+	}
+}
+
+// recorded is the stored record, brought up to date with what this server knows without a poll.
+func (k *Keeper) recorded(view *fsm.View) record {
+	stored, err := decode(view.Get(key))
+	if err != nil {
+		k.cfg.Logger.Warn("the record of the voters' memory is unreadable, and will be replaced", "error", err)
+	}
+	return stored.next(k.voters(), k.ownReport(), view.Size())
+}
+
+func (k *Keeper) ownReport() map[string]int64 {
+	return map[string]int64{k.cfg.Node.ID(): k.cfg.Memory.Load()}
+}
+
+func (k *Keeper) voters() (ids []string) {
+	for _, m := range k.cfg.Node.Members() {
+		if m.Role != wire.RoleNonvoter {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+func (k *Keeper) applyLocked(r record) {
+	if r.quota() != k.current.quota() {
+		id, memory := r.smallest()
+		k.cfg.Logger.Info("default storage quota", "MB", r.quota()>>20, "smallest_voter", cluster.ServerName(id), "its_memory_MB", memory>>20, "too_small", r.Floor > 0)
+		k.cfg.Apply(r.quota())
+	}
+	k.current = r
+}
+
+// poll returns the memory of the members that respond. A voter that is new or has changed takes
+// effect only after the slowest one, so the wait is limited.
+func (k *Keeper) poll(ctx context.Context) map[string]int64 {
+	ctx, cancel := context.WithTimeout(ctx, pollInterval)
+	defer cancel()
+	var mu sync.Mutex
+	var queries sync.WaitGroup
+	reports := k.ownReport()
+	for _, m := range k.cfg.Node.Members() {
+		if m.ID == k.cfg.Node.ID() {
+			continue
+		}
+		queries.Go(func() {
+			memory, err := k.query(ctx, m)
+			if err != nil {
+				k.cfg.Logger.Trace("a server does not report its memory, keeping its last report", "server", m.Name, "error", err)
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			reports[m.ID] = memory
+		})
+	}
+	queries.Wait()
+	return reports
+}
+
+// query returns 0 for a server of an older release.
+func (k *Keeper) query(ctx context.Context, m wire.Member) (int64, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.Address+Path, nil)
+	if err != nil {
+		return 0, err
+	}
+	resp, err := k.cfg.Node.LinkTransport().RoundTrip(req)
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return 0, nil
+	}
+	var r report
+	if err := json.NewDecoder(io.LimitReader(resp.Body, wire.MaxSmall)).Decode(&r); err != nil {
+		return 0, fmt.Errorf("%s: %w", resp.Status, err)
+	}
+	if r.ID != m.ID {
+		return 0, fmt.Errorf("%s responds at its address", r.ID)
+	}
+	return r.Memory, nil
+}
+
+// store applies the reports of a term, and replicates the record if it has changed.
+func (k *Keeper) store(ctx context.Context, term uint64, reports map[string]int64) error {
+	view := k.cfg.Store.View()
+	k.mu.Lock()
+	next := k.current.next(k.voters(), reports, view.Size())
+	k.applyLocked(next)
+	k.mu.Unlock()
+
+	old := view.Get(key)
+	if stored, err := decode(old); err == nil && stored.equal(next) {
+		return nil
+	}
+	data, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	pre, op := fsm.Precondition{Key: key, Absent: true}, fsm.Op{Verb: fsm.Create, Key: key, UID: string(uuid.NewUUID()), Data: data}
+	if old != nil {
+		pre, op.Verb, op.UID = fsm.Precondition{Key: key, UID: old.UID, Revision: old.Modified}, fsm.Update, old.UID
+	}
+	result, err := k.cfg.Node.Propose(ctx, fsm.Command{Term: term, Pre: []fsm.Precondition{pre}, Ops: []fsm.Op{op}})
+	if err == nil && result.Code != fsm.OK {
+		err = fmt.Errorf("%s %s", result.Code, result.Detail)
+	}
+	return err
+}
+
+// Diagnosis describes the state and its default quota, as this server would enforce it.
+func (k *Keeper) Diagnosis() *wire.StorageDiagnosis {
+	view := k.cfg.Store.View()
+	r := k.recorded(view)
+	d := &wire.StorageDiagnosis{StateBytes: view.Size(), QuotaBytes: r.quota(), VoterMemory: map[string]int64{}}
+	for id, memory := range r.Memory {
+		d.VoterMemory[cluster.ServerName(id)] = memory
+	}
+	return d
+}

@@ -1,0 +1,41 @@
+package server
+
+import (
+	"sync/atomic"
+
+	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/storagequota"
+)
+
+// startStorageQuota records the voters' memory, also under a quota that was set: doctor needs it.
+// It runs before the API and the controllers get their settings.
+func (srv *instance) startStorageQuota() error {
+	if srv.cfg.API.MemoryLimit == nil {
+		return nil
+	}
+	var users, controllers atomic.Int64
+	if srv.cfg.DefaultStorageQuota {
+		srv.cfg.API.StorageQuota, srv.cfg.Controllers.StorageQuota = &users, &controllers
+	}
+	srv.quota = storagequota.New(storagequota.Config{
+		Node: srv.node, Store: srv.store, Memory: srv.cfg.API.MemoryLimit, Logger: srv.logger,
+		Apply: func(quota int64) {
+			users.Store(quota)
+			controllers.Store(api.StateReserve(quota))
+		},
+	})
+	srv.loops.Go(func() { srv.quota.Run(srv.asking) })
+	return nil
+}
+
+func (srv *instance) diagnoseStorage() *wire.StorageDiagnosis {
+	if srv.quota == nil {
+		return nil
+	}
+	d := srv.quota.Diagnosis()
+	if !srv.cfg.DefaultStorageQuota {
+		d.QuotaBytes, d.QuotaIsSet = srv.cfg.API.Write.MaxStateBytes, true
+	}
+	return d
+}
