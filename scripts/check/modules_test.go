@@ -25,7 +25,7 @@ func requirements(t *testing.T, dir string) map[string]string {
 // One other version of a basic library makes Go compile Kubernetes or gRPC a second time.
 func TestLargeModulesShareTheirDependencies(t *testing.T) {
 	ours := requirements(t, "../..")
-	for _, dir := range []string{"throughput/machinery", "throughput/etcdload", "e2e/testdata/manager", "e2e/testdata/gateway", "flux"} {
+	for _, dir := range []string{"benchmarks/throughput/machinery", "benchmarks/throughput/etcdload", "e2e/testdata/manager", "e2e/testdata/gateway", "flux"} {
 		for path, version := range requirements(t, "../"+dir) {
 			if want := ours[path]; want != "" && version != want {
 				t.Errorf("scripts/%s requires %s %s: run go get -C scripts/%[1]s %[2]s@%[4]s", dir, path, version, want)
