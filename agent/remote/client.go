@@ -18,26 +18,28 @@ import (
 )
 
 const (
-	// patience is how long a client may take to open its streams.
-	patience = 30 * time.Second
-	// hangUpTimeout is how long a client may take to hang up after it was sent the end. It may
-	// have megabytes of buffers yet to read, and closing first would reset them.
+	// inputDrainTimeout is how long a process may take to read its input after the client has closed.
+	inputDrainTimeout = 30 * time.Second
+	// streamCreationTimeout is how long a client may take to open its streams.
+	streamCreationTimeout = 30 * time.Second
+	// hangUpTimeout is how long a client may take to disconnect after its status was sent. It may have
+	// megabytes of buffered output to read, and a TCP reset would discard them.
 	hangUpTimeout = time.Hour
-	// chunk is how much is read from a client at once, in bytes.
-	chunk = 32 << 10
+	// chunkSize is how much is read from a client at once, in bytes.
+	chunkSize = 32 << 10
 )
 
-// client is who has asked for a process, with the streams that it wanted.
+// client is the remote end of an exec or attach session, with the streams that it requested.
 type client struct {
-	wish   wish
-	gone   context.Context // ends when the client has hung up or was lost
-	stdin  io.Reader       // nil: not wanted, as the others
-	stdout io.Writer
-	stderr io.Writer
-	sizes  chan runtime.Winsize // of the terminal, the newest one only
+	options streamOptions
+	ctx     context.Context // ends when the client has hung up or was lost
+	stdin   io.Reader       // each is nil unless it was requested
+	stdout  io.Writer
+	stderr  io.Writer
+	sizes   chan runtime.Winsize // of the terminal, the newest one only
 
-	// finish tells the client how the process ended, and waits for it to hang up:
-	// it has read all by then.
+	// finish sends the exit status, and waits for the client to disconnect, which shows that it has read
+	// all output.
 	finish func(*metav1.Status)
 	close  func()
 }
@@ -45,7 +47,7 @@ type client struct {
 // terminalSize is a size as clients send it.
 type terminalSize struct{ Width, Height uint16 }
 
-// resize takes a new size. One that nobody has seen yet does not matter any more.
+// resize queues a terminal size, in place of one that was not applied yet.
 func (c *client) resize(size terminalSize) {
 	select {
 	case <-c.sizes:
@@ -53,11 +55,11 @@ func (c *client) resize(size terminalSize) {
 	}
 	select {
 	case c.sizes <- runtime.Winsize{Rows: size.Height, Cols: size.Width}:
-	default: // one reader of the connection: there is room
+	default: // not reached: there is only one sender
 	}
 }
 
-// readSizes takes sizes until the stream ends or has something else.
+// readSizes decodes resize events until the stream ends or is malformed.
 func (c *client) readSizes(r io.Reader) {
 	const longest = 1 << 10 // bytes: the decoder keeps one until it is complete
 	bounded := &io.LimitedReader{R: r, N: longest}
@@ -72,13 +74,13 @@ func (c *client) readSizes(r io.Reader) {
 	}
 }
 
-// outcome is the end of a process as clients know it. A program that could not be
-// executed counts as one that has exited, as in a shell.
-func outcome(c *client, code int, err error) *metav1.Status {
+// exitStatus converts a process's result to the Status that clients expect. A program that could not be
+// executed gets exit code 126 or 127, as in a shell.
+func exitStatus(c *client, code int, err error) *metav1.Status {
 	var start *runtime.StartError
 	switch {
 	case errors.As(err, &start):
-		c.say(start.Error())
+		c.printError(start.Error())
 		if code = 126; start.Step == "exec" && errors.Is(err, fs.ErrNotExist) {
 			code = 127
 		}

@@ -14,24 +14,24 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// hasty gives a program some time to read each part of what it is sent: while it reads
-// nothing, nobody notices that the other side has gone.
-type hasty struct{ to net.Conn }
+// deadlineWriter sets a deadline for each write to a pod. While a write blocks, nothing reads from the
+// server, so a disconnect would go unnoticed.
+type deadlineWriter struct{ conn net.Conn }
 
 // Write implements io.Writer.
-func (h hasty) Write(p []byte) (int, error) {
-	if err := h.to.SetWriteDeadline(time.Now().Add(readPatience)); err != nil {
+func (w deadlineWriter) Write(p []byte) (int, error) {
+	if err := w.conn.SetWriteDeadline(time.Now().Add(podWriteTimeout)); err != nil {
 		return 0, err
 	}
-	return h.to.Write(p)
+	return w.conn.Write(p)
 }
 
-// readPatience is how long a program may leave what it was sent unread.
-const readPatience = 2 * time.Minute
+// podWriteTimeout is how long a program may leave what it was sent unread.
+const podWriteTimeout = 2 * time.Minute
 
 // copyChunks copies in HTTP's chunked coding. After any error the last chunk is missing.
 func copyChunks(to io.Writer, from io.Reader) {
-	out, buf := bufio.NewWriterSize(to, chunk+16), make([]byte, chunk)
+	out, buf := bufio.NewWriterSize(to, chunkSize+16), make([]byte, chunkSize)
 	chunks := httputil.NewChunkedWriter(out)
 	for {
 		n, err := from.Read(buf)
@@ -45,20 +45,19 @@ func copyChunks(to io.Writer, from io.Reader) {
 	}
 }
 
-// serveDial connects a server with a port of a pod: whoever has asked for that speaks
-// with the server, in HTTP.
+// serveDial tunnels a TCP connection from a server to a port of a pod. The server proxies HTTP over it.
 func (s *Server) serveDial(w http.ResponseWriter, r *http.Request) {
 	port, err := strconv.ParseUint(r.URL.Query().Get("port"), 10, 16)
 	if err != nil || port == 0 {
 		http.Error(w, fmt.Sprintf("%q is not a port", r.URL.Query().Get("port")), http.StatusBadRequest)
 		return
 	}
-	uid, leave, ok := s.enter(w, r)
+	uid, release, ok := s.admit(w, r)
 	if !ok {
 		return
 	}
-	defer leave()
-	ctx, cancel := context.WithTimeout(r.Context(), dialPatience)
+	defer release()
+	ctx, cancel := context.WithTimeout(r.Context(), dialTimeout)
 	defer cancel()
 	pod, err := s.cfg.Runtime.Dial(ctx, uid, uint16(port))
 	if err != nil {
@@ -82,7 +81,7 @@ func (s *Server) serveDial(w http.ResponseWriter, r *http.Request) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = io.Copy(hasty{pod}, buffered.Reader) // until the server has its answer
+		_, _ = io.Copy(deadlineWriter{pod}, buffered.Reader) // until the server has its response
 		pod.Close()
 	}()
 	if chunked {

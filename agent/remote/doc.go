@@ -1,25 +1,22 @@
-// Package remote lets people put their hands on running pods: it serves what a
-// server passes on of kubectl exec, cp, attach, debug and port-forward, and connects the
-// servers with pods that they are a proxy of.
+// Package remote is the agent's streaming server. It serves kubectl exec, cp, attach, debug and
+// port-forward, and tunnels the servers' proxy connections to pods.
 //
-// The servers look at who asks and for what, and then only copy bytes: the client
-// and this package speak with each other, over the stream that the agent holds to
-// that server. So a client needs the one server that it came through, and no other.
+// A server authenticates and authorizes the request, and then only copies bytes between the client and
+// this package, over the agent's connection to that server. So a session depends on that one server.
 //
 //	client ---- HTTP Upgrade ----> server ---- HTTP Upgrade ----> Server.ServeHTTP
-//	       <=============== SPDY/3.1 or WebSocket ==============>  client
-//	                                                               runtime.Exec, Attach, Dial
+//	       <=============== SPDY/3.1 or WebSocket ==============> client
+//	                                                              runtime.Exec, Attach, Dial
 //
-// Two transports carry the same streams. Over SPDY/3.1 each is a stream of its own
-// with a header that names its type; over a WebSocket each message begins with a
-// byte for its stream: 0 to 2 as a process counts them, 3 for how it ended, 4 for
-// the size of the terminal, and in version 5 of the protocol 255 to end a stream.
-// Ports are forwarded over SPDY, inside of a WebSocket or not, or by such messages.
+// Two transports carry the same streams. In SPDY/3.1 each stream has a header that names its type. In a
+// WebSocket each message begins with a channel byte: 0 to 2 for stdin, stdout and stderr, 3 for the exit
+// status, 4 for the terminal size, and in version 5 of the protocol 255 to close a channel. Port
+// forwarding uses SPDY, SPDY tunneled in a WebSocket, or WebSocket channels.
 //
-// What a client sends, or does not read, waits in its own connection and in a buffer
-// of bounded size: whoever stops reading stops the process that writes, and nobody
-// else. A client that has gone takes its process with it.
+// All buffers are bounded. A client that stops reading applies backpressure to its own process only. When
+// a client disconnects, the process that it started is killed.
 //
-// Every byte arrives, or the client gets an error. So no write has a deadline, the client hangs
-// up first, and a connection that breaks never looks like an end: see statusPrefix and copyChunks.
+// Invariant: every byte arrives, or the client gets an error. Otherwise kubectl cp could report success
+// for a truncated file. So no write to a client has a deadline, the client disconnects first, and a broken
+// connection never looks like EOF: see statusPrefix and copyChunks.
 package remote

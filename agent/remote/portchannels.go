@@ -17,64 +17,65 @@ import (
 	"k8s.io/apimachinery/pkg/util/remotecommand"
 )
 
-// maxPorts bounds the ports of one WebSocket, each of which has a buffer.
+// maxPorts limits the ports of one WebSocket, each of which has a buffer.
 const maxPorts = 16
 
-// channeler is for clients that know no SPDY, such as those in JavaScript and Python.
-var channeler = websocket.Upgrader{
+// channelUpgrader is for clients that know no SPDY, such as those in JavaScript and Python.
+var channelUpgrader = websocket.Upgrader{
 	Subprotocols: []string{remotecommand.StreamProtocolV4Name},
 	CheckOrigin:  upgrader.CheckOrigin,
 }
 
-// asksForTunnel says whether a WebSocket is to carry SPDY.
+// asksForTunnel reports whether a WebSocket is to carry SPDY.
 func asksForTunnel(r *http.Request) bool {
-	return slices.Contains(websocket.Subprotocols(r), tunneler.Subprotocols[0])
+	return slices.Contains(websocket.Subprotocols(r), tunnelUpgrader.Subprotocols[0])
 }
 
-// serveChannels forwards one connection to each port that the query names. The messages
-// of a WebSocket begin with a byte: 0 is for the data of the first port, 1 for what went
-// wrong with it, 2 for the data of the second one, and so on. What comes first from each
-// is the port's number. The WebSocket ends with the last connection.
+// serveChannels forwards one connection to each port in the query. Each WebSocket message begins with a
+// channel byte: 0 for the first port's data, 1 for its errors, 2 for the second port's data, and so on.
+// The first message of each channel is the port number. The WebSocket ends with the last connection.
 func (s *Server) serveChannels(w http.ResponseWriter, r *http.Request, uid string) {
 	ports, err := portsOf(r.URL.Query()["ports"])
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	ws, ok := s.upgrade(w, r, &channeler)
+	ws, ok := s.upgrade(w, r, &channelUpgrader)
 	if !ok {
 		return
 	}
 	defer ws.Close()
-	m := newMessages(ws)
-	defer m.lost()
-	go m.beat(s.cfg.Beat)
-	inputs := make([]*inlet, len(ports))
+	session := newWSSession(ws)
+	defer session.cancel()
+	go session.keepAlive(s.cfg.Beat)
+	inputs := make([]*inputBuffer, len(ports))
 	for i := range ports {
-		inputs[i] = newInlet()
+		inputs[i] = newInputBuffer()
 	}
-	go m.readPorts(inputs)
+	go session.readPorts(inputs)
 	var wg sync.WaitGroup
 	for i, port := range ports {
 		dial := func(ctx context.Context) (net.Conn, error) { return s.cfg.Runtime.Dial(ctx, uid, port) }
-		wg.Go(func() { forwardPort(dial, port, inputs[i], channel{m, byte(2 * i)}, channel{m, byte(2*i + 1)}) })
+		wg.Go(func() {
+			forwardPort(dial, port, inputs[i], channel{session, byte(2 * i)}, channel{session, byte(2*i + 1)})
+		})
 	}
 	wg.Wait()
-	m.close()
+	session.close()
 }
 
 // forwardPort serves one of the ports until its connection has ended.
-func forwardPort(dial func(context.Context) (net.Conn, error), port uint16, input *inlet, data, fault channel) {
+func forwardPort(dial func(context.Context) (net.Conn, error), port uint16, input *inputBuffer, data, errorChannel channel) {
 	defer input.Close() // or readPorts would wait
 	number := binary.LittleEndian.AppendUint16(nil, port)
-	for _, c := range []channel{data, fault} {
+	for _, c := range []channel{data, errorChannel} {
 		if _, err := c.Write(number); err != nil {
 			return // the client has gone
 		}
 	}
-	carry(data.m.gone, dial, input, data, func(why error) {
-		if why != nil {
-			_, _ = fmt.Fprintf(fault, "port %d: %v", port, why) // or the client has gone
+	proxyConn(data.session.ctx, dial, input, data, func(cause error) {
+		if cause != nil {
+			_, _ = fmt.Fprintf(errorChannel, "port %d: %v", port, cause) // or the client has gone
 		}
 		input.Close()
 	})
@@ -94,15 +95,15 @@ func portsOf(values []string) (ports []uint16, err error) {
 	return ports, nil
 }
 
-// readPorts hands on what the client sends until it hangs up, or sends what makes no sense.
-func (m *messages) readPorts(inputs []*inlet) {
-	defer m.endReading(true, func() {
+// readPorts demultiplexes the client's messages until it disconnects or violates the protocol.
+func (session *wsSession) readPorts(inputs []*inputBuffer) {
+	defer session.endReading(true, func() {
 		for _, input := range inputs {
 			close(input.chunks)
 		}
 	})
 	for {
-		_, message, err := m.ws.NextReader()
+		_, message, err := session.ws.NextReader()
 		if err != nil {
 			return
 		}
@@ -113,7 +114,7 @@ func (m *messages) readPorts(inputs []*inlet) {
 		case err != nil || id[0]%2 != 0 || int(id[0]/2) >= len(inputs):
 			return
 		}
-		if !inputs[id[0]/2].take(message) {
+		if !inputs[id[0]/2].readMessage(message) {
 			return
 		}
 	}

@@ -17,36 +17,36 @@ import (
 	"k8s.io/client-go/tools/portforward"
 )
 
-// maxForwards bounds the connections that one client has forwarded at once.
+// maxForwards limits the connections that one client has forwarded at once.
 const maxForwards = 256
 
-// dialPatience is how long a program may take to accept a connection.
-const dialPatience = 10 * time.Second
+// dialTimeout is how long a program may take to accept a connection.
+const dialTimeout = 10 * time.Second
 
-var tunneler = websocket.Upgrader{
+var tunnelUpgrader = websocket.Upgrader{
 	Subprotocols: []string{"SPDY/3.1+" + portforward.PortForwardProtocolV1Name},
 	CheckOrigin:  upgrader.CheckOrigin,
 }
 
 // servePorts forwards connections to ports of a pod. The client opens two streams
-// for each: one for its data, and one on which it is told what went wrong.
+// for each: a data stream and an error stream.
 func (s *Server) servePorts(w http.ResponseWriter, r *http.Request) {
-	uid, leave, ok := s.enter(w, r)
+	uid, release, ok := s.admit(w, r)
 	if !ok {
 		return
 	}
-	defer leave()
+	defer release()
 	if websocket.IsWebSocketUpgrade(r) && !asksForTunnel(r) {
 		s.serveChannels(w, r, uid)
 		return
 	}
 	session, err := s.openTunnel(w, r)
 	if err != nil {
-		s.cfg.Logger.Debug("upgrade to forward ports", "error", err) // the client has its answer
+		s.cfg.Logger.Debug("upgrade to forward ports", "error", err) // the error response was sent
 		return
 	}
 	defer session.close()
-	f := &forwards{session: session, pairs: map[string]*pair{}, dial: func(ctx context.Context, port uint16) (net.Conn, error) {
+	f := &portForwarder{session: session, pairs: map[string]*streamPair{}, dial: func(ctx context.Context, port uint16) (net.Conn, error) {
 		return s.cfg.Runtime.Dial(ctx, uid, port)
 	}}
 	if err := f.run(); err != nil {
@@ -54,47 +54,47 @@ func (s *Server) servePorts(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// openTunnel leaves HTTP for SPDY, or for SPDY inside of a WebSocket.
+// openTunnel upgrades to SPDY, or to SPDY tunneled in a WebSocket.
 func (s *Server) openTunnel(w http.ResponseWriter, r *http.Request) (*session, error) {
 	if !websocket.IsWebSocketUpgrade(r) {
 		return upgradeSPDY(w, r, portforward.PortForwardProtocolV1Name, s.cfg.Beat)
 	}
-	ws, ok := s.upgrade(w, r, &tunneler)
+	ws, ok := s.upgrade(w, r, &tunnelUpgrader)
 	if !ok {
 		return nil, errors.New("no WebSocket")
 	}
 	conn := portforward.NewTunnelingConnection("agent", ws)
-	l := newLine(conn, conn)
-	session, err := newSession(l, s.cfg.Beat)
+	transport := newSPDYConn(conn, conn)
+	session, err := newSession(transport, s.cfg.Beat)
 	if err != nil {
-		return nil, errors.Join(err, l.Close())
+		return nil, errors.Join(err, transport.Close())
 	}
 	return session, nil
 }
 
-// forwards are the connections of one client.
-type forwards struct {
+// portForwarder serves the forwarded connections of one client.
+type portForwarder struct {
 	session *session
 	dial    func(ctx context.Context, port uint16) (net.Conn, error)
-	pairs   map[string]*pair // that lack a stream, by the request's ID
+	pairs   map[string]*streamPair // that lack a stream, by the request's ID
 	wg      sync.WaitGroup
 	running chan struct{}
 }
 
-// pair are the streams of one connection.
-type pair struct {
+// streamPair holds the two streams of a forwarded connection.
+type streamPair struct {
 	port        uint16
 	data, error *spdystream.Stream
 }
 
-// run serves the client until it leaves, or sends what makes no sense.
-func (f *forwards) run() error {
+// run serves the client until it disconnects or violates the protocol.
+func (f *portForwarder) run() error {
 	f.running = make(chan struct{}, maxForwards)
 	defer f.wg.Wait()
 	defer f.session.close() // which ends them
 	for {
 		select {
-		case stream := <-f.session.came:
+		case stream := <-f.session.newStreams:
 			p, err := f.match(stream)
 			if err != nil {
 				return err
@@ -108,14 +108,14 @@ func (f *forwards) run() error {
 			default:
 				f.end(p, fmt.Errorf("more than %d connections at once", maxForwards))
 			}
-		case <-f.session.line.gone.Done():
+		case <-f.session.transport.ctx.Done():
 			return nil
 		}
 	}
 }
 
 // match finds the other stream of a connection; nil: it has not come yet.
-func (f *forwards) match(stream *spdystream.Stream) (*pair, error) {
+func (f *portForwarder) match(stream *spdystream.Stream) (*streamPair, error) {
 	h := stream.Headers()
 	port, err := strconv.ParseUint(h.Get(corev1.PortHeader), 10, 16)
 	if err != nil || port == 0 {
@@ -127,7 +127,7 @@ func (f *forwards) match(stream *spdystream.Stream) (*pair, error) {
 		if len(f.pairs) >= maxForwards {
 			return nil, errors.New("too many unpaired port-forward streams")
 		}
-		p = &pair{port: uint16(port)}
+		p = &streamPair{port: uint16(port)}
 		f.pairs[id] = p
 	}
 	switch kind := h.Get(corev1.StreamType); {
@@ -145,11 +145,11 @@ func (f *forwards) match(stream *spdystream.Stream) (*pair, error) {
 	return p, nil
 }
 
-func (f *forwards) forward(p *pair) {
+func (f *portForwarder) forward(p *streamPair) {
 	dial := func(ctx context.Context) (net.Conn, error) { return f.dial(ctx, p.port) }
-	carry(f.session.line.gone, dial, p.data, p.data, func(why error) {
-		if why != nil {
-			f.end(p, why)
+	proxyConn(f.session.transport.ctx, dial, p.data, p.data, func(cause error) {
+		if cause != nil {
+			f.end(p, cause)
 			return
 		}
 		// The program may have closed only its sending side: the client ends the other one.
@@ -158,10 +158,10 @@ func (f *forwards) forward(p *pair) {
 	f.end(p, nil)
 }
 
-// carry connects, and passes bytes on until both sides have ended or the client has gone.
-// end is called once, and must lead to the end of from.
-func carry(gone context.Context, dial func(context.Context) (net.Conn, error), from io.Reader, to io.Writer, end func(why error)) {
-	ctx, cancel := context.WithTimeout(gone, dialPatience)
+// proxyConn dials, and copies in both directions until both have ended or the client disconnects. It calls
+// end once, which must cause from to reach its end.
+func proxyConn(clientCtx context.Context, dial func(context.Context) (net.Conn, error), from io.Reader, to io.Writer, end func(cause error)) {
+	ctx, cancel := context.WithTimeout(clientCtx, dialTimeout)
 	conn, err := dial(ctx)
 	cancel()
 	if err != nil {
@@ -169,28 +169,28 @@ func carry(gone context.Context, dial func(context.Context) (net.Conn, error), f
 		return
 	}
 	defer conn.Close()
-	defer context.AfterFunc(gone, func() { conn.Close() })()
+	defer context.AfterFunc(clientCtx, func() { conn.Close() })()
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
-		_, _ = io.Copy(struct{ io.Writer }{conn}, from) // the program sees its end
+		_, _ = io.Copy(struct{ io.Writer }{conn}, from) // on an error too, the program sees EOF
 		if c, ok := conn.(interface{ CloseWrite() error }); ok {
 			_ = c.CloseWrite()
 		}
-		_, _ = io.Copy(io.Discard, from) // what it has refused must not block the client's other connections
+		_, _ = io.Copy(io.Discard, from) // unread input must not block the client's other connections
 	}()
 	_, err = io.Copy(struct{ io.Writer }{to}, struct{ io.Reader }{conn})
 	end(err)
 	<-sent
 }
 
-// end tells the client that a connection is over, and why if that is not its doing.
-func (f *forwards) end(p *pair, why error) {
-	if why != nil {
-		_, _ = fmt.Fprintf(p.error, "port %d: %v", p.port, why) // or the client has gone
+// end reports cause to the client, if there is one, and closes both streams.
+func (f *portForwarder) end(p *streamPair, cause error) {
+	if cause != nil {
+		_, _ = fmt.Fprintf(p.error, "port %d: %v", p.port, cause) // or the client has gone
 	}
 	for _, stream := range []*spdystream.Stream{p.data, p.error} {
 		_ = stream.Close()
-		f.session.forget(stream)
+		f.session.resetStream(stream)
 	}
 }

@@ -136,11 +136,11 @@ func TestPortForwardOverMessages(t *testing.T) {
 		got[message[0]] += string(message[1:])
 	}
 	number := string(binary.LittleEndian.AppendUint16(nil, port))
-	fault, refused := strings.CutPrefix(got[3], "\x01\x00port 1: ")
+	errorChannel, refused := strings.CutPrefix(got[3], "\x01\x00port 1: ")
 	delete(got, 3)
 	want := map[byte]string{0: number + "helloworld", 1: number, 2: "\x01\x00", 4: number + "HELLOWORLD", 5: number}
-	if !maps.Equal(got, want) || !refused || fault == "" {
-		t.Errorf("got %q and %q, want %q", got, fault, want)
+	if !maps.Equal(got, want) || !refused || errorChannel == "" {
+		t.Errorf("got %q and %q, want %q", got, errorChannel, want)
 	}
 	for _, ports := range []string{"", "0", "x", "70000", strings.Repeat("1,", maxPorts) + "1"} {
 		if _, resp, err := open(ports); err == nil || resp == nil || resp.StatusCode != http.StatusBadRequest {

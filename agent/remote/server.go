@@ -28,15 +28,15 @@ type Runtime interface {
 	Dial(ctx context.Context, podUID string, port uint16) (net.Conn, error)
 }
 
-// Config is what a Server is made of.
+// Config configures a Server.
 type Config struct {
 	Runtime Runtime
 	Find    func(uid string) *corev1.Pod // nil: the pod is not on this node
 	Logger  hclog.Logger
-	// MaxClients bounds the clients at once. One pod's may be half of them.
+	// MaxClients limits concurrent clients. One pod may have half of them.
 	MaxClients int
-	// Beat is how often a client is written to, whatever else it is sent. One that
-	// has gone is found by that, even if nobody reads what it has sent last.
+	// Beat is the keep-alive interval. A failed write detects a lost client even while its input is not
+	// being read.
 	Beat time.Duration
 }
 
@@ -46,16 +46,16 @@ const (
 	DefaultBeat       = 15 * time.Second
 )
 
-// Server answers the servers' requests. It is safe for concurrent use.
+// Server handles the servers' requests. It is safe for concurrent use.
 type Server struct {
-	cfg    Config
-	places places
-	mux    *http.ServeMux
+	cfg     Config
+	limiter streamLimiter
+	mux     *http.ServeMux
 }
 
 // NewServer makes a Server. It starts nothing by itself.
 func NewServer(cfg Config) *Server {
-	s := &Server{cfg: cfg, places: places{all: cfg.MaxClients, taken: map[string]int{}}, mux: http.NewServeMux()}
+	s := &Server{cfg: cfg, limiter: streamLimiter{limit: cfg.MaxClients, byPod: map[string]int{}}, mux: http.NewServeMux()}
 	s.mux.HandleFunc("/exec/{namespace}/{pod}/{container}", s.serveProcess(func(ctx context.Context, uid, container string, e runtime.ExecConfig) (int, error) {
 		e.AwaitOutput = true
 		return cfg.Runtime.Exec(ctx, uid, container, e)
@@ -71,10 +71,10 @@ func NewServer(cfg Config) *Server {
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.mux.ServeHTTP(w, r) }
 
-// wish says which streams a client wants.
-type wish struct{ stdin, stdout, stderr, tty bool }
+// streamOptions says which streams a client wants.
+type streamOptions struct{ stdin, stdout, stderr, tty bool }
 
-func wishOf(query url.Values) (o wish, err error) {
+func parseStreamOptions(query url.Values) (o streamOptions, err error) {
 	var errs []error
 	for name, flag := range map[string]*bool{"stdin": &o.stdin, "stdout": &o.stdout, "stderr": &o.stderr, "tty": &o.tty} {
 		if text := query.Get(name); text != "" {
@@ -96,11 +96,11 @@ type process func(ctx context.Context, podUID, container string, e runtime.ExecC
 func (s *Server) serveProcess(run process) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		container := r.PathValue("container")
-		uid, leave, ok := s.enter(w, r)
+		uid, release, ok := s.admit(w, r)
 		if !ok {
 			return
 		}
-		defer leave()
+		defer release()
 		if err := s.cfg.Runtime.Running(uid, container); err != nil {
 			refuse(w, r.PathValue("pod"), container, err)
 			return
@@ -111,33 +111,33 @@ func (s *Server) serveProcess(run process) http.HandlerFunc {
 		}
 		defer c.close()
 		config := runtime.ExecConfig{
-			Args: r.URL.Query()["command"], TTY: c.wish.tty, Stdin: c.stdin, Stdout: c.stdout, Stderr: c.stderr, Resize: c.sizes,
+			Args: r.URL.Query()["command"], TTY: c.options.tty, Stdin: c.stdin, Stdout: c.stdout, Stderr: c.stderr, Resize: c.sizes,
 		}
-		code, err := run(c.gone, uid, container, config)
-		if c.gone.Err() != nil {
+		code, err := run(c.ctx, uid, container, config)
+		if c.ctx.Err() != nil {
 			s.cfg.Logger.Debug("a client disconnected before its process exited", "pod", r.PathValue("pod"), "container", container)
 			return
 		}
-		c.finish(outcome(c, code, err))
+		c.finish(exitStatus(c, code, err))
 	}
 }
 
-// enter finds the pod and takes a place for one more client of it.
-func (s *Server) enter(w http.ResponseWriter, r *http.Request) (uid string, leave func(), ok bool) {
+// admit looks up the pod and acquires a slot for one more client of it.
+func (s *Server) admit(w http.ResponseWriter, r *http.Request) (uid string, release func(), ok bool) {
 	uid = r.URL.Query().Get("podUID")
 	pod := s.cfg.Find(uid)
 	if pod == nil || pod.Namespace != r.PathValue("namespace") || pod.Name != r.PathValue("pod") {
 		http.Error(w, fmt.Sprintf("pod %q is not on this node", r.PathValue("pod")), http.StatusNotFound)
 		return "", nil, false
 	}
-	if !s.places.take(uid) {
+	if !s.limiter.tryAcquire(uid) {
 		http.Error(w, fmt.Sprintf("pod %q or its node has too many exec, attach and port-forward sessions: close some and try again", pod.Name), http.StatusTooManyRequests)
 		return "", nil, false
 	}
-	return uid, func() { s.places.give(uid) }, true
+	return uid, func() { s.limiter.release(uid) }, true
 }
 
-// refuse says why a container cannot be entered, in words for its user.
+// refuse responds with the reason why the container is not available.
 func refuse(w http.ResponseWriter, pod, container string, err error) {
 	code, text := http.StatusInternalServerError, err.Error()
 	switch {
@@ -147,10 +147,10 @@ func refuse(w http.ResponseWriter, pod, container string, err error) {
 	http.Error(w, text, code)
 }
 
-// open leaves HTTP and waits for the client's streams. If not ok, the client has
-// its answer.
+// open upgrades the connection and waits for the client's streams. After a failure the caller must not
+// respond.
 func (s *Server) open(w http.ResponseWriter, r *http.Request) (*client, bool) {
-	o, err := wishOf(r.URL.Query())
+	o, err := parseStreamOptions(r.URL.Query())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return nil, false
@@ -161,14 +161,14 @@ func (s *Server) open(w http.ResponseWriter, r *http.Request) (*client, bool) {
 	return s.openSPDY(w, r, o)
 }
 
-// say writes a line for a person to where errors go.
-func (c *client) say(text string) {
-	if c.wish.tty {
+// printError writes a line to the client's stderr, or to its stdout if it has no stderr.
+func (c *client) printError(text string) {
+	if c.options.tty {
 		text += "\r"
 	}
 	for _, w := range []io.Writer{c.stderr, c.stdout} {
 		if w != nil {
-			_, _ = io.WriteString(w, text+"\n") // a client that has gone does not ask
+			_, _ = io.WriteString(w, text+"\n") // it fails only if the client has gone
 			return
 		}
 	}

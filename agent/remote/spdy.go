@@ -26,28 +26,28 @@ import (
 // error, in which they quote this text; in a finished one they ignore the field.
 const statusPrefix = `{"ifCutOff":"the connection to the server or node was lost, and the output is incomplete",`
 
-// spdyInput tells the end of a client's input from the loss of the client.
+// spdyInput distinguishes the end of a client's input from a lost connection.
 type spdyInput struct {
 	stream io.Reader
-	gone   context.Context
+	ctx    context.Context
 }
 
 func (i spdyInput) Read(p []byte) (int, error) {
 	n, err := i.stream.Read(p)
-	if err != nil && i.gone.Err() != nil {
+	if err != nil && i.ctx.Err() != nil {
 		err = io.ErrUnexpectedEOF
 	}
 	return n, err
 }
 
 // openSPDY waits for one stream of each type that the client has wanted.
-func (s *Server) openSPDY(w http.ResponseWriter, r *http.Request, o wish) (*client, bool) {
+func (s *Server) openSPDY(w http.ResponseWriter, r *http.Request, o streamOptions) (*client, bool) {
 	session, err := upgradeSPDY(w, r, remotecommand.StreamProtocolV4Name, s.cfg.Beat)
 	if err != nil {
-		s.cfg.Logger.Debug("upgrade to SPDY", "error", err) // the client has its answer
+		s.cfg.Logger.Debug("upgrade to SPDY", "error", err) // the error response was sent
 		return nil, false
 	}
-	streams, err := session.gather(o)
+	streams, err := session.awaitStreams(o)
 	if err == nil {
 		_, err = io.WriteString(streams[corev1.StreamTypeError], statusPrefix)
 	}
@@ -56,9 +56,9 @@ func (s *Server) openSPDY(w http.ResponseWriter, r *http.Request, o wish) (*clie
 		session.close()
 		return nil, false
 	}
-	c := &client{wish: o, gone: session.line.gone, close: session.close, sizes: make(chan runtime.Winsize, 1)}
+	c := &client{options: o, ctx: session.transport.ctx, close: session.close, sizes: make(chan runtime.Winsize, 1)}
 	if in := streams[corev1.StreamTypeStdin]; in != nil {
-		c.stdin = spdyInput{in, c.gone}
+		c.stdin = spdyInput{in, c.ctx}
 	}
 	if out := streams[corev1.StreamTypeStdout]; out != nil {
 		c.stdout = out
@@ -77,7 +77,7 @@ func (s *Server) openSPDY(w http.ResponseWriter, r *http.Request, o wish) (*clie
 		for name, stream := range streams {
 			switch name {
 			case corev1.StreamTypeStdin:
-				go func() { _, _ = io.Copy(io.Discard, stream) }() // what comes behind it must be seen
+				go func() { _, _ = io.Copy(io.Discard, stream) }() // unread input would hide the disconnect
 			case corev1.StreamTypeResize:
 			default:
 				err = errors.Join(err, stream.Close())
@@ -93,46 +93,46 @@ func (s *Server) openSPDY(w http.ResponseWriter, r *http.Request, o wish) (*clie
 // session is a client's connection with the streams that it has opened.
 type session struct {
 	*spdystream.Connection
-	line *line
-	came chan *spdystream.Stream
+	transport  *spdyConn
+	newStreams chan *spdystream.Stream
 
 	mu      sync.Mutex
-	streams map[*spdystream.Stream]bool // not yet forgotten; guarded by mu
+	streams map[*spdystream.Stream]bool // not yet reset; guarded by mu
 }
 
-// upgradeSPDY leaves HTTP for SPDY.
-func upgradeSPDY(w http.ResponseWriter, r *http.Request, protocol string, beat time.Duration) (*session, error) {
+// upgradeSPDY upgrades the request to SPDY.
+func upgradeSPDY(w http.ResponseWriter, r *http.Request, protocol string, pingInterval time.Duration) (*session, error) {
 	if _, err := httpstream.Handshake(r, w, []string{protocol}); err != nil {
 		return nil, err
 	}
-	l, err := leaveHTTP(w, r)
+	transport, err := hijackSPDY(w, r)
 	if err != nil {
 		return nil, err
 	}
-	s, err := newSession(l, beat)
+	s, err := newSession(transport, pingInterval)
 	if err != nil {
-		return nil, errors.Join(err, l.Close())
+		return nil, errors.Join(err, transport.Close())
 	}
 	return s, nil
 }
 
-// newSession speaks SPDY on the line until that ends.
-func newSession(l *line, beat time.Duration) (*session, error) {
-	conn, err := spdystream.NewConnectionWithOptions(l, true,
+// newSession serves SPDY on the transport until that ends.
+func newSession(transport *spdyConn, pingInterval time.Duration) (*session, error) {
+	conn, err := spdystream.NewConnectionWithOptions(transport, true,
 		spdy.WithMaxControlFramePayloadSize(maxFrame), spdy.WithMaxHeaderFieldSize(4<<10), spdy.WithMaxHeaderCount(32))
 	if err != nil {
 		return nil, err
 	}
-	s := &session{Connection: conn, line: l, came: make(chan *spdystream.Stream, 8), streams: map[*spdystream.Stream]bool{}}
-	go conn.Serve(s.welcome)
-	go func() { <-conn.CloseChan(); l.lost() }() // Serve waits longer: for data that nobody reads
-	go s.beat(beat)
+	s := &session{Connection: conn, transport: transport, newStreams: make(chan *spdystream.Stream, 8), streams: map[*spdystream.Stream]bool{}}
+	go conn.Serve(s.acceptStream)
+	go func() { <-conn.CloseChan(); transport.cancel() }() // Serve waits longer: for data that nobody reads
+	go s.keepAlive(pingInterval)
 	return s, nil
 }
 
-// welcome takes a new stream. It waits for room: a client whose connection lacked one of
-// its streams would wait for ever.
-func (s *session) welcome(stream *spdystream.Stream) {
+// acceptStream queues a new stream. It blocks while the queue is full, because a client would wait forever
+// for a dropped stream.
+func (s *session) acceptStream(stream *spdystream.Stream) {
 	if stream.SendReply(http.Header{}, false) != nil {
 		return // the connection has ended
 	}
@@ -140,13 +140,13 @@ func (s *session) welcome(stream *spdystream.Stream) {
 	s.streams[stream] = true
 	s.mu.Unlock()
 	select {
-	case s.came <- stream:
-	case <-s.line.gone.Done():
+	case s.newStreams <- stream:
+	case <-s.transport.ctx.Done():
 	}
 }
 
-// forget ends a stream, whatever is still under way on it.
-func (s *session) forget(stream *spdystream.Stream) {
+// resetStream aborts a stream, and discards its data in flight.
+func (s *session) resetStream(stream *spdystream.Stream) {
 	s.mu.Lock()
 	delete(s.streams, stream)
 	s.mu.Unlock()
@@ -156,34 +156,34 @@ func (s *session) forget(stream *spdystream.Stream) {
 // close hangs up. Streams with data that nobody reads would hold the connection's
 // goroutines, so all of them end.
 func (s *session) close() {
-	_ = s.line.Close() // nothing unsent is owed to the client
+	_ = s.transport.Close() // nothing unsent is owed to the client
 	s.mu.Lock()
 	streams := s.streams
 	s.streams = map[*spdystream.Stream]bool{}
 	s.mu.Unlock()
 	for stream := range streams {
-		_ = stream.Reset() // it cannot be told any more
+		_ = stream.Reset() // the connection is closed, so only the local effect matters
 	}
 }
 
-// beat writes to the client now and then: the line notices if that has gone.
-func (s *session) beat(interval time.Duration) {
+// keepAlive pings the client periodically. A failed write cancels the transport's context.
+func (s *session) keepAlive(interval time.Duration) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			if s.line.ping() != nil {
+			if s.transport.ping() != nil {
 				return
 			}
-		case <-s.line.gone.Done():
+		case <-s.transport.ctx.Done():
 			return
 		}
 	}
 }
 
-// gather waits until the client has opened what it wanted.
-func (s *session) gather(o wish) (map[string]*spdystream.Stream, error) {
+// awaitStreams waits until the client has opened all streams that it requested.
+func (s *session) awaitStreams(o streamOptions) (map[string]*spdystream.Stream, error) {
 	wanted := map[string]bool{
 		corev1.StreamTypeError: true, corev1.StreamTypeStdin: o.stdin, corev1.StreamTypeStdout: o.stdout,
 		corev1.StreamTypeStderr: o.stderr, corev1.StreamTypeResize: o.tty,
@@ -195,11 +195,11 @@ func (s *session) gather(o wish) (map[string]*spdystream.Stream, error) {
 		}
 	}
 	streams := map[string]*spdystream.Stream{}
-	late := time.NewTimer(patience)
-	defer late.Stop()
+	timeout := time.NewTimer(streamCreationTimeout)
+	defer timeout.Stop()
 	for ; missing > 0; missing-- {
 		select {
-		case stream := <-s.came:
+		case stream := <-s.newStreams:
 			name := stream.Headers().Get(corev1.StreamType)
 			if !wanted[name] || streams[name] != nil {
 				return nil, fmt.Errorf("a stream of type %q was not expected", name)
@@ -207,16 +207,16 @@ func (s *session) gather(o wish) (map[string]*spdystream.Stream, error) {
 			streams[name] = stream
 		case <-s.CloseChan():
 			return nil, net.ErrClosed
-		case <-late.C:
+		case <-timeout.C:
 			return nil, fmt.Errorf("%d streams are missing", missing)
 		}
 	}
 	return streams, nil
 }
 
-// waitFor waits until the channel is closed, for a while.
-func waitFor[T any](done <-chan T, patience time.Duration) {
-	t := time.NewTimer(patience)
+// waitFor waits until the channel is closed, or the timeout has passed.
+func waitFor[T any](done <-chan T, timeout time.Duration) {
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	select {
 	case <-done:

@@ -16,53 +16,53 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
-// upgrader takes the versions that clients speak, the best one first. The first
-// version has no status: it tells an error in words, and success by silence.
+// upgrader lists the supported protocol versions, the preferred one first. Version 1 has no Status: it
+// reports an error as text, and success as nothing.
 //
-// Where a page comes from that opens a WebSocket was checked by the server.
+// The server has already checked the Origin header.
 var upgrader = websocket.Upgrader{
 	Subprotocols: []string{remotecommand.StreamProtocolV5Name, remotecommand.StreamProtocolV4Name, remotecommand.StreamProtocolV1Name},
 	CheckOrigin:  func(*http.Request) bool { return true },
 }
 
-func (s *Server) openWebSocket(w http.ResponseWriter, r *http.Request, o wish) (*client, bool) {
+func (s *Server) openWebSocket(w http.ResponseWriter, r *http.Request, o streamOptions) (*client, bool) {
 	ws, ok := s.upgrade(w, r, &upgrader)
 	if !ok {
 		return nil, false
 	}
-	m := newMessages(ws)
-	c := &client{wish: o, gone: m.gone, sizes: make(chan runtime.Winsize, 1)}
+	session := newWSSession(ws)
+	c := &client{options: o, ctx: session.ctx, sizes: make(chan runtime.Winsize, 1)}
 	c.close = func() {
-		m.lost()
-		m.stdin.Close()
+		session.cancel()
+		session.stdin.Close()
 		ws.Close()
 	}
 	if o.stdin {
-		c.stdin = m.stdin
+		c.stdin = session.stdin
 	}
 	if o.stdout {
-		c.stdout = channel{m, remotecommand.StreamStdOut}
+		c.stdout = channel{session, remotecommand.StreamStdOut}
 	}
 	if o.stderr {
-		c.stderr = channel{m, remotecommand.StreamStdErr}
+		c.stderr = channel{session, remotecommand.StreamStdErr}
 	}
-	go m.read(c)
-	go m.beat(s.cfg.Beat)
+	go session.read(c)
+	go session.keepAlive(s.cfg.Beat)
 	c.finish = func(status *metav1.Status) {
-		m.stdin.Close() // what still comes is read, and dropped
-		if m.end(status) == nil {
-			m.close()
+		session.stdin.Close() // what still comes is read, and dropped
+		if session.writeStatus(status) == nil {
+			session.close()
 		}
 	}
 	return c, true
 }
 
-// upgrade leaves HTTP for a WebSocket with one of the upgrader's protocols, or none.
+// upgrade upgrades the request to a WebSocket with one of the upgrader's protocols, or none.
 func (s *Server) upgrade(w http.ResponseWriter, r *http.Request, u *websocket.Upgrader) (*websocket.Conn, bool) {
 	asked := websocket.Subprotocols(r)
 	ws, err := u.Upgrade(w, r, nil)
 	if err != nil {
-		s.cfg.Logger.Debug("upgrade to a WebSocket", "error", err) // the client has its answer
+		s.cfg.Logger.Debug("upgrade to a WebSocket", "error", err) // the error response was sent
 		return nil, false
 	}
 	if len(asked) > 0 && ws.Subprotocol() == "" {
@@ -74,83 +74,83 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request, u *websocket.Up
 	return ws, true
 }
 
-// messages are those of one WebSocket that carries a process's streams.
-type messages struct {
-	ws       *websocket.Conn
-	gone     context.Context
-	lost     context.CancelFunc
-	stdin    *inlet
-	wmu      sync.Mutex // one message at a time
-	unponged int        // bytes written since the last pong; guarded by wmu
+// wsSession multiplexes a client's streams on one WebSocket.
+type wsSession struct {
+	ws        *websocket.Conn
+	ctx       context.Context
+	cancel    context.CancelFunc
+	stdin     *inputBuffer
+	wmu       sync.Mutex // one message at a time
+	sincePong int        // bytes written since the last pong; guarded by wmu
 
-	pings  chan string   // one that is to be answered
-	hungUp chan struct{} // closed when nothing more is read
-	left   atomic.Bool   // the client has closed in good order: output is dropped
+	pings          chan string   // the newest ping that needs a pong
+	hungUp         chan struct{} // closed when nothing more is read
+	closedNormally atomic.Bool   // the client has sent a normal close frame: output is dropped
 }
 
-func newMessages(ws *websocket.Conn) *messages {
-	m := &messages{ws: ws, stdin: newInlet(), pings: make(chan string, 1), hungUp: make(chan struct{})}
+func newWSSession(ws *websocket.Conn) *wsSession {
+	session := &wsSession{ws: ws, stdin: newInputBuffer(), pings: make(chan string, 1), hungUp: make(chan struct{})}
 	// The default handler breaks the connection if a pong waits a second behind unread output.
 	ws.SetPingHandler(func(data string) error {
 		select {
-		case <-m.pings: // only the newest needs an answer
+		case <-session.pings: // only the newest needs a response
 		default:
 		}
-		m.pings <- data
+		session.pings <- data
 		return nil
 	})
-	answer := ws.CloseHandler()
+	defaultHandler := ws.CloseHandler()
 	ws.SetCloseHandler(func(code int, text string) error {
-		m.left.Store(code == websocket.CloseNormalClosure || code == websocket.CloseNoStatusReceived)
-		return answer(code, text)
+		session.closedNormally.Store(code == websocket.CloseNormalClosure || code == websocket.CloseNoStatusReceived)
+		return defaultHandler(code, text)
 	})
-	m.gone, m.lost = context.WithCancel(context.Background())
-	return m
+	session.ctx, session.cancel = context.WithCancel(context.Background())
+	return session
 }
 
-// beat tells a client that the connection lives, also while it waits for a process
-// that does not read.
-func (m *messages) beat(interval time.Duration) {
+// keepAlive replies to pings, and sends unsolicited pongs. Those keep the connection alive while the
+// client's pings are stuck behind unread input.
+func (session *wsSession) keepAlive(interval time.Duration) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		var data string
 		select {
 		case <-tick.C:
-		case data = <-m.pings:
-		case <-m.gone.Done():
+		case data = <-session.pings:
+		case <-session.ctx.Done():
 			return
 		}
 		// It waits for a client that does not read.
-		if m.ws.WriteControl(websocket.PongMessage, []byte(data), time.Time{}) != nil && !m.left.Load() {
-			m.lost()
+		if session.ws.WriteControl(websocket.PongMessage, []byte(data), time.Time{}) != nil && !session.closedNormally.Load() {
+			session.cancel()
 		}
 	}
 }
 
-// endReading gives the client up. Before version 5, closing is a client's only way to end its
+// endReading cancels the session. Before version 5, closing is a client's only way to end its
 // input, so the program first gets time to consume that.
-func (m *messages) endReading(hasInput bool, closeInput func()) {
-	close(m.hungUp)
-	if hasInput && m.left.Load() {
+func (session *wsSession) endReading(hasInput bool, closeInput func()) {
+	close(session.hungUp)
+	if hasInput && session.closedNormally.Load() {
 		closeInput()
-		waitFor(m.gone.Done(), patience)
+		waitFor(session.ctx.Done(), inputDrainTimeout)
 	}
-	m.lost()
+	session.cancel()
 }
 
-// read hands on what the client sends until it hangs up, or sends what makes no sense.
-func (m *messages) read(c *client) {
-	open := c.wish.stdin
+// read demultiplexes the client's messages until it disconnects or violates the protocol.
+func (session *wsSession) read(c *client) {
+	open := c.options.stdin
 	closeInput := func() {
 		if open {
-			close(m.stdin.chunks)
+			close(session.stdin.chunks)
 			open = false
 		}
 	}
-	defer m.endReading(c.wish.stdin && !c.wish.tty, closeInput)
+	defer session.endReading(c.options.stdin && !c.options.tty, closeInput)
 	for {
-		_, message, err := m.ws.NextReader()
+		_, message, err := session.ws.NextReader()
 		if err != nil {
 			return
 		}
@@ -163,7 +163,7 @@ func (m *messages) read(c *client) {
 		}
 		switch id[0] {
 		case remotecommand.StreamStdIn:
-			if !open || !m.stdin.take(message) {
+			if !open || !session.stdin.readMessage(message) {
 				return
 			}
 		case remotecommand.StreamResize:
@@ -173,7 +173,7 @@ func (m *messages) read(c *client) {
 			}
 			c.resize(size)
 		case remotecommand.StreamClose:
-			if _, err := io.ReadFull(message, id[:]); err != nil || m.ws.Subprotocol() != remotecommand.StreamProtocolV5Name {
+			if _, err := io.ReadFull(message, id[:]); err != nil || session.ws.Subprotocol() != remotecommand.StreamProtocolV5Name {
 				return
 			}
 			if id[0] == remotecommand.StreamStdIn {
@@ -185,37 +185,37 @@ func (m *messages) read(c *client) {
 	}
 }
 
-// end tells how the process has ended.
-func (m *messages) end(status *metav1.Status) error {
+// writeStatus sends the exit status.
+func (session *wsSession) writeStatus(status *metav1.Status) error {
 	text, err := json.Marshal(status)
 	if err != nil {
 		return err
 	}
-	if m.ws.Subprotocol() == "" || m.ws.Subprotocol() == remotecommand.StreamProtocolV1Name {
+	if session.ws.Subprotocol() == "" || session.ws.Subprotocol() == remotecommand.StreamProtocolV1Name {
 		text = []byte(status.Message)
 	}
-	_, err = channel{m, remotecommand.StreamErr}.Write(text)
+	_, err = channel{session, remotecommand.StreamErr}.Write(text)
 	return err
 }
 
-// close says that nothing more comes, and waits until the client has read that.
-func (m *messages) close() {
-	if m.ws.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Time{}) == nil {
-		waitFor(m.hungUp, hangUpTimeout)
+// close sends a close frame, and waits until the client has read it.
+func (session *wsSession) close() {
+	if session.ws.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Time{}) == nil {
+		waitFor(session.hungUp, hangUpTimeout)
 	}
 }
 
 // channel is one of the streams that the client reads.
 type channel struct {
-	m  *messages
-	id byte
+	session *wsSession
+	id      byte
 }
 
 // Write sends p as one message.
 func (c channel) Write(p []byte) (int, error) {
-	c.m.wmu.Lock()
-	defer c.m.wmu.Unlock()
-	w, err := c.m.ws.NextWriter(websocket.BinaryMessage)
+	c.session.wmu.Lock()
+	defer c.session.wmu.Unlock()
+	w, err := c.session.ws.NextWriter(websocket.BinaryMessage)
 	if err == nil {
 		_, err = w.Write([]byte{c.id})
 	}
@@ -226,12 +226,12 @@ func (c channel) Write(p []byte) (int, error) {
 		err = w.Close()
 	}
 	// client-go gives up after a minute without a pong, and slow readers have more in their buffers.
-	if c.m.unponged += len(p); err == nil && c.m.unponged >= chunk {
-		c.m.unponged = 0
-		err = c.m.ws.WriteControl(websocket.PongMessage, nil, time.Time{})
+	if c.session.sincePong += len(p); err == nil && c.session.sincePong >= chunkSize {
+		c.session.sincePong = 0
+		err = c.session.ws.WriteControl(websocket.PongMessage, nil, time.Time{})
 	}
-	if err != nil && !c.m.left.Load() {
-		c.m.lost()
+	if err != nil && !c.session.closedNormally.Load() {
+		c.session.cancel()
 		return 0, err
 	}
 	return len(p), nil
