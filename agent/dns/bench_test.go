@@ -12,8 +12,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/dns/responder"
 )
 
-// BenchmarkQuestion asks a responder with 10,000 names, from 16 pods at a time. It
-// tells what the process takes: processor time for a question, and memory.
+// BenchmarkQuestion asks a DNS server with 10,000 names, from 16 pods at a time. It
+// tells what the process takes: processor time for a query, and memory.
 func BenchmarkQuestion(b *testing.B) {
 	k := open(b, testConfig(b))
 	names := &responder.Names{Domain: "cluster.local"}

@@ -1,14 +1,12 @@
-// Package dns keeps a responder running on the node: a small process that
-// answers the DNS questions of the node's pods, and outlives the agent.
+// Package dns supervises the node-local DNS server: a small process that resolves the queries of the
+// node's pods, and outlives the agent. Its records are in one file, which is replaced atomically; see
+// package responder.
 //
-// The agent opens the sockets, which takes privileges that the process does not
-// have, and holds them too: when the process dies, what is asked meanwhile waits
-// for the next one. The next agent takes them from the process. A process of
-// another version is replaced: its successor reads the same sockets before it is
-// told to stop, so nobody's question is lost.
-//
-// What the process knows is in one file that is replaced whole; see package
-// responder.
+// Invariant: the sockets stay open while either the agent or the process runs, so a restart or an upgrade
+// of one loses no queued query. The agent opens them, which needs privileges that the process lacks, and
+// keeps its own descriptors. If the process dies, queries wait in the socket buffers for the next one. A
+// new agent takes the sockets from the process. A process of another version is stopped only after its
+// successor reads the same sockets.
 package dns
 
 import (
@@ -35,16 +33,16 @@ import (
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
-// memoryLimit is that of the responder, which takes a small part of it.
+// memoryLimit is that of the DNS server, which takes a small part of it.
 const memoryLimit = 256 << 20
 
 // ErrProgram is returned when shepherd-dns is missing or does not start.
 var ErrProgram = errors.New("cannot run the program shepherd-dns")
 
-// Config says where the responder is.
+// Config configures the node-local DNS server.
 type Config struct {
-	// Dir holds what the process sees, and its record. It must not outlive a
-	// restart of the machine. Absolute.
+	// Dir holds the process's root directory and its record. It must be absolute, and must not survive a
+	// reboot.
 	Dir string
 	// Program is the shepherd-dns binary.
 	Program string
@@ -56,7 +54,7 @@ type Config struct {
 	Logger hclog.Logger
 }
 
-// Keeper keeps the responder. It is for one caller at a time.
+// Keeper is the supervisor of the node-local DNS server. It is not safe for concurrent use.
 type Keeper struct {
 	cfg    Config
 	logger hclog.Logger
@@ -64,13 +62,13 @@ type Keeper struct {
 	group  cgroup.Group
 	null   *os.File
 
-	adopted bool
-	current string // the hash of the program when this agent came
-	process *process
-	sockets sockets
-	written []byte // the file with the names
-	silent  int    // how many times in a row the responder did not answer
-	log     *net.UnixConn
+	adopted       bool
+	programHash   string // of the binary that should run
+	process       *process
+	sockets       sockets
+	written       []byte // the content of the records file
+	probeFailures int    // consecutive failures of the liveness probe
+	log           *net.UnixConn
 }
 
 // New opens the keeper. It starts nothing.
@@ -98,7 +96,7 @@ func New(c Config) (*Keeper, error) {
 	return &Keeper{cfg: c, logger: c.Logger, bootID: strings.TrimSpace(string(boot)), group: h.Group(c.CgroupRoot), null: null}, nil
 }
 
-// Close lets go of the responder: it goes on answering.
+// Close releases the agent's descriptors. The DNS server keeps running.
 func (k *Keeper) Close() error {
 	errs := []error{k.sockets.close(), k.null.Close()}
 	if k.log != nil {
@@ -108,7 +106,7 @@ func (k *Keeper) Close() error {
 	return errors.Join(errs...)
 }
 
-// Ended is closed when the responder has ended; nil while there is none.
+// Ended is closed when the DNS server has ended; nil while there is none.
 func (k *Keeper) Ended() <-chan struct{} {
 	if k.process == nil {
 		return nil
@@ -116,10 +114,10 @@ func (k *Keeper) Ended() <-chan struct{} {
 	return k.process.done
 }
 
-// Running reports whether there is a responder, perhaps of an earlier version.
+// Running reports whether there is a DNS server, perhaps of an earlier version.
 func (k *Keeper) Running() bool { return k.process != nil && k.process.alive() }
 
-// Down reports whether there is certainly no responder. That of an earlier agent may run, although
+// Down reports whether there is certainly no DNS server. That of an earlier agent may run, although
 // Sync has failed before it could adopt it.
 func (k *Keeper) Down() bool {
 	if k.adopted {
@@ -129,54 +127,53 @@ func (k *Keeper) Down() bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// Sync makes a responder of the program as it is now answer with these names at
-// the address. The machine should have the address afterwards, not before:
-// servers that take each address as it comes would have taken it.
+// Sync ensures that the current version of the DNS server serves these records at the address. Assign the
+// address to the machine only afterwards: other DNS servers that bind each new address would take it
+// first.
 func (k *Keeper) Sync(ctx context.Context, address netip.Addr, names *responder.Names) error {
-	if err := k.find(); err != nil {
+	if err := k.adoptOnce(); err != nil {
 		return err
 	}
-	if err := k.write(names); err != nil {
+	if err := k.writeRecords(names); err != nil {
 		return err
 	}
 	if !k.Running() {
 		k.process = nil // else Ended would fire without a pause while no other one starts
 	}
-	if k.current == "" {
+	if k.programHash == "" {
 		var err error
-		if k.current, err = hash(k.cfg.Program); err != nil {
+		if k.programHash, err = hashProgram(k.cfg.Program); err != nil {
 			return fmt.Errorf("%w: %w", ErrProgram, err)
 		}
 	}
-	fresh, err := k.open(address)
+	changed, err := k.ensureSockets(address)
 	if err != nil {
 		return err
 	}
-	if k.Running() && k.process.Program == k.current && !fresh && k.well(ctx) {
+	if k.Running() && k.process.Program == k.programHash && !changed && k.checkLiveness(ctx) {
 		return nil
 	}
 	return k.replace(ctx)
 }
 
 const (
-	// patience is how long the responder has to answer, maxSilent how many times in a
-	// row it may not.
-	patience  = time.Second
-	maxSilent = 3
+	// probeTimeout and failureThreshold configure the liveness probe.
+	probeTimeout     = time.Second
+	failureThreshold = 3
 )
 
-// well says whether the responder still answers. One that hangs is ended: its
-// successor has its sockets, and what was asked meanwhile.
-func (k *Keeper) well(ctx context.Context) bool {
+// checkLiveness probes the DNS server. At the failure threshold it kills the process and returns false.
+// The successor inherits the sockets, with the queries in them.
+func (k *Keeper) checkLiveness(ctx context.Context) bool {
 	err := probe(ctx, k.sockets.address())
 	if err == nil || ctx.Err() != nil {
-		k.silent = 0
+		k.probeFailures = 0
 		return true
 	}
-	if k.silent++; k.silent < maxSilent {
+	if k.probeFailures++; k.probeFailures < failureThreshold {
 		return true
 	}
-	k.silent = 0
+	k.probeFailures = 0
 	k.logger.Error("the node-local DNS server does not respond: restarting it", "pid", k.process.PID, "error", err)
 	if err := k.process.kill(); err != nil {
 		k.logger.Error("stop the node-local DNS server", "error", err)
@@ -184,14 +181,14 @@ func (k *Keeper) well(ctx context.Context) bool {
 	return false
 }
 
-// probe sends the shortest question: it has no name, and is refused.
+// probe sends a bare DNS header, which gets an error response.
 func probe(ctx context.Context, address netip.Addr) error {
 	c, err := new(net.Dialer).DialContext(ctx, "udp", netip.AddrPortFrom(address, port).String())
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(probeTimeout)); err != nil {
 		return err
 	}
 	if _, err := c.Write([]byte{0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}); err != nil {
@@ -201,16 +198,16 @@ func probe(ctx context.Context, address netip.Addr) error {
 	return err
 }
 
-// find adopts what an earlier agent has left, once.
-func (k *Keeper) find() error {
+// adoptOnce adopts what an earlier agent has left, once.
+func (k *Keeper) adoptOnce() error {
 	if k.adopted {
 		return nil
 	}
 	// An earlier version made the directory with its umask.
-	if err := errors.Join(os.MkdirAll(k.view(), 0o755), os.Chmod(k.view(), 0o755)); err != nil {
+	if err := errors.Join(os.MkdirAll(k.chrootDir(), 0o755), os.Chmod(k.chrootDir(), 0o755)); err != nil {
 		return fmt.Errorf("directory of the node-local DNS server: %w", err)
 	}
-	if err := k.listen(); err != nil {
+	if err := k.forwardLog(); err != nil {
 		return err
 	}
 	p, s, err := k.adopt()
@@ -218,39 +215,38 @@ func (k *Keeper) find() error {
 		k.logger.Warn("cannot take over the sockets of the previous DNS server: queries may be lost while it is replaced", "error", err)
 	}
 	k.process, k.sockets = p, s
-	k.current, k.adopted = "", true
+	k.programHash, k.adopted = "", true
 	return nil
 }
 
-// open makes the sockets that are missing, and says whether there are others now
-// than the process has.
-func (k *Keeper) open(address netip.Addr) (fresh bool, err error) {
+// ensureSockets opens the missing sockets, and reports whether they now differ from the process's.
+func (k *Keeper) ensureSockets(address netip.Addr) (changed bool, err error) {
 	if k.sockets.address() != address {
-		s, err := openQueues(address)
+		s, err := openUDPSockets(address)
 		if err != nil {
 			return false, err
 		}
 		if err := k.sockets.close(); err != nil {
 			k.logger.Warn("old sockets", "error", err)
 		}
-		k.sockets, fresh = s, true
+		k.sockets, changed = s, true
 	}
-	if k.sockets.complete() {
-		return fresh, nil
+	if k.sockets.hasListener() {
+		return changed, nil
 	}
 	l, err := openListener(address)
 	if errors.Is(err, ErrTaken) {
 		k.logger.Warn("DNS over TCP is unavailable", "error", err)
-		return fresh, nil
+		return changed, nil
 	}
 	if err != nil {
-		return fresh, err
+		return changed, err
 	}
 	k.sockets = append(k.sockets, l)
 	return true, nil
 }
 
-// replace starts a responder and then stops the one before.
+// replace starts a DNS server and then stops the one before.
 func (k *Keeper) replace(ctx context.Context) error {
 	group := k.group
 	if s := k.cfg.Scope; s != nil && s.Ensure() == nil { // the agent reports a failure
@@ -264,7 +260,7 @@ func (k *Keeper) replace(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", ErrProgram, err)
 	}
 	old := k.process
-	k.process, k.current = p, p.Program
+	k.process, k.programHash = p, p.Program
 	if err := shim.WriteRecord(k.recordPath(), p.record); err != nil {
 		return err
 	}
@@ -275,8 +271,8 @@ func (k *Keeper) replace(ctx context.Context) error {
 	return old.stop()
 }
 
-// write replaces the file with the names and has it read.
-func (k *Keeper) write(names *responder.Names) error {
+// writeRecords replaces the records file, and tells the process to reload it.
+func (k *Keeper) writeRecords(names *responder.Names) error {
 	var b bytes.Buffer
 	if err := names.Write(&b); err != nil {
 		return err
@@ -284,7 +280,7 @@ func (k *Keeper) write(names *responder.Names) error {
 	if bytes.Equal(b.Bytes(), k.written) {
 		return nil
 	}
-	path := filepath.Join(k.view(), responder.NamesFile)
+	path := filepath.Join(k.chrootDir(), responder.NamesFile)
 	if err := atomicfile.Write(path, b.Bytes(), 0o644); err != nil {
 		return fmt.Errorf("write DNS records: %w", err)
 	}
@@ -297,12 +293,12 @@ func (k *Keeper) write(names *responder.Names) error {
 	return nil
 }
 
-// listen takes what the process has to say.
-func (k *Keeper) listen() error {
+// forwardLog copies the process's log messages to the agent's log.
+func (k *Keeper) forwardLog() error {
 	if k.log != nil {
 		_ = k.log.Close() // its file is gone
 	}
-	path := filepath.Join(k.view(), responder.LogSocket)
+	path := filepath.Join(k.chrootDir(), responder.LogSocket)
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("log of the node-local DNS server: %w", err)
 	}
@@ -324,10 +320,10 @@ func (k *Keeper) listen() error {
 	return os.Chmod(path, 0o666)
 }
 
-// stopTimeout is how long a responder may still answer what it has read.
+// stopTimeout is how long a DNS server may take to finish its queries in flight.
 const stopTimeout = 10 * time.Second
 
-// Stop ends the responder, if there is one.
+// Stop ends the DNS server, if there is one.
 func (k *Keeper) Stop(ctx context.Context) error {
 	if !k.adopted {
 		p, s, err := k.adopt()

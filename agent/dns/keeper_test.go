@@ -111,7 +111,7 @@ func TestResponder(t *testing.T) {
 	}
 }
 
-// askOnce sends one question and waits for its answer.
+// askOnce sends one query and waits for its answer.
 func askOnce(c net.Conn, name string) error {
 	q := dnsmessage.Question{Name: dnsmessage.MustNewName(name), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}
 	msg, err := (&dnsmessage.Message{Header: dnsmessage.Header{ID: 1}, Questions: []dnsmessage.Question{q}}).Pack()
@@ -136,7 +136,7 @@ func askOnce(c net.Conn, name string) error {
 	return nil
 }
 
-// from connects a socket with an address of its own to the responder.
+// from connects a socket with an address of its own to the DNS server.
 func from(t testing.TB, ip string) net.Conn {
 	t.Helper()
 	lo, err := netlink.LinkByName("lo")
@@ -152,7 +152,7 @@ func from(t testing.TB, ip string) net.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	// Nobody asks again, so a question that was lost fails instead of waiting for ever.
+	// Nobody asks again, so a query that was lost fails instead of waiting for ever.
 	if err := c.SetDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func from(t testing.TB, ip string) net.Conn {
 
 const web = "web.default.svc.cluster.local."
 
-// A responder that was killed is missed by nobody: its sockets are held.
+// A DNS server that was killed is missed by nobody: its sockets are held.
 func TestKilled(t *testing.T) {
 	k := open(t, testConfig(t))
 	if err := k.Sync(testContext(t), dnsAddress, &someNames); err != nil {
@@ -186,7 +186,7 @@ func TestKilled(t *testing.T) {
 // another one is told so.
 func TestDeadServer(t *testing.T) {
 	k := open(t, testConfig(t))
-	mute, err := net.ListenPacket("udp4", "127.0.0.53:53") // takes questions, and never answers
+	mute, err := net.ListenPacket("udp4", "127.0.0.53:53") // takes queries, and never answers
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,13 +214,13 @@ func TestDeadServer(t *testing.T) {
 }
 
 func TestMissingProgram(t *testing.T) {
-	_, err := hash(filepath.Join(t.TempDir(), "shepherd-dns"))
+	_, err := hashProgram(filepath.Join(t.TempDir(), "shepherd-dns"))
 	if !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), "install it beside shepherd") {
 		t.Errorf("error %v, which does not say what to do", err)
 	}
 }
 
-// Whoever has port 53 of all addresses keeps the responder out, and is named.
+// Whoever has port 53 of all addresses keeps the DNS server out, and is named.
 func TestPortTaken(t *testing.T) {
 	k := open(t, testConfig(t))
 	udp, err := net.ListenPacket("udp4", "0.0.0.0:53")
@@ -262,7 +262,7 @@ func TestPortTaken(t *testing.T) {
 }
 
 // A pod that asks as fast as it can, or sends anything, is in nobody's way: no
-// question of another one is lost.
+// query of another one is lost.
 func TestFlood(t *testing.T) {
 	k := open(t, testConfig(t))
 	if err := k.Sync(testContext(t), dnsAddress, &someNames); err != nil {
@@ -276,7 +276,7 @@ func TestFlood(t *testing.T) {
 		c := from(t, "10.42.0.2")
 		floods.Go(func() {
 			msg := make([]byte, 100*(1+i*20))
-			msg[5] = byte(i) // one of them has a question
+			msg[5] = byte(i) // one of them has a query
 			for {
 				select {
 				case <-stop:
@@ -299,7 +299,7 @@ func TestFlood(t *testing.T) {
 }
 
 // freeze stops every thread of the process. The signal alone returns before they
-// stand still: one could still take a question, which nobody would answer.
+// stand still: one could still take a query, which nobody would answer.
 func freeze(t *testing.T, p *process) {
 	t.Helper()
 	if err := p.p.Signal(syscall.SIGSTOP); err != nil {
@@ -323,7 +323,7 @@ func freeze(t *testing.T, p *process) {
 	}
 }
 
-// A responder that hangs is replaced, and what it was asked is answered.
+// A DNS server that hangs is replaced, and what it was asked is answered.
 func TestHangs(t *testing.T) {
 	k := open(t, testConfig(t))
 	if err := k.Sync(testContext(t), dnsAddress, &someNames); err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// program is the responder, built by TestMain.
+// program is the DNS server, built by TestMain.
 var program string
 
 // TestMain runs the tests in namespaces of their own, where nobody has port 53,
@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 }
 
 func buildAndRun(m *testing.M) error {
-	if os.Geteuid() != 0 { // the tests that need the responder are skipped
+	if os.Geteuid() != 0 { // the tests that need the DNS server are skipped
 		m.Run()
 		return nil
 	}
@@ -49,7 +49,7 @@ func buildAndRun(m *testing.M) error {
 	return nil
 }
 
-// up makes the network usable, and has programs ask the responder. A question
+// up makes the network usable, and has programs ask the DNS server. A query
 // that is lost is never asked again: they wait, and fail.
 func up() error {
 	lo, err := netlink.LinkByName("lo")

@@ -20,10 +20,10 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime/shim"
 )
 
-// startTimeout bounds the start of a responder.
+// startTimeout bounds the start of a DNS server.
 const startTimeout = 30 * time.Second
 
-// record names the running responder for the next agent.
+// record names the running DNS server for the next agent.
 type record struct {
 	BootID    string `json:"bootID"`
 	PID       int    `json:"pid"`
@@ -32,15 +32,15 @@ type record struct {
 	Sockets   int    `json:"sockets"`
 }
 
-// process is a responder, which may or may not be a child.
+// process is a DNS server, which may or may not be a child.
 type process struct {
 	record
 	p    *os.Process
 	done chan struct{} // closed when it has ended
 }
 
-// hash names a program by its content.
-func hash(path string) (string, error) {
+// hashProgram names a program by its content.
+func hashProgram(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", fmt.Errorf("%w; install it beside shepherd, or set its path with --dns", err)
@@ -53,22 +53,22 @@ func hash(path string) (string, error) {
 	return hex.EncodeToString(h.Sum(nil)), nil
 }
 
-// start runs a responder and returns when it answers.
+// start runs a DNS server and returns when it is ready.
 func (k *Keeper) start(ctx context.Context, s sockets, group cgroup.Group) (_ *process, err error) {
-	program, err := hash(k.cfg.Program)
+	program, err := hashProgram(k.cfg.Program)
 	if err != nil {
 		return nil, err
 	}
-	ready, theirs, err := os.Pipe()
+	ready, childEnd, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
 	defer ready.Close()
-	files := append([]*os.File{k.null, k.null, k.null, theirs}, s...)
-	child, err := os.StartProcess(k.cfg.Program, []string{"shepherd-dns", k.view()}, &os.ProcAttr{
+	files := append([]*os.File{k.null, k.null, k.null, childEnd}, s...)
+	child, err := os.StartProcess(k.cfg.Program, []string{"shepherd-dns", k.chrootDir()}, &os.ProcAttr{
 		Dir: "/", Env: []string{"GOTRACEBACK=single"}, Files: files, Sys: &syscall.SysProcAttr{Setsid: true},
 	})
-	if err := errors.Join(err, theirs.Close()); err != nil {
+	if err := errors.Join(err, childEnd.Close()); err != nil {
 		return nil, fmt.Errorf("start the node-local DNS server: %w", err)
 	}
 	p := &process{p: child, done: make(chan struct{}), record: record{BootID: k.bootID, PID: child.Pid, Program: program, Sockets: len(s)}}
@@ -95,17 +95,17 @@ func awaitReady(ctx context.Context, ready *os.File) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = ready.SetReadDeadline(time.Unix(1, 0)) })()
-	said, err := io.ReadAll(io.LimitReader(ready, 4096))
+	message, err := io.ReadAll(io.LimitReader(ready, 4096))
 	if err != nil {
 		return fmt.Errorf("wait for the node-local DNS server: %w", err)
 	}
-	if string(said) != responder.Ready {
-		return fmt.Errorf("the node-local DNS server exited: %s", strings.TrimSpace(string(said)))
+	if string(message) != responder.Ready {
+		return fmt.Errorf("the node-local DNS server exited: %s", strings.TrimSpace(string(message)))
 	}
 	return nil
 }
 
-// adopt finds the responder of an earlier agent, nil if there is none. With an
+// adopt finds the DNS server of an earlier agent, nil if there is none. With an
 // error there may be one, but not its sockets.
 func (k *Keeper) adopt() (*process, sockets, error) {
 	var r record
@@ -120,7 +120,7 @@ func (k *Keeper) adopt() (*process, sockets, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("find the node-local DNS server: %w", err)
 	}
-	// The handle pins the process; the start time says whether it is the responder.
+	// The pidfd pins the process, and the start time rules out a reused PID.
 	if start, err := shim.StartTime(r.PID); err != nil || start != r.StartTime {
 		return nil, nil, found.Release() // it has ended
 	}
@@ -157,7 +157,7 @@ func (p *process) alive() bool {
 	}
 }
 
-// stop lets the process answer what it has read; kill waits for no answer.
+// stop lets the process finish its queries in flight; kill does not.
 func (p *process) stop() error { return ignoreDone(p.p.Signal(syscall.SIGTERM)) }
 func (p *process) kill() error { return ignoreDone(p.p.Kill()) }
 
@@ -169,4 +169,4 @@ func ignoreDone(err error) error {
 }
 
 func (k *Keeper) recordPath() string { return filepath.Join(k.cfg.Dir, "process.json") }
-func (k *Keeper) view() string       { return filepath.Join(k.cfg.Dir, "view") }
+func (k *Keeper) chrootDir() string  { return filepath.Join(k.cfg.Dir, "view") }

@@ -13,17 +13,16 @@ import (
 )
 
 const (
-	// queues is how many packet sockets there are. The last byte of a client's
-	// address says which is his: on a node with up to 254 pods each has its own, and
-	// what one sends in excess fills no queue but its own. The node's own processes
-	// have the first.
-	queues = 256
-	port   = 53
+	// udpSockets is the size of the SO_REUSEPORT group. The last byte of a client's address selects the
+	// socket. So on a node with up to 254 pods each has its own, and a flood fills only the sender's
+	// receive buffer. The node's own processes use the first.
+	udpSockets = 256
+	port       = 53
 	// backlog is how many connections may wait to be accepted.
 	backlog = 1024
 )
 
-// sockets are what clients ask at: the queues, then a listener if there is one.
+// sockets holds the UDP sockets, followed by the TCP listener if there is one.
 type sockets []*os.File
 
 func (s sockets) close() error {
@@ -34,19 +33,19 @@ func (s sockets) close() error {
 	return errors.Join(errs...)
 }
 
-// complete says whether clients can also connect.
-func (s sockets) complete() bool { return len(s) == queues+1 }
+// hasListener reports whether the TCP listener is open.
+func (s sockets) hasListener() bool { return len(s) == udpSockets+1 }
 
-// openQueues takes the address, which the machine need not have yet.
-func openQueues(address netip.Addr) (s sockets, err error) {
-	for len(s) < queues && err == nil {
+// openUDPSockets binds the address, which the machine need not have yet.
+func openUDPSockets(address netip.Addr) (s sockets, err error) {
+	for len(s) < udpSockets && err == nil {
 		var q *os.File
 		if q, err = openSocket(unix.SOCK_DGRAM, address); err == nil {
 			s = append(s, q)
 		}
 	}
 	if err == nil {
-		err = s.spread(address)
+		err = s.attachSteering(address)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.close())
@@ -60,7 +59,7 @@ func openListener(address netip.Addr) (*os.File, error) {
 		return nil, err
 	}
 	if err := unix.Listen(int(l.Fd()), backlog); err != nil {
-		return nil, errors.Join(taken(unix.SOCK_STREAM, address, err), l.Close())
+		return nil, errors.Join(bindError(unix.SOCK_STREAM, address, err), l.Close())
 	}
 	return l, nil
 }
@@ -75,8 +74,8 @@ func openSocket(kind int, address netip.Addr) (*os.File, error) {
 		return nil, fmt.Errorf("open socket: %w", err)
 	}
 	f := os.NewFile(uintptr(fd), "dns")
-	// Packets can be had beside a program that has all addresses and lets others
-	// have one of them, connections after a process that had some.
+	// With SO_REUSEADDR, UDP can bind beside a wildcard socket that also has the option, and TCP can bind
+	// while connections of an earlier process remain.
 	err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1), unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1))
 	if kind == unix.SOCK_DGRAM {
 		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1))
@@ -85,16 +84,16 @@ func openSocket(kind int, address netip.Addr) (*os.File, error) {
 		return nil, errors.Join(fmt.Errorf("set socket options: %w", err), f.Close())
 	}
 	if err := unix.Bind(fd, local); err != nil {
-		return nil, errors.Join(taken(kind, address, err), f.Close())
+		return nil, errors.Join(bindError(kind, address, err), f.Close())
 	}
 	return f, nil
 }
 
-// ErrTaken is returned while another program answers at the address.
+// ErrTaken is returned while another program has bound the address (EADDRINUSE).
 var ErrTaken = errors.New("another program listens on port 53 of all addresses: bind it to specific addresses (dnsmasq: bind-dynamic " +
 	"and interface=...)")
 
-func taken(kind int, address netip.Addr, err error) error {
+func bindError(kind int, address netip.Addr, err error) error {
 	if errors.Is(err, unix.EADDRINUSE) {
 		err = ErrTaken
 	}
@@ -104,9 +103,10 @@ func taken(kind int, address netip.Addr, err error) error {
 // networkHeader is SKF_NET_OFF: where the IP header is, for a filter that sees what follows it.
 const networkHeader = 0xfff00000
 
-// spread tells the kernel which packet belongs to which queue.
-func (s sockets) spread(address netip.Addr) error {
-	// Only the last word of the source picks the queue. The node itself asks from the target address.
+// attachSteering attaches the BPF program that selects a UDP socket by source address.
+func (s sockets) attachSteering(address netip.Addr) error {
+	// Only the last word of the source selects the socket. In the node's own queries, source and
+	// destination are equal.
 	source, size := uint32(networkHeader+12), uint32(4)
 	if address.Is6() {
 		source, size = networkHeader+8, 16
@@ -123,7 +123,7 @@ func (s sockets) spread(address netip.Addr) error {
 	raw, err := bpf.Assemble(append(program,
 		bpf.RetConstant{Val: 0},
 		bpf.LoadAbsolute{Off: source + size - 4, Size: 4},
-		bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: queues - 1},
+		bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: udpSockets - 1},
 		bpf.RetA{},
 	))
 	if err != nil {
@@ -140,7 +140,7 @@ func (s sockets) spread(address netip.Addr) error {
 	return nil
 }
 
-// socketsOf takes another process's sockets, which goes on having them.
+// socketsOf duplicates another process's sockets.
 func socketsOf(pidfd uintptr, count int) (s sockets, err error) {
 	for i := range count {
 		fd, err := unix.PidfdGetfd(int(pidfd), responder.FirstSocket+i, 0)

@@ -50,7 +50,7 @@ func anotherVersion(t *testing.T, n int) string {
 }
 
 // TestUpgrade replaces agent and responder again and again, while programs ask 100
-// times a second. No question is lost.
+// times a second. No query is lost.
 func TestUpgrade(t *testing.T) {
 	c := testConfig(t)
 	k := open(t, c)

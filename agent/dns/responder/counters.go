@@ -69,14 +69,14 @@ func indexIf(second bool) int {
 	return 0
 }
 
-func (c *Counters) countRequest(q *question, size int, client netip.Addr, tcp bool) {
+func (c *Counters) countRequest(q *query, size int, client netip.Addr, tcp bool) {
 	kind := 0
 	for kind < len(CountedTypes) && CountedTypes[kind].Type != q.Type {
 		kind++
 	}
 	c.Requests[indexIf(tcp)][indexIf(client.Is6())][kind].Add(1)
 	c.RequestSize[indexIf(tcp)].observe(SizeBounds[:], uint64(size))
-	if q.secure {
+	if q.dnssecOK {
 		c.SecureRequests.Add(1)
 	}
 }
@@ -92,8 +92,8 @@ func (c *Counters) countResponse(reply []byte, tcp bool, received time.Time) []b
 }
 
 // cacheKind is the index of a response in Counters.CacheEntries and Counters.CacheHits.
-func (a *answer) cacheKind() int {
-	return indexIf(a.code != dnsmessage.RCodeSuccess || len(a.records) == 0 || a.records[0].section != 1)
+func (resp *response) cacheKind() int {
+	return indexIf(resp.code != dnsmessage.RCodeSuccess || len(resp.records) == 0 || resp.records[0].section != 1)
 }
 
 // mapCounters maps the file in dir, and creates it if needed. Only root may write or shorten it.

@@ -15,17 +15,17 @@ func TestCounters(t *testing.T) {
 	}
 	r := newResponder(mapped)
 	r.Set(some)
-	outside(r, func(k key) *answer {
+	outside(r, func(k cacheKey) *response {
 		if k.name == "missing.example." {
 			return reply(t, k, dnsmessage.RCodeNameError, 0, 0)
 		}
 		return reply(t, k, dnsmessage.RCodeSuccess, 600, 9)
 	})
-	query := writeQuestion(t, "www.example.", dnsmessage.TypeA, 1232)
+	query := packQuery(t, "www.example.", dnsmessage.TypeA, 1232)
 	get(t, r, query, false)
 	get(t, r, query, false)
-	get(t, r, writeQuestion(t, "missing.example.", 999, 1232), true)
-	r.answer(make([]byte, headerSize), netip.IPv6Loopback(), false) // a health check
+	get(t, r, packQuery(t, "missing.example.", 999, 1232), true)
+	r.handle(make([]byte, headerSize), netip.IPv6Loopback(), false) // a health check
 
 	c, err := ReadCounters(dir)
 	if err != nil {

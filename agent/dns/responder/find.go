@@ -7,34 +7,33 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// Found is what a name of the cluster leads to.
+// Found is the result of resolving a cluster name.
 type Found struct {
-	Name string // the one that was asked for, with a dot at its end
-	// Aliases are the names that it led on to. Outside says that name servers outside
-	// of the cluster know the last one.
+	Name string // the fully qualified name that matched
+	// Aliases is the CNAME chain. Outside is set if its last name is outside the cluster.
 	Aliases   []string
 	Outside   bool
 	Addresses []netip.Addr // IPv4 first
 }
 
-// Find looks names up as a responder does that knows no others than n. They are tried
-// in order, as a pod's resolver does with its search list. Nil: the cluster has none.
+// Find resolves names from n alone, without forwarding. It tries them in order, as a pod's resolver does
+// with its search list. It returns nil if the cluster has none of them.
 func (n *Names) Find(tries []string) *Found {
-	d := newDirectory(n)
+	z := newClusterZone(n)
 	for _, name := range tries {
-		if f := d.chase(strings.ToLower(name)); f != nil {
+		if f := z.chase(strings.ToLower(name)); f != nil {
 			return f
 		}
 	}
 	return nil
 }
 
-func (d *directory) chase(name string) *Found {
+func (z *clusterZone) chase(name string) *Found {
 	f := &Found{Name: name}
 	for len(f.Aliases) <= maxAliases {
-		r, own := d.find(name, dnsmessage.TypeA)
+		r, authoritative := z.find(name, dnsmessage.TypeA)
 		switch {
-		case !own:
+		case !authoritative:
 			f.Outside = true
 			return f.orNil(len(f.Aliases) > 0)
 		case r.alias != "":
@@ -42,7 +41,7 @@ func (d *directory) chase(name string) *Found {
 			f.Aliases = append(f.Aliases, name)
 			continue
 		}
-		ipv6, _ := d.find(name, dnsmessage.TypeAAAA)
+		ipv6, _ := z.find(name, dnsmessage.TypeAAAA)
 		for _, a := range append(r.answers, ipv6.answers...) {
 			switch a := a.Body.(type) {
 			case *dnsmessage.AResource:
@@ -53,7 +52,7 @@ func (d *directory) chase(name string) *Found {
 		}
 		return f.orNil(len(f.Addresses) > 0)
 	}
-	return nil // they lead in a circle
+	return nil // a CNAME loop
 }
 
 func (f *Found) orNil(good bool) *Found {

@@ -12,15 +12,14 @@ import (
 )
 
 const (
-	// patience is how long a client waits for a new answer while there is an old one.
-	patience = time.Second
-	// sulk is how long a server that did not answer is asked after the others, and
-	// an old answer given at once.
-	sulk = 10 * time.Second
-	// maxWaiting is how many questions may wait for servers, maxWaitingEach how many
-	// of one client.
-	maxWaiting     = 2000
-	maxWaitingEach = 100
+	// staleResponseTimeout is how long a client waits for a fresh response before it gets a stale one.
+	staleResponseTimeout = time.Second
+	// failureBackoff is how long a server that did not respond is tried last. While that holds for all
+	// servers, stale responses are served at once.
+	failureBackoff = 10 * time.Second
+	// These limit the queries that wait for upstream servers.
+	maxWaiting          = 2000
+	maxWaitingPerClient = 100
 )
 
 var (
@@ -28,96 +27,96 @@ var (
 	errTooMany   = errors.New("too many DNS queries in flight")
 )
 
-// forwarder finds out what the cluster does not know. Whoever asks for the same
-// thing at the same time waits for the same answer.
+// forwarder is a caching forwarder for names outside the cluster. Concurrent equal queries share one
+// upstream query (singleflight).
 type forwarder struct {
-	asker    asker
-	exchange func(context.Context, netip.AddrPort, key) (*answer, error)
+	client   upstreamClient
+	exchange func(context.Context, netip.AddrPort, cacheKey) (*response, error)
 
 	mu      sync.Mutex
 	cache   *cache
-	flights map[key]*flight
+	flights map[cacheKey]*flight
 	waiting map[netip.Addr]int
 	total   int
-	failed  map[netip.AddrPort]time.Time // when a server last did not answer
+	failed  map[netip.AddrPort]time.Time // when each server last failed to respond
 }
 
-// flight is a question that servers have been asked.
+// flight is an upstream query in progress.
 type flight struct {
-	done   chan struct{}
-	answer *answer
-	err    error
+	done     chan struct{}
+	response *response
+	err      error
 }
 
 func newForwarder() *forwarder {
 	f := &forwarder{
-		cache: newCache(cacheBytes), flights: map[key]*flight{},
+		cache: newCache(cacheBytes), flights: map[cacheKey]*flight{},
 		waiting: map[netip.Addr]int{}, failed: map[netip.AddrPort]time.Time{},
 	}
-	f.exchange = f.asker.exchange
+	f.exchange = f.client.exchange
 	return f
 }
 
-// known returns an answer that needs no waiting.
-func (f *forwarder) known(k key, now time.Time) *answer {
+// cached returns a fresh cached response, or nil.
+func (f *forwarder) cached(k cacheKey, now time.Time) *response {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if a := f.cache.get(k); a != nil && a.fresh(now) {
-		return a
+	if resp := f.cache.get(k); resp != nil && resp.fresh(now) {
+		return resp
 	}
 	return nil
 }
 
-// find returns an answer, an old one if there is no other.
-func (f *forwarder) find(client netip.Addr, servers []netip.AddrPort, k key) (*answer, error) {
-	if err := f.enter(client); err != nil {
+// resolve returns a fresh response, or a stale one if the upstream servers fail or are slow.
+func (f *forwarder) resolve(client netip.Addr, servers []netip.AddrPort, k cacheKey) (*response, error) {
+	if err := f.acquire(client); err != nil {
 		return nil, err
 	}
-	defer f.leave(client)
+	defer f.release(client)
 	f.mu.Lock()
 	old := f.cache.get(k)
 	if old != nil && old.fresh(time.Now()) {
 		f.mu.Unlock()
 		return old, nil
 	}
-	silent := f.allFailed(servers, time.Now())
+	allDown := f.allFailed(servers, time.Now())
 	fl := f.flights[k]
-	if fl == nil && len(f.flights) < maxWaiting { // more than wait: old answers are renewed too
+	if fl == nil && len(f.flights) < maxWaiting { // a refresh outlives a client that was served stale
 		fl = &flight{done: make(chan struct{})}
 		f.flights[k] = fl
-		limit := askTime
-		if silent { // whether they are back is found out soon enough
-			limit = patience
+		limit := upstreamTimeout
+		if allDown { // a short attempt is enough to detect their recovery
+			limit = staleResponseTimeout
 		}
-		go f.fly(fl, servers, k, limit)
+		go f.runFlight(fl, servers, k, limit)
 	}
-	dead := fl == nil || silent
+	serveStale := fl == nil || allDown
 	f.mu.Unlock()
 	switch {
-	case old != nil && dead:
+	case old != nil && serveStale:
 		return old, nil
 	case fl == nil:
 		return nil, errTooMany
 	case old == nil:
 		<-fl.done
-		return fl.answer, fl.err
+		return fl.response, fl.err
 	}
-	wait := time.NewTimer(patience)
+	wait := time.NewTimer(staleResponseTimeout)
 	defer wait.Stop()
 	select {
 	case <-fl.done:
-		if fl.err == nil && useful(fl.answer) {
-			return fl.answer, nil
+		if fl.err == nil && conclusive(fl.response) {
+			return fl.response, nil
 		}
 	case <-wait.C:
 	}
 	return old, nil
 }
 
-func (f *forwarder) enter(client netip.Addr) error {
+func (f *forwarder) acquire(client netip.Addr) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.total >= maxWaiting || f.waiting[client] >= maxWaitingEach {
+	if f.total >= maxWaiting || f.waiting[client] >= maxWaitingPerClient {
 		return errTooMany
 	}
 	f.total++
@@ -125,7 +124,7 @@ func (f *forwarder) enter(client netip.Addr) error {
 	return nil
 }
 
-func (f *forwarder) leave(client netip.Addr) {
+func (f *forwarder) release(client netip.Addr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.total--
@@ -136,40 +135,40 @@ func (f *forwarder) leave(client netip.Addr) {
 
 func (f *forwarder) allFailed(servers []netip.AddrPort, now time.Time) bool {
 	for _, s := range servers {
-		if now.Sub(f.failed[s]) > sulk {
+		if now.Sub(f.failed[s]) > failureBackoff {
 			return false
 		}
 	}
 	return true
 }
 
-// fly asks the servers and keeps what they say.
-func (f *forwarder) fly(fl *flight, servers []netip.AddrPort, k key, limit time.Duration) {
+// runFlight queries the servers and caches a conclusive response.
+func (f *forwarder) runFlight(fl *flight, servers []netip.AddrPort, k cacheKey, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	fl.answer, fl.err = f.race(ctx, f.order(servers), k)
+	fl.response, fl.err = f.hedge(ctx, f.order(servers), k)
 	f.mu.Lock()
 	delete(f.flights, k)
-	if fl.err == nil && useful(fl.answer) {
-		f.cache.put(k, fl.answer)
+	if fl.err == nil && conclusive(fl.response) {
+		f.cache.put(k, fl.response)
 	}
 	f.mu.Unlock()
 	close(fl.done)
 }
 
-// useful says whether a server knew what it spoke of.
-func useful(a *answer) bool {
-	return a.code == dnsmessage.RCodeSuccess || a.code == dnsmessage.RCodeNameError
+// conclusive reports whether the code is NOERROR or NXDOMAIN.
+func conclusive(resp *response) bool {
+	return resp.code == dnsmessage.RCodeSuccess || resp.code == dnsmessage.RCodeNameError
 }
 
-// order puts those last that did not answer lately.
+// order moves the servers that failed recently to the end.
 func (f *forwarder) order(servers []netip.AddrPort) []netip.AddrPort {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var good, bad []netip.AddrPort
 	now := time.Now()
 	for _, s := range servers {
-		if now.Sub(f.failed[s]) > sulk {
+		if now.Sub(f.failed[s]) > failureBackoff {
 			good = append(good, s)
 		} else {
 			bad = append(bad, s)
@@ -178,68 +177,68 @@ func (f *forwarder) order(servers []netip.AddrPort) []netip.AddrPort {
 	return append(good, bad...)
 }
 
-type outcome struct {
-	server netip.AddrPort
-	answer *answer
-	err    error
+type exchangeResult struct {
+	server   netip.AddrPort
+	response *response
+	err      error
 }
 
 var errSlow = errors.New("no response yet")
 
-// race asks one server after the other, each time without giving up on those
-// before, and takes the first useful answer. Packets get lost: after the last
-// server comes the first one again.
-func (f *forwarder) race(ctx context.Context, servers []netip.AddrPort, k key) (*answer, error) {
+// hedge sends hedged requests: it queries one server after another without canceling the earlier queries,
+// and returns the first conclusive response. After the last server it retries the first, because packets
+// get lost.
+func (f *forwarder) hedge(ctx context.Context, servers []netip.AddrPort, k cacheKey) (*response, error) {
 	if len(servers) == 0 {
 		return nil, errNoServers
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan outcome)
+	results := make(chan exchangeResult)
 	next, running := 0, 0
 	start := func() {
 		s := servers[next%len(servers)]
 		next++
 		running++
 		go func() {
-			a, err := f.exchange(ctx, s, k)
+			resp, err := f.exchange(ctx, s, k)
 			select {
-			case results <- outcome{s, a, err}:
+			case results <- exchangeResult{s, resp, err}:
 			case <-ctx.Done():
 			}
 		}()
 	}
 	start()
-	tick := time.NewTicker(tryTime)
+	tick := time.NewTicker(hedgeDelay)
 	defer tick.Stop()
-	last := outcome{err: errSlow}
+	last := exchangeResult{err: errSlow}
 	for {
 		select {
 		case r := <-results:
 			running--
-			f.note(r.server, r.err)
-			if r.err == nil && useful(r.answer) {
-				return r.answer, nil
+			f.recordHealth(r.server, r.err)
+			if r.err == nil && conclusive(r.response) {
+				return r.response, nil
 			}
-			if last.answer == nil {
+			if last.response == nil {
 				last = r
 			}
 			if next < len(servers) {
 				start()
-			} else if running == 0 && last.answer != nil {
-				return last.answer, nil // all have spoken, and none knew
+			} else if running == 0 && last.response != nil {
+				return last.response, nil // all servers have failed
 			}
 		case <-tick.C:
-			f.note(servers[(next-1)%len(servers)], errSlow)
+			f.recordHealth(servers[(next-1)%len(servers)], errSlow)
 			start()
 		case <-ctx.Done():
-			return last.answer, last.err
+			return last.response, last.err
 		}
 	}
 }
 
-// note remembers who does not answer.
-func (f *forwarder) note(server netip.AddrPort, err error) {
+// recordHealth records whether a server responded.
+func (f *forwarder) recordHealth(server netip.AddrPort, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err == nil {
@@ -249,7 +248,7 @@ func (f *forwarder) note(server netip.AddrPort, err error) {
 	}
 }
 
-// serversFor returns whom to ask for a name: those of the longest zone that it is in.
+// serversFor returns the upstream servers of the longest zone that contains the name.
 func (n *Names) serversFor(name string) []netip.AddrPort {
 	servers, longest := n.Servers, 0
 	for _, z := range n.Zones {

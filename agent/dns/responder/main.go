@@ -1,14 +1,11 @@
-// Package responder is the process that answers the DNS questions of a node's
-// pods. It outlives the agent, which starts it, gives it its sockets and writes
-// the file with the names.
+// Package responder is the node-local DNS server. It is a process that outlives the agent, which starts
+// it, passes it its sockets and writes its records file.
 //
-// What the cluster itself knows it answers from that file. For the rest it asks
-// other servers, once for all clients, and keeps the answers; when no server
-// answers it gives old ones. It has no privileges: every byte that it reads
-// comes from somebody who is not trusted.
+// It is authoritative for the cluster's names, which it serves from that file. It forwards other queries
+// and caches the responses, and serves them stale if no upstream server responds. It has no privileges,
+// because all of its network input is untrusted.
 //
-// An upgrade loses no question: the next process reads the same sockets before
-// this one stops to.
+// An upgrade loses no query: the next process reads the same sockets before this one stops.
 package responder
 
 import (
@@ -35,11 +32,10 @@ const (
 	FirstSocket = 4
 )
 
-// User is who a responder runs as: a number that no account, no container and no
-// service manager is given by itself.
+// User is the UID of the process. No account, container or service manager gets it by default.
 const User = 61053
 
-// Ready is what the process says when it answers.
+// Ready is the readiness notification that the process sends to the agent.
 const Ready = "ready"
 
 // Main runs the process: shepherd-dns DIR. DIR is all that it sees of the
@@ -67,7 +63,7 @@ func run(dir string, ready *os.File) error {
 		return err
 	}
 	if mapErr != nil {
-		say("DNS metrics are unavailable: %v", mapErr)
+		logf("DNS metrics are unavailable: %v", mapErr)
 		counters = &Counters{}
 	}
 	signal.Ignore(syscall.SIGPIPE)
@@ -82,7 +78,7 @@ func run(dir string, ready *os.File) error {
 	go func() {
 		for range reload {
 			if err := r.load(); err != nil {
-				say("keeping the previous DNS records: %v", err)
+				logf("keeping the previous DNS records: %v", err)
 			}
 		}
 	}()
@@ -95,7 +91,7 @@ func run(dir string, ready *os.File) error {
 	return r.Serve(ctx, sockets)
 }
 
-// load reads the names anew.
+// load reloads the records file.
 func (r *Responder) load() error {
 	text, err := os.ReadFile("/" + NamesFile)
 	if err != nil {
@@ -113,7 +109,7 @@ func inherit() (s Sockets, err error) {
 	for fd := FirstSocket; ; fd++ {
 		kind, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE)
 		if err != nil {
-			break // the first that is none
+			break // the first descriptor that is not a socket
 		}
 		unix.CloseOnExec(fd)
 		f := os.NewFile(uintptr(fd), "socket "+strconv.Itoa(fd))
@@ -138,11 +134,11 @@ func inherit() (s Sockets, err error) {
 	return s, nil
 }
 
-// LogSocket is where the agent listens for what the process has to say.
+// LogSocket is the socket on which the agent receives the process's log messages.
 const LogSocket = "log"
 
-// say tells the agent. Without one nobody is told.
-func say(format string, args ...any) {
+// logf sends a log message to the agent. Without an agent it is dropped.
+func logf(format string, args ...any) {
 	c, err := net.Dial("unixgram", "/"+LogSocket)
 	if err != nil {
 		return

@@ -10,32 +10,31 @@ import (
 	"strings"
 )
 
-// NamesFile is what the file with the names is called. Another format gets
-// another name: the processes of two versions run side by side for a moment.
+// NamesFile is the name of the records file. Another format needs another name, because processes of two
+// versions overlap in an upgrade.
 const NamesFile = "names.1"
 
-// Names is all that a responder knows: what it answers by itself, and whom it
-// asks for the rest.
+// Names is the DNS server's configuration: the cluster's records and the upstream servers.
 type Names struct {
 	// Domain is the cluster's, as "cluster.local".
 	Domain string
-	// Servers are asked for names outside of the cluster, the first one first.
+	// Servers are the upstream servers, in order of preference.
 	Servers []netip.AddrPort
-	// Zones have servers of their own.
+	// Zones are the stub domains.
 	Zones []Zone
-	// Networks are the cluster's own: of their addresses nobody else knows names.
+	// Networks are the cluster's CIDRs. Reverse lookups in them are never forwarded.
 	Networks []netip.Prefix
 	Services []Service
 }
 
-// Zone is a domain and the servers that know it.
+// Zone is a stub domain: a domain with upstream servers of its own.
 type Zone struct {
 	Name    string
 	Servers []netip.AddrPort
 }
 
-// Service is one name. It has an address, or leads to another name, or stands
-// for its endpoints.
+// Service holds the records of a Service: a cluster IP, an ExternalName, or the endpoints of a headless
+// one.
 type Service struct {
 	Namespace, Name string
 	Address         netip.Addr
@@ -45,22 +44,22 @@ type Service struct {
 	Endpoints       []Endpoint
 }
 
-// Endpoint is one address behind a Service without an address of its own.
+// Endpoint is one address of a headless Service.
 type Endpoint struct {
 	Address  netip.Addr
 	Hostname string // may be empty
 	Ports    []Port
 }
 
-// Port is a port that can be asked for by its name.
+// Port is the data of an SRV record.
 type Port struct {
 	Name     string
 	Protocol string // "tcp", "udp" or "sctp"
 	Number   uint16
 }
 
-// The file has a line for each thing, its words separated by one space. The
-// last line says that it is whole.
+// The file has one entry per line, with words separated by one space. The last line is an end marker, so a
+// truncated file is detected.
 const (
 	wordDomain   = "domain"
 	wordServers  = "servers"
@@ -152,8 +151,7 @@ func portTexts(ports []Port) []string {
 	return list
 }
 
-// ReadNames reads what Write wrote. The names refer to the text: it is what is
-// kept in memory.
+// ReadNames parses what Write wrote. The result's strings share the memory of text.
 func ReadNames(text string) (*Names, error) {
 	n := &Names{}
 	number, whole := 0, false

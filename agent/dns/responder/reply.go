@@ -7,16 +7,16 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// refuse answers with a code alone.
-func (q *question) refuse(code dnsmessage.RCode) []byte { return q.build(result{code: code}) }
+// errorReply builds a response that has only a code.
+func (q *query) errorReply(code dnsmessage.RCode) []byte { return q.build(result{code: code}) }
 
-// build writes an answer of this machine's own. What does not fit is left out,
-// and the answer says so: those who can ask again over TCP.
-func (q *question) build(r result) []byte {
+// build encodes a local response. If records do not fit, it omits them and sets the TC bit, so that the
+// client can retry over TCP.
+func (q *query) build(r result) []byte {
 	for n := len(r.answers); ; n /= 2 {
 		msg, err := q.pack(r, n)
 		if err != nil {
-			return nil // no question that was read can cause it
+			return nil // no parsed query can cause it
 		}
 		if len(msg) <= q.size || n == 0 {
 			return msg
@@ -24,10 +24,10 @@ func (q *question) build(r result) []byte {
 	}
 }
 
-func (q *question) pack(r result, fit int) ([]byte, error) {
-	h := q.answerHeader(r.code)
-	h.Authoritative, h.Truncated = r.own, fit < len(r.answers)
-	b := dnsmessage.NewBuilder(make([]byte, 0, plainSize), h)
+func (q *query) pack(r result, fit int) ([]byte, error) {
+	h := q.responseHeader(r.code)
+	h.Authoritative, h.Truncated = r.authoritative, fit < len(r.answers)
+	b := dnsmessage.NewBuilder(make([]byte, 0, minUDP), h)
 	b.EnableCompression()
 	m := message{Builder: &b}
 	if q.Name.Length > 0 {
@@ -48,7 +48,7 @@ func (q *question) pack(r result, fit int) ([]byte, error) {
 	if q.edns {
 		m.do(b.StartAdditionals())
 		var o dnsmessage.ResourceHeader
-		m.do(o.SetEDNS0(ownSize, 0, q.secure))
+		m.do(o.SetEDNS0(ednsUDPSize, 0, q.dnssecOK))
 		m.do(b.OPTResource(o, dnsmessage.OPTResource{}))
 	}
 	if m.err != nil {
@@ -57,7 +57,7 @@ func (q *question) pack(r result, fit int) ([]byte, error) {
 	return b.Finish()
 }
 
-// rotate begins with another answer each time: clients take the first address.
+// rotate implements round-robin DNS, because clients use the first address.
 func rotate(list []dnsmessage.Resource) {
 	if n := len(list); n > 1 {
 		k := rand.IntN(n)

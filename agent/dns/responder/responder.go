@@ -9,43 +9,43 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// maxAliases is how many names may stand between a question and its answer.
+// maxAliases limits the length of a CNAME chain.
 const maxAliases = 8
 
-// Responder answers questions. It is safe for concurrent use.
+// Responder is the node-local DNS server. It is safe for concurrent use.
 type Responder struct {
-	circled  atomic.Int64 // when it was last told of a circle, in seconds
-	view     atomic.Pointer[view]
-	outside  *forwarder
-	counters *Counters
+	loopLoggedAt atomic.Int64 // when a forwarding loop was last logged, in Unix seconds
+	view         atomic.Pointer[view]
+	forwarder    *forwarder
+	counters     *Counters
 }
 
-// view is what is known at one time.
+// view is an immutable snapshot of the configuration.
 type view struct {
 	*Names
-	*directory
+	*clusterZone
 }
 
-// New returns a responder that knows no name yet.
+// New returns a server without records.
 func New() *Responder { return newResponder(&Counters{}) }
 
 func newResponder(counters *Counters) *Responder {
-	r := &Responder{outside: newForwarder(), counters: counters}
-	r.outside.cache.published = &counters.CacheEntries
+	r := &Responder{forwarder: newForwarder(), counters: counters}
+	r.forwarder.cache.published = &counters.CacheEntries
 	r.Set(&Names{})
 	return r
 }
 
 // Set replaces all names. They must not be changed afterwards.
-func (r *Responder) Set(n *Names) { r.view.Store(&view{n, newDirectory(n)}) }
+func (r *Responder) Set(n *Names) { r.view.Store(&view{n, newClusterZone(n)}) }
 
-// answer returns the answer to a message, nil if there must be none, or a
-// function that waits for it.
-func (r *Responder) answer(msg []byte, client netip.Addr, tcp bool) (reply []byte, later func() []byte) {
+// handle returns the response to a message, or a function that waits for it. Both are nil if the message
+// is dropped.
+func (r *Responder) handle(msg []byte, client netip.Addr, tcp bool) (reply []byte, later func() []byte) {
 	received := time.Now()
-	q, err := readQuestion(msg, tcp)
+	q, err := parseQuery(msg, tcp)
 	if code := codeError(0); errors.As(err, &code) {
-		reply = q.refuse(dnsmessage.RCode(code))
+		reply = q.errorReply(dnsmessage.RCode(code))
 	} else if err != nil {
 		return nil, nil
 	} else {
@@ -61,47 +61,47 @@ func (r *Responder) answer(msg []byte, client netip.Addr, tcp bool) (reply []byt
 	return r.counters.countResponse(reply, tcp, received), nil
 }
 
-// resolve is answer for a valid query.
-func (r *Responder) resolve(q *question, client netip.Addr) (reply []byte, later func() []byte) {
+// resolve is the part of handle for a valid query.
+func (r *Responder) resolve(q *query, client netip.Addr) (reply []byte, later func() []byte) {
 	v := r.view.Load()
-	found, own := v.find(q.name, q.Type)
-	if own && found.alias == "" {
+	found, authoritative := v.find(q.name, q.Type)
+	if authoritative && found.alias == "" {
 		rotate(found.answers)
 		return q.build(found), nil
 	}
-	if own {
-		return r.follow(v, q, found, client)
+	if authoritative {
+		return r.followCNAME(v, q, found, client)
 	}
-	if r.outside.asker.own(q.Name) { // answered at once, so that the next server is asked
-		r.circle(client)
-		return q.refuse(dnsmessage.RCodeServerFailure), nil
+	if r.forwarder.client.isOwnQuery(q.Name) { // fail at once, so that the next upstream server is tried
+		r.logLoop(client)
+		return q.errorReply(dnsmessage.RCodeServerFailure), nil
 	}
 	k := q.key(q.name)
-	if a := r.outside.known(k, time.Now()); a != nil {
+	if a := r.forwarder.cached(k, time.Now()); a != nil {
 		r.counters.CacheHits[a.cacheKind()].Add(1)
-		return a.forQuestion(q, time.Now()), nil
+		return a.replyTo(q, time.Now()), nil
 	}
 	r.counters.CacheMisses.Add(1)
 	return nil, func() []byte {
-		a, err := r.outside.find(client, v.serversFor(k.name), k)
+		a, err := r.forwarder.resolve(client, v.serversFor(k.name), k)
 		if err != nil {
-			return q.refuse(dnsmessage.RCodeServerFailure)
+			return q.errorReply(dnsmessage.RCodeServerFailure)
 		}
-		return a.forQuestion(q, time.Now())
+		return a.replyTo(q, time.Now())
 	}
 }
 
-// circle tells, now and then, that a name server asks whoever asks it.
-func (r *Responder) circle(from netip.Addr) {
+// logLoop logs a forwarding loop, at most once an hour.
+func (r *Responder) logLoop(from netip.Addr) {
 	now := time.Now().Unix()
-	if last := r.circled.Load(); now-last > 3600 && r.circled.CompareAndSwap(last, now) {
-		say("DNS forwarding loop detected (from %v): set other upstream servers with --dns-servers", from)
+	if last := r.loopLoggedAt.Load(); now-last > 3600 && r.loopLoggedAt.CompareAndSwap(last, now) {
+		logf("DNS forwarding loop detected (from %v): set other upstream servers with --dns-servers", from)
 	}
 }
 
-// follow answers with the names that an alias leads to, and what they stand for.
-func (r *Responder) follow(v *view, q *question, found result, client netip.Addr) ([]byte, func() []byte) {
-	total, name := result{own: true}, q.Name
+// followCNAME responds with a CNAME chain and the records of its target.
+func (r *Responder) followCNAME(v *view, q *query, found result, client netip.Addr) ([]byte, func() []byte) {
+	total, name := result{authoritative: true}, q.Name
 	for found.alias != "" {
 		target := toName(found.alias)
 		total.answers = append(total.answers, dnsmessage.Resource{
@@ -110,12 +110,12 @@ func (r *Responder) follow(v *view, q *question, found result, client netip.Addr
 			return q.build(total), nil
 		}
 		if len(total.answers) > maxAliases {
-			return q.refuse(dnsmessage.RCodeServerFailure), nil // they lead in a circle
+			return q.errorReply(dnsmessage.RCodeServerFailure), nil // a CNAME loop
 		}
-		next, own := v.find(found.alias, q.Type)
-		if !own {
+		next, authoritative := v.find(found.alias, q.Type)
+		if !authoritative {
 			k := q.key(found.alias)
-			return nil, func() []byte { return r.finish(v, q, total, k, client) }
+			return nil, func() []byte { return r.resolveExternalTarget(v, q, total, k, client) }
 		}
 		found, name = next, target
 	}
@@ -128,15 +128,15 @@ func (r *Responder) follow(v *view, q *question, found result, client netip.Addr
 	return q.build(total), nil
 }
 
-// finish adds what other servers know of the last name.
-func (r *Responder) finish(v *view, q *question, total result, k key, client netip.Addr) []byte {
-	a, err := r.outside.find(client, v.serversFor(k.name), k)
+// resolveExternalTarget completes a CNAME chain that leaves the cluster.
+func (r *Responder) resolveExternalTarget(v *view, q *query, total result, k cacheKey, client netip.Addr) []byte {
+	a, err := r.forwarder.resolve(client, v.serversFor(k.name), k)
 	if err != nil {
-		return q.refuse(dnsmessage.RCodeServerFailure)
+		return q.errorReply(dnsmessage.RCodeServerFailure)
 	}
 	more, err := a.resources(time.Now())
 	if err != nil {
-		return q.refuse(dnsmessage.RCodeServerFailure)
+		return q.errorReply(dnsmessage.RCodeServerFailure)
 	}
 	total.answers, total.code = append(total.answers, more...), a.code
 	return q.build(total)

@@ -13,25 +13,25 @@ import (
 )
 
 const (
-	// perSecond is how many questions a client may ask in the long run, burst how
-	// many at once. The kernel drops the others before they cost anything here.
-	perSecond = 5000
-	burst     = 5000
+	// queriesPerSecond and burst are a client's rate limit. The kernel drops the excess, at no cost to
+	// this process.
+	queriesPerSecond = 5000
+	burst            = 5000
 
-	// maxConnections of all clients, and of each. All pods of a node together stay
-	// below the first, so that none can take the others' place.
-	maxConnections     = 2048
-	maxConnectionsEach = 16
-	// idleTime is how long a connection may wait for the next question, and for its
-	// client to take an answer.
-	idleTime = 10 * time.Second
+	// These limit TCP connections. All pods of a node together stay below the total, so none can lock the
+	// others out.
+	maxConnections          = 2048
+	maxConnectionsPerClient = 16
+	// idleTimeout is how long a connection may wait for the next query, and for its client to read the
+	// response.
+	idleTimeout = 10 * time.Second
 )
 
-// Sockets are where clients ask. Every client has a packet socket that only few
-// share, so what one sends in excess is in nobody else's way.
+// Sockets are the listening sockets. Few clients share a UDP socket, so one client's flood does not delay
+// the rest.
 type Sockets struct {
 	Packets  []*net.UDPConn
-	Listener *net.TCPListener // nil: another program has it
+	Listener *net.TCPListener // nil if another program has bound the port
 	files    []*os.File       // the same ones, kept open
 }
 
@@ -41,8 +41,7 @@ func (s *Sockets) close() {
 	}
 }
 
-// Serve answers until ctx ends, and returns when every question that was read
-// has its answer.
+// Serve runs until ctx ends, and returns when it has responded to every query that it read.
 func (r *Responder) Serve(ctx context.Context, s Sockets) error {
 	defer s.close()
 	var work sync.WaitGroup
@@ -53,8 +52,8 @@ func (r *Responder) Serve(ctx context.Context, s Sockets) error {
 		work.Go(func() { cancel(r.servePackets(ctx, c, &work)) })
 	}
 	if s.Listener != nil {
-		streams := &streams{responder: r, clients: map[netip.Addr]int{}}
-		work.Go(func() { cancel(streams.serve(ctx, s.Listener, &work)) })
+		tcp := &tcpServer{responder: r, clients: map[netip.Addr]int{}}
+		work.Go(func() { cancel(tcp.serve(ctx, s.Listener, &work)) })
 	}
 	<-ctx.Done()
 	past := time.Unix(1, 0)
@@ -71,8 +70,8 @@ func (r *Responder) Serve(ctx context.Context, s Sockets) error {
 }
 
 func (r *Responder) servePackets(ctx context.Context, c *net.UDPConn, work *sync.WaitGroup) error {
-	buf := make([]byte, ownSize)
-	p := pace{tokens: burst, last: time.Now()}
+	buf := make([]byte, ednsUDPSize)
+	bucket := tokenBucket{tokens: burst, last: time.Now()}
 	for {
 		n, from, err := c.ReadFromUDPAddrPort(buf)
 		if ctx.Err() != nil && err != nil {
@@ -81,43 +80,43 @@ func (r *Responder) servePackets(ctx context.Context, c *net.UDPConn, work *sync
 		if err != nil {
 			return fmt.Errorf("read DNS queries: %w", err)
 		}
-		reply, later := r.answer(buf[:n], from.Addr().Unmap(), false)
+		reply, later := r.handle(buf[:n], from.Addr().Unmap(), false)
 		if later != nil {
 			work.Go(func() { send(c, later(), from) })
 		} else {
 			send(c, reply, from)
 		}
-		if wait := p.spend(time.Now()); wait > 0 && ctx.Err() == nil {
+		if wait := bucket.spend(time.Now()); wait > 0 && ctx.Err() == nil {
 			time.Sleep(wait)
 		}
 	}
 }
 
-// send does without an error: a client that is gone is none, and any other asks again.
+// send ignores errors: the client has gone, or will retry.
 func send(c *net.UDPConn, reply []byte, to netip.AddrPort) {
 	if reply != nil {
 		_, _ = c.WriteToUDPAddrPort(reply, to)
 	}
 }
 
-// pace is how much a client may still ask.
-type pace struct {
+// tokenBucket is a client's rate limiter.
+type tokenBucket struct {
 	tokens float64
 	last   time.Time
 }
 
-// spend counts one question and returns how long not to read the next one.
-func (p *pace) spend(now time.Time) time.Duration {
-	p.tokens = min(burst, p.tokens+perSecond*now.Sub(p.last).Seconds()) - 1
-	p.last = now
-	if p.tokens >= 0 {
+// spend takes a token, and returns how long to wait before the next read.
+func (bucket *tokenBucket) spend(now time.Time) time.Duration {
+	bucket.tokens = min(burst, bucket.tokens+queriesPerSecond*now.Sub(bucket.last).Seconds()) - 1
+	bucket.last = now
+	if bucket.tokens >= 0 {
 		return 0
 	}
 	return 10 * time.Millisecond
 }
 
-// streams are the connections over which clients ask.
-type streams struct {
+// tcpServer serves DNS over TCP, and limits its connections.
+type tcpServer struct {
 	responder *Responder
 
 	mu      sync.Mutex
@@ -125,7 +124,7 @@ type streams struct {
 	clients map[netip.Addr]int
 }
 
-func (s *streams) serve(ctx context.Context, l *net.TCPListener, work *sync.WaitGroup) error {
+func (s *tcpServer) serve(ctx context.Context, l *net.TCPListener, work *sync.WaitGroup) error {
 	for {
 		c, err := l.AcceptTCP()
 		if ctx.Err() != nil && err != nil {
@@ -139,12 +138,12 @@ func (s *streams) serve(ctx context.Context, l *net.TCPListener, work *sync.Wait
 			continue
 		}
 		client := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
-		if !s.enter(client) {
+		if !s.tryAcquire(client) {
 			_ = c.Close()
 			continue
 		}
 		work.Go(func() {
-			defer s.leave(client)
+			defer s.release(client)
 			defer c.Close()
 			stop := context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })
 			defer stop()
@@ -153,10 +152,10 @@ func (s *streams) serve(ctx context.Context, l *net.TCPListener, work *sync.Wait
 	}
 }
 
-func (s *streams) enter(client netip.Addr) bool {
+func (s *tcpServer) tryAcquire(client netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.total >= maxConnections || s.clients[client] >= maxConnectionsEach {
+	if s.total >= maxConnections || s.clients[client] >= maxConnectionsPerClient {
 		return false
 	}
 	s.total++
@@ -164,7 +163,7 @@ func (s *streams) enter(client netip.Addr) bool {
 	return true
 }
 
-func (s *streams) leave(client netip.Addr) {
+func (s *tcpServer) release(client netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.total--
@@ -173,15 +172,15 @@ func (s *streams) leave(client netip.Addr) {
 	}
 }
 
-// serveStream answers one question after the other, until the client has no more.
+// serveStream serves the queries of one connection in order.
 func (r *Responder) serveStream(ctx context.Context, c *net.TCPConn, client netip.Addr) {
-	p := pace{tokens: burst, last: time.Now()}
-	for c.SetDeadline(time.Now().Add(idleTime)) == nil && ctx.Err() == nil {
+	bucket := tokenBucket{tokens: burst, last: time.Now()}
+	for c.SetDeadline(time.Now().Add(idleTimeout)) == nil && ctx.Err() == nil {
 		msg, err := readFrame(c)
 		if err != nil {
 			return
 		}
-		reply, later := r.answer(msg, client, true)
+		reply, later := r.handle(msg, client, true)
 		if later != nil {
 			reply = later()
 		}
@@ -191,6 +190,6 @@ func (r *Responder) serveStream(ctx context.Context, c *net.TCPConn, client neti
 		if _, err := c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...)); err != nil {
 			return
 		}
-		time.Sleep(p.spend(time.Now()))
+		time.Sleep(bucket.spend(time.Now()))
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // ask writes a client's question. A size asks for that much in a packet.
-func writeQuestion(t testing.TB, name string, kind dnsmessage.Type, size int, edit ...func(*dnsmessage.Message)) []byte {
+func packQuery(t testing.TB, name string, kind dnsmessage.Type, size int, edit ...func(*dnsmessage.Message)) []byte {
 	t.Helper()
 	m := dnsmessage.Message{
 		Header:    dnsmessage.Header{ID: 4711, RecursionDesired: true},
@@ -37,7 +37,7 @@ func writeQuestion(t testing.TB, name string, kind dnsmessage.Type, size int, ed
 // get asks a responder as a client does, and reads what it says.
 func get(t testing.TB, r *Responder, msg []byte, tcp bool) *dnsmessage.Message {
 	t.Helper()
-	reply, later := r.answer(msg, client, tcp)
+	reply, later := r.handle(msg, client, tcp)
 	if later != nil {
 		reply = later()
 	}
@@ -73,14 +73,14 @@ func TestSizes(t *testing.T) {
 		whole      bool
 		tellsLimit bool
 	}{{0, false, 15, false, false}, {100, false, 15, false, true}, {1232, false, 30, false, true}, {65535, false, 120, false, true}, {0, true, 500, true, false}} {
-		m := get(t, r, writeQuestion(t, name, dnsmessage.TypeA, c.size), c.tcp)
+		m := get(t, r, packQuery(t, name, dnsmessage.TypeA, c.size), c.tcp)
 		if len(m.Answers) < c.least || m.Truncated == c.whole || len(m.Additionals) == 1 != c.tellsLimit {
 			t.Errorf("%+v: %d answers, truncated %v, %d additional", c, len(m.Answers), m.Truncated, len(m.Additionals))
 		}
 	}
 	firsts := map[string]bool{}
 	for range 50 {
-		firsts[get(t, r, writeQuestion(t, name, dnsmessage.TypeA, 0), true).Answers[0].Body.GoString()] = true
+		firsts[get(t, r, packQuery(t, name, dnsmessage.TypeA, 0), true).Answers[0].Body.GoString()] = true
 	}
 	if len(firsts) < 10 {
 		t.Errorf("50 clients that take the first address go to %d", len(firsts))
@@ -95,29 +95,29 @@ func TestQuestions(t *testing.T) {
 		msg  []byte
 		want dnsmessage.RCode
 	}{
-		"known":                 {writeQuestion(t, web, dnsmessage.TypeA, 0), dnsmessage.RCodeSuccess},
-		"absent":                {writeQuestion(t, "no."+web, dnsmessage.TypeA, 0), dnsmessage.RCodeNameError},
-		"a zone":                {writeQuestion(t, web, 252, 0), dnsmessage.RCodeRefused},
-		"another class":         {writeQuestion(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.Questions[0].Class = dnsmessage.ClassCHAOS }), dnsmessage.RCodeRefused},
-		"an update":             {writeQuestion(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.OpCode = 5 }), dnsmessage.RCodeNotImplemented},
-		"two questions":         {writeQuestion(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.Questions = append(m.Questions, m.Questions[0]) }), dnsmessage.RCodeFormatError},
-		"no question":           {writeQuestion(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.Questions = nil }), dnsmessage.RCodeFormatError},
-		"options twice":         {writeQuestion(t, web, dnsmessage.TypeA, 1232, func(m *dnsmessage.Message) { m.Additionals = append(m.Additionals, m.Additionals[0]) }), dnsmessage.RCodeFormatError},
-		"cut":                   {writeQuestion(t, web, dnsmessage.TypeA, 1232)[:50], dnsmessage.RCodeFormatError},
-		"a reference to itself": {append(writeQuestion(t, ".", dnsmessage.TypeA, 0)[:12], 0xc0, 12, 0, 1, 0, 1), dnsmessage.RCodeFormatError},
+		"known":                 {packQuery(t, web, dnsmessage.TypeA, 0), dnsmessage.RCodeSuccess},
+		"absent":                {packQuery(t, "no."+web, dnsmessage.TypeA, 0), dnsmessage.RCodeNameError},
+		"a zone":                {packQuery(t, web, 252, 0), dnsmessage.RCodeRefused},
+		"another class":         {packQuery(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.Questions[0].Class = dnsmessage.ClassCHAOS }), dnsmessage.RCodeRefused},
+		"an update":             {packQuery(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.OpCode = 5 }), dnsmessage.RCodeNotImplemented},
+		"two questions":         {packQuery(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.Questions = append(m.Questions, m.Questions[0]) }), dnsmessage.RCodeFormatError},
+		"no question":           {packQuery(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.Questions = nil }), dnsmessage.RCodeFormatError},
+		"options twice":         {packQuery(t, web, dnsmessage.TypeA, 1232, func(m *dnsmessage.Message) { m.Additionals = append(m.Additionals, m.Additionals[0]) }), dnsmessage.RCodeFormatError},
+		"cut":                   {packQuery(t, web, dnsmessage.TypeA, 1232)[:50], dnsmessage.RCodeFormatError},
+		"a reference to itself": {append(packQuery(t, ".", dnsmessage.TypeA, 0)[:12], 0xc0, 12, 0, 1, 0, 1), dnsmessage.RCodeFormatError},
 	} {
 		m := get(t, r, c.msg, false)
 		if m == nil || m.RCode != c.want || m.ID != 4711 || !m.Response {
 			t.Errorf("%s: %+v", name, m)
 		}
 	}
-	answer := writeQuestion(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.Response = true })
+	answer := packQuery(t, web, dnsmessage.TypeA, 0, func(m *dnsmessage.Message) { m.Response = true })
 	for _, msg := range [][]byte{answer, answer[:11], nil} {
 		if m := get(t, r, msg, false); m != nil {
 			t.Errorf("%x was answered", msg)
 		}
 	}
-	m := get(t, r, writeQuestion(t, "no."+web, dnsmessage.TypeA, 0), false)
+	m := get(t, r, packQuery(t, "no."+web, dnsmessage.TypeA, 0), false)
 	if len(m.Authorities) != 1 || m.Authorities[0].Header.Name.String() != "cluster.local." || !m.Authoritative {
 		t.Errorf("nothing says how long there is no such name: %+v", m)
 	}
@@ -127,9 +127,9 @@ func TestQuestions(t *testing.T) {
 }
 
 // outside makes the responder's servers say this, and counts the questions.
-func outside(r *Responder, says func(k key) *answer) *int {
+func outside(r *Responder, says func(k cacheKey) *response) *int {
 	asked := new(int)
-	r.outside.exchange = func(_ context.Context, _ netip.AddrPort, k key) (*answer, error) {
+	r.forwarder.exchange = func(_ context.Context, _ netip.AddrPort, k cacheKey) (*response, error) {
 		*asked++
 		return says(k), nil
 	}
@@ -141,9 +141,9 @@ func TestAliases(t *testing.T) {
 	names := *some
 	names.Services = append([]Service{{Namespace: "default", Name: "a", External: "b.default.svc.cluster.local"}, {Namespace: "default", Name: "b", External: "a.default.svc.cluster.local."}}, some.Services...)
 	r.Set(&names)
-	asked := outside(r, func(k key) *answer { return reply(t, k, dnsmessage.RCodeSuccess, 60, 9) })
+	asked := outside(r, func(k cacheKey) *response { return reply(t, k, dnsmessage.RCodeSuccess, 60, 9) })
 	for name, want := range map[string]string{"out": "www.example.com. 192.0.2.9", "in": "web.default.svc.cluster.local. 10.43.0.2"} {
-		m := get(t, r, writeQuestion(t, name+".default.svc.cluster.local.", dnsmessage.TypeA, 0), false)
+		m := get(t, r, packQuery(t, name+".default.svc.cluster.local.", dnsmessage.TypeA, 0), false)
 		var got []string
 		for _, a := range m.Answers {
 			switch b := a.Body.(type) {
@@ -157,25 +157,25 @@ func TestAliases(t *testing.T) {
 			t.Errorf("%s: %v, want %s", name, got, want)
 		}
 	}
-	if m := get(t, r, writeQuestion(t, "out.default.svc.cluster.local.", dnsmessage.TypeCNAME, 0), false); len(m.Answers) != 1 || *asked != 1 {
+	if m := get(t, r, packQuery(t, "out.default.svc.cluster.local.", dnsmessage.TypeCNAME, 0), false); len(m.Answers) != 1 || *asked != 1 {
 		t.Errorf("%+v, %d questions", m, *asked)
 	}
-	if m := get(t, r, writeQuestion(t, "a.default.svc.cluster.local.", dnsmessage.TypeA, 0), false); m.RCode != dnsmessage.RCodeServerFailure {
+	if m := get(t, r, packQuery(t, "a.default.svc.cluster.local.", dnsmessage.TypeA, 0), false); m.RCode != dnsmessage.RCodeServerFailure {
 		t.Errorf("a circle: %+v", m)
 	}
 }
 
 // What comes from outside is given on as it came, but for its age.
-func TestOutside(t *testing.T) {
+func TestForwarding(t *testing.T) {
 	r := New()
 	r.Set(some)
-	asked := outside(r, func(k key) *answer {
+	asked := outside(r, func(k cacheKey) *response {
 		a := reply(t, k, dnsmessage.RCodeSuccess, 60, 9)
-		a.got = a.got.Add(-10 * time.Second)
+		a.received = a.received.Add(-10 * time.Second)
 		return a
 	})
 	for _, name := range []string{"www.example.com.", "WWW.example.COM.", "www.example.com."} {
-		m := get(t, r, writeQuestion(t, name, dnsmessage.TypeA, 1232), false)
+		m := get(t, r, packQuery(t, name, dnsmessage.TypeA, 1232), false)
 		if len(m.Answers) != 1 || m.Answers[0].Header.TTL > 50 || m.Answers[0].Header.TTL < 40 || m.ID != 4711 || !m.RecursionAvailable || m.Authoritative ||
 			m.Questions[0].Name.String() != name || !strings.EqualFold(m.Answers[0].Header.Name.String(), name) || len(m.Additionals) != 1 {
 			t.Errorf("%s: %+v", name, m)
@@ -190,15 +190,15 @@ func TestUpstreamTTLZero(t *testing.T) {
 	r := New()
 	r.Set(some)
 	code := dnsmessage.RCodeSuccess
-	outside(r, func(k key) *answer { return reply(t, k, code, 0, 9) })
+	outside(r, func(k cacheKey) *response { return reply(t, k, code, 0, 9) })
 	for _, name := range []string{"www.example.com.", "www.example.com.", "out.default.svc.cluster.local."} {
-		m := get(t, r, writeQuestion(t, name, dnsmessage.TypeA, 0), false)
+		m := get(t, r, packQuery(t, name, dnsmessage.TypeA, 0), false)
 		if len(m.Answers) == 0 || m.Answers[len(m.Answers)-1].Header.TTL != 0 {
 			t.Errorf("%s: %+v", name, m.Answers)
 		}
 	}
 	code = dnsmessage.RCodeServerFailure
-	if m := get(t, r, writeQuestion(t, "www.example.com.", dnsmessage.TypeA, 0), false); len(m.Answers) != 0 {
+	if m := get(t, r, packQuery(t, "www.example.com.", dnsmessage.TypeA, 0), false); len(m.Answers) != 0 {
 		t.Errorf("served from the cache: %+v", m.Answers)
 	}
 }
@@ -208,9 +208,9 @@ func TestUpstreamTTLZero(t *testing.T) {
 func TestSearchList(t *testing.T) {
 	r := New()
 	r.Set(some)
-	asked := outside(r, func(k key) *answer { return reply(t, k, dnsmessage.RCodeSuccess, 60, 9) })
+	asked := outside(r, func(k cacheKey) *response { return reply(t, k, dnsmessage.RCodeSuccess, 60, 9) })
 	for _, suffix := range []string{"default.svc.cluster.local.", "svc.cluster.local.", "cluster.local.", ""} {
-		m := get(t, r, writeQuestion(t, "www.example.com."+suffix, dnsmessage.TypeA, 0), false)
+		m := get(t, r, packQuery(t, "www.example.com."+suffix, dnsmessage.TypeA, 0), false)
 		if want := map[bool]dnsmessage.RCode{true: dnsmessage.RCodeSuccess, false: dnsmessage.RCodeNameError}[suffix == ""]; m.RCode != want {
 			t.Errorf("www.example.com.%s: %v, want %v", suffix, m.RCode, want)
 		}
@@ -222,19 +222,19 @@ func TestSearchList(t *testing.T) {
 
 // A server of the machine that asks the responder gets an answer at once: else each
 // would wait for the other.
-func TestCircle(t *testing.T) {
+func TestForwardingLoop(t *testing.T) {
 	r := New()
 	r.Set(some)
-	r.outside.exchange = func(ctx context.Context, server netip.AddrPort, k key) (*answer, error) {
-		_, sent, err := disguise(k.name)
+	r.forwarder.exchange = func(ctx context.Context, server netip.AddrPort, k cacheKey) (*response, error) {
+		_, sent, err := randomize(k.name)
 		if err != nil {
 			return nil, err
 		}
-		r.outside.asker.sent.Store(sent, nil) // as ask does
-		m := get(t, r, writeQuestion(t, sent.String(), k.kind, 0), false)
+		r.forwarder.client.sent.Store(sent, nil) // as ask does
+		m := get(t, r, packQuery(t, sent.String(), k.qtype, 0), false)
 		return reply(t, k, m.RCode, 0, 0), nil
 	}
-	if m := get(t, r, writeQuestion(t, "a-name-with-many-letters.example.com.", dnsmessage.TypeA, 0), false); m.RCode != dnsmessage.RCodeServerFailure {
+	if m := get(t, r, packQuery(t, "a-name-with-many-letters.example.com.", dnsmessage.TypeA, 0), false); m.RCode != dnsmessage.RCodeServerFailure {
 		t.Errorf("%+v", m)
 	}
 }

@@ -7,44 +7,42 @@ import (
 )
 
 const (
-	// plainSize is what a client takes that does not say more.
-	plainSize = 512
-	// maxUDP is the largest answer in a packet. It does not leave the machine,
-	// where fragments are not lost.
+	// minUDP is the size limit of a client without EDNS.
+	minUDP = 512
+	// maxUDP is the largest UDP response. It stays on the machine, so its fragments are not lost.
 	maxUDP = 4096
 	maxTCP = 65535
-	// ownSize is what the responder takes in a packet, from clients and servers.
-	ownSize = 1232
+	// ednsUDPSize is the UDP payload size that this server advertises to clients and upstream servers.
+	ednsUDPSize = 1232
 )
 
-// question is what a client wants to know, and in which form it takes the answer.
-type question struct {
+// query is a client's parsed query.
+type query struct {
 	header dnsmessage.Header
 	dnsmessage.Question
 	name string // in lower case
-	size int    // of the largest answer
+	size int    // of the largest response that the client accepts
 	edns bool
-	// secure asks for signatures too.
-	secure bool
+	// dnssecOK is the DO bit.
+	dnssecOK bool
 }
 
-// errDrop says that a message must not be answered.
+// errDrop means that a message must get no response.
 var errDrop = errors.New("not a DNS query")
 
-// codeError is a question that is answered with nothing but a code.
+// codeError is the response code for an invalid or unsupported query.
 type codeError dnsmessage.RCode
 
 func (e codeError) Error() string { return dnsmessage.RCode(e).String() }
 
-// readQuestion reads a message of a client. With a codeError the question holds
-// as much as the answer repeats.
-func readQuestion(msg []byte, tcp bool) (*question, error) {
+// parseQuery parses a client's message. With a codeError, the query holds what the response must echo.
+func parseQuery(msg []byte, tcp bool) (*query, error) {
 	var p dnsmessage.Parser
 	h, err := p.Start(msg)
-	if err != nil || h.Response { // answering answers would go on for ever
+	if err != nil || h.Response { // responding to responses could loop forever
 		return nil, errDrop
 	}
-	q := &question{header: h, size: plainSize}
+	q := &query{header: h, size: minUDP}
 	if tcp {
 		q.size = maxTCP
 	}
@@ -62,7 +60,7 @@ func readQuestion(msg []byte, tcp bool) (*question, error) {
 	if err := errors.Join(p.SkipAllAnswers(), p.SkipAllAuthorities(), q.readOptions(&p, tcp)); err != nil {
 		return q, codeError(dnsmessage.RCodeFormatError)
 	}
-	const first, last = 128, 254 // types that ask for something else than records
+	const first, last = 128, 254 // meta types, such as zone transfers
 	if q.Class != dnsmessage.ClassINET || q.Type >= first && q.Type <= last {
 		return q, codeError(dnsmessage.RCodeRefused)
 	}
@@ -80,7 +78,7 @@ func lower(n dnsmessage.Name) string {
 	return n.String()
 }
 
-func (q *question) readOptions(p *dnsmessage.Parser, tcp bool) error {
+func (q *query) readOptions(p *dnsmessage.Parser, tcp bool) error {
 	for {
 		h, err := p.AdditionalHeader()
 		if err == dnsmessage.ErrSectionDone {
@@ -93,9 +91,9 @@ func (q *question) readOptions(p *dnsmessage.Parser, tcp bool) error {
 			if q.edns {
 				return errors.New("duplicate EDNS OPT record")
 			}
-			q.edns, q.secure = true, h.DNSSECAllowed()
+			q.edns, q.dnssecOK = true, h.DNSSECAllowed()
 			if !tcp {
-				q.size = min(max(int(h.Class), plainSize), maxUDP)
+				q.size = min(max(int(h.Class), minUDP), maxUDP)
 			}
 		}
 		if err := p.SkipAdditional(); err != nil {
@@ -104,8 +102,8 @@ func (q *question) readOptions(p *dnsmessage.Parser, tcp bool) error {
 	}
 }
 
-// answerHeader is how an answer to q begins.
-func (q *question) answerHeader(code dnsmessage.RCode) dnsmessage.Header {
+// responseHeader returns the header of a response to q.
+func (q *query) responseHeader(code dnsmessage.RCode) dnsmessage.Header {
 	return dnsmessage.Header{
 		ID: q.header.ID, Response: true, OpCode: q.header.OpCode, RCode: code, RecursionAvailable: true,
 		RecursionDesired: q.header.RecursionDesired, CheckingDisabled: q.header.CheckingDisabled,

@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// ttl of what the cluster itself answers, in seconds. Clients that keep an
-	// answer longer than that meet pods that are gone.
+	// ttl is the TTL of the cluster's records, in seconds. With a longer one, clients would keep the
+	// addresses of deleted pods.
 	ttl = 5
 	// schema is the version of the Kubernetes DNS specification.
 	schema = "1.0.1"
 )
 
-// directory is the names of the cluster, ready to be looked up. It never changes.
-type directory struct {
+// clusterZone indexes the records for which this server is authoritative. It is immutable.
+type clusterZone struct {
 	domain     string // with a dot at its end
 	services   map[serviceKey]*Service
 	namespaces map[string]bool
@@ -30,14 +30,14 @@ type directory struct {
 
 type serviceKey struct{ namespace, name string }
 
-// endpointOf is an endpoint of a Service that has no address.
+// endpointOf is an endpoint of a headless Service.
 type endpointOf struct {
 	service *Service
 	index   int
 }
 
-func newDirectory(n *Names) *directory {
-	d := &directory{
+func newClusterZone(n *Names) *clusterZone {
+	z := &clusterZone{
 		domain: strings.ToLower(strings.Trim(n.Domain, ".")) + ".", networks: n.Networks,
 		services:   make(map[serviceKey]*Service, len(n.Services)),
 		addresses:  make(map[netip.Addr]*Service, len(n.Services)),
@@ -45,73 +45,73 @@ func newDirectory(n *Names) *directory {
 	}
 	for i := range n.Services {
 		s := &n.Services[i]
-		d.services[serviceKey{s.Namespace, s.Name}] = s
-		d.namespaces[s.Namespace] = true
+		z.services[serviceKey{s.Namespace, s.Name}] = s
+		z.namespaces[s.Namespace] = true
 		if s.Address.IsValid() {
-			d.addresses[s.Address] = s
+			z.addresses[s.Address] = s
 		}
 		if s.Secondary.IsValid() {
-			d.addresses[s.Secondary] = s
+			z.addresses[s.Secondary] = s
 		}
 		for j, e := range s.Endpoints {
-			others := d.endpoints[e.Address]
+			others := z.endpoints[e.Address]
 			if n := len(others); n > 0 && others[n-1].service == s {
-				d.shared[s] = true
+				z.shared[s] = true
 			}
-			d.endpoints[e.Address] = append(others, endpointOf{s, j})
+			z.endpoints[e.Address] = append(others, endpointOf{s, j})
 		}
 	}
-	return d
+	return z
 }
 
-// result is what there is to say about a name.
+// result is the outcome of a lookup.
 type result struct {
-	code dnsmessage.RCode
-	own  bool // it is the cluster's to say
-	// answers without a name are about the one that was asked for.
+	code          dnsmessage.RCode
+	authoritative bool // the AA bit
+	// answers without a name get that of the query.
 	answers   []dnsmessage.Resource
-	authority *dnsmessage.Resource // says how long it is good that there is nothing
-	// alias is another name, outside of the cluster or not, that has the answer.
+	authority *dnsmessage.Resource // the SOA record, for negative caching
+	// alias is the target of a CNAME, inside or outside the cluster.
 	alias string
 }
 
 var (
-	noData = result{}
-	noName = result{code: dnsmessage.RCodeNameError}
+	noData   = result{}
+	nxDomain = result{code: dnsmessage.RCodeNameError}
 )
 
 // find looks up a name in lower case, with a dot at its end. It is false for
 // names that are not the cluster's.
-func (d *directory) find(name string, t dnsmessage.Type) (r result, ok bool) {
+func (z *clusterZone) find(name string, t dnsmessage.Type) (r result, ok bool) {
 	if a, ok := parseReverse(name); ok {
-		r, ok = d.findAddress(a, t)
-		r.own = ok
+		r, ok = z.findAddress(a, t)
+		r.authoritative = ok
 		return r, ok
 	}
-	rest, ok := strings.CutSuffix(name, d.domain)
+	rest, ok := strings.CutSuffix(name, z.domain)
 	if !ok || rest != "" && !strings.HasSuffix(rest, ".") {
 		return result{}, false
 	}
-	r = d.findBelow(strings.TrimSuffix(rest, "."), t)
-	r.own = true
+	r = z.findBelow(strings.TrimSuffix(rest, "."), t)
+	r.authoritative = true
 	if len(r.answers) == 0 && r.alias == "" {
-		r.authority = &dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: toName(d.domain), TTL: ttl}, Body: d.soa()}
+		r.authority = &dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: toName(z.domain), TTL: ttl}, Body: z.soa()}
 	}
 	return r, true
 }
 
-// findBelow looks up what stands before the cluster's domain.
-func (d *directory) findBelow(name string, t dnsmessage.Type) result {
+// findBelow looks up the labels before the cluster's domain.
+func (z *clusterZone) findBelow(name string, t dnsmessage.Type) result {
 	rest, kind := lastLabel(name)
 	switch {
 	case kind == "":
-		return d.apex(t)
+		return z.apex(t)
 	case kind == "svc":
-		return d.findService(rest, t)
+		return z.findService(rest, t)
 	case kind == "pod":
 		return findPod(rest, t)
 	case name != "dns-version":
-		return noName
+		return nxDomain
 	case t == dnsmessage.TypeTXT:
 		return answers(&dnsmessage.TXTResource{TXT: []string{schema}})
 	}
@@ -132,25 +132,25 @@ func answers(bodies ...dnsmessage.ResourceBody) result {
 	return r
 }
 
-func (d *directory) apex(t dnsmessage.Type) result {
+func (z *clusterZone) apex(t dnsmessage.Type) result {
 	switch t {
 	case dnsmessage.TypeSOA:
-		return answers(d.soa())
+		return answers(z.soa())
 	case dnsmessage.TypeNS:
-		return answers(&dnsmessage.NSResource{NS: d.server()})
+		return answers(&dnsmessage.NSResource{NS: z.server()})
 	}
 	return noData
 }
 
-// server is the name of what answers.
-func (d *directory) server() dnsmessage.Name { return toName("kube-dns.kube-system.svc." + d.domain) }
+// server is the name of the zone's name server.
+func (z *clusterZone) server() dnsmessage.Name { return toName("kube-dns.kube-system.svc." + z.domain) }
 
-// soa says how long it is good that there is no such name.
-func (d *directory) soa() *dnsmessage.SOAResource {
-	return &dnsmessage.SOAResource{NS: d.server(), MBox: toName("hostmaster." + d.domain), Serial: 1, Refresh: 7200, Retry: 1800, Expire: 86400, MinTTL: ttl}
+// soa returns the zone's SOA record, which sets the TTL of negative responses.
+func (z *clusterZone) soa() *dnsmessage.SOAResource {
+	return &dnsmessage.SOAResource{NS: z.server(), MBox: toName("hostmaster." + z.domain), Serial: 1, Refresh: 7200, Retry: 1800, Expire: 86400, MinTTL: ttl}
 }
 
-// toName returns the root for what is no name.
+// toName returns the root for an invalid name.
 func toName(s string) dnsmessage.Name {
 	n, err := dnsmessage.NewName(s)
 	if err != nil {
@@ -159,26 +159,26 @@ func toName(s string) dnsmessage.Name {
 	return n
 }
 
-// findService looks up what stands before "svc": [[_PORT._PROTOCOL | HOSTNAME].SERVICE.]NAMESPACE.
-func (d *directory) findService(name string, t dnsmessage.Type) result {
+// findService looks up the labels before "svc": [[_PORT._PROTOCOL | HOSTNAME].SERVICE.]NAMESPACE.
+func (z *clusterZone) findService(name string, t dnsmessage.Type) result {
 	rest, namespace := lastLabel(name)
-	if namespace == "" || rest == "" && d.namespaces[namespace] {
+	if namespace == "" || rest == "" && z.namespaces[namespace] {
 		return noData
 	}
 	rest, service := lastLabel(rest)
-	s := d.services[serviceKey{namespace, service}]
+	s := z.services[serviceKey{namespace, service}]
 	switch {
 	case s == nil:
-		return noName
+		return nxDomain
 	case s.External != "" && rest == "":
 		return result{alias: strings.ToLower(strings.TrimSuffix(s.External, ".")) + "."}
 	case s.External != "":
-		return noName
+		return nxDomain
 	case strings.HasPrefix(rest, "_") || rest == "" && t == dnsmessage.TypeSRV:
-		return d.findPort(s, rest, t)
+		return z.findPort(s, rest, t)
 	case s.Address.IsValid():
 		if rest != "" {
-			return noName
+			return nxDomain
 		}
 		return addressesOf(t, s.Address, s.Secondary)
 	}
@@ -189,9 +189,9 @@ func (d *directory) findService(name string, t dnsmessage.Type) result {
 		}
 	}
 	if len(found) == 0 {
-		return noName
+		return nxDomain
 	}
-	if d.shared[s] { // an answer has each record once
+	if z.shared[s] { // an answer has each record once
 		slices.SortFunc(found, netip.Addr.Compare)
 		found = slices.Compact(found)
 	}
@@ -224,7 +224,7 @@ func addressesOf(t dnsmessage.Type, list ...netip.Addr) result {
 }
 
 // findPort looks up _PORT._PROTOCOL of a Service; "" stands for all its ports.
-func (d *directory) findPort(s *Service, name string, t dnsmessage.Type) result {
+func (z *clusterZone) findPort(s *Service, name string, t dnsmessage.Type) result {
 	port, protocol, _ := strings.Cut(name, ".")
 	var r result
 	type record struct {
@@ -244,7 +244,7 @@ func (d *directory) findPort(s *Service, name string, t dnsmessage.Type) result 
 			}
 		}
 	}
-	full := d.name(s)
+	full := z.name(s)
 	if s.Address.IsValid() {
 		add(s.Ports, full)
 	}
@@ -252,14 +252,14 @@ func (d *directory) findPort(s *Service, name string, t dnsmessage.Type) result 
 		add(s.Endpoints[i].Ports, s.Endpoints[i].hostname()+"."+full)
 	}
 	if !found && (name != "" || !s.Address.IsValid() && len(s.Endpoints) == 0) {
-		return noName
+		return nxDomain
 	}
 	return r
 }
 
-func (d *directory) name(s *Service) string { return s.Name + "." + s.Namespace + ".svc." + d.domain }
+func (z *clusterZone) name(s *Service) string { return s.Name + "." + s.Namespace + ".svc." + z.domain }
 
-// findPod looks up ADDRESS.NAMESPACE, with hyphens for dots or colons, which says its own answer.
+// findPod looks up ADDRESS.NAMESPACE, with hyphens for dots or colons. The name encodes the address.
 func findPod(name string, t dnsmessage.Type) result {
 	rest, namespace := lastLabel(name)
 	if namespace == "" || rest == "" {
@@ -270,7 +270,7 @@ func findPod(name string, t dnsmessage.Type) result {
 		a, err = netip.ParseAddr(strings.ReplaceAll(rest, "-", ":"))
 	}
 	if err != nil || strings.ContainsAny(rest, ":%") {
-		return noName
+		return nxDomain
 	}
 	return addressesOf(t, a)
 }
@@ -299,13 +299,13 @@ func parseReverse(name string) (netip.Addr, bool) {
 }
 
 // findAddress looks up the names of an address.
-func (d *directory) findAddress(a netip.Addr, t dnsmessage.Type) (result, bool) {
+func (z *clusterZone) findAddress(a netip.Addr, t dnsmessage.Type) (result, bool) {
 	var names []dnsmessage.ResourceBody
-	if s := d.addresses[a]; s != nil {
-		names = append(names, &dnsmessage.PTRResource{PTR: toName(d.name(s))})
+	if s := z.addresses[a]; s != nil {
+		names = append(names, &dnsmessage.PTRResource{PTR: toName(z.name(s))})
 	}
-	for _, e := range d.endpoints[a] {
-		names = append(names, &dnsmessage.PTRResource{PTR: toName(e.service.Endpoints[e.index].hostname() + "." + d.name(e.service))})
+	for _, e := range z.endpoints[a] {
+		names = append(names, &dnsmessage.PTRResource{PTR: toName(e.service.Endpoints[e.index].hostname() + "." + z.name(e.service))})
 	}
 	switch {
 	case len(names) > 0 && t == dnsmessage.TypePTR:
@@ -313,9 +313,9 @@ func (d *directory) findAddress(a netip.Addr, t dnsmessage.Type) (result, bool) 
 	case len(names) > 0:
 		return noData, true
 	}
-	for _, n := range d.networks {
+	for _, n := range z.networks {
 		if n.Contains(a) {
-			return noName, true
+			return nxDomain, true
 		}
 	}
 	return result{}, false

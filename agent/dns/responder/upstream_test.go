@@ -85,7 +85,7 @@ func TestForgedAnswers(t *testing.T) {
 					t.Error(byStranger, forged, right)
 				}
 			}()
-			a, err := new(asker).exchange(t.Context(), u.address(), aKey)
+			a, err := new(upstreamClient).exchange(t.Context(), u.address(), aKey)
 			if err != nil || a.msg[len(a.msg)-1] != 7 {
 				t.Errorf("took %+v, %v", a, err)
 			}
@@ -130,7 +130,7 @@ func TestManyForgedAnswers(t *testing.T) {
 					t.Error(err)
 				}
 			}()
-			a, err := new(asker).exchange(t.Context(), u.address(), long)
+			a, err := new(upstreamClient).exchange(t.Context(), u.address(), long)
 			if err != nil || a.msg[len(a.msg)-1] != 7 {
 				t.Errorf("took %+v, %v", a, err)
 			}

@@ -66,7 +66,7 @@ func show(r result, ok bool) string {
 }
 
 func TestDirectory(t *testing.T) {
-	d := newDirectory(some)
+	d := newClusterZone(some)
 	for _, c := range []struct {
 		name string
 		kind dnsmessage.Type
