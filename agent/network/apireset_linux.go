@@ -89,7 +89,7 @@ func (s *stack) wakeAPIClients(api service.Front, servers []service.Target) erro
 	defer c.Close()
 	var clients []service.Target
 	err = listFlows(c, s.family.Number(), filterFor(api), func(data []byte) {
-		if f, ok := parseFlow(data); ok && f.front == api && f.answered && !slices.Contains(servers, f.target) {
+		if f, ok := parseFlow(data); ok && f.front == api && f.replied && !slices.Contains(servers, f.target) {
 			clients = append(clients, f.client)
 		}
 	})

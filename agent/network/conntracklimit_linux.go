@@ -22,27 +22,28 @@ import (
 )
 
 const (
-	// A pod that has begun more than the greedyShare-th part of all connections, when the
-	// conntrack table is full, begins no others for greedyRest.
-	greedyShare = 4
-	greedyRest  = time.Minute
-	// scanPauseFactor: after all connections were looked at, the pause is so many times as long as
-	// that took.
+	// When the conntrack table is full, a pod that holds more than 1/podLimitDivisor of it may open no
+	// connections for blockDuration.
+	podLimitDivisor = 4
+	blockDuration   = time.Minute
+	// scanPauseFactor is the pause after a scan of the table, as a multiple of the scan's duration.
 	scanPauseFactor = 9
 )
 
-// checkConntrackCapacity checks whether the conntrack table is full. If so, the kernel drops the
-// first packets of all new connections, and says so only in its own log. Connections that are half
-// open or about to end do not count: the kernel drops them for new ones.
+// checkConntrackCapacity handles a full conntrack table. The kernel then drops all new connections, and
+// says so only in its own log.
 //
-// The kernel can also count for itself, with "ct count" in a rule. But then each new connection
-// of a pod waits until the kernel has looked at all that the pod has: 0.4 ms for 1,000, 7 ms
-// for 10,000.
+// Invariant: connections are flushed only while the table is nearly full, and only those of a local pod
+// over its limit. In any other case it only warns. Half-open and closing connections do not count against
+// a pod, because the kernel evicts them for new ones.
+//
+// A "ct count" rule could enforce the limit in the kernel. But each new connection would then wait for a
+// scan of all the pod's connections: 0.4 ms for 1,000, and 7 ms for 10,000.
 func (m *Manager) checkConntrackCapacity(ctx context.Context) error {
-	var count, most int
+	var count, limit int
 	err := m.inNode(func() (err error) {
 		if count, err = readNumber("/proc/sys/net/netfilter/nf_conntrack_count"); err == nil {
-			most, err = readNumber("/proc/sys/net/netfilter/nf_conntrack_max")
+			limit, err = readNumber("/proc/sys/net/netfilter/nf_conntrack_max")
 		}
 		return err
 	})
@@ -52,64 +53,64 @@ func (m *Manager) checkConntrackCapacity(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("conntrack capacity: %w", err)
 	}
-	full := most > 0 && count >= most-most/20
-	if began := time.Now(); full && began.After(m.lookAt) {
-		all, err := m.callers()
+	full := limit > 0 && count >= limit-limit/20
+	if began := time.Now(); full && began.After(m.nextScan) {
+		all, err := m.usageBySource()
 		if err != nil {
 			return err
 		}
-		m.lookAt = time.Now().Add(scanPauseFactor * time.Since(began))
-		var greedy []netip.Addr
+		m.nextScan = time.Now().Add(scanPauseFactor * time.Since(began))
+		var overLimit []netip.Addr
 		var busiest netip.Addr
-		for ip, its := range all {
-			if its.lasting > most/greedyShare && m.stackOf(ip).ipam.network().Contains(ip) {
-				greedy = append(greedy, ip)
+		for ip, usage := range all {
+			if usage.assured > limit/podLimitDivisor && m.stackOf(ip).ipam.network().Contains(ip) {
+				overLimit = append(overLimit, ip)
 			}
-			if its.begun > all[busiest].begun {
+			if usage.total > all[busiest].total {
 				busiest = ip
 			}
 		}
-		if len(greedy) > 0 {
-			return m.restrain(ctx, greedy)
+		if len(overLimit) > 0 {
+			return m.blockPods(ctx, overLimit)
 		}
-		if !m.full {
+		if !m.conntrackFull {
 			m.logger.Warn("conntrack table nearly full: new connections will be dropped. Check the source with the most entries, or "+
 				"raise the sysctl net.netfilter.nf_conntrack_max",
-				"connections", count, "limit", most, "address", busiest, "begun_there", all[busiest].begun)
+				"connections", count, "limit", limit, "address", busiest, "begun_there", all[busiest].total)
 		}
 	}
-	m.full = full || m.full && count >= most-most/5
+	m.conntrackFull = full || m.conntrackFull && count >= limit-limit/5
 	return nil
 }
 
-// restrain takes pods' connections away, and has them begin no others for a while.
-func (m *Manager) restrain(ctx context.Context, pods []netip.Addr) error {
+// blockPods flushes the pods' conntrack entries, and blocks their new connections for blockDuration.
+func (m *Manager) blockPods(ctx context.Context, pods []netip.Addr) error {
 	m.logger.Warn("conntrack table full: flushing the entries of pods over their limit and temporarily blocking their new connections",
-		"addresses", pods, "pause", greedyRest)
+		"addresses", pods, "pause", blockDuration)
 	for _, ip := range pods {
-		m.greedy[ip] = time.Now().Add(greedyRest)
+		m.blockedUntil[ip] = time.Now().Add(blockDuration)
 	}
 	if _, err := m.syncLocked(ctx); err != nil {
 		return err
 	}
 	var errs []error
 	for _, ip := range pods {
-		errs = append(errs, m.forgetFlows(ip))
+		errs = append(errs, m.flushFlows(ip))
 	}
 	return errors.Join(errs...)
 }
 
-// restrained lists the pods that may begin no connections now.
-func (m *Manager) restrained() []netip.Addr {
-	maps.DeleteFunc(m.greedy, func(_ netip.Addr, until time.Time) bool { return time.Now().After(until) })
-	return slices.SortedFunc(maps.Keys(m.greedy), netip.Addr.Compare)
+// blockedPods lists the pods whose new connections are blocked now.
+func (m *Manager) blockedPods() []netip.Addr {
+	maps.DeleteFunc(m.blockedUntil, func(_ netip.Addr, until time.Time) bool { return time.Now().After(until) })
+	return slices.SortedFunc(maps.Keys(m.blockedUntil), netip.Addr.Compare)
 }
 
-// addGreedy drops the first packets of pods that have filled the conntrack table. No other
-// packet is asked for that, and none at all while there are no such pods.
-func (r *rules) addGreedy(t *nft.Table) {
+// addBlocked drops the new connections of pods that have filled the conntrack table. Only first packets
+// pass this chain, and it does not exist while no pod is blocked.
+func (r *rules) addBlocked(t *nft.Table) {
 	set := nft.Set{Name: "greedy", Key: []nft.Type{r.family.Address()}}
-	for _, ip := range r.greedy {
+	for _, ip := range r.blocked {
 		if r.family.Has(ip) {
 			set.Elements = append(set.Elements, nft.At(ip).Element())
 		}
@@ -122,36 +123,36 @@ func (r *rules) addGreedy(t *nft.Table) {
 		Rules: []nft.Rule{append(r.in(sourceAt, set.Name), &expr.Verdict{Kind: expr.VerdictDrop})}})
 }
 
-// calls are how many connections an address has begun. Lasting are those that the kernel
-// keeps until their time is over.
-type calls struct{ begun, lasting int }
+// conntrackUsage counts the entries that one address has originated. The kernel does not evict assured
+// ones before their timeout.
+type conntrackUsage struct{ total, assured int }
 
-// callers counts the connections that the kernel keeps, by who has begun them.
-func (m *Manager) callers() (map[netip.Addr]calls, error) {
+// usageBySource counts the conntrack entries by source address.
+func (m *Manager) usageBySource() (map[netip.Addr]conntrackUsage, error) {
 	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: m.nodeFD()})
 	if err != nil {
 		return nil, fmt.Errorf("open conntrack: %w", err)
 	}
 	defer c.Close()
-	all := map[netip.Addr]calls{}
+	all := map[netip.Addr]conntrackUsage{}
 	err = listFlows(c, unix.AF_UNSPEC, nil, func(data []byte) {
 		var from tuple
-		lasting := false
+		isAssured := false
 		attributes(data, func(kind uint16, value, _ []byte) {
 			switch kind {
 			case flowOriginal:
 				from = parseTuple(value)
 			case flowStatus:
-				lasting = len(value) == 4 && binary.BigEndian.Uint32(value)&assured != 0
+				isAssured = len(value) == 4 && binary.BigEndian.Uint32(value)&assured != 0
 			}
 		})
 		ip := from.source.Addr()
-		its := all[ip]
-		its.begun++
-		if lasting && !closing(data) {
-			its.lasting++
+		usage := all[ip]
+		usage.total++
+		if isAssured && !closing(data) {
+			usage.assured++
 		}
-		all[ip] = its
+		all[ip] = usage
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list conntrack entries: %w", err)
@@ -159,7 +160,7 @@ func (m *Manager) callers() (map[netip.Addr]calls, error) {
 	return all, nil
 }
 
-// closing says that a connection is one of TCP, and not established any more.
+// closing reports whether an entry is of a TCP connection that is no longer established.
 func closing(flow []byte) (closing bool) {
 	const flowProtocol, protocolTCP, stateTCP, established = 4, 1, 1, 3
 	attributes(flow, func(kind uint16, value, _ []byte) {

@@ -11,19 +11,17 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// Counts is what the kernel has counted at the elements of the packet filter. A count
-// begins anew when its element is written again: when a Service gets another number of
-// endpoints, or the agent starts.
+// Counts holds the nftables counters. A counter is reset when its element is replaced: when a Service's
+// number of endpoints changes, or the agent starts.
 type Counts struct {
-	Node   *service.Node            // whose fronts these are
-	Fronts map[service.Front]uint64 // connections that began
+	Node   *service.Node            // whose frontends these are
+	Fronts map[service.Front]uint64 // new connections
 	// DeniedOut and DeniedIn are packets, by the pod that sent them and by the one that they
 	// were for. A pod begins at 0, whoever had its address before.
 	DeniedOut, DeniedIn map[service.Name]uint64
 }
 
-// Counts reads them. The kernel is slow at listing large sets: it is for who asks now and
-// then, one at a time.
+// Counts reads the counters. Dumping large sets is slow, so call it seldom, and not concurrently.
 func (m *Manager) Counts() (*Counts, error) {
 	conn, err := nftables.New(nftables.WithNetNSFd(m.nodeFD()))
 	if err != nil {
@@ -40,7 +38,7 @@ func (m *Manager) Counts() (*Counts, error) {
 			return nil, err
 		}
 		for _, name := range []string{service.SetFronts, service.SetInside} {
-			if err := read(conn, sets[name], s.family.Size()+6, func(key []byte, n uint64) { c.Fronts[service.DecodeFront(s.family, key)] += n }); err != nil {
+			if err := readCounters(conn, sets[name], s.family.Size()+6, func(key []byte, n uint64) { c.Fronts[service.DecodeFront(s.family, key)] += n }); err != nil {
 				return nil, err
 			}
 		}
@@ -62,13 +60,13 @@ func (s *stack) countDenied(conn *nftables.Conn, c *Counts) (map[string]*nftable
 	}
 	c.Node = s.serviceNode(nft.IPv4)
 	owners := map[netip.Addr]service.Name{}
-	if s.policed != nil {
-		for _, pod := range s.policed.Pods {
+	if s.policyPlan != nil {
+		for _, pod := range s.policyPlan.Pods {
 			owners[pod.Addr()] = service.Name{Namespace: pod.Namespace, Name: pod.Name}
 		}
 	}
 	for name, pods := range map[string]map[service.Name]uint64{policy.SetDeniedOut: c.DeniedOut, policy.SetDeniedIn: c.DeniedIn} {
-		err := read(conn, sets[name], s.family.Size(), func(key []byte, n uint64) {
+		err := readCounters(conn, sets[name], s.family.Size(), func(key []byte, n uint64) {
 			if owner, known := owners[s.family.Decode(key)]; known {
 				pods[owner] += n // a pod that was removed by force may still run beside its successor
 			}
@@ -80,9 +78,8 @@ func (s *stack) countDenied(conn *nftables.Conn, c *Counts) (map[string]*nftable
 	return sets, nil
 }
 
-// read tells the counts of a set's elements by their keys, which have at least size bytes.
-// The set may not be there.
-func read(conn *nftables.Conn, s *nftables.Set, size uint32, tell func(key []byte, packets uint64)) error {
+// readCounters visits the counters of a set's elements whose keys have at least size bytes. s may be nil.
+func readCounters(conn *nftables.Conn, s *nftables.Set, size uint32, visit func(key []byte, packets uint64)) error {
 	if s == nil {
 		return nil
 	}
@@ -92,7 +89,7 @@ func read(conn *nftables.Conn, s *nftables.Set, size uint32, tell func(key []byt
 	}
 	for _, e := range elements {
 		if e.Counter != nil && len(e.Key) >= int(size) {
-			tell(e.Key, e.Counter.Packets)
+			visit(e.Key, e.Counter.Packets)
 		}
 	}
 	return nil

@@ -17,7 +17,8 @@ import (
 // FirewallChain is a chain of another program's firewall that can drop packets.
 type FirewallChain = firewall.Chain
 
-// HostFirewalls lists them and changes nothing. Those that an agent cannot open have a Cause.
+// HostFirewalls lists the host's firewall chains, and changes nothing. Those that an agent cannot open
+// have a Cause.
 func HostFirewalls(context.Context) ([]FirewallChain, error) {
 	return (&firewall.Keeper{Own: tableName}).Inspect()
 }
@@ -65,7 +66,7 @@ func (r *rules) addMarks(t *nft.Table) {
 	)
 	forward := []nft.Rule{fromPod, and(established, in(destinationAt, policy.SetPods)), and(established, fromAnyPod),
 		and(toPod, fromAnyPod), and(toPod, in(sourceAt, setNodes))}
-	input := []nft.Rule{and(reply, fromAnyPod), and(icmp, in(sourceAt, setNodes)), and(icmp, fromAnyPod, addressIn(destinationAt, r.own))}
+	input := []nft.Rule{and(reply, fromAnyPod), and(icmp, in(sourceAt, setNodes)), and(icmp, fromAnyPod, addressIn(destinationAt, r.podCIDR))}
 	output := []nft.Rule{in(destinationAt, policy.SetPods), and(icmp, in(destinationAt, setNodes))}
 	for _, inside := range []bool{false, true} {
 		viaService := r.fronts().Translated(inside)

@@ -187,7 +187,7 @@ func (p *pair) succeed(t *testing.T, old, uid string) netns.NsHandle {
 	if err := p.b.RemovePod(t.Context(), old); err != nil {
 		t.Fatal(err)
 	}
-	p.b.v4.ipam.last, p.b.v4.ipam.resting = was.Prev(), nil // as if all others had been used since
+	p.b.v4.ipam.last, p.b.v4.ipam.cooldown = was.Prev(), nil // as if all others had been used since
 	ns, ip := addPod(t, p.b, uid)
 	if ip != was {
 		t.Fatalf("the new pod has %s, not %s", ip, was)

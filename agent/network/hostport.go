@@ -36,8 +36,8 @@ func (h HostPort) To(pod netip.Addr) service.HostPort {
 	return port
 }
 
-// checkPorts is for the node's namespace. A port on all addresses is tried on
-// those that others reach: a resolver on the loopback address is in nobody's way.
+// checkPorts checks that host ports are free. The caller is in the node's namespace. A wildcard port is
+// tried only on global addresses, so a resolver on loopback is no conflict.
 func checkPorts(stacks []*stack, ports []HostPort) error {
 	if len(stacks) == 0 {
 		return nil // the pod gets no address either
@@ -90,5 +90,5 @@ func tryPort(protocol uint8, address string) error {
 		}
 		return c.Close()
 	}
-	return nil // to ask for SCTP would load its module
+	return nil // an SCTP socket would load the kernel module
 }

@@ -61,7 +61,7 @@ func (r *rules) proxySource() []nft.Rule {
 	if len(r.proxyPorts) == 0 {
 		return nil
 	}
-	return []nft.Rule{slices.Concat(fromProxy, r.in(destinationAt, policy.SetPods), sourceNAT(lastAddr(r.own)))}
+	return []nft.Rule{slices.Concat(fromProxy, r.in(destinationAt, policy.SetPods), sourceNAT(lastAddr(r.podCIDR)))}
 }
 
 // addProxyPolicies adds what NetworkPolicies need to tell the proxies from other clients.

@@ -25,23 +25,26 @@ type lease struct {
 	UID     string     `json:"uid"`
 	IP      netip.Addr `json:"ip"`
 	Ports   []HostPort `json:"ports,omitempty"`
-	// Pod is what policies went by last. Records of earlier versions have none.
+	// Pod is the last known policy identity. Records of earlier versions have none.
 	Pod *policy.Pod `json:"pod,omitempty"`
 	// Secondary says that the pod's primary address is of the other family.
 	Secondary bool `json:"secondary,omitempty"`
 }
 
-// ipam hands out the node's pod addresses of one family. One that was just released is among the last
-// to be used again, see resting.
+// ipam allocates the node's pod addresses of one family. A released address is reused last; see cooldown.
+//
+// Invariant: no two pods have the same address, also across a crash of the agent. A lease is written
+// before the pod's link is created, and removed only after the link is deleted. A corrupt record is an
+// error, because its address may be in use.
 type ipam struct {
 	dir string
 
-	mu      sync.Mutex
-	cidr    netip.Prefix
-	leases  map[string]*lease // by UID
-	byAddr  map[netip.Addr]*lease
-	last    netip.Addr // that was given
-	resting resting
+	mu       sync.Mutex
+	cidr     netip.Prefix
+	leases   map[string]*lease // by UID
+	byAddr   map[netip.Addr]*lease
+	last     netip.Addr // the address that was allocated last
+	cooldown cooldown
 }
 
 func openIPAM(dir string) (*ipam, error) {
@@ -52,8 +55,8 @@ func openIPAM(dir string) (*ipam, error) {
 	}
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
-		if e.Name() == restingFile {
-			if p.resting, err = readResting(path); err != nil {
+		if e.Name() == cooldownFile {
+			if p.cooldown, err = readCooldown(path); err != nil {
 				return nil, err
 			}
 			continue
@@ -85,7 +88,7 @@ func openIPAM(dir string) (*ipam, error) {
 	return p, nil
 }
 
-// check says why the range cannot be the node's. The zero value means none.
+// check says why the CIDR cannot be the node's. The zero value means none.
 func (p *ipam) check(cidr netip.Prefix) error {
 	if ip := cidr.Addr(); cidr.IsValid() && (ip.Is4In6() || cidr.Bits() > ip.BitLen()-2 || cidr != cidr.Masked()) {
 		return fmt.Errorf("pod CIDR %v: must be a network with a prefix length of at most %d", cidr, ip.BitLen()-2)
@@ -136,33 +139,32 @@ func (p *ipam) allocate(uid string, ports []HostPort, secondary bool) (netip.Add
 	return ip, nil
 }
 
-// nextLocked finds the free address that comes next after the last one given, of those
-// that do not rest. The network's own, its first and its last address are never given.
+// nextLocked returns the next free address in round-robin order, and one in cooldown only if there is no
+// other. It never returns the CIDR's first two addresses or its last one.
 func (p *ipam) nextLocked() (netip.Addr, error) {
 	first := p.cidr.Addr().Next().Next()
 	ip := first
 	if p.last.IsValid() && p.cidr.Contains(p.last) {
 		ip = p.last.Next()
 	}
-	for range len(p.byAddr) + len(p.resting) + 1 {
+	for range len(p.byAddr) + len(p.cooldown) + 1 {
 		if !p.cidr.Contains(ip) || !p.cidr.Contains(ip.Next()) { // past the end, or the broadcast address
 			ip = first
 		}
-		if p.byAddr[ip] == nil && !slices.Contains(p.resting, ip) {
+		if p.byAddr[ip] == nil && !slices.Contains(p.cooldown, ip) {
 			return ip, nil
 		}
 		ip = ip.Next()
 	}
-	for _, ip := range p.resting {
-		if p.byAddr[ip] == nil && !ip.Less(first) && p.cidr.Contains(ip.Next()) { // the range may be another one
+	for _, ip := range p.cooldown {
+		if p.byAddr[ip] == nil && !ip.Less(first) && p.cidr.Contains(ip.Next()) { // the CIDR may have changed
 			return ip, nil
 		}
 	}
 	return netip.Addr{}, ErrExhausted
 }
 
-// write puts the record in place whole. The run directory does not outlive
-// the machine's run, so there is nothing to flush.
+// write replaces the record atomically. The run directory does not survive a reboot, so it needs no fsync.
 func (p *ipam) write(l *lease) error {
 	data, err := json.Marshal(l)
 	if err != nil {
@@ -171,8 +173,8 @@ func (p *ipam) write(l *lease) error {
 	return atomicfile.Write(filepath.Join(p.dir, l.UID+".json"), data, 0o600)
 }
 
-// remember keeps what policies go by with the pod's address. Only a change is written.
-func (p *ipam) remember(uid string, pod *policy.Pod) error {
+// savePod stores the pod's policy identity in its lease. It writes only a change.
+func (p *ipam) savePod(uid string, pod *policy.Pod) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.leases[uid]
@@ -186,8 +188,8 @@ func (p *ipam) remember(uid string, pod *policy.Pod) error {
 	return nil
 }
 
-// recall returns what was remembered, nil if nothing was.
-func (p *ipam) recall(uid string) *policy.Pod {
+// savedPod returns what savePod has stored, or nil.
+func (p *ipam) savedPod(uid string) *policy.Pod {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if l := p.leases[uid]; l != nil {
@@ -196,7 +198,7 @@ func (p *ipam) recall(uid string) *policy.Pod {
 	return nil
 }
 
-// network returns the node's range, the zero value before configure.
+// network returns the node's CIDR, the zero value before configure.
 func (p *ipam) network() netip.Prefix {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -259,11 +261,11 @@ func (p *ipam) release(uid string) error {
 	if l == nil {
 		return nil
 	}
-	resting := p.resting.with(l.IP)
-	if err := resting.write(p.dir); err != nil {
+	cooling := p.cooldown.with(l.IP)
+	if err := cooling.write(p.dir); err != nil {
 		return err
 	}
-	p.resting = resting
+	p.cooldown = cooling
 	err := os.Remove(filepath.Join(p.dir, uid+".json"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove pod address: %w", err)

@@ -98,7 +98,7 @@ func TestKnownAddressesRest(t *testing.T) {
 	for ip := p.cidr.Addr().Next().Next(); len(known) < 12; ip = ip.Next() {
 		known = append(known, ip)
 	}
-	if err := p.rest(known); err != nil {
+	if err := p.coolDown(known); err != nil {
 		t.Fatal(err)
 	}
 	if ip := give(t, p, "first"); slices.Contains(known, ip) {
@@ -116,17 +116,17 @@ func TestPodIsRemembered(t *testing.T) {
 	give(t, p, "one")
 	for _, app := range []string{"old", "web"} {
 		pod := &policy.Pod{Namespace: "shop", Labels: labels.Set{"app": app}, Ports: []service.Port{{Name: "http", Protocol: unix.IPPROTO_TCP, Port: 80}}}
-		if err := p.remember("one", pod); err != nil {
+		if err := p.savePod("one", pod); err != nil {
 			t.Fatal(err)
 		}
-		if got := pool(t, dir).recall("one"); !reflect.DeepEqual(got, pod) {
+		if got := pool(t, dir).savedPod("one"); !reflect.DeepEqual(got, pod) {
 			t.Errorf("remembered %+v, want %+v", got, pod)
 		}
 	}
 	if err := p.release("one"); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.remember("one", &policy.Pod{}); err != nil || pool(t, dir).recall("one") != nil {
+	if err := p.savePod("one", &policy.Pod{}); err != nil || pool(t, dir).savedPod("one") != nil {
 		t.Errorf("a pod that is gone is remembered: %v", err)
 	}
 }

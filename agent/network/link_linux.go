@@ -27,8 +27,7 @@ func (m *Manager) handle() (*netlink.Handle, error) {
 	return netlink.NewHandleAt(*m.node, unix.NETLINK_ROUTE)
 }
 
-// connect joins the pod's namespace to the node. Every step may have been
-// done before.
+// connect links the pod's namespace to the node. It is idempotent.
 func (m *Manager) connect(uid, path string, ips []netip.Addr) error {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
@@ -57,19 +56,18 @@ func (m *Manager) connect(uid, path string, ips []netip.Addr) error {
 	return awaitLink(pod, ips)
 }
 
-// linkPatience is how long a new link is waited for. One that takes longer works all the
-// same, but for its first packets.
-const linkPatience = time.Second
+// linkUpTimeout limits the wait for a new link. A slower link still works, but loses its first packets.
+const linkUpTimeout = time.Second
 
-// awaitLink waits until the pod's link passes packets on: the kernel turns it on a moment
-// after both ends are up, and drops what is sent before. A lost question for a name costs
-// a program five seconds. The kernel also adds the local route of an IPv6 address a moment later.
+// awaitLink waits until the pod's link is operational. That happens a moment after both ends are set up,
+// and earlier packets are dropped. A lost DNS query costs a program five seconds. The local route of an
+// IPv6 address also appears a moment late.
 func awaitLink(pod *netlink.Handle, ips []netip.Addr) error {
 	pending := func(ip netip.Addr) bool {
 		routes, err := pod.RouteGet(ip.AsSlice())
 		return err != nil || len(routes) == 0 || routes[0].Type != unix.RTN_LOCAL
 	}
-	for end := time.Now().Add(linkPatience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(linkUpTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		link, err := pod.LinkByName(podLink)
 		if err != nil {
 			return fmt.Errorf("state of the pod's link: %w", err)
@@ -161,8 +159,8 @@ func (m *Manager) nodeSide(node *netlink.Handle, uid string, ips []netip.Addr) e
 	if err := m.inNode(func() error { return setInterface(link.Attrs().Name, ips) }); err != nil {
 		return err
 	}
-	// Both ends know each other already. Who asks all the same could have the node remember
-	// any number of neighbours, until it has no room for the machines that it talks to.
+	// Both ends have permanent neighbour entries. With ARP on, a pod could fill the node's neighbour
+	// table, and cut the node off from other machines.
 	if err := node.LinkSetARPOff(link); err != nil {
 		return fmt.Errorf("turn ARP off: %w", err)
 	}
@@ -257,7 +255,7 @@ type Traffic struct{ Received, Sent Packets }
 // Packets are those of one direction.
 type Packets struct{ Bytes, Packets, Dropped uint64 }
 
-// Traffic returns that of all pods by their UIDs, but for those of the node's own network.
+// Traffic returns the link statistics of all pods by UID, except host network pods.
 func (m *Manager) Traffic() (map[string]Traffic, error) {
 	node, err := m.handle()
 	if err != nil {

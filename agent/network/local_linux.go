@@ -18,8 +18,8 @@ import (
 const localLabel = "lo:shepherd"
 
 // SetLocal gives the node an address that its pods and its own processes reach,
-// and nobody else, and takes away the one that it had before. The zero value
-// only takes away.
+// and nobody else, and removes the previous one. The zero value
+// only removes.
 //
 // The kernel must not take it as the source of what the node sends to its pods. So one of IPv4 is
 // on the loopback interface with the scope host. One of IPv6 is only a local route, and sockets need

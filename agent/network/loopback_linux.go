@@ -16,8 +16,8 @@ import (
 
 // A node port or host port on IPv4 loopback is for the node's own programs. These send from a
 // loopback address, too, and the kernel neither lets such a packet leave for a pod nor takes
-// the answer, unless route_localnet is set: then pods reach what listens there. So the
-// packets come from the pods' gateway while they are on their way:
+// the reply, unless route_localnet is set: then pods reach what listens there. So the
+// packets come from the pods' gateway in transit. Two chains rewrite them:
 //
 //	away  127.0.0.1 -> 127.0.0.1:PORT becomes 169.254.1.1 -> 127.0.0.1:PORT, before
 //	      the destination is translated
@@ -51,7 +51,7 @@ const (
 
 var localhost = netip.MustParseAddr("127.0.0.1")
 
-// loopbackPorts are the fronts at loopback addresses.
+// loopbackPorts are the frontends at loopback addresses.
 func (r *rules) loopbackPorts() []nft.Element {
 	var out []nft.Element
 	for _, e := range r.plan.Fronts {
@@ -62,7 +62,7 @@ func (r *rules) loopbackPorts() []nft.Element {
 	return out
 }
 
-// addLoopback adds to the table what they need. Without any no packet is looked at.
+// addLoopback adds the sets and chains for loopback ports, if there are any.
 func (r *rules) addLoopback(t *nft.Table) {
 	ports := r.loopbackPorts()
 	if len(ports) == 0 {
@@ -90,8 +90,9 @@ func writeAddress(at nft.Side, ip netip.Addr) nft.Rule {
 	}
 }
 
-// keepGateway has the node take answers to the gateway's address, or leave them again.
-func (m *Manager) keepGateway(keep bool) error {
+// setGatewayRoute adds or removes the local route by which the node accepts replies to the gateway's
+// address.
+func (m *Manager) setGatewayRoute(keep bool) error {
 	node, err := m.handle()
 	if err != nil {
 		return fmt.Errorf("netlink: %w", err)

@@ -66,7 +66,7 @@ func removeNetNS(path string) error {
 	return nil
 }
 
-// inNode runs fn where the node's links are.
+// inNode runs fn in the node's network namespace.
 func (m *Manager) inNode(fn func() error) error {
 	if m.node == nil {
 		return fn()

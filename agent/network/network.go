@@ -1,20 +1,17 @@
-// Package network gives pods their network namespaces and addresses, and
-// nodes their routes to each other's pods.
+// Package network gives pods their network namespaces and addresses, and nodes their routes to each
+// other's pods.
 //
-// A pod hangs on a point-to-point veth pair. It has one /32 address from the
-// node's range and sends everything to 169.254.1.1, an address that nobody
-// owns: a permanent neighbour entry on either side names the other end's
-// hardware address, so there is no bridge and no ARP, proxied or real.
-// Between nodes of one L2 network there is a route per node, to nodes behind a router
-// the kernel's WireGuard. What pods send
-// anywhere else leaves with the node's address, for nobody out there knows the
-// way to a pod: table "ip shepherd" of nf_tables says so.
+// A pod is attached by a point-to-point veth pair. It has one /32 address from the node's pod CIDR, and
+// its gateway is 169.254.1.1, which no interface has. Both ends have a permanent neighbour entry, so there
+// is no bridge, ARP or proxy ARP. Nodes on one L2 network have direct routes to each other's pods, and
+// nodes behind a router use the kernel's WireGuard. All other traffic is masqueraded by the nftables table
+// "ip shepherd", because outside networks have no route to pods.
 //
-// IPv6 works the same way, with a /128, fe80::1 and table "ip6 shepherd". Type stack
-// holds what exists once for each family.
+// IPv6 works the same way, with a /128, fe80::1 and table "ip6 shepherd". Type stack holds what exists
+// once for each family.
 //
-// Everything is named after the pod's UID and written down before it is made,
-// so a restarted agent finds what it had, and cleaning up is list and diff.
+// Everything is named after the pod's UID and recorded before it is created. So a restarted agent finds
+// what it had, and cleans up by listing and comparing.
 package network
 
 import (
@@ -50,14 +47,14 @@ const (
 	routeProtocol = 83
 )
 
-// gateway is every pod's next hop. No interface has it. It stands for senders whom a pod
-// could not answer.
+// gateway is every pod's next hop. No interface has it. It is also the SNAT address for sources that a pod
+// could not reply to.
 var gateway = netip.MustParseAddr("169.254.1.1")
 
 var (
-	// ErrNotConfigured is returned before the node has been given its range.
+	// ErrNotConfigured is returned before the node has been given its CIDR.
 	ErrNotConfigured = errors.New("the node has no pod CIDR yet")
-	// ErrExhausted is returned when every address of the range is in use.
+	// ErrExhausted is returned when every address of the CIDR is in use.
 	ErrExhausted = errors.New("no free IP in the node's pod CIDR")
 	// ErrRangeChanged is returned when pods still have addresses of another
 	// range than the one to be configured.
@@ -77,8 +74,8 @@ type Config struct {
 	AlwaysTunnel bool
 	// LeaveFirewall keeps the Manager out of other programs' firewalls.
 	LeaveFirewall bool
-	// MasqueradeExempt are networks outside of the cluster that know the way
-	// to its pods: they see the pods' own addresses, all others the node's.
+	// MasqueradeExempt lists external networks that have a route to the pods. They see a pod's own
+	// address, and all others see the node's.
 	MasqueradeExempt []netip.Prefix
 	// TunnelKeyFile is where the node's key for WireGuard is kept; it should outlive a
 	// restart of the machine.
@@ -133,16 +130,16 @@ type Manager struct {
 	firewall   firewall.Keeper
 	noFirewall atomic.Bool // none was found, so packets need no mark
 
-	tableMu  sync.Mutex
-	nodes    []NodeRoute // as last given to SyncRoutes
-	known    bool        // SyncRoutes was called
-	services Services
-	policies Policies
-	bridges  []int                    // of the machine
-	full     bool                     // the nearly full conntrack table was logged
-	lookAt   time.Time                // not before that who has taken it
-	greedy   map[netip.Addr]time.Time // pods that begin no connections until then
-	tunnel   tunnel
+	tableMu       sync.Mutex
+	nodes         []NodeRoute // as last given to SyncRoutes
+	nodesKnown    bool        // SyncRoutes was called
+	services      Services
+	policies      Policies
+	bridges       []int                    // of the machine
+	conntrackFull bool                     // the nearly full conntrack table was logged
+	nextScan      time.Time                // the earliest time for another conntrack scan
+	blockedUntil  map[netip.Addr]time.Time // pods over their conntrack limit
+	tunnel        tunnel
 }
 
 // New opens the records in the run directory.
@@ -156,7 +153,7 @@ func New(cfg Config) (*Manager, error) {
 	if err := os.MkdirAll(filepath.Join(cfg.RunDir, "netns"), 0o700); err != nil {
 		return nil, fmt.Errorf("create network directory: %w", err)
 	}
-	m := &Manager{cfg: cfg, logger: cfg.Logger, changed: make(chan struct{}, 1), busy: map[string]chan struct{}{}, greedy: map[netip.Addr]time.Time{}}
+	m := &Manager{cfg: cfg, logger: cfg.Logger, changed: make(chan struct{}, 1), busy: map[string]chan struct{}{}, blockedUntil: map[netip.Addr]time.Time{}}
 	var err4, err6 error
 	m.v4, err4 = m.openStack(nft.IPv4)
 	m.v6, err6 = m.openStack(nft.IPv6)
@@ -166,10 +163,10 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// Configure is ConfigureAll with one range.
+// Configure is ConfigureAll with one CIDR.
 func (m *Manager) Configure(podCIDR netip.Prefix) error { return m.ConfigureAll(podCIDR) }
 
-// ConfigureAll gives the node its ranges of pod addresses: at most one of each family, the primary
+// ConfigureAll gives the node its CIDRs of pod addresses: at most one of each family, the primary
 // one first. It may be called again with the same ones or one more. Existing pods get no further address.
 func (m *Manager) ConfigureAll(podCIDRs ...netip.Prefix) error {
 	var byFamily [2]netip.Prefix
@@ -200,7 +197,7 @@ func (m *Manager) ConfigureAll(podCIDRs ...netip.Prefix) error {
 	return errors.Join(errs...)
 }
 
-// AddPod gives the pod a network namespace with an address from each range, and returns the
+// AddPod gives the pod a network namespace with an address from each CIDR, and returns the
 // namespace's path and the primary address. Called again it repairs what is missing and returns the
 // same address. The ports of the node that lead to the pod must be free at first.
 func (m *Manager) AddPod(ctx context.Context, uid string, ports ...HostPort) (netnsPath string, ip netip.Addr, err error) {
@@ -239,7 +236,7 @@ func (m *Manager) addPod(ctx context.Context, uid string, ports []HostPort, ensu
 func (m *Manager) allocate(uid string, ports []HostPort) error {
 	fresh, err := m.lease(uid, ports)
 	for _, ip := range fresh {
-		if failed := m.forgetFlows(ip); failed != nil {
+		if failed := m.flushFlows(ip); failed != nil {
 			err = errors.Join(err, fmt.Errorf("flush conntrack entries of the IP's previous pod: %w", failed))
 		}
 	}
@@ -266,11 +263,11 @@ func (m *Manager) lease(uid string, ports []HostPort) (fresh []netip.Addr, err e
 	return fresh, nil
 }
 
-// Rest takes the addresses by which the cluster knows the node's pods. After a restart of the
-// machine nothing else tells which they had: no pod gets another one's while there are free ones.
+// Rest starts the IP reuse cooldown for addresses that the cluster still lists for this node's pods. After
+// a reboot there is no other record of them. No pod gets one of them while other addresses are free.
 func (m *Manager) Rest(known []netip.Addr) (err error) {
 	for _, s := range m.stacks() {
-		err = errors.Join(err, s.ipam.rest(slices.DeleteFunc(slices.Clone(known), func(ip netip.Addr) bool { return !s.family.Has(ip) })))
+		err = errors.Join(err, s.ipam.coolDown(slices.DeleteFunc(slices.Clone(known), func(ip netip.Addr) bool { return !s.family.Has(ip) })))
 	}
 	return err
 }
@@ -295,25 +292,25 @@ func (m *Manager) PodIPs(uid string) (ips []netip.Addr) {
 	return ips
 }
 
-// Remember keeps what policies go by for as long as the pod has something here: it may be
-// gone from the API while its processes still run, and the agent may be another one.
+// Remember stores a pod's policy identity (namespace, labels and named ports) with its lease. The pod may
+// be deleted from the API while its processes still run, and the agent may restart meanwhile.
 func (m *Manager) Remember(uid string, pod *policy.Pod) error {
-	return errors.Join(m.v4.ipam.remember(uid, pod), m.v6.ipam.remember(uid, pod))
+	return errors.Join(m.v4.ipam.savePod(uid, pod), m.v6.ipam.savePod(uid, pod))
 }
 
-// Recall returns what was remembered of a pod, nil if nothing was.
+// Recall returns the policy identity that Remember has stored, or nil.
 func (m *Manager) Recall(uid string) *policy.Pod {
-	return cmp.Or(m.v4.ipam.recall(uid), m.v6.ipam.recall(uid))
+	return cmp.Or(m.v4.ipam.savedPod(uid), m.v6.ipam.savedPod(uid))
 }
 
-// Pods returns the UIDs of all pods that have something here.
+// Pods returns the UIDs of all pods that have a lease.
 func (m *Manager) Pods() []string {
 	uids := append(m.v4.ipam.owners(), m.v6.ipam.owners()...)
 	slices.Sort(uids)
 	return slices.Compact(uids)
 }
 
-// RemovePod takes away what AddPod made. Nothing there is no error.
+// RemovePod undoes AddPod. It is idempotent.
 func (m *Manager) RemovePod(ctx context.Context, uid string) error {
 	unlock, err := m.lock(ctx, uid)
 	if err != nil {
@@ -330,8 +327,7 @@ func (m *Manager) RemovePod(ctx context.Context, uid string) error {
 	return errors.Join(m.v4.ipam.release(uid), m.v6.ipam.release(uid))
 }
 
-// Changed has a token when pods have come or gone, which the next sync of the
-// rules takes in.
+// Changed signals that the rules need a sync, for example because pods were added or removed.
 func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
 func (m *Manager) notify() {
@@ -356,9 +352,9 @@ func (m *Manager) Cleanup(ctx context.Context) error {
 		errs = append(errs, removeNetNS(filepath.Join(m.cfg.RunDir, "netns", e.Name())))
 	}
 	_, err = m.syncFirewall(ctx, false)
-	errs = append(errs, err, m.removeStrayLinks(), m.deleteLink(tunnelLink), m.keepGateway(false), m.SetLocal(netip.Addr{}))
+	errs = append(errs, err, m.removeStrayLinks(), m.deleteLink(tunnelLink), m.setGatewayRoute(false), m.SetLocal(netip.Addr{}))
 	for _, s := range m.stacks() {
-		errs = append(errs, s.removeRules(), s.removeRoutes(), s.ipam.forget())
+		errs = append(errs, s.removeRules(), s.removeRoutes(), s.ipam.clearCooldown())
 	}
 	return errors.Join(errs...)
 }
@@ -410,7 +406,7 @@ func hardwareAddr(uid string, side byte) net.HardwareAddr {
 	return net.HardwareAddr{0x0a, 0x58 + side, h[8], h[9], h[10], h[11]}
 }
 
-// isNotExist tells the kernel's ways to say that a link or route is gone.
+// isNotExist reports whether err means that a link or route does not exist.
 func isNotExist(err error) bool {
 	var noLink netlink.LinkNotFoundError
 	return errors.As(err, &noLink) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ESRCH) || errors.Is(err, os.ErrNotExist)

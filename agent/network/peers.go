@@ -25,7 +25,7 @@ type PeerProbe struct {
 	Node   string `json:"node"`
 	Tunnel bool   `json:"tunnel"`
 	MTU    int    `json:"mtu"`
-	// Supported is false for an older agent, whose node answers no probes.
+	// Supported is false for an older agent, whose node replies to no probes.
 	Supported bool `json:"supported"`
 	// Pings were answered: between the nodes' addresses, between pod addresses, and between
 	// pod addresses at MTU bytes.
@@ -68,7 +68,7 @@ func (p PeerProbe) Problem() (cause, remedy string) {
 // path is how SyncRoutes has routed to a peer.
 type path struct {
 	NodeRoute
-	near   bool // a plain route is possible
+	onLink bool // a plain route is possible
 	tunnel bool
 	mtu    int
 	err    string
@@ -79,7 +79,7 @@ type peer struct {
 	path
 	last        PeerProbe
 	due         time.Time
-	heard       bool // it has ever answered at its own address
+	everReplied bool // it has ever answered at its own address
 	directFails int  // rounds in a row
 	fails       int
 }
@@ -90,7 +90,7 @@ type peers struct {
 	byCIDR map[netip.Prefix]*peer
 }
 
-// blocked says whether the network drops pod addresses on the way to a node. Until it is probed,
+// blocked reports whether the network drops pod addresses on the way to a node. Until it is probed,
 // the decision of the previous agent holds.
 func (s *peers) blocked(r NodeRoute, tunnelled bool) bool {
 	s.mu.Lock()
@@ -142,11 +142,11 @@ func (s *peers) record(now time.Time, to netip.Prefix, result PeerProbe) (rerout
 		return false
 	}
 	wasBlocked := p.directFails >= tunnelAfter
-	p.last, p.heard = result, p.heard || result.Host
+	p.last, p.everReplied = result, p.everReplied || result.Host
 	switch {
-	case result.direct || !p.near || !p.Probes:
+	case result.direct || !p.onLink || !p.Probes:
 		p.directFails = 0
-	case result.Host || !p.heard && !p.Down: // a node that fell silent says nothing about the network
+	case result.Host || !p.everReplied && !p.Down: // a node that fell silent says nothing about the network
 		p.directFails++
 	}
 	p.fails++
@@ -157,7 +157,7 @@ func (s *peers) record(now time.Time, to netip.Prefix, result PeerProbe) (rerout
 		p.due = now.Add(max(probeInterval, time.Duration(len(s.byCIDR))*probeSpacing))
 	}
 	blocked := p.directFails >= tunnelAfter
-	return p.near && (blocked != wasBlocked || blocked && !p.tunnel)
+	return p.onLink && (blocked != wasBlocked || blocked && !p.tunnel)
 }
 
 // PeerProblems returns the last probes of the paths that have been failing for a while.

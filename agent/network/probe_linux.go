@@ -15,7 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// A node's kernel answers pings at the first two addresses of its pod CIDR, which no pod gets.
+// A node's kernel replies to pings at the first two addresses of its pod CIDR, which no pod gets.
 // The first is never routed through a tunnel, so it shows whether the network carries pod
 // addresses. The second takes the same path as pods.
 //
@@ -62,7 +62,7 @@ func (m *Manager) probe(ctx context.Context, paths []path) ([]PeerProbe, error) 
 			add(&r.Small, ping.Request{From: routedAddress(own), To: routedAddress(p.PodCIDR)})
 			add(&r.Full, ping.Request{From: routedAddress(own), To: routedAddress(p.PodCIDR), Size: r.MTU})
 		}
-		if p.Probes && p.near {
+		if p.Probes && p.onLink {
 			add(&r.direct, ping.Request{From: directAddress(own), To: directAddress(p.PodCIDR)})
 		}
 	}
@@ -79,9 +79,9 @@ func (m *Manager) probe(ctx context.Context, paths []path) ([]PeerProbe, error) 
 	return results, nil
 }
 
-// answerProbes makes the probe addresses of a CIDR local, and no others. A node that insists on
+// setProbeAddresses makes the probe addresses of a CIDR local, and no others. A node that insists on
 // tunnels leaves out the direct one: that makes its peers fall back.
-func (s *stack) answerProbes(node *netlink.Handle, own netip.Prefix) error {
+func (s *stack) setProbeAddresses(node *netlink.Handle, own netip.Prefix) error {
 	var want []netip.Addr
 	if own.IsValid() {
 		if want = append(want, routedAddress(own)); !s.cfg.AlwaysTunnel {
@@ -104,11 +104,11 @@ func (s *stack) answerProbes(node *netlink.Handle, own netip.Prefix) error {
 // onlyProbes keeps the host's listeners from being reached at the probe addresses, but for the
 // one that the host itself uses.
 func (r *rules) onlyProbes() nft.Rule {
-	bits := r.own.Addr().BitLen() - 1
-	if r.sends {
+	bits := r.podCIDR.Addr().BitLen() - 1
+	if r.usesRoutedAddress {
 		bits++
 	}
-	return append(addressIn(destinationAt, netip.PrefixFrom(directAddress(r.own), bits)),
+	return append(addressIn(destinationAt, netip.PrefixFrom(directAddress(r.podCIDR), bits)),
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 8}, &expr.Cmp{Op: expr.CmpOpNeq, Register: 8, Data: []byte{r.family.ICMP()}},
 		&expr.Verdict{Kind: expr.VerdictDrop})
 }

@@ -169,7 +169,7 @@ func TestPeerVerdicts(t *testing.T) {
 	} {
 		var m Manager
 		r := NodeRoute{Probes: c.first.Supported, Down: c.down}
-		m.peers.set([]*path{{NodeRoute: r, near: true}})
+		m.peers.set([]*path{{NodeRoute: r, onLink: true}})
 		reroute := m.peers.record(time.Time{}, r.PodCIDR, c.first)
 		for range c.rounds {
 			reroute = m.peers.record(time.Time{}, r.PodCIDR, c.then)

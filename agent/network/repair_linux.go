@@ -47,7 +47,7 @@ func (m *Manager) repair(ctx context.Context, node *netlink.Handle, have []netli
 	var errs []error
 	for _, s := range m.configured() {
 		own := s.ipam.network()
-		errs = append(errs, m.rejectUnused(own), s.answerProbes(node, own), s.ensureSource(node, own), s.repairServices())
+		errs = append(errs, m.rejectUnused(own), s.setProbeAddresses(node, own), s.ensureSource(node, own), s.repairServices())
 	}
 	if errs == nil {
 		return nil // the node has no pod CIDR yet
@@ -67,8 +67,8 @@ func (s *stack) repairServices() error {
 	services := s.routed
 	s.routed = netip.Prefix{}
 	err := s.routeServices(services)
-	if s.local {
-		err = errors.Join(err, s.keepGateway(true))
+	if s.gatewayRouted {
+		err = errors.Join(err, s.setGatewayRoute(true))
 	}
 	return err
 }

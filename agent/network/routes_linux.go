@@ -22,17 +22,16 @@ type NodeRoute struct {
 	NodeIP  netip.Addr
 	// Name is the node's, for messages.
 	Name string
-	// Tunnel is what the node's own TunnelOffer has said.
+	// Tunnel is the result of that node's TunnelOffer.
 	Tunnel string
-	// Probes says that the node answers probes at pod addresses, Down that it is not Ready.
+	// Probes says that the node replies to probes at pod addresses, Down that it is not Ready.
 	Probes, Down bool
 }
 
-// SyncRoutes makes the ways to other nodes' pods exactly those given: a plain route
-// to a node on a network of this one, WireGuard to one behind a router or where CheckPeers
-// has found that pod addresses do not pass. It repairs all other routes, too. A way that
-// cannot be made does not keep the others from being made. Of two nodes that offer
-// the same key the first one is believed. It is for one caller at a time.
+// SyncRoutes reconciles the routes to other nodes' pods. An on-link node gets a direct route. WireGuard is
+// used for a node behind a router, or where CheckPeers has found that the network drops pod addresses. It
+// repairs all other routes too. One failed route does not stop the others. If two nodes advertise the same
+// key, the first one wins. It must not be called concurrently.
 func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 	node, err := m.handle()
 	if err != nil {
@@ -48,7 +47,7 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 	want = slices.DeleteFunc(slices.Clone(want), func(r NodeRoute) bool { return has4 != has6 && r.PodCIDR.Addr().Is6() != has6 })
 	var errs []error
 	if has4 {
-		errs = append(errs, m.forwardAnswers(node, true))
+		errs = append(errs, m.setUplinkForwarding(node, true))
 	}
 	if has6 {
 		errs = append(errs, m.inNode(forwardIPv6))
@@ -60,7 +59,7 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 		errs = append(errs, fmt.Errorf("route to %s through %s: %w", p.PodCIDR, p.NodeIP, err))
 	}
 	wanted := map[string]bool{}
-	var far []farNode
+	var remote []tunnelNode
 	for i, r := range want {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -74,15 +73,15 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 		}
 		// The kernel has IPv4 routes with an IPv6 next hop, but not the reverse.
 		plain := !hops[i].router && (r.NodeIP.Is6() || r.PodCIDR.Addr().Is4())
-		p.near, p.mtu = plain && !m.cfg.AlwaysTunnel, hops[i].link.MTU
-		if !p.near || m.peers.blocked(r, p.tunnel) {
-			far = append(far, farNode{path: p, source: hops[i].source, routed: p.tunnel})
+		p.onLink, p.mtu = plain && !m.cfg.AlwaysTunnel, hops[i].link.MTU
+		if !p.onLink || m.peers.blocked(r, p.tunnel) {
+			remote = append(remote, tunnelNode{path: p, source: hops[i].source, routed: p.tunnel})
 		}
 		p.tunnel = false
 	}
-	errs = append(errs, m.syncTunnel(node, far, have))
+	errs = append(errs, m.syncTunnel(node, remote, have))
 	for i, p := range paths {
-		if !p.near {
+		if !p.onLink {
 			continue
 		}
 		dst := prefixNet(p.PodCIDR)
@@ -95,11 +94,11 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 		}
 	}
 	m.tableMu.Lock()
-	m.nodes, m.known = want, true
+	m.nodes, m.nodesKnown = want, true
 	m.tableMu.Unlock()
 	errs = append(errs, m.findMTU(node, paths), m.repair(ctx, node, have))
 	m.peers.set(paths)
-	m.sayWays(paths)
+	m.logRoutes(paths)
 	for _, r := range have {
 		if !nextHop(&r).IsValid() || wanted[r.Dst.String()] {
 			continue
@@ -164,8 +163,8 @@ func nextHop(r *netlink.Route) netip.Addr {
 	return addrOf(r.Gw)
 }
 
-// rejectUnused answers for addresses of the node's range that no pod has, so
-// that their packets do not wander between this node and its router.
+// rejectUnused adds an unreachable route for the pod CIDR, so that packets to unused addresses do not loop
+// between this node and its router.
 func (m *Manager) rejectUnused(cidr netip.Prefix) error {
 	node, err := m.handle()
 	if err != nil {
@@ -209,7 +208,7 @@ func (s *stack) removeRoutes() error {
 	if err != nil {
 		return err
 	}
-	errs := []error{s.answerProbes(node, netip.Prefix{})}
+	errs := []error{s.setProbeAddresses(node, netip.Prefix{})}
 	for _, r := range routes {
 		if err := node.RouteDel(&r); err != nil && !isNotExist(err) {
 			errs = append(errs, fmt.Errorf("remove route to %s: %w", r.Dst, err))

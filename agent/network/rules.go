@@ -9,30 +9,26 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// rules are what the contents of the node's packet filter table follow from,
-// and nothing else: neither the kernel nor the clock has a say.
+// rules holds all inputs of the node's nftables table, which is a pure function of them.
 type rules struct {
 	family nft.Family
-	// own are the addresses of this node's pods, pods those of all.
-	own  netip.Prefix
-	pods []service.Span
-	// here are the pods of this node that run.
-	here []netip.Addr
-	// exempt are the destinations that see a pod's own address; the node's
-	// stands for it everywhere else, where nobody knows the way to a pod. The
-	// spans are in order and apart from each other.
+	// podCIDR is this node's, and pods covers those of all nodes.
+	podCIDR netip.Prefix
+	pods    []service.Span
+	// localPods are the addresses of this node's pods.
+	localPods []netip.Addr
+	// exempt are the destinations that are not masqueraded. The spans are sorted and disjoint.
 	exempt []service.Span
-	// guard drops what is forwarded neither from nor to a pod: answers to pods
-	// need forwarding, which must not make a router of a machine that is none.
-	guard bool
-	// bridges are the machine's own, by their indexes. Where br_netfilter is loaded, what
-	// passes from one of a bridge's ports to another comes here too, and is no routing.
+	// dropTransit drops forwarded packets that are neither from nor to a pod; see transitFilter.
+	dropTransit bool
+	// bridges are the interface indexes of the machine's bridges. With br_netfilter, bridged packets pass
+	// the forward hook too, although they are not routed.
 	bridges []int
-	// lenient believes pods which address is theirs: the kernel cannot tell (nft_fib).
-	lenient bool
-	// greedy are pods that begin no connections for now.
-	greedy []netip.Addr
-	// services are the addresses of Services, invalid if not known.
+	// noFIB omits the reverse path filter, because the kernel lacks nft_fib.
+	noFIB bool
+	// blocked are the pods whose new connections are dropped.
+	blocked []netip.Addr
+	// services is the service CIDR, which is invalid while it is unknown.
 	services netip.Prefix
 	plan     *service.Plan
 	policies *policy.Plan
@@ -40,8 +36,8 @@ type rules struct {
 	servers []service.Target
 	// nodes are the addresses of the other nodes.
 	nodes []service.Span
-	// sends says that the node itself uses the second address of own; see ensureSource.
-	sends bool
+	// usesRoutedAddress is set if the node itself uses the second address of podCIDR; see ensureSource.
+	usesRoutedAddress bool
 	// tunnelPort is WireGuard's, 0 without a tunnel.
 	tunnelPort uint16
 	// podCIDRs are those of all nodes, and proxyPorts where this node's ingress proxy listens.
@@ -51,8 +47,8 @@ type rules struct {
 	noFirewall bool
 }
 
-// planRules exempts all pods and the ranges that the configuration names.
-// router says that the machine forwards for others by its owner's will.
+// planRules exempts all pods and the CIDRs that the configuration names.
+// router is set if the machine's administrator has enabled forwarding.
 func planRules(own netip.Prefix, nodes []NodeRoute, exempt []netip.Prefix, router bool) rules {
 	f, pods := nft.FamilyOf(own.Addr()), []netip.Prefix{own}
 	for _, n := range nodes {
@@ -60,7 +56,7 @@ func planRules(own netip.Prefix, nodes []NodeRoute, exempt []netip.Prefix, route
 			pods = append(pods, n.PodCIDR)
 		}
 	}
-	return rules{family: f, own: own, pods: merge(pods), podCIDRs: pods, nodes: nodeSpans(nodes), exempt: merge(slices.Concat(pods, exempt)), guard: !router, plan: &service.Plan{Family: f}, policies: &policy.Plan{}}
+	return rules{family: f, podCIDR: own, pods: merge(pods), podCIDRs: pods, nodes: nodeSpans(nodes), exempt: merge(slices.Concat(pods, exempt)), dropTransit: !router, plan: &service.Plan{Family: f}, policies: &policy.Plan{}}
 }
 
 // merge turns networks, which may contain each other, into spans that neither

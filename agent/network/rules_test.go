@@ -250,7 +250,7 @@ func TestForwardingSkipsDeletedInterfaces(t *testing.T) {
 		deleted := make(chan error, 1)
 		go func() { deleted <- other.LinkDel(link) }()
 		for on := true; len(deleted) == 0 && err == nil; on = !on {
-			err = m.forwardAnswers(node, on)
+			err = m.setUplinkForwarding(node, on)
 		}
 		check(t, <-deleted, err)
 	}

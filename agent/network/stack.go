@@ -19,19 +19,19 @@ type stack struct {
 	ipam   *ipam
 
 	// tableMu guards these.
-	table      *nft.Writer
-	policed    *policy.Plan // the one in force
-	plan       *service.Plan
-	followed   *service.Plan // the one that connections follow
-	pruneAgain bool          // see pruneSessions
-	version    uint64        // of the plan
-	router     bool          // the machine is one
-	local      bool          // the node takes answers to the gateway's address
-	lenient    bool          // the kernel cannot tell whether a pod sends from its own address
-	addresses  []netip.Addr  // of the machine
-	ports      []service.HostPort
-	routed     netip.Prefix // the Services that there is a route to
-	api        apiServers
+	table         *nft.Writer
+	policyPlan    *policy.Plan // the one in force
+	plan          *service.Plan
+	conntrackPlan *service.Plan // the one that conntrack was last synced with
+	pruneAgain    bool          // see pruneSessions
+	version       uint64        // of the plan
+	router        bool          // see isRouter
+	gatewayRouted bool          // see setGatewayRoute
+	noFIB         bool          // the kernel lacks nft_fib, so pods can spoof source addresses
+	addresses     []netip.Addr  // of the machine
+	ports         []service.HostPort
+	routed        netip.Prefix // the service CIDR that has a route
+	api           apiServers
 }
 
 // recordDirs hold the pods' address records, by family. Agents without IPv6 read only the first.

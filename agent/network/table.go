@@ -27,95 +27,93 @@ const (
 
 var loopback = netip.MustParsePrefix("127.0.0.0/8")
 
-// table is the whole content of the packet filter:
+// table builds the whole nftables table. Its base chains are:
 //
-//	origin       a pod sends from its own address alone
-//	prerouting   what comes in for a Service goes to one of its endpoints
-//	output       the same for what the node's own processes send
-//	postrouting  who the other side sees as the sender
-//	forward      nobody passes through the node but from and to pods, and these as
-//	             their policies allow
+//	origin       drops spoofed packets of pods
+//	prerouting   DNAT from a Service to one of its endpoints
+//	output       the same for the node's own processes
+//	postrouting  SNAT and masquerading
+//	forward      drops transit traffic, and enforces NetworkPolicies
 //
-// The middle three are asked for the first packet of each connection only. For what
-// the add methods add see there.
+// The three NAT chains see only the first packet of a connection. The add methods describe further chains.
 func (r *rules) table() *nft.Table {
 	address := []nft.Type{r.family.Address()}
 	t := &nft.Table{Sets: append(append(r.plan.Sets(), r.policies.Sets...),
 		nft.Set{Name: policy.SetPods, Key: address, Interval: true, Elements: service.Intervals(r.family, r.pods)},
 		nft.Set{Name: "exempt", Key: address, Interval: true, Elements: service.Intervals(r.family, r.exempt)},
-		nft.Set{Name: "bridges", Key: []nft.Type{nft.Link, nft.Link}, Elements: crossings(r.bridges)},
-		nft.Set{Name: "self", Key: slices.Concat(address, address), Elements: pairs(r.here)},
+		nft.Set{Name: "bridges", Key: []nft.Type{nft.Link, nft.Link}, Elements: bridgePairs(r.bridges)},
+		nft.Set{Name: "self", Key: slices.Concat(address, address), Elements: hairpinPairs(r.localPods)},
 	)}
 	t.Chains = append(slices.Concat(r.plan.Chains, r.policies.Chains),
-		nft.Chain{Name: "prerouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeRouting}, Rules: r.incoming()},
-		nft.Chain{Name: "output", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_LOCAL_OUT, Priority: beforeRouting}, Rules: r.outgoing()},
-		nft.Chain{Name: "postrouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_POST_ROUTING, Priority: afterRouting}, Rules: append(r.proxySource(), r.senders()...)},
-		nft.Chain{Name: "origin", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: append(slices.Concat(r.noDiscovery(), r.origin()), r.onlyProbes())},
-		nft.Chain{Name: "forward", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_FORWARD}, Rules: slices.Concat([]nft.Rule{clampMSS()}, r.circling(), r.through(), r.allowed())},
+		nft.Chain{Name: "prerouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeRouting}, Rules: r.prerouting()},
+		nft.Chain{Name: "output", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_LOCAL_OUT, Priority: beforeRouting}, Rules: r.output()},
+		nft.Chain{Name: "postrouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_POST_ROUTING, Priority: afterRouting}, Rules: append(r.proxySource(), r.snat()...)},
+		nft.Chain{Name: "origin", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: append(slices.Concat(r.noDiscovery(), r.reversePathFilter()), r.onlyProbes())},
+		nft.Chain{Name: "forward", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_FORWARD}, Rules: slices.Concat([]nft.Rule{clampMSS()}, r.dropUntranslated(), r.transitFilter(), r.policyFilter())},
 	)
 	r.addLoopback(t)
 	r.addUntracked(t)
-	r.addGreedy(t)
+	r.addBlocked(t)
 	r.addAPIReset(t)
 	r.addProxyPolicies(t)
 	r.addMarks(t)
 	return t
 }
 
-// incoming refuses what nobody answers among the addresses of Services.
-func (r *rules) incoming() []nft.Rule {
+// prerouting dispatches packets to frontends, and rejects others in the service CIDR.
+func (r *rules) prerouting() []nft.Rule {
 	var local []nft.Rule
-	if r.family == nft.IPv4 { // what leads to a pod at a loopback address is for the node's own processes
+	if r.family == nft.IPv4 { // loopback frontends are only for the node's own processes
 		local = append(local, append(addressIn(destinationAt, loopback), &expr.Verdict{Kind: expr.VerdictAccept}))
 	}
-	lead := []nft.Rule{slices.Concat(addressIn(sourceAt, r.own), r.fronts().Lead(service.SetInside)), r.fronts().Lead(service.SetFronts)}
-	return slices.Concat(local, r.guarded(), lead, r.unknown())
+	dispatch := []nft.Rule{slices.Concat(addressIn(sourceAt, r.podCIDR), r.fronts().Lead(service.SetInside)), r.fronts().Lead(service.SetFronts)}
+	return slices.Concat(local, r.sourceRangeFilter(), dispatch, r.rejectUnknownServices())
 }
 
-func (r *rules) outgoing() []nft.Rule {
-	return slices.Concat(r.guarded(), []nft.Rule{r.fronts().Lead(service.SetInside), r.fronts().Lead(service.SetFronts)}, r.unknown())
+func (r *rules) output() []nft.Rule {
+	return slices.Concat(r.sourceRangeFilter(), []nft.Rule{r.fronts().Lead(service.SetInside), r.fronts().Lead(service.SetFronts)}, r.rejectUnknownServices())
 }
 
-// guarded keeps callers from the load balancers that do not take them.
-func (r *rules) guarded() []nft.Rule {
+// sourceRangeFilter enforces loadBalancerSourceRanges.
+func (r *rules) sourceRangeFilter() []nft.Rule {
 	if len(r.plan.Strangers) == 0 {
 		return nil
 	}
 	return []nft.Rule{r.fronts().Guard()}
 }
 
-func (r *rules) unknown() []nft.Rule {
+func (r *rules) rejectUnknownServices() []nft.Rule {
 	if !r.services.IsValid() || len(r.plan.Chains) == 0 {
 		return nil
 	}
 	return []nft.Rule{slices.Concat(addressIn(destinationAt, r.services), service.Refuse())}
 }
 
-// senders replaces senders whom the answer would not find, or would find by
-// another way than the one that it has to take back.
-func (r *rules) senders() []nft.Rule {
+// snat rewrites the source wherever the reply would have no route, or would bypass this node.
+func (r *rules) snat() []nft.Rule {
 	masquerade := nft.Rule{&expr.Masq{FullyRandom: true}} // two flows that begin at once do not take the same port
 	list := []nft.Rule{
-		// A pod that reached itself does not answer to its own address.
-		slices.Concat(r.toItself(), sourceNAT([...]netip.Addr{gateway, hairpin6}[r.family])),
-		slices.Concat(addressIn(sourceAt, r.own), r.notIn(destinationAt, "exempt"), masquerade),
+		// Hairpin: a pod would not send its reply to its own address through the node.
+		slices.Concat(r.isHairpin(), sourceNAT([...]netip.Addr{gateway, hairpin6}[r.family])),
+		slices.Concat(addressIn(sourceAt, r.podCIDR), r.notIn(destinationAt, "exempt"), masquerade),
 	}
-	// A client outside has asked this node, and its request goes to an endpoint on
-	// another node. That endpoint would answer the client directly, and the client
-	// would not accept an answer from there. So the request gets this node's address as
-	// its sender, and the answer comes back by this node. Endpoints on this node need
-	// nothing: their answers come by here anyway.
+	// An external client's request is forwarded to an endpoint on another node. That endpoint would reply
+	// directly, from an address that the client does not expect. Masquerading brings the reply back
+	// through this node. Replies of local endpoints pass it anyway.
 	for _, inside := range []bool{false, true} {
 		list = append(list, slices.Concat(
-			addressOutside(sourceAt, r.own), addressOutside(destinationAt, r.own), r.fronts().Translated(inside), masquerade))
+			addressOutside(sourceAt, r.podCIDR), addressOutside(destinationAt, r.podCIDR), r.fronts().Translated(inside), masquerade))
 	}
 	return list
 }
 
-// through lets pass what was translated, here or by another program: whoever
-// opened that way wanted it.
-func (r *rules) through() []nft.Rule {
-	if !r.guard {
+// transitFilter drops forwarded packets that are neither from nor to a pod.
+//
+// Invariant: the forwarding that pods need does not make the machine a router between its networks.
+// Bridged packets pass, and so do those after DNAT, which this or another program has set up on purpose. A
+// machine that its administrator has made a router gets no such rule.
+func (r *rules) transitFilter() []nft.Rule {
+	if !r.dropTransit {
 		return nil
 	}
 	return []nft.Rule{slices.Concat(
@@ -124,24 +122,23 @@ func (r *rules) through() []nft.Rule {
 	)}
 }
 
-// allowed asks the policies, if there are any. What a pod says to itself is its own
-// business.
-func (r *rules) allowed() []nft.Rule {
+// policyFilter applies the NetworkPolicies, if there are any. A pod may always reach itself.
+func (r *rules) policyFilter() []nft.Rule {
 	if len(r.policies.Rules) == 0 {
 		return nil
 	}
-	itself := append(r.toItself(), &expr.Verdict{Kind: expr.VerdictAccept})
+	itself := append(r.isHairpin(), &expr.Verdict{Kind: expr.VerdictAccept})
 	return append([]nft.Rule{itself}, r.policies.Rules...)
 }
 
-// notBridged: a packet that a bridge passes on comes from it and goes to it.
+// notBridged excludes bridged packets, whose input and output interface are the same bridge.
 var notBridged = nft.Rule{
 	&expr.Meta{Key: expr.MetaKeyIIF, Register: 8}, &expr.Meta{Key: expr.MetaKeyOIF, Register: 9},
 	&expr.Lookup{SourceRegister: 8, SetName: "bridges", Invert: true},
 }
 
-// crossings are the ways from each link back to itself.
-func crossings(links []int) []nft.Element {
+// bridgePairs pairs each interface with itself.
+func bridgePairs(links []int) []nft.Element {
 	out := make([]nft.Element, len(links))
 	for i, index := range links {
 		copy(out[i].Key[:], nft.Native(uint32(index)))
@@ -180,7 +177,7 @@ func (r *rules) notIn(at nft.Side, set string) nft.Rule {
 	return nft.Rule{r.family.Load(at, 8), &expr.Lookup{SourceRegister: 8, SetName: set, Invert: true}}
 }
 
-func (r *rules) toItself() nft.Rule {
+func (r *rules) isHairpin() nft.Rule {
 	return append(r.family.LoadPair(8), &expr.Lookup{SourceRegister: 8, SetName: "self"})
 }
 
@@ -191,8 +188,8 @@ func sourceNAT(ip netip.Addr) nft.Rule {
 	}
 }
 
-// pairs are the connections of each pod to itself.
-func pairs(pods []netip.Addr) []nft.Element {
+// hairpinPairs are the connections of each pod to itself.
+func hairpinPairs(pods []netip.Addr) []nft.Element {
 	out := make([]nft.Element, len(pods))
 	for i, ip := range pods {
 		out[i] = nft.At(ip).Address(ip).Element()
@@ -200,10 +197,12 @@ func pairs(pods []netip.Addr) []nft.Element {
 	return nft.Sort(out)
 }
 
-// origin drops what a pod sends in the name of another one, which its policies or its
-// share of the name server might let pass: the way back has to lead to its link.
-func (r *rules) origin() []nft.Rule {
-	if r.lenient {
+// reversePathFilter drops a pod's packet unless the route to its source leads back to that pod's link.
+//
+// Invariant: a source address identifies its pod. NetworkPolicies and the DNS server's per-client limits
+// rely on that. A kernel without nft_fib cannot enforce it, and syncTable logs a warning.
+func (r *rules) reversePathFilter() []nft.Rule {
+	if r.noFIB {
 		return nil
 	}
 	return []nft.Rule{{
@@ -215,9 +214,9 @@ func (r *rules) origin() []nft.Rule {
 	}}
 }
 
-// circling: what is for a Service and was not translated has no way but the loopback
-// interface, where it would go round until its time is up.
-func (r *rules) circling() []nft.Rule {
+// dropUntranslated drops packets to the service CIDR that got no DNAT. Their only route is the loopback
+// interface, where they would loop until their TTL expires.
+func (r *rules) dropUntranslated() []nft.Rule {
 	if !r.services.IsValid() {
 		return nil
 	}

@@ -14,19 +14,17 @@ import (
 )
 
 const (
-	// tunnelAlive is how long ago the last handshake with a peer was at most, if the
-	// two reach each other: WireGuard makes one every two minutes.
-	tunnelAlive = 3 * time.Minute
-	// tunnelPatience is how long two nodes that see each other for the first time may
-	// take to exchange their keys and shake hands.
-	tunnelPatience = 20 * time.Second
-	// tunnelKeepalive keeps a router's memory of the way back awake: a node behind
-	// NAT is reached by nobody whom it does not talk to.
+	// maxHandshakeAge is the age of the last handshake up to which a peer counts as reachable. WireGuard
+	// makes one every two minutes.
+	maxHandshakeAge = 3 * time.Minute
+	// tunnelSetupTimeout is how long two new peers may take to exchange keys and complete a handshake.
+	tunnelSetupTimeout = 20 * time.Second
+	// tunnelKeepalive keeps NAT mappings open. Without one, a node behind NAT cannot be reached.
 	tunnelKeepalive = 25 * time.Second
 )
 
-// offer is how a node can be reached by WireGuard, and the network whose nodes
-// reach it without. Nodes tell each other by an annotation.
+// offer is a node's WireGuard annotation: its key and port, and the subnet whose nodes need no tunnel to
+// it.
 type offer struct {
 	network netip.Prefix
 	key     wgtypes.Key // zero: its kernel has no WireGuard
@@ -77,9 +75,11 @@ type tunnelPlan struct {
 	problems map[string]string
 }
 
-// planTunnel compares the peers that the kernel has with the nodes that are behind
-// routers, in the order in which they joined: a key belongs to who had it first.
-// since says when each node was first seen.
+// planTunnel compares the kernel's peers with the nodes that need a tunnel. since says when each node was
+// first seen.
+//
+// Invariant: a public key belongs to the oldest node that advertises it; nodes are given in the order in
+// which they joined. So a newer node cannot change another's peer entry by copying its key.
 func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map[string]time.Time) *tunnelPlan {
 	p := &tunnelPlan{reached: map[string]NodeRoute{}, alive: map[string]bool{}, problems: map[string]string{}}
 	existing := map[wgtypes.Key]wgtypes.Peer{}
@@ -96,7 +96,7 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 			continue
 		}
 		o, err := parseOffer(n.Tunnel)
-		late := now.Sub(since[n.Name]) > tunnelPatience
+		late := now.Sub(since[n.Name]) > tunnelSetupTimeout
 		switch {
 		case n.Tunnel == "" && !late:
 			continue
@@ -116,7 +116,7 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 		owner[o.key], p.reached[n.Name] = n.Name, n
 		peer, known := existing[o.key]
 		endpoint := &net.UDPAddr{IP: n.NodeIP.AsSlice(), Port: int(o.port)}
-		alive := now.Sub(peer.LastHandshakeTime) < tunnelAlive
+		alive := now.Sub(peer.LastHandshakeTime) < maxHandshakeAge
 		p.alive[n.Name] = alive
 		if known && !alive && late {
 			p.problems[n.Name] = fmt.Sprintf("no response from %s (UDP): a firewall blocks it, or both nodes are behind NAT", endpoint)
@@ -133,9 +133,8 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 	return p
 }
 
-// peerConfig returns nil for a peer that is as it should be. The kernel learns where
-// a peer is from its packets: a node behind NAT has no other address. So one that is
-// heard keeps its endpoint.
+// peerConfig returns nil for a peer that needs no change. A live peer keeps its endpoint, which the kernel
+// has learned from its packets: a node behind NAT is reachable at no other address.
 func peerConfig(key wgtypes.Key, allowed []net.IPNet, endpoint *net.UDPAddr, peer wgtypes.Peer, known, alive bool) *wgtypes.PeerConfig {
 	same := known && len(peer.AllowedIPs) == len(allowed)
 	for _, a := range allowed {
@@ -153,9 +152,8 @@ func peerConfig(key wgtypes.Key, allowed []net.IPNet, endpoint *net.UDPAddr, pee
 	return c
 }
 
-// Way says how a node reaches the pods of another one, by what the nodes offer each
-// other: nodes are all of them but from, the older ones first. The error is why it does
-// not reach them. Which firewalls are between nobody can tell from here.
+// Way returns the kind of route from one node to another's pods, judged by their WireGuard annotations, or
+// why there is none. nodes lists all nodes except from, the oldest first. It cannot account for firewalls.
 func Way(from, to NodeRoute, nodes []NodeRoute) (string, error) {
 	if from.Tunnel == "" { // it sees no router between itself and anybody
 		return "direct route", nil
@@ -170,8 +168,8 @@ func Way(from, to NodeRoute, nodes []NodeRoute) (string, error) {
 	if o.key == (wgtypes.Key{}) {
 		return "", fmt.Errorf("node %s: %w", from.Name, errNoWireGuard)
 	}
-	far := slices.DeleteFunc(slices.Clone(nodes), func(n NodeRoute) bool { return o.network.Contains(n.NodeIP) && n.Name != to.Name })
-	if problem := planTunnel(time.Unix(0, 0), far, nil, nil).problems[to.Name]; problem != "" { // they have known each other for long
+	remote := slices.DeleteFunc(slices.Clone(nodes), func(n NodeRoute) bool { return o.network.Contains(n.NodeIP) && n.Name != to.Name })
+	if problem := planTunnel(time.Unix(0, 0), remote, nil, nil).problems[to.Name]; problem != "" { // as if the setup timeout had passed
 		return "", fmt.Errorf("node %s is behind a router: %s", to.Name, problem)
 	}
 	return "WireGuard", nil

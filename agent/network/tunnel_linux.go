@@ -28,24 +28,24 @@ const (
 // errNoWireGuard is returned where the kernel has none.
 var errNoWireGuard = errors.New("this machine's kernel has no WireGuard: Linux 5.6 or newer with the module wireguard has it")
 
-// tunnel is this node's end of the ways to nodes that no plain route reaches.
+// tunnel is the state of this node's WireGuard interface.
 type tunnel struct {
-	offer string               // to other nodes; "" while no node needs one
-	since map[string]time.Time // when each node behind a router was first seen
-	port  uint16               // 0 while there is no interface
-	said  string               // which way is used to whom
+	offer  string               // to other nodes; "" while no node needs one
+	since  map[string]time.Time // when each node behind a router was first seen
+	port   uint16               // 0 while there is no interface
+	logged string               // what logRoutes logged last
 }
 
-// TunnelOffer is what other nodes need to know in order to reach this node's pods
-// from other networks; "" while there are none. It changes with SyncRoutes.
+// TunnelOffer returns this node's WireGuard annotation, or "" while no node needs a tunnel. SyncRoutes
+// updates it.
 func (m *Manager) TunnelOffer() string {
 	m.tableMu.Lock()
 	defer m.tableMu.Unlock()
 	return m.tunnel.offer
 }
 
-// farNode is a node that needs a tunnel, and how packets to it leave.
-type farNode struct {
+// tunnelNode is a node that needs a tunnel, and how packets to it leave.
+type tunnelNode struct {
 	*path
 	source netip.Addr
 	routed bool // through the tunnel already
@@ -65,8 +65,8 @@ func tunnelledCIDRs(node *netlink.Handle, have []netlink.Route) map[string]bool 
 }
 
 // syncTunnel makes the tunnel's peers exactly those given, and notes the outcome in their paths.
-func (m *Manager) syncTunnel(node *netlink.Handle, far []farNode, have []netlink.Route) error {
-	if len(far) == 0 {
+func (m *Manager) syncTunnel(node *netlink.Handle, remote []tunnelNode, have []netlink.Route) error {
+	if len(remote) == 0 {
 		m.tableMu.Lock()
 		m.tunnel.port, m.tunnel.since = 0, nil
 		m.tableMu.Unlock()
@@ -75,19 +75,19 @@ func (m *Manager) syncTunnel(node *netlink.Handle, far []farNode, have []netlink
 	if len(m.configured()) == 0 {
 		return nil // this node has no pods yet
 	}
-	link, plan, err := m.openTunnel(node, far)
+	link, plan, err := m.openTunnel(node, remote)
 	if err != nil {
-		for _, f := range far {
+		for _, f := range remote {
 			f.err, f.tunnel = err.Error(), f.routed
 		}
-		return fmt.Errorf("no tunnel to the pods of %s: %w", someNames(nodeNames(far)), err)
+		return fmt.Errorf("no tunnel to the pods of %s: %w", someNames(nodeNames(remote)), err)
 	}
 	var errs []error
 	var reached []NodeRoute
-	for _, f := range far {
+	for _, f := range remote {
 		_, peer := plan.reached[f.Name]
-		// A near one keeps its plain route until the handshake.
-		if f.tunnel = peer && (!f.near || f.routed || plan.alive[f.Name]); f.tunnel {
+		// An on-link node keeps its plain route until the handshake.
+		if f.tunnel = peer && (!f.onLink || f.routed || plan.alive[f.Name]); f.tunnel {
 			f.mtu, reached = link.Attrs().MTU, append(reached, f.NodeRoute)
 		}
 		if f.err = plan.problems[f.Name]; f.err != "" {
@@ -97,31 +97,31 @@ func (m *Manager) syncTunnel(node *netlink.Handle, far []farNode, have []netlink
 	return errors.Join(append(errs, m.tunnelRoutes(node, link, reached, have))...)
 }
 
-func (m *Manager) openTunnel(node *netlink.Handle, far []farNode) (netlink.Link, *tunnelPlan, error) {
-	network, err := networkOf(node, far[0].source)
+func (m *Manager) openTunnel(node *netlink.Handle, remote []tunnelNode) (netlink.Link, *tunnelPlan, error) {
+	network, err := networkOf(node, remote[0].source)
 	if err != nil {
 		return nil, nil, err
 	}
-	link, err := m.ensureTunnel(node, far)
+	link, err := m.ensureTunnel(node, remote)
 	if errors.Is(err, errNoWireGuard) {
 		m.offerTunnel(offer{network: network})
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	plan, err := m.syncPeers(network, far)
+	plan, err := m.syncPeers(network, remote)
 	return link, plan, err
 }
 
-// syncPeers tells the kernel of the other nodes' keys, and those of this one's.
-func (m *Manager) syncPeers(network netip.Prefix, far []farNode) (plan *tunnelPlan, err error) {
+// syncPeers configures the other nodes' keys in the kernel, and advertises this node's.
+func (m *Manager) syncPeers(network netip.Prefix, remote []tunnelNode) (plan *tunnelPlan, err error) {
 	key, err := tunnelKey(m.cfg.TunnelKeyFile)
 	if err != nil {
 		return nil, err
 	}
 	now, since := time.Now(), map[string]time.Time{}
-	nodes := make([]NodeRoute, len(far))
-	for i, f := range far {
+	nodes := make([]NodeRoute, len(remote))
+	for i, f := range remote {
 		nodes[i], since[f.Name] = f.NodeRoute, now
 		if first, known := m.tunnel.since[f.Name]; known {
 			since[f.Name] = first
@@ -146,12 +146,11 @@ func (m *Manager) syncPeers(network netip.Prefix, far []farNode) (plan *tunnelPl
 	})
 }
 
-// ensureTunnel makes the interface. Its address is the first one of the node's pods,
-// which no pod gets: what the node itself sends must come from where answers go
-// through the tunnel too.
-func (m *Manager) ensureTunnel(node *netlink.Handle, far []farNode) (netlink.Link, error) {
-	mtu, overhead := far[0].mtu, tunnelOverhead
-	for _, f := range far {
+// ensureTunnel creates the interface. Its address is routedAddress, which no pod gets. The node sends from
+// it, so that replies return through the tunnel.
+func (m *Manager) ensureTunnel(node *netlink.Handle, remote []tunnelNode) (netlink.Link, error) {
+	mtu, overhead := remote[0].mtu, tunnelOverhead
+	for _, f := range remote {
 		if mtu = min(mtu, f.mtu); f.NodeIP.Is6() || m.HasIPv6() { // a dual-stack peer may choose either family
 			overhead = tunnelOverhead6
 		}
@@ -190,11 +189,11 @@ func (m *Manager) ensureTunnel(node *netlink.Handle, far []farNode) (netlink.Lin
 			return nil, fmt.Errorf("address of interface %s: %w", tunnelLink, err)
 		}
 	}
-	return link, m.raiseTunnel(node, link)
+	return link, m.setTunnelUp(node, link)
 }
 
-// raiseTunnel takes any port if the usual one belongs to another program.
-func (m *Manager) raiseTunnel(node *netlink.Handle, link netlink.Link) error {
+// setTunnelUp brings the interface up, on any free port if the default one is in use.
+func (m *Manager) setTunnelUp(node *netlink.Handle, link netlink.Link) error {
 	if link.Attrs().RawFlags&unix.IFF_UP != 0 {
 		return nil
 	}
@@ -240,7 +239,7 @@ func (m *Manager) tunnelRoutes(node *netlink.Handle, link netlink.Link, reached 
 	return errors.Join(errs...)
 }
 
-// withWireGuard speaks to the kernel's WireGuard where the node's links are.
+// withWireGuard calls fn with a WireGuard client in the node's namespace.
 func (m *Manager) withWireGuard(fn func(*wgctrl.Client) error) error {
 	var c *wgctrl.Client
 	err := m.inNode(func() (err error) {
@@ -296,8 +295,8 @@ func networkOf(node *netlink.Handle, addr netip.Addr) (netip.Prefix, error) {
 	return netip.Prefix{}, fmt.Errorf("no interface has the address %s any more", addr)
 }
 
-func nodeNames(far []farNode) (names []string) {
-	for _, f := range far {
+func nodeNames(remote []tunnelNode) (names []string) {
+	for _, f := range remote {
 		names = append(names, f.Name)
 	}
 	return slices.Compact(names)
@@ -312,21 +311,21 @@ func someNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// sayWays logs which way is used to whom, when that changes.
-func (m *Manager) sayWays(paths []*path) {
-	var near, far []string
+// logRoutes logs which nodes are reached directly and which by WireGuard, when that changes.
+func (m *Manager) logRoutes(paths []*path) {
+	var direct, remote []string
 	for _, p := range paths {
 		if p.tunnel {
-			far = append(far, p.Name)
-		} else if p.near {
-			near = append(near, p.Name)
+			remote = append(remote, p.Name)
+		} else if p.onLink {
+			direct = append(direct, p.Name)
 		}
 	}
-	slices.Sort(near)
-	slices.Sort(far)
-	ways := []any{"plain", someNames(slices.Compact(near)), "wireguard", someNames(slices.Compact(far))}
-	if said := fmt.Sprint(ways...); said != m.tunnel.said {
-		m.tunnel.said = said
-		m.logger.Info("routes to the pods of other nodes", ways...)
+	slices.Sort(direct)
+	slices.Sort(remote)
+	fields := []any{"plain", someNames(slices.Compact(direct)), "wireguard", someNames(slices.Compact(remote))}
+	if summary := fmt.Sprint(fields...); summary != m.tunnel.logged {
+		m.tunnel.logged = summary
+		m.logger.Info("routes to the pods of other nodes", fields...)
 	}
 }

@@ -11,27 +11,26 @@ import (
 
 const setUntracked = "untracked"
 
-// addUntracked has the kernel keep no connections to what the node itself answers at the
-// address of a Service, the questions for names above all. Nothing of them is translated,
-// and each comes from a port of its own. So they use no conntrack entries, and are answered when
-// there is none.
+// addUntracked exempts the frontends that the node itself serves, mainly DNS, from conntrack. They need no
+// NAT, and each query comes from a new port. So queries use no conntrack entries, and still work when the
+// table is full.
 func (r *rules) addUntracked(t *nft.Table) {
-	left := r.plan.Left()
-	if len(left) == 0 {
+	passthrough := r.plan.Left()
+	if len(passthrough) == 0 {
 		return
 	}
 	to, from := append(r.fronts().To(setUntracked), &expr.Notrack{}), append(r.fronts().From(setUntracked), &expr.Notrack{})
-	t.Sets = append(t.Sets, nft.Set{Name: setUntracked, Key: r.fronts().FrontKey(), Elements: left})
-	// It is for the node's pods and its own processes. The kernel would take it from every
-	// machine that sends here: such a one could have others flooded with answers, and take the
-	// place of the pods.
-	strangers := slices.Concat(nft.Rule{
+	t.Sets = append(t.Sets, nft.Set{Name: setUntracked, Key: r.fronts().FrontKey(), Elements: passthrough})
+	// Invariant: only the node's pods and its own processes reach these frontends. The kernel would accept
+	// packets from any machine, which could use the node for DNS amplification, or use up the pods'
+	// limits.
+	dropExternal := slices.Concat(nft.Rule{
 		&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte(linkPrefix)},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte("lo\x00")},
 	}, r.fronts().To(setUntracked), nft.Rule{&expr.Verdict{Kind: expr.VerdictDrop}})
 	t.Chains = append(t.Chains,
-		nft.Chain{Name: "asked", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: []nft.Rule{strangers, to, from}},
+		nft.Chain{Name: "asked", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: []nft.Rule{dropExternal, to, from}},
 		nft.Chain{Name: "answered", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_LOCAL_OUT, Priority: beforeTracking}, Rules: []nft.Rule{to, from}},
 	)
 }

@@ -10,77 +10,76 @@ import (
 )
 
 const (
-	// askInterval is the time between two questions, and how long the answer to
-	// the last one is waited for. RFC 5227 waits for seconds, for machines that are
-	// just being plugged in; here clients wait, and every machine has long been up.
-	askInterval = 200 * time.Millisecond
-	// questions that nobody answers make an address free. One is enough for an address
-	// at which any of the machines may answer.
-	questions = 3
-	// patience is the longest time between two questions about an address that
-	// somebody else keeps.
-	patience = 5 * time.Second
-	// announceInterval is how often a holder announces itself: switches and
-	// neighbours forget.
+	// probeInterval is the time between two probes, and the timeout of the last one. RFC 5227 waits for
+	// seconds, because it expects hosts that have just been connected. Here clients are waiting, and every
+	// machine has long been up.
+	probeInterval = 200 * time.Millisecond
+	// probeCount unanswered probes show that an address is free. One is enough for an address that any of
+	// the cluster's machines may serve.
+	probeCount = 3
+	// maxProbeBackoff is the longest time between two probes of an address that another machine has.
+	maxProbeBackoff = 5 * time.Second
+	// announceInterval is how often the owner announces a VIP, because the tables of switches and
+	// neighbours expire.
 	announceInterval = time.Minute
-	// firstAnnouncement is the pause after the first one; it doubles until it is that
-	// long. Neighbours do not listen for a second after they have heard something else.
+	// firstAnnouncement is the delay after the first announcement. It doubles up to announceInterval.
+	// Repeats are needed because a neighbour ignores updates for a second after the previous one.
 	firstAnnouncement = 100 * time.Millisecond
 )
 
-// deed is what a claim wants to have done, any of these at once.
-type deed int
+// action is a bit set of the steps that a claim requests.
+type action int
 
 const (
-	ask      deed = 1 << iota // whether anybody has the address, which this machine does not claim
-	check                     // whether another machine has the address too
-	identify                  // ask for the addresses that the machines named by From have
-	take                      // put the address on the interface
+	probe    action = 1 << iota // send an ARP probe, which does not claim the address
+	check                       // send an ordinary request for it, to find a second owner
+	identify                    // probe the addresses in From, to learn their MAC addresses
+	acquire                     // put the address on the interface
 	announce
-	drop // take it off
+	release // remove it from the interface
 )
 
-// claim is what this machine does about one address. It has no clock and sends
-// nothing: its methods return what is to be done.
+// claim is the state machine for one VIP. It has no clock and does no I/O: its methods return actions.
 type claim struct {
 	Claim
 	addr netip.Addr
-	own  hardware // of the interface
+	mac  macAddr // of the interface
 
 	held bool
-	// doubt: another machine may have taken it while this one could not hear.
-	doubt    bool
-	isolated bool // this machine hears no other; see Keeper.SetIsolated
-	// inherited: another machine of the cluster had it, so no stranger does, and one question is enough.
-	inherited bool
-	asked     int       // questions since anybody has answered
-	refused   int       // times that somebody has answered
-	told      int       // announcements since it was taken
-	rival     hardware  // who answered last
-	next      time.Time // when there is something to do without being asked
-	spoke     time.Time // when it last let others have it
+	// unconfirmed is set if another machine may have acquired the VIP while this one could not receive.
+	unconfirmed bool
+	isolated    bool // this machine reaches no other; see Keeper.SetIsolated
+	// inherited is set if another machine of the cluster had the VIP. So no foreign host has it, and one
+	// probe is enough.
+	inherited     bool
+	probes        int       // sent since the last reply
+	conflicts     int       // replies from other machines
+	announcements int       // sent since the VIP was acquired
+	conflictMAC   macAddr   // of the machine that replied last
+	next          time.Time // when the next timed action is due
+	lastReply     time.Time // when it last offered or defended the VIP
 }
 
-// set takes what is wanted now.
+// set records the desired state.
 func (c *claim) set(now time.Time, want Claim) {
 	if want.Mine != c.Mine {
-		c.next, c.asked, c.refused, c.told = now, 0, 0, 0
+		c.next, c.probes, c.conflicts, c.announcements = now, 0, 0, 0
 	}
 	c.Claim, c.inherited = want, c.inherited || !want.Mine
 }
 
 func (c *claim) setIsolated(now time.Time, isolated bool) {
 	if isolated && !c.isolated && c.held {
-		c.wonder(now)
+		c.reconfirm(now)
 	}
 	c.isolated = isolated
 }
 
-// idle says that there is nothing to hold and nothing to get.
+// idle reports whether this machine neither has nor wants the VIP.
 func (c *claim) idle() bool { return !c.held && !c.Mine }
 
 // tick does what is due.
-func (c *claim) tick(now time.Time) deed {
+func (c *claim) tick(now time.Time) action {
 	if c.idle() || now.Before(c.next) {
 		return 0
 	}
@@ -88,87 +87,88 @@ func (c *claim) tick(now time.Time) deed {
 	case c.held && !c.Mine:
 		c.next = now.Add(time.Second)
 		return c.offer(now)
-	case c.held && c.doubt && c.isolated:
-		c.asked = 0
-	case c.held && !c.doubt:
+	case c.held && c.unconfirmed && c.isolated:
+		c.probes = 0
+	case c.held && !c.unconfirmed:
 		return c.announce(now)
-	case c.asked == questions && c.held:
-		c.doubt, c.told = false, 0
+	case c.probes == probeCount && c.held:
+		c.unconfirmed, c.announcements = false, 0
 		return c.announce(now)
-	case c.asked == questions, c.asked == 1 && !c.held && (len(c.From) > 0 || c.inherited && c.refused == 0):
-		return c.take(now)
+	case c.probes == probeCount, c.probes == 1 && !c.held && (len(c.From) > 0 || c.inherited && c.conflicts == 0):
+		return c.acquire(now)
 	}
-	c.asked++
-	c.next = now.Add(askInterval)
+	c.probes++
+	c.next = now.Add(probeInterval)
 	if c.held {
 		return check
 	}
-	return ask
+	return probe
 }
 
-// wonder makes a holder that has heard nothing for a while ask before it goes on.
-func (c *claim) wonder(now time.Time) {
-	c.doubt, c.asked, c.next = c.held, 0, now
+// reconfirm makes an owner that may have missed packets check for a second owner before it announces
+// again.
+func (c *claim) reconfirm(now time.Time) {
+	c.unconfirmed, c.probes, c.next = c.held, 0, now
 }
 
-func (c *claim) take(now time.Time) deed {
-	c.held, c.doubt, c.asked, c.refused, c.told = true, false, 0, 0, 0
-	return take | c.announce(now)
+func (c *claim) acquire(now time.Time) action {
+	c.held, c.unconfirmed, c.probes, c.conflicts, c.announcements = true, false, 0, 0, 0
+	return acquire | c.announce(now)
 }
 
-func (c *claim) announce(now time.Time) deed {
-	c.next = now.Add(backoff.Exponential{Base: firstAnnouncement, Limit: announceInterval}.Delay(c.told))
-	c.told = min(c.told+1, 10)
+func (c *claim) announce(now time.Time) action {
+	c.next = now.Add(backoff.Exponential{Base: firstAnnouncement, Limit: announceInterval}.Delay(c.announcements))
+	c.announcements = min(c.announcements+1, 10)
 	return announce
 }
 
-// offer lets the machine that is to have the address know that it may: who asks
-// for an address claims none. This machine keeps it until the other one has it.
-func (c *claim) offer(now time.Time) deed {
-	if now.Sub(c.spoke) < askInterval/2 {
-		return 0 // two that offer it to each other must not fill the network
+// offer tells the successor that it may acquire the VIP. The signal is a probe, whose sender claims no
+// address. This machine keeps the VIP until the successor announces it.
+func (c *claim) offer(now time.Time) action {
+	if now.Sub(c.lastReply) < probeInterval/2 {
+		return 0 // two machines that offer it to each other must not flood the network
 	}
-	c.spoke = now
-	return ask
+	c.lastReply = now
+	return probe
 }
 
-// hear takes what another machine has said.
-func (c *claim) hear(now time.Time, p packet) deed {
+// receive handles a packet from another machine.
+func (c *claim) receive(now time.Time, p packet) action {
 	switch {
-	case p.from == c.own || c.idle():
+	case p.from == c.mac || c.idle():
 		return 0
 	case c.held:
-		return c.hearAsHolder(now, p)
-	case p.isQuestion() && p.target == c.addr:
-		if p.from == c.rival {
-			return c.take(now) // it was offered
+		return c.receiveAsOwner(now, p)
+	case p.isProbe() && p.target == c.addr:
+		if p.from == c.conflictMAC {
+			return c.acquire(now) // it was offered
 		}
-		if bytes.Compare(p.from[:], c.own[:]) < 0 {
-			// Two want it, and one has to be first; or it was offered before this
-			// machine has asked, which it does now.
-			c.asked, c.next = 0, now.Add(askInterval)
+		if bytes.Compare(p.from[:], c.mac[:]) < 0 {
+			// Either two machines want it, and the lower MAC address wins; or it was offered before this
+			// machine's first probe, which follows now.
+			c.probes, c.next = 0, now.Add(probeInterval)
 		}
 	case p.sender == c.addr:
-		c.asked, c.refused, c.rival = 0, c.refused+1, p.from
-		c.next = now.Add(min(time.Duration(c.refused)*askInterval, patience))
+		c.probes, c.conflicts, c.conflictMAC = 0, c.conflicts+1, p.from
+		c.next = now.Add(min(time.Duration(c.conflicts)*probeInterval, maxProbeBackoff))
 		if len(c.From) > 0 {
 			return identify
 		}
-	case p.from == c.rival && slices.Contains(c.From, p.sender):
-		return c.take(now)
+	case p.from == c.conflictMAC && slices.Contains(c.From, p.sender):
+		return c.acquire(now)
 	}
 	return 0
 }
 
-func (c *claim) hearAsHolder(now time.Time, p packet) deed {
+func (c *claim) receiveAsOwner(now time.Time, p packet) action {
 	switch {
-	case p.sender == c.addr && (c.doubt || p.isAnnouncement()):
-		c.held, c.doubt, c.rival, c.asked, c.next = false, false, p.from, 0, now.Add(time.Second)
-		return drop
-	case !c.Mine && p.isQuestion() && p.target == c.addr:
+	case p.sender == c.addr && (c.unconfirmed || p.isAnnouncement()):
+		c.held, c.unconfirmed, c.conflictMAC, c.probes, c.next = false, false, p.from, 0, now.Add(time.Second)
+		return release
+	case !c.Mine && p.isProbe() && p.target == c.addr:
 		return c.offer(now)
-	case !c.doubt && p.isQuestion() && p.target == c.addr && now.Sub(c.spoke) >= askInterval:
-		c.spoke = now // an earlier holder has returned, and lets go only when it hears this
+	case !c.unconfirmed && p.isProbe() && p.target == c.addr && now.Sub(c.lastReply) >= probeInterval:
+		c.lastReply = now // an earlier owner has returned, and releases the VIP only on this announcement
 		return announce
 	}
 	return 0

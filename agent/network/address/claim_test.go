@@ -20,8 +20,8 @@ func (w *wire) run(d time.Duration) {
 	}
 }
 
-func (w *wire) do(c *claim, d deed) {
-	for deed, sender := range map[deed]netip.Addr{ask: netip.IPv4Unspecified(), check: netip.MustParseAddr("192.0.2.1"), announce: shared} {
+func (w *wire) do(c *claim, d action) {
+	for deed, sender := range map[action]netip.Addr{probe: netip.IPv4Unspecified(), check: netip.MustParseAddr("192.0.2.1"), announce: shared} {
 		if d&deed == 0 {
 			continue
 		}
@@ -30,9 +30,9 @@ func (w *wire) do(c *claim, d deed) {
 				continue
 			}
 			if other.held && deed != announce {
-				w.do(c, c.hear(w.now, packet{from: other.own, sender: shared, target: sender}))
+				w.do(c, c.receive(w.now, packet{from: other.mac, sender: shared, target: sender}))
 			}
-			w.do(other, other.hear(w.now, packet{from: c.own, sender: sender, target: shared}))
+			w.do(other, other.receive(w.now, packet{from: c.mac, sender: sender, target: shared}))
 		}
 	}
 }
@@ -53,7 +53,7 @@ func TestOneHolderInTheEnd(t *testing.T) {
 		w := &wire{now: time.Unix(0, 0)}
 		wanted := false
 		for i := range 3 {
-			c := &claim{addr: shared, own: hardware{byte(i + 1)}, held: state>>i&1 == 1}
+			c := &claim{addr: shared, mac: macAddr{byte(i + 1)}, held: state>>i&1 == 1}
 			c.set(w.now, Claim{Mine: state>>(i+3)&1 == 1})
 			wanted = wanted || c.Mine
 			w.claims = append(w.claims, c)
@@ -76,10 +76,10 @@ func TestOneHolderInTheEnd(t *testing.T) {
 }
 
 // TestHolderSpeaksEachMinute: switches and neighbours forget where an address is.
-// An unplugged holder cannot know that it was replaced.
+// An unplugged owner cannot know that it was replaced.
 func TestUnpluggedHolder(t *testing.T) {
 	for _, notices := range []bool{true, false} {
-		old, next := &claim{addr: shared, own: hardware{1}}, &claim{addr: shared, own: hardware{2}}
+		old, next := &claim{addr: shared, mac: macAddr{1}}, &claim{addr: shared, mac: macAddr{2}}
 		w := &wire{now: time.Unix(0, 0), claims: []*claim{old, next}}
 		old.set(w.now, Claim{Mine: true})
 		next.set(w.now, Claim{})
@@ -87,21 +87,21 @@ func TestUnpluggedHolder(t *testing.T) {
 		old.setIsolated(w.now, notices)
 		next.set(w.now, Claim{Mine: true})
 		w.claims = []*claim{next}
-		if w.run(askInterval + 20*time.Millisecond); !next.held {
+		if w.run(probeInterval + 20*time.Millisecond); !next.held {
 			t.Fatal("the successor needs more than one question")
 		}
 		w.run(15 * time.Second)
 		if w.claims = []*claim{old, next}; !notices {
 			old.set(w.now, Claim{}) // it has reached a server
 		}
-		if w.run(2 * askInterval); old.held || !next.held {
+		if w.run(2 * probeInterval); old.held || !next.held {
 			t.Errorf("after its return (it noticed the cut: %t) the holders are %v", notices, w.holders())
 		}
 	}
 }
 
 func TestHolderSpeaksEachMinute(t *testing.T) {
-	c := &claim{addr: shared, own: hardware{1}}
+	c := &claim{addr: shared, mac: macAddr{1}}
 	start := time.Unix(0, 0)
 	c.set(start, Claim{Mine: true})
 	last := start
@@ -119,7 +119,7 @@ func TestHolderSpeaksEachMinute(t *testing.T) {
 }
 
 func TestPacket(t *testing.T) {
-	p := packet{from: hardware{2, 3, 4, 5, 6, 7}, sender: netip.MustParseAddr("192.0.2.1"), target: shared}
+	p := packet{from: macAddr{2, 3, 4, 5, 6, 7}, sender: netip.MustParseAddr("192.0.2.1"), target: shared}
 	frame := p.frame()
 	if got, ok := parse(frame); !ok || got != p {
 		t.Errorf("%+v was read as %+v", p, got)

@@ -1,24 +1,23 @@
-// Package address holds addresses that belong to no machine: of all that may have
-// one, one has it, and another takes it over.
+// Package address manages virtual IPs (VIPs) on a layer 2 network: one of several machines owns an
+// address, and another takes it over.
 //
-// The holder has the address on its interface and says so by ARP, or for IPv6 by neighbour
-// discovery, at once and each minute. A successor asks first (RFC 5227), and takes only what
-// nobody answers for: an address that another machine was given by hand stays there, and the
-// log says whose it is. A holder that hears another's announcement lets go.
+// The owner has the VIP on its interface, and announces it by gratuitous ARP, or for IPv6 by neighbour
+// discovery, at once and every minute. An owner that receives another machine's announcement releases the
+// VIP.
 //
-// An address that is to move is never without a holder. The old one goes on and lets
-// the new one know that it may begin: it asks for the address itself, which only a
-// machine does that claims none. The new one announces itself, and the old one hears
-// that. So nobody has to know who had an address before, and a machine that is cut
-// off from the servers, which cannot know that another was named, keeps what it has
-// for as long as it lives.
+// Invariant: a VIP is never taken from a foreign host that responds. A successor first runs address
+// conflict detection (RFC 5227). If a machine was configured with the address by hand, it keeps the
+// address, and the log names it.
 //
-// Nothing but an announcement takes an address away: it stays while the agent is
-// stopped, and while all servers are. Only for programs that answer at the address
-// themselves there is a lifetime, which the kernel counts: a process that was killed
-// or stands still does not renew it, and the address leaves a machine where nobody
-// answers. Who gives a lifetime also names the others that may have had the address;
-// from these it is taken without waiting for the kernel.
+// Invariant: a VIP has an owner throughout a planned move. The old owner keeps serving, and signals its
+// consent by sending a probe for the VIP. The successor then announces the VIP, and the old owner releases
+// it. So nobody needs to know the previous owner, and a machine that is cut off from the servers, and
+// cannot know of a successor, keeps its VIPs for as long as it runs.
+//
+// A VIP stays while the agent or all servers are down. The exception is a VIP with a lifetime, for a
+// program that serves the address itself. The kernel expires it if the process is killed or frozen, so it
+// leaves a machine where nothing responds. Such a caller also names the possible previous owners, from
+// which the VIP is taken without waiting for the expiry.
 package address
 
 import (
@@ -39,12 +38,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lookInterval is how often addresses and interfaces are looked at: others change
-// them too.
-const lookInterval = time.Second
+// syncInterval is how often addresses and interfaces are reconciled, because other programs change them
+// too.
+const syncInterval = time.Second
 
 // MinLifetime is the shortest lifetime that is renewed in time.
-const MinLifetime = 3 * lookInterval
+const MinLifetime = 3 * syncInterval
 
 // Config of a Keeper.
 type Config struct {
@@ -58,27 +57,25 @@ type Config struct {
 	Logger hclog.Logger
 }
 
-// Claim is what a machine is to do about an address.
+// Claim is the desired state of a VIP on this machine.
 type Claim struct {
-	// Mine: this machine is to have it. Otherwise it only keeps what it has until
-	// another one announces it.
+	// Mine makes this machine the owner. Otherwise it keeps the VIP only until another machine announces
+	// it.
 	Mine bool
-	// From are addresses of machines that it may be taken from while they answer
-	// for it.
+	// From lists machines from which the VIP may be taken although they still respond for it.
 	From []netip.Addr
 }
 
 func (c Claim) equal(o Claim) bool { return c.Mine == o.Mine && slices.Equal(c.From, o.From) }
 
-// Keeper holds addresses for this machine. Its methods are safe for concurrent use.
+// Keeper is the VIP manager of this machine. Its methods are safe for concurrent use.
 type Keeper struct {
 	cfg    Config
 	logger hclog.Logger
 	// node is the namespace of the machine's interfaces; nil: that of the process.
 	node *netns.NsHandle
 
-	// Trouble, if set before Run, is called as long as this machine cannot have an address
-	// that is to be its own, each time that it has tried. It must not block.
+	// Trouble, if set before Run, is called after each failed attempt to acquire a VIP. It must not block.
 	Trouble func(addr netip.Addr, why string)
 
 	mu       sync.Mutex
@@ -111,7 +108,7 @@ func New(cfg Config) (*Keeper, error) {
 	return k, nil
 }
 
-// Set says what this machine is to do about addresses; what is not named is let go.
+// Set replaces the desired state. VIPs that it omits are released.
 func (k *Keeper) Set(want map[netip.Addr]Claim) {
 	k.mu.Lock()
 	same := maps.EqualFunc(k.want, want, Claim.equal)
@@ -127,7 +124,7 @@ func (k *Keeper) Set(want map[netip.Addr]Claim) {
 }
 
 // SetIsolated says whether this machine seems to be cut off from the network. Its addresses may move
-// meanwhile, so it keeps them without announcements, and lets go as soon as another machine replies.
+// meanwhile, so it keeps them without announcements, and releases them as soon as another machine replies.
 func (k *Keeper) SetIsolated(isolated bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -140,14 +137,14 @@ func (k *Keeper) SetIsolated(isolated bool) {
 	}
 }
 
-// Held are the addresses that this machine has now, in order.
+// Held returns the VIPs that this machine owns now, sorted.
 func (k *Keeper) Held() []netip.Addr {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Clone(k.held)
 }
 
-// Cleanup takes off what this and earlier processes hold. Run must have returned.
+// Cleanup removes the VIPs of this and earlier processes. Run must have returned.
 func (k *Keeper) Cleanup() error {
 	recorded, err := k.recorded()
 	if err != nil || len(recorded) == 0 {
@@ -160,13 +157,16 @@ func (k *Keeper) Cleanup() error {
 	defer node.Close()
 	var errs []error
 	for _, addr := range recorded {
-		errs = append(errs, k.letGo(node, addr))
+		errs = append(errs, k.release(node, addr))
 	}
 	return errors.Join(errs...)
 }
 
-// letGo forgets an address when it is off the interface, never before.
-func (k *Keeper) letGo(node *netlink.Handle, addr netip.Addr) error {
+// release removes a VIP from the interface, and then its record.
+//
+// Invariant: a VIP that is on an interface has a record, so a restarted agent can find and remove it. For
+// the same reason eventLoop.acquire writes the record first.
+func (k *Keeper) release(node *netlink.Handle, addr netip.Addr) error {
 	if err := remove(node, addr); err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (k *Keeper) recorded() (list []netip.Addr, err error) {
 	return list, nil
 }
 
-// Run holds the addresses until ctx ends. What has no lifetime stays then.
+// Run maintains the VIPs until ctx ends. Those without a lifetime stay afterwards.
 func (k *Keeper) Run(ctx context.Context) error {
 	if err := os.MkdirAll(k.cfg.Dir, 0o700); err != nil {
 		return fmt.Errorf("VIP state directory: %w", err)
@@ -203,12 +203,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 		return err
 	}
 	defer node.Close()
-	w := &watch{Keeper: k, node: node, claims: map[netip.Addr]*holding{}, lines: map[segment]*line{}, heard: make(chan heard, 64)}
-	defer w.close()
-	return w.run(ctx)
+	loop := &eventLoop{Keeper: k, node: node, claims: map[netip.Addr]*vipState{}, sockets: map[segment]*packetSocket{}, events: make(chan linkEvent, 64)}
+	defer loop.close()
+	return loop.run(ctx)
 }
 
-// isGone tells the kernel's ways to say that an interface is not there or down.
+// isGone reports whether err means that an interface is missing or down.
 func isGone(err error) bool {
 	return errors.Is(err, unix.ENETDOWN) || errors.Is(err, unix.ENXIO) || errors.Is(err, unix.ENODEV)
 }

@@ -17,7 +17,7 @@ type gaps []time.Duration
 
 func (g *gaps) add(d time.Duration) { *g = append(*g, d.Round(100*time.Microsecond)) }
 
-// TestMove: while an address moves as planned, it always has a holder.
+// TestMove: while an address moves as planned, it always has an owner.
 func TestMove(t *testing.T) {
 	l := newLAN(t)
 	a, b, client := l.plug(t, "a").start(t, 0), l.plug(t, "b").start(t, 0), l.plug(t, "client")
@@ -75,7 +75,7 @@ func TestLostHolder(t *testing.T) {
 	t.Logf("longest times without an answer, from the loss on: %v", all)
 }
 
-// TestHolderWithoutServers: a holder that cannot know of its successor keeps the
+// TestHolderWithoutServers: an owner that cannot know of its successor keeps the
 // address, for clients reach it; when it learns of it, the address moves.
 func TestHolderWithoutServers(t *testing.T) {
 	l := newLAN(t)
@@ -133,7 +133,7 @@ func TestStranger(t *testing.T) {
 	}
 	stranger.power(t, false)
 	testenv.Until(t, "a takes it when it is free", a.holds)
-	// It comes with the address, and says so: a holder lets go.
+	// It comes with the address, and says so: an owner lets go.
 	stranger.power(t, true)
 	k := Keeper{node: &stranger.ns}
 	h, err := k.handle()
@@ -141,18 +141,18 @@ func TestStranger(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer h.Close()
-	at := &place{}
+	at := &vipInterface{}
 	if at.link, err = h.LinkByName("eth0"); err != nil {
 		t.Fatal(err)
 	}
-	at.own = hardware(at.link.Attrs().HardwareAddr)
-	line, err := k.openLine(at)
+	at.mac = macAddr(at.link.Attrs().HardwareAddr)
+	line, err := k.openSocket(at)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer line.Close()
 	testenv.Until(t, "a lets go", func() bool {
-		if _, err := line.Write(packet{from: at.own, sender: shared, target: shared}.frame()); err != nil {
+		if _, err := line.Write(packet{from: at.mac, sender: shared, target: shared}.frame()); err != nil {
 			t.Fatal(err)
 		}
 		return !a.holds() && !a.has(t)

@@ -350,6 +350,6 @@ func (m *machine) put(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return put(h, eth, shared, 0)
+		return assign(h, eth, shared, 0)
 	})
 }

@@ -24,14 +24,14 @@ var protocols = [...]string{nft.IPv4: "ARP", nft.IPv6: "neighbour discovery"}
 // errNoLink is returned for an address of a network that this machine is not on.
 var errNoLink = errors.New("no interface of this machine is in the VIP's subnet")
 
-// place is the interface for an address.
-type place struct {
+// vipInterface is the interface in a VIP's subnet.
+type vipInterface struct {
 	link netlink.Link
 	segment
-	own   hardware
-	ip    netip.Addr // the machine's own one there
-	up    bool
-	there bool // the address is on one of the machine's interfaces
+	mac      macAddr
+	ip       netip.Addr // the machine's own address on it
+	up       bool
+	assigned bool // the address is on one of the machine's interfaces
 }
 
 func (k *Keeper) handle() (*netlink.Handle, error) {
@@ -50,7 +50,7 @@ func (k *Keeper) handle() (*netlink.Handle, error) {
 type links struct {
 	node      *netlink.Handle
 	addresses []netlink.Addr
-	byIndex   map[int]netlink.Link // as far as they were asked for
+	byIndex   map[int]netlink.Link // filled on demand
 }
 
 func readLinks(node *netlink.Handle) (*links, error) {
@@ -63,13 +63,13 @@ func readLinks(node *netlink.Handle) (*links, error) {
 
 // find returns the interface whose network has the address, the smallest one if
 // there are several.
-func (l *links) find(addr netip.Addr) (*place, error) {
-	p, index, bits := &place{}, 0, 0
+func (l *links) find(addr netip.Addr) (*vipInterface, error) {
+	p, index, bits := &vipInterface{}, 0, 0
 	for _, a := range l.addresses {
 		ones, size := a.Mask.Size()
 		switch {
 		case a.IP.Equal(addr.AsSlice()):
-			p.there = true
+			p.assigned = true
 			if ones < size {
 				return nil, errors.New("the address is already configured on this machine: remove it there, or choose another VIP")
 			}
@@ -91,10 +91,10 @@ func (l *links) find(addr netip.Addr) (*place, error) {
 	}
 	p.link, p.segment = l.byIndex[index], segment{index, nft.FamilyOf(addr)}
 	attrs := p.link.Attrs()
-	if len(attrs.HardwareAddr) != len(p.own) || attrs.Flags&net.FlagLoopback != 0 {
+	if len(attrs.HardwareAddr) != len(p.mac) || attrs.Flags&net.FlagLoopback != 0 {
 		return nil, fmt.Errorf("interface %s is not Ethernet: the VIP cannot be announced", attrs.Name)
 	}
-	p.own = hardware(attrs.HardwareAddr)
+	p.mac = macAddr(attrs.HardwareAddr)
 	p.up = attrs.Flags&net.FlagUp != 0 && attrs.RawFlags&unix.IFF_LOWER_UP != 0
 	return p, nil
 }
@@ -102,10 +102,10 @@ func (l *links) find(addr netip.Addr) (*place, error) {
 // forever is the lifetime without an end: all bits are set.
 const forever = min(math.MaxUint32, math.MaxInt)
 
-// put gives the interface the address, or renews its lifetime.
-func put(node *netlink.Handle, link netlink.Link, addr netip.Addr, life time.Duration) error {
+// assign gives the interface the address, or renews its lifetime.
+func assign(node *netlink.Handle, link netlink.Link, addr netip.Addr, life time.Duration) error {
 	seconds := int(life / time.Second)
-	a := &netlink.Addr{IPNet: one(addr), ValidLft: seconds, PreferedLft: seconds}
+	a := &netlink.Addr{IPNet: hostNet(addr), ValidLft: seconds, PreferedLft: seconds}
 	if addr.Is6() {
 		// The claim has looked for duplicates already. The address is deprecated, so that the
 		// machine's own connections do not use it and break when it moves.
@@ -141,7 +141,7 @@ func remove(node *netlink.Handle, addr netip.Addr) error {
 	return nil
 }
 
-func one(addr netip.Addr) *net.IPNet {
+func hostNet(addr netip.Addr) *net.IPNet {
 	return &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(addr.BitLen(), addr.BitLen())}
 }
 
@@ -151,13 +151,13 @@ type segment struct {
 	family nft.Family
 }
 
-// line is a socket for the ARP or neighbour discovery packets of a segment.
-type line struct {
+// packetSocket is a socket for the ARP or neighbour discovery packets of a segment.
+type packetSocket struct {
 	*os.File
-	own hardware
+	mac macAddr
 }
 
-func (k *Keeper) openLine(p *place) (l *line, err error) {
+func (k *Keeper) openSocket(p *vipInterface) (l *packetSocket, err error) {
 	err = k.inNode(func() error {
 		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 		if err != nil {
@@ -174,7 +174,7 @@ func (k *Keeper) openLine(p *place) (l *line, err error) {
 		if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: protocol, Ifindex: p.link.Attrs().Index}); err != nil {
 			return errors.Join(err, unix.Close(fd))
 		}
-		l = &line{os.NewFile(uintptr(fd), "neighbours"), p.own}
+		l = &packetSocket{os.NewFile(uintptr(fd), "neighbours"), p.mac}
 		return nil
 	})
 	if err != nil {
@@ -183,7 +183,7 @@ func (k *Keeper) openLine(p *place) (l *line, err error) {
 	return l, nil
 }
 
-// inNode runs fn where the machine's interfaces are.
+// inNode runs fn in the machine's network namespace.
 func (k *Keeper) inNode(fn func() error) error {
 	if k.node == nil {
 		return fn()

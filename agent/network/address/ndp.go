@@ -12,10 +12,10 @@ import (
 // Neighbour discovery (RFC 4861) carries the packets of IPv6:
 //
 //	announcement  an unsolicited advertisement with the override flag
-//	question      a solicitation with a fixed nonce, or another machine's duplicate address detection
+//	probe         a solicitation with a fixed nonce, or another machine's duplicate address detection
 //	reply         a solicited advertisement, which the kernel sends
 //
-// Our questions do not come from the unspecified address, because the kernel's reply to those looks
+// Our probes do not come from the unspecified address, because the kernel's reply to those looks
 // like an announcement. All go to the all-nodes group, so that machines without the address hear them.
 
 const (
@@ -28,7 +28,7 @@ const (
 	maxFrameLen6 = 128
 )
 
-var questionNonce = []byte{optionNonce, 1, 'v', 'i', 'p', 'a', 's', 'k'}
+var probeNonce = []byte{optionNonce, 1, 'v', 'i', 'p', 'a', 's', 'k'}
 
 // onlyDiscovery keeps all other IPv6 traffic of the interface out of the socket.
 var onlyDiscovery = []unix.SockFilter{
@@ -47,8 +47,8 @@ func (p packet) frame6(own netip.Addr) []byte {
 	switch {
 	case p.isAnnouncement():
 		kind, flags, option = advertisement, flagOverride, optionTarget
-	case p.isQuestion():
-		source, nonce = own, questionNonce
+	case p.isProbe():
+		source, nonce = own, probeNonce
 	}
 	message := slices.Concat([]byte{0: kind, 4: flags, 7: 0}, p.target.AsSlice(), nonce, []byte{option, 1}, p.from[:])
 	addresses := slices.Concat(source.AsSlice(), netip.IPv6LinkLocalAllNodes().AsSlice())
@@ -64,7 +64,7 @@ func (p packet) frame6(own netip.Addr) []byte {
 		[]byte{0: 0x60, 5: byte(len(message)), 6: unix.IPPROTO_ICMPV6, 7: oneHop}, addresses, message)
 }
 
-// parse6 reads a frame; ok is false for what is no solicitation or advertisement from this network.
+// parse6 reads a frame; ok is false unless it is a valid solicitation or advertisement from this network.
 func parse6(b []byte) (p packet, ok bool) {
 	if len(b) < headerLen+header6Len+discoveryLen || binary.BigEndian.Uint16(b[12:]) != unix.ETH_P_IPV6 {
 		return p, false
@@ -73,13 +73,13 @@ func parse6(b []byte) (p packet, ok bool) {
 	if header[6] != unix.IPPROTO_ICMPV6 || header[7] != oneHop || message[0] != solicitation && message[0] != advertisement {
 		return p, false
 	}
-	p = packet{from: hardware(b[6:12]), sender: netip.AddrFrom16([16]byte(header[8:])), target: netip.AddrFrom16([16]byte(message[8:]))}
+	p = packet{from: macAddr(b[6:12]), sender: netip.AddrFrom16([16]byte(header[8:])), target: netip.AddrFrom16([16]byte(message[8:]))}
 	switch {
 	case message[0] == advertisement && message[4]&flagSolicited != 0:
 		p.sender, p.target = p.target, netip.AddrFrom16([16]byte(header[24:]))
 	case message[0] == advertisement:
 		p.sender = p.target
-	case bytes.HasPrefix(message[discoveryLen:], questionNonce):
+	case bytes.HasPrefix(message[discoveryLen:], probeNonce):
 		p.sender = netip.IPv6Unspecified()
 	}
 	return p, true

@@ -118,7 +118,7 @@ func TestIPv6ConflictAndTakeover(t *testing.T) {
 func FuzzParse6(f *testing.F) {
 	own := netip.MustParseAddr("2001:db8::1")
 	for _, sender := range []netip.Addr{netip.IPv6Unspecified(), own, shared6} {
-		p := packet{from: hardware{2, 1}, sender: sender, target: shared6}
+		p := packet{from: macAddr{2, 1}, sender: sender, target: shared6}
 		if got, ok := parse6(p.frame6(own)); !ok || got != p {
 			f.Errorf("%+v was read as %+v", p, got)
 		}

@@ -6,28 +6,28 @@ import (
 	"net/netip"
 )
 
-// hardware is the address of an Ethernet interface.
-type hardware [6]byte
+// macAddr is the address of an Ethernet interface.
+type macAddr [6]byte
 
-func (h hardware) String() string { return net.HardwareAddr(h[:]).String() }
+func (h macAddr) String() string { return net.HardwareAddr(h[:]).String() }
 
 // packet is an ARP packet for IPv4 on Ethernet (RFC 826), or its equivalent for IPv6.
 type packet struct {
-	from           hardware // as the packet has it, which is what neighbours believe
+	from           macAddr // the sender's hardware address in the payload, which neighbours cache
 	sender, target netip.Addr
 }
 
-// isQuestion: who has no address yet asks whether another machine has the target.
-func (p packet) isQuestion() bool { return p.sender.IsUnspecified() }
+// isProbe reports whether p is an ARP probe: a request without a sender address.
+func (p packet) isProbe() bool { return p.sender.IsUnspecified() }
 
-// isAnnouncement: the sender speaks of itself to everybody.
+// isAnnouncement reports whether p is a gratuitous ARP packet.
 func (p packet) isAnnouncement() bool { return p.sender == p.target }
 
 const (
-	frameLen   = 60 // the shortest frame of Ethernet
-	etherTypes = 0x0806
-	headerLen  = 14
-	arpLen     = 28
+	frameLen     = 60 // the shortest frame of Ethernet
+	etherTypeARP = 0x0806
+	headerLen    = 14
+	arpLen       = 28
 )
 
 // frame is the packet as a broadcast request.
@@ -35,7 +35,7 @@ func (p packet) frame() []byte {
 	b := make([]byte, frameLen)
 	copy(b, []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff})
 	copy(b[6:], p.from[:])
-	binary.BigEndian.PutUint16(b[12:], etherTypes)
+	binary.BigEndian.PutUint16(b[12:], etherTypeARP)
 	arp := b[headerLen:]
 	copy(arp, []byte{0, 1, 8, 0, 6, 4, 0, 1}) // Ethernet, IPv4, their lengths, request
 	copy(arp[8:], p.from[:])
@@ -44,9 +44,9 @@ func (p packet) frame() []byte {
 	return b
 }
 
-// parse reads a frame; ok is false for what is no ARP packet for IPv4.
+// parse reads a frame; ok is false unless it is a valid ARP packet for IPv4.
 func parse(b []byte) (p packet, ok bool) {
-	if len(b) < headerLen+arpLen || binary.BigEndian.Uint16(b[12:]) != etherTypes {
+	if len(b) < headerLen+arpLen || binary.BigEndian.Uint16(b[12:]) != etherTypeARP {
 		return p, false
 	}
 	arp := b[headerLen:]
@@ -54,6 +54,6 @@ func parse(b []byte) (p packet, ok bool) {
 		return p, false
 	}
 	return packet{
-		from: hardware(arp[8:14]), sender: netip.AddrFrom4([4]byte(arp[14:18])), target: netip.AddrFrom4([4]byte(arp[24:28])),
+		from: macAddr(arp[8:14]), sender: netip.AddrFrom4([4]byte(arp[14:18])), target: netip.AddrFrom4([4]byte(arp[24:28])),
 	}, true
 }

@@ -1,4 +1,4 @@
-// Package listing asks the kernel for whole lists of links, addresses and routes.
+// Package listing makes consistent netlink dumps of links, addresses and routes.
 package listing
 
 import (
@@ -7,14 +7,14 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// tries is how often a list is asked for. Each one takes far less than the time between two
-// changes, also while many pods start.
-const tries = 20
+// maxAttempts limits the retries of a dump. One takes far less than the time between two changes, even
+// while many pods start.
+const maxAttempts = 20
 
-// Whole asks again if something changed while the kernel told the list: it may lack what was
-// there all the time. The error is netlink.ErrDumpInterrupted if that does not end.
+// Whole retries a dump that a concurrent change has interrupted, because it may lack unchanged entries. It
+// returns netlink.ErrDumpInterrupted if all attempts are interrupted.
 func Whole[T any](list func() ([]T, error)) (all []T, err error) {
-	for range tries {
+	for range maxAttempts {
 		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}

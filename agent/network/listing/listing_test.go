@@ -17,7 +17,7 @@ func TestWhole(t *testing.T) {
 	}{
 		"quiet":                  {0, nil, nil, 1},
 		"changed meanwhile":      {3, nil, nil, 4},
-		"changed without an end": {tries, nil, netlink.ErrDumpInterrupted, tries},
+		"changed without an end": {maxAttempts, nil, netlink.ErrDumpInterrupted, maxAttempts},
 		"another error":          {1, other, other, 2},
 	} {
 		asked := 0

@@ -24,12 +24,12 @@ type batch struct {
 
 func newBatch(f Family, table string) *batch {
 	b := &batch{table: table, family: f}
-	b.bare(unix.NFNL_MSG_BATCH_BEGIN, 0)
+	b.beginMessage(unix.NFNL_MSG_BATCH_BEGIN, 0)
 	return b
 }
 
-// bare begins a message and, first, ends the one before.
-func (b *batch) bare(kind, flags uint16) {
+// beginMessage ends the previous message, and begins one without a table attribute.
+func (b *batch) beginMessage(kind, flags uint16) {
 	b.finish()
 	b.header = len(b.data)
 	b.data = append(b.data, 0, 0, 0, 0) // the length
@@ -52,16 +52,16 @@ func (b *batch) finish() {
 
 // message begins one that says to which table it belongs.
 func (b *batch) message(kind, flags uint16) {
-	b.bare(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags)
+	b.beginMessage(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags)
 	b.text(1, b.table) // NFTA_*_TABLE, and NFTA_TABLE_NAME
 }
 
-// end closes the transaction. Only its last message is answered, or the first
-// that the kernel refuses.
+// end closes the transaction. The kernel acknowledges only its last message, or reports the first that
+// fails.
 func (b *batch) end() []byte {
 	flags := b.data[b.header+6:]
 	binary.NativeEndian.PutUint16(flags, binary.NativeEndian.Uint16(flags)|unix.NLM_F_ACK)
-	b.bare(unix.NFNL_MSG_BATCH_END, 0)
+	b.beginMessage(unix.NFNL_MSG_BATCH_END, 0)
 	b.finish()
 	return b.data
 }

@@ -40,7 +40,7 @@ func (b *batch) addSet(s *Set) {
 	b.number(unix.NFTA_SET_FLAGS, flags)
 	b.number(unix.NFTA_SET_KEY_TYPE, typeOf(s.Key))
 	b.number(unix.NFTA_SET_KEY_LEN, length(s.Key))
-	b.number(unix.NFTA_SET_ID, 1) // for sets without a name, but never missing
+	b.number(unix.NFTA_SET_ID, 1) // only anonymous sets use it, but the kernel requires it
 	switch {
 	case s.Verdicts:
 		b.number(unix.NFTA_SET_DATA_TYPE, unix.NFT_DATA_VERDICT)
@@ -62,7 +62,7 @@ func (b *batch) addSet(s *Set) {
 		b.bytes(unix.NFTA_SET_TIMEOUT, binary.BigEndian.AppendUint64(nil, uint64(s.Timeout.Milliseconds())))
 		b.nest(unix.NFTA_SET_DESC, func() { b.number(unix.NFTA_SET_DESC_SIZE, s.Size) })
 	}
-	order := []byte{userKeyByteOrder, 4} // the nft program's own notes
+	order := []byte{userKeyByteOrder, 4} // user data that the nft program reads
 	b.bytes(unix.NFTA_SET_USERDATA, binary.NativeEndian.AppendUint32(order, keyOrderBigEndian))
 }
 

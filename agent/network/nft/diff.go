@@ -23,9 +23,9 @@ type change struct {
 	elements []Element
 }
 
-// diff lists what turns one table into another, in an order that the kernel
-// takes: a verdict names a chain that is there, and nothing goes that is in use.
-// It reports false for what has to be made anew.
+// diff lists the steps from one table to another, in an order that the kernel accepts: a chain exists
+// before a verdict names it, and nothing is deleted while it is in use. It returns false if the table must
+// be replaced.
 func diff(old, want *Table) (list []change, ok bool) {
 	oldSets, sets := byName(old.Sets, setName), byName(want.Sets, setName)
 	oldChains, chains := byName(old.Chains, chainName), byName(want.Chains, chainName)
@@ -33,7 +33,7 @@ func diff(old, want *Table) (list []change, ok bool) {
 		s := &want.Sets[i]
 		if was := oldSets[s.Name]; was == nil {
 			list = append(list, change{do: addSet, set: s})
-		} else if !was.alike(s) {
+		} else if !was.compatible(s) {
 			return nil, false
 		}
 	}
@@ -51,12 +51,12 @@ func diff(old, want *Table) (list []change, ok bool) {
 		if o := oldSets[s.Name]; o != nil {
 			was = o.Elements
 		}
-		gone, fresh := compareElements(was, s.Elements)
-		if len(gone) > 0 {
-			list = append(list, change{do: deleteElements, set: s, elements: gone})
+		removed, added := compareElements(was, s.Elements)
+		if len(removed) > 0 {
+			list = append(list, change{do: deleteElements, set: s, elements: removed})
 		}
-		if len(fresh) > 0 {
-			list = append(list, change{do: addElements, set: s, elements: fresh})
+		if len(added) > 0 {
+			list = append(list, change{do: addElements, set: s, elements: added})
 		}
 	}
 	for i := range want.Chains {
@@ -72,12 +72,12 @@ func diff(old, want *Table) (list []change, ok bool) {
 			list = append(list, change{do: addRules, chain: c})
 		}
 	}
-	return append(list, leftovers(old, sets, chains)...), true
+	return append(list, deleteUnused(old, sets, chains)...), true
 }
 
-// leftovers takes away the sets and chains that are not wanted any more. Their
-// content goes first, which may refer to others of them.
-func leftovers(old *Table, sets map[string]*Set, chains map[string]*Chain) (list []change) {
+// deleteUnused deletes the sets and chains that are no longer wanted. It flushes the chains first, because
+// their rules may refer to the others.
+func deleteUnused(old *Table, sets map[string]*Set, chains map[string]*Chain) (list []change) {
 	var last []change
 	for i := range old.Chains {
 		if c := &old.Chains[i]; chains[c.Name] == nil {
@@ -95,29 +95,29 @@ func leftovers(old *Table, sets map[string]*Set, chains map[string]*Chain) (list
 
 // compareElements walks through two sorted lists. An element with other data is
 // taken away and added: the kernel refuses a second one with the same key.
-func compareElements(old, want []Element) (gone, fresh []Element) {
+func compareElements(old, want []Element) (removed, added []Element) {
 	for len(old) > 0 && len(want) > 0 {
 		switch order := Compare(old[0], want[0]); {
 		case order < 0:
-			gone, old = append(gone, old[0]), old[1:]
+			removed, old = append(removed, old[0]), old[1:]
 		case order > 0:
-			fresh, want = append(fresh, want[0]), want[1:]
+			added, want = append(added, want[0]), want[1:]
 		default:
 			if old[0] != want[0] {
-				gone, fresh = append(gone, old[0]), append(fresh, want[0])
+				removed, added = append(removed, old[0]), append(added, want[0])
 			}
 			old, want = old[1:], want[1:]
 		}
 	}
-	if len(gone) == 0 {
-		gone = old
+	if len(removed) == 0 {
+		removed = old
 	} else {
-		gone = append(gone, old...)
+		removed = append(removed, old...)
 	}
-	if len(fresh) == 0 {
-		fresh = want
+	if len(added) == 0 {
+		added = want
 	} else {
-		fresh = append(fresh, want...)
+		added = append(added, want...)
 	}
-	return gone, fresh
+	return removed, added
 }

@@ -166,13 +166,13 @@ func TestChangesMakeTheSameTable(t *testing.T) {
 		if err := k.apply(steps); err != nil {
 			t.Fatalf("from %+v to %+v: %v", was, want, err)
 		}
-		anew, steps := newKernel(), nil
+		replaced, steps := newKernel(), nil
 		steps, _ = diff(&Table{}, want)
-		if err := anew.apply(steps); err != nil {
+		if err := replaced.apply(steps); err != nil {
 			t.Fatal(err)
 		}
-		if !reflect.DeepEqual(k, anew) {
-			t.Fatalf("from %+v to %+v:\n%+v\n%+v", was, want, k, anew)
+		if !reflect.DeepEqual(k, replaced) {
+			t.Fatalf("from %+v to %+v:\n%+v\n%+v", was, want, k, replaced)
 		}
 		if steps, ok := diff(want, want); !ok || len(steps) > 0 {
 			t.Fatalf("%d steps without a change", len(steps))

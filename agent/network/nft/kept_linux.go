@@ -24,7 +24,7 @@ const pruneMargin = 500 * time.Millisecond
 // Prune removes the elements of a Kept map that keep rejects. It follows a successful Sync.
 // It leaves those that are about to expire, and may miss some while the map changes.
 func (w *Writer) Prune(name string, keep func(Element) bool) error {
-	s, began := byName(w.held.Sets, setName)[name], time.Now()
+	s, began := byName(w.applied.Sets, setName)[name], time.Now()
 	list, err := w.read(s)
 	if err != nil {
 		return errors.Join(err, w.Close())
@@ -42,7 +42,7 @@ func (w *Writer) Prune(name string, keep func(Element) bool) error {
 	}
 	b := newBatch(w.family, w.name)
 	b.add([]change{{do: deleteElements, set: s, elements: stale}})
-	return w.commit(b, w.held)
+	return w.commit(b, w.applied)
 }
 
 // carryOver adds the present elements of a Kept map, with their remaining time, to a transaction

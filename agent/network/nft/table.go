@@ -1,15 +1,16 @@
-// Package nft keeps one table of the kernel's packet filter, nf_tables.
+// Package nft maintains one nftables table.
 //
-// What the table should hold is a value, Table, which planners make without
-// knowing what is there. A Writer compares it with what it wrote last and sends
-// the difference in one transaction; after any doubt or error it replaces the
-// whole table, in one transaction too. So no packet ever meets half of a change,
-// and only Kept maps are read back, which the kernel does slowly.
+// A Table is the desired content, which planners compute without reading the kernel. A Writer compares it
+// with what it wrote last, and sends the difference. Only Kept maps are read back, because dumps are slow.
 //
-// Of github.com/google/nftables it uses the expressions that rules are made of.
-// The messages around them it writes itself: the library cannot make a table
-// that belongs to its owner, splits no long list of elements, and asks for an
-// answer to each message, which large transactions have no room for.
+// Invariant: the kernel holds either the previous Table or the next one, never a part of a change, which
+// could bypass a NetworkPolicy. Each change is one transaction. A difference is sent only while the
+// kernel's content is known. After an error or a foreign change the whole table is replaced, also in one
+// transaction.
+//
+// From github.com/google/nftables it uses only the rule expressions, and it encodes the messages itself.
+// The library cannot create an owned table, does not split long element lists, and requests an
+// acknowledgement for each message, which overflows the socket buffer in a large transaction.
 package nft
 
 import (
@@ -35,15 +36,15 @@ type Set struct {
 	// Key are the fields of an element's key, Data those of a map's data. Each
 	// is padded to a multiple of four bytes.
 	Key, Data []Type
-	// Verdicts makes a map whose data are the names of chains, where packets go.
+	// Verdicts makes a verdict map, whose data are the chains that packets go to.
 	Verdicts bool
 	// Interval makes a set of address ranges, with the last address in Data. The first is
 	// the key, or its last field, whose others are single values.
 	Interval bool
-	// Counted has packets counted for each element.
+	// Counted gives each element a packet counter.
 	Counted bool
-	// Timeout makes a set that rules add to: each element goes when so much time has passed,
-	// and there are at most Size of them.
+	// Timeout makes a dynamic set, which rules add to. Its elements expire after this time, and there are
+	// at most Size of them.
 	Timeout time.Duration
 	Size    uint32
 	// Kept is for a map with a Timeout: its elements survive a replacement of the table.
@@ -78,8 +79,7 @@ func (t Type) size() uint32 {
 	return 4
 }
 
-// Chain is a list of rules. With a hook packets enter it, others are for
-// verdicts of other chains.
+// Chain is a list of rules. With a Hook it is a base chain; otherwise other chains jump to it.
 type Chain struct {
 	Name  string
 	Hook  *Hook
@@ -94,13 +94,13 @@ type Hook struct {
 	Priority int32
 }
 
-// Rule is what a packet is looked at for, and what becomes of it.
+// Rule is a sequence of matches and statements.
 type Rule []expr.Any
 
-// OriginalDestination loads the address that a connection was for at first. The nft program
-// ends itself when it has to print the one expression for this that expr has.
+// OriginalDestination loads a connection's destination before DNAT (ct original daddr). The nft program
+// aborts when it lists the equivalent that package expr offers.
 type OriginalDestination struct {
-	expr.Any // none: it makes this one
+	expr.Any // nil; embedded only to implement the interface
 	Register uint32
 }
 
@@ -111,8 +111,8 @@ func Chained(name string) (data [16]byte) {
 	return data
 }
 
-// ChainedFor is Chained for an element that counts for one owner, whose chain's name has at most
-// 7 bytes. When its key gets another owner, it is written anew, and counts from zero.
+// ChainedFor is Chained for an element whose counter belongs to one owner. The chain's name has at most 7
+// bytes. When the key gets another owner, the element is replaced, which resets the counter.
 func ChainedFor(owner, name string) (data [16]byte) {
 	sum := sha256.Sum256([]byte(owner))
 	copy(data[:7], name)
@@ -145,8 +145,8 @@ func (s *Set) KeySize() uint32 { return length(s.Key) }
 // ranged says that a set has ranges beside fields with single values.
 func (s *Set) ranged() bool { return s.Interval && len(s.Key) > 1 }
 
-// alike says that one set can take the elements of the other.
-func (s *Set) alike(o *Set) bool {
+// compatible reports whether two sets have the same definition.
+func (s *Set) compatible(o *Set) bool {
 	return slices.Equal(s.Key, o.Key) && slices.Equal(s.Data, o.Data) &&
 		s.Verdicts == o.Verdicts && s.Interval == o.Interval && s.Counted == o.Counted && s.Timeout == o.Timeout && s.Size == o.Size
 }

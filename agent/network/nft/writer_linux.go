@@ -16,16 +16,16 @@ var (
 	ErrOwned = errors.New("the table belongs to another process: is a second agent running on this machine?")
 )
 
-// Flags of a table, which golang.org/x/sys/unix does not name: nobody but the
-// process that made it changes it, and it stays when that process ends.
+// NFT_TABLE_F_OWNER and NFT_TABLE_F_PERSIST, which golang.org/x/sys/unix lacks. Only the process that
+// created the table can change it, and it stays when that process exits.
 const ownerFlag, persistFlag = 0x2, 0x4
 
 // Writer keeps the table of one name and family in one network namespace.
-// Its methods are for one caller at a time.
+// It is not safe for concurrent use.
 //
 // Where the kernel can (Linux 6.9), the table belongs to the Writer: others
 // neither change nor flush it, and it outlives the process. Elsewhere the Writer
-// notices by the kernel's count of changes that somebody was there.
+// detects foreign changes by the ruleset's generation ID.
 type Writer struct {
 	name   string
 	family Family
@@ -33,12 +33,12 @@ type Writer struct {
 	// plain makes a table that belongs to nobody, as older kernels do.
 	plain bool
 
-	conn    *netlink.Conn
-	room    int    // of its buffer, in bytes
-	held    *Table // as written last; nil: not known
-	owned   bool
-	foreign uint32  // how often others had changed the kernel's rules by then
-	commits *uint32 // the changes by this Writer and its siblings
+	conn       *netlink.Conn
+	sendBuffer int    // the size of conn's send buffer, in bytes
+	applied    *Table // as written last; nil: not known
+	owned      bool
+	foreign    uint32  // how often others had changed the kernel's rules by then
+	commits    *uint32 // the changes by this Writer and its siblings
 }
 
 // NewWriter returns a Writer of IPv4 for a network namespace; 0 means that of the
@@ -57,9 +57,9 @@ func (w *Writer) Sibling(f Family) *Writer {
 	return &Writer{name: w.name, family: f, ns: w.ns, plain: w.plain, commits: w.commits}
 }
 
-// Close gives the table up, which stays as it is.
+// Close gives up ownership of the table, and leaves its content.
 func (w *Writer) Close() error {
-	w.held, w.owned = nil, false
+	w.applied, w.owned = nil, false
 	if w.conn == nil {
 		return nil
 	}
@@ -71,23 +71,23 @@ func (w *Writer) Close() error {
 // Owned says that nobody else can change the table.
 func (w *Writer) Owned() bool { return w.owned }
 
-// Sync makes the table hold want. It reports whether everything was written anew,
-// as it is at first and after any doubt.
-func (w *Writer) Sync(want *Table) (anew bool, err error) {
+// Sync makes the table hold want. It reports whether it replaced the whole table, as it does at first and
+// whenever the kernel's content is unknown.
+func (w *Writer) Sync(want *Table) (replaced bool, err error) {
 	if err := w.open(); err != nil {
 		return false, err
 	}
-	if !w.owned && w.held != nil {
-		now, err := w.count()
+	if !w.owned && w.applied != nil {
+		now, err := w.generation()
 		if err != nil {
 			return false, errors.Join(err, w.Close())
 		}
 		if now-*w.commits != w.foreign {
-			w.held = nil
+			w.applied = nil
 		}
 	}
-	if w.held != nil {
-		steps, ok := diff(w.held, want)
+	if w.applied != nil {
+		steps, ok := diff(w.applied, want)
 		if ok && len(steps) == 0 {
 			return false, nil
 		}
@@ -105,7 +105,7 @@ func (w *Writer) Sync(want *Table) (anew bool, err error) {
 	return true, w.replace(want)
 }
 
-// Remove deletes the table. None there is no error.
+// Remove deletes the table. A missing table is not an error.
 func (w *Writer) Remove() error {
 	if err := w.open(); errors.Is(err, ErrMissing) {
 		return nil
@@ -118,7 +118,7 @@ func (w *Writer) Remove() error {
 	return errors.Join(w.commit(b, nil), w.Close())
 }
 
-// replace writes everything anew.
+// replace deletes and recreates the table in one transaction.
 func (w *Writer) replace(want *Table) error {
 	if !w.plain {
 		err := w.fill(want, ownerFlag|persistFlag)
@@ -130,7 +130,7 @@ func (w *Writer) replace(want *Table) error {
 			return err
 		}
 	}
-	// Owner alone would take the table away with its process.
+	// With the owner flag alone, the kernel would delete the table when the process exits.
 	err := w.fill(want, 0)
 	w.plain = w.plain || err == nil
 	w.owned = false
@@ -153,30 +153,30 @@ func (w *Writer) fill(want *Table, flags uint32) error {
 	return w.commit(b, want)
 }
 
-// commit sends a transaction. After an error nothing is known any more.
+// commit sends a transaction. After an error the kernel's content counts as unknown.
 func (w *Writer) commit(b *batch, want *Table) error {
 	data := b.end()
 	err := b.err
 	var before uint32
 	if err == nil && !w.owned {
-		before, err = w.count()
+		before, err = w.generation()
 	}
 	if err == nil {
 		err = w.send(data)
 	}
 	if err != nil {
-		w.held = nil
+		w.applied = nil
 		if errors.Is(err, unix.EPERM) {
 			err = errors.Join(ErrOwned, err)
 		}
 		return errors.Join(fmt.Errorf("write table %s %s: %w", w.family.Keyword(), w.name, err), w.Close())
 	}
-	w.held, w.foreign = want, before-*w.commits // another's change meanwhile makes it more
+	w.applied, w.foreign = want, before-*w.commits // the next Sync detects a concurrent foreign change
 	*w.commits++
 	return nil
 }
 
-// open makes the connection, whose end would also be that of the ownership.
+// open opens the netlink socket. Ownership of the table lasts as long as the socket.
 func (w *Writer) open() error {
 	if w.conn != nil {
 		return nil
@@ -188,21 +188,21 @@ func (w *Writer) open() error {
 	if err != nil {
 		return fmt.Errorf("open nf_tables: %w", err)
 	}
-	w.conn, w.room = c, 0
-	if _, err := w.count(); err != nil {
+	w.conn, w.sendBuffer = c, 0
+	if _, err := w.generation(); err != nil {
 		return errors.Join(err, w.Close())
 	}
 	return nil
 }
 
-// send hands over a whole transaction, which has one answer.
+// send writes a whole transaction, and reads its one acknowledgement.
 func (w *Writer) send(data []byte) error {
-	// The kernel copies it into one buffer, for which it wants some room more.
-	if room := len(data) + len(data)/8 + 1<<16; room > w.room {
-		if err := w.conn.SetWriteBuffer(room); err != nil {
+	// The transaction must fit into the send buffer, with some overhead.
+	if size := len(data) + len(data)/8 + 1<<16; size > w.sendBuffer {
+		if err := w.conn.SetWriteBuffer(size); err != nil {
 			return fmt.Errorf("grow the netlink buffer to %d bytes: %w", len(data), err)
 		}
-		w.room = room
+		w.sendBuffer = size
 	}
 	raw, err := w.conn.SyscallConn()
 	if err != nil {
@@ -220,19 +220,19 @@ func (w *Writer) send(data []byte) error {
 	return err
 }
 
-// count returns how often the kernel's rules were changed, whoever did it.
-func (w *Writer) count() (uint32, error) {
-	answers, err := w.conn.Execute(netlink.Message{
+// generation returns the ruleset's generation ID, which every program's commits increment.
+func (w *Writer) generation() (uint32, error) {
+	replies, err := w.conn.Execute(netlink.Message{
 		Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETGEN, Flags: netlink.Request},
 		Data:   make([]byte, 4), // struct nfgenmsg
 	})
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EOPNOTSUPP) {
-		return 0, ErrMissing // nobody serves this part of netfilter
+		return 0, ErrMissing // the kernel lacks this subsystem
 	}
 	if err != nil {
 		return 0, fmt.Errorf("query nf_tables: %w", err)
 	}
-	for _, m := range answers {
+	for _, m := range replies {
 		if len(m.Data) < 4 {
 			continue
 		}

@@ -36,11 +36,11 @@ func TestRefusedChange(t *testing.T) {
 	if _, err := w.Sync(table("a")); err != nil {
 		t.Fatal(err)
 	}
-	w.held.Sets[0].Elements = nil // it is wrong about what is there
-	if anew, err := w.Sync(table("b")); err != nil || !anew {
-		t.Fatalf("filled anew: %t, %v", anew, err)
+	w.applied.Sets[0].Elements = nil // it is wrong about what is there
+	if replaced, err := w.Sync(table("b")); err != nil || !replaced {
+		t.Fatalf("filled anew: %t, %v", replaced, err)
 	}
-	if anew, err := w.Sync(table("a")); err != nil || anew {
-		t.Errorf("what is there is still not known: filled anew: %t, %v", anew, err)
+	if replaced, err := w.Sync(table("a")); err != nil || replaced {
+		t.Errorf("what is there is still not known: filled anew: %t, %v", replaced, err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// Connection is one that begins.
+// Connection describes the first packet of a connection.
 type Connection struct {
 	From, To   service.IP
 	Protocol   uint8 // of IP
@@ -36,20 +36,20 @@ func (c *Connection) to() netip.Addr   { return service.Join(c.To, c.To6) }
 // Verdict is what the policies for one pod say of a connection.
 type Verdict struct {
 	Allowed bool
-	// Asked are the policies that restrict the pod in this direction, By those of them
-	// that let the connection pass. Without any it is allowed.
+	// Asked lists the policies that isolate the pod in this direction, and By those of them that allow the
+	// connection. If Asked is empty, it is allowed.
 	Asked, By []service.Name
 }
 
-// Judge knows what the policies say of one pod's connections. It carries out the very
-// rules that the pod's node has: those of all policies, and then those of each one.
+// Judge is a policy evaluator for one pod's connections. It interprets the same rules that the pod's node
+// installs: first those of all policies together, then those of each policy.
 type Judge struct {
 	pod  netip.Addr
 	all  *Plan
-	each []judged
+	each []policyPlan
 }
 
-type judged struct {
+type policyPlan struct {
 	policy service.Name
 	plan   *Plan
 }
@@ -60,7 +60,7 @@ func NewJudge(state *State, pod Pod) *Judge {
 	for _, p := range state.inOrder() {
 		if p.Namespace == pod.Namespace {
 			one := &State{policies: map[service.Name]*Policy{p.Name: p}, slices: state.slices}
-			j.each = append(j.each, judged{p.Name, Make(one, []Pod{pod})})
+			j.each = append(j.each, policyPlan{p.Name, Make(one, []Pod{pod})})
 		}
 	}
 	return j
@@ -72,9 +72,9 @@ func (j *Judge) Verdict(c Connection) (v Verdict, err error) {
 	if v.Allowed, err = j.all.Passes(c); err != nil {
 		return v, err
 	}
-	set := setReceiving
+	set := setIngress
 	if c.from() == j.pod {
-		set = setSending
+		set = setEgress
 	}
 	for _, o := range j.each {
 		if !slices.ContainsFunc(o.plan.Sets, func(s nft.Set) bool { return s.Name == set && len(s.Elements) > 0 }) {
@@ -92,15 +92,15 @@ func (j *Judge) Verdict(c Connection) (v Verdict, err error) {
 	return v, nil
 }
 
-// Passes carries the plan's rules out as the kernel does, for the expressions that they
-// are made of.
+// Passes reports whether the plan allows a connection. It interprets the rules as the kernel does, and
+// supports only the expressions that plans use.
 func (p *Plan) Passes(c Connection) (bool, error) {
 	verdict, err := p.run(p.Rules, c)
 	return verdict != expr.VerdictDrop, err // the hook accepts what is left
 }
 
-// goOn is the verdict of a rule or a chain that has none.
-const goOn = expr.VerdictContinue
+// noVerdict is the verdict of a rule or a chain that has none.
+const noVerdict = expr.VerdictContinue
 
 func (p *Plan) run(rules []nft.Rule, c Connection) (expr.VerdictKind, error) {
 	for _, r := range rules {
@@ -109,7 +109,7 @@ func (p *Plan) run(rules []nft.Rule, c Connection) (expr.VerdictKind, error) {
 			return 0, err
 		}
 		if kind != expr.VerdictGoto && kind != expr.VerdictJump {
-			if kind != goOn {
+			if kind != noVerdict {
 				return kind, nil
 			}
 			continue
@@ -119,11 +119,11 @@ func (p *Plan) run(rules []nft.Rule, c Connection) (expr.VerdictKind, error) {
 			return 0, fmt.Errorf("the NetworkPolicy rules have no chain %q", name)
 		}
 		verdict, err := p.run(p.Chains[i].Rules, c)
-		if err != nil || verdict != goOn || kind == expr.VerdictGoto { // which does not come back
+		if err != nil || verdict != noVerdict || kind == expr.VerdictGoto { // a goto does not return
 			return verdict, err
 		}
 	}
-	return goOn, nil
+	return noVerdict, nil
 }
 
 // evaluate returns what one rule does with the connection, and the chain that it names.
@@ -147,12 +147,12 @@ func (p *Plan) evaluate(r nft.Rule, c Connection) (expr.VerdictKind, string, err
 		case *expr.Cmp:
 			order := bytes.Compare(reg(e.Register)[:len(e.Data)], e.Data)
 			if met := map[expr.CmpOp]bool{expr.CmpOpEq: order == 0, expr.CmpOpNeq: order != 0, expr.CmpOpGte: order >= 0, expr.CmpOpLte: order <= 0}; !met[e.Op] {
-				return goOn, "", nil
+				return noVerdict, "", nil
 			}
 		case *expr.Lookup:
 			found := p.lookup(e.SetName, reg(e.SourceRegister))
 			if found == nil {
-				return goOn, "", nil
+				return noVerdict, "", nil
 			}
 			if e.IsDestRegSet {
 				chain, _, _ := strings.Cut(string(found.Data[:]), "\x00")
@@ -166,7 +166,7 @@ func (p *Plan) evaluate(r nft.Rule, c Connection) (expr.VerdictKind, string, err
 			return 0, "", fmt.Errorf("the rules of network policies have a %T, which cannot be explained", e)
 		}
 	}
-	return goOn, "", nil
+	return noVerdict, "", nil
 }
 
 // load returns what a rule reads of the first packet.

@@ -15,14 +15,13 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// Plan is what NetworkPolicies add to the node's packet filter.
+// Plan is what NetworkPolicies add to the node's nftables table.
 type Plan struct {
 	// Pods are those of the node.
 	Pods   []Pod
 	Sets   []nft.Set
 	Chains []nft.Chain
-	// Rules are for what is forwarded. They are empty if no policy is for any pod of
-	// the node.
+	// Rules belong in the forward chain. They are empty if no policy selects a pod of the node.
 	Rules []nft.Rule
 	// ProxyRules are for what the node's own ingress proxy sends.
 	ProxyRules []nft.Rule
@@ -30,55 +29,55 @@ type Plan struct {
 	NamesProxy bool
 }
 
-// direction is one half of the question. A connection that a pod sends is asked of it
-// first, then the receiver, if that is one of the node's pods too.
+// direction is egress or ingress. A connection is checked against the sender's egress rules, and then
+// against the receiver's ingress rules if that pod is on this node too.
 type direction struct {
 	name     string
-	pods     string   // the set of those that policies are for
-	denied   string   // the set that counts what they were not allowed
+	pods     string   // the set of isolated pods
+	denied   string   // the set that counts their denied packets
 	at, peer nft.Side // of the pod and of the other one
 	pass     expr.Any
 	side     func(*Policy) *Side
 }
 
-// The sets of pods that policies are for, by address, and the chains in between.
+// The verdict maps of isolated pods, by address, and the shared chains.
 const (
-	setSending   = "policy-out"
-	setReceiving = "policy-in"
+	setEgress    = "policy-out"
+	setIngress   = "policy-in"
 	chainReceive = "receive"
 	chainWait    = "wait"
 	chainDeny    = "deny"
 )
 
 var (
-	out = direction{
-		name: "out", pods: setSending, denied: SetDeniedOut, at: nft.Source, peer: nft.Destination, side: func(p *Policy) *Side { return p.Out },
+	egress = direction{
+		name: "out", pods: setEgress, denied: SetDeniedOut, at: nft.Source, peer: nft.Destination, side: func(p *Policy) *Side { return p.Out },
 		pass: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chainReceive},
 	}
-	in = direction{
-		name: "in", pods: setReceiving, denied: SetDeniedIn, at: nft.Destination, peer: nft.Source, side: func(p *Policy) *Side { return p.In },
+	ingress = direction{
+		name: "in", pods: setIngress, denied: SetDeniedIn, at: nft.Destination, peer: nft.Source, side: func(p *Policy) *Side { return p.In },
 		pass: &expr.Verdict{Kind: expr.VerdictAccept},
 	}
 )
 
 // planner works on one plan.
 type planner struct {
-	state  *State
-	family nft.Family
-	pods   []Pod
-	plan   Plan
-	named  map[string]string // the chain of each content
-	chains map[string]bool   // names that are given
-	sets   map[string]bool
-	known  map[selector]bool // those with a slice
+	state          *State
+	family         nft.Family
+	pods           []Pod
+	plan           Plan
+	chainByContent map[string]string // the chain of each content
+	chains         map[string]bool   // the names in use
+	sets           map[string]bool
+	known          map[selector]bool // those with a slice
 }
 
-// selector is one of pods in the policies of a namespace.
+// selector identifies a peer selector in a namespace.
 type selector struct{ namespace, selected string }
 
 // Make plans for the node's pods, whose addresses are of one family. Equal states and pods make equal plans.
 func Make(state *State, pods []Pod) *Plan {
-	p := &planner{state: state, pods: pods, plan: Plan{Pods: pods}, named: map[string]string{}, chains: map[string]bool{}, sets: map[string]bool{}, known: map[selector]bool{}}
+	p := &planner{state: state, pods: pods, plan: Plan{Pods: pods}, chainByContent: map[string]string{}, chains: map[string]bool{}, sets: map[string]bool{}, known: map[selector]bool{}}
 	if len(pods) > 0 {
 		p.family = nft.FamilyOf(pods[0].Addr())
 	}
@@ -87,19 +86,19 @@ func Make(state *State, pods []Pod) *Plan {
 	}
 	policies := state.inOrder()
 	restricted := false
-	for _, d := range []*direction{&out, &in} {
-		var leads, counts []nft.Element
+	for _, d := range []*direction{&egress, &ingress} {
+		var verdicts, counts []nft.Element
 		for i := range pods {
-			if chain := p.judge(d, &pods[i], policies); chain != "" {
+			if chain := p.podChain(d, &pods[i], policies); chain != "" {
 				at := nft.At(pods[i].Addr())
-				leads = append(leads, at.To(nft.Chained(chain)))
+				verdicts = append(verdicts, at.To(nft.Chained(chain)))
 				counts = append(counts, at.To(nft.ChainedFor(pods[i].UID, chainDeny)))
 			}
 		}
-		restricted = restricted || len(leads) > 0
+		restricted = restricted || len(verdicts) > 0
 		address := []nft.Type{p.family.Address()}
 		p.plan.Sets = append(p.plan.Sets,
-			nft.Set{Name: d.pods, Key: address, Verdicts: true, Elements: nft.Sort(leads)},
+			nft.Set{Name: d.pods, Key: address, Verdicts: true, Elements: nft.Sort(verdicts)},
 			nft.Set{Name: d.denied, Key: address, Verdicts: true, Counted: true, Elements: nft.Sort(counts)})
 	}
 	if !restricted {
@@ -108,11 +107,11 @@ func Make(state *State, pods []Pod) *Plan {
 	p.restrictOwnProxy(policies)
 	p.addWait()
 	p.plan.Chains = append(p.plan.Chains, deny(p.family), nft.Chain{Name: chainReceive, Rules: []nft.Rule{
-		p.lead(nft.Destination, setReceiving), {&expr.Verdict{Kind: expr.VerdictAccept}},
+		p.dispatch(nft.Destination, setIngress), {&expr.Verdict{Kind: expr.VerdictAccept}},
 	}})
 	p.plan.Rules = []nft.Rule{
-		answers, inState(expr.CtStateBitRELATED, &expr.Verdict{Kind: expr.VerdictAccept}),
-		p.lead(nft.Source, setSending), {&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainReceive}},
+		acceptReplies, inState(expr.CtStateBitRELATED, &expr.Verdict{Kind: expr.VerdictAccept}),
+		p.dispatch(nft.Source, setEgress), {&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainReceive}},
 	}
 	return &p.plan
 }
@@ -123,10 +122,10 @@ const (
 	SetDeniedIn  = "denied-in"
 )
 
-// judge returns the chain that decides for a pod, "" if no policy restricts it. Pods
+// podChain returns the chain that decides for a pod, "" if no policy restricts it. Pods
 // with the same rules share one.
-func (p *planner) judge(d *direction, pod *Pod, policies []*Policy) string {
-	var c content
+func (p *planner) podChain(d *direction, pod *Pod, policies []*Policy) string {
+	var c chainBuilder
 	restricted := false
 	for _, policy := range policies {
 		side := d.side(policy)
@@ -141,28 +140,28 @@ func (p *planner) judge(d *direction, pod *Pod, policies []*Policy) string {
 	if !restricted {
 		return ""
 	}
-	if c.early { // it is not known yet whom the policies mean: open connections go on
+	if c.unresolved { // a selector is not resolved yet, so established connections continue
 		c.add("open", inState(expr.CtStateBitESTABLISHED, d.pass))
 	}
-	if c.pods {
+	if c.selectsPods {
 		c.add("", nft.Rule{&expr.Verdict{Kind: expr.VerdictJump, Chain: chainWait}})
 	}
-	// Whom no rule lets pass is counted, and refused in any case.
-	c.add("", p.lead(d.at, d.denied))
+	// What no rule allows is counted, and denied even if the counter lookup misses.
+	c.add("", p.dispatch(d.at, d.denied))
 	c.add("", nft.Rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainDeny}})
 	return p.chain(d, &c)
 }
 
 // allow adds what one rule of a policy lets pass.
-func (p *planner) allow(c *content, d *direction, pod *Pod, namespace string, r *Rule) {
+func (p *planner) allow(c *chainBuilder, d *direction, pod *Pod, namespace string, r *Rule) {
 	then := d.pass
 	if len(r.Ports) > 0 {
-		var ports content
+		var ports chainBuilder
 		for _, o := range r.Ports {
 			if o.Name == "" {
 				ports.add(fmt.Sprint(o), append(matchPorts(o), d.pass))
 			}
-			if o.Name != "" && d == &in {
+			if o.Name != "" && d == &ingress {
 				for _, own := range pod.Ports {
 					if own.Name == o.Name && own.Protocol == o.Protocol {
 						at := Ports{Protocol: own.Protocol, First: own.Port, Last: own.Port}
@@ -171,7 +170,7 @@ func (p *planner) allow(c *content, d *direction, pod *Pod, namespace string, r 
 				}
 			}
 		}
-		if d == &out {
+		if d == &egress {
 			p.namedPorts(c, namespace, r)
 		}
 		if len(ports.rules) == 0 {
@@ -185,25 +184,24 @@ func (p *planner) allow(c *content, d *direction, pod *Pod, namespace string, r 
 	for _, peer := range r.Peers {
 		set := p.peers(namespace, peer)
 		if peer.Selected != "" {
-			p.means(c, namespace, peer.Selected)
+			p.useSelector(c, namespace, peer.Selected)
 		}
 		c.add(set, nft.Rule{p.family.Load(d.peer, 8), &expr.Lookup{SourceRegister: 8, SetName: set}, then})
-		if peer.Proxy && d == &in {
+		if peer.Proxy && d == &ingress {
 			p.plan.NamesProxy = true
 			c.add(SetProxies, nft.Rule{p.family.Load(d.peer, 8), &expr.Lookup{SourceRegister: 8, SetName: SetProxies}, then})
 		}
 	}
 }
 
-// means notes that some of the rules are for selected pods.
-func (p *planner) means(c *content, namespace, selected string) {
-	c.pods = true
-	c.early = c.early || !p.known[selector{namespace, selected}]
+// useSelector records that the chain depends on a pod selector.
+func (p *planner) useSelector(c *chainBuilder, namespace, selected string) {
+	c.selectsPods = true
+	c.unresolved = c.unresolved || !p.known[selector{namespace, selected}]
 }
 
-// namedPorts lets pods go to the ports of that name that each peer has. A block of
-// addresses has no names.
-func (p *planner) namedPorts(c *content, namespace string, r *Rule) {
+// namedPorts allows egress to each peer's named ports. An ipBlock has none.
+func (p *planner) namedPorts(c *chainBuilder, namespace string, r *Rule) {
 	for _, o := range r.Ports {
 		if o.Name == "" {
 			continue
@@ -217,21 +215,21 @@ func (p *planner) namedPorts(c *content, namespace string, r *Rule) {
 				continue
 			}
 			set := p.portsOf(namespace, selected, &o)
-			p.means(c, namespace, selected)
-			c.add(set, append(service.Rules{Family: p.family}.To(set), out.pass))
+			p.useSelector(c, namespace, selected)
+			c.add(set, append(service.Rules{Family: p.family}.To(set), egress.pass))
 		}
 	}
 }
 
-// content is the rules of a chain, and a text that is the same for the same rules.
-type content struct {
-	text  strings.Builder
-	rules []nft.Rule
-	pods  bool // some rules are for pods, of which there may be more than the node knows
-	early bool // the leader has not said yet which these are
+// chainBuilder collects the rules of a chain, and a text that is equal for equal rules.
+type chainBuilder struct {
+	text        strings.Builder
+	rules       []nft.Rule
+	selectsPods bool // some rules select pods, of which the node may not know all yet
+	unresolved  bool // the leader has not resolved one of the selectors yet
 }
 
-func (c *content) add(text string, r nft.Rule) {
+func (c *chainBuilder) add(text string, r nft.Rule) {
 	fmt.Fprintln(&c.text, text, verdictOf(r))
 	c.rules = append(c.rules, r)
 }
@@ -244,17 +242,17 @@ func verdictOf(r nft.Rule) string {
 	return ""
 }
 
-// chain returns the name of the chain with this content. The name begins with a hash of
-// it; who finds two contents with the same hash gets two chains all the same.
-func (p *planner) chain(d *direction, c *content) string {
+// chain returns the name of the chain with these rules, and adds it if it is new. The name contains a hash
+// of the rules. A hash collision yields another name, so different rules never share a chain.
+func (p *planner) chain(d *direction, c *chainBuilder) string {
 	text := d.name + "\n" + c.text.String()
-	if name := p.named[text]; name != "" {
+	if name := p.chainByContent[text]; name != "" {
 		return name
 	}
 	for i := 0; ; i++ {
 		name := d.name + "-" + hash(fmt.Sprint(i, text))[:11]
 		if !p.chains[name] {
-			p.chains[name], p.named[text] = true, name
+			p.chains[name], p.chainByContent[text] = true, name
 			p.plan.Chains = append(p.plan.Chains, nft.Chain{Name: name, Rules: c.rules})
 			return name
 		}
@@ -266,26 +264,25 @@ func hash(text string) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// SetPods is a set that the plan's table has besides: the addresses of all pods.
+// SetPods is a set that the caller must add to the table: the addresses of all pods.
 const SetPods = "pods"
 
-// addWait adds the chain that delays a refusal between pods.
+// addWait adds the chain that delays a rejection between pods.
 //
-// A pod may begin to talk before other nodes have heard of its address. They do not refuse
-// what they would let pass a moment later: when one pod calls another and must not, the
-// packets are dropped at first. Programs repeat those by themselves. Only who still may not
-// call after that is told so, and then at once each time.
+// A new pod may connect before other nodes have learned its address, and they should not reject what they
+// will allow a moment later. So denied packets between two pods are dropped at first, and the client
+// retransmits them. If the pair is still denied after that period, each attempt is rejected at once.
 func (p *planner) addWait() {
 	pair := []nft.Type{p.family.Address(), p.family.Address()}
-	waiting := nft.Set{Name: "waiting", Key: pair, Timeout: 2500 * time.Millisecond, Size: pairsMost}
-	told := nft.Set{Name: "told", Key: pair, Timeout: time.Minute, Size: pairsMost}
+	waiting := nft.Set{Name: "waiting", Key: pair, Timeout: 2500 * time.Millisecond, Size: maxPairs}
+	denied := nft.Set{Name: "told", Key: pair, Timeout: time.Minute, Size: maxPairs}
 	betweenPods := append(p.family.LoadPair(8),
 		&expr.Lookup{SourceRegister: 8, SetName: SetPods}, &expr.Lookup{SourceRegister: 8 + p.family.Registers(), SetName: SetPods})
-	remember := &expr.Dynset{SrcRegKey: 8, SetName: told.Name, Operation: unix.NFT_DYNSET_OP_UPDATE}
-	p.plan.Sets = append(p.plan.Sets, waiting, told)
+	remember := &expr.Dynset{SrcRegKey: 8, SetName: denied.Name, Operation: unix.NFT_DYNSET_OP_UPDATE}
+	p.plan.Sets = append(p.plan.Sets, waiting, denied)
 	p.plan.Chains = append(p.plan.Chains, nft.Chain{Name: chainWait, Rules: []nft.Rule{
 		slices.Concat(betweenPods, nft.Rule{
-			&expr.Lookup{SourceRegister: 8, SetName: told.Name, Invert: true}, remember,
+			&expr.Lookup{SourceRegister: 8, SetName: denied.Name, Invert: true}, remember,
 			&expr.Dynset{SrcRegKey: 8, SetName: waiting.Name, Operation: unix.NFT_DYNSET_OP_ADD},
 		}),
 		slices.Concat(betweenPods, nft.Rule{remember}), // for as long as it goes on trying
@@ -293,18 +290,18 @@ func (p *planner) addWait() {
 	}})
 }
 
-// pairsMost bounds how many pairs of pods are remembered. The others are refused at once.
-const pairsMost = 1 << 14
+// maxPairs limits the tracked pairs of pods. Further pairs are rejected at once.
+const maxPairs = 1 << 14
 
-// answers pass without a question. What the caller sends is asked about each time: a policy
-// ends the connections that it forbids, and who is to be cut off cannot keep those he has.
-var answers = nft.Rule{
+// acceptReplies accepts packets in the reply direction. Every packet in the original direction is checked,
+// so a new policy also stops established connections.
+var acceptReplies = nft.Rule{
 	&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 8},
 	&expr.Cmp{Op: expr.CmpOpEq, Register: 8, Data: []byte{1}}, // IP_CT_DIR_REPLY
 	&expr.Verdict{Kind: expr.VerdictAccept},
 }
 
-// inState does something with packets by what they are to their connection.
+// inState applies a statement to packets in a conntrack state.
 func inState(state uint32, then expr.Any) nft.Rule {
 	return nft.Rule{
 		&expr.Ct{Key: expr.CtKeySTATE, Register: 8},
@@ -314,8 +311,8 @@ func inState(state uint32, then expr.Any) nft.Rule {
 	}
 }
 
-// deny answers at once: a program that is told waits for no time-out. An open connection is
-// not reset: it goes on if it was forbidden for a moment only, while policies were replaced.
+// deny rejects new connections, so that clients need not wait for a timeout. It only drops the packets of
+// established ones, so they survive a brief denial while policies are replaced.
 func deny(f nft.Family) nft.Chain {
 	return nft.Chain{Name: chainDeny, Rules: []nft.Rule{
 		inState(expr.CtStateBitESTABLISHED, &expr.Verdict{Kind: expr.VerdictDrop}),
@@ -328,7 +325,7 @@ func deny(f nft.Family) nft.Chain {
 	}}
 }
 
-func (p *planner) lead(at nft.Side, set string) nft.Rule {
+func (p *planner) dispatch(at nft.Side, set string) nft.Rule {
 	return nft.Rule{p.family.Load(at, 8), &expr.Lookup{SourceRegister: 8, IsDestRegSet: true, DestRegister: unix.NFT_REG_VERDICT, SetName: set}}
 }
 

@@ -22,7 +22,7 @@ import (
 const (
 	// ProxyUser is the user of the ingress proxy, by which nftables tell its packets from the node's.
 	ProxyUser = 61080
-	// SetProxies is a set that the plan's table has besides: the proxy address of every node.
+	// SetProxies is a set that the caller must add to the table: the proxy address of every node.
 	SetProxies = "proxies"
 
 	setOwnProxy = "policy-proxy"
@@ -60,10 +60,10 @@ func (p *planner) restrictOwnProxy(policies []*Policy) {
 	if !p.state.proxy[p.family].IsValid() {
 		return
 	}
-	var leads []nft.Element
+	var verdicts []nft.Element
 	for i := range p.pods {
 		pod := &p.pods[i]
-		var c content
+		var c chainBuilder
 		restricted := false
 		for _, policy := range policies {
 			if policy.In == nil || policy.Namespace != pod.Namespace || !policy.Pods.Matches(pod.Labels) {
@@ -72,18 +72,18 @@ func (p *planner) restrictOwnProxy(policies []*Policy) {
 			restricted = true
 			for _, r := range policy.In.Rules {
 				if len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, p.isOwnProxy) {
-					p.allow(&c, &in, pod, policy.Namespace, &Rule{Ports: r.Ports})
+					p.allow(&c, &ingress, pod, policy.Namespace, &Rule{Ports: r.Ports})
 				}
 			}
 		}
 		if restricted {
-			c.add("", p.lead(in.at, in.denied))
+			c.add("", p.dispatch(ingress.at, ingress.denied))
 			c.add("", nft.Rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainDeny}})
-			leads = append(leads, nft.At(pod.Addr()).To(nft.Chained(p.chain(&in, &c))))
+			verdicts = append(verdicts, nft.At(pod.Addr()).To(nft.Chained(p.chain(&ingress, &c))))
 		}
 	}
-	p.plan.Sets = append(p.plan.Sets, nft.Set{Name: setOwnProxy, Key: []nft.Type{p.family.Address()}, Verdicts: true, Elements: nft.Sort(leads)})
-	p.plan.ProxyRules = []nft.Rule{answers, p.lead(nft.Destination, setOwnProxy)}
+	p.plan.Sets = append(p.plan.Sets, nft.Set{Name: setOwnProxy, Key: []nft.Type{p.family.Address()}, Verdicts: true, Elements: nft.Sort(verdicts)})
+	p.plan.ProxyRules = []nft.Rule{acceptReplies, p.dispatch(nft.Destination, setOwnProxy)}
 }
 
 func (p *planner) isOwnProxy(peer Peer) bool {

@@ -16,8 +16,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// Reduce returns what is needed of a NetworkPolicy. An error says what of it is not
-// understood here: that lets nothing pass, and the rest counts.
+// Reduce converts a NetworkPolicy to its compact form. It fails closed: a rule that is invalid or
+// unsupported allows nothing and is named in the error, and the other rules apply.
 func Reduce(o *networkingv1.NetworkPolicy) (*Policy, error) {
 	pods, err := metav1.LabelSelectorAsSelector(&o.Spec.PodSelector)
 	if err != nil {
@@ -55,14 +55,14 @@ func (s *Side) add(namespace string, ports []networkingv1.NetworkPolicyPort, pee
 		r.Ports = append(r.Ports, p)
 	}
 	var blocks []service.Span
-	outside := false
+	hasBlocks := false
 	for i := range peers {
 		if b := peers[i].IPBlock; b != nil {
 			block, failed := reduceBlock(b)
 			if failed != nil {
 				return failed
 			}
-			blocks, outside = append(blocks, block...), true
+			blocks, hasBlocks = append(blocks, block...), true
 			continue
 		}
 		selected, failed := wire.PolicyPeers(&peers[i])
@@ -77,7 +77,7 @@ func (s *Side) add(namespace string, ports []networkingv1.NetworkPolicyPort, pee
 		}
 		r.Peers = append(r.Peers, peer)
 	}
-	if outside { // one question for all of them, of which there can be hundreds
+	if hasBlocks { // one lookup for all blocks, of which there can be hundreds
 		r.Peers = append(r.Peers, Peer{Block: service.Union(blocks)})
 	}
 	if len(peers) == 0 && slices.ContainsFunc(r.Ports, func(p Ports) bool { return p.Name != "" }) {
@@ -122,7 +122,7 @@ func reduceBlock(b *networkingv1.IPBlock) ([]service.Span, error) {
 	return service.Except(all, except), nil
 }
 
-// ReducePeers returns what is needed of an EndpointSlice, nil if it is not for policies.
+// ReducePeers returns the compact form of an EndpointSlice, nil if it is not for policies.
 func ReducePeers(o *discoveryv1.EndpointSlice) *Peers {
 	selected := o.Labels[wire.LabelPolicyPeers]
 	family, ok := service.FamilyOfSlice(o)

@@ -1,19 +1,17 @@
-// Package policy works out which connections NetworkPolicies let pass on one node.
+// Package policy compiles NetworkPolicies to the nftables rules of one node.
 //
-// State is what the node needs to know of policies and of their peers. Plan is a
-// pure function from it, and from the node's own pods, to contents of the packet
-// filter, which package nft writes.
+// State holds the policies and their peers. Make is a pure function from it and the node's own pods to a
+// Plan, which package nft writes. The leader resolves peer selectors into EndpointSlices, so no node
+// watches the pods of other nodes. The node's own pods count as peers before the leader lists them, so a
+// new pod can reach its neighbours at once.
 //
-// The leader has resolved the selectors of peers into EndpointSlices, so no node
-// follows the pods of others. An address that is in none of them is nobody's peer:
-// what is not known yet is never let through. But it is not told so at once: a moment later
-// it may be allowed. The node's own pods are peers before the leader says so: a new one may
-// call its neighbour at once.
+// Invariant: a new connection passes only if both the sender's egress rules and the receiver's ingress
+// rules allow it. Missing information fails closed: an address that the node does not know matches no
+// selector. Its rejection is delayed, because it may be allowed a moment later (see addWait). Each packet
+// of the client is checked, so a policy also stops established connections. Replies pass.
 //
-// A connection passes if the sender's policies let it go there and the receiver's let
-// it come from there. That is asked of each packet of the caller, so that a policy ends
-// connections that it forbids; answers pass. What a pod and its own node say to each other
-// does not come here, so probes and names always work. The ingress proxy is the exception: see proxy.go.
+// Traffic between a pod and its own node is not filtered, so probes and DNS always work. The ingress proxy
+// is the exception: see proxy.go.
 package policy
 
 import (
@@ -27,21 +25,20 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
-// Policy is what is needed of a NetworkPolicy.
+// Policy is the compact form of a NetworkPolicy.
 type Policy struct {
 	service.Name
-	// Pods selects whom the policy is for.
+	// Pods is spec.podSelector.
 	Pods labels.Selector
-	// In and Out restrict who may call these pods and whom they may call; nil: they
-	// do not.
+	// In and Out are the ingress and egress rules. Nil means that the pods are not isolated in that
+	// direction.
 	In, Out *Side
 }
 
-// Side is one direction of a policy. It lets pass what one of its rules does.
+// Side is the ingress or egress part of a policy. It allows what any of its rules allows.
 type Side struct{ Rules []Rule }
 
-// Rule lets connections pass to one of its ports from or to one of its peers. None at
-// all means any.
+// Rule allows connections that match one of its ports and one of its peers. An empty list matches all.
 type Rule struct {
 	Ports []Ports
 	Peers []Peer
@@ -49,7 +46,7 @@ type Rule struct {
 	All string
 }
 
-// Ports are one port or several in a row.
+// Ports is a port range or a named port.
 type Ports struct {
 	Protocol    uint8 // of IP
 	First, Last uint16
@@ -57,7 +54,7 @@ type Ports struct {
 	Name string
 }
 
-// Peer is one or the other.
+// Peer is either a pod selector or a set of ipBlocks.
 type Peer struct {
 	// Selected names the slices that hold the addresses.
 	Selected string
@@ -69,7 +66,7 @@ type Peer struct {
 	Proxy bool
 }
 
-// Peers is what is needed of a slice with the addresses of peers.
+// Peers is the compact form of a slice with the addresses of peers.
 type Peers struct {
 	service.Name
 	Selected   string
@@ -92,7 +89,7 @@ type Pod struct {
 // Addr returns its address. A pod with two addresses is in two plans, one for each family.
 func (p *Pod) Addr() netip.Addr { return service.Join(p.IP, p.IP6) }
 
-// State is all policies and peers. It is for one caller at a time.
+// State is all policies and peers. It is not safe for concurrent use.
 type State struct {
 	policies map[service.Name]*Policy
 	slices   map[service.Name]*Peers
@@ -104,7 +101,7 @@ func NewState() *State {
 	return &State{policies: map[service.Name]*Policy{}, slices: map[service.Name]*Peers{}}
 }
 
-// SetPolicy takes a policy, or forgets it: p is nil.
+// SetPolicy stores a policy, or deletes it if p is nil.
 func (st *State) SetPolicy(name service.Name, p *Policy) {
 	if p == nil {
 		delete(st.policies, name)
@@ -113,7 +110,7 @@ func (st *State) SetPolicy(name service.Name, p *Policy) {
 	}
 }
 
-// SetPeers takes a slice, or forgets it: p is nil. It reports whether that changes
+// SetPeers stores a slice, or deletes it if p is nil. It reports whether that changes
 // anything.
 func (st *State) SetPeers(name service.Name, p *Peers) bool {
 	if p == nil {
@@ -134,7 +131,7 @@ func (st *State) TakePeers(from *State) { st.slices = from.slices }
 // Empty says that there are no policies.
 func (st *State) Empty() bool { return len(st.policies) == 0 }
 
-// Selects says whether a policy is for a pod with these labels.
+// Selects reports whether any policy selects a pod with these labels.
 func (st *State) Selects(namespace string, of labels.Set) bool {
 	for _, p := range st.policies {
 		if p.Namespace == namespace && p.Pods.Matches(of) {

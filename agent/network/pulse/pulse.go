@@ -32,7 +32,8 @@ type Silence struct {
 	Since time.Time // of the first probe without a reply; zero for wire.ProbeUnknown
 }
 
-// Watch probes peers. Make it with NewWatch, then call Run. It is safe for concurrent use.
+// Watch is a failure detector that probes peers. Make it with NewWatch, then call Run. It is safe for
+// concurrent use.
 type Watch struct {
 	onChange func(map[netip.Addr]Silence)
 
@@ -48,12 +49,12 @@ func NewWatch(onChange func(map[netip.Addr]Silence)) *Watch { return &Watch{onCh
 // New returns a Watch that reports only the names of the peers that have failed.
 //
 // Deprecated: Use NewWatch.
-func New(tell func(lost map[string]bool)) *Watch {
-	var told map[string]bool
+func New(onChange func(lost map[string]bool)) *Watch {
+	var reported map[string]bool
 	return NewWatch(func(silent map[netip.Addr]Silence) {
-		if lost := Failed(silent); !maps.Equal(lost, told) {
-			told = lost
-			tell(lost)
+		if lost := Failed(silent); !maps.Equal(lost, reported) {
+			reported = lost
+			onChange(lost)
 		}
 	})
 }

@@ -26,16 +26,20 @@ const (
 // peer is the probe state of one address.
 type peer struct {
 	Peer
-	ip       netip.Addr
-	heard    bool // it has replied once
-	state    wire.ProbeState
-	awaiting bool // a probe was sent in the last step that concerned it
-	misses   int
-	since    time.Time // of the first probe without a reply
-	slack    float64   // the longest recent run of misses that ended in a reply
+	ip          netip.Addr
+	everReplied bool // it has replied once
+	state       wire.ProbeState
+	awaiting    bool // a probe was sent in the last step that concerned it
+	misses      int
+	since       time.Time // of the first probe without a reply
+	slack       float64   // the longest recent run of misses that ended in a reply
 }
 
 // tracker decides whom to probe, and who is silent. It has no clock and does no I/O.
+//
+// Invariant: a peer fails only after it has replied once and then missed failAfter consecutive probes. A
+// step counts at most one miss, after it has taken all replies. So neither a network that filters ICMP nor
+// a pause of this process takes a healthy node out of service.
 type tracker struct {
 	peers            map[netip.Addr]*peer
 	frequent, others []*peer // sorted by address
@@ -124,7 +128,7 @@ func (t *tracker) silent() map[netip.Addr]Silence {
 	silent := map[netip.Addr]Silence{}
 	for _, p := range slices.AppendSeq(slices.Clone(t.frequent), maps.Values(t.failed)) {
 		switch {
-		case !p.heard:
+		case !p.everReplied:
 			if p.misses > 0 {
 				silent[p.ip] = Silence{Name: p.Name, State: wire.ProbeUnknown}
 			}
@@ -136,16 +140,16 @@ func (t *tracker) silent() map[netip.Addr]Silence {
 }
 
 func (p *peer) reply() {
-	if p.slack *= slackDecay; p.heard && p.state != wire.ProbeFailed {
+	if p.slack *= slackDecay; p.everReplied && p.state != wire.ProbeFailed {
 		p.slack = min(max(p.slack, float64(p.misses)), maxSlack)
 	}
-	p.heard, p.state, p.awaiting, p.misses = true, "", false, 0
+	p.everReplied, p.state, p.awaiting, p.misses = true, "", false, 0
 }
 
 func (p *peer) miss() {
 	p.awaiting = false
 	switch p.misses++; {
-	case !p.heard || p.state == wire.ProbeFailed:
+	case !p.everReplied || p.state == wire.ProbeFailed:
 	case p.misses >= failAfter+int(p.slack):
 		p.state = wire.ProbeFailed
 	case p.misses >= suspectAfter+int(p.slack):
@@ -153,4 +157,4 @@ func (p *peer) miss() {
 	}
 }
 
-func (p *peer) retrying() bool { return p.heard && p.misses > 0 && p.state != wire.ProbeFailed }
+func (p *peer) retrying() bool { return p.everReplied && p.misses > 0 && p.state != wire.ProbeFailed }

@@ -13,8 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// Session affinity with a timeout. The kernel keeps a map from front and client to endpoint, and
-// each new connection renews its entry. A new client gets its endpoint by hash (spread.go), so that
+// Session affinity with a timeout. The kernel keeps a map from frontend and client to endpoint, and
+// each new connection renews its entry. A new client gets its endpoint by hash (hashslots.go), so that
 // all nodes agree on it. The hash would also send a client back after its session has expired, so
 // such a client gets a random endpoint. If the map is full, new clients only use the hash.
 //
@@ -34,7 +34,7 @@ const (
 	dynsetDelete = 2 // NFT_DYNSET_OP_DELETE
 )
 
-// sessionTarget is an endpoint of a front with sessions; inside if it is one of Plan.Inside.
+// sessionTarget is an endpoint of a frontend with sessions; inside if it is one of Plan.Inside.
 type sessionTarget struct {
 	front  Front
 	target Target
@@ -66,8 +66,8 @@ func (p *Plan) Allows(session nft.Element, inside func(IP) bool) bool {
 	return p.AllowsSession(session, func(ip netip.Addr) bool { return ip.Is4() && inside(ip.As4()) })
 }
 
-// AllowsSession reports whether an element of SetSessions still leads to an endpoint of its front.
-// inside says whether a client is the node itself or one of its pods.
+// AllowsSession reports whether an element of SetSessions still leads to an endpoint of its frontend.
+// inside reports whether a client is the node itself or one of its pods.
 func (p *Plan) AllowsSession(session nft.Element, inside func(netip.Addr) bool) bool {
 	f := p.frontOf(&session)
 	_, differs := find(p.Inside, f)
@@ -116,7 +116,7 @@ func (a affinity) recording(r Rules) ([]nft.Set, []nft.Chain) {
 }
 
 // recordSession handles the first packet of a translated connection. If its destination is no
-// endpoint of the front, the session is stale, and the retransmission gets another endpoint.
+// endpoint of the frontend, the session is stale, and the retransmission gets another endpoint.
 func (r Rules) recordSession() []nft.Rule {
 	const confirmed, translated = 1 << 3, 1 << 5 // IPS_CONFIRMED, IPS_DST_NAT
 	return []nft.Rule{

@@ -15,13 +15,13 @@ import (
 
 // Names of sets and chains.
 const (
-	SetFronts    = "services"
-	SetInside    = "inside"
-	setEndpoints = "endpoints"
-	setStrangers = "strangers"
-	setRefused   = "refused"
-	chainRefuse  = "refuse"
-	chainLeave   = "leave"
+	SetFronts        = "services"
+	SetInside        = "inside"
+	setEndpoints     = "endpoints"
+	setDeniedSources = "strangers"
+	setRefused       = "refused"
+	chainRefuse      = "refuse"
+	chainPassthrough = "leave"
 )
 
 // Sets returns the plan's elements in their sets.
@@ -35,30 +35,30 @@ func (p *Plan) Sets() []nft.Set {
 		{Name: SetFronts, Key: front, Verdicts: true, Counted: true, Elements: p.Fronts},
 		{Name: SetInside, Key: front, Verdicts: true, Counted: true, Elements: p.Inside},
 		{Name: setEndpoints, Key: append(front, nft.Number), Data: []nft.Type{address, nft.Port}, Elements: p.Endpoints},
-		{Name: setStrangers, Key: append(front, address), Interval: true, Elements: p.Strangers},
+		{Name: setDeniedSources, Key: append(front, address), Interval: true, Elements: p.Strangers},
 		{Name: setRefused, Key: []nft.Type{nft.Number}, Verdicts: true, Elements: refused},
 	}, p.sessionSets...)
 }
 
-// Left are the fronts at which a process of the node itself answers.
+// Left returns the passthrough frontends: those without DNAT, which a process of the node serves.
 func (p *Plan) Left() []nft.Element {
 	var out []nft.Element
 	for _, e := range p.Fronts {
-		if e.Data == nft.Chained(chainLeave) {
+		if e.Data == nft.Chained(chainPassthrough) {
 			out = append(out, e.WithoutData())
 		}
 	}
 	return out
 }
 
-// picking is a way to choose one of count targets, whose numbers begin at first.
-type picking struct {
+// picker is a load balancing method for count targets, whose numbers begin at first.
+type picker struct {
 	family           nft.Family
 	count, first     uint32
 	sticky, sessions bool
 }
 
-func (h picking) name() string {
+func (h picker) name() string {
 	name := "any-"
 	if h.sticky {
 		name = "same-"
@@ -72,15 +72,14 @@ func (h picking) name() string {
 	return fmt.Sprint(name, h.count)
 }
 
-// chainsFor returns the chains for all ways that are used, always in the same
-// order, and those that the plan's elements may name besides.
-func chainsFor(f nft.Family, ways map[picking][16]byte) []nft.Chain {
-	out := []nft.Chain{refuse(f), leave}
-	order := func(a, b picking) int {
+// chainsFor returns the fixed chains and those of all pickers in use, in a stable order.
+func chainsFor(f nft.Family, pickers map[picker][16]byte) []nft.Chain {
+	out := []nft.Chain{refuse(f), passthrough}
+	order := func(a, b picker) int {
 		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.count, b.count), cmp.Compare(b2i(a.sticky), b2i(b.sticky)),
 			cmp.Compare(b2i(a.sessions), b2i(b.sessions)))
 	}
-	for _, h := range slices.SortedFunc(maps.Keys(ways), order) {
+	for _, h := range slices.SortedFunc(maps.Keys(pickers), order) {
 		out = append(out, h.chain())
 	}
 	return out
@@ -94,9 +93,11 @@ func b2i(b bool) int {
 	return 0
 }
 
-// Refuse answers that nobody is there. A map says so, of which one element is for all: a new
-// agent replaces the table, and packets that are on their way through it find its maps empty
-// from then on. They have to go on to the new one.
+// Refuse rejects a packet, by way of a verdict map with one element.
+//
+// Invariant: replacing the table rejects no connection. Packets that are in the old table then find all
+// its maps empty, and so match no frontend. They miss this map too, and continue to the new table. A plain
+// reject statement would refuse them.
 func Refuse() nft.Rule {
 	return nft.Rule{
 		&expr.Immediate{Register: regKey, Data: nft.Native(0)},
@@ -104,7 +105,7 @@ func Refuse() nft.Rule {
 	}
 }
 
-// refuse resets TCP connections: the kernel sends few ICMP messages a second.
+// refuse resets TCP connections, because the kernel rate limits ICMP errors.
 func refuse(f nft.Family) nft.Chain {
 	return nft.Chain{Name: chainRefuse, Rules: []nft.Rule{
 		{
@@ -116,16 +117,15 @@ func refuse(f nft.Family) nft.Chain {
 	}}
 }
 
-var leave = nft.Chain{Name: chainLeave, Rules: []nft.Rule{{&expr.Verdict{Kind: expr.VerdictAccept}}}}
+var passthrough = nft.Chain{Name: chainPassthrough, Rules: []nft.Rule{{&expr.Verdict{Kind: expr.VerdictAccept}}}}
 
-// made keeps chains, which are the same for the same way: comparing a plan with
-// the one before is then quick.
-var made sync.Map // picking -> nft.Chain
+// chainCache shares equal chains between plans, which makes comparing them fast.
+var chainCache sync.Map // picker -> nft.Chain
 
-// chain picks a target and sends the connection there. A change between the two
-// lookups may have taken that target away: then the first one is next.
-func (h picking) chain() nft.Chain {
-	if c, ok := made.Load(h); ok {
+// chain picks a target and applies DNAT. An update between the two lookups may have removed that target;
+// it then falls back to the first one.
+func (h picker) chain() nft.Chain {
+	if c, ok := chainCache.Load(h); ok {
 		return c.(nft.Chain)
 	}
 	r := Rules{h.family}
@@ -141,6 +141,6 @@ func (h picking) chain() nft.Chain {
 		}
 	}
 	first := []expr.Any{&expr.Immediate{Register: r.regLast(), Data: nft.Native(h.first)}}
-	c, _ := made.LoadOrStore(h, nft.Chain{Name: h.name(), Rules: append(rules, r.translate(pick), r.translate(first), Refuse())})
+	c, _ := chainCache.LoadOrStore(h, nft.Chain{Name: h.name(), Rules: append(rules, r.translate(pick), r.translate(first), Refuse())})
 	return c.(nft.Chain)
 }

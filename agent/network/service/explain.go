@@ -14,13 +14,13 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// Way is where a node's plan leads connections to one front.
+// Way describes how a node routes connections to one frontend.
 type Way struct {
-	// Service has the front, at Port. It is nil for the host port of a pod.
+	// Service has the frontend, at Port. It is nil for the host port of a pod.
 	Service *Service
 	Port    *Port
 	Targets []Target // each once
-	// Left says that a process of the node itself answers there.
+	// Left is set for a passthrough frontend, which a process of the node serves.
 	Left bool
 
 	front  Front
@@ -29,15 +29,15 @@ type Way struct {
 	inside bool
 }
 
-// Guide knows where one node leads connections, and why.
+// Guide explains one node's Service routing, for diagnostics.
 type Guide struct {
 	node  *Node
 	plans [2]*Plan // by family
-	// Owners says whose each front is.
+	// Owners maps each frontend to its Service port.
 	Owners map[Front]Owner
 }
 
-// NewGuide makes the node's plans of both families, to read answers off them.
+// NewGuide computes the node's plans for both families.
 func NewGuide(state *State, node *Node) *Guide {
 	g := &Guide{node: node, Owners: map[Front]Owner{}}
 	for _, f := range nft.Families {
@@ -48,21 +48,21 @@ func NewGuide(state *State, node *Node) *Guide {
 	return g
 }
 
-// Way says where connections to f go. inside says that they come from the node itself or
-// its own pods. It returns nil for what is no front: nobody translates that.
+// Way returns the routing of connections to f, or nil if f is not a frontend. inside selects the routing
+// for the node itself and its pods.
 func (g *Guide) Way(f Front, inside bool) *Way {
 	plan := g.plans[nft.FamilyOf(f.Addr())]
 	w := &Way{Service: g.Owners[f].Service, Port: g.Owners[f].Port, front: f, node: g.node, plan: plan, inside: inside}
 	fronts := plan.Inside
 	at, ours := find(fronts, f)
-	if ours = ours && inside; !ours { // it has no endpoints of their own
+	if ours = ours && inside; !ours { // there is no separate list for local clients
 		fronts = plan.Fronts
 		known := false
 		if at, known = find(fronts, f); !known {
 			return nil
 		}
 	}
-	w.Left = fronts[at].Data == nft.Chained(chainLeave)
+	w.Left = fronts[at].Data == nft.Chained(chainPassthrough)
 	for _, e := range plan.endpoints(f) {
 		if (binary.NativeEndian.Uint32(plan.afterFront(&e)) >= insideSlots) == ours {
 			w.Targets = append(w.Targets, plan.targetOf(&e))
@@ -73,7 +73,7 @@ func (g *Guide) Way(f Front, inside bool) *Way {
 	return w
 }
 
-// Kind says what the front is to its Service.
+// Kind says what the frontend is to its Service.
 func (w *Way) Kind() string {
 	switch {
 	case w.Service == nil:
@@ -97,13 +97,13 @@ func (w *Way) local() bool {
 }
 
 // Refuses is RefusesAddr for IPv4.
-func (w *Way) Refuses(caller IP) bool { return w.RefusesAddr(netip.AddrFrom4(caller)) }
+func (w *Way) Refuses(client IP) bool { return w.RefusesAddr(netip.AddrFrom4(client)) }
 
-// RefusesAddr says whether the front does not take this caller.
-func (w *Way) RefusesAddr(caller netip.Addr) bool {
+// RefusesAddr reports whether the client is outside the frontend's loadBalancerSourceRanges.
+func (w *Way) RefusesAddr(client netip.Addr) bool {
 	p := w.plan
 	return slices.ContainsFunc(p.Strangers, func(e nft.Element) bool {
-		return p.frontOf(&e) == w.front && span(p.Family.Decode(p.afterFront(&e)), p.Family.Decode(e.Data[:])).Contains(caller)
+		return p.frontOf(&e) == w.front && span(p.Family.Decode(p.afterFront(&e)), p.Family.Decode(e.Data[:])).Contains(client)
 	})
 }
 
@@ -115,8 +115,7 @@ type Use struct {
 	Unused  string // why; "" if it is used
 }
 
-// Uses tells of every endpoint in the Service's slices, also of those that the plan has
-// left out.
+// Uses describes every endpoint in the Service's slices, including those that the plan omits.
 func (w *Way) Uses(all []discoveryv1.EndpointSlice) []Use {
 	var out []Use
 	for i := range all {
@@ -145,10 +144,10 @@ func (w *Way) Uses(all []discoveryv1.EndpointSlice) []Use {
 }
 
 func (w *Way) use(o *discoveryv1.Endpoint, port uint16) Use {
-	e, unfit := reduceEndpoint(w.plan.Family, o)
-	u := Use{Address: net.JoinHostPort(strings.Join(o.Addresses, ","), strconv.Itoa(int(port))), Target: TargetAt(e.Addr(), port), Node: e.Node, Unused: unfit}
+	e, reason := reduceEndpoint(w.plan.Family, o)
+	u := Use{Address: net.JoinHostPort(strings.Join(o.Addresses, ","), strconv.Itoa(int(port))), Target: TargetAt(e.Addr(), port), Node: e.Node, Unused: reason}
 	switch {
-	case unfit != "" || slices.Contains(w.Targets, u.Target):
+	case reason != "" || slices.Contains(w.Targets, u.Target):
 	case w.local() && e.Node != w.node.Name:
 		u.Unused = "the traffic policy Local allows only endpoints on node " + w.node.Name
 	case e.Leaving:

@@ -8,11 +8,10 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// The kernel decides once where a connection goes, and keeps to it. For UDP that
-// is as long as somebody goes on sending, and for TCP while it tries to connect:
-// these have to be told that their endpoint is gone.
+// DNAT is decided once for each conntrack entry. The entry lives as long as a UDP client keeps sending, or
+// a TCP client retransmits its SYN. So such entries must be deleted when their endpoint is gone.
 
-// Moved lists the fronts that have lost an endpoint from one plan to the next,
+// Moved lists the frontends that have lost an endpoint from one plan to the next,
 // and new ones for UDP, where clients may have been sending before.
 func Moved(old, now *Plan) []Front {
 	var out []Front
@@ -37,14 +36,14 @@ func Moved(old, now *Plan) []Front {
 			}
 			continue
 		}
-		if slices.ContainsFunc(a, func(e nft.Element) bool { return !leads(b, e) }) {
+		if slices.ContainsFunc(a, func(e nft.Element) bool { return !hasTarget(b, e) }) {
 			out = append(out, now.frontOf(&a[0]))
 		}
 	}
 	return out
 }
 
-// compareFronts orders lists by the front that they begin with, an empty one last.
+// compareFronts orders lists by the frontend that they begin with, an empty one last.
 func (p *Plan) compareFronts(a, b []nft.Element) int {
 	switch {
 	case len(a) == 0:
@@ -55,7 +54,7 @@ func (p *Plan) compareFronts(a, b []nft.Element) int {
 	return p.frontOf(&a[0]).compare(p.frontOf(&b[0]))
 }
 
-// cut takes the endpoints of the first front off a list.
+// cut takes the endpoints of the first frontend off a list.
 func (p *Plan) cut(list []nft.Element) (first, rest []nft.Element) {
 	n, f := 1, p.frontOf(&list[0])
 	for n < len(list) && p.frontOf(&list[n]) == f {
@@ -64,17 +63,17 @@ func (p *Plan) cut(list []nft.Element) (first, rest []nft.Element) {
 	return list[:n], list[n:]
 }
 
-// leads reports whether one of the endpoints has the target of another element.
-func leads(endpoints []nft.Element, to nft.Element) bool {
+// hasTarget reports whether one of the endpoints has the target of another element.
+func hasTarget(endpoints []nft.Element, to nft.Element) bool {
 	return slices.ContainsFunc(endpoints, func(e nft.Element) bool { return e.Data == to.Data && e.WholeData() == to.WholeData() })
 }
 
-// find returns where a front is in a sorted list, or else where its endpoints begin.
+// find returns where a frontend is in a sorted list, or else where its endpoints begin.
 func find(list []nft.Element, f Front) (int, bool) {
 	return slices.BinarySearchFunc(list, f.key().Element(), nft.Compare)
 }
 
-// endpoints returns the elements with the targets of a front.
+// endpoints returns the elements with the targets of a frontend.
 func (p *Plan) endpoints(f Front) []nft.Element {
 	at, _ := find(p.Endpoints, f)
 	if at == len(p.Endpoints) || p.frontOf(&p.Endpoints[at]) != f {
@@ -84,7 +83,7 @@ func (p *Plan) endpoints(f Front) []nft.Element {
 	return own
 }
 
-// Has says whether the plan leads a front somewhere, or refuses it. No plan has any.
+// Has reports whether the plan routes or rejects a frontend. A nil plan has none.
 func (p *Plan) Has(f Front) bool {
 	if p == nil {
 		return false
@@ -93,9 +92,8 @@ func (p *Plan) Has(f Front) bool {
 	return known
 }
 
-// Strays says whether a connection to a front of the plan goes where that does not lead
-// any more.
+// Strays reports whether a conntrack entry is stale: its target is no longer a backend of its frontend.
 func (p *Plan) Strays(f Front, to Target) bool {
 	at, known := find(p.Fronts, f)
-	return known && p.Fronts[at].Data != nft.Chained(chainLeave) && !leads(p.endpoints(f), f.key().With(to.data()))
+	return known && p.Fronts[at].Data != nft.Chained(chainPassthrough) && !hasTarget(p.endpoints(f), f.key().With(to.data()))
 }

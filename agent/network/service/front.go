@@ -8,7 +8,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// Front is an address, a protocol and a port that clients use.
+// Front is a frontend: the address, protocol and port that clients connect to.
 type Front struct {
 	IP
 	Protocol uint8
@@ -16,14 +16,14 @@ type Front struct {
 	IP6      netip.Addr
 }
 
-// FrontAt returns a front at an address of either family.
+// FrontAt returns a frontend at an address of either family.
 func FrontAt(ip netip.Addr, protocol uint8, port uint16) Front {
 	f := Front{Protocol: protocol, Port: port}
 	f.IP, f.IP6 = Split(ip)
 	return f
 }
 
-// DecodeFront returns the front with which the key of an element begins.
+// DecodeFront returns the frontend with which the key of an element begins.
 func DecodeFront(f nft.Family, key []byte) Front {
 	return FrontAt(f.Decode(key), key[f.Size()], binary.BigEndian.Uint16(key[f.Size()+4:]))
 }
@@ -38,7 +38,7 @@ func (f Front) compare(o Front) int {
 	return cmp.Or(f.Addr().Compare(o.Addr()), cmp.Compare(f.Protocol, o.Protocol), cmp.Compare(f.Port, o.Port))
 }
 
-// Target is where a connection goes.
+// Target is a backend: the address and port after DNAT.
 type Target struct {
 	IP
 	Port uint16
@@ -72,7 +72,7 @@ func (t Target) number() uint64 {
 	return address<<16 | uint64(t.Port)
 }
 
-// frontOf returns the front of one of the plan's elements.
+// frontOf returns the frontend of one of the plan's elements.
 func (p *Plan) frontOf(e *nft.Element) Front {
 	key := e.WholeKey()
 	return DecodeFront(p.Family, key[:])

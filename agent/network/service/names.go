@@ -12,22 +12,22 @@ import (
 // Names is what a node's DNS must know of Services.
 type Names struct {
 	Services []responder.Service
-	// Server is the address that pods ask for names; zero: none.
+	// Server is the cluster DNS address of pods, or zero if there is none.
 	Server netip.Addr
-	// Served says that a process of each node answers there, and not somebody's pods.
+	// Served is set if the node-local DNS server has that address, and not a user's pods.
 	Served bool
 }
 
-// nameServer is the Service that pods ask for names.
-var nameServer = Name{"kube-system", "kube-dns"}
+// dnsService is the cluster DNS Service.
+var dnsService = Name{"kube-system", "kube-dns"}
 
-// Named changes when Names would return something else.
-func (st *State) Named() uint64 { return st.named }
+// Named is the version of the DNS records. It changes whenever the result of Names does.
+func (st *State) Named() uint64 { return st.dnsVersion }
 
-// Names returns what Services are called.
+// Names returns the DNS records of all Services.
 func (st *State) Names() *Names {
 	names := &Names{Services: make([]responder.Service, 0, len(st.services))}
-	if s := st.services[nameServer]; s != nil && len(s.ClusterIPs()) > 0 {
+	if s := st.services[dnsService]; s != nil && len(s.ClusterIPs()) > 0 {
 		names.Server, names.Served = s.ClusterIPs()[0], s.Served
 	}
 	for _, s := range st.inOrder() {
@@ -47,7 +47,7 @@ func (st *State) Names() *Names {
 	return names
 }
 
-// endpointNames are the ready endpoints of a Service that has no address, each
+// endpointNames are the ready endpoints of a headless Service, each
 // once: slices may overlap for a moment, or have other ports of the same endpoint.
 func (st *State) endpointNames(s *Service) []responder.Endpoint {
 	var list []responder.Endpoint
@@ -55,8 +55,8 @@ func (st *State) endpointNames(s *Service) []responder.Endpoint {
 		ip   netip.Addr
 		host string
 	}
-	places := map[named]int{}
-	for _, slice := range st.of[s.Name] {
+	indexes := map[named]int{}
+	for _, slice := range st.slicesByService[s.Name] {
 		ports := portNames(slice.Ports)
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
@@ -64,11 +64,11 @@ func (st *State) endpointNames(s *Service) []responder.Endpoint {
 				continue
 			}
 			key := named{e.Addr(), e.Hostname}
-			if at, seen := places[key]; seen {
+			if at, seen := indexes[key]; seen {
 				list[at].Ports = union(list[at].Ports, ports)
 				continue
 			}
-			places[key] = len(list)
+			indexes[key] = len(list)
 			list = append(list, responder.Endpoint{Address: e.Addr(), Hostname: e.Hostname, Ports: ports})
 		}
 	}

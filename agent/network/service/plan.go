@@ -12,14 +12,13 @@ type Node struct {
 	Name string
 	// Family is that of the plan. Addresses and host ports of the other one are ignored.
 	Family nft.Family
-	// Addresses are the node's own, where node ports and host ports answer.
+	// Addresses are the node's own, at which node ports and host ports are open.
 	Addresses  []IP
 	Addresses6 []netip.Addr
 	HostPorts  []HostPort
-	// Loopback has node ports answer at 127.0.0.1, too. They never do at ::1.
+	// Loopback opens node ports at 127.0.0.1 too. They are never open at ::1.
 	Loopback bool
-	// Lost are other nodes that do not answer, and Dead single endpoints. They are
-	// used only where there is no other.
+	// Lost holds unreachable nodes, and Dead unreachable endpoints. They are used only as a last resort.
 	Lost map[string]bool
 	Dead map[Target]bool
 	// Silent are the servers' machines that do not respond. Endpoints at their addresses count as Dead.
@@ -35,19 +34,19 @@ type HostPort struct {
 	IP6      netip.Addr
 }
 
-// Plan is what leads to Services: elements of the sets that Sets describes, and
-// the chains that they name.
+// Plan is a node's Service load balancing: the elements of the sets that Sets describes, and the chains
+// that they name.
 type Plan struct {
 	Family nft.Family
-	// Fronts says for each front how one of its endpoints is picked, Inside for
-	// those where the node and its own pods have more endpoints than others.
+	// Fronts maps each frontend to the chain that picks its backend. Inside overrides it for the node and
+	// its pods, where externalTrafficPolicy Local gives other clients fewer backends.
 	Fronts, Inside []nft.Element
-	// Endpoints has the targets of each front, numbered.
+	// Endpoints has the targets of each frontend, numbered.
 	Endpoints []nft.Element
-	// Strangers are the callers that a front refuses.
+	// Strangers are the source ranges outside a frontend's loadBalancerSourceRanges.
 	Strangers []nft.Element
 	Chains    []nft.Chain
-	// API is the front of the Service default/kubernetes, Servers are its targets.
+	// API is the frontend of the Service default/kubernetes, Servers are its targets.
 	API     Front
 	Servers []Target
 	// Silent is Node.Silent.
@@ -57,7 +56,7 @@ type Plan struct {
 	sessionSets []nft.Set
 }
 
-// insideSlots is the number of a front's first endpoint that is for Inside.
+// insideSlots is the number of a frontend's first endpoint that is for Inside.
 const insideSlots = 1 << 16
 
 // planner works on one plan.
@@ -68,15 +67,15 @@ type planner struct {
 	addresses []netip.Addr // of the node
 	out       Plan
 
-	taken   map[Front]bool       // the fronts that are there
-	chains  map[picking][16]byte // what the elements say of them
-	ranked  [4][]Target
-	spreads spreads
+	taken  map[Front]bool      // the frontends that are claimed
+	chains map[picker][16]byte // the verdict data of each picker
+	ranked [4][]Target
+	slots  slotCache
 
 	owners map[Front]Owner // for a Guide; else nil
 }
 
-// Owner is whose front is: a port of a Service, or of a pod on its node if there is none.
+// Owner is the Service port that a frontend belongs to. It is zero for a host port.
 type Owner struct {
 	*Service
 	Port *Port
@@ -87,12 +86,12 @@ func Make(state *State, node *Node) *Plan { return newPlanner(state, node, node.
 
 func newPlanner(state *State, node *Node, f nft.Family) *planner {
 	return &planner{state: state, node: node, family: f, addresses: Of(f, node.Addresses, node.Addresses6), out: Plan{Family: f},
-		taken: make(map[Front]bool, len(state.services)), chains: map[picking][16]byte{}, spreads: spreads{}}
+		taken: make(map[Front]bool, len(state.services)), chains: map[picker][16]byte{}, slots: slotCache{}}
 }
 
 func (p *planner) plan() *Plan {
 	state, node := p.state, p.node
-	byAge, byAddress := state.addressed(p.family)
+	byAge, byAddress := state.withClusterIP(p.family)
 	p.out.Fronts = make([]nft.Element, 0, len(byAge))
 	p.out.Endpoints = make([]nft.Element, 0, 4*len(byAge))
 	p.out.affinity, p.out.Silent = affinity{}, node.Silent
@@ -101,12 +100,12 @@ func (p *planner) plan() *Plan {
 			p.internal(s, &s.Ports[i])
 		}
 	}
-	// What is asked for comes after what was given, so that nobody takes away a
-	// cluster IP.
-	for _, way := range []func(*Service, *Port) []Front{p.balancers, p.externalIPs, p.nodePorts} {
+	// Invariant: a frontend has one owner, and an address that a user chooses cannot shadow a cluster IP.
+	// So cluster IPs are claimed first. Within each later kind, the older Service wins.
+	for _, frontsOf := range []func(*Service, *Port) []Front{p.balancers, p.externalIPs, p.nodePorts} {
 		for _, s := range byAge {
 			for i := range s.Ports {
-				if fronts := way(s, &s.Ports[i]); len(fronts) > 0 {
+				if fronts := frontsOf(s, &s.Ports[i]); len(fronts) > 0 {
 					p.external(s, &s.Ports[i], fronts)
 				}
 			}
@@ -119,7 +118,7 @@ func (p *planner) plan() *Plan {
 	p.out.Strangers = nft.Sort(p.out.Strangers)
 	sets, recording := p.out.affinity.recording(Rules{p.family})
 	p.out.sessionSets, p.out.Chains = sets, append(chainsFor(p.family, p.chains), recording...)
-	state.spreads[p.family] = p.spreads
+	state.slots[p.family] = p.slots
 	return &p.out
 }
 
@@ -150,7 +149,7 @@ func frontsAt(addresses []netip.Addr, protocol uint8, port uint16) []Front {
 	return list
 }
 
-// claim reports whether the front is free, and takes it for a Service, or for a host
+// claim reports whether the frontend is free, and takes it for a Service, or for a host
 // port: s is nil.
 func (p *planner) claim(f Front, s *Service, port *Port) bool {
 	if p.taken[f] {
@@ -169,7 +168,7 @@ func (p *planner) internal(s *Service, port *Port) {
 		return
 	}
 	if s.Served {
-		p.out.Fronts = append(p.out.Fronts, f.key().To(nft.Chained(chainLeave)))
+		p.out.Fronts = append(p.out.Fronts, f.key().To(nft.Chained(chainPassthrough)))
 		return
 	}
 	targets := p.targets(s, port, s.InternalLocal)
@@ -179,8 +178,8 @@ func (p *planner) internal(s *Service, port *Port) {
 	}
 }
 
-// external adds the ways in from outside. The node itself and its pods are not
-// outside: they get to all endpoints.
+// external adds frontends for external traffic. externalTrafficPolicy does not apply to the node and its
+// pods, which reach all endpoints.
 func (p *planner) external(s *Service, port *Port, fronts []Front) {
 	fronts = slices.DeleteFunc(fronts, func(f Front) bool { return !p.claim(f, s, port) })
 	if len(fronts) == 0 {
@@ -190,7 +189,7 @@ func (p *planner) external(s *Service, port *Port, fronts []Front) {
 	for _, f := range fronts {
 		p.add(&p.out.Fronts, f, targets, s, 0)
 		if s.Callers != nil && slices.Contains(s.balancers(p.family), f.Addr()) {
-			p.refuse(f, s.Callers)
+			p.restrictSources(f, s.Callers)
 		}
 	}
 	if s.ExternalLocal {
@@ -202,16 +201,16 @@ func (p *planner) external(s *Service, port *Port, fronts []Front) {
 	}
 }
 
-// refuse keeps all but some callers from a front. The node that holds the address calls
-// from that address itself, and may do so if another of its own is allowed.
-func (p *planner) refuse(f Front, callers []netip.Prefix) {
+// restrictSources enforces loadBalancerSourceRanges. The VIP's owner uses the VIP as its source address,
+// so that is allowed if another address of the node is.
+func (p *planner) restrictSources(f Front, sources []netip.Prefix) {
 	for _, own := range p.addresses {
-		if slices.ContainsFunc(callers, func(n netip.Prefix) bool { return n.Contains(own) }) {
-			callers = append(slices.Clone(callers), netip.PrefixFrom(f.Addr(), own.BitLen()))
+		if slices.ContainsFunc(sources, func(n netip.Prefix) bool { return n.Contains(own) }) {
+			sources = append(slices.Clone(sources), netip.PrefixFrom(f.Addr(), own.BitLen()))
 			break
 		}
 	}
-	for _, s := range Except(netip.PrefixFrom(p.family.Unspecified(), 0), callers) {
+	for _, s := range Except(netip.PrefixFrom(p.family.Unspecified(), 0), sources) {
 		first, last := s.Ends()
 		p.out.Strangers = append(p.out.Strangers, f.key().Address(first).With(nft.At(last)))
 	}
@@ -235,27 +234,27 @@ func (p *planner) hostPort(h *HostPort) {
 	}
 }
 
-// add leads a front to its targets. s is nil for a host port.
+// add maps a frontend to its targets. s is nil for a host port.
 func (p *planner) add(to *[]nft.Element, f Front, targets []Target, s *Service, first uint32) {
-	how := picking{family: p.family, count: uint32(len(targets)), first: first}
+	pick := picker{family: p.family, count: uint32(len(targets)), first: first}
 	sticky := s != nil && s.Sticky
 	if sticky && s.StickySeconds > 0 {
-		how.sessions = len(targets) > 1
+		pick.sessions = len(targets) > 1
 		for _, t := range targets { // sessions are recorded for a single one too: more may come
 			p.out.affinity[sessionTarget{f, t, first != 0}] = s.StickySeconds
 		}
 	}
 	if sticky && len(targets) > 1 {
-		targets = p.spreads.of(targets, p.state.spreads[p.family])
-		how.count, how.sticky = uint32(len(targets)), true
+		targets = p.slots.of(targets, p.state.slots[p.family])
+		pick.count, pick.sticky = uint32(len(targets)), true
 	}
-	chain, known := p.chains[how]
+	chain, known := p.chains[pick]
 	switch {
-	case how.count == 0:
+	case pick.count == 0:
 		chain = nft.Chained(chainRefuse)
 	case !known:
-		chain = nft.Chained(how.name())
-		p.chains[how] = chain
+		chain = nft.Chained(pick.name())
+		p.chains[pick] = chain
 	}
 	key := f.key()
 	*to = append(*to, key.To(chain))
@@ -264,15 +263,16 @@ func (p *planner) add(to *[]nft.Element, f Front, targets []Target, s *Service, 
 	}
 }
 
-// targets lists where connections to a port go, in order and each once: to ready
-// endpoints; without any to those that still serve while they end; and to what
-// does not seem to answer only if there is nothing else, for an alarm can be a
-// false one.
+// targets returns the backends of a port, sorted and without duplicates. It uses ready endpoints, or
+// without any, those that are terminating but still serve.
+//
+// Invariant: suspicion alone never leaves a Service without backends, because the failure detector can be
+// wrong. Endpoints that seem unreachable rank last, and are used if there are no others.
 func (p *planner) targets(s *Service, port *Port, local bool) []Target {
 	for i := range p.ranked {
 		p.ranked[i] = p.ranked[i][:0]
 	}
-	for _, slice := range p.state.of[s.Name] {
+	for _, slice := range p.state.slicesByService[s.Name] {
 		if slice.Headless {
 			continue
 		}

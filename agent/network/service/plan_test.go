@@ -19,7 +19,7 @@ import (
 
 func ip(text string) IP { return netip.MustParseAddr(text).As4() }
 
-// text shows where the fronts of a plan lead, one a line.
+// text shows where the frontends of a plan lead, one a line.
 func text(p *Plan) string {
 	var out strings.Builder
 	for name, set := range map[string][]nft.Element{"": p.Fronts, "inside ": p.Inside} {
@@ -105,7 +105,7 @@ inside 192.0.2.1:30080/6 in-any-1 10.42.2.2:8080`},
 198.51.100.7:80/6 any-1 10.42.1.2:8080
 198.51.100.8:80/6 any-1 10.42.1.2:8080`},
 		{"a load balancer for some callers", func(s *Service, n *Node) {
-			s.Balancers, s.Callers = []IP{ip("192.0.2.1"), ip("198.51.100.8")}, callers([]string{" 010.0.0.0/8", "10.1.0.0/16", "203.0.113.9/24", "fd00::/8"})
+			s.Balancers, s.Callers = []IP{ip("192.0.2.1"), ip("198.51.100.8")}, parseSourceRanges([]string{" 010.0.0.0/8", "10.1.0.0/16", "203.0.113.9/24", "fd00::/8"})
 		}, []Endpoint{ready("10.42.1.2", "a")}, `
 10.43.0.7:80/6 any-1 10.42.1.2:8080
 192.0.2.1:30080/6 any-1 10.42.1.2:8080
@@ -115,13 +115,13 @@ inside 192.0.2.1:30080/6 in-any-1 10.42.2.2:8080`},
 198.51.100.8:80/6 any-1 10.42.1.2:8080
 198.51.100.8:80/6 not 0.0.0.0-9.255.255.255 11.0.0.0-203.0.112.255 203.0.114.0-255.255.255.255`},
 		{"its holder calls from its address", func(s *Service, n *Node) {
-			s.Balancers, s.Callers, s.Ports[0].NodePort = []IP{ip("198.51.100.8")}, callers([]string{"192.0.2.0/24"}), 0
+			s.Balancers, s.Callers, s.Ports[0].NodePort = []IP{ip("198.51.100.8")}, parseSourceRanges([]string{"192.0.2.0/24"}), 0
 		}, nil, `
 10.43.0.7:80/6 refuse
 198.51.100.8:80/6 not 0.0.0.0-192.0.1.255 192.0.3.0-198.51.100.7 198.51.100.9-255.255.255.255
 198.51.100.8:80/6 refuse`},
 		{"a load balancer for everybody", func(s *Service, n *Node) {
-			s.Balancers, s.Callers, s.Ports[0].NodePort = []IP{ip("198.51.100.8")}, callers([]string{"0.0.0.0/0", "10.0.0.0/8"}), 0
+			s.Balancers, s.Callers, s.Ports[0].NodePort = []IP{ip("198.51.100.8")}, parseSourceRanges([]string{"0.0.0.0/0", "10.0.0.0/8"}), 0
 		}, nil, `
 10.43.0.7:80/6 refuse
 198.51.100.8:80/6 refuse`},
@@ -224,7 +224,7 @@ func TestClientsStay(t *testing.T) {
 		for i := range n {
 			targets = append(targets, Target{IP: IP{10, 42, byte(i >> 8), byte(i)}, Port: 80})
 		}
-		before, after := spread(targets), spread(targets[1:])
+		before, after := assignSlots(targets), assignSlots(targets[1:])
 		if len(before) != len(after) {
 			t.Fatalf("%d targets: %d slots, then %d", n, len(before), len(after))
 		}

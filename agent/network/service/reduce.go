@@ -17,7 +17,7 @@ import (
 // LabelServedBy is [wire.LabelServedBy].
 const LabelServedBy = wire.LabelServedBy
 
-// labelProxy marks a Service whose connections another program leads.
+// labelProxy marks a Service that another proxy implements.
 const labelProxy = "service.kubernetes.io/service-proxy-name"
 
 // NameOf returns the name of an object.
@@ -28,7 +28,7 @@ func NameOf(o interface {
 	return Name{o.GetNamespace(), o.GetName()}
 }
 
-// Reduce returns what is needed of a Service.
+// Reduce returns the compact form of a Service.
 // External addresses are left out unless they are allowed: whoever may make
 // Services could take over any address with them (CVE-2020-8554).
 func Reduce(s *corev1.Service, external bool) *Service {
@@ -67,14 +67,14 @@ func Reduce(s *corev1.Service, external bool) *Service {
 	}
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		if in.IPMode != nil && *in.IPMode != corev1.LoadBalancerIPModeVIP {
-			continue // what is sent there does not come here
+			continue // the load balancer proxies, so packets arrive with another destination
 		}
 		if ip, ok := parse(in.IP); ok && s.Spec.Type == corev1.ServiceTypeLoadBalancer {
 			out.Balancers, out.Balancers6 = Append(out.Balancers, out.Balancers6, ip)
 		}
 	}
 	if ranges := s.Spec.LoadBalancerSourceRanges; len(ranges) > 0 {
-		out.Callers = callers(ranges)
+		out.Callers = parseSourceRanges(ranges)
 	}
 	for i := range s.Spec.Ports {
 		p := &s.Spec.Ports[i]
@@ -92,9 +92,8 @@ func Reduce(s *corev1.Service, external bool) *Service {
 	return out
 }
 
-// callers reads networks as leniently as the API does. A family without any lets
-// nobody in.
-func callers(ranges []string) []netip.Prefix {
+// parseSourceRanges parses CIDRs as leniently as the API does. A family without any admits no client.
+func parseSourceRanges(ranges []string) []netip.Prefix {
 	out := make([]netip.Prefix, 0, len(ranges))
 	for _, text := range ranges {
 		_, n, err := netutils.ParseCIDRSloppy(strings.TrimSpace(text))
@@ -109,7 +108,7 @@ func callers(ranges []string) []netip.Prefix {
 	return out
 }
 
-// ReduceSlice returns what is needed of an EndpointSlice, nil if it belongs to
+// ReduceSlice returns the compact form of an EndpointSlice, nil if it belongs to
 // no Service.
 func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 	owner := s.Labels[discoveryv1.LabelServiceName]
@@ -132,7 +131,7 @@ func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 		out.Ports = append(out.Ports, Port{Name: name, Protocol: protocol, Port: uint16(*p.Port)})
 	}
 	for i := range s.Endpoints {
-		if e, unfit := reduceEndpoint(family, &s.Endpoints[i]); unfit == "" {
+		if e, reason := reduceEndpoint(family, &s.Endpoints[i]); reason == "" {
 			out.Endpoints = append(out.Endpoints, e)
 		}
 	}
@@ -147,12 +146,12 @@ func FamilyOfSlice(s *discoveryv1.EndpointSlice) (nft.Family, bool) {
 	return nft.IPv4, s.AddressType == discoveryv1.AddressTypeIPv4
 }
 
-// reduceEndpoint returns what is needed of an endpoint, or why it gets no connections.
-func reduceEndpoint(f nft.Family, e *discoveryv1.Endpoint) (end Endpoint, unfit string) {
+// reduceEndpoint returns the compact form of an endpoint, or why it gets no connections.
+func reduceEndpoint(f nft.Family, e *discoveryv1.Endpoint) (end Endpoint, reason string) {
 	if len(e.Addresses) == 0 {
 		return end, "it has no address"
 	}
-	ip, ok := parse(e.Addresses[0])                 // they are the same endpoint's
+	ip, ok := parse(e.Addresses[0])                 // all addresses of an endpoint are equivalent
 	if !ok || !f.Has(ip) || !ip.IsGlobalUnicast() { // it would lead to the node's own services, or nowhere
 		return end, "its IP is not allowed as a Service endpoint"
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-// Rules makes the parts of rules that look up fronts, for the table of one family.
+// Rules makes the parts of rules that look up frontends, for the table of one family.
 type Rules struct{ Family nft.Family }
 
 // regKey is the first register of a lookup's key, which has to be in one piece: address, protocol,
@@ -23,10 +23,10 @@ func (r Rules) regLast() uint32     { return r.regProtocol() + 2 }
 // regTarget is the first register after the longest key, for an address and a port.
 func (r Rules) regTarget() uint32 { return r.regLast() + r.Family.Registers() }
 
-// FrontKey is the key of a set of fronts.
+// FrontKey is the key of a set of frontends.
 func (r Rules) FrontKey() []nft.Type { return []nft.Type{r.Family.Address(), nft.Protocol, nft.Port} }
 
-// Load loads the key of the front at one side of a packet.
+// Load loads the key of the frontend at one side of a packet.
 func (r Rules) Load(side nft.Side) nft.Rule {
 	return nft.Rule{r.Family.Load(side, regKey), &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: r.regProtocol()}, loadPort(side, r.regPort())}
 }
@@ -35,7 +35,7 @@ func loadPort(side nft.Side, register uint32) expr.Any {
 	return &expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2 * uint32(side), Len: 2}
 }
 
-// loadOriginal loads the key of the front that a translated connection came to.
+// loadOriginal loads the key of the frontend that a translated connection came to.
 func (r Rules) loadOriginal() nft.Rule {
 	return nft.Rule{
 		nft.OriginalDestination{Register: regKey},
@@ -47,29 +47,29 @@ func (r Rules) loadOriginal() nft.Rule {
 // loadClient completes a key with the packet's source.
 func (r Rules) loadClient() expr.Any { return r.Family.Load(nft.Source, r.regLast()) }
 
-// Guard refuses callers that a front does not take.
+// Guard rejects clients outside a frontend's loadBalancerSourceRanges.
 func (r Rules) Guard() nft.Rule {
 	return append(r.Load(nft.Destination), r.loadClient(),
-		&expr.Lookup{SourceRegister: regKey, SetName: setStrangers},
+		&expr.Lookup{SourceRegister: regKey, SetName: setDeniedSources},
 		&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainRefuse})
 }
 
-// To holds packets to one of a set's fronts.
+// To matches packets to one of a set's frontends.
 func (r Rules) To(set string) nft.Rule {
 	return append(r.Load(nft.Destination), &expr.Lookup{SourceRegister: regKey, SetName: set})
 }
 
-// From holds packets that come from one of a set's fronts.
+// From matches packets that come from one of a set's frontends.
 func (r Rules) From(set string) nft.Rule {
 	return append(r.Load(nft.Source), &expr.Lookup{SourceRegister: regKey, SetName: set})
 }
 
-// Lead sends packets to the chain that a set of fronts names.
+// Lead dispatches packets by a verdict map of frontends.
 func (r Rules) Lead(set string) nft.Rule {
 	return append(r.Load(nft.Destination), &expr.Lookup{SourceRegister: regKey, IsDestRegSet: true, DestRegister: unix.NFT_REG_VERDICT, SetName: set})
 }
 
-// Translated holds packets whose connection came to a front of the plan, and
+// Translated matches packets whose connection came to a frontend of the plan, and
 // goes on from there to one of its endpoints.
 func (r Rules) Translated(inside bool) nft.Rule {
 	number := uint32(0)

@@ -1,17 +1,13 @@
-// Package service works out where connections to Services go on one node.
+// Package service compiles Services to the nftables rules of one node, as kube-proxy does.
 //
-// State is what the node needs to know of Services and their EndpointSlices, a
-// small part of the objects; Plan is a pure function from it to the contents of
-// the packet filter, which package nft writes.
+// State holds the fields of Services and EndpointSlices that the node needs. Make is a pure function from
+// it to a Plan, which package nft writes.
 //
-// Every way in is a front: an address, a protocol and a port. A cluster IP is
-// one, and so are an external address, a node port on each of the node's own
-// addresses, and the host port of a pod. A front has a list of targets, and
-// which those are decides the plan alone: traffic policies, endpoints that are
-// about to end and nodes that are lost make other lists, not other rules. No
-// rule belongs to a Service, so that ten thousand of them are as quick as one,
-// for packets and for changes. TCP, UDP and SCTP are alike; for SCTP the kernel needs
-// CONFIG_NF_CT_PROTO_SCTP.
+// A frontend (Front) is an address, a protocol and a port: of a cluster IP, an external IP, a node port on
+// each of the node's addresses, or a pod's host port. Each frontend has a list of backends (Target).
+// Traffic policies, terminating endpoints and unreachable nodes change these lists, not the rules. No rule
+// belongs to one Service, so ten thousand Services are as fast as one, for packets and for updates. TCP,
+// UDP and SCTP are treated alike; SCTP needs CONFIG_NF_CT_PROTO_SCTP in the kernel.
 //
 // A State holds both IP families, and a Plan is for one of them.
 package service
@@ -28,30 +24,30 @@ import (
 // Name is that of an object in its namespace.
 type Name struct{ Namespace, Name string }
 
-// Service is what is needed of a Service.
+// Service is the compact form of a Service.
 type Service struct {
 	Name
-	// Created is when, in seconds: of two that ask for the same external address
-	// and port the older one has it.
+	// Created is the creation time in Unix seconds. If two Services want the same external address and
+	// port, the older one wins.
 	Created   int64
 	ClusterIP IP     // zero: it has none of IPv4
-	Alias     string // another name, which it stands for
+	Alias     string // spec.externalName
 	Balancers []IP   // addresses of the load balancer
-	// Callers are the networks that may call there; nil: everybody may.
+	// Callers is spec.loadBalancerSourceRanges. Nil admits all clients.
 	Callers  []netip.Prefix
 	External []IP // spec.externalIPs
 	Ports    []Port
-	// Sticky sends a client to the same endpoint each time.
+	// Sticky is set for ClientIP session affinity.
 	Sticky bool
 	// StickySeconds is how long a session lasts after its latest connection. With 0 there are no
 	// sessions, and only the hash of the client IP counts.
 	StickySeconds uint32
-	// InternalLocal and ExternalLocal keep to endpoints of the node itself.
+	// InternalLocal and ExternalLocal are set if the respective traffic policy is Local.
 	InternalLocal, ExternalLocal bool
-	// Check is the port at which load balancers ask for endpoints of the node itself; 0: none.
+	// Check is spec.healthCheckNodePort, or 0.
 	Check uint16
-	// Served says that the cluster IP is left to another program: a process of each node
-	// that answers there itself, or another proxy.
+	// Served is set if the cluster IP gets no DNAT, because a process of each node or another proxy serves
+	// it.
 	Served bool
 
 	ClusterIP6            netip.Addr
@@ -92,13 +88,13 @@ type Port struct {
 	NodePort uint16 `json:"nodePort,omitempty"`
 }
 
-// Slice is what is needed of an EndpointSlice.
+// Slice is the compact form of an EndpointSlice.
 type Slice struct {
 	Name
 	Service   string
 	Ports     []Port // without node ports
 	Endpoints []Endpoint
-	// Headless says that it is for names alone.
+	// Headless is set if the slice is used only for DNS.
 	Headless bool
 }
 
@@ -108,8 +104,7 @@ type Endpoint struct {
 	Node     string // "": not known
 	Hostname string // "": none
 	Ready    bool
-	// Leaving is an endpoint that still serves while it ends. It is for when there
-	// is no other.
+	// Leaving marks an endpoint that is terminating but still serves. It is used if none is ready.
 	Leaving bool
 	IP6     netip.Addr
 }
@@ -117,13 +112,13 @@ type Endpoint struct {
 // Addr returns its address.
 func (e *Endpoint) Addr() netip.Addr { return Join(e.IP, e.IP6) }
 
-// State is all Services and slices. It is for one caller at a time.
+// State is all Services and slices. It is not safe for concurrent use.
 type State struct {
-	services map[Name]*Service
-	slices   map[Name]*Slice
-	of       map[Name][]*Slice // by their Service
-	named    uint64            // counts changes of names
-	spreads  [2]spreads        // of the last plan of each family
+	services        map[Name]*Service
+	slices          map[Name]*Slice
+	slicesByService map[Name][]*Slice // by their Service
+	dnsVersion      uint64            // see Named
+	slots           [2]slotCache      // of the last plan of each family
 
 	// Lists of the Services, nil after a change of one.
 	ordered   []*Service    // the older ones first
@@ -132,13 +127,13 @@ type State struct {
 
 // NewState returns an empty one.
 func NewState() *State {
-	return &State{services: map[Name]*Service{}, slices: map[Name]*Slice{}, of: map[Name][]*Slice{}}
+	return &State{services: map[Name]*Service{}, slices: map[Name]*Slice{}, slicesByService: map[Name][]*Slice{}}
 }
 
-// SetService takes a Service, or forgets it: s is nil.
+// SetService stores a Service, or deletes it if s is nil.
 func (st *State) SetService(name Name, s *Service) {
 	st.ordered, st.byAddress = nil, [2][]*Service{}
-	st.named++
+	st.dnsVersion++
 	if s == nil {
 		delete(st.services, name)
 	} else {
@@ -146,28 +141,28 @@ func (st *State) SetService(name Name, s *Service) {
 	}
 }
 
-// SetSlice takes a slice, or forgets it: s is nil.
+// SetSlice stores a slice, or deletes it if s is nil.
 func (st *State) SetSlice(name Name, s *Slice) {
 	if old := st.slices[name]; old != nil {
 		owner := Name{old.Namespace, old.Service}
-		rest := slices.DeleteFunc(st.of[owner], func(o *Slice) bool { return o == old })
+		rest := slices.DeleteFunc(st.slicesByService[owner], func(o *Slice) bool { return o == old })
 		if len(rest) == 0 {
-			delete(st.of, owner)
+			delete(st.slicesByService, owner)
 		} else {
-			st.of[owner] = rest
+			st.slicesByService[owner] = rest
 		}
 		delete(st.slices, name)
-		st.renamed(owner)
+		st.endpointsChanged(owner)
 	}
 	if s != nil {
 		st.slices[name] = s
 		owner := Name{s.Namespace, s.Service}
-		st.renamed(owner)
-		st.of[owner] = append(st.of[owner], s)
+		st.endpointsChanged(owner)
+		st.slicesByService[owner] = append(st.slicesByService[owner], s)
 	}
 }
 
-// HasSlice says whether a slice is known.
+// HasSlice reports whether a slice is known.
 func (st *State) HasSlice(name Name) bool { return st.slices[name] != nil }
 
 // IsReadyEndpoint reports whether a Service with a cluster IP sends new connections to the address.
@@ -180,10 +175,11 @@ func (st *State) IsReadyEndpoint(ip netip.Addr) bool {
 	return false
 }
 
-// renamed counts a change of a Service's endpoints, where they have names.
-func (st *State) renamed(owner Name) {
+// endpointsChanged advances dnsVersion if the Service is headless, because then its endpoints are DNS
+// records.
+func (st *State) endpointsChanged(owner Name) {
 	if s := st.services[owner]; s != nil && len(s.ClusterIPs()) == 0 {
-		st.named++
+		st.dnsVersion++
 	}
 }
 
@@ -201,8 +197,8 @@ func (st *State) inOrder() []*Service {
 	return st.ordered
 }
 
-// addressed are those of inOrder that have a cluster IP of the family, and the same by that address.
-func (st *State) addressed(f nft.Family) (byAge, byAddress []*Service) {
+// withClusterIP returns the Services that have a cluster IP of the family, sorted by age and by address.
+func (st *State) withClusterIP(f nft.Family) (byAge, byAddress []*Service) {
 	for _, s := range st.inOrder() {
 		if s.clusterIP(f).IsValid() {
 			byAge = append(byAge, s)
@@ -215,7 +211,7 @@ func (st *State) addressed(f nft.Family) (byAge, byAddress []*Service) {
 	return byAge, st.byAddress[f]
 }
 
-// Checks are the ports of all Services' Check.
+// Checks maps each health check node port to its Service.
 func (st *State) Checks() map[uint16]Name {
 	ports := map[uint16]Name{}
 	for name, s := range st.services {
@@ -229,7 +225,7 @@ func (st *State) Checks() map[uint16]Name {
 // ReadyOn is how many ready endpoints a Service has on a node. A pod with two addresses counts once.
 func (st *State) ReadyOn(node string, service Name) int {
 	found := [2]map[netip.Addr]bool{{}, {}}
-	for _, slice := range st.of[service] {
+	for _, slice := range st.slicesByService[service] {
 		for i := range slice.Endpoints {
 			if e := &slice.Endpoints[i]; e.Ready && e.Node == node {
 				found[nft.FamilyOf(e.Addr())][e.Addr()] = true
@@ -242,11 +238,11 @@ func (st *State) ReadyOn(node string, service Name) int {
 // TakeServices replaces all Services by those of another State.
 func (st *State) TakeServices(from *State) {
 	st.services, st.ordered, st.byAddress = from.services, nil, [2][]*Service{}
-	st.named++
+	st.dnsVersion++
 }
 
 // TakeSlices replaces all slices by those of another State.
 func (st *State) TakeSlices(from *State) {
-	st.slices, st.of = from.slices, from.of
-	st.named++
+	st.slices, st.slicesByService = from.slices, from.slicesByService
+	st.dnsVersion++
 }

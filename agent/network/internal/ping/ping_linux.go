@@ -58,10 +58,10 @@ func All(ctx context.Context, requests []Request) ([]bool, error) {
 	answered := make([]bool, len(requests))
 	for _, f := range families {
 		var own []Request
-		var places []int
+		var indexes []int
 		for i, r := range requests {
 			if f.has(r.To) {
-				own, places = append(own, r), append(places, i)
+				own, indexes = append(own, r), append(indexes, i)
 			}
 		}
 		results, err := f.all(ctx, own)
@@ -69,7 +69,7 @@ func All(ctx context.Context, requests []Request) ([]bool, error) {
 			return nil, err
 		}
 		for i, ok := range results {
-			answered[places[i]] = ok
+			answered[indexes[i]] = ok
 		}
 	}
 	return answered, ctx.Err()

@@ -122,7 +122,7 @@ func greedyPod(t *testing.T, p *pair, at string, left int) {
 	if got, err := talk(t, greedy, at).ask(); err == nil {
 		t.Errorf("the greedy pod still gets to %s", got)
 	}
-	p.a.greedy[ip] = time.Time{} // as if its time were over
+	p.a.blockedUntil[ip] = time.Time{} // as if its time were over
 	p.sync(t)
 	talk(t, greedy, at).hears(t, at)
 }
@@ -146,11 +146,11 @@ func TestNoRoomForConnections(t *testing.T) {
 		t.Errorf("the log says before anything is wrong: %s", log.String())
 	}
 	client := netip.MustParseAddr("203.0.113.9")
-	fillFlows(t, p.nsA, client, most-most/greedyShare-2000)
-	greedyPod(t, p, at, most/greedyShare+2001)
-	fillFlows(t, p.nsA, netip.MustParseAddr("203.0.113.10"), most/greedyShare+2001)
-	p.a.lookAt = time.Time{} // as if it were long ago
-	for range 2 {            // it is said once
+	fillFlows(t, p.nsA, client, most-most/podLimitDivisor-2000)
+	greedyPod(t, p, at, most/podLimitDivisor+2001)
+	fillFlows(t, p.nsA, netip.MustParseAddr("203.0.113.10"), most/podLimitDivisor+2001)
+	p.a.nextScan = time.Time{} // as if it were long ago
+	for range 2 {              // it is said once
 		p.sync(t)
 	}
 	if text := log.String(); strings.Count(text, "conntrack table nearly full") != 1 || !strings.Contains(text, "nf_conntrack_max") || !strings.Contains(text, "address="+client.String()+" ") {

@@ -20,15 +20,14 @@ import (
 
 // Services knows the cluster's Services.
 type Services interface {
-	// Plan says how the node leads to them, and the version of what that follows
-	// from. The plan is nil if the version is still the one given; the version is 0
-	// while nothing is known.
+	// Plan returns the node's Service plan, and the version of its inputs. The plan is nil if the version
+	// equals since. The version is 0 until the Services are known.
 	Plan(node *service.Node, since uint64) (plan *service.Plan, version uint64)
-	// Range is where the addresses of Services are, invalid if that is not known.
+	// Range returns the service CIDR, which is invalid while it is unknown.
 	Range() netip.Prefix
 }
 
-// DualStackServices is Services with a range for each family.
+// DualStackServices is Services with a CIDR for each family.
 type DualStackServices interface {
 	Services
 	// Ranges lists those that are known.
@@ -37,8 +36,8 @@ type DualStackServices interface {
 
 // Policies knows the cluster's NetworkPolicies.
 type Policies interface {
-	// Plan says what they let the node's pods do, whose addresses are given by UID and are of one family. It is
-	// nil while nothing is known, and the same for as long as nothing changes.
+	// Plan returns the policy plan for the node's pods, whose addresses are given by UID and are of one
+	// family. It is nil until the policies are known, and the same pointer while nothing changes.
 	Plan(pods map[string]netip.Addr) *policy.Plan
 }
 
@@ -49,16 +48,15 @@ func (m *Manager) UsePolicies(p Policies) {
 	m.policies = p
 }
 
-// UseServices has the node lead to Services, from the next sync on.
+// UseServices enables Service load balancing, from the next sync on.
 func (m *Manager) UseServices(s Services) {
 	m.tableMu.Lock()
 	defer m.tableMu.Unlock()
 	m.services = s
 }
 
-// SyncRules looks at the machine, and then does what SyncServices does. What
-// somebody else has removed it puts back; when nothing has changed it costs a few
-// questions to the kernel.
+// SyncRules reads the machine's addresses and bridges, and then does what SyncServices does. It restores
+// what another program has removed. If nothing has changed, it costs a few netlink queries.
 func (m *Manager) SyncRules(ctx context.Context) error {
 	m.tableMu.Lock()
 	defer m.tableMu.Unlock()
@@ -75,16 +73,17 @@ func (m *Manager) SyncRules(ctx context.Context) error {
 	return errors.Join(err, m.checkConntrackCapacity(ctx))
 }
 
-// SyncServices lets pods reach Services and what is outside of the cluster, get
-// answers, and do no more than their policies allow. Until the node's range, the other
-// nodes, the Services and the policies are known the rules of an earlier run stay.
+// SyncServices updates the nftables rules for Services, masquerading and NetworkPolicies.
+//
+// Invariant: the table is never written from partial information. Until the pod CIDR, the other nodes, the
+// Services and the policies are all known, the previous agent's rules stay. Otherwise a restart would
+// interrupt Services, and lift the isolation of running pods.
 func (m *Manager) SyncServices(ctx context.Context) error {
 	_, err := m.Enforce(ctx)
 	return err
 }
 
-// Enforce is SyncServices for who has to know whether it was possible: done says that
-// everything known is in force.
+// Enforce is SyncServices, and also reports whether the rules are now current.
 func (m *Manager) Enforce(ctx context.Context) (done bool, err error) {
 	m.tableMu.Lock()
 	defer m.tableMu.Unlock()
@@ -93,7 +92,7 @@ func (m *Manager) Enforce(ctx context.Context) (done bool, err error) {
 
 func (m *Manager) syncLocked(ctx context.Context) (done bool, err error) {
 	stacks := m.configured()
-	if len(stacks) == 0 || !m.known || ctx.Err() != nil {
+	if len(stacks) == 0 || !m.nodesKnown || ctx.Err() != nil {
 		return false, ctx.Err()
 	}
 	done = true
@@ -110,8 +109,8 @@ func (s *stack) syncTable() (done bool, err error) {
 		return false, nil
 	}
 	r := planRules(own, s.nodes, s.cfg.MasqueradeExempt, s.router)
-	r.sends = s.tunnel.port != 0 || slices.Contains(s.addresses, routedAddress(own))
-	r.here, r.bridges, r.lenient, r.greedy = s.ipam.addresses(), s.bridges, s.lenient, s.restrained()
+	r.usesRoutedAddress = s.tunnel.port != 0 || slices.Contains(s.addresses, routedAddress(own))
+	r.localPods, r.bridges, r.noFIB, r.blocked = s.ipam.addresses(), s.bridges, s.noFIB, s.blockedPods()
 	r.tunnelPort, r.noFirewall, r.proxyPorts = s.tunnel.port, s.noFirewall.Load(), s.listProxyPorts()
 	if s.services != nil {
 		ports := s.ipam.hostPorts()
@@ -134,46 +133,46 @@ func (s *stack) syncTable() (done bool, err error) {
 		}
 	}
 	_, err = s.writer().Sync(r.table())
-	if errors.Is(err, unix.ENOENT) && !s.lenient {
-		r.lenient = true
+	if errors.Is(err, unix.ENOENT) && !s.noFIB {
+		r.noFIB = true
 		if _, err = s.writer().Sync(r.table()); err == nil {
-			s.lenient = true
+			s.noFIB = true
 			s.logger.Warn("pods can spoof source IPs: the kernel lacks nft_fib_ipv4 or nft_fib_ipv6 (CONFIG_NFT_FIB_IPV4, CONFIG_NFT_FIB_IPV6)", "family", s.family)
 		}
 	}
 	if err != nil {
 		return false, fmt.Errorf("pods cannot reach Services or external addresses: %w", err)
 	}
-	s.policed = r.policies
-	if !s.local && len(r.loopbackPorts()) > 0 {
-		if err := s.keepGateway(true); err != nil {
+	s.policyPlan = r.policies
+	if !s.gatewayRouted && len(r.loopbackPorts()) > 0 {
+		if err := s.setGatewayRoute(true); err != nil {
 			return true, err
 		}
-		s.local = true
+		s.gatewayRouted = true
 	}
-	return true, errors.Join(s.routeServices(r.services), s.pruneSessions(), s.follow(), s.wakeAPIClients(r.plan.API, r.servers))
+	return true, errors.Join(s.routeServices(r.services), s.pruneSessions(), s.syncConntrack(), s.wakeAPIClients(r.plan.API, r.servers))
 }
 
-// follow has connections go where the plan leads now. At first all of them are
-// looked at: endpoints may have gone while there was no agent.
-func (s *stack) follow() error {
-	if s.plan == s.followed {
+// syncConntrack deletes the conntrack entries that the current plan makes stale. The first call checks all
+// entries, because endpoints may have been removed while no agent ran.
+func (s *stack) syncConntrack() error {
+	if s.plan == s.conntrackPlan {
 		return nil
 	}
 	var moved []service.Front
-	if s.followed != nil {
-		moved = service.Moved(s.followed, s.plan)
+	if s.conntrackPlan != nil {
+		moved = service.Moved(s.conntrackPlan, s.plan)
 	}
-	if s.followed == nil || len(moved) > 0 {
-		if err := s.moveFlows(s.followed, s.plan, moved); err != nil {
+	if s.conntrackPlan == nil || len(moved) > 0 {
+		if err := s.deleteStaleFlows(s.conntrackPlan, s.plan, moved); err != nil {
 			return err
 		}
 	}
-	s.followed = s.plan
+	s.conntrackPlan = s.plan
 	return nil
 }
 
-// writer is made late: tests say first which namespace is the node's.
+// writer is created lazily, because tests set the node's namespace after New.
 func (s *stack) writer() *nft.Writer {
 	if s.table == nil && s.family == nft.IPv4 {
 		s.table = nft.NewWriter(tableName, s.nodeFD())
@@ -230,8 +229,8 @@ func (m *Manager) listBridges() (indexes []int, err error) {
 	return indexes, nil
 }
 
-// routeServices gives the node's own processes a way to Services: what they send
-// is translated only once there is a route for it, whichever.
+// routeServices adds a route to the service CIDR. The packets of the node's own processes reach DNAT only
+// if some route matches them.
 func (s *stack) routeServices(services netip.Prefix) error {
 	if !services.IsValid() || services == s.routed {
 		return nil
@@ -278,7 +277,7 @@ func (s *stack) serviceLink(node *netlink.Handle) (int, error) {
 	return 0, errors.New("no interface with an address is up")
 }
 
-// isRouter says whether the machine's owner has turned forwarding on for all of
+// isRouter reports whether the machine's owner has turned forwarding on for all of
 // it. The agent does so for single interfaces only, or as forwardIPv6 does.
 func (s *stack) isRouter() (router bool, err error) {
 	err = s.inNode(func() error {
@@ -311,7 +310,7 @@ func (s *stack) removeRules() error {
 	if router, err := s.isRouter(); err != nil || router {
 		return err
 	}
-	return s.forwardAnswers(node, false)
+	return s.setUplinkForwarding(node, false)
 }
 
 // nodeFD is the node's network namespace; 0 means that of the process.
@@ -322,9 +321,9 @@ func (m *Manager) nodeFD() int {
 	return int(*m.node)
 }
 
-// forwardAnswers turns IPv4 forwarding on, or off, for every interface that leads
-// somewhere: answers to pods come in there.
-func (m *Manager) forwardAnswers(node *netlink.Handle, on bool) error {
+// setUplinkForwarding turns IPv4 forwarding on or off for every host interface with a route, because
+// replies to pods arrive there.
+func (m *Manager) setUplinkForwarding(node *netlink.Handle, on bool) error {
 	routes, err := listRoutes(node, nft.IPv4, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return err
@@ -337,12 +336,12 @@ func (m *Manager) forwardAnswers(node *netlink.Handle, on bool) error {
 		}
 	}
 	var errs []error
-	for index, leads := range links {
-		if !leads {
+	for index, hasRoute := range links {
+		if !hasRoute {
 			continue
 		}
 		link, err := node.LinkByIndex(index)
-		// What comes in by the loopback interface is from here, and for here.
+		// Loopback traffic is never forwarded.
 		if err == nil && link.Attrs().Name != "lo" && !strings.HasPrefix(link.Attrs().Name, linkPrefix) {
 			err = m.inNode(func() error { return setForwarding(link.Attrs().Name, on) })
 		}

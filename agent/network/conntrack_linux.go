@@ -31,72 +31,73 @@ const (
 	byDestination, byProtocol, byDestPort = 1 << 1, 1 << 3, 1 << 5
 
 	seenReply = 1 << 1
-	assured   = 1 << 2 // never dropped for another one
+	assured   = 1 << 2 // never evicted for a new entry
 )
 
-// frontsEach is how many fronts are looked for one by one. For more of them all
-// connections are looked at once.
-const frontsEach = 16
+// maxFilteredDumps is up to how many frontends get a filtered dump each. For more, the whole table is
+// dumped once.
+const maxFilteredDumps = 16
 
-// moveFlows forgets connections that the plan leads elsewhere now: those of UDP,
-// and others that nobody has answered yet. Their next packet begins anew. Without
-// fronts all are looked at. old is the plan before, if there was one.
-func (s *stack) moveFlows(old, plan *service.Plan, fronts []service.Front) error {
+// deleteStaleFlows deletes the conntrack entries whose backend has left the plan, so that their next
+// packet is balanced again. Without frontends it checks all entries. old is the previous plan, or nil.
+//
+// Invariant: it deletes only UDP entries and those that have seen no reply. So an established TCP
+// connection to a terminating pod can finish.
+func (s *stack) deleteStaleFlows(old, plan *service.Plan, fronts []service.Front) error {
 	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: s.nodeFD()})
 	if err != nil {
 		return fmt.Errorf("open conntrack: %w", err)
 	}
 	defer c.Close()
-	var stray []netlink.Message
-	strays := func(f *flow) bool {
+	var stale []netlink.Message
+	isStale := func(f *flow) bool {
 		if plan.Has(f.front) {
 			return plan.Strays(f.front, f.target)
 		}
-		return old.Has(f.front) || s.routed.Contains(f.front.Addr()) // it was a front
+		return old.Has(f.front) || s.routed.Contains(f.front.Addr()) // it was a frontend
 	}
-	look := func(data []byte) {
-		if f, ok := parseFlow(data); ok && (f.front.Protocol == unix.IPPROTO_UDP || !f.answered) && strays(&f) {
-			stray = append(stray, f.deletion())
+	visit := func(data []byte) {
+		if f, ok := parseFlow(data); ok && (f.front.Protocol == unix.IPPROTO_UDP || !f.replied) && isStale(&f) {
+			stale = append(stale, f.deletion())
 		}
 	}
-	if len(fronts) == 0 || len(fronts) > frontsEach {
-		err = listFlows(c, s.family.Number(), nil, look)
+	if len(fronts) == 0 || len(fronts) > maxFilteredDumps {
+		err = listFlows(c, s.family.Number(), nil, visit)
 	}
 	for i := range fronts {
-		if err == nil && len(fronts) <= frontsEach {
-			err = listFlows(c, s.family.Number(), filterFor(fronts[i]), look)
+		if err == nil && len(fronts) <= maxFilteredDumps {
+			err = listFlows(c, s.family.Number(), filterFor(fronts[i]), visit)
 		}
 	}
 	if err != nil {
 		return fmt.Errorf("list conntrack entries: %w", err)
 	}
-	return forget(c, stray)
+	return deleteFlows(c, stale)
 }
 
 func (f *flow) deletion() netlink.Message {
-	return netlink.Message{Header: netlink.Header{Type: flowDelete, Flags: netlink.Request | netlink.Acknowledge}, Data: f.name}
+	return netlink.Message{Header: netlink.Header{Type: flowDelete, Flags: netlink.Request | netlink.Acknowledge}, Data: f.deleteKey}
 }
 
-// forgetAtOnce is how many connections are forgotten with one message: there can be hundreds of
-// thousands.
-const forgetAtOnce = 256
+// deleteBatchSize is how many entries one system call deletes. There can be hundreds of thousands.
+const deleteBatchSize = 256
 
-func forget(c *netlink.Conn, deletions []netlink.Message) error {
-	for some := range slices.Chunk(deletions, forgetAtOnce) {
-		if err := forgetSome(c, some); err != nil {
+func deleteFlows(c *netlink.Conn, deletions []netlink.Message) error {
+	for batch := range slices.Chunk(deletions, deleteBatchSize) {
+		if err := deleteFlowBatch(c, batch); err != nil {
 			return fmt.Errorf("delete conntrack entries: %w", err)
 		}
 	}
 	return nil
 }
 
-func forgetSome(c *netlink.Conn, deletions []netlink.Message) error {
+func deleteFlowBatch(c *netlink.Conn, deletions []netlink.Message) error {
 	var batch []byte
 	last := uint32(len(deletions) - 1)
 	for i, d := range deletions {
 		d.Header.Length, d.Header.Sequence = uint32(unix.NLMSG_HDRLEN+len(d.Data)), uint32(i)
 		if uint32(i) != last {
-			d.Header.Flags = netlink.Request // which is answered only if it fails
+			d.Header.Flags = netlink.Request // it gets a reply only if it fails
 		}
 		m, err := d.MarshalBinary()
 		if err != nil {
@@ -121,7 +122,7 @@ func forgetSome(c *netlink.Conn, deletions []netlink.Message) error {
 		if kind != unix.NLMSG_ERROR {
 			return false, nil
 		}
-		if err := refusal(data); err != nil && !errors.Is(err, unix.ENOENT) && first == nil { // ENOENT: it ended by itself
+		if err := netlinkError(data); err != nil && !errors.Is(err, unix.ENOENT) && first == nil { // ENOENT: it ended by itself
 			first = err
 		}
 		return sequence == last, nil
@@ -129,9 +130,12 @@ func forgetSome(c *netlink.Conn, deletions []netlink.Message) error {
 	return errors.Join(err, first)
 }
 
-// forgetFlows ends what the kernel lets pass to and from an address: a new pod does not
-// inherit the connections of the one that had it before.
-func (m *Manager) forgetFlows(ip netip.Addr) error {
+// flushFlows deletes all conntrack entries from and to an address.
+//
+// Invariant: a new pod inherits no connection of its address's previous pod. NetworkPolicies accept
+// replies unchecked, so an old entry would bypass them. Manager.allocate therefore calls this before the
+// pod is connected.
+func (m *Manager) flushFlows(ip netip.Addr) error {
 	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: m.nodeFD()})
 	if errors.Is(err, unix.EPROTONOSUPPORT) {
 		return nil // a kernel without netfilter keeps none
@@ -154,7 +158,7 @@ func (m *Manager) forgetFlows(ip netip.Addr) error {
 			break // all were listed
 		}
 	}
-	return forget(c, old)
+	return deleteFlows(c, old)
 }
 
 // filterFrom has the kernel list the connections in which one side is this address. Its
@@ -179,7 +183,7 @@ func filterFrom(ip netip.Addr, side, flags uint16) []byte {
 	return data
 }
 
-// filterFor has the kernel list the connections to one front. For IPv6 they are all those to its
+// filterFor has the kernel list the connections to one frontend. For IPv6 they are all those to its
 // port; see filterFrom.
 func filterFor(f service.Front) []byte {
 	by := uint32(byProtocol | byDestPort)
@@ -207,9 +211,8 @@ func filterFor(f service.Front) []byte {
 	return data
 }
 
-// listFlows shows each connection to look. There can be hundreds of thousands:
-// they are read in pieces.
-func listFlows(c *netlink.Conn, family uint8, filter []byte, look func([]byte)) error {
+// listFlows visits each conntrack entry. It streams the dump, which can have hundreds of thousands.
+func listFlows(c *netlink.Conn, family uint8, filter []byte, visit func([]byte)) error {
 	_, err := c.Send(netlink.Message{
 		Header: netlink.Header{Type: flowGet, Flags: netlink.Request | netlink.Dump},
 		Data:   append([]byte{family, 0, 0, 0}, filter...),
@@ -222,17 +225,17 @@ func listFlows(c *netlink.Conn, family uint8, filter []byte, look func([]byte)) 
 		case unix.NLMSG_DONE:
 			return true, nil
 		case unix.NLMSG_ERROR:
-			return true, refusal(data)
+			return true, netlinkError(data)
 		}
 		if len(data) > 4 {
-			look(data[4:])
+			visit(data[4:])
 		}
 		return false, nil
 	})
 }
 
-// receive shows what the kernel answers to look, until that is done.
-func receive(c *netlink.Conn, look func(kind uint16, sequence uint32, data []byte) (done bool, err error)) error {
+// receive visits netlink messages until visit reports that it is done.
+func receive(c *netlink.Conn, visit func(kind uint16, sequence uint32, data []byte) (done bool, err error)) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return err
@@ -253,7 +256,7 @@ func receive(c *netlink.Conn, look func(kind uint16, sequence uint32, data []byt
 			if size < unix.NLMSG_HDRLEN || size > len(rest) {
 				return errors.New("truncated netlink message")
 			}
-			done, err := look(binary.NativeEndian.Uint16(rest[4:]), binary.NativeEndian.Uint32(rest[8:]), rest[unix.NLMSG_HDRLEN:size])
+			done, err := visit(binary.NativeEndian.Uint16(rest[4:]), binary.NativeEndian.Uint32(rest[8:]), rest[unix.NLMSG_HDRLEN:size])
 			if done || err != nil {
 				return err
 			}
@@ -262,8 +265,8 @@ func receive(c *netlink.Conn, look func(kind uint16, sequence uint32, data []byt
 	}
 }
 
-// refusal is the error that a message of that kind holds, nil if it says that all is well.
-func refusal(data []byte) error {
+// netlinkError decodes an NLMSG_ERROR message. It returns nil for an acknowledgement.
+func netlinkError(data []byte) error {
 	if len(data) < 4 {
 		return errors.New("truncated netlink response")
 	}
@@ -273,31 +276,31 @@ func refusal(data []byte) error {
 	return nil
 }
 
-// flow is a connection as the kernel keeps it.
+// flow is a conntrack entry.
 type flow struct {
-	client   service.Target
-	front    service.Front  // where the client sends to
-	target   service.Target // who answers
-	answered bool
-	name     []byte // what a message to delete it says
+	client    service.Target
+	front     service.Front  // the original destination
+	target    service.Target // the source of replies
+	replied   bool
+	deleteKey []byte // the payload of a request to delete it
 }
 
 func parseFlow(data []byte) (f flow, ok bool) {
-	f.name = make([]byte, 4) // struct nfgenmsg
+	f.deleteKey = make([]byte, 4) // struct nfgenmsg
 	attributes(data, func(kind uint16, value, whole []byte) {
 		switch kind {
 		case flowOriginal:
 			t := parseTuple(value)
 			f.client, f.front = t.source, service.FrontAt(t.destination.Addr(), t.protocol, t.destination.Port)
-			f.name[0] = nft.FamilyOf(t.source.Addr()).Number()
-			f.name = append(f.name, whole...)
+			f.deleteKey[0] = nft.FamilyOf(t.source.Addr()).Number()
+			f.deleteKey = append(f.deleteKey, whole...)
 			ok = true
 		case flowID:
-			f.name = append(f.name, whole...)
+			f.deleteKey = append(f.deleteKey, whole...)
 		case flowReply:
 			f.target = parseTuple(value).source
 		case flowStatus:
-			f.answered = len(value) == 4 && binary.BigEndian.Uint32(value)&seenReply != 0
+			f.replied = len(value) == 4 && binary.BigEndian.Uint32(value)&seenReply != 0
 		}
 	})
 	return f, ok
@@ -330,15 +333,15 @@ func parseTuple(data []byte) (t tuple) {
 	return t
 }
 
-// attributes walks through what a message holds. whole has the header, too.
-func attributes(data []byte, look func(kind uint16, value, whole []byte)) {
+// attributes visits a list of netlink attributes. whole includes the attribute's header.
+func attributes(data []byte, visit func(kind uint16, value, whole []byte)) {
 	for len(data) >= 4 {
 		size := int(binary.NativeEndian.Uint16(data))
 		if size < 4 || size > len(data) {
 			return
 		}
 		padded := min((size+3)&^3, len(data))
-		look(binary.NativeEndian.Uint16(data[2:])&0x3fff, data[4:size], data[:padded])
+		visit(binary.NativeEndian.Uint16(data[2:])&0x3fff, data[4:size], data[:padded])
 		data = data[padded:]
 	}
 }
