@@ -2,13 +2,9 @@ package backup
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -17,17 +13,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/join"
-	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/seal"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/fsm"
-)
-
-// connectTimeout bounds connecting to the other servers: who does not answer
-// that is lost. answerTimeout bounds what one says that is there.
-const (
-	connectTimeout = 3 * time.Second
-	answerTimeout  = 10 * time.Second
 )
 
 // RecoverConfig is what a recovery works on.
@@ -64,7 +52,7 @@ type Recovery struct {
 // refuses, with ErrQuorum and before it changes anything, when enough servers
 // answer to go on without it, or one is there and does not say how it is. So it
 // does, with ErrDiffers, where the majority found this server's state to be
-// wrong. Cut off midway, it can be run again.
+// wrong, and with another error if a running server has a newer log. Cut off midway, it can be run again.
 func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
 	h, err := join.OpenHome(c.DataDir)
 	if errors.Is(err, storage.ErrInUse) {
@@ -161,66 +149,6 @@ func (r *recovery) readLog() error {
 		}
 	}
 	return nil
-}
-
-// checkLost asks the other members whether they can go on, with this server or
-// without it.
-func (r *recovery) checkLost(ctx context.Context, h *join.Home) error {
-	if len(r.out.Left) == 0 {
-		return fmt.Errorf("%w: this server is the only member of its cluster; start it", ErrQuorum)
-	}
-	client := pki.NewVerifier(h.CA, nil).ClientConfig(h.Admin) // this machine may have lost the time
-	type answer struct {
-		server wire.Server
-		status wire.ClusterStatus
-		lost   bool
-		err    error
-	}
-	answers := make(chan answer, len(r.out.Left))
-	for _, s := range r.out.Left {
-		go func() {
-			a := answer{server: s}
-			a.lost, a.err = probe(ctx, client.Clone(), s.Address, &a.status)
-			answers <- a
-		}()
-	}
-	votes := map[string]bool{r.out.Server.ID: true}
-	var alive []string
-	for range r.out.Left {
-		a := <-answers
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case a.lost:
-		case a.err != nil:
-			return fmt.Errorf("%w for certain: %s at %s may be alive; contacting it returned: %w. Start this server, or stop that one first to exclude it",
-				ErrQuorum, a.server.Name, a.server.Address, a.err)
-		case a.status.Leader != "":
-			return fmt.Errorf("%w: %s at %s reports that %s is the leader in term %d; start this server", ErrQuorum, a.server.Name, a.server.Address, a.status.Leader, a.status.Term)
-		default:
-			votes[a.server.ID] = true
-			alive = append(alive, a.server.Name+" at "+a.server.Address)
-		}
-	}
-	have, all, enough := cluster.Quorum(r.conf.Servers, func(id raft.ServerID) bool { return votes[string(id)] })
-	if enough {
-		return fmt.Errorf("%w: %s is running; with this server that is %d of %d votes: start this server, or stop those first to exclude them",
-			ErrQuorum, strings.Join(alive, ", "), have, all)
-	}
-	return nil
-}
-
-// probe asks a member for its status. It is lost only if no connection can be made. Any
-// answer, even a bad one, means that it may be alive; so does a failed look-up of its name.
-func probe(ctx context.Context, client *tls.Config, address string, status *wire.ClusterStatus) (lost bool, err error) {
-	conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", address)
-	if err != nil {
-		var name *net.DNSError
-		return !errors.As(err, &name) || name.IsNotFound, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
-	defer cancel()
-	return false, errors.Join(conn.Close(), join.AskOnce(ctx, nil, client, http.MethodGet, address, wire.PathStatus, status))
 }
 
 // run replays the log and writes it down as a snapshot with one member.
