@@ -32,7 +32,7 @@ var errTimeout = errors.New("no response")
 type Cluster struct {
 	// Config has the credentials. It must not fail over by itself.
 	Config *rest.Config
-	// URLs are asked first, then the members that they name.
+	// URLs are asked first, then the members and candidates that they name.
 	URLs []string
 	// Pinned makes the first URL's view the one that is reported.
 	Pinned bool
@@ -112,6 +112,9 @@ func (c Cluster) collect(ctx context.Context, client *http.Client) (views []*vie
 		deadline.Reset(wait)
 		for _, m := range v.status.Members {
 			ask("https://" + m.Address)
+		}
+		for _, candidate := range v.status.Candidates {
+			ask("https://" + candidate.Address)
 		}
 	}
 	return views

@@ -37,8 +37,7 @@ type Server struct {
 	// Reaches says, for each other member, whether a request to it got a response.
 	Reaches map[string]bool `json:"reaches,omitempty"`
 
-	alive   bool // it responds to this client or to any server
-	dataDir string
+	alive bool // it responds to this client or to any server
 }
 
 // reached reports whether the member responded to the server that describes it.
@@ -65,10 +64,19 @@ func rank(s *wire.ClusterStatus) []uint64 {
 	return r
 }
 
+// compareViews is positive if a is better informed than b. Without a leader, the newest log has the current members.
+func compareViews(a, b *view) int {
+	byRank := slices.Compare(rank(a.status), rank(b.status))
+	if a.status.Leader != "" || b.status.Leader != "" {
+		return byRank
+	}
+	return cmp.Or(compareLogs(self(a.status), self(b.status)), byRank)
+}
+
 // merge needs at least one view with a status; if pinned, the first.
 func merge(views []*view, pinned bool) *Result {
 	answers := slices.DeleteFunc(slices.Clone(views), func(v *view) bool { return v.status == nil })
-	best := slices.MaxFunc(answers, func(a, b *view) int { return slices.Compare(rank(a.status), rank(b.status)) }).status
+	best := slices.MaxFunc(answers, compareViews).status
 	r := &Result{ClusterStatus: *best, Servers: []Server{}}
 	if pinned {
 		r.ClusterStatus = *views[0].status
@@ -89,8 +97,10 @@ func merge(views []*view, pinned bool) *Result {
 	case r.Leader != "" || len(r.Members) == 0:
 	case best.Leader != "":
 		r.Message = fmt.Sprintf("%s is partitioned from the leader; %s leads in term %d. Repair the network between the servers", r.Server, best.Leader, best.Term)
+	case pinned:
+		r.Message = merge(views, false).Message
 	default:
-		r.Message = r.advice()
+		r.Message = r.advice(views)
 	}
 	return r
 }
@@ -111,6 +121,7 @@ func describe(m *wire.Member, views []*view) Server {
 				s.alive, m.Version = true, cmp.Or(m.Version, seen.Version)
 				if !reached(*m) {
 					m.LastIndex, m.AppliedIndex, m.MaxLevel = seen.LastIndex, seen.AppliedIndex, seen.MaxLevel
+					m.LastTerm, m.Epoch = seen.LastTerm, seen.Epoch
 				}
 			}
 		}
@@ -122,7 +133,7 @@ func describe(m *wire.Member, views []*view) Server {
 	if own == nil {
 		return s
 	}
-	s.URL, s.Error, s.Leader, s.Term, s.dataDir = own.url, "", own.status.Leader, own.status.Term, own.status.DataDir
+	s.URL, s.Error, s.Leader, s.Term = own.url, "", own.status.Leader, own.status.Term
 	s.Reaches = map[string]bool{}
 	for _, peer := range own.status.Members {
 		if peer.ID != m.ID {
@@ -152,51 +163,4 @@ func (r *Result) Link(a, b string) (works, broken bool) {
 		}
 	}
 	return works, broken
-}
-
-// advice says what to do when no server knows a leader.
-func (r *Result) advice() string {
-	var heard, silent, cut, corrupt []string
-	longest := -1
-	for i, m := range r.Members {
-		if m.Role == wire.RoleNonvoter {
-			continue
-		}
-		name := fmt.Sprintf("%s (%s)", m.Name, m.Address)
-		if strings.Contains(r.Servers[i].Error+m.Detail, wire.Repairing) {
-			corrupt = append(corrupt, name)
-			continue
-		}
-		if !r.Servers[i].alive {
-			silent = append(silent, name)
-			continue
-		}
-		heard = append(heard, name)
-		if longest < 0 || m.LastIndex > r.Members[longest].LastIndex {
-			longest = i
-		}
-		for _, peer := range r.Servers[:i] {
-			if _, broken := r.Link(peer.Name, m.Name); broken && peer.alive {
-				cut = append(cut, peer.Name+" and "+m.Name)
-			}
-		}
-	}
-	const moved = "if their addresses have changed, run: sheepctl cluster meet ADDRESS..."
-	all := len(heard) + len(silent) + len(corrupt)
-	count, missing := fmt.Sprintf("no leader; %d of %d voters respond", len(heard), all), all/2+1-len(heard)
-	switch {
-	case missing > 0 && len(corrupt) > 0:
-		return fmt.Sprintf("no leader; %s cannot vote until corrupt data is repaired from a sound copy. Start the servers that are down. If none "+
-			"has a sound copy, see \"A server that waits\" in repair.md", strings.Join(corrupt, ", "))
-	case missing <= 0 && len(cut) == 0:
-		return count + ", enough to elect one: wait for the election"
-	case missing <= 0:
-		return fmt.Sprintf("%s, enough to elect one. Repair the network between %s; %s", count, strings.Join(cut, ", "), moved)
-	case longest < 0:
-		return fmt.Sprintf("%s. Start %d of: %s", count, missing, strings.Join(silent, ", "))
-	}
-	return fmt.Sprintf("%s: %s; %d more needed to elect one of: %s. Check those machines: they may be running behind a network fault. "+
-		"Start them; %s Only if they are permanently lost: stop Shepherd on %s, whose log is the longest, and run there: shepherd "+
-		"recover --data-dir %s",
-		count, strings.Join(heard, ", "), missing, strings.Join(silent, ", "), moved, r.Members[longest].Name, cmp.Or(r.Servers[longest].dataDir, "DATA"))
 }
