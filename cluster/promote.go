@@ -115,5 +115,9 @@ func (m *members) eligible(ctx context.Context, s raft.Server) error {
 	if err := m.checkFollower(st, last); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotCaughtUp, err)
 	}
+	// In a young cluster an empty log is within maxLag, too.
+	if st.LastIndex < max(m.machine.index.Load(), 1) {
+		return fmt.Errorf("%w: it has not stored the latest membership change", ErrNotCaughtUp)
+	}
 	return m.reach.check(ctx, s, st)
 }

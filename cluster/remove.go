@@ -92,7 +92,41 @@ func (m *members) checkRemoval(ctx context.Context, c configuration, s raft.Serv
 	case string(s.ID) == m.cfg.ID:
 		return fmt.Errorf("%w; transfer leadership first: sheepctl cluster transfer", ErrRemoveLeader)
 	}
-	healthy, missing, err := m.healthyVoters(ctx, rest)
+	if err := m.checkQuorum(ctx, rest, m.roundTimeout(), m.peers.askStatus); err != nil {
+		return err
+	}
+	// An idle follower with a full or hung disk looks well, so each must also store a new entry.
+	// Their statuses are the barrier's result.
+	index := m.raft.LastIndex() + 1
+	m.raft.Barrier(m.timing.Propose)
+	err := m.checkQuorum(ctx, rest, m.timeouts.WidenElection(m.timing.Transport), func(ctx context.Context, s raft.Server) (*wire.ServerStatus, error) {
+		return m.awaitApplied(ctx, s, index)
+	})
+	if m.raft.State() != raft.Leader {
+		return ErrNotLeader
+	}
+	return err
+}
+
+// statusQuery asks a member for its status.
+type statusQuery = func(context.Context, raft.Server) (*wire.ServerStatus, error)
+
+// awaitApplied returns a member's status once it has applied the entry, or has a problem.
+func (m *members) awaitApplied(ctx context.Context, s raft.Server, index uint64) (*wire.ServerStatus, error) {
+	for {
+		st, err := m.peers.askStatus(ctx, s)
+		if err != nil || st.AppliedIndex >= index || m.followerProblem(st) != nil {
+			return st, err
+		}
+		m.pauseContext(ctx, nil, m.timing.Promote)
+	}
+}
+
+// checkQuorum returns ErrLosesQuorum unless a majority of the remaining voters is healthy.
+func (m *members) checkQuorum(ctx context.Context, rest []raft.Server, timeout time.Duration, ask statusQuery) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	healthy, missing, err := m.healthyVoters(ctx, rest, ask)
 	if err != nil {
 		return err
 	}
@@ -103,11 +137,9 @@ func (m *members) checkRemoval(ctx context.Context, c configuration, s raft.Serv
 	return nil
 }
 
-// healthyVoters asks the servers for their state. It returns the names of those that follow this
+// healthyVoters asks the servers for their state, until a majority is healthy. It returns the names of those that follow this
 // leader closely, and the others with the reason why they do not.
-func (m *members) healthyVoters(ctx context.Context, servers []raft.Server) (healthy, missing []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, m.roundTimeout())
-	defer cancel()
+func (m *members) healthyVoters(ctx context.Context, servers []raft.Server, ask statusQuery) (healthy, missing []string, err error) {
 	reasons := make(map[raft.ServerID]error)
 	for _, s := range servers {
 		reasons[s.ID] = errors.New("does not respond")
@@ -116,12 +148,13 @@ func (m *members) healthyVoters(ctx context.Context, servers []raft.Server) (hea
 	if _, here := reasons[raft.ServerID(m.cfg.ID)]; here {
 		reasons[raft.ServerID(m.cfg.ID)] = nil
 	}
-	err = quorum.AskAll(ctx, &m.tasks, m.others(servers), m.peers.askStatus, func(s raft.Server, st *wire.ServerStatus, err error) bool {
+	err = quorum.AskAll(ctx, &m.tasks, m.others(servers), ask, func(s raft.Server, st *wire.ServerStatus, err error) bool {
 		if err == nil {
 			err = m.checkFollower(st, last)
 		}
 		reasons[s.ID] = err
-		return false
+		_, _, enough := Quorum(servers, func(id raft.ServerID) bool { return reasons[id] == nil })
+		return enough
 	})
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		return nil, nil, fmt.Errorf("query the other servers: %w", err)
@@ -140,13 +173,24 @@ func (m *members) healthyVoters(ctx context.Context, servers []raft.Server) (hea
 // checkFollower says why a server that has responded cannot be counted on; nil if it can. last
 // is where the leader's log ended when it asked.
 func (m *members) checkFollower(st *wire.ServerStatus, last uint64) error {
-	switch {
-	case st.Problem != "":
-		return errors.New(st.Problem)
+	switch err := m.followerProblem(st); {
+	case err != nil:
+		return err
 	case st.Leader != m.cfg.ID:
 		return errors.New("does not follow the leader")
 	case st.AppliedIndex+maxLag <= last:
 		return fmt.Errorf("lacks %d of %d entries; it must come within %d", last-st.AppliedIndex, last, maxLag)
+	}
+	return nil
+}
+
+// followerProblem is what a server says is wrong with it, in its status or its pings.
+func (m *members) followerProblem(st *wire.ServerStatus) error {
+	switch {
+	case st.Problem != "":
+		return errors.New(st.Problem)
+	case m.peers.view().Peer(raft.ServerID(st.ID)).DiskStalled():
+		return ErrDiskHangs
 	}
 	return nil
 }

@@ -93,6 +93,17 @@ type clockPoll struct {
 	known *reading // of a voter that knows the cluster time, if any does
 }
 
+// supporters counts the wall clocks that a step would bring the cluster time nearer to. While voters are
+// down, a majority of those that respond can be a minority of all.
+func (p clockPoll) supporters(step time.Duration) (count int) {
+	for _, wall := range p.walls {
+		if (wall - step).Abs() < wall.Abs() {
+			count++
+		}
+	}
+	return count
+}
+
 // pollVoters waits for all voters, but with early only until a majority agrees.
 func (k *timekeeper) pollVoters(early bool) (p clockPoll, err error) {
 	ctx, cancel := context.WithTimeout(k.ctx, k.roundTimeout())
@@ -137,6 +148,8 @@ func (k *timekeeper) lead(term uint64) error {
 	case by.Abs() <= clock.MaxSlew:
 		k.clock.Correct(p.Mark, min(max(by, -slewRate), slewRate))
 		return nil
+	case p.supporters(by) < quorum.Size(len(k.voterIDs())):
+		return errors.New("only a minority of all voters has a wall clock that far from it")
 	case since.IsZero() || (by-k.pending).Abs() > clock.MaxSlew:
 		k.pending, k.since = by, time.Now()
 		return nil
