@@ -411,7 +411,7 @@ func TestFollowersWithFullDisks(t *testing.T) {
 			time.Sleep(3 * time.Second)
 		}
 		setFull(false)
-		time.Sleep(11 * time.Second) // Raft's longest backoff
+		time.Sleep(time.Second)
 		for _, h := range c.hosts {
 			mustWrite(t, c, h, "free-"+h.name)
 		}

@@ -124,6 +124,11 @@ func (d *discovery) meetOne(ctx context.Context, members []raft.Server, address 
 	self := reply.Servers[0]
 	met.ID, met.Name, met.Address = self.ID, self.Name, self.Address
 	i := slices.IndexFunc(members, func(s raft.Server) bool { return string(s.ID) == self.ID })
+	if i < 0 && d.leadership.Load().leader == "" {
+		met.Error = fmt.Sprintf("server %s (%s) is not a member as far as %s knows, but may have joined while that was down. Keep its data, "+
+			"and run this command with --server https://%s", self.Name, self.ID, d.cfg.Name, address)
+		return met
+	}
 	if i < 0 {
 		met.Error = fmt.Sprintf("server %s (%s) is not a member: start it with --join and an empty data directory", self.Name, self.ID)
 		return met

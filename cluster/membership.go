@@ -43,13 +43,13 @@ func wireServers(servers []raft.Server) (list []wire.Server) {
 }
 
 // Approved reports whether a server with this ID may speak Raft and links with
-// this one: it is in the configuration. A server that has no configuration, or
+// this one: it is in the configuration, or leads. A server that has no configuration, or
 // hears no leader, lets every server of the cluster in: its configuration may
 // be old, and a leader that was added since must be able to reach it.
 //
 // A server that was removed is never let in.
 func (n *Node) Approved(id string) bool {
-	leaderless := n.leadership.Load().leader == ""
+	leader := string(n.leadership.Load().leader)
 	if admitting := n.members.admitting.Load(); admitting != nil && *admitting == id {
 		return true
 	}
@@ -60,7 +60,7 @@ func (n *Node) Approved(id string) bool {
 		}
 		self = self || string(s.ID) == n.cfg.ID
 	}
-	return (leaderless || !self) && !IsRetired(n.store.View(), id)
+	return (leader == "" || leader == id || !self) && !n.members.isRemoved(id)
 }
 
 // members changes who belongs to the cluster, on the leader.
@@ -290,6 +290,36 @@ func (m *members) configuration() (configuration, error) {
 		return configuration{}, fmt.Errorf("%w: it has not applied the configuration", ErrNotLeader)
 	}
 	return configuration{index, m.servers()}, nil
+}
+
+// isRemoved reports whether a server's removal is committed. Until then a later leader may
+// overwrite it, and the server still votes and can lead.
+func (m *members) isRemoved(id string) bool {
+	if !IsRetired(m.store.View(), id) {
+		return false
+	}
+	applied, err := m.appliedServers()
+	if err != nil {
+		m.logger.Debug("cannot read the committed configuration", "error", err) // the scrubber reports damage
+	}
+	return !hasServer(applied, raft.ServerID(id))
+}
+
+// appliedServers is the last configuration that the state machine has got, from the log or a snapshot.
+func (m *members) appliedServers() ([]raft.Server, error) {
+	index := m.machine.index.Load()
+	if snapshot, _ := m.files.Snapshots.Latest(); index > snapshot {
+		var entry raft.Log
+		if err := m.files.Log.GetLog(index, &entry); err != nil {
+			return nil, err
+		}
+		return raft.DecodeConfiguration(entry.Data).Servers, nil
+	}
+	snapshots, err := m.files.Snapshots.List()
+	if err != nil || len(snapshots) == 0 {
+		return nil, err
+	}
+	return snapshots[0].Configuration.Servers, nil
 }
 
 // checkJoiner refuses a server that cannot apply what the members can. Called

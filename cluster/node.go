@@ -32,6 +32,7 @@ type Node struct {
 	health        *healthMonitor
 	detector      *detector.Detector
 	peers         *peers
+	outsiders     *outsiders
 	watchdog      *diskWatchdog
 	relay         *relay
 	discovery     *discovery
@@ -100,8 +101,7 @@ func (n *Node) start() (err error) {
 		Commit: configured.CommitTimeout, Idle: n.timing.idleInterval(), Silence: n.timing.Silence, Logger: n.logger.Named("pace"),
 	})
 	n.disk = disk.New(disk.Config{
-		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable, OnWrite: n.timeouts.ObserveWrite,
-		Self:          n.cfg.Transport.EncodePeer(raft.ServerID(n.cfg.ID), n.cfg.Transport.LocalAddr()),
+		Context: n.ctx, Files: n.files, Raft: n.started.Load, Halt: n.store.Halt, Unreadable: n.unreadable, OnWrite: n.timeouts.ObserveWrite,
 		RetryInterval: n.timing.Round, ElectionTimeout: n.timing.Election, StallTimeout: n.timing.DiskStall, Logger: n.logger,
 	})
 	n.wire()
@@ -128,12 +128,13 @@ func (n *Node) wire() {
 	n.detector = n.newDetector()
 	n.machine.onConfiguration = n.detector.Notify // the elector then watches a new member at once
 	n.peers = &peers{replica: r, links: link.NewClient(n.cfg.DialLink, n.timing.Transport), view: n.detector.View, awaitResponse: n.detector.AwaitLeader}
+	n.outsiders = newOutsiders(r, n.peers)
 	n.watchdog = &diskWatchdog{replica: r, detector: n.detector, links: n.peers.links}
 	n.relay = &relay{replica: r, peers: n.peers}
 	n.discovery = &discovery{replica: r, peers: n.peers, notify: n.detector.Notify}
 	n.reach = &reachability{replica: r, health: n.health, peers: n.peers, failed: make(map[raft.ServerID]*failedCheck)}
 	n.readiness = &readiness{replica: r, health: n.health, peers: n.peers, reach: n.reach}
-	n.status = &statusReporter{replica: r, health: n.health, readiness: n.readiness, peers: n.peers}
+	n.status = &statusReporter{replica: r, health: n.health, readiness: n.readiness, peers: n.peers, outsiders: n.outsiders}
 	n.quorum = newQuorumCheck(r, n.status)
 	n.reads = newReader(r, n.health, n.peers, n.quorum)
 	if n.cfg.Keys != nil {
@@ -183,6 +184,7 @@ func (n *Node) startRaft() (err error) {
 		return errors.Join(err, n.raft.Shutdown().Error())
 	}
 	n.started.Store(n.raft)
+	close(n.outsiders.raftStarted)
 	return nil
 }
 

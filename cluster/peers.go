@@ -32,11 +32,15 @@ type peers struct {
 // address is where a member is reached.
 func (p *peers) address(s raft.Server) raft.ServerAddress { return p.overrides.of(s) }
 
-// addresses are those of all other members.
+// addresses are those of all other members, and of a leader whose join this server has missed. Without
+// pings from here, that one would find that it has no link to a quorum, and resign.
 func (p *peers) addresses() map[raft.ServerID]raft.ServerAddress {
 	addresses := make(map[raft.ServerID]raft.ServerAddress)
 	for _, s := range p.others(p.servers()) {
 		addresses[s.ID] = p.address(s)
+	}
+	if l := p.leadership.Load(); l.leader != "" && !l.elected && addresses[l.leader] == "" && len(addresses) > 0 {
+		addresses[l.leader] = l.address
 	}
 	return addresses
 }

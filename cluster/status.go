@@ -24,6 +24,7 @@ type statusReporter struct {
 	health    *healthMonitor
 	readiness *readiness
 	peers     *peers
+	outsiders *outsiders
 }
 
 func (r *statusReporter) serveLink(w http.ResponseWriter, _ *http.Request) {
@@ -126,6 +127,7 @@ func (r *statusReporter) cluster(ctx context.Context) wire.ClusterStatus {
 	slices.SortFunc(status.Members, func(a, b wire.Member) int { return cmp.Compare(a.Name, b.Name) })
 	status.Level = uint64(r.store.View().Level())
 	status.LevelNote = levelNote(status.Level, status.Members)
+	status.Candidates = r.outsiders.unknownCandidates()
 	status.Message = seen.message()
 	return status
 }

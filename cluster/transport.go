@@ -50,6 +50,9 @@ func (n *Node) attachTransport() raft.LogStore {
 		CannotLead: func() error { return n.health.current().cannotLead },
 		Probe:      n.peers.probe,
 		OnVote:     n.timeouts.ObserveVote,
+
+		CheckSender: n.outsiders.checkSender,
+		VoterFor:    n.outsiders.voterFor,
 	})
 	return n.transport.Log()
 }

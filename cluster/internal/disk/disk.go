@@ -15,6 +15,9 @@
 //	vote   the write fails, and the vote is not given.
 //	cut    when Raft has deleted conflicting entries, it updates its last index only with
 //	       the write that follows. So that write is tried again until it succeeds, too.
+//
+// There is one exception. A leader's Raft adopts a new configuration even if it could not write it, and would
+// count quorums by members that no log has. Only a restart undoes that, so the server stops. The only voter tries again.
 package disk
 
 import (
@@ -28,7 +31,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -42,13 +44,13 @@ type Config struct {
 	Context context.Context // ends when the server stops
 	Files   *storage.Files
 	Raft    func() *raft.Raft // returns nil until Raft has started
-	Self    []byte            // this server's name in its own vote
+	Halt    func(error)       // stops the server
 	// Unreadable decides what Raft gets for a damaged entry.
 	Unreadable func(r *raft.Raft, index uint64, entry *raft.Log, damage error) error
 	// OnWrite, if it is set, is told how long each successful write took.
 	OnWrite func(time.Duration)
 
-	RetryInterval   time.Duration // between two attempts to write the term
+	RetryInterval   time.Duration // between two attempts of a write that must succeed
 	ElectionTimeout time.Duration // while disks are fast
 	StallTimeout    time.Duration // a disk that takes no write for that long cannot serve
 	Logger          hclog.Logger
@@ -65,7 +67,7 @@ type Store struct {
 	fenced    atomic.Bool // no vote or entry may be written any more
 	truncated atomic.Bool // the end of the log was deleted, and nothing was appended since
 
-	vote voteState
+	voteTerm uint64 // of the vote whose candidate comes next; only Raft's main loop uses it
 
 	termMu sync.RWMutex // held while another term is written, and by InTerm
 	term   uint64       // on the disk; 0: Raft has not started
@@ -123,19 +125,23 @@ func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l})
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	err := s.storeLogs(logs)
 	truncated := s.truncated.Swap(false)
-	delays := backoff.Exponential{Base: s.cfg.RetryInterval, Limit: s.cooldown}
-	for wait := delays.Base; err != nil && (truncated || logs[0].Type == raft.LogNoop && s.leadsAlone()); wait = delays.Next(wait) {
-		retry := time.NewTimer(wait)
+	changesMembers := logs[0].Type == raft.LogConfiguration && s.leads()
+	for err != nil && (truncated || (changesMembers || logs[0].Type == raft.LogNoop) && s.leadsAlone()) {
+		retry := time.NewTimer(s.cfg.RetryInterval)
 		select {
 		case <-retry.C:
 			err = s.storeLogs(logs)
 		case <-s.cfg.Context.Done():
 			retry.Stop()
-			if truncated {
-				s.fenced.Store(true) // Raft must not vote with its stale last index
+			if truncated || changesMembers {
+				s.Fence() // Raft must not vote with its stale last index, or wrong members
 			}
 			return err
 		}
+	}
+	if err != nil && changesMembers {
+		s.Fence()
+		s.cfg.Halt(fmt.Errorf("cannot write a membership change to the Raft log: %w; %s, and start this server again", err, Remedy(err)))
 	}
 	return err
 }
@@ -178,10 +184,14 @@ func (s *Store) Fits(size int) error {
 	return s.Set(ProbeKey, []byte{0})
 }
 
+func (s *Store) leads() bool {
+	r := s.cfg.Raft()
+	return r != nil && r.State() == raft.Leader
+}
+
 // leadsAlone tells whether this server leads, and no other one could.
 func (s *Store) leadsAlone() bool {
-	r := s.cfg.Raft()
-	return r != nil && r.State() == raft.Leader && len(quorum.Voters(r.GetConfiguration().Configuration().Servers)) == 1
+	return s.leads() && len(quorum.Voters(s.cfg.Raft().GetConfiguration().Configuration().Servers)) == 1
 }
 
 // IsMonotonic makes Raft drop the whole old log once a snapshot of the leader
@@ -209,7 +219,7 @@ func (s *Store) SetUint64(key []byte, value uint64) error {
 	case s.fenced.Load():
 		return task.ErrStopped
 	case s.combines(key, keyVoteTerm):
-		s.vote.term = value
+		s.voteTerm = value
 		return nil
 	}
 	return s.record("write "+string(key), 8, func() error { return s.StableStore.SetUint64(key, value) })
@@ -226,7 +236,8 @@ func (s *Store) setTerm(term uint64) {
 	s.termMu.Lock()
 	defer s.termMu.Unlock()
 	for !s.fenced.Load() {
-		if s.writeTerm(term) == nil {
+		err := s.record("write "+storage.KeyTerm, 8, func() error { return s.StableStore.SetUint64([]byte(storage.KeyTerm), term) })
+		if err == nil {
 			s.term = term
 			return
 		}

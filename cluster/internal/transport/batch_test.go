@@ -3,6 +3,7 @@ package transport
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -58,4 +59,27 @@ func TestBatchesAreLimitedByBytes(t *testing.T) {
 	if total < 5*maxBatchBytes/2 {
 		t.Errorf("the batches have only %d bytes", total)
 	}
+}
+
+func TestUnappliedEntryIsWhole(t *testing.T) {
+	log := placeholderLog{memoryDisk(t), func() uint64 { return 0 }}
+	var got raft.Log
+	err := errors.Join(log.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 2*maxInlineBytes)}), log.GetLog(1, &got))
+	if err != nil || len(got.Data) != 2*maxInlineBytes {
+		t.Errorf("the entry has %d bytes: %v", len(got.Data), err)
+	}
+}
+
+// Raft counts every entry that is left in a successful request towards its quorum.
+func TestOnlyAcceptedBatchesCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x, v := connected(t)
+		go playRaft(v, func(batch *raft.AppendEntriesRequest) bool { return batch.PrevLogEntry == 1 })
+		req := entries(2, 1, 1, 3)
+		req.Entries[0].Data = make([]byte, maxBatchBytes)
+		var resp raft.AppendEntriesResponse
+		if err := x.AppendEntries("v", "v:1", req, &resp); err != nil || !resp.Success || len(req.Entries) != 1 {
+			t.Errorf("success %v for %d entries, want 1: %v", resp.Success, len(req.Entries), err)
+		}
+	})
 }

@@ -25,6 +25,11 @@ type Host struct {
 	CannotLead func() error                               // while it fails, this server asks for no votes
 	Probe      func(ctx context.Context, id string) error // one round trip to a member, beside Raft's connections
 	OnVote     func(took time.Duration)                   // for each response to a vote request
+
+	// CheckSender is called for each RPC from the network. An error refuses it.
+	CheckSender func(raft.Server) error
+	// VoterFor returns the ID under which Raft gets the request of a candidate with that last entry.
+	VoterFor func(candidate raft.Server, lastTerm, lastIndex uint64) raft.ServerID
 }
 
 // noHost is the host of a transport without a server.
@@ -38,6 +43,9 @@ func noHost(timeout time.Duration) *Host {
 		CannotLead: func() error { return nil },
 		Probe:      func(context.Context, string) error { return nil },
 		OnVote:     func(time.Duration) {},
+
+		CheckSender: func(raft.Server) error { return nil },
+		VoterFor:    func(s raft.Server, _, _ uint64) raft.ServerID { return s.ID },
 	}
 }
 
@@ -83,6 +91,9 @@ func (c *Control) SetResigned(resigned bool) { c.t.resigned.Store(resigned) }
 func (c *Control) Elect(ctx context.Context, id raft.ServerID, address raft.ServerAddress, allowed func() bool) error {
 	return c.t.Elect(ctx, id, address, allowed)
 }
+
+// LastVoteRequest returns the latest request for this server's vote, or nil. It is read only.
+func (c *Control) LastVoteRequest() *raft.RequestVoteRequest { return c.t.voteRequest.Load() }
 
 // AnnounceCommit tells the followers the commit index. The caller must read it before the term.
 func (c *Control) AnnounceCommit(term, index uint64) { c.t.commits.publish(term, index) }

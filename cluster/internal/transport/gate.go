@@ -34,7 +34,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	} else if err := t.hold(id, req.Term); err != nil {
 		return err
 	}
-	err := t.sendBatches(id, target, req, resp)
+	err := t.sendEntries(id, target, req, resp)
 	switch {
 	case err == nil && heartbeat && t.diskStalled(id):
 	case err == nil:

@@ -11,7 +11,10 @@ import (
 
 // Consumer returns the calls for the local Raft: those from the network, and those of
 // Elect.
-func (t *Transport) Consumer() <-chan raft.RPC { return t.inbound }
+func (t *Transport) Consumer() <-chan raft.RPC {
+	t.consumedOnce.Do(func() { close(t.consumed) })
+	return t.inbound
+}
 
 // errBusy is the response to a call that Raft has not taken.
 var errBusy = errors.New("raft is not accepting RPCs: it may be blocked on its disk")
@@ -32,12 +35,16 @@ func (t *Transport) forward() {
 // refuses the call, so that the connection is not blocked for as long as Raft waits for
 // its disk.
 func (t *Transport) deliver(rpc raft.RPC) {
+	if err := t.checkSender(rpc); err != nil {
+		reject(rpc, err)
+		return
+	}
 	switch req := rpc.Command.(type) {
 	case *raft.RequestVoteRequest:
-		req.Addr = []byte(memberAt(raft.ServerID(req.ID), raft.ServerAddress(req.Addr)))
-		if d := t.layer.host.Load().Disk; d != nil {
-			d.ExpectVote(*req)
-		}
+		candidate := senderOf(req.RPCHeader)
+		req.Addr = []byte(memberAt(candidate.ID, candidate.Address))
+		req.ID = []byte(t.layer.host.Load().VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
+		t.voteRequest.Store(req)
 	case *raft.RequestPreVoteRequest:
 		t.deliverPreVote(rpc, req)
 		return
@@ -56,6 +63,25 @@ func (t *Transport) deliver(rpc raft.RPC) {
 	}
 	if err != nil {
 		reject(rpc, err)
+	}
+}
+
+func senderOf(h raft.RPCHeader) raft.Server {
+	return raft.Server{ID: raft.ServerID(h.ID), Address: raft.ServerAddress(h.Addr)}
+}
+
+// checkSender is Host.CheckSender. A call that comes while the server opens its files waits for the host,
+// because it would pass every check without one.
+func (t *Transport) checkSender(rpc raft.RPC) error {
+	timeout := time.NewTimer(t.timeout)
+	defer timeout.Stop()
+	select {
+	case <-t.consumed:
+		return t.layer.host.Load().CheckSender(senderOf(rpc.Command.(raft.WithRPCHeader).GetRPCHeader()))
+	case <-t.closed:
+		return raft.ErrTransportShutdown
+	case <-timeout.C:
+		return errBusy
 	}
 }
 
@@ -111,6 +137,10 @@ func reject(rpc raft.RPC, err error) {
 // such heartbeats go to the main loop.
 func (t *Transport) SetHeartbeatHandler(fastPath func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
+		if err := t.checkSender(rpc); err != nil {
+			reject(rpc, err)
+			return
+		}
 		req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 		d := t.layer.host.Load().Disk
 		if !ok || d == nil || !d.InTerm(req.Term, func() { fastPath(rpc) }) {

@@ -8,6 +8,8 @@ import (
 // the requested term. Raft would consent, and the sender would then vote for itself in that term too. On slow
 // disks this split the vote many times in a row, because the sender's timer ends while this server writes its vote.
 func (t *Transport) deliverPreVote(rpc raft.RPC, req *raft.RequestPreVoteRequest) {
+	candidate := senderOf(req.RPCHeader)
+	req.ID = []byte(t.layer.host.Load().VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
 	responses := make(chan raft.RPCResponse, 1)
 	if err := t.enqueue(raft.RPC{Command: req, RespChan: responses}); err != nil {
 		reject(rpc, err)
@@ -16,7 +18,7 @@ func (t *Transport) deliverPreVote(rpc raft.RPC, req *raft.RequestPreVoteRequest
 	select {
 	case r := <-responses:
 		if resp, ok := r.Response.(*raft.RequestPreVoteResponse); ok && resp.Granted && t.layer.host.Load().Campaigns(req.Term) {
-			resp.Granted = !t.firstPreVote(raft.ServerID(req.ID), req.Term)
+			resp.Granted = !t.firstPreVote(candidate.ID, req.Term)
 		}
 		rpc.Respond(r.Response, r.Error)
 	case <-t.closed:

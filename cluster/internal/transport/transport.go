@@ -1,12 +1,10 @@
-// Package transport is what happens between Raft and the network. It holds back entries for a
-// peer that is down, splits and paces large transfers, announces commits early, retries vote
-// requests, refuses competing pre-votes and stale snapshots, and can make the local Raft start an election.
+// Package transport is what happens between Raft and the network. README.md lists each interception,
+// and what it assumes of the library.
 package transport
 
 import (
 	"errors"
 	"fmt"
-	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,6 +39,7 @@ func New(layer raft.StreamLayer, timeout time.Duration, logger hclog.Logger) *Tr
 		layer:    tracked,
 		timeout:  timeout,
 		inbound:  make(chan raft.RPC),
+		consumed: make(chan struct{}),
 		closed:   make(chan struct{}),
 		failures: make(map[raft.ServerID]*failedPeer),
 
@@ -64,9 +63,13 @@ type Transport struct {
 	once    sync.Once
 	wg      sync.WaitGroup
 
-	commits  commitFeed
-	resigned atomic.Bool
-	waiting  atomic.Int64 // RPCs from the network that Raft has not taken yet
+	consumed     chan struct{} // closed when Raft has asked for inbound; the host is attached by then
+	consumedOnce sync.Once
+
+	commits     commitFeed
+	voteRequest atomic.Pointer[raft.RequestVoteRequest] // the latest from the network
+	resigned    atomic.Bool
+	waiting     atomic.Int64 // RPCs from the network that Raft has not taken yet
 
 	voteRetries, holds, installs, staleSnapshots atomic.Uint64 // see Stats
 
@@ -92,12 +95,6 @@ func (t *Transport) Close() error {
 		return fmt.Errorf("close raft transport: %w", err)
 	}
 	return nil
-}
-
-// InstallSnapshot sends a peer a snapshot, for as long as this server leads.
-func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	data = leaderReader{data, t.layer.host.Load(), req.Term}
-	return t.NetworkTransport.InstallSnapshot(id, t.route(id, target), req, resp, data)
 }
 
 // TimeoutNow tells a peer to campaign.

@@ -1,0 +1,171 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// In these tests a server acts unasked, or could, on a diagnosis that is wrong.
+
+// The joiner responds and follows the leader, and its empty log is only a few entries behind.
+func TestJoinerThatStoresNothingIsNotPromoted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var hung *stallingDisk
+		c := newSimCluster(t, 1, 1, func(cfg *Config) {
+			if cfg.Name == "s2" {
+				hung = &stallingDisk{InmemStore: cfg.Log.(*raft.InmemStore)}
+				hung.stall()
+				cfg.Log = hung
+			}
+		})
+		defer c.stop()
+		c.start(c.announce("s2"), false)
+		time.Sleep(10 * time.Second)
+		mustWrite(t, c, c.hosts[0], "alone")
+		hung.resume()
+		c.waitVoters(2)
+	})
+}
+
+// The follower that would remain has written nothing since its disk began to hang.
+func TestRemovalNeedsDisksThatWrite(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStallingCluster(t, 3)
+		defer w.stop()
+		leader, others := w.split()
+		w.disks[others[0].name].stall()
+		time.AfterFunc(time.Minute, w.disks[others[0].name].resume)
+		if removed, err := w.waitLeader().RemoveServer(t.Context(), others[1].name); removed || !errors.Is(err, ErrLosesQuorum) {
+			t.Errorf("removed: %v, %v", removed, err)
+		}
+		mustWrite(t, w.simCluster, leader, "after")
+		w.disks[others[0].name].resume()
+	})
+}
+
+// Both servers look dead to the leader. One is still seen by others, and one is partitioned from all.
+func TestLiveServerTakenForDead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(t, 1, 5, func(cfg *Config) { cfg.DeadServerGrace = 4 * time.Second })
+		defer c.stop()
+		seen, partitioned := c.hosts[3], c.hosts[4]
+		mustWrite(t, c, partitioned, "acknowledged")
+		c.net.isolate(seen.addr, []string{c.hosts[0].addr}, true)
+		c.net.isolate(partitioned.addr, c.addrs(), true)
+		time.Sleep(12 * time.Second)
+		n := c.waitLeader()
+		term := n.raft.CurrentTerm()
+		c.net.heal()
+		time.Sleep(5 * time.Second)
+		if voters := n.voterIDs(); len(voters) != 4 || !slices.Contains(voters, seen.id) || n.raft.CurrentTerm() != term {
+			t.Errorf("voters %v; term %d became %d", voters, term, n.raft.CurrentTerm())
+		}
+		c.wantWritten(seen, "acknowledged")
+		if first := mustFirst(t, partitioned); first != 1 {
+			t.Errorf("the log of the removed server begins with entry %d", first)
+		}
+	})
+}
+
+// The best successor by its status cannot write its term.
+func TestHandOverToAHungDisk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStallingCluster(t, 3)
+		defer w.stop()
+		leader, others := w.split()
+		mustWrite(t, w.simCluster, leader, "acknowledged")
+		time.Sleep(time.Second)
+		w.disks[others[0].name].stall()
+		defer w.disks[others[0].name].resume()
+		w.waitLeader().transfer.handOver(t.Context())
+		if got := w.waitLeader().Name(); got != others[1].name {
+			t.Errorf("%s leads, want %s", got, others[1].name)
+		}
+		w.disks[others[0].name].resume() // it now campaigns, on an outdated order
+		w.converge()
+		w.wantWritten(others[0], "acknowledged")
+	})
+}
+
+// Each leader's disk resumes at the moment of its exit. Nobody restarts the first.
+func TestWatchdogNeverEndsTheQuorum(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStallingCluster(t, 3)
+		defer w.stop()
+		first, others := w.split()
+		w.disks[first.name].stall()
+		mustWrite(t, w.simCluster, others[0], "during the exit")
+		w.gone.Wait()
+		second := w.disks[w.waitLeader().Name()]
+		second.stall()
+		time.AfterFunc(8*time.Second, second.resume)
+		mustWrite(t, w.simCluster, others[0], "during the stall")
+		if got := w.gaveUp(); !slices.Equal(got, []string{first.name}) {
+			t.Errorf("%v have exited", got)
+		}
+		w.converge()
+		w.wantWritten(first, "during the exit")
+	})
+}
+
+// Two wrong clocks are a majority of the three voters that respond, but not of all five.
+func TestMinorityOfClocksMovesNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newTimed(t, 5, fsm.LevelTime)
+		defer w.stop()
+		leader, others := w.split()
+		w.crash(others[0])
+		w.crash(others[1])
+		others[2].jump(day)
+		others[3].jump(day)
+		time.Sleep(6 * time.Second)
+		w.wantTime("with two wrong clocks of five", 0)
+		leader.jump(day)
+		time.Sleep(6 * time.Second)
+		w.wantTime("with three clocks that agree", day)
+	})
+}
+
+// Raft believes in a membership change that its leader could not write.
+func TestUnwrittenMembershipChangeIsForgotten(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{1, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			full, tune := fullDisks(syscall.ENOSPC)
+			c := newSimCluster(t, 1, size, tune)
+			defer c.stop()
+			n := c.waitLeader()
+			time.Sleep(time.Second)
+			full["s1"].Store(true)
+			time.AfterFunc(3*time.Second, func() { full["s1"].Store(false) })
+			err := n.AddServer(t.Context(), "s9-00000009", "s9:9876")
+			time.Sleep(10 * time.Second)
+			wantErr, wantMembers := error(syscall.ENOSPC), 3
+			if size == 1 {
+				wantErr, wantMembers = nil, 2
+			}
+			if !errors.Is(err, wantErr) || !errors.Is(n.Err(), wantErr) {
+				t.Errorf("%d voters: the change returned %v, and the server %v; want %v", size, err, n.Err(), wantErr)
+			}
+			c.crash(c.hosts[0])
+			c.converge()
+			if again, _ := c.hosts[0].current(); len(again.servers()) != wantMembers {
+				t.Errorf("%d voters: the members are %v", size, again.servers())
+			}
+		})
+	}
+}
