@@ -43,12 +43,16 @@ const (
 
 	Unmount   Kind = "unmount"
 	RotOthers Kind = "rot-others"
+
+	MissMembers Kind = "miss-members"
+	FillQuorum  Kind = "fill-quorum"
 )
 
 // Kinds lists all kinds.
 var Kinds = []Kind{
 	Isolate, Unplug, Cut, Delay, Refuse, Reset, Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Rot, Clock,
 	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail, Straggle, Unmount, RotOthers,
+	MissMembers, FillQuorum,
 }
 
 // The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
@@ -97,8 +101,11 @@ var withAmount = []Kind{Delay, Reset, Stall, SlowWrites, SlowDisk, Clock, Flap, 
 
 func (k Kind) hasAmount() bool { return slices.Contains(withAmount, k) }
 
+// RunsAlone reports whether the fault begins when the cluster has recovered from all others, whatever its At.
+func (k Kind) RunsAlone() bool { return k == MissMembers || k == FillQuorum }
+
 func (k Kind) needsServer() bool {
-	return slices.Contains([]Kind{Stop, SlowWrites, Rot, RotOthers, Unmount, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
+	return k.RunsAlone() || slices.Contains([]Kind{Stop, SlowWrites, Rot, RotOthers, Unmount, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
 }
 
 // needsService reports whether the kind affects the calls of a simulated service.
@@ -108,6 +115,13 @@ func (k Kind) needsService() bool { return k == Hang || k == Fail }
 func (k Kind) excludes(other Kind) bool {
 	spoilsQuorum := []Kind{Rot, RotOthers, Replace, Leave, Grow} // of the servers that must repair each other
 	if k == RotOthers && slices.Contains(spoilsQuorum, other) || other == RotOthers && slices.Contains(spoilsQuorum, k) {
+		return true
+	}
+	// A bare quorum must have no latent damage, and there is one spare server.
+	spoils := func(a, b Kind) bool {
+		return a.RunsAlone() && b == Rot || a == MissMembers && (b == Grow || b == MissMembers)
+	}
+	if spoils(k, other) || spoils(other, k) {
 		return true
 	}
 	removes := func(k Kind) bool { return k == Replace || k == Leave }
@@ -170,6 +184,8 @@ func (p *Plan) parse(word string) (f Fault, err error) {
 	}
 	if f.Kind == Grow {
 		targets = []string{Spare}
+	} else if f.Kind.RunsAlone() {
+		targets = append(p.ServerNames(), Leader)
 	} else if f.Kind.needsService() {
 		targets = p.services()
 	}

@@ -42,7 +42,7 @@ func New(seed uint64) Plan {
 	g := generator{Plan: &p, r: r, weakDisk: pick(r, p.ServerNames()...), weakClock: pick(r, p.ServerNames()...)}
 	// Each seed uses only some kinds, so that they are dense enough to interact (swarm testing).
 	kinds := slices.DeleteFunc(slices.Clone(Kinds), func(k Kind) bool {
-		return k == Straggle || k == Unmount || k == RotOthers || k.needsService() && p.Nodes == 0
+		return k == Straggle || k.RunsAlone() || k == Unmount || k == RotOthers || k.needsService() && p.Nodes == 0
 	})
 	r.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	kinds = kinds[:2+r.IntN(6)]
@@ -61,6 +61,9 @@ func New(seed uint64) Plan {
 		if r.IntN(6) == 0 {
 			g.add(kind)
 		}
+	}
+	if p.Nodes == 0 && r.IntN(4) == 0 {
+		g.add(pick(r, MissMembers, FillQuorum))
 	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return p
@@ -168,6 +171,8 @@ func (g *generator) add(kind Kind) {
 		f.Target, f.For = pick(r, pick(r, g.NodeNames()...), CSI, ACME), g.between(time.Second, g.Duration)
 	case Grow:
 		f.Target = Spare
+	case FillQuorum:
+		f.For = g.between(5*time.Second, 30*time.Second)
 	case Restore:
 		f.For = 0
 	case OldLevel:

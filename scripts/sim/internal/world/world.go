@@ -89,7 +89,7 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 }
 
 func (w *world) run() {
-	if !w.boot() || !w.createWorkloads() || !w.runHistory() || !w.awaitRest() {
+	if !w.boot() || !w.createWorkloads() || !w.runHistory() || !w.awaitRest() || !w.runQuorumFaults() {
 		return
 	}
 	if w.backup != nil && w.restore(w.backup) {
@@ -235,6 +235,9 @@ func (w *world) disturb() {
 		tasks.Go(func() { w.load.Change(w.plan.Duration) })
 	}
 	for _, f := range w.plan.Faults {
+		if f.Kind.RunsAlone() {
+			continue
+		}
 		tasks.Go(func() {
 			time.Sleep(f.At)
 			w.inject(f)
