@@ -31,6 +31,8 @@ var (
 	}
 	// neededFaults saves time: seeds without that kind of fault would hardly notice the mutation.
 	neededFaults = map[string]string{
+		"raft: an unknown candidate gets no pre-vote":         "miss-members",
+		"raft: a full disk is left to Raft's backoff":         "fill-quorum",
 		"the data directory is used by its path":              "unmount",
 		"every identity file needs a peer":                    "rot-others",
 		"the log is not synced":                               "power",
@@ -53,7 +55,7 @@ var (
 
 // simulated returns the mutations that scripts/sim must notice.
 func simulated() []mutation {
-	return slices.DeleteFunc(slices.Concat(faultMutations, mutations, scheduleMutations), func(m mutation) bool {
+	return slices.DeleteFunc(slices.Concat(faultMutations, mutations, quorumMutations, scheduleMutations), func(m mutation) bool {
 		return strings.HasPrefix(m.file, "cmd/")
 	})
 }

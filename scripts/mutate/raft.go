@@ -1,0 +1,44 @@
+package main
+
+const (
+	transportDir = "cluster/internal/transport/"
+	diskDir      = "cluster/internal/disk/"
+)
+
+var (
+	// quorumMutations keep a sound quorum from serving. The simulation must notice them, too.
+	quorumMutations = []mutation{
+		{"raft: an unknown candidate gets no pre-vote", transportDir + "prevote.go", "req.ID = []byte(", "_ = []byte(", "./cluster", "TestVoterWithOldConfigurationElects", nil},
+		{"raft: a full disk is left to Raft's backoff", transportDir + "gate.go", "t.sendEntries(", "t.sendBatches(", "./cluster", "TestWritesResumeWhenSpaceIsFreed", nil},
+	}
+	// wrapperMutations undo the other interceptions that cluster/internal/transport/README.md lists.
+	wrapperMutations = []mutation{
+		{"raft: an unknown candidate gets no vote", transportDir + "inbound.go", "req.ID = []byte(", "_ = []byte(", "./cluster", "TestOutsiderNeedsANewerLog", nil},
+		{"raft: a removed server can raise the term", "cluster/outsiders.go", "ownIndex)) <= 0 {", "ownIndex)) < -1 {", "./cluster", "TestOutsiderNeedsANewerLog", nil},
+		{"raft: a recovered server obeys its old cluster", "cluster/outsiders.go", "case st.Epoch < epoch:", "case false:", "./cluster", "TestOutsiderOfAnEarlierEpochIsRefused", nil},
+		{"raft: a vote is for an address", transportDir + "inbound.go", "req.Addr = []byte(", "_ = []byte(", "./cluster", "TestVoteIsForAServer", nil},
+		{"raft: heartbeats write terms", transportDir + "inbound.go", "!d.InTerm(req.Term, func() { fastPath(rpc) })", "func() bool { fastPath(rpc); return false }()",
+			"./" + transportDir, "TestHeartbeatOfANewTermGoesToTheMainLoop", nil},
+		{"raft: a follower commits its own tail", transportDir + "match.go", "req.LeaderCommitIndex = min(", "_ = min(", "./" + transportDir, "TestAppendCommitsOnlyWhatMatches", nil},
+		{"raft: compacted entries are rejected", transportDir + "match.go", "if t.hasCompacted(req.PrevLogEntry, req.PrevLogTerm) {", "if false {", "./cluster", "TestCompactedEntriesMatch", nil},
+		{"raft: a repeated snapshot is not skipped", transportDir + "match.go", "if found || t.hasCompacted(req.LastLogIndex, req.LastLogTerm) {", "if found && false {",
+			"./cluster", "TestRepeatedSnapshotDeletesNothing", nil},
+		{"raft: a stale snapshot is installed", transportDir + "snapshot.go", "req.LastLogIndex < applied {", "false {", "./" + transportDir, "TestSnapshotThatBecomesLateInTheQueue", nil},
+		{"raft: a stalled snapshot blocks votes", transportDir + "inbound.go", "rpc = t.interruptible(rpc)", "", "./cluster", "TestStalledSnapshotYieldsToElection", nil},
+		{"raft: a snapshot is not resent", transportDir + "resend.go", "!t.diskFails(id, err)", "true", "./cluster", "TestWritesResumeWhenSpaceIsFreed", nil},
+		{"raft: a batch commits beyond its end", transportDir + "batch.go", "batch.LeaderCommitIndex = min(", "_ = min(", "./" + transportDir, "TestBatchesAreLimitedByBytes", nil},
+		{"raft: unsent batches count as stored", transportDir + "batch.go", "req.Entries = req.Entries[:sent]", "", "./" + transportDir, "TestOnlyAcceptedBatchesCount", nil},
+		{"raft: an unapplied entry is a placeholder", transportDir + "batch.go", " && index <= l.applied()", "", "./" + transportDir, "TestUnappliedEntryIsWhole", nil},
+		{"raft: a damaged entry is sent", transportDir + "batch.go", "return e.Term == 0", "return false", "./" + transportDir, "TestUnreadableEntryIsNeverSent", nil},
+		{"raft: a commit is announced in another term", transportDir + "commit.go", "update.term != req.Term || ", "", "./" + transportDir, "TestPipelineAnnouncesCommits", nil},
+		{"raft: a failed pipeline stays open", transportDir + "pipeline.go", "_ = p.Close() //", "//", "./" + transportDir, "TestPipelineEndsWithItsFirstFailure", nil},
+		{"raft: entries for a dead peer are not held", transportDir + "gate.go", "if r == nil || f == nil {", "if true {", "./cluster", "TestReturningPeerIsServedAtOnce", nil},
+		{"raft: a candidate encourages its rival", transportDir + "prevote.go", "return first", "return first && false", "./" + transportDir, "TestCandidateRefusesEachPeersFirstPreVoteForItsTerm", nil},
+		{"raft: vote requests are not retried", transportDir + "vote.go", "try >= voteAttempts", "true", "./" + transportDir, "TestVotesAreRetried", nil},
+		{"raft: a vote is written in two parts", diskDir + "vote.go", "s.cfg.Files.OnDisk()", "false", "./" + diskDir, "TestVoteAtEveryCrashPoint", nil},
+		{"raft: an unwritten term counts", diskDir + "disk.go", "if err == nil {\n\t\t\ts.term = term", "if err == nil || true {\n\t\t\ts.term = term", "./cluster", "TestTermsPassWhileDiskIsFull", nil},
+		{"raft: a write may fail after a truncation", diskDir + "disk.go", "s.truncated.Store(true)", "", "./cluster", "TestFullDiskAfterTruncation", nil},
+		{"raft: an unwritten configuration counts", diskDir + "disk.go", "raft.LogConfiguration && s.leads()", "raft.LogConfiguration && false", "./cluster", "TestUnwrittenMembershipChangeIsForgotten", nil},
+		{"raft: a deleted tail is not stood in for", "cluster/storage/replaced.go", "l.tailEnd.Store(to)", "", "./cluster", "TestSnapshotBelowAnUncommittedTail", nil},
+	}
+)
