@@ -127,9 +127,17 @@ func (s *pass) setPhase(p *plan.Plan, v *corev1.PersistentVolume, phase corev1.P
 }
 
 // release moves a volume whose claim is gone to the phase Released. With the policy Delete, that
-// phase makes a provisioner call DeleteVolume, so it waits until no node has the volume.
+// phase makes a provisioner call DeleteVolume, so it waits until no node has the volume, and
+// no original of this cluster can have it.
 func (s *pass) release(p *plan.Plan, v *corev1.PersistentVolume) {
-	if v.Spec.CSI != nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
+	deletes := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
+	if deletes && !resource.IsLocalData(v) && s.View.FromUnconfirmedRestore(plan.KeyOf(v)) {
+		p.Add(s.WarnBlocked(v, plan.Event{Source: eventSource, Reason: "RestoreNotConfirmed", Message: "The volume is not deleted, because the cluster was restored from a backup, " +
+			"and its original may still use the volume. If the original is gone, run: sheepctl cluster confirm-restore"}))
+		p.RequeueAfter(s.Config.ReplicationPeriod)
+		return
+	}
+	if deletes && v.Spec.CSI != nil {
 		if node, command := attachdetach.RemainingNode(s.Cache, index.CSIVolumeName(v)); node != "" {
 			p.Add(s.ReportBlocked(v, plan.Event{Source: eventSource, Reason: "WaitingForUnmount", Message: fmt.Sprintf(
 				"The volume is deleted when node %s has given it up. If this lasts, check the pods and the CSI driver there. If that machine is off, run: %s", node, command)}))
