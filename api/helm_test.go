@@ -2,22 +2,18 @@ package api
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // helmOf finds a version of Helm and gives it a chart with a port that can be left out.
 func helmOf(k *kubectl, version string) (helm *kubectl, chart string) {
 	k.t.Helper()
-	if testing.Short() {
-		k.t.Skip("Helm has a tier of its own in make test-all")
-	}
-	binary, err := exec.LookPath(version)
-	if err != nil {
-		k.t.Skipf("no %s on this machine (scripts/setup clients)", version)
-	}
+	testenv.Long(k.t)
+	binary := testenv.Program(k.t, version)
 	chart = filepath.Join(k.dir, "chart")
 	if err := os.MkdirAll(filepath.Join(chart, "templates"), 0o755); err != nil {
 		k.t.Fatal(err)
