@@ -38,6 +38,9 @@ func main() {
 	if r.docs, err = stageDocs(r.staged("")); err != nil {
 		log.Fatal("dist: ", err)
 	}
+	if err := r.stageNotices(); err != nil {
+		log.Fatal("dist: ", err)
+	}
 	switch r.os, r.arch, _ = strings.Cut(os.Args[2], "/"); r.os {
 	case "linux":
 		err = errors.Join(r.write("tar.gz", r.tar), r.packages())
@@ -72,7 +75,7 @@ func (r release) write(format string, pack func(io.Writer) error) error {
 
 // tree is an archive's content, laid out like a built checkout.
 func (r release) tree() (fs.FS, error) {
-	patterns := map[string]string{r.bin + "/she*": "bin"}
+	patterns := map[string]string{r.bin + "/she*": "bin", r.staged(noticesFile): "."}
 	for _, doc := range r.docs {
 		patterns[r.staged(doc)] = filepath.Dir(doc)
 	}

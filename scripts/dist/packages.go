@@ -63,6 +63,7 @@ func (r release) describe(units string) *nfpm.Info {
 	add(r.bin+"/she*", "/usr/bin/", 0o755)
 	add(units+"/*", "/usr/lib/systemd/system/", 0o644)
 	add("cmd/systemd/*.yaml", "/usr/share/shepherd/", 0o644)
+	add(r.staged(noticesFile), "/usr/share/doc/shepherd/", 0o644)
 	add(r.staged(manual)+"/*.*", "/usr/share/doc/shepherd/", 0o644)
 	add(r.staged(manual)+"/how-to/*", "/usr/share/doc/shepherd/how-to/", 0o644)
 	for _, dir := range []string{"/usr/share/shepherd", "/usr/share/doc/shepherd", "/usr/share/doc/shepherd/how-to"} {

@@ -39,6 +39,15 @@ func (h *host) checkLinks(dir string) {
 	done >links; grep -q how-to/upgrade.md links`)
 }
 
+// checkNotices expects a licence notice in dir for each module that the installed programs link.
+func (h *host) checkNotices(dir string) {
+	h.t.Helper()
+	h.ok(`for name in $(grep -ahoP '^dep\t\K\S+\t\S+' /usr/bin/shepherd /usr/bin/sheepctl | tr '\t' @ | sort -u) \
+		'Go standard library' 'npm package preact' 'Mozilla Public License, version 2.0'; do
+		grep -m1 -oF "$name" `+dir+`/THIRD_PARTY_NOTICES.txt || { echo "no notice for $name"; exit 1; }
+	done`, "github.com/hashicorp/raft@")
+}
+
 func TestPackages(t *testing.T) {
 	t.Parallel()
 	for format, commands := range map[string][2]string{"deb": {"dpkg --refuse-downgrade -i", "dpkg -r"}, "rpm": {"rpm -U", "rpm -e"}} {
@@ -49,6 +58,8 @@ func TestPackages(t *testing.T) {
 			a.ok(install+" /builds/candidate/*."+format+"; shepherd version", "shepherd v9.0.0-rc.1+")
 			a.checkLinks("/usr/share/doc/shepherd")
 			a.checkLinks("/builds/new")
+			a.checkNotices("/usr/share/doc/shepherd")
+			a.checkNotices("/builds/new")
 			pod := a.upgradeWithPod("shepherd", install+" /builds/dist/*."+format)
 
 			// Over SSH, the package manager stays in charge.
