@@ -52,7 +52,9 @@ func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			"The role holds in the namespace of --namespace, or in the whole cluster without that flag.\n\n" +
 			"The roles view (reads all but Secrets), edit (also changes workloads and Secrets), admin (also\n" +
 			"manages RBAC in a namespace) and cluster-admin (every object) are built in. Backups and changes to\n" +
-			"the servers still need admin.kubeconfig.",
+			"the servers still need admin.kubeconfig.\n\n" +
+			"If the role can create pods, the namespace gets the Pod Security level baseline, unless it has a level,\n" +
+			"its workloads need more, or it is kube-system. Warnings say what the holder can reach beyond the role.",
 		Example: "  sheepctl access grant support\n  sheepctl access grant developer --role edit --namespace shop --expires 90d",
 		Args:    exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -69,6 +71,9 @@ func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			g, err := m.Grant(ctx, r)
 			if err != nil {
 				return err
+			}
+			if g.PodSecurity != "" {
+				fmt.Fprintf(streams.ErrOut, "namespace %s enforces Pod Security %s: nobody can create privileged or hostPath pods there\n", r.Namespace, g.PodSecurity)
 			}
 			_, err = fmt.Fprintf(streams.Out, "%s has the role %s until %s\nwrote %s; send it privately, because it works like a password\n",
 				g.Name, g.RoleText(), g.Expires.Format(time.RFC3339), r.File)

@@ -67,7 +67,7 @@ var allowed = map[string][]string{
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
 	"api/internal/apistatus":             {},
 	"api/internal/authn":                 {"api/rbac"},
-	"api/internal/authz":                 {"fsm", "api/index", "api/rbac", "api/resource", "api/internal/authn", "api/internal/nodeauth", "api/internal/request"},
+	"api/internal/authz":                 {"fsm", "api/access", "api/index", "api/rbac", "api/resource", "api/internal/authn", "api/internal/nodeauth", "api/internal/request"},
 	"api/internal/codec":                 {"fsm", "api/resource", "api/internal/apistatus", "api/internal/crd", "api/internal/jsontext", "api/internal/request", "api/internal/response"},
 	"api/internal/connect":               {"api/internal/request", "api/internal/tunnel"},
 	"api/internal/fairqueue":             {"api/internal/authn"},

@@ -89,6 +89,8 @@ func (s *site) revokeOpenSessions() {
 	}
 	laptop.ok("sheepctl --kubeconfig second access grant helper")
 	laptop.await("sheepctl --kubeconfig second cluster status")
+	laptop.fails("sheepctl run root --image test/web:1 --privileged", "violates PodSecurity") // the level outlives the grant
+	laptop.ok("sheepctl label namespace default pod-security.kubernetes.io/enforce-")
 }
 
 func (s *site) backUpVolumes() {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
+	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -61,6 +62,10 @@ func (a *Authorizer) checkGrant(view *fsm.View, id authn.Identity, info request.
 		}
 		info.Name = o.Name
 		return a.checkBinding(view, id, info, o.RoleRef)
+	case *corev1.Namespace:
+		if before, ok := old.(*corev1.Namespace); ok {
+			return a.checkPodSecurityLock(id, info, before, o)
+		}
 	case *certificatesv1.CertificateSigningRequest:
 		return a.checkSigner(id, info, old, o)
 	}

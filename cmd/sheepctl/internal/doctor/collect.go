@@ -59,6 +59,7 @@ type evidence struct {
 	schedule       schedule
 	workloads      *workloads.Report
 	workloadsErr   error
+	grants         grants
 }
 
 // machine is one request for a diagnosis, timed by the client's clock.
@@ -89,6 +90,7 @@ func Examine(ctx context.Context, cluster survey.Cluster, progress io.Writer) *f
 		e.askServers(ctx, cluster)
 		e.schedule.ask(ctx, e.servers)
 		e.askWorkloads(ctx, cluster, progress)
+		e.grants.ask(ctx, cluster, e.status, progress)
 	}
 	// Prefer a server with a diagnosis: older ones do not pass that request on to nodes.
 	for _, wanted := range []error{nil, errOlder} {

@@ -55,6 +55,7 @@ func (e *evidence) judge() *finding.Report {
 	v.allWorkloads()
 	v.allAttachments()
 	v.allPending()
+	v.allGrants()
 	v.sites.judge(v.Report, v.clusterTime())
 	v.versions()
 	return v.Report

@@ -88,7 +88,16 @@ func (m *Manager) Grant(ctx context.Context, r Request) (_ *Grant, err error) {
 	if len(grant.Roles) > 1 {
 		m.warn("other bindings also name the user %s, and give it more than the role %s", grant.User, r.Role)
 	}
-	return grant, writeNew(r.File, kubeconfig)
+	if err := writeNew(r.File, kubeconfig); err != nil {
+		return nil, err
+	}
+	err = m.confine(ctx, grant, r.Namespace, servers.Level) // last, so that a bad request labels no namespace
+	if apierrors.IsForbidden(err) {
+		m.warn("if the role can create pods, %s %s: Pod Security could not be checked and enforced: %v. Remedy: have an administrator run `sheepctl doctor`", r.Name, becomeRoot, err)
+	} else if err != nil {
+		return nil, errors.Join(fmt.Errorf("enforce Pod Security: %w", err), os.Remove(r.File))
+	}
+	return grant, nil
 }
 
 func (m *Manager) warn(format string, args ...any) {

@@ -25,6 +25,9 @@ type Grant struct {
 	// Status is Active, Expired or Revoked (a finalizer keeps it), or Unknown if its lifetime is unreadable.
 	Status string `json:"status"`
 
+	// PodSecurity is the level that Manager.Grant has found or set in the namespace, or "".
+	PodSecurity string `json:"-"`
+
 	uid string
 }
 
@@ -34,15 +37,18 @@ type Role struct {
 	Namespace string `json:"namespace,omitempty"`
 }
 
+func (r Role) text() string {
+	if r.Namespace == "" {
+		return r.Name + " in all namespaces"
+	}
+	return r.Name + " in namespace " + r.Namespace
+}
+
 // RoleText lists the roles for a person.
 func (g *Grant) RoleText() string {
 	var texts []string
 	for _, r := range g.Roles {
-		if r.Namespace == "" {
-			texts = append(texts, r.Name+" in all namespaces")
-		} else {
-			texts = append(texts, r.Name+" in namespace "+r.Namespace)
-		}
+		texts = append(texts, r.text())
 	}
 	if len(texts) == 0 {
 		return "<none>"
