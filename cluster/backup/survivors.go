@@ -66,7 +66,11 @@ func (r *recovery) checkLost(ctx context.Context, h *join.Home) error {
 
 // askMembers returns the other members that run. It fails if one accepts connections and reports no status.
 func (r *recovery) askMembers(ctx context.Context, h *join.Home) (survivors []survivor, err error) {
-	client := pki.NewVerifier(h.CA, nil).ClientConfig(h.Admin) // this machine may have lost the time
+	admin, err := h.CA.EphemeralAdmin(h.Admin.Leaf())
+	if err != nil {
+		return nil, err
+	}
+	client := pki.NewVerifier(h.CA, nil).ClientConfig(admin) // this machine may have lost the time
 	type response struct {
 		survivor
 		lost bool

@@ -126,6 +126,8 @@ func (g *Gate) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+wire.PathRemove, g.serve(g.only(pki.RoleAdmin), g.administer(g.remove)))
 	mux.HandleFunc("POST "+wire.PathPromote, g.serve(g.only(pki.RoleAdmin), g.administer(g.promote)))
 	mux.HandleFunc("POST "+wire.PathRotateToken, g.serve(g.only(pki.RoleAdmin), g.rotateToken))
+	mux.HandleFunc("POST "+PathAdminCertificate, g.serve(g.only(pki.RoleAdmin), g.issueAdmin))
+	mux.HandleFunc("POST "+PathRotateAdmin, g.serve(g.only(pki.RoleAdmin), g.rotateAdmin))
 	mux.HandleFunc("POST "+pathSupersession, g.serve(g.only(pki.RoleServer), g.supersession))
 }
 

@@ -389,7 +389,7 @@ func (h *Home) renew(hosts []string, ttl time.Duration, timeFor func(*x509.Certi
 		renewed = true
 	}
 	if now := timeFor(h.Admin.Leaf()); h.Admin.NeedsRenewal(now) {
-		if err := h.issue(h.Admin, pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser, TTL: ttl}, now); err != nil {
+		if err := h.issue(h.Admin, pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser, Generation: h.AdminGeneration(), TTL: ttl}, now); err != nil {
 			return false, err
 		}
 		renewed = true
@@ -418,7 +418,7 @@ func (h *Home) RenewAdmin(now time.Time) error {
 			return err
 		}
 	}
-	return h.issue(h.Admin, pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser}, now)
+	return h.issue(h.Admin, pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser, Generation: h.AdminGeneration()}, now)
 }
 
 func (h *Home) renewCA(now time.Time) error {

@@ -31,6 +31,8 @@ func (g *Gate) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Res
 		return g.keepToken(ctx, req.Body)
 	case pathRevoke:
 		return g.revokeTokens(ctx, req.Body)
+	case pathGeneration:
+		return g.beginGeneration(ctx, req.Body)
 	case pathRemove:
 		return g.removeMember(ctx, req.Body)
 	case pathPromote:

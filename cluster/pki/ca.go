@@ -198,6 +198,8 @@ type Request struct {
 	Hosts []string
 	// TTL is the life after now; zero means DefaultTTL.
 	TTL time.Duration
+	// Generation is that of an administrator; see AdminCredential.
+	Generation string
 }
 
 // Issue signs a certificate and returns it in PEM, but for users followed by the
@@ -226,7 +228,7 @@ func (ca *CA) Issue(req Request, now time.Time) ([]byte, error) {
 	}
 	tmpl := &x509.Certificate{
 		SerialNumber: newSerial(),
-		Subject:      pkix.Name{CommonName: id.User(), Organization: groups},
+		Subject:      pkix.Name{CommonName: id.User(), Organization: groups, SerialNumber: req.Generation},
 		URIs:         []*url.URL{id.URI()},
 		NotBefore:    now.Add(-backdate).UTC(),
 		NotAfter:     now.Add(ttl).UTC(),

@@ -97,6 +97,8 @@ type Port struct {
 	complaints LogLimit // limits the log lines about refused peers
 	revoked    atomic.Pointer[Revoked]
 
+	revokedAdmin atomic.Pointer[func(*x509.Certificate) bool]
+
 	api, raft, link, agents *listener
 
 	done   chan struct{}

@@ -11,14 +11,20 @@ import (
 // concurrently, and must be quick.
 type Revoked func(node string, cert *x509.Certificate) bool
 
-var errRevoked = errors.New("the node's certificate is revoked")
+var errRevoked = errors.New("the certificate is revoked")
 
 // SetRevoked makes the port treat revoked certificates as none: their connections carry no
 // streams, and do not use up the limit of the node's next agent.
 func (p *Port) SetRevoked(revoked Revoked) { p.revoked.Store(&revoked) }
 
+// SetRevokedAdmins is SetRevoked for administrators.
+func (p *Port) SetRevokedAdmins(revoked func(*x509.Certificate) bool) { p.revokedAdmin.Store(&revoked) }
+
 func (p *Port) checkRevoked(id pki.Identity, cert *x509.Certificate) error {
 	if revoked := p.revoked.Load(); revoked != nil && id.Role == pki.RoleAgent && (*revoked)(id.Name, cert) {
+		return errRevoked
+	}
+	if revoked := p.revokedAdmin.Load(); revoked != nil && id.Role == pki.RoleAdmin && (*revoked)(cert) {
 		return errRevoked
 	}
 	return nil
@@ -26,8 +32,13 @@ func (p *Port) checkRevoked(id pki.Identity, cert *x509.Certificate) error {
 
 // CloseRevoked closes a node's connections whose certificate is revoked now, with the requests,
 // watches and streams on them, and returns how many. An empty name means all nodes.
-func (p *Port) CloseRevoked(node string) (closed int) {
-	for _, g := range p.entrance.agents(node) {
+func (p *Port) CloseRevoked(node string) (closed int) { return p.closeRevoked(pki.RoleAgent, node) }
+
+// CloseRevokedAdmins is CloseRevoked for administrators.
+func (p *Port) CloseRevokedAdmins() (closed int) { return p.closeRevoked(pki.RoleAdmin, "") }
+
+func (p *Port) closeRevoked(role pki.Role, name string) (closed int) {
+	for _, g := range p.entrance.withRole(role, name) {
 		if p.checkRevoked(*g.identity, g.cert) != nil {
 			_ = g.Close() // its owner notices that the connection is closed
 			closed++
@@ -38,7 +49,7 @@ func (p *Port) CloseRevoked(node string) (closed int) {
 
 // CloseAgents closes the connections of the agents whose certificate matches, and returns how many.
 func (p *Port) CloseAgents(matches func(*x509.Certificate) bool) (closed int) {
-	for _, g := range p.entrance.agents("") {
+	for _, g := range p.entrance.withRole(pki.RoleAgent, "") {
 		if matches(g.cert) {
 			_ = g.Close() // its owner notices that the connection is closed
 			closed++
@@ -47,20 +58,20 @@ func (p *Port) CloseAgents(matches func(*x509.Certificate) bool) (closed int) {
 	return closed
 }
 
-// agents returns the connections of a node's agent, or of all agents.
-func (e *entrance) agents(node string) (guests []*guest) {
+// withRole returns the connections of one identity, or for an empty name those of the whole role.
+func (e *entrance) withRole(role pki.Role, name string) (guests []*guest) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	groups := e.clients.groups
-	if node != "" {
-		groups = map[string]*connGroup{node: groups[pki.Identity{Role: pki.RoleAgent, Name: node}.String()]}
+	if name != "" {
+		groups = map[string]*connGroup{name: groups[pki.Identity{Role: role, Name: name}.String()]}
 	}
 	for _, p := range groups {
 		if p == nil {
 			continue
 		}
 		for place := p.guests.Front(); place != nil; place = place.Next() {
-			if g := place.Value.(*guest); g.identity != nil && g.identity.Role == pki.RoleAgent {
+			if g := place.Value.(*guest); g.identity != nil && g.identity.Role == role {
 				guests = append(guests, g)
 			}
 		}

@@ -32,6 +32,8 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 	switch {
 	case f == nil, !srv.notSuperseded.Load():
 		return &wire.Response{NotLeader: true} // still starting
+	case srv.fromRevokedAdmin(req):
+		return adminRefusal()
 	case f.gate.Handles(req):
 		return f.gate.HandleForwarded(ctx, req)
 	case req.Path == backup.PathSchedule:
@@ -89,10 +91,12 @@ func (srv *instance) startAPI() (err error) {
 	own.HandleFunc("GET "+backup.Path, srv.api.ExportHandler(srv.serveExport))
 	own.Handle("POST "+join.PathCredential, srv.gate.CredentialHandler())
 	own.HandleFunc("GET "+wire.PathDiagnosis, srv.serveDiagnosis)
+	own.HandleFunc("GET "+join.PathRotateAdmin, srv.serveRotation)
 	srv.http = &http.Server{
 		Handler: srv.dated(srv.sendAway(split(srv.byRBAC(srv.audited(own)), dashboard.Handler(srv.api)))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
 		ErrorLog: srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
+	srv.enforceRotations()
 	port.TendClients(srv.http, srv.now, srv.tokenOwner)
 	// All watches of a client share one connection.
 	// Its window is the sum of its streams', so that a body that is queued for memory blocks no other.

@@ -30,12 +30,15 @@ func (c consensus) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, er
 }
 
 func (c consensus) ReadIndex(ctx context.Context) error {
-	return c.unlessShed(ctx, c.Outdone, c.Node.ReadIndex)
+	if err := c.unlessShed(ctx, c.Outdone, c.Node.ReadIndex); err != nil {
+		return err
+	}
+	return c.srv.confirmAdmin(ctx)
 }
 
 func (c consensus) Forward(ctx context.Context, req *wire.Request) (resp *wire.Response, err error) {
 	err = c.unlessShed(ctx, c.cannotForward, func(ctx context.Context) (err error) {
-		resp, err = c.Node.Forward(ctx, req)
+		resp, err = c.Node.Forward(ctx, withAdmin(ctx, req))
 		return err
 	})
 	return resp, err

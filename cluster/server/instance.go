@@ -40,6 +40,7 @@ type instance struct {
 
 	home       *join.Home
 	verifier   *pki.Verifier
+	undated    *pki.Verifier
 	port       *port.Port
 	store      *fsm.Store
 	index      *index.Index
@@ -68,6 +69,9 @@ type instance struct {
 	forwards      atomic.Pointer[forwards]
 	notSuperseded atomic.Bool // the other servers were asked, and did not say that the cluster went on without this one
 	ready         atomic.Bool // the first upkeep has succeeded
+
+	savedGeneration atomic.Pointer[string] // of the administrator's certificate in the data directory
+	rotated         chan struct{}          // wakes upkeep
 
 	asking      context.Context // for questions to other servers; it ends when this server begins to stop
 	askNoMore   context.CancelFunc

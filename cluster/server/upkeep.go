@@ -69,6 +69,7 @@ func (srv *instance) upkeep() {
 		select {
 		case <-task.NextTick(wait):
 		case <-changed:
+		case <-srv.rotated:
 		case <-ctx.Done():
 		}
 	}
@@ -181,8 +182,11 @@ func (srv *instance) renew() error {
 
 // upkeepOnce renews what is due.
 func (srv *instance) upkeepOnce(ctx context.Context, begun time.Time) error {
-	knowsTime := srv.node.KnowsTime()
+	knowsTime, notReady := srv.node.KnowsTime(), srv.node.Ready()
 	if knowsTime || time.Since(begun) > timeWait {
+		if err := srv.followRotation(); err != nil {
+			return err
+		}
 		if err := srv.renew(); err != nil {
 			return err
 		}
@@ -190,8 +194,8 @@ func (srv *instance) upkeepOnce(ctx context.Context, begun time.Time) error {
 	if err := srv.home.WriteKubeconfig(srv.cfg.Advertise, srv.cfg.APIAddress, srv.node.Servers()); err != nil {
 		return err
 	}
-	if srv.node.Ready() != nil {
-		return srv.node.Ready()
+	if notReady != nil {
+		return notReady
 	}
 	if !knowsTime {
 		return errNoTime

@@ -19,13 +19,13 @@ import (
 func newClusterCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "cluster",
-		Short: "Create, upgrade and restore a cluster, inspect and manage its machines, rotate keys and join tokens",
+		Short: "Create, upgrade and restore a cluster, inspect and manage its machines, rotate keys, credentials and join tokens",
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.AddCommand(newStatusCommand(c, streams), newMembersCommand(c, streams), newTransferCommand(c, streams), newMeetCommand(c, streams),
 		newRemoveCommand(c, streams), newPromoteCommand(c, streams), newConfirmRestoreCommand(c, streams),
-		newRotateKeyCommand(c, streams), newRotateTokenCommand(c, streams))
+		newRotateKeyCommand(c, streams), newRotateTokenCommand(c, streams), newRotateAdminCommand(c, streams))
 	root.AddCommand(newUpCommand(c, streams), newUpgradeCommand(c, streams), newReplaceCommand(c, streams), newRestoreCommand(c, streams), newJoinCommand(streams))
 	return root
 }
@@ -57,6 +57,11 @@ func (c *clients) call(ctx context.Context, method, path string, in, out any) er
 	if err != nil {
 		return err
 	}
+	return callServer(ctx, config, method, path, in, out)
+}
+
+// callServer is call with a configuration of the caller's.
+func callServer(ctx context.Context, config *rest.Config, method, path string, in, out any) error {
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return err

@@ -60,7 +60,11 @@ func newPeer(ctx context.Context, home *join.Home, dial join.Dial, address strin
 			return idleConn{conn}, nil
 		}}
 	}
-	return &peer{ctx: ctx, address: address, server: transport(home.Server), admin: transport(home.Admin)}
+	admin, err := home.CA.EphemeralAdmin(home.Server.Leaf())
+	if err != nil { // the CA's key is damaged; the server's certificate is enough to repair that
+		admin = home.Admin
+	}
+	return &peer{ctx: ctx, address: address, server: transport(home.Server), admin: transport(admin)}
 }
 
 // idleConn fails a read that gets nothing within idleTimeout.

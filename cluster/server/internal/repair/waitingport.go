@@ -46,6 +46,7 @@ func openWaitingPort(ctx context.Context, cfg Config, home *join.Home, damage *s
 	}
 	summary := fmt.Sprintf("server %s %s, and waits for a server with a sound copy", home.Name(), wire.Repairing)
 	detail := fmt.Sprintf("%s: %v", summary, damage)
+	generation := home.AdminGeneration()
 	w.api = w.start(w.port.API(), cfg.Logger, func(rw http.ResponseWriter, r *http.Request) {
 		if s := w.source.Load(); s != nil && strings.HasPrefix(r.URL.Path, Path) {
 			s.ServeHTTP(rw, r)
@@ -53,7 +54,8 @@ func openWaitingPort(ctx context.Context, cfg Config, home *join.Home, damage *s
 		}
 		message := summary
 		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
-			if _, err := w.template.Verifier.Verify(r.TLS.PeerCertificates, pki.RoleAdmin, pki.RoleServer); err == nil {
+			id, err := w.template.Verifier.Verify(r.TLS.PeerCertificates, pki.RoleAdmin, pki.RoleServer)
+			if err == nil && (id.Role == pki.RoleServer || pki.AdminCredentialOf(r.TLS.PeerCertificates[0]).ValidIn(generation)) {
 				message = detail
 			}
 		}
