@@ -40,6 +40,7 @@ const (
 	Hang       Kind = "hang"
 	Fail       Kind = "fail"
 	Straggle   Kind = "straggle"
+	Small      Kind = "small"
 
 	Unmount   Kind = "unmount"
 	RotOthers Kind = "rot-others"
@@ -51,7 +52,7 @@ const (
 // Kinds lists all kinds.
 var Kinds = []Kind{
 	Isolate, Unplug, Cut, Delay, Refuse, Reset, Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Rot, Clock,
-	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail, Straggle, Unmount, RotOthers,
+	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail, Small, Straggle, Unmount, RotOthers,
 	MissMembers, FillQuorum,
 }
 
@@ -105,7 +106,7 @@ func (k Kind) hasAmount() bool { return slices.Contains(withAmount, k) }
 func (k Kind) RunsAlone() bool { return k == MissMembers || k == FillQuorum }
 
 func (k Kind) needsServer() bool {
-	return k.RunsAlone() || slices.Contains([]Kind{Stop, SlowWrites, Rot, RotOthers, Unmount, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
+	return k.RunsAlone() || slices.Contains([]Kind{Small, Stop, SlowWrites, Rot, RotOthers, Unmount, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
 }
 
 // needsService reports whether the kind affects the calls of a simulated service.
@@ -186,6 +187,8 @@ func (p *Plan) parse(word string) (f Fault, err error) {
 		targets = []string{Spare}
 	} else if f.Kind.RunsAlone() {
 		targets = append(p.ServerNames(), Leader)
+	} else if f.Kind == Small {
+		targets = p.ServerNames()
 	} else if f.Kind.needsService() {
 		targets = p.services()
 	}

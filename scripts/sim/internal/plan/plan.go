@@ -42,7 +42,7 @@ func New(seed uint64) Plan {
 	g := generator{Plan: &p, r: r, weakDisk: pick(r, p.ServerNames()...), weakClock: pick(r, p.ServerNames()...)}
 	// Each seed uses only some kinds, so that they are dense enough to interact (swarm testing).
 	kinds := slices.DeleteFunc(slices.Clone(Kinds), func(k Kind) bool {
-		return k == Straggle || k.RunsAlone() || k == Unmount || k == RotOthers || k.needsService() && p.Nodes == 0
+		return k == Straggle || k == Small || k.RunsAlone() || k == Unmount || k == RotOthers || k.needsService() && p.Nodes == 0
 	})
 	r.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	kinds = kinds[:2+r.IntN(6)]
@@ -64,6 +64,9 @@ func New(seed uint64) Plan {
 	}
 	if p.Nodes == 0 && r.IntN(4) == 0 {
 		g.add(pick(r, MissMembers, FillQuorum))
+	}
+	if r.IntN(8) == 0 && p.Nodes == 0 && !p.Has(Restore) {
+		p.Faults = append(p.Faults, Fault{Kind: Small, Target: pick(r, p.ServerNames()...)})
 	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return p

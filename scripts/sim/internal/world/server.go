@@ -122,6 +122,7 @@ func (s *serverDaemon) config() server.Config {
 		cfg.Cluster.SnapshotThreshold, cfg.Cluster.TrailingLogs, cfg.Cluster.Timing.Snapshot = uint64(p.SnapshotEvery), uint64(p.SnapshotEvery/2), time.Second
 	}
 	cfg.Store.MaxOutcomes = cmp.Or(p.Outcomes, cfg.Store.MaxOutcomes)
+	s.limitMemory(&cfg)
 	cfg.API.BookmarkInterval = p.Think
 	// Shorter than the defaults, so that a fault can outlast them.
 	cfg.Controllers.NodeMonitorGrace, cfg.Controllers.EvictionGrace, cfg.Controllers.NodePeriod = 4*heartbeatInterval, 5*time.Second, 2*time.Second

@@ -89,7 +89,7 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 }
 
 func (w *world) run() {
-	if !w.boot() || !w.createWorkloads() || !w.runHistory() || !w.awaitRest() || !w.runQuorumFaults() {
+	if !w.boot() || !w.createWorkloads() || !w.runHistory() || !w.awaitRest() || !w.runQuorumFaults() || !w.fillState() {
 		return
 	}
 	if w.backup != nil && w.restore(w.backup) {
