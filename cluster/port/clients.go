@@ -13,62 +13,61 @@ import (
 )
 
 const (
-	// maxNodeRequests is how many requests the agent of one node may have under way,
+	// maxNodeRequests is how many requests the agent of one node may have in flight,
 	// watches included.
 	maxNodeRequests = 1024
-	// BodyPatience is how long a request's small body may take to arrive.
+	// BodyPatience is the read timeout of a small request body.
 	BodyPatience = 10 * time.Second
 )
 
-type visitKey struct{}
+type connInfoKey struct{}
 
-// visit is one client's connection, with all requests on it.
-type visit struct {
+// connInfo is the state that all requests on one connection share.
+type connInfo struct {
 	opened time.Time
-	guest  *guest // nil if it did not come through a Port
+	conn   *trackedConn // nil if it did not come through a Port
 }
 
-// TendClients makes sure that no client of an HTTP server takes more than its share:
+// TendClients enforces per-client limits on an HTTP server:
 //
-//   - A client with neither certificate nor token gets one answer for each connection.
-//     For the next one it has to connect again, and to wait in line for the handshake.
-//     tokenOwner says whose token a request has; false means that it has no good one.
-//   - An agent has at most maxNodeRequests requests under way.
-//   - A client has to connect again before its certificate ends. Otherwise a client that
-//     is never idle would use one connection for years. When its first certificate ends
-//     the server would refuse it, although the client has a new one long since.
+//   - A client with neither certificate nor token gets one response per connection. For the next one it
+//     must reconnect, and wait in the handshake queue. tokenOwner returns the user of a request's
+//     token, or false if the request has no valid token.
+//   - An agent has at most maxNodeRequests requests in flight.
+//   - A client must reconnect before its certificate expires. Otherwise a client that is never idle
+//     would keep one connection for years, and be refused when its first certificate expires, although
+//     it has renewed it.
 //
-// For the last rule, a connection is closed after three quarters of its certificate's
-// life, with the next answer (in HTTP/2 by GOAWAY, so that running requests go on). A
-// client whose certificate was not renewed can connect again with the old one until that
-// ends. Requests that upgrade to another protocol are left alone.
+// For the last rule, a connection is closed after three quarters of its certificate's lifetime, with the
+// next response (in HTTP/2 by GOAWAY, so that requests in flight finish). A client whose certificate was
+// not renewed can reconnect with the old one until that expires. Protocol upgrades are exempt.
 func TendClients(srv *http.Server, now func() time.Time, tokenOwner func(*http.Request) (string, bool)) {
 	srv.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
-		return context.WithValue(ctx, visitKey{}, &visit{opened: now(), guest: guestOf(conn)})
+		return context.WithValue(ctx, connInfoKey{}, &connInfo{opened: now(), conn: trackedConnOf(conn)})
 	}
 	next := srv.Handler
 	srv.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		v, ok := r.Context().Value(visitKey{}).(*visit)
+		v, ok := r.Context().Value(connInfoKey{}).(*connInfo)
 		if !ok {
 			next.ServeHTTP(w, r)
 			return
 		}
-		if v.guest != nil && v.guest.identity == nil && !v.guest.welcomed.Load() {
+		if v.conn != nil && v.conn.identity == nil && !v.conn.hasToken.Load() {
 			owner, ok := tokenOwner(r)
 			if !ok {
 				w.Header().Set("Connection", "close")
-			} else if err := v.guest.welcome(owner); err != nil {
+			} else if err := v.conn.authenticate(owner); err != nil {
 				TooManyRequests(w, err.Error())
 				return
 			}
 		}
-		if v.outdated(r, now()) {
+		if v.mustReconnect(r, now()) {
 			w.Header().Set("Connection", "close")
 		}
-		if v.guest != nil && v.guest.identity != nil && v.guest.identity.Role == pki.RoleAgent {
-			under := &v.guest.owner.requests
-			defer under.Add(-1)
-			if under.Add(1) > maxNodeRequests {
+		if v.conn != nil && v.conn.identity != nil && v.conn.identity.Role == pki.RoleAgent {
+			inFlight := &v.conn.owner.requests
+			defer inFlight.Add(-1)
+			if inFlight.Add(1) > maxNodeRequests {
 				TooManyRequests(w, "this node's agent has too many requests in flight")
 				return
 			}
@@ -77,13 +76,13 @@ func TendClients(srv *http.Server, now func() time.Time, tokenOwner func(*http.R
 	})
 }
 
-// welcome makes the guest a client of that name.
-func (g *guest) welcome(owner string) error {
-	goes, err := g.entrance.welcome(g, owner)
-	if goes != nil {
-		_ = goes.Close() // its owner hears of it
+// authenticate counts the connection as a client of the token's owner.
+func (tc *trackedConn) authenticate(owner string) error {
+	evicted, err := tc.limiter.admitByToken(tc, owner)
+	if evicted != nil {
+		_ = evicted.Close() // its owner notices that the connection is closed
 	}
-	g.welcomed.Store(err == nil)
+	tc.hasToken.Store(err == nil)
 	return err
 }
 
@@ -98,7 +97,7 @@ func TooManyRequests(w http.ResponseWriter, why string) {
 	_, _ = w.Write(wire.FailureStatus(http.StatusTooManyRequests, "TooManyRequests", why)) // if it fails, the client has gone
 }
 
-func (v *visit) outdated(r *http.Request, now time.Time) bool {
+func (v *connInfo) mustReconnect(r *http.Request, now time.Time) bool {
 	if r.Header.Get("Upgrade") != "" || r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 		return false
 	}

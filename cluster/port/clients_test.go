@@ -15,9 +15,8 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// TestAgentHasItsShareOfRequests: an agent that has as many requests under way as it may
-// is told to wait; another one is not.
-func TestAgentHasItsShareOfRequests(t *testing.T) {
+// An agent at its limit of requests in flight gets 429. Another agent does not.
+func TestAgentRequestLimit(t *testing.T) {
 	c := newCredentials(t)
 	port := c.port(nil)
 	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })}
@@ -41,9 +40,9 @@ func TestAgentHasItsShareOfRequests(t *testing.T) {
 	if status, _ := ask("w1"); status != http.StatusNoContent {
 		t.Errorf("an agent that asks: %d", status)
 	}
-	port.entrance.mu.Lock()
-	port.entrance.clients.groups[`agent "w1"`].requests.Store(maxNodeRequests)
-	port.entrance.mu.Unlock()
+	port.limiter.mu.Lock()
+	port.limiter.clients.groups[`agent "w1"`].requests.Store(maxNodeRequests)
+	port.limiter.mu.Unlock()
 	if status, retry := ask("w1"); status != http.StatusTooManyRequests || retry == "" {
 		t.Errorf("an agent that asks too much: %d, Retry-After %q", status, retry)
 	}
@@ -52,8 +51,7 @@ func TestAgentHasItsShareOfRequests(t *testing.T) {
 	}
 }
 
-// TestTokenKeepsTheConnection: who has no certificate gets one answer for each connection,
-// unless a token says who it is.
+// A client without a certificate gets one response per connection, unless it has a valid token.
 func TestTokenKeepsTheConnection(t *testing.T) {
 	port := newCredentials(t).port(nil)
 	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })}
@@ -82,8 +80,8 @@ func TestTokenKeepsTheConnection(t *testing.T) {
 	}
 }
 
-// TestHandshakeIsShort: nobody fills the memory with what he says before he is known.
-func TestHandshakeIsShort(t *testing.T) {
+// An unauthenticated client cannot fill the memory with a large handshake.
+func TestHandshakeSizeLimit(t *testing.T) {
 	c := newCredentials(t)
 	port := c.port(func(cfg *Config) { cfg.HandshakeTimeout = time.Hour })
 	conn, err := net.Dial("tcp", port.Addr().String())
@@ -110,9 +108,9 @@ func TestHandshakeIsShort(t *testing.T) {
 	}
 }
 
-// TestStrangerLeaves: a connection whose owner has shown no certificate ends by itself,
+// TestAnonymousConnectionExpires: a connection whose owner has shown no certificate ends by itself,
 // whatever it is used for; an agent's stays.
-func TestStrangerLeaves(t *testing.T) {
+func TestAnonymousConnectionExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, network := newCredentials(t), simnet.New(1)
 		port := c.port(func(cfg *Config) {
@@ -141,7 +139,7 @@ func TestStrangerLeaves(t *testing.T) {
 		_, left := open("x:1", &tls.Config{InsecureSkipVerify: true})
 		agent := c.Source(pki.RoleAgent, "w1", 0, c.Now())
 		server, ended := open("y:1", c.dialer(agent).Verifier.ClientConfig(agent))
-		if life := (<-left).Sub(begun); life < strangerLife || life > strangerLife+time.Second {
+		if life := (<-left).Sub(begun); life < anonymousLifetime || life > anonymousLifetime+time.Second {
 			t.Errorf("the stranger left after %v", life)
 		}
 		select {

@@ -22,7 +22,7 @@ type Dialer struct {
 	// Verifier knows the cluster's CA.
 	Verifier *pki.Verifier
 	// Approved is as in Config. A server that was removed from the cluster may still
-	// answer at its old address; it is refused here.
+	// respond at its old address; it is refused here.
 	Approved func(serverID string) bool
 	// DialContext opens the TCP connection; nil means net.Dialer's, with TCP
 	// keep-alive.

@@ -13,15 +13,15 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// ServeHTTP2 makes an HTTP server serve HTTP/2 on the port's connections. Answers that are
+// ServeHTTP2 makes an HTTP server serve HTTP/2 on the port's connections. Responses that are
 // ready at about the same time are sent together. Otherwise the header and the body of each
-// answer are sent one by one: two TLS records and two system calls for a few bytes, and the
+// response are sent one by one: two TLS records and two system calls for a few bytes, and the
 // client wakes up twice.
 //
 // A client without a certificate gets few streams and small buffers.
 func ServeHTTP2(srv *http.Server, cfg *http2.Server) error {
-	strangers := &http2.Server{MaxConcurrentStreams: 8, MaxUploadBufferPerConnection: 64 << 10, MaxUploadBufferPerStream: 64 << 10, MaxReadFrameSize: 16 << 10, IdleTimeout: 10 * time.Second}
-	for _, c := range []*http2.Server{cfg, strangers} {
+	anonymous := &http2.Server{MaxConcurrentStreams: 8, MaxUploadBufferPerConnection: 64 << 10, MaxUploadBufferPerStream: 64 << 10, MaxReadFrameSize: 16 << 10, IdleTimeout: 10 * time.Second}
+	for _, c := range []*http2.Server{cfg, anonymous} {
 		if err := http2.ConfigureServer(srv, c); err != nil {
 			return fmt.Errorf("configure HTTP/2: %w", err)
 		}
@@ -32,8 +32,8 @@ func ServeHTTP2(srv *http.Server, cfg *http2.Server) error {
 			ctx = base.BaseContext()
 		}
 		serve := cfg
-		if g := guestOf(conn); g != nil && g.identity == nil {
-			serve = strangers
+		if tc := trackedConnOf(conn); tc != nil && tc.identity == nil {
+			serve = anonymous
 		}
 		pausable := &pausableConn{secureConn: conn}
 		serve.ServeConn(NewCoalescingConn(pausable), &http2.ServeConnOpts{Context: context.WithValue(ctx, pausableKey{}, pausable), BaseConfig: hs, Handler: h})
@@ -42,12 +42,11 @@ func ServeHTTP2(srv *http.Server, cfg *http2.Server) error {
 }
 
 const (
-	// maxWaiting is how many bytes may wait to be sent on one connection. A Write
+	// maxBuffered is how many bytes may wait to be sent on one connection. A Write
 	// beyond that has to wait, and a larger one is not copied.
-	maxWaiting = 16 << 10
-	// closePatience is how long a closed connection may still take to send what was
-	// written before.
-	closePatience = time.Second
+	maxBuffered = 16 << 10
+	// flushTimeout is how long Close may take to send the buffered bytes.
+	flushTimeout = time.Second
 )
 
 // CoalescingConn is a connection whose Write returns before the bytes are sent, so that
@@ -56,12 +55,12 @@ const (
 // for concurrent use.
 type CoalescingConn struct {
 	secureConn
-	settled sync.Cond // on mu; signals that send has ended, or that fewer bytes wait
+	drained sync.Cond // on mu; signals that send has ended, or that fewer bytes wait
 
-	mu      sync.Mutex
-	waiting *[]byte // not yet sent; nil: nothing
-	sending bool    // a goroutine is in send
-	err     error   // of sending, or net.ErrClosed
+	mu       sync.Mutex
+	buffered *[]byte // not yet sent; nil: nothing
+	sending  bool    // a goroutine is in send
+	err      error   // of sending, or net.ErrClosed
 }
 
 // secureConn is what HTTP/2 wants of a *tls.Conn.
@@ -70,13 +69,13 @@ type secureConn interface {
 	ConnectionState() tls.ConnectionState
 }
 
-// writeBuffers are of at most twice maxWaiting bytes.
+// writeBuffers are of at most twice maxBuffered bytes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // NewCoalescingConn takes over the connection. Close the CoalescingConn, not conn.
 func NewCoalescingConn(conn secureConn) *CoalescingConn {
 	c := &CoalescingConn{secureConn: conn}
-	c.settled.L = &c.mu
+	c.drained.L = &c.mu
 	return c
 }
 
@@ -84,19 +83,19 @@ func NewCoalescingConn(conn secureConn) *CoalescingConn {
 func (c *CoalescingConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(p) > maxWaiting {
+	if len(p) > maxBuffered {
 		return c.writeThroughLocked(p)
 	}
-	for c.err == nil && c.waiting != nil && len(*c.waiting) >= maxWaiting {
-		c.settled.Wait()
+	for c.err == nil && c.buffered != nil && len(*c.buffered) >= maxBuffered {
+		c.drained.Wait()
 	}
 	if c.err != nil {
 		return 0, c.err
 	}
-	if c.waiting == nil {
-		c.waiting = writeBuffers.Get().(*[]byte)
+	if c.buffered == nil {
+		c.buffered = writeBuffers.Get().(*[]byte)
 	}
-	*c.waiting = append(*c.waiting, p...)
+	*c.buffered = append(*c.buffered, p...)
 	if !c.sending {
 		c.sending = true
 		go c.send()
@@ -107,7 +106,7 @@ func (c *CoalescingConn) Write(p []byte) (int, error) {
 // writeThroughLocked sends p itself, after what was written before. It unlocks meanwhile.
 func (c *CoalescingConn) writeThroughLocked(p []byte) (int, error) {
 	for c.err == nil && c.sending {
-		c.settled.Wait()
+		c.drained.Wait()
 	}
 	if c.err != nil {
 		return 0, c.err
@@ -119,10 +118,10 @@ func (c *CoalescingConn) writeThroughLocked(p []byte) (int, error) {
 		c.fail(err)
 	}
 	c.mu.Lock()
-	if c.sending = c.waiting != nil; c.sending {
+	if c.sending = c.buffered != nil; c.sending {
 		go c.send()
 	}
-	c.settled.Broadcast()
+	c.drained.Broadcast()
 	return n, err
 }
 
@@ -132,10 +131,10 @@ func (c *CoalescingConn) send() {
 		// Let others write first, so that more is sent together.
 		runtime.Gosched()
 		c.mu.Lock()
-		out := c.waiting
-		c.waiting = nil
+		out := c.buffered
+		c.buffered = nil
 		c.sending = out != nil
-		c.settled.Broadcast()
+		c.drained.Broadcast()
 		c.mu.Unlock()
 		if out == nil {
 			return
@@ -156,8 +155,8 @@ func (c *CoalescingConn) fail(err error) {
 	if c.err == nil {
 		c.err = err
 	}
-	c.waiting = nil
-	c.settled.Broadcast()
+	c.buffered = nil
+	c.drained.Broadcast()
 }
 
 // Close sends what was written before, if the other side takes it soon, and
@@ -168,12 +167,12 @@ func (c *CoalescingConn) Close() error {
 		c.err = net.ErrClosed
 	}
 	if c.sending {
-		if err := c.SetWriteDeadline(time.Now().Add(closePatience)); err != nil {
-			c.waiting = nil // it is closed already
+		if err := c.SetWriteDeadline(time.Now().Add(flushTimeout)); err != nil {
+			c.buffered = nil // it is closed already
 		}
 	}
 	for c.sending {
-		c.settled.Wait()
+		c.drained.Wait()
 	}
 	c.mu.Unlock()
 	return c.secureConn.Close()

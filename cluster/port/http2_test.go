@@ -49,7 +49,7 @@ func (c *heldConn) written() (count int, all []byte) {
 	return len(c.writes), bytes.Join(c.writes, nil)
 }
 
-// TestCoalescedWritesLeaveTogether: what comes while a Write is under way is one
+// TestCoalescedWritesLeaveTogether: what comes while a Write is in flight is one
 // Write, in order; Close waits for it; and there is a bound on what may wait.
 func TestCoalescedWritesLeaveTogether(t *testing.T) {
 	t.Parallel()
@@ -65,7 +65,7 @@ func TestCoalescedWritesLeaveTogether(t *testing.T) {
 		synctest.Wait() // the first one is being sent
 		write([]byte("b"))
 		write([]byte("c"))
-		large := bytes.Repeat([]byte("d"), maxWaiting)
+		large := bytes.Repeat([]byte("d"), maxBuffered)
 		write(large)
 		var blocked sync.WaitGroup
 		blocked.Go(func() { write([]byte("e")) })
@@ -102,7 +102,7 @@ func TestLargeWriteIsNotBuffered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := &heldConn{mayGo: make(chan struct{})}
 		c := NewCoalescingConn(held)
-		large, done := bytes.Repeat([]byte("b"), maxWaiting+1), make(chan error, 1)
+		large, done := bytes.Repeat([]byte("b"), maxBuffered+1), make(chan error, 1)
 		go func() {
 			_, err := io.Copy(struct{ io.Writer }{c}, io.MultiReader(bytes.NewReader([]byte("a")), bytes.NewReader(large), bytes.NewReader([]byte("c"))))
 			done <- err

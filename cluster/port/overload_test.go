@@ -15,26 +15,26 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
-// A handshake that has begun is finished before others begin, but not if it takes turn after turn.
+// A handshake that has begun is finished before others begin, but not if it keeps asking for slots.
 func TestBegunHandshakesGoFirst(t *testing.T) {
-	for turns, first := range map[int]string{1: "begun", maxTurns: "new"} {
+	for turns, first := range map[int]string{1: "begun", maxAcquisitions: "new"} {
 		synctest.Test(t, func(t *testing.T) {
-			l, served := newLine(1), make(chan string, 2)
-			if err := l.begin(&guest{}, false); err != nil {
+			l, served := newHandshakeQueue(1), make(chan string, 2)
+			if err := l.acquire(&trackedConn{}, false); err != nil {
 				t.Fatal(err)
 			}
 			for name, turns := range map[string]int{"begun": turns, "new": 0} {
 				go func() {
-					c := &turnConn{guest: &guest{origin: name, known: turns == 0}, line: l, turns: turns}
-					if err := c.begin(); err != nil {
+					c := &handshakeConn{trackedConn: &trackedConn{source: name, knownSource: turns == 0}, queue: l, acquisitions: turns}
+					if err := c.acquire(); err != nil {
 						t.Error(err)
 					}
 					served <- name
-					c.end()
+					c.release()
 				}()
 			}
 			synctest.Wait()
-			l.end()
+			l.release()
 			if got := <-served; got != first {
 				t.Errorf("after %d turns: %s went first", turns, got)
 			}
@@ -58,7 +58,9 @@ func TestNoHandshakeForAClientThatHasLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	begin := func() error { return (&turnConn{guest: &guest{Conn: conn}, line: newLine(1)}).begin() }
+	begin := func() error {
+		return (&handshakeConn{trackedConn: &trackedConn{Conn: conn}, queue: newHandshakeQueue(1)}).acquire()
+	}
 	if err := begin(); err != nil {
 		t.Errorf("a client that waits: %v", err)
 	}

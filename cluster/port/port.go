@@ -1,8 +1,7 @@
-// Package port has everything of a server on one TLS listener: the API, Raft, links
-// between servers, and agents' streams. The handshake tells which protocol a peer
-// wants, and each protocol asks for its own kind of certificate. The port also counts
-// connections: however many strangers and clients come, there is room for the other
-// servers and for the log's files.
+// Package port multiplexes a server's protocols on one TLS listener: the API, Raft, links between servers,
+// and agents' streams. ALPN selects the protocol, and each protocol requires its own certificate role. The
+// port also limits connections, so that clients cannot exhaust the file descriptors that peers and the
+// Raft log need.
 package port
 
 import (
@@ -37,26 +36,26 @@ type Config struct {
 	// trusts every server certificate of the cluster. It is called in every
 	// handshake, concurrently, and must be quick.
 	Approved func(serverID string) bool
-	// HandshakeTimeout bounds a connection from its acceptance to the end of
+	// HandshakeTimeout limits a connection from its acceptance to the end of
 	// its handshake.
 	HandshakeTimeout time.Duration
-	// MaxStrangers bounds the connections that have shown no certificate of the
-	// cluster, or not yet. If one more comes, the oldest one is closed of whichever
-	// address has most of them. A connection in its handshake takes some 35 KB.
+	// MaxStrangers limits unauthenticated (anonymous) connections, including those in their handshake,
+	// which take about 35 KB each. At the limit, the source IP with the most connections loses its oldest
+	// one.
 	MaxStrangers int
-	// MaxClients bounds the connections of clients and agents. If one more comes, it is
+	// MaxClients limits the connections of clients and agents. If one more comes, it is
 	// refused, unless its owner has fewer connections than another one: then that other
 	// one loses its newest.
 	MaxClients int
-	// MaxPerNode bounds the connections of one node's agent.
+	// MaxPerNode limits the connections of one node's agent.
 	MaxPerNode int
-	// Logger hears of refused connections. Nil discards.
+	// Logger logs refused connections. Nil discards.
 	Logger hclog.Logger
 	// Registerer takes the port's metrics. Nil: they are not registered.
 	Registerer prometheus.Registerer
 }
 
-// DefaultConfig returns the bounds that a port has unless told otherwise.
+// DefaultConfig returns the default limits.
 func DefaultConfig() Config {
 	return Config{HandshakeTimeout: 10 * time.Second, MaxStrangers: 4096, MaxClients: 65536, MaxPerNode: 64}
 }
@@ -78,7 +77,7 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Port has everything of a server on one TLS listener. ALPN tells the protocols apart, and
+// Port multiplexes a server's protocols on one TLS listener. ALPN tells the protocols apart, and
 // each asks for its own role in the handshake:
 //
 //	h2, http/1.1, none   API       any; the API decides for each request
@@ -92,9 +91,9 @@ type Port struct {
 	logger hclog.Logger
 	tls    *tls.Config
 
-	line       *line // in which handshakes wait for a processor
-	entrance   *entrance
-	complaints LogLimit // limits the log lines about refused peers
+	handshakes *handshakeQueue
+	limiter    *connLimiter
+	logLimit   LogLimit // limits the log lines about refused peers
 	revoked    atomic.Pointer[Revoked]
 
 	revokedAdmin atomic.Pointer[func(*x509.Certificate) bool]
@@ -128,15 +127,15 @@ func New(cfg Config) (*Port, error) {
 		cfg.Logger = hclog.NewNullLogger()
 	}
 	logger := cfg.Logger.Named("port")
-	entrance, err := newEntrance(&cfg, logger)
+	limiter, err := newConnLimiter(&cfg, logger)
 	if err != nil {
 		return nil, err
 	}
 	p := &Port{
-		cfg: cfg, logger: logger, entrance: entrance,
-		// The other half of the processors is for connections whose handshake is over.
-		line: newLine((runtime.GOMAXPROCS(0) + 1) / 2),
-		done: make(chan struct{}), active: map[net.Conn]struct{}{},
+		cfg: cfg, logger: logger, limiter: limiter,
+		// The other half of the cores is left for established connections.
+		handshakes: newHandshakeQueue((runtime.GOMAXPROCS(0) + 1) / 2),
+		done:       make(chan struct{}), active: map[net.Conn]struct{}{},
 	}
 	for _, l := range []**listener{&p.api, &p.raft, &p.link, &p.agents} {
 		*l = &listener{port: p, conns: make(chan net.Conn), done: make(chan struct{})}
@@ -220,20 +219,20 @@ func (p *Port) accept() {
 			failing = false
 			p.logger.Info("connections are accepted again")
 		}
-		guest, goes := p.entrance.enter(conn)
-		if goes != nil {
-			_ = goes.Close() // its owner notices that the connection is closed
+		tracked, evicted := p.limiter.track(conn)
+		if evicted != nil {
+			_ = evicted.Close() // its owner notices that the connection is closed
 		}
 		p.wg.Add(1)
 		go func() {
 			defer p.wg.Done()
-			p.handle(guest)
+			p.handle(tracked)
 		}()
 	}
 }
 
 // handle owns the connection until it is handed to a listener.
-func (p *Port) handle(raw *guest) {
+func (p *Port) handle(raw *trackedConn) {
 	p.mu.Lock()
 	p.active[raw] = struct{}{}
 	p.mu.Unlock()
@@ -246,33 +245,33 @@ func (p *Port) handle(raw *guest) {
 		_ = raw.Close() // the handshake's error is what counts
 		return
 	}
-	patience := time.NewTimer(p.cfg.HandshakeTimeout)
-	defer patience.Stop()
+	timeout := time.NewTimer(p.cfg.HandshakeTimeout)
+	defer timeout.Stop()
 	select {
 	case to.conns <- conn:
 	case <-to.done:
 		_ = raw.Close() // nobody listens any more
 	case <-p.done:
 		_ = raw.Close()
-	case <-patience.C:
+	case <-timeout.C:
 		p.logger.Warn("no handler accepted the connection", "remote", raw.RemoteAddr())
 		_ = raw.Close()
 	}
 }
 
-func (p *Port) handshake(raw *guest) (net.Conn, *listener, error) {
+func (p *Port) handshake(raw *trackedConn) (net.Conn, *listener, error) {
 	if err := raw.SetDeadline(time.Now().Add(p.cfg.HandshakeTimeout)); err != nil {
 		return nil, nil, err
 	}
-	turn := &turnConn{guest: raw, line: p.line}
-	defer turn.end()
-	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), turnKey{}, turn), p.cfg.HandshakeTimeout)
+	queued := &handshakeConn{trackedConn: raw, queue: p.handshakes}
+	defer queued.release()
+	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), handshakeConnKey{}, queued), p.cfg.HandshakeTimeout)
 	defer cancel()
-	conn := tls.Server(turn, p.tls)
+	conn := tls.Server(queued, p.tls)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, nil, err
 	}
-	turn.over = true
+	queued.finished = true
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, nil, err
 	}
@@ -284,18 +283,18 @@ func (p *Port) handshake(raw *guest) (net.Conn, *listener, error) {
 		err = p.checkRevoked(id, raw.cert)
 	}
 	switch {
-	case err != nil && to == p.api: // the API answers such a connection, if only with the reason
-		p.entrance.lend(raw)
+	case err != nil && to == p.api: // the API serves it, if only to respond with the reason
+		p.limiter.expireLater(raw)
 		return conn, to, nil
 	case err != nil:
-		return nil, nil, err // the certificate is revoked, or has ended since the handshake
+		return nil, nil, err // the certificate is revoked, or has expired since the handshake
 	}
-	goes, err := p.entrance.settle(raw, id)
-	if goes != nil {
-		_ = goes.Close() // its owner notices that the connection is closed
+	evicted, err := p.limiter.admitByCert(raw, id)
+	if evicted != nil {
+		_ = evicted.Close() // its owner notices that the connection is closed
 	}
 	if err == nil {
-		err = p.checkRevoked(id, raw.cert) // CloseRevoked may have run before settle
+		err = p.checkRevoked(id, raw.cert) // CloseRevoked may have run before admitByCert
 	}
 	if err != nil {
 		return nil, nil, err
@@ -306,22 +305,22 @@ func (p *Port) handshake(raw *guest) (net.Conn, *listener, error) {
 	return &Conn{Conn: conn, Peer: id}, to, nil
 }
 
-type turnKey struct{}
+type handshakeConnKey struct{}
 
-// admit is called when a client's first message was read, before anything expensive
-// happens. Servers go on at once; all others wait for their turn.
+// admit runs after the ClientHello, before any expensive cryptography. Servers bypass the handshake queue,
+// so that a flood cannot delay Raft. All others wait for a slot.
 func (p *Port) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	turn, ok := hello.Context().Value(turnKey{}).(*turnConn)
+	queued, ok := hello.Context().Value(handshakeConnKey{}).(*handshakeConn)
 	if !ok {
 		return nil, errors.New("handshake outside of the port")
 	}
 	if p.cfg.Verifier.HasPass(hello.SupportedProtos) {
-		if goes := p.entrance.vouch(turn.guest); goes != nil {
-			_ = goes.Close() // its owner notices that the connection is closed
+		if evicted := p.limiter.markPendingPeer(queued.trackedConn); evicted != nil {
+			_ = evicted.Close() // its owner notices that the connection is closed
 		}
 		return nil, nil
 	}
-	return nil, turn.begin()
+	return nil, queued.acquire()
 }
 
 func (p *Port) listenerOf(protocol string) *listener {
@@ -337,8 +336,12 @@ func (p *Port) listenerOf(protocol string) *listener {
 	}
 }
 
-// identify checks the certificate for the role that the protocol needs. For the API it
-// does nothing: that answers a bad certificate with 401 and the reason.
+// identify checks the certificate for the role that the protocol needs. For the API it does nothing,
+// because the API rejects a bad certificate with 401 and the reason.
+//
+// Invariant: only a server that is a member, or whose join was approved, reaches the Raft and link
+// listeners. Raft trusts every message, and a removed server still has a valid certificate. The check runs
+// in VerifyConnection, so it covers resumed TLS sessions too.
 func (p *Port) identify(cs tls.ConnectionState) (pki.Identity, error) {
 	switch cs.NegotiatedProtocol {
 	case wire.ProtoRaft, wire.ProtoLink:
@@ -370,7 +373,7 @@ func (p *Port) identifyServer(chain []*x509.Certificate) (pki.Identity, error) {
 var ErrNotMember = errors.New("not a member")
 
 func (p *Port) refused(protocol string, err error) error {
-	if n := p.complaints.Due(); n > 0 {
+	if n := p.logLimit.Due(); n > 0 {
 		p.logger.Warn("peer refused", "protocol", protocol, "reason", err, "refused", n)
 	}
 	return fmt.Errorf("%s: %w", protocol, err)

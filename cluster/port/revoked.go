@@ -32,15 +32,19 @@ func (p *Port) checkRevoked(id pki.Identity, cert *x509.Certificate) error {
 
 // CloseRevoked closes a node's connections whose certificate is revoked now, with the requests,
 // watches and streams on them, and returns how many. An empty name means all nodes.
+//
+// Invariant: no connection stays authenticated by a certificate that was revoked before this call. A
+// handshake checks for revocation again after it has registered its connection. So either this call finds
+// the connection, or the handshake sees the revocation.
 func (p *Port) CloseRevoked(node string) (closed int) { return p.closeRevoked(pki.RoleAgent, node) }
 
 // CloseRevokedAdmins is CloseRevoked for administrators.
 func (p *Port) CloseRevokedAdmins() (closed int) { return p.closeRevoked(pki.RoleAdmin, "") }
 
 func (p *Port) closeRevoked(role pki.Role, name string) (closed int) {
-	for _, g := range p.entrance.withRole(role, name) {
-		if p.checkRevoked(*g.identity, g.cert) != nil {
-			_ = g.Close() // its owner notices that the connection is closed
+	for _, tc := range p.limiter.withRole(role, name) {
+		if p.checkRevoked(*tc.identity, tc.cert) != nil {
+			_ = tc.Close() // its owner notices that the connection is closed
 			closed++
 		}
 	}
@@ -49,9 +53,9 @@ func (p *Port) closeRevoked(role pki.Role, name string) (closed int) {
 
 // CloseAgents closes the connections of the agents whose certificate matches, and returns how many.
 func (p *Port) CloseAgents(matches func(*x509.Certificate) bool) (closed int) {
-	for _, g := range p.entrance.withRole(pki.RoleAgent, "") {
-		if matches(g.cert) {
-			_ = g.Close() // its owner notices that the connection is closed
+	for _, tc := range p.limiter.withRole(pki.RoleAgent, "") {
+		if matches(tc.cert) {
+			_ = tc.Close() // its owner notices that the connection is closed
 			closed++
 		}
 	}
@@ -59,10 +63,10 @@ func (p *Port) CloseAgents(matches func(*x509.Certificate) bool) (closed int) {
 }
 
 // withRole returns the connections of one identity, or for an empty name those of the whole role.
-func (e *entrance) withRole(role pki.Role, name string) (guests []*guest) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	groups := e.clients.groups
+func (l *connLimiter) withRole(role pki.Role, name string) (conns []*trackedConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	groups := l.clients.groups
 	if name != "" {
 		groups = map[string]*connGroup{name: groups[pki.Identity{Role: role, Name: name}.String()]}
 	}
@@ -70,11 +74,11 @@ func (e *entrance) withRole(role pki.Role, name string) (guests []*guest) {
 		if p == nil {
 			continue
 		}
-		for place := p.guests.Front(); place != nil; place = place.Next() {
-			if g := place.Value.(*guest); g.identity != nil && g.identity.Role == role {
-				guests = append(guests, g)
+		for element := p.conns.Front(); element != nil; element = element.Next() {
+			if tc := element.Value.(*trackedConn); tc.identity != nil && tc.identity.Role == role {
+				conns = append(conns, tc)
 			}
 		}
 	}
-	return guests
+	return conns
 }

@@ -212,9 +212,8 @@ func stall(t *testing.T, port *Port, from string, count int, hello []byte) (open
 	return open
 }
 
-// TestStalledHandshakesHoldNothing: strangers leave more handshakes half-way than there
-// are places, and keep them there. A client, a server and a server of an earlier version
-// get through all the same, from elsewhere and from the strangers' own address.
+// Anonymous clients stall more handshakes than there are slots. A client, a server and a server of an
+// earlier version still connect, from another address and from the same one.
 func TestStalledHandshakesHoldNothing(t *testing.T) {
 	c := newCredentials(t)
 	port := c.port(func(cfg *Config) { cfg.MaxStrangers, cfg.HandshakeTimeout = 16, time.Hour })
@@ -254,7 +253,7 @@ func TestStalledHandshakesHoldNothing(t *testing.T) {
 }
 
 // TestHerdGetsIn: agents that come back all at once, from one address and more than
-// there are places for, all get in, though some have to try again.
+// there are slots for, all get in, though some have to try again.
 func TestHerdGetsIn(t *testing.T) {
 	c := newCredentials(t)
 	port := c.port(func(cfg *Config) {
@@ -288,18 +287,18 @@ func TestHerdGetsIn(t *testing.T) {
 	t.Logf("%d tries more than agents", again.Load())
 }
 
-// testEntrance is an entrance with a way to send guests through it.
-type testEntrance struct {
-	*entrance
+// testLimiter is a connLimiter with helpers that add connections.
+type testLimiter struct {
+	*connLimiter
 	t *testing.T
 }
 
-func newTestEntrance(t *testing.T, cfg Config) *testEntrance {
-	e, err := newEntrance(&cfg, hclog.NewNullLogger())
+func newTestLimiter(t *testing.T, cfg Config) *testLimiter {
+	e, err := newConnLimiter(&cfg, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &testEntrance{e, t}
+	return &testLimiter{e, t}
 }
 
 // fromConn is a connection that comes from an address.
@@ -313,184 +312,181 @@ func (c *fromConn) RemoteAddr() net.Addr {
 }
 func (c *fromConn) Close() error { return nil }
 
-// enter returns the guest after who had to go for it has gone.
-func (e *testEntrance) enter(from string) (g, goes *guest) {
+// track adds a connection, and closes the one that it evicts.
+func (e *testLimiter) track(from string) (tc, evicted *trackedConn) {
 	e.t.Helper()
-	g, goes = e.entrance.enter(&fromConn{from: from})
-	if goes != nil {
-		if err := goes.Close(); err != nil {
+	tc, evicted = e.connLimiter.track(&fromConn{from: from})
+	if evicted != nil {
+		if err := evicted.Close(); err != nil {
 			e.t.Fatal(err)
 		}
 	}
-	return g, goes
+	return tc, evicted
 }
 
-func (e *testEntrance) settle(from string, role pki.Role, name string) (g, goes *guest, err error) {
-	g, _ = e.enter(from)
-	goes, err = e.entrance.settle(g, pki.Identity{Role: role, Name: name})
-	return g, goes, err
+func (e *testLimiter) admitByCert(from string, role pki.Role, name string) (tc, evicted *trackedConn, err error) {
+	tc, _ = e.track(from)
+	evicted, err = e.connLimiter.admitByCert(tc, pki.Identity{Role: role, Name: name})
+	return tc, evicted, err
 }
 
-func (e *testEntrance) check(step string, unknown, known, vouched, clients int) {
+func (e *testLimiter) check(step string, unknown, known, pendingPeers, clients int) {
 	e.t.Helper()
-	if got, want := fmt.Sprint(e.strangers[0].taken, e.strangers[1].taken, e.vouched.taken, e.clients.taken), fmt.Sprint(unknown, known, vouched, clients); got != want {
+	if got, want := fmt.Sprint(e.anonymous[0].total, e.anonymous[1].total, e.pendingPeers.total, e.clients.total), fmt.Sprint(unknown, known, pendingPeers, clients); got != want {
 		e.t.Errorf("%s: unknown, known, vouched, clients are %s, want %s", step, got, want)
 	}
 }
 
-// TestStrangersShare: the origin that has most places gives one up, its oldest, and
-// half of them are for origins that members have come from.
-func TestStrangersShare(t *testing.T) {
-	e := newTestEntrance(t, Config{MaxStrangers: 4, MaxClients: 10, MaxPerNode: 2})
-	lone, _ := e.enter("10.0.0.1:1")
-	first, _ := e.enter("[2001:db8::1]:1")
-	second, _ := e.enter("[2001:db8::2]:2") // the same network
-	e.enter("[2001:db8::3]:3")
-	if _, goes := e.enter("10.0.0.2:1"); goes != first {
+// The source with the most connections loses its oldest. Half of the slots are for known sources.
+func TestAnonymousLimitIsFair(t *testing.T) {
+	e := newTestLimiter(t, Config{MaxStrangers: 4, MaxClients: 10, MaxPerNode: 2})
+	lone, _ := e.track("10.0.0.1:1")
+	first, _ := e.track("[2001:db8::1]:1")
+	second, _ := e.track("[2001:db8::2]:2") // the same network
+	e.track("[2001:db8::3]:3")
+	if _, evicted := e.track("10.0.0.2:1"); evicted != first {
 		t.Error("not the oldest of the origin with most goes")
 	}
-	if _, goes := e.enter("10.0.0.3:1"); goes != second {
+	if _, evicted := e.track("10.0.0.3:1"); evicted != second {
 		t.Error("not the next one")
 	}
-	if _, goes := e.enter("10.0.0.4:1"); goes != lone {
+	if _, evicted := e.track("10.0.0.4:1"); evicted != lone {
 		t.Error("not the oldest of all goes where all have as many")
 	}
 	e.check("strangers alone", 4, 0, 0, 0)
 
-	member, _, err := e.settle("10.1.0.1:1", pki.RoleAgent, "w1")
+	member, _, err := e.admitByCert("10.1.0.1:1", pki.RoleAgent, "w1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	e.check("a member", 3, 0, 0, 1)
-	var herd []*guest
+	var herd []*trackedConn
 	for i := range 4 {
-		g, _ := e.enter(fmt.Sprintf("10.1.0.1:%d", i+2))
-		herd = append(herd, g)
+		tc, _ := e.track(fmt.Sprintf("10.1.0.1:%d", i+2))
+		herd = append(herd, tc)
 	}
 	e.check("its origin is known", 2, 2, 0, 1)
-	if goes := e.vouch(herd[3]); goes != nil {
+	if evicted := e.markPendingPeer(herd[3]); evicted != nil {
 		t.Error("somebody went for a server")
 	}
 	e.check("one is a server", 2, 1, 1, 1)
-	if _, err := e.entrance.settle(herd[0], pki.Identity{Role: pki.RoleAgent, Name: "w1"}); !errors.Is(err, errGone) {
+	if _, err := e.connLimiter.admitByCert(herd[0], pki.Identity{Role: pki.RoleAgent, Name: "w1"}); !errors.Is(err, errEvicted) {
 		t.Errorf("one that had to go says who it is: %v", err)
 	}
-	for _, g := range append(herd, member) {
-		_ = errors.Join(g.Close(), g.Close())
+	for _, tc := range append(herd, member) {
+		_ = errors.Join(tc.Close(), tc.Close())
 	}
 	e.check("they have gone", 2, 0, 0, 0)
 }
 
-// TestClientsShare: one agent has its bound, and whoever has most makes room for those
-// who have less. Servers do not count.
-func TestClientsShare(t *testing.T) {
-	e := newTestEntrance(t, Config{MaxStrangers: 4, MaxClients: 4, MaxPerNode: 2})
-	must := func(role pki.Role, name string) *guest {
+// Each agent has a limit, and the identity with the most connections loses one. Servers do not count.
+func TestClientLimitIsFair(t *testing.T) {
+	e := newTestLimiter(t, Config{MaxStrangers: 4, MaxClients: 4, MaxPerNode: 2})
+	must := func(role pki.Role, name string) *trackedConn {
 		t.Helper()
-		g, goes, err := e.settle("10.0.0.1:1", role, name)
-		if err != nil || goes != nil {
+		tc, evicted, err := e.admitByCert("10.0.0.1:1", role, name)
+		if err != nil || evicted != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		return g
+		return tc
 	}
 	must(pki.RoleAgent, "w1")
 	must(pki.RoleAgent, "w1")
-	if _, _, err := e.settle("10.0.0.1:1", pki.RoleAgent, "w1"); !errors.Is(err, errTooManyOfNode) {
+	if _, _, err := e.admitByCert("10.0.0.1:1", pki.RoleAgent, "w1"); !errors.Is(err, errTooManyOfNode) {
 		t.Errorf("a third one of a node: %v", err)
 	}
 	must(pki.RoleAdmin, pki.AdminUser)
 	must(pki.RoleServer, "b-00000002")
 	newest := must(pki.RoleAdmin, pki.AdminUser)
-	if _, _, err := e.settle("10.0.0.1:1", pki.RoleAdmin, pki.AdminUser); !errors.Is(err, errTooManyClients) {
+	if _, _, err := e.admitByCert("10.0.0.1:1", pki.RoleAdmin, pki.AdminUser); !errors.Is(err, errTooManyClients) {
 		t.Errorf("one more of who has most: %v", err)
 	}
-	last, goes, err := e.settle("10.0.0.1:1", pki.RoleAgent, "w2")
-	if err != nil || goes == nil || goes.owner == last.owner || goes.owner == newest.owner && goes != newest {
+	last, evicted, err := e.admitByCert("10.0.0.1:1", pki.RoleAgent, "w2")
+	if err != nil || evicted == nil || evicted.owner == last.owner || evicted.owner == newest.owner && evicted != newest {
 		t.Errorf("one who has nothing: %v", err)
 	}
-	if _, _, err := e.settle("10.0.0.1:1", pki.RoleAgent, "w2"); !errors.Is(err, errTooManyClients) {
+	if _, _, err := e.admitByCert("10.0.0.1:1", pki.RoleAgent, "w2"); !errors.Is(err, errTooManyClients) {
 		t.Errorf("one who has as many as any other: %v", err)
 	}
 	e.check("in the end", 0, 0, 0, 4)
 }
 
-// TestTokenMakesAClient: who shows a good token stays, and counts among the clients,
-// under the same bound.
+// A connection with a valid token does not expire, and counts against the client limit.
 func TestTokenMakesAClient(t *testing.T) {
-	e := newTestEntrance(t, Config{MaxStrangers: 4, MaxClients: 2, MaxPerNode: 2})
-	var guests []*guest
+	e := newTestLimiter(t, Config{MaxStrangers: 4, MaxClients: 2, MaxPerNode: 2})
+	var conns []*trackedConn
 	for i := range 4 {
-		g, _ := e.enter(fmt.Sprintf("10.0.0.%d:1", i))
-		guests = append(guests, g)
+		tc, _ := e.track(fmt.Sprintf("10.0.0.%d:1", i))
+		conns = append(conns, tc)
 	}
-	e.lend(guests[0])
+	e.expireLater(conns[0])
 	for range 2 { // each request says so again
-		if err := guests[0].welcome("account"); err != nil {
+		if err := conns[0].authenticate("account"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if guests[0].life.Stop() {
+	if conns[0].expiry.Stop() {
 		t.Error("its connection still ends soon")
 	}
 	e.check("one has a token", 3, 0, 0, 1)
-	if err := guests[1].welcome("account"); err != nil {
+	if err := conns[1].authenticate("account"); err != nil {
 		t.Fatal(err)
 	}
-	if err := guests[2].welcome("account"); !errors.Is(err, errTooManyClients) {
+	if err := conns[2].authenticate("account"); !errors.Is(err, errTooManyClients) {
 		t.Errorf("one more of who has most: %v", err)
 	}
-	if err := guests[3].welcome("other"); err != nil {
+	if err := conns[3].authenticate("other"); err != nil {
 		t.Errorf("one who has nothing: %v", err)
 	}
-	if err := guests[1].welcome("account"); !errors.Is(err, errGone) {
+	if err := conns[1].authenticate("account"); !errors.Is(err, errEvicted) {
 		t.Errorf("one that had to go goes on: %v", err)
 	}
 	e.check("in the end", 0, 0, 0, 2)
 }
 
-// TestLineIsFair: who comes in thousands does not stand before who comes alone.
-func TestLineIsFair(t *testing.T) {
+// A source with thousands of handshakes does not starve a source with one.
+func TestHandshakeQueueIsFair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLine(1)
+		l := newHandshakeQueue(1)
 		served := make(chan string, 2000)
-		join := func(g *guest) {
-			if err := l.begin(g, false); err != nil {
+		join := func(tc *trackedConn) {
+			if err := l.acquire(tc, false); err != nil {
 				served <- "left"
 				return
 			}
-			served <- g.origin
-			l.end()
+			served <- tc.source
+			l.release()
 		}
-		holder := &guest{gone: make(chan struct{})}
-		if err := l.begin(holder, false); err != nil {
+		holder := &trackedConn{closed: make(chan struct{})}
+		if err := l.acquire(holder, false); err != nil {
 			t.Fatal(err)
 		}
 		for range 1000 {
-			go join(&guest{origin: "flood", gone: make(chan struct{})})
+			go join(&trackedConn{source: "flood", closed: make(chan struct{})})
 		}
 		synctest.Wait()
-		leaves := &guest{origin: "impatient", gone: make(chan struct{})}
-		go join(&guest{origin: "alone", gone: make(chan struct{})})
-		go join(&guest{origin: "member", known: true, gone: make(chan struct{})})
+		leaves := &trackedConn{source: "impatient", closed: make(chan struct{})}
+		go join(&trackedConn{source: "alone", closed: make(chan struct{})})
+		go join(&trackedConn{source: "member", knownSource: true, closed: make(chan struct{})})
 		go join(leaves)
 		synctest.Wait()
-		close(leaves.gone)
+		close(leaves.closed)
 		if got := <-served; got != "left" {
 			t.Errorf("%s was served out of turn", got)
 		}
-		l.end()
-		places := map[string]int{}
-		for place := range 1002 {
-			places[<-served] = place
+		l.release()
+		positions := map[string]int{}
+		for element := range 1002 {
+			positions[<-served] = element
 		}
-		if places["member"] > 1 {
-			t.Errorf("a member was number %d", places["member"])
+		if positions["member"] > 1 {
+			t.Errorf("a member was number %d", positions["member"])
 		}
-		if places["alone"] > 100 { // one in 2^100
-			t.Errorf("one who came alone was number %d", places["alone"])
+		if positions["alone"] > 100 { // one in 2^100
+			t.Errorf("one who came alone was number %d", positions["alone"])
 		}
 		synctest.Wait()
-		if l.free != 1 || len(l.waiting[0].origins)+len(l.waiting[1].origins) != 0 {
+		if l.free != 1 || len(l.waiting[0].bySource)+len(l.waiting[1].bySource) != 0 {
 			t.Errorf("%d free, %v", l.free, l.waiting)
 		}
 	})
