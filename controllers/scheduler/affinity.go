@@ -12,54 +12,53 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-// company is a term of pod affinity or anti-affinity: the pods that it is about, counted.
-type company struct {
-	*census
-	// itself: the pod is one of those that it wants near it. So the first one of them may
-	// go anywhere.
-	itself bool
-	weight int64 // of a preference; below 0 to be far from them
+// affinityTerm is a pod affinity or anti-affinity term, with the counts of its matching pods.
+type affinityTerm struct {
+	*podCounts
+	// matchesSelf is set if the pod matches its own term. The first such pod may go to any domain.
+	matchesSelf bool
+	weight      int64 // of a preferred term; negative for anti-affinity
 }
 
-// near reports whether a node has the pods around it that a required term wants.
-func (c *company) near(n *node) bool {
+// satisfiesAffinity reports whether the node's domain has a matching pod, or needs none.
+func (c *affinityTerm) satisfiesAffinity(n *node) bool {
 	count, ok := c.at(n)
-	return ok && (count > 0 || c.itself && c.total == 0)
+	return ok && (count > 0 || c.matchesSelf && c.total == 0)
 }
 
-// far reports whether a node has none of the pods around it.
-func (c *company) far(n *node) bool {
+// satisfiesAntiAffinity reports whether the node's domain has no matching pod.
+func (c *affinityTerm) satisfiesAntiAffinity(n *node) bool {
 	count, _ := c.at(n)
 	return count == 0
 }
 
-// companies is what a pod says about other pods, and they about it.
-type companies struct {
-	near      []company
-	far       []company
-	preferred []company
-	keptOff   []*census // of pods that do not want this one near them
+// affinityTerms holds a pod's own terms, and the terms of existing pods that select it.
+type affinityTerms struct {
+	affinity             []affinityTerm
+	antiAffinity         []affinityTerm
+	preferred            []affinityTerm
+	existingAntiAffinity []*podCounts // of pods whose required anti-affinity selects this one
 }
 
-func (s *State) companiesOf(pod *corev1.Pod) (out companies, err error) {
-	for _, c := range s.keepingOff.in[pod.Namespace] {
+func (s *State) affinityTermsOf(pod *corev1.Pod) (out affinityTerms, err error) {
+	for _, c := range s.antiAffinities.byNamespace[pod.Namespace] {
 		if c.total > 0 && c.selects(pod) {
-			out.keptOff = append(out.keptOff, c)
+			out.existingAntiAffinity = append(out.existingAntiAffinity, c)
 		}
 	}
-	for _, c := range s.wishing.in[pod.Namespace] {
+	for _, c := range s.preferences.byNamespace[pod.Namespace] {
 		if c.total > 0 && c.selects(pod) {
-			out.preferred = append(out.preferred, company{census: c, weight: c.weight})
+			out.preferred = append(out.preferred, affinityTerm{podCounts: c, weight: c.weight})
 		}
 	}
 	affinity := pod.Spec.Affinity
 	if affinity == nil {
 		return out, nil
 	}
-	required := func(terms []corev1.PodAffinityTerm) (list []company) {
+	required := func(terms []corev1.PodAffinityTerm) (list []affinityTerm) {
 		for i := range terms {
-			var c company
-			if c, err = s.companyOf(pod, &terms[i], err); err == nil {
+			var c affinityTerm
+			if c, err = s.affinityTermOf(pod, &terms[i], err); err == nil {
 				list = append(list, c)
 			}
 		}
@@ -67,114 +66,112 @@ func (s *State) companiesOf(pod *corev1.Pod) (out companies, err error) {
 	}
 	prefer := func(terms []corev1.WeightedPodAffinityTerm, sign int64) {
 		for i := range terms {
-			var c company
-			if c, err = s.companyOf(pod, &terms[i].PodAffinityTerm, err); err == nil {
+			var c affinityTerm
+			if c, err = s.affinityTermOf(pod, &terms[i].PodAffinityTerm, err); err == nil {
 				c.weight = sign * int64(terms[i].Weight)
 				out.preferred = append(out.preferred, c)
 			}
 		}
 	}
 	if a := affinity.PodAffinity; a != nil {
-		out.near = required(a.RequiredDuringSchedulingIgnoredDuringExecution)
+		out.affinity = required(a.RequiredDuringSchedulingIgnoredDuringExecution)
 		prefer(a.PreferredDuringSchedulingIgnoredDuringExecution, 1)
 	}
 	if a := affinity.PodAntiAffinity; a != nil {
-		out.far = required(a.RequiredDuringSchedulingIgnoredDuringExecution)
+		out.antiAffinity = required(a.RequiredDuringSchedulingIgnoredDuringExecution)
 		prefer(a.PreferredDuringSchedulingIgnoredDuringExecution, -1)
 	}
 	return out, err
 }
 
-// companyOf counts the pods that a term is about. It does nothing after an earlier error.
-func (s *State) companyOf(pod *corev1.Pod, term *corev1.PodAffinityTerm, earlier error) (company, error) {
+// affinityTermOf counts the pods that a term selects. It does nothing after an earlier error.
+func (s *State) affinityTermOf(pod *corev1.Pod, term *corev1.PodAffinityTerm, earlier error) (affinityTerm, error) {
 	if earlier != nil {
-		return company{}, earlier
+		return affinityTerm{}, earlier
 	}
-	who, err := s.crowdOf(pod, term)
+	pods, err := s.podSelectorOf(pod, term)
 	if err != nil {
-		return company{}, err
+		return affinityTerm{}, err
 	}
-	c, isNew := s.matching.find(who, s.topology(term.TopologyKey), term.TopologyKey, "")
+	c, isNew := s.matching.getOrCreate(pods, s.topology(term.TopologyKey), term.TopologyKey, "")
 	if isNew {
-		s.take(c)
+		s.countExisting(c)
 	}
-	return company{census: c, itself: c.selects(pod)}, nil
+	return affinityTerm{podCounts: c, matchesSelf: c.selects(pod)}, nil
 }
 
-// keptOffBy returns the censuses of those who want to be far from the same pods as this
-// one does. A term that cannot be read keeps off nobody: the pod itself could not have
-// been placed by it.
-func (s *State) keptOffBy(pod *corev1.Pod) (off []*census) {
+// antiAffinityCountsOf returns, for each required anti-affinity term of the pod, the counts of the pods
+// that have this term. An invalid term is skipped: the pod could not have been scheduled with it.
+func (s *State) antiAffinityCountsOf(pod *corev1.Pod) (counts []*podCounts) {
 	if pod.Spec.Affinity == nil || pod.Spec.Affinity.PodAntiAffinity == nil {
 		return nil
 	}
 	terms := pod.Spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	for i := range terms {
-		who, err := s.crowdOf(pod, &terms[i])
+		pods, err := s.podSelectorOf(pod, &terms[i])
 		if err != nil {
 			continue
 		}
-		c, _ := s.keepingOff.find(who, s.topology(terms[i].TopologyKey), terms[i].TopologyKey, "")
-		off = append(off, c)
+		c, _ := s.antiAffinities.getOrCreate(pods, s.topology(terms[i].TopologyKey), terms[i].TopologyKey, "")
+		counts = append(counts, c)
 	}
-	return off
+	return counts
 }
 
-// wishesOf returns the censuses of those who would like the same pods near them, or far from
-// them, as this one does. Wishes about pods of other namespaces do not move these: their
-// owners could neither see why nor forbid it.
-func (s *State) wishesOf(pod *corev1.Pod) (wishes []*census) {
-	wish := func(terms []corev1.WeightedPodAffinityTerm, sign int64) {
+// preferenceCountsOf returns, for each preferred term of the pod, the counts of the pods that have this
+// term. Such a term does not affect pods of other namespaces, because their owners could neither see nor
+// forbid it.
+func (s *State) preferenceCountsOf(pod *corev1.Pod) (counts []*podCounts) {
+	add := func(terms []corev1.WeightedPodAffinityTerm, sign int64) {
 		for i := range terms {
 			term, weight := &terms[i].PodAffinityTerm, sign*int64(terms[i].Weight)
-			who, err := s.crowdOf(pod, term)
-			if err != nil || !slices.Contains(who.namespaces, pod.Namespace) {
+			pods, err := s.podSelectorOf(pod, term)
+			if err != nil || !slices.Contains(pods.namespaces, pod.Namespace) {
 				continue
 			}
-			who.namespaces = []string{pod.Namespace}
-			c, _ := s.wishing.find(who, s.topology(term.TopologyKey), term.TopologyKey, strconv.FormatInt(weight, 10))
+			pods.namespaces = []string{pod.Namespace}
+			c, _ := s.preferences.getOrCreate(pods, s.topology(term.TopologyKey), term.TopologyKey, strconv.FormatInt(weight, 10))
 			c.weight = weight
-			wishes = append(wishes, c)
+			counts = append(counts, c)
 		}
 	}
 	if affinity := pod.Spec.Affinity; affinity != nil && affinity.PodAffinity != nil {
-		wish(affinity.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution, 1)
+		add(affinity.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution, 1)
 	}
 	if affinity := pod.Spec.Affinity; affinity != nil && affinity.PodAntiAffinity != nil {
-		wish(affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution, -1)
+		add(affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution, -1)
 	}
-	return wishes
+	return counts
 }
 
-// crowdOf returns the pods that a term of this pod is about.
-func (s *State) crowdOf(pod *corev1.Pod, term *corev1.PodAffinityTerm) (crowd, error) {
+// podSelectorOf resolves the namespaces and the label selector of a term.
+func (s *State) podSelectorOf(pod *corev1.Pod, term *corev1.PodAffinityTerm) (podSelector, error) {
 	selector, err := selectorOf(pod, term.LabelSelector, term.MatchLabelKeys, term.MismatchLabelKeys)
 	if err != nil {
-		return crowd{}, fmt.Errorf("label selector of pod affinity: %w", err)
+		return podSelector{}, fmt.Errorf("label selector of pod affinity: %w", err)
 	}
 	if len(term.Namespaces) == 0 && term.NamespaceSelector == nil {
-		return crowd{namespaces: []string{pod.Namespace}, selector: selector}, nil
+		return podSelector{namespaces: []string{pod.Namespace}, selector: selector}, nil
 	}
-	among := map[string]bool{}
+	namespaces := map[string]bool{}
 	for _, name := range term.Namespaces {
-		among[name] = true
+		namespaces[name] = true
 	}
 	if term.NamespaceSelector != nil {
 		chosen, err := metav1.LabelSelectorAsSelector(term.NamespaceSelector)
 		if err != nil {
-			return crowd{}, fmt.Errorf("namespace selector of pod affinity: %w", err)
+			return podSelector{}, fmt.Errorf("namespace selector of pod affinity: %w", err)
 		}
 		for name, set := range s.namespaceLabels() {
 			if chosen.Matches(set) {
-				among[name] = true
+				namespaces[name] = true
 			}
 		}
 	}
-	return crowd{namespaces: slices.Sorted(maps.Keys(among)), selector: selector}, nil
+	return podSelector{namespaces: slices.Sorted(maps.Keys(namespaces)), selector: selector}, nil
 }
 
-// selectorOf adds to a selector that some labels must be like those of the pod, and
-// others must not.
+// selectorOf merges matchLabelKeys (same) and mismatchLabelKeys (different) into a selector.
 func selectorOf(pod *corev1.Pod, base *metav1.LabelSelector, same, different []string) (labels.Selector, error) {
 	selector, err := metav1.LabelSelectorAsSelector(base)
 	if err != nil {
@@ -184,7 +181,7 @@ func selectorOf(pod *corev1.Pod, base *metav1.LabelSelector, same, different []s
 		for _, key := range keys {
 			value, ok := pod.Labels[key]
 			if !ok || err != nil {
-				continue // a label that the pod does not have says nothing
+				continue // a key that the pod lacks is ignored
 			}
 			var r *labels.Requirement
 			if r, err = labels.NewRequirement(key, operator, []string{value}); err == nil {

@@ -75,7 +75,7 @@ func place(t *testing.T, c Cluster, pod *corev1.Pod) string {
 	return node.Name
 }
 
-func TestPodsNearOthers(t *testing.T) {
+func TestPodAffinity(t *testing.T) {
 	nodes := []*corev1.Node{testNode("a", inZone("1")), testNode("b", inZone("2")), testNode("c")}
 	db := testPod(in("shop"), labelled("app", "db"), on("b"))
 	namespaces := map[string]labels.Set{"shop": {"team": "sales"}, "else": {}}
@@ -107,7 +107,7 @@ func TestPodsNearOthers(t *testing.T) {
 	}
 }
 
-func TestPodsFarFromOthers(t *testing.T) {
+func TestPodAntiAffinity(t *testing.T) {
 	nodes := []*corev1.Node{testNode("a", inZone("1")), testNode("b", inZone("2"))}
 	loner := testPod(labelled("app", "db"), far(byZone(app("db"))))
 	s := New(Cluster{Nodes: nodes})
@@ -177,9 +177,8 @@ func TestPreferredPodAffinity(t *testing.T) {
 	}
 }
 
-// TestWishesOfPlacedPods: new pods mind what the others would like, although they do not care
-// themselves.
-func TestWishesOfPlacedPods(t *testing.T) {
+// The preferred terms of existing pods affect a new pod that has none itself.
+func TestPreferencesOfExistingPods(t *testing.T) {
 	nodes := []*corev1.Node{testNode("a", inZone("1")), testNode("b", inZone("2"))}
 	term := byZone(app("web"))
 	term.NamespaceSelector = &metav1.LabelSelector{}
@@ -253,7 +252,7 @@ func TestTopologySpread(t *testing.T) {
 	}
 }
 
-func TestSpreadAsAWishEvensOut(t *testing.T) {
+func TestSoftSpreadEvensOut(t *testing.T) {
 	var nodes []*corev1.Node
 	for i := range 8 {
 		nodes = append(nodes, testNode(fmt.Sprint(i), inZone(fmt.Sprint(min(i, 2))))) // six of them are in one zone

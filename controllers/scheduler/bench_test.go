@@ -35,7 +35,7 @@ func BenchmarkPlan(b *testing.B) {
 				name := fmt.Sprint("app-", i%100)
 				pods = append(pods, testPod(in("default"), labelled("app", name), owned(types.UID(name)), asking("100m", "64Mi"), with.rules(name)))
 			}
-			began := processorTime(b)
+			began := cpuTime(b)
 			for b.Loop() {
 				s, random := New(Cluster{Nodes: nodes}), rand.New(rand.NewPCG(1, 1))
 				for _, pod := range pods {
@@ -44,14 +44,14 @@ func BenchmarkPlan(b *testing.B) {
 					}
 				}
 			}
-			b.ReportMetric(float64(b.N*len(pods))/(processorTime(b)-began).Seconds(), "pods/cpu-s")
+			b.ReportMetric(float64(b.N*len(pods))/(cpuTime(b)-began).Seconds(), "pods/cpu-s")
 		})
 	}
 }
 
-// processorTime is how long this process has computed: on a busy machine that says more
+// cpuTime is how long this process has computed: on a busy machine that says more
 // than the time that has passed.
-func processorTime(b *testing.B) time.Duration {
+func cpuTime(b *testing.B) time.Duration {
 	var used syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
 		b.Fatal(err)

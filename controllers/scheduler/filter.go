@@ -4,25 +4,24 @@ import "cmp"
 
 // The reasons that come from other pods, in the words of kube-scheduler.
 const (
-	noPorts       = "node(s) didn't have free ports for the requested pod ports"
-	noDomain      = "node(s) didn't match pod topology spread constraints (missing required label)"
-	tooSkewed     = "node(s) didn't match pod topology spread constraints"
-	notNear       = "node(s) didn't match pod affinity rules"
-	notFar        = "node(s) didn't match pod anti-affinity rules"
-	othersKeepOff = "node(s) didn't satisfy existing pods anti-affinity rules"
+	noPorts                      = "node(s) didn't have free ports for the requested pod ports"
+	noDomain                     = "node(s) didn't match pod topology spread constraints (missing required label)"
+	tooSkewed                    = "node(s) didn't match pod topology spread constraints"
+	affinityMismatch             = "node(s) didn't match pod affinity rules"
+	antiAffinityMismatch         = "node(s) didn't match pod anti-affinity rules"
+	existingAntiAffinityMismatch = "node(s) didn't satisfy existing pods anti-affinity rules"
 )
 
 // fits reports whether the node can take the pod.
 func (r *request) fits(n *node) bool {
-	return r.nodeFits.of[n.index].why == "" && n.has(r.amounts) && r.disturbed(n) == "" && r.freePorts(n) && r.lacksVolumes(n) == ""
+	return r.nodeFits.byNode[n.index].reason == "" && n.has(r.amounts) && r.topologyConflict(n) == "" && r.freePorts(n) && r.volumeConflict(n) == ""
 }
 
-// reasons lists why the node cannot take the pod; nothing means that it can. Only
-// resources can give more than one reason: the others end the look at the node, in the
-// order in which Kubernetes has them.
+// reasons lists why the node cannot take the pod, and is empty if it can. The filters run in
+// kube-scheduler's order, and the first failure ends the check. Only resources can give several reasons.
 func (r *request) reasons(n *node) []string {
-	if why := r.nodeFits.of[n.index].why; why != "" {
-		return []string{why}
+	if reason := r.nodeFits.byNode[n.index].reason; reason != "" {
+		return []string{reason}
 	}
 	if !r.freePorts(n) {
 		return []string{noPorts}
@@ -40,13 +39,13 @@ func (r *request) reasons(n *node) []string {
 	if len(short) > 0 {
 		return short
 	}
-	if why := cmp.Or(r.disturbed(n), r.lacksVolumes(n)); why != "" {
-		return []string{why}
+	if reason := cmp.Or(r.topologyConflict(n), r.volumeConflict(n)); reason != "" {
+		return []string{reason}
 	}
 	return nil
 }
 
-// has reports whether so much is left.
+// has reports whether the node has these amounts free.
 func (n *node) has(amounts []amount) bool {
 	for _, a := range amounts {
 		if a.resource >= len(n.capacity) || n.used[a.resource]+a.quantity > n.capacity[a.resource] {
@@ -67,8 +66,8 @@ func (r *request) freePorts(n *node) bool {
 	return true
 }
 
-// disturbed says how the pods around the node speak against it, or is "".
-func (r *request) disturbed(n *node) string {
+// topologyConflict returns the reason if the node violates a spread constraint or pod affinity, or "".
+func (r *request) topologyConflict(n *node) string {
 	for i := range r.spreads {
 		skew, ok := r.spreads[i].skew(n)
 		if !ok {
@@ -78,19 +77,19 @@ func (r *request) disturbed(n *node) string {
 			return tooSkewed
 		}
 	}
-	for i := range r.near {
-		if !r.near[i].near(n) {
-			return notNear
+	for i := range r.affinity {
+		if !r.affinity[i].satisfiesAffinity(n) {
+			return affinityMismatch
 		}
 	}
-	for i := range r.far {
-		if !r.far[i].far(n) {
-			return notFar
+	for i := range r.antiAffinity {
+		if !r.antiAffinity[i].satisfiesAntiAffinity(n) {
+			return antiAffinityMismatch
 		}
 	}
-	for _, c := range r.keptOff {
+	for _, c := range r.existingAntiAffinity {
 		if count, _ := c.at(n); count > 0 {
-			return othersKeepOff
+			return existingAntiAffinityMismatch
 		}
 	}
 	return ""

@@ -13,7 +13,7 @@ func TestNodesWithTheImage(t *testing.T) {
 		has   string
 		size  int64
 		image string
-		busy  string // how many processors are taken where the image is
+		busy  string // how many cores are taken where the image is
 		want  string
 	}{
 		{"by its full name", "ghcr.io/shop/web:2", 900 << 20, "ghcr.io/shop/web:2", "200m", "has"},

@@ -17,20 +17,21 @@ type node struct {
 	used     []float64 // as long as capacity
 	size     sizes     // as it counts in the score
 	ports    []hostPort
-	pods     []*placed
+	pods     []*placedPod
 	object   *corev1.Node
 	loaded   bool // pods has all that the source knows
 }
 
-// placed is a pod with its node and what it claims there.
-type placed struct {
+// placedPod is a pod with its node and what it claims there.
+type placedPod struct {
 	pod     *corev1.Pod
 	node    *node
 	amounts []amount
-	// heard are the censuses of pods that say something about others, and count for it.
-	heard []*census
-	// leaves: this pass has decided to remove it.
-	leaves bool
+	// termCounts has an entry for each anti-affinity or preferred term of this pod. The pod counts in
+	// each.
+	termCounts []*podCounts
+	// preempted is set if this pass has chosen the pod as a victim.
+	preempted bool
 	// departing: it is being deleted or moved, so it does not count for the spread.
 	departing bool
 }
@@ -40,7 +41,7 @@ func newNode(index int, object *corev1.Node, r *resources) *node {
 	n.capacity = make([]float64, len(r.names), len(r.names)+len(object.Status.Allocatable))
 	n.capacity[podSlots] = defaultMaxPods
 	for name, quantity := range object.Status.Allocatable {
-		i := r.of(name)
+		i := r.indexOf(name)
 		for len(n.capacity) <= i {
 			n.capacity = append(n.capacity, 0)
 		}
@@ -51,49 +52,48 @@ func newNode(index int, object *corev1.Node, r *resources) *node {
 	return n
 }
 
-// book puts a pod on a node.
-func (s *State) book(pod *corev1.Pod, n *node) *placed {
-	p := &placed{pod: pod, node: n, amounts: s.resources.amounts(pod), departing: pod.DeletionTimestamp != nil || resource.MoveOf(pod).InFlight()}
-	p.heard = append(s.keptOffBy(pod), s.wishesOf(pod)...)
+// addPod accounts for a pod on a node.
+func (s *State) addPod(pod *corev1.Pod, n *node) *placedPod {
+	p := &placedPod{pod: pod, node: n, amounts: s.resources.amounts(pod), departing: pod.DeletionTimestamp != nil || resource.MoveOf(pod).InFlight()}
+	p.termCounts = append(s.antiAffinityCountsOf(pod), s.preferenceCountsOf(pod)...)
 	s.pods[pod.Namespace] = append(s.pods[pod.Namespace], p)
 	n.pods = append(n.pods, p)
 	if owner := controllerUID(pod); owner != "" && !p.departing {
 		s.owned[owner] = append(s.owned[owner], n.index)
 	}
-	s.lowest = min(s.lowest, Priority(pod))
+	s.lowestPriority = min(s.lowestPriority, Priority(pod))
 	s.count(p, 1)
 	s.placed++
 	return p
 }
 
-// use adds amounts to what is used of the node, or takes them away for a by of -1.
-func (n *node) use(amounts []amount, by int) {
+// use adds amounts to the node's usage, or subtracts them if delta is -1.
+func (n *node) use(amounts []amount, delta int) {
 	for _, a := range amounts {
 		if a.resource < len(n.used) {
-			n.used[a.resource] += float64(by) * a.quantity
+			n.used[a.resource] += float64(delta) * a.quantity
 		}
 	}
 }
 
-// count adds the pod's claims to its node and to the censuses, or takes them away for
-// a by of -1.
-func (s *State) count(p *placed, by int) {
+// count adds the pod to its node's usage and to all podCounts, or subtracts it if delta is -1.
+func (s *State) count(p *placedPod, delta int) {
 	n := p.node
-	n.use(p.amounts, by)
+	n.use(p.amounts, delta)
 	if ports := hostPorts(p.pod); len(ports) > 0 {
-		if by > 0 {
+		if delta > 0 {
 			n.ports = append(n.ports, ports...)
 		} else {
 			n.ports = without(n.ports, ports)
 		}
 	}
-	for _, c := range s.matching.in[p.pod.Namespace] {
+	for _, c := range s.matching.byNamespace[p.pod.Namespace] {
 		if c.selects(p.pod) {
-			c.add(p, by)
+			c.add(p, delta)
 		}
 	}
-	for _, c := range p.heard {
-		c.add(p, by)
+	for _, c := range p.termCounts {
+		c.add(p, delta)
 	}
 }
 

@@ -15,17 +15,17 @@ import (
 
 // nodeFit is how a node fits a pod, without regard to other pods.
 type nodeFit struct {
-	why        string // why it cannot go there, or ""
+	reason     string // why it cannot go there, or ""
 	matches    bool   // the node selector and the required node affinity
-	tolerated  bool   // all taints but those that only ask to be avoided
-	softTaints int    // taints that ask to be avoided, and are not tolerated
+	tolerated  bool   // all taints except PreferNoSchedule
+	softTaints int    // untolerated PreferNoSchedule taints
 	preferred  int64  // the weight of the preferred node affinity terms that match
 }
 
 // nodeFits caches the fit of all nodes, for all pods with equal constraints.
 type nodeFits struct {
-	wishes string // what these pods say
-	of     []nodeFit
+	key    string // the encoded constraints
+	byNode []nodeFit
 }
 
 // maxNodeFits is for how many sets of constraints the fit is cached. One takes about 250 KB for
@@ -39,37 +39,37 @@ func (s *State) nodeFitsFor(pod *corev1.Pod) (*nodeFits, error) {
 	if a := pod.Spec.Affinity; a != nil && a.NodeAffinity != nil {
 		spec.Affinity = &corev1.Affinity{NodeAffinity: a.NodeAffinity}
 	}
-	wishes, err := spec.Marshal()
+	key, err := spec.Marshal()
 	if err != nil {
 		return nil, fmt.Errorf("scheduling constraints of the pod: %w", err)
 	}
 	if resource.FenceAfter(pod) > 0 {
-		wishes = append(wishes, "fenced"...)
+		key = append(key, "fenced"...)
 	}
 	needs := nodefeature.Needs(&pod.Spec)
 	for _, need := range needs {
-		wishes = append(wishes, need.String()...)
+		key = append(key, need.String()...)
 	}
-	if known := s.nodeFits[string(wishes)]; known != nil {
+	if known := s.nodeFits[string(key)]; known != nil {
 		return known, nil
 	}
 	preferred, err := preference(pod)
 	if err != nil {
 		return nil, err
 	}
-	out := &nodeFits{wishes: string(wishes), of: make([]nodeFit, len(s.nodes))}
+	out := &nodeFits{key: string(key), byNode: make([]nodeFit, len(s.nodes))}
 	required := nodeaffinity.GetRequiredNodeAffinity(pod)
 	for i, n := range s.nodes {
-		out.of[i] = nodeFitOf(pod, n.object, required)
-		out.of[i].preferred = preferred(n.object)
-		if need := nodefeature.Missing(n.object, needs...); need != nil && out.of[i].why == "" {
-			out.of[i].why = "node(s) lacked the feature " + need.String()
+		out.byNode[i] = nodeFitOf(pod, n.object, required)
+		out.byNode[i].preferred = preferred(n.object)
+		if need := nodefeature.Missing(n.object, needs...); need != nil && out.byNode[i].reason == "" {
+			out.byNode[i].reason = "node(s) lacked the feature " + need.String()
 		}
 	}
 	if len(s.nodeFits) >= maxNodeFits {
 		clear(s.nodeFits)
 	}
-	s.nodeFits[out.wishes] = out
+	s.nodeFits[out.key] = out
 	return out, nil
 }
 
@@ -89,21 +89,21 @@ func nodeFitOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNo
 	}
 	switch {
 	case n.DeletionTimestamp != nil:
-		s.why = "node(s) were being deleted"
+		s.reason = "node(s) were being deleted"
 	case cordoned:
-		s.why = "node(s) were unschedulable"
+		s.reason = "node(s) were unschedulable"
 	case taint != nil:
-		s.why = fmt.Sprintf("node(s) had untolerated taint {%s: %s}", taint.Key, taint.Value)
+		s.reason = fmt.Sprintf("node(s) had untolerated taint {%s: %s}", taint.Key, taint.Value)
 	case !ready(n):
-		s.why = "node(s) were not ready"
+		s.reason = "node(s) were not ready"
 	case !reachable:
-		s.why = "node(s) were unreachable"
+		s.reason = "node(s) were unreachable"
 	case resource.FenceAfter(pod) > 0 && !slices.Contains(n.Status.DeclaredFeatures, resource.FeatureFence):
-		s.why = "node(s) had an older agent that does not support fencing"
+		s.reason = "node(s) had an older agent that does not support fencing"
 	case err != nil:
-		s.why = fmt.Sprintf("node(s) didn't match Pod's node affinity/selector: %v", err)
+		s.reason = fmt.Sprintf("node(s) didn't match Pod's node affinity/selector: %v", err)
 	case !matches:
-		s.why = "node(s) didn't match Pod's node affinity/selector"
+		s.reason = "node(s) didn't match Pod's node affinity/selector"
 	}
 	return s
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // maxCandidates is how many nodes are compared before the best one of them is taken, if
-// that one breaks no budget.
+// that one violates no disruption budget.
 const maxCandidates = 100
 
 // Budget says how many pods of a PodDisruptionBudget may still be disrupted.
@@ -33,32 +33,35 @@ func Priority(pod *corev1.Pod) int32 {
 	return *pod.Spec.Priority
 }
 
-// Room is a node that can take a pod as soon as others have left it.
+// Room is the result of preemption: the nominated node and its victims.
 type Room struct {
 	Node *corev1.Node
-	// Victims are those that have to be told to leave. There are none if the pods that
-	// leave already are enough.
+	// Victims are the pods to evict. It is empty if the pods that are already terminating free enough.
 	Victims []*corev1.Pod
 }
 
-// candidate is a node with those that would have to leave it.
+// candidate is a node with the victims that preemption would have there.
 type candidate struct {
-	node    *node
-	victims []*placed
-	broken  int   // victims whose budget allows no more
-	highest int32 // priority of a victim
+	node       *node
+	victims    []*placedPod
+	violations int   // victims whose budget allows no more
+	highest    int32 // priority of a victim
 }
 
 // better reports whether c does less harm than o.
 func (c *candidate) better(o *candidate) bool {
-	return cmp.Or(cmp.Compare(c.broken, o.broken), cmp.Compare(c.highest, o.highest), cmp.Compare(len(c.victims), len(o.victims))) < 0
+	return cmp.Or(cmp.Compare(c.violations, o.violations), cmp.Compare(c.highest, o.highest), cmp.Compare(len(c.victims), len(o.victims))) < 0
 }
 
-// Preempt finds the node where the fewest and least important pods of lower priority have
-// to leave for a pod that fits nowhere. It keeps the room for the pod: nobody else gets
-// it in this pass. It returns nil if no node would do.
+// Preempt finds the node where evicting pods does the least harm, for a pod that fits nowhere. It returns
+// nil if preemption helps on no node.
+//
+// Invariant: every victim has a lower priority than the pod, and the pod fits once the victims are gone.
+// Victims keep their resources in the state, and the pod is added to the node at once, so no later pod of
+// this pass takes the capacity. Terminating pods of lower priority count as freed, and the nominated node
+// is tried first, so the next pass evicts no more for the same pod.
 func (s *State) Preempt(pod *corev1.Pod, random *rand.Rand) (*Room, error) {
-	if len(s.nodes) == 0 || s.lowest >= Priority(pod) || pod.Spec.PreemptionPolicy != nil && *pod.Spec.PreemptionPolicy == corev1.PreemptNever {
+	if len(s.nodes) == 0 || s.lowestPriority >= Priority(pod) || pod.Spec.PreemptionPolicy != nil && *pod.Spec.PreemptionPolicy == corev1.PreemptNever {
 		return nil, nil
 	}
 	r, err := s.newRequest(pod)
@@ -79,7 +82,7 @@ func (s *State) Preempt(pod *corev1.Pod, random *rand.Rand) (*Room, error) {
 		if found++; best == nil || c.better(best) {
 			best = c
 		}
-		if len(best.victims) == 0 || found >= maxCandidates && best.broken == 0 {
+		if len(best.victims) == 0 || found >= maxCandidates && best.violations == 0 {
 			break
 		}
 	}
@@ -88,30 +91,30 @@ func (s *State) Preempt(pod *corev1.Pod, random *rand.Rand) (*Room, error) {
 	}
 	chosen := &Room{Node: best.node.object}
 	for _, v := range best.victims {
-		v.leaves = true
+		v.preempted = true
 		chosen.Victims = append(chosen.Victims, v.pod)
 		s.spend(s.budgets, v.pod)
 	}
-	s.book(pod, best.node)
+	s.addPod(pod, best.node)
 	return chosen, nil
 }
 
-// candidate takes all pods of lower priority from a node and, if the pod fits then, gives
-// back as many as it can. It leaves the state as it was.
+// candidate removes all pods of lower priority from a node and, if the pod fits then, reprieves as many as
+// it can. It leaves the state as it was.
 func (s *State) candidate(r *request, n *node) *candidate {
 	tooLarge := func(a amount) bool { return a.resource >= len(n.capacity) || a.quantity > n.capacity[a.resource] }
-	if r.nodeFits.of[n.index].why != "" || slices.ContainsFunc(r.amounts, tooLarge) {
+	if r.nodeFits.byNode[n.index].reason != "" || slices.ContainsFunc(r.amounts, tooLarge) {
 		return nil
 	}
-	if s.loadVictims(n); !n.couldHave(r) {
+	if s.loadVictims(n); !n.couldFit(r) {
 		return nil
 	}
-	removed := map[*placed]bool{}
-	move := func(p *placed, by int) {
-		s.count(p, by)
-		removed[p] = by < 0
+	removed := map[*placedPod]bool{}
+	move := func(p *placedPod, delta int) {
+		s.count(p, delta)
+		removed[p] = delta < 0
 		for i := range r.spreads {
-			r.spreads[i].level()
+			r.spreads[i].updateMinCount()
 		}
 	}
 	defer func() {
@@ -121,46 +124,46 @@ func (s *State) candidate(r *request, n *node) *candidate {
 			}
 		}
 	}()
-	var staying []*placed
+	var potentialVictims []*placedPod
 	for _, p := range n.pods {
 		if Priority(p.pod) >= Priority(r.pod) {
 			continue
 		}
 		move(p, -1)
-		if !p.leaves && p.pod.DeletionTimestamp == nil {
-			staying = append(staying, p)
+		if !p.preempted && p.pod.DeletionTimestamp == nil {
+			potentialVictims = append(potentialVictims, p)
 		}
 	}
 	if len(removed) == 0 || !r.fits(n) {
 		return nil
 	}
-	// choose spends the budgets in this order, and gives back first those for whom nothing
-	// is left, then the others, the last one first.
-	choose := func(order func(a, b *placed) int) *candidate {
-		slices.SortStableFunc(staying, order)
-		guarded, free := s.byBudget(staying)
+	// choose charges the budgets in this order. It then reprieves pods in reverse order, beginning with
+	// those whose eviction would violate a budget.
+	choose := func(order func(a, b *placedPod) int) *candidate {
+		slices.SortStableFunc(potentialVictims, order)
+		violating, allowed := s.splitByViolation(potentialVictims)
 		c := &candidate{node: n, highest: math.MinInt32}
-		for _, p := range slices.Backward(slices.Concat(free, guarded)) {
+		for _, p := range slices.Backward(slices.Concat(allowed, violating)) {
 			if move(p, 1); !r.fits(n) {
 				move(p, -1)
 				c.victims, c.highest = append(c.victims, p), max(c.highest, Priority(p.pod))
 			}
 		}
-		guarded, _ = s.byBudget(c.victims)
-		c.broken = len(guarded)
+		violating, _ = s.splitByViolation(c.victims)
+		c.violations = len(violating)
 		return c
 	}
 	best := choose(lessImportant)
-	if best.broken == 0 {
+	if best.violations == 0 {
 		return best
 	}
-	for _, p := range staying {
+	for _, p := range potentialVictims {
 		if !removed[p] {
 			move(p, -1)
 		}
 	}
-	// Fewer may have to leave if they are larger.
-	if c := choose(func(a, b *placed) int { return cmp.Compare(r.share(b), r.share(a)) }); c.better(best) {
+	// Larger victims may mean fewer victims.
+	if c := choose(func(a, b *placedPod) int { return cmp.Compare(r.coverage(b), r.coverage(a)) }); c.better(best) {
 		return c
 	}
 	return best
@@ -168,13 +171,13 @@ func (s *State) candidate(r *request, n *node) *candidate {
 
 // lessImportant orders pods by priority. Of equal ones, the youngest come first. Names
 // break ties, so the order in which pods were loaded does not matter.
-func lessImportant(a, b *placed) int {
+func lessImportant(a, b *placedPod) int {
 	return cmp.Or(cmp.Compare(Priority(a.pod), Priority(b.pod)), b.pod.CreationTimestamp.Compare(a.pod.CreationTimestamp.Time),
 		cmp.Compare(a.pod.Namespace, b.pod.Namespace), cmp.Compare(a.pod.Name, b.pod.Name))
 }
 
-// share is how much of what is wanted the pod has.
-func (r *request) share(p *placed) (sum float64) {
+// coverage sums, over all resources, the fraction of the request that evicting p would free.
+func (r *request) coverage(p *placedPod) (sum float64) {
 	for _, wanted := range r.amounts {
 		for _, a := range p.amounts {
 			if a.resource == wanted.resource {
@@ -185,9 +188,9 @@ func (r *request) share(p *placed) (sum float64) {
 	return sum
 }
 
-// couldHave reports whether the node would have enough without all pods of lower priority.
-// It is a quick look that spares most nodes the long one.
-func (n *node) couldHave(r *request) bool {
+// couldFit reports whether the node would have enough without all pods of lower priority.
+// It is a cheap filter that spares most nodes the search for victims.
+func (n *node) couldFit(r *request) bool {
 	for _, wanted := range r.amounts {
 		left := n.capacity[wanted.resource] - n.used[wanted.resource]
 		for _, p := range n.pods {
@@ -207,18 +210,18 @@ func (n *node) couldHave(r *request) bool {
 	return true
 }
 
-// byBudget tells the pods whose removal would break a budget from the others, if all of
-// them had to go, in this order.
-func (s *State) byBudget(pods []*placed) (guarded, free []*placed) {
+// splitByViolation separates the pods whose eviction would violate a budget from the others, if all were
+// evicted in this order.
+func (s *State) splitByViolation(pods []*placedPod) (violating, allowed []*placedPod) {
 	budgets := slices.Clone(s.budgets)
 	for _, p := range pods {
 		if s.spend(budgets, p.pod) {
-			free = append(free, p)
+			allowed = append(allowed, p)
 		} else {
-			guarded = append(guarded, p)
+			violating = append(violating, p)
 		}
 	}
-	return guarded, free
+	return violating, allowed
 }
 
 // spend takes a disruption from each budget of the pod, and reports whether all of them

@@ -20,7 +20,7 @@ func TestPreemptBreaksNoBudgetWithoutNeed(t *testing.T) {
 		for i := range 1 + random.IntN(3) {
 			name := fmt.Sprint("n", i)
 			nodes = append(nodes, testNode(name))
-			for left := 4; left > 0; { // halves of a processor
+			for left := 4; left > 0; { // halves of a core
 				size := 1 + random.IntN(left)
 				left -= size
 				pods = append(pods, testPod(named(fmt.Sprint(name, "-", left)), on(name), labelled("app", fmt.Sprint(random.IntN(3))),

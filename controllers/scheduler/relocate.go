@@ -7,9 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Relocate predicts where the replacement of a running pod would go if the pod were moved. If the
-// pod likes that node at least as well as its own, and accept agrees, it books the replacement there
-// and returns the node. Otherwise it returns nil, and the state is as before.
+// Relocate predicts where the replacement of a running pod would go if the pod were moved. If that node
+// satisfies the pod's preferences at least as well as its own, and accept agrees, it adds the replacement
+// there and returns the node. Otherwise it returns nil, and the state is as before.
 func (s *State) Relocate(pod *corev1.Pod, random *rand.Rand, accept func(*corev1.Node) bool) (*corev1.Node, error) {
 	from, owner := s.nodeOf(pod), controllerUID(pod)
 	replacement := pod.DeepCopy()
@@ -18,7 +18,7 @@ func (s *State) Relocate(pod *corev1.Pod, random *rand.Rand, accept func(*corev1
 	if err != nil || from == nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(from.pods, func(p *placed) bool { return p.pod.UID == pod.UID && !p.departing })
+	i := slices.IndexFunc(from.pods, func(p *placedPod) bool { return p.pod.UID == pod.UID && !p.departing })
 	if i < 0 || owner == "" {
 		return nil, nil
 	}
@@ -26,14 +26,14 @@ func (s *State) Relocate(pod *corev1.Pod, random *rand.Rand, accept func(*corev1
 	s.setDeparting(old, true)
 	for _, spreads := range [][]spread{r.spreads, r.softSpreads} {
 		for i := range spreads {
-			spreads[i].level()
+			spreads[i].updateMinCount()
 		}
 	}
 	if to, _ := s.choose(r, random); to != nil { // the only error is that no node fits
 		here, there := r.score(from, 0), r.score(to, 0)
 		here.free, there.free = 0, 0
 		if !here.better(&there) && accept(to.object) {
-			s.book(replacement, to)
+			s.addPod(replacement, to)
 			return to.object, nil
 		}
 	}
@@ -42,7 +42,7 @@ func (s *State) Relocate(pod *corev1.Pod, random *rand.Rand, accept func(*corev1
 }
 
 // setDeparting takes a pod out of the counts of the spread, or puts it back. It keeps its resources.
-func (s *State) setDeparting(p *placed, departing bool) {
+func (s *State) setDeparting(p *placedPod, departing bool) {
 	owner := controllerUID(p.pod)
 	s.count(p, -1)
 	p.departing = departing

@@ -6,18 +6,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// request is all that a pod wants, prepared so that each node can be judged quickly.
+// request holds a pod's requests and constraints, precomputed for filtering and scoring.
 type request struct {
 	pod      *corev1.Pod
 	amounts  []amount
 	scored   sizes // those of amounts that count in the score
 	ports    []hostPort
 	nodeFits *nodeFits
-	companies
+	affinityTerms
 	spreads     []spread // that must hold
 	softSpreads []spread
 	resources   *resources
-	images      []*heldImage
+	images      []*imageLocality
 	// volumes says why the pod cannot have its volumes on a node, or ""; nil if any node has
 	// them.
 	volumes func(*corev1.Node) string
@@ -38,7 +38,7 @@ func (s *State) newRequest(pod *corev1.Pod) (*request, error) {
 	if r.nodeFits, err = s.nodeFitsFor(pod); err != nil {
 		return nil, err
 	}
-	if r.companies, err = s.companiesOf(pod); err != nil {
+	if r.affinityTerms, err = s.affinityTermsOf(pod); err != nil {
 		return nil, err
 	}
 	r.spreads, r.softSpreads, err = s.spreadsOf(pod, r.nodeFits)
@@ -50,8 +50,8 @@ func isClaimed(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil || v.Ephemeral != nil || v.CSI != nil
 }
 
-// lacksVolumes says why the node cannot have the pod's volumes, or is "".
-func (r *request) lacksVolumes(n *node) string {
+// volumeConflict says why the node cannot have the pod's volumes, or is "".
+func (r *request) volumeConflict(n *node) string {
 	if r.volumes == nil {
 		return ""
 	}

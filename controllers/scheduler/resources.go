@@ -13,7 +13,7 @@ import (
 // resources.
 var scored = [...]corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}
 
-// podSlots is the place of corev1.ResourcePods in scored.
+// podSlots is the index of corev1.ResourcePods in scored.
 const podSlots = 2
 
 // resources numbers the names of resources, so that what nodes have and pods ask
@@ -26,12 +26,12 @@ type resources struct {
 func newResources() *resources {
 	r := &resources{number: map[corev1.ResourceName]int{}}
 	for _, name := range scored {
-		r.of(name)
+		r.indexOf(name)
 	}
 	return r
 }
 
-func (r *resources) of(name corev1.ResourceName) int {
+func (r *resources) indexOf(name corev1.ResourceName) int {
 	i, known := r.number[name]
 	if !known {
 		i = len(r.names)
@@ -52,7 +52,7 @@ func (r *resources) amounts(pod *corev1.Pod) []amount {
 	out := []amount{{podSlots, 1}}
 	for name, quantity := range resource.PodRequests(pod) {
 		if wanted := resource.Units(name, quantity); wanted > 0 && name != corev1.ResourcePods {
-			out = append(out, amount{r.of(name), wanted})
+			out = append(out, amount{r.indexOf(name), wanted})
 		}
 	}
 	slices.SortFunc(out, func(a, b amount) int { return a.resource - b.resource }) // so that equal pods have equal lists

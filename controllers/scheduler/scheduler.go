@@ -26,31 +26,34 @@ type Cluster struct {
 	Volumes func(pod *corev1.Pod, node *corev1.Node) string
 }
 
-// State is the cluster as one scheduling pass sees it, with the placements of
-// that pass booked as they are made. It is not safe for concurrent use and
-// never changes the objects that it was built from.
+// State is the cluster as one scheduling pass sees it. It is not safe for concurrent use, and never
+// changes the objects that it was built from.
+//
+// Invariant: each placement is accounted for before the next is decided, as with kube-scheduler's assumed
+// pods. So the placements of one pass cannot together overcommit a node, share a host port or violate
+// anti-affinity.
 type State struct {
-	nodes      []*node
-	byName     map[string]*node
-	namespaces map[string]labels.Set
-	resources  *resources
-	nodeFits   map[string]*nodeFits
-	topologies map[string]*topology
-	pods       map[string][]*placed  // by namespace
-	matching   censuses              // pods that a selector selects
-	keepingOff censuses              // pods that want none of those that a selector selects
-	wishing    censuses              // pods that would rather have them near, or far
-	owned      map[types.UID][]int   // the nodes of each owner's pods
-	siblings   siblings              // of the pod that is being placed
-	holders    map[string][]holder   // by the short name of an image; nil until a pod asks
-	images     map[string]*heldImage // those that pods have asked for
-	budgets    []Budget
-	volumes    func(*corev1.Pod, *corev1.Node) string
-	shortlists map[types.UID]*shortlist // by owner
-	placed     int                      // how many pods
-	lowest     int32                    // priority of a placed pod
-	source     *Source                  // nil if all pods were given
-	loaded     map[types.UID]bool       // pods of the source that are booked
+	nodes          []*node
+	byName         map[string]*node
+	namespaces     map[string]labels.Set
+	resources      *resources
+	nodeFits       map[string]*nodeFits
+	topologies     map[string]*topology
+	pods           map[string][]*placedPod   // by namespace
+	matching       podCountsIndex            // pods that a selector selects
+	antiAffinities podCountsIndex            // pods that have a required anti-affinity term
+	preferences    podCountsIndex            // pods that have a preferred term
+	owned          map[types.UID][]int       // the nodes of each owner's pods
+	siblings       siblings                  // of the pod that is being placed
+	imageNodes     map[string][]imageNode    // by the short name of an image; nil until a pod asks
+	images         map[string]*imageLocality // those that pods have asked for
+	budgets        []Budget
+	volumes        func(*corev1.Pod, *corev1.Node) string
+	shortlists     map[types.UID]*shortlist // by owner
+	placed         int                      // how many pods
+	lowestPriority int32                    // priority of a placed pod
+	source         *Source                  // nil if all pods were given
+	loaded         map[types.UID]bool       // pods of the source that were added
 }
 
 // New builds the state. Pods that have finished claim nothing; those that are
@@ -58,9 +61,9 @@ type State struct {
 func New(c Cluster) *State {
 	s := &State{
 		byName: make(map[string]*node, len(c.Nodes)), namespaces: c.Namespaces, resources: newResources(),
-		nodeFits: map[string]*nodeFits{}, topologies: map[string]*topology{}, pods: map[string][]*placed{},
-		matching: newCensuses(), keepingOff: newCensuses(), wishing: newCensuses(), owned: map[types.UID][]int{}, images: map[string]*heldImage{},
-		shortlists: map[types.UID]*shortlist{}, budgets: slices.Clone(c.Budgets), volumes: c.Volumes, lowest: math.MaxInt32,
+		nodeFits: map[string]*nodeFits{}, topologies: map[string]*topology{}, pods: map[string][]*placedPod{},
+		matching: newPodCountsIndex(), antiAffinities: newPodCountsIndex(), preferences: newPodCountsIndex(), owned: map[types.UID][]int{}, images: map[string]*imageLocality{},
+		shortlists: map[types.UID]*shortlist{}, budgets: slices.Clone(c.Budgets), volumes: c.Volumes, lowestPriority: math.MaxInt32,
 	}
 	for _, object := range c.Nodes {
 		n := newNode(len(s.nodes), object, s.resources)
@@ -68,7 +71,7 @@ func New(c Cluster) *State {
 		s.byName[object.Name] = n
 	}
 	s.siblings = s.newSiblings()
-	limit := largest(s.nodes)
+	limit := sizeLimit(s.nodes)
 	for _, n := range s.nodes {
 		for i := range n.size {
 			n.size[i] = min(n.size[i], limit[i])
@@ -76,7 +79,7 @@ func New(c Cluster) *State {
 	}
 	for _, pod := range c.Pods {
 		if n := s.nodeOf(pod); n != nil {
-			s.book(pod, n)
+			s.addPod(pod, n)
 		}
 	}
 	return s
@@ -110,7 +113,7 @@ func (e *FitError) Error() string {
 	return fmt.Sprintf("0/%d nodes are available: %s.", e.Nodes, strings.Join(parts, ", "))
 }
 
-// Place picks the best node for the pod and books the pod there. The error is
+// Place picks the best node for the pod and adds the pod there. The error is
 // a *FitError when no node can take it.
 func (s *State) Place(pod *corev1.Pod, random *rand.Rand) (*corev1.Node, error) {
 	r, err := s.newRequest(pod)
@@ -121,7 +124,7 @@ func (s *State) Place(pod *corev1.Pod, random *rand.Rand) (*corev1.Node, error) 
 	if err != nil {
 		return nil, err
 	}
-	s.book(pod, best)
+	s.addPod(pod, best)
 	return best.object, nil
 }
 
@@ -138,7 +141,7 @@ func (s *State) PlaceChecked(pod *corev1.Pod, random *rand.Rand, check func(*cor
 			return nil, err
 		}
 	}
-	s.book(pod, best)
+	s.addPod(pod, best)
 	return best.object, nil
 }
 
@@ -152,29 +155,29 @@ func (s *State) choose(r *request, random *rand.Rand) (*node, error) {
 		l = s.search(r, random)
 	}
 	best := l.best(&s.siblings, random)
-	if best == nil && known && l.cut() {
+	if best == nil && known && l.truncated() {
 		l = s.search(r, random)
 		best = l.best(&s.siblings, random)
 	}
 	s.siblings.count(s.owned[owner], -1)
 	s.shortlists[owner] = l
 	if best == nil {
-		return nil, s.unfit(l)
+		return nil, s.fitError(l)
 	}
 	return best, nil
 }
 
-// unfit counts the reasons of all nodes. That costs more than to know that a node does not
-// fit, so it is done only for pods that fit nowhere, and once for all that want the same.
-func (s *State) unfit(l *shortlist) *FitError {
-	if l.unfit != nil && l.placed == s.placed {
-		return l.unfit
+// fitError counts the reasons of all nodes. That costs more than filtering, so it is done only for
+// unschedulable pods, and once for all with equal requests.
+func (s *State) fitError(l *shortlist) *FitError {
+	if l.fitError != nil && l.placed == s.placed {
+		return l.fitError
 	}
-	l.unfit, l.placed = &FitError{Nodes: len(s.nodes), Reasons: map[string]int{}}, s.placed
+	l.fitError, l.placed = &FitError{Nodes: len(s.nodes), Reasons: map[string]int{}}, s.placed
 	for _, n := range s.nodes {
 		for _, reason := range l.request.reasons(n) {
-			l.unfit.Reasons[reason]++
+			l.fitError.Reasons[reason]++
 		}
 	}
-	return l.unfit
+	return l.fitError
 }

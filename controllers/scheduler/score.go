@@ -2,14 +2,14 @@ package scheduler
 
 import "slices"
 
-// score says how well a pod sits on a node. Its fields are compared in order;
+// score ranks a node for a pod. Its fields are compared in order;
 // a node that wins an earlier field is better whatever the later ones say.
 type score struct {
-	softTaints int     // PreferNoSchedule taints that the pod does not tolerate: fewer is better
-	preferred  int64   // weight of the preferred affinity terms that are met: more is better
-	crowding   int     // pods around that the pod would rather have elsewhere: fewer is better
-	siblings   int     // pods of the same owner already there or in its zone: fewer is better
-	free       float64 // mean free share of cpu and memory after the pod is placed, and more for images that are there: more is better
+	softTaints    int     // PreferNoSchedule taints that the pod does not tolerate: fewer is better
+	preferred     int64   // weight of the preferred affinity terms that are met: more is better
+	spreadPenalty int     // pods that count against soft spread constraints and preferred anti-affinity: fewer is better
+	siblings      int     // pods of the same owner already there or in its zone: fewer is better
+	free          float64 // mean free share of cpu and memory after the pod is placed, and more for images that are there: more is better
 }
 
 // better reports whether s beats o.
@@ -20,8 +20,8 @@ func (s *score) better(o *score) bool {
 	if s.preferred != o.preferred {
 		return s.preferred > o.preferred
 	}
-	if s.crowding != o.crowding {
-		return s.crowding < o.crowding
+	if s.spreadPenalty != o.spreadPenalty {
+		return s.spreadPenalty < o.spreadPenalty
 	}
 	if s.siblings != o.siblings {
 		return s.siblings < o.siblings
@@ -31,10 +31,10 @@ func (s *score) better(o *score) bool {
 
 // score rates a node that fits.
 func (r *request) score(n *node, siblings int) score {
-	at := &r.nodeFits.of[n.index]
+	at := &r.nodeFits.byNode[n.index]
 	s := score{softTaints: at.softTaints, preferred: at.preferred, siblings: siblings, free: r.freeShare(n)}
 	if len(r.images) > 0 {
-		s.free += r.imagesAt(n)
+		s.free += r.imageScore(n)
 	}
 	for i := range r.preferred {
 		c := &r.preferred[i]
@@ -43,7 +43,7 @@ func (r *request) score(n *node, siblings int) score {
 			s.preferred += c.weight
 		}
 		if c.weight < 0 {
-			s.crowding += count
+			s.spreadPenalty += count
 		}
 	}
 	for i := range r.softSpreads {
@@ -52,22 +52,21 @@ func (r *request) score(n *node, siblings int) score {
 		if !ok {
 			skew = c.total + 1 // worse than any domain
 		}
-		s.crowding += max(skew, 0)
+		s.spreadPenalty += max(skew, 0)
 	}
 	return s
 }
 
-// outsize is how many times the median node a node counts as in the score, at
-// most. Without a bound nearly all of a huge one is always free, and a machine
-// that lies about its size would get every pod that may go anywhere. It is still
-// filled to its end when the others are full.
-const outsize = 4
+// maxSizeFactor caps a node's size in the score, as a multiple of the median. Without a cap a huge node
+// always looks almost free, and a node that lies about its size would get every unconstrained pod. It is
+// still filled completely when the others are full.
+const maxSizeFactor = 4
 
 // sizes is an amount of each scored resource.
 type sizes [len(scored)]float64
 
-// largest is the size that nodes count as in the score at most.
-func largest(nodes []*node) (limit sizes) {
+// sizeLimit returns the cap on a node's size in the score.
+func sizeLimit(nodes []*node) (limit sizes) {
 	if len(nodes) == 0 {
 		return limit
 	}
@@ -77,7 +76,7 @@ func largest(nodes []*node) (limit sizes) {
 			column[j] = n.size[i]
 		}
 		slices.Sort(column)
-		limit[i] = outsize * column[(len(column)-1)/2]
+		limit[i] = maxSizeFactor * column[(len(column)-1)/2]
 	}
 	return limit
 }

@@ -5,29 +5,32 @@ import (
 	"slices"
 )
 
-// shortlisted is about how many nodes a shortlist has.
-const shortlisted = 64
+// shortlistSize is about how many nodes a shortlist has.
+const shortlistSize = 64
 
-// shortlist is the best nodes for a pod. The next pod of the same owner usually wants the
-// same, and within a pass nodes only get worse as pods are placed. So one of these nodes is
-// still the best one, unless all of them have become worse than those left out.
+// shortlist caches the best nodes for a pod, because the next pod of its owner usually has an equal
+// request.
+//
+// Invariant: the cache never yields a worse node than a full search. It is reused only while placements
+// can only lower a node's score (see request.same). So no omitted node beats its zone's limit, and a
+// listed node that reaches all limits is the best. If there is none, the search is repeated.
 type shortlist struct {
 	request *request
 	// zones are the best nodes of each zone: with every pod of the owner there, all nodes of a
 	// zone get worse alike.
 	zones []zoneList
-	// unfit is why no node fits, after so many pods were placed.
-	unfit  *FitError
-	placed int
+	// fitError caches why no node fits. It is valid while placed equals State.placed.
+	fitError *FitError
+	placed   int
 }
 
 type zoneList struct {
 	ranked []ranked
-	// cut: others fit, too. None of them was better than the limit when the zone had so many
-	// siblings.
-	cut      bool
-	limit    score
-	siblings int
+	// truncated is set if feasible nodes were omitted. None of them scored above limit when the zone had
+	// this number of siblings.
+	truncated bool
+	limit     score
+	siblings  int
 }
 
 type ranked struct {
@@ -41,7 +44,7 @@ func (s *State) search(r *request, random *rand.Rand) *shortlist {
 	if len(s.nodes) == 0 {
 		return l
 	}
-	most := max(shortlisted/max(len(l.zones)-1, 1), 1)
+	most := max(shortlistSize/max(len(l.zones)-1, 1), 1)
 	first := random.IntN(len(s.nodes))
 	for i := range s.nodes {
 		n := s.nodes[(first+i)%len(s.nodes)]
@@ -50,24 +53,24 @@ func (s *State) search(r *request, random *rand.Rand) *shortlist {
 		}
 		rated := r.score(n, s.siblings.near(n))
 		z := &l.zones[s.siblings.zoneOf[n.index]]
-		if z.cut && !rated.better(&z.limit) {
+		if z.truncated && !rated.better(&z.limit) {
 			continue
 		}
 		if z.ranked = append(z.ranked, ranked{n, rated}); len(z.ranked) == 2*most {
-			z.shorten(most)
+			z.truncate(most)
 		}
 	}
 	for i := range l.zones {
 		z := &l.zones[i]
 		if z.siblings = s.siblings.zones[i]; len(z.ranked) > most {
-			z.shorten(most)
+			z.truncate(most)
 		}
 	}
 	return l
 }
 
-// shorten keeps the better ones.
-func (z *zoneList) shorten(most int) {
+// truncate keeps the best nodes.
+func (z *zoneList) truncate(most int) {
 	slices.SortStableFunc(z.ranked, func(a, b ranked) int {
 		switch {
 		case a.score.better(&b.score):
@@ -78,12 +81,12 @@ func (z *zoneList) shorten(most int) {
 		return 0
 	})
 	z.ranked = z.ranked[:most]
-	z.cut, z.limit = true, z.ranked[most-1].score
+	z.truncated, z.limit = true, z.ranked[most-1].score
 }
 
-// cut reports whether nodes were left out that fit.
-func (l *shortlist) cut() bool {
-	return slices.ContainsFunc(l.zones, func(z zoneList) bool { return z.cut })
+// truncated reports whether nodes were left out that fit.
+func (l *shortlist) truncated() bool {
+	return slices.ContainsFunc(l.zones, func(z zoneList) bool { return z.truncated })
 }
 
 // best returns the best node as things are now; nil if none of the list is sure to be it.
@@ -112,7 +115,7 @@ func (l *shortlist) best(siblings *siblings, random *rand.Rand) *node {
 		z := &l.zones[i]
 		limit := z.limit
 		limit.siblings += siblings.zones[i] - z.siblings
-		if best != nil && z.cut && limit.better(&top) {
+		if best != nil && z.truncated && limit.better(&top) {
 			return nil
 		}
 	}
@@ -122,8 +125,8 @@ func (l *shortlist) best(siblings *siblings, random *rand.Rand) *node {
 // same reports whether two pods see every node alike, and whether pods that were placed in
 // between can only have made nodes worse for them.
 func (r *request) same(o *request) bool {
-	attracted := len(r.near) > 0 || slices.ContainsFunc(r.preferred, func(c company) bool { return c.weight > 0 })
+	attracted := len(r.affinity) > 0 || slices.ContainsFunc(r.preferred, func(c affinityTerm) bool { return c.weight > 0 })
 	return !attracted && r.volumes == nil && o.volumes == nil && r.nodeFits == o.nodeFits && slices.Equal(r.amounts, o.amounts) && slices.Equal(r.ports, o.ports) && slices.Equal(r.images, o.images) &&
-		len(o.near) == 0 && slices.Equal(r.far, o.far) && slices.Equal(r.preferred, o.preferred) && slices.Equal(r.keptOff, o.keptOff) &&
+		len(o.affinity) == 0 && slices.Equal(r.antiAffinity, o.antiAffinity) && slices.Equal(r.preferred, o.preferred) && slices.Equal(r.existingAntiAffinity, o.existingAntiAffinity) &&
 		slices.Equal(r.spreads, o.spreads) && slices.Equal(r.softSpreads, o.softSpreads)
 }

@@ -20,24 +20,24 @@ func (s *State) newSiblings() siblings {
 	if zones.domains > maxZones {
 		return out
 	}
-	for node, domain := range zones.of {
+	for node, domain := range zones.domainOf {
 		out.zoneOf[node] = domain + 1
 	}
 	out.zones = make([]int, zones.domains+1)
 	return out
 }
 
-// count adds a pod on each of these nodes, or takes it back with a by of -1. So a node has to
-// keep no map of owners.
-func (s *siblings) count(nodes []int, by int) {
+// count adds a pod on each of these nodes, or subtracts it if delta is -1. So a node needs no map of
+// owners.
+func (s *siblings) count(nodes []int, delta int) {
 	for _, node := range nodes {
-		s.nodes[node] += by
+		s.nodes[node] += delta
 		if zone := s.zoneOf[node]; zone > 0 {
-			s.zones[zone] += by
+			s.zones[zone] += delta
 		}
 	}
 }
 
-// near is how many there are on the node, and in its zone. Because both are added up, a zone
-// with few nodes gets fewer pods than a large one, but more for each of its nodes.
+// near is the number of siblings on the node plus that in its zone. So a zone with few nodes gets fewer
+// pods than a large one, but more per node.
 func (s *siblings) near(n *node) int { return s.nodes[n.index] + s.zones[s.zoneOf[n.index]] }

@@ -28,10 +28,10 @@ type Source struct {
 // NewFromSource builds a state that decides like New's, but reads pods only as it needs them.
 func NewFromSource(nodes []*corev1.Node, volumes func(*corev1.Pod, *corev1.Node) string, source *Source) *State {
 	s := New(Cluster{Nodes: nodes, Volumes: volumes})
-	s.source, s.lowest, s.loaded = source, source.LowestPriority, map[types.UID]bool{}
+	s.source, s.lowestPriority, s.loaded = source, source.LowestPriority, map[types.UID]bool{}
 	var n *node
 	set := func(name corev1.ResourceName, sum float64) {
-		if i := s.resources.of(name); i < len(n.used) {
+		if i := s.resources.indexOf(name); i < len(n.used) {
 			n.used[i] = sum
 		}
 	}
@@ -41,12 +41,12 @@ func NewFromSource(nodes []*corev1.Node, volumes func(*corev1.Pod, *corev1.Node)
 	return s
 }
 
-// load books pods of the source. Their requests are in the nodes' sums already.
+// load adds pods of the source. Their requests are in the nodes' sums already.
 func (s *State) load(pods []*corev1.Pod) {
 	for _, pod := range pods {
 		if n := s.nodeOf(pod); n != nil && !s.loaded[pod.UID] {
 			s.loaded[pod.UID] = true
-			n.use(s.book(pod, n).amounts, -1)
+			n.use(s.addPod(pod, n).amounts, -1)
 		}
 	}
 }

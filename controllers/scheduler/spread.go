@@ -8,28 +8,27 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// spread is a topology spread constraint: the pods that it is about, counted on the nodes
-// where this pod could go.
+// spread is a topology spread constraint, with the counts of its matching pods on eligible nodes.
 type spread struct {
-	*census
-	itself     int // 1 if the pod counts as one of them
+	*podCounts
+	selfMatch  int // 1 if the pod matches its own selector
 	maxSkew    int
 	minDomains int
-	fewest     int // pods in one domain; see level
+	minCount   int // the global minimum; see updateMinCount
 }
 
-// level finds the domain with the fewest pods. It has to be called after pods were counted.
-func (c *spread) level() {
-	c.fewest = math.MaxInt
-	there := 0
+// updateMinCount finds the lowest count of an eligible domain. Call it after the counts change.
+func (c *spread) updateMinCount() {
+	c.minCount = math.MaxInt
+	eligibleDomains := 0
 	for domain, eligible := range c.domains {
 		if eligible {
-			there++
-			c.fewest = min(c.fewest, c.counts[domain])
+			eligibleDomains++
+			c.minCount = min(c.minCount, c.counts[domain])
 		}
 	}
-	if there < c.minDomains || there == 0 {
-		c.fewest = 0
+	if eligibleDomains < c.minDomains || eligibleDomains == 0 {
+		c.minCount = 0
 	}
 }
 
@@ -37,27 +36,27 @@ func (c *spread) level() {
 // there. ok is false if the node is in no domain.
 func (c *spread) skew(n *node) (skew int, ok bool) {
 	count, ok := c.at(n)
-	return count + c.itself - c.fewest, ok
+	return count + c.selfMatch - c.minCount, ok
 }
 
-// spreadsOf returns the constraints that must hold, and those that are only wishes.
-func (s *State) spreadsOf(pod *corev1.Pod, on *nodeFits) (must, wish []spread, err error) {
+// spreadsOf returns the DoNotSchedule and the ScheduleAnyway constraints.
+func (s *State) spreadsOf(pod *corev1.Pod, fits *nodeFits) (hard, soft []spread, err error) {
 	constraints := pod.Spec.TopologySpreadConstraints
 	for i := range constraints {
-		c, err := s.spreadOf(pod, on, constraints, &constraints[i])
+		c, err := s.spreadOf(pod, fits, constraints, &constraints[i])
 		if err != nil {
 			return nil, nil, err
 		}
 		if constraints[i].WhenUnsatisfiable == corev1.DoNotSchedule {
-			must = append(must, c)
+			hard = append(hard, c)
 		} else {
-			wish = append(wish, c)
+			soft = append(soft, c)
 		}
 	}
-	return must, wish, nil
+	return hard, soft, nil
 }
 
-func (s *State) spreadOf(pod *corev1.Pod, on *nodeFits, all []corev1.TopologySpreadConstraint, constraint *corev1.TopologySpreadConstraint) (spread, error) {
+func (s *State) spreadOf(pod *corev1.Pod, fits *nodeFits, all []corev1.TopologySpreadConstraint, constraint *corev1.TopologySpreadConstraint) (spread, error) {
 	selector, err := selectorOf(pod, constraint.LabelSelector, constraint.MatchLabelKeys, nil)
 	if err != nil {
 		return spread{}, fmt.Errorf("label selector of a topology spread constraint: %w", err)
@@ -70,30 +69,30 @@ func (s *State) spreadOf(pod *corev1.Pod, on *nodeFits, all []corev1.TopologySpr
 			keys = append(keys, all[i].TopologyKey)
 		}
 	}
-	who := crowd{namespaces: []string{pod.Namespace}, selector: selector}
-	more := fmt.Sprint("spread", anyNode, taints, strings.Join(keys, ","), "\x00", on.wishes)
-	c, isNew := s.matching.find(who, s.topology(constraint.TopologyKey), constraint.TopologyKey, more)
+	pods := podSelector{namespaces: []string{pod.Namespace}, selector: selector}
+	variant := fmt.Sprint("spread", anyNode, taints, strings.Join(keys, ","), "\x00", fits.key)
+	c, isNew := s.matching.getOrCreate(pods, s.topology(constraint.TopologyKey), constraint.TopologyKey, variant)
 	if isNew {
-		c.only(func(node int) bool {
-			return (anyNode || on.of[node].matches) && (!taints || on.of[node].tolerated) && s.labelled(node, keys)
+		c.restrictTo(func(node int) bool {
+			return (anyNode || fits.byNode[node].matches) && (!taints || fits.byNode[node].tolerated) && s.labelled(node, keys)
 		})
-		s.take(c)
+		s.countExisting(c)
 	}
-	out := spread{census: c, maxSkew: int(constraint.MaxSkew)}
+	out := spread{podCounts: c, maxSkew: int(constraint.MaxSkew)}
 	if constraint.MinDomains != nil {
 		out.minDomains = int(*constraint.MinDomains)
 	}
 	if c.selects(pod) {
-		out.itself = 1
+		out.selfMatch = 1
 	}
-	out.level()
+	out.updateMinCount()
 	return out, nil
 }
 
 // labelled reports whether the node is in a domain of each of these topologies.
 func (s *State) labelled(node int, keys []string) bool {
 	for _, key := range keys {
-		if s.topology(key).of[node] < 0 {
+		if s.topology(key).domainOf[node] < 0 {
 			return false
 		}
 	}
