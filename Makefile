@@ -22,10 +22,10 @@ TAGS     = grpcnotrace
 # Installing into DESTDIR needs no root. sudo clears the environment, so variables come after it.
 SUDO     = $(if $(DESTDIR),,$(shell [ "$$(id -u)" = 0 ] || echo sudo))
 
-.PHONY: help build dist image test test-all demo soak lint bench fmt install uninstall
+.PHONY: help build dist image test test-all release-check demo soak lint bench fmt install uninstall
 
 help: ## List the targets
-	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## Build the static programs in bin
 	@echo '$(VERSION)' | grep -Eqx '(v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?)?' || { echo 'VERSION must look like v1.2.3 or v1.2.3-rc.1' >&2; exit 2; }
@@ -40,11 +40,14 @@ image: ## Pack a small web server into dist/web.tar, without a registry
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w' -o dist/web ./scripts/webapp
 	CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) run ./scripts/mkimage -o dist/web.tar -ref demo/web:1 dist/web
 
-test: ## Run the pre-commit tests (most results of unchanged packages are cached)
-	@GO=$(GO) scripts/test
+test: ## Run the short tests; they need only Go, and those that need root run only as root
+	@GO=$(GO) scripts/test $(TESTFLAGS)
 
-test-all: ## Run the remaining tests: race detector, analyzers, many seeds, all processes and clients
-	@GO=$(GO) scripts/test -all
+test-all: ## Run all tests except soak, as root; resumes on the same commit
+	@GO=$(GO) scripts/test -all $(TESTFLAGS)
+
+release-check: ## Run all tests and soak, as root; resumes on the same commit
+	@GO=$(GO) scripts/test -release $(TESTFLAGS)
 
 demo: ## Show a cluster of five machines that loses its leader and its power
 	@GO=$(GO) scripts/demo.sh

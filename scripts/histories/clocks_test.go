@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const day = 24 * time.Hour
@@ -83,6 +84,7 @@ func (s *simulation) reboot(offset time.Duration) {
 // TestBootsWithWrongClocks: the servers boot far ahead or behind, as they also do after a long time
 // without power. Then their clocks are corrected, while they run or while they are off.
 func TestBootsWithWrongClocks(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for _, size := range []int{1, 3} {
 		synctest.Test(t, func(t *testing.T) {
@@ -103,6 +105,7 @@ func TestBootsWithWrongClocks(t *testing.T) {
 
 // TestFirstServerIsAhead: it has made the CA and the join token by its wrong clock.
 func TestFirstServerIsAhead(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := startServers(t, 1, 3, func(cfg *server.Config) {
@@ -118,6 +121,7 @@ func TestFirstServerIsAhead(t *testing.T) {
 
 // TestOneServerBootsWithAWrongClock: it serves by the cluster time, with the certificates it had.
 func TestOneServerBootsWithAWrongClock(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	ghosts(t, rareBookmarks, func(t *testing.T, s *simulation) {
 		h := s.awaitLeader()
@@ -142,6 +146,7 @@ func TestOneServerBootsWithAWrongClock(t *testing.T) {
 // TestStepsSparePodsAndStartCronJobs: a pod's token works over a step until the agent can have
 // replaced it, and a run that has become due starts at once.
 func TestStepsSparePodsAndStartCronJobs(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := simulate(t, 1, 1, rareBookmarks)
@@ -183,6 +188,7 @@ func TestStepsSparePodsAndStartCronJobs(t *testing.T) {
 // TestExpiredCertificateAtAServerThatIsBehind: the server has no leader yet, and by its own clock
 // the certificate is good. The leader appears while the request waits.
 func TestExpiredCertificateAtAServerThatIsBehind(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := simulate(t, 1, 3, rareBookmarks)
@@ -216,6 +222,7 @@ func TestExpiredCertificateAtAServerThatIsBehind(t *testing.T) {
 // TestTokensAtAServerWithAWrongClock: the server has no leader yet, and its own clock gives the
 // opposite verdict on the token. The leader appears while the request waits.
 func TestTokensAtAServerWithAWrongClock(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := simulate(t, 1, 3, func(cfg *server.Config) { cfg.Cluster.SnapshotThreshold = 1 }) // so it knows the account at its start

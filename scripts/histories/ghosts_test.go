@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/server"
 	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const configMaps = "/api/v1/namespaces/default/configmaps"
@@ -112,6 +113,7 @@ func (s *simulation) names() (list []string) {
 // write, and it is elected again before it proposes. It must not land, neither
 // a client's nor a controller's, which bears no request ID.
 func TestGhostOfADeposedLeader(t *testing.T) {
+	testenv.Long(t)
 	ghosts(t, nil, func(t *testing.T, s *simulation) {
 		ctx := t.Context()
 		old := s.awaitLeader()
@@ -147,6 +149,7 @@ func TestGhostOfADeposedLeader(t *testing.T) {
 // table of outcomes. Nobody knows any more whether it was applied: it is
 // refused when it is looked up, and when it is applied if it gets so far.
 func TestGhostBeyondTheTable(t *testing.T) {
+	testenv.Long(t)
 	small := func(cfg *server.Config) { cfg.Store.MaxOutcomes = 3 }
 	ghosts(t, small, func(t *testing.T, s *simulation) {
 		ctx := t.Context()
@@ -187,6 +190,7 @@ func TestGhostBeyondTheTable(t *testing.T) {
 // before they come to their turn are carried out all the same, each once, as long
 // as nobody can have carried them out before.
 func TestWritesOutliveTheTable(t *testing.T) {
+	testenv.Long(t)
 	small := func(cfg *server.Config) { cfg.Store.MaxOutcomes = 3 }
 	ghosts(t, small, func(t *testing.T, s *simulation) {
 		ctx := t.Context()
@@ -228,6 +232,7 @@ func TestWritesOutliveTheTable(t *testing.T) {
 // say so; when the resend is looked at, its ID has left the table of outcomes. It
 // must not be carried out under another ID.
 func TestGhostUnderAnotherID(t *testing.T) {
+	testenv.Long(t)
 	small := func(cfg *server.Config) { cfg.Store.MaxOutcomes = 3 }
 	ghosts(t, small, func(t *testing.T, s *simulation) {
 		old := s.awaitLeader()
@@ -266,6 +271,7 @@ func TestGhostUnderAnotherID(t *testing.T) {
 // TestGhostTwinsOnOneLeader: two copies of a request arrive at one leader, from
 // two replicas. One is handled, both get its answer.
 func TestGhostTwinsOnOneLeader(t *testing.T) {
+	testenv.Long(t)
 	ghosts(t, nil, func(t *testing.T, s *simulation) {
 		leader := s.awaitLeader()
 		var proposals atomic.Int32
@@ -295,6 +301,7 @@ func TestGhostTwinsOnOneLeader(t *testing.T) {
 // leader is elected again and goes on, after somebody else has deleted the
 // object, it must not make it.
 func TestGhostOfARefusedCreate(t *testing.T) {
+	testenv.Long(t)
 	ghosts(t, nil, func(t *testing.T, s *simulation) {
 		ctx := t.Context()
 		old := s.awaitLeader()
@@ -334,6 +341,7 @@ func (s *simulation) dieAfterCommit(h *host) (dead <-chan struct{}) {
 // so. The resend is answered with 201 and the same object, not with 409, also
 // when the name was drawn by the dead leader.
 func TestGhostOfACreate(t *testing.T) {
+	testenv.Long(t)
 	for _, body := range []string{configMap("lost", "1"), `{"metadata":{"generateName":"lost-"},"data":{"V":"1"}}`} {
 		ghosts(t, nil, func(t *testing.T, s *simulation) {
 			leader := s.awaitLeader()
@@ -361,6 +369,7 @@ func TestGhostOfACreate(t *testing.T) {
 // TestGhostAndTheDeadReplica: a client of the replica that dies sees a broken
 // connection, and no answer that could be wrong.
 func TestGhostAndTheDeadReplica(t *testing.T) {
+	testenv.Long(t)
 	ghosts(t, nil, func(t *testing.T, s *simulation) {
 		leader := s.awaitLeader()
 		dead := s.dieAfterCommit(leader)
@@ -392,6 +401,7 @@ func (s twoLetters) Uint64() uint64 {
 // TestGhostOfAGeneratedName: names collide, within one leader's view and in the
 // log, and the leader dies in between. Everybody gets an object of its own.
 func TestGhostOfAGeneratedName(t *testing.T) {
+	testenv.Long(t)
 	var seed atomic.Uint64
 	collide := func(cfg *server.Config) {
 		cfg.API.Write.Rand = rand.New(twoLetters{rand.NewPCG(7, seed.Add(1))})

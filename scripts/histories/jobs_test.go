@@ -15,6 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const (
@@ -25,11 +27,9 @@ const (
 // TestJobsOutliveTheirLeaders: leaders are killed while a thousand Jobs are created and
 // complete. Each of them has one pod, ever.
 func TestJobsOutliveTheirLeaders(t *testing.T) {
+	testenv.Long(t)
 	const kills = 3
 	jobs := 1000
-	if testing.Short() {
-		jobs = 50
-	}
 	synctest.Test(t, func(t *testing.T) {
 		s := simulate(t, 1, 3, nil)
 		o := newOverseer(t)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/server"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var partitionSamples = flag.Int("partitions", 8, "number of random partitions of five servers")
@@ -21,9 +22,10 @@ func rareBookmarks(cfg *server.Config) { cfg.API.BookmarkInterval = 20 * time.Se
 // TestEveryPartitionOfThree tries all 64 states of the six directed links, with all packets
 // dropped and, but for mirror images, with only large ones.
 func TestEveryPartitionOfThree(t *testing.T) {
+	testenv.Long(t)
 	for _, mtu := range []int{0, 1300} {
 		for state := range 64 {
-			if testing.Short() && state%21 != 3 || !testing.Short() && mtu > 0 && mirrored(state) < state {
+			if mtu > 0 && mirrored(state) < state {
 				continue
 			}
 			bits := state << 1
@@ -45,10 +47,8 @@ func mirrored(state int) (image int) {
 }
 
 func TestRandomPartitionsOfFive(t *testing.T) {
+	testenv.Long(t)
 	n := *partitionSamples
-	if testing.Short() {
-		n = 1
-	}
 	for seed := *first; seed < *first+int64(n); seed++ {
 		rng := rand.New(rand.NewSource(seed))
 		share := 0.1 + 0.4*rng.Float64()
@@ -62,6 +62,7 @@ func TestRandomPartitionsOfFive(t *testing.T) {
 
 // TestPartialConnectivity has the three cases of the Omni-Paxos paper (EuroSys 2023).
 func TestPartialConnectivity(t *testing.T) {
+	testenv.Long(t)
 	const hub = 2
 	star := func(l link) bool { return l.from != hub && l.to != hub }
 	for name, p := range map[string]partition{
@@ -79,6 +80,7 @@ func TestPartialConnectivity(t *testing.T) {
 
 // TestElectionsTripNoServer: the survivors of an ordinary failover keep their watches.
 func TestElectionsTripNoServer(t *testing.T) {
+	testenv.Long(t)
 	for _, c := range []struct {
 		name  string
 		fault func(*simulation, *host)
@@ -106,6 +108,7 @@ func TestElectionsTripNoServer(t *testing.T) {
 // TestFlappingLinksMoveLeadershipSeldom: short outages move nothing, and a fault that follows
 // the leader around moves it less and less often.
 func TestFlappingLinksMoveLeadershipSeldom(t *testing.T) {
+	testenv.Long(t)
 	ghosts(t, nil, func(t *testing.T, s *simulation) {
 		flap := func(times int, down time.Duration) uint64 {
 			term := s.term()
@@ -129,6 +132,7 @@ func TestFlappingLinksMoveLeadershipSeldom(t *testing.T) {
 
 // TestIsolatedServerRefusesFast: it says that it has not acted, so the request may go elsewhere.
 func TestIsolatedServerRefusesFast(t *testing.T) {
+	testenv.Long(t)
 	ghosts(t, nil, func(t *testing.T, s *simulation) {
 		alone := s.others(s.awaitLeader())[0]
 		s.net.Isolate(alone.addr, s.addrs(), true)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/server"
 	"github.com/shepherd-project/shepherd/fsm"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var (
@@ -23,10 +24,8 @@ var (
 // TestSimulatedHistories: whatever the network and the power supply do, clients
 // and watchers of the API are told one consistent story by all replicas.
 func TestSimulatedHistories(t *testing.T) {
+	testenv.Long(t)
 	n := *seeds
-	if testing.Short() {
-		n = min(n, 8)
-	}
 	for i := range n {
 		seed := *first + int64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -50,6 +49,7 @@ func TestSimulatedHistories(t *testing.T) {
 
 // TestHistoryAcrossClockSteps: each step of the cluster time takes a revision, which is no lost event.
 func TestHistoryAcrossClockSteps(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	offsets := []time.Duration{time.Hour, -time.Hour}
 	var run *Run

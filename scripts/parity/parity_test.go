@@ -10,11 +10,13 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var record = flag.String("record", "", "directory with kube-apiserver and etcd: record their responses before comparing")
 
 func TestSameAnswers(t *testing.T) {
+	testenv.Long(t)
 	var kubernetes *server
 	if *record != "" {
 		kubernetes = startKubernetes(t, *record)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/overlay"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/runner"
 )
@@ -23,6 +24,7 @@ var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed"
 var kept string
 
 func TestSimulation(t *testing.T) {
+	overlay.Require(t)
 	r, err := runner.Build(t.Context(), t.TempDir(), t.Output())
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/sim/internal/overlay"
 )
 
 const bubbles = "./testdata/bubbles"
@@ -23,6 +25,7 @@ func TestMain(m *testing.M) {
 
 func simTest(t *testing.T, args ...string) (string, error) {
 	t.Helper()
+	overlay.Require(t)
 	var out bytes.Buffer
 	err := execute(t.Context(), append([]string{"test"}, args...), &out)
 	return out.String(), err

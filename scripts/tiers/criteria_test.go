@@ -93,8 +93,39 @@ func TestEachCriterionIsProven(t *testing.T) {
 	}
 }
 
-// everything is what `make test` and `make test-all` run together.
-var everything = slices.Concat(first, rest)
+// whole says whether the tiers run all tests of a package: one of them does, or another runs just what it skips.
+func whole(tiers []tier, pkg string) bool {
+	tiers = slices.DeleteFunc(slices.Clone(tiers), tier.short)
+	runs := func(pattern string) bool {
+		return slices.ContainsFunc(tiers, func(t tier) bool { return t.has(pkg) && t.flag("-run") == pattern && t.flag("-skip") == "" })
+	}
+	return slices.ContainsFunc(tiers, func(t tier) bool { return t.has(pkg) && t.flag("-run") == "" && runs(t.flag("-skip")) })
+}
+
+// A renamed test would silently leave the tier that names it.
+func TestTiersNameTestsThatExist(t *testing.T) {
+	for _, tier := range slices.Concat(ci, everything) {
+		for _, name := range regexp.MustCompile(`Test\w+`).FindAllString(tier.flag("-run"), -1) {
+			if !slices.Contains(testsOf(t, strings.TrimSuffix(tier.packages()[0], "/...")), name) {
+				t.Errorf("tier %s: there is no %s", tier.name, name)
+			}
+		}
+	}
+}
+
+func TestReleaseGateHasEveryPartOfSoak(t *testing.T) {
+	script, err := os.ReadFile(filepath.Join(root, "scripts", "soak"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var want []string
+	for _, m := range regexp.MustCompile(`(?m)^part_(\w+)\(\)`).FindAllStringSubmatch(string(script), -1) {
+		want = append(want, m[1])
+	}
+	if !slices.Equal(soakParts, want) {
+		t.Errorf("soakParts = %v, want %v", soakParts, want)
+	}
+}
 
 // A package with tests that no tier runs whole is one with tests that nobody runs.
 func TestEveryPackageIsInATier(t *testing.T) {
@@ -110,7 +141,7 @@ func TestEveryPackageIsInATier(t *testing.T) {
 		if pkg != "scripts/check" && !whole(everything, pkg) {
 			t.Errorf("no tier runs all tests of %s", pkg)
 		}
-		if strings.HasPrefix(pkg, "agent") && !slices.ContainsFunc(first, func(t tier) bool { return t.has(pkg) }) {
+		if !slices.ContainsFunc(quick, func(t tier) bool { return t.has(pkg) }) {
 			t.Errorf("make test leaves out %s", pkg)
 		}
 	}
@@ -121,13 +152,13 @@ func TestControllersWithGoroutinesRunUnderTheRaceDetector(t *testing.T) {
 	goroutine := regexp.MustCompile(`(?m)^\s*go \S+\(|\.Go\(|\.AfterFunc\(`)
 	err := fs.WalkDir(os.DirFS(root), "controllers", func(path string, _ fs.DirEntry, err error) error {
 		pkg := filepath.Dir(path)
-		raced := slices.ContainsFunc(rest, func(t tier) bool { return t.has(pkg) && t.races() })
+		raced := slices.ContainsFunc(everything, func(t tier) bool { return t.has(pkg) && t.races() })
 		if err != nil || filepath.Ext(path) != ".go" || raced || len(testsOf(t, pkg)) == 0 {
 			return err
 		}
 		text, err := os.ReadFile(filepath.Join(root, path))
 		if goroutine.Match(text) {
-			t.Errorf("%s starts goroutines: add ./%s to the race tier of the controllers in tiers.go", path, pkg)
+			t.Errorf("%s starts goroutines: add ./%s to the race tier of the controllers in gates.go", path, pkg)
 		}
 		return err
 	})

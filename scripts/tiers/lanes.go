@@ -1,8 +1,10 @@
 package main
 
-import "sync"
+import (
+	"sync"
+)
 
-// lane is a queue of tiers. All lanes run at once, and together keep two cores busy. They are
+// lane is a queue of tiers. The first four run at once, and together keep two cores busy. They are
 // fixed, so that a test has the same neighbours in each run.
 type lane int
 
@@ -14,20 +16,23 @@ const (
 	// waitingA and waitingB are for tiers that mostly wait for real processes.
 	waitingA
 	waitingB
-	laneCount
+	// alone tiers run one by one, after all other lanes have ended.
+	alone
 )
 
 // schedule calls run with the index of each tier, in order within its lane, and returns when all calls have.
 func schedule(tiers []tier, run func(i int)) {
-	var lanes sync.WaitGroup
-	for l := range laneCount {
-		lanes.Go(func() {
-			for i, t := range tiers {
-				if t.lane == l {
-					run(i)
-				}
+	runLane := func(l lane) {
+		for i, t := range tiers {
+			if t.lane == l {
+				run(i)
 			}
-		})
+		}
+	}
+	var lanes sync.WaitGroup
+	for l := range alone {
+		lanes.Go(func() { runLane(l) })
 	}
 	lanes.Wait()
+	runLane(alone)
 }

@@ -20,6 +20,7 @@ const events = `{"Action":"start","Package":"github.com/shepherd-project/shepher
 {"Action":"run","Package":"github.com/shepherd-project/shepherd/fsm","Test":"TestB"}
 {"Action":"output","Package":"github.com/shepherd-project/shepherd/fsm","Test":"TestB","Output":"noise\n"}
 {"Action":"pass","Package":"github.com/shepherd-project/shepherd/fsm","Test":"TestB"}
+{"Action":"output","Package":"github.com/shepherd-project/shepherd/fsm","Test":"TestC","Output":"    c_test.go:7: needs root\n"}
 {"Action":"skip","Package":"github.com/shepherd-project/shepherd/fsm","Test":"TestC"}
 {"Action":"output","Package":"github.com/shepherd-project/shepherd/fsm","Output":"FAIL\tgithub.com/shepherd-project/shepherd/fsm\t0.1s\n"}
 {"Action":"fail","Package":"github.com/shepherd-project/shepherd/fsm"}
@@ -36,7 +37,7 @@ func TestFailuresTellWhy(t *testing.T) {
 	if err := o.read(tier, strings.NewReader(events), &out); err != nil {
 		t.Fatal(err)
 	}
-	if len(o.failed) != 3 || !o.passed["fsm.TestB"] || !o.skipped["fsm.TestC"] || !strings.Contains(out.String(), "not json") {
+	if len(o.failed) != 3 || !o.passed["fsm.TestB"] || o.skipped["fsm.TestC"] != "needs root" || !strings.Contains(out.String(), "not json") {
 		t.Fatalf("outcome %+v\n%s", o, out.String())
 	}
 	for i, want := range [][]string{
@@ -77,72 +78,60 @@ func TestSilenceIsNoticed(t *testing.T) {
 	})
 }
 
-func TestSkipsFailInCI(t *testing.T) {
-	plain, short := tier{args: []string{"./api"}}, tier{args: []string{"-short", "./api"}}
+func TestSkipsThatEachGateAccepts(t *testing.T) {
+	plain, short := tier{args: []string{"./x"}}, tier{args: []string{"-short", "./x"}}
 	for _, c := range []struct {
-		tier            tier
-		passed, skipped string
-		want            string // in CI
+		tier               tier
+		test, reason, want string
 	}{
-		{plain, "api.TestA", "api.TestX", "skipped api.TestX"},
-		{short, "api.TestA", "api.TestX", "skipped api.TestX"},
-		{plain, "api.TestA", allowedSkips[0], ""},
-		{short, "api.TestA", "api.TestHelm3", ""},
-		{plain, "api.TestHelm4", "api.TestHelm3", "skipped api.TestHelm3"},
-		{plain, "", "", "ran no test"},
-		{tier{args: []string{"scripts/lint"}}, "", "", ""},
+		{plain, "x.TestX", "needs root", "quick"},
+		{short, "x.TestX", "needs root", "quick"},
+		{plain, "x.TestX", tooLong, "quick"},
+		{short, "x.TestX", tooLong, "quick ci all release"},
+		{plain, allowedSkips[0], "any", "quick ci all release"},
+		{plain, "x.TestX", otherVersion + "1.2.3", "quick ci all"},
+		{plain, "", "", ""}, // no test at all
+		{lint, "", "", "quick ci all release"},
 	} {
-		o := testResults{passed: map[string]bool{c.passed: true}, skipped: map[string]bool{c.skipped: true}}
-		delete(o.passed, "")
+		o := testResults{skipped: map[string]string{c.test: c.reason}}
 		delete(o.skipped, "")
-		t.Setenv("CI", "")
-		if err := c.tier.checkSkips(o); err != nil {
-			t.Errorf("%+v on a laptop: %v", c, err)
-		}
-		t.Setenv("CI", "true")
-		if err := c.tier.checkSkips(o); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v in CI: %v", c, err)
+		accepting := slices.DeleteFunc([]string{"quick", "ci", "all", "release"}, func(g string) bool { return gates[g].check(c.tier, o) != nil })
+		if got := strings.Join(accepting, " "); got != c.want {
+			t.Errorf("%+v: accepted by %q", c, got)
 		}
 	}
 }
 
 func TestRequiredTestsMustPass(t *testing.T) {
-	all := newTestResults()
-	absent := func() []string { return missing(&all, everything) }
-	for _, c := range criteria {
-		for _, r := range c.tests {
-			all.passed[r] = true
+	for _, name := range []string{required[0], criteria[0].tests[0]} {
+		o := newTestResults()
+		for _, r := range requiredTests() {
+			o.passed[r] = r != name
 		}
-	}
-	for _, r := range required {
-		all.passed[r] = true
-	}
-	if p := absent(); len(p) != 0 {
-		t.Fatalf("with all passed: %v", p)
-	}
-	delete(all.passed, required[0])
-	if p := absent(); len(p) != 1 {
-		t.Fatalf("with a required test missing: %v", p)
-	}
-	delete(all.passed, criteria[0].tests[0])
-	if p := absent(); len(p) != 2 {
-		t.Fatalf("with the proof of a criterion missing: %v", p)
-	}
-	if problems := missing(&all, []tier{{args: []string{"-run=^TestX$", "./" + strings.Split(required[0], ".")[0]}}}); len(problems) != 0 {
-		t.Fatalf("of a package that is tested in part: %v", problems)
+		_, test, _ := strings.Cut(name, ".")
+		for flag, want := range map[string]string{
+			uncached:        name + " must run, but was not found",
+			"-run=" + test:  name + " must run, but was not found",
+			"-skip=" + test: "<nil>",
+			"-run=^TestX$":  "<nil>",
+		} {
+			if err := gates["all"].check(tier{args: []string{flag, "./..."}}, o); fmt.Sprint(err) != want {
+				t.Errorf("%s: got %v, want %s", flag, err, want)
+			}
+		}
 	}
 }
 
 func TestScheduleFillsItsLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tiers := []tier{{lane: waitingB}, {lane: computing}, {lane: busy}, {lane: busy}, {lane: computing}, {lane: busy}}
-		takes := []time.Duration{10, 3, 4, 4, 3, 4}
+		tiers := []tier{{lane: waitingB}, {lane: computing}, {lane: busy}, {lane: busy}, {lane: computing}, {lane: busy}, {lane: alone}}
+		takes := []time.Duration{10, 3, 4, 4, 3, 4, 1}
 		start, began := time.Now(), make([]time.Duration, len(tiers))
 		schedule(tiers, func(i int) {
 			began[i] = time.Since(start)
 			time.Sleep(takes[i])
 		})
-		if want := []time.Duration{0, 0, 0, 4, 3, 8}; !slices.Equal(began, want) || time.Since(start) != 12 {
+		if want := []time.Duration{0, 0, 0, 4, 3, 8, 12}; !slices.Equal(began, want) || time.Since(start) != 13 {
 			t.Errorf("tiers began at %v, want %v; all took %v", began, want, time.Since(start))
 		}
 	})

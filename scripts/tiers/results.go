@@ -57,10 +57,12 @@ func (f failure) summary() string {
 
 // testResults is what became of each test, by package and name.
 type testResults struct {
-	passed, skipped map[string]bool
-	failed          []failure
-	slow            []slowTest
-	cpu             time.Duration // of all its processes
+	passed  map[string]bool
+	skipped map[string]string // the reason
+	took    time.Duration
+	failed  []failure
+	slow    []slowTest
+	cpu     time.Duration // of all its processes
 }
 
 // slowTest is a top-level test that took slowAfter seconds or more.
@@ -84,7 +86,7 @@ func (o *testResults) printSlowest(w io.Writer) {
 }
 
 func newTestResults() testResults {
-	return testResults{passed: map[string]bool{}, skipped: map[string]bool{}}
+	return testResults{passed: map[string]bool{}, skipped: map[string]string{}}
 }
 
 // reader follows the events of one go test.
@@ -146,13 +148,23 @@ func (r *reader) take(e event) {
 		}
 		delete(tests, e.Test)
 	case e.Action == "skip":
-		r.skipped[name] = true
-		fmt.Fprintf(r.w, "skip %s\n%s", name, tests[e.Test])
+		r.skipped[name] = skipReason(tests[e.Test])
 		delete(tests, e.Test)
 	case e.Action == "fail":
 		r.fail(name, tests[e.Test], r.tier.again(pkg, e.Test))
 		delete(tests, e.Test)
 	}
+}
+
+var logLine = regexp.MustCompile(`(?m)^\s+\w+\.go:\d+: (.*)`)
+
+// skipReason is the first line of a skipped test's last message.
+func skipReason(output []byte) string {
+	messages := logLine.FindAllSubmatch(output, -1)
+	if len(messages) == 0 {
+		return "no reason given"
+	}
+	return string(messages[len(messages)-1][1])
 }
 
 // fail prints a failure at once, since the summary may be an hour away.

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 // TestSeedDecidesEverything runs a program that races goroutines, timers and maps with pointer keys,
 // at addresses that differ from run to run.
 func TestSeedDecidesEverything(t *testing.T) {
+	Require(t)
 	dir := t.TempDir()
 	probe, err := Build(t.Context(), "./testdata/probe", dir, t.Output())
 	if err != nil {
@@ -30,6 +32,19 @@ func TestSeedDecidesEverything(t *testing.T) {
 	}
 	if len(seeds) != 3 {
 		t.Errorf("three seeds gave these digests: %v", seeds)
+	}
+}
+
+func TestAnotherVersionOfGoIsNamed(t *testing.T) {
+	bin := t.TempDir()
+	if err := os.WriteFile(filepath.Join(bin, "go"), []byte("#!/bin/sh\necho go1.99.0"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", bin)
+	_, err := NewTool(t.Context(), t.TempDir())
+	want := "the deterministic runtime needs " + version + ", and this is go1.99.0: set GOTOOLCHAIN=" + version
+	if !errors.Is(err, ErrVersion) || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }
 

@@ -3,14 +3,48 @@ package overlay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
+
+// version is the Go release whose source the edits match. A seed gives the same run only with the same runtime.
+const version = "go1.26.8"
+
+// ErrVersion is returned if the go command has another version.
+var ErrVersion = errors.New("the deterministic runtime needs " + version)
+
+// checkVersion returns [ErrVersion] unless the go command has the pinned version.
+func checkVersion(ctx context.Context) error {
+	out, err := exec.CommandContext(ctx, "go", "env", "GOVERSION").Output()
+	if err != nil {
+		return fmt.Errorf("go env: %w", err)
+	}
+	if have := strings.TrimSpace(string(out)); have != version {
+		return fmt.Errorf("%w, and this is %s: set GOTOOLCHAIN=%s", ErrVersion, have, version)
+	}
+	return nil
+}
+
+// Require skips a test that compiles the deterministic runtime, under -short or with another version of Go.
+func Require(t testing.TB) {
+	t.Helper()
+	testenv.Long(t)
+	switch err := checkVersion(t.Context()); {
+	case errors.Is(err, ErrVersion):
+		t.Skip(err)
+	case err != nil:
+		t.Fatal(err)
+	}
+}
 
 // Tool is the go command. The zero value uses the ordinary runtime.
 type Tool struct {
@@ -20,6 +54,9 @@ type Tool struct {
 
 // NewTool returns the go command with the deterministic runtime. It keeps its files in dir.
 func NewTool(ctx context.Context, dir string) (Tool, error) {
+	if err := checkVersion(ctx); err != nil {
+		return Tool{}, err
+	}
 	out, err := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOMODCACHE").Output()
 	if err != nil {
 		return Tool{}, fmt.Errorf("go env: %w", err)

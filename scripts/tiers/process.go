@@ -1,0 +1,153 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// silence is how long no test of a tier may begin, end or say anything before those
+// that run are ended: many times what any test needs on a slow and busy machine.
+const silence = 10 * time.Minute
+
+// rareGC trades memory for CPU time. Servers that tests start run without it, as they are shipped.
+const rareGC = "GOGC=400"
+
+// compile has the tiers' packages compiled once, before several need them, with
+// or without the race detector.
+func compile(ctx context.Context, tiers []tier, race bool, w io.Writer) error {
+	args, what := []string{"list", "-export", "-test"}, "the tests"
+	env := append(os.Environ(), rareGC)
+	if race {
+		args, what, env = append(args, "-race"), "the tests with the race detector", append(env, "CGO_ENABLED=1")
+	}
+	flags := len(args)
+	for _, t := range tiers {
+		if t.races() == race && t.flag("-tags") == "" && !t.seeded() { // the others have builds of their own
+			args = append(args, t.packages()...)
+		}
+	}
+	if len(args) == flags {
+		return nil
+	}
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Env, cmd.Stderr = env, w
+	fmt.Fprintf(w, "compiling %s; cached packages are skipped\n", what)
+	if err := startSession(cmd, race, w); err != nil {
+		return fmt.Errorf("compile %s: %w", what, err)
+	}
+	start, done := time.Now(), make(chan struct{})
+	var ticking sync.WaitGroup
+	ticking.Go(func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-time.After(15 * time.Second):
+				fmt.Fprintf(w, "still compiling %s, for %.0f s\n", what, time.Since(start).Seconds())
+			}
+		}
+	})
+	err := cmd.Wait()
+	close(done)
+	ticking.Wait()
+	if err != nil {
+		return fmt.Errorf("compile %s: %w", what, err)
+	}
+	return nil
+}
+
+func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
+	o, command := newTestResults(), t.command()
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	cmd.Stderr = w
+	cmd.Env = os.Environ()
+	if t.lane == computing {
+		cmd.Env = append(cmd.Env, rareGC)
+	}
+	if t.races() {
+		cmd.Env = append(cmd.Env, "CGO_ENABLED=1")
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return o, err
+	}
+	if err := startSession(cmd, t.lane == computing, w); err != nil {
+		return o, err
+	}
+	patience := silence
+	if t.lane == computing { // it may compile a lot before it says anything, on a small part of a core
+		patience *= 3
+	}
+	if t.args[0] == "scripts/soak" { // its steps have their own timeouts, of up to two hours
+		patience = 3 * time.Hour
+	}
+	heard := &listener{Reader: out, patience: patience, quiet: func(times int) {
+		fmt.Fprintf(w, "tier %s: no progress for %v: stopping its tests\n", t.name, patience)
+		if times == 1 && askTests(cmd.Process.Pid) > 0 {
+			return // the tier goes on without them
+		}
+		if err := syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL); err != nil {
+			fmt.Fprintf(w, "end tier %s: %v\n", t.name, err)
+		}
+	}}
+	if err := o.read(t, heard, w); err != nil {
+		return o, errors.Join(err, cmd.Cancel(), cmd.Wait())
+	}
+	err = cmd.Wait()
+	o.cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	if err != nil && len(o.failed) == 0 {
+		return o, fmt.Errorf("%s: %w", command[0], err) // it did not get as far as a test
+	}
+	return o, nil
+}
+
+// startSession starts a command in a session of its own, which ends with its context.
+func startSession(cmd *exec.Cmd, lowPriority bool, w io.Writer) error {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	if err := cmd.Start(); err != nil || !lowPriority {
+		return err
+	}
+	if err := yield(cmd.Process.Pid); err != nil {
+		fmt.Fprintf(w, "%s takes CPU time from the other tiers: %v\n", cmd, err)
+	}
+	return nil
+}
+
+// niceness lets the servers of other tiers go first, and keeps tests that compute
+// from starving where the machine has other work, too.
+const niceness = 5
+
+// yield gives a session a lower priority: by sched(7), the nice value of a
+// process counts only within its session where the kernel groups them.
+func yield(session int) error {
+	if err := syscall.Setpriority(syscall.PRIO_PGRP, session, niceness); err != nil {
+		return err
+	}
+	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", session), []byte(strconv.Itoa(niceness)), 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// printer lets several tiers print, each write whole.
+type printer struct {
+	mu sync.Mutex
+	to io.Writer
+}
+
+func (p *printer) Write(b []byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.to.Write(b)
+}
