@@ -140,32 +140,58 @@ func TestMinorityOfClocksMovesNothing(t *testing.T) {
 	})
 }
 
-// Raft believes in a membership change that its leader could not write.
-func TestUnwrittenMembershipChangeIsForgotten(t *testing.T) {
-	t.Parallel()
-	for _, size := range []int{1, 3} {
-		synctest.Test(t, func(t *testing.T) {
-			full, tune := fullDisks(syscall.ENOSPC)
-			c := newSimCluster(t, 1, size, tune)
-			defer c.stop()
-			n := c.waitLeader()
-			time.Sleep(time.Second)
-			full["s1"].Store(true)
-			time.AfterFunc(3*time.Second, func() { full["s1"].Store(false) })
-			err := n.AddServer(t.Context(), "s9-00000009", "s9:9876")
-			time.Sleep(10 * time.Second)
-			wantErr, wantMembers := error(syscall.ENOSPC), 3
-			if size == 1 {
-				wantErr, wantMembers = nil, 2
-			}
-			if !errors.Is(err, wantErr) || !errors.Is(n.Err(), wantErr) {
-				t.Errorf("%d voters: the change returned %v, and the server %v; want %v", size, err, n.Err(), wantErr)
-			}
-			c.crash(c.hosts[0])
-			c.converge()
-			if again, _ := c.hosts[0].current(); len(again.servers()) != wantMembers {
-				t.Errorf("%d voters: the members are %v", size, again.servers())
-			}
+// Raft would believe in a membership change that its leader could not write. The leader exits only if that helps.
+func TestMembershipChangeOnAFullDisk(t *testing.T) {
+	for name, tc := range map[string]struct {
+		size       int
+		full, down []int // host 0 leads
+		exits      bool
+	}{
+		"the only server":     {size: 1, full: []int{0}},
+		"all disks":           {size: 3, full: []int{0, 1, 2}},
+		"a follower is down":  {size: 3, full: []int{0}, down: []int{2}},
+		"the others are well": {size: 3, full: []int{0}, exits: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				full, tune := fullDisks(syscall.ENOSPC)
+				exits := make(chan string, tc.size)
+				c := newSimCluster(t, 1, tc.size, func(cfg *Config) {
+					tune(cfg)
+					cfg.GiveUp = func(error) { exits <- cfg.Name }
+				})
+				defer c.stop()
+				n := c.waitLeader()
+				time.Sleep(time.Second)
+				for _, i := range tc.down {
+					c.crash(c.hosts[i])
+				}
+				for _, i := range tc.full {
+					full[c.hosts[i].name].Store(true)
+				}
+				added := make(chan error, 1)
+				go func() { added <- n.AddServer(t.Context(), "s9-00000009", "s9:9876") }()
+				time.Sleep(10 * time.Second)
+				wantErr, wantMembers, wantExits := error(nil), tc.size+1, 0
+				if tc.exits {
+					wantErr, wantMembers, wantExits = syscall.ENOSPC, tc.size, 1
+					c.crash(c.hosts[0])
+					mustWrite(t, c, c.hosts[1], "without s1")
+				}
+				for _, disk := range full {
+					disk.Store(false)
+				}
+				if err := <-added; !errors.Is(err, wantErr) || len(exits) != wantExits {
+					t.Errorf("the change returned %v, and %d servers exited; want %v and %d", err, len(exits), wantErr, wantExits)
+				}
+				c.converge()
+				for _, h := range c.hosts {
+					if member, _ := h.current(); len(member.servers()) != wantMembers {
+						t.Errorf("%s has the members %v, want %d", h.name, member.servers(), wantMembers)
+					}
+				}
+			})
 		})
 	}
 }

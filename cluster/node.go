@@ -101,7 +101,7 @@ func (n *Node) start() (err error) {
 		Commit: configured.CommitTimeout, Idle: n.timing.idleInterval(), Silence: n.timing.Silence, Logger: n.logger.Named("pace"),
 	})
 	n.disk = disk.New(disk.Config{
-		Context: n.ctx, Files: n.files, Raft: n.started.Load, Halt: n.store.Halt, Unreadable: n.unreadable, OnWrite: n.timeouts.ObserveWrite,
+		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable, OnWrite: n.timeouts.ObserveWrite,
 		RetryInterval: n.timing.Round, ElectionTimeout: n.timing.Election, StallTimeout: n.timing.DiskStall, Logger: n.logger,
 	})
 	n.wire()

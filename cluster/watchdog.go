@@ -77,7 +77,7 @@ func (w *diskWatchdog) run() {
 			return
 		}
 		w.recordWakeup(time.Since(due))
-		call, id, ok := w.files.Calls.Oldest()
+		call, id, ok := w.disk.Blocked()
 		writing = ok
 		age := time.Since(call.Begun)
 		stalled := ok && age >= w.timing.DiskStall/2

@@ -52,7 +52,8 @@ type Recovery struct {
 // refuses, with ErrQuorum and before it changes anything, when enough servers
 // answer to go on without it, or one is there and does not say how it is. So it
 // does, with ErrDiffers, where the majority found this server's state to be
-// wrong, and with another error if a running server has a newer log. Cut off midway, it can be run again.
+// wrong, and with another error if a running server has a newer log.
+// Cut off midway, it can be run again.
 func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
 	h, err := join.OpenHome(c.DataDir)
 	if errors.Is(err, storage.ErrInUse) {

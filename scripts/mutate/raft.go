@@ -38,7 +38,7 @@ var (
 		{"raft: a vote is written in two parts", diskDir + "vote.go", "s.cfg.Files.OnDisk()", "false", "./" + diskDir, "TestVoteAtEveryCrashPoint", nil},
 		{"raft: an unwritten term counts", diskDir + "disk.go", "if err == nil {\n\t\t\ts.term = term", "if err == nil || true {\n\t\t\ts.term = term", "./cluster", "TestTermsPassWhileDiskIsFull", nil},
 		{"raft: a write may fail after a truncation", diskDir + "disk.go", "s.truncated.Store(true)", "", "./cluster", "TestFullDiskAfterTruncation", nil},
-		{"raft: an unwritten configuration counts", diskDir + "disk.go", "raft.LogConfiguration && s.leads()", "raft.LogConfiguration && false", "./cluster", "TestUnwrittenMembershipChangeIsForgotten", nil},
+		{"raft: an unwritten configuration counts", diskDir + "disk.go", "raft.LogConfiguration && s.leads()", "raft.LogConfiguration && false", "./cluster", "TestMembershipChangeOnAFullDisk", nil},
 		{"raft: a deleted tail is not stood in for", "cluster/storage/replaced.go", "l.tailEnd.Store(to)", "", "./cluster", "TestSnapshotBelowAnUncommittedTail", nil},
 	}
 )

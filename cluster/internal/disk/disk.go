@@ -15,9 +15,9 @@
 //	vote   the write fails, and the vote is not given.
 //	cut    when Raft has deleted conflicting entries, it updates its last index only with
 //	       the write that follows. So that write is tried again until it succeeds, too.
-//
-// There is one exception. A leader's Raft adopts a new configuration even if it could not write it, and would
-// count quorums by members that no log has. Only a restart undoes that, so the server stops. The only voter tries again.
+//	config a leader's Raft adopts a new configuration even if it could not write it, and would count
+//	       quorums by members that no log has. So that write is tried again, and counts as a stall:
+//	       the disk watchdog ends the server only if the others can go on without it. See Blocked.
 package disk
 
 import (
@@ -44,7 +44,6 @@ type Config struct {
 	Context context.Context // ends when the server stops
 	Files   *storage.Files
 	Raft    func() *raft.Raft // returns nil until Raft has started
-	Halt    func(error)       // stops the server
 	// Unreadable decides what Raft gets for a damaged entry.
 	Unreadable func(r *raft.Raft, index uint64, entry *raft.Log, damage error) error
 	// OnWrite, if it is set, is told how long each successful write took.
@@ -66,6 +65,8 @@ type Store struct {
 
 	fenced    atomic.Bool // no vote or entry may be written any more
 	truncated atomic.Bool // the end of the log was deleted, and nothing was appended since
+
+	unwritten atomic.Pointer[storage.Call] // the write of a configuration that is being retried, or nil
 
 	voteTerm uint64 // of the vote whose candidate comes next; only Raft's main loop uses it
 
@@ -126,7 +127,11 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	err := s.storeLogs(logs)
 	truncated := s.truncated.Swap(false)
 	changesMembers := logs[0].Type == raft.LogConfiguration && s.leads()
-	for err != nil && (truncated || (changesMembers || logs[0].Type == raft.LogNoop) && s.leadsAlone()) {
+	if err != nil && changesMembers {
+		s.unwritten.Store(&storage.Call{What: "write a membership change", Begun: time.Now()})
+		defer s.unwritten.Store(nil)
+	}
+	for err != nil && (truncated || changesMembers || logs[0].Type == raft.LogNoop && s.leadsAlone()) {
 		retry := time.NewTimer(s.cfg.RetryInterval)
 		select {
 		case <-retry.C:
@@ -138,10 +143,6 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 			}
 			return err
 		}
-	}
-	if err != nil && changesMembers {
-		s.Fence()
-		s.cfg.Halt(fmt.Errorf("cannot write a membership change to the Raft log: %w; %s, and start this server again", err, Remedy(err)))
 	}
 	return err
 }

@@ -4,8 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"syscall"
 	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
 // record writes, and remembers whether that failed and how long it took. It returns the
@@ -53,6 +56,14 @@ func Remedy(err error) string {
 
 // ErrStalled is part of an error if a write does not return.
 var ErrStalled = errors.New("the disk is stalled")
+
+// Blocked returns the write for which Raft has waited longest, if there is one. Its id is never 0.
+func (s *Store) Blocked() (call storage.Call, id uint64, ok bool) {
+	if retried := s.unwritten.Load(); retried != nil {
+		return *retried, math.MaxUint64, true
+	}
+	return s.cfg.Files.Calls.Oldest()
+}
 
 // Health returns why this disk keeps its server from serving clients, and from leading.
 //
