@@ -19,8 +19,7 @@ func Peek(dataDir string) (id string, members []raft.Server, err error) {
 	if len(snapshots) > 0 {
 		members, at = snapshots[0].Configuration.Servers, snapshots[0].Index
 	}
-	b := &boltFile{skip: func(error) {}} // Inspect reports damaged pages
-	b.visit = func(bucket string, key, value []byte) {
+	err = visitLog(dataDir, func(bucket string, key, value []byte) {
 		if bucket == confBucket {
 			if string(key) == string(keyServerID) {
 				id = string(value)
@@ -34,10 +33,31 @@ func Peek(dataDir string) (id string, members []raft.Server, err error) {
 		if c, err := decodeConfiguration(e.Data); err == nil {
 			members = c.Servers
 		}
-	}
-	f, err := os.Open(filepath.Join(dataDir, LogFile))
-	if err == nil {
-		err = errors.Join(b.check(f), f.Close())
-	}
+	})
 	return id, members, errors.Join(listErr, err)
+}
+
+// PeekLast returns the index of the last readable entry or snapshot. It changes and locks nothing.
+func PeekLast(dataDir string) (last uint64) {
+	dir := snapshotDir{path: filepath.Join(dataDir, SnapshotDir)}
+	snapshots, _ := dir.List() // what is unreadable does not count
+	if len(snapshots) > 0 {
+		last = snapshots[0].Index
+	}
+	_ = visitLog(dataDir, func(bucket string, key, _ []byte) {
+		if bucket != confBucket {
+			last = max(last, binary.BigEndian.Uint64(key))
+		}
+	})
+	return last
+}
+
+// visitLog skips damaged pages, which Inspect reports.
+func visitLog(dataDir string, visit func(bucket string, key, value []byte)) error {
+	f, err := os.Open(filepath.Join(dataDir, LogFile))
+	if err != nil {
+		return err
+	}
+	b := &boltFile{skip: func(error) {}, visit: visit}
+	return errors.Join(b.check(f), f.Close())
 }

@@ -100,11 +100,12 @@ func (s *Files) MarkCommitted(index uint64) error {
 }
 
 // checkEnd returns ErrDamaged if an entry that was committed is neither in the log nor in a snapshot.
-func (s *Files) checkEnd() error {
+func (s *Files) checkEnd(known uint64) error {
 	committed, err := s.file.GetUint64([]byte(keyCommitted))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
-		return nil
+		err = nil
 	}
+	committed = max(committed, known)
 	_, last := s.file.bounds()
 	if snapshot, _ := s.Snapshots.Latest(); err == nil && max(last, snapshot) < committed {
 		return errEndsEarly(max(last, snapshot), committed)

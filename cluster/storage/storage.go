@@ -71,6 +71,8 @@ type Config struct {
 	Gate interface{ Wait() }
 	// Verifier, if set, checks the commands that earlier builds stored without a checksum.
 	Verifier Verifier
+	// Committed is an entry that the files are known to have held. Open refuses them if they end before it.
+	Committed uint64
 }
 
 // DefaultConfig returns a Config in which only DataDir is missing.
@@ -136,7 +138,7 @@ func Open(cfg *Config, id string, logger hclog.Logger) (_ *Files, err error) {
 	}
 	if err == nil && s.OnDisk() {
 		s.file.damage = nil // only a gap before the snapshot gets here, and it was removed
-		err = s.checkEnd()
+		err = s.checkEnd(cfg.Committed)
 	}
 	if errors.Is(err, ErrDamaged) {
 		err = Explain("use", filepath.Join(cfg.DataDir, LogFile), err)

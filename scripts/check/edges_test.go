@@ -46,7 +46,7 @@ var allowed = map[string][]string{
 	"cluster/server":                     {"fsm", "cluster/...", "api/...", "controllers/..."},
 	"cluster/server/...":                 {"fsm", "api/wire", "cluster"},
 	"cluster/internal/repairlog":         {"api/wire", "cluster/pki", "cluster/storage"},
-	"cluster/server/internal/repair":     {"fsm", "api/wire", "cluster", "cluster/internal/repairlog", "cluster/join", "cluster/pki", "cluster/port", "cluster/seal", "cluster/storage"},
+	"cluster/server/internal/repair":     {"fsm", "api/wire", "cluster", "cluster/internal/repairlog", "cluster/join", "cluster/pki", "cluster/port", "cluster/seal", "cluster/server/internal/watermark", "cluster/storage"},
 	"cluster/simnet":                     {},
 	"cluster/pki":                        {},
 	"cluster/seal":                       {},

@@ -31,6 +31,8 @@ func (d *Disk) Handle(c *rt.Call) (uintptr, syscall.Errno) {
 		return 0, 0
 	case unix.SYS_MOUNT, unix.SYS_UMOUNT2:
 		return 0, d.handleMount(c)
+	case unix.SYS_GETXATTR, unix.SYS_SETXATTR:
+		return d.handleAttribute(c)
 	case unix.SYS_OPENAT2: // its limits on the path would refuse the real one
 		how := (*unix.OpenHow)(c.Pointer(2))
 		c.Trap, c.Args[2], c.Args[3] = unix.SYS_OPENAT, uintptr(how.Flags|unix.O_NOFOLLOW), uintptr(how.Mode)

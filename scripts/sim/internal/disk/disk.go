@@ -36,6 +36,7 @@ type Disk struct {
 	files         map[uintptr]*openFile
 	syncing       chan struct{}
 	binds         []string // mount points
+	attributes    map[attribute]string
 }
 
 type change struct {
@@ -131,6 +132,7 @@ func (d *Disk) PowerCut() (loss Loss, err error) {
 
 // Wipe replaces the disk with a new one. No process may use it.
 func (d *Disk) Wipe() error {
+	d.attributes = map[attribute]string{}
 	dir := func() *inode { return &inode{mode: fs.ModeDir | 0o755} }
 	d.durable = tree{"/": dir(), "/proc": dir(), "/proc/thread-self": dir(), mountTable: {mode: 0o644, data: []byte(rootMount)},
 		"/proc/self": dir(), "/proc/self/mountinfo": {mode: 0o644, data: []byte(rootMount)},
