@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"time"
@@ -218,7 +219,7 @@ func (t *Timing) durations() []namedDuration {
 // Validate names every setting that cannot work.
 func (t *Timing) Validate() error {
 	var errs []error
-	if t.Scale < 0.01 || t.Scale > 100 {
+	if math.IsNaN(t.Scale) || t.Scale < 0.01 || t.Scale > 100 {
 		errs = append(errs, fmt.Errorf("timing-scale %v is not between 0.01 and 100", t.Scale))
 	}
 	for _, d := range t.durations() {
