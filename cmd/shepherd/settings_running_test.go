@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -33,6 +35,7 @@ import (
 // TestServerSettingsTakeEffect gives one server values whose effect its defaults cannot have.
 func TestServerSettingsTakeEffect(t *testing.T) {
 	issuer, sign := startIdentityProvider(t)
+	auditLog := filepath.Join(t.TempDir(), "audit")
 	cases := []struct {
 		name, flags string
 		test        func(*testing.T, *testServer)
@@ -44,8 +47,9 @@ func TestServerSettingsTakeEffect(t *testing.T) {
 		{"bookmarks", "--bookmark-interval=100ms", checkBookmarks},
 		{"watch history", "--event-ring-bytes=1Mi", checkWatchHistory},
 		{"Leases", "--lease-period=10m --node-monitor-grace=1m", checkLeaseDuration},
+		{"audit log", "--audit-log-bytes=64Ki --audit-log-keep=1", func(t *testing.T, s *testServer) { checkAuditRotation(t, s, auditLog) }},
 	}
-	flags := append(issuer, "--bootstrap")
+	flags := append(issuer, "--bootstrap", "--audit-log", auditLog)
 	for _, c := range cases {
 		flags = append(flags, strings.Fields(c.flags)...)
 	}
@@ -161,23 +165,17 @@ func checkWatchHistory(t *testing.T, s *testServer) {
 		check(t, err)
 		revisions = append(revisions, m.ResourceVersion)
 	}
-	firstEvent := func(since string) watch.Event {
-		w, err := s.clientset(t).CoreV1().ConfigMaps("default").Watch(t.Context(), metav1.ListOptions{ResourceVersion: since})
-		check(t, err)
-		defer w.Stop()
-		return <-w.ResultChan()
-	}
-	if e := firstEvent(revisions[6]); e.Type != watch.Added {
-		t.Errorf("a watch from 256 KiB ago begins with %s, want ADDED", e.Type)
-	}
-	if e := firstEvent(revisions[0]); e.Type != watch.Error || !apierrors.IsResourceExpired(apierrors.FromObject(e.Object)) {
-		t.Errorf("a watch from 1.75 MiB ago begins with %s, want 410", e.Type)
-	}
+	admin := readAdmin(t, s.dir)
+	const watchFrom = "GET /api/v1/configmaps?watch=true&resourceVersion="
+	admin.want(http.StatusOK, s, watchFrom+revisions[6])   // 256 KiB ago
+	admin.want(http.StatusGone, s, watchFrom+revisions[0]) // 1.75 MiB ago
 }
 
 func checkLeaseDuration(t *testing.T, s *testServer) {
 	client, agent := s.clientset(t), s.agentClient("w")
-	_, err := client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w"}}, metav1.CreateOptions{})
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w"}}
+	node.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://test" // other nodes renew their own Leases
+	_, err := client.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{})
 	check(t, err)
 	eventually(t, 20*time.Second, "the Lease", func() error {
 		res, err := agent.Post("https://"+s.address+wire.PathHeartbeat, "application/json", strings.NewReader("{}"))
@@ -189,6 +187,47 @@ func checkLeaseDuration(t *testing.T, s *testServer) {
 		}
 		return err
 	})
+}
+
+func checkAuditRotation(t *testing.T, s *testServer, path string) {
+	secrets := s.clientset(t).CoreV1().Secrets("default")
+	for range 1000 {
+		_, err := secrets.List(t.Context(), metav1.ListOptions{})
+		check(t, err)
+	}
+	eventually(t, 20*time.Second, "the audit log", func() error {
+		files, err := filepath.Glob(path + "*")
+		check(t, err)
+		if !slices.Equal(files, []string{path, path + ".1"}) {
+			return fmt.Errorf("files = %v, want the log and one rotated file", files)
+		}
+		info, err := os.Stat(path + ".1")
+		if err == nil && info.Size() > 64<<10 {
+			t.Errorf("the rotated file has %d bytes, want 64 KiB at most", info.Size())
+		}
+		return err
+	})
+}
+
+func TestHealthPortSetting(t *testing.T) {
+	solo := newLab(t).agent("solo")
+	solo.run(t, "--mode=standalone", "--name=solo", "--advertise", solo.machine.IP, "--health-port=8099")
+	client := http.Client{Transport: &http.Transport{DialContext: solo.machine.Dial, DisableKeepAlives: true}}
+	eventually(t, 20*time.Second, "the health port", func() error {
+		res, err := client.Get("http://" + solo.machine.IP + ":8099/healthz")
+		if err != nil {
+			return err
+		}
+		defer res.Body.Close()
+		if res.StatusCode != http.StatusOK {
+			return errors.New(res.Status)
+		}
+		return nil
+	})
+	_, err := client.Get("http://" + solo.machine.IP + ":10256/healthz")
+	if !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("the default port: %v, want a refused connection", err)
+	}
 }
 
 // TestMaxParallelPulls has a registry that never responds, so that each pull keeps its slot.
