@@ -141,6 +141,18 @@ func TestGrantsEnforcePodSecurity(t *testing.T) {
 	shop, owner := "--kubeconfig "+dir+"/shop ", "--kubeconfig "+dir+"/owner "
 	c.ok(shop + "run plain --image a")
 	c.fails(shop+`run host --image a --overrides {"spec":`+hostPathSpec+`}`, "violates PodSecurity", "hostPath")
+	c.ok(shop + "create deployment host --image a --replicas 0")
+	c.ok(shop + `patch deployment host -p {"spec":{"replicas":1,"template":{"spec":{"hostPID":true}}}}`)
+	eventually(t, 20*time.Second, "the controller's pod", func() error {
+		if out := c.ok(shop + "get replicasets -o json"); !strings.Contains(out, "violates PodSecurity") {
+			return &unexpected{"no refusal in " + out}
+		}
+		return nil
+	})
+	if got := c.accessWarnings()["shop"].Message; got != "" {
+		t.Errorf("a template whose pods are refused is no exposure, but doctor says %q", got)
+	}
+	c.ok(shop + "delete deployment host --wait=false")
 	c.fails(shop+"label namespace shop "+enforce+"-", "cannot patch")
 	c.ok(owner + "label namespace owner team=a")
 	c.fails(owner+"label namespace owner "+enforce+"-", "is locked")

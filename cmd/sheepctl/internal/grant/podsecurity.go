@@ -20,10 +20,14 @@ import (
 	"github.com/shepherd-project/shepherd/api/access"
 )
 
+// fieldManager owns the label and the lock, so that applying the namespace's manifest keeps them.
+const fieldManager = "shepherd-access"
+
 // namespace is what Pod Security enforces in a namespace, and what stands against it.
 type namespace struct {
 	*corev1.Namespace
-	// violations name the workloads and pods that baseline forbids, each with its reason.
+	// violations name the workloads and pods that baseline forbids, each with its reason. Where it is
+	// enforced, only pods count, because a forbidden template creates none.
 	violations []string
 }
 
@@ -58,7 +62,7 @@ func (m *Manager) enforceBaseline(ctx context.Context, name string) (level strin
 			metav1.SetMetaDataLabel(&n.ObjectMeta, podsecurity.EnforceLevelLabel, string(podsecurity.LevelBaseline))
 		}
 		metav1.SetMetaDataAnnotation(&n.ObjectMeta, access.AnnotationPodSecurityLock, "true")
-		stored, err := m.Client.CoreV1().Namespaces().Update(ctx, n.Namespace, metav1.UpdateOptions{})
+		stored, err := m.Client.CoreV1().Namespaces().Update(ctx, n.Namespace, metav1.UpdateOptions{FieldManager: fieldManager})
 		if err == nil {
 			level = stored.Labels[podsecurity.EnforceLevelLabel]
 		}
@@ -93,7 +97,8 @@ func (m *Manager) namespace(ctx context.Context, name string) (n namespace, err 
 		})
 		err := pages.EachListItem(ctx, metav1.ListOptions{}, func(obj runtime.Object) error {
 			pod := activeTemplate(obj)
-			if pod == nil {
+			_, isPod := obj.(*corev1.Pod)
+			if pod == nil || n.enforced() && !isPod {
 				return nil
 			}
 			if result := policy.AggregateCheckResults(checks.EvaluatePod(baseline, &pod.ObjectMeta, &pod.Spec)); !result.Allowed {
