@@ -62,6 +62,7 @@ func (srv *instance) refuseRevokedAdmins(next http.Handler) http.Handler {
 	refuse := srv.audited(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		refusal := adminRefusal()
 		maps.Copy(w.Header(), refusal.Header)
+		w.Header().Set("Warning", fmt.Sprintf("299 - %q", join.ErrAdminRevoked)) // API discovery hides the body
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(refusal.Status)
 		_, _ = w.Write(refusal.Body) // if it fails, the client has gone

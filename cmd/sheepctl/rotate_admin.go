@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
@@ -20,6 +21,8 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 	"github.com/shepherd-project/shepherd/fsm"
 )
+
+const levelTimeout, levelPoll = 30 * time.Second, 250 * time.Millisecond
 
 const notRotated = "Access grants, other users' certificates, service account tokens and join tokens stay valid.\n" +
 	"So does the CA key, which every server and backup has: if it has leaked, create a new cluster.\n" +
@@ -65,7 +68,7 @@ func (r *adminRotation) prepare(ctx context.Context, c *clients) (err error) {
 	if err != nil {
 		return err
 	}
-	status, err := r.cluster.Ask(ctx)
+	status, err := r.status(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -90,6 +93,19 @@ func (r *adminRotation) prepare(ctx context.Context, c *clients) (err error) {
 	config.CertFile, config.CertData = "", cert
 	config.KeyFile, config.KeyData = "", key
 	return nil
+}
+
+// status waits for the command level after an upgrade: the leader raises it some seconds later.
+func (r *adminRotation) status(ctx context.Context) (*survey.Result, error) {
+	older := func(m wire.Member) bool { return m.MaxLevel < fsm.LevelAccess }
+	deadline := time.Now().Add(levelTimeout)
+	for {
+		status, err := r.cluster.Ask(ctx)
+		if err != nil || status.Level >= fsm.LevelAccess || slices.ContainsFunc(status.Members, older) || time.Now().After(deadline) {
+			return status, err
+		}
+		time.Sleep(levelPoll)
+	}
 }
 
 func (r *adminRotation) issue(ctx context.Context) (certPEM, keyPEM []byte, _ error) {

@@ -138,7 +138,8 @@ func TestRotateAdmin(t *testing.T) {
 	t.Log("a rotation with a server's own file; c misses it, and loses its log")
 	c.kill()
 	terminal{t, b}.ok("cluster rotate-admin")
-	ctl.fails("get secrets", "was revoked", "copy admin.kubeconfig")
+	ctl.fails("get secrets --cache-dir "+t.TempDir(), "was revoked", "copy admin.kubeconfig")
+	ctl.fails("doctor", "kubeconfig  revoked")
 	c.spoil("raft.db", os.Remove)
 	c.run(t).awaitReady()
 	second := readAdmin(t, b.dir)
@@ -165,6 +166,11 @@ func TestRotateAdmin(t *testing.T) {
 	first.want(http.StatusOK, n, listSecrets)
 	oldA.want(http.StatusUnauthorized, n, listSecrets)
 	second.want(http.StatusUnauthorized, n, listSecrets)
+
+	t.Log("a server that joins later")
+	late := newServer(t, "late").joinVia(t, n)
+	readAdmin(t, late.dir).want(http.StatusOK, n, listSecrets)
+	oldA.want(http.StatusUnauthorized, late, listSecrets)
 }
 
 func TestRotateAdminWaitsForTheUpgrade(t *testing.T) {
@@ -174,4 +180,9 @@ func TestRotateAdminWaitsForTheUpgrade(t *testing.T) {
 	terminal{t, s}.fails("cluster rotate-admin", "nothing was revoked", "upgrade all servers")
 	admin.want(http.StatusConflict, s, "POST "+join.PathRotateAdmin)
 	admin.want(http.StatusOK, s, listSecrets)
+
+	s.kill()
+	s.run(t).awaitReady()
+	terminal{t, s}.ok("cluster rotate-admin")
+	admin.want(http.StatusUnauthorized, s, listSecrets)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
 )
@@ -33,7 +34,9 @@ type verdict struct {
 func (e *evidence) judge() *finding.Report {
 	v := &verdict{evidence: e, Report: &finding.Report{}, builds: map[string][]string{}}
 	v.findReference()
-	if c := e.client; c != nil {
+	if e.statusErr != nil && strings.Contains(e.statusErr.Error(), join.ErrAdminRevoked.Error()) {
+		v.Check("certificate", "kubeconfig").Add(finding.Failed, "revoked", "copy admin.kubeconfig from a server again")
+	} else if c := e.client; c != nil {
 		v.certificate("kubeconfig", wire.Validity{NotBefore: c.NotBefore, NotAfter: c.NotAfter}, "copy admin.kubeconfig from a server again; the servers renew only their own copy")
 	}
 	if e.statusErr != nil {
