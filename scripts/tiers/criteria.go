@@ -158,7 +158,7 @@ var criteria = []criterion{
 	// If agents lose their server together with the leader, they make at most three times as
 	// many requests as before, and are calm again within 30 s.
 	{number: 24, tests: []string{
-		"scripts/agents.TestAgentsThroughTheLossOfALeader",
+		"scripts/benchmarks/agents.TestAgentsThroughTheLossOfALeader",
 		"agent/upstream.TestSpreadGrowsWithTheCluster",
 	}},
 	// Wherever one server has working links to a majority, writes succeed, every watch
