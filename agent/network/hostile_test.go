@@ -180,7 +180,8 @@ func TestNothingCircles(t *testing.T) {
 	}
 }
 
-// succeed replaces a pod of node b by one that gets its address.
+// succeed replaces a pod of node b by one that gets its address. The first attempt to add it
+// ends after the lease is written, as in a crash of the agent.
 func (p *pair) succeed(t *testing.T, old, uid string) netns.NsHandle {
 	t.Helper()
 	was, _ := p.b.PodIP(old)
@@ -188,6 +189,9 @@ func (p *pair) succeed(t *testing.T, old, uid string) netns.NsHandle {
 		t.Fatal(err)
 	}
 	p.b.v4.ipam.last, p.b.v4.ipam.cooldown = was.Prev(), nil // as if all others had been used since
+	if _, err := p.b.v4.ipam.allocate(uid, nil, false); err != nil {
+		t.Fatal(err)
+	}
 	ns, ip := addPod(t, p.b, uid)
 	if ip != was {
 		t.Fatalf("the new pod has %s, not %s", ip, was)
@@ -212,8 +216,8 @@ func TestNewPodInheritsNoConnections(t *testing.T) {
 	second := p.succeed(t, "pod-old", "pod-new")
 	p.sync(t)
 	echo(t, second, at)
-	if got, err := c.ask(); err == nil {
-		t.Errorf("a pod that takes nobody has answered %q to who knew its address", got)
+	if got, err := c.ask(); !errors.Is(err, unix.EHOSTUNREACH) { // an inherited connection would time out
+		t.Errorf("an isolated pod, on its predecessor's connection: %q, %v, want a rejection", got, err)
 	}
 }
 

@@ -232,35 +232,36 @@ func (m *Manager) addPod(ctx context.Context, uid string, ports []HostPort, ensu
 	return path, ips[0], nil
 }
 
-// allocate gives the pod the addresses that it lacks.
+// allocate gives the pod the addresses that it lacks. It flushes the conntrack entries of those that it
+// has, too: an earlier attempt may have ended between the lease and the flush.
 func (m *Manager) allocate(uid string, ports []HostPort) error {
-	fresh, err := m.lease(uid, ports)
-	for _, ip := range fresh {
-		if failed := m.flushFlows(ip); failed != nil {
-			err = errors.Join(err, fmt.Errorf("flush conntrack entries of the IP's previous pod: %w", failed))
+	if err := m.lease(uid, ports); err != nil {
+		return err
+	}
+	for _, ip := range m.PodIPs(uid) {
+		if err := m.flushFlows(ip); err != nil {
+			return fmt.Errorf("flush conntrack entries of the IP's previous pod: %w", err)
 		}
 	}
-	return err
+	return nil
 }
 
-func (m *Manager) lease(uid string, ports []HostPort) (fresh []netip.Addr, err error) {
+func (m *Manager) lease(uid string, ports []HostPort) error {
 	m.cidrMu.Lock()
 	defer m.cidrMu.Unlock()
 	if len(m.cidrs) == 0 && len(m.PodIPs(uid)) == 0 {
-		return nil, ErrNotConfigured
+		return ErrNotConfigured
 	}
 	for i, cidr := range m.cidrs {
 		pool := m.stackOf(cidr.Addr()).ipam
 		if _, has := pool.lookup(uid); has {
 			continue
 		}
-		ip, err := pool.allocate(uid, ports, i > 0)
-		if err != nil {
-			return fresh, err
+		if _, err := pool.allocate(uid, ports, i > 0); err != nil {
+			return err
 		}
-		fresh = append(fresh, ip)
 	}
-	return fresh, nil
+	return nil
 }
 
 // Rest starts the IP reuse cooldown for addresses that the cluster still lists for this node's pods. After
