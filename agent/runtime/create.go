@@ -179,11 +179,11 @@ func (p *pod) create(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, p.r.cfg.StartTimeout)
 	defer cancel()
 	if err := handOver(ctx, conn, proc.pid, spec); err != nil {
-		return errors.Join(err, p.shimOutput(), ignoreClosed(conn.Close()))
+		return errors.Join(p.checkFirstLease(), err, p.shimOutput(), ignoreClosed(conn.Close()))
 	}
 	l, err := p.connect(ctx, conn, proc, p.dir())
 	if err != nil {
-		return err
+		return errors.Join(p.checkFirstLease(), err)
 	}
 	if p.record.Config.Lease > 0 && !l.leased {
 		return errors.New("shepherd-shim is older than the agent and does not support fencing leases")

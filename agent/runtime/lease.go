@@ -21,6 +21,19 @@ func BootTime() (time.Duration, error) {
 	return time.Duration(ts.Nano()), nil
 }
 
+var errLeaseExpired = errors.New("the pod's fencing lease expired before its sandbox was ready")
+
+// checkFirstLease explains a shim that died while it started. The kernel kills it without a message
+// when its lease expires.
+func (p *pod) checkFirstLease() error {
+	c := &p.record.Config
+	now, err := BootTime()
+	if err == nil && c.Lease > 0 && now >= c.LeaseFrom+c.Lease {
+		return errLeaseExpired
+	}
+	return err
+}
+
 // Renew begins the leases of all pods anew, as of a time that BootTime gave. A pod whose
 // lease has run out is dead, and stays so. It does not wait for the shims: one that does
 // not answer ends with its lease.

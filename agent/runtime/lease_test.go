@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -243,7 +244,7 @@ func TestContainersOfALeasedPod(t *testing.T) {
 func TestNoPodAfterItsLease(t *testing.T) {
 	r := openRuntime(t, testConfig(t))
 	c := PodConfig{UID: "uid-1", Namespace: "default", Name: "web", Lease: time.Second, LeaseFrom: now(t) - time.Second}
-	if err := r.CreatePod(testContext(t), c); err == nil {
-		t.Error("a pod was made whose lease had run out")
+	if err := r.CreatePod(testContext(t), c); !errors.Is(err, errLeaseExpired) {
+		t.Errorf("a pod whose lease has expired: %v", err)
 	}
 }
