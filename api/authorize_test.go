@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/internal/authn"
@@ -120,8 +121,8 @@ func TestAuthorizeAgent(t *testing.T) {
 		if err := f.server.authz.Authorize(f.store.View(), Identity{User: "root", Groups: []string{authn.GroupMasters}}, info); err != nil {
 			t.Errorf("the administrator: %s %s: %v", tt.method, tt.target, err)
 		}
-		if err := f.server.authz.Authorize(f.store.View(), Identity{User: "nobody"}, info); err == nil {
-			t.Errorf("a stranger: %s %s is allowed", tt.method, tt.target)
+		if err := f.server.authz.Authorize(f.store.View(), Identity{User: "nobody"}, info); !apierrors.IsForbidden(err) {
+			t.Errorf("a user without permissions: %s %s: %v, want Forbidden", tt.method, tt.target, err)
 		}
 	}
 }

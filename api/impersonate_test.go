@@ -9,6 +9,7 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -100,8 +101,8 @@ func TestNobodyImpersonatesAnAgent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.CoreV1().Nodes().List(testContext(t), metav1.ListOptions{}); err == nil {
-		t.Error("an impersonated agent may read the nodes")
+	if _, err := client.CoreV1().Nodes().List(testContext(t), metav1.ListOptions{}); !apierrors.IsForbidden(err) {
+		t.Errorf("an impersonated agent lists the nodes: %v, want Forbidden", err)
 	}
 }
 

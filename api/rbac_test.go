@@ -2,7 +2,9 @@ package api
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -128,8 +130,8 @@ func TestWatchEndsWithItsRight(t *testing.T) {
 			if err != nil || !strings.Contains(line, `"ERROR"`) || !strings.Contains(line, "Forbidden") {
 				t.Fatalf("%q, %v", line, err)
 			}
-			if line, err := lines.ReadString('\n'); err == nil {
-				t.Errorf("the watch goes on: %q", line)
+			if line, err := lines.ReadString('\n'); !errors.Is(err, io.EOF) {
+				t.Errorf("after the error event: %q, %v, want EOF", line, err)
 			}
 		})
 	}

@@ -140,8 +140,8 @@ func TestHeartbeatNeedsAMajority(t *testing.T) {
 		leader := c.leader()
 		alone, _ := leader.current()
 		c.net.isolate(leader.addr, c.addrs(), true)
-		if _, err := alone.Ages(t.Context()); err == nil {
-			t.Error("ages without a majority")
+		if _, err := alone.Ages(t.Context()); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, ErrNotLeader) {
+			t.Errorf("ages without a majority: %v, want ErrNoQuorum or ErrNotLeader", err)
 		}
 		if _, err := alone.Heartbeat(t.Context(), "w1"); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("heartbeat without a majority: %v", err)

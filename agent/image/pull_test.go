@@ -102,7 +102,6 @@ func TestPrivateImageIsForThoseWhoMayPullIt(t *testing.T) {
 	}
 }
 
-// A full disk takes back what was pulled and is not used, and nothing else.
 // TestNamingALayerIsNotHavingIt has a registry describe another namespace's private
 // image, whose content it does not have.
 func TestNamingALayerIsNotHavingIt(t *testing.T) {
@@ -140,8 +139,8 @@ func TestNamingALayerIsNotHavingIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	pull := Request{Ref: named.String(), Namespace: "b"}
-	if _, err := s.Ensure(t.Context(), pull); err == nil {
-		t.Error("a pod got a private layer for its name")
+	if _, err := s.Ensure(t.Context(), pull); err == nil || !strings.Contains(err.Error(), "404") {
+		t.Errorf("a private layer that the registry only names: %v, want its 404", err)
 	}
 	has.Store(true)
 	if _, err := s.Ensure(t.Context(), pull); err != nil {

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -76,8 +77,8 @@ func TestReleasedAddressRests(t *testing.T) {
 			t.Errorf("pod %d has %v, want %v, which was released first", i, got, given[want])
 		}
 	}
-	if _, err := p.allocate("more", nil, false); err == nil {
-		t.Error("an address was given twice")
+	if _, err := p.allocate("more", nil, false); !errors.Is(err, ErrExhausted) {
+		t.Errorf("all addresses are leased: %v, want ErrExhausted", err)
 	}
 
 	p = pool(t, t.TempDir())

@@ -369,8 +369,8 @@ func TestBadInput(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, uid := range []string{"", "..", "a/b"} {
-		if _, _, err := m.AddPod(t.Context(), uid); err == nil {
-			t.Errorf("UID %q was taken", uid)
+		if _, _, err := m.AddPod(t.Context(), uid); err == nil || !strings.Contains(err.Error(), "not a plain name") {
+			t.Errorf("UID %q: %v", uid, err)
 		}
 	}
 	for _, cidr := range []string{"10.42.1.1/24", "10.42.1.0/31", "fd00::1/64", "fd00::/127", "::ffff:10.42.1.0/120"} {

@@ -208,8 +208,8 @@ func TestNodesAreNoRouters(t *testing.T) {
 		t.Fatal(err)
 	}
 	sync()
-	if reach(300*time.Millisecond) == nil {
-		t.Error("a stranger went through the node")
+	if err := reach(300 * time.Millisecond); !os.IsTimeout(err) {
+		t.Errorf("transit through the node: %v, want a timeout", err)
 	}
 	all("1") // the owner wants a router
 	sync()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"testing"
 	"time"
 
@@ -74,8 +75,8 @@ func TestNamesAreNotForStrangers(t *testing.T) {
 	for _, from := range []netns.NsHandle{p.podA, p.nsA} {
 		talk(t, from, names).hears(t, names)
 	}
-	if got, err := talk(t, p.street, names).ask(); err == nil {
-		t.Errorf("%s answers a machine that is none of the cluster", got)
+	if got, err := talk(t, p.street, names).ask(); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("a query from outside the cluster: %q, %v, want a timeout", got, err)
 	}
 }
 

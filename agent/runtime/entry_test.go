@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/scripts/testenv"
@@ -137,11 +138,11 @@ func TestImageReachesNoProgramOfTheMachine(t *testing.T) {
 		for _, args := range [][]string{{way, "echo", "out"}, {fmt.Sprint("/script", i)}} {
 			c := running
 			c.Name, c.Args = "a", args
-			if err := r.StartContainer(testContext(t), "uid-1", c); err == nil {
-				t.Fatalf("a container ran %s of the machine", way)
+			if err := r.StartContainer(testContext(t), "uid-1", c); !isPathRefusal(err) {
+				t.Fatalf("a container with the program %s: %v", way, err)
 			}
-			if _, err := r.Exec(testContext(t), "uid-1", "running", ExecConfig{Args: args, Stdout: io.Discard}); err == nil {
-				t.Fatalf("an exec ran %s of the machine", way)
+			if _, err := r.Exec(testContext(t), "uid-1", "running", ExecConfig{Args: args, Stdout: io.Discard}); !isPathRefusal(err) {
+				t.Fatalf("an exec of %s: %v", way, err)
 			}
 		}
 	}
@@ -157,4 +158,9 @@ func TestShimOutlivesItsGuests(t *testing.T) {
 		t.Error(got)
 	}
 	start(t, r, guest("b", "exit", "0"))
+}
+
+// isPathRefusal reports whether a process failed to start because its program's path did not resolve.
+func isPathRefusal(err error) bool {
+	return errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.EACCES)
 }

@@ -60,9 +60,9 @@ func TestLastWords(t *testing.T) {
 	if err := errors.Join(unix.Mkfifo(fifo, 0o666), os.Symlink("/etc/passwd", link)); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{fifo, link, dir} {
-		if got, err := ReadLastWords(path); err == nil {
-			t.Errorf("%s was read: %q", path, got)
+	for path, want := range map[string]string{fifo: "not a regular file", link: unix.ELOOP.Error(), dir: "not a regular file"} {
+		if got, err := ReadLastWords(path); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %q, %v, want %q", path, got, err, want)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -168,8 +169,8 @@ func TestTargetsAreNeverEmptied(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := remakeTarget(target, true); err == nil {
-		t.Error("a target with data in it was remade")
+	if err := remakeTarget(target, true); !errors.Is(err, syscall.ENOTEMPTY) {
+		t.Errorf("a target with data in it: %v, want ENOTEMPTY", err)
 	}
 	if _, err := os.Stat(file); err != nil {
 		t.Errorf("the data: %v", err)

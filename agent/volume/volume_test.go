@@ -284,9 +284,12 @@ func TestSubPaths(t *testing.T) {
 	if err := errors.Join(os.Symlink(outside, filepath.Join(volume, "evil")), os.Symlink("../../..", filepath.Join(volume, "up"))); err != nil {
 		t.Fatal(err)
 	}
-	for _, sub := range []string{"evil", "evil/x", "up", "../x", "/etc", "a/../../b"} {
-		if got, err := mountOf(t, m, pod, corev1.VolumeMount{Name: "v", MountPath: "/x", SubPath: sub}); err == nil {
-			t.Errorf("sub-path %q was mounted from %s", sub, got.Source)
+	for sub, want := range map[string]error{
+		"evil": unix.EXDEV, "evil/x": unix.EXDEV, "up": unix.EXDEV,
+		"../x": ErrInvalid, "/etc": ErrInvalid, "a/../../b": ErrInvalid,
+	} {
+		if got, err := mountOf(t, m, pod, corev1.VolumeMount{Name: "v", MountPath: "/x", SubPath: sub}); !errors.Is(err, want) {
+			t.Errorf("sub-path %q: source %q, %v, want %v", sub, got.Source, err, want)
 		}
 	}
 	if entries, _ := os.ReadDir(outside); len(entries) != 0 {
@@ -444,8 +447,8 @@ func TestRefused(t *testing.T) {
 			t.Errorf("%s: no error", name)
 		}
 	}
-	if err := m.Remove(t.Context(), ".."); err == nil {
-		t.Error("a UID that is no name was taken")
+	if err := m.Remove(t.Context(), ".."); !errors.Is(err, ErrInvalid) {
+		t.Errorf("a UID that is a path: %v, want ErrInvalid", err)
 	}
 	if _, err := mountOf(t, m, podWith(), corev1.VolumeMount{Name: "none", MountPath: "/x"}); !errors.Is(err, ErrInvalid) {
 		t.Errorf("error %v, want ErrInvalid", err)

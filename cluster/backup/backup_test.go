@@ -185,8 +185,8 @@ func TestRestoreTwice(t *testing.T) {
 			t.Fatal(err)
 		}
 		empty := t.TempDir()
-		if _, err := b.Restore(RestoreConfig{DataDir: empty, Name: "n", Address: "127.0.0.1:1", Epoch: 1 << 40}); err == nil {
-			t.Error("an epoch out of range")
+		if _, err := b.Restore(RestoreConfig{DataDir: empty, Name: "n", Address: "127.0.0.1:1", Epoch: 1 << 40}); err == nil || !strings.Contains(err.Error(), "revisions would overflow") {
+			t.Errorf("an epoch out of range: %v", err)
 		}
 		if has, err := storage.HasState(empty); has || err != nil {
 			t.Errorf("a refused restore left a log: %v", err)

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -30,7 +31,7 @@ func TestRestoreReleasesNodeNames(t *testing.T) {
 	if err := join.CheckNodeKey(view, "blank", "now"); err != nil || view.Count("nodes", "") != 2 {
 		t.Errorf("the released name: %v, with %d Nodes", err, view.Count("nodes", ""))
 	}
-	if join.CheckNodeKey(view, "old", "now") == nil {
-		t.Error("a name was released that was not asked for")
+	if err := join.CheckNodeKey(view, "old", "now"); !errors.Is(err, join.ErrNodeName) {
+		t.Errorf("a name that was not released: %v, want ErrNodeName", err)
 	}
 }

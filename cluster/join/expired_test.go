@@ -32,13 +32,16 @@ func TestRenewalNeedsOnlyTheKeyOfAMember(t *testing.T) {
 		_, err := pki.NewMemberVerifier(d.CA, d.solo.Now).Verify([]*x509.Certificate{s.Leaf()})
 		return err
 	}
-	for _, step := range []time.Duration{400 * day, -200 * day} {
-		d.solo.advance(step)
-		if check() == nil {
-			t.Fatalf("after a step of %v the old certificate is good for more than a renewal", step)
+	for _, step := range []struct {
+		by   time.Duration
+		want error
+	}{{400 * day, pki.ErrExpired}, {-200 * day, pki.ErrNotYet}} {
+		d.solo.advance(step.by)
+		if err := check(); !errors.Is(err, step.want) {
+			t.Fatalf("the old certificate after a step of %v: %v, want %v", step.by, err, step.want)
 		}
 		if err := errors.Join(renew(), check()); err != nil {
-			t.Fatalf("after a step of %v: %v", step, err)
+			t.Fatalf("after a step of %v: %v", step.by, err)
 		}
 	}
 	d.deleteNode("w1")

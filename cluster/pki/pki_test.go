@@ -5,6 +5,7 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"io/fs"
 	"os"
@@ -97,8 +98,8 @@ func TestIssueForUsers(t *testing.T) {
 	if life := cert.NotAfter.Sub(cert.NotBefore); life > time.Hour+5*time.Minute {
 		t.Errorf("a certificate for an hour is good for %v", life)
 	}
-	if _, err := ca.Issue(Request{Role: RoleUser, Public: cert.PublicKey}, now); err == nil {
-		t.Error("a certificate for nobody")
+	if _, err := ca.Issue(Request{Role: RoleUser, Public: cert.PublicKey}, now); err == nil || !strings.Contains(err.Error(), "must have a name") {
+		t.Errorf("a user without a name: %v", err)
 	}
 }
 
@@ -154,8 +155,8 @@ func TestCARenewsUnderItsKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := agent.Renewed(half); err == nil {
-		t.Error("a CA was renewed without its key")
+	if _, err := agent.Renewed(half); err == nil || !strings.Contains(err.Error(), "key is not on this machine") {
+		t.Errorf("renewing a CA without its key: %v", err)
 	}
 	later := now.Add(caTTL + time.Hour)
 	if _, err := ca.Issue(Request{Role: RoleAgent, Name: "w1", Public: mustKey(t).Public()}, later); err == nil || !strings.Contains(err.Error(), "expired on") {
@@ -165,8 +166,8 @@ func TestCARenewsUnderItsKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := newCA(t).Adopt(renewed); err == nil {
-		t.Error("an authority took another's certificate")
+	if err := newCA(t).Adopt(renewed); err == nil || !strings.Contains(err.Error(), "belongs to another CA") {
+		t.Errorf("adopting another CA's certificate: %v", err)
 	}
 	if err := ca.Adopt(renewed); err != nil {
 		t.Fatal(err)
@@ -204,19 +205,20 @@ func TestIssueRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
-		ca  *CA
-		req Request
+		ca   *CA
+		req  Request
+		want string
 	}{
-		"no role":        {ca, Request{Name: "a", Public: key.Public()}},
-		"the CA's role":  {ca, Request{Role: "ca", Name: "a", Public: key.Public()}},
-		"no name":        {ca, Request{Role: RoleAgent, Public: key.Public()}},
-		"name as a path": {ca, Request{Role: RoleAgent, Name: "w1/../../server/a", Public: key.Public()}},
-		"upper case":     {ca, Request{Role: RoleAgent, Name: "W1", Public: key.Public()}},
-		"other curve":    {ca, Request{Role: RoleAgent, Name: "w1", Public: p384.Public()}},
-		"no CA key":      {publicOnly, Request{Role: RoleAgent, Name: "w1", Public: key.Public()}},
+		"no role":        {ca, Request{Name: "a", Public: key.Public()}, "unknown role"},
+		"the CA's role":  {ca, Request{Role: "ca", Name: "a", Public: key.Public()}, "unknown role"},
+		"no name":        {ca, Request{Role: RoleAgent, Public: key.Public()}, "1 to 253 characters"},
+		"name as a path": {ca, Request{Role: RoleAgent, Name: "w1/../../server/a", Public: key.Public()}, "name \"w1/../../server/a\""},
+		"upper case":     {ca, Request{Role: RoleAgent, Name: "W1", Public: key.Public()}, "lower-case letters"},
+		"other curve":    {ca, Request{Role: RoleAgent, Name: "w1", Public: p384.Public()}, "must be ECDSA P-256"},
+		"no CA key":      {publicOnly, Request{Role: RoleAgent, Name: "w1", Public: key.Public()}, "key is not on this machine"},
 	} {
-		if _, err := c.ca.Issue(c.req, now); err == nil {
-			t.Errorf("%s: issued", name)
+		if _, err := c.ca.Issue(c.req, now); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
 	}
 }
@@ -243,9 +245,16 @@ func TestCSRSaysNothingAboutIdentity(t *testing.T) {
 		t.Error("a server did not get its address")
 	}
 	broken := strings.Replace(string(csr), "\n", "\nAAAA", 1)
-	for name, bad := range map[string]string{"garbage": "hello", "damaged": broken, "certificate": string(ca.CertPEM())} {
-		if _, err := ParseCSR([]byte(bad)); err == nil {
-			t.Errorf("%s was taken for a CSR", name)
+	forged, _ := pem.Decode(csr)
+	forged.Bytes[len(forged.Bytes)-1] ^= 1
+	for name, c := range map[string]struct{ text, want string }{
+		"garbage":     {"hello", "not a PEM-encoded"},
+		"certificate": {string(ca.CertPEM()), "not a PEM-encoded"},
+		"damaged":     {broken, "asn1"},
+		"forged":      {string(pem.EncodeToMemory(forged)), "invalid signature"},
+	} {
+		if _, err := ParseCSR([]byte(c.text)); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
 	}
 }
@@ -291,8 +300,8 @@ func TestFilesAreOwnersOnly(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "ca.crt"), ca.CertPEM()[:100], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := LoadCA(dir); err == nil {
-		t.Error("a truncated CA certificate was read")
+	if _, err := LoadCA(dir); err == nil || !strings.Contains(err.Error(), "not a PEM-encoded CERTIFICATE") {
+		t.Errorf("a truncated CA certificate: %v", err)
 	}
 	left, err := filepath.Glob(filepath.Join(dir, ".*"))
 	if err != nil || len(left) != 0 {
@@ -357,8 +366,8 @@ func TestSourceRenews(t *testing.T) {
 		t.Error("the renewed certificate was not on disk")
 	}
 	other, _ := ca.Issue(Request{Role: RoleAgent, Name: "w1", Public: mustKey(t).Public()}, now)
-	if err := s.Install(other); err == nil {
-		t.Error("a certificate of another key was installed")
+	if err := s.Install(other); err == nil || !strings.Contains(err.Error(), "does not match") {
+		t.Errorf("installing a certificate of another key: %v", err)
 	}
 	if hash, err := KeyHash(s.Key().Public()); err != nil || hash != CertKeyHash(second.Leaf) {
 		t.Errorf("hashes of one key differ: %v", err)

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -33,7 +34,7 @@ func TestSigningKeysFollowFromTheCA(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := public.SigningKey(7); err == nil {
-		t.Error("a key was made without that of the CA")
+	if _, err := public.SigningKey(7); err == nil || !strings.Contains(err.Error(), "key is not on this machine") {
+		t.Errorf("a signing key without the CA's key: %v", err)
 	}
 }

@@ -80,8 +80,8 @@ func TestTokenRecord(t *testing.T) {
 	if rec.NeedsRenewal(now.Add(29*time.Minute)) || !rec.NeedsRenewal(now.Add(31*time.Minute)) {
 		t.Error("renewal is not at half of the life")
 	}
-	if _, err := DecodeTokenRecord([]byte(`{"version":2}`)); err == nil {
-		t.Error("a record of a later version was read")
+	if _, err := DecodeTokenRecord([]byte(`{"version":2}`)); err == nil || !strings.Contains(err.Error(), "version 2 is newer") {
+		t.Errorf("a record of a later version: %v", err)
 	}
 }
 

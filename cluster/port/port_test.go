@@ -136,8 +136,8 @@ func TestPortChecksRoles(t *testing.T) {
 	for _, protocol := range []string{wire.ProtoRaft, wire.ProtoLink, wire.ProtoAgent} {
 		cfg := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}}
 		if conn, err := tls.Dial("tcp", address, cfg); err == nil {
-			if out, err := io.ReadAll(conn); err == nil {
-				t.Errorf("no certificate on %s: got %q", protocol, out)
+			if out, err := io.ReadAll(conn); err == nil || !strings.Contains(err.Error(), "remote error: tls: bad certificate") {
+				t.Errorf("no certificate on %s: %q, %v", protocol, out, err)
 			}
 			conn.Close()
 		}

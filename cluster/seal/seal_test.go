@@ -56,12 +56,12 @@ func TestEntryRoundTrip(t *testing.T) {
 		if got, err := opener.Open(entry, keys.Get); err != nil || !bytes.Equal(got, entry) {
 			t.Errorf("a plain entry: %v", err)
 		}
-		if _, err := sealer.Seal(key, sealed); err == nil {
-			t.Error("a sealed entry was sealed again")
+		if _, err := sealer.Seal(key, sealed); err == nil || !strings.Contains(err.Error(), "not a plaintext entry") {
+			t.Errorf("sealing a sealed entry: %v", err)
 		}
 	}
-	if _, err := sealer.Seal(key, []byte{1}); err == nil {
-		t.Error("one byte was taken for an entry")
+	if _, err := sealer.Seal(key, []byte{1}); err == nil || !strings.Contains(err.Error(), "not a plaintext entry") {
+		t.Errorf("sealing one byte: %v", err)
 	}
 }
 
@@ -272,11 +272,11 @@ func TestWriterWithoutItsEndIsRefused(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Write([]byte("more")); err == nil {
-		t.Error("a closed writer goes on")
+	if _, err := w.Write([]byte("more")); err == nil || !strings.Contains(err.Error(), "was closed") {
+		t.Errorf("writing after Close: %v", err)
 	}
-	if err := NewWriter(io.Discard, key).Close(); err == nil {
-		t.Error("an empty stream was sealed")
+	if err := NewWriter(io.Discard, key).Close(); err == nil || !strings.Contains(err.Error(), "less than its header") {
+		t.Errorf("sealing an empty stream: %v", err)
 	}
 	full := errors.New("no space")
 	if _, err := NewWriter(failing{full}, key).Write(streamText(100)); !errors.Is(err, full) {

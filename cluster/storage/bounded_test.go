@@ -264,8 +264,8 @@ func TestStorageRemovesWhatASnapshotReplaced(t *testing.T) {
 		}
 		opened, err := Open(&cfg, "s1-00000001", hclog.NewNullLogger())
 		if c.fails {
-			if err == nil {
-				t.Errorf("%s: it was opened", name)
+			if !errors.Is(err, ErrDamaged) {
+				t.Errorf("%s: %v, want ErrDamaged", name, err)
 			}
 			continue
 		}

@@ -74,8 +74,8 @@ func TestCompactLogLeavesDamageAlone(t *testing.T) {
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := Compact(dir); err == nil {
-		t.Fatal("it was taken for a log")
+	if _, _, err := Compact(dir); !errors.Is(err, ErrDamaged) {
+		t.Fatalf("compacting a file that is no log: %v, want ErrDamaged", err)
 	}
 	if have, err := os.ReadFile(path); err != nil || !bytes.Equal(have, text) {
 		t.Errorf("the file was changed: %v", err)

@@ -73,8 +73,8 @@ func TestRevisionsOverRestarts(t *testing.T) {
 		t.Errorf("error %v, want errEpoch", err)
 	}
 	third.Confirm(7) // of another restore
-	if third.MayKill() == nil {
-		t.Error("the wrong epoch was confirmed")
+	if err := third.MayKill(); !errors.Is(err, ErrRestored) {
+		t.Errorf("after confirming another epoch: %v, want ErrRestored", err)
 	}
 	third.Confirm(1)
 	if err := third.MayKill(); err != nil {

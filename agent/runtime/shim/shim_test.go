@@ -67,11 +67,11 @@ func TestFrames(t *testing.T) {
 		t.Error(err)
 	}
 	encoded[0], encoded[4] = 0xff, Version
-	if _, err := ReadFrame(bytes.NewReader(encoded)); err == nil {
-		t.Error("a frame of 4 GB was accepted")
+	if _, err := ReadFrame(bytes.NewReader(encoded)); err == nil || !strings.Contains(err.Error(), "out of bounds") {
+		t.Errorf("reading a frame of 4 GB: %v", err)
 	}
-	if err := WriteFrame(io.Discard, Frame{Payload: make([]byte, MaxPayload+1)}); err == nil {
-		t.Error("a frame that nobody reads was written")
+	if err := WriteFrame(io.Discard, Frame{Payload: make([]byte, MaxPayload+1)}); err == nil || !strings.Contains(err.Error(), "more than") {
+		t.Errorf("writing an oversized frame: %v", err)
 	}
 }
 

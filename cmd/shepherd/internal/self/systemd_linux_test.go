@@ -37,8 +37,8 @@ func TestOwnService(t *testing.T) {
 }
 
 func TestWorkerFaultSparesServers(t *testing.T) {
-	if (Process{Server: true, Supervised: true}).Check(t.Context(), wire.FaultWorker) == nil {
-		t.Error("the fault worker would freeze a server without a quorum check")
+	if err := (Process{Server: true, Supervised: true}).Check(t.Context(), wire.FaultWorker); err == nil || !strings.Contains(err.Error(), "shares a process with a server") {
+		t.Errorf("a worker fault, which has no quorum check, on a server: %v", err)
 	}
 }
 
