@@ -34,7 +34,7 @@ type scanner struct {
 
 // scanSource adds a package's metrics, JSON fields, and routes outside of API discovery.
 func scanSource(p *packages.Package, found set) {
-	if strings.HasPrefix(relative(p), "scripts/") || strings.HasPrefix(relative(p), "api/openapi/build") {
+	if strings.HasPrefix(relative(p), "scripts/") || strings.HasPrefix(relative(p), "api/openapi/build") || p.Name == "plantest" {
 		return
 	}
 	s := scanner{p, found, map[types.Object][]ast.Expr{}, map[*types.Signature][]bindings{}, map[types.Object]ast.Expr{}}
