@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/watermark"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -96,7 +97,9 @@ type Config struct {
 
 	Logger hclog.Logger // nil: silent
 
-	dir *datadir.Dir // set by holdDataDir
+	// Set by holdDataDir.
+	dir       *datadir.Dir
+	watermark *watermark.Mark
 }
 
 // DefaultConfig returns a Config with all defaults. The fields without one must still

@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/watermark"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -25,6 +26,7 @@ func (c *Config) holdDataDir() (err error) {
 	if err != nil {
 		return errors.Join(storage.Explain("open", c.DataDir, err), sandboxed("--data-dir", c.DataDir, true))
 	}
+	c.watermark = watermark.Read(c.DataDir)
 	c.DataDir, c.Logger = c.dir.Path(), datadir.DisplayLogger(c.Logger)
 	return nil
 }
@@ -50,7 +52,7 @@ func (c *Config) markCopy() {
 	}
 	defer other.Close() // read-only
 	path := fmt.Sprint("/proc/self/fd/", other.Fd())
-	if !isCopy(path, c.dir.Path()) {
+	if mounts.Marked(path) || !isCopy(path, c.dir.Path()) {
 		return
 	}
 	if err := mounts.Mark(path); err != nil {

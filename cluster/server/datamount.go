@@ -117,12 +117,13 @@ func hasData(dir string) bool {
 	return slices.ContainsFunc([]string{storage.LogFile, serverKeyFile, agentKeyFile}, func(name string) bool { return exists(filepath.Join(dir, name)) })
 }
 
-// isCopy reports whether dir is a second directory of the machine that has the original.
+// isCopy reports whether dir is a second directory of the machine that has the original. One with
+// a longer log is not: the supposed original is the copy then.
 func isCopy(dir, original string) bool {
 	return slices.ContainsFunc([]string{serverKeyFile, agentKeyFile}, func(name string) bool {
 		key, err := os.ReadFile(filepath.Join(original, name))
 		return err == nil && hasContent(filepath.Join(dir, name), key)
-	}) && !sameFile(dir, original)
+	}) && !sameFile(dir, original) && storage.PeekLast(dir) <= storage.PeekLast(original)
 }
 
 func hasContent(path string, want []byte) bool {

@@ -123,6 +123,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	}
 	srv.loops.Go(func() { srv.index.Run(srv.stopCh) })
 	srv.loops.Go(srv.watchNode)
+	srv.loops.Go(srv.keepWatermark)
 	srv.loops.Go(srv.watchSupersession)
 	srv.loops.Go(srv.upkeep)
 	srv.logger.Info("server started", "name", srv.home.Name(), "id", srv.home.ID(), "cluster", srv.home.CA.ClusterID(),
@@ -178,7 +179,7 @@ func (srv *instance) startNode() error {
 	cfg := srv.cfg.Cluster
 	dialer := &port.Dialer{Source: srv.home.Server, Verifier: srv.verifier, Approved: srv.approved, DialContext: srv.cfg.Dial}
 	cfg.ID, cfg.Name, cfg.Address, cfg.DataDir = srv.home.ID(), srv.home.Name(), srv.cfg.Advertise, srv.cfg.DataDir
-	cfg.Bootstrap = srv.home.MustBootstrap()
+	cfg.Bootstrap, cfg.Committed = srv.home.MustBootstrap(), srv.cfg.watermark.Index(cfg.ID)
 	cfg.Store, cfg.Keys = srv.store, srv.home.Keys
 	cfg.Transport = cluster.NewTransport(srv.network.Raft(port.NewRaftLayer(srv.port, dialer, srv.cfg.Advertise)), cfg.Timing.Transport, srv.logger)
 	cfg.DialLink = func(ctx context.Context, address string) (net.Conn, error) {

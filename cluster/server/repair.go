@@ -14,7 +14,7 @@ import (
 func beginSound(ctx context.Context, cfg Config, cause error) (*instance, error) {
 	repairs := repair.Config{
 		DataDir: cfg.DataDir, Advertise: cfg.Advertise, Join: cfg.Join, Listen: cfg.Listen, Dial: cfg.Dial, Port: cfg.Port,
-		Wall: cfg.Wall, Logger: cfg.Logger.Named("repair"),
+		Watermark: cfg.watermark, Wall: cfg.Wall, Logger: cfg.Logger.Named("repair"),
 		Certify: func(h *join.Home) error { return h.Complete(cfg.hosts(), cfg.CertificateTTL, cfg.Wall()) },
 	}
 	for {

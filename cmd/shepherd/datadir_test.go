@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func mustBeEmpty(t *testing.T, dir string) {
@@ -36,6 +37,8 @@ func (p *process) mustRefuse(want string) {
 
 // TestUnmountedDataDiskLosesNothing takes the disk from under the second copy of acknowledged writes.
 func TestUnmountedDataDiskLosesNothing(t *testing.T) {
+	testenv.Root(t)
+	t.Parallel() // it waits for the scrubbers
 	a, b, c := bootstrap(t, "a"), newServer(t, "b"), newServer(t, "c")
 	disk := t.TempDir()
 	check(t, os.Mkdir(b.dir, 0o700))
@@ -80,6 +83,7 @@ func TestUnmountedDataDiskLosesNothing(t *testing.T) {
 
 // TestReplacedDataDirectory puts a copy in the directory's place, and later deletes the directory.
 func TestReplacedDataDirectory(t *testing.T) {
+	t.Parallel() // it waits for the scrubbers
 	a := newServer(t, "a")
 	a.extra = []string{"--backup-interval", "0"} // its files would vanish while they are copied
 	a.run(t, "--bootstrap").awaitReady()

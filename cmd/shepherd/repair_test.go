@@ -18,6 +18,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
 // snapshotOften makes servers take snapshots, and keep few entries behind them.
@@ -197,7 +198,7 @@ func TestSmallFilesAreRepairedWithoutLeader(t *testing.T) {
 	servers[2].kill()
 	type damage map[string]func(string) error
 	flip := flipAfter("", 60)
-	flipAll := damage{"server.json": flip, "data.keys": flip, "pki/*.crt": flip, "pki/*.key": flip, "snapshots/*[0-9]/meta.json": flip}
+	flipAll := damage{"server.json": flip, "data.keys": flip, "pki/*.crt": flip, "pki/*.key": flip, "snapshots/*[0-9]/meta.json": flipAfter(`"Address":"`, 0)}
 	for i, pair := range [][2]damage{
 		{{"server.json": flip}, {"data.keys": flip}},
 		{flipAll, flipAll},
@@ -217,6 +218,9 @@ func TestSmallFilesAreRepairedWithoutLeader(t *testing.T) {
 			s.awaitReady()
 			s.mustHave("kept")
 			s.mustCreate(fmt.Sprint(s.name, i))
+			if strings.Contains(s.out.String(), "a data key is missing") {
+				t.Errorf("case %d: %s has started Raft without its keys", i, s.name)
+			}
 		}
 	}
 }
@@ -302,5 +306,36 @@ func TestRunningServersAreRepaired(t *testing.T) {
 	servers[1].awaitRepair("ca.key", "from memory")
 	for _, s := range servers {
 		s.mustHave("later")
+	}
+}
+
+// TestRepairKeepsSupersededLog damages a log with a write that a recovery has left behind.
+func TestRepairKeepsSupersededLog(t *testing.T) {
+	a, b, c := calmServers(t)
+	a.awaitVoters(3)
+	a.kill()
+	b.mustCreate("left-behind")
+	b.kill()
+	c.kill()
+	if code := start(t, nil, "recover", "--data-dir", a.dir).wait(time.Minute); code != 0 {
+		t.Fatalf("recover: exit %d", code)
+	}
+	a.run(t).awaitReady()
+	b.changeCommand(1, func(e *raft.Log) { e.Type ^= 1 })
+	want := storage.PeekLast(b.dir)
+	b.run(t).awaitRepair("raft.db", "superseded")
+	b.awaitReady()
+	c.run(t)
+	a.awaitVoters(3)
+
+	b.kill()
+	b.spoil("raft.db", cutShort)
+	b.run(t).awaitRepair("raft.db", "damaged")
+	kept, err := filepath.Glob(filepath.Join(b.dir, "superseded/*/raft.db"))
+	if len(kept) != 1 {
+		t.Fatalf("superseded logs after a second rejoin: %v, %v; want one", kept, err)
+	}
+	if got := storage.PeekLast(filepath.Dir(kept[0])); got != want || got == 0 {
+		t.Errorf("the superseded log ends with entry %d, want %d", got, want)
 	}
 }

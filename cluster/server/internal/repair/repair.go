@@ -34,6 +34,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/seal"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/watermark"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -55,6 +56,7 @@ type Config struct {
 	Listen             func(context.Context) (net.Listener, error)
 	Dial               join.Dial
 	Port               port.Config
+	Watermark          *watermark.Mark
 	// Certify issues the certificates that are missing.
 	Certify func(*join.Home) error
 	Wall    func() time.Time
@@ -91,7 +93,9 @@ func Run(ctx context.Context, cfg Config, cause error) (err error) {
 	if err := r.replaceCertificates(); err != nil {
 		return err
 	}
-	if cause == nil && !home.LogMissing {
+	// A start without keys would ask only running peers for them, and keep its own secrets from waiting ones.
+	keysMissing := home.Member() && home.HasLog() && home.Keys.Keys().Len() == 0
+	if cause == nil && !home.LogMissing && !keysMissing {
 		return nil
 	}
 	return r.repairStorage(ctx, cause)
@@ -211,6 +215,8 @@ func (r *repairer) repairStorage(ctx context.Context, cause error) (err error) {
 		return nil
 	case len(damage) == 0:
 		return cause
+	case s.rolledBack && len(s.otherMembers()) == 0:
+		return s.acceptRollback(ctx)
 	case len(r.peers) == 0 && s.wrongKeys != nil:
 		return fmt.Errorf("%w; no other server is known: restore that file from a copy, or restore a backup", s.wrongKeys)
 	case len(r.peers) == 0 && !s.salvage.Complete():
@@ -232,6 +238,7 @@ type storageRepair struct {
 	*repairer
 	salvage    *storage.Salvage
 	wrongKeys  *storage.Damage // set while the data keys may be what is damaged
+	rolledBack bool            // the log ends below the watermark
 	superseded bool            // the cluster was recovered or restored without this server
 }
 
@@ -240,6 +247,7 @@ func (s *storageRepair) inspect() (err error) {
 	if s.salvage, err = storage.Inspect(s.DataDir, s.home.ID(), keys); err != nil {
 		return err
 	}
+	s.rolledBack = s.salvage.Require(s.Watermark.Index(s.home.ID()))
 	s.wrongKeys = nil
 	if err := keys.verdict(); err != nil {
 		s.wrongKeys = &storage.Damage{Path: filepath.Join(s.DataDir, seal.FileName), Err: err}
@@ -321,6 +329,9 @@ func (s *storageRepair) fetchKeys(p *peer) error {
 
 // rebuild repairs in place.
 func (s *storageRepair) rebuild(ctx context.Context) error {
+	if s.rolledBack {
+		return s.acceptRollback(ctx)
+	}
 	if s.salvage.Lost != nil {
 		return errors.New("its votes or the end of its log are lost, so it has to rejoin")
 	}

@@ -1,0 +1,62 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/hashicorp/raft"
+)
+
+// A log that ends below its watermark was rolled back. Its server must not vote while another one may
+// have the missing entries, so it rejoins like a server that has lost its log. But if every other
+// member lacks them too, there is nothing to protect: all were rolled back, or the watermark is
+// wrong. The server then goes on as it is.
+
+var errHasMore = errors.New("it has entries that this server has lost")
+
+// otherMembers returns the addresses of those who may have the missing entries.
+func (s *storageRepair) otherMembers() (addresses []string) {
+	members := s.salvage.Members()
+	if len(members) == 0 { // it was copied while it joined
+		return s.peers
+	}
+	for _, m := range members {
+		if string(m.ID) != s.home.ID() {
+			addresses = append(addresses, string(m.Address))
+		}
+	}
+	return addresses
+}
+
+// acceptRollback resets the watermark if no other member's log reaches it.
+func (s *storageRepair) acceptRollback(ctx context.Context) error {
+	committed := s.Watermark.Index(s.home.ID())
+	for _, address := range s.otherMembers() {
+		p := newPeer(ctx, s.home.Home, s.Dial, address)
+		err := p.endsBefore(committed)
+		p.close()
+		if err != nil {
+			return fmt.Errorf("%s: %w", address, err)
+		}
+	}
+	s.Logger.Warn("the data directory was rolled back, and no other server has the later writes; going on without them", "dir", s.DataDir, "committed", committed)
+	if err := s.Watermark.Set(s.home.ID(), 0); err != nil {
+		s.Logger.Warn("the next start may need all servers again", "error", err)
+	}
+	return nil
+}
+
+// endsBefore returns nil if the peer has neither this entry nor a later one. It reads the log first,
+// because entries move from there into a snapshot.
+func (p *peer) endsBefore(index uint64) error {
+	if err := p.Entries(index, math.MaxUint64, func(*raft.Log) error { return errHasMore }); err != nil {
+		return err
+	}
+	meta, state, err := p.Snapshot(index - 1)
+	if meta == nil {
+		return err
+	}
+	return errors.Join(errHasMore, state.Close())
+}

@@ -1,0 +1,25 @@
+package server
+
+import "time"
+
+// watermarkInterval is the shortest time between two writes of the watermark.
+const watermarkInterval = 100 * time.Millisecond
+
+// keepWatermark raises the watermark as entries are applied.
+func (srv *instance) keepWatermark() {
+	id, mark, logged := srv.node.ID(), srv.cfg.watermark, false
+	for srv.store.WaitApplied(srv.asking, mark.Index(id)+1) == nil {
+		err := mark.Set(id, srv.store.Applied())
+		if err != nil && !logged {
+			logged = true
+			srv.logger.Info("a later start may not recognize an older copy of the data directory", "reason", err)
+		}
+		if srv.asking.Err() != nil {
+			return
+		}
+		select {
+		case <-time.After(watermarkInterval):
+		case <-srv.asking.Done(): // one last write
+		}
+	}
+}

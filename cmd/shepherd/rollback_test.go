@@ -1,0 +1,106 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// copyAndRestart returns a function that kills the server, and puts the copy in its directory's place.
+func (s *testServer) copyAndRestart(t *testing.T) (rollBack func()) {
+	t.Helper()
+	s.kill()
+	check(t, os.CopyFS(s.dir+"-copy", os.DirFS(s.dir)))
+	s.run(t).awaitReady()
+	return func() {
+		s.kill()
+		check(t, os.RemoveAll(s.dir))
+		check(t, os.Rename(s.dir+"-copy", s.dir))
+	}
+}
+
+// awaitWatermark makes a write, and waits until the watermark covers it.
+func (s *testServer) awaitWatermark(write string) {
+	s.t.Helper()
+	before := s.metric("shepherd_last_index")
+	s.mustCreate(write)
+	eventually(s.t, 20*time.Second, "the watermark of "+s.name, func() error {
+		value := make([]byte, 512)
+		size, err := unix.Getxattr(filepath.Dir(s.dir), "user.shepherd.committed."+s.name, value)
+		if err != nil {
+			return err
+		}
+		var index float64
+		_, err = fmt.Sscan(string(value[:size]), new(string), &index)
+		if err == nil && index <= before {
+			err = fmt.Errorf("it is at entry %v, want more than %v", index, before)
+		}
+		return err
+	})
+}
+
+// TestOlderCopyDoesNotVote rolls back the second copy of a write while the first is down.
+func TestOlderCopyDoesNotVote(t *testing.T) {
+	a, b, c := calmServers(t)
+	a.awaitVoters(3)
+	rollBack := b.copyAndRestart(t)
+	c.kill()
+	b.awaitWatermark("acknowledged")
+	a.kill()
+	rollBack()
+	c.run(t)
+	b.run(t).awaitLog("the repair waits")
+	a.run(t)
+	b.awaitRepair("raft.db", "rejoined")
+	for _, s := range []*testServer{a, b, c} {
+		s.mustHave("acknowledged")
+	}
+}
+
+// TestOlderCopiesOfAllServersServe is a rollback on purpose, which must need no further step.
+func TestOlderCopiesOfAllServersServe(t *testing.T) {
+	for _, servers := range [][]*testServer{{bootstrap(t, "only")}, threeServers(t)} {
+		servers[0].mustCreate("kept")
+		var rollBacks []func()
+		for _, s := range servers {
+			s.mustHave("kept")
+			rollBacks = append(rollBacks, s.copyAndRestart(t))
+		}
+		for _, s := range servers {
+			s.awaitWatermark("forgotten-" + s.name)
+		}
+		for _, rollBack := range rollBacks {
+			rollBack()
+		}
+		for _, s := range servers {
+			s.run(t)
+		}
+		for _, s := range servers {
+			s.mustHave("kept")
+		}
+		servers[0].awaitVoters(len(servers))
+	}
+}
+
+// TestOlderCopyDoesNotCondemnTheOriginal puts the original back while the server waits in the copy.
+func TestOlderCopyDoesNotCondemnTheOriginal(t *testing.T) {
+	a := bootstrap(t, "a")
+	b := newServer(t, "b").joinVia(t, a)
+	rollBack := b.copyAndRestart(t)
+	b.awaitWatermark("acknowledged")
+	a.kill()
+	b.kill()
+	check(t, os.Rename(b.dir, b.dir+"-original"))
+	rollBack()
+	b.run(t).awaitLog("the repair waits")
+	check(t, os.Rename(b.dir, b.dir+"-copy"))
+	check(t, os.Rename(b.dir+"-original", b.dir))
+	b.signal(unix.SIGTERM)
+	b.wait(30 * time.Second)
+	a.run(t)
+	b.run(t).mustHave("acknowledged")
+}
