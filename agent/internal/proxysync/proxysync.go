@@ -82,20 +82,20 @@ type Syncer struct {
 	kick chan struct{}
 
 	// These belong to Run.
-	program  string
-	adopted  bool
-	admitted *routetable.Table
-	sockets  sockets
-	others   otherPrograms
-	refused  map[uint16]error // why ports are not served
-	current  *process
-	draining []*process // the oldest first
-	restarts loop.Backoff
-	startAt  time.Time // of the next proxy, at the earliest
-	startErr error
-	failures int // of starts, in a row
-	saved    savedTable
-	savedAt  time.Time
+	program   string
+	adopted   bool
+	admission admission
+	sockets   sockets
+	others    otherPrograms
+	refused   map[uint16]error // why ports are not served
+	current   *process
+	draining  []*process // the oldest first
+	restarts  loop.Backoff
+	startAt   time.Time // of the next proxy, at the earliest
+	startErr  error
+	failures  int // of starts, in a row
+	saved     savedTable
+	savedAt   time.Time
 
 	mu      sync.Mutex
 	table   *routetable.Table
@@ -159,11 +159,11 @@ func (s *Syncer) sync(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+	s.publish(table, tooLarge != nil, cmp.Or(err, tooLarge))
+	s.syncDraining(ctx, table)
 	if s.saveIsDue(table) {
 		s.save(table)
 	}
-	s.publish(table, tooLarge != nil, cmp.Or(err, tooLarge))
-	s.syncDraining(ctx, table)
 }
 
 func (s *Syncer) open(listeners []routetable.Listener) {
@@ -326,7 +326,7 @@ func (s *Syncer) release() {
 	s.serving = nil
 	s.mu.Unlock()
 	if s.adopted {
-		s.save(s.admitted)
+		s.save(s.admission.served)
 	}
 	for _, p := range append(s.draining, s.current) {
 		if p != nil {

@@ -1,6 +1,7 @@
 package proxysync
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 
@@ -10,24 +11,42 @@ import (
 // maxTableBytes keeps a table within one control message, even if JSON escapes each byte as six.
 const maxTableBytes = 40 << 20
 
+var errTooLarge = errors.New("the routing table exceeds the limit")
+
 // tableBudget is the size of the largest table for a proxy with that much memory.
 func tableBudget(memory int64) int64 { return min(memory/16, maxTableBytes) }
 
+// admission is the last decision of admit.
+type admission struct {
+	// whole is the last table that fitted. served differs from wanted if tooLarge is set.
+	wanted, whole, served *routetable.Table
+	limit                 int64
+	tooLarge              error
+}
+
 // admit returns the table to serve. One that could exhaust the proxy's memory would end each
-// proxy that gets it, so the last admitted one stays, which may be nil.
+// proxy that gets it, so the last one that fitted stays, with new restrictions. That may be nil.
 func (s *Syncer) admit(table *routetable.Table) (*routetable.Table, error) {
-	if table == s.admitted {
+	a := &s.admission
+	if table == a.served {
 		return table, nil
 	}
 	memory, err := memoryLimit()
 	if err != nil {
-		return s.admitted, err
+		return a.served, err
 	}
-	if limit := tableBudget(memory); remaining(reflect.ValueOf(table), limit) < 0 {
-		return s.admitted, fmt.Errorf("the routing table exceeds %d MiB, so the previous one stays: remove very large Ingresses or routes", limit>>20)
+	switch limit := tableBudget(memory); {
+	case table == a.wanted && limit == a.limit:
+	case remaining(reflect.ValueOf(table), limit) >= 0:
+		*a = admission{wanted: table, whole: table, served: table, limit: limit}
+	default:
+		a.wanted, a.limit = table, limit
+		a.tooLarge = fmt.Errorf("%w of %d MiB, so the previous one stays: remove very large Ingresses or routes", errTooLarge, limit>>20)
+		if a.whole != nil {
+			a.served = restrict(a.whole, table, limit)
+		}
 	}
-	s.admitted = table
-	return table, nil
+	return a.served, a.tooLarge
 }
 
 // remaining subtracts the estimated size of v from budget, and stops once that is negative. Rules

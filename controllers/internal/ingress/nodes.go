@@ -213,7 +213,7 @@ func (f *front) portProblem(ports ...uint16) *routes.Problem {
 					"Port %d is in use by another program on node %s. Stop that program, or choose other nodes with the label %s", port, n.Name, wire.LabelIngressRole)}
 			case routes.PortFrozen:
 				return &routes.Problem{Reason: "PortUnavailable", Message: fmt.Sprintf(
-					"The routing table is too large for node %s, which serves its earlier routes and no changes. See: sheepctl describe node %[1]s", n.Name)}
+					"The routing table is too large for node %s, which serves its earlier routes and no new ones. See: sheepctl describe node %[1]s", n.Name)}
 			case routes.PortFailed:
 				return &routes.Problem{Reason: "PortUnavailable", Message: fmt.Sprintf("The proxy cannot serve port %d on node %s. See: sheepctl describe node %[2]s", port, n.Name)}
 			}
