@@ -17,5 +17,5 @@ func TestHungProxyIsReplaced(t *testing.T) {
 	}
 	n.awaitProxy(s, hung.pid)
 	n.awaitExit(hung)
-	n.want(n.post(reconnecting), "one")
+	n.wantBody(reconnecting, "one")
 }

@@ -7,6 +7,7 @@ package proxysync
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -15,6 +16,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -132,12 +134,43 @@ func (n *node) awaitExit(p *process) {
 	n.await("the proxy has exited", func() bool { return p.handle.Signal(syscall.Signal(0)) != nil })
 }
 
-func (n *node) want(got, want string) {
+func (n *node) wantBody(client *http.Client, want string) {
 	n.t.Helper()
-	if !strings.Contains(got, want) {
-		n.t.Fatalf("got %q, want %q", got, want)
+	if got := n.post(client); got != want {
+		n.t.Fatalf("response = %.200q, want %q", got, want)
 	}
 }
+
+func (n *node) wantProxyPorts(want int32) {
+	n.t.Helper()
+	if got := n.network.ports.Load(); got != want {
+		n.t.Fatalf("proxy ports = %d, want %d", got, want)
+	}
+}
+
+func (n *node) wantProblems(causes ...string) {
+	n.t.Helper()
+	var got []string
+	for _, p := range n.cfg.Problems.List() {
+		got = append(got, p.Cause)
+	}
+	if !slices.Equal(got, causes) {
+		n.t.Fatalf("problems = %q, want %q", got, causes)
+	}
+}
+
+func (n *node) wantPortError(s *Syncer, want error) {
+	n.t.Helper()
+	if got := s.Ports(); len(got) != 1 || !errors.Is(got[0].Err, want) {
+		n.t.Fatalf("ports = %v, want one with the error %v", got, want)
+	}
+}
+
+// Why the port of a node is not served.
+const (
+	usedByProgram = "TCP port 18033 is in use by another program, which `ss -ltnp sport = :18033` names"
+	usedByPod     = "TCP port 18033 is in use as the hostPort of a pod"
+)
 
 func TestProxyLifecycle(t *testing.T) {
 	t.Parallel()
@@ -149,14 +182,18 @@ func TestProxyLifecycle(t *testing.T) {
 	s, stop := n.run("v1")
 	s.Set(n.table(says("one")))
 	n.await("the port is reported", func() bool { ports := s.Ports(); return len(ports) == 1 && ports[0].InUse })
-	n.want(fmt.Sprint(n.cfg.Problems.List(), n.network.ports.Load()), "in use by another program")
+	n.wantProblems(usedByProgram)
+	n.wantProxyPorts(0)
 	squatter.Close()
 	first := n.awaitProxy(s, 0)
-	n.want(n.post(reconnecting), "one")
-	n.want(fmt.Sprint(n.cfg.Problems.List(), n.network.ports.Load()), "[] 1")
+	n.wantBody(reconnecting, "one")
+	n.wantProblems()
+	n.wantProxyPorts(1)
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", first.pid))
-	for _, line := range []string{fmt.Sprintf("Uid:\t%d\t%[1]d\t%[1]d", proxy.User), "CapPrm:\t0000000000000000", "Seccomp:\t2", "Name:\t" + proxy.Name} {
-		n.want(string(status), line)
+	for _, line := range []string{fmt.Sprintf("Uid:\t%d\t%[1]d\t%[1]d\t%[1]d", proxy.User), "CapPrm:\t0000000000000000", "Seccomp:\t2", "Name:\t" + proxy.Name} {
+		if !slices.Contains(strings.Split(string(status), "\n"), line) {
+			t.Errorf("the proxy's status lacks the line %q:\n%s", line, status)
+		}
 	}
 	n.await("the request is logged", func() bool {
 		log := httptest.NewRecorder()
@@ -166,18 +203,32 @@ func TestProxyLifecycle(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(s)
 	families, err := registry.Gather()
-	n.want(fmt.Sprint(families, err), "shepherd_ingress_requests_total")
+	var requests float64
+	for _, family := range families {
+		if family.GetName() == "shepherd_ingress_requests_total" {
+			for _, metric := range family.Metric {
+				requests += metric.GetCounter().GetValue()
+			}
+		}
+	}
+	if err != nil || requests != 1 {
+		t.Errorf("counted requests = %v, %v, want 1", requests, err)
+	}
 
 	s.Set(n.table(says(strings.Repeat("x", maxTableBytes))))
-	n.await("the table is refused", func() bool { return strings.Contains(fmt.Sprint(n.cfg.Problems.List()), "exceeds") })
-	n.awaitProxy(s, 0)
 	n.await("the port is reported as frozen", func() bool { return s.Ports()[0].Frozen })
+	n.wantPortError(s, nil)
+	memory, err := memoryLimit()
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.wantProblems(fmt.Sprintf("the ingress proxy is not up to date: the routing table exceeds the limit of %d MiB, so the previous one stays: remove very large Ingresses or routes", tableBudget(memory)>>20))
 
 	stop()
-	n.want(n.post(reconnecting), "one")
+	n.wantBody(reconnecting, "one")
 	n.network.ports.Store(0)
 	s, _ = n.run("v1") // without a server, so without Set
-	n.want(fmt.Sprint(n.network.ports.Load()), "1")
+	n.wantProxyPorts(1)
 	if adopted := n.awaitProxy(s, 0); adopted.pid != first.pid {
 		t.Fatal("an agent of the same version replaced the proxy")
 	}
@@ -185,7 +236,7 @@ func TestProxyLifecycle(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.awaitExit(first)
-	n.want(n.post(reconnecting), "one") // it waits in the socket's backlog
+	n.wantBody(reconnecting, "one") // it waits in the socket's backlog
 	second := n.awaitProxy(s, first.pid)
 
 	s.Set(&routetable.Table{Version: routetable.Version})
@@ -196,7 +247,8 @@ func TestProxyLifecycle(t *testing.T) {
 
 	n.network.hostPort.Store(uint32(n.address.Port()))
 	s.Set(n.table(says("two")))
-	n.await("the hostPort is reported", func() bool { return strings.Contains(fmt.Sprint(s.Ports()), "hostPort") })
+	n.await("the hostPort is reported", func() bool { ports := s.Ports(); return len(ports) == 1 && ports[0].InUse })
+	n.wantProblems(usedByPod)
 }
 
 func TestAProxyThatCannotStartHasNoSockets(t *testing.T) {
@@ -209,12 +261,12 @@ func TestAProxyThatCannotStartHasNoSockets(t *testing.T) {
 	s, _ := n.run("v1")
 	s.Set(n.table(says("one")))
 	n.await("the sockets are closed", func() bool { return len(s.Ports()) == 1 && n.network.ports.Load() == 0 })
-	n.want(fmt.Sprint(s.Ports()), "is a directory")
+	n.wantPortError(s, syscall.EISDIR)
 	if err := os.Remove(obstacle); err != nil {
 		t.Fatal(err)
 	}
 	n.awaitProxy(s, 0)
-	n.want(n.post(reconnecting), "one")
+	n.wantBody(reconnecting, "one")
 }
 
 func TestPortsOfOthers(t *testing.T) {
@@ -225,8 +277,8 @@ func TestPortsOfOthers(t *testing.T) {
 	want := func(refusal string, sockets int) {
 		t.Helper()
 		s.open(listeners)
-		if n.want(fmt.Sprint(s.refused[port]), refusal); len(s.sockets) != sockets {
-			t.Fatalf("the sockets are %v", s.sockets)
+		if got := fmt.Sprint(s.refused[port]); got != refusal || len(s.sockets) != sockets {
+			t.Fatalf("refusal = %q with %d sockets, want %q with %d", got, len(s.sockets), refusal, sockets)
 		}
 	}
 	for range 2 { // the program restarts
@@ -234,14 +286,14 @@ func TestPortsOfOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want("is in use by another program", 0)
+		want(usedByProgram, 0)
 		other.Close()
-		want("may be restarting", 0)
+		want("TCP port 18033 was in use by another program, which may be restarting: the proxy takes it once it has been free for 1h0m0s", 0)
 	}
 	s.others.seen[port] = time.Now().Add(-time.Hour)
 	want("<nil>", 1)
 	n.network.hostPort.Store(uint32(port))
-	want("hostPort", 1)
+	want(usedByPod, 1)
 }
 
 func TestATableThatWasNeverAdmittedIsReported(t *testing.T) {
@@ -249,7 +301,7 @@ func TestATableThatWasNeverAdmittedIsReported(t *testing.T) {
 	s := New(n.cfg)
 	s.Set(n.table(says(strings.Repeat("x", maxTableBytes))))
 	s.sync(t.Context())
-	n.want(fmt.Sprint(s.Ports()), "exceeds")
+	n.wantPortError(s, errTooLarge)
 }
 
 func TestUpgradeDropsNoRequest(t *testing.T) {
@@ -264,7 +316,7 @@ func TestUpgradeDropsNoRequest(t *testing.T) {
 	s.Set(table)
 	old := n.awaitProxy(s, 0)
 	idle := &http.Client{Transport: &http.Transport{}}
-	n.want(n.post(idle), "web")
+	n.wantBody(idle, "web")
 
 	h2c := &http.Transport{Protocols: &http.Protocols{}}
 	h2c.Protocols.SetUnencryptedHTTP2(true)
@@ -294,7 +346,7 @@ func TestUpgradeDropsNoRequest(t *testing.T) {
 	if old.handle.Signal(syscall.Signal(0)) != nil {
 		t.Error("the old proxy has exited while it had a connection")
 	}
-	n.want(n.post(idle), "new")
+	n.wantBody(idle, "new")
 	n.awaitExit(old)
 }
 
