@@ -109,7 +109,12 @@ func TestProtectiveAnnotations(t *testing.T) {
 		c := newCluster(t)
 		i := c.ingress("a/web", "shop.example.com/=web")
 		i.Annotations[key] = value
-		if c.expect("80 shop.example.com/ -> a/web"); strings.Contains(key, "rewrite") {
+		if strings.HasSuffix(key, "issuer") {
+			c.expect("80 shop.example.com/ -> 308", "443 shop.example.com/ -> a/web")
+		} else {
+			c.expect("80 shop.example.com/ -> a/web")
+		}
+		if strings.Contains(key, "rewrite") {
 			c.expectProblem(i, "no effect on an Ingress of this class: "+key, true)
 		}
 	}

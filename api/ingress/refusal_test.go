@@ -3,6 +3,7 @@ package ingress
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -63,7 +64,8 @@ func TestPatternPrefixCoversAllMatches(t *testing.T) {
 		}
 		return all
 	}
-	paths := combine(3, "a", "b", "/")
+	// The proxy merges repeated slashes before it matches.
+	paths := slices.DeleteFunc(combine(3, "a", "b", "/"), func(path string) bool { return strings.Contains(path, "//") })
 	for _, pattern := range combine(4, "a", "/b", ".", "?", "*", "|", "(", ")", "[(]", "{0}") {
 		meant, err := regexp.Compile("^" + pattern)
 		if err != nil {

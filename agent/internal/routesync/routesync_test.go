@@ -285,7 +285,9 @@ func TestABrokenSecretNeverLeavesATableWithoutCertificate(t *testing.T) {
 		w.put("secret "+name.Name, copied)
 		wantKey("with the leader's copy", w.put("record", record), copied.Data[corev1.TLSPrivateKeyKey])
 		record.Data = nil
-		wantKey("if the grant ends before the correction arrives", w.put("record", record), copied.Data[corev1.TLSPrivateKeyKey])
+		w.want("if the grant ends before the correction arrives", w.put("record", record), "")
+		time.Sleep(secretTimeout)
+		wantKey("if the correction is late", w.step(func() {}), copied.Data[corev1.TLSPrivateKeyKey])
 		w.want("after the correction", w.put("secret first", keyPair(t)), "a/first 10.42.0.1:8080")
 		if slices.Contains(w.watching(), "secret "+name.Name) {
 			t.Error("the copy is still watched")
