@@ -14,6 +14,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
 )
@@ -31,11 +32,17 @@ func (s *sites) routes() *ingress.Result {
 	return ingress.Build(in)
 }
 
-// placeholderHosts returns those of Ingresses that ask for TLS and name no Secret.
+// placeholderHosts returns those of Ingresses that ask for TLS and name no Secret. The unknown hosts
+// that a default backend gets in passing need no certificate.
 func placeholderHosts(routes *ingress.Result) (hosts []string) {
+	reported := map[string]bool{}
+	for _, r := range routes.Ingresses {
+		reported["Ingress/"+r.Object.Namespace+"/"+r.Object.Name] = slices.ContainsFunc(r.Problems, func(p ingress.Problem) bool { return p.Reason == ingress.ReasonCertificate })
+	}
+	isReported := func(r routetable.Rule) bool { return reported[r.Route] }
 	for _, l := range routes.Table.Listeners {
 		for _, h := range l.Hosts {
-			if h.Placeholder && len(h.Rules) > 0 {
+			if h.Placeholder && len(h.Rules) > 0 && (h.Name != "" || slices.ContainsFunc(h.Rules, isReported)) {
 				hosts = append(hosts, h.Name)
 			}
 		}
