@@ -85,25 +85,22 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 }
 
 // cycle is the ticker loop. Closing stopCh also ends ctx, which interrupts a reconcile.
-func (l *Loop) cycle(ctx context.Context, stopCh <-chan struct{}, kick chan struct{}) {
+func (l *Loop) cycle(ctx context.Context, stopCh, kick <-chan struct{}) {
 	ticker := time.NewTicker(l.period)
 	defer ticker.Stop()
-	pace := newPacer(l.period, ticker, kick)
-	defer pace.cancelRequeue()
-
-	pace.run(ctx, l.reconcileOnce)
-	for {
+	pace := pacer{period: l.period, periods: 1}
+	for ctx.Err() == nil {
+		start := time.Now()
+		result, err := l.reconcileOnce(ctx)
+		ticker.Reset(pace.nextTick(start, result, err))
 		select {
 		case <-stopCh:
 			return
 		case <-ticker.C:
-			if pace.skipIdleTick() {
-				continue
-			}
+			pace.backOff()
 		case <-kick:
 			pace.throttleKick(ctx)
 		}
-		pace.run(ctx, l.reconcileOnce)
 	}
 }
 

@@ -16,32 +16,17 @@ const (
 	minThrottle = 4 * time.Millisecond
 )
 
-// pacer adapts a ticker loop to its load. It skips ticks while there is no work, throttles kicks
-// that never stop, and turns a requeue into a kick. Only the loop's goroutine uses it.
+// pacer adapts a ticker loop to its load. It lengthens the interval while there is no work, shortens
+// it for a requeue, and throttles kicks that never stop. Only the loop's goroutine uses it.
 type pacer struct {
-	period time.Duration
-	ticker *time.Ticker
-	kick   chan<- struct{}
-
-	periods        int         // between two reconciles; it doubles while the loop is idle
-	ticks          int         // since the last reconcile
-	requeue        *time.Timer // nil if the last reconcile needs none before its next tick
-	throttledUntil time.Time   // when the loop will have slept for as long as it has computed
+	period         time.Duration
+	periods        int       // between two ticks; it doubles while the loop is idle
+	throttledUntil time.Time // when the loop will have slept for as long as it has computed
 }
 
-func newPacer(period time.Duration, ticker *time.Ticker, kick chan<- struct{}) *pacer {
-	return &pacer{period: period, ticker: ticker, kick: kick, periods: 1}
-}
-
-// run reconciles unless the context has ended. The period counts from the end of the reconcile,
-// so a slow one is not repeated at once.
-func (p *pacer) run(ctx context.Context, reconcile func(context.Context) (runner.Result, error)) {
-	if ctx.Err() != nil {
-		return
-	}
-	p.cancelRequeue()
-	start := time.Now()
-	result, err := reconcile(ctx)
+// nextTick returns how long the loop waits after a reconcile that began at start. That counts from
+// the end of the reconcile, so a slow one is not repeated at once.
+func (p *pacer) nextTick(start time.Time, result runner.Result, err error) time.Duration {
 	computed := time.Since(start) - result.Waited
 	notSlept := max(p.throttledUntil.Sub(start), 0)
 	p.throttledUntil = time.Now().Add(min(notSlept+computed, p.period))
@@ -49,43 +34,22 @@ func (p *pacer) run(ctx context.Context, reconcile func(context.Context) (runner
 	if result.Changes > 0 || err != nil {
 		p.periods = 1
 	}
-	p.ticks = 0
-	p.ticker.Reset(p.period)
-	after := max(result.After, plan.MinWait)
-	if result.After > 0 && after < p.period*time.Duration(p.periods) {
-		p.requeue = time.AfterFunc(after, func() { notify(p.kick) })
+	interval := p.period * time.Duration(p.periods)
+	if result.After > 0 {
+		return min(interval, max(result.After, plan.MinWait))
 	}
+	return interval
 }
 
-// skipIdleTick counts a tick, and reports whether the loop waits for a later one.
-func (p *pacer) skipIdleTick() bool {
-	p.ticks++
-	if p.ticks < p.periods {
-		return true
-	}
-	p.backOff()
-	return false
-}
+// backOff doubles the next interval, unless the reconcile before it finds work.
+func (p *pacer) backOff() { p.periods = min(p.periods*2, maxIdlePeriods) }
 
 // throttleKick waits, so that the loop computes at most half of the time if changes never stop.
-// A requeue has a deadline, and does not wait.
 func (p *pacer) throttleKick(ctx context.Context) {
-	if fired := p.cancelRequeue(); fired {
-		p.backOff()
-		return
-	}
 	p.periods = 1
 	if delay := time.Until(p.throttledUntil); delay >= minThrottle {
 		sleep(ctx, delay)
 	}
-}
-
-func (p *pacer) backOff() { p.periods = min(p.periods*2, maxIdlePeriods) }
-
-func (p *pacer) cancelRequeue() (fired bool) {
-	fired = p.requeue != nil && !p.requeue.Stop()
-	p.requeue = nil
-	return fired
 }
 
 // sleep waits, and reports false if the context ended meanwhile.
