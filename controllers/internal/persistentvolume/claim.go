@@ -21,6 +21,7 @@ func (s *pass) planClaim(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 	_, bound := c.Annotations[volumeutil.AnnotationBindCompleted]
 	switch {
 	case c.DeletionTimestamp != nil:
+		s.recordDeleted(c)
 		// The scheduler gives no pod a node whose claim is being deleted, so there will be no
 		// new user.
 		if plan.HasFinalizer(c, resource.FinalizerClaimInUse) && !slices.ContainsFunc(plan.Find[*corev1.Pod](s.World, index.Uses(res.Pods, plan.KeyOf(c))), holdsVolumes) {

@@ -34,17 +34,29 @@ func Controller(c *config.Config) plan.Controller {
 		Affects:                affects,
 		Sweeps:                 []string{res.Claims, res.Volumes, res.Pods, res.AttributesClasses},
 		RetryOnAdmissionChange: true,
-		Plan:                   Plan,
+		Plan:                   (&controller{}).plan,
 	}
 }
 
-// pass is one pass over claims and volumes.
-type pass struct{ *volumeutil.Cache }
+// controller is the state of one term.
+type controller struct {
+	// abandoned are the latest claims that were deleted before they got a volume, oldest first.
+	abandoned []types.UID
+}
 
-// Plan binds claims to volumes, provisions volumes for those that find none, and reclaims volumes
+// pass is one pass over claims and volumes.
+type pass struct {
+	*volumeutil.Cache
+	*controller
+}
+
+// Plan is the first pass of a new controller.
+func Plan(w *plan.World) (*plan.Plan, error) { return (&controller{}).plan(w) }
+
+// plan binds claims to volumes, provisions volumes for those that find none, and reclaims volumes
 // whose claims are gone.
-func Plan(w *plan.World) (*plan.Plan, error) {
-	p, s := &plan.Plan{}, &pass{volumeutil.NewCache(w)}
+func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
+	p, s := &plan.Plan{}, &pass{volumeutil.NewCache(w), st}
 	p.Begin(fsm.Key{Resource: res.StorageClasses, Name: volumeutil.LocalClass})
 	if s.Class(volumeutil.LocalClass) == nil {
 		p.Add(createLocalClass(w))

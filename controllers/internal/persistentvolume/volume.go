@@ -52,25 +52,6 @@ func (s *pass) planVolume(p *plan.Plan, v *corev1.PersistentVolume) {
 	s.reclaim(p, v)
 }
 
-// reasonToKeep says why a volume may be needed although no claim has the UID of its claimRef, or is "".
-// namesake is the claim that has the name now, or nil.
-//
-// A missing UID proves that the claim was deleted only if both were bound in this cluster. Objects
-// that are applied from an export get new UIDs, and the policy Delete would erase what they restore.
-func (s *pass) reasonToKeep(v *corev1.PersistentVolume, namesake *corev1.PersistentVolumeClaim) string {
-	switch {
-	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete:
-	case v.Status.Phase == corev1.VolumeReleased && !resource.IsLocalData(v): // its provisioner has taken over
-	case namesake == nil && resource.IsLocalData(v) && len(s.RunningPods(types.NamespacedName{Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name})) > 0:
-		return "a pod still uses it" // the claim's finalizer was removed by hand
-	case namesake != nil && namesake.Spec.VolumeName == v.Name:
-		return "a new claim of that name asks for it"
-	case v.Status.Phase == corev1.VolumePending && (resource.IsLocalData(v) || v.Annotations[corev1.LastAppliedConfigAnnotation] != ""):
-		return "it was imported, and has never been bound" // a provisioner's late volume is Pending too, but is neither local nor applied
-	}
-	return ""
-}
-
 // reclaim frees a volume whose claim is gone. Claims are known by their UID, so this one never
 // comes back.
 func (s *pass) reclaim(p *plan.Plan, v *corev1.PersistentVolume) {

@@ -15,6 +15,7 @@ import (
 func TestImportedVolumeIsNotReclaimed(t *testing.T) {
 	local := corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: "pvc-old"}}
 	csi := corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{Driver: "disk.example.com", VolumeHandle: "1"}}
+	nfs := corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{Server: "files.test", Path: "/"}}
 	for name, test := range map[string]struct {
 		source      corev1.PersistentVolumeSource
 		annotations map[string]string
@@ -23,6 +24,8 @@ func TestImportedVolumeIsNotReclaimed(t *testing.T) {
 		"local, before its claim":       {source: local},
 		"local, after its claim":        {source: local, claimFirst: true},
 		"CSI, applied before its claim": {source: csi, annotations: map[string]string{corev1.LastAppliedConfigAnnotation: "{}"}},
+		"CSI, created before its claim": {source: csi, annotations: map[string]string{volumeutil.AnnotationProvisionedBy: "disk.example.com"}},
+		"NFS, created before its claim": {source: nfs, annotations: map[string]string{volumeutil.AnnotationProvisionedBy: "example.com/nas"}},
 		"CSI, after its claim":          {source: csi, claimFirst: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -48,6 +51,38 @@ func TestImportedVolumeIsNotReclaimed(t *testing.T) {
 					t.Errorf("after following the event, the claim is %s", got)
 				}
 			})
+		})
+	}
+}
+
+// A provisioner's late volume and an import differ only in what has become of the claim.
+func TestVolumeThatArrivesAfterItsClaimIsDeleted(t *testing.T) {
+	for name, test := range map[string]struct {
+		volumeName string
+		newLeader  bool
+		want       corev1.PersistentVolumePhase
+	}{
+		"the claim never had it": {want: corev1.VolumeReleased},
+		"the claim had it":       {volumeName: "made", want: corev1.VolumePending},
+		"the leader cannot know": {newLeader: true, want: corev1.VolumePending},
+	} {
+		storageCluster(t, func(t *testing.T, c *plantest.Cluster) {
+			planner := Controller(&c.Config).Plan
+			claim := plantest.Claim("data", "nas", "1Gi")
+			claim.Spec.VolumeName = test.volumeName
+			plantest.Remove(c, plantest.Create(c, claim))
+			c.Settle(planner)
+			if test.newLeader {
+				planner = Controller(&c.Config).Plan
+			}
+			v := plantest.Volume("made", "nas", "1Gi")
+			v.Annotations = map[string]string{volumeutil.AnnotationProvisionedBy: "example.com/nas"}
+			v.Spec.ClaimRef, v.Spec.PersistentVolumeReclaimPolicy = volumeutil.ClaimRef(claim), corev1.PersistentVolumeReclaimDelete
+			plantest.Create(c, v)
+			c.Settle(planner)
+			if got := plantest.Read(c, v).Status.Phase; got != test.want {
+				t.Errorf("%s: the volume is %s, want %s", name, got, test.want)
+			}
 		})
 	}
 }
