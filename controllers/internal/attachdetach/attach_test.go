@@ -470,3 +470,21 @@ func TestStepsDoNotMoveAttacherWarnings(t *testing.T) {
 		})
 	})
 }
+
+func TestForcedDetachLosesToAWithdrawnTaint(t *testing.T) {
+	withWriter(t, "", func(c *csiCluster, pod *corev1.Pod) {
+		plantest.Edit(c.Cluster, plantest.Node("w1"), asUnreachable)
+		plantest.Edit(c.Cluster, plantest.Node("w1"), asOutOfService)
+		c.forceDelete(pod)
+		p, err := newAttachPlanner()(c.World())
+		if err != nil || len(plantest.Commands(p)) != 1 {
+			c.T.Fatalf("planned %v, %v", p, err)
+		}
+		plantest.Edit(c.Cluster, plantest.Node("w1"), func(n *corev1.Node) { n.Spec.Taints = nil })
+		if detach := plantest.Commands(p)[0]; c.Apply(&plan.Change{Pre: detach.Pre, Ops: detach.Ops}) {
+			c.T.Error("detached from a node that may still write")
+		}
+		time.Sleep(time.Hour)
+		c.attachedTo("w1")
+	})
+}

@@ -12,6 +12,7 @@ import (
 func TestUnconfirmedRestoreForcesNoDetach(t *testing.T) {
 	withWriter(t, "", func(c *csiCluster, pod *corev1.Pod) {
 		confirm := c.MarkRestored()
+		plantest.Edit(c.Cluster, plantest.Node("w1"), asUnreachable)
 		plantest.Edit(c.Cluster, plantest.Node("w1"), asOutOfService)
 		c.forceDelete(pod)
 		c.attachedTo("w1")

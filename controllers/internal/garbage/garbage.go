@@ -232,8 +232,23 @@ func (g *pass) checkOwners(obj plan.Object) {
 	case count[ownerWaiting] > 0 && g.Index().Count(index.OwnedBy(string(obj.GetUID())), 1) > 0:
 		g.deleteForeground(obj)
 	default:
-		g.plan.Add((&plan.Change{}).Delete(obj, g.Now))
+		g.plan.Add(g.ifOwnersUnchanged(obj).Delete(obj, g.Now))
 	}
+}
+
+// ifOwnersUnchanged begins the deletion of a dependent. An owner that waits for it can still be told
+// to orphan it. Pods are exempt: each deletion changes their owner's status, and would reject the others.
+func (g *pass) ifOwnersUnchanged(obj plan.Object) *plan.Change {
+	c := &plan.Change{}
+	if _, isPod := obj.(*corev1.Pod); isPod {
+		return c
+	}
+	for _, ref := range obj.GetOwnerReferences() {
+		if owner, _ := findOwner(g.World, obj, &ref); owner != nil {
+			c.Pre = append(c.Pre, fsm.Precondition{Key: owner.Key, UID: owner.UID, Revision: owner.Modified})
+		}
+	}
+	return c
 }
 
 // deleteForeground deletes an object whose owner waits for it. The object's own
@@ -258,7 +273,7 @@ func (g *pass) deleteForeground(obj plan.Object) {
 		grace = k.GracePeriod(obj, nil)
 	}
 	if resource.SetDeleted(updated, g.Now, grace) {
-		g.plan.Add((&plan.Change{}).Update(obj, updated))
+		g.plan.Add(g.ifOwnersUnchanged(obj).Update(obj, updated))
 	}
 }
 

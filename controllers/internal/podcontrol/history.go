@@ -120,6 +120,9 @@ func (r *History) Truncate(owner plan.Object, limit int32, used func(*appsv1.Con
 	for _, revision := range unused[:max(0, len(unused)-int(limit))] {
 		c.Delete(revision, r.Now)
 	}
+	if len(c.Ops) > 0 {
+		c.IfUnchanged(owner)
+	}
 	return c
 }
 
