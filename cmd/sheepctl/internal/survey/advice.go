@@ -51,7 +51,7 @@ func (r *Result) advice(views []*view) string {
 		return fmt.Sprintf("no leader; %s cannot vote until corrupt data is repaired from a sound copy. Start the servers that are down. If none "+
 			"has a sound copy, see \"A server that waits\" in repair.md", strings.Join(corrupt, ", "))
 	case missing <= 0 && len(cut) == 0:
-		return count + ", enough to elect one: wait for the election"
+		return count + ", enough to elect one: wait for the election" + r.upgradeHint(views)
 	case missing <= 0:
 		return fmt.Sprintf("%s, enough to elect one. Repair the network between %s; %s", count, strings.Join(cut, ", "), moved)
 	case len(heard) == 0:
@@ -59,6 +59,25 @@ func (r *Result) advice(views []*view) string {
 	}
 	return fmt.Sprintf("%s: %s; %d more needed to elect one of: %s. Check those machines: they may be running behind a network fault. Start them; %s %s",
 		count, strings.Join(heard, ", "), missing, strings.Join(silent, ", "), moved, r.lastResort(views))
+}
+
+// upgradeHint names a member that will refuse its vote to the newest log: its build votes only for voters that it knows.
+func (r *Result) upgradeHint(views []*view) string {
+	newest := self(&r.ClusterStatus)
+	for _, v := range views {
+		if v.status == nil {
+			continue
+		}
+		m := self(v.status)
+		if m.LastTerm == 0 && hasVoter(r.Members, m.ID) && hasVoter(r.Members, newest.ID) && !hasVoter(v.status.Members, newest.ID) {
+			return fmt.Sprintf(". If none comes, upgrade Shepherd on %s: it has missed the join of %s, and its build cannot vote for that server", m.Name, newest.Name)
+		}
+	}
+	return ""
+}
+
+func hasVoter(members []wire.Member, id string) bool {
+	return slices.ContainsFunc(members, func(m wire.Member) bool { return m.ID == id && m.Role != wire.RoleNonvoter })
 }
 
 // lastResort says where to recover, or which servers must be asked before that can be said.
