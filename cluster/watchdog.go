@@ -52,6 +52,7 @@ type diskWatchdog struct {
 	mu       sync.Mutex
 	probing  bool      // a probe write is in flight
 	probedAt time.Time // when the last one ended
+	failedAt time.Time // when the last one failed
 
 	stalls    []stall   // of this server's log; each is longer than all later ones
 	resumedAt time.Time // when the last pause of this process ended
@@ -163,6 +164,9 @@ func (w *diskWatchdog) probe() {
 	end := time.Now()
 	w.mu.Lock()
 	w.probing, w.probedAt = false, end
+	if err != nil {
+		w.failedAt = end
+	}
 	w.mu.Unlock()
 	switch {
 	case err != nil:
@@ -204,5 +208,6 @@ func (w *diskWatchdog) betterThanLeader(now time.Time) bool {
 		}
 	}
 	proof = min(proof, maxStallProof*w.timing.DiskStall)
-	return !since.IsZero() && now.Sub(since) >= proof
+	// If space was freed on all disks at once, the leader is about to recover, too.
+	return !since.IsZero() && now.Sub(w.failedAt) >= w.timing.DiskStall && now.Sub(since) >= proof
 }
