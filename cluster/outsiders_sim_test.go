@@ -179,11 +179,12 @@ func TestOutsiderOfAnEarlierEpochIsRefused(t *testing.T) {
 		}
 		id, address, term := raft.ServerID(recovered.id), raft.ServerAddress(recovered.addr), n.raft.CurrentTerm()
 		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(outsider.id), Addr: []byte(outsider.addr)}
+		sender, _ := outsider.current() // it sends snapshots only in a term that it leads
 		_, voteErr := askVote(outsider, recovered, 99, 98, 1000)
 		for what, err := range map[string]error{
 			"vote":      voteErr,
 			"heartbeat": outsider.transport.AppendEntries(id, address, &raft.AppendEntriesRequest{RPCHeader: header, Term: term}, &raft.AppendEntriesResponse{}),
-			"snapshot":  outsider.transport.InstallSnapshot(id, address, &raft.InstallSnapshotRequest{RPCHeader: header, Term: 99, LastLogIndex: 1000}, &raft.InstallSnapshotResponse{}, strings.NewReader("")),
+			"snapshot":  outsider.transport.InstallSnapshot(id, address, &raft.InstallSnapshotRequest{RPCHeader: header, Term: sender.raft.CurrentTerm(), LastLogIndex: 1000}, &raft.InstallSnapshotResponse{}, strings.NewReader("")),
 		} {
 			if err == nil || !strings.Contains(err.Error(), errOtherEpoch.Error()) {
 				t.Errorf("%s: %v", what, err)

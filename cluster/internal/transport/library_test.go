@@ -120,7 +120,7 @@ func TestLibraryKeepsItsLastIndexAfterASnapshot(t *testing.T) {
 		l.equal("the next entry", l.appendEntries(next).Success, false)
 		l.equal("a stand-in", l.store.InmemStore.StoreLog(&raft.Log{Index: 4}), nil)
 		l.equal("the next entry, over one of term 0", l.appendEntries(next).Success, true)
-		l.equal("writes", l.store.take(), []string{"delete 1-5", "delete 4-5", "store LogNoop 4-4"})
+		l.equal("writes", l.store.take(), []string{"delete 1-5", "CurrentTerm=2", "delete 4-5", "store LogNoop 4-4"})
 		l.equal("last index after it", l.LastIndex(), uint64(4))
 	})
 }
@@ -199,21 +199,29 @@ func TestLibraryLeadsOnWhileEntriesAreHeld(t *testing.T) {
 // The follower rejects the first request, and then takes one entry of each.
 func TestLibraryTakesProgressFromTheRequest(t *testing.T) {
 	var sent recorder[string]
+	var reachable atomic.Bool // not before the leader has stored its first entry
 	network := &scriptedNetwork{onEntries: func(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+		if !reachable.Load() {
+			return io.EOF
+		}
 		count := sent.add(fmt.Sprint(len(req.Entries), " after ", req.PrevLogEntry))
 		resp.Success, resp.NoRetryBackoff, resp.LastLog = count > 1, true, 9
 		req.Entries = req.Entries[:min(len(req.Entries), 1)]
 		return nil
 	}}
 	withLeader(t, network, func(l *library) {
-		l.equal("requests", sent.take(), []string{"1 after 1", "2 after 0", "1 after 1"})
+		reachable.Store(true)
+		time.Sleep(time.Second)
+		l.equal("requests", sent.take()[:3], []string{"1 after 1", "2 after 0", "1 after 1"})
 	})
 }
 
 func TestLibraryOnlyPassesOnAppliedEntries(t *testing.T) {
 	var sent recorder[raft.LogType]
 	withLeader(t, &scriptedNetwork{onEntries: func(req *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) error {
-		sent.add(req.Entries[0].Type)
+		for _, entry := range req.Entries {
+			sent.add(entry.Type)
+		}
 		return io.EOF
 	}}, func(l *library) {
 		l.equal("a placeholder", l.store.InmemStore.StoreLog(&raft.Log{Index: 2, Term: 2, Type: logPlaceholder}), nil)
@@ -271,11 +279,12 @@ func TestLibraryTakesPipelineProgressFromResponses(t *testing.T) {
 	withLibrary(t, oneVoter, &scriptedNetwork{pipeline: p}, func(l *library) {
 		p.responses = make(chan raft.AppendFuture)
 		l.call(&raft.TimeoutNowRequest{RPCHeader: header("v")}, nil)
-		l.AddVoter("n", "n", 0, 0)
+		l.equal("the only voter commits entry 3", l.AddVoter("n", "n", 0, 0).Error(), nil)
+		l.Apply(nil, 0)
 		l.Apply(nil, 0)
 		synctest.Wait()
 		p.sent.take()
-		for _, last := range []uint64{2, 3, 4} { // responses to requests that Raft has not made
+		for _, last := range []uint64{3, 4, 5} { // responses to requests that Raft has not made
 			p.responses <- scriptedFuture{entries(2, 2, 2, last), true}
 			synctest.Wait()
 			l.equal("commit index", l.CommitIndex(), last)
@@ -286,7 +295,7 @@ func TestLibraryTakesPipelineProgressFromResponses(t *testing.T) {
 
 		p.blocked.Store(true)
 		time.Sleep(time.Second / 4)
-		p.responses <- scriptedFuture{entries(2, 4, 2, 4), false}
+		p.responses <- scriptedFuture{entries(2, 5, 2, 5), false}
 		time.Sleep(time.Minute)
 		l.equal("closed after a failure during a send", p.closed.Load(), false)
 	})
