@@ -437,7 +437,7 @@ func TestPrivateCA(t *testing.T) {
 		if !bytes.Equal(c.secret("web").Data[caKey], old) || get[*corev1.Secret](c, res.Secrets, system, wire.PrivateCA) != nil {
 			t.Error("a CA that no client trusts has replaced the missing one")
 		}
-		c.wantEvent("PrivateCAMissing", "delete the Secret web")
+		c.wantEvent("PrivateCAMissing", "delete the TLS Secrets of all sites")
 		c.deleteSecret()
 		if c.pass(time.Second); bytes.Equal(c.secret("web").Data[caKey], old) {
 			t.Error("the deleted CA is still in use")
@@ -449,6 +449,48 @@ func TestPrivateCA(t *testing.T) {
 		if c.pass(time.Second); c.secret("web") != nil || !strings.Contains(c.status("web").Problem, "the cluster's own CA") {
 			t.Errorf("status %+v", c.status("web"))
 		}
+	})
+}
+
+func TestNewSiteWaitsForTheMissingPrivateCA(t *testing.T) {
+	for name, restored := range map[string]bool{"restored": true, "expired": false} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, c *cluster, f *fakeCA) {
+				c.publish(site("default", "web", wire.IssuerPrivate, "a.shop.internal"))
+				c.pass(time.Second)
+				ca, leaf := get[*corev1.Secret](c, res.Secrets, system, wire.PrivateCA), c.leaf("web")
+				plantest.Remove(c.Cluster, ca)
+				c.publish(site("default", "new", wire.IssuerPrivate, "b.shop.internal"))
+				c.pass(day)
+				f.want(t, task.NewCA, 1)
+				if status := c.status("new"); status.Reason != "PrivateCAMissing" {
+					t.Fatalf("status %+v", status)
+				}
+				if restored {
+					plantest.Create(c.Cluster, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: ca.Name}, Type: ca.Type, Data: ca.Data})
+					c.kick()
+					c.pass(time.Second)
+				} else {
+					c.pass(90 * day)
+				}
+				sameCA, sameLeaf := bytes.Equal(c.secret("new").Data[caKey], ca.Data[corev1.TLSCertKey]), leaf.Equal(c.leaf("web"))
+				if sameCA != restored || sameLeaf != restored {
+					t.Errorf("the CA is kept: %v; the certificate is kept: %v; want %v", sameCA, sameLeaf, restored)
+				}
+			})
+		})
+	}
+}
+
+func TestUsersCAIsNoMissingPrivateCA(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster, f *fakeCA) {
+		in := c.publish(site("default", "web", wire.IssuerACME, "shop.test"))
+		c.pass(time.Minute)
+		plantest.Edit(c.Cluster, c.secret("web"), func(s *corev1.Secret) { s.Data[caKey] = []byte("of clients") })
+		plantest.Remove(c.Cluster, in)
+		c.publish(site("default", "web", wire.IssuerPrivate, "shop.test"))
+		c.pass(time.Second)
+		f.want(t, task.NewCA, 1)
 	})
 }
 

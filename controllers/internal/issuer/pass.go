@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -35,6 +36,7 @@ type pass struct {
 	privateCA  func() *privateCA
 	generateCA func()
 	own        func() []netip.Addr
+	caNeeded   func() time.Duration
 
 	published map[string]string // the challenges that the ingress nodes have
 	// ordering are the hosts with an unfinished order. CAs merge equal orders, so a host has one at a time.
@@ -59,6 +61,7 @@ func (t *term) plan(w *plan.World, states map[string]task.State) *pass {
 	p.generateCA = sync.OnceFunc(p.planPrivateCA)
 
 	records, requests := p.readRecords(), p.readRequests()
+	p.caNeeded = sync.OnceValue(func() time.Duration { return p.privateValidity(requests) })
 	challenges := map[string]string{}
 	for _, r := range requests {
 		rec := records[r.recordName()]

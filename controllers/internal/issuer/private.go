@@ -2,6 +2,7 @@ package issuer
 
 import (
 	"fmt"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -41,16 +42,33 @@ func (p *pass) planPrivateCA() {
 	p.Add(c)
 }
 
-// awaitPrivateCA has a CA generated, unless the site still works with a certificate of the missing one.
-// That CA may be about to be restored or replaced, and no client trusts a new one.
+// privateValidity returns the time until the last certificate that a private CA has issued for the requests expires.
+func (p *pass) privateValidity(requests []*request) (left time.Duration) {
+	acme := digest(p.settings().directory)
+	for _, r := range requests {
+		if r.issuer != wire.IssuerPrivate {
+			continue
+		}
+		s := p.readSecret(r)
+		if s.leaf != nil && !s.foreign && s.origin != acme && len(s.stored.Data[caKey]) > 0 {
+			left = max(left, s.leaf.NotAfter.Sub(p.w.Now))
+		}
+	}
+	return left
+}
+
+// awaitPrivateCA has a CA generated, unless any site still has a valid certificate of the missing one.
+// That CA may be about to be restored or replaced. A new one would replace the certificates of all
+// sites, and no client trusts it.
 func (c *certificate) awaitPrivateCA() {
-	if !c.secret.covers(c.Hosts) || len(c.secret.stored.Data[caKey]) == 0 || !c.w.Now.Before(c.secret.leaf.NotAfter) {
+	left := c.caNeeded()
+	if left == 0 {
 		c.generateCA()
 		return
 	}
-	c.RequeueAfter(c.secret.leaf.NotAfter.Sub(c.w.Now))
-	c.report(problem{"PrivateCAMissing", fmt.Sprintf("the CA in the Secret %s/%s is gone, so the certificate is not renewed: restore it, or delete the Secret %s to get a new CA for all private names",
-		system, wire.PrivateCA, c.Secret)})
+	c.RequeueAfter(left)
+	c.report(problem{"PrivateCAMissing", fmt.Sprintf("the CA in the Secret %s/%s is gone and sites still use it, so no certificate is issued or renewed: "+
+		"restore it, or delete the TLS Secrets of all sites with this event to get a new CA", system, wire.PrivateCA)})
 }
 
 func (c *certificate) stepPrivate() {
