@@ -17,7 +17,7 @@ var (
 		{"raft: a removed server can raise the term", "cluster/outsiders.go", "ownIndex)) <= 0 {", "ownIndex)) < -1 {", "./cluster", "TestOutsiderNeedsANewerLog", nil},
 		{"raft: a recovered server obeys its old cluster", "cluster/outsiders.go", "case st.Epoch < epoch:", "case false:", "./cluster", "TestOutsiderOfAnEarlierEpochIsRefused", nil},
 		{"raft: a vote is for an address", transportDir + "inbound.go", "req.Addr = []byte(", "_ = []byte(", "./cluster", "TestVoteIsForAServer", nil},
-		{"raft: heartbeats write terms", transportDir + "inbound.go", "!d.InTerm(req.Term, func() { fastPath(rpc) })", "func() bool { fastPath(rpc); return false }()",
+		{"raft: heartbeats write terms", transportDir + "inbound.go", "!d.InTerm(req.Term, func() { fastPath(rpc) })", "func() bool { fastPath(rpc); return req == nil }()",
 			"./" + transportDir, "TestHeartbeatOfANewTermGoesToTheMainLoop", nil},
 		{"raft: a follower commits its own tail", transportDir + "match.go", "req.LeaderCommitIndex = min(", "_ = min(", "./" + transportDir, "TestAppendCommitsOnlyWhatMatches", nil},
 		{"raft: compacted entries are rejected", transportDir + "match.go", "if t.hasCompacted(req.PrevLogEntry, req.PrevLogTerm) {", "if false {", "./cluster", "TestCompactedEntriesMatch", nil},
