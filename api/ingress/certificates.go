@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -25,6 +26,8 @@ type KeyPair struct {
 
 	names               []string
 	notBefore, notAfter time.Time
+	// damagedChain is no Err, because some clients accept such a chain.
+	damagedChain bool
 }
 
 // maxKeyPairBytes limits what one Secret adds to every table.
@@ -49,7 +52,12 @@ func ParseSecret(s *corev1.Secret) KeyPair {
 	if err != nil {
 		return KeyPair{Err: err}
 	}
-	return KeyPair{Certificate: routetable.Certificate{Chain: chain, Key: key}, names: leaf.DNSNames, notBefore: leaf.NotBefore, notAfter: leaf.NotAfter}
+	_, err = x509.ParseCertificates(slices.Concat(pair.Certificate[1:]...))
+	skipped := bytes.Count(chain, []byte("-----BEGIN CERTIFICATE-----")) > len(pair.Certificate) // the PEM decoder ignores a broken block
+	return KeyPair{
+		Certificate: routetable.Certificate{Chain: chain, Key: key},
+		names:       leaf.DNSNames, notBefore: leaf.NotBefore, notAfter: leaf.NotAfter, damagedChain: err != nil || skipped,
+	}
 }
 
 func (p KeyPair) covers(host string) bool {
@@ -61,11 +69,13 @@ func (p KeyPair) covers(host string) bool {
 // clockSkew is how far a CA's clock may be ahead.
 const clockSkew = time.Minute
 
-// verify returns why every client of a host would reject the pair. A zero now skips the dates.
+// verify returns why clients of a host would reject the pair. A zero now skips the dates.
 func (p KeyPair) verify(host string, now time.Time) error {
 	switch {
 	case p.Err != nil:
 		return p.Err
+	case p.damagedChain:
+		return errors.New("an intermediate certificate in tls.crt is damaged or cut off")
 	case !p.covers(host):
 		return fmt.Errorf("its certificate is not valid for %s", host)
 	case !now.IsZero() && (now.After(p.notAfter) || now.Add(clockSkew).Before(p.notBefore)):
@@ -115,7 +125,7 @@ func tableKeys(all []certificate) (keys []string) {
 // certificate chooses between a Secret and its last good certificate.
 //
 // No change of a Secret takes a working certificate from a host. The last good one replaces a Secret
-// that cannot be parsed. It replaces one with wrong names or dates only while it is valid itself, so a
+// that cannot be parsed. It replaces one with wrong names, dates or intermediates only while it is valid itself, so a
 // deliberate change is never held back in favor of a certificate that clients reject too.
 func (b *builder) certificate(secret Name, host string) certificate {
 	pair := b.loadKeyPair(secret, secret, b.KeyPair)

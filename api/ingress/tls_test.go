@@ -1,10 +1,13 @@
 package ingress
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/client-go/util/cert"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -66,6 +69,24 @@ func TestAListenerWithThePlaceholderIsNotUsable(t *testing.T) {
 	c.expectCertificate("a.org", "placeholder")
 	if l := c.result.Gateways[0].Listeners[0]; l.Usable() || reason(l.BadReference) != "InvalidCertificateRef" {
 		t.Errorf("%+v", l)
+	}
+}
+
+func TestDamagedIntermediateIsAFault(t *testing.T) {
+	chain, key, err := cert.GenerateSelfSignedCertKey("a.org", nil, nil) // a leaf and its CA
+	if err != nil {
+		t.Fatal(err)
+	}
+	const damaged = "an intermediate certificate in tls.crt is damaged or cut off"
+	for text, want := range map[string]string{
+		string(chain):                  "<nil>",
+		string(chain[:len(chain)-100]): damaged,
+		string(chain) + "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n": damaged,
+	} {
+		pair := ParseSecret(&corev1.Secret{Data: map[string][]byte{corev1.TLSCertKey: []byte(text), corev1.TLSPrivateKeyKey: key}})
+		if fault := pair.verify("a.org", time.Time{}); pair.Err != nil || fmt.Sprint(fault) != want {
+			t.Errorf("error %v and fault %v, want only the fault %s, for\n%s", pair.Err, fault, want, text)
+		}
 	}
 }
 
