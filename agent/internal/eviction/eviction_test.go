@@ -1,6 +1,7 @@
 package eviction
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
+	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
 func (p *testPod) oomKill() {
@@ -54,6 +56,43 @@ func TestWhoIsEvictedForMemory(t *testing.T) {
 			t.Errorf("%s: evicted %q with pressure %t, want %q and %t", name, got, pressure, c.evicted, c.pressure)
 		}
 	}
+}
+
+// After a restart, the agent adopts its pods one by one.
+func TestOldKillOfAnAdoptedPodEvictsNobody(t *testing.T) {
+	n := newTestNode()
+	n.others, n.a.tmpfs = 200, 200
+	n.b.oomKill()
+	w := &memoryMonitor{Manager: n.Manager}
+	n.cfg.Pods = onlyA{n}
+	w.check(t.Context())
+	n.cfg.Pods = n
+	w.check(t.Context())
+	if len(n.evicted) > 0 {
+		t.Errorf("evicted %q, want none", n.evicted)
+	}
+}
+
+func TestJobThatFailsAtItsOwnLimitEvictsNobody(t *testing.T) {
+	n := newTestNode()
+	n.others, n.a.tmpfs, n.b.Spec.Containers[0].Resources.Limits = 200, 200, amount(corev1.ResourceMemory, "10Mi")
+	w := &memoryMonitor{Manager: n.Manager}
+	w.check(t.Context())
+	n.b.Status.Phase, n.cfg.Pods, n.cfg.Runtime = corev1.PodFailed, onlyA{n}, killedB{n}
+	w.check(t.Context())
+	if len(n.evicted) > 0 {
+		t.Errorf("evicted %q, want none", n.evicted)
+	}
+}
+
+type onlyA struct{ *testNode }
+
+func (n onlyA) Running() map[string]*corev1.Pod { return map[string]*corev1.Pod{"a": &n.a.Pod} }
+
+type killedB struct{ *testNode }
+
+func (killedB) Pods(context.Context) []runtime.PodStatus {
+	return []runtime.PodStatus{{UID: "b", Containers: []runtime.ContainerStatus{{Name: "main", OOMKilled: true}}}}
 }
 
 // Pod b has 2% of the disk. The reserve is 5%.

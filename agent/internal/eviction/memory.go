@@ -77,7 +77,8 @@ func (w *memoryMonitor) sample() memorySample {
 
 func (w *memoryMonitor) check(ctx context.Context) {
 	s, pods := w.sample(), w.candidates()
-	killed := slices.ContainsFunc(w.newKills(ctx, pods), func(k oomKill) bool { return !w.hitOwnLimit(pods[k.podUID], k.container, s.Available) })
+	bound, _ := w.cfg.BoundPods() // with those that a kill has ended, and those that are not adopted yet
+	killed := slices.ContainsFunc(w.newKills(ctx, bound), func(k oomKill) bool { return !w.hitOwnLimit(bound[k.podUID], k.container, s.Available) })
 	if !s.short() || w.before.Total == 0 {
 		w.before = s
 	}

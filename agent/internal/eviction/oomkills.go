@@ -5,22 +5,26 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/internal/podsize"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 )
 
 // oomKill is a container that the kernel has killed for memory.
-type oomKill struct{ podUID, container string }
+type oomKill struct {
+	podUID    types.UID
+	container string
+}
 
 // newKills returns the OOM kills since the last call; none until pods are known. The runtime forgets a
 // kill when the container restarts, and a pod's status has it only while a server responds.
-func (w *memoryMonitor) newKills(ctx context.Context, pods map[string]*corev1.Pod) (kills []oomKill) {
+func (w *memoryMonitor) newKills(ctx context.Context, pods map[types.UID]*corev1.Pod) (kills []oomKill) {
 	all := map[string]oomKill{}
 	for _, pod := range w.cfg.Runtime.Pods(ctx) {
 		for _, c := range pod.Containers {
 			if c.OOMKilled {
-				all[podspec.ContainerID(pod.UID, c.Name, c.Attempt)] = oomKill{pod.UID, c.Name}
+				all[podspec.ContainerID(pod.UID, c.Name, c.Attempt)] = oomKill{types.UID(pod.UID), c.Name}
 			}
 		}
 	}
