@@ -9,7 +9,13 @@ const watermarkInterval = 100 * time.Millisecond
 func (srv *instance) keepWatermark() {
 	id, mark, logged := srv.node.ID(), srv.cfg.watermark, false
 	for srv.store.WaitApplied(srv.asking, mark.Index(id)+1) == nil {
-		err := mark.Set(id, srv.store.Applied())
+		var peers []string
+		for _, s := range srv.node.Servers() {
+			if s.ID != id {
+				peers = append(peers, s.ID)
+			}
+		}
+		err := mark.Set(id, srv.store.Applied(), peers...)
 		if err != nil && !logged {
 			logged = true
 			srv.logger.Info("a later start may not recognize an older copy of the data directory", "reason", err)

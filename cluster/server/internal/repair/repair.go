@@ -216,7 +216,7 @@ func (r *repairer) repairStorage(ctx context.Context, cause error) (err error) {
 	case len(damage) == 0:
 		return cause
 	case s.rolledBack && len(s.otherMembers()) == 0:
-		return s.acceptRollback(ctx)
+		return s.acceptRollbackAlone(ctx)
 	case len(r.peers) == 0 && s.wrongKeys != nil:
 		return fmt.Errorf("%w; no other server is known: restore that file from a copy, or restore a backup", s.wrongKeys)
 	case len(r.peers) == 0 && !s.salvage.Complete():

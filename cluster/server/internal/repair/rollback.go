@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
+	"strings"
 
 	"github.com/hashicorp/raft"
 )
@@ -15,6 +17,8 @@ import (
 // wrong. The server then goes on as it is.
 
 var errHasMore = errors.New("it has entries that this server has lost")
+
+var errCopyBeforeJoins = errors.New("is a copy from before other servers joined, and would start a second cluster")
 
 // otherMembers returns the addresses of those who may have the missing entries.
 func (s *storageRepair) otherMembers() (addresses []string) {
@@ -28,6 +32,17 @@ func (s *storageRepair) otherMembers() (addresses []string) {
 		}
 	}
 	return addresses
+}
+
+// acceptRollbackAlone is for a copy that names no other member. It would elect itself, so it is refused
+// if servers have joined since, unless a recovery has left them behind.
+func (s *storageRepair) acceptRollbackAlone(ctx context.Context) error {
+	peers := s.Watermark.Peers()
+	if len(peers) > 0 && !slices.ContainsFunc(peers, s.home.LeftBehind) {
+		return fmt.Errorf("data directory %s %w: put the original back, or move the copy away and start with --join. "+
+			"Only if all other servers (%s) are permanently lost, run: %s", s.DataDir, errCopyBeforeJoins, strings.Join(peers, ", "), s.Watermark.RemovalCommand())
+	}
+	return s.acceptRollback(ctx)
 }
 
 // acceptRollback resets the watermark if no other member's log reaches it.
