@@ -5,11 +5,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestAgentsThroughTheLossOfALeader runs the program as its users do: few
 // agents, often heard, lose their leader, and nobody is thought dead.
 func TestAgentsThroughTheLossOfALeader(t *testing.T) {
+	testenv.Long(t)
 	dir := t.TempDir()
 	for _, build := range []*exec.Cmd{
 		exec.CommandContext(t.Context(), "../../programs", dir, "shepherd"),

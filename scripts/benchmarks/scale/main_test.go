@@ -7,10 +7,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // The whole benchmark at its smallest, on real servers. No time is judged.
 func TestSmallClusterIsMeasured(t *testing.T) {
+	testenv.Long(t)
 	bin := filepath.Join(t.TempDir(), "shepherd")
 	if out, err := exec.CommandContext(t.Context(), "../../programs", filepath.Dir(bin), "shepherd").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
