@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/crd"
 	"github.com/shepherd-project/shepherd/api/internal/discovery"
 	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
+	"github.com/shepherd-project/shepherd/api/internal/fieldmanager"
 	"github.com/shepherd-project/shepherd/api/internal/flowcontrol"
 	"github.com/shepherd-project/shepherd/api/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/api/internal/read"
@@ -100,6 +101,10 @@ func New(cfg Config) (*Server, error) {
 	m, err := newMetrics(cfg.Registry)
 	if err != nil {
 		return nil, err
+	}
+	// Every write needs them, and the first one after a failover must not wait for them.
+	if _, err := fieldmanager.BuiltinTypes(); err != nil {
+		return nil, fmt.Errorf("api: build the schemas for managedFields: %w", err)
 	}
 	s := &Server{
 		cfg: cfg, logger: cfg.Logger, decoder: cfg.Decoder, streams: cfg.Streams, metrics: m, discovery: newCatalog(),

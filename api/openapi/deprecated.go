@@ -5,7 +5,7 @@ package openapi
 // Deprecated: use V3, and compress its result.
 func V3Gzip(path string) ([]byte, bool) {
 	file, ok := loaded().files[path]
-	if !ok || path == v2JSON || path == v2Proto {
+	if !ok || !isV3(path) {
 		return nil, false
 	}
 	return packed(file), true

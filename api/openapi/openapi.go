@@ -40,11 +40,14 @@ const (
 //go:embed static/*.gz
 var static embed.FS
 
-// Names of the documents of version 2 among the static files.
+// Names of the static files that are no document of version 3.
 const (
-	v2JSON  = "v2.json"
-	v2Proto = "v2.pb"
+	v2JSON    = "v2.json"
+	v2Proto   = "v2.pb"
+	mergeJSON = "merge.json"
 )
+
+func isV3(name string) bool { return name != v2JSON && name != v2Proto && name != mergeJSON }
 
 // table is what the package knows without unpacking anything.
 type table struct {
@@ -71,13 +74,13 @@ func load() *table {
 	for _, entry := range entries {
 		file := "static/" + entry.Name()
 		name := strings.TrimSuffix(entry.Name(), ".gz")
-		if name != v2JSON && name != v2Proto {
+		if isV3(name) {
 			name = strings.ReplaceAll(name, "_", "/")
 		}
 		sum := sha256.Sum256(packed(file))
 		t.files[name] = file
 		t.hashes[name] = strings.ToUpper(hex.EncodeToString(sum[:]))
-		if name != v2JSON && name != v2Proto {
+		if isV3(name) {
 			t.paths = append(t.paths, name)
 			index.Paths[name] = pathEntry{"/openapi/v3/" + name + "?hash=" + t.hashes[name]}
 		}
@@ -121,7 +124,7 @@ func V3Paths() []string { return loaded().paths }
 // call and belongs to the caller.
 func V3(path string) ([]byte, bool) {
 	file, ok := loaded().files[path]
-	if !ok || path == v2JSON || path == v2Proto {
+	if !ok || !isV3(path) {
 		return nil, false
 	}
 	return unpacked(file), true
@@ -141,9 +144,18 @@ func V2JSON() []byte { return unpacked(loaded().files[v2JSON]) }
 // V2Hash returns a hash of version 2, for an ETag.
 func V2Hash() string { return loaded().hashes[v2JSON] }
 
+// MergeDefinitions is Definitions without the descriptions, which makes it quick enough for
+// a server's start. The field manager builds its type converter from it.
+func MergeDefinitions() (map[string]*spec.Schema, error) {
+	var all map[string]*spec.Schema
+	if err := json.Unmarshal(unpacked(loaded().files[mergeJSON]), &all); err != nil {
+		return nil, fmt.Errorf("openapi definitions of %s: %w", mergeJSON, err)
+	}
+	return all, nil
+}
+
 // Definitions returns the schemas of all documents of version 3 by name, with
-// the kinds that they stand for: what server-side apply builds its type
-// converter from. It costs some 20 ms; callers keep what they made of it.
+// the kinds that they stand for. It parses every document, so callers keep the result.
 func Definitions() (map[string]*spec.Schema, error) {
 	all := map[string]*spec.Schema{}
 	for _, path := range V3Paths() {

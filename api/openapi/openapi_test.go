@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"os/exec"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -74,7 +75,7 @@ func TestIndex(t *testing.T) {
 			t.Errorf("%s: no JSON document", path)
 		}
 	}
-	for _, path := range []string{"", "api", "apis/none/v1", v2JSON, v2Proto} {
+	for _, path := range []string{"", "api", "apis/none/v1", v2JSON, v2Proto, mergeJSON} {
 		if _, ok := V3(path); ok {
 			t.Errorf("V3(%q) found something", path)
 		}
@@ -142,10 +143,31 @@ func TestKubectlFindsWhatTheServerCan(t *testing.T) {
 	}
 }
 
+func TestMergeDefinitionsLackOnlyDescriptions(t *testing.T) {
+	served, err := Definitions()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := MergeDefinitions()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range served {
+		want.Description = ""
+		for field, property := range want.Properties {
+			property.Description = ""
+			want.Properties[field] = property
+		}
+		if !reflect.DeepEqual(got[name], want) {
+			t.Errorf("%s = %+v, want %+v", name, got[name], want)
+		}
+	}
+}
+
 // TestDefinitionsDriveServerSideApply builds the type converter and merges two
 // managers' fields with it.
 func TestDefinitionsDriveServerSideApply(t *testing.T) {
-	defs, err := Definitions()
+	defs, err := MergeDefinitions()
 	if err != nil {
 		t.Fatal(err)
 	}

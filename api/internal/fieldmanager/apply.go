@@ -16,7 +16,7 @@ import (
 
 // Apply returns the result of a manager's server-side apply of wanted to old, which is only read.
 func Apply(kind *resource.Kind, subresource string, old runtime.Object, wanted *unstructured.Unstructured, manager string, force bool) (runtime.Object, error) {
-	fields, err := newManager(kind, subresource)
+	fields, err := managerFor(kind, subresource)
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/managedfields"
 	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 	"sigs.k8s.io/structured-merge-diff/v6/typed"
@@ -22,7 +23,30 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// newManager returns the field manager for writes to a kind through a subresource; "" is the object itself.
+type managerKey struct {
+	gvk         schema.GroupVersionKind
+	subresource string
+}
+
+// builtinManagers caches field managers by managerKey. They have no state.
+var builtinManagers sync.Map
+
+// managerFor returns the field manager for writes to a kind through a subresource; "" is the object itself.
+func managerFor(kind *resource.Kind, subresource string) (*managedfields.FieldManager, error) {
+	if kind.Definition != nil { // its schema can change
+		return newManager(kind, subresource)
+	}
+	key := managerKey{kind.GVK, subresource}
+	if cached, ok := builtinManagers.Load(key); ok {
+		return cached.(*managedfields.FieldManager), nil
+	}
+	manager, err := newManager(kind, subresource)
+	if err == nil {
+		builtinManagers.Store(key, manager)
+	}
+	return manager, err
+}
+
 func newManager(kind *resource.Kind, subresource string) (*managedfields.FieldManager, error) {
 	types, err := typesOf(kind)
 	if err != nil {
@@ -82,9 +106,9 @@ func writableFields(kind *resource.Kind, subresource string) fieldpath.Filter {
 	return fieldpath.NewExcludeSetFilter(fieldpath.NewSet(fieldpath.MakePathOrDie("status")))
 }
 
-// BuiltinTypes returns the merge schemas of the built-in kinds. They are built on first use.
+// BuiltinTypes returns the merge schemas of the built-in kinds. They are built once.
 var BuiltinTypes = sync.OnceValues(func() (managedfields.TypeConverter, error) {
-	definitions, err := openapi.Definitions()
+	definitions, err := openapi.MergeDefinitions()
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +181,7 @@ func DropNulls(value any, name string) {
 // Limits of a tracked object. At both of them, an apply takes about half a second.
 const (
 	MaxOwnedFields = 10_000  // values
-	maxOwnerBytes  = 1 << 20 // of managedFields
+	MaxOwnerBytes  = 1 << 20 // of managedFields
 )
 
 // CheckSize returns an error if an object has too many fields or owners to be tracked.
@@ -208,8 +232,8 @@ func checkOwnerBytes(m metav1.Object) error {
 	for _, entry := range m.GetManagedFields() {
 		owners += entry.Size()
 	}
-	if owners > maxOwnerBytes {
-		return fmt.Errorf("its metadata.managedFields have %d bytes, limit is %d", owners, maxOwnerBytes)
+	if owners > MaxOwnerBytes {
+		return fmt.Errorf("its metadata.managedFields have %d bytes, limit is %d", owners, MaxOwnerBytes)
 	}
 	return nil
 }
@@ -219,7 +243,7 @@ func CheckEntries(m metav1.Object) error {
 	if _, custom := m.(*resource.Custom); custom {
 		for _, e := range m.GetManagedFields() {
 			nested := slices.Concat([]byte("[[[["), e.FieldsV1.GetRawBytes(), []byte("]]]]")) // as deep as in the object
-			if resource.CountJSON(nested) > maxOwnerBytes {
+			if resource.CountJSON(nested) > MaxOwnerBytes {
 				return errors.New("its metadata.managedFields are nested too deeply")
 			}
 		}

@@ -63,7 +63,7 @@ func withInitialOwners(kind *resource.Kind, obj runtime.Object) (runtime.Object,
 // initialOwners gives the fields in kubectl's last-applied annotation to kubectl, so that a later
 // manifest can remove them. All others belong to Unrecorded.
 func initialOwners(kind *resource.Kind, obj runtime.Object) ([]metav1.ManagedFieldsEntry, error) {
-	manager, err := newManager(kind, "")
+	manager, err := managerFor(kind, "")
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 // Update records in obj that a manager has made it from old, which is only read. For a create, old
 // is an empty object. Entries in obj must be valid, and replace those of old, except through a subresource.
 func Update(kind *resource.Kind, subresource string, old, obj runtime.Object, manager string) error {
-	fields, err := newManager(kind, subresource)
+	fields, err := managerFor(kind, subresource)
 	if err != nil {
 		return err
 	}

@@ -32,14 +32,17 @@ const (
 	V2Proto = "v2.pb"
 )
 
+// mergeJSON names the document that is not served, and that openapi.MergeDefinitions reads.
+const mergeJSON = "merge.json"
+
 // title and version are in every document; Info is required by the format.
 const (
 	title   = "Kubernetes"
 	version = "v1.37.2"
 )
 
-// Documents returns every document by name: "api/v1", "apis/apps/v1", V2JSON
-// and V2Proto. Equal inputs give equal bytes.
+// Documents returns every document by name: "api/v1", "apis/apps/v1", V2JSON,
+// V2Proto and "merge.json". Equal inputs give equal bytes.
 func Documents() (map[string][]byte, error) {
 	docs := map[string][]byte{}
 	byVersion := map[schema.GroupVersion][]*resource.Kind{}
@@ -66,6 +69,9 @@ func Documents() (map[string][]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("marshal openapi v2: %w", err)
 	}
+	if docs[mergeJSON], err = mergeDocument(resource.Described()); err != nil {
+		return nil, fmt.Errorf("schemas for merging: %w", err)
+	}
 	return docs, nil
 }
 
@@ -76,12 +82,31 @@ func allDefinitions(ref common.ReferenceCallback) map[string]common.OpenAPIDefin
 	return all
 }
 
-func documentV3(kinds []*resource.Kind) ([]byte, error) {
-	names := models(kinds)
-	schemas, err := builder3.BuildOpenAPIDefinitionsForResources(&common.OpenAPIV3Config{
+func schemasV3(kinds []*resource.Kind) (map[string]*spec.Schema, error) {
+	return builder3.BuildOpenAPIDefinitionsForResources(&common.OpenAPIV3Config{
 		GetDefinitions:    allDefinitions,
 		GetDefinitionName: definitionName,
-	}, names...)
+	}, models(kinds)...)
+}
+
+// mergeDocument has each schema once, without its descriptions.
+func mergeDocument(kinds []*resource.Kind) ([]byte, error) {
+	schemas, err := schemasV3(kinds)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range schemas {
+		s.Description = ""
+		for name, property := range s.Properties {
+			property.Description = ""
+			s.Properties[name] = property
+		}
+	}
+	return marshal(schemas)
+}
+
+func documentV3(kinds []*resource.Kind) ([]byte, error) {
+	schemas, err := schemasV3(kinds)
 	if err != nil {
 		return nil, err
 	}
