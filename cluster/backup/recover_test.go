@@ -14,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
 )
 
@@ -68,7 +69,7 @@ func TestRecoverTakesNobodyForLostWhoAnswers(t *testing.T) {
 	} {
 		r := &recovery{out: Recovery{Server: wire.Server{ID: "a-00000001"}, Left: []wire.Server{{ID: "b-00000002", Name: "b", Address: tc.address}}}}
 		r.conf.Servers = []raft.Server{{ID: "a-00000001"}, {ID: "b-00000002"}}
-		err := r.checkLost(t.Context(), &join.Home{CA: c.CA})
+		err := r.checkLost(t.Context(), &join.Home{CA: c.CA, Admin: c.Source(pki.RoleAdmin, pki.AdminUser, time.Hour, c.Now())})
 		if tc.want == "" && err != nil || tc.want != "" && (!errors.Is(err, ErrQuorum) || !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("the other one %s: %v", tc.name, err)
 		}
