@@ -320,7 +320,7 @@ func eventLifecycle(t *testing.T, f *fixture) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got.ResourceVersion = event.ResourceVersion
+		got.ResourceVersion, got.ManagedFields = event.ResourceVersion, event.ManagedFields // each write changes them
 		if !apiequality.Semantic.DeepEqual(event, got) {
 			t.Errorf("got %+v, want %+v", got, event)
 		}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -145,4 +146,30 @@ func TestTrackingRefusesNoObjectThatFitsWithoutIt(t *testing.T) {
 	}
 	f.want(f.do("POST", widgetsPath, codec.TypeJSON, widgetBody("a", `{"free":`+deep+`}`)), 201, "")
 	f.want(f.do("PATCH", widgetsPath+"/a", mergePatch, `{"spec":{"size":1}}`), 200, `"size":1`)
+}
+
+func TestChangeThatCannotBeRecordedKeepsTheOwners(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	const path = "/api/v1/namespaces/default/serviceaccounts"
+	want := owners(t, f.want(f.do("POST", path, codec.TypeJSON, `{"metadata":{"name":"a","labels":{"l":"1"}}}`), 201, `"f:l"`))
+	r := f.want(f.do("PATCH", path+"/a", mergePatch, `{"secrets":[{}]}`), 200, "")
+	if got := owners(t, r); !maps.Equal(got, want) || !strings.Contains(r.header.Get("Warning"), "is not recorded") {
+		t.Errorf("owners = %v with warning %q, want %v with a warning", got, r.header.Get("Warning"), want)
+	}
+}
+
+func TestTrackingIsCharged(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	var charged atomic.Int64
+	f.webhook("validating", "meter", "configmaps", func(*hookRequest, *hookResponse) {
+		used, _, _ := f.server.memory.Work.Usage()
+		charged.Store(used)
+	})
+	const keys, bytesPerKey = 2000, 800 // BenchmarkPlan shows what a key allocates
+	f.want(f.do("POST", configMaps, codec.TypeJSON, configMapOf("{"+series(keys, `"k%d":""`, ",")+"}")), 201, `"f:k1"`)
+	if got := charged.Load(); got < keys*bytesPerKey {
+		t.Errorf("charged %d bytes, want %d at least", got, keys*bytesPerKey)
+	}
 }

@@ -26,6 +26,7 @@ func TestManifestSentAgainKeepsFormerDefaults(t *testing.T) {
 				"metadata":{"labels":{"a":"b"}},"spec":{"hostNetwork":true,"containers":[{"name":"c","image":%q,"ports":[{"containerPort":80%s}]}]}}}}`, kind.GVK.Kind, image, port)
 		}
 		f.want(f.do("POST", path, codec.TypeJSON, manifest("i", `,"hostPort":80`)), 201, "")
+		f.want(f.do("PATCH", path+"/a", mergePatch, `{"metadata":{"managedFields":[{}]}}`), 200, "") // they recorded none
 		f.unchanged(func() {
 			f.want(f.do("PUT", path+"/a", codec.TypeJSON, manifest("i", "")), 200, "")
 			f.want(f.do("PATCH", path+"/a", mergePatch, manifest("i", "")), 200, "")

@@ -177,9 +177,10 @@ var differences = []difference{
 			`(Namespace|CustomResourceDefinition) \S+ (delete is|spec.conversion.webhook add): 200 \| 200( metadata.deletionGracePeriodSeconds=0)?( metadata.generation=2)?)$`,
 	}, {
 		what: "An update gets warnings only for what it changes. Endpoints get no deprecation warning. " +
-			"Orphaning the pods of a ReplicationController gets a warning, as do an Ingress without an IngressClass and an unknown `format` in a schema.",
+			"Orphaning the pods of a ReplicationController gets a warning, as do an Ingress without an IngressClass, an unknown `format` in a schema, and a change that `managedFields` cannot record.",
 		why: "A warning should call for action on that request.",
 		cases: `^(Secret tls (label|annotate|put|put manifest) is: 200 warn\(tls\) \| 200|Endpoints .*: 20. warn\(v1 Endpoints.*\) \| 20.|` +
+			`ServiceAccount full secrets\[0\].name remove: 200 \| 200 warn\(this change .* is not recorded in managedFields\)|` +
 			`(ReplicationController full delete is|.*openAPIV3Schema.format \w+): 20. \| 20. warn.*)$`,
 	}, {
 		what:  "Fields that Kubernetes 1.34 lacks, or drops behind a feature gate, are validated and stored.",

@@ -19,6 +19,7 @@ const (
 	CopiesToStore   = 3
 	CopiesToPatch   = 5
 	CopiesToApply   = 12
+	CopiesToTrack   = 6 // more, to record managedFields
 )
 
 // CopyBytes estimates one copy of an object, decoded and as JSON. A small object counts as

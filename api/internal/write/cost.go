@@ -12,10 +12,23 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/budget"
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/crd"
+	"github.com/shepherd-project/shepherd/api/internal/fieldmanager"
 	"github.com/shepherd-project/shepherd/api/internal/jsontext"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
+
+// maxTrackBytes is the most that recording a write in managedFields allocates. That grows with the
+// number of fields, which is limited, and not with their content.
+const maxTrackBytes = 600 * fieldmanager.MaxOwnedFields
+
+// setsFields reports whether a request can add to managedFields.
+func setsFields(info request.Info) bool {
+	return info.Verb == "create" || info.Verb == "update" || info.Verb == "patch"
+}
+
+// mayTrack reports whether the write may be recorded in managedFields; see track.
+func (w *write) mayTrack() bool { return setsFields(w.info) && w.caller.Node == "" }
 
 // writeGrowth estimates what a CRD's defaults add to the object of a write. It compiles the
 // schema, so the write must be authorized.
@@ -37,9 +50,10 @@ func (w *write) workBytes() int64 {
 	if w.info.Name != "" {
 		bytes += codec.CopyBytes(w.h.cfg.Store.View().Get(w.key()))
 	}
+	tracks := w.mayTrack()
 	switch {
 	case strings.Contains(contentType, string(types.ApplyYAMLPatchType)):
-		copies = codec.CopiesToApply
+		copies, tracks = codec.CopiesToApply, false // they include it
 	case w.info.Verb == "patch":
 		copies = codec.CopiesToPatch
 	}
@@ -51,6 +65,9 @@ func (w *write) workBytes() int64 {
 	}
 	if isFormatted(w.header("Accept"), w.info.Query) {
 		copies += codec.CopiesToFormat
+	}
+	if tracks {
+		return copies*bytes + min(codec.CopiesToTrack*bytes, maxTrackBytes)
 	}
 	return copies * bytes
 }
@@ -96,6 +113,9 @@ func (w *write) reserveWork(ctx context.Context) (*budget.Grant, error) {
 // ResponseBytes estimates the response to a write, on the server that forwards it.
 func (h *Handler) ResponseBytes(info request.Info, accept, contentType string, body []byte) int64 {
 	bytes := jsontext.Size(body)
+	if setsFields(info) && len(body) >= resource.LargeObject { // managedFields repeat the keys
+		bytes += min(bytes, fieldmanager.MaxOwnerBytes)
+	}
 	if info.Name != "" {
 		if live := h.cfg.Store.View().Get(info.Kind.Key(info.Namespace, info.Name)); live != nil && len(live.Data) >= resource.LargeObject {
 			bytes += jsontext.Size(live.Data)
@@ -113,14 +133,14 @@ func (h *Handler) ResponseBytes(info request.Info, accept, contentType string, b
 	return bytes
 }
 
-// decodeBytes estimates how many bytes are decoded to plan the write. A patch also decodes the stored
-// object, and merges lists.
+// decodeBytes estimates how many bytes are decoded to plan the write. A patch or a tracked write also
+// decodes the stored object, and merges or compares the two.
 func (w *write) decodeBytes() int {
 	if w.info.Kind.Definition.HasWebhook() {
 		return 0 // it must hold no slot while it waits; the webhook has its own limit
 	}
 	size := len(w.req.Body)
-	if w.info.Verb != "patch" {
+	if w.info.Verb != "patch" && !w.mayTrack() {
 		return size
 	}
 	if live := w.h.cfg.Store.View().Get(w.key()); live != nil {

@@ -44,19 +44,19 @@ func (w *write) track(obj, old runtime.Object) error {
 		return apierrors.NewBadRequest("metadata.managedFields cannot be read: " + err.Error())
 	}
 	w.beginsTracking = fieldmanager.Untracked(before) && fieldmanager.Untracked(m)
-	err := fieldmanager.CheckSize(old, obj)
-	if err == nil {
-		err = fieldmanager.Update(w.info.Kind, w.info.Subresource, old, obj, w.options.Manager)
-		if err != nil && w.info.Kind.Definition != nil { // its conversion webhook may be down
+	if err := fieldmanager.CheckSize(old, obj); err != nil {
+		w.stopTracking(m, err)
+		return nil
+	}
+	if err := fieldmanager.Update(w.info.Kind, w.info.Subresource, old, obj, w.options.Manager); err != nil {
+		// A conversion webhook is down, or a list item lacks its key. As in Kubernetes, the write goes on.
+		if !w.beginsTracking {
 			w.warn(fmt.Sprintf("this change of %s %s is not recorded in managedFields: %v", w.info.GVR.Resource, m.GetName(), err))
-			m.SetManagedFields(stored)
-			return nil
 		}
+		m.SetManagedFields(stored)
+		return nil
 	}
-	if err == nil {
-		err = fieldmanager.CheckEntries(m)
-	}
-	if err != nil {
+	if err := fieldmanager.CheckEntries(m); err != nil {
 		w.stopTracking(m, err)
 		return nil
 	}
