@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/api/internal/codec"
@@ -46,4 +47,26 @@ func TestStateHasABound(t *testing.T) {
 	f.want(f.do("PATCH", configMaps+"/a-0", mergePatch, `{"metadata":{"finalizers":null}}`), 200, "")
 	f.want(f.do("DELETE", configMaps+"/a-1", "", ""), 200, "")
 	f.want(fill("b", 50_000), 201, "")
+}
+
+// The entry in managedFields is all that makes these updates grow.
+func TestFullStateCanBeScaledDown(t *testing.T) {
+	t.Parallel()
+	for _, tracked := range []bool{true, false} {
+		var quota atomic.Int64
+		f := newFixture(t, func(cfg *Config) { cfg.StorageQuota = &quota })
+		path := deployments + "/web"
+		f.want(f.do("POST", deployments+"?fieldManager=creator", codec.TypeJSON, deploymentBody), 201, "")
+		if !tracked { // as v0.4.0 stored it
+			f.want(f.do("PATCH", path, mergePatch, `{"metadata":{"managedFields":[{}]}}`), 200, "")
+		}
+		quota.Store(1)
+		size := f.store.View().Size()
+		f.want(f.do("PATCH", path+"/scale", mergePatch, `{"spec":{"replicas":0}}`), 200, "")
+		f.want(f.do("GET", path, "", ""), 200, `"replicas":0`)
+		f.want(f.do("PATCH", path, mergePatch, `{"metadata":{"labels":{"new":"label"}}}`), 507, "storage quota exceeded")
+		if got := f.store.View().Size(); got != size {
+			t.Errorf("tracked %v: the state has %d bytes, want %d", tracked, got, size)
+		}
+	}
 }

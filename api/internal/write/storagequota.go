@@ -1,12 +1,15 @@
 package write
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -34,6 +37,31 @@ func (w *write) checkStorageQuota(v *fsm.View, p *plan) error {
 		return nil
 	}
 	return errStorageQuota(quota)
+}
+
+// skipTrackingIfFull keeps the stored managedFields if the quota would reject an update. Scaling down
+// is the way out of a full state, and must not fail for its own record. An update that adds to a
+// tracked object stays as it is: nobody would own the new fields.
+func (w *write) skipTrackingIfFull(v *fsm.View, p *plan, live *fsm.Object, obj runtime.Object) error {
+	if w.applied || w.checkStorageQuota(v, p) == nil {
+		return nil
+	}
+	old, err := w.h.cfg.Decoder.Decode(live)
+	if err != nil {
+		return err
+	}
+	m := obj.(metav1.Object)
+	m.SetManagedFields(old.(metav1.Object).GetManagedFields())
+	op, err := resource.UpdateOp(obj)
+	if err != nil {
+		return err
+	}
+	if bytes.Equal(op.Data, live.Data) || !w.beginsTracking && v.Growth([]fsm.Op{op}) > 0 {
+		return nil
+	}
+	p.ops[0] = op
+	w.warn(fmt.Sprintf("this change of %s %s is not recorded in managedFields: the storage quota is exceeded", w.info.GVR.Resource, m.GetName()))
+	return nil
 }
 
 // removes reports whether a plan removes its object or marks it as deleted. One that is marked already

@@ -178,6 +178,9 @@ func (w *write) commit(v *fsm.View, live *fsm.Object, obj runtime.Object, more [
 		return p, nil
 	}
 	p.ops = append([]fsm.Op{op}, more...)
+	if err := w.skipTrackingIfFull(v, p, live, obj); err != nil {
+		return nil, apierrors.NewInternalError(err)
+	}
 	return p, nil
 }
 
