@@ -20,8 +20,8 @@ func TestShortOutageCostsNothing(t *testing.T) {
 		c.awaitPlacement(t, name, "w1:1")
 	}
 	const (
-		mount = "volumeMounts: [{name: data, mountPath: /data}]"
-		port  = "ports: [{containerPort: 80, hostPort: 8099}]" // a node is full with one such pod
+		mount = "securityContext: {runAsUser: 0}, volumeMounts: [{name: data, mountPath: /data}]" // root owns a new hostPath
+		port  = "ports: [{containerPort: 80, hostPort: 8099}]"                                    // a node is full with one such pod
 	)
 	p.run(t, "cordon", "w2", "w3")
 	p.run(t, "create", "priorityclass", "high", "--value=1000")
@@ -32,9 +32,15 @@ func TestShortOutageCostsNothing(t *testing.T) {
 	p.run(t, "uncordon", "w2")
 	p.apply(t, "apiVersion: batch/v1\nkind: Job\nmetadata: {name: batch}\nspec: {template: {spec: "+podSpec(port, "restartPolicy: Never")+"}}")
 	c.awaitOutput(t, p, "get job batch -o jsonpath={.status.ready}", "1")
-	for _, name := range []string{"hostpath", "emptydir"} {
-		p.run(t, "exec", "deployment/"+name, "--", "/tools", "look", "put /data/file")
+	wantFiles := func(action string) {
+		t.Helper()
+		for _, name := range []string{"hostpath", "emptydir"} {
+			if got := p.run(t, "exec", "deployment/"+name, "--", "/tools", "look", action+" /data/file"); got != "600 new\n" {
+				t.Fatalf("the file of %s is %q", name, got)
+			}
+		}
 	}
+	wantFiles("make 600")
 	before := p.run(t, "get", "pods", "-o", "name")
 
 	noError(t, victim.PowerOff())
@@ -50,9 +56,5 @@ func TestShortOutageCostsNothing(t *testing.T) {
 	if after := p.run(t, "get", "pods", "-o", "name"); after != before {
 		t.Errorf("the pods are\n%s\nand were\n%s", after, before)
 	}
-	for _, name := range []string{"hostpath", "emptydir"} {
-		if got := p.run(t, "exec", "deployment/"+name, "--", "/tools", "look", "file /data/file"); got != "600 new\n" {
-			t.Errorf("the file of %s is %q", name, got)
-		}
-	}
+	wantFiles("file")
 }
