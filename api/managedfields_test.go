@@ -113,6 +113,16 @@ func TestClaimThatWasTakenOverEarlierTakesApplies(t *testing.T) {
 	}
 }
 
+func TestPodThatWasTakenOverEarlierTakesApplies(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	const pod = `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"c","image":"i"}]%s}}`
+	f.putJSON("pods", fmt.Sprintf(pod, `,"priority":0,"nodeName":"w1"`), fieldsEntry("flux", "Apply", `{"f:spec":{"f:priority":{},"f:nodeName":{}}}`))
+	for range 2 {
+		f.want(f.applies("/api/v1/namespaces/default/pods/a", "flux", fmt.Sprintf(pod, "")), 200, `"nodeName":"w1"`)
+	}
+}
+
 func TestApplyKeepsMetadataThatNobodyOwns(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -135,6 +135,7 @@ var serverFields = map[string]*fieldpath.Set{
 		fieldpath.MakePathOrDie("metadata", "finalizers", value.NewValueInterface(resource.FinalizerClaimInUse)),
 		fieldpath.MakePathOrDie("metadata", "annotations", "pv.kubernetes.io/bind-completed")),
 	"jobs.batch": fieldpath.NewSet(fieldpath.MakePathOrDie("spec", "template", "metadata", "labels", batchv1.ControllerUidLabel)),
+	"pods":       fieldpath.NewSet(fieldpath.MakePathOrDie("spec", "priority")),
 }
 
 // undoTakeover repairs an object whose "before-first-apply" the manager took over under an earlier
