@@ -1,6 +1,8 @@
 package main
 
-import "slices"
+import (
+	"slices"
+)
 
 // gate is what must pass before one step: a commit, a merge, the end of a task, or a release.
 type gate struct {
@@ -60,13 +62,17 @@ var (
 		"TestAllServersMove",                   // a server could not take another's former address
 		"TestRecover",                          // a recovery left two clusters that both took writes
 		"TestTwoDamagedServersRepairEachOther", // a server rejoined although it could repair in place
+		"TestFlux",                             // Flux pruned the fields of others, and deleted a volume
+		"TestGrantsEnforcePodSecurity",         // a developer's pod could read the administrator's key
 	}
 	coreEndToEndTests = []string{
 		"TestPodsServe", "TestAgentRestart", "TestDrillKill", // the product's promise
-		"TestNoFalseAlarm",       // the last node to return from an outage was judged unreachable
-		"TestSlowStreams",        // a finished pod's output was cut off
-		"TestMovesFailNoRequest", // a moved pod stopped before it had left its Services
-		"TestManyExecs",          // concurrent commands in one pod failed
+		"TestNoFalseAlarm",            // the last node to return from an outage was judged unreachable
+		"TestSlowStreams",             // a finished pod's output was cut off
+		"TestMovesFailNoRequest",      // a moved pod stopped before it had left its Services
+		"TestManyExecs",               // concurrent commands in one pod failed
+		"TestShortOutageCostsNothing", // a copy on an empty hostPath replaced the original
+		"TestNoSiteIsExposed",         // a broken certificate turned HTTPS into HTTP
 	}
 )
 

@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/server"
 	"github.com/shepherd-project/shepherd/cluster/simnet"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 type handler = func(context.Context, *wire.Request) *wire.Response
@@ -44,6 +45,7 @@ type simulation struct {
 }
 
 func simulate(t *testing.T, size int, test func(*simulation)) {
+	testenv.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := &simulation{T: t, net: simnet.New(1), servers: map[string]*server.Server{}}
 		defer func() {
