@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/seal"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -55,6 +56,9 @@ type Recovery struct {
 // wrong, and with another error if a running server has a newer log.
 // Cut off midway, it can be run again.
 func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
+	if err := mounts.Guard(c.DataDir, hclog.NewNullLogger()); err != nil { // the server's start logs the same
+		return nil, err
+	}
 	h, err := join.OpenHome(c.DataDir)
 	if errors.Is(err, storage.ErrInUse) {
 		return nil, fmt.Errorf("stop the server first: %w", err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/seal"
@@ -46,7 +47,15 @@ type Restored struct {
 func (b *Backup) Restore(cfg RestoreConfig) (*Restored, error) { return b.RestoreReleasing(cfg, nil) }
 
 // RestoreReleasing is Restore, and lets other machines or keys take the names of these nodes.
-func (b *Backup) RestoreReleasing(cfg RestoreConfig, nodes []string) (_ *Restored, err error) {
+func (b *Backup) RestoreReleasing(cfg RestoreConfig, nodes []string) (*Restored, error) {
+	if err := mounts.Guard(cfg.DataDir, hclog.NewNullLogger()); err != nil { // the server's start logs the same
+		return nil, err
+	}
+	return b.restore(cfg, nodes)
+}
+
+// restore also takes a scratch directory, whose mounts do not matter.
+func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err error) {
 	if b.Newer != nil {
 		return nil, b.Newer
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
 )
@@ -55,7 +56,7 @@ type backupDir struct {
 func CheckBackupMount(dir string) error { return checkMount("--backup-dir", dir) }
 
 func checkMount(setting, dir string) error {
-	table, target, err := locate(dir)
+	table, target, err := mounts.Locate(dir)
 	if err == nil {
 		err = table.CheckDeclared("/etc", target)
 	}
@@ -71,7 +72,7 @@ func (b *backupDir) try(context.Context) (state optional.State, err error) {
 		return state, err
 	}
 	entries, unreadable := os.ReadDir(s.Dir) // first, because it triggers an automount
-	table, target, err := locate(s.Dir)
+	table, target, err := mounts.Locate(s.Dir)
 	if err = errors.Join(err, checkMount(b.setting, s.Dir)); err != nil {
 		return state, err
 	}

@@ -5,16 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
+
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/pki"
-	"github.com/shepherd-project/shepherd/cluster/server/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/watermark"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
+
+// GuardDataMount fails if the data of a server or an agent is not at dir because of a missing or
+// wrong mount. Otherwise it marks the bare mount point for later starts. Start calls it.
+func GuardDataMount(dir string, logger hclog.Logger) error { return mounts.Guard(dir, logger) }
 
 // holdDataDir opens the data directory for the server's whole life, repairs included. DataDir is
 // the held path from then on, so no part of the server can reach another directory by it.
@@ -52,7 +57,7 @@ func (c *Config) markCopy() {
 	}
 	defer other.Close() // read-only
 	path := fmt.Sprint("/proc/self/fd/", other.Fd())
-	if mounts.Marked(path) || !isCopy(path, c.dir.Path()) {
+	if mounts.Marked(path) || !mounts.IsCopy(path, c.dir.Path()) {
 		return
 	}
 	if err := mounts.Mark(path); err != nil {
@@ -104,7 +109,7 @@ func (srv *instance) recreateDataDir() error {
 	if err != nil {
 		return err
 	}
-	if hasData(dir.Name()) && !hasContent(filepath.Join(dir.Name(), serverKeyFile), key) {
+	if mounts.HasOtherData(dir.Name(), key) {
 		return errors.New("another server's data has taken its place; restart to use that")
 	}
 	return dir.Recreate()

@@ -4,15 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/server/internal/mounts"
+	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
 )
 
@@ -101,7 +99,7 @@ func sandboxed(setting, path string, write bool) error {
 	if path == "" {
 		return nil
 	}
-	table, target, err := locate(path)
+	table, target, err := mounts.Locate(path)
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", setting, path, err)
 	}
@@ -109,15 +107,4 @@ func sandboxed(setting, path string, write bool) error {
 		return fmt.Errorf("%s %s: %w; %w", setting, path, err, errSandboxed)
 	}
 	return nil
-}
-
-// locate returns the mounts, and the path without symbolic links.
-func locate(path string) (mounts.Table, string, error) {
-	path, err := filepath.Abs(path)
-	if err != nil {
-		return nil, "", err
-	}
-	_, target := input.Resolve(path)
-	table, err := mounts.Read()
-	return table, target, err
 }

@@ -71,6 +71,10 @@ func TestUnmountedDataDiskLosesNothing(t *testing.T) {
 
 	b.run(t, "--bootstrap").mustRefuse("its disk is not mounted")
 	start(t, nil, "--mode", "agent", "--data-dir", b.dir).mustRefuse("its disk is not mounted")
+	start(t, nil, "recover", "--data-dir", b.dir).mustRefuse("its disk is not mounted")
+	if _, err := new(backup.Backup).Restore(backup.RestoreConfig{DataDir: b.dir}); err == nil || !strings.Contains(err.Error(), "its disk is not mounted") {
+		t.Errorf("Restore = %v, want a refusal of the bare mount point", err)
+	}
 	mustBeEmpty(t, b.dir)
 	check(t, syscall.Mount(disk, b.dir, "", syscall.MS_BIND, ""))
 	b.run(t)

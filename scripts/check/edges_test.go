@@ -41,10 +41,11 @@ var allowed = map[string][]string{
 	"cluster/storage":                    {"cluster/internal/bitflip"},
 	"cluster/join":                       {"cluster/internal/bitflip", "fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/backup/internal/bucket":     {},
-	"cluster/backup":                     {"cluster/backup/internal/bucket", "cluster/port", "fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
+	"cluster/backup":                     {"cluster/backup/internal/bucket", "cluster/internal/mounts", "cluster/port", "fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/pki/pkitest":                {"cluster/pki"},
 	"cluster/server":                     {"fsm", "cluster/...", "api/...", "controllers/..."},
 	"cluster/server/...":                 {"fsm", "api/wire", "cluster"},
+	"cluster/internal/mounts":            {"cluster/pki", "cluster/storage"},
 	"cluster/internal/repairlog":         {"api/wire", "cluster/pki", "cluster/storage"},
 	"cluster/server/internal/repair":     {"fsm", "api/wire", "cluster", "cluster/internal/repairlog", "cluster/join", "cluster/pki", "cluster/port", "cluster/seal", "cluster/server/internal/watermark", "cluster/storage"},
 	"cluster/simnet":                     {},

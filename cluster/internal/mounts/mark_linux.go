@@ -28,8 +28,8 @@ func Mark(dir string) error {
 	return os.NewSyscallError("setxattr", unix.Setxattr(dir, markAttribute, value, 0))
 }
 
-// Unmark undoes Mark.
-func Unmark(dir string) error {
+// unmark undoes Mark.
+func unmark(dir string) error {
 	return os.NewSyscallError("removexattr", unix.Removexattr(dir, markAttribute))
 }
 
@@ -44,8 +44,8 @@ func Marked(dir string) bool {
 	return err == nil && string(have[:size]) == string(want)
 }
 
-// Beneath calls look with a path of the directory that the mount on point hides. It needs CAP_SYS_ADMIN.
-func Beneath(point string, look func(bare string) error) error {
+// beneath calls look with a path of the directory that the mount on point hides. It needs CAP_SYS_ADMIN.
+func beneath(point string, look func(bare string) error) error {
 	parent, err := unix.OpenTree(unix.AT_FDCWD, filepath.Dir(point), unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC) // without submounts
 	if err != nil {
 		return &os.PathError{Op: "open_tree", Path: filepath.Dir(point), Err: err}

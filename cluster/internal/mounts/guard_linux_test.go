@@ -1,6 +1,7 @@
-package server
+package mounts
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +14,24 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
+func TestMountOnAParentCoversTheDataDisk(t *testing.T) {
+	testenv.Root(t)
+	dir := t.TempDir()
+	for _, point := range []string{dir, filepath.Dir(dir)} {
+		if err := syscall.Mount("shepherd-test", point, "tmpfs", 0, ""); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if err := syscall.Unmount(point, syscall.MNT_DETACH); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if err := Guard(dir, hclog.NewNullLogger()); !errors.Is(err, errCovered) {
+		t.Errorf("Guard = %v, want errCovered", err)
+	}
+}
+
 func TestStartWithoutTheDataDisk(t *testing.T) {
 	testenv.Root(t)
 	for name, c := range map[string]struct {
@@ -20,11 +39,12 @@ func TestStartWithoutTheDataDisk(t *testing.T) {
 		hiddenKey, diskKey string
 		mounted, unmounted string // the refusals
 	}{
-		"bare mount point":      {diskKey: "a", unmounted: "not mounted"},
-		"below the mount point": {below: "lib/shepherd", diskKey: "a", unmounted: "not mounted"},
-		"old copy beneath":      {below: "shepherd", hiddenKey: "a", diskKey: "a", unmounted: "outdated copy"},
-		"other server beneath":  {hiddenKey: "b", diskKey: "a"},
-		"empty mount on top":    {hiddenKey: "a", mounted: "covers the directory"},
+		"bare mount point":        {diskKey: "a", unmounted: "not mounted"},
+		"below the mount point":   {below: "lib/shepherd", diskKey: "a", unmounted: "not mounted"},
+		"old copy beneath":        {below: "shepherd", hiddenKey: "a", diskKey: "a", unmounted: "outdated copy"},
+		"other server beneath":    {hiddenKey: "b", diskKey: "a"},
+		"empty mount on a parent": {below: "lib/shepherd", hiddenKey: "a", mounted: "covers the directory"},
+		"empty mount on top":      {hiddenKey: "a", mounted: "covers the directory"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			point := t.TempDir()
@@ -42,7 +62,7 @@ func TestStartWithoutTheDataDisk(t *testing.T) {
 			}
 			start := func(want string) {
 				t.Helper()
-				err := GuardDataMount(dir, hclog.NewNullLogger())
+				err := Guard(dir, hclog.NewNullLogger())
 				if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 					t.Errorf("start = %v, want %q", err, want)
 				}

@@ -103,3 +103,22 @@ func (t Table) Sandboxed(path string, write bool) error {
 	}
 	return nil
 }
+
+// Locate returns the mounts, and the path without symbolic links.
+func Locate(path string) (Table, string, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return nil, "", err
+	}
+	_, target := input.Resolve(path)
+	table, err := Read()
+	return table, target, err
+}
+
+// hidesMount reports whether a mount on a parent covers another mount that path would lead to.
+func (t Table) hidesMount(path string) bool {
+	crossed := t.walk(path)
+	return len(crossed) > 0 && slices.ContainsFunc(t, func(m mount) bool {
+		return input.Within(path, m.point) && len(m.point) > len(crossed[len(crossed)-1].point)
+	})
+}

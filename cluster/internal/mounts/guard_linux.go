@@ -1,4 +1,4 @@
-package server
+package mounts
 
 import (
 	"bytes"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/shepherd-project/shepherd/cluster/server/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -33,11 +32,11 @@ var systemMounts = []string{"/", "/tmp", "/var/tmp", "/run", "/dev/shm"}
 
 var errCovered = errors.New("a mount without data covers the directory that has it: unmount that")
 
-// GuardDataMount fails if the data of a server or an agent is not at dir because of a missing or
-// wrong mount. Otherwise it marks the bare mount point for later starts. Start calls it.
-func GuardDataMount(dir string, logger hclog.Logger) error {
+// Guard fails if the data of a server or an agent is not at dir because of a missing or
+// wrong mount. Otherwise it marks the bare mount point for later starts.
+func Guard(dir string, logger hclog.Logger) error {
 	used := hasData(dir) // first, because it triggers an automount
-	table, target, err := locate(dir)
+	table, target, err := Locate(dir)
 	if err != nil {
 		logger.Warn("cannot check whether the data directory's disk is mounted", "error", err)
 		return nil
@@ -49,9 +48,9 @@ func GuardDataMount(dir string, logger hclog.Logger) error {
 	}
 	for path := target; path != "/"; path = filepath.Dir(path) {
 		switch {
-		case !mounts.Marked(path):
+		case !Marked(path):
 		case accepted:
-			if err := mounts.Unmark(path); err != nil {
+			if err := unmark(path); err != nil {
 				return storage.Explain("accept", path, err)
 			}
 		case used:
@@ -61,6 +60,9 @@ func GuardDataMount(dir string, logger hclog.Logger) error {
 		}
 	}
 	if !used && !accepted {
+		if table.hidesMount(target) {
+			return refuse(errCovered)
+		}
 		if err := table.CheckDeclared("/etc", target); err != nil {
 			return refuse(err)
 		}
@@ -84,17 +86,17 @@ func markBareMountPoint(point, dir string) error {
 	if slices.Contains(systemMounts, point) {
 		return nil
 	}
-	return mounts.Beneath(point, func(bare string) error {
+	return beneath(point, func(bare string) error {
 		hidden := filepath.Join(bare, strings.TrimPrefix(dir, point))
 		entries, err := os.ReadDir(bare)
 		switch {
-		case err != nil, mounts.Marked(hidden), sameFile(hidden, dir):
+		case err != nil, Marked(hidden), sameFile(hidden, dir):
 			return err
 		case len(entries) == 0:
-			return mounts.Mark(bare)
-		case isCopy(hidden, dir), exists(hidden) && !hasData(hidden) && (point == dir || len(entries) == 1):
-			return mounts.Mark(hidden)
-		case point == dir && !hasData(dir):
+			return Mark(bare)
+		case IsCopy(hidden, dir), exists(hidden) && !hasData(hidden) && (point == dir || len(entries) == 1):
+			return Mark(hidden)
+		case hasData(hidden) && !hasData(dir):
 			return errCovered
 		}
 		return fmt.Errorf("the mount on %s hides other files", point)
@@ -117,13 +119,18 @@ func hasData(dir string) bool {
 	return slices.ContainsFunc([]string{storage.LogFile, serverKeyFile, agentKeyFile}, func(name string) bool { return exists(filepath.Join(dir, name)) })
 }
 
-// isCopy reports whether dir is a second directory of the machine that has the original. One with
+// IsCopy reports whether dir is a second directory of the machine that has the original. One with
 // a longer log is not: the supposed original is the copy then.
-func isCopy(dir, original string) bool {
+func IsCopy(dir, original string) bool {
 	return slices.ContainsFunc([]string{serverKeyFile, agentKeyFile}, func(name string) bool {
 		key, err := os.ReadFile(filepath.Join(original, name))
 		return err == nil && hasContent(filepath.Join(dir, name), key)
 	}) && !sameFile(dir, original) && storage.PeekLast(dir) <= storage.PeekLast(original)
+}
+
+// HasOtherData reports whether dir has data that is not that of the server with this key.
+func HasOtherData(dir string, serverKey []byte) bool {
+	return hasData(dir) && !hasContent(filepath.Join(dir, serverKeyFile), serverKey)
 }
 
 func hasContent(path string, want []byte) bool {
