@@ -113,7 +113,8 @@ func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun 
 				candidates = slices.DeleteFunc(slices.Clone(finished), otherEpoch)
 			}
 			over := overShare(latest, candidates, free)
-			if remove(over); len(over) > 0 && len(newestOthers(latest, finished))+1 < k.cfg.Keep {
+			remove(over)
+			if len(over) > 0 && len(newestOthers(latest, finished))+1 < k.cfg.Keep {
 				k.update(func(s *keeperState) {
 					s.warning = fmt.Sprintf("it keeps fewer than %d backups, because they may use only a tenth of the free disk space", k.cfg.Keep)
 				})

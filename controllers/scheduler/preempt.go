@@ -106,7 +106,8 @@ func (s *State) candidate(r *request, n *node) *candidate {
 	if r.nodeFits.byNode[n.index].reason != "" || slices.ContainsFunc(r.amounts, tooLarge) {
 		return nil
 	}
-	if s.loadVictims(n); !n.couldFit(r) {
+	s.loadVictims(n)
+	if !n.couldFit(r) {
 		return nil
 	}
 	removed := map[*placedPod]bool{}
@@ -144,7 +145,8 @@ func (s *State) candidate(r *request, n *node) *candidate {
 		violating, allowed := s.splitByViolation(potentialVictims)
 		c := &candidate{node: n, highest: math.MinInt32}
 		for _, p := range slices.Backward(slices.Concat(allowed, violating)) {
-			if move(p, 1); !r.fits(n) {
+			move(p, 1)
+			if !r.fits(n) {
 				move(p, -1)
 				c.victims, c.highest = append(c.victims, p), max(c.highest, Priority(p.pod))
 			}

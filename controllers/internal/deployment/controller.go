@@ -113,7 +113,8 @@ func affects(i *plan.Impact) {
 		addSets(slices.Values([]*fsm.Object{i.Object}))
 		i.AddAll(i.Owners(res.Deployments))
 	case res.Deployments, res.ReplicationControllers:
-		if i.Add(i.Key); i.Deleted {
+		i.Add(i.Key)
+		if i.Deleted {
 			i.AddDependents()
 		}
 	}

@@ -60,7 +60,8 @@ func weigh(w *plan.World, nodes []*corev1.Node) *evidence {
 		}
 	}
 	if halfIsSilent(w, ring, silent, timedOut(w, nodes)) {
-		if clear(e.failed); confirmed > 1 {
+		clear(e.failed)
+		if confirmed > 1 {
 			e.outage = silent
 		}
 	}
