@@ -12,6 +12,10 @@ import (
 
 // readView returns the view for a read. For rev 0 it follows a read index. Otherwise it is the newest
 // view, once this replica has reached rev.
+//
+// Invariant: the view is taken after the wait. So for rev 0 it has every write that was acknowledged
+// before the request, and otherwise it is at least as new as rev. A lagging or partitioned replica fails
+// the read, and a client that changes servers is not shown an older state than it asked for.
 func (s *Server) readView(ctx context.Context, rev uint64) (*fsm.View, error) {
 	if rev == 0 && ctx.Value(caughtUp{}) == nil {
 		if err := s.readIndex(ctx); err != nil {

@@ -150,6 +150,10 @@ func (w *leaderWatcher) publish(l *leadership) {
 
 // barrier waits until all entries of earlier terms are applied here. It returns the
 // term if this server still leads in it, else 0.
+//
+// Invariant: a leader plans nothing and confirms no read before its barrier is applied. An election proves
+// that its log has every committed entry, but its commit index and its store may still be behind. It would
+// miss acknowledged writes, and the outcomes of requests that are sent again.
 func (w *leaderWatcher) barrier(term uint64) uint64 {
 	if err := w.raft.Barrier(w.timing.Transport).Error(); err != nil {
 		w.logger.Debug("barrier", "term", term, "error", err)

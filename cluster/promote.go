@@ -104,6 +104,10 @@ func (m *members) promote(ctx context.Context, name string) (promoted bool, err 
 
 // eligible returns nil if the server can get a vote, and otherwise mostly ErrNotCaughtUp or
 // ErrUnreachable.
+//
+// Invariant: a server gets a vote only if it can help to commit now. Raft uses a configuration as soon as
+// it is appended, and one more voter can enlarge the quorum. If the new voter were needed but unreachable,
+// nothing could commit, not even its removal.
 func (m *members) eligible(ctx context.Context, s raft.Server) error {
 	query, cancel := context.WithTimeout(ctx, m.roundTimeout())
 	defer cancel()

@@ -77,6 +77,10 @@ func (m *members) removeLocked(ctx context.Context, name string) (removed bool, 
 }
 
 // checkRemoval returns nil if the cluster can go on without the server.
+//
+// Invariant: a voter is removed only after a quorum of the remaining voters has stored a new entry. Raft
+// commits a removal under the new configuration, and does not check that this has a live quorum. Without
+// one the cluster would stop, and could not add the server again.
 func (m *members) checkRemoval(ctx context.Context, c configuration, s raft.Server) error {
 	var rest []raft.Server
 	for _, v := range quorum.Voters(c.servers) {

@@ -2,6 +2,11 @@ package fsm
 
 // apply applies one command to the state being built and appends its events.
 // Either all of its operations happen, or nothing changes.
+//
+// Invariant: a command takes effect only in the term in which it was planned, and only if its
+// preconditions still hold. A planner reads a view and proposes later. Meanwhile another command may
+// change what it read, or another leader may be elected. All checks precede the first change, so a refusal
+// needs no rollback.
 func (s *Store) apply(term uint64, c *Command, events []Event) (Result, []Event) {
 	if c.Term != term {
 		return s.refuse(StaleTerm, Key{}, "planned in a stale leader term"), events

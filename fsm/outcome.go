@@ -57,6 +57,10 @@ func (o *Object) cost() int {
 // outcomes is the table of applied requests in the order of the log. It is
 // part of the state: which entries it has forgotten decides which requests
 // are refused, so its bounds are the same on every replica.
+//
+// Invariant: a request ID is applied at most once, although the table is bounded. The ID of an applied
+// request is either in the table, or was born before the horizon, and apply refuses such an ID. So
+// forgetting an outcome can refuse a request that was never applied, but can never repeat one.
 type outcomes struct {
 	tree  *outcomeTree
 	queue []*outcomeEntry // oldest first, from head on

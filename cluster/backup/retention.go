@@ -86,6 +86,10 @@ func (e *errorRecorder) Read(p []byte) (int, error) {
 
 // prune removes what the intact backup latest makes superfluous, and returns the finished ones
 // that stay. A damaged backup neither counts nor goes, unless a local disk needs its space.
+//
+// Invariant: the latest intact backup is never removed, and only verified backups count towards Keep. If
+// files were merely counted, a target that corrupts what it stores would replace every good backup with a
+// bad one.
 func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun []savedBackup) []savedBackup {
 	// Those from before a restore let an administrator choose again.
 	otherEpoch := func(b savedBackup) bool { return b.epoch() != latest.epoch() }

@@ -67,6 +67,10 @@ func withTrailers(entries []*raft.Log) []*raft.Log {
 }
 
 // checkEntry verifies an entry that was stored under the index, and removes its trailer.
+//
+// Invariant: an entry that fails its checksum is neither applied nor sent. Raft compares only indexes and
+// terms, so a leader would copy a damaged command to its followers, and all would agree on it. The
+// checksum covers the index, so a sound entry in the wrong place fails too.
 func checkEntry(index uint64, e *raft.Log, v Verifier) error {
 	if e.Index != index {
 		return fmt.Errorf("it has the index %d", e.Index)

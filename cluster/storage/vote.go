@@ -11,6 +11,9 @@ import (
 
 // SetVote stores a vote in one transaction, and raises the stored term to the vote's.
 // The files must be OnDisk.
+//
+// Invariant: the stored candidate always belongs to the stored vote's term. With separate writes, a crash
+// could pair the new term with an earlier candidate, which would then count as voted for in that term.
 func (s *Files) SetVote(term uint64, candidate []byte) error {
 	defer s.Calls.begin("Set")()
 	f := s.file

@@ -28,6 +28,10 @@ type operation struct {
 }
 
 // setUp takes a volume from any state to published. Every step is idempotent.
+//
+// Invariant: a staging or target path is recorded before the driver is asked to mount it. A call that
+// times out, or during which the agent dies, may still succeed. Without the record, the node would report
+// the volume as unused while it is mounted, and another node could mount it too.
 func (v *volume) setUp(ctx context.Context, u *use, r *Request) (err error) {
 	o := &operation{Request: r, use: u}
 	if o.plugin, err = v.m.plugin(v.Driver); err != nil {

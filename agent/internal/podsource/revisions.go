@@ -22,6 +22,11 @@ var (
 )
 
 // Revisions persists the highest revision that the agent has acted on. It is safe for concurrent use.
+//
+// Invariant: the agent accepts no list that is older than what it has acted on, unless a rollback was
+// confirmed. It kills the pods that a list lacks, so a lagging server could otherwise make it kill new
+// pods, or start deleted ones again. A restored cluster has higher revisions but older content, so kills
+// also wait until its epoch is confirmed.
 type Revisions struct {
 	path string
 

@@ -213,6 +213,11 @@ func (w *Watcher) sendAdded(p read.Page) error {
 }
 
 // sendPending sends what the store has, then a bookmark if one is wanted, and flushes.
+//
+// Invariant: a bookmark follows all events up to its revision. A client resumes from it, and would never
+// get an earlier event that was still unsent. So its revision is the cursor's position, and not the
+// store's, which may have advanced meanwhile. For the same reason, compacted events end the watch with an
+// error.
 func (w *Watcher) sendPending(bookmark bool) error {
 	for {
 		events, err := w.changes.Next(watchBatch)

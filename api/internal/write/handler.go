@@ -165,6 +165,10 @@ func (h *Handler) rejectForMemory(w *write, refusal error) *wire.Response {
 // runWrite decides and proposes until there is an outcome. Each round looks up
 // the request's own outcome in the view that the decision reads: a proposal of
 // an earlier round, or of an earlier leader, counts once.
+//
+// Invariant: a request is never planned against its own effect. An outcome and its changes are published
+// together, so one view has both or neither. With two views, a repeated create could find no outcome, then
+// find its own object, and report AlreadyExists for a write that succeeded.
 func (h *Handler) runWrite(ctx context.Context, w *write) *wire.Response {
 	defer w.unlockKeys()
 	for round := 0; round < h.cfg.MaxPlans; round++ {

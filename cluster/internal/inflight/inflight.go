@@ -40,6 +40,10 @@ func (c *Call) Done() <-chan struct{} { return c.done }
 func (c *Call) Response() *wire.Response { return c.resp }
 
 // Table holds the calls in flight. It is safe for concurrent use.
+//
+// Invariant: within a term, one request has at most one handler at a time, and no copy starts after a
+// later copy has arrived. The state machine's deduplication is not enough, because it records no refusals.
+// A delayed copy could otherwise succeed after the client was told that its request had failed.
 type Table struct {
 	view func() *fsm.View
 

@@ -8,6 +8,9 @@ import (
 // Rounds coalesces concurrent queries, like singleflight, but every caller gets a result that
 // is newer than its call. A caller that arrives during a round waits for the next one,
 // together with all others that arrive meanwhile. It is safe for concurrent use.
+//
+// Invariant: nobody joins a round that has begun. Linearizable reads depend on it: such a round may have
+// taken its commit index before a write that the caller has already seen acknowledged.
 type Rounds struct {
 	tasks *Group
 	query func() (uint64, error) // runs one round; never twice at once

@@ -108,6 +108,11 @@ func (v *csiVolume) writersOn(a nodeAccess) (w writers) {
 // The command requires the Node's revision. An agent reports a new user of the volume before it
 // reads the attachment, so either this command fails or the agent sees the deletion. Fenced pods
 // that it has reported before cannot start again, for the reason given at nodelifecycle.pass.releaseFenced.
+//
+// Invariant: a volume leaves a node only on evidence that the node cannot write to it, because two mounts
+// can corrupt a file system. Either the node reports it unmounted; or its pods' fencing leases have
+// expired and the driver can cut it off; or the Node was marked out of service or deleted. Silence alone
+// is no evidence: a partitioned node may still reach its disks.
 func (v *csiVolume) detach(a nodeAccess) string {
 	name := a.node
 	node, w := v.Node(name), v.writersOn(a)

@@ -21,6 +21,11 @@ func fenceTimeout(pod *corev1.Pod) time.Duration {
 // The view of this pass is older than the ages. So the servers were asked after the pod was marked
 // as deleted. An agent that returns later sees the mark before it starts the pod again; one that
 // returned before has made the age small.
+//
+// Invariant: a fenced pod and its replacement never run at once. The pod's lease starts no later than a
+// heartbeat that a quorum has recorded, and its node's kernel kills it at the lease's end. A heartbeat age
+// is never too high, so an age beyond fenceTimeout proves that end. Only the rates of the clocks must
+// agree.
 func (n *pass) releaseFenced(c *plan.Change, pod *corev1.Pod, age time.Duration) {
 	if len(pod.Finalizers) > 0 {
 		return // it keeps its name until the owner of the finalizer has done its part

@@ -37,6 +37,10 @@ var localPaths = []string{"/readyz", "/livez", "/healthz", "/metrics", "/version
 // second server only if the first one cannot have acted on it: there was no connection,
 // or the server refused it with wire.HeaderUnavailable. A read never goes to a third server
 // after two have failed with it.
+//
+// Invariant: failover never applies a write twice. Each server gives a request an ID of its own, so the
+// cluster cannot recognize a copy that arrives through another server. If the outcome is unknown, the user
+// gets the error.
 func (p *Pool) Wrap(next http.RoundTripper) http.RoundTripper { return &transport{p, next} }
 
 type transport struct {
