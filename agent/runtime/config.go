@@ -40,7 +40,7 @@ type Config struct {
 	ContainerPids int64
 	// Reserved is what all pods together must leave, until Runtime.Reserve changes it.
 	Reserved reserve.Reservation
-	// StartTimeout bounds the start of a shim and of a container.
+	// StartTimeout bounds the start of a shim and of a container. A running shim has half of it to respond.
 	StartTimeout time.Duration
 	// LogLinker, if not nil, gets each log before its container starts.
 	LogLinker LogLinker

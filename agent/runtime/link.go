@@ -132,7 +132,10 @@ func (p *pod) connect(ctx context.Context, conn net.Conn, proc *process, dir str
 	l := &link{process: proc, dir: dir}
 	l.client = newClient(conn, func(s shim.Status) { p.observe(l, s) }, func(all []shim.Status) { p.observeAll(l, all) })
 	go l.client.read()
-	reply, err := l.client.call(ctx, shim.TypeHello, struct{}{})
+	reply, err := l.client.callWithin(ctx, p.r.silenceTimeout(), shim.TypeHello, struct{}{})
+	if errors.Is(err, errShimSilent) {
+		reply.Pod, err = p.observeRecords(l)
+	}
 	if err == nil && (reply.Pod == nil || reply.Pod.UID != p.uid()) {
 		err = errors.New("another pod's shim responded")
 	}

@@ -189,7 +189,7 @@ func (p *pod) disconnected(l *link) {
 		return
 	}
 	if conn, err := dialShim(ctx, l.dir); err == nil {
-		if _, err := p.connect(ctx, conn, l.process, l.dir); err == nil {
+		if _, err := p.connect(context.WithoutCancel(ctx), conn, l.process, l.dir); err == nil {
 			p.r.log.Warn("reconnected to a shim", "pod", p.uid())
 			return
 		}
@@ -220,6 +220,22 @@ func (p *pod) bury(ctx context.Context) error {
 // readExits reads how the latest attempts ended, from the records on disk. Where
 // there is no record of the end, the attempt counts as killed, with an unknown reason.
 func (p *pod) readExits() map[string]*containerState {
+	states := p.readStates()
+	for name, s := range states {
+		if s.State == shim.Exited {
+			continue
+		}
+		s.State, s.PID, s.ExitCode, s.Signal = shim.Exited, 0, 137, 9
+		s.Reason, s.FinishedAt = shim.ReasonUnknown, time.Now()
+		if err := shim.WriteRecord(filepath.Join(p.r.attemptDir(p.uid(), name, s.Attempt), shim.ExitName), s.Status); err != nil {
+			p.r.log.Error("record an exit", "pod", p.uid(), "error", err)
+		}
+	}
+	return states
+}
+
+// readStates reads the state of the latest attempts from the records on disk.
+func (p *pod) readStates() map[string]*containerState {
 	out := map[string]*containerState{}
 	root := filepath.Join(p.dir(), "containers")
 	names, err := os.ReadDir(root)
@@ -239,14 +255,7 @@ func (p *pod) readExits() map[string]*containerState {
 			if shim.ReadRecord(filepath.Join(dir, shim.StateName), &s) != nil {
 				continue
 			}
-			exit := filepath.Join(dir, shim.ExitName)
-			if err := shim.ReadRecord(exit, &s); err != nil {
-				s.State, s.PID, s.ExitCode, s.Signal = shim.Exited, 0, 137, 9
-				s.Reason, s.FinishedAt = shim.ReasonUnknown, time.Now()
-				if err := shim.WriteRecord(exit, s); err != nil {
-					p.r.log.Error("record an exit", "pod", p.uid(), "error", err)
-				}
-			}
+			_ = shim.ReadRecord(filepath.Join(dir, shim.ExitName), &s) // without one, it has not ended
 			out[n.Name()] = &containerState{Status: s, labels: p.labels(n.Name(), a)}
 			break
 		}

@@ -86,7 +86,7 @@ func (r *Runtime) recoverPod(ctx context.Context, uid string) error {
 		return p.destroy(ctx)
 	}
 	err = p.adopt(ctx)
-	if isShortage(err) {
+	if isShortage(err) || errors.Is(err, context.DeadlineExceeded) {
 		return errors.Join(err, p.dropLinks())
 	}
 	if err != nil {
@@ -151,7 +151,10 @@ func (p *pod) adoptShim(ctx context.Context, dir string, id shim.Record) error {
 	if start, err := shim.StartTime(id.PID); err != nil || start != id.StartTime {
 		return errors.Join(fmt.Errorf("PID %d was reused", id.PID), err, unix.Close(pidfd))
 	}
-	conn, err := dialShim(ctx, dir)
+	ctx = context.WithoutCancel(ctx) // another shim of the pod may have used up the time
+	dialCtx, cancel := context.WithTimeout(ctx, p.r.silenceTimeout())
+	defer cancel()
+	conn, err := dialShim(dialCtx, dir)
 	if err != nil {
 		return errors.Join(err, unix.Close(pidfd))
 	}

@@ -29,7 +29,7 @@ func (r *Runtime) StopContainer(ctx context.Context, podUID, name string, grace 
 	if err != nil || c == nil {
 		return err
 	}
-	if _, err := c.call(ctx, shim.TypeStop, shim.StopRequest{Name: name, Grace: grace}); err != nil {
+	if err := r.stop(ctx, c, name, grace); err != nil {
 		return fmt.Errorf("stop container %s: %w", name, err)
 	}
 	return nil
@@ -101,7 +101,7 @@ func (r *Runtime) stopPod(ctx context.Context, p *pod, grace time.Duration) erro
 		var wg sync.WaitGroup
 		for n, c := range running {
 			wg.Go(func() {
-				if _, err := c.call(ctx, shim.TypeStop, shim.StopRequest{Name: n, Grace: grace}); err != nil {
+				if err := r.stop(ctx, c, n, grace); err != nil {
 					r.log.Debug("stop before removal", "pod", p.uid(), "container", n, "error", err) // killed below
 				}
 			})
@@ -132,7 +132,7 @@ func (p *pod) destroy(ctx context.Context) error {
 	for _, l := range slices.Backward(shims) {
 		// A shim that is asked to shut down undoes its own mounts. What it leaves is
 		// undone below.
-		if _, err := l.client.call(ctx, shim.TypeShutdown, struct{}{}); err != nil && !errors.Is(err, errShimGone) {
+		if _, err := l.client.callWithin(ctx, p.r.silenceTimeout(), shim.TypeShutdown, struct{}{}); err != nil && !errors.Is(err, errShimGone) {
 			p.r.log.Warn("a shim did not shut down", "pod", p.uid(), "error", err)
 		}
 		if err := ignoreClosed(l.client.Close()); err != nil {
