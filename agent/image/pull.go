@@ -127,6 +127,7 @@ func (s *Store) pullFrom(ctx context.Context, r Request, ref name.Reference, end
 	t := newRegistryTransport(registry, plain)
 	t.hosts, t.responded = registries, func() { r.responded("") }
 	defer t.close()
+	endpoint.Insecure = t.mayBePlain(endpoint.Base.Host)
 	var img *Image
 	settled := func(credentials []authn.AuthConfig, accessOf func(authn.AuthConfig, *tls.Config) access) bool {
 		return slices.ContainsFunc(credentials, func(c authn.AuthConfig) bool {

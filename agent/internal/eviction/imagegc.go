@@ -43,7 +43,7 @@ func (s DiskSpace) above(percent int) tree.Usage {
 	return tree.Usage{Bytes: excess(s.Total.Bytes, s.Free.Bytes), Files: excess(s.Total.Files, s.Free.Files)}
 }
 
-// byThresholds collects above the high threshold. It returns the disk's space afterwards.
+// byThresholds collects pulled images above the high threshold. It returns the disk's space afterwards.
 func (g *imageGC) byThresholds(ctx context.Context, space DiskSpace) DiskSpace {
 	if g == nil {
 		return space
@@ -69,11 +69,15 @@ func (g *imageGC) collectAbove(ctx context.Context, space DiskSpace) DiskSpace {
 	if space.above(max(cfg.GCHighThreshold, safeUsage)) != (tree.Usage{}) {
 		space = g.collect(ctx, space, image.GCRequest{Need: space.above(cfg.GCLowThreshold), MinAge: min(cfg.GCMinAge, urgentMinAge)})
 	}
-	over := space.above(cfg.GCHighThreshold)
-	if over == (tree.Usage{}) {
+	if space.above(cfg.GCHighThreshold) == (tree.Usage{}) {
 		return space
 	}
-	return g.collect(ctx, space, image.GCRequest{Need: space.above(cfg.GCLowThreshold), MustFree: over, MinAge: cfg.GCMinAge})
+	space = g.collect(ctx, space, image.GCRequest{Need: space.above(cfg.GCLowThreshold), MinAge: cfg.GCMinAge})
+	if _, known := cfg.BoundPods(); known && space.above(cfg.GCHighThreshold) != (tree.Usage{}) {
+		g.routineEvent(corev1.EventTypeWarning, "FreeDiskSpaceFailed", fmt.Sprintf(
+			"The disk of the images is over %d%% full, and no pulled image can go yet. Free space, or remove old imported images with sheepctl image rm", cfg.GCHighThreshold))
+	}
+	return space
 }
 
 // avertsEviction removes images of any age, and says whether the disk has enough then. Imported

@@ -300,7 +300,7 @@ func TestImagesGoBeforePods(t *testing.T) {
 		idle, removed, evicted bool
 	}{
 		"below the threshold":       {used: 84, written: 14, idle: true},
-		"above the threshold":       {used: 87, idle: true, removed: true},
+		"above the threshold":       {used: 87, idle: true},
 		"just imported":             {used: 87},
 		"instead of an eviction":    {used: 96, written: 14, removed: true},
 		"not enough":                {used: 100, written: 14, evicted: true},

@@ -9,9 +9,11 @@ package distribution
 import (
 	"context"
 	"crypto/sha256"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 
@@ -31,6 +33,8 @@ type Repository struct {
 	Name     string  // such as library/nginx
 	Upstream string  // at a mirror: the registry that it stands for
 	TryHTTP  bool    // use plain HTTP if HTTPS fails
+	// Insecure allows that also for a registry that is known to have TLS.
+	Insecure bool
 }
 
 // Client pulls one image with one set of credentials. It is not safe for concurrent use.
@@ -83,8 +87,15 @@ func (c *Client) firstRequest(ctx context.Context) (*http.Response, error) {
 	var tlsErr error
 	if !c.state.isPlain(c.repo.Base.Host) {
 		var resp *http.Response
-		if resp, tlsErr = head("https"); !errors.As(tlsErr, new(unreachableError)) {
+		resp, tlsErr = head("https")
+		if tlsErr == nil || isTLSRefusal(tlsErr) {
+			c.state.setHasTLS(c.repo.Base.Host)
+		}
+		if !errors.As(tlsErr, new(unreachableError)) {
 			return resp, tlsErr
+		}
+		if !c.repo.Insecure && c.state.hasTLS(c.repo.Base.Host) {
+			return nil, fmt.Errorf("%w (the registry has TLS, so HTTP is tried only if it is in the agent's --insecure-registries)", tlsErr)
 		}
 	}
 	resp, err := head("http")
@@ -101,6 +112,12 @@ func (c *Client) firstRequest(ctx context.Context) (*http.Response, error) {
 		c.state.setPlain(c.repo.Base.Host, true)
 	}
 	return resp, err
+}
+
+// isTLSRefusal reports whether the peer speaks TLS, and one side has rejected the other.
+func isTLSRefusal(err error) bool {
+	alert, ok := errors.AsType[*net.OpError](err)
+	return ok && alert.Op == "remote error" || errors.As(err, new(*tls.CertificateVerificationError))
 }
 
 // Manifest returns the manifest or index of a tag or digest. expected is its digest, if known: a

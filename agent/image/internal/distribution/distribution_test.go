@@ -1,13 +1,16 @@
 package distribution
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -137,4 +140,39 @@ func FuzzBearerChallenge(f *testing.F) {
 			t.Errorf("%q gives %q", value, got)
 		}
 	})
+}
+
+// failingTLS is a registry that serves HTTP, and HTTPS unless it has an error.
+type failingTLS struct{ err error }
+
+func (f failingTLS) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Scheme == "https" && f.err != nil {
+		return nil, f.err
+	}
+	return httptest.NewRecorder().Result(), nil
+}
+
+func TestNoDowngradeOfARegistryWithTLS(t *testing.T) {
+	expired := &tls.CertificateVerificationError{Err: errors.New("expired")}
+	alert := &net.OpError{Op: "remote error", Err: errors.New("certificate required")}
+	for name, c := range map[string]struct {
+		pulls    []error
+		insecure bool
+		want     error
+	}{
+		"it never had TLS":        {pulls: []error{syscall.ECONNREFUSED}},
+		"its TLS port is down":    {pulls: []error{nil, syscall.ECONNREFUSED}, want: syscall.ECONNREFUSED},
+		"its certificate is bad":  {pulls: []error{expired}, want: expired},
+		"it wants a certificate":  {pulls: []error{alert}, want: alert},
+		"it is named as insecure": {pulls: []error{nil, expired}, insecure: true},
+	} {
+		var err error
+		s, repo := NewState(), Repository{Base: url.URL{Host: "127.0.0.1", Path: "/v2"}, Name: "web", TryHTTP: true, Insecure: c.insecure}
+		for _, failure := range c.pulls {
+			_, err = s.Client(repo, "1", authn.AuthConfig{}, failingTLS{failure}).Resolve(t.Context(), false)
+		}
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: %v, want %v", name, err, c.want)
+		}
+	}
 }

@@ -29,6 +29,7 @@ var errCooldown = errors.New("no further request before")
 type State struct {
 	manifests *lru.Cache // []byte by account, repository and digest
 	plain     *lru.Cache // time.Time by host
+	secure    *lru.Cache // true by host, once it has spoken TLS
 
 	mu         sync.Mutex // guards the values
 	cooldowns  *lru.Cache // *cooldown by account
@@ -46,7 +47,7 @@ type cooldown struct {
 
 // NewState returns an empty State.
 func NewState() *State {
-	return &State{manifests: lru.New(64), plain: lru.New(256), cooldowns: lru.New(1024), retryLocks: lru.New(1024)}
+	return &State{manifests: lru.New(64), plain: lru.New(256), secure: lru.New(256), cooldowns: lru.New(1024), retryLocks: lru.New(1024)}
 }
 
 func lookup[T any](cache *lru.Cache, key string) T {
@@ -57,6 +58,9 @@ func lookup[T any](cache *lru.Cache, key string) T {
 
 func (s *State) manifest(key string) []byte          { return lookup[[]byte](s.manifests, key) }
 func (s *State) addManifest(key string, data []byte) { s.manifests.Add(key, data) }
+
+func (s *State) hasTLS(host string) bool { return lookup[bool](s.secure, host) }
+func (s *State) setHasTLS(host string)   { s.secure.Add(host, true) }
 
 func (s *State) isPlain(host string) bool { return time.Now().Before(lookup[time.Time](s.plain, host)) }
 
