@@ -17,7 +17,7 @@ import (
 func usersPod(name, node string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Pod
-metadata: {name: %[1]s, annotations: {container.apparmor.security.beta.kubernetes.io/tools: localhost/absent}}
+metadata: {name: %[1]s, annotations: {container.apparmor.security.beta.kubernetes.io/tools: runtime/default}}
 spec:
   hostUsers: false
   nodeSelector: {kubernetes.io/hostname: %[3]s}
@@ -81,7 +81,9 @@ func TestUserNamespaces(t *testing.T) {
 	}
 	p.shows(t, "600 new\n600 new\n440 first", "exec", "first", "--", "/image/tools", "look", "make 600 /data/f", "make 600 /disk/f", "file /name")
 	p.shows(t, `{"gid":1001,"supplementalGroups":[7,1001,2000],"uid":1000}`, "get", "pod/first", "-o=jsonpath={.status.containerStatuses[0].user.linux}")
-	p.awaitShows(t, c, `cannot apply AppArmor profile "absent"`, "get", "events")
+	if _, err := os.Stat("/sys/kernel/security/apparmor"); err != nil {
+		p.awaitShows(t, c, `cannot apply AppArmor profile "shepherd-default"`, "get", "events")
+	}
 	p.shows(t, "AppArmor annotations", "annotate", "pod/first", "container.apparmor.security.beta.kubernetes.io/tools-")
 
 	t.Cleanup(func() { c.restore(t) })

@@ -23,6 +23,9 @@ const profiles = "/sys/kernel/security/apparmor/profiles"
 //go:embed default.profile
 var defaultProfile string
 
+// ErrUnavailable is returned by Ensure on a host that is not set up for AppArmor.
+var ErrUnavailable = errors.New("AppArmor is unavailable")
+
 // Check returns why this host cannot confine containers with AppArmor, or nil.
 func Check() error {
 	if b, err := os.ReadFile("/sys/module/apparmor/parameters/enabled"); err != nil || !bytes.HasPrefix(b, []byte("Y")) {
@@ -39,7 +42,7 @@ func Check() error {
 // missing, so an operator's own profile of that name stays.
 func Ensure(ctx context.Context, name string) error {
 	if err := Check(); err != nil {
-		return err
+		return fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	list, err := os.ReadFile(profiles)
 	if err != nil {
@@ -59,7 +62,7 @@ func Ensure(ctx context.Context, name string) error {
 	parser.Stdin = strings.NewReader(defaultProfile)
 	switch out, err := parser.CombinedOutput(); {
 	case errors.Is(err, exec.ErrNotFound):
-		return errors.New("apparmor_parser is not in the agent's PATH; install the apparmor package on this node")
+		return fmt.Errorf("%w: apparmor_parser is not in the agent's PATH; install the apparmor package on this node", ErrUnavailable)
 	case err != nil:
 		return fmt.Errorf("apparmor_parser: %w: %.500s", err, bytes.TrimSpace(out))
 	}

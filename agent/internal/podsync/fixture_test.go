@@ -128,7 +128,7 @@ func (n *node) after(d time.Duration) *corev1.Pod {
 func onNode(t *testing.T, test func(n *node)) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		n := &node{t: t, cluster: agenttest.NewCluster(t), runtime: newFakeRuntime()}
+		n := &node{t: t, cluster: agenttest.NewCluster(t), runtime: newFakeRuntime(), servers: []string{"10.43.0.10"}}
 		n.start(dir)
 		test(n)
 		n.stop()

@@ -70,5 +70,6 @@ func (h *podHandle) ranUnderOldAgent(ctx context.Context, pod *corev1.Pod, c *co
 		!slices.ContainsFunc(pod.Spec.EphemeralContainers, func(e corev1.EphemeralContainer) bool { return e.Name == c.Name })
 }
 
-// labelProfiles marks a sandbox of an agent that applies profiles and Bidirectional mounts.
-const labelProfiles = "shepherd.io/profiles"
+// labelProfiles marks a sandbox of an agent that applies profiles and Bidirectional mounts. With
+// another value than profilesEnforced, its containers may have started without an optional profile.
+const labelProfiles, profilesEnforced = "shepherd.io/profiles", "enforced"

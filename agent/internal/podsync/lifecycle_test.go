@@ -328,11 +328,32 @@ func TestContainerIDs(t *testing.T) {
 	})
 }
 
-// A pod that started before cluster DNS existed gets it in its resolv.conf.
-func TestRunningPodFindsNames(t *testing.T) {
+func TestRunningPodKeepsClusterDNS(t *testing.T) {
 	onNode(t, func(n *node) {
 		n.run(agenttest.Pod("a"))
 		n.after(time.Second)
+		for _, n.servers = range [][]string{{"10.43.0.10"}, nil} {
+			n.stop()
+			n.start(t.TempDir())
+			n.after(time.Second)
+		}
+		if text := n.runtime.resolvConf; !strings.Contains(text, "nameserver 10.43.0.10\n") {
+			t.Errorf("its resolv.conf is %q", text)
+		}
+	})
+}
+
+// A pod that started before cluster DNS existed gets it in its resolv.conf.
+func TestRunningPodFindsNames(t *testing.T) {
+	onNode(t, func(n *node) {
+		n.stop()
+		n.servers = nil
+		n.start(t.TempDir())
+		n.run(agenttest.Pod("a"))
+		n.after(time.Second)
+		if !slices.ContainsFunc(n.cluster.Events(), func(e *corev1.Event) bool { return e.Reason == "MissingClusterDNS" }) {
+			t.Error("no event says that cluster DNS is missing")
+		}
 		n.stop()
 		n.servers = []string{"10.43.0.10"}
 		n.start(t.TempDir())

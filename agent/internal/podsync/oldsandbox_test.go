@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
+	"github.com/shepherd-project/shepherd/agent/internal/apparmor"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
@@ -52,5 +53,21 @@ func TestMissingProfile(t *testing.T) {
 				n.t.Errorf("older sandbox: %v: %+v", older, s)
 			}
 		})
+	}
+}
+
+func TestOptionalProfileIsAwaited(t *testing.T) {
+	for name, c := range map[string]struct {
+		label   string
+		failure error
+		want    bool
+	}{
+		"the parser is slow":      {profilesEnforced, context.DeadlineExceeded, true},
+		"a host without AppArmor": {profilesEnforced, apparmor.ErrUnavailable, false},
+		"a pod of v0.4.0":         {"true", context.DeadlineExceeded, false},
+	} {
+		if got := awaitsProfile(&runtime.PodStatus{Labels: map[string]string{labelProfiles: c.label}}, c.failure); got != c.want {
+			t.Errorf("%s: waits = %t, want %t", name, got, c.want)
+		}
 	}
 }

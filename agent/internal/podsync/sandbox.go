@@ -82,7 +82,7 @@ func (w *worker) tryCreateSandbox(ctx context.Context, pod *corev1.Pod) error {
 		UID: w.uid, Namespace: pod.Namespace, Name: pod.Name, Hostname: name,
 		HostNetwork: pod.Spec.HostNetwork, HostIPC: pod.Spec.HostIPC, HostPID: pod.Spec.HostPID,
 		HugePages:         podsize.PodHugePages(pod),
-		SharePIDNamespace: ptr.Deref(pod.Spec.ShareProcessNamespace, false), UserNamespace: podspec.HasUserNamespace(pod), Labels: map[string]string{labelProfiles: "true"},
+		SharePIDNamespace: ptr.Deref(pod.Spec.ShareProcessNamespace, false), UserNamespace: podspec.HasUserNamespace(pod), Labels: map[string]string{labelProfiles: profilesEnforced},
 		Resources: podspec.PodResources(pod), Sysctls: podspec.Sysctls(pod), StopGrace: max(podspec.GracePeriod(pod), time.Millisecond),
 	}
 	if !pod.Spec.HostNetwork {
@@ -104,7 +104,7 @@ func (w *worker) tryCreateSandbox(ctx context.Context, pod *corev1.Pod) error {
 	if cfg.Hosts, err = podspec.HostsFile(pod, w.cfg.ClusterDomain, podspec.Hostname(pod), w.ips(pod).Pod, podspec.NodeHostsPath); err != nil {
 		return err
 	}
-	if cfg.ResolvConf, err = w.resolvConf(pod); err != nil {
+	if cfg.ResolvConf, err = w.resolvConf(pod, false); err != nil {
 		return err
 	}
 	if cfg.Lease, cfg.LeaseFrom, err = w.fence.lease(ctx, pod); err != nil {
@@ -144,10 +144,17 @@ func (w *worker) addNetwork(ctx context.Context, pod *corev1.Pod) (netns string,
 var errDNSUnknown = errors.New("cluster DNS address unknown: Services have not synced yet")
 
 // resolvConf returns the pod's current resolv.conf.
-func (w *worker) resolvConf(pod *corev1.Pod) (string, error) {
+func (w *worker) resolvConf(pod *corev1.Pod, running bool) (string, error) {
 	servers, ok := w.cfg.DNS.Servers()
 	if !ok && resolvconf.UsesClusterDNS(pod) {
 		return "", errDNSUnknown
+	}
+	if len(servers) == 0 && resolvconf.UsesClusterDNS(pod) {
+		if running {
+			return "", errDNSUnknown // it keeps what it has
+		}
+		w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "MissingClusterDNS",
+			"The node has no cluster DNS, so the pod resolves only external names for now. Check the Node's conditions and Service kube-system/kube-dns")
 	}
 	r := resolvconf.ForPod(pod, w.cfg.ClusterDomain, servers, resolvconf.HostPath, resolvconf.SystemdPath)
 	left, text := r.Truncate(), r.String()
@@ -160,7 +167,7 @@ func (w *worker) resolvConf(pod *corev1.Pod) (string, error) {
 // refreshResolvConf updates the resolv.conf of a running pod. It may be from an earlier version,
 // and the host's own changes with its networks.
 func (w *worker) refreshResolvConf(ctx context.Context, pod *corev1.Pod) {
-	text, err := w.resolvConf(pod)
+	text, err := w.resolvConf(pod, true)
 	if err != nil || text == w.lastResolvConf {
 		return
 	}

@@ -198,6 +198,12 @@ func (w *worker) containerConfig(ctx context.Context, pod *corev1.Pod, s podplan
 // container waits until it can.
 type profileError struct{ error }
 
+// awaitsProfile reports whether a container waits for an AppArmor profile that does not tie it to nodes
+// with AppArmor. On such a node it does: the failure may pass, and it would stay unconfined for good.
+func awaitsProfile(sandbox *runtime.PodStatus, failure error) bool {
+	return !errors.Is(failure, apparmor.ErrUnavailable) && (sandbox == nil || sandbox.Labels[labelProfiles] == profilesEnforced)
+}
+
 // loadProfiles completes a container's configuration with the profiles that the node provides.
 func (w *worker) loadProfiles(ctx context.Context, pod *corev1.Pod, c *corev1.Container, out *runtime.ContainerConfig) error {
 	lacks := func(err error, required bool) error {
@@ -218,7 +224,7 @@ func (w *worker) loadProfiles(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		return nil
 	}
 	if err := apparmor.Ensure(ctx, name); err != nil {
-		return lacks(fmt.Errorf("cannot apply AppArmor profile %q: %w", name, err), required)
+		return lacks(fmt.Errorf("cannot apply AppArmor profile %q: %w", name, err), required || awaitsProfile(w.sandboxStatus(ctx), err))
 	}
 	out.AppArmorProfile = name
 	return nil

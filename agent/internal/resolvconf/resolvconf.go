@@ -43,6 +43,9 @@ func ForPod(pod *corev1.Pod, domain string, cluster []string, machineFiles ...st
 		r.Searches = []string{pod.Namespace + ".svc." + domain, "svc." + domain, domain}
 		r.Searches = appendNew(r.Searches, readHost(pod, machineFiles).Searches)
 		r.Options = []string{"ndots:5"}
+	case UsesClusterDNS(pod):
+		r = readHost(pod, machineFiles)
+		r.Searches = nil // they would turn the name of a Service into that of some other host
 	default:
 		r = readHost(pod, machineFiles)
 		if !pod.Spec.HostNetwork && r.IsLocal() && len(cluster) > 0 {

@@ -31,7 +31,7 @@ func TestResolvConf(t *testing.T) {
 		{corev1.DNSDefault, false, cluster, []string{stub, upstream}, direct},
 		{corev1.DNSDefault, false, cluster, []string{upstream, stub}, direct},
 		{corev1.DNSDefault, false, cluster, []string{stub, "/none"}, viaCluster},
-		{corev1.DNSClusterFirst, false, nil, []string{stub, upstream}, direct},
+		{corev1.DNSClusterFirst, false, nil, []string{stub, upstream}, "nameserver 192.0.2.53\n"},
 		{corev1.DNSNone, false, cluster, []string{stub, upstream}, "# No name servers are configured.\n"},
 	} {
 		pod := agenttest.Pod("a")
