@@ -2,6 +2,7 @@ package controllers
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -105,6 +106,26 @@ func TestReviewOfASilentWebhookDelaysOnlyItsOwner(t *testing.T) {
 		until(c, 11*time.Second, "the retry", func() bool { return calls.Load() == 2 })
 		plantest.Remove(c, hook)
 		until(c, 2*time.Second, "pods, without waiting for the call", available(c, stuck, 5))
+	})
+}
+
+func TestReviewsAreLimitedByBytes(t *testing.T) {
+	reviewing(t, func(t *testing.T, c *plantest.Cluster, calls *atomic.Int32) {
+		const owners, pods = 10, 10 // 4 MB for each owner
+		hook := silence(c, "CREATE", "pods")
+		require(c, "CREATE", "pods", "true")
+		for i := range owners {
+			set := plantest.ReplicaSet("stuck", pods)
+			set.Name, set.Spec.Template.Annotations = fmt.Sprint("stuck", i), map[string]string{"ballast": strings.Repeat("x", 200<<10)}
+			plantest.Create(c, set)
+		}
+		time.Sleep(3 * time.Second)
+		if got := calls.Load(); got != 7 {
+			t.Errorf("%d reviews run, want 7", got)
+		}
+		until(c, 2*time.Second, "a small Deployment", available(c, plantest.Create(c, plantest.Deployment("web", 3)), 3))
+		plantest.Remove(c, hook)
+		until(c, 5*time.Second, "all pods", func() bool { return c.Store.View().Count(res.Pods, "default") == owners*pods+3 })
 	})
 }
 

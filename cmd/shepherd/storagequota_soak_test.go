@@ -9,6 +9,18 @@ import (
 	"time"
 )
 
+func TestMemoryLimitOfSmallFollowers(t *testing.T) {
+	a := limitedTo(t, 16<<30, newServer(t, "a"), "--bootstrap")
+	b, c := a.joinLimited("b", 512<<20), a.joinLimited("c", 512<<20)
+	a.awaitVoters(3)
+	if got := a.fill(497); got != 51 {
+		t.Errorf("%d MiB were stored, want 51", got)
+	}
+	for _, s := range []*limitedServer{b, c} {
+		s.all(1, call{path: "/api/v1/configmaps", media: mediaProtobuf, least: 50 << 20})
+	}
+}
+
 func TestMemoryLimitOfSmallJoiners(t *testing.T) {
 	a := limitedTo(t, 16<<30, newServer(t, "a"), "--bootstrap")
 	stored := a.fill(70)
@@ -32,13 +44,18 @@ func TestMemoryLimitOfSmallJoiners(t *testing.T) {
 
 // TestMemoryLimitOfControllers asks for 3 GB of pods, which a new leader finds all at once.
 func TestMemoryLimitOfControllers(t *testing.T) {
+	t.Run("long values", func(t *testing.T) { scaleLargeTemplates(t, 100, 290) })
+	t.Run("many values", func(t *testing.T) { scaleLargeTemplates(t, 2500, 1) })
+}
+
+func scaleLargeTemplates(t *testing.T, variables, length int) {
 	const deployments, n = "/apis/apps/v1/namespaces/default/deployments", 200
 	a := newLimitedServer(t)
 	servers := []*limitedServer{a, a.joinLimited("b", 1<<30), a.joinLimited("c", 1<<30)}
 	a.awaitVoters(3)
 	var env []string
-	for i := range 100 {
-		env = append(env, fmt.Sprintf(`{"name":"V%d","value":"%s"}`, i, strings.Repeat("x", 290)))
+	for i := range variables {
+		env = append(env, fmt.Sprintf(`{"name":"V%d","value":"%s"}`, i, strings.Repeat("x", length)))
 	}
 	a.all(n, call{method: "POST", path: deployments, media: mediaJSON, body: `{"metadata":{"name":"d%d"},"spec":{"replicas":0,"selector":{"matchLabels":{"app":"d%d"}},
 		"template":{"metadata":{"labels":{"app":"d%d"}},"spec":{"containers":[{"name":"a","image":"a","env":[` + strings.Join(env, ",") + `]}]}}}}`})
