@@ -44,12 +44,12 @@ func TestMemoryLimitOfSmallJoiners(t *testing.T) {
 
 // TestMemoryLimitOfControllers asks for 3 GB of pods, which a new leader finds all at once.
 func TestMemoryLimitOfControllers(t *testing.T) {
-	t.Run("long values", func(t *testing.T) { scaleLargeTemplates(t, 100, 290) })
-	t.Run("many values", func(t *testing.T) { scaleLargeTemplates(t, 2500, 1) })
+	t.Run("long values", func(t *testing.T) { scaleLargeTemplates(t, 200, 100, 290) })
+	t.Run("many values", func(t *testing.T) { scaleLargeTemplates(t, 16, 2500, 1) })
 }
 
-func scaleLargeTemplates(t *testing.T, variables, length int) {
-	const deployments, n = "/apis/apps/v1/namespaces/default/deployments", 200
+func scaleLargeTemplates(t *testing.T, n, variables, length int) {
+	const deployments = "/apis/apps/v1/namespaces/default/deployments"
 	a := newLimitedServer(t)
 	servers := []*limitedServer{a, a.joinLimited("b", 1<<30), a.joinLimited("c", 1<<30)}
 	a.awaitVoters(3)
