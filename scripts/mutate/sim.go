@@ -20,6 +20,8 @@ var (
 			old: "return min(max(0, sorted[(len(sorted)-1)/2]), sorted[len(sorted)/2])", new: "return sorted[len(sorted)-1]"},
 		{name: "a recorded CSI target may get no call", file: "agent/internal/csi/mount.go", old: "if err != nil || released {", new: "if err != nil || released || ctx.Err() != nil {"},
 		{name: "a volume is detached before its unmount", file: "controllers/internal/attachdetach/detach.go", old: "v.Node(name), v.writersOn(a)", new: "v.Node(name), writers{}"},
+		{name: "the storage quota follows the leader", file: "cluster/server/internal/storagequota/keeper.go", old: "k.cfg.Apply(r.quota())", new: "k.cfg.Apply(quotaFor(k.cfg.Memory.Load()))"},
+		{name: "a pass has no limit of bytes", file: "controllers/internal/plan/budget.go", old: "mib = 1 << 20", new: "mib = 1 << 40"},
 		{name: "a new leader repeats an ACME order", file: "controllers/internal/issuer/acme.go", old: "if c.Mark != c.mark {", new: "if false {"},
 	}
 	// scheduleMutations undo the fixes of failures that a test shows only in a few schedules of a hundred.
@@ -39,6 +41,8 @@ var (
 		"entry checksums are not verified":                    "rot",
 		"the cluster time never goes back":                    "clock",
 		"the fastest clock sets the cluster time":             "clock",
+		"the storage quota follows the leader":                "small",
+		"a pass has no limit of bytes":                        "small",
 		"a new leader repeats an ACME order":                  "flap",
 		"the outcome of a resend is not looked up":            "straggle",
 		"each copy of a request has a handler":                "straggle",
@@ -65,7 +69,7 @@ func (m mutation) simulate(dir string, seeds int) (witness string, err error) {
 	if slices.ContainsFunc(scheduleMutations, func(other mutation) bool { return other.name == m.name }) {
 		return m.trySchedules(dir, seeds)
 	}
-	needsNodes := strings.HasPrefix(m.file, "agent/") || strings.HasPrefix(m.file, "controllers/")
+	needsNodes := strings.HasPrefix(m.file, "agent/") || strings.HasPrefix(m.file, "controllers/") && neededFaults[m.name] != "small"
 	out, failure, err := m.run(dir, "run", "./scripts/sim", "run", fmt.Sprint("-seeds=", seeds), fmt.Sprint("-nodes=", needsNodes), "-with="+neededFaults[m.name], "-shrink=false")
 	if err != nil || failure == nil {
 		return "", err

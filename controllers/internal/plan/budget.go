@@ -11,12 +11,13 @@ import (
 // gigabytes of pods, and every new leader plans the same work, so a pass that exhausts one server
 // exhausts them all. Work that does not fit is never lost: its keys are planned again.
 const (
+	mib = 1 << 20
 	// copyBytes limits the copies of a template that one key makes; see Copies.
-	copyBytes = 4 << 20
+	copyBytes = 4 * mib
 	// A pass begins no further key once it has planned writeBytes, or has decoded readBytes.
-	writeBytes, readBytes = 8 << 20, 32 << 20
+	writeBytes, readBytes = 8 * mib, 32 * mib
 	// maxPlanBytes is where a plan takes no more changes, whatever its planner does.
-	maxPlanBytes = 24 << 20
+	maxPlanBytes = 24 * mib
 
 	// opBytes is the cost of an operation beside its data, and decodedFactor that of a decoded byte.
 	opBytes, decodedFactor = 256, 4

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime/metrics"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -18,6 +19,13 @@ const (
 	smallMemory, largeMemory = 48 << 20, 16 << 30
 	// fillBytes is the size of the objects that fill the state.
 	fillBytes = 256 << 10
+
+	// Each of the largeSets ReplicaSets asks for 15 MB of pods.
+	largeSets, largeSetsPath = 24, "/apis/apps/v1/namespaces/kube-public/replicasets"
+	largeSet                 = `{"metadata":{"name":"large-%[1]d"},"spec":{"replicas":0,"selector":{"matchLabels":{"set":"%[1]d"}},
+		"template":{"metadata":{"labels":{"set":"%[1]d"}},"spec":{"containers":[{"name":"a","image":"a","args":["%030000[1]d"]}]}}}}`
+	// maxBurstBytes limits what the whole simulation allocates in one instant.
+	maxBurstBytes = 192 << 20
 )
 
 func (s *serverDaemon) isSmall() bool {
@@ -43,6 +51,9 @@ func (w *world) fillState() bool {
 	if small < 0 {
 		return true
 	}
+	for i := range largeSets {
+		w.writeToLeader(http.MethodPost, largeSetsPath, fmt.Sprintf(largeSet, i))
+	}
 	time.Sleep(5 * time.Second) // the leader polls a server that has just joined
 	restart := w.servers[small].hold()
 	if leader := w.leader(); leader != nil {
@@ -67,5 +78,43 @@ func (w *world) fillState() bool {
 		return errors.Join(fmt.Errorf("the state has %d bytes", size), err)
 	})
 	restart()
-	return full && w.await("the small server catches up", w.whole)
+	return full && w.await("the small server catches up", w.whole) && w.inheritBacklog()
+}
+
+// inheritBacklog scales the large ReplicaSets up, and kills the leader. Its successor finds all the
+// work at once. A pass takes no simulated time, so its memory shows as a burst of allocations.
+func (w *world) inheritBacklog() bool {
+	for i := range largeSets {
+		w.writeToLeader(http.MethodPatch, fmt.Sprint(largeSetsPath, "/large-", i, "/scale"), `{"spec":{"replicas":500}}`)
+	}
+	if leader := w.leader(); leader != nil {
+		leader.hold()()
+	}
+	allocated := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(allocated)
+	for end := time.Now().Add(2 * time.Second); time.Now().Before(end) && !w.trace.Failed(); {
+		before := allocated[0].Value.Uint64()
+		time.Sleep(time.Millisecond)
+		metrics.Read(allocated)
+		if allocated[0].Value.Uint64()-before > maxBurstBytes {
+			w.trace.Failf("pass size", "over %d MB were allocated at once", maxBurstBytes>>20)
+		}
+	}
+	w.writeToLeader(http.MethodDelete, largeSetsPath, "")
+	return w.await("the servers have survived the backlog", w.whole)
+}
+
+// writeToLeader repeats a write until it has been applied.
+func (w *world) writeToLeader(method, path, body string) {
+	w.await(method+" "+path, func() error {
+		leader := w.leader()
+		if leader == nil {
+			return errors.New("no server leads")
+		}
+		err := w.sendTo(leader, method, path, body)
+		if status, ok := errors.AsType[*workload.StatusError](err); ok && method == http.MethodPost && status.Code == http.StatusConflict {
+			return nil
+		}
+		return err
+	})
 }
