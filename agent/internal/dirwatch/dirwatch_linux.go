@@ -37,9 +37,11 @@ func Wait(ctx context.Context, dir *datadir.Dir, logger hclog.Logger) error {
 	defer unix.Close(renames)
 	_, watchErr := unix.InotifyAddWatch(renames, dir.Path(), unix.IN_MOVE_SELF)
 	ended, end, pipeErr := os.Pipe()
-	defer ended.Close()
-	defer end.Close()
-	defer context.AfterFunc(ctx, func() { _ = end.Close() })() // the interval ends the wait otherwise
+	if pipeErr == nil {
+		defer ended.Close()
+		defer end.Close()
+		defer context.AfterFunc(ctx, func() { _ = end.Close() })() // the interval ends the wait otherwise
+	}
 	if err := errors.Join(tableErr, initErr, watchErr, pipeErr); err != nil {
 		logger.Warn("an unmount or a rename of the data directory may be noticed late", "after", interval, "error", err)
 	}
