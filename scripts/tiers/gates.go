@@ -57,22 +57,26 @@ var ci = []tier{
 var (
 	coreServerTests = []string{
 		"TestThreeServers", "TestRandomKills", "TestRollingUpgrade", "TestBackupRestore", // the product's promise
-		"TestFullDisk",                         // writes hung while the followers' disks were full
-		"TestAPIAddress",                       // a server that could not serve kept the VIP
-		"TestAllServersMove",                   // a server could not take another's former address
-		"TestRecover",                          // a recovery left two clusters that both took writes
-		"TestTwoDamagedServersRepairEachOther", // a server rejoined although it could repair in place
-		"TestFlux",                             // Flux pruned the fields of others, and deleted a volume
-		"TestGrantsEnforcePodSecurity",         // a developer's pod could read the administrator's key
+		"TestFullDisk",                            // writes hung while the followers' disks were full
+		"TestAPIAddress",                          // a server that could not serve kept the VIP
+		"TestAllServersMove",                      // a server could not take another's former address
+		"TestRecover",                             // a recovery left two clusters that both took writes
+		"TestTwoDamagedServersRepairEachOther",    // a server rejoined although it could repair in place
+		"TestUnmountedDataDiskLosesNothing",       // a repair in the bare mount point lost acknowledged writes
+		"TestServerThatMissedAReplacementVotes",   // two sound voters of three elected nobody
+		"TestStorageQuotaFollowsTheSmallestVoter", // a large leader's state killed its followers
+		"TestFlux",                                // Flux pruned the fields of others, and deleted a volume
+		"TestGrantsEnforcePodSecurity",            // a developer's pod could read the administrator's key
 	}
 	coreEndToEndTests = []string{
 		"TestPodsServe", "TestAgentRestart", "TestDrillKill", // the product's promise
-		"TestNoFalseAlarm",            // the last node to return from an outage was judged unreachable
-		"TestSlowStreams",             // a finished pod's output was cut off
-		"TestMovesFailNoRequest",      // a moved pod stopped before it had left its Services
-		"TestManyExecs",               // concurrent commands in one pod failed
-		"TestShortOutageCostsNothing", // a copy on an empty hostPath replaced the original
-		"TestNoSiteIsExposed",         // a broken certificate turned HTTPS into HTTP
+		"TestNoFalseAlarm",                 // the last node to return from an outage was judged unreachable
+		"TestSlowStreams",                  // a finished pod's output was cut off
+		"TestMovesFailNoRequest",           // a moved pod stopped before it had left its Services
+		"TestManyExecs",                    // concurrent commands in one pod failed
+		"TestEvictionByTheMemoryOfTheHost", // one pod's emptyDir got another pod killed
+		"TestShortOutageCostsNothing",      // a copy on an empty hostPath replaced the original
+		"TestNoSiteIsExposed",              // a broken certificate turned HTTPS into HTTP
 	}
 )
 
