@@ -62,7 +62,8 @@ func TestCustomValidationCostIsLinear(t *testing.T) {
 				})
 			}
 			small, large := cost(1200), cost(4800) // from 1,000 values on, errors are counted in a pass of their own
-			if t.Logf("%d and %d bytes allocated", small, large); large > 6*small {
+			t.Logf("%d and %d bytes allocated", small, large)
+			if large > 6*small {
 				t.Errorf("four times the size costs %d times as much", large/small)
 			}
 		})

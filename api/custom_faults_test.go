@@ -78,7 +78,8 @@ func TestCustomLaggingWatchPrunesNoNewField(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.server.serveWatch(w, r, info); w.Code != 200 || w.Body.Len() > 0 || ctx.Err() != nil {
+	f.server.serveWatch(w, r, info)
+	if w.Code != 200 || w.Body.Len() > 0 || ctx.Err() != nil {
 		t.Errorf("want the watch to end without an event; got %d, %v: %s", w.Code, ctx.Err(), w.Body)
 	}
 }

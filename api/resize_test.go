@@ -94,7 +94,8 @@ func TestResizeAdmission(t *testing.T) {
 	f.want(f.resize("requests: {cpu: 4}"), 403, "exceeded quota")
 	for _, cpu := range []string{"2", "3"} { // the first creates the node's mark, the second changes it
 		planned := resource.NoResize(f.store.View(), "sized")
-		if f.want(f.resize("requests: {cpu: "+cpu+"}"), 200, ""); planned == resource.NoResize(f.store.View(), "sized") {
+		f.want(f.resize("requests: {cpu: "+cpu+"}"), 200, "")
+		if planned == resource.NoResize(f.store.View(), "sized") {
 			t.Error("a binding that was planned before the resize would still be applied")
 		}
 	}

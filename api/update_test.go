@@ -104,7 +104,8 @@ func TestWritesThatChangeNothing(t *testing.T) {
 			f.do("PUT", deployments+"/web/status", codec.TypeJSON, deploymentBody),
 			f.do("PUT", deployments+"/web/scale", codec.TypeJSON, `{"spec":{"replicas":2}}`),
 		} {
-			if f.want(r, 200, ""); r.text("metadata.resourceVersion") != version {
+			f.want(r, 200, "")
+			if r.text("metadata.resourceVersion") != version {
 				t.Errorf("version %s, want %s", r.text("metadata.resourceVersion"), version)
 			}
 		}

@@ -60,7 +60,8 @@ func (f *fixture) webhook(phase, name, resources string, decide func(*hookReques
 			return
 		}
 		review.Response = &hookResponse{UID: review.Request.UID, Allowed: true}
-		if decide(review.Request, review.Response); review.Response.Patch != nil {
+		decide(review.Request, review.Response)
+		if review.Response.Patch != nil {
 			review.Response.PatchType = ptr.To(admissionv1.PatchTypeJSONPatch)
 		}
 		w.Header().Set("Content-Type", codec.TypeJSON)
@@ -312,7 +313,8 @@ func TestWebhookIsCalledOnce(t *testing.T) {
 				meanwhile(f)
 			})
 			f.want(f.do("POST", inDefault+"configmaps", codec.TypeJSON, `{"metadata":{"generateName":"a"}}`), 201, `"call":"1"`)
-			if f.wantNames(validated.Load().(string)); calls.Load() != 2 {
+			f.wantNames(validated.Load().(string))
+			if calls.Load() != 2 {
 				t.Errorf("%d calls of two webhooks", calls.Load())
 			}
 		})

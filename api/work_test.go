@@ -174,7 +174,8 @@ func TestCreatesUnderOneQuotaDoNotConflict(t *testing.T) {
 			}
 		})
 	}
-	if all.Wait(); created.Load() != creates || proposals.Load() != creates {
+	all.Wait()
+	if created.Load() != creates || proposals.Load() != creates {
 		t.Errorf("%d of %d pods were created, by %d proposals", created.Load(), creates, proposals.Load())
 	}
 	f.want(f.do("GET", quotas+"/q", "", ""), 200, `"used":{"pods":"100"}`)

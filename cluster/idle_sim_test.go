@@ -63,7 +63,8 @@ func TestIdleClusterIsQuiet(t *testing.T) {
 			}
 			_, followers := w.split()
 			w.net.isolate(followers[0].addr, w.addrs(), true)
-			if time.Sleep(600 * time.Millisecond); w.idleServers() != 0 {
+			time.Sleep(600 * time.Millisecond)
+			if w.idleServers() != 0 {
 				t.Errorf("%d servers are idle during a partition", w.idleServers())
 			}
 			time.Sleep(2 * time.Second)
@@ -117,7 +118,8 @@ func TestHungLeaderIsReplacedWithoutARequest(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		old, _ := w.split()
 		w.net.isolate(old.addr, w.addrs(), true)
-		if time.Sleep(400 * time.Millisecond); w.leader() == old {
+		time.Sleep(400 * time.Millisecond)
+		if w.leader() == old {
 			t.Error("it still leads")
 		}
 	})
@@ -171,7 +173,8 @@ func TestShortDelaysWarnOfALongerPause(t *testing.T) {
 			w.stallLeader(25 * time.Millisecond)
 			time.Sleep(10 * time.Millisecond)
 		}
-		if w.stallLeader(170 * time.Millisecond); w.term() != term {
+		w.stallLeader(170 * time.Millisecond)
+		if w.term() != term {
 			t.Errorf("term %d, was %d", w.term(), term)
 		}
 	})
@@ -197,7 +200,8 @@ func TestTimeoutHoldsInFullWherePausesAreExpected(t *testing.T) {
 				term := w.term()
 				w.net.isolate(leader.addr, w.addrs(), true)
 				time.AfterFunc(c.pause, w.net.heal)
-				if w.mustWrite(followers); w.term() != term {
+				w.mustWrite(followers)
+				if w.term() != term {
 					t.Errorf("term %d, was %d", w.term(), term)
 				}
 			})
@@ -226,7 +230,8 @@ func TestIdleClusterKeepsItsLeaderWithAnyTiming(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newMeteredCluster(t, 1, 3, func(cfg *Config) { c.tune(&cfg.Timing, cfg.Name == "s1") })
 				defer w.stop()
-				if time.Sleep(20 * time.Second); w.term() != 2 || w.leader().name != "s1" {
+				time.Sleep(20 * time.Second)
+				if w.term() != 2 || w.leader().name != "s1" {
 					t.Errorf("%s leads in term %d", w.leader().name, w.term())
 				}
 			})

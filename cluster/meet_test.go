@@ -36,7 +36,8 @@ func TestWhereaboutsEndWithTheConfiguration(t *testing.T) {
 	if got := w.of(a); got != "third" {
 		t.Errorf("a is at %s, though the configuration has it elsewhere since", got)
 	}
-	if w.put([]raft.Server{a, b}, []wire.Server{{ID: "a", Address: "third"}}); len(w.moved) > 0 {
+	w.put([]raft.Server{a, b}, []wire.Server{{ID: "a", Address: "third"}})
+	if len(w.moved) > 0 {
 		t.Errorf("what the configuration says is noted: %v", w.moved)
 	}
 }

@@ -92,7 +92,8 @@ func live(t *testing.T, test func(t *testing.T, c *plantest.Cluster, agents map[
 func until(c *plantest.Cluster, limit time.Duration, what string, reached func() bool) {
 	c.T.Helper()
 	for start := time.Now(); ; {
-		if synctest.Wait(); reached() {
+		synctest.Wait()
+		if reached() {
 			return
 		}
 		if time.Since(start) > limit {

@@ -85,17 +85,20 @@ func TestBindingLosesToAResize(t *testing.T) {
 			resize(*node.Status.Allocatable.Cpu())
 			bind := plantest.Commands(p)[0]
 			c.Apply(&plan.Change{Pre: bind.Pre, Ops: bind.Ops})
-			if c.SettleNew(scheduling.NewPlanner); plantest.Read(c, waiting).Spec.NodeName != "" {
+			c.SettleNew(scheduling.NewPlanner)
+			if plantest.Read(c, waiting).Spec.NodeName != "" {
 				t.Fatalf("%s: bound to a full node", name)
 			}
 			resize(apiresource.MustParse("1m"))
-			if c.SettleNew(scheduling.NewPlanner); plantest.Read(c, waiting).Spec.NodeName != "w1" {
+			c.SettleNew(scheduling.NewPlanner)
+			if plantest.Read(c, waiting).Spec.NodeName != "w1" {
 				t.Fatalf("%s: not bound after the neighbor has shrunk", name)
 			}
 			c.MustApply((&plan.Change{}).Remove(plantest.Read(c, waiting)))
 		}
 		c.MustApply((&plan.Change{}).Remove(plantest.Read(c, node)))
-		if c.Settle(garbage.Plan); c.World().View.Get(resource.ResizeKey("w1")) != nil {
+		c.Settle(garbage.Plan)
+		if c.World().View.Get(resource.ResizeKey("w1")) != nil {
 			t.Error("the resize mark has outlived its node")
 		}
 	})

@@ -156,7 +156,8 @@ func TestReviewRefusesHarmfulMutations(t *testing.T) {
 		reviewing(t, func(t *testing.T, c *plantest.Cluster, _ *atomic.Int32) {
 			mutate(c, "CREATE", m[0], m[1], m[2])
 			plantest.Create(c, plantest.Deployment("web", 2))
-			if until(c, time.Second, m[3], hasEvent(c, "FailedCreate", m[3])); len(c.Pods("")) > 0 {
+			until(c, time.Second, m[3], hasEvent(c, "FailedCreate", m[3]))
+			if len(c.Pods("")) > 0 {
 				t.Errorf("%s: there are pods", m[1])
 			}
 		})
@@ -251,7 +252,8 @@ func TestReviewKeepsTheAutoscalersPeriod(t *testing.T) {
 		d := plantest.Create(c, plantest.Deployment("web", 1))
 		until(c, 3*time.Second, "the pod", available(c, d, 1))
 		plantest.Create(c, plantest.Autoscaler("web", 2, 3))
-		if until(c, 20*time.Second, "the minimum", available(c, d, 2)); passes.Load() != 1 {
+		until(c, 20*time.Second, "the minimum", available(c, d, 2))
+		if passes.Load() != 1 {
 			t.Errorf("%d passes in one period", passes.Load())
 		}
 		until(c, 16*time.Second, "the next pass", func() bool { return passes.Load() > 1 })
@@ -374,7 +376,8 @@ func TestReviewFailureIsAConditionOfTheNamespace(t *testing.T) {
 		}
 		until(c, 12*time.Second, "the condition", reported)
 		for range 60 {
-			if time.Sleep(time.Second); !reported() {
+			time.Sleep(time.Second)
+			if !reported() {
 				t.Fatal("the condition is gone, although the webhook still fails")
 			}
 		}

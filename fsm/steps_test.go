@@ -20,7 +20,8 @@ func TestOnlyARewindSetsTheTimeBack(t *testing.T) {
 	}
 	rewind := refused
 	rewind.Ops = []Op{create(pod("c"), "c", "x")}
-	if m.must(rewind); !m.store.View().Time().Equal(earlier) {
+	m.must(rewind)
+	if !m.store.View().Time().Equal(earlier) {
 		t.Errorf("the time is %v after a rewind to %v", m.store.View().Time(), earlier)
 	}
 	rewind.Level = LevelVolumes

@@ -70,7 +70,8 @@ func TestSubscriptionFollowsItsTopic(t *testing.T) {
 				}
 			}
 		}
-		if late.Close(); !slices.Equal(got, want) || len(m.store.feeds) != 0 {
+		late.Close()
+		if !slices.Equal(got, want) || len(m.store.feeds) != 0 {
 			t.Errorf("%+v: the late reader got %d of %d events; %d feeds are left", topic, len(got), len(want), len(m.store.feeds))
 		}
 	}
@@ -106,7 +107,8 @@ func TestSubscriptionEnds(t *testing.T) {
 		t.Errorf("a subscriber from after the snapshot got %d events: %v", len(events), err)
 	}
 	ready = fresh.Ready()
-	if m.store.Halt(errors.New("for the test")); !signalled(ready) {
+	m.store.Halt(errors.New("for the test"))
+	if !signalled(ready) {
 		t.Error("it sleeps through a halt")
 	}
 }

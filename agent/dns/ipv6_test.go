@@ -58,7 +58,8 @@ func TestDualStackNamesAtIPv6Address(t *testing.T) {
 				resolve = r.LookupAddr
 			}
 			got, err := resolve(testContext(t), query)
-			if slices.Sort(got); err != nil || fmt.Sprint(got) != want {
+			slices.Sort(got)
+			if err != nil || fmt.Sprint(got) != want {
 				t.Errorf("%s over %s: %v, %v", query, network, got, err)
 			}
 		}

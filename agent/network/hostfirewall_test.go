@@ -112,7 +112,8 @@ func TestHostFirewalls(t *testing.T) {
 				t.Errorf("accepted packets are logged as blocked:\n%s", opened)
 			}
 			shell(t, p.nsA, f.save+" | "+f.restore)
-			if openFirewall(t, p.a); saved() != opened {
+			openFirewall(t, p.a)
+			if saved() != opened {
 				t.Errorf("after saving and restoring:\n%s\nwant\n%s", saved(), opened)
 			}
 			if err := p.a.Cleanup(t.Context()); err != nil || saved() != original {
@@ -169,7 +170,8 @@ func (p *pair) nothingElsePasses(t *testing.T) {
 	rules, name := ruled{policy.NewState()}, service.Name{Namespace: "default", Name: "deny"}
 	rules.SetPolicy(name, &policy.Policy{Name: name, Pods: labels.Everything(), In: &policy.Side{}})
 	p.a.UsePolicies(rules)
-	if p.sync(t); connects(p.podB, p.atA) {
+	p.sync(t)
+	if connects(p.podB, p.atA) {
 		t.Error("what a NetworkPolicy denies passes")
 	}
 }

@@ -289,7 +289,8 @@ func TestIPv6Services(t *testing.T) {
 	for callers, allowed := range map[string]bool{"2001:db8:1::/48": true, "2001:db8:2::/48": false, "0.0.0.0/0": false} {
 		web.Callers = []netip.Prefix{prefix(callers)}
 		p.set(web, map[string]string{p.atA: "a"})
-		if p.sync(t); allowed {
+		p.sync(t)
+		if allowed {
 			sees(t, "a client in "+callers, p.street, balancer, "2001:db8:1::2")
 		} else {
 			refused(t, "a client outside "+callers, p.street, balancer)
@@ -432,7 +433,8 @@ func TestIPv6Guards(t *testing.T) {
 		check(t, c.SetReadDeadline(time.Now().Add(patience)))
 		for b := make([]byte, 1500); ; {
 			n, _, err := c.ReadFrom(b)
-			if check(t, err); !skip(b[:n]) {
+			check(t, err)
+			if !skip(b[:n]) {
 				return b[:n]
 			}
 		}
@@ -470,7 +472,8 @@ func TestIPv6HostFirewalls(t *testing.T) {
 		needProgram(t, program)
 		p := newPair6(t)
 		shell(t, p.nsB, program+" -A FORWARD -p udp -j DROP; "+program+" -P FORWARD DROP")
-		if p.sync(t); reaches(p.podA, p.atB) {
+		p.sync(t)
+		if reaches(p.podA, p.atB) {
 			t.Fatalf("%s drops nothing", program)
 		}
 		chains := openFirewall(t, p.b)

@@ -174,7 +174,8 @@ func freeze(t *testing.T, r *Runtime, over time.Duration) (thaw func()) {
 		}
 		t.Cleanup(func() {
 			var err error // a process that exits leaves cgroup.procs before it leaves the group
-			if eventually(func() bool { err = unix.Rmdir(dir); return err != unix.EBUSY }); err != nil {
+			eventually(func() bool { err = unix.Rmdir(dir); return err != unix.EBUSY })
+			if err != nil {
 				t.Error(err)
 			}
 		})

@@ -158,17 +158,21 @@ func TestExec(t *testing.T) {
 	if code := run(ExecConfig{Args: []string{"/guest", "exit", "9"}}); code != 9 {
 		t.Errorf("code %d", code)
 	}
-	if run(ExecConfig{Args: []string{"/guest", "id"}}); !strings.HasPrefix(out.String(), "uid=1000 gid=1001 groups=[1002] cwd=/ host=web-host") {
+	run(ExecConfig{Args: []string{"/guest", "id"}})
+	if !strings.HasPrefix(out.String(), "uid=1000 gid=1001 groups=[1002] cwd=/ host=web-host") {
 		t.Errorf("%q", out.String())
 	}
-	if run(ExecConfig{Args: []string{"/guest", "try"}, User: "0"}); !strings.Contains(out.String(), "Seccomp:\t2") || !strings.Contains(out.String(), "mount: operation not permitted") {
+	run(ExecConfig{Args: []string{"/guest", "try"}, User: "0"})
+	if !strings.Contains(out.String(), "Seccomp:\t2") || !strings.Contains(out.String(), "mount: operation not permitted") {
 		t.Errorf("%q", out.String())
 	}
 	big := strings.Repeat("0123456789abcdef", 1<<15)
-	if run(ExecConfig{Args: []string{"/guest", "copy"}, Stdin: strings.NewReader(big)}); out.String() != big || errOut.String() != fmt.Sprintln("copied", len(big)) {
+	run(ExecConfig{Args: []string{"/guest", "copy"}, Stdin: strings.NewReader(big)})
+	if out.String() != big || errOut.String() != fmt.Sprintln("copied", len(big)) {
 		t.Errorf("%d bytes, %q", out.Len(), errOut.String())
 	}
-	if run(ExecConfig{Args: []string{"/guest", "echo", "tty"}, TTY: true}); out.String() != "tty\r\n" {
+	run(ExecConfig{Args: []string{"/guest", "echo", "tty"}, TTY: true})
+	if out.String() != "tty\r\n" {
 		t.Errorf("%q", out.String())
 	}
 	var se *StartError

@@ -41,7 +41,8 @@ func wantMounts(t *testing.T, dir string, want ...string) {
 	for _, m := range all[1:] {
 		got = append(got, strings.TrimPrefix(m.Point, dir))
 	}
-	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+	slices.Sort(got)
+	if err != nil || !slices.Equal(got, want) {
 		t.Fatalf("the host has the mounts %v, want %v (%v)", got, want, err)
 	}
 }
@@ -150,7 +151,8 @@ func loopDeviceOf(t *testing.T, size int64) string {
 		if err == nil {
 			return loop.Name()
 		}
-		if loop.Close(); err != unix.EBUSY { // EBUSY: somebody else was faster
+		loop.Close()
+		if err != unix.EBUSY { // EBUSY: somebody else was faster
 			t.Fatal(err)
 		}
 	}

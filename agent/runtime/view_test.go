@@ -76,7 +76,8 @@ func upgradeShimsWithoutReaper(t *testing.T) {
 	r := openRuntime(t, runEarlier(t, "0960cd4", PodConfig{UID: "uid-1", Namespace: "default", Name: "web"}))
 	timeOutProbe(t, r)
 	before := visible(t, r)
-	if timeOutProbe(t, r); visible(t, r) != before {
+	timeOutProbe(t, r)
+	if visible(t, r) != before {
 		t.Errorf("%d processes, and %d before the second timeout", visible(t, r), before)
 	}
 	if err := r.StopContainer(testContext(t), "uid-1", "a", 0); err != nil {

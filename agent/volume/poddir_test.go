@@ -73,7 +73,8 @@ func TestVolumesAppearInTheKubeletDirectory(t *testing.T) {
 				found, err := filepath.Glob(kubelet + "/pods/uid-1/volumes/*/" + name)
 				allSucceed(t, err, os.WriteFile(found[0]+"/restored", []byte(volume), 0o600))
 				mount, err := mountOf(t, m, pod, corev1.VolumeMount{Name: volume, MountPath: "/v"})
-				if allSucceed(t, err); read(t, mount.Source, "restored") != volume {
+				allSucceed(t, err)
+				if read(t, mount.Source, "restored") != volume {
 					t.Errorf("the pod does not see what was restored into %s", volume)
 				}
 			}

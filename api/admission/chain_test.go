@@ -48,11 +48,13 @@ func TestSlotsRunOneEvaluationPerCore(t *testing.T) {
 			synctest.Wait()
 		}
 		go evaluate("other")
-		if synctest.Wait(); running.Load() != int64(cores+1) || refused.Load() != int64(cores) {
+		synctest.Wait()
+		if running.Load() != int64(cores+1) || refused.Load() != int64(cores) {
 			t.Errorf("%d running and %d refused on %d cores", running.Load(), refused.Load(), cores)
 		}
 		cancel()
-		if synctest.Wait(); s.free != 4*cores || len(s.sets) > 0 {
+		synctest.Wait()
+		if s.free != 4*cores || len(s.sets) > 0 {
 			t.Errorf("%d slots are free, sets %v", s.free, s.sets)
 		}
 	})

@@ -97,7 +97,8 @@ func wantFiles(t *testing.T, dir string, want ...string) {
 	for _, e := range entries {
 		got = append(got, e.Name())
 	}
-	if slices.Sort(want); err != nil || !slices.Equal(got, want) {
+	slices.Sort(want)
+	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("%s holds %q, %v; want %q", dir, got, err, want)
 	}
 }

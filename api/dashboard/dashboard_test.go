@@ -40,14 +40,16 @@ func TestHandler(t *testing.T) {
 func TestWorkloadsSurviveAnAbortedList(t *testing.T) {
 	abort := true
 	h := Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if fmt.Fprint(w, `{"items":[]`); strings.HasSuffix(r.URL.Path, "/pods") && abort {
+		fmt.Fprint(w, `{"items":[]`)
+		if strings.HasSuffix(r.URL.Path, "/pods") && abort {
 			panic(http.ErrAbortHandler)
 		}
 		fmt.Fprint(w, "}")
 	}))
 	for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
 		w := httptest.NewRecorder()
-		if h.ServeHTTP(w, httptest.NewRequest("GET", "/ui/workloads", nil)); w.Code != want {
+		h.ServeHTTP(w, httptest.NewRequest("GET", "/ui/workloads", nil))
+		if w.Code != want {
 			t.Errorf("got %d, want %d: %s", w.Code, want, w.Body)
 		}
 		abort = false

@@ -68,7 +68,8 @@ func TestIndexAgreesWithScans(t *testing.T) {
 			if store.View().Get(op.Key) != nil {
 				op.Verb = []fsm.Verb{fsm.Update, fsm.Update, fsm.Delete}[r.IntN(3)]
 			}
-			if apply(t, store, op); r.IntN(8) == 0 {
+			apply(t, store, op)
+			if r.IntN(8) == 0 {
 				snapshots = append(snapshots, x.Current())
 			}
 		}

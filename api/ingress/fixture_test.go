@@ -72,7 +72,8 @@ func tlsSecret(t testing.TB, names ...string) *corev1.Secret {
 }
 
 func check(t testing.TB, err error) {
-	if t.Helper(); err != nil {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
 }

@@ -107,7 +107,8 @@ func TestRulesOfAnHTTPRoute(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	c.HTTPRoutes[0].Annotations["konghq.com/plugins"] = "key-auth"
-	if c.expect("80 a.org/ -> 500"); c.parents()[0] != ReasonUnsupportedAnnotation {
+	c.expect("80 a.org/ -> 500")
+	if c.parents()[0] != ReasonUnsupportedAnnotation {
 		t.Errorf("the route is rejected for %q", c.parents())
 	}
 }

@@ -29,7 +29,8 @@ func TestOtherClassesTakeNoPort(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	c.Ingresses[0].Annotations[annotationClass] = wire.IngressClass
-	if c.expect("80 a.example.com/ -> a/web", "80 b.example.com/ -> 404"); len(c.result.Table.Listeners) != 1 {
+	c.expect("80 a.example.com/ -> a/web", "80 b.example.com/ -> 404")
+	if len(c.result.Table.Listeners) != 1 {
 		t.Errorf("an Ingress without TLS opens %+v", c.result.Table.Listeners)
 	}
 }

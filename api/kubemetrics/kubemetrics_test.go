@@ -43,7 +43,8 @@ func TestClientLabelsAreBounded(t *testing.T) {
 		}
 	}
 	series := make(chan prometheus.Metric, 2*maxHosts)
-	if c.duration.Collect(series); len(series) != maxHosts+1 {
+	c.duration.Collect(series)
+	if len(series) != maxHosts+1 {
 		t.Errorf("%d histograms, want %d", len(series), maxHosts+1)
 	}
 }

@@ -75,7 +75,8 @@ func TestOverdueTargetIsAProblem(t *testing.T) {
 			k.state.newest.made = time.Now().Add(-c.newest)
 		}
 		r := Report{Now: time.Now(), Targets: []Target{k.describe()}}
-		if r.judge(); c.want != (len(r.Problems) == 1 && r.Problems[0].Failed && strings.Contains(r.Problems[0].Message, "overdue")) {
+		r.judge()
+		if c.want != (len(r.Problems) == 1 && r.Problems[0].Failed && strings.Contains(r.Problems[0].Message, "overdue")) {
 			t.Errorf("%+v: %+v", c, r.Problems)
 		}
 	}

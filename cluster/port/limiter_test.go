@@ -276,7 +276,8 @@ func TestHerdGetsIn(t *testing.T) {
 				if err == nil {
 					return
 				}
-				if again.Add(1); ctx.Err() != nil {
+				again.Add(1)
+				if ctx.Err() != nil {
 					t.Error(err)
 					return
 				}

@@ -92,7 +92,8 @@ func TestPausedReadEndsWithResumeOrDrop(t *testing.T) {
 				_, err := c.Read(make([]byte, 1))
 				read <- err
 			}()
-			if synctest.Wait(); len(read) > 0 {
+			synctest.Wait()
+			if len(read) > 0 {
 				t.Fatal("a paused connection was read")
 			}
 			end()

@@ -20,7 +20,8 @@ func TestIOPriorityIsRestored(t *testing.T) {
 	before := priority()
 	restore := raiseIOPriority()
 	during := priority()
-	if restore(); during != ioprioRealTime || priority() != before {
+	restore()
+	if during != ioprioRealTime || priority() != before {
 		t.Errorf("the priority went from %#x to %#x, and then to %#x", before, during, priority())
 	}
 }

@@ -143,7 +143,8 @@ func repairFrom(t *testing.T, what, dir string, peer Copy) (outcome string) {
 		mustBeWhole(t, what, dir)
 		return "harmless"
 	}
-	if must(t, salvage.Fill(peer)); salvage.Lost != nil {
+	must(t, salvage.Fill(peer))
+	if salvage.Lost != nil {
 		if s, err := openDir(dir); err == nil {
 			t.Fatalf("%s: it opens, although %v (%v)", what, salvage.Lost, s.Close())
 		}
@@ -218,7 +219,8 @@ func TestPeerWithTheSameDamageRepairsNothing(t *testing.T) {
 	s, dir := testServer(t)
 	must(t, s.Close())
 	salvage, err := Inspect(dir, testID, refusing{data: testEntry(25).Data})
-	if must(t, err, salvage.Fill(peer)); salvage.Complete() {
+	must(t, err, salvage.Fill(peer))
+	if salvage.Complete() {
 		t.Error("the corrupt entry was taken")
 	}
 }

@@ -187,7 +187,8 @@ func staysPut(t *testing.T, s *testServer, v *apiVisitor) {
 		client.mustRead(t)
 		client.dials = 0
 		v.await(t, 1000)
-		if client.mustRead(t); client.dials > 0 {
+		client.mustRead(t)
+		if client.dials > 0 {
 			return &unexpected{"a client had to connect again"}
 		}
 		return nil

@@ -59,7 +59,8 @@ func (c *clockCluster) start(s *testServer, args ...string) *testServer {
 // stop also checks the log of the run that it ends.
 func (c *clockCluster) stop(servers ...*testServer) {
 	for _, s := range servers {
-		if s.kill(); strings.Contains(s.out.String(), "0001-01-01") {
+		s.kill()
+		if strings.Contains(s.out.String(), "0001-01-01") {
 			c.t.Errorf("the log of %s has a date of the year 1", s.name)
 		}
 	}

@@ -70,7 +70,8 @@ func TestMemoryLimitOfThreeServers(t *testing.T) {
 	page := call{path: thingsPath + "?limit=2", media: mediaJSON, least: 2 * 150_000}
 	resp, err := a.open(page, 0)
 	check(t, err)
-	if check(t, resp.Body.Close()); !resp.Uncompressed {
+	check(t, resp.Body.Close())
+	if !resp.Uncompressed {
 		t.Error("the response was not compressed")
 	}
 	a.all(1000, page) // a compressor for each would take 1.2 GB

@@ -100,7 +100,8 @@ func (s *limitedServer) send(c call, i int) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if req.Header.Set("Accept", c.media); c.body != "" {
+	req.Header.Set("Accept", c.media)
+	if c.body != "" {
 		req.Header = http.Header{"Content-Type": {c.media}}
 	}
 	if s.bearer != "" {

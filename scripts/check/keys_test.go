@@ -18,7 +18,8 @@ func TestEachKeyIsDefinedOnce(t *testing.T) {
 		t.Fatal("found no key")
 	}
 	for literal, in := range files {
-		if slices.Sort(in); len(in) > 1 {
+		slices.Sort(in)
+		if len(in) > 1 {
 			t.Errorf("%s is spelled out in %v; define it once, in api/wire if several packages need it", literal, in)
 		}
 	}

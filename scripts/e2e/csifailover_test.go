@@ -273,7 +273,8 @@ func (c *csiCluster) testUnfenced(t *testing.T) {
 			nodes = append(nodes, a.Spec.NodeName)
 		}
 	}
-	if slices.Sort(nodes); !slices.Equal(nodes, []string{"w1", "w2"}) || db.stopped() == nil {
+	slices.Sort(nodes)
+	if !slices.Equal(nodes, []string{"w1", "w2"}) || db.stopped() == nil {
 		t.Fatalf("the unfenced database has lost its volume; attachments are on %v", nodes)
 	}
 

@@ -26,7 +26,8 @@ func untilSettled(t *testing.T, drill func() string) {
 	t.Helper()
 	for start := time.Now(); ; <-time.After(time.Second) {
 		out := drill()
-		if t.Log(out); !unsettled.MatchString(out) || time.Since(start) > 2*time.Minute {
+		t.Log(out)
+		if !unsettled.MatchString(out) || time.Since(start) > 2*time.Minute {
 			return
 		}
 	}

@@ -57,7 +57,8 @@ func TestExpelledWorker(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if resp.Body.Close(); resp.StatusCode != status {
+			resp.Body.Close()
+			if resp.StatusCode != status {
 				t.Errorf("%s responds with %d, want %d", s.Name, resp.StatusCode, status)
 			}
 		}
@@ -104,7 +105,8 @@ func TestExpelledWorker(t *testing.T) {
 	}
 
 	c.await(t, 20*time.Second, "a new token", func(context.Context) error {
-		if giveToken(); strings.Count(w.Daemon.Output(), "has joined again") < 2 {
+		giveToken()
+		if strings.Count(w.Daemon.Output(), "has joined again") < 2 {
 			return errors.New("the agent has not joined")
 		}
 		return nil

@@ -77,7 +77,8 @@ func TestNoFalseAlarm(t *testing.T) {
 		c.restore(t)
 		c.awaitPeers(t)
 		events, err := c.client.CoreV1().Events("").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=NodeUnreachable"})
-		if noError(t, err); len(events.Items) > 0 {
+		noError(t, err)
+		if len(events.Items) > 0 {
 			t.Fatalf("when %s: %s", fault.name, events.Items[0].Message)
 		}
 	}

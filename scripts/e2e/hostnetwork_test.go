@@ -55,7 +55,8 @@ func TestPodNetworkOnRealHosts(t *testing.T) {
 	traced := func(target, want string) {
 		t.Helper()
 		out := p.run(t, "network", "trace", "w1", target)
-		if t.Log("\n" + out); !strings.Contains(out, want) {
+		t.Log("\n" + out)
+		if !strings.Contains(out, want) {
 			t.Errorf("the trace does not say %q", want)
 		}
 	}

@@ -251,7 +251,8 @@ func (k *contender) awaitHost(ctx context.Context, c *testCluster, host string) 
 			return err
 		}
 		err = roundTrip(conn, bufio.NewReader(conn), host)
-		if conn.Close(); err == nil {
+		conn.Close()
+		if err == nil {
 			return nil
 		}
 	}

@@ -304,7 +304,8 @@ func TestTraffic(t *testing.T) {
 				for _, e := range ready {
 					names = append(names, e.TargetRef.Name)
 				}
-				if slices.Sort(names); !slices.Equal(names, pods) {
+				slices.Sort(names)
+				if !slices.Equal(names, pods) {
 					return fmt.Errorf("they are %q", names)
 				}
 				return nil

@@ -240,7 +240,8 @@ func (s *simulation) runPods(prefix string, servers []*host, deadline time.Time)
 			})
 		})
 	}
-	if asking.Wait(); ctx.Err() != context.Canceled {
+	asking.Wait()
+	if ctx.Err() != context.Canceled {
 		s.t.Errorf("the pods %q do not all run in time; ready servers: %v", prefix, s.readyServers())
 	}
 }

@@ -156,7 +156,8 @@ func TestPublishedSiteUnderLoad(t *testing.T) {
 			}
 		})
 	}
-	if attempts.Wait(); len(recovered) == 0 {
+	attempts.Wait()
+	if len(recovered) == 0 {
 		t.Fatal("the site has not come back without the VIP's machine")
 	}
 	t.Logf("the VIP's machine unplugged: served again after %v", (<-recovered).Round(time.Millisecond))

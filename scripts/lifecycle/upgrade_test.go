@@ -110,7 +110,8 @@ func (s *site) write() func() {
 					t.Errorf("the acknowledged write %s is lost", name)
 				}
 			}
-			if t.Logf("%d acknowledged writes", count); count < 30 {
+			t.Logf("%d acknowledged writes", count)
+			if count < 30 {
 				t.Error("too few writes to show anything")
 			}
 		}

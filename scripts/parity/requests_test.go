@@ -196,7 +196,8 @@ func (s *session) request(line string) {
 	}
 	if verb == "POST" || verb == "PUT" || verb == "APPLY" {
 		u := unstructured.Unstructured{Object: body.(object)}
-		if u.SetGroupVersionKind(k.GVK); name != "" {
+		u.SetGroupVersionKind(k.GVK)
+		if name != "" {
 			u.SetName(name)
 		}
 	}

@@ -30,7 +30,8 @@ func TestPodsShareVolumeReads(t *testing.T) {
 			})
 			time.Sleep(time.Second)
 		}
-		if pods.Wait(); reads.Load() != 3 || refreshes.Load() != 150 {
+		pods.Wait()
+		if reads.Load() != 3 || refreshes.Load() != 150 {
 			t.Errorf("%d reads for %d refreshes, want 3 for 150", reads.Load(), refreshes.Load())
 		}
 	})

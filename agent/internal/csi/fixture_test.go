@@ -146,7 +146,8 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func (f *fixture) request() error {
-	if f.requests.Add(1); f.offline.Load() {
+	f.requests.Add(1)
+	if f.offline.Load() {
 		return errors.New("no server")
 	}
 	return nil

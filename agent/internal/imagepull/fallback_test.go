@@ -93,7 +93,8 @@ func TestASilentRegistryIsWaitedForOnce(t *testing.T) {
 		wait := func(want time.Duration) {
 			t.Helper()
 			got := begin(ctx, p, "a", "web")
-			if <-got.Done; got.Err != nil || time.Since(got.Began) > want {
+			<-got.Done
+			if got.Err != nil || time.Since(got.Began) > want {
 				t.Errorf("%v after %v, want an image within %v", got.Err, time.Since(got.Began), want)
 			}
 			loop.Sleep(ctx, time.Second)

@@ -113,7 +113,8 @@ func TestNewLogIsLinkedAtOnce(t *testing.T) {
 	for _, attempt := range []int{2, 3} { // before the first sync, and after it
 		path := filepath.Join(c.cfg.LogsDir, "shop_web-0_u1/server", strconv.Itoa(attempt)+".log")
 		writeAt(t, path, "new")
-		if c.Link(path); c.linked(t)[linkOf(attempt)] != "new" {
+		c.Link(path)
+		if c.linked(t)[linkOf(attempt)] != "new" {
 			t.Errorf("attempt %d: %q", attempt, c.linked(t))
 		}
 	}

@@ -55,7 +55,8 @@ func TestUsage(t *testing.T) {
 		return u
 	}
 	broken := httptest.NewRecorder()
-	if w.ServeHTTP(broken, httptest.NewRequest("GET", "/usage", nil)); broken.Code != 503 {
+	w.ServeHTTP(broken, httptest.NewRequest("GET", "/usage", nil))
+	if broken.Code != 503 {
 		t.Errorf("without the kernel's counters: %d", broken.Code)
 	}
 	host("cpu  10 0 10 80 0 0 0 0 0 0\n")

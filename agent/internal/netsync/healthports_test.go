@@ -56,7 +56,8 @@ func TestHealthPorts(t *testing.T) {
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if h.sync(ended); len(h.open) != 0 || !strings.Contains(ask(), "refused") {
+	h.sync(ended)
+	if len(h.open) != 0 || !strings.Contains(ask(), "refused") {
 		t.Errorf("after its end: %d open, %s", len(h.open), ask())
 	}
 }

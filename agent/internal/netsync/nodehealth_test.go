@@ -26,7 +26,8 @@ func TestNodeHealth(t *testing.T) {
 		h := nodeHealth{forwards: func() error { return c.err }, node: func() *corev1.Node { return c.node }}
 		for path, want := range map[string]int{"/healthz": c.healthz, "/livez": c.livez, "/metrics": 404} {
 			w := httptest.NewRecorder()
-			if h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil)); w.Code != want {
+			h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+			if w.Code != want {
 				t.Errorf("%s: %s is %d, want %d", name, path, w.Code, want)
 			}
 		}

@@ -86,7 +86,8 @@ func TestObserver(t *testing.T) {
 		}
 	}
 	wire.SetVerdict(nodes[0], wire.Lost, time.Now())
-	if o.setNodes(nodes, others); !beat.unreachable || len(beat.probes()) > 0 || isolated {
+	o.setNodes(nodes, others)
+	if !beat.unreachable || len(beat.probes()) > 0 || isolated {
 		t.Errorf("a lost node must speed up its heartbeat, and report nobody: %t, %v", beat.unreachable, beat.probes())
 	}
 }

@@ -110,7 +110,8 @@ func TestNodeIsNotReadyBeforeItsDNSServerIsChecked(t *testing.T) {
 	var st corev1.NodeStatus
 	expect := func(when string, n *Reporter, want bool) {
 		t.Helper()
-		if n.status(&st); nodewatch.IsReady(&corev1.Node{Status: st}) != want {
+		n.status(&st)
+		if nodewatch.IsReady(&corev1.Node{Status: st}) != want {
 			t.Errorf("%s: %+v", when, st.Conditions)
 		}
 	}

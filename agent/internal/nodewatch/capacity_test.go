@@ -19,7 +19,8 @@ func TestChangedCapacityTriggersAReport(t *testing.T) {
 			Capacity:   corev1.ResourceList{"example.com/license": resource.MustParse(step.amount)},
 			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
 		}}
-		if w.notify(); len(reports) != step.want {
+		w.notify()
+		if len(reports) != step.want {
 			t.Fatalf("step %d: %d reports, want %d", i, len(reports), step.want)
 		}
 		if step.want > 0 {

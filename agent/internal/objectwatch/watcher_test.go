@@ -58,7 +58,8 @@ func TestWatcher(t *testing.T) {
 			time.Sleep(after)
 			synctest.Wait()
 			locked(func() {
-				if slices.Sort(told); !slices.Equal(told, want) || len(open) != watches {
+				slices.Sort(told)
+				if !slices.Equal(told, want) || len(open) != watches {
 					t.Errorf("%s: %d watches told %q, want %d and %q", what, len(open), told, watches, want)
 				}
 				told = nil

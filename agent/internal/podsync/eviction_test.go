@@ -328,7 +328,8 @@ func TestImagesGoBeforePods(t *testing.T) {
 				n.runtime.disk = map[string]tree.Usage{"a": {Bytes: c.written * unit}}
 				n.runtime.mu.Unlock()
 				n.run(agenttest.Pod("a"))
-				if n.after(time.Second); c.idle {
+				n.after(time.Second)
+				if c.idle {
 					n.after(minAge)
 				}
 				cfg := n.eviction

@@ -140,7 +140,8 @@ func TestHookEndsWithItsContainer(t *testing.T) {
 			t.Errorf("%d hooks have returned after %q", got, asked)
 		}
 		n.cluster.Delete(0)
-		if n.after(5 * time.Second); returned.Load() != 2 || n.cluster.Pod() != nil {
+		n.after(5 * time.Second)
+		if returned.Load() != 2 || n.cluster.Pod() != nil {
 			t.Errorf("%d hooks have returned after the pod's end", returned.Load())
 		}
 	})
@@ -468,7 +469,8 @@ func TestPodEndsWhenReplacedElsewhere(t *testing.T) {
 			t.Errorf("here is still %+v", left)
 		}
 		before := requests.Load()
-		if n.after(time.Minute); requests.Load() != before {
+		n.after(time.Minute)
+		if requests.Load() != before {
 			t.Error("its status is still to be reported")
 		}
 	})

@@ -18,10 +18,12 @@ func TestMovedPodLeavesItsServicesBeforeItStops(t *testing.T) {
 		n.after(time.Minute)
 		stopped := func() bool { return slices.Contains(n.runtime.requests(), "stop a 30s") }
 		n.cluster.Delete(30)
-		if n.after(movedPodDelay - time.Millisecond); stopped() {
+		n.after(movedPodDelay - time.Millisecond)
+		if stopped() {
 			t.Error("it was stopped at once")
 		}
-		if n.after(time.Millisecond); !stopped() {
+		n.after(time.Millisecond)
+		if !stopped() {
 			t.Errorf("it did not get its whole grace period after the delay: %q", n.runtime.requests())
 		}
 	})
@@ -38,10 +40,12 @@ func TestMovedPodWaitsForLateEndpointSlices(t *testing.T) {
 			n.after(time.Until(updated) - late)
 			stopped := func() bool { return slices.Contains(n.runtime.requests(), "stop a 30s") }
 			n.cluster.Delete(30)
-			if n.after(want - time.Millisecond); stopped() {
+			n.after(want - time.Millisecond)
+			if stopped() {
 				t.Errorf("slices that are %v late: it was stopped before %v", late, want)
 			}
-			if n.after(time.Millisecond); !stopped() {
+			n.after(time.Millisecond)
+			if !stopped() {
 				t.Errorf("slices that are %v late: it still runs after %v", late, want)
 			}
 		})

@@ -42,7 +42,8 @@ func TestNormalize(t *testing.T) {
 func TestEscapedSlashSurvivesInvalidBytes(t *testing.T) {
 	for c := range 256 {
 		var u url.URL
-		if setPath(&u, "/a%2Fb"+string([]byte{byte(c)})+"20"); !strings.HasPrefix(u.RequestURI(), "/a%2Fb") {
+		setPath(&u, "/a%2Fb"+string([]byte{byte(c)})+"20")
+		if !strings.HasPrefix(u.RequestURI(), "/a%2Fb") {
 			t.Errorf("with byte %#x the backend gets %s", c, u.RequestURI())
 		}
 	}

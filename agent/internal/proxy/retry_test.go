@@ -74,7 +74,8 @@ func TestOnlyIdempotentRequestsAreRepeated(t *testing.T) {
 		}
 		arrived.Store(0)
 		got := f.send(c.method, "/crash", strings.NewReader(strings.Repeat("x", c.size)), "Idempotency-Key", "1")
-		if want(t, got, map[int32]string{1: "502", 2: "200"}[c.sends]); arrived.Load() != c.sends {
+		want(t, got, map[int32]string{1: "502", 2: "200"}[c.sends])
+		if arrived.Load() != c.sends {
 			t.Errorf("%+v arrived %d times", c, arrived.Load())
 		}
 	}
@@ -196,7 +197,8 @@ func TestDrainClosesNoIdleConnection(t *testing.T) {
 	drained := f.server.drain()
 	must(io.WriteString(c, get))
 	last := must(http.ReadResponse(responses, nil))
-	if want(t, summary(last, nil), "200 web"); !last.Close {
+	want(t, summary(last, nil), "200 web")
+	if !last.Close {
 		t.Error("the client was not told to reconnect")
 	}
 	<-drained

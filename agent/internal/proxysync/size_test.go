@@ -50,7 +50,8 @@ func TestTheSmallestNodeAdmitsAFullNamespace(t *testing.T) {
 		}
 		table := result.Endpoints(func(ingress.Name) []*ingress.Slice { return []*ingress.Slice{slice} })
 		left := remaining(reflect.ValueOf(table), tableBudget(minMemory))
-		if t.Logf("%s: %d KiB are left", name, left>>10); left < 0 {
+		t.Logf("%s: %d KiB are left", name, left>>10)
+		if left < 0 {
 			t.Errorf("%s: the table is not admitted", name)
 		}
 		for key, b := range table.Backends {

@@ -220,7 +220,8 @@ func TestOnlyAnIngressNodeWatches(t *testing.T) {
 			t.Errorf("the condition is %v, and the watches are %v", c, w.watching())
 		}
 		w.want("with Gateway API but no ReferenceGrants", w.mark(wire.IngressWithGateways), "a/first 10.42.0.1:8080")
-		if w.want("after the mark is gone", w.mark(""), "stop"); len(w.watching()) > 0 {
+		w.want("after the mark is gone", w.mark(""), "stop")
+		if len(w.watching()) > 0 {
 			t.Errorf("the watches %v stay", w.watching())
 		}
 	})

@@ -46,7 +46,8 @@ func TestOnlyTheSelfTestTakesANodeOutOfService(t *testing.T) {
 			}
 		}
 		c.Suspect()
-		if check(10); pods != 1 {
+		check(10)
+		if pods != 1 {
 			t.Errorf("%d test pods after one failed start", pods)
 		}
 		want("a tenant's pod has failed", "")

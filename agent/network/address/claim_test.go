@@ -87,14 +87,16 @@ func TestUnpluggedHolder(t *testing.T) {
 		old.setIsolated(w.now, notices)
 		next.set(w.now, Claim{Mine: true})
 		w.claims = []*claim{next}
-		if w.run(probeInterval + 20*time.Millisecond); !next.held {
+		w.run(probeInterval + 20*time.Millisecond)
+		if !next.held {
 			t.Fatal("the successor needs more than one question")
 		}
 		w.run(15 * time.Second)
 		if w.claims = []*claim{old, next}; !notices {
 			old.set(w.now, Claim{}) // it has reached a server
 		}
-		if w.run(2 * probeInterval); old.held || !next.held {
+		w.run(2 * probeInterval)
+		if old.held || !next.held {
 			t.Errorf("after its return (it noticed the cut: %t) the holders are %v", notices, w.holders())
 		}
 	}

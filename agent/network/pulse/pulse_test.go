@@ -82,7 +82,8 @@ func TestWhoIsLost(t *testing.T) {
 	}
 	s.down = func(netip.Addr) bool { return true }
 	s.run(time.Minute)
-	if want("without ICMP"); len(s.silent) != 5 || s.silent[address(0)].State != wire.ProbeUnknown {
+	want("without ICMP")
+	if len(s.silent) != 5 || s.silent[address(0)].State != wire.ProbeUnknown {
 		t.Fatalf("without ICMP: %v", s.silent)
 	}
 	s.down = func(netip.Addr) bool { return false }
@@ -91,7 +92,8 @@ func TestWhoIsLost(t *testing.T) {
 	s.down = func(ip netip.Addr) bool { return ip == address(1) || ip == address(17) }
 	cut := s.now
 	s.run(350 * time.Millisecond)
-	if want("after 350 ms"); s.silent[address(1)] != (Silence{"1", wire.ProbeSuspect, cut}) {
+	want("after 350 ms")
+	if s.silent[address(1)] != (Silence{"1", wire.ProbeSuspect, cut}) {
 		t.Fatalf("after 350 ms: %v", s.silent)
 	}
 	s.watch.SetPeers(peers(25)) // which says nothing new
@@ -115,11 +117,13 @@ func TestNoAlarmOnABadNetwork(t *testing.T) {
 	}{{0.05, 0}, {0, 80 * time.Millisecond}, {0.05, 80 * time.Millisecond}, {0.1, 300 * time.Millisecond}} {
 		s := newNetwork(10)
 		s.loss, s.rtt = c.loss, c.rtt
-		if s.run(20 * time.Minute); s.failures > 0 {
+		s.run(20 * time.Minute)
+		if s.failures > 0 {
 			t.Errorf("%d alarms in 20 minutes with %v loss and an RTT of %v", s.failures, c.loss, c.rtt)
 		}
 		s.down = func(ip netip.Addr) bool { return ip == address(0) }
-		if s.run(2 * time.Second); !Failed(s.silent)["0"] {
+		s.run(2 * time.Second)
+		if !Failed(s.silent)["0"] {
 			t.Errorf("no alarm after 2 s with %v loss and an RTT of %v", c.loss, c.rtt)
 		}
 	}
@@ -132,7 +136,8 @@ func TestPausedObserverAccusesNobody(t *testing.T) {
 		s.inFlight, s.now = nil, s.now.Add(30*time.Second)
 		s.run(0)
 	}
-	if s.run(time.Second); s.failures > 0 || len(s.silent) > 0 {
+	s.run(time.Second)
+	if s.failures > 0 || len(s.silent) > 0 {
 		t.Errorf("%d alarms, silent: %v", s.failures, s.silent)
 	}
 }
@@ -145,7 +150,8 @@ func TestProbeTrafficIsConstant(t *testing.T) {
 			t.Errorf("%d probes a second with %d peers, want 35", rate, n)
 		}
 		s.probes, s.down = 0, func(netip.Addr) bool { return true }
-		if s.run(time.Minute); s.probes/60 > 120 {
+		s.run(time.Minute)
+		if s.probes/60 > 120 {
 			t.Errorf("%d probes a second with %d dead peers", s.probes/60, n)
 		}
 	}

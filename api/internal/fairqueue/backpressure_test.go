@@ -181,7 +181,8 @@ func TestAbandonedRequestsResumeNothing(t *testing.T) {
 		for _, end := range ends {
 			end()
 		}
-		if s.rest(t); len(s.list(&s.resumed)) != conns {
+		s.rest(t)
+		if len(s.list(&s.resumed)) != conns {
 			t.Errorf("afterwards %v were resumed", s.list(&s.resumed))
 		}
 	})
@@ -196,7 +197,8 @@ func TestRequestsOfPausedConnectionsAreShed(t *testing.T) {
 			for conn := range conns {
 				s.send("p", "a", fmt.Sprint(conn), 2, time.Hour)
 			}
-			if s.rest(t); int(s.failed.Load()) != shed || len(s.list(&s.resumed)) != conns {
+			s.rest(t)
+			if int(s.failed.Load()) != shed || len(s.list(&s.resumed)) != conns {
 				t.Errorf("%d connections: %d requests failed, want %d; resumed %v", conns, s.failed.Load(), shed, s.list(&s.resumed))
 			}
 		})
@@ -212,7 +214,8 @@ func TestSparedRequestsAreShedLater(t *testing.T) {
 		s.send("p", "a", "first", 2, time.Hour)
 		time.Sleep(maxPausedWait + targetLatency/2)
 		s.send("p", "a", "second", 2, time.Hour)
-		if time.Sleep(targetLatency); s.failed.Load() != 2 {
+		time.Sleep(targetLatency)
+		if s.failed.Load() != 2 {
 			t.Errorf("%d requests failed, want 2", s.failed.Load())
 		}
 	})

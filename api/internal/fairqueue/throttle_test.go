@@ -172,7 +172,8 @@ func TestOneTimeoutStarvesNobody(t *testing.T) {
 		}
 		time.Sleep(clientTimeout)
 		s.throttle.queue.gaveUp(Client{"a", FlowPeople}, clientTimeout)
-		if all.Wait(); failed.Load() > 0 {
+		all.Wait()
+		if failed.Load() > 0 {
 			t.Errorf("%d requests timed out", failed.Load())
 		}
 	})

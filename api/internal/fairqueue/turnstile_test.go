@@ -23,7 +23,8 @@ func TestTurnstileLetsOthersRun(t *testing.T) {
 		runtime.Gosched()
 		most = max(most, served.Load()-before)
 	}
-	if all.Wait(); most > burst/5 {
+	all.Wait()
+	if most > burst/5 {
 		t.Errorf("it waited behind %d of %d requests", most, burst)
 	}
 }

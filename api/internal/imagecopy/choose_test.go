@@ -126,7 +126,8 @@ func TestCovers(t *testing.T) {
 		"host": func(p *corev1.Pod) { p.Spec.HostPID = true },
 	} {
 		more := pod()
-		if edit(more); covers(pod(), more) && confined(more) {
+		edit(more)
+		if covers(pod(), more) && confined(more) {
 			t.Errorf("a pod with another %s is trusted to one node", name)
 		}
 	}

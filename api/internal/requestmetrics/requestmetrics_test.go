@@ -49,7 +49,8 @@ func TestTerminationsAreTheServersOwn(t *testing.T) {
 		}
 		m, series := New(), make(chan prometheus.Metric, 1)
 		m.Observe(&info, c.status, 0)
-		if m.terminations.Collect(series); len(series) != c.want {
+		m.terminations.Collect(series)
+		if len(series) != c.want {
 			t.Errorf("%+v is counted wrongly", c)
 		}
 	}

@@ -198,7 +198,8 @@ func TestRaftFollowsTheTuner(t *testing.T) {
 			{"just after a pause", func() { tuner.SetIdle(false) }, 650 * ms},
 			{"later", func() { time.Sleep(cfg.Heartbeat); tuner.Tick(false) }, cfg.Heartbeat},
 		} {
-			if step.event(); leader.ReloadableConfig().HeartbeatTimeout != step.heartbeat {
+			step.event()
+			if leader.ReloadableConfig().HeartbeatTimeout != step.heartbeat {
 				t.Errorf("%s: the follower has %+v", step.name, leader.ReloadableConfig())
 			}
 		}

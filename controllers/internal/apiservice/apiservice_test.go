@@ -16,7 +16,8 @@ func TestAPIServiceConditions(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		probed := probeResults{}
 		planner := func() plan.Func { return plantest.Gathering(probed, (&controller{}).plan) }
-		if c.SettleNew(planner); c.Store.View().Count(res.APIServices, "") > 0 {
+		c.SettleNew(planner)
+		if c.Store.View().Count(res.APIServices, "") > 0 {
 			t.Fatal("APIServices were created before all servers know them")
 		}
 		c.AllowExtensions()

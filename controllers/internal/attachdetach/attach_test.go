@@ -162,7 +162,8 @@ func (c *csiCluster) attachedTo(want string) {
 	for _, g := range attachdetach.GrantsOf(plantest.All[*corev1.PersistentVolume](c.Cluster, res.Volumes, "")) {
 		got = append(got, g.Node())
 	}
-	if slices.Sort(got); strings.Join(got, " ") != want {
+	slices.Sort(got)
+	if strings.Join(got, " ") != want {
 		c.T.Fatalf("attached to %v, want %q", got, want)
 	}
 }
@@ -242,7 +243,8 @@ func TestAttachmentsOfASharedVolume(t *testing.T) {
 		c.disk("data", "data", corev1.ReadWriteMany)
 		c.user("a", "data", "w1", "")
 		c.user("b", "data", "w2", "")
-		if c.work(); len(c.attachments()) != 2 {
+		c.work()
+		if len(c.attachments()) != 2 {
 			c.T.Fatalf("%d attachments", len(c.attachments()))
 		}
 		time.Sleep(attachdetach.AttacherTimeout)
@@ -315,10 +317,12 @@ func TestDetachFromALostNode(t *testing.T) {
 				c.user("new", "data", "w2", "")
 				c.work()
 				time.Sleep(time.Until(due) - time.Second)
-				if c.work(); c.attachments()[0].DeletionTimestamp != nil {
+				c.work()
+				if c.attachments()[0].DeletionTimestamp != nil {
 					c.T.Fatal("detached while a pod may write")
 				}
-				if time.Sleep(time.Until(due)); tt.after == never {
+				time.Sleep(time.Until(due))
+				if tt.after == never {
 					c.attachedTo("w1")
 					c.WantEvents("FailedAttachVolume", 1, "sheepctl taint node w1 node.kubernetes.io/out-of-service")
 					plantest.Edit(c.Cluster, plantest.Node("w1"), asOutOfService)
@@ -400,7 +404,8 @@ func TestAttachmentsChangedByHand(t *testing.T) {
 		c.forceDelete(next)
 		c.attachedTo("")
 		c.forceDelete(plantest.Node("w2"))
-		if c.work(); c.Exists(testCSINode("w2")) {
+		c.work()
+		if c.Exists(testCSINode("w2")) {
 			c.T.Error("a CSINode has outlived its Node")
 		}
 	})

@@ -104,7 +104,8 @@ func TestGrantFollowsItsPod(t *testing.T) {
 		c.reportUse("w2")
 		c.attachedTo("")
 		c.user("back", "data", "w1", "")
-		if c.attachedTo("w1"); volumeutil.GrantOf(c.source("data")) == first {
+		c.attachedTo("w1")
+		if volumeutil.GrantOf(c.source("data")) == first {
 			c.T.Error("an agent cannot tell the new grant from the old one")
 		}
 		for _, name := range []string{"data", "alias"} {
@@ -151,7 +152,8 @@ func TestSchedulerPrefersTheNodeWithTheGrant(t *testing.T) {
 		}
 		plantest.Edit(c.Cluster, plantest.Node(node), func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		last := c.user("last", "data", "", "")
-		if c.attachedTo(node); plantest.Read(c.Cluster, last).Spec.NodeName == "" {
+		c.attachedTo(node)
+		if plantest.Read(c.Cluster, last).Spec.NodeName == "" {
 			c.T.Error("a preference keeps the pod from being scheduled")
 		}
 	})

@@ -97,7 +97,8 @@ func (a *modelAgent) start() {
 		case u.step == useReported && a.hasAttachment():
 			u.step++
 		case u.step == useMounted:
-			if a.heartbeat(); lease == 0 || a.wanted(u) {
+			a.heartbeat()
+			if lease == 0 || a.wanted(u) {
 				u.step, u.expires = useRunning, time.Now().Add(lease)
 			}
 		case u.step == useRunning && !u.writes():

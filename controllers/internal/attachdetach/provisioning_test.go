@@ -60,7 +60,8 @@ func TestCSIVolumesAreReleasedToTheirProvisioner(t *testing.T) {
 			case "static":
 				plantest.Edit(c.Cluster, v, func(v *corev1.PersistentVolume) { v.Annotations = nil })
 			}
-			if c.work(); plantest.Read(c.Cluster, v).Status.Phase != corev1.VolumeBound {
+			c.work()
+			if plantest.Read(c.Cluster, v).Status.Phase != corev1.VolumeBound {
 				c.T.Errorf("%s: released under its claim", story)
 			}
 			if story == "surplus" {
@@ -99,12 +100,14 @@ func TestCSIResizerAndAttributesClass(t *testing.T) {
 		}
 		plantest.Remove(c.Cluster, class)
 		for _, user := range []plan.Object{claim, v} {
-			if c.work(); !c.Exists(class) {
+			c.work()
+			if !c.Exists(class) {
 				c.T.Fatalf("the class is gone while %s names it", plan.KeyOf(user))
 			}
 			c.forceDelete(user)
 		}
-		if c.work(); c.Exists(class) {
+		c.work()
+		if c.Exists(class) {
 			c.T.Error("the unused class stays")
 		}
 	})
@@ -117,11 +120,13 @@ func TestCSIVolumeIsNotReleasedWhileItIsPublished(t *testing.T) {
 		plantest.Remove(c.Cluster, pod)
 		plantest.Remove(c.Cluster, claim)
 		c.EndPod(plantest.Read(c.Cluster, pod), 0)
-		if c.work(); !c.Exists(claim) {
+		c.work()
+		if !c.Exists(claim) {
 			c.T.Fatal("the claim is gone before its pod")
 		}
 		c.forceDelete(pod)
-		if c.work(); c.Exists(claim) {
+		c.work()
+		if c.Exists(claim) {
 			c.T.Error("the claim has outlived its pod")
 		}
 	})

@@ -205,7 +205,8 @@ func TestCSICostsTheSameForAnyNumberOfVolumes(t *testing.T) {
 			}
 		})
 	}
-	if t.Log(costs); costs[1] > costs[0]+10 {
+	t.Log(costs)
+	if costs[1] > costs[0]+10 {
 		t.Errorf("a new volume and its pod cost %d reads beside 30 volumes, and %d beside 330", costs[0], costs[1])
 	}
 }

@@ -294,7 +294,8 @@ func TestRefusedRescaleIsNotRemembered(t *testing.T) {
 	h.changed(first.Time, 3)
 	h.confirm(&first)
 	h.changed(second.Time, 4)
-	if h.confirm(&first); len(h.changes) != 1 || h.changes[0].n != 3 {
+	h.confirm(&first)
+	if len(h.changes) != 1 || h.changes[0].n != 3 {
 		t.Errorf("changes %+v", h.changes)
 	}
 }

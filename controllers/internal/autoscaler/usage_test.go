@@ -119,7 +119,8 @@ func TestMeasurementsStayOutOfTheLog(t *testing.T) {
 			t.Errorf("%d revisions for small changes of the usage", now-before)
 		}
 		s.load = 175
-		if s.look(); s.Store.View().Revision() == before {
+		s.look()
+		if s.Store.View().Revision() == before {
 			t.Error("the status does not follow the usage")
 		}
 	})
@@ -146,7 +147,8 @@ func TestOnlyNodesWithPodsOfAutoscalersAreAsked(t *testing.T) {
 		}
 		plantest.Remove(s.Cluster, s.hpa)
 		asked = nil
-		if sources.gatherUsage(t.Context(), w); asked != nil {
+		sources.gatherUsage(t.Context(), w)
+		if asked != nil {
 			t.Errorf("without autoscalers %v are asked", asked)
 		}
 	})

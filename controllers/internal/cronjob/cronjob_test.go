@@ -214,11 +214,13 @@ func TestNewScheduleHasNoMissedRuns(t *testing.T) {
 			cron.Spec.Schedule = "0 3 * * *"
 			resource.RecordScheduleChange(cron, old, time.Now())
 		})
-		if c.Settle(Plan); len(c.Jobs()) != 0 || len(c.EventReasons()) != 0 {
+		c.Settle(Plan)
+		if len(c.Jobs()) != 0 || len(c.EventReasons()) != 0 {
 			t.Errorf("at 09:00: Jobs %v, events %v", c.Jobs(), c.EventReasons())
 		}
 		time.Sleep(19 * time.Hour)
-		if c.Settle(Plan); len(c.Jobs()) != 1 {
+		c.Settle(Plan)
+		if len(c.Jobs()) != 1 {
 			t.Errorf("at 04:00 on the next day: Jobs %v", c.Jobs())
 		}
 	})

@@ -200,7 +200,8 @@ func TestDaemonSets(t *testing.T) {
 				for _, r := range plantest.All[*appsv1.ControllerRevision](c, res.ControllerRevisions, "default") {
 					got = append(got, r.Revision)
 				}
-				if slices.Sort(got); !slices.Equal(got, numbers) {
+				slices.Sort(got)
+				if !slices.Equal(got, numbers) {
 					t.Errorf("%s: revisions %v, want %v", when, got, numbers)
 				}
 			}

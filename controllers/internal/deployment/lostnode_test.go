@@ -108,7 +108,8 @@ func TestReplacementStaysIfTheOriginalIsGone(t *testing.T) {
 				work(c)
 				end(c)
 				c.Settle(Plan)
-				if wantCounts(c, d, 3, 3); c.Placement()["c"] != 0 {
+				wantCounts(c, d, 3, 3)
+				if c.Placement()["c"] != 0 {
 					t.Errorf("the pods are on %v", c.Placement())
 				}
 			})
@@ -218,7 +219,8 @@ func TestEarlyReplacementRespectsQuotasAndBudgets(t *testing.T) {
 			Spec: policyv1.PodDisruptionBudgetSpec{Selector: d.Spec.Selector, MaxUnavailable: new(intstr.FromInt32(1))}})
 		wantAllowed := func(n int32) {
 			t.Helper()
-			if c.Settle(disruption.Plan); plantest.Read(c, budget).Status.DisruptionsAllowed != n {
+			c.Settle(disruption.Plan)
+			if plantest.Read(c, budget).Status.DisruptionsAllowed != n {
 				t.Fatalf("want %d disruptions allowed: %+v", n, plantest.Read(c, budget).Status)
 			}
 		}
@@ -266,7 +268,8 @@ func TestEarlyReplacementKeepsPlacementRules(t *testing.T) {
 				c.Judge("c", wire.Reachable)
 				time.Sleep(returnDelay)
 				work(c)
-				if wantCounts(c, d, test.replicas, test.replicas); !c.Exists(original) {
+				wantCounts(c, d, test.replicas, test.replicas)
+				if !c.Exists(original) {
 					t.Error("the original was deleted")
 				}
 			})

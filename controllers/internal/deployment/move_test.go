@@ -50,7 +50,8 @@ func TestDrainedPodGetsAReplacementAndStaysUntilItIsEvicted(t *testing.T) {
 		replacement := podOn(c, "b")
 		plantest.Remove(c, pod)
 		work(c)
-		if wantCounts(c, d, 1, 1); !c.Exists(replacement) {
+		wantCounts(c, d, 1, 1)
+		if !c.Exists(replacement) {
 			t.Error("the replacement was deleted")
 		}
 	})
@@ -119,7 +120,8 @@ func TestRolloutDuringAMoveKeepsItsSurge(t *testing.T) {
 			c.Settle(Plan)
 			plantest.Edit(c, d, plantest.WithImage("v2"))
 			work(c)
-			if wantCounts(c, d, 2, 2); c.ReplicaSetSizes()["v2"] != 2 {
+			wantCounts(c, d, 2, 2)
+			if c.ReplicaSetSizes()["v2"] != 2 {
 				t.Errorf("%s: the rollout stands at %v", reason, c.ReplicaSetSizes())
 			}
 		})

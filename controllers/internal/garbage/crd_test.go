@@ -34,7 +34,8 @@ func TestCRDDeletion(t *testing.T) {
 		plain, held := plantest.CreateWidget(c, "plain", 1), plantest.CreateWidget(c, "held", 1, "example.com/hold")
 		pod := createPodOf(c, plain)
 		sweep := workqueue.Sweep{Resources: collectedResources(), More: res.Custom}
-		if sweep.Restart(); !slices.Contains(sweep.Next(c.Store.View(), 1000), plan.KeyOf(plain)) {
+		sweep.Restart()
+		if !slices.Contains(sweep.Next(c.Store.View(), 1000), plan.KeyOf(plain)) {
 			t.Error("the sweep misses custom objects")
 		}
 		want := func(want ...bool) {
@@ -68,11 +69,13 @@ func TestCRDNameConflicts(t *testing.T) {
 		}
 		// As if both had been created at the same time.
 		plantest.Edit(c, second, func(crd *plantest.CRD) { new(resource.Registry).Establish(crd, time.Now()) })
-		if c.Settle(PlanCRDs); !served(first) || served(second) || served(third) {
+		c.Settle(PlanCRDs)
+		if !served(first) || served(second) || served(third) {
 			t.Error("the oldest CRD does not have the kind for itself")
 		}
 		plantest.Remove(c, first)
-		if c.Settle(PlanCRDs); served(second) == served(third) {
+		c.Settle(PlanCRDs)
+		if served(second) == served(third) {
 			t.Error("not exactly one CRD has got the free kind")
 		}
 	})
@@ -110,10 +113,12 @@ func TestGarbageCollectorLeavesNamespacesToBeEmptied(t *testing.T) {
 			ns := plantest.Create(c, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
 			secret := plantest.Create(c, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: name, Name: "a"}})
 			begin(c, ns)
-			if c.Settle(Plan); plantest.Read(c, ns).Status.Phase != corev1.NamespaceTerminating {
+			c.Settle(Plan)
+			if plantest.Read(c, ns).Status.Phase != corev1.NamespaceTerminating {
 				t.Errorf("%s: not terminating", name)
 			}
-			if c.Settle(namespace.Plan); c.Exists(ns) || c.Exists(secret) {
+			c.Settle(namespace.Plan)
+			if c.Exists(ns) || c.Exists(secret) {
 				t.Errorf("%s: the namespace or its Secret is left", name)
 			}
 		})
@@ -135,7 +140,8 @@ func TestGarbageCollectorKeepsDependentsOfUnreadableOwners(t *testing.T) {
 		pod := createPodOf(c, widget) // as v1alpha1
 		stays := func(why string) {
 			t.Helper()
-			if c.Settle(Plan); !c.Exists(pod) {
+			c.Settle(Plan)
+			if !c.Exists(pod) {
 				t.Fatalf("collected although %s", why)
 			}
 		}
@@ -147,7 +153,8 @@ func TestGarbageCollectorKeepsDependentsOfUnreadableOwners(t *testing.T) {
 		plantest.Remove(c, widget)
 		stays("an extension API server has its owner")
 		plantest.Remove(c, crd)
-		if c.Settle(PlanCRDs); c.Exists(crd) {
+		c.Settle(PlanCRDs)
+		if c.Exists(crd) {
 			t.Error("the CRD waits for a dependent that is never collected")
 		}
 		stays("its owner's kind is unknown")

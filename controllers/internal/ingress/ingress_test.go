@@ -187,7 +187,8 @@ func TestAddressesFollowTheEvidence(t *testing.T) {
 		plantest.Edit(f.Cluster, i, func(i *networkingv1.Ingress) { i.Spec.IngressClassName = new("nginx") })
 		f.elect()
 		f.wantMarked("")
-		if f.wantAddresses(i, ""); !maps.Equal(f.grants("default"), map[string]string{"released-hosts": "a.org"}) {
+		f.wantAddresses(i, "")
+		if !maps.Equal(f.grants("default"), map[string]string{"released-hosts": "a.org"}) {
 			t.Errorf("the grants are %v, want only the released name", f.grants("default"))
 		}
 	})
@@ -299,7 +300,8 @@ func TestHandWrittenEndpointsAreVerified(t *testing.T) {
 		plantest.Create(f.Cluster, slice)
 		want := func(addresses string) {
 			t.Helper()
-			if f.settle(); f.grants("default")[wire.GrantedAddresses] != addresses {
+			f.settle()
+			if f.grants("default")[wire.GrantedAddresses] != addresses {
 				t.Errorf("the grants are %q, want the addresses %q", f.grants("default"), addresses)
 			}
 		}

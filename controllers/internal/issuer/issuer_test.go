@@ -119,7 +119,8 @@ func TestNothingIsWrittenOrSentUnasked(t *testing.T) {
 		in.Annotations = nil
 		c.publish(in)
 		before := c.Store.View().Revision()
-		if c.pass(day); c.Store.View().Revision() != before || len(f.calls) > 0 {
+		c.pass(day)
+		if c.Store.View().Revision() != before || len(f.calls) > 0 {
 			t.Errorf("revision %d after %d, tasks %v", c.Store.View().Revision(), before, f.calls)
 		}
 	})
@@ -134,7 +135,8 @@ func TestTermsAreAcceptedForOneCA(t *testing.T) {
 			t.Fatalf("tasks %v", f.calls)
 		}
 		c.accept(testDirectory + "2")
-		if c.pass(time.Second); c.leaf("web") == nil || c.status("web").Problem != "" {
+		c.pass(time.Second)
+		if c.leaf("web") == nil || c.status("web").Problem != "" {
 			t.Fatalf("status %+v", c.status("web"))
 		}
 		c.accept(testDirectory) // as from a staging CA to the real one
@@ -179,11 +181,13 @@ func TestWaitsOutliveTheLeaderAndTheIngress(t *testing.T) {
 		c.pass(4*time.Hour - time.Minute)
 		f.want(t, task.PlaceOrder, 1)
 		c.wantEvent(reasonRateLimited, "next try at 2000-01-01T05:00:00Z")
-		if c.pass(2 * time.Minute); c.leaf("web") == nil {
+		c.pass(2 * time.Minute)
+		if c.leaf("web") == nil {
 			t.Fatalf("status %+v", c.status("web"))
 		}
 		plantest.Remove(c.Cluster, in)
-		if c.pass(8 * day); c.status("web").Secret != "" || c.leaf("web") == nil {
+		c.pass(8 * day)
+		if c.status("web").Secret != "" || c.leaf("web") == nil {
 			t.Error("the record must go, and the Secret stay")
 		}
 	})
@@ -235,7 +239,8 @@ func TestFailuresBackOffAndHeal(t *testing.T) {
 					t.Errorf("%d tries in an hour, status %+v", n, c.status("web"))
 				}
 				f.heal()
-				if c.pass(time.Hour); c.leaf("web") == nil || c.status("web").Problem != "" {
+				c.pass(time.Hour)
+				if c.leaf("web") == nil || c.status("web").Problem != "" {
 					t.Errorf("status %+v", c.status("web"))
 				}
 			})
@@ -249,7 +254,8 @@ func TestUnknownAccountIsRegisteredAgain(t *testing.T) {
 		c.publishWeb()
 		f.heal()
 		c.pass(time.Minute)
-		if f.want(t, task.Register, 2); c.leaf("web") == nil {
+		f.want(t, task.Register, 2)
+		if c.leaf("web") == nil {
 			t.Errorf("status %+v", c.status("web"))
 		}
 	})
@@ -285,13 +291,15 @@ func TestForeignSecretsAreNeverChanged(t *testing.T) {
 			bubble(t, func(t *testing.T, c *cluster, f *fakeCA) {
 				c.publishWeb()
 				theirs := plantest.Edit(c.Cluster, c.secret("web"), edit)
-				if c.pass(10 * day); c.secret("web").ResourceVersion != theirs.ResourceVersion {
+				c.pass(10 * day)
+				if c.secret("web").ResourceVersion != theirs.ResourceVersion {
 					t.Error("the Secret has changed")
 				}
 				f.want(t, task.PlaceOrder, 1)
 				c.wantEvent("SecretNotManaged", "delete it")
 				c.deleteSecret()
-				if c.pass(time.Second); c.leaf("web") == nil {
+				c.pass(time.Second)
+				if c.leaf("web") == nil {
 					t.Errorf("status %+v", c.status("web"))
 				}
 			})
@@ -321,7 +329,8 @@ func TestDeniedSecretIsNotOrderedAgain(t *testing.T) {
 		c.wantEvent("FailedCreate", "quota")
 		plantest.Remove(c.Cluster, quota)
 		c.pass(time.Second)
-		if f.want(t, task.PlaceOrder, 1); c.leaf("web") == nil {
+		f.want(t, task.PlaceOrder, 1)
+		if c.leaf("web") == nil {
 			t.Errorf("status %+v", c.status("web"))
 		}
 	})
@@ -337,7 +346,8 @@ func TestOnlyOwnHostsAreCertified(t *testing.T) {
 		} {
 			c.grant("default", "www.example.com")
 			plantest.Edit(c.Cluster, in, func(in *networkingv1.Ingress) { in.Spec.TLS[0].Hosts = tc.hosts })
-			if c.pass(time.Second); !slices.Equal(c.leaf("web").DNSNames, tc.want) {
+			c.pass(time.Second)
+			if !slices.Equal(c.leaf("web").DNSNames, tc.want) {
 				t.Errorf("names %v, want %v", c.leaf("web").DNSNames, tc.want)
 			}
 		}
@@ -439,14 +449,16 @@ func TestPrivateCA(t *testing.T) {
 		}
 		c.wantEvent("PrivateCAMissing", "delete the TLS Secrets of all sites")
 		c.deleteSecret()
-		if c.pass(time.Second); bytes.Equal(c.secret("web").Data[caKey], old) {
+		c.pass(time.Second)
+		if bytes.Equal(c.secret("web").Data[caKey], old) {
 			t.Error("the deleted CA is still in use")
 		}
 		verify()
 
 		c.clusterCAs = string(c.secret("web").Data[caKey])
 		c.deleteSecret()
-		if c.pass(time.Second); c.secret("web") != nil || !strings.Contains(c.status("web").Problem, "the cluster's own CA") {
+		c.pass(time.Second)
+		if c.secret("web") != nil || !strings.Contains(c.status("web").Problem, "the cluster's own CA") {
 			t.Errorf("status %+v", c.status("web"))
 		}
 	})

@@ -250,7 +250,8 @@ func TestPebble(t *testing.T) {
 	// A step is the moment before or after a command or a request to the CA. The first run counts them.
 	var steps, newOrder int32
 	t.Run("no kill", func(t *testing.T) { steps, newOrder = killAtStep(p.newCluster(t), 0) })
-	if t.Logf("%d steps", steps); steps < 40 {
+	t.Logf("%d steps", steps)
+	if steps < 40 {
 		t.Fatal("too few steps were seen")
 	}
 	for step := range steps {

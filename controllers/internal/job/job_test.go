@@ -438,10 +438,12 @@ func TestStepsDoNotMoveJobDeadlines(t *testing.T) {
 			job = plantest.Create(c, job)
 			c.Settle(Plan)
 			c.StepTime(by)
-			if c.EveryMinute(2, Plan); len(c.ActivePods("default")) != 1 {
+			c.EveryMinute(2, Plan)
+			if len(c.ActivePods("default")) != 1 {
 				t.Fatal("the pod was ended before the deadline")
 			}
-			if c.EveryMinute(1, Plan); plantest.JobReason(plantest.Read(c, job), batchv1.JobFailureTarget) != batchv1.JobReasonDeadlineExceeded {
+			c.EveryMinute(1, Plan)
+			if plantest.JobReason(plantest.Read(c, job), batchv1.JobFailureTarget) != batchv1.JobReasonDeadlineExceeded {
 				t.Errorf("after the deadline: %+v", plantest.Read(c, job).Status)
 			}
 		})

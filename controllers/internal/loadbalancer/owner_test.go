@@ -61,7 +61,8 @@ func TestVIPFollowsTheVerdict(t *testing.T) {
 				}
 				moved := -1
 				for second := 0; second < 30 && moved < 0; second++ {
-					if c.Heartbeat("w2"); tc.rollout && second >= 10 {
+					c.Heartbeat("w2")
+					if tc.rollout && second >= 10 {
 						plantest.Edit(c, slice, func(s *discoveryv1.EndpointSlice) { s.Endpoints[1].Addresses[0] += "0" })
 					}
 					if owner() == "w2" {

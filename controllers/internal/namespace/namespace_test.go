@@ -77,7 +77,8 @@ func TestNamespaceWaitsForExtensions(t *testing.T) {
 		if got := fmt.Sprint(plantest.Read(c, ns).Status.Conditions); c.Exists(config) || !strings.Contains(got, "v1.example.com: busy") {
 			t.Errorf("ConfigMap exists: %v; conditions: %s", c.Exists(config), got)
 		}
-		if c.Settle(Plan); c.Exists(ns) {
+		c.Settle(Plan)
+		if c.Exists(ns) {
 			t.Error("the namespace stays")
 		}
 	})

@@ -155,7 +155,8 @@ func (m *machines) run(d time.Duration) {
 func (m *machines) after(d time.Duration, want ...string) {
 	m.T.Helper()
 	m.changes = nil
-	if m.run(d); !slices.Equal(m.changes, want) {
+	m.run(d)
+	if !slices.Equal(m.changes, want) {
 		m.T.Fatalf("in %v the verdicts became %q, want %q", d, m.changes, want)
 	}
 }
@@ -307,7 +308,8 @@ func TestFlappingNodeIsDamped(t *testing.T) {
 		if !slices.Equal(m.changes, []string{"n1 Unreachable", "n1 Reachable", "n1 Unreachable", "n1 Lost"}) {
 			t.Errorf("20 outages changed the verdict %d times: %q", len(m.changes), m.changes)
 		}
-		if m.run(maxHold + 5*time.Second); m.changes[len(m.changes)-1] != "n1 Reachable" {
+		m.run(maxHold + 5*time.Second)
+		if m.changes[len(m.changes)-1] != "n1 Reachable" {
 			t.Fatalf("the stable node is not taken back: %q", m.changes)
 		}
 		m.run(2 * flapWindow)

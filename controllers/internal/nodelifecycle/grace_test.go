@@ -180,7 +180,8 @@ func TestOutOfServiceReleasesPods(t *testing.T) {
 			o.T.Error("force deleted on a Ready node")
 		}
 		o.during(40)
-		if o.wantPods(4); c.Exists(ending) {
+		o.wantPods(4)
+		if c.Exists(ending) {
 			o.T.Error("the terminating pod stays")
 		}
 		o.outOfService("w1", corev1.TaintEffectNoExecute)
@@ -193,10 +194,12 @@ func TestOutOfServiceReleasesPods(t *testing.T) {
 		o := outageTest{c}
 		o.during(40)
 		o.outOfService("w1", corev1.TaintEffectNoExecute)
-		if o.during(30); !c.Exists(pod) {
+		o.during(30)
+		if !c.Exists(pod) {
 			t.Error("a fenced pod was released before its lease ended")
 		}
-		if o.during(5); c.Exists(pod) {
+		o.during(5)
+		if c.Exists(pod) {
 			t.Error("the fenced pod stays")
 		}
 	})

@@ -77,7 +77,8 @@ func TestStuckPodsLeaveANodeThatCannotStartThem(t *testing.T) {
 			}
 		}
 		plantest.Edit(c, nodes[0], func(n *corev1.Node) { n.Status.Conditions = n.Status.Conditions[:len(n.Status.Conditions)-1] })
-		if c.Settle(Plan); len(plantest.Read(c, nodes[0]).Spec.Taints) > 0 {
+		c.Settle(Plan)
+		if len(plantest.Read(c, nodes[0]).Spec.Taints) > 0 {
 			t.Errorf("taints after the recovery: %v", plantest.Read(c, nodes[0]).Spec.Taints)
 		}
 	})

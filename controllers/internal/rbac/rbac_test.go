@@ -118,11 +118,13 @@ func TestRetiredMetricsReader(t *testing.T) {
 			case "adopted":
 				plantest.Edit(c, role, func(r *rbacv1.ClusterRole) { r.Labels["k8s-app"] = "metrics-server" })
 			}
-			if c.Settle(Plan); !c.Exists(role) {
+			c.Settle(Plan)
+			if !c.Exists(role) {
 				t.Error("it was removed while older servers may run")
 			}
 			c.AllowExtensions()
-			if c.Settle(Plan); c.Exists(role) != (use != "unused") {
+			c.Settle(Plan)
+			if c.Exists(role) != (use != "unused") {
 				t.Errorf("%s: exists is %v", use, c.Exists(role))
 			}
 			if rules := fmt.Sprint(plantest.Read(c, aggregatedRole("view")).Rules); !strings.Contains(rules, "metrics.k8s.io") {

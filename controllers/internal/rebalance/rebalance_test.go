@@ -51,7 +51,8 @@ func (f *fixture) run(n int, period time.Duration) {
 	f.T.Helper()
 	for range n {
 		for rounds := 0; f.Plan(f.planner) > 0; rounds++ {
-			if f.work(); rounds == 100 {
+			f.work()
+			if rounds == 100 {
 				f.T.Fatalf("the moves do not end: %v", f.Placement())
 			}
 		}
@@ -87,7 +88,8 @@ func TestEmptyZoneGetsPods(t *testing.T) {
 		f := &fixture{c, NewPlanner()}
 		f.work()
 		inZone("west", "w1")
-		if f.run(3, time.Minute); c.Placement()["w1"] != 1 || f.moves() != 1 {
+		f.run(3, time.Minute)
+		if c.Placement()["w1"] != 1 || f.moves() != 1 {
 			t.Errorf("after %d moves the pods are on %v", f.moves(), c.Placement())
 		}
 	})
@@ -168,7 +170,8 @@ func TestWhichPodsMove(t *testing.T) {
 				f := crowded(c, d)
 				c.WantPlacement("a:2")
 				plantest.Edit(c, c.ReadyNodes("b")[0], func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{resource.FeatureFence} })
-				if f.run(3, time.Minute); f.moves() != test.moves || c.Placement()["b"] != test.moves {
+				f.run(3, time.Minute)
+				if f.moves() != test.moves || c.Placement()["b"] != test.moves {
 					t.Errorf("after %d moves the pods are on %v; want %d moves", f.moves(), c.Placement(), test.moves)
 				}
 				if test.event != "" {
@@ -195,7 +198,8 @@ func TestFailedMovesAreNotTriedForever(t *testing.T) {
 			c.StopTerminating()
 			time.Sleep(4 * time.Minute)
 		}
-		if c.WantPlacement("a:2"); begun != maxAttempts {
+		c.WantPlacement("a:2")
+		if begun != maxAttempts {
 			t.Errorf("%d moves began, want %d", begun, maxAttempts)
 		}
 		c.Judge("b", wire.Unreachable) // it is repaired
@@ -249,7 +253,8 @@ func TestRebalancingEnds(t *testing.T) {
 					f.run(3, time.Minute)
 				}
 				before := len(c.Proposed)
-				if f.run(3, time.Hour); len(c.Proposed) != before {
+				f.run(3, time.Hour)
+				if len(c.Proposed) != before {
 					t.Errorf("pods still move: %v", c.Events("Rebalancing"))
 				}
 				c.WantEvents("MoveFailed", 0, "")

@@ -62,7 +62,8 @@ func TestOwnersUnderOneQuotaShareACommand(t *testing.T) {
 		}
 		c.Config.MaxStateBytes = 0
 		before := len(c.Proposed)
-		if c.Plan(deployment.Plan); len(c.Proposed) != before+3 || len(c.Pods("")) != 25 { // and the event and the status of the last set
+		c.Plan(deployment.Plan)
+		if len(c.Proposed) != before+3 || len(c.Pods("")) != 25 { // and the event and the status of the last set
 			t.Errorf("%d commands have made %d pods, want 3 and 25", len(c.Proposed)-before, len(c.Pods("")))
 		}
 		c.Settle(deployment.Plan)

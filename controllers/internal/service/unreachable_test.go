@@ -38,7 +38,8 @@ func TestEndpointsAvoidUnreachableNodes(t *testing.T) {
 					got = append(got, *e.NodeName)
 				}
 			}
-			if slices.Sort(got); !slices.Equal(got, ready) {
+			slices.Sort(got)
+			if !slices.Equal(got, ready) {
 				t.Errorf("%s: endpoints on %v, want %v", when, got, ready)
 			}
 		}

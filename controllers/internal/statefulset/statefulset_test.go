@@ -395,7 +395,8 @@ func TestOrderedSetLeavesABrokenTemplate(t *testing.T) {
 				set := plantest.StatefulSet("db", 3)
 				set.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{Partition: &test.partition}
 				set = plantest.Create(c, set)
-				if c.Settle(Plan); test.created {
+				c.Settle(Plan)
+				if test.created {
 					c.Work(Plan, scheduling.NewPlanner)
 				}
 				for _, pod := range test.broken {

@@ -45,7 +45,8 @@ func TestSweepPaysItsDebt(t *testing.T) {
 	s.Grant(10)
 	s.Spend(35)
 	for tick, want := range []bool{false, false, true} {
-		if s.Grant(10); s.Active() != want {
+		s.Grant(10)
+		if s.Active() != want {
 			t.Errorf("tick %d: active %v", tick, s.Active())
 		}
 	}

@@ -100,7 +100,8 @@ func TestPullsFinishAtOneRequestASecond(t *testing.T) {
 					}
 				})
 			}
-			if pulls.Wait(); time.Since(began) > 30*time.Second {
+			pulls.Wait()
+			if time.Since(began) > 30*time.Second {
 				t.Errorf("Retry-After %q: 20 requests took %v", header, time.Since(began))
 			}
 		})

@@ -59,19 +59,22 @@ func TestMachinesBecomeThreeServers(t *testing.T) {
 		{"a,b,c,d,e", "", "abcde", 5, "abcde/abcde"},
 	} {
 		hosts := inspected(t, Spec{Machines: []string{c.machines}, Workers: []string{c.workers}}, c.joined, "")
-		if chooseServers(hosts, c.members); roles(hosts) != c.want {
+		chooseServers(hosts, c.members)
+		if roles(hosts) != c.want {
 			t.Errorf("%+v: got %s", c, roles(hosts))
 		}
 	}
 	hosts := inspected(t, Spec{Servers: []string{"a,b,c,d"}, Workers: []string{"a,e"}}, "", "")
-	if chooseServers(hosts, 0); roles(hosts) != "abcd/ae" {
+	chooseServers(hosts, 0)
+	if roles(hosts) != "abcd/ae" {
 		t.Errorf("--servers and --workers: got %s", roles(hosts))
 	}
 }
 
 func TestUpgradeTakesRolesFromMachines(t *testing.T) {
 	hosts := inspected(t, Spec{Machines: []string{"a", "b", "c", "d"}}, "ab", "ac")
-	if keepJoinedRoles(hosts); roles(hosts) != "abd/acd" {
+	keepJoinedRoles(hosts)
+	if roles(hosts) != "abd/acd" {
 		t.Errorf("got %s", roles(hosts))
 	}
 	hosts, aliases := mergeAliases(inspected(t, Spec{Servers: []string{"a,b"}, Workers: []string{"a2,b,c,d"}}, "ab", "abcd"))

@@ -29,7 +29,8 @@ func TestSitesOfGateways(t *testing.T) {
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, allowed := responses[path.Base(r.URL.Path)]
-		if w.Header().Set("Content-Type", "application/json"); !allowed {
+		w.Header().Set("Content-Type", "application/json")
+		if !allowed {
 			w.WriteHeader(http.StatusForbidden)
 		}
 		fmt.Fprint(w, body)

@@ -154,7 +154,8 @@ func TestFaultPrecedesItsElection(t *testing.T) {
 	asked, late := time.Unix(1, 0), time.Unix(3, 0)
 	r := Report{FaultTime: late, HealedMillis: new(int64(500)),
 		Timeline: Timeline{Events: []Event{{Kind: wire.EventElected, Term: 1, Time: time.Unix(2, 0)}, {Kind: eventFault, Time: late}}}}
-	if r.backdate(asked); !r.FaultTime.Equal(asked) || *r.HealedMillis != 2500 || r.Timeline.Events[0].Kind != eventFault {
+	r.backdate(asked)
+	if !r.FaultTime.Equal(asked) || *r.HealedMillis != 2500 || r.Timeline.Events[0].Kind != eventFault {
 		t.Error(&r)
 	}
 }
@@ -177,7 +178,8 @@ func TestProbeFollowsRedirects(t *testing.T) {
 	if err != nil || p.try() != nil || p.RedirectsTo != app.URL+"/" {
 		t.Fatal(p, err)
 	}
-	if app.Close(); p.try() == nil || verdictOf(func(r *Report) { r.Probes = []*Probe{p} }) != "probe" {
+	app.Close()
+	if p.try() == nil || verdictOf(func(r *Report) { r.Probes = []*Probe{p} }) != "probe" {
 		t.Errorf("a redirect to a dead address passes: %+v", p)
 	}
 	for path, want := range map[string]string{"/app": "after a redirect to " + app.URL, "/loop": "more than 10 redirects", "/nowhere": "HTTP 308"} {

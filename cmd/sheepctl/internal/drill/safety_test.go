@@ -118,7 +118,8 @@ func TestOnlyExpectedHarmIsExcused(t *testing.T) {
 		{"30s", "restarted", false, true}, {"1h", "restarted", true, false},
 	} {
 		p := Pods{Restarted: []Pod{{"shop/db", c.reason}}}
-		if p.excuse("w1", podsOnW1(c.lease), time.Minute, c.notReady); (len(p.Restarted) == 0) != c.excused {
+		p.excuse("w1", podsOnW1(c.lease), time.Minute, c.notReady)
+		if (len(p.Restarted) == 0) != c.excused {
 			t.Errorf("%+v: %+v", c, p)
 		}
 	}

@@ -146,7 +146,8 @@ func TestProbesMayFailOnlyJustAfterAnUnplug(t *testing.T) {
 func TestStallsAfterAnUnplug(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
 	p := Probe{attempts: []attempt{{at(9), at(13), nil}, {at(11), at(11), nil}, {at(20), at(23), nil}}}
-	if p.excuse(at(10), at(10), 2*time.Second); p.Stalled != 1 || p.SlowestMillis != 3000 || p.LastFailedMillis != nil {
+	p.excuse(at(10), at(10), 2*time.Second)
+	if p.Stalled != 1 || p.SlowestMillis != 3000 || p.LastFailedMillis != nil {
 		t.Errorf("%+v", &p)
 	}
 }
@@ -171,7 +172,8 @@ func TestReplicasOverTime(t *testing.T) {
 			func() { ws.setVerdict(wire.Reachable) },
 			func() { ws.change(func() { ws.observeLocked(&pods[0], true) }) },
 		} {
-			if step(); (ws.complete() == nil) != (i >= 4) {
+			step()
+			if (ws.complete() == nil) != (i >= 4) {
 				t.Errorf("step %d: %v", i, ws.complete())
 			}
 			time.Sleep(time.Second)
@@ -190,7 +192,8 @@ func TestReplicasOverTime(t *testing.T) {
 			}
 		}
 		harmed := Pods{Restarted: []Pod{{"shop/a", reasonDeleted}, {"shop/b", "container c restarted"}, {"shop/db", reasonDeleted}, {"shop/spared", reasonDeleted}}}
-		if harmed.excuseDeleted(pods, ws.surplus, "surplus"); len(harmed.Restarted) != 3 || harmed.Unrelated[0].Name != "shop/a" {
+		harmed.excuseDeleted(pods, ws.surplus, "surplus")
+		if len(harmed.Restarted) != 3 || harmed.Unrelated[0].Name != "shop/a" {
 			t.Errorf("%+v", harmed)
 		}
 		for _, c := range []struct {
@@ -198,7 +201,8 @@ func TestReplicasOverTime(t *testing.T) {
 			want bool
 		}{{`{"pod":"other"}`, false}, {`{"pod":"spared","failure":"no room"}`, false}, {`{"pod":"spared","reason":"Rebalance"}`, true}} {
 			pods[4].Annotations = map[string]string{wire.AnnotationMove: c.move}
-			if ws.change(func() { ws.observeLocked(&pods[4], true) }); ws.surplus(&pods[4]) != c.want {
+			ws.change(func() { ws.observeLocked(&pods[4], true) })
+			if ws.surplus(&pods[4]) != c.want {
 				t.Errorf("a pod with the move %s: want excused %v", c.move, c.want)
 			}
 		}

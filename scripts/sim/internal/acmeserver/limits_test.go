@@ -23,7 +23,8 @@ func TestOneOrder(t *testing.T) {
 	} {
 		s := &Server{Config: Config{Trace: trace.New(io.Discard)}, orders: map[string]*order{"1": issued, "2": c.second}}
 		c.excuse(s)
-		if s.checkLimits("a"); s.Trace.Failed() != c.fails {
+		s.checkLimits("a")
+		if s.Trace.Failed() != c.fails {
 			t.Errorf("%s: got the problems %q", name, s.Trace.Result().Problems)
 		}
 	}

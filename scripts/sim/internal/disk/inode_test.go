@@ -48,7 +48,8 @@ func TestCrashKeepsWhatTheKernelHasWrittenBack(t *testing.T) {
 func TestRenameMovesADirectory(t *testing.T) {
 	dir, file := &inode{mode: fs.ModeDir}, &inode{}
 	files := tree{"/a": dir, "/a/f": file, "/ab": file}
-	if files.rename("/a", "/c"); len(files) != 3 || files["/c"] != dir || files["/c/f"] != file || files["/ab"] != file {
+	files.rename("/a", "/c")
+	if len(files) != 3 || files["/c"] != dir || files["/c/f"] != file || files["/ab"] != file {
 		t.Errorf("the paths are %v", files.paths())
 	}
 }

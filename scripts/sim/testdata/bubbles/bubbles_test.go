@@ -24,7 +24,8 @@ func TestRace(t *testing.T) {
 				order = append(order, i)
 			})
 		}
-		if wg.Wait(); order[0] != 0 {
+		wg.Wait()
+		if order[0] != 0 {
 			t.Error("the second one was first")
 		}
 	})

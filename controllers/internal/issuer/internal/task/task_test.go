@@ -42,7 +42,8 @@ func TestCheckDialsOnlyTheCluster(t *testing.T) {
 			t.Parallel()
 			var dialled atomic.Bool
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if dialled.Store(true); r.Host != "shop.example.test" || r.URL.Path != "/.well-known/acme-challenge/token" {
+				dialled.Store(true)
+				if r.Host != "shop.example.test" || r.URL.Path != "/.well-known/acme-challenge/token" {
 					t.Errorf("request for %s%s", r.Host, r.URL)
 				} else if tc.redirect {
 					http.Redirect(w, r, "/confidential", http.StatusFound)
