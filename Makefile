@@ -33,12 +33,12 @@ build: ## Build the static programs in bin
 	CGO_ENABLED=0 $(GO) build -trimpath $(VCS) -tags $(TAGS) -ldflags '$(LDFLAGS)' -o $(BIN)/ $(addprefix ./cmd/,$(PROGRAMS))
 
 dist: ## Build archives, deb, rpm and checksums in dist; TARGETS=linux/amd64 builds one platform
-	@GO=$(GO) MAKE=$(MAKE) scripts/dist/run '$(DIST)' $(TARGETS)
+	@GO=$(GO) MAKE=$(MAKE) scripts/tools/dist/run '$(DIST)' $(TARGETS)
 
 image: ## Pack a small web server into dist/web.tar, without a registry
 	@mkdir -p dist
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w' -o dist/web ./scripts/webapp
-	CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) run ./scripts/mkimage -o dist/web.tar -ref demo/web:1 dist/web
+	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w' -o dist/web ./scripts/internal/webapp
+	CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) run ./scripts/tools/mkimage -o dist/web.tar -ref demo/web:1 dist/web
 
 test: ## Run the short tests; they need only Go, and those that need root run only as root
 	@GO=$(GO) scripts/test $(TESTFLAGS)

@@ -20,7 +20,7 @@ import (
 )
 
 // TestServiceAccounts runs what others' tests of conformance ask of the API alone about
-// accounts; the rest is in controllers and in scripts/e2e.
+// accounts; the rest is in controllers and in scripts/tests/e2e.
 func TestServiceAccounts(t *testing.T) {
 	t.Parallel()
 	f := tokenFixture(t)

@@ -202,7 +202,7 @@ func TestIPv6Tunnel(t *testing.T) {
 		p.a.cfg.AlwaysTunnel, p.b.cfg.AlwaysTunnel = ipOf(fmt.Sprintf(hop, 1)).Is6(), ipOf(fmt.Sprintf(hop, 1)).Is6()
 		routes := []string{cidr6, hop, cidr4, hop}
 		if err := p.configure(t, routes...); errors.Is(err, errNoWireGuard) {
-			t.Skip("the kernel has no WireGuard; scripts/vm runs this test in one that has")
+			t.Skip("the kernel has no WireGuard; scripts/tests/vm runs this test in one that has")
 		}
 		check(t, p.configure(t, routes...), p.configure(t, routes...))
 		p.startPods(t)

@@ -109,7 +109,7 @@ func TestTunnelInOneSubnet(t *testing.T) {
 		if connects(p.podA, p.atB) {
 			t.Error("pod traffic is sent without the tunnel")
 		}
-		t.Skip("the kernel has no WireGuard; scripts/vm runs this test in one that has")
+		t.Skip("the kernel has no WireGuard; scripts/tests/vm runs this test in one that has")
 	}
 	closed := nft.NewPlainWriter("firewall", int(p.nsB))
 	defer closed.Close()

@@ -145,7 +145,7 @@ func TestNodesBehindRouters(t *testing.T) {
 		if offered := a.TunnelOffer(); !strings.Contains(err.Error(), "pods of b") || offered != "network=192.0.1.0/24" {
 			t.Errorf("error %q, offered %q", err, offered)
 		}
-		t.Skip("the kernel has no WireGuard; scripts/vm runs this test in one that has")
+		t.Skip("the kernel has no WireGuard; scripts/tests/vm runs this test in one that has")
 	}
 	if err := errors.Join(err, sync(), sync()); err != nil { // the first time neither knows the other's key
 		t.Fatal(err)

@@ -20,7 +20,7 @@ import (
 func startNFSServer(t *testing.T, dir string) (stop func()) {
 	t.Helper()
 	if known, err := os.ReadFile("/proc/filesystems"); err != nil || !strings.Contains(string(known), "\tnfsd\n") {
-		t.Skip("this machine's kernel has no NFS server; scripts/vm runs the test in one that has")
+		t.Skip("this machine's kernel has no NFS server; scripts/tests/vm runs the test in one that has")
 	}
 	const control, forever = "/proc/fs/nfsd", "2147483647"
 	if err := unix.Mount("nfsd", control, "nfsd", 0, ""); err != nil {

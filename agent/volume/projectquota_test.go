@@ -16,7 +16,7 @@ import (
 func TestSizeIsEnforced(t *testing.T) {
 	o := &objects{}
 	m := newManager(t, o)
-	image := os.Getenv("QUOTA_TEST_DISK") // scripts/vm brings one
+	image := os.Getenv("QUOTA_TEST_DISK") // scripts/tests/vm brings one
 	commands := [][]string{{"mount", "-o", "loop,prjquota", image, m.cfg.LocalDir}}
 	if image == "" {
 		image = filepath.Join(t.TempDir(), "disk")

@@ -97,7 +97,7 @@ func (a fluxApp) addBeforeFirstApply() {
 func TestFlux(t *testing.T) {
 	server, dir := bootstrap(t, "a"), t.TempDir()
 	a := fluxApp{t: t, server: server, ctl: sheepctl(t), flux: dir + "/flux", namespace: "default", file: dir + "/app.yaml"}
-	if out, err := exec.Command("go", "build", "-C", "../../scripts/flux", "-o", a.flux, ".").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-C", "../../scripts/internal/flux", "-o", a.flux, ".").CombinedOutput(); err != nil {
 		t.Fatalf("build flux: %v: %s", err, out)
 	}
 	manifests, err := os.ReadFile("testdata/flux.yaml")

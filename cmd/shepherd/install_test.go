@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Only the command line is tested here; scripts/lifecycle installs on test machines.
+// Only the command line is tested here; scripts/tests/lifecycle installs on test machines.
 func TestInstallCommandLine(t *testing.T) {
 	for args, want := range map[string]string{
 		"--mode agent --join a --node-labels x=010 --node-labels y=no --dry-run": `node-labels: ["x=010", "y=no"]`,

@@ -134,7 +134,7 @@ func TestMemoryLimitOfLogsAndProxies(t *testing.T) {
 	s := limited(t, l.server("a"), "--bootstrap")
 	l.agent("w").joinVia(t, s.testServer).awaitLog("node registered")
 	image := filepath.Join(t.TempDir(), "flood.tar")
-	if out, err := exec.Command(buildProgram(t, "../../scripts/mkimage"), "-o", image, "-ref", "test/flood:1", buildProgram(t, "./testdata/flood")).CombinedOutput(); err != nil {
+	if out, err := exec.Command(buildProgram(t, "../../scripts/tools/mkimage"), "-o", image, "-ref", "test/flood:1", buildProgram(t, "./testdata/flood")).CombinedOutput(); err != nil {
 		t.Fatalf("pack the image: %v\n%s", err, out)
 	}
 	for _, args := range [][]string{

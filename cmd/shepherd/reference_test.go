@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-const regenerate = "UPDATE_GOLDEN=1 go test ./cmd/shepherd ./scripts/check -run ReferencePage"
+const regenerate = "UPDATE_GOLDEN=1 go test ./cmd/shepherd ./scripts/tests/check -run ReferencePage"
 
 // The manual's page of settings is generated from the flags.
 func TestSettingsReferencePage(t *testing.T) {

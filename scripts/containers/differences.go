@@ -2,7 +2,7 @@
 // runc, given the specification that a kubelet and containerd's CRI plugin would write.
 //
 // TestView runs testdata/view in both, and fails on every difference that Differences does not list.
-// It uses the cgroup version of its host; scripts/vm runs it on the other one. With the build tag
+// It uses the cgroup version of its host; scripts/tests/vm runs it on the other one. With the build tag
 // soak, TestPrograms runs OpenJDK, buildah and systemd.
 package containers
 

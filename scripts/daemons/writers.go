@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Writers counts the runs of scripts/webapp that have written to a file. It fails if one has
+// Writers counts the runs of scripts/internal/webapp that have written to a file. It fails if one has
 // written after another one had begun: then there were two at once.
 func Writers(path string) (int, error) {
 	text, err := os.ReadFile(path)

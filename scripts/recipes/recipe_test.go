@@ -14,7 +14,7 @@ import (
 const top = "../.."
 
 // environment makes a recipe's commands use the build cache of `make test`.
-const environment = ". scripts/tiers/goenv\nGOFLAGS+=' -buildvcs=false -vet=off'\n"
+const environment = ". scripts/tools/tiers/goenv\nGOFLAGS+=' -buildvcs=false -vet=off'\n"
 
 // Each recipe is followed to its last line, in a copy of the repository. Copies are not shared:
 // after a new kind, the other recipes would compile nearly everything again.

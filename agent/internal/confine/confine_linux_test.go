@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// With cgo, the C library creates the threads. scripts/lifecycle runs this test that way too.
+// With cgo, the C library creates the threads. scripts/tests/lifecycle runs this test that way too.
 func TestThreadsStartUnderSeccomp(t *testing.T) {
 	if os.Getenv("CONFINED") == "" {
 		cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// All that needs a running systemd is tested by TestDebian in scripts/vm.
+// All that needs a running systemd is tested by TestDebian in scripts/tests/vm.
 
 func TestParseTimespan(t *testing.T) {
 	for text, want := range map[string]time.Duration{

@@ -1,4 +1,4 @@
-// Package cloud is the block storage service behind the test driver scripts/loopcsi. Disks are
+// Package cloud is the block storage service behind the test driver scripts/internal/loopcsi. Disks are
 // files, and an attachment is a loop device. It journals the driver's calls, records those that
 // break the CSI order as violations, and lets a test intercept each one.
 //

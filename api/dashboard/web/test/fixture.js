@@ -1,4 +1,4 @@
-// scripts/e2e/dashboard_test.go starts the cluster and sets the environment.
+// scripts/tests/e2e/dashboard_test.go starts the cluster and sets the environment.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";

@@ -1,0 +1,117 @@
+package check
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// retiredWords maps words that once named things here to what an engineer would search for.
+var retiredWords = map[string]string{
+	"birth":       "forkExec, base revision",
+	"born":        "prepareForCreate",
+	"crew":        "worker pool",
+	"moot":        "no-op field",
+	"parties":     "clients, connection groups",
+	"party":       "client, connection group",
+	"patient":     "timeout",
+	"rights":      "RBAC, permissions",
+	"room":        "quota, admission, capacity",
+	"scene":       "election state",
+	"standing":    "clone detection, supersession, owner state, node fit",
+	"stranger":    "unauthenticated client",
+	"testimony":   "peer report",
+	"usher":       "setup process",
+	"vain":        "unsupported",
+	"whereabouts": "address overrides",
+}
+
+// standardNames are the packages in which no retired word may appear.
+var standardNames = []string{
+	"agent", "agent/internal/...", "api", "api/internal/...", "api/resource/...", "cluster", "cluster/internal/...", "controllers/...",
+}
+
+// Released names and test functions, which lists refer to, keep their words.
+func TestNamesHaveNoRetiredWords(t *testing.T) {
+	root, checked := os.DirFS("../../.."), 0
+	api, err := fs.ReadFile(root, "scripts/compat/released/go-api.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	released := map[string]bool{}
+	for _, name := range regexp.MustCompile(`\b[A-Z]\w*`).FindAllString(string(api), -1) {
+		released[name] = true
+	}
+	err = fs.WalkDir(root, ".", func(file string, e fs.DirEntry, err error) error {
+		if err != nil || path.Ext(file) != ".go" || !slices.ContainsFunc(standardNames, func(p string) bool { return matches(p, path.Dir(file)) }) {
+			return err
+		}
+		checked++
+		parsed, err := parser.ParseFile(token.NewFileSet(), "../../../"+file, nil, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		for _, name := range append(ownNames(parsed), e.Name()) {
+			if word := retiredWordIn(name); word != "" && !released[name] && !testFunction.MatchString(name) {
+				t.Errorf("%s: %s has the word %q; the standard term is: %s", file, name, word, retiredWords[word])
+			}
+		}
+		return nil
+	})
+	if err != nil || checked == 0 {
+		t.Fatalf("checked %d files: %v", checked, err)
+	}
+}
+
+func TestRetiredWordsAreFound(t *testing.T) {
+	for name, want := range map[string]string{
+		"fieldsInVain": "vain", "maxStandings": "standing", "room_test.go": "room", "patientwriter.go": "patient", "hasCPURoom": "room",
+		"headroom": "", "outstanding": "", "flusher": "",
+	} {
+		if got := retiredWordIn(name); got != want {
+			t.Errorf("%s: found %q, want %q", name, got, want)
+		}
+	}
+}
+
+var (
+	testFunction = regexp.MustCompile(`^(Test|Benchmark|Fuzz|Example)`)
+	nameWord     = regexp.MustCompile(`[A-Z]?[a-z]+`)
+)
+
+// retiredWordIn returns the retired word with which a part of the name begins, or "".
+func retiredWordIn(name string) string {
+	for _, part := range nameWord.FindAllString(name, -1) {
+		for word := range retiredWords {
+			if strings.HasPrefix(strings.ToLower(part), word) {
+				return word
+			}
+		}
+	}
+	return ""
+}
+
+// ownNames returns a file's identifiers, except those after a dot, which another package may own.
+func ownNames(file *ast.File) (names []string) {
+	var visit func(ast.Node) bool
+	visit = func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.SelectorExpr:
+			ast.Inspect(n.X, visit)
+			return false
+		case *ast.Ident:
+			names = append(names, n.Name)
+		}
+		return true
+	}
+	ast.Inspect(file, visit)
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,143 @@
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+const dashboardSource = "../../../api/dashboard/web"
+
+// browserScript prepares a script that drives Chromium, or skips the test.
+func browserScript(t testing.TB, name string) *exec.Cmd {
+	t.Helper()
+	chromium, err := exec.LookPath("chromium")
+	if err == nil {
+		_, err = os.Stat(filepath.Join(dashboardSource, "node_modules"))
+	}
+	if err != nil {
+		t.Skipf("run `scripts/setup dashboard` and `scripts/setup chromium`: %v", err)
+	}
+	cmd := exec.Command("node", "--test-reporter=spec", filepath.Join("test", name))
+	if cmd.Dir, err = filepath.Abs(dashboardSource); err != nil {
+		t.Fatal(err)
+	}
+	cmd.Env = []string{"PATH=" + binDir + ":" + os.Getenv("PATH"), "HOME=" + t.TempDir(), "CHROMIUM=" + chromium, "SCREENSHOTS=" + os.Getenv("SCREENSHOTS")}
+	return cmd
+}
+
+func (c *testCluster) runAtDesk(t testing.TB, cmd *exec.Cmd, env ...string) {
+	t.Helper()
+	out := t.Output()
+	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Env = append(append(cmd.Env, env...), "KUBECONFIG="+c.kubeconfig())
+	if err := c.desk.Run(cmd); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestDashboard(t *testing.T) { visitDashboard(t, "dashboard.js", 3) }
+
+// TestDashboardOutages breaks workloads in every way, and asks the page and doctor for the causes.
+func TestDashboardOutages(t *testing.T) { visitDashboard(t, "outages.js", 2) }
+
+// visitDashboard gives the browser tests a cluster, and a way to kill and start its servers.
+// They run "sheepctl ui --no-browser --port 0" themselves.
+func visitDashboard(t *testing.T, name string, workers int) {
+	script := browserScript(t, name)
+	c := newCluster(t, workers, usualConfig)
+	serveRootZone(t, c.desk)
+	for _, w := range c.workers {
+		if err := w.Daemon.Kill(); err != nil {
+			t.Fatal(err)
+		}
+		if err := w.Daemon.Start("--dns-servers", c.desk.IP); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>another site") })
+	mux.HandleFunc("POST /restore", func(http.ResponseWriter, *http.Request) { c.restore(t) })
+	mux.HandleFunc("POST /{fault}/{name}", func(_ http.ResponseWriter, r *http.Request) {
+		s := c.server(r.PathValue("name"))
+		faults := map[string]func() error{"kill": s.Daemon.Kill, "unplug": s.Unplug}
+		if err := faults[r.PathValue("fault")](); err != nil {
+			t.Error(err)
+		}
+	})
+	var listener net.Listener
+	inNetworkOf(t, c.desk, func(int) (err error) { listener, err = net.Listen("tcp", "127.0.0.1:0"); return err })
+	control := &http.Server{Handler: mux}
+	defer control.Close()
+	go func() { _ = control.Serve(listener) }() // the script reports a missing response
+	c.runAtDesk(t, script, "CONTROL=http://"+listener.Addr().String(), "SERVER=https://"+c.servers[2].IP+":"+port)
+}
+
+// TestDashboardFailures scripts the responses that a cluster gives only for a moment.
+func TestDashboardFailures(t *testing.T) {
+	if out, err := browserScript(t, "failures.js").CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// BenchmarkDashboard measures the page with 10,000 pods, of which up to 50 change each second.
+// The servers are real; the 100 nodes have no agents. Run it with -benchtime=1x.
+func BenchmarkDashboard(b *testing.B) {
+	const nodes, pods = 100, 10000
+	script := browserScript(b, "scale.js")
+	c := newCluster(b, 0, "node-monitor-grace: 1h\n")
+	ctx, api := b.Context(), c.client.CoreV1()
+	name := func(i int) metav1.ObjectMeta { return metav1.ObjectMeta{Name: fmt.Sprintf("n%05d", i)} }
+	report := func(i, restarts int) error {
+		status := fmt.Appendf(nil, `{"status":{"phase":"Running","containerStatuses":[{"name":"web","ready":true,"restartCount":%d,"state":{"running":{}}}]}}`, restarts)
+		_, err := api.Pods("default").Patch(ctx, name(i).Name, types.MergePatchType, status, metav1.PatchOptions{}, "status")
+		return err
+	}
+	for i := range nodes {
+		ready := corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}
+		if _, err := api.Nodes().Create(ctx, &corev1.Node{ObjectMeta: name(i), Status: ready}, metav1.CreateOptions{}); err != nil {
+			b.Fatal(err)
+		}
+	}
+	var writers errgroup.Group
+	writers.SetLimit(32)
+	for i := range pods {
+		writers.Go(func() error {
+			spec := corev1.PodSpec{NodeName: name(i % nodes).Name, Containers: []corev1.Container{{Name: "web", Image: webRef}}}
+			if _, err := api.Pods("default").Create(ctx, &corev1.Pod{ObjectMeta: name(i), Spec: spec}, metav1.CreateOptions{}); err != nil {
+				return err
+			}
+			return report(i, 0)
+		})
+	}
+	if err := writers.Wait(); err != nil {
+		b.Fatal(err)
+	}
+	done, tick := make(chan struct{}), time.Tick(20*time.Millisecond)
+	writers.Go(func() (err error) {
+		for i := 0; err == nil; i++ {
+			select {
+			case <-done:
+				return nil
+			case <-tick:
+				err = report(i%pods, 1+i/pods)
+			}
+		}
+		return err
+	})
+	c.runAtDesk(b, script)
+	close(done)
+	if err := writers.Wait(); err != nil {
+		b.Fatal(err)
+	}
+}

@@ -1,0 +1,107 @@
+// Package lifecycle installs, upgrades and removes Shepherd as an operator does. Its machines
+// are namespaces with a root file system, systemd and sshd of their own. It holds only tests,
+// and needs root.
+package lifecycle
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
+
+var keep = flag.String("lifecycle.work", "", "keep the builds in this directory, and reuse those that it has")
+
+// work has the builds. Machines see it as /builds.
+var work string
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	if work = *keep; work == "" {
+		var err error
+		if work, err = os.MkdirTemp("", "shepherd-lifecycle-"); err != nil {
+			panic(err)
+		}
+		defer os.RemoveAll(work)
+	}
+	m.Run()
+}
+
+// recipes make a file or directory $OUT, from the top of the repository.
+var recipes = map[string]string{
+	"base": `chmod 755 "$WORK"; ln -s "$FETCHED" "$OUT"`,
+	"web.tar": `go build -ldflags='-s -w' -o "$WORK/web" ./scripts/internal/webapp
+		go run ./scripts/tools/mkimage -o "$OUT" -ref test/web:1 "$WORK/web"`,
+	// The image of the README's quick start. It needs web.tar.
+	"demo.tar":  `go run ./scripts/tools/mkimage -o "$OUT" -ref demo/web:1 "$WORK/web"`,
+	"candidate": `make dist TARGETS=$TARGET VERSION=v9.0.0-rc.1 DIST="$OUT"`,
+	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,
+	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
+	// With today's dependencies, which are compiled already.
+	"released": `mkdir "$OUT"; git archive 1904a6e | tar -xC "$OUT"; cp go.mod go.sum "$OUT"; make -C "$OUT" build`,
+	// The last release that was packaged as "shepherd", with the version that git gives it.
+	"former": `mkdir "$OUT" "$OUT/source"; git archive 0960cd4 | tar -xC "$OUT/source"
+		make -C "$OUT/source" dist TARGETS=$TARGET VERSION=v0.1.0-0.20261225204751 DIST="$OUT"; rm -r "$OUT/source"
+		tar -xzf "$OUT"/*.tar.gz --strip-components=1 -C "$OUT"`,
+}
+
+var building sync.Mutex
+
+// need runs recipes, each at most once. A name without a recipe is a program of scripts/setup.
+func need(t *testing.T, names ...string) {
+	t.Helper()
+	testenv.Long(t)
+	building.Lock()
+	defer building.Unlock()
+	for _, name := range names {
+		path := filepath.Join(work, name)
+		if _, err := os.Stat(path); err == nil {
+			continue
+		}
+		recipe, fetched := recipes[name], ""
+		switch {
+		case name == "base":
+			fetched = testenv.Fetched(t, "hosts/root")
+		case recipe == "":
+			recipe, fetched = `cp -rH "$FETCHED" "$OUT"`, testenv.Fetched(t, name)
+		}
+		cmd := exec.Command("sh", "-ec", "umask 022; "+recipe)
+		cmd.Dir, cmd.Env = "../../..", append(os.Environ(), "CGO_ENABLED=0", "GOGC=400", "MAKEFLAGS=", "WORK="+work, "OUT="+path, "FETCHED="+fetched, "TARGET=linux/"+runtime.GOARCH)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("build %s: %v\n%s", name, err, out)
+			must(t, os.RemoveAll(path))
+			t.FailNow()
+		}
+		t.Logf("built %s in %v of CPU time", name, cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func await(t *testing.T, state func() error) {
+	t.Helper()
+	testenv.Eventually(t, "the machines", state)
+}
+
+// inOrder fails unless the text has all parts, in this order.
+func inOrder(text string, parts ...string) error {
+	rest, found := text, false
+	for _, part := range parts {
+		if _, rest, found = strings.Cut(rest, part); !found {
+			return fmt.Errorf("%q is missing or too early in:\n%s", part, text)
+		}
+	}
+	return nil
+}
