@@ -17,5 +17,10 @@ func Percentile[T cmp.Ordered](samples []T, p int) T {
 	return sorted[min(len(sorted)*p/100, len(sorted)-1)]
 }
 
-// Median is the 50th percentile: of two middle samples, the larger.
-func Median[T cmp.Ordered](samples []T) T { return Percentile(samples, 50) }
+// Median returns the middle sample, or the smaller of two. Without samples it returns zero.
+func Median[T cmp.Ordered](samples []T) (median T) {
+	if len(samples) == 0 {
+		return median
+	}
+	return slices.Sorted(slices.Values(samples))[(len(samples)-1)/2]
+}
