@@ -43,7 +43,7 @@ func (g *grants) ask(ctx context.Context, cluster survey.Cluster, status *survey
 func (v *verdict) allGrants() {
 	switch err := v.grants.err; {
 	case apierrors.IsForbidden(err): // no failure: a monitoring account need not read RBAC
-		v.Check(accessCheck, "cluster").Add(finding.Warning, "not checked: "+err.Error(), "run doctor again as an administrator")
+		v.Check(accessCheck, "cluster").Add(finding.Warning, "you may not read the roles and workloads that show what access grants can reach", "run doctor again as an administrator")
 	case err != nil:
 		v.unknown("cluster", err, accessCheck)
 	}
