@@ -41,7 +41,7 @@ func buildAndRun(m *testing.M) error {
 		return err
 	}
 	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", program, "../../cmd/shepherd-dns")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false")
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the responder: %w\n%s", err, out)
 	}

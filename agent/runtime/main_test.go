@@ -64,7 +64,7 @@ func build() error {
 		built.shim: "../../cmd/shepherd-shim", built.tracer: "./testdata/tracer", filepath.Join(built.layer, "guest"): "./testdata/guest",
 	} {
 		cmd := exec.Command("go", "build", "-ldflags=-s -w", "-o", out, src)
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath")
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false")
 		if b, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("build %s: %w\n%s", src, err, b)
 		}

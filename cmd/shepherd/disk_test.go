@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // noSpace is what a full disk is called by the system.
@@ -20,6 +22,8 @@ const noSpace = "no space left on device"
 // smallDisk makes the server's data directory a file system of its own.
 func smallDisk(t *testing.T, s *testServer, size string) {
 	t.Helper()
+	testenv.Long(t)
+	testenv.Root(t)
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // failingDisk is an ext4 file system of its own, in a file.
@@ -17,6 +19,8 @@ type failingDisk struct{ image, dir string }
 // newFailingDisk makes the server's data directory one.
 func newFailingDisk(t *testing.T, s *testServer) *failingDisk {
 	t.Helper()
+	testenv.Long(t)
+	testenv.Root(t)
 	d := &failingDisk{image: filepath.Join(t.TempDir(), "image"), dir: s.dir}
 	for _, err := range []error{os.MkdirAll(s.dir, 0o700), os.WriteFile(d.image, nil, 0o600), os.Truncate(d.image, 64<<20)} {
 		if err != nil {
