@@ -68,6 +68,7 @@ var allowed = map[string][]string{
 	"api/admission/builtin":              {"fsm", "api/resource", "api/index", "api/wire"},
 	"api/dashboard":                      {"api/workloads"},
 	"api/workloads":                      {"api/wire"},
+	"api/findings":                       {"api/workloads"},
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
 	"api/internal/apistatus":             {},
 	"api/internal/authn":                 {"api/rbac"},

@@ -1,0 +1,131 @@
+package findings
+
+import (
+	"iter"
+	"time"
+)
+
+// Path serves the Report to GET, on every server, reduced to what the user may read. The parameter
+// "namespace" reduces the sites, workloads and findings of namespaces to that one.
+const Path = "/shepherd/v1/findings"
+
+// Report is the result of Judge. It is shared, so nobody may change it.
+type Report struct {
+	Time time.Time `json:"time"`
+	// Server made the report. Without a leader, each one judges its own copy of the state.
+	Server     string `json:"server,omitempty"`
+	FromLeader bool   `json:"fromLeader"`
+	// Findings are the problems, grouped by cause, with the worst for visitors first.
+	Findings []Finding `json:"findings"`
+	// Passed is the evidence of the checks that found no problem.
+	Passed []Finding `json:"passed,omitempty"`
+	// Sites and Workloads have the worst first, and Machines the most costly.
+	Sites     []Site     `json:"sites"`
+	Workloads []Workload `json:"workloads"`
+	Machines  []Machine  `json:"machines"`
+	// Partial says that the user may read only a part of the cluster.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// All yields each of Findings, followed by its symptoms.
+func (r *Report) All() iter.Seq[Finding] {
+	return func(yield func(Finding) bool) {
+		for _, f := range r.Findings {
+			if !yield(f) {
+				return
+			}
+			for _, symptom := range f.Symptoms {
+				if !yield(symptom) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Status is the result of a check.
+type Status string
+
+// Unknown means that the check could not be made.
+const (
+	OK      Status = "ok"
+	Warning Status = "warning"
+	Unknown Status = "unknown"
+	Failed  Status = "failed"
+)
+
+// Finding is the result of one check of one subject. Its texts may quote tenants. Remedies have
+// commands between backquotes.
+type Finding struct {
+	// Key is unique in a report, and stays the same while the problem lasts, also as a symptom.
+	Key     string `json:"key"`
+	Check   string `json:"check"`
+	Subject string `json:"subject"` // such as "cluster", "node/a" or "deployment/shop/web"
+	// Resource, as kubectl takes it, Namespace and Name are set if the subject is in a namespace.
+	Resource  string `json:"resource,omitempty"`
+	Namespace string `json:"namespace,omitempty"`
+	Name      string `json:"name,omitempty"`
+
+	Status Status `json:"status"`
+	// Rank is 1 if a site fails, 2 if a workload or address is down, 3 for any other failure, and
+	// 4 for the rest. A cause has the rank and status of its worst symptom.
+	Rank int `json:"rank,omitempty"`
+	// Message is the cause. Detail has the error behind it, if any.
+	Message string `json:"message"`
+	Detail  string `json:"detail,omitempty"`
+	Effect  string `json:"effect,omitempty"`
+	Remedy  string `json:"remedy,omitempty"`
+	// Planned marks the normal course of a rollout, drain, upgrade or drill. It ends if that harms a site.
+	Planned bool `json:"planned,omitempty"`
+	// CausedBy is the key of the finding that explains this one. Symptoms have no symptoms.
+	CausedBy string    `json:"causedBy,omitempty"`
+	Symptoms []Finding `json:"symptoms,omitempty"`
+}
+
+// Site is a host name that an Ingress, an HTTPRoute or a Gateway's listener publishes.
+type Site struct {
+	Host      string   `json:"host"` // "" for any
+	Port      int32    `json:"port,omitempty"`
+	Kind      string   `json:"kind"`
+	Resource  string   `json:"resource"` // as kubectl takes it
+	Namespace string   `json:"namespace"`
+	Name      string   `json:"name"`
+	Addresses []string `json:"addresses,omitempty"`
+	Services  []string `json:"services,omitempty"`
+	HTTPS     bool     `json:"https"`
+	// Status is the worst of Findings, which are copies of those in the report.
+	Status Status `json:"status"`
+	// Summary is the worst message, or the evidence that the site works.
+	Summary     string       `json:"summary"`
+	Certificate *Certificate `json:"certificate,omitempty"`
+	Findings    []Finding    `json:"findings,omitempty"`
+}
+
+// Certificate is the public part of a site's TLS Secret.
+type Certificate struct {
+	Secret   string    `json:"secret"`
+	Issuer   string    `json:"issuer"`
+	Hosts    []string  `json:"hosts"`
+	NotAfter time.Time `json:"notAfter"`
+	RenewAt  time.Time `json:"renewAt,omitzero"` // only if the cluster renews it
+}
+
+// Machine is a server, a node or both, with what its loss would cost, or costs while it is down.
+type Machine struct {
+	Name   string `json:"name"`
+	Server bool   `json:"server,omitempty"`
+	Node   bool   `json:"node,omitempty"`
+	Down   bool   `json:"down,omitempty"`
+	// Losses has the worst first. It is empty if nobody would notice.
+	Losses []Loss `json:"losses"`
+}
+
+// Loss is one cost of losing a machine.
+type Loss struct {
+	// Kind is "volume", "quorum", "image", "capacity", "pinned", "replica" or "address".
+	Kind    string `json:"kind"`
+	Subject string `json:"subject"`
+	Message string `json:"message"`
+	// Lasting says that the cluster does not repair it by itself.
+	Lasting bool `json:"lasting,omitempty"`
+}
