@@ -42,6 +42,8 @@ type policy struct {
 	S3         *S3      `json:"s3,omitempty"`
 	Passphrase string   `json:"passphrase"`
 	Earlier    []string `json:"earlier,omitempty"` // passphrases, the latest first
+	// Volumes adds the data of local volumes, and imported images, to Dir or S3.
+	Volumes bool `json:"volumes,omitempty"`
 	// Changed makes each Change a new revision, which is what makes a backup due at once.
 	Changed time.Time `json:"changed"`
 
@@ -70,6 +72,8 @@ type Change struct {
 	// S3 says how to reach an S3 target; its URL is unused. Without Target, its fields replace those that are set.
 	S3         *S3    `json:"s3,omitempty"`
 	Passphrase string `json:"passphrase,omitempty"`
+	// Volumes adds the data of local volumes, and imported images. It needs a target.
+	Volumes *bool `json:"volumes,omitempty"`
 }
 
 // with returns the policy after a change, or says what is wrong with the change.
@@ -93,6 +97,12 @@ func (p policy) with(c Change, now time.Time) (*policy, error) {
 	}
 	if err := errors.Join(p.setTarget(c), p.setPassphrase(c.Passphrase)); err != nil {
 		return nil, err
+	}
+	if c.Volumes != nil {
+		p.Volumes = *c.Volumes
+	}
+	if p.Volumes && p.Dir == "" && p.S3 == nil {
+		return nil, errors.New("volume backups need a target outside the cluster: give one with --to, or turn them off with --volumes=false")
 	}
 	if p.Changed.Equal(now) {
 		now = now.Add(1)
@@ -154,7 +164,7 @@ func (p *policy) setPassphrase(secret string) error {
 
 // describe leaves out the secrets.
 func (p *policy) describe() ScheduleInfo {
-	info := ScheduleInfo{Interval: p.Interval, Keep: p.Keep, Target: p.Dir, Revision: p.revision}
+	info := ScheduleInfo{Interval: p.Interval, Keep: p.Keep, Target: p.Dir, Volumes: p.Volumes, Revision: p.revision}
 	if p.S3 != nil {
 		info.Target, info.Endpoint, info.Region = p.S3.URL, p.S3.Endpoint, p.S3.Region
 	}

@@ -43,7 +43,8 @@ type ScheduleInfo struct {
 	Target   string        `json:"target,omitempty"` // an s3:// URL or a directory, in addition to the servers' disks
 	Endpoint string        `json:"endpoint,omitempty"`
 	Region   string        `json:"region,omitempty"`
-	Revision uint64        `json:"revision"` // of its last change; 0 if the cluster never had one
+	Volumes  bool          `json:"volumes,omitempty"` // with volumes and imported images
+	Revision uint64        `json:"revision"`          // of its last change; 0 if the cluster never had one
 }
 
 // String describes the interval and the retention.

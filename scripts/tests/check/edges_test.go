@@ -24,6 +24,7 @@ var allowed = map[string][]string{
 	"api/ingress":                        {"api/wire", "api/routetable"},
 	"api/lbstatus":                       {"api/wire"},
 	"api/routetable":                     {},
+	"api/volumebackup":                   {"api/wire"},
 	"api/wire":                           {},
 	"cluster":                            {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/internal/...", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/internal/bulk":              {},
@@ -112,7 +113,7 @@ var allowed = map[string][]string{
 	"agent/runtime/cgroup":               {},
 	"agent/dns/responder":                {"agent/internal/confine"},
 	"agent/internal/confine":             {},
-	"agent/...":                          {"api/wire", "api/routetable", "api/ingress", "api/lbstatus", "api/vipstate", "agent/..."},
+	"agent/...":                          {"api/wire", "api/routetable", "api/ingress", "api/lbstatus", "api/vipstate", "api/volumebackup", "agent/..."},
 	"cmd/...":                            {"..."},
 	"scripts/systemd":                    {"cmd/systemd"}, // forwards a released name
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},

@@ -1,0 +1,120 @@
+package volumebackup
+
+import (
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// These paths are for administrators.
+const (
+	// PathStatus responds to a GET with a Status.
+	PathStatus = wire.PathPrefix + "volume-backups"
+	// PathCatalog responds to a GET with the cluster's list of Backup, the newest first. It is read
+	// from the target, so it has those that are newer than a restored state.
+	PathCatalog = PathStatus + "/catalog"
+	// PathRestore takes a POST of a RestoreRequest, and responds with a Restore. 422 is a refusal.
+	// It also works before a restored cluster is confirmed.
+	PathRestore = PathStatus + "/restore"
+	// PathRead, followed by Backup.Repository, serves restic's REST protocol for reading.
+	PathRead = PathStatus + "/read/"
+)
+
+// Backup is a snapshot that the servers have recorded as consistent.
+type Backup struct {
+	Cluster   string    `json:"cluster"`
+	Namespace string    `json:"namespace"`
+	Claim     string    `json:"claim"`
+	Time      time.Time `json:"time"`
+	// Revision is that of the cluster's state at Time. It orders backups, as no clock moves it back.
+	Revision uint64 `json:"revision"`
+	// Repository is a path below the target.
+	Repository string `json:"repository"`
+	Snapshot   string `json:"snapshot"`
+	Bytes      int64  `json:"bytes"`
+	// Group is the same for the GroupSize backups that are of one instant.
+	Group     string `json:"group"`
+	GroupSize int    `json:"groupSize"`
+}
+
+// Newest returns the backup to restore for each "namespace/claim", from a list with the newest
+// first. It prefers one whose group is complete, so that the volumes of a pod match.
+func Newest(backups []Backup) map[string]Backup {
+	members := map[string]int{}
+	for _, b := range backups {
+		members[b.Group]++
+	}
+	complete := func(b Backup) bool { return members[b.Group] >= b.GroupSize }
+	newest := map[string]Backup{}
+	for _, b := range backups {
+		name := b.Namespace + "/" + b.Claim
+		chosen, found := newest[name]
+		if !found || !complete(chosen) && complete(b) {
+			newest[name] = b
+		}
+	}
+	return newest
+}
+
+// RestoreRequest asks for a new volume with the data of a backup. Repeating it while that volume
+// is being filled changes nothing.
+type RestoreRequest struct {
+	Namespace string `json:"namespace"`
+	// Claim is the one whose backup is restored. It need not exist any more.
+	Claim string `json:"claim"`
+	// Snapshot is that of a Backup; empty means Newest.
+	Snapshot string `json:"snapshot,omitempty"`
+	// Into is the claim in Namespace that gets the volume; empty means Claim. If it does not exist,
+	// the caller creates it from Restore.Manifest.
+	Into string `json:"into,omitempty"`
+	// Replace allows Into to exist. It is Pending from then until the new volume is filled. Its old
+	// volume is retained if that volume's node exists. Pods that run already keep the old data.
+	Replace bool `json:"replace,omitempty"`
+	// Node gets the volume, and may join later. Empty means the claim's node if that is ready, or else another.
+	Node string `json:"node,omitempty"`
+}
+
+// Restore is a volume that is being filled, or recently was. A failure is retried until the volume is deleted.
+type Restore struct {
+	Volume   string   `json:"volume"` // the new PersistentVolume
+	Into     string   `json:"into"`   // a claim in the backup's namespace
+	Node     string   `json:"node"`
+	Backup   Backup   `json:"backup"`
+	Progress Progress `json:"progress,omitzero"`
+	Done     bool     `json:"done,omitempty"`
+	Error    string   `json:"error,omitempty"` // of the last attempt
+	Failures int      `json:"failures,omitempty"`
+	// Retained is the volume that Into had before, if it was kept.
+	Retained string `json:"retained,omitempty"`
+	// Manifest is the JSON of the claim to create. Only the response to a RestoreRequest has it.
+	Manifest []byte `json:"manifest,omitempty"`
+}
+
+// Status is the state of all claims' backups.
+type Status struct {
+	Enabled  bool      `json:"enabled"`
+	Claims   []Claim   `json:"claims"`
+	Restores []Restore `json:"restores"`
+}
+
+// Claim is the state of one bound claim's backups.
+type Claim struct {
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	Node      string `json:"node,omitempty"`
+	// OptedOut is set by AnnotationBackup. Unsupported says that the volume is not a local one.
+	OptedOut    bool `json:"optedOut,omitempty"`
+	Unsupported bool `json:"unsupported,omitempty"`
+	// Newest is when its newest backup in the present target was made.
+	Newest time.Time     `json:"newest,omitzero"`
+	Bytes  int64         `json:"bytes,omitempty"`
+	Pause  time.Duration `json:"pauseNanos,omitempty"`
+	// Pending says that no backup has been saved or has failed since the schedule's last change.
+	Pending  bool     `json:"pending,omitempty"`
+	Running  bool     `json:"running,omitempty"`
+	Progress Progress `json:"progress,omitzero"`
+	Overdue  bool     `json:"overdue,omitempty"` // two backups were missed
+	Error    string   `json:"error,omitempty"`   // of the last attempt
+	NoRestic bool     `json:"noRestic,omitempty"`
+	Warning  string   `json:"warning,omitempty"` // about retention
+}
