@@ -16,10 +16,14 @@ import (
 	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/api/handover"
 )
 
 // ErrUnbound is returned while a claim has no volume yet: it gets one at any moment.
 var ErrUnbound = errors.New("the PersistentVolumeClaim is not bound yet")
+
+var errNoData = errors.New("the data is not on this node")
 
 // ClaimName is the claim that a volume of a pod stands for, or "".
 func ClaimName(pod *corev1.Pod, v *corev1.Volume) string {
@@ -103,6 +107,12 @@ func (m *Manager) makeLocal(volume *corev1.PersistentVolume, info Info) (string,
 	}
 	if err := os.MkdirAll(m.cfg.LocalDir, 0o700); err != nil {
 		return "", err
+	}
+	if from, moved := volume.Annotations[handover.MovedFrom]; moved {
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+			return "", fmt.Errorf("%w: volume %s had its data on node %s. Restore it, or copy it to %s. To start with an empty volume, run: sheepctl annotate pv %[2]s %[5]s-",
+				errNoData, volume.Name, from, datadir.Display(path), handover.MovedFrom)
+		}
 	}
 	err = os.Mkdir(path, 0o700)
 	fresh := err == nil

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
@@ -214,7 +215,8 @@ func validatePersistentVolumeUpdate(n, o *corev1.PersistentVolume) field.ErrorLi
 		errs = append(errs, field.Forbidden(specPath.Child("persistentvolumesource"), "spec.persistentvolumesource is immutable after creation"))
 	}
 	errs = append(errs, apivalidation.ValidateImmutableField(n.Spec.VolumeMode, o.Spec.VolumeMode, specPath.Child("volumeMode"))...)
-	if o.Spec.NodeAffinity != nil {
+	moves := IsLocalData(o) && n.Annotations[handover.MovedFrom] == NodeOfVolume(o)
+	if o.Spec.NodeAffinity != nil && !moves {
 		errs = append(errs, apivalidation.ValidateImmutableField(n.Spec.NodeAffinity, o.Spec.NodeAffinity, specPath.Child("nodeAffinity"))...)
 	}
 	return errs

@@ -2,10 +2,12 @@ package loadbalancer
 
 import (
 	"slices"
+	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/vipstate"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -132,7 +134,8 @@ func (st *controller) isSilent(w *plan.World, node *corev1.Node) bool {
 func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev1.Node) map[string]bool {
 	fit := map[string]bool{}
 	for _, node := range nodes {
-		if w.View.RestoreUnconfirmed() && !w.View.FromUnconfirmedRestore(plan.KeyOf(node)) {
+		allowed := node.Annotations[handover.MayOwnVIPs] == strconv.FormatUint(w.View.Epoch(), 10)
+		if w.View.RestoreUnconfirmed() && !w.View.FromUnconfirmedRestore(plan.KeyOf(node)) && !allowed {
 			p.RequeueAfter(w.Config.ServicePeriod)
 			continue // the node of a test copy would take the VIP from the original cluster
 		}

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 )
@@ -34,10 +35,18 @@ func TestUnconfirmedRestoreGivesNewNodesNoVIP(t *testing.T) {
 		wantOwner("w1")
 		confirm := c.MarkRestored()
 		c.ReadyNodes("spare")
+		allow := func(n *corev1.Node, epoch string) {
+			plantest.Edit(c, n, func(n *corev1.Node) { metav1.SetMetaDataAnnotation(&n.ObjectMeta, handover.MayOwnVIPs, epoch) })
+		}
+		successor := c.ReadyNodes("successor")[0]
+		allow(successor, "7") // of another restore
 		for _, lost := range nodes {
 			plantest.Edit(c, lost, func(n *corev1.Node) { n.Status.Conditions = nil })
 			wantOwner("w2")
 		}
+		allow(successor, "0")
+		wantOwner("successor")
+		plantest.Edit(c, successor, func(n *corev1.Node) { n.Status.Conditions = nil })
 		confirm()
 		wantOwner("spare")
 	})

@@ -20,6 +20,7 @@ var allowed = map[string][]string{
 	"fsm":                                {},
 	"api/access":                         {},
 	"api/nodefeature":                    {},
+	"api/handover":                       {},
 	"api/vipstate":                       {},
 	"api/ingress":                        {"api/wire", "api/routetable"},
 	"api/lbstatus":                       {"api/wire"},
@@ -120,7 +121,7 @@ var allowed = map[string][]string{
 }
 
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last one to tests.
-var common = []string{"api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "scripts/testenv"}
+var common = []string{"api/handover", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "scripts/testenv"}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {
