@@ -86,7 +86,7 @@ func refuseClusterFlags(cmd *cobra.Command) error {
 
 // overSSH gives a command the flags and the file that describe machines.
 func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(context.Context, deploy.Options) error) *deploy.Options {
-	o := &deploy.Options{Out: streams.Out}
+	o := &deploy.Options{Out: streams.Out, Operation: cmd.Name()}
 	f := cmd.Flags()
 	file := f.StringP("file", "f", "", "YAML file with machines, servers, workers, vip, ssh-user, ssh-key, ssh-config, from and settings; flags override it")
 	f.StringArrayVar(&o.Servers, "servers", nil, "Comma-separated server machines, each [USER@]HOST[:SSH-PORT] or a Host of your ssh configuration")

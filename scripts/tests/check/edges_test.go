@@ -20,6 +20,7 @@ var allowed = map[string][]string{
 	"fsm":                                {},
 	"api/access":                         {},
 	"api/nodefeature":                    {},
+	"api/operation":                      {},
 	"api/handover":                       {},
 	"api/vipstate":                       {},
 	"api/ingress":                        {"api/wire", "api/routetable"},

@@ -71,6 +71,6 @@ func (r release) describe(units string) *nfpm.Info {
 	}
 	info.Scripts = nfpm.Scripts{PostInstall: "scripts/tools/dist/postinstall", PreRemove: "scripts/tools/dist/preremove", PostRemove: "scripts/tools/dist/postremove"}
 	info.Deb.Compression, info.RPM.Compression, info.RPM.BuildHost = "zstd", "zstd", "localhost"
-	info.Recommends = []string{"ca-certificates"} // for registries
+	info.Recommends = []string{"ca-certificates", "restic"} // for registries, and for volume backups
 	return nfpm.WithDefaults(info)
 }

@@ -43,7 +43,7 @@ func (u *up) planChanges() error {
 		for _, line := range c.describe() {
 			s.host.say("%s", line)
 		}
-		all = append(all, c)
+		all, u.keepsSettings = append(all, c), u.keepsSettings || len(c.kept) > 0
 	}
 	var errs []error
 	for _, c := range all {
@@ -162,8 +162,9 @@ func (u *up) applyChanges(ctx context.Context) error {
 		if err != nil && len(done) == 0 {
 			return fmt.Errorf("%w\nNo other service was changed. Correct the cluster file or the machine, and run the command again", err)
 		} else if err != nil {
-			return fmt.Errorf("%w\nThese have the new settings: %s. The others were not changed. Run the command again with a corrected cluster file, or with the earlier one to go back everywhere", err, strings.Join(done, ", "))
+			return fmt.Errorf("%w\nThese have the new settings: %s. The others were not changed. Run the command again with a corrected cluster file, or undo your edit to go back everywhere", err, strings.Join(done, ", "))
 		}
+		u.leases.use(u.runningServers())
 		done = append(done, string(c.role)+" "+c.name())
 	}
 	if len(u.restarting()) == 0 || len(u.services(missing)) == 0 {

@@ -22,7 +22,8 @@ type change struct {
 	keys             []string // whose value changes
 	kept             []string // which only the machine's file sets
 	// edited is set if the cluster file has changed and the machine's file has the new values
-	// already. Whoever wrote them there may not have restarted the service.
+	// already. Whoever wrote them there may not have restarted the service. It is not set for values
+	// that the cluster's description has, so that a printed cluster file restarts nothing.
 	edited bool
 	// broken is set if the service is down and its old file is invalid: there is nothing to go back to.
 	broken bool
@@ -98,7 +99,7 @@ func planChange(s *service) (c *change, err error) {
 			c.kept = append(c.kept, key)
 		}
 	}
-	c.edited = len(c.keys) == 0 && was != nil && was[1] != now[1]
+	c.edited = len(c.keys) == 0 && was != nil && was[1] != now[1] && !s.isDescribed()
 	c.newText, err = layout.Edit([]byte(recordLine.ReplaceAllString(text, "")), c.next)
 	if c.newText += now[0]; was != nil && was[0] == now[0] && !c.restarts() {
 		c.newText = c.oldText

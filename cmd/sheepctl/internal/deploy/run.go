@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
@@ -28,6 +29,7 @@ const (
 // Options are what all operations share.
 type Options struct {
 	Spec
+	Operation         string // the name of the subcommand
 	DryRun            bool
 	Interactive       bool // ssh may ask on the terminal
 	AcceptNewHostKeys bool
@@ -60,6 +62,13 @@ type run struct {
 	removals     []pending.Removal
 	removalsRead bool
 	returning    []pending.Removal // of the machines that join again
+
+	lease  *lease // nil in a dry run
+	leases serverLeases
+	// described is nil if the cluster has no description, or unless describedRead.
+	described     *description.Description
+	describedRead bool
+	fileCurrent   bool // the cluster file has the changes of all other commands
 
 	output sync.Mutex
 }
@@ -99,15 +108,10 @@ func (o Options) withSelected(ctx context.Context, choose, work func(*run) error
 	if err := choose(r); err != nil {
 		return unchanged(err)
 	}
-	if !r.DryRun { // removes what a killed run left, and makes a concurrent one stop
-		if err := each(r.reachable(), func(h *host) error { return h.do(ctx, nil, "rm -rf "+uploadPrefix+"*") }); err != nil {
-			return err
-		}
-	}
-	return work(r)
+	return r.exclusively(ctx, work)
 }
 
-func unchanged(err error) error { return fmt.Errorf("%w\nNo machine was changed", err) }
+func unchanged(err error) error { return untouched{fmt.Errorf("%w\nNo machine was changed", err)} }
 
 func (r *run) validate() (err error) {
 	if r.hosts, err = r.Spec.hosts(); err != nil {

@@ -1,6 +1,7 @@
 // Package deploy creates, changes, upgrades and restores a cluster over the user's ssh. It keeps no
-// local state: each run inspects the machines and does what is missing. On a machine, `shepherd install` does
-// the work. API requests go through a server's own sheepctl, so only SSH must be reachable.
+// local state: each run inspects the machines, takes the cluster's lease, does what is missing, and updates
+// the cluster's description. On a machine, `shepherd install` does the work.
+// API requests go through a server's own sheepctl, so only SSH must be reachable.
 package deploy
 
 import (
@@ -16,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/configfile"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
 // Spec is a cluster as the user describes it, in flags or in a file.
@@ -27,6 +29,7 @@ type Spec struct {
 	Set                        []string // KEY=VALUE for all machines
 
 	file     string                     // as the user named it
+	revision int64                      // of the description on which the file is based; 0 if it names none
 	sections map[string]layout.Settings // settings, server-settings and worker-settings
 	byHost   map[string]layout.Settings
 	set      layout.Settings // Set, parsed
@@ -51,6 +54,9 @@ func (s *Spec) Load(path string) error {
 func (s *Spec) parse(text, dir string) error {
 	values, err := configfile.Parse(text)
 	if err != nil {
+		return err
+	}
+	if s.revision, err = description.RevisionOf(text); err != nil {
 		return err
 	}
 	s.doubt = configfile.Mistake(text)

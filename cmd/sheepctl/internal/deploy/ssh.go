@@ -74,6 +74,9 @@ func (h *host) ssh(ctx context.Context, options []string, command ...string) *ex
 
 // stream runs a script as root, with args as $1 and so on. Secrets belong in stdin.
 func (h *host) stream(ctx context.Context, stdin io.Reader, read func(io.Reader) error, script string, args ...string) error {
+	if err := h.run.lease.check(); err != nil {
+		return permanent{err}
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	script = "set -- " + Quote(append([]string{"sh", "-ec", "echo " + marker + "\n" + script, "sh"}, args...)...) + asRoot

@@ -29,9 +29,10 @@ func Up(ctx context.Context, o Options, kubeconfig string) error {
 			return err
 		}
 		if err := u.prepare(ctx); err != nil {
-			return fmt.Errorf("%w\nNothing was installed or changed", err)
+			return untouched{fmt.Errorf("%w\nNothing was installed or changed", err)}
 		}
 		if r.DryRun {
+			r.ensureRestic(ctx)
 			r.say("dry run: all checks passed, nothing was installed or changed. The kubeconfig would go to %s", kubeconfig)
 			return nil
 		}
@@ -41,6 +42,7 @@ func Up(ctx context.Context, o Options, kubeconfig string) error {
 		if err := u.apply(ctx); err != nil {
 			return fmt.Errorf("%w\nRepair this and run the same command again; finished machines are kept", err)
 		}
+		u.adoptFile()
 		unreachable := r.awaitVIP(ctx) // the kubeconfig is needed to find the cause
 		if err := errors.Join(unreachable, r.saveKubeconfig(ctx, kubeconfig)); err != nil {
 			return err
@@ -57,6 +59,8 @@ type up struct {
 	// rejoining are the services whose data or credentials the cluster no longer accepts.
 	rejoining []*service
 	interim   bool // a machine leaves afterwards, so the numbers of servers and nodes are not final
+	// keepsSettings says that a machine has settings that the cluster file lacks.
+	keepsSettings bool
 }
 
 func listed(s *service) bool  { return s.host.wanted[s.role] != nil }
@@ -88,10 +92,13 @@ func (u *up) prepare(ctx context.Context) error {
 	for _, s := range u.services(missing) {
 		u.planMissing(s)
 	}
+	if err := u.checkRevision(ctx); err != nil {
+		return err
+	}
 	if err := u.checkNew(ctx, u.services(missing)); err != nil {
 		return err
 	}
-	return steps(ctx, u.checkChanges, u.checkVIP)
+	return steps(ctx, u.checkChanges, u.checkRevision, u.checkVIP, u.confirmRemovals) // checkChanges may be the first to find a leader
 }
 
 // checkNew uploads the programs, and lets each machine check the services that it is to get.
@@ -185,6 +192,7 @@ func (s *service) sshAdvertise() layout.Settings {
 // readCluster gets the members and the join tokens from the first server.
 func (u *up) readCluster(ctx context.Context) error {
 	first := u.first()
+	u.leases.use(u.runningServers())
 	return u.await(ctx, u.Timeout, 1, func() (err error) {
 		if u.cluster, err = first.status(ctx); err != nil {
 			return err
@@ -269,6 +277,7 @@ func (u *up) apply(ctx context.Context) error {
 	if err := each(u.services(missing), func(s *service) error { return u.install(ctx, s, timeout) }); err != nil {
 		return err
 	}
+	u.ensureRestic(ctx)
 	return u.await(ctx, u.Timeout, 1, func() error { return u.verify(ctx) })
 }
 

@@ -78,7 +78,7 @@ func (u *up) checkVIP(ctx context.Context) error {
 	if current.IsValid() && current != ip {
 		u.cost("the sites move from %s to %s, and are down until their DNS records follow. To keep the address, give --vip %[1]s", current, ip)
 	}
-	return u.confirm(ctx)
+	return nil
 }
 
 // sitesVIP returns the ingress Service's address in the family of ip. It fails if another Service has ip.

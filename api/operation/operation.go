@@ -1,0 +1,18 @@
+// Package operation names the Lease that `sheepctl cluster` holds while it changes machines.
+//
+// Its renewTime is by a server's clock. A killed command, or a restored backup, leaves it behind, expired.
+package operation
+
+const (
+	// Namespace and LeaseName locate the Lease.
+	Namespace = "kube-system"
+	LeaseName = "shepherd-cluster-operation"
+	// Annotation has the name of the subcommand, such as up or upgrade.
+	Annotation = "shepherd.io/operation"
+)
+
+// These operations restart every machine.
+const (
+	Upgrade = "upgrade"
+	Reboot  = "reboot"
+)

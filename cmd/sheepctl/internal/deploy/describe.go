@@ -1,0 +1,212 @@
+package deploy
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
+)
+
+const secretsPath = "/api/v1/namespaces/kube-system/secrets"
+
+// Describe reads the machines that respond, and returns the cluster's description, updated with them.
+// serverIDs are as in UpgradeOptions.
+func Describe(ctx context.Context, o Options, serverIDs []string) (d *description.Description, err error) {
+	o.discovered = len(serverIDs) > 0
+	err = o.withSelected(ctx, func(r *run) error { return r.selectReachable(serverIDs) }, func(r *run) (err error) {
+		if r.DryRun {
+			_, d, err = r.observe(ctx)
+			return err
+		}
+		err = r.saveDescription(ctx)
+		d = r.described
+		return err
+	})
+	return d, err
+}
+
+// selectReachable leaves out the machines that do not respond, and puts a running server first.
+func (r *run) selectReachable(serverIDs []string) error {
+	var errs []error
+	for _, h := range slices.Clone(r.hosts) {
+		if h.err != nil {
+			errs = append(errs, h.err)
+			r.leaveOut(h)
+		}
+	}
+	servers := r.services(func(s *service) bool {
+		return s.serves() && (len(serverIDs) == 0 || slices.Contains(serverIDs, s.joined.ID))
+	})
+	if len(servers) == 0 {
+		return errors.Join(append(errs, errors.New("ssh leads to no running server of the cluster: name one with --servers or --file"))...)
+	}
+	for _, err := range errs {
+		r.say("warning: %v", err)
+	}
+	r.putFirst(servers[0].host)
+	keepJoinedRoles(r.hosts)
+	for _, h := range r.hosts { // nothing is installed
+		for role, s := range h.services {
+			if !s.member() {
+				delete(h.wanted, role)
+			}
+		}
+	}
+	return r.checkIdentities()
+}
+
+// runningServers are those of the first server's cluster.
+func (r *run) runningServers() []*service {
+	return r.services(func(s *service) bool {
+		return s.serves() && s.joined.ClusterID == r.first().joined.ClusterID && !r.wasRemoved(s)
+	})
+}
+
+// exclusively does the work under the cluster's lease, and then updates the description.
+func (r *run) exclusively(ctx context.Context, work func(*run) error) error {
+	r.leases.use(r.runningServers())
+	if !r.DryRun {
+		r.lease = &lease{store: &r.leases, holder: fmt.Sprintf("%s (run %s)", description.Author(), r.id), operation: r.Operation}
+	}
+	reachable := len(r.runningServers()) > 0
+	if reachable && !r.DryRun {
+		err := r.lease.acquire(ctx, r.say)
+		if errors.As(err, &heldError{}) || ctx.Err() != nil {
+			return unchanged(errors.Join(err, ctx.Err()))
+		}
+		if err != nil {
+			r.say("warning: the cluster's lease cannot be taken now, so make sure that nobody else changes its machines: %v", err)
+		}
+	}
+	if reachable {
+		if err := r.readDescription(ctx); err != nil && ctx.Err() == nil {
+			r.say("warning: the cluster's description cannot be read now: %v", err)
+		}
+	}
+	if r.DryRun {
+		return work(r)
+	}
+	release := r.lease.keep(ctx)
+	defer func() {
+		r.leases.use(r.runningServers())
+		if err := release(); err != nil {
+			r.say("warning: the cluster's lease stays, so the next command waits %v for it: %v", leaseDuration, err)
+		}
+	}()
+	// This removes what a killed run left, and stops a concurrent one that has no lease.
+	if err := each(r.reachable(), func(h *host) error { return h.do(ctx, nil, "rm -rf "+uploadPrefix+"*") }); err != nil {
+		return err
+	}
+	err := work(r)
+	if ctx.Err() != nil || r.lease.check() != nil || errors.As(err, &untouched{}) || !r.first().member() {
+		return err
+	}
+	if r.restoring && err == nil {
+		r.fileCurrent = r.hasFile()
+	}
+	if err := r.saveDescription(ctx); err != nil {
+		r.say("warning: the cluster's description is not updated; the next `sheepctl cluster up` does that: %v", err)
+	}
+	return err
+}
+
+// untouched is the failure of a command that has changed no machine.
+type untouched struct{ error }
+
+func (e untouched) Unwrap() error { return e.error }
+
+// readDescription sets r.described, which stays nil if the cluster has none yet.
+func (r *run) readDescription(ctx context.Context) error {
+	d, err := r.storedDescription(ctx)
+	if err != nil {
+		return err
+	}
+	if !r.describedRead {
+		r.fileCurrent = d != nil && r.revision == d.Revision
+	}
+	r.described, r.describedRead = d, true
+	return nil
+}
+
+func (r *run) storedDescription(ctx context.Context) (*description.Description, error) {
+	var secrets corev1.SecretList
+	if err := r.first().get(ctx, byName(secretsPath, description.SecretName), &secrets); err != nil {
+		return nil, err
+	}
+	return description.From(secrets.Items)
+}
+
+// observe returns the stored description, and that of the cluster as it is now.
+func (r *run) observe(ctx context.Context) (stored, now *description.Description, err error) {
+	first := r.first()
+	status, err := first.status(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	nodes, err := r.nodeList(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	o := description.Observation{Members: status.Members, Nodes: nodes.Items, SSHUser: r.SSHUser, Named: r.fileCurrent || r.Operation == "up",
+		By: fmt.Sprintf("%s with `sheepctl cluster %s`", description.Author(), r.Operation), At: time.Now()}
+	for _, h := range r.reachable() {
+		m := description.Machine{SSH: h.label, Services: map[layout.Role]description.Service{}}
+		for role, s := range h.services {
+			_, gone := s.in(status)
+			if s.joined.ClusterID == first.joined.ClusterID && !s.onTrial && (role == layout.Agent || gone == nil) {
+				m.Services[role] = description.Service{Name: s.name(), Settings: withoutJoining(s.settings)}
+			}
+		}
+		o.Machines = append(o.Machines, m)
+	}
+	stored, err = r.storedDescription(ctx)
+	return stored, stored.Updated(o), err
+}
+
+// saveDescription inspects the machines again and records what they have, whatever became of the command.
+func (r *run) saveDescription(ctx context.Context) error {
+	_ = each(r.reachable(), func(h *host) error { // one that does not respond keeps its entry
+		h.err = h.inspect(ctx)
+		return nil
+	})
+	if servers := r.runningServers(); len(servers) > 0 && !r.first().serves() {
+		r.putFirst(servers[0].host)
+	}
+	stored, now, err := r.observe(ctx)
+	if err != nil {
+		return err
+	}
+	if r.fileCurrent { // it may be of the time before a restore, and a revision must not be used twice
+		now.Revision = max(now.Revision, r.revision)
+	}
+	if !reflect.DeepEqual(stored, now) {
+		secret, err := now.Secret()
+		if err == nil {
+			err = r.first().send(ctx, secret, putArgs(secretsPath, secret)...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	r.described = now
+	r.updateFileRevision()
+	return nil
+}
+
+// send runs a server's sheepctl with an object on its standard input.
+func (s *service) send(ctx context.Context, object any, args ...string) error {
+	text, err := json.Marshal(object)
+	if err != nil {
+		return err
+	}
+	return s.host.do(ctx, bytes.NewReader(text), `"$@" --request-timeout=30s >/dev/null`, s.command(args...)...)
+}

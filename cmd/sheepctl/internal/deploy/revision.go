@@ -1,0 +1,120 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
+)
+
+// A cluster file names the revision of the description on which it is based.
+//
+//	the same   it is applied, and gets the new revision
+//	older      it is refused, unless it changes nothing
+//	none       it is applied and gets a revision, but removes no address without consent
+//	newer      as with none: the cluster was restored or created anew
+
+// addressKeys are the settings on whose addresses clients and DNS records depend.
+var addressKeys = []string{vipKey, "api-address", "load-balancer-range", "tls-san"}
+
+func (r *run) fileIsOlder() bool {
+	return r.described != nil && r.revision > 0 && r.revision < r.described.Revision
+}
+
+// refuseOlderFile is for a command that is about to apply the file's settings.
+func (r *run) refuseOlderFile() error {
+	if !r.fileIsOlder() {
+		return nil
+	}
+	return fmt.Errorf("conflict: %s has revision %d, but the cluster has changed since, and has revision %d (%s).\n"+
+		"Print the current file with `sheepctl cluster describe`, and make your change there. Or copy what is new into %[1]s, and set its cluster revision to %[3]d",
+		r.file, r.revision, r.described.Revision, printable(r.described.LastChange()))
+}
+
+// checkRevision refuses an older file that would change something.
+func (u *up) checkRevision(ctx context.Context) error {
+	changes := len(u.restarting())+len(u.services(missing)) > 0
+	if !u.describedRead && changes && u.cluster.Leader != "" { // the servers were stopped at first
+		if err := u.readDescription(ctx); err != nil {
+			return err
+		}
+	}
+	if !changes {
+		return nil
+	}
+	return u.refuseOlderFile()
+}
+
+// confirmRemovals asks before a setting is removed. Scripts need --yes only if a file of unknown age removes an address.
+func (u *up) confirmRemovals(ctx context.Context) error {
+	var removed, addresses []string
+	for _, c := range u.changes {
+		for _, key := range c.keys {
+			_, inFile := c.next[key]
+			if c.old.Get(key) == "" || c.next.Get(key) != "" {
+				continue
+			}
+			text := key + ": " + shown(c.old, key)
+			if removed = append(removed, text); !inFile && !u.fileCurrent && slices.Contains(addressKeys, key) {
+				addresses = append(addresses, text)
+			}
+		}
+	}
+	list := func(items []string) string {
+		return strings.Join(slices.Compact(slices.Sorted(slices.Values(items))), "; ")
+	}
+	if len(addresses) > 0 {
+		u.cost("%s would remove %s. It does not have the cluster's revision, so it may be outdated; `sheepctl cluster describe` prints the current file", u.file, list(addresses))
+	}
+	if len(removed) > len(addresses) && u.Interactive {
+		u.cost("these settings will be removed: %s", list(removed))
+	}
+	return u.confirm(ctx)
+}
+
+// adoptFile notes that the cluster now has what the file says. An older file must also lack nothing.
+func (u *up) adoptFile() {
+	if !u.fileIsOlder() {
+		u.fileCurrent = u.hasFile()
+		return
+	}
+	lacking := slices.ContainsFunc(u.described.Machines, func(m description.Machine) bool {
+		for role, d := range m.Services {
+			if len(u.services(func(s *service) bool { return listed(s) && s.role == role && s.name() == d.Name })) == 0 {
+				return true
+			}
+		}
+		return false
+	})
+	if u.fileCurrent = !lacking && !u.keepsSettings; !u.fileCurrent {
+		u.say("warning: %s has revision %d and changes nothing, but the cluster has revision %d (%s); `sheepctl cluster describe` prints the current file",
+			u.file, u.revision, u.described.Revision, u.described.LastChange())
+	}
+}
+
+// updateFileRevision lets a file that was current follow the changes that its own command has made.
+func (r *run) updateFileRevision() {
+	revision := r.described.Revision
+	if !r.fileCurrent || r.revision == revision {
+		return
+	}
+	set, err := description.SetRevision(r.file, revision)
+	switch {
+	case set:
+		r.say("%s now has cluster revision %d", r.file, revision)
+	case r.revision > 0:
+		r.say("warning: %s cannot be updated, so set its cluster revision to %d yourself", r.file, revision)
+	}
+	if err != nil {
+		r.say("note: the cluster revision is not written: %v", err)
+	}
+	r.revision = revision
+}
+
+// isDescribed reports whether an earlier command has seen the service with these settings.
+func (s *service) isDescribed() bool {
+	m := s.host.run.described.Find(s.role, s.name())
+	return m != nil && !m.Services[s.role].Unread && description.SameValues(m.Services[s.role].Settings, s.settings)
+}
