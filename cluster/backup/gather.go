@@ -199,7 +199,7 @@ func (k *Keeper) describe() Target {
 	}
 	return Target{
 		Server: k.cfg.Source.Name, Kind: k.kind, Location: k.location(), Newest: state.newest.made, Revision: state.newest.revision,
-		Error: state.failure, Warning: state.warning,
+		Error: state.failure, Warning: state.warning, Note: state.note,
 		Overdue: state.listed && !last.IsZero() && k.cfg.Source.Cluster.Now().Sub(last) > 2*k.cfg.Interval+time.Minute,
 	}
 }

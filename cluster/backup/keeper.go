@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const (
@@ -63,6 +64,9 @@ type Keeper struct {
 	since time.Time
 	// free returns the free bytes of a target that must not be filled; nil for others.
 	free func() (uint64, error)
+	// endpoint and propose are set for S3, whose intact backups are recorded; see readBackKey.
+	endpoint string
+	propose  func(context.Context, fsm.Op) error
 
 	whole   *sync.Map // savedBackup -> whether it is intact; it outlives the keeper, and an attempt that hung may still use it
 	listing input.Guard
@@ -78,6 +82,8 @@ type keeperState struct {
 	failures int
 	failure  string // of the last attempt
 	warning  string // about retention
+	note     string // the same, but no fault
+	deletes  bool   // S3 has not refused a deletion
 	reminded time.Time
 }
 

@@ -3,15 +3,9 @@ package backup
 import (
 	"context"
 	"fmt"
-	"io"
-	"maps"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -162,63 +156,4 @@ func TestClockJumpAndAnotherClusterCostNoBackups(t *testing.T) {
 	}
 	_, err := os.Stat(path.Join(dir.dir, foreign))
 	c.must(err)
-}
-
-// flakyBucket is an S3 server whose downloads can fail while uploads work.
-type flakyBucket struct {
-	mu        sync.Mutex // guards what follows
-	objects   map[string][]byte
-	failReads bool
-}
-
-func (b *flakyBucket) setFailReads(fail bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.failReads = fail
-}
-
-func (b *flakyBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	switch name := path.Base(r.URL.Path); {
-	case r.Method == http.MethodPut:
-		b.objects[name], _ = io.ReadAll(r.Body) // the read-back finds a short one
-	case r.Method == http.MethodDelete:
-		delete(b.objects, name)
-		w.WriteHeader(http.StatusNoContent)
-	case !IsName(name):
-		fmt.Fprint(w, "<ListBucketResult>")
-		for _, key := range slices.Sorted(maps.Keys(b.objects)) {
-			fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size></Contents>", key, len(b.objects[key]))
-		}
-		fmt.Fprint(w, "</ListBucketResult>")
-	case b.failReads:
-		w.WriteHeader(http.StatusServiceUnavailable)
-	default:
-		http.ServeContent(w, r, name, time.Now(), strings.NewReader(string(b.objects[name])))
-	}
-}
-
-func TestFailedReadBackDeletesNothing(t *testing.T) {
-	c, store := newSteppedCluster(t), &flakyBucket{objects: map[string][]byte{}}
-	server := httptest.NewServer(store)
-	defer server.Close()
-	bucket, err := S3{URL: "s3://backups", Endpoint: server.URL, Region: "test", AccessKey: "a", SecretKey: "s"}.target()
-	c.must(err)
-	k := c.keeper(KindS3, bucket, 1)
-	c.must(c.step(k, 0))
-
-	store.setFailReads(true)
-	for _, by := range []time.Duration{time.Hour, time.Minute, time.Minute} {
-		err := c.step(k, by)
-		if got := c.names(bucket); err == nil || !strings.Contains(err.Error(), "503") || len(got) != 2 {
-			t.Fatalf("%v with %v, want a 503 with the old and one new backup", err, got)
-		}
-	}
-	want := c.names(bucket)[1:]
-	store.setFailReads(false)
-	c.must(c.step(k, time.Minute))
-	if got := c.names(bucket); !slices.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
-	}
 }

@@ -69,6 +69,8 @@ type Target struct {
 	Error    string    `json:"error,omitempty"` // of the last attempt
 	Warning  string    `json:"warning,omitempty"`
 	Overdue  bool      `json:"overdue"` // two backups were missed
+	// Note says why retention frees no space there. That may be intended, so it is no Problem.
+	Note string `json:"note,omitempty"`
 }
 
 // Entry is a scheduled backup, as its name describes it.

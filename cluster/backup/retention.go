@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 )
 
 // list returns the scheduled backups that are this keeper's to count and to remove, and those that were begun.
@@ -91,16 +93,25 @@ func (e *errorRecorder) Read(p []byte) (int, error) {
 // files were merely counted, a target that corrupts what it stores would replace every good backup with a
 // bad one.
 func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun []savedBackup) []savedBackup {
+	if !k.mayDelete(ctx) {
+		return finished
+	}
 	// Those from before a restore let an administrator choose again.
 	otherEpoch := func(b savedBackup) bool { return b.epoch() != latest.epoch() }
 	good := slices.DeleteFunc(newestOthers(latest, finished), otherEpoch)
 	if len(good) >= k.cfg.Keep { // otherwise none goes, and none needs to be read
-		good = slices.DeleteFunc(good, func(b savedBackup) bool { return !k.isWhole(ctx, b) })
+		recorded := recordedIntact(k.cfg.Source.Store.View())
+		good = slices.DeleteFunc(good, func(b savedBackup) bool { return !k.counts(ctx, b, recorded) })
 	}
+	defer func() { k.recordIntact(ctx, latest, finished) }()
 	var errs []error
 	remove := func(names []string) {
 		for _, name := range names {
 			err := k.target.remove(ctx, name)
+			if errors.Is(err, bucket.ErrDenied) {
+				k.noteAppendOnly()
+				return
+			}
 			errs = append(errs, err)
 			if i := slices.IndexFunc(finished, func(b savedBackup) bool { return b.name == name }); i >= 0 && err == nil {
 				k.whole.Delete(finished[i])

@@ -102,6 +102,9 @@ func (t s3Target) save(ctx context.Context, c *content) error {
 		return err
 	}
 	err := t.check(ctx, c)
+	if errors.Is(err, ErrDamaged) { // once, the fault may be in the download
+		err = t.check(ctx, c)
+	}
 	if errors.Is(err, ErrDamaged) { // a failed read proves nothing
 		return errors.Join(err, t.Delete(ctx, c.name))
 	}
@@ -109,6 +112,10 @@ func (t s3Target) save(ctx context.Context, c *content) error {
 }
 
 func (t s3Target) put(ctx context.Context, c *content) error {
+	return t.Retry(ctx, func() error { return t.putOnce(ctx, c) })
+}
+
+func (t s3Target) putOnce(ctx context.Context, c *content) error {
 	r, w := io.Pipe()
 	written := make(chan struct{})
 	go func() {
@@ -130,7 +137,8 @@ func (t s3Target) check(ctx context.Context, c *content) error {
 	return c.check(r, t)
 }
 
-// try makes each kind of request that a schedule needs, with a small object.
+// try makes each kind of request that a schedule needs, with a small object. That stays if the
+// key may not delete.
 func (t s3Target) try(ctx context.Context) error {
 	if _, err := t.list(ctx); err != nil {
 		return err
@@ -145,5 +153,38 @@ func (t s3Target) try(ctx context.Context) error {
 	if err := t.put(ctx, c); err != nil {
 		return err
 	}
-	return errors.Join(t.check(ctx, c), t.Delete(ctx, c.name))
+	readErr, deleteErr := t.check(ctx, c), t.Delete(ctx, c.name)
+	if errors.Is(deleteErr, bucket.ErrDenied) {
+		return readErr
+	}
+	return errors.Join(readErr, deleteErr)
+}
+
+// Notes for a bucket in which retention frees no space.
+const (
+	appendOnlyNote = "the key may not delete, so all backups stay. To limit them, add a lifecycle rule that expires the objects that start with %s/" + namePrefix
+	versionedNote  = "the bucket is versioned, so deleting a backup frees no space without a lifecycle rule that expires noncurrent versions, and none was found"
+)
+
+// mayDelete reports whether retention can work, and keeps the note about it current. Only a key
+// that was refused is tried each time: in a versioned bucket, a deletion leaves a marker.
+func (k *Keeper) mayDelete(ctx context.Context) bool {
+	t, ok := k.target.(s3Target)
+	if !ok {
+		return true
+	}
+	if !k.update(func(*keeperState) {}).deletes && errors.Is(t.Delete(ctx, ".shepherd-check"), bucket.ErrDenied) {
+		k.noteAppendOnly()
+		return false
+	}
+	note := ""
+	if t.KeepsDeleted(ctx) {
+		note = versionedNote
+	}
+	k.update(func(s *keeperState) { s.deletes, s.note = true, note })
+	return true
+}
+
+func (k *Keeper) noteAppendOnly() {
+	k.update(func(s *keeperState) { s.deletes, s.note = false, fmt.Sprintf(appendOnlyNote, k.target) })
 }

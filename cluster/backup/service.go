@@ -115,7 +115,9 @@ func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
 		if err != nil {
 			return []*Keeper{local}, err
 		}
-		return []*Keeper{local, keeper(KindS3, t)}, nil
+		k := keeper(KindS3, t)
+		k.endpoint, k.propose = p.S3.Endpoint, proposeOn(s.cfg.Node)
+		return []*Keeper{local, k}, nil
 	case p.Dir != "":
 		k := keeper(KindDirectory, nil)
 		k.target = dirTarget{dir: p.Dir, admit: k.admit}

@@ -203,6 +203,11 @@ func printSchedule(w io.Writer, r *backup.Report) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
+	for _, target := range r.Targets {
+		if target.Note != "" {
+			fmt.Fprintf(w, "Note: %s: %s\n", target.Location, target.Note)
+		}
+	}
 	printBackupProblems(w, backupProblems(r))
 	return nil
 }

@@ -16,11 +16,14 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // stallTimeout ends a request during which no byte moves. A slow one may go on.
@@ -41,9 +44,13 @@ type Config struct {
 
 // Bucket is safe for concurrent use.
 type Bucket struct {
+	// Backoff gives the waits of Retry. Tests change it before the first request.
+	Backoff backoff.Exponential
+
 	client       minio.Core
 	name, prefix string // the prefix is empty or ends in a slash
 	endpoint     string
+	versioned    atomic.Bool
 }
 
 // Object is an object directly below the prefix.
@@ -73,12 +80,12 @@ func newBucket(cfg Config, stall time.Duration) (*Bucket, error) {
 	}
 	client, err := minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: credentials.NewStaticV4(cfg.AccessKey, cfg.SecretKey, cfg.SessionToken), Secure: endpoint.Scheme == "https",
-		Region: cfg.Region, Transport: transport, MaxRetries: 1, // callers retry, and report each failure
+		Region: cfg.Region, Transport: transport, MaxRetries: 1, // see Retry
 	})
 	if err != nil {
 		return nil, fmt.Errorf("S3 endpoint %s: %w", endpoint, err)
 	}
-	return &Bucket{client: *client, name: name, prefix: prefix, endpoint: endpoint.String()}, nil
+	return &Bucket{Backoff: defaultBackoff, client: *client, name: name, prefix: prefix, endpoint: endpoint.String()}, nil
 }
 
 func parseURL(text string) (name, prefix string, err error) {
@@ -170,6 +177,14 @@ func (b *Bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+
 
 // List returns the objects whose names start with the given text.
 func (b *Bucket) List(ctx context.Context, start string) (objects []Object, err error) {
+	err = b.Retry(ctx, func() (err error) {
+		objects, err = b.listOnce(ctx, start)
+		return err
+	})
+	return objects, err
+}
+
+func (b *Bucket) listOnce(ctx context.Context, start string) (objects []Object, err error) {
 	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + start}) {
 		if o.Err != nil {
 			return nil, b.explain("list", "", o.Err)
@@ -182,32 +197,41 @@ func (b *Bucket) List(ctx context.Context, start string) (objects []Object, err 
 }
 
 // Put writes an object in one request, so a failure leaves no parts behind. The server checks
-// both digests; buckets with object lock require the first.
+// both digests; buckets with object lock require the first. It makes one attempt, because it reads r
+// once: call it inside Retry.
 func (b *Bucket) Put(ctx context.Context, name string, r io.Reader, size int64, md5, sha256 []byte) error {
 	if size > maxPut {
 		return fmt.Errorf("cannot write %s/%s: its %d bytes exceed the limit of 5 GiB; back up to a directory instead", b, name, size)
 	}
-	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, r, size, base64.StdEncoding.EncodeToString(md5), hex.EncodeToString(sha256),
+	info, err := b.client.PutObject(ctx, b.name, b.prefix+name, r, size, base64.StdEncoding.EncodeToString(md5), hex.EncodeToString(sha256),
 		minio.PutObjectOptions{DisableContentSha256: true}) // no signed chunks, which some servers lack
+	if err == nil {
+		b.versioned.Store(info.VersionID != "" && info.VersionID != "null")
+	}
 	return b.explain("write", name, err)
 }
 
 // Get opens an object.
 func (b *Bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	r, _, _, err := b.client.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
-	return r, b.explain("read", name, err)
+	d := &download{ctx: ctx, bucket: b, name: name}
+	if err := b.Retry(ctx, d.open); err != nil {
+		return nil, err
+	}
+	return d, nil
 }
 
 // Delete removes an object. One that is absent is no error.
 func (b *Bucket) Delete(ctx context.Context, name string) error {
-	return b.explain("delete", name, b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}))
+	return b.Retry(ctx, func() error {
+		return b.explain("delete", name, b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}))
+	})
 }
 
 // hints say what to do about S3's error codes.
 var hints = map[string]string{
 	"NoSuchBucket":                 "create the bucket, or correct its name",
 	"NoSuchKey":                    "check the name",
-	"AccessDenied":                 "check the key, which needs the permissions to list, read, write and delete there",
+	"AccessDenied":                 "check the key, which needs the permissions to list, read and write there",
 	"InvalidAccessKeyId":           "check the access key",
 	"SignatureDoesNotMatch":        "check the secret key",
 	"RequestTimeTooSkewed":         "correct the clock of this machine or of the S3 server",
@@ -219,6 +243,10 @@ func (b *Bucket) explain(verb, name string, err error) error {
 	if err == nil {
 		return nil
 	}
+	return classify(b.describe(verb, name, err), err)
+}
+
+func (b *Bucket) describe(verb, name string, err error) error {
 	what := strings.TrimSuffix(fmt.Sprintf("cannot %s %s/%s", verb, b, name), "/") + " at " + b.endpoint
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err // without the URL again

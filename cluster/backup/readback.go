@@ -1,0 +1,89 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/util/uuid"
+
+	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// readBackKey lists the backups in S3 that a leader has found intact, so that the next one need
+// not download them all. Losing it costs only those downloads.
+var readBackKey = fsm.Key{Resource: Resource, Name: "read-back"}
+
+// readBackRecord is stored in JSON.
+type readBackRecord struct {
+	Version int      `json:"version"`
+	Intact  []string `json:"intact"` // see Keeper.fingerprint
+}
+
+// recordedIntact returns the fingerprints in the record. One that it cannot read has none.
+func recordedIntact(view *fsm.View) []string {
+	var r readBackRecord
+	if o := view.Get(readBackKey); o == nil || json.Unmarshal(o.Data, &r) != nil || r.Version != 1 {
+		return nil
+	}
+	return r.Intact
+}
+
+// fingerprint identifies a backup in this keeper's target.
+func (k *Keeper) fingerprint(b savedBackup) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %s/%s %d", k.endpoint, k.target, b.name, b.size))
+	return fmt.Sprintf("%x", sum[:8])
+}
+
+// counts reports whether a backup counts towards Keep. What this server has read goes before the record.
+func (k *Keeper) counts(ctx context.Context, b savedBackup, recorded []string) bool {
+	if _, read := k.whole.Load(b); !read && k.kind == KindS3 && slices.Contains(recorded, k.fingerprint(b)) {
+		return true
+	}
+	return k.isWhole(ctx, b)
+}
+
+// recordIntact replaces the record with those of the kept backups that are known to be intact.
+func (k *Keeper) recordIntact(ctx context.Context, latest savedBackup, kept []savedBackup) {
+	if k.propose == nil {
+		return
+	}
+	view := k.cfg.Source.Store.View()
+	recorded := recordedIntact(view)
+	r := readBackRecord{Version: 1}
+	for _, b := range append([]savedBackup{latest}, newestOthers(latest, kept)...) {
+		whole, read := k.whole.Load(b)
+		if id := k.fingerprint(b); len(r.Intact) < maxKeep && (whole == true || !read && slices.Contains(recorded, id)) {
+			r.Intact = append(r.Intact, id)
+		}
+	}
+	if slices.Equal(r.Intact, recorded) {
+		return
+	}
+	op := fsm.Op{Verb: fsm.Create, Key: readBackKey, UID: string(uuid.NewUUID())}
+	if o := view.Get(readBackKey); o != nil {
+		op.Verb, op.UID = fsm.Update, o.UID
+	}
+	var err error
+	if op.Data, err = json.Marshal(r); err == nil {
+		err = k.propose(ctx, op)
+	}
+	if err != nil && ctx.Err() == nil {
+		k.cfg.Logger.Warn("the intact backups were not recorded, so the next leader reads them again", "error", err)
+	}
+}
+
+// proposeOn returns a function that commits an operation while the node leads.
+func proposeOn(node *cluster.Node) func(context.Context, fsm.Op) error {
+	return func(ctx context.Context, op fsm.Op) error {
+		term, _ := node.Leadership() // a follower's Propose fails
+		res, err := node.Propose(ctx, fsm.Command{Term: term, Ops: []fsm.Op{op}})
+		if err == nil && res.Code != fsm.OK {
+			err = fmt.Errorf("the command was refused: %s %s", res.Code, res.Detail)
+		}
+		return err
+	}
+}
