@@ -14,7 +14,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/drill/internal/site"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 )
 
 // Kinds of Target.

@@ -28,6 +28,8 @@ type Site struct {
 	URL, Problem string
 	// Source names the object that publishes it.
 	Source string
+	// Addresses are where that object says that it is served.
+	Addresses []string
 }
 
 // List returns the sites of all Ingresses and HTTPRoutes, whichever controller serves them. What the
@@ -61,7 +63,7 @@ func List(ctx context.Context, api rest.Interface, namespace string) ([]Site, er
 	if err == nil && len(routes.Items) > 0 {
 		err = list(gatewayAPI, "gateways", &gateways)
 	}
-	return append(find(ingresses.Items, routes.Items, gateways.Items), hidden...), err
+	return append(Find(ingresses.Items, routes.Items, gateways.Items), hidden...), err
 }
 
 func get(ctx context.Context, api rest.Interface, path ...string) ([]byte, error) {
@@ -82,8 +84,8 @@ type entry struct {
 	addresses          []string // where the object says that it is served
 }
 
-// find returns one site for each origin, with its shortest path.
-func find(ingresses []networkingv1.Ingress, routes []gatewayv1.HTTPRoute, gateways []gatewayv1.Gateway) (sites []Site) {
+// Find returns one site for each origin, with its shortest path.
+func Find(ingresses []networkingv1.Ingress, routes []gatewayv1.HTTPRoute, gateways []gatewayv1.Gateway) (sites []Site) {
 	var entries []entry
 	for i := range ingresses {
 		entries = append(entries, ofIngress(&ingresses[i])...)
@@ -106,7 +108,7 @@ func find(ingresses []networkingv1.Ingress, routes []gatewayv1.HTTPRoute, gatewa
 		case problem != "":
 			sites = append(sites, Site{Source: e.source, Problem: problem})
 		default:
-			sites = append(sites, Site{Source: e.source, URL: origin + (&url.URL{Path: e.path}).EscapedPath()})
+			sites = append(sites, Site{Source: e.source, Addresses: e.addresses, URL: origin + (&url.URL{Path: e.path}).EscapedPath()})
 		}
 		seen[key] = true
 	}

@@ -53,6 +53,14 @@ func NewVisitor(url string) *Visitor {
 	}}}
 }
 
+// NewVisitorVia is NewVisitor with another way to connect, and without a proxy.
+func NewVisitorVia(url string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *Visitor {
+	v := NewVisitor(url)
+	transport := v.client.Transport.(*http.Transport)
+	transport.Proxy, transport.DialContext = nil, dial
+	return v
+}
+
 // followOwnRedirects spares other hosts, such as a login service, the drill's requests.
 func followOwnRedirects(next *http.Request, via []*http.Request) error {
 	if next.URL.Hostname() != via[0].URL.Hostname() {
