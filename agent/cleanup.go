@@ -49,6 +49,9 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 	if err := r.Cleanup(ctx); err != nil {
 		return fmt.Errorf("stop pods: %w", err)
 	}
+	if err := os.RemoveAll(cfg.deletedPodsDir()); err != nil {
+		return fmt.Errorf("remove the output of deleted pods: %w", err)
+	}
 	if err := stopDNS(ctx, &cfg); err != nil {
 		return err
 	}

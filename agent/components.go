@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/dnssync"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
@@ -55,6 +56,7 @@ type components struct {
 	localVolumes *localvolume.Manager
 	selfTest     *selftest.Checker
 	recovery     *podsync.Recovery
+	deletedPods  *deletedpods.Store
 	podSync      *podsync.Manager
 	objectWatch  *objectwatch.Watcher
 	eviction     *eviction.Manager
@@ -130,12 +132,13 @@ func (c *components) wirePods() {
 		Reclaiming: c.pressure.Reclaiming, ShuttingDown: c.shuttingDown, OnRecovery: c.pods.WakeAll, Logger: c.logger,
 	})
 	c.recovery = podsync.NewRecovery(podsync.RecoveryConfig{Runtime: c.runtime, NodeStatus: c.nodeStatus, Logger: c.logger})
+	c.deletedPods = deletedpods.Open(deletedpods.Config{Dir: cfg.deletedPodsDir(), Logs: c.runtime, Now: c.client.Clock().Now, Logger: c.logger})
 	c.podSync = podsync.New(podsync.Config{
 		NodeName: cfg.NodeName, ClusterDomain: cfg.DNS.Domain, RunDir: cfg.RunDir, KubeletDir: cfg.KubeletDir, SyncInterval: cfg.SyncInterval,
 		Registry: c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
 		Machine: c.machine, Features: c.features, Runtime: c.runtime, Images: c.images, Puller: c.puller,
 		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,
-		Volumes: c.volumes, CSI: c.csi, Devices: c.devices, Node: c.nodes.Own, SelfTest: c.selfTest,
+		Volumes: c.volumes, CSI: c.csi, Devices: c.devices, Node: c.nodes.Own, SelfTest: c.selfTest, Deleted: c.deletedPods,
 		IsReadyEndpoint: c.netSync.Services().IsReadyEndpoint, Heartbeat: c.heartbeat.SendNow, Probes: c.probes, Metrics: c.podMetrics, Logger: c.logger,
 	})
 	c.objectWatch = objectwatch.New(objectwatch.Config{
@@ -146,7 +149,7 @@ func (c *components) wirePods() {
 		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) { return eviction.SpaceAt(cfg.DataDir) },
 		ImageDir: cfg.imageStore().Dir, LocalVolumeDir: cfg.volumes(c.client).LocalDir,
 		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Read(os.DirFS("/"), c.runtime.MemoryCgroups()) },
-		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes,
+		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes, Deleted: c.deletedPods,
 		Images: c.images, GCHighThreshold: cfg.Images.GCHighThreshold, GCLowThreshold: cfg.Images.GCLowThreshold, GCMinAge: cfg.Images.GCMinAge,
 		BoundPods: c.podStore.Snapshot, LayersInUse: c.layersInUse,
 		Pressure: c.pressure, SelfTest: c.selfTest, Events: c.events, NodeStatus: c.nodeStatus, Logger: c.logger,
@@ -179,7 +182,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.api = nodeapi.New(nodeapi.Config{
 		NodeName: cfg.NodeName, Version: cfg.Version, ClusterDomain: cfg.DNS.Domain, KubeletPort: cfg.KubeletPort, TLS: cfg.TLS, Process: cfg.Process, Freezer: cfg.freezer(c.scope),
 		Pool: c.pool, Runtime: c.runtime, Network: c.network, Problems: c.problems, Metrics: c.metrics, Importer: importer, ImageSender: imagecopy.NewSender(c.images, c.logger),
-		NodeIPs: c.machine.IPs, FindPod: c.pods.Find, DNSServers: c.dnsSync.Servers, OnReachable: services.SetServerReachable, Logger: c.logger,
+		NodeIPs: c.machine.IPs, FindPod: c.pods.Find, Deleted: c.deletedPods, DNSServers: c.dnsSync.Servers, OnReachable: services.SetServerReachable, Logger: c.logger,
 	})
 }
 
@@ -221,6 +224,7 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	if c.logLinks != nil {
 		g.Go("pod logs", c.logLinks.Run)
 	}
+	g.Go("deleted pods", c.deletedPods.Run)
 	g.Go("usage", c.metrics.Run)
 	g.Go("status", c.podStatus.Run)
 	g.Go("events", c.events.Run)

@@ -19,6 +19,8 @@ const stateFormat = 1
 // formatFile holds the format. Versions before the first that has it write none.
 func (c *Config) formatFile() string { return filepath.Join(c.DataDir, "agent", "format") }
 
+func (c *Config) deletedPodsDir() string { return filepath.Join(c.DataDir, "deleted-pods") }
+
 // checkFormat refuses what a newer version has written.
 func (c *Config) checkFormat() error {
 	text, err := atomicfile.Read(c.formatFile())

@@ -124,6 +124,9 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info request.I
 	case info.IsImageCopy():
 		s.serveImageCopy(w, r, info)
 		return
+	case info.IsDeletedPods():
+		s.serveDeletedPods(w, r, info)
+		return
 	case info.IsLogs():
 		s.serveLogs(w, r, info)
 		return

@@ -48,6 +48,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	root.AddCommand(newClusterCommand(clients, streams), newDrillCommand(clients, streams), newImageCommand(clients, streams), newBackupCommand(clients, streams),
 		newNetworkCommand(clients, streams), newDoctorCommand(clients, streams), newUICommand(clients, streams), newPublishCommand(clients, streams),
 		newAccessCommand(clients, streams))
+	root.AddCommand(newPostmortemCommand(clients, streams))
 	if absent != nil {
 		versionWithoutServer(root, absent)
 	}

@@ -91,6 +91,7 @@ func (d *diskMonitor) check(ctx context.Context) {
 	if err != nil {
 		d.logger.Warn("cannot check disk usage", "error", err)
 	}
+	space.Free = space.Free.Add(d.cfg.Deleted.Release(space.shortfall()))
 	space = d.images.byThresholds(ctx, space)
 	shortfall := space.shortfall()
 	pods := d.candidates()

@@ -1,5 +1,6 @@
 // Package eviction evicts pods under disk, memory or PID pressure, and pods that exceed their
-// ephemeral storage limits. It removes unused images before it evicts for disk space.
+// ephemeral storage limits. It removes the output of deleted pods and unused images before it evicts
+// for disk space.
 package eviction
 
 import (
@@ -12,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
@@ -70,6 +72,7 @@ type Config struct {
 	Runtime      Runtime
 	Volumes      Volumes
 	LocalVolumes LocalVolumes
+	Deleted      *deletedpods.Store // may be nil
 
 	// Images may be nil, which turns image garbage collection off. The thresholds are those of agent.ImageConfig.
 	Images                          *image.Store

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/freezer"
 	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/agent/internal/kubeletport"
@@ -44,6 +45,7 @@ type Config struct {
 	Problems *problem.Set
 	Metrics  *metrics.Server
 	Importer http.Handler
+	Deleted  *deletedpods.Store
 	// ImageSender serves this node's images to other nodes.
 	ImageSender *imagecopy.Sender
 	// FindPod returns a pod by its UID, or nil.
@@ -81,6 +83,7 @@ func (s *Server) handler() http.Handler {
 	logs := &logServer{runtime: s.cfg.Runtime, find: s.cfg.FindPod, logger: s.cfg.Logger.Named("logs")}
 	mux := http.NewServeMux()
 	mux.Handle("/containerLogs/", logs.handler())
+	s.cfg.Deleted.Register(mux)
 	mux.Handle("POST "+wire.PathImages, s.cfg.Importer)
 	s.cfg.ImageSender.Register(mux)
 	mux.HandleFunc("GET /network", s.serveNetwork)

@@ -90,6 +90,13 @@ func (r *Report) status(old *corev1.PodStatus) corev1.PodStatus {
 	return out
 }
 
+// Apply returns a shallow copy of the pod with the reported status.
+func (r *Report) Apply() *corev1.Pod {
+	pod := *r.Pod
+	pod.Status = r.status(&pod.Status)
+	return &pod
+}
+
 // phase follows from the containers. A terminal phase stays. No phase is terminal while a container
 // runs, because a finished pod may be replaced at once.
 func (r *Report) phase(old *corev1.PodStatus) (corev1.PodPhase, string, string) {

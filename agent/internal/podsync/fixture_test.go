@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
@@ -74,18 +75,19 @@ func (n *node) start(dir string) {
 	n.local = localvolume.New(localvolume.Config{Client: client, Volumes: volumes, Logger: log})
 	plugged, err := devices.New(devices.Config{RecordDir: filepath.Join(dir, "devices"), Pods: source.Snapshot, OnChange: registry.WakeAll, Logger: log})
 	must(err)
+	deleted := deletedpods.Open(deletedpods.Config{Dir: filepath.Join(dir, "deleted"), Logs: n.runtime, Now: time.Now, Logger: log})
 	n.Manager = New(Config{
 		NodeName: "n1", ClusterDomain: "cluster.local", RunDir: dir, KubeletDir: filepath.Join(dir, "kubelet"), SyncInterval: 3 * time.Second,
 		Registry: registry, Source: source, Revisions: revisions, Client: client, Machine: newMachine(1 << 40),
 		Runtime: n.runtime, Images: fakeImages{}, Network: &fakeNetwork{}, Policies: fakePolicies(0), Services: noServices{}, DNS: fakeDNS(n.servers),
-		Volumes: volumes, Devices: plugged, Metrics: NewMetrics(), Logger: log,
+		Volumes: volumes, Devices: plugged, Deleted: deleted, Metrics: NewMetrics(), Logger: log,
 		Reporter: podstatus.New(podstatus.Config{Client: client, Latest: registry.Find, OnUpdate: registry.Updated, Starts: n.starts, Logger: log}),
 		Events:   events.New(events.Config{NodeName: "n1", Client: client, Logger: log}),
 		Puller:   imagepull.New(imagepull.Config{Store: fakeImages{}, Objects: client.Objects(), Parallel: 1, Logger: log}),
 		SelfTest: selftest.New(selftest.Config{Problems: n.problems, OnRecovery: registry.WakeAll, Logger: log}),
 	})
 	n.eviction = eviction.Config{
-		NodeName: "n1", Pods: n.Manager, Runtime: n.runtime, Volumes: volumes, LocalVolumes: n.local, BoundPods: source.Snapshot,
+		NodeName: "n1", Pods: n.Manager, Runtime: n.runtime, Volumes: volumes, LocalVolumes: n.local, Deleted: deleted, BoundPods: source.Snapshot,
 		Pressure: n.pressure, SelfTest: n.cfg.SelfTest, Events: n.cfg.Events, Logger: log,
 		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Space{Total: 64 << 30, Available: 32 << 30}, nil },
 		DiskSpace: func() (eviction.DiskSpace, error) {
@@ -104,7 +106,7 @@ func (n *node) start(dir string) {
 	evictor := eviction.New(n.eviction)
 	n.evictions = evictor.Metrics()
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){n.cfg.Reporter.Run, n.cfg.Events.Run, evictor.Run, n.Manager.Run} {
+	for _, run := range []func(context.Context){n.cfg.Reporter.Run, n.cfg.Events.Run, evictor.Run, deleted.Run, n.Manager.Run} {
 		wg.Go(func() { run(ctx) })
 	}
 	n.stop = func() {

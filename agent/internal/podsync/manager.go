@@ -24,6 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
@@ -131,6 +132,7 @@ type Config struct {
 	CSI      *csi.Manager     // may be nil
 	Devices  *devices.Manager // may be nil
 	SelfTest *selftest.Checker
+	Deleted  *deletedpods.Store // may be nil
 
 	// Node returns this Node as last seen, or nil. It may be nil.
 	Node func() *corev1.Node

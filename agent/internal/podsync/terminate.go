@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
@@ -61,7 +62,7 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 		// The status does not wait for the volumes. A CSI driver can take forever, and
 		// Services must not keep an IP that another pod may get.
 		var reported <-chan struct{}
-		if err := w.removeAll(ctx, 0, func() { reported = w.cfg.Reporter.Set(last) }); err != nil {
+		if err := w.removeAll(ctx, last.Apply(), 0, func() { reported = w.cfg.Reporter.Set(last) }); err != nil {
 			w.logger.Error("cannot remove pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 			return w.removalRetry.Next(), false
 		}
@@ -140,7 +141,7 @@ func (w *worker) removeOrphan(ctx context.Context, pod *corev1.Pod) (time.Durati
 	if !w.removed.Load() {
 		w.logger.Debug("removing a pod that the cluster no longer has", "uid", w.uid)
 	}
-	if err := w.removeAll(ctx, wait, func() {}); err != nil {
+	if err := w.removeAll(ctx, pod, wait, func() {}); err != nil {
 		if ctx.Err() == nil {
 			w.logger.Error("cannot remove pod, retrying", "uid", w.uid, "error", err)
 		}
@@ -155,9 +156,15 @@ func (w *worker) removeOrphan(ctx context.Context, pod *corev1.Pod) (time.Durati
 }
 
 // removeAll removes everything that the pod has on this machine. Each step can
-// be repeated. It calls stopped when only the volumes are left.
-func (w *worker) removeAll(ctx context.Context, grace time.Duration, stopped func()) error {
-	if err := w.cfg.Runtime.RemovePod(ctx, w.uid, grace); err != nil {
+// be repeated. It calls stopped when only the volumes are left. pod has the last status, and may be nil.
+func (w *worker) removeAll(ctx context.Context, pod *corev1.Pod, grace time.Duration, stopped func()) error {
+	var capture *deletedpods.Capture
+	if !w.captured {
+		capture, w.captured = w.cfg.Deleted.Capture(w.uid, pod, w.sandboxStatus(ctx)), true
+	}
+	err := w.cfg.Runtime.RemovePod(ctx, w.uid, grace)
+	capture.Keep()
+	if err != nil {
 		return fmt.Errorf("remove from the runtime: %w", err)
 	}
 	if err := w.cfg.Devices.Release(w.uid); err != nil {

@@ -50,6 +50,7 @@ type worker struct {
 	seeded         bool
 	startTime      time.Time
 	released       bool   // the server has its terminal phase, and its sandbox and IP are gone
+	captured       bool   // its output was handed to the store of deleted pods
 	recoveries     int64  // see selftest.Checker.Recoveries
 	lastResolvConf string // the resolv.conf that the pod was given last
 	sandboxRetry   loop.Backoff
@@ -220,6 +221,7 @@ func (w *worker) confirmAbsent(ctx context.Context, pod *corev1.Pod) (*corev1.Po
 
 // syncRunning syncs a pod that is not being deleted, reports its status, and returns when to sync again.
 func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration {
+	w.cfg.Deleted.Track(pod)
 	w.observe(ctx, pod)
 	w.retryAfterRecovery()
 	pod = w.resizer.allocate(pod, w)

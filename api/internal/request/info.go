@@ -99,6 +99,10 @@ func (i Info) IsLogs() bool {
 	return i.IsResource() && i.Kind.Resource == "pods" && i.Subresource == "log"
 }
 
+// IsDeletedPods reports whether the request is for postmortem.Path. That counts as the log of a pod
+// without a name, so it needs the permission to read every log of the namespace.
+func (i Info) IsDeletedPods() bool { return i.IsLogs() && i.Name == "" }
+
 // IsLongRunning reports whether the request is exempt from the request timeout.
 func (i Info) IsLongRunning() bool {
 	return i.IsWatch() || i.IsLogs() || i.IsPodStream() || i.IsProxy() || i.IsImageImport() || i.IsImageCopy() || i.ExtensionLong

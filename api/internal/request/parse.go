@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/internal/apistatus"
+	"github.com/shepherd-project/shepherd/api/postmortem"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -73,6 +74,12 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 	info.Verb = verbFor(method, info, oldWatch)
 	if len(parts) > 3 || slices.Contains(parts, "") || namespaced && info.Namespace == "" {
 		return info, info.pathNotFound()
+	}
+	if namespaced && len(parts) == 1 && !oldWatch && info.GVR == (schema.GroupVersionResource{Version: "v1", Resource: postmortem.Resource}) {
+		info.GVR.Resource, info.Subresource = "pods", "log"
+		if info.Verb == "list" {
+			info.Verb = "get"
+		}
 	}
 	if IsVirtual(info.GVR) {
 		return info, nil

@@ -168,14 +168,16 @@ func (ro *rollout) recovering(elapsed time.Duration) bool {
 
 // rollBack begins to hold the template with this hash.
 func (ro *rollout) rollBack(good *appsv1.ReplicaSet, hash string) *plan.Event {
-	failed := "The rollout"
+	failed, workload := "The rollout", "deployment/"+ro.updated.Name
 	if ro.newSet != nil {
 		failed = fmt.Sprintf("Revision %d (replica set %s)", revisionOf(ro.newSet), ro.newSet.Name)
+		workload = "replicaset/" + ro.newSet.Name
 	}
 	good.Annotations[wire.AnnotationFailedTemplate] = hash + heldSuffix
 	ro.hold(good)
 	return &plan.Event{Source: "deployment-controller", Reason: "RolledBack", Warning: true,
-		Message: fmt.Sprintf("%s missed its progress deadline: rolled back to revision %d (replica set %s)", failed, revisionOf(good), good.Name)}
+		Message: fmt.Sprintf("%s missed its progress deadline: rolled back to revision %d (replica set %s). For the output of its pods, run: sheepctl postmortem %s -n %s",
+			failed, revisionOf(good), good.Name, workload, good.Namespace)}
 }
 
 // hold takes a step towards the good revision. The spec, the revision numbers and the failed

@@ -129,6 +129,7 @@ func TestRollbackReturnsToTheLastGoodRevision(t *testing.T) {
 		r.run(200)
 		r.want("worse", "v2", reasonTimedOut, 1)
 		r.c.WantEvents("RolledBack", 1, "rolled back to revision 2")
+		r.c.WantEvents("RolledBack", 1, "run: sheepctl postmortem replicaset/")
 		if d := plantest.Read(r.c, r.d); !plan.SameBytes(&d.Spec, &applied.Spec) || !maps.Equal(d.Annotations, applied.Annotations) || d.Generation != applied.Generation {
 			r.Errorf("the rollback has changed what the client applied: %v", d)
 		}

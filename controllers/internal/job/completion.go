@@ -148,7 +148,8 @@ func (s *step) finish(end *batchv1.JobCondition, all bool) {
 		s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: "Completed", Message: "Job completed"})
 	} else {
 		last.Type = batchv1.JobFailed
-		s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: end.Reason, Message: end.Message, Warning: true})
+		message := fmt.Sprintf("%s. For the output of its pods, run: sheepctl postmortem job/%s -n %s", end.Message, s.current.Name, s.current.Namespace)
+		s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: end.Reason, Message: message, Warning: true})
 	}
 	s.setCondition(last)
 }

@@ -146,6 +146,7 @@ func TestJobGivesUp(t *testing.T) {
 				if j = plantest.Read(cluster, j); plantest.JobReason(j, batchv1.JobFailed) != c.reason || plantest.JobReason(j, batchv1.JobFailureTarget) != c.reason || j.Status.Failed != c.failed {
 					t.Errorf("status %+v", j.Status)
 				}
+				cluster.WantEvents(c.reason, 1, "run: sheepctl postmortem job/sum -n "+j.Namespace)
 			})
 		})
 	}

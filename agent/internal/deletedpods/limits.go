@@ -1,0 +1,137 @@
+package deletedpods
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/shepherd-project/shepherd/agent/tree"
+)
+
+// expire removes old records. It also removes those of existing pods that this agent has never seen.
+func (s *Store) expire() {
+	now := s.cfg.Now()
+	var paths []string
+	s.mu.Lock()
+	for uid, e := range s.deleted {
+		if e.Deleted.After(now) { // a wrong clock must not keep it for ever
+			e.Deleted = now
+		}
+		if now.Sub(e.Deleted) > maxAge {
+			delete(s.deleted, uid)
+			paths = append(paths, s.path(uid))
+		}
+	}
+	for uid, p := range s.live {
+		if p.version == "" && time.Since(s.began) > maxAge {
+			delete(s.live, uid)
+			paths = append(paths, s.livePath(uid))
+		}
+	}
+	s.mu.Unlock()
+	s.remove(paths...)
+}
+
+// Release removes records to free disk space, and returns about how much it has freed.
+func (s *Store) Release(need tree.Usage) tree.Usage {
+	if s == nil || need == (tree.Usage{}) {
+		return tree.Usage{}
+	}
+	var limit int64
+	if need.Files == 0 {
+		s.mu.Lock()
+		for _, e := range s.deleted {
+			limit += e.charge()
+		}
+		s.mu.Unlock()
+		limit = max(limit-need.Bytes, 0)
+	}
+	freed := s.shrink(limit)
+	if freed.Files > 0 {
+		s.cfg.Logger.Info("the output of deleted pods was removed to free disk space", "pods", freed.Files)
+	}
+	return freed
+}
+
+// shrink removes records until the rest is charged at most limit bytes.
+func (s *Store) shrink(limit int64) (freed tree.Usage) {
+	var paths []string
+	s.mu.Lock()
+	for _, e := range surplus(slices.Collect(maps.Values(s.deleted)), limit) {
+		delete(s.deleted, e.UID)
+		paths = append(paths, s.path(e.UID))
+		freed = freed.Add(tree.Usage{Bytes: e.size, Files: 1})
+	}
+	s.mu.Unlock()
+	s.remove(paths...)
+	return freed
+}
+
+// surplus chooses what must go for the rest to fit into limit, by max-min fairness: each time from
+// the namespace that has the most, and there from the workload that has the most. A workload loses
+// its oldest pod, and keeps those that failed the longest.
+func surplus(entries []*entry, limit int64) (chosen []*entry) {
+	var total int64
+	for _, e := range entries {
+		total += e.charge()
+	}
+	if total <= limit {
+		return nil
+	}
+	if limit == 0 {
+		return entries
+	}
+	slices.SortFunc(entries, func(a, b *entry) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Deleted.Compare(b.Deleted), cmp.Compare(a.UID, b.UID))
+	})
+	namespaces := map[string]*share{}
+	for _, e := range entries {
+		workload := charge(charge(namespaces, e.Namespace, e).workloads, e.Workload(), e)
+		workload.entries = append(workload.entries, e)
+	}
+	for total > limit {
+		namespace := largest(namespaces)
+		workload := largest(namespace.workloads)
+		e := workload.entries[0]
+		workload.entries = workload.entries[1:]
+		total, namespace.bytes, workload.bytes = total-e.charge(), namespace.bytes-e.charge(), workload.bytes-e.charge()
+		chosen = append(chosen, e)
+	}
+	return chosen
+}
+
+func rank(e *entry) int {
+	if e.Failed {
+		return 1
+	}
+	return 0
+}
+
+// share is what a namespace or one of its workloads has.
+type share struct {
+	bytes     int64
+	oldest    time.Time
+	workloads map[string]*share // of a namespace
+	entries   []*entry          // of a workload, in the order of their removal
+}
+
+func charge(shares map[string]*share, name string, e *entry) *share {
+	s := shares[name]
+	if s == nil {
+		s = &share{oldest: e.Deleted, workloads: map[string]*share{}}
+		shares[name] = s
+	}
+	s.bytes += e.charge()
+	return s
+}
+
+// largest prefers the older of equal shares, or many single pods would displace the newest at random.
+func largest(shares map[string]*share) (most *share) {
+	for _, s := range shares {
+		if most == nil || s.bytes > most.bytes || s.bytes == most.bytes && s.oldest.Before(most.oldest) {
+			most = s
+		}
+	}
+	return most
+}

@@ -1,0 +1,193 @@
+// Package deletedpods keeps the exit state and the last output of this node's deleted pods.
+//
+// A pod worker only opens the logs before it removes them. The Store's goroutine reads and writes, so
+// a slow or full disk costs a record, and never a deletion. Nothing is synced: after a crash of the
+// machine, a damaged file is removed.
+//
+//	DIR/UID.json       a deleted pod: one line of JSON for its record, one for the output of its runs
+//	DIR/live/UID.json  the record of an existing pod, in case it is deleted while no agent runs
+package deletedpods
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/api/postmortem"
+)
+
+const (
+	maxAge = 7 * 24 * time.Hour
+	// maxBytes limits all records of a node. Each counts as minCharge at least, which limits their number.
+	maxBytes, minCharge = 64 << 20, 16 << 10
+	// maxLines and maxRunBytes limit the output of one run, and maxPodBytes that of a pod.
+	maxLines, maxRunBytes, maxPodBytes = 1000, 64 << 10, 256 << 10
+	// maxQueued limits the pods whose logs are open and not yet read.
+	maxQueued     = 256
+	sweepInterval = time.Minute
+)
+
+// Logs opens container logs; see runtime.Runtime. An open log stays readable after its removal.
+type Logs interface {
+	Logs(ctx context.Context, podUID, container string, o runtime.LogOptions) (io.ReadCloser, error)
+}
+
+// Config configures a Store.
+type Config struct {
+	Dir    string
+	Logs   Logs
+	Now    func() time.Time // the cluster's time
+	Logger hclog.Logger
+}
+
+// record is the first line of a file.
+type record struct {
+	postmortem.Pod
+	// Revision is a resourceVersion of the pod. It is lower than that of any later namespace of its name.
+	Revision uint64 `json:"revision"`
+}
+
+// entry is a deleted pod in memory.
+type entry struct {
+	record       // without messages and containers
+	size   int64 // of its file
+}
+
+func (e *entry) charge() int64 { return max(e.size, minCharge) }
+
+// Store is safe for concurrent use. A nil one keeps nothing.
+type Store struct {
+	cfg      Config
+	maxBytes int64
+	began    time.Time
+	wake     chan struct{}
+
+	mu      sync.Mutex // never held during I/O
+	deleted map[string]*entry
+	live    map[string]*livePod
+	queue   []*Capture
+	idle    chan struct{} // closed while the queue is empty and its last pod is stored
+}
+
+// Open reads what earlier agents have kept. It logs and skips what it cannot read.
+func Open(cfg Config) *Store {
+	s := &Store{cfg: cfg, maxBytes: maxBytes, began: time.Now(), wake: make(chan struct{}, 1),
+		deleted: map[string]*entry{}, live: map[string]*livePod{}, idle: make(chan struct{})}
+	close(s.idle)
+	s.load(cfg.Dir, s.indexLocked)
+	s.load(s.liveDir(), func(r record, _ int64) { s.live[r.UID] = &livePod{record: r} })
+	return s
+}
+
+func (s *Store) liveDir() string            { return filepath.Join(s.cfg.Dir, "live") }
+func (s *Store) path(uid string) string     { return filepath.Join(s.cfg.Dir, uid+".json") }
+func (s *Store) livePath(uid string) string { return filepath.Join(s.liveDir(), uid+".json") }
+
+func (s *Store) load(dir string, add func(r record, size int64)) {
+	files, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.cfg.Logger.Warn("cannot list the records of deleted pods", "error", err)
+	}
+	for _, f := range files {
+		if f.IsDir() {
+			continue
+		}
+		path := filepath.Join(dir, f.Name())
+		r, size, err := readRecord(path, false)
+		if err != nil || f.Name() != r.UID+".json" {
+			s.cfg.Logger.Info("removing an incomplete record of a pod", "path", path, "error", err)
+			s.remove(path)
+			continue
+		}
+		add(r, size)
+	}
+}
+
+func (s *Store) indexLocked(r record, size int64) {
+	r.Containers, r.Message = nil, ""
+	s.deleted[r.UID] = &entry{record: r, size: size}
+}
+
+func (s *Store) remove(paths ...string) {
+	for _, path := range paths {
+		err := os.Remove(path)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			s.cfg.Logger.Warn("cannot remove the record of a pod", "error", err)
+		}
+	}
+}
+
+// Run writes and expires records until ctx ends, and then writes what is queued.
+func (s *Store) Run(ctx context.Context) {
+	g := loop.NewGroup(ctx, s.cfg.Logger)
+	defer g.Wait()
+	g.Go("expiry of deleted pods", func(ctx context.Context) {
+		for loop.Sleep(ctx, sweepInterval) { // not at once: the cluster's time is not known yet
+			s.expire()
+		}
+	})
+	loop.Every(ctx, s.cfg.Logger, "deleted pods", sweepInterval, s.wake, func(context.Context) { s.flush() })
+	s.flush()
+}
+
+func (s *Store) flush() {
+	for c := s.dequeue(); c != nil; c = s.dequeue() {
+		s.store(c)
+	}
+	s.saveLive()
+}
+
+func (s *Store) dequeue() *Capture {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.queue) > 0 {
+		c := s.queue[0]
+		s.queue[0], s.queue = nil, s.queue[1:]
+		return c
+	}
+	if !s.isIdleLocked() {
+		close(s.idle)
+	}
+	return nil
+}
+
+func (s *Store) isIdleLocked() bool {
+	select {
+	case <-s.idle:
+		return true
+	default:
+		return false
+	}
+}
+
+// store keeps the first record of a pod: a repeated removal no longer finds its logs.
+func (s *Store) store(c *Capture) {
+	defer c.close()
+	uid := c.record.UID
+	s.mu.Lock()
+	_, known := s.deleted[uid]
+	delete(s.live, uid)
+	s.mu.Unlock()
+	defer s.remove(s.livePath(uid))
+	if known {
+		return
+	}
+	size, err := writeRecord(s.path(uid), c.record, c.readOutput())
+	if err != nil {
+		s.cfg.Logger.Warn("the output of a deleted pod was not kept", "pod", c.record.Namespace+"/"+c.record.Name, "error", err)
+		return
+	}
+	s.mu.Lock()
+	s.indexLocked(c.record, size)
+	s.mu.Unlock()
+	s.shrink(s.maxBytes)
+}

@@ -1,0 +1,54 @@
+package podsync
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
+	"github.com/shepherd-project/shepherd/agent/internal/eviction"
+	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/postmortem"
+)
+
+func TestDeletedPodIsKeptUntilTheDiskIsFull(t *testing.T) {
+	const uid = "00000000-0000-0000-0000-000000000001"
+	onNode(t, func(n *node) {
+		get := func() *httptest.ResponseRecorder {
+			mux, w := http.NewServeMux(), httptest.NewRecorder()
+			n.cfg.Deleted.Register(mux)
+			mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/deletedPods/ns?revision=0&created=-99999999999&uid="+uid, nil))
+			return w
+		}
+		setFree := func(percent int64) {
+			n.runtime.mu.Lock()
+			n.space = eviction.DiskSpace{Total: tree.Usage{Bytes: 100 << 30}, Free: tree.Usage{Bytes: percent << 30}}
+			n.runtime.mu.Unlock()
+			n.after(eviction.DiskInterval)
+		}
+		n.runtime.output = "no database\n"
+		pod := agenttest.Pod("a")
+		pod.UID = uid
+		n.run(pod)
+		n.after(time.Minute)
+		n.runtime.exit(uid, "a", 3)
+		n.after(time.Minute)
+		n.cluster.Delete(30)
+		setFree(6)
+
+		var kept postmortem.Pod
+		if err := json.Unmarshal(get().Body.Bytes(), &kept); err != nil {
+			t.Fatalf("%v: %s", err, get().Body)
+		}
+		runs := kept.Containers[0].Runs
+		if !kept.Failed || len(runs) != 2 || *runs[0].ExitCode != 3 || runs[0].Output != "no database\n" || runs[1].ExitCode == nil {
+			t.Errorf("kept %s, want the crash and the stopped run", get().Body)
+		}
+		setFree(4)
+		if code := get().Code; code != http.StatusNotFound {
+			t.Errorf("status %d under disk pressure, want 404", code)
+		}
+	})
+}

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/lastoutput"
+)
+
+func newPostmortemCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	reader := &lastoutput.Reader{Notes: streams.ErrOut}
+	var output string
+	cmd := &cobra.Command{
+		Use:   "postmortem [POD | TYPE/NAME]",
+		Short: "Show the exit state and last output of deleted and failed pods",
+		Long: "Show the exit state and last output of a workload's deleted pods, and of those that have failed\n" +
+			"or are being deleted. Without an argument, list such pods of the namespace.\n\n" +
+			"Each node keeps the end of the last two runs of each container for up to 7 days. You need the\n" +
+			"permission to read the logs of all pods in the namespace.",
+		Example: "  sheepctl postmortem\n  sheepctl postmortem deployment/web\n  sheepctl postmortem job/migrate -n shop\n  sheepctl postmortem web-5d4f8c-x7k2p",
+		Args:    cobra.MaximumNArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if err := textOrJSON(output); err != nil {
+				return err
+			}
+			if reader.Limit < 1 {
+				return errors.New("--pods must be at least 1")
+			}
+			if reader.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+				return err
+			}
+			if reader.Workload, err = workloadOf(c, strings.Join(args, "/")); err != nil {
+				return err
+			}
+			config, err := c.flags.ToRESTConfig()
+			if err != nil {
+				return err
+			}
+			config.QPS = -1 // it sends one request at a time
+			client, err := kubernetes.NewForConfig(config)
+			if err != nil {
+				return err
+			}
+			reader.Client = client.CoreV1()
+			list, err := reader.Read(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if output == "json" {
+				return printJSON(streams.Out, list)
+			}
+			return reader.Print(streams.Out, list)
+		},
+	}
+	cmd.Flags().IntVar(&reader.Limit, "pods", 3, "How many pods to show with their output: the newest, and first those that failed")
+	cmd.Flags().StringVarP(&output, "output", "o", "", "Output format: json, or empty for text")
+	return cmd
+}
+
+// workloadOf turns an argument such as deploy/web into deployment/web.
+func workloadOf(c *clients, arg string) (string, error) {
+	resource, name, typed := strings.Cut(arg, "/")
+	switch {
+	case arg == "":
+		return "", nil
+	case !typed:
+		return "pod/" + arg, nil
+	case resource == "" || name == "" || strings.Contains(name, "/"):
+		return "", fmt.Errorf("%q is neither a pod's name nor TYPE/NAME, such as deployment/web", arg)
+	}
+	mapper, err := c.flags.ToRESTMapper()
+	if err != nil {
+		return "", err
+	}
+	kind, err := mapper.KindFor(schema.ParseGroupResource(strings.ToLower(resource)).WithVersion(""))
+	if err != nil {
+		return "", fmt.Errorf("look up the type %q: %w", resource, err)
+	}
+	return strings.ToLower(kind.Kind) + "/" + name, nil
+}
