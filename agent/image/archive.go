@@ -19,6 +19,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
+	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -300,11 +301,7 @@ func readDocker(a *archive) ([]source, error) {
 	if err != nil {
 		return nil, err
 	}
-	var list []struct {
-		Config   string
-		RepoTags []string
-		Layers   []string
-	}
+	var list []imported.Entry
 	if err := json.Unmarshal(data, &list); err != nil {
 		return nil, fmt.Errorf("%w: manifest.json: %w", ErrArchive, err)
 	}
@@ -326,6 +323,11 @@ func readDocker(a *archive) ([]source, error) {
 		}
 		if err := src.dockerLayers(a, d.Layers); err != nil {
 			return nil, err
+		}
+		if d.Original != "" {
+			if err := src.keepOriginal(a, d.Original); err != nil {
+				return nil, err
+			}
 		}
 		sources = append(sources, src)
 	}

@@ -85,27 +85,30 @@ func (s *Store) SendBlob(w io.Writer, ref, digest, blob string) error {
 		return err
 	}
 	for _, rec := range records {
-		isLayer := slices.Contains(rec.Layers, blob)
-		if !rec.hasDigest(digest) || !isLayer && !slices.Contains(rec.blobs(), blob) {
+		if !rec.hasDigest(digest) || !slices.Contains(rec.Layers, blob) && !slices.Contains(rec.blobs(), blob) {
 			continue
 		}
-		path := s.blobPath(blob)
-		if isLayer {
-			path = s.recipePath(blob)
-		}
-		f, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
 		s.touch(rec.Manifest)
-		if isLayer {
-			return recipe.Replay(w, f, filepath.Join(s.cfg.Dir, "layers", hexOf(blob)))
-		}
-		_, err = io.Copy(w, f)
-		return err
+		return s.writeBlob(w, rec, blob)
 	}
 	return fmt.Errorf("%w: %s with the blob %.80s", ErrNotPresent, full, blob)
+}
+
+func (s *Store) writeBlob(w io.Writer, rec record, blob string) error {
+	path, isLayer := s.blobPath(blob), slices.Contains(rec.Layers, blob)
+	if isLayer {
+		path = s.recipePath(blob)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if isLayer {
+		return recipe.Replay(w, f, filepath.Join(s.cfg.Dir, "layers", hexOf(blob)))
+	}
+	_, err = io.Copy(w, f)
+	return err
 }
 
 // pruneRecipes removes the recipes of layers that are gone. The caller holds the table's lock.

@@ -11,6 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -37,6 +38,8 @@ func NewSender(store *image.Store, logger hclog.Logger) *Sender {
 func (s *Sender) Register(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+wire.PathImageOffers, s.serveOffers)
 	mux.HandleFunc("GET "+wire.PathImageBlob, s.serveBlob)
+	mux.HandleFunc("GET "+imported.PathHeld, s.serveHeld)
+	mux.HandleFunc("GET "+imported.PathBlobs, s.serveExport)
 }
 
 func (s *Sender) serveOffers(w http.ResponseWriter, r *http.Request) {

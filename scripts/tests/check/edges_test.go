@@ -24,6 +24,7 @@ var allowed = map[string][]string{
 	"api/handover":                       {},
 	"api/vipstate":                       {},
 	"api/ingress":                        {"api/wire", "api/routetable"},
+	"api/imported":                       {"api/wire"},
 	"api/lbstatus":                       {"api/wire"},
 	"api/postmortem":                     {},
 	"api/routetable":                     {},
@@ -116,7 +117,7 @@ var allowed = map[string][]string{
 	"agent/runtime/cgroup":               {},
 	"agent/dns/responder":                {"agent/internal/confine"},
 	"agent/internal/confine":             {},
-	"agent/...":                          {"api/wire", "api/postmortem", "api/routetable", "api/ingress", "api/lbstatus", "api/vipstate", "api/volumebackup", "agent/..."},
+	"agent/...":                          {"api/wire", "api/imported", "api/postmortem", "api/routetable", "api/ingress", "api/lbstatus", "api/vipstate", "api/volumebackup", "agent/..."},
 	"cmd/...":                            {"..."},
 	"scripts/systemd":                    {"cmd/systemd"}, // forwards a released name
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},

@@ -1,0 +1,104 @@
+package image
+
+import (
+	"archive/tar"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/imported"
+)
+
+// Imported returns the images that no registry has.
+func (s *Store) Imported() ([]imported.Held, error) {
+	t, err := s.refs.load()
+	if err != nil {
+		return nil, err
+	}
+	held := []imported.Held{}
+	for _, ref := range slices.Sorted(maps.Keys(t.Refs)) {
+		rec := t.Refs[ref]
+		provisional := len(rec.Workloads) > 0 && strings.Contains(ref, "@")
+		if rec.Pulled || provisional || len(rec.Namespaces) > 0 {
+			continue
+		}
+		if _, err := s.open(ref, rec); err == nil { // else the garbage collection is removing it
+			held = append(held, imported.Held{ID: imported.ID{Name: ref, Digest: rec.Manifest, Index: rec.Index}, Unsendable: !s.sendable(rec)})
+		}
+	}
+	return held, nil
+}
+
+// Export writes the input of imported.Pack for one of the images that Imported returns. For any
+// other, the error is ErrNotPresent.
+func (s *Store) Export(w io.Writer, ref, digest string) error {
+	t, err := s.refs.load()
+	if err != nil {
+		return err
+	}
+	rec, found := t.Refs[ref]
+	if !found || rec.Manifest != digest || rec.Pulled {
+		return fmt.Errorf("%w: an import of %.200s with the digest %.80s", ErrNotPresent, ref, digest)
+	}
+	data, err := os.ReadFile(s.blobPath(rec.Config))
+	if err != nil {
+		return err
+	}
+	config, err := parseConfig(data)
+	if err != nil {
+		return err
+	}
+	blobs := rec.blobs()
+	for _, diff := range config.RootFS.DiffIDs {
+		if !slices.Contains(blobs, diff.String()) {
+			blobs = append(blobs, diff.String())
+		}
+	}
+	out := tar.NewWriter(w)
+	for _, blob := range blobs {
+		var size byteCount // of a layer, only its replay tells
+		if err := s.writeBlob(&size, rec, blob); err != nil {
+			return err
+		}
+		if err := out.WriteHeader(&tar.Header{Name: imported.BlobPath(blob), Size: int64(size)}); err != nil {
+			return err
+		}
+		if err := s.writeBlob(out, rec, blob); err != nil {
+			return err
+		}
+	}
+	return out.Close()
+}
+
+type byteCount int64
+
+func (c *byteCount) Write(p []byte) (int, error) {
+	*c += byteCount(len(p))
+	return len(p), nil
+}
+
+// keepOriginal gives an image from imported.Pack its own manifest back, and so its digest.
+func (src *source) keepOriginal(a *archive, digest string) error {
+	get := func(digest string) ([]byte, error) {
+		data, err := readMetadata(a, imported.BlobPath(digest), maxManifest)
+		if err != nil {
+			return nil, err
+		}
+		return data, checkBlob("manifest", data, digest)
+	}
+	top, err := get(digest)
+	if err != nil {
+		return err
+	}
+	if err := src.resolve(top, get); err != nil {
+		return err
+	}
+	m, err := parseManifest(src.manifest)
+	if err != nil {
+		return err
+	}
+	return checkBlob("configuration", src.config, m.Config.Digest.String())
+}

@@ -1,0 +1,45 @@
+package image
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/shepherd-project/shepherd/api/imported"
+)
+
+func TestExportKeepsTheDigest(t *testing.T) {
+	requireRoot(t)
+	twice := tarOf(t, file("a", "same"))
+	img := imageOf(t, twice, tarOf(t, file("implied/b", "b")), twice, sparseLayer(t))
+	for format, archive := range map[string][]byte{"oci": layoutTar(t, "web:1", img), "docker": dockerTar(t, "web:1", img)} {
+		from := newStore(t)
+		original := mustImport(t, from, archive)
+		want := []imported.Held{{ID: imported.ID{Name: original.Ref, Digest: original.Digest}}}
+		for range 2 { // a restored image can be backed up
+			var blobs, packed bytes.Buffer
+			if err := errors.Join(from.Export(&blobs, original.Ref, original.Digest), imported.Pack(&packed, &blobs, want[0].ID)); err != nil {
+				t.Fatalf("%s: %v", format, err)
+			}
+			from = newStore(t)
+			mustImport(t, from, packed.Bytes())
+			if got, err := from.Imported(); err != nil || !slices.Equal(got, want) {
+				t.Fatalf("%s: imported = %v, %v; want %v", format, got, err, want)
+			}
+			other, err := tarball.Image(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(packed.Bytes())), nil }, nil)
+			if err != nil {
+				t.Fatalf("%s: another reader of docker save: %v", format, err)
+			}
+			if id, err := other.ConfigName(); err != nil || id.String() != original.ID {
+				t.Errorf("%s: another reader finds %v, %v; want %s", format, id, err, original.ID)
+			}
+		}
+		if err := from.Export(io.Discard, original.Ref, original.ID); !errors.Is(err, ErrNotPresent) {
+			t.Errorf("%s: export with another digest: %v, want ErrNotPresent", format, err)
+		}
+	}
+}

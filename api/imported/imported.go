@@ -1,0 +1,67 @@
+// Package imported is the protocol for images that no registry has: listing them, and copying them
+// between nodes and backups. Errors of a server are a wire.Error.
+package imported
+
+import (
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// These paths on a server are for administrators.
+const (
+	// PathList responds to a GET with a List.
+	PathList = wire.PathPrefix + "imported-images"
+	// PathCopy takes a POST of a Copy, and responds when the node has stored the image.
+	PathCopy = PathList + "/copy"
+)
+
+// These paths are on an agent.
+const (
+	// PathHeld responds to a GET with a list of Held.
+	PathHeld = "/images/imported"
+	// PathBlobs responds to a GET with the input of Pack. wire.ImageParamName and
+	// wire.ImageParamDigest name the image.
+	PathBlobs = "/images/imported/blobs"
+)
+
+// ID identifies an image under one name.
+type ID struct {
+	Name   string `json:"name"`
+	Digest string `json:"digest"`          // of the manifest
+	Index  string `json:"index,omitempty"` // of the multi-platform index above it
+}
+
+// Held is an imported image on a node.
+type Held struct {
+	ID
+	// Unsendable says that an earlier release stored the image, without what it takes to send it.
+	Unsendable bool `json:"unsendable,omitempty"`
+}
+
+// Image is an imported image that a node or a backup has.
+type Image struct {
+	Name         string `json:"name"`
+	Digest       string `json:"digest"`
+	Architecture string `json:"architecture"`
+	// Nodes have it now.
+	Nodes []string `json:"nodes,omitempty"`
+	// Saved is zero if it is in no backup. SavedFrom are the nodes that had it then or since. A node
+	// is listed for only one digest of a name.
+	Saved     time.Time `json:"saved,omitzero"`
+	SavedFrom []string  `json:"savedFrom,omitempty"`
+}
+
+// List is all imported images. Problems says why it may lack some.
+type List struct {
+	Images   []Image  `json:"images"`
+	Problems []string `json:"problems,omitempty"`
+}
+
+// Copy asks for an image to be put on a node: from another that has it, or else from the backup.
+// It is idempotent. A node can claim any image, so give one only to the successors of its holders.
+type Copy struct {
+	Name   string `json:"name"`
+	Digest string `json:"digest"`
+	To     string `json:"to"`
+}
