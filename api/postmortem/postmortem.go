@@ -22,6 +22,9 @@ const Resource = "deletedpods"
 // Path is the route of a namespace's deleted pods.
 func Path(namespace string) string { return "/api/v1/namespaces/" + namespace + "/" + Resource }
 
+// ReasonStopped replaces the reason "Error" of a run that was stopped for its pod's deletion.
+const ReasonStopped = "Stopped"
+
 const (
 	maxContainers = 16
 	maxMessage    = 1 << 10 // bytes
@@ -52,8 +55,7 @@ type Pod struct {
 	Owners  []string  `json:"owners,omitempty"`
 	Created time.Time `json:"created"`
 	Deleted time.Time `json:"deleted,omitzero"`
-	// Failed says that the pod or a container failed or could not start. The exit code of a
-	// container that was stopped for the deletion does not count.
+	// Failed says that the pod or a container failed or could not start.
 	Failed bool `json:"failed"`
 	// Reason and Message are set if the pod failed as a whole, as in an eviction.
 	Reason     string      `json:"reason,omitempty"`
@@ -96,7 +98,7 @@ func Describe(pod *corev1.Pod) Pod {
 	}
 	var sound []Container
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
-		if hasFailed(pod, &s) {
+		if hasFailed(&s) {
 			p.Failed, p.Containers = true, append(p.Containers, describeContainer(&s))
 		} else {
 			sound = append(sound, describeContainer(&s))
@@ -132,7 +134,7 @@ func describeRun(attempt int, t *corev1.ContainerStateTerminated) Run {
 	return Run{Attempt: attempt, ExitCode: new(t.ExitCode), Reason: cut(t.Reason), Message: cut(t.Message), Started: t.StartedAt.Time, Finished: t.FinishedAt.Time}
 }
 
-func hasFailed(pod *corev1.Pod, s *corev1.ContainerStatus) bool {
+func hasFailed(s *corev1.ContainerStatus) bool {
 	if last := s.LastTerminationState.Terminated; last != nil && last.ExitCode != 0 {
 		return true
 	}
@@ -140,11 +142,7 @@ func hasFailed(pod *corev1.Pod, s *corev1.ContainerStatus) bool {
 		return w.Reason != "ContainerCreating" && w.Reason != "PodInitializing"
 	}
 	end := s.State.Terminated
-	if end == nil || end.ExitCode == 0 {
-		return false
-	}
-	stopped := pod.DeletionTimestamp != nil && (end.ExitCode == 137 || end.ExitCode == 143) && end.Reason == "Error"
-	return !stopped
+	return end != nil && end.ExitCode != 0 && end.Reason != ReasonStopped
 }
 
 func cut(text string) string { return strings.ToValidUTF8(text[:min(len(text), maxMessage)], "") }

@@ -44,14 +44,14 @@ func TestRunsAndFailure(t *testing.T) {
 		failed bool
 	}{
 		"completed":        {corev1.ContainerStatus{State: exit(0, "Completed")}, []string{"0:0"}, false},
-		"stopped":          {corev1.ContainerStatus{State: exit(143, "Error")}, []string{"0:143"}, false},
+		"stopped":          {corev1.ContainerStatus{State: exit(143, ReasonStopped)}, []string{"0:143"}, false},
 		"out of memory":    {corev1.ContainerStatus{State: exit(137, "OOMKilled")}, []string{"0:137"}, true},
-		"crashed, stopped": {corev1.ContainerStatus{RestartCount: 4, State: exit(143, "Error"), LastTerminationState: exit(2, "Error")}, []string{"3:2", "4:143"}, true},
+		"crashed, stopped": {corev1.ContainerStatus{RestartCount: 4, State: exit(143, ReasonStopped), LastTerminationState: exit(2, "Error")}, []string{"3:2", "4:143"}, true},
 		"in backoff":       {corev1.ContainerStatus{RestartCount: 4, State: waiting("CrashLoopBackOff"), LastTerminationState: exit(2, "Error")}, []string{"4:2"}, true},
 		"no image":         {corev1.ContainerStatus{State: waiting("ImagePullBackOff")}, nil, true},
 		"being created":    {corev1.ContainerStatus{State: waiting("ContainerCreating")}, nil, false},
 	} {
-		p := Describe(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{DeletionTimestamp: &metav1.Time{}}, Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{c.status}}})
+		p := Describe(&corev1.Pod{Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{c.status}}})
 		var runs []string
 		for _, r := range p.Containers[0].Runs {
 			runs = append(runs, fmt.Sprintf("%d:%d", r.Attempt, *r.ExitCode))

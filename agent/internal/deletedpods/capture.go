@@ -95,6 +95,8 @@ func (c *Capture) Keep() {
 		if s.isIdleLocked() {
 			s.idle = make(chan struct{})
 		}
+	} else if live := s.live[c.record.UID]; live != nil {
+		live.version = "" // so that it expires
 	}
 	s.mu.Unlock()
 	if !queued {

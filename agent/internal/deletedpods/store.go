@@ -15,12 +15,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/poduid"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/api/postmortem"
 )
@@ -98,7 +100,8 @@ func (s *Store) load(dir string, add func(r record, size int64)) {
 		s.cfg.Logger.Warn("cannot list the records of deleted pods", "error", err)
 	}
 	for _, f := range files {
-		if f.IsDir() {
+		uid, _, _ := strings.Cut(f.Name(), ".")
+		if !poduid.Valid(uid) {
 			continue
 		}
 		path := filepath.Join(dir, f.Name())

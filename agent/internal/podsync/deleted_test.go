@@ -29,13 +29,14 @@ func TestDeletedPodIsKeptUntilTheDiskIsFull(t *testing.T) {
 			n.after(eviction.DiskInterval)
 		}
 		n.runtime.output = "no database\n"
+		n.runtime.stopDelay["a"] = time.Hour
 		pod := agenttest.Pod("a")
 		pod.UID = uid
 		n.run(pod)
 		n.after(time.Minute)
 		n.runtime.exit(uid, "a", 3)
 		n.after(time.Minute)
-		n.cluster.Delete(30)
+		n.cluster.Delete(1)
 		setFree(6)
 
 		var kept postmortem.Pod
@@ -43,7 +44,7 @@ func TestDeletedPodIsKeptUntilTheDiskIsFull(t *testing.T) {
 			t.Fatalf("%v: %s", err, get().Body)
 		}
 		runs := kept.Containers[0].Runs
-		if !kept.Failed || len(runs) != 2 || *runs[0].ExitCode != 3 || runs[0].Output != "no database\n" || runs[1].ExitCode == nil {
+		if !kept.Failed || len(runs) != 2 || *runs[0].ExitCode != 3 || runs[0].Output != "no database\n" || runs[1].Reason != postmortem.ReasonStopped {
 			t.Errorf("kept %s, want the crash and the stopped run", get().Body)
 		}
 		setFree(4)

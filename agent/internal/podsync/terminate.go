@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
+	"github.com/shepherd-project/shepherd/api/postmortem"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -62,7 +64,7 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 		// The status does not wait for the volumes. A CSI driver can take forever, and
 		// Services must not keep an IP that another pod may get.
 		var reported <-chan struct{}
-		if err := w.removeAll(ctx, last.Apply(), 0, func() { reported = w.cfg.Reporter.Set(last) }); err != nil {
+		if err := w.removeAll(ctx, w.lastState(last), 0, func() { reported = w.cfg.Reporter.Set(last) }); err != nil {
 			w.logger.Error("cannot remove pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 			return w.removalRetry.Next(), false
 		}
@@ -90,6 +92,19 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 		w.logger.Log(w.removalRetry.Level(), "deletion not finished, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
 	return w.removalRetry.Next(), false
+}
+
+// lastState returns the pod with its final status, for the store of deleted pods. Many programs exit
+// with an error when they are told to stop, so such an exit is marked.
+func (w *worker) lastState(last *podstatus.Report) *corev1.Pod {
+	pod := last.Apply()
+	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
+		end := s.State.Terminated
+		if end != nil && end.Reason == "Error" && !w.stoppingSince.IsZero() && !w.container(s.Name).finishedAt.Before(w.stoppingSince) {
+			end.Reason = postmortem.ReasonStopped
+		}
+	}
+	return pod
 }
 
 // leaveServices keeps a pod that has been replaced running until all nodes have taken it out of its

@@ -71,8 +71,8 @@ func lastState(p *postmortem.Pod) string {
 		return cmp.Or(c.Reason, "never started")
 	}
 	last := &c.Runs[len(c.Runs)-1]
-	if !p.Failed && last.ExitCode != nil && *last.ExitCode != 0 {
-		return fmt.Sprintf("stopped (exit code %d)", *last.ExitCode)
+	if p.Failed && last.Reason == postmortem.ReasonStopped { // the run before it has failed
+		last = &c.Runs[0]
 	}
 	return ending(last)
 }
