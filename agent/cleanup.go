@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/address"
 	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
@@ -49,7 +50,7 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 	if err := r.Cleanup(ctx); err != nil {
 		return fmt.Errorf("stop pods: %w", err)
 	}
-	if err := os.RemoveAll(cfg.deletedPodsDir()); err != nil {
+	if err := tree.Remove(ctx, cfg.deletedPodsDir()); err != nil {
 		return fmt.Errorf("remove the output of deleted pods: %w", err)
 	}
 	if err := stopDNS(ctx, &cfg); err != nil {
