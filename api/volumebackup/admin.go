@@ -70,6 +70,9 @@ type RestoreRequest struct {
 	// Replace allows Into to exist. It is Pending from then until the new volume is filled. Its old
 	// volume is retained if that volume's node exists. Pods that run already keep the old data.
 	Replace bool `json:"replace,omitempty"`
+	// InPlace makes no new volume: the node of Into's present one fills it if its directory is missing.
+	// It is for a volume that was moved to another node; see handover.MovedFrom.
+	InPlace bool `json:"inPlace,omitempty"`
 	// Node gets the volume, and may join later. Empty means the claim's node if that is ready, or else another.
 	Node string `json:"node,omitempty"`
 }
@@ -92,7 +95,9 @@ type Restore struct {
 
 // Status is the state of all claims' backups.
 type Status struct {
-	Enabled  bool      `json:"enabled"`
+	Enabled bool `json:"enabled"`
+	// Paused says that no backups are made, because the cluster was restored and that is not confirmed.
+	Paused   bool      `json:"paused,omitempty"`
 	Claims   []Claim   `json:"claims"`
 	Restores []Restore `json:"restores"`
 }
@@ -116,5 +121,10 @@ type Claim struct {
 	Overdue  bool     `json:"overdue,omitempty"` // two backups were missed
 	Error    string   `json:"error,omitempty"`   // of the last attempt
 	NoRestic bool     `json:"noRestic,omitempty"`
-	Warning  string   `json:"warning,omitempty"` // about retention
+	Warning  string   `json:"warning,omitempty"` // about its check and retention
+	Note     string   `json:"note,omitempty"`    // the same, but no fault
 }
+
+// RestoringSuffix ends the name in the claimRef of a volume that is being filled. No claim can have
+// such a name, so none is bound to it.
+const RestoringSuffix = " (restoring)"

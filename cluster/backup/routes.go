@@ -35,7 +35,7 @@ const QueryCompare = "compare"
 // maxChange limits the JSON of a Change, which may hold a bundle of CA certificates.
 const maxChange = 512 << 10
 
-// Register adds the paths for administrators to the API port's mux.
+// Register adds the paths for administrators and nodes to the API port's mux.
 func (s *Service) Register(mux *http.ServeMux) {
 	admin := func(next http.HandlerFunc) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
@@ -50,6 +50,7 @@ func (s *Service) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+PathSchedule, admin(s.serveChange))
 	mux.HandleFunc("GET "+PathPassphrase, admin(s.servePassphrase))
 	mux.HandleFunc("GET "+PathFile, admin(s.serveFile))
+	s.volumes.Register(mux, admin)
 }
 
 // ServeReport serves PathReport. The caller has authorized the request.

@@ -14,8 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -32,6 +34,10 @@ type ServiceConfig struct {
 	// Flags is the keeper of this server's own settings, or nil. The caller runs it.
 	Flags      *Keeper
 	Registerer prometheus.Registerer
+	// Agent returns the node that has sent a request. Without it, no node can back up its volumes.
+	Agent func(*http.Request) (string, bool)
+	// Decoder may be shared with the API, or be nil.
+	Decoder *resource.Decoder
 }
 
 // Service is one server's part in the cluster's schedule: it runs a keeper for each target, and
@@ -41,6 +47,9 @@ type Service struct {
 	cfg      ServiceConfig
 	metrics  metrics
 	dirGuard input.Guard
+
+	volumes        *volumes.Service
+	cachedSchedule atomic.Pointer[volumes.Schedule]
 
 	current atomic.Pointer[keeperSet]
 	stop    func() // ends the keepers of current
@@ -57,6 +66,7 @@ type keeperSet struct {
 func NewService(cfg ServiceConfig) (*Service, error) {
 	s := &Service{cfg: cfg, metrics: newMetrics(), dirGuard: input.Guard{Timeout: listTimeout}, stop: func() {}}
 	s.current.Store(&keeperSet{})
+	s.volumes = s.newVolumes()
 	return s, register(cfg.Registerer, collector{s})
 }
 
@@ -86,6 +96,7 @@ func (s *Service) Sync() {
 	}
 	s.stop = sync.OnceFunc(func() { close(stopCh); running.Wait() })
 	s.current.Store(set)
+	s.volumes.Kick()
 }
 
 // Stop ends the keepers.
@@ -204,9 +215,12 @@ func (s *Service) try(ctx context.Context, p *policy) (err error) {
 	return nil
 }
 
-// HandleForwarded is the leader's half of a request for PathSchedule. One that arrives twice only
-// causes another backup.
+// HandleForwarded is the leader's half of a request that Handles accepts. One for PathSchedule that
+// arrives twice only causes another backup.
 func (s *Service) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Response {
+	if volumes.Handles(req.Path) {
+		return s.volumes.HandleForwarded(ctx, req)
+	}
 	var c Change
 	if err := json.Unmarshal(req.Body, &c); err != nil {
 		return wire.Refusal(http.StatusConflict, "malformed change: "+err.Error())

@@ -36,7 +36,7 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 		return adminRefusal()
 	case f.gate.Handles(req):
 		return f.gate.HandleForwarded(ctx, req)
-	case req.Path == backup.PathSchedule:
+	case srv.backupService.Handles(req):
 		return srv.backupService.HandleForwarded(ctx, req)
 	default:
 		if srv.quota != nil {

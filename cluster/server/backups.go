@@ -32,6 +32,7 @@ func (srv *instance) newBackups() (err error) {
 	}
 	srv.backupService, err = backup.NewService(backup.ServiceConfig{
 		Source: srv.backups, Node: srv.node, Disk: srv.dataDisk(), Flags: srv.backupKeeper, Registerer: srv.registry,
+		Agent: srv.agentOf, Decoder: srv.decoder,
 		CheckDir: func(dir string) error {
 			_, err := scheduleDir(srv.cfg.DataDir, dir).try(context.Background())
 			return err
@@ -76,6 +77,7 @@ func (srv *instance) startBackups() error {
 // followBackupSchedule runs from when the server is ready, and so knows the current schedule, until it stops.
 func (srv *instance) followBackupSchedule() {
 	defer srv.backupService.Stop()
+	srv.loops.Go(func() { srv.backupService.RunVolumes(srv.stopCh) })
 	srv.followEvents(backup.Resource, srv.backupService.Sync, func(key fsm.Key) {
 		if key.Resource == backup.Resource {
 			srv.backupService.Sync()

@@ -33,7 +33,8 @@ func newBackupCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.AddCommand(newBackupSchedule(c, streams), newBackupNow(c, streams), newBackupPassphrase(c, streams), newBackupList(c, streams),
-		newBackupSave(c, streams), newBackupVerify(c, streams), newBackupInspect(c, streams), newBackupRestore(c, streams))
+		newBackupSave(c, streams), newBackupVerify(c, streams), newBackupInspect(c, streams), newBackupRestore(c, streams),
+		newBackupVolumes(c, streams), newBackupRestoreVolume(c, streams))
 	return root
 }
 

@@ -30,6 +30,7 @@ type scheduleFlags struct {
 	keep           int
 	to             string
 	passphraseFile string
+	volumes        bool
 	s3             s3Flags
 }
 
@@ -41,6 +42,7 @@ func newBackupSchedule(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		Short: "Show or change when and where the cluster backs itself up",
 		Long: "Show or change the cluster's backup schedule, which all servers follow, also new ones. Each server keeps\n" +
 			"encrypted backups in its data directory. With --to, the leader also writes them to S3 or to a directory.\n" +
+			"With --volumes, the data of local volumes and the imported images go there too.\n" +
 			"Flags that you leave out keep their values. A new target is tested before anything changes. After a\n" +
 			"change the command waits for the first backups, and its exit code is 1 if one of them fails.",
 		Example: "  sheepctl backup schedule\n  sheepctl backup schedule --interval 1h --keep 48\n" +
@@ -59,7 +61,8 @@ func newBackupSchedule(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			if change == (backup.Change{}) {
 				report, err = c.backupReport(cmd.Context(), false)
 			} else if report, err = c.changeSchedule(cmd.Context(), streams.ErrOut, change); err == nil {
-				if failure = backupFailure(report); failure != nil {
+				failure = errors.Join(backupFailure(report), c.awaitVolumes(cmd.Context(), streams.ErrOut, streams.ErrOut, report))
+				if failure != nil {
 					failure = fmt.Errorf("the schedule was changed, but %w", failure)
 				}
 			}
@@ -77,6 +80,7 @@ func newBackupSchedule(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	f.IntVar(&s.keep, "keep", 0, "Number of backups to keep on each server and in the target")
 	f.StringVar(&s.to, "to", "", "Target in addition to the servers' disks: s3://BUCKET/PREFIX, a directory that all servers have mounted, or none")
 	f.StringVar(&s.passphraseFile, "passphrase-file", "", "File with the passphrase for new backups: your own, or the one that \"sheepctl backup passphrase\" saved; --to needs it")
+	f.BoolVar(&s.volumes, "volumes", false, "Also back up the data of local volumes, and imported images, to the target; nodes and servers need restic")
 	f.StringVarP(&output, "output", "o", "", "Output format: json, or empty for text")
 	s.s3.flags(cmd)
 	return cmd
@@ -94,6 +98,9 @@ func (s *scheduleFlags) change(cmd *cobra.Command, streams genericiooptions.IOSt
 	}
 	if given("keep") {
 		change.Keep = &s.keep
+	}
+	if given("volumes") {
+		change.Volumes = &s.volumes
 	}
 	if s.to == "none" {
 		change.Target = new("")
@@ -131,6 +138,9 @@ func (c *clients) changeSchedule(ctx context.Context, progress io.Writer, change
 	}
 	var info backup.ScheduleInfo
 	if err := c.call(ctx, http.MethodPost, backup.PathSchedule, change, &info); err != nil {
+		if strings.Contains(err.Error(), `unknown field "volumes"`) {
+			return nil, errNoVolumeBackups
+		}
 		return nil, explainEarlierRelease(err)
 	}
 	start := time.Now()
@@ -181,6 +191,11 @@ func printSchedule(w io.Writer, r *backup.Report) error {
 		fmt.Fprintf(t, "Target:\t%s\n", s.Target)
 	case s.Interval > 0:
 		fmt.Fprintln(t, "Target:\tnone, so the backups are only on the servers; add one with --to")
+	}
+	if s.Volumes {
+		fmt.Fprintln(t, "Volumes:\tincluded, with imported images; see `sheepctl backup volumes`")
+	} else if s.Target != "" {
+		fmt.Fprintln(t, "Volumes:\tnot included; add them with --volumes")
 	}
 	if len(r.Targets) > 0 {
 		fmt.Fprintln(t, "\nLOCATION\tNEWEST\tSTATE")
@@ -247,7 +262,7 @@ func newBackupNow(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 				}
 			}
 			printBackupProblems(streams.ErrOut, backupProblems(report))
-			return backupFailure(report)
+			return errors.Join(backupFailure(report), c.awaitVolumes(cmd.Context(), streams.Out, streams.ErrOut, report))
 		},
 	}
 }

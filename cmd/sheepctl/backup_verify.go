@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"text/tabwriter"
 	"time"
@@ -19,6 +20,7 @@ import (
 
 func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	var source backupSource
+	var volumes bool
 	cmd := &cobra.Command{
 		Use:   "verify [BACKUP]",
 		Short: "Restore a backup into a scratch server, and compare it with the cluster",
@@ -26,6 +28,7 @@ func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			"object. That server has no network and runs no controllers, so nothing else notices it. If the cluster\n" +
 			"responds, the command also shows what a restore would undo. The exit code is 1 if the backup cannot be\n" +
 			"restored, or lacks something that the cluster had at its time.\n" +
+			"If the schedule includes volumes, it also downloads and checks the newest backup of each claim.\n" +
 			"Without BACKUP it takes the newest one in the schedule's target, or else on the servers." + backupRefHelp,
 		Example: "  sheepctl backup verify\n  sheepctl backup verify cluster.backup --passphrase-file pass",
 		Args:    cobra.MaximumNArgs(1),
@@ -37,14 +40,15 @@ func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			defer f.remove()
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM) // the scratch directory holds keys
 			defer stop()
-			return verifyBackup(ctx, c, streams, f)
+			return verifyBackup(ctx, c, streams, f, &source, volumes)
 		},
 	}
 	source.flags(cmd)
+	cmd.Flags().BoolVar(&volumes, "volumes", true, "Read the data of the volumes too")
 	return cmd
 }
 
-func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup) error {
+func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup, source *backupSource, volumes bool) error {
 	h := f.header
 	fmt.Fprintf(streams.Out, "Backup:    %s\nSaved:     %s, at revision %d of cluster %s\n", f.origin, h.Created.Format(time.RFC3339), h.Revision, h.ClusterID)
 	b, err := f.open()
@@ -54,6 +58,10 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 	differences, notCompared := c.compareBackup(ctx, streams.ErrOut, b)
 	if errors.Is(notCompared, backup.ErrIncomplete) {
 		return notCompared
+	}
+	claims, err := b.VolumeStatus() // before the store is used up
+	if err != nil {
+		return err
 	}
 	fmt.Fprintln(streams.ErrOut, "restoring into a scratch server")
 	objects, err := b.Verify(ctx)
@@ -65,6 +73,18 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 		fmt.Fprintf(streams.Out, "Cluster:   not compared: %v\n", notCompared)
 	} else if err := printDifferences(streams.Out, differences); err != nil {
 		return err
+	}
+	reader, unreachable := source.volumeReader(c, f, notCompared)
+	v := &volumeVerifier{streams: streams, reader: reader, cluster: h.ClusterID, passphrase: f.passphrase, claims: claims}
+	switch promised := slices.ContainsFunc(claims.Claims, v.included); {
+	case promised && !volumes:
+		fmt.Fprintln(streams.Out, "Volumes:   not verified")
+	case promised && unreachable != nil:
+		return fmt.Errorf("the volumes were not verified: %w; name the backup by its s3:// URL, or give --volumes=false", unreachable)
+	default:
+		if err := v.verify(ctx); err != nil {
+			return err
+		}
 	}
 	_, err = fmt.Fprintln(streams.Out, "The backup can be restored.")
 	return err

@@ -1,0 +1,50 @@
+package restic
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxMemory ends a restic whose index is too large, or forged, before the server lacks memory.
+const maxMemory = 2 << 30
+
+// runLimited keeps a program from inheriting the priority of a server, and from outliving it.
+func runLimited(cmd *exec.Cmd) error {
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // never unlocked: the thread ends with its low priority
+		if unix.Gettid() == unix.Getpid() {
+			// The main thread would not end. While it is held, another one does the work.
+			done <- runLimited(cmd)
+			runtime.UnlockOSThread()
+			return
+		}
+		done <- runOnThread(cmd)
+	}()
+	return <-done
+}
+
+func runOnThread(cmd *exec.Cmd) error {
+	if err := unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), 19); err != nil {
+		return fmt.Errorf("lower the priority: %w", err)
+	}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	pid := cmd.Process.Pid
+	unlimited := errors.Join(
+		unix.Prlimit(pid, unix.RLIMIT_DATA, &unix.Rlimit{Cur: maxMemory, Max: maxMemory}, nil),
+		os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0),
+	)
+	if err := cmd.Wait(); err != nil {
+		return errors.Join(err, unlimited)
+	}
+	return nil // it needed no limits
+}

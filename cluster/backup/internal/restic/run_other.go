@@ -1,0 +1,8 @@
+//go:build !linux
+
+package restic
+
+import "os/exec"
+
+// runLimited sets no limits, because servers run only on Linux.
+func runLimited(cmd *exec.Cmd) error { return cmd.Run() }

@@ -1,0 +1,114 @@
+package vault
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+)
+
+const (
+	catalogDir = "volumes/catalog"
+	resticDir  = "volumes/restic"
+	stamp      = "20060102T150405Z"
+
+	namePart = `([a-z0-9][a-z0-9.-]*)`
+)
+
+var (
+	// An entry's name holds a whole Backup, so that one listing reads the catalog:
+	// CLUSTER/NAMESPACE/CLAIM/TIME_REPOSITORY_SNAPSHOT_REVISION_BYTES_GROUP_GROUPSIZE.
+	entryPattern = regexp.MustCompile(`^` + namePart + `/` + namePart + `/` + namePart + `/(\d{8}T\d{6}Z)_([a-z2-7]+)_([0-9a-f]{64})_(\d{1,20})_(\d{1,19})_([0-9a-f]+)_(\d{1,6})$`)
+	// RepositoryPattern splits a path into that of a claim's repository, and the rest.
+	RepositoryPattern = regexp.MustCompile(`^(` + resticDir + `/[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*/[a-z2-7]+)(/.*)$`)
+)
+
+// NewPath returns the path for a new repository of a claim.
+func NewPath(namespace, claim string) string {
+	return path.Join(resticDir, namespace, claim, strings.ToLower(rand.Text()[:12]))
+}
+
+// Claim is the content of a catalog entry: what it takes to create the claim again.
+type Claim struct {
+	Class       string   `json:"class"`
+	AccessModes []string `json:"accessModes"`
+	Capacity    string   `json:"capacity"`
+}
+
+func entryName(b volumebackup.Backup) string {
+	return path.Join(catalogDir, b.Cluster, b.Namespace, b.Claim,
+		fmt.Sprintf("%s_%s_%s_%d_%d_%s_%d", b.Time.UTC().Format(stamp), path.Base(b.Repository), b.Snapshot, b.Revision, b.Bytes, b.Group, b.GroupSize))
+}
+
+func parseEntry(name string) (b volumebackup.Backup, ok bool) {
+	m := entryPattern.FindStringSubmatch(name)
+	if m == nil {
+		return b, false
+	}
+	b = volumebackup.Backup{Cluster: m[1], Namespace: m[2], Claim: m[3], Repository: path.Join(resticDir, m[2], m[3], m[5]), Snapshot: m[6], Group: m[9]}
+	var errs [4]error
+	b.Time, errs[0] = time.Parse(stamp, m[4])
+	b.Revision, errs[1] = strconv.ParseUint(m[7], 10, 64)
+	b.Bytes, errs[2] = strconv.ParseInt(m[8], 10, 64)
+	b.GroupSize, errs[3] = strconv.Atoi(m[10])
+	return b, cmp.Or(errs[:]...) == nil
+}
+
+// Catalog returns backups, the newest first. A cluster, a namespace and a claim narrow it, in that order.
+func Catalog(ctx context.Context, store Store, within ...string) ([]volumebackup.Backup, error) {
+	below := path.Join(within...)
+	objects, err := store.Walk(ctx, path.Join(catalogDir, below))
+	if err != nil {
+		return nil, err
+	}
+	backups := []volumebackup.Backup{}
+	for _, o := range objects {
+		if b, ok := parseEntry(path.Join(below, o.Name)); ok {
+			backups = append(backups, b)
+		}
+	}
+	slices.SortFunc(backups, func(a, b volumebackup.Backup) int {
+		return cmp.Or(cmp.Compare(b.Revision, a.Revision), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Claim, b.Claim), cmp.Compare(a.Group, b.Group))
+	})
+	return backups, nil
+}
+
+// CheckSnapshot reads a snapshot back.
+func (r *Repository) CheckSnapshot(ctx context.Context, id string) error {
+	sealed, err := r.Read(ctx, restic.Snapshots, id)
+	if err == nil {
+		_, err = r.Key.Decrypt(sealed)
+	}
+	if err != nil {
+		return fmt.Errorf("read snapshot %.8s back: %w", id, err)
+	}
+	return nil
+}
+
+// Record makes a snapshot count as a backup.
+func Record(ctx context.Context, store Store, b volumebackup.Backup, claim Claim) error {
+	content, err := json.Marshal(claim)
+	if err != nil {
+		return err
+	}
+	return put(ctx, store, entryName(b), content)
+}
+
+// ReadClaim returns what Record was given.
+func ReadClaim(ctx context.Context, store Store, b volumebackup.Backup) (claim Claim, err error) {
+	content, err := get(ctx, store, entryName(b), maxSmall)
+	if err == nil {
+		err = json.Unmarshal(content, &claim)
+	}
+	return claim, err
+}

@@ -1,0 +1,297 @@
+package volumes
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const (
+	tick = time.Second
+	// maxBackups limits the backups in flight. One that takes longer than slowBackup no longer
+	// counts, so that no node can hold up the others.
+	maxBackups, slowBackup = 4, 5 * time.Minute
+	// A task fails if its node is silent for silenceTimeout, and a backup also after backupTimeout.
+	silenceTimeout, backupTimeout = 2 * time.Minute, 48 * time.Hour
+	// startTimeout limits the preparation of a backup's repositories.
+	startTimeout = 2 * time.Minute
+	// keepDone is how long a restore that is done stays in the status.
+	keepDone = 24 * time.Hour
+	// stopTimeout is how long Run waits for jobs: a directory may hang.
+	stopTimeout = 3 * time.Second
+)
+
+// leader is the work of one term.
+type leader struct {
+	*Service
+	term    uint64
+	ctx     context.Context // ends with the term
+	running sync.WaitGroup
+}
+
+// Run does the leader's work whenever this server leads, until stopCh is closed.
+func (s *Service) Run(stopCh <-chan struct{}) {
+	for {
+		changed := s.cfg.Node.LeadershipChanged()
+		if term, leading := s.cfg.Node.Leadership(); leading {
+			(&leader{Service: s, term: term}).run(stopCh, changed)
+		}
+		select {
+		case <-stopCh:
+			return
+		case <-changed:
+		}
+	}
+}
+
+func (l *leader) run(stopCh, changed <-chan struct{}) {
+	ctx, cancel := context.WithCancel(context.Background())
+	l.ctx = ctx
+	l.mu.Lock()
+	l.leader = l
+	l.mu.Unlock()
+	l.running.Go(func() { l.loop(ctx) })
+	select {
+	case <-stopCh:
+	case <-changed:
+	}
+	l.mu.Lock()
+	cancel() // no job is spawned from here on
+	l.leader = nil
+	clear(l.contacts)
+	l.mu.Unlock()
+	stopped := make(chan struct{})
+	go func() { l.running.Wait(); close(stopped) }()
+	select {
+	case <-stopped:
+	case <-time.After(stopTimeout):
+	}
+}
+
+func (l *leader) loop(ctx context.Context) {
+	var logged string
+	for {
+		start := time.Now()
+		idle, err := l.step(ctx)
+		if err != nil && !errors.Is(err, errConflict) && err.Error() != logged {
+			logged = err.Error()
+			l.cfg.Logger.Error("volume backups cannot be planned", "error", err)
+		}
+		var next <-chan time.Time
+		if !idle || err != nil {
+			next = time.After(min(max(tick, 20*time.Since(start)), time.Minute)) // a step reads all claims
+		}
+		select {
+		case <-next:
+		case <-l.kick:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// step does what is next. It returns true if only a Kick can bring new work.
+func (l *leader) step(ctx context.Context) (idle bool, err error) {
+	w, err := l.world()
+	if err != nil {
+		return false, err
+	}
+	c := new(change)
+	for _, t := range w.tasks {
+		if err := l.tend(c, w, t); err != nil {
+			return false, err
+		}
+	}
+	for o := range w.view.List(recordResource, "") {
+		namespace, name, _ := strings.Cut(o.Key.Name, "/")
+		if w.view.Get(fsm.Key{Resource: claimResource, Namespace: namespace, Name: name}) == nil && len(c.Ops) < 100 {
+			c.remove(o) // the backups stay, and the passphrase opens them
+		}
+	}
+	if c.err != nil || len(c.Ops) > 0 {
+		return false, l.commit(ctx, l.term, c)
+	}
+	if !w.writable() {
+		return !w.schedule.Enabled && len(w.tasks) == 0, nil
+	}
+	claims, err := w.claims()
+	if err != nil {
+		return false, err
+	}
+	l.startMaintenance(w, claims)
+	groups, err := w.due(claims, func(c *claim) bool { return l.hasJob(maintainJob + c.name()) })
+	for _, group := range groups {
+		if l.backupsInFlight(w) < maxBackups {
+			l.spawn(startJob+group[0].node, func(ctx context.Context) error { return l.start(ctx, w, group) })
+		}
+	}
+	return false, err
+}
+
+// tend ends a task that is obsolete or silent, and repeats a restore that has failed.
+func (l *leader) tend(c *change, w *world, t *task) error {
+	valid, err := w.isValid(t)
+	switch {
+	case err != nil:
+		return err
+	case !valid, t.Done && w.elapsed(t.Time, keepDone):
+		c.remove(t.object)
+	case t.Done:
+	case t.ID == "":
+		if w.elapsed(t.Failed, restoreRetry.Delay(t.Failures-1)) {
+			t.ID, t.Password = rand.Text(), rand.Text()
+			c.save(t)
+		}
+	default:
+		if why := l.timedOut(w, t); why != "" {
+			return l.fail(c, w, t, why, false)
+		}
+	}
+	return nil
+}
+
+// timedOut says why a task has failed without a result, or is "".
+func (l *leader) timedOut(w *world, t *task) string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.contacts, func(id string, c contact) bool {
+		return time.Since(c.heard) > silenceTimeout && !slices.ContainsFunc(w.tasks, func(t *task) bool { return t.ID == id })
+	})
+	heard, known := l.contacts[t.ID]
+	problem := w.nodeProblem(t.Node)
+	switch {
+	case !known, problem != "" && t.Kind == volumebackup.KindFill: // a restore waits for its node
+		l.contacts[t.ID] = contact{began: time.Now(), heard: time.Now()}
+	case time.Since(heard.began) > backupTimeout && t.Kind == volumebackup.KindBackup:
+		return fmt.Sprintf("node %s has not finished within %v", t.Node, backupTimeout)
+	case time.Since(heard.heard) < silenceTimeout:
+	case problem != "":
+		return problem
+	case heard.reported:
+		return fmt.Sprintf("node %s has stopped reporting on it: see the log of its agent", t.Node)
+	default:
+		return fmt.Sprintf("node %s has not begun it: upgrade its agent if that runs an earlier release, or see its log", t.Node)
+	}
+	return ""
+}
+
+func (l *leader) backupsInFlight(w *world) (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, t := range w.tasks {
+		if t.Kind == volumebackup.KindBackup && time.Since(l.contacts[t.ID].began) < slowBackup {
+			n++
+		}
+	}
+	for name := range l.jobs {
+		if strings.HasPrefix(name, startJob) {
+			n++
+		}
+	}
+	return n
+}
+
+// The names of jobs begin with these, and end with a node, a task and a claim respectively.
+const startJob, recordJob, maintainJob = "start ", "record ", "maintain "
+
+// hasJob reports whether a job runs. A name that ends in a space stands for all of its kind.
+func (s *Service) hasJob(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for running := range s.jobs {
+		if running == name || strings.HasSuffix(name, " ") && strings.HasPrefix(running, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// spawn runs I/O beside the loop, unless a job of that name runs.
+func (l *leader) spawn(name string, job func(context.Context) error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.jobs[name] != nil || l.ctx.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(l.ctx)
+	l.jobs[name] = cancel
+	l.running.Go(func() {
+		defer cancel()
+		err := job(ctx)
+		if err != nil && ctx.Err() == nil && !errors.Is(err, errConflict) {
+			l.cfg.Logger.Error("a step of volume backups failed", "step", name, "error", err)
+		}
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.jobs, name)
+		if err == nil {
+			l.Kick()
+		}
+	})
+}
+
+// start gives a node the task to back up a group of claims.
+func (l *leader) start(ctx context.Context, w *world, group []*claim) error {
+	node := group[0].node
+	t := &task{
+		stored: stored{key: taskKey(node, string(volumebackup.KindBackup))}, Kind: volumebackup.KindBackup, Node: node,
+		ID: rand.Text(), Password: rand.Text(), Revision: w.view.Revision(), Scope: w.scope, ScheduleRevision: w.schedule.Revision,
+	}
+	var failed error
+	for _, c := range group {
+		if failed == nil {
+			failed = prepare(ctx, w, c)
+		}
+		v := taskVolume{Name: c.volume.Name, Namespace: c.Namespace, Claim: c.Name, Repository: c.record.Repository}
+		if c.record.Newest.Repository == v.Repository.Path {
+			v.Snapshot = c.record.Newest.Snapshot
+		}
+		t.Volumes = append(t.Volumes, v)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	t.Time = l.cfg.Node.Now().UTC()
+	change := new(change)
+	for _, c := range group {
+		c.record.Unchecked = false // the next check covers it, and none may begin meanwhile
+		if failed != nil {
+			c.record.Attempted = w.schedule.Revision
+			c.record.fail(t.Time, failed.Error(), false)
+		}
+		change.save(c.record)
+	}
+	if failed == nil {
+		change.save(t)
+	}
+	return errors.Join(failed, l.commit(ctx, l.term, change))
+}
+
+// prepare gives a claim's record a repository that exists.
+func prepare(ctx context.Context, w *world, c *claim) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	r, store := c.record, w.schedule.Store
+	if r.Scope == w.scope {
+		err := r.Repository.in(store).Exists(ctx)
+		if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	created, err := vault.Create(ctx, store, vault.NewPath(c.Namespace, c.Name), w.schedule.Passphrases[0])
+	if err == nil {
+		r.Repository, r.Scope = repository{Path: created.Path, Key: created.Key}, w.scope
+	}
+	return err
+}

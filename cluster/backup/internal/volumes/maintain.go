@@ -1,0 +1,99 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+)
+
+// maintainTimeout limits the check and the prune of one repository.
+const maintainTimeout = 2 * time.Hour
+
+// startMaintenance takes the claim that has waited longest. One restic at a time runs on a server.
+func (l *leader) startMaintenance(w *world, claims []*claim) {
+	var next *claim
+	for _, c := range claims {
+		if w.awaitsCheck(c) && !l.hasJob(startJob+c.node) && (next == nil || c.record.Newest.Revision < next.record.Newest.Revision) {
+			next = c
+		}
+	}
+	if next != nil && !l.hasJob(maintainJob) {
+		own, record := *next, *next.record // the loop goes on reading the original
+		own.record = &record
+		l.spawn(maintainJob+next.name(), func(ctx context.Context) error { return l.maintain(ctx, w, &own) })
+	}
+}
+
+// maintain checks a claim's newest backup, and only if that is sound removes old ones.
+func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
+	limited, cancel := context.WithTimeout(ctx, maintainTimeout)
+	defer cancel()
+	r := c.record
+	repository := r.Repository.in(w.schedule.Store)
+	r.Unchecked, r.Warning, r.Note = false, "", ""
+	err := repository.Check(limited, r.Newest.Snapshot)
+	switch {
+	case errors.Is(err, vault.ErrDamaged):
+		// restic would go on referring to data that is lost. If this is wrong, it costs one full upload.
+		r.Scope, r.Target = "", ""
+		r.fail(l.cfg.Node.Now(), fmt.Sprintf("the next backup begins a new repository, because %v", err), false)
+	case errors.Is(err, restic.ErrMissing):
+		r.failure = failure{}
+		r.Warning = fmt.Sprintf("backups are not checked, and old ones are not removed, because restic is not installed on server %s: install it, or run `sheepctl cluster up`", l.cfg.Name)
+	case err != nil:
+		r.failure, r.Warning = failure{}, oneLine("the newest backup was not checked, so old ones were not removed: "+err.Error())
+	default:
+		r.failure = failure{}
+		if w.restoring(c) {
+			break
+		}
+		err = vault.Retention{Repository: repository, Newest: r.Newest, Keep: w.schedule.Keep, Allow: func(ctx context.Context) error { return l.mayPrune(ctx, w, c) }}.Apply(limited)
+		if errors.Is(err, bucket.ErrDenied) {
+			r.Note, err = "the key may not delete, so all volume backups stay", nil
+		} else if err != nil {
+			r.Warning = oneLine("old backups could not be removed: " + err.Error())
+		}
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
+		l.cfg.Logger.Warn("a volume backup was not checked, or old ones were not removed", "claim", c.name(), "error", err)
+	}
+	change := new(change)
+	change.save(r)
+	return l.commit(ctx, l.term, change)
+}
+
+// mayPrune takes the place of restic's exclusive lock. No backup of the claim begins without a
+// change of its record, and only the leader of this term could make one.
+func (l *leader) mayPrune(ctx context.Context, before *world, c *claim) error {
+	if err := l.cfg.Node.ReadIndex(ctx); err != nil {
+		return err
+	}
+	w, err := l.world()
+	if err != nil {
+		return err
+	}
+	term, leading := l.cfg.Node.Leadership()
+	o := w.view.Get(c.record.key)
+	if !leading || term != l.term || !w.writable() || w.scope != before.scope || w.schedule.Keep > before.schedule.Keep ||
+		o == nil || o.Modified != c.record.object.Modified || w.restoring(c) {
+		l.cancelJob(maintainJob + c.name())
+		return errConflict
+	}
+	return nil
+}
+
+func (s *Service) cancelJob(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if cancel := s.jobs[name]; cancel != nil {
+		cancel()
+	}
+}

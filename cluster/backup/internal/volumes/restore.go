@@ -1,0 +1,344 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	quantity "k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/uuid"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// refusal is a request that cannot be carried out as it is.
+type refusal struct{ error }
+
+func refusef(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
+
+// source is a request with what the target says about it. The server that got the request does that
+// I/O, and sends this to the leader.
+type source struct {
+	volumebackup.RestoreRequest
+	// Volume is drawn before, so that a request that arrives twice makes one volume.
+	Volume     string              `json:"volume"`
+	Backup     volumebackup.Backup `json:"backup"`
+	Spec       vault.Claim         `json:"spec"`
+	Repository repository          `json:"repository"`
+}
+
+// findSource looks a backup up below the request's namespace, which is also that of the new volume's
+// claim. So no restore moves data between namespaces.
+func (s *Service) findSource(ctx context.Context, w *world, req volumebackup.RestoreRequest) (*source, error) {
+	req.Into = cmp.Or(req.Into, req.Claim)
+	for _, name := range []string{req.Namespace, req.Claim, req.Into, cmp.Or(req.Node, "any")} {
+		if len(validation.IsDNS1123Subdomain(name)) > 0 {
+			return nil, refusef("%q is no valid name of a namespace, claim or node", name)
+		}
+	}
+	store := w.schedule.Store
+	if store == nil {
+		return nil, errNoTarget
+	}
+	backups, err := vault.Catalog(ctx, store, s.cfg.ClusterID, req.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	b, found := volumebackup.Newest(backups)[req.Namespace+"/"+req.Claim]
+	if !found {
+		return nil, refusef("%s has no backup of claim %s/%s: see `sheepctl backup volumes`", store, req.Namespace, req.Claim)
+	}
+	if req.Snapshot != "" {
+		i := slices.IndexFunc(backups, func(b volumebackup.Backup) bool { return b.Claim == req.Claim && b.Snapshot == req.Snapshot })
+		if i < 0 {
+			return nil, refusef("claim %s/%s has no backup %.64q: see `sheepctl backup volumes %[1]s/%[2]s`", req.Namespace, req.Claim, req.Snapshot)
+		}
+		b = backups[i]
+	}
+	spec, err := vault.ReadClaim(ctx, store, b)
+	if err != nil {
+		return nil, err
+	}
+	opened, err := vault.Open(ctx, store, b.Repository, w.schedule.Passphrases...)
+	if err == nil {
+		err = opened.CheckSnapshot(ctx, b.Snapshot)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &source{RestoreRequest: req, Volume: "pvc-" + string(uuid.NewUUID()), Backup: b, Spec: spec, Repository: repository{opened.Path, opened.Key}}, nil
+}
+
+var errNoTarget = refusef("the backup schedule has no target, so there are no volume backups: give one with `sheepctl backup schedule --to`")
+
+// restore is the leader's half of a restore.
+func (s *Service) restore(ctx context.Context, term uint64, src *source) (volumebackup.Restore, error) {
+	w, err := s.world()
+	if err != nil {
+		return volumebackup.Restore{}, err
+	}
+	c := new(change)
+	restore, err := w.planRestore(c, src)
+	if err == nil {
+		err = s.commit(ctx, term, c)
+	}
+	return restore, err
+}
+
+// planRestore creates a volume that is reserved for a claim that cannot exist, and the task that fills it.
+func (w *world) planRestore(c *change, src *source) (r volumebackup.Restore, err error) {
+	if w.view.Level() < fsm.LevelAccess {
+		return r, refusef("a restore of a volume needs all servers to run this release: finish the upgrade")
+	}
+	if src.InPlace {
+		return w.planInPlace(c, src)
+	}
+	pvc, exists, err := resource.Get[*corev1.PersistentVolumeClaim](w.decoder, w.view, claimResource, src.Namespace, src.Into)
+	if err != nil {
+		return r, err
+	}
+	t, err := w.restoreInto(src, pvc)
+	if err != nil {
+		return r, err
+	}
+	name := src.Namespace + "/" + src.Into
+	switch {
+	case t != nil:
+	case !exists && w.view.Get(fsm.Key{Resource: "namespaces", Name: src.Namespace}) == nil:
+		return r, refusef("namespace %s does not exist: create it first", src.Namespace)
+	case exists && !src.Replace:
+		return r, refusef("claim %s exists: name a new one with --into, or give this one a new volume with --replace", name)
+	case exists && pvc.DeletionTimestamp != nil:
+		return r, refusef("claim %s is being deleted: repeat this when it is gone", name)
+	}
+	if !exists {
+		if pvc, err = newClaim(src); err != nil {
+			return r, err
+		}
+	}
+	if t == nil {
+		if t, err = w.beginRestore(c, src, pvc, exists); err != nil {
+			return r, err
+		}
+	}
+	r = w.describeRestore(t)
+	if !exists {
+		pvc.Spec.VolumeName = r.Volume
+		r.Manifest, err = json.Marshal(pvc)
+	}
+	return r, err
+}
+
+// planInPlace has the present volume of a claim filled.
+func (w *world) planInPlace(c *change, src *source) (volumebackup.Restore, error) {
+	target, err := w.claim(src.Namespace, src.Into)
+	if err != nil {
+		return volumebackup.Restore{}, err
+	}
+	if target == nil || !target.supported() {
+		return volumebackup.Restore{}, refusef("claim %s/%s is not bound to a local volume", src.Namespace, src.Into)
+	}
+	t := w.newFill(src, target.node, target.volume.Name)
+	for _, earlier := range w.tasks {
+		if earlier.key == t.key && !earlier.Done && earlier.Backup.Snapshot == src.Backup.Snapshot {
+			return w.describeRestore(earlier), nil
+		}
+	}
+	c.save(t)
+	return w.describeRestore(t), nil
+}
+
+func (w *world) newFill(src *source, node, volume string) *task {
+	key := taskKey(node, "fill/"+volume)
+	return &task{
+		stored: stored{key: key, object: w.view.Get(key)}, Kind: volumebackup.KindFill, Node: node, ID: rand.Text(), Password: rand.Text(), Time: w.now.UTC(), Backup: src.Backup,
+		Volumes: []taskVolume{{Name: volume, Namespace: src.Namespace, Claim: src.Into, Repository: src.Repository, Snapshot: src.Backup.Snapshot}},
+	}
+}
+
+// restoreInto returns the task of an equal request, or nil. pvc is nil if the claim does not exist.
+func (w *world) restoreInto(src *source, pvc *corev1.PersistentVolumeClaim) (*task, error) {
+	for _, t := range w.tasks {
+		switch v := t.Volumes[0]; {
+		case v.Name == src.Volume:
+			return t, nil
+		case t.Kind != volumebackup.KindFill || t.Done || v.Namespace != src.Namespace || v.Claim != src.Into:
+		case t.Backup.Snapshot == src.Backup.Snapshot && cmp.Or(src.Node, t.Node) == t.Node && (pvc == nil || pvc.Spec.VolumeName == v.Name):
+			return t, nil
+		case pvc == nil || pvc.Spec.VolumeName != v.Name: // otherwise Replace cancels it
+			return nil, refusef("another restore into claim %s is in progress: to cancel it, run `sheepctl delete pv %s`", v.claimName(), v.Name)
+		}
+	}
+	return nil, nil
+}
+
+func newClaim(src *source) (*corev1.PersistentVolumeClaim, error) {
+	capacity, err := quantity.ParseQuantity(src.Spec.Capacity)
+	if err != nil {
+		return nil, fmt.Errorf("the catalog's entry is damaged: %w", err)
+	}
+	pvc := &corev1.PersistentVolumeClaim{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "PersistentVolumeClaim"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: src.Namespace, Name: src.Into},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			StorageClassName: &src.Spec.Class,
+			Resources:        corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: capacity}},
+		},
+	}
+	for _, mode := range src.Spec.AccessModes {
+		pvc.Spec.AccessModes = append(pvc.Spec.AccessModes, corev1.PersistentVolumeAccessMode(mode))
+	}
+	return pvc, nil
+}
+
+func (w *world) beginRestore(c *change, src *source, pvc *corev1.PersistentVolumeClaim, exists bool) (*task, error) {
+	old, err := w.volume(pvc.Spec.VolumeName)
+	if err != nil {
+		return nil, err
+	}
+	node, err := w.chooseNode(src, old)
+	if err != nil {
+		return nil, err
+	}
+	volume, err := w.newVolume(src, pvc, old, node)
+	if err != nil {
+		return nil, err
+	}
+	c.saveObject(w.view, volumeResource, volume)
+	t := w.newFill(src, node, volume.Name)
+	if exists {
+		t.Retained = w.release(c, old, pvc)
+		pvc = pvc.DeepCopy()
+		pvc.Spec.VolumeName, pvc.Status = volume.Name, corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimPending}
+		delete(pvc.Annotations, "pv.kubernetes.io/bind-completed")
+		delete(pvc.Annotations, "volume.kubernetes.io/selected-node")
+		c.saveObject(w.view, claimResource, pvc)
+	}
+	c.save(t)
+	return t, nil
+}
+
+func (w *world) newVolume(src *source, pvc *corev1.PersistentVolumeClaim, old *corev1.PersistentVolume, node string) (*corev1.PersistentVolume, error) {
+	className, capacity := resource.ClassOfClaim(pvc), *pvc.Spec.Resources.Requests.Storage()
+	class, found, err := resource.Get[*storagev1.StorageClass](w.decoder, w.view, "storageclasses.storage.k8s.io", "", className)
+	if err != nil {
+		return nil, err
+	}
+	if found && class.Provisioner != resource.LocalProvisioner || old != nil && !resource.IsLocalData(old) || pvc.Spec.VolumeMode != nil && *pvc.Spec.VolumeMode == corev1.PersistentVolumeBlock {
+		return nil, refusef("claim %s/%s is not one for a local volume: restore into a new claim with --into", pvc.Namespace, pvc.Name)
+	}
+	policy := corev1.PersistentVolumeReclaimDelete
+	if old != nil {
+		policy = old.Spec.PersistentVolumeReclaimPolicy
+	} else if found && class.ReclaimPolicy != nil {
+		policy = *class.ReclaimPolicy
+	}
+	if saved, err := quantity.ParseQuantity(src.Spec.Capacity); err == nil && saved.Cmp(capacity) > 0 {
+		capacity = saved
+	}
+	volume := &corev1.PersistentVolume{
+		ObjectMeta: metav1.ObjectMeta{
+			Name: src.Volume, Finalizers: []string{resource.FinalizerLocalData},
+			Annotations: map[string]string{"pv.kubernetes.io/provisioned-by": resource.LocalProvisioner},
+		},
+		Spec: corev1.PersistentVolumeSpec{
+			Capacity: corev1.ResourceList{corev1.ResourceStorage: capacity}, AccessModes: pvc.Spec.AccessModes, StorageClassName: className,
+			PersistentVolumeReclaimPolicy: policy, NodeAffinity: resource.OnNode(node),
+			PersistentVolumeSource: corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: src.Volume}},
+			ClaimRef:               &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: pvc.Namespace, Name: pvc.Name + volumebackup.RestoringSuffix},
+		},
+	}
+	kind := resource.ForObject(volume)
+	kind.Default(volume)
+	resource.SetCreated(volume, uuid.NewUUID(), w.now)
+	kind.PrepareForCreate(volume)
+	return volume, nil
+}
+
+// release takes its volume from a claim, and returns the volume's name if it is kept. Data is never
+// removed: only a volume whose node is gone, or whose restore is not complete, is deleted.
+func (w *world) release(c *change, old *corev1.PersistentVolume, pvc *corev1.PersistentVolumeClaim) (retained string) {
+	if old == nil || old.Spec.ClaimRef == nil || old.Spec.ClaimRef.Namespace != pvc.Namespace {
+		return ""
+	}
+	old = old.DeepCopy()
+	switch ref := old.Spec.ClaimRef; {
+	case ref.Name == pvc.Name+volumebackup.RestoringSuffix:
+		old.Spec.PersistentVolumeReclaimPolicy, old.DeletionTimestamp = corev1.PersistentVolumeReclaimDelete, &metav1.Time{Time: w.now}
+	case ref.Name != pvc.Name:
+		return "" // the claim has only asked for it
+	case w.view.Get(fsm.Key{Resource: "nodes", Name: resource.NodeOfVolume(old)}) == nil:
+		c.remove(w.view.Get(fsm.Key{Resource: volumeResource, Name: old.Name}))
+		return ""
+	default:
+		ref.UID = uuid.NewUUID() // that of no claim, so the volume is Released, and no other claim gets it
+		old.Spec.PersistentVolumeReclaimPolicy, retained = corev1.PersistentVolumeReclaimRetain, old.Name
+	}
+	c.saveObject(w.view, volumeResource, old)
+	return retained
+}
+
+// chooseNode prefers the node of the claim that gets the volume, and then that of the one that was saved.
+func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, error) {
+	if src.Node != "" {
+		return src.Node, nil
+	}
+	original, err := w.claim(src.Namespace, src.Claim)
+	nodes, listErr := resource.List[*corev1.Node](w.decoder, w.view, "nodes", "")
+	if err := errors.Join(err, listErr); err != nil {
+		return "", err
+	}
+	var candidates []string
+	if old != nil {
+		candidates = append(candidates, resource.NodeOfVolume(old))
+	}
+	if original != nil {
+		candidates = append(candidates, original.node)
+	}
+	for _, t := range w.tasks { // the volumes of a pod must be on one node
+		if t.Kind == volumebackup.KindFill && t.Backup.Group == src.Backup.Group {
+			candidates = append(candidates, t.Node)
+		}
+	}
+	for _, node := range nodes {
+		repels := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
+		if !node.Spec.Unschedulable && !repels {
+			candidates = append(candidates, node.Name)
+		}
+	}
+	for _, name := range candidates {
+		if name != "" && w.nodeProblem(name) == "" {
+			return name, nil
+		}
+	}
+	return "", refusef("no node is ready and schedulable: name one with --node")
+}
+
+// finishRestore offers the filled volume to its claim.
+func (w *world) finishRestore(c *change, t *task) error {
+	volume, err := w.volume(t.Volumes[0].Name)
+	if err != nil {
+		return err
+	}
+	if ref := volume.Spec.ClaimRef; ref != nil && strings.HasSuffix(ref.Name, volumebackup.RestoringSuffix) {
+		volume = volume.DeepCopy()
+		volume.Spec.ClaimRef.Name = t.Volumes[0].Claim
+		c.saveObject(w.view, volumeResource, volume)
+	}
+	t.ID, t.Password, t.Done, t.Time, t.failure = "", "", true, w.now.UTC(), failure{}
+	t.Volumes[0].Repository = repository{}
+	c.save(t)
+	return nil
+}

@@ -1,0 +1,162 @@
+// Package volumes is the servers' part in volume backups. The leader gives nodes tasks, records their
+// results and removes old backups; every server relays between restic on the nodes and the target.
+//
+//	1  plan.go      due            the leader finds claims that are due, and groups those that pods share
+//	2  leader.go    start          it creates their repositories, and commits a task with a one-time password
+//	3  relay.go     serveRelay     the node's restic appends to those repositories through any server
+//	4  result.go    record         the leader reads the snapshots back, and writes them into the catalog
+//	5  maintain.go  maintain       it checks the repository, and only then removes old backups
+//
+// A restore (restore.go) creates a volume and a task that fills it. The claim is bound when that is done.
+//
+// A repository belongs to one claim, target, passphrase and restore epoch. If one of them changes, a
+// new repository begins, and the old one goes with its last backup.
+package volumes
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/time/rate"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// Schedule is what the cluster's backup schedule says about volumes.
+type Schedule struct {
+	Enabled  bool
+	Interval time.Duration
+	Keep     int
+	// Revision and Changed are those of its last change, which makes a backup due.
+	Revision uint64
+	Changed  time.Time
+	// Target identifies Store, which is nil if there is none.
+	Target string
+	Store  vault.Store
+	// Passphrases has the present one first.
+	Passphrases []string
+}
+
+// scope changes when a claim needs a new repository. It is derived from a secret, and stays on the servers.
+func (s Schedule) scope(view *fsm.View) string {
+	if !s.Enabled {
+		return ""
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q %q %d", s.Target, s.Passphrases[0], view.Epoch())))
+}
+
+// Consensus is the part of cluster.Node that is used.
+type Consensus interface {
+	Leadership() (term uint64, leading bool)
+	LeadershipChanged() <-chan struct{}
+	ReadIndex(context.Context) error
+	Propose(context.Context, fsm.Command) (fsm.Result, error)
+	Forward(context.Context, *wire.Request) (*wire.Response, error)
+	Now() time.Time
+}
+
+// Config configures a Service. All fields are required.
+type Config struct {
+	ClusterID, Name string
+	Store           *fsm.Store
+	Decoder         *resource.Decoder
+	Node            Consensus
+	Schedule        func(*fsm.View) (Schedule, error)
+	// Agent returns the node that has sent a request.
+	Agent  func(*http.Request) (string, bool)
+	Logger hclog.Logger
+}
+
+// Service is safe for concurrent use.
+type Service struct {
+	cfg      Config
+	kick     chan struct{}
+	slots    *slots
+	byteRate *rate.Limiter
+
+	mu     sync.Mutex // guards what follows, which only the leader has
+	leader *leader
+	// contacts are by the ID of a task.
+	contacts map[string]contact
+	// jobs cancels the work that runs beside the loop, by its name.
+	jobs map[string]context.CancelFunc
+}
+
+// contact is what the leader has last heard of a task. Progress stays out of the log.
+type contact struct {
+	began, heard time.Time // monotonic
+	reported     bool
+	progress     volumebackup.Progress
+}
+
+// New returns a Service. It starts no goroutine.
+func New(cfg Config) *Service {
+	return &Service{
+		cfg: cfg, kick: make(chan struct{}, 1), slots: newSlots(), byteRate: rate.NewLimiter(bytesPerSecond, paceBytes),
+		contacts: map[string]contact{}, jobs: map[string]context.CancelFunc{},
+	}
+}
+
+// Kick makes Run look at the state now. Call it when the schedule has changed.
+func (s *Service) Kick() {
+	select {
+	case s.kick <- struct{}{}:
+	default:
+	}
+}
+
+// errConflict is returned if the state has changed since a decision read it.
+var errConflict = errors.New("the state has changed meanwhile")
+
+// change is a command that is being put together.
+type change struct {
+	fsm.Command
+	err error
+}
+
+func (s *Service) commit(ctx context.Context, term uint64, c *change) error {
+	if c.err != nil || len(c.Ops) == 0 {
+		return c.err
+	}
+	c.Term = term
+	res, err := s.cfg.Node.Propose(ctx, c.Command)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w: %w", errConflict, err) // it may have been applied
+	case res.Code == fsm.Conflict, res.Code == fsm.StaleTerm:
+		return errConflict
+	case res.Code != fsm.OK:
+		return fmt.Errorf("the command was refused: %s %s", res.Code, res.Detail)
+	}
+	s.Kick()
+	return nil
+}
+
+// maxMessage limits an error that is stored.
+const maxMessage = 700
+
+// oneLine makes a text, which may be a node's, fit to be stored and shown.
+func oneLine(text string) string {
+	text = strings.ReplaceAll(datadir.Display(strings.TrimSpace(text)), "\n", "; ")
+	if len(text) > maxMessage {
+		text = text[:maxMessage] + "..."
+	}
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r >= 0x7f && r < 0xa0 {
+			return ' '
+		}
+		return r
+	}, strings.ToValidUTF8(text, ""))
+}

@@ -1,0 +1,204 @@
+package volumes
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/uuid"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// These resources hold JSON. The Kubernetes API never serves them, and they are encrypted at rest.
+const (
+	// recordResource has a record under NAMESPACE/CLAIM.
+	recordResource = "volumebackups.shepherd.internal"
+	// taskResource has a task under NODE/backup, or NODE/fill/VOLUME for a restore.
+	taskResource = "volumetasks.shepherd.internal"
+)
+
+const (
+	claimResource  = "persistentvolumeclaims"
+	volumeResource = "persistentvolumes"
+)
+
+// stored is what records and tasks share.
+type stored struct {
+	Version int `json:"version"`
+
+	key    fsm.Key
+	object *fsm.Object // nil for a new one
+}
+
+func (s *stored) base() *stored { return s }
+
+type storable interface{ base() *stored }
+
+// repository is a vault.Repository without its store.
+type repository struct {
+	Path string     `json:"path"`
+	Key  restic.Key `json:"key"`
+}
+
+func (r repository) in(store vault.Store) *vault.Repository {
+	return &vault.Repository{Store: store, Path: r.Path, Key: r.Key}
+}
+
+// failure is that of the last attempt.
+type failure struct {
+	Error    string    `json:"error,omitempty"`
+	NoRestic bool      `json:"noRestic,omitempty"`
+	Failures int       `json:"failures,omitempty"` // in a row
+	Failed   time.Time `json:"failed,omitzero"`
+}
+
+func (f *failure) fail(now time.Time, message string, noRestic bool) {
+	*f = failure{Error: oneLine(message), NoRestic: noRestic, Failures: f.Failures + 1, Failed: now.UTC()}
+}
+
+// record is the state of one claim's backups.
+type record struct {
+	stored
+	failure
+	ClaimUID types.UID `json:"claimUID"`
+	// Repository is valid while Scope is that of the schedule.
+	Repository repository `json:"repository,omitzero"`
+	Scope      string     `json:"scope,omitempty"`
+	// Attempted is the revision of the schedule at the start of the last attempt that has ended.
+	Attempted uint64 `json:"attempted,omitempty"`
+
+	Newest volumebackup.Backup `json:"newest,omitzero"`
+	Target string              `json:"target,omitempty"` // that has Newest
+	Pause  time.Duration       `json:"pauseNanos,omitempty"`
+	// Unchecked says that Newest awaits its check, and the removal of old backups.
+	Unchecked bool   `json:"unchecked,omitempty"`
+	Warning   string `json:"warning,omitempty"`
+	Note      string `json:"note,omitempty"`
+}
+
+// task is a volumebackup.Task with what only servers may know.
+type task struct {
+	stored
+	Kind volumebackup.Kind `json:"kind"`
+	Node string            `json:"node"`
+	// ID is empty while a restore waits for its next attempt, and when it is done.
+	ID       string       `json:"id,omitempty"`
+	Password string       `json:"password,omitempty"`
+	Volumes  []taskVolume `json:"volumes"`
+	// Time and Revision are those of the start; for a restore that is done, Time is that of its end.
+	Time     time.Time `json:"time"`
+	Revision uint64    `json:"revision,omitempty"`
+
+	// These are for a backup.
+	Scope            string `json:"scope,omitempty"`
+	ScheduleRevision uint64 `json:"scheduleRevision,omitempty"`
+
+	// These are for a restore.
+	failure
+	Backup   volumebackup.Backup `json:"backup,omitzero"`
+	Retained string              `json:"retained,omitempty"`
+	Done     bool                `json:"done,omitempty"`
+}
+
+type taskVolume struct {
+	Name       string     `json:"name"`
+	Namespace  string     `json:"namespace"`
+	Claim      string     `json:"claim"`
+	Repository repository `json:"repository"`
+	Snapshot   string     `json:"snapshot,omitempty"`
+}
+
+func (v taskVolume) claimName() string { return v.Namespace + "/" + v.Claim }
+
+func decode(o *fsm.Object, into storable) error {
+	if err := json.Unmarshal(o.Data, into); err != nil || into.base().Version != 1 {
+		return fmt.Errorf("a newer release has written %s: upgrade this server", o.Key)
+	}
+	into.base().key, into.base().object = o.Key, o
+	return nil
+}
+
+// readRecord returns an empty record for a claim that has none, or only that of an earlier namesake.
+func readRecord(view *fsm.View, name string, uid types.UID) (*record, error) {
+	key := fsm.Key{Resource: recordResource, Name: name}
+	r, o := &record{}, view.Get(key)
+	if o != nil {
+		if err := decode(o, r); err != nil {
+			return nil, err
+		}
+	}
+	if r.ClaimUID != uid {
+		r = &record{stored: stored{key: key, object: o}, ClaimUID: uid}
+	}
+	return r, nil
+}
+
+func taskKey(node, name string) fsm.Key {
+	return fsm.Key{Resource: taskResource, Name: node + "/" + name}
+}
+
+// readTasks returns the tasks of a node, or of all for "".
+func readTasks(view *fsm.View, node string) (tasks []*task, err error) {
+	prefix := strings.TrimPrefix(node+"/", "/")
+	for o := range view.ListAfter(taskResource, "", fsm.Key{Resource: taskResource, Name: prefix}) {
+		if !strings.HasPrefix(o.Key.Name, prefix) {
+			break
+		}
+		t := new(task)
+		if err := decode(o, t); err != nil {
+			return nil, err
+		}
+		tasks = append(tasks, t)
+	}
+	return tasks, nil
+}
+
+// unchanged makes the change depend on an object, or on its absence if it is nil.
+func (c *change) unchanged(key fsm.Key, o *fsm.Object) {
+	if o == nil {
+		c.Pre = append(c.Pre, fsm.Precondition{Key: key, Absent: true})
+	} else {
+		c.Pre = append(c.Pre, fsm.Precondition{Key: key, Revision: o.Modified})
+	}
+}
+
+func (c *change) write(key fsm.Key, old *fsm.Object, uid types.UID, data []byte, err error) {
+	c.unchanged(key, old)
+	op := fsm.Op{Verb: fsm.Create, Key: key, UID: string(uid), Data: data}
+	if old != nil {
+		op.Verb, op.UID = fsm.Update, old.UID
+	}
+	c.Ops, c.err = append(c.Ops, op), errors.Join(c.err, err)
+}
+
+func (c *change) save(s storable) {
+	s.base().Version = 1
+	data, err := json.Marshal(s)
+	c.write(s.base().key, s.base().object, uuid.NewUUID(), data, err)
+}
+
+func (c *change) remove(o *fsm.Object) {
+	c.unchanged(o.Key, o)
+	c.Ops = append(c.Ops, fsm.Op{Verb: fsm.Delete, Key: o.Key, UID: o.UID})
+}
+
+// saveObject creates or updates a claim or volume as of the view.
+func (c *change) saveObject(view *fsm.View, groupResource string, obj interface {
+	runtime.Object
+	metav1.Object
+}) {
+	key := fsm.Key{Resource: groupResource, Namespace: obj.GetNamespace(), Name: obj.GetName()}
+	data, err := resource.Encode(obj)
+	c.write(key, view.Get(key), obj.GetUID(), data, err)
+	c.Ops[len(c.Ops)-1].Deleting = obj.GetDeletionTimestamp() != nil
+}

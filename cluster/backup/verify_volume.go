@@ -1,0 +1,69 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"path"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+)
+
+// VolumeReader reads volume backups: from S3 if that is set, or else through a server.
+type VolumeReader struct {
+	S3 *S3
+	// Get sends an administrator's GET to a server, and passes the response to read.
+	Get func(ctx context.Context, path string, read func(io.Reader) error) error
+}
+
+// Catalog returns the backups, the newest first. Those in S3 may be of several clusters.
+func (v VolumeReader) Catalog(ctx context.Context) (backups []volumebackup.Backup, err error) {
+	if v.S3 != nil {
+		return v.S3.VolumeBackups(ctx)
+	}
+	err = v.Get(ctx, volumebackup.PathCatalog, func(r io.Reader) error { return json.NewDecoder(r).Decode(&backups) })
+	return backups, err
+}
+
+// Verify opens a backup with the passphrase, reads all that a restore would, and checks its hashes.
+// It returns the number of files, and needs no restic. progress gets the bytes that were read, and their total.
+func (v VolumeReader) Verify(ctx context.Context, b volumebackup.Backup, p Passphrase, progress func(done, total int64)) (int, error) {
+	var files restic.Files = serverFiles{v, volumebackup.PathRead + b.Repository}
+	if v.S3 != nil {
+		store, err := v.S3.vaultStore()
+		if err != nil {
+			return 0, err
+		}
+		files = &vault.Repository{Store: store, Path: b.Repository}
+	}
+	key, _, err := restic.FindKey(ctx, files, append([]string{string(p.Secret)}, p.earlier...))
+	if err != nil {
+		return 0, err
+	}
+	return restic.Verify(ctx, files, key, b.Snapshot, progress)
+}
+
+// serverFiles reads a repository through a server.
+type serverFiles struct {
+	VolumeReader
+	path string
+}
+
+func (f serverFiles) IDs(ctx context.Context, kind string) (ids []string, err error) {
+	var listed []vault.ListedFile
+	err = f.Get(ctx, f.path+"/"+kind+"/", func(r io.Reader) error { return json.NewDecoder(r).Decode(&listed) })
+	for _, file := range listed {
+		ids = append(ids, file.Name)
+	}
+	return ids, err
+}
+
+func (f serverFiles) Read(ctx context.Context, kind, id string) (content []byte, err error) {
+	err = f.Get(ctx, path.Join(f.path, kind, id), func(r io.Reader) (err error) {
+		content, err = io.ReadAll(io.LimitReader(r, restic.MaxFile))
+		return err
+	})
+	return content, err
+}

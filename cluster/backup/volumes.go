@@ -1,0 +1,129 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+func (s *Service) newVolumes() *volumes.Service {
+	source := s.cfg.Source
+	cfg := volumes.Config{
+		ClusterID: source.CA.ClusterID(), Name: source.Name, Store: source.Store, Decoder: s.cfg.Decoder, Node: s.cfg.Node,
+		Schedule: s.volumeSchedule, Agent: s.cfg.Agent, Logger: source.Logger,
+	}
+	if cfg.Decoder == nil {
+		cfg.Decoder = resource.NewDecoder(1 << 20)
+	}
+	if cfg.Agent == nil {
+		cfg.Agent = func(*http.Request) (string, bool) { return "", false }
+	}
+	return volumes.New(cfg)
+}
+
+// RunVolumes schedules the backups and restores of volumes while this server leads, until stopCh is closed.
+func (s *Service) RunVolumes(stopCh <-chan struct{}) { s.volumes.Run(stopCh) }
+
+// VolumeStatus describes the backups of all claims, as far as this server knows. It does no I/O.
+func (s *Service) VolumeStatus() (volumebackup.Status, error) { return s.volumes.Status() }
+
+// Handles reports whether a request is for HandleForwarded.
+func (s *Service) Handles(req *wire.Request) bool {
+	return req.Path == PathSchedule || volumes.Handles(req.Path)
+}
+
+// volumeSchedule is asked for each relayed request, so it keeps the S3 client of a revision.
+func (s *Service) volumeSchedule(view *fsm.View) (volumes.Schedule, error) {
+	cached, o := s.cachedSchedule.Load(), view.Get(policyKey)
+	if cached != nil && o != nil && o.Modified == cached.Revision {
+		return *cached, nil
+	}
+	p, err := readPolicy(view)
+	if err != nil {
+		return volumes.Schedule{}, err
+	}
+	schedule := p.forVolumes()
+	if schedule.Store, err = s.vaultStore(p); err != nil {
+		return schedule, err
+	}
+	s.cachedSchedule.Store(&schedule)
+	return schedule, nil
+}
+
+// forVolumes leaves out the store.
+func (p *policy) forVolumes() volumes.Schedule {
+	schedule := volumes.Schedule{
+		Enabled: p.Volumes && p.Interval > 0, Interval: p.Interval, Keep: p.Keep, Revision: p.revision, Changed: p.Changed,
+		Target: p.Dir, Passphrases: append([]string{p.Passphrase}, p.Earlier...),
+	}
+	if p.S3 != nil {
+		schedule.Target = p.S3.URL + " at " + p.S3.Endpoint
+	}
+	return schedule
+}
+
+// vaultStore returns the schedule's target, or nil if it has none.
+func (s *Service) vaultStore(p *policy) (vault.Store, error) {
+	switch {
+	case p.S3 != nil:
+		return p.S3.vaultStore()
+	case p.Dir == "":
+		return nil, nil
+	}
+	return vault.Dir{Path: p.Dir, Admit: func(ctx context.Context, size int64) error {
+		if err := s.checkDir(ctx, p.Dir); err != nil {
+			return err
+		}
+		return s.cfg.Disk.admit(p.Dir, size)
+	}}, nil
+}
+
+func (s S3) vaultStore() (vault.Store, error) {
+	t, err := s.target()
+	if err != nil {
+		return nil, err
+	}
+	return vault.S3{Bucket: t.Bucket}, nil
+}
+
+// VolumeBackups returns the volume backups of all clusters below the prefix, the newest first. It needs no cluster.
+func (s S3) VolumeBackups(ctx context.Context) ([]volumebackup.Backup, error) {
+	store, err := s.vaultStore()
+	if err != nil {
+		return nil, err
+	}
+	return vault.Catalog(ctx, store)
+}
+
+// VolumeStatus describes the claims in the backup, as of its time.
+func (b *Backup) VolumeStatus() (volumebackup.Status, error) {
+	p, err := readPolicy(b.Store.View())
+	if err != nil {
+		return volumebackup.Status{}, err
+	}
+	return volumes.StatusOf(b.Store.View(), p.forVolumes())
+}
+
+// VolumeBackups reads the catalog in the S3 target of the backup's own schedule, with that schedule's
+// keys. enabled says whether the schedule includes volumes.
+func (b *Backup) VolumeBackups(ctx context.Context) (backups []volumebackup.Backup, enabled bool, err error) {
+	p, err := readPolicy(b.Store.View())
+	switch {
+	case err != nil, p.S3 == nil && !p.Volumes:
+		return nil, false, err
+	case p.S3 == nil:
+		return nil, true, errors.New("the volume backups are in the directory " + p.Dir + ", which only the servers can read")
+	}
+	store, err := p.S3.vaultStore()
+	if err == nil {
+		backups, err = vault.Catalog(ctx, store, b.Header.ClusterID)
+	}
+	return backups, p.Volumes, err
+}

@@ -1,0 +1,188 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+// restoreAttempts is how many failures `backup restore-volume` waits for. The servers go on afterwards.
+const restoreAttempts = 2
+
+func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	var req volumebackup.RestoreRequest
+	var at string
+	cmd := &cobra.Command{
+		Use:   "restore-volume [NAMESPACE/]CLAIM",
+		Short: "Restore the data of one claim into a new volume",
+		Long: "Restore a backup of a claim into a new volume, and wait for that. No existing data is changed.\n" +
+			"If CLAIM was deleted, it is created again. Otherwise --into names a new claim in its namespace, or --replace gives\n" +
+			"the new volume to CLAIM and retains its old one. No pod can use the claim before all its data is there.\n" +
+			"An interrupted command does not stop the restore: repeat it to wait again.",
+		Example: "  sheepctl backup restore-volume shop/data --into data-yesterday --at 2026-05-01T06:00:00Z\n  sheepctl backup restore-volume shop/data --replace",
+		Args:    exactly(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			for _, name := range []string{"at", "into", "node"} {
+				if flag := cmd.Flags().Lookup(name); flag.Changed && flag.Value.String() == "" {
+					return fmt.Errorf("--%s is empty: give a value, or leave it out", name)
+				}
+			}
+			all, err := backup.VolumeReader{Get: c.getVolumePath}.Catalog(cmd.Context())
+			if err != nil {
+				return err
+			}
+			backups, err := c.backupsOfClaim(all, args[0])
+			if err != nil {
+				return err
+			}
+			req.Namespace, req.Claim = backups[0].Namespace, backups[0].Claim
+			if at != "" {
+				if req.Snapshot, err = snapshotAt(backups, at); err != nil {
+					return fmt.Errorf("%w: see `sheepctl backup volumes %s/%s`", err, req.Namespace, req.Claim)
+				}
+			}
+			return c.restoreVolume(cmd.Context(), streams, req)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&at, "at", "", "Snapshot ID, or a time such as 2026-05-01T06:00:00Z for the last backup up to then (default: the newest)")
+	f.StringVar(&req.Into, "into", "", "Claim that gets the new volume, in the same namespace (default: CLAIM)")
+	f.BoolVar(&req.Replace, "replace", false, "Give the new volume to a claim that exists, and retain its old volume; stop its pods first")
+	f.StringVar(&req.Node, "node", "", "Node for the new volume (default: the claim's node if that is ready, else another)")
+	return cmd
+}
+
+// snapshotAt takes backups with the newest first.
+func snapshotAt(backups []volumebackup.Backup, at string) (string, error) {
+	if limit, err := time.Parse(time.RFC3339, at); err == nil {
+		i := slices.IndexFunc(backups, func(b volumebackup.Backup) bool { return !b.Time.After(limit) })
+		if i < 0 {
+			return "", fmt.Errorf("no backup is as old as %s", at)
+		}
+		return backups[i].Snapshot, nil
+	}
+	matches := slices.DeleteFunc(slices.Clone(backups), func(b volumebackup.Backup) bool { return len(at) < 8 || !strings.HasPrefix(b.Snapshot, at) })
+	if len(matches) != 1 {
+		return "", fmt.Errorf("--at %q is neither a time such as %s, nor the ID of one snapshot", at, backups[0].Time.Format(time.RFC3339))
+	}
+	return matches[0].Snapshot, nil
+}
+
+func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IOStreams, req volumebackup.RestoreRequest) error {
+	config, err := c.flags.ToRESTConfig()
+	if err != nil {
+		return err
+	}
+	core, err := coreclient.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	if req.Node != "" {
+		if _, err := core.Nodes().Get(ctx, req.Node, metav1.GetOptions{}); err != nil {
+			return fmt.Errorf("--node: %w", err)
+		}
+	}
+	req.Into = cmp.Or(req.Into, req.Claim)
+	if req.Replace {
+		if err := refuseIfUsed(ctx, core, req.Namespace, req.Into); err != nil {
+			return err
+		}
+	}
+	var r volumebackup.Restore
+	if err := c.call(ctx, http.MethodPost, volumebackup.PathRestore, req, &r); err != nil {
+		return err
+	}
+	if r.Manifest != nil {
+		if err := createClaim(ctx, core, r); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintf(streams.ErrOut, "restoring the backup of %s (%s) into volume %s on node %s\n", r.Backup.Time.Format(time.RFC3339), humanize.IBytes(uint64(r.Backup.Bytes)), r.Volume, r.Node)
+	if r.Retained != "" {
+		fmt.Fprintf(streams.ErrOut, "The claim's old data stays in volume %s. To free its space, run: sheepctl patch pv %[1]s -p '{\"spec\":{\"persistentVolumeReclaimPolicy\":\"Delete\"}}'\n", r.Retained)
+	}
+	if err := c.awaitRestore(ctx, streams, core, r); err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(streams.Out, "Claim %s/%s has the data of %s/%s from %s.\n", req.Namespace, r.Into, req.Namespace, req.Claim, r.Backup.Time.Format(time.RFC3339))
+	return err
+}
+
+// refuseIfUsed fails while a pod may write to the claim's old volume: it would not see the restore.
+func refuseIfUsed(ctx context.Context, core coreclient.CoreV1Interface, namespace, claim string) error {
+	pods, err := core.Pods(namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"})
+	if err != nil {
+		return err
+	}
+	for _, pod := range pods.Items {
+		if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
+		}) {
+			return fmt.Errorf("pod %s on node %s uses claim %s/%s: scale its workload to 0 first, or remove the node if it is lost; --into restores beside it",
+				pod.Name, pod.Spec.NodeName, namespace, claim)
+		}
+	}
+	return nil
+}
+
+// createClaim goes through the API, so that quotas and admission apply. If they refuse, it cancels the restore.
+func createClaim(ctx context.Context, core coreclient.CoreV1Interface, r volumebackup.Restore) error {
+	var claim corev1.PersistentVolumeClaim
+	err := json.Unmarshal(r.Manifest, &claim)
+	if err == nil {
+		_, err = core.PersistentVolumeClaims(claim.Namespace).Create(ctx, &claim, metav1.CreateOptions{})
+	}
+	if err != nil {
+		return fmt.Errorf("nothing was restored: %w", errors.Join(err, core.PersistentVolumes().Delete(ctx, r.Volume, metav1.DeleteOptions{})))
+	}
+	return nil
+}
+
+func (c *clients) awaitRestore(ctx context.Context, streams genericiooptions.IOStreams, core coreclient.CoreV1Interface, begun volumebackup.Restore) error {
+	var stuck, filled time.Time
+	_, err := c.pollVolumes(ctx, streams.ErrOut, func(status volumebackup.Status) (string, error) {
+		i := slices.IndexFunc(status.Restores, func(r volumebackup.Restore) bool { return r.Volume == begun.Volume })
+		if i < 0 {
+			return "", fmt.Errorf("the restore was canceled: volume %s was deleted, or another restore has replaced it", begun.Volume)
+		}
+		r := status.Restores[i]
+		if r.Error == "" || r.Progress.Step != "" || stuck.IsZero() {
+			stuck = time.Now()
+		}
+		switch {
+		case r.Failures >= begun.Failures+restoreAttempts, time.Since(stuck) > 2*time.Minute:
+			return "", fmt.Errorf("the restore fails: %s\nIt is retried, and `sheepctl backup volumes` shows its state. To cancel it, run `sheepctl delete pv %s`", r.Error, r.Volume)
+		case r.Error != "" && r.Progress.Step == "":
+			return "waiting: " + r.Error, nil
+		case !r.Done:
+			filled = time.Now()
+			return "restoring" + describeProgress(r.Progress), nil
+		}
+		filled = cmp.Or(filled, time.Now())
+		claim, err := core.PersistentVolumeClaims(r.Backup.Namespace).Get(ctx, r.Into, metav1.GetOptions{})
+		switch {
+		case err == nil && claim.Status.Phase == corev1.ClaimBound && claim.Spec.VolumeName == r.Volume:
+			return "", nil
+		case time.Since(filled) > time.Minute:
+			return "", errors.Join(fmt.Errorf("volume %s has the data, but the claim is not bound to it: see `sheepctl describe pvc -n %s %s`", r.Volume, r.Backup.Namespace, r.Into), err)
+		}
+		return "waiting for the claim to be bound", nil
+	})
+	return err
+}

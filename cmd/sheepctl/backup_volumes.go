@@ -1,0 +1,272 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+func newBackupVolumes(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	var s3 s3Flags
+	var output string
+	cmd := &cobra.Command{
+		Use:   "volumes [s3://BUCKET/PREFIX] [[NAMESPACE/]CLAIM]",
+		Short: "Show the backups of volumes, or the times to which one claim can be restored",
+		Long: "Show for each claim whether its data is backed up. Claims that were deleted are listed while they have backups.\n" +
+			"With CLAIM it lists that claim's backups, the newest first; -o wide adds their restic repositories.\n" +
+			"With a URL it lists the backups there, and needs no cluster.",
+		Example: "  sheepctl backup volumes\n  sheepctl backup volumes shop/data\n" +
+			"  sheepctl backup volumes s3://backups/prod --s3-endpoint https://s3.example.com --s3-credentials-file keys -o wide",
+		Args: cobra.MaximumNArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			reader := backup.VolumeReader{Get: c.getVolumePath}
+			switch {
+			case len(args) > 0 && backup.IsS3(args[0]):
+				access, err := s3.access(args[0])
+				if err != nil {
+					return err
+				}
+				reader.S3, args = &access, args[1:]
+			case s3.given() || len(args) > 1:
+				return errors.New("the --s3 flags, and a second argument, need a first argument of the form s3://BUCKET/PREFIX")
+			case len(args) == 0:
+				return c.showVolumes(cmd.Context(), streams, output)
+			}
+			backups, err := reader.Catalog(cmd.Context())
+			if err == nil && len(args) > 0 {
+				backups, err = c.backupsOfClaim(backups, args[0])
+			}
+			if err != nil {
+				return err
+			}
+			return printVolumeBackups(streams.Out, output, backups)
+		},
+	}
+	cmd.Flags().StringVarP(&output, "output", "o", "", "Output format: json, yaml, name or wide, or empty for a table")
+	s3.flags(cmd)
+	return cmd
+}
+
+// errNoVolumeBackups is returned by servers that do not know the paths of volume backups.
+var errNoVolumeBackups = errors.New("the server runs an earlier release, which has no volume backups: upgrade it")
+
+func (c *clients) getVolumePath(ctx context.Context, path string, read func(io.Reader) error) error {
+	err := c.stream(ctx, path, read)
+	if err != nil && strings.Contains(err.Error(), "404 Not Found") {
+		return errNoVolumeBackups
+	}
+	return err
+}
+
+func (c *clients) volumeStatus(ctx context.Context) (status volumebackup.Status, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	err = c.getVolumePath(ctx, volumebackup.PathStatus, func(r io.Reader) error { return json.NewDecoder(r).Decode(&status) })
+	return status, err
+}
+
+// backupsOfClaim takes a name with a namespace, or one in the kubeconfig's. It fails if there is no backup.
+func (c *clients) backupsOfClaim(all []volumebackup.Backup, ref string) ([]volumebackup.Backup, error) {
+	namespace, name, qualified := strings.Cut(ref, "/")
+	if !qualified || slices.Contains([]string{"pvc", "persistentvolumeclaim"}, namespace) &&
+		!slices.ContainsFunc(all, func(b volumebackup.Backup) bool { return b.Namespace == namespace }) {
+		name, namespace = strings.TrimPrefix(ref, namespace+"/"), "default"
+		if configured, _, err := c.flags.ToRawKubeConfigLoader().Namespace(); err == nil { // a URL needs no kubeconfig
+			namespace = configured
+		}
+	}
+	backups := slices.DeleteFunc(slices.Clone(all), func(b volumebackup.Backup) bool { return b.Namespace != namespace || b.Claim != name })
+	if len(backups) == 0 {
+		return nil, fmt.Errorf("claim %s/%s has no backup: see `sheepctl backup volumes`", namespace, name)
+	}
+	return backups, nil
+}
+
+func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backup) error {
+	var names []string
+	for _, b := range backups {
+		names = append(names, b.Snapshot)
+	}
+	return printList(w, output, backups, names, func(w io.Writer, wide bool) {
+		columns := "CLAIM\tTIME\tAGE\tSIZE\tSNAPSHOT"
+		if wide {
+			columns += "\tREPOSITORY\tCLUSTER"
+		}
+		fmt.Fprintln(w, columns)
+		for _, b := range backups {
+			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%.8s", b.Namespace, b.Claim, b.Time.Format(time.RFC3339), backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes)), b.Snapshot)
+			if wide {
+				fmt.Fprintf(w, "\t%s\t%s", b.Repository, b.Cluster)
+			}
+			fmt.Fprintln(w)
+		}
+	})
+}
+
+func (c *clients) showVolumes(ctx context.Context, streams genericiooptions.IOStreams, output string) error {
+	status, err := c.volumeStatus(ctx)
+	if err != nil {
+		return err
+	}
+	backups, unlisted := backup.VolumeReader{Get: c.getVolumePath}.Catalog(ctx)
+	kept, newest := map[string]int{}, volumebackup.Newest(backups)
+	for _, b := range backups {
+		kept[b.Namespace+"/"+b.Claim]++
+	}
+	type row struct{ node, state string }
+	rows := map[string]row{}
+	for name := range newest {
+		rows[name] = row{"<none>", "no bound claim"}
+	}
+	for _, claim := range status.Claims {
+		rows[claim.Namespace+"/"+claim.Name] = row{claim.Node, volumeState(status, claim)}
+	}
+	for _, r := range status.Restores {
+		if !r.Done {
+			rows[r.Backup.Namespace+"/"+r.Into] = row{r.Node, "restoring" + describeProgress(r.Progress)}
+		}
+	}
+	names := slices.Sorted(maps.Keys(rows))
+	err = printList(streams.Out, output, status, names, func(w io.Writer, _ bool) {
+		fmt.Fprintln(w, "CLAIM\tNODE\tBACKUPS\tNEWEST\tSIZE\tSTATE")
+		for _, name := range names {
+			age, size := "none", "-"
+			if b, found := newest[name]; found {
+				age, size = backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes))
+			}
+			if unlisted != nil {
+				fmt.Fprintf(w, "%s\t%s\t?\t?\t?\t%s\n", name, rows[name].node, rows[name].state)
+			} else {
+				fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", name, rows[name].node, kept[name], age, size, rows[name].state)
+			}
+		}
+	})
+	if !status.Enabled {
+		fmt.Fprintln(streams.ErrOut, "Volume backups are off: turn them on with `sheepctl backup schedule --volumes`.")
+	}
+	printVolumeProblems(streams.ErrOut, status)
+	return errors.Join(err, unlisted)
+}
+
+func volumeState(status volumebackup.Status, c volumebackup.Claim) string {
+	switch {
+	case c.OptedOut:
+		return "opted out"
+	case c.Unsupported:
+		return "not a local volume"
+	case !status.Enabled:
+		return "off"
+	case status.Paused:
+		return "paused until confirm-restore"
+	case c.Running:
+		return "running" + describeProgress(c.Progress)
+	case c.Error != "":
+		return "failing"
+	case c.Overdue:
+		return "overdue"
+	case c.Newest.IsZero():
+		return "pending"
+	}
+	return "ok"
+}
+
+func describeProgress(p volumebackup.Progress) (text string) {
+	if p.Step != "" {
+		text = ": " + p.Step
+	}
+	if p.Total > 0 {
+		text += fmt.Sprintf(", %s of %s", humanize.IBytes(uint64(p.Bytes)), humanize.IBytes(uint64(p.Total)))
+	}
+	return text
+}
+
+func printVolumeProblems(w io.Writer, status volumebackup.Status) {
+	noted := map[string]bool{"": true}
+	for _, c := range status.Claims {
+		if c.Error != "" {
+			fmt.Fprintf(w, "Warning: the backup of claim %s/%s failed: %s\n", c.Namespace, c.Name, c.Error)
+		}
+		if c.Warning != "" {
+			fmt.Fprintf(w, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, c.Warning)
+		}
+		if !noted[c.Note] {
+			noted[c.Note] = true
+			fmt.Fprintln(w, "Note:", c.Note)
+		}
+	}
+	for _, r := range status.Restores {
+		if r.Error != "" {
+			fmt.Fprintf(w, "Warning: the restore into claim %s/%s waits: %s\n", r.Backup.Namespace, r.Into, r.Error)
+		}
+	}
+}
+
+// awaitVolumes waits for the volume backups that a change of the schedule has caused, and says how
+// they went. They take as long as their data needs; the servers end one whose node falls silent.
+func (c *clients) awaitVolumes(ctx context.Context, out, progress io.Writer, report *backup.Report) error {
+	if !report.Schedule.Volumes || report.Schedule.Interval == 0 {
+		return nil
+	}
+	status, err := c.pollVolumes(ctx, progress, func(status volumebackup.Status) (waitingFor string, err error) {
+		pending := slices.DeleteFunc(slices.Clone(status.Claims), func(c volumebackup.Claim) bool { return !c.Pending })
+		if len(pending) == 0 {
+			return "", nil
+		}
+		next := pending[max(0, slices.IndexFunc(pending, func(c volumebackup.Claim) bool { return c.Running }))]
+		return fmt.Sprintf("volumes left: %d; claim %s/%s%s", len(pending), next.Namespace, next.Name, describeProgress(next.Progress)), nil
+	})
+	if err != nil {
+		return fmt.Errorf("the nodes are backing up their volumes, and `sheepctl backup volumes` shows their state: %w", err)
+	}
+	var failed []string
+	for _, claim := range status.Claims {
+		switch name := claim.Namespace + "/" + claim.Name; {
+		case claim.Error != "":
+			failed = append(failed, name)
+		case claim.Unsupported && !claim.OptedOut:
+			fmt.Fprintf(progress, "Warning: claim %s is in no backup, because its volume is not a local one\n", name)
+		case !claim.OptedOut && !claim.Newest.IsZero() && !status.Paused:
+			fmt.Fprintf(out, "saved claim %s (%s)\n", name, humanize.IBytes(uint64(claim.Bytes)))
+		}
+	}
+	printVolumeProblems(progress, status)
+	if len(failed) > 0 {
+		return errors.New("no backup was saved of claim " + strings.Join(failed, ", "))
+	}
+	return nil
+}
+
+// pollVolumes asks for the status until check waits for nothing, or fails. It outlasts an election.
+func (c *clients) pollVolumes(ctx context.Context, progress io.Writer, check func(volumebackup.Status) (waitingFor string, err error)) (volumebackup.Status, error) {
+	for said, heard := time.Now(), time.Now(); ; time.Sleep(500 * time.Millisecond) {
+		status, err := c.volumeStatus(ctx)
+		if err != nil && (time.Since(heard) > time.Minute || ctx.Err() != nil) {
+			return status, err
+		}
+		if err != nil {
+			continue
+		}
+		heard = time.Now()
+		waitingFor, err := check(status)
+		if waitingFor == "" || err != nil {
+			return status, err
+		}
+		if time.Since(said) >= progressEvery {
+			said = time.Now()
+			fmt.Fprintln(progress, waitingFor)
+		}
+	}
+}
