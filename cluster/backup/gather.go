@@ -54,6 +54,11 @@ func (s *Service) summary() part {
 			p.Targets = append(p.Targets, k.describe())
 		}
 	}
+	if set.images != nil {
+		if _, leads := set.images.leads(); leads {
+			p.Targets = append(p.Targets, set.images.describe())
+		}
+	}
 	return p
 }
 

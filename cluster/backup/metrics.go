@@ -51,7 +51,7 @@ func register(r prometheus.Registerer, collectors ...prometheus.Collector) error
 
 var (
 	failingDesc = prometheus.NewDesc("shepherd_backup_target_failing",
-		"1 if the last attempt to write to a target failed, else 0, by its kind: local, s3, directory or backup-dir. Only the server that writes to it reports it.", []string{"kind"}, nil)
+		"1 if the last attempt to write to a target failed, else 0, by its kind: local, s3, directory, images or backup-dir. Only the server that writes to it reports it.", []string{"kind"}, nil)
 	overdueDesc = prometheus.NewDesc("shepherd_backup_target_overdue",
 		"1 if a target has missed two scheduled backups, else 0, by its kind. Only the server that writes to it reports it.", []string{"kind"}, nil)
 )

@@ -19,6 +19,8 @@ const (
 	KindS3        = "s3"         // the S3 target of the cluster's schedule
 	KindDirectory = "directory"  // the directory of the cluster's schedule
 	KindFlags     = "backup-dir" // the directory of a server's own settings
+
+	kindImages = "images" // the imported images in the S3 target or the directory
 )
 
 // Report is the state of a cluster's scheduled backups.
@@ -146,6 +148,7 @@ var remedies = map[string]string{
 	KindLocal:     "free some space on the disk of --data-dir, or correct the cause; the server retries every minute",
 	KindS3:        "repair the S3 server, or change the target, its keys or --keep with `sheepctl backup schedule`; the leader retries every minute",
 	KindDirectory: "make the directory writable on all servers, or change the target with `sheepctl backup schedule --to`; the leader retries every minute",
+	kindImages:    "correct the cause, and install restic on all servers; the leader retries, and `sheepctl backup now` does so at once",
 	KindFlags:     "check --backup-dir and --backup-passphrase-file; meanwhile run `sheepctl backup save FILE`",
 }
 
@@ -167,6 +170,8 @@ func (r *Report) judge() {
 		case t.Overdue:
 			p.Message = fmt.Sprintf("backups to %s are overdue, and %s", t.Location, last)
 			p.Remedy = "the target may be too slow for the interval: see the log of " + t.Server
+		case t.Warning != "" && t.Kind == kindImages:
+			p.Failed, p.Message, p.Remedy = false, t.Location+": "+t.Warning, "correct that, and run `sheepctl backup now`"
 		case t.Warning != "":
 			p.Failed, p.Message = false, t.Location+": "+t.Warning
 			p.Remedy = "make space or correct the permissions there, or keep fewer with `sheepctl backup schedule --keep N`"

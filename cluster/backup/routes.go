@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/port"
 )
@@ -50,6 +51,8 @@ func (s *Service) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+PathSchedule, admin(s.serveChange))
 	mux.HandleFunc("GET "+PathPassphrase, admin(s.servePassphrase))
 	mux.HandleFunc("GET "+PathFile, admin(s.serveFile))
+	mux.HandleFunc("GET "+imported.PathList, admin(s.serveImageList))
+	mux.HandleFunc("POST "+imported.PathCopy, admin(s.serveImageCopy))
 	s.volumes.Register(mux, admin)
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -36,6 +37,8 @@ type ServiceConfig struct {
 	Registerer prometheus.Registerer
 	// Agent returns the node that has sent a request. Without it, no node can back up its volumes.
 	Agent func(*http.Request) (string, bool)
+	// DialAgent connects to a node's agent. Without it, no imported image is backed up.
+	DialAgent func(ctx context.Context, node string) (net.Conn, error)
 	// Decoder may be shared with the API, or be nil.
 	Decoder *resource.Decoder
 }
@@ -59,11 +62,15 @@ type Service struct {
 type keeperSet struct {
 	revision uint64
 	keepers  []*Keeper
-	err      error // why the schedule is not followed
+	images   *imageSaver // nil unless the schedule includes volumes
+	err      error       // why the schedule is not followed
 }
 
 // NewService returns a service that makes no backups until Sync is called.
 func NewService(cfg ServiceConfig) (*Service, error) {
+	if cfg.Decoder == nil {
+		cfg.Decoder = resource.NewDecoder(1 << 20)
+	}
 	s := &Service{cfg: cfg, metrics: newMetrics(), dirGuard: input.Guard{Timeout: listTimeout}, stop: func() {}}
 	s.current.Store(&keeperSet{})
 	s.volumes = s.newVolumes()
@@ -93,6 +100,10 @@ func (s *Service) Sync() {
 			}
 		}
 		running.Go(func() { k.Run(stopCh) })
+	}
+	if p.Volumes && p.Interval > 0 {
+		set.images = s.newImageSaver(p)
+		running.Go(func() { set.images.run(stopCh) })
 	}
 	s.stop = sync.OnceFunc(func() { close(stopCh); running.Wait() })
 	s.current.Store(set)

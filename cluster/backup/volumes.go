@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
@@ -18,9 +17,6 @@ func (s *Service) newVolumes() *volumes.Service {
 	cfg := volumes.Config{
 		ClusterID: source.CA.ClusterID(), Name: source.Name, Store: source.Store, Decoder: s.cfg.Decoder, Node: s.cfg.Node,
 		Schedule: s.volumeSchedule, Agent: s.cfg.Agent, Logger: source.Logger,
-	}
-	if cfg.Decoder == nil {
-		cfg.Decoder = resource.NewDecoder(1 << 20)
 	}
 	if cfg.Agent == nil {
 		cfg.Agent = func(*http.Request) (string, bool) { return "", false }

@@ -72,7 +72,7 @@ func (srv *instance) startAPI() (err error) {
 		return err
 	}
 	srv.startFaults(cfg.Streams)
-	if err := srv.newBackups(); err != nil {
+	if err := srv.newBackups(cfg.Streams); err != nil {
 		return err
 	}
 	cfg.Paths, cfg.PauseReads = srv.rbacPaths(), port.PauseReads

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -23,7 +24,7 @@ import (
 const newClusterFile = "new-cluster"
 
 // newBackups makes the parts for backups. They start once the API has.
-func (srv *instance) newBackups() (err error) {
+func (srv *instance) newBackups(agents *api.Streams) (err error) {
 	srv.backups = &backup.Source{CA: srv.home.CA, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), Admin: srv.isAdmin, Logger: srv.logger.Named("backup")}
 	if srv.cfg.Backups.Interval > 0 {
 		if srv.backupKeeper, err = srv.newBackupKeeper(); err != nil {
@@ -32,7 +33,7 @@ func (srv *instance) newBackups() (err error) {
 	}
 	srv.backupService, err = backup.NewService(backup.ServiceConfig{
 		Source: srv.backups, Node: srv.node, Disk: srv.dataDisk(), Flags: srv.backupKeeper, Registerer: srv.registry,
-		Agent: srv.agentOf, Decoder: srv.decoder,
+		Agent: srv.agentOf, DialAgent: agents.Dial, Decoder: srv.decoder,
 		CheckDir: func(dir string) error {
 			_, err := scheduleDir(srv.cfg.DataDir, dir).try(context.Background())
 			return err

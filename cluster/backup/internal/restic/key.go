@@ -82,6 +82,13 @@ func (k Key) seal(nonce, plain []byte) []byte {
 	return append(out, mac[:]...)
 }
 
+// Encrypt is the reverse of Decrypt.
+func (k Key) Encrypt(plain []byte) []byte {
+	nonce := make([]byte, aes.BlockSize)
+	_, _ = rand.Read(nonce) // never fails
+	return k.seal(nonce, plain)
+}
+
 // Decrypt returns the content of a file or blob.
 func (k Key) Decrypt(sealed []byte) ([]byte, error) {
 	end := len(sealed) - poly1305.TagSize

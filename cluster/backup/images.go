@@ -1,0 +1,234 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/imported"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/images"
+	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// imageTick is how often the leader looks whether the images are due.
+const imageTick = time.Second
+
+var importRecordKey = fsm.Key{Resource: "configmaps", Namespace: wire.ImportRecordNamespace, Name: wire.ImportRecordName}
+
+// imageKeeper describes the present state for package images.
+func (s *Service) imageKeeper() (k images.Keeper, err error) {
+	view := s.cfg.Source.Store.View()
+	schedule, err := s.volumeSchedule(view)
+	if err != nil {
+		return k, err
+	}
+	k = images.Keeper{
+		Cluster: s.cfg.Source.CA.ClusterID(), Store: schedule.Store, Passphrase: schedule.Passphrases[0], Earlier: schedule.Passphrases[1:],
+		Agents: &http.Transport{DialContext: s.dialAgent, DisableKeepAlives: true, DisableCompression: true}, Recorded: map[string]string{},
+	}
+	for o := range view.List("nodes", "") {
+		node, _, err := resource.Get[*corev1.Node](s.cfg.Decoder, view, "nodes", "", o.Key.Name)
+		if err != nil {
+			return k, err
+		}
+		ready := wire.VerdictOf(node) == wire.Reachable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+		})
+		k.Nodes = append(k.Nodes, images.Node{Name: node.Name, Architecture: node.Status.NodeInfo.Architecture, Ready: ready})
+	}
+	record, found, err := resource.Get[*corev1.ConfigMap](s.cfg.Decoder, view, importRecordKey.Resource, importRecordKey.Namespace, importRecordKey.Name)
+	if found {
+		for line := range strings.FieldsSeq(record.Data[wire.ImportRecordKey]) {
+			name, digest, _ := strings.Cut(line, "@")
+			k.Recorded[name] = digest
+		}
+	}
+	return k, err
+}
+
+func (s *Service) dialAgent(ctx context.Context, _, address string) (net.Conn, error) {
+	node, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	if s.cfg.DialAgent == nil {
+		return nil, errors.New("this server reaches no agents")
+	}
+	ctx, cancel := context.WithTimeout(ctx, listTimeout) // the transport lets a dial outlive its request
+	defer cancel()
+	return s.cfg.DialAgent(ctx, node)
+}
+
+// imageSaver backs up the imported images for one revision of the schedule, while this server leads.
+type imageSaver struct {
+	*Service
+	policy *policy
+	last   atomic.Pointer[imageRound] // never nil
+}
+
+// imageRound is the outcome of the last attempt.
+type imageRound struct {
+	term     uint64
+	record   uint64 // the revision of the record of imports
+	next     time.Time
+	saved    time.Time // by the last attempt that succeeded, in cluster time
+	failures int
+	failure  string
+	warning  string
+}
+
+func (s *Service) newImageSaver(p *policy) *imageSaver {
+	saver := &imageSaver{Service: s, policy: p}
+	saver.last.Store(&imageRound{})
+	return saver
+}
+
+// leads reports whether it is for this server to write to the target, and in which term.
+func (s *imageSaver) leads() (uint64, bool) {
+	term, leading := s.cfg.Node.Leadership()
+	return term, leading && !s.cfg.Source.Store.View().RestoreUnconfirmed()
+}
+
+// run saves the images at each interval, and after each import through the API.
+func (s *imageSaver) run(stopCh <-chan struct{}) {
+	ticker := time.NewTicker(imageTick)
+	defer ticker.Stop()
+	for {
+		var record uint64
+		if o := s.cfg.Source.Store.View().Get(importRecordKey); o != nil {
+			record = o.Modified
+		}
+		changed, last := s.cfg.Node.LeadershipChanged(), s.last.Load()
+		if term, leads := s.leads(); leads && (term != last.term || record != last.record || !time.Now().Before(last.next)) {
+			s.attempt(imageRound{term: term, record: record}, stopCh, changed)
+		}
+		select {
+		case <-stopCh:
+			return
+		case <-ticker.C:
+		}
+	}
+}
+
+// attempt gives up once one of the channels is closed. It does not wait for a file system that hangs.
+func (s *imageSaver) attempt(round imageRound, stopCh, changed <-chan struct{}) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if round = s.save(ctx, round); ctx.Err() == nil {
+			s.last.Store(&round)
+		}
+	}()
+	select {
+	case <-done:
+		return
+	case <-stopCh:
+	case <-changed:
+	}
+	cancel()
+	select {
+	case <-done:
+	case <-time.After(cleanupTimeout):
+	}
+}
+
+func (s *imageSaver) save(ctx context.Context, round imageRound) imageRound {
+	allow := func(ctx context.Context) error {
+		if err := s.cfg.Node.ReadIndex(ctx); err != nil {
+			return err
+		}
+		if term, leads := s.leads(); !leads || term != round.term {
+			return errors.New("this server no longer leads")
+		}
+		return nil
+	}
+	now, last := s.cfg.Node.Now(), s.last.Load()
+	var warnings []string
+	k, err := s.imageKeeper()
+	if err == nil {
+		const century = 100 * maxInterval // the product could overflow
+		retention := time.Duration(min(float64(s.policy.Keep)*float64(s.policy.Interval), float64(century)))
+		warnings, err = k.Save(ctx, images.Round{Now: now, Retention: retention, Allow: allow})
+	}
+	wait := s.policy.Interval
+	if round.saved = now; err != nil {
+		round.saved, round.failures, round.failure = last.saved, last.failures+1, oneLine(err)
+		wait = min(backoff.Exponential{Base: firstRetry, Limit: lookAfter}.Delay(last.failures), wait)
+		if ctx.Err() == nil {
+			s.cfg.Source.Logger.Error("the backup of imported images failed", "error", err, "again-in", wait)
+		}
+	}
+	if len(warnings) > 0 { // a node may only be starting
+		round.warning, wait = strings.Join(warnings[:min(len(warnings), 3)], "; "), min(wait, retryAfter)
+	}
+	round.next = time.Now().Add(wait)
+	return round
+}
+
+func (s *imageSaver) describe() Target {
+	round, since := s.last.Load(), s.policy.Changed
+	t := Target{
+		Server: s.cfg.Source.Name, Kind: kindImages, Location: s.policy.describe().Target + "/images",
+		Newest: round.saved, Error: round.failure, Warning: round.warning,
+	}
+	if !round.saved.IsZero() {
+		t.Revision, since = s.policy.revision, round.saved
+	}
+	term, _ := s.leads()
+	t.Overdue = term == round.term && s.cfg.Node.Now().Sub(since) > 2*s.policy.Interval+attemptTimeout
+	return t
+}
+
+func (s *Service) serveImageList(w http.ResponseWriter, r *http.Request) {
+	if k, ok := s.currentImageKeeper(w, r); ok {
+		respond(w, s.cfg.Source.Logger, http.StatusOK, k.List(r.Context()))
+	}
+}
+
+func (s *Service) serveImageCopy(w http.ResponseWriter, r *http.Request) {
+	var c imported.Copy
+	body, err := port.ReadBody(w, r, 4<<10)
+	if err == nil {
+		err = json.Unmarshal(body, &c)
+	}
+	if err != nil {
+		s.fail(w, http.StatusBadRequest, "read the request: "+err.Error())
+		return
+	}
+	k, ok := s.currentImageKeeper(w, r)
+	if !ok {
+		return
+	}
+	if err := k.Copy(r.Context(), c); err != nil {
+		s.fail(w, http.StatusUnprocessableEntity, fmt.Sprintf("image %.200q was not copied: %s", c.Name, oneLine(err)))
+		return
+	}
+	s.cfg.Source.Logger.Info("imported image copied", "image", c.Name, "digest", c.Digest, "to", c.To)
+	respond(w, s.cfg.Source.Logger, http.StatusOK, c)
+}
+
+func (s *Service) currentImageKeeper(w http.ResponseWriter, r *http.Request) (k images.Keeper, ok bool) {
+	err := s.cfg.Node.ReadIndex(r.Context())
+	if err == nil {
+		k, err = s.imageKeeper()
+	}
+	if err != nil {
+		s.fail(w, http.StatusServiceUnavailable, "the cluster is unavailable: "+oneLine(err))
+	}
+	return k, err == nil
+}

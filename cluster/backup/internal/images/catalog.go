@@ -1,0 +1,95 @@
+package images
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/imported"
+)
+
+// catalog lists the images in the repository. Its methods are pure.
+type catalog struct {
+	Version int     `json:"version"`
+	Images  []entry `json:"images"`
+}
+
+// entry is an image that was saved and read back.
+type entry struct {
+	imported.ID
+	Architecture string    `json:"architecture"`
+	Snapshot     string    `json:"snapshot"`
+	Saved        time.Time `json:"saved"`
+	// Recorded says that an administrator had imported it through the API.
+	Recorded bool     `json:"recorded,omitempty"`
+	Holders  []holder `json:"holders"`
+}
+
+// holder is a node that has had an image.
+type holder struct {
+	Node string `json:"node"`
+	// Gone is when the node was first found to lack the image, or to have left the cluster.
+	Gone time.Time `json:"gone,omitzero"`
+}
+
+func (c *catalog) find(id imported.ID) *entry {
+	if i := slices.IndexFunc(c.Images, func(e entry) bool { return e.ID == id }); i >= 0 {
+		return &c.Images[i]
+	}
+	return nil
+}
+
+// observe brings the holders up to date, and drops the images that no node has had for longer
+// than retention. A node that did not respond keeps what it had.
+func (c *catalog) observe(s survey, now time.Time, retention time.Duration) {
+	for i := range c.Images {
+		e := &c.Images[i]
+		present := s.holders(e.ID)
+		for _, node := range present {
+			if !slices.ContainsFunc(e.Holders, func(h holder) bool { return h.Node == node }) {
+				e.Holders = append(e.Holders, holder{Node: node})
+			}
+		}
+		for j := range e.Holders {
+			switch h := &e.Holders[j]; {
+			case slices.Contains(present, h.Node):
+				h.Gone = time.Time{}
+			case !s.silent[h.Node] && (h.Gone.IsZero() || h.Gone.After(now)):
+				h.Gone = now
+			}
+		}
+		e.Holders = slices.DeleteFunc(e.Holders, func(h holder) bool { return !h.Gone.IsZero() && now.Sub(h.Gone) > retention })
+	}
+	c.Images = slices.DeleteFunc(c.Images, func(e entry) bool { return len(e.Holders) == 0 })
+}
+
+// savedFrom returns the nodes whose successors should get e. Where a node has had several images
+// under one name, that is the last one. But if the state's record of imports names an earlier one,
+// and once named the last, then the state is from before that import, and the record decides.
+func (c *catalog) savedFrom(e *entry, recorded map[string]string) (nodes []string) {
+	for _, h := range e.Holders {
+		var last, named *entry
+		var lastGone time.Time
+		for i := range c.Images {
+			other := &c.Images[i]
+			j := slices.IndexFunc(other.Holders, func(o holder) bool { return o.Node == h.Node })
+			if other.Name != e.Name || j < 0 {
+				continue
+			}
+			if gone := other.Holders[j].Gone; last == nil || gone.IsZero() || !lastGone.IsZero() && !gone.Before(lastGone) {
+				last, lastGone = other, gone
+			}
+			if other.Digest == recorded[e.Name] {
+				named = other
+			}
+		}
+		if last.Recorded {
+			last = cmp.Or(named, last)
+		}
+		if last == e {
+			nodes = append(nodes, h.Node)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}

@@ -1,0 +1,82 @@
+package images
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/imported"
+)
+
+var (
+	first, second = imported.ID{Name: "web:1", Digest: "first"}, imported.ID{Name: "web:1", Digest: "second"}
+	start         = time.Date(2031, 1, 1, 0, 0, 0, 0, time.UTC)
+)
+
+// surveyOf takes the image of each node that has one, and the nodes that do not respond.
+func surveyOf(images map[string]imported.ID, silent ...string) survey {
+	s := survey{images: map[imported.ID]*held{}, silent: map[string]bool{}}
+	for node, id := range images {
+		s.add(Node{Name: node}, []imported.Held{{ID: id}})
+	}
+	for _, node := range silent {
+		s.silent[node] = true
+	}
+	return s
+}
+
+func TestImageOutlivesItsLastHolderByTheRetention(t *testing.T) {
+	c := catalog{Images: []entry{{ID: first, Holders: []holder{{Node: "a"}}}}}
+	for _, step := range []struct {
+		what   string
+		hour   int
+		survey survey
+		want   []string
+	}{
+		{"a copy", 0, surveyOf(map[string]imported.ID{"a": first, "b": first}), []string{"a", "b"}},
+		{"b loses it", 1, surveyOf(nil, "a"), []string{"a", "b"}},
+		{"a node that is down keeps it", 100, surveyOf(nil, "a"), []string{"a"}},
+		{"a leaves while the clock is wrong", 9000, surveyOf(nil), []string{"a"}},
+		{"the clock is right again", 101, surveyOf(nil), []string{"a"}},
+		{"the end of the retention", 111, surveyOf(nil), []string{"a"}},
+		{"after it", 112, surveyOf(nil), nil},
+	} {
+		c.observe(step.survey, start.Add(time.Duration(step.hour)*time.Hour), 10*time.Hour)
+		var got []string
+		if e := c.find(first); e != nil {
+			got = c.savedFrom(e, nil)
+		}
+		if !slices.Equal(got, step.want) || step.want == nil && len(c.Images) > 0 {
+			t.Errorf("%s: holders = %v in %v, want %v", step.what, got, c.Images, step.want)
+		}
+	}
+}
+
+func TestNodeGetsOneImageForAName(t *testing.T) {
+	for _, test := range []struct {
+		what           string
+		secondRecorded bool
+		record         string
+		nodesLeft      bool
+		wantFirst      []string
+		wantSecond     []string
+	}{
+		{"an import on the node itself", false, "first", false, []string{"b"}, []string{"a"}},
+		{"an import through the API", true, "second", false, []string{"b"}, []string{"a"}},
+		{"a state from before that import", true, "first", false, []string{"a", "b"}, nil},
+		{"all nodes have left", true, "second", true, []string{"b"}, []string{"a"}},
+	} {
+		c := catalog{Images: []entry{{ID: first}}}
+		c.observe(surveyOf(map[string]imported.ID{"a": first, "b": first}), start, time.Hour)
+		c.Images = append(c.Images, entry{ID: second, Recorded: test.secondRecorded})
+		c.observe(surveyOf(map[string]imported.ID{"a": second, "b": first}), start.Add(time.Minute), time.Hour)
+		if test.nodesLeft {
+			c.observe(surveyOf(nil), start.Add(2*time.Minute), time.Hour)
+		}
+		record := map[string]string{"web:1": test.record}
+		gotFirst, gotSecond := c.savedFrom(c.find(first), record), c.savedFrom(c.find(second), record)
+		if !slices.Equal(gotFirst, test.wantFirst) || !slices.Equal(gotSecond, test.wantSecond) {
+			t.Errorf("%s: %v and %v, want %v and %v", test.what, gotFirst, gotSecond, test.wantFirst, test.wantSecond)
+		}
+	}
+}
